@@ -28,5 +28,8 @@ fn checked_out_commit() -> Option<String> {
 
 fn rev_parse(arguments: &[&str]) -> Option<String> {
     let output = Command::new("git").arg("rev-parse").args(arguments).output().ok()?;
-    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
+    output
+        .status
+        .success()
+        .then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }

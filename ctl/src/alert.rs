@@ -122,7 +122,10 @@ impl AlertCommand {
                 Some(SilenceCommand::Rm { ids }) => remove(client, SILENCES, ids, "end the silence").await,
             },
             Self::Test { name } => {
-                let sent = client.post(path_of(CHANNELS, &name)? + "/test", "test the channel").done().await;
+                let sent = client
+                    .post(path_of(CHANNELS, &name)? + "/test", "test the channel")
+                    .done()
+                    .await;
                 sent.and_then(|()| print_line(&format!("The receiver of {name} accepted the test message.")))
             }
         };
@@ -136,7 +139,10 @@ async fn add(args: AddArgs, client: &Client) -> Result<(), Error> {
         url if url.contains("://") => url.to_owned(),
         path if Path::new(path).exists() => read_text(Path::new(path), KEY_BYTES_MAX)?,
         _ => {
-            return Err(Error::usage("the URL has no scheme and is not a file", "start it with https://, for example"));
+            return Err(Error::usage(
+                "the URL has no scheme and is not a file",
+                "start it with https://, for example",
+            ));
         }
     };
     let password = match &args.password_file {
@@ -146,12 +152,19 @@ async fn add(args: AddArgs, client: &Client) -> Result<(), Error> {
     };
     let password = password.as_deref().map(|text| text.trim_end_matches(['\r', '\n']));
     if password == Some("") {
-        return Err(Error::usage("the password is empty", "give it as one line, or omit the flag"));
+        return Err(Error::usage(
+            "the password is empty",
+            "give it as one line, or omit the flag",
+        ));
     }
     let request = ChannelRequest {
         name: args.name,
         url: url.trim().to_owned(),
-        kind: if args.heartbeat { Some(ChannelKind::Heartbeat) } else { args.kind },
+        kind: if args.heartbeat {
+            Some(ChannelKind::Heartbeat)
+        } else {
+            args.kind
+        },
         password: password.unwrap_or_default().to_owned(),
         ca: args.ca.unwrap_or_default(),
         stacks: args.stack,
@@ -182,7 +195,13 @@ async fn list_channels(format: &ListFormat, client: &Client) -> Result<(), Error
             .with("Severity", channel.severity.to_string())
             .with_flag("Releases", channel.releases)
             .with("Error", channel.error)
-            .with("FailingSince", channel.failing_since.map(|since| human::timestamp(since.0)).unwrap_or_default())
+            .with(
+                "FailingSince",
+                channel
+                    .failing_since
+                    .map(|since| human::timestamp(since.0))
+                    .unwrap_or_default(),
+            )
     };
     format.print(&Listing {
         table: vec![
@@ -202,8 +221,14 @@ async fn list_channels(format: &ListFormat, client: &Client) -> Result<(), Error
 
 async fn silence(args: SilenceArgs, client: &Client) -> Result<(), Error> {
     // An unset variable in a script would otherwise silence more than was meant.
-    if [&args.problem, &args.stack, &args.service, &args.node].iter().any(|value| value.as_deref() == Some("")) {
-        return Err(Error::usage("--problem, --stack, --service or --node is empty", "give a name, or omit the flag"));
+    if [&args.problem, &args.stack, &args.service, &args.node]
+        .iter()
+        .any(|value| value.as_deref() == Some(""))
+    {
+        return Err(Error::usage(
+            "--problem, --stack, --service or --node is empty",
+            "give a name, or omit the flag",
+        ));
     }
     let request = Silence {
         problem: args.problem.unwrap_or_default(),
@@ -211,7 +236,9 @@ async fn silence(args: SilenceArgs, client: &Client) -> Result<(), Error> {
         service: args.service.unwrap_or_default(),
         node: args.node.unwrap_or_default(),
         comment: args.comment.unwrap_or_default(),
-        duration: args.duration.map_or(0, |duration| duration.as_nanos().try_into().unwrap_or(u64::MAX)),
+        duration: args
+            .duration
+            .map_or(0, |duration| duration.as_nanos().try_into().unwrap_or(u64::MAX)),
         ..Silence::default()
     };
     let added: Silence = client.post(SILENCES, "add the silence").json(&request).fetch().await?;
@@ -251,14 +278,21 @@ async fn list_silences(format: &ListFormat, client: &Client) -> Result<(), Error
 /// A URL in place of the name would select another endpoint, which looks like an older daemon.
 fn path_of(collection: &str, name: &str) -> Result<String, Error> {
     if name.is_empty() || name.contains('/') {
-        return Err(Error::usage("the name is empty or contains a slash", "give a channel's name or a silence's ID"));
+        return Err(Error::usage(
+            "the name is empty or contains a slash",
+            "give a channel's name or a silence's ID",
+        ));
     }
     Ok(format!("{collection}/{name}"))
 }
 
 async fn remove(client: &Client, path: &str, names: &[String], action: &'static str) -> Result<(), Error> {
     let remove_one = async |name: &str| {
-        client.delete(path_of(path, name)?, action).done().await.map_err(Error::or_unsupported)?;
+        client
+            .delete(path_of(path, name)?, action)
+            .done()
+            .await
+            .map_err(Error::or_unsupported)?;
         print_line(name)
     };
     Error::all(try_each(names, remove_one).await.1)

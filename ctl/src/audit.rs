@@ -39,15 +39,23 @@ pub(crate) struct AuditArgs {
 }
 
 pub(crate) async fn audit(args: AuditArgs, client: &Client) -> Result<u8, Error> {
-    let mut call = client.get("/shoal/audit", "read the audit log").query("limit", args.tail.to_string());
-    for (name, value) in
-        [("user", args.user), ("object", args.object), ("action", args.action), ("result", args.result)]
-    {
+    let mut call = client
+        .get("/shoal/audit", "read the audit log")
+        .query("limit", args.tail.to_string());
+    for (name, value) in [
+        ("user", args.user),
+        ("object", args.object),
+        ("action", args.action),
+        ("result", args.result),
+    ] {
         call = call.query_if(name, value);
     }
     for (name, time) in [("since", args.since), ("until", args.until)] {
-        call =
-            call.query_if(name, time.map(|time| unix_timestamp(name, &time, OffsetDateTime::now_utc())).transpose()?);
+        call = call.query_if(
+            name,
+            time.map(|time| unix_timestamp(name, &time, OffsetDateTime::now_utc()))
+                .transpose()?,
+        );
     }
     let log: AuditLog = call.fetch().await.map_err(Error::or_unsupported)?;
     args.format.print(&Listing {
@@ -68,7 +76,9 @@ pub(crate) async fn audit(args: AuditArgs, client: &Client) -> Result<u8, Error>
     if log.truncated {
         note("There are earlier entries: use --tail or --until.");
     }
-    log.errors.iter().for_each(|error| note(&escape::line(&format!("WARNING: entries are missing: {error}"))));
+    log.errors
+        .iter()
+        .for_each(|error| note(&escape::line(&format!("WARNING: entries are missing: {error}"))));
     Ok(EXIT_SUCCESS)
 }
 
@@ -76,7 +86,11 @@ fn row(entry: &AuditEntry) -> Row {
     let fields = entry.fields.join(", ");
     let summary = format!("{}; {fields}", entry.detail);
     let time = shoal_api::types::Timestamp(
-        entry.time.0.replace_millisecond(entry.time.0.millisecond()).unwrap_or(entry.time.0),
+        entry
+            .time
+            .0
+            .replace_millisecond(entry.time.0.millisecond())
+            .unwrap_or(entry.time.0),
     );
     let texts = [
         ("User", entry.user.as_str()),
@@ -89,7 +103,11 @@ fn row(entry: &AuditEntry) -> Row {
         ("Detail", &entry.detail),
         ("Summary", summary.trim_start_matches("; ").trim_end_matches("; ")),
     ];
-    let row = Row::default().with("Time", time.to_string()).with("Status", entry.status.to_string());
+    let row = Row::default()
+        .with("Time", time.to_string())
+        .with("Status", entry.status.to_string());
     // A template would otherwise print another user's line breaks, which could pass for further entries.
-    texts.into_iter().fold(row, |row, (name, text)| row.with(name, &*escape::line(text)))
+    texts
+        .into_iter()
+        .fold(row, |row, (name, text)| row.with(name, &*escape::line(text)))
 }

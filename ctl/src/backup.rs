@@ -101,12 +101,20 @@ pub(crate) struct FailoverArgs {
 
 impl Subject {
     fn path(&self) -> Option<String> {
-        if self.swarm { Some(SWARM_PATH.to_owned()) } else { self.service.as_deref().map(service_path) }
+        if self.swarm {
+            Some(SWARM_PATH.to_owned())
+        } else {
+            self.service.as_deref().map(service_path)
+        }
     }
 
     fn required_path(&self) -> Result<String, Error> {
-        self.path()
-            .ok_or_else(|| Error::usage("no service was given", "name one, or use --swarm for the swarm's own state"))
+        self.path().ok_or_else(|| {
+            Error::usage(
+                "no service was given",
+                "name one, or use --swarm for the swarm's own state",
+            )
+        })
     }
 }
 
@@ -119,7 +127,10 @@ fn service_path(service: &str) -> String {
 /// Without a path, it returns all slots.
 async fn fetch_status(client: &Client, path: Option<&str>) -> Result<Vec<BackupStatus>, Error> {
     client
-        .get(format!("{}/protection", path.unwrap_or("/shoal")), "read the state of backups and standby copies")
+        .get(
+            format!("{}/protection", path.unwrap_or("/shoal")),
+            "read the state of backups and standby copies",
+        )
         .fetch()
         .await
 }
@@ -128,11 +139,24 @@ impl BackupCommand {
     pub(crate) async fn run(self, client: &Client) -> Result<u8, Error> {
         let outcome = match self {
             Self::Cancel(subject) => {
-                client.post(format!("{}/backups/cancel", subject.required_path()?), "cancel the work").done().await
+                client
+                    .post(
+                        format!("{}/backups/cancel", subject.required_path()?),
+                        "cancel the work",
+                    )
+                    .done()
+                    .await
             }
             Self::Create { subject, wait } => {
                 let path = subject.required_path()?;
-                follow(client, client.post(format!("{path}/backups"), "create a backup"), &path, "backup", &wait).await
+                follow(
+                    client,
+                    client.post(format!("{path}/backups"), "create a backup"),
+                    &path,
+                    "backup",
+                    &wait,
+                )
+                .await
             }
             Self::Verify { subject, wait } => {
                 let path = subject.required_path()?;
@@ -157,12 +181,18 @@ async fn restore(args: RestoreArgs, client: &Client) -> Result<(), Error> {
             "omit them to restore a service's volumes",
         ));
     }
-    let at = args.at.map(|at| unix_timestamp("at", &at, OffsetDateTime::now_utc())).transpose()?;
+    let at = args
+        .at
+        .map(|at| unix_timestamp("at", &at, OffsetDateTime::now_utc()))
+        .transpose()?;
     let path = service_path(&args.subject);
     if let [slot] = &fetch_status(client, Some(&path)).await.map_err(Error::or_unsupported)?[..]
         && !slot.fence_reason.is_empty()
     {
-        print_line(&format!("WARNING: {}. Power it off, or its further writes will be set aside.", slot.fence_reason))?;
+        print_line(&format!(
+            "WARNING: {}. Power it off, or its further writes will be set aside.",
+            slot.fence_reason
+        ))?;
     }
     let call = client
         .post(format!("{path}/backups/restore"), "restore a backup")
@@ -175,10 +205,18 @@ pub(crate) async fn failover(args: FailoverArgs, client: &Client) -> Result<u8, 
     let path = service_path(&args.service);
     let mut is_forced = args.force;
     // In the other cases, the managers say why they refuse.
-    if let [slot @ BackupStatus { standby: Some(copy), .. }] =
-        &fetch_status(client, Some(&path)).await.map_err(Error::or_unsupported)?[..]
+    if let [
+        slot @ BackupStatus {
+            standby: Some(copy), ..
+        },
+    ] = &fetch_status(client, Some(&path)).await.map_err(Error::or_unsupported)?[..]
     {
-        let BackupStatus { subject, node, standby_node, .. } = slot;
+        let BackupStatus {
+            subject,
+            node,
+            standby_node,
+            ..
+        } = slot;
         let loses_writes = !slot.node_up || slot.data_missing;
         let consequence = if !loses_writes {
             format!("{node} is up, and sends its later writes first")
@@ -205,6 +243,10 @@ pub(crate) async fn failover(args: FailoverArgs, client: &Client) -> Result<u8, 
             is_forced = slot.node_up || !slot.fence_reason.is_empty();
         }
     }
-    let call = client.post(format!("{path}/failover"), "fail over").query_if("force", is_forced.then_some("1"));
-    follow(client, call, &path, "failover", &args.wait).await.map(|()| EXIT_SUCCESS)
+    let call = client
+        .post(format!("{path}/failover"), "fail over")
+        .query_if("force", is_forced.then_some("1"));
+    follow(client, call, &path, "failover", &args.wait)
+        .await
+        .map(|()| EXIT_SUCCESS)
 }

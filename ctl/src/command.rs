@@ -201,7 +201,10 @@ impl Arguments {
         match self.command {
             // These commands need no daemon, so do not resolve an endpoint for them.
             Command::Simulate(args) => simulate(*args),
-            Command::Stack { command: StackCommand::Config(args), .. } => crate::stack::config(&args),
+            Command::Stack {
+                command: StackCommand::Config(args),
+                ..
+            } => crate::stack::config(&args),
             Command::Route(RouteCommand::Import(args)) if args.file.is_some() => args.run_offline(),
             Command::Completion(args) => completion(&args),
             Command::Man(args) => man(args),
@@ -219,14 +222,19 @@ impl Arguments {
     pub(crate) fn read() -> Result<Self, Error> {
         let mut definition = definition();
         let matches = definition.try_get_matches_from_mut(std::env::args_os());
-        matches.and_then(|matches| Self::from_arg_matches(&matches)).map_err(|error| {
-            if !error.use_stderr() {
-                error.exit();
-            }
-            definition.build();
-            let words: Vec<String> = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into()).collect();
-            docker_error(&error, &definition, &words).unwrap_or_else(|| exit_with(&error))
-        })
+        matches
+            .and_then(|matches| Self::from_arg_matches(&matches))
+            .map_err(|error| {
+                if !error.use_stderr() {
+                    error.exit();
+                }
+                definition.build();
+                let words: Vec<String> = std::env::args_os()
+                    .skip(1)
+                    .map(|word| word.to_string_lossy().into())
+                    .collect();
+                docker_error(&error, &definition, &words).unwrap_or_else(|| exit_with(&error))
+            })
     }
 }
 
@@ -340,11 +348,17 @@ pub(crate) fn help(words: &[String]) -> Result<u8, Error> {
     definition.build();
     let mut command = &definition;
     for word in words {
-        command = command.find_subcommand(word).ok_or_else(|| unknown_command(command, word, ""))?;
+        command = command
+            .find_subcommand(word)
+            .ok_or_else(|| unknown_command(command, word, ""))?;
     }
     let has_long_help =
         command.get_long_about().is_some() || command.get_arguments().any(|it| it.get_long_help().is_some());
-    let text = if has_long_help { command.clone().render_long_help() } else { command.clone().render_help() };
+    let text = if has_long_help {
+        command.clone().render_long_help()
+    } else {
+        command.clone().render_help()
+    };
     print(&text.to_string()).map(|()| EXIT_SUCCESS)
 }
 
@@ -360,7 +374,9 @@ fn definition() -> clap::Command {
 }
 
 fn with_docker_conventions(command: clap::Command) -> clap::Command {
-    command.mut_args(docker_argument).mut_subcommands(with_docker_conventions)
+    command
+        .mut_args(docker_argument)
+        .mut_subcommands(with_docker_conventions)
 }
 
 fn docker_argument(argument: clap::Arg) -> clap::Arg {

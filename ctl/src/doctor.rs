@@ -49,8 +49,16 @@ async fn connect(endpoint: Endpoint) -> Result<Option<Client>, Error> {
 
 fn check_without_daemon() -> Result<Value, Error> {
     let program = shoald::program()?;
-    let failed = |reason| Error::from(CommandError::Doctor { program: program.clone(), reason });
-    let output = Command::new(&program).arg("doctor").output().map_err(|error| failed(reason(&error)))?;
+    let failed = |reason| {
+        Error::from(CommandError::Doctor {
+            program: program.clone(),
+            reason,
+        })
+    };
+    let output = Command::new(&program)
+        .arg("doctor")
+        .output()
+        .map_err(|error| failed(reason(&error)))?;
     // The exit status does not tell a failed check from a failure to check.
     serde_json::from_slice(&output.stdout).map_err(|_| match String::from_utf8_lossy(&output.stderr).trim() {
         "" => failed(format!("it printed no report ({})", output.status)),

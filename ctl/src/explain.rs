@@ -34,17 +34,30 @@ enum Explanation {
 }
 
 pub(crate) async fn explain(args: ExplainArgs, client: &Client) -> Result<u8, Error> {
-    let inspection = args.format.as_deref().map(|format| Inspection::new(Some(format))).transpose()?;
+    let inspection = args
+        .format
+        .as_deref()
+        .map(|format| Inspection::new(Some(format)))
+        .transpose()?;
     let (explanations, failures) = try_each(&args.objects, async |name| fetch_explanation(client, name).await).await;
     match inspection {
         Some(inspection) => {
             print_formatted(
-                &inspection.render(&explanations.into_iter().map(Explanation::into_value).collect::<Vec<_>>())?,
+                &inspection.render(
+                    &explanations
+                        .into_iter()
+                        .map(Explanation::into_value)
+                        .collect::<Vec<_>>(),
+                )?,
             )?;
         }
-        None => {
-            print(&explanations.into_iter().map(Explanation::into_text).collect::<Result<Vec<_>, _>>()?.join("\n"))?
-        }
+        None => print(
+            &explanations
+                .into_iter()
+                .map(Explanation::into_text)
+                .collect::<Result<Vec<_>, _>>()?
+                .join("\n"),
+        )?,
     }
     Error::all(failures).map(|()| EXIT_SUCCESS)
 }
@@ -52,7 +65,9 @@ pub(crate) async fn explain(args: ExplainArgs, client: &Client) -> Result<u8, Er
 /// Fetches the explanation for the service with that name, or else for the task.
 async fn fetch_explanation(client: &Client, name: &str) -> Result<Explanation, Error> {
     if name.contains("://") {
-        return Ok(Explanation::Url(serde_json::json!(UrlExplanation::fetch(client, name).await?)));
+        return Ok(Explanation::Url(serde_json::json!(
+            UrlExplanation::fetch(client, name).await?
+        )));
     }
     let service = client.get(format!("/shoal/services/{name}/explain"), "explain the service");
     match service.fetch().await {
@@ -60,8 +75,15 @@ async fn fetch_explanation(client: &Client, name: &str) -> Result<Explanation, E
         Err(Error::Api { status: 404, .. }) => {}
         Err(error) => return Err(error),
     }
-    match client.get(format!("/shoal/tasks/{name}/explain"), "explain the task").fetch().await {
-        Err(Error::Api { status: 404, .. }) => Err(Error::NotFound { kind: "service or task", name: name.to_owned() }),
+    match client
+        .get(format!("/shoal/tasks/{name}/explain"), "explain the task")
+        .fetch()
+        .await
+    {
+        Err(Error::Api { status: 404, .. }) => Err(Error::NotFound {
+            kind: "service or task",
+            name: name.to_owned(),
+        }),
         value => value.map(Explanation::Task),
     }
 }

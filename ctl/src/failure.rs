@@ -24,7 +24,11 @@ pub(crate) enum CommandError {
     #[error("Error parsing format: template parsing error")]
     Format(#[source] TemplateError),
     #[error("invalid env file ({path})")]
-    EnvironmentFile { path: PathBuf, line: usize, source: PairError },
+    EnvironmentFile {
+        path: PathBuf,
+        line: usize,
+        source: PairError,
+    },
     #[error("error reading from {origin}")]
     Content { origin: String, source: Box<Error> },
     #[error("Error reading content from {path:?}")]
@@ -32,11 +36,16 @@ pub(crate) enum CommandError {
     #[error("data is empty")]
     NoContent,
     #[error("failed to read the service spec in {path}")]
-    Spec { path: PathBuf, source: Box<dyn std::error::Error + Send + Sync> },
+    Spec {
+        path: PathBuf,
+        source: Box<dyn std::error::Error + Send + Sync>,
+    },
     #[error("failed to read the stack file {path}")]
     Stack { path: PathBuf, source: StackError },
     #[error("failed to encode the stack as YAML")]
-    Yaml { source: Box<dyn std::error::Error + Send + Sync> },
+    Yaml {
+        source: Box<dyn std::error::Error + Send + Sync>,
+    },
     #[error(
         "network {name:?} is declared as external, but could not be found. You need to create a swarm-scoped network before the stack is deployed"
     )]
@@ -48,7 +57,10 @@ pub(crate) enum CommandError {
     #[error("failed to simulate the stack: {message}")]
     Simulation { message: String },
     #[error("{event}")]
-    Forward { event: String, source: Box<dyn std::error::Error + Send + Sync> },
+    Forward {
+        event: String,
+        source: Box<dyn std::error::Error + Send + Sync>,
+    },
     #[error("nothing found in stack: {name}")]
     EmptyStack { name: String },
     #[error("swarm is not locked")]
@@ -64,13 +76,25 @@ pub(crate) enum CommandError {
     #[error("this node is not in a swarm: there is nothing to recover")]
     NothingToRecover,
     #[error("service {service} {operation} paused: {message}")]
-    Paused { service: String, operation: &'static str, message: String },
+    Paused {
+        service: String,
+        operation: &'static str,
+        message: String,
+    },
     #[error("service {service} did not converge: {reason}")]
     NotConverged { service: String, reason: String },
     #[error("service {service} did not converge: {reason}")]
-    TasksExited { service: String, reason: String, remedy: String },
+    TasksExited {
+        service: String,
+        reason: String,
+        remedy: String,
+    },
     #[error("service {service} did not converge: it was rolled back ({message})")]
-    RolledBack { service: String, message: String, had_canary: bool },
+    RolledBack {
+        service: String,
+        message: String,
+        had_canary: bool,
+    },
     #[error("node {node} was not removed")]
     RemovalDeclined { node: String },
     #[error("failed to build the image: {message}")]
@@ -91,7 +115,11 @@ impl CommandError {
                 "it keeps trying in the background: `shoal service ps --no-trunc {service}` shows its tasks, and `shoal service logs {service}` shows their output"
             ),
             Self::TasksExited { remedy, .. } => remedy.clone(),
-            Self::RolledBack { service, had_canary: true, .. } => format!(
+            Self::RolledBack {
+                service,
+                had_canary: true,
+                ..
+            } => format!(
                 "it is running its previous spec: `shoal service logs --since 1h {service}` includes the canary's output"
             ),
             Self::RolledBack { service, .. } => format!(
@@ -131,13 +159,21 @@ impl CommandError {
 
 impl From<CommandError> for Error {
     fn from(error: CommandError) -> Self {
-        Self::Command(Diagnosis { hint: error.hint(), exit_code: error.exit_code(), error: Box::new(error) })
+        Self::Command(Diagnosis {
+            hint: error.hint(),
+            exit_code: error.exit_code(),
+            error: Box::new(error),
+        })
     }
 }
 
 impl From<FlagError> for Error {
     fn from(error: FlagError) -> Self {
-        Self::Command(Diagnosis { hint: error.hint(), exit_code: error.exit_code(), error: Box::new(error) })
+        Self::Command(Diagnosis {
+            hint: error.hint(),
+            exit_code: error.exit_code(),
+            error: Box::new(error),
+        })
     }
 }
 
@@ -151,7 +187,9 @@ impl From<TemplateError> for Error {
 pub(crate) fn exit_code_of_run(error: &Error) -> u8 {
     let lacks_terminal = matches!(error.downcast_ref(), Some(FlagError::InputNoTerminal));
     match error {
-        Error::Api { action: START, message, .. } => daemon_text::command_code(message).unwrap_or(EXIT_USAGE),
+        Error::Api {
+            action: START, message, ..
+        } => daemon_text::command_code(message).unwrap_or(EXIT_USAGE),
         Error::OutputClosed => error.exit_code(),
         _ if lacks_terminal => error.exit_code(),
         _ => EXIT_USAGE,

@@ -56,8 +56,12 @@ pub(crate) async fn login(args: LoginArgs, client: &Client) -> Result<u8, Error>
         }
     }
     let (username, password) = username_and_password(&args)?;
-    let mut credentials =
-        AuthConfig { username, password, server_address: registry.to_owned(), ..AuthConfig::default() };
+    let mut credentials = AuthConfig {
+        username,
+        password,
+        server_address: registry.to_owned(),
+        ..AuthConfig::default()
+    };
     let status = authenticate(client, &credentials).await?;
     if !status.identity_token.is_empty() {
         (credentials.identity_token, credentials.password) = (status.identity_token, String::new());
@@ -80,7 +84,10 @@ pub(crate) async fn with_oidc(args: LoginArgs, selection: &Selection) -> Result<
         _ => read_text(Path::new("-"), CLIENT_FILE_BYTES_MAX)?,
     };
     if token.trim().is_empty() {
-        return Err(Error::usage("no token was given", "set SHOAL_OIDC_TOKEN, or pass it on STDIN"));
+        return Err(Error::usage(
+            "no token was given",
+            "set SHOAL_OIDC_TOKEN, or pass it on STDIN",
+        ));
     }
     if std::fs::read_to_string(&key).is_ok_and(|text| !text.starts_with(TEMPORARY)) {
         return Err(Error::usage(
@@ -88,10 +95,17 @@ pub(crate) async fn with_oidc(args: LoginArgs, selection: &Selection) -> Result<
             "select the context of the user with OIDC",
         ));
     }
-    let request = LoginRequest { user: args.username.unwrap_or_default(), token };
+    let request = LoginRequest {
+        user: args.username.unwrap_or_default(),
+        token,
+    };
     let client = Client::connect(endpoint).await?;
-    let issued: UserCredentials =
-        client.post("/shoal/login", "log in").json(&request).fetch().await.map_err(Error::or_unsupported)?;
+    let issued: UserCredentials = client
+        .post("/shoal/login", "log in")
+        .json(&request)
+        .fetch()
+        .await
+        .map_err(Error::or_unsupported)?;
     for (path, pem) in [(key, issued.key), (certificate, issued.certificate)] {
         write_atomic(
             &path.with_added_extension("partial"),
@@ -100,7 +114,10 @@ pub(crate) async fn with_oidc(args: LoginArgs, selection: &Selection) -> Result<
             0o600,
             Durability::Synced,
         )
-        .map_err(|source| Error::Local { action: format!("write {}", path.display()), source })?;
+        .map_err(|source| Error::Local {
+            action: format!("write {}", path.display()),
+            source,
+        })?;
     }
     print_line("Login Succeeded").map(|()| EXIT_SUCCESS)
 }
@@ -110,8 +127,11 @@ const TEMPORARY: &str = "Written by shoal login --oidc\n";
 
 pub(crate) fn logout(args: &LogoutArgs, config: &ConfigDir) -> Result<u8, Error> {
     let registry = key_for_server(args.server.as_deref().unwrap_or_default());
-    let text =
-        if credential_store::erase(config, registry)? { "Removing login credentials for" } else { "Not logged in to" };
+    let text = if credential_store::erase(config, registry)? {
+        "Removing login credentials for"
+    } else {
+        "Not logged in to"
+    };
     print_line(&format!("{text} {registry}")).map(|()| EXIT_SUCCESS)
 }
 
@@ -138,7 +158,9 @@ fn username_and_password(args: &LoginArgs) -> Result<(String, String), Error> {
     let mut username = args.username.clone().unwrap_or_default();
     if args.username.is_none() {
         print_error_bytes(b"Username: ")?;
-        io::stdin().read_line(&mut username).map_err(|source| Error::Input { source })?;
+        io::stdin()
+            .read_line(&mut username)
+            .map_err(|source| Error::Input { source })?;
     }
     let password = password.map_or_else(|| read_hidden("Password:"), Ok)?;
     match (username.trim(), password.trim_end_matches(['\r', '\n'])) {

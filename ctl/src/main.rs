@@ -50,7 +50,11 @@ fn main() -> ExitCode {
         Ok(arguments) => arguments,
         Err(problem) => return report(&problem),
     };
-    let runtime = match tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build() {
+    let runtime = match tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(2)
+        .enable_all()
+        .build()
+    {
         Ok(runtime) => runtime,
         Err(source) => return report(&Error::Signals { source }),
     };

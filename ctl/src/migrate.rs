@@ -93,7 +93,9 @@ pub(crate) struct StartArgs {
 }
 
 fn parse_file(text: &str) -> Result<(String, PathBuf), &'static str> {
-    text.split_once('=').map(|(name, path)| (name.to_owned(), path.into())).ok_or("write NAME=FILE")
+    text.split_once('=')
+        .map(|(name, path)| (name.to_owned(), path.into()))
+        .ok_or("write NAME=FILE")
 }
 
 impl From<StartArgs> for StartOptions {
@@ -132,20 +134,32 @@ async fn plan(ssh: &Ssh, options: &StartOptions) -> Result<(), Error> {
     let mut migration = Migration::gather(ssh, options, Purpose::Show).await?;
     print(&migration.describe())?;
     migration.check()?;
-    let flag = if migration.unread_secrets() > 0 { " --copy-secrets" } else { "" };
-    print_line(&format!("Nothing is in the way. To move, run `shoal migrate start{flag} {}`.", options.destination))
+    let flag = if migration.unread_secrets() > 0 {
+        " --copy-secrets"
+    } else {
+        ""
+    };
+    print_line(&format!(
+        "Nothing is in the way. To move, run `shoal migrate start{flag} {}`.",
+        options.destination
+    ))
 }
 
 async fn start(ssh: &Ssh, args: StartArgs) -> Result<(), Error> {
     let StartArgs { copy_secrets, yes, .. } = args;
     let options = args.into();
-    let purpose = Purpose::Start { may_read_secrets: copy_secrets || asks(yes) };
+    let purpose = Purpose::Start {
+        may_read_secrets: copy_secrets || asks(yes),
+    };
     let mut migration = Migration::gather(ssh, &options, purpose).await?;
     print(&migration.describe())?;
     migration.check()?;
     if migration.unread_secrets() > 0 && !copy_secrets {
         let count = counted(migration.unread_secrets(), "secret");
-        confirm(false, &format!("Read {count} from Docker, through this machine's memory, into Shoal?"))?;
+        confirm(
+            false,
+            &format!("Read {count} from Docker, through this machine's memory, into Shoal?"),
+        )?;
     }
     confirm(yes, "Continue?")?;
     migration.apply().await
@@ -156,8 +170,20 @@ async fn status(fleet: &Fleet) -> Result<(), Error> {
     if groups.is_empty() {
         return print_line(NO_MIGRATION);
     }
-    let mut rows = vec![["GROUP", "STATE", "SERVICES", "CONTAINERS", "VOLUMES", "NOTE"].map(str::to_owned).to_vec()];
-    for GroupStatus { name, state, services, containers, volumes, note } in groups {
+    let mut rows = vec![
+        ["GROUP", "STATE", "SERVICES", "CONTAINERS", "VOLUMES", "NOTE"]
+            .map(str::to_owned)
+            .to_vec(),
+    ];
+    for GroupStatus {
+        name,
+        state,
+        services,
+        containers,
+        volumes,
+        note,
+    } in groups
+    {
         rows.push(vec![
             name,
             state.to_owned(),
@@ -171,9 +197,14 @@ async fn status(fleet: &Fleet) -> Result<(), Error> {
 }
 
 async fn finish(fleet: &Fleet, yes: bool) -> Result<(), Error> {
-    let Some(finish) = Finish::gather(fleet).await? else { return print_line("The move is already finished.") };
+    let Some(finish) = Finish::gather(fleet).await? else {
+        return print_line("The move is already finished.");
+    };
     if !finish.has_begun() {
-        confirm(yes, "Docker's swarm and daemons will stop, and no group can go back. Continue?")?;
+        confirm(
+            yes,
+            "Docker's swarm and daemons will stop, and no group can go back. Continue?",
+        )?;
     }
     let left = finish.apply().await?;
     print_line("The move is finished, and `docker` on the hosts now reaches Shoal.")?;

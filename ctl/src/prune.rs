@@ -63,20 +63,34 @@ pub(crate) async fn images(args: ImagePruneArgs, client: &Client) -> Result<u8, 
 }
 
 pub(crate) async fn build_cache(args: BuilderPruneArgs, client: &Client) -> Result<u8, Error> {
-    prune(&[Target::BuildCache { all: args.all, keep: args.keep_storage }], &args.flags, client).await
+    prune(
+        &[Target::BuildCache {
+            all: args.all,
+            keep: args.keep_storage,
+        }],
+        &args.flags,
+        client,
+    )
+    .await
 }
 
 pub(crate) async fn system(args: SystemPruneArgs, client: &Client) -> Result<u8, Error> {
     let filters = to_filters(&args.flags.filter);
     if args.volumes && filters.contains_key("until") {
         let hint = "run `shoal volume prune` separately";
-        return Err(Error::usage(r#"The "until" filter is not supported with "--volumes""#, hint));
+        return Err(Error::usage(
+            r#"The "until" filter is not supported with "--volumes""#,
+            hint,
+        ));
     }
     // Containers go first, because they keep the rest in use.
     let mut targets = vec![Target::Containers, Target::Networks];
     targets.extend(args.volumes.then_some(Target::Volumes));
     targets.push(Target::Images { all: args.all });
-    targets.push(Target::BuildCache { all: args.all, keep: None });
+    targets.push(Target::BuildCache {
+        all: args.all,
+        keep: None,
+    });
     prune(&targets, &args.flags, client).await
 }
 
@@ -141,18 +155,30 @@ impl Target {
             Self::Networks => (client.post("/networks/prune", "prune the networks"), "Networks"),
             Self::Volumes => (client.post("/volumes/prune", "prune the volumes"), "Volumes"),
             Self::Images { all } => {
-                filters.entry("dangling".to_owned()).or_default().insert((!all).to_string(), true);
+                filters
+                    .entry("dangling".to_owned())
+                    .or_default()
+                    .insert((!all).to_string(), true);
                 (client.post("/images/prune", "prune the images"), "Images")
             }
             Self::BuildCache { all, keep } => {
-                let call = client.post("/build/prune", "prune the build cache").query_if("all", all.then_some("1"));
-                (call.query_if("keep-storage", keep.map(|bytes| bytes.0.to_string())), "build cache objects")
+                let call = client
+                    .post("/build/prune", "prune the build cache")
+                    .query_if("all", all.then_some("1"));
+                (
+                    call.query_if("keep-storage", keep.map(|bytes| bytes.0.to_string())),
+                    "build cache objects",
+                )
             }
         };
         let pruned: Pruned = call.filters(&filters).fetch().await?;
-        let mut lines =
-            [pruned.containers_deleted, pruned.networks_deleted, pruned.volumes_deleted, pruned.caches_deleted]
-                .concat();
+        let mut lines = [
+            pruned.containers_deleted,
+            pruned.networks_deleted,
+            pruned.volumes_deleted,
+            pruned.caches_deleted,
+        ]
+        .concat();
         lines.extend(pruned.images_deleted.iter().map(|item| match item.untagged.as_str() {
             "" => format!("deleted: {}", item.deleted),
             untagged => format!("untagged: {untagged}"),

@@ -69,12 +69,17 @@ impl RouteCommand {
 }
 
 async fn retry(client: &Client, host: &str) -> Result<(), Error> {
-    let call = client.post("/shoal/routes/retry", "retry the certificates").query("host", host);
+    let call = client
+        .post("/shoal/routes/retry", "retry the certificates")
+        .query("host", host);
     let attempts: Vec<RouteRetry> = call.fetch().await?;
     for RouteRetry { name, next_attempt } in &attempts {
         let outcome = match next_attempt {
             Some(at) => {
-                format!("next attempt at {}, to stay within the CA's rate limit", timestamp_unix(at.0.unix_timestamp()))
+                format!(
+                    "next attempt at {}, to stay within the CA's rate limit",
+                    timestamp_unix(at.0.unix_timestamp())
+                )
             }
             None => "trying again".to_owned(),
         };
@@ -88,7 +93,11 @@ async fn retry(client: &Client, host: &str) -> Result<(), Error> {
 }
 
 async fn list(client: &Client, style: &Style) -> Result<(), Error> {
-    let list: RouteList = client.get("/shoal/routes", "list the routes").query("nodes", "1").fetch().await?;
+    let list: RouteList = client
+        .get("/shoal/routes", "list the routes")
+        .query("nodes", "1")
+        .fetch()
+        .await?;
     let listing = Listing {
         table: vec![
             ("URL", "URL"),
@@ -117,15 +126,32 @@ async fn list(client: &Client, style: &Style) -> Result<(), Error> {
 
 fn row(route: &Route) -> Row {
     let certificate = route.certificate.clone().unwrap_or_default();
-    let responses = route.traffic.as_ref().map(|traffic| traffic.responses).unwrap_or_default();
+    let responses = route
+        .traffic
+        .as_ref()
+        .map(|traffic| traffic.responses)
+        .unwrap_or_default();
     let [_informational, _successes, _redirects, _client_errors, server_errors] = responses;
     Row::default()
         .with("URL", &route.url)
         .with("Service", &route.service)
         .with("Port", route.port.to_string())
-        .with("Ready", if route.asleep { "asleep".to_owned() } else { route.ready_tasks.to_string() })
+        .with(
+            "Ready",
+            if route.asleep {
+                "asleep".to_owned()
+            } else {
+                route.ready_tasks.to_string()
+            },
+        )
         .with("Certificate", certificate.state)
-        .with("Expires", certificate.not_after.map(|at| timestamp_unix(at.0.unix_timestamp())).unwrap_or_default())
+        .with(
+            "Expires",
+            certificate
+                .not_after
+                .map(|at| timestamp_unix(at.0.unix_timestamp()))
+                .unwrap_or_default(),
+        )
         .with("Source", certificate.source)
         .with("Problem", certificate.problem)
         .with("Requests", responses.iter().sum::<u64>().to_string())
@@ -136,10 +162,21 @@ fn row(route: &Route) -> Row {
 /// Describes what is wrong with the routes, their certificates and the nodes.
 pub(crate) fn problems(list: &RouteList) -> BTreeSet<String> {
     let mut problems: BTreeSet<String> = list.warnings.iter().cloned().collect();
-    for Route { url, host, service, problem, certificate, pause, .. } in &list.routes {
+    for Route {
+        url,
+        host,
+        service,
+        problem,
+        certificate,
+        pause,
+        ..
+    } in &list.routes
+    {
         if pause.is_some() {
             let quote = if host.starts_with('*') { "'" } else { "" };
-            problems.insert(format!("host {host} is paused: end that with `shoal route resume {quote}{host}{quote}`"));
+            problems.insert(format!(
+                "host {host} is paused: end that with `shoal route resume {quote}{host}{quote}`"
+            ));
         }
         if !problem.is_empty() {
             problems.insert(format!("route {url}: {problem}: see `shoal route logs {service}`"));

@@ -7,10 +7,15 @@ use shoal_console::error::Error;
 /// Returns the `shoald` in this program's directory, or else the one on the PATH.
 pub(crate) fn program() -> Result<PathBuf, Error> {
     if !cfg!(target_os = "linux") {
-        return Err(Error::usage("this command needs shoald, which runs only on Linux", "run it on a Linux host"));
+        return Err(Error::usage(
+            "this command needs shoald, which runs only on Linux",
+            "run it on a Linux host",
+        ));
     }
     let sibling = std::env::current_exe().ok().map(|own| own.with_file_name(SHOALD));
-    Ok(sibling.filter(|path| path.exists()).unwrap_or_else(|| PathBuf::from(SHOALD)))
+    Ok(sibling
+        .filter(|path| path.exists())
+        .unwrap_or_else(|| PathBuf::from(SHOALD)))
 }
 
 const SHOALD: &str = "shoald";

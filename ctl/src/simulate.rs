@@ -71,7 +71,11 @@ pub(crate) struct SimulateArgs {
 
 /// Returns exit code 1 if a task would not run, an update would not finish, or something would be permanently lost.
 pub(crate) fn simulate(args: SimulateArgs) -> Result<u8, Error> {
-    let inspection = args.format.as_deref().map(|format| Inspection::new(Some(format))).transpose()?;
+    let inspection = args
+        .format
+        .as_deref()
+        .map(|format| Inspection::new(Some(format)))
+        .transpose()?;
     let request = args.request()?;
     let response = simulator::run(&request)?;
     let simulation: Simulation = decode_for_display(response.clone(), simulator::ACTION)?;
@@ -79,23 +83,40 @@ pub(crate) fn simulate(args: SimulateArgs) -> Result<u8, Error> {
         Some(inspection) => print_formatted(&inspection.render(&[response])?)?,
         None => print(&text::text(&request, &simulation))?,
     }
-    Ok(if is_successful(&simulation) { EXIT_SUCCESS } else { EXIT_FAILED })
+    Ok(if is_successful(&simulation) {
+        EXIT_SUCCESS
+    } else {
+        EXIT_FAILED
+    })
 }
 
 impl SimulateArgs {
     fn request(&self) -> Result<SimulationRequest, Error> {
         let managers = self.managers.unwrap_or(if self.nodes < 3 { 1 } else { 3 });
         if managers > self.nodes {
-            return Err(FlagError::MoreManagers { managers, nodes: self.nodes }.into());
+            return Err(FlagError::MoreManagers {
+                managers,
+                nodes: self.nodes,
+            }
+            .into());
         }
         if self.kill >= self.nodes {
-            return Err(FlagError::NoneLeft { kill: self.kill, nodes: self.nodes }.into());
+            return Err(FlagError::NoneLeft {
+                kill: self.kill,
+                nodes: self.nodes,
+            }
+            .into());
         }
         let stack = FileFlags::of_file(&self.file).load(STACK, Dialect::Stack, false)?;
-        let external =
-            stack.external_networks.into_iter().filter(|name| !matches!(name.as_str(), "host" | "bridge" | "none"));
-        let overlay =
-            |name| NetworkCreateRequest { name, driver: "overlay".to_owned(), ..NetworkCreateRequest::default() };
+        let external = stack
+            .external_networks
+            .into_iter()
+            .filter(|name| !matches!(name.as_str(), "host" | "bridge" | "none"));
+        let overlay = |name| NetworkCreateRequest {
+            name,
+            driver: "overlay".to_owned(),
+            ..NetworkCreateRequest::default()
+        };
         Ok(SimulationRequest {
             seed: self.seed,
             nodes: self.swarm()?,
@@ -118,7 +139,10 @@ impl SimulateArgs {
             ..SimulatedNode::default()
         };
         let mut nodes: Vec<SimulatedNode> = (1..=self.nodes).map(node).collect();
-        nodes.iter_mut().zip(&self.hostname).for_each(|(node, name)| node.hostname.clone_from(name));
+        nodes
+            .iter_mut()
+            .zip(&self.hostname)
+            .for_each(|(node, name)| node.hostname.clone_from(name));
         self.label.iter().try_for_each(|label| label.assign(&mut nodes))?;
         Ok(nodes)
     }
@@ -142,7 +166,11 @@ fn as_simulated(service: StackService) -> ServiceSpec {
 fn is_successful(simulation: &Simulation) -> bool {
     let runs =
         |phase: &SimulatedPhase| phase.whole && phase.services.iter().all(|service| service.running >= service.wanted);
-    let ended = simulation.update.services.iter().all(|service| service.update.is_empty() || service.update_lasts > 0);
+    let ended = simulation
+        .update
+        .services
+        .iter()
+        .all(|service| service.update.is_empty() || service.update_lasts > 0);
     let loss = simulation.loss.as_ref();
     runs(&simulation.deployment)
         && runs(&simulation.update)
@@ -164,14 +192,19 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, stack).unwrap();
         let words = [&["simulate", file.path().to_str().unwrap()], flags].concat();
-        let matches = SimulateArgs::augment_args(clap::Command::new("simulate")).try_get_matches_from(words).unwrap();
+        let matches = SimulateArgs::augment_args(clap::Command::new("simulate"))
+            .try_get_matches_from(words)
+            .unwrap();
         SimulateArgs::from_arg_matches(&matches).unwrap().request().unwrap()
     }
 
     #[test]
     fn first_nodes_get_the_given_hostnames() {
         let nodes = request(&["--hostname", "db,edge"], "services: {web: {image: web}}").nodes;
-        assert_eq!(Vec::from_iter(nodes.into_iter().map(|node| node.hostname)), ["db", "edge", "node3"]);
+        assert_eq!(
+            Vec::from_iter(nodes.into_iter().map(|node| node.hostname)),
+            ["db", "edge", "node3"]
+        );
     }
 
     #[test]
@@ -179,6 +212,9 @@ mod tests {
         let stack = "services: {web: {image: web, networks: [proxy]}, agent: {image: agent, networks: [host]}}\n\
                      networks: {proxy: {external: true}, host: {external: true}}";
         let networks = request(&[], stack).networks;
-        assert_eq!(Vec::from_iter(networks.iter().map(|one| (&*one.name, &*one.driver))), [("proxy", "overlay")]);
+        assert_eq!(
+            Vec::from_iter(networks.iter().map(|one| (&*one.name, &*one.driver))),
+            [("proxy", "overlay")]
+        );
     }
 }

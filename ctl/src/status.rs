@@ -37,8 +37,15 @@ pub(crate) struct StatusArgs {
 pub(crate) async fn status(args: StatusArgs, client: &Client) -> Result<u8, Error> {
     let inspection = Inspection::new(args.format.format.as_deref())?;
     let now = OffsetDateTime::now_utc();
-    let since = args.since.as_deref().map(|time| unix_timestamp("since", time, now)).transpose()?;
-    let call = client.get("/shoal/problems", ACTION).query("summary", "1").query_if("since", since);
+    let since = args
+        .since
+        .as_deref()
+        .map(|time| unix_timestamp("since", time, now))
+        .transpose()?;
+    let call = client
+        .get("/shoal/problems", ACTION)
+        .query("summary", "1")
+        .query_if("since", since);
     let json: Value = call.fetch().await.map_err(Error::or_unsupported)?;
     let list: ProblemList = decode_for_display(json.clone(), ACTION)?;
     let printed = match inspection {
@@ -50,11 +57,13 @@ pub(crate) async fn status(args: StatusArgs, client: &Client) -> Result<u8, Erro
         printed?;
     }
     let holds = |problem: &&Problem| matches!(problem.state, ProblemState::Pending | ProblemState::Firing);
-    Ok(match list.problems.iter().filter(holds).map(|problem| problem.severity).max() {
-        Some(Severity::Critical) => EXIT_CRITICAL,
-        Some(Severity::Warning) => EXIT_WARNING,
-        Some(Severity::Info) | None => EXIT_SUCCESS,
-    })
+    Ok(
+        match list.problems.iter().filter(holds).map(|problem| problem.severity).max() {
+            Some(Severity::Critical) => EXIT_CRITICAL,
+            Some(Severity::Warning) => EXIT_WARNING,
+            Some(Severity::Info) | None => EXIT_SUCCESS,
+        },
+    )
 }
 
 fn text(list: &ProblemList, args: &StatusArgs, now: OffsetDateTime) -> String {
@@ -62,15 +71,20 @@ fn text(list: &ProblemList, args: &StatusArgs, now: OffsetDateTime) -> String {
         Some(summary) => summary_text(summary),
         None => "Without a leader, this manager shows what it last stored.\n".to_owned(),
     };
-    let (ended, current): (Vec<&Problem>, Vec<&Problem>) =
-        list.problems.iter().partition(|problem| problem.state == ProblemState::Ended);
+    let (ended, current): (Vec<&Problem>, Vec<&Problem>) = list
+        .problems
+        .iter()
+        .partition(|problem| problem.state == ProblemState::Ended);
     if current.is_empty() {
         text += "\nNo problems.\n";
     }
     let is_condensed = !args.no_trunc && current.len() > STATUS_PROBLEMS_IN_FULL;
     let mut groups: Vec<Vec<&Problem>> = Vec::new();
     for problem in current {
-        match groups.iter_mut().find(|group| is_condensed && group[0].rule == problem.rule) {
+        match groups
+            .iter_mut()
+            .find(|group| is_condensed && group[0].rule == problem.rule)
+        {
             Some(group) => group.push(problem),
             None => groups.push(vec![problem]),
         }
@@ -92,8 +106,14 @@ fn text(list: &ProblemList, args: &StatusArgs, now: OffsetDateTime) -> String {
 
 fn summary_text(summary: &SwarmSummary) -> String {
     let mut text = format!("Nodes:    {} of {} ready\n", summary.nodes_ready, summary.nodes);
-    text += &format!("Managers: {} of {} reachable\n", summary.managers_reachable, summary.managers);
-    text += &format!("Services: {} of {} with all their tasks\n", summary.services_complete, summary.services);
+    text += &format!(
+        "Managers: {} of {} reachable\n",
+        summary.managers_reachable, summary.managers
+    );
+    text += &format!(
+        "Services: {} of {} with all their tasks\n",
+        summary.services_complete, summary.services
+    );
     if summary.channels == Some(0) {
         text += "Alerts:   nobody is notified; add a channel with `shoal alert add NAME URL`\n";
     }
@@ -109,9 +129,17 @@ fn problem_text(problem: &Problem, in_full: bool, now: OffsetDateTime) -> String
     if let Some(until) = problem.silenced_until {
         details += &format!(", silenced until {} UTC", minute(until));
     }
-    let mut text = format!("\n{:<8}  {} ({details})\n", problem.severity.to_string().to_uppercase(), problem.title);
+    let mut text = format!(
+        "\n{:<8}  {} ({details})\n",
+        problem.severity.to_string().to_uppercase(),
+        problem.title
+    );
     let affected: Vec<&str> = problem.affected.iter().map(|subject| subject.name.as_str()).collect();
-    for (label, value) in [("Cause", &problem.cause), ("Affects", &names(&affected, in_full)), ("Fix", &problem.fix)] {
+    for (label, value) in [
+        ("Cause", &problem.cause),
+        ("Affects", &names(&affected, in_full)),
+        ("Fix", &problem.fix),
+    ] {
         if !value.is_empty() {
             text += &format!("          {label}: {value}\n");
         }
@@ -120,14 +148,23 @@ fn problem_text(problem: &Problem, in_full: bool, now: OffsetDateTime) -> String
 }
 
 fn history_text(ended: &[&Problem]) -> String {
-    let mut rows = vec![["BEGAN (UTC)", "LASTED", "SEVERITY", "WHAT HAPPENED"].map(str::to_owned).to_vec()];
+    let mut rows = vec![
+        ["BEGAN (UTC)", "LASTED", "SEVERITY", "WHAT HAPPENED"]
+            .map(str::to_owned)
+            .to_vec(),
+    ];
     for problem in ended {
         let lasted = match problem.ended {
             Some(end) if !problem.rule.is_event() => human::duration((end.0 - problem.since.0).whole_seconds()),
             _ => String::new(),
         };
         let what = format!("{}. {}", problem.title.trim_end_matches('.'), problem.cause);
-        rows.push(vec![minute(problem.since), lasted, problem.severity.to_string(), what.trim_end().to_owned()]);
+        rows.push(vec![
+            minute(problem.since),
+            lasted,
+            problem.severity.to_string(),
+            what.trim_end().to_owned(),
+        ]);
     }
     aligned(&rows)
 }
@@ -136,7 +173,11 @@ fn names(all: &[&str], in_full: bool) -> String {
     if in_full || all.len() <= STATUS_NAMES_MAX {
         return all.join(", ");
     }
-    format!("{} and {} more (see --no-trunc)", all[..STATUS_NAMES_MAX].join(", "), all.len() - STATUS_NAMES_MAX)
+    format!(
+        "{} and {} more (see --no-trunc)",
+        all[..STATUS_NAMES_MAX].join(", "),
+        all.len() - STATUS_NAMES_MAX
+    )
 }
 
 fn minute(time: Timestamp) -> String {

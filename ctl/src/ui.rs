@@ -22,7 +22,14 @@ pub(crate) struct UiArgs {
 
 /// Serves the dashboard until the process is interrupted.
 pub(crate) async fn ui(args: UiArgs, client: &Client) -> Result<u8, Error> {
-    let dashboard = Dashboard::open(client, Options { port: args.port, is_read_only: args.read_only }).await?;
+    let dashboard = Dashboard::open(
+        client,
+        Options {
+            port: args.port,
+            is_read_only: args.read_only,
+        },
+    )
+    .await?;
     let links = dashboard.links();
     print_link(&links)?;
     note("The link works once. Press Enter for another link, or Ctrl-C to stop the dashboard.");
@@ -44,7 +51,9 @@ fn print_links_on_enter(links: &Links) {
             std::thread::sleep(UI_BACKGROUND_WAIT);
             continue;
         }
-        let Ok(count @ 1..) = rustix::io::read(&stdin, &mut buffer) else { return };
+        let Ok(count @ 1..) = rustix::io::read(&stdin, &mut buffer) else {
+            return;
+        };
         if buffer[..count].contains(&b'\n') && print_link(links).is_err() {
             return;
         }

@@ -16,19 +16,35 @@ use crate::failure::CommandError;
 /// be used.
 pub(crate) fn docker_error(error: &clap::Error, definition: &Command, words: &[String]) -> Option<Error> {
     let context = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
-    let [invalid_arg, value, unknown] =
-        [ContextKind::InvalidArg, ContextKind::InvalidValue, ContextKind::InvalidSubcommand].map(context);
+    let [invalid_arg, value, unknown] = [
+        ContextKind::InvalidArg,
+        ContextKind::InvalidValue,
+        ContextKind::InvalidSubcommand,
+    ]
+    .map(context);
     let known = words.iter().take_while(|word| **word != unknown);
-    let command = known.fold(definition, |command, word| command.find_subcommand(word).unwrap_or(command));
+    let command = known.fold(definition, |command, word| {
+        command.find_subcommand(word).unwrap_or(command)
+    });
     let path = command.get_bin_name()?;
     let similar = context(ContextKind::SuggestedArg) + &similar_commands(error);
     let hint = usage_hint(path, &similar);
-    let invalid_flag = |message| Error::from(CommandError::InvalidFlag { message, hint: hint.clone() });
-    let usage_error = |message| Error::Usage { message, hint: hint.clone() };
+    let invalid_flag = |message| {
+        Error::from(CommandError::InvalidFlag {
+            message,
+            hint: hint.clone(),
+        })
+    };
+    let usage_error = |message| Error::Usage {
+        message,
+        hint: hint.clone(),
+    };
     Some(match error.kind() {
         ErrorKind::InvalidSubcommand => unknown_command(command, &unknown, &similar),
         ErrorKind::InvalidValue | ErrorKind::ValueValidation => {
-            let argument = command.get_arguments().find(|argument| argument.to_string() == invalid_arg)?;
+            let argument = command
+                .get_arguments()
+                .find(|argument| argument.to_string() == invalid_arg)?;
             let choices = || format!("use one of {}", context(ContextKind::ValidValue));
             let reason = error.source().map_or_else(choices, ToString::to_string);
             let last = words.last()?;
@@ -43,8 +59,16 @@ pub(crate) fn docker_error(error: &clap::Error, definition: &Command, words: &[S
             }
         }
         ErrorKind::UnknownArgument if invalid_arg.starts_with('-') && invalid_arg != "-" => {
-            let kind = if invalid_arg.starts_with("--") { "flag" } else { "shorthand flag" };
-            let plugin = if command.get_name() == "build" { ", and run `docker buildx build`" } else { "" };
+            let kind = if invalid_arg.starts_with("--") {
+                "flag"
+            } else {
+                "shorthand flag"
+            };
+            let plugin = if command.get_name() == "build" {
+                ", and run `docker buildx build`"
+            } else {
+                ""
+            };
             Error::from(CommandError::InvalidFlag {
                 message: format!("unknown {kind}: {}", describe_flag(&invalid_arg)),
                 hint: format!("{hint}\nfor a Docker option that shoal lacks, {DOCKER_CLI}{plugin}"),
@@ -80,7 +104,11 @@ fn similar_commands(error: &clap::Error) -> String {
 }
 
 fn usage_hint(path: &str, similar: &str) -> String {
-    if similar.is_empty() { format!("`{path} --help` shows the usage") } else { format!("did you mean {similar}?") }
+    if similar.is_empty() {
+        format!("`{path} --help` shows the usage")
+    } else {
+        format!("did you mean {similar}?")
+    }
 }
 
 /// Returns whether Docker parses this argument as a plain string, and validates it later or leaves that to the daemon.
@@ -122,7 +150,11 @@ fn invalid_argument_message(argument: &Arg, value: &str) -> String {
 }
 
 fn describe_flag(flag: &str) -> String {
-    if flag.starts_with("--") { flag.to_owned() } else { format!("'{}' in {flag}", flag.trim_start_matches('-')) }
+    if flag.starts_with("--") {
+        flag.to_owned()
+    } else {
+        format!("'{}' in {flag}", flag.trim_start_matches('-'))
+    }
 }
 
 /// Describes how many arguments a command accepts.
@@ -130,7 +162,11 @@ fn argument_count_message(command: &Command) -> String {
     let (mut least, mut most) = (0, 0_usize);
     for argument in command.get_positionals() {
         let range = argument.get_num_args().unwrap_or_default();
-        least += if argument.is_required_set() { range.min_values() } else { 0 };
+        least += if argument.is_required_set() {
+            range.min_values()
+        } else {
+            0
+        };
         most = most.saturating_add(range.max_values());
     }
     let arguments = |count| counted(count, "argument");
@@ -147,7 +183,10 @@ const DOCKER_CLI: &str = "use the Docker CLI, which works with shoald: set DOCKE
 
 /// Docker's commands that shoald serves but `shoal` does not have, by parent command.
 const DOCKER_ONLY: [(&str, &str); 5] = [
-    ("shoal", "attach commit diff export history import port rename search top update"),
+    (
+        "shoal",
+        "attach commit diff export history import port rename search top update",
+    ),
     ("shoal", "bake buildx context manifest"),
     ("container", "attach commit diff export port rename top update"),
     ("image", "history import"),

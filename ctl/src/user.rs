@@ -99,8 +99,18 @@ pub(crate) struct OidcFlags {
 
 impl RightFlags {
     fn into_rights(self) -> Rights {
-        let scopes = if self.stack.is_empty() { vec![WHOLE_SWARM.to_owned()] } else { self.stack };
-        Rights { roles: scopes.into_iter().filter_map(|scope| Some((scope, self.role?))).collect(), build: self.build }
+        let scopes = if self.stack.is_empty() {
+            vec![WHOLE_SWARM.to_owned()]
+        } else {
+            self.stack
+        };
+        Rights {
+            roles: scopes
+                .into_iter()
+                .filter_map(|scope| Some((scope, self.role?)))
+                .collect(),
+            build: self.build,
+        }
     }
 }
 
@@ -119,24 +129,53 @@ impl OidcFlags {
                 ));
             }
         }
-        let roots = self.ca.map(|path| read_text(&path, CLIENT_FILE_BYTES_MAX)).transpose()?.unwrap_or_default();
-        Ok(Some(OidcTrust { issuer, audience: self.audience.unwrap_or_else(|| "shoal".to_owned()), claims, roots }))
+        let roots = self
+            .ca
+            .map(|path| read_text(&path, CLIENT_FILE_BYTES_MAX))
+            .transpose()?
+            .unwrap_or_default();
+        Ok(Some(OidcTrust {
+            issuer,
+            audience: self.audience.unwrap_or_else(|| "shoal".to_owned()),
+            claims,
+            roots,
+        }))
     }
 }
 
 impl UserCommand {
     pub(crate) async fn run(self, client: &Client) -> Result<u8, Error> {
-        self.perform(client).await.map(|()| EXIT_SUCCESS).map_err(Error::or_unsupported)
+        self.perform(client)
+            .await
+            .map(|()| EXIT_SUCCESS)
+            .map_err(Error::or_unsupported)
     }
 
     async fn perform(self, client: &Client) -> Result<(), Error> {
         match self {
-            Self::Create { name, rights, context, oidc } => {
-                let user = User { name, rights: rights.into_rights(), oidc: oidc.into_trust()?, expires: None };
-                context.save(&user.name, client.post("/shoal/users", "create the user").json(&user)).await
+            Self::Create {
+                name,
+                rights,
+                context,
+                oidc,
+            } => {
+                let user = User {
+                    name,
+                    rights: rights.into_rights(),
+                    oidc: oidc.into_trust()?,
+                    expires: None,
+                };
+                context
+                    .save(&user.name, client.post("/shoal/users", "create the user").json(&user))
+                    .await
             }
             Self::Renew { name, context } => {
-                context.save(&name, client.post(format!("/shoal/users/{name}/renew"), "renew the certificate")).await
+                context
+                    .save(
+                        &name,
+                        client.post(format!("/shoal/users/{name}/renew"), "renew the certificate"),
+                    )
+                    .await
             }
             Self::Grant { name, rights } => {
                 client
@@ -146,12 +185,21 @@ impl UserCommand {
                     .await?;
                 print_line(&name)
             }
-            Self::Revoke { name, stack, swarm, build } => {
+            Self::Revoke {
+                name,
+                stack,
+                swarm,
+                build,
+            } => {
                 let call = client
                     .post(format!("/shoal/users/{name}/revoke"), "revoke the role")
                     .query_if("build", build.then_some("1"))
                     .query_if("scope", swarm.then_some(WHOLE_SWARM));
-                stack.iter().fold(call, |call, stack| call.query("scope", stack)).done().await?;
+                stack
+                    .iter()
+                    .fold(call, |call, stack| call.query("scope", stack))
+                    .done()
+                    .await?;
                 print_line(&name)
             }
             Self::Ls(format) => {
@@ -181,26 +229,39 @@ impl UserCommand {
 }
 
 pub(crate) async fn whoami(format: ListFormat, client: &Client) -> Result<u8, Error> {
-    let user = client.get("/shoal/whoami", "identify the user").fetch().await.map_err(Error::or_unsupported)?;
+    let user = client
+        .get("/shoal/whoami", "identify the user")
+        .fetch()
+        .await
+        .map_err(Error::or_unsupported)?;
     format.print(&listing(&[user], 2)).map(|()| EXIT_SUCCESS)
 }
 
 fn listing(users: &[User], columns: usize) -> Listing {
     let row = |user: &User| {
-        let roles =
-            user.rights.roles.iter().map(|(scope, role)| {
-                if scope == WHOLE_SWARM { role.to_string() } else { format!("{role} of {scope}") }
-            });
-        let sign_in = match (&user.oidc, user.expires) {
-            (Some(trust), _) => {
-                trust.claims.iter().fold(trust.issuer.clone(), |text, (name, value)| format!("{text} {name}={value}"))
+        let roles = user.rights.roles.iter().map(|(scope, role)| {
+            if scope == WHOLE_SWARM {
+                role.to_string()
+            } else {
+                format!("{role} of {scope}")
             }
+        });
+        let sign_in = match (&user.oidc, user.expires) {
+            (Some(trust), _) => trust.claims.iter().fold(trust.issuer.clone(), |text, (name, value)| {
+                format!("{text} {name}={value}")
+            }),
             (None, Some(expires)) => format!("certificate until {}", expires.0.date()),
             (None, None) => String::new(),
         };
         Row::default()
             .with("Name", &user.name)
-            .with("Roles", roles.chain(user.rights.build.then(|| "build".to_owned())).collect::<Vec<_>>().join(", "))
+            .with(
+                "Roles",
+                roles
+                    .chain(user.rights.build.then(|| "build".to_owned()))
+                    .collect::<Vec<_>>()
+                    .join(", "),
+            )
             .with("SignIn", sign_in)
     };
     Listing {

@@ -9,7 +9,10 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut entries = Vec::new();
     add_directory(Path::new("page"), &mut entries)?;
     entries.sort();
-    fs::write(PathBuf::from(env::var("OUT_DIR")?).join("assets.rs"), format!("&[{}]", entries.join(",\n")))?;
+    fs::write(
+        PathBuf::from(env::var("OUT_DIR")?).join("assets.rs"),
+        format!("&[{}]", entries.join(",\n")),
+    )?;
     Ok(())
 }
 

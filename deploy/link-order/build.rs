@@ -15,6 +15,10 @@ pub(crate) fn main() {
     // mold and gold do not support INSERT.
     let is_default_linker = !variable("CARGO_ENCODED_RUSTFLAGS").contains("-fuse-ld");
     if is_requested && variable("OPT_LEVEL") != "0" && is_default_linker {
-        println!("cargo::rustc-link-arg-bins=-T{}/{}.ld", directory.display(), variable("CARGO_PKG_NAME"));
+        println!(
+            "cargo::rustc-link-arg-bins=-T{}/{}.ld",
+            directory.display(),
+            variable("CARGO_PKG_NAME")
+        );
     }
 }

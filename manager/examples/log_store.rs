@@ -32,7 +32,13 @@ fn measure(name: &str, log: &mut dyn LogStore, in_flight: u64) -> Result<(), Box
     let mut times = Vec::new();
     let begin = Instant::now();
     while begin.elapsed() < MEASURED {
-        let entries = (next..next + in_flight).map(|index| LogEntry { index, term: 1, bytes: bytes.clone() }).collect();
+        let entries = (next..next + in_flight)
+            .map(|index| LogEntry {
+                index,
+                term: 1,
+                bytes: bytes.clone(),
+            })
+            .collect();
         let started = Instant::now();
         log.append(Persist {
             entries,

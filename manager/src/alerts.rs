@@ -46,7 +46,9 @@ pub async fn maintain(manager: &ManagerHandle, memory: &Memory) {
     loop {
         let mut changes = manager.subscribe_changes();
         let status = manager.local_status();
-        let Some(due) = plan(manager, planner, &status, &mut clock).await else { return };
+        let Some(due) = plan(manager, planner, &status, &mut clock).await else {
+            return;
+        };
         for message in due.messages {
             jobs.spawn(boxed(deliver(message)));
         }
@@ -61,7 +63,11 @@ pub async fn maintain(manager: &ManagerHandle, memory: &Memory) {
                     Change::ProblemRecord(_) | Change::AlertChannel(_) | Change::Silence(_) | Change::Cluster(_)
                 )
             };
-            while changes.recv().await.is_ok_and(|set| !set.resynced && !set.changes.iter().any(matters)) {}
+            while changes
+                .recv()
+                .await
+                .is_ok_and(|set| !set.resynced && !set.changes.iter().any(matters))
+            {}
             sleep(ALERT_PASS_INTERVAL).await;
         };
         tokio::select! {
@@ -82,15 +88,26 @@ async fn plan(manager: &ManagerHandle, planner: &mut Planner, status: &LocalStat
     let standing = if status.is_leader && tables.alert_channels().next().is_some() {
         // A read confirms the quorum, and makes a new leader apply its predecessor's last entries.
         if manager.call_locally(ControlRequest::GetCluster, None).await.is_err() {
-            return Some(Due { wake: Some(clock.now() + ALERT_PASS_INTERVAL), ..Due::default() });
+            return Some(Due {
+                wake: Some(clock.now() + ALERT_PASS_INTERVAL),
+                ..Due::default()
+            });
         }
         tables = manager.tables().await?;
         Standing::Leader
     } else if status.members.iter().any(|member| member.is_leader) {
         Standing::Follower
     } else {
-        let reachable = status.members.iter().filter(|it| it.reachability == Reachability::Reachable);
-        Standing::Leaderless(reachable.map(|it| it.member.node).filter(|node| *node != manager.node()).collect())
+        let reachable = status
+            .members
+            .iter()
+            .filter(|it| it.reachability == Reachability::Reachable);
+        Standing::Leaderless(
+            reachable
+                .map(|it| it.member.node)
+                .filter(|node| *node != manager.node())
+                .collect(),
+        )
     };
     Some(planner.plan(&tables, &standing, clock.now()))
 }
@@ -98,14 +115,23 @@ async fn plan(manager: &ManagerHandle, planner: &mut Planner, status: &LocalStat
 async fn deliver(message: Message) -> Finished {
     let result = send(&message).await;
     if let Err(error) = &result {
-        tracing::warn!(channel = message.channel.spec.name, error = error.message, "failed to send a notification");
+        tracing::warn!(
+            channel = message.channel.spec.name,
+            error = error.message,
+            "failed to send a notification"
+        );
     }
     Finished::Sent(message, result)
 }
 
 async fn report(manager: ManagerHandle, request: AlertRequest) -> Finished {
     let request = Box::new(request);
-    match manager.call(ControlRequest::Alert { request: request.clone() }).await {
+    match manager
+        .call(ControlRequest::Alert {
+            request: request.clone(),
+        })
+        .await
+    {
         Ok(_) => Finished::Reported(Some(request)),
         Err(error) => {
             tracing::debug!(%error, "failed to store the result of a notification");
@@ -119,10 +145,23 @@ async fn report(manager: ManagerHandle, request: AlertRequest) -> Finished {
 /// # Errors
 /// Fails with a message for the user.
 pub async fn test(manager: &ManagerHandle, name: &str) -> Result<(), String> {
-    let tables = manager.snapshot(LEADER_WAIT).await.map_err(|error| error.message)?.into_tables();
+    let tables = manager
+        .snapshot(LEADER_WAIT)
+        .await
+        .map_err(|error| error.message)?
+        .into_tables();
     let channel = find_channel(&tables, name).map_err(|error| error.message)?;
-    send(&Message::test(&tables, channel, now())).await.map_err(|error| error.message)?;
-    report(manager.clone(), AlertRequest::Delivered { channel: channel.id, records: Vec::new() }).await;
+    send(&Message::test(&tables, channel, now()))
+        .await
+        .map_err(|error| error.message)?;
+    report(
+        manager.clone(),
+        AlertRequest::Delivered {
+            channel: channel.id,
+            records: Vec::new(),
+        },
+    )
+    .await;
     Ok(())
 }
 
@@ -157,7 +196,10 @@ async fn request(message: &Message) -> Result<(), SendError> {
         _ => ": check the channel's URL, password and kind",
     };
     let retry_after = response.headers().get(RETRY_AFTER).and_then(retry_after);
-    Err(SendError { message: format!("{destination} returned {status}{advice}"), retry_after })
+    Err(SendError {
+        message: format!("{destination} returned {status}{advice}"),
+        retry_after,
+    })
 }
 
 #[cfg(test)]

@@ -117,17 +117,32 @@ pub fn write(snapshot: &StoreSnapshot, now: Timestamp, passphrase: Option<&Sensi
     let mut body = snapshot.encode().map_err(BackupError::Tables)?;
     let encryption = match passphrase {
         Some(passphrase) if passphrase.0.is_empty() => return Err(BackupError::EmptyPassphrase),
-        Some(_) => Some(KeyDerivation { salt: random_salt().map_err(BackupError::Write)?, rounds: PASSPHRASE_ROUNDS }),
+        Some(_) => Some(KeyDerivation {
+            salt: random_salt().map_err(BackupError::Write)?,
+            rounds: PASSPHRASE_ROUNDS,
+        }),
         None => None,
     };
     let engine_version = env!("CARGO_PKG_VERSION").to_owned();
-    let header = BackupHeader { cluster, created_at: now, index: snapshot.index(), engine_version, encryption };
-    let text = serde_json::to_vec(&header).map_err(std::io::Error::other).map_err(BackupError::Write)?;
+    let header = BackupHeader {
+        cluster,
+        created_at: now,
+        index: snapshot.index(),
+        engine_version,
+        encryption,
+    };
+    let text = serde_json::to_vec(&header)
+        .map_err(std::io::Error::other)
+        .map_err(BackupError::Write)?;
     if let (Some(encryption), Some(passphrase)) = (&header.encryption, passphrase) {
-        let encrypted = encryption.key(passphrase)?.seal_in_place_append_tag(nonce(), Aad::from(&text), &mut body);
+        let encrypted = encryption
+            .key(passphrase)?
+            .seal_in_place_append_tag(nonce(), Aad::from(&text), &mut body);
         encrypted.map_err(|_| BackupError::Write(std::io::Error::other("the swarm state is too large to encrypt")))?;
     }
-    let length = u32::try_from(text.len()).map_err(std::io::Error::other).map_err(BackupError::Write)?;
+    let length = u32::try_from(text.len())
+        .map_err(std::io::Error::other)
+        .map_err(BackupError::Write)?;
     let mut file = Vec::with_capacity(PREFIX_BYTES + text.len() + body.len() + CHECKSUM_BYTES);
     file.extend_from_slice(MAGIC);
     file.extend_from_slice(&VERSION.to_le_bytes());
@@ -143,42 +158,64 @@ pub fn write(snapshot: &StoreSnapshot, now: Timestamp, passphrase: Option<&Sensi
 pub fn read(file: &[u8], passphrase: Option<&Sensitive>) -> Result<Backup, BackupError> {
     let damaged = |what| BackupError::Damaged { what };
     let rest = file.strip_prefix(MAGIC).ok_or(BackupError::NotABackup)?;
-    let (version, rest) = rest.split_first_chunk::<4>().ok_or_else(|| damaged("it is truncated before the header"))?;
+    let (version, rest) = rest
+        .split_first_chunk::<4>()
+        .ok_or_else(|| damaged("it is truncated before the header"))?;
     let found = u32::from_le_bytes(*version);
     if found > VERSION {
         return Err(BackupError::Newer { found });
     }
-    let content = file.len().checked_sub(CHECKSUM_BYTES).ok_or_else(|| damaged("it is truncated before the header"))?;
+    let content = file
+        .len()
+        .checked_sub(CHECKSUM_BYTES)
+        .ok_or_else(|| damaged("it is truncated before the header"))?;
     let (content, checksum) = file.split_at(content);
     let expected: [u8; CHECKSUM_BYTES] = Sha256::digest(content).into();
     if expected != *checksum {
         return Err(damaged("checksum mismatch"));
     }
-    let (length, _) = rest.split_first_chunk::<4>().ok_or_else(|| damaged("it is truncated before the header"))?;
+    let (length, _) = rest
+        .split_first_chunk::<4>()
+        .ok_or_else(|| damaged("it is truncated before the header"))?;
     let length = u32::from_le_bytes(*length) as usize;
     if length > BACKUP_HEADER_BYTES {
         return Err(damaged("its header is too long"));
     }
-    let rest = content.get(PREFIX_BYTES..).ok_or_else(|| damaged("it is truncated before the header"))?;
-    let (text, body) = rest.split_at_checked(length).ok_or_else(|| damaged("its header is truncated"))?;
+    let rest = content
+        .get(PREFIX_BYTES..)
+        .ok_or_else(|| damaged("it is truncated before the header"))?;
+    let (text, body) = rest
+        .split_at_checked(length)
+        .ok_or_else(|| damaged("its header is truncated"))?;
     let header: BackupHeader = serde_json::from_slice(text).map_err(|_| damaged("its header is invalid"))?;
     let snapshot = match (&header.encryption, passphrase) {
         (None, _) => Bytes::copy_from_slice(body),
         (Some(_), None) => return Err(BackupError::PassphraseRequired),
         (Some(encryption), Some(passphrase)) => decrypt(encryption, passphrase, text, body)?,
     };
-    let tables = StoreSnapshot::decode(&snapshot).map_err(BackupError::Tables)?.into_tables();
+    let tables = StoreSnapshot::decode(&snapshot)
+        .map_err(BackupError::Tables)?
+        .into_tables();
     if tables.cluster().is_none_or(|cluster| cluster.id != header.cluster) {
         return Err(BackupError::NoSwarm);
     }
-    Ok(Backup { header, snapshot, tables })
+    Ok(Backup {
+        header,
+        snapshot,
+        tables,
+    })
 }
 
 impl Backup {
     /// Counts the objects in the backup.
     #[must_use]
     pub fn counts(&self) -> BackupCounts {
-        let count_kind = |kind| self.tables.secrets_and_configs().filter(|object| object.kind == kind).count();
+        let count_kind = |kind| {
+            self.tables
+                .secrets_and_configs()
+                .filter(|object| object.kind == kind)
+                .count()
+        };
         BackupCounts {
             nodes: self.tables.nodes().count(),
             services: self.tables.services().count(),
@@ -199,7 +236,9 @@ impl Backup {
 impl std::fmt::Debug for Backup {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         // Omit the snapshot, which contains keys and secrets.
-        out.debug_struct("Backup").field("header", &self.header).finish_non_exhaustive()
+        out.debug_struct("Backup")
+            .field("header", &self.header)
+            .finish_non_exhaustive()
     }
 }
 
@@ -208,7 +247,13 @@ impl KeyDerivation {
         let rounds = NonZeroU32::new(self.rounds).filter(|rounds| rounds.get() <= PASSPHRASE_ROUNDS_MAX);
         let rounds = rounds.ok_or(BackupError::Rounds { rounds: self.rounds })?;
         let mut key = [0; 32];
-        pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, rounds, &self.salt, passphrase.0.as_bytes(), &mut key);
+        pbkdf2::derive(
+            pbkdf2::PBKDF2_HMAC_SHA256,
+            rounds,
+            &self.salt,
+            passphrase.0.as_bytes(),
+            &mut key,
+        );
         let key = UnboundKey::new(&AES_256_GCM, &key).map_err(|_| BackupError::WrongPassphrase)?;
         Ok(LessSafeKey::new(key))
     }
@@ -222,8 +267,10 @@ fn decrypt(
 ) -> Result<Bytes, BackupError> {
     let mut snapshot = body.to_vec();
     let key = encryption.key(passphrase)?;
-    let length =
-        key.open_in_place(nonce(), Aad::from(header), &mut snapshot).map_err(|_| BackupError::WrongPassphrase)?.len();
+    let length = key
+        .open_in_place(nonce(), Aad::from(header), &mut snapshot)
+        .map_err(|_| BackupError::WrongPassphrase)?
+        .len();
     snapshot.truncate(length);
     Ok(snapshot.into())
 }

@@ -54,7 +54,9 @@ async fn run(manager: &ManagerHandle) {
         due.sort_by_key(|(_, certificate)| certificate.issuer.is_empty());
         // The copy of the store is kept only while there is work.
         let tables = (!due.is_empty()).then_some(tables);
-        let pause = plan.wake.map_or(CERTIFICATE_SLEEP_MAX, |at| at.since(now()).min(CERTIFICATE_SLEEP_MAX));
+        let pause = plan
+            .wake
+            .map_or(CERTIFICATE_SLEEP_MAX, |at| at.since(now()).min(CERTIFICATE_SLEEP_MAX));
         let mut is_stale = false;
         let changed = async {
             sleep(CERTIFICATE_PASS_INTERVAL).await;
@@ -64,7 +66,11 @@ async fn run(manager: &ManagerHandle) {
                     Change::Service(_) | Change::Cluster(_) | Change::Certificate(_) | Change::SecretOrConfig(_)
                 )
             };
-            while changes.recv().await.is_ok_and(|set| !set.resynced && !set.changes.iter().any(matters)) {}
+            while changes
+                .recv()
+                .await
+                .is_ok_and(|set| !set.resynced && !set.changes.iter().any(matters))
+            {}
             changes = changes.resubscribe();
         };
         let mut changed = std::pin::pin!(timeout(pause, changed));
@@ -73,7 +79,14 @@ async fn run(manager: &ManagerHandle) {
                 && let (Some((action, certificate)), Some(tables)) = (due.pop(), &tables)
             {
                 running.insert(certificate.subject.clone());
-                jobs.push(perform(action, Job { manager, tables: tables.clone(), certificate }));
+                jobs.push(perform(
+                    action,
+                    Job {
+                        manager,
+                        tables: tables.clone(),
+                        certificate,
+                    },
+                ));
             }
             if is_stale && due.is_empty() {
                 break;
@@ -93,18 +106,25 @@ async fn test_again(manager: &ManagerHandle, waiting: Vec<Certificate>) {
     let Some(tables) = manager.tables().await else { return };
     let tables = &tables;
     let test = |mut certificate: Certificate| async move {
-        let CertificateSubject::Host(host) = certificate.subject.clone() else { return };
+        let CertificateSubject::Host(host) = certificate.subject.clone() else {
+            return;
+        };
         let (result, _) = self_test::run(tables, &host).await;
         // An attempt that is due may be running, and could not store its result after this write.
         if certificate.retry_at > now()
             && record_later_test(&mut certificate, result, now())
-            && let Err(error) =
-                manager.call(ControlRequest::PutCertificate { certificate: Box::new(certificate) }).await
+            && let Err(error) = manager
+                .call(ControlRequest::PutCertificate {
+                    certificate: Box::new(certificate),
+                })
+                .await
         {
             tracing::debug!(host, %error, "failed to store the result of a challenge's test");
         }
     };
-    stream::iter(waiting).for_each_concurrent(CERTIFICATE_JOBS_MAX, test).await;
+    stream::iter(waiting)
+        .for_each_concurrent(CERTIFICATE_JOBS_MAX, test)
+        .await;
 }
 
 /// Ends the wait of the hosts' certificates, as far as the CA's rate limit allows. Returns the next attempt of each that was
@@ -119,9 +139,20 @@ pub async fn retry(
 ) -> Result<Vec<(String, Option<Timestamp>)>, String> {
     let mut attempts = Vec::new();
     for certificate in shoal_manager_core::routes::certificates::retry(tables, hosts, now()) {
-        let name = if let CertificateSubject::Host(host) = &certificate.subject { host } else { &certificate.issuer };
-        attempts.push((name.clone(), (certificate.retry_at > now()).then_some(certificate.retry_at)));
-        let stored = manager.call(ControlRequest::PutCertificate { certificate: Box::new(certificate) }).await;
+        let name = if let CertificateSubject::Host(host) = &certificate.subject {
+            host
+        } else {
+            &certificate.issuer
+        };
+        attempts.push((
+            name.clone(),
+            (certificate.retry_at > now()).then_some(certificate.retry_at),
+        ));
+        let stored = manager
+            .call(ControlRequest::PutCertificate {
+                certificate: Box::new(certificate),
+            })
+            .await;
         stored.map_err(|error| shoal_fs::chain(&error))?;
     }
     Ok(attempts)
@@ -166,7 +197,11 @@ async fn obtain(job: &mut Job<'_>) {
     };
     match outcome {
         Ok(issued) => {
-            tracing::info!(?subject, issuer = job.certificate.issuer, "obtained a certificate or account");
+            tracing::info!(
+                ?subject,
+                issuer = job.certificate.issuer,
+                "obtained a certificate or account"
+            );
             record_success(&mut job.certificate, issued, now());
         }
         Err(JobError { failure, message }) => {
@@ -182,7 +217,11 @@ async fn obtain(job: &mut Job<'_>) {
 /// Fails with a message for the user.
 pub async fn swarm_ca(manager: &ManagerHandle, tables: crate::Tables) -> Result<String, String> {
     let certificate = starting_point(&tables, &CertificateSubject::SwarmCa, "");
-    let mut job = Job { manager, tables, certificate };
+    let mut job = Job {
+        manager,
+        tables,
+        certificate,
+    };
     if job.certificate.issued.is_none() {
         obtain(&mut job).await;
         if let Err(error) = job.save().await {
@@ -194,5 +233,8 @@ pub async fn swarm_ca(manager: &ManagerHandle, tables: crate::Tables) -> Result<
             job.certificate.issued = Some(stored.ok_or(error.message)?);
         }
     }
-    job.certificate.issued.map(|issued| issued.public).ok_or(job.certificate.error)
+    job.certificate
+        .issued
+        .map(|issued| issued.public)
+        .ok_or(job.certificate.error)
 }

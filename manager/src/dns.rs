@@ -56,7 +56,10 @@ pub(crate) async fn apply(provider: &Provider, name: &str, change: Change<'_>) -
         Ok(Err(error)) => shoal_fs::chain(&*error),
         Err(_) => "the provider did not respond in time".to_owned(),
     };
-    Err(format!("failed to change the {} records of {name}: {reason}", change.record_type()))
+    Err(format!(
+        "failed to change the {} records of {name}: {reason}",
+        change.record_type()
+    ))
 }
 
 /// Tries every host, and returns the first error.

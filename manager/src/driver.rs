@@ -206,7 +206,11 @@ impl Driver {
         loop {
             weight += inputs[counted..].iter().map(weight_of).sum::<usize>();
             counted = inputs.len();
-            let next = if weight < INPUT_BATCH_MAX { self.inbox.try_next() } else { None };
+            let next = if weight < INPUT_BATCH_MAX {
+                self.inbox.try_next()
+            } else {
+                None
+            };
             let Some(message) = next else { return };
             self.accept_message(message, inputs);
         }
@@ -256,7 +260,9 @@ impl Driver {
                 let _ = reply.send(self.log.rekey(&key));
             }
             Message::Stop => {
-                self.state.stop_by.get_or_insert_with(|| Instant::now() + TRANSFER_TIMEOUT);
+                self.state
+                    .stop_by
+                    .get_or_insert_with(|| Instant::now() + TRANSFER_TIMEOUT);
                 inputs.push(Input::TransferLeadership);
             }
         }
@@ -266,7 +272,10 @@ impl Driver {
         let tables = self.core.tables();
         let role = tables.certificate_role(node)?;
         let node = tables.node(node)?;
-        Some(NodeAuth { role, certificate_since: node.description.certificate.since })
+        Some(NodeAuth {
+            role,
+            certificate_since: node.description.certificate.since,
+        })
     }
 
     fn accept_peer_event(&mut self, event: PeerEvent, inputs: &mut Vec<Input>) {
@@ -308,9 +317,14 @@ impl Driver {
                 output => self.perform(output)?,
             }
         }
-        self.state.commits.applied(self.core.tables().index(), self.view.borrow().is_leader(), Instant::now());
+        self.state.commits.applied(
+            self.core.tables().index(),
+            self.view.borrow().is_leader(),
+            Instant::now(),
+        );
         let voters = self.core.voters();
-        self.view.send_if_modified(|view| std::mem::replace(&mut view.voters, voters) != view.voters);
+        self.view
+            .send_if_modified(|view| std::mem::replace(&mut view.voters, voters) != view.voters);
         if std::mem::take(&mut self.state.swarm_info_changed) {
             self.publish_swarm_info();
         }
@@ -335,9 +349,21 @@ impl Driver {
             }
             Output::SaveSnapshot(snapshot) => self.start_snapshot(snapshot)?,
             Output::Compact { through } => self.log.compact(through)?,
-            Output::Send { to, message, snapshot: None } => self.peers.send(to, message),
-            Output::Send { to, message, snapshot: Some(store) } => {
-                if self.peers.send_snapshot(to, OutgoingSnapshot { message, store }).is_err() {
+            Output::Send {
+                to,
+                message,
+                snapshot: None,
+            } => self.peers.send(to, message),
+            Output::Send {
+                to,
+                message,
+                snapshot: Some(store),
+            } => {
+                if self
+                    .peers
+                    .send_snapshot(to, OutgoingSnapshot { message, store })
+                    .is_err()
+                {
                     let outcome = SnapshotOutcome::Failed;
                     self.state.feedback.push(Input::SnapshotSent { raft_id: to, outcome });
                 }
@@ -347,10 +373,12 @@ impl Driver {
             Output::ImagePlan { node, session, plan } => self.notify(node, session, SessionEvent::ImagePlan(plan)),
             Output::AskDriver(request) => self.state.feedback.extend(self.plugins.submit(request)),
             Output::RunFloatingCommand { started, command } => {
-                self.floating_command.send_replace(Some((started, Work::Command(command))));
+                self.floating_command
+                    .send_replace(Some((started, Work::Command(command))));
             }
             Output::PublishAddresses { started, records } => {
-                self.address_records.send_replace(Some((started, Work::Records(records))));
+                self.address_records
+                    .send_replace(Some((started, Work::Records(records))));
             }
             Output::CloseSession { session, reason, .. } => self.state.sessions.close(session, reason),
             Output::Leadership(leadership) => {
@@ -387,7 +415,10 @@ impl Driver {
         spawn_blocking(move || {
             priority::lower();
             let written = snapshot.record().map_err(LogError::Encode).and_then(|record| {
-                let saved = Input::SnapshotSaved { index: record.index, bytes: record.bytes.len() };
+                let saved = Input::SnapshotSaved {
+                    index: record.index,
+                    bytes: record.bytes.len(),
+                };
                 writer.write(record)?;
                 Ok((writer, saved))
             });
@@ -400,8 +431,13 @@ impl Driver {
 
     fn commit_snapshot(&mut self, written: SnapshotWriteResult) -> Result<Input, LogError> {
         let (writer, saved) = written?;
-        let keep_old = self.core.tables().cluster().map_or(0, |cluster| cluster.spec.raft.keep_old_snapshots);
-        self.log.commit_snapshot(writer, usize::try_from(keep_old).unwrap_or(usize::MAX))?;
+        let keep_old = self
+            .core
+            .tables()
+            .cluster()
+            .map_or(0, |cluster| cluster.spec.raft.keep_old_snapshots);
+        self.log
+            .commit_snapshot(writer, usize::try_from(keep_old).unwrap_or(usize::MAX))?;
         Ok(saved)
     }
 
@@ -415,7 +451,8 @@ impl Driver {
     fn set_members(&mut self, members: Vec<Member>) {
         self.peers.set_members(&members, &self.view.borrow().reachable);
         self.view.send_modify(|view| {
-            view.reachable.retain(|raft_id| members.iter().any(|member| member.raft_id == *raft_id));
+            view.reachable
+                .retain(|raft_id| members.iter().any(|member| member.raft_id == *raft_id));
             view.members = members;
         });
         self.state.was_member |= self.is_member();
@@ -424,7 +461,11 @@ impl Driver {
 
     fn set_reachable(&mut self, raft_id: u64, reachable: bool) {
         self.view.send_if_modified(|view| {
-            if reachable { view.reachable.insert(raft_id) } else { view.reachable.remove(&raft_id) }
+            if reachable {
+                view.reachable.insert(raft_id)
+            } else {
+                view.reachable.remove(&raft_id)
+            }
         });
     }
 
@@ -452,7 +493,10 @@ impl Driver {
             issuer: issuer.clone(),
             heartbeat: cluster.spec.heartbeat_period,
         });
-        self.state.feedback.extend(lost.into_iter().map(|(session, node)| Input::SessionClosed { node, session }));
+        self.state.feedback.extend(
+            lost.into_iter()
+                .map(|(session, node)| Input::SessionClosed { node, session }),
+        );
     }
 
     fn managers_leader_first(&self) -> Arc<[String]> {
@@ -488,7 +532,9 @@ type SnapshotWriteResult = Result<(SnapshotWriter, Input), LogError>;
 
 /// Waits for the snapshot write in progress. Never resolves if there is none.
 async fn wait_for_snapshot(saving: &mut Option<oneshot::Receiver<SnapshotWriteResult>>) -> SnapshotWriteResult {
-    let Some(receiver) = saving else { return std::future::pending().await };
+    let Some(receiver) = saving else {
+        return std::future::pending().await;
+    };
     let written = receiver.await;
     *saving = None;
     written.unwrap_or(Err(LogError::Closed))

@@ -54,7 +54,11 @@ impl FileKey {
     /// Decrypts a record with its tag.
     pub(crate) fn decrypt(&self, number: u64, encrypted: &[u8]) -> Result<Vec<u8>, CipherError> {
         let mut record = encrypted.to_vec();
-        let length = self.0.open_in_place(nonce(number), Aad::empty(), &mut record).map_err(|_| CipherError)?.len();
+        let length = self
+            .0
+            .open_in_place(nonce(number), Aad::empty(), &mut record)
+            .map_err(|_| CipherError)?
+            .len();
         record.truncate(length);
         Ok(record)
     }

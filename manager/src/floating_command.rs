@@ -37,8 +37,16 @@ async fn execute(command: &FloatingCommand, output: &mut Vec<u8>) -> io::Result<
     let (reader, writer) = io::pipe()?;
     let mut reader = pipe::Receiver::from_owned_fd(reader.into())?;
     let mut shell = Command::new("/bin/sh");
-    shell.args(["-c", &command.command.0]).envs(command.environment.clone()).env_remove("NOTIFY_SOCKET");
-    shell.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer).current_dir("/").process_group(0);
+    shell
+        .args(["-c", &command.command.0])
+        .envs(command.environment.clone())
+        .env_remove("NOTIFY_SOCKET");
+    shell
+        .stdin(Stdio::null())
+        .stdout(writer.try_clone()?)
+        .stderr(writer)
+        .current_dir("/")
+        .process_group(0);
     let mut group = ProcessGroup(shell.spawn()?);
     // A process that the command leaves behind may keep the pipe open, so only the exit ends the run.
     let reading = async {
@@ -75,7 +83,10 @@ mod tests {
     use crate::limits::FLOATING_COMMAND_TIMEOUT;
 
     fn command(text: &str) -> FloatingCommand {
-        FloatingCommand { command: Sensitive(text.to_owned()), environment: vec![("SHOAL_HOLDERS", "a b".to_owned())] }
+        FloatingCommand {
+            command: Sensitive(text.to_owned()),
+            environment: vec![("SHOAL_HOLDERS", "a b".to_owned())],
+        }
     }
 
     #[tokio::test]
@@ -104,9 +115,15 @@ mod tests {
             nsupdate() { grep add; }"#;
         for (example, expected) in [
             ("hetzner", "floating-ip assign 7 host1\n"),
-            ("nsupdate", "update add shop.example 30 A 10.0.0.1\nupdate add shop.example 30 AAAA fd00::2\n"),
+            (
+                "nsupdate",
+                "update add shop.example 30 A 10.0.0.1\nupdate add shop.example 30 AAAA fd00::2\n",
+            ),
         ] {
-            let text = format!("{facts}\n. '{}/../deploy/examples/floating/{example}.sh'", env!("CARGO_MANIFEST_DIR"));
+            let text = format!(
+                "{facts}\n. '{}/../deploy/examples/floating/{example}.sh'",
+                env!("CARGO_MANIFEST_DIR")
+            );
             let mut output = Vec::new();
             assert!(execute(&command(&text), &mut output).await.unwrap().success());
             assert_eq!(String::from_utf8_lossy(&output), expected);

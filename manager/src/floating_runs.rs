@@ -50,6 +50,9 @@ async fn perform(started: Timestamp, work: Work) -> Input {
             let result = floating_command::run(&command, FLOATING_COMMAND_TIMEOUT).await;
             Input::FloatingCommandEnded { started, result }
         }
-        Work::Records(records) => Input::PublishingEnded { started, result: dns::publish(&records).await },
+        Work::Records(records) => Input::PublishingEnded {
+            started,
+            result: dns::publish(&records).await,
+        },
     }
 }

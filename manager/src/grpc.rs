@@ -75,10 +75,20 @@ impl GrpcServer {
     ) -> std::io::Result<Self> {
         let rejections = Arc::new(RejectionLog::default());
         let peers = PeerRuntime::start(config.on_idle)?;
-        let (listener, connections) =
-            Listener::new(listener, config, (Arc::clone(&rejections), peers.handle()), stop.clone());
+        let (listener, connections) = Listener::new(
+            listener,
+            config,
+            (Arc::clone(&rejections), peers.handle()),
+            stop.clone(),
+        );
         let listening = shoal_spawn::spawn(listener.run());
-        Ok(Self { connections, peers, rejections, listening, stop: stop.drop_guard() })
+        Ok(Self {
+            connections,
+            peers,
+            rejections,
+            listening,
+            stop: stop.drop_guard(),
+        })
     }
 
     /// Returns the runtime for tasks that talk to other managers. It lives as long as the server.
@@ -89,11 +99,18 @@ impl GrpcServer {
     /// Serves until stopped, then briefly drains calls in progress. The port is free when this returns.
     pub(crate) async fn serve(self, manager: ManagerHandle) -> Result<(), tonic::transport::Error> {
         let stop = self.stop.disarm();
-        let services = Services { manager, rejections: self.rejections, stop: stop.clone() };
+        let services = Services {
+            manager,
+            rejections: self.rejections,
+            stop: stop.clone(),
+        };
         let Connections { managers, others } = self.connections;
         // If either server exits, stop the other.
         let serve = |connections, keep_alive| {
-            let (served, stop) = (services.clone().serve(connections, keep_alive), stop.clone().drop_guard());
+            let (served, stop) = (
+                services.clone().serve(connections, keep_alive),
+                stop.clone().drop_guard(),
+            );
             async move {
                 let _stop = stop;
                 served.await
@@ -202,7 +219,9 @@ impl Services {
     /// risk, because any caller that passes this check could obtain a valid certificate by renewing.
     async fn authenticate_allow_expired<T>(&self, request: &Request<T>) -> Result<(PeerCert, Caller), Status> {
         let caller = Caller::from_request(request)?;
-        let cert = caller.peer_cert(self.manager.cluster()).map_err(|status| self.reject(&caller, status))?;
+        let cert = caller
+            .peer_cert(self.manager.cluster())
+            .map_err(|status| self.reject(&caller, status))?;
         let node = cert.holder.node;
         if !cert.is_expired || self.node_auth(node, &caller).await?.certificate_since <= cert.not_before {
             return Ok((cert, caller));
@@ -222,12 +241,15 @@ impl Services {
                 Err(self.reject(caller, mark_removed(Status::permission_denied(text))))
             }
             // This follower's store may not include the node's join yet.
-            None => Err(Status::unavailable(format!("this manager does not know node {node}; try again"))),
+            None => Err(Status::unavailable(format!(
+                "this manager does not know node {node}; try again"
+            ))),
         }
     }
 
     fn reject(&self, caller: &Caller, status: Status) -> Status {
-        self.rejections.log(caller.remote.ip(), status.message(), "rejected a call");
+        self.rejections
+            .log(caller.remote.ip(), status.message(), "rejected a call");
         status
     }
 
@@ -271,8 +293,11 @@ fn not_leader(leader: Option<&str>) -> Status {
 
 /// Returns the caller's `grpc-timeout`, capped at `limit`.
 fn deadline<T>(request: &Request<T>, limit: Duration) -> Duration {
-    let requested =
-        request.metadata().get("grpc-timeout").and_then(|value| value.to_str().ok()).and_then(parse_timeout);
+    let requested = request
+        .metadata()
+        .get("grpc-timeout")
+        .and_then(|value| value.to_str().ok())
+        .and_then(parse_timeout);
     requested.map_or(limit, |requested| requested.min(limit))
 }
 
@@ -293,5 +318,7 @@ fn parse_timeout(text: &str) -> Option<Duration> {
 
 /// Runs `work` with a timeout.
 async fn with_timeout<T>(limit: Duration, work: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
-    timeout(limit, work).await.unwrap_or_else(|_| Err(Status::deadline_exceeded("timed out waiting for the managers")))
+    timeout(limit, work)
+        .await
+        .unwrap_or_else(|_| Err(Status::deadline_exceeded("timed out waiting for the managers")))
 }

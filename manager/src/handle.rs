@@ -95,10 +95,18 @@ impl ManagerHandle {
         actor: Option<&Actor>,
         request: ControlRequest,
     ) -> Result<(ControlReply, u64), ControlError> {
-        let is_enforced =
-            || self.0.view.borrow().cluster.as_ref().is_some_and(|it| it.format_version >= FormatVersion::V10);
+        let is_enforced = || {
+            self.0
+                .view
+                .borrow()
+                .cluster
+                .as_ref()
+                .is_some_and(|it| it.format_version >= FormatVersion::V10)
+        };
         if actor.is_some_and(|actor| actor.kind != ActorKind::Host) && !is_enforced() {
-            return Err(unavailable("the leader may be too old to limit a client's rights: upgrade all managers"));
+            return Err(unavailable(
+                "the leader may be too old to limit a client's rights: upgrade all managers",
+            ));
         }
         let delete_reply = self.reply_if_deleting(&request).await;
         let result = self.retry_on_leader(|leader, remaining| {
@@ -129,7 +137,9 @@ impl ManagerHandle {
     /// Returns whether a node has ever had a session with this swarm, according to this manager's store. After a
     /// restore, this is false for the nodes in the backup.
     pub async fn has_node_connected(&self, node: NodeId) -> bool {
-        self.known_node(node).await.is_some_and(|node| !node.status.address.is_empty())
+        self.known_node(node)
+            .await
+            .is_some_and(|node| !node.status.address.is_empty())
     }
 
     /// Looks up a node in this manager's store. Works without a leader.
@@ -139,7 +149,13 @@ impl ManagerHandle {
 
     /// Returns this manager's copy of the store, which may lag behind the leader's. Works without a leader.
     pub async fn tables(&self) -> Option<Tables> {
-        self.0.mailbox.snapshot(0).await.ok().flatten().map(StoreSnapshot::into_tables)
+        self.0
+            .mailbox
+            .snapshot(0)
+            .await
+            .ok()
+            .flatten()
+            .map(StoreSnapshot::into_tables)
     }
 
     /// Returns a snapshot of the store for a backup, including every write acknowledged before the call.
@@ -167,7 +183,12 @@ impl ManagerHandle {
     /// # Errors
     /// The call can be retried after a failure. Until it succeeds, all keys are needed to start the manager.
     pub async fn rekey(&self, key: &DataKey) -> Result<(), ManagerError> {
-        Ok(self.0.mailbox.rekey(key.clone()).await.map_err(|_| ManagerError::Ended)??)
+        Ok(self
+            .0
+            .mailbox
+            .rekey(key.clone())
+            .await
+            .map_err(|_| ManagerError::Ended)??)
     }
 
     /// Waits until the swarm's autolock key differs from `current`, and returns the new key. `None` means that autolock
@@ -175,7 +196,12 @@ impl ManagerHandle {
     pub async fn wait_for_unlock_key_change(&self, current: Option<&UnlockKey>) -> Option<UnlockKey> {
         let wanted = |view: &View| {
             let cluster = view.cluster.as_ref()?;
-            Some(cluster.unlock_key.as_ref().and_then(|key| key.0.parse::<UnlockKey>().ok()))
+            Some(
+                cluster
+                    .unlock_key
+                    .as_ref()
+                    .and_then(|key| key.0.parse::<UnlockKey>().ok()),
+            )
         };
         let differs = |view: &View| wanted(view).is_some_and(|wanted| wanted.as_ref() != current);
         let mut view = self.0.view.clone();
@@ -208,7 +234,10 @@ impl ManagerHandle {
         let found = self.0.expired_ok_connector.identify(address).await?;
         let is_found = |member: &&Member| member.node == found.node && !view.reachable.contains(&member.raft_id);
         if let Some(member) = view.members.iter().find(is_found) {
-            let moved = Member { address: address.to_owned(), ..member.clone() };
+            let moved = Member {
+                address: address.to_owned(),
+                ..member.clone()
+            };
             // Fails only if the driver has exited, and then the address is not needed.
             let _ = self.0.mailbox.send(Message::Sender(moved)).await;
         }
@@ -224,7 +253,9 @@ impl ManagerHandle {
             match leader {
                 None => local_attempt(self.0.mailbox.request(PlaneRequest::Leave { node }).await.map(|_| ())),
                 Some(address) => {
-                    let request = LeaveRequest { node_id: node.to_string() };
+                    let request = LeaveRequest {
+                        node_id: node.to_string(),
+                    };
                     match self.0.leader.leave(&address, request, remaining).await {
                         Ok(_) => Attempt::Completed(Ok(())),
                         Err(status) => leave_attempt(&status),
@@ -255,13 +286,20 @@ impl ManagerHandle {
     /// Asks the leader to send a log request to a node. Idempotent.
     pub(crate) async fn request_logs(&self, node: NodeId, request: &LogRequest) -> Result<(), Status> {
         let request = encode(request).map_err(|_| Status::internal("failed to encode the request"))?;
-        let wanted = LogsWanted { request: request.into() };
+        let wanted = LogsWanted {
+            request: request.into(),
+        };
         let view = self.view();
         if view.is_leader() {
             return self.request_logs_locally(node, wanted).await;
         }
-        let leader = view.leader_address().ok_or_else(|| Status::unavailable(ControlError::no_leader().message))?;
-        let request = LogsWantedOfNode { node_id: node.to_string(), wanted: Some(wanted) };
+        let leader = view
+            .leader_address()
+            .ok_or_else(|| Status::unavailable(ControlError::no_leader().message))?;
+        let request = LogsWantedOfNode {
+            node_id: node.to_string(),
+            wanted: Some(wanted),
+        };
         self.0.leader.request_logs(leader, request, LOG_NODE_TIMEOUT).await
     }
 
@@ -375,7 +413,13 @@ impl ManagerHandle {
 
     /// Waits until this manager is the leader or is connected to it. Returns `None` if the manager exits first.
     pub(crate) async fn wait_for_reachable_leader(&self) -> Option<()> {
-        self.0.view.clone().wait_for(View::is_leader_reachable).await.ok().map(|_| ())
+        self.0
+            .view
+            .clone()
+            .wait_for(View::is_leader_reachable)
+            .await
+            .ok()
+            .map(|_| ())
     }
 
     pub(crate) fn view(&self) -> View {
@@ -445,9 +489,12 @@ impl ManagerHandle {
                     outcome = attempt(leader, remaining) => outcome,
                     () = changed => Attempt::Lost(unavailable("the leader changed during the request")),
                 },
-                None => {
-                    Attempt::NotApplied(self.view().halted.as_deref().map_or_else(ControlError::no_leader, unavailable))
-                }
+                None => Attempt::NotApplied(
+                    self.view()
+                        .halted
+                        .as_deref()
+                        .map_or_else(ControlError::no_leader, unavailable),
+                ),
             };
             let error = match outcome {
                 Attempt::Completed(result) => return result.map_err(|refusal| RequestFailure { error: refusal, lost }),
@@ -459,7 +506,10 @@ impl ManagerHandle {
             };
             if self.0.mailbox.has_stopped() {
                 let text = "This node is not a swarm manager anymore, or its manager has stopped: use another manager.";
-                return Err(RequestFailure { error: unavailable(text), lost });
+                return Err(RequestFailure {
+                    error: unavailable(text),
+                    lost,
+                });
             }
             let deadline = leaderless.map_or(until, |since| until.min(since + LEADER_WAIT));
             if Instant::now() + CALL_RETRY >= deadline {

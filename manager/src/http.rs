@@ -71,7 +71,11 @@ pub(crate) async fn http_connector(extra_roots: &str) -> io::Result<Connector> {
         let proxy = CHOOSE_PROXY.get().and_then(|choose| choose(&server));
         connect(server, proxy, Arc::clone(&proxy_tls))
     }));
-    Ok(HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().wrap_connector(transport))
+    Ok(HttpsConnectorBuilder::new()
+        .with_tls_config(tls)
+        .https_or_http()
+        .enable_http1()
+        .wrap_connector(transport))
 }
 
 /// Connects directly if the proxy fails: it may have been set only for registries, and not reach an internal server.
@@ -101,10 +105,11 @@ async fn connect(server: Uri, proxy: Option<Intercept>, proxy_tls: Arc<ClientCon
 /// Parses a Retry-After header.
 pub(crate) fn retry_after(value: &HeaderValue) -> Option<Duration> {
     let text = value.to_str().ok()?;
-    text.parse()
-        .ok()
-        .map(Duration::from_secs)
-        .or_else(|| (OffsetDateTime::parse(text, &Rfc2822).ok()? - OffsetDateTime::now_utc()).try_into().ok())
+    text.parse().ok().map(Duration::from_secs).or_else(|| {
+        (OffsetDateTime::parse(text, &Rfc2822).ok()? - OffsetDateTime::now_utc())
+            .try_into()
+            .ok()
+    })
 }
 
 /// A JSON POST request.
@@ -200,11 +205,16 @@ mod tests {
                 }
                 assert!(request.starts_with(&format!("CONNECT {server_address} ")), "{request}");
                 assert!(request.contains("Basic YTpi"), "{request}");
-                stream.write_all(format!("HTTP/1.1 {status}\r\n\r\n").as_bytes()).await.unwrap();
+                stream
+                    .write_all(format!("HTTP/1.1 {status}\r\n\r\n").as_bytes())
+                    .await
+                    .unwrap();
                 stream
             };
             let (connected, _open) = tokio::join!(connect(url.clone(), matcher.intercept(&url), tls.clone()), answer);
-            let MaybeHttpsStream::Http(stream) = connected.unwrap() else { panic!("the proxy has no TLS") };
+            let MaybeHttpsStream::Http(stream) = connected.unwrap() else {
+                panic!("the proxy has no TLS")
+            };
             assert_eq!(stream.inner().peer_addr().unwrap(), expected);
         }
     }

@@ -108,7 +108,10 @@ impl DataKeys {
     }
 
     pub(crate) fn with_current(&self, key: DataKey) -> Self {
-        Self { current: key, previous: self.all().cloned().collect() }
+        Self {
+            current: key,
+            previous: self.all().cloned().collect(),
+        }
     }
 
     /// Encrypts a PEM private key and wraps the result in a PEM block with Shoal's own label.
@@ -118,17 +121,29 @@ impl DataKeys {
     pub fn encrypt_pem(&self, pem: &Sensitive) -> Result<String, KeyError> {
         let encrypted = encrypt(&self.current, PEM_KIND, pem.0.as_bytes()).map_err(|_| KeyError::Undecryptable)?;
         let text = STANDARD.encode(encrypted);
-        let lines: Vec<&str> = text.as_bytes().chunks(PEM_LINE).filter_map(|line| str::from_utf8(line).ok()).collect();
+        let lines: Vec<&str> = text
+            .as_bytes()
+            .chunks(PEM_LINE)
+            .filter_map(|line| str::from_utf8(line).ok())
+            .collect();
         Ok(format!("{PEM_BEGIN}\n{}\n{PEM_END}\n", lines.join("\n")))
     }
 
     /// Decrypts the output of [`DataKeys::encrypt_pem`], trying every key.
     pub fn decrypt_pem(&self, text: &str) -> Result<Sensitive, KeyError> {
-        let body = text.trim().strip_prefix(PEM_BEGIN).and_then(|rest| rest.strip_suffix(PEM_END));
+        let body = text
+            .trim()
+            .strip_prefix(PEM_BEGIN)
+            .and_then(|rest| rest.strip_suffix(PEM_END));
         let body: String = body.ok_or(KeyError::Undecryptable)?.split_whitespace().collect();
         let encrypted = STANDARD.decode(body).map_err(|_| KeyError::Undecryptable)?;
-        let plain = self.all().find_map(|key| decrypt(key, PEM_KIND, &encrypted)).ok_or(KeyError::Undecryptable)?;
-        String::from_utf8(plain).map(Sensitive).map_err(|_| KeyError::Undecryptable)
+        let plain = self
+            .all()
+            .find_map(|key| decrypt(key, PEM_KIND, &encrypted))
+            .ok_or(KeyError::Undecryptable)?;
+        String::from_utf8(plain)
+            .map(Sensitive)
+            .map_err(|_| KeyError::Undecryptable)
     }
 }
 
@@ -140,7 +155,10 @@ pub fn is_encrypted_pem(text: &str) -> bool {
 
 impl From<DataKey> for DataKeys {
     fn from(current: DataKey) -> Self {
-        Self { current, previous: Vec::new() }
+        Self {
+            current,
+            previous: Vec::new(),
+        }
     }
 }
 
@@ -162,8 +180,13 @@ impl FromStr for UnlockKey {
     type Err = KeyError;
 
     fn from_str(text: &str) -> Result<Self, KeyError> {
-        let digits = text.trim().strip_prefix(UNLOCK_PREFIX).ok_or(KeyError::MalformedUnlockKey)?;
-        let bytes = STANDARD_NO_PAD.decode(digits).map_err(|_| KeyError::MalformedUnlockKey)?;
+        let digits = text
+            .trim()
+            .strip_prefix(UNLOCK_PREFIX)
+            .ok_or(KeyError::MalformedUnlockKey)?;
+        let bytes = STANDARD_NO_PAD
+            .decode(digits)
+            .map_err(|_| KeyError::MalformedUnlockKey)?;
         bytes.try_into().map(Self).map_err(|_| KeyError::MalformedUnlockKey)
     }
 }
@@ -172,7 +195,9 @@ impl KeyFile {
     /// Refers to the key file in the daemon's swarm directory.
     #[must_use]
     pub fn new(swarm_directory: &Path) -> Self {
-        Self { path: swarm_directory.join("data.key") }
+        Self {
+            path: swarm_directory.join("data.key"),
+        }
     }
 
     /// Loads the keys. Returns `None` if the file does not exist.
@@ -187,7 +212,9 @@ impl KeyFile {
             Err(source) => return Err(self.io_error("read", source)),
         };
         if has_newer_magic(&bytes, FILE_MAGIC) {
-            return Err(KeyError::Newer { path: self.path.clone() });
+            return Err(KeyError::Newer {
+                path: self.path.clone(),
+            });
         }
         let plain = match (bytes.strip_prefix(FILE_MAGIC), unlock) {
             (None, _) => bytes,
@@ -196,10 +223,17 @@ impl KeyFile {
                 decrypt(&DataKey(unlock.0), FILE_KIND, encrypted).ok_or(KeyError::WrongKey)?
             }
         };
-        let damaged = || KeyError::Damaged { path: self.path.clone() };
-        let (keys, []) = plain.as_chunks::<32>() else { return Err(damaged()) };
+        let damaged = || KeyError::Damaged {
+            path: self.path.clone(),
+        };
+        let (keys, []) = plain.as_chunks::<32>() else {
+            return Err(damaged());
+        };
         let (current, previous) = keys.split_first().ok_or_else(damaged)?;
-        Ok(Some(DataKeys { current: DataKey(*current), previous: previous.iter().copied().map(DataKey).collect() }))
+        Ok(Some(DataKeys {
+            current: DataKey(*current),
+            previous: previous.iter().copied().map(DataKey).collect(),
+        }))
     }
 
     /// Atomically replaces the file. The keys are stored in plaintext if there is no unlock key. On failure, the
@@ -232,7 +266,11 @@ impl KeyFile {
     }
 
     fn io_error(&self, action: &'static str, source: io::Error) -> KeyError {
-        KeyError::Io { action, path: self.path.clone(), source }
+        KeyError::Io {
+            action,
+            path: self.path.clone(),
+            source,
+        }
     }
 }
 
@@ -248,7 +286,11 @@ fn encrypt(key: &DataKey, kind: &'static [u8], plain: &[u8]) -> io::Result<Vec<u
 fn decrypt(key: &DataKey, kind: &'static [u8], encrypted: &[u8]) -> Option<Vec<u8>> {
     let (salt, encrypted) = encrypted.split_first_chunk::<SALT_BYTES>()?;
     let key = FileKey::new(key, salt, kind).ok()?;
-    if encrypted.len() < TAG_BYTES { None } else { key.decrypt(0, encrypted).ok() }
+    if encrypted.len() < TAG_BYTES {
+        None
+    } else {
+        key.decrypt(0, encrypted).ok()
+    }
 }
 
 impl fmt::Debug for UnlockKey {
@@ -306,7 +348,10 @@ mod tests {
             assert!(matches!(file.load(None), Err(KeyError::Damaged { .. })));
         }
         fs::write(directory.path().join("data.key"), FILE_MAGIC).unwrap();
-        assert!(matches!(file.load(Some(&UnlockKey::generate())), Err(KeyError::WrongKey)));
+        assert!(matches!(
+            file.load(Some(&UnlockKey::generate())),
+            Err(KeyError::WrongKey)
+        ));
     }
 
     #[test]
@@ -315,7 +360,10 @@ mod tests {
         let path = directory.path().join("data.key");
         fs::write(&path, [b"SHOALKY2".as_slice(), &[0; 24]].concat()).unwrap();
         let message = KeyFile::new(directory.path()).load(None).unwrap_err().to_string();
-        assert!(message.contains(path.to_str().unwrap()) && message.contains("upgrade"), "{message}");
+        assert!(
+            message.contains(path.to_str().unwrap()) && message.contains("upgrade"),
+            "{message}"
+        );
     }
 
     #[test]
@@ -326,8 +374,14 @@ mod tests {
         assert!(is_encrypted_pem(&encrypted) && !is_encrypted_pem(&pem.0));
         assert!(encrypted.lines().all(|line| line.len() <= PEM_LINE) && !encrypted.contains("abc"));
         assert_eq!(keys.rotated().decrypt_pem(&encrypted).unwrap(), pem);
-        assert!(matches!(DataKeys::generate().decrypt_pem(&encrypted), Err(KeyError::Undecryptable)));
-        assert!(matches!(keys.decrypt_pem(&encrypted[..encrypted.len() / 2]), Err(KeyError::Undecryptable)));
+        assert!(matches!(
+            DataKeys::generate().decrypt_pem(&encrypted),
+            Err(KeyError::Undecryptable)
+        ));
+        assert!(matches!(
+            keys.decrypt_pem(&encrypted[..encrypted.len() / 2]),
+            Err(KeyError::Undecryptable)
+        ));
     }
 
     #[test]
@@ -336,7 +390,10 @@ mod tests {
         assert_eq!(key.to_text().0, "SWMKEY-1-+/v7+/v7+/v7+/v7+/v7+/v7+/v7+/v7+/v7+/v7+/s");
         assert_eq!(format!(" {}\n", key.to_text().0).parse::<UnlockKey>().unwrap(), key);
         for bad in ["", "SWMKEY-1-", "SWMKEY-1-AAAA", &key.to_text().0[9..], "SWMKEY-1-????"] {
-            assert!(matches!(bad.parse::<UnlockKey>(), Err(KeyError::MalformedUnlockKey)), "{bad}");
+            assert!(
+                matches!(bad.parse::<UnlockKey>(), Err(KeyError::MalformedUnlockKey)),
+                "{bad}"
+            );
         }
         assert!(!format!("{key:?} {:?}", DataKeys::generate()).contains("251"));
     }

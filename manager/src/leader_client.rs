@@ -60,7 +60,10 @@ pub(crate) enum ForwardError {
 
 impl LeaderClient {
     pub(crate) fn new(connector: ManagerConnector) -> Self {
-        Self { connector, channel: Mutex::new(None) }
+        Self {
+            connector,
+            channel: Mutex::new(None),
+        }
     }
 
     /// Forwards a control API request.
@@ -72,7 +75,11 @@ impl LeaderClient {
         deadline: Duration,
     ) -> Result<Result<(ControlReply, u64), ControlError>, ForwardError> {
         let actor = actor.map(encode).transpose()?.unwrap_or_default().into();
-        let call = ControlCall { request: encode(request)?.into(), forwarded: true, actor };
+        let call = ControlCall {
+            request: encode(request)?.into(),
+            forwarded: true,
+            actor,
+        };
         let mut client = ControlClient::new(self.channel(address).await?)
             .max_decoding_message_size(MESSAGE_BYTES)
             .max_encoding_message_size(MESSAGE_BYTES);
@@ -112,7 +119,9 @@ impl LeaderClient {
         deadline: Duration,
     ) -> Result<JoinReply, Status> {
         let channel = self.channel(address).await.map_err(unavailable)?;
-        let joined = RaftClient::new(channel).join(forwarded_request(request, deadline)).await;
+        let joined = RaftClient::new(channel)
+            .join(forwarded_request(request, deadline))
+            .await;
         Ok(joined.map_err(|status| self.map_unauthenticated(status))?.into_inner())
     }
 
@@ -124,7 +133,9 @@ impl LeaderClient {
         deadline: Duration,
     ) -> Result<LeaveReply, Status> {
         let channel = self.channel(address).await.map_err(unavailable)?;
-        let left = RaftClient::new(channel).leave(forwarded_request(request, deadline)).await;
+        let left = RaftClient::new(channel)
+            .leave(forwarded_request(request, deadline))
+            .await;
         Ok(left.map_err(|status| self.map_unauthenticated(status))?.into_inner())
     }
 
@@ -136,7 +147,9 @@ impl LeaderClient {
         deadline: Duration,
     ) -> Result<(), Status> {
         let channel = self.channel(address).await.map_err(unavailable)?;
-        let wanted = LogsClient::new(channel).want(forwarded_request(request, deadline)).await;
+        let wanted = LogsClient::new(channel)
+            .want(forwarded_request(request, deadline))
+            .await;
         wanted.map_err(|status| self.map_unauthenticated(status))?;
         Ok(())
     }
@@ -150,7 +163,11 @@ impl LeaderClient {
                 return Ok(channel.clone());
             }
         }
-        let channel = self.connector.connect(address).await.map_err(ForwardError::Unreachable)?;
+        let channel = self
+            .connector
+            .connect(address)
+            .await
+            .map_err(ForwardError::Unreachable)?;
         *self.channel.lock().unwrap_or_else(PoisonError::into_inner) = Some((address.to_owned(), channel.clone()));
         Ok(channel)
     }
@@ -171,7 +188,10 @@ impl LeaderClient {
         *self.channel.lock().unwrap_or_else(PoisonError::into_inner) = None;
         match status.code() {
             Code::FailedPrecondition => ForwardError::NotLeader(address.to_owned()),
-            _ => ForwardError::Lost { address: address.to_owned(), source: Box::new(status) },
+            _ => ForwardError::Lost {
+                address: address.to_owned(),
+                source: Box::new(status),
+            },
         }
     }
 }
@@ -179,7 +199,9 @@ impl LeaderClient {
 fn forwarded_request<T>(message: T, deadline: Duration) -> Request<T> {
     let mut request = Request::new(message);
     request.set_timeout(deadline);
-    request.metadata_mut().insert(FORWARDED, MetadataValue::from_static("1"));
+    request
+        .metadata_mut()
+        .insert(FORWARDED, MetadataValue::from_static("1"));
     request
 }
 

@@ -37,15 +37,27 @@ impl ManagerHandle {
             return None;
         };
         let request = ControlRequest::ListProblems { since: None };
-        let (ControlReply::Problems(problems), _) = self.call_locally(request, None).await.ok()? else { return None };
+        let (ControlReply::Problems(problems), _) = self.call_locally(request, None).await.ok()? else {
+            return None;
+        };
         let tables = self.mailbox().snapshot(index).await.ok()??.into_tables();
         let status = self.local_status();
-        let mut members = MembersView { own: status.raft_id, ..MembersView::default() };
+        let mut members = MembersView {
+            own: status.raft_id,
+            ..MembersView::default()
+        };
         for voter in status.members.iter().filter(|member| member.is_voter) {
             let reachable = voter.reachability == Reachability::Reachable;
-            members.voters.insert(voter.member.raft_id, MemberHealth { reachable, lag: 0 });
+            members
+                .voters
+                .insert(voter.member.raft_id, MemberHealth { reachable, lag: 0 });
         }
-        Some(LeaderSnapshot { services, problems, tables, members })
+        Some(LeaderSnapshot {
+            services,
+            problems,
+            tables,
+            members,
+        })
     }
 
     /// Returns the latencies of the commits that this manager has made as the leader.
@@ -74,7 +86,10 @@ impl LeaderSnapshot {
     /// Returns the number of Raft voters, and how many of them are reachable.
     #[must_use]
     pub fn voters(&self) -> (usize, usize) {
-        (self.members.voters.len(), self.members.voters.values().filter(|health| health.reachable).count())
+        (
+            self.members.voters.len(),
+            self.members.voters.values().filter(|health| health.reachable).count(),
+        )
     }
 
     /// Simulates the loss of each node in turn, which takes seconds in a large swarm. Images are not examined. Returns

@@ -52,8 +52,12 @@ impl Manager {
     pub async fn bootstrap(config: ManagerConfig, init: InitParameters) -> Result<Self, ManagerError> {
         let (log, restored) = open_empty_log(&config)?;
         let (server, address, stop) = bind_server(&config).await?;
-        let member =
-            MemberFile { raft_id: new_raft_id(), node: config.node, cluster: config.cluster, recovering: false };
+        let member = MemberFile {
+            raft_id: new_raft_id(),
+            node: config.node,
+            cluster: config.cluster,
+            recovering: false,
+        };
         member.save(&config.data_dir)?;
         let swarm = NewSwarm {
             cluster: config.cluster,
@@ -69,7 +73,17 @@ impl Manager {
             manager_address: advertised(&config, address),
             data_path_address: init.data_path_address,
         };
-        let manager = launch(&config, Parts { log, restored, member, server, address, stop })?;
+        let manager = launch(
+            &config,
+            Parts {
+                log,
+                restored,
+                member,
+                server,
+                address,
+                stop,
+            },
+        )?;
         match manager.create_swarm(swarm).await {
             Ok(()) => Ok(manager),
             Err(error) => {
@@ -82,7 +96,12 @@ impl Manager {
 
     /// Creates the swarm and waits until this manager is the leader.
     async fn create_swarm(&self, swarm: NewSwarm) -> Result<(), ManagerError> {
-        match self.handle.mailbox().request(PlaneRequest::Bootstrap(Box::new(swarm))).await? {
+        match self
+            .handle
+            .mailbox()
+            .request(PlaneRequest::Bootstrap(Box::new(swarm)))
+            .await?
+        {
             (Answer::Bootstrapped { .. }, _) => {}
             _ => return Err(ControlError::new(ControlErrorKind::Internal, "unexpected reply type").into()),
         }
@@ -104,9 +123,24 @@ impl Manager {
         // The leader connects back before it admits this manager, so start listening first.
         let (server, address, stop) = bind_server(&config).await?;
         let raft_id = request_join(&config, &advertised(&config, address), remotes).await?;
-        let member = MemberFile { raft_id, node: config.node, cluster: config.cluster, recovering: false };
+        let member = MemberFile {
+            raft_id,
+            node: config.node,
+            cluster: config.cluster,
+            recovering: false,
+        };
         member.save(&config.data_dir)?;
-        launch(&config, Parts { log, restored, member, server, address, stop })
+        launch(
+            &config,
+            Parts {
+                log,
+                restored,
+                member,
+                server,
+                address,
+                stop,
+            },
+        )
     }
 
     /// Removes this node from the swarm after its first [`Manager::join`] failed, so that the record that came with its
@@ -116,7 +150,11 @@ impl Manager {
             match request_removal(config, remote).await {
                 Ok(()) => return,
                 Err(error) => {
-                    tracing::warn!(remote, error = error.message(), "failed to remove this node after its failed join")
+                    tracing::warn!(
+                        remote,
+                        error = error.message(),
+                        "failed to remove this node after its failed join"
+                    )
                 }
             }
         }
@@ -130,7 +168,17 @@ impl Manager {
         }
         let (log, restored) = FileLog::open(&log_directory(&config), config.data_keys.clone())?;
         let (server, address, stop) = bind_server(&config).await?;
-        launch(&config, Parts { log, restored, member, server, address, stop })
+        launch(
+            &config,
+            Parts {
+                log,
+                restored,
+                member,
+                server,
+                address,
+                stop,
+            },
+        )
     }
 
     /// Returns whether `data_dir` holds a Raft member that [`Manager::start`] can start.
@@ -152,7 +200,9 @@ impl Manager {
 
     /// Waits until the manager exits. Must not be awaited again after it has returned.
     pub async fn wait(&mut self) -> ManagerExit {
-        (&mut self.supervisor).await.unwrap_or(ManagerExit::Failed(ManagerError::Broken))
+        (&mut self.supervisor)
+            .await
+            .unwrap_or(ManagerExit::Failed(ManagerError::Broken))
     }
 
     /// Stops gracefully: transfers leadership, ends sessions and calls, and closes the log. Takes at most a few
@@ -187,7 +237,9 @@ fn log_directory(config: &ManagerConfig) -> PathBuf {
 fn own_member(config: &ManagerConfig) -> Result<MemberFile, ManagerError> {
     MemberFile::load(&config.data_dir)?
         .filter(|member| member.node == config.node && member.cluster == config.cluster)
-        .ok_or_else(|| ManagerError::Vacant { directory: config.data_dir.clone() })
+        .ok_or_else(|| ManagerError::Vacant {
+            directory: config.data_dir.clone(),
+        })
 }
 
 /// Opens a log that must be empty.
@@ -196,12 +248,17 @@ fn open_empty_log(config: &ManagerConfig) -> Result<(FileLog, Restored), Manager
     if restored == Restored::default() {
         Ok((log, restored))
     } else {
-        Err(ManagerError::Occupied { directory: config.data_dir.clone() })
+        Err(ManagerError::Occupied {
+            directory: config.data_dir.clone(),
+        })
     }
 }
 
 async fn bind_server(config: &ManagerConfig) -> Result<(GrpcServer, SocketAddr, CancellationToken), ManagerError> {
-    let listen = |cause| ManagerError::Listen { address: config.listen, cause };
+    let listen = |cause| ManagerError::Listen {
+        address: config.listen,
+        cause,
+    };
     let listener = TcpListener::bind(config.listen).await.map_err(listen)?;
     let address = listener.local_addr().map_err(listen)?;
     let stop = CancellationToken::new();
@@ -213,7 +270,11 @@ async fn bind_server(config: &ManagerConfig) -> Result<(GrpcServer, SocketAddr, 
 fn remove_unused_log(config: &ManagerConfig) {
     let directory = log_directory(config);
     if let Err(error) = shoal_fs::remove_tree(&directory) {
-        tracing::warn!(?directory, error = &error as &dyn std::error::Error, "failed to remove an unused raft log");
+        tracing::warn!(
+            ?directory,
+            error = &error as &dyn std::error::Error,
+            "failed to remove an unused raft log"
+        );
     }
 }
 

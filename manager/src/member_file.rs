@@ -50,9 +50,17 @@ impl MemberFile {
         let text = match fs::read(&path) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(source) => return Err(MemberFileError::Io { action: "read", path, source }),
+            Err(source) => {
+                return Err(MemberFileError::Io {
+                    action: "read",
+                    path,
+                    source,
+                });
+            }
         };
-        serde_json::from_slice(&text).map(Some).map_err(|source| MemberFileError::Damaged { path, source })
+        serde_json::from_slice(&text)
+            .map(Some)
+            .map_err(|source| MemberFileError::Damaged { path, source })
     }
 
     /// Writes the file atomically.
@@ -63,7 +71,9 @@ impl MemberFile {
             let path = path.clone();
             move |source| MemberFileError::Io { action, path, source }
         };
-        let text = serde_json::to_vec(self).map_err(io::Error::other).map_err(failed("write"))?;
+        let text = serde_json::to_vec(self)
+            .map_err(io::Error::other)
+            .map_err(failed("write"))?;
         fs::create_dir_all(directory).map_err(failed("create the directory of"))?;
         write_atomic(&temporary, &path, &text, 0o666, Durability::Synced).map_err(failed("write"))
     }
@@ -79,10 +89,18 @@ mod tests {
         let directory = tempfile::TempDir::new().unwrap();
         assert_eq!(MemberFile::load(directory.path()).unwrap(), None);
         let (node, cluster) = (NodeId::from_random(1), ClusterId::from_random(2));
-        let file = MemberFile { raft_id: u64::MAX, node, cluster, recovering: true };
+        let file = MemberFile {
+            raft_id: u64::MAX,
+            node,
+            cluster,
+            recovering: true,
+        };
         file.save(directory.path()).unwrap();
         assert_eq!(MemberFile::load(directory.path()).unwrap(), Some(file));
         fs::write(directory.path().join(NAME), b"{\"raft_id\":").unwrap();
-        assert!(matches!(MemberFile::load(directory.path()), Err(MemberFileError::Damaged { .. })));
+        assert!(matches!(
+            MemberFile::load(directory.path()),
+            Err(MemberFileError::Damaged { .. })
+        ));
     }
 }

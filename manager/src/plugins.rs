@@ -47,7 +47,14 @@ pub(crate) enum SecretError {
 impl Plugins {
     pub(crate) fn new(registry: Registry, mailbox: Mailbox) -> (Self, PluginCalls) {
         let (sender, requests) = mpsc::channel(PLUGIN_CALLS);
-        (Self(sender), PluginCalls { registry, requests, mailbox })
+        (
+            Self(sender),
+            PluginCalls {
+                registry,
+                requests,
+                mailbox,
+            },
+        )
     }
 
     /// Queues a request. If the queue is full, returns the input that fails the request immediately.
@@ -55,7 +62,10 @@ impl Plugins {
         let rejected = self.0.try_send(request).err()?.into_inner();
         let reason =
             format!("too many plugin requests in progress (limit {PLUGIN_CALLS}): check which plugin is hanging");
-        Some(Input::DriverAnswered { id: rejected.id, answer: Err(reason) })
+        Some(Input::DriverAnswered {
+            id: rejected.id,
+            answer: Err(reason),
+        })
     }
 }
 
@@ -79,7 +89,9 @@ impl PluginCalls {
 }
 
 async fn execute(registry: &Registry, request: DriverRequest) -> Input {
-    let answer = fetch_secret(registry, &request, PLUGIN_TIMEOUT).await.map_err(|error| shoal_fs::chain(&error));
+    let answer = fetch_secret(registry, &request, PLUGIN_TIMEOUT)
+        .await
+        .map_err(|error| shoal_fs::chain(&error));
     Input::DriverAnswered { id: request.id, answer }
 }
 
@@ -88,11 +100,17 @@ async fn fetch_secret(
     request: &DriverRequest,
     time_limit: Duration,
 ) -> Result<SensitiveBytes, SecretError> {
-    let plugin = registry.get(&request.driver, Capability::Secret).await.map_err(|error| match error {
-        PluginError::NotFound { socket, .. } => SecretError::Missing(socket),
-        error => error.into(),
-    })?;
-    plugin.call::<SecretResponse>("SecretProvider.GetSecret", &SecretRequest::new(request), time_limit).await?.value()
+    let plugin = registry
+        .get(&request.driver, Capability::Secret)
+        .await
+        .map_err(|error| match error {
+            PluginError::NotFound { socket, .. } => SecretError::Missing(socket),
+            error => error.into(),
+        })?;
+    plugin
+        .call::<SecretResponse>("SecretProvider.GetSecret", &SecretRequest::new(request), time_limit)
+        .await?
+        .value()
 }
 
 #[cfg(test)]

@@ -39,7 +39,11 @@ mod tests {
             (raised, own())
         });
         // Only root may raise it.
-        let raised = if rustix::process::geteuid().is_root() { RAFT_NICENESS } else { normal };
+        let raised = if rustix::process::geteuid().is_root() {
+            RAFT_NICENESS
+        } else {
+            normal
+        };
         assert_eq!((thread.join().unwrap(), own()), ((raised, normal), normal));
     }
 }

@@ -74,7 +74,11 @@ impl<'a> Signer<'a> {
     /// Creates a signer. `client_cert` is presented to external CAs that request a client certificate.
     #[must_use]
     pub fn new(authority: &'a RootCa, spec: &'a ClusterSpec, client_cert: Option<Arc<dyn ResolvesClientCert>>) -> Self {
-        Self { authority, external: &spec.ca.external, client_cert }
+        Self {
+            authority,
+            external: &spec.ca.external,
+            client_cert,
+        }
     }
 
     /// Signs a node's CSR (PKCS#10, PEM) with the root CA that currently signs. Returns the PEM certificate, followed
@@ -133,8 +137,11 @@ impl<'a> Signer<'a> {
         };
         // External CAs of a previous root may stay configured; they are not used.
         let is_new = |external_ca: &&ExternalCa| !before.ca.external.contains(external_ca);
-        if let Some(external_ca) =
-            self.external.iter().filter(is_new).find(|external_ca| external_ca.root_pem.trim() != root_pem.trim())
+        if let Some(external_ca) = self
+            .external
+            .iter()
+            .filter(is_new)
+            .find(|external_ca| external_ca.root_pem.trim() != root_pem.trim())
         {
             return Err(SigningError::OtherRoot(external_ca.url.clone()));
         }
@@ -143,7 +150,9 @@ impl<'a> Signer<'a> {
         }
         if change.is_some() || before.ca.external != self.external {
             for external_ca in self.external_cas_for(root_pem) {
-                Cfssl::new(external_ca, self.client_cert.clone())?.check_reachable().await?;
+                Cfssl::new(external_ca, self.client_cert.clone())?
+                    .check_reachable()
+                    .await?;
             }
         }
         Ok(change)
@@ -155,20 +164,35 @@ impl<'a> Signer<'a> {
         if !current.key_pem.0.is_empty() {
             return Ok(ca::rotate(current, target, now)?);
         }
-        let Some(next) = target.resolve(current, now)? else { return Ok(ca::keep_root(current)) };
+        let Some(next) = target.resolve(current, now)? else {
+            return Ok(ca::keep_root(current));
+        };
         if next.key_pem.0.is_empty() {
             return Err(SigningError::ExternalToExternal);
         }
         let cross_signed_pem = self.cross_sign_externally(&next).await?;
-        Ok(ca::replace_root(current, RootCa { cross_signed_pem, ..next })?)
+        Ok(ca::replace_root(
+            current,
+            RootCa {
+                cross_signed_pem,
+                ..next
+            },
+        )?)
     }
 
     async fn cross_sign_externally(&self, next: &RootCa) -> Result<String, SigningError> {
         let current = &self.authority.certificate_pem;
         let external_ca = self.external_cas_for(current).next().ok_or(SigningError::NoSigner)?;
         let certificate_request = RootSigner::read(&next.certificate_pem, &next.key_pem)?.cross_sign_request()?;
-        let request = SignRequest { certificate_request, hosts: Vec::new(), subject: None, profile: "CA" };
-        let signed = Cfssl::new(external_ca, self.client_cert.clone())?.sign(&request).await?;
+        let request = SignRequest {
+            certificate_request,
+            hosts: Vec::new(),
+            subject: None,
+            profile: "CA",
+        };
+        let signed = Cfssl::new(external_ca, self.client_cert.clone())?
+            .sign(&request)
+            .await?;
         if is_cross_signed(current, &signed, &next.certificate_pem)? {
             Ok(signed)
         } else {
@@ -177,7 +201,9 @@ impl<'a> Signer<'a> {
     }
 
     fn external_cas_for(&self, root_pem: &str) -> impl Iterator<Item = &'a ExternalCa> {
-        self.external.iter().filter(move |external| external.root_pem.trim() == root_pem.trim())
+        self.external
+            .iter()
+            .filter(move |external| external.root_pem.trim() == root_pem.trim())
     }
 }
 
@@ -187,7 +213,18 @@ fn node_request(request_pem: &str, issuance: &IssueParams) -> SignRequest {
     if issuance.role == Role::Manager {
         hosts.push(SWARM_CA_NAME.to_owned());
     }
-    let names = vec![Name { organisation: issuance.cluster.to_string(), unit }];
-    let subject = Some(Subject { common_name: node, names });
-    SignRequest { certificate_request: request_pem.to_owned(), hosts, subject, profile: "" }
+    let names = vec![Name {
+        organisation: issuance.cluster.to_string(),
+        unit,
+    }];
+    let subject = Some(Subject {
+        common_name: node,
+        names,
+    });
+    SignRequest {
+        certificate_request: request_pem.to_owned(),
+        hosts,
+        subject,
+        profile: "",
+    }
 }

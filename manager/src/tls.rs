@@ -130,7 +130,9 @@ impl ManagerConnector {
         let mut tls = ClientConfig::clone(tls);
         tls.alpn_protocols = vec![b"h2".to_vec()];
         tls.resumption = Resumption::disabled();
-        Self { tls: TlsConnector::from(Arc::new(tls)) }
+        Self {
+            tls: TlsConnector::from(Arc::new(tls)),
+        }
     }
 
     /// Returns the resolver for this node's client certificate.
@@ -152,7 +154,10 @@ impl ManagerConnector {
     pub async fn connect(&self, address: &str) -> Result<Channel, ConnectError> {
         let endpoint = endpoint(address)?;
         let connected = endpoint.connect_with_connector(self.service()).await;
-        connected.map_err(|source| ConnectError::Unreachable { address: address.to_owned(), source })
+        connected.map_err(|source| ConnectError::Unreachable {
+            address: address.to_owned(),
+            source,
+        })
     }
 
     /// Connects to a specific Raft member. The node ID is verified, because the swarm's secrets are sent over this
@@ -168,16 +173,25 @@ impl ManagerConnector {
             }
         });
         let connected = endpoint(address)?.connect_with_connector(service).await;
-        connected.map_err(|source| ConnectError::Unreachable { address: address.to_owned(), source })
+        connected.map_err(|source| ConnectError::Unreachable {
+            address: address.to_owned(),
+            source,
+        })
     }
 
     /// Returns the identity in the certificate of the node at `address` (host:port).
     pub(crate) async fn identify(&self, address: &str) -> Result<Identity, ConnectError> {
-        let failed = |source| ConnectError::Handshake { address: address.to_owned(), source };
+        let failed = |source| ConnectError::Handshake {
+            address: address.to_owned(),
+            source,
+        };
         let (host, port) = parse(address)?;
         let stream = open(&self.tls, &host, port).await.map_err(failed)?;
         let identity = Identity::from_der(peer_certificate(&stream));
-        identity.map_err(|source| ConnectError::NotANode { address: address.to_owned(), source })
+        identity.map_err(|source| ConnectError::NotANode {
+            address: address.to_owned(),
+            source,
+        })
     }
 
     fn service(
@@ -227,14 +241,24 @@ fn endpoint(address: &str) -> Result<Endpoint, AddressError> {
 
 /// Uses the http scheme for tonic, because the connector adds TLS itself.
 fn uri(address: &str) -> Result<Uri, AddressError> {
-    let invalid = || AddressError { address: address.to_owned() };
+    let invalid = || AddressError {
+        address: address.to_owned(),
+    };
     let uri: Uri = format!("http://{address}").parse().map_err(|_| invalid())?;
-    if uri.port().is_none() || uri.path() != "/" { Err(invalid()) } else { Ok(uri) }
+    if uri.port().is_none() || uri.path() != "/" {
+        Err(invalid())
+    } else {
+        Ok(uri)
+    }
 }
 
 fn parse(address: &str) -> Result<(String, u16), AddressError> {
     let uri = uri(address)?;
-    let host = uri.host().unwrap_or_default().trim_start_matches('[').trim_end_matches(']');
+    let host = uri
+        .host()
+        .unwrap_or_default()
+        .trim_start_matches('[')
+        .trim_end_matches(']');
     Ok((host.to_owned(), uri.port_u16().unwrap_or_default()))
 }
 
@@ -245,8 +269,14 @@ impl fmt::Debug for ManagerConnector {
 }
 
 async fn connect(tls: TlsConnector, uri: Uri) -> io::Result<TokioIo<TlsStream<TcpStream>>> {
-    let host = uri.host().unwrap_or_default().trim_start_matches('[').trim_end_matches(']');
-    Ok(TokioIo::new(open(&tls, host, uri.port_u16().unwrap_or_default()).await?))
+    let host = uri
+        .host()
+        .unwrap_or_default()
+        .trim_start_matches('[')
+        .trim_end_matches(']');
+    Ok(TokioIo::new(
+        open(&tls, host, uri.port_u16().unwrap_or_default()).await?,
+    ))
 }
 
 async fn open(tls: &TlsConnector, host: &str, port: u16) -> io::Result<TlsStream<TcpStream>> {

@@ -68,7 +68,11 @@ struct Certificates {
 impl Certificates {
     fn expected_peer(&self, node: NodeId) -> ExpectedPeer {
         let known = self.since.lock().unwrap_or_else(PoisonError::into_inner);
-        ExpectedPeer { node, since: known.get(&node).copied().unwrap_or_default(), now: self.clock.now() }
+        ExpectedPeer {
+            node,
+            since: known.get(&node).copied().unwrap_or_default(),
+            now: self.clock.now(),
+        }
     }
 }
 
@@ -82,9 +86,19 @@ struct PeerHandle {
 
 impl Peers {
     pub(crate) fn new(own: Member, tls: &NodeTls, runtime: Handle, events: mpsc::Sender<PeerEvent>) -> Self {
-        let certificates = Certificates { since: Arc::default(), clock: tls.clock.clone() };
+        let certificates = Certificates {
+            since: Arc::default(),
+            clock: tls.clock.clone(),
+        };
         let connector = ManagerConnector::new(&tls.client_allow_expired);
-        Self { book: AddressBook::new(own), connector, certificates, runtime, events, peers: BTreeMap::new() }
+        Self {
+            book: AddressBook::new(own),
+            connector,
+            certificates,
+            runtime,
+            events,
+            peers: BTreeMap::new(),
+        }
     }
 
     /// Requires future connections to present these certificates or newer ones.
@@ -153,9 +167,16 @@ impl Peers {
             snapshots: snapshot_queue,
             events: self.events.clone(),
         };
-        self.runtime.spawn(boxed(stop.clone().run_until_cancelled_owned(peer.run())));
-        self.runtime.spawn(boxed(stop.clone().run_until_cancelled_owned(install.run())));
-        PeerHandle { member, messages, snapshots, stop }
+        self.runtime
+            .spawn(boxed(stop.clone().run_until_cancelled_owned(peer.run())));
+        self.runtime
+            .spawn(boxed(stop.clone().run_until_cancelled_owned(install.run())));
+        PeerHandle {
+            member,
+            messages,
+            snapshots,
+            stop,
+        }
     }
 }
 

@@ -36,27 +36,40 @@ pub fn run() -> io::Result<()> {
 
 /// Returns the ID of a secret or a config, and nothing for other objects.
 fn admit(swarm: &mut TrialSwarm, kind: &str, request: &[u8]) -> Result<String, Box<dyn Error>> {
-    let with_data = |kind, spec| ControlRequest::CreateSecretOrConfig { kind, spec: Box::new(spec) };
+    let with_data = |kind, spec| ControlRequest::CreateSecretOrConfig {
+        kind,
+        spec: Box::new(spec),
+    };
     let request = match kind {
         "container" => return check_container(request).map(|()| String::new()),
         "local-network" => {
             convert::local_network_spec(decode(request)?)?.validate()?;
             return Ok(String::new());
         }
-        "network" => ControlRequest::CreateNetwork { spec: Box::new(convert::network_spec(decode(request)?)?) },
+        "network" => ControlRequest::CreateNetwork {
+            spec: Box::new(convert::network_spec(decode(request)?)?),
+        },
         "secret" => with_data(SecretOrConfigKind::Secret, convert::secret_spec(decode(request)?)?),
         "config" => with_data(SecretOrConfigKind::Config, convert::config_spec(decode(request)?)?),
         "service" => {
             let (mut spec, invalid) = convert::service_spec_lenient(decode(request)?);
             // Simulating its tasks would only cost time.
             spec.labels.insert(STOPPED.to_owned(), "true".to_owned());
-            let refused = swarm.request(&ControlRequest::CreateService { spec: Box::new(spec) }).err();
+            let refused = swarm
+                .request(&ControlRequest::CreateService { spec: Box::new(spec) })
+                .err();
             let problems: Vec<String> = invalid.iter().map(ToString::to_string).chain(refused).collect();
-            return if problems.is_empty() { Ok(String::new()) } else { Err(problems.join("; ").into()) };
+            return if problems.is_empty() {
+                Ok(String::new())
+            } else {
+                Err(problems.join("; ").into())
+            };
         }
         other => return Err(format!("unknown kind of object {other:?}").into()),
     };
-    let ControlReply::SecretOrConfigCreated { id } = swarm.request(&request)? else { return Ok(String::new()) };
+    let ControlReply::SecretOrConfigCreated { id } = swarm.request(&request)? else {
+        return Ok(String::new());
+    };
     Ok(id.to_string())
 }
 
@@ -71,8 +84,17 @@ fn check_container(document: &[u8]) -> Result<(), Box<dyn Error>> {
     };
     let normalized = convert::normalize_networking(&mut request);
     match normalized.and_then(|()| convert::standalone_spec(String::new(), request, context)) {
-        Ok((spec, _)) => problems.extend(spec.log_driver.iter().filter_map(|it| LogConfig::parse(it).err()).flatten()),
+        Ok((spec, _)) => problems.extend(
+            spec.log_driver
+                .iter()
+                .filter_map(|it| LogConfig::parse(it).err())
+                .flatten(),
+        ),
         Err(error) => problems.push(error.to_string()),
     }
-    if problems.is_empty() { Ok(()) } else { Err(problems.join("; ").into()) }
+    if problems.is_empty() {
+        Ok(())
+    } else {
+        Err(problems.join("; ").into())
+    }
 }

@@ -29,7 +29,10 @@ thread_local! {
 /// Releases this thread's empty pages and the process's free ones, at most once per interval. Runtimes call it when a
 /// thread runs out of work.
 pub(crate) fn release_unused_memory() {
-    if RELEASED_AT.get().is_none_or(|at| at.elapsed() >= MEMORY_RELEASE_INTERVAL) {
+    if RELEASED_AT
+        .get()
+        .is_none_or(|at| at.elapsed() >= MEMORY_RELEASE_INTERVAL)
+    {
         mi_collect(true);
         RELEASED_AT.set(Some(Instant::now()));
     }
@@ -46,7 +49,13 @@ pub(crate) fn disable_huge_pages() -> io::Result<()> {
     let arena = maps.lines().filter_map(mapping).find(|range| range.contains(&address));
     let arena = arena.ok_or(io::ErrorKind::NotFound)?;
     // SAFETY: this advice changes neither the contents nor the protection of any page.
-    let result = unsafe { libc::madvise(ptr::without_provenance_mut(arena.start), arena.len(), libc::MADV_NOHUGEPAGE) };
+    let result = unsafe {
+        libc::madvise(
+            ptr::without_provenance_mut(arena.start),
+            arena.len(),
+            libc::MADV_NOHUGEPAGE,
+        )
+    };
     match nix::errno::Errno::result(result) {
         // EINVAL means that the kernel has no transparent huge pages.
         Ok(_) | Err(nix::errno::Errno::EINVAL) => Ok(()),
@@ -76,8 +85,13 @@ mod tests {
 
         let address = heap_address();
         let smaps = fs::read_to_string("/proc/self/smaps").unwrap();
-        let mut heap = smaps.lines().skip_while(|line| mapping(line).is_none_or(|range| !range.contains(&address)));
-        assert!(mapping(heap.next().unwrap()).unwrap().len() >= 64 << 20, "the heap is no longer one large mapping");
+        let mut heap = smaps
+            .lines()
+            .skip_while(|line| mapping(line).is_none_or(|range| !range.contains(&address)));
+        assert!(
+            mapping(heap.next().unwrap()).unwrap().len() >= 64 << 20,
+            "the heap is no longer one large mapping"
+        );
         let flags = heap.find(|line| line.starts_with("VmFlags:")).unwrap();
         let has_huge_pages = fs::exists("/sys/kernel/mm/transparent_hugepage").unwrap();
         assert_eq!(flags.split(' ').any(|flag| flag == "nh"), has_huge_pages, "{flags}");

@@ -31,7 +31,12 @@ impl Archive {
         // Terminate a line that a crash may have truncated.
         file.write_all(b"\n")?;
         let bytes = file.metadata()?.len();
-        Ok(Self { path: path.to_owned(), file, bytes, rotate_bytes })
+        Ok(Self {
+            path: path.to_owned(),
+            file,
+            bytes,
+            rotate_bytes,
+        })
     }
 
     /// Appends records in one write. If the disk fails, readers skip the partial line.
@@ -93,7 +98,10 @@ impl History {
     /// Returns the records, oldest first. Lines that cannot be parsed stay in the file and cause one warning per file.
     pub(crate) fn records<T: DeserializeOwned>(self) -> impl Iterator<Item = T> {
         self.0.into_iter().flat_map(|(path, file)| {
-            let lines = BufReader::new(file).split(b'\n').map_while(Result::ok).filter(|line| !line.is_empty());
+            let lines = BufReader::new(file)
+                .split(b'\n')
+                .map_while(Result::ok)
+                .filter(|line| !line.is_empty());
             let mut warned = false;
             lines.filter_map(move |line| {
                 let record = serde_json::from_slice(&line);
@@ -121,7 +129,11 @@ mod tests {
     }
 
     fn indices(archive: &Archive) -> Vec<u64> {
-        History::of(&archive.path).unwrap().records().map(|(index, _): (u64, String)| index).collect()
+        History::of(&archive.path)
+            .unwrap()
+            .records()
+            .map(|(index, _): (u64, String)| index)
+            .collect()
     }
 
     #[test]
@@ -133,7 +145,10 @@ mod tests {
             archive.append(&[record(index)]).unwrap();
         }
         let kept = indices(&archive);
-        assert!(kept.len() > 5 && kept.len() < 40 && kept.is_sorted() && kept.last() == Some(&99), "{kept:?}");
+        assert!(
+            kept.len() > 5 && kept.len() < 40 && kept.is_sorted() && kept.last() == Some(&99),
+            "{kept:?}"
+        );
 
         archive.file.write_all(b"{\"index\":100,\"ev").unwrap();
         drop(archive);
@@ -148,14 +163,18 @@ mod tests {
         let path = directory.path().join("node");
         for index in 0..2000 {
             let mut archive = Archive::open(&path, 150_000).unwrap();
-            archive.append(&[(index, "x".repeat(if index % 500 == 0 { 10_000 } else { 100 }))]).unwrap();
+            archive
+                .append(&[(index, "x".repeat(if index % 500 == 0 { 10_000 } else { 100 }))])
+                .unwrap();
             if index % 7 == 0 {
                 archive.file.write_all(b"[5,").unwrap();
             }
         }
         for first in (0..=2000).step_by(125) {
             let mut history = History::of(&path).unwrap();
-            history.skip_ahead(|(index, _): &(u64, String)| *index >= first).unwrap();
+            history
+                .skip_ahead(|(index, _): &(u64, String)| *index >= first)
+                .unwrap();
             let read: Vec<u64> = history.records().map(|(index, _): (u64, String)| index).collect();
             let (old, wanted) = read.split_at(read.partition_point(|index| *index < first));
             assert_eq!(wanted, (first..2000).collect::<Vec<_>>());

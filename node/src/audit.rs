@@ -27,8 +27,11 @@ const ADMINISTRATORS: &str = "administrators.log";
 const USERS: &str = "users.log";
 
 /// The files for the other managers' entries. Anonymous requests are not copied, because anyone can cause them.
-const COPIES: [(&str, &str); 3] =
-    [(FAILURES, "failures.copy"), (ADMINISTRATORS, "administrators.copy"), (USERS, "users.copy")];
+const COPIES: [(&str, &str); 3] = [
+    (FAILURES, "failures.copy"),
+    (ADMINISTRATORS, "administrators.copy"),
+    (USERS, "users.copy"),
+];
 
 /// An entry for the other managers.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -51,7 +54,12 @@ pub(crate) struct AuditFiles {
 
 impl AuditFiles {
     pub(crate) fn new(directory: PathBuf) -> Self {
-        Self { directory, open: Default::default(), failure: None, rested_at: HashMap::new() }
+        Self {
+            directory,
+            open: Default::default(),
+            failure: None,
+            rested_at: HashMap::new(),
+        }
     }
 
     /// Returns how long the caller's request must wait, or `None` if that is too long.
@@ -89,12 +97,18 @@ impl AuditFiles {
         if let Some(error) = &self.failure {
             tracing::warn!(error, ?entry, "failed to write to the audit log");
         }
-        COPIES.iter().any(|(original, _)| *original == file).then(|| EntryCopy { file: file.to_owned(), entry })
+        COPIES.iter().any(|(original, _)| *original == file).then(|| EntryCopy {
+            file: file.to_owned(),
+            entry,
+        })
     }
 
     /// Writes another manager's entry.
     pub(crate) fn append_copy(&mut self, copy: &EntryCopy) -> io::Result<()> {
-        let (_, file) = COPIES.iter().find(|(original, _)| *original == copy.file).ok_or(io::ErrorKind::InvalidData)?;
+        let (_, file) = COPIES
+            .iter()
+            .find(|(original, _)| *original == copy.file)
+            .ok_or(io::ErrorKind::InvalidData)?;
         self.write(file, &copy.entry)
     }
 
@@ -118,7 +132,10 @@ impl AuditFiles {
         if with_copies {
             files.extend(COPIES.map(|(_, copy)| copy));
         }
-        files.iter().map(|name| History::of(&self.directory.join(name))).collect()
+        files
+            .iter()
+            .map(|name| History::of(&self.directory.join(name)))
+            .collect()
     }
 }
 
@@ -135,12 +152,17 @@ fn file_for(caller: &Caller, entry: &AuditEntry) -> &'static str {
 }
 
 fn shorten(entry: &mut AuditEntry) {
-    for text in [&mut entry.object, &mut entry.detail].into_iter().filter(|text| text.len() > AUDIT_TEXT_BYTES) {
+    for text in [&mut entry.object, &mut entry.detail]
+        .into_iter()
+        .filter(|text| text.len() > AUDIT_TEXT_BYTES)
+    {
         text.replace_range(text.floor_char_boundary(AUDIT_TEXT_BYTES).., "[...]");
     }
     let count = entry.fields.len();
     let mut room = AUDIT_TEXT_BYTES;
-    entry.fields.retain(|field| room.checked_sub(field.len() + 1).map(|rest| room = rest).is_some());
+    entry
+        .fields
+        .retain(|field| room.checked_sub(field.len() + 1).map(|rest| room = rest).is_some());
     if entry.fields.len() < count {
         entry.fields.push(format!("({} more)", count - entry.fields.len()));
     }
@@ -148,7 +170,16 @@ fn shorten(entry: &mut AuditEntry) {
 
 /// Returns the latest entries that match. Blocks on file I/O.
 pub(crate) fn search(histories: Vec<History>, query: &AuditQuery) -> AuditLog {
-    let AuditQuery { user, object, action, result, since, until, limit, with_copies: _ } = query;
+    let AuditQuery {
+        user,
+        object,
+        action,
+        result,
+        since,
+        until,
+        limit,
+        with_copies: _,
+    } = query;
     let matches = |entry: &AuditEntry| {
         (user.is_empty() || entry.user == *user)
             && entry.object.contains(object)
@@ -189,10 +220,19 @@ mod tests {
         let mut files = AuditFiles::new(PathBuf::new());
         let now = Instant::now();
         let caller = Caller::anonymous("");
-        let waits: Vec<u64> = (0..100).filter_map(|_| files.turn(&caller, now)).map(|wait| wait.as_secs()).collect();
+        let waits: Vec<u64> = (0..100)
+            .filter_map(|_| files.turn(&caller, now))
+            .map(|wait| wait.as_secs())
+            .collect();
         assert_eq!(waits, [vec![0; 30], vec![1, 2, 3]].concat());
         assert_eq!(
-            files.turn(&Caller { address: "192.0.2.1".to_owned(), ..caller.clone() }, now),
+            files.turn(
+                &Caller {
+                    address: "192.0.2.1".to_owned(),
+                    ..caller.clone()
+                },
+                now
+            ),
             Some(Duration::ZERO)
         );
         assert_eq!(files.turn(&caller, now + Duration::from_secs(4)), Some(Duration::ZERO));
@@ -203,8 +243,11 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let path = root.path().join("audit");
         let mut files = AuditFiles::new(path.clone());
-        let large =
-            AuditEntry { detail: "é".repeat(9000), fields: vec!["Env.A".to_owned(); 9000], ..Default::default() };
+        let large = AuditEntry {
+            detail: "é".repeat(9000),
+            fields: vec!["Env.A".to_owned(); 9000],
+            ..Default::default()
+        };
         std::fs::write(&path, "").unwrap();
         files.append(&Caller::host("uid:0"), large.clone());
         assert!(files.failure.is_some());
@@ -214,14 +257,22 @@ mod tests {
         }
         assert_eq!(files.failure, None);
         assert!(path.join("anonymous.log").metadata().unwrap().len() < 3000);
-        let log = search(files.histories(false).unwrap(), &AuditQuery { limit: 1, ..Default::default() });
+        let log = search(
+            files.histories(false).unwrap(),
+            &AuditQuery {
+                limit: 1,
+                ..Default::default()
+            },
+        );
         assert!(log.truncated && log.entries.len() == 1 && log.entries[0].detail.ends_with("[...]"));
         assert_eq!(log.entries[0].fields.last().unwrap(), "(8830 more)");
     }
 
     #[test]
     fn the_stored_entries_and_the_relayed_callers_of_format_10_are_read() {
-        let lines = include_str!("../../tests/formats/v10/access.jsonl").lines().collect::<Vec<_>>();
+        let lines = include_str!("../../tests/formats/v10/access.jsonl")
+            .lines()
+            .collect::<Vec<_>>();
         let _: AuditEntry = shoal_format_tests::Json.round_trip(lines[0].as_bytes());
         for line in &lines[1..] {
             let _: Caller = shoal_format_tests::Json.round_trip(line.as_bytes());
@@ -233,7 +284,13 @@ mod tests {
 mod formats {
     #[test]
     fn audit_copies() {
-        let build = |(file, user)| super::EntryCopy { file, entry: super::AuditEntry { user, ..Default::default() } };
+        let build = |(file, user)| super::EntryCopy {
+            file,
+            entry: super::AuditEntry {
+                user,
+                ..Default::default()
+            },
+        };
         shoal_format_tests::MessagePack.check_samples_from("audit-copy", build);
     }
 }

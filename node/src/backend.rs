@@ -116,32 +116,74 @@ pub(crate) struct Components {
 impl Daemon {
     /// Assembles the parts. `engine_id` identifies this engine for the lifetime of its data root.
     pub(crate) fn new(settings: Arc<Settings>, engine_id: Arc<str>, components: Components) -> Self {
-        let Components { swarm, worker, managed_plugins, events, peers } = components;
-        let nodes = NodeQueries { swarm: swarm.clone(), peers };
+        let Components {
+            swarm,
+            worker,
+            managed_plugins,
+            events,
+            peers,
+        } = components;
+        let nodes = NodeQueries {
+            swarm: swarm.clone(),
+            peers,
+        };
         let builder = Builder::new(worker.containers().clone(), worker.images().clone());
         let buildkit = BuildKit::new(builder.clone());
 
         let access = Arc::new(Access::new(nodes.clone(), worker.clone(), &settings.exec_root));
         let audit = Arc::new(Audit::new(nodes.clone(), &settings.data_root));
         let users = Arc::new(Users::new(swarm.clone()));
-        let containers = Arc::new(Containers { settings: settings.clone(), worker: worker.clone() });
-        let images = Arc::new(Images { swarm: swarm.clone(), worker: worker.clone() });
-        let networks = Arc::new(Networks { settings: settings.clone(), swarm: swarm.clone(), worker: worker.clone() });
-        let volumes = Arc::new(Volumes { swarm: swarm.clone(), worker: worker.clone() });
-        let plugins = Arc::new(Plugins { managed: managed_plugins, worker: worker.clone() });
-        let builds = Arc::new(Builds { builder: builder.clone(), buildkit, networks: networks.clone() });
-        let admin = Arc::new(SwarmAdmin { swarm: swarm.clone(), worker: worker.clone() });
+        let containers = Arc::new(Containers {
+            settings: settings.clone(),
+            worker: worker.clone(),
+        });
+        let images = Arc::new(Images {
+            swarm: swarm.clone(),
+            worker: worker.clone(),
+        });
+        let networks = Arc::new(Networks {
+            settings: settings.clone(),
+            swarm: swarm.clone(),
+            worker: worker.clone(),
+        });
+        let volumes = Arc::new(Volumes {
+            swarm: swarm.clone(),
+            worker: worker.clone(),
+        });
+        let plugins = Arc::new(Plugins {
+            managed: managed_plugins,
+            worker: worker.clone(),
+        });
+        let builds = Arc::new(Builds {
+            builder: builder.clone(),
+            buildkit,
+            networks: networks.clone(),
+        });
+        let admin = Arc::new(SwarmAdmin {
+            swarm: swarm.clone(),
+            worker: worker.clone(),
+        });
         let backups = Arc::new(Backups::new(nodes.clone(), worker.clone()));
-        let routes = Arc::new(Routes { nodes: nodes.clone(), proxy: worker.proxy().clone() });
-        let image_watch =
-            Arc::new(ImageWatch { swarm: swarm.clone(), images: images.clone(), checks: ImageChecks::default() });
+        let routes = Arc::new(Routes {
+            nodes: nodes.clone(),
+            proxy: worker.proxy().clone(),
+        });
+        let image_watch = Arc::new(ImageWatch {
+            swarm: swarm.clone(),
+            images: images.clone(),
+            checks: ImageChecks::default(),
+        });
         let usage = Usage {
             worker: worker.clone(),
             images: images.clone(),
             containers: containers.clone(),
             volumes: volumes.clone(),
         };
-        let swarm_usage = SwarmUsage { settings: settings.clone(), nodes: nodes.clone(), worker: worker.clone() };
+        let swarm_usage = SwarmUsage {
+            settings: settings.clone(),
+            nodes: nodes.clone(),
+            worker: worker.clone(),
+        };
         let doctor = SwarmDoctor {
             swarm: swarm.clone(),
             nodes: admin.clone(),
@@ -159,7 +201,9 @@ impl Daemon {
             containers: containers.clone(),
             files: Arc::new(Files { worker: worker.clone() }),
             http_routes: routes,
-            image_transfer: Arc::new(ImageTransfer { store: worker.images().clone() }),
+            image_transfer: Arc::new(ImageTransfer {
+                store: worker.images().clone(),
+            }),
             images: images.clone(),
             lifecycle: Arc::new(Lifecycle {
                 settings: settings.clone(),
@@ -167,7 +211,10 @@ impl Daemon {
                 containers: containers.clone(),
                 networks: networks.clone(),
             }),
-            moves: Arc::new(Moves { nodes: nodes.clone(), worker: worker.clone() }),
+            moves: Arc::new(Moves {
+                nodes: nodes.clone(),
+                worker: worker.clone(),
+            }),
             networks,
             plugins: plugins.clone(),
             backups,
@@ -177,7 +224,10 @@ impl Daemon {
                 swarm: swarm.clone(),
                 worker: worker.clone(),
             }),
-            remote: Arc::new(Remote { nodes: nodes.clone(), worker: worker.clone() }),
+            remote: Arc::new(Remote {
+                nodes: nodes.clone(),
+                worker: worker.clone(),
+            }),
             secrets: Arc::new(Secrets { swarm: swarm.clone() }),
             services: Arc::new(Services {
                 swarm: swarm.clone(),
@@ -191,9 +241,26 @@ impl Daemon {
             usage: Arc::new(usage),
             users: users.clone(),
             volumes,
-            system: Arc::new(System { settings, engine_id, swarm, worker, events, images, plugins, doctor }),
+            system: Arc::new(System {
+                settings,
+                engine_id,
+                swarm,
+                worker,
+                events,
+                images,
+                plugins,
+                doctor,
+            }),
         });
-        Self { api, nodes, builder, access, audit, users, image_watch }
+        Self {
+            api,
+            nodes,
+            builder,
+            access,
+            audit,
+            users,
+            image_watch,
+        }
     }
 
     /// Returns the backend for an API server.

@@ -53,7 +53,10 @@ pub fn cleanup(settings: &Settings) -> ExitCode {
 fn run(settings: &Settings) -> Result<(), String> {
     let _roots = Roots::lock(&settings.data_root, &settings.exec_root).map_err(|error| match error {
         crate::roots::RootError::InUse { flag, path } => {
-            format!("shoald is running with the {flag} {}: stop it before the cleanup", path.display())
+            format!(
+                "shoald is running with the {flag} {}: stop it before the cleanup",
+                path.display()
+            )
         }
         other => chain(&other),
     })?;
@@ -75,7 +78,9 @@ fn run(settings: &Settings) -> Result<(), String> {
     plugins::release_mounts(&data_root).map_err(|error| chain(&error))?;
     let mounts = mount_table::read().map_err(failed("read", Path::new(mount_table::PATH)))?;
     for mount in own_mounts(mounts, &data_root, &exec_root) {
-        umount2(&mount, MntFlags::MNT_DETACH).map_err(io::Error::from).map_err(failed("unmount", &mount))?;
+        umount2(&mount, MntFlags::MNT_DETACH)
+            .map_err(io::Error::from)
+            .map_err(failed("unmount", &mount))?;
     }
     remove_sockets(settings)?;
     // If the roots are the same directory, these names also hold persistent data.
@@ -91,7 +96,9 @@ fn own_mounts(mounts: Vec<MountEntry>, data_root: &Path, exec_root: &Path) -> Ve
     let is_below =
         |mount: &Path, directory: PathBuf| mount.parent().is_some_and(|parent| parent.starts_with(directory));
     let is_own = |mount: &PathBuf| {
-        EXEC_ROOT_DIRECTORIES.iter().any(|name| mount.starts_with(exec_root.join(name)))
+        EXEC_ROOT_DIRECTORIES
+            .iter()
+            .any(|name| mount.starts_with(exec_root.join(name)))
             || is_below(mount, data_root.join("container"))
             || (is_below(mount, data_root.join("volumes")) && mount.ends_with("_data"))
     };
@@ -155,10 +162,17 @@ mod tests {
             "/my\\040data/volumes",
             "/my\\040data/volumes/share/_data",
         ];
-        let mountinfo = points.map(|point| format!("1 1 0:1 / {point} rw - tmpfs none rw")).join("\n");
+        let mountinfo = points
+            .map(|point| format!("1 1 0:1 / {point} rw - tmpfs none rw"))
+            .join("\n");
         assert_eq!(
             own_mounts(mount_table::parse(mountinfo), Path::new("/my data"), Path::new("/run")),
-            ["/my data/volumes/share/_data", "/my data/container/1/root", "/run/payloads"].map(PathBuf::from)
+            [
+                "/my data/volumes/share/_data",
+                "/my data/container/1/root",
+                "/run/payloads"
+            ]
+            .map(PathBuf::from)
         );
     }
 }

@@ -94,7 +94,11 @@ pub fn validate(settings: &Settings) -> Result<(), DaemonError> {
 /// # Errors
 /// Fails with [`DaemonError::NotRoot`] otherwise.
 pub fn require_root() -> Result<(), DaemonError> {
-    if nix::unistd::geteuid().is_root() { Ok(()) } else { Err(DaemonError::NotRoot) }
+    if nix::unistd::geteuid().is_root() {
+        Ok(())
+    } else {
+        Err(DaemonError::NotRoot)
+    }
 }
 
 fn log_warnings(settings: &Settings) {
@@ -106,7 +110,10 @@ fn log_warnings(settings: &Settings) {
 /// Loads the files that control access to the API.
 fn api_access(settings: &Settings) -> Result<ListenAccess, DaemonError> {
     let tls = settings.api.tls.as_ref().map(ServerTls::load).transpose()?;
-    Ok(ListenAccess { tls, group: settings.api.socket_group })
+    Ok(ListenAccess {
+        tls,
+        group: settings.api.socket_group,
+    })
 }
 
 /// Runs the daemon until SIGTERM or SIGINT. Call it while the process has only one thread.
@@ -138,10 +145,19 @@ pub fn run(loaded: Settings, matches: &ArgMatches, level: &LogLevel) -> Result<(
     // Listen first, so that a conflict with another daemon stops this one before it opens a store or starts a keeper
     // (the container supervisor), and so that the socket paths exist before a container that mounts one starts.
     docker_socket::update(&settings.api.hosts);
-    let ApiSockets { listeners, mountable, own } = requests.block_on(activation.listen(&settings, &access))?;
+    let ApiSockets {
+        listeners,
+        mountable,
+        own,
+    } = requests.block_on(activation.listen(&settings, &access))?;
     roots.open_reserve();
     roots.claim()?;
-    let api = Api { listeners, mountable, runtime: requests.handle().clone(), notifier };
+    let api = Api {
+        listeners,
+        mountable,
+        runtime: requests.handle().clone(),
+        notifier,
+    };
     let reloader = Reloader { loaded, matches, level };
     let outcome = runtime.block_on(serve(Arc::clone(&settings), roots.engine_id(), api, reloader));
     let deadline = Instant::now() + DRAIN_TIMEOUT;
@@ -161,13 +177,22 @@ struct Api {
 }
 
 async fn serve(settings: Arc<Settings>, engine_id: &str, api: Api, reloader: Reloader<'_>) -> Result<(), DaemonError> {
-    let Api { listeners, mountable, runtime: requests, notifier } = api;
+    let Api {
+        listeners,
+        mountable,
+        runtime: requests,
+        notifier,
+    } = api;
     let mut signals = Signals::new()?;
     let facts = HostFacts::gather();
     let generic = settings.generic.clone();
     let bridge_capacity = Some(gateway_bridge_capacity(&settings.exec_root, &settings.bridges));
-    let description =
-        NodeDescription { generic, bridge_capacity, routes: host_routes(), ..facts.description(&settings.labels) };
+    let description = NodeDescription {
+        generic,
+        bridge_capacity,
+        routes: host_routes(),
+        ..facts.description(&settings.labels)
+    };
     let config = worker_config(&settings, description.clone());
     let peers = config.peers.clone();
     let plugins = LoadedPlugins::open(&settings.data_root, &settings.exec_root, config.plugins.clone())?;
@@ -185,25 +210,56 @@ async fn serve(settings: Arc<Settings>, engine_id: &str, api: Api, reloader: Rel
     let node = shoal_spawn::spawn(node.run());
     let (watcher, events) = SwarmEvents::new(swarm.clone(), &settings.data_root, &settings.exec_root);
     let watcher = shoal_spawn::spawn(watcher.run());
-    let components = Components { swarm: swarm.clone(), worker: worker.clone(), managed_plugins, events, peers };
+    let components = Components {
+        swarm: swarm.clone(),
+        worker: worker.clone(),
+        managed_plugins,
+        events,
+        peers,
+    };
     let backend = Arc::new(Daemon::new(Arc::clone(&settings), engine_id.into(), components));
     let stopping = CancellationToken::new();
     let itself = Arc::new(Caller::host("(shoal)"));
     let images = shoal_spawn::spawn(
-        stopping.clone().run_until_cancelled_owned(itself.clone().scope(Arc::clone(&backend).watch_images())),
+        stopping
+            .clone()
+            .run_until_cancelled_owned(itself.clone().scope(Arc::clone(&backend).watch_images())),
     );
     let volumes =
         Arc::clone(&backend).control_volumes(CsiPlugins::new(settings.csi_plugins.clone(), worker.plugins().clone()));
     let volumes = shoal_spawn::spawn(stopping.clone().run_until_cancelled_owned(itself.scope(volumes)));
     let image_store = worker.images().clone();
     shoal_manager::set_outgoing_proxy(move |url| image_store.proxy_for(url));
-    let clients = serve_clients(listeners, backend.api(), swarm.clone(), notifier.clone(), stopping.clone());
+    let clients = serve_clients(
+        listeners,
+        backend.api(),
+        swarm.clone(),
+        notifier.clone(),
+        stopping.clone(),
+    );
     let api = requests.spawn(boxed(clients));
     requests.spawn(boxed(serve_nodes(Arc::clone(&backend), stopping.clone())));
-    requests.spawn(boxed(stopping.clone().run_until_cancelled_owned(serve_users(Arc::clone(&backend)))));
-    requests.spawn(boxed(stopping.clone().run_until_cancelled_owned(routes::maintain_certificates(swarm.clone()))));
-    requests.spawn(boxed(stopping.clone().run_until_cancelled_owned(send_notifications(swarm.clone()))));
-    let metrics = metrics::serve(Arc::clone(&settings), swarm.clone(), worker.clone(), backend.image_checks());
+    requests.spawn(boxed(
+        stopping
+            .clone()
+            .run_until_cancelled_owned(serve_users(Arc::clone(&backend))),
+    ));
+    requests.spawn(boxed(
+        stopping
+            .clone()
+            .run_until_cancelled_owned(routes::maintain_certificates(swarm.clone())),
+    ));
+    requests.spawn(boxed(
+        stopping
+            .clone()
+            .run_until_cancelled_owned(send_notifications(swarm.clone())),
+    ));
+    let metrics = metrics::serve(
+        Arc::clone(&settings),
+        swarm.clone(),
+        worker.clone(),
+        backend.image_checks(),
+    );
     requests.spawn(boxed(stopping.clone().run_until_cancelled_owned(metrics)));
     tracing::info!(version = env!("CARGO_PKG_VERSION"), "shoald started");
     while let SignalAction::Reload = signals.next().await {
@@ -251,7 +307,13 @@ async fn serve_clients(
 }
 
 fn worker_config(settings: &Settings, description: NodeDescription) -> WorkerConfig {
-    let plugins = Plugins::new(settings.plugin_dir.as_deref().map(Directories::only).unwrap_or_default());
+    let plugins = Plugins::new(
+        settings
+            .plugin_dir
+            .as_deref()
+            .map(Directories::only)
+            .unwrap_or_default(),
+    );
     let defaults = WorkerConfig::new(&settings.data_root, &settings.exec_root, runtime_binary());
     WorkerConfig {
         description,
@@ -282,7 +344,9 @@ fn runtime_binary() -> PathBuf {
     let sibling = std::env::current_exe()
         .ok()
         .and_then(|executable| executable.parent().map(|directory| directory.join("shoal-runtime")));
-    sibling.filter(|path| path.is_file()).unwrap_or_else(|| PathBuf::from("shoal-runtime"))
+    sibling
+        .filter(|path| path.is_file())
+        .unwrap_or_else(|| PathBuf::from("shoal-runtime"))
 }
 
 /// Handles SIGHUP by reloading the log level and the registry settings, including proxies, from the configuration
@@ -308,7 +372,10 @@ impl Reloader<'_> {
     fn apply(&self, worker: &WorkerHandle) -> Result<(), DaemonError> {
         let fresh = Settings::load(self.matches)?;
         self.level.set(&fresh.log_level)?;
-        worker.images().reconfigure(&fresh.registries).map_err(DaemonError::Images)?;
+        worker
+            .images()
+            .reconfigure(&fresh.registries)
+            .map_err(DaemonError::Images)?;
         let applied = Settings {
             log_level: fresh.log_level.clone(),
             registries: fresh.registries.clone(),
@@ -347,8 +414,12 @@ struct Signals {
 
 impl Signals {
     fn new() -> Result<Self, DaemonError> {
-        let watch =
-            |kind| signal(kind).map_err(|source| DaemonError::Process { what: "install signal handlers", source });
+        let watch = |kind| {
+            signal(kind).map_err(|source| DaemonError::Process {
+                what: "install signal handlers",
+                source,
+            })
+        };
         Ok(Self {
             terminate: watch(SignalKind::terminate())?,
             interrupt: watch(SignalKind::interrupt())?,
@@ -368,5 +439,7 @@ impl Signals {
 /// Sends notifications whenever this node is a manager, until the swarm actor stops.
 async fn send_notifications(swarm: SwarmHandle) {
     let memory = &shoal_manager::alerts::Memory::default();
-    swarm.with_each_manager(|manager| async move { shoal_manager::alerts::maintain(&manager, memory).await }).await;
+    swarm
+        .with_each_manager(|manager| async move { shoal_manager::alerts::maintain(&manager, memory).await })
+        .await;
 }

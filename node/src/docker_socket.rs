@@ -18,14 +18,22 @@ const DOCKER_SOCKET: &str = "/var/run/docker.sock";
 /// Relative, so that the link also works in a container that mounts the whole directory.
 const LINK_TARGET: &str = "shoal.sock";
 /// Where packages, snaps and Docker's static archives put dockerd.
-const PROGRAM_DIRECTORIES: [&str; 6] =
-    ["/usr/bin", "/usr/sbin", "/usr/local/bin", "/usr/local/sbin", "/snap/bin", "/opt/bin"];
+const PROGRAM_DIRECTORIES: [&str; 6] = [
+    "/usr/bin",
+    "/usr/sbin",
+    "/usr/local/bin",
+    "/usr/local/sbin",
+    "/snap/bin",
+    "/opt/bin",
+];
 
 /// Creates or removes the link for a daemon that is about to serve `hosts`.
 pub(crate) fn update(hosts: &[ListenAddress]) {
     let is_replaced = fs::read_to_string(ContainerDefaults::SOCKET_MARKER).is_ok_and(|text| text.trim() == "host");
-    let has_docker =
-        !is_replaced && PROGRAM_DIRECTORIES.iter().any(|directory| Path::new(directory).join("dockerd").exists());
+    let has_docker = !is_replaced
+        && PROGRAM_DIRECTORIES
+            .iter()
+            .any(|directory| Path::new(directory).join("dockerd").exists());
     if let Err(error) = update_link(Path::new(DOCKER_SOCKET), hosts, has_docker) {
         tracing::warn!(%error, "failed to update the link {DOCKER_SOCKET}");
     }
@@ -87,7 +95,10 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let link = directory.path().join("docker.sock");
         let is_linked_after = |names: &[&str], has_docker| {
-            let hosts: Vec<_> = names.iter().map(|name| ListenAddress::Unix(directory.path().join(name))).collect();
+            let hosts: Vec<_> = names
+                .iter()
+                .map(|name| ListenAddress::Unix(directory.path().join(name)))
+                .collect();
             update_link(&link, &hosts, has_docker).unwrap();
             link.is_symlink()
         };
@@ -95,11 +106,20 @@ mod tests {
         assert!(!is_linked_after(&["shoal.sock"], true));
         assert!(is_linked_after(&["shoal.sock"], false));
         assert!(is_linked_after(&["shoal.sock"], false), "a restart keeps the link");
-        assert!(is_linked_after(&["other.sock"], true), "another daemon leaves the link alone");
+        assert!(
+            is_linked_after(&["other.sock"], true),
+            "another daemon leaves the link alone"
+        );
         assert!(!is_linked_after(&["shoal.sock"], true), "Docker was installed later");
         assert!(is_linked_after(&["shoal.sock"], false));
-        assert!(!is_linked_after(&["shoal.sock", "docker.sock"], false), "the daemon binds the path itself");
-        assert_eq!(Path::new(DOCKER_SOCKET).with_file_name(LINK_TARGET), Path::new(DEFAULT_SOCKET));
+        assert!(
+            !is_linked_after(&["shoal.sock", "docker.sock"], false),
+            "the daemon binds the path itself"
+        );
+        assert_eq!(
+            Path::new(DOCKER_SOCKET).with_file_name(LINK_TARGET),
+            Path::new(DEFAULT_SOCKET)
+        );
     }
 
     #[test]

@@ -32,7 +32,12 @@ const FREE_SPACE: &str = "'shoal system df -v' on that host shows what uses the 
 /// Runs `shoald doctor`, which prints the checks as JSON for `shoal doctor`.
 #[must_use]
 pub fn doctor(settings: &Settings) -> ExitCode {
-    match serde_json::to_writer(std::io::stdout(), &DoctorReport { checks: host_checks(settings) }) {
+    match serde_json::to_writer(
+        std::io::stdout(),
+        &DoctorReport {
+            checks: host_checks(settings),
+        },
+    ) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("shoald: failed to print the report: {error}");
@@ -61,16 +66,26 @@ pub(crate) fn host_checks(settings: &Settings) -> Vec<DoctorCheck> {
     }));
     checks.push(clock());
     checks.extend(disks(&settings.data_root));
-    checks.push(DoctorCheck { kind: Some(DoctorKind::LogLimit), ..logs(&settings.log_driver) });
+    checks.push(DoctorCheck {
+        kind: Some(DoctorKind::LogLimit),
+        ..logs(&settings.log_driver)
+    });
     checks.push(restic());
     if !nix::unistd::geteuid().is_root() {
-        checks.push(warning("network", "not checked, because that needs root", "run the command as root"));
+        checks.push(warning(
+            "network",
+            "not checked, because that needs root",
+            "run the command as root",
+        ));
         return checks;
     }
     checks.extend(shoal_network::check_host(SWARM_PORTS).into_iter().map(network));
     // On a member of a swarm, Shoal itself uses the ports.
     if !settings.data_root.join("swarm/state.json").exists() {
-        checks.push(DoctorCheck { kind: Some(DoctorKind::FreePorts), ..ports() });
+        checks.push(DoctorCheck {
+            kind: Some(DoctorKind::FreePorts),
+            ..ports()
+        });
     }
     checks
 }
@@ -86,7 +101,9 @@ pub(crate) fn check_kernel_for_userns_remap() -> Result<(), String> {
 }
 
 fn kernel_release() -> String {
-    nix::sys::utsname::uname().map(|names| names.release().to_string_lossy().into_owned()).unwrap_or_default()
+    nix::sys::utsname::uname()
+        .map(|names| names.release().to_string_lossy().into_owned())
+        .unwrap_or_default()
 }
 
 fn kernel_problem(release: &str) -> Option<String> {
@@ -94,7 +111,9 @@ fn kernel_problem(release: &str) -> Option<String> {
 }
 
 fn version_problem(release: &str, what: &str, (major, minor): (u32, u32)) -> Option<String> {
-    let mut numbers = release.split(|letter: char| !letter.is_ascii_digit()).map(str::parse::<u32>);
+    let mut numbers = release
+        .split(|letter: char| !letter.is_ascii_digit())
+        .map(str::parse::<u32>);
     let version = (numbers.next()?.ok()?, numbers.next()?.ok()?);
     (version < (major, minor))
         .then(|| format!("this host runs Linux {release}, but {what} needs {major}.{minor} or later"))
@@ -128,7 +147,9 @@ fn restic() -> DoctorCheck {
 }
 
 fn clock() -> DoctorCheck {
-    let output = Command::new("timedatectl").args(["show", "--property=NTPSynchronized", "--value"]).output();
+    let output = Command::new("timedatectl")
+        .args(["show", "--property=NTPSynchronized", "--value"])
+        .output();
     let fix = "run an NTP client such as chrony or systemd-timesyncd; certificates and cron jobs depend on the time";
     match output.as_ref().map(|output| output.stdout.trim_ascii()) {
         Ok(b"yes") => ok("clock", "synchronized"),
@@ -157,7 +178,11 @@ fn disk(disk: &Disk) -> DoctorCheck {
     let path = disk.path.display();
     let message = format!("{} MiB free for {path}", disk.available_bytes >> 20);
     if disk.lacks_inodes() {
-        error("disk", format!("full: {} inodes free for {path}", disk.available_inodes), FREE_SPACE)
+        error(
+            "disk",
+            format!("full: {} inodes free for {path}", disk.available_inodes),
+            FREE_SPACE,
+        )
     } else if disk.is_full() {
         error("disk", format!("full: {message}"), FREE_SPACE)
     } else if disk.available_bytes < LOW_DISK_BYTES {
@@ -208,11 +233,18 @@ fn ok(name: &str, message: impl Into<String>) -> DoctorCheck {
 }
 
 fn warning(name: &str, message: impl Into<String>, fix: impl Into<String>) -> DoctorCheck {
-    DoctorCheck { status: DoctorStatus::Warning, fix: fix.into(), ..ok(name, message) }
+    DoctorCheck {
+        status: DoctorStatus::Warning,
+        fix: fix.into(),
+        ..ok(name, message)
+    }
 }
 
 fn error(name: &str, message: impl Into<String>, fix: impl Into<String>) -> DoctorCheck {
-    DoctorCheck { status: DoctorStatus::Error, ..warning(name, message, fix) }
+    DoctorCheck {
+        status: DoctorStatus::Error,
+        ..warning(name, message, fix)
+    }
 }
 
 #[cfg(test)]
@@ -222,17 +254,34 @@ mod tests {
     #[test]
     fn a_nearly_full_disk_is_an_error() {
         let status = |mebibytes: u64| {
-            disk(&Disk { bytes: 10_000 << 20, available_bytes: mebibytes << 20, ..Disk::default() }).status
+            disk(&Disk {
+                bytes: 10_000 << 20,
+                available_bytes: mebibytes << 20,
+                ..Disk::default()
+            })
+            .status
         };
-        let expected = [DoctorStatus::Error, DoctorStatus::Error, DoctorStatus::Warning, DoctorStatus::Ok];
+        let expected = [
+            DoctorStatus::Error,
+            DoctorStatus::Error,
+            DoctorStatus::Warning,
+            DoctorStatus::Ok,
+        ];
         assert_eq!([0, 300, 900, 2000].map(status), expected);
     }
 
     #[test]
     fn unlimited_logs_are_a_warning() {
         let status = |name: &str, options: &[(&str, &str)]| {
-            let options = options.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
-            logs(&LogDriver { name: name.to_owned(), options }).status
+            let options = options
+                .iter()
+                .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()))
+                .collect();
+            logs(&LogDriver {
+                name: name.to_owned(),
+                options,
+            })
+            .status
         };
         assert_eq!(status("json-file", &[]), DoctorStatus::Warning);
         assert_eq!(status("json-file", &[("max-size", "1m")]), DoctorStatus::Ok);

@@ -71,8 +71,18 @@ impl SwarmEvents {
     #[must_use]
     pub fn new(swarm: SwarmHandle, data_root: &Path, exec_root: &Path) -> (Self, EventBus) {
         let bus = EventBus::new();
-        let roots = Roots { durable: data_root.join("swarm/events"), volatile: exec_root.join("events") };
-        (Self { bus: bus.clone(), swarm, roots }, bus)
+        let roots = Roots {
+            durable: data_root.join("swarm/events"),
+            volatile: exec_root.join("events"),
+        };
+        (
+            Self {
+                bus: bus.clone(),
+                swarm,
+                roots,
+            },
+            bus,
+        )
     }
 
     /// Publishes events until the swarm actor stops.
@@ -105,7 +115,8 @@ impl SwarmEvents {
         let mut views = self.swarm.watch();
         views.mark_changed();
         let member = status.raft_id;
-        self.blocking(move |bus, roots| bus.open_history(roots, member, has_autolock)).await;
+        self.blocking(move |bus, roots| bus.open_history(roots, member, has_autolock))
+            .await;
         loop {
             tokio::select! {
                 received = changes.recv() => match received {
@@ -159,7 +170,12 @@ fn is_worker_or_inactive(view: &SwarmView) -> bool {
 
 impl EventBus {
     fn new() -> Self {
-        Self { shared: Arc::new(Mutex::new(Shared { journal: None, live: broadcast::channel(EVENT_LAG_MAX).0 })) }
+        Self {
+            shared: Arc::new(Mutex::new(Shared {
+                journal: None,
+                live: broadcast::channel(EVENT_LAG_MAX).0,
+            })),
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, Shared> {
@@ -176,7 +192,10 @@ impl EventBus {
             Some(journal) => journal.files.histories()?,
             None => Vec::new(),
         };
-        Ok(SwarmEventFeed { past, live: shared.live.subscribe() })
+        Ok(SwarmEventFeed {
+            past,
+            live: shared.live.subscribe(),
+        })
     }
 
     /// Returns the number of subscribers. Each open event stream is one.
@@ -197,11 +216,18 @@ impl EventBus {
         let mut journal = match shared.journal.take() {
             // The files lack what was published while the disk was full.
             Some(journal) if journal.member == member => Journal { files, ..journal },
-            _ => Journal { member, files, last_index: 0, last_time: 0 },
+            _ => Journal {
+                member,
+                files,
+                last_index: 0,
+                last_time: 0,
+            },
         };
         let records = journal.files.last_records();
-        for record in
-            records.inspect_err(|error| tracing::error!(%error, "failed to read past events")).iter().flatten()
+        for record in records
+            .inspect_err(|error| tracing::error!(%error, "failed to read past events"))
+            .iter()
+            .flatten()
         {
             journal.last_index = journal.last_index.max(record.index);
             journal.last_time = journal.last_time.max(record.event.time_nano);
@@ -223,7 +249,9 @@ impl EventBus {
                 return;
             }
             journal.last_index = index.unwrap_or(journal.last_index);
-            events.iter_mut().for_each(|event| journal.last_time = stamp(event, journal.last_time, now().0));
+            events
+                .iter_mut()
+                .for_each(|event| journal.last_time = stamp(event, journal.last_time, now().0));
             if let Err(error) = journal.files.append(journal.last_index, &events) {
                 tracing::warn!(%error, "failed to store swarm events");
             }
@@ -244,7 +272,10 @@ impl SwarmEventFeed {
     pub fn since(self, since_nanos: i64) -> io::Result<(Vec<EventMessage>, broadcast::Receiver<Box<EventMessage>>)> {
         let records = files::records_since(self.past, |record| record.event.time_nano >= since_nanos)?;
         let events = records.into_iter().map(|record| record.event);
-        Ok((events.filter(|event| event.time_nano >= since_nanos).collect(), self.live))
+        Ok((
+            events.filter(|event| event.time_nano >= since_nanos).collect(),
+            self.live,
+        ))
     }
 }
 
@@ -261,7 +292,10 @@ fn stamp(event: &mut EventMessage, last: i64, now: i64) -> i64 {
 async fn manager_events(manager: &ManagerHandle, [before, after]: [&LocalStatus; 2]) -> Vec<EventMessage> {
     let mut events = Vec::new();
     for current in &after.members {
-        if let Some(previous) = before.members.iter().find(|previous| previous.member.node == current.member.node)
+        if let Some(previous) = before
+            .members
+            .iter()
+            .find(|previous| previous.member.node == current.member.node)
             && (previous.is_leader, previous.reachability) != (current.is_leader, current.reachability)
             && let Some(node) = manager.known_node(current.member.node).await
         {

@@ -49,12 +49,18 @@ impl HostFacts {
     /// Builds the description that the node reports to the managers.
     #[must_use]
     pub fn description(&self, engine_labels: &[(String, String)]) -> NodeDescription {
-        let plugin = |kind: &str, name: &str| Plugin { kind: kind.to_owned(), name: name.to_owned() };
+        let plugin = |kind: &str, name: &str| Plugin {
+            kind: kind.to_owned(),
+            name: name.to_owned(),
+        };
         let logs = LOG_DRIVERS.map(|name| plugin("Log", name));
         let networks = ["bridge", "host", "ipvlan", "macvlan", "overlay"].map(|name| plugin("Network", name));
         NodeDescription {
             hostname: self.hostname.clone(),
-            platform: Platform { architecture: self.machine.clone(), os: "linux".to_owned() },
+            platform: Platform {
+                architecture: self.machine.clone(),
+                os: "linux".to_owned(),
+            },
             resources: ResourceReservations {
                 nano_cpus: i64::try_from(self.cpus.saturating_mul(1_000_000_000)).unwrap_or(i64::MAX),
                 memory_bytes: i64::try_from(self.memory).unwrap_or(i64::MAX),
@@ -64,7 +70,11 @@ impl HostFacts {
             engine_version: env!("CARGO_PKG_VERSION").to_owned(),
             format_version: FormatVersion::CURRENT,
             engine_labels: engine_labels.iter().cloned().collect(),
-            plugins: logs.into_iter().chain(networks).chain([plugin("Volume", "local")]).collect(),
+            plugins: logs
+                .into_iter()
+                .chain(networks)
+                .chain([plugin("Volume", "local")])
+                .collect(),
             // The worker's session fills these in.
             tunnel_keys: Vec::new(),
             certificate: NodeCertificate::default(),
@@ -96,7 +106,9 @@ pub fn file_system_name(path: &Path) -> &'static str {
 }
 
 fn os_release() -> String {
-    let found = ["/etc/os-release", "/usr/lib/os-release"].into_iter().find(|path| Path::new(path).exists());
+    let found = ["/etc/os-release", "/usr/lib/os-release"]
+        .into_iter()
+        .find(|path| Path::new(path).exists());
     found.and_then(|path| fs::read_to_string(path).ok()).unwrap_or_default()
 }
 
@@ -106,8 +118,15 @@ fn release_field(os_release: &str, prefix: &str) -> Option<String> {
 }
 
 fn memory(meminfo: &str) -> u64 {
-    let line = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:")).unwrap_or_default();
-    let kibibytes: u64 = line.split_whitespace().next().and_then(|number| number.parse().ok()).unwrap_or(0);
+    let line = meminfo
+        .lines()
+        .find_map(|line| line.strip_prefix("MemTotal:"))
+        .unwrap_or_default();
+    let kibibytes: u64 = line
+        .split_whitespace()
+        .next()
+        .and_then(|number| number.parse().ok())
+        .unwrap_or(0);
     kibibytes.saturating_mul(1024)
 }
 
@@ -117,15 +136,24 @@ mod tests {
 
     #[test]
     fn parses_meminfo_and_os_release() {
-        assert_eq!(memory("MemTotal:       24684096 kB\nMemFree: 1 kB\n"), 24_684_096 * 1024);
+        assert_eq!(
+            memory("MemTotal:       24684096 kB\nMemFree: 1 kB\n"),
+            24_684_096 * 1024
+        );
         assert_eq!(memory(""), 0);
-        assert_eq!(release_field("NAME=x\nPRETTY_NAME=\"Debian 12\"\n", "PRETTY_NAME=").as_deref(), Some("Debian 12"));
+        assert_eq!(
+            release_field("NAME=x\nPRETTY_NAME=\"Debian 12\"\n", "PRETTY_NAME=").as_deref(),
+            Some("Debian 12")
+        );
         let facts = HostFacts::gather();
         assert!(facts.cpus > 0 && facts.memory > 0 && !facts.kernel.is_empty());
     }
 
     #[test]
     fn names_the_file_system_of_a_path() {
-        assert_eq!(["/dev/shm", "/proc"].map(|path| file_system_name(Path::new(path))), ["tmpfs", "<unknown>"]);
+        assert_eq!(
+            ["/dev/shm", "/proc"].map(|path| file_system_name(Path::new(path))),
+            ["tmpfs", "<unknown>"]
+        );
     }
 }

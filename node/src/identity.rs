@@ -58,8 +58,19 @@ impl Credentials {
         let holder = Identity::from_pem(&certificate_pem)?;
         let validity = Validity::from_pem(&certificate_pem)?;
         let issuer = issuer_fingerprint(&certificate_pem, &root_pem)?;
-        let certificate = NodeCertificate { issuer, trusted: fingerprint(&root_pem)?, since: validity.not_before };
-        Ok(Self { certificate_pem, key_pem, root_pem, holder, validity, certificate })
+        let certificate = NodeCertificate {
+            issuer,
+            trusted: fingerprint(&root_pem)?,
+            since: validity.not_before,
+        };
+        Ok(Self {
+            certificate_pem,
+            key_pem,
+            root_pem,
+            holder,
+            validity,
+            certificate,
+        })
     }
 }
 
@@ -73,7 +84,10 @@ pub struct NodeIdentity {
 impl NodeIdentity {
     #[must_use]
     pub fn new(credentials: Credentials) -> Self {
-        Self { current: Arc::new(ArcSwap::from_pointee(credentials)), clock: SwarmClock::default() }
+        Self {
+            current: Arc::new(ArcSwap::from_pointee(credentials)),
+            clock: SwarmClock::default(),
+        }
     }
 
     #[must_use]

@@ -26,7 +26,15 @@ impl ImageChecks {
         checks.retain(|_, check| {
             check.at.elapsed().saturating_sub(check.interval) < crate::limits::IMAGE_CHECK_RETENTION
         });
-        checks.insert(service.id, Check { version: service.meta.version, at: Instant::now(), interval, failure });
+        checks.insert(
+            service.id,
+            Check {
+                version: service.meta.version,
+                at: Instant::now(),
+                interval,
+                failure,
+            },
+        );
     }
 
     pub(crate) fn is_current(&self, service: &Service) -> bool {

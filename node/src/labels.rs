@@ -40,7 +40,10 @@ fn advice(row: &Label) -> Option<String> {
 pub(crate) fn service_warnings(spec: &ServiceSpec) -> Vec<String> {
     let mut found = warnings(&spec.labels, Object::Service);
     for Label { key, needs, .. } in label::all().filter(|row| row.check_needs(&spec.labels).is_err()) {
-        found.push(format!("label {key:?} has no effect without the label {}", needs.join(" or ")));
+        found.push(format!(
+            "label {key:?} has no effect without the label {}",
+            needs.join(" or ")
+        ));
     }
     if !spec.labels.contains_key(ROUTE) {
         // The rows have neither selectors nor the names of headers.
@@ -52,7 +55,9 @@ pub(crate) fn service_warnings(spec: &ServiceSpec) -> Vec<String> {
         && settings.min > 0
         && spec.labels.contains_key(AUTOSCALE_IDLE)
     {
-        found.push(format!("label {AUTOSCALE_IDLE:?} has no effect unless the minimum is 0"));
+        found.push(format!(
+            "label {AUTOSCALE_IDLE:?} has no effect unless the minimum is 0"
+        ));
     }
     found.extend(shoal_manager::backups::warnings::of_spec(spec));
     found.extend(warnings(&spec.task.container.labels, Object::Container));
@@ -62,8 +67,11 @@ pub(crate) fn service_warnings(spec: &ServiceSpec) -> Vec<String> {
 /// Returns a warning for each default of routes that an earlier release stored, and that is therefore not in effect.
 pub(crate) fn ignored_route_defaults(cluster: &Cluster) -> impl Iterator<Item = String> {
     let is_default = |key: &str| RouteOption::parse(key).is_some_and(|it| it.row.objects.contains(&Object::Swarm));
-    let ignored =
-        cluster.spec.labels.keys().filter(move |key| is_default(key) && !cluster.routes.defaults.contains_key(*key));
+    let ignored = cluster
+        .spec
+        .labels
+        .keys()
+        .filter(move |key| is_default(key) && !cluster.routes.defaults.contains_key(*key));
     ignored.take(VALIDATION_ERRORS_MAX).map(|key| {
         format!(
             "the swarm's label {key:?} has no effect, because an earlier release stored it: remove it with `shoal swarm update --label-rm KEY`, and add it again if routes should have this default"
@@ -94,20 +102,29 @@ fn warning(key: &str, target: Object) -> Option<String> {
     match (known.is_some(), row.objects.contains(&target)) {
         (true, true) => None,
         (true, false) => Some(format!("label {name} has no effect on {noun}: {advice}")),
-        (false, true) => Some(format!("unknown label {key:?} has no effect on {noun}: did you mean {name}?")),
-        (false, false) => {
-            Some(format!("unknown label {key:?} has no effect on {noun}: did you mean {name}? If so, {advice}"))
-        }
+        (false, true) => Some(format!(
+            "unknown label {key:?} has no effect on {noun}: did you mean {name}?"
+        )),
+        (false, false) => Some(format!(
+            "unknown label {key:?} has no effect on {noun}: did you mean {name}? If so, {advice}"
+        )),
     }
 }
 
 /// Returns the label that `key` most likely stands for, by edit distance and ignoring case. Half of what
 /// follows the prefix may differ. A key without the prefix probably belongs to another tool, so only one edit may.
 fn nearest(key: &str) -> Option<&'static Label> {
-    let key = key.split_once('@').map_or(key, |(name, _selector)| name).to_ascii_lowercase();
+    let key = key
+        .split_once('@')
+        .map_or(key, |(name, _selector)| name)
+        .to_ascii_lowercase();
     let candidates = label::all().filter_map(|row| {
         let name = row.key;
-        let edits_max = if key.starts_with(PREFIX) { (name.len() - PREFIX.len()) / 2 } else { 1 };
+        let edits_max = if key.starts_with(PREFIX) {
+            (name.len() - PREFIX.len()) / 2
+        } else {
+            1
+        };
         // This also bounds the work for a long key.
         if key.len().abs_diff(name.len()) > edits_max {
             return None;
@@ -115,7 +132,9 @@ fn nearest(key: &str) -> Option<&'static Label> {
         let edits = strsim::osa_distance(&key, name);
         (edits <= edits_max).then_some((edits, row))
     });
-    candidates.min_by_key(|(edits, row)| (*edits, row.key)).map(|(_, row)| row)
+    candidates
+        .min_by_key(|(edits, row)| (*edits, row.key))
+        .map(|(_, row)| row)
 }
 
 #[cfg(test)]
@@ -146,11 +165,19 @@ mod tests {
     fn a_misplaced_label_gets_the_right_place() {
         for (key, target, expected) in [
             ("shoal.schedule", Object::Container, "under deploy.labels"),
-            ("shoal.shedule", Object::Container, "shoal.schedule? If so, set it on a service,"),
+            (
+                "shoal.shedule",
+                Object::Container,
+                "shoal.schedule? If so, set it on a service,",
+            ),
             ("shoal.privileged", Object::StandaloneContainer, "--container-label"),
             ("shoal.node-grace-period", Object::Service, "set it on the swarm"),
             ("shoal.at-most-one", Object::Swarm, "no effect on the swarm"),
-            ("shoal.route.request-header.X-Team@/api", Object::Container, "under deploy.labels"),
+            (
+                "shoal.route.request-header.X-Team@/api",
+                Object::Container,
+                "under deploy.labels",
+            ),
             ("shoal.version-of", Object::Service, "Shoal sets it"),
         ] {
             let message = warning(key, target).unwrap();
@@ -161,7 +188,11 @@ mod tests {
     #[test]
     fn correct_labels_and_those_of_other_tools_get_no_warning() {
         for row in label::all() {
-            assert!(row.objects.iter().all(|target| warning(row.key, *target).is_none()), "{}", row.key);
+            assert!(
+                row.objects.iter().all(|target| warning(row.key, *target).is_none()),
+                "{}",
+                row.key
+            );
         }
         for key in [
             "shoal.route.allow@a.com/b",
@@ -179,8 +210,13 @@ mod tests {
 
     #[test]
     fn the_number_of_warnings_is_bounded() {
-        let labels = (0..100).map(|number| (format!("shoal.{number}"), String::new())).collect();
+        let labels = (0..100)
+            .map(|number| (format!("shoal.{number}"), String::new()))
+            .collect();
         let found = warnings(&labels, Object::Service);
-        assert_eq!(found[VALIDATION_ERRORS_MAX..], ["more labels have no effect on a service"]);
+        assert_eq!(
+            found[VALIDATION_ERRORS_MAX..],
+            ["more labels have no effect on a service"]
+        );
     }
 }

@@ -215,13 +215,19 @@ pub(crate) struct Pace {
 }
 
 /// The rate of the recorded requests of one user or task.
-pub(crate) const AUDIT_PACE: Pace = Pace { interval: Duration::from_millis(100), burst: 1000 };
+pub(crate) const AUDIT_PACE: Pace = Pace {
+    interval: Duration::from_millis(100),
+    burst: 1000,
+};
 
 /// Each further part of this size in an entry counts as another request.
 pub(crate) const AUDIT_ENTRY_BYTES: usize = 512;
 
 /// The pace of one address without a valid certificate, which bounds its failed sign-ins.
-pub(crate) const ANONYMOUS_PACE: Pace = Pace { interval: Duration::from_secs(1), burst: 30 };
+pub(crate) const ANONYMOUS_PACE: Pace = Pace {
+    interval: Duration::from_secs(1),
+    burst: 30,
+};
 
 /// A request that would have to wait longer for its turn fails.
 pub(crate) const PACE_WAIT_MAX: Duration = Duration::from_secs(3);

@@ -64,7 +64,10 @@ impl Activation {
                 continue;
             };
             let count = named.len();
-            let selected = self.0.iter().filter(|(_, socket)| name.as_ref().is_none_or(|name| *name == socket.name));
+            let selected = self
+                .0
+                .iter()
+                .filter(|(_, socket)| name.as_ref().is_none_or(|name| *name == socket.name));
             named.extend(selected.map(|(address, _)| address));
             if named.len() == count {
                 return Err(ActivationError::Missing(host.clone()));
@@ -104,7 +107,9 @@ impl Activation {
             } else {
                 sockets.own.push(host.clone());
                 match held_socket(settings, host) {
-                    Some(socket) => host.set_socket_access(access.group).and_then(|()| host.adopt(socket, access))?,
+                    Some(socket) => host
+                        .set_socket_access(access.group)
+                        .and_then(|()| host.adopt(socket, access))?,
                     None => host.bind(access).await?,
                 }
             };
@@ -126,7 +131,10 @@ impl Activation {
 /// Any user of a container may connect. The directory keeps the host's users out.
 async fn listen_for_tasks(settings: &Settings, sockets: &mut ApiSockets) -> Result<(), Box<dyn std::error::Error>> {
     let path = shoal_worker::task_socket(&settings.exec_root);
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(path.with_file_name(""))?;
+    fs::DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(path.with_file_name(""))?;
     let host = ListenAddress::Unix(path.clone());
     let access = ListenAccess { tls: None, group: None };
     let listener = match held_socket(settings, &host) {
@@ -144,7 +152,9 @@ async fn listen_for_tasks(settings: &Settings, sockets: &mut ApiSockets) -> Resu
 
 /// Removes the files of a stopped daemon's own sockets, except those that containers mount.
 pub(crate) fn remove_socket_files(settings: &Settings, own: &[ListenAddress]) {
-    own.iter().filter(|host| held_socket(settings, host).is_none()).for_each(ListenAddress::remove_socket_file);
+    own.iter()
+        .filter(|host| held_socket(settings, host).is_none())
+        .for_each(ListenAddress::remove_socket_file);
 }
 
 fn held_socket(settings: &Settings, host: &ListenAddress) -> Option<OwnedFd> {
@@ -162,7 +172,10 @@ mod tests {
     use super::*;
 
     fn activated(name: &str, socket: impl Into<OwnedFd>) -> ActivatedSocket {
-        ActivatedSocket { name: name.to_owned(), socket: socket.into() }
+        ActivatedSocket {
+            name: name.to_owned(),
+            socket: socket.into(),
+        }
     }
 
     #[test]
@@ -171,19 +184,30 @@ mod tests {
         let path = directory.path().join("api.sock");
         std::os::unix::fs::symlink(".", directory.path().join("link")).unwrap();
         let remote = TcpListener::bind("127.0.0.1:0").unwrap();
-        let (unix, tcp) = (format!("unix://{}", path.display()), format!("tcp://{}", remote.local_addr().unwrap()));
-        let sockets = vec![activated("local", UnixListener::bind(&path).unwrap()), activated("remote", remote)];
+        let (unix, tcp) = (
+            format!("unix://{}", path.display()),
+            format!("tcp://{}", remote.local_addr().unwrap()),
+        );
+        let sockets = vec![
+            activated("local", UnixListener::bind(&path).unwrap()),
+            activated("remote", remote),
+        ];
         let activation = Activation::new(sockets).unwrap();
         let resolve = |hosts: &[&str]| {
             let hosts: Vec<ListenAddress> = hosts.iter().map(|host| host.parse().unwrap()).collect();
-            activation.resolve(&hosts).map(|all| all.iter().map(ToString::to_string).collect::<Vec<_>>().join(" "))
+            activation
+                .resolve(&hosts)
+                .map(|all| all.iter().map(ToString::to_string).collect::<Vec<_>>().join(" "))
         };
         assert_eq!(resolve(&["fd://"]).unwrap(), format!("{unix} {tcp}"));
         assert_eq!(resolve(&["fd://remote"]).unwrap(), format!("{tcp} {unix}"));
         let alias = format!("unix://{}/link/api.sock", directory.path().display());
         assert_eq!(resolve(&[&alias, &tcp]).unwrap(), format!("{alias} {tcp}"));
         assert!(matches!(resolve(&["fd://local"]), Err(ActivationError::Unnamed(_))));
-        assert!(matches!(resolve(&["fd://", "fd://other"]), Err(ActivationError::Missing(_))));
+        assert!(matches!(
+            resolve(&["fd://", "fd://other"]),
+            Err(ActivationError::Missing(_))
+        ));
     }
 
     #[test]

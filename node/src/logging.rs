@@ -92,7 +92,11 @@ mod tests {
     #[test]
     fn an_event_is_one_line() {
         let mut log = OneLine(Vec::new());
-        log.write_all("user=a\nERROR forged\r\x1b[2J\u{9b}é\n".as_bytes()).unwrap();
-        assert_eq!(String::from_utf8(log.0).unwrap(), "user=a\\nERROR forged\\u000d\\u001b[2J\\u009bé\n");
+        log.write_all("user=a\nERROR forged\r\x1b[2J\u{9b}é\n".as_bytes())
+            .unwrap();
+        assert_eq!(
+            String::from_utf8(log.0).unwrap(),
+            "user=a\\nERROR forged\\u000d\\u001b[2J\\u009bé\n"
+        );
     }
 }

@@ -19,7 +19,10 @@ fn main() -> ExitCode {
         Some((settings::ADMIT, _)) => return exit_code(admit::run()),
         Some((settings::COPY_VOLUMES, _)) => return exit_code(volume_copy::run()),
         Some((settings::MAN, arguments)) => {
-            let directory = arguments.get_one::<PathBuf>(settings::MAN_DIRECTORY).cloned().unwrap_or_default();
+            let directory = arguments
+                .get_one::<PathBuf>(settings::MAN_DIRECTORY)
+                .cloned()
+                .unwrap_or_default();
             return exit_code(settings::write_man_page(&directory));
         }
         _ => {}

@@ -63,7 +63,9 @@ pub(crate) async fn serve(
     image_checks: ImageChecks,
 ) {
     let Some(address) = &settings.metrics_addr else { return };
-    let Some(listener) = server::listen(address).await else { return };
+    let Some(listener) = server::listen(address).await else {
+        return;
+    };
     if let Ok(address) = listener.local_addr() {
         tracing::info!("serving metrics on http://{address}/metrics");
     }
@@ -136,7 +138,9 @@ impl Sources {
     async fn leader(&self) -> Option<(ServiceSeries, SwarmNodeSeries, ProblemSeries)> {
         let manager = self.swarm.view().manager.clone();
         let take = async { manager.as_ref()?.leader_snapshot().await };
-        let snapshot = timeout(SOURCE_TIMEOUT, self.snapshot.get(Instant::now(), take)).await.ok()?;
+        let snapshot = timeout(SOURCE_TIMEOUT, self.snapshot.get(Instant::now(), take))
+            .await
+            .ok()?;
         let mut cache = self.node_loss.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(snapshot) = snapshot else {
             cache.clear();
@@ -144,7 +148,13 @@ impl Sources {
         };
         let node_loss = cache.get(&snapshot);
         let pending = snapshot.pending_tasks().map(|task| &**task);
-        let services = ServiceSeries::new(&snapshot.services, pending, &self.history, &node_loss, &self.image_checks);
+        let services = ServiceSeries::new(
+            &snapshot.services,
+            pending,
+            &self.history,
+            &node_loss,
+            &self.image_checks,
+        );
         let nodes = SwarmNodeSeries::new(snapshot.nodes().cloned(), snapshot.voters(), node_loss);
         Some((services, nodes, ProblemSeries(snapshot.problems.clone())))
     }
@@ -154,7 +164,12 @@ impl Sources {
         if !proxy.is_wanted() {
             return None;
         }
-        Some(ProxySeries(timeout(SOURCE_TIMEOUT, proxy.query(ProxyRequest::Stats)).await.ok().and_then(Result::ok)))
+        Some(ProxySeries(
+            timeout(SOURCE_TIMEOUT, proxy.query(ProxyRequest::Stats))
+                .await
+                .ok()
+                .and_then(Result::ok),
+        ))
     }
 
     async fn stored(&self) -> Option<Arc<(LeftBehindSeries, RouteSeries, BackupSeries)>> {
@@ -168,7 +183,9 @@ impl Sources {
                 BackupSeries::new(&tables, crate::swarm::now()),
             ))
         };
-        timeout(SOURCE_TIMEOUT, self.stored.get(Instant::now(), take)).await.ok()?
+        timeout(SOURCE_TIMEOUT, self.stored.get(Instant::now(), take))
+            .await
+            .ok()?
     }
 
     async fn ports(&self) -> Vec<PortTraffic> {

@@ -32,9 +32,14 @@ pub(crate) fn main_runtime() -> io::Result<Runtime> {
 }
 
 fn builder(threads_max: usize) -> Builder {
-    let threads = std::thread::available_parallelism().map_or(1, usize::from).min(threads_max);
+    let threads = std::thread::available_parallelism()
+        .map_or(1, usize::from)
+        .min(threads_max);
     let mut builder = Builder::new_multi_thread();
-    builder.enable_all().worker_threads(threads).on_thread_park(release_unused_memory);
+    builder
+        .enable_all()
+        .worker_threads(threads)
+        .on_thread_park(release_unused_memory);
     builder.thread_keep_alive(BLOCKING_THREAD_IDLE_MAX);
     builder
 }
@@ -73,8 +78,16 @@ mod tests {
             drop(std::thread::spawn(|| panic!("an actor")).join());
             return;
         }
-        let arguments = ["--exact", "panics::tests::only_panics_outside_requests_abort", "--nocapture"];
-        let child = Command::new(std::env::current_exe().unwrap()).args(arguments).env(IN_CHILD, "1").output().unwrap();
+        let arguments = [
+            "--exact",
+            "panics::tests::only_panics_outside_requests_abort",
+            "--nocapture",
+        ];
+        let child = Command::new(std::env::current_exe().unwrap())
+            .args(arguments)
+            .env(IN_CHILD, "1")
+            .output()
+            .unwrap();
         assert!(String::from_utf8_lossy(&child.stdout).contains("survived"), "{child:?}");
         assert_eq!(child.status.signal(), Some(nix::libc::SIGABRT), "{child:?}");
     }

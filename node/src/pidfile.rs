@@ -35,20 +35,33 @@ impl Pidfile {
     /// Fails if the file names a running daemon or cannot be written.
     pub fn create(path: &Path) -> Result<Self, PidfileError> {
         let own_pid = std::process::id();
-        if let Some(pid) = fs::read_to_string(path).ok().and_then(|text| text.trim().parse::<i32>().ok())
+        if let Some(pid) = fs::read_to_string(path)
+            .ok()
+            .and_then(|text| text.trim().parse::<i32>().ok())
             && u32::try_from(pid).is_ok_and(|pid| pid != own_pid)
             && runs_shoald(pid)
         {
-            return Err(PidfileError::Running { pid, path: path.to_owned() });
+            return Err(PidfileError::Running {
+                pid,
+                path: path.to_owned(),
+            });
         }
         let attempt = || {
             if let Some(parent) = path.parent() {
                 fs::create_dir_all(parent)?;
             }
-            let mut file = fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o644).open(path)?;
+            let mut file = fs::OpenOptions::new()
+                .write(true)
+                .create(true)
+                .truncate(true)
+                .mode(0o644)
+                .open(path)?;
             write!(file, "{own_pid}")
         };
-        attempt().map_err(|source| PidfileError::Io { path: path.to_owned(), source })?;
+        attempt().map_err(|source| PidfileError::Io {
+            path: path.to_owned(),
+            source,
+        })?;
         Ok(Self { path: path.to_owned() })
     }
 }

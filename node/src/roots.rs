@@ -73,7 +73,12 @@ impl Roots {
         }
         check_version(&data_root)?;
         check_version(&exec_root)?;
-        let roots = Self { engine_id: engine_id(&data_root)?, data_root, exec_root, _locks: locks };
+        let roots = Self {
+            engine_id: engine_id(&data_root)?,
+            data_root,
+            exec_root,
+            _locks: locks,
+        };
         roots.check_owner()?;
         Ok(roots)
     }
@@ -85,7 +90,11 @@ impl Roots {
     /// Fails with [`RootError::Io`] if a file cannot be written.
     pub fn claim(&self) -> Result<(), RootError> {
         store(&self.data_root, ENGINE_ID_FILE, &self.engine_id)?;
-        store(&self.exec_root, OWNER_FILE, &format!("{} {}\n", self.engine_id, self.data_root.display()))?;
+        store(
+            &self.exec_root,
+            OWNER_FILE,
+            &format!("{} {}\n", self.engine_id, self.data_root.display()),
+        )?;
         store(&self.data_root, VERSION_FILE, &format!("{FORMAT_VERSION}\n"))?;
         store(&self.exec_root, VERSION_FILE, &format!("{FORMAT_VERSION}\n"))
     }
@@ -115,12 +124,18 @@ impl Roots {
         if is_owner || !shoal_worker::has_containers(&self.exec_root) {
             return Ok(());
         }
-        Err(RootError::OtherOwner { exec_root: self.exec_root.clone(), owner: owner.into() })
+        Err(RootError::OtherOwner {
+            exec_root: self.exec_root.clone(),
+            owner: owner.into(),
+        })
     }
 }
 
 fn failed(path: &Path) -> impl FnOnce(io::Error) -> RootError {
-    move |source| RootError::Io { path: path.to_owned(), source }
+    move |source| RootError::Io {
+        path: path.to_owned(),
+        source,
+    }
 }
 
 /// Creates a root and returns its canonical path. Other users may traverse a root to reach sockets and volumes, but not
@@ -136,15 +151,26 @@ fn create(root: &Path) -> Result<PathBuf, RootError> {
 
 fn lock(flag: &'static str, root: &Path) -> Result<Flock<File>, RootError> {
     let path = root.join(LOCK_FILE);
-    let file = File::options().create(true).truncate(false).write(true).open(&path).map_err(failed(&path))?;
-    Flock::lock(file, FlockArg::LockExclusiveNonblock).map_err(|_| RootError::InUse { flag, path: root.to_owned() })
+    let file = File::options()
+        .create(true)
+        .truncate(false)
+        .write(true)
+        .open(&path)
+        .map_err(failed(&path))?;
+    Flock::lock(file, FlockArg::LockExclusiveNonblock).map_err(|_| RootError::InUse {
+        flag,
+        path: root.to_owned(),
+    })
 }
 
 fn check_version(root: &Path) -> Result<(), RootError> {
     let path = root.join(VERSION_FILE);
     match read(&path)?.map(|text| text.parse()) {
         None | Some(Ok(1..=FORMAT_VERSION)) => Ok(()),
-        Some(Ok(0) | Err(_)) => Err(RootError::Damaged { path, expected: "the format version, such as 2" }),
+        Some(Ok(0) | Err(_)) => Err(RootError::Damaged {
+            path,
+            expected: "the format version, such as 2",
+        }),
         Some(Ok(found)) => Err(RootError::Newer { path, found }),
     }
 }
@@ -155,7 +181,10 @@ fn engine_id(data_root: &Path) -> Result<String, RootError> {
     match read(&path)?.filter(|id| !id.is_empty()) {
         None => Ok(format!("{:032x}", rand::random::<u128>())),
         Some(id) if id.len() == ENGINE_ID_DIGITS => Ok(id),
-        Some(_) => Err(RootError::Damaged { path, expected: "32 hexadecimal digits; remove it to get a new ID" }),
+        Some(_) => Err(RootError::Damaged {
+            path,
+            expected: "32 hexadecimal digits; remove it to get a new ID",
+        }),
     }
 }
 
@@ -208,6 +237,9 @@ mod tests {
         let roots = Roots::lock(root.path(), root.path()).unwrap();
         roots.claim().unwrap();
         assert_eq!(roots.engine_id(), id);
-        assert_eq!(read(&root.path().join(VERSION_FILE)).unwrap(), Some(FORMAT_VERSION.to_string()));
+        assert_eq!(
+            read(&root.path().join(VERSION_FILE)).unwrap(),
+            Some(FORMAT_VERSION.to_string())
+        );
     }
 }

@@ -103,7 +103,9 @@ impl Settings {
     /// Fails if a value is invalid. The error names the flag or key, its value and what is expected.
     pub fn load(matches: &clap::ArgMatches) -> Result<Self, SettingsError> {
         let mut settings = Self::from_flags_and_file(matches)?;
-        settings.warnings.extend(registry::add_environment(&mut settings.registries));
+        settings
+            .warnings
+            .extend(registry::add_environment(&mut settings.registries));
         Ok(settings)
     }
 
@@ -114,7 +116,11 @@ impl Settings {
         let from_file = file::read(&config_file, named.is_some())?;
         let values = from_flags.merged_over(from_file.values);
         let locate = |error: SettingsError| match error.flag().and_then(|flag| values.line(flag)) {
-            Some(line) => SettingsError::InFile { path: config_file.clone(), line, source: Box::new(error) },
+            Some(line) => SettingsError::InFile {
+                path: config_file.clone(),
+                line,
+                source: Box::new(error),
+            },
             None => error,
         };
         let mut settings = Self::build(&values, config_file.clone()).map_err(locate)?;
@@ -164,25 +170,40 @@ impl Settings {
 
 fn warnings(values: &Values) -> Result<Vec<String>, SettingsError> {
     let mut warnings = Vec::new();
-    for flag in FLAGS.iter().filter(|flag| flag.support == Support::Accepted && values.is_set(flag.long)) {
+    for flag in FLAGS
+        .iter()
+        .filter(|flag| flag.support == Support::Accepted && values.is_set(flag.long))
+    {
         if flag.long == "feature" && values.all("feature").iter().all(|feature| feature.starts_with("cdi=")) {
             continue;
         }
-        warnings.push(format!("--{} is accepted for dockerd compatibility but has no effect in Shoal", flag.long));
+        warnings.push(format!(
+            "--{} is accepted for dockerd compatibility but has no effect in Shoal",
+            flag.long
+        ));
     }
     if let Some(name) = values.text("bridge").filter(|name| *name != "none") {
         warnings.push(format!(
             "--bridge {name} has no effect: Shoal creates its own bridge, and supports only --bridge none"
         ));
     }
-    if let Some(format) = values.text("log-format").filter(|format| !matches!(*format, "text" | "json")) {
-        warnings.push(format!("unknown --log-format '{format}': expected text or json; using text"));
+    if let Some(format) = values
+        .text("log-format")
+        .filter(|format| !matches!(*format, "text" | "json"))
+    {
+        warnings.push(format!(
+            "unknown --log-format '{format}': expected text or json; using text"
+        ));
     }
     match values.last("storage-driver") {
         None | Some("" | "overlay2" | "overlayfs") => {}
         Some(other) => {
             let remedy = "Shoal supports only overlayfs: omit the flag or set it to overlay2".to_owned();
-            return Err(SettingsError::Value { name: "--storage-driver".to_owned(), value: other.to_owned(), remedy });
+            return Err(SettingsError::Value {
+                name: "--storage-driver".to_owned(),
+                value: other.to_owned(),
+                remedy,
+            });
         }
     }
     Ok(warnings)
@@ -211,7 +232,10 @@ fn parse_mechanism(values: &Values, flag: &str) -> Result<Mechanism, SettingsErr
 
 fn parse_key_age(text: &str) -> Result<Duration, SettingsError> {
     // A number without a unit means seconds.
-    let age = text.parse().map(Duration::from_secs).or_else(|_| shoal_syntax::duration::parse(text));
+    let age = text
+        .parse()
+        .map(Duration::from_secs)
+        .or_else(|_| shoal_syntax::duration::parse(text));
     let age = age.ok().filter(|age| KEY_AGES.contains(age));
     age.ok_or_else(|| SettingsError::Value {
         name: "--tunnel-key-age".to_owned(),
@@ -236,10 +260,21 @@ fn parse_pairs(name: &str, pairs: &[String]) -> Result<Vec<(String, String)>, Se
 /// that names an unsupported driver or option.
 fn parse_log_driver(values: &Values, warnings: &mut Vec<String>) -> Result<LogDriver, SettingsError> {
     let name = values.text("log-driver").unwrap_or("json-file").to_owned();
-    let driver = LogDriver { name, options: parse_pairs("--log-opt", &values.all("log-opt"))?.into_iter().collect() };
-    let Err(problems) = LogConfig::parse(&driver) else { return Ok(driver) };
-    warnings.push(format!("falling back to the local log driver for containers: {}", problems.join("; ")));
-    Ok(LogDriver { name: "local".to_owned(), ..LogDriver::default() })
+    let driver = LogDriver {
+        name,
+        options: parse_pairs("--log-opt", &values.all("log-opt"))?.into_iter().collect(),
+    };
+    let Err(problems) = LogConfig::parse(&driver) else {
+        return Ok(driver);
+    };
+    warnings.push(format!(
+        "falling back to the local log driver for containers: {}",
+        problems.join("; ")
+    ));
+    Ok(LogDriver {
+        name: "local".to_owned(),
+        ..LogDriver::default()
+    })
 }
 
 fn parse_sockets(name: &str, pairs: &[String]) -> Result<Vec<(String, PathBuf)>, SettingsError> {
@@ -252,8 +287,11 @@ fn parse_sockets(name: &str, pairs: &[String]) -> Result<Vec<(String, PathBuf)>,
 fn parse_generic(values: &[String]) -> Result<GenericResources, SettingsError> {
     const FLAG: &str = "--node-generic-resource";
     let mut found = GenericResources::new();
-    let values: Vec<String> =
-        values.iter().flat_map(|word| word.split(',')).map(|word| word.trim().to_owned()).collect();
+    let values: Vec<String> = values
+        .iter()
+        .flat_map(|word| word.split(','))
+        .map(|word| word.trim().to_owned())
+        .collect();
     for (kind, value) in parse_pairs(FLAG, &values)? {
         let invalid = |remedy: &str| {
             Err(SettingsError::Value {
@@ -297,8 +335,10 @@ mod tests {
         let flag = "--node-generic-resource";
         let settings = load(&[flag, "gpu=GPU-1", flag, "gpu=GPU-2,licence=3"]).unwrap();
         let names = ["GPU-1", "GPU-2"].map(str::to_owned);
-        let expected =
-            [("gpu".to_owned(), GenericAmount::Names(names.into())), ("licence".to_owned(), GenericAmount::Count(3))];
+        let expected = [
+            ("gpu".to_owned(), GenericAmount::Names(names.into())),
+            ("licence".to_owned(), GenericAmount::Count(3)),
+        ];
         assert_eq!(settings.generic, expected.into());
         for wrong in ["gpu", "gpu=-1", "gpu=", "gpu=2,gpu=a", "gpu=2,gpu=2"] {
             let message = load(&[flag, wrong]).unwrap_err().to_string();
@@ -309,7 +349,10 @@ mod tests {
     #[test]
     fn defaults_apply_without_flags() {
         let settings = load(&["--config-file", "/dev/null"]).unwrap();
-        assert_eq!(settings.api.hosts, [ListenAddress::Unix(PathBuf::from("/var/run/shoal.sock"))]);
+        assert_eq!(
+            settings.api.hosts,
+            [ListenAddress::Unix(PathBuf::from("/var/run/shoal.sock"))]
+        );
         assert_eq!(settings.log_level, "info");
         assert!(settings.warnings.is_empty());
     }
@@ -319,7 +362,13 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         let text = r#"{"data-root": "/from/file", "labels": ["a=b", "c=d"], "debug": true, "iptables": false}"#;
         std::fs::write(file.path(), text).unwrap();
-        let settings = load(&["--data-root", "/from/flag", "--config-file", file.path().to_str().unwrap()]).unwrap();
+        let settings = load(&[
+            "--data-root",
+            "/from/flag",
+            "--config-file",
+            file.path().to_str().unwrap(),
+        ])
+        .unwrap();
         assert_eq!(settings.data_root, PathBuf::from("/from/flag"));
         assert_eq!(settings.labels, [("a".into(), "b".into()), ("c".into(), "d".into())]);
         assert_eq!(settings.log_level, "debug");
@@ -344,11 +393,20 @@ mod tests {
         }"#;
         let settings = load_file(text, &["--no-proxy=d"]).unwrap();
         assert_eq!(settings.data_root, PathBuf::from("/var/lib/shoal"));
-        assert_eq!((settings.bridges.mtu, settings.bridges.address_pools.len()), (Some(1400), 2));
+        assert_eq!(
+            (settings.bridges.mtu, settings.bridges.address_pools.len()),
+            (Some(1400), 2)
+        );
         assert_eq!(settings.dns.nameservers, ["192.0.2.53", "2001:db8::53"]);
         assert_eq!(settings.dns.search, ["example.org"]);
         assert_eq!(settings.dns.options, ["ndots:2"]);
-        assert_eq!(settings.metrics_addr, Some(MetricsAddress { host: "127.0.0.1".to_owned(), port: 9323 }));
+        assert_eq!(
+            settings.metrics_addr,
+            Some(MetricsAddress {
+                host: "127.0.0.1".to_owned(),
+                port: 9323
+            })
+        );
         let proxies = &settings.registries.proxies;
         assert_eq!(
             [&proxies.http, &proxies.https, &proxies.no_proxy],
@@ -359,18 +417,34 @@ mod tests {
 
     #[test]
     fn an_invalid_value_in_the_file_is_reported_with_its_line() {
-        for setting in [r#""mtu": 1"#, r#""userns-remap": "no-such-user""#, r#""https-proxy": "ftp://user:secret@b""#] {
+        for setting in [
+            r#""mtu": 1"#,
+            r#""userns-remap": "no-such-user""#,
+            r#""https-proxy": "ftp://user:secret@b""#,
+        ] {
             let message = shoal_fs::chain(&load_file(&format!("{{\n{setting}\n}}"), &[]).unwrap_err());
             assert!(message.contains("line 2") && !message.contains("secret"), "{message}");
         }
-        assert!(matches!(load_file(r#"{"mtu": 1400}"#, &["--mtu=1"]), Err(SettingsError::Value { .. })));
+        assert!(matches!(
+            load_file(r#"{"mtu": 1400}"#, &["--mtu=1"]),
+            Err(SettingsError::Value { .. })
+        ));
     }
 
     #[test]
     fn subcommands_take_the_flags_before_or_after_their_name() {
         for subcommand in [CLEANUP, DOCTOR] {
-            let settings = load(&["--exec-root=/a", subcommand, "--data-root=/b", "--config-file=/dev/null"]).unwrap();
-            assert_eq!((settings.exec_root, settings.data_root), (PathBuf::from("/a"), PathBuf::from("/b")));
+            let settings = load(&[
+                "--exec-root=/a",
+                subcommand,
+                "--data-root=/b",
+                "--config-file=/dev/null",
+            ])
+            .unwrap();
+            assert_eq!(
+                (settings.exec_root, settings.data_root),
+                (PathBuf::from("/a"), PathBuf::from("/b"))
+            );
         }
     }
 
@@ -378,7 +452,11 @@ mod tests {
     fn the_man_page_lists_the_flags() {
         let directory = tempfile::tempdir().unwrap();
         write_man_page(directory.path()).unwrap();
-        assert!(std::fs::read_to_string(directory.path().join("shoald.8")).unwrap().contains("pidfile"));
+        assert!(
+            std::fs::read_to_string(directory.path().join("shoald.8"))
+                .unwrap()
+                .contains("pidfile")
+        );
     }
 
     #[test]
@@ -391,10 +469,19 @@ mod tests {
 
     #[test]
     fn host_flag_is_repeatable() {
-        let settings =
-            load(&["--config-file=/dev/null", "-H", "unix:///tmp/a.sock", "-H", "tcp://127.0.0.1:0"]).unwrap();
+        let settings = load(&[
+            "--config-file=/dev/null",
+            "-H",
+            "unix:///tmp/a.sock",
+            "-H",
+            "tcp://127.0.0.1:0",
+        ])
+        .unwrap();
         let tcp = ListenAddress::Tcp("127.0.0.1:0".parse().unwrap());
-        assert_eq!(settings.api.hosts, [ListenAddress::Unix(PathBuf::from("/tmp/a.sock")), tcp]);
+        assert_eq!(
+            settings.api.hosts,
+            [ListenAddress::Unix(PathBuf::from("/tmp/a.sock")), tcp]
+        );
     }
 
     #[test]

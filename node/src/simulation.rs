@@ -33,7 +33,10 @@ pub enum SimulationError {
 /// Reads the request, runs the simulation and writes the result.
 pub fn run() -> Result<(), SimulationError> {
     let mut request = Vec::new();
-    io::stdin().lock().take(SIMULATION_BYTES_MAX).read_to_end(&mut request)?;
+    io::stdin()
+        .lock()
+        .take(SIMULATION_BYTES_MAX)
+        .read_to_end(&mut request)?;
     let request: SimulationRequest = types::decode(&request)?;
     let report = simulate_stack(&simulation_config(request)?)?;
     let mut output = serde_json::to_vec(&simulation(report))?;

@@ -23,11 +23,19 @@ pub fn run() -> io::Result<()> {
         let (is_final, trees): (bool, Vec<(PathBuf, PathBuf)>) = serde_json::from_str(&line)?;
         for (from, to) in trees {
             let failed = |error| io::Error::other(format!("{}: {}", from.display(), shoal_fs::chain(&error)));
-            let mut copy = copies.remove(&to).map_or_else(|| LocalCopy::open(&from, &to), Ok).map_err(failed)?;
-            copy.pass(if is_final { Pass::Final } else { Pass::Live }).map_err(failed)?;
+            let mut copy = copies
+                .remove(&to)
+                .map_or_else(|| LocalCopy::open(&from, &to), Ok)
+                .map_err(failed)?;
+            copy.pass(if is_final { Pass::Final } else { Pass::Live })
+                .map_err(failed)?;
             copies.insert(to, copy);
         }
-        writeln!(io::stdout(), "{}", UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64())?;
+        writeln!(
+            io::stdout(),
+            "{}",
+            UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64()
+        )?;
     }
     Ok(())
 }
@@ -35,7 +43,11 @@ pub fn run() -> io::Result<()> {
 fn read_requests(requests: &SyncSender<String>) {
     loop {
         let mut line = String::new();
-        let count = io::stdin().lock().take(REQUEST_BYTES_MAX).read_line(&mut line).unwrap_or(0);
+        let count = io::stdin()
+            .lock()
+            .take(REQUEST_BYTES_MAX)
+            .read_line(&mut line)
+            .unwrap_or(0);
         if count == 0 || requests.send(line).is_err() {
             std::process::exit(0);
         }

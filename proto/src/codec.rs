@@ -38,8 +38,10 @@ pub enum CodecError {
 /// # Errors
 /// Fails if the value contains something that MessagePack cannot represent.
 pub fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, CodecError> {
-    rmp_serde::to_vec_named(value)
-        .map_err(|source| CodecError::Encode { kind: std::any::type_name::<T>(), source: Box::new(source) })
+    rmp_serde::to_vec_named(value).map_err(|source| CodecError::Encode {
+        kind: std::any::type_name::<T>(),
+        source: Box::new(source),
+    })
 }
 
 /// Decodes a value written by [`encode`] in this version or an adjacent one.

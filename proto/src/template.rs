@@ -183,7 +183,10 @@ impl TemplateError {
             Error::Syntax { action } | Error::ExpressionTooDeep { action, .. } => Self::Syntax(action),
             Error::MissingEnd(keyword) => Self::MissingEnd(keyword),
             Error::Misplaced { keyword, reason } => Self::Misplaced(keyword.to_owned(), reason),
-            Error::UnknownFunction(name) => Self::UnknownFunction { name, known: Function::names(scope) },
+            Error::UnknownFunction(name) => Self::UnknownFunction {
+                name,
+                known: Function::names(scope),
+            },
             Error::UnknownVariable(name) => Self::UnknownVariable(name),
             Error::UnknownTemplate(name) => Self::UnknownTemplate(name),
             Error::DefinedTwice(name) => Self::DefinedTwice(name),

@@ -23,14 +23,24 @@ fn main() {
     for name in ["proc", "dev", "sys", "etc"] {
         fs::create_dir_all(root.join(name)).unwrap();
     }
-    for (name, body) in [("true", "int main(){return 0;}"), ("pause", "int pause(void);int main(){return pause();}")] {
+    for (name, body) in [
+        ("true", "int main(){return 0;}"),
+        ("pause", "int pause(void);int main(){return pause();}"),
+    ] {
         let source = directory.path().join(format!("{name}.c"));
         fs::write(&source, body).unwrap();
-        let built = Command::new("cc").args(["-O1", "-static", "-o"]).arg(root.join(name)).arg(&source).status();
+        let built = Command::new("cc")
+            .args(["-O1", "-static", "-o"])
+            .arg(root.join(name))
+            .arg(&source)
+            .status();
         assert!(built.unwrap().success());
     }
     let mut bench = Bench::new(directory.path());
-    println!("{:<34} {:>8} {:>8} {:>8} {:>10} {:>10}", "", "p50 ms", "p95 ms", "max ms", "cpu ms", "per second");
+    println!(
+        "{:<34} {:>8} {:>8} {:>8} {:>10} {:>10}",
+        "", "p50 ms", "p95 ms", "max ms", "cpu ms", "per second"
+    );
     bench.hot("run to exit, hot, seccomp", SeccompProfile::Default, 300);
     bench.hot("run to exit, hot, unconfined", SeccompProfile::Unconfined, 300);
     bench.spaced("run latency, one per 0.3 s", 30);
@@ -50,13 +60,25 @@ struct Bench {
 
 impl Bench {
     fn new(directory: &Path) -> Self {
-        let binary = std::env::current_exe().unwrap().parent().unwrap().parent().unwrap().join("shoal-runtime");
+        let binary = std::env::current_exe()
+            .unwrap()
+            .parent()
+            .unwrap()
+            .parent()
+            .unwrap()
+            .join("shoal-runtime");
         let mut options = KeeperOptions::in_directory(binary, directory.join("run"));
         options.cgroup_parent = format!("/shoal-bench-{}", std::process::id());
         let keeper = Keeper::launch(options.clone()).unwrap();
         let events = keeper.subscribe();
         let next = AtomicUsize::new(0);
-        Self { keeper, events, directory: directory.to_owned(), parent: options.cgroup_parent, next }
+        Self {
+            keeper,
+            events,
+            directory: directory.to_owned(),
+            parent: options.cgroup_parent,
+            next,
+        }
     }
 
     fn spec(&self, command: &str) -> ContainerSpec {
@@ -75,8 +97,12 @@ impl Bench {
         let mut spec = ContainerSpec::new(ContainerId::new(id).unwrap(), rootfs, process);
         spec.resources.memory = Some(64 << 20);
         spec.resources.pids = Some(100);
-        spec.log =
-            Some(LogSpec { path: base.join("log"), max_size: None, max_files: 1, attributes: Default::default() });
+        spec.log = Some(LogSpec {
+            path: base.join("log"),
+            max_size: None,
+            max_files: 1,
+            attributes: Default::default(),
+        });
         spec
     }
 
@@ -86,7 +112,13 @@ impl Bench {
             return Duration::from_nanos(v1.trim().parse().unwrap());
         }
         let v2 = fs::read_to_string(format!("/sys/fs/cgroup{}/cpu.stat", self.parent)).unwrap();
-        Duration::from_micros(v2.lines().find_map(|line| line.strip_prefix("usage_usec ")).unwrap().parse().unwrap())
+        Duration::from_micros(
+            v2.lines()
+                .find_map(|line| line.strip_prefix("usage_usec "))
+                .unwrap()
+                .parse()
+                .unwrap(),
+        )
     }
 
     fn wait_exit(&self, container: &ContainerId) {
@@ -152,15 +184,26 @@ impl Bench {
         phase(format!("{count} starts, {threads} at a time"), |keeper, spec| {
             keeper.run(spec).unwrap();
         });
-        println!("{:<34} {:>8.1} MiB in the keeper with {count} running", "", self.keeper_memory());
-        phase(format!("{count} deletes, {threads} at a time"), |keeper, spec| keeper.delete(&spec.id).unwrap());
+        println!(
+            "{:<34} {:>8.1} MiB in the keeper with {count} running",
+            "",
+            self.keeper_memory()
+        );
+        phase(format!("{count} deletes, {threads} at a time"), |keeper, spec| {
+            keeper.delete(&spec.id).unwrap()
+        });
     }
 
     /// Returns the keeper's proportional set size (PSS) in MiB.
     fn keeper_memory(&self) -> f64 {
         let pid = self.keeper.info().unwrap().pid;
         let text = fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).unwrap();
-        let kib = text.lines().find_map(|line| line.strip_prefix("Pss:")).unwrap().trim().trim_end_matches(" kB");
+        let kib = text
+            .lines()
+            .find_map(|line| line.strip_prefix("Pss:"))
+            .unwrap()
+            .trim()
+            .trim_end_matches(" kB");
         kib.parse::<f64>().unwrap() / 1024.0
     }
 

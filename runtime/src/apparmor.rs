@@ -24,10 +24,14 @@ pub(crate) fn mediates_sockets() -> bool {
 
 /// Finds `apparmor_parser`.
 pub(crate) fn parser() -> Option<&'static Path> {
-    ["/usr/sbin/apparmor_parser", "/sbin/apparmor_parser", "/usr/bin/apparmor_parser"]
-        .into_iter()
-        .map(Path::new)
-        .find(|path| path.exists())
+    [
+        "/usr/sbin/apparmor_parser",
+        "/sbin/apparmor_parser",
+        "/usr/bin/apparmor_parser",
+    ]
+    .into_iter()
+    .map(Path::new)
+    .find(|path| path.exists())
 }
 
 /// Loads the default profile if AppArmor is enabled. The first call replaces that of an earlier release, and later
@@ -59,34 +63,56 @@ pub(crate) fn load_default_profile() -> Result<(), StartFailure> {
 pub(crate) fn unload_default_profile() -> io::Result<()> {
     let names_default = |path: &Path| lists_default_profile(&fs::read_to_string(path).unwrap_or_default());
     if !names_default(Path::new(PROFILES))
-        || fs::read_dir("/proc")?.flatten().any(|process| names_default(&process.path().join("attr/apparmor/current")))
+        || fs::read_dir("/proc")?
+            .flatten()
+            .any(|process| names_default(&process.path().join("attr/apparmor/current")))
     {
         return Ok(());
     }
-    let mut remove = fs::File::options().write(true).open("/sys/kernel/security/apparmor/.remove")?;
+    let mut remove = fs::File::options()
+        .write(true)
+        .open("/sys/kernel/security/apparmor/.remove")?;
     remove.write_all(AppArmorProfile::DEFAULT_NAME.as_bytes())
 }
 
 fn run_parser(parser: &Path) -> io::Result<()> {
-    let abi = if Path::new(POLICY_ABI).exists() { format!("abi \"{POLICY_ABI}\",\n") } else { String::new() };
+    let abi = if Path::new(POLICY_ABI).exists() {
+        format!("abi \"{POLICY_ABI}\",\n")
+    } else {
+        String::new()
+    };
     let profile = abi + DEFAULT_PROFILE;
     let mut command = Command::new(parser);
-    command.args(["--replace", "--skip-cache"]).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
+    command
+        .args(["--replace", "--skip-cache"])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .stderr(Stdio::piped());
     let mut child = command.spawn()?;
     // The profile fits in the pipe. If the parser exits without reading it, its own message is the better one.
-    let written = child.stdin.take().map_or(Ok(()), |mut stdin| stdin.write_all(profile.as_bytes()));
+    let written = child
+        .stdin
+        .take()
+        .map_or(Ok(()), |mut stdin| stdin.write_all(profile.as_bytes()));
     let output = child.wait_with_output()?;
     if output.status.success() {
         return written;
     }
     let message = String::from_utf8_lossy(&output.stderr);
-    Err(io::Error::other(format!("{} failed ({}): {}", parser.display(), output.status, message.trim())))
+    Err(io::Error::other(format!(
+        "{} failed ({}): {}",
+        parser.display(),
+        output.status,
+        message.trim()
+    )))
 }
 
 /// Searches the kernel's list of profiles, or a process's label. Their lines have the form `NAME[//&NAME] (MODE)`.
 fn lists_default_profile(profiles: &str) -> bool {
     let labels = profiles.lines().filter_map(|line| line.rsplit_once(" ("));
-    labels.flat_map(|(label, _)| label.split("//&")).any(|name| name == AppArmorProfile::DEFAULT_NAME)
+    labels
+        .flat_map(|(label, _)| label.split("//&"))
+        .any(|name| name == AppArmorProfile::DEFAULT_NAME)
 }
 
 const PROFILES: &str = "/sys/kernel/security/apparmor/profiles";

@@ -38,7 +38,9 @@ impl CapabilitySet {
         }
         match NAMES.iter().position(|known| *known == bare) {
             Some(number) => Ok(Self(1 << number)),
-            None => Err(CapabilityError { value: name.chars().take(64).collect() }),
+            None => Err(CapabilityError {
+                value: name.chars().take(64).collect(),
+            }),
         }
     }
 
@@ -74,7 +76,11 @@ impl CapabilitySet {
 
     /// Returns the `CAP_`-prefixed names in kernel order.
     pub fn names(self) -> impl Iterator<Item = String> {
-        NAMES.iter().enumerate().filter(move |(n, _)| self.0 & (1 << n) != 0).map(|(_, name)| format!("CAP_{name}"))
+        NAMES
+            .iter()
+            .enumerate()
+            .filter(move |(n, _)| self.0 & (1 << n) != 0)
+            .map(|(_, name)| format!("CAP_{name}"))
     }
 }
 
@@ -94,7 +100,9 @@ impl<'de> Deserialize<'de> for CapabilitySet {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         Vec::<String>::deserialize(deserializer)?
             .iter()
-            .try_fold(Self::EMPTY, |set, name| Ok(set.union(Self::parse(name).map_err(D::Error::custom)?)))
+            .try_fold(Self::EMPTY, |set, name| {
+                Ok(set.union(Self::parse(name).map_err(D::Error::custom)?))
+            })
     }
 }
 
@@ -138,7 +146,9 @@ impl Capabilities {
             names
                 .iter()
                 .filter(|name| !is_all(name))
-                .try_fold(CapabilitySet::EMPTY, |set, name| Ok(set.union(CapabilitySet::parse(name)?)))
+                .try_fold(CapabilitySet::EMPTY, |set, name| {
+                    Ok(set.union(CapabilitySet::parse(name)?))
+                })
         };
         let (add_all, drop_all) = (add.iter().any(|n| is_all(n)), drop.iter().any(|n| is_all(n)));
         let (added, dropped) = (collect(add)?, collect(drop)?);
@@ -210,7 +220,9 @@ mod tests {
     use super::*;
 
     fn set(names: &[&str]) -> CapabilitySet {
-        names.iter().fold(CapabilitySet::EMPTY, |set, name| set.union(CapabilitySet::parse(name).unwrap()))
+        names.iter().fold(CapabilitySet::EMPTY, |set, name| {
+            set.union(CapabilitySet::parse(name).unwrap())
+        })
     }
 
     fn owned(names: &[&str]) -> Vec<String> {
@@ -229,10 +241,15 @@ mod tests {
         assert_eq!(adjusted(&[], &[]), defaults::CAPABILITIES);
         assert_eq!(
             adjusted(&["net_admin"], &["CAP_CHOWN"]),
-            defaults::CAPABILITIES.union(set(&["NET_ADMIN"])).without(set(&["CHOWN"]))
+            defaults::CAPABILITIES
+                .union(set(&["NET_ADMIN"]))
+                .without(set(&["CHOWN"]))
         );
         assert_eq!(adjusted(&["CHOWN"], &["ALL"]), set(&["CHOWN"]));
-        assert_eq!(adjusted(&["ALL"], &["SYS_ADMIN"]), CapabilitySet::ALL.without(set(&["SYS_ADMIN"])));
+        assert_eq!(
+            adjusted(&["ALL"], &["SYS_ADMIN"]),
+            CapabilitySet::ALL.without(set(&["SYS_ADMIN"]))
+        );
         assert!(Capabilities::adjusted(&owned(&["NOPE"]), &[]).is_err());
     }
 
@@ -240,7 +257,10 @@ mod tests {
     fn set_round_trips_through_json() {
         let json = serde_json::to_string(&defaults::CAPABILITIES).unwrap();
         assert!(json.starts_with("[\"CAP_CHOWN\",\"CAP_DAC_OVERRIDE\""), "{json}");
-        assert_eq!(serde_json::from_str::<CapabilitySet>(&json).unwrap(), defaults::CAPABILITIES);
+        assert_eq!(
+            serde_json::from_str::<CapabilitySet>(&json).unwrap(),
+            defaults::CAPABILITIES
+        );
         assert!(serde_json::from_str::<CapabilitySet>("[\"CAP_X\"]").is_err());
     }
 }

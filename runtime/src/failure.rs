@@ -64,7 +64,11 @@ pub enum Failure {
 
 impl Failure {
     pub(crate) fn invalid(field: impl Into<String>, value: impl std::fmt::Display, remedy: impl Into<String>) -> Self {
-        Self::Invalid { field: field.into(), value: value.to_string(), remedy: remedy.into() }
+        Self::Invalid {
+            field: field.into(),
+            value: value.to_string(),
+            remedy: remedy.into(),
+        }
     }
 
     /// Whether the keeper could not parse the request, which is how an older keeper answers a newer kind of request.
@@ -171,10 +175,20 @@ mod tests {
 
     #[test]
     fn failure_message_has_stage_detail_and_cause() {
-        let failure =
-            StartFailure { stage: Stage::Mount, errno: libc::ENOENT, detail: "bind of /nope on /data".into() };
-        assert_eq!(failure.to_string(), "mounting: bind of /nope on /data: no such file or directory");
-        let failure = StartFailure { stage: Stage::Execute, errno: libc::EACCES, detail: "/etc/passwd".into() };
+        let failure = StartFailure {
+            stage: Stage::Mount,
+            errno: libc::ENOENT,
+            detail: "bind of /nope on /data".into(),
+        };
+        assert_eq!(
+            failure.to_string(),
+            "mounting: bind of /nope on /data: no such file or directory"
+        );
+        let failure = StartFailure {
+            stage: Stage::Execute,
+            errno: libc::EACCES,
+            detail: "/etc/passwd".into(),
+        };
         assert_eq!(failure.to_string(), "exec: \"/etc/passwd\": permission denied");
         assert_eq!(failure.exit_code(), 126);
         let invalid = Failure::Invalid {
@@ -182,6 +196,9 @@ mod tests {
             value: "5".into(),
             remedy: "use at least 6 MiB".into(),
         };
-        assert_eq!(invalid.to_string(), "invalid resources.memory \"5\": use at least 6 MiB");
+        assert_eq!(
+            invalid.to_string(),
+            "invalid resources.memory \"5\": use at least 6 MiB"
+        );
     }
 }

@@ -11,7 +11,9 @@ const _: &str = include_str!("../../deploy/link-order/shoal-runtime.ld");
 
 fn main() -> ExitCode {
     abort_on_panic();
-    let mut arguments = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
+    let mut arguments = std::env::args_os()
+        .skip(1)
+        .map(|word| word.to_string_lossy().into_owned());
     match arguments.next().as_deref() {
         Some("keep") => match KeepOptions::parse(arguments) {
             Ok(options) => exit_code(keep(&options)),
@@ -19,7 +21,14 @@ fn main() -> ExitCode {
         },
         Some("take-over") => match TakeoverOptions::parse(arguments) {
             Ok(options) => exit_code(take_over(&options).map(|replaced| {
-                println!("{}", if replaced { Takeover::DONE_MESSAGE } else { "the keeper already runs this program" });
+                println!(
+                    "{}",
+                    if replaced {
+                        Takeover::DONE_MESSAGE
+                    } else {
+                        "the keeper already runs this program"
+                    }
+                );
             })),
             Err(error) => usage(&error.to_string()),
         },

@@ -28,12 +28,20 @@ impl Signal {
     /// # Errors
     /// Fails unless the number is 1 to 64.
     pub fn from_number(number: i32) -> Result<Self, SignalError> {
-        if (1..=64).contains(&number) { Ok(Self(number)) } else { Err(SignalError { value: number.to_string() }) }
+        if (1..=64).contains(&number) {
+            Ok(Self(number))
+        } else {
+            Err(SignalError {
+                value: number.to_string(),
+            })
+        }
     }
 
     /// Parses a signal number or a case-insensitive name, with or without the `SIG` prefix.
     pub fn parse(text: &str) -> Result<Self, SignalError> {
-        let invalid = || SignalError { value: text.chars().take(64).collect() };
+        let invalid = || SignalError {
+            value: text.chars().take(64).collect(),
+        };
         if let Ok(number) = text.parse::<i32>() {
             return Self::from_number(number);
         }
@@ -42,15 +50,30 @@ impl Signal {
         if let Some((_, number)) = NAMES.iter().chain(ALIASES).find(|(name, _)| *name == bare) {
             return Ok(Self(*number));
         }
-        let offset = |rest: &str| if rest.is_empty() { Some(0) } else { rest[1..].parse::<i32>().ok() };
-        let number = if let Some(rest) = bare.strip_prefix("RTMIN").filter(|r| r.is_empty() || r.starts_with('+')) {
+        let offset = |rest: &str| {
+            if rest.is_empty() {
+                Some(0)
+            } else {
+                rest[1..].parse::<i32>().ok()
+            }
+        };
+        let number = if let Some(rest) = bare
+            .strip_prefix("RTMIN")
+            .filter(|r| r.is_empty() || r.starts_with('+'))
+        {
             offset(rest).and_then(|n| REALTIME_FIRST.checked_add(n))
-        } else if let Some(rest) = bare.strip_prefix("RTMAX").filter(|r| r.is_empty() || r.starts_with('-')) {
+        } else if let Some(rest) = bare
+            .strip_prefix("RTMAX")
+            .filter(|r| r.is_empty() || r.starts_with('-'))
+        {
             offset(rest).and_then(|n| REALTIME_LAST.checked_sub(n))
         } else {
             None
         };
-        number.filter(|n| (REALTIME_FIRST..=REALTIME_LAST).contains(n)).map(Self).ok_or_else(invalid)
+        number
+            .filter(|n| (REALTIME_FIRST..=REALTIME_LAST).contains(n))
+            .map(Self)
+            .ok_or_else(invalid)
     }
 
     pub fn number(self) -> i32 {
@@ -138,7 +161,9 @@ mod tests {
         ] {
             assert_eq!(Signal::parse(text).unwrap().number(), number, "{text}");
         }
-        for text in ["", "SIG", "0", "65", "-1", "TERMX", "RTMIN-1", "RTMIN+31", "RTMIN3", "RTMAX+1", "15 "] {
+        for text in [
+            "", "SIG", "0", "65", "-1", "TERMX", "RTMIN-1", "RTMIN+31", "RTMIN3", "RTMAX+1", "15 ",
+        ] {
             assert!(Signal::parse(text).is_err(), "{text:?} was accepted");
         }
     }

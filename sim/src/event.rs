@@ -12,17 +12,36 @@ use crate::stream::Direction;
 #[derive(Debug)]
 pub(crate) enum Event {
     /// An event for a daemon. It is dropped if the daemon has restarted since `generation`.
-    Daemon { host: HostId, generation: u64, event: DaemonEvent },
+    Daemon {
+        host: HostId,
+        generation: u64,
+        event: DaemonEvent,
+    },
     /// A Raft message arrives.
-    Message { from: HostId, to: HostId, message: Bytes, snapshot: Option<Bytes> },
+    Message {
+        from: HostId,
+        to: HostId,
+        message: Bytes,
+        snapshot: Option<Bytes>,
+    },
     /// A worker's request to open a stream arrives at a manager.
-    Opening { agent: HostId, generation: u64, attempt: u64, manager: HostId },
+    Opening {
+        agent: HostId,
+        generation: u64,
+        attempt: u64,
+        manager: HostId,
+    },
     /// Frames of a stream arrive.
     Frames { session: SessionId, direction: Direction },
     /// The manager checks whether the other end of a stream is alive.
     KeepAlive { session: SessionId },
     /// A container's process exits, unless it already has.
-    ContainerExits { host: HostId, task: TaskId, start: u64, code: i32 },
+    ContainerExits {
+        host: HostId,
+        task: TaskId,
+        start: u64,
+        code: i32,
+    },
     /// The container supervisor checks whether the host's lease has expired.
     LeaseEnd { host: HostId },
     /// A request arrives at a manager.

@@ -108,15 +108,31 @@ impl World<FaultTest> {
             let node = NodeId::from_random(rng.wide_bits());
             let offset = rng.number(0..skew);
             // In some runs clocks drift, by up to 9%.
-            let rate = if drifting { i64::try_from(rng.number(0..180)).unwrap_or(0) - 90 } else { 0 };
-            Host::new(HostId(number), node, description(number), (i64::try_from(offset).unwrap_or(0), rate))
+            let rate = if drifting {
+                i64::try_from(rng.number(0..180)).unwrap_or(0) - 90
+            } else {
+                0
+            };
+            Host::new(
+                HostId(number),
+                node,
+                description(number),
+                (i64::try_from(offset).unwrap_or(0), rate),
+            )
         };
         let hosts = (0..HOSTS).map(host).collect();
         let eager = rng.chance(250);
-        let theme = Theme { crowded: rng.chance(500), leased: rng.chance(250) };
+        let theme = Theme {
+            crowded: rng.chance(500),
+            leased: rng.chance(250),
+        };
         let scenario = FaultTest {
-            clients: (0..CLIENTS).map(|number| Client::new(number, rng.fork(), theme)).collect(),
-            cas_clients: (0..CAS_CLIENTS).map(|number| CasClient::new(number, rng.fork())).collect(),
+            clients: (0..CLIENTS)
+                .map(|number| Client::new(number, rng.fork(), theme))
+                .collect(),
+            cas_clients: (0..CAS_CLIENTS)
+                .map(|number| CasClient::new(number, rng.fork()))
+                .collect(),
             checks: Checks::new(),
             phase: Phase::Forming { by: Timestamp(0) },
             fault_mode: config.fault_mode,
@@ -134,7 +150,9 @@ impl World<FaultTest> {
             trace,
         });
         world.queue.schedule(Duration::from_secs(2), Event::Check);
-        world.scenario.phase = Phase::Forming { by: world.now() + FORMATION_MAX };
+        world.scenario.phase = Phase::Forming {
+            by: world.now() + FORMATION_MAX,
+        };
         world
     }
 
@@ -169,7 +187,11 @@ impl World<FaultTest> {
 
     /// Returns a human-readable summary of what the run did.
     fn summary(&self) -> String {
-        format!("{}, {} runs of jobs", self.fault_rates.stats, self.scenario.checks.history.committed().runs)
+        format!(
+            "{}, {} runs of jobs",
+            self.fault_rates.stats,
+            self.scenario.checks.history.committed().runs
+        )
     }
 
     /// Checks that when a task is stopped as drained, no host still routes connections to it or has a request open to it.
@@ -177,12 +199,19 @@ impl World<FaultTest> {
     /// running task is stopped in any other way while it has an open request.
     fn check_drained(&mut self, host: HostId, task: TaskId) {
         let stopping_host = &self.hosts[host.0];
-        let Some(assignments) = stopping_host.agent.as_ref().map(|agent| agent.core.assignments()) else { return };
-        let Some(service) = assignments.tasks.get(&task).map(|assigned| assigned.task.service) else { return };
+        let Some(assignments) = stopping_host.agent.as_ref().map(|agent| agent.core.assignments()) else {
+            return;
+        };
+        let Some(service) = assignments.tasks.get(&task).map(|assigned| assigned.task.service) else {
+            return;
+        };
         let is_drained = assignments.drained.contains_key(&task);
         let now = self.queue.now();
         let committed = self.scenario.checks.history.committed();
-        let is_running = committed.tasks.get(&task).is_some_and(|task| task.status.state == TaskState::Running);
+        let is_running = committed
+            .tasks
+            .get(&task)
+            .is_some_and(|task| task.status.state == TaskState::Running);
         if !(is_drained || (is_running && self.scenario.fault_mode == FaultMode::Quiet)) {
             return;
         }
@@ -202,9 +231,13 @@ impl World<FaultTest> {
         };
         if let Some(other) = self.hosts.iter().find(has_request) {
             let found = format!("{host:?} stops {task}, to which {:?} has a request open", other.id);
-            self.scenario.violate("open requests finish before the stop signal", found);
+            self.scenario
+                .violate("open requests finish before the stop signal", found);
         } else if is_drained && let Some(other) = self.hosts.iter().find(routes_to_task) {
-            let found = format!("{host:?} stops {task}, to which {:?} still routes connections", other.id);
+            let found = format!(
+                "{host:?} stops {task}, to which {:?} still routes connections",
+                other.id
+            );
             self.scenario.violate("a drained task gets no connections", found);
         }
     }
@@ -214,21 +247,32 @@ impl World<FaultTest> {
     fn check_deleted_tasks(&mut self) {
         for task in self.scenario.checks.history.take_deleted() {
             let is_up = |host: &&Host| host.kernel.containers.get(&task.id).is_some_and(|it| it.is_running());
-            let Some(host) = self.hosts.iter().find(is_up).map(|host| host.id) else { continue };
+            let Some(host) = self.hosts.iter().find(is_up).map(|host| host.id) else {
+                continue;
+            };
             if !self.scenario.checks.history.committed().is_evicted(&task) {
-                let found =
-                    format!("{} of {} was deleted, but {host:?} still runs its container", task.id, task.service_name);
-                self.scenario.violate("a task is deleted only after it has stopped", found);
+                let found = format!(
+                    "{} of {} was deleted, but {host:?} still runs its container",
+                    task.id, task.service_name
+                );
+                self.scenario
+                    .violate("a task is deleted only after it has stopped", found);
             }
         }
     }
 
     /// Checks that no other task of an at-most-one service is running anywhere.
     fn check_at_most_one(&mut self, host: HostId, task: TaskId) {
-        let Some((_, service)) = at_most_one_tasks(&self.hosts[host.0]).find(|(one, _)| *one == task) else { return };
-        let others =
-            self.hosts.iter().flat_map(|host| at_most_one_tasks(host).map(move |(task, of)| (host.id, task, of)));
-        let other = others.into_iter().find(|(_, other, of)| *of == service && *other != task);
+        let Some((_, service)) = at_most_one_tasks(&self.hosts[host.0]).find(|(one, _)| *one == task) else {
+            return;
+        };
+        let others = self
+            .hosts
+            .iter()
+            .flat_map(|host| at_most_one_tasks(host).map(move |(task, of)| (host.id, task, of)));
+        let other = others
+            .into_iter()
+            .find(|(_, other, of)| *of == service && *other != task);
         if let Some((at, other, _)) = other {
             let found = format!("{host:?} starts {task} of service {service} while {other} runs on {at:?}");
             self.scenario.violate("at most one runs", found);
@@ -242,25 +286,46 @@ fn description(number: usize) -> NodeDescription {
     let rack = if RACK.contains(&number) { "a" } else { "b" };
     NodeDescription {
         hostname: format!("h{number}"),
-        platform: Platform { architecture: "x86_64".to_owned(), os: "linux".to_owned() },
-        resources: ResourceReservations { nano_cpus: 8_000_000_000, memory_bytes: 16 << 30 },
+        platform: Platform {
+            architecture: "x86_64".to_owned(),
+            os: "linux".to_owned(),
+        },
+        resources: ResourceReservations {
+            nano_cpus: 8_000_000_000,
+            memory_bytes: 16 << 30,
+        },
         generic: if number.is_multiple_of(2) {
-            [("gpu".to_owned(), GenericAmount::Names(["a", "b"].map(str::to_owned).into()))].into()
+            [(
+                "gpu".to_owned(),
+                GenericAmount::Names(["a", "b"].map(str::to_owned).into()),
+            )]
+            .into()
         } else {
             GenericResources::new()
         },
         engine_version: "1".to_owned(),
         format_version: FormatVersion::CURRENT,
         peer_address: Some(format!("h{number}:2377")),
-        engine_labels: [("disk", disk), ("rack", rack)].map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
-        plugins: ["host", "overlay"].map(|name| Plugin { kind: "Network".to_owned(), name: name.to_owned() }).into(),
+        engine_labels: [("disk", disk), ("rack", rack)]
+            .map(|(key, value)| (key.to_owned(), value.to_owned()))
+            .into(),
+        plugins: ["host", "overlay"]
+            .map(|name| Plugin {
+                kind: "Network".to_owned(),
+                name: name.to_owned(),
+            })
+            .into(),
         ..NodeDescription::default()
     }
 }
 
 /// Returns the at-most-one tasks that run on a host, with their service names.
 fn at_most_one_tasks(host: &Host) -> impl Iterator<Item = (TaskId, &str)> {
-    let running = host.kernel.containers.iter().filter(|(_, container)| container.is_running());
+    let running = host
+        .kernel
+        .containers
+        .iter()
+        .filter(|(_, container)| container.is_running());
     running.filter_map(|(task, container)| Some((*task, container.at_most_one_service.as_deref()?)))
 }
 
@@ -295,7 +360,9 @@ impl Scenario for FaultTest {
             Event::StopFaults => world.stop_faults(),
             Event::StopClients => world.stop_clients(),
             Event::Check => world.check_phase(),
-            other => world.scenario.violate("the world handles its own events", format!("{other:?}")),
+            other => world
+                .scenario
+                .violate("the world handles its own events", format!("{other:?}")),
         }
     }
 
@@ -306,7 +373,8 @@ impl Scenario for FaultTest {
         spec.raft.log_entries_for_slow_followers = [0, 10, 100, 500][rng.index(4)];
         spec.task_history_retention_limit = [0, 1, 5][rng.index(3)];
         // The period is short enough that it often ends within a run.
-        spec.labels.insert(NODE_GRACE_PERIOD.to_owned(), ["6s", "10s"][rng.index(2)].to_owned());
+        spec.labels
+            .insert(NODE_GRACE_PERIOD.to_owned(), ["6s", "10s"][rng.index(2)].to_owned());
         spec
     }
 
@@ -327,7 +395,11 @@ impl Scenario for FaultTest {
     }
 
     fn on_plane_reply(&mut self, client: usize, attempt: u64, answer: &Answer, index: u64) {
-        if let Some(write) = self.clients.get(client).and_then(|client| client.acknowledged_write(attempt, answer)) {
+        if let Some(write) = self
+            .clients
+            .get(client)
+            .and_then(|client| client.acknowledged_write(attempt, answer))
+        {
             // The write may be relied on from now on, whether or not the reply reaches its client.
             self.checks.on_write_acknowledged(&write, index);
         }
@@ -338,7 +410,12 @@ impl Scenario for FaultTest {
     }
 
     fn on_agent_actions(&mut self, core: &WorkerCore, actions: &[Action]) {
-        self.checks.record(actions.iter().map(secrets::check_action).chain([secrets::check_held(core)]));
+        self.checks.record(
+            actions
+                .iter()
+                .map(secrets::check_action)
+                .chain([secrets::check_held(core)]),
+        );
     }
 
     fn on_agent_heartbeat(world: &mut World<Self>, host: HostId) {

@@ -6,7 +6,10 @@
 //! and [`stack_sim`] simulates a user's stack.
 
 #![forbid(unsafe_code)]
-#![cfg_attr(not(feature = "fault-test"), allow(dead_code, reason = "only the fault test injects every kind of fault"))]
+#![cfg_attr(
+    not(feature = "fault-test"),
+    allow(dead_code, reason = "only the fault test injects every kind of fault")
+)]
 
 #[cfg(test)]
 mod data_test;

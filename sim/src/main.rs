@@ -21,8 +21,11 @@ fn main() -> ExitCode {
     };
     let mut failed = Vec::new();
     if options.seeds.end == options.seeds.start + 1 {
-        let result =
-            run_seed(WorldConfig { seed: options.seeds.start, fault_mode: options.fault_mode, trace: options.trace });
+        let result = run_seed(WorldConfig {
+            seed: options.seeds.start,
+            fault_mode: options.fault_mode,
+            trace: options.trace,
+        });
         println!("{result}");
         failed.extend(result.violation);
     } else {
@@ -30,7 +33,11 @@ fn main() -> ExitCode {
         println!("{} seeds failed", failures.len());
         failed.extend(failures.into_iter().filter_map(|result| result.violation));
     }
-    if failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if failed.is_empty() {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    }
 }
 
 struct Options {
@@ -41,7 +48,11 @@ struct Options {
 
 impl Options {
     fn parse(arguments: &[String]) -> Result<Self, String> {
-        let mut options = Self { seeds: 0..0, fault_mode: FaultMode::Faulty, trace: false };
+        let mut options = Self {
+            seeds: 0..0,
+            fault_mode: FaultMode::Faulty,
+            trace: false,
+        };
         let mut words = arguments.iter();
         while let Some(word) = words.next() {
             let mut value = || words.next().ok_or(format!("{word} needs a value"));
@@ -52,7 +63,9 @@ impl Options {
                 }
                 "--seeds" => {
                     let range = value()?;
-                    let (from, to) = range.split_once("..").ok_or(format!("invalid range '{range}': expected A..B"))?;
+                    let (from, to) = range
+                        .split_once("..")
+                        .ok_or(format!("invalid range '{range}': expected A..B"))?;
                     options.seeds = number(from)?..number(to)?;
                 }
                 "--trace" => options.trace = true,
@@ -60,10 +73,15 @@ impl Options {
                 other => return Err(format!("unknown argument '{other}'")),
             }
         }
-        if options.seeds.is_empty() { Err("no seed was given".to_owned()) } else { Ok(options) }
+        if options.seeds.is_empty() {
+            Err("no seed was given".to_owned())
+        } else {
+            Ok(options)
+        }
     }
 }
 
 fn number(text: &str) -> Result<u64, String> {
-    text.parse().map_err(|_| format!("invalid seed '{text}': expected a number"))
+    text.parse()
+        .map_err(|_| format!("invalid seed '{text}': expected a number"))
 }

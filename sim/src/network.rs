@@ -68,7 +68,11 @@ pub(crate) struct LinkConditions {
 
 impl LinkConditions {
     /// A healthy local network.
-    pub(crate) const HEALTHY: Self = Self { loss: 0, duplication: 0, delay_max: 500 };
+    pub(crate) const HEALTHY: Self = Self {
+        loss: 0,
+        duplication: 0,
+        delay_max: 500,
+    };
 
     /// Returns random conditions for the fault phase: usually mild, occasionally severe.
     #[must_use]
@@ -77,7 +81,11 @@ impl LinkConditions {
         let (loss, delay) = if severe { (400, 400_000) } else { (80, 30_000) };
         let loss = u32::try_from(rng.number(0..loss)).unwrap_or(0);
         let duplication = u32::try_from(rng.number(0..100)).unwrap_or(0);
-        Self { loss, duplication, delay_max: rng.number(500..delay) }
+        Self {
+            loss,
+            duplication,
+            delay_max: rng.number(500..delay),
+        }
     }
 }
 
@@ -94,13 +102,22 @@ impl Network {
     /// Creates a network without faults.
     #[must_use]
     pub(crate) fn new() -> Self {
-        Self { cuts: BTreeMap::new(), cuts_created: 0, conditions: LinkConditions::HEALTHY, pairs: BTreeMap::new() }
+        Self {
+            cuts: BTreeMap::new(),
+            cuts_created: 0,
+            conditions: LinkConditions::HEALTHY,
+            pairs: BTreeMap::new(),
+        }
     }
 
     /// Returns whether messages pass from one host to the other.
     #[must_use]
     pub(crate) fn passes(&self, from: HostId, to: HostId) -> bool {
-        from == to || !self.cuts.values().any(|cut| cut.from.contains(from) && cut.to.contains(to))
+        from == to
+            || !self
+                .cuts
+                .values()
+                .any(|cut| cut.from.contains(from) && cut.to.contains(to))
     }
 
     /// Returns whether messages pass in both directions.
@@ -178,7 +195,10 @@ mod tests {
     fn cuts_are_directed_and_heal() {
         let mut network = Network::new();
         let (one, other) = (HostId(3), HostId(49));
-        let id = network.cut(Cut { from: HostSet::default().with(one), to: HostSet::first(50) });
+        let id = network.cut(Cut {
+            from: HostSet::default().with(one),
+            to: HostSet::first(50),
+        });
         assert!(!network.passes(one, other) && network.passes(other, one) && network.passes(one, one));
         assert!(!network.connects(other, one));
         assert!(network.transmit(&mut SimRng::new(1), one, other).is_empty());

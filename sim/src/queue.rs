@@ -20,7 +20,11 @@ impl<E> Queue<E> {
     /// Creates an empty queue whose clock starts at `now`.
     #[must_use]
     pub(crate) fn new(now: Timestamp) -> Self {
-        Self { now, scheduled: 0, heap: BinaryHeap::new() }
+        Self {
+            now,
+            scheduled: 0,
+            heap: BinaryHeap::new(),
+        }
     }
 
     /// Returns the time of the last event taken.
@@ -47,7 +51,11 @@ impl<E> Queue<E> {
     /// Schedules an event at a given time. A time in the past means now.
     pub(crate) fn schedule_at(&mut self, at: Timestamp, event: E) {
         self.scheduled += 1;
-        self.heap.push(Reverse(Scheduled { at: at.max(self.now), sequence: self.scheduled, event }));
+        self.heap.push(Reverse(Scheduled {
+            at: at.max(self.now),
+            sequence: self.scheduled,
+            event,
+        }));
     }
 
     /// Takes the next event and advances the clock to it.

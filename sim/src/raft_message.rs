@@ -11,7 +11,11 @@ pub(crate) struct MessageHeader {
 impl MessageHeader {
     /// Parses the integer fields of a message. Returns `None` if it is malformed.
     pub(crate) fn read(mut message: &[u8]) -> Option<Self> {
-        let mut header = Self { kind: 0, from: 0, term: 0 };
+        let mut header = Self {
+            kind: 0,
+            from: 0,
+            term: 0,
+        };
         while !message.is_empty() {
             let tag = varint(&mut message)?;
             match tag & 7 {
@@ -62,7 +66,11 @@ impl MessageHeader {
             "request pre-vote",
             "request pre-vote response",
         ];
-        usize::try_from(self.kind).ok().and_then(|kind| NAMES.get(kind)).copied().unwrap_or("unknown")
+        usize::try_from(self.kind)
+            .ok()
+            .and_then(|kind| NAMES.get(kind))
+            .copied()
+            .unwrap_or("unknown")
     }
 }
 

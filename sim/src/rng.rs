@@ -15,13 +15,17 @@ pub(crate) struct SimRng {
 impl SimRng {
     #[must_use]
     pub(crate) fn new(seed: u64) -> Self {
-        Self { stream: ChaCha8Rng::seed_from_u64(seed) }
+        Self {
+            stream: ChaCha8Rng::seed_from_u64(seed),
+        }
     }
 
     /// Creates an independent stream, so that one component's draws do not shift another's.
     #[must_use]
     pub(crate) fn fork(&mut self) -> Self {
-        Self { stream: ChaCha8Rng::seed_from_u64(self.bits()) }
+        Self {
+            stream: ChaCha8Rng::seed_from_u64(self.bits()),
+        }
     }
 
     /// Returns 64 random bits.
@@ -51,7 +55,11 @@ impl SimRng {
 
     /// Picks one element, or returns `None` if there are none.
     pub(crate) fn one_of<'a, T>(&mut self, choices: &'a [T]) -> Option<&'a T> {
-        if choices.is_empty() { None } else { choices.get(self.index(choices.len())) }
+        if choices.is_empty() {
+            None
+        } else {
+            choices.get(self.index(choices.len()))
+        }
     }
 
     /// Returns a duration in a range of microseconds.

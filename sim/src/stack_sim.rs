@@ -157,9 +157,16 @@ impl TrialSwarm {
     pub fn new(description: NodeDescription) -> Result<Self, StackSimError> {
         let config = StackSimConfig {
             seed: 0,
-            nodes: vec![SimNode { description, labels: Labels::new() }],
+            nodes: vec![SimNode {
+                description,
+                labels: Labels::new(),
+            }],
             managers: 1,
-            times: OperationTimes { pull: Duration::ZERO, start: Duration::ZERO, stop: Duration::ZERO },
+            times: OperationTimes {
+                pull: Duration::ZERO,
+                start: Duration::ZERO,
+                stop: Duration::ZERO,
+            },
             networks: Vec::new(),
             services: Vec::new(),
             loss: None,
@@ -170,10 +177,12 @@ impl TrialSwarm {
     /// # Errors
     /// Fails with the manager's message.
     pub fn request(&mut self, request: &ControlRequest) -> Result<ControlReply, String> {
-        self.0.send_request("", |_| Some(request.clone())).map_err(|failure| match failure {
-            StackSimError::Rejected { error, .. } => error.to_string(),
-            StackSimError::InvariantViolated { .. } => failure.to_string(),
-        })
+        self.0
+            .send_request("", |_| Some(request.clone()))
+            .map_err(|failure| match failure {
+                StackSimError::Rejected { error, .. } => error.to_string(),
+                StackSimError::InvariantViolated { .. } => failure.to_string(),
+            })
     }
 }
 
@@ -183,10 +192,17 @@ impl TrialSwarm {
 /// Fails if the managers reject a request, or an invariant is violated.
 pub fn simulate_stack(config: &StackSimConfig) -> Result<Report, StackSimError> {
     std::thread::scope(|scope| {
-        let lost = config.loss.as_ref().map(|loss| scope.spawn(move || Runner::deployed(config)?.0.lose(loss)));
+        let lost = config
+            .loss
+            .as_ref()
+            .map(|loss| scope.spawn(move || Runner::deployed(config)?.0.lose(loss)));
         let updated = Runner::deployed(config).and_then(|(runner, deployment)| Ok((deployment, runner.update()?)));
         let loss = lost.map(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)));
         let (deployment, update) = updated?;
-        Ok(Report { deployment, update, loss: loss.transpose()? })
+        Ok(Report {
+            deployment,
+            update,
+            loss: loss.transpose()?,
+        })
     })
 }

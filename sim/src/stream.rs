@@ -87,7 +87,10 @@ pub(crate) struct Channel<F> {
 
 impl<F> Channel<F> {
     pub(crate) fn new() -> Self {
-        Self { frames: VecDeque::new(), last: Timestamp(0) }
+        Self {
+            frames: VecDeque::new(),
+            last: Timestamp(0),
+        }
     }
 
     /// Sends a frame that arrives at `at`, but not before earlier frames. Returns its arrival time.

@@ -19,9 +19,13 @@ pub(crate) fn input(input: &Input) -> String {
 pub(crate) fn output(output: &Output) -> String {
     match output {
         Output::Send { to, message, snapshot } => {
-            let header = MessageHeader::read(message)
-                .map_or("nothing".to_owned(), |header| format!("{} in {}", header.name(), header.term));
-            format!("send {to:x} {header}{}", if snapshot.is_some() { " with a snapshot" } else { "" })
+            let header = MessageHeader::read(message).map_or("nothing".to_owned(), |header| {
+                format!("{} in {}", header.name(), header.term)
+            });
+            format!(
+                "send {to:x} {header}{}",
+                if snapshot.is_some() { " with a snapshot" } else { "" }
+            )
         }
         Output::Persist(persist) => {
             let first = persist.entries.first().map_or(0, |entry| entry.index);
@@ -43,7 +47,12 @@ pub(crate) fn output(output: &Output) -> String {
             format!("reply {} at {index}: {text}", id.0)
         }
         Output::Assign { node, diff, .. } => {
-            format!("assign {node} {}->{}: {} tasks", diff.base.0, diff.result.0, diff.tasks.len())
+            format!(
+                "assign {node} {}->{}: {} tasks",
+                diff.base.0,
+                diff.result.0,
+                diff.tasks.len()
+            )
         }
         Output::Changed(changes) => {
             let each = changes.changes.iter().map(change);
@@ -63,7 +72,10 @@ pub(crate) fn request(request: &ControlRequest) -> String {
     match request {
         ControlRequest::CreateService { spec } => format!("create {} {:?}", spec.name, spec.mode),
         ControlRequest::UpdateService { spec, version, .. } => {
-            format!("update {} {:?} at {} with {:?}", spec.name, spec.mode, version.0, spec.labels)
+            format!(
+                "update {} {:?} at {} with {:?}",
+                spec.name, spec.mode, version.0, spec.labels
+            )
         }
         other => format!("{other:?}").chars().take(LINE).collect(),
     }
@@ -86,7 +98,10 @@ fn change(change: &shoal_manager_core::Change) -> String {
         },
         Change::Service(difference) => match &difference.after {
             Some(service) => {
-                format!("service {} {:?} {:?}", service.spec.name, service.spec.mode, service.update_status)
+                format!(
+                    "service {} {:?} {:?}",
+                    service.spec.name, service.spec.mode, service.update_status
+                )
             }
             None => "service removed".to_owned(),
         },
@@ -101,10 +116,16 @@ fn change(change: &shoal_manager_core::Change) -> String {
         Change::SecretOrConfig(_) => "secret or config".to_owned(),
         Change::Volume(_) => "volume".to_owned(),
         Change::StackRevision(difference) => {
-            format!("revision {:?}", difference.after.as_ref().map(|it| (it.number, it.state)))
+            format!(
+                "revision {:?}",
+                difference.after.as_ref().map(|it| (it.number, it.state))
+            )
         }
         Change::RevisionEntry(difference) => {
-            format!("revision entry {:?}", difference.after.as_ref().map(|it| (&it.name, it.stage)))
+            format!(
+                "revision entry {:?}",
+                difference.after.as_ref().map(|it| (&it.name, it.stage))
+            )
         }
         Change::Home(difference) => format!("home {:?}", difference.after),
         Change::ProblemRecord(difference) => format!("problem {:?}", difference.after),
@@ -116,11 +137,17 @@ fn change(change: &shoal_manager_core::Change) -> String {
         Change::BackupRecord(difference) => format!("backup record {:?}", difference.after),
         Change::Certificate(difference) => format!("certificate {:?}", difference.after.as_ref().map(|it| &it.subject)),
         Change::VolumeRecord(difference) => match &difference.after {
-            Some(record) => format!("volume {} on {}, current: {}", record.name, record.hostname, record.is_current),
+            Some(record) => format!(
+                "volume {} on {}, current: {}",
+                record.name, record.hostname, record.is_current
+            ),
             None => "volume record removed".to_owned(),
         },
         Change::Move(difference) => match &difference.after {
-            Some(object) => format!("move {} of {} {:?} {}", object.id, object.subject, object.phase, object.error),
+            Some(object) => format!(
+                "move {} of {} {:?} {}",
+                object.id, object.subject, object.phase, object.error
+            ),
             None => "move removed".to_owned(),
         },
         Change::Cluster(_) => "cluster".to_owned(),

@@ -27,7 +27,12 @@ impl Digest {
         for chunk in &mut chunks {
             self.word(chunk.iter().fold(0, |word, byte| word << 8 | u64::from(*byte)));
         }
-        self.word(chunks.remainder().iter().fold(1, |word, byte| word << 8 | u64::from(*byte)));
+        self.word(
+            chunks
+                .remainder()
+                .iter()
+                .fold(1, |word, byte| word << 8 | u64::from(*byte)),
+        );
     }
 
     /// Returns the finalized digest so far.
@@ -55,7 +60,10 @@ impl Trace {
     /// Creates an empty trace. With `print`, events are written to standard output.
     #[must_use]
     pub(crate) fn new(print: bool) -> Self {
-        Self { digest: Digest::new(), print }
+        Self {
+            digest: Digest::new(),
+            print,
+        }
     }
 
     /// Records an event. `kind` and `value` go into the digest; `text` is only printed.

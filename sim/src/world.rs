@@ -71,7 +71,15 @@ pub(crate) struct WorldParts<S> {
 impl<S: Scenario> World<S> {
     /// Creates a world whose hosts are not in a swarm yet. The first host is about to bootstrap one.
     pub(crate) fn new(parts: WorldParts<S>) -> Self {
-        let WorldParts { scenario, hosts, initial_managers, latencies, eager, rng, trace } = parts;
+        let WorldParts {
+            scenario,
+            hosts,
+            initial_managers,
+            latencies,
+            eager,
+            rng,
+            trace,
+        } = parts;
         let mut world = Self {
             scenario,
             queue: Queue::new(Timestamp(1_000_000_000)),
@@ -116,7 +124,10 @@ impl<S: Scenario> World<S> {
 
     /// Returns the first manager that considers itself the leader.
     pub(crate) fn leader(&self) -> Option<HostId> {
-        self.hosts.iter().find(|host| host.manager.as_ref().is_some_and(|it| it.is_leader())).map(|host| host.id)
+        self.hosts
+            .iter()
+            .find(|host| host.manager.as_ref().is_some_and(|it| it.is_leader()))
+            .map(|host| host.id)
     }
 
     /// Returns the host whose daemon has to handle `event`. The event is delayed while that daemon is suspended.
@@ -128,31 +139,56 @@ impl<S: Scenario> World<S> {
             Event::Request { at, .. } => Some(*at),
             Event::Frames { session, direction } => {
                 let stream = self.streams.get(session)?;
-                Some(if *direction == Direction::Up { stream.manager } else { stream.agent })
+                Some(if *direction == Direction::Up {
+                    stream.manager
+                } else {
+                    stream.agent
+                })
             }
             _ => None,
         }
     }
 
     fn dispatch_event(&mut self, event: Event) {
-        let suspended_until = self.handling_host(&event).map(|host| self.hosts[host.0].suspended_until);
+        let suspended_until = self
+            .handling_host(&event)
+            .map(|host| self.hosts[host.0].suspended_until);
         if let Some(resumes_at) = suspended_until.filter(|resumes_at| *resumes_at > self.queue.now()) {
             return self.queue.schedule_at(resumes_at, event);
         }
         match event {
-            Event::Daemon { host, generation, event: daemon_event } => {
+            Event::Daemon {
+                host,
+                generation,
+                event: daemon_event,
+            } => {
                 let host_state = &self.hosts[host.0];
                 if host_state.up && host_state.generation == generation {
                     self.dispatch_daemon_event(host, daemon_event);
                 }
             }
-            Event::Message { from, to, message, snapshot } => self.on_raft_message((from, to), message, snapshot),
-            Event::Opening { agent, generation, attempt, manager } => {
+            Event::Message {
+                from,
+                to,
+                message,
+                snapshot,
+            } => self.on_raft_message((from, to), message, snapshot),
+            Event::Opening {
+                agent,
+                generation,
+                attempt,
+                manager,
+            } => {
                 self.on_stream_requested(agent, generation, attempt, manager);
             }
             Event::Frames { session, direction } => self.deliver_frames(session, direction),
             Event::KeepAlive { session } => self.keep_alive(session),
-            Event::ContainerExits { host, task, start, code } => self.on_container_exit(host, task, start, code),
+            Event::ContainerExits {
+                host,
+                task,
+                start,
+                code,
+            } => self.on_container_exit(host, task, start, code),
             Event::LeaseEnd { host } => self.check_lease_expiry(host),
             Event::Request { at, request } => self.on_request_arrived(at, *request),
             Event::Response { requester, outcome } => self.on_response_arrived(requester, outcome),
@@ -196,6 +232,13 @@ impl<S: Scenario> World<S> {
     /// first.
     fn schedule_daemon_event(&mut self, after: std::time::Duration, host: HostId, daemon_event: DaemonEvent) {
         let generation = self.hosts[host.0].generation;
-        self.queue.schedule(after, Event::Daemon { host, generation, event: daemon_event });
+        self.queue.schedule(
+            after,
+            Event::Daemon {
+                host,
+                generation,
+                event: daemon_event,
+            },
+        );
     }
 }

@@ -11,16 +11,30 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 #[test]
 fn runs_are_deterministic_per_seed() {
     for seed in 0..4 {
-        let run = || run_seed(WorldConfig { seed, fault_mode: FaultMode::Faulty, trace: false });
+        let run = || {
+            run_seed(WorldConfig {
+                seed,
+                fault_mode: FaultMode::Faulty,
+                trace: false,
+            })
+        };
         let (one, other) = (run(), run());
-        assert_eq!((one.trace_hash, one.steps, one.violation), (other.trace_hash, other.steps, other.violation));
+        assert_eq!(
+            (one.trace_hash, one.steps, one.violation),
+            (other.trace_hash, other.steps, other.violation)
+        );
     }
 }
 
 fn check(seeds: Range<u64>) {
     let failed = run_seeds(seeds, FaultMode::Faulty, |_| {});
     let failures: Vec<String> = failed.iter().map(ToString::to_string).collect();
-    assert!(failed.is_empty(), "{} seeds failed:\n{}", failed.len(), failures.join("\n"));
+    assert!(
+        failed.is_empty(),
+        "{} seeds failed:\n{}",
+        failed.len(),
+        failures.join("\n")
+    );
 }
 
 #[test]

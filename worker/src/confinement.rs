@@ -20,7 +20,10 @@ pub(crate) fn mount_socket(spec: &mut ContainerSpec, exec_root: &Path) {
             source: task_socket(exec_root).to_string_lossy().into_owned(),
             options: BindOptions::default(),
         };
-        spec.mounts.push(Mount { read_only: true, ..Mount::new(kind, "/var/run/docker.sock") });
+        spec.mounts.push(Mount {
+            read_only: true,
+            ..Mount::new(kind, "/var/run/docker.sock")
+        });
     }
 }
 
@@ -49,14 +52,24 @@ pub fn check_container(
     confinement: &Confinement,
     container: &ContainerRecord,
 ) -> Result<(), String> {
-    let mut named = container.mounts.iter().filter_map(MountPoint::volume).filter(|name| VolumeReport::covers(name));
+    let mut named = container
+        .mounts
+        .iter()
+        .filter_map(MountPoint::volume)
+        .filter(|name| VolumeReport::covers(name));
     named.try_for_each(|name| check_volume(volumes, confinement, name))
 }
 
 /// Fails if an allowed path of the host leads elsewhere. A task that once had its parent may have left a symlink.
 pub(crate) fn check_path(path: &str) -> Result<(), String> {
-    match Path::new(path).ancestors().find(|part| part.is_symlink() && *part != Path::new("/etc/localtime")) {
-        Some(link) => Err(format!("{} is a symlink: a deployer's service must mount the real path", link.display())),
+    match Path::new(path)
+        .ancestors()
+        .find(|part| part.is_symlink() && *part != Path::new("/etc/localtime"))
+    {
+        Some(link) => Err(format!(
+            "{} is a symlink: a deployer's service must mount the real path",
+            link.display()
+        )),
         None => Ok(()),
     }
 }
@@ -83,8 +96,13 @@ pub(crate) fn confine(
         {
             check_path(source)?;
         }
-        let MountKind::Volume { source, options } = &mut mount.kind else { continue };
-        let stored = volumes.inspect(source).map(|volume| volume.options.into_labels()).unwrap_or_default();
+        let MountKind::Volume { source, options } = &mut mount.kind else {
+            continue;
+        };
+        let stored = volumes
+            .inspect(source)
+            .map(|volume| volume.options.into_labels())
+            .unwrap_or_default();
         [&stored, &options.driver_options]
             .into_iter()
             .filter_map(|options| options.get("device"))

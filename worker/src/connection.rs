@@ -61,7 +61,10 @@ impl Connection {
 
 impl BlockingStream {
     pub(crate) fn new(connection: Connection) -> Self {
-        Self { connection, runtime: Handle::current() }
+        Self {
+            connection,
+            runtime: Handle::current(),
+        }
     }
 
     pub(crate) fn send(&mut self, message: &impl Serialize) -> io::Result<()> {

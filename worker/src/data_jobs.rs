@@ -48,10 +48,24 @@ impl JobRunner {
     pub(crate) fn serve(node: NodeId, engine: Engine, copies: Copies, peers: Peers, swarm_state: SwarmState) -> Self {
         let jobs = watch::Sender::default();
         peers.serve(standby::SERVICE, Arc::new(standby::Receiver(jobs.subscribe())));
-        peers.serve(peer_service::SERVICE, Arc::new(peer_service::BackupLister(copies.clone())));
+        peers.serve(
+            peer_service::SERVICE,
+            Arc::new(peer_service::BackupLister(copies.clone())),
+        );
         copies.remove_leftovers();
-        let host = Arc::new(Host { engine, copies, peers, swarm_state, snapshots: Semaphore::new(SNAPSHOTS_AT_ONCE) });
-        Self { node, host, jobs, senders: Arc::default() }
+        let host = Arc::new(Host {
+            engine,
+            copies,
+            peers,
+            swarm_state,
+            snapshots: Semaphore::new(SNAPSHOTS_AT_ONCE),
+        });
+        Self {
+            node,
+            host,
+            jobs,
+            senders: Arc::default(),
+        }
     }
 }
 
@@ -85,7 +99,10 @@ impl DataJobs for JobRunner {
 
 impl Drop for JobRunner {
     fn drop(&mut self) {
-        self.jobs.send_replace(BTreeMap::new()).values().for_each(|job| job.stop());
+        self.jobs
+            .send_replace(BTreeMap::new())
+            .values()
+            .for_each(|job| job.stop());
     }
 }
 
@@ -96,7 +113,9 @@ async fn run(
 ) -> Result<DataJobSuccess, String> {
     let running = Arc::clone(&job);
     let mut work = std::pin::pin!(blocking(move || perform(&running, &senders)));
-    let DataJobAssignment { job: assigned, subject, .. } = &*job.assignment;
+    let DataJobAssignment {
+        job: assigned, subject, ..
+    } = &*job.assignment;
     loop {
         if let Ok(result) = tokio::time::timeout(DATA_JOB_PROGRESS_INTERVAL, &mut work).await {
             match (&result, &assigned.work) {
@@ -106,8 +125,11 @@ async fn run(
             }
             return result.map_err(|StepError(reason)| reason);
         }
-        let progress =
-            MoveProgress { total: job.progress.total(), done: job.progress.done(), sent: job.progress.sent() };
+        let progress = MoveProgress {
+            total: job.progress.total(),
+            done: job.progress.done(),
+            sent: job.progress.sent(),
+        };
         // If the queue is full, the next report replaces this one.
         let _full = inputs.try_send(Input::DataJob(assigned.id, DataJobInput::Progress(progress)));
     }
@@ -116,7 +138,10 @@ async fn run(
 fn perform(job: &Job, senders: &Arc<standby::Senders>) -> Result<DataJobSuccess, StepError> {
     job.check_names()?;
     match &job.assignment.job.work {
-        &DataWork::Backup { may_begin_series, is_scheduled } => {
+        &DataWork::Backup {
+            may_begin_series,
+            is_scheduled,
+        } => {
             return backups::create(job, may_begin_series, is_scheduled);
         }
         DataWork::Restore { copy, at } => return backups::restore(job, *copy, *at),

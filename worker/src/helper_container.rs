@@ -42,7 +42,14 @@ pub(crate) struct Helper {
 impl Helper {
     pub(crate) fn new(keeper: Keeper, exec_root: &Path, name: &'static str, command: &'static str) -> Self {
         let program = std::env::current_exe().unwrap_or_default();
-        Self { keeper, name, command, directory: exec_root.join(name), program, next_start: Instant::now() }
+        Self {
+            keeper,
+            name,
+            command,
+            directory: exec_root.join(name),
+            program,
+            next_start: Instant::now(),
+        }
     }
 
     /// Returns what the names of containers have in common if they run this program file with these settings.
@@ -138,7 +145,10 @@ impl Helper {
         process.no_new_privileges = true;
         let mut spec = ContainerSpec::new(
             id.clone(),
-            RootFs { read_only: true, ..RootFs::new(Layers::Directory(root), mountpoint) },
+            RootFs {
+                read_only: true,
+                ..RootFs::new(Layers::Directory(root), mountpoint)
+            },
             process,
         );
         let bind = |source: &Path, target: &str, read_only| Mount {
@@ -162,6 +172,8 @@ impl Helper {
     ) -> io::Result<T> {
         let keeper = self.keeper.clone();
         let id = id.clone();
-        spawn_blocking(move || call(&keeper, &id)).await?.map_err(io::Error::other)
+        spawn_blocking(move || call(&keeper, &id))
+            .await?
+            .map_err(io::Error::other)
     }
 }

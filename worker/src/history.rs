@@ -33,12 +33,18 @@ pub struct History {
 
 impl History {
     pub(crate) fn new(data_root: &Path) -> Self {
-        Self { directory: data_root.join("history"), store: Arc::default(), certificate: watch::Sender::default() }
+        Self {
+            directory: data_root.join("history"),
+            store: Arc::default(),
+            certificate: watch::Sender::default(),
+        }
     }
 
     /// See [`Store::query`].
     pub async fn query(&self, series: String, grid: Grid) -> Vec<Sample> {
-        self.with_store(move |store| Some(store.as_ref()?.query(&series, grid))).await.unwrap_or_default()
+        self.with_store(move |store| Some(store.as_ref()?.query(&series, grid)))
+            .await
+            .unwrap_or_default()
     }
 
     /// Replaces the node's certificate, whose expiry is reported once it is near and the renewal is overdue.
@@ -84,7 +90,9 @@ impl HistorySampler {
     pub(crate) async fn run(self, events: broadcast::Receiver<LocalEvent>) {
         let directory = self.history.directory.clone();
         let open = move |store: &mut Option<Store>| {
-            store.insert(Store::open(&directory)).saved_report(now().since(Timestamp(0)).as_secs())
+            store
+                .insert(Store::open(&directory))
+                .saved_report(now().since(Timestamp(0)).as_secs())
         };
         let recorder = Mutex::new(Recorder::new(self.history.with_store(open).await));
         let changed = Notify::new();
@@ -106,7 +114,10 @@ impl HistorySampler {
             let frame = lock(recorder).record(&reading);
             drop(reading);
             changed.notify_one();
-            let error = self.history.with_store(move |store| store.as_mut()?.append(&frame?).err()).await;
+            let error = self
+                .history
+                .with_store(move |store| store.as_mut()?.append(&frame?).err())
+                .await;
             if !is_failing && let Some(error) = &error {
                 tracing::warn!(%error, "failed to write the usage history; it will have a gap");
             }
@@ -129,7 +140,12 @@ impl HistorySampler {
         Reading {
             at,
             elapsed,
-            host: Sample { cpu_micros, memory_peak: memory.used, memory_limit: memory.total, ..Sample::default() },
+            host: Sample {
+                cpu_micros,
+                memory_peak: memory.used,
+                memory_limit: memory.total,
+                ..Sample::default()
+            },
             disks: self.disks.borrow().clone(),
             containers,
             routes,
@@ -143,7 +159,9 @@ impl HistorySampler {
         if !self.proxy.is_wanted() {
             return Some(Ok(Vec::new()));
         }
-        let reply = timeout(SAMPLE_GAP, self.proxy.query(ProxyRequest::RouteStats)).await.ok()?;
+        let reply = timeout(SAMPLE_GAP, self.proxy.query(ProxyRequest::RouteStats))
+            .await
+            .ok()?;
         Some(reply.map(|reply| reply.service_routes.into_iter().map(route_reading).collect()))
     }
 
@@ -161,7 +179,9 @@ impl HistorySampler {
             if event.kind != LocalEventKind::Container || !matches!(event.action.as_str(), "oom" | "die") {
                 continue;
             }
-            let Ok(view) = self.engine.inspect(&event.id) else { continue };
+            let Ok(view) = self.engine.inspect(&event.id) else {
+                continue;
+            };
             if event.action == "oom" {
                 lock(recorder).count_kills(&workload(&view.record), 1, memory_limit(&view.record), event.time);
                 changed.notify_one();
@@ -184,7 +204,9 @@ impl HistorySampler {
             if self.health.borrow().as_ref() != Some(&report) {
                 self.health.send_replace(Some(report.clone()));
                 // The next frame fails too, and warns.
-                self.history.with_store(move |store| store.as_ref()?.save_report(&report).ok()).await;
+                self.history
+                    .with_store(move |store| store.as_ref()?.save_report(&report).ok())
+                    .await;
                 sleep(HEALTH_REPORT_GAP).await;
             }
             tokio::select! {
@@ -210,7 +232,14 @@ fn memory_limit(record: &ContainerRecord) -> u64 {
     record.resources.limits.memory_bytes.try_into().unwrap_or(0)
 }
 
-fn container_reading(ContainerUsage { record, started_at, cgroup, .. }: &ContainerUsage) -> ContainerReading {
+fn container_reading(
+    ContainerUsage {
+        record,
+        started_at,
+        cgroup,
+        ..
+    }: &ContainerUsage,
+) -> ContainerReading {
     let throttling = cgroup.throttling.unwrap_or_default();
     let totals = Sample {
         memory_peak: cgroup.working_set(),
@@ -223,11 +252,31 @@ fn container_reading(ContainerUsage { record, started_at, cgroup, .. }: &Contain
         oom_kills: cgroup.oom_kills,
         ..Sample::default()
     };
-    ContainerReading { id: record.id.clone(), workload: workload(record), started_at: *started_at, totals }
+    ContainerReading {
+        id: record.id.clone(),
+        workload: workload(record),
+        started_at: *started_at,
+        totals,
+    }
 }
 
 fn route_reading((service, traffic): (ServiceId, Traffic)) -> RouteReading {
-    let Traffic { responses: [.., errors], latencies, total_micros: latency_micros, .. } = traffic;
-    let totals = Sample { errors, latency_micros, latencies, ..Sample::default() };
-    RouteReading { service, service_name: traffic.service, url: traffic.name, totals }
+    let Traffic {
+        responses: [.., errors],
+        latencies,
+        total_micros: latency_micros,
+        ..
+    } = traffic;
+    let totals = Sample {
+        errors,
+        latency_micros,
+        latencies,
+        ..Sample::default()
+    };
+    RouteReading {
+        service,
+        service_name: traffic.service,
+        url: traffic.name,
+        totals,
+    }
 }

@@ -28,13 +28,24 @@ impl LoadSampler {
     pub(crate) async fn run(mut self) {
         let mut routes = self.proxy.routes();
         let mut sampled_at = Instant::now();
-        let mut cpu = CpuReading { at: sampled_at, nanos: BTreeMap::new() };
+        let mut cpu = CpuReading {
+            at: sampled_at,
+            nanos: BTreeMap::new(),
+        };
         // A request that waits is reported again, in case there was no leader.
         let mut must_repeat = false;
         loop {
-            let has_cpu = self.assignments.borrow().tasks.values().any(|assigned| assigned.reports_cpu);
-            let period =
-                routes.borrow().as_deref().and_then(proxy_period).or((has_cpu || must_repeat).then_some(LOAD_PERIOD));
+            let has_cpu = self
+                .assignments
+                .borrow()
+                .tasks
+                .values()
+                .any(|assigned| assigned.reports_cpu);
+            let period = routes
+                .borrow()
+                .as_deref()
+                .and_then(proxy_period)
+                .or((has_cpu || must_repeat).then_some(LOAD_PERIOD));
             tokio::select! {
                 biased;
                 () = sleep_until(sampled_at + period.unwrap_or_default()), if period.is_some() => {}
@@ -70,15 +81,22 @@ impl LoadSampler {
 
     async fn read_usage(&self) -> Vec<ContainerUsage> {
         let set = Arc::clone(&self.assignments.borrow());
-        let usage =
-            self.engine.usage(move |record| set.tasks.get(&task_of(record.key)).is_some_and(|it| it.reports_cpu)).await;
-        usage.inspect_err(|error| tracing::debug!(%error, "failed to read the CPU use of tasks")).unwrap_or_default()
+        let usage = self
+            .engine
+            .usage(move |record| set.tasks.get(&task_of(record.key)).is_some_and(|it| it.reports_cpu))
+            .await;
+        usage
+            .inspect_err(|error| tracing::debug!(%error, "failed to read the CPU use of tasks"))
+            .unwrap_or_default()
     }
 }
 
 fn anonymous_volume(usage: &ContainerUsage) -> Option<(TaskId, String)> {
     let record = &usage.record;
-    let mount = record.mounts.iter().find(|mount| mount.writable && mount.is_anonymous_volume_of(record.key))?;
+    let mount = record
+        .mounts
+        .iter()
+        .find(|mount| mount.writable && mount.is_anonymous_volume_of(record.key))?;
     Some((task_of(record.key), mount.target.clone()))
 }
 
@@ -87,7 +105,10 @@ fn proxy_period(routes: &RouteTable) -> Option<Duration> {
     if canaries.any(|canary| canary.share != Share::NONE && !canary.backends.is_empty()) {
         return Some(CANARY_PERIOD);
     }
-    routes.services().any(|service| service.is_measured && !service.backends.is_empty()).then_some(LOAD_PERIOD)
+    routes
+        .services()
+        .any(|service| service.is_measured && !service.backends.is_empty())
+        .then_some(LOAD_PERIOD)
 }
 
 /// The CPU time that each task has used so far.
@@ -98,14 +119,23 @@ struct CpuReading {
 
 impl CpuReading {
     fn new(usage: &[ContainerUsage]) -> Self {
-        let nanos = usage.iter().map(|it| (task_of(it.record.key), it.cgroup.cpu_total)).collect();
-        Self { at: Instant::now(), nanos }
+        let nanos = usage
+            .iter()
+            .map(|it| (task_of(it.record.key), it.cgroup.cpu_total))
+            .collect();
+        Self {
+            at: Instant::now(),
+            nanos,
+        }
     }
 
     fn millicores_since(&self, earlier: &Self) -> BTreeMap<TaskId, u64> {
         let micros = (self.at - earlier.at).as_micros() as u64;
         let rate = |(task, nanos): (&TaskId, &u64)| {
-            Some((*task, nanos.checked_sub(*earlier.nanos.get(task)?)?.checked_div(micros)?))
+            Some((
+                *task,
+                nanos.checked_sub(*earlier.nanos.get(task)?)?.checked_div(micros)?,
+            ))
         };
         self.nanos.iter().filter_map(rate).collect()
     }

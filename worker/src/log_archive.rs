@@ -34,7 +34,10 @@ pub struct LogRetention {
 
 impl Default for LogRetention {
     fn default() -> Self {
-        Self { age: LOG_ARCHIVE_AGE, bytes: LOG_ARCHIVE_BYTES }
+        Self {
+            age: LOG_ARCHIVE_AGE,
+            bytes: LOG_ARCHIVE_BYTES,
+        }
     }
 }
 
@@ -47,35 +50,56 @@ pub(crate) struct LogArchive {
 
 impl LogArchive {
     pub(crate) fn new(data_root: &Path, retention: LogRetention) -> Self {
-        Self { directory: data_root.join("task-logs"), retention, added: Arc::default() }
+        Self {
+            directory: data_root.join("task-logs"),
+            retention,
+            added: Arc::default(),
+        }
     }
 
     /// Keeps the log of the task `name`. A failure must not keep its container from being removed, so it is only logged.
     pub(crate) async fn add(&self, name: String, stack: String, log: PathBuf) {
         if self.retention.bytes > 0 && !self.retention.age.is_zero() {
-            self.blocking("keep a task's log", move |archive| archive.link(&name, &stack, &log)).await;
+            self.blocking("keep a task's log", move |archive| archive.link(&name, &stack, &log))
+                .await;
         }
     }
 
     /// Returns the names of the tasks.
     pub(crate) async fn names(&self) -> Vec<String> {
         let files = self.blocking("list the kept logs", Self::files).await;
-        files.iter().filter_map(|file| Some(file.file_name().to_str()?.rsplit_once(".log")?.0.to_owned())).collect()
+        files
+            .iter()
+            .filter_map(|file| Some(file.file_name().to_str()?.rsplit_once(".log")?.0.to_owned()))
+            .collect()
     }
 
     /// Returns the stack of the task `name`. It is empty if there was none, or it was not recorded.
     pub(crate) fn stack(&self, name: &str) -> String {
         let mut value = [0; 256];
         // The newest file is missing if it was empty.
-        let read = |number| getxattr(rotated_log_path(&self.path(name), number), STACK_ATTRIBUTE, &mut value[..]).ok();
+        let read = |number| {
+            getxattr(
+                rotated_log_path(&self.path(name), number),
+                STACK_ATTRIBUTE,
+                &mut value[..],
+            )
+            .ok()
+        };
         let length = (0..2).find_map(read).unwrap_or_default();
         String::from_utf8_lossy(&value[..length]).into_owned()
     }
 
     /// Returns the bytes in all files.
     pub(crate) async fn size(&self) -> u64 {
-        let measure =
-            |archive: &Self| Ok(archive.files()?.iter().flat_map(fs::DirEntry::metadata).map(|file| file.len()).sum());
+        let measure = |archive: &Self| {
+            Ok(archive
+                .files()?
+                .iter()
+                .flat_map(fs::DirEntry::metadata)
+                .map(|file| file.len())
+                .sum())
+        };
         self.blocking("measure the kept logs", measure).await
     }
 
@@ -84,20 +108,28 @@ impl LogArchive {
         let Some(first) = read_log_file(self.path(name), query.clone()).await?.next().await else {
             return Ok(stream::empty().boxed());
         };
-        let rest = read_log_file(self.path(name), query).map_ok(|lines| lines.skip(1)).try_flatten_stream();
+        let rest = read_log_file(self.path(name), query)
+            .map_ok(|lines| lines.skip(1))
+            .try_flatten_stream();
         Ok(stream::iter([first]).chain(rest).boxed())
     }
 
     /// Deletes everything, because another swarm must not read it.
     pub(crate) async fn clear(&self) {
-        self.blocking("delete the kept logs", |archive| archive.prune(SystemTime::now(), u64::MAX)).await;
+        self.blocking("delete the kept logs", |archive| {
+            archive.prune(SystemTime::now(), u64::MAX)
+        })
+        .await;
     }
 
     /// Enforces the limits until the future is dropped.
     pub(crate) async fn run(self) {
         loop {
-            let Some(expiry) =
-                self.blocking("delete old logs", |archive| archive.prune(SystemTime::now(), archive.shortage())).await
+            let Some(expiry) = self
+                .blocking("delete old logs", |archive| {
+                    archive.prune(SystemTime::now(), archive.shortage())
+                })
+                .await
             else {
                 self.added.notified().await;
                 continue;
@@ -118,8 +150,12 @@ impl LogArchive {
         work: impl FnOnce(&Self) -> io::Result<T> + Send + 'static,
     ) -> T {
         let archive = self.clone();
-        let outcome = spawn_blocking(move || work(&archive)).await.unwrap_or_else(|error| Err(error.into()));
-        outcome.inspect_err(|error| tracing::warn!(%error, "failed to {action}")).unwrap_or_default()
+        let outcome = spawn_blocking(move || work(&archive))
+            .await
+            .unwrap_or_else(|error| Err(error.into()));
+        outcome
+            .inspect_err(|error| tracing::warn!(%error, "failed to {action}"))
+            .unwrap_or_default()
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -157,7 +193,9 @@ impl LogArchive {
 
     /// Returns how many more bytes the disk should have free.
     fn shortage(&self) -> u64 {
-        let Ok(disk) = rustix::fs::statvfs(&self.directory) else { return 0 };
+        let Ok(disk) = rustix::fs::statvfs(&self.directory) else {
+            return 0;
+        };
         let wanted = (disk.f_blocks * disk.f_frsize / 100 * LOG_ARCHIVE_FREE_PERCENT).min(LOG_ARCHIVE_FREE_BYTES);
         wanted.saturating_sub(disk.f_bavail * disk.f_frsize)
     }
@@ -171,7 +209,13 @@ impl LogArchive {
                 SystemTime::UNIX_EPOCH + Duration::from_secs(metadata.ctime().unsigned_abs()) + self.retention.age;
             let bytes = metadata.len().next_multiple_of(4096);
             // A file that can never fit goes first, so that it does not push all others out.
-            files.push((bytes <= self.retention.bytes, expiry, metadata.modified()?, bytes, file.path()));
+            files.push((
+                bytes <= self.retention.bytes,
+                expiry,
+                metadata.modified()?,
+                bytes,
+                file.path(),
+            ));
         }
         files.sort();
         let total: u64 = files.iter().map(|(.., bytes, _)| bytes).sum();
@@ -195,7 +239,11 @@ mod tests {
         let log = archive.directory.with_file_name(name);
         for (number, text) in (0..).zip(files) {
             let entry = format!("{{\"log\":\"{text}\\n\",\"stream\":\"stdout\",\"time\":\"2026-01-01T00:00:00Z\"}}\n");
-            fs::write(rotated_log_path(&log, number), if text.is_empty() { "" } else { &entry }).unwrap();
+            fs::write(
+                rotated_log_path(&log, number),
+                if text.is_empty() { "" } else { &entry },
+            )
+            .unwrap();
         }
         archive.add(name.to_owned(), "shop".to_owned(), log).await;
     }
@@ -217,15 +265,37 @@ mod tests {
         }
         assert_eq!(names(&archive).await, "web");
         assert_eq!([archive.stack("web"), archive.stack("quiet")], ["shop", ""]);
-        assert_eq!([archive.size().await, shoal_engine::log_size(&root.path().join("web"))], [133, 133]);
-        let lines = archive.lines("web", LogQuery { stdout: true, follow: true, ..LogQuery::default() }).await.unwrap();
-        assert_eq!(lines.map(|record| record.unwrap().line).collect::<Vec<_>>().await, ["first\n", "second\n"]);
+        assert_eq!(
+            [archive.size().await, shoal_engine::log_size(&root.path().join("web"))],
+            [133, 133]
+        );
+        let lines = archive
+            .lines(
+                "web",
+                LogQuery {
+                    stdout: true,
+                    follow: true,
+                    ..LogQuery::default()
+                },
+            )
+            .await
+            .unwrap();
+        assert_eq!(
+            lines.map(|record| record.unwrap().line).collect::<Vec<_>>().await,
+            ["first\n", "second\n"]
+        );
     }
 
     #[tokio::test]
     async fn size_disk_space_and_age_each_delete_the_oldest() {
         let root = tempfile::tempdir().unwrap();
-        let archive = LogArchive::new(root.path(), LogRetention { bytes: 3 * 4096, ..LogRetention::default() });
+        let archive = LogArchive::new(
+            root.path(),
+            LogRetention {
+                bytes: 3 * 4096,
+                ..LogRetention::default()
+            },
+        );
         for name in ["a", "b", "c", "d"] {
             add(&archive, name, &["line"]).await;
         }

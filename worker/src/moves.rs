@@ -76,7 +76,11 @@ struct Transfer {
 impl Mover {
     /// Starts to serve other nodes.
     pub(crate) fn serve(parts: MoverParts) -> Self {
-        let mover = Self { parts: Arc::new(parts), transfers: Arc::default(), steps: TaskTracker::new() };
+        let mover = Self {
+            parts: Arc::new(parts),
+            transfers: Arc::default(),
+            steps: TaskTracker::new(),
+        };
         mover.parts.peers.serve(messages::SERVICE, Arc::new(mover.clone()));
         mover
     }
@@ -127,7 +131,10 @@ impl Mover {
                 let records = all.iter().map(|view| &view.record);
                 let users =
                     records.filter(|record| record.owner == Owner::Client && has_slot_of(subject, &record.name));
-                MoveContent::Volumes { names: volumes.clone(), users: users.map(|record| record.id.clone()).collect() }
+                MoveContent::Volumes {
+                    names: volumes.clone(),
+                    users: users.map(|record| record.id.clone()).collect(),
+                }
             }
         }
     }
@@ -139,14 +146,22 @@ impl Mover {
 
 /// Returns whether a name that is `SERVICE.SLOT`, or begins with that and a dot, is of a slot that moves.
 fn has_slot_of(subject: &MoveSubject, name: &str) -> bool {
-    let MoveSubject::Task { service_name, slot, .. } = subject else { return false };
-    let is_member = name.split_once('.').is_some_and(|(service, _)| subject.has_member(service));
+    let MoveSubject::Task { service_name, slot, .. } = subject else {
+        return false;
+    };
+    let is_member = name
+        .split_once('.')
+        .is_some_and(|(service, _)| subject.has_member(service));
     is_member || format!("{name}.").starts_with(&format!("{service_name}.{slot}."))
 }
 
 impl Moves for Mover {
     fn records(&self) -> Vec<MoveRecord> {
-        let record = |(id, subject, stage)| MoveRecord { id, subject, stage: stage_of(&stage) };
+        let record = |(id, subject, stage)| MoveRecord {
+            id,
+            subject,
+            stage: stage_of(&stage),
+        };
         self.parts.engine.moves().list().into_iter().map(record).collect()
     }
 
@@ -159,7 +174,10 @@ impl Moves for Mover {
         // A step is not interrupted when the node leaves the swarm, because it may be writing files.
         let running = self.steps.spawn(boxed(async move {
             let name = step.to_string();
-            let result = mover.perform(id, step, &transfer, &inputs).await.map_err(|StepError(reason)| reason);
+            let result = mover
+                .perform(id, step, &transfer, &inputs)
+                .await
+                .map_err(|StepError(reason)| reason);
             match &result {
                 Ok(()) => tracing::info!(%id, step = name, "completed a step of a move"),
                 Err(reason) => tracing::warn!(%id, step = name, ?reason, "a step of a move failed"),

@@ -42,7 +42,13 @@ impl PeerImages {
     /// Registers the service, with no grants.
     pub(crate) fn serve(store: ImageStore, peers: Peers) -> Self {
         let grants = watch::Sender::default();
-        peers.serve(SERVICE, Arc::new(ImageService { store: store.clone(), grants: grants.subscribe() }));
+        peers.serve(
+            SERVICE,
+            Arc::new(ImageService {
+                store: store.clone(),
+                grants: grants.subscribe(),
+            }),
+        );
         Self { store, peers, grants }
     }
 
@@ -58,11 +64,21 @@ impl PeerImages {
         peer: &ImagePeer,
         progress: mpsc::Sender<Progress>,
     ) -> Result<ImageId, FetchError> {
-        let failure = |message: String| Failure { message, kind: FailureKind::Temporary };
+        let failure = |message: String| Failure {
+            message,
+            kind: FailureKind::Temporary,
+        };
         let failed = |message: String| FetchError::Failed(failure(message));
         let reference = Reference::parse(image).map_err(|error| failed(chain(&error)))?;
-        let digest = reference.digest().cloned().ok_or_else(|| failed(format!("image {image} has no digest")))?;
-        if let Some(id) = self.store.find_by_digest(&digest).filter(|_| self.store.can_send(&digest)) {
+        let digest = reference
+            .digest()
+            .cloned()
+            .ok_or_else(|| failed(format!("image {image} has no digest")))?;
+        if let Some(id) = self
+            .store
+            .find_by_digest(&digest)
+            .filter(|_| self.store.can_send(&digest))
+        {
             return Ok(id);
         }
         let connected = self.peers.connect(peer.node, &peer.address, SERVICE).await;
@@ -71,12 +87,17 @@ impl PeerImages {
             stream.send(digest.as_str()).await?;
             stream.receive::<Refusal>().await
         };
-        let reply =
-            timeout(IMAGE_REQUEST_TIMEOUT, request).await.map_err(|_| failed("the node did not reply".into()))?;
+        let reply = timeout(IMAGE_REQUEST_TIMEOUT, request)
+            .await
+            .map_err(|_| failed("the node did not reply".into()))?;
         if let Some(reason) = reply.map_err(|error| failed(chain(&error)))? {
             return Err(failed(format!("the node refused: {}", reason.escape_debug())));
         }
-        let wanted = WantedImage { digest, repository: Some(reference), origin: PullOrigin::Task };
+        let wanted = WantedImage {
+            digest,
+            repository: Some(reference),
+            origin: PullOrigin::Task,
+        };
         let received = self.store.receive_image(stream, wanted, Some(progress)).await;
         let (id, mut stream) = received.map_err(|error| failed(chain(&error)))?;
         // The image is installed, so the connection no longer matters.
@@ -94,14 +115,20 @@ struct ImageService {
 #[boxed_async]
 impl Handler for ImageService {
     async fn handle(&self, caller: Caller, mut stream: Stream) {
-        let Ok(Ok(text)) = timeout(IMAGE_REQUEST_TIMEOUT, stream.receive::<String>()).await else { return };
+        let Ok(Ok(text)) = timeout(IMAGE_REQUEST_TIMEOUT, stream.receive::<String>()).await else {
+            return;
+        };
         let authorized = self.authorize(caller.node(), &text).await;
         let refusal: Refusal = authorized.as_ref().err().map(|reason| (*reason).to_owned());
         if stream.send(&refusal).await.is_err() {
             return;
         }
         let sent = match authorized {
-            Ok(digest) => self.store.send_image(&mut stream, &digest).await.map_err(|error| chain(&error)),
+            Ok(digest) => self
+                .store
+                .send_image(&mut stream, &digest)
+                .await
+                .map_err(|error| chain(&error)),
             Err(reason) => Err(reason.to_owned()),
         };
         if let Err(reason) = sent {
@@ -114,13 +141,20 @@ impl ImageService {
     /// A caller without a grant does not learn whether this node has the image.
     async fn authorize(&self, caller: NodeId, text: &str) -> Result<Digest, &'static str> {
         let malformed = "the digest is malformed";
-        let grant = ImageGrant { digest: text.parse().map_err(|_| malformed)?, node: caller };
+        let grant = ImageGrant {
+            digest: text.parse().map_err(|_| malformed)?,
+            node: caller,
+        };
         let mut grants = self.grants.clone();
         let granted = async { grants.wait_for(|grants| grants.contains(&grant)).await.is_ok() };
         if !timeout(IMAGE_GRANT_WAIT, granted).await.unwrap_or(false) {
             return Err("the leader has not granted the caller this image");
         }
         let digest: Digest = text.parse().map_err(|_| malformed)?;
-        if self.store.can_send(&digest) { Ok(digest) } else { Err("it no longer has the image") }
+        if self.store.can_send(&digest) {
+            Ok(digest)
+        } else {
+            Err("it no longer has the image")
+        }
     }
 }

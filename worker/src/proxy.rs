@@ -50,7 +50,11 @@ impl ProxyHandle {
             let routes = Some(Arc::new(routes.clone()));
             self.wanted.send_replace(routes.clone());
             drop(
-                timeout(PROXY_APPLY_WAIT, self.progress.clone().wait_for(|progress| progress.handled == routes)).await,
+                timeout(
+                    PROXY_APPLY_WAIT,
+                    self.progress.clone().wait_for(|progress| progress.handled == routes),
+                )
+                .await,
             );
         }
     }
@@ -90,14 +94,19 @@ impl ProxyHandle {
     pub async fn query(&self, request: ProxyRequest) -> Result<Reply, String> {
         let (reply, response) = oneshot::channel();
         drop(self.queries.send((request, reply)).await);
-        response.await.unwrap_or_else(|_| Err("the daemon is stopping".to_owned()))
+        response
+            .await
+            .unwrap_or_else(|_| Err("the daemon is stopping".to_owned()))
     }
 
     /// Visits the requests that follow the sequence number `after`, from the latest to the oldest.
     pub async fn walk_log(&self, after: u64, visit: LogVisitor<'_>) -> Result<LogWalk, String> {
         // If the request at the cursor is still in memory, no file is read.
         let recent = self.query(ProxyRequest::Log(after.saturating_sub(1))).await?.log;
-        self.log.walk(recent, after, visit).await.map_err(|error| format!("failed to read the access log: {error}"))
+        self.log
+            .walk(recent, after, visit)
+            .await
+            .map_err(|error| format!("failed to read the access log: {error}"))
     }
 
     /// Stops the proxy and deletes its log, which another swarm must not read.
@@ -200,7 +209,9 @@ impl ProxySupervisor {
 
     /// Returns whether the proxy is draining a task.
     async fn reconcile(&mut self) -> bool {
-        let Some(routes) = self.wanted.borrow_and_update().clone() else { return false };
+        let Some(routes) = self.wanted.borrow_and_update().clone() else {
+            return false;
+        };
         let outcome = self.apply(&routes).await.map_err(|error| shoal_fs::chain(&error));
         if let Err(error) = &outcome
             && self.error.as_ref() != Some(error)
@@ -208,11 +219,18 @@ impl ProxySupervisor {
             tracing::error!(error, "failed to serve the routes; retrying");
         }
         self.error = outcome.as_ref().err().cloned();
-        let Reply { is_draining, busy_tasks, .. } = outcome.unwrap_or_default();
+        let Reply {
+            is_draining,
+            busy_tasks,
+            ..
+        } = outcome.unwrap_or_default();
         if *self.busy_tasks.borrow() != busy_tasks {
             self.busy_tasks.send_replace(busy_tasks);
         }
-        self.progress.send_replace(Progress { handled: Some(routes), is_draining });
+        self.progress.send_replace(Progress {
+            handled: Some(routes),
+            is_draining,
+        });
         is_draining
     }
 
@@ -251,8 +269,9 @@ impl ProxySupervisor {
             .channel
             .as_mut()
             .ok_or_else(|| io::Error::other(self.error.as_deref().unwrap_or("it has not received any routes")))?;
-        let outcome =
-            timeout(HELPER_TIMEOUT, channel.call(request)).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
+        let outcome = timeout(HELPER_TIMEOUT, channel.call(request))
+            .await
+            .unwrap_or_else(|elapsed| Err(elapsed.into()));
         if outcome.as_ref().is_ok_and(|reply| reply.is_urgent) {
             self.urgent.notify_one();
         }

@@ -29,11 +29,17 @@ pub(crate) struct StateFiles {
 impl StateFiles {
     /// Creates the state directories and removes volatile copies from a previous boot.
     pub(crate) fn open(data_root: &Path, exec_root: &Path) -> Result<Self, WorkerError> {
-        let files = Self { directory: data_root.join("worker"), volatile_directory: exec_root.join("worker") };
+        let files = Self {
+            directory: data_root.join("worker"),
+            volatile_directory: exec_root.join("worker"),
+        };
         for directory in [&files.directory, &files.volatile_directory] {
             fs::create_dir_all(directory).map_err(|source| failed("create", directory, source))?;
         }
-        let (boot, boot_path) = (fs::read(BOOT_ID).unwrap_or_default(), files.volatile_directory.join(BOOT));
+        let (boot, boot_path) = (
+            fs::read(BOOT_ID).unwrap_or_default(),
+            files.volatile_directory.join(BOOT),
+        );
         if fs::read(&boot_path).ok().as_ref() != Some(&boot) {
             for name in [ASSIGNMENTS, ENDED] {
                 remove(&files.volatile_directory.join(name))?;
@@ -45,7 +51,10 @@ impl StateFiles {
 
     /// Loads the latest state. A volatile copy that differs from the durable file is persisted.
     pub(crate) fn load(&self) -> Result<PersistedState, WorkerError> {
-        Ok(PersistedState { assignments: self.read(ASSIGNMENTS)?, ended: self.read(ENDED)?.unwrap_or_default() })
+        Ok(PersistedState {
+            assignments: self.read(ASSIGNMENTS)?,
+            ended: self.read(ENDED)?.unwrap_or_default(),
+        })
     }
 
     /// Like [`Self::load`], but also checks the tunnel keys. Called at startup, before any container is touched.
@@ -115,10 +124,15 @@ impl StateFiles {
 
 /// Encodes the files that changed, in the order in which they must be written.
 fn encoded(record: &StateUpdate) -> Result<Vec<(&'static str, Vec<u8>)>, WorkerError> {
-    let assignments = record.assignments.as_ref().map(|set| (ASSIGNMENTS, codec::encode(&**set)));
+    let assignments = record
+        .assignments
+        .as_ref()
+        .map(|set| (ASSIGNMENTS, codec::encode(&**set)));
     let ended = record.ended.as_ref().map(|ended| (ENDED, codec::encode(&**ended)));
     let files = assignments.into_iter().chain(ended);
-    files.map(|(name, bytes)| Ok((name, bytes.map_err(WorkerError::Encode)?))).collect()
+    files
+        .map(|(name, bytes)| Ok((name, bytes.map_err(WorkerError::Encode)?)))
+        .collect()
 }
 
 fn read_file(path: &Path) -> Result<Option<Vec<u8>>, WorkerError> {
@@ -152,7 +166,11 @@ fn sync(directory: &Path) -> Result<(), WorkerError> {
 }
 
 fn failed(action: &'static str, path: &Path, source: io::Error) -> WorkerError {
-    WorkerError::File { action, path: path.to_owned(), source }
+    WorkerError::File {
+        action,
+        path: path.to_owned(),
+        source,
+    }
 }
 
 const ASSIGNMENTS: &str = "assignments";
@@ -173,8 +191,12 @@ mod tests {
 
     fn record(drained: u128) -> StateUpdate {
         let mut set = AssignmentSet::default();
-        set.drained.insert(crate::testing::task_id(drained), Drained { index: 1 });
-        StateUpdate { assignments: Some(Arc::new(set)), ended: None }
+        set.drained
+            .insert(crate::testing::task_id(drained), Drained { index: 1 });
+        StateUpdate {
+            assignments: Some(Arc::new(set)),
+            ended: None,
+        }
     }
 
     #[test]
@@ -184,19 +206,34 @@ mod tests {
         let files = StateFiles::open(&data, &exec).unwrap();
         assert_eq!(files.load().unwrap(), PersistedState::default());
         files.save(&record(1)).unwrap();
-        assert_eq!(files.load().unwrap().assignments.as_ref(), record(1).assignments.as_ref());
+        assert_eq!(
+            files.load().unwrap().assignments.as_ref(),
+            record(1).assignments.as_ref()
+        );
         files.save_volatile(&record(2)).unwrap();
-        let paths = [exec.join("worker/assignments"), data.join("worker/assignments"), data.join("worker/ended")];
+        let paths = [
+            exec.join("worker/assignments"),
+            data.join("worker/assignments"),
+            data.join("worker/ended"),
+        ];
         for path in paths.into_iter().chain([files.tunnel_keys()]) {
             fs::write(&path, b"damaged").unwrap();
             let message = chain(&files.verify().unwrap_err());
-            assert!(message.contains(path.to_str().unwrap()) && message.contains("or delete it"), "{message}");
+            assert!(
+                message.contains(path.to_str().unwrap()) && message.contains("or delete it"),
+                "{message}"
+            );
             assert_eq!(fs::read(&path).unwrap(), b"damaged");
             fs::remove_file(&path).unwrap();
             files.verify().unwrap();
             files.save_volatile(&record(2)).unwrap();
         }
-        files.save(&StateUpdate { assignments: None, ended: Some(Arc::default()) }).unwrap();
+        files
+            .save(&StateUpdate {
+                assignments: None,
+                ended: Some(Arc::default()),
+            })
+            .unwrap();
         files.clear().unwrap();
         assert_eq!(fs::read_dir(data.join("worker")).unwrap().count(), 0);
     }
@@ -212,7 +249,11 @@ mod tests {
         assert_eq!(assigned(&open()).as_ref(), record(2).assignments.as_ref());
         open().save_volatile(&record(3)).unwrap();
         fs::write(exec.join("worker/boot"), "another").unwrap();
-        assert_eq!(assigned(&open()).as_ref(), record(2).assignments.as_ref(), "it was saved when it was loaded");
+        assert_eq!(
+            assigned(&open()).as_ref(),
+            record(2).assignments.as_ref(),
+            "it was saved when it was loaded"
+        );
         fs::write(exec.join("worker/assignments"), b"\xc1torn").unwrap();
         fs::write(exec.join("worker/boot"), "before a power failure").unwrap();
         assert_eq!(assigned(&open()).as_ref(), record(2).assignments.as_ref());
@@ -227,6 +268,9 @@ mod tests {
         fs::create_dir(exec.join("worker/assignments.new")).unwrap();
         files.save_volatile(&record(2)).unwrap_err();
         files.save(&record(2)).unwrap();
-        assert_eq!(files.load().unwrap().assignments.as_ref(), record(2).assignments.as_ref());
+        assert_eq!(
+            files.load().unwrap().assignments.as_ref(),
+            record(2).assignments.as_ref()
+        );
     }
 }

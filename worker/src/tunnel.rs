@@ -42,7 +42,13 @@ pub(crate) struct TunnelSupervisor {
 
 impl TunnelSupervisor {
     pub(crate) fn new(helper: Helper, networks: Networks) -> Self {
-        Self { helper, networks, current: None, may_adopt: true, error: None }
+        Self {
+            helper,
+            networks,
+            current: None,
+            may_adopt: true,
+            error: None,
+        }
     }
 
     /// Runs until the swarm scope is closed. The process keeps running.
@@ -86,7 +92,11 @@ impl TunnelSupervisor {
         if let Some((mut channel, sent)) = current
             && sent.config == setup.config
         {
-            let status = call(&mut channel, if Arc::ptr_eq(&sent, &setup) { None } else { Some(&setup) }).await?;
+            let status = call(
+                &mut channel,
+                if Arc::ptr_eq(&sent, &setup) { None } else { Some(&setup) },
+            )
+            .await?;
             self.current = Some((channel, setup));
             return Ok(status);
         }
@@ -101,7 +111,11 @@ impl TunnelSupervisor {
     async fn open(&mut self, config: &TunnelConfig) -> io::Result<(ContainerId, Channel)> {
         let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(config);
         let kind = self.helper.kind(&format!("{hash:x}"))?;
-        let earlier = if std::mem::take(&mut self.may_adopt) { self.helper.running().await? } else { BTreeSet::new() };
+        let earlier = if std::mem::take(&mut self.may_adopt) {
+            self.helper.running().await?
+        } else {
+            BTreeSet::new()
+        };
         if let Some((id, channel)) = self.helper.adopt(&earlier, &kind).await {
             channel.send_descriptors(&[]).await?;
             return Ok((id, channel));
@@ -112,18 +126,29 @@ impl TunnelSupervisor {
             None => {
                 // Other sockets on the port could receive the response to the first handshake.
                 remove_tunnels(&self.helper, Some(&id)).await?;
-                self.networks.open_tunnel(config.clone()).await.map_err(io::Error::other)?
+                self.networks
+                    .open_tunnel(config.clone())
+                    .await
+                    .map_err(io::Error::other)?
             }
         };
         for (name, descriptor) in held_names(descriptors.len(), config).zip(&descriptors) {
             let descriptor = descriptor.try_clone()?;
-            self.helper.on_keeper(&id, move |keeper, id| keeper.hold(id, &name, descriptor.as_fd())).await?;
+            self.helper
+                .on_keeper(&id, move |keeper, id| keeper.hold(id, &name, descriptor.as_fd()))
+                .await?;
         }
         for old in &earlier {
             // It stops reading at once, while its exit takes long. It may be gone already.
-            drop(self.helper.on_keeper(old, |keeper, id| keeper.signal(id, Signal::KILL)).await);
+            drop(
+                self.helper
+                    .on_keeper(old, |keeper, id| keeper.signal(id, Signal::KILL))
+                    .await,
+            );
         }
-        channel.send_descriptors(&Vec::from_iter(descriptors.iter().map(AsFd::as_fd))).await?;
+        channel
+            .send_descriptors(&Vec::from_iter(descriptors.iter().map(AsFd::as_fd)))
+            .await?;
         Ok((id, channel))
     }
 

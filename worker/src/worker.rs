@@ -95,21 +95,53 @@ impl Worker {
         let settings = config.clone();
         let opened = spawn_blocking(move || Parts::open(&settings)).await;
         let (parts, supervisor, proxy) = opened.map_err(|_| WorkerError::Stopped)??;
-        parts.networks.apply_bridge_settings().await.map_err(WorkerError::LocalNetworks)?;
+        parts
+            .networks
+            .apply_bridge_settings()
+            .await
+            .map_err(WorkerError::LocalNetworks)?;
         let (requests_in, requests) = mpsc::channel(REQUEST_QUEUE_CAPACITY);
         let (events, events_out) = mpsc::channel(EVENT_QUEUE_CAPACITY);
-        let handle = WorkerHandle { requests: requests_in, parts: parts.clone() };
-        let worker = Self { config, parts, requests, events, swarm: None, driver: JoinSet::new(), supervisor, proxy };
+        let handle = WorkerHandle {
+            requests: requests_in,
+            parts: parts.clone(),
+        };
+        let worker = Self {
+            config,
+            parts,
+            requests,
+            events,
+            swarm: None,
+            driver: JoinSet::new(),
+            supervisor,
+            proxy,
+        };
         Ok((worker, handle, events_out))
     }
 
     /// Runs until all handles are dropped. Containers keep running.
     pub async fn run(self) {
-        let Self { config, parts, mut requests, events, swarm, driver, supervisor, proxy } = self;
+        let Self {
+            config,
+            parts,
+            mut requests,
+            events,
+            swarm,
+            driver,
+            supervisor,
+            proxy,
+        } = self;
         let mounter = Mounter::new(parts.cluster_volumes.clone(), parts.containers.clone(), &config);
         let hostname = parts.hostname.clone();
         let plugins = config.plugins.clone();
-        let mut membership = Membership { config, parts, events, swarm, driver, is_shutting_down: false };
+        let mut membership = Membership {
+            config,
+            parts,
+            events,
+            swarm,
+            driver,
+            is_shutting_down: false,
+        };
         let serving = async {
             while let Some(request) = requests.recv().await {
                 membership.serve(request).await;
@@ -165,7 +197,10 @@ impl Membership {
 
     async fn join(&mut self, session: SwarmSession) -> Result<(), WorkerError> {
         if let Some(SwarmParts { driver, endpoints, .. }) = &self.swarm {
-            endpoints.set_data_path_address(session.data_path_address).await.map_err(WorkerError::Networks)?;
+            endpoints
+                .set_data_path_address(session.data_path_address)
+                .await
+                .map_err(WorkerError::Networks)?;
             return driver.serve(session).await;
         }
         if self.is_shutting_down {
@@ -179,7 +214,12 @@ impl Membership {
             tunnel_keys: state.tunnel_keys(),
             tunnel_key_age: self.config.tunnel_key_age,
         };
-        let networks = self.parts.networks.join_swarm(swarm).await.map_err(WorkerError::Networks)?;
+        let networks = self
+            .parts
+            .networks
+            .join_swarm(swarm)
+            .await
+            .map_err(WorkerError::Networks)?;
         let downloaded = Arc::new(Notify::new());
         let images = StoreImages {
             downloaded: Arc::clone(&downloaded),
@@ -188,9 +228,15 @@ impl Membership {
             prefer_offline: self.config.prefer_offline_image,
         };
         let scope = networks.actor().clone();
-        let attachments = saved.assignments.as_ref().map(|set| set.attachments.clone()).unwrap_or_default();
-        let attachment_requests =
-            self.parts.networks.request_attachments(&attachments, |id| self.parts.containers.may_run(id));
+        let attachments = saved
+            .assignments
+            .as_ref()
+            .map(|set| set.attachments.clone())
+            .unwrap_or_default();
+        let attachment_requests = self
+            .parts
+            .networks
+            .request_attachments(&attachments, |id| self.parts.containers.may_run(id));
         let endpoints = SwarmEndpoints::new(networks, self.parts.assignments.subscribe(), &self.config.exec_root);
         let mover = self.serve_moves(images.clone());
         let containers = Arc::new(TaskContainers {
@@ -213,7 +259,10 @@ impl Membership {
             self.parts.proxy.clone(),
         );
         let hostname = self.parts.hostname.subscribe();
-        let description = NodeDescription { hostname: hostname.borrow().clone(), ..self.config.description.clone() };
+        let description = NodeDescription {
+            hostname: hostname.borrow().clone(),
+            ..self.config.description.clone()
+        };
         let load = broadcast::Sender::new(LOAD_QUEUE_CAPACITY);
         let is_disk_full = watch::Sender::new(false);
         let health = watch::Sender::default();
@@ -238,7 +287,9 @@ impl Membership {
             events: self.events.clone(),
         };
         let (actor, driver) = Driver::new(parts, saved);
-        self.driver.spawn(boxed(TunnelSupervisor::new(self.parts.tunnel.clone(), scope.clone()).run()));
+        self.driver.spawn(boxed(
+            TunnelSupervisor::new(self.parts.tunnel.clone(), scope.clone()).run(),
+        ));
         self.driver.spawn(boxed(actor.run()));
         if let Err(error) = driver.serve(session).await {
             // This fails only if the network thread has exited, in which case the scope is already closed.
@@ -246,7 +297,12 @@ impl Membership {
             return Err(error);
         }
         let collector = self.spawn_collector(downloaded, load, is_disk_full, health, &endpoints);
-        self.swarm = Some(SwarmParts { driver, endpoints, mover, _collector: collector });
+        self.swarm = Some(SwarmParts {
+            driver,
+            endpoints,
+            mover,
+            _collector: collector,
+        });
         Ok(())
     }
 
@@ -283,7 +339,12 @@ impl Membership {
         endpoints: &SwarmEndpoints,
     ) -> JoinSet<()> {
         let (store, assignments) = (self.parts.images.clone(), self.parts.assignments.subscribe());
-        let collector = ImageCollector { store, threshold: self.config.image_gc_threshold, assignments, downloaded };
+        let collector = ImageCollector {
+            store,
+            threshold: self.config.image_gc_threshold,
+            assignments,
+            downloaded,
+        };
         let mut tasks = JoinSet::from_iter([boxed(collector.run())]);
         tasks.spawn(boxed(self.parts.archive.clone().run()));
         let sampler = LoadSampler {
@@ -314,7 +375,9 @@ impl Membership {
             // A locked manager has no core to release them.
             release_floating_addresses(&self.config.exec_root).map_err(WorkerError::Networks)?;
             self.parts.forget_swarm().await;
-            abandon_moves(&self.parts.containers).await.map_err(WorkerError::Containers)?;
+            abandon_moves(&self.parts.containers)
+                .await
+                .map_err(WorkerError::Containers)?;
             return StateFiles::open(&self.config.data_root, &self.config.exec_root)?.clear();
         };
         self.parts.networks.begin_leave().await.map_err(WorkerError::Networks)?;
@@ -326,13 +389,17 @@ impl Membership {
         // The driver stops after its reply, and the tunnel's supervisor with the networks.
         while self.driver.join_next().await.is_some() {}
         self.parts.forget_swarm().await;
-        abandon_moves(&self.parts.containers).await.map_err(WorkerError::Containers)
+        abandon_moves(&self.parts.containers)
+            .await
+            .map_err(WorkerError::Containers)
     }
 }
 
 impl Parts {
     fn copies(&self) -> Copies {
-        Copies { volumes: self.volumes.clone() }
+        Copies {
+            volumes: self.volumes.clone(),
+        }
     }
 
     async fn forget_swarm(&self) {
@@ -353,8 +420,10 @@ impl Parts {
             create_root(root)?;
         }
         let saved = StateFiles::open(&config.data_root, &config.exec_root)?.verify()?;
-        let images =
-            ImageStore::open(&StoreConfig { root: config.data_root.clone(), registries: config.registries.clone() });
+        let images = ImageStore::open(&StoreConfig {
+            root: config.data_root.clone(),
+            registries: config.registries.clone(),
+        });
         let images = images.map_err(WorkerError::Images)?;
         let volumes = Volumes::with_plugins(&config.data_root, config.plugins.clone())
             .map_err(|error| WorkerError::Containers(error.into()))?;
@@ -366,15 +435,33 @@ impl Parts {
         }
         let keeper = Keeper::launch(options).map_err(WorkerError::Keeper)?;
         let open = |mappings| open_user_namespace(&keeper, mappings, &config.data_root, &config.exec_root);
-        let user = config.containers.userns_remap.clone().map(open).transpose().map_err(WorkerError::UserNamespace)?;
+        let user = config
+            .containers
+            .userns_remap
+            .clone()
+            .map(open)
+            .transpose()
+            .map_err(WorkerError::UserNamespace)?;
         let events = LocalEvents::default();
         let bus = events.clone();
         images.on_event(move |event| {
             let (action, id, attributes) = (event.action.to_owned(), event.id, event.attributes);
-            bus.publish(LocalEvent { time: now(), kind: LocalEventKind::Image, action, id, attributes });
+            bus.publish(LocalEvent {
+                time: now(),
+                kind: LocalEventKind::Image,
+                action,
+                id,
+                attributes,
+            });
         });
         let assignments = watch::Sender::default();
-        let networks = open_networks(config, keeper.clone(), user.clone(), assignments.clone(), events.clone())?;
+        let networks = open_networks(
+            config,
+            keeper.clone(),
+            user.clone(),
+            assignments.clone(),
+            events.clone(),
+        )?;
         let opened = Engine::open(EngineParts {
             data_root: config.data_root.clone(),
             exec_root: config.exec_root.clone(),
@@ -387,17 +474,35 @@ impl Parts {
             defaults: container_defaults(config, user),
         });
         let (containers, supervisor) = opened.map_err(WorkerError::Containers)?;
-        containers.claim_unreadable(saved.assignments.iter().flat_map(|set| set.tasks.keys()).copied().map(key_of));
+        containers.claim_unreadable(
+            saved
+                .assignments
+                .iter()
+                .flat_map(|set| set.tasks.keys())
+                .copied()
+                .map(key_of),
+        );
         let cluster_volumes = ClusterVolumes::default();
-        let (hostname, announcer) = (watch::Sender::new(config.description.hostname.clone()), Announcer::default());
+        let (hostname, announcer) = (
+            watch::Sender::new(config.description.hostname.clone()),
+            Announcer::default(),
+        );
         let archive = LogArchive::new(&config.data_root, config.log_retention);
         let access_log = AccessLogFiles::new(&config.data_root, config.default_log_driver.clone());
-        let (proxy_supervisor, proxy) =
-            ProxySupervisor::new(Processes::new(containers.keeper().clone(), &config.exec_root, access_log));
+        let (proxy_supervisor, proxy) = ProxySupervisor::new(Processes::new(
+            containers.keeper().clone(),
+            &config.exec_root,
+            access_log,
+        ));
         let parts = Self {
             images,
             proxy,
-            tunnel: Helper::new(containers.keeper().clone(), &config.exec_root, TUNNEL_DIRECTORY, TUNNEL_PROGRAM),
+            tunnel: Helper::new(
+                containers.keeper().clone(),
+                &config.exec_root,
+                TUNNEL_DIRECTORY,
+                TUNNEL_PROGRAM,
+            ),
             archive,
             history: History::new(&config.data_root),
             containers,
@@ -461,7 +566,12 @@ fn open_networks(
     let source = user.map(|user| move || keeper.create_network_namespace(&user).map_err(std::io::Error::other));
     let network = NetworkConfig {
         bridges: config.bridges.clone(),
-        nameservers: config.dns.nameservers.iter().filter_map(|text| text.parse().ok()).collect(),
+        nameservers: config
+            .dns
+            .nameservers
+            .iter()
+            .filter_map(|text| text.parse().ok())
+            .collect(),
         vip_translation: config.vip_translation,
         mesh_forwarding: config.mesh_forwarding,
         count_port_traffic: config.count_port_traffic,
@@ -485,14 +595,21 @@ fn open_networks(
 /// nothing.
 #[must_use]
 pub fn has_containers(exec_root: &Path) -> bool {
-    let mut files = std::fs::read_dir(exec_root.join(KEEPER_DIRECTORY)).into_iter().flatten().flatten();
+    let mut files = std::fs::read_dir(exec_root.join(KEEPER_DIRECTORY))
+        .into_iter()
+        .flatten()
+        .flatten();
     files.any(|file| file.path().extension().is_some_and(|extension| extension == "state"))
 }
 
 /// Creates a root directory. Mode 0711 lets other users reach the sockets and volumes below it, but not list it.
 fn create_root(path: &Path) -> Result<(), WorkerError> {
     let created = DirBuilder::new().recursive(true).mode(0o711).create(path);
-    created.map_err(|source| WorkerError::File { action: "create", path: path.to_owned(), source })
+    created.map_err(|source| WorkerError::File {
+        action: "create",
+        path: path.to_owned(),
+        source,
+    })
 }
 
 impl WorkerHandle {
@@ -533,10 +650,13 @@ impl WorkerHandle {
 
     /// Returns the backups of these slots, oldest first.
     pub async fn list_backups(&self, repository: Repository, subjects: &[String]) -> Result<Vec<BackupEntry>, String> {
-        Restic { repository, cache: self.parts.copies().restic_cache() }
-            .list(subjects)
-            .await
-            .map_err(|StepError(reason)| reason)
+        Restic {
+            repository,
+            cache: self.parts.copies().restic_cache(),
+        }
+        .list(subjects)
+        .await
+        .map_err(|StepError(reason)| reason)
     }
 
     /// Returns the bytes in the logs that the node keeps of removed tasks.
@@ -596,7 +716,10 @@ impl WorkerHandle {
         request: impl FnOnce(oneshot::Sender<Result<T, WorkerError>>) -> Request,
     ) -> Result<T, WorkerError> {
         let (reply, response) = oneshot::channel();
-        self.requests.send(request(reply)).await.map_err(|_| WorkerError::Stopped)?;
+        self.requests
+            .send(request(reply))
+            .await
+            .map_err(|_| WorkerError::Stopped)?;
         response.await.map_err(|_| WorkerError::Stopped)?
     }
 }

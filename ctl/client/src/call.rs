@@ -37,7 +37,15 @@ pub struct Call<'a> {
 impl<'a> Call<'a> {
     pub(crate) fn unversioned(connections: &'a Connections, method: Method, path: &str, action: &'static str) -> Self {
         let target = escaped(path, b"/:@");
-        Self { connections, method, target, action, headers: Vec::new(), body: Ok(None), json: false }
+        Self {
+            connections,
+            method,
+            target,
+            action,
+            headers: Vec::new(),
+            body: Ok(None),
+            json: false,
+        }
     }
 
     /// Adds a query parameter.
@@ -84,7 +92,10 @@ impl<'a> Call<'a> {
     pub async fn fetch<T: DeserializeOwned>(self) -> Result<T, Error> {
         let action = self.action;
         let bytes = self.buffered().await?.into_body();
-        decode(&bytes).map_err(|source| Error::InvalidResponse { action, source: source.into() })
+        decode(&bytes).map_err(|source| Error::InvalidResponse {
+            action,
+            source: source.into(),
+        })
     }
 
     /// Like `fetch`, but returns `None` for an empty body.
@@ -94,7 +105,10 @@ impl<'a> Call<'a> {
         if bytes.is_empty() {
             return Ok(None);
         }
-        decode(&bytes).map(Some).map_err(|source| Error::InvalidResponse { action, source: source.into() })
+        decode(&bytes).map(Some).map_err(|source| Error::InvalidResponse {
+            action,
+            source: source.into(),
+        })
     }
 
     /// Sends the request and returns the response's body.
@@ -114,7 +128,11 @@ impl<'a> Call<'a> {
         let (response, connection) = self.send().await?;
         let response = read(response, action).await?;
         connections.release(connection).await;
-        if response.status().is_success() { Ok(response) } else { Err(failure(&response, action)) }
+        if response.status().is_success() {
+            Ok(response)
+        } else {
+            Err(failure(&response, action))
+        }
     }
 
     /// Sends the request and returns the streaming response. A failure status becomes an error with the server's
@@ -122,7 +140,11 @@ impl<'a> Call<'a> {
     pub async fn response(self) -> Result<Response<Incoming>, Error> {
         let action = self.action;
         let (response, _) = self.send().await?;
-        if response.status().is_success() { Ok(response) } else { Err(failure(&read(response, action).await?, action)) }
+        if response.status().is_success() {
+            Ok(response)
+        } else {
+            Err(failure(&read(response, action).await?, action))
+        }
     }
 
     /// Hijacks the connection for raw bytes in both directions. Also returns the response's content type.
@@ -132,17 +154,24 @@ impl<'a> Call<'a> {
 
     /// Like [`Self::hijack`], for any protocol.
     pub async fn upgrade(self, protocol: &str) -> Result<(Option<String>, TokioIo<Upgraded>), Error> {
-        let call = self.header(CONNECTION.as_str(), "Upgrade").header(UPGRADE.as_str(), protocol);
+        let call = self
+            .header(CONNECTION.as_str(), "Upgrade")
+            .header(UPGRADE.as_str(), protocol);
         let action = call.action;
         let (response, _) = call.send().await?;
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
             return Err(match response.status().is_success() {
-                true => Error::NotUpgraded { action, status: response.status().as_u16() },
+                true => Error::NotUpgraded {
+                    action,
+                    status: response.status().as_u16(),
+                },
                 false => failure(&read(response, action).await?, action),
             });
         }
         let content = header_text(&response, CONTENT_TYPE.as_str());
-        let upgraded = hyper::upgrade::on(response).await.map_err(|source| Error::Transport { action, source })?;
+        let upgraded = hyper::upgrade::on(response)
+            .await
+            .map_err(|source| Error::Transport { action, source })?;
         Ok((content, TokioIo::new(upgraded)))
     }
 
@@ -182,19 +211,31 @@ async fn read(response: Response<Incoming>, action: &'static str) -> Result<Resp
 
 fn failure(response: &Response<Bytes>, action: &'static str) -> Error {
     let (status, bytes) = (response.status(), response.body());
-    let message =
-        decode(bytes).map(|body: ErrorResponse| body.message).ok().filter(|text| !text.is_empty()).unwrap_or_else(
-            || {
-                let text = String::from_utf8_lossy(bytes).trim().to_owned();
-                if text.is_empty() { status.canonical_reason().unwrap_or("no message").to_owned() } else { text }
-            },
-        );
-    let message = message.trim_end_matches(ErrorResponse::OUT_OF_SEQUENCE_SUFFIX).to_owned();
+    let message = decode(bytes)
+        .map(|body: ErrorResponse| body.message)
+        .ok()
+        .filter(|text| !text.is_empty())
+        .unwrap_or_else(|| {
+            let text = String::from_utf8_lossy(bytes).trim().to_owned();
+            if text.is_empty() {
+                status.canonical_reason().unwrap_or("no message").to_owned()
+            } else {
+                text
+            }
+        });
+    let message = message
+        .trim_end_matches(ErrorResponse::OUT_OF_SEQUENCE_SUFFIX)
+        .to_owned();
     let code = match header_text(response, ErrorCode::HEADER) {
         Some(name) => Some(ErrorCode::from_name(&name)),
         None => daemon_text::error_code(status.as_u16(), &message),
     };
-    Error::Api { action, status: status.as_u16(), code, message }
+    Error::Api {
+        action,
+        status: status.as_u16(),
+        code,
+        message,
+    }
 }
 
 /// Percent-encodes all but letters, digits, `-._~` and the bytes in `kept`.
@@ -216,7 +257,10 @@ mod tests {
 
     #[test]
     fn paths_and_parameters_are_escaped() {
-        assert_eq!(escaped("/images/127.0.0.1:5000/a b/json", b"/:@"), "/images/127.0.0.1:5000/a%20b/json");
+        assert_eq!(
+            escaped("/images/127.0.0.1:5000/a b/json", b"/:@"),
+            "/images/127.0.0.1:5000/a%20b/json"
+        );
         assert_eq!(escaped(r#"{"a":true}"#, b""), "%7B%22a%22%3Atrue%7D");
     }
 }

@@ -24,13 +24,29 @@ impl Client {
     /// each `ssh` may prompt.
     pub async fn connect(endpoint: Endpoint) -> Result<Self, Error> {
         let outcome = Self::ping(endpoint.clone()).await;
-        let (Err(_), Some(context)) = (&outcome, &endpoint.swarm) else { return outcome };
+        let (Err(_), Some(context)) = (&outcome, &endpoint.swarm) else {
+            return outcome;
+        };
         for host in context.managers.iter().filter(|host| **host != endpoint.host) {
-            let Ok(client) = Self::ping(Endpoint { host: host.clone(), ..endpoint.clone() }).await else { continue };
-            let info: SystemInfo = client.get("/info", "identify the swarm").fetch().await.unwrap_or_default();
+            let Ok(client) = Self::ping(Endpoint {
+                host: host.clone(),
+                ..endpoint.clone()
+            })
+            .await
+            else {
+                continue;
+            };
+            let info: SystemInfo = client
+                .get("/info", "identify the swarm")
+                .fetch()
+                .await
+                .unwrap_or_default();
             // The host may have left, and manage another swarm by now.
             if info.swarm.cluster.is_some_and(|cluster| cluster.id == context.swarm) {
-                note(&format!("WARNING: the manager at {} is unavailable; using {host}", endpoint.host));
+                note(&format!(
+                    "WARNING: the manager at {} is unavailable; using {host}",
+                    endpoint.host
+                ));
                 return Ok(client);
             }
         }
@@ -39,31 +55,48 @@ impl Client {
 
     /// Pings the daemon and negotiates the newest API version that both sides support.
     async fn ping(endpoint: Endpoint) -> Result<Self, Error> {
-        let mut client = Self { connections: Connections::new(endpoint), version: API_VERSION_MAX, is_user: false };
-        let ping =
-            match Call::unversioned(&client.connections, Method::HEAD, "/_ping", "reach the daemon").buffered().await {
-                // A failed ssh login, or a client certificate rejected under TLS 1.3, shows only in the first response.
-                Err(Error::Transport { source, .. }) => {
-                    return Err(client.endpoint().dialer.handshake_error(&client.endpoint().host, &source));
-                }
-                result => result?,
-            };
+        let mut client = Self {
+            connections: Connections::new(endpoint),
+            version: API_VERSION_MAX,
+            is_user: false,
+        };
+        let ping = match Call::unversioned(&client.connections, Method::HEAD, "/_ping", "reach the daemon")
+            .buffered()
+            .await
+        {
+            // A failed ssh login, or a client certificate rejected under TLS 1.3, shows only in the first response.
+            Err(Error::Transport { source, .. }) => {
+                return Err(client
+                    .endpoint()
+                    .dialer
+                    .handshake_error(&client.endpoint().host, &source));
+            }
+            result => result?,
+        };
         if let Some(version) = header_text(&ping, "api-version").as_deref().and_then(parse_version) {
             if version < API_VERSION_MIN {
-                return Err(Error::VersionTooOld { server: format!("{}.{}", version.0, version.1) });
+                return Err(Error::VersionTooOld {
+                    server: format!("{}.{}", version.0, version.1),
+                });
             }
             client.version = version.min(API_VERSION_MAX);
         }
         if let Some(list) = header_text(&ping, UserCredentials::MANAGERS_HEADER) {
             client.is_user = true;
-            client.endpoint().managers.iter().for_each(|managers| managers.learn(&list));
+            client
+                .endpoint()
+                .managers
+                .iter()
+                .for_each(|managers| managers.learn(&list));
         }
         Ok(client)
     }
 
     /// A manager closes the connections of a user who was changed or removed, and cannot say so on them.
     pub async fn explain_lost_connection(&self, error: Error) -> Error {
-        let (Error::Transport { action, .. } | Error::Body { action, .. }) = error else { return error };
+        let (Error::Transport { action, .. } | Error::Body { action, .. }) = error else {
+            return error;
+        };
         if !self.is_user {
             return error;
         }
@@ -93,7 +126,12 @@ impl Client {
 
     /// Starts a call. `action` completes "failed to ..." in error messages. `path` must not include the version prefix.
     pub fn call(&self, method: Method, path: impl AsRef<str>, action: &'static str) -> Call<'_> {
-        Call::unversioned(&self.connections, method, &format!("/v{}{}", self.version(), path.as_ref()), action)
+        Call::unversioned(
+            &self.connections,
+            method,
+            &format!("/v{}{}", self.version(), path.as_ref()),
+            action,
+        )
     }
 
     pub fn get(&self, path: impl AsRef<str>, action: &'static str) -> Call<'_> {

@@ -61,8 +61,16 @@ impl Context {
         if self.managers.first() != Some(&self.host) {
             return None;
         }
-        let managers = self.managers.iter().filter_map(|address| DaemonAddress::parse(address).ok()).collect();
-        Some(SwarmContext { name: name.to_owned(), swarm: self.swarm.clone()?, managers })
+        let managers = self
+            .managers
+            .iter()
+            .filter_map(|address| DaemonAddress::parse(address).ok())
+            .collect();
+        Some(SwarmContext {
+            name: name.to_owned(),
+            swarm: self.swarm.clone()?,
+            managers,
+        })
     }
 }
 
@@ -80,8 +88,15 @@ impl ConfigDir {
     /// Changes `config.json` atomically and makes it readable only by its owner. Returns its path.
     pub(crate) fn update(&self, change: impl FnOnce(&mut Map<String, Value>)) -> Result<PathBuf, Error> {
         let path = self.0.join("config.json");
-        let failed = |source| Error::WriteFile { path: path.clone(), source };
-        DirBuilder::new().recursive(true).mode(0o700).create(&self.0).map_err(failed)?;
+        let failed = |source| Error::WriteFile {
+            path: path.clone(),
+            source,
+        };
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&self.0)
+            .map_err(failed)?;
         // The lock keeps concurrent logins from losing each other's entries.
         let directory = File::open(&self.0).map_err(failed)?;
         directory.lock().map_err(failed)?;
@@ -98,7 +113,10 @@ impl ConfigDir {
             #[serde(rename = "currentContext")]
             current_context: Option<String>,
         }
-        Ok(self.settings::<Settings>()?.current_context.filter(|name| !name.is_empty()))
+        Ok(self
+            .settings::<Settings>()?
+            .current_context
+            .filter(|name| !name.is_empty()))
     }
 
     /// Loads a context. Returns `None` if it does not exist or has no Docker endpoint.
@@ -111,8 +129,12 @@ impl ConfigDir {
             fields: Value,
         }
         let path = self.context_directory("meta", name).join("meta.json");
-        let Some(mut metadata) = read_json::<Metadata>(&path)? else { return Ok(None) };
-        let Some(endpoint) = metadata.endpoints.remove("docker") else { return Ok(None) };
+        let Some(mut metadata) = read_json::<Metadata>(&path)? else {
+            return Ok(None);
+        };
+        let Some(endpoint) = metadata.endpoints.remove("docker") else {
+            return Ok(None);
+        };
         let managers_file = path.with_file_name("shoal-managers");
         let managers = match input::read_text(&managers_file, CLIENT_FILE_BYTES_MAX) {
             Ok(learned) => learned.split(',').map(str::to_owned).collect(),
@@ -121,11 +143,20 @@ impl ConfigDir {
         let context: Context = serde_json::from_value(endpoint).map_err(|source| Error::ConfigFile { path, source })?;
         let tls_dir = self.context_directory("tls", name).join("docker");
         let swarm = metadata.fields["ShoalSwarm"].as_str().map(str::to_owned);
-        Ok(Some(Context { tls_dir, managers, managers_file, swarm, ..context }))
+        Ok(Some(Context {
+            tls_dir,
+            managers,
+            managers_file,
+            swarm,
+            ..context
+        }))
     }
 
     fn context_directory(&self, store: &str, name: &str) -> PathBuf {
-        self.0.join("contexts").join(store).join(shoal_syntax::hex::encode(Sha256::digest(name)))
+        self.0
+            .join("contexts")
+            .join(store)
+            .join(shoal_syntax::hex::encode(Sha256::digest(name)))
     }
 
     pub fn has_context(&self, name: &str) -> bool {
@@ -146,7 +177,9 @@ impl ConfigDir {
         let directory = self.context_directory("meta", &context.name);
         let path = directory.join("meta.json");
         let created = DirBuilder::new().recursive(true).mode(0o700).create(&directory);
-        created.and_then(|()| replace(&path, &meta.to_string())).map_err(Error::file("write", &path))
+        created
+            .and_then(|()| replace(&path, &meta.to_string()))
+            .map_err(Error::file("write", &path))
     }
 
     /// Makes this the current context, like `docker context use`.
@@ -181,10 +214,16 @@ fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, Error> {
     if text.trim_ascii().is_empty() {
         return Ok(None);
     }
-    serde_json::from_str(&text).map(Some).map_err(|source| Error::ConfigFile { path: path.to_owned(), source })
+    serde_json::from_str(&text)
+        .map(Some)
+        .map_err(|source| Error::ConfigFile {
+            path: path.to_owned(),
+            source,
+        })
 }
 
 /// Whether the file certainly does not exist. A file in an unreadable directory does not count as missing.
 pub(crate) fn is_missing(path: &Path) -> bool {
-    path.metadata().is_err_and(|error| matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory))
+    path.metadata()
+        .is_err_and(|error| matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory))
 }

@@ -33,7 +33,10 @@ pub(crate) struct Connections {
 
 impl Connections {
     pub(crate) fn new(endpoint: Endpoint) -> Self {
-        Self { endpoint, idle: Arc::default() }
+        Self {
+            endpoint,
+            idle: Arc::default(),
+        }
     }
 
     /// Sends one request. The connection stays open until the response is read, even if it is dropped.
@@ -44,10 +47,14 @@ impl Connections {
     ) -> Result<(Response<Incoming>, Connection), Error> {
         let transport_error = |source| Error::Transport { action, source };
         if let Some(mut connection) = self.take_idle() {
-            return Ok((connection.send_request(request).await.map_err(transport_error)?, connection));
+            return Ok((
+                connection.send_request(request).await.map_err(transport_error)?,
+                connection,
+            ));
         }
-        let (mut connection, driver) =
-            handshake(TokioIo::new(self.endpoint.dial().await?)).await.map_err(transport_error)?;
+        let (mut connection, driver) = handshake(TokioIo::new(self.endpoint.dial().await?))
+            .await
+            .map_err(transport_error)?;
         // The request is queued before the driver starts, so that even an immediate failure reaches it with its cause.
         let response = connection.send_request(request);
         shoal_spawn::spawn(driver.with_upgrades());
@@ -57,9 +64,15 @@ impl Connections {
     /// Offers a connection for reuse after its response was read to the end.
     pub(crate) async fn release(&self, mut connection: Connection) {
         if matches!(self.endpoint.host, DaemonAddress::Ssh(_))
-            && matches!(tokio::time::timeout(SSH_IDLE_WAIT, connection.ready()).await, Ok(Ok(())))
+            && matches!(
+                tokio::time::timeout(SSH_IDLE_WAIT, connection.ready()).await,
+                Ok(Ok(()))
+            )
         {
-            self.idle.lock().unwrap_or_else(PoisonError::into_inner).push(connection);
+            self.idle
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .push(connection);
         }
     }
 

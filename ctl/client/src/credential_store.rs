@@ -14,23 +14,39 @@ use crate::registry_auth::{Config, HELPER_PREFIX, TOKEN_USERNAME, is_installed, 
 
 /// Saves credentials under their server address. Returns the file's path if no helper keeps them.
 pub fn save(directory: &ConfigDir, credentials: &AuthConfig) -> Result<Option<PathBuf>, Error> {
-    let AuthConfig { username, password, identity_token, server_address: registry, .. } = credentials;
+    let AuthConfig {
+        username,
+        password,
+        identity_token,
+        server_address: registry,
+        ..
+    } = credentials;
     let config = directory.settings::<Config>()?;
     let helper = config.helper(registry, is_installed);
     // With a helper, an empty entry records which registries have a login.
     let mut entry = json!({});
     if let Some(helper) = helper {
         let has_token = !identity_token.is_empty();
-        let (username, secret) =
-            if has_token { (TOKEN_USERNAME, identity_token) } else { (username.as_str(), password) };
-        run(helper, "store", &json!({"ServerURL": registry, "Username": username, "Secret": secret}).to_string())?;
+        let (username, secret) = if has_token {
+            (TOKEN_USERNAME, identity_token)
+        } else {
+            (username.as_str(), password)
+        };
+        run(
+            helper,
+            "store",
+            &json!({"ServerURL": registry, "Username": username, "Secret": secret}).to_string(),
+        )?;
     } else {
         entry["auth"] = STANDARD.encode(format!("{username}:{password}")).into();
         if !identity_token.is_empty() {
             entry["identitytoken"] = identity_token.as_str().into();
         }
     }
-    let has_own_helper = config.cred_helpers.as_ref().is_some_and(|helpers| helpers.contains_key(registry));
+    let has_own_helper = config
+        .cred_helpers
+        .as_ref()
+        .is_some_and(|helpers| helpers.contains_key(registry));
     let path = directory.update(|settings| {
         // A default helper applies only while the file has no entries, so it is recorded.
         if let Some(helper) = helper.filter(|_| !has_own_helper) {
@@ -46,7 +62,9 @@ pub fn erase(directory: &ConfigDir, registry: &str) -> Result<bool, Error> {
     let config = directory.settings::<Config>()?;
     let is_match = |key: &String| key_for_server(key) == registry;
     let in_file = config.auths.iter().flatten().any(|(key, _)| is_match(key));
-    let in_helper = config.helper(registry, is_installed).map_or(Ok(false), |helper| run(helper, "erase", registry));
+    let in_helper = config
+        .helper(registry, is_installed)
+        .map_or(Ok(false), |helper| run(helper, "erase", registry));
     if in_file {
         directory.update(|settings| {
             if let Some(Value::Object(entries)) = settings.get_mut("auths") {
@@ -61,6 +79,9 @@ pub fn erase(directory: &ConfigDir, registry: &str) -> Result<bool, Error> {
 fn run(helper: &str, operation: &str, request: &str) -> Result<bool, Error> {
     let program = format!("{HELPER_PREFIX}{helper}");
     let output = run_helper(Command::new(&program).arg(operation), request);
-    let failed = |source| Error::Local { action: format!("{operation} the credentials with {program}"), source };
+    let failed = |source| Error::Local {
+        action: format!("{operation} the credentials with {program}"),
+        source,
+    };
     output.map(|output| output.is_some()).map_err(failed)
 }

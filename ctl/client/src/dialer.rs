@@ -33,13 +33,21 @@ pub(crate) struct Dialer {
 
 impl Dialer {
     pub(crate) async fn dial(&self, host: &DaemonAddress) -> Result<Box<dyn Stream>, Error> {
-        let connect_error = |source| Error::Connect { host: host.to_string(), origin: self.origin.clone(), source };
+        let connect_error = |source| Error::Connect {
+            host: host.to_string(),
+            origin: self.origin.clone(),
+            source,
+        };
         match host {
             DaemonAddress::Unix(path) => Ok(Box::new(UnixStream::connect(path).await.map_err(connect_error)?)),
             DaemonAddress::Tcp(address, port) => {
-                let stream = TcpStream::connect((address.as_str(), *port)).await.map_err(connect_error)?;
+                let stream = TcpStream::connect((address.as_str(), *port))
+                    .await
+                    .map_err(connect_error)?;
                 stream.set_nodelay(true).map_err(connect_error)?;
-                let Some(config) = &self.tls else { return Ok(Box::new(stream)) };
+                let Some(config) = &self.tls else {
+                    return Ok(Box::new(stream));
+                };
                 let name = ServerName::try_from(address.clone()).map_err(|error| self.handshake_error(host, &error))?;
                 let handshake = TlsConnector::from(Arc::clone(config)).connect(name, stream);
                 let result = tokio::time::timeout(CONNECT_TIMEOUT, handshake).await;
@@ -73,7 +81,11 @@ impl Dialer {
         while let Some(source) = root_cause.source() {
             root_cause = source;
         }
-        Error::Handshake { host: host.to_string(), reason: reason(root_cause), hint }
+        Error::Handshake {
+            host: host.to_string(),
+            reason: reason(root_cause),
+            hint,
+        }
     }
 }
 

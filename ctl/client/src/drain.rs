@@ -40,16 +40,30 @@ pub async fn wait_for_drain(client: &Client, node: &Node, name: &str) -> Result<
             return Ok(());
         }
         let is_stuck = !status.remaining.is_empty() && status.is_stuck();
-        stuck_since = if is_stuck { stuck_since.or(Some(Instant::now())) } else { None };
+        stuck_since = if is_stuck {
+            stuck_since.or(Some(Instant::now()))
+        } else {
+            None
+        };
         // Wait a while before failing, because a suitable node may be about to return.
         if stuck_since.is_some_and(|since| since.elapsed() >= STABLE_FOR) {
-            let mut wanted = status.all.iter().filter(|task| task.desired_state <= TaskState::Running);
+            let mut wanted = status
+                .all
+                .iter()
+                .filter(|task| task.desired_state <= TaskState::Running);
             let is_remaining = |task: &Task| {
-                status.remaining.iter().any(|old| old.service_id == task.service_id && old.slot == task.slot)
+                status
+                    .remaining
+                    .iter()
+                    .any(|old| old.service_id == task.service_id && old.slot == task.slot)
             };
             let is_kept_by_volume =
                 wanted.any(|task| is_remaining(task) && daemon_text::waits_for_volume(&task.status));
-            return Err(Error::NotDrained { node: name.to_owned(), reason: status.message, is_kept_by_volume });
+            return Err(Error::NotDrained {
+                node: name.to_owned(),
+                reason: status.message,
+                is_kept_by_volume,
+            });
         }
         follow.pause().await?;
     }
@@ -59,7 +73,11 @@ pub async fn wait_for_drain(client: &Client, node: &Node, name: &str) -> Result<
 async fn is_handing_over(client: &Client, id: &str) -> bool {
     let call = client.get("/shoal/swarm/addresses", "read the floating addresses");
     let status: FloatingStatus = call.fetch().await.unwrap_or_default();
-    status.addresses.iter().filter_map(|address| address.previous.as_ref()).any(|previous| previous.id == id)
+    status
+        .addresses
+        .iter()
+        .filter_map(|address| address.previous.as_ref())
+        .any(|previous| previous.id == id)
 }
 
 async fn poll_drain(client: &Client, id: &str) -> Result<DrainStatus, Error> {
@@ -75,10 +93,19 @@ async fn poll_drain(client: &Client, id: &str) -> Result<DrainStatus, Error> {
         true => Vec::new(),
         false => {
             let service_filter = Filters::from([("service".to_owned(), services)]);
-            client.get("/tasks", "list the tasks").filters(&service_filter).fetch().await?
+            client
+                .get("/tasks", "list the tasks")
+                .filters(&service_filter)
+                .fetch()
+                .await?
         }
     };
-    let status = DrainStatus { message: node.status.message, remaining, all, is_away: false };
+    let status = DrainStatus {
+        message: node.status.message,
+        remaining,
+        all,
+        is_away: false,
+    };
     let is_away = matches!(node.status.state, NodeState::Down | NodeState::Disconnected);
     Ok(if is_away { status.for_absent_node() } else { status })
 }
@@ -90,12 +117,19 @@ impl DrainStatus {
         let Self { mut remaining, all, .. } = self;
         let replacement = |task: &Task| {
             let same_slot = |other: &&Task| (&other.service_id, other.slot) == (&task.service_id, task.slot);
-            let mut wanted = all.iter().filter(same_slot).filter(|other| other.desired_state <= TaskState::Running);
+            let mut wanted = all
+                .iter()
+                .filter(same_slot)
+                .filter(|other| other.desired_state <= TaskState::Running);
             let is_served = wanted.clone().any(|other| other.status.state == TaskState::Running);
             wanted.next().filter(|_| task.slot != 0 && !is_served)
         };
         remaining.retain(|task| task.desired_state <= TaskState::Complete || replacement(task).is_some());
-        let error = remaining.iter().filter_map(replacement).map(|task| &task.status.err).find(|err| !err.is_empty());
+        let error = remaining
+            .iter()
+            .filter_map(replacement)
+            .map(|task| &task.status.err)
+            .find(|err| !err.is_empty());
         let message = match (remaining.len(), error) {
             (0, _) => "drained; the node is unreachable, so its containers may still be running".to_owned(),
             (count, None) => format!("the node is unreachable; tasks left to replace on other nodes: {count}"),
@@ -103,7 +137,12 @@ impl DrainStatus {
                 format!("the node is unreachable; tasks left to replace on other nodes: {count}: {error}")
             }
         };
-        Self { message, remaining, all, is_away: true }
+        Self {
+            message,
+            remaining,
+            all,
+            is_away: true,
+        }
     }
 
     /// Returns whether every remaining task belongs to a service whose replacement tasks are unschedulable or failing.
@@ -132,8 +171,12 @@ impl DrainStatus {
             (&other.service_id, other.slot) == (&task.service_id, task.slot) && other.created_at > task.created_at
         };
         let replacements = || self.all.iter().filter(is_replacement).filter(|_| task.slot != 0);
-        let has_exited =
-            |task: &&Task| matches!(task.status.state, TaskState::Complete | TaskState::Failed | TaskState::Rejected);
+        let has_exited = |task: &&Task| {
+            matches!(
+                task.status.state,
+                TaskState::Complete | TaskState::Failed | TaskState::Rejected
+            )
+        };
         // A task that is waiting for its restart delay has the desired state Ready.
         let is_in_progress = |task: &Task| task.desired_state == TaskState::Running && !has_exited(&task);
         let no_retry_left = !replacements().any(|task| task.desired_state <= TaskState::Running);
@@ -148,32 +191,64 @@ mod tests {
     use shoal_api::types::TaskStatus;
 
     fn task(id: &str, slot: u64, state: TaskState, err: &str) -> Task {
-        let status = TaskStatus { state, err: err.to_owned(), ..TaskStatus::default() };
-        Task { id: id.to_owned(), slot, desired_state: TaskState::Running, status, ..Task::default() }
+        let status = TaskStatus {
+            state,
+            err: err.to_owned(),
+            ..TaskStatus::default()
+        };
+        Task {
+            id: id.to_owned(),
+            slot,
+            desired_state: TaskState::Running,
+            status,
+            ..Task::default()
+        }
     }
 
     #[test]
     fn drain_of_a_down_node_waits_for_the_replacements() {
-        let lost = Task { desired_state: TaskState::Shutdown, ..task("a", 1, TaskState::Running, "") };
+        let lost = Task {
+            desired_state: TaskState::Shutdown,
+            ..task("a", 1, TaskState::Running, "")
+        };
         let status = |replacement: Option<Task>| {
             let all = std::iter::once(lost.clone()).chain(replacement).collect();
-            let status = DrainStatus { message: String::new(), remaining: vec![lost.clone()], all, is_away: false };
+            let status = DrainStatus {
+                message: String::new(),
+                remaining: vec![lost.clone()],
+                all,
+                is_away: false,
+            };
             let status = status.for_absent_node();
-            (status.remaining.len(), !status.remaining.is_empty() && status.is_stuck())
+            (
+                status.remaining.len(),
+                !status.remaining.is_empty() && status.is_stuck(),
+            )
         };
         assert_eq!(status(Some(task("b", 1, TaskState::Preparing, ""))), (1, false));
-        assert_eq!(status(Some(task("b", 1, TaskState::Pending, "no suitable node"))), (1, true));
+        assert_eq!(
+            status(Some(task("b", 1, TaskState::Pending, "no suitable node"))),
+            (1, true)
+        );
         assert_eq!(status(Some(task("b", 1, TaskState::Running, ""))), (0, false));
         assert_eq!(status(None), (0, false), "no replacement will come");
     }
 
     #[test]
     fn drain_is_stuck_when_no_task_can_be_replaced() {
-        let (first, second) = (task("a", 1, TaskState::Running, ""), task("b", 2, TaskState::Running, ""));
+        let (first, second) = (
+            task("a", 1, TaskState::Running, ""),
+            task("b", 2, TaskState::Running, ""),
+        );
         let unschedulable = task("c", 1, TaskState::Pending, "no suitable node");
         let status = |remaining: &[&Task], all: &[&Task]| {
             let owned = |tasks: &[&Task]| tasks.iter().map(|task| (*task).clone()).collect();
-            DrainStatus { message: String::new(), remaining: owned(remaining), all: owned(all), is_away: false }
+            DrainStatus {
+                message: String::new(),
+                remaining: owned(remaining),
+                all: owned(all),
+                is_away: false,
+            }
         };
         assert!(status(&[&first], &[&first, &unschedulable]).is_stuck());
         assert!(
@@ -181,8 +256,14 @@ mod tests {
             "the second task is waiting for its turn"
         );
         let unhealthy = task("a", 1, TaskState::Starting, "");
-        assert!(status(&[&unhealthy], &[&unhealthy, &unschedulable]).is_stuck(), "it is kept for its data");
-        let other = Task { service_id: "other".to_owned(), ..second };
+        assert!(
+            status(&[&unhealthy], &[&unhealthy, &unschedulable]).is_stuck(),
+            "it is kept for its data"
+        );
+        let other = Task {
+            service_id: "other".to_owned(),
+            ..second
+        };
         assert!(
             !status(&[&first, &other], &[&first, &other, &unschedulable]).is_stuck(),
             "another service can still move"
@@ -194,10 +275,18 @@ mod tests {
             created_at: "2026-01-01T00:00:00Z".parse().unwrap(),
             ..task("e", 1, state, "")
         };
-        let (failed, next) =
-            (later(TaskState::Rejected, TaskState::Shutdown), later(TaskState::Ready, TaskState::Ready));
-        assert!(!status(&[&first], &[&first, &failed, &next]).is_stuck(), "one failure may be transient");
+        let (failed, next) = (
+            later(TaskState::Rejected, TaskState::Shutdown),
+            later(TaskState::Ready, TaskState::Ready),
+        );
+        assert!(
+            !status(&[&first], &[&first, &failed, &next]).is_stuck(),
+            "one failure may be transient"
+        );
         assert!(status(&[&first], &[&first, &failed, &failed, &failed, &next]).is_stuck());
-        assert!(status(&[&first], &[&first, &failed]).is_stuck(), "there is no further retry");
+        assert!(
+            status(&[&first], &[&first, &failed]).is_stuck(),
+            "there is no further retry"
+        );
     }
 }

@@ -8,7 +8,11 @@ use crate::Client;
 
 /// Returns the daemon's plan for a change.
 pub async fn request_plan(client: &Client, request: &PlanRequest) -> Result<Value, Error> {
-    let mut result = client.post("/shoal/plan", "preview the change").json(request).fetch().await;
+    let mut result = client
+        .post("/shoal/plan", "preview the change")
+        .json(request)
+        .fetch()
+        .await;
     // A manager of an earlier release ignores `Activate`, which leaves an empty request.
     if let Err(Error::Api { message, .. }) = &mut result
         && !request.activate.is_empty()

@@ -33,11 +33,21 @@ impl Endpoint {
             shell: Some(Arc::new(shell)),
             ssh_timeout: CONNECT_TIMEOUT,
         };
-        Self { host, dialer, managers: None, swarm: None, config }
+        Self {
+            host,
+            dialer,
+            managers: None,
+            swarm: None,
+            config,
+        }
     }
 
     pub fn ssh_host(&self) -> Option<&SshHost> {
-        if let DaemonAddress::Ssh(host) = &self.host { Some(host) } else { None }
+        if let DaemonAddress::Ssh(host) = &self.host {
+            Some(host)
+        } else {
+            None
+        }
     }
 
     pub fn swarm_context(&self) -> Option<&SwarmContext> {

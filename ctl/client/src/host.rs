@@ -56,7 +56,9 @@ impl DaemonAddress {
 impl SshHost {
     pub fn parse(text: &str) -> Result<Self, HostError> {
         let (login, path) = text.split_at(text.find('/').unwrap_or(text.len()));
-        let (user, address) = login.rsplit_once('@').map_or((None, login), |(user, address)| (Some(user), address));
+        let (user, address) = login
+            .rsplit_once('@')
+            .map_or((None, login), |(user, address)| (Some(user), address));
         if user.is_some_and(|user| user.contains(':')) {
             return Err(HostError::SshPassword);
         }
@@ -65,7 +67,9 @@ impl SshHost {
         }
         let (name, port) = split_port(address)?;
         let is_path = |path: &String| !path.contains(char::is_control);
-        let socket = percent_decode(path).filter(is_path).ok_or(HostError::SshPart("socket path"))?;
+        let socket = percent_decode(path)
+            .filter(is_path)
+            .ok_or(HostError::SshPart("socket path"))?;
         Ok(Self {
             user: user.map(|user| ssh_word(user, "user name")).transpose()?,
             name: ssh_word(name, "host name")?,
@@ -96,13 +100,18 @@ fn percent_decode(text: &str) -> Option<String> {
 fn split_port(text: &str) -> Result<(&str, Option<u16>), HostError> {
     let (address, port) = match text.rsplit_once(':') {
         // A colon inside a bracketed IPv6 address is not a port separator.
-        Some((address, port)) if !port.ends_with(']') => {
-            (address, Some(port.parse().map_err(|_| HostError::Port(port.to_owned()))?))
-        }
+        Some((address, port)) if !port.ends_with(']') => (
+            address,
+            Some(port.parse().map_err(|_| HostError::Port(port.to_owned()))?),
+        ),
         _ => (text, None),
     };
     let address = address.trim_start_matches('[').trim_end_matches(']');
-    if address.is_empty() { Err(HostError::NoAddress) } else { Ok((address, port)) }
+    if address.is_empty() {
+        Err(HostError::NoAddress)
+    } else {
+        Ok((address, port))
+    }
 }
 
 impl fmt::Display for DaemonAddress {
@@ -110,9 +119,19 @@ impl fmt::Display for DaemonAddress {
         match self {
             Self::Unix(path) => write!(out, "unix://{}", path.display()),
             Self::Tcp(address, port) => write!(out, "tcp://{}", authority(address, Some(*port))),
-            Self::Ssh(SshHost { user, name, port, socket }) => {
+            Self::Ssh(SshHost {
+                user,
+                name,
+                port,
+                socket,
+            }) => {
                 let user = user.as_ref().map(|user| format!("{user}@")).unwrap_or_default();
-                write!(out, "ssh://{user}{}{}", authority(name, *port), socket.as_deref().unwrap_or_default())
+                write!(
+                    out,
+                    "ssh://{user}{}{}",
+                    authority(name, *port),
+                    socket.as_deref().unwrap_or_default()
+                )
             }
         }
     }
@@ -120,7 +139,11 @@ impl fmt::Display for DaemonAddress {
 
 fn authority(address: &str, port: Option<u16>) -> String {
     let port = port.map(|port| format!(":{port}")).unwrap_or_default();
-    if address.contains(':') { format!("[{address}]{port}") } else { format!("{address}{port}") }
+    if address.contains(':') {
+        format!("[{address}]{port}")
+    } else {
+        format!("{address}{port}")
+    }
 }
 
 /// Where `shoald` listens by default.
@@ -138,7 +161,10 @@ mod tests {
 
     #[test]
     fn parses_addresses_and_reports_errors() {
-        assert_eq!(parse("tcp://[fe80::1]:77").unwrap(), DaemonAddress::Tcp("fe80::1".into(), 77));
+        assert_eq!(
+            parse("tcp://[fe80::1]:77").unwrap(),
+            DaemonAddress::Tcp("fe80::1".into(), 77)
+        );
         assert_eq!(parse("tcp://[fe80::1]").unwrap().to_string(), "tcp://[fe80::1]:2375");
         assert_eq!(parse("10.0.0.1:99").unwrap(), DaemonAddress::Tcp("10.0.0.1".into(), 99));
         assert_eq!(parse("/tmp/x.sock").unwrap(), DaemonAddress::Unix("/tmp/x.sock".into()));
@@ -150,9 +176,14 @@ mod tests {
 
     #[test]
     fn ssh_addresses_are_decoded_and_validated() {
-        assert_eq!(parse("ssh://a%40b@[::1]:22/x%20y.sock").unwrap().to_string(), "ssh://a@b@[::1]:22/x y.sock");
+        assert_eq!(
+            parse("ssh://a%40b@[::1]:22/x%20y.sock").unwrap().to_string(),
+            "ssh://a@b@[::1]:22/x y.sock"
+        );
         assert_eq!(parse("ssh://host/").unwrap().to_string(), "ssh://host");
-        for invalid in ["", "-v", "%2Dv", "-v@h", "@h", "a b", "$x", "a;b@h", "me:pw@h", "h?x", "h:x", "h/%0a", "h/%"] {
+        for invalid in [
+            "", "-v", "%2Dv", "-v@h", "@h", "a b", "$x", "a;b@h", "me:pw@h", "h?x", "h:x", "h/%0a", "h/%",
+        ] {
             assert!(parse(&format!("ssh://{invalid}")).is_err(), "{invalid}");
         }
     }

@@ -12,7 +12,11 @@ use crate::{Client, registry_auth};
 /// Appends `:latest` to a reference that has no tag.
 pub fn with_tag(image: &str) -> String {
     let last = image.rsplit('/').next().unwrap_or(image);
-    if last.contains(':') { image.to_owned() } else { format!("{image}:latest") }
+    if last.contains(':') {
+        image.to_owned()
+    } else {
+        format!("{image}:latest")
+    }
 }
 
 /// Splits an image reference into the fully qualified name and the tag or digest to send to the daemon.
@@ -36,9 +40,13 @@ pub fn split(image: &str) -> (String, String) {
 /// Pulls one tag or digest with the stored credentials.
 pub async fn pull_image(client: &Client, image: &str, platform: Option<&str>, screen: Screen) -> Result<(), Error> {
     let (name, tag) = split(image);
-    let call = client.post("/images/create", PULL).query("fromImage", &name).query("tag", &tag);
-    let call =
-        call.query_if("platform", platform).header(registry_auth::HEADER, registry_auth::for_image(client, image)?);
+    let call = client
+        .post("/images/create", PULL)
+        .query("fromImage", &name)
+        .query("tag", &tag);
+    let call = call
+        .query_if("platform", platform)
+        .header(registry_auth::HEADER, registry_auth::for_image(client, image)?);
     show_progress(call, PULL, screen).await
 }
 
@@ -69,7 +77,9 @@ pub async fn pin_image(client: &Client, lookup: Lookup, spec: &mut ServiceSpec) 
     if lookup.skips_registry {
         return Ok(None);
     }
-    let mut call = client.get(format!("/distribution/{tagged}/json"), "find the image").query("service", "1");
+    let mut call = client
+        .get(format!("/distribution/{tagged}/json"), "find the image")
+        .query("service", "1");
     if lookup.wants_volumes {
         call = call.query("volumes", "1");
     }
@@ -104,8 +114,15 @@ fn warn_of_missing_digest(image: &str) {
 /// Converts a registry platform to the form that the scheduler compares. ARM is left unconstrained, because nodes do
 /// not report its variants.
 fn platform(platform: OciPlatform) -> Platform {
-    let architecture = if platform.architecture == "arm" { String::new() } else { platform.architecture };
-    Platform { architecture, os: platform.os }
+    let architecture = if platform.architecture == "arm" {
+        String::new()
+    } else {
+        platform.architecture
+    };
+    Platform {
+        architecture,
+        os: platform.os,
+    }
 }
 
 const PULL: &str = "pull the image";
@@ -127,6 +144,9 @@ mod tests {
         assert_eq!(split("alpine"), pair("docker.io/library/alpine", "latest"));
         assert_eq!(split("me/web:2"), pair("docker.io/me/web", "2"));
         assert_eq!(split("10.0.0.6:5000/web"), pair("10.0.0.6:5000/web", "latest"));
-        assert_eq!(split("10.0.0.6:5000/web@sha256:ab"), pair("10.0.0.6:5000/web", "sha256:ab"));
+        assert_eq!(
+            split("10.0.0.6:5000/web@sha256:ab"),
+            pair("10.0.0.6:5000/web", "sha256:ab")
+        );
     }
 }

@@ -33,7 +33,11 @@ pub(crate) struct Managers {
 
 impl Managers {
     pub(crate) fn new(known: Vec<String>, file: PathBuf) -> Self {
-        Self { known, file, chosen: Mutex::default() }
+        Self {
+            known,
+            file,
+            chosen: Mutex::default(),
+        }
     }
 
     /// Saves the list in the response to a ping. It is empty for a client that is not signed in.
@@ -52,7 +56,11 @@ impl Managers {
             return Ok(stream);
         }
         let mut hosts = vec![first.clone()];
-        for host in self.known.iter().filter_map(|address| DaemonAddress::parse(address).ok()) {
+        for host in self
+            .known
+            .iter()
+            .filter_map(|address| DaemonAddress::parse(address).ok())
+        {
             if matches!(host, DaemonAddress::Tcp(..)) && !hosts.contains(&host) {
                 hosts.push(host);
             }
@@ -89,8 +97,12 @@ async fn choose(dialer: &Dialer, first: &DaemonAddress, hosts: Vec<DaemonAddress
         if let Some(host) = untried.next() {
             probes.push(async move { (probe(dialer, &host).await, host) });
         }
-        let Ok(next) = timeout(NEXT_MANAGER_DELAY, probes.next()).await else { continue };
-        let Some((found, host)) = next else { return responding.ok_or(error) };
+        let Ok(next) = timeout(NEXT_MANAGER_DELAY, probes.next()).await else {
+            continue;
+        };
+        let Some((found, host)) = next else {
+            return responding.ok_or(error);
+        };
         match found {
             Probe::Serves => return Ok(host),
             Probe::Refuses => responding = responding.or(Some(host)),
@@ -101,21 +113,38 @@ async fn choose(dialer: &Dialer, first: &DaemonAddress, hosts: Vec<DaemonAddress
 }
 
 fn timed_out(dialer: &Dialer, host: &DaemonAddress) -> Error {
-    Error::Connect { host: host.to_string(), origin: dialer.origin.clone(), source: io::ErrorKind::TimedOut.into() }
+    Error::Connect {
+        host: host.to_string(),
+        origin: dialer.origin.clone(),
+        source: io::ErrorKind::TimedOut.into(),
+    }
 }
 
 async fn probe(dialer: &Dialer, host: &DaemonAddress) -> Probe {
-    let Ok(outcome) = timeout(MANAGER_TIMEOUT, ping(dialer, host)).await else { return Probe::TimedOut };
+    let Ok(outcome) = timeout(MANAGER_TIMEOUT, ping(dialer, host)).await else {
+        return Probe::TimedOut;
+    };
     outcome.unwrap_or_else(Probe::Failed)
 }
 
 async fn ping(dialer: &Dialer, host: &DaemonAddress) -> Result<Probe, Error> {
     let failed = |error: hyper::Error| dialer.handshake_error(host, &error);
-    let (mut connection, driver) = handshake(TokioIo::new(dialer.dial(host).await?)).await.map_err(failed)?;
-    let request = Request::head("/_ping").header("host", host.header()).body(Empty::<bytes::Bytes>::new());
-    let request = request.map_err(|source| Error::Request { action: "reach the daemon", source })?;
+    let (mut connection, driver) = handshake(TokioIo::new(dialer.dial(host).await?))
+        .await
+        .map_err(failed)?;
+    let request = Request::head("/_ping")
+        .header("host", host.header())
+        .body(Empty::<bytes::Bytes>::new());
+    let request = request.map_err(|source| Error::Request {
+        action: "reach the daemon",
+        source,
+    })?;
     let response = connection.send_request(request);
     shoal_spawn::spawn(driver);
-    let serves_users = response.await.map_err(failed)?.headers().contains_key(UserCredentials::MANAGERS_HEADER);
+    let serves_users = response
+        .await
+        .map_err(failed)?
+        .headers()
+        .contains_key(UserCredentials::MANAGERS_HEADER);
     Ok(if serves_users { Probe::Serves } else { Probe::Refuses })
 }

@@ -27,17 +27,28 @@ pub fn print_ids(moves: &[Move]) -> Result<(), Error> {
 /// Names the services that move together.
 pub fn note_groups(moves: &[Move]) {
     for status in moves.iter().filter(|status| status.members.len() > 1) {
-        note(&escape::line(&format!("These services share a home, and move together: {}", status.members.join(", "))));
+        note(&escape::line(&format!(
+            "These services share a home, and move together: {}",
+            status.members.join(", ")
+        )));
     }
 }
 
 /// Waits for the moves. Fails if one of them does not succeed.
 pub async fn wait(client: &Client, moves: Vec<Move>, screen: Screen) -> Result<(), Error> {
     let mut follow = Follow::new(Operation::Move, screen)?;
-    let mut watched: Vec<Watched> = moves.into_iter().map(|status| Watched { status, since: Instant::now() }).collect();
+    let mut watched: Vec<Watched> = moves
+        .into_iter()
+        .map(|status| Watched {
+            status,
+            since: Instant::now(),
+        })
+        .collect();
     let is_live = follow.screen.is_live();
     loop {
-        watched.iter().try_for_each(|it| follow.screen.show(&line(&it.status, is_live)))?;
+        watched
+            .iter()
+            .try_for_each(|it| follow.screen.show(&line(&it.status, is_live)))?;
         if watched.iter().all(|it| is_settled(&it.status, it.since.elapsed())) {
             return Error::all(watched.into_iter().filter_map(|it| failure(it.status)).collect());
         }
@@ -57,8 +68,15 @@ impl Watched {
     fn update(&mut self, listed: &[Move]) -> Result<(), Error> {
         let Some(status) = listed.iter().find(|it| it.id == self.status.id) else {
             // The managers list only the most recent of the finished moves.
-            let missing = || Error::NotFound { kind: "move", name: self.status.id.clone() };
-            return if has_outcome(&self.status) { Ok(()) } else { Err(missing()) };
+            let missing = || Error::NotFound {
+                kind: "move",
+                name: self.status.id.clone(),
+            };
+            return if has_outcome(&self.status) {
+                Ok(())
+            } else {
+                Err(missing())
+            };
         };
         let stage = |it: &Move| (it.phase, it.obstacle.is_empty());
         if stage(status) != stage(&self.status) {
@@ -70,7 +88,10 @@ impl Watched {
 }
 
 fn has_outcome(status: &Move) -> bool {
-    matches!(status.phase, MovePhase::Started | MovePhase::Aborted | MovePhase::Abandoned)
+    matches!(
+        status.phase,
+        MovePhase::Started | MovePhase::Aborted | MovePhase::Abandoned
+    )
 }
 
 /// Returns whether to stop waiting for a move that has been in its current state for `elapsed`.
@@ -95,9 +116,18 @@ fn failure(status: Move) -> Option<Error> {
             if !status.obstacle.is_empty() {
                 reason = format!("{reason}; {}", status.obstacle);
             }
-            Some(Error::MoveFailed { subject, target, reason })
+            Some(Error::MoveFailed {
+                subject,
+                target,
+                reason,
+            })
         }
-        _ => Some(Error::MoveStuck { id: status.id, subject, target, reason: status.obstacle }),
+        _ => Some(Error::MoveStuck {
+            id: status.id,
+            subject,
+            target,
+            reason: status.obstacle,
+        }),
     }
 }
 
@@ -149,18 +179,31 @@ mod tests {
 
     #[test]
     fn waiting_is_limited_only_after_an_outcome_or_with_an_obstacle() {
-        let status = |phase, obstacle: &str| Move { phase, obstacle: obstacle.into(), ..Move::default() };
+        let status = |phase, obstacle: &str| Move {
+            phase,
+            obstacle: obstacle.into(),
+            ..Move::default()
+        };
         assert!(!is_settled(&status(MovePhase::Copying, ""), Duration::MAX));
         assert!(!is_settled(&status(MovePhase::Committed, ""), Duration::MAX));
         let stuck = status(MovePhase::Committed, "no such file");
         assert!(!is_settled(&stuck, Duration::ZERO) && is_settled(&stuck, MOVE_OBSTACLE_WAIT));
         assert!(matches!(failure(stuck), Some(Error::MoveStuck { reason, .. }) if reason == "no such file"));
-        let aborted = Move { error: "cancelled".into(), ..status(MovePhase::Aborted, "no restart") };
+        let aborted = Move {
+            error: "cancelled".into(),
+            ..status(MovePhase::Aborted, "no restart")
+        };
         assert!(
             matches!(failure(aborted), Some(Error::MoveFailed { reason, .. }) if reason == "cancelled; no restart")
         );
         let started = status(MovePhase::Started, "");
         assert!(!is_settled(&started, Duration::ZERO) && is_settled(&started, MOVE_CLEANUP_WAIT));
-        assert!(is_settled(&Move { finished: true, ..started }, Duration::ZERO));
+        assert!(is_settled(
+            &Move {
+                finished: true,
+                ..started
+            },
+            Duration::ZERO
+        ));
     }
 }

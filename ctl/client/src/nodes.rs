@@ -14,7 +14,10 @@ pub async fn resolve(client: &Client, name: &str) -> Result<String, Error> {
     if info.swarm.node_id.is_empty() {
         // An empty ID would list all nodes. Make a swarm call instead, so that the daemon reports the real error.
         client.get("/nodes", "find this node").done().await?;
-        return Err(Error::NotFound { kind: "node", name: name.to_owned() });
+        return Err(Error::NotFound {
+            kind: "node",
+            name: name.to_owned(),
+        });
     }
     Ok(info.swarm.node_id)
 }

@@ -44,7 +44,11 @@ pub fn show(screen: &mut Screen, message: ProgressMessage) -> Result<(), Error> 
         return Ok(());
     }
     if message.id.is_empty() || message.progress_detail.is_none() {
-        let text = if message.id.is_empty() { message.status } else { format!("{}: {}", message.id, message.status) };
+        let text = if message.id.is_empty() {
+            message.status
+        } else {
+            format!("{}: {}", message.id, message.status)
+        };
         return screen.print_line(&text);
     }
     let detail = message.progress_detail.unwrap_or_default();

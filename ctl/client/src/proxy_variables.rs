@@ -18,14 +18,19 @@ impl Endpoint {
     /// Adds the proxy settings for this daemon, in upper and lower case, except for names that `variables` has already.
     pub fn with_proxy_variables(&self, mut variables: Vec<String>) -> Result<Vec<String>, Error> {
         let proxies = self.config.settings::<Settings>()?.proxies.unwrap_or_default();
-        let Some(proxy) = proxies.get(&self.host.to_string()).or(proxies.get("default")) else { return Ok(variables) };
+        let Some(proxy) = proxies.get(&self.host.to_string()).or(proxies.get("default")) else {
+            return Ok(variables);
+        };
         for kind in ["http", "https", "ftp", "all", "no"] {
             let Some(value) = proxy[format!("{kind}Proxy")].as_str().filter(|value| !value.is_empty()) else {
                 continue;
             };
             let lower = format!("{kind}_proxy");
             for name in [lower.to_ascii_uppercase(), lower] {
-                if variables.iter().all(|variable| variable.split('=').next() != Some(&name)) {
+                if variables
+                    .iter()
+                    .all(|variable| variable.split('=').next() != Some(&name))
+                {
                     variables.push(format!("{name}={value}"));
                 }
             }

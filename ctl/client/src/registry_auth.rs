@@ -32,9 +32,16 @@ pub fn for_registry(client: &Client, registry: &str) -> Result<AuthConfig, Error
 /// Returns the credentials of every registry that `config.json` names. A build can pull from any of them.
 pub fn all(client: &Client) -> Result<BTreeMap<String, AuthConfig>, Error> {
     let config = client.endpoint().config.settings::<Config>()?;
-    let keys = config.auths.iter().flat_map(BTreeMap::keys).chain(config.cred_helpers.iter().flat_map(BTreeMap::keys));
+    let keys = config
+        .auths
+        .iter()
+        .flat_map(BTreeMap::keys)
+        .chain(config.cred_helpers.iter().flat_map(BTreeMap::keys));
     let registries: BTreeSet<&str> = keys.map(|key| key_for_server(key)).collect();
-    Ok(registries.into_iter().map(|registry| (registry.to_owned(), find(&config, registry))).collect())
+    Ok(registries
+        .into_iter()
+        .map(|registry| (registry.to_owned(), find(&config, registry)))
+        .collect())
 }
 
 fn find(config: &Config, registry: &str) -> AuthConfig {
@@ -46,7 +53,9 @@ fn find(config: &Config, registry: &str) -> AuthConfig {
     let credentials = config.credentials(registry, answer);
     // The image may be public, so this is not an error.
     credentials.unwrap_or_else(|problem| {
-        note(&format!("WARNING: continuing without credentials for {registry}: {problem}"));
+        note(&format!(
+            "WARNING: continuing without credentials for {registry}: {problem}"
+        ));
         AuthConfig::default()
     })
 }
@@ -58,11 +67,19 @@ pub fn registry_of(image: &str) -> &str {
 
 /// Returns the key for a registry's host or URL. An empty one means Docker Hub.
 pub fn key_for_server(server: &str) -> &str {
-    if server.is_empty() { DOCKER_HUB } else { key_of(host_of(server)) }
+    if server.is_empty() {
+        DOCKER_HUB
+    } else {
+        key_of(host_of(server))
+    }
 }
 
 fn key_of(host: &str) -> &str {
-    if matches!(host, "docker.io" | "index.docker.io") { DOCKER_HUB } else { host }
+    if matches!(host, "docker.io" | "index.docker.io") {
+        DOCKER_HUB
+    } else {
+        host
+    }
 }
 
 #[derive(Default, Deserialize)]
@@ -89,10 +106,14 @@ impl Config {
     /// Returns the helper's answer. If it has no credentials but the file does, returns those.
     fn credentials(&self, registry: &str, answer: Option<Result<AuthConfig, String>>) -> Result<AuthConfig, String> {
         let has_secret = |result: &Result<AuthConfig, String>| {
-            result.as_ref().is_ok_and(|found| !found.password.is_empty() || !found.identity_token.is_empty())
+            result
+                .as_ref()
+                .is_ok_and(|found| !found.password.is_empty() || !found.identity_token.is_empty())
         };
         let stored = self.stored(registry);
-        answer.filter(|answer| has_secret(answer) || !has_secret(&stored)).unwrap_or(stored)
+        answer
+            .filter(|answer| has_secret(answer) || !has_secret(&stored))
+            .unwrap_or(stored)
     }
 
     /// Returns the entry in `auths`. Its key may be a URL, such as `https://HOST/v2/`.
@@ -102,7 +123,11 @@ impl Config {
         let Some((key, entry)) = exact.or_else(|| entries().find(|(key, _)| key_of(host_of(key)) == registry)) else {
             return Ok(AuthConfig::default());
         };
-        let mut credentials = AuthConfig { auth: String::new(), server_address: key.clone(), ..entry.clone() };
+        let mut credentials = AuthConfig {
+            auth: String::new(),
+            server_address: key.clone(),
+            ..entry.clone()
+        };
         if !entry.auth.is_empty() {
             let pair = STANDARD.decode(entry.auth.replace(['\r', '\n'], "")).ok();
             let pair = pair.and_then(|bytes| String::from_utf8(bytes).ok()).unwrap_or_default();
@@ -131,7 +156,10 @@ pub(crate) fn run_helper(command: &mut Command, request: &str) -> io::Result<Opt
         // If the helper exits without reading, its status and output say why.
         let _ignored = input.write_all(request.as_bytes());
     }
-    let output = child.stdout.take().map_or(Ok(Vec::new()), |output| read_bounded(output, CLIENT_FILE_BYTES_MAX))?;
+    let output = child
+        .stdout
+        .take()
+        .map_or(Ok(Vec::new()), |output| read_bounded(output, CLIENT_FILE_BYTES_MAX))?;
     let status = child.wait()?;
     if !status.success() {
         return match String::from_utf8_lossy(&output).trim() {
@@ -151,13 +179,25 @@ fn from_helper(command: &mut Command, registry: &str) -> io::Result<AuthConfig> 
         username: String,
         secret: String,
     }
-    let Some(output) = run_helper(command, registry)? else { return Ok(AuthConfig::default()) };
+    let Some(output) = run_helper(command, registry)? else {
+        return Ok(AuthConfig::default());
+    };
     // The decoder's message could quote the secret.
     let Answer { username, secret } = decode(&output).map_err(|_| io::Error::other("its output is not valid"))?;
-    let credentials = AuthConfig { server_address: registry.to_owned(), ..AuthConfig::default() };
+    let credentials = AuthConfig {
+        server_address: registry.to_owned(),
+        ..AuthConfig::default()
+    };
     Ok(match username.as_str() {
-        TOKEN_USERNAME => AuthConfig { identity_token: secret, ..credentials },
-        _ => AuthConfig { username, password: secret, ..credentials },
+        TOKEN_USERNAME => AuthConfig {
+            identity_token: secret,
+            ..credentials
+        },
+        _ => AuthConfig {
+            username,
+            password: secret,
+            ..credentials
+        },
     })
 }
 
@@ -185,7 +225,12 @@ mod tests {
 
     #[test]
     fn the_registry_is_the_first_part_when_it_looks_like_a_host() {
-        for image in ["alpine:latest", "library/alpine", "docker.io/org/app", "index.docker.io/org/app"] {
+        for image in [
+            "alpine:latest",
+            "library/alpine",
+            "docker.io/org/app",
+            "index.docker.io/org/app",
+        ] {
             assert_eq!(registry_of(image), DOCKER_HUB);
         }
         assert_eq!(registry_of("10.0.0.6:5000/web:1"), "10.0.0.6:5000");
@@ -198,19 +243,29 @@ mod tests {
         for key in ["r:5000", "https://r:5000", "http://r:5000/v2/", "r:5000/team"] {
             let config = config(json!({"auths": {key: {"auth": STANDARD.encode("me:se:cret"), "identitytoken": "t"}}}));
             let found = config.stored("r:5000").unwrap();
-            assert_eq!([found.username, found.password, found.identity_token], ["me", "se:cret", "t"]);
+            assert_eq!(
+                [found.username, found.password, found.identity_token],
+                ["me", "se:cret", "t"]
+            );
             assert_eq!(config.stored("r").unwrap().to_header(), "e30=");
         }
         let both = config(json!({"auths": {"https://r": {"username": "url"}, "r": {"username": "exact"}}}));
         assert_eq!(both.stored("r").unwrap().username, "exact");
-        assert!(config(json!({"auths": {"r": {"auth": "me:secret"}}})).stored("r").is_err());
+        assert!(
+            config(json!({"auths": {"r": {"auth": "me:secret"}}}))
+                .stored("r")
+                .is_err()
+        );
     }
 
     #[test]
     fn the_file_is_used_if_the_helper_has_no_credentials() {
         let config = config(json!({"auths": {"docker.io": {"auth": STANDARD.encode("me:file")}, "r": {}}}));
         let password = |registry, answer| config.credentials(registry, Some(answer)).map(|found| found.password);
-        let found = AuthConfig { password: "helper".to_owned(), ..AuthConfig::default() };
+        let found = AuthConfig {
+            password: "helper".to_owned(),
+            ..AuthConfig::default()
+        };
         assert_eq!(password(DOCKER_HUB, Ok(found)).unwrap(), "helper");
         assert_eq!(password(DOCKER_HUB, Ok(AuthConfig::default())).unwrap(), "file");
         assert_eq!(password(DOCKER_HUB, Err("missing".to_owned())).unwrap(), "file");
@@ -220,10 +275,16 @@ mod tests {
     #[test]
     fn a_registrys_helper_overrides_the_store() {
         let set = config(json!({"credsStore": "all", "credHelpers": {"a": "own", "b": ""}, "auths": null}));
-        assert_eq!(["a", "b", "c"].map(|registry| set.helper(registry, |_| true)), [Some("own"), None, Some("all")]);
+        assert_eq!(
+            ["a", "b", "c"].map(|registry| set.helper(registry, |_| true)),
+            [Some("own"), None, Some("all")]
+        );
         assert_eq!(config(json!({"auths": {"a": {}}})).helper("a", |_| true), None);
         assert_eq!(Config::default().helper("a", |_| true), Some("pass"));
-        assert_eq!(Config::default().helper("a", |program| program != "pass"), Some("secretservice"));
+        assert_eq!(
+            Config::default().helper("a", |program| program != "pass"),
+            Some("secretservice")
+        );
         assert_eq!(Config::default().helper("a", |_| false), None);
     }
 
@@ -231,7 +292,10 @@ mod tests {
     fn helpers_return_passwords_identity_tokens_or_nothing() {
         let run = |script: &str| from_helper(Command::new("sh").args(["-c", script]), "r:5000");
         let found = run(r#"printf '{"Username": "me", "Secret": "for %s"}' "$(cat)""#).unwrap();
-        assert_eq!([found.username, found.password, found.server_address], ["me", "for r:5000", "r:5000"]);
+        assert_eq!(
+            [found.username, found.password, found.server_address],
+            ["me", "for r:5000", "r:5000"]
+        );
         let found = run(r#"echo '{"Username": "<token>", "Secret": "t"}'"#).unwrap();
         assert_eq!([found.username, found.password, found.identity_token], ["", "", "t"]);
         assert_eq!(run(&format!("echo {NOT_FOUND}; exit 1")).unwrap().to_header(), "e30=");

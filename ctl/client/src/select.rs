@@ -62,7 +62,10 @@ impl Selection {
         Ok((
             endpoint,
             paths.ok_or_else(|| {
-                usage_error("a token is sent only over verified TLS", "select the context that shoal user create wrote")
+                usage_error(
+                    "a token is sent only over verified TLS",
+                    "select the context that shoal user create wrote",
+                )
             })?,
         ))
     }
@@ -74,7 +77,10 @@ impl Selection {
         let (origin, address, tls) = match self.selected_context(&config)? {
             Some((name, selected_by)) if name != DEFAULT_CONTEXT => {
                 let context = config.context(&name)?;
-                let context = context.ok_or_else(|| Error::NoContext { name: name.clone(), selected_by })?;
+                let context = context.ok_or_else(|| Error::NoContext {
+                    name: name.clone(),
+                    selected_by,
+                })?;
                 if self.tls != TlsSelection::default() {
                     return Err(usage_error(
                         format!("conflicting options: TLS flags do not apply to context {name:?}"),
@@ -83,12 +89,20 @@ impl Selection {
                 }
                 swarm = context.of_swarm(&name).map(Arc::new);
                 let ca = Some(context.tls_dir.join("ca.pem")).filter(|path| !is_missing(path));
-                let tls = TlsSettings { verify: !context.skip_tls_verify, ca, identity: identity_in(&context.tls_dir) };
+                let tls = TlsSettings {
+                    verify: !context.skip_tls_verify,
+                    ca,
+                    identity: identity_in(&context.tls_dir),
+                };
                 if tls.verify && tls.ca.is_some() && context.host.starts_with("tcp://") {
                     managers = Some(Arc::new(Managers::new(context.managers, context.managers_file)));
                 }
                 let uses_tls = !tls.verify || tls.ca.is_some() || tls.identity.is_some();
-                (AddressOrigin::Context { name, selected_by }, context.host, uses_tls.then_some(tls))
+                (
+                    AddressOrigin::Context { name, selected_by },
+                    context.host,
+                    uses_tls.then_some(tls),
+                )
             }
             _ => {
                 let tls = self.tls.settings()?;
@@ -96,7 +110,12 @@ impl Selection {
                     let tls_by_flag = tls.is_some() && self.tls != TlsSelection::default();
                     (
                         AddressOrigin::Default,
-                        if tls_by_flag { "tcp://localhost:2376" } else { local_socket() }.to_owned(),
+                        if tls_by_flag {
+                            "tcp://localhost:2376"
+                        } else {
+                            local_socket()
+                        }
+                        .to_owned(),
                     )
                 });
                 (origin, address, tls)
@@ -111,9 +130,24 @@ impl Selection {
             _ => None,
         };
         let has_other_managers = swarm.as_ref().is_some_and(|swarm| swarm.managers.len() > 1);
-        let ssh_timeout = if has_other_managers { MANAGER_TIMEOUT } else { CONNECT_TIMEOUT };
-        let dialer = Dialer { origin, tls, shell: None, ssh_timeout };
-        Ok(Endpoint { host, dialer, managers, swarm, config })
+        let ssh_timeout = if has_other_managers {
+            MANAGER_TIMEOUT
+        } else {
+            CONNECT_TIMEOUT
+        };
+        let dialer = Dialer {
+            origin,
+            tls,
+            shell: None,
+            ssh_timeout,
+        };
+        Ok(Endpoint {
+            host,
+            dialer,
+            managers,
+            swarm,
+            config,
+        })
     }
 
     /// Returns the name of the selected context, and the setting that selected it.
@@ -129,7 +163,9 @@ impl Selection {
         }
         match (self.given_address(), variable("DOCKER_CONTEXT")) {
             (Some((AddressOrigin::DockerHost, _)), Some(name)) if name != DEFAULT_CONTEXT => {
-                note(&format!("WARNING: DOCKER_HOST overrides DOCKER_CONTEXT; not using context {name:?}"));
+                note(&format!(
+                    "WARNING: DOCKER_HOST overrides DOCKER_CONTEXT; not using context {name:?}"
+                ));
                 Ok(None)
             }
             (Some(_), _) => Ok(None),
@@ -144,7 +180,9 @@ impl Selection {
             (AddressOrigin::ShoalHost, variable("SHOAL_HOST")),
             (AddressOrigin::DockerHost, variable("DOCKER_HOST")),
         ];
-        sources.into_iter().find_map(|(origin, address)| Some((origin, address?)))
+        sources
+            .into_iter()
+            .find_map(|(origin, address)| Some((origin, address?)))
     }
 }
 
@@ -152,7 +190,11 @@ impl Selection {
 fn local_socket() -> &'static str {
     const DOCKER_SOCKET: &str = "/var/run/docker.sock";
     let is_shoald = || server_name(DOCKER_SOCKET).is_some_and(|name| name.trim_end() == "shoald");
-    if is_missing(Path::new(DEFAULT_SOCKET)) && is_shoald() { DOCKER_SOCKET } else { DEFAULT_SOCKET }
+    if is_missing(Path::new(DEFAULT_SOCKET)) && is_shoald() {
+        DOCKER_SOCKET
+    } else {
+        DEFAULT_SOCKET
+    }
 }
 
 /// Returns the name of the process that listens on a Unix socket. Sends no request.
@@ -177,7 +219,10 @@ impl TlsSelection {
         let has_identity = self.certificate.is_some() || self.key.is_some();
         if !enabled {
             if has_identity || self.ca.is_some() {
-                return Err(usage_error("--tlscacert, --tlscert and --tlskey require TLS", "add --tlsverify"));
+                return Err(usage_error(
+                    "--tlscacert, --tlscert and --tlskey require TLS",
+                    "add --tlsverify",
+                ));
             }
             return Ok(None);
         }
@@ -192,17 +237,28 @@ impl TlsSelection {
         } else {
             identity_in(&dir)
         };
-        Ok(Some(TlsSettings { verify, ca: Some(file(&self.ca, "ca.pem")), identity }))
+        Ok(Some(TlsSettings {
+            verify,
+            ca: Some(file(&self.ca, "ca.pem")),
+            identity,
+        }))
     }
 }
 
 /// Reads an environment variable. An empty value counts as unset.
 fn variable(name: &str) -> Option<String> {
-    std::env::var_os(name).filter(|value| !value.is_empty()).map(|value| value.to_string_lossy().into_owned())
+    std::env::var_os(name)
+        .filter(|value| !value.is_empty())
+        .map(|value| value.to_string_lossy().into_owned())
 }
 
 fn default_config_dir() -> PathBuf {
-    let in_home = || std::env::home_dir().as_deref().unwrap_or(Path::new("/")).join(".docker");
+    let in_home = || {
+        std::env::home_dir()
+            .as_deref()
+            .unwrap_or(Path::new("/"))
+            .join(".docker")
+    };
     variable("DOCKER_CONFIG").map_or_else(in_home, PathBuf::from)
 }
 
@@ -211,11 +267,18 @@ fn invalid_address(address: &str, origin: &AddressOrigin, source: HostError) -> 
         (HostError::SshPassword, Some((_, host))) => format!("ssh://***@{host}"),
         _ => address.to_owned(),
     };
-    Error::Host { value, origin: origin.clone(), source }
+    Error::Host {
+        value,
+        origin: origin.clone(),
+        source,
+    }
 }
 
 fn usage_error(message: impl Into<String>, hint: &str) -> Error {
-    Error::Usage { message: message.into(), hint: hint.to_owned() }
+    Error::Usage {
+        message: message.into(),
+        hint: hint.to_owned(),
+    }
 }
 
 /// The built-in context, which means using the flags, the environment and the default socket.

@@ -30,12 +30,19 @@ pub enum Credentials {
 
 /// Fetches a service by name or ID, without inserting defaults.
 pub async fn fetch(client: &Client, name: &str) -> Result<Service, Error> {
-    client.get(format!("/services/{name}"), "inspect the service").query("insertDefaults", "false").fetch().await
+    client
+        .get(format!("/services/{name}"), "inspect the service")
+        .query("insertDefaults", "false")
+        .fetch()
+        .await
 }
 
 /// Posts a changed spec at the version that was read, and prints the daemon's warnings.
 pub async fn send(client: &Client, service: &Service, spec: &ServiceSpec, options: UpdateOptions) -> Result<(), Error> {
-    submit(client, service, spec, options).await?.iter().for_each(|warning| note(warning));
+    submit(client, service, spec, options)
+        .await?
+        .iter()
+        .for_each(|warning| note(warning));
     Ok(())
 }
 
@@ -47,15 +54,28 @@ pub async fn submit(
     options: UpdateOptions,
 ) -> Result<Vec<String>, Error> {
     let path = format!("/services/{}/update", service.id);
-    let mut call = client.post(path, "update the service").query("version", service.version.index.to_string());
+    let mut call = client
+        .post(path, "update the service")
+        .query("version", service.version.index.to_string());
     if options.rollback {
-        call = call.query("rollback", if options.keep_secrets { "keep-secrets" } else { "previous" });
+        call = call.query(
+            "rollback",
+            if options.keep_secrets {
+                "keep-secrets"
+            } else {
+                "previous"
+            },
+        );
     }
     match options.credentials {
         Credentials::Unspecified => {}
         Credentials::FromSpec => call = call.query("registryAuthFrom", "spec"),
         Credentials::FromClient => {
-            let image = spec.task_template.container_spec.as_ref().map_or("", |container| container.image.as_str());
+            let image = spec
+                .task_template
+                .container_spec
+                .as_ref()
+                .map_or("", |container| container.image.as_str());
             call = call.header(registry_auth::HEADER, registry_auth::for_image(client, image)?);
         }
     }
@@ -66,7 +86,10 @@ pub async fn submit(
 /// Promotes the canary of the spec that was read.
 pub async fn promote(client: &Client, service: &Service) -> Result<(), Error> {
     let call = client.post(format!("/shoal/services/{}/promote", service.id), "promote the canary");
-    call.query("version", service.version.index.to_string()).done().await.map_err(Error::or_unsupported)
+    call.query("version", service.version.index.to_string())
+        .done()
+        .await
+        .map_err(Error::or_unsupported)
 }
 
 /// Returns whether `shoal compose stop` or `--no-start` has stopped the service.
@@ -81,7 +104,11 @@ pub struct NotScalable(pub String);
 
 impl From<NotScalable> for Error {
     fn from(error: NotScalable) -> Self {
-        Self::Command(Diagnosis { error: Box::new(error), hint: None, exit_code: EXIT_FAILED })
+        Self::Command(Diagnosis {
+            error: Box::new(error),
+            hint: None,
+            exit_code: EXIT_FAILED,
+        })
     }
 }
 

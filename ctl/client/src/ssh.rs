@@ -37,18 +37,36 @@ impl SshStream {
             "if command -v shoal >/dev/null; then exec shoal ${{1:+--host \"$1\"}} system dial-stdio; \
              else exec docker --host \"${{1:-unix://{DEFAULT_SOCKET}}}\" system dial-stdio; fi"
         );
-        let socket = host.socket.as_ref().map(|path| format!("unix://{path}")).unwrap_or_default();
+        let socket = host
+            .socket
+            .as_ref()
+            .map(|path| format!("unix://{path}"))
+            .unwrap_or_default();
         let remote = format!("sh -c {} sh {}", quote(&script), quote(&socket));
-        Self::spawn(command(host, &["-o", &format!("ConnectTimeout={}", timeout.as_secs())], &remote), "ssh")
+        Self::spawn(
+            command(host, &["-o", &format!("ConnectTimeout={}", timeout.as_secs())], &remote),
+            "ssh",
+        )
     }
 
     /// `subject` is what has failed if the exit code is not 0.
     pub fn spawn(mut command: Command, subject: &'static str) -> io::Result<Self> {
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped());
         let mut child = command.kill_on_drop(true).spawn()?;
-        let (stdout, stderr) = child.stdout.take().zip(child.stderr.take()).ok_or(io::ErrorKind::BrokenPipe)?;
+        let (stdout, stderr) = child
+            .stdout
+            .take()
+            .zip(child.stderr.take())
+            .ok_or(io::ErrorKind::BrokenPipe)?;
         let stdin = child.stdin.take();
-        Ok(Self { stdin, stdout, exit: Some(Box::pin(wait(child, shoal_spawn::spawn(drain(stderr)), subject))) })
+        Ok(Self {
+            stdin,
+            stdout,
+            exit: Some(Box::pin(wait(child, shoal_spawn::spawn(drain(stderr)), subject))),
+        })
     }
 }
 
@@ -96,7 +114,16 @@ impl RootShell {
         // RHEL's sudo leaves /usr/local out of the path.
         let script = format!("PATH=$PATH:/usr/local/bin:/usr/sbin:/sbin; {script}");
         let timeout = format!("ConnectTimeout={}", MANAGER_TIMEOUT.as_secs());
-        let options = ["-S", &self.control, "-o", "ControlMaster=no", "-o", "BatchMode=yes", "-o", &timeout];
+        let options = [
+            "-S",
+            &self.control,
+            "-o",
+            "ControlMaster=no",
+            "-o",
+            "BatchMode=yes",
+            "-o",
+            &timeout,
+        ];
         let command = command(&self.host, &options, &format!("{sudo}sh -ec {}", quote(&script)));
         let mut stream = SshStream::spawn(command, "the command")?;
         if let Sudo::Password(password) = &self.sudo {
@@ -138,7 +165,12 @@ pub fn quote(word: &str) -> String {
 /// Returns the start of the error output and discards the rest, so that `ssh` never blocks on it.
 async fn drain(mut stderr: ChildStderr) -> Vec<u8> {
     let mut start = Vec::new();
-    if (&mut stderr).take(SSH_STDERR_BYTES_MAX).read_to_end(&mut start).await.is_ok() {
+    if (&mut stderr)
+        .take(SSH_STDERR_BYTES_MAX)
+        .read_to_end(&mut start)
+        .await
+        .is_ok()
+    {
         let _discarded = tokio::io::copy(&mut stderr, &mut tokio::io::sink()).await;
     }
     start
@@ -149,9 +181,16 @@ async fn wait(mut child: Child, stderr: JoinHandle<Vec<u8>>, subject: &str) -> i
     if status.success() {
         return Ok(());
     }
-    let stderr = tokio::time::timeout(SSH_STDERR_WAIT, stderr).await.ok().and_then(Result::ok).unwrap_or_default();
+    let stderr = tokio::time::timeout(SSH_STDERR_WAIT, stderr)
+        .await
+        .ok()
+        .and_then(Result::ok)
+        .unwrap_or_default();
     let stderr = String::from_utf8_lossy(&stderr).replace("\r\n", "\n");
-    Err(io::Error::other(format!("{subject} failed ({status}): {}", stderr.trim())))
+    Err(io::Error::other(format!(
+        "{subject} failed ({status}): {}",
+        stderr.trim()
+    )))
 }
 
 impl AsyncRead for SshStream {
@@ -159,7 +198,9 @@ impl AsyncRead for SshStream {
         let capacity = buffer.remaining();
         ready!(Pin::new(&mut self.stdout).poll_read(cx, buffer))?;
         let at_end = capacity > 0 && buffer.remaining() == capacity;
-        let Some(exit) = self.exit.as_mut().filter(|_| at_end) else { return Poll::Ready(Ok(())) };
+        let Some(exit) = self.exit.as_mut().filter(|_| at_end) else {
+            return Poll::Ready(Ok(()));
+        };
         let result = ready!(exit.as_mut().poll(cx));
         self.exit = None;
         Poll::Ready(result)
@@ -168,7 +209,9 @@ impl AsyncRead for SshStream {
 
 impl AsyncWrite for SshStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let Some(stdin) = &mut self.stdin else { return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into())) };
+        let Some(stdin) = &mut self.stdin else {
+            return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
+        };
         Poll::Ready(match ready!(Pin::new(stdin).poll_write(cx, bytes)) {
             // "Broken pipe" would hide ssh's own message, which the reading side is about to report.
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(bytes.len()),

@@ -19,7 +19,11 @@ pub struct JsonStream {
 
 impl JsonStream {
     pub fn new(body: Incoming, action: &'static str) -> Self {
-        Self { body, buffer: BytesMut::new(), action }
+        Self {
+            body,
+            buffer: BytesMut::new(),
+            action,
+        }
     }
 
     /// Returns the next value, or `None` at the end.
@@ -55,7 +59,10 @@ impl JsonStream {
                 Ok(Some(value))
             }
             Some(Err(source)) if source.is_eof() && self.buffer.len() < STREAM_LINE_BYTES_MAX => Ok(None),
-            Some(Err(source)) => Err(Error::InvalidResponse { action: self.action, source: source.into() }),
+            Some(Err(source)) => Err(Error::InvalidResponse {
+                action: self.action,
+                source: source.into(),
+            }),
         }
     }
 }
@@ -86,7 +93,10 @@ impl Channel {
         match self {
             Self::Stdout => print_bytes(bytes),
             Self::Stderr => print_error_bytes(bytes),
-            Self::System => Err(Error::Stream { action, message: String::from_utf8_lossy(bytes).into_owned() }),
+            Self::System => Err(Error::Stream {
+                action,
+                message: String::from_utf8_lossy(bytes).into_owned(),
+            }),
         }
     }
 }
@@ -105,13 +115,21 @@ impl Frames {
 
     /// Call at the end of the stream. Fails if a part of a frame remains.
     pub fn finish(&self) -> Result<(), FrameError> {
-        if self.buffer.is_empty() { Ok(()) } else { Err(FrameError::Truncated) }
+        if self.buffer.is_empty() {
+            Ok(())
+        } else {
+            Err(FrameError::Truncated)
+        }
     }
 
     /// Like [`Self::next_frame`], and appends the complete frames of the same output channel that follow, to save writes.
     pub fn next_joined(&mut self) -> Result<Option<(Channel, Bytes)>, FrameError> {
-        let Some(&first_byte) = self.buffer.first() else { return Ok(None) };
-        let Some((channel, first)) = self.next_frame()? else { return Ok(None) };
+        let Some(&first_byte) = self.buffer.first() else {
+            return Ok(None);
+        };
+        let Some((channel, first)) = self.next_frame()? else {
+            return Ok(None);
+        };
         let mut joined = first.to_vec();
         // An invalid frame stays in the buffer, and the next call reports it.
         while channel != Channel::System
@@ -125,7 +143,9 @@ impl Frames {
 
     /// Returns the next frame, or `None` if it has not arrived completely.
     pub fn next_frame(&mut self) -> Result<Option<(Channel, Bytes)>, FrameError> {
-        let Some(header) = self.buffer.first_chunk::<HEADER>() else { return Ok(None) };
+        let Some(header) = self.buffer.first_chunk::<HEADER>() else {
+            return Ok(None);
+        };
         let channel = match header[0] {
             0 | 1 => Channel::Stdout,
             2 => Channel::Stderr,
@@ -153,7 +173,12 @@ mod tests {
 
     #[test]
     fn frames_are_parsed_across_any_chunk_boundary() {
-        let bytes = [b"\x01\0\0\0\0\0\0\x02hi".as_slice(), b"\x02\0\0\0\0\0\0\x00", b"\x03\0\0\0\0\0\0\x01x"].concat();
+        let bytes = [
+            b"\x01\0\0\0\0\0\0\x02hi".as_slice(),
+            b"\x02\0\0\0\0\0\0\x00",
+            b"\x03\0\0\0\0\0\0\x01x",
+        ]
+        .concat();
         for split in 0..bytes.len() {
             let mut frames = Frames::default();
             let mut seen = Vec::new();
@@ -164,9 +189,15 @@ mod tests {
                     seen.push(frame);
                 }
             }
-            let expected: [(Channel, &[u8]); 3] =
-                [(Channel::Stdout, b"hi"), (Channel::Stderr, b""), (Channel::System, b"x")];
-            assert_eq!(seen, expected.map(|(channel, bytes)| (channel, Bytes::from_static(bytes))));
+            let expected: [(Channel, &[u8]); 3] = [
+                (Channel::Stdout, b"hi"),
+                (Channel::Stderr, b""),
+                (Channel::System, b"x"),
+            ];
+            assert_eq!(
+                seen,
+                expected.map(|(channel, bytes)| (channel, Bytes::from_static(bytes)))
+            );
         }
     }
 
@@ -187,7 +218,10 @@ mod tests {
     fn rejects_invalid_frames() {
         let mut frames = Frames::default();
         frames.push(b"HTTP/1.1");
-        assert_eq!(frames.next_frame().unwrap_err().to_string(), "unknown channel 72 in a multiplexed stream");
+        assert_eq!(
+            frames.next_frame().unwrap_err().to_string(),
+            "unknown channel 72 in a multiplexed stream"
+        );
         let mut frames = Frames::default();
         frames.push(b"\x01\0\0\0\xff\xff\xff\xff");
         assert!(matches!(frames.next_frame(), Err(FrameError::TooLong(0xffff_ffff))));

@@ -18,6 +18,12 @@ pub async fn fetch_unlock_key(client: &Client) -> Result<String, Error> {
 
 /// Returns a log driver that keeps three files of this size.
 pub fn limited_logs(size: &str) -> Driver {
-    let options = [("max-size".to_owned(), size.to_owned()), ("max-file".to_owned(), "3".to_owned())];
-    Driver { name: "json-file".to_owned(), options: options.into() }
+    let options = [
+        ("max-size".to_owned(), size.to_owned()),
+        ("max-file".to_owned(), "3".to_owned()),
+    ];
+    Driver {
+        name: "json-file".to_owned(),
+        options: options.into(),
+    }
 }

@@ -16,8 +16,15 @@ use crate::stream::next_chunk;
 
 /// Writes a backup, which an empty passphrase leaves unencrypted.
 pub async fn save_backup(client: &Client, path: PathBuf, passphrase: String) -> Result<(), Error> {
-    let request = BackupRequest { unencrypted: passphrase.is_empty(), passphrase };
-    let response = client.post("/shoal/swarm/backup", BACKUP).json(&request).response().await?;
+    let request = BackupRequest {
+        unencrypted: passphrase.is_empty(),
+        passphrase,
+    };
+    let response = client
+        .post("/shoal/swarm/backup", BACKUP)
+        .json(&request)
+        .response()
+        .await?;
     let mut body = response.into_body();
     let mut output = Output::open(path)?;
     let mut progress = Progress::new();
@@ -54,11 +61,16 @@ impl Output {
             return Ok(Self::Stdout);
         }
         let opened = if fs::metadata(&path).is_ok_and(|found| !found.is_file()) {
-            OpenOptions::new().write(true).open(&path).map(|file| Self::Stream { file, path: path.clone() })
+            OpenOptions::new().write(true).open(&path).map(|file| Self::Stream {
+                file,
+                path: path.clone(),
+            })
         } else {
             // Preserve a symlink by replacing its target.
             let dangling = |_| fs::read_link(&path).map(|target| path.with_file_name("").join(target));
-            let path = fs::canonicalize(&path).or_else(dangling).unwrap_or_else(|_| path.clone());
+            let path = fs::canonicalize(&path)
+                .or_else(dangling)
+                .unwrap_or_else(|_| path.clone());
             AtomicFile::create(&partial_path(&path), &path, 0o600).map(|file| Self::File { file, path })
         };
         opened.map_err(|source| Error::WriteFile { path, source })
@@ -70,7 +82,10 @@ impl Output {
             Self::Stream { file, path } => (file.write_all(bytes), path),
             Self::Stdout => return print_bytes(bytes),
         };
-        written.map_err(|source| Error::WriteFile { path: path.clone(), source })
+        written.map_err(|source| Error::WriteFile {
+            path: path.clone(),
+            source,
+        })
     }
 
     /// Finishes the output and reports its location and size. For a stream, the report goes to standard error.
@@ -100,14 +115,20 @@ struct Progress {
 
 impl Progress {
     fn new() -> Self {
-        Self { bytes: 0, last_report: Instant::now() }
+        Self {
+            bytes: 0,
+            last_report: Instant::now(),
+        }
     }
 
     fn add(&mut self, bytes: usize) {
         self.bytes += bytes as u64;
         if self.last_report.elapsed() >= Duration::from_secs(1) {
             self.last_report = Instant::now();
-            note(&format!("{} ...", size(i64::try_from(self.bytes).unwrap_or(i64::MAX), 3)));
+            note(&format!(
+                "{} ...",
+                size(i64::try_from(self.bytes).unwrap_or(i64::MAX), 3)
+            ));
         }
     }
 }

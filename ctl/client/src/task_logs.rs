@@ -24,7 +24,10 @@ pub async fn print_tail(client: &Client, service: &str) {
 pub async fn print_task_tail(client: &Client, service: &str, task: &str) {
     let lines = fetch_tail(client, task).await.unwrap_or_default();
     if !lines.is_empty() {
-        note(&format!("last log lines of task {} of service {service}:", short_id(task)));
+        note(&format!(
+            "last log lines of task {} of service {service}:",
+            short_id(task)
+        ));
     }
     lines.iter().for_each(|line| note(&format!("    {line}")));
 }
@@ -39,8 +42,11 @@ async fn last_failed(client: &Client, service: &str) -> Result<Option<Task>, Err
 
 async fn fetch_tail(client: &Client, task: &str) -> Result<Vec<String>, Error> {
     let path = format!("/tasks/{task}/logs");
-    let call =
-        client.get(path, ACTION).query("stdout", "1").query("stderr", "1").query("tail", FAILURE_LOG_LINES.to_string());
+    let call = client
+        .get(path, ACTION)
+        .query("stdout", "1")
+        .query("stderr", "1")
+        .query("tail", FAILURE_LOG_LINES.to_string());
     let response = call.query("archived", "1").response().await?;
     let mut body = response.into_body();
     let mut is_framed = None;
@@ -52,7 +58,10 @@ async fn fetch_tail(client: &Client, task: &str) -> Result<Vec<String>, Error> {
             continue;
         }
         frames.push(&chunk);
-        while let Some((_, line)) = frames.next_frame().map_err(|source| Error::Frames { action: ACTION, source })? {
+        while let Some((_, line)) = frames
+            .next_frame()
+            .map_err(|source| Error::Frames { action: ACTION, source })?
+        {
             lines.extend(String::from_utf8_lossy(&line).lines().map(str::to_owned));
         }
     }

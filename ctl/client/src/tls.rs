@@ -38,7 +38,9 @@ impl TlsSettings {
         let builder = if self.verify {
             builder.with_root_certificates(roots(self.ca.as_deref())?)
         } else {
-            builder.dangerous().with_custom_certificate_verifier(Arc::new(InsecureVerifier))
+            builder
+                .dangerous()
+                .with_custom_certificate_verifier(Arc::new(InsecureVerifier))
         };
         Ok(Arc::new(match &self.identity {
             Some((cert, key)) => {
@@ -65,11 +67,17 @@ fn key_pair(cert: &Path, key: &Path) -> Result<CertifiedKey, Error> {
     let chain = certificates(cert)?;
     let der = PrivateKeyDer::from_pem_slice(&read_pem(key)?)
         .map_err(|_| invalid(key, "expected an unencrypted private key in PEM format"))?;
-    let signer = default_provider().key_provider.load_private_key(der).map_err(|error| invalid(key, error))?;
+    let signer = default_provider()
+        .key_provider
+        .load_private_key(der)
+        .map_err(|error| invalid(key, error))?;
     let pair = CertifiedKey::new(chain, signer);
     // rustls cannot parse the X.509 v1 certificates that OpenSSL before 3.2 can issue, so only a proven mismatch fails.
     if let Err(rustls::Error::InconsistentKeys(InconsistentKeys::KeyMismatch)) = pair.keys_match() {
-        return Err(invalid(key, format!("the key does not match the certificate {}", cert.display())));
+        return Err(invalid(
+            key,
+            format!("the key does not match the certificate {}", cert.display()),
+        ));
     }
     Ok(pair)
 }
@@ -77,7 +85,10 @@ fn key_pair(cert: &Path, key: &Path) -> Result<CertifiedKey, Error> {
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
     let pem = read_pem(path)?;
     let parsed: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
-    parsed.ok().filter(|all| !all.is_empty()).ok_or_else(|| invalid(path, "expected a certificate in PEM format"))
+    parsed
+        .ok()
+        .filter(|all| !all.is_empty())
+        .ok_or_else(|| invalid(path, "expected a certificate in PEM format"))
 }
 
 fn read_pem(path: &Path) -> Result<Vec<u8>, Error> {
@@ -85,7 +96,10 @@ fn read_pem(path: &Path) -> Result<Vec<u8>, Error> {
 }
 
 fn invalid(path: &Path, reason: impl ToString) -> Error {
-    Error::TlsFile { path: path.to_owned(), reason: reason.to_string() }
+    Error::TlsFile {
+        path: path.to_owned(),
+        reason: reason.to_string(),
+    }
 }
 
 /// Accepts every server, for `--tls` and `SkipTLSVerify`. A signature by an unverified key proves nothing, so

@@ -16,7 +16,11 @@ pub async fn fetch_records(client: &Client, action: &'static str) -> Result<Vec<
 
 /// Names a record as `VOLUME of TASK`, or as `VOLUME` if it has no user.
 pub fn describe(record: &VolumeRecord) -> String {
-    if record.user.is_empty() { record.name.clone() } else { format!("{} of {}", record.name, record.user) }
+    if record.user.is_empty() {
+        record.name.clone()
+    } else {
+        format!("{} of {}", record.name, record.user)
+    }
 }
 
 /// Names the volumes that are still on a drained node, except for those that `moves` take along.

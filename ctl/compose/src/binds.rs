@@ -72,12 +72,18 @@ mod tests {
         let text = "services:
   web: {volumes: ['./certs:/certs:ro', 'data:/data', '/only-a-target']}
   certbot: {profiles: [tools], volumes: [{type: bind, source: ~/certs, target: /etc/certs}]}";
-        let base = Base { directory: Path::new("/p/shop"), home: Some(Path::new("/home/me")) };
+        let base = Base {
+            directory: Path::new("/p/shop"),
+            home: Some(Path::new("/home/me")),
+        };
         let binds = declared_binds(&crate::parse(text).unwrap(), "shop", base);
         let described: Vec<String> = binds
             .iter()
             .map(|bind| format!("{} {} {}", bind.service, bind.source.display(), bind.is_writable))
             .collect();
-        assert_eq!(described, ["shop_web /p/shop/certs false", "shop_certbot /home/me/certs true"]);
+        assert_eq!(
+            described,
+            ["shop_web /p/shop/certs false", "shop_certbot /home/me/certs true"]
+        );
     }
 }

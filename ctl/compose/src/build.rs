@@ -50,7 +50,11 @@ pub fn built_images(document: &Value, stack: &str) -> BTreeSet<String> {
     let mut images = BTreeSet::new();
     for (key, service) in document["services"].as_object().into_iter().flatten() {
         if !service["build"].is_null() {
-            images.insert(service["image"].as_str().map_or_else(|| image_name(stack, key), str::to_owned));
+            images.insert(
+                service["image"]
+                    .as_str()
+                    .map_or_else(|| image_name(stack, key), str::to_owned),
+            );
         }
     }
     images
@@ -82,7 +86,10 @@ pub(super) fn read(
     }
     let path = format!("services.{name}.build");
     let mut value = long_build(build);
-    scope.ignored.borrow_mut().extend(shape::normalize_at(&path, &mut value, &BUILD)?);
+    scope
+        .ignored
+        .borrow_mut()
+        .extend(shape::normalize_at(&path, &mut value, &BUILD)?);
     let mut build: Build = decode_at(&path, value.clone())?;
     if service["image"].is_null() {
         service["image"] = image_name(scope.context.stack, name).into();
@@ -91,10 +98,16 @@ pub(super) fn read(
         build.platforms = vec![platform.to_owned()];
     }
     if build.platforms.len() > 1 {
-        return Err(StackError::at(path, "an image is built for one platform: choose it with the service's platform"));
+        return Err(StackError::at(
+            path,
+            "an image is built for one platform: choose it with the service's platform",
+        ));
     }
     if build.dockerfile_inline.is_some() && (build.dockerfile.is_some() || is_url(&build.context)) {
-        return Err(StackError::at(path, "dockerfile_inline needs a directory as the context, and no dockerfile"));
+        return Err(StackError::at(
+            path,
+            "dockerfile_inline needs a directory as the context, and no dockerfile",
+        ));
     }
     if !is_url(&build.context) {
         let directory = scope.path(&build.context);
@@ -121,7 +134,9 @@ pub(super) fn read(
                 ));
             }
         };
-        build.secrets.push((reference["target"].as_str().unwrap_or(key).to_owned(), source));
+        build
+            .secrets
+            .push((reference["target"].as_str().unwrap_or(key).to_owned(), source));
     }
     Ok(Some(build))
 }
@@ -134,9 +149,21 @@ mod tests {
 
     #[test]
     fn a_command_that_builds_nothing_uses_the_image_of_the_last_build() {
-        let base = Base { directory: Path::new("/shop"), home: None };
-        let context = StackContext { stack: "shop", base, dialect: Dialect::Project, builds: false };
-        let stack = read(parse("services: {web: {build: .}, api: {build: ., image: own}}").unwrap(), context).unwrap();
+        let base = Base {
+            directory: Path::new("/shop"),
+            home: None,
+        };
+        let context = StackContext {
+            stack: "shop",
+            base,
+            dialect: Dialect::Project,
+            builds: false,
+        };
+        let stack = read(
+            parse("services: {web: {build: .}, api: {build: ., image: own}}").unwrap(),
+            context,
+        )
+        .unwrap();
         for (key, image, pull) in [("web", "shop-web", Pull::Built), ("api", "own", Pull::Unset)] {
             let service = stack.services.iter().find(|service| service.key == key).unwrap();
             assert_eq!(service.spec.task_template.container_spec.as_ref().unwrap().image, image);

@@ -30,8 +30,11 @@ impl ContainerFile {
             source,
         };
         let (capability_add, capability_drop) = capability::effective(&self.cap_add, &self.cap_drop);
-        let mut mounts =
-            self.volumes.into_iter().map(|file| mount(file, service, scope)).collect::<Result<Vec<_>, _>>()?;
+        let mut mounts = self
+            .volumes
+            .into_iter()
+            .map(|file| mount(file, service, scope))
+            .collect::<Result<Vec<_>, _>>()?;
         for text in self.tmpfs.into_list() {
             mounts.push(mounts::tmpfs(&text, service, scope)?);
         }
@@ -48,8 +51,16 @@ impl ContainerFile {
         };
         let secrets = references(self.secrets, "secrets", &scope.secrets)?;
         let configs = references(self.configs, "configs", &scope.configs)?;
-        let secret = |(secret_name, file)| SecretReference { file: Some(file), secret_name, ..Default::default() };
-        let config = |(config_name, file)| ConfigReference { file: Some(file), config_name, ..Default::default() };
+        let secret = |(secret_name, file)| SecretReference {
+            file: Some(file),
+            secret_name,
+            ..Default::default()
+        };
+        let config = |(config_name, file)| ConfigReference {
+            file: Some(file),
+            config_name,
+            ..Default::default()
+        };
         let mut labels = scope.with_stack_label(&self.labels);
         set_privileged_and_shm_size(&mut labels, self.privileged, self.shm_size);
         let devices: Result<Vec<_>, _> = self.devices.into_iter().map(DeviceFile::parse).collect();
@@ -106,18 +117,32 @@ pub(super) fn command_args(command: CommandFile) -> Result<Vec<String>, <ShellWo
 fn variables(variables: Pairs) -> Vec<String> {
     let list = match variables {
         Pairs::List(list) => list,
-        map @ Pairs::Map(_) => map.into_map().into_iter().map(|(name, value)| format!("{name}={value}")).collect(),
+        map @ Pairs::Map(_) => map
+            .into_map()
+            .into_iter()
+            .map(|(name, value)| format!("{name}={value}"))
+            .collect(),
     };
     let mut by_name = BTreeMap::new();
-    by_name.extend(list.into_iter().map(|variable| (variable_name(&variable).to_owned(), variable)));
+    by_name.extend(
+        list.into_iter()
+            .map(|variable| (variable_name(&variable).to_owned(), variable)),
+    );
     let mut list: Vec<String> = by_name.into_values().collect();
     list.sort();
     list
 }
 
 fn credentials(file: CredentialFile) -> Privileges {
-    let spec = CredentialSpec { config: file.config, file: file.file, registry: file.registry };
-    Privileges { credential_spec: Some(spec), ..Privileges::default() }
+    let spec = CredentialSpec {
+        config: file.config,
+        file: file.file,
+        registry: file.registry,
+    };
+    Privileges {
+        credential_spec: Some(spec),
+        ..Privileges::default()
+    }
 }
 
 fn health(file: HealthFile) -> HealthConfig {
@@ -146,11 +171,18 @@ fn hosts(file: HostsFile) -> Result<Vec<String>, <HostEntry as std::str::FromStr
             .flat_map(|(name, addresses)| addresses.into_list().into_iter().map(move |it| format!("{name}:{it}")))
             .collect(),
     };
-    lines.iter().map(|line| line.parse::<HostEntry>().map(|entry| entry.line())).collect()
+    lines
+        .iter()
+        .map(|line| line.parse::<HostEntry>().map(|entry| entry.line()))
+        .collect()
 }
 
 fn dns(servers: OneOrMore, search: OneOrMore, options: Vec<String>) -> Option<DnsConfig> {
-    let config = DnsConfig { nameservers: servers.into_list(), search: search.into_list(), options };
+    let config = DnsConfig {
+        nameservers: servers.into_list(),
+        search: search.into_list(),
+        options,
+    };
     (config != DnsConfig::default()).then_some(config)
 }
 
@@ -159,7 +191,11 @@ fn ulimit((name, file): (String, UlimitFile)) -> Result<Ulimit, <UlimitFlag as s
         UlimitFile::Both(Scalar(limit)) => format!("{name}={limit}"),
         UlimitFile::Each { soft, hard } => format!("{name}={}:{}", soft.0, hard.0),
     };
-    text.parse::<UlimitFlag>().map(|limit| Ulimit { name: limit.name, soft: limit.soft, hard: limit.hard })
+    text.parse::<UlimitFlag>().map(|limit| Ulimit {
+        name: limit.name,
+        soft: limit.soft,
+        hard: limit.hard,
+    })
 }
 
 /// Returns the swarm name of a secret or config, and its file target in the container.
@@ -172,10 +208,17 @@ fn reference(
 ) -> Result<(String, FileTarget), StackError> {
     let file = match file {
         ReferenceFile::Long(long) => long,
-        ReferenceFile::Short(source) => LongReference { source, ..Default::default() },
+        ReferenceFile::Short(source) => LongReference {
+            source,
+            ..Default::default()
+        },
     };
     let Some(declaration) = declared.get(&file.source) else {
-        return Err(StackError::Undeclared { service: service.to_owned(), section, name: file.source });
+        return Err(StackError::Undeclared {
+            service: service.to_owned(),
+            section,
+            name: file.source,
+        });
     };
     let or = |text: String, other: &str| if text.is_empty() { other.to_owned() } else { text };
     let target = FileTarget {

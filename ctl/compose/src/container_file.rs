@@ -167,11 +167,25 @@ impl DeviceFile {
     pub(super) fn parse(self) -> Result<Device, HostAccessError> {
         match self {
             Self::Short(text) => text.parse(),
-            Self::Long { source, target, permissions } => {
+            Self::Long {
+                source,
+                target,
+                permissions,
+            } => {
                 // `docker compose config` repeats a CDI name as the target, with all permissions.
-                let parts = [(&source, true), (&target, target != source), (&permissions, permissions != "rwm")];
-                let given = parts.into_iter().filter(|(part, is_needed)| *is_needed && !part.is_empty());
-                given.map(|(part, _)| part.as_str()).collect::<Vec<_>>().join(":").parse()
+                let parts = [
+                    (&source, true),
+                    (&target, target != source),
+                    (&permissions, permissions != "rwm"),
+                ];
+                let given = parts
+                    .into_iter()
+                    .filter(|(part, is_needed)| *is_needed && !part.is_empty());
+                given
+                    .map(|(part, _)| part.as_str())
+                    .collect::<Vec<_>>()
+                    .join(":")
+                    .parse()
             }
         }
     }

@@ -14,12 +14,19 @@ pub fn parse_dotenv(
     outer: Lookup<'_>,
     expansion: &mut Expansion,
 ) -> Result<(), StackError> {
-    let mut lines = text.lines().map(|line| line.trim_end_matches('\r')).flat_map(|line| line.split('\r')).zip(1..);
+    let mut lines = text
+        .lines()
+        .map(|line| line.trim_end_matches('\r'))
+        .flat_map(|line| line.split('\r'))
+        .zip(1..);
     while let Some((text, line)) = lines.next() {
         // An error quotes no value, which may be a password.
         let invalid = |reason: &str| StackError::at(format!("line {line}"), reason);
         let text = text.trim_start();
-        let text = text.strip_prefix("export").filter(|rest| rest.starts_with([' ', '\t'])).unwrap_or(text);
+        let text = text
+            .strip_prefix("export")
+            .filter(|rest| rest.starts_with([' ', '\t']))
+            .unwrap_or(text);
         if text.is_empty() || text.starts_with('#') {
             continue;
         }
@@ -36,22 +43,33 @@ pub fn parse_dotenv(
                 let lines = std::iter::once(first).chain(lines.by_ref().map(|(text, _)| text));
                 unquote(quote == "'", lines).map_err(invalid)?
             }
-            _ => value.trim_start().split(" #").next().unwrap_or_default().trim_end().to_owned(),
+            _ => value
+                .trim_start()
+                .split(" #")
+                .next()
+                .unwrap_or_default()
+                .trim_end()
+                .to_owned(),
         };
         let variable = |name: &str| outer(name).or_else(|| variables.get(name).cloned());
-        let value = expansion.text(&template, &variable, true).map_err(|error| match error {
-            VariableError::TooLarge(_) => StackError::at(format!("line {line}"), error),
-            VariableError::Syntax(_) | VariableError::Required { .. } => {
-                invalid("invalid or missing variable in the value: use single quotes for a literal $")
-            }
-        })?;
+        let value = expansion
+            .text(&template, &variable, true)
+            .map_err(|error| match error {
+                VariableError::TooLarge(_) => StackError::at(format!("line {line}"), error),
+                VariableError::Syntax(_) | VariableError::Required { .. } => {
+                    invalid("invalid or missing variable in the value: use single quotes for a literal $")
+                }
+            })?;
         variables.insert(name.trim().to_owned(), value);
     }
     Ok(())
 }
 
 fn is_name(text: &str) -> bool {
-    !text.is_empty() && text.chars().all(|character| character.is_alphanumeric() || "_.-[]".contains(character))
+    !text.is_empty()
+        && text
+            .chars()
+            .all(|character| character.is_alphanumeric() || "_.-[]".contains(character))
 }
 
 /// Reads up to the closing quote. In the result, a literal dollar sign is doubled.
@@ -65,7 +83,9 @@ fn unquote<'a>(is_single: bool, lines: impl Iterator<Item = &'a str>) -> Result<
                 _ if character == quote => {
                     let rest = characters.as_str().trim_start();
                     let is_end = rest.is_empty() || rest.starts_with('#');
-                    return is_end.then_some(value).ok_or("text after the closing quote: quote the whole value");
+                    return is_end
+                        .then_some(value)
+                        .ok_or("text after the closing quote: quote the whole value");
                 }
                 '$' if is_single => value.push_str("$$"),
                 '\\' => match characters.next() {
@@ -84,7 +104,10 @@ fn unquote<'a>(is_single: bool, lines: impl Iterator<Item = &'a str>) -> Result<
 
 /// Adds what a backslash and `next` mean in double quotes. `\0` starts three octal digits.
 fn unescape(next: char, rest: &mut std::str::Chars<'_>, value: &mut String) {
-    let octal = rest.as_str().get(..3).and_then(|digits| u8::from_str_radix(digits, 8).ok());
+    let octal = rest
+        .as_str()
+        .get(..3)
+        .and_then(|digits| u8::from_str_radix(digits, 8).ok());
     match (next, octal) {
         ('a', _) => value.push('\x07'),
         ('b', _) => value.push('\x08'),

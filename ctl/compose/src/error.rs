@@ -14,11 +14,22 @@ pub enum StackError {
         if location.is_empty() { "the file" } else { location.as_str() },
         similar.map_or_else(|| "correct or remove it".to_owned(), |similar| format!("did you mean {similar}?"))
     )]
-    Key { location: String, key: String, similar: Option<&'static str> },
+    Key {
+        location: String,
+        key: String,
+        similar: Option<&'static str>,
+    },
     #[error("{location}")]
-    Value { location: String, source: Box<dyn std::error::Error + Send + Sync> },
+    Value {
+        location: String,
+        source: Box<dyn std::error::Error + Send + Sync>,
+    },
     #[error("{location}.{key} is not supported in a swarm: {instead}")]
-    OtherVersion { location: String, key: String, instead: &'static str },
+    OtherVersion {
+        location: String,
+        key: String,
+        instead: &'static str,
+    },
     #[error("Compose file version {0} is not supported for stacks: use version: \"3\", or omit it")]
     Version(String),
     #[error(
@@ -30,7 +41,11 @@ pub enum StackError {
     #[error(
         "services.{service}.{section} refers to {name}, which is not declared in the top-level {section}: add it there"
     )]
-    Undeclared { service: String, section: &'static str, name: String },
+    Undeclared {
+        service: String,
+        section: &'static str,
+        name: String,
+    },
     #[error("{section}.{name} has no file: set file: PATH, or external: true if it already exists in the swarm")]
     NoFile { section: &'static str, name: String },
     #[error("top-level object must be a mapping that contains services")]
@@ -42,7 +57,10 @@ pub enum StackError {
 impl StackError {
     /// Returns the error for an invalid value at a path such as `services.web.ports`.
     pub fn at(location: impl Into<String>, source: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Self {
-        Self::Value { location: location.into(), source: source.into() }
+        Self::Value {
+            location: location.into(),
+            source: source.into(),
+        }
     }
 
     /// Returns the message, followed by those of its causes.

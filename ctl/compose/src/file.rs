@@ -300,7 +300,9 @@ pub(super) fn parsed<'de, D: Deserializer<'de>, T: FromStr<Err: std::fmt::Displa
     deserializer: D,
 ) -> Result<Option<T>, D::Error> {
     let Scalar(text) = Scalar::deserialize(deserializer)?;
-    text.parse().map(Some).map_err(|error| de::Error::custom(format!("invalid value {text:?}: {error}")))
+    text.parse()
+        .map(Some)
+        .map_err(|error| de::Error::custom(format!("invalid value {text:?}: {error}")))
 }
 
 /// Deserializes a boolean. It may be a string, if it comes from a variable or is not literally `true` or `false`.
@@ -327,6 +329,8 @@ impl FromStr for FileMode {
     fn from_str(text: &str) -> Result<Self, &'static str> {
         let radix = if text.starts_with('0') { 8 } else { 10 };
         let mode = u32::from_str_radix(text.strip_prefix("0o").unwrap_or(text), radix).ok();
-        mode.filter(|mode| *mode <= 0o7777).map(Self).ok_or("expected an octal mode with a leading zero, such as 0440")
+        mode.filter(|mode| *mode <= 0o7777)
+            .map(Self)
+            .ok_or("expected an octal mode with a leading zero, such as 0440")
     }
 }

@@ -93,9 +93,21 @@ impl Stack {
     /// Returns each use of a variable by its name alone, whose value is copied later. It may return other text too.
     pub fn named_variables(&self) -> Vec<&String> {
         let mut names = Vec::new();
-        let mut sources: Vec<_> = self.secrets.iter().chain(&self.configs).map(|item| &item.source).collect();
+        let mut sources: Vec<_> = self
+            .secrets
+            .iter()
+            .chain(&self.configs)
+            .map(|item| &item.source)
+            .collect();
         for service in &self.services {
-            names.extend(service.spec.task_template.container_spec.iter().flat_map(|container| &container.env));
+            names.extend(
+                service
+                    .spec
+                    .task_template
+                    .container_spec
+                    .iter()
+                    .flat_map(|container| &container.env),
+            );
             names.extend(service.pre_start.iter().flat_map(|step| &step.env));
             if let Some(build) = &service.build {
                 names.extend(&build.args);
@@ -182,7 +194,11 @@ pub fn parse(text: &str) -> Result<Value, StackError> {
 
 /// Checks the keys and values of one interpolated file, because merging could hide its mistakes. It may be empty.
 pub fn check(document: &Value, dialect: Dialect) -> Result<(), StackError> {
-    if document.is_null() { Ok(()) } else { shape::check_part(document.clone(), dialect) }
+    if document.is_null() {
+        Ok(())
+    } else {
+        shape::check_part(document.clone(), dialect)
+    }
 }
 
 /// Merges documents, with each one overriding those before it.
@@ -195,14 +211,21 @@ pub fn read(mut document: Value, context: StackContext<'_>) -> Result<Stack, Sta
     if context.dialect != Dialect::Project {
         return convert(document, context, &BTreeSet::new());
     }
-    let built = if context.builds { BTreeSet::new() } else { build::name_built_images(&mut document, context.stack) };
+    let built = if context.builds {
+        BTreeSet::new()
+    } else {
+        build::name_built_images(&mut document, context.stack)
+    };
     paths::make_devices_absolute(&mut document, context.base);
     let findings = meaning::rewrite(&mut document)?;
     let mut stack = convert(document, context, &findings.without_restart)?;
     for service in stack.services.iter_mut().filter(|service| built.contains(&service.key)) {
         service.pull = Pull::Built;
     }
-    Ok(Stack { warnings: findings.warnings, ..stack })
+    Ok(Stack {
+        warnings: findings.warnings,
+        ..stack
+    })
 }
 
 fn convert(
@@ -237,8 +260,11 @@ fn convert(
         secrets: decode_section("secrets", section("secrets"))?,
         configs: decode_section("configs", section("configs"))?,
     };
-    let mut stack =
-        Stack { name: context.stack.to_owned(), directory: context.base.directory.into(), ..Stack::default() };
+    let mut stack = Stack {
+        name: context.stack.to_owned(),
+        directory: context.base.directory.into(),
+        ..Stack::default()
+    };
     stack.dialect = context.dialect;
     let mut used = BTreeSet::new();
     for (name, mut value) in services {
@@ -258,8 +284,21 @@ fn convert(
         let service: ServiceFile = decode_at(&path, value)?;
         used.extend(service.networks.names());
         let service = service.into_spec(&name, container, &scope)?;
-        let mut service = StackService { pre_start, build, is_implied_job, has_order, has_rollback_order, ..service };
-        service.spec.task_template.container_spec.get_or_insert_default().labels.extend(hook_labels);
+        let mut service = StackService {
+            pre_start,
+            build,
+            is_implied_job,
+            has_order,
+            has_rollback_order,
+            ..service
+        };
+        service
+            .spec
+            .task_template
+            .container_spec
+            .get_or_insert_default()
+            .labels
+            .extend(hook_labels);
         order::set_label(&name, &mut service.spec, &dependencies, context.stack);
         let depends_on = &late_keys[&name]["depends_on"];
         service.optional_dependencies = order::with_option(depends_on, context.stack, "required", false);
@@ -291,7 +330,12 @@ fn take_late_keys(document: &mut Value, context: StackContext<'_>) -> Map<String
         keys.extend(one_host::KEYS);
     }
     services(document)
-        .map(|(name, service)| (name.clone(), keys.iter().map(|key| (*key, take(service, key))).collect()))
+        .map(|(name, service)| {
+            (
+                name.clone(),
+                keys.iter().map(|key| (*key, take(service, key))).collect(),
+            )
+        })
         .collect()
 }
 
@@ -303,8 +347,17 @@ impl Scope<'_> {
         let (external, own): (Vec<_>, Vec<_>) = used
             .filter(|(key, network)| !self.is_predefined_network(key, network))
             .partition(|(_, it)| it.is_external());
-        let own = own.into_iter().map(|(key, network)| self.network(key, network)).collect();
-        (own, external.into_iter().map(|(key, network)| self.name_of(key, network)).collect())
+        let own = own
+            .into_iter()
+            .map(|(key, network)| self.network(key, network))
+            .collect();
+        (
+            own,
+            external
+                .into_iter()
+                .map(|(key, network)| self.name_of(key, network))
+                .collect(),
+        )
     }
 
     fn network(&self, key: &str, network: &NetworkFile) -> NetworkCreateRequest {
@@ -317,8 +370,16 @@ impl Scope<'_> {
         let driver = &network.ipam.driver;
         NetworkCreateRequest {
             name: self.name_of(key, network),
-            driver: if network.driver.is_empty() { "overlay".to_owned() } else { network.driver.clone() },
-            ipam: Some(Ipam { driver: driver.clone(), config: config.collect(), ..Ipam::default() }),
+            driver: if network.driver.is_empty() {
+                "overlay".to_owned()
+            } else {
+                network.driver.clone()
+            },
+            ipam: Some(Ipam {
+                driver: driver.clone(),
+                config: config.collect(),
+                ..Ipam::default()
+            }),
             enable_ipv4: network.enable_ipv4,
             enable_ipv6: network.enable_ipv6,
             internal: network.internal,

@@ -24,7 +24,13 @@ pub(super) fn rewrite(document: &mut Value) -> Result<Findings, StackError> {
     let mut expansion = Expansion::default();
     let names: Vec<String> = services(document).map(|(name, _)| name.clone()).collect();
     for name in &names {
-        inherit_volumes(&mut document["services"], name, 0, &mut expansion, &mut findings.warnings)?;
+        inherit_volumes(
+            &mut document["services"],
+            name,
+            0,
+            &mut expansion,
+            &mut findings.warnings,
+        )?;
     }
     for (name, service) in services(document) {
         let path = format!("services.{name}");
@@ -51,9 +57,13 @@ pub(super) fn rewrite(document: &mut Value) -> Result<Findings, StackError> {
             }
         }
         for port in entries(service, "ports").filter_map(|port| port.as_str()) {
-            if port.rsplit_once(':').is_some_and(|(published, target)| published.contains('-') && !target.contains('-'))
+            if port
+                .rsplit_once(':')
+                .is_some_and(|(published, target)| published.contains('-') && !target.contains('-'))
             {
-                findings.warnings.push(format!("{path}.ports: {port} publishes every port of the range, not only one"));
+                findings.warnings.push(format!(
+                    "{path}.ports: {port} publishes every port of the range, not only one"
+                ));
             }
         }
         if texts(&service["restart"]).concat().is_empty() && service["deploy"].is_null() {
@@ -110,13 +120,18 @@ fn inherit_volumes(
         let inherited = json!({"volumes": mounts, "depends_on": {other: null}});
         expansion.count_copy(&inherited)?;
         services[name] = merge_projects(inherited, services[name].take());
-        warnings.push(format!("{path} shares only the volumes that {other} lists, and no other VOLUME of its image"));
+        warnings.push(format!(
+            "{path} shares only the volumes that {other} lists, and no other VOLUME of its image"
+        ));
     }
     Ok(())
 }
 
 fn is_anonymous(mount: &Value) -> bool {
-    mount.as_str().map_or_else(|| texts(&mount["source"]).concat().is_empty(), |text| !text.contains(':'))
+    mount.as_str().map_or_else(
+        || texts(&mount["source"]).concat().is_empty(),
+        |text| !text.contains(':'),
+    )
 }
 
 fn make_read_only(mount: &mut Value) {

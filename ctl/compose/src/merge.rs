@@ -24,9 +24,16 @@ pub fn replaced_keys(documents: &[Value]) -> Vec<String> {
     let mut lost = Vec::new();
     for section in DECLARATIONS {
         let mut declared = BTreeMap::new();
-        for (name, later) in documents.iter().filter_map(|document| document[section].as_object()).flatten() {
+        for (name, later) in documents
+            .iter()
+            .filter_map(|document| document[section].as_object())
+            .flatten()
+        {
             let earlier = declared.insert(name, later).and_then(Value::as_object);
-            let keys = earlier.into_iter().flat_map(Map::keys).filter(|key| later.get(key).is_none());
+            let keys = earlier
+                .into_iter()
+                .flat_map(Map::keys)
+                .filter(|key| later.get(key).is_none());
             lost.extend(keys.map(|key| format!("{section}.{name}.{key}")));
         }
     }
@@ -42,7 +49,9 @@ pub fn merge_projects(base: Value, overlay: Value) -> Value {
 /// Keeps only the last of the entries in a service's lists that have the same target, as Compose does.
 pub(super) fn remove_repeats(service: &mut Value) {
     for key in ["volumes", "secrets", "configs", "tmpfs"] {
-        let Some(entries) = service.get_mut(key).and_then(Value::as_array_mut) else { continue };
+        let Some(entries) = service.get_mut(key).and_then(Value::as_array_mut) else {
+            continue;
+        };
         let mut later = BTreeSet::new();
         entries.reverse();
         entries.retain(|entry| target(key, entry).is_none_or(|target| later.insert(target)));
@@ -55,10 +64,19 @@ fn target(key: &str, entry: &Value) -> Option<String> {
     let target = match entry.as_str() {
         Some(text) if key == "tmpfs" => text.split(':').next()?,
         Some(text) => text.split(':').nth(1).unwrap_or(text),
-        None => entry["target"].as_str().filter(|target| !target.is_empty()).or(entry["source"].as_str())?,
+        None => entry["target"]
+            .as_str()
+            .filter(|target| !target.is_empty())
+            .or(entry["source"].as_str())?,
     };
     let directory = if key == "secrets" { "/run/secrets/" } else { "/" };
-    Some(target.strip_prefix(directory).unwrap_or(target).trim_end_matches('/').to_owned())
+    Some(
+        target
+            .strip_prefix(directory)
+            .unwrap_or(target)
+            .trim_end_matches('/')
+            .to_owned(),
+    )
 }
 
 /// Removes the value at `path`. The last key may name an entry in a list of `KEY=VALUE`.
@@ -74,7 +92,11 @@ pub fn cut(value: &mut Value, path: &[String]) {
 }
 
 pub(super) fn long_build(build: Value) -> Value {
-    if build.is_string() { serde_json::json!({"context": build}) } else { build }
+    if build.is_string() {
+        serde_json::json!({"context": build})
+    } else {
+        build
+    }
 }
 
 fn merge_value(key: &str, base: Value, overlay: Value, is_project: bool) -> Value {
@@ -140,7 +162,9 @@ fn merge_value(key: &str, base: Value, overlay: Value, is_project: bool) -> Valu
 fn merge_project_lists(key: &str, mut base: Vec<Value>, overlay: Vec<Value>) -> Value {
     match key {
         "command" | "entrypoint" | "test" => Value::Array(overlay),
-        "ports" => merge_lists(base, overlay, |port| Some(format!("{} {}", address(port), published_port(port)?))),
+        "ports" => merge_lists(base, overlay, |port| {
+            Some(format!("{} {}", address(port), published_port(port)?))
+        }),
         "volumes" | "secrets" | "configs" | "devices" => merge_lists(base, overlay, |entry| target(key, entry)),
         "pre_start" | "post_start" | "pre_stop" => {
             base.extend(overlay);
@@ -148,8 +172,15 @@ fn merge_project_lists(key: &str, mut base: Vec<Value>, overlay: Vec<Value>) -> 
         }
         // The subnets of a network.
         "config" => {
-            let earlier = |later: &Value| base.iter().find(|earlier| earlier["subnet"] == later["subnet"]).cloned();
-            overlay.into_iter().map(|later| merge_projects(earlier(&later).unwrap_or_default(), later)).collect()
+            let earlier = |later: &Value| {
+                base.iter()
+                    .find(|earlier| earlier["subnet"] == later["subnet"])
+                    .cloned()
+            };
+            overlay
+                .into_iter()
+                .map(|later| merge_projects(earlier(&later).unwrap_or_default(), later))
+                .collect()
         }
         _ => merge_strings(base, overlay, |text| Some(text.to_owned())),
     }
@@ -157,8 +188,13 @@ fn merge_project_lists(key: &str, mut base: Vec<Value>, overlay: Vec<Value>) -> 
 
 /// Returns the address that a port is published on. It is empty for all addresses.
 fn address(port: &Value) -> &str {
-    let address = port.as_str().map_or(port["host_ip"].as_str(), |text| text.rsplitn(3, ':').nth(2));
-    address.filter(|address| *address != "0.0.0.0").unwrap_or_default().trim_matches(['[', ']'])
+    let address = port
+        .as_str()
+        .map_or(port["host_ip"].as_str(), |text| text.rsplitn(3, ':').nth(2));
+    address
+        .filter(|address| *address != "0.0.0.0")
+        .unwrap_or_default()
+        .trim_matches(['[', ']'])
 }
 
 /// Converts `{A: b, C: , D: [e, f]}` to `["A=b", "C", "D=e", "D=f"]`. A list is returned unchanged.
@@ -191,7 +227,11 @@ fn is_other_driver(base: &Map<String, Value>, overlay: &Map<String, Value>) -> b
 }
 
 fn elements(value: Value) -> Vec<Value> {
-    if let Value::Array(elements) = value { elements } else { Vec::new() }
+    if let Value::Array(elements) = value {
+        elements
+    } else {
+        Vec::new()
+    }
 }
 
 /// Returns the identity of a port: `PUBLISHED/PROTOCOL`.
@@ -201,7 +241,10 @@ fn published_port(entry: &Value) -> Option<String> {
             let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
             (ports.rsplit(':').nth(1)?.to_owned(), protocol)
         }
-        _ => (entry.get("published")?.to_string().replace('"', ""), entry["protocol"].as_str().unwrap_or("tcp")),
+        _ => (
+            entry.get("published")?.to_string().replace('"', ""),
+            entry["protocol"].as_str().unwrap_or("tcp"),
+        ),
     };
     (!matches!(published.as_str(), "" | "0" | "null")).then(|| format!("{published}/{}", protocol.to_lowercase()))
 }
@@ -210,7 +253,9 @@ fn published_port(entry: &Value) -> Option<String> {
 /// and `field` holds it in the long syntax.
 fn merge_entries(base: Vec<Value>, overlay: Vec<Value>, field: &str, of_text: fn(&str) -> Option<&str>) -> Value {
     let identity = |entry: &Value| match entry {
-        Value::Object(fields) => fields.get(field).map(|value| value.to_string().trim_matches('"').to_owned()),
+        Value::Object(fields) => fields
+            .get(field)
+            .map(|value| value.to_string().trim_matches('"').to_owned()),
         Value::String(text) => of_text(text).map(str::to_owned),
         _ => None,
     };
@@ -231,7 +276,16 @@ fn merge_lists(mut base: Vec<Value>, overlay: Vec<Value>, identity: impl Fn(&Val
 }
 
 /// Keys whose values are maps with user-chosen names, which must not be interpreted as schema keys.
-const NAMED: &[&str] = &["services", "networks", "volumes", "secrets", "configs", "ulimits", "options", "driver_opts"];
+const NAMED: &[&str] = &[
+    "services",
+    "networks",
+    "volumes",
+    "secrets",
+    "configs",
+    "ulimits",
+    "options",
+    "driver_opts",
+];
 
 /// Keys whose values can be either a map or a list of `KEY=VALUE`, possibly differing between files.
 const PAIRS: &[&str] = &["environment", "labels", "sysctls", "extra_hosts"];

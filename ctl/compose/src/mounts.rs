@@ -41,8 +41,11 @@ pub(super) fn mount(file: MountFile, service: &str, scope: &Scope<'_>) -> Result
             mount.bind_options = (options != BindOptions::default()).then_some(options);
         }
         MountType::Volume => {
-            let options =
-                VolumeOptions { no_copy: file.volume.nocopy, subpath: file.volume.subpath, ..Default::default() };
+            let options = VolumeOptions {
+                no_copy: file.volume.nocopy,
+                subpath: file.volume.subpath,
+                ..Default::default()
+            };
             if file.source.is_empty() {
                 mount.volume_options = (options != VolumeOptions::default()).then_some(options);
             } else {
@@ -51,7 +54,10 @@ pub(super) fn mount(file: MountFile, service: &str, scope: &Scope<'_>) -> Result
         }
         MountType::Tmpfs => {
             let size = file.tmpfs.size.map(|size| size.0);
-            mount.tmpfs_options = size.map(|size_bytes| TmpfsOptions { size_bytes, ..TmpfsOptions::default() });
+            mount.tmpfs_options = size.map(|size_bytes| TmpfsOptions {
+                size_bytes,
+                ..TmpfsOptions::default()
+            });
         }
         MountType::Image => {
             let subpath = file.image.subpath;
@@ -59,7 +65,11 @@ pub(super) fn mount(file: MountFile, service: &str, scope: &Scope<'_>) -> Result
         }
         MountType::Cluster | MountType::Npipe => {
             // A stack does not create cluster volumes, so their names have no stack prefix.
-            if let Some(volume) = scope.volumes.get(&file.source).filter(|it| it.is_external() || !it.name.is_empty()) {
+            if let Some(volume) = scope
+                .volumes
+                .get(&file.source)
+                .filter(|it| it.is_external() || !it.name.is_empty())
+            {
                 mount.source = scope.name_of(&file.source, volume);
             }
             mount.cluster_options = Some(Empty {});
@@ -77,12 +87,18 @@ fn mount_type(file: &LongMount, ignore: impl Fn(&str)) -> Result<MountType, Stri
         "tmpfs" => MountType::Tmpfs,
         "image" => MountType::Image,
         "cluster" => MountType::Cluster,
-        _ => return Err(format!("invalid mount type {name:?}: use volume, bind, tmpfs, image or cluster")),
+        _ => {
+            return Err(format!(
+                "invalid mount type {name:?}: use volume, bind, tmpfs, image or cluster"
+            ));
+        }
     };
     let groups = [
         (
             "bind",
-            file.bind.as_ref().is_some_and(|bind| !bind.propagation.is_empty() || bind.create_host_path.is_some()),
+            file.bind
+                .as_ref()
+                .is_some_and(|bind| !bind.propagation.is_empty() || bind.create_host_path.is_some()),
         ),
         ("volume", file.volume.nocopy || !file.volume.subpath.is_empty()),
         ("image", !file.image.subpath.is_empty()),
@@ -107,16 +123,30 @@ fn volume(
 ) -> Result<(String, Option<VolumeOptions>), StackError> {
     let Some(volume) = scope.volumes.get(key) else {
         let (service, name) = (service.to_owned(), key.to_owned());
-        return Err(StackError::Undeclared { service, section: "volumes", name });
+        return Err(StackError::Undeclared {
+            service,
+            section: "volumes",
+            name,
+        });
     };
     let name = scope.name_of(key, volume);
     if volume.is_external() {
         return Ok((name, (options != VolumeOptions::default()).then_some(options)));
     }
     let driver_options = volume.driver_opts.clone().into_map();
-    let driver = Driver { name: volume.driver.clone(), options: driver_options };
+    let driver = Driver {
+        name: volume.driver.clone(),
+        options: driver_options,
+    };
     let driver_config = (driver != Driver::default()).then_some(driver);
-    Ok((name, Some(VolumeOptions { labels: scope.with_stack_label(&volume.labels), driver_config, ..options })))
+    Ok((
+        name,
+        Some(VolumeOptions {
+            labels: scope.with_stack_label(&volume.labels),
+            driver_config,
+            ..options
+        }),
+    ))
 }
 
 /// Parses `[SOURCE:]TARGET[:OPTION,...]`. A source that looks like a path is a bind mount; any other is a volume name.
@@ -151,7 +181,9 @@ pub(super) fn parse_short_syntax(text: &str, dialect: Dialect, ignore: impl Fn(&
             // Compose skips any option that it does not know.
             _ if dialect == Dialect::Project || is_ignored_mount_option(option) => ignore(option),
             _ => {
-                return Err(format!("unknown option {option:?} in {text:?}: use ro, rw, nocopy or a propagation mode"));
+                return Err(format!(
+                    "unknown option {option:?} in {text:?}: use ro, rw, nocopy or a propagation mode"
+                ));
             }
         }
     }
@@ -162,7 +194,11 @@ pub(super) fn parse_short_syntax(text: &str, dialect: Dialect, ignore: impl Fn(&
 pub(super) fn tmpfs(text: &str, service: &str, scope: &Scope<'_>) -> Result<Mount, StackError> {
     let path = format!("services.{service}.tmpfs");
     let (target, list) = text.split_once(':').unwrap_or((text, ""));
-    let mut mount = Mount { kind: Some(MountType::Tmpfs), target: target.to_owned(), ..Mount::default() };
+    let mut mount = Mount {
+        kind: Some(MountType::Tmpfs),
+        target: target.to_owned(),
+        ..Mount::default()
+    };
     let mut options = TmpfsOptions::default();
     let (mut exec, mut uid, mut gid) = (false, None::<u32>, None::<u32>);
     for option in list.split(',').map(str::trim) {
@@ -186,7 +222,9 @@ pub(super) fn tmpfs(text: &str, service: &str, scope: &Scope<'_>) -> Result<Moun
     }
     options.options.extend(exec.then(|| vec!["exec".to_owned()]));
     for (name, id) in [("uid", uid), ("gid", gid)] {
-        options.options.extend(id.map(|id| vec![name.to_owned(), id.to_string()]));
+        options
+            .options
+            .extend(id.map(|id| vec![name.to_owned(), id.to_string()]));
     }
     mount.tmpfs_options = (options != TmpfsOptions::default()).then_some(options);
     Ok(mount)

@@ -16,7 +16,15 @@ use super::shorthands::append;
 use crate::error::StackError;
 
 /// `expose` needs nothing, because a network reaches every port.
-pub(super) const KEYS: [&str; 7] = ["container_name", "expose", "ipc", "links", "network_mode", "pid", "security_opt"];
+pub(super) const KEYS: [&str; 7] = [
+    "container_name",
+    "expose",
+    "ipc",
+    "links",
+    "network_mode",
+    "pid",
+    "security_opt",
+];
 
 /// `document` is normalized, and `keys` has the values of [`KEYS`] by service. Returns the services whose old task must
 /// stop before a new one starts, because they share a namespace or bind a port to an address.
@@ -25,7 +33,11 @@ pub(super) fn adapt(
     keys: &mut Map<String, Value>,
     stack: &str,
 ) -> Result<BTreeSet<String>, StackError> {
-    for network in document["networks"].as_object_mut().into_iter().flat_map(Map::values_mut) {
+    for network in document["networks"]
+        .as_object_mut()
+        .into_iter()
+        .flat_map(Map::values_mut)
+    {
         if network["driver"] == "bridge" {
             take(network, "driver");
         }
@@ -40,7 +52,11 @@ pub(super) fn adapt(
         exclusive.extend(owners);
         let static_addresses = texts(&keys[&name][addresses::STATIC]);
         if !static_addresses.is_empty() {
-            set_label(&mut service["deploy"]["labels"], VIRTUAL_IPS, &static_addresses.join(","));
+            set_label(
+                &mut service["deploy"]["labels"],
+                VIRTUAL_IPS,
+                &static_addresses.join(","),
+            );
         }
         set_networks(document, keys, &name)?;
     }
@@ -53,20 +69,25 @@ fn set_networks(document: &mut Value, keys: &Map<String, Value>, name: &str) -> 
     let network = match own["network_mode"].as_str() {
         None | Some("" | "default") => {
             let links = keys.values().flat_map(|other| texts(&other["links"]));
-            let mut aliases: Vec<String> =
-                links.filter_map(|link| Some(link.strip_prefix(name)?.strip_prefix(':')?.to_owned())).collect();
+            let mut aliases: Vec<String> = links
+                .filter_map(|link| Some(link.strip_prefix(name)?.strip_prefix(':')?.to_owned()))
+                .collect();
             aliases.extend(texts(&own["container_name"]));
             aliases.retain(|alias| alias != name);
             add_aliases(&mut document["services"][name]["networks"], &aliases);
             return Ok(());
         }
         Some(mode) if !document["services"][name]["networks"].is_null() => {
-            return refuse(format!("{mode:?} cannot be combined with networks: remove one of the two keys"));
+            return refuse(format!(
+                "{mode:?} cannot be combined with networks: remove one of the two keys"
+            ));
         }
         Some(mode @ ("host" | "none" | "bridge")) => mode,
         Some(_) if namespaces::owner(keys, name, "network_mode")?.is_some() => "none",
         Some(mode) => {
-            return refuse(format!("invalid value {mode:?}: use host, none, bridge or service:NAME, or networks"));
+            return refuse(format!(
+                "invalid value {mode:?}: use host, none, bridge or service:NAME, or networks"
+            ));
         }
     };
     document["networks"][network] = json!({"external": "true"});

@@ -73,7 +73,10 @@ pub(super) fn read(
         for link in texts(&keys["links"]) {
             let other = link.split(':').next().unwrap_or_default();
             if services.contains_key(other) && route(&all, other, name).is_none() {
-                all.entry(name.clone()).or_default().entry(other.to_owned()).or_default();
+                all.entry(name.clone())
+                    .or_default()
+                    .entry(other.to_owned())
+                    .or_default();
             }
         }
     }
@@ -90,7 +93,10 @@ pub(super) fn read(
 pub(super) fn with_option(depends_on: &Value, stack: &str, option: &str, value: bool) -> BTreeSet<String> {
     let has_value = |options: &Value| options[option] == value || flag(&options[option]) == Some(value);
     let entries = depends_on.as_object().into_iter().flatten();
-    entries.filter(|(_, options)| has_value(options)).map(|(key, _)| service_name(stack, key)).collect()
+    entries
+        .filter(|(_, options)| has_value(options))
+        .map(|(key, _)| service_name(stack, key))
+        .collect()
 }
 
 /// Returns a chain of dependencies from one service to another.
@@ -101,7 +107,11 @@ fn route(all: &Dependencies, from: &str, to: &str) -> Option<String> {
         if name == to {
             return Some(route);
         }
-        let next = all.get(name).into_iter().flat_map(BTreeMap::keys).filter(|next| seen.insert(*next));
+        let next = all
+            .get(name)
+            .into_iter()
+            .flat_map(BTreeMap::keys)
+            .filter(|next| seen.insert(*next));
         open.extend(next.map(|next| (next.as_str(), format!("{route} -> {next}"))));
     }
     None
@@ -121,7 +131,14 @@ pub(super) fn set_label(name: &str, spec: &mut ServiceSpec, all: &Dependencies, 
         // The managers add the prefix only to a name that does not begin with it.
         let full = service_name(stack, other);
         let short = &full[prefix.len()..];
-        label.extend([if short.starts_with(&prefix) { full.as_str() } else { short }, *condition]);
+        label.extend([
+            if short.starts_with(&prefix) {
+                full.as_str()
+            } else {
+                short
+            },
+            *condition,
+        ]);
     }
 }
 
@@ -148,7 +165,10 @@ pub(super) fn set_update_order(spec: &mut ServiceSpec, has_order: bool, has_roll
     let mut mounts = task.container_spec.iter().flat_map(|container| &container.mounts);
     let is_exclusive = mounts
         .any(|mount| !mount.read_only && !mount.source.is_empty() && mount.kind != Some(MountType::Image))
-        || task.container_spec.iter().any(|container| container.labels.contains_key(DEVICES))
+        || task
+            .container_spec
+            .iter()
+            .any(|container| container.labels.contains_key(DEVICES))
         || task.networks.iter().any(|network| network.target == "host")
         || task
             .resources
@@ -156,7 +176,10 @@ pub(super) fn set_update_order(spec: &mut ServiceSpec, has_order: bool, has_roll
             .flat_map(|resources| &resources.reservations)
             .any(|reserved| *reserved != Resources::default())
         || spec.labels.contains_key(AT_MOST_ONE);
-    let default = || UpdateConfig { parallelism: 1, ..UpdateConfig::default() };
+    let default = || UpdateConfig {
+        parallelism: 1,
+        ..UpdateConfig::default()
+    };
     if !has_order && !is_exclusive && spec.mode.replicated.is_some() {
         spec.update_config.get_or_insert_with(default).order = UpdateOrder::StartFirst;
     }
@@ -190,5 +213,10 @@ pub(super) fn pre_start(path: &str, service: &Value) -> Result<Vec<OneOffSpec>, 
             ..OneOffSpec::default()
         })
     };
-    service["pre_start"].as_array().into_iter().flatten().map(read).collect()
+    service["pre_start"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .map(read)
+        .collect()
 }

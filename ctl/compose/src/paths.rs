@@ -16,7 +16,9 @@ impl Base<'_> {
     /// Makes a path absolute. It keeps `..`, so a relative path still begins with the directory.
     #[must_use]
     pub fn resolve(self, text: &str) -> PathBuf {
-        let below_home = text.strip_prefix('~').filter(|rest| rest.is_empty() || rest.starts_with('/'));
+        let below_home = text
+            .strip_prefix('~')
+            .filter(|rest| rest.is_empty() || rest.starts_with('/'));
         match (below_home, self.home) {
             (Some(rest), Some(home)) => home.join(rest.trim_start_matches('/')),
             _ => self.directory.join(text.strip_prefix("./").unwrap_or(text)),
@@ -27,7 +29,9 @@ impl Base<'_> {
 /// Recognizes `SCHEME://` and Git's `USER@HOST:PATH`.
 #[must_use]
 pub fn is_url(location: &str) -> bool {
-    let Some((start, rest)) = location.split_once(':') else { return false };
+    let Some((start, rest)) = location.split_once(':') else {
+        return false;
+    };
     !start.contains('/') && (rest.starts_with("//") || start.contains('@'))
 }
 
@@ -35,7 +39,9 @@ pub fn is_url(location: &str) -> bool {
 pub fn make_absolute(document: &mut Value, base: Base<'_>) {
     make_devices_absolute(document, base);
     for section in ["secrets", "configs"] {
-        each(document.get_mut(section), |declaration| rewrite(declaration.get_mut("file"), base));
+        each(document.get_mut(section), |declaration| {
+            rewrite(declaration.get_mut("file"), base)
+        });
     }
     each(document.get_mut("services"), |service| {
         match service.get_mut("build") {
@@ -47,7 +53,14 @@ pub fn make_absolute(document: &mut Value, base: Base<'_>) {
             match service.get_mut(key) {
                 Some(Value::Array(files)) => {
                     for file in files {
-                        rewrite(if file.is_object() { file.get_mut("path") } else { Some(file) }, base);
+                        rewrite(
+                            if file.is_object() {
+                                file.get_mut("path")
+                            } else {
+                                Some(file)
+                            },
+                            base,
+                        );
                     }
                 }
                 file => rewrite(file, base),
@@ -116,7 +129,13 @@ mod tests {
             "secrets": {"key": {"file": "./key"}, "outer": {"external": true}, "later": {"file": "${FOLDER}/key"}},
             "configs": {"site": {"file": "/etc/site"}}
         });
-        make_absolute(&mut document, Base { directory: Path::new("/stacks"), home: None });
+        make_absolute(
+            &mut document,
+            Base {
+                directory: Path::new("/stacks"),
+                home: None,
+            },
+        );
         let expected = json!({
             "services": {"web": {
                 "image": "./x", "env_file": ["/stacks/a.env", "/b.env"],

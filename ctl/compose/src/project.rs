@@ -19,11 +19,18 @@ pub fn texts(value: &Value) -> Vec<String> {
 
 /// Removes a key from a mapping, and returns its value.
 pub fn take(mapping: &mut Value, key: &str) -> Value {
-    mapping.as_object_mut().and_then(|entries| entries.shift_remove(key)).unwrap_or_default()
+    mapping
+        .as_object_mut()
+        .and_then(|entries| entries.shift_remove(key))
+        .unwrap_or_default()
 }
 
 pub fn services(document: &mut Value) -> impl Iterator<Item = (&String, &mut Value)> {
-    document.get_mut("services").and_then(Value::as_object_mut).into_iter().flatten()
+    document
+        .get_mut("services")
+        .and_then(Value::as_object_mut)
+        .into_iter()
+        .flatten()
 }
 
 /// Adds the objects of an included project. The same file may be included along several paths. In a project, an
@@ -54,8 +61,10 @@ pub fn select_profiles(document: &mut Value, active: &[String]) -> Vec<String> {
     if let Some(Value::Object(services)) = document.get_mut("services") {
         services.retain(|name, service| {
             let profiles = texts(&take(service, "profiles"));
-            let is_active =
-                profiles.is_empty() || active.iter().any(|profile| profile == "*" || profiles.contains(profile));
+            let is_active = profiles.is_empty()
+                || active
+                    .iter()
+                    .any(|profile| profile == "*" || profiles.contains(profile));
             inactive.extend((!is_active).then(|| name.clone()));
             is_active
         });

@@ -94,13 +94,22 @@ const SERVICE: Shape = Fields(&[
     ("environment", Either(&Variables, &TEXTS)),
     ("secrets", List(&Either(&Text, &REFERENCE))),
     ("configs", List(&Either(&Text, &REFERENCE))),
-    ("credential_spec", Fields(&[("config", Text), ("file", Text), ("registry", Text)])),
+    (
+        "credential_spec",
+        Fields(&[("config", Text), ("file", Text), ("registry", Text)]),
+    ),
     ("deploy", DEPLOY),
     ("healthcheck", HEALTHCHECK),
     ("logging", Fields(&[("driver", Text), ("options", PAIRS)])),
     ("networks", Either(&TEXTS, &Named(&ATTACHMENT))),
     ("ports", List(&Either(&Text, &PORT))),
-    ("ulimits", Named(&Either(&Text, &Fields(&[("soft", Required(&Text)), ("hard", Required(&Text))])))),
+    (
+        "ulimits",
+        Named(&Either(
+            &Text,
+            &Fields(&[("soft", Required(&Text)), ("hard", Required(&Text))]),
+        )),
+    ),
     ("volumes", List(&Either(&Text, &MOUNT))),
 ]);
 
@@ -125,7 +134,10 @@ const STEP: Shape = Fields(&[
 pub(super) const DEPENDS_ON: Shape = Either(
     &TEXTS,
     &Named(&Fields(&[
-        ("condition", Choice(&["service_started", "service_healthy", "service_completed_successfully"])),
+        (
+            "condition",
+            Choice(&["service_started", "service_healthy", "service_completed_successfully"]),
+        ),
         ("required", BOOL),
         ("restart", Ignored),
     ])),
@@ -161,9 +173,17 @@ pub(super) const BUILD: Shape = Fields(&[
 
 pub(super) const STANDALONE: &str = "remove it, or run this container on one host with `shoal run`";
 
-const INCLUDE: Shape = Fields(&[("path", ONE_OR_MORE), ("project_directory", Text), ("env_file", ONE_OR_MORE)]);
+const INCLUDE: Shape = Fields(&[
+    ("path", ONE_OR_MORE),
+    ("project_directory", Text),
+    ("env_file", ONE_OR_MORE),
+]);
 
-const ENV_FILE: Shape = Fields(&[("path", Required(&Text)), ("required", BOOL), ("format", Choice(&["raw"]))]);
+const ENV_FILE: Shape = Fields(&[
+    ("path", Required(&Text)),
+    ("required", BOOL),
+    ("format", Choice(&["raw"])),
+]);
 
 const GPU: Shape = Fields(&[
     ("driver", Choice(&["nvidia", "amd"])),
@@ -204,7 +224,10 @@ pub(super) const PROJECT_KEYS: &[Field] = &[
 
 /// Service keys from other Compose file versions, with advice on what to use in a stack.
 pub(super) const OTHER_VERSION_KEYS: &[(&str, &str)] = &[
-    ("memswap_limit", "use deploy.resources.limits.memory, which allows no swap"),
+    (
+        "memswap_limit",
+        "use deploy.resources.limits.memory, which allows no swap",
+    ),
     ("cpu_quota", "use deploy.resources.limits.cpus"),
     ("cpu_shares", "use deploy.resources.reservations.cpus"),
     ("cpuset", "use deploy.resources.limits.cpus"),
@@ -226,17 +249,26 @@ pub(super) const OTHER_VERSION_KEYS: &[(&str, &str)] = &[
     ("oom_kill_disable", STANDALONE),
     ("storage_opt", STANDALONE),
     ("volumes_from", "list the same volumes under volumes"),
-    ("volume_driver", "set the driver on the volume in the top-level volumes section"),
+    (
+        "volume_driver",
+        "set the driver on the volume in the top-level volumes section",
+    ),
 ];
 
 const DEPLOY: Shape = Fields(&[
-    ("mode", Choice(&["replicated", "global", "replicated-job", "global-job"])),
+    (
+        "mode",
+        Choice(&["replicated", "global", "replicated-job", "global-job"]),
+    ),
     ("replicas", COUNT),
     ("labels", PAIRS),
     ("endpoint_mode", Choice(&["vip", "dnsrr"])),
     ("update_config", UPDATE),
     ("rollback_config", UPDATE),
-    ("resources", Fields(&[("limits", LIMITS), ("reservations", RESERVATIONS)])),
+    (
+        "resources",
+        Fields(&[("limits", LIMITS), ("reservations", RESERVATIONS)]),
+    ),
     ("restart_policy", RESTART_POLICY),
     ("placement", PLACEMENT),
 ]);
@@ -246,11 +278,19 @@ const UPDATE: Shape = Fields(&[
     ("delay", Text),
     ("monitor", Text),
     ("failure_action", Choice(&["pause", "continue", "rollback"])),
-    ("max_failure_ratio", Checked(|text| parses::<f32>(text, "a number from 0 to 1"))),
+    (
+        "max_failure_ratio",
+        Checked(|text| parses::<f32>(text, "a number from 0 to 1")),
+    ),
     ("order", Choice(&["stop-first", "start-first"])),
 ]);
 
-const LIMITS: Shape = Fields(&[("cpus", Text), ("memory", Text), ("pids", INTEGER), ("generic_resources", Ignored)]);
+const LIMITS: Shape = Fields(&[
+    ("cpus", Text),
+    ("memory", Text),
+    ("pids", INTEGER),
+    ("generic_resources", Ignored),
+]);
 
 const RESERVATIONS: Shape = Fields(&[
     ("cpus", Text),
@@ -290,7 +330,10 @@ const REFERENCE: Shape = Fields(&[
     ("target", Text),
     ("uid", Text),
     ("gid", Text),
-    ("mode", Checked(|text| text.parse::<FileMode>().map(drop).map_err(str::to_owned))),
+    (
+        "mode",
+        Checked(|text| text.parse::<FileMode>().map(drop).map_err(str::to_owned)),
+    ),
 ]);
 
 const ATTACHMENT: Shape = Fields(&[
@@ -323,9 +366,17 @@ const MOUNT: Shape = Fields(&[
     ("read_only", BOOL),
     (
         "bind",
-        Fields(&[("propagation", Text), ("create_host_path", BOOL), ("recursive", Ignored), ("selinux", Ignored)]),
+        Fields(&[
+            ("propagation", Text),
+            ("create_host_path", BOOL),
+            ("recursive", Ignored),
+            ("selinux", Ignored),
+        ]),
     ),
-    ("volume", Fields(&[("nocopy", BOOL), ("subpath", Text), ("labels", Ignored)])),
+    (
+        "volume",
+        Fields(&[("nocopy", BOOL), ("subpath", Text), ("labels", Ignored)]),
+    ),
     ("image", Fields(&[("subpath", Text)])),
     ("tmpfs", Fields(&[("size", SIZE), ("mode", Ignored)])),
     ("cluster", Fields(&[])),
@@ -336,7 +387,10 @@ const NETWORK: Shape = Fields(&[
     ("driver", Text),
     ("driver_opts", PAIRS),
     ("labels", PAIRS),
-    ("ipam", Fields(&[("driver", Text), ("config", List(&SUBNET)), ("options", Ignored)])),
+    (
+        "ipam",
+        Fields(&[("driver", Text), ("config", List(&SUBNET)), ("options", Ignored)]),
+    ),
     ("external", EXTERNAL),
     ("internal", BOOL),
     ("attachable", BOOL),

@@ -124,9 +124,19 @@ impl Scope<'_> {
                 SecretOrConfigFile { environment, .. } if !environment.is_empty() => {
                     DataSource::Variable(environment.clone())
                 }
-                _ => return Err(StackError::NoFile { section, name: key.clone() }),
+                _ => {
+                    return Err(StackError::NoFile {
+                        section,
+                        name: key.clone(),
+                    });
+                }
             };
-            let driver = |name: &String| (!name.is_empty()).then(|| Driver { name: name.clone(), ..Driver::default() });
+            let driver = |name: &String| {
+                (!name.is_empty()).then(|| Driver {
+                    name: name.clone(),
+                    ..Driver::default()
+                })
+            };
             let options = declaration.driver_opts.clone().into_map();
             let spec = SecretSpec {
                 name: self.name_of(key, declaration),
@@ -156,7 +166,10 @@ pub fn service_name(stack: &str, key: &str) -> String {
     if !is_for_compose || (has_valid_end && !key.contains('.') && name.len() <= LENGTH_MAX) {
         return name;
     }
-    let hash: String = Sha256::digest(key)[..3].iter().map(|byte| format!("{byte:02x}")).collect();
+    let hash: String = Sha256::digest(key)[..3]
+        .iter()
+        .map(|byte| format!("{byte:02x}"))
+        .collect();
     let mut key = key.replace('.', "-");
     key.truncate(LENGTH_MAX.saturating_sub(format!("{stack}_-{hash}").len()));
     format!("{stack}_{key}-{hash}")

@@ -27,13 +27,23 @@ pub(super) fn set_options(path: &str, options: &Value, spec: &mut ServiceSpec) -
         match split(&option) {
             ("no-new-privileges", "true") => privileges.no_new_privileges = true,
             ("seccomp", "unconfined") => {
-                privileges.seccomp = Some(SeccompOpts { mode: "unconfined".to_owned(), ..SeccompOpts::default() });
+                privileges.seccomp = Some(SeccompOpts {
+                    mode: "unconfined".to_owned(),
+                    ..SeccompOpts::default()
+                });
             }
             ("seccomp", profile) if profile.starts_with('{') => {
                 let profile = profile.as_bytes().to_vec().into();
-                privileges.seccomp = Some(SeccompOpts { mode: "custom".to_owned(), profile });
+                privileges.seccomp = Some(SeccompOpts {
+                    mode: "custom".to_owned(),
+                    profile,
+                });
             }
-            ("apparmor", "unconfined") => privileges.app_armor = Some(AppArmorOpts { mode: "disabled".to_owned() }),
+            ("apparmor", "unconfined") => {
+                privileges.app_armor = Some(AppArmorOpts {
+                    mode: "disabled".to_owned(),
+                })
+            }
             ("no-new-privileges", "false")
             | ("seccomp", "builtin")
             | ("apparmor", "docker-default")

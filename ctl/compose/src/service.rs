@@ -25,7 +25,11 @@ impl Attachments {
             Self::Names(names) => names.clone(),
             Self::Fields(fields) => fields.keys().cloned().collect(),
         };
-        if names.is_empty() { vec![DEFAULT.to_owned()] } else { names }
+        if names.is_empty() {
+            vec![DEFAULT.to_owned()]
+        } else {
+            names
+        }
     }
 
     /// Returns the service's options for one network.
@@ -47,13 +51,19 @@ impl ServiceFile {
         if container.image.is_empty() {
             return Err(StackError::NoImage(name.to_owned()));
         }
-        let networks = self.networks.names().into_iter().map(|key| self.attachment(name, key, scope));
+        let networks = self
+            .networks
+            .names()
+            .into_iter()
+            .map(|key| self.attachment(name, key, scope));
         let mut networks = networks.collect::<Result<Vec<_>, _>>()?;
         let ports = self.ports.into_iter().map(ports);
-        let ports = ports.collect::<Result<Vec<_>, _>>().map_err(|source| StackError::Value {
-            location: format!("services.{name}.ports"),
-            source: source.into(),
-        })?;
+        let ports = ports
+            .collect::<Result<Vec<_>, _>>()
+            .map_err(|source| StackError::Value {
+                location: format!("services.{name}.ports"),
+                source: source.into(),
+            })?;
         let mut ports: Vec<PortConfig> = ports.into_iter().flatten().collect();
         // Sort as Docker does. Otherwise, deploying an unchanged file with the other client would replace every task.
         networks.sort_by(|left, right| left.target.cmp(&right.target));
@@ -62,7 +72,10 @@ impl ServiceFile {
         if is_project {
             ports.dedup();
         }
-        let log_driver = Driver { name: self.logging.driver, options: self.logging.options.into_map() };
+        let log_driver = Driver {
+            name: self.logging.driver,
+            options: self.logging.options.into_map(),
+        };
         let deploy = self.deploy;
         let mode = mode(&deploy);
         if deploy.replicas.is_some() && matches!(deploy.mode, Mode::Global | Mode::GlobalJob) {
@@ -83,7 +96,11 @@ impl ServiceFile {
         resources.swap_bytes = swap(&self.memswap_limit, &resources)
             .map_err(|reason| StackError::at(format!("services.{name}.memswap_limit"), reason))?;
         let spec = ServiceSpec {
-            name: if is_project { service_name(scope.context.stack, name) } else { scope.prefixed(name) },
+            name: if is_project {
+                service_name(scope.context.stack, name)
+            } else {
+                scope.prefixed(name)
+            },
             mode,
             task_template: TaskSpec {
                 container_spec: Some(container.into_spec(name, scope)?),
@@ -97,18 +114,31 @@ impl ServiceFile {
             labels,
             update_config: deploy.update_config.map(update),
             rollback_config: deploy.rollback_config.map(update),
-            endpoint_spec: Some(EndpointSpec { mode: deploy.endpoint_mode, ports }),
+            endpoint_spec: Some(EndpointSpec {
+                mode: deploy.endpoint_mode,
+                ports,
+            }),
             ..ServiceSpec::default()
         };
         let pull = pull(&self.pull_policy, name, scope);
-        Ok(StackService { key: name.to_owned(), spec, env_files, pull, ..StackService::default() })
+        Ok(StackService {
+            key: name.to_owned(),
+            spec,
+            env_files,
+            pull,
+            ..StackService::default()
+        })
     }
 
     /// Builds a network attachment, with the service's name in the file as an alias.
     fn attachment(&self, service: &str, key: String, scope: &Scope<'_>) -> Result<NetworkAttachmentConfig, StackError> {
         let unnamed = NetworkFile::default();
         let Some(network) = scope.networks.get(&key).or((key == DEFAULT).then_some(&unnamed)) else {
-            return Err(StackError::Undeclared { service: service.to_owned(), section: "networks", name: key });
+            return Err(StackError::Undeclared {
+                service: service.to_owned(),
+                section: "networks",
+                name: key,
+            });
         };
         let details = self.networks.details(&key);
         let mut aliases = details.aliases;
@@ -116,7 +146,11 @@ impl ServiceFile {
             aliases.push(service.to_owned());
         }
         let driver_opts = details.driver_opts.into_map();
-        Ok(NetworkAttachmentConfig { target: scope.name_of(&key, network), aliases, driver_opts })
+        Ok(NetworkAttachmentConfig {
+            target: scope.name_of(&key, network),
+            aliases,
+            driver_opts,
+        })
     }
 }
 
@@ -144,7 +178,11 @@ fn env_files(files: EnvFiles, scope: &Scope<'_>) -> Vec<EnvFile> {
             }]
         }
         EnvFiles::Long { path, required, format } => {
-            vec![EnvFile { path: scope.path(&path), is_required: required.unwrap_or(true), is_raw: format.is_some() }]
+            vec![EnvFile {
+                path: scope.path(&path),
+                is_required: required.unwrap_or(true),
+                is_raw: format.is_some(),
+            }]
         }
         EnvFiles::List(list) => list.into_iter().flat_map(|files| env_files(files, scope)).collect(),
     }
@@ -157,13 +195,28 @@ fn nanoseconds(duration: Option<PositiveNanoseconds>) -> Option<i64> {
 fn mode(deploy: &Deploy) -> ServiceMode {
     let (none, replicas) = (ServiceMode::default(), deploy.replicas);
     match deploy.mode {
-        Mode::Replicated => ServiceMode { replicated: Some(ReplicatedService { replicas }), ..none },
-        Mode::Global => ServiceMode { global: Some(Empty {}), ..none },
+        Mode::Replicated => ServiceMode {
+            replicated: Some(ReplicatedService { replicas }),
+            ..none
+        },
+        Mode::Global => ServiceMode {
+            global: Some(Empty {}),
+            ..none
+        },
         Mode::ReplicatedJob => {
-            let job = ReplicatedJob { max_concurrent: replicas, total_completions: replicas };
-            ServiceMode { replicated_job: Some(job), ..none }
+            let job = ReplicatedJob {
+                max_concurrent: replicas,
+                total_completions: replicas,
+            };
+            ServiceMode {
+                replicated_job: Some(job),
+                ..none
+            }
         }
-        Mode::GlobalJob => ServiceMode { global_job: Some(Empty {}), ..none },
+        Mode::GlobalJob => ServiceMode {
+            global_job: Some(Empty {}),
+            ..none
+        },
     }
 }
 
@@ -187,11 +240,21 @@ fn resources(file: ResourcesFile) -> ResourceRequirements {
     let (limits, reservations) = (cpus_and_memory(&file.limits), cpus_and_memory(&file.reservations));
     let generic = |it: GenericFile| {
         let amount = it.discrete_resource_spec;
-        let amount = DiscreteGenericResource { kind: amount.kind, value: amount.value.unwrap_or_default() };
-        GenericResource { discrete_resource_spec: Some(amount), ..GenericResource::default() }
+        let amount = DiscreteGenericResource {
+            kind: amount.kind,
+            value: amount.value.unwrap_or_default(),
+        };
+        GenericResource {
+            discrete_resource_spec: Some(amount),
+            ..GenericResource::default()
+        }
     };
     ResourceRequirements {
-        limits: Some(Limit { nano_cpus: limits.0, memory_bytes: limits.1, pids: file.limits.pids.unwrap_or_default() }),
+        limits: Some(Limit {
+            nano_cpus: limits.0,
+            memory_bytes: limits.1,
+            pids: file.limits.pids.unwrap_or_default(),
+        }),
         reservations: Some(Resources {
             nano_cpus: reservations.0,
             memory_bytes: reservations.1,
@@ -208,7 +271,9 @@ fn swap(total: &str, resources: &ResourceRequirements) -> Result<Option<i64>, St
         ("" | "0", _) => Ok(None),
         ("-1", _) => Ok((memory > 0).then_some(-1)),
         (_, Ok(Bytes(total))) if (1..=total).contains(&memory) => Ok(Some(total - memory)),
-        _ => Err(format!("invalid value {total:?}: set mem_limit, and use a size that is at least as large, or -1")),
+        _ => Err(format!(
+            "invalid value {total:?}: set mem_limit, and use a size that is at least as large, or -1"
+        )),
     }
 }
 
@@ -234,14 +299,24 @@ fn legacy_restart(value: &str) -> Result<Option<RestartPolicy>, String> {
             (RestartCondition::OnFailure, Some(attempts.ok_or_else(invalid)?))
         }
     };
-    Ok(Some(RestartPolicy { condition, max_attempts, ..RestartPolicy::default() }))
+    Ok(Some(RestartPolicy {
+        condition,
+        max_attempts,
+        ..RestartPolicy::default()
+    }))
 }
 
 fn placement(file: PlacementFile) -> Placement {
-    let spread = |spread_descriptor| PlacementPreference { spread: Some(SpreadOver { spread_descriptor }) };
+    let spread = |spread_descriptor| PlacementPreference {
+        spread: Some(SpreadOver { spread_descriptor }),
+    };
     Placement {
         constraints: file.constraints,
-        preferences: file.preferences.into_iter().map(|preference| spread(preference.spread)).collect(),
+        preferences: file
+            .preferences
+            .into_iter()
+            .map(|preference| spread(preference.spread))
+            .collect(),
         max_replicas: file.max_replicas_per_node.unwrap_or_default(),
         platforms: Vec::new(),
     }
@@ -250,14 +325,25 @@ fn placement(file: PlacementFile) -> Placement {
 fn ports(file: PortFile) -> Result<Vec<PortConfig>, PublishError> {
     match file {
         PortFile::Short(Scalar(text)) => {
-            let ports = text.strip_prefix(WILDCARD_ADDRESS).and_then(|rest| rest.strip_prefix(':')).unwrap_or(&text);
+            let ports = text
+                .strip_prefix(WILDCARD_ADDRESS)
+                .and_then(|rest| rest.strip_prefix(':'))
+                .unwrap_or(&text);
             ports.parse::<PublishedPorts>().map(|ports| ports.0)
         }
         PortFile::Long(port) => {
             let text = |name: &str, Scalar(value): &Scalar| {
-                if value.is_empty() { String::new() } else { format!(",{name}={value}") }
+                if value.is_empty() {
+                    String::new()
+                } else {
+                    format!(",{name}={value}")
+                }
             };
-            let mode = if port.mode == PublishMode::Host { ",mode=host" } else { "" };
+            let mode = if port.mode == PublishMode::Host {
+                ",mode=host"
+            } else {
+                ""
+            };
             let fields = [
                 text("target", &port.target),
                 text("published", &port.published),

@@ -15,12 +15,26 @@ use crate::error::StackError;
 
 /// Checks and normalizes a document. Returns the keys in it that have no effect in a swarm.
 pub(super) fn normalize(document: &mut Value, dialect: Dialect) -> Result<BTreeSet<String>, StackError> {
-    run(document, Checker { dialect, ..Checker::default() })
+    run(
+        document,
+        Checker {
+            dialect,
+            ..Checker::default()
+        },
+    )
 }
 
 /// Checks one of several files. Another file may supply a required key.
 pub(super) fn check_part(mut document: Value, dialect: Dialect) -> Result<(), StackError> {
-    run(&mut document, Checker { is_part: true, dialect, ..Checker::default() }).map(drop)
+    run(
+        &mut document,
+        Checker {
+            is_part: true,
+            dialect,
+            ..Checker::default()
+        },
+    )
+    .map(drop)
 }
 
 /// Like [`normalize`], for the part of a document at `path`.
@@ -45,7 +59,11 @@ fn run(document: &mut Value, mut checker: Checker) -> Result<BTreeSet<String>, S
 fn check_version(version: &Value) -> Result<(), StackError> {
     let version = scalar(version).unwrap_or_default();
     let is_known = version.is_empty() || matches!(version.split('.').next(), Some("2" | "3"));
-    if is_known { Ok(()) } else { Err(StackError::Version(version)) }
+    if is_known {
+        Ok(())
+    } else {
+        Err(StackError::Version(version))
+    }
 }
 
 #[derive(Default)]
@@ -58,7 +76,10 @@ struct Checker {
 impl Checker {
     fn value(&mut self, path: &str, value: &mut Value, shape: &Shape) -> Result<(), StackError> {
         let Some(form) = shape.form_of(value) else {
-            return Err(StackError::at(path, format!("expected {}, found {}", shape.describe(), describe(value))));
+            return Err(StackError::at(
+                path,
+                format!("expected {}, found {}", shape.describe(), describe(value)),
+            ));
         };
         match (form, &mut *value) {
             (Shape::List(shape), Value::Array(elements)) => {
@@ -72,7 +93,10 @@ impl Checker {
                     let is_valid = |entry: &Value| Self::default().value("", &mut entry.clone(), shape).is_ok();
                     entries.retain(|name, entry| !name.starts_with("x-") || entry.is_null() || is_valid(entry));
                 }
-                if [".options", ".sysctls", ".ulimits", ".extra_hosts"].iter().any(|key| path.ends_with(key)) {
+                if [".options", ".sysctls", ".ulimits", ".extra_hosts"]
+                    .iter()
+                    .any(|key| path.ends_with(key))
+                {
                     // Unlike a label or a driver option, these mean nothing without a value.
                     let unset = entries.iter().filter(|(_, entry)| entry.is_null());
                     self.ignored.extend(unset.map(|(name, _)| child(path, name)));
@@ -80,7 +104,11 @@ impl Checker {
                 }
                 for (name, entry) in entries {
                     if entry.is_null() {
-                        *entry = if matches!(shape, Shape::Text) { "".into() } else { Map::new().into() };
+                        *entry = if matches!(shape, Shape::Text) {
+                            "".into()
+                        } else {
+                            Map::new().into()
+                        };
                     }
                     self.value(&child(path, name), entry, shape)?;
                 }
@@ -111,7 +139,11 @@ impl Checker {
 
     fn fields(&mut self, path: &str, entries: &mut Map<String, Value>, fields: &[Field]) -> Result<(), StackError> {
         let is_project = self.dialect == Dialect::Project;
-        let further = if is_project && is_service(fields) { PROJECT_KEYS } else { &[] };
+        let further = if is_project && is_service(fields) {
+            PROJECT_KEYS
+        } else {
+            &[]
+        };
         for (key, mut value) in std::mem::take(entries) {
             match fields.iter().chain(further).find(|(name, _)| *name == key) {
                 Some((_, Shape::InProject(_))) if !is_project => self.ignored.extend([child(path, &key)]),
@@ -140,14 +172,20 @@ impl Checker {
             self.ignored.insert(key);
             return Ok(());
         }
-        Err(match OTHER_VERSION_KEYS.iter().find(|(other, _)| is_service && *other == key) {
-            Some((_, instead)) => StackError::OtherVersion { location, key, instead },
-            None => {
-                let ignored = if is_service { IGNORED_KEYS } else { &[] };
-                let known = fields.iter().map(|(name, _)| *name).chain(ignored.iter().copied());
-                StackError::Key { location, similar: most_similar(&key, known), key }
-            }
-        })
+        Err(
+            match OTHER_VERSION_KEYS.iter().find(|(other, _)| is_service && *other == key) {
+                Some((_, instead)) => StackError::OtherVersion { location, key, instead },
+                None => {
+                    let ignored = if is_service { IGNORED_KEYS } else { &[] };
+                    let known = fields.iter().map(|(name, _)| *name).chain(ignored.iter().copied());
+                    StackError::Key {
+                        location,
+                        similar: most_similar(&key, known),
+                        key,
+                    }
+                }
+            },
+        )
     }
 }
 

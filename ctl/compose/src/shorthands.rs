@@ -13,14 +13,30 @@ const CPU_PERIOD_MICROSECONDS: f64 = 100_000.0;
 
 /// `service` is normalized, and `path` is its location.
 pub(super) fn rewrite(path: &str, service: &mut Value) -> Result<(), StackError> {
-    copy_to_deploy(path, service, "mem_limit", "resources.limits.memory", |size: Bytes| size.0)?;
-    copy_to_deploy(path, service, "mem_reservation", "resources.reservations.memory", |size: Bytes| size.0)?;
+    copy_to_deploy(path, service, "mem_limit", "resources.limits.memory", |size: Bytes| {
+        size.0
+    })?;
+    copy_to_deploy(
+        path,
+        service,
+        "mem_reservation",
+        "resources.reservations.memory",
+        |size: Bytes| size.0,
+    )?;
     copy_to_deploy(path, service, "cpus", "resources.limits.cpus", |cpus: NanoCpus| cpus.0)?;
-    let positive = |key: &str| service[key].as_str()?.parse::<f64>().ok().filter(|number| *number > 0.0);
+    let positive = |key: &str| {
+        service[key]
+            .as_str()?
+            .parse::<f64>()
+            .ok()
+            .filter(|number| *number > 0.0)
+    };
     if let Some(quota) = positive("cpu_quota") {
         let cpus = quota / positive("cpu_period").unwrap_or(CPU_PERIOD_MICROSECONDS);
         service["cpu_quota"] = format!("{cpus:.9}").into();
-        copy_to_deploy(path, service, "cpu_quota", "resources.limits.cpus", |cpus: NanoCpus| cpus.0)?;
+        copy_to_deploy(path, service, "cpu_quota", "resources.limits.cpus", |cpus: NanoCpus| {
+            cpus.0
+        })?;
     }
     for pointer in ["/pids_limit", "/deploy/resources/limits/pids"] {
         // Both mean no limit, but a service accepts only 0.
@@ -35,19 +51,29 @@ pub(super) fn rewrite(path: &str, service: &mut Value) -> Result<(), StackError>
             platform_constraints(platform).map_err(|reason| StackError::at(format!("{path}.platform"), reason))?;
         append(&mut service["deploy"]["placement"]["constraints"], constraints);
     }
-    let reserved = service.pointer_mut("/deploy/resources/reservations").map(|it| take(it, "devices"));
-    for gpus in [service["gpus"].clone(), reserved.unwrap_or_default()].iter().filter(|gpus| !gpus.is_null()) {
+    let reserved = service
+        .pointer_mut("/deploy/resources/reservations")
+        .map(|it| take(it, "devices"));
+    for gpus in [service["gpus"].clone(), reserved.unwrap_or_default()]
+        .iter()
+        .filter(|gpus| !gpus.is_null())
+    {
         let devices = gpu_devices(gpus).map_err(|reason| StackError::at(format!("{path}.gpus"), reason))?;
         append(&mut service["devices"], devices);
     }
-    let has_gpus = texts(&service["devices"]).iter().any(|device| device.starts_with("nvidia.com/"));
+    let has_gpus = texts(&service["devices"])
+        .iter()
+        .any(|device| device.starts_with("nvidia.com/"));
     let advice = match service["runtime"].as_str().unwrap_or_default() {
         "" | "runc" | "crun" | "io.containerd.runc.v2" => return Ok(()),
         "nvidia" if has_gpus => return Ok(()),
         "nvidia" => "add `gpus: all`, or list the GPUs there",
         _ => "remove it, if a container's usual isolation is enough",
     };
-    Err(StackError::at(format!("{path}.runtime"), format!("Shoal has no runtime {}: {advice}", service["runtime"])))
+    Err(StackError::at(
+        format!("{path}.runtime"),
+        format!("Shoal has no runtime {}: {advice}", service["runtime"]),
+    ))
 }
 
 fn copy_to_deploy<T: FromStr>(
@@ -57,8 +83,12 @@ fn copy_to_deploy<T: FromStr>(
     target: &str,
     amount: fn(T) -> i64,
 ) -> Result<(), StackError> {
-    let Some(value) = service.get(key).cloned() else { return Ok(()) };
-    let other = target.split('.').fold(&mut service["deploy"], |parent, key| &mut parent[key]);
+    let Some(value) = service.get(key).cloned() else {
+        return Ok(());
+    };
+    let other = target
+        .split('.')
+        .fold(&mut service["deploy"], |parent, key| &mut parent[key]);
     let parse = |value: &Value| value.as_str()?.parse().ok().map(amount);
     if !other.is_null() && parse(other) != parse(&value) {
         let reason = format!("{value} differs from {other} in deploy.{target}: remove one of them");
@@ -90,7 +120,9 @@ fn platform_constraints(platform: &str) -> Result<Vec<String>, String> {
 
 /// Returns the CDI names of the requested GPUs.
 fn gpu_devices(gpus: &Value) -> Result<Vec<String>, &'static str> {
-    let Value::Array(requests) = gpus else { return Ok(vec!["nvidia.com/gpu=all".to_owned()]) };
+    let Value::Array(requests) = gpus else {
+        return Ok(vec!["nvidia.com/gpu=all".to_owned()]);
+    };
     let mut devices = Vec::new();
     for request in requests {
         let ids: Vec<String> = match (request["device_ids"].as_array(), request["count"].as_str()) {

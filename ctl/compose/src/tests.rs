@@ -11,7 +11,10 @@ pub(super) fn stack(text: &str, variable: impl Fn(&str) -> Option<String>) -> Re
         document,
         StackContext {
             stack: "shop",
-            base: Base { directory: Path::new("/stacks"), home: None },
+            base: Base {
+                directory: Path::new("/stacks"),
+                home: None,
+            },
             dialect: Default::default(),
             builds: false,
         },
@@ -20,7 +23,9 @@ pub(super) fn stack(text: &str, variable: impl Fn(&str) -> Option<String>) -> Re
 
 pub(super) fn error_text(text: &str) -> String {
     let error = stack(text, |_| None).unwrap_err();
-    let cause = std::error::Error::source(&error).map(|cause| format!(": {cause}")).unwrap_or_default();
+    let cause = std::error::Error::source(&error)
+        .map(|cause| format!(": {cause}"))
+        .unwrap_or_default();
     format!("{error}{cause}")
 }
 
@@ -74,11 +79,21 @@ configs: {site: {name: site_v1, file: /etc/site.conf, template_driver: golang}}
     insta::assert_snapshot!(serde_json::to_string_pretty(&specs).unwrap());
     assert_eq!(
         stack.services[0].env_files,
-        [EnvFile { path: "/stacks/web.env".into(), is_required: true, is_raw: true }]
+        [EnvFile {
+            path: "/stacks/web.env".into(),
+            is_required: true,
+            is_raw: true
+        }]
     );
-    let networks: Vec<_> =
-        stack.networks.iter().map(|it| (it.name.as_str(), it.driver.as_str(), it.internal)).collect();
-    assert_eq!(networks, [("shop_back", "overlay", true), ("shop_front", "overlay", false)]);
+    let networks: Vec<_> = stack
+        .networks
+        .iter()
+        .map(|it| (it.name.as_str(), it.driver.as_str(), it.internal))
+        .collect();
+    assert_eq!(
+        networks,
+        [("shop_back", "overlay", true), ("shop_front", "overlay", false)]
+    );
     let describe = |it: &StackSecretOrConfig| format!("{} {:?} {:?}", it.spec.name, it.spec.labels, it.source);
     assert_eq!(
         [describe(&stack.secrets[0]), describe(&stack.configs[0])],
@@ -87,7 +102,11 @@ configs: {site: {name: site_v1, file: /etc/site.conf, template_driver: golang}}
             r#"site_v1 {"com.docker.stack.namespace": "shop"} File("/etc/site.conf")"#,
         ]
     );
-    assert_eq!((stack.secrets.len(), stack.configs.len()), (1, 1), "external objects are not created");
+    assert_eq!(
+        (stack.secrets.len(), stack.configs.len()),
+        (1, 1),
+        "external objects are not created"
+    );
     assert_eq!(stack.ignored.iter().collect::<Vec<_>>(), ["ipc"]);
 }
 
@@ -110,7 +129,13 @@ secrets: {y: {file: ./y}}
     let container = template.container_spec.as_ref().unwrap();
     let variables = "HALF=0.5 N=n NO=no OCTAL=8 ON=on ONE=1 TEXT=1e3 THOUSAND=1000 YES=yes";
     assert_eq!(container.env.join(" "), variables);
-    assert_eq!((template.networks[0].target.as_str(), container.secrets[0].secret_name.as_str()), ("shop_n", "shop_y"));
+    assert_eq!(
+        (
+            template.networks[0].target.as_str(),
+            container.secrets[0].secret_name.as_str()
+        ),
+        ("shop_n", "shop_y")
+    );
     assert_eq!((container.read_only, stack.networks[0].internal), (true, true));
     let restart = template.restart_policy.as_ref().map(|policy| policy.condition);
     assert_eq!(restart, Some(shoal_api::types::RestartCondition::None));
@@ -216,7 +241,11 @@ services:
     deploy: {labels: [b=2]}
   labels: {image: more}
 "#;
-    let document = merged(vec![parse(base).unwrap(), parse(overlay).unwrap(), parse("services:").unwrap()]);
+    let document = merged(vec![
+        parse(base).unwrap(),
+        parse(overlay).unwrap(),
+        parse("services:").unwrap(),
+    ]);
     insta::assert_snapshot!(serde_saphyr::to_string(&document).unwrap());
 }
 

@@ -38,7 +38,11 @@ pub struct Expansion {
 impl Expansion {
     pub fn count(&mut self, bytes: usize) -> Result<(), VariableError> {
         self.bytes += bytes;
-        if self.bytes > EXPANDED_MIB_MAX << 20 { Err(VariableError::TooLarge(EXPANDED_MIB_MAX)) } else { Ok(()) }
+        if self.bytes > EXPANDED_MIB_MAX << 20 {
+            Err(VariableError::TooLarge(EXPANDED_MIB_MAX))
+        } else {
+            Ok(())
+        }
     }
 
     /// Counts a part of a document that was copied.
@@ -65,7 +69,9 @@ impl Expansion {
         match value {
             Value::String(text) if text.contains('$') => *text = self.text(text, variable, nests)?,
             Value::Array(elements) => elements.iter_mut().try_for_each(|it| self.value(it, variable, nests))?,
-            Value::Object(members) => members.values_mut().try_for_each(|it| self.value(it, variable, nests))?,
+            Value::Object(members) => members
+                .values_mut()
+                .try_for_each(|it| self.value(it, variable, nests))?,
             _ => {}
         }
         Ok(())
@@ -122,16 +128,29 @@ impl Expansion {
             }
             return Ok(Some(value.unwrap_or_default()));
         }
-        let mut operand = |text: &str| if nests { self.text(text, variable, nests) } else { Ok(text.to_owned()) };
-        Ok(match modifier.split_at(modifier.chars().next().map_or(0, char::len_utf8)) {
-            ("-", default) => Some(value.map_or_else(|| operand(default), Ok)?),
-            ("+", other) => Some(value.map(|_| operand(other)).transpose()?.unwrap_or_default()),
-            ("?", message) => match value {
-                Some(value) => Some(value),
-                None => return Err(VariableError::Required { name: name.to_owned(), message: message.to_owned() }),
+        let mut operand = |text: &str| {
+            if nests {
+                self.text(text, variable, nests)
+            } else {
+                Ok(text.to_owned())
+            }
+        };
+        Ok(
+            match modifier.split_at(modifier.chars().next().map_or(0, char::len_utf8)) {
+                ("-", default) => Some(value.map_or_else(|| operand(default), Ok)?),
+                ("+", other) => Some(value.map(|_| operand(other)).transpose()?.unwrap_or_default()),
+                ("?", message) => match value {
+                    Some(value) => Some(value),
+                    None => {
+                        return Err(VariableError::Required {
+                            name: name.to_owned(),
+                            message: message.to_owned(),
+                        });
+                    }
+                },
+                _ => None,
             },
-            _ => None,
-        })
+        )
     }
 }
 
@@ -186,10 +205,22 @@ mod tests {
             ("${UNSET}|$UNSET", "| UNSET"),
             ("${EMPTY-x}${EMPTY:-y}${UNSET:-z:-}", "yz:- "),
             ("${SET:+s}${EMPTY:+e}${EMPTY+e}", "se "),
-            ("${UNSET:?say how many}", "required variable UNSET is missing a value: say how many"),
-            ("${SET", "invalid interpolation in \"${SET\": use ${NAME}, or $$ for a dollar sign"),
-            ("${SET/x}", "invalid interpolation in \"${SET/x}\": use ${NAME}, or $$ for a dollar sign"),
-            ("5$", "invalid interpolation in \"5$\": use ${NAME}, or $$ for a dollar sign"),
+            (
+                "${UNSET:?say how many}",
+                "required variable UNSET is missing a value: say how many",
+            ),
+            (
+                "${SET",
+                "invalid interpolation in \"${SET\": use ${NAME}, or $$ for a dollar sign",
+            ),
+            (
+                "${SET/x}",
+                "invalid interpolation in \"${SET/x}\": use ${NAME}, or $$ for a dollar sign",
+            ),
+            (
+                "5$",
+                "invalid interpolation in \"5$\": use ${NAME}, or $$ for a dollar sign",
+            ),
         ] {
             assert_eq!(expanded(text), expected, "{text}");
         }

@@ -14,7 +14,10 @@ pub(super) fn split(text: &str) -> Result<(Vec<String>, bool), &'static str> {
     while let Some(mut character) = characters.next() {
         match (character, quote) {
             ('\\', None | Some('"' | ')')) => {
-                character = match characters.next().ok_or("it ends with a backslash: double it or remove it")? {
+                character = match characters
+                    .next()
+                    .ok_or("it ends with a backslash: double it or remove it")?
+                {
                     'n' => '\n',
                     't' => '\t',
                     other => other,

@@ -30,7 +30,11 @@ pub fn ignored_tag(text: &str) -> Option<String> {
 
 /// Returns the path of a mapping's entry, such as `services.web`. The document's own path is empty.
 pub(super) fn child(path: &str, key: &str) -> String {
-    if path.is_empty() { key.to_owned() } else { format!("{path}.{key}") }
+    if path.is_empty() {
+        key.to_owned()
+    } else {
+        format!("{path}.{key}")
+    }
 }
 
 /// Adds to an error the number of the line in `text`, the file's content, that it is about.
@@ -43,7 +47,10 @@ pub fn with_line(error: StackError, text: &str) -> StackError {
         None
     };
     match line {
-        Some(line) => StackError::Line { line, source: Box::new(error) },
+        Some(line) => StackError::Line {
+            line,
+            source: Box::new(error),
+        },
         None => error,
     }
 }
@@ -73,7 +80,9 @@ pub type TagPath = Vec<String>;
 pub fn apply_tags(text: &str, document: &mut Value) -> Result<Vec<TagPath>, YamlError> {
     let mut paths = Vec::new();
     visit(text, |event, line, _, open| {
-        let Some(tag) = event.tag().filter(|tag| tag.is_custom()).map(|tag| tag.original()) else { return };
+        let Some(tag) = event.tag().filter(|tag| tag.is_custom()).map(|tag| tag.original()) else {
+            return;
+        };
         let path: TagPath = open.iter().map(|parent| parent.key.clone()).collect();
         let is_direct =
             open.iter().all(|parent| parent.is_mapping) && path.first().is_some_and(|key| !key.starts_with("x-"));
@@ -103,11 +112,19 @@ fn visit(text: &str, mut each: impl FnMut(&Event<'_>, usize, &str, &[Collection]
             }
             _ => continue,
         };
-        let here = open.last_mut().map(|parent| parent.next_path(scalar)).unwrap_or_default();
+        let here = open
+            .last_mut()
+            .map(|parent| parent.next_path(scalar))
+            .unwrap_or_default();
         each(&event, span.start.line(), &here, &open);
         if matches!(event, Event::MappingStart(..) | Event::SequenceStart(..)) {
             let is_mapping = matches!(event, Event::MappingStart(..));
-            open.push(Collection { path: here, is_mapping, nodes: 0, key: String::new() });
+            open.push(Collection {
+                path: here,
+                is_mapping,
+                nodes: 0,
+                key: String::new(),
+            });
         }
     }
 }
@@ -134,7 +151,11 @@ impl Collection {
         }
         let index = self.nodes;
         self.nodes += 1;
-        if self.is_mapping { child(&self.path, &self.key) } else { format!("{}[{index}]", self.path) }
+        if self.is_mapping {
+            child(&self.path, &self.key)
+        } else {
+            format!("{}[{index}]", self.path)
+        }
     }
 }
 
@@ -154,7 +175,11 @@ fn options() -> Options {
 }
 
 fn cause(error: &Error) -> &Error {
-    if let Error::AliasError { error, .. } = error { cause(error) } else { error }
+    if let Error::AliasError { error, .. } = error {
+        cause(error)
+    } else {
+        error
+    }
 }
 
 fn describe(error: &Error) -> String {
@@ -191,7 +216,9 @@ fn describe(error: &Error) -> String {
 fn normalize_numbers(value: &mut Value) {
     match value {
         Value::Number(number) if number.is_f64() => {
-            let whole = number.as_f64().and_then(|number| number.to_string().parse::<i64>().ok());
+            let whole = number
+                .as_f64()
+                .and_then(|number| number.to_string().parse::<i64>().ok());
             *value = whole.map_or_else(|| value.clone(), Value::from);
         }
         Value::Array(elements) => elements.iter_mut().for_each(normalize_numbers),

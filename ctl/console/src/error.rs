@@ -43,11 +43,23 @@ pub enum Error {
     #[error("{message}")]
     Usage { message: String, hint: String },
     #[error("invalid daemon address {value:?}")]
-    Host { value: String, origin: AddressOrigin, source: HostError },
+    Host {
+        value: String,
+        origin: AddressOrigin,
+        source: HostError,
+    },
     #[error("failed to connect to {host}")]
-    Connect { host: String, origin: AddressOrigin, source: io::Error },
+    Connect {
+        host: String,
+        origin: AddressOrigin,
+        source: io::Error,
+    },
     #[error("failed to connect to {host}: {reason}")]
-    Handshake { host: String, reason: String, hint: &'static str },
+    Handshake {
+        host: String,
+        reason: String,
+        hint: &'static str,
+    },
     #[error("failed to run ssh")]
     SshProgram { source: io::Error },
     #[error("context {name:?}, selected by {selected_by}: context not found")]
@@ -61,7 +73,12 @@ pub enum Error {
     #[error("the daemon's API version {server} is older than any that shoal supports")]
     VersionTooOld { server: String },
     #[error("failed to {action}: Error response from daemon: {message}")]
-    Api { action: &'static str, status: u16, code: Option<ErrorCode>, message: String },
+    Api {
+        action: &'static str,
+        status: u16,
+        code: Option<ErrorCode>,
+        message: String,
+    },
     #[error("failed to {action}: the daemon does not support this command")]
     Unsupported { action: &'static str },
     #[error("failed to {action}: the daemon responded with status {status} instead of upgrading the connection")]
@@ -69,15 +86,27 @@ pub enum Error {
     #[error("failed to {action}: the connection was lost")]
     Transport { action: &'static str, source: hyper::Error },
     #[error("failed to {action}: the response could not be read completely")]
-    Body { action: &'static str, source: Box<dyn std::error::Error + Send + Sync> },
+    Body {
+        action: &'static str,
+        source: Box<dyn std::error::Error + Send + Sync>,
+    },
     #[error("failed to {action}: invalid response from the daemon")]
-    InvalidResponse { action: &'static str, source: Box<dyn std::error::Error + Send + Sync> },
+    InvalidResponse {
+        action: &'static str,
+        source: Box<dyn std::error::Error + Send + Sync>,
+    },
     #[error("failed to {action}: invalid stream from the daemon")]
     Frames { action: &'static str, source: FrameError },
     #[error("failed to {action}: the request could not be encoded as JSON")]
-    Encode { action: &'static str, source: serde_json::Error },
+    Encode {
+        action: &'static str,
+        source: serde_json::Error,
+    },
     #[error("failed to {action}: the request is not valid HTTP")]
-    Request { action: &'static str, source: hyper::http::Error },
+    Request {
+        action: &'static str,
+        source: hyper::http::Error,
+    },
     #[error("failed to {action}: {message}")]
     Stream { action: &'static str, message: String },
     #[error("open {path}")]
@@ -101,13 +130,26 @@ pub enum Error {
     #[error("{message}")]
     Task { message: String, hint: String },
     #[error("node {node} cannot be drained: {reason}")]
-    NotDrained { node: String, reason: String, is_kept_by_volume: bool },
+    NotDrained {
+        node: String,
+        reason: String,
+        is_kept_by_volume: bool,
+    },
     #[error("stopped watching; {0}")]
     Interrupted(Operation),
     #[error("failed to move {subject} to {target}: {reason}")]
-    MoveFailed { subject: String, target: String, reason: String },
+    MoveFailed {
+        subject: String,
+        target: String,
+        reason: String,
+    },
     #[error("{subject} was copied to {target}, but has not started there: {reason}")]
-    MoveStuck { id: String, subject: String, target: String, reason: String },
+    MoveStuck {
+        id: String,
+        subject: String,
+        target: String,
+        reason: String,
+    },
     /// A backup, a verification, a restore or a failover did not succeed.
     #[error("{message}")]
     Activity { message: String },
@@ -192,12 +234,18 @@ impl Error {
 
     /// Returns an error that the user can correct by following `hint`.
     pub fn usage(message: impl Into<String>, hint: impl Into<String>) -> Self {
-        Self::Usage { message: message.into(), hint: hint.into() }
+        Self::Usage {
+            message: message.into(),
+            hint: hint.into(),
+        }
     }
 
     /// Returns a function that describes an I/O error as a failure to `verb` the local file at `path`.
     pub fn file(verb: &str, path: &Path) -> impl Fn(io::Error) -> Self + Copy {
-        move |source| Self::Local { action: format!("{verb} {}", path.display()), source }
+        move |source| Self::Local {
+            action: format!("{verb} {}", path.display()),
+            source,
+        }
     }
 
     /// Returns a command's own error, if this is one of that type.
@@ -209,7 +257,10 @@ impl Error {
     /// Replaces the daemon's 404 message with the one that Docker's client prints for some commands.
     pub fn or_no_such(self, kind: &'static str, name: &str) -> Self {
         match self {
-            Self::Api { status: 404, .. } => Self::NotFound { kind, name: name.to_owned() },
+            Self::Api { status: 404, .. } => Self::NotFound {
+                kind,
+                name: name.to_owned(),
+            },
             other => other,
         }
     }
@@ -217,9 +268,12 @@ impl Error {
     /// Recognizes the response of a daemon that lacks one of Shoal's own routes.
     pub fn or_unsupported(self) -> Self {
         match self {
-            Self::Api { action, status: 404, message, .. } if daemon_text::is_unknown_route(&message) => {
-                Self::Unsupported { action }
-            }
+            Self::Api {
+                action,
+                status: 404,
+                message,
+                ..
+            } if daemon_text::is_unknown_route(&message) => Self::Unsupported { action },
             other => other,
         }
     }
@@ -240,9 +294,10 @@ impl Error {
             Self::Interrupted(_) => EXIT_INTERRUPTED,
             // `shoal ps | head` is not a failure.
             Self::OutputClosed => EXIT_SUCCESS,
-            Self::Api { action: EXEC, message, .. } | Self::Stream { action: EXEC, message } => {
-                command_code(message).unwrap_or(EXIT_FAILED)
+            Self::Api {
+                action: EXEC, message, ..
             }
+            | Self::Stream { action: EXEC, message } => command_code(message).unwrap_or(EXIT_FAILED),
             _ => EXIT_FAILED,
         }
     }
@@ -360,9 +415,12 @@ fn api_hint(action: &str, status: u16, code: Option<ErrorCode>, message: &str) -
         if action.contains("copy") && code != Some(ErrorCode::NoSuchContainer) {
             return None;
         }
-        let kind =
-            ["service", "node", "task", "network", "image", "container"].into_iter().find(|kind| action.contains(kind));
-        return kind.and_then(list_command_for).map(|list| format!("`{list}` lists the existing ones"));
+        let kind = ["service", "node", "task", "network", "image", "container"]
+            .into_iter()
+            .find(|kind| action.contains(kind));
+        return kind
+            .and_then(list_command_for)
+            .map(|list| format!("`{list}` lists the existing ones"));
     }
     image_hint(message)
 }

@@ -28,7 +28,10 @@ pub fn strings(value: Value) -> Value {
     match value {
         Value::String(string) => line(&string).into(),
         Value::Array(items) => items.into_iter().map(strings).collect(),
-        Value::Object(members) => members.into_iter().map(|(key, value)| (line(&key), strings(value))).collect(),
+        Value::Object(members) => members
+            .into_iter()
+            .map(|(key, value)| (line(&key), strings(value)))
+            .collect(),
         other => other,
     }
 }

@@ -29,7 +29,11 @@ impl Follow {
     /// Starts to listen for Ctrl-C, after which `fetch` and `pause` fail with `Error::Interrupted`.
     pub fn new(operation: Operation, screen: Screen) -> Result<Self, Error> {
         let interrupt = signal(SignalKind::interrupt()).map_err(|source| Error::Signals { source })?;
-        Ok(Self { screen, operation, interrupt })
+        Ok(Self {
+            screen,
+            operation,
+            interrupt,
+        })
     }
 
     /// Returns the result of `request`, which is repeated for a while if it fails with a transient error.
@@ -40,7 +44,11 @@ impl Follow {
         let started = Instant::now();
         loop {
             let mut response = None;
-            self.attempt(started, pin!(async { request().await.map(|value| response = Some(value)) })).await?;
+            self.attempt(
+                started,
+                pin!(async { request().await.map(|value| response = Some(value)) }),
+            )
+            .await?;
             if let Some(response) = response {
                 return Ok(response);
             }

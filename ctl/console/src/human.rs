@@ -15,12 +15,19 @@ pub fn timestamp(instant: OffsetDateTime) -> String {
         0 => String::new(),
         nanoseconds => format!(".{nanoseconds:09}").trim_end_matches('0').to_owned(),
     };
-    format!("{date} {:02}:{:02}:{:02}{fraction} +0000 UTC", time.hour(), time.minute(), time.second())
+    format!(
+        "{date} {:02}:{:02}:{:02}{fraction} +0000 UTC",
+        time.hour(),
+        time.minute(),
+        time.second()
+    )
 }
 
 /// Formats a Unix timestamp in seconds as Go does. Returns an empty string if it is out of range.
 pub fn timestamp_unix(seconds: i64) -> String {
-    OffsetDateTime::from_unix_timestamp(seconds).map(timestamp).unwrap_or_default()
+    OffsetDateTime::from_unix_timestamp(seconds)
+        .map(timestamp)
+        .unwrap_or_default()
 }
 
 /// Formats a duration in seconds, such as "About a minute".
@@ -70,7 +77,10 @@ pub fn ellipsis(text: &str, width: usize) -> String {
 /// Converts the first letter to upper case and leaves the rest unchanged.
 pub fn capitalised(text: &str) -> String {
     let mut letters = text.chars();
-    letters.next().map(|first| first.to_uppercase().chain(letters).collect()).unwrap_or_default()
+    letters
+        .next()
+        .map(|first| first.to_uppercase().chain(letters).collect())
+        .unwrap_or_default()
 }
 
 fn scaled(bytes: i64, base: f64, units: &[&str], digits: usize) -> String {
@@ -91,7 +101,11 @@ fn significant(value: f64, digits: usize) -> String {
     let whole = value.abs().log10().floor() as i32 + 1;
     let places = (digits as i32 - whole).max(0) as usize;
     let text = format!("{value:.places$}");
-    if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.').to_owned() } else { text }
+    if text.contains('.') {
+        text.trim_end_matches('0').trim_end_matches('.').to_owned()
+    } else {
+        text
+    }
 }
 
 /// The length of a truncated ID.

@@ -20,8 +20,17 @@ pub fn read_hidden(prompt: &str) -> Result<String, Error> {
     let failed = |source| Error::Input { source };
     let mut input = io::stdin().lock();
     if !input.is_terminal() {
-        let line = input.take(KEY_BYTES_MAX + 1).lines().next().unwrap_or(Ok(String::new())).map_err(failed)?;
-        return if line.len() as u64 > KEY_BYTES_MAX { Err(failed(too_large(KEY_BYTES_MAX))) } else { Ok(line) };
+        let line = input
+            .take(KEY_BYTES_MAX + 1)
+            .lines()
+            .next()
+            .unwrap_or(Ok(String::new()))
+            .map_err(failed)?;
+        return if line.len() as u64 > KEY_BYTES_MAX {
+            Err(failed(too_large(KEY_BYTES_MAX)))
+        } else {
+            Ok(line)
+        };
     }
     let hidden = TerminalMode::hidden()?;
     note(prompt);
@@ -61,7 +70,10 @@ pub fn read_commented_text(path: &Path, limit: u64) -> Result<(String, Option<Er
         return Err(error);
     }
     let text = text::decode_lossy(&bytes);
-    let is_in_value = |line: &str| line.split_once('\u{fffd}').is_some_and(|(before, _)| !before.contains('#'));
+    let is_in_value = |line: &str| {
+        line.split_once('\u{fffd}')
+            .is_some_and(|(before, _)| !before.contains('#'))
+    };
     match text.lines().position(is_in_value) {
         Some(index) => Err(encoding_error(path, EncodingError { line: index + 1 })),
         None => Ok((text, Some(error))),
@@ -72,15 +84,29 @@ pub fn read_commented_text(path: &Path, limit: u64) -> Result<(String, Option<Er
 pub fn read_bounded(input: impl Read, limit: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     input.take(limit + 1).read_to_end(&mut bytes)?;
-    if bytes.len() as u64 > limit { Err(too_large(limit)) } else { Ok(bytes) }
+    if bytes.len() as u64 > limit {
+        Err(too_large(limit))
+    } else {
+        Ok(bytes)
+    }
 }
 
 fn too_large(limit: u64) -> io::Error {
-    io::Error::new(ErrorKind::FileTooLarge, format!("the content is larger than the limit of {}", byte_size(limit)))
+    io::Error::new(
+        ErrorKind::FileTooLarge,
+        format!("the content is larger than the limit of {}", byte_size(limit)),
+    )
 }
 
 fn read_error(path: &Path, source: io::Error) -> Error {
-    if path == Path::new(STDIN) { Error::Input { source } } else { Error::ReadFile { path: path.to_owned(), source } }
+    if path == Path::new(STDIN) {
+        Error::Input { source }
+    } else {
+        Error::ReadFile {
+            path: path.to_owned(),
+            source,
+        }
+    }
 }
 
 fn encoding_error(path: &Path, source: EncodingError) -> Error {
@@ -91,7 +117,10 @@ const STDIN: &str = "-";
 
 /// Returns standard input as an async byte stream.
 pub fn stdin() -> Result<tokio::fs::File, Error> {
-    let descriptor = io::stdin().as_fd().try_clone_to_owned().map_err(|source| Error::Input { source })?;
+    let descriptor = io::stdin()
+        .as_fd()
+        .try_clone_to_owned()
+        .map_err(|source| Error::Input { source })?;
     Ok(tokio::fs::File::from_std(File::from(descriptor)))
 }
 
@@ -107,7 +136,10 @@ mod tests {
         assert_eq!(read(&path, 6).unwrap(), b"\xff\0one\n");
         assert!(read(&path, 5).is_err());
         let report = read(Path::new("/dev/zero"), 2048).unwrap_err().report();
-        assert_eq!(report, "error: open /dev/zero: the content is larger than the limit of 2 KiB\n");
+        assert_eq!(
+            report,
+            "error: open /dev/zero: the content is larger than the limit of 2 KiB\n"
+        );
         assert!(matches!(read(Path::new("/no/such"), 100), Err(Error::ReadFile { .. })));
     }
 }

@@ -9,7 +9,11 @@ pub fn natural(left: &str, right: &str) -> Ordering {
         let (left_part, left_rest) = part(left);
         let (right_part, right_rest) = part(right);
         let numbers = left_part.starts_with(digit) && right_part.starts_with(digit);
-        let order = if numbers { number_order(left_part, right_part) } else { left_part.cmp(right_part) };
+        let order = if numbers {
+            number_order(left_part, right_part)
+        } else {
+            left_part.cmp(right_part)
+        };
         if order != Ordering::Equal || left_part.is_empty() {
             return order;
         }

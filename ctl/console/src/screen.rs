@@ -26,15 +26,27 @@ pub struct Line {
 impl Line {
     /// Creates a line without a progress bar.
     pub fn new(id: impl Into<String>, text: impl Into<String>) -> Self {
-        Self { id: id.into(), text: text.into(), bar: None, changes_often: false }
+        Self {
+            id: id.into(),
+            text: text.into(),
+            bar: None,
+            changes_often: false,
+        }
     }
 }
 
 /// Where progress is shown.
 #[derive(Debug)]
 pub enum Screen {
-    Terminal { lines: MultiProgress, bars: HashMap<String, ProgressBar>, print: PrintLine },
-    Plain { last: HashMap<String, (String, Option<Instant>)>, print: PrintLine },
+    Terminal {
+        lines: MultiProgress,
+        bars: HashMap<String, ProgressBar>,
+        print: PrintLine,
+    },
+    Plain {
+        last: HashMap<String, (String, Option<Instant>)>,
+        print: PrintLine,
+    },
     Quiet,
 }
 
@@ -64,9 +76,16 @@ impl Screen {
             Self::Quiet
         } else if is_terminal() && !is_restricted_to(Restriction::Plain) {
             let lines = MultiProgress::with_draw_target(ProgressDrawTarget::stdout());
-            Self::Terminal { lines, bars: HashMap::new(), print: print_line }
+            Self::Terminal {
+                lines,
+                bars: HashMap::new(),
+                print: print_line,
+            }
         } else {
-            Self::Plain { last: HashMap::new(), print: print_line }
+            Self::Plain {
+                last: HashMap::new(),
+                print: print_line,
+            }
         }
     }
 
@@ -76,9 +95,16 @@ impl Screen {
             Self::Quiet
         } else if io::stderr().is_terminal() && !is_restricted_to(Restriction::Plain) {
             let lines = MultiProgress::with_draw_target(ProgressDrawTarget::stderr());
-            Self::Terminal { lines, bars: HashMap::new(), print: print_error_line }
+            Self::Terminal {
+                lines,
+                bars: HashMap::new(),
+                print: print_error_line,
+            }
         } else {
-            Self::Plain { last: HashMap::new(), print: print_error_line }
+            Self::Plain {
+                last: HashMap::new(),
+                print: print_error_line,
+            }
         }
     }
 
@@ -112,7 +138,11 @@ impl Screen {
             Self::Quiet => {}
             Self::Plain { last, print } => {
                 // A countdown is useful only on a terminal, so print just its first line.
-                let key = if line.text.starts_with(COUNTDOWN) { COUNTDOWN } else { &line.text };
+                let key = if line.text.starts_with(COUNTDOWN) {
+                    COUNTDOWN
+                } else {
+                    &line.text
+                };
                 let is_known = last.get(&line.id).is_some_and(|(known, quiet_until)| {
                     known == key || (line.changes_often && quiet_until.is_some_and(|until| Instant::now() < until))
                 });
@@ -148,7 +178,11 @@ impl Screen {
 }
 
 fn draw(bar: &ProgressBar, line: &Line) {
-    let template = if line.bar.is_some() { "{prefix}: {msg:10} [{bar:50}]" } else { "{prefix}: {msg}" };
+    let template = if line.bar.is_some() {
+        "{prefix}: {msg:10} [{bar:50}]"
+    } else {
+        "{prefix}: {msg}"
+    };
     // These templates are valid. If one were not, the default style would still show the line.
     let style = ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_spinner());
     bar.set_style(style.progress_chars("=> "));

@@ -59,7 +59,11 @@ pub fn confirmed(warning: &str) -> Result<bool, Error> {
 pub fn agrees(question: &str) -> Result<bool, Error> {
     note(&format!("{question} [y/N]"));
     let mut answer = String::new();
-    io::stdin().lock().take(CONFIRMATION_BYTES_MAX).read_line(&mut answer).map_err(|source| Error::Input { source })?;
+    io::stdin()
+        .lock()
+        .take(CONFIRMATION_BYTES_MAX)
+        .read_line(&mut answer)
+        .map_err(|source| Error::Input { source })?;
     Ok(matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes"))
 }
 

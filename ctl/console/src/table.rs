@@ -14,7 +14,11 @@ pub fn aligned_verbatim(rows: &[Vec<String>]) -> String {
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
     let widths: Vec<usize> = (0..columns)
         .map(|column| {
-            let widest = rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count()).max();
+            let widest = rows
+                .iter()
+                .filter_map(|row| row.get(column))
+                .map(|cell| cell.chars().count())
+                .max();
             (widest.unwrap_or(0) + PADDING).max(WIDTH_MIN)
         })
         .collect();
@@ -43,8 +47,14 @@ mod tests {
     #[test]
     fn columns_line_up_and_the_last_is_not_padded() {
         let row = |cells: &[&str]| cells.iter().map(|cell| (*cell).to_owned()).collect();
-        let text = aligned(&[row(&["ID", "NAME", "PORTS"]), row(&["abcdefghijkl", "wéb", "*:80->80/tcp"])]);
-        assert_eq!(text, "ID             NAME      PORTS\nabcdefghijkl   wéb       *:80->80/tcp\n");
+        let text = aligned(&[
+            row(&["ID", "NAME", "PORTS"]),
+            row(&["abcdefghijkl", "wéb", "*:80->80/tcp"]),
+        ]);
+        assert_eq!(
+            text,
+            "ID             NAME      PORTS\nabcdefghijkl   wéb       *:80->80/tcp\n"
+        );
         assert_eq!(aligned(&[]), "");
     }
 }

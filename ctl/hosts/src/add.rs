@@ -34,7 +34,10 @@ impl<'a> Addition<'a> {
         locator: Locator,
     ) -> Result<Self, Error> {
         locator.check(&list_nodes(client).await?)?;
-        let request = SetupRequest { role, ..SetupRequest::default() };
+        let request = SetupRequest {
+            role,
+            ..SetupRequest::default()
+        };
         let mut setup = Setup::survey(ssh, destinations, options, request).await?;
         setup.read_swarm(client.clone()).await?;
         setup.make_plan().await;

@@ -11,14 +11,18 @@ use crate::subnets;
 pub(crate) const DEFAULT_POOL: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(10, 0, 0, 0), 8);
 
 /// The ranges outside [`DEFAULT_POOL`] that Docker's bridges do not use.
-const OTHER_POOLS: [Ipv4Net; 2] =
-    [Ipv4Net::new_assert(Ipv4Addr::new(172, 16, 0, 0), 16), Ipv4Net::new_assert(Ipv4Addr::new(198, 18, 0, 0), 15)];
+const OTHER_POOLS: [Ipv4Net; 2] = [
+    Ipv4Net::new_assert(Ipv4Addr::new(172, 16, 0, 0), 16),
+    Ipv4Net::new_assert(Ipv4Addr::new(198, 18, 0, 0), 15),
+];
 
 /// Returns the largest pool that overlaps no route: the last free part of 10.0.0.0/8, or else another range.
 pub(crate) fn free_pool(routes: &[Ipv4Net]) -> Option<Ipv4Net> {
     let is_free = |pool: &Ipv4Net| routes.iter().all(|route| !subnets::collide(*route, *pool));
     let last_free_part = |length: u8| DEFAULT_POOL.subnets(length).ok()?.filter(is_free).last();
-    (8..=16).find_map(last_free_part).or_else(|| OTHER_POOLS.into_iter().find(is_free))
+    (8..=16)
+        .find_map(last_free_part)
+        .or_else(|| OTHER_POOLS.into_iter().find(is_free))
 }
 
 /// The range 100.64.0.0/10 counts as private, because mesh VPNs use it.
@@ -53,7 +57,11 @@ pub(crate) struct Site<'a> {
 pub(crate) fn choose(sites: &[Site<'_>], count: usize, ports: usize) -> Vec<Option<IpAddr>> {
     let ipv4 = choose_in_family(sites, count, ports, IpAddr::is_ipv4);
     let ipv6 = choose_in_family(sites, count, ports, IpAddr::is_ipv6);
-    if ipv4.faults <= ipv6.faults { ipv4.addresses } else { ipv6.addresses }
+    if ipv4.faults <= ipv6.faults {
+        ipv4.addresses
+    } else {
+        ipv6.addresses
+    }
 }
 
 /// The best addresses of one family.
@@ -82,7 +90,12 @@ fn choose_in_family(sites: &[Site<'_>], count: usize, ports: usize, is_in_family
         }
         addresses.push(best);
     }
-    let lacking = |sites: &[Site<'_>]| sites.iter().filter(|site| !site.addresses.iter().any(is_in_family)).count();
+    let lacking = |sites: &[Site<'_>]| {
+        sites
+            .iter()
+            .filter(|site| !site.addresses.iter().any(is_in_family))
+            .count()
+    };
     let faults = FamilyFaults {
         nodes_without_address: lacking(nodes),
         new_hosts_without_address: lacking(new_hosts),
@@ -105,15 +118,27 @@ struct Rank {
 
 fn rank(sites: &[Site<'_>], site: &Site<'_>, address: IpAddr, ports: usize) -> Rank {
     let others = || sites.iter().filter(|other| other.name != site.name);
-    let failures =
-        |other: &Site<'_>| other.unreachable.iter().filter(|it| it.host == site.name && it.address == address).count();
+    let failures = |other: &Site<'_>| {
+        other
+            .unreachable
+            .iter()
+            .filter(|it| it.host == site.name && it.address == address)
+            .count()
+    };
     let nearness = |other: &Site<'_>| {
-        let bits =
-            other.addresses.iter().map(|theirs| if *theirs == address { 0 } else { common_bits(*theirs, address) });
+        let bits = other.addresses.iter().map(|theirs| {
+            if *theirs == address {
+                0
+            } else {
+                common_bits(*theirs, address)
+            }
+        });
         bits.max().unwrap_or(0)
     };
     // A single host keeps its first address.
-    let Some(nearness) = others().map(nearness).min() else { return Rank::default() };
+    let Some(nearness) = others().map(nearness).min() else {
+        return Rank::default();
+    };
     Rank {
         is_unreached: others().any(|other| failures(other) >= ports),
         is_isolated: !is_public(address) && nearness < 8,

@@ -46,14 +46,29 @@ impl<'a> Creation<'a> {
         swarm: NewSwarm,
         options: &SetupOptions,
     ) -> Result<Self, Error> {
-        let NewSwarm { context, destinations, managers, floating_addresses } = swarm;
-        let request = SetupRequest { managers, floating: floating_addresses, ..SetupRequest::default() };
+        let NewSwarm {
+            context,
+            destinations,
+            managers,
+            floating_addresses,
+        } = swarm;
+        let request = SetupRequest {
+            managers,
+            floating: floating_addresses,
+            ..SetupRequest::default()
+        };
         let mut setup = Setup::survey(ssh, &destinations, options, request).await?;
         setup.resume().await?;
         let swarm_id = setup.existing.as_ref().map_or("", |existing| &existing.cluster.id);
-        setup.problems.extend(context::check_free(&selection.config_dir(), &context, swarm_id, &destinations).err());
+        setup
+            .problems
+            .extend(context::check_free(&selection.config_dir(), &context, swarm_id, &destinations).err());
         setup.make_plan().await;
-        Ok(Self { setup, selection, context })
+        Ok(Self {
+            setup,
+            selection,
+            context,
+        })
     }
 
     /// Creates the swarm, and selects its context.
@@ -76,10 +91,16 @@ impl<'a> Creation<'a> {
     async fn save_context(&self, manager: &Client) -> Result<(), Error> {
         let config = self.selection.config_dir();
         let swarm = fetch_swarm(manager).await?.cluster.id;
-        let known = config.swarm_context(&self.context)?.filter(|context| context.swarm == swarm);
+        let known = config
+            .swarm_context(&self.context)?
+            .filter(|context| context.swarm == swarm);
         let mut managers = known.map(|context| context.managers).unwrap_or_default();
         self.setup.add_managers(&mut managers);
-        config.save_swarm_context(&SwarmContext { name: self.context.clone(), swarm, managers })?;
+        config.save_swarm_context(&SwarmContext {
+            name: self.context.clone(),
+            swarm,
+            managers,
+        })?;
         config.select_context(&self.context)
     }
 
@@ -90,7 +111,10 @@ impl<'a> Creation<'a> {
         if endpoint.swarm_context().is_some_and(|selected| selected.name == *name) {
             return Client::connect(endpoint).await.map(drop);
         }
-        note(&format!("WARNING: a flag or a variable selects {} instead; use --context {name}", endpoint.address()));
+        note(&format!(
+            "WARNING: a flag or a variable selects {} instead; use --context {name}",
+            endpoint.address()
+        ));
         Ok(())
     }
 }
@@ -99,7 +123,10 @@ impl<'a> Creation<'a> {
 async fn add_floating_addresses(manager: &Client, addresses: &[IpAddr]) -> Result<(), Error> {
     let mut cluster = fetch_swarm(manager).await?.cluster;
     let stored = cluster.spec.labels.get(FLOATING_ADDRESSES).map_or("", String::as_str);
-    let mut all: Vec<IpAddr> = stored.split(',').filter_map(|address| address.trim().parse().ok()).collect();
+    let mut all: Vec<IpAddr> = stored
+        .split(',')
+        .filter_map(|address| address.trim().parse().ok())
+        .collect();
     let count = all.len();
     for address in addresses {
         if !all.contains(address) {
@@ -108,9 +135,15 @@ async fn add_floating_addresses(manager: &Client, addresses: &[IpAddr]) -> Resul
     }
     if all.len() > count {
         let list: Vec<String> = all.iter().map(IpAddr::to_string).collect();
-        cluster.spec.labels.insert(FLOATING_ADDRESSES.to_owned(), list.join(","));
+        cluster
+            .spec
+            .labels
+            .insert(FLOATING_ADDRESSES.to_owned(), list.join(","));
         let call = manager.post("/swarm/update", "add the floating addresses");
-        call.query("version", cluster.version.index.to_string()).json(&cluster.spec).done().await?;
+        call.query("version", cluster.version.index.to_string())
+            .json(&cluster.spec)
+            .done()
+            .await?;
     }
     Ok(())
 }

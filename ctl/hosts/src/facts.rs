@@ -47,8 +47,9 @@ pub(crate) struct Trial {
 
 impl Facts {
     pub(crate) fn is_in_a_swarm(&self) -> bool {
-        let in_shoal =
-            self.swarm.as_ref().map_or(self.has_swarm_data, |it| it.local_node_state != LocalNodeState::Inactive);
+        let in_shoal = self.swarm.as_ref().map_or(self.has_swarm_data, |it| {
+            it.local_node_state != LocalNodeState::Inactive
+        });
         in_shoal || self.is_in_docker_swarm
     }
 
@@ -59,8 +60,9 @@ impl Facts {
             let words: Vec<&str> = line.split_whitespace().collect();
             match words.as_slice() {
                 ["time", time] => {
-                    facts.clock_skew =
-                        time.parse().map_or(0, |time: u64| time.abs_diff(time.clamp(start, end.max(start))))
+                    facts.clock_skew = time
+                        .parse()
+                        .map_or(0, |time: u64| time.abs_diff(time.clamp(start, end.max(start))))
                 }
                 ["name", name @ ..] => facts.name = name.join(" "),
                 ["groups", groups @ ..] if user != "root" && !groups.contains(&"docker") => {
@@ -70,7 +72,9 @@ impl Facts {
                 ["address", _, interface, _, address, flags @ ..] => {
                     let is_transient = flags.iter().any(|flag| ["temporary", "deprecated"].contains(flag));
                     if !is_transient && !is_container_interface(interface) {
-                        facts.addresses.extend(address.split('/').next().and_then(|it| it.parse::<IpAddr>().ok()));
+                        facts
+                            .addresses
+                            .extend(address.split('/').next().and_then(|it| it.parse::<IpAddr>().ok()));
                     }
                 }
                 ["route", subnet, ..] => facts.routes.extend(subnets::parse(subnet)),
@@ -87,7 +91,9 @@ impl Facts {
 
 /// Recognizes the bridges of Docker, libvirt and Shoal, which do not connect to other hosts.
 fn is_container_interface(name: &str) -> bool {
-    let has_tag = name.get(2..8).is_some_and(|tag| tag.bytes().all(|digit| digit.is_ascii_hexdigit()));
+    let has_tag = name
+        .get(2..8)
+        .is_some_and(|tag| tag.bytes().all(|digit| digit.is_ascii_hexdigit()));
     (name.starts_with('s') && has_tag) || ["docker", "br-", "virbr"].iter().any(|prefix| name.starts_with(prefix))
 }
 
@@ -116,9 +122,15 @@ firewall ufw
         let facts = Facts::parse(output, "admin", 1030, 1031);
         let addresses: Vec<String> = facts.addresses.iter().map(IpAddr::to_string).collect();
         assert_eq!(addresses, ["192.0.2.1", "2001:db8::1", "10.8.0.6"]);
-        assert_eq!(facts.routes.iter().map(Ipv4Net::to_string).collect::<Vec<_>>(), ["10.8.0.5/32", "192.0.2.0/24"]);
+        assert_eq!(
+            facts.routes.iter().map(Ipv4Net::to_string).collect::<Vec<_>>(),
+            ["10.8.0.5/32", "192.0.2.0/24"]
+        );
         assert_eq!((facts.clock_skew, facts.firewall), (30, Some(Firewall::Ufw)));
-        assert_eq!((facts.user_without_access.as_deref(), facts.installed_version.as_str()), (Some("admin"), "0.2.0"));
+        assert_eq!(
+            (facts.user_without_access.as_deref(), facts.installed_version.as_str()),
+            (Some("admin"), "0.2.0")
+        );
         assert!(facts.is_in_a_swarm(), "a stopped daemon's data counts");
     }
 }

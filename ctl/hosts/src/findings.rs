@@ -39,7 +39,12 @@ impl Findings {
         match self.0.iter_mut().find(is_same) {
             Some(same) if same.subjects.iter().any(|known| known == subject) => {}
             Some(same) => same.subjects.push(subject.to_owned()),
-            None => self.0.push(Finding { severity, problem, fix, subjects: vec![subject.to_owned()] }),
+            None => self.0.push(Finding {
+                severity,
+                problem,
+                fix,
+                subjects: vec![subject.to_owned()],
+            }),
         }
     }
 
@@ -60,7 +65,13 @@ impl Findings {
     #[must_use]
     pub fn report(self) -> Vec<Error> {
         let mut obstacles = Vec::new();
-        for Finding { severity, problem, fix, subjects } in self.0 {
+        for Finding {
+            severity,
+            problem,
+            fix,
+            subjects,
+        } in self.0
+        {
             let message = format!("{}: {problem}", subjects.join(", "));
             match severity {
                 Severity::Obstacle => obstacles.push(Error::Task { message, hint: fix }),

@@ -97,17 +97,28 @@ impl Firewall {
             let ports: Vec<String> = ports.iter().map(u16::to_string).collect();
             if self == Self::Ufw {
                 // With IPV6=no, ufw refuses this rule, which only encrypted networks need.
-                let optional = if source == TUNNEL_SUBNET && !openings.is_encrypted { " || true" } else { "" };
+                let optional = if source == TUNNEL_SUBNET && !openings.is_encrypted {
+                    " || true"
+                } else {
+                    ""
+                };
                 let list = ports.join(",");
-                lines.push(format!("ufw allow from {source} to any port {list} proto {protocol}{optional}"));
+                lines.push(format!(
+                    "ufw allow from {source} to any port {list} proto {protocol}{optional}"
+                ));
                 continue;
             }
             let family = if source.contains(':') { "ipv6" } else { "ipv4" };
             let start = format!(" --add-rich-rule='rule family={family} source address={source} port");
-            let rules: String =
-                ports.iter().map(|port| format!("{start} port={port} protocol={protocol} accept'")).collect();
+            let rules: String = ports
+                .iter()
+                .map(|port| format!("{start} port={port} protocol={protocol} accept'"))
+                .collect();
             // A reload would drop the rules that others have added at runtime.
-            lines.extend([format!("firewall-cmd{rules}"), format!("firewall-cmd --permanent{rules}")]);
+            lines.extend([
+                format!("firewall-cmd{rules}"),
+                format!("firewall-cmd --permanent{rules}"),
+            ]);
         }
         lines.join("\n")
     }
@@ -117,7 +128,9 @@ impl Firewall {
 pub(crate) async fn open(connection: &Connection, openings: &Openings, sources: &[IpAddr]) -> Result<(), Error> {
     let found = connection.run("find the firewall", DETECT).await?;
     if let Some(firewall) = found.trim().strip_prefix("firewall ").and_then(Firewall::named) {
-        connection.run("open the firewall", &firewall.rules(openings, sources)).await?;
+        connection
+            .run("open the firewall", &firewall.rules(openings, sources))
+            .await?;
     }
     Ok(())
 }

@@ -23,8 +23,15 @@ fn is_named(node: &Node, name: &str) -> bool {
 impl Locator {
     /// Fails if `--ssh` names a node that is not among all `nodes` of the swarm.
     pub fn check(&self, nodes: &[Node]) -> Result<(), Error> {
-        match self.destinations.iter().find(|(name, _)| !nodes.iter().any(|node| is_named(node, name))) {
-            Some((name, _)) => Err(Error::NotFound { kind: "node", name: name.clone() }),
+        match self
+            .destinations
+            .iter()
+            .find(|(name, _)| !nodes.iter().any(|node| is_named(node, name)))
+        {
+            Some((name, _)) => Err(Error::NotFound {
+                kind: "node",
+                name: name.clone(),
+            }),
             None => Ok(()),
         }
     }
@@ -54,16 +61,25 @@ impl Locator {
     pub(crate) async fn connect(&self, ssh: &Ssh, client: &Client, node: &Node) -> Result<(Connection, Client), Error> {
         let destination = self.destination(client, node)?;
         let connection = ssh.connect(&destination).await.map_err(|error| match error {
-            Error::Handshake { .. } => Error::Task { message: error.to_string(), hint: hint(node) },
+            Error::Handshake { .. } => Error::Task {
+                message: error.to_string(),
+                hint: hint(node),
+            },
             other => other,
         })?;
         let daemon = connection.client().await?;
         let info: SystemInfo = daemon.get("/info", "identify the host").fetch().await?;
         if info.swarm.node_id != node.id {
-            let found =
-                if info.swarm.local_node_state == LocalNodeState::Inactive { "in no swarm" } else { "another node" };
+            let found = if info.swarm.local_node_state == LocalNodeState::Inactive {
+                "in no swarm"
+            } else {
+                "another node"
+            };
             let message = format!("{destination} is not node {}: it is {found}", node.description.hostname);
-            return Err(Error::Task { message, hint: hint(node) });
+            return Err(Error::Task {
+                message,
+                hint: hint(node),
+            });
         }
         Ok((connection, daemon))
     }

@@ -21,7 +21,10 @@ pub(crate) async fn set_node(client: &Client, id: &str, change: impl Fn(&mut Nod
         change(&mut spec);
         if spec != node.spec {
             let call = client.post(format!("/nodes/{id}/update"), "update the node");
-            call.query("version", node.version.index.to_string()).json(&spec).done().await?;
+            call.query("version", node.version.index.to_string())
+                .json(&spec)
+                .done()
+                .await?;
         }
         Ok(true)
     };

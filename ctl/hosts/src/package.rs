@@ -92,7 +92,10 @@ impl Packages {
             let in_home = || Some(std::env::home_dir()?.join(".local/share"));
             let data = std::env::var_os("XDG_DATA_HOME").map(PathBuf::from).or_else(in_home);
             places.push(".".into());
-            places.extend(data.map(|data| data.join("shoal/packages")).filter(|kept| kept.is_dir()));
+            places.extend(
+                data.map(|data| data.join("shoal/packages"))
+                    .filter(|kept| kept.is_dir()),
+            );
         }
         let mut found = Vec::new();
         for place in places {
@@ -105,9 +108,17 @@ impl Packages {
                 found.push(Package::named(&place).ok_or_else(|| Error::usage(message, hint))?);
             }
         }
-        let newest = found.iter().map(|package| version_numbers(&package.version)).max().unwrap_or_default();
+        let newest = found
+            .iter()
+            .map(|package| version_numbers(&package.version))
+            .max()
+            .unwrap_or_default();
         let is_named = |package: &&Package| named.contains(&package.path);
-        if let Some(older) = found.iter().filter(is_named).find(|it| version_numbers(&it.version) != newest) {
+        if let Some(older) = found
+            .iter()
+            .filter(is_named)
+            .find(|it| version_numbers(&it.version) != newest)
+        {
             let message = format!("{} is older than another of the release files", older.path.display());
             return Err(Error::usage(message, "name only the files of one version"));
         }
@@ -136,7 +147,11 @@ impl Packages {
         };
         let mut wanted = Vec::new();
         for format in formats {
-            if let Some(package) = self.0.iter().find(|it| it.architecture == architecture && it.format == format) {
+            if let Some(package) = self
+                .0
+                .iter()
+                .find(|it| it.architecture == architecture && it.format == format)
+            {
                 return Ok(package);
             }
             wanted.push(format!("shoal_VERSION_{architecture}.{format}"));
@@ -150,7 +165,10 @@ impl Packages {
 
 /// Returns the numbers in a version, which order versions.
 pub(crate) fn version_numbers(version: &str) -> Vec<u64> {
-    version.split(['.', '-', '+']).map_while(|number| number.parse().ok()).collect()
+    version
+        .split(['.', '-', '+'])
+        .map_while(|number| number.parse().ok())
+        .collect()
 }
 
 impl Package {
@@ -179,7 +197,11 @@ impl Package {
         }
         self.digest = shoal_syntax::hex::encode(hash.finalize());
         let list = self.path.with_file_name("SHA256SUMS");
-        let sums = if list.exists() { input::read_text(&list, CLIENT_FILE_BYTES_MAX)? } else { String::new() };
+        let sums = if list.exists() {
+            input::read_text(&list, CLIENT_FILE_BYTES_MAX)?
+        } else {
+            String::new()
+        };
         let mut entries = sums.lines().filter_map(|line| line.split_once(' '));
         let problem = match entries.find(|(_, name)| name.trim_start_matches([' ', '*', '.', '/']) == self.name) {
             Some((digest, _)) if digest == self.digest => return Ok(()),
@@ -196,15 +218,24 @@ impl Package {
     pub(crate) async fn upload(&self, connection: &Connection) -> Result<Upload, Error> {
         let action = format!("unpack and run {}", self.name);
         let failed = connection.failure(&action);
-        let script = format!("size={} digest={} format={}{RECEIVE}", self.size, self.digest, self.format);
-        let file = tokio::fs::File::open(&self.path).await.map_err(Error::file("open", &self.path))?;
+        let script = format!(
+            "size={} digest={} format={}{RECEIVE}",
+            self.size, self.digest, self.format
+        );
+        let file = tokio::fs::File::open(&self.path)
+            .await
+            .map_err(Error::file("open", &self.path))?;
         let mut file = tokio::io::BufReader::with_capacity(UPLOAD_CHUNK_BYTES, file);
         let mut session = connection.start(&script).await.map_err(failed)?;
         if tokio::io::copy_buf(&mut file, &mut session.0).await.map_err(failed)? != self.size {
             return Err(failed(io::Error::other("the file has changed")));
         }
         let directory = session.read_line().await.map_err(failed)?.trim_end().to_owned();
-        Ok(Upload { package: self.clone(), directory, _session: session })
+        Ok(Upload {
+            package: self.clone(),
+            directory,
+            _session: session,
+        })
     }
 }
 
@@ -225,20 +256,34 @@ impl Upload {
 
     /// Returns whether the installed programs are these, byte for byte. The running daemon may still be an older one.
     pub(crate) async fn is_installed(&self, connection: &Connection) -> Result<bool, Error> {
-        let prefix = if self.package.format == "tar.gz" { "/usr/local" } else { "/usr" };
+        let prefix = if self.package.format == "tar.gz" {
+            "/usr/local"
+        } else {
+            "/usr"
+        };
         let script = format!(
             "for prefix in {prefix} {}; do cat \"$prefix\"/bin/shoal \"$prefix\"/bin/shoald \"$prefix\"/bin/shoal-runtime | sha256sum; done",
             quote(&self.directory)
         );
         let script = format!("[ -e {prefix}/bin/shoald ] || exit 0\n{script}");
         let sums = connection.run("compare the programs", &script).await?;
-        Ok(sums.trim_end().split_once('\n').is_some_and(|(installed, new)| installed == new))
+        Ok(sums
+            .trim_end()
+            .split_once('\n')
+            .is_some_and(|(installed, new)| installed == new))
     }
 
     /// Installs the package, which restarts the daemon.
     pub(crate) async fn install(self, connection: &Connection) -> Result<(), Error> {
-        let script = format!("directory={} format={}{INSTALL}", quote(&self.directory), self.package.format);
-        connection.run(&format!("install {}", self.package.name), &script).await.map(drop)
+        let script = format!(
+            "directory={} format={}{INSTALL}",
+            quote(&self.directory),
+            self.package.format
+        );
+        connection
+            .run(&format!("install {}", self.package.name), &script)
+            .await
+            .map(drop)
     }
 }
 
@@ -261,7 +306,12 @@ mod tests {
 
     #[test]
     fn a_host_gets_the_newest_version_in_its_best_format() {
-        let names = ["shoal_0.9.0_amd64.rpm", "shoal_0.10.0_amd64.deb", "shoal_0.10.0_amd64.tar.gz", "install.sh"];
+        let names = [
+            "shoal_0.9.0_amd64.rpm",
+            "shoal_0.10.0_amd64.deb",
+            "shoal_0.10.0_amd64.tar.gz",
+            "install.sh",
+        ];
         let (_directory, places) = release(&names);
         let packages = Packages::find(&places).unwrap();
         let name = |platform| packages.fitting(platform).map(|package| package.name.as_str());
@@ -279,15 +329,30 @@ mod tests {
         let names = ["shoal_1.0.0_amd64.deb", "shoal_1.1.0_arm64.deb"];
         let (directory, _) = release(&names);
         let places = names.map(|name| directory.path().join(name)).to_vec();
-        assert!(Packages::find(&places).unwrap_err().to_string().contains("shoal_1.0.0_amd64.deb is older"));
+        assert!(
+            Packages::find(&places)
+                .unwrap_err()
+                .to_string()
+                .contains("shoal_1.0.0_amd64.deb is older")
+        );
     }
 
     #[test]
     fn a_file_that_is_damaged_or_unlisted_is_refused() {
         let (directory, places) = release(&["shoal_1.0.0_amd64.deb"]);
         fs::write(directory.path().join("shoal_1.0.0_amd64.deb"), "damaged").unwrap();
-        assert!(Packages::find(&places).unwrap_err().to_string().contains("does not match its checksum"));
+        assert!(
+            Packages::find(&places)
+                .unwrap_err()
+                .to_string()
+                .contains("does not match its checksum")
+        );
         fs::remove_file(directory.path().join("SHA256SUMS")).unwrap();
-        assert!(Packages::find(&places).unwrap_err().to_string().contains("has no checksum"));
+        assert!(
+            Packages::find(&places)
+                .unwrap_err()
+                .to_string()
+                .contains("has no checksum")
+        );
     }
 }

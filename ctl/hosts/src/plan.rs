@@ -55,7 +55,11 @@ pub struct Takeover {
 
 impl SetupRequest {
     pub(crate) fn docker_node(&self, host: &Facts) -> Option<&Node> {
-        self.takeover.as_ref()?.nodes.iter().find(|node| node.description.hostname == host.name)
+        self.takeover
+            .as_ref()?
+            .nodes
+            .iter()
+            .find(|node| node.description.hostname == host.name)
     }
 }
 
@@ -92,7 +96,9 @@ pub(crate) struct Step {
 impl Step {
     /// Returns whether no run has given the node its role yet.
     fn is_unfinished(&self) -> bool {
-        self.node.as_ref().is_none_or(|node| !node.spec.labels.contains_key(SSH))
+        self.node
+            .as_ref()
+            .is_none_or(|node| !node.spec.labels.contains_key(SSH))
     }
 }
 
@@ -113,21 +119,42 @@ pub(crate) fn is_resumed_on(host: &Facts, hosts: &[&Facts]) -> bool {
 /// Returns the ports of the swarm, or those that a new one gets.
 pub(crate) fn ports(request: &SetupRequest, existing: Option<&Existing>) -> SwarmPorts {
     let listening = |nodes: &[Node]| -> Vec<u16> {
-        let addresses = nodes.iter().filter_map(|node| node.manager_status.as_ref()?.addr.parse::<SocketAddr>().ok());
+        let addresses = nodes
+            .iter()
+            .filter_map(|node| node.manager_status.as_ref()?.addr.parse::<SocketAddr>().ok());
         addresses.map(|address| address.port()).collect()
     };
     if let Some(existing) = existing {
         let data_port = u16::try_from(existing.cluster.data_path_port).ok();
-        let data_port = data_port.filter(|port| (1024..u16::MAX).contains(port)).unwrap_or(DATA_PORT);
-        return SwarmPorts { node: listening(&existing.nodes).first().copied().unwrap_or(NODE_PORT), data: data_port };
+        let data_port = data_port
+            .filter(|port| (1024..u16::MAX).contains(port))
+            .unwrap_or(DATA_PORT);
+        return SwarmPorts {
+            node: listening(&existing.nodes).first().copied().unwrap_or(NODE_PORT),
+            data: data_port,
+        };
     }
-    let Some(Takeover { nodes, data_port: Some(taken), .. }) = &request.takeover else {
-        return SwarmPorts { node: NODE_PORT, data: DATA_PORT };
+    let Some(Takeover {
+        nodes,
+        data_port: Some(taken),
+        ..
+    }) = &request.takeover
+    else {
+        return SwarmPorts {
+            node: NODE_PORT,
+            data: DATA_PORT,
+        };
     };
     // Both systems number their VXLAN networks alike, so they cannot share a port. Shoal uses five around its own.
-    let data = if taken.abs_diff(DATA_PORT + 10) < 5 { DATA_PORT + 20 } else { DATA_PORT + 10 };
+    let data = if taken.abs_diff(DATA_PORT + 10) < 5 {
+        DATA_PORT + 20
+    } else {
+        DATA_PORT + 10
+    };
     let in_docker = listening(nodes);
-    let node = (NODE_PORT + 1..u16::MAX).find(|port| !in_docker.contains(port)).unwrap_or(NODE_PORT);
+    let node = (NODE_PORT + 1..u16::MAX)
+        .find(|port| !in_docker.contains(port))
+        .unwrap_or(NODE_PORT);
     SwarmPorts { node, data }
 }
 
@@ -140,9 +167,15 @@ pub(crate) fn plan(request: &SetupRequest, existing: Option<&Existing>, hosts: &
     plan.openings.data_port = ports.data;
     plan.peers = nodes.iter().filter_map(|node| node.status.addr.parse().ok()).collect();
     for host in hosts {
-        let node = nodes.iter().find(|node| host.swarm.as_ref().is_some_and(|swarm| swarm.node_id == node.id));
+        let node = nodes
+            .iter()
+            .find(|node| host.swarm.as_ref().is_some_and(|swarm| swarm.node_id == node.id));
         let address = node.and_then(|node| node.status.addr.parse().ok());
-        plan.steps.push(Step { node: node.cloned(), address, role: node.map(|it| it.spec.role).unwrap_or_default() });
+        plan.steps.push(Step {
+            node: node.cloned(),
+            address,
+            role: node.map(|it| it.spec.role).unwrap_or_default(),
+        });
         plan.check_membership(host, node.is_some());
         plan.check_name(host, hosts, if node.is_some() { &[] } else { nodes });
     }
@@ -158,7 +191,11 @@ pub(crate) fn plan(request: &SetupRequest, existing: Option<&Existing>, hosts: &
         if let Some(existing) = existing {
             plan.check_routes(host, &existing.networks);
         }
-        for address in request.floating.iter().filter(|address| host.addresses.contains(address)) {
+        for address in request
+            .floating
+            .iter()
+            .filter(|address| host.addresses.contains(address))
+        {
             plan.findings.refuse(
                 &host.name,
                 format!("{address} is its own address"),
@@ -166,7 +203,11 @@ pub(crate) fn plan(request: &SetupRequest, existing: Option<&Existing>, hosts: &
             );
         }
     }
-    let firewalls = if request.open_firewall { Firewalls::WillBeOpened } else { Firewalls::Stay };
+    let firewalls = if request.open_firewall {
+        Firewalls::WillBeOpened
+    } else {
+        Firewalls::Stay
+    };
     plan.check_paths(hosts, nodes, firewalls);
     plan
 }
@@ -174,8 +215,15 @@ pub(crate) fn plan(request: &SetupRequest, existing: Option<&Existing>, hosts: &
 impl Plan {
     /// Returns the addresses from which a firewall must admit the nodes other than the one at `own`.
     pub(crate) fn sources(&self, own: Option<IpAddr>) -> Vec<IpAddr> {
-        let all = self.steps.iter().filter_map(|step| step.address).chain(self.peers.iter().copied());
-        all.filter(|address| Some(*address) != own).collect::<BTreeSet<_>>().into_iter().collect()
+        let all = self
+            .steps
+            .iter()
+            .filter_map(|step| step.address)
+            .chain(self.peers.iter().copied());
+        all.filter(|address| Some(*address) != own)
+            .collect::<BTreeSet<_>>()
+            .into_iter()
+            .collect()
     }
 
     pub(crate) fn opens_firewalls(&self, request: &SetupRequest) -> bool {
@@ -183,22 +231,41 @@ impl Plan {
     }
 
     fn choose_addresses(&mut self, hosts: &[&Facts], nodes: &[Node]) {
-        let new: Vec<_> = hosts.iter().enumerate().filter(|(_, host)| !host.is_in_a_swarm()).collect();
+        let new: Vec<_> = hosts
+            .iter()
+            .enumerate()
+            .filter(|(_, host)| !host.is_in_a_swarm())
+            .collect();
         let mut sites = Vec::new();
         for (_, host) in &new {
             let unreachable = host.trial.as_ref().map_or(&[][..], |trial| &trial.unreachable);
-            sites.push(Site { name: &host.name, addresses: host.addresses.clone(), unreachable });
+            sites.push(Site {
+                name: &host.name,
+                addresses: host.addresses.clone(),
+                unreachable,
+            });
         }
         for node in nodes {
-            let Ok(address) = node.status.addr.parse() else { continue };
-            sites.push(Site { name: &node.description.hostname, addresses: vec![address], unreachable: &[] });
+            let Ok(address) = node.status.addr.parse() else {
+                continue;
+            };
+            sites.push(Site {
+                name: &node.description.hostname,
+                addresses: vec![address],
+                unreachable: &[],
+            });
         }
-        let chosen = addresses::choose(&sites, new.len(), Port::between_nodes(NODE_PORT, DATA_PORT, false).len());
+        let chosen = addresses::choose(
+            &sites,
+            new.len(),
+            Port::between_nodes(NODE_PORT, DATA_PORT, false).len(),
+        );
         for ((index, host), address) in new.into_iter().zip(chosen) {
             self.steps[index].address = address;
             if address.is_none() {
                 let fix = "give all hosts an IPv4 address, or all an IPv6 address";
-                self.findings.refuse(&host.name, "has no address that the other hosts could reach", fix);
+                self.findings
+                    .refuse(&host.name, "has no address that the other hosts could reach", fix);
             }
         }
     }
@@ -207,9 +274,17 @@ impl Plan {
         self.openings.is_encrypted = self.steps.iter().filter_map(|step| step.address).any(is_public);
         let has_limit =
             |check: &DoctorCheck| doctor_kind(check) == Some(DoctorKind::LogLimit) && check.status == DoctorStatus::Ok;
-        self.limits_logs = !hosts.iter().flat_map(|host| &host.trial).all(|trial| trial.checks.iter().any(has_limit));
+        self.limits_logs = !hosts
+            .iter()
+            .flat_map(|host| &host.trial)
+            .all(|trial| trial.checks.iter().any(has_limit));
         let mut routes: Vec<Ipv4Net> = hosts.iter().flat_map(|host| host.routes.iter().copied()).collect();
-        routes.extend(hosts.iter().flat_map(|it| &it.addresses).filter_map(|it| subnets::parse(&it.to_string())));
+        routes.extend(
+            hosts
+                .iter()
+                .flat_map(|it| &it.addresses)
+                .filter_map(|it| subnets::parse(&it.to_string())),
+        );
         if let Some(takeover) = &request.takeover {
             self.openings.is_encrypted |= takeover.is_encrypted;
             // A default of the swarm would override the log driver in the settings that come from Docker.
@@ -220,7 +295,11 @@ impl Plan {
         self.openings.pool = pool.unwrap_or(DEFAULT_POOL).to_string();
         if pool.is_none() {
             let fix = "create the swarm with `shoal swarm init --default-addr-pool`, and then use `shoal node add`";
-            self.findings.refuse("the swarm", "the hosts' routes leave no address pool for overlay networks", fix);
+            self.findings.refuse(
+                "the swarm",
+                "the hosts' routes leave no address pool for overlay networks",
+                fix,
+            );
         }
     }
 
@@ -231,7 +310,14 @@ impl Plan {
         let pool = cluster.default_addr_pool.iter().find_map(|pool| subnets::parse(pool));
         self.openings.pool = pool.unwrap_or(DEFAULT_POOL).to_string();
         for (index, host) in hosts.iter().enumerate() {
-            let Step { node: None, address: Some(address), .. } = self.steps[index] else { continue };
+            let Step {
+                node: None,
+                address: Some(address),
+                ..
+            } = self.steps[index]
+            else {
+                continue;
+            };
             if !self.openings.is_encrypted && (is_public(address) || self.peers.iter().copied().any(is_public)) {
                 let message = "its traffic will use public addresses, but the swarm's networks are not encrypted";
                 let fix = "connect the hosts by a private network or a VPN, or create the networks, including ingress, \

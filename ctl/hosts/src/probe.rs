@@ -44,8 +44,14 @@ impl Prober {
         upload: &Upload,
         ports: &[Port],
     ) -> io::Result<(Self, Vec<Port>)> {
-        let mut prober = Self(connection.start(&format!("exec {} probe", upload.program("shoal"))).await?);
-        let in_use = prober.exchange(serde_json::to_string(&(&upload.directory, ports))?).await?;
+        let mut prober = Self(
+            connection
+                .start(&format!("exec {} probe", upload.program("shoal")))
+                .await?,
+        );
+        let in_use = prober
+            .exchange(serde_json::to_string(&(&upload.directory, ports))?)
+            .await?;
         Ok((prober, in_use))
     }
 
@@ -124,7 +130,11 @@ async fn unreachable(targets: Vec<Target>, limit: Duration) -> Vec<Target> {
         Ok(Ok(true)) => None,
         _ => Some(target),
     };
-    join_all(targets.into_iter().map(test)).await.into_iter().flatten().collect()
+    join_all(targets.into_iter().map(test))
+        .await
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
 async fn reaches(target: &Target) -> io::Result<bool> {
@@ -132,14 +142,25 @@ async fn reaches(target: &Target) -> io::Result<bool> {
     let mut reply = vec![0; token.len()];
     match target.port {
         Port::Tcp(port) => {
-            TcpStream::connect((target.address, port)).await?.read_exact(&mut reply).await?;
+            TcpStream::connect((target.address, port))
+                .await?
+                .read_exact(&mut reply)
+                .await?;
         }
         Port::Udp(port) => {
-            let socket = UdpSocket::bind(if target.address.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).await?;
+            let socket = UdpSocket::bind(if target.address.is_ipv4() {
+                "0.0.0.0:0"
+            } else {
+                "[::]:0"
+            })
+            .await?;
             // The socket is not connected, because the reply can come from another of the host's addresses.
             loop {
                 socket.send_to(token, (target.address, port)).await?;
-                if timeout(PROBE_RESEND_INTERVAL, socket.recv_from(&mut reply)).await.is_ok() {
+                if timeout(PROBE_RESEND_INTERVAL, socket.recv_from(&mut reply))
+                    .await
+                    .is_ok()
+                {
                     break;
                 }
             }
@@ -158,7 +179,14 @@ mod tests {
         let tcp = Port::Tcp(listen(address, Port::Tcp(0), "one".to_owned()).await.unwrap());
         let udp = Port::Udp(listen(address, Port::Udp(0), "one".to_owned()).await.unwrap());
         let targets = |token: &str| {
-            [tcp, udp].map(|port| Target { host: String::new(), address, port, token: token.to_owned() }).to_vec()
+            [tcp, udp]
+                .map(|port| Target {
+                    host: String::new(),
+                    address,
+                    port,
+                    token: token.to_owned(),
+                })
+                .to_vec()
         };
         assert_eq!(unreachable(targets("one"), Duration::from_secs(60)).await, []);
         assert_eq!(unreachable(targets("two"), PROBE_RESEND_INTERVAL).await, targets("two"));

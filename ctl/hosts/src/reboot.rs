@@ -57,13 +57,22 @@ impl Reboot {
         let boot_ids = boot_ids.into_iter().collect::<Result<Vec<_>, _>>()?;
         for (host, boot) in rollout.hosts.iter_mut().zip(&boot_ids) {
             if *boot == own_boot.trim() {
-                let message =
-                    format!("this command runs on {}, so it cannot see that host through a reboot", host.name());
-                rollout.problems.push(Error::usage(message, "run it on another machine, or name only the other nodes"));
+                let message = format!(
+                    "this command runs on {}, so it cannot see that host through a reboot",
+                    host.name()
+                );
+                rollout.problems.push(Error::usage(
+                    message,
+                    "run it on another machine, or name only the other nodes",
+                ));
             }
             host.work = remaining_work(&host.node, boot, command.as_deref());
         }
-        Ok(Self { rollout, boot_ids, command })
+        Ok(Self {
+            rollout,
+            boot_ids,
+            command,
+        })
     }
 
     /// Returns whether every node was left out.
@@ -85,7 +94,11 @@ impl Reboot {
     /// # Errors
     /// Stops at the first host that fails, or that the swarm can no longer spare.
     pub async fn apply(self) -> Result<(), Error> {
-        let Self { mut rollout, boot_ids, command } = self;
+        let Self {
+            mut rollout,
+            boot_ids,
+            command,
+        } = self;
         let act = async |rollout: &mut Rollout, index: usize, before: &Snapshot| {
             if !has_rebooted(&rollout.hosts[index].node, &boot_ids[index]) {
                 restart(rollout, index, command.as_deref(), before).await?;
@@ -113,8 +126,13 @@ fn remaining_work(node: &Node, boot: &str, command: Option<&str>) -> Option<Stri
 fn check_managers(nodes: &[Node]) -> Result<(), Error> {
     let required = label::find(MAINTENANCE).map_or(u32::MAX, |row| row.manager_format);
     let is_old = |node: &&Node| node.manager_status.is_some() && node.description.engine.format_version < required;
-    let Some(old) = nodes.iter().find(is_old) else { return Ok(()) };
-    let message = format!("manager {} is too old to keep data in place during a reboot", old.description.hostname);
+    let Some(old) = nodes.iter().find(is_old) else {
+        return Ok(());
+    };
+    let message = format!(
+        "manager {} is too old to keep data in place during a reboot",
+        old.description.hostname
+    );
     Err(Error::usage(message, "first run `shoal swarm upgrade`"))
 }
 
@@ -123,7 +141,11 @@ fn has_rebooted(node: &Node, boot: &str) -> bool {
 }
 
 async fn boot_id(connection: &Connection) -> Result<String, Error> {
-    Ok(connection.run("read the boot ID", &format!("cat {BOOT_ID}")).await?.trim().to_owned())
+    Ok(connection
+        .run("read the boot ID", &format!("cat {BOOT_ID}"))
+        .await?
+        .trim()
+        .to_owned())
 }
 
 async fn set_label(rollout: &Rollout, index: usize, key: &str, value: Option<&str>) -> Result<(), Error> {
@@ -147,7 +169,10 @@ async fn restart(rollout: &mut Rollout, index: usize, command: Option<&str>, bef
     };
     if let Err(error) = outcome.await {
         if !is_still_up(rollout, index, &earlier).await {
-            note(&format!("{} is away, so it stays in maintenance.", rollout.hosts[index].name()));
+            note(&format!(
+                "{} is away, so it stays in maintenance.",
+                rollout.hosts[index].name()
+            ));
             return Err(error);
         }
         let mut failures = vec![error];
@@ -166,7 +191,9 @@ async fn restart(rollout: &mut Rollout, index: usize, command: Option<&str>, bef
         returned = Some((connection.client().await?, connection));
         Ok(None)
     };
-    rollout.wait(&format!("{} has booted", host.name()), Duration::ZERO, obstacle).await?;
+    rollout
+        .wait(&format!("{} has booted", host.name()), Duration::ZERO, obstacle)
+        .await?;
     if let Some((daemon, connection)) = returned {
         rollout.hosts[index].daemon = daemon;
         rollout.hosts[index].connection = connection;
@@ -181,7 +208,9 @@ async fn is_still_up(rollout: &Rollout, index: usize, earlier_boot: &str) -> boo
         return false;
     }
     let nodes = list_nodes(rollout.manager(index)).await.unwrap_or_default();
-    nodes.iter().any(|node| node.id == host.node.id && absence(node).is_none())
+    nodes
+        .iter()
+        .any(|node| node.id == host.node.id && absence(node).is_none())
 }
 
 /// Waits until the tasks and floating addresses have left, and runs the user's command.
@@ -208,7 +237,13 @@ async fn run(connection: &Connection, command: &str) -> Result<(), Error> {
     let script = format!("exec sh -c {} 2>&1 </dev/null", quote(command));
     let mut session = connection.start(&script).await.map_err(failed)?;
     let mut line = Vec::new();
-    while (&mut session.0).take(HOST_OUTPUT_BYTES_MAX).read_until(b'\n', &mut line).await.map_err(failed)? > 0 {
+    while (&mut session.0)
+        .take(HOST_OUTPUT_BYTES_MAX)
+        .read_until(b'\n', &mut line)
+        .await
+        .map_err(failed)?
+        > 0
+    {
         note(&format!("  {}", String::from_utf8_lossy(&line).trim_end()));
         line.clear();
     }
@@ -234,7 +269,10 @@ async fn finish(rollout: &Rollout) -> Result<(), Error> {
         let tasks: Vec<Task> = manager.get("/tasks", "list the tasks").fetch().await?;
         Ok(is_migrating(&tasks, &list_nodes(manager).await?).then(|| "some are moving".to_owned()))
     };
-    if let Err(error) = rollout.wait("the tasks are rebalanced", REBALANCE_QUIET, obstacle).await {
+    if let Err(error) = rollout
+        .wait("the tasks are rebalanced", REBALANCE_QUIET, obstacle)
+        .await
+    {
         note(&format!("WARNING: {}", chain(&error)));
     }
     for index in 0..rollout.hosts.len() {
@@ -245,11 +283,17 @@ async fn finish(rollout: &Rollout) -> Result<(), Error> {
 
 /// Returns whether some slot has two tasks on ready nodes.
 fn is_migrating(tasks: &[Task], nodes: &[Node]) -> bool {
-    let ready: BTreeSet<&String> =
-        nodes.iter().filter(|node| node.status.state == NodeState::Ready).map(|node| &node.id).collect();
+    let ready: BTreeSet<&String> = nodes
+        .iter()
+        .filter(|node| node.status.state == NodeState::Ready)
+        .map(|node| &node.id)
+        .collect();
     let is_active = |task: &&Task| task.status.state <= TaskState::Running && ready.contains(&task.node_id);
     let mut slots = BTreeSet::new();
-    let mut replicas = tasks.iter().filter(is_active).filter(|task| task.slot > 0 && task.job_iteration.is_none());
+    let mut replicas = tasks
+        .iter()
+        .filter(is_active)
+        .filter(|task| task.slot > 0 && task.job_iteration.is_none());
     replicas.any(|task| !slots.insert((&task.service_id, task.slot)))
 }
 
@@ -282,7 +326,10 @@ mod tests {
         let nodes: Vec<Node> = from_value(json!([{"ID": "up", "Status": {"State": "ready"}}])).unwrap();
         let beside_new = |node: &str, state: &str| {
             let task = |node, state| json!({"Slot": 1, "NodeID": node, "Status": {"State": state}});
-            is_migrating(&from_value::<Vec<Task>>(json!([task(node, state), task("up", "starting")])).unwrap(), &nodes)
+            is_migrating(
+                &from_value::<Vec<Task>>(json!([task(node, state), task("up", "starting")])).unwrap(),
+                &nodes,
+            )
         };
         assert!(beside_new("up", "running"));
         assert!(!beside_new("up", "shutdown"));

@@ -55,7 +55,9 @@ impl<'a> Retirement<'a> {
     ) -> Result<Option<Self>, Error> {
         let nodes = list_nodes(client).await?;
         let path = format!("/nodes/{}", resolve(client, name).await?);
-        let Some(node) = find(client, &path).await? else { return Ok(None) };
+        let Some(node) = find(client, &path).await? else {
+            return Ok(None);
+        };
         locator.check(&nodes)?;
         let name = &node.description.hostname;
         let records = fetch_records(client, ACTION).await?;
@@ -66,7 +68,9 @@ impl<'a> Retirement<'a> {
             Ok(host) => Some(host),
             // The host has left in an earlier run, or it is dead.
             Err(error) if node.status.state == NodeState::Down => {
-                note(&format!("WARNING: {name} is down, so its host is not checked or told to leave: {error}"));
+                note(&format!(
+                    "WARNING: {name} is down, so its host is not checked or told to leave: {error}"
+                ));
                 None
             }
             Err(error) => {
@@ -78,7 +82,15 @@ impl<'a> Retirement<'a> {
             problems.extend(standalone_problems(daemon, &node, &records).await?);
         }
         Error::all(problems)?;
-        Ok(Some(Self { ssh, client, locator, node, nodes, host, moves_volumes }))
+        Ok(Some(Self {
+            ssh,
+            client,
+            locator,
+            node,
+            nodes,
+            host,
+            moves_volumes,
+        }))
     }
 
     /// Returns the node's host name.
@@ -91,7 +103,14 @@ impl<'a> Retirement<'a> {
     #[must_use]
     pub fn leaves_two_managers(&self) -> bool {
         let is_manager = |node: &&Node| node.spec.role == NodeRole::Manager;
-        is_manager(&&self.node) && self.nodes.iter().filter(is_manager).filter(|it| it.id != self.node.id).count() == 2
+        is_manager(&&self.node)
+            && self
+                .nodes
+                .iter()
+                .filter(is_manager)
+                .filter(|it| it.id != self.node.id)
+                .count()
+                == 2
     }
 
     /// Drains, demotes and removes the node.
@@ -115,11 +134,18 @@ impl<'a> Retirement<'a> {
         let path = format!("/nodes/{}", self.node.id);
         let is_demoted = async || {
             if let Some((_, daemon)) = &self.host
-                && daemon.get("/info", ACTION).fetch::<SystemInfo>().await?.swarm.control_available
+                && daemon
+                    .get("/info", ACTION)
+                    .fetch::<SystemInfo>()
+                    .await?
+                    .swarm
+                    .control_available
             {
                 return Ok(false);
             }
-            Ok(find(manager, &path).await?.is_none_or(|node| node.manager_status.is_none()))
+            Ok(find(manager, &path)
+                .await?
+                .is_none_or(|node| node.manager_status.is_none()))
         };
         wait_until(&format!("{} is no longer a manager", self.name()), is_demoted).await
     }
@@ -129,7 +155,14 @@ impl<'a> Retirement<'a> {
             daemon.post("/swarm/leave", "leave the swarm").done().await?;
         }
         let path = format!("/nodes/{}", self.node.id);
-        let remove = async || manager.delete(&path, "remove the node").query("force", "1").done().await.map(|()| true);
+        let remove = async || {
+            manager
+                .delete(&path, "remove the node")
+                .query("force", "1")
+                .done()
+                .await
+                .map(|()| true)
+        };
         wait_until(&format!("{} is removed", self.name()), remove).await
     }
 }
@@ -143,7 +176,10 @@ async fn find(client: &Client, path: &str) -> Result<Option<Node>, Error> {
 
 async fn drain(client: &Client, node: &Node, move_volumes: bool) -> Result<(), Error> {
     if move_volumes {
-        let started: Vec<Move> = client.post(format!("/shoal/nodes/{}/move-volumes", node.id), ACTION).fetch().await?;
+        let started: Vec<Move> = client
+            .post(format!("/shoal/nodes/{}/move-volumes", node.id), ACTION)
+            .fetch()
+            .await?;
         moves::print_ids(&started)?;
         moves::note_groups(&started);
         moves::wait(client, started, Screen::new(false)).await?;
@@ -164,9 +200,14 @@ async fn leave_context(
     nodes: &[Node],
 ) -> Result<(Option<Connection>, Client), Error> {
     let info: SystemInfo = client.get("/info", ACTION).fetch().await?;
-    let retired = locator.destination(client, node).ok().map(|destination| context::address(&destination));
+    let retired = locator
+        .destination(client, node)
+        .ok()
+        .map(|destination| context::address(&destination));
     if info.swarm.node_id != node.id {
-        context::change_managers(client, |managers| managers.retain(|manager| Some(manager) != retired.as_ref()))?;
+        context::change_managers(client, |managers| {
+            managers.retain(|manager| Some(manager) != retired.as_ref())
+        })?;
         return Ok((None, client.clone()));
     }
     let mut failures = Vec::new();
@@ -180,7 +221,9 @@ async fn leave_context(
                     managers.insert(0, next.clone());
                 })?;
                 if !is_saved {
-                    note(&format!("WARNING: {own} will no longer manage the swarm; use --host {next} from now on"));
+                    note(&format!(
+                        "WARNING: {own} will no longer manage the swarm; use --host {next} from now on"
+                    ));
                 }
                 return Ok((Some(connection), manager));
             }
@@ -191,13 +234,19 @@ async fn leave_context(
 }
 
 fn is_reachable(node: &Node) -> bool {
-    node.manager_status.as_ref().is_some_and(|status| status.reachability == Reachability::Reachable)
+    node.manager_status
+        .as_ref()
+        .is_some_and(|status| status.reachability == Reachability::Reachable)
 }
 
 fn quorum_problem(node: &Node, nodes: &[Node]) -> Option<Error> {
     node.manager_status.as_ref()?;
     let name = &node.description.hostname;
-    let others = || nodes.iter().filter(|other| other.id != node.id && other.manager_status.is_some());
+    let others = || {
+        nodes
+            .iter()
+            .filter(|other| other.id != node.id && other.manager_status.is_some())
+    };
     let count = others().count();
     let reachable = others().filter(|other| is_reachable(other)).count();
     if count == 0 {
@@ -214,7 +263,10 @@ fn quorum_problem(node: &Node, nodes: &[Node]) -> Option<Error> {
 fn data_problems(node: &Node, records: &[VolumeRecord], will_move: bool) -> Vec<Error> {
     let host = &node.description.hostname;
     let mut problems = Vec::new();
-    for record in records.iter().filter(|record| record.node_id == node.id && !record.missing) {
+    for record in records
+        .iter()
+        .filter(|record| record.node_id == node.id && !record.missing)
+    {
         let is_copy =
             |other: &VolumeRecord| other.name == record.name && other.node_id != node.id && !other.node_removed;
         let can_move = record.current && record.written && record.slot > 0 && record.device.is_empty();
@@ -222,13 +274,22 @@ fn data_problems(node: &Node, records: &[VolumeRecord], will_move: bool) -> Vec<
             continue;
         }
         let hint = if node.status.state != NodeState::Ready {
-            format!("bring the node back, or give the data up with `shoal volume forget {} --node {host}`", record.name)
+            format!(
+                "bring the node back, or give the data up with `shoal volume forget {} --node {host}`",
+                record.name
+            )
         } else if can_move {
             "move it with --move-volumes or `shoal service move`".to_owned()
         } else {
-            format!("drain the node, save what you need, and run `shoal volume rm {}` on it", record.name)
+            format!(
+                "drain the node, save what you need, and run `shoal volume rm {}` on it",
+                record.name
+            )
         };
-        problems.push(Error::usage(format!("{host} has the last copy of volume {}", describe_record(record)), hint));
+        problems.push(Error::usage(
+            format!("{host} has the last copy of volume {}", describe_record(record)),
+            hint,
+        ));
     }
     problems
 }
@@ -236,11 +297,19 @@ fn data_problems(node: &Node, records: &[VolumeRecord], will_move: bool) -> Vec<
 /// Names the host's paths that replicas write to. The managers keep no record of those, and no move copies them.
 fn bind_problems(node: &Node, tasks: &[Task]) -> Vec<Error> {
     let host = &node.description.hostname;
-    let containers = tasks.iter().filter(|task| task.slot > 0).flat_map(|task| &task.spec.container_spec);
-    let mounts = containers.flat_map(|container| &container.mounts).filter(|mount| writes_to_host(mount));
+    let containers = tasks
+        .iter()
+        .filter(|task| task.slot > 0)
+        .flat_map(|task| &task.spec.container_spec);
+    let mounts = containers
+        .flat_map(|container| &container.mounts)
+        .filter(|mount| writes_to_host(mount));
     let paths: BTreeSet<&str> = mounts.map(|mount| mount.source.as_str()).collect();
     let hint = format!("save what you need from it, and run `shoal node update --availability drain {host}`");
-    paths.into_iter().map(|path| Error::usage(format!("a task keeps data in {path} on {host}"), hint.clone())).collect()
+    paths
+        .into_iter()
+        .map(|path| Error::usage(format!("a task keeps data in {path} on {host}"), hint.clone()))
+        .collect()
 }
 
 /// Names the containers and volumes on the host of which the managers know nothing.
@@ -248,19 +317,37 @@ async fn standalone_problems(daemon: &Client, node: &Node, records: &[VolumeReco
     let host = &node.description.hostname;
     let mut problems = Vec::new();
     let containers: Vec<ContainerSummary> = daemon.get("/containers/json", ACTION).query("all", "1").fetch().await?;
-    for container in containers.iter().filter(|container| !container.labels.contains_key(TASK_LABEL)) {
-        let name = container.names.first().map_or(container.id.as_str(), |name| name.trim_start_matches('/'));
+    for container in containers
+        .iter()
+        .filter(|container| !container.labels.contains_key(TASK_LABEL))
+    {
+        let name = container
+            .names
+            .first()
+            .map_or(container.id.as_str(), |name| name.trim_start_matches('/'));
         let hint = format!("move it with `shoal container move {name} NODE`, or remove it");
-        problems.push(Error::usage(format!("{host} has the standalone container {name}"), hint));
+        problems.push(Error::usage(
+            format!("{host} has the standalone container {name}"),
+            hint,
+        ));
     }
     let usage: DiskUsage = daemon.get("/system/df", ACTION).query("type", "volume").fetch().await?;
     let volumes = usage.volumes.unwrap_or_default();
     problems.extend(anonymous_problems(host, &containers, &volumes));
-    for Volume { name, driver, labels, options, .. } in volumes {
+    for Volume {
+        name,
+        driver,
+        labels,
+        options,
+        ..
+    } in volumes
+    {
         let options = options.unwrap_or_default();
         let kind = options.get("type").map_or("", String::as_str);
         let is_on_disk = driver == "local" && !["nfs", "nfs4", "cifs", "tmpfs"].contains(&kind);
-        let is_recorded = records.iter().any(|record| record.node_id == node.id && record.name == name);
+        let is_recorded = records
+            .iter()
+            .any(|record| record.node_id == node.id && record.name == name);
         if is_on_disk && !is_recorded && !labels.contains_key(ANONYMOUS_LABEL) {
             let hint = format!("save what you need, and run `shoal volume rm {name}` on it");
             problems.push(Error::usage(format!("{host} has the last copy of volume {name}"), hint));
@@ -277,10 +364,15 @@ fn anonymous_problems(host: &str, containers: &[ContainerSummary], volumes: &[Vo
     let with_data: BTreeSet<&String> = volumes.iter().filter(has_data).map(|volume| &volume.name).collect();
     let hint = format!("save what you need from it, and run `shoal node update --availability drain {host}`");
     let mut problems = Vec::new();
-    for container in containers.iter().filter(|it| it.state == "running" && it.labels.contains_key(TASK_LABEL)) {
+    for container in containers
+        .iter()
+        .filter(|it| it.state == "running" && it.labels.contains_key(TASK_LABEL))
+    {
         for mount in container.mounts.iter().filter(|mount| with_data.contains(&mount.name)) {
-            let message =
-                format!("a task keeps {} in the anonymous volume {} on {host}", mount.destination, mount.name);
+            let message = format!(
+                "a task keeps {} in the anonymous volume {} on {host}",
+                mount.destination, mount.name
+            );
             problems.push(Error::usage(message, hint.clone()));
         }
     }
@@ -324,8 +416,10 @@ mod tests {
             task(0, "/var/log", false),
         ]))
         .unwrap();
-        let problems: Vec<String> =
-            bind_problems(&node("a", "reachable"), &tasks).iter().map(Error::to_string).collect();
+        let problems: Vec<String> = bind_problems(&node("a", "reachable"), &tasks)
+            .iter()
+            .map(Error::to_string)
+            .collect();
         assert_eq!(problems, ["a task keeps data in /srv/db on a"]);
     }
 
@@ -333,11 +427,17 @@ mod tests {
     fn a_running_task_with_data_in_an_anonymous_volume_is_not_abandoned() {
         let task = |state: &str, volume: &str| json!({"State": state, "Labels": {TASK_LABEL: "1"}, "Mounts": [{"Name": volume, "Destination": "/data"}]});
         let volume = |name, size| json!({"Name": name, "Labels": {ANONYMOUS_LABEL: ""}, "UsageData": {"Size": size}});
-        let containers: Vec<ContainerSummary> =
-            from_value(json!([task("running", "db"), task("running", "empty"), task("exited", "old")])).unwrap();
+        let containers: Vec<ContainerSummary> = from_value(json!([
+            task("running", "db"),
+            task("running", "empty"),
+            task("exited", "old")
+        ]))
+        .unwrap();
         let volumes: Vec<Volume> = from_value(json!([volume("db", 9), volume("empty", 0), volume("old", 9)])).unwrap();
-        let problems: Vec<String> =
-            anonymous_problems("a", &containers, &volumes).iter().map(Error::to_string).collect();
+        let problems: Vec<String> = anonymous_problems("a", &containers, &volumes)
+            .iter()
+            .map(Error::to_string)
+            .collect();
         assert_eq!(problems, ["a task keeps /data in the anonymous volume db on a"]);
     }
 
@@ -356,7 +456,10 @@ mod tests {
         .unwrap();
         let volumes = |will_move| {
             let problems = data_problems(&node("a", "reachable"), &records, will_move);
-            problems.iter().map(|it| it.to_string().rsplit(' ').next().unwrap().to_owned()).collect::<Vec<_>>()
+            problems
+                .iter()
+                .map(|it| it.to_string().rsplit(' ').next().unwrap().to_owned())
+                .collect::<Vec<_>>()
         };
         assert_eq!(volumes(false), ["db", "old", "global", "disk"]);
         assert_eq!(volumes(true), ["old", "global", "disk"]);

@@ -96,19 +96,30 @@ impl Rollout {
         spare::sort(&mut nodes);
         let mut problems = Vec::new();
         let is_named = |node: &Node| nodes.iter().any(|named| named.id == node.id);
-        for other in all.iter().filter(|node| spare::is_in_maintenance(node) && !is_named(node)) {
+        for other in all
+            .iter()
+            .filter(|node| spare::is_in_maintenance(node) && !is_named(node))
+        {
             let name = &other.description.hostname;
             let hint = format!("finish it with `shoal node reboot {name}`, or remove the node's label {MAINTENANCE}");
             problems.push(Error::usage(format!("node {name} is still in maintenance"), hint));
         }
         nodes.retain(|node| {
-            let Some(absence) = spare::absence(node) else { return true };
+            let Some(absence) = spare::absence(node) else {
+                return true;
+            };
             let is_turned_off =
                 node.spec.availability == NodeAvailability::Drain && node.status.state == NodeState::Down;
             if names.is_empty() && is_turned_off && node.manager_status.is_none() {
-                note(&format!("WARNING: {} is drained and down, so it is left out", node.description.hostname));
+                note(&format!(
+                    "WARNING: {} is drained and down, so it is left out",
+                    node.description.hostname
+                ));
             } else {
-                problems.push(Error::usage(absence, "first bring it back, unlock it if it is locked, or retire it"));
+                problems.push(Error::usage(
+                    absence,
+                    "first bring it back, unlock it if it is locked, or retire it",
+                ));
             }
             false
         });
@@ -117,12 +128,25 @@ impl Rollout {
         let mut hosts = Vec::new();
         for (node, login) in nodes.into_iter().zip(logins) {
             match login {
-                Ok((connection, daemon)) => hosts.push(RolloutHost { node, connection, daemon, work: None }),
+                Ok((connection, daemon)) => hosts.push(RolloutHost {
+                    node,
+                    connection,
+                    daemon,
+                    work: None,
+                }),
                 Err(error) => problems.push(error),
             }
         }
         let unlock_key = fetch_unlock_key(client).await?;
-        Ok(Self { hosts, problems, unlock_key, ssh, client: client.clone(), restart, timeout: options.timeout })
+        Ok(Self {
+            hosts,
+            problems,
+            unlock_key,
+            ssh,
+            client: client.clone(),
+            restart,
+            timeout: options.timeout,
+        })
     }
 
     /// Checks every host that has work. Fails with all problems.
@@ -133,10 +157,17 @@ impl Rollout {
         let mut lines = vec![format!("Plan for {}, one at a time:", counted(count, "host"))];
         lines.extend(preamble.map(|text| format!("  {text}")));
         for host in &self.hosts {
-            let role =
-                host.node.manager_status.as_ref().map_or("worker", |it| if it.leader { "leader" } else { "manager" });
+            let role = host
+                .node
+                .manager_status
+                .as_ref()
+                .map_or("worker", |it| if it.leader { "leader" } else { "manager" });
             let work = host.work.as_deref().unwrap_or("already done");
-            lines.push(format!("  {} ({role}, {}): {work}", host.name(), host.connection.destination));
+            lines.push(format!(
+                "  {} ({role}, {}): {work}",
+                host.name(),
+                host.connection.destination
+            ));
             if host.work.is_some() {
                 let verdict = self.assess(&self.client, &snapshot, &survival, host).await?;
                 lines.extend(verdict.notes.iter().map(|text| format!("    {text}")));
@@ -144,7 +175,10 @@ impl Rollout {
             }
         }
         Error::all(std::mem::take(&mut self.problems))?;
-        Ok(RolloutPlan { lines, warnings: snapshot.degraded().collect() })
+        Ok(RolloutPlan {
+            lines,
+            warnings: snapshot.degraded().collect(),
+        })
     }
 
     /// Gives each host that has work its turn. `act` ends with [`Self::await_node`].
@@ -161,10 +195,13 @@ impl Rollout {
                 let before = self.check(index).await?;
                 act(self, index, &before).await?;
                 let obstacle = async || Ok(before.short_service(&list_services(self.manager(index)).await?));
-                self.wait("the services are as healthy as before", Duration::ZERO, obstacle).await
+                self.wait("the services are as healthy as before", Duration::ZERO, obstacle)
+                    .await
             };
             if let Err(error) = runner::apply(Operation::Hosts, turn).await {
-                note(&format!("Stopped at {name}. To continue there, run the same command again."));
+                note(&format!(
+                    "Stopped at {name}. To continue there, run the same command again."
+                ));
                 return Err(error);
             }
             print_line(&format!("{name}: healthy after {} s", started.elapsed().as_secs()))?;
@@ -184,7 +221,9 @@ impl Rollout {
     pub(crate) async fn check(&self, index: usize) -> Result<Snapshot, Error> {
         let manager = self.manager(index);
         let snapshot = snapshot(manager).await?;
-        let verdict = self.assess(manager, &snapshot, &survival(manager).await?, &self.hosts[index]).await?;
+        let verdict = self
+            .assess(manager, &snapshot, &survival(manager).await?, &self.hosts[index])
+            .await?;
         Error::all(verdict.problems).map(|()| snapshot)
     }
 
@@ -206,15 +245,25 @@ impl Rollout {
         let obstacle = async || {
             let info: SystemInfo = host.daemon.get("/info", "reach the daemon").fetch().await?;
             if info.swarm.local_node_state == LocalNodeState::Locked {
-                let key = UnlockRequest { unlock_key: self.unlock_key.clone() };
-                host.daemon.post("/swarm/unlock", "unlock the manager").json(&key).done().await?;
+                let key = UnlockRequest {
+                    unlock_key: self.unlock_key.clone(),
+                };
+                host.daemon
+                    .post("/swarm/unlock", "unlock the manager")
+                    .json(&key)
+                    .done()
+                    .await?;
             }
             if info.swarm.local_node_state != LocalNodeState::Active || !info.swarm.error.is_empty() {
-                return Ok(Some(format!("its daemon has not rejoined the swarm: {}", info.swarm.error)));
+                return Ok(Some(format!(
+                    "its daemon has not rejoined the swarm: {}",
+                    info.swarm.error
+                )));
             }
             Ok(before.missing_node(&list_nodes(self.manager(index)).await?))
         };
-        self.wait(&format!("{} is back in the swarm", host.name()), STABLE_FOR, obstacle).await
+        self.wait(&format!("{} is back in the swarm", host.name()), STABLE_FOR, obstacle)
+            .await
     }
 
     /// Polls until there has been no obstacle for the time `hold`. An error is an obstacle too.
@@ -254,13 +303,24 @@ impl Rollout {
 }
 
 async fn snapshot(manager: &Client) -> Result<Snapshot, Error> {
-    Ok(Snapshot { nodes: list_nodes(manager).await?, services: list_services(manager).await? })
+    Ok(Snapshot {
+        nodes: list_nodes(manager).await?,
+        services: list_services(manager).await?,
+    })
 }
 
 async fn list_services(manager: &Client) -> Result<Vec<Service>, Error> {
-    manager.get("/services", "list the services").query("status", "true").fetch().await
+    manager
+        .get("/services", "list the services")
+        .query("status", "true")
+        .fetch()
+        .await
 }
 
 async fn survival(manager: &Client) -> Result<Survival, Error> {
-    manager.get("/shoal/survive", "check which hosts the swarm can spare").fetch().await.map_err(Error::or_unsupported)
+    manager
+        .get("/shoal/survive", "check which hosts the swarm can spare")
+        .fetch()
+        .await
+        .map_err(Error::or_unsupported)
 }

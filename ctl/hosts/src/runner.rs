@@ -47,7 +47,12 @@ pub async fn wait_until(goal: &str, is_done: impl AsyncFn() -> Result<bool, Erro
                 message: format!("gave up waiting until {goal}"),
                 hint: "`shoal node ls` and `shoal doctor` show why; then run the command again".to_owned(),
             },
-            Err(error @ Error::Api { code: Some(ErrorCode::OutOfSequence), .. }) => error,
+            Err(
+                error @ Error::Api {
+                    code: Some(ErrorCode::OutOfSequence),
+                    ..
+                },
+            ) => error,
             Err(error) if error.is_transient() => error,
             Err(error) => return Err(error),
         };

@@ -70,20 +70,34 @@ impl<'a> Setup<'a> {
         let count = destinations.len();
         if count > HOSTS_AT_ONCE_MAX {
             let hint = format!("name at most {HOSTS_AT_ONCE_MAX}, and add the others with `shoal node add`");
-            return Err(Error::usage(format!("{count} hosts are too many for one command"), hint));
+            return Err(Error::usage(
+                format!("{count} hosts are too many for one command"),
+                hint,
+            ));
         }
         note(&format!("Checking {}.", counted(count, "host")));
-        let surveys = join_all(destinations.iter().map(|destination| SurveyedHost::survey(ssh, destination))).await;
+        let surveys = join_all(
+            destinations
+                .iter()
+                .map(|destination| SurveyedHost::survey(ssh, destination)),
+        )
+        .await;
         let mut problems = Vec::new();
         let hosts = runner::keep_failures(surveys, &mut problems);
-        Ok(Self { problems, ..Self::new(ssh, options, request, hosts) })
+        Ok(Self {
+            problems,
+            ..Self::new(ssh, options, request, hosts)
+        })
     }
 
     fn new(ssh: &'a Ssh, options: &SetupOptions, request: SetupRequest, hosts: Vec<SurveyedHost>) -> Self {
         Self {
             ssh,
             packages: options.packages.clone(),
-            request: SetupRequest { open_firewall: options.opens_firewalls, ..request },
+            request: SetupRequest {
+                open_firewall: options.opens_firewalls,
+                ..request
+            },
             hosts,
             manager: None,
             existing: None,
@@ -99,11 +113,16 @@ impl<'a> Setup<'a> {
         takeover: Takeover,
         mut hosts: Vec<SurveyedHost>,
     ) -> Result<Self, Error> {
-        let request = SetupRequest { takeover: Some(takeover), ..SetupRequest::default() };
+        let request = SetupRequest {
+            takeover: Some(takeover),
+            ..SetupRequest::default()
+        };
         for SurveyedHost { facts, .. } in &mut hosts {
             facts.is_in_docker_swarm = false;
             facts.user_without_access = None;
-            let address = request.docker_node(facts).and_then(|node| node.status.addr.parse().ok());
+            let address = request
+                .docker_node(facts)
+                .and_then(|node| node.status.addr.parse().ok());
             if let Some(address) = address.filter(|address| facts.addresses.contains(address)) {
                 facts.addresses = vec![address];
             }
@@ -177,12 +196,24 @@ impl<'a> Setup<'a> {
         let ports = self.ports();
         let mut targets: Vec<Target> = self.hosts.iter().flat_map(|host| host.targets(&ports)).collect();
         let ready = || self.nodes().iter().filter(|node| node.status.state == NodeState::Ready);
-        let workers = ready().filter(|node| node.manager_status.is_none()).take(HOSTS_AT_ONCE_MAX);
+        let workers = ready()
+            .filter(|node| node.manager_status.is_none())
+            .take(HOSTS_AT_ONCE_MAX);
         for node in ready().filter(|node| node.manager_status.is_some()).chain(workers) {
-            let Ok(address) = node.status.addr.parse() else { continue };
-            let listener = node.manager_status.as_ref().and_then(|status| status.addr.parse::<SocketAddr>().ok());
+            let Ok(address) = node.status.addr.parse() else {
+                continue;
+            };
+            let listener = node
+                .manager_status
+                .as_ref()
+                .and_then(|status| status.addr.parse::<SocketAddr>().ok());
             let port = Port::Tcp(listener.map_or(NODE_PORT, |listener| listener.port()));
-            targets.push(Target { host: node.description.hostname.clone(), address, port, token: String::new() });
+            targets.push(Target {
+                host: node.description.hostname.clone(),
+                address,
+                port,
+                token: String::new(),
+            });
         }
         let outcomes = join_all(self.hosts.iter_mut().map(|host| host.probe(&targets))).await;
         runner::keep_failures(outcomes, &mut self.problems);
@@ -213,7 +244,13 @@ impl<'a> Setup<'a> {
         };
         let ids = self.join_hosts(&manager).await?;
         self.set_roles(&manager, &ids).await?;
-        let are_ready = async || Ok(list_nodes(&manager).await?.iter().filter(|it| ids.contains(&it.id)).all(is_ready));
+        let are_ready = async || {
+            Ok(list_nodes(&manager)
+                .await?
+                .iter()
+                .filter(|it| ids.contains(&it.id))
+                .all(is_ready))
+        };
         wait_until("the nodes are ready", are_ready).await?;
         Ok(manager)
     }
@@ -221,7 +258,10 @@ impl<'a> Setup<'a> {
     /// Returns the IDs of the hosts' nodes.
     async fn join_hosts(&self, manager: &Client) -> Result<Vec<String>, Error> {
         let swarm = fetch_swarm(manager).await?;
-        let statuses = list_nodes(manager).await?.into_iter().filter_map(|node| node.manager_status);
+        let statuses = list_nodes(manager)
+            .await?
+            .into_iter()
+            .filter_map(|node| node.manager_status);
         let reachable = statuses.filter(|status| status.reachability == Reachability::Reachable);
         let request = JoinRequest {
             listen_addr: format!("0.0.0.0:{}", self.plan.openings.node_port),
@@ -229,7 +269,11 @@ impl<'a> Setup<'a> {
             join_token: swarm.join_tokens.worker,
             ..JoinRequest::default()
         };
-        let joins = self.hosts.iter().zip(&self.plan.steps).map(|(host, step)| join(host, step, &request));
+        let joins = self
+            .hosts
+            .iter()
+            .zip(&self.plan.steps)
+            .map(|(host, step)| join(host, step, &request));
         runner::collect(join_all(joins).await)
     }
 
@@ -242,7 +286,9 @@ impl<'a> Setup<'a> {
                 {
                     spec.clone_from(&node.spec);
                 }
-                spec.labels.entry(SSH.to_owned()).or_insert_with(|| host.facts.destination.clone());
+                spec.labels
+                    .entry(SSH.to_owned())
+                    .or_insert_with(|| host.facts.destination.clone());
                 spec.role = step.role;
             };
             set_node(manager, id, finish).await?;
@@ -259,7 +305,12 @@ impl<'a> Setup<'a> {
         };
         runner::collect(join_all(self.hosts.iter().zip(&plan.steps).map(on_host)).await)?;
         let new: Vec<IpAddr> = plan.steps.iter().filter_map(|step| step.address).collect();
-        let is_given = |node: &&Node| plan.steps.iter().flat_map(|step| &step.node).any(|given| given.id == node.id);
+        let is_given = |node: &&Node| {
+            plan.steps
+                .iter()
+                .flat_map(|step| &step.node)
+                .any(|given| given.id == node.id)
+        };
         let others: Vec<&Node> = self.nodes().iter().filter(|node| !is_given(node)).collect();
         let on_node = async |node: &&Node| {
             let Some(manager) = &self.manager else { return };
@@ -267,7 +318,10 @@ impl<'a> Setup<'a> {
                 firewall::open(&locator.connect(self.ssh, manager, node).await?.0, &plan.openings, &new).await
             };
             if let Err(error) = open.await {
-                note(&format!("WARNING: the firewall of {} was not opened: {error}", node.description.hostname));
+                note(&format!(
+                    "WARNING: the firewall of {} was not opened: {error}",
+                    node.description.hostname
+                ));
             }
         };
         for batch in others.chunks(HOSTS_AT_ONCE_MAX) {
@@ -282,7 +336,12 @@ impl<'a> Setup<'a> {
 
     /// Creates the swarm on the first host, with all its settings in one step.
     async fn init(&mut self) -> Result<Client, Error> {
-        let mut spec = self.request.takeover.as_ref().map(|takeover| takeover.spec.clone()).unwrap_or_default();
+        let mut spec = self
+            .request
+            .takeover
+            .as_ref()
+            .map(|takeover| takeover.spec.clone())
+            .unwrap_or_default();
         let names: Vec<&str> = self.hosts.iter().map(|host| host.facts.name.as_str()).collect();
         spec.labels.insert(CREATED_WITH.to_owned(), names.join(","));
         spec.labels.insert(WAIT_FOR_VOLUMES.to_owned(), "true".to_owned());
@@ -296,14 +355,21 @@ impl<'a> Setup<'a> {
             listen_addr: format!("0.0.0.0:{}", self.plan.openings.node_port),
             data_path_port: self.plan.openings.data_port.into(),
             auto_lock_managers: spec.encryption_config.auto_lock_managers,
-            advertise_addr: self.plan.steps[0].address.map(|address| address.to_string()).unwrap_or_default(),
+            advertise_addr: self.plan.steps[0]
+                .address
+                .map(|address| address.to_string())
+                .unwrap_or_default(),
             default_addr_pool: vec![self.plan.openings.pool.clone()],
             spec,
             ..InitRequest::default()
         };
         note(&format!("{}: creating the swarm", names[0]));
         let client = self.hosts[0].connection.client().await?;
-        let id = client.post("/swarm/init", "initialize the swarm").json(&request).fetch().await?;
+        let id = client
+            .post("/swarm/init", "initialize the swarm")
+            .json(&request)
+            .fetch()
+            .await?;
         self.plan.steps[0].node = Some(Node { id, ..Node::default() });
         Ok(client)
     }
@@ -323,7 +389,10 @@ impl<'a> Setup<'a> {
 async fn install(host: &mut SurveyedHost) -> Result<(), Error> {
     let SurveyedHost { facts, connection, .. } = host;
     if let Some(prober) = host.prober.take() {
-        prober.stop().await.map_err(connection.failure("stop testing the ports"))?;
+        prober
+            .stop()
+            .await
+            .map_err(connection.failure("stop testing the ports"))?;
     }
     let mut script = String::new();
     if let Some(upload) = host.upload.take() {
@@ -357,9 +426,18 @@ async fn join(host: &SurveyedHost, step: &Step, request: &JoinRequest) -> Result
     };
     let join = async {
         let daemon = host.connection.client().await?;
-        daemon.post("/swarm/join", "join the swarm").json(&request).done().await?;
+        daemon
+            .post("/swarm/join", "join the swarm")
+            .json(&request)
+            .done()
+            .await?;
         note(&format!("{}: joined", host.facts.name));
-        Ok(daemon.get("/info", "find the node").fetch::<SystemInfo>().await?.swarm.node_id)
+        Ok(daemon
+            .get("/info", "find the node")
+            .fetch::<SystemInfo>()
+            .await?
+            .swarm
+            .node_id)
     };
     join.await.map_err(|error: Error| Error::Task {
         message: format!("{}: {error}", host.facts.name),
@@ -369,6 +447,9 @@ async fn join(host: &SurveyedHost, step: &Step, request: &JoinRequest) -> Result
 
 /// A manager is ready once it votes.
 fn is_ready(node: &Node) -> bool {
-    let votes = node.manager_status.as_ref().is_some_and(|it| it.reachability == Reachability::Reachable);
+    let votes = node
+        .manager_status
+        .as_ref()
+        .is_some_and(|it| it.reachability == Reachability::Reachable);
     node.status.state == NodeState::Ready && (node.spec.role == NodeRole::Worker || votes)
 }

@@ -47,7 +47,9 @@ pub(crate) fn sort(nodes: &mut [Node]) {
         (!is_in_maintenance(node), role)
     };
     nodes.sort_by(|left, right| {
-        rank(left).cmp(&rank(right)).then(natural(&left.description.hostname, &right.description.hostname))
+        rank(left)
+            .cmp(&rank(right))
+            .then(natural(&left.description.hostname, &right.description.hostname))
     });
 }
 
@@ -66,9 +68,15 @@ impl Snapshot {
     pub(crate) fn assess(&self, survival: &Survival, node: &Node, tasks: &[Task], restart: Restart) -> Verdict {
         let name = &node.description.hostname;
         let mut verdict = Verdict::default();
-        let Some(domain) = survival.domains.iter().find(|it| it.hosts.iter().any(|host| host.node_id == node.id))
+        let Some(domain) = survival
+            .domains
+            .iter()
+            .find(|it| it.hosts.iter().any(|host| host.node_id == node.id))
         else {
-            verdict.problems.push(Error::NotFound { kind: "node", name: name.clone() });
+            verdict.problems.push(Error::NotFound {
+                kind: "node",
+                name: name.clone(),
+            });
             return verdict;
         };
         if domain.loses_quorum && survival.managers <= 2 {
@@ -81,10 +89,16 @@ impl Snapshot {
             verdict.refuse(message, "first bring back the unreachable managers, or demote them");
         }
         if !domain.whole || domain.left_out > 0 {
-            verdict.notes.push("not all services were checked, because the analysis reached its limit".to_owned());
+            verdict
+                .notes
+                .push("not all services were checked, because the analysis reached its limit".to_owned());
         }
         let with_tasks: BTreeSet<&str> = tasks.iter().map(|task| task.service_id.as_str()).collect();
-        for service in self.services.iter().filter(|service| with_tasks.contains(service.id.as_str())) {
+        for service in self
+            .services
+            .iter()
+            .filter(|service| with_tasks.contains(service.id.as_str()))
+        {
             let loss = domain.losses.iter().find(|loss| loss.service_id == service.id);
             if service.job_status.is_none() {
                 self.assess_service(service, loss, node, restart, &mut verdict);
@@ -107,7 +121,10 @@ impl Snapshot {
         let (running, desired) = task_counts(service);
         if (waits || loss.is_some()) && (1..desired).contains(&running) {
             let message = format!("service {name} has only {running} of {desired} tasks, and cannot spare {host}");
-            return verdict.refuse(message, &format!("`shoal explain {name}` shows why; fix it, or scale it down"));
+            return verdict.refuse(
+                message,
+                &format!("`shoal explain {name}` shows why; fix it, or scale it down"),
+            );
         }
         if restart == Restart::Daemon {
             return;
@@ -116,17 +133,26 @@ impl Snapshot {
         match loss {
             Some(_) if is_drained => {
                 let message = format!("{host} is drained, so the task of {name} that it still runs would not return");
-                verdict.refuse(message, &format!("first run `shoal node update --availability active {host}`"));
+                verdict.refuse(
+                    message,
+                    &format!("first run `shoal node update --availability active {host}`"),
+                );
             }
-            _ if waits => verdict.notes.push(format!("{name} has data here, so it stops and waits for this host")),
+            _ if waits => verdict
+                .notes
+                .push(format!("{name} has data here, so it stops and waits for this host")),
             Some(loss) if loss.after == 0 && !self.is_confined(service, node) => {
-                verdict.refuse(format!("without {host}, service {name} would stop: {}", loss.reason), &loss.remedy);
+                verdict.refuse(
+                    format!("without {host}, service {name} would stop: {}", loss.reason),
+                    &loss.remedy,
+                );
             }
             Some(loss) => {
                 let all = counted(loss.before, "task");
-                verdict
-                    .notes
-                    .push(format!("{name} keeps {} of {all} meanwhile: no other node can take more", loss.after));
+                verdict.notes.push(format!(
+                    "{name} keeps {} of {all} meanwhile: no other node can take more",
+                    loss.after
+                ));
             }
             None => {}
         }
@@ -141,40 +167,63 @@ impl Snapshot {
 
     /// Names a node that was healthy and is not among `nodes` now, unless it has been removed.
     pub(crate) fn missing_node(&self, nodes: &[Node]) -> Option<String> {
-        let healthy: BTreeSet<&str> =
-            self.nodes.iter().filter(|node| absence(node).is_none()).map(|node| node.id.as_str()).collect();
-        nodes.iter().filter(|node| healthy.contains(node.id.as_str())).find_map(absence)
+        let healthy: BTreeSet<&str> = self
+            .nodes
+            .iter()
+            .filter(|node| absence(node).is_none())
+            .map(|node| node.id.as_str())
+            .collect();
+        nodes
+            .iter()
+            .filter(|node| healthy.contains(node.id.as_str()))
+            .find_map(absence)
     }
 
     /// Describes the services that lack tasks, as after a run that stopped. A new run does not wait for those.
     pub(crate) fn degraded(&self) -> impl Iterator<Item = String> {
-        self.services.iter().filter(|service| service.job_status.is_none()).filter_map(|service| {
-            let (running, desired) = task_counts(service);
-            (running < desired).then(|| format!("service {} has only {running} of {desired} tasks", service.spec.name))
-        })
+        self.services
+            .iter()
+            .filter(|service| service.job_status.is_none())
+            .filter_map(|service| {
+                let (running, desired) = task_counts(service);
+                (running < desired)
+                    .then(|| format!("service {} has only {running} of {desired} tasks", service.spec.name))
+            })
     }
 
     /// Names a service that has fewer running tasks than it had, and than it now wants.
     pub(crate) fn short_service(&self, services: &[Service]) -> Option<String> {
-        let earlier: BTreeMap<&str, u64> =
-            self.services.iter().map(|service| (service.id.as_str(), task_counts(service).0)).collect();
-        services.iter().filter(|service| service.job_status.is_none()).find_map(|service| {
-            let (running, desired) = task_counts(service);
-            let expected = desired.min(*earlier.get(service.id.as_str())?);
-            (running < expected).then(|| format!("service {} has {running} of {expected} tasks", service.spec.name))
-        })
+        let earlier: BTreeMap<&str, u64> = self
+            .services
+            .iter()
+            .map(|service| (service.id.as_str(), task_counts(service).0))
+            .collect();
+        services
+            .iter()
+            .filter(|service| service.job_status.is_none())
+            .find_map(|service| {
+                let (running, desired) = task_counts(service);
+                let expected = desired.min(*earlier.get(service.id.as_str())?);
+                (running < expected).then(|| format!("service {} has {running} of {expected} tasks", service.spec.name))
+            })
     }
 }
 
 impl Verdict {
     fn refuse(&mut self, message: String, hint: &str) {
-        self.problems.push(Error::Task { message, hint: hint.to_owned() });
+        self.problems.push(Error::Task {
+            message,
+            hint: hint.to_owned(),
+        });
     }
 }
 
 /// Returns the running and the desired tasks.
 fn task_counts(service: &Service) -> (u64, u64) {
-    service.service_status.as_ref().map_or((0, 0), |status| (status.running_tasks, status.desired_tasks))
+    service
+        .service_status
+        .as_ref()
+        .map_or((0, 0), |status| (status.running_tasks, status.desired_tasks))
 }
 
 /// Returns whether the mount is a path of the host in which a task can leave data.
@@ -187,7 +236,10 @@ fn has_local_data(service: &Service) -> bool {
     let is_local = |mount: &Mount| match mount.kind {
         Some(MountType::Bind) => writes_to_host(mount),
         Some(MountType::Volume) | None => {
-            let driver = mount.volume_options.as_ref().and_then(|options| options.driver_config.as_ref());
+            let driver = mount
+                .volume_options
+                .as_ref()
+                .and_then(|options| options.driver_config.as_ref());
             let is_plugin = driver.is_some_and(|driver| !matches!(driver.name.as_str(), "" | "local"));
             let kind = driver.and_then(|driver| driver.options.get("type"));
             let is_share = kind.is_some_and(|kind| kind.starts_with("nfs") || kind == "cifs");
@@ -195,7 +247,12 @@ fn has_local_data(service: &Service) -> bool {
         }
         Some(MountType::Tmpfs | MountType::Npipe | MountType::Cluster | MountType::Image) => false,
     };
-    let mut mounts = service.spec.task_template.container_spec.iter().flat_map(|container| &container.mounts);
+    let mut mounts = service
+        .spec
+        .task_template
+        .container_spec
+        .iter()
+        .flat_map(|container| &container.mounts);
     let has_home = service.spec.labels.get(HOME).is_some_and(|value| value == "true");
     service.spec.mode.global.is_none() && (has_home || mounts.any(|mount| !mount.read_only && is_local(mount)))
 }
@@ -225,17 +282,41 @@ mod tests {
 
     /// The analysis of the node `a`.
     fn survival(managers: u64, loses_quorum: bool, after: Option<u64>) -> Survival {
-        let hosts = vec![HostName { node_id: "a".to_owned(), hostname: "a".to_owned() }];
-        let loss = |after| ServiceLoss { service_id: "s".to_owned(), before: after + 1, after, ..Default::default() };
+        let hosts = vec![HostName {
+            node_id: "a".to_owned(),
+            hostname: "a".to_owned(),
+        }];
+        let loss = |after| ServiceLoss {
+            service_id: "s".to_owned(),
+            before: after + 1,
+            after,
+            ..Default::default()
+        };
         let losses = after.map(loss).into_iter().collect();
-        let domain = DomainSurvival { hosts, loses_quorum, losses, whole: true, ..Default::default() };
-        Survival { managers, domains: vec![domain], ..Default::default() }
+        let domain = DomainSurvival {
+            hosts,
+            loses_quorum,
+            losses,
+            whole: true,
+            ..Default::default()
+        };
+        Survival {
+            managers,
+            domains: vec![domain],
+            ..Default::default()
+        }
     }
 
     /// Returns the notes and then the problems for the first node, which runs a task of the service.
     fn judge(nodes: &[Node], service: &Service, survival: &Survival, restart: Restart) -> String {
-        let snapshot = Snapshot { nodes: nodes.to_vec(), services: vec![service.clone()] };
-        let task = Task { service_id: "s".to_owned(), ..Task::default() };
+        let snapshot = Snapshot {
+            nodes: nodes.to_vec(),
+            services: vec![service.clone()],
+        };
+        let task = Task {
+            service_id: "s".to_owned(),
+            ..Task::default()
+        };
         let verdict = snapshot.assess(survival, &nodes[0], &[task], restart);
         let problems = verdict.problems.iter().map(|problem| format!("refused: {problem}"));
         verdict.notes.into_iter().chain(problems).collect::<Vec<_>>().join("\n")
@@ -244,7 +325,13 @@ mod tests {
     #[test]
     fn followers_come_before_the_leader_and_workers_but_after_an_unfinished_node() {
         let leader = node("h1", json!({"Leader": true}));
-        let mut nodes = [worker("h0"), leader, node("h10", json!({})), node("h2", json!({})), worker("h9")];
+        let mut nodes = [
+            worker("h0"),
+            leader,
+            node("h10", json!({})),
+            node("h2", json!({})),
+            worker("h9"),
+        ];
         nodes[4].spec.labels.insert(MAINTENANCE.to_owned(), "true".to_owned());
         sort(&mut nodes);
         assert_eq!(nodes.map(|node| node.id), ["h9", "h2", "h10", "h1", "h0"]);
@@ -257,7 +344,10 @@ mod tests {
             let verdict = |managers, loses| judge(&[worker("a")], &app, &survival(managers, loses, None), restart);
             assert!(verdict(1, true).starts_with("with only 1 manager,"));
             assert!(verdict(2, true).starts_with("with only 2 managers,"));
-            assert_eq!(verdict(3, true), "refused: without a, the managers would lose their quorum");
+            assert_eq!(
+                verdict(3, true),
+                "refused: without a, the managers would lose their quorum"
+            );
             assert_eq!(verdict(3, false), "");
         }
     }
@@ -270,11 +360,22 @@ mod tests {
         // Without a label, the analysis lets it start elsewhere.
         for after in [None, Some(0)] {
             let verdict = |restart| judge(&nodes, &database, &survival(3, false, after), restart);
-            assert_eq!(verdict(Restart::Host), "app has data here, so it stops and waits for this host");
+            assert_eq!(
+                verdict(Restart::Host),
+                "app has data here, so it stops and waits for this host"
+            );
             assert_eq!(verdict(Restart::Daemon), "");
         }
-        let verdict = judge(&nodes, &service(2, 3, template), &survival(3, false, None), Restart::Host);
-        assert_eq!(verdict, "refused: service app has only 2 of 3 tasks, and cannot spare a");
+        let verdict = judge(
+            &nodes,
+            &service(2, 3, template),
+            &survival(3, false, None),
+            Restart::Host,
+        );
+        assert_eq!(
+            verdict,
+            "refused: service app has only 2 of 3 tasks, and cannot spare a"
+        );
         nodes[0].spec.availability = NodeAvailability::Drain;
         let verdict = judge(&nodes, &database, &survival(3, false, Some(0)), Restart::Host);
         assert!(verdict.starts_with("refused: a is drained"), "{verdict}");
@@ -298,10 +399,15 @@ mod tests {
         let manager = |reachability| node("a", json!({"Reachability": reachability}));
         let mut down = worker("b");
         down.status.state = NodeState::Down;
-        let before =
-            Snapshot { nodes: vec![manager("reachable"), down.clone()], services: vec![service(2, 3, json!({}))] };
+        let before = Snapshot {
+            nodes: vec![manager("reachable"), down.clone()],
+            services: vec![service(2, 3, json!({}))],
+        };
         assert_eq!(before.missing_node(&[manager("reachable"), down.clone()]), None);
-        assert_eq!(before.missing_node(&[manager("unreachable"), down]).unwrap(), "manager a is unreachable");
+        assert_eq!(
+            before.missing_node(&[manager("unreachable"), down]).unwrap(),
+            "manager a is unreachable"
+        );
         let short = |running, desired| before.short_service(&[service(running, desired, json!({}))]);
         assert_eq!(short(1, 3).unwrap(), "service app has 1 of 2 tasks");
         assert_eq!(short(2, 3), None);

@@ -43,8 +43,16 @@ impl FromStr for Destination {
         let text = text.strip_prefix("ssh://").unwrap_or(text);
         let (user, name) = text.split_at(text.rfind('@').map_or(0, |at| at + 1));
         let is_ipv6 = name.parse::<Ipv6Addr>().is_ok();
-        let host = SshHost::parse(&if is_ipv6 { format!("{user}[{name}]") } else { text.to_owned() })?;
-        if host.socket.is_some() { Err(HostError::SshPart("host name")) } else { Ok(Self(host)) }
+        let host = SshHost::parse(&if is_ipv6 {
+            format!("{user}[{name}]")
+        } else {
+            text.to_owned()
+        })?;
+        if host.socket.is_some() {
+            Err(HostError::SshPart("host name"))
+        } else {
+            Ok(Self(host))
+        }
     }
 }
 
@@ -52,7 +60,9 @@ impl fmt::Display for Destination {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0 {
             SshHost { port: Some(_), .. } => DaemonAddress::Ssh(self.0.clone()).fmt(out),
-            SshHost { user: Some(user), name, .. } => write!(out, "{user}@{name}"),
+            SshHost {
+                user: Some(user), name, ..
+            } => write!(out, "{user}@{name}"),
             SshHost { name, .. } => out.write_str(name),
         }
     }
@@ -75,7 +85,10 @@ impl Ssh {
         allow_many_files();
         // TMPDIR can be too long for a socket's path.
         let directory = PathBuf::from(format!("/tmp/shoal-ssh-{:016x}", RandomState::new().hash_one(0)));
-        DirBuilder::new().mode(0o700).create(&directory).map_err(Error::file("create", &directory))?;
+        DirBuilder::new()
+            .mode(0o700)
+            .create(&directory)
+            .map_err(Error::file("create", &directory))?;
         Ok(Self {
             directory,
             sockets: AtomicUsize::new(0),
@@ -87,12 +100,19 @@ impl Ssh {
 
     /// Logs in and finds out how to become root. Call it again after a reboot.
     pub(crate) async fn connect(&self, destination: &Destination) -> Result<Connection, Error> {
-        let control = format!("{}/{}", self.directory.display(), self.sockets.fetch_add(1, Ordering::Relaxed));
+        let control = format!(
+            "{}/{}",
+            self.directory.display(),
+            self.sockets.fetch_add(1, Ordering::Relaxed)
+        );
         let (master, greeting) = self.log_in(destination, &control).await?;
         let words: Vec<&str> = greeting.split_whitespace().collect();
         let ["shoal-login", way, user, ends @ ..] = words.as_slice() else {
             return Err(Error::Task {
-                message: format!("{destination} printed {:?} instead of running a command", greeting.trim()),
+                message: format!(
+                    "{destination} printed {:?} instead of running a command",
+                    greeting.trim()
+                ),
                 hint: "keep the login scripts silent in sessions without a terminal".to_owned(),
             });
         };
@@ -100,7 +120,12 @@ impl Ssh {
             destination: destination.clone(),
             user: (*user).to_owned(),
             address: ends.get(2).and_then(|address| address.parse().ok()),
-            shell: RootShell { host: destination.0.clone(), control, sudo: Sudo::WithoutPassword, relay: SHOAL },
+            shell: RootShell {
+                host: destination.0.clone(),
+                control,
+                sudo: Sudo::WithoutPassword,
+                relay: SHOAL,
+            },
             config: self.config.clone(),
             _master: master,
         };
@@ -150,13 +175,21 @@ impl Ssh {
         }
         let prompt = format!("Password for sudo on {}:", connection.destination);
         if !stdin_is_terminal() {
-            note(&format!("Reading the password for sudo on {} from standard input.", connection.destination));
+            note(&format!(
+                "Reading the password for sudo on {} from standard input.",
+                connection.destination
+            ));
         }
         let line = shoal_spawn::spawn_blocking(move || read_hidden(&prompt)).await;
-        let line = line.map_err(|error| Error::Input { source: io::Error::other(error) })??;
+        let line = line.map_err(|error| Error::Input {
+            source: io::Error::other(error),
+        })??;
         let password = line.trim_end_matches('\n');
         if password.is_empty() {
-            return Err(not_root(&connection.destination, "sudo needs a password, and none was given"));
+            return Err(not_root(
+                &connection.destination,
+                "sudo needs a password, and none was given",
+            ));
         }
         let outcome = connection.try_password(password).await;
         outcome.map_err(|error| not_root(&connection.destination, &reason(&error)))?;
@@ -168,7 +201,9 @@ impl Ssh {
 /// It leaves out the passwords.
 impl fmt::Debug for Ssh {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_struct("Ssh").field("directory", &self.directory).finish_non_exhaustive()
+        out.debug_struct("Ssh")
+            .field("directory", &self.directory)
+            .finish_non_exhaustive()
     }
 }
 
@@ -246,7 +281,10 @@ impl Connection {
 
     /// Connects to whatever serves Docker's socket on the host.
     pub async fn docker_client(&self) -> Result<Client, Error> {
-        let shell = RootShell { relay: DOCKER, ..self.shell.clone() };
+        let shell = RootShell {
+            relay: DOCKER,
+            ..self.shell.clone()
+        };
         Client::connect(Endpoint::through(shell, self.config.clone())).await
     }
 
@@ -259,7 +297,10 @@ impl Connection {
 
     /// Returns a function that describes an error of a session as a failure to do `action` on this host.
     pub fn failure<'a>(&'a self, action: &'a str) -> impl Fn(io::Error) -> Error + Copy + 'a {
-        move |source| Error::Local { action: format!("{action} on {}", self.destination), source }
+        move |source| Error::Local {
+            action: format!("{action} on {}", self.destination),
+            source,
+        }
     }
 
     /// Retires the user's own control master, if there is one, because its sessions keep the groups of its login.
@@ -282,7 +323,10 @@ impl Session {
     /// Returns the next line, with its newline. Fails if there is none.
     pub async fn read_line(&mut self) -> io::Result<String> {
         let mut line = Vec::new();
-        (&mut self.0).take(HOST_OUTPUT_BYTES_MAX).read_until(b'\n', &mut line).await?;
+        (&mut self.0)
+            .take(HOST_OUTPUT_BYTES_MAX)
+            .read_until(b'\n', &mut line)
+            .await?;
         if !line.ends_with(b"\n") {
             return Err(io::Error::other("the output has no complete line"));
         }
@@ -295,7 +339,9 @@ impl Session {
         let mut output = Vec::new();
         let count = self.0.take(HOST_OUTPUT_BYTES_MAX + 1).read_to_end(&mut output).await?;
         if count as u64 > HOST_OUTPUT_BYTES_MAX {
-            return Err(io::Error::other(format!("the output is longer than {HOST_OUTPUT_BYTES_MAX} bytes")));
+            return Err(io::Error::other(format!(
+                "the output is longer than {HOST_OUTPUT_BYTES_MAX} bytes"
+            )));
         }
         Ok(String::from_utf8_lossy(&output).into_owned())
     }
@@ -307,15 +353,35 @@ mod tests {
 
     #[test]
     fn a_destination_is_stored_as_ssh_takes_it() {
-        for text in ["host1", "admin@host1", "admin@fd00::1", "ssh://admin@host1:2222", "ssh://[fd00::1]:22"] {
+        for text in [
+            "host1",
+            "admin@host1",
+            "admin@fd00::1",
+            "ssh://admin@host1:2222",
+            "ssh://[fd00::1]:22",
+        ] {
             assert_eq!(text.parse::<Destination>().unwrap().to_string(), text);
         }
-        assert_eq!("admin@host1:2222".parse::<Destination>().unwrap().to_string(), "ssh://admin@host1:2222");
+        assert_eq!(
+            "admin@host1:2222".parse::<Destination>().unwrap().to_string(),
+            "ssh://admin@host1:2222"
+        );
     }
 
     #[test]
     fn options_and_shell_syntax_are_no_destinations() {
-        for text in ["", "-v", "ssh://-v", "-l@host", "admin@-v", "a b", "a;b", "$(a)", "host/path", "a\nb"] {
+        for text in [
+            "",
+            "-v",
+            "ssh://-v",
+            "-l@host",
+            "admin@-v",
+            "a b",
+            "a;b",
+            "$(a)",
+            "host/path",
+            "a\nb",
+        ] {
             assert!(text.parse::<Destination>().is_err(), "{text}");
         }
     }

@@ -10,7 +10,9 @@ const POOL_PREFIX_MIN: u8 = 8;
 /// Parses `ADDRESS[/LENGTH]`. Returns `None` for anything else, including IPv6.
 #[must_use]
 pub fn parse(text: &str) -> Option<Ipv4Net> {
-    text.parse().ok().or_else(|| text.parse::<Ipv4Addr>().ok().map(Ipv4Net::from))
+    text.parse()
+        .ok()
+        .or_else(|| text.parse::<Ipv4Addr>().ok().map(Ipv4Net::from))
 }
 
 /// Returns whether a host's route overlaps a subnet.

@@ -60,11 +60,20 @@ impl SurveyedHost {
         let output = connection.run("check the system", &script).await?;
         let mut facts = Facts::parse(&output, &connection.user, start, now());
         facts.destination = destination.to_string();
-        if let Some(index) = facts.addresses.iter().position(|address| Some(*address) == connection.address) {
+        if let Some(index) = facts
+            .addresses
+            .iter()
+            .position(|address| Some(*address) == connection.address)
+        {
             facts.addresses.swap(0, index);
         }
         // A cloud host behind NAT does not have its public address on an interface.
-        let public = destination.0.name.parse().ok().filter(|it| is_public(*it) && !facts.addresses.contains(it));
+        let public = destination
+            .0
+            .name
+            .parse()
+            .ok()
+            .filter(|it| is_public(*it) && !facts.addresses.contains(it));
         facts.addresses.extend(public);
         let mut daemon = None;
         if facts.swarm.is_some() {
@@ -73,9 +82,19 @@ impl SurveyedHost {
                 client.get("/info", "ask the host's daemon").fetch::<SystemInfo>().await
             };
             let info = tokio::time::timeout(CONNECT_TIMEOUT, ask).await;
-            facts.swarm = Some(info.map_err(|late| connection.failure("ask the daemon")(late.into()))??.swarm);
+            facts.swarm = Some(
+                info.map_err(|late| connection.failure("ask the daemon")(late.into()))??
+                    .swarm,
+            );
         }
-        Ok(Self { facts, daemon, docker: None, prober: None, upload: None, connection })
+        Ok(Self {
+            facts,
+            daemon,
+            docker: None,
+            prober: None,
+            upload: None,
+            connection,
+        })
     }
 
     /// Returns the host name, which is also the name of its node.
@@ -110,7 +129,9 @@ impl SurveyedHost {
     pub(crate) async fn try_package(&mut self, packages: &Packages, ports: &[Port]) -> Result<(), Error> {
         let connection = &self.connection;
         let upload = packages.choose(connection).await?.upload(connection).await?;
-        let report = connection.run("run shoald doctor", &format!("{} doctor", upload.program("shoald"))).await?;
+        let report = connection
+            .run("run shoald doctor", &format!("{} doctor", upload.program("shoald")))
+            .await?;
         let report: DoctorReport =
             serde_json::from_str(&report).map_err(|error| connection.failure("run shoald doctor")(error.into()))?;
         let started = Prober::start(connection, &upload, ports).await;
@@ -130,11 +151,18 @@ impl SurveyedHost {
 
     /// Returns every combination of an address and a port on which the host listens for probes.
     pub(crate) fn targets(&self, ports: &[Port]) -> Vec<Target> {
-        let (Some(upload), Some(trial)) = (&self.upload, &self.facts.trial) else { return Vec::new() };
+        let (Some(upload), Some(trial)) = (&self.upload, &self.facts.trial) else {
+            return Vec::new();
+        };
         let mut targets = Vec::new();
         for &address in &self.facts.addresses {
             for &port in ports.iter().filter(|port| !trial.ports_in_use.contains(port)) {
-                targets.push(Target { host: self.facts.name.clone(), address, port, token: upload.directory.clone() });
+                targets.push(Target {
+                    host: self.facts.name.clone(),
+                    address,
+                    port,
+                    token: upload.directory.clone(),
+                });
             }
         }
         targets
@@ -142,9 +170,18 @@ impl SurveyedHost {
 
     /// Records which targets on other hosts this one does not reach.
     pub(crate) async fn probe(&mut self, targets: &[Target]) -> Result<(), Error> {
-        let (Some(prober), Some(trial)) = (&mut self.prober, &mut self.facts.trial) else { return Ok(()) };
-        let others: Vec<Target> = targets.iter().filter(|target| target.host != self.facts.name).cloned().collect();
-        trial.unreachable = prober.unreachable(&others).await.map_err(self.connection.failure("test the ports"))?;
+        let (Some(prober), Some(trial)) = (&mut self.prober, &mut self.facts.trial) else {
+            return Ok(());
+        };
+        let others: Vec<Target> = targets
+            .iter()
+            .filter(|target| target.host != self.facts.name)
+            .cloned()
+            .collect();
+        trial.unreachable = prober
+            .unreachable(&others)
+            .await
+            .map_err(self.connection.failure("test the ports"))?;
         Ok(())
     }
 }

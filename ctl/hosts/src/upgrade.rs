@@ -51,7 +51,10 @@ impl Upgrade {
         let packages = Packages::find(packages)?;
         let mut rollout = Rollout::open(options, client, &[], Restart::Daemon).await?;
         let preparations = rollout.hosts.iter().map(|host| prepare(host, &packages));
-        let outcomes: Vec<_> = futures_util::stream::iter(preparations).buffered(CONCURRENT_LOGINS_MAX).collect().await;
+        let outcomes: Vec<_> = futures_util::stream::iter(preparations)
+            .buffered(CONCURRENT_LOGINS_MAX)
+            .collect()
+            .await;
         let mut uploads = Vec::new();
         for (host, outcome) in rollout.hosts.iter_mut().zip(outcomes) {
             let upload = outcome.unwrap_or_else(|problem| {
@@ -59,12 +62,19 @@ impl Upgrade {
                 None
             });
             let version = &host.node.description.engine.engine_version;
-            host.work = upload.as_ref().map(|upload| format!("install {} over {version}", upload.package.name));
+            host.work = upload
+                .as_ref()
+                .map(|upload| format!("install {} over {version}", upload.package.name));
             uploads.push(upload);
         }
         let name = format!("swarm-{}.backup", OffsetDateTime::now_utc().unix_timestamp());
         let backup = client.endpoint().config.backups().join(name);
-        Ok(Self { client: client.clone(), rollout, uploads, backup })
+        Ok(Self {
+            client: client.clone(),
+            rollout,
+            uploads,
+            backup,
+        })
     }
 
     /// Returns whether every host is known to run this release.
@@ -79,8 +89,15 @@ impl Upgrade {
     /// Fails with all that stands in the way.
     pub async fn plan(&mut self) -> Result<RolloutPlan, Error> {
         let is_locked = !self.rollout.unlock_key.is_empty();
-        let encryption = if is_locked { "with the unlock key as its passphrase" } else { "not encrypted" };
-        let preamble = format!("first, back the swarm up to the private file {} ({encryption})", self.backup.display());
+        let encryption = if is_locked {
+            "with the unlock key as its passphrase"
+        } else {
+            "not encrypted"
+        };
+        let preamble = format!(
+            "first, back the swarm up to the private file {} ({encryption})",
+            self.backup.display()
+        );
         self.rollout.plan(Some(&preamble)).await
     }
 
@@ -89,9 +106,18 @@ impl Upgrade {
     /// # Errors
     /// Stops at the first host that fails, or that the swarm can no longer spare.
     pub async fn apply(self) -> Result<(), Error> {
-        let Self { client, mut rollout, mut uploads, backup } = self;
+        let Self {
+            client,
+            mut rollout,
+            mut uploads,
+            backup,
+        } = self;
         let directory = client.endpoint().config.backups();
-        DirBuilder::new().recursive(true).mode(0o700).create(&directory).map_err(Error::file("create", &directory))?;
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&directory)
+            .map_err(Error::file("create", &directory))?;
         save_backup(&client, backup, rollout.unlock_key.clone()).await?;
         let act = async |rollout: &mut Rollout, index: usize, before: &Snapshot| match uploads[index].take() {
             Some(upload) => install(rollout, index, upload, before).await,
@@ -112,7 +138,11 @@ async fn prepare(host: &RolloutHost, packages: &Packages) -> Result<Option<Uploa
     let installed = &host.node.description.engine.engine_version;
     if may_downgrade(installed, &package.version, env!("CARGO_PKG_VERSION")) {
         return Err(Error::Task {
-            message: format!("{} is not known to be newer than release {installed} on {}", package.name, host.name()),
+            message: format!(
+                "{} is not known to be newer than release {installed} on {}",
+                package.name,
+                host.name()
+            ),
             hint: "name a newer release with --package; a downgrade takes a restore of a backup".to_owned(),
         });
     }
@@ -120,10 +150,13 @@ async fn prepare(host: &RolloutHost, packages: &Packages) -> Result<Option<Uploa
     let program = upload.program("shoald");
     let script =
         format!(r#"{FIND_DAEMON}cd "$daemon/cwd"; tail -z -n +2 "$daemon/cmdline" | xargs -0 {program} --validate"#);
-    connection.run("validate the settings with the new shoald", &script).await.map_err(|error| Error::Task {
-        message: chain(&error),
-        hint: "correct /etc/shoal/daemon.json or the flags of shoald.service on that host".to_owned(),
-    })?;
+    connection
+        .run("validate the settings with the new shoald", &script)
+        .await
+        .map_err(|error| Error::Task {
+            message: chain(&error),
+            hint: "correct /etc/shoal/daemon.json or the flags of shoald.service on that host".to_owned(),
+        })?;
     Ok(Some(upload))
 }
 
@@ -142,7 +175,10 @@ async fn install(rollout: &Rollout, index: usize, upload: Upload, before: &Snaps
         return Ok(());
     }
     Err(Error::Task {
-        message: format!("the package is installed on {}, but an earlier shoald is running", host.name()),
+        message: format!(
+            "the package is installed on {}, but an earlier shoald is running",
+            host.name()
+        ),
         hint: "check the program in `systemctl cat shoald.service` on that host, and restart the unit".to_owned(),
     })
 }
@@ -151,7 +187,11 @@ async fn install(rollout: &Rollout, index: usize, upload: Upload, before: &Snaps
 async fn runs_installed_program(host: &RolloutHost) -> Result<bool, Error> {
     let compare =
         r#"for file in /usr/bin/shoald /usr/local/bin/shoald; do [ ! "$daemon/exe" -ef $file ] || echo yes; done"#;
-    Ok(!host.connection.run("find the daemon", &format!("{FIND_DAEMON}{compare}")).await?.is_empty())
+    Ok(!host
+        .connection
+        .run("find the daemon", &format!("{FIND_DAEMON}{compare}"))
+        .await?
+        .is_empty())
 }
 
 #[cfg(test)]

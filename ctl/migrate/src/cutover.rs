@@ -49,12 +49,16 @@ pub(crate) async fn start(
     for record in records.iter().filter(|record| !stored.contains(record)) {
         record.store(fleet).await?;
     }
-    for old in stored.iter().filter(|old| records.iter().all(|record| record.group.name != old.group.name)) {
+    for old in stored
+        .iter()
+        .filter(|old| records.iter().all(|record| record.group.name != old.group.name))
+    {
         old.remove(fleet).await?;
     }
     // An interrupted group may be down, so it comes first.
-    let (resting, interrupted): (Vec<_>, Vec<_>) =
-        select(records, only)?.into_iter().partition(|record| matches!(record.phase, Phase::Docker | Phase::Shoal));
+    let (resting, interrupted): (Vec<_>, Vec<_>) = select(records, only)?
+        .into_iter()
+        .partition(|record| matches!(record.phase, Phase::Docker | Phase::Shoal));
     for record in interrupted {
         let is_restoring = record.phase == Phase::Restoring || (record.phase == Phase::Stopping && record.is_reverted);
         let goes_back = is_restoring || !record.failure.is_empty();
@@ -62,16 +66,23 @@ pub(crate) async fn start(
         Driver::new(fleet, Some(originals), record, timeout).run(goal).await?;
         if goes_back && only.is_some() {
             let message = "the group's interrupted revert had to be completed first".to_owned();
-            return Err(Error::Task { message, hint: "run the command again".to_owned() });
+            return Err(Error::Task {
+                message,
+                hint: "run the command again".to_owned(),
+            });
         }
     }
     Error::all(conflicts)?;
     for record in resting {
         let name = &record.group.name;
         if record.phase == Phase::Docker && record.is_reverted && only.is_none() {
-            note(&format!("{name}: stays in Docker, because it was reverted; --group {name} moves it again"));
+            note(&format!(
+                "{name}: stays in Docker, because it was reverted; --group {name} moves it again"
+            ));
         } else {
-            Driver::new(fleet, Some(originals), record, timeout).run(System::Shoal).await?;
+            Driver::new(fleet, Some(originals), record, timeout)
+                .run(System::Shoal)
+                .await?;
         }
     }
     Ok(())
@@ -83,23 +94,38 @@ pub(crate) async fn start(
 /// Fails with every group that has not arrived, or if another migration is at work.
 pub async fn revert(fleet: &Fleet, only: Option<&str>, timeout: Duration) -> Result<(), Error> {
     let lock = state::lock(fleet).await?;
-    runner::apply(Operation::Migration, lock.hold(Box::pin(revert_groups(fleet, only, timeout)))).await
+    runner::apply(
+        Operation::Migration,
+        lock.hold(Box::pin(revert_groups(fleet, only, timeout))),
+    )
+    .await
 }
 
 async fn revert_groups(fleet: &Fleet, only: Option<&str>, timeout: Duration) -> Result<(), Error> {
     let stored = state::load(fleet).await?;
     check_unfinished(&stored)?;
     if stored.is_empty() {
-        return Err(Error::Activity { message: NO_MIGRATION.to_owned() });
+        return Err(Error::Activity {
+            message: NO_MIGRATION.to_owned(),
+        });
     }
     let mut failures = Vec::new();
     for record in select(stored, only)? {
         if record.phase == Phase::Docker {
             print_line(&format!("{}: serves in Docker", record.group.name))?;
         } else {
-            let record = Record { is_reverted: true, failure: String::new(), ..record };
+            let record = Record {
+                is_reverted: true,
+                failure: String::new(),
+                ..record
+            };
             record.store(fleet).await?;
-            failures.extend(Driver::new(fleet, None, record, timeout).run(System::Docker).await.err());
+            failures.extend(
+                Driver::new(fleet, None, record, timeout)
+                    .run(System::Docker)
+                    .await
+                    .err(),
+            );
         }
     }
     Error::all(failures)
@@ -124,7 +150,14 @@ pub struct GroupStatus {
 /// Fails if Shoal's swarm cannot be read.
 pub async fn status(fleet: &Fleet) -> Result<Vec<GroupStatus>, Error> {
     let mut statuses = Vec::new();
-    for Record { group, phase, failure, is_reverted, .. } in state::load(fleet).await? {
+    for Record {
+        group,
+        phase,
+        failure,
+        is_reverted,
+        ..
+    } in state::load(fleet).await?
+    {
         let (state, remark) = match phase {
             Phase::Docker => ("docker", if is_reverted { "reverted" } else { "" }),
             Phase::Stopping if failure.is_empty() && !is_reverted => ("moving", "stopping in Docker"),
@@ -157,7 +190,10 @@ pub(crate) async fn check_moved(fleet: &Fleet, begun: &[Record]) -> Result<(), E
         let docker = Members::read(fleet, System::Docker, &record.group).await?;
         if let Some(name) = docker.enabled().or_else(|| docker.busy()) {
             return Err(Error::Task {
-                message: format!("{name} was started in Docker after group {} had moved", record.group.name),
+                message: format!(
+                    "{name} was started in Docker after group {} had moved",
+                    record.group.name
+                ),
                 hint: "remove it there, and deploy the change to Shoal".to_owned(),
             });
         }
@@ -189,34 +225,49 @@ fn select(mut records: Vec<Record>, only: Option<&str>) -> Result<Vec<Record>, E
 }
 
 fn member_ids(group: &Group) -> impl Iterator<Item = &String> {
-    group.services.iter().map(|service| &service.id).chain(group.containers.iter().map(|container| &container.id))
+    group
+        .services
+        .iter()
+        .map(|service| &service.id)
+        .chain(group.containers.iter().map(|container| &container.id))
 }
 
 /// Keeps the records of the groups that have left Docker, and describes the others anew. Also returns an error for each
 /// group that has gained a member since it left.
 fn refresh(stored: &[Record], groups: &[Group], inventory: &Inventory) -> (Vec<Record>, Vec<Error>) {
     let left = || stored.iter().filter(|record| record.phase != Phase::Docker);
-    let owners: BTreeMap<&String, &String> =
-        left().flat_map(|record| member_ids(&record.group).map(|id| (id, &record.group.name))).collect();
-    let moved: BTreeSet<_> = left().flat_map(|record| &record.group.volumes).map(|it| (&it.host, &it.name)).collect();
+    let owners: BTreeMap<&String, &String> = left()
+        .flat_map(|record| member_ids(&record.group).map(|id| (id, &record.group.name)))
+        .collect();
+    let moved: BTreeSet<_> = left()
+        .flat_map(|record| &record.group.volumes)
+        .map(|it| (&it.host, &it.name))
+        .collect();
     let mut records: Vec<Record> = left().cloned().collect();
     let mut conflicts = Vec::new();
     for group in groups {
         let mut group = group.clone();
         if member_ids(&group).next().is_none() {
             // A volume with a templated name looks unused once its task has stopped.
-            group.volumes.retain(|volume| !moved.contains(&(&volume.host, &volume.name)));
+            group
+                .volumes
+                .retain(|volume| !moved.contains(&(&volume.host, &volume.name)));
             if group.volumes.is_empty() {
                 continue;
             }
-            let earlier = left().filter(|record| record.group.name.starts_with(&group.name)).count();
+            let earlier = left()
+                .filter(|record| record.group.name.starts_with(&group.name))
+                .count();
             if earlier > 0 {
                 group.name = format!("{}-{}", group.name, earlier + 1);
             }
         }
         let earlier = stored.iter().find(|record| record.group.name == group.name);
         let owner = member_ids(&group).find_map(|id| owners.get(id).copied());
-        if let Some(owner) = owner.or(left().map(|record| &record.group.name).find(|name| **name == group.name)) {
+        if let Some(owner) = owner.or(left()
+            .map(|record| &record.group.name)
+            .find(|name| **name == group.name))
+        {
             if member_ids(&group).any(|id| !owners.contains_key(id)) {
                 conflicts.push(Error::Task {
                     message: format!("group {owner} has got a new service or container in Docker since it left"),
@@ -243,25 +294,63 @@ mod tests {
     use crate::groups::{GroupService, GroupVolume};
 
     fn group(name: &str, services: &[&str], volumes: &[&str]) -> Group {
-        let service = |id: &&str| GroupService { id: (*id).to_owned(), ..GroupService::default() };
-        let volume = |name: &&str| GroupVolume { name: (*name).to_owned(), ..GroupVolume::default() };
+        let service = |id: &&str| GroupService {
+            id: (*id).to_owned(),
+            ..GroupService::default()
+        };
+        let volume = |name: &&str| GroupVolume {
+            name: (*name).to_owned(),
+            ..GroupVolume::default()
+        };
         let services = services.iter().map(service).collect();
-        Group { name: name.to_owned(), services, containers: Vec::new(), volumes: volumes.iter().map(volume).collect() }
+        Group {
+            name: name.to_owned(),
+            services,
+            containers: Vec::new(),
+            volumes: volumes.iter().map(volume).collect(),
+        }
     }
 
     #[test]
     fn what_has_moved_is_never_described_or_copied_again() {
-        let shop = Record { group: group("shop", &["db"], &["data-1"]), phase: Phase::Shoal, ..Record::default() };
-        let blog = Record { group: group("blog", &["web"], &[]), is_reverted: true, ..Record::default() };
-        let gone = Record { group: group("gone", &["old"], &[]), ..Record::default() };
+        let shop = Record {
+            group: group("shop", &["db"], &["data-1"]),
+            phase: Phase::Shoal,
+            ..Record::default()
+        };
+        let blog = Record {
+            group: group("blog", &["web"], &[]),
+            is_reverted: true,
+            ..Record::default()
+        };
+        let gone = Record {
+            group: group("gone", &["old"], &[]),
+            ..Record::default()
+        };
         let stored = [blog, gone, shop.clone()];
-        let now =
-            [group("blog", &["web", "cache"], &[]), group("shop", &["db"], &[]), group("unused", &[], &["data-1"])];
+        let now = [
+            group("blog", &["web", "cache"], &[]),
+            group("shop", &["db"], &[]),
+            group("unused", &[], &["data-1"]),
+        ];
         let (records, conflicts) = refresh(&stored, &now, &Inventory::default());
-        assert_eq!(records, [shop.clone(), Record { group: now[0].clone(), is_reverted: true, ..Record::default() }]);
+        assert_eq!(
+            records,
+            [
+                shop.clone(),
+                Record {
+                    group: now[0].clone(),
+                    is_reverted: true,
+                    ..Record::default()
+                }
+            ]
+        );
         assert!(conflicts.is_empty());
 
-        let unused = [Record { group: group("unused", &[], &["a"]), ..shop.clone() }];
+        let unused = [Record {
+            group: group("unused", &[], &["a"]),
+            ..shop.clone()
+        }];
         let (records, _) = refresh(&unused, &[group("unused", &[], &["a", "b"])], &Inventory::default());
         assert_eq!(records[1].group, group("unused-2", &[], &["b"]));
 

@@ -62,7 +62,11 @@ impl<'a> Finish<'a> {
         if records.is_empty() && !has_docker && fleet.swarm().is_some() {
             return Ok(None);
         }
-        let finish = Self { fleet, records, _lock: lock };
+        let finish = Self {
+            fleet,
+            records,
+            _lock: lock,
+        };
         if !finish.has_begun() {
             check(fleet).await?;
         }
@@ -105,7 +109,10 @@ async fn check(fleet: &Fleet) -> Result<(), Error> {
     let uncopied = secrets::missing(fleet.swarm(), &inventory).await?;
     left.extend(uncopied.iter().map(|secret| format!("secret {}", secret.spec.name)));
     let copied = objects::list(fleet.shoal()?, "config").await?;
-    let uncopied = inventory.configs.iter().filter(|config| !copied.contains_key(&config.spec.name));
+    let uncopied = inventory
+        .configs
+        .iter()
+        .filter(|config| !copied.contains_key(&config.spec.name));
     left.extend(uncopied.map(|config| format!("config {}", config.spec.name)));
     if !left.is_empty() {
         return Err(Error::Task {
@@ -123,14 +130,32 @@ pub(crate) fn left_in_docker(in_docker: &[Group], moved: &[Group]) -> Vec<String
     let members = |groups: &[Group]| {
         let mut all = BTreeSet::new();
         for group in groups {
-            all.extend(group.services.iter().map(|it| (format!("service {}", it.name), it.id.clone())));
-            all.extend(group.containers.iter().map(|it| (format!("container {}", it.name), it.id.clone())));
+            all.extend(
+                group
+                    .services
+                    .iter()
+                    .map(|it| (format!("service {}", it.name), it.id.clone())),
+            );
+            all.extend(
+                group
+                    .containers
+                    .iter()
+                    .map(|it| (format!("container {}", it.name), it.id.clone())),
+            );
             // Without its task, each copy of a service's volume looks like the one in use.
-            all.extend(group.volumes.iter().map(|it| (format!("volume {}", it.name), String::new())));
+            all.extend(
+                group
+                    .volumes
+                    .iter()
+                    .map(|it| (format!("volume {}", it.name), String::new())),
+            );
         }
         all
     };
-    members(in_docker).difference(&members(moved)).map(|(name, _)| name.clone()).collect()
+    members(in_docker)
+        .difference(&members(moved))
+        .map(|(name, _)| name.clone())
+        .collect()
 }
 
 async fn replace_docker(host: &SurveyedHost) -> Result<LeftVolumes, Error> {
@@ -139,12 +164,19 @@ async fn replace_docker(host: &SurveyedHost) -> Result<LeftVolumes, Error> {
         let info: SystemInfo = docker.get("/info", "ask dockerd").fetch().await?;
         if info.swarm.local_node_state != LocalNodeState::Inactive {
             note(&format!("{}: leaving Docker's swarm", host.name()));
-            docker.post("/swarm/leave", "leave Docker's swarm").query("force", "1").done().await?;
+            docker
+                .post("/swarm/leave", "leave Docker's swarm")
+                .query("force", "1")
+                .done()
+                .await?;
         }
         note(&format!("{}: stopping dockerd", host.name()));
         root = info.docker_root_dir;
     }
     let script = format!("docker='{DOCKER}' marker={SOCKET_MARKER}{REPLACE_DOCKER}");
     host.connection.run("replace dockerd", &script).await?;
-    Ok(LeftVolumes { host: host.name().to_owned(), directory: format!("{root}/volumes") })
+    Ok(LeftVolumes {
+        host: host.name().to_owned(),
+        directory: format!("{root}/volumes"),
+    })
 }

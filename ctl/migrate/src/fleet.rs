@@ -37,7 +37,10 @@ impl Fleet {
         locator.check(&nodes)?;
         if nodes.len() > HOSTS_AT_ONCE_MAX {
             return Err(Error::Task {
-                message: format!("the swarm has {} nodes, and at most {HOSTS_AT_ONCE_MAX} can move", nodes.len()),
+                message: format!(
+                    "the swarm has {} nodes, and at most {HOSTS_AT_ONCE_MAX} can move",
+                    nodes.len()
+                ),
                 hint: "drain and remove the others, and add them with `shoal node add` afterwards".to_owned(),
             });
         }
@@ -49,7 +52,9 @@ impl Fleet {
                     .to_owned(),
             };
             let destination = locator.destination(first.docker().or(first.shoal())?, node)?;
-            let host = survey(ssh, &destination).await.map_err(|error| failed(error.to_string()))?;
+            let host = survey(ssh, &destination)
+                .await
+                .map_err(|error| failed(error.to_string()))?;
             if host.name() != name {
                 return Err(failed(format!("{destination} has the host name {}", host.name())));
             }
@@ -65,7 +70,10 @@ impl Fleet {
 
     pub(crate) fn host(&self, name: &str) -> Result<&SurveyedHost, Error> {
         let found = self.hosts.iter().find(|host| host.name() == name);
-        found.ok_or_else(|| Error::NotFound { kind: "node", name: name.to_owned() })
+        found.ok_or_else(|| Error::NotFound {
+            kind: "node",
+            name: name.to_owned(),
+        })
     }
 
     /// Returns a manager of Docker's swarm, or the single host's dockerd.
@@ -80,7 +88,11 @@ impl Fleet {
 
     /// Like [`Self::shoal`], but `None` if there was no swarm when the command logged in.
     pub(crate) fn swarm(&self) -> Option<&Client> {
-        if is_manager(&self.hosts[0]) { self.shoal().ok() } else { None }
+        if is_manager(&self.hosts[0]) {
+            self.shoal().ok()
+        } else {
+            None
+        }
     }
 }
 
@@ -102,11 +114,20 @@ async fn survey(ssh: &Ssh, destination: &Destination) -> Result<SurveyedHost, Er
 
 /// Returns the nodes of Docker's swarm or, once that is gone, of Shoal's. Each has the destination that Shoal has stored.
 async fn nodes_of(host: &SurveyedHost) -> Result<Vec<Node>, Error> {
-    let in_shoal = if is_manager(host) { list_nodes(host.shoal()?).await? } else { Vec::new() };
+    let in_shoal = if is_manager(host) {
+        list_nodes(host.shoal()?).await?
+    } else {
+        Vec::new()
+    };
     if is_manager(host) && host.docker.is_none() {
         return Ok(in_shoal);
     }
-    let swarm = host.docker()?.get("/info", "ask dockerd").fetch::<SystemInfo>().await?.swarm;
+    let swarm = host
+        .docker()?
+        .get("/info", "ask dockerd")
+        .fetch::<SystemInfo>()
+        .await?
+        .swarm;
     if swarm.local_node_state == LocalNodeState::Inactive {
         return Ok(in_shoal);
     }
@@ -123,11 +144,16 @@ async fn nodes_of(host: &SurveyedHost) -> Result<Vec<Node>, Error> {
     };
     for node in &mut nodes {
         // The status of a leader can have the address 0.0.0.0.
-        let manager = node.manager_status.as_ref().and_then(|status| status.addr.parse::<std::net::SocketAddr>().ok());
+        let manager = node
+            .manager_status
+            .as_ref()
+            .and_then(|status| status.addr.parse::<std::net::SocketAddr>().ok());
         if let Some(address) = manager {
             node.status.addr = address.ip().to_string();
         }
-        let twin = in_shoal.iter().find(|twin| twin.description.hostname == node.description.hostname);
+        let twin = in_shoal
+            .iter()
+            .find(|twin| twin.description.hostname == node.description.hostname);
         if let Some(destination) = twin.and_then(|twin| twin.spec.labels.get(SSH)) {
             node.spec.labels.insert(SSH.to_owned(), destination.clone());
         }

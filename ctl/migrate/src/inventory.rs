@@ -71,7 +71,11 @@ pub(crate) struct DockerHost {
 impl Inventory {
     pub(crate) async fn read(fleet: &Fleet) -> Result<Self, Error> {
         let hosts = try_join_all(fleet.hosts.iter().map(DockerHost::read)).await?;
-        let mut inventory = Self { cluster: hosts[0].info.swarm.cluster.clone(), hosts, ..Self::default() };
+        let mut inventory = Self {
+            cluster: hosts[0].info.swarm.cluster.clone(),
+            hosts,
+            ..Self::default()
+        };
         if inventory.cluster.is_none() {
             return Ok(inventory);
         }
@@ -86,7 +90,11 @@ impl Inventory {
         for mut service in services {
             // A list of all tasks, with their history, would take the most memory by far.
             let filters = Filters::from([("service".to_owned(), [(service.id.clone(), true)].into())]);
-            let tasks: Vec<Task> = docker.get("/tasks", "list Docker's tasks").filters(&filters).fetch().await?;
+            let tasks: Vec<Task> = docker
+                .get("/tasks", "list Docker's tasks")
+                .filters(&filters)
+                .fetch()
+                .await?;
             let is_live =
                 |task: &Task| task.status.state <= TaskState::Running && task.desired_state <= TaskState::Complete;
             let is_busy = tasks.iter().any(is_live);
@@ -99,7 +107,11 @@ impl Inventory {
                     inventory.networks.push(call.query("scope", "swarm").fetch().await?);
                 }
             }
-            inventory.services.push(DockerService { service, tasks, is_busy });
+            inventory.services.push(DockerService {
+                service,
+                tasks,
+                is_busy,
+            });
         }
         Ok(inventory)
     }
@@ -109,11 +121,16 @@ impl Inventory {
     }
 
     pub(crate) fn network(&self, reference: &str) -> Option<&NetworkResource> {
-        self.networks.iter().find(|network| network.id == reference || network.name == reference)
+        self.networks
+            .iter()
+            .find(|network| network.id == reference || network.name == reference)
     }
 
     pub(crate) fn service(&self, id: &str) -> Option<&DockerService> {
-        let index = self.services.binary_search_by(|docker| docker.service.id.as_str().cmp(id)).ok()?;
+        let index = self
+            .services
+            .binary_search_by(|docker| docker.service.id.as_str().cmp(id))
+            .ok()?;
         self.services.get(index)
     }
 
@@ -126,15 +143,28 @@ impl Inventory {
         let rank = |task: &Task| (task.status.state == TaskState::Running, task.created_at);
         let mut last: BTreeMap<(u64, String), Task> = BTreeMap::new();
         for task in tasks {
-            let has_container = task.status.container_status.as_ref().is_some_and(|it| !it.container_id.is_empty());
-            let key = (task.slot, if task.slot == 0 { task.node_id.clone() } else { String::new() });
+            let has_container = task
+                .status
+                .container_status
+                .as_ref()
+                .is_some_and(|it| !it.container_id.is_empty());
+            let key = (
+                task.slot,
+                if task.slot == 0 {
+                    task.node_id.clone()
+                } else {
+                    String::new()
+                },
+            );
             if has_container && last.get(&key).is_none_or(|other| rank(other) < rank(&task)) {
                 last.insert(key, task);
             }
         }
         let mut found = Vec::new();
         for task in last.into_values() {
-            let Some(host) = self.hosts.iter().find(|it| it.info.swarm.node_id == task.node_id) else { continue };
+            let Some(host) = self.hosts.iter().find(|it| it.info.swarm.node_id == task.node_id) else {
+                continue;
+            };
             let (image, mounts) = host.tasks.get(&task.id).cloned().unwrap_or_default();
             found.push(DockerTask {
                 slot: task.slot,
@@ -164,13 +194,18 @@ impl DockerHost {
             images: docker.get("/images/json", "list Docker's images").fetch().await?,
             ..Self::default()
         };
-        let list = docker.get("/containers/json", "list Docker's containers").query("all", "1");
+        let list = docker
+            .get("/containers/json", "list Docker's containers")
+            .query("all", "1");
         for container in list.fetch::<Vec<ContainerSummary>>().await? {
             if let Some(task) = container.labels.get(TASK_LABEL) {
                 found.tasks.insert(task.clone(), (container.image_id, container.mounts));
                 continue;
             }
-            let inspect = docker.get(format!("/containers/{}/json", container.id), "inspect Docker's container");
+            let inspect = docker.get(
+                format!("/containers/{}/json", container.id),
+                "inspect Docker's container",
+            );
             match inspect.query("size", "1").fetch().await {
                 Ok(container) => found.containers.push(container),
                 Err(Error::Api { status: 404, .. }) => {}
@@ -178,9 +213,19 @@ impl DockerHost {
             }
         }
         let listed: VolumeListResponse = docker.get("/volumes", "list Docker's volumes").fetch().await?;
-        let measure = docker.get("/system/df", "measure Docker's volumes").query("type", "volume");
-        let measured = if listed.volumes.is_empty() { DiskUsage::default() } else { measure.fetch().await? };
-        found.volumes = listed.volumes.into_iter().map(|volume| (volume.name.clone(), volume)).collect();
+        let measure = docker
+            .get("/system/df", "measure Docker's volumes")
+            .query("type", "volume");
+        let measured = if listed.volumes.is_empty() {
+            DiskUsage::default()
+        } else {
+            measure.fetch().await?
+        };
+        found.volumes = listed
+            .volumes
+            .into_iter()
+            .map(|volume| (volume.name.clone(), volume))
+            .collect();
         for Volume { name, usage_data, .. } in measured.volumes {
             if let Some(volume) = found.volumes.get_mut(&name) {
                 volume.usage_data = usage_data;

@@ -18,7 +18,10 @@ pub(crate) async fn copy(fleet: &Fleet, inventory: &Inventory, options: &StartOp
     let shoal = fleet.shoal()?;
     let mut translator = Translator::new(inventory);
     for node in list_nodes(shoal).await? {
-        let twin = inventory.nodes.iter().find(|twin| twin.description.hostname == node.description.hostname);
+        let twin = inventory
+            .nodes
+            .iter()
+            .find(|twin| twin.description.hostname == node.description.hostname);
         translator.ids.extend(twin.map(|twin| (twin.id.clone(), node.id)));
     }
     note("Copying the networks, configs and secrets.");
@@ -27,12 +30,28 @@ pub(crate) async fn copy(fleet: &Fleet, inventory: &Inventory, options: &StartOp
     }
     copy_networks(shoal, &inventory.networks).await?;
     let known = list(shoal, "config").await?;
-    for config in inventory.configs.iter().filter(|config| !known.contains_key(&config.spec.name)) {
-        shoal.post("/configs/create", "create the config").json(&config.spec).done().await?;
+    for config in inventory
+        .configs
+        .iter()
+        .filter(|config| !known.contains_key(&config.spec.name))
+    {
+        shoal
+            .post("/configs/create", "create the config")
+            .json(&config.spec)
+            .done()
+            .await?;
     }
     secrets::copy(fleet, inventory, &options.secret_files).await?;
-    let configs = inventory.configs.iter().map(|Config { id, created_at, spec, .. }| (id, *created_at, &spec.name));
-    let secrets = inventory.secrets.iter().map(|Secret { id, created_at, spec, .. }| (id, *created_at, &spec.name));
+    let configs = inventory.configs.iter().map(
+        |Config {
+             id, created_at, spec, ..
+         }| (id, *created_at, &spec.name),
+    );
+    let secrets = inventory.secrets.iter().map(
+        |Secret {
+             id, created_at, spec, ..
+         }| (id, *created_at, &spec.name),
+    );
     for (kind, originals) in [("config", configs.collect::<Vec<_>>()), ("secret", secrets.collect())] {
         let copies = list(shoal, kind).await?;
         for (id, created_at, name) in originals {
@@ -47,7 +66,9 @@ pub(crate) async fn copy(fleet: &Fleet, inventory: &Inventory, options: &StartOp
     }
     images::copy(fleet, inventory, &mut translator).await?;
     if options.stores_credentials {
-        let registries = images::of_services(inventory).into_iter().map(registry_auth::registry_of);
+        let registries = images::of_services(inventory)
+            .into_iter()
+            .map(registry_auth::registry_of);
         for registry in registries.collect::<BTreeSet<_>>() {
             let header = registry_auth::for_registry(shoal, registry)?.to_header();
             translator.credentials.insert(registry.to_owned(), header);
@@ -58,17 +79,30 @@ pub(crate) async fn copy(fleet: &Fleet, inventory: &Inventory, options: &StartOp
 
 /// Returns the ID and the creation time of each secret or config, by its name. The two have the same fields.
 pub(crate) async fn list(shoal: &Client, kind: &str) -> Result<BTreeMap<String, (String, Timestamp)>, Error> {
-    let all: Vec<Secret> = shoal.get(format!("/{kind}s"), "list the secrets and configs").fetch().await?;
-    Ok(all.into_iter().map(|object| (object.spec.name, (object.id, object.created_at))).collect())
+    let all: Vec<Secret> = shoal
+        .get(format!("/{kind}s"), "list the secrets and configs")
+        .fetch()
+        .await?;
+    Ok(all
+        .into_iter()
+        .map(|object| (object.spec.name, (object.id, object.created_at)))
+        .collect())
 }
 
 async fn copy_networks(shoal: &Client, networks: &[NetworkResource]) -> Result<(), Error> {
     let known: Vec<NetworkResource> = shoal.get("/networks", "list the networks").fetch().await?;
     let known: BTreeSet<String> = known.into_iter().map(|network| network.name).collect();
-    let missing = networks.iter().filter(|network| !known.contains(&network.name)).filter_map(translate::network);
+    let missing = networks
+        .iter()
+        .filter(|network| !known.contains(&network.name))
+        .filter_map(translate::network);
     let (configurations, others): (Vec<_>, Vec<_>) = missing.partition(|request| request.config_only);
     for request in configurations.iter().chain(&others) {
-        let outcome = shoal.post("/networks/create", "create the network").json(request).done().await;
+        let outcome = shoal
+            .post("/networks/create", "create the network")
+            .json(request)
+            .done()
+            .await;
         outcome.map_err(|error| Error::Task {
             message: format!("network {}: {error}", request.name),
             hint: "create it in Shoal by hand, or remove it from Docker, and run this command again".to_owned(),

@@ -60,7 +60,10 @@ impl<'a> Migration<'a> {
         if let Some(name) = &options.group {
             pending.retain(|group| group.name == *name);
             if pending.is_empty() && !has_begun(name) {
-                return Err(Error::NotFound { kind: "group", name: name.clone() });
+                return Err(Error::NotFound {
+                    kind: "group",
+                    name: name.clone(),
+                });
             }
         }
 
@@ -79,11 +82,29 @@ impl<'a> Migration<'a> {
         setup.make_plan().await;
 
         let stored: Vec<&Group> = begun.iter().chain(pending.iter().copied()).collect();
-        problems.extend(settings::check(&setup.hosts, &settings, &inventory, &stored, &mut findings).await.err());
-        problems.extend(admission::check(&setup.hosts[0], &inventory, &pending, &mut findings).await.err());
+        problems.extend(
+            settings::check(&setup.hosts, &settings, &inventory, &stored, &mut findings)
+                .await
+                .err(),
+        );
+        problems.extend(
+            admission::check(&setup.hosts[0], &inventory, &pending, &mut findings)
+                .await
+                .err(),
+        );
         setup.problems.extend(problems);
         let pending = pending.into_iter().cloned().collect();
-        Ok(Self { options, setup, settings, inventory, groups, pending, findings, unread_secrets, lock })
+        Ok(Self {
+            options,
+            setup,
+            settings,
+            inventory,
+            groups,
+            pending,
+            findings,
+            unread_secrets,
+            lock,
+        })
     }
 
     /// Returns the tables of the hosts and of the groups.
@@ -98,7 +119,9 @@ impl<'a> Migration<'a> {
     /// # Errors
     /// Fails with all obstacles.
     pub fn check(&mut self) -> Result<(), Error> {
-        self.setup.problems.extend(std::mem::take(&mut self.findings).sorted().report());
+        self.setup
+            .problems
+            .extend(std::mem::take(&mut self.findings).sorted().report());
         self.setup.check()
     }
 
@@ -113,13 +136,31 @@ impl<'a> Migration<'a> {
     /// # Errors
     /// Fails at the first step or group that fails. The same command then continues.
     pub async fn apply(self) -> Result<(), Error> {
-        let Self { options, mut setup, settings, inventory, groups, lock, .. } = self;
+        let Self {
+            options,
+            mut setup,
+            settings,
+            inventory,
+            groups,
+            lock,
+            ..
+        } = self;
         let steps = async {
-            try_join_all(setup.hosts.iter().zip(&settings).map(|(host, settings)| settings.write(host))).await?;
+            try_join_all(
+                setup
+                    .hosts
+                    .iter()
+                    .zip(&settings)
+                    .map(|(host, settings)| settings.write(host)),
+            )
+            .await?;
             setup.apply(&options.locator).await?;
             let fleet = Fleet { hosts: setup.hosts };
             let translator = objects::copy(&fleet, &inventory, options).await?;
-            let originals = Originals { inventory: &inventory, translator: &translator };
+            let originals = Originals {
+                inventory: &inventory,
+                translator: &translator,
+            };
             let moving = cutover::start(&fleet, originals, &groups, options.group.as_deref(), options.timeout);
             lock.hold(Box::pin(moving)).await
         };
@@ -133,7 +174,9 @@ async fn begun_groups(fleet: &Fleet) -> Result<Vec<Group>, Error> {
     for Record { group, phase, .. } in state::begun(fleet).await? {
         if phase != Phase::Shoal {
             let name = &group.name;
-            note(&format!("WARNING: group {name} may be down; if others are in the way, add --group {name}"));
+            note(&format!(
+                "WARNING: group {name} may be down; if others are in the way, add --group {name}"
+            ));
         }
         begun.push(group);
     }
@@ -151,23 +194,58 @@ async fn check_secrets(
     let files = &options.secret_files;
     let missing = secrets::missing(fleet.swarm(), inventory).await?;
     secrets::check(inventory, &missing, files, findings);
-    let unread = missing.iter().filter(|secret| secrets::needs_reading(secret, files)).count();
-    if unread > 0 && matches!(purpose, Purpose::Start { may_read_secrets: false }) {
+    let unread = missing
+        .iter()
+        .filter(|secret| secrets::needs_reading(secret, files))
+        .count();
+    if unread > 0
+        && matches!(
+            purpose,
+            Purpose::Start {
+                may_read_secrets: false
+            }
+        )
+    {
         let fix = "add --copy-secrets, or name their files with --secret NAME=FILE";
-        findings.refuse(&counted(unread, "secret"), "reading them from Docker needs your consent", fix);
+        findings.refuse(
+            &counted(unread, "secret"),
+            "reading them from Docker needs your consent",
+            fix,
+        );
     }
     Ok(unread)
 }
 
 fn takeover(inventory: &Inventory) -> Takeover {
-    let mut takeover = Takeover { subnets: settings::docker_subnets(inventory), ..Takeover::default() };
-    let Some(cluster) = &inventory.cluster else { return takeover };
-    let SwarmSpec { labels, orchestration, task_defaults, encryption_config, ca_config, .. } = cluster.spec.clone();
-    takeover.spec = SwarmSpec { labels, orchestration, task_defaults, encryption_config, ..SwarmSpec::default() };
+    let mut takeover = Takeover {
+        subnets: settings::docker_subnets(inventory),
+        ..Takeover::default()
+    };
+    let Some(cluster) = &inventory.cluster else {
+        return takeover;
+    };
+    let SwarmSpec {
+        labels,
+        orchestration,
+        task_defaults,
+        encryption_config,
+        ca_config,
+        ..
+    } = cluster.spec.clone();
+    takeover.spec = SwarmSpec {
+        labels,
+        orchestration,
+        task_defaults,
+        encryption_config,
+        ..SwarmSpec::default()
+    };
     takeover.spec.ca_config.node_cert_expiry = ca_config.node_cert_expiry;
     takeover.nodes.clone_from(&inventory.nodes);
     takeover.data_port = Some(u16::try_from(cluster.data_path_port).unwrap_or(0));
-    takeover.is_encrypted = inventory.networks.iter().any(|it| it.ingress && it.options.contains_key("encrypted"));
+    takeover.is_encrypted = inventory
+        .networks
+        .iter()
+        .any(|it| it.ingress && it.options.contains_key("encrypted"));
     takeover
 }
 
@@ -178,16 +256,36 @@ pub(crate) fn describe(inventory: &Inventory, groups: &[&Group]) -> String {
     let mut rows = vec![["GROUP", "DATA", "PAUSE", "MEMBERS"].map(str::to_owned).to_vec()];
     for group in groups {
         let services = group.services.iter().map(|service| {
-            if service.is_completed { format!("{} (completed)", service.name) } else { service.name.clone() }
+            if service.is_completed {
+                format!("{} (completed)", service.name)
+            } else {
+                service.name.clone()
+            }
         });
-        let mut members: Vec<String> = services.chain(group.containers.iter().map(|it| it.name.clone())).collect();
+        let mut members: Vec<String> = services
+            .chain(group.containers.iter().map(|it| it.name.clone()))
+            .collect();
         if members.is_empty() {
-            members.extend(group.volumes.iter().map(|volume| format!("volume {} on {}", volume.name, volume.host)));
+            members.extend(
+                group
+                    .volumes
+                    .iter()
+                    .map(|volume| format!("volume {} on {}", volume.name, volume.host)),
+            );
         }
         let bytes: u64 = group.volumes.iter().map(|volume| volume.bytes).sum();
         let data = format!("{} in {}", byte_size(bytes), counted(group.volumes.len(), "volume"));
-        let data = if group.volumes.is_empty() { "none".to_owned() } else { data };
-        rows.push(vec![group.name.clone(), data, pause(inventory, group), members.join(", ")]);
+        let data = if group.volumes.is_empty() {
+            "none".to_owned()
+        } else {
+            data
+        };
+        rows.push(vec![
+            group.name.clone(),
+            data,
+            pause(inventory, group),
+            members.join(", "),
+        ]);
     }
     let remark = "A pause also lasts as long as the programs take to start. Change nothing in Docker during the move.\n\
                   Where dockerd manages iptables, the FORWARD chain gets a rule that accepts Shoal's bridges.";
@@ -198,13 +296,25 @@ pub(crate) fn describe(inventory: &Inventory, groups: &[&Group]) -> String {
 fn pause(inventory: &Inventory, group: &Group) -> String {
     let seconds = |nanoseconds: i64| nanoseconds / 1_000_000_000;
     let mut delays = Vec::new();
-    for docker in group.services.iter().filter(|it| !it.is_completed).filter_map(|it| inventory.service(&it.id)) {
-        let Some(container) = &docker.service.spec.task_template.container_spec else { continue };
-        let health = container.healthcheck.as_ref().map_or(0, |check| seconds(check.interval));
+    for docker in group
+        .services
+        .iter()
+        .filter(|it| !it.is_completed)
+        .filter_map(|it| inventory.service(&it.id))
+    {
+        let Some(container) = &docker.service.spec.task_template.container_spec else {
+            continue;
+        };
+        let health = container
+            .healthcheck
+            .as_ref()
+            .map_or(0, |check| seconds(check.interval));
         delays.push(container.stop_grace_period.map_or(STOP_GRACE_SECONDS, seconds) + health);
     }
     for member in group.containers.iter().filter(|member| member.is_running) {
-        let Some((_, container)) = inventory.container(&member.host, &member.id) else { continue };
+        let Some((_, container)) = inventory.container(&member.host, &member.id) else {
+            continue;
+        };
         delays.push(container.config.stop_timeout.unwrap_or(STOP_GRACE_SECONDS).max(0));
     }
     let range = |longest: i64| format!("{HANDOVER_SECONDS} to {} s", longest.saturating_add(HANDOVER_SECONDS));

@@ -50,16 +50,31 @@ pub(crate) fn needs_reading(secret: &Secret, files: &Files) -> bool {
 }
 
 pub(crate) fn check(inventory: &Inventory, missing: &[&Secret], files: &Files, findings: &mut Findings) {
-    for secret in missing.iter().filter(|secret| secret.spec.templating.is_some() && needs_reading(secret, files)) {
+    for secret in missing
+        .iter()
+        .filter(|secret| secret.spec.templating.is_some() && needs_reading(secret, files))
+    {
         let subject = format!("secret {}", secret.spec.name);
-        findings.refuse(&subject, "Docker reveals only the expanded text", "name the template with --secret NAME=FILE");
+        findings.refuse(
+            &subject,
+            "Docker reveals only the expanded text",
+            "name the template with --secret NAME=FILE",
+        );
     }
     for (name, path) in files {
         let subject = format!("secret {name}");
-        if !inventory.secrets.iter().any(|secret| secret.spec.name == *name && secret.spec.driver.is_none()) {
+        if !inventory
+            .secrets
+            .iter()
+            .any(|secret| secret.spec.name == *name && secret.spec.driver.is_none())
+        {
             findings.refuse(&subject, "Docker stores no value of that name", "correct --secret");
         } else if let Err(error) = std::fs::metadata(path) {
-            findings.refuse(&subject, format!("cannot read {}: {error}", path.display()), "correct --secret");
+            findings.refuse(
+                &subject,
+                format!("cannot read {}: {error}", path.display()),
+                "correct --secret",
+            );
         }
     }
 }
@@ -73,34 +88,59 @@ pub(crate) async fn copy(fleet: &Fleet, inventory: &Inventory, files: &Files) ->
             continue;
         }
         let file = files.iter().find(|(name, _)| *name == secret.spec.name);
-        let data = file.map(|(_, path)| shoal_console::input::read(path, SECRET_OR_CONFIG_BYTES_MAX)).transpose()?;
+        let data = file
+            .map(|(_, path)| shoal_console::input::read(path, SECRET_OR_CONFIG_BYTES_MAX))
+            .transpose()?;
         create(fleet.shoal()?, secret, data.unwrap_or_default()).await?;
     }
     if unread.is_empty() {
         return Ok(());
     }
     // Managers have the values anyway, but are often drained.
-    let active = inventory.nodes.iter().filter(|node| node.spec.availability == NodeAvailability::Active);
-    let node = active.max_by_key(|node| node.spec.role == NodeRole::Manager).ok_or_else(|| Error::Task {
-        message: "no node of Docker's swarm is active, so none can read the secrets".to_owned(),
-        hint: "make one active with `docker node update`, or use --secret NAME=FILE".to_owned(),
-    })?;
+    let active = inventory
+        .nodes
+        .iter()
+        .filter(|node| node.spec.availability == NodeAvailability::Active);
+    let node = active
+        .max_by_key(|node| node.spec.role == NodeRole::Manager)
+        .ok_or_else(|| Error::Task {
+            message: "no node of Docker's swarm is active, so none can read the secrets".to_owned(),
+            hint: "make one active with `docker node update`, or use --secret NAME=FILE".to_owned(),
+        })?;
     let host = fleet.host(&node.description.hostname)?;
-    note(&format!("{}: reading the secrets with the temporary service {READER}", host.name()));
+    note(&format!(
+        "{}: reading the secrets with the temporary service {READER}",
+        host.name()
+    ));
     let manager = &fleet.hosts[0].connection;
     let failed = manager.failure("remove the temporary service");
-    let mut guard = manager.start(&format!("docker='{DOCKER}' name={READER}{GUARD}")).await.map_err(failed)?;
+    let mut guard = manager
+        .start(&format!("docker='{DOCKER}' name={READER}{GUARD}"))
+        .await
+        .map_err(failed)?;
     guard.read_line().await.map_err(failed)?;
     let outcome = read(fleet, host, &node.id, &unread).await;
     guard.finish().await.map_err(failed)?;
     // The image is empty, and its container may still be there.
-    let _kept = host.docker()?.delete(format!("/images/{READER}"), "remove the image").query("force", "1").done().await;
+    let _kept = host
+        .docker()?
+        .delete(format!("/images/{READER}"), "remove the image")
+        .query("force", "1")
+        .done()
+        .await;
     outcome
 }
 
 async fn create(shoal: &Client, secret: &Secret, data: Vec<u8>) -> Result<(), Error> {
-    let spec = SecretSpec { data: Base64Bytes(data), ..secret.spec.clone() };
-    shoal.post("/secrets/create", "create the secret").json(&spec).done().await
+    let spec = SecretSpec {
+        data: Base64Bytes(data),
+        ..secret.spec.clone()
+    };
+    shoal
+        .post("/secrets/create", "create the secret")
+        .json(&spec)
+        .done()
+        .await
 }
 
 async fn read(fleet: &Fleet, host: &SurveyedHost, node: &str, secrets: &[&Secret]) -> Result<(), Error> {
@@ -112,7 +152,9 @@ async fn read(fleet: &Fleet, host: &SurveyedHost, node: &str, secrets: &[&Secret
     for secret in secrets {
         let line = session.read_line().await.map_err(failed)?;
         // The decoder's error would quote a byte.
-        let data = STANDARD.decode(line.trim_end()).map_err(|_| failed(std::io::ErrorKind::InvalidData.into()))?;
+        let data = STANDARD
+            .decode(line.trim_end())
+            .map_err(|_| failed(std::io::ErrorKind::InvalidData.into()))?;
         create(fleet.shoal()?, secret, data).await?;
     }
     Ok(())
@@ -122,11 +164,19 @@ async fn read(fleet: &Fleet, host: &SurveyedHost, node: &str, secrets: &[&Secret
 async fn start_reader(manager: &Client, host: &SurveyedHost, node: &str, secrets: &[&Secret]) -> Result<i64, Error> {
     let docker = host.docker()?;
     let empty_archive = Full::new(vec![0; 1024].into()).map_err(|never| match never {}).boxed();
-    let import = docker.post("/images/create", "import an empty image").query("fromSrc", "-").query("repo", READER);
+    let import = docker
+        .post("/images/create", "import an empty image")
+        .query("fromSrc", "-")
+        .query("repo", READER);
     import.stream(empty_archive).done().await?;
-    let image: ImageInspect = docker.get(format!("/images/{READER}/json"), "import an empty image").fetch().await?;
-    let directories =
-        host.connection.run("list directories", "ls -d /bin /lib /lib64 /usr 2>/dev/null || true").await?;
+    let image: ImageInspect = docker
+        .get(format!("/images/{READER}/json"), "import an empty image")
+        .fetch()
+        .await?;
+    let directories = host
+        .connection
+        .run("list directories", "ls -d /bin /lib /lib64 /usr 2>/dev/null || true")
+        .await?;
     let mount = |path| json!({"Type": "bind", "Source": path, "Target": path, "ReadOnly": true});
     let reference = |(index, secret): (usize, &&Secret)| {
         let file = json!({"Name": index.to_string(), "UID": "0", "GID": "0", "Mode": 0o400});
@@ -142,16 +192,29 @@ async fn start_reader(manager: &Client, host: &SurveyedHost, node: &str, secrets
         "ContainerSpec": container, "LogDriver": {"Name": "none"}, "RestartPolicy": {"Condition": "none"},
         "Placement": {"Constraints": [format!("node.id=={node}")]},
     }});
-    let created: Value = manager.post("/services/create", "create the temporary service").json(&spec).fetch().await?;
+    let created: Value = manager
+        .post("/services/create", "create the temporary service")
+        .json(&spec)
+        .fetch()
+        .await?;
     let id = created["ID"].as_str().unwrap_or(READER).to_owned();
     let filters = Filters::from([("service".to_owned(), [(id, true)].into())]);
     let pid = std::cell::Cell::new(0);
     let is_running = async || {
-        let tasks: Vec<Task> = manager.get("/tasks", "list Docker's tasks").filters(&filters).fetch().await?;
-        let Some(Task { status, .. }) = tasks.into_iter().next() else { return Ok(false) };
+        let tasks: Vec<Task> = manager
+            .get("/tasks", "list Docker's tasks")
+            .filters(&filters)
+            .fetch()
+            .await?;
+        let Some(Task { status, .. }) = tasks.into_iter().next() else {
+            return Ok(false);
+        };
         if status.state > TaskState::Running {
             let message = format!("the service that reads the secrets did not start: {}", status.err);
-            return Err(Error::Task { message, hint: "name their files with --secret NAME=FILE".to_owned() });
+            return Err(Error::Task {
+                message,
+                hint: "name their files with --secret NAME=FILE".to_owned(),
+            });
         }
         pid.set(status.container_status.map_or(0, |container| container.pid));
         Ok(status.state == TaskState::Running)

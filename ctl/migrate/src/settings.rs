@@ -91,7 +91,11 @@ impl Settings {
             let action = format!("read /etc/{daemon}/daemon.json");
             let script = format!("grep -v '^ *//' /etc/{daemon}/daemon.json 2>/dev/null || true");
             let text = host.connection.run(&action, &script).await?;
-            let parsed = if text.trim().is_empty() { Ok(Map::new()) } else { serde_json::from_str(&text) };
+            let parsed = if text.trim().is_empty() {
+                Ok(Map::new())
+            } else {
+                serde_json::from_str(&text)
+            };
             parsed.map_err(|error| host.connection.failure(&action)(error.into()))
         };
         let own = read("shoal").await?;
@@ -118,15 +122,20 @@ impl Settings {
         }
         // Docker hides the password of a proxy that only its environment names.
         let info = &docker.info;
-        for (key, value) in
-            [("http-proxy", &info.http_proxy), ("https-proxy", &info.https_proxy), ("no-proxy", &info.no_proxy)]
-        {
+        for (key, value) in [
+            ("http-proxy", &info.http_proxy),
+            ("https-proxy", &info.https_proxy),
+            ("no-proxy", &info.no_proxy),
+        ] {
             if !value.is_empty() && !value.contains('@') && !settings.contains_key("proxies") {
                 settings.insert(key.to_owned(), json!(value));
             }
         }
         // Docker's default pools leave out 172.16.0.0/16, and applications often trust all of 172.16.0.0/12.
-        let in_172 = [16].into_iter().chain((17..32).rev()).map(|second| format!("172.{second}.0.0/16"));
+        let in_172 = [16]
+            .into_iter()
+            .chain((17..32).rev())
+            .map(|second| format!("172.{second}.0.0/16"));
         let mut candidates = in_172.chain((0..=255).rev().map(|second| format!("10.{second}.0.0/16")));
         let is_free = |pool: Ipv4Net| taken.iter().all(|subnet| !subnets::collide(*subnet, pool));
         if let Some(base) = candidates.find(|base| subnets::parse(base).is_some_and(is_free)) {
@@ -153,7 +162,10 @@ impl Settings {
             text = self.text();
             script += &format!("size={}{WRITE}", text.len());
         }
-        host.connection.run_with("write Shoal's settings", &script, text.as_bytes()).await.map(drop)
+        host.connection
+            .run_with("write Shoal's settings", &script, text.as_bytes())
+            .await
+            .map(drop)
     }
 }
 
@@ -163,10 +175,23 @@ fn is_in_swarm(host: &SurveyedHost) -> bool {
 
 /// Returns Docker's subnets and pools on all hosts.
 pub(crate) fn docker_subnets(inventory: &Inventory) -> Vec<Ipv4Net> {
-    let networks = inventory.hosts.iter().flat_map(|host| &host.networks).chain(&inventory.networks);
-    let in_networks = networks.flat_map(|network| &network.ipam.config).map(|config| &config.subnet);
-    let pools = inventory.hosts.iter().flat_map(|host| &host.info.default_address_pools).map(|pool| &pool.base);
-    in_networks.chain(pools).filter_map(|subnet| subnets::parse(subnet)).collect()
+    let networks = inventory
+        .hosts
+        .iter()
+        .flat_map(|host| &host.networks)
+        .chain(&inventory.networks);
+    let in_networks = networks
+        .flat_map(|network| &network.ipam.config)
+        .map(|config| &config.subnet);
+    let pools = inventory
+        .hosts
+        .iter()
+        .flat_map(|host| &host.info.default_address_pools)
+        .map(|pool| &pool.base);
+    in_networks
+        .chain(pools)
+        .filter_map(|subnet| subnets::parse(subnet))
+        .collect()
 }
 
 /// Reports the ways to reach dockerd that end with it, and the firewall rules that protect only its containers.
@@ -175,15 +200,28 @@ pub(crate) async fn check_access(
     ignores_rules: bool,
     findings: &mut Findings,
 ) -> Result<(), Error> {
-    let outputs = try_join_all(hosts.iter().map(|host| host.connection.run("check dockerd's access", ACCESS))).await?;
+    let outputs = try_join_all(
+        hosts
+            .iter()
+            .map(|host| host.connection.run("check dockerd's access", ACCESS)),
+    )
+    .await?;
     for (host, output) in hosts.iter().zip(outputs) {
         for line in output.lines() {
             if line == "listens" {
                 let fix = "after the move, set hosts, tls* or metrics-addr in /etc/shoal/daemon.json";
-                findings.warn(host.name(), "dockerd's TCP port for its API or its metrics is not taken over", fix);
+                findings.warn(
+                    host.name(),
+                    "dockerd's TCP port for its API or its metrics is not taken over",
+                    fix,
+                );
             } else if !ignores_rules {
                 let fix = "add input rules for those ports, such as `ufw deny 5432`, and then --ignore-docker-firewall";
-                findings.refuse(host.name(), "the rules in DOCKER-USER would no longer restrict published ports", fix);
+                findings.refuse(
+                    host.name(),
+                    "the rules in DOCKER-USER would no longer restrict published ports",
+                    fix,
+                );
             }
         }
     }
@@ -202,24 +240,52 @@ pub(crate) async fn check(
         let mut found = missing_plugins(host).await?;
         if let Some(shoald) = host.shoald() {
             let script = format!("exec {shoald} --config-file /dev/stdin --log-level error --validate");
-            let outcome = host.connection.run_with("validate the settings", &script, settings.text().as_bytes()).await;
+            let outcome = host
+                .connection
+                .run_with("validate the settings", &script, settings.text().as_bytes())
+                .await;
             let fix = "remove that key from /etc/docker/daemon.json, or set it in /etc/shoal/daemon.json";
             found.extend(outcome.err().map(|error| (shoal_fs::chain(&error), fix)));
         }
-        let root = settings.0.get("data-root").and_then(Value::as_str).unwrap_or("/var/lib/shoal");
-        let space = host.connection.run("measure the disk", &format!("root={}{SPACE}", quote(root))).await?;
-        let room = space.lines().filter_map(|line| line.trim().parse::<u64>().ok()).sum::<u64>() << 10;
-        let volumes = groups.iter().flat_map(|group| &group.volumes).filter(|volume| volume.host == host.name());
+        let root = settings
+            .0
+            .get("data-root")
+            .and_then(Value::as_str)
+            .unwrap_or("/var/lib/shoal");
+        let space = host
+            .connection
+            .run("measure the disk", &format!("root={}{SPACE}", quote(root)))
+            .await?;
+        let room = space
+            .lines()
+            .filter_map(|line| line.trim().parse::<u64>().ok())
+            .sum::<u64>()
+            << 10;
+        let volumes = groups
+            .iter()
+            .flat_map(|group| &group.volumes)
+            .filter(|volume| volume.host == host.name());
         let data = volumes.map(|volume| volume.bytes).sum::<u64>() + images::bytes(inventory, host.name());
         if data + DISK_RESERVE_BYTES > room {
             let needed = byte_size(data + DISK_RESERVE_BYTES);
             let fix = "remove unused volumes and images, or set data-root in /etc/shoal/daemon.json to a larger disk";
-            found.push((format!("the disk is too small: {root} needs {needed}, and has {}", byte_size(room)), fix));
+            found.push((
+                format!(
+                    "the disk is too small: {root} needs {needed}, and has {}",
+                    byte_size(room)
+                ),
+                fix,
+            ));
         }
         Ok::<_, Error>(found)
     };
-    for (host, found) in hosts.iter().zip(try_join_all(hosts.iter().zip(settings).map(on_host)).await?) {
-        found.into_iter().for_each(|(problem, fix)| findings.refuse(host.name(), problem, fix));
+    for (host, found) in hosts
+        .iter()
+        .zip(try_join_all(hosts.iter().zip(settings).map(on_host)).await?)
+    {
+        found
+            .into_iter()
+            .for_each(|(problem, fix)| findings.refuse(host.name(), problem, fix));
     }
     Ok(())
 }
@@ -232,7 +298,10 @@ async fn missing_plugins(host: &SurveyedHost) -> Result<Vec<(String, &'static st
         plugins.retain(|plugin| !installed.iter().any(|other| other.enabled && other.name == plugin.name));
     }
     let fix = "install Shoal's package there and run `shoal plugin install`, or disable a plugin that is not used";
-    Ok(plugins.iter().map(|plugin| (format!("Shoal lacks the plugin {}", plugin.name), fix)).collect())
+    Ok(plugins
+        .iter()
+        .map(|plugin| (format!("Shoal lacks the plugin {}", plugin.name), fix))
+        .collect())
 }
 
 #[cfg(test)]
@@ -251,6 +320,9 @@ mod tests {
         let expected = json!({"insecure-registries": ["registry:5000"], "dns": ["10.0.0.3"], "labels": ["zone=a"],
             POOLS: [{"base": "172.30.0.0/16", "size": 22}]});
         assert_eq!(settings.0, object(expected));
-        assert_eq!(settings.pools().collect::<Vec<_>>(), [subnets::parse("172.30.0.0/16").unwrap()]);
+        assert_eq!(
+            settings.pools().collect::<Vec<_>>(),
+            [subnets::parse("172.30.0.0/16").unwrap()]
+        );
     }
 }

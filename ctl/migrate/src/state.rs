@@ -56,10 +56,13 @@ impl Record {
             if group.containers.iter().any(|member| member.id == container.id) {
                 let state = &container.state;
                 let is_healthy = state.health.as_ref().is_none_or(|health| health.status != "unhealthy");
+                record.ready.insert(
+                    container.id.clone(),
+                    usize::from(state.running && !state.restarting && is_healthy),
+                );
                 record
-                    .ready
-                    .insert(container.id.clone(), usize::from(state.running && !state.restarting && is_healthy));
-                record.policies.insert(container.id.clone(), container.host_config.restart_policy.clone());
+                    .policies
+                    .insert(container.id.clone(), container.host_config.restart_policy.clone());
             }
         }
         Self { group, ..record }
@@ -68,7 +71,9 @@ impl Record {
     /// Not every group's name is valid for a config.
     fn config_name(&self) -> String {
         let digest = Sha256::digest(&self.group.name);
-        digest[..8].iter().fold(PREFIX.to_owned(), |name, byte| format!("{name}{byte:02x}"))
+        digest[..8]
+            .iter()
+            .fold(PREFIX.to_owned(), |name, byte| format!("{name}{byte:02x}"))
     }
 
     /// The caller must hold the lock.
@@ -82,10 +87,14 @@ impl Record {
             data: b"See `shoal migrate status`.\n".to_vec().into(),
             templating: None,
         };
-        let call = match shoal.get(format!("/configs/{}", spec.name), ACTION).fetch::<Config>().await {
-            Ok(Config { id, version, .. }) => {
-                shoal.post(format!("/configs/{id}/update"), ACTION).query("version", version.index.to_string())
-            }
+        let call = match shoal
+            .get(format!("/configs/{}", spec.name), ACTION)
+            .fetch::<Config>()
+            .await
+        {
+            Ok(Config { id, version, .. }) => shoal
+                .post(format!("/configs/{id}/update"), ACTION)
+                .query("version", version.index.to_string()),
             Err(Error::Api { status: 404, .. }) => shoal.post("/configs/create", ACTION),
             Err(error) => return Err(error),
         };
@@ -93,7 +102,14 @@ impl Record {
     }
 
     pub(crate) async fn remove(&self, fleet: &Fleet) -> Result<(), Error> {
-        fleet.shoal()?.delete(format!("/configs/{}", self.config_name()), "remove the migration's state").done().await
+        fleet
+            .shoal()?
+            .delete(
+                format!("/configs/{}", self.config_name()),
+                "remove the migration's state",
+            )
+            .done()
+            .await
     }
 }
 
@@ -107,7 +123,10 @@ pub(crate) async fn load(fleet: &Fleet) -> Result<Vec<Record>, Error> {
     // A stack's configs, which a deployer can create, have an underscore.
     for Config { spec, .. } in configs.iter().filter(|config| !config.spec.name.contains('_')) {
         let Some(text) = spec.labels.get(LABEL) else { continue };
-        let invalid = |error: serde_json::Error| Error::InvalidResponse { action: ACTION, source: error.into() };
+        let invalid = |error: serde_json::Error| Error::InvalidResponse {
+            action: ACTION,
+            source: error.into(),
+        };
         let record: Record = serde_json::from_str(text).map_err(invalid)?;
         records.insert(record.group.name.clone(), record);
     }
@@ -116,7 +135,11 @@ pub(crate) async fn load(fleet: &Fleet) -> Result<Vec<Record>, Error> {
 
 /// Returns the records of the groups that have left Docker, or are on their way. Without a swarm, there are none.
 pub(crate) async fn begun(fleet: &Fleet) -> Result<Vec<Record>, Error> {
-    let mut records = if fleet.swarm().is_some() { load(fleet).await? } else { Vec::new() };
+    let mut records = if fleet.swarm().is_some() {
+        load(fleet).await?
+    } else {
+        Vec::new()
+    };
     records.retain(|record| record.phase != Phase::Docker);
     Ok(records)
 }

@@ -98,8 +98,15 @@ pub(crate) enum Conflict {
 /// `last` is the step that this run has just completed.
 pub(crate) fn next(phase: Phase, goal: System, last: Option<Step>, seen: &Seen) -> Step {
     use System::{Docker, Shoal};
-    let Seen { docker, shoal, is_changed, is_removed } = *seen;
-    let stranger = [(Docker, docker), (Shoal, shoal)].into_iter().find(|(_, side)| side.has_stranger);
+    let Seen {
+        docker,
+        shoal,
+        is_changed,
+        is_removed,
+    } = *seen;
+    let stranger = [(Docker, docker), (Shoal, shoal)]
+        .into_iter()
+        .find(|(_, side)| side.has_stranger);
     let stranger = stranger.map(|(system, _)| Step::Refuse(Conflict::Stranger(system)));
     let then = |step: Step, phase: Phase| if last == Some(step) { Step::Enter(phase) } else { step };
     let hand_over = |system: System, side: Side, phase: Phase| match side {

@@ -18,14 +18,23 @@ fn host(name: &str, volumes: &[&str]) -> DockerHost {
         let volume = json!({"Name": name, "Driver": "local", "Mountpoint": name, "UsageData": {"Size": 2048}});
         ((*name).to_owned(), api(&volume))
     };
-    DockerHost { name: name.to_owned(), volumes: volumes.iter().map(volume).collect(), ..DockerHost::default() }
+    DockerHost {
+        name: name.to_owned(),
+        volumes: volumes.iter().map(volume).collect(),
+        ..DockerHost::default()
+    }
 }
 
 /// A service of the stack before the underscore, with a running task on h2.
 fn service(name: &str, networks: &[&str], volumes: &[&str]) -> DockerService {
-    let labels = name.split_once('_').map(|(stack, _)| json!({"com.docker.stack.namespace": stack}));
+    let labels = name
+        .split_once('_')
+        .map(|(stack, _)| json!({"com.docker.stack.namespace": stack}));
     let networks: Value = networks.iter().map(|id| json!({"Target": id})).collect();
-    let mounts: Value = volumes.iter().map(|name| json!({"Type": "volume", "Source": name, "Name": name})).collect();
+    let mounts: Value = volumes
+        .iter()
+        .map(|name| json!({"Type": "volume", "Source": name, "Name": name}))
+        .collect();
     let task = json!({"Networks": networks, "ContainerSpec": {"Image": "app:1", "Mounts": mounts}});
     DockerService {
         service: api(&json!({"ID": name, "Spec": {"Name": name, "Labels": labels, "TaskTemplate": task}})),
@@ -71,7 +80,9 @@ unused-volumes   2 KiB in 1 volume   none        volume old on h1
     assert!(table.starts_with(expected), "{table}");
     assert_eq!(groups[1].volumes[0].host, "h2");
     assert_eq!(groups[1].services[2].slots, [(1, "h2".to_owned())].into());
-    let [left] = &uncopied_volumes(&inventory, &groups.iter().collect::<Vec<_>>())[..] else { panic!() };
+    let [left] = &uncopied_volumes(&inventory, &groups.iter().collect::<Vec<_>>())[..] else {
+        panic!()
+    };
     assert_eq!([&left.host, &left.name], ["h1", "data"]);
 }
 
@@ -80,7 +91,9 @@ fn a_volume_that_has_moved_is_not_unused_when_its_service_is_gone() {
     let mut inventory = swarm();
     let moved = groups(&inventory, &[]);
     inventory.services.clear();
-    let [unused] = &groups(&inventory, &moved)[..] else { panic!() };
+    let [unused] = &groups(&inventory, &moved)[..] else {
+        panic!()
+    };
     assert_eq!(unused, &moved[3]);
 }
 
@@ -93,7 +106,10 @@ fn finish_accepts_stopped_groups_but_nothing_that_was_added_to_them() {
     assert_eq!(names(&groups(&inventory, &[])), names(&moved));
     assert_eq!(finish::left_in_docker(&groups(&inventory, &[]), &moved), [""; 0]);
     inventory.services.push(service("shop_worker", &[], &[]));
-    assert_eq!(finish::left_in_docker(&groups(&inventory, &[]), &moved), ["service shop_worker"]);
+    assert_eq!(
+        finish::left_in_docker(&groups(&inventory, &[]), &moved),
+        ["service shop_worker"]
+    );
 }
 
 #[test]
@@ -110,9 +126,10 @@ fn all_obstacles_are_found_at_once() {
     inventory.hosts[0].info.security_options = vec!["name=userns".to_owned()];
     inventory.hosts[0].networks = api(&json!([{"Name": "lan", "Driver": "bridge"}]));
     let networks = json!({"lan": {"IPAMConfig": {"IPv4Address": "172.20.0.5"}}});
-    inventory.hosts[0].containers =
-        api(&json!([{"Id": "c1", "Name": "/dns", "NetworkSettings": {"Networks": networks},
-        "Mounts": [{"Type": "bind", "Source": "/var/run/docker.sock"}]}]));
+    inventory.hosts[0].containers = api(
+        &json!([{"Id": "c1", "Name": "/dns", "NetworkSettings": {"Networks": networks},
+        "Mounts": [{"Type": "bind", "Source": "/var/run/docker.sock"}]}]),
+    );
     let groups = groups(&inventory, &[]);
     let expected = [
         "Warning container dns on h1: uses Docker's socket, and will get Shoal's at the same path",
@@ -125,7 +142,12 @@ fn all_obstacles_are_found_at_once() {
     let findings = obstacles::find(&inventory, &groups.iter().collect::<Vec<_>>()).sorted();
     let mut lines = Vec::new();
     for finding in findings.iter() {
-        let line = format!("{:?} {}: {}", finding.severity, finding.subjects.join(", "), finding.problem);
+        let line = format!(
+            "{:?} {}: {}",
+            finding.severity,
+            finding.subjects.join(", "),
+            finding.problem
+        );
         lines.push(line);
     }
     assert_eq!(lines, expected);
@@ -141,10 +163,21 @@ fn a_service_gets_shoals_ids_dockers_ports_and_the_pin_of_a_deploy() {
             "TaskTemplate": {"ContainerSpec": container, "Networks": [{"Target": network}], "Placement": placement}})
     };
     let mut translator = Translator::new(&swarm());
-    translator.ids.extend([("s1", "s2"), ("old", "new")].map(|(from, to)| (from.to_owned(), to.to_owned())));
-    let platform = Platform { architecture: "amd64".to_owned(), os: "linux".to_owned() };
-    translator.pins.insert("app".to_owned(), ("sha256:ab".to_owned(), platform.clone()));
-    let expected = spec(["proxy", "s2", "new", "app:latest@sha256:ab"], 30_004, json!([platform]));
+    translator
+        .ids
+        .extend([("s1", "s2"), ("old", "new")].map(|(from, to)| (from.to_owned(), to.to_owned())));
+    let platform = Platform {
+        architecture: "amd64".to_owned(),
+        os: "linux".to_owned(),
+    };
+    translator
+        .pins
+        .insert("app".to_owned(), ("sha256:ab".to_owned(), platform.clone()));
+    let expected = spec(
+        ["proxy", "s2", "new", "app:latest@sha256:ab"],
+        30_004,
+        json!([platform]),
+    );
     let in_docker =
         json!({"Spec": spec(["n1", "s1", "old", "app"], 0, json!([])), "Endpoint": expected["EndpointSpec"]});
     assert_eq!(translator.service(&api(&in_docker)), api(&expected));
@@ -153,7 +186,10 @@ fn a_service_gets_shoals_ids_dockers_ports_and_the_pin_of_a_deploy() {
 #[test]
 fn a_container_keeps_its_anonymous_volumes_and_refers_to_others_by_name() {
     let [own, other, volume] = ["a", "b", "c"].map(|digit| digit.repeat(64));
-    let mut inventory = Inventory { hosts: vec![host("h1", &[&volume])], ..Inventory::default() };
+    let mut inventory = Inventory {
+        hosts: vec![host("h1", &[&volume])],
+        ..Inventory::default()
+    };
     inventory.hosts[0].containers = api(&json!([
         {"Id": own, "Name": "/web", "Config": {"Hostname": own[..12]},
             "HostConfig": {"NetworkMode": "default", "PidMode": format!("container:{other}"), "Links": ["/db:/web/sql"]},
@@ -165,8 +201,13 @@ fn a_container_keeps_its_anonymous_volumes_and_refers_to_others_by_name() {
         "Mounts": [{"Type": "volume", "Source": volume, "Target": "/data"}]});
     let expected =
         json!({"HostConfig": host_config, "NetworkingConfig": {"EndpointsConfig": {"bridge": {"Aliases": []}}}});
-    assert_eq!(Translator::new(&inventory).container(&inventory.hosts[0].containers[0]), api(&expected));
-    let [group] = &groups(&inventory, &[])[..] else { panic!("the containers share a namespace") };
+    assert_eq!(
+        Translator::new(&inventory).container(&inventory.hosts[0].containers[0]),
+        api(&expected)
+    );
+    let [group] = &groups(&inventory, &[])[..] else {
+        panic!("the containers share a namespace")
+    };
     assert_eq!(group.volumes[0].name, volume);
 }
 

@@ -43,7 +43,12 @@ pub(crate) struct Translator {
 impl Translator {
     pub(crate) fn new(inventory: &Inventory) -> Self {
         let mut ids = BTreeMap::new();
-        for network in inventory.hosts.iter().flat_map(|host| &host.networks).chain(&inventory.networks) {
+        for network in inventory
+            .hosts
+            .iter()
+            .flat_map(|host| &host.networks)
+            .chain(&inventory.networks)
+        {
             ids.insert(network.id.clone(), network.name.clone());
         }
         for container in inventory.hosts.iter().flat_map(|host| &host.containers) {
@@ -68,19 +73,32 @@ impl Translator {
         for network in &mut task.networks {
             network.target = self.in_shoal(&network.target);
         }
-        for constraint in task.placement.iter_mut().flat_map(|placement| &mut placement.constraints) {
+        for constraint in task
+            .placement
+            .iter_mut()
+            .flat_map(|placement| &mut placement.constraints)
+        {
             if let Some(id) = constrained_node(constraint) {
                 *constraint = constraint.replace(id, &self.in_shoal(id));
             }
         }
         if let Some(container) = &mut task.container_spec {
-            container.secrets.iter_mut().for_each(|secret| secret.secret_id = self.in_shoal(&secret.secret_id));
-            container.configs.iter_mut().for_each(|config| config.config_id = self.in_shoal(&config.config_id));
+            container
+                .secrets
+                .iter_mut()
+                .for_each(|secret| secret.secret_id = self.in_shoal(&secret.secret_id));
+            container
+                .configs
+                .iter_mut()
+                .for_each(|config| config.config_id = self.in_shoal(&config.config_id));
             if let Some((id, platform)) = self.pins.get(&container.image) {
                 let is_id = container.image.starts_with("sha256:");
                 let name = container.image.split('@').next().unwrap_or_default();
-                container.image =
-                    if is_id { id.clone() } else { format!("{}@{id}", shoal_client::images::with_tag(name)) };
+                container.image = if is_id {
+                    id.clone()
+                } else {
+                    format!("{}@{id}", shoal_client::images::with_tag(name))
+                };
                 task.placement.get_or_insert_default().platforms = vec![platform.clone()];
             }
         }
@@ -88,9 +106,14 @@ impl Translator {
         let ports = spec.endpoint_spec.iter_mut().flat_map(|endpoint| &mut endpoint.ports);
         let (dynamic, fixed): (Vec<_>, Vec<_>) = ports.partition(|port| port.published_port == 0);
         assigned.retain(|it| !fixed.iter().any(|port| **port == *it));
-        for port in dynamic.into_iter().filter(|port| port.publish_mode == PublishMode::Ingress) {
+        for port in dynamic
+            .into_iter()
+            .filter(|port| port.publish_mode == PublishMode::Ingress)
+        {
             let wanted = (port.target_port, port.protocol, port.publish_mode);
-            if let Some(index) = assigned.iter().position(|it| (it.target_port, it.protocol, it.publish_mode) == wanted)
+            if let Some(index) = assigned
+                .iter()
+                .position(|it| (it.target_port, it.protocol, it.publish_mode) == wanted)
             {
                 port.published_port = assigned.remove(index).published_port;
             }
@@ -135,11 +158,23 @@ impl Translator {
         for link in host.links.iter_mut().flatten() {
             // Inspect shows "/db:/web/alias".
             let (other, alias) = link.split_once(':').unwrap_or((link, link));
-            *link = format!("{}:{}", other.trim_start_matches('/'), alias.rsplit('/').next().unwrap_or(alias));
+            *link = format!(
+                "{}:{}",
+                other.trim_start_matches('/'),
+                alias.rsplit('/').next().unwrap_or(alias)
+            );
         }
-        for point in container.mounts.iter().filter(|point| point.kind == "volume" && is_anonymous(&point.name)) {
+        for point in container
+            .mounts
+            .iter()
+            .filter(|point| point.kind == "volume" && is_anonymous(&point.name))
+        {
             let is_bound = host.binds.iter().flatten().any(|bind| bind.starts_with(&point.name));
-            match host.mounts.iter_mut().find(|mount| mount.target.trim_end_matches('/') == point.destination) {
+            match host
+                .mounts
+                .iter_mut()
+                .find(|mount| mount.target.trim_end_matches('/') == point.destination)
+            {
                 Some(mount) => mount.source.clone_from(&point.name),
                 None if is_bound => {}
                 None => host.mounts.push(Mount {
@@ -155,7 +190,10 @@ impl Translator {
         for (name, endpoint) in &container.network_settings.networks {
             let mut endpoint = endpoint.clone();
             endpoint.network_id.clear();
-            endpoint.aliases.iter_mut().for_each(|aliases| aliases.retain(|alias| alias != short_id(&container.id)));
+            endpoint
+                .aliases
+                .iter_mut()
+                .for_each(|aliases| aliases.retain(|alias| alias != short_id(&container.id)));
             if !matches!(name.as_str(), "host" | "none") {
                 networking_config.endpoints_config.insert(self.in_shoal(name), endpoint);
             }
@@ -165,9 +203,17 @@ impl Translator {
         if let Some(first) = endpoints.keys().next()
             && !endpoints.contains_key(&host.network_mode)
         {
-            host.network_mode = if endpoints.contains_key("bridge") { "bridge".to_owned() } else { first.clone() };
+            host.network_mode = if endpoints.contains_key("bridge") {
+                "bridge".to_owned()
+            } else {
+                first.clone()
+            };
         }
-        ContainerCreateRequest { config, host_config: host, networking_config }
+        ContainerCreateRequest {
+            config,
+            host_config: host,
+            networking_config,
+        }
     }
 }
 
@@ -210,9 +256,18 @@ pub(crate) fn network(network: &NetworkResource) -> Option<NetworkCreateRequest>
     let subnets = &network.ipam.config;
     request.enable_ipv4 = Some(subnets.is_empty() || subnets.iter().any(|config| !config.subnet.contains(':')));
     request.options = network.options.clone();
-    request.options.retain(|key, _| !DROPPED_OPTIONS.contains(&key.as_str()));
+    request
+        .options
+        .retain(|key, _| !DROPPED_OPTIONS.contains(&key.as_str()));
     // The host routes a bridge's subnet to Docker's interface.
-    let config = if network.driver == "bridge" { Vec::new() } else { subnets.clone() };
-    request.ipam = Some(Ipam { config, ..network.ipam.clone() });
+    let config = if network.driver == "bridge" {
+        Vec::new()
+    } else {
+        subnets.clone()
+    };
+    request.ipam = Some(Ipam {
+        config,
+        ..network.ipam.clone()
+    });
     Some(request)
 }

@@ -22,17 +22,28 @@ pub(crate) fn name_volumes(
     input: Input<'_>,
 ) -> Vec<String> {
     let deployed = input.swarm.deployed(&spec.name).into_iter().flat_map(mounts);
-    let deployed: Vec<&Mount> = deployed.filter(|mount| volume_label(mount, ANONYMOUS).is_some()).collect();
+    let deployed: Vec<&Mount> = deployed
+        .filter(|mount| volume_label(mount, ANONYMOUS).is_some())
+        .collect();
     let deployed_targets: Vec<String> = deployed.iter().map(|mount| mount.target.clone()).collect();
     // The tasks of these come and go in any slot and on any node, so they cannot wait for a volume.
-    if let Some(label) = [CANARY, AUTOSCALE].into_iter().find(|label| spec.labels.contains_key(*label)) {
+    if let Some(label) = [CANARY, AUTOSCALE]
+        .into_iter()
+        .find(|label| spec.labels.contains_key(*label))
+    {
         let warn = |target| {
-            format!("WARNING: with {label}, each task of {} starts with an empty volume at {target}", spec.name)
+            format!(
+                "WARNING: with {label}, each task of {} starts with an empty volume at {target}",
+                spec.name
+            )
         };
         return deployed_targets.iter().map(warn).collect();
     }
     // The file says that these hold nothing worth keeping, and a snapshot cannot skip a named volume.
-    let skipped: Vec<PathBuf> = label::entries(&spec.labels, SNAPSHOT_SKIP).into_iter().map(PathBuf::from).collect();
+    let skipped: Vec<PathBuf> = label::entries(&spec.labels, SNAPSHOT_SKIP)
+        .into_iter()
+        .map(PathBuf::from)
+        .collect();
     add_image_volumes(spec, of_image.unwrap_or(&deployed_targets), &skipped);
     let service = spec.name.clone();
     let mut notes = Vec::new();
@@ -42,8 +53,10 @@ pub(crate) fn name_volumes(
         if !is_nameable(mount) || skipped.contains(&target) {
             continue;
         }
-        let current =
-            deployed.iter().find(|it| normalize(Path::new(&it.target)) == target).map(|it| it.source.as_str());
+        let current = deployed
+            .iter()
+            .find(|it| normalize(Path::new(&it.target)) == target)
+            .map(|it| it.source.as_str());
         mount.source = volume_name(&service, &target, current, input, &mut notes);
         let labels = &mut mount.volume_options.get_or_insert_default().labels;
         labels.insert(ANONYMOUS.to_owned(), "true".to_owned());
@@ -51,7 +64,9 @@ pub(crate) fn name_volumes(
         has_any = true;
     }
     if has_any {
-        spec.labels.entry(WAIT_FOR_VOLUMES.to_owned()).or_insert("always".to_owned());
+        spec.labels
+            .entry(WAIT_FOR_VOLUMES.to_owned())
+            .or_insert("always".to_owned());
         stop_first(spec, written);
     }
     notes
@@ -64,7 +79,11 @@ fn add_image_volumes(spec: &mut ServiceSpec, paths: &[String], skipped: &[PathBu
         let path = normalize(&Path::new("/").join(path));
         if !taken.contains(&path) && !skipped.contains(&path) {
             let target = path.display().to_string();
-            container_mut(spec).mounts.push(Mount { kind: Some(MountType::Volume), target, ..Mount::default() });
+            container_mut(spec).mounts.push(Mount {
+                kind: Some(MountType::Volume),
+                target,
+                ..Mount::default()
+            });
             taken.push(path);
         }
     }
@@ -72,7 +91,10 @@ fn add_image_volumes(spec: &mut ServiceSpec, paths: &[String], skipped: &[PathBu
 
 fn is_nameable(mount: &Mount) -> bool {
     let is_anonymous = mount.kind == Some(MountType::Volume) && mount.source.is_empty();
-    let has_subpath = mount.volume_options.as_ref().is_some_and(|options| !options.subpath.is_empty());
+    let has_subpath = mount
+        .volume_options
+        .as_ref()
+        .is_some_and(|options| !options.subpath.is_empty());
     is_anonymous && !mount.read_only && !has_subpath
 }
 
@@ -91,7 +113,12 @@ fn volume_name(
         return current.to_owned();
     }
     let stem = name_for(&format!("{service}-"), &target.to_string_lossy(), "anonymous");
-    let known = input.swarm.volumes.iter().map(|record| record.name.as_str()).chain(current);
+    let known = input
+        .swarm
+        .volumes
+        .iter()
+        .map(|record| record.name.as_str())
+        .chain(current);
     let latest = known.filter_map(|name| generation_of(name, &stem)).max();
     // `shoal up` returns to the data that `down` has left, where Compose starts afresh.
     let wants_new = is_renewed || input.intent.meaning == Meaning::Compose;
@@ -111,7 +138,11 @@ fn volume_name(
 }
 
 fn with_generation(stem: &str, generation: u32) -> String {
-    if generation == 0 { stem.to_owned() } else { format!("{stem}-g{generation}") }
+    if generation == 0 {
+        stem.to_owned()
+    } else {
+        format!("{stem}-g{generation}")
+    }
 }
 
 fn generation_of(name: &str, stem: &str) -> Option<u32> {

@@ -74,12 +74,15 @@ impl NamedPaths {
     pub fn cover(&self, volume: &str, record: Option<&SentRecord>) -> bool {
         let roots = self.paths.iter().flat_map(|path| path.ancestors());
         let mut candidates = roots.flat_map(|root| CopyVolume::named_after(&self.directory, root));
-        let Some(copy) = candidates.find(|copy| copy.name == volume) else { return false };
+        let Some(copy) = candidates.find(|copy| copy.name == volume) else {
+            return false;
+        };
         let is_named = |local: &Path| self.paths.iter().any(|named| local.starts_with(named));
         match record {
-            Some(record) => {
-                record.paths.iter().all(|(inner, path)| !path.is_written || is_named(&copy.local_path(inner)))
-            }
+            Some(record) => record
+                .paths
+                .iter()
+                .all(|(inner, path)| !path.is_written || is_named(&copy.local_path(inner))),
             None => is_named(&copy.root),
         }
     }
@@ -89,13 +92,25 @@ impl CopyVolume {
     pub(crate) fn new(directory: &Directory, root: &Path) -> Self {
         let prefix = format!("{}{INFIX}", directory.stack);
         let name = name_for(&prefix, &directory.relative(root).to_string_lossy(), "copy");
-        Self { root: root.to_owned(), name, layout: Layout::Recorded }
+        Self {
+            root: root.to_owned(),
+            name,
+            layout: Layout::Recorded,
+        }
     }
 
     /// Returns the volumes that any release would have made for this root.
     pub(crate) fn named_after(directory: &Directory, root: &Path) -> [Self; 3] {
-        let old = |kind, layout| Self { root: root.to_owned(), name: directory.name(root, kind), layout };
-        [old("file volume", Layout::OldFile), old("volume", Layout::OldDirectory), Self::new(directory, root)]
+        let old = |kind, layout| Self {
+            root: root.to_owned(),
+            name: directory.name(root, kind),
+            layout,
+        };
+        [
+            old("file volume", Layout::OldFile),
+            old("volume", Layout::OldDirectory),
+            Self::new(directory, root),
+        ]
     }
 
     /// Returns the path in the volume for a local path at or below the root.
@@ -153,7 +168,11 @@ impl CopyVolume {
     }
 
     pub(crate) fn deployed_mounts<'a>(&self, swarm: &'a SwarmFacts) -> impl Iterator<Item = &'a Mount> {
-        swarm.services.iter().flat_map(|service| mounts(&service.spec)).filter(|mount| mount.source == self.name)
+        swarm
+            .services
+            .iter()
+            .flat_map(|service| mounts(&service.spec))
+            .filter(|mount| mount.source == self.name)
     }
 
     /// Returns the local path that a mount of this volume stands for.
@@ -163,7 +182,8 @@ impl CopyVolume {
 
     /// Returns the image from which the deployed services fill the volume if their node lacks it.
     pub(crate) fn fill_image<'a>(&self, swarm: &'a SwarmFacts) -> Option<&'a String> {
-        self.deployed_mounts(swarm).find_map(|mount| volume_label(mount, FILL_FROM))
+        self.deployed_mounts(swarm)
+            .find_map(|mount| volume_label(mount, FILL_FROM))
     }
 
     /// Returns the local paths for which the volume has data that a service may have written.

@@ -18,13 +18,19 @@ pub struct Directory {
 impl Directory {
     #[must_use]
     pub fn of(stack: &Stack) -> Self {
-        Self { stack: stack.name.clone(), path: normalize(&stack.directory) }
+        Self {
+            stack: stack.name.clone(),
+            path: normalize(&stack.directory),
+        }
     }
 
     /// Returns the deepest directory that contains both the project and a normalized path.
     #[must_use]
     pub fn base_of(&self, path: &Path) -> &Path {
-        self.path.ancestors().find(|base| path.starts_with(base)).unwrap_or(&self.path)
+        self.path
+            .ancestors()
+            .find(|base| path.starts_with(base))
+            .unwrap_or(&self.path)
     }
 
     /// Returns a normalized path as a file would write it: `./data` or `../shared`.
@@ -32,7 +38,12 @@ impl Directory {
     pub fn relative(&self, path: &Path) -> PathBuf {
         let base = self.base_of(path);
         let depth = base.components().count();
-        let mut relative: PathBuf = self.path.components().skip(depth).map(|_| Component::ParentDir).collect();
+        let mut relative: PathBuf = self
+            .path
+            .components()
+            .skip(depth)
+            .map(|_| Component::ParentDir)
+            .collect();
         if base == self.path {
             relative.push(".");
         }
@@ -46,7 +57,11 @@ impl Directory {
     }
 
     pub(crate) fn name(&self, path: &Path, kind: &str) -> String {
-        name_for(&format!("{}_", self.stack), &self.relative(path).to_string_lossy(), kind)
+        name_for(
+            &format!("{}_", self.stack),
+            &self.relative(path).to_string_lossy(),
+            kind,
+        )
     }
 }
 
@@ -55,8 +70,15 @@ const DIGEST_BYTES: usize = 5;
 /// Returns a name made of the prefix, the readable end of the path, and a digest that makes it unique.
 pub(crate) fn name_for(prefix: &str, path: &str, kind: &str) -> String {
     const READABLE_LENGTH: usize = 20;
-    let words: Vec<&str> = path.split(|it: char| !it.is_ascii_alphanumeric()).filter(|it| !it.is_empty()).collect();
-    let words = if words.is_empty() { "project".to_owned() } else { words.join("-") };
+    let words: Vec<&str> = path
+        .split(|it: char| !it.is_ascii_alphanumeric())
+        .filter(|it| !it.is_empty())
+        .collect();
+    let words = if words.is_empty() {
+        "project".to_owned()
+    } else {
+        words.join("-")
+    };
     let readable = words[words.len().saturating_sub(READABLE_LENGTH)..].trim_start_matches('-');
     let digest = Sha256::digest(format!("{prefix}\0{path}\0{kind}"));
     format!("{prefix}{readable}-{}", hex::encode(&digest[..DIGEST_BYTES]))

@@ -109,16 +109,26 @@ impl Down {
             Target::Project { named, removes_orphans } => {
                 // A service of an inactive profile is in the files, and so is no orphan.
                 let is_orphan = !self.is_in_files(name);
-                let is_asked_for = if named.is_empty() { self.is_selected(name) } else { dependents.contains(name) };
+                let is_asked_for = if named.is_empty() {
+                    self.is_selected(name)
+                } else {
+                    dependents.contains(name)
+                };
                 is_asked_for || (is_orphan && *removes_orphans)
             }
         };
-        deployed.iter().filter(|service| is_removed(owner(&service.spec))).cloned().collect()
+        deployed
+            .iter()
+            .filter(|service| is_removed(owner(&service.spec)))
+            .cloned()
+            .collect()
     }
 
     /// Compose removes a service's dependents too, but only those that the command has selected anyway.
     fn named_with_dependents(&self, needs: &BTreeMap<String, Vec<String>>) -> Names {
-        let Target::Project { named, .. } = &self.target else { return Names::new() };
+        let Target::Project { named, .. } = &self.target else {
+            return Names::new();
+        };
         let mut names = named.clone();
         loop {
             let dependent = needs.iter().find(|(name, needed)| {
@@ -179,7 +189,10 @@ impl Down {
             return kind_by_labels(&volume.labels);
         }
         // The labels are gone with the data.
-        let mut known = removed.iter().flat_map(volume_mounts).filter(|mount| fits(&mount.source, &volume.name));
+        let mut known = removed
+            .iter()
+            .flat_map(volume_mounts)
+            .filter(|mount| fits(&mount.source, &volume.name));
         if let Some(options) = known.find_map(|mount| mount.volume_options.as_ref()) {
             return kind_by_labels(&options.labels);
         }
@@ -188,16 +201,27 @@ impl Down {
         }
         let last_word = volume.name.rsplit('-').next().unwrap_or_default();
         let ends_with_slot = last_word.len() <= SLOT_DIGITS_MAX && last_word.parse::<u64>().is_ok();
-        if ends_with_slot { Kind::Anonymous } else { Kind::ProjectPath }
+        if ends_with_slot {
+            Kind::Anonymous
+        } else {
+            Kind::ProjectPath
+        }
     }
 
     fn owns(&self, volume: &NodeVolume, kind: Kind) -> bool {
-        if let Some(project) = volume.labels.get(STACK_LABEL).or(volume.labels.get(COMPOSE_PROJECT_LABEL)) {
+        if let Some(project) = volume
+            .labels
+            .get(STACK_LABEL)
+            .or(volume.labels.get(COMPOSE_PROJECT_LABEL))
+        {
             return *project == self.stack;
         }
         let Some(files) = &self.files else { return false };
         // A template fits many names, so only a label could tell.
-        let is_declared = files.volumes.iter().any(|declared| !declared.is_external && declared.name == volume.name);
+        let is_declared = files
+            .volumes
+            .iter()
+            .any(|declared| !declared.is_external && declared.name == volume.name);
         let is_lost_by_project =
             |record: &VolumeRecord| (record.node_removed || record.missing) && files.services.contains(&record.service);
         match kind {
@@ -209,7 +233,9 @@ impl Down {
     /// Of several declarations that fit, an external one wins, and then a selected one.
     fn declaration(&self, volume: &NodeVolume) -> Option<&DeclaredVolume> {
         let declared = self.files.iter().flat_map(|files| &files.volumes);
-        declared.filter(|it| fits(&it.name, &volume.name)).max_by_key(|it| (it.is_external, it.is_selected))
+        declared
+            .filter(|it| fits(&it.name, &volume.name))
+            .max_by_key(|it| (it.is_external, it.is_selected))
     }
 
     fn reason_to_keep_named(&self, volume: &NodeVolume) -> Option<KeepReason> {
@@ -220,12 +246,18 @@ impl Down {
                 self.declaration(volume).is_some_and(|declared| declared.is_selected)
             }
         };
-        if is_asked_for { None } else { Some(KeepReason::NotInFiles) }
+        if is_asked_for {
+            None
+        } else {
+            Some(KeepReason::NotInFiles)
+        }
     }
 
     fn reason_to_keep_anonymous(&self, volume: &NodeVolume, removed: &[Service]) -> Option<KeepReason> {
         // As in Compose, an orphan's volumes stay even if the orphan goes.
-        let is_mounted_now = removed.iter().any(|it| self.is_in_files(owner(&it.spec)) && mounts(it, volume));
+        let is_mounted_now = removed
+            .iter()
+            .any(|it| self.is_in_files(owner(&it.spec)) && mounts(it, volume));
         if is_mounted_now {
             return None;
         }
@@ -262,17 +294,29 @@ pub fn is_left_over(id: &str, name: &str, removed: &[Service], remaining: &[Serv
 
 fn refers_to(spec: &ServiceSpec, id: &str, name: &str) -> bool {
     let mut references: Vec<&str> = Vec::new();
-    references.extend(spec.task_template.networks.iter().chain(&spec.networks).map(|network| network.target.as_str()));
+    references.extend(
+        spec.task_template
+            .networks
+            .iter()
+            .chain(&spec.networks)
+            .map(|network| network.target.as_str()),
+    );
     if let Some(container) = &spec.task_template.container_spec {
         references.extend(container.secrets.iter().map(|used| used.secret_name.as_str()));
         references.extend(container.configs.iter().map(|used| used.config_name.as_str()));
     }
     // A label may omit the stack's prefix.
-    let prefix = spec.labels.get(STACK_LABEL).map(|stack| format!("{stack}_")).unwrap_or_default();
+    let prefix = spec
+        .labels
+        .get(STACK_LABEL)
+        .map(|stack| format!("{stack}_"))
+        .unwrap_or_default();
     let short_name = name.strip_prefix(&prefix).unwrap_or(name);
     let is_in_label = spec.labels.iter().any(|(key, value)| {
-        let names_an_object =
-            matches!(label::find(key).map(|row| &row.value), Some(Value::Secret(_) | Value::Config(_)));
+        let names_an_object = matches!(
+            label::find(key).map(|row| &row.value),
+            Some(Value::Secret(_) | Value::Config(_))
+        );
         names_an_object && (value == name || value == short_name)
     });
     is_in_label || references.contains(&id) || references.contains(&name)
@@ -294,7 +338,12 @@ fn kind_by_labels(labels: &BTreeMap<String, String>) -> Kind {
 }
 
 fn volume_mounts(service: &Service) -> impl Iterator<Item = &Mount> {
-    let mounts = service.spec.task_template.container_spec.iter().flat_map(|container| &container.mounts);
+    let mounts = service
+        .spec
+        .task_template
+        .container_spec
+        .iter()
+        .flat_map(|container| &container.mounts);
     mounts.filter(|mount| mount.kind == Some(MountType::Volume))
 }
 
@@ -319,7 +368,9 @@ fn fits(template: &str, name: &str) -> bool {
     let Some(((start, _), (_, end))) = template.split_once("{{").zip(template.rsplit_once("}}")) else {
         return template == name;
     };
-    let Some(expansion) = name.strip_prefix(start).and_then(|rest| rest.strip_suffix(end)) else { return false };
+    let Some(expansion) = name.strip_prefix(start).and_then(|rest| rest.strip_suffix(end)) else {
+        return false;
+    };
     // A slot is a number or a node's ID. Anything longer is the name of another volume that begins alike.
     let is_only_slot = template == format!("{start}{SLOT_TEMPLATE}{end}");
     !is_only_slot || expansion.chars().all(|it| it.is_ascii_alphanumeric())

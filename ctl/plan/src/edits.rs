@@ -103,7 +103,10 @@ impl<'a> Comparison<'a> {
                 "run the command in a fresh checkout, or run `shoal compose fetch .` and delete the files that it keeps",
             ));
         }
-        let mut outcome = Outcome { record: self.record.clone(), ..Outcome::default() };
+        let mut outcome = Outcome {
+            record: self.record.clone(),
+            ..Outcome::default()
+        };
         let undone = self.changes_before_recovery(remote);
         let mut conflicts = Vec::new();
         for path in self.known_paths() {
@@ -140,7 +143,10 @@ impl<'a> Comparison<'a> {
     /// Lists some of the paths for a message.
     #[must_use]
     pub fn list(&self, paths: &[impl AsRef<str>]) -> String {
-        let named = paths.iter().take(FILES_NAMED_MAX).map(|path| self.display(path.as_ref()).display().to_string());
+        let named = paths
+            .iter()
+            .take(FILES_NAMED_MAX)
+            .map(|path| self.display(path.as_ref()).display().to_string());
         let mut list = named.collect::<Vec<_>>().join(", ");
         if paths.len() > FILES_NAMED_MAX {
             list += &format!(" and {} more", paths.len() - FILES_NAMED_MAX);
@@ -150,7 +156,11 @@ impl<'a> Comparison<'a> {
 
     /// Returns the paths that the checkout or the record has.
     fn known_paths(&self) -> BTreeSet<&'a String> {
-        self.local.keys().chain(self.record.files.keys()).filter(|path| self.covers(path)).collect()
+        self.local
+            .keys()
+            .chain(self.record.files.keys())
+            .filter(|path| self.covers(path))
+            .collect()
     }
 
     /// Returns whether the path is at or below one of the update's.
@@ -164,7 +174,10 @@ impl<'a> Comparison<'a> {
 
     /// Returns whether this checkout has fetched or restored the path.
     fn has_own_version(&self, path: &str) -> bool {
-        self.record.files.get(path).is_some_and(|record| record.own.contains_key(&self.update.checkout))
+        self.record
+            .files
+            .get(path)
+            .is_some_and(|record| record.own.contains_key(&self.update.checkout))
     }
 
     fn sent(&self, path: &str) -> Option<&'a Version> {
@@ -181,7 +194,9 @@ impl<'a> Comparison<'a> {
 
     fn change(&self, path: &str) -> Change<'a> {
         let has_own_version = self.has_own_version(path);
-        let was_sent_from_here = self.sent(path).is_some_and(|sent| sent.checkout == self.update.checkout);
+        let was_sent_from_here = self
+            .sent(path)
+            .is_some_and(|sent| sent.checkout == self.update.checkout);
         let Some(file) = self.local.get(path) else {
             // A fetched file has a service's data. One of another checkout may be ignored by version control.
             let is_deleted = was_sent_from_here && !has_own_version && self.has_mounted_path_above(path);
@@ -190,28 +205,47 @@ impl<'a> Comparison<'a> {
         let is_as_base = self.base(path).is_some_and(|base| self.is_same(file, base));
         // A checkout that the record does not know may be a copy of one that has fetched the file.
         let is_known = has_own_version || was_sent_from_here;
-        let mut others = self.record.files.get(path).into_iter().flat_map(FileRecord::own_versions);
+        let mut others = self
+            .record
+            .files
+            .get(path)
+            .into_iter()
+            .flat_map(FileRecord::own_versions);
         let is_copied = !is_known && others.any(|version| self.is_same(file, version));
-        if is_as_base || is_copied { Change::None } else { Change::Edited(file) }
+        if is_as_base || is_copied {
+            Change::None
+        } else {
+            Change::Edited(file)
+        }
     }
 
     /// Someone who removes a whole mounted directory is more likely tidying up than asking to empty the swarm's.
     fn has_mounted_path_above(&self, path: &str) -> bool {
         let local = self.update.volume.local_path(path);
-        let mut mounted = local.ancestors().filter(|parent| self.update.paths.contains_key(*parent));
-        mounted.next().is_some_and(|innermost| self.local.contains_key(&self.update.volume.key(innermost)))
+        let mut mounted = local
+            .ancestors()
+            .filter(|parent| self.update.paths.contains_key(*parent));
+        mounted
+            .next()
+            .is_some_and(|innermost| self.local.contains_key(&self.update.volume.key(innermost)))
     }
 
     fn is_same(&self, file: &LocalFile, version: &Version) -> bool {
         // Checkouts differ in their umasks, and version control knows only whether a file is executable.
-        let compared = if version.checkout == self.update.checkout { 0o7777 } else { OWNER_EXECUTES };
+        let compared = if version.checkout == self.update.checkout {
+            0o7777
+        } else {
+            OWNER_EXECUTES
+        };
         let has_same_mode = file.state.mode & compared == version.state.mode & compared;
         file.state.has_same_content(&version.state) && (has_same_mode || file.state.kind == FileKind::Symlink)
     }
 
     /// Records that this checkout has the file as it was sent or fetched, so that its deletion here counts.
     fn note_presence(&self, path: &str, record: &mut SentRecord) {
-        let Some((known, file)) = record.files.get_mut(path).zip(self.local.get(path)) else { return };
+        let Some((known, file)) = record.files.get_mut(path).zip(self.local.get(path)) else {
+            return;
+        };
         if let Some(sent) = known.sent.as_mut().filter(|sent| self.is_same(file, sent)) {
             *sent = self.version(file);
             return;
@@ -224,7 +258,9 @@ impl<'a> Comparison<'a> {
 
     /// Returns whether the user may expect a missing file to be gone from the copy too.
     fn may_expect_deletion(&self, path: &str) -> bool {
-        let Some(known @ FileRecord { sent, own, .. }) = self.record.files.get(path) else { return false };
+        let Some(known @ FileRecord { sent, own, .. }) = self.record.files.get(path) else {
+            return false;
+        };
         let checkout = &self.update.checkout;
         let is_file = |version: &Version| *version != Version::unknown() && version.state.kind != FileKind::Directory;
         match own.get(checkout) {
@@ -248,11 +284,21 @@ impl<'a> Comparison<'a> {
             (None, None) => true,
             (Some(_), None) | (None, Some(_)) => false,
         };
-        let wanted = if let Change::Edited(file) = change { Some(&file.state) } else { None };
+        let wanted = if let Change::Edited(file) = change {
+            Some(&file.state)
+        } else {
+            None
+        };
         // Version control has put the earlier file back over a fetched one. That is no request to discard the data.
         let is_reverted = self.has_own_version(path)
-            && self.sent(path).zip(wanted).is_some_and(|(sent, wanted)| sent.state.has_same_content(wanted))
-            && self.base(path).zip(wanted).is_none_or(|(base, wanted)| !base.state.has_same_content(wanted));
+            && self
+                .sent(path)
+                .zip(wanted)
+                .is_some_and(|(sent, wanted)| sent.state.has_same_content(wanted))
+            && self
+                .base(path)
+                .zip(wanted)
+                .is_none_or(|(base, wanted)| !base.state.has_same_content(wanted));
         let is_changed_there = !is_found(self.base(path).map(|base| &base.state));
         let is_in_doubt = is_reverted || undone.contains(path) || self.is_owned_by_other_checkout(path);
         (is_changed_there || is_in_doubt) && !is_found(wanted)
@@ -261,7 +307,9 @@ impl<'a> Comparison<'a> {
     /// Returns whether another checkout has sent the file, and the command releases no service that mounts it.
     fn is_owned_by_other_checkout(&self, path: &str) -> bool {
         let local = self.update.volume.local_path(path);
-        let mut mounted = local.ancestors().filter(|parent| self.update.paths.contains_key(*parent));
+        let mut mounted = local
+            .ancestors()
+            .filter(|parent| self.update.paths.contains_key(*parent));
         let is_released = mounted.any(|parent| !self.update.unreleased.contains(parent));
         let is_of_other = |sent: &Version| !sent.checkout.is_empty() && sent.checkout != self.update.checkout;
         !is_released && !self.has_own_version(path) && self.sent(path).is_some_and(is_of_other)
@@ -269,9 +317,13 @@ impl<'a> Comparison<'a> {
 
     /// Returns whether the file counts as unedited only because it equals a version that has since been replaced.
     fn is_overridden(&self, path: &str) -> bool {
-        let Some((file, record)) = self.local.get(path).zip(self.record.files.get(path)) else { return false };
+        let Some((file, record)) = self.local.get(path).zip(self.record.files.get(path)) else {
+            return false;
+        };
         let versions = record.sent.iter().chain(record.own_versions());
-        let mut equal = versions.filter(|version| version.state.has_same_content(&file.state)).peekable();
+        let mut equal = versions
+            .filter(|version| version.state.has_same_content(&file.state))
+            .peekable();
         equal.peek().is_some() && equal.all(|version| version.is_superseded)
     }
 
@@ -294,7 +346,9 @@ impl<'a> Comparison<'a> {
     /// Applies the bits that the user has changed to the copy's mode. The others stay as a service has set them, as
     /// PostgreSQL needs for its directory.
     fn merge_modes(&self, path: &str, local: u32, in_copy: u32) -> u32 {
-        let Some(base) = self.base(path).filter(|base| **base != Version::unknown()) else { return in_copy };
+        let Some(base) = self.base(path).filter(|base| **base != Version::unknown()) else {
+            return in_copy;
+        };
         if base.state.mode == in_copy {
             return local;
         }
@@ -309,9 +363,17 @@ impl<'a> Comparison<'a> {
     /// A service often takes over its files when it starts, and must still be able to write to them after an edit. A fetch
     /// leaves the owner only in the record.
     fn with_owner(&self, path: &str, state: &FileState, found: Option<&FileState>) -> FileState {
-        let fetched = self.record.files.get(path).and_then(|record| record.own_versions().next());
+        let fetched = self
+            .record
+            .files
+            .get(path)
+            .and_then(|record| record.own_versions().next());
         let owned = found.or(fetched.map(|version| &version.state)).unwrap_or(state);
-        FileState { uid: owned.uid, gid: owned.gid, ..state.clone() }
+        FileState {
+            uid: owned.uid,
+            gid: owned.gid,
+            ..state.clone()
+        }
     }
 
     /// Creates a directory at each mounted path that the copy would lack, as Docker does when it starts a container.
@@ -321,10 +383,17 @@ impl<'a> Comparison<'a> {
             if remote.contains_key(&path) || is_sent || path.is_empty() {
                 continue;
             }
-            let state = FileState { kind: FileKind::Directory, mode: 0o755, ..FileState::default() };
+            let state = FileState {
+                kind: FileKind::Directory,
+                mode: 0o755,
+                ..FileState::default()
+            };
             outcome.edits.push(self.edit(&path, None, state.clone()));
             // The user may yet put a file there.
-            let sent = Version { state, ..Version::default() };
+            let sent = Version {
+                state,
+                ..Version::default()
+            };
             outcome.record.files.entry(path).or_default().sent.get_or_insert(sent);
         }
     }
@@ -346,7 +415,12 @@ impl<'a> Comparison<'a> {
         let local = self.update.volume.local_path(path);
         let is_mounted = self.update.paths.contains_key(&local) || self.record.paths.contains_key(path);
         let in_place = is_mounted && is_file(&new) && found.is_some_and(is_file);
-        FileEdit { path: path.to_owned(), old: found.cloned(), new: Some(new), in_place }
+        FileEdit {
+            path: path.to_owned(),
+            old: found.cloned(),
+            new: Some(new),
+            in_place,
+        }
     }
 
     fn version(&self, file: &LocalFile) -> Version {
@@ -360,14 +434,24 @@ impl<'a> Comparison<'a> {
 
     /// `in_copy` has the file's owner in the swarm.
     fn own_version(&self, file: &LocalFile, in_copy: &FileState) -> Version {
-        Version { state: FileState { uid: in_copy.uid, gid: in_copy.gid, ..file.state.clone() }, ..self.version(file) }
+        Version {
+            state: FileState {
+                uid: in_copy.uid,
+                gid: in_copy.gid,
+                ..file.state.clone()
+            },
+            ..self.version(file)
+        }
     }
 
     fn conflict_after_recovery(&self, paths: &[String]) -> Refusal {
         let first = self.display(&paths[0]);
         let first = first.display();
         Refusal::new(
-            format!("a restore or a failover has replaced the swarm's data, which now differs in {}", self.list(paths)),
+            format!(
+                "a restore or a failover has replaced the swarm's data, which now differs in {}",
+                self.list(paths)
+            ),
             format!(
                 "to keep the swarm's version, run `shoal compose fetch {first}`; to overwrite it, run `shoal compose \
                  replace {first}`; both also take a directory"
@@ -408,7 +492,11 @@ impl Outcome {
 
 fn apply_deletion(path: &str, found: Option<&FileState>, outcome: &mut Outcome) {
     if found.is_some() {
-        outcome.edits.push(FileEdit { path: path.to_owned(), old: found.cloned(), ..FileEdit::default() });
+        outcome.edits.push(FileEdit {
+            path: path.to_owned(),
+            old: found.cloned(),
+            ..FileEdit::default()
+        });
     }
     if let Some(known) = outcome.record.files.get_mut(path) {
         known.sent = None;

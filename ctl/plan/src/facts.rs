@@ -34,7 +34,12 @@ impl Input<'_> {
     /// Returns whether the command releases this service's definition in the files.
     pub(crate) fn is_selected(&self, service: &str) -> bool {
         let is_active = self.stack.services.iter().any(|active| active.spec.name == service);
-        is_active && self.intent.selected.as_ref().is_none_or(|names| names.contains(service))
+        is_active
+            && self
+                .intent
+                .selected
+                .as_ref()
+                .is_none_or(|names| names.contains(service))
     }
 }
 
@@ -66,9 +71,15 @@ impl SwarmFacts {
     #[must_use]
     pub fn nodes_before(&self, version: u32) -> Vec<&str> {
         // A node that is still joining has not described itself.
-        let described = self.nodes.iter().map(|node| &node.description).filter(|it| !it.hostname.is_empty());
-        let mut old: Vec<&str> =
-            described.filter(|it| it.engine.format_version < version).map(|it| it.hostname.as_str()).collect();
+        let described = self
+            .nodes
+            .iter()
+            .map(|node| &node.description)
+            .filter(|it| !it.hostname.is_empty());
+        let mut old: Vec<&str> = described
+            .filter(|it| it.engine.format_version < version)
+            .map(|it| it.hostname.as_str())
+            .collect();
         if old.is_empty() && self.daemon_format < version {
             old.push(&self.daemon_name);
         }
@@ -89,7 +100,9 @@ impl SwarmFacts {
 
     /// Returns the stack's services without its one-off jobs.
     pub(crate) fn deployed_services(&self) -> impl Iterator<Item = &Service> {
-        self.services.iter().filter(|service| !service.spec.labels.contains_key(ONE_OFF_OF))
+        self.services
+            .iter()
+            .filter(|service| !service.spec.labels.contains_key(ONE_OFF_OF))
     }
 
     pub(crate) fn service(&self, name: &str) -> Option<&Service> {
@@ -102,20 +115,28 @@ impl SwarmFacts {
 
     /// Returns the ID of the node that is recorded as the service's home.
     pub(crate) fn home_of(&self, service: &str) -> Option<&str> {
-        self.homes.iter().find(|home| home.service == service).map(|home| home.node_id.as_str())
+        self.homes
+            .iter()
+            .find(|home| home.service == service)
+            .map(|home| home.node_id.as_str())
     }
 
     /// Returns the client's node, unless it takes no tasks.
     pub(crate) fn usable_client_node(&self) -> Option<&str> {
         let is_drained = |id: &&str| {
-            self.nodes.iter().any(|node| node.id == *id && node.spec.availability == NodeAvailability::Drain)
+            self.nodes
+                .iter()
+                .any(|node| node.id == *id && node.spec.availability == NodeAvailability::Drain)
         };
         self.client_node.as_deref().filter(|id| !is_drained(id))
     }
 
     #[must_use]
     pub fn hostname<'a>(&'a self, id: &'a str) -> &'a str {
-        self.nodes.iter().find(|node| node.id == id).map_or(id, |node| &node.description.hostname)
+        self.nodes
+            .iter()
+            .find(|node| node.id == id)
+            .map_or(id, |node| &node.description.hostname)
     }
 }
 

@@ -77,13 +77,18 @@ impl HeldBinds {
                     node: Some(home.node_id.clone()),
                     is_writable: true,
                     is_left_on_node: true,
-                    may_be_of_project: swarm.deployed(&home.service).is_none_or(|spec| may_be_of_project(spec, &path)),
+                    may_be_of_project: swarm
+                        .deployed(&home.service)
+                        .is_none_or(|spec| may_be_of_project(spec, &path)),
                     age,
                     path,
                 });
             }
         }
-        Self { binds: held, earlier_directory: None }
+        Self {
+            binds: held,
+            earlier_directory: None,
+        }
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &HeldBind> {
@@ -113,7 +118,9 @@ impl HeldBinds {
         }
         let explanatory_power = |candidate: &&PathBuf| {
             let places = relative.iter().map(|path| normalize(&candidate.join(path)));
-            let ages: Vec<usize> = places.filter_map(|place| unexplained.get(place.as_path()).copied()).collect();
+            let ages: Vec<usize> = places
+                .filter_map(|place| unexplained.get(place.as_path()).copied())
+                .collect();
             (ages.iter().min().copied().map(Reverse), ages.len())
         };
         // The last maximum wins, so this prefers a directory to those below it.
@@ -127,15 +134,24 @@ impl HeldBinds {
         path: &Path,
         holds: fn(&Path, &HeldBind) -> bool,
     ) -> Option<Holder<'_>> {
-        let earlier = self.earlier_directory.as_ref().map(|earlier| normalize(&earlier.join(directory.relative(path))));
+        let earlier = self
+            .earlier_directory
+            .as_ref()
+            .map(|earlier| normalize(&earlier.join(directory.relative(path))));
         let mut found = Vec::new();
         for place in [path.to_owned()].into_iter().chain(earlier) {
-            let candidates = self.binds.iter().filter(|bind| bind.may_be_of_project || bind.path == place);
-            found.extend(
-                candidates.filter(|bind| holds(&place, bind)).map(|bind| Holder { place: place.clone(), bind }),
-            );
+            let candidates = self
+                .binds
+                .iter()
+                .filter(|bind| bind.may_be_of_project || bind.path == place);
+            found.extend(candidates.filter(|bind| holds(&place, bind)).map(|bind| Holder {
+                place: place.clone(),
+                bind,
+            }));
         }
-        found.into_iter().min_by_key(|holder| (holder.bind.age, holder.bind.path != holder.place))
+        found
+            .into_iter()
+            .min_by_key(|holder| (holder.bind.age, holder.bind.path != holder.place))
     }
 
     /// Returns the spelling that a service has for the path, because another would replace its tasks.
@@ -147,12 +163,19 @@ impl HeldBinds {
 
 /// Returns the project directory in which the `relative` path would be `bound`.
 fn directory_of(bound: &Path, relative: &Path) -> Option<PathBuf> {
-    let tail: PathBuf = relative.components().filter(|part| matches!(part, Component::Normal(_))).collect();
+    let tail: PathBuf = relative
+        .components()
+        .filter(|part| matches!(part, Component::Normal(_)))
+        .collect();
     if !bound.ends_with(&tail) {
         return None;
     }
     // The names that `..` climbs out of are unknown, and do not matter.
-    let unknown: PathBuf = relative.components().filter(|part| *part == Component::ParentDir).map(|_| "_").collect();
+    let unknown: PathBuf = relative
+        .components()
+        .filter(|part| *part == Component::ParentDir)
+        .map(|_| "_")
+        .collect();
     Some(bound.ancestors().nth(tail.iter().count())?.join(unknown))
 }
 
@@ -167,22 +190,34 @@ fn node_of(service: &Service, swarm: &SwarmFacts) -> Option<String> {
         return None;
     }
     let home = swarm.home_of(&service.spec.name).map(str::to_owned);
-    home.or_else(|| service.spec.labels.get(HOME_PATHS_ON).cloned()).or_else(|| last_node(&swarm.tasks, &service.id))
+    home.or_else(|| service.spec.labels.get(HOME_PATHS_ON).cloned())
+        .or_else(|| last_node(&swarm.tasks, &service.id))
 }
 
 /// Returns the node on which a service that has no home last got as far as a container.
 fn last_node(tasks: &[Task], service: &str) -> Option<String> {
     let has_run = |task: &&Task| {
-        let has_container = task.status.container_status.as_ref().is_some_and(|it| !it.container_id.is_empty());
+        let has_container = task
+            .status
+            .container_status
+            .as_ref()
+            .is_some_and(|it| !it.container_id.is_empty());
         task.service_id == service && has_container && task.status.state != TaskState::Rejected
     };
-    tasks.iter().filter(has_run).max_by_key(|task| task.created_at).map(|task| task.node_id.clone())
+    tasks
+        .iter()
+        .filter(has_run)
+        .max_by_key(|task| task.created_at)
+        .map(|task| task.node_id.clone())
 }
 
 /// Refuses a path with data that the client's node should have, and lacks.
 pub(crate) fn refuse_vanished(path: &Path) -> Refusal {
     Refusal::new(
-        format!("the stack keeps data in {}, but this node does not have that path", path.display()),
+        format!(
+            "the stack keeps data in {}, but this node does not have that path",
+            path.display()
+        ),
         "mount its disk or put it back; to start without the data, create it empty or add --use-checkout",
     )
 }

@@ -27,7 +27,9 @@ pub(crate) fn can_run_on_client_node(spec: &ServiceSpec, swarm: &SwarmFacts) -> 
         // The nodes share a file system.
         return swarm.client_node.is_some();
     }
-    let Some(node) = swarm.usable_client_node() else { return false };
+    let Some(node) = swarm.usable_client_node() else {
+        return false;
+    };
     let has_no_other_home = swarm.home_of(&spec.name).is_none_or(|home| home == node);
     let fits_one_node = !is_spread(spec) || swarm.nodes.len() == 1;
     has_no_other_home && fits_one_node
@@ -48,7 +50,9 @@ pub(crate) struct BoundPaths<'a> {
 
 /// Gives the service a home if it needs one. `spec` has its final mounts. Returns a warning if it cannot have one.
 pub(crate) fn set_labels(spec: &mut ServiceSpec, input: Input<'_>, bound: BoundPaths<'_>) -> Option<String> {
-    let node_of_paths = bound.project_node.or_else(|| record_host_paths(spec, input, bound.host_paths));
+    let node_of_paths = bound
+        .project_node
+        .or_else(|| record_host_paths(spec, input, bound.host_paths));
     let needs_host = node_of_paths.is_some()
         || bound.lacks_host_path
         || uses_host(spec, input)
@@ -82,8 +86,13 @@ pub(crate) fn warn_of_uncopied(spec: &ServiceSpec, input: Input<'_>) -> Vec<Stri
     if !can_be_recovered || !spec.labels.contains_key(HOME_PATHS_ON) {
         return Vec::new();
     }
-    let lists = [SNAPSHOT_BINDS, SNAPSHOT_SKIP].into_iter().filter_map(|label| spec.labels.get(label));
-    let listed: Vec<&Path> = lists.flat_map(|list| list.split(',')).map(|path| Path::new(path.trim())).collect();
+    let lists = [SNAPSHOT_BINDS, SNAPSHOT_SKIP]
+        .into_iter()
+        .filter_map(|label| spec.labels.get(label));
+    let listed: Vec<&Path> = lists
+        .flat_map(|list| list.split(','))
+        .map(|path| Path::new(path.trim()))
+        .collect();
     let mut warnings = Vec::new();
     for mount in binds(spec).filter(|mount| mount.read_only) {
         let path = source_path(mount);
@@ -118,10 +127,17 @@ fn record_host_paths(spec: &mut ServiceSpec, input: Input<'_>, new: Option<&Loca
         let deployed = input.swarm.deployed(&spec.name)?;
         let mut paths = found_paths(deployed);
         paths.retain(|path| binds(spec).any(|mount| source_path(mount) == *path));
-        Some(Location { node: deployed.labels.get(HOME_PATHS_ON)?.clone(), paths })
+        Some(Location {
+            node: deployed.labels.get(HOME_PATHS_ON)?.clone(),
+            paths,
+        })
     };
-    let Location { node, paths } = new.cloned().or_else(earlier).filter(|location| !location.paths.is_empty())?;
-    spec.labels.insert(HOST_PATHS.to_owned(), serde_json::to_string(&paths).ok()?);
+    let Location { node, paths } = new
+        .cloned()
+        .or_else(earlier)
+        .filter(|location| !location.paths.is_empty())?;
+    spec.labels
+        .insert(HOST_PATHS.to_owned(), serde_json::to_string(&paths).ok()?);
     Some(node)
 }
 
@@ -133,7 +149,9 @@ fn preferred_node(spec: &ServiceSpec, input: Input<'_>, needs_host: bool) -> Opt
         Some(deployed) if has_home(deployed) => deployed.labels.get(HOME_PREFER).cloned(),
         // One that an earlier release has placed stays on the host that it uses.
         Some(deployed) if uses_host(deployed, input) => None,
-        _ if needs_host => node_with_address(spec, swarm).or(swarm.usable_client_node()).map(str::to_owned),
+        _ if needs_host => node_with_address(spec, swarm)
+            .or(swarm.usable_client_node())
+            .map(str::to_owned),
         _ => None,
     }
 }
@@ -143,7 +161,11 @@ fn uses_host(spec: &ServiceSpec, input: Input<'_>) -> bool {
     let is_single = most_tasks(spec).is_some_and(|count| count <= 1);
     let Namespaces { pid, ipc, .. } = namespaces(spec);
     let joins_host_namespace = [pid, ipc].contains(&Some(Owner::Host));
-    let joins_host_network = spec.task_template.networks.iter().any(|network| network.target == "host");
+    let joins_host_network = spec
+        .task_template
+        .networks
+        .iter()
+        .any(|network| network.target == "host");
     let binds_through_volume = mounts(spec).any(|mount| is_shared_volume(mount) && volume_device(mount).is_some());
     let has_devices = container(spec).is_some_and(|container| container.labels.contains_key(DEVICES));
     let has_port_on_address = bound_ports(spec).next().is_some();
@@ -157,7 +179,9 @@ fn uses_host(spec: &ServiceSpec, input: Input<'_>) -> bool {
 fn mounts_earlier_data(spec: &ServiceSpec, held: &HeldBinds) -> bool {
     let has_data = |bind: &&HeldBind| bind.is_writable && bind.node.is_some() && !is_system_path(&bind.path);
     let was_written = |path: &PathBuf| held.iter().filter(has_data).any(|bind| overlap(path, &bind.path));
-    binds(spec).map(source_path).any(|path| !is_system_path(&path) && was_written(&path))
+    binds(spec)
+        .map(source_path)
+        .any(|path| !is_system_path(&path) && was_written(&path))
 }
 
 /// Returns whether "the host" means a certain node: the client's, or the service's home.
@@ -175,14 +199,29 @@ fn needs_host_path(mount: &Mount, reads_one_host: bool, input: Input<'_>) -> boo
 
 /// Returns whether a service of any profile writes to the host path, or to a part of it.
 fn is_written(path: &Path, stack: &Stack) -> bool {
-    let active = stack.services.iter().flat_map(|service| binds(&service.spec)).filter(|mount| !mount.read_only);
-    let declared = stack.binds.iter().filter(|bind| bind.is_writable).map(|bind| normalize(&bind.source));
-    active.map(source_path).chain(declared).any(|written| !is_system_path(&written) && overlap(path, &written))
+    let active = stack
+        .services
+        .iter()
+        .flat_map(|service| binds(&service.spec))
+        .filter(|mount| !mount.read_only);
+    let declared = stack
+        .binds
+        .iter()
+        .filter(|bind| bind.is_writable)
+        .map(|bind| normalize(&bind.source));
+    active
+        .map(source_path)
+        .chain(declared)
+        .any(|written| !is_system_path(&written) && overlap(path, &written))
 }
 
 /// Returns whether all tasks name the same volume, and its data is on one node.
 fn is_shared_volume(mount: &Mount) -> bool {
-    let driver = mount.volume_options.as_ref().and_then(|options| options.driver_config.clone()).unwrap_or_default();
+    let driver = mount
+        .volume_options
+        .as_ref()
+        .and_then(|options| options.driver_config.clone())
+        .unwrap_or_default();
     let option = |key: &str| driver.options.get(key).map_or("", String::as_str);
     let is_on_host = option("type").is_empty()
         || option("device").starts_with("/dev/")
@@ -194,10 +233,15 @@ fn is_shared_volume(mount: &Mount) -> bool {
 /// The managers refuse a malformed label.
 fn namespaces(spec: &ServiceSpec) -> Namespaces<'_> {
     let container = spec.task_template.container_spec.as_ref();
-    container.and_then(|container| Namespaces::from_labels(&container.labels).ok()).unwrap_or_default()
+    container
+        .and_then(|container| Namespaces::from_labels(&container.labels).ok())
+        .unwrap_or_default()
 }
 
 fn shares_namespace(spec: &ServiceSpec, stack: &Stack) -> bool {
-    let mut owners = stack.services.iter().flat_map(|service| namespaces(&service.spec).services());
+    let mut owners = stack
+        .services
+        .iter()
+        .flat_map(|service| namespaces(&service.spec).services());
     namespaces(spec).services().next().is_some() || owners.any(|owner| owner == spec.name)
 }

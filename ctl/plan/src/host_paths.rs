@@ -28,13 +28,17 @@ pub(crate) fn is_system_path(path: &Path) -> bool {
 /// Judges by the name too, because the path may exist only on the nodes.
 pub(crate) fn is_socket_or_device(path: &Path, disk: &dyn Disk) -> bool {
     let is_device = path.starts_with("/dev") && !path.starts_with("/dev/shm");
-    let is_named_as_socket = path.extension().is_some_and(|extension| extension == "sock" || extension == "socket");
+    let is_named_as_socket = path
+        .extension()
+        .is_some_and(|extension| extension == "sock" || extension == "socket");
     is_device || is_named_as_socket || disk.find(path) == Found::Socket
 }
 
 /// Returns whether the path's loss would be one of data. A reboot empties the directories for temporary files.
 pub(crate) fn may_hold_data(path: &Path, disk: &dyn Disk) -> bool {
-    let is_in_temporary = ["/run", "/var/run", "/tmp", "/dev/shm"].into_iter().any(|base| path.starts_with(base));
+    let is_in_temporary = ["/run", "/var/run", "/tmp", "/dev/shm"]
+        .into_iter()
+        .any(|base| path.starts_with(base));
     // Desktops mount removable disks there.
     let is_temporary = is_in_temporary && !path.starts_with("/run/media");
     !is_system_path(path) && !is_socket_or_device(path, disk) && !is_temporary
@@ -42,7 +46,10 @@ pub(crate) fn may_hold_data(path: &Path, disk: &dyn Disk) -> bool {
 
 /// Returns the host paths for which an earlier release has chosen the service's node.
 pub(crate) fn found_paths(spec: &ServiceSpec) -> Vec<PathBuf> {
-    spec.labels.get(HOST_PATHS).and_then(|label| serde_json::from_str(label).ok()).unwrap_or_default()
+    spec.labels
+        .get(HOST_PATHS)
+        .and_then(|label| serde_json::from_str(label).ok())
+        .unwrap_or_default()
 }
 
 /// The node that has some of a service's host paths.
@@ -68,14 +75,23 @@ pub(crate) fn new_host_paths<'a>(input: Input<'a>, uses: &Uses<'_>, held: &HeldB
         if !input.is_selected(&spec.name) || !runs_on_one_node || input.swarm.nodes.len() < 2 {
             continue;
         }
-        let deployed: Vec<PathBuf> =
-            input.swarm.deployed(&spec.name).into_iter().flat_map(binds).map(source_path).collect();
+        let deployed: Vec<PathBuf> = input
+            .swarm
+            .deployed(&spec.name)
+            .into_iter()
+            .flat_map(binds)
+            .map(source_path)
+            .collect();
         for mount in binds(spec).filter(|mount| uses.path_of(mount).is_none() && !mount.source.contains("{{")) {
             let path = source_path(mount);
             let is_recorded = held.iter().any(|bind| bind.is_writable && path.starts_with(&bind.path));
             let is_ordinary = !is_system_path(&path) && !is_socket_or_device(&path, input.disk);
             if is_ordinary && !is_recorded && !deployed.contains(&path) {
-                found.push(NewHostPath { path, is_writable: !mount.read_only, spec });
+                found.push(NewHostPath {
+                    path,
+                    is_writable: !mount.read_only,
+                    spec,
+                });
             }
         }
     }
@@ -88,17 +104,27 @@ pub(crate) fn locate(input: Input<'_>, mounts: &[NewHostPath<'_>]) -> Result<BTr
     let mut refusals = Vec::new();
     for mount in mounts {
         let service = &mount.spec.name;
-        let chosen = locations.get(service).map(|location| location.node.as_str()).or(input.swarm.home_of(service));
+        let chosen = locations
+            .get(service)
+            .map(|location| location.node.as_str())
+            .or(input.swarm.home_of(service));
         match mount.find_node(input, chosen) {
             Ok(Some(node)) => {
-                let location = locations.entry(service.clone()).or_insert(Location { node, paths: Vec::new() });
+                let location = locations.entry(service.clone()).or_insert(Location {
+                    node,
+                    paths: Vec::new(),
+                });
                 location.paths.push(mount.path.clone());
             }
             Ok(None) => {}
             Err(refusal) => refusals.push(refusal),
         }
     }
-    if refusals.is_empty() { Ok(locations) } else { Err(refusals) }
+    if refusals.is_empty() {
+        Ok(locations)
+    } else {
+        Err(refusals)
+    }
 }
 
 /// Returns the services that mount a path which no node has. Compose creates it, so they need a node for it.
@@ -108,13 +134,20 @@ pub(crate) fn lacking_services(input: Input<'_>, mounts: &[NewHostPath<'_>]) -> 
     if input.intent.meaning == Meaning::Swarm || !have_all_answered {
         return Names::new();
     }
-    mounts.iter().filter(|mount| mount.holders(answers).is_empty()).map(|mount| mount.spec.name.clone()).collect()
+    mounts
+        .iter()
+        .filter(|mount| mount.holders(answers).is_empty())
+        .map(|mount| mount.spec.name.clone())
+        .collect()
 }
 
 /// Fails for each path in which the stack has written data on the client's node, and that is gone.
 pub(crate) fn check_present(input: Input<'_>, uses: &Uses<'_>, held: &HeldBinds) -> Vec<Refusal> {
     let client = &input.swarm.client_node;
-    let is_held_here = |path: &Path| held.iter().any(|it| it.path == path && it.is_writable && it.node == *client);
+    let is_held_here = |path: &Path| {
+        held.iter()
+            .any(|it| it.path == path && it.is_writable && it.node == *client)
+    };
     let paths: BTreeSet<&PathBuf> = uses.host_paths.iter().collect();
     let is_gone = |path: &&PathBuf| {
         may_hold_data(path, input.disk) && is_held_here(path) && input.disk.find(path) == Found::Nothing
@@ -122,7 +155,11 @@ pub(crate) fn check_present(input: Input<'_>, uses: &Uses<'_>, held: &HeldBinds)
     if client.is_none() || input.intent.uses_checkout {
         return Vec::new();
     }
-    paths.into_iter().filter(is_gone).map(|path| refuse_vanished(path)).collect()
+    paths
+        .into_iter()
+        .filter(is_gone)
+        .map(|path| refuse_vanished(path))
+        .collect()
 }
 
 impl NewHostPath<'_> {
@@ -139,7 +176,11 @@ impl NewHostPath<'_> {
             return self.check_silent_nodes(input, chosen).map(|()| None);
         }
         if let Some(node) = chosen {
-            return if has(&node) { Ok(None) } else { self.refuse_unless_empty(input, &holders, Some(node)) };
+            return if has(&node) {
+                Ok(None)
+            } else {
+                self.refuse_unless_empty(input, &holders, Some(node))
+            };
         }
         if self.is_shared_by_all(answers) {
             return Ok(None);
@@ -156,7 +197,10 @@ impl NewHostPath<'_> {
 
     /// Returns the nodes that have data at the path, or else those that have an empty directory.
     fn holders<'n>(&self, answers: &'n [NodeHostPaths]) -> Vec<&'n NodeHostPaths> {
-        let mut holders: Vec<_> = answers.iter().filter(|node| node.paths.contains_key(&self.key())).collect();
+        let mut holders: Vec<_> = answers
+            .iter()
+            .filter(|node| node.paths.contains_key(&self.key()))
+            .collect();
         if holders.iter().any(|node| self.has_data_on(node)) {
             holders.retain(|node| self.has_data_on(node));
         }
@@ -184,7 +228,13 @@ impl NewHostPath<'_> {
         let silent = input.swarm.host_paths.iter().find(|node| !node.error.is_empty());
         match silent {
             Some(node) if self.is_writable && !has_place && may_hold_data(&self.path, input.disk) => Err(Refusal::new(
-                format!("{} mounts {}, which may be on {}: {}", self.spec.name, self.key(), node.hostname, node.error),
+                format!(
+                    "{} mounts {}, which may be on {}: {}",
+                    self.spec.name,
+                    self.key(),
+                    node.hostname,
+                    node.error
+                ),
                 "run the command again when that node is back, or choose a node with a constraint such as \
                  node.hostname==NAME under deploy.placement.constraints",
             )),
@@ -203,8 +253,12 @@ impl NewHostPath<'_> {
             return Ok(None);
         }
         let hosts: Vec<&str> = holders.iter().map(|node| node.hostname.as_str()).collect();
-        let mut problem =
-            format!("{} mounts {}, which has data on {}", self.spec.name, self.key(), hosts.join(" and on "));
+        let mut problem = format!(
+            "{} mounts {}, which has data on {}",
+            self.spec.name,
+            self.key(),
+            hosts.join(" and on ")
+        );
         let chosen = chosen.map(|node| input.swarm.hostname(node));
         problem.extend(chosen.map(|home| format!(", but its other data is on {home}")));
         let fix = format!(

@@ -26,12 +26,16 @@ impl Intent {
     /// Fails for a service that has no number of replicas.
     pub fn apply_scale(&self, stack: &mut Stack) -> Result<(), Refusal> {
         for StackService { key, spec, .. } in &mut stack.services {
-            let Some(&replicas) = self.scale.get(&spec.name) else { continue };
+            let Some(&replicas) = self.scale.get(&spec.name) else {
+                continue;
+            };
             if let Some(job) = &mut spec.mode.replicated_job {
                 job.max_concurrent = Some(replicas);
                 job.total_completions = Some(replicas);
             } else if spec.mode.replicated.is_some() {
-                spec.mode.replicated = Some(ReplicatedService { replicas: Some(replicas) });
+                spec.mode.replicated = Some(ReplicatedService {
+                    replicas: Some(replicas),
+                });
             } else {
                 return Err(Refusal::new(
                     format!("service {key} is global, so it cannot be scaled"),
@@ -53,13 +57,18 @@ pub(crate) struct ContainerIdentity {
 impl ContainerIdentity {
     pub(crate) fn of(spec: &ServiceSpec) -> Option<Self> {
         let (definition, generation) = container(spec)?.labels.get(COMPOSE_CONTAINER)?.split_once('-')?;
-        Some(Self { definition: definition.to_owned(), generation: generation.parse().ok()? })
+        Some(Self {
+            definition: definition.to_owned(),
+            generation: generation.parse().ok()?,
+        })
     }
 }
 
 /// Returns whether a selected service stays as it is deployed, whatever the files say now.
 pub(crate) fn keeps_definition(input: Input<'_>, service: &str) -> bool {
-    let Some(deployed) = input.swarm.deployed(service) else { return false };
+    let Some(deployed) = input.swarm.deployed(service) else {
+        return false;
+    };
     // Without an identity, nothing tells whether it has changed, and `run` must not restart a database needlessly.
     let is_unknown_dependency = input.intent.one_off.is_some() && ContainerIdentity::of(deployed).is_none();
     input.intent.recreate == Recreate::Never || is_unknown_dependency
@@ -76,7 +85,10 @@ pub(crate) fn has_exited(service: &Service, swarm: &SwarmFacts) -> bool {
         }
     }
     let has_ended_itself = |task: &&Task| {
-        let has_ended = matches!(task.status.state, TaskState::Complete | TaskState::Failed | TaskState::Rejected);
+        let has_ended = matches!(
+            task.status.state,
+            TaskState::Complete | TaskState::Failed | TaskState::Rejected
+        );
         has_ended && task.desired_state != TaskState::Remove
     };
     !is_stopped(&service.spec) && newest.values().any(has_ended_itself)
@@ -91,7 +103,10 @@ fn is_stopped(spec: &ServiceSpec) -> bool {
 pub fn keep_mode(spec: &mut ServiceSpec, written: &StackService, deployed: &ServiceSpec, stack: &Stack) {
     if written.is_implied_job && deployed.mode.replicated.is_some() {
         let replicas = spec.mode.replicated_job.as_ref().and_then(|job| job.total_completions);
-        spec.mode = ServiceMode { replicated: Some(ReplicatedService { replicas }), ..ServiceMode::default() };
+        spec.mode = ServiceMode {
+            replicated: Some(ReplicatedService { replicas }),
+            ..ServiceMode::default()
+        };
     }
     let was_job = deployed.mode.replicated_job.is_some() && spec.mode.replicated.is_some();
     let may_have_inactive_dependent = stack.dialect == Dialect::Project && !stack.inactive_services.is_empty();
@@ -100,7 +115,9 @@ pub fn keep_mode(spec: &mut ServiceSpec, written: &StackService, deployed: &Serv
         spec.update_config.clone_from(&deployed.update_config);
         spec.rollback_config.clone_from(&deployed.rollback_config);
         if written.lacks_restart {
-            spec.task_template.restart_policy.clone_from(&deployed.task_template.restart_policy);
+            spec.task_template
+                .restart_policy
+                .clone_from(&deployed.task_template.restart_policy);
         }
     }
 }
@@ -112,21 +129,29 @@ pub(crate) fn define(spec: &mut ServiceSpec, written: &StackService, input: Inpu
     let definition = definition_digest(spec, written);
     let is_forced = matches!(&input.intent.recreate, Recreate::Forced(names) if names.contains(&spec.name));
     let is_recreated = is_forced || input.intent.renewed.contains(&spec.name);
-    let kept = earlier.clone().filter(|earlier| earlier.definition == definition && !is_recreated);
+    let kept = earlier
+        .clone()
+        .filter(|earlier| earlier.definition == definition && !is_recreated);
     let identity = match (kept, input.intent.meaning) {
         // `shoal up` leaves a container of Compose alone until it has a reason to replace it.
         (Some(kept), _) => kept,
-        (None, Meaning::Compose) if input.swarm.is_current() => {
-            ContainerIdentity { definition, generation: earlier.map_or(0, |it| it.generation.wrapping_add(1)) }
-        }
+        (None, Meaning::Compose) if input.swarm.is_current() => ContainerIdentity {
+            definition,
+            generation: earlier.map_or(0, |it| it.generation.wrapping_add(1)),
+        },
         (None, meaning) => return let_complete(spec, written, deployed, meaning),
     };
     let labels = &mut container_mut(spec).labels;
-    labels.insert(COMPOSE_CONTAINER.to_owned(), format!("{}-{}", identity.definition, identity.generation));
+    labels.insert(
+        COMPOSE_CONTAINER.to_owned(),
+        format!("{}-{}", identity.definition, identity.generation),
+    );
     labels.insert("com.docker.compose.project".to_owned(), input.stack.name.clone());
     labels.insert("com.docker.compose.service".to_owned(), written.key.clone());
     labels.insert("com.docker.compose.oneoff".to_owned(), "False".to_owned());
-    spec.task_template.restart_policy.get_or_insert(restart_on(RestartCondition::None));
+    spec.task_template
+        .restart_policy
+        .get_or_insert(restart_on(RestartCondition::None));
     stop_first(spec, written);
 }
 
@@ -151,7 +176,10 @@ fn definition_digest(spec: &ServiceSpec, written: &StackService) -> String {
     if written.lacks_restart {
         task.restart_policy = None;
     }
-    let mounts = task.container_spec.iter_mut().flat_map(|container| &mut container.mounts);
+    let mounts = task
+        .container_spec
+        .iter_mut()
+        .flat_map(|container| &mut container.mounts);
     for mount in mounts.filter(|mount| is_bind(mount)) {
         mount.source = source_path(mount).display().to_string();
     }
@@ -173,12 +201,17 @@ pub fn let_complete(spec: &mut ServiceSpec, written: &StackService, deployed: Op
         None => meaning == Meaning::Compose,
     };
     if written.lacks_restart && may_complete {
-        spec.task_template.restart_policy.get_or_insert(restart_on(RestartCondition::OnFailure));
+        spec.task_template
+            .restart_policy
+            .get_or_insert(restart_on(RestartCondition::OnFailure));
     }
 }
 
 fn restart_on(condition: RestartCondition) -> RestartPolicy {
-    RestartPolicy { condition, ..RestartPolicy::default() }
+    RestartPolicy {
+        condition,
+        ..RestartPolicy::default()
+    }
 }
 
 /// Compose stops a container before it starts the next. A route is Shoal's own feature, and is served without a gap.
@@ -216,19 +249,31 @@ pub(crate) fn start(spec: &mut ServiceSpec, input: Input<'_>) -> bool {
 pub(crate) fn restart_dependents(request: &mut ReleaseRequest, input: Input<'_>) -> Vec<String> {
     let mut recreated = Names::new();
     for service in &request.services {
-        let Some(deployed) = input.swarm.deployed(&service.spec.name) else { continue };
+        let Some(deployed) = input.swarm.deployed(&service.spec.name) else {
+            continue;
+        };
         if ContainerIdentity::of(&service.spec) != ContainerIdentity::of(deployed) {
             recreated.insert(service.spec.name.clone());
         }
     }
     let mut notes = Vec::new();
-    for written in input.stack.services.iter().filter(|service| input.is_selected(&service.spec.name)) {
+    for written in input
+        .stack
+        .services
+        .iter()
+        .filter(|service| input.is_selected(&service.spec.name))
+    {
         let name = &written.spec.name;
         if input.intent.meaning != Meaning::Compose && !written.restarts_with.is_empty() {
-            notes.push(format!("Ignoring `restart` in the depends_on of {name}, which only `shoal compose` applies"));
+            notes.push(format!(
+                "Ignoring `restart` in the depends_on of {name}, which only `shoal compose` applies"
+            ));
             continue;
         }
-        let has_new_dependency = written.restarts_with.iter().any(|dependency| recreated.contains(dependency));
+        let has_new_dependency = written
+            .restarts_with
+            .iter()
+            .any(|dependency| recreated.contains(dependency));
         let is_kept = input.swarm.deployed(name).is_some() && !recreated.contains(name);
         let starts_anyway = request.options.recreate.contains(name);
         if has_new_dependency && is_kept && !starts_anyway && !input.intent.leaves_stopped {

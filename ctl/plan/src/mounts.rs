@@ -41,11 +41,19 @@ pub(crate) struct Mounted {
 impl Mounter<'_> {
     /// Rewrites the bind mounts that `is_chosen` accepts.
     pub(crate) fn rewrite(&self, spec: &mut ServiceSpec, is_chosen: &dyn Fn(&Mount) -> bool) -> Mounted {
-        let nested = if is_spread(spec) { Vec::new() } else { self.nested_state(spec, is_chosen) };
+        let nested = if is_spread(spec) {
+            Vec::new()
+        } else {
+            self.nested_state(spec, is_chosen)
+        };
         let container = container_mut(spec);
         let mut mounted = Mounted::default();
         for mount in std::mem::take(&mut container.mounts) {
-            match self.uses.path_of(&mount).filter(|_| is_bind(&mount) && is_chosen(&mount)) {
+            match self
+                .uses
+                .path_of(&mount)
+                .filter(|_| is_bind(&mount) && is_chosen(&mount))
+            {
                 Some(path) => self.add(container, mount, path, &mut mounted),
                 None => container.mounts.push(mount),
             }
@@ -60,7 +68,10 @@ impl Mounter<'_> {
         match self.decisions.get(path) {
             Some(Storage::Bind { source, node, .. }) => {
                 mounted.node = mounted.node.take().or(node.clone());
-                container.mounts.push(Mount { source: source.clone(), ..bind });
+                container.mounts.push(Mount {
+                    source: source.clone(),
+                    ..bind
+                });
             }
             Some(Storage::Copy(volume)) => container.mounts.push(self.volume_mount(volume, path, &bind)),
             Some(Storage::Immutable { .. }) => {
@@ -85,7 +96,9 @@ impl Mounter<'_> {
             source: self.images.trees.get(path).cloned().unwrap_or_default(),
             target,
             read_only: true,
-            image_options: Some(ImageOptions { subpath: TOP.to_owned() }),
+            image_options: Some(ImageOptions {
+                subpath: TOP.to_owned(),
+            }),
             ..Mount::default()
         }
     }
@@ -93,7 +106,11 @@ impl Mounter<'_> {
     fn volume_mount(&self, volume: &CopyVolume, path: &Path, bind: &Mount) -> Mount {
         let mut labels = StringMap::from([(STACK_LABEL.to_owned(), self.input.stack.name.clone())]);
         // The deployed services keep their image, because another would replace their tasks.
-        let image = self.images.fills.get(&volume.name).or(volume.fill_image(self.input.swarm));
+        let image = self
+            .images
+            .fills
+            .get(&volume.name)
+            .or(volume.fill_image(self.input.swarm));
         labels.extend(image.map(|image| (FILL_FROM.to_owned(), image.clone())));
         Mount {
             kind: Some(MountType::Volume),
@@ -120,13 +137,24 @@ impl Mounter<'_> {
                 continue;
             };
             let target = normalize(Path::new(&mount.target));
-            for (path, inner) in self.decisions.iter().filter(|(path, inner)| has_state(path, inner, self.uses)) {
+            for (path, inner) in self
+                .decisions
+                .iter()
+                .filter(|(path, inner)| has_state(path, inner, self.uses))
+            {
                 let Ok(below) = path.strip_prefix(source) else { continue };
                 let place = target.join(below);
-                let is_covered =
-                    taken.iter().any(|it| *it != target && it.starts_with(&target) && place.starts_with(it));
+                let is_covered = taken
+                    .iter()
+                    .any(|it| *it != target && it.starts_with(&target) && place.starts_with(it));
                 if !shows(outer, inner) && !is_covered {
-                    nested.push((path, Mount { target: place.display().to_string(), ..mount.clone() }));
+                    nested.push((
+                        path,
+                        Mount {
+                            target: place.display().to_string(),
+                            ..mount.clone()
+                        },
+                    ));
                     taken.push(place);
                 }
             }
@@ -142,8 +170,16 @@ impl Mounter<'_> {
         let runs_here = can_run_on_client_node(spec, swarm);
         set_creation(spec, &|mount, is_requested| {
             // A change of the option would replace the tasks.
-            if let Some(known) = deployed.into_iter().flat_map(binds).find(|known| known.source == mount.source) {
-                return has_home && known.bind_options.as_ref().is_some_and(|options| options.create_mountpoint);
+            if let Some(known) = deployed
+                .into_iter()
+                .flat_map(binds)
+                .find(|known| known.source == mount.source)
+            {
+                return has_home
+                    && known
+                        .bind_options
+                        .as_ref()
+                        .is_some_and(|options| options.create_mountpoint);
             }
             let path = source_path(mount);
             if !is_requested || !has_home || is_system_path(&path) || is_socket_or_device(&path, disk) {
@@ -154,7 +190,9 @@ impl Mounter<'_> {
             if !may_hold_data(&path, disk) && !is_of_project {
                 return true;
             }
-            let had_data = held.iter().any(|bind| bind.node.is_some() && bind.path.starts_with(&path));
+            let had_data = held
+                .iter()
+                .any(|bind| bind.node.is_some() && bind.path.starts_with(&path));
             let exists = runs_here && disk.find(&path) != Found::Nothing;
             let is_wanted_empty = self.input.intent.uses_checkout && runs_here;
             !exists && (!had_data || is_wanted_empty)
@@ -183,15 +221,27 @@ fn refer_to_file(container: &mut ContainerSpec, file: &InlineFile, target: &str)
     });
     let name = file.name.clone();
     if file.is_secret() {
-        container.secrets.push(SecretReference { file: target, secret_name: name, ..SecretReference::default() });
+        container.secrets.push(SecretReference {
+            file: target,
+            secret_name: name,
+            ..SecretReference::default()
+        });
     } else {
-        container.configs.push(ConfigReference { file: target, config_name: name, ..ConfigReference::default() });
+        container.configs.push(ConfigReference {
+            file: target,
+            config_name: name,
+            ..ConfigReference::default()
+        });
     }
 }
 
 /// Sets whether nodes create each missing bind source. `creates` also gets what the file asks for.
 pub(crate) fn set_creation(spec: &mut ServiceSpec, creates: &dyn Fn(&Mount, bool) -> bool) {
-    let mounts = spec.task_template.container_spec.iter_mut().flat_map(|container| &mut container.mounts);
+    let mounts = spec
+        .task_template
+        .container_spec
+        .iter_mut()
+        .flat_map(|container| &mut container.mounts);
     for mount in mounts.filter(|mount| is_bind(mount)) {
         let mut options = mount.bind_options.take().unwrap_or_default();
         options.create_mountpoint = creates(mount, options.create_mountpoint);

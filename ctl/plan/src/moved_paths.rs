@@ -46,7 +46,12 @@ pub(crate) fn check_restored(input: Input<'_>, update: &CopyUpdate) -> Option<Re
     if input.intent.uses_checkout {
         return None;
     }
-    let is_recorded = |path: &Path| record.paths.keys().any(|inner| path.starts_with(volume.local_path(inner)));
+    let is_recorded = |path: &Path| {
+        record
+            .paths
+            .keys()
+            .any(|inner| path.starts_with(volume.local_path(inner)))
+    };
     let is_deployed = |path: &Path| {
         let mut writable = volume.deployed_mounts(input.swarm).filter(|mount| !mount.read_only);
         writable.any(|mount| volume.mounted_path(mount) == path)

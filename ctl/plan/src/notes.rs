@@ -14,13 +14,20 @@ pub(crate) fn describe(input: Input<'_>, uses: &Uses<'_>, path: &Path, storage: 
     let swarm = input.swarm;
     let name = Directory::of(input.stack).relative(path).display().to_string();
     match storage {
-        Storage::Immutable { reason: ImmutableReason::CannotBeShared, .. } => {
+        Storage::Immutable {
+            reason: ImmutableReason::CannotBeShared,
+            ..
+        } => {
             let cause = if swarm.is_current() {
                 "its services cannot all run on one node that has it".to_owned()
             } else {
                 format!("some nodes are too old to share it: {}", swarm.upgrade_advice())
             };
-            let effect = if uses.is_written(path) { "is read-only" } else { "changes only with the next release" };
+            let effect = if uses.is_written(path) {
+                "is read-only"
+            } else {
+                "changes only with the next release"
+            };
             format!("{WARNING}{name} is sent with the release and {effect}, because {cause}")
         }
         Storage::Immutable { left_out, .. } if !left_out.is_empty() => {

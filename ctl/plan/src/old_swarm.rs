@@ -22,7 +22,10 @@ pub fn check_old_swarm(stack: &Stack, swarm: &SwarmFacts) -> Result<Vec<String>,
     for StackService { spec, .. } in &stack.services {
         // A service that has these features would lose its data without them.
         if let Some(feature) = new_feature(spec).or_else(|| new_feature(swarm.deployed(&spec.name)?)) {
-            let problem = format!("service {} has {feature}, which needs format version {HOMES_VERSION}", spec.name);
+            let problem = format!(
+                "service {} has {feature}, which needs format version {HOMES_VERSION}",
+                spec.name
+            );
             refusals.push(Refusal::new(problem, &fix));
         }
     }
@@ -44,14 +47,28 @@ pub fn forbid_creation(spec: &mut ServiceSpec) {
 
 /// Names something in the spec that an older node would ignore.
 fn new_feature(spec: &ServiceSpec) -> Option<String> {
-    let of_container = spec.task_template.container_spec.iter().map(|container| &container.labels);
+    let of_container = spec
+        .task_template
+        .container_spec
+        .iter()
+        .map(|container| &container.labels);
     let of_volumes = mounts(spec).filter_map(|mount| Some(&mount.volume_options.as_ref()?.labels));
-    let keys = [&spec.labels].into_iter().chain(of_container).chain(of_volumes).flat_map(|labels| labels.keys());
+    let keys = [&spec.labels]
+        .into_iter()
+        .chain(of_container)
+        .chain(of_volumes)
+        .flat_map(|labels| labels.keys());
     // Static addresses are dropped with a warning instead.
-    let mut rows = keys.filter(|key| *key != label::VIRTUAL_IPS).filter_map(|key| label::find(key));
+    let mut rows = keys
+        .filter(|key| *key != label::VIRTUAL_IPS)
+        .filter_map(|key| label::find(key));
     if let Some(row) = rows.find(|row| row.manager_format.max(row.worker_format) >= HOMES_VERSION) {
         let is_namespace = row.key == label::NAMESPACES;
-        return Some(format!("{}the label {}", if is_namespace { "a shared namespace, by " } else { "" }, row.key));
+        return Some(format!(
+            "{}the label {}",
+            if is_namespace { "a shared namespace, by " } else { "" },
+            row.key
+        ));
     }
     let mount = mounts(spec).find(|mount| mount.kind == Some(MountType::Image))?;
     Some(format!("an image mount at {}", mount.target))
@@ -82,5 +99,9 @@ fn check_bind_mounts(stack: &Stack, swarm: &SwarmFacts) -> Result<Vec<String>, V
             }
         }
     }
-    if refusals.is_empty() { Ok(warnings) } else { Err(refusals) }
+    if refusals.is_empty() {
+        Ok(warnings)
+    } else {
+        Err(refusals)
+    }
 }

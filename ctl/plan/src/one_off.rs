@@ -35,12 +35,23 @@ pub fn add_template(stack: &mut Stack, service: &str, suffix: &str) -> Option<St
     template.is_implied_job = false;
     let spec = &mut template.spec;
     let ending = format!("-run-{suffix}");
-    spec.name = service.chars().take(NAME_LENGTH_MAX - ending.len()).chain(ending.chars()).collect();
-    spec.mode = ServiceMode { replicated: Some(ReplicatedService { replicas: Some(1) }), ..ServiceMode::default() };
+    spec.name = service
+        .chars()
+        .take(NAME_LENGTH_MAX - ending.len())
+        .chain(ending.chars())
+        .collect();
+    spec.mode = ServiceMode {
+        replicated: Some(ReplicatedService { replicas: Some(1) }),
+        ..ServiceMode::default()
+    };
     // It must not take the service's ports, names, routes or backups.
     spec.endpoint_spec = None;
-    spec.task_template.networks.iter_mut().for_each(|network| network.aliases.clear());
-    spec.labels.retain(|key, _| [STACK_LABEL, IMAGE_LABEL, DEPENDS_ON, HOME].contains(&key.as_str()));
+    spec.task_template
+        .networks
+        .iter_mut()
+        .for_each(|network| network.aliases.clear());
+    spec.labels
+        .retain(|key, _| [STACK_LABEL, IMAGE_LABEL, DEPENDS_ON, HOME].contains(&key.as_str()));
     spec.labels.insert(STOPPED.to_owned(), "true".to_owned());
     let name = spec.name.clone();
     stack.services.push(template);
@@ -63,12 +74,20 @@ pub fn choose_parent(
     swarm: &SwarmFacts,
     networks: &[NetworkResource],
 ) -> Parent {
-    let released = |name: &str| request.services.iter().map(|it| &it.spec).find(|spec| spec.name == name);
+    let released = |name: &str| {
+        request
+            .services
+            .iter()
+            .map(|it| &it.spec)
+            .find(|spec| spec.name == name)
+    };
     let wanted = released(template).cloned().unwrap_or_default();
     let deployed = released(service).or(swarm.deployed(service));
     // Only the template's `depends_on` makes the release wait for the conditions.
-    let starts_dependency =
-        request.services.iter().any(|it| it.spec.name != template && is_started(&it.spec, request, swarm));
+    let starts_dependency = request
+        .services
+        .iter()
+        .any(|it| it.spec.name != template && is_started(&it.spec, request, swarm));
     let is_usable = |deployed: &&ServiceSpec| {
         // Older managers would give the task the service's own anonymous volumes.
         let has_fresh_volumes = swarm.is_current() || !mounts(deployed).any(stands_for_anonymous);
@@ -82,18 +101,26 @@ pub fn choose_parent(
             && !starts_dependency
     };
     let Some(deployed) = deployed.filter(is_usable) else {
-        return Parent { service: template.to_owned(), differences: OneOffSpec::default() };
+        return Parent {
+            service: template.to_owned(),
+            differences: OneOffSpec::default(),
+        };
     };
     let mut differences = differences(container(deployed), container(&wanted).cloned().unwrap_or_default());
     differences.fresh_volumes = mounts(deployed).any(stands_for_anonymous);
     request.services.retain(|it| it.spec.name != template);
-    Parent { service: service.to_owned(), differences }
+    Parent {
+        service: service.to_owned(),
+        differences,
+    }
 }
 
 /// A task can add and override these settings, but not remove one.
 fn drops_setting(deployed: &ServiceSpec, wanted: &ServiceSpec) -> bool {
     let drops_variable = variable_names(deployed).any(|name| !variable_names(wanted).any(|it| it == name));
-    let Some((deployed, wanted)) = container(deployed).zip(container(wanted)) else { return drops_variable };
+    let Some((deployed, wanted)) = container(deployed).zip(container(wanted)) else {
+        return drops_variable;
+    };
     let drops_entrypoint = !deployed.command.is_empty() && wanted.command.is_empty();
     let drops_command = !deployed.args.is_empty() && wanted.args.is_empty();
     let drops_user = !deployed.user.is_empty() && wanted.user.is_empty();
@@ -106,11 +133,16 @@ fn has_secrets_or_configs(spec: &ServiceSpec) -> bool {
 }
 
 fn variable_names(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
-    container(spec).into_iter().flat_map(|container| &container.env).map(|entry| variable_name(entry))
+    container(spec)
+        .into_iter()
+        .flat_map(|container| &container.env)
+        .map(|entry| variable_name(entry))
 }
 
 fn is_started(spec: &ServiceSpec, request: &ReleaseRequest, swarm: &SwarmFacts) -> bool {
-    let Some(deployed) = swarm.deployed(&spec.name) else { return true };
+    let Some(deployed) = swarm.deployed(&spec.name) else {
+        return true;
+    };
     let is_recreated = ContainerIdentity::of(spec) != ContainerIdentity::of(deployed);
     let was_stopped = deployed.labels.contains_key(STOPPED) && !spec.labels.contains_key(STOPPED);
     is_recreated || was_stopped || request.options.recreate.contains(&spec.name)
@@ -161,8 +193,12 @@ impl Settings {
             oom_score_adj,
         } = container(spec).cloned().unwrap_or_default();
         labels.retain(|key, _| key.starts_with(PREFIX) && !key.starts_with("shoal.compose."));
-        let secrets = secrets.iter().map(|it| (&it.secret_name, it.file.as_ref().map(|file| &file.name)));
-        let configs = configs.iter().map(|it| (&it.config_name, it.file.as_ref().map(|file| &file.name)));
+        let secrets = secrets
+            .iter()
+            .map(|it| (&it.secret_name, it.file.as_ref().map(|file| &file.name)));
+        let configs = configs
+            .iter()
+            .map(|it| (&it.config_name, it.file.as_ref().map(|file| &file.name)));
         // The swarm has a network's ID in place of its name.
         let find_network = |target: &String| known.iter().find(|it| it.id == *target || it.name == *target);
         let networks = &spec.task_template.networks;
@@ -170,7 +206,11 @@ impl Settings {
         Self {
             mounts: describe_mounts(&mounts, read_only),
             files: secrets.chain(configs).map(|file| format!("{file:?}")).collect(),
-            networks: networks.iter().filter_map(|it| find_network(&it.target)).map(|it| it.name.clone()).collect(),
+            networks: networks
+                .iter()
+                .filter_map(|it| find_network(&it.target))
+                .map(|it| it.name.clone())
+                .collect(),
             others: json!([
                 networks.len(),
                 labels,
@@ -200,8 +240,15 @@ fn describe_mounts(mounts: &[Mount], has_read_only_root: bool) -> BTreeSet<Strin
         let target = normalize(Path::new(&mount.target));
         if !is_anonymous(mount) {
             let subpath = subpath(mount);
-            described.insert(format!("{:?} {} {subpath} {target:?} {}", mount.kind, mount.source, mount.read_only));
-        } else if has_read_only_root || mounts.iter().any(|outer| !is_anonymous(outer) && is_below(mount, outer)) {
+            described.insert(format!(
+                "{:?} {} {subpath} {target:?} {}",
+                mount.kind, mount.source, mount.read_only
+            ));
+        } else if has_read_only_root
+            || mounts
+                .iter()
+                .any(|outer| !is_anonymous(outer) && is_below(mount, outer))
+        {
             described.insert(format!("anonymous {target:?}"));
         }
     }
@@ -209,9 +256,25 @@ fn describe_mounts(mounts: &[Mount], has_read_only_root: bool) -> BTreeSet<Strin
 }
 
 fn differences(deployed: Option<&ContainerSpec>, wanted: ContainerSpec) -> OneOffSpec {
-    let ContainerSpec { image, command, args, user, dir, mut env, .. } = wanted;
+    let ContainerSpec {
+        image,
+        command,
+        args,
+        user,
+        dir,
+        mut env,
+        ..
+    } = wanted;
     env.retain(|entry| deployed.is_none_or(|deployed| !deployed.env.contains(entry)));
-    let mut spec = OneOffSpec { image, command, args, user, dir, env, ..OneOffSpec::default() };
+    let mut spec = OneOffSpec {
+        image,
+        command,
+        args,
+        user,
+        dir,
+        env,
+        ..OneOffSpec::default()
+    };
     // Another image also drops the service's entrypoint.
     if deployed.is_some_and(|deployed| spec.image == deployed.image && spec.command == deployed.command) {
         spec.image.clear();
@@ -246,10 +309,15 @@ pub(crate) fn check_dependencies(input: Input<'_>, uses: &Uses<'_>, decisions: &
     let mut refusals = Vec::new();
     for service in &input.stack.services {
         let name = &service.spec.name;
-        let Some(deployed) = dependency_left_as_deployed(input, name) else { continue };
+        let Some(deployed) = dependency_left_as_deployed(input, name) else {
+            continue;
+        };
         if let Some(target) = target_with_other_data(&service.spec, deployed, uses, decisions) {
             refusals.push(Refusal::new(
-                format!("service {} has other data at {target} than these files name", service.key),
+                format!(
+                    "service {} has other data at {target} than these files name",
+                    service.key
+                ),
                 RELEASE_FIRST,
             ));
         }
@@ -264,13 +332,20 @@ pub(crate) fn check_dependencies(input: Input<'_>, uses: &Uses<'_>, decisions: &
 /// Fails for the first such dependency that is a job or writes to a mount.
 pub fn check_dependency_settings(input: Input<'_>, request: &ReleaseRequest) -> Result<(), Refusal> {
     for wanted in request.services.iter().map(|service| &service.spec) {
-        let Some(deployed) = dependency_left_as_deployed(input, &wanted.name) else { continue };
+        let Some(deployed) = dependency_left_as_deployed(input, &wanted.name) else {
+            continue;
+        };
         let writes_data = mounts(deployed).any(|mount| !mount.read_only && !mount.source.is_empty());
         let is_job = deployed.mode.replicated_job.is_some();
         if (writes_data || is_job) && !has_same_process(wanted, deployed) {
-            let problem =
-                format!("service {} has other variables or another command than these files give it", wanted.name);
-            return Err(Refusal::new(problem, format!("{RELEASE_FIRST}; to use it as it is, add --no-deps")));
+            let problem = format!(
+                "service {} has other variables or another command than these files give it",
+                wanted.name
+            );
+            return Err(Refusal::new(
+                problem,
+                format!("{RELEASE_FIRST}; to use it as it is, add --no-deps"),
+            ));
         }
     }
     Ok(())
@@ -282,7 +357,9 @@ fn dependency_left_as_deployed<'a>(input: Input<'a>, name: &str) -> Option<&'a S
 }
 
 fn has_same_process(one: &ServiceSpec, other: &ServiceSpec) -> bool {
-    let Some((one, other)) = container(one).zip(container(other)) else { return true };
+    let Some((one, other)) = container(one).zip(container(other)) else {
+        return true;
+    };
     let has_same_variables = BTreeSet::from_iter(&one.env) == BTreeSet::from_iter(&other.env);
     has_same_variables && one.command == other.command && one.args == other.args
 }
@@ -308,7 +385,9 @@ fn target_with_other_data<'a>(
             return Some(&used.target);
         }
         let is_new = |named: &&Mount| !mounts(deployed).any(|other| has_same_target(named, other));
-        let mut hiding = mounts(written).filter(|named| !named.read_only && is_below(named, used)).filter(is_new);
+        let mut hiding = mounts(written)
+            .filter(|named| !named.read_only && is_below(named, used))
+            .filter(is_new);
         if let Some(named) = hiding.next() {
             return Some(&named.target);
         }
@@ -317,7 +396,9 @@ fn target_with_other_data<'a>(
 }
 
 fn is_copy(mount: &Mount, decisions: &Decisions) -> bool {
-    decisions.values().any(|storage| matches!(storage, Storage::Copy(volume) if volume.name == mount.source))
+    decisions
+        .values()
+        .any(|storage| matches!(storage, Storage::Copy(volume) if volume.name == mount.source))
 }
 
 fn names_same_data(named: &Mount, used: &Mount, uses: &Uses<'_>, decisions: &Decisions) -> bool {

@@ -38,23 +38,40 @@ pub struct OtherCopies {
 
 /// Checks a release that starts with new data for a path, which may be in the unreachable copy. Returns a warning.
 pub(crate) fn check_unreachable(input: Input<'_>, copy: &UnreachableCopy) -> Result<String, Refusal> {
-    let UnreachableCopy { stack, hostname, is_deployed } = copy;
+    let UnreachableCopy {
+        stack,
+        hostname,
+        is_deployed,
+    } = copy;
     let problem = format!("{hostname} is down, so it is unknown whether stack {stack} has this project's data there");
     let may_be_renamed = !is_deployed && input.intent.meaning == Meaning::Compose && !input.intent.uses_checkout;
     if may_be_renamed {
         let fix = "run the command again when that node is back; to start from the files here, add --use-checkout";
         return Err(Refusal::new(problem, fix));
     }
-    Ok(format!("WARNING: {problem}; stack {} starts with the files here", input.stack.name))
+    Ok(format!(
+        "WARNING: {problem}; stack {} starts with the files here",
+        input.stack.name
+    ))
 }
 
 /// Checks one path that this stack has no copy of yet. Returns a warning, if there is one.
 pub(crate) fn check(input: Input<'_>, path: &Path, others: &[OtherCopy]) -> Result<Option<String>, Refusal> {
-    let origins: Vec<String> = path.ancestors().filter_map(|base| origin_below(input, base, path)).collect();
+    let origins: Vec<String> = path
+        .ancestors()
+        .filter_map(|base| origin_below(input, base, path))
+        .collect();
     let is_same = |origin: &String| origins.iter().any(|own| overlap(own.as_ref(), origin.as_ref()));
-    let has_written =
-        |other: &&OtherCopy| other.record.paths.values().any(|it| it.is_written && it.origins.iter().any(is_same));
-    let Some(OtherCopy { stack: other, .. }) = others.iter().find(has_written) else { return Ok(None) };
+    let has_written = |other: &&OtherCopy| {
+        other
+            .record
+            .paths
+            .values()
+            .any(|it| it.is_written && it.origins.iter().any(is_same))
+    };
+    let Some(OtherCopy { stack: other, .. }) = others.iter().find(has_written) else {
+        return Ok(None);
+    };
     if input.intent.uses_checkout {
         return Ok(None);
     }
@@ -63,10 +80,17 @@ pub(crate) fn check(input: Input<'_>, path: &Path, others: &[OtherCopy]) -> Resu
     let problem = format!("stack {other} has its own copy of {relative}, and its services may have written to it");
     // One checkout may serve for staging and production, to which `shoal up` has always given separate data.
     if input.intent.meaning == Meaning::Swarm && path.starts_with(&directory.path) {
-        return Ok(Some(format!("WARNING: {problem}; stack {} starts with the files here", directory.stack)));
+        return Ok(Some(format!(
+            "WARNING: {problem}; stack {} starts with the files here",
+            directory.stack
+        )));
     }
     // The other project may be in another directory.
-    let fetched = if path.starts_with(&directory.path) { relative } else { path.display().to_string() };
+    let fetched = if path.starts_with(&directory.path) {
+        relative
+    } else {
+        path.display().to_string()
+    };
     Err(Refusal::new(
         problem,
         format!(

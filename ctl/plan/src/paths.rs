@@ -68,7 +68,14 @@ pub(crate) fn decide(input: Input<'_>, uses: &Uses<'_>, held: &HeldBinds) -> Res
         let sent = sent_paths(input, &service.spec).into_values();
         deployed_as_immutable.extend(sent.map(|sent| normalize(&directory.path.join(sent.path))));
     }
-    let mut decider = Decider { input, uses, held, directory, deployed_as_immutable, decisions: Decisions::new() };
+    let mut decider = Decider {
+        input,
+        uses,
+        held,
+        directory,
+        deployed_as_immutable,
+        decisions: Decisions::new(),
+    };
     let mut problems = Vec::new();
     let mut immutable = Vec::new();
     for path in uses.paths() {
@@ -86,7 +93,11 @@ pub(crate) fn decide(input: Input<'_>, uses: &Uses<'_>, held: &HeldBinds) -> Res
         }
     }
     problems.retain(|(path, _)| uses.all.iter().any(|it| it.is_released && path.starts_with(&it.path)));
-    if problems.is_empty() { Ok(decider.decisions) } else { Err(problems.into_iter().map(|(_, it)| it).collect()) }
+    if problems.is_empty() {
+        Ok(decider.decisions)
+    } else {
+        Err(problems.into_iter().map(|(_, it)| it).collect())
+    }
 }
 
 /// Returns whether the path has data of services, which a directory above it must show too.
@@ -109,7 +120,11 @@ struct Decider<'a> {
 
 impl Decider<'_> {
     fn choose(&self, path: &Path) -> Result<Storage, Refusal> {
-        if self.uses.is_written(path) { self.choose_for_written(path) } else { self.choose_for_read_only(path) }
+        if self.uses.is_written(path) {
+            self.choose_for_written(path)
+        } else {
+            self.choose_for_read_only(path)
+        }
     }
 
     fn choose_for_written(&self, path: &Path) -> Result<Storage, Refusal> {
@@ -128,7 +143,14 @@ impl Decider<'_> {
             return Ok(Storage::Copy(copy));
         }
         match path.ancestors().find_map(|parent| self.decisions.get_key_value(parent)) {
-            Some((parent, Storage::Bind { source, node, reason: BindReason::Kept })) => {
+            Some((
+                parent,
+                Storage::Bind {
+                    source,
+                    node,
+                    reason: BindReason::Kept,
+                },
+            )) => {
                 let place = Path::new(source).join(path.strip_prefix(parent).unwrap_or(path));
                 return Ok(self.kept_bind(&normalize(&place), node.clone()));
             }
@@ -150,7 +172,9 @@ impl Decider<'_> {
     fn choose_for_read_only(&self, path: &Path) -> Result<Storage, Refusal> {
         // What services wrote earlier is still the path's data, unless the user has since released it as immutable.
         let is_settled = self.deployed_as_immutable.contains(path);
-        if let Some(holder) = self.held.holder(&self.directory, path, |place, bind| place == bind.path)
+        if let Some(holder) = self
+            .held
+            .holder(&self.directory, path, |place, bind| place == bind.path)
             && !is_settled
             && checkouts::judge_read_only(self.input, path, &holder) == Verdict::EarlierPlace
         {
@@ -182,9 +206,11 @@ impl Decider<'_> {
         let left_out = self.state_below(path);
         match self.input.disk.obstacle(path, &left_out) {
             None => Ok(Storage::Immutable { left_out, reason }),
-            Some(obstacle) if self.placement(path).fits_client_node() => {
-                Ok(self.bind(path, self.input.swarm.client_node.clone(), BindReason::Unsendable(obstacle)))
-            }
+            Some(obstacle) if self.placement(path).fits_client_node() => Ok(self.bind(
+                path,
+                self.input.swarm.client_node.clone(),
+                BindReason::Unsendable(obstacle),
+            )),
             Some(obstacle) => Err(self.unsendable(path, &obstacle)),
         }
     }
@@ -198,17 +224,24 @@ impl Decider<'_> {
 
     fn state_below(&self, path: &Path) -> Vec<PathBuf> {
         let below = self.decisions.iter().filter(|(other, _)| other.starts_with(path));
-        below.filter(|(other, storage)| has_state(other, storage, self.uses)).map(|(other, _)| other.clone()).collect()
+        below
+            .filter(|(other, storage)| has_state(other, storage, self.uses))
+            .map(|(other, _)| other.clone())
+            .collect()
     }
 
     fn written_bind(&self, path: &Path) -> Option<Holder<'_>> {
-        self.held.holder(&self.directory, path, |place, bind| bind.is_writable && overlap(place, &bind.path))
+        self.held.holder(&self.directory, path, |place, bind| {
+            bind.is_writable && overlap(place, &bind.path)
+        })
     }
 
     /// A client from before format version 17 does not know the stack's copy, and makes another volume for the path.
     fn check_is_only_copy(&self, path: &Path, copy: &CopyVolume) -> Result<(), Refusal> {
         let is_written_in = |other: &CopyVolume| {
-            let mounted = other.record(self.input.swarm).and_then(|record| record.paths.get(&other.key(path)));
+            let mounted = other
+                .record(self.input.swarm)
+                .and_then(|record| record.paths.get(&other.key(path)));
             other != copy && mounted.is_some_and(|mounted| mounted.is_written)
         };
         let mut candidates = path.ancestors().map(|root| CopyVolume::new(&self.directory, root));
@@ -231,7 +264,9 @@ impl Decider<'_> {
     fn held_copy(&self, path: &Path) -> Option<CopyVolume> {
         let swarm = self.input.swarm;
         let is_file = self.input.disk.find(path).is_file();
-        let mut candidates = path.ancestors().flat_map(|root| CopyVolume::named_after(&self.directory, root));
+        let mut candidates = path
+            .ancestors()
+            .flat_map(|root| CopyVolume::named_after(&self.directory, root));
         candidates
             .find(|copy| copy.exists_in(swarm) && copy.holds(path, swarm) && (!is_file || copy.can_hold_file(path)))
     }
@@ -247,21 +282,36 @@ impl Decider<'_> {
     }
 
     fn placement(&self, path: &Path) -> Placement<'_> {
-        Placement::new(self.input.swarm, self.uses.at_or_below(path).filter_map(|it| it.spec).collect())
+        Placement::new(
+            self.input.swarm,
+            self.uses.at_or_below(path).filter_map(|it| it.spec).collect(),
+        )
     }
 
     fn new_copy(&self, path: &Path) -> Result<Storage, Refusal> {
         self.check_exists(path)?;
-        let held_parts = self.uses.at_or_below(path).filter(|part| self.held_copy(&part.path).is_some());
+        let held_parts = self
+            .uses
+            .at_or_below(path)
+            .filter(|part| self.held_copy(&part.path).is_some());
         let held_parts: Vec<PathBuf> = held_parts.map(|part| part.path.clone()).collect();
         if let Some(obstacle) = self.input.disk.obstacle(path, &held_parts) {
             return Err(self.unsendable(path, &obstacle));
         }
         let shared = CopyVolume::new(&self.directory, &self.directory.path);
         let is_in_shared = |path: &Path| matches!(self.decisions.get(path), Some(Storage::Copy(it)) if *it == shared);
-        let members = self.uses.all.iter().filter(|it| is_in_shared(&it.path)).filter_map(|it| it.spec);
+        let members = self
+            .uses
+            .all
+            .iter()
+            .filter(|it| is_in_shared(&it.path))
+            .filter_map(|it| it.spec);
         let can_join = path.starts_with(&shared.root) && self.placement(path).can_join(&shared, members.collect());
-        Ok(Storage::Copy(if can_join { shared } else { CopyVolume::new(&self.directory, path) }))
+        Ok(Storage::Copy(if can_join {
+            shared
+        } else {
+            CopyVolume::new(&self.directory, path)
+        }))
     }
 
     fn bind_here(&self, path: &Path) -> Result<Storage, Refusal> {
@@ -274,7 +324,11 @@ impl Decider<'_> {
     }
 
     fn bind(&self, path: &Path, node: Option<String>, reason: BindReason) -> Storage {
-        Storage::Bind { source: self.held.spelling(path), node, reason }
+        Storage::Bind {
+            source: self.held.spelling(path),
+            node,
+            reason,
+        }
     }
 
     /// Fails if the path is missing and must not be created.
@@ -291,12 +345,18 @@ impl Decider<'_> {
 
     fn unsendable(&self, path: &Path, obstacle: &str) -> Refusal {
         Refusal::new(
-            format!("{} cannot be sent to the swarm: {obstacle}", self.directory.relative(path).display()),
+            format!(
+                "{} cannot be sent to the swarm: {obstacle}",
+                self.directory.relative(path).display()
+            ),
             "run the command on the one node that runs its services, or mount a named volume or a path outside the project",
         )
     }
 }
 
 fn immutable(reason: ImmutableReason) -> Storage {
-    Storage::Immutable { left_out: Vec::new(), reason }
+    Storage::Immutable {
+        left_out: Vec::new(),
+        reason,
+    }
 }

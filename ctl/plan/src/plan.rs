@@ -44,7 +44,9 @@ impl Questions {
         let deployment = Deployment::new(input);
         let held = HeldBinds::of(input.swarm);
         let uses = Uses::collect(input, &held, &deployment.refreshed);
-        let new_paths = host_paths::new_host_paths(input, &uses, &held).into_iter().map(|mount| mount.path);
+        let new_paths = host_paths::new_host_paths(input, &uses, &held)
+            .into_iter()
+            .map(|mount| mount.path);
         Self {
             copies: existing_copies(input, &uses),
             host_paths: new_paths.collect::<BTreeSet<_>>().into_iter().collect(),
@@ -59,7 +61,9 @@ fn existing_copies(input: Input<'_>, uses: &Uses<'_>) -> Vec<CopyVolume> {
     if !roots.is_empty() {
         roots.insert(&directory.path);
     }
-    let candidates = roots.into_iter().flat_map(|root| CopyVolume::named_after(&directory, root));
+    let candidates = roots
+        .into_iter()
+        .flat_map(|root| CopyVolume::named_after(&directory, root));
     candidates.filter(|copy| copy.exists_in(input.swarm)).collect()
 }
 
@@ -95,18 +99,34 @@ impl<'a> Plan<'a> {
         let mut refusals = host_paths::check_present(input, &uses, &held);
         refusals.extend(one_off::check_dependencies(input, &uses, &decisions));
         let socket_group = SocketGroup::new(input);
-        let plan =
-            Self { transfers, input, refreshed, held, uses, decisions, host_paths, lacking_host_path, socket_group };
+        let plan = Self {
+            transfers,
+            input,
+            refreshed,
+            held,
+            uses,
+            decisions,
+            host_paths,
+            lacking_host_path,
+            socket_group,
+        };
         refusals.extend(plan.check_copies_are_reachable());
         let copies = existing_copies(input, &plan.uses);
-        refusals.extend(plan.transfers.copies.iter().filter_map(|update| moved_paths::check_restored(input, update)));
+        refusals.extend(
+            plan.transfers
+                .copies
+                .iter()
+                .filter_map(|update| moved_paths::check_restored(input, update)),
+        );
         let new_written = plan.new_paths().filter(|path| plan.uses.is_written(path));
         refusals.extend(new_written.filter_map(|path| moved_paths::check(input, &plan.uses, &copies, path)));
         if refusals.is_empty() { Ok(plan) } else { Err(refusals) }
     }
 
     fn is_needed(&self, path: &PathBuf) -> bool {
-        self.decisions.get(path).is_some_and(|storage| is_needed(path, storage, &self.uses))
+        self.decisions
+            .get(path)
+            .is_some_and(|storage| is_needed(path, storage, &self.uses))
     }
 
     fn check_copies_are_reachable(&self) -> Vec<Refusal> {
@@ -115,8 +135,13 @@ impl<'a> Plan<'a> {
         for update in &self.transfers.copies {
             // The other nodes' copies of a global service's path must not wait for one that is down.
             let has_answer = update.volume.on_nodes(swarm).any(|copy| copy.error.is_none());
-            let Some(path) = update.paths.keys().find(|path| self.is_needed(path)) else { continue };
-            let Some((copy, error)) = update.volume.on_nodes(swarm).find_map(|it| Some((it, it.error.as_ref()?)))
+            let Some(path) = update.paths.keys().find(|path| self.is_needed(path)) else {
+                continue;
+            };
+            let Some((copy, error)) = update
+                .volume
+                .on_nodes(swarm)
+                .find_map(|it| Some((it, it.error.as_ref()?)))
             else {
                 continue;
             };
@@ -135,20 +160,32 @@ impl<'a> Plan<'a> {
     /// those.
     pub fn new_paths(&self) -> impl Iterator<Item = &PathBuf> {
         let is_new_bind = |(path, storage): &(&PathBuf, &Storage)| {
-            let is_bound_here = matches!(storage, Storage::Bind { reason: BindReason::Here, .. });
+            let is_bound_here = matches!(
+                storage,
+                Storage::Bind {
+                    reason: BindReason::Here,
+                    ..
+                }
+            );
             is_bound_here && self.is_needed(path) && self.held.iter().all(|bind| bind.path != **path)
         };
-        self.new_copied_paths().chain(self.decisions.iter().filter(is_new_bind).map(|(path, _)| path))
+        self.new_copied_paths()
+            .chain(self.decisions.iter().filter(is_new_bind).map(|(path, _)| path))
     }
 
     fn new_copied_paths(&self) -> impl Iterator<Item = &PathBuf> {
         let swarm = self.input.swarm;
         self.transfers.copies.iter().flat_map(move |update| {
             let volume = &update.volume;
-            let is_recorded =
-                |path: &PathBuf| volume.record(swarm).is_some_and(|it| it.paths.contains_key(&volume.key(path)));
+            let is_recorded = |path: &PathBuf| {
+                volume
+                    .record(swarm)
+                    .is_some_and(|it| it.paths.contains_key(&volume.key(path)))
+            };
             let is_mounted = |path: &PathBuf| volume.deployed_mounts(swarm).any(|it| volume.mounted_path(it) == *path);
-            update.outermost_paths().filter(move |path| !volume.is_old() && !is_recorded(path) && !is_mounted(path))
+            update
+                .outermost_paths()
+                .filter(move |path| !volume.is_old() && !is_recorded(path) && !is_mounted(path))
         })
     }
 
@@ -173,7 +210,11 @@ impl<'a> Plan<'a> {
                 }
             }
         }
-        if refusals.is_empty() { Ok(warnings) } else { Err(refusals) }
+        if refusals.is_empty() {
+            Ok(warnings)
+        } else {
+            Err(refusals)
+        }
     }
 
     /// Returns a line for each path of the selected services. With `quiet`, returns only the warnings.
@@ -182,7 +223,12 @@ impl<'a> Plan<'a> {
         let is_selected = |spec: &ServiceSpec| self.input.is_selected(&spec.name);
         let mut lines = Vec::new();
         for (path, storage) in &self.decisions {
-            if self.uses.all.iter().any(|it| it.path == *path && it.is_released && it.spec.is_some_and(is_selected)) {
+            if self
+                .uses
+                .all
+                .iter()
+                .any(|it| it.path == *path && it.is_released && it.spec.is_some_and(is_selected))
+            {
                 lines.push(notes::describe(self.input, &self.uses, path, storage));
             }
         }
@@ -197,7 +243,12 @@ impl<'a> Plan<'a> {
     fn warn_of_other_checkout(&self) -> BTreeSet<String> {
         let Input { intent, stack, .. } = self.input;
         let mut warnings = BTreeSet::new();
-        for used in self.uses.all.iter().filter(|it| it.spec.is_some_and(|spec| intent.started.contains(&spec.name))) {
+        for used in self
+            .uses
+            .all
+            .iter()
+            .filter(|it| it.spec.is_some_and(|spec| intent.started.contains(&spec.name)))
+        {
             if let Some(Storage::Copy(volume)) = self.decisions.get(&used.path)
                 && !self.is_needed(&used.path)
                 && is_of_other_checkout(self.input, volume, &used.path)
@@ -214,13 +265,19 @@ impl<'a> Plan<'a> {
 
     /// A path that only a one-off task writes is probably its output, which the user expects to find in the checkout.
     fn warn_of_one_off_output(&self) -> Vec<String> {
-        let Input { intent, swarm, stack, .. } = self.input;
+        let Input {
+            intent, swarm, stack, ..
+        } = self.input;
         let mut warnings = Vec::new();
         for used in self.uses.all.iter().filter(|it| it.is_writable) {
-            let is_of_one_off = used.spec.is_some_and(|spec| intent.one_off.as_ref() == Some(&spec.name));
+            let is_of_one_off = used
+                .spec
+                .is_some_and(|spec| intent.one_off.as_ref() == Some(&spec.name));
             if let Some(Storage::Copy(volume)) = self.decisions.get(&used.path)
                 && is_of_one_off
-                && volume.deployed_mounts(swarm).all(|mount| volume.mounted_path(mount) != used.path)
+                && volume
+                    .deployed_mounts(swarm)
+                    .all(|mount| volume.mounted_path(mount) != used.path)
             {
                 warnings.push(notes::describe_output(&Directory::of(stack).relative(&used.path)));
             }
@@ -232,8 +289,13 @@ impl<'a> Plan<'a> {
     /// that only get edits. Returns notes for the user.
     pub fn adapt(&self, request: &mut ReleaseRequest, images: &Images) -> Vec<String> {
         let input = self.input;
-        let mounter =
-            Mounter { input, uses: &self.uses, decisions: &self.decisions, transfers: &self.transfers, images };
+        let mounter = Mounter {
+            input,
+            uses: &self.uses,
+            decisions: &self.decisions,
+            transfers: &self.transfers,
+            images,
+        };
         let mut notes = Vec::new();
         let mut external = BTreeSet::new();
         for service in &mut request.services {
@@ -243,7 +305,11 @@ impl<'a> Plan<'a> {
             if life_cycle::keeps_definition(input, &service.spec.name) {
                 self.keep_definition(service, &mounter, &mut notes);
             } else {
-                external.extend(mounts(&service.spec).filter(|it| is_external(it)).map(|it| it.source.clone()));
+                external.extend(
+                    mounts(&service.spec)
+                        .filter(|it| is_external(it))
+                        .map(|it| it.source.clone()),
+                );
                 self.define(&mut service.spec, written, &mounter, &mut notes);
             }
             if life_cycle::start(&mut service.spec, input) {
@@ -254,17 +320,31 @@ impl<'a> Plan<'a> {
         request.external_volumes = external.into_iter().collect();
         // A service that the release prunes needs no edits.
         let stays = |name: &String| !request.prune || request.keep.contains(name);
-        for service in self.refreshed.iter().filter(|it| !input.is_selected(&it.spec.name) && stays(&it.spec.name)) {
+        for service in self
+            .refreshed
+            .iter()
+            .filter(|it| !input.is_selected(&it.spec.name) && stays(&it.spec.name))
+        {
             let mut spec = self.refresh(service, &mounter, &mut notes);
             // The command is about to start it, and it must not run once more before that.
-            let has_exited = input.swarm.service(&spec.name).is_some_and(|it| life_cycle::has_exited(it, input.swarm));
+            let has_exited = input
+                .swarm
+                .service(&spec.name)
+                .is_some_and(|it| life_cycle::has_exited(it, input.swarm));
             if has_exited && sent_paths::differs_from_deployed(&spec, input.swarm) {
                 spec.labels.insert(STOPPED.to_owned(), "true".to_owned());
             }
-            request.services.push(ReleaseService { spec, ..ReleaseService::default() });
+            request.services.push(ReleaseService {
+                spec,
+                ..ReleaseService::default()
+            });
         }
-        notes
-            .extend(request.services.iter().filter_map(|service| life_cycle::warn_of_move(&service.spec, input.swarm)));
+        notes.extend(
+            request
+                .services
+                .iter()
+                .filter_map(|service| life_cycle::warn_of_move(&service.spec, input.swarm)),
+        );
         notes
     }
 
@@ -274,12 +354,19 @@ impl<'a> Plan<'a> {
         let Input { intent, swarm, .. } = self.input;
         let mut restarted = BTreeSet::new();
         for unsent in Deployment::unsent(self.input) {
-            let Unsent::Edited { service, path } = unsent else { continue };
+            let Unsent::Edited { service, path } = unsent else {
+                continue;
+            };
             let is_refreshed = self.refreshed.iter().any(|it| it.spec.name == service);
             let is_named = intent.started.contains(&service);
-            let is_stopped = swarm.deployed(&service).is_some_and(|spec| spec.labels.contains_key(STOPPED));
+            let is_stopped = swarm
+                .deployed(&service)
+                .is_some_and(|spec| spec.labels.contains_key(STOPPED));
             if is_refreshed && !is_named && !is_stopped {
-                restarted.insert(format!("Restarting service {service} for the edits of {}", path.display()));
+                restarted.insert(format!(
+                    "Restarting service {service} for the edits of {}",
+                    path.display()
+                ));
             }
         }
         restarted.into_iter().collect()
@@ -291,8 +378,11 @@ impl<'a> Plan<'a> {
         if self.input.intent.meaning == Meaning::Compose {
             return;
         }
-        let edited_files: Vec<PathBuf> =
-            edits.iter().filter(|edit| edit.in_place).map(|edit| volume.local_path(&edit.path)).collect();
+        let edited_files: Vec<PathBuf> = edits
+            .iter()
+            .filter(|edit| edit.in_place)
+            .map(|edit| volume.local_path(&edit.path))
+            .collect();
         for ReleaseService { spec, .. } in &request.services {
             let mut own = mounts(spec).filter(|mount| mount.source == volume.name);
             let mounts_edited_file = own.any(|mount| edited_files.contains(&volume.mounted_path(mount)));
@@ -309,7 +399,12 @@ impl<'a> Plan<'a> {
         life_cycle::define(spec, written, input);
         // The anonymous volumes of a one-off task go with it.
         if input.intent.one_off.as_ref() != Some(&spec.name) {
-            notes.extend(anonymous::name_volumes(spec, written, mounter.images.volumes.get(&spec.name), input));
+            notes.extend(anonymous::name_volumes(
+                spec,
+                written,
+                mounter.images.volumes.get(&spec.name),
+                input,
+            ));
         }
         let mounted = mounter.rewrite(spec, &|_| true);
         if ContainerIdentity::of(spec).is_some() {
@@ -332,9 +427,14 @@ impl<'a> Plan<'a> {
     /// Replaces a selected service with the deployed one, which only gets its edits and its scale.
     fn keep_definition(&self, service: &mut ReleaseService, mounter: &Mounter<'_>, notes: &mut Vec<String>) {
         let name = &service.spec.name;
-        let refreshed =
-            self.refreshed.iter().find(|it| it.spec.name == *name).map(|it| self.refresh(it, mounter, notes));
-        let Some(mut spec) = refreshed.or_else(|| self.input.swarm.deployed(name).cloned()) else { return };
+        let refreshed = self
+            .refreshed
+            .iter()
+            .find(|it| it.spec.name == *name)
+            .map(|it| self.refresh(it, mounter, notes));
+        let Some(mut spec) = refreshed.or_else(|| self.input.swarm.deployed(name).cloned()) else {
+            return;
+        };
         if self.input.intent.one_off.is_none()
             && spec.mode.replicated.is_some()
             && service.spec.mode.replicated.is_some()
@@ -342,7 +442,10 @@ impl<'a> Plan<'a> {
             spec.mode = service.spec.mode.clone();
         }
         spec.labels.remove(STOPPED);
-        *service = ReleaseService { spec, ..ReleaseService::default() };
+        *service = ReleaseService {
+            spec,
+            ..ReleaseService::default()
+        };
     }
 
     fn refresh(&self, service: &Refreshed, mounter: &Mounter<'_>, notes: &mut Vec<String>) -> ServiceSpec {
@@ -355,8 +458,12 @@ impl<'a> Plan<'a> {
         }
         // A path that another service has begun to write to now ties this one to a node.
         if mounted.immutable.len() < service.sent.len() {
-            let bound =
-                BoundPaths { project_node: mounted.node, host_paths: None, lacks_host_path: false, held: &self.held };
+            let bound = BoundPaths {
+                project_node: mounted.node,
+                host_paths: None,
+                lacks_host_path: false,
+                held: &self.held,
+            };
             notes.extend(homes::set_labels(&mut spec, self.input, bound));
             mounter.allow_creation(&mut spec, &self.held);
         }

@@ -12,18 +12,25 @@ use crate::facts::SwarmFacts;
 const NAMED_PORTS_MAX: usize = 4;
 
 pub(crate) fn bound_ports(spec: &ServiceSpec) -> impl Iterator<Item = &PortConfig> {
-    spec.endpoint_spec.iter().flat_map(|endpoint| &endpoint.ports).filter(|port| !port.host_ip.is_empty())
+    spec.endpoint_spec
+        .iter()
+        .flat_map(|endpoint| &endpoint.ports)
+        .filter(|port| !port.host_ip.is_empty())
 }
 
 /// Every node has it, and only that node reaches it.
 fn is_loopback(port: &PortConfig) -> bool {
-    port.host_ip.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
+    port.host_ip
+        .parse::<IpAddr>()
+        .is_ok_and(|address| address.is_loopback())
 }
 
 /// Returns the ID of the node that is known by the address of one of the service's ports.
 pub(crate) fn node_with_address<'a>(spec: &ServiceSpec, swarm: &'a SwarmFacts) -> Option<&'a str> {
     let mut ports = bound_ports(spec).filter(|port| !is_loopback(port));
-    ports.find_map(|port| swarm.nodes.iter().find(|node| node.status.addr == port.host_ip)).map(|node| node.id.as_str())
+    ports
+        .find_map(|port| swarm.nodes.iter().find(|node| node.status.addr == port.host_ip))
+        .map(|node| node.id.as_str())
 }
 
 /// Returns lines that say on which nodes the state lives, and where the ports with an address are.
@@ -34,7 +41,11 @@ pub fn describe_homes(stack: &Stack, homes: &[Home], swarm: &SwarmFacts) -> Vec<
     for home in homes {
         if let Some(service) = stack.services.iter().find(|service| service.spec.name == home.service) {
             by_node.entry(&home.hostname).or_default().push(&home.service);
-            lines.extend(bound_ports(&service.spec).take(NAMED_PORTS_MAX).map(|port| describe_port(port, home, swarm)));
+            lines.extend(
+                bound_ports(&service.spec)
+                    .take(NAMED_PORTS_MAX)
+                    .map(|port| describe_port(port, home, swarm)),
+            );
         }
     }
     for (node, services) in by_node {
@@ -44,7 +55,12 @@ pub fn describe_homes(stack: &Stack, homes: &[Home], swarm: &SwarmFacts) -> Vec<
 }
 
 fn describe_port(port: &PortConfig, home: &Home, swarm: &SwarmFacts) -> String {
-    let PortConfig { host_ip, published_port, target_port, .. } = port;
+    let PortConfig {
+        host_ip,
+        published_port,
+        target_port,
+        ..
+    } = port;
     let Home { service, hostname, .. } = home;
     let mut line = format!("Port {target_port} of {service} is open only at {host_ip} on {hostname}");
     let is_here = swarm.client_node.as_ref() == Some(&home.node_id);

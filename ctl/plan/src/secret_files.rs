@@ -32,9 +32,21 @@ pub struct EditedSecret {
 
 impl SecretName {
     fn used_by(spec: &ServiceSpec) -> Vec<Self> {
-        let Some(container) = container(spec) else { return Vec::new() };
-        let secrets = container.secrets.iter().map(|secret| Self::Secret(secret.secret_name.clone()));
-        secrets.chain(container.configs.iter().map(|config| Self::Config(config.config_name.clone()))).collect()
+        let Some(container) = container(spec) else {
+            return Vec::new();
+        };
+        let secrets = container
+            .secrets
+            .iter()
+            .map(|secret| Self::Secret(secret.secret_name.clone()));
+        secrets
+            .chain(
+                container
+                    .configs
+                    .iter()
+                    .map(|config| Self::Config(config.config_name.clone())),
+            )
+            .collect()
     }
 
     fn label_key(&self) -> String {
@@ -53,7 +65,9 @@ impl SecretName {
     }
 
     fn declared_file(&self, stack: &Stack) -> Option<PathBuf> {
-        let DataSource::File(file) = self.source(stack)? else { return None };
+        let DataSource::File(file) = self.source(stack)? else {
+            return None;
+        };
         Some(normalize(file))
     }
 
@@ -74,7 +88,10 @@ pub(crate) fn declared(input: Input<'_>, spec: &ServiceSpec) -> SentPaths {
     let mut entries = SentPaths::new();
     for name in SecretName::used_by(spec) {
         if let Some(file) = name.declared_file(input.stack) {
-            entries.insert(name.label_key(), describe(input, &Directory::of(input.stack).relative(&file)));
+            entries.insert(
+                name.label_key(),
+                describe(input, &Directory::of(input.stack).relative(&file)),
+            );
         }
     }
     entries
@@ -85,7 +102,11 @@ pub(crate) fn after_edits(input: Input<'_>, deployed: &ServiceSpec) -> SentPaths
     let mut entries = SentPaths::new();
     for name in SecretName::used_by(deployed) {
         if let Some(sent) = name.recorded_file(deployed) {
-            let entry = if is_edited(input, &sent) { describe(input, &sent.path) } else { sent };
+            let entry = if is_edited(input, &sent) {
+                describe(input, &sent.path)
+            } else {
+                sent
+            };
             entries.insert(name.label_key(), entry);
         }
     }
@@ -96,7 +117,10 @@ pub(crate) fn edited(input: Input<'_>, deployed: &ServiceSpec) -> Vec<EditedSecr
     let mut edited = Vec::new();
     for name in SecretName::used_by(deployed) {
         if let Some(sent) = name.recorded_file(deployed).filter(|sent| is_edited(input, sent)) {
-            edited.push(EditedSecret { name, file: sent.local_path(input) });
+            edited.push(EditedSecret {
+                name,
+                file: sent.local_path(input),
+            });
         }
     }
     edited
@@ -109,7 +133,9 @@ pub(crate) fn edited(input: Input<'_>, deployed: &ServiceSpec) -> Vec<EditedSecr
 /// release removes the services that are not in the files.
 #[must_use]
 pub fn protected_secrets(input: Input<'_>, prunes: bool) -> BTreeMap<SecretName, &ServiceSpec> {
-    let Input { stack, intent, swarm, .. } = input;
+    let Input {
+        stack, intent, swarm, ..
+    } = input;
     let mut protected = BTreeMap::new();
     if intent.meaning == Meaning::Swarm {
         return protected;
@@ -119,7 +145,10 @@ pub fn protected_secrets(input: Input<'_>, prunes: bool) -> BTreeMap<SecretName,
         let is_orphan = !is_active && !stack.inactive_services.contains(&deployed.name);
         let is_redefined = is_active && input.is_selected(&deployed.name) && !keeps_definition(input, &deployed.name);
         let gets_edits = read_label(deployed).is_some() || stack.binds.iter().any(|bind| bind.service == deployed.name);
-        for name in SecretName::used_by(deployed).into_iter().filter(|name| name.source(stack).is_some()) {
+        for name in SecretName::used_by(deployed)
+            .into_iter()
+            .filter(|name| name.source(stack).is_some())
+        {
             let own_file = name.own_file(input, deployed);
             let is_own_file = own_file.is_some();
             let may_change = if intent.one_off.is_some() {
@@ -147,7 +176,10 @@ pub fn unedited_secrets(input: Input<'_>) -> BTreeSet<SecretName> {
     }
     for deployed in input.swarm.deployed_services().map(|service| &service.spec) {
         for name in SecretName::used_by(deployed) {
-            if name.own_file(input, deployed).is_some_and(|sent| !is_edited(input, &sent)) {
+            if name
+                .own_file(input, deployed)
+                .is_some_and(|sent| !is_edited(input, &sent))
+            {
                 unedited.insert(name);
             }
         }

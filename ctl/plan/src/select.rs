@@ -10,7 +10,9 @@ pub use crate::intent::Names;
 
 /// Returns the name that a service has in the files.
 pub fn key<'a>(stack: &str, name: &'a str) -> &'a str {
-    name.strip_prefix(stack).and_then(|rest| rest.strip_prefix('_')).unwrap_or(name)
+    name.strip_prefix(stack)
+        .and_then(|rest| rest.strip_prefix('_'))
+        .unwrap_or(name)
 }
 
 /// Returns the full names for `keys`, or all of `known` if there are none.
@@ -20,8 +22,15 @@ pub fn resolve(stack: &str, keys: &[String], known: &Names) -> Result<Names, Ref
         let name = service_name(stack, wanted);
         if !known.contains(&name) {
             let keys: Vec<&str> = known.iter().map(|name| key(stack, name)).collect();
-            let listed = if keys.is_empty() { "none".to_owned() } else { keys.join(", ") };
-            return Err(Refusal::new(format!("no such service: {wanted}"), format!("project {stack} has {listed}")));
+            let listed = if keys.is_empty() {
+                "none".to_owned()
+            } else {
+                keys.join(", ")
+            };
+            return Err(Refusal::new(
+                format!("no such service: {wanted}"),
+                format!("project {stack} has {listed}"),
+            ));
         }
         names.insert(name);
     }
@@ -39,7 +48,9 @@ pub fn named(stack: &Stack, keys: &[String]) -> Result<Names, Refusal> {
 
 /// Returns the services that must start before this one.
 pub fn dependencies(stack: &str, spec: &ServiceSpec) -> Vec<String> {
-    let entries = label::entries(&spec.labels, DEPENDS_ON).into_iter().filter(|entry| !entry.is_empty());
+    let entries = label::entries(&spec.labels, DEPENDS_ON)
+        .into_iter()
+        .filter(|entry| !entry.is_empty());
     let mut names: Vec<String> = entries.map(|entry| dependency(stack, entry)).collect();
     if let Some(container) = &spec.task_template.container_spec
         && let Ok(namespaces) = Namespaces::from_labels(&container.labels)
@@ -66,7 +77,11 @@ pub fn extend(names: &mut Names, needs: &dyn Fn(&str) -> Vec<String>) {
 }
 
 pub fn add_dependencies(stack: &Stack, names: &mut Names) {
-    extend(names, &|name| find(stack, name).map(|found| dependencies(&stack.name, &found.spec)).unwrap_or_default());
+    extend(names, &|name| {
+        find(stack, name)
+            .map(|found| dependencies(&stack.name, &found.spec))
+            .unwrap_or_default()
+    });
 }
 
 fn find<'a>(stack: &'a Stack, name: &str) -> Option<&'a StackService> {
@@ -77,8 +92,13 @@ fn find<'a>(stack: &'a Stack, name: &str) -> Option<&'a StackService> {
 pub fn part(stack: &Stack, names: &Names) -> Stack {
     let mut needed = names.clone();
     extend(&mut needed, &|name| {
-        let contexts = find(stack, name).into_iter().flat_map(|it| &it.build).flat_map(|it| &it.additional_contexts);
-        contexts.filter_map(|entry| Some(service_name(&stack.name, entry.split_once("=service:")?.1))).collect()
+        let contexts = find(stack, name)
+            .into_iter()
+            .flat_map(|it| &it.build)
+            .flat_map(|it| &it.additional_contexts);
+        contexts
+            .filter_map(|entry| Some(service_name(&stack.name, entry.split_once("=service:")?.1)))
+            .collect()
     });
     let mut part = stack.clone();
     let all = stack.services.iter().map(|service| service.spec.name.clone());
@@ -97,7 +117,11 @@ pub fn drop_absent_dependencies(part: &mut Stack, whole: &Stack, deployed: &[Ser
     };
     for StackService { spec, .. } in &mut part.services {
         let mut entries = label::entries(&spec.labels, DEPENDS_ON);
-        if entries.extract_if(.., |entry| is_absent(&dependency(&part.name, entry))).count() == 0 {
+        if entries
+            .extract_if(.., |entry| is_absent(&dependency(&part.name, entry)))
+            .count()
+            == 0
+        {
             continue;
         }
         let rest = entries.join(",");

@@ -26,7 +26,11 @@ pub(crate) type SentPaths = BTreeMap<String, SentPath>;
 
 impl SentPath {
     pub(crate) fn new(input: Input<'_>, relative: &Path, fingerprint: String) -> Self {
-        Self { path: relative.to_owned(), key: key_of(input, relative), fingerprint }
+        Self {
+            path: relative.to_owned(),
+            key: key_of(input, relative),
+            fingerprint,
+        }
     }
 
     pub(crate) fn is_from_this_checkout(&self, input: Input<'_>) -> bool {
@@ -39,14 +43,17 @@ impl SentPath {
 }
 
 pub(crate) fn read_label(spec: &ServiceSpec) -> Option<SentPaths> {
-    spec.labels.get(SENT_PATHS).map(|label| serde_json::from_str(label).unwrap_or_default())
+    spec.labels
+        .get(SENT_PATHS)
+        .map(|label| serde_json::from_str(label).unwrap_or_default())
 }
 
 pub(crate) fn set_labels(spec: &mut ServiceSpec, input: Input<'_>, sent: &SentPaths) {
     spec.labels.remove(SENT_PATHS);
     spec.labels.remove(CHECKOUT);
     if !sent.is_empty() {
-        spec.labels.insert(SENT_PATHS.to_owned(), serde_json::to_string(sent).unwrap_or_default());
+        spec.labels
+            .insert(SENT_PATHS.to_owned(), serde_json::to_string(sent).unwrap_or_default());
         spec.labels.insert(CHECKOUT.to_owned(), checkout(input));
     }
 }
@@ -58,7 +65,9 @@ pub(crate) fn checkout(input: Input<'_>) -> String {
 
 /// In Compose, a container keeps the paths of the directory from which it was created.
 pub(crate) fn is_from_this_checkout(input: Input<'_>, spec: &ServiceSpec) -> bool {
-    spec.labels.get(CHECKOUT).is_none_or(|origin| *origin == checkout(input))
+    spec.labels
+        .get(CHECKOUT)
+        .is_none_or(|origin| *origin == checkout(input))
 }
 
 fn key_of(input: Input<'_>, relative: &Path) -> String {
@@ -67,5 +76,8 @@ fn key_of(input: Input<'_>, relative: &Path) -> String {
 
 /// It is not stored anywhere, only digests of it.
 fn identity(input: Input<'_>) -> String {
-    input.disk.identity(&normalize(&input.stack.directory)).unwrap_or_default()
+    input
+        .disk
+        .identity(&normalize(&input.stack.directory))
+        .unwrap_or_default()
 }

@@ -37,8 +37,14 @@ impl Refreshed {
         let writable_name = Directory::of(input.stack).inline_name(path, true);
         let deployed = input.swarm.deployed(&self.spec.name).and_then(container);
         let was_writable = deployed.is_some_and(|container| {
-            container.configs.iter().any(|config| config.config_name == writable_name)
-                || container.secrets.iter().any(|secret| secret.secret_name == writable_name)
+            container
+                .configs
+                .iter()
+                .any(|config| config.config_name == writable_name)
+                || container
+                    .secrets
+                    .iter()
+                    .any(|secret| secret.secret_name == writable_name)
         });
         has_copy && !was_writable
     }
@@ -64,13 +70,18 @@ pub enum Unsent {
 impl Deployment {
     #[must_use]
     pub fn new(input: Input<'_>) -> Self {
-        Self { refreshed: refreshed_services(input) }
+        Self {
+            refreshed: refreshed_services(input),
+        }
     }
 
     /// Returns the secrets and configs that the release must contain, besides those of the services that it defines.
     #[must_use]
     pub fn edited_secrets(&self, input: Input<'_>) -> BTreeSet<EditedSecret> {
-        self.refreshed.iter().flat_map(|service| secret_files::edited(input, &service.spec)).collect()
+        self.refreshed
+            .iter()
+            .flat_map(|service| secret_files::edited(input, &service.spec))
+            .collect()
     }
 
     /// Compares the deployed services' immutable copies with the checkout, without reading any file.
@@ -85,13 +96,19 @@ impl Deployment {
             }
             for secret in secret_files::edited(input, spec) {
                 let path = Directory::of(input.stack).relative(&secret.file);
-                unsent.push(Unsent::Edited { service: service(), path });
+                unsent.push(Unsent::Edited {
+                    service: service(),
+                    path,
+                });
             }
             for sent in sent_paths(input, spec).into_values() {
                 if sent.fingerprint.is_empty() {
                     unsent.push(Unsent::Unknown { service: service() });
                 } else if is_edited(input, &sent) {
-                    unsent.push(Unsent::Edited { service: service(), path: sent.path });
+                    unsent.push(Unsent::Edited {
+                        service: service(),
+                        path: sent.path,
+                    });
                 }
             }
         }
@@ -111,7 +128,9 @@ pub fn differs_from_deployed(spec: &ServiceSpec, swarm: &SwarmFacts) -> bool {
         container.secrets.sort_by_key(|secret| format!("{secret:?}"));
         spec
     };
-    swarm.deployed(&spec.name).is_none_or(|deployed| comparable(deployed) != comparable(spec))
+    swarm
+        .deployed(&spec.name)
+        .is_none_or(|deployed| comparable(deployed) != comparable(spec))
 }
 
 fn is_edited(input: Input<'_>, sent: &SentPath) -> bool {
@@ -146,7 +165,10 @@ pub(crate) fn sent_paths(input: Input<'_>, deployed: &ServiceSpec) -> SentPaths 
         Some(sent) => sent,
         None => {
             let binds = input.stack.binds.iter().filter(|bind| bind.service == deployed.name);
-            let path = |source| SentPath { path: directory.relative(&normalize(source)), ..SentPath::default() };
+            let path = |source| SentPath {
+                path: directory.relative(&normalize(source)),
+                ..SentPath::default()
+            };
             binds.map(|bind| (bind.target.clone(), path(&bind.source))).collect()
         }
     };
@@ -164,9 +186,18 @@ fn may_send(input: Input<'_>, sent: &SentPath) -> bool {
 
 fn has_immutable_copy(spec: &ServiceSpec, target: &str) -> bool {
     let Some(container) = container(spec) else { return false };
-    let has_image = container.mounts.iter().any(|mount| mount.target == target && is_sent_image(mount));
-    let has_config = container.configs.iter().any(|config| is_at(config.file.as_ref(), target));
-    let has_secret = container.secrets.iter().any(|secret| is_at(secret.file.as_ref(), target));
+    let has_image = container
+        .mounts
+        .iter()
+        .any(|mount| mount.target == target && is_sent_image(mount));
+    let has_config = container
+        .configs
+        .iter()
+        .any(|config| is_at(config.file.as_ref(), target));
+    let has_secret = container
+        .secrets
+        .iter()
+        .any(|secret| is_at(secret.file.as_ref(), target));
     has_image || has_config || has_secret
 }
 
@@ -187,7 +218,10 @@ fn restore_binds(input: Input<'_>, service: &Service, sent: SentPaths) -> Refres
             source: input.stack.directory.join(path).display().to_string(),
             target: target.clone(),
             read_only: true,
-            bind_options: Some(BindOptions { create_mountpoint: true, ..BindOptions::default() }),
+            bind_options: Some(BindOptions {
+                create_mountpoint: true,
+                ..BindOptions::default()
+            }),
             ..Mount::default()
         };
         container.configs.retain(|config| !is_at(config.file.as_ref(), target));

@@ -118,7 +118,11 @@ impl SentRecord {
 
     /// Returns whether the checkout has fetched files that are no longer on record, and would look like its edits.
     pub(crate) fn has_forgotten(&self, checkout: &str) -> bool {
-        self.fetchers.iter().rev().skip(FETCHING_CHECKOUTS_MAX).any(|known| known == checkout)
+        self.fetchers
+            .iter()
+            .rev()
+            .skip(FETCHING_CHECKOUTS_MAX)
+            .any(|known| known == checkout)
     }
 
     pub(crate) fn drop_empty_files(&mut self) {
@@ -130,6 +134,8 @@ impl SentRecord {
     pub fn state_with_stamp(&self, path: &str, stamp: &str) -> Option<&FileState> {
         let record = self.files.get(path)?;
         let mut versions = record.sent.iter().chain(record.own_versions());
-        versions.find(|version| !stamp.is_empty() && version.stamp == stamp).map(|version| &version.state)
+        versions
+            .find(|version| !stamp.is_empty() && version.stamp == stamp)
+            .map(|version| &version.state)
     }
 }

@@ -16,7 +16,10 @@ pub(crate) fn container_mut(spec: &mut ServiceSpec) -> &mut ContainerSpec {
 }
 
 pub(crate) fn mounts(spec: &ServiceSpec) -> impl Iterator<Item = &Mount> {
-    spec.task_template.container_spec.iter().flat_map(|container| &container.mounts)
+    spec.task_template
+        .container_spec
+        .iter()
+        .flat_map(|container| &container.mounts)
 }
 
 pub(crate) fn binds(spec: &ServiceSpec) -> impl Iterator<Item = &Mount> {
@@ -51,7 +54,13 @@ pub(crate) fn source_path(mount: &Mount) -> PathBuf {
 
 /// Returns the option `device` of a volume, such as the directory of the host that it binds.
 pub(crate) fn volume_device(mount: &Mount) -> Option<&String> {
-    mount.volume_options.as_ref()?.driver_config.as_ref()?.options.get("device")
+    mount
+        .volume_options
+        .as_ref()?
+        .driver_config
+        .as_ref()?
+        .options
+        .get("device")
 }
 
 pub(crate) fn has_home(spec: &ServiceSpec) -> bool {
@@ -76,7 +85,11 @@ pub(crate) fn most_tasks(spec: &ServiceSpec) -> Option<u64> {
 /// Returns whether the service's tasks cannot all run on one node, and the file does not demand that either.
 pub(crate) fn is_spread(spec: &ServiceSpec) -> bool {
     let Some(replicas) = most_tasks(spec) else { return true };
-    let per_node = spec.task_template.placement.as_ref().map_or(0, |placement| placement.max_replicas);
+    let per_node = spec
+        .task_template
+        .placement
+        .as_ref()
+        .map_or(0, |placement| placement.max_replicas);
     let mut ports = spec.endpoint_spec.iter().flat_map(|endpoint| &endpoint.ports);
     let has_host_port = ports.any(|port| port.publish_mode == PublishMode::Host && port.published_port != 0);
     let exceeds_node_limit = per_node != 0 && replicas > per_node;
@@ -86,6 +99,12 @@ pub(crate) fn is_spread(spec: &ServiceSpec) -> bool {
 
 /// Returns the constraints that limit the service to certain nodes. One on the platform does not count.
 pub(crate) fn node_constraints(spec: &ServiceSpec) -> Vec<&String> {
-    let constraints = spec.task_template.placement.iter().flat_map(|placement| &placement.constraints);
-    constraints.filter(|constraint| !constraint.starts_with("node.platform")).collect()
+    let constraints = spec
+        .task_template
+        .placement
+        .iter()
+        .flat_map(|placement| &placement.constraints);
+    constraints
+        .filter(|constraint| !constraint.starts_with("node.platform"))
+        .collect()
 }

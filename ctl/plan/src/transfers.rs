@@ -86,7 +86,11 @@ pub struct CopyUpdate {
 
 impl CopyUpdate {
     pub(crate) fn new(input: Input<'_>, volume: &CopyVolume, paths: BTreeMap<PathBuf, MountedPath>) -> Self {
-        let users = input.swarm.services.iter().filter(|it| mounts(&it.spec).any(|mount| mount.source == volume.name));
+        let users = input
+            .swarm
+            .services
+            .iter()
+            .filter(|it| mounts(&it.spec).any(|mount| mount.source == volume.name));
         Self {
             volume: volume.clone(),
             paths,
@@ -104,16 +108,30 @@ impl CopyUpdate {
     pub fn running_writers<'a>(&self, swarm: &'a SwarmFacts) -> Vec<&'a str> {
         let writes = |mount: &Mount| {
             let is_of_volume = mount.source == self.volume.name && !mount.read_only;
-            is_of_volume && self.paths.keys().any(|path| overlap(path, &self.volume.mounted_path(mount)))
+            is_of_volume
+                && self
+                    .paths
+                    .keys()
+                    .any(|path| overlap(path, &self.volume.mounted_path(mount)))
         };
-        let runs = |id: &str| swarm.tasks.iter().any(|it| it.service_id == id && it.status.state <= TaskState::Running);
-        let writers = swarm.services.iter().filter(|service| mounts(&service.spec).any(writes) && runs(&service.id));
+        let runs = |id: &str| {
+            swarm
+                .tasks
+                .iter()
+                .any(|it| it.service_id == id && it.status.state <= TaskState::Running)
+        };
+        let writers = swarm
+            .services
+            .iter()
+            .filter(|service| mounts(&service.spec).any(writes) && runs(&service.id));
         writers.map(|service| service.spec.name.as_str()).collect()
     }
 
     /// Returns the paths that are not below another.
     pub fn outermost_paths(&self) -> impl Iterator<Item = &PathBuf> {
-        self.paths.keys().filter(|path| !path.ancestors().skip(1).any(|parent| self.paths.contains_key(parent)))
+        self.paths
+            .keys()
+            .filter(|path| !path.ancestors().skip(1).any(|parent| self.paths.contains_key(parent)))
     }
 }
 
@@ -126,7 +144,10 @@ impl Transfers {
             match storage {
                 Storage::Copy(volume) => drop(volumes.insert(volume)),
                 _ if !is_needed(path, storage, uses) => {}
-                Storage::Bind { reason: BindReason::Here, .. } if input.disk.find(path) == Found::Nothing => {
+                Storage::Bind {
+                    reason: BindReason::Here,
+                    ..
+                } if input.disk.find(path) == Found::Nothing => {
                     transfers.directories.push(path.clone());
                 }
                 Storage::Bind { .. } => {}
@@ -137,13 +158,18 @@ impl Transfers {
                         Some(file) if transfers.can_inline(&file) => {
                             drop(transfers.inline_files.insert(path.clone(), file))
                         }
-                        _ => transfers.trees.push(ImmutableTree { root: path.clone(), left_out: left_out.clone() }),
+                        _ => transfers.trees.push(ImmutableTree {
+                            root: path.clone(),
+                            left_out: left_out.clone(),
+                        }),
                     }
                 }
             }
         }
-        transfers.copies =
-            volumes.into_iter().filter_map(|volume| copy_update(input, uses, decisions, volume)).collect();
+        transfers.copies = volumes
+            .into_iter()
+            .filter_map(|volume| copy_update(input, uses, decisions, volume))
+            .collect();
         transfers
     }
 
@@ -172,21 +198,31 @@ fn copy_update(input: Input<'_>, uses: &Uses<'_>, decisions: &Decisions, volume:
     let covers_deployed = |path: &Path| {
         needs_fill || (input.intent.meaning == Meaning::Compose && !is_of_other_checkout(input, volume, path))
     };
-    let deployed: Vec<PathBuf> = volume.deployed_mounts(swarm).map(|mount| volume.mounted_path(mount)).collect();
+    let deployed: Vec<PathBuf> = volume
+        .deployed_mounts(swarm)
+        .map(|mount| volume.mounted_path(mount))
+        .collect();
     let mut paths = BTreeMap::new();
     for (path, storage) in own() {
         if is_needed(path, storage, uses) || (deployed.contains(path) && covers_deployed(path)) {
             paths.insert(
                 path.clone(),
-                MountedPath { is_written: uses.is_written(path), origins: origin(input, path).into_iter().collect() },
+                MountedPath {
+                    is_written: uses.is_written(path),
+                    origins: origin(input, path).into_iter().collect(),
+                },
             );
         }
     }
-    let elsewhere = decisions.iter().filter(|(path, storage)| !is_in_volume(storage) && has_state(path, storage, uses));
+    let elsewhere = decisions
+        .iter()
+        .filter(|(path, storage)| !is_in_volume(storage) && has_state(path, storage, uses));
     let mut left_out: Vec<PathBuf> = elsewhere.map(|(path, _)| path.clone()).collect();
     left_out.retain(|other| paths.keys().any(|path| other.starts_with(path)));
-    let unreleased =
-        own().filter(|(path, storage)| !is_needed(path, storage, uses)).map(|(path, _)| path.clone()).collect();
+    let unreleased = own()
+        .filter(|(path, storage)| !is_needed(path, storage, uses))
+        .map(|(path, _)| path.clone())
+        .collect();
     (!paths.is_empty()).then(|| CopyUpdate {
         unreleased,
         left_out,
@@ -197,7 +233,9 @@ fn copy_update(input: Input<'_>, uses: &Uses<'_>, decisions: &Decisions, volume:
 
 /// Returns whether another checkout was the last to send the path. In Compose, its containers would not see this one's.
 pub(crate) fn is_of_other_checkout(input: Input<'_>, volume: &CopyVolume, path: &Path) -> bool {
-    let recorded = volume.record(input.swarm).and_then(|record| record.paths.get(&volume.key(path)));
+    let recorded = volume
+        .record(input.swarm)
+        .and_then(|record| record.paths.get(&volume.key(path)));
     let latest = recorded.and_then(|mounted| mounted.origins.last());
     latest.is_some_and(|latest| Some(latest) != origin(input, path).as_ref())
 }
@@ -222,5 +260,10 @@ fn origin(input: Input<'_>, path: &Path) -> Option<String> {
 
 pub(crate) fn origin_below(input: Input<'_>, base: &Path, path: &Path) -> Option<String> {
     let identity = short_digest(&input.disk.identity(base)?);
-    Some(Path::new(&identity).join(path.strip_prefix(base).ok()?).display().to_string())
+    Some(
+        Path::new(&identity)
+            .join(path.strip_prefix(base).ok()?)
+            .display()
+            .to_string(),
+    )
 }

@@ -56,7 +56,10 @@ impl<'a> Candidate<'a> {
         Self {
             source: Path::new(&mount.source),
             is_writable: !mount.read_only,
-            may_create: mount.bind_options.as_ref().is_some_and(|options| options.create_mountpoint),
+            may_create: mount
+                .bind_options
+                .as_ref()
+                .is_some_and(|options| options.create_mountpoint),
             spec: Some(spec),
             is_released,
         }
@@ -68,10 +71,20 @@ impl<'a> Uses<'a> {
         let defined: Vec<&ServiceSpec> = input.stack.services.iter().map(|service| &service.spec).collect();
         let candidates = candidates(input, &defined, refreshed);
         let resolver = Resolver::new(input, held);
-        let relative: Vec<PathBuf> =
-            candidates.iter().filter(|it| resolver.is_relative(it.source)).map(|it| normalize(it.source)).collect();
+        let relative: Vec<PathBuf> = candidates
+            .iter()
+            .filter(|it| resolver.is_relative(it.source))
+            .map(|it| normalize(it.source))
+            .collect();
         let mut uses = Self::default();
-        for Candidate { source, is_writable, may_create, spec, is_released } in candidates {
+        for Candidate {
+            source,
+            is_writable,
+            may_create,
+            spec,
+            is_released,
+        } in candidates
+        {
             let spelled = normalize(source);
             let resolved = resolver.resolve(&spelled);
             let is_below_relative = relative.iter().any(|path| spelled.starts_with(path));
@@ -86,12 +99,24 @@ impl<'a> Uses<'a> {
             if is_writable {
                 uses.add_writer(&resolver, &spelled);
             }
-            let path = if resolver.is_held_as_spelled(&spelled) { spelled.clone() } else { resolved };
+            let path = if resolver.is_held_as_spelled(&spelled) {
+                spelled.clone()
+            } else {
+                resolved
+            };
             uses.paths.insert(spelled, path.clone());
-            uses.all.push(PathUse { path, is_writable, may_create, spec, is_released });
+            uses.all.push(PathUse {
+                path,
+                is_writable,
+                may_create,
+                spec,
+                is_released,
+            });
         }
         if input.swarm.client_node.is_some() {
-            other_writers(input, &defined).iter().for_each(|path| uses.add_writer(&resolver, path));
+            other_writers(input, &defined)
+                .iter()
+                .for_each(|path| uses.add_writer(&resolver, path));
         }
         uses
     }
@@ -132,7 +157,9 @@ fn candidates<'a>(input: Input<'a>, defined: &[&'a ServiceSpec], refreshed: &'a 
     // A mount that the files have made writable stays read-only until its service is released. Moving the path to a
     // volume before that could move the service away from its container's files.
     let stays_read_only = |service: &str, target: &str, source: &Path| {
-        refreshed.iter().any(|it| it.spec.name == service && it.is_read_only(input, target, &normalize(source)))
+        refreshed
+            .iter()
+            .any(|it| it.spec.name == service && it.is_read_only(input, target, &normalize(source)))
     };
     let mut found = Vec::new();
     for spec in defined {
@@ -166,12 +193,27 @@ fn candidates<'a>(input: Input<'a>, defined: &[&'a ServiceSpec], refreshed: &'a 
 /// as it is.
 fn other_writers(input: Input<'_>, defined: &[&ServiceSpec]) -> Vec<PathBuf> {
     let deployed = input.swarm.services.iter().map(|service| &service.spec);
-    let staying: Vec<&ServiceSpec> =
-        deployed.filter(|spec| !input.is_selected(&spec.name) || keeps_definition(input, &spec.name)).collect();
+    let staying: Vec<&ServiceSpec> = deployed
+        .filter(|spec| !input.is_selected(&spec.name) || keeps_definition(input, &spec.name))
+        .collect();
     let mut written = input.swarm.written_by_others.clone();
-    written.extend(staying.iter().flat_map(|spec| binds(spec)).filter(|mount| !mount.read_only).map(source_path));
-    let writable = staying.iter().chain(defined).flat_map(|spec| mounts(spec)).filter(|mount| !mount.read_only);
-    written.extend(writable.filter_map(volume_device).map(|device| normalize(Path::new(device))));
+    written.extend(
+        staying
+            .iter()
+            .flat_map(|spec| binds(spec))
+            .filter(|mount| !mount.read_only)
+            .map(source_path),
+    );
+    let writable = staying
+        .iter()
+        .chain(defined)
+        .flat_map(|spec| mounts(spec))
+        .filter(|mount| !mount.read_only);
+    written.extend(
+        writable
+            .filter_map(volume_device)
+            .map(|device| normalize(Path::new(device))),
+    );
     written.retain(|path| path.is_absolute());
     written
 }
@@ -189,7 +231,12 @@ impl<'a> Resolver<'a> {
     fn new(input: Input<'a>, held: &'a HeldBinds) -> Self {
         let directory = Directory::of(input.stack);
         let real_directory = input.disk.resolve(&directory.path);
-        Self { input, directory, real_directory, held }
+        Self {
+            input,
+            directory,
+            real_directory,
+            held,
+        }
     }
 
     /// A path that was written as a relative one still begins with the project's directory, even if it leaves it.
@@ -222,9 +269,14 @@ impl<'a> Resolver<'a> {
     /// Earlier releases did not follow symlinks, and their data must be found under the name that it has.
     fn is_held_as_spelled(&self, spelled: &Path) -> bool {
         let relative = self.directory.relative(spelled);
-        let tail: PathBuf = relative.components().filter(|part| matches!(part, Component::Normal(_))).collect();
+        let tail: PathBuf = relative
+            .components()
+            .filter(|part| matches!(part, Component::Normal(_)))
+            .collect();
         let is_bound = self.is_inside(spelled) && self.held.iter().any(|bind| bind.path.ends_with(&tail));
         is_bound
-            || CopyVolume::named_after(&self.directory, spelled).iter().any(|copy| copy.exists_in(self.input.swarm))
+            || CopyVolume::named_after(&self.directory, spelled)
+                .iter()
+                .any(|copy| copy.exists_in(self.input.swarm))
     }
 }

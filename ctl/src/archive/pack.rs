@@ -36,7 +36,11 @@ pub(crate) async fn upload(
         io::Error::from(ErrorKind::Interrupted)
     });
     let body = BodyExt::boxed(StreamBody::new(chunks));
-    let response = call.header("content-type", "application/x-tar").stream(body).response().await;
+    let response = call
+        .header("content-type", "application/x-tar")
+        .stream(body)
+        .response()
+        .await;
     failure.try_recv().map_or(response, Err)
 }
 
@@ -59,7 +63,9 @@ struct ChunkWriter(mpsc::Sender<Result<Bytes, Error>>);
 
 impl Write for ChunkWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.blocking_send(Ok(Bytes::copy_from_slice(bytes))).map_err(|_| ErrorKind::BrokenPipe)?;
+        self.0
+            .blocking_send(Ok(Bytes::copy_from_slice(bytes)))
+            .map_err(|_| ErrorKind::BrokenPipe)?;
         Ok(bytes.len())
     }
 
@@ -92,7 +98,9 @@ impl<'a> Packer<'a> {
                 self.add(&path, &name, &metadata).map_err(failed)?;
             }
             if metadata.is_dir() {
-                let entries = fs::read_dir(&path).map_err(failed)?.map(|entry| entry.map(|entry| entry.file_name()));
+                let entries = fs::read_dir(&path)
+                    .map_err(failed)?
+                    .map(|entry| entry.map(|entry| entry.file_name()));
                 let mut children = entries.collect::<io::Result<Vec<_>>>().map_err(failed)?;
                 children.sort();
                 pending.extend(children.iter().rev().map(|child| (path.join(child), name.join(child))));
@@ -108,11 +116,16 @@ impl<'a> Packer<'a> {
         header.set_mode(0o644);
         header.set_uid(0);
         header.set_gid(0);
-        self.0.append_data(&mut header, name, content).map_err(Error::file("send", Path::new(name)))
+        self.0
+            .append_data(&mut header, name, content)
+            .map_err(Error::file("send", Path::new(name)))
     }
 
     pub(crate) fn finish(mut self) -> Result<(), Error> {
-        self.0.finish().map_err(|source| Error::Local { action: "send the archive".into(), source })
+        self.0.finish().map_err(|source| Error::Local {
+            action: "send the archive".into(),
+            source,
+        })
     }
 
     fn add(&mut self, path: &Path, name: &Path, metadata: &Metadata) -> io::Result<()> {
@@ -124,7 +137,11 @@ impl<'a> Packer<'a> {
             // The header has already announced the size.
             let mut content = File::open(path)?.take(metadata.len());
             self.0.append_data(&mut header, name, &mut content)?;
-            return if content.limit() == 0 { Ok(()) } else { Err(io::Error::other("it shrank while it was read")) };
+            return if content.limit() == 0 {
+                Ok(())
+            } else {
+                Err(io::Error::other("it shrank while it was read"))
+            };
         }
         if kind.is_socket() {
             // Tar has no entry type for sockets.

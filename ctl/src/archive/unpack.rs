@@ -22,12 +22,18 @@ use tar::{Archive, Entry, EntryType, Header};
 pub(crate) fn extract(archive: impl Read, directory: &Path, name: &str, keep_owners: bool) -> Result<(), Error> {
     let failed = Error::file("copy to", directory);
     let root = File::open(directory).map_err(failed)?;
-    let mut extractor =
-        Extractor { root, name: if name == "." { "" } else { name }, keep_owners, unfinished: Vec::new() };
+    let mut extractor = Extractor {
+        root,
+        name: if name == "." { "" } else { name },
+        keep_owners,
+        unfinished: Vec::new(),
+    };
     for entry in Archive::new(archive).entries().map_err(failed)? {
         let mut entry = entry.map_err(failed)?;
         let path = extractor.local_path(&entry.path_bytes()).map_err(failed)?;
-        extractor.add(&path, &mut entry).map_err(Error::file("extract", &directory.join(&path)))?;
+        extractor
+            .add(&path, &mut entry)
+            .map_err(Error::file("extract", &directory.join(&path)))?;
     }
     extractor.finish_directories(Path::new("/")).map_err(failed)
 }
@@ -49,7 +55,9 @@ impl Extractor<'_> {
                 b"" | b"." => {}
                 b".." => {
                     let name = String::from_utf8_lossy(name);
-                    return Err(io::Error::other(format!("the archive entry {name:?} leaves the destination")));
+                    return Err(io::Error::other(format!(
+                        "the archive entry {name:?} leaves the destination"
+                    )));
                 }
                 _ => path.push(OsStr::from_bytes(component)),
             }
@@ -67,7 +75,8 @@ impl Extractor<'_> {
         match header.entry_type() {
             EntryType::Directory => {
                 ignoring(Errno::EXIST, mkdirat(&parent, name, Mode::RWXU))?;
-                self.unfinished.push((path.to_owned(), open_directory(&parent, name)?, header));
+                self.unfinished
+                    .push((path.to_owned(), open_directory(&parent, name)?, header));
             }
             EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => {
                 clear()?;
@@ -82,7 +91,13 @@ impl Extractor<'_> {
                 let original = self.local_path(&link)?;
                 let directory = self.open_parent(&original)?;
                 clear()?;
-                linkat(directory, original.file_name().unwrap_or_default(), &parent, name, AtFlags::empty())?;
+                linkat(
+                    directory,
+                    original.file_name().unwrap_or_default(),
+                    &parent,
+                    name,
+                    AtFlags::empty(),
+                )?;
             }
             EntryType::Symlink => {
                 clear()?;
@@ -96,14 +111,18 @@ impl Extractor<'_> {
                 rustix::fs::mknodat(&parent, name, rustix::fs::FileType::Fifo, mode, 0)?;
                 self.set_owner_at(&parent, name, &header)?;
             }
-            _ => note(&format!("WARNING: skipped {path:?}, which is a device or another special file")),
+            _ => note(&format!(
+                "WARNING: skipped {path:?}, which is a device or another special file"
+            )),
         }
         Ok(())
     }
 
     fn open_parent(&self, path: &Path) -> io::Result<File> {
         let mut ancestors = path.parent().into_iter().flatten();
-        ancestors.try_fold(self.root.try_clone()?, |directory, name| open_directory(&directory, name))
+        ancestors.try_fold(self.root.try_clone()?, |directory, name| {
+            open_directory(&directory, name)
+        })
     }
 
     /// Finishes the directories that do not contain `next`.
@@ -118,13 +137,23 @@ impl Extractor<'_> {
         if let Some((uid, gid)) = self.owner(header)? {
             fchown(file, Some(uid), Some(gid))?;
         }
-        file.set_permissions(Permissions::from_mode(header.mode()? & if self.keep_owners { 0o7777 } else { 0o1777 }))?;
-        UNIX_EPOCH.checked_add(Duration::from_secs(header.mtime()?)).map_or(Ok(()), |time| file.set_modified(time))
+        file.set_permissions(Permissions::from_mode(
+            header.mode()? & if self.keep_owners { 0o7777 } else { 0o1777 },
+        ))?;
+        UNIX_EPOCH
+            .checked_add(Duration::from_secs(header.mtime()?))
+            .map_or(Ok(()), |time| file.set_modified(time))
     }
 
     fn set_owner_at(&self, parent: &File, name: &OsStr, header: &Header) -> io::Result<()> {
         if let Some((uid, gid)) = self.owner(header)? {
-            chownat(parent, name, Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)), AtFlags::SYMLINK_NOFOLLOW)?;
+            chownat(
+                parent,
+                name,
+                Some(Uid::from_raw(uid)),
+                Some(Gid::from_raw(gid)),
+                AtFlags::SYMLINK_NOFOLLOW,
+            )?;
         }
         Ok(())
     }
@@ -132,7 +161,11 @@ impl Extractor<'_> {
     /// Returns the user and group to set. To `chown`, the largest ID means "unchanged", so it is refused.
     fn owner(&self, header: &Header) -> io::Result<Option<(u32, u32)>> {
         let id = |id: u64| u32::try_from(id).ok().filter(|id| *id != u32::MAX).ok_or(Errno::INVAL);
-        Ok(if self.keep_owners { Some((id(header.uid()?)?, id(header.gid()?)?)) } else { None })
+        Ok(if self.keep_owners {
+            Some((id(header.uid()?)?, id(header.gid()?)?))
+        } else {
+            None
+        })
     }
 }
 
@@ -170,7 +203,13 @@ mod tests {
         let outside = directory.path().join("outside");
         fs::write(&outside, "kept").unwrap();
         let result = extract(&builder.into_inner().unwrap()[..], directory.path(), "copy", false);
-        assert_eq!((fs::read_to_string(&outside).unwrap().as_str(), outside.metadata().unwrap().nlink()), ("kept", 1));
+        assert_eq!(
+            (
+                fs::read_to_string(&outside).unwrap().as_str(),
+                outside.metadata().unwrap().nlink()
+            ),
+            ("kept", 1)
+        );
         assert_eq!(fs::read_dir(&directory).unwrap().count(), 2);
         (directory, result)
     }
@@ -208,7 +247,20 @@ mod tests {
         ] {
             assert!(extracted(&[TOP, up, entry]).1.is_err(), "{entry:?}");
         }
-        assert!(extracted(&[(EntryType::Symlink, "top", "."), (EntryType::Regular, "top/outside", "")]).1.is_err());
-        extracted(&[TOP, (EntryType::Symlink, "top/a", "../outside"), (EntryType::Regular, "top/a", "")]).1.unwrap();
+        assert!(
+            extracted(&[
+                (EntryType::Symlink, "top", "."),
+                (EntryType::Regular, "top/outside", "")
+            ])
+            .1
+            .is_err()
+        );
+        extracted(&[
+            TOP,
+            (EntryType::Symlink, "top/a", "../outside"),
+            (EntryType::Regular, "top/a", ""),
+        ])
+        .1
+        .unwrap();
     }
 }

@@ -16,7 +16,11 @@ use crate::output::{ListFormat, Listing, Row};
 
 /// Formats a time as `--at` accepts it, rounded down to a second.
 pub(super) fn utc(time: Timestamp) -> String {
-    time.0.replace_nanosecond(0).unwrap_or(time.0).format(&Rfc3339).unwrap_or_default()
+    time.0
+        .replace_nanosecond(0)
+        .unwrap_or(time.0)
+        .format(&Rfc3339)
+        .unwrap_or_default()
 }
 
 /// Unlike the ages in other lists, this one is never rounded down.
@@ -31,15 +35,26 @@ pub(super) fn age(point: &RecoveryPoint) -> String {
 pub(super) async fn backups(client: &Client, path: Option<String>, format: &ListFormat) -> Result<(), Error> {
     let mut paths = BTreeSet::from_iter(path);
     if paths.is_empty() {
-        let slots = fetch_status(client, None).await?.into_iter().filter(|slot| !slot.repository.is_empty());
-        paths.extend(
-            slots.map(|slot| if slot.service.is_empty() { SWARM_PATH.to_owned() } else { service_path(&slot.service) }),
-        );
+        let slots = fetch_status(client, None)
+            .await?
+            .into_iter()
+            .filter(|slot| !slot.repository.is_empty());
+        paths.extend(slots.map(|slot| {
+            if slot.service.is_empty() {
+                SWARM_PATH.to_owned()
+            } else {
+                service_path(&slot.service)
+            }
+        }));
     }
     let mut found: Vec<StoredBackup> = Vec::new();
     let mut errors = Vec::new();
     for path in &paths {
-        match client.get(format!("{path}/backups"), "list the backups").fetch::<Vec<_>>().await {
+        match client
+            .get(format!("{path}/backups"), "list the backups")
+            .fetch::<Vec<_>>()
+            .await
+        {
             Ok(listed) => found.extend(listed),
             Err(error) if paths.len() == 1 => return Err(error),
             Err(error) => errors.push(error),
@@ -51,10 +66,26 @@ pub(super) async fn backups(client: &Client, path: Option<String>, format: &List
             .with("ID", &backup.id)
             .with("Name", &backup.subject)
             .with("Time", utc(backup.time))
-            .with("Kind", if backup.other_swarm { "of another swarm" } else { backup.kind.as_str() })
-            .with("CreatedSince", format!("{} ago", age_unix(backup.time.0.unix_timestamp(), now)))
+            .with(
+                "Kind",
+                if backup.other_swarm {
+                    "of another swarm"
+                } else {
+                    backup.kind.as_str()
+                },
+            )
+            .with(
+                "CreatedSince",
+                format!("{} ago", age_unix(backup.time.0.unix_timestamp(), now)),
+            )
     };
-    let table = vec![("ID", "ID"), ("Name", "NAME"), ("Time", "TIME"), ("CreatedSince", "CREATED"), ("Kind", "KIND")];
+    let table = vec![
+        ("ID", "ID"),
+        ("Name", "NAME"),
+        ("Time", "TIME"),
+        ("CreatedSince", "CREATED"),
+        ("Kind", "KIND"),
+    ];
     format.print(&Listing {
         table,
         extra_columns: Vec::new(),
@@ -80,19 +111,30 @@ pub(super) async fn status(client: &Client, path: Option<&str>, format: &ListFor
         rows: slots.iter().map(status_row).collect(),
     })?;
     for slot in &slots {
-        slot.problems.iter().for_each(|problem| note(&escape::line(&format!("WARNING: {}: {problem}", slot.subject))));
+        slot.problems
+            .iter()
+            .for_each(|problem| note(&escape::line(&format!("WARNING: {}: {problem}", slot.subject))));
     }
     Ok(())
 }
 
 fn status_row(slot: &BackupStatus) -> Row {
-    let mut status: Vec<String> =
-        slot.running.iter().map(|(name, activity)| format!("{name}: {}", activity.status)).collect();
-    let switches = ["restore", "failover"].into_iter().filter_map(|name| Some((name, slot.last.get(name)?)));
+    let mut status: Vec<String> = slot
+        .running
+        .iter()
+        .map(|(name, activity)| format!("{name}: {}", activity.status))
+        .collect();
+    let switches = ["restore", "failover"]
+        .into_iter()
+        .filter_map(|name| Some((name, slot.last.get(name)?)));
     if status.is_empty()
         && let Some((name, last)) = switches.max_by_key(|(_, last)| last.time.0)
     {
-        status.push(if last.failed { format!("{name} failed: {}", last.message) } else { last.message.clone() });
+        status.push(if last.failed {
+            format!("{name} failed: {}", last.message)
+        } else {
+            last.message.clone()
+        });
     }
     let age_of = |point: &Option<RecoveryPoint>| point.as_ref().map_or_else(|| "none".to_owned(), age);
     Row::default()

@@ -27,11 +27,17 @@ pub(super) async fn follow(
     let mut errors = Vec::new();
     for (subject, last) in watch(client, path, activity, slots, flags.quiet).await? {
         if last.failed {
-            errors.push(Error::Activity { message: format!("{subject}: {activity} failed: {}", last.message) });
+            errors.push(Error::Activity {
+                message: format!("{subject}: {activity} failed: {}", last.message),
+            });
             continue;
         }
         let details = if activity == "backup" {
-            format!(" ({} new, frozen for {:.2} s)", bytes(last.sent_bytes), last.frozen_seconds)
+            format!(
+                " ({} new, frozen for {:.2} s)",
+                bytes(last.sent_bytes),
+                last.frozen_seconds
+            )
         } else {
             String::new()
         };
@@ -63,8 +69,9 @@ async fn watch(
                 waiting.push(before);
                 continue;
             }
-            let last =
-                now.and_then(|slot| slot.last.get(activity)).filter(|last| Some(*last) != before.last.get(activity));
+            let last = now
+                .and_then(|slot| slot.last.get(activity))
+                .filter(|last| Some(*last) != before.last.get(activity));
             let withdrawn = || EndedActivity {
                 failed: true,
                 message: "the service was changed meanwhile".to_owned(),
@@ -81,8 +88,15 @@ fn line(subject: &str, activity: &str, running: &RunningActivity, is_live: bool)
     if !is_live || progress.total == 0 {
         return Line::new(subject, format!("{activity}: {status}"));
     }
-    let text = format!("{activity}: {status} {}/{}", bytes(progress.done), bytes(progress.total));
-    Line { bar: Some((progress.done, progress.total)), ..Line::new(subject, text) }
+    let text = format!(
+        "{activity}: {status} {}/{}",
+        bytes(progress.done),
+        bytes(progress.total)
+    );
+    Line {
+        bar: Some((progress.done, progress.total)),
+        ..Line::new(subject, text)
+    }
 }
 
 fn bytes(count: u64) -> String {

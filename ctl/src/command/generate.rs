@@ -43,5 +43,7 @@ pub(super) fn completion(args: &CompletionArgs, mut definition: Command) -> Resu
 pub(super) fn man(args: ManArgs, definition: Command) -> Result<u8, Error> {
     let path = args.directory;
     let written = std::fs::create_dir_all(&path).and_then(|()| clap_mangen::generate_to(definition, &path));
-    written.map(|()| EXIT_SUCCESS).map_err(|source| Error::WriteFile { path, source })
+    written
+        .map(|()| EXIT_SUCCESS)
+        .map_err(|source| Error::WriteFile { path, source })
 }

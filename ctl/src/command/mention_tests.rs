@@ -44,20 +44,32 @@ fn every_command_in_the_manual_and_in_messages_exists() {
 fn only_unknown_subcommands_and_flags_are_reported() {
     let root = built_definition();
     let problems = |text: &str, is_markdown| -> Vec<String> {
-        mentions(&root, text, is_markdown).iter().filter_map(|(_, words)| check(&root, words).err()).collect()
+        mentions(&root, text, is_markdown)
+            .iter()
+            .filter_map(|(_, words)| check(&root, words).err())
+            .collect()
     };
     for (text, problem) in [
         ("Run `shoal secret renew NAME FILE`.", "unknown command renew"),
         ("```sh\nshoal deploy\n```", "unknown command deploy"),
-        ("```sh\n$ sudo shoal -H ssh://a node ls --wide | head\n```", "unknown flag --wide"),
-        ("```sh\nshoal service create -e 'A=b c' \\\n  --replica=2 nginx\n```", "unknown flag --replica"),
+        (
+            "```sh\n$ sudo shoal -H ssh://a node ls --wide | head\n```",
+            "unknown flag --wide",
+        ),
+        (
+            "```sh\nshoal service create -e 'A=b c' \\\n  --replica=2 nginx\n```",
+            "unknown flag --replica",
+        ),
         ("```sh\nshoal rm $(shoal ps -aZ)\n```", "unknown flag -Z"),
         ("Text:\n\n    shoal --context a stack up --all\n", "unknown flag --all"),
         ("`shoal node ls|lost`", "unknown command lost"),
     ] {
         assert_eq!(problems(text, true), [problem], "{text}");
     }
-    assert_eq!(problems(r#"format!("then run shoal node drain {node}")"#, false), ["unknown command drain"]);
+    assert_eq!(
+        problems(r#"format!("then run shoal node drain {node}")"#, false),
+        ["unknown command drain"]
+    );
     let valid = "`shoal service`, `shoal COMMAND --any`, `shoal run -it alpine ls --color`, `shoal logs -n5 web` --no, \
         `shoal audit --limit 3`, `shoal service update --update-* {name}`, `shoal ps | grep -Z`, and shoal is a client";
     assert_eq!(problems(valid, true), [""; 0]);
@@ -71,7 +83,10 @@ fn built_definition() -> Command {
 
 fn find_files(directory: &Path, files: &mut Vec<PathBuf>) {
     for entry in fs::read_dir(directory).unwrap().map(Result::unwrap) {
-        if ["target", "node_modules", "vendor", ".git"].iter().any(|name| entry.file_name() == *name) {
+        if ["target", "node_modules", "vendor", ".git"]
+            .iter()
+            .any(|name| entry.file_name() == *name)
+        {
             continue;
         }
         if entry.file_type().unwrap().is_dir() {
@@ -97,8 +112,10 @@ fn mentions(root: &Command, text: &str, is_markdown: bool) -> Vec<(usize, Vec<St
         let is_fenced = before.matches("```").count() % 2 == 1;
         let in_code_block = is_markdown && (is_fenced || line_before.starts_with("    "));
         let line_before = line_before.trim();
-        let starts_shell_command =
-            line_before.is_empty() || ["$", "|", "&&", ";", "sudo"].iter().any(|prefix| line_before.ends_with(prefix));
+        let starts_shell_command = line_before.is_empty()
+            || ["$", "|", "&&", ";", "sudo"]
+                .iter()
+                .any(|prefix| line_before.ends_with(prefix));
         let is_quoted = before.ends_with(['`', '\'']) || before.ends_with("$(");
         let words = split_words(&text[start + program.len()..]);
         let is_known = words.first().is_some_and(|word| root.find_subcommand(word).is_some());
@@ -166,10 +183,12 @@ fn check(command: &Command, words: &[String]) -> Result<(), String> {
                 break;
             }
             // The manual writes alternatives as `ls|rm`.
-            return word.split('|').try_for_each(|name| match command.find_subcommand(name) {
-                Some(subcommand) => check(subcommand, words.as_slice()),
-                None => Err(format!("unknown command {name}")),
-            });
+            return word
+                .split('|')
+                .try_for_each(|name| match command.find_subcommand(name) {
+                    Some(subcommand) => check(subcommand, words.as_slice()),
+                    None => Err(format!("unknown command {name}")),
+                });
         } else if positionals.next().is_some_and(Arg::is_trailing_var_arg_set) {
             // The remaining words are a container's command.
             break;
@@ -188,7 +207,10 @@ fn check_flag(command: &Command, word: &str) -> Result<bool, String> {
         }
         let has_name =
             |flag: &&Arg| flag.get_long() == Some(name) || flag.get_all_aliases().unwrap_or_default().contains(&name);
-        let flag = command.get_arguments().find(has_name).ok_or(format!("unknown flag --{name}"))?;
+        let flag = command
+            .get_arguments()
+            .find(has_name)
+            .ok_or(format!("unknown flag --{name}"))?;
         return Ok(needs_value(flag) && name == long);
     }
     for (position, letter) in word.char_indices().skip(1).take_while(|(_, letter)| *letter != '=') {

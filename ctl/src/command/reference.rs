@@ -29,14 +29,19 @@ fn cli_reference_is_current() {
     let mut page = format!("<!-- Generated from the help text in ctl/src. To update: {UPDATE} -->\n\n{INTRODUCTION}");
     for command in visible_subcommands(&definition()) {
         let purpose = command.get_about().unwrap();
-        let names: Vec<String> = visible_subcommands(command).map(|it| format!("`{}`", it.get_name())).collect();
+        let names: Vec<String> = visible_subcommands(command)
+            .map(|it| format!("`{}`", it.get_name()))
+            .collect();
         page += &format!("| `{}` | {purpose} | {} |\n", command.get_name(), names.join(", "));
     }
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(PATH, &page).unwrap();
     }
     let committed = std::fs::read_to_string(PATH).unwrap();
-    assert!(committed == page, "docs/reference/cli.md is out of date; run `{UPDATE}`");
+    assert!(
+        committed == page,
+        "docs/reference/cli.md is out of date; run `{UPDATE}`"
+    );
 }
 
 /// The help is the only reference for options, so it must be complete and exact.
@@ -48,7 +53,10 @@ fn the_help_describes_every_option_and_shows_no_value_for_a_switch() {
     while let Some(command) = commands.pop() {
         let name = command.get_name();
         assert!(command.get_about().is_some(), "{name} has no description");
-        for option in command.get_arguments().filter(|arg| !arg.is_positional() && !arg.is_hide_set()) {
+        for option in command
+            .get_arguments()
+            .filter(|arg| !arg.is_positional() && !arg.is_hide_set())
+        {
             assert!(option.get_help().is_some(), "{option} of {name} has no description");
         }
         commands.extend(visible_subcommands(command));

@@ -111,8 +111,12 @@ impl ContainerShortcut {
 
 async fn inspect(args: ContainerInspectArgs, client: &Client) -> Result<u8, Error> {
     let inspection = Inspection::new(args.format.as_deref())?;
-    let fetch =
-        async |name: &str| client.get(format!("/containers/{name}/json"), "inspect the container").fetch().await;
+    let fetch = async |name: &str| {
+        client
+            .get(format!("/containers/{name}/json"), "inspect the container")
+            .fetch()
+            .await
+    };
     let (found, failures) = try_each(&args.containers, fetch).await;
     print_formatted(&inspection.render(&found)?)?;
     Error::all(failures).map(|()| EXIT_SUCCESS)

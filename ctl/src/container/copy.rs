@@ -49,7 +49,9 @@ pub(crate) struct CopyFlags {
 }
 
 pub(super) async fn copy(args: CopyArgs, client: &Client) -> Result<u8, Error> {
-    Transfer::parse(&args.source, &args.destination, "CONTAINER")?.run(&args.flags, client).await
+    Transfer::parse(&args.source, &args.destination, "CONTAINER")?
+        .run(&args.flags, client)
+        .await
 }
 
 /// The two sides of a copy, and its direction.
@@ -66,7 +68,10 @@ impl<'a> Transfer<'a> {
     /// `placeholder` names the part before the colon in errors, such as `CONTAINER`.
     pub(crate) fn parse(source: &'a str, destination: &'a str, placeholder: &str) -> Result<Self, Error> {
         let invalid = |message| {
-            Err(Error::usage(message, format!("write one side as {placeholder}:PATH and the other as a local path")))
+            Err(Error::usage(
+                message,
+                format!("write one side as {placeholder}:PATH and the other as a local path"),
+            ))
         };
         let ((container, container_path), local_path, is_upload) =
             match (in_container(source), in_container(destination)) {
@@ -76,11 +81,19 @@ impl<'a> Transfer<'a> {
                 (Some(_), Some(_)) => return invalid("copying between containers is not supported"),
                 (None, None) => return invalid("must specify at least one container source"),
             };
-        Ok(Self { container, container_path, local_path, is_upload })
+        Ok(Self {
+            container,
+            container_path,
+            local_path,
+            is_upload,
+        })
     }
 
     pub(crate) async fn run(self, flags: &CopyFlags, client: &Client) -> Result<u8, Error> {
-        let remote = Remote { client, container: self.container };
+        let remote = Remote {
+            client,
+            container: self.container,
+        };
         if self.is_upload {
             copy_in(flags, remote, self.local_path, self.container_path).await?;
         } else {
@@ -127,12 +140,16 @@ async fn copy_out(flags: &CopyFlags, remote: Remote<'_>, source: &str, local: &s
 
 async fn copy_in(flags: &CopyFlags, remote: Remote<'_>, local: &str, destination: &str) -> Result<(), Error> {
     let put = |directory: &str| {
-        let call = remote.call(Method::PUT, directory).query("noOverwriteDirNonDir", "true");
+        let call = remote
+            .call(Method::PUT, directory)
+            .query("noOverwriteDirNonDir", "true");
         call.query_if("copyUIDGID", flags.archive.then_some("true"))
     };
     if local == "-" {
         let send = |out: &mut dyn io::Write| {
-            io::copy(&mut io::stdin(), out).map(drop).map_err(|source| Error::Input { source })
+            io::copy(&mut io::stdin(), out)
+                .map(drop)
+                .map_err(|source| Error::Input { source })
         };
         return upload(put(destination), send).await.map(drop);
     }
@@ -147,7 +164,11 @@ async fn copy_in(flags: &CopyFlags, remote: Remote<'_>, local: &str, destination
         existing = remote.stat(&link.link_target).await?;
         destination = link.link_target;
     }
-    let named = if Path::new(local).ends_with("..") { source.to_string_lossy() } else { local.into() };
+    let named = if Path::new(local).ends_with("..") {
+        source.to_string_lossy()
+    } else {
+        local.into()
+    };
     let (directory, name) = placement(&named, is_dir, &destination, existing.map(|stat| stat.is_dir()))?;
     let (call, name) = (put(directory), PathBuf::from(name));
     let send = move |out: &mut dyn io::Write| {
@@ -168,19 +189,25 @@ fn placement<'a>(
 ) -> Result<(&'a str, &'a str), Error> {
     match existing {
         Some(true) => Ok((destination, split(source).1)),
-        Some(false) if is_dir => {
-            Err(Error::usage(format!("cannot copy directory {source} to the file {destination}"), "name a directory"))
-        }
-        None if !is_dir && (destination.ends_with('/') || destination.ends_with("/.")) => {
-            Err(Error::usage(format!("no such directory: {destination}"), "create it first, or name a file"))
-        }
+        Some(false) if is_dir => Err(Error::usage(
+            format!("cannot copy directory {source} to the file {destination}"),
+            "name a directory",
+        )),
+        None if !is_dir && (destination.ends_with('/') || destination.ends_with("/.")) => Err(Error::usage(
+            format!("no such directory: {destination}"),
+            "create it first, or name a file",
+        )),
         _ => Ok(split(destination.trim_end_matches("/."))),
     }
 }
 
 /// Splits a path into its directory and its last component, which is `.` if the path does not end in a name.
 fn split(path: &str) -> (&str, &str) {
-    match path.trim_end_matches('/').rsplit_once('/').unwrap_or((".", path.trim_end_matches('/'))) {
+    match path
+        .trim_end_matches('/')
+        .rsplit_once('/')
+        .unwrap_or((".", path.trim_end_matches('/')))
+    {
         (_, "" | "..") => (path, "."),
         ("", name) => ("/", name),
         parts => parts,
@@ -195,7 +222,9 @@ struct Remote<'a> {
 
 impl<'a> Remote<'a> {
     fn call(&self, method: Method, path: &str) -> Call<'a> {
-        self.client.call(method, format!("/containers/{}/archive", self.container), COPY).query("path", path)
+        self.client
+            .call(method, format!("/containers/{}/archive", self.container), COPY)
+            .query("path", path)
     }
 
     /// Returns `None` if the path or the container does not exist. The transfer that follows says which.
@@ -208,8 +237,13 @@ impl<'a> Remote<'a> {
 }
 
 fn stat_of<B>(response: &Response<B>) -> Result<PathStat, Error> {
-    let stat = header_text(response, PathStat::HEADER).as_deref().and_then(PathStat::from_header);
-    stat.ok_or_else(|| Error::InvalidResponse { action: COPY, source: "it does not describe the path".into() })
+    let stat = header_text(response, PathStat::HEADER)
+        .as_deref()
+        .and_then(PathStat::from_header);
+    stat.ok_or_else(|| Error::InvalidResponse {
+        action: COPY,
+        source: "it does not describe the path".into(),
+    })
 }
 
 const COPY: &str = "copy the container's files";
@@ -220,8 +254,14 @@ mod tests {
 
     #[test]
     fn the_destination_follows_the_rules_of_cp() {
-        assert_eq!(placement("/a/file", false, "/dir", Some(true)).unwrap(), ("/dir", "file"));
-        assert_eq!(placement("/a/file", false, "/other", Some(false)).unwrap(), ("/", "other"));
+        assert_eq!(
+            placement("/a/file", false, "/dir", Some(true)).unwrap(),
+            ("/dir", "file")
+        );
+        assert_eq!(
+            placement("/a/file", false, "/other", Some(false)).unwrap(),
+            ("/", "other")
+        );
         assert_eq!(placement("file", false, "new", None).unwrap(), (".", "new"));
         assert_eq!(placement("a/", true, "dir", Some(true)).unwrap(), ("dir", "a"));
         assert_eq!(placement("a/.", true, "dir/new/", None).unwrap(), ("dir", "new"));

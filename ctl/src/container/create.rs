@@ -61,10 +61,15 @@ pub(super) async fn create(args: ContainerCreateArgs, client: &Client) -> Result
 impl CreateFlags {
     /// Creates the container and returns its ID.
     pub(super) async fn create(&self, request: &ContainerCreateRequest, client: &Client) -> Result<String, Error> {
-        let Some(path) = &self.cidfile else { return self.pull_and_create(request, client).await };
+        let Some(path) = &self.cidfile else {
+            return self.pull_and_create(request, client).await;
+        };
         // An existing file may name a container that is still running.
         let mut file = File::create_new(path).map_err(Error::file("create the container ID file", path))?;
-        let id = self.pull_and_create(request, client).await.inspect_err(|_| drop(fs::remove_file(path)))?;
+        let id = self
+            .pull_and_create(request, client)
+            .await
+            .inspect_err(|_| drop(fs::remove_file(path)))?;
         file.write_all(id.as_bytes()).map_err(Error::file("write", path))?;
         Ok(id)
     }
@@ -73,15 +78,22 @@ impl CreateFlags {
         let image = &request.config.image;
         let pull = || pull_image(client, image, self.platform.as_deref(), Screen::on_stderr(self.quiet));
         let send = || {
-            let call = client.post("/containers/create", "create the container").query_if("name", self.name.as_ref());
-            call.query_if("platform", self.platform.as_ref()).json(request).fetch::<ContainerCreateResponse>()
+            let call = client
+                .post("/containers/create", "create the container")
+                .query_if("name", self.name.as_ref());
+            call.query_if("platform", self.platform.as_ref())
+                .json(request)
+                .fetch::<ContainerCreateResponse>()
         };
         if self.pull == PullPolicy::Always {
             pull().await?;
         }
         let created = match send().await {
             // A missing network or container is also a 404.
-            Err(Error::Api { code: Some(ErrorCode::NoSuchImage), .. }) if self.pull == PullPolicy::Missing => {
+            Err(Error::Api {
+                code: Some(ErrorCode::NoSuchImage),
+                ..
+            }) if self.pull == PullPolicy::Missing => {
                 if !self.quiet {
                     note(&format!("Unable to find image '{}' locally", with_tag(image)));
                 }
@@ -90,7 +102,10 @@ impl CreateFlags {
             }
             result => result?,
         };
-        created.warnings.iter().for_each(|warning| note(&format!("WARNING: {warning}")));
+        created
+            .warnings
+            .iter()
+            .for_each(|warning| note(&format!("WARNING: {warning}")));
         Ok(created.id)
     }
 }

@@ -54,7 +54,9 @@ pub(crate) struct ExecFlags {
 }
 
 pub(super) async fn exec(args: ExecArgs, client: &Client) -> Result<u8, Error> {
-    args.flags.run(client, &args.container_and_command[0], &args.container_and_command[1..]).await
+    args.flags
+        .run(client, &args.container_and_command[0], &args.container_and_command[1..])
+        .await
 }
 
 impl ExecFlags {
@@ -66,7 +68,11 @@ impl ExecFlags {
         let spec = self.spec(command)?;
         let path = format!("/containers/{container}/exec");
         let created: IdResponse = client.post(path, EXEC).json(&spec).fetch().await?;
-        let start = ExecStartRequest { detach: self.detach, tty: self.tty, console_size: spec.console_size };
+        let start = ExecStartRequest {
+            detach: self.detach,
+            tty: self.tty,
+            console_size: spec.console_size,
+        };
         let call = client.post(format!("/exec/{}/start", created.id), EXEC).json(&start);
         if self.detach {
             call.done().await?;
@@ -74,15 +80,23 @@ impl ExecFlags {
         }
         let (_, connection) = call.hijack().await?;
         let resize_path = format!("/exec/{}/resize", created.id);
-        Streams { tty: self.tty, interactive: self.interactive, resize_path, action: EXEC }
-            .relay(client, connection)
-            .await?;
+        Streams {
+            tty: self.tty,
+            interactive: self.interactive,
+            resize_path,
+            action: EXEC,
+        }
+        .relay(client, connection)
+        .await?;
         let state: ExecInspect = client.get(format!("/exec/{}/json", created.id), EXEC).fetch().await?;
         match state.exit_code {
             Some(code) if !state.running => Ok(u8::try_from(code & 0xff).unwrap_or(shoal_console::error::EXIT_FAILED)),
             // The user detached, and the command keeps running.
             _ if self.tty && self.interactive => Ok(EXIT_SUCCESS),
-            _ => Err(Error::Body { action: EXEC, source: "the connection closed before the command exited".into() }),
+            _ => Err(Error::Body {
+                action: EXEC,
+                source: "the connection closed before the command exited".into(),
+            }),
         }
     }
 
@@ -91,7 +105,11 @@ impl ExecFlags {
             user: self.user.clone().unwrap_or_default(),
             privileged: self.privileged,
             tty: self.tty,
-            console_size: if self.tty { size().map(|(rows, columns)| [rows.into(), columns.into()]) } else { None },
+            console_size: if self.tty {
+                size().map(|(rows, columns)| [rows.into(), columns.into()])
+            } else {
+                None
+            },
             attach_stdin: self.interactive && !self.detach,
             attach_stdout: !self.detach,
             attach_stderr: !self.detach,

@@ -51,29 +51,44 @@ pub(crate) struct RemoveArgs {
 }
 
 pub(super) async fn stop(args: StopArgs, client: &Client) -> Result<u8, Error> {
-    args.containers.post(client, "stop", "stop the container", &args.query()).await
+    args.containers
+        .post(client, "stop", "stop the container", &args.query())
+        .await
 }
 
 pub(super) async fn restart(args: StopArgs, client: &Client) -> Result<u8, Error> {
-    args.containers.post(client, "restart", "restart the container", &args.query()).await
+    args.containers
+        .post(client, "restart", "restart the container", &args.query())
+        .await
 }
 
 pub(super) async fn kill(args: KillArgs, client: &Client) -> Result<u8, Error> {
-    args.containers.post(client, "kill", "kill the container", &[("signal", args.signal)]).await
+    args.containers
+        .post(client, "kill", "kill the container", &[("signal", args.signal)])
+        .await
 }
 
 pub(super) async fn wait(containers: Containers, client: &Client) -> Result<u8, Error> {
     let wait = async |name: &str| {
         let call = client.post(format!("/containers/{name}/wait"), "wait for the container");
-        Ok(Some(call.fetch::<ContainerWaitResponse>().await?.status_code.to_string()))
+        Ok(Some(
+            call.fetch::<ContainerWaitResponse>().await?.status_code.to_string(),
+        ))
     };
     containers.each(wait).await
 }
 
 pub(super) async fn remove(args: RemoveArgs, client: &Client) -> Result<u8, Error> {
     let remove = async |name: &str| {
-        let call = client.delete(format!("/containers/{}", name.trim_start_matches('/')), "remove the container");
-        match call.query_if("force", args.force.then_some("1")).query_if("v", args.volumes.then_some("1")).done().await
+        let call = client.delete(
+            format!("/containers/{}", name.trim_start_matches('/')),
+            "remove the container",
+        );
+        match call
+            .query_if("force", args.force.then_some("1"))
+            .query_if("v", args.volumes.then_some("1"))
+            .done()
+            .await
         {
             Err(Error::Api { status: 404, .. }) if args.force => Ok(None),
             result => result.map(|()| Some(name.to_owned())),
@@ -92,7 +107,10 @@ pub(super) fn unless_unchanged(result: Result<(), Error>) -> Result<(), Error> {
 
 impl StopArgs {
     fn query(&self) -> [(&'static str, Option<String>); 2] {
-        [("signal", self.signal.clone()), ("t", self.timeout.map(|seconds| seconds.to_string()))]
+        [
+            ("signal", self.signal.clone()),
+            ("t", self.timeout.map(|seconds| seconds.to_string())),
+        ]
     }
 }
 
@@ -107,7 +125,9 @@ impl Containers {
     ) -> Result<u8, Error> {
         let post = async |name: &str| {
             let call = client.post(format!("/containers/{name}/{operation}"), action);
-            let call = query.iter().fold(call, |call, (key, value)| call.query_if(key, value.as_ref()));
+            let call = query
+                .iter()
+                .fold(call, |call, (key, value)| call.query_if(key, value.as_ref()));
             unless_unchanged(call.done().await).map(|()| Some(name.to_owned()))
         };
         self.each(post).await
@@ -115,10 +135,16 @@ impl Containers {
 
     /// Runs an operation that returns the line to print.
     async fn each(&self, operation: impl AsyncFn(&str) -> Result<Option<String>, Error>) -> Result<u8, Error> {
-        let mut results = stream::iter(&self.names).map(|name| operation(name)).buffered(CONCURRENT_CONTAINERS_MAX);
+        let mut results = stream::iter(&self.names)
+            .map(|name| operation(name))
+            .buffered(CONCURRENT_CONTAINERS_MAX);
         let mut failures = Vec::new();
         while let Some(result) = results.next().await {
-            failures.extend(result.and_then(|line| line.map_or(Ok(()), |line| print_line(&line))).err());
+            failures.extend(
+                result
+                    .and_then(|line| line.map_or(Ok(()), |line| print_line(&line)))
+                    .err(),
+            );
         }
         Error::all(failures).map(|()| EXIT_SUCCESS)
     }

@@ -34,7 +34,9 @@ pub(crate) struct ListArgs {
 }
 
 pub(crate) async fn list(args: ListArgs, client: &Client) -> Result<u8, Error> {
-    let mut call = client.get("/containers/json", "list the containers").filters(&args.list.filters());
+    let mut call = client
+        .get("/containers/json", "list the containers")
+        .filters(&args.list.filters());
     if args.all {
         call = call.query("all", "1");
     }
@@ -68,25 +70,69 @@ fn listing(containers: &[ContainerSummary], args: &ListArgs, now: OffsetDateTime
         ("Networks", "NETWORKS"),
     ];
     if args.size { &mut table } else { &mut extra_columns }.push(("Size", "SIZE"));
-    let rows = containers.iter().map(|container| row(container, args.no_trunc, now)).collect();
-    Listing { table, extra_columns, identifier: "ID", rows }
+    let rows = containers
+        .iter()
+        .map(|container| row(container, args.no_trunc, now))
+        .collect();
+    Listing {
+        table,
+        extra_columns,
+        identifier: "ID",
+        rows,
+    }
 }
 
 fn row(container: &ContainerSummary, no_trunc: bool, now: OffsetDateTime) -> Row {
-    let command = if no_trunc { container.command.clone() } else { human::ellipsis(&container.command, COMMAND_WIDTH) };
-    let names: Vec<&str> = container.names.iter().map(|name| name.trim_start_matches('/')).collect();
-    let labels: Vec<String> = container.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
+    let command = if no_trunc {
+        container.command.clone()
+    } else {
+        human::ellipsis(&container.command, COMMAND_WIDTH)
+    };
+    let names: Vec<&str> = container
+        .names
+        .iter()
+        .map(|name| name.trim_start_matches('/'))
+        .collect();
+    let labels: Vec<String> = container
+        .labels
+        .iter()
+        .map(|(key, value)| format!("{key}={value}"))
+        .collect();
     let mounts: Vec<&str> = container
         .mounts
         .iter()
-        .map(|mount| if mount.name.is_empty() { &mount.source } else { &mount.name })
+        .map(|mount| {
+            if mount.name.is_empty() {
+                &mount.source
+            } else {
+                &mount.name
+            }
+        })
         .map(String::as_str)
         .collect();
     let networks: Vec<&str> = container.network_settings.networks.keys().map(String::as_str).collect();
-    let size = format!("{} (virtual {})", human::size(container.size_rw, 3), human::size(container.size_root_fs, 3));
+    let size = format!(
+        "{} (virtual {})",
+        human::size(container.size_rw, 3),
+        human::size(container.size_root_fs, 3)
+    );
     Row::default()
-        .with("ID", if no_trunc { &container.id } else { human::short_id(&container.id) })
-        .with("Image", if container.image.is_empty() { "<no image>" } else { image(&container.image) })
+        .with(
+            "ID",
+            if no_trunc {
+                &container.id
+            } else {
+                human::short_id(&container.id)
+            },
+        )
+        .with(
+            "Image",
+            if container.image.is_empty() {
+                "<no image>"
+            } else {
+                image(&container.image)
+            },
+        )
         .with("Command", format!("\"{command}\""))
         .with("RunningFor", format!("{} ago", human::age_unix(container.created, now)))
         .with("CreatedAt", human::timestamp_unix(container.created))
@@ -107,15 +153,24 @@ fn image(image: &str) -> &str {
 
 fn ports(ports: &[PortSummary]) -> String {
     let show = |range: &Range<(&str, &str)>| {
-        let Range { key: (kind, ip), target, published } = range;
+        let Range {
+            key: (kind, ip),
+            target,
+            published,
+        } = range;
         match (published.first, ip.contains(':')) {
             (0, _) => format!("{target}/{kind}"),
             (_, true) => format!("[{ip}]:{published}->{target}/{kind}"),
             (_, false) => format!("{ip}:{published}->{target}/{kind}"),
         }
     };
-    let ports =
-        ports.iter().map(|it| ((it.kind.as_str(), it.ip.as_str()), it.private_port.into(), it.public_port.into()));
+    let ports = ports.iter().map(|it| {
+        (
+            (it.kind.as_str(), it.ip.as_str()),
+            it.private_port.into(),
+            it.public_port.into(),
+        )
+    });
     let mut ranges = collapse_if_long(ports);
     ranges.sort_by_key(|range| (range.target.first, range.published.first, range.key));
     ranges.iter().map(show).collect::<Vec<_>>().join(", ")
@@ -139,13 +194,28 @@ mod tests {
             created: 1_000,
             status: "Up 2 minutes".into(),
             ports: vec![
-                PortSummary { private_port: 80, kind: "tcp".into(), ..PortSummary::default() },
-                PortSummary { ip: "0.0.0.0".into(), private_port: 90, public_port: 8090, kind: "tcp".into() },
+                PortSummary {
+                    private_port: 80,
+                    kind: "tcp".into(),
+                    ..PortSummary::default()
+                },
+                PortSummary {
+                    ip: "0.0.0.0".into(),
+                    private_port: 90,
+                    public_port: 8090,
+                    kind: "tcp".into(),
+                },
             ],
             ..ContainerSummary::default()
         };
-        let args =
-            ListArgs { all: false, last: -1, latest: false, list: ListFlags::default(), no_trunc: false, size: false };
+        let args = ListArgs {
+            all: false,
+            last: -1,
+            latest: false,
+            list: ListFlags::default(),
+            no_trunc: false,
+            size: false,
+        };
         let now = OffsetDateTime::from_unix_timestamp(1_150).unwrap();
         insta::assert_snapshot!(listing(&[container], &args, now).render(&Style::Table).unwrap(), @r#"
         CONTAINER ID   IMAGE            COMMAND                  CREATED         STATUS         PORTS                          NAMES

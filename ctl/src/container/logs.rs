@@ -24,7 +24,9 @@ pub(crate) async fn logs(args: LogsArgs, client: &Client) -> Result<u8, Error> {
     let path = format!("/containers/{}/json", args.container);
     let container: ContainerInspect = client.get(path, ACTION).fetch().await?;
     let now = OffsetDateTime::now_utc();
-    let call = args.log.apply(client.get(format!("/containers/{}/logs", container.id), ACTION), now)?;
+    let call = args
+        .log
+        .apply(client.get(format!("/containers/{}/logs", container.id), ACTION), now)?;
 
     let response = call.response().await?;
     args.log.check(&response)?;
@@ -36,8 +38,9 @@ pub(crate) async fn logs(args: LogsArgs, client: &Client) -> Result<u8, Error> {
             continue;
         }
         frames.push(&chunk);
-        while let Some((channel, bytes)) =
-            frames.next_joined().map_err(|source| Error::Frames { action: ACTION, source })?
+        while let Some((channel, bytes)) = frames
+            .next_joined()
+            .map_err(|source| Error::Frames { action: ACTION, source })?
         {
             channel.print(&bytes, ACTION)?;
         }

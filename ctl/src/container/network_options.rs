@@ -65,19 +65,30 @@ impl NetworkOptions {
             host.port_bindings.entry(port).or_default().push(binding);
         }
         host.publish_all_ports = self.publish_all;
-        host.extra_hosts = listed(self.add_host.iter().map(|it| format!("{}:{}", it.name, it.address)).collect());
+        host.extra_hosts = listed(
+            self.add_host
+                .iter()
+                .map(|it| format!("{}:{}", it.name, it.address))
+                .collect(),
+        );
         (host.dns, host.dns_options, host.dns_search) =
             (listed(self.dns), listed(self.dns_option), listed(self.dns_search));
 
         if self.network.is_empty() {
-            self.network.push(NetworkFlag { target: "default".into(), ..NetworkFlag::default() });
+            self.network.push(NetworkFlag {
+                target: "default".into(),
+                ..NetworkFlag::default()
+            });
         }
         host.network_mode.clone_from(&self.network[0].target);
         self.network[0].aliases.extend(self.network_alias);
         host.links = listed(self.link);
         // A user-defined network takes its links from the endpoint.
         let is_predefined = matches!(host.network_mode.as_str(), "default" | "bridge" | "host" | "none");
-        let mut links = host.links.clone().filter(|_| !is_predefined && !host.network_mode.starts_with("container:"));
+        let mut links = host
+            .links
+            .clone()
+            .filter(|_| !is_predefined && !host.network_mode.starts_with("container:"));
         let mut addresses = (self.ip.is_some() || self.ip6.is_some()).then(|| EndpointIpamConfig {
             ipv4_address: self.ip.unwrap_or_default(),
             ipv6_address: self.ip6.unwrap_or_default(),

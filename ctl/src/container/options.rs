@@ -225,7 +225,10 @@ struct SecurityOptions {
 impl ContainerOptions {
     /// Reads the files that the flags name, and builds the request. A detached container's input outlives its clients.
     pub(super) fn into_request(self, detached: bool, endpoint: &Endpoint) -> Result<ContainerCreateRequest, Error> {
-        let restart_policy = self.restart.unwrap_or(RestartPolicyConfig { name: "no".into(), maximum_retry_count: 0 });
+        let restart_policy = self.restart.unwrap_or(RestartPolicyConfig {
+            name: "no".into(),
+            maximum_retry_count: 0,
+        });
         if self.rm && restart_policy.name != "no" {
             return Err(Error::usage(
                 "conflicting options: cannot specify both --restart and --rm",
@@ -265,11 +268,18 @@ impl ContainerOptions {
             auto_remove: self.rm,
             restart_policy,
             init: self.init,
-            log_config: LogConfig { kind: self.log_driver.unwrap_or_default(), config: to_map(&self.log_opt) },
+            log_config: LogConfig {
+                kind: self.log_driver.unwrap_or_default(),
+                config: to_map(&self.log_opt),
+            },
             console_size: size().map_or([0; 2], |(rows, columns)| [rows.into(), columns.into()]),
             ..self.resources.into_host_config()
         };
-        let mut request = ContainerCreateRequest { config, host_config, ..ContainerCreateRequest::default() };
+        let mut request = ContainerCreateRequest {
+            config,
+            host_config,
+            ..ContainerCreateRequest::default()
+        };
         self.network.apply(&mut request)?;
         self.storage.apply(&mut request)?;
         self.security.apply(&mut request.host_config)?;
@@ -282,9 +292,10 @@ impl StorageOptions {
         let host = &mut request.host_config;
         for volume in self.volume {
             match volume.split_once(':') {
-                Some((source, rest)) => {
-                    host.binds.get_or_insert_default().push(format!("{}:{rest}", host_path(source)?))
-                }
+                Some((source, rest)) => host
+                    .binds
+                    .get_or_insert_default()
+                    .push(format!("{}:{rest}", host_path(source)?)),
                 None => drop(request.config.volumes.get_or_insert_default().insert(volume, Empty {})),
             }
         }
@@ -295,7 +306,9 @@ impl StorageOptions {
             host.mounts.push(mount);
         }
         let tmpfs = self.tmpfs.iter().map(|text| text.split_once(':').unwrap_or((text, "")));
-        host.tmpfs = tmpfs.map(|(path, options)| (path.to_owned(), options.to_owned())).collect();
+        host.tmpfs = tmpfs
+            .map(|(path, options)| (path.to_owned(), options.to_owned()))
+            .collect();
         host.storage_opt = to_map(&self.storage_opt);
         host.volume_driver = self.volume_driver.unwrap_or_default();
         host.volumes_from = listed(self.volumes_from);
@@ -307,7 +320,11 @@ impl StorageOptions {
 impl ResourceOptions {
     fn into_host_config(self) -> HostConfig {
         let bytes = |amount: Option<Bytes>| amount.map_or(0, |amount| amount.0);
-        let ulimits: BTreeMap<_, _> = self.ulimit.into_iter().map(|it| (it.name, (it.soft, it.hard))).collect();
+        let ulimits: BTreeMap<_, _> = self
+            .ulimit
+            .into_iter()
+            .map(|it| (it.name, (it.soft, it.hard)))
+            .collect();
         HostConfig {
             cgroup_parent: self.cgroup_parent.unwrap_or_default(),
             cpu_period: self.cpu_period.unwrap_or_default(),
@@ -323,7 +340,12 @@ impl ResourceOptions {
             oom_score_adj: self.oom_score_adj.unwrap_or_default(),
             pids_limit: self.pids_limit,
             shm_size: bytes(self.shm_size),
-            ulimits: listed(ulimits.into_iter().map(|(name, (soft, hard))| Ulimit { name, hard, soft }).collect()),
+            ulimits: listed(
+                ulimits
+                    .into_iter()
+                    .map(|(name, (soft, hard))| Ulimit { name, hard, soft })
+                    .collect(),
+            ),
             ..HostConfig::default()
         }
     }
@@ -335,7 +357,11 @@ impl SecurityOptions {
         for device in self.device {
             match device {
                 Device::Cdi(name) => cdi_names.push(name),
-                Device::Path { host: path_on_host, container: path_in_container, permissions: cgroup_permissions } => {
+                Device::Path {
+                    host: path_on_host,
+                    container: path_in_container,
+                    permissions: cgroup_permissions,
+                } => {
                     host.devices.get_or_insert_default().push(DeviceMapping {
                         path_on_host,
                         path_in_container,
@@ -360,7 +386,9 @@ impl SecurityOptions {
                 }
                 Some(("seccomp", path)) if !matches!(path, "unconfined" | "builtin") => {
                     let profile = input::read_text(Path::new(path), SPEC_BYTES_MAX)?;
-                    host.security_opt.get_or_insert_default().push(format!("seccomp={}", profile.trim()));
+                    host.security_opt
+                        .get_or_insert_default()
+                        .push(format!("seccomp={}", profile.trim()));
                 }
                 _ => host.security_opt.get_or_insert_default().push(option),
             }
@@ -402,7 +430,10 @@ fn restart_policy(text: &str) -> Result<RestartPolicyConfig, &'static str> {
     let (name, retries) = text.split_once(':').unwrap_or((text, "0"));
     match (name, retries.parse()) {
         ("no" | "always" | "unless-stopped", Ok(count @ 0)) | ("on-failure", Ok(count @ 0..)) => {
-            Ok(RestartPolicyConfig { name: name.to_owned(), maximum_retry_count: count })
+            Ok(RestartPolicyConfig {
+                name: name.to_owned(),
+                maximum_retry_count: count,
+            })
         }
         _ => Err("invalid restart policy: use no, always, unless-stopped or on-failure[:RETRIES]"),
     }
@@ -416,15 +447,28 @@ fn gpus(text: &str) -> Result<DeviceRequest, CsvError> {
         match value.map_or(("count", field.as_str()), |value| (key.as_str(), value)) {
             ("count", "all") => count = Some(-1),
             ("count", value) => {
-                count = Some(value.parse().map_err(|_| invalid_value("count", value, "write all or a number"))?);
+                count = Some(
+                    value
+                        .parse()
+                        .map_err(|_| invalid_value("count", value, "write all or a number"))?,
+                );
             }
             ("device", value) => request.device_ids = Some(list(value)),
             ("driver", value) => request.driver = value.to_owned(),
             ("capabilities", value) => capabilities = list(value),
-            _ => return Err(CsvError::Key { key: key.clone(), field: field.clone() }),
+            _ => {
+                return Err(CsvError::Key {
+                    key: key.clone(),
+                    field: field.clone(),
+                });
+            }
         }
     }
     capabilities.push("gpu".to_owned());
     let count = count.unwrap_or(request.device_ids.is_none().into());
-    Ok(DeviceRequest { count, capabilities: Some(vec![capabilities]), ..request })
+    Ok(DeviceRequest {
+        count,
+        capabilities: Some(vec![capabilities]),
+        ..request
+    })
 }

@@ -39,14 +39,31 @@ pub(super) fn published(text: &str) -> Result<Ports, PortsError> {
             // The daemon chooses a free port from the range.
             _ if targets.len() == 1 => vec![host.to_owned()],
             ports if ports.len() == targets.len() => ports.map(|port| port.to_string()).collect(),
-            _ => return Err(PublishError::Ranges { published: host.to_owned(), target: target.to_owned() }.into()),
+            _ => {
+                return Err(PublishError::Ranges {
+                    published: host.to_owned(),
+                    target: target.to_owned(),
+                }
+                .into());
+            }
         },
     };
-    let binding =
-        |(port, host_port)| (format!("{port}/{protocol}"), PortBinding { host_ip: address.to_owned(), host_port });
+    let binding = |(port, host_port)| {
+        (
+            format!("{port}/{protocol}"),
+            PortBinding {
+                host_ip: address.to_owned(),
+                host_port,
+            },
+        )
+    };
     Ok(Ports(targets.zip(host_ports).map(binding).collect()))
 }
 
 pub(super) fn exposed(text: &str) -> Result<Ports, PortsError> {
-    if text.contains(':') { Err(PortsError::Expose(text.to_owned())) } else { published(text) }
+    if text.contains(':') {
+        Err(PortsError::Expose(text.to_owned()))
+    } else {
+        published(text)
+    }
 }

@@ -52,8 +52,13 @@ pub(crate) struct StartArgs {
 pub(super) async fn run(args: RunArgs, client: &Client) -> Result<u8, Error> {
     let ContainerCreateArgs { flags, options } = args.create;
     let request = options.into_request(args.detach, client.endpoint())?;
-    let ContainerConfig { tty, attach_stdin: interactive, attach_stdout: stdout, attach_stderr: stderr, .. } =
-        request.config;
+    let ContainerConfig {
+        tty,
+        attach_stdin: interactive,
+        attach_stdout: stdout,
+        attach_stderr: stderr,
+        ..
+    } = request.config;
     let auto_remove = request.host_config.auto_remove;
     check_terminal(tty, interactive)?;
     let id = flags.create(&request, client).await?;
@@ -62,13 +67,29 @@ pub(super) async fn run(args: RunArgs, client: &Client) -> Result<u8, Error> {
         print_line(&id).and(started).map(|()| EXIT_SUCCESS)
     } else {
         let (detach_keys, forward_signals) = (args.detach_keys, args.sig_proxy.unwrap_or(true));
-        Foreground { id: &id, job: None, tty, interactive, stdout, stderr, auto_remove, detach_keys, forward_signals }
-            .start(client)
-            .await
+        Foreground {
+            id: &id,
+            job: None,
+            tty,
+            interactive,
+            stdout,
+            stderr,
+            auto_remove,
+            detach_keys,
+            forward_signals,
+        }
+        .start(client)
+        .await
     };
     if auto_remove && matches!(outcome, Err(Error::Api { .. })) {
         // The container never ran. The daemon may have removed it already.
-        drop(client.delete(format!("/containers/{id}"), "remove the container").query("v", "1").done().await);
+        drop(
+            client
+                .delete(format!("/containers/{id}"), "remove the container")
+                .query("v", "1")
+                .done()
+                .await,
+        );
     }
     outcome
 }
@@ -78,20 +99,47 @@ pub(super) async fn start(args: StartArgs, client: &Client) -> Result<u8, Error>
         // One at a time, because a container can depend on an earlier one.
         let mut failures = Vec::new();
         for name in &args.containers.names {
-            failures.extend(start_container(client, name).await.and_then(|()| print_line(name)).err());
+            failures.extend(
+                start_container(client, name)
+                    .await
+                    .and_then(|()| print_line(name))
+                    .err(),
+            );
         }
         return Error::all(failures).map(|()| EXIT_SUCCESS);
     }
     let [name] = &args.containers.names[..] else {
-        return Err(Error::usage("you cannot start and attach multiple containers at once", "name one container"));
+        return Err(Error::usage(
+            "you cannot start and attach multiple containers at once",
+            "name one container",
+        ));
     };
-    let ContainerInspect { id, config, host_config, .. } = inspect(client, name).await?;
-    let (tty, interactive, auto_remove) = (config.tty, args.interactive && config.open_stdin, host_config.auto_remove);
+    let ContainerInspect {
+        id,
+        config,
+        host_config,
+        ..
+    } = inspect(client, name).await?;
+    let (tty, interactive, auto_remove) = (
+        config.tty,
+        args.interactive && config.open_stdin,
+        host_config.auto_remove,
+    );
     check_terminal(tty, interactive)?;
     let (stdout, stderr, detach_keys, forward_signals) = (true, true, args.detach_keys, true);
-    Foreground { id: &id, job: None, tty, interactive, stdout, stderr, auto_remove, detach_keys, forward_signals }
-        .start(client)
-        .await
+    Foreground {
+        id: &id,
+        job: None,
+        tty,
+        interactive,
+        stdout,
+        stderr,
+        auto_remove,
+        detach_keys,
+        forward_signals,
+    }
+    .start(client)
+    .await
 }
 
 /// Attaches to the container of a one-off job, starts the job and returns the exit code.
@@ -128,7 +176,11 @@ fn advise_against_repeating(error: Error) -> Error {
 }
 
 pub(crate) fn check_terminal(tty: bool, interactive: bool) -> Result<(), FlagError> {
-    if tty && interactive && !stdin_is_terminal() { Err(FlagError::InputNoTerminal) } else { Ok(()) }
+    if tty && interactive && !stdin_is_terminal() {
+        Err(FlagError::InputNoTerminal)
+    } else {
+        Ok(())
+    }
 }
 
 async fn start_container(client: &Client, name: &str) -> Result<(), Error> {
@@ -136,7 +188,10 @@ async fn start_container(client: &Client, name: &str) -> Result<(), Error> {
 }
 
 async fn inspect(client: &Client, name: &str) -> Result<ContainerInspect, Error> {
-    client.get(format!("/containers/{name}/json"), "inspect the container").fetch().await
+    client
+        .get(format!("/containers/{name}/json"), "inspect the container")
+        .fetch()
+        .await
 }
 
 /// A container that runs attached to this process.
@@ -159,19 +214,39 @@ impl Foreground<'_> {
         let prefix = if self.job.is_some() { "/shoal" } else { "" };
         let path = |operation: &str| format!("{prefix}/containers/{}/{operation}", self.id);
         let attach = client.post(path("attach"), ATTACH).query("stream", "1");
-        let attach = [("stdin", self.interactive), ("stdout", self.stdout), ("stderr", self.stderr)]
-            .into_iter()
-            .fold(attach, |attach, (stream, is_attached)| attach.query_if(stream, is_attached.then_some("1")));
-        let (_, connection) = attach.query_if("detachKeys", self.detach_keys.as_ref()).hijack().await?;
+        let attach = [
+            ("stdin", self.interactive),
+            ("stdout", self.stdout),
+            ("stderr", self.stderr),
+        ]
+        .into_iter()
+        .fold(attach, |attach, (stream, is_attached)| {
+            attach.query_if(stream, is_attached.then_some("1"))
+        });
+        let (_, connection) = attach
+            .query_if("detachKeys", self.detach_keys.as_ref())
+            .hijack()
+            .await?;
         let condition = if self.auto_remove { "removed" } else { "next-exit" };
-        let waiting = client.post(path("wait"), WAIT).query("condition", condition).response().await?;
+        let waiting = client
+            .post(path("wait"), WAIT)
+            .query("condition", condition)
+            .response()
+            .await?;
 
         // A signal that arrives during the start is queued until the container can receive it.
         let kinds = FORWARDED.into_iter().filter(|_| self.forward_signals);
-        let signals: Result<Vec<_>, _> = kinds.map(|(kind, name)| signal(kind).map(|signal| (signal, name))).collect();
+        let signals: Result<Vec<_>, _> = kinds
+            .map(|(kind, name)| signal(kind).map(|signal| (signal, name)))
+            .collect();
         let signals = signals.map_err(|source| Error::Signals { source })?;
         match self.job {
-            Some(job) => client.post(format!("/shoal/services/{job}/start"), START).done().await?,
+            Some(job) => {
+                client
+                    .post(format!("/shoal/services/{job}/start"), START)
+                    .done()
+                    .await?
+            }
             None => start_container(client, self.id).await?,
         }
         // These are tasks of their own, so that they work while this one is blocked on a full standard output.
@@ -180,8 +255,12 @@ impl Foreground<'_> {
             forwarders.spawn(boxed(forward(signal, name, client.endpoint().clone(), path("kill"))));
         }
 
-        let streams =
-            Streams { tty: self.tty, interactive: self.interactive, resize_path: path("resize"), action: ATTACH };
+        let streams = Streams {
+            tty: self.tty,
+            interactive: self.interactive,
+            resize_path: path("resize"),
+            action: ATTACH,
+        };
         let finished = async {
             streams.relay(client, connection).await?;
             self.exit_code(client, JsonStream::new(waiting.into_body(), WAIT)).await
@@ -220,12 +299,22 @@ impl Foreground<'_> {
 
 /// Forwards one kind of signal. Returns if it asks for termination and the container has ignored it repeatedly.
 async fn forward(mut signal: Signal, name: &'static str, endpoint: Endpoint, path: String) {
-    let limit = if matches!(name, "INT" | "TERM") { INTERRUPTS_MAX } else { usize::MAX };
+    let limit = if matches!(name, "INT" | "TERM") {
+        INTERRUPTS_MAX
+    } else {
+        usize::MAX
+    };
     for _ in 0..limit {
         signal.recv().await;
         // Ignore failures, because the container may have just exited.
         if let Ok(client) = Client::connect(endpoint.clone()).await {
-            drop(client.post(&path, "signal the container").query("signal", name).done().await);
+            drop(
+                client
+                    .post(&path, "signal the container")
+                    .query("signal", name)
+                    .done()
+                    .await,
+            );
         }
     }
 }

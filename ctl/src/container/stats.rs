@@ -33,17 +33,29 @@ pub(crate) struct StatsArgs {
 
 pub(super) async fn stats(args: StatsArgs, client: &Client) -> Result<u8, Error> {
     let style = Style::new(args.format.as_deref(), false);
-    let clear = if is_terminal() && !args.no_stream { CLEAR_SCREEN } else { "" };
+    let clear = if is_terminal() && !args.no_stream {
+        CLEAR_SCREEN
+    } else {
+        ""
+    };
     let mut previous = sample(&args, client, args.containers.is_empty()).await?;
     loop {
         tokio::time::sleep(STATS_INTERVAL).await;
         let current = sample(&args, client, true).await?;
         let rows = current.iter().map(|(name, now)| {
-            let before = previous.iter().find(|(_, before)| before.id == now.id).map_or(now, |(_, before)| before);
+            let before = previous
+                .iter()
+                .find(|(_, before)| before.id == now.id)
+                .map_or(now, |(_, before)| before);
             row(now, &before.cpu_stats, args.no_trunc).with("Container", name)
         });
         let extra_columns = vec![("Container", "CONTAINER")];
-        let listing = Listing { table: COLUMNS.to_vec(), extra_columns, identifier: "ID", rows: rows.collect() };
+        let listing = Listing {
+            table: COLUMNS.to_vec(),
+            extra_columns,
+            identifier: "ID",
+            rows: rows.collect(),
+        };
         print_formatted(&format!("{clear}{}", listing.render(&style)?))?;
         if args.no_stream || (current.is_empty() && !args.containers.is_empty()) {
             return Ok(EXIT_SUCCESS);
@@ -56,14 +68,29 @@ pub(super) async fn stats(args: StatsArgs, client: &Client) -> Result<u8, Error>
 async fn sample(args: &StatsArgs, client: &Client, skip_removed: bool) -> Result<Vec<(String, ContainerStats)>, Error> {
     let mut names = args.containers.clone();
     if names.is_empty() {
-        let call = client.get("/containers/json", "list the containers").query_if("all", args.all.then_some("1"));
-        names = call.fetch::<Vec<ContainerSummary>>().await?.iter().map(|it| human::short_id(&it.id).into()).collect();
+        let call = client
+            .get("/containers/json", "list the containers")
+            .query_if("all", args.all.then_some("1"));
+        names = call
+            .fetch::<Vec<ContainerSummary>>()
+            .await?
+            .iter()
+            .map(|it| human::short_id(&it.id).into())
+            .collect();
     }
     let fetch = async |name: String| {
         let call = client.get(format!("/containers/{name}/stats"), "read the container's statistics");
-        call.query("stream", "0").query("one-shot", "1").fetch().await.map(|stats| (name, stats))
+        call.query("stream", "0")
+            .query("one-shot", "1")
+            .fetch()
+            .await
+            .map(|stats| (name, stats))
     };
-    let results: Vec<_> = stream::iter(names).map(fetch).buffered(CONCURRENT_CONTAINERS_MAX).collect().await;
+    let results: Vec<_> = stream::iter(names)
+        .map(fetch)
+        .buffered(CONCURRENT_CONTAINERS_MAX)
+        .collect()
+        .await;
     results
         .into_iter()
         .filter(|result| !(skip_removed && matches!(result, Err(Error::Api { status: 404, .. }))))
@@ -74,18 +101,37 @@ fn row(stats: &ContainerStats, before: &CpuStats, no_trunc: bool) -> Row {
     let (cpu, memory) = (&stats.cpu_stats, &stats.memory_stats);
     let used = cpu.cpu_usage.total_usage.saturating_sub(before.cpu_usage.total_usage);
     // A container that was not running has no earlier reading.
-    let elapsed =
-        if before.system_cpu_usage == 0 { 0 } else { cpu.system_cpu_usage.saturating_sub(before.system_cpu_usage) };
-    let cache = memory.stats.get("total_inactive_file").or(memory.stats.get("inactive_file"));
-    let resident = cache.and_then(|cache| memory.usage.checked_sub(*cache)).unwrap_or(memory.usage);
-    let network =
-        stats.networks.values().fold([0, 0], |[received, sent], it| [received + it.rx_bytes, sent + it.tx_bytes]);
+    let elapsed = if before.system_cpu_usage == 0 {
+        0
+    } else {
+        cpu.system_cpu_usage.saturating_sub(before.system_cpu_usage)
+    };
+    let cache = memory
+        .stats
+        .get("total_inactive_file")
+        .or(memory.stats.get("inactive_file"));
+    let resident = cache
+        .and_then(|cache| memory.usage.checked_sub(*cache))
+        .unwrap_or(memory.usage);
+    let network = stats.networks.values().fold([0, 0], |[received, sent], it| {
+        [received + it.rx_bytes, sent + it.tx_bytes]
+    });
     let block = ["read", "write"].map(|operation| {
         let entries = stats.blkio_stats.io_service_bytes_recursive.iter();
-        entries.filter(|entry| entry.op.eq_ignore_ascii_case(operation)).map(|entry| entry.value).sum()
+        entries
+            .filter(|entry| entry.op.eq_ignore_ascii_case(operation))
+            .map(|entry| entry.value)
+            .sum()
     });
     Row::default()
-        .with("ID", if no_trunc { &stats.id } else { human::short_id(&stats.id) })
+        .with(
+            "ID",
+            if no_trunc {
+                &stats.id
+            } else {
+                human::short_id(&stats.id)
+            },
+        )
         .with("Name", stats.name.trim_start_matches('/'))
         .with("CPUPerc", percent(used.saturating_mul(cpu.online_cpus.into()), elapsed))
         .with("MemUsage", used_of(resident, memory.limit))
@@ -123,8 +169,16 @@ mod tests {
         }))
         .unwrap();
         let rows = vec![row(&stats, &stats.precpu_stats, false)];
-        let listing = Listing { table: Vec::new(), extra_columns: Vec::new(), identifier: "ID", rows };
+        let listing = Listing {
+            table: Vec::new(),
+            extra_columns: Vec::new(),
+            identifier: "ID",
+            rows,
+        };
         let style = Style::Template("{{.CPUPerc}},{{.MemUsage}},{{.MemPerc}},{{.NetIO}},{{.BlockIO}}".into());
-        assert_eq!(listing.render(&style).unwrap(), "120.00%,2KiB / 4KiB,50.00%,1.5kB / 1B,7B / 9B\n");
+        assert_eq!(
+            listing.render(&style).unwrap(),
+            "120.00%,2KiB / 4KiB,50.00%,1.5kB / 1B,7B / 9B\n"
+        );
     }
 }

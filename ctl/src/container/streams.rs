@@ -27,10 +27,26 @@ pub(super) struct Streams {
 impl Streams {
     /// Relays the streams until the output ends.
     pub(super) async fn relay(&self, client: &Client, connection: TokioIo<Upgraded>) -> Result<(), Error> {
-        let _raw = if self.tty && self.interactive { Some(TerminalMode::raw()?) } else { None };
+        let _raw = if self.tty && self.interactive {
+            Some(TerminalMode::raw()?)
+        } else {
+            None
+        };
         let (output, input) = split(connection);
-        let send = async { if self.interactive { send_input(input).await } else { Ok(()) } };
-        let resize = async { if self.tty { self.follow_size(client).await } else { Ok(()) } };
+        let send = async {
+            if self.interactive {
+                send_input(input).await
+            } else {
+                Ok(())
+            }
+        };
+        let resize = async {
+            if self.tty {
+                self.follow_size(client).await
+            } else {
+                Ok(())
+            }
+        };
         let receive = self.receive(output);
         tokio::pin!(receive);
         let feed = async { tokio::try_join!(send, resize).map(drop) };
@@ -50,7 +66,10 @@ impl Streams {
         let mut buffer = vec![0; CHUNK];
         loop {
             let read = read_hijacked(&mut output, &mut buffer).await;
-            match read.map_err(|source| Error::Body { action, source: source.into() })? {
+            match read.map_err(|source| Error::Body {
+                action,
+                source: source.into(),
+            })? {
                 0 => return frames.finish().map_err(|source| Error::Frames { action, source }),
                 count if self.tty => print_bytes(&buffer[..count])?,
                 count => frames.push(&buffer[..count]),
@@ -67,7 +86,11 @@ impl Streams {
         loop {
             if let Some((rows, columns)) = size() {
                 let call = client.post(&self.resize_path, self.action);
-                let result = call.query("h", rows.to_string()).query("w", columns.to_string()).done().await;
+                let result = call
+                    .query("h", rows.to_string())
+                    .query("w", columns.to_string())
+                    .done()
+                    .await;
                 // Ignore failures, because the process may have just exited.
                 drop(result);
             }
@@ -80,7 +103,10 @@ async fn send_input(mut input: WriteHalf<TokioIo<Upgraded>>) -> Result<(), Error
     let mut stdin = stdin()?;
     let mut buffer = vec![0; CHUNK];
     loop {
-        let count = stdin.read(&mut buffer).await.map_err(|source| Error::Input { source })?;
+        let count = stdin
+            .read(&mut buffer)
+            .await
+            .map_err(|source| Error::Input { source })?;
         if count == 0 {
             break;
         }

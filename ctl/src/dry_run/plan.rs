@@ -48,9 +48,18 @@ pub(crate) struct PlanArgs {
 
 /// Returns exit code 1 if any task would end up not running, or local data would be lost or left on a drained node.
 pub(crate) async fn plan(args: PlanArgs, client: &Client) -> Result<u8, Error> {
-    let inspection = args.format.as_deref().map(|format| Inspection::new(Some(format))).transpose()?;
+    let inspection = args
+        .format
+        .as_deref()
+        .map(|format| Inspection::new(Some(format)))
+        .transpose()?;
     let spec = args.spec(client).await?;
-    let request = PlanRequest { spec, drain: args.drain, lose: args.lose, activate: args.activate };
+    let request = PlanRequest {
+        spec,
+        drain: args.drain,
+        lose: args.lose,
+        activate: args.activate,
+    };
     let response = request_plan(client, &request).await?;
     let result: Forecast = decode_for_display(response.clone(), ACTION)?;
     match inspection {
@@ -58,7 +67,11 @@ pub(crate) async fn plan(args: PlanArgs, client: &Client) -> Result<u8, Error> {
         None => print(&text(&result))?,
     }
     let all_run = result.whole && result.services.iter().all(|service| service.waiting.is_empty());
-    Ok(if all_run && result.volumes.is_empty() { EXIT_SUCCESS } else { EXIT_FAILED })
+    Ok(if all_run && result.volumes.is_empty() {
+        EXIT_SUCCESS
+    } else {
+        EXIT_FAILED
+    })
 }
 
 impl PlanArgs {
@@ -83,7 +96,12 @@ impl PlanArgs {
 
 fn read_spec(path: &Path) -> Result<ServiceSpec, Error> {
     let text = input::read_text(path, SPEC_BYTES_MAX)?;
-    parse_spec(text.as_bytes()).map_err(|source| Error::from(CommandError::Spec { path: path.to_owned(), source }))
+    parse_spec(text.as_bytes()).map_err(|source| {
+        Error::from(CommandError::Spec {
+            path: path.to_owned(),
+            source,
+        })
+    })
 }
 
 /// Parses a bare service spec, or the spec in the output of `service inspect`.
@@ -124,7 +142,16 @@ fn text(result: &Forecast) -> String {
 }
 
 fn service_text(result: &ServiceForecast) -> String {
-    let ServiceForecast { name, before, after, wanted, fewest, staying, update, .. } = result;
+    let ServiceForecast {
+        name,
+        before,
+        after,
+        wanted,
+        fewest,
+        staying,
+        update,
+        ..
+    } = result;
     let mut text = format!(
         "{name}: {} running now, at least {fewest} during the change, {after} of {wanted} afterwards",
         counted(before, "task")
@@ -153,9 +180,14 @@ fn service_text(result: &ServiceForecast) -> String {
 
 fn tasks_table(result: &ServiceForecast) -> String {
     let headers = ["TASK", "CHANGE", "FROM", "TO"].map(str::to_owned).to_vec();
-    let host = |host: &Option<HostName>| host.as_ref().map_or_else(|| "-".to_owned(), |host| host.hostname.clone());
-    let rows =
-        result.tasks.iter().map(|task| vec![task.name.clone(), task.change.clone(), host(&task.from), host(&task.to)]);
+    let host = |host: &Option<HostName>| {
+        host.as_ref()
+            .map_or_else(|| "-".to_owned(), |host| host.hostname.clone())
+    };
+    let rows = result
+        .tasks
+        .iter()
+        .map(|task| vec![task.name.clone(), task.change.clone(), host(&task.from), host(&task.to)]);
     aligned(&std::iter::once(headers).chain(rows).collect::<Vec<_>>())
 }
 
@@ -169,7 +201,11 @@ mod tests {
 
     #[test]
     fn parses_a_bare_spec_or_inspect_output() {
-        for document in [r#"{"Name":"web"}"#, r#"{"Spec":{"Name":"web"}}"#, r#"[{"Spec":{"Name":"web"}}]"#] {
+        for document in [
+            r#"{"Name":"web"}"#,
+            r#"{"Spec":{"Name":"web"}}"#,
+            r#"[{"Spec":{"Name":"web"}}]"#,
+        ] {
             assert_eq!(parse_spec(document.as_bytes()).unwrap().name, "web");
         }
         assert!(parse_spec(b"services:").unwrap_err().to_string().contains("simulate"));
@@ -177,9 +213,18 @@ mod tests {
 
     #[test]
     fn prints_a_table_of_changes_per_service() {
-        let host = |name: &str| Some(HostName { hostname: name.into(), node_id: "n".into() });
-        let task =
-            |name: &str, change: &str, from, to| TaskForecast { name: name.into(), change: change.into(), from, to };
+        let host = |name: &str| {
+            Some(HostName {
+                hostname: name.into(),
+                node_id: "n".into(),
+            })
+        };
+        let task = |name: &str, change: &str, from, to| TaskForecast {
+            name: name.into(),
+            change: change.into(),
+            from,
+            to,
+        };
         let web = ServiceForecast {
             name: "web".into(),
             wanted: 4,
@@ -188,7 +233,10 @@ mod tests {
             fewest: 2,
             staying: 1,
             update: "update completed".into(),
-            tasks: vec![task("web.1", "moves", host("host1"), host("host2")), task("web.4", "waits", None, None)],
+            tasks: vec![
+                task("web.1", "moves", host("host1"), host("host2")),
+                task("web.4", "waits", None, None),
+            ],
             left_out: 1,
             ..ServiceForecast::default()
         };
@@ -212,7 +260,10 @@ mod tests {
         The preview reached its work limit before the change finished; these results are incomplete.
         Nothing was changed.
         ");
-        let nothing = Forecast { whole: true, ..Forecast::default() };
+        let nothing = Forecast {
+            whole: true,
+            ..Forecast::default()
+        };
         assert_eq!(text(&nothing), "no task changes\n\nNothing was changed.\n");
     }
 }

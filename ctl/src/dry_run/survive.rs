@@ -27,7 +27,11 @@ pub(crate) struct SurviveArgs {
 
 /// Returns exit code 1 if the swarm would not survive the loss of some failure domain.
 pub(crate) async fn survive(args: SurviveArgs, client: &Client) -> Result<u8, Error> {
-    let inspection = args.format.as_deref().map(|format| Inspection::new(Some(format))).transpose()?;
+    let inspection = args
+        .format
+        .as_deref()
+        .map(|format| Inspection::new(Some(format)))
+        .transpose()?;
     let mut call = client.get("/shoal/survive", ACTION);
     if let Some(by) = &args.by {
         call = call.query("by", by);
@@ -45,7 +49,11 @@ pub(crate) async fn survive(args: SurviveArgs, client: &Client) -> Result<u8, Er
 fn text(mut analysis: Survival) -> String {
     analysis.domains.sort_by(|left, right| natural(&left.name, &right.name));
     let headers = ["LOST", "SURVIVED", "HOSTS"].map(str::to_owned).to_vec();
-    let table = aligned(&std::iter::once(headers).chain(analysis.domains.iter().map(row)).collect::<Vec<_>>());
+    let table = aligned(
+        &std::iter::once(headers)
+            .chain(analysis.domains.iter().map(row))
+            .collect::<Vec<_>>(),
+    );
     let mut text: String = table.lines().map(|line| line.trim_end().to_owned() + "\n").collect();
     for domain in &analysis.domains {
         let consequences = consequences(domain);
@@ -54,9 +62,16 @@ fn text(mut analysis: Survival) -> String {
         }
     }
     text.push('\n');
-    let Survival { managers, managers_reachable: reachable, managers_expendable: expendable, .. } = analysis;
-    let _infallible =
-        writeln!(text, "Managers: {managers} voting, {reachable} reachable; quorum survives the loss of {expendable}.");
+    let Survival {
+        managers,
+        managers_reachable: reachable,
+        managers_expendable: expendable,
+        ..
+    } = analysis;
+    let _infallible = writeln!(
+        text,
+        "Managers: {managers} voting, {reachable} reachable; quorum survives the loss of {expendable}."
+    );
     text
 }
 
@@ -82,21 +97,38 @@ fn consequences(domain: &DomainSurvival) -> String {
         add("the managers lose their quorum", "", remedy);
     }
     for loss in &domain.losses {
-        let consequence = format!("{} would keep {} of {}", loss.name, loss.after, counted(loss.before, "task"));
+        let consequence = format!(
+            "{} would keep {} of {}",
+            loss.name,
+            loss.after,
+            counted(loss.before, "task")
+        );
         add(&consequence, &loss.reason, &loss.remedy);
     }
     if domain.left_out > 0 {
-        add(&format!("{} would lose tasks", counted(domain.left_out, "more service")), "", "");
+        add(
+            &format!("{} would lose tasks", counted(domain.left_out, "more service")),
+            "",
+            "",
+        );
     }
     if !domain.volumes.is_empty() {
-        add(&format!("local data is on no other node: {}", domain.volumes.join(", ")), "", VOLUME_REMEDY);
+        add(
+            &format!("local data is on no other node: {}", domain.volumes.join(", ")),
+            "",
+            VOLUME_REMEDY,
+        );
     }
     for volume in &domain.recoverable {
         add(&format!("volume {volume}"), "", "");
     }
     for image in &domain.images {
         let remedy = "push it to a registry, or add a node that can keep a copy";
-        add(&format!("image {image} is in no registry and on no other node"), "", remedy);
+        add(
+            &format!("image {image} is in no registry and on no other node"),
+            "",
+            remedy,
+        );
     }
     if !domain.whole {
         add("the analysis reached its work limit before the swarm settled", "", "");
@@ -119,7 +151,13 @@ mod tests {
     fn prints_a_row_per_domain_and_the_consequences_below() {
         let domain = |name: &str, hosts: &[&str]| DomainSurvival {
             name: name.into(),
-            hosts: hosts.iter().map(|host| HostName { hostname: (*host).into(), ..HostName::default() }).collect(),
+            hosts: hosts
+                .iter()
+                .map(|host| HostName {
+                    hostname: (*host).into(),
+                    ..HostName::default()
+                })
+                .collect(),
             survives: true,
             whole: true,
             ..DomainSurvival::default()
@@ -139,8 +177,13 @@ mod tests {
             ..domain("rack2", &["host1", "host2"])
         };
         let domains = vec![domain("rack10", &["host3"]), fatal];
-        let analysis =
-            Survival { domains, managers: 3, managers_reachable: 3, managers_expendable: 1, ..Survival::default() };
+        let analysis = Survival {
+            domains,
+            managers: 3,
+            managers_reachable: 3,
+            managers_expendable: 1,
+            ..Survival::default()
+        };
         insta::assert_snapshot!(text(analysis), @r"
         LOST      SURVIVED   HOSTS
         rack2     no         host1,host2
@@ -160,15 +203,28 @@ mod tests {
     #[test]
     fn names_local_data() {
         let volumes = vec!["data of db.1".to_owned(), "logs of db.1".to_owned()];
-        let domain = DomainSurvival { name: "host1".into(), whole: true, volumes, ..DomainSurvival::default() };
+        let domain = DomainSurvival {
+            name: "host1".into(),
+            whole: true,
+            volumes,
+            ..DomainSurvival::default()
+        };
         let expected = "  local data is on no other node: data of db.1, logs of db.1";
-        assert_eq!(consequences(&domain), format!("{expected}\n    remedy: {VOLUME_REMEDY}\n"));
+        assert_eq!(
+            consequences(&domain),
+            format!("{expected}\n    remedy: {VOLUME_REMEDY}\n")
+        );
     }
 
     #[test]
     fn names_each_image_without_another_copy() {
         let images = vec!["app:latest of web".to_owned()];
-        let domain = DomainSurvival { name: "host1".into(), whole: true, images, ..DomainSurvival::default() };
+        let domain = DomainSurvival {
+            name: "host1".into(),
+            whole: true,
+            images,
+            ..DomainSurvival::default()
+        };
         let expected = "  image app:latest of web is in no registry and on no other node\n";
         assert!(consequences(&domain).starts_with(expected));
     }

@@ -20,7 +20,11 @@ pub(super) fn service_text(explanation: &ServiceExplanation) -> String {
         text.push_str(&task_text(task));
     }
     if explanation.left_out > 0 {
-        let _infallible = writeln!(text, "\nand {} more, shown once these are resolved", explanation.left_out);
+        let _infallible = writeln!(
+            text,
+            "\nand {} more, shown once these are resolved",
+            explanation.left_out
+        );
     }
     text
 }
@@ -61,7 +65,9 @@ fn push_nodes(text: &mut String, nodes: &[NodeFilterResult], shown_remedy: &str)
     if nodes.is_empty() {
         return;
     }
-    let headers = ["NODE", "REFUSED BY", "NEEDED", "THERE", "REMEDY"].map(str::to_owned).to_vec();
+    let headers = ["NODE", "REFUSED BY", "NEEDED", "THERE", "REMEDY"]
+        .map(str::to_owned)
+        .to_vec();
     let rows = nodes.iter().map(|node| match node.filter.as_str() {
         "" => vec![node.hostname.clone(), "-".to_owned()],
         filter => {
@@ -72,7 +78,11 @@ fn push_nodes(text: &mut String, nodes: &[NodeFilterResult], shown_remedy: &str)
                 format!("{filter}{suffix}"),
                 node.needed.clone(),
                 node.free.clone(),
-                if is_shown { "see above".to_owned() } else { node.remedy.clone() },
+                if is_shown {
+                    "see above".to_owned()
+                } else {
+                    node.remedy.clone()
+                },
             ]
         }
     });
@@ -115,9 +125,22 @@ mod tests {
             reason: "no suitable node (insufficient resources on 2 nodes): less than 5000 MiB free".into(),
             remedy: "free memory on host10".into(),
             nodes: vec![
-                filter_result("host1", "ready", ["ready and active", "drained", "make host1 available"], 2),
-                filter_result("host10", "resources", ["5000 MiB", "4096 MiB of 8192 MiB", "free memory on host10"], 1),
-                NodeFilterResult { hostname: "host2".into(), ..NodeFilterResult::default() },
+                filter_result(
+                    "host1",
+                    "ready",
+                    ["ready and active", "drained", "make host1 available"],
+                    2,
+                ),
+                filter_result(
+                    "host10",
+                    "resources",
+                    ["5000 MiB", "4096 MiB of 8192 MiB", "free memory on host10"],
+                    1,
+                ),
+                NodeFilterResult {
+                    hostname: "host2".into(),
+                    ..NodeFilterResult::default()
+                },
             ],
             alike: 4,
             ..TaskExplanation::default()

@@ -58,20 +58,32 @@ impl UrlExplanation {
     }
 
     fn diagnose(&mut self, uri: &Uri) {
-        let Self { addresses, problems, list, .. } = self;
+        let Self {
+            addresses,
+            problems,
+            list,
+            ..
+        } = self;
         let host = uri.host().unwrap_or_default();
         let nodes: Vec<&str> = list.nodes.iter().map(|node| node.address.as_str()).collect();
         let examples = nodes[..nodes.len().min(5)].join(", ");
         if addresses.is_empty() {
-            problems.push(format!("DNS has no address for {host}: add records that lead to the nodes ({examples})"));
+            problems.push(format!(
+                "DNS has no address for {host}: add records that lead to the nodes ({examples})"
+            ));
         }
-        for address in
-            addresses.iter().filter(|address| !address.is_loopback() && !nodes.contains(&address.to_string().as_str()))
+        for address in addresses
+            .iter()
+            .filter(|address| !address.is_loopback() && !nodes.contains(&address.to_string().as_str()))
         {
             problems.push(format!("DNS gives {address}, which no serving node has in the swarm ({examples}): change the record, unless that is a node's public address or a load balancer"));
         }
         let is_tls = uri.scheme_str() == Some("https");
-        let (port, default) = if is_tls { (list.https_port, 443) } else { (list.http_port, 80) };
+        let (port, default) = if is_tls {
+            (list.https_port, 443)
+        } else {
+            (list.http_port, 80)
+        };
         if uri.port_u16().unwrap_or(default) != port {
             problems.push(format!(
                 "the nodes listen on port {port}: put it in the URL, unless a load balancer translates it"
@@ -81,7 +93,11 @@ impl UrlExplanation {
             if is_tls && route.certificate.is_none() {
                 problems.push("the route has no TLS: use http://, or remove that from its label".to_owned());
             }
-            if route.certificate.as_ref().is_some_and(|certificate| certificate.state == "pending") {
+            if route
+                .certificate
+                .as_ref()
+                .is_some_and(|certificate| certificate.state == "pending")
+            {
                 problems.push("the certificate is still being obtained".to_owned());
             }
             let target = |option: &str| route.options.get(option).filter(|target| *target != "off");
@@ -101,21 +117,40 @@ impl UrlExplanation {
     pub(super) fn text(&self) -> String {
         let mut lines = Vec::new();
         for route in &self.list.routes {
-            lines.push(("Route", format!("{} to port {} of {}", route.url, route.port, route.service)));
-            lines.extend(route.options.iter().map(|(key, value)| ("Option", escape::line(&format!("{key}={value}")))));
+            lines.push((
+                "Route",
+                format!("{} to port {} of {}", route.url, route.port, route.service),
+            ));
+            lines.extend(
+                route
+                    .options
+                    .iter()
+                    .map(|(key, value)| ("Option", escape::line(&format!("{key}={value}")))),
+            );
             if let Some(certificate) = &route.certificate {
-                let expiry =
-                    certificate.not_after.map(|at| format!(", until {}", timestamp_unix(at.0.unix_timestamp())));
+                let expiry = certificate
+                    .not_after
+                    .map(|at| format!(", until {}", timestamp_unix(at.0.unix_timestamp())));
                 lines.push((
                     "Certificate",
-                    format!("{} ({}){}", certificate.state, certificate.source, expiry.unwrap_or_default()),
+                    format!(
+                        "{} ({}){}",
+                        certificate.state,
+                        certificate.source,
+                        expiry.unwrap_or_default()
+                    ),
                 ));
             }
         }
         lines.extend(self.addresses.iter().map(|address| ("Address", address.to_string())));
         let serving = self.list.nodes.iter().filter(|node| node.error.is_empty()).count();
         lines.push(("Nodes", format!("{serving} of {} serving", self.list.nodes.len())));
-        lines.extend(self.list.tasks.iter().map(|task| ("Task", format!("{} on {}", task.name, task.hostname))));
+        lines.extend(
+            self.list
+                .tasks
+                .iter()
+                .map(|task| ("Task", format!("{} on {}", task.name, task.hostname))),
+        );
         lines.extend(self.problems.iter().map(|problem| ("Problem", problem.clone())));
         lines.iter().fold(format!("{}\n", self.url), |text, (label, value)| {
             text + &format!("  {:13}{value}\n", format!("{label}:"))
@@ -129,5 +164,10 @@ async fn resolve(host: &str) -> BTreeSet<IpAddr> {
         return [Ipv4Addr::LOCALHOST.into()].into();
     }
     let found = timeout(DNS_TIMEOUT, lookup_host((host, 0))).await;
-    found.into_iter().flatten().flatten().map(|address| address.ip()).collect()
+    found
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|address| address.ip())
+        .collect()
 }

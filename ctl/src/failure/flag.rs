@@ -159,7 +159,15 @@ pub(crate) enum SubnetError {
     #[error("no matching subnet for {0} {1}")]
     Outside(&'static str, String),
     #[error("cannot configure multiple ranges ({second}, {first}) on the same subnet ({subnet})")]
-    Ranges { first: String, second: String, subnet: String },
+    Ranges {
+        first: String,
+        second: String,
+        subnet: String,
+    },
     #[error("cannot configure multiple gateways ({second}, {first}) for the same subnet ({subnet})")]
-    Gateways { first: String, second: String, subnet: String },
+    Gateways {
+        first: String,
+        second: String,
+        subnet: String,
+    },
 }

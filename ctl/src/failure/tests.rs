@@ -18,7 +18,12 @@ fn json_error() -> serde_json::Error {
 }
 
 fn api(action: &'static str, status: u16, message: &str) -> Error {
-    Error::Api { action, status, code: daemon_text::error_code(status, message), message: message.into() }
+    Error::Api {
+        action,
+        status,
+        code: daemon_text::error_code(status, message),
+        message: message.into(),
+    }
 }
 
 /// Returns the error that a broken connection produces.
@@ -34,25 +39,54 @@ fn transport_error() -> hyper::Error {
 }
 
 fn render(errors: Vec<Error>) -> String {
-    errors.iter().map(|error| format!("[{}]\n{}\n", error.exit_code(), error.report())).collect()
+    errors
+        .iter()
+        .map(|error| format!("[{}]\n{}\n", error.exit_code(), error.report()))
+        .collect()
 }
 
 #[test]
 fn connection_errors() {
-    let connect = |origin, kind| Error::Connect { host: "unix:///x.sock".into(), origin, source: io_error(kind) };
+    let connect = |origin, kind| Error::Connect {
+        host: "unix:///x.sock".into(),
+        origin,
+        source: io_error(kind),
+    };
     let text = render(vec![
-        Error::Host { value: "ftp://x".into(), origin: AddressOrigin::Flag, source: HostError::Scheme("ftp".into()) },
+        Error::Host {
+            value: "ftp://x".into(),
+            origin: AddressOrigin::Flag,
+            source: HostError::Scheme("ftp".into()),
+        },
         connect(AddressOrigin::Default, io::ErrorKind::NotFound),
         connect(AddressOrigin::DockerHost, io::ErrorKind::ConnectionRefused),
         connect(AddressOrigin::ShoalHost, io::ErrorKind::ConnectionRefused),
         connect(AddressOrigin::Default, io::ErrorKind::PermissionDenied),
         Error::VersionTooOld { server: "1.12".into() },
-        Error::NotUpgraded { action: EXEC, status: 200 },
-        Error::Transport { action: "list the nodes", source: transport_error() },
-        Error::Body { action: "list the nodes", source: "cut off".into() },
-        Error::InvalidResponse { action: "list the nodes", source: "no JSON".into() },
-        Error::Frames { action: "read the logs", source: FrameError::Channel(9) },
-        Error::Encode { action: "create the service", source: json_error() },
+        Error::NotUpgraded {
+            action: EXEC,
+            status: 200,
+        },
+        Error::Transport {
+            action: "list the nodes",
+            source: transport_error(),
+        },
+        Error::Body {
+            action: "list the nodes",
+            source: "cut off".into(),
+        },
+        Error::InvalidResponse {
+            action: "list the nodes",
+            source: "no JSON".into(),
+        },
+        Error::Frames {
+            action: "read the logs",
+            source: FrameError::Channel(9),
+        },
+        Error::Encode {
+            action: "create the service",
+            source: json_error(),
+        },
         Error::Request {
             action: "create the service",
             source: hyper::Request::builder().uri("a b").body(()).unwrap_err(),
@@ -64,7 +98,11 @@ fn connection_errors() {
 #[test]
 fn daemon_errors() {
     let text = render(vec![
-        api("update the service", 500, "rpc error: code = Unknown desc = update out of sequence"),
+        api(
+            "update the service",
+            500,
+            "rpc error: code = Unknown desc = update out of sequence",
+        ),
         api(
             "list the nodes",
             503,
@@ -81,11 +119,27 @@ fn daemon_errors() {
         api("join the swarm", 400, "rpc error: invalid join token"),
         api("list the services", 503, "The swarm does not have a leader."),
         api("remove the node", 400, "node x is not down and can't be removed"),
-        api("remove the node", 400, "node x is a cluster manager. It must be demoted to worker before removal"),
-        api("update the node", 400, "attempting to demote the last manager of the swarm"),
+        api(
+            "remove the node",
+            400,
+            "node x is a cluster manager. It must be demoted to worker before removal",
+        ),
+        api(
+            "update the node",
+            400,
+            "attempting to demote the last manager of the swarm",
+        ),
         api("update the node", 400, "this would result in a loss of quorum"),
-        api("create the service", 400, "port '8080' is already in use by service 'web' (x) as an ingress port"),
-        api("create the service", 409, "name conflicts with an existing object: service web already exists"),
+        api(
+            "create the service",
+            400,
+            "port '8080' is already in use by service 'web' (x) as an ingress port",
+        ),
+        api(
+            "create the service",
+            409,
+            "name conflicts with an existing object: service web already exists",
+        ),
         api("update the service", 400, "service web does not have a previous spec"),
         api("inspect the service", 404, "service web not found"),
         api("inspect the node", 404, "node x not found"),
@@ -96,8 +150,14 @@ fn daemon_errors() {
         api("list the nodes", 500, "something else"),
         api(EXEC, 400, "exec: \"nope\": executable file not found in $PATH"),
         api(EXEC, 400, "exec: \"/etc\": permission denied"),
-        Error::Stream { action: "pull the image", message: "manifest unknown".into() },
-        Error::Stream { action: EXEC, message: "no such file or directory".into() },
+        Error::Stream {
+            action: "pull the image",
+            message: "manifest unknown".into(),
+        },
+        Error::Stream {
+            action: EXEC,
+            message: "no such file or directory".into(),
+        },
     ]);
     insta::assert_snapshot!(text);
 }
@@ -105,10 +165,23 @@ fn daemon_errors() {
 #[test]
 fn convergence_and_swarm_errors() {
     let text = render(vec![
-        CommandError::Paused { service: "web".into(), operation: "update", message: "task x failed".into() }.into(),
-        CommandError::RolledBack { service: "web".into(), message: "rollback completed".into(), had_canary: false }
-            .into(),
-        CommandError::NotConverged { service: "web".into(), reason: "1 of 2 tasks running".into() }.into(),
+        CommandError::Paused {
+            service: "web".into(),
+            operation: "update",
+            message: "task x failed".into(),
+        }
+        .into(),
+        CommandError::RolledBack {
+            service: "web".into(),
+            message: "rollback completed".into(),
+            had_canary: false,
+        }
+        .into(),
+        CommandError::NotConverged {
+            service: "web".into(),
+            reason: "1 of 2 tasks running".into(),
+        }
+        .into(),
         CommandError::TasksExited {
             service: "web".into(),
             reason: "web.1 failed on h1: task: non-zero exit (4); it will not be replaced".into(),
@@ -120,7 +193,11 @@ fn convergence_and_swarm_errors() {
         CommandError::NotAutolocked.into(),
         CommandError::NothingToRecover.into(),
         CommandError::NoPassphrase.into(),
-        Error::NotDrained { node: "h1".into(), reason: "draining: 1 task left".into(), is_kept_by_volume: false },
+        Error::NotDrained {
+            node: "h1".into(),
+            reason: "draining: 1 task left".into(),
+            is_kept_by_volume: false,
+        },
     ]);
     insta::assert_snapshot!(text);
 }
@@ -130,21 +207,58 @@ fn local_errors() {
     let text = render(vec![
         FlagError::NoComposeFile.into(),
         CommandError::Template(TemplateError::Unclosed).into(),
-        Error::ReadFile { path: "/x.env".into(), source: io_error(io::ErrorKind::NotFound) },
-        Error::WriteFile { path: "/x.backup".into(), source: io_error(io::ErrorKind::StorageFull) },
-        Error::Output { source: io_error(io::ErrorKind::StorageFull) },
+        Error::ReadFile {
+            path: "/x.env".into(),
+            source: io_error(io::ErrorKind::NotFound),
+        },
+        Error::WriteFile {
+            path: "/x.backup".into(),
+            source: io_error(io::ErrorKind::StorageFull),
+        },
+        Error::Output {
+            source: io_error(io::ErrorKind::StorageFull),
+        },
         Error::OutputClosed,
-        Error::Input { source: io_error(io::ErrorKind::Other) },
-        Error::Terminal { source: io_error(io::ErrorKind::Other) },
-        Error::Signals { source: io_error(io::ErrorKind::Other) },
-        CommandError::Stack { path: "/stack.yml".into(), source: StackError::NoServices }.into(),
-        CommandError::Simulator { program: "shoald".into(), source: io_error(io::ErrorKind::NotFound) }.into(),
-        CommandError::Simulation { message: "service web: name must be valid".into() }.into(),
-        CommandError::Simulation { message: "error: unexpected argument 'simulate' found".into() }.into(),
-        Error::NotFound { kind: "object", name: "x".into() },
-        Error::NotFound { kind: "node", name: "self".into() },
+        Error::Input {
+            source: io_error(io::ErrorKind::Other),
+        },
+        Error::Terminal {
+            source: io_error(io::ErrorKind::Other),
+        },
+        Error::Signals {
+            source: io_error(io::ErrorKind::Other),
+        },
+        CommandError::Stack {
+            path: "/stack.yml".into(),
+            source: StackError::NoServices,
+        }
+        .into(),
+        CommandError::Simulator {
+            program: "shoald".into(),
+            source: io_error(io::ErrorKind::NotFound),
+        }
+        .into(),
+        CommandError::Simulation {
+            message: "service web: name must be valid".into(),
+        }
+        .into(),
+        CommandError::Simulation {
+            message: "error: unexpected argument 'simulate' found".into(),
+        }
+        .into(),
+        Error::NotFound {
+            kind: "object",
+            name: "x".into(),
+        },
+        Error::NotFound {
+            kind: "node",
+            name: "self".into(),
+        },
         Error::Several(vec![
-            Error::Reference { kind: "secret", name: "s".into() },
+            Error::Reference {
+                kind: "secret",
+                name: "s".into(),
+            },
             api("remove the service", 404, "service x not found"),
         ]),
     ]);
@@ -164,14 +278,23 @@ fn flag_errors() {
         FlagError::Attached("net".into()),
         FlagError::NoGenericResource("gpu".into()),
         FlagError::RollbackAlone,
-        FlagError::NoLabel { node: "host1".into(), label: "zone".into() },
+        FlagError::NoLabel {
+            node: "host1".into(),
+            label: "zone".into(),
+        },
         FlagError::Scale("web".into()),
-        FlagError::Time { flag: "since", value: "yesterday".into() },
+        FlagError::Time {
+            flag: "since",
+            value: "yesterday".into(),
+        },
         FlagError::TtyLogs,
         FlagError::Kind("thing".into()),
         FlagError::MoreManagers { managers: 5, nodes: 3 },
         FlagError::NoneLeft { kill: 3, nodes: 3 },
-        FlagError::MoreLabels { label: "disk=ssd:9".into(), nodes: 3 },
+        FlagError::MoreLabels {
+            label: "disk=ssd:9".into(),
+            nodes: 3,
+        },
         FlagError::NoArchive,
     ];
     let mut errors: Vec<Error> = errors.into_iter().map(Error::from).collect();

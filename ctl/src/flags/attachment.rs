@@ -54,7 +54,11 @@ impl FromStr for NetworkFlag {
         let mut network = Self::default();
         if !text.contains('=') {
             network.target = text.to_owned();
-            return if text.is_empty() { Err(AttachmentError::NoName) } else { Ok(network) };
+            return if text.is_empty() {
+                Err(AttachmentError::NoName)
+            } else {
+                Ok(network)
+            };
         }
         for field in fields(text)? {
             let (key, value) = key_value(&field);
@@ -64,7 +68,9 @@ impl FromStr for NetworkFlag {
                 "alias" => network.aliases.push(value.to_owned()),
                 "driver-opt" => {
                     let (key, value) = value.split_once('=').ok_or(AttachmentError::DriverOption)?;
-                    network.driver_options.insert(key.trim().to_ascii_lowercase(), value.trim().to_owned());
+                    network
+                        .driver_options
+                        .insert(key.trim().to_ascii_lowercase(), value.trim().to_owned());
                 }
                 "ip" | "ip6" | "mac-address" | "link-local-ip" | "gw-priority" => {
                     return Err(AttachmentError::Address(key));
@@ -72,7 +78,11 @@ impl FromStr for NetworkFlag {
                 _ => return Err(AttachmentError::Key(key)),
             }
         }
-        if network.target.is_empty() { Err(AttachmentError::NoName) } else { Ok(network) }
+        if network.target.is_empty() {
+            Err(AttachmentError::NoName)
+        } else {
+            Ok(network)
+        }
     }
 }
 
@@ -86,8 +96,13 @@ impl FileFlag {
     }
 
     fn read(kind: &'static str, text: &str) -> Result<Self, AttachmentError> {
-        let mut file =
-            Self { source: String::new(), target: String::new(), uid: "0".into(), gid: "0".into(), mode: 0o444 };
+        let mut file = Self {
+            source: String::new(),
+            target: String::new(),
+            uid: "0".into(),
+            gid: "0".into(),
+            mode: 0o444,
+        };
         for field in fields(text)? {
             let (key, value) = key_value(&field);
             // The short syntax is just the name.
@@ -117,7 +132,9 @@ impl FileFlag {
 
 /// Parses a file mode in C notation: `0444` is octal and `292` is decimal.
 fn mode(text: &str) -> Result<u32, AttachmentError> {
-    let digits = text.strip_prefix("0o").or_else(|| text.strip_prefix('0').filter(|rest| !rest.is_empty()));
+    let digits = text
+        .strip_prefix("0o")
+        .or_else(|| text.strip_prefix('0').filter(|rest| !rest.is_empty()));
     let parsed = match digits {
         Some(octal) => u32::from_str_radix(octal, 8),
         None => text.parse(),
@@ -136,15 +153,24 @@ mod tests {
         assert_eq!(long.aliases, ["a", "b"]);
         assert_eq!(long.driver_options["k"], "v");
         assert!(matches!("alias=a".parse::<NetworkFlag>(), Err(AttachmentError::NoName)));
-        assert!(matches!("name=a,ip=10.0.0.9".parse::<NetworkFlag>(), Err(AttachmentError::Address(_))));
+        assert!(matches!(
+            "name=a,ip=10.0.0.9".parse::<NetworkFlag>(),
+            Err(AttachmentError::Address(_))
+        ));
     }
 
     #[test]
     fn files_in_short_and_long_form() {
         let short = FileFlag::secret("s1").unwrap();
-        assert_eq!((short.target.as_str(), short.uid.as_str(), short.mode), ("s1", "0", 0o444));
+        assert_eq!(
+            (short.target.as_str(), short.uid.as_str(), short.mode),
+            ("s1", "0", 0o444)
+        );
         let long = FileFlag::secret("source=s1,target=/run/x,uid=5,mode=0440").unwrap();
-        assert_eq!((long.target.as_str(), long.uid.as_str(), long.mode), ("/run/x", "5", 0o440));
+        assert_eq!(
+            (long.target.as_str(), long.uid.as_str(), long.mode),
+            ("/run/x", "5", 0o440)
+        );
         assert!(matches!(FileFlag::secret("target=x"), Err(AttachmentError::NoSource)));
     }
 }

@@ -42,9 +42,25 @@ struct TlsFlags {
 
 impl ConnectionFlags {
     pub(crate) fn into_selection(self) -> Selection {
-        let TlsFlags { tls, tlscacert, tlscert, tlskey, tlsverify } = self.tls_flags;
-        let tls =
-            TlsSelection { is_enabled: tls, verifies: tlsverify, ca: tlscacert, certificate: tlscert, key: tlskey };
-        Selection { config: self.config, context: self.context, host: self.host, tls }
+        let TlsFlags {
+            tls,
+            tlscacert,
+            tlscert,
+            tlskey,
+            tlsverify,
+        } = self.tls_flags;
+        let tls = TlsSelection {
+            is_enabled: tls,
+            verifies: tlsverify,
+            ca: tlscacert,
+            certificate: tlscert,
+            key: tlskey,
+        };
+        Selection {
+            config: self.config,
+            context: self.context,
+            host: self.host,
+            tls,
+        }
     }
 }

@@ -45,8 +45,9 @@ impl FromStr for ExternalCaFlag {
                 _ => drop(external.options.insert(key, value)),
             }
         }
-        let missing =
-            [("protocol", &external.protocol), ("url", &external.url)].into_iter().find(|(_, it)| it.is_empty());
+        let missing = [("protocol", &external.protocol), ("url", &external.url)]
+            .into_iter()
+            .find(|(_, it)| it.is_empty());
         match missing {
             Some((name, _)) => Err(ExternalCaError::Missing(name)),
             None => Ok(Self(external)),
@@ -61,7 +62,10 @@ mod tests {
     #[test]
     fn parses_protocol_url_and_options() {
         let parsed: ExternalCaFlag = "protocol=CFSSL,url=https://ca:8888/sign?a=b,k=v".parse().unwrap();
-        assert_eq!((&*parsed.0.protocol, &*parsed.0.url), ("cfssl", "https://ca:8888/sign?a=b"));
+        assert_eq!(
+            (&*parsed.0.protocol, &*parsed.0.url),
+            ("cfssl", "https://ca:8888/sign?a=b")
+        );
         assert_eq!(parsed.0.options["k"], "v");
     }
 }

@@ -36,7 +36,11 @@ pub(crate) struct LogFlags {
 impl LogFlags {
     /// Adds the query parameters for these flags, requesting both stdout and stderr.
     pub(crate) fn apply<'a>(&self, call: Call<'a>, now: OffsetDateTime) -> Result<Call<'a>, FlagError> {
-        let mut call = call.query("stdout", "1").query("stderr", "1").query("tail", &self.tail).query("batched", "1");
+        let mut call = call
+            .query("stdout", "1")
+            .query("stderr", "1")
+            .query("tail", &self.tail)
+            .query("batched", "1");
         if self.follow {
             call = call.query("follow", "1");
         }
@@ -57,11 +61,19 @@ impl LogFlags {
 
     /// Fails if the daemon has ignored `--grep`.
     pub(crate) fn check<B>(&self, response: &Response<B>) -> Result<(), FlagError> {
-        if self.grep.is_some() { require_grep(response) } else { Ok(()) }
+        if self.grep.is_some() {
+            require_grep(response)
+        } else {
+            Ok(())
+        }
     }
 }
 
 /// Fails unless the daemon confirms that it applies the parameter `grep`.
 fn require_grep<B>(response: &Response<B>) -> Result<(), FlagError> {
-    if task_logs::is_filtered(response) { Ok(()) } else { Err(FlagError::GrepUnsupported) }
+    if task_logs::is_filtered(response) {
+        Ok(())
+    } else {
+        Err(FlagError::GrepUnsupported)
+    }
 }

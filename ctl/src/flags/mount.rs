@@ -75,7 +75,9 @@ impl MountBuilder {
             "volume-opt" => add(&mut self.driver().options, value),
             "image-subpath" => self.image.get_or_insert_default().subpath = value.to_owned(),
             "tmpfs-size" => {
-                let bytes = value.parse::<Bytes>().map_err(|_| invalid_value(key, value, "write for example 64m"))?;
+                let bytes = value
+                    .parse::<Bytes>()
+                    .map_err(|_| invalid_value(key, value, "write for example 64m"))?;
                 self.tmpfs().size_bytes = bytes.0;
             }
             "tmpfs-mode" => {
@@ -83,7 +85,12 @@ impl MountBuilder {
                     .map_err(|_| invalid_value(key, value, "use an octal mode, such as 1777"))?;
                 self.tmpfs().mode = mode;
             }
-            _ => return Err(CsvError::Key { key: key.to_owned(), field: format!("{key}={value}") }),
+            _ => {
+                return Err(CsvError::Key {
+                    key: key.to_owned(),
+                    field: format!("{key}={value}"),
+                });
+            }
         }
         Ok(())
     }
@@ -117,18 +124,33 @@ impl MountBuilder {
             ("image", MountType::Image, self.image.is_some()),
             ("tmpfs", MountType::Tmpfs, self.tmpfs.is_some()),
         ];
-        if let Some((options, ..)) = groups.into_iter().find(|(_, group, present)| *present && *group != kind) {
-            return Err(MountError::Mixed { options, kind: format!("{kind:?}").to_lowercase() });
+        if let Some((options, ..)) = groups
+            .into_iter()
+            .find(|(_, group, present)| *present && *group != kind)
+        {
+            return Err(MountError::Mixed {
+                options,
+                kind: format!("{kind:?}").to_lowercase(),
+            });
         }
         if self.bind.as_ref().is_some_and(|bind| bind.read_only_non_recursive) && !self.mount.read_only {
-            return Err(MountError::Recursive { mode: "writable", needed: "readonly" });
+            return Err(MountError::Recursive {
+                mode: "writable",
+                needed: "readonly",
+            });
         }
         if let Some(bind) = self.bind.as_ref().filter(|bind| bind.read_only_force_recursive) {
             if !self.mount.read_only {
-                return Err(MountError::Recursive { mode: "readonly", needed: "readonly" });
+                return Err(MountError::Recursive {
+                    mode: "readonly",
+                    needed: "readonly",
+                });
             }
             if bind.propagation != "rprivate" {
-                return Err(MountError::Recursive { mode: "readonly", needed: "bind-propagation=rprivate" });
+                return Err(MountError::Recursive {
+                    mode: "readonly",
+                    needed: "bind-propagation=rprivate",
+                });
             }
         }
         Ok(Mount {

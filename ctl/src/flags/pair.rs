@@ -30,7 +30,10 @@ impl FromStr for Pair {
 
     fn from_str(text: &str) -> Result<Self, Infallible> {
         let (key, value) = text.split_once('=').unwrap_or((text, ""));
-        Ok(Self { key: key.to_owned(), value: value.to_owned() })
+        Ok(Self {
+            key: key.to_owned(),
+            value: value.to_owned(),
+        })
     }
 }
 
@@ -39,7 +42,10 @@ impl FromStr for Filter {
 
     fn from_str(text: &str) -> Result<Self, PairError> {
         let (key, value) = text.split_once('=').ok_or(PairError::NoValue)?;
-        Ok(Self(Pair { key: key.trim().to_ascii_lowercase(), value: value.trim().to_owned() }))
+        Ok(Self(Pair {
+            key: key.trim().to_ascii_lowercase(),
+            value: value.trim().to_owned(),
+        }))
     }
 }
 
@@ -61,19 +67,28 @@ pub(crate) fn log_option(text: &str) -> Result<Pair, PairError> {
 
 /// Validates an environment variable. A missing value is filled in later by `with_inherited_value`.
 pub(crate) fn variable(text: &str) -> Result<String, PairError> {
-    if variable_name(text).is_empty() { Err(PairError::Variable(text.to_owned())) } else { Ok(text.to_owned()) }
+    if variable_name(text).is_empty() {
+        Err(PairError::Variable(text.to_owned()))
+    } else {
+        Ok(text.to_owned())
+    }
 }
 
 /// Converts pairs to a map. The last value of a key wins.
 pub(crate) fn to_map(pairs: &[Pair]) -> BTreeMap<String, String> {
-    pairs.iter().map(|pair| (pair.key.clone(), pair.value.clone())).collect()
+    pairs
+        .iter()
+        .map(|pair| (pair.key.clone(), pair.value.clone()))
+        .collect()
 }
 
 /// Converts filters to the API's form.
 pub(crate) fn to_filters(filters: &[Filter]) -> Filters {
     let mut all = Filters::new();
     for Filter(pair) in filters {
-        all.entry(pair.key.clone()).or_default().insert(pair.value.clone(), true);
+        all.entry(pair.key.clone())
+            .or_default()
+            .insert(pair.value.clone(), true);
     }
     all
 }
@@ -108,14 +123,19 @@ pub(crate) fn labels(files: &[impl AsRef<Path>], labels: &[Pair]) -> Result<BTre
 /// Fills in a missing value from this process's environment. A variable that is unset there stays a bare name.
 pub(crate) fn with_inherited_value(variable: &str) -> String {
     let own = variable.contains('=').then(|| variable.to_owned());
-    own.or_else(|| inherited(variable)).unwrap_or_else(|| variable.to_owned())
+    own.or_else(|| inherited(variable))
+        .unwrap_or_else(|| variable.to_owned())
 }
 
 /// Reads the `name=value` lines of a file. `complete` replaces or drops a line that has only a name.
 fn read_pairs(path: &Path, complete: fn(&str) -> Option<String>) -> Result<Vec<String>, Error> {
     let (text, mut encoding_error) = input::read_commented_text(path, SPEC_BYTES_MAX)?;
     // Otherwise a file with CR line endings would be one variable, or one comment.
-    let text = if text.contains('\n') { text } else { text.replace('\r', "\n") };
+    let text = if text.contains('\n') {
+        text
+    } else {
+        text.replace('\r', "\n")
+    };
     let mut variables = Vec::new();
     for (index, line) in text.lines().enumerate() {
         let line = line.trim_start();
@@ -129,12 +149,22 @@ fn read_pairs(path: &Path, complete: fn(&str) -> Option<String>) -> Result<Vec<S
         let error = if name.is_empty() {
             Some(PairError::Line(line.to_owned()))
         } else {
-            name.contains(char::is_whitespace).then(|| PairError::Blank(name.to_owned()))
+            name.contains(char::is_whitespace)
+                .then(|| PairError::Blank(name.to_owned()))
         };
         if let Some(source) = error {
-            return Err(CommandError::EnvironmentFile { path: path.to_owned(), line: index + 1, source }.into());
+            return Err(CommandError::EnvironmentFile {
+                path: path.to_owned(),
+                line: index + 1,
+                source,
+            }
+            .into());
         }
-        variables.extend(if line.contains('=') { Some(line.to_owned()) } else { complete(line) });
+        variables.extend(if line.contains('=') {
+            Some(line.to_owned())
+        } else {
+            complete(line)
+        });
     }
     Ok(variables)
 }
@@ -154,7 +184,10 @@ mod tests {
         let mut file = tempfile::NamedTempFile::new().unwrap();
         writeln!(file, "# note\nA=file\n\n  B=two words \nSURELY_UNSET_NAME").unwrap();
         let variables = ["C=3", "A=flag"].map(str::to_owned);
-        assert_eq!(environment(&[file.path()], &variables).unwrap(), ["B=two words ", "C=3", "A=flag"]);
+        assert_eq!(
+            environment(&[file.path()], &variables).unwrap(),
+            ["B=two words ", "C=3", "A=flag"]
+        );
         writeln!(file, "BAD NAME=1").unwrap();
         assert!(environment(&[file.path()], &[]).is_err());
     }
@@ -172,14 +205,25 @@ mod tests {
         assert_eq!(read(&utf16).unwrap(), ["B=x", "A=1"]);
         assert_eq!(read(b"# note\rA=1\rB=2\r").unwrap(), ["A=1", "B=2"]);
         assert_eq!(read(b"# caf\xe9\nA=1\n").unwrap(), ["A=1"]);
-        assert!(read(b"A=1\nB=#caf\xe9\n").unwrap_err().contains("line 2 is not valid UTF-8"));
+        assert!(
+            read(b"A=1\nB=#caf\xe9\n")
+                .unwrap_err()
+                .contains("line 2 is not valid UTF-8")
+        );
         assert!(read(b"A=1\n\nexport B=2\n").unwrap_err().contains("line 3"));
-        assert!(environment(&["/dev/zero"], &[]).unwrap_err().report().contains("limit of 4 MiB"));
+        assert!(
+            environment(&["/dev/zero"], &[])
+                .unwrap_err()
+                .report()
+                .contains("limit of 4 MiB")
+        );
     }
 
     #[test]
     fn filters_are_grouped_by_key() {
-        let filters: Vec<Filter> = ["Name=web", "name=db", "label=a=b"].map(|text| text.parse().unwrap()).into();
+        let filters: Vec<Filter> = ["Name=web", "name=db", "label=a=b"]
+            .map(|text| text.parse().unwrap())
+            .into();
         let text = serde_json::to_string(&to_filters(&filters)).unwrap();
         assert_eq!(text, r#"{"label":{"a=b":true},"name":{"db":true,"web":true}}"#);
     }

@@ -19,5 +19,9 @@ pub(crate) fn pem_file(path: &str) -> Result<String, PemError> {
     let bytes = File::open(path).and_then(|file| read_bounded(file, CLIENT_FILE_BYTES_MAX));
     let bytes = bytes.map_err(|error| PemError::File(path.to_owned(), error))?;
     let text = shoal_syntax::text::pem(&bytes);
-    if text.contains("-----BEGIN ") { Ok(text) } else { Err(PemError::Form) }
+    if text.contains("-----BEGIN ") {
+        Ok(text)
+    } else {
+        Err(PemError::Form)
+    }
 }

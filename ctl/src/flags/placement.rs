@@ -49,11 +49,16 @@ impl FromStr for GenericAmount {
     type Err = PlacementError;
 
     fn from_str(text: &str) -> Result<Self, PlacementError> {
-        let (kind, value) = text.split_once('=').ok_or_else(|| PlacementError::Amount(text.to_owned()))?;
+        let (kind, value) = text
+            .split_once('=')
+            .ok_or_else(|| PlacementError::Amount(text.to_owned()))?;
         match value.parse() {
             Err(_) => Err(PlacementError::Named(text.to_owned())),
             Ok(value) if value < 0 => Err(PlacementError::Negative(kind.to_owned())),
-            Ok(value) if !kind.is_empty() => Ok(Self { kind: kind.to_owned(), value }),
+            Ok(value) if !kind.is_empty() => Ok(Self {
+                kind: kind.to_owned(),
+                value,
+            }),
             Ok(_) => Err(PlacementError::Amount(text.to_owned())),
         }
     }
@@ -65,8 +70,17 @@ mod tests {
 
     #[test]
     fn preferences_and_amounts() {
-        assert_eq!("spread=node.labels.zone".parse::<SpreadFlag>().unwrap().0, "node.labels.zone");
-        assert_eq!("gpu=2".parse::<GenericAmount>().unwrap(), GenericAmount { kind: "gpu".into(), value: 2 });
+        assert_eq!(
+            "spread=node.labels.zone".parse::<SpreadFlag>().unwrap().0,
+            "node.labels.zone"
+        );
+        assert_eq!(
+            "gpu=2".parse::<GenericAmount>().unwrap(),
+            GenericAmount {
+                kind: "gpu".into(),
+                value: 2
+            }
+        );
         assert!("gpu=UUID1".parse::<GenericAmount>().is_err());
     }
 }

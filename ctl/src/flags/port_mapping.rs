@@ -24,16 +24,26 @@ pub(crate) enum PortMappingError {
 pub(crate) fn port_mapping(text: &str) -> Result<PortMapping, PortMappingError> {
     let (local, remote) = text.rsplit_once(':').unwrap_or((text, text));
     let (address, local) = local.rsplit_once(':').unwrap_or(("localhost", local));
-    let remote =
-        remote.parse().ok().filter(|port| *port != 0).ok_or_else(|| PortMappingError::Remote(remote.into()))?;
-    let local = if local.is_empty() { 0 } else { local.parse().map_err(|_| PortMappingError::Local(local.into()))? };
+    let remote = remote
+        .parse()
+        .ok()
+        .filter(|port| *port != 0)
+        .ok_or_else(|| PortMappingError::Remote(remote.into()))?;
+    let local = if local.is_empty() {
+        0
+    } else {
+        local.parse().map_err(|_| PortMappingError::Local(local.into()))?
+    };
     let ip = match address.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
         Some(ipv6) => ipv6.parse().map(IpAddr::V6),
         None if address == "localhost" => Ok(Ipv4Addr::LOCALHOST.into()),
         None => address.parse().map(IpAddr::V4),
     };
     let ip = ip.map_err(|_| PortMappingError::Address(address.into()))?;
-    Ok(PortMapping { local: SocketAddr::new(ip, local), remote })
+    Ok(PortMapping {
+        local: SocketAddr::new(ip, local),
+        remote,
+    })
 }
 
 #[cfg(test)]
@@ -51,7 +61,14 @@ mod tests {
             ("0.0.0.0::80", "0.0.0.0:0"),
             ("[::1]:8080:80", "[::1]:8080"),
         ] {
-            assert_eq!(port_mapping(text), Ok(PortMapping { local: local.parse().unwrap(), remote: 80 }), "{text}");
+            assert_eq!(
+                port_mapping(text),
+                Ok(PortMapping {
+                    local: local.parse().unwrap(),
+                    remote: 80
+                }),
+                "{text}"
+            );
         }
     }
 

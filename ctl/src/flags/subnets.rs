@@ -42,24 +42,37 @@ impl SubnetFlags {
             {
                 return Err(SubnetError::Overlap);
             }
-            configs.push(IpamConfig { subnet, ..IpamConfig::default() });
+            configs.push(IpamConfig {
+                subnet,
+                ..IpamConfig::default()
+            });
         }
         for range in self.ip_range {
             let IpamConfig { subnet, ip_range, .. } = containing_subnet(&mut configs, "range", &range)?;
             if !ip_range.is_empty() {
-                return Err(SubnetError::Ranges { first: ip_range.clone(), second: range, subnet: subnet.clone() });
+                return Err(SubnetError::Ranges {
+                    first: ip_range.clone(),
+                    second: range,
+                    subnet: subnet.clone(),
+                });
             }
             *ip_range = range;
         }
         for address in self.gateway {
             let IpamConfig { subnet, gateway, .. } = containing_subnet(&mut configs, "gateway", &address)?;
             if !gateway.is_empty() {
-                return Err(SubnetError::Gateways { first: gateway.clone(), second: address, subnet: subnet.clone() });
+                return Err(SubnetError::Gateways {
+                    first: gateway.clone(),
+                    second: address,
+                    subnet: subnet.clone(),
+                });
             }
             *gateway = address;
         }
         for (name, address) in to_map(&self.aux_address) {
-            containing_subnet(&mut configs, "aux-address", &address)?.auxiliary_addresses.insert(name, address);
+            containing_subnet(&mut configs, "aux-address", &address)?
+                .auxiliary_addresses
+                .insert(name, address);
         }
         Ok(configs)
     }
@@ -76,7 +89,9 @@ fn containing_subnet<'a>(
 
 /// Returns whether the subnet contains an address, or the first address of a range.
 fn subnet_contains(subnet: &str, part: &str) -> bool {
-    let Some((base, length)) = cidr(subnet) else { return false };
+    let Some((base, length)) = cidr(subnet) else {
+        return false;
+    };
     let shared_bits = match (base, part.split('/').next().unwrap_or(part).parse()) {
         (IpAddr::V4(base), Ok(IpAddr::V4(address))) => (base.to_bits() ^ address.to_bits()).leading_zeros(),
         (IpAddr::V6(base), Ok(IpAddr::V6(address))) => (base.to_bits() ^ address.to_bits()).leading_zeros(),

@@ -11,7 +11,11 @@ use crate::failure::FlagError;
 
 /// Converts a flag value to the Unix timestamp string that the API expects.
 pub(crate) fn unix_timestamp(flag: &'static str, text: &str, now: OffsetDateTime) -> Result<String, FlagError> {
-    let with_days = || i64::try_from(parse_with_days(text).ok()?.as_nanos()).ok().map(Nanoseconds);
+    let with_days = || {
+        i64::try_from(parse_with_days(text).ok()?.as_nanos())
+            .ok()
+            .map(Nanoseconds)
+    };
     if let Some(age) = text.parse().ok().or_else(with_days)
         && text.ends_with(|letter: char| letter.is_ascii_alphabetic())
     {
@@ -23,7 +27,10 @@ pub(crate) fn unix_timestamp(flag: &'static str, text: &str, now: OffsetDateTime
     let parsed = zoned(text).or_else(|| unzoned(text)).or_else(|| day(text));
     parsed
         .map(|parsed| api_time(parsed.unix_timestamp_nanos()))
-        .ok_or_else(|| FlagError::Time { flag, value: text.to_owned() })
+        .ok_or_else(|| FlagError::Time {
+            flag,
+            value: text.to_owned(),
+        })
 }
 
 fn zoned(text: &str) -> Option<OffsetDateTime> {
@@ -35,7 +42,9 @@ fn unzoned(text: &str) -> Option<OffsetDateTime> {
         format_description!("[year]-[month]-[day]T[hour]:[minute]:[second]"),
         format_description!("[year]-[month]-[day]T[hour]:[minute]"),
     ];
-    let parsed = layouts.into_iter().find_map(|layout| PrimitiveDateTime::parse(text, &layout).ok())?;
+    let parsed = layouts
+        .into_iter()
+        .find_map(|layout| PrimitiveDateTime::parse(text, &layout).ok())?;
     Some(parsed.assume_utc())
 }
 
@@ -45,7 +54,10 @@ fn day(text: &str) -> Option<OffsetDateTime> {
 }
 
 fn api_time(nanoseconds: i128) -> String {
-    let (seconds, rest) = (nanoseconds.div_euclid(1_000_000_000), nanoseconds.rem_euclid(1_000_000_000));
+    let (seconds, rest) = (
+        nanoseconds.div_euclid(1_000_000_000),
+        nanoseconds.rem_euclid(1_000_000_000),
+    );
     format!("{seconds}.{rest:09}")
 }
 

@@ -37,7 +37,9 @@ pub(crate) fn asks(yes: bool) -> bool {
 /// Fails if the user is asked, and declines.
 pub(crate) fn confirm(yes: bool, question: &str) -> Result<(), Error> {
     if asks(yes) && !agrees(question)? {
-        return Err(Error::Activity { message: "the plan was declined, and nothing was changed".to_owned() });
+        return Err(Error::Activity {
+            message: "the plan was declined, and nothing was changed".to_owned(),
+        });
     }
     Ok(())
 }
@@ -53,13 +55,21 @@ pub(crate) struct LocateFlags {
 }
 
 fn node_and_destination(text: &str) -> Result<(String, Destination), String> {
-    let (node, destination) = text.split_once('=').ok_or("write NODE=DESTINATION, such as host1=admin@192.0.2.1")?;
-    Ok((node.to_owned(), destination.parse().map_err(|error| format!("{error}"))?))
+    let (node, destination) = text
+        .split_once('=')
+        .ok_or("write NODE=DESTINATION, such as host1=admin@192.0.2.1")?;
+    Ok((
+        node.to_owned(),
+        destination.parse().map_err(|error| format!("{error}"))?,
+    ))
 }
 
 impl From<LocateFlags> for Locator {
     fn from(flags: LocateFlags) -> Self {
-        Self { destinations: flags.ssh, user: flags.ssh_user }
+        Self {
+            destinations: flags.ssh,
+            user: flags.ssh_user,
+        }
     }
 }
 
@@ -82,6 +92,9 @@ pub(crate) struct SetupFlags {
 
 impl From<SetupFlags> for SetupOptions {
     fn from(flags: SetupFlags) -> Self {
-        Self { opens_firewalls: flags.open_firewall, packages: flags.packages.package }
+        Self {
+            opens_firewalls: flags.open_firewall,
+            packages: flags.packages.package,
+        }
     }
 }

@@ -25,7 +25,10 @@ struct RollingFlags {
 impl RollingFlags {
     fn options(&self) -> RolloutOptions {
         let timeout = Duration::from_nanos(self.timeout.0.unsigned_abs());
-        RolloutOptions { locator: self.locate.clone().into(), timeout }
+        RolloutOptions {
+            locator: self.locate.clone().into(),
+            timeout,
+        }
     }
 }
 
@@ -105,6 +108,8 @@ pub(crate) async fn retire(args: RetireArgs, client: &Client) -> Result<u8, Erro
 
 fn print_plan(plan: &RolloutPlan) -> Result<(), Error> {
     plan.lines.iter().try_for_each(|line| print_line(line))?;
-    plan.warnings.iter().for_each(|warning| note(&format!("WARNING: {warning}")));
+    plan.warnings
+        .iter()
+        .for_each(|warning| note(&format!("WARNING: {warning}")));
     Ok(())
 }

@@ -61,17 +61,33 @@ fn context_name(name: &str) -> Result<String, &'static str> {
 }
 
 pub(crate) async fn create(args: CreateArgs, selection: &Selection) -> Result<u8, Error> {
-    let CreateArgs { context, floating_address, managers, join } = args;
-    let JoinFlags { confirm, setup, destinations } = join;
+    let CreateArgs {
+        context,
+        floating_address,
+        managers,
+        join,
+    } = args;
+    let JoinFlags {
+        confirm,
+        setup,
+        destinations,
+    } = join;
     if let Some(count) = managers.filter(|count| !(1..=destinations.len()).contains(count)) {
         let hint = format!("choose from 1 to {}, the number of hosts", destinations.len());
         return Err(Error::usage(format!("invalid value {count} for --managers"), hint));
     }
     let ssh = Ssh::new(&selection.config_dir())?;
-    let swarm = NewSwarm { context: context.clone(), destinations, managers, floating_addresses: floating_address };
+    let swarm = NewSwarm {
+        context: context.clone(),
+        destinations,
+        managers,
+        floating_addresses: floating_address,
+    };
     let mut creation = Creation::gather(&ssh, selection, swarm, &setup.into()).await?;
     if let Some(plan) = creation.setup.describe() {
-        print(&format!("{plan}The context {context:?} becomes the current one, for `docker` too.\n"))?;
+        print(&format!(
+            "{plan}The context {context:?} becomes the current one, for `docker` too.\n"
+        ))?;
     }
     creation.setup.check()?;
     if confirm.proceed()? {
@@ -82,10 +98,21 @@ pub(crate) async fn create(args: CreateArgs, selection: &Selection) -> Result<u8
 }
 
 pub(crate) async fn add(args: AddArgs, client: &Client) -> Result<u8, Error> {
-    let JoinFlags { confirm, setup, destinations } = args.join;
+    let JoinFlags {
+        confirm,
+        setup,
+        destinations,
+    } = args.join;
     let ssh = Ssh::new(&client.endpoint().config)?;
-    let mut addition =
-        Addition::gather(&ssh, client, &destinations, args.role, &setup.into(), args.locate.into()).await?;
+    let mut addition = Addition::gather(
+        &ssh,
+        client,
+        &destinations,
+        args.role,
+        &setup.into(),
+        args.locate.into(),
+    )
+    .await?;
     if let Some(plan) = addition.setup.describe() {
         print(&plan)?;
     }

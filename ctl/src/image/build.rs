@@ -103,7 +103,10 @@ pub(crate) struct BuildArgs {
 
 pub(super) async fn build(args: BuildArgs, client: &Client) -> Result<u8, Error> {
     if args.push && args.tag.is_empty() {
-        return Err(Error::usage("tag is needed when pushing to registry", "add --tag REGISTRY/NAME"));
+        return Err(Error::usage(
+            "tag is needed when pushing to registry",
+            "add --tag REGISTRY/NAME",
+        ));
     }
     // The ID of an earlier build must not pass for the result of one that failed.
     for path in args.iidfile.iter().chain(&args.metadata_file) {
@@ -112,8 +115,11 @@ pub(super) async fn build(args: BuildArgs, client: &Client) -> Result<u8, Error>
         }
     }
     let context = Context::find(&args.context, args.file.as_deref())?;
-    let secrets =
-        args.secret.iter().map(|secret| Ok((secret.id.clone(), secret.read()?))).collect::<Result<_, Error>>()?;
+    let secrets = args
+        .secret
+        .iter()
+        .map(|secret| Ok((secret.id.clone(), secret.read()?)))
+        .collect::<Result<_, Error>>()?;
     let id = follow(start(&args, context, secrets, client).await?, args.quiet).await?;
     // As with buildx, an image that has not been pushed has its ID in place of a manifest's digest.
     let mut digest = id.clone();
@@ -148,7 +154,10 @@ pub(crate) async fn build_for_stack(
 ) -> Result<String, Error> {
     let build = build.clone();
     let invalid = |error: &dyn std::fmt::Display| {
-        Error::usage(format!("the build of {} is invalid: {error}", tags[0]), "correct the Compose file")
+        Error::usage(
+            format!("the build of {} is invalid: {error}", tags[0]),
+            "correct the Compose file",
+        )
     };
     let args = BuildArgs {
         add_host: build
@@ -181,10 +190,17 @@ pub(crate) async fn build_for_stack(
     let mut id = None;
     while let Some(message) = stream.next::<ProgressMessage>().await? {
         if let Some(text) = failure(&message) {
-            return Err(CommandError::Build { message: format!("{}: {text}", tags[0]), code: EXIT_FAILED }.into());
+            return Err(CommandError::Build {
+                message: format!("{}: {text}", tags[0]),
+                code: EXIT_FAILED,
+            }
+            .into());
         }
         id = image_id(&message).or(id);
-        plain(&message.stream).lines().filter(|line| !line.trim().is_empty()).try_for_each(&mut *show)?;
+        plain(&message.stream)
+            .lines()
+            .filter(|line| !line.trim().is_empty())
+            .try_for_each(&mut *show)?;
     }
     id.ok_or_else(no_image)
 }
@@ -198,7 +214,10 @@ async fn start(args: &BuildArgs, context: Context, secrets: Secrets, client: &Cl
         .query_if("remote", context.remote.as_ref())
         .query_if("shoal.dockerfile-name", context.dockerfile_name.as_ref());
     let call = Session::new(&args.ssh, &args.build_context)?.open(client, call).await?;
-    Ok(JsonStream::new(upload(call, move |out| context.write(out)).await?.into_body(), BUILD))
+    Ok(JsonStream::new(
+        upload(call, move |out| context.write(out)).await?.into_body(),
+        BUILD,
+    ))
 }
 
 fn request<'a>(args: &BuildArgs, secrets: &Secrets, client: &'a Client) -> Result<Call<'a>, Error> {
@@ -218,15 +237,26 @@ fn request<'a>(args: &BuildArgs, secrets: &Secrets, client: &'a Client) -> Resul
         .query_if("nocache", args.no_cache.then_some("1"))
         .query_if("pull", args.pull.then_some("1"))
         .query_if("q", args.quiet.then_some("1"))
-        .header("x-registry-config", URL_SAFE.encode(json!(registry_auth::all(client)?).to_string()));
+        .header(
+            "x-registry-config",
+            URL_SAFE.encode(json!(registry_auth::all(client)?).to_string()),
+        );
     call = args.tag.iter().fold(call, |call, tag| call.query("t", tag));
-    call = args.add_host.iter().fold(call, |call, it| call.query("extrahosts", format!("{}:{}", it.name, it.address)));
+    call = args.add_host.iter().fold(call, |call, it| {
+        call.query("extrahosts", format!("{}:{}", it.name, it.address))
+    });
     let bytes: u64 = secrets.values().map(|value| value.len() as u64).sum();
     let secrets: BTreeMap<_, _> = secrets.iter().map(|(id, value)| (id, STANDARD.encode(value))).collect();
     if bytes > BUILD_SECRETS_BYTES_MAX {
-        let message =
-            format!("the secrets total {}; the limit is {}", byte_size(bytes), byte_size(BUILD_SECRETS_BYTES_MAX));
-        return Err(Error::usage(message, "for larger secrets, use the Docker CLI with buildx"));
+        let message = format!(
+            "the secrets total {}; the limit is {}",
+            byte_size(bytes),
+            byte_size(BUILD_SECRETS_BYTES_MAX)
+        );
+        return Err(Error::usage(
+            message,
+            "for larger secrets, use the Docker CLI with buildx",
+        ));
     }
     if !secrets.is_empty() {
         call = call.header("x-shoal-build-secrets", URL_SAFE.encode(json!(secrets).to_string()));
@@ -268,7 +298,10 @@ fn image_id(message: &ProgressMessage) -> Option<String> {
 }
 
 fn no_image() -> Error {
-    Error::Body { action: BUILD, source: "the build ended without an image".into() }
+    Error::Body {
+        action: BUILD,
+        source: "the build ended without an image".into(),
+    }
 }
 
 /// Makes a step's output safe for a terminal: removes colours, turns redrawn lines into new ones, and escapes the rest.
@@ -276,7 +309,10 @@ fn plain(output: &str) -> String {
     let mut parts = output.split("\x1b[");
     let mut text = parts.next().unwrap_or_default().to_owned();
     for part in parts {
-        match part.trim_start_matches(|it: char| it.is_ascii_digit() || it == ';').strip_prefix('m') {
+        match part
+            .trim_start_matches(|it: char| it.is_ascii_digit() || it == ';')
+            .strip_prefix('m')
+        {
             Some(rest) => text.push_str(rest),
             None => text.extend(["\x1b[", part]),
         }
@@ -304,20 +340,36 @@ impl SecretFlag {
                 ("env", name) => (secret.source, secret.from_environment) = (Some(name.to_owned()), Some(true)),
                 ("type", kind @ ("file" | "env")) => secret.from_environment = Some(kind == "env"),
                 ("type", kind) => return Err(invalid_value("type", kind, "use file or env")),
-                _ => return Err(CsvError::Key { key: key.clone(), field: field.clone() }),
+                _ => {
+                    return Err(CsvError::Key {
+                        key: key.clone(),
+                        field: field.clone(),
+                    });
+                }
             }
         }
-        if secret.id.is_empty() { Err(invalid_value("id", "", "add id=NAME")) } else { Ok(secret) }
+        if secret.id.is_empty() {
+            Err(invalid_value("id", "", "add id=NAME"))
+        } else {
+            Ok(secret)
+        }
     }
 
     fn read(&self) -> Result<Vec<u8>, Error> {
         let source = self.source.as_ref().unwrap_or(&self.id);
         let variable = std::env::var_os(source);
-        if !self.from_environment.unwrap_or(self.source.is_none() && variable.is_some()) {
+        if !self
+            .from_environment
+            .unwrap_or(self.source.is_none() && variable.is_some())
+        {
             return input::read(Path::new(source), BUILD_SECRETS_BYTES_MAX);
         }
-        let unset =
-            || Error::usage(format!("the variable {source} for the secret {} is not set", self.id), "export it");
+        let unset = || {
+            Error::usage(
+                format!("the variable {source} for the secret {} is not set", self.id),
+                "export it",
+            )
+        };
         variable.map(OsStringExt::into_vec).ok_or_else(unset)
     }
 }

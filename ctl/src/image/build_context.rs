@@ -37,12 +37,21 @@ impl Context {
         let is_url = is_url(location);
         let dockerfile = file.unwrap_or_default().to_owned();
         match (location, file) {
-            (_, Some("-")) if is_url || location == "-" => {
-                Err(Error::usage("--file - needs a directory as the build context", "name a Dockerfile in the context"))
-            }
-            _ if is_url => Ok(Self { dockerfile, remote: Some(location.to_owned()), ..Self::default() }),
+            (_, Some("-")) if is_url || location == "-" => Err(Error::usage(
+                "--file - needs a directory as the build context",
+                "name a Dockerfile in the context",
+            )),
+            _ if is_url => Ok(Self {
+                dockerfile,
+                remote: Some(location.to_owned()),
+                ..Self::default()
+            }),
             ("-", _) => Self::from_stdin(dockerfile),
-            _ => Self::from_directory(Path::new(location), file.filter(|file| !file.is_empty()).map(Path::new), None),
+            _ => Self::from_directory(
+                Path::new(location),
+                file.filter(|file| !file.is_empty()).map(Path::new),
+                None,
+            ),
         }
     }
 
@@ -50,7 +59,10 @@ impl Context {
     pub(super) fn named(location: &Path) -> Result<Self, Error> {
         let root = fs::canonicalize(location.join(".")).map_err(Error::file("open the build context", location))?;
         let ignored = matcher(read_rules(&root.join(IGNORE_FILE))?.as_deref())?;
-        Ok(Self { directory: Some((root, ignored)), ..Self::default() })
+        Ok(Self {
+            directory: Some((root, ignored)),
+            ..Self::default()
+        })
     }
 
     pub(super) fn write(self, out: &mut dyn Write) -> Result<(), Error> {
@@ -66,7 +78,9 @@ impl Context {
         if let Some((root, ignored)) = &self.directory {
             packer.add_tree(root, Path::new("."), ignored)?;
         }
-        self.extra.iter().try_for_each(|(name, content)| packer.add_bytes(name, content))?;
+        self.extra
+            .iter()
+            .try_for_each(|(name, content)| packer.add_bytes(name, content))?;
         packer.finish()
     }
 
@@ -74,9 +88,16 @@ impl Context {
     fn from_stdin(dockerfile: String) -> Result<Self, Error> {
         let failed = |source| Error::Input { source };
         let mut start = Vec::new();
-        io::stdin().take(TAR_HEADER_BYTES).read_to_end(&mut start).map_err(failed)?;
+        io::stdin()
+            .take(TAR_HEADER_BYTES)
+            .read_to_end(&mut start)
+            .map_err(failed)?;
         if is_archive(&start) {
-            return Ok(Self { dockerfile, piped: Some(start), ..Self::default() });
+            return Ok(Self {
+                dockerfile,
+                piped: Some(start),
+                ..Self::default()
+            });
         }
         if !dockerfile.is_empty() {
             return Err(Error::usage(
@@ -85,19 +106,26 @@ impl Context {
             ));
         }
         let content = read_bounded(start.as_slice().chain(io::stdin()), SPEC_BYTES_MAX).map_err(failed)?;
-        Ok(Self { extra: vec![("Dockerfile".to_owned(), content)], ..Self::default() })
+        Ok(Self {
+            extra: vec![("Dockerfile".to_owned(), content)],
+            ..Self::default()
+        })
     }
 
     /// `inline` is the content of a Dockerfile that is no file.
     pub(super) fn from_directory(location: &Path, file: Option<&Path>, inline: Option<&str>) -> Result<Self, Error> {
         let root = fs::canonicalize(location.join(".")).map_err(Error::file("open the build context", location))?;
-        let default = ["Dockerfile", "dockerfile"].into_iter().find(|name| root.join(name).exists());
+        let default = ["Dockerfile", "dockerfile"]
+            .into_iter()
+            .find(|name| root.join(name).exists());
         let path = file.map_or_else(|| location.join(default.unwrap_or("Dockerfile")), Path::to_owned);
         let content = match inline {
             Some(text) => text.into(),
             None => input::read(&path, SPEC_BYTES_MAX)?,
         };
-        let inside = fs::canonicalize(&path).ok().filter(|_| path != Path::new("-") && inline.is_none());
+        let inside = fs::canonicalize(&path)
+            .ok()
+            .filter(|_| path != Path::new("-") && inline.is_none());
         let inside = inside.as_ref().and_then(|path| path.strip_prefix(&root).ok()?.to_str());
 
         // As in BuildKit, an ignore file next to the Dockerfile takes precedence.
@@ -118,7 +146,13 @@ impl Context {
         }
         let dockerfile_name =
             (!extra.is_empty()).then(|| inside.map_or_else(|| path.display().to_string(), str::to_owned));
-        Ok(Self { dockerfile, dockerfile_name, directory: Some((root, ignored)), extra, ..Self::default() })
+        Ok(Self {
+            dockerfile,
+            dockerfile_name,
+            directory: Some((root, ignored)),
+            extra,
+            ..Self::default()
+        })
     }
 }
 
@@ -171,14 +205,23 @@ mod tests {
         let (dockerfile, mut bytes) = (context.dockerfile.clone(), Vec::new());
         context.write(&mut bytes).unwrap();
         let mut archive = tar::Archive::new(&bytes[..]);
-        let entries = archive.entries().unwrap().map(|entry| entry.unwrap().path().unwrap().display().to_string());
+        let entries = archive
+            .entries()
+            .unwrap()
+            .map(|entry| entry.unwrap().path().unwrap().display().to_string());
         (dockerfile, entries.collect())
     }
 
     #[test]
     fn ignored_files_are_not_sent_except_for_the_dockerfile() {
         let rules = ("app/.dockerignore", "Dockerfile\nlogs\n!logs/keep\n");
-        let files = [rules, ("app/Dockerfile", ""), ("app/logs/drop", ""), ("app/logs/keep", ""), ("app/src/main", "")];
+        let files = [
+            rules,
+            ("app/Dockerfile", ""),
+            ("app/logs/drop", ""),
+            ("app/logs/keep", ""),
+            ("app/src/main", ""),
+        ];
         let (dockerfile, entries) = packed(&files, None);
         assert_eq!(dockerfile, "Dockerfile");
         assert_eq!(entries, [".dockerignore", "logs/keep", "src", "src/main", "Dockerfile"]);
@@ -186,13 +229,21 @@ mod tests {
 
     #[test]
     fn files_that_a_fetch_has_set_aside_are_not_sent() {
-        let (_, entries) = packed(&[("app/Dockerfile", ""), ("app/.shoal-fetch-set-aside-1/data/rows", "")], None);
+        let (_, entries) = packed(
+            &[("app/Dockerfile", ""), ("app/.shoal-fetch-set-aside-1/data/rows", "")],
+            None,
+        );
         assert_eq!(entries, ["Dockerfile"]);
     }
 
     #[test]
     fn a_dockerfile_outside_the_context_is_added_and_has_its_own_rules() {
-        let files = [("Other", ""), ("Other.dockerignore", "secret"), ("app/secret", ""), ("app/main", "")];
+        let files = [
+            ("Other", ""),
+            ("Other.dockerignore", "secret"),
+            ("app/secret", ""),
+            ("app/main", ""),
+        ];
         let (dockerfile, entries) = packed(&files, Some("Other"));
         assert_eq!(entries, ["main", &dockerfile, ".dockerignore"]);
     }

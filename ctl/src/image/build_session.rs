@@ -39,14 +39,21 @@ impl Session {
         for flag in agents {
             let (id, paths) = flag.split_once('=').unwrap_or((flag, ""));
             if session.agents.insert(id.to_owned(), Agent::open(paths)?).is_some() {
-                return Err(Error::usage(format!("duplicate agent ID {id:?}"), "list its key files with commas"));
+                return Err(Error::usage(
+                    format!("duplicate agent ID {id:?}"),
+                    "list its key files with commas",
+                ));
             }
         }
         for flag in contexts {
-            let Some((name, source)) =
-                flag.split_once('=').filter(|(name, source)| !name.is_empty() && !source.is_empty())
+            let Some((name, source)) = flag
+                .split_once('=')
+                .filter(|(name, source)| !name.is_empty() && !source.is_empty())
             else {
-                return Err(Error::usage(format!("invalid context value: {flag}"), "write NAME=PATH or NAME=URL"));
+                return Err(Error::usage(
+                    format!("invalid context value: {flag}"),
+                    "write NAME=PATH or NAME=URL",
+                ));
             };
             let mut url = source.to_owned();
             if !is_url(source) {
@@ -65,7 +72,9 @@ impl Session {
             return Ok(build);
         }
         let id = format!("{:016x}", RandomState::new().hash_one(std::process::id()));
-        let call = client.post("/session", "open a build session").header("x-docker-expose-session-uuid", &id);
+        let call = client
+            .post("/session", "open a build session")
+            .header("x-docker-expose-session-uuid", &id);
         let (_, connection) = call.upgrade("h2c").await?;
         // A daemon that would ignore the other parameters refuses this version.
         let build = build
@@ -86,7 +95,9 @@ impl Session {
     ) -> Result<hyper::Response<tonic::body::Body>, Infallible> {
         let method = request.uri().path().to_owned();
         let service = tower::service_fn(move |request| Arc::clone(&self).call(method.clone(), request));
-        Ok(tonic::server::Grpc::new(ProstCodec::<Bytes, Bytes>::default()).streaming(service, request).await)
+        Ok(tonic::server::Grpc::new(ProstCodec::<Bytes, Bytes>::default())
+            .streaming(service, request)
+            .await)
     }
 
     async fn call(
@@ -97,7 +108,9 @@ impl Session {
         let (metadata, _, mut messages) = request.into_parts();
         let header = |name: &str| metadata.get(name).map_or(&[][..], |value| value.as_bytes());
         let agent = |id: &[u8]| {
-            self.agents.get(&*String::from_utf8_lossy(id)).ok_or_else(|| Status::not_found("no such agent"))
+            self.agents
+                .get(&*String::from_utf8_lossy(id))
+                .ok_or_else(|| Status::not_found("no such agent"))
         };
         Ok(Response::new(match method.as_str() {
             "/moby.sshforward.v1.SSH/CheckAgent" => {
@@ -106,14 +119,20 @@ impl Session {
             }
             "/moby.sshforward.v1.SSH/ForwardAgent" => {
                 let requests = StreamReader::new(messages.map_err(std::io::Error::other));
-                agent(header("buildkit.ssh.id"))?.serve(requests).await?.map_err(Status::from).boxed()
+                agent(header("buildkit.ssh.id"))?
+                    .serve(requests)
+                    .await?
+                    .map_err(Status::from)
+                    .boxed()
             }
             "/moby.upload.v1.Upload/Pull" => {
                 let position = String::from_utf8_lossy(header("urlpath")).parse::<usize>().ok();
                 let directory = position.and_then(|position| self.directories.get(position).cloned());
                 let directory = directory.ok_or_else(|| Status::not_found("no such context"))?;
                 let archive = produce(move |out| Context::named(&directory)?.write(out));
-                archive.map_err(|error| Status::unknown(shoal_fs::chain(&error))).boxed()
+                archive
+                    .map_err(|error| Status::unknown(shoal_fs::chain(&error)))
+                    .boxed()
             }
             _ => return Err(Status::unimplemented(method)),
         }))

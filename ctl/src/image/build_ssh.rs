@@ -25,28 +25,49 @@ impl Agent {
     /// `paths` is a socket, or key files separated by commas. Empty means `SSH_AUTH_SOCK`.
     pub(super) fn open(paths: &str) -> Result<Self, Error> {
         if paths.is_empty() {
-            let socket = std::env::var_os("SSH_AUTH_SOCK").map(PathBuf::from).filter(|path| is_socket(path));
+            let socket = std::env::var_os("SSH_AUTH_SOCK")
+                .map(PathBuf::from)
+                .filter(|path| is_socket(path));
             let missing = || {
                 Error::usage(
                     "--ssh needs an agent, but SSH_AUTH_SOCK names no socket",
                     "start ssh-agent, or write --ssh ID=KEY_FILE",
                 )
             };
-            return Ok(Self { socket: socket.ok_or_else(missing)?, _process: None });
+            return Ok(Self {
+                socket: socket.ok_or_else(missing)?,
+                _process: None,
+            });
         }
         if is_socket(Path::new(paths)) {
-            return Ok(Self { socket: paths.into(), _process: None });
+            return Ok(Self {
+                socket: paths.into(),
+                _process: None,
+            });
         }
-        let failed = |source| Error::Local { action: "run ssh-agent for the key files of --ssh".into(), source };
+        let failed = |source| Error::Local {
+            action: "run ssh-agent for the key files of --ssh".into(),
+            source,
+        };
         let mut command = Command::new("ssh-agent");
         command.args(["sh", "-c", LOAD_KEYS, "sh"]).args(paths.split(','));
-        let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().map_err(failed)?;
-        let line = process.stdout.take().and_then(|output| BufReader::new(output).lines().next());
+        let mut process = command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .map_err(failed)?;
+        let line = process
+            .stdout
+            .take()
+            .and_then(|output| BufReader::new(output).lines().next());
         let Some(socket) = line.transpose().map_err(failed)? else {
             let hint = "name private keys without a passphrase, or add them to your own agent";
             return Err(Error::usage(format!("failed to load the SSH keys {paths}"), hint));
         };
-        Ok(Self { socket: socket.into(), _process: Some(process) })
+        Ok(Self {
+            socket: socket.into(),
+            _process: Some(process),
+        })
     }
 
     /// Returns the replies to the requests of one connection.
@@ -57,17 +78,22 @@ impl Agent {
         let mut framing = LengthDelimitedCodec::builder();
         framing.max_frame_length(SSH_AGENT_MESSAGE_BYTES_MAX);
         let agent = framing.new_framed(UnixStream::connect(&self.socket).await?);
-        Ok(stream::try_unfold((framing.new_read(requests), agent), |(mut requests, mut agent)| async {
-            let Some(request) = requests.next().await.transpose()? else { return Ok(None) };
-            let reply = if matches!(request.first(), Some(&(REQUEST_IDENTITIES | SIGN_REQUEST))) {
-                agent.send(request.freeze()).await?;
-                agent.next().await.ok_or(io::ErrorKind::UnexpectedEof)??.to_vec()
-            } else {
-                vec![FAILURE]
-            };
-            let framed = [&(reply.len() as u32).to_be_bytes(), reply.as_slice()].concat();
-            Ok(Some((framed.into(), (requests, agent))))
-        }))
+        Ok(stream::try_unfold(
+            (framing.new_read(requests), agent),
+            |(mut requests, mut agent)| async {
+                let Some(request) = requests.next().await.transpose()? else {
+                    return Ok(None);
+                };
+                let reply = if matches!(request.first(), Some(&(REQUEST_IDENTITIES | SIGN_REQUEST))) {
+                    agent.send(request.freeze()).await?;
+                    agent.next().await.ok_or(io::ErrorKind::UnexpectedEof)??.to_vec()
+                } else {
+                    vec![FAILURE]
+                };
+                let framed = [&(reply.len() as u32).to_be_bytes(), reply.as_slice()].concat();
+                Ok(Some((framed.into(), (requests, agent))))
+            },
+        ))
     }
 }
 

@@ -113,7 +113,12 @@ impl BuilderCommand {
 
 async fn inspect(args: ImageInspectArgs, client: &Client) -> Result<u8, Error> {
     let inspection = Inspection::new(args.format.as_deref())?;
-    let fetch = async |name: &str| client.get(format!("/images/{name}/json"), "inspect the image").fetch().await;
+    let fetch = async |name: &str| {
+        client
+            .get(format!("/images/{name}/json"), "inspect the image")
+            .fetch()
+            .await
+    };
     let (found, failures) = try_each(&args.images, fetch).await;
     print_formatted(&inspection.render(&found)?)?;
     Error::all(failures).map(|()| EXIT_SUCCESS)

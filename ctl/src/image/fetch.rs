@@ -56,15 +56,25 @@ pub(crate) async fn pull(args: PullArgs, client: &Client) -> Result<u8, Error> {
 pub(crate) async fn load(args: LoadArgs, client: &Client) -> Result<u8, Error> {
     let body = match &args.input {
         Some(path) => {
-            let failed = |source| Error::ReadFile { path: path.clone(), source };
+            let failed = |source| Error::ReadFile {
+                path: path.clone(),
+                source,
+            };
             streamed(tokio::fs::File::open(path).await.map_err(failed)?)
         }
         None if std::io::stdin().is_terminal() => return Err(FlagError::NoArchive.into()),
         None => streamed(stdin()?),
     };
-    let call = client.post("/images/load", LOAD).query("quiet", if args.quiet || !is_terminal() { "1" } else { "0" });
+    let call = client
+        .post("/images/load", LOAD)
+        .query("quiet", if args.quiet || !is_terminal() { "1" } else { "0" });
     // Even in quiet mode the daemon reports what it loaded, so show its output.
-    show_progress(call.header("content-type", "application/x-tar").stream(body), LOAD, Screen::new(false)).await?;
+    show_progress(
+        call.header("content-type", "application/x-tar").stream(body),
+        LOAD,
+        Screen::new(false),
+    )
+    .await?;
     Ok(EXIT_SUCCESS)
 }
 

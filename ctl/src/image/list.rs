@@ -33,7 +33,10 @@ pub(crate) struct ImageListArgs {
 pub(crate) async fn list(args: ImageListArgs, client: &Client) -> Result<u8, Error> {
     let mut filters = args.list.filters();
     if let Some(reference) = &args.reference {
-        filters.entry("reference".to_owned()).or_default().insert(reference.clone(), true);
+        filters
+            .entry("reference".to_owned())
+            .or_default()
+            .insert(reference.clone(), true);
     }
     let mut call = client.get("/images/json", "list the images").filters(&filters);
     if args.all {
@@ -50,15 +53,30 @@ fn listing(images: &[ImageSummary], args: &ImageListArgs, now: OffsetDateTime) -
     let mut extra_columns = vec![("CreatedAt", "CREATED AT")];
     if args.digests { &mut table } else { &mut extra_columns }.push(("Digest", "DIGEST"));
     table.extend([("ID", "IMAGE ID"), ("CreatedSince", "CREATED"), ("Size", "SIZE")]);
-    let rows = images.iter().flat_map(|image| rows(image, args.no_trunc, now)).collect();
-    Listing { table, extra_columns, identifier: "ID", rows }
+    let rows = images
+        .iter()
+        .flat_map(|image| rows(image, args.no_trunc, now))
+        .collect();
+    Listing {
+        table,
+        extra_columns,
+        identifier: "ID",
+        rows,
+    }
 }
 
 /// Returns one row per tag of an image, or a single row if it is untagged.
 fn rows(image: &ImageSummary, no_trunc: bool, now: OffsetDateTime) -> Vec<Row> {
     let digest = |repository: &str| {
-        let digests = image.repo_digests.iter().filter_map(|reference| reference.split_once('@'));
-        digests.into_iter().find(|(name, _)| *name == repository).map_or(NONE, |(_, digest)| digest).to_owned()
+        let digests = image
+            .repo_digests
+            .iter()
+            .filter_map(|reference| reference.split_once('@'));
+        digests
+            .into_iter()
+            .find(|(name, _)| *name == repository)
+            .map_or(NONE, |(_, digest)| digest)
+            .to_owned()
     };
     let mut names: Vec<(String, String, String)> = image
         .repo_tags
@@ -67,7 +85,10 @@ fn rows(image: &ImageSummary, no_trunc: bool, now: OffsetDateTime) -> Vec<Row> {
         .map(|(repository, tag)| (repository.to_owned(), tag.to_owned(), digest(repository)))
         .collect();
     if names.is_empty() {
-        let repository = image.repo_digests.first().and_then(|reference| reference.split_once('@'));
+        let repository = image
+            .repo_digests
+            .first()
+            .and_then(|reference| reference.split_once('@'));
         let (repository, digest) = repository.unwrap_or((NONE, NONE));
         names.push((repository.to_owned(), NONE.to_owned(), digest.to_owned()));
     }
@@ -76,7 +97,14 @@ fn rows(image: &ImageSummary, no_trunc: bool, now: OffsetDateTime) -> Vec<Row> {
             .with("Repository", familiar(&repository))
             .with("Tag", tag)
             .with("Digest", digest)
-            .with("ID", if no_trunc { &image.id } else { human::short_id(&image.id) })
+            .with(
+                "ID",
+                if no_trunc {
+                    &image.id
+                } else {
+                    human::short_id(&image.id)
+                },
+            )
             .with("CreatedSince", format!("{} ago", human::age_unix(image.created, now)))
             .with("CreatedAt", human::timestamp_unix(image.created))
             .with("Size", human::size(image.size, 3))
@@ -101,10 +129,18 @@ mod tests {
             size: 7_800_000,
             ..ImageSummary::default()
         };
-        let args =
-            ImageListArgs { all: false, digests: false, list: ListFlags::default(), no_trunc: false, reference: None };
+        let args = ImageListArgs {
+            all: false,
+            digests: false,
+            list: ListFlags::default(),
+            no_trunc: false,
+            reference: None,
+        };
         let now = OffsetDateTime::from_unix_timestamp(1_000 + 3 * 86_400).unwrap();
-        let images = [image("0123456789abcdef", &["alpine:latest", "reg:5000/web:1"]), image("ffff", &[])];
+        let images = [
+            image("0123456789abcdef", &["alpine:latest", "reg:5000/web:1"]),
+            image("ffff", &[]),
+        ];
         insta::assert_snapshot!(listing(&images, &args, now).render(&Style::Table).unwrap(), @r"
         REPOSITORY     TAG       IMAGE ID       CREATED      SIZE
         alpine         latest    0123456789ab   3 days ago   7.8MB

@@ -53,7 +53,11 @@ pub(crate) struct SaveArgs {
 pub(super) async fn tag(args: TagArgs, client: &Client) -> Result<u8, Error> {
     let (name, tag) = name_and_tag(&args.target)?;
     let call = client.post(format!("/images/{}/tag", args.source), "tag the image");
-    call.query("repo", name).query("tag", tag).done().await.map(|()| EXIT_SUCCESS)
+    call.query("repo", name)
+        .query("tag", tag)
+        .done()
+        .await
+        .map(|()| EXIT_SUCCESS)
 }
 
 pub(super) async fn push(args: PushArgs, client: &Client) -> Result<u8, Error> {
@@ -73,7 +77,9 @@ pub(super) async fn push(args: PushArgs, client: &Client) -> Result<u8, Error> {
 /// Pushes an image, and returns the digest of its manifest.
 pub(crate) async fn send(client: &Client, image: &str, all_tags: bool, quiet: bool) -> Result<Option<String>, Error> {
     let (name, tag) = name_and_tag(image)?;
-    let call = client.post(format!("/images/{name}/push"), PUSH).query_if("tag", (!all_tags).then_some(&tag));
+    let call = client
+        .post(format!("/images/{name}/push"), PUSH)
+        .query_if("tag", (!all_tags).then_some(&tag));
     let call = call.header(registry_auth::HEADER, registry_auth::for_image(client, image)?);
     let result = follow_progress(call, PUSH, Screen::new(quiet)).await?;
     Ok(result["Digest"].as_str().map(str::to_owned))
@@ -82,16 +88,24 @@ pub(crate) async fn send(client: &Client, image: &str, all_tags: bool, quiet: bo
 fn name_and_tag(image: &str) -> Result<(String, String), Error> {
     if !is_reference(image) || image.contains('@') {
         let hint = "write [REGISTRY/]NAME[:TAG], with a lower-case name and no digest";
-        return Err(Error::usage(format!("{image:?} is not a valid repository/tag: invalid reference format"), hint));
+        return Err(Error::usage(
+            format!("{image:?} is not a valid repository/tag: invalid reference format"),
+            hint,
+        ));
     }
     Ok(split(image))
 }
 
 pub(super) async fn save(args: SaveArgs, client: &Client) -> Result<u8, Error> {
     if args.output.is_none() && is_terminal() {
-        return Err(Error::usage("cowardly refusing to save to a terminal", "use the -o flag or redirect"));
+        return Err(Error::usage(
+            "cowardly refusing to save to a terminal",
+            "use the -o flag or redirect",
+        ));
     }
-    let call = args.images.iter().fold(client.get("/images/get", SAVE), |call, image| call.query("names", image));
+    let call = args.images.iter().fold(client.get("/images/get", SAVE), |call, image| {
+        call.query("names", image)
+    });
     let archive = call.response().await?.into_body();
     match &args.output {
         None => download(archive, print_bytes).await,
@@ -114,7 +128,9 @@ async fn replace_file(archive: Incoming, path: &Path) -> Result<u8, Error> {
     let mut file = AtomicFile::create(&temporary, &target, 0o600).map_err(failed)?;
     let write = async {
         download(archive, |chunk| file.write_all(chunk).map_err(failed)).await?;
-        file.commit(Durability::ContentSynced).map(|()| EXIT_SUCCESS).map_err(failed)
+        file.commit(Durability::ContentSynced)
+            .map(|()| EXIT_SUCCESS)
+            .map_err(failed)
     };
     let outcome = tokio::select! {
         outcome = write => outcome,

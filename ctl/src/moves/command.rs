@@ -70,7 +70,13 @@ pub(crate) async fn move_container(args: ContainerMoveArgs, client: &Client) -> 
 }
 
 pub(crate) async fn move_task(args: ServiceMoveArgs, client: &Client) -> Result<u8, Error> {
-    start(client, format!("/shoal/services/{}/move", args.task), &args.node, &args.wait).await
+    start(
+        client,
+        format!("/shoal/services/{}/move", args.task),
+        &args.node,
+        &args.wait,
+    )
+    .await
 }
 
 async fn start(client: &Client, path: String, node: &str, wait: &WaitFlags) -> Result<u8, Error> {

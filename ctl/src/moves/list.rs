@@ -42,7 +42,10 @@ pub(super) async fn list(args: ListArgs, client: &Client) -> Result<(), Error> {
 }
 
 fn row(status: &Move, now: OffsetDateTime) -> Row {
-    let errors: Vec<&str> = [&*status.error, &*status.obstacle].into_iter().filter(|it| !it.is_empty()).collect();
+    let errors: Vec<&str> = [&*status.error, &*status.obstacle]
+        .into_iter()
+        .filter(|it| !it.is_empty())
+        .collect();
     Row::default()
         .with("ID", &status.id)
         .with("Kind", &status.kind)
@@ -50,7 +53,10 @@ fn row(status: &Move, now: OffsetDateTime) -> Row {
         .with("Members", status.members.join(", "))
         .with("From", &status.from.hostname)
         .with("To", &status.to.hostname)
-        .with("CreatedSince", format!("{} ago", age_unix(status.created_at.0.unix_timestamp(), now)))
+        .with(
+            "CreatedSince",
+            format!("{} ago", age_unix(status.created_at.0.unix_timestamp(), now)),
+        )
         .with("Phase", phase_name(status.phase))
         .with("Progress", copied(status).unwrap_or_default())
         .with("Error", errors.join("; "))

@@ -13,7 +13,13 @@ use crate::flags::subnets::SubnetFlags;
 #[derive(Args, Debug)]
 pub(crate) struct NetworkCreateArgs {
     /// Driver to manage the network
-    #[arg(short, long, value_name = "string", default_value = "overlay", default_value_if("config_only", "true", ""))]
+    #[arg(
+        short,
+        long,
+        value_name = "string",
+        default_value = "overlay",
+        default_value_if("config_only", "true", "")
+    )]
     driver: String,
     /// Control the network's scope ("local" or "swarm")
     #[arg(long, value_name = "string")]
@@ -92,7 +98,11 @@ pub(super) async fn create(args: NetworkCreateArgs, client: &Client) -> Result<u
 pub(super) async fn remove(args: NetworkRemoveArgs, client: &Client) -> Result<u8, Error> {
     let mut failures = Vec::new();
     for network in &args.networks {
-        match client.delete(format!("/networks/{network}"), "remove the network").done().await {
+        match client
+            .delete(format!("/networks/{network}"), "remove the network")
+            .done()
+            .await
+        {
             Ok(()) => print_line(network)?,
             Err(Error::Api { status: 404, .. }) if args.force => {}
             Err(error) => failures.push(error),
@@ -107,7 +117,9 @@ pub(super) async fn prune(args: NetworkPruneArgs, client: &Client) -> Result<u8,
     if !args.force && !confirmed(warning)? {
         return Ok(EXIT_SUCCESS);
     }
-    let call = client.post("/networks/prune", "prune the networks").filters(&to_filters(&args.filter));
+    let call = client
+        .post("/networks/prune", "prune the networks")
+        .filters(&to_filters(&args.filter));
     let pruned: NetworkPruneResponse = call.fetch().await?;
     let deleted = pruned.networks_deleted.unwrap_or_default();
     if !deleted.is_empty() {
@@ -127,7 +139,11 @@ impl NetworkCreateArgs {
             scope: self.scope.unwrap_or_default(),
             enable_ipv4: (!self.ipv4).then_some(false),
             enable_ipv6: self.ipv6.then_some(true),
-            ipam: Some(Ipam { driver: self.ipam_driver, options, config: self.subnets.into_configs()? }),
+            ipam: Some(Ipam {
+                driver: self.ipam_driver,
+                options,
+                config: self.subnets.into_configs()?,
+            }),
             config_only: self.config_only,
             config_from: self.config_from.map(|network| ConfigReferenceName { network }),
             internal: self.internal,

@@ -85,7 +85,9 @@ async fn inspect(args: NetworkInspectArgs, client: &Client) -> Result<u8, Error>
 }
 
 async fn list(args: NetworkListArgs, client: &Client) -> Result<u8, Error> {
-    let call = client.get("/networks", "list the networks").filters(&args.list.filters());
+    let call = client
+        .get("/networks", "list the networks")
+        .filters(&args.list.filters());
     let networks: Vec<NetworkResource> = call.fetch().await?;
     print_formatted(&listing(networks, args.no_trunc).render(&args.list.style())?)?;
     Ok(EXIT_SUCCESS)
@@ -95,9 +97,20 @@ fn listing(mut networks: Vec<NetworkResource>, no_trunc: bool) -> Listing {
     networks.sort_by(|left, right| natural(&left.name, &right.name));
     let flag = |value: bool| if value { "true" } else { "false" };
     let row = |network: &NetworkResource| {
-        let labels: Vec<String> = network.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
+        let labels: Vec<String> = network
+            .labels
+            .iter()
+            .map(|(key, value)| format!("{key}={value}"))
+            .collect();
         Row::default()
-            .with("ID", if no_trunc { &network.id } else { human::short_id(&network.id) })
+            .with(
+                "ID",
+                if no_trunc {
+                    &network.id
+                } else {
+                    human::short_id(&network.id)
+                },
+            )
             .with("Name", &network.name)
             .with("Driver", &network.driver)
             .with("Scope", &network.scope)
@@ -108,7 +121,12 @@ fn listing(mut networks: Vec<NetworkResource>, no_trunc: bool) -> Listing {
             .with("CreatedAt", human::timestamp(network.created.0))
     };
     Listing {
-        table: vec![("ID", "NETWORK ID"), ("Name", "NAME"), ("Driver", "DRIVER"), ("Scope", "SCOPE")],
+        table: vec![
+            ("ID", "NETWORK ID"),
+            ("Name", "NAME"),
+            ("Driver", "DRIVER"),
+            ("Scope", "SCOPE"),
+        ],
         extra_columns: vec![
             ("IPv4", "IPV4"),
             ("IPv6", "IPV6"),
@@ -135,7 +153,10 @@ mod tests {
             scope: scope.into(),
             ..NetworkResource::default()
         };
-        let networks = vec![network("0123456789abcdef", "ingress", "swarm"), network("b", "host", "local")];
+        let networks = vec![
+            network("0123456789abcdef", "ingress", "swarm"),
+            network("b", "host", "local"),
+        ];
         insta::assert_snapshot!(listing(networks, false).render(&Style::Table).unwrap(), @r"
         NETWORK ID     NAME      DRIVER    SCOPE
         b              host      overlay   local

@@ -69,13 +69,22 @@ pub(super) async fn connect(args: NetworkConnectArgs, client: &Client) -> Result
         gw_priority: args.gw_priority,
         ..EndpointSettings::default()
     };
-    let request = NetworkConnectRequest { container: args.container, endpoint_config: Some(settings) };
+    let request = NetworkConnectRequest {
+        container: args.container,
+        endpoint_config: Some(settings),
+    };
     let call = client.post(format!("/networks/{}/connect", args.network), "connect the container");
     call.json(&request).done().await.map(|()| EXIT_SUCCESS)
 }
 
 pub(super) async fn disconnect(args: NetworkDisconnectArgs, client: &Client) -> Result<u8, Error> {
-    let request = NetworkDisconnectRequest { container: args.container, force: args.force };
-    let call = client.post(format!("/networks/{}/disconnect", args.network), "disconnect the container");
+    let request = NetworkDisconnectRequest {
+        container: args.container,
+        force: args.force,
+    };
+    let call = client.post(
+        format!("/networks/{}/disconnect", args.network),
+        "disconnect the container",
+    );
     call.json(&request).done().await.map(|()| EXIT_SUCCESS)
 }

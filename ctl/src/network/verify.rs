@@ -22,7 +22,10 @@ pub(crate) struct NetworkVerifyArgs {
 /// Returns exit code 1 if a node differs, failed or did not respond. Nodes that are down are ignored, because they
 /// serve no traffic.
 pub(super) async fn verify(args: NetworkVerifyArgs, client: &Client) -> Result<u8, Error> {
-    let hosts: Vec<HostVerification> = client.get("/shoal/networks/verify", "verify the networks").fetch().await?;
+    let hosts: Vec<HostVerification> = client
+        .get("/shoal/networks/verify", "verify the networks")
+        .fetch()
+        .await?;
     let all_ok = hosts.iter().all(|host| matches!(host.state.as_str(), "ok" | "down"));
     let style = Style::new(args.format.as_deref(), args.quiet);
     print_formatted(&listing(hosts, args.quiet).render(&style)?)?;
@@ -69,7 +72,12 @@ mod tests {
 
     fn host(name: &str, state: &str, differences: &[&str]) -> HostVerification {
         let differences = differences.iter().map(|line| (*line).to_owned()).collect();
-        HostVerification { node_id: "n".into(), hostname: name.into(), state: state.into(), differences }
+        HostVerification {
+            node_id: "n".into(),
+            hostname: name.into(),
+            state: state.into(),
+            differences,
+        }
     }
 
     #[test]
@@ -92,6 +100,9 @@ mod tests {
             "host4     down      not compared",
         ];
         assert_eq!(table.lines().map(str::trim_end).collect::<Vec<_>>(), expected);
-        assert_eq!(listing(hosts(), true).render(&Style::Quiet).unwrap(), "host2\nhost2\nhost3\n");
+        assert_eq!(
+            listing(hosts(), true).render(&Style::Quiet).unwrap(),
+            "host2\nhost2\nhost3\n"
+        );
     }
 }

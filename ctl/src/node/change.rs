@@ -50,11 +50,17 @@ pub(crate) async fn update(args: UpdateArgs, client: &Client) -> Result<u8, Erro
     let mut moves: Vec<Move> = Vec::new();
     if args.move_volumes {
         // The drain and its moves must be one change, or the tasks would be replaced without their volumes.
-        let spec = NodeSpec { availability: before.availability, ..node.spec.clone() };
+        let spec = NodeSpec {
+            availability: before.availability,
+            ..node.spec.clone()
+        };
         if spec != before {
             send(client, &Node { spec, ..node.clone() }).await?;
         }
-        moves = client.post(format!("/shoal/nodes/{}/move-volumes", node.id), "drain the node").fetch().await?;
+        moves = client
+            .post(format!("/shoal/nodes/{}/move-volumes", node.id), "drain the node")
+            .fetch()
+            .await?;
     } else {
         send(client, &node).await?;
     }
@@ -113,17 +119,29 @@ async fn fetch(client: &Client, name: &str) -> Result<Node, Error> {
 
 async fn send(client: &Client, node: &Node) -> Result<(), Error> {
     let call = client.post(format!("/nodes/{}/update", node.id), "update the node");
-    call.query("version", node.version.index.to_string()).json(&node.spec).done().await
+    call.query("version", node.version.index.to_string())
+        .json(&node.spec)
+        .done()
+        .await
 }
 
 impl UpdateArgs {
     fn check_move_flags(&self) -> Result<(), Error> {
         if self.move_volumes && self.availability != Some(NodeAvailability::Drain) {
-            Err(Error::usage("--move-volumes requires --availability drain", "add --availability drain"))
+            Err(Error::usage(
+                "--move-volumes requires --availability drain",
+                "add --availability drain",
+            ))
         } else if !self.move_volumes && (self.moves.detach || self.moves.quiet) {
-            Err(Error::usage("--detach and --quiet require --move-volumes", "remove them, or add --move-volumes"))
+            Err(Error::usage(
+                "--detach and --quiet require --move-volumes",
+                "remove them, or add --move-volumes",
+            ))
         } else if self.moves.detach && self.wait {
-            Err(Error::usage("conflicting options: --detach and --wait", "remove one of them"))
+            Err(Error::usage(
+                "conflicting options: --detach and --wait",
+                "remove one of them",
+            ))
         } else {
             Ok(())
         }
@@ -136,7 +154,10 @@ impl UpdateArgs {
         spec.labels.extend(to_map(&self.label_add));
         for key in &self.label_rm {
             if spec.labels.remove(key).is_none() {
-                return Err(FlagError::NoLabel { node: self.node.clone(), label: key.clone() });
+                return Err(FlagError::NoLabel {
+                    node: self.node.clone(),
+                    label: key.clone(),
+                });
             }
         }
         Ok(())

@@ -38,9 +38,16 @@ fn listing(mut nodes: Vec<Node>, own_id: &str, swarm_tls: &TlsInfo, style: &Styl
             ("ManagerStatus", "MANAGER STATUS"),
             ("EngineVersion", "ENGINE VERSION"),
         ],
-        extra_columns: vec![("Self", ""), ("TLSStatus", "TLS STATUS"), ("FormatVersion", "FORMAT VERSION")],
+        extra_columns: vec![
+            ("Self", ""),
+            ("TLSStatus", "TLS STATUS"),
+            ("FormatVersion", "FORMAT VERSION"),
+        ],
         identifier: "ID",
-        rows: nodes.iter().map(|node| row(node, node.id == own_id, swarm_tls, style)).collect(),
+        rows: nodes
+            .iter()
+            .map(|node| row(node, node.id == own_id, swarm_tls, style))
+            .collect(),
     }
 }
 
@@ -63,7 +70,10 @@ fn row(node: &Node, is_self: bool, swarm_tls: &TlsInfo, style: &Style) -> Row {
         // Only on request, so that `--format json` and `{{json .}}` keep Docker's keys.
         Style::Template(template) | Style::TableTemplate(template) if template.contains("FormatVersion") => {
             // A version 1 daemon does not report the field.
-            row.with("FormatVersion", node.description.engine.format_version.max(1).to_string())
+            row.with(
+                "FormatVersion",
+                node.description.engine.format_version.max(1).to_string(),
+            )
         }
         _ => row,
     }
@@ -122,13 +132,19 @@ mod tests {
             .into_iter()
             .zip(["bbbbbbbbbbbbbbbbbbbbbbbbb", "aaaaaaaaaaaaaaaaaaaaaaaaa"])
             .map(|(host, id)| {
-                let mut node = Node { id: id.into(), ..Node::default() };
+                let mut node = Node {
+                    id: id.into(),
+                    ..Node::default()
+                };
                 node.description.hostname = host.into();
                 node.description.engine.engine_version = "0.1.0".into();
                 node.status.state = NodeState::Ready;
                 if host == "host2" {
                     node.description.engine.format_version = 2;
-                    node.manager_status = Some(ManagerStatus { leader: true, ..ManagerStatus::default() });
+                    node.manager_status = Some(ManagerStatus {
+                        leader: true,
+                        ..ManagerStatus::default()
+                    });
                 }
                 node
             })
@@ -143,14 +159,19 @@ mod tests {
         aaaaaaaaaaaaaaaaaaaaaaaaa *   host2      Ready     Active         Leader           0.1.0
         bbbbbbbbbbbbbbbbbbbbbbbbb     host10     Ready     Active                          0.1.0
         ");
-        assert_eq!(render(&Style::Quiet).unwrap(), "aaaaaaaaaaaaaaaaaaaaaaaaa\nbbbbbbbbbbbbbbbbbbbbbbbbb\n");
+        assert_eq!(
+            render(&Style::Quiet).unwrap(),
+            "aaaaaaaaaaaaaaaaaaaaaaaaa\nbbbbbbbbbbbbbbbbbbbbbbbbb\n"
+        );
     }
 
     #[test]
     fn the_format_version_is_shown_only_on_request() {
         let render = |format| {
             let style = Style::new(Some(format), false);
-            listing(nodes(), "", &TlsInfo::default(), &style).render(&style).unwrap()
+            listing(nodes(), "", &TlsInfo::default(), &style)
+                .render(&style)
+                .unwrap()
         };
         assert_eq!(render("{{.Hostname}} {{.FormatVersion}}"), "host2 2\nhost10 1\n");
         assert!(!render("json").contains("FormatVersion"));

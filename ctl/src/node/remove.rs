@@ -52,15 +52,23 @@ async fn remove_one(args: &RemoveArgs, client: &Client, name: &str) -> Result<()
             return Err(CommandError::RemovalDeclined { node: name.to_owned() }.into());
         }
     }
-    client.delete(path, ACTION).query_if("force", args.force.then_some("1")).done().await
+    client
+        .delete(path, ACTION)
+        .query_if("force", args.force.then_some("1"))
+        .done()
+        .await
 }
 
 async fn warn(client: &Client, name: &str, records: &[VolumeRecord]) -> Result<(), Error> {
     let services: Vec<Service> = client.get("/services", ACTION).fetch().await?;
     let swarm: Swarm = client.get("/swarm", ACTION).fetch().await?;
-    note(&format!("WARNING: removing node {name} abandons the data in these local volumes:"));
+    note(&format!(
+        "WARNING: removing node {name} abandons the data in these local volumes:"
+    ));
     for record in records {
-        let service = services.iter().find(|service| service.spec.name.eq_ignore_ascii_case(&record.service));
+        let service = services
+            .iter()
+            .find(|service| service.spec.name.eq_ignore_ascii_case(&record.service));
         // A daemon of an earlier release does not say whether the task waits.
         let waits = record.always_waits
             || service.is_some_and(|service| always_waits(&service.spec.labels, &swarm.cluster.spec.labels));
@@ -80,7 +88,13 @@ fn always_waits(service: &StringMap, swarm: &StringMap) -> bool {
 
 /// Says what the removal of the copy's node means for its user.
 fn consequence(record: &VolumeRecord, waits: bool) -> String {
-    let VolumeRecord { name, user, hostname, recovery, .. } = record;
+    let VolumeRecord {
+        name,
+        user,
+        hostname,
+        recovery,
+        ..
+    } = record;
     if !record.in_use {
         "no service mounts it".to_owned()
     } else if record.slot == 0 {
@@ -90,7 +104,11 @@ fn consequence(record: &VolumeRecord, waits: bool) -> String {
     } else if !record.current {
         format!("{user} has already started without this data, and can no longer return to it")
     } else if !recovery.is_empty() {
-        let outcome = if waits { "stays pending" } else { "starts on another node without this data" };
+        let outcome = if waits {
+            "stays pending"
+        } else {
+            "starts on another node without this data"
+        };
         format!("{user} {outcome}; {recovery}")
     } else if waits {
         format!("{user} stays pending until you give up the data with: shoal volume forget {name} --node {hostname}")

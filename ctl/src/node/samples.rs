@@ -47,7 +47,11 @@ impl SampleFlags {
         listing: impl Fn(&[Samples<'_>]) -> Listing,
     ) -> Result<u8, Error> {
         let style = Style::new(self.format.as_deref(), false);
-        let clear = if is_terminal() && !self.no_stream { CLEAR_SCREEN } else { "" };
+        let clear = if is_terminal() && !self.no_stream {
+            CLEAR_SCREEN
+        } else {
+            ""
+        };
         let mut previous: SwarmStats = request().fetch().await.map_err(Error::or_unsupported)?;
         let mut sampled_at = Instant::now();
         loop {
@@ -57,11 +61,17 @@ impl SampleFlags {
                 Err(error) if error.is_transient() && sampled_at.elapsed() < TRANSIENT_ERROR_TIMEOUT => continue,
                 result => result?,
             };
-            print_formatted(&format!("{clear}{}", listing(&paired(&previous, &current)).render(&style)?))?;
+            print_formatted(&format!(
+                "{clear}{}",
+                listing(&paired(&previous, &current)).render(&style)?
+            ))?;
             // A template may leave out the error column.
             if matches!(style, Style::Template(_) | Style::TableTemplate(_)) {
                 for node in current.nodes.iter().filter(|node| !node.error.is_empty()) {
-                    note(&format!("WARNING: no statistics from node {}: {}", node.hostname, node.error));
+                    note(&format!(
+                        "WARNING: no statistics from node {}: {}",
+                        node.hostname, node.error
+                    ));
                 }
             }
             if self.no_stream {
@@ -75,5 +85,12 @@ impl SampleFlags {
 fn paired<'a>(previous: &'a SwarmStats, current: &'a SwarmStats) -> Vec<Samples<'a>> {
     let answered = previous.nodes.iter().filter(|node| node.error.is_empty());
     let earlier: HashMap<_, _> = answered.map(|node| (&node.node_id, node)).collect();
-    current.nodes.iter().map(|now| Samples { now, before: earlier.get(&now.node_id).copied() }).collect()
+    current
+        .nodes
+        .iter()
+        .map(|now| Samples {
+            now,
+            before: earlier.get(&now.node_id).copied(),
+        })
+        .collect()
 }

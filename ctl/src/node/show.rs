@@ -94,7 +94,11 @@ fn write_pretty(out: &mut String, node: &Node) -> fmt::Result {
     writeln!(
         out,
         "Role:                  \t{}",
-        if node.spec.role == NodeRole::Manager { "Manager" } else { "Worker" }
+        if node.spec.role == NodeRole::Manager {
+            "Manager"
+        } else {
+            "Worker"
+        }
     )?;
     writeln!(out, "Status:")?;
     writeln!(out, " State:\t\t\t{}", state(node.status.state))?;
@@ -109,7 +113,11 @@ fn write_pretty(out: &mut String, node: &Node) -> fmt::Result {
     if let Some(status) = &node.manager_status {
         writeln!(out, "Manager Status:")?;
         writeln!(out, " Address:\t\t{}", status.addr)?;
-        writeln!(out, " Raft Status:\t\t{}", if status.leader { "Reachable" } else { manager(node) })?;
+        writeln!(
+            out,
+            " Raft Status:\t\t{}",
+            if status.leader { "Reachable" } else { manager(node) }
+        )?;
         writeln!(out, " Leader:\t\t{}", if status.leader { "Yes" } else { "No" })?;
     }
     writeln!(out, "Platform:")?;
@@ -117,14 +125,21 @@ fn write_pretty(out: &mut String, node: &Node) -> fmt::Result {
     writeln!(out, " Architecture:\t\t{}", description.platform.architecture)?;
     writeln!(out, "Resources:")?;
     writeln!(out, " CPUs:\t\t\t{}", description.resources.nano_cpus / 1_000_000_000)?;
-    writeln!(out, " Memory:\t\t{}", human::size_binary(description.resources.memory_bytes))?;
+    writeln!(
+        out,
+        " Memory:\t\t{}",
+        human::size_binary(description.resources.memory_bytes)
+    )?;
     write_engine(out, &description.engine)?;
     write_tls(out, &description.tls_info)
 }
 
 fn write_engine(out: &mut String, engine: &EngineDescription) -> fmt::Result {
     let mut plugins: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    engine.plugins.iter().for_each(|plugin| plugins.entry(&plugin.kind).or_default().push(&plugin.name));
+    engine
+        .plugins
+        .iter()
+        .for_each(|plugin| plugins.entry(&plugin.kind).or_default().push(&plugin.name));
     if !plugins.is_empty() {
         writeln!(out, "Plugins:")?;
     }
@@ -135,7 +150,10 @@ fn write_engine(out: &mut String, engine: &EngineDescription) -> fmt::Result {
     if !engine.labels.is_empty() {
         writeln!(out, "Engine Labels:")?;
     }
-    engine.labels.iter().try_for_each(|(key, value)| writeln!(out, " - {key}={value}"))
+    engine
+        .labels
+        .iter()
+        .try_for_each(|(key, value)| writeln!(out, " - {key}={value}"))
 }
 
 fn write_tls(out: &mut String, tls: &TlsInfo) -> fmt::Result {
@@ -145,7 +163,11 @@ fn write_tls(out: &mut String, tls: &TlsInfo) -> fmt::Result {
     // PEM is the one value that is meant to span lines, so its newlines are restored.
     writeln!(out, "TLS Info:\n TrustRoot:\n{}", tls.trust_root.replace("\\n", "\n"))?;
     writeln!(out, " Issuer Subject:\t{}", STANDARD.encode(&tls.cert_issuer_subject.0))?;
-    writeln!(out, " Issuer Public Key:\t{}", STANDARD.encode(&tls.cert_issuer_public_key.0))
+    writeln!(
+        out,
+        " Issuer Public Key:\t{}",
+        STANDARD.encode(&tls.cert_issuer_public_key.0)
+    )
 }
 
 #[cfg(test)]

@@ -56,7 +56,10 @@ fn listing(nodes: &[Samples<'_>]) -> Listing {
 
 fn row(Samples { now, before }: Samples<'_>) -> Row {
     let cpu = before.map(|before| {
-        percent(now.cpu_busy.saturating_sub(before.cpu_busy), now.cpu_total.saturating_sub(before.cpu_total))
+        percent(
+            now.cpu_busy.saturating_sub(before.cpu_busy),
+            now.cpu_total.saturating_sub(before.cpu_total),
+        )
     });
     let figure = |text: String| if now.error.is_empty() { text } else { UNKNOWN.to_owned() };
     Row::default()

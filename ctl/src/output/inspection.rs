@@ -32,9 +32,10 @@ impl Inspection {
     /// Like `render`, but a template field that type `T` does not have is an error.
     pub(crate) fn render_as<T: DeserializeOwned>(&self, objects: &[Value]) -> Result<String, TemplateError> {
         match self {
-            Self::Template(template) => {
-                objects.iter().map(|object| Ok(template.render_as::<T>(object)? + "\n")).collect()
-            }
+            Self::Template(template) => objects
+                .iter()
+                .map(|object| Ok(template.render_as::<T>(object)? + "\n"))
+                .collect(),
             _ => self.render(objects),
         }
     }
@@ -43,8 +44,14 @@ impl Inspection {
     pub(crate) fn render(&self, objects: &[Value]) -> Result<String, TemplateError> {
         match self {
             Self::Pretty => Ok(escape::text(&indented(&Value::Array(objects.to_vec())))),
-            Self::JsonLines => Ok(objects.iter().map(|object| escape::text(&format!("{object}\n"))).collect()),
-            Self::Template(template) => objects.iter().map(|object| Ok(template.render(object)? + "\n")).collect(),
+            Self::JsonLines => Ok(objects
+                .iter()
+                .map(|object| escape::text(&format!("{object}\n")))
+                .collect()),
+            Self::Template(template) => objects
+                .iter()
+                .map(|object| Ok(template.render(object)? + "\n"))
+                .collect(),
         }
     }
 }
@@ -62,8 +69,10 @@ fn indented(value: &Value) -> String {
 
 /// Decodes a response for human-readable output, with its strings escaped. Never send the result back to the daemon.
 pub(crate) fn decode_for_display<T: DeserializeOwned>(response: Value, action: &'static str) -> Result<T, Error> {
-    serde_json::from_value(escape::strings(response))
-        .map_err(|source| Error::InvalidResponse { action, source: source.into() })
+    serde_json::from_value(escape::strings(response)).map_err(|source| Error::InvalidResponse {
+        action,
+        source: source.into(),
+    })
 }
 
 #[cfg(test)]
@@ -76,7 +85,10 @@ mod tests {
     fn objects_print_as_an_array_as_lines_or_by_template() {
         let objects = [json!({"ID": "a"}), json!({"ID": "b"})];
         let rendered = |format| Inspection::new(format).unwrap().render(&objects).unwrap();
-        assert_eq!(rendered(None), "[\n    {\n        \"ID\": \"a\"\n    },\n    {\n        \"ID\": \"b\"\n    }\n]\n");
+        assert_eq!(
+            rendered(None),
+            "[\n    {\n        \"ID\": \"a\"\n    },\n    {\n        \"ID\": \"b\"\n    }\n]\n"
+        );
         assert_eq!(rendered(Some("json")), "{\"ID\":\"a\"}\n{\"ID\":\"b\"}\n");
         assert_eq!(rendered(Some("{{.ID}}")), "a\nb\n");
         assert_eq!(Inspection::new(None).unwrap().render(&[]).unwrap(), "[]\n");

@@ -100,19 +100,34 @@ impl Listing {
         match style {
             Style::Table => Ok(self.default_table()),
             Style::TableTemplate(template) => self.template_table(&unescaped(template)),
-            Style::Json => Ok(self.rows.iter().map(|row| escape::text(&format!("{}\n", sorted_json(row)))).collect()),
+            Style::Json => Ok(self
+                .rows
+                .iter()
+                .map(|row| escape::text(&format!("{}\n", sorted_json(row))))
+                .collect()),
             Style::Template(template) => {
                 let template = Template::parse(&unescaped(template))?;
-                self.rows.iter().map(|row| Ok(template.render_strict(&Value::Object(row.0.clone()))? + "\n")).collect()
+                self.rows
+                    .iter()
+                    .map(|row| Ok(template.render_strict(&Value::Object(row.0.clone()))? + "\n"))
+                    .collect()
             }
-            Style::Quiet => Ok(self.rows.iter().map(|row| escape::line(&row.text(self.identifier)) + "\n").collect()),
+            Style::Quiet => Ok(self
+                .rows
+                .iter()
+                .map(|row| escape::line(&row.text(self.identifier)) + "\n")
+                .collect()),
         }
     }
 
     fn default_table(&self) -> String {
         let headers = self.table.iter().map(|(_, header)| (*header).to_owned()).collect();
-        let rows =
-            self.rows.iter().map(|row| self.table.iter().map(|(placeholder, _)| row.text(placeholder)).collect());
+        let rows = self.rows.iter().map(|row| {
+            self.table
+                .iter()
+                .map(|(placeholder, _)| row.text(placeholder))
+                .collect()
+        });
         aligned(&std::iter::once(headers).chain(rows).collect::<Vec<_>>())
     }
 
@@ -153,7 +168,12 @@ mod tests {
             table: vec![("ID", "ID"), ("Name", "NAME")],
             extra_columns: vec![("Mode", "MODE")],
             identifier: "ID",
-            rows: vec![Row::default().with("Name", "web").with("ID", "abc").with("Mode", "global")],
+            rows: vec![
+                Row::default()
+                    .with("Name", "web")
+                    .with("ID", "abc")
+                    .with("Mode", "global"),
+            ],
         }
     }
 
@@ -165,14 +185,23 @@ mod tests {
     fn one_list_prints_in_every_style() {
         assert_eq!(rendered(None, false), "ID        NAME\nabc       web\n");
         assert_eq!(rendered(None, true), "abc\n");
-        assert_eq!(rendered(Some("json"), true), "{\"ID\":\"abc\",\"Mode\":\"global\",\"Name\":\"web\"}\n");
+        assert_eq!(
+            rendered(Some("json"), true),
+            "{\"ID\":\"abc\",\"Mode\":\"global\",\"Name\":\"web\"}\n"
+        );
         assert_eq!(rendered(Some("{{.Name}}: {{.Mode}}"), false), "web: global\n");
-        assert_eq!(rendered(Some(r"table {{.Name}}\t{{.Mode}}"), false), "NAME      MODE\nweb       global\n");
+        assert_eq!(
+            rendered(Some(r"table {{.Name}}\t{{.Mode}}"), false),
+            "NAME      MODE\nweb       global\n"
+        );
     }
 
     #[test]
     fn unknown_placeholder_error_lists_the_valid_ones() {
-        let message = listing().render(&Style::new(Some("{{.Nmae}}"), false)).unwrap_err().to_string();
+        let message = listing()
+            .render(&Style::new(Some("{{.Nmae}}"), false))
+            .unwrap_err()
+            .to_string();
         assert_eq!(message, "unknown field .Nmae; the fields are Name, ID, Mode");
     }
 }

@@ -14,8 +14,13 @@ pub(crate) fn ingress(ports: &[PortConfig]) -> String {
 
 /// Formats the host-mode ports, which only the task's node serves.
 pub(crate) fn host(ports: &[PortConfig]) -> String {
-    let ports =
-        ports.iter().map(|it| ((protocol(it.protocol), it.host_ip.as_str()), it.target_port, it.published_port));
+    let ports = ports.iter().map(|it| {
+        (
+            (protocol(it.protocol), it.host_ip.as_str()),
+            it.target_port,
+            it.published_port,
+        )
+    });
     let show = |range: &Range<(&str, &str)>| {
         let (protocol, address) = range.key;
         let address = match address {
@@ -53,7 +58,11 @@ pub(crate) struct Span {
 
 /// Converts `(key, target, published)` to ranges. A short list keeps its order and has one range for each port.
 pub(crate) fn collapse_if_long<K: Ord>(ports: impl ExactSizeIterator<Item = (K, u32, u32)>) -> Vec<Range<K>> {
-    if ports.len() > PORTS_LISTED_MAX { collapse(ports) } else { ports.map(Range::single).collect() }
+    if ports.len() > PORTS_LISTED_MAX {
+        collapse(ports)
+    } else {
+        ports.map(Range::single).collect()
+    }
 }
 
 fn collapse<K: Ord>(ports: impl Iterator<Item = (K, u32, u32)>) -> Vec<Range<K>> {
@@ -73,14 +82,27 @@ fn collapse<K: Ord>(ports: impl Iterator<Item = (K, u32, u32)>) -> Vec<Range<K>>
 
 impl<K> Range<K> {
     fn single((key, target, published): (K, u32, u32)) -> Self {
-        let span = |port| Span { first: port, last: port };
-        Self { key, target: span(target), published: span(published) }
+        let span = |port| Span {
+            first: port,
+            last: port,
+        };
+        Self {
+            key,
+            target: span(target),
+            published: span(published),
+        }
     }
 
     /// Both sides advance together, or all ports lead to one target, or none is published.
     fn continues(&self, target: u32, published: u32) -> bool {
-        let (targets, publishes) = (self.target.last - self.target.first, self.published.last - self.published.first);
-        match (target.checked_sub(self.target.last), published.checked_sub(self.published.last)) {
+        let (targets, publishes) = (
+            self.target.last - self.target.first,
+            self.published.last - self.published.first,
+        );
+        match (
+            target.checked_sub(self.target.last),
+            published.checked_sub(self.published.last),
+        ) {
             (Some(1), Some(0)) => published == 0,
             _ if self.published.first == 0 => false,
             (Some(1), Some(1)) => targets == publishes,
@@ -93,7 +115,11 @@ impl<K> Range<K> {
 impl std::fmt::Display for Span {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { first, last } = self;
-        if first == last { write!(out, "{first}") } else { write!(out, "{first}-{last}") }
+        if first == last {
+            write!(out, "{first}")
+        } else {
+            write!(out, "{first}-{last}")
+        }
     }
 }
 
@@ -104,9 +130,15 @@ mod tests {
     #[test]
     fn large_ranges_are_shown_as_one_entry() {
         let ports = |text: &str| text.parse::<crate::flags::publish::PublishedPorts>().unwrap().0;
-        assert_eq!(ingress(&ports("10000-20000:10000-20000/udp")), "*:10000-20000->10000-20000/udp");
+        assert_eq!(
+            ingress(&ports("10000-20000:10000-20000/udp")),
+            "*:10000-20000->10000-20000/udp"
+        );
         assert_eq!(ingress(&ports("10000-20000:80")), "*:10000-20000->80/tcp");
-        assert_eq!(host(&ports("10000-20000:30000-40000")), "*:10000-20000->30000-40000/tcp");
+        assert_eq!(
+            host(&ports("10000-20000:30000-40000")),
+            "*:10000-20000->30000-40000/tcp"
+        );
         assert_eq!(host(&ports("80-81:80-81")), "*:80->80/tcp,*:81->81/tcp");
     }
 
@@ -118,7 +150,9 @@ mod tests {
             publish_mode,
             ..PortConfig::default()
         };
-        let mut ports = [8001, 8000, 8002].map(|p| port(p, p - 7920, PublishMode::Ingress)).to_vec();
+        let mut ports = [8001, 8000, 8002]
+            .map(|p| port(p, p - 7920, PublishMode::Ingress))
+            .to_vec();
         ports.push(port(9000, 9000, PublishMode::Host));
         ports.push(port(443, 443, PublishMode::Ingress));
         assert_eq!(ingress(&ports), "*:8000-8002->80-82/tcp, *:443->443/tcp");

@@ -23,7 +23,11 @@ pub(crate) struct Template(shoal_template::Template);
 
 impl Template {
     pub(crate) fn parse(text: &str) -> Result<Self, TemplateError> {
-        Ok(Self(shoal_template::Template::parse(text, Dialect::Format, functions::named)?))
+        Ok(Self(shoal_template::Template::parse(
+            text,
+            Dialect::Format,
+            functions::named,
+        )?))
     }
 
     /// Renders one value. A missing field prints as `<no value>`.
@@ -69,17 +73,38 @@ mod tests {
     fn fields_variables_and_pipes() {
         assert_eq!(rendered("{{.Name}} {{ .Spec.Mode.Replicated.Replicas }}"), "web 3");
         assert_eq!(rendered("{{.ID}}"), "0123456789abcdef");
-        assert_eq!(rendered("{{.Labels}} {{.Args}} {{.Ratio}} {{.On}}"), "map[a:1 b:2] [-c top] 0.5 true");
-        assert_eq!(rendered("{{.Missing}} {{.Missing.Deeper}} {{.Nothing}}"), "<no value> <no value> <no value>");
-        assert_eq!(rendered("{{json .Labels}} {{.Args | json}}"), r#"{"a":"1","b":"2"} ["-c","top"]"#);
-        assert_eq!(rendered(r#"{{join .Args ","}} {{upper .Name}} {{title .Name}} {{len .Args}}"#), "-c,top WEB Web 2");
-        assert_eq!(rendered(r#"{{index .Labels "a"}} {{index .Args 1}} {{(index .Args 0)}}"#), "1 top -c");
+        assert_eq!(
+            rendered("{{.Labels}} {{.Args}} {{.Ratio}} {{.On}}"),
+            "map[a:1 b:2] [-c top] 0.5 true"
+        );
+        assert_eq!(
+            rendered("{{.Missing}} {{.Missing.Deeper}} {{.Nothing}}"),
+            "<no value> <no value> <no value>"
+        );
+        assert_eq!(
+            rendered("{{json .Labels}} {{.Args | json}}"),
+            r#"{"a":"1","b":"2"} ["-c","top"]"#
+        );
+        assert_eq!(
+            rendered(r#"{{join .Args ","}} {{upper .Name}} {{title .Name}} {{len .Args}}"#),
+            "-c,top WEB Web 2"
+        );
+        assert_eq!(
+            rendered(r#"{{index .Labels "a"}} {{index .Args 1}} {{(index .Args 0)}}"#),
+            "1 top -c"
+        );
         assert_eq!(
             rendered(r#"{{printf "%s=%d %q %v %5s|%-5s|%03d" .Name 3 .Name .Args "a" "b" 7}}"#),
             r#"web=3 "web" [-c top]     a|b    |007"#
         );
-        assert_eq!(rendered("{{$n := .Name}}{{range .Args}}{{$n}}{{.}};{{end}}"), "web-c;webtop;");
-        assert_eq!(rendered(r#"{{slice .Id 0 4}} {{truncate .Id 3}} {{println "x"}}"#), "0123 012 x\n");
+        assert_eq!(
+            rendered("{{$n := .Name}}{{range .Args}}{{$n}}{{.}};{{end}}"),
+            "web-c;webtop;"
+        );
+        assert_eq!(
+            rendered(r#"{{slice .Id 0 4}} {{truncate .Id 3}} {{println "x"}}"#),
+            "0123 012 x\n"
+        );
     }
 
     #[test]
@@ -93,7 +118,10 @@ mod tests {
         assert_eq!(rendered("{{with .Spec}}{{.Mode.Replicated.Replicas}}{{end}}"), "3");
         assert_eq!(rendered("a {{- /* note */ -}} b {{- 1 -}} c"), "ab1c");
         assert_eq!(rendered("{{if and .On (not .Missing)}}{{$.Name}}{{end}}"), "web");
-        assert_eq!(rendered("{{if lt 1 2}}{{if ge 2 2}}{{if ne .Name `x`}}ok{{end}}{{end}}{{end}}"), "ok");
+        assert_eq!(
+            rendered("{{if lt 1 2}}{{if ge 2 2}}{{if ne .Name `x`}}ok{{end}}{{end}}{{end}}"),
+            "ok"
+        );
         assert_eq!(rendered("{{$x := 1}}{{range .Args}}{{$x = 2}}{{end}}{{$x}}"), "2");
     }
 
@@ -108,15 +136,27 @@ mod tests {
     #[test]
     fn else_if_chains_and_pipelines_can_be_long() {
         let branches = "{{else if .Missing}}no".repeat(1000);
-        assert_eq!(rendered(&["{{if false}}", &branches, "{{else if .On}}yes{{else}}no{{end}}"].concat()), "yes");
-        assert_eq!(rendered(&["{{.Name", &" | upper | lower".repeat(5000), "}}"].concat()), "web");
+        assert_eq!(
+            rendered(&["{{if false}}", &branches, "{{else if .On}}yes{{else}}no{{end}}"].concat()),
+            "yes"
+        );
+        assert_eq!(
+            rendered(&["{{.Name", &" | upper | lower".repeat(5000), "}}"].concat()),
+            "web"
+        );
     }
 
     #[test]
     fn a_value_after_a_pipe_fails_when_it_does_in_go() {
-        assert_eq!(rendered("{{if false}}{{1 | .Name}}{{1 | $}}{{1 | (print)}}{{end}}ok"), "ok");
+        assert_eq!(
+            rendered("{{if false}}{{1 | .Name}}{{1 | $}}{{1 | (print)}}{{end}}ok"),
+            "ok"
+        );
         assert!(rendered("{{1 | .Name}}").starts_with("error: "));
-        assert_eq!(rendered("{{if false}}{{.Name | 1}}{{end}}"), "error: invalid action {{.Name | 1}}");
+        assert_eq!(
+            rendered("{{if false}}{{.Name | 1}}{{end}}"),
+            "error: invalid action {{.Name | 1}}"
+        );
     }
 
     #[test]
@@ -127,9 +167,18 @@ mod tests {
 
     #[test]
     fn syntax_that_only_the_cli_accepts() {
-        assert_eq!(rendered("{{gt .Ratio 0.25}} {{eq .Nothing nil}} {{print println}}"), "true true \n");
-        assert_eq!(rendered(r#"{{"\x41\d"}}{{/* note */-}} {{if .On}}!{{end .On}}"#), "x41d!");
-        assert_eq!(rendered("{{$x := 1}}{{with $x := .Missing}}{{$undefined}}{{else}}{{$x}}{{end}}"), "1");
+        assert_eq!(
+            rendered("{{gt .Ratio 0.25}} {{eq .Nothing nil}} {{print println}}"),
+            "true true \n"
+        );
+        assert_eq!(
+            rendered(r#"{{"\x41\d"}}{{/* note */-}} {{if .On}}!{{end .On}}"#),
+            "x41d!"
+        );
+        assert_eq!(
+            rendered("{{$x := 1}}{{with $x := .Missing}}{{$undefined}}{{else}}{{$x}}{{end}}"),
+            "1"
+        );
     }
 
     #[test]
@@ -137,14 +186,26 @@ mod tests {
         assert_eq!(rendered("{{.Name"), "error: unclosed action: {{ has no matching }}");
         assert_eq!(rendered("{{nope .Name}}"), "error: unknown function \"nope\"");
         assert_eq!(rendered("{{if .On}}"), "error: \"if\" has no matching end");
-        assert_eq!(rendered("{{end}}"), "error: unexpected end where text or an action was expected");
+        assert_eq!(
+            rendered("{{end}}"),
+            "error: unexpected end where text or an action was expected"
+        );
         assert_eq!(rendered("{{$x}}"), "error: undefined variable $x");
         assert_eq!(rendered("{{template \"a\"}}"), "error: template \"a\" is not defined");
         assert_eq!(rendered("{{.Name ?}}"), "error: invalid action {{.Name ?}}");
-        assert_eq!(rendered("{{index .Args 9}}"), "error: index: 9 is out of range for a list of 2");
-        assert_eq!(rendered("{{join .Name}}"), "error: join: expected a list and a separator");
+        assert_eq!(
+            rendered("{{index .Args 9}}"),
+            "error: index: 9 is out of range for a list of 2"
+        );
+        assert_eq!(
+            rendered("{{join .Name}}"),
+            "error: join: expected a list and a separator"
+        );
         assert_eq!(rendered("{{.}} {{\"open}}"), "error: unterminated string");
-        assert_eq!(rendered(&"{{(".repeat(9000)), "error: unclosed action: {{ has no matching }}");
+        assert_eq!(
+            rendered(&"{{(".repeat(9000)),
+            "error: unclosed action: {{ has no matching }}"
+        );
         assert_eq!(
             rendered(&format!("{{{{{}1{}}}}}", "(".repeat(900), ")".repeat(900))),
             "error: the template nests deeper than 100 levels"

@@ -7,12 +7,21 @@ pub(crate) const UNKNOWN: &str = "--";
 
 /// Formats a share as `12.50%`. A share of nothing is zero.
 pub(crate) fn percent(part: u64, whole: u64) -> String {
-    format!("{:.2}%", if whole == 0 { 0.0 } else { 100.0 * part as f64 / whole as f64 })
+    format!(
+        "{:.2}%",
+        if whole == 0 {
+            0.0
+        } else {
+            100.0 * part as f64 / whole as f64
+        }
+    )
 }
 
 /// Formats used and available bytes as `2KiB / 4GiB`.
 pub(crate) fn used_of(used: u64, available: u64) -> String {
-    [used, available].map(|bytes| human::size_binary(signed(bytes))).join(" / ")
+    [used, available]
+        .map(|bytes| human::size_binary(signed(bytes)))
+        .join(" / ")
 }
 
 /// Formats the bytes in each direction as `1.5kB / 20MB`.

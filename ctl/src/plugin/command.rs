@@ -78,11 +78,17 @@ impl PluginCommand {
             Self::Create(args) => create(args, client).await,
             Self::Disable { force, plugin } => {
                 let call = client.post(format!("/plugins/{plugin}/disable"), "disable the plugin");
-                call.query("force", force.to_string()).done().await.and_then(|()| print_line(&plugin))
+                call.query("force", force.to_string())
+                    .done()
+                    .await
+                    .and_then(|()| print_line(&plugin))
             }
             Self::Enable { timeout, plugin } => {
                 let call = client.post(format!("/plugins/{plugin}/enable"), "enable the plugin");
-                call.query("timeout", timeout.to_string()).done().await.and_then(|()| print_line(&plugin))
+                call.query("timeout", timeout.to_string())
+                    .done()
+                    .await
+                    .and_then(|()| print_line(&plugin))
             }
             Self::Inspect { format, plugins } => inspect(client, format.as_deref(), &plugins).await,
             Self::Install(args) => install(args, client).await,
@@ -90,7 +96,11 @@ impl PluginCommand {
             Self::Push { plugin } => push(&plugin, client).await,
             Self::Rm { force, plugins } => remove(client, force, &plugins).await,
             Self::Set { plugin, settings } => {
-                client.post(format!("/plugins/{plugin}/set"), "configure the plugin").json(&settings).done().await
+                client
+                    .post(format!("/plugins/{plugin}/set"), "configure the plugin")
+                    .json(&settings)
+                    .done()
+                    .await
             }
             Self::Upgrade(args) => upgrade(args, client).await,
         };
@@ -100,7 +110,12 @@ impl PluginCommand {
 
 async fn inspect(client: &Client, format: Option<&str>, names: &[String]) -> Result<(), Error> {
     let inspection = Inspection::new(format)?;
-    let fetch = async |name: &str| client.get(format!("/plugins/{name}/json"), "inspect the plugin").fetch().await;
+    let fetch = async |name: &str| {
+        client
+            .get(format!("/plugins/{name}/json"), "inspect the plugin")
+            .fetch()
+            .await
+    };
     let (found, failures) = try_each(names, fetch).await;
     print_formatted(&inspection.render_as::<Plugin>(&found)?)?;
     Error::all(failures)
@@ -109,7 +124,9 @@ async fn inspect(client: &Client, format: Option<&str>, names: &[String]) -> Res
 async fn remove(client: &Client, force: bool, names: &[String]) -> Result<(), Error> {
     let mut failures = Vec::new();
     for name in names {
-        let call = client.delete(format!("/plugins/{name}"), "remove the plugin").query("force", force.to_string());
+        let call = client
+            .delete(format!("/plugins/{name}"), "remove the plugin")
+            .query("force", force.to_string());
         failures.extend(call.done().await.and_then(|()| print_line(name)).err());
     }
     Error::all(failures)

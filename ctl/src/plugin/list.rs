@@ -21,11 +21,19 @@ pub(crate) struct ListArgs {
 }
 
 pub(super) async fn list(args: ListArgs, client: &Client) -> Result<(), Error> {
-    let mut plugins: Vec<Plugin> =
-        client.get("/plugins", "list the plugins").filters(&args.flags.filters()).fetch().await?;
+    let mut plugins: Vec<Plugin> = client
+        .get("/plugins", "list the plugins")
+        .filters(&args.flags.filters())
+        .fetch()
+        .await?;
     plugins.sort_by(|left, right| natural(&left.name, &right.name));
     let listing = Listing {
-        table: vec![("ID", "ID"), ("Name", "NAME"), ("Description", "DESCRIPTION"), ("Enabled", "ENABLED")],
+        table: vec![
+            ("ID", "ID"),
+            ("Name", "NAME"),
+            ("Description", "DESCRIPTION"),
+            ("Enabled", "ENABLED"),
+        ],
         extra_columns: vec![("PluginReference", "IMAGE")],
         identifier: "ID",
         rows: plugins.iter().map(|plugin| row(plugin, args.no_trunc)).collect(),
@@ -38,7 +46,10 @@ fn row(plugin: &Plugin, is_whole: bool) -> Row {
     Row::default()
         .with("ID", if is_whole { &plugin.id } else { short_id(&plugin.id) })
         .with("Name", &plugin.name)
-        .with("Description", ellipsis(&description, if is_whole { usize::MAX } else { 45 }))
+        .with(
+            "Description",
+            ellipsis(&description, if is_whole { usize::MAX } else { 45 }),
+        )
         .with("PluginReference", &plugin.plugin_reference)
         .with_flag("Enabled", plugin.enabled)
 }

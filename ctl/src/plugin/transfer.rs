@@ -63,11 +63,19 @@ pub(crate) struct UpgradeArgs {
 }
 
 pub(super) async fn create(args: CreateArgs, client: &Client) -> Result<(), Error> {
-    let CreateArgs { compress, plugin, directory } = args;
+    let CreateArgs {
+        compress,
+        plugin,
+        directory,
+    } = args;
     let config = directory.join("config.json");
-    let config = config.canonicalize().map_err(|source| Error::ReadFile { path: config, source })?;
+    let config = config
+        .canonicalize()
+        .map_err(|source| Error::ReadFile { path: config, source })?;
     let rootfs = directory.join("rootfs");
-    let rootfs = rootfs.canonicalize().map_err(|source| Error::ReadFile { path: rootfs, source })?;
+    let rootfs = rootfs
+        .canonicalize()
+        .map_err(|source| Error::ReadFile { path: rootfs, source })?;
     let pack = move |out: &mut dyn Write| {
         let mut packer = Packer::new(out);
         packer.add_tree(&config, Path::new("config.json"), &Matcher::default())?;
@@ -83,16 +91,31 @@ pub(super) async fn create(args: CreateArgs, client: &Client) -> Result<(), Erro
         encoder
             .finish()
             .and_then(|out| out.flush())
-            .map_err(|source| Error::Local { action: "send the archive".into(), source })
+            .map_err(|source| Error::Local {
+                action: "send the archive".into(),
+                source,
+            })
     };
-    upload(client.post("/plugins/create", "create the plugin").query("name", &plugin), write).await?;
+    upload(
+        client
+            .post("/plugins/create", "create the plugin")
+            .query("name", &plugin),
+        write,
+    )
+    .await?;
     print_line(&plugin)
 }
 
 pub(super) async fn install(args: InstallArgs, client: &Client) -> Result<(), Error> {
     // Like the daemon, leave a digest out of the name.
-    let name = args.alias.as_deref().or(args.plugin.split('@').next()).unwrap_or_default();
-    let call = client.post("/plugins/pull", PULL).query_if("name", args.alias.as_deref());
+    let name = args
+        .alias
+        .as_deref()
+        .or(args.plugin.split('@').next())
+        .unwrap_or_default();
+    let call = client
+        .post("/plugins/pull", PULL)
+        .query_if("name", args.alias.as_deref());
     pull(client, call, &args.plugin, args.grant_all_permissions).await?;
     if !args.settings.is_empty() {
         client
@@ -112,7 +135,10 @@ pub(super) async fn install(args: InstallArgs, client: &Client) -> Result<(), Er
 }
 
 pub(super) async fn upgrade(args: UpgradeArgs, client: &Client) -> Result<(), Error> {
-    let plugin: Plugin = client.get(format!("/plugins/{}/json", args.plugin), "inspect the plugin").fetch().await?;
+    let plugin: Plugin = client
+        .get(format!("/plugins/{}/json", args.plugin), "inspect the plugin")
+        .fetch()
+        .await?;
     if plugin.enabled {
         let hint = format!("run `shoal plugin disable --force {}`", plugin.name);
         return Err(Error::usage("the plugin must be disabled before upgrading", hint));
@@ -121,25 +147,43 @@ pub(super) async fn upgrade(args: UpgradeArgs, client: &Client) -> Result<(), Er
     let (old, new) = (familiar(&plugin.plugin_reference), familiar(&remote));
     print_line(&format!("Upgrading plugin {} from {old} to {new}", plugin.name))?;
     if old != new && !args.skip_remote_check && !agrees("Plugin images do not match, are you sure?")? {
-        return Err(Error::usage("plugin upgrade has been cancelled", "to skip the question, use --skip-remote-check"));
+        return Err(Error::usage(
+            "plugin upgrade has been cancelled",
+            "to skip the question, use --skip-remote-check",
+        ));
     }
-    pull(client, client.post(format!("/plugins/{}/upgrade", plugin.name), PULL), &remote, args.grant_all_permissions)
-        .await?;
+    pull(
+        client,
+        client.post(format!("/plugins/{}/upgrade", plugin.name), PULL),
+        &remote,
+        args.grant_all_permissions,
+    )
+    .await?;
     print_line(&format!("Upgraded plugin {} to {new}", plugin.name))
 }
 
 pub(super) async fn push(name: &str, client: &Client) -> Result<(), Error> {
     let call = client.post(format!("/plugins/{name}/push"), PUSH);
-    show_progress(call.header(registry_auth::HEADER, registry_auth::for_image(client, name)?), PUSH, Screen::new(false))
-        .await
+    show_progress(
+        call.header(registry_auth::HEADER, registry_auth::for_image(client, name)?),
+        PUSH,
+        Screen::new(false),
+    )
+    .await
 }
 
 /// Asks the user to grant the privileges of `remote`, and sends them with `call`.
 async fn pull(client: &Client, call: Call<'_>, remote: &str, grants_all: bool) -> Result<(), Error> {
     let auth = registry_auth::for_image(client, remote)?;
-    let lookup = client.get("/plugins/privileges", PULL).query("remote", remote).header(registry_auth::HEADER, &auth);
+    let lookup = client
+        .get("/plugins/privileges", PULL)
+        .query("remote", remote)
+        .header(registry_auth::HEADER, &auth);
     // dockerd sends `null` for an empty list.
-    let privileges = lookup.fetch::<Option<Vec<PluginPrivilege>>>().await?.unwrap_or_default();
+    let privileges = lookup
+        .fetch::<Option<Vec<PluginPrivilege>>>()
+        .await?
+        .unwrap_or_default();
     if !grants_all && !privileges.is_empty() {
         print_error_line(&format!("Plugin {remote:?} is requesting the following privileges:"))?;
         for privilege in &privileges {
@@ -147,10 +191,16 @@ async fn pull(client: &Client, call: Call<'_>, remote: &str, grants_all: bool) -
         }
         if !agrees("Do you grant the above permissions?")? {
             let hint = "answer y, or use --grant-all-permissions";
-            return Err(Error::usage(format!("permission denied while installing plugin {remote}"), hint));
+            return Err(Error::usage(
+                format!("permission denied while installing plugin {remote}"),
+                hint,
+            ));
         }
     }
-    let call = call.query("remote", remote).header(registry_auth::HEADER, auth).json(&privileges);
+    let call = call
+        .query("remote", remote)
+        .header(registry_auth::HEADER, auth)
+        .json(&privileges);
     show_progress(call, PULL, Screen::new(false)).await
 }
 

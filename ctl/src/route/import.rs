@@ -57,11 +57,16 @@ impl ImportArgs {
 /// Adds a value of `--traefik`.
 fn add_file(setup: &mut Setup, path: &Path) -> Result<(), Error> {
     if path.extension().is_some_and(|extension| extension == "toml") {
-        return Err(Error::usage(format!("{} is in TOML", path.display()), "convert it to YAML"));
+        return Err(Error::usage(
+            format!("{} is in TOML", path.display()),
+            "convert it to YAML",
+        ));
     }
     let text = input::read_text(path, SPEC_BYTES_MAX)?;
-    let document =
-        shoal_compose::parse(&text).map_err(|source| CommandError::Stack { path: path.to_owned(), source })?;
+    let document = shoal_compose::parse(&text).map_err(|source| CommandError::Stack {
+        path: path.to_owned(),
+        source,
+    })?;
     if document["services"].is_object() {
         setup.add_other_file(&read_document(path)?);
     } else {
@@ -71,12 +76,23 @@ fn add_file(setup: &mut Setup, path: &Path) -> Result<(), Error> {
 }
 
 /// Returns the exit code.
-fn print_conversion(Conversion { document, notes, routers }: &Conversion) -> Result<u8, Error> {
+fn print_conversion(
+    Conversion {
+        document,
+        notes,
+        routers,
+    }: &Conversion,
+) -> Result<u8, Error> {
     if routers.is_empty() {
         notes.iter().for_each(|text| note(text));
-        return Err(Error::usage("found no Traefik routers", "name a Compose file, or a running stack with --stack"));
+        return Err(Error::usage(
+            "found no Traefik routers",
+            "name a Compose file, or a running stack with --stack",
+        ));
     }
-    let text = serde_saphyr::to_string(document).map_err(|source| CommandError::Yaml { source: Box::new(source) })?;
+    let text = serde_saphyr::to_string(document).map_err(|source| CommandError::Yaml {
+        source: Box::new(source),
+    })?;
     // The output is a Compose file, whose variables will be replaced.
     print(&text.replace('$', "$$"))?;
     notes.iter().for_each(|text| note(text));
@@ -87,5 +103,9 @@ fn print_conversion(Conversion { document, notes, routers }: &Conversion) -> Res
     }
     let converted = routers.iter().filter(|router| router.obstacle.is_none()).count();
     note(&format!("Converted {converted} of {} routers.", routers.len()));
-    Ok(if converted == routers.len() { EXIT_SUCCESS } else { EXIT_WARNING })
+    Ok(if converted == routers.len() {
+        EXIT_SUCCESS
+    } else {
+        EXIT_WARNING
+    })
 }

@@ -18,8 +18,18 @@ use crate::output::{Listing, Row, Style};
 
 const LINE: &str = "{{.Time}} {{.Node}} {{.Client}} {{.Method}} {{.URL}} {{.Status}} {{.Milliseconds}}ms {{.Task}}\
     {{if .FailedTasks}} after {{.FailedTasks}} failed{{end}}";
-const FIELDS: [&str; 10] =
-    ["Time", "Node", "Client", "Method", "URL", "Status", "Milliseconds", "Service", "Task", "FailedTasks"];
+const FIELDS: [&str; 10] = [
+    "Time",
+    "Node",
+    "Client",
+    "Method",
+    "URL",
+    "Status",
+    "Milliseconds",
+    "Service",
+    "Task",
+    "FailedTasks",
+];
 
 #[derive(Args, Debug)]
 pub(crate) struct LogsArgs {
@@ -71,10 +81,20 @@ pub(super) async fn logs(args: LogsArgs, client: &Client) -> Result<(), Error> {
     let mut tail = args.tail;
     let mut errors = BTreeMap::new();
     loop {
-        let nodes: Vec<ProxyNode> =
-            client.post("/shoal/routes/logs", "read the access log").json(&request).fetch().await?;
+        let nodes: Vec<ProxyNode> = client
+            .post("/shoal/routes/logs", "read the access log")
+            .json(&request)
+            .fetch()
+            .await?;
         let mut entries = Vec::new();
-        for ProxyNode { node_id, hostname, error, log, .. } in &nodes {
+        for ProxyNode {
+            node_id,
+            hostname,
+            error,
+            log,
+            ..
+        } in &nodes
+        {
             let last_error = errors.insert(node_id.clone(), error.clone());
             if let Some(log) = log {
                 if !log.selected && request.selection != AccessLogSelection::default() {
@@ -93,12 +113,17 @@ pub(super) async fn logs(args: LogsArgs, client: &Client) -> Result<(), Error> {
                 }
                 entries.extend(log.entries.iter().map(|entry| (hostname, entry)));
             } else if last_error.as_ref() != Some(error) {
-                note(&escape::line(&format!("WARNING: the requests on {hostname} are missing: {error}")));
+                note(&escape::line(&format!(
+                    "WARNING: the requests on {hostname} are missing: {error}"
+                )));
             }
         }
         entries.sort_by_key(|(_, entry)| entry.time.0);
         let skipped = entries.len().saturating_sub(tail.take().unwrap_or(usize::MAX));
-        let rows = entries[skipped..].iter().map(|(node, entry)| row(node, entry, &style)).collect();
+        let rows = entries[skipped..]
+            .iter()
+            .map(|(node, entry)| row(node, entry, &style))
+            .collect();
         print_formatted(&listing(rows).render(&style)?)?;
         if !args.follow {
             return Ok(());
@@ -116,12 +141,21 @@ fn time(flag: &'static str, text: String) -> Result<Timestamp, FlagError> {
 }
 
 fn listing(rows: Vec<Row>) -> Listing {
-    Listing { table: FIELDS.map(|field| (field, field)).into(), extra_columns: Vec::new(), identifier: "URL", rows }
+    Listing {
+        table: FIELDS.map(|field| (field, field)).into(),
+        extra_columns: Vec::new(),
+        identifier: "URL",
+        rows,
+    }
 }
 
 /// A template's output reaches a pipe unchanged, but a visitor's URL must not drive the terminal behind `grep` or `less`.
 fn row(node: &str, entry: &AccessLogEntry, style: &Style) -> Row {
-    let url = if matches!(style, Style::Template(_)) { escape::line(&entry.url) } else { entry.url.clone() };
+    let url = if matches!(style, Style::Template(_)) {
+        escape::line(&entry.url)
+    } else {
+        entry.url.clone()
+    };
     let time = entry.time.0.format(&Rfc3339).unwrap_or_default();
     let values = [
         &time,
@@ -135,7 +169,10 @@ fn row(node: &str, entry: &AccessLogEntry, style: &Style) -> Row {
         &entry.task,
         &entry.failed_tasks.join(","),
     ];
-    FIELDS.into_iter().zip(values).fold(Row::default(), |row, (field, value)| row.with(field, value))
+    FIELDS
+        .into_iter()
+        .zip(values)
+        .fold(Row::default(), |row, (field, value)| row.with(field, value))
 }
 
 #[cfg(test)]
@@ -154,7 +191,11 @@ mod tests {
             let style = Style::new(Some(format), false);
             let text = listing(vec![row("host1", &entry, &style)]).render(&style).unwrap();
             assert!(text.contains(r"http://a/\u009b2J\u202e"), "{text}");
-            assert_eq!(text.ends_with("ms web.2 after web.1 failed\n"), format == LINE, "{text}");
+            assert_eq!(
+                text.ends_with("ms web.2 after web.1 failed\n"),
+                format == LINE,
+                "{text}"
+            );
         }
     }
 }

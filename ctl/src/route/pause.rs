@@ -24,13 +24,25 @@ pub(crate) struct PauseArgs {
 
 pub(super) async fn pause(args: PauseArgs, client: &Client) -> Result<(), Error> {
     let hold = args.hold.unwrap_or_default().as_nanos().try_into().unwrap_or(u64::MAX);
-    let body = RoutePause { hold, message: args.message.unwrap_or_default() };
-    let call = client.post("/shoal/routes/pause", "pause the host").query("host", &args.host);
+    let body = RoutePause {
+        hold,
+        message: args.message.unwrap_or_default(),
+    };
+    let call = client
+        .post("/shoal/routes/pause", "pause the host")
+        .query("host", &args.host);
     report(&args.host, &call.json(&body).fetch().await?)
 }
 
 pub(super) async fn resume(host: &str, client: &Client) -> Result<(), Error> {
-    report(host, &client.post("/shoal/routes/resume", "resume the host").query("host", host).fetch().await?)
+    report(
+        host,
+        &client
+            .post("/shoal/routes/resume", "resume the host")
+            .query("host", host)
+            .fetch()
+            .await?,
+    )
 }
 
 fn report(host: &str, response: &ServiceUpdateResponse) -> Result<(), Error> {

@@ -66,8 +66,10 @@ pub(super) async fn create_secret(args: SecretArgs, client: &Client) -> Result<u
 }
 
 pub(super) async fn create_config(args: ConfigArgs, client: &Client) -> Result<u8, Error> {
-    let data =
-        content(&args.file).map_err(|source| CommandError::ConfigContent { path: args.file, source: source.into() })?;
+    let data = content(&args.file).map_err(|source| CommandError::ConfigContent {
+        path: args.file,
+        source: source.into(),
+    })?;
     create(Kind::Config, args.common, data, None, client).await
 }
 
@@ -77,8 +79,16 @@ pub(super) fn content(file: &Path) -> Result<Vec<u8>, Error> {
         Ok(data) => return Ok(data),
         Err(error) => error,
     };
-    let origin = if file == Path::new("-") { "STDIN".to_owned() } else { file.display().to_string() };
-    Err(CommandError::Content { origin, source: source.into() }.into())
+    let origin = if file == Path::new("-") {
+        "STDIN".to_owned()
+    } else {
+        file.display().to_string()
+    };
+    Err(CommandError::Content {
+        origin,
+        source: source.into(),
+    }
+    .into())
 }
 
 async fn create(
@@ -88,7 +98,10 @@ async fn create(
     secret_driver: Option<String>,
     client: &Client,
 ) -> Result<u8, Error> {
-    let driver = |name| Driver { name, ..Driver::default() };
+    let driver = |name| Driver {
+        name,
+        ..Driver::default()
+    };
     // A config's spec is a subset of a secret's, so the same type serves both.
     let spec = SecretSpec {
         name: args.name,
@@ -98,7 +111,11 @@ async fn create(
         templating: args.template_driver.map(driver),
     };
     let action = kind.choose("create the secret", "create the config");
-    let created: UpperIdResponse = client.post(format!("{}/create", kind.path()), action).json(&spec).fetch().await?;
+    let created: UpperIdResponse = client
+        .post(format!("{}/create", kind.path()), action)
+        .json(&spec)
+        .fetch()
+        .await?;
     print_line(&created.id)?;
     Ok(EXIT_SUCCESS)
 }

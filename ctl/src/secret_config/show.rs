@@ -32,7 +32,11 @@ pub(crate) struct InspectArgs {
 pub(super) async fn list(kind: Kind, flags: ListFlags, client: &Client) -> Result<u8, Error> {
     let action = kind.choose("list the secrets", "list the configs");
     // A list shows no content, so `Secret` can decode both kinds.
-    let all: Vec<Secret> = client.get(kind.path(), action).filters(&flags.filters()).fetch().await?;
+    let all: Vec<Secret> = client
+        .get(kind.path(), action)
+        .filters(&flags.filters())
+        .fetch()
+        .await?;
     print_formatted(&listing(kind, all, OffsetDateTime::now_utc()).render(&flags.style())?)?;
     Ok(EXIT_SUCCESS)
 }
@@ -41,7 +45,12 @@ fn listing(kind: Kind, mut all: Vec<Secret>, now: OffsetDateTime) -> Listing {
     all.sort_by(|left, right| natural(&left.spec.name, &right.spec.name));
     let ago = |instant: OffsetDateTime| format!("{} ago", human::duration((now - instant).whole_seconds()));
     let row = |object: &Secret| {
-        let labels: Vec<String> = object.spec.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
+        let labels: Vec<String> = object
+            .spec
+            .labels
+            .iter()
+            .map(|(key, value)| format!("{key}={value}"))
+            .collect();
         Row::default()
             .with("ID", &object.id)
             .with("Name", &object.spec.name)
@@ -50,17 +59,32 @@ fn listing(kind: Kind, mut all: Vec<Secret>, now: OffsetDateTime) -> Listing {
             .with("UpdatedAt", ago(object.updated_at.0))
             .with("Labels", labels.join(","))
     };
-    let mut table = vec![("ID", "ID"), ("Name", "NAME"), ("CreatedAt", "CREATED"), ("UpdatedAt", "UPDATED")];
+    let mut table = vec![
+        ("ID", "ID"),
+        ("Name", "NAME"),
+        ("CreatedAt", "CREATED"),
+        ("UpdatedAt", "UPDATED"),
+    ];
     if kind == Kind::Secret {
         table.insert(2, ("Driver", "DRIVER"));
     }
-    Listing { table, extra_columns: vec![("Labels", "LABELS")], identifier: "ID", rows: all.iter().map(row).collect() }
+    Listing {
+        table,
+        extra_columns: vec![("Labels", "LABELS")],
+        identifier: "ID",
+        rows: all.iter().map(row).collect(),
+    }
 }
 
 pub(super) async fn inspect(kind: Kind, args: InspectArgs, client: &Client) -> Result<u8, Error> {
     let inspection = Inspection::new(args.format.as_deref())?;
     let action = kind.choose("inspect the secret", "inspect the config");
-    let fetch = async |name: &str| client.get(format!("{}/{name}", kind.path()), action).fetch::<Value>().await;
+    let fetch = async |name: &str| {
+        client
+            .get(format!("{}/{name}", kind.path()), action)
+            .fetch::<Value>()
+            .await
+    };
     let (found, failures) = try_each(&args.names, fetch).await;
     if args.pretty {
         for object in found {
@@ -88,9 +112,16 @@ fn write_pretty(out: &mut String, kind: Kind, object: &Config) -> fmt::Result {
     writeln!(out, "ID:\t\t\t{}\nName:\t\t\t{}", object.id, object.spec.name)?;
     if !object.spec.labels.is_empty() {
         writeln!(out, "Labels:")?;
-        object.spec.labels.iter().try_for_each(|(key, value)| writeln!(out, " - {key}={value}"))?;
+        object
+            .spec
+            .labels
+            .iter()
+            .try_for_each(|(key, value)| writeln!(out, " - {key}={value}"))?;
     }
-    let (created, updated) = (human::timestamp(object.created_at.0), human::timestamp(object.updated_at.0));
+    let (created, updated) = (
+        human::timestamp(object.created_at.0),
+        human::timestamp(object.updated_at.0),
+    );
     writeln!(out, "Created at:\t\t{created}\nUpdated at:\t\t{updated}")?;
     if kind == Kind::Config {
         writeln!(out, "Data:\n{}", String::from_utf8_lossy(&object.spec.data.0))?;
@@ -105,13 +136,19 @@ mod tests {
 
     fn secrets() -> Vec<Secret> {
         let secret = |id: &str, name: &str| {
-            let mut secret = Secret { id: id.into(), ..Secret::default() };
+            let mut secret = Secret {
+                id: id.into(),
+                ..Secret::default()
+            };
             secret.spec.name = name.into();
             secret.created_at.0 = OffsetDateTime::UNIX_EPOCH;
             secret.updated_at.0 = OffsetDateTime::UNIX_EPOCH + time::Duration::seconds(60);
             secret
         };
-        vec![secret("bbbbbbbbbbbbbbbbbbbbbbbbb", "key10"), secret("aaaaaaaaaaaaaaaaaaaaaaaaa", "key2")]
+        vec![
+            secret("bbbbbbbbbbbbbbbbbbbbbbbbb", "key10"),
+            secret("aaaaaaaaaaaaaaaaaaaaaaaaa", "key2"),
+        ]
     }
 
     #[test]
@@ -132,12 +169,18 @@ mod tests {
 
     #[test]
     fn config_is_shown_with_its_content() {
-        let mut config = Config { id: "c".into(), ..Config::default() };
+        let mut config = Config {
+            id: "c".into(),
+            ..Config::default()
+        };
         config.spec.name = "web.conf".into();
         config.spec.data = b"port 80".to_vec().into();
         config.spec.labels.insert("a".into(), "b".into());
         let text = pretty(Kind::Config, &config);
-        assert!(text.starts_with("ID:\t\t\tc\nName:\t\t\tweb.conf\nLabels:\n - a=b\nCreated at:"), "{text}");
+        assert!(
+            text.starts_with("ID:\t\t\tc\nName:\t\t\tweb.conf\nLabels:\n - a=b\nCreated at:"),
+            "{text}"
+        );
         assert!(text.ends_with("Data:\nport 80\n"), "{text}");
         assert!(!pretty(Kind::Secret, &config).contains("port 80"));
     }

@@ -31,9 +31,15 @@ pub(crate) struct UpdateArgs {
 pub(super) async fn update(args: UpdateArgs, client: &Client) -> Result<u8, Error> {
     let data = content(&args.file)?;
     let old = inspect(client, &args.secret).await?;
-    let spec = SecretSpec { data: data.into(), ..old.spec };
+    let spec = SecretSpec {
+        data: data.into(),
+        ..old.spec
+    };
     let call = client.post(format!("/secrets/{}/update", old.id), "update the secret");
-    call.query("version", old.version.index.to_string()).json(&spec).done().await?;
+    call.query("version", old.version.index.to_string())
+        .json(&spec)
+        .done()
+        .await?;
     let new = inspect(client, &spec.name).await?;
     print_line(&new.id)?;
     if let Some(stack) = spec.labels.get("com.docker.stack.namespace") {
@@ -51,7 +57,9 @@ pub(super) async fn update(args: UpdateArgs, client: &Client) -> Result<u8, Erro
         let name = service.spec.name;
         let is_job = service.spec.mode.replicated_job.is_some() || service.spec.mode.global_job.is_some();
         if is_job && !service.spec.labels.contains_key(SCHEDULE) {
-            note(&format!("Job {name} keeps the old content, because an update would run it again."));
+            note(&format!(
+                "Job {name} keeps the old content, because an update would run it again."
+            ));
             continue;
         }
         note(&format!("Updating service {name}"));
@@ -71,7 +79,10 @@ pub(super) async fn update(args: UpdateArgs, client: &Client) -> Result<u8, Erro
 }
 
 async fn inspect(client: &Client, secret: &str) -> Result<Secret, Error> {
-    client.get(format!("/secrets/{secret}"), "inspect the secret").fetch().await
+    client
+        .get(format!("/secrets/{secret}"), "inspect the secret")
+        .fetch()
+        .await
 }
 
 async fn update_service(client: &Client, id: &str, secret: &Secret) -> Result<(), Error> {
@@ -83,7 +94,13 @@ async fn update_service(client: &Client, id: &str, secret: &Secret) -> Result<()
 /// Returns whether the service had another version of the secret.
 fn point_to(service: &mut Service, secret: &Secret) -> bool {
     let mut is_changed = false;
-    for reference in service.spec.task_template.container_spec.iter_mut().flat_map(|it| &mut it.secrets) {
+    for reference in service
+        .spec
+        .task_template
+        .container_spec
+        .iter_mut()
+        .flat_map(|it| &mut it.secrets)
+    {
         if reference.secret_name == secret.spec.name && reference.secret_id != secret.id {
             reference.secret_id.clone_from(&secret.id);
             is_changed = true;

@@ -121,7 +121,10 @@ impl ServiceCommand {
 async fn remove(args: RemoveArgs, client: &Client) -> Result<u8, Error> {
     let mut failures = Vec::new();
     for service in &args.services {
-        let removed = client.delete(format!("/services/{service}"), "remove the service").fetch_if_any().await;
+        let removed = client
+            .delete(format!("/services/{service}"), "remove the service")
+            .fetch_if_any()
+            .await;
         match removed {
             Ok(response) => {
                 let response: ServiceUpdateResponse = response.unwrap_or_default();
@@ -136,7 +139,11 @@ async fn remove(args: RemoveArgs, client: &Client) -> Result<u8, Error> {
 
 async fn rollback(args: RollbackArgs, client: &Client) -> Result<u8, Error> {
     let service = fetch(client, &args.decision.service).await?;
-    let options = UpdateOptions { rollback: true, keep_secrets: args.keep_secrets, ..UpdateOptions::default() };
+    let options = UpdateOptions {
+        rollback: true,
+        keep_secrets: args.keep_secrets,
+        ..UpdateOptions::default()
+    };
     send(client, &service, &service.spec, options).await?;
     args.decision.watch(client, Goal::Rollback).await
 }

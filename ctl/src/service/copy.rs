@@ -24,16 +24,27 @@ pub(crate) struct ServiceCopyArgs {
 pub(super) async fn copy(args: ServiceCopyArgs, client: &Client) -> Result<u8, Error> {
     let transfer = Transfer::parse(&args.source, &args.destination, "SERVICE[.SLOT]")?;
     let selection = Selection::fetch(client, transfer.container).await?;
-    let task = if transfer.is_upload { selection.only() } else { selection.best() }?;
+    let task = if transfer.is_upload {
+        selection.only()
+    } else {
+        selection.best()
+    }?;
     copy_with(client, &task, transfer, &args.flags).await
 }
 
 /// Like [`copy`], but an upload goes to every running task that the reference names, as in Compose.
 pub(crate) async fn copy_with_tasks(client: &Client, transfer: Transfer<'_>, flags: &CopyFlags) -> Result<u8, Error> {
     let mut selection = Selection::fetch(client, transfer.container).await?;
-    let tasks = if transfer.is_upload { selection.each()? } else { vec![selection.best()?] };
+    let tasks = if transfer.is_upload {
+        selection.each()?
+    } else {
+        vec![selection.best()?]
+    };
     if tasks.len() > 1 && transfer.local_path == "-" {
-        return Err(Error::usage("standard input can be copied to only one task", "add --index"));
+        return Err(Error::usage(
+            "standard input can be copied to only one task",
+            "add --index",
+        ));
     }
     for task in &tasks {
         copy_with(client, task, transfer, flags).await?;
@@ -47,6 +58,11 @@ async fn copy_with(
     transfer: Transfer<'_>,
     flags: &CopyFlags,
 ) -> Result<u8, Error> {
-    let outcome = Transfer { container: &task.container, ..transfer }.run(flags, client).await;
+    let outcome = Transfer {
+        container: &task.container,
+        ..transfer
+    }
+    .run(flags, client)
+    .await;
     outcome.map_err(|error| task.explain_missing(error))
 }

@@ -123,14 +123,21 @@ pub(crate) async fn create(args: CreateArgs, client: &Client) -> Result<u8, Erro
     let registry = args.shared.registry;
     let mut call = client.post("/services/create", "create the service");
     if registry.with_registry_auth {
-        call = call.header(registry_auth::HEADER, registry_auth::for_image(client, &args.image_and_command[0])?);
+        call = call.header(
+            registry_auth::HEADER,
+            registry_auth::for_image(client, &args.image_and_command[0])?,
+        );
     }
     let spec = args.resolved(client).await?;
     let created: ServiceCreateResponse = call.json(&spec).fetch().await?;
     created.warnings.iter().for_each(|warning| note(warning));
     print_line(&created.id)?;
     let wait = args.shared.wait;
-    if wait.detach { Ok(EXIT_SUCCESS) } else { watch(client, &created.id, wait.quiet).await }
+    if wait.detach {
+        Ok(EXIT_SUCCESS)
+    } else {
+        watch(client, &created.id, wait.quiet).await
+    }
 }
 
 impl CreateArgs {
@@ -170,7 +177,13 @@ impl CreateArgs {
             ..ServiceSpec::default()
         };
         self.shared.apply(&mut spec)?;
-        if self.shared.container.entrypoint.as_ref().is_some_and(|words| words.0.is_empty()) {
+        if self
+            .shared
+            .container
+            .entrypoint
+            .as_ref()
+            .is_some_and(|words| words.0.is_empty())
+        {
             // An empty list would select the image's entrypoint.
             spec.task_template.container_spec.get_or_insert_default().command = vec![String::new()];
         }
@@ -182,13 +195,19 @@ impl CreateArgs {
     }
 
     fn task(&self) -> Result<TaskSpec, Error> {
-        let preference =
-            |flag: &SpreadFlag| PlacementPreference { spread: Some(SpreadOver { spread_descriptor: flag.0.clone() }) };
+        let preference = |flag: &SpreadFlag| PlacementPreference {
+            spread: Some(SpreadOver {
+                spread_descriptor: flag.0.clone(),
+            }),
+        };
         Ok(TaskSpec {
             container_spec: Some(self.container()?),
             resources: Some(ResourceRequirements {
                 limits: Some(Limit::default()),
-                reservations: Some(Resources { generic_resources: self.generic_resources(), ..Resources::default() }),
+                reservations: Some(Resources {
+                    generic_resources: self.generic_resources(),
+                    ..Resources::default()
+                }),
                 ..ResourceRequirements::default()
             }),
             placement: Some(Placement {
@@ -203,14 +222,19 @@ impl CreateArgs {
 
     /// Returns one reservation per resource kind, sorted by kind.
     fn generic_resources(&self) -> Vec<GenericResource> {
-        let by_kind: BTreeMap<&str, GenericResource> =
-            self.generic_resource.iter().map(|amount| (amount.kind.as_str(), generic_resource(amount))).collect();
+        let by_kind: BTreeMap<&str, GenericResource> = self
+            .generic_resource
+            .iter()
+            .map(|amount| (amount.kind.as_str(), generic_resource(amount)))
+            .collect();
         by_kind.into_values().collect()
     }
 
     fn container(&self) -> Result<ContainerSpec, Error> {
-        let (image, command) =
-            self.image_and_command.split_first().map_or(("", &[][..]), |(image, rest)| (image, rest));
+        let (image, command) = self
+            .image_and_command
+            .split_first()
+            .map_or(("", &[][..]), |(image, rest)| (image, rest));
         let (add, drop) = capability::effective(&self.shared.container.cap_add, &self.shared.container.cap_drop);
         let mut labels = to_map(&self.container_label);
         merge_devices(&mut labels, &self.device, &[]).map_err(FlagError::from)?;
@@ -220,8 +244,10 @@ impl CreateArgs {
             labels,
             env: environment(&self.env_file, &self.env)?,
             groups: self.group.clone(),
-            privileges: (self.credential_spec.clone())
-                .map(|spec| Privileges { credential_spec: Some(spec), ..Privileges::default() }),
+            privileges: (self.credential_spec.clone()).map(|spec| Privileges {
+                credential_spec: Some(spec),
+                ..Privileges::default()
+            }),
             // Sent even when false: an absent value would let each node decide.
             init: Some(false),
             mounts: self.mount.iter().map(|mount| mount.0.clone()).collect(),
@@ -254,7 +280,11 @@ impl Mode {
         }
         let mut mode = ServiceMode::default();
         match self {
-            Self::Replicated => mode.replicated = Some(ReplicatedService { replicas: scale.replicas }),
+            Self::Replicated => {
+                mode.replicated = Some(ReplicatedService {
+                    replicas: scale.replicas,
+                })
+            }
             Self::Global => mode.global = Some(Empty {}),
             Self::GlobalJob => mode.global_job = Some(Empty {}),
             Self::ReplicatedJob => {
@@ -269,12 +299,22 @@ impl Mode {
 }
 
 pub(crate) fn generic_resource(amount: &GenericAmount) -> GenericResource {
-    let discrete = DiscreteGenericResource { kind: amount.kind.clone(), value: amount.value };
-    GenericResource { discrete_resource_spec: Some(discrete), ..GenericResource::default() }
+    let discrete = DiscreteGenericResource {
+        kind: amount.kind.clone(),
+        value: amount.value,
+    };
+    GenericResource {
+        discrete_resource_spec: Some(discrete),
+        ..GenericResource::default()
+    }
 }
 
 pub(crate) fn ulimit(flag: &UlimitFlag) -> Ulimit {
-    Ulimit { name: flag.name.clone(), hard: flag.hard, soft: flag.soft }
+    Ulimit {
+        name: flag.name.clone(),
+        hard: flag.hard,
+        soft: flag.soft,
+    }
 }
 
 /// Parses `file://NAME`, `registry://NAME` or `config://NAME`. An empty value removes an existing credential spec.

@@ -36,11 +36,19 @@ pub(super) async fn section(client: &Client, service: &Service) -> Result<String
         return Ok(String::new());
     }
     let table = listing(fetch(client, &service.id).await?, false).render(&Style::Table)?;
-    Ok(table.lines().fold("Endpoints:\n".to_owned(), |text, line| text + " " + line + "\n"))
+    Ok(table
+        .lines()
+        .fold("Endpoints:\n".to_owned(), |text, line| text + " " + line + "\n"))
 }
 
 async fn fetch(client: &Client, service: &str) -> Result<Vec<TaskEndpoint>, Error> {
-    client.get(format!("/shoal/services/{service}/endpoints"), "list the endpoints of the service").fetch().await
+    client
+        .get(
+            format!("/shoal/services/{service}/endpoints"),
+            "list the endpoints of the service",
+        )
+        .fetch()
+        .await
 }
 
 fn listing(mut endpoints: Vec<TaskEndpoint>, active_only: bool) -> Listing {
@@ -67,7 +75,10 @@ fn row(endpoint: &TaskEndpoint) -> Row {
     let traffic = endpoint.traffic.as_ref();
     let count = |value: Option<u64>| value.map_or_else(|| "-".to_owned(), |count| count.to_string());
     let size = |value: Option<u64>| {
-        value.map_or_else(|| "-".to_owned(), |bytes| human::size(i64::try_from(bytes).unwrap_or(i64::MAX), 3))
+        value.map_or_else(
+            || "-".to_owned(),
+            |bytes| human::size(i64::try_from(bytes).unwrap_or(i64::MAX), 3),
+        )
     };
     let state = match endpoint.listens_for.as_str() {
         "" => endpoint.state.clone(),
@@ -103,8 +114,19 @@ mod tests {
             traffic,
             ..TaskEndpoint::default()
         };
-        let counted = TaskTraffic { accepted: 12, opened: 1, resets: 0, bytes_received: 1_234_567, bytes_sent: 900 };
-        let found = || vec![endpoint("web.10", "draining", None), endpoint("web.2", "active", Some(counted.clone()))];
+        let counted = TaskTraffic {
+            accepted: 12,
+            opened: 1,
+            resets: 0,
+            bytes_received: 1_234_567,
+            bytes_sent: 900,
+        };
+        let found = || {
+            vec![
+                endpoint("web.10", "draining", None),
+                endpoint("web.2", "active", Some(counted.clone())),
+            ]
+        };
         let table = listing(found(), false).render(&Style::Table).unwrap();
         let expected = [
             "NAME      NODE      STATE      ADDRESSES             CONNECTIONS   RESETS    RECEIVED   SENT",
@@ -112,8 +134,19 @@ mod tests {
             "web.10    host1     draining   10.255.0.5 10.0.1.3   -             -         -          -",
         ];
         assert_eq!(table.lines().map(str::trim_end).collect::<Vec<_>>(), expected);
-        let ipv4_only = TaskEndpoint { listens_for: "IPv4".into(), ..endpoint("web.1", "active", None) };
-        assert!(listing(vec![ipv4_only], true).render(&Style::Table).unwrap().contains("active (IPv4 only)"));
-        assert_eq!(listing(found(), true).render(&Style::Quiet).unwrap(), "10.255.0.5 10.0.1.3\n");
+        let ipv4_only = TaskEndpoint {
+            listens_for: "IPv4".into(),
+            ..endpoint("web.1", "active", None)
+        };
+        assert!(
+            listing(vec![ipv4_only], true)
+                .render(&Style::Table)
+                .unwrap()
+                .contains("active (IPv4 only)")
+        );
+        assert_eq!(
+            listing(found(), true).render(&Style::Quiet).unwrap(),
+            "10.255.0.5 10.0.1.3\n"
+        );
     }
 }

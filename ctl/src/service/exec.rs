@@ -19,7 +19,13 @@ pub(crate) struct ServiceExecArgs {
 
 /// Runs the command and returns its exit code.
 pub(super) async fn exec(args: ServiceExecArgs, client: &Client) -> Result<u8, Error> {
-    exec_in_task(client, &args.task_and_command[0], &args.flags, &args.task_and_command[1..]).await
+    exec_in_task(
+        client,
+        &args.task_and_command[0],
+        &args.flags,
+        &args.task_and_command[1..],
+    )
+    .await
 }
 
 pub(crate) async fn exec_in_task(

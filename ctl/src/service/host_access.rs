@@ -12,10 +12,16 @@ const FORMAT_VERSION_MIN: u32 = 4;
 
 /// Fails if a spec has such labels and the daemon would ignore them.
 pub(crate) async fn check_host_access(client: &Client, specs: &[ServiceSpec]) -> Result<(), Error> {
-    let mut containers = specs.iter().filter_map(|spec| spec.task_template.container_spec.as_ref());
+    let mut containers = specs
+        .iter()
+        .filter_map(|spec| spec.task_template.container_spec.as_ref());
     if !containers.any(|container| HostAccess::is_requested(&container.labels)) {
         return Ok(());
     }
     let info: SystemInfo = client.get("/info", "check the daemon's version").fetch().await?;
-    if info.format_version < FORMAT_VERSION_MIN { Err(FlagError::HostAccessUnsupported.into()) } else { Ok(()) }
+    if info.format_version < FORMAT_VERSION_MIN {
+        Err(FlagError::HostAccessUnsupported.into())
+    } else {
+        Ok(())
+    }
 }

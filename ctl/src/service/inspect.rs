@@ -33,8 +33,12 @@ pub(crate) async fn inspect(args: InspectArgs, client: &Client) -> Result<u8, Er
     }
     let inspection = Inspection::new(args.format.as_deref())?;
     let fetch = async |name: &str| {
-        let call = client.get(format!("/services/{name}"), "inspect the service").query("insertDefaults", "true");
-        call.fetch::<Value>().await.map_err(|error| error.or_no_such("service", name))
+        let call = client
+            .get(format!("/services/{name}"), "inspect the service")
+            .query("insertDefaults", "true");
+        call.fetch::<Value>()
+            .await
+            .map_err(|error| error.or_no_such("service", name))
     };
     let (found, failures) = try_each(&args.services, fetch).await;
     if args.pretty {
@@ -55,5 +59,8 @@ async fn networks(client: &Client, service: &Service) -> Result<BTreeMap<String,
         return Ok(BTreeMap::new());
     }
     let all: Vec<NetworkResource> = client.get("/networks", "list the networks").fetch().await?;
-    Ok(all.into_iter().map(|network| (network.id, escape::line(&network.name))).collect())
+    Ok(all
+        .into_iter()
+        .map(|network| (network.id, escape::line(&network.name)))
+        .collect())
 }

@@ -12,13 +12,17 @@ use crate::output::reference::familiar;
 use crate::output::{Listing, Row, Style, port};
 
 pub(super) async fn list(flags: ListFlags, client: &Client) -> Result<u8, Error> {
-    list_services(&flags, &Filters::new(), client).await.map(|_| EXIT_SUCCESS)
+    list_services(&flags, &Filters::new(), client)
+        .await
+        .map(|_| EXIT_SUCCESS)
 }
 
 /// Prints the services that match both the flags' filters and `filters`, and returns their number.
 pub(crate) async fn list_services(flags: &ListFlags, filters: &Filters, client: &Client) -> Result<usize, Error> {
     let style = flags.style();
-    let mut call = client.get("/services", "list the services").filters(&flags.filters_with(filters));
+    let mut call = client
+        .get("/services", "list the services")
+        .filters(&flags.filters_with(filters));
     if style != Style::Quiet {
         call = call.query("status", "true");
     }
@@ -100,14 +104,28 @@ mod tests {
 
     #[test]
     fn the_table_has_dockers_layout() {
-        let mut web = Service { id: "0123456789abcdefghijklmno".into(), ..Service::default() };
+        let mut web = Service {
+            id: "0123456789abcdefghijklmno".into(),
+            ..Service::default()
+        };
         web.spec.name = "web".into();
         web.spec.mode.replicated = Some(ReplicatedService { replicas: Some(3) });
         web.spec.task_template.container_spec.get_or_insert_default().image = "reg:5000/web:1@sha256:aa".into();
         web.spec.task_template.placement.get_or_insert_default().max_replicas = 2;
-        web.service_status = Some(ServiceStatus { running_tasks: 2, desired_tasks: 3, completed_tasks: 0 });
-        web.endpoint.ports = vec![PortConfig { target_port: 80, published_port: 8080, ..PortConfig::default() }];
-        let mut agent = Service { id: "b".into(), ..Service::default() };
+        web.service_status = Some(ServiceStatus {
+            running_tasks: 2,
+            desired_tasks: 3,
+            completed_tasks: 0,
+        });
+        web.endpoint.ports = vec![PortConfig {
+            target_port: 80,
+            published_port: 8080,
+            ..PortConfig::default()
+        }];
+        let mut agent = Service {
+            id: "b".into(),
+            ..Service::default()
+        };
         agent.spec.name = "agent".into();
         agent.spec.mode.global = Some(Empty {});
         insta::assert_snapshot!(listing(vec![web, agent]).render(&Style::Table).unwrap(), @r"

@@ -47,9 +47,26 @@ pub(crate) async fn print_logs(
     log: LogFlags,
     no_prefix: bool,
 ) -> Result<u8, Error> {
-    let raw = no_prefix || service.spec.task_template.container_spec.as_ref().is_some_and(|container| container.tty);
+    let raw = no_prefix
+        || service
+            .spec
+            .task_template
+            .container_spec
+            .as_ref()
+            .is_some_and(|container| container.tty);
     let target = task.unwrap_or(&service.spec.name).to_owned();
-    logs(LogsArgs { log, no_resolve: false, no_task_ids: true, no_trunc: false, raw, target }, client).await
+    logs(
+        LogsArgs {
+            log,
+            no_resolve: false,
+            no_task_ids: true,
+            no_trunc: false,
+            raw,
+            target,
+        },
+        client,
+    )
+    .await
 }
 
 pub(crate) async fn logs(mut args: LogsArgs, client: &Client) -> Result<u8, Error> {
@@ -67,10 +84,18 @@ pub(crate) async fn logs(mut args: LogsArgs, client: &Client) -> Result<u8, Erro
     args.log.details |= !args.raw;
     let call = args.log.apply(client.get(path, ACTION), OffsetDateTime::now_utc())?;
     let call = call.query("ordered", "1").query_if("archived", archived.then_some("1"));
-    let response = call.response().await.map_err(|error| error.or_no_such("task or service", &args.target))?;
+    let response = call
+        .response()
+        .await
+        .map_err(|error| error.or_no_such("task or service", &args.target))?;
     args.log.check(&response)?;
     let mut body = response.into_body();
-    let mut prefixer = LinePrefixer { client, args: &args, details: show_details, tasks: BTreeMap::new() };
+    let mut prefixer = LinePrefixer {
+        client,
+        args: &args,
+        details: show_details,
+        tasks: BTreeMap::new(),
+    };
     let mut frames = Frames::default();
     while let Some(chunk) = next_chunk(&mut body, ACTION).await? {
         if tty {
@@ -78,11 +103,16 @@ pub(crate) async fn logs(mut args: LogsArgs, client: &Client) -> Result<u8, Erro
             continue;
         }
         frames.push(&chunk);
-        while let Some((channel, line)) =
-            frames.next_frame().map_err(|source| Error::Frames { action: ACTION, source })?
+        while let Some((channel, line)) = frames
+            .next_frame()
+            .map_err(|source| Error::Frames { action: ACTION, source })?
         {
             let is_plain = args.raw || channel == Channel::System;
-            let prefixed = if is_plain { line.to_vec() } else { prefixer.with_prefix(&line).await? };
+            let prefixed = if is_plain {
+                line.to_vec()
+            } else {
+                prefixer.with_prefix(&line).await?
+            };
             channel.print(&prefixed, ACTION)?;
         }
     }
@@ -96,7 +126,10 @@ async fn find(client: &Client, target: &str) -> Result<(String, bool), Error> {
     match shoal_client::services::fetch(client, target).await {
         Ok(service) => Ok((format!("/services/{target}/logs"), has_tty(&service.spec.task_template))),
         Err(Error::Api { status: 404, .. }) => {
-            let task = client.get(format!("/tasks/{target}"), "find the service or task").fetch::<Task>().await;
+            let task = client
+                .get(format!("/tasks/{target}"), "find the service or task")
+                .fetch::<Task>()
+                .await;
             let task = task.map_err(|error| error.or_no_such("task or service", target))?;
             Ok((format!("/tasks/{target}/logs"), has_tty(&task.spec)))
         }
@@ -116,13 +149,22 @@ struct LinePrefixer<'a> {
 impl LinePrefixer<'_> {
     async fn with_prefix(&mut self, line: &[u8]) -> Result<Vec<u8>, Error> {
         let parts = split(line, self.args.log.timestamps);
-        let details: BTreeMap<&str, &str> =
-            parts.details.split(',').filter_map(|detail| detail.split_once('=')).collect();
-        let id = |kind: &str| details.get(format!("com.docker.swarm.{kind}.id").as_str()).copied().unwrap_or_default();
+        let details: BTreeMap<&str, &str> = parts
+            .details
+            .split(',')
+            .filter_map(|detail| detail.split_once('='))
+            .collect();
+        let id = |kind: &str| {
+            details
+                .get(format!("com.docker.swarm.{kind}.id").as_str())
+                .copied()
+                .unwrap_or_default()
+        };
         let (task, service, node) = (id("task"), id("service"), id("node"));
         if !self.tasks.contains_key(task) {
-            let prefix =
-                self.build_prefix(task, service, node, details.get("com.docker.swarm.task.name").copied()).await?;
+            let prefix = self
+                .build_prefix(task, service, node, details.get("com.docker.swarm.task.name").copied())
+                .await?;
             self.tasks.insert(task.to_owned(), prefix);
         }
         let mut text = Vec::new();
@@ -133,8 +175,11 @@ impl LinePrefixer<'_> {
         text.extend_from_slice(self.tasks.get(task).map_or("", String::as_str).as_bytes());
         text.extend_from_slice(b"    | ");
         if self.details {
-            let rest: Vec<&str> =
-                parts.details.split(',').filter(|detail| !detail.starts_with("com.docker.swarm.")).collect();
+            let rest: Vec<&str> = parts
+                .details
+                .split(',')
+                .filter(|detail| !detail.starts_with("com.docker.swarm."))
+                .collect();
             text.extend_from_slice(escape::line(&rest.join(",")).as_bytes());
             text.push(b' ');
         }
@@ -151,7 +196,13 @@ impl LinePrefixer<'_> {
         node: &str,
         task_name: Option<&str>,
     ) -> Result<String, Error> {
-        let short = |id: &str| if self.args.no_trunc { id.to_owned() } else { short_id(id).to_owned() };
+        let short = |id: &str| {
+            if self.args.no_trunc {
+                id.to_owned()
+            } else {
+                short_id(id).to_owned()
+            }
+        };
         let (mut name, mut host) = (short(service), short(node));
         let spec = unless_not_found(shoal_client::services::fetch(self.client, service).await)?.map(|found| found.spec);
         if !self.args.no_resolve {
@@ -201,7 +252,11 @@ fn split(line: &[u8], timestamps: bool) -> Parts<'_> {
     };
     let timestamp = if timestamps { word() } else { "" };
     let details = word();
-    Parts { timestamp, details, message: rest }
+    Parts {
+        timestamp,
+        details,
+        message: rest,
+    }
 }
 
 const ACTION: &str = "read the logs of the service";

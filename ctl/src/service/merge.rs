@@ -135,7 +135,10 @@ impl MergeFlags {
         let container = container(&mut spec.task_template);
         self.apply_container(container)?;
         if !shared.cap_add.is_empty() || !shared.cap_drop.is_empty() {
-            let current = (container.capability_add.as_slice(), container.capability_drop.as_slice());
+            let current = (
+                container.capability_add.as_slice(),
+                container.capability_drop.as_slice(),
+            );
             (container.capability_add, container.capability_drop) =
                 capability::updated(current, &shared.cap_add, &shared.cap_drop);
         }
@@ -143,7 +146,11 @@ impl MergeFlags {
     }
 
     fn apply_container(&self, container: &mut ContainerSpec) -> Result<(), FlagError> {
-        merge(&mut container.labels, to_map(&self.container_label_add), &self.container_label_rm);
+        merge(
+            &mut container.labels,
+            to_map(&self.container_label_add),
+            &self.container_label_rm,
+        );
         merge_devices(&mut container.labels, &self.device_add, &self.device_rm)?;
         merge(&mut container.sysctls, to_map(&self.sysctl_add), &self.sysctl_rm);
         self.apply_env(&mut container.env);
@@ -157,8 +164,14 @@ impl MergeFlags {
         if !self.host_add.is_empty() || !self.host_rm.is_empty() {
             container.hosts = self.hosts(&container.hosts);
         }
-        let dns: usize = [&self.dns_add, &self.dns_option_add, &self.dns_search_add].map(Vec::len).iter().sum();
-        let dns_rm: usize = [&self.dns_rm, &self.dns_option_rm, &self.dns_search_rm].map(Vec::len).iter().sum();
+        let dns: usize = [&self.dns_add, &self.dns_option_add, &self.dns_search_add]
+            .map(Vec::len)
+            .iter()
+            .sum();
+        let dns_rm: usize = [&self.dns_rm, &self.dns_option_rm, &self.dns_search_rm]
+            .map(Vec::len)
+            .iter()
+            .sum();
         if dns + dns_rm > 0 {
             let config: &mut DnsConfig = container.dns_config.get_or_insert_default();
             merge_sorted(&mut config.nameservers, &self.dns_add, &self.dns_rm);
@@ -176,15 +189,21 @@ impl MergeFlags {
         if !self.placement_pref_add.is_empty() || !self.placement_pref_rm.is_empty() {
             let preferences = &mut task.placement.get_or_insert_default().preferences;
             preferences.retain(|preference| {
-                let spread = preference.spread.as_ref().map(|spread| spread.spread_descriptor.as_str());
-                !self.placement_pref_rm.iter().any(|flag| Some(flag.0.as_str()) == spread)
+                let spread = preference
+                    .spread
+                    .as_ref()
+                    .map(|spread| spread.spread_descriptor.as_str());
+                !self
+                    .placement_pref_rm
+                    .iter()
+                    .any(|flag| Some(flag.0.as_str()) == spread)
             });
             // Their order is their priority, so new ones go last.
-            preferences.extend(
-                self.placement_pref_add
-                    .iter()
-                    .map(|flag| PlacementPreference { spread: Some(SpreadOver { spread_descriptor: flag.0.clone() }) }),
-            );
+            preferences.extend(self.placement_pref_add.iter().map(|flag| PlacementPreference {
+                spread: Some(SpreadOver {
+                    spread_descriptor: flag.0.clone(),
+                }),
+            }));
         }
     }
 
@@ -192,11 +211,19 @@ impl MergeFlags {
         if self.generic_resource_add.is_empty() && self.generic_resource_rm.is_empty() {
             return Ok(());
         }
-        let resources = task.resources.get_or_insert_default().reservations.get_or_insert_default();
+        let resources = task
+            .resources
+            .get_or_insert_default()
+            .reservations
+            .get_or_insert_default();
         let mut by_kind: BTreeMap<String, GenericResource> = BTreeMap::new();
         let mut named = Vec::new();
         for resource in std::mem::take(&mut resources.generic_resources) {
-            match resource.discrete_resource_spec.as_ref().map(|discrete| discrete.kind.clone()) {
+            match resource
+                .discrete_resource_spec
+                .as_ref()
+                .map(|discrete| discrete.kind.clone())
+            {
                 Some(kind) => drop(by_kind.insert(kind, resource)),
                 None => named.push(resource),
             }
@@ -206,7 +233,12 @@ impl MergeFlags {
         }
         for kind in &self.generic_resource_rm {
             let units = named.len();
-            named.retain(|resource| resource.named_resource_spec.as_ref().is_none_or(|unit| unit.kind != *kind));
+            named.retain(|resource| {
+                resource
+                    .named_resource_spec
+                    .as_ref()
+                    .is_none_or(|unit| unit.kind != *kind)
+            });
             if by_kind.remove(kind).is_none() && named.len() == units {
                 return Err(FlagError::NoGenericResource(kind.clone()));
             }
@@ -219,7 +251,10 @@ impl MergeFlags {
     fn apply_env(&self, env: &mut Vec<String>) {
         env.retain(|known| !self.env_rm.iter().any(|name| name == variable_name(known)));
         for added in self.env_add.iter().map(|variable| with_inherited_value(variable)) {
-            match env.iter_mut().find(|known| variable_name(known) == variable_name(&added)) {
+            match env
+                .iter_mut()
+                .find(|known| variable_name(known) == variable_name(&added))
+            {
                 Some(known) => *known = added,
                 None => env.push(added),
             }
@@ -286,11 +321,25 @@ impl MergeFlags {
         let target = |port: &PortConfig| (port.protocol as u8, port.target_port, port.publish_mode as u8);
         let removed: BTreeSet<_> = flat(&self.publish_rm).iter().map(target).collect();
         current.retain(|port| !removed.contains(&target(port)));
-        let whole = |port: &PortConfig| (target(port), port.published_port, port.host_ip.clone(), port.name.clone());
+        let whole = |port: &PortConfig| {
+            (
+                target(port),
+                port.published_port,
+                port.host_ip.clone(),
+                port.name.clone(),
+            )
+        };
         let mut known: BTreeSet<_> = current.iter().map(whole).collect();
-        current.extend(flat(&self.publish_add).into_iter().filter(|port| known.insert(whole(port))));
+        current.extend(
+            flat(&self.publish_add)
+                .into_iter()
+                .filter(|port| known.insert(whole(port))),
+        );
         current.sort_by_cached_key(|port| {
-            format!("{}:{}/{:?}/{:?}", port.published_port, port.target_port, port.protocol, port.publish_mode)
+            format!(
+                "{}:{}/{:?}/{:?}",
+                port.published_port, port.target_port, port.protocol, port.publish_mode
+            )
         });
         current
     }

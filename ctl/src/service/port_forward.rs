@@ -50,7 +50,9 @@ pub(super) async fn port_forward(args: PortForwardArgs, client: &Client) -> Resu
     let mut interrupt = signal(SignalKind::interrupt()).map_err(|source| Error::Signals { source })?;
     for Listener { address, port, .. } in &listeners {
         if !address.ip().is_loopback() {
-            note(&format!("WARNING: anyone who can reach {address} can connect to the task, without authentication"));
+            note(&format!(
+                "WARNING: anyone who can reach {address} can connect to the task, without authentication"
+            ));
         }
         print_line(&format!("Forwarding {address} to port {port} of {task}"))?;
     }
@@ -61,7 +63,9 @@ pub(super) async fn port_forward(args: PortForwardArgs, client: &Client) -> Resu
         unchecked: RefCell::default(),
         closed: Notify::new(),
     };
-    let accepted = listeners.iter().map(|listener| Box::pin(stream::repeat(listener).then(Listener::accept)));
+    let accepted = listeners
+        .iter()
+        .map(|listener| Box::pin(stream::repeat(listener).then(Listener::accept)));
     let serve = stream::select_all(accepted)
         .map(Ok)
         .try_for_each_concurrent(FORWARDED_CONNECTIONS_MAX, |(local, port)| forwarder.serve(local, port));
@@ -82,18 +86,33 @@ struct Listener {
 
 impl Listener {
     async fn bind(mapping: PortMapping) -> Result<Self, Error> {
-        let failed = |source| Error::Local { action: format!("listen on {}", mapping.local), source };
+        let failed = |source| Error::Local {
+            action: format!("listen on {}", mapping.local),
+            source,
+        };
         let socket = TcpListener::bind(mapping.local).await.map_err(failed)?;
-        Ok(Self { address: socket.local_addr().map_err(failed)?, socket, port: mapping.remote })
+        Ok(Self {
+            address: socket.local_addr().map_err(failed)?,
+            socket,
+            port: mapping.remote,
+        })
     }
 
     /// Returns the next connection and the task's port for it.
     async fn accept(&self) -> (TcpStream, u16) {
         loop {
-            match self.socket.accept().await.and_then(|(local, _)| local.set_nodelay(true).map(|()| local)) {
+            match self
+                .socket
+                .accept()
+                .await
+                .and_then(|(local, _)| local.set_nodelay(true).map(|()| local))
+            {
                 Ok(local) => return (local, self.port),
                 Err(source) => {
-                    report(&Error::Local { action: format!("accept a connection on {}", self.address), source });
+                    report(&Error::Local {
+                        action: format!("accept a connection on {}", self.address),
+                        source,
+                    });
                     // The usual cause is a lack of file descriptors, which lasts until a connection ends.
                     tokio::time::sleep(POLL_INTERVAL).await;
                 }
@@ -147,8 +166,16 @@ impl Forwarder<'_> {
     }
 
     async fn open(&self, task: &RunningTask, port: u16) -> Result<TokioIo<Upgraded>, Error> {
-        let call = self.client.post(format!("/shoal/containers/{}/forward", task.container), "forward the port");
-        match call.query("port", port.to_string()).hijack().await.map_err(Error::or_unsupported) {
+        let call = self.client.post(
+            format!("/shoal/containers/{}/forward", task.container),
+            "forward the port",
+        );
+        match call
+            .query("port", port.to_string())
+            .hijack()
+            .await
+            .map_err(Error::or_unsupported)
+        {
             Ok((_, remote)) => Ok(remote),
             Err(Error::Api { message, .. }) => Err(CommandError::Forward {
                 event: format!("cannot connect to port {port} of {task}"),
@@ -198,7 +225,9 @@ impl Forwarder<'_> {
         loop {
             self.closed.notified().await;
             for task in self.unchecked.take() {
-                let call = self.client.get(format!("/containers/{}/json", task.container), "inspect the task");
+                let call = self
+                    .client
+                    .get(format!("/containers/{}/json", task.container), "inspect the task");
                 let reason = match call.fetch::<Value>().await {
                     Ok(container) if container["State"]["Running"] == true => continue,
                     Ok(_) | Err(Error::Api { status: 404, .. }) => "the task has stopped".into(),
@@ -232,7 +261,10 @@ async fn pump(mut reader: impl AsyncRead + Unpin, mut writer: impl AsyncWrite + 
 }
 
 fn lost(task: &RunningTask, source: Box<dyn std::error::Error + Send + Sync>) -> Error {
-    Error::from(CommandError::Forward { event: format!("lost the connection to {task}"), source })
+    Error::from(CommandError::Forward {
+        event: format!("lost the connection to {task}"),
+        source,
+    })
 }
 
 /// Prints an error that does not end the command.

@@ -38,8 +38,13 @@ fn write_service(out: &mut String, service: &Service) -> fmt::Result {
     if !placement.constraints.is_empty() {
         writeln!(out, " Constraints:\t[{}]", placement.constraints.join(" "))?;
     }
-    let spreads = placement.preferences.iter().filter_map(|preference| preference.spread.as_ref());
-    let spreads: Vec<String> = spreads.map(|spread| format!("spread={}", spread.spread_descriptor)).collect();
+    let spreads = placement
+        .preferences
+        .iter()
+        .filter_map(|preference| preference.spread.as_ref());
+    let spreads: Vec<String> = spreads
+        .map(|spread| format!("spread={}", spread.spread_descriptor))
+        .collect();
     if !spreads.is_empty() {
         writeln!(out, " Preferences:\t[{}]", spreads.join(" "))?;
     }
@@ -62,20 +67,39 @@ fn write_service(out: &mut String, service: &Service) -> fmt::Result {
 fn write_endpoint(out: &mut String, service: &Service, networks: &BTreeMap<String, String>) -> fmt::Result {
     let spec = &service.spec;
     let targets = spec.task_template.networks.iter().map(|network| &network.target);
-    let names: Vec<&str> = targets.map(|target| networks.get(target).unwrap_or(target).as_str()).collect();
+    let names: Vec<&str> = targets
+        .map(|target| networks.get(target).unwrap_or(target).as_str())
+        .collect();
     if !names.is_empty() {
         writeln!(out, "Networks:\t{}", names.join(" "))?;
     }
     let endpoint = spec.endpoint_spec.clone().unwrap_or_default();
-    writeln!(out, "Endpoint Mode:\t{}", format!("{:?}", endpoint.mode.unwrap_or_default()).to_lowercase())?;
+    writeln!(
+        out,
+        "Endpoint Mode:\t{}",
+        format!("{:?}", endpoint.mode.unwrap_or_default()).to_lowercase()
+    )?;
     if !service.endpoint.ports.is_empty() {
         writeln!(out, "Ports:")?;
     }
     let ports = service.endpoint.ports.iter().map(|port| {
-        let publish_mode = if port.publish_mode == PublishMode::Host { "host" } else { "ingress" };
-        ((protocol(port.protocol), publish_mode), port.target_port, port.published_port)
+        let publish_mode = if port.publish_mode == PublishMode::Host {
+            "host"
+        } else {
+            "ingress"
+        };
+        (
+            (protocol(port.protocol), publish_mode),
+            port.target_port,
+            port.published_port,
+        )
     });
-    for Range { key: (protocol, publish_mode), target, published } in collapse_if_long(ports) {
+    for Range {
+        key: (protocol, publish_mode),
+        target,
+        published,
+    } in collapse_if_long(ports)
+    {
         writeln!(out, " PublishedPort = {published}")?;
         writeln!(out, "  Protocol = {protocol}")?;
         writeln!(out, "  TargetPort = {target}")?;
@@ -85,8 +109,13 @@ fn write_endpoint(out: &mut String, service: &Service, networks: &BTreeMap<Strin
 }
 
 fn write_update_status(out: &mut String, status: Option<&UpdateStatus>) -> fmt::Result {
-    let Some((status, state)) = status.and_then(|status| Some((status, status.state?))) else { return Ok(()) };
-    let state = serde_json::to_value(state).ok().and_then(|word| word.as_str().map(str::to_owned)).unwrap_or_default();
+    let Some((status, state)) = status.and_then(|status| Some((status, status.state?))) else {
+        return Ok(());
+    };
+    let state = serde_json::to_value(state)
+        .ok()
+        .and_then(|word| word.as_str().map(str::to_owned))
+        .unwrap_or_default();
     writeln!(out, "UpdateStatus:\n State:\t\t{state}")?;
     if let Some(started) = status.started_at {
         writeln!(out, " Started:\t{started}")?;
@@ -103,7 +132,11 @@ fn write_update_config(out: &mut String, operation: &str, config: Option<&Update
     if config.delay != 0 {
         writeln!(out, " Delay:\t\t{}", Nanoseconds(config.delay))?;
     }
-    writeln!(out, " On failure:\t{}", format!("{:?}", config.failure_action).to_lowercase())?;
+    writeln!(
+        out,
+        " On failure:\t{}",
+        format!("{:?}", config.failure_action).to_lowercase()
+    )?;
     if config.monitor != 0 {
         writeln!(out, " Monitoring Period: {}", Nanoseconds(config.monitor))?;
     }
@@ -116,13 +149,21 @@ fn write_update_config(out: &mut String, operation: &str, config: Option<&Update
 fn write_container(out: &mut String, service: &Service) -> fmt::Result {
     let container = service.spec.task_template.container_spec.clone().unwrap_or_default();
     writeln!(out, "ContainerSpec:\n Image:\t\t{}", container.image)?;
-    let lists = [("Command", &container.command), ("Args", &container.args), ("Env", &container.env)];
+    let lists = [
+        ("Command", &container.command),
+        ("Args", &container.args),
+        ("Env", &container.env),
+    ];
     for (title, words) in lists {
         if !words.is_empty() {
             writeln!(out, " {title}:\t\t{}", words.join(" "))?;
         }
     }
-    for (title, text) in [("Dir", &container.dir), ("User", &container.user), ("Hostname", &container.hostname)] {
+    for (title, text) in [
+        ("Dir", &container.dir),
+        ("User", &container.user),
+        ("Hostname", &container.hostname),
+    ] {
         if !text.is_empty() {
             writeln!(out, " {title}:\t\t{text}")?;
         }
@@ -147,7 +188,11 @@ fn write_host_access(out: &mut String, access: &HostAccess) -> fmt::Result {
         writeln!(out, " Privileged:\ttrue")?;
     }
     if let Some(bytes) = access.shm_size {
-        writeln!(out, " Shm Size:\t{}", human::size_binary(i64::try_from(bytes).unwrap_or(i64::MAX)))?;
+        writeln!(
+            out,
+            " Shm Size:\t{}",
+            human::size_binary(i64::try_from(bytes).unwrap_or(i64::MAX))
+        )?;
     }
     if !access.devices.is_empty() {
         writeln!(out, "Devices:")?;
@@ -158,8 +203,16 @@ fn write_host_access(out: &mut String, access: &HostAccess) -> fmt::Result {
 /// Writes the secrets and configs with their targets in the container.
 fn write_files(out: &mut String, service: &Service) -> fmt::Result {
     let container = service.spec.task_template.container_spec.clone().unwrap_or_default();
-    let secrets = container.secrets.into_iter().map(|secret| (secret.file, secret.secret_name)).collect::<Vec<_>>();
-    let configs = container.configs.into_iter().map(|config| (config.file, config.config_name)).collect::<Vec<_>>();
+    let secrets = container
+        .secrets
+        .into_iter()
+        .map(|secret| (secret.file, secret.secret_name))
+        .collect::<Vec<_>>();
+    let configs = container
+        .configs
+        .into_iter()
+        .map(|config| (config.file, config.config_name))
+        .collect::<Vec<_>>();
     for (title, files) in [("Configs", configs), ("Secrets", secrets)] {
         if !files.is_empty() {
             writeln!(out, "{title}:")?;
@@ -173,7 +226,9 @@ fn write_files(out: &mut String, service: &Service) -> fmt::Result {
 
 fn write_health(out: &mut String, service: &Service) -> fmt::Result {
     let container = service.spec.task_template.container_spec.as_ref();
-    let Some(check) = container.and_then(|container| container.healthcheck.as_ref()) else { return Ok(()) };
+    let Some(check) = container.and_then(|container| container.healthcheck.as_ref()) else {
+        return Ok(());
+    };
     writeln!(out, "Healthcheck:")?;
     if !check.test.is_empty() {
         writeln!(out, " Test:\t\t{}", check.test.join(" "))?;
@@ -214,7 +269,9 @@ fn write_pairs(out: &mut String, title: &str, pairs: &BTreeMap<String, String>) 
     if !pairs.is_empty() {
         writeln!(out, "{title}")?;
     }
-    pairs.iter().try_for_each(|(key, value)| writeln!(out, " {key}={value}"))
+    pairs
+        .iter()
+        .try_for_each(|(key, value)| writeln!(out, " {key}={value}"))
 }
 
 fn write_resources(out: &mut String, service: &Service) -> fmt::Result {

@@ -95,7 +95,13 @@ struct TaskCounts<'a> {
 
 impl Progress {
     pub(crate) fn new(goal: Goal) -> Self {
-        Self { goal, converged_since: None, regressed: false, already_ended: None, failures: BTreeMap::new() }
+        Self {
+            goal,
+            converged_since: None,
+            regressed: false,
+            already_ended: None,
+            failures: BTreeMap::new(),
+        }
     }
 
     /// Returns whether the service is currently converged, even if the monitor period has not passed yet.
@@ -117,16 +123,37 @@ impl Progress {
         {
             let awaits_user = canary.percent == 0.0 && canary.stage == "ready";
             // Once the canary gets traffic, the message has its counts.
-            let line =
-                Line { changes_often: canary.stage != "starting" && !awaits_user, ..Line::new("update", message()) };
-            return (vec![line], if awaits_user { Verdict::AwaitsPromotion } else { Verdict::Wait });
+            let line = Line {
+                changes_often: canary.stage != "starting" && !awaits_user,
+                ..Line::new("update", message())
+            };
+            return (
+                vec![line],
+                if awaits_user {
+                    Verdict::AwaitsPromotion
+                } else {
+                    Verdict::Wait
+                },
+            );
         }
         match state {
             Some(UpdateState::Paused) => {
-                return (lines, Verdict::Paused { operation: "update", message: with_last_failure(message(), poll) });
+                return (
+                    lines,
+                    Verdict::Paused {
+                        operation: "update",
+                        message: with_last_failure(message(), poll),
+                    },
+                );
             }
             Some(UpdateState::RollbackPaused) => {
-                return (lines, Verdict::Paused { operation: "rollback", message: with_last_failure(message(), poll) });
+                return (
+                    lines,
+                    Verdict::Paused {
+                        operation: "rollback",
+                        message: with_last_failure(message(), poll),
+                    },
+                );
             }
             Some(UpdateState::Updating)
                 if poll.service.canary.is_some() || reason == Some(UpdateReason::CanaryPromoted) =>
@@ -136,7 +163,13 @@ impl Progress {
             Some(UpdateState::RollbackStarted) => lines.insert(0, Line::new("rollback", message())),
             Some(UpdateState::RollbackCompleted) if self.goal != Goal::Rollback => {
                 let had_canary = reason == Some(UpdateReason::CanaryFailed);
-                return (lines, Verdict::RolledBack { message: message(), had_canary });
+                return (
+                    lines,
+                    Verdict::RolledBack {
+                        message: message(),
+                        had_canary,
+                    },
+                );
             }
             _ => {}
         }
@@ -186,18 +219,27 @@ impl Progress {
         }
         // Round up to whole seconds.
         let seconds = left.as_nanos().div_ceil(1_000_000_000);
-        Err(Some(format!("{COUNTDOWN}{seconds} seconds to verify that tasks are stable...")))
+        Err(Some(format!(
+            "{COUNTDOWN}{seconds} seconds to verify that tasks are stable..."
+        )))
     }
 
     /// Returns `Failed` if tasks have failed repeatedly at one position, and otherwise `Wait`.
     fn check_failures(&mut self, poll: &ServicePoll, counts: &TaskCounts<'_>) -> Verdict {
         let ended = |task: &Task| task.status.state > TaskState::Running;
-        let old = self
-            .already_ended
-            .get_or_insert_with(|| poll.tasks.iter().filter(|task| ended(task)).map(|task| task.id.clone()).collect());
+        let old = self.already_ended.get_or_insert_with(|| {
+            poll.tasks
+                .iter()
+                .filter(|task| ended(task))
+                .map(|task| task.id.clone())
+                .collect()
+        });
         for task in poll.tasks.iter().filter(|task| !old.contains(&task.id)) {
             if matches!(task.status.state, TaskState::Failed | TaskState::Rejected) {
-                self.failures.entry(task_position(&poll.service, task)).or_default().insert(task.id.clone());
+                self.failures
+                    .entry(task_position(&poll.service, task))
+                    .or_default()
+                    .insert(task.id.clone());
             }
         }
         for (position, task) in &counts.positions {
@@ -209,7 +251,11 @@ impl Progress {
         let Some((position, ids)) = self.failures.iter().find(|(_, ids)| exceeds_limit(ids)) else {
             return Verdict::Wait;
         };
-        let last = poll.tasks.iter().filter(|task| ids.contains(&task.id)).max_by_key(|task| task.created_at);
+        let last = poll
+            .tasks
+            .iter()
+            .filter(|task| ids.contains(&task.id))
+            .max_by_key(|task| task.created_at);
         let desired = counts.desired.unwrap_or(0);
         let text = last.map(failure_text).unwrap_or_default();
         let reason = format!(
@@ -237,10 +283,17 @@ fn job_interruption(poll: &ServicePoll, counts: &TaskCounts<'_>) -> Option<Strin
     poll.service.spec.mode.global_job.as_ref()?;
     let is_stopped = |task: &Task| {
         task.desired_state >= TaskState::Shutdown
-            && !matches!(task.status.state, TaskState::Complete | TaskState::Failed | TaskState::Rejected)
+            && !matches!(
+                task.status.state,
+                TaskState::Complete | TaskState::Failed | TaskState::Rejected
+            )
     };
-    let stopped: Vec<&str> =
-        counts.positions.values().filter(|task| is_stopped(task)).map(|task| short_id(&task.node_id)).collect();
+    let stopped: Vec<&str> = counts
+        .positions
+        .values()
+        .filter(|task| is_stopped(task))
+        .map(|task| short_id(&task.node_id))
+        .collect();
     let (done, desired) = (counts.done, counts.positions.len());
     (!stopped.is_empty() && done + stopped.len() == desired).then(|| {
         format!(
@@ -252,7 +305,11 @@ fn job_interruption(poll: &ServicePoll, counts: &TaskCounts<'_>) -> Option<Strin
 
 /// Formats a task's error with its desired and actual state.
 fn failure_text(task: &Task) -> String {
-    let error = if task.status.err.is_empty() { &task.status.message } else { &task.status.err };
+    let error = if task.status.err.is_empty() {
+        &task.status.message
+    } else {
+        &task.status.err
+    };
     format!(
         "{error} (task {}, desired {}, actual {})",
         short_id(&task.id),
@@ -273,7 +330,10 @@ fn with_last_failure(message: String, poll: &ServicePoll) -> String {
 /// Returns the scheduling error of a pending task, if there is one.
 pub(crate) fn scheduling_error(poll: &ServicePoll) -> Option<&str> {
     let is_unschedulable = |task: &&Task| task.status.state == TaskState::Pending && !task.status.err.is_empty();
-    poll.tasks.iter().find(is_unschedulable).map(|task| task.status.err.as_str())
+    poll.tasks
+        .iter()
+        .find(is_unschedulable)
+        .map(|task| task.status.err.as_str())
 }
 
 /// Returns why a started task is not ready, such as a closed port.
@@ -320,12 +380,21 @@ pub(crate) fn ended_tasks(poll: &ServicePoll) -> Option<EndedTasks<'_>> {
     });
     let all_ended = counts.done + newest.len() >= desired;
     // Failed states sort after Complete, so this prefers a failure.
-    newest.into_values().max_by_key(|task| task.status.state).map(|task| EndedTasks { task, all_ended })
+    newest
+        .into_values()
+        .max_by_key(|task| task.status.state)
+        .map(|task| EndedTasks { task, all_ended })
 }
 
 fn monitor(service: &Service) -> Duration {
-    let monitor = service.spec.update_config.as_ref().and_then(|config| u64::try_from(config.monitor).ok());
-    monitor.filter(|nanoseconds| *nanoseconds > 0).map_or(STABLE_FOR, Duration::from_nanos)
+    let monitor = service
+        .spec
+        .update_config
+        .as_ref()
+        .and_then(|config| u64::try_from(config.monitor).ok());
+    monitor
+        .filter(|nanoseconds| *nanoseconds > 0)
+        .map_or(STABLE_FOR, Duration::from_nanos)
 }
 
 fn task_position(service: &Service, task: &Task) -> TaskPosition {
@@ -353,7 +422,11 @@ fn count_tasks(poll: &ServicePoll) -> TaskCounts<'_> {
         let entry = positions.entry(task_position(&poll.service, task)).or_insert(task);
         // Lower states win, because the current task matters more than finished ones.
         let rank = |task: &Task| {
-            if job { (task.status.state, task.status.state) } else { (task.desired_state, task.status.state) }
+            if job {
+                (task.status.state, task.status.state)
+            } else {
+                (task.desired_state, task.status.state)
+            }
         };
         if rank(task) < rank(entry) {
             *entry = task;
@@ -372,7 +445,11 @@ fn count_tasks(poll: &ServicePoll) -> TaskCounts<'_> {
         _ if !is_by_node(mode) => Some(1),
         _ => (!positions.is_empty()).then_some(positions.len() as u64),
     };
-    TaskCounts { positions, done, desired: desired.map(|desired| usize::try_from(desired).unwrap_or(usize::MAX)) }
+    TaskCounts {
+        positions,
+        done,
+        desired: desired.map(|desired| usize::try_from(desired).unwrap_or(usize::MAX)),
+    }
 }
 
 /// Returns whether a task reflects the current state. Tasks of an earlier job run do not. Nor do tasks on a down node,
@@ -390,7 +467,9 @@ fn lines(poll: &ServicePoll, counts: &TaskCounts<'_>) -> Vec<Line> {
     let rolls_back =
         poll.service.update_status.as_ref().and_then(|status| status.state) == Some(UpdateState::RollbackStarted);
     let head = if job { "job progress" } else { "overall progress" };
-    let Some(desired) = counts.desired else { return vec![Line::new(head, "waiting for new tasks")] };
+    let Some(desired) = counts.desired else {
+        return vec![Line::new(head, "waiting for new tasks")];
+    };
     let done = counts.done;
     let text = match (job, rolls_back) {
         (true, _) => format!("{done} out of {desired} complete"),
@@ -421,7 +500,10 @@ fn task_line(id: String, task: &Task, job: bool) -> Line {
     }
     let last = if job { TaskState::Complete } else { TaskState::Running };
     let bar = (task.status.state <= last).then_some((task.status.state as u64 + 1, last as u64 + 1));
-    Line { bar, ..Line::new(id, task.status.state.as_str()) }
+    Line {
+        bar,
+        ..Line::new(id, task.status.state.as_str())
+    }
 }
 
 #[cfg(test)]

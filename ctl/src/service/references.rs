@@ -15,7 +15,9 @@ use crate::flags::attachment::{FileFlag, NetworkFlag};
 
 /// Returns the ID of a swarm-scoped network.
 pub(crate) async fn network_id(client: &Client, name: &str) -> Result<String, Error> {
-    let call = client.get(format!("/networks/{name}"), "find the network").query("scope", "swarm");
+    let call = client
+        .get(format!("/networks/{name}"), "find the network")
+        .query("scope", "swarm");
     let network: NetworkResource = call.fetch().await?;
     Ok(network.id)
 }
@@ -35,7 +37,11 @@ pub(crate) async fn attach_networks(
 }
 
 pub(crate) fn attachment(flag: &NetworkFlag, id: String) -> NetworkAttachmentConfig {
-    NetworkAttachmentConfig { target: id, aliases: flag.aliases.clone(), driver_opts: flag.driver_options.clone() }
+    NetworkAttachmentConfig {
+        target: id,
+        aliases: flag.aliases.clone(),
+        driver_opts: flag.driver_options.clone(),
+    }
 }
 
 /// Appends the secrets and configs from the flags to those in the spec.
@@ -49,7 +55,11 @@ pub(crate) async fn attach_files(
     check_targets("config", configs)?;
     let container: &mut ContainerSpec = container(&mut spec.task_template);
     if !secrets.is_empty() {
-        let known: Vec<Secret> = client.get("/secrets", "find the secrets").filters(&named(secrets)).fetch().await?;
+        let known: Vec<Secret> = client
+            .get("/secrets", "find the secrets")
+            .filters(&named(secrets))
+            .fetch()
+            .await?;
         for flag in secrets {
             let secret = known.iter().find(|secret| secret.spec.name == flag.source);
             let secret = secret.ok_or_else(|| not_found("secret", flag))?;
@@ -62,7 +72,11 @@ pub(crate) async fn attach_files(
         }
     }
     if !configs.is_empty() {
-        let known: Vec<Config> = client.get("/configs", "find the configs").filters(&named(configs)).fetch().await?;
+        let known: Vec<Config> = client
+            .get("/configs", "find the configs")
+            .filters(&named(configs))
+            .fetch()
+            .await?;
         for flag in configs {
             let config = known.iter().find(|config| config.spec.name == flag.source);
             let config = config.ok_or_else(|| not_found("config", flag))?;
@@ -81,11 +95,21 @@ pub(crate) async fn attach_files(
 fn check_targets(kind: &'static str, flags: &[FileFlag]) -> Result<(), FlagError> {
     let mut targets = BTreeSet::new();
     let second = flags.iter().find(|flag| !targets.insert(&flag.target));
-    second.map_or(Ok(()), |flag| Err(FlagError::FileTarget { kind, name: flag.source.clone() }))
+    second.map_or(Ok(()), |flag| {
+        Err(FlagError::FileTarget {
+            kind,
+            name: flag.source.clone(),
+        })
+    })
 }
 
 fn file(flag: &FileFlag) -> FileTarget {
-    FileTarget { name: flag.target.clone(), uid: flag.uid.clone(), gid: flag.gid.clone(), mode: flag.mode }
+    FileTarget {
+        name: flag.target.clone(),
+        uid: flag.uid.clone(),
+        gid: flag.gid.clone(),
+        mode: flag.mode,
+    }
 }
 
 fn named(flags: &[FileFlag]) -> Filters {
@@ -94,5 +118,8 @@ fn named(flags: &[FileFlag]) -> Filters {
 }
 
 fn not_found(kind: &'static str, flag: &FileFlag) -> Error {
-    Error::Reference { kind, name: flag.source.clone() }
+    Error::Reference {
+        kind,
+        name: flag.source.clone(),
+    }
 }

@@ -39,7 +39,14 @@ pub(crate) struct ServiceRunArgs {
 }
 
 pub(super) async fn run(args: ServiceRunArgs, client: &Client) -> Result<u8, Error> {
-    let ServiceRunArgs { env, interactive, tty, user, workdir, service_and_command: mut words } = args;
+    let ServiceRunArgs {
+        env,
+        interactive,
+        tty,
+        user,
+        workdir,
+        service_and_command: mut words,
+    } = args;
     check_terminal(tty, interactive)?;
     let service = words.remove(0);
     let spec = OneOffSpec {
@@ -56,7 +63,11 @@ pub(super) async fn run(args: ServiceRunArgs, client: &Client) -> Result<u8, Err
 
 /// Runs a one-off task in the foreground, and returns its exit code.
 pub(crate) async fn run_task(client: &Client, service: &str, spec: &OneOffSpec) -> Result<u8, Error> {
-    let OneOffSpec { tty, open_stdin: interactive, .. } = *spec;
+    let OneOffSpec {
+        tty,
+        open_stdin: interactive,
+        ..
+    } = *spec;
     let response = client
         .post(format!("/shoal/services/{service}/run"), ACTION)
         .json(spec)
@@ -64,7 +75,10 @@ pub(crate) async fn run_task(client: &Client, service: &str, spec: &OneOffSpec) 
         .await
         .map_err(Error::or_unsupported)?;
     let mut lease = JsonStream::new(response.into_body(), ACTION);
-    let closed = || Error::Body { action: ACTION, source: "the daemon closed the connection".into() };
+    let closed = || Error::Body {
+        action: ACTION,
+        source: "the daemon closed the connection".into(),
+    };
     let job = lease.next::<UpperIdResponse>().await?.ok_or_else(closed)?.id;
     // An earlier wait may have replaced the default action of Ctrl-C.
     let found = tokio::select! {
@@ -91,7 +105,12 @@ async fn container(client: &Client, job: &str) -> Result<String, Error> {
             match (status.state, status.container_status) {
                 (TaskState::Ready, Some(container)) => return Ok(container.container_id),
                 (state, _) if state > TaskState::Running => {
-                    return Err(Error::Api { action: START, status: 400, code: None, message: status.err });
+                    return Err(Error::Api {
+                        action: START,
+                        status: 400,
+                        code: None,
+                        message: status.err,
+                    });
                 }
                 _ if !status.err.is_empty() && status.err != obstacle => {
                     obstacle = status.err;

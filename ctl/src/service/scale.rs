@@ -21,7 +21,11 @@ pub(crate) struct ScaleArgs {
 
 /// Scales all services, then waits for each in turn. A failure of one does not stop the others.
 pub(crate) async fn scale(args: ScaleArgs, client: &Client) -> Result<u8, Error> {
-    let targets = args.targets.iter().map(|target| parse(target)).collect::<Result<Vec<_>, _>>()?;
+    let targets = args
+        .targets
+        .iter()
+        .map(|target| parse(target))
+        .collect::<Result<Vec<_>, _>>()?;
     let mut failures = Vec::new();
     let mut scaled = Vec::new();
     for (service, replicas) in targets {
@@ -48,10 +52,15 @@ pub(crate) async fn scale(args: ScaleArgs, client: &Client) -> Result<u8, Error>
 fn parse(target: &str) -> Result<(&str, u64), FlagError> {
     let invalid = || FlagError::Scale(target.to_owned());
     let (service, replicas) = target.split_once('=').ok_or_else(invalid)?;
-    let replicas = replicas
-        .parse()
-        .map_err(|_| FlagError::ScaleValue { service: service.to_owned(), value: replicas.to_owned() })?;
-    if service.is_empty() { Err(invalid()) } else { Ok((service, replicas)) }
+    let replicas = replicas.parse().map_err(|_| FlagError::ScaleValue {
+        service: service.to_owned(),
+        value: replicas.to_owned(),
+    })?;
+    if service.is_empty() {
+        Err(invalid())
+    } else {
+        Ok((service, replicas))
+    }
 }
 
 async fn scale_one(client: &Client, name: &str, replicas: u64) -> Result<(), Error> {

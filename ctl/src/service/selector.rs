@@ -37,7 +37,11 @@ impl RunningTask {
     /// Rewrites "No such container", whose usual hint is about the containers of the daemon's own host.
     pub(super) fn explain_missing(&self, error: Error) -> Error {
         match error {
-            Error::Api { code: Some(ErrorCode::NoSuchContainer), message, .. } => Error::Task {
+            Error::Api {
+                code: Some(ErrorCode::NoSuchContainer),
+                message,
+                ..
+            } => Error::Task {
                 message: format!("cannot reach {self}: {message}"),
                 hint: "the task has probably just ended, so try again; if it is still running, connect to its node or \
                        to a manager with a current release of shoald"
@@ -64,18 +68,26 @@ impl Selection {
         let filters = Filters::from([("service".to_owned(), [(service.id.clone(), true)].into())]);
         let tasks = client.get("/tasks", "list the tasks").filters(&filters).fetch().await?;
         let nodes: Vec<Node> = client.get("/nodes", "list the nodes").fetch().await?;
-        Ok(Self { service, suffix, tasks, nodes: nodes.into_iter().map(|node| (node.id.clone(), node)).collect() })
+        Ok(Self {
+            service,
+            suffix,
+            tasks,
+            nodes: nodes.into_iter().map(|node| (node.id.clone(), node)).collect(),
+        })
     }
 
     /// Returns the running task with the lowest slot, or with the first hostname in a global service. A task that is
     /// being stopped, or whose node is not ready, is the last resort.
     pub(super) fn best(&self) -> Result<RunningTask, Error> {
         let rank = |task: &Task| (!self.is_node_ready(task), !is_wanted(task));
-        let best = self.named().filter(|task| container(task).is_some()).min_by(|left, right| {
-            (rank(left).cmp(&rank(right)))
-                .then_with(|| natural(&self.slot(left), &self.slot(right)))
-                .then_with(|| (Reverse(left.created_at), &left.id).cmp(&(Reverse(right.created_at), &right.id)))
-        });
+        let best = self
+            .named()
+            .filter(|task| container(task).is_some())
+            .min_by(|left, right| {
+                (rank(left).cmp(&rank(right)))
+                    .then_with(|| natural(&self.slot(left), &self.slot(right)))
+                    .then_with(|| (Reverse(left.created_at), &left.id).cmp(&(Reverse(right.created_at), &right.id)))
+            });
         let Some((task, container)) = best.and_then(|task| Some((task, container(task)?))) else {
             return Err(self.unknown_slot().unwrap_or_else(|| self.not_running()));
         };
@@ -94,8 +106,15 @@ impl Selection {
             return Ok(best);
         }
         Err(Error::usage(
-            format!("service {} has {} tasks, and a copy reaches only one", self.service.spec.name, slots.len()),
-            format!("name the task, such as {}; to give a file to every task, use a config or a secret", best.name),
+            format!(
+                "service {} has {} tasks, and a copy reaches only one",
+                self.service.spec.name,
+                slots.len()
+            ),
+            format!(
+                "name the task, such as {}; to give a file to every task, use a config or a secret",
+                best.name
+            ),
         ))
     }
 
@@ -115,19 +134,32 @@ impl Selection {
     /// Returns whether a task that was selected earlier still runs, is meant to, and has a ready node.
     pub(super) fn is_available(&self, earlier: &RunningTask) -> bool {
         let is_earlier = |task: &&Task| container(task) == Some(earlier.container.as_str());
-        self.tasks.iter().find(is_earlier).is_some_and(|task| is_wanted(task) && self.is_node_ready(task))
+        self.tasks
+            .iter()
+            .find(is_earlier)
+            .is_some_and(|task| is_wanted(task) && self.is_node_ready(task))
     }
 
     /// Returns the tasks that the reference names, in any state.
     fn named(&self) -> impl Iterator<Item = &Task> {
-        self.tasks.iter().filter(|task| self.suffix.as_deref().is_none_or(|suffix| self.has_suffix(task, suffix)))
+        self.tasks.iter().filter(|task| {
+            self.suffix
+                .as_deref()
+                .is_none_or(|suffix| self.has_suffix(task, suffix))
+        })
     }
 
     fn has_suffix(&self, task: &Task, suffix: &str) -> bool {
         let is_id = |text: &str, id: &str| text == id || text == short_id(id);
         let position = slot_or_node(task, Some(&self.service.spec.mode));
-        let is_full_name = suffix.split_once('.').is_some_and(|(first, id)| first == position && is_id(id, &task.id));
-        let is_node_name = || self.nodes.get(&task.node_id).is_some_and(|node| node.spec.name == suffix);
+        let is_full_name = suffix
+            .split_once('.')
+            .is_some_and(|(first, id)| first == position && is_id(id, &task.id));
+        let is_node_name = || {
+            self.nodes
+                .get(&task.node_id)
+                .is_some_and(|node| node.spec.name == suffix)
+        };
         suffix == self.slot(task)
             || suffix == task.id
             || is_full_name
@@ -140,7 +172,11 @@ impl Selection {
 
     /// Returns a task's slot, or its node's hostname in a global service.
     fn slot(&self, task: &Task) -> String {
-        if self.is_global() { self.hostname(task).to_owned() } else { task.slot.to_string() }
+        if self.is_global() {
+            self.hostname(task).to_owned()
+        } else {
+            task.slot.to_string()
+        }
     }
 
     /// Returns the distinct slots of `tasks`, in order.
@@ -152,11 +188,15 @@ impl Selection {
     }
 
     fn hostname<'a>(&'a self, task: &'a Task) -> &'a str {
-        self.nodes.get(&task.node_id).map_or(&task.node_id, |node| &node.description.hostname)
+        self.nodes
+            .get(&task.node_id)
+            .map_or(&task.node_id, |node| &node.description.hostname)
     }
 
     fn is_node_ready(&self, task: &Task) -> bool {
-        self.nodes.get(&task.node_id).is_some_and(|node| node.status.state == NodeState::Ready)
+        self.nodes
+            .get(&task.node_id)
+            .is_some_and(|node| node.status.state == NodeState::Ready)
     }
 
     /// Returns the error for a suffix that no task has ever had.
@@ -166,7 +206,11 @@ impl Selection {
         let mut slots = self.slots(self.tasks.iter().filter(|task| is_wanted(task)));
         let omitted = slots.len().saturating_sub(SLOTS_LISTED_MAX);
         slots.truncate(SLOTS_LISTED_MAX);
-        let more = if omitted > 0 { format!(" and {omitted} more") } else { String::new() };
+        let more = if omitted > 0 {
+            format!(" and {omitted} more")
+        } else {
+            String::new()
+        };
         let existing = match (slots.is_empty(), self.is_global()) {
             (true, _) => "has no current task".to_owned(),
             (false, true) => format!("has tasks on {}{more}", slots.join(", ")),
@@ -184,28 +228,49 @@ impl Selection {
         for task in self.named() {
             *counts.entry(task.status.state).or_insert(0) += 1;
         }
-        let states: Vec<String> = counts.iter().map(|(state, count)| format!("{count} {}", state.as_str())).collect();
-        let states = if states.is_empty() { String::new() } else { format!(" ({})", states.join(", ")) };
+        let states: Vec<String> = counts
+            .iter()
+            .map(|(state, count)| format!("{count} {}", state.as_str()))
+            .collect();
+        let states = if states.is_empty() {
+            String::new()
+        } else {
+            format!(" ({})", states.join(", "))
+        };
         let message = match &self.suffix {
             Some(suffix) => format!("task {name}.{suffix} is not running{states}"),
             None => format!("service {name} has no running task{states}"),
         };
-        Error::Task { message, hint: format!("`shoal explain {name}` shows why") }
+        Error::Task {
+            message,
+            hint: format!("`shoal explain {name}` shows why"),
+        }
     }
 }
 
 /// Returns the service that a reference names, and the rest of the reference. For a task's ID, that is its full ID.
 async fn find_service(client: &Client, reference: &str) -> Result<(Service, Option<String>), Error> {
-    let (name, suffix) = reference.split_once('.').map_or((reference, None), |(name, suffix)| (name, Some(suffix)));
+    let (name, suffix) = reference
+        .split_once('.')
+        .map_or((reference, None), |(name, suffix)| (name, Some(suffix)));
     if name.is_empty() || suffix == Some("") {
-        return Err(Error::usage(format!("invalid task {reference:?}"), "write SERVICE, SERVICE.SLOT or a task's ID"));
+        return Err(Error::usage(
+            format!("invalid task {reference:?}"),
+            "write SERVICE, SERVICE.SLOT or a task's ID",
+        ));
     }
     match shoal_client::services::fetch(client, name).await {
         Ok(service) => Ok((service, suffix.map(str::to_owned))),
         Err(Error::Api { status: 404, .. }) if suffix.is_none() => {
-            let task = client.get(format!("/tasks/{name}"), "find the service or task").fetch::<Task>().await;
+            let task = client
+                .get(format!("/tasks/{name}"), "find the service or task")
+                .fetch::<Task>()
+                .await;
             let task = task.map_err(|error| error.or_no_such("task or service", name))?;
-            Ok((shoal_client::services::fetch(client, &task.service_id).await?, Some(task.id)))
+            Ok((
+                shoal_client::services::fetch(client, &task.service_id).await?,
+                Some(task.id),
+            ))
         }
         Err(error) => Err(error.or_no_such("service", name)),
     }
@@ -243,7 +308,10 @@ mod tests {
                 .unwrap()
         };
         let node = |(id, hostname, state): (&str, &str, NodeState)| {
-            let mut node = Node { id: id.into(), ..Node::default() };
+            let mut node = Node {
+                id: id.into(),
+                ..Node::default()
+            };
             (node.description.hostname, node.status.state) = (hostname.into(), state);
             (id.to_owned(), node)
         };
@@ -262,7 +330,9 @@ mod tests {
 
     /// Returns the selected container, or the error.
     fn best(mode: &str, suffix: Option<&str>, entries: &[Entry<'_>]) -> String {
-        selection(mode, suffix, entries).best().map_or_else(|error| error.report(), |task| task.container)
+        selection(mode, suffix, entries)
+            .best()
+            .map_or_else(|error| error.report(), |task| task.container)
     }
 
     const REPLICAS: [Entry<'static>; 6] = [
@@ -278,16 +348,32 @@ mod tests {
     fn a_service_selects_its_lowest_slot_that_is_available() {
         assert_eq!(best("Replicated", None, &REPLICAS), "abcdefghijklmnop");
         assert_eq!(best("Replicated", None, &REPLICAS[1..5]), "stopping");
-        let start_first = [("a", 1, "n1", "running", "shutdown"), ("b", 1, "n2", "running", "running")];
+        let start_first = [
+            ("a", 1, "n1", "running", "shutdown"),
+            ("b", 1, "n2", "running", "running"),
+        ];
         assert_eq!(best("Replicated", Some("1"), &start_first), "b");
-        let job = [("a", 1, "n1", "running", "complete"), ("b", 0, "n2", "running", "complete")];
-        assert_eq!([best("ReplicatedJob", None, &job), best("ReplicatedJob", Some("0"), &job)], ["b", "b"]);
+        let job = [
+            ("a", 1, "n1", "running", "complete"),
+            ("b", 0, "n2", "running", "complete"),
+        ];
+        assert_eq!(
+            [
+                best("ReplicatedJob", None, &job),
+                best("ReplicatedJob", Some("0"), &job)
+            ],
+            ["b", "b"]
+        );
     }
 
     #[test]
     fn a_suffix_is_a_slot_or_a_task() {
         for suffix in ["4", "4.abcdefghijklmnop", "4.abcdefghijkl", "abcdefghijklmnop"] {
-            assert_eq!(best("Replicated", Some(suffix), &REPLICAS), "abcdefghijklmnop", "{suffix}");
+            assert_eq!(
+                best("Replicated", Some(suffix), &REPLICAS),
+                "abcdefghijklmnop",
+                "{suffix}"
+            );
         }
         assert_eq!(best("Replicated", Some("1"), &REPLICAS), "lost");
         assert!(best("Replicated", Some("4.ten"), &REPLICAS).contains("no such task"));
@@ -296,7 +382,10 @@ mod tests {
     #[test]
     fn a_global_service_is_selected_by_node() {
         let tasks = [("a", "n1"), ("b", "n2"), ("c", "n3")].map(|(id, node)| (id, 0, node, "running", "running"));
-        assert_eq!(selection("Global", None, &tasks).best().unwrap().to_string(), "task web.host2 on node host2");
+        assert_eq!(
+            selection("Global", None, &tasks).best().unwrap().to_string(),
+            "task web.host2 on node host2"
+        );
         for suffix in ["host10.example", "n1", "n1.a"] {
             assert_eq!(best("Global", Some(suffix), &tasks), "a", "{suffix}");
         }
@@ -318,10 +407,19 @@ mod tests {
 
     #[test]
     fn a_copy_needs_a_slot_even_if_only_one_of_the_replicas_runs() {
-        let error = selection("Replicated", None, &REPLICAS[3..]).only().unwrap_err().report();
-        assert!(error.contains("service web has 2 tasks") && error.contains("such as web.4;"), "{error}");
+        let error = selection("Replicated", None, &REPLICAS[3..])
+            .only()
+            .unwrap_err()
+            .report();
+        assert!(
+            error.contains("service web has 2 tasks") && error.contains("such as web.4;"),
+            "{error}"
+        );
         assert!(selection("Replicated", Some("4"), &REPLICAS).only().is_ok());
-        let history = [("a", 2, "n1", "shutdown", "shutdown"), ("b", 1, "n2", "running", "running")];
+        let history = [
+            ("a", 2, "n1", "shutdown", "shutdown"),
+            ("b", 1, "n2", "running", "running"),
+        ];
         assert_eq!(selection("Replicated", None, &history).only().unwrap().container, "b");
     }
 
@@ -329,8 +427,15 @@ mod tests {
     fn an_earlier_task_is_available_until_it_is_stopped_or_its_node_is_lost() {
         let now = selection("Replicated", None, &REPLICAS);
         let is_available = |id: &str| {
-            now.is_available(&RunningTask { name: String::new(), hostname: String::new(), container: id.into() })
+            now.is_available(&RunningTask {
+                name: String::new(),
+                hostname: String::new(),
+                container: id.into(),
+            })
         };
-        assert_eq!(["ten", "lost", "stopping", "failed", "gone"].map(is_available), [true, false, false, false, false]);
+        assert_eq!(
+            ["ten", "lost", "stopping", "failed", "gone"].map(is_available),
+            [true, false, false, false, false]
+        );
     }
 }

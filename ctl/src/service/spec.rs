@@ -24,7 +24,10 @@ impl SharedFlags {
         self.resources.apply(task);
         self.restart.apply(&mut task.restart_policy);
         if let Some(name) = &self.container.log_driver {
-            task.log_driver = Some(Driver { name: name.clone(), options: to_map(&self.container.log_opt) });
+            task.log_driver = Some(Driver {
+                name: name.clone(),
+                options: to_map(&self.container.log_opt),
+            });
         }
         self.update.apply(&mut spec.update_config);
         self.rollback.apply(&mut spec.rollback_config);
@@ -51,15 +54,26 @@ impl ContainerFlags {
         set(&mut container.tty, &self.tty);
         set(&mut container.user, &self.user);
         set(&mut container.dir, &self.workdir);
-        set(&mut container.command, &self.entrypoint.as_ref().map(|words| words.0.clone()));
+        set(
+            &mut container.command,
+            &self.entrypoint.as_ref().map(|words| words.0.clone()),
+        );
         set(&mut container.init, &self.init.map(Some));
-        set(&mut container.stop_grace_period, &self.stop_grace_period.map(|period| Some(period.0)));
+        set(
+            &mut container.stop_grace_period,
+            &self.stop_grace_period.map(|period| Some(period.0)),
+        );
     }
 }
 
 impl HealthFlags {
     fn given(&self) -> bool {
-        let times = [self.health_interval, self.health_start_interval, self.health_start_period, self.health_timeout];
+        let times = [
+            self.health_interval,
+            self.health_start_interval,
+            self.health_start_period,
+            self.health_timeout,
+        ];
         self.health_cmd.is_some() || self.health_retries.is_some() || times.iter().any(Option::is_some)
     }
 
@@ -68,7 +82,10 @@ impl HealthFlags {
             if self.given() {
                 return Err(FlagError::Healthcheck);
             }
-            *check = Some(HealthConfig { test: vec![NO_CHECK.to_owned()], ..HealthConfig::default() });
+            *check = Some(HealthConfig {
+                test: vec![NO_CHECK.to_owned()],
+                ..HealthConfig::default()
+            });
             return Ok(());
         }
         if !self.given() {
@@ -80,10 +97,17 @@ impl HealthFlags {
         }
         if let Some(command) = &self.health_cmd {
             // An empty command restores the image's health check.
-            check.test = if command.is_empty() { Vec::new() } else { vec!["CMD-SHELL".to_owned(), command.clone()] };
+            check.test = if command.is_empty() {
+                Vec::new()
+            } else {
+                vec!["CMD-SHELL".to_owned(), command.clone()]
+            };
         }
         set(&mut check.interval, &self.health_interval.map(|time| time.0));
-        set(&mut check.start_interval, &self.health_start_interval.map(|time| time.0));
+        set(
+            &mut check.start_interval,
+            &self.health_start_interval.map(|time| time.0),
+        );
         set(&mut check.start_period, &self.health_start_period.map(|time| time.0));
         set(&mut check.timeout, &self.health_timeout.map(|time| time.0));
         set(&mut check.retries, &self.health_retries);
@@ -108,7 +132,10 @@ impl ResourceFlags {
             let resources = task.resources.get_or_insert_default();
             let reservations: &mut Resources = resources.reservations.get_or_insert_default();
             set(&mut reservations.nano_cpus, &self.reserve_cpu.map(|cpu| cpu.0));
-            set(&mut reservations.memory_bytes, &self.reserve_memory.map(|memory| memory.0));
+            set(
+                &mut reservations.memory_bytes,
+                &self.reserve_memory.map(|memory| memory.0),
+            );
         }
     }
 }
@@ -120,7 +147,10 @@ impl RestartFlags {
             return;
         }
         // Leave the delay unset unless it was given, so that the swarm's default backoff applies.
-        let policy = policy.get_or_insert_with(|| RestartPolicy { max_attempts: Some(0), ..RestartPolicy::default() });
+        let policy = policy.get_or_insert_with(|| RestartPolicy {
+            max_attempts: Some(0),
+            ..RestartPolicy::default()
+        });
         set(&mut policy.condition, &self.restart_condition);
         set(&mut policy.delay, &self.restart_delay.map(|delay| Some(delay.0)));
         set(&mut policy.max_attempts, &self.restart_max_attempts.map(Some));

@@ -30,8 +30,11 @@ pub(super) async fn stats(args: ServiceStatsArgs, client: &Client) -> Result<u8,
         return args.flags.print_history(client, "service", &args.services).await;
     }
     let services = (!args.services.is_empty()).then(|| args.services.join(","));
-    let request =
-        || client.get("/shoal/stats", "read the statistics of the services").query_if("service", services.as_ref());
+    let request = || {
+        client
+            .get("/shoal/stats", "read the statistics of the services")
+            .query_if("service", services.as_ref())
+    };
     args.flags.watch(request, |nodes| listing(nodes, args.no_trunc)).await
 }
 
@@ -42,28 +45,66 @@ pub(crate) async fn print_stats(
     no_trunc: bool,
     services: Vec<String>,
 ) -> Result<u8, Error> {
-    stats(ServiceStatsArgs { flags, no_trunc, services }, client).await
+    stats(
+        ServiceStatsArgs {
+            flags,
+            no_trunc,
+            services,
+        },
+        client,
+    )
+    .await
 }
 
 /// Lists the tasks by name, and then the nodes that did not answer.
 fn listing(nodes: &[Samples<'_>], no_trunc: bool) -> Listing {
-    let mut tasks: Vec<_> =
-        nodes.iter().flat_map(|node| node.now.tasks.iter().map(move |task| (task, *node))).collect();
+    let mut tasks: Vec<_> = nodes
+        .iter()
+        .flat_map(|node| node.now.tasks.iter().map(move |task| (task, *node)))
+        .collect();
     tasks.sort_by(|(left, _), (right, _)| natural(&left.name, &right.name));
-    let silent = nodes.iter().filter(|node| !node.now.error.is_empty()).map(|node| node_row(node.now));
-    let rows = tasks.into_iter().map(|(task, node)| task_row(task, node, no_trunc)).chain(silent).collect();
-    Listing { table: COLUMNS.to_vec(), extra_columns: EXTRA_COLUMNS.to_vec(), identifier: "ID", rows }
+    let silent = nodes
+        .iter()
+        .filter(|node| !node.now.error.is_empty())
+        .map(|node| node_row(node.now));
+    let rows = tasks
+        .into_iter()
+        .map(|(task, node)| task_row(task, node, no_trunc))
+        .chain(silent)
+        .collect();
+    Listing {
+        table: COLUMNS.to_vec(),
+        extra_columns: EXTRA_COLUMNS.to_vec(),
+        identifier: "ID",
+        rows,
+    }
 }
 
 /// Returns a row that has every placeholder, but values only for those of the node.
 fn node_row(node: &NodeStats) -> Row {
-    let unknown = COLUMNS.iter().chain(&EXTRA_COLUMNS).fold(Row::default(), |row, (name, _)| row.with(name, UNKNOWN));
-    unknown.with("Node", &node.hostname).with("NodeID", &node.node_id).with("Error", &node.error)
+    let unknown = COLUMNS
+        .iter()
+        .chain(&EXTRA_COLUMNS)
+        .fold(Row::default(), |row, (name, _)| row.with(name, UNKNOWN));
+    unknown
+        .with("Node", &node.hostname)
+        .with("NodeID", &node.node_id)
+        .with("Error", &node.error)
 }
 
 fn task_row(task: &TaskStats, node: Samples<'_>, no_trunc: bool) -> Row {
-    let id = |id: &str| if no_trunc { id.to_owned() } else { short_id(id).to_owned() };
-    let limit = if task.memory_limit == 0 { node.now.memory_total } else { task.memory_limit };
+    let id = |id: &str| {
+        if no_trunc {
+            id.to_owned()
+        } else {
+            short_id(id).to_owned()
+        }
+    };
+    let limit = if task.memory_limit == 0 {
+        node.now.memory_total
+    } else {
+        task.memory_limit
+    };
     node_row(node.now)
         .with("ID", id(&task.task_id))
         .with("ContainerID", id(&task.container_id))
@@ -81,7 +122,10 @@ fn cpu_percent(task: &TaskStats, Samples { now, before }: Samples<'_>) -> Option
     let before = before?;
     let earlier = before.tasks.iter().find(|earlier| earlier.task_id == task.task_id)?;
     let used = task.cpu_usage.saturating_sub(earlier.cpu_usage);
-    Some(percent(used.saturating_mul(now.cpus.into()), now.cpu_total.saturating_sub(before.cpu_total)))
+    Some(percent(
+        used.saturating_mul(now.cpus.into()),
+        now.cpu_total.saturating_sub(before.cpu_total),
+    ))
 }
 
 const COLUMNS: [Column; 10] = [

@@ -48,7 +48,10 @@ pub(crate) async fn tasks(args: TasksArgs, client: &Client) -> Result<u8, Error>
         match shoal_client::services::fetch(client, name).await {
             Ok(service) => {
                 schedules.extend(schedule_note(&service));
-                filters.entry("service".to_owned()).or_default().insert(service.id, true);
+                filters
+                    .entry("service".to_owned())
+                    .or_default()
+                    .insert(service.id, true);
             }
             Err(error) => failures.push(error.or_no_such("service", name)),
         }
@@ -64,7 +67,10 @@ pub(crate) async fn tasks(args: TasksArgs, client: &Client) -> Result<u8, Error>
 
 /// Returns the status line of a cron job, whose next run has no tasks yet.
 fn schedule_note(service: &Service) -> Option<String> {
-    let is_scheduled = service.job_status.as_ref().is_some_and(|job| job.next_execution.is_some());
+    let is_scheduled = service
+        .job_status
+        .as_ref()
+        .is_some_and(|job| job.next_execution.is_some());
     let status = service.update_status.as_ref().filter(|_| is_scheduled)?;
     Some(format!("{}: {}", service.spec.name, status.message))
 }
@@ -78,9 +84,16 @@ pub(crate) async fn render_tasks(client: &Client, flags: &TaskListFlags, filters
         nodes.insert(shoal_client::nodes::resolve(client, "self").await?, true);
     }
     let tasks: Vec<Task> = client.get("/tasks", "list the tasks").filters(&all).fetch().await?;
-    let mut names = if tasks.is_empty() { Names::default() } else { Names::fetch(client).await? };
+    let mut names = if tasks.is_empty() {
+        Names::default()
+    } else {
+        Names::fetch(client).await?
+    };
     if flags.no_resolve {
-        names = Names { modes: names.modes, ..Names::default() };
+        names = Names {
+            modes: names.modes,
+            ..Names::default()
+        };
     }
     let style = flags.list.style();
     let options = DisplayOptions {
@@ -105,11 +118,25 @@ impl Names {
     async fn fetch(client: &Client) -> Result<Self, Error> {
         let services: Vec<Service> = client.get("/services", "list the services").fetch().await?;
         let nodes: Vec<Node> = client.get("/nodes", "list the nodes").fetch().await?;
-        let host =
-            |node: Node| (node.id, if node.spec.name.is_empty() { node.description.hostname } else { node.spec.name });
+        let host = |node: Node| {
+            (
+                node.id,
+                if node.spec.name.is_empty() {
+                    node.description.hostname
+                } else {
+                    node.spec.name
+                },
+            )
+        };
         Ok(Self {
-            modes: services.iter().map(|service| (service.id.clone(), service.spec.mode.clone())).collect(),
-            services: services.into_iter().map(|service| (service.id, service.spec.name)).collect(),
+            modes: services
+                .iter()
+                .map(|service| (service.id.clone(), service.spec.mode.clone()))
+                .collect(),
+            services: services
+                .into_iter()
+                .map(|service| (service.id, service.spec.name))
+                .collect(),
             nodes: nodes.into_iter().map(host).collect(),
         })
     }
@@ -124,7 +151,11 @@ impl Names {
 
     /// Returns a task's name: `web.1`, or `agent.NODEID` in a global service.
     fn task(&self, task: &Task) -> String {
-        format!("{}.{}", self.service(&task.service_id), slot_or_node(task, self.modes.get(&task.service_id)))
+        format!(
+            "{}.{}",
+            self.service(&task.service_id),
+            slot_or_node(task, self.modes.get(&task.service_id))
+        )
     }
 }
 
@@ -133,7 +164,11 @@ impl Names {
 pub(crate) fn slot_or_node(task: &Task, mode: Option<&ServiceMode>) -> String {
     // The mode of a removed service is unknown.
     let by_node = mode.map_or(task.slot == 0 && task.job_iteration.is_none(), is_by_node);
-    if by_node { task.node_id.clone() } else { task.slot.to_string() }
+    if by_node {
+        task.node_id.clone()
+    } else {
+        task.slot.to_string()
+    }
 }
 
 /// Display options for the task list.
@@ -155,7 +190,11 @@ fn listing(tasks: Vec<Task>, names: &Names, options: &DisplayOptions) -> Listing
     let mut rows = Vec::new();
     let mut previous: Option<&str> = None;
     for (name, task) in &named {
-        let shown = if options.tree && previous == Some(name) { format!(" \\_ {name}") } else { name.clone() };
+        let shown = if options.tree && previous == Some(name) {
+            format!(" \\_ {name}")
+        } else {
+            name.clone()
+        };
         previous = Some(name);
         rows.push(row(task, shown, names, options));
     }
@@ -177,7 +216,11 @@ fn listing(tasks: Vec<Task>, names: &Names, options: &DisplayOptions) -> Listing
 }
 
 fn row(task: &Task, name: String, names: &Names, options: &DisplayOptions) -> Row {
-    let image = task.spec.container_spec.as_ref().map_or("", |container| container.image.as_str());
+    let image = task
+        .spec
+        .container_spec
+        .as_ref()
+        .map_or("", |container| container.image.as_str());
     let age = human::duration((options.now - task.status.timestamp.0).whole_seconds()).to_lowercase();
     let error = match task.status.err.as_str() {
         "" => String::new(),
@@ -185,12 +228,22 @@ fn row(task: &Task, name: String, names: &Names, options: &DisplayOptions) -> Ro
         error => format!("\"{}\"", human::ellipsis(error, LIST_ERROR_WIDTH)),
     };
     Row::default()
-        .with("ID", if options.full_ids { &task.id } else { human::short_id(&task.id) })
+        .with(
+            "ID",
+            if options.full_ids {
+                &task.id
+            } else {
+                human::short_id(&task.id)
+            },
+        )
         .with("Name", name)
         .with("Image", if options.no_trunc { image } else { familiar(image) })
         .with("Node", names.node(&task.node_id))
         .with("DesiredState", human::capitalised(task.desired_state.as_str()))
-        .with("CurrentState", format!("{} {age} ago", human::capitalised(task.status.state.as_str())))
+        .with(
+            "CurrentState",
+            format!("{} {age} ago", human::capitalised(task.status.state.as_str())),
+        )
         .with("Error", error)
         .with("Ports", port::host(&task.status.port_status.ports))
 }
@@ -204,16 +257,47 @@ mod tests {
     #[test]
     fn global_tasks_are_named_by_node_and_others_by_slot() {
         let (each_node, slots) = (Some(Empty {}), Some(ReplicatedJob::default()));
-        let global_job = ServiceMode { global_job: each_node, ..ServiceMode::default() };
-        let replicated_job = ServiceMode { replicated_job: slots, ..ServiceMode::default() };
+        let global_job = ServiceMode {
+            global_job: each_node,
+            ..ServiceMode::default()
+        };
+        let replicated_job = ServiceMode {
+            replicated_job: slots,
+            ..ServiceMode::default()
+        };
         let run = Some(Version::default());
-        let task = Task { node_id: "n1".into(), job_iteration: run, ..Task::default() };
-        assert_eq!([slot_or_node(&task, Some(&global_job)), slot_or_node(&task, Some(&replicated_job))], ["n1", "0"]);
-        let pending = Task { node_id: String::new(), ..task.clone() };
-        assert_eq!(slot_or_node(&pending, Some(&replicated_job)), "0");
-        let service_task = Task { job_iteration: None, ..task };
+        let task = Task {
+            node_id: "n1".into(),
+            job_iteration: run,
+            ..Task::default()
+        };
         assert_eq!(
-            [slot_or_node(&service_task, None), slot_or_node(&Task { slot: 3, ..service_task }, None)],
+            [
+                slot_or_node(&task, Some(&global_job)),
+                slot_or_node(&task, Some(&replicated_job))
+            ],
+            ["n1", "0"]
+        );
+        let pending = Task {
+            node_id: String::new(),
+            ..task.clone()
+        };
+        assert_eq!(slot_or_node(&pending, Some(&replicated_job)), "0");
+        let service_task = Task {
+            job_iteration: None,
+            ..task
+        };
+        assert_eq!(
+            [
+                slot_or_node(&service_task, None),
+                slot_or_node(
+                    &Task {
+                        slot: 3,
+                        ..service_task
+                    },
+                    None
+                )
+            ],
             ["n1", "3"]
         );
     }
@@ -222,10 +306,25 @@ mod tests {
     fn earlier_tasks_are_listed_below_the_newest_in_their_slot() {
         let at = |second: i128| Timestamp::from_unix_nanos(second * 1_000_000_000).unwrap();
         let task = |id: &str, slot, created, state, err: &str| {
-            let mut task = Task { id: id.into(), slot, service_id: "s".into(), node_id: "n".into(), ..Task::default() };
+            let mut task = Task {
+                id: id.into(),
+                slot,
+                service_id: "s".into(),
+                node_id: "n".into(),
+                ..Task::default()
+            };
             task.created_at = at(created);
-            task.desired_state = if state == TaskState::Running { state } else { TaskState::Shutdown };
-            task.status = TaskStatus { state, err: err.into(), timestamp: at(created), ..TaskStatus::default() };
+            task.desired_state = if state == TaskState::Running {
+                state
+            } else {
+                TaskState::Shutdown
+            };
+            task.status = TaskStatus {
+                state,
+                err: err.into(),
+                timestamp: at(created),
+                ..TaskStatus::default()
+            };
             task.spec.container_spec.get_or_insert_default().image = "web:1@sha256:ab".into();
             task
         };
@@ -236,10 +335,21 @@ mod tests {
         };
         let tasks = vec![
             task("tasktasktask10", 10, 50, TaskState::Running, ""),
-            task("old", 2, 10, TaskState::Failed, "task: non-zero exit (1): and some more words"),
+            task(
+                "old",
+                2,
+                10,
+                TaskState::Failed,
+                "task: non-zero exit (1): and some more words",
+            ),
             task("new", 2, 60, TaskState::Running, ""),
         ];
-        let options = DisplayOptions { no_trunc: false, full_ids: false, tree: true, now: at(120).0 };
+        let options = DisplayOptions {
+            no_trunc: false,
+            full_ids: false,
+            tree: true,
+            now: at(120).0,
+        };
         insta::assert_snapshot!(listing(tasks, &names, &options).render(&Style::Table).unwrap(), @r#"
         ID             NAME        IMAGE     NODE      DESIRED STATE   CURRENT STATE                ERROR                              PORTS
         new            web.2       web:1     host1     Running         Running about a minute ago                                      

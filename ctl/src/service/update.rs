@@ -89,8 +89,16 @@ pub(crate) async fn update(args: UpdateArgs, client: &Client) -> Result<u8, Erro
         pin_image(client, args.shared.registry.into(), &mut spec).await?;
     }
     let sends_auth = args.shared.registry.with_registry_auth;
-    let credentials = if sends_auth { Credentials::FromClient } else { Credentials::FromSpec };
-    let options = UpdateOptions { rollback: args.rollback, keep_secrets: false, credentials };
+    let credentials = if sends_auth {
+        Credentials::FromClient
+    } else {
+        Credentials::FromSpec
+    };
+    let options = UpdateOptions {
+        rollback: args.rollback,
+        keep_secrets: false,
+        credentials,
+    };
     send(client, &service, &spec, options).await?;
     print_line(&args.service)?;
     let wait = args.shared.wait;
@@ -110,7 +118,11 @@ impl UpdateArgs {
             set_replicas(&mut spec.mode, &spec.name, replicas).map_err(|_| FlagError::NotReplicated)?;
         }
         if let Some(concurrent) = self.shared.scale.max_concurrent {
-            spec.mode.replicated_job.as_mut().ok_or(FlagError::MaxConcurrent)?.max_concurrent = Some(concurrent);
+            spec.mode
+                .replicated_job
+                .as_mut()
+                .ok_or(FlagError::MaxConcurrent)?
+                .max_concurrent = Some(concurrent);
         }
         if let Some(count) = self.shared.scale.replicas_max_per_node {
             spec.task_template.placement.get_or_insert_default().max_replicas = count;
@@ -156,9 +168,13 @@ impl ReferenceFlags {
             self.apply_networks(client, spec).await?;
         }
         let container = container(&mut spec.task_template);
-        container.secrets.retain(|secret| !self.secret_rm.contains(&secret.secret_name));
+        container
+            .secrets
+            .retain(|secret| !self.secret_rm.contains(&secret.secret_name));
         // A config without a file target belongs to the credential spec.
-        container.configs.retain(|config| config.file.is_none() || !self.config_rm.contains(&config.config_name));
+        container
+            .configs
+            .retain(|config| config.file.is_none() || !self.config_rm.contains(&config.config_name));
         references::attach_files(client, &self.secret_add, &self.config_add, spec).await
     }
 

@@ -26,12 +26,24 @@ pub(crate) async fn watch_for(client: &Client, service: &str, quiet: bool, goal:
 
 /// Watches one of several services without progress lines, for which there is no room. Problems are still reported.
 pub(crate) async fn watch_without_progress(client: &Client, service: &str, quiet: bool) -> Result<u8, Error> {
-    Watch { hinted: quiet, reports_canary: !quiet, ..Watch::new(client, service, true, Goal::Update)? }.finish().await
+    Watch {
+        hinted: quiet,
+        reports_canary: !quiet,
+        ..Watch::new(client, service, true, Goal::Update)?
+    }
+    .finish()
+    .await
 }
 
 /// Waits, without progress lines, until a service's tasks run. It does not verify that they are stable.
 pub(crate) async fn watch_start(client: &Client, service: &str) -> Result<u8, Error> {
-    Watch { hinted: false, reports_canary: true, ..Watch::new(client, service, true, Goal::Start)? }.finish().await
+    Watch {
+        hinted: false,
+        reports_canary: true,
+        ..Watch::new(client, service, true, Goal::Start)?
+    }
+    .finish()
+    .await
 }
 
 struct Watch<'a> {
@@ -52,7 +64,12 @@ impl<'a> Watch<'a> {
         Ok(Self {
             client,
             service,
-            follow: Follow::new(Operation::Service { service: service.to_owned() }, Screen::new(quiet))?,
+            follow: Follow::new(
+                Operation::Service {
+                    service: service.to_owned(),
+                },
+                Screen::new(quiet),
+            )?,
             progress: Progress::new(goal),
             started: Instant::now(),
             hinted: quiet,
@@ -96,25 +113,44 @@ impl<'a> Watch<'a> {
                 self.hint(poll);
                 Ok(false)
             }
-            Verdict::Converged => {
-                self.last_line(lines, Line::new("verify", format!("Service {} converged", self.service)))
-            }
+            Verdict::Converged => self.last_line(
+                lines,
+                Line::new("verify", format!("Service {} converged", self.service)),
+            ),
             Verdict::AwaitsPromotion => {
                 self.hint(poll);
                 Ok(true)
             }
             Verdict::JobComplete => self.last_line(lines, Line::new("job", "complete")),
             Verdict::Scheduled { message } => self.last_line(lines, Line::new("schedule", message)),
-            Verdict::Paused { operation, message } => {
-                Err(CommandError::Paused { service: service(), operation, message }.into())
+            Verdict::Paused { operation, message } => Err(CommandError::Paused {
+                service: service(),
+                operation,
+                message,
             }
-            Verdict::RolledBack { message, had_canary } => {
-                Err(CommandError::RolledBack { service: service(), message, had_canary }.into())
+            .into()),
+            Verdict::RolledBack { message, had_canary } => Err(CommandError::RolledBack {
+                service: service(),
+                message,
+                had_canary,
             }
-            Verdict::Failed { reason } => Err(CommandError::NotConverged { service: service(), reason }.into()),
+            .into()),
+            Verdict::Failed { reason } => Err(CommandError::NotConverged {
+                service: service(),
+                reason,
+            }
+            .into()),
             Verdict::JobInterrupted { reason } => {
-                let remedy = format!("`shoal service update --force {}` runs it again on all nodes", self.service);
-                Err(CommandError::TasksExited { service: service(), reason, remedy }.into())
+                let remedy = format!(
+                    "`shoal service update --force {}` runs it again on all nodes",
+                    self.service
+                );
+                Err(CommandError::TasksExited {
+                    service: service(),
+                    reason,
+                    remedy,
+                }
+                .into())
             }
         }
     }
@@ -122,10 +158,16 @@ impl<'a> Watch<'a> {
     /// Returns whether the service's tasks have completed successfully and will not be restarted. Fails if a task ended
     /// in another way and the managers report that it will not be replaced.
     async fn has_ended(&mut self, poll: &ServicePoll) -> Result<bool, Error> {
-        let Some(ended) = ended_tasks(poll) else { return Ok(false) };
-        let call = self.client.get(format!("/shoal/tasks/{}/explain", ended.task.id), "explain the task");
+        let Some(ended) = ended_tasks(poll) else {
+            return Ok(false);
+        };
+        let call = self
+            .client
+            .get(format!("/shoal/tasks/{}/explain", ended.task.id), "explain the task");
         // dockerd has no explain endpoint. In that case keep watching, as the Docker CLI does.
-        let Ok(explanation) = call.fetch::<TaskExplanation>().await else { return Ok(false) };
+        let Ok(explanation) = call.fetch::<TaskExplanation>().await else {
+            return Ok(false);
+        };
         if !explanation.is_final {
             return Ok(false);
         }
@@ -171,7 +213,10 @@ impl<'a> Watch<'a> {
             && let Some(reason) = start_error(poll)
         {
             self.hinted = true;
-            note(&format!("hint: service {}: a task is not ready: {reason}", poll.service.spec.name));
+            note(&format!(
+                "hint: service {}: a task is not ready: {reason}",
+                poll.service.spec.name
+            ));
         }
     }
 }
@@ -193,7 +238,11 @@ async fn poll_service(client: &Client, name: &str) -> Result<ServicePoll, Error>
         NodeState::Disconnected => !is_global,
         NodeState::Ready | NodeState::Unknown => true,
     });
-    Ok(ServicePoll { service, tasks, nodes: up.map(|node| node.id).collect::<BTreeSet<_>>() })
+    Ok(ServicePoll {
+        service,
+        tasks,
+        nodes: up.map(|node| node.id).collect::<BTreeSet<_>>(),
+    })
 }
 
 fn is_failed_deployment(error: &Error) -> bool {

@@ -28,7 +28,10 @@ impl FromStr for NodeLabel {
     type Err = NodeLabelError;
 
     fn from_str(text: &str) -> Result<Self, NodeLabelError> {
-        let (key, values) = text.split_once('=').filter(|(key, _)| !key.is_empty()).ok_or(NodeLabelError::Form)?;
+        let (key, values) = text
+            .split_once('=')
+            .filter(|(key, _)| !key.is_empty())
+            .ok_or(NodeLabelError::Form)?;
         let value = |text: &str| match text.rsplit_once(':') {
             Some((value, count)) => {
                 let number = count.parse().map_err(|_| NodeLabelError::Count(count.to_owned()))?;
@@ -37,7 +40,11 @@ impl FromStr for NodeLabel {
             None => Ok((text.to_owned(), None)),
         };
         let values = values.split(',').map(value).collect::<Result<_, _>>()?;
-        Ok(Self { text: text.to_owned(), key: key.to_owned(), values })
+        Ok(Self {
+            text: text.to_owned(),
+            key: key.to_owned(),
+            values,
+        })
     }
 }
 
@@ -45,11 +52,21 @@ impl NodeLabel {
     /// Assigns the label to the nodes, starting with the values that have a count.
     pub(super) fn assign(&self, nodes: &mut [SimulatedNode]) -> Result<(), FlagError> {
         let counted = self.values.iter().filter_map(|(value, count)| Some((value, (*count)?)));
-        let mut values: Vec<&String> = counted.flat_map(|(value, count)| std::iter::repeat_n(value, count)).collect();
+        let mut values: Vec<&String> = counted
+            .flat_map(|(value, count)| std::iter::repeat_n(value, count))
+            .collect();
         if values.len() > nodes.len() {
-            return Err(FlagError::MoreLabels { label: self.text.clone(), nodes: nodes.len() });
+            return Err(FlagError::MoreLabels {
+                label: self.text.clone(),
+                nodes: nodes.len(),
+            });
         }
-        let shared: Vec<&String> = self.values.iter().filter(|(_, it)| it.is_none()).map(|(value, _)| value).collect();
+        let shared: Vec<&String> = self
+            .values
+            .iter()
+            .filter(|(_, it)| it.is_none())
+            .map(|(value, _)| value)
+            .collect();
         let left = nodes.len() - values.len();
         values.extend(shared.into_iter().cycle().take(left));
         for (node, value) in nodes.iter_mut().zip(values) {
@@ -84,6 +101,9 @@ mod tests {
         assert_eq!(assigned("k=a,b:2,c"), "b b a c a");
         assert_eq!(assigned("k=a:6"), "--label k=a:6 applies to more nodes than exist (5)");
         assert!(assigned("k").starts_with("write KEY=VALUE") && assigned("=a").starts_with("write KEY=VALUE"));
-        assert_eq!(assigned("k=a:b"), "invalid node count \"b\": write for example disk=ssd:2");
+        assert_eq!(
+            assigned("k=a:b"),
+            "invalid node count \"b\": write for example disk=ssd:2"
+        );
     }
 }

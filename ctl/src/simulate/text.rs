@@ -48,10 +48,17 @@ fn assumptions(request: &SimulationRequest) -> String {
 
 fn deployment(phase: &SimulatedPhase) -> String {
     let row = |service: &SimulatedService| {
-        let after = if service.running == 0 { "-".to_owned() } else { time(service.steady_after) };
+        let after = if service.running == 0 {
+            "-".to_owned()
+        } else {
+            time(service.steady_after)
+        };
         vec![service.name.clone(), running(service), after, node_list(&service.hosts)]
     };
-    let mut text = format!("\nDeployed:\n{}", table(["SERVICE", "RUNNING", "AFTER", "NODES"], phase, row));
+    let mut text = format!(
+        "\nDeployed:\n{}",
+        table(["SERVICE", "RUNNING", "AFTER", "NODES"], phase, row)
+    );
     text.push_str(&reasons(phase, |service| service.running < service.wanted));
     text.push_str(unfinished(phase));
     text
@@ -59,7 +66,11 @@ fn deployment(phase: &SimulatedPhase) -> String {
 
 fn update(phase: &SimulatedPhase) -> String {
     let row = |service: &SimulatedService| {
-        let duration = if service.update_lasts > 0 { time(service.update_lasts) } else { "-".to_owned() };
+        let duration = if service.update_lasts > 0 {
+            time(service.update_lasts)
+        } else {
+            "-".to_owned()
+        };
         let outcome = match (service.update.as_str(), service.update_lasts) {
             ("", _) => "job: its next run uses the new image".to_owned(),
             // The reasons why its tasks are waiting are listed separately.
@@ -82,7 +93,11 @@ fn node_loss(by: &str, loss: &SimulatedLoss) -> String {
         0 => String::new(),
         count => format!(", {} among them", counted(count, "manager")),
     };
-    let domain = if by.is_empty() { String::new() } else { format!(", all of {by}={}", loss.domain) };
+    let domain = if by.is_empty() {
+        String::new()
+    } else {
+        format!(", all of {by}={}", loss.domain)
+    };
     let mut text = format!("\nLost at once{domain}: {}{managers}.\n", loss.hosts.join(", "));
     if loss.loses_quorum {
         text.push_str(
@@ -100,9 +115,15 @@ fn node_loss(by: &str, loss: &SimulatedLoss) -> String {
         vec![service.name.clone(), missing(service), recovery_time, running(service)]
     };
     text.push_str(&table(["SERVICE", "MISSING", "BACK AFTER", "RUNNING"], &loss.act, row));
-    text.push_str(&reasons(&loss.act, |service| service.running < service.before.min(service.wanted)));
+    text.push_str(&reasons(&loss.act, |service| {
+        service.running < service.before.min(service.wanted)
+    }));
     if !loss.volumes.is_empty() {
-        let _infallible = writeln!(text, "  Also lost: the data in the volumes {}.", loss.volumes.join(", "));
+        let _infallible = writeln!(
+            text,
+            "  Also lost: the data in the volumes {}.",
+            loss.volumes.join(", ")
+        );
         let _infallible = writeln!(text, "    remedy: {VOLUME_REMEDY}");
     }
     text.push_str(unfinished(&loss.act));
@@ -111,7 +132,11 @@ fn node_loss(by: &str, loss: &SimulatedLoss) -> String {
 
 fn table(headers: [&str; 4], phase: &SimulatedPhase, row: impl Fn(&SimulatedService) -> Vec<String>) -> String {
     let headers = headers.map(str::to_owned).to_vec();
-    let table = aligned(&std::iter::once(headers).chain(phase.services.iter().map(row)).collect::<Vec<_>>());
+    let table = aligned(
+        &std::iter::once(headers)
+            .chain(phase.services.iter().map(row))
+            .collect::<Vec<_>>(),
+    );
     table.lines().map(|line| format!("  {}\n", line.trim_end())).collect()
 }
 
@@ -163,7 +188,11 @@ fn node_list(hosts: &BTreeMap<String, u64>) -> String {
     if left_out > 0 {
         entries.push(format!("{left_out} more"));
     }
-    if entries.is_empty() { "-".to_owned() } else { entries.join(", ") }
+    if entries.is_empty() {
+        "-".to_owned()
+    } else {
+        entries.join(", ")
+    }
 }
 
 fn running(service: &SimulatedService) -> String {
@@ -177,7 +206,11 @@ fn running(service: &SimulatedService) -> String {
 
 /// Formats a duration, rounded to a tenth of a second, or to a second from one minute up.
 fn time(nanoseconds: i64) -> String {
-    let step = if nanoseconds < 60_000_000_000 { 100_000_000 } else { 1_000_000_000 };
+    let step = if nanoseconds < 60_000_000_000 {
+        100_000_000
+    } else {
+        1_000_000_000
+    };
     Nanoseconds((nanoseconds + step / 2) / step * step).to_string()
 }
 

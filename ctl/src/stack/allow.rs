@@ -16,7 +16,10 @@ pub(crate) struct AllowArgs {
 
 fn parse(text: &str) -> Result<(Allowance, String), String> {
     let (kind, value) = text.split_once('=').ok_or("write KIND=VALUE, such as port=8080")?;
-    Ok((kind.parse::<Allowance>().map_err(|error| error.to_string())?, value.to_owned()))
+    Ok((
+        kind.parse::<Allowance>().map_err(|error| error.to_string())?,
+        value.to_owned(),
+    ))
 }
 
 /// `verb` is `allow` or `disallow`. Prints the resulting allowances.
@@ -36,10 +39,15 @@ pub(super) async fn change(verb: &str, args: AllowArgs, client: &Client) -> Resu
     } else if verb != "allow" {
         return Err(Error::usage("no allowance was given", "name one, such as port=8080"));
     }
-    let allowed: Allowances =
-        client.get(format!("{path}/allowances"), "list the allowances").fetch().await.map_err(Error::or_unsupported)?;
+    let allowed: Allowances = client
+        .get(format!("{path}/allowances"), "list the allowances")
+        .fetch()
+        .await
+        .map_err(Error::or_unsupported)?;
     for (kind, values) in allowed {
-        values.iter().try_for_each(|value| print_line(&format!("{kind}={value}")))?;
+        values
+            .iter()
+            .try_for_each(|value| print_line(&format!("{kind}={value}")))?;
     }
     Ok(EXIT_SUCCESS)
 }

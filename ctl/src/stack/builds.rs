@@ -46,7 +46,11 @@ pub(super) async fn build(client: &Client, stack: &Stack, is_dry_run: bool, quie
     let screen = RefCell::new(Screen::new(quiet));
     while !jobs.is_empty() {
         let unbuilt: Vec<String> = jobs.iter().flat_map(|job| job.names.clone()).collect();
-        let is_due = |job: &mut Job| unbuilt.iter().all(|name| job.names.contains(name) || !job.inputs.contains(name));
+        let is_due = |job: &mut Job| {
+            unbuilt
+                .iter()
+                .all(|name| job.names.contains(name) || !job.inputs.contains(name))
+        };
         let due: Vec<Job> = jobs.extract_if(.., is_due).collect();
         if due.is_empty() {
             return Err(Error::usage(
@@ -68,19 +72,31 @@ pub(super) async fn build(client: &Client, stack: &Stack, is_dry_run: bool, quie
 fn jobs(stack: &Stack) -> Result<Vec<Job>, Error> {
     let mut jobs: Vec<Job> = Vec::new();
     for service in &stack.services {
-        let Some(mut build) = service.build.clone() else { continue };
+        let Some(mut build) = service.build.clone() else {
+            continue;
+        };
         build.args = with_values(&build.args, &stack.variables);
         for entry in &mut build.additional_contexts {
             if let Some((key, other)) = entry.split_once("=service:") {
-                let found = stack.services.iter().find(|it| it.spec.name == service_name(&stack.name, other));
-                let missing =
-                    || Error::usage(format!("the build context {entry} names no active service"), "correct the name");
+                let found = stack
+                    .services
+                    .iter()
+                    .find(|it| it.spec.name == service_name(&stack.name, other));
+                let missing = || {
+                    Error::usage(
+                        format!("the build context {entry} names no active service"),
+                        "correct the name",
+                    )
+                };
                 *entry = format!("{key}=docker-image://{}", image(&found.ok_or_else(missing)?.spec));
             }
         }
         let mut names = vec![with_tag(image(&service.spec))];
         names.extend(build.tags.drain(..).map(|tag| with_tag(&tag)));
-        if jobs.iter().any(|job| job.build != build && job.names.contains(&names[0])) {
+        if jobs
+            .iter()
+            .any(|job| job.build != build && job.names.contains(&names[0]))
+        {
             return Err(Error::usage(
                 format!("two services build {} in different ways", names[0]),
                 "give each its own image name",
@@ -91,7 +107,11 @@ fn jobs(stack: &Stack) -> Result<Vec<Job>, Error> {
                 names.retain(|name| !same.names.contains(name));
                 same.names.extend(names);
             }
-            None => jobs.push(Job { inputs: inputs(&build)?, build, names }),
+            None => jobs.push(Job {
+                inputs: inputs(&build)?,
+                build,
+                names,
+            }),
         }
     }
     Ok(jobs)
@@ -101,8 +121,15 @@ fn inputs(build: &Build) -> Result<BTreeSet<String>, Error> {
     let mut dockerfile = build.dockerfile_inline.clone().unwrap_or_default();
     let context = Path::new(&build.context);
     if dockerfile.is_empty() && context.is_absolute() {
-        let default = if context.join("dockerfile").exists() { "dockerfile" } else { "Dockerfile" };
-        let path = build.dockerfile.as_ref().map_or_else(|| context.join(default), PathBuf::from);
+        let default = if context.join("dockerfile").exists() {
+            "dockerfile"
+        } else {
+            "Dockerfile"
+        };
+        let path = build
+            .dockerfile
+            .as_ref()
+            .map_or_else(|| context.join(default), PathBuf::from);
         dockerfile = shoal_syntax::text::decode_lossy(&input::read(&path, SPEC_BYTES_MAX)?);
     }
     let words: Vec<&str> = dockerfile
@@ -122,8 +149,11 @@ fn inputs(build: &Build) -> Result<BTreeSet<String>, Error> {
 }
 
 async fn run(client: &Client, stack: &Stack, job: &Job, screen: &RefCell<Screen>, quiet: bool) -> Result<Pins, Error> {
-    let secrets =
-        job.build.secrets.iter().map(|(id, source)| Ok((id.clone(), read_data(id, source, &stack.variables)?)));
+    let secrets = job
+        .build
+        .secrets
+        .iter()
+        .map(|(id, source)| Ok((id.clone(), read_data(id, source, &stack.variables)?)));
     let secrets = secrets.collect::<Result<_, Error>>()?;
     let title = format!("build {}", job.names[0].trim_end_matches(":latest"));
     let mut tail = VecDeque::new();
@@ -140,6 +170,13 @@ async fn run(client: &Client, stack: &Stack, job: &Job, screen: &RefCell<Screen>
         tail.iter().for_each(|line| note(&format!("{title}: {line}")));
     }
     let id = built?;
-    let found: ImageInspect = client.get(format!("/images/{id}/json"), "inspect the image").fetch().await?;
-    Ok(job.names.iter().map(|name| (name.clone(), Pin::local(name, &id, &found))).collect())
+    let found: ImageInspect = client
+        .get(format!("/images/{id}/json"), "inspect the image")
+        .fetch()
+        .await?;
+    Ok(job
+        .names
+        .iter()
+        .map(|name| (name.clone(), Pin::local(name, &id, &found)))
+        .collect())
 }

@@ -131,8 +131,10 @@ impl ComposeArgs {
 
     fn apply_options(&self) -> Result<(), Error> {
         use ComposeCommand as Command;
-        let has_dry_run =
-            matches!(self.command, Command::Create(_) | Command::Down(_) | Command::Scale(_) | Command::Up(_));
+        let has_dry_run = matches!(
+            self.command,
+            Command::Create(_) | Command::Down(_) | Command::Scale(_) | Command::Up(_)
+        );
         let only_reads = matches!(
             self.command,
             Command::Events(_)

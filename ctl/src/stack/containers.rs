@@ -52,7 +52,11 @@ pub(super) struct Snapshot {
 impl Snapshot {
     pub(super) async fn fetch(client: &Client, stack: &str) -> Result<Self, Error> {
         let nodes = client.get("/nodes", "list the nodes").fetch().await?;
-        let tasks = client.get("/tasks", "list the tasks").filters(&stack_filters(stack)).fetch().await?;
+        let tasks = client
+            .get("/tasks", "list the tasks")
+            .filters(&stack_filters(stack))
+            .fetch()
+            .await?;
         Ok(Self { tasks, nodes })
     }
 
@@ -62,7 +66,8 @@ impl Snapshot {
 
     /// Returns whether the task's node is down or disconnected.
     pub(super) fn is_away(&self, task: &Task) -> bool {
-        self.node(task).is_some_and(|node| matches!(node.status.state, NodeState::Down | NodeState::Disconnected))
+        self.node(task)
+            .is_some_and(|node| matches!(node.status.state, NodeState::Down | NodeState::Disconnected))
     }
 
     fn node(&self, task: &Task) -> Option<&Node> {
@@ -70,13 +75,19 @@ impl Snapshot {
     }
 
     pub(super) fn hostname(&self, task: &Task) -> String {
-        self.node(task).map_or(&task.node_id, |node| &node.description.hostname).clone()
+        self.node(task)
+            .map_or(&task.node_id, |node| &node.description.hostname)
+            .clone()
     }
 
     /// Returns the slot's number, or the host's name in a global service.
     pub(super) fn index(&self, service: &Service, task: &Task) -> String {
         let slot = slot_or_node(task, Some(&service.spec.mode));
-        if slot == task.node_id { self.hostname(task) } else { slot }
+        if slot == task.node_id {
+            self.hostname(task)
+        } else {
+            slot
+        }
     }
 
     /// Returns the services' containers, in the order of their names.
@@ -87,7 +98,10 @@ impl Snapshot {
             // What remains of a slot that was scaled away is no container.
             let is_removed = |task: &Task| task.desired_state == TaskState::Remove && !is_running(task);
             for task in self.tasks_of(service).filter(|task| !is_removed(task)) {
-                slots.entry(slot_or_node(task, Some(&service.spec.mode))).or_default().push(task);
+                slots
+                    .entry(slot_or_node(task, Some(&service.spec.mode)))
+                    .or_default()
+                    .push(task);
             }
             if slots.is_empty() && is_stopped(&service.spec) {
                 containers.extend(never_started(service));
@@ -102,8 +116,14 @@ impl Snapshot {
         let serves = |task: &Task| {
             task.status.state == TaskState::Running && task.desired_state < TaskState::Shutdown && !self.is_away(task)
         };
-        let mut task = tasks.iter().copied().max_by_key(|task| (serves(task), task.created_at))?;
-        let lost = tasks.iter().copied().find(|task| is_running(task) && self.is_away(task));
+        let mut task = tasks
+            .iter()
+            .copied()
+            .max_by_key(|task| (serves(task), task.created_at))?;
+        let lost = tasks
+            .iter()
+            .copied()
+            .find(|task| is_running(task) && self.is_away(task));
         // A replacement that waits for the same node says less than the task that is there.
         if task.status.state < TaskState::Assigned {
             task = lost.unwrap_or(task);
@@ -120,18 +140,41 @@ impl Snapshot {
             State::Created
         };
         let name = format!("{}.{}", service.spec.name, self.index(service, task));
-        Some(Container { name, service, task: task.clone(), state, hostname: self.hostname(task) })
+        Some(Container {
+            name,
+            service,
+            task: task.clone(),
+            state,
+            hostname: self.hostname(task),
+        })
     }
 }
 
 /// `create` leaves a service without tasks, where Compose has containers.
 fn never_started(service: &Service) -> impl Iterator<Item = Container<'_>> {
-    let replicas = service.spec.mode.replicated.as_ref().and_then(|mode| mode.replicas).unwrap_or(1);
+    let replicas = service
+        .spec
+        .mode
+        .replicated
+        .as_ref()
+        .and_then(|mode| mode.replicas)
+        .unwrap_or(1);
     (1..=replicas).map(move |slot| {
         let spec = service.spec.task_template.clone();
-        let task = Task { slot, spec, created_at: service.created_at, ..Task::default() };
+        let task = Task {
+            slot,
+            spec,
+            created_at: service.created_at,
+            ..Task::default()
+        };
         let name = format!("{}.{slot}", service.spec.name);
-        Container { name, service, task, state: State::Created, hostname: String::new() }
+        Container {
+            name,
+            service,
+            task,
+            state: State::Created,
+            hostname: String::new(),
+        }
     })
 }
 
@@ -144,7 +187,12 @@ impl Container<'_> {
     /// A task is starting until it is healthy. An image's own health check is not in the spec.
     pub(super) fn health(&self) -> Option<Health> {
         let status = &self.task.status;
-        let check = self.task.spec.container_spec.as_ref().and_then(|spec| spec.healthcheck.as_ref());
+        let check = self
+            .task
+            .spec
+            .container_spec
+            .as_ref()
+            .and_then(|spec| spec.healthcheck.as_ref());
         if self.state != State::Running {
             None
         } else if daemon_text::is_unhealthy(&status.err) {
@@ -174,8 +222,15 @@ impl State {
 /// Returns the name that a service, or the one whose one-off job it is, has in the files.
 pub(super) fn service_key<'a>(stack: &str, service: &'a Service) -> &'a str {
     let spec = &service.spec;
-    let labelled = spec.task_template.container_spec.as_ref().and_then(|container| container.labels.get(SERVICE_LABEL));
-    labelled.map_or_else(|| select::key(stack, spec.labels.get(ONE_OFF_OF).unwrap_or(&spec.name)), String::as_str)
+    let labelled = spec
+        .task_template
+        .container_spec
+        .as_ref()
+        .and_then(|container| container.labels.get(SERVICE_LABEL));
+    labelled.map_or_else(
+        || select::key(stack, spec.labels.get(ONE_OFF_OF).unwrap_or(&spec.name)),
+        String::as_str,
+    )
 }
 
 pub(super) fn is_cron_job(service: &Service) -> bool {
@@ -184,16 +239,25 @@ pub(super) fn is_cron_job(service: &Service) -> bool {
 
 /// Empty if the task has no container.
 pub(super) fn container_id(task: &Task) -> &str {
-    task.status.container_status.as_ref().map_or("", |status| &status.container_id)
+    task.status
+        .container_status
+        .as_ref()
+        .map_or("", |status| &status.container_id)
 }
 
 pub(super) fn exit_code(task: &Task) -> i64 {
-    task.status.container_status.as_ref().map_or(0, |status| status.exit_code)
+    task.status
+        .container_status
+        .as_ref()
+        .map_or(0, |status| status.exit_code)
 }
 
 /// Returns the exit code to pass on for a task that has ended. One that could not start has none of its own.
 pub(super) fn exit_status(task: &Task) -> u8 {
-    let has_failed = matches!(task.status.state, TaskState::Failed | TaskState::Rejected | TaskState::Orphaned);
+    let has_failed = matches!(
+        task.status.state,
+        TaskState::Failed | TaskState::Rejected | TaskState::Orphaned
+    );
     u8::try_from(exit_code(task)).unwrap_or(u8::MAX).max(has_failed.into())
 }
 
@@ -207,7 +271,11 @@ pub(super) fn has_ended(task: &Task) -> bool {
 
 /// Returns whether the task has or had a process. A task is starting a moment before it has one.
 pub(super) fn has_started(task: &Task) -> bool {
-    let has_process = task.status.container_status.as_ref().is_some_and(|status| status.pid != 0);
+    let has_process = task
+        .status
+        .container_status
+        .as_ref()
+        .is_some_and(|status| status.pid != 0);
     match task.status.state {
         TaskState::Running | TaskState::Complete => true,
         TaskState::Starting => has_process,
@@ -218,7 +286,12 @@ pub(super) fn has_started(task: &Task) -> bool {
 }
 
 pub(super) fn restart_condition(service: &Service) -> RestartCondition {
-    service.spec.task_template.restart_policy.as_ref().map_or(RestartCondition::Any, |policy| policy.condition)
+    service
+        .spec
+        .task_template
+        .restart_policy
+        .as_ref()
+        .map_or(RestartCondition::Any, |policy| policy.condition)
 }
 
 /// Returns whether the newest task of a slot has ended for good. The managers create a replacement a moment after the end.
@@ -231,7 +304,11 @@ pub(super) async fn stays_ended(client: &Client, service: &Service, task: &Task)
         return Ok(true);
     }
     // Only the managers count the attempts.
-    match client.get(format!("/shoal/tasks/{}/explain", task.id), "explain the task").fetch::<TaskExplanation>().await {
+    match client
+        .get(format!("/shoal/tasks/{}/explain", task.id), "explain the task")
+        .fetch::<TaskExplanation>()
+        .await
+    {
         Ok(explanation) => Ok(explanation.is_final),
         Err(Error::Api { status: 404, .. }) => Ok(false),
         Err(error) => Err(error),

@@ -34,7 +34,12 @@ pub(super) struct RemoteCopy<'a> {
 
 impl<'a> RemoteCopy<'a> {
     pub(super) fn new(client: &'a Client, stack: &'a str, copy: &'a CopyOnNode) -> Self {
-        Self { client, stack, volume: &copy.volume, node: &copy.node_id }
+        Self {
+            client,
+            stack,
+            volume: &copy.volume,
+            node: &copy.node_id,
+        }
     }
 
     fn call(self, method: Method, endpoint: &str, action: &'static str) -> Call<'a> {
@@ -44,16 +49,26 @@ impl<'a> RemoteCopy<'a> {
 
     /// Reads the record. Returns `None` if the node does not have the volume.
     pub(super) async fn describe(self, swarm: &SwarmFacts) -> Option<CopyOnNode> {
-        let mut copy =
-            CopyOnNode { volume: self.volume.to_owned(), node_id: self.node.to_owned(), ..CopyOnNode::default() };
+        let mut copy = CopyOnNode {
+            volume: self.volume.to_owned(),
+            node_id: self.node.to_owned(),
+            ..CopyOnNode::default()
+        };
         // A request to such a node would only time out.
-        if swarm.nodes.iter().any(|node| node.id == self.node && node.status.state == NodeState::Down) {
+        if swarm
+            .nodes
+            .iter()
+            .any(|node| node.id == self.node && node.status.state == NodeState::Down)
+        {
             copy.error = Some("the node is down".to_owned());
             return Some(copy);
         }
         match self.read_record(&mut copy).await.map_err(Error::or_unsupported) {
             Ok(()) => {}
-            Err(Error::Api { code: Some(ErrorCode::NoSuchVolume), .. }) => return None,
+            Err(Error::Api {
+                code: Some(ErrorCode::NoSuchVolume),
+                ..
+            }) => return None,
             Err(Error::Api { message, .. }) => copy.error = Some(message),
             Err(error) => copy.error = Some(error.to_string()),
         }
@@ -61,21 +76,34 @@ impl<'a> RemoteCopy<'a> {
     }
 
     async fn read_record(self, copy: &mut CopyOnNode) -> Result<(), Error> {
-        let request = FileStatRequest { paths: vec![RECORD_PATH.to_owned()], recursive: false };
+        let request = FileStatRequest {
+            paths: vec![RECORD_PATH.to_owned()],
+            recursive: false,
+        };
         let mut found: FileStatResponse = self.call(Method::POST, "stat", READ).json(&request).fetch().await?;
         copy.created_at = found.created_at;
         copy.recovered_at = found.recovered_at;
         copy.record_file = found.files.remove(RECORD_PATH);
         if copy.record_file.is_some() {
-            let archive = self.call(Method::GET, "archive", READ).query("path", RECORD_PATH).bytes().await?;
+            let archive = self
+                .call(Method::GET, "archive", READ)
+                .query("path", RECORD_PATH)
+                .bytes()
+                .await?;
             // A service can reach the record of an old volume. One that it has damaged is inferred again.
-            copy.record = first_file(&archive).ok().and_then(|content| serde_json::from_slice(&content).ok());
+            copy.record = first_file(&archive)
+                .ok()
+                .and_then(|content| serde_json::from_slice(&content).ok());
         }
         Ok(())
     }
 
     pub(super) async fn examine(self, paths: Vec<String>) -> Result<RemoteFiles, Error> {
-        self.stat(FileStatRequest { paths, recursive: false }).await
+        self.stat(FileStatRequest {
+            paths,
+            recursive: false,
+        })
+        .await
     }
 
     /// Describes all that is at and below the update's paths.
@@ -85,7 +113,12 @@ impl<'a> RemoteCopy<'a> {
     }
 
     async fn stat(self, request: FileStatRequest) -> Result<RemoteFiles, Error> {
-        Ok(self.call(Method::POST, "stat", READ).json(&request).fetch::<FileStatResponse>().await?.files)
+        Ok(self
+            .call(Method::POST, "stat", READ)
+            .json(&request)
+            .fetch::<FileStatResponse>()
+            .await?
+            .files)
     }
 
     /// Returns the copy's record, or works one out if it has none.
@@ -98,20 +131,35 @@ impl<'a> RemoteCopy<'a> {
         if let Some(record) = &copy.record {
             return Ok(record.clone());
         }
-        Ok(infer_record(update, local, &self.examine(local.keys().cloned().collect()).await?, copy.created_at))
+        Ok(infer_record(
+            update,
+            local,
+            &self.examine(local.keys().cloned().collect()).await?,
+            copy.created_at,
+        ))
     }
 
     /// Extracts a path of the volume as `name` in a local directory. Returns false if the volume lacks the path.
     pub(super) async fn download(self, path: &str, directory: &Path, name: &'static str) -> Result<bool, Error> {
-        let body = match self.call(Method::GET, "archive", READ).query("path", path).response().await {
-            Err(Error::Api { code: Some(ErrorCode::NoSuchPath), .. }) => return Ok(false),
+        let body = match self
+            .call(Method::GET, "archive", READ)
+            .query("path", path)
+            .response()
+            .await
+        {
+            Err(Error::Api {
+                code: Some(ErrorCode::NoSuchPath),
+                ..
+            }) => return Ok(false),
             response => response?.into_body(),
         };
         let chunks = body.into_data_stream().map_err(io::Error::other);
         let archive = SyncIoBridge::new(StreamReader::new(chunks));
         let destination = directory.to_owned();
         let extracted = spawn_blocking(move || extract(archive, &destination, name, false)).await;
-        extracted.map_err(|error| Error::file("copy to", directory)(error.into()))?.map(|()| true)
+        extracted
+            .map_err(|error| Error::file("copy to", directory)(error.into()))?
+            .map(|()| true)
     }
 
     /// Applies the edits with the checkout's files, and then stores the record. It does nothing if neither would change
@@ -128,13 +176,20 @@ impl<'a> RemoteCopy<'a> {
         }
         let new_files = edits.iter().filter_map(|edit| Some((&edit.path, edit.new.as_ref()?)));
         let new_files = new_files.filter(|(_, state)| state.kind == FileKind::File);
-        let sources: Vec<_> = new_files.map(|(path, state)| (volume.local_path(path), state.size)).collect();
+        let sources: Vec<_> = new_files
+            .map(|(path, state)| (volume.local_path(path), state.size))
+            .collect();
         let record = encode(record)?;
         edits.push(record_edit(copy, &record));
         let header = encode(&FileEdits { edits })?;
         let write = move |out: &mut dyn Write| {
-            let failed = |source| Error::Local { action: EDIT.to_owned(), source };
-            out.write_all(&header).and_then(|()| out.write_all(b"\n")).map_err(failed)?;
+            let failed = |source| Error::Local {
+                action: EDIT.to_owned(),
+                source,
+            };
+            out.write_all(&header)
+                .and_then(|()| out.write_all(b"\n"))
+                .map_err(failed)?;
             for (path, size) in sources {
                 copy_exactly(&path, size, out).map_err(Error::file("send", &path))?;
             }
@@ -145,7 +200,10 @@ impl<'a> RemoteCopy<'a> {
 }
 
 pub(super) fn encode(value: &impl serde::Serialize) -> Result<Vec<u8>, Error> {
-    serde_json::to_vec(value).map_err(|error| Error::Local { action: EDIT.to_owned(), source: error.into() })
+    serde_json::to_vec(value).map_err(|error| Error::Local {
+        action: EDIT.to_owned(),
+        source: error.into(),
+    })
 }
 
 fn record_edit(copy: &CopyOnNode, content: &[u8]) -> FileEdit {
@@ -159,12 +217,21 @@ fn record_edit(copy: &CopyOnNode, content: &[u8]) -> FileEdit {
         modified: time::OffsetDateTime::now_utc().unix_timestamp(),
         ..FileState::default()
     };
-    FileEdit { path: RECORD_PATH.to_owned(), old: copy.record_file.clone(), new: Some(new), in_place: false }
+    FileEdit {
+        path: RECORD_PATH.to_owned(),
+        old: copy.record_file.clone(),
+        new: Some(new),
+        in_place: false,
+    }
 }
 
 fn copy_exactly(path: &Path, size: u64, out: &mut dyn Write) -> io::Result<()> {
     let copied = io::copy(&mut File::open(path)?.take(size), out)?;
-    if copied == size { Ok(()) } else { Err(io::Error::other("it shrank while it was read")) }
+    if copied == size {
+        Ok(())
+    } else {
+        Err(io::Error::other("it shrank while it was read"))
+    }
 }
 
 fn first_file(archive: &[u8]) -> io::Result<Vec<u8>> {

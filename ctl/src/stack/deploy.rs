@@ -61,7 +61,11 @@ pub(super) struct DeployFlags {
 }
 
 pub(super) async fn deploy(args: DeployArgs, client: &Client) -> Result<u8, Error> {
-    let dialect = if args.atomic { Dialect::AtomicStack } else { Dialect::Stack };
+    let dialect = if args.atomic {
+        Dialect::AtomicStack
+    } else {
+        Dialect::Stack
+    };
     let stack = args.files.load(&args.stack, dialect, args.build)?;
     args.deploy.run(client, &stack, args.atomic).await
 }
@@ -88,7 +92,11 @@ impl DeployFlags {
     /// Returns the options of Compose's release in place of `atomic`, if the command and the swarm allow that.
     fn adjust_options(&self, atomic: ReleaseOptions, prepared: &Prepared) -> ReleaseOptions {
         let recreate = prepared.request.options.recreate.clone();
-        let Some(swarm) = prepared.swarm.as_ref().filter(|_| self.intent.meaning == Meaning::Compose) else {
+        let Some(swarm) = prepared
+            .swarm
+            .as_ref()
+            .filter(|_| self.intent.meaning == Meaning::Compose)
+        else {
             return ReleaseOptions { recreate, ..atomic };
         };
         if !swarm.is_current() {
@@ -98,7 +106,12 @@ impl DeployFlags {
             ));
         }
         if swarm.is_current() && !self.release.asks_for_revert() {
-            ReleaseOptions { compose: true, dry_run: atomic.dry_run, recreate, ..ReleaseOptions::default() }
+            ReleaseOptions {
+                compose: true,
+                dry_run: atomic.dry_run,
+                recreate,
+                ..ReleaseOptions::default()
+            }
         } else {
             ReleaseOptions { recreate, ..atomic }
         }
@@ -115,8 +128,15 @@ impl DeployFlags {
         let flags = &self.release;
         let is_atomic = options.atomic;
         prepared.request.options = self.adjust_options(options, &prepared);
-        let Prepared { request, known, swarm, orphans } = prepared;
-        let call = client.post(revisions_path(&stack.name), "release the stack").json(&request);
+        let Prepared {
+            request,
+            known,
+            swarm,
+            orphans,
+        } = prepared;
+        let call = client
+            .post(revisions_path(&stack.name), "release the stack")
+            .json(&request);
         let admitted = call.fetch::<Revision>().await.map_err(Error::or_unsupported);
         if is_atomic || flags.dry_run {
             let prune_flag = match self.intent.meaning {
@@ -124,16 +144,24 @@ impl DeployFlags {
                 Meaning::Swarm => "--prune",
             };
             for orphan in orphans.iter().filter(|_| !self.prune) {
-                note(&format!("Service {orphan} is not in the files; {prune_flag} removes it"));
+                note(&format!(
+                    "Service {orphan} is not in the files; {prune_flag} removes it"
+                ));
             }
             let revision = admitted?;
             if let Some(swarm) = swarm.filter(|_| !flags.wait.quiet) {
-                describe_homes(stack, &revision.homes, &swarm).iter().for_each(|line| note(line));
+                describe_homes(stack, &revision.homes, &swarm)
+                    .iter()
+                    .for_each(|line| note(line));
             }
             wait::within(self.wait_timeout, &stack.name, self.follow(client, revision)).await?;
             return Ok(EXIT_SUCCESS);
         }
-        let names: Vec<String> = request.services.iter().map(|service| service.spec.name.clone()).collect();
+        let names: Vec<String> = request
+            .services
+            .iter()
+            .map(|service| service.spec.name.clone())
+            .collect();
         let revision = match admitted {
             Ok(revision) => {
                 announce(&revision, &names, &known)?;
@@ -149,7 +177,9 @@ impl DeployFlags {
             Err(error) => return Err(error),
         };
         if !flags.wait.detach {
-            flags.with_timeout(&stack.name, converge(client, revision, names, flags.wait.quiet)).await?;
+            flags
+                .with_timeout(&stack.name, converge(client, revision, names, flags.wait.quiet))
+                .await?;
         }
         Ok(EXIT_SUCCESS)
     }
@@ -169,7 +199,10 @@ impl DeployFlags {
 /// Recognizes dockerd, older managers and a stack beyond the size limits, all of which earlier clients could deploy to.
 fn cannot_take_release(error: &Error) -> bool {
     match error {
-        Error::Api { code: Some(ErrorCode::ReleasesUnsupported | ErrorCode::TooLarge), .. } => true,
+        Error::Api {
+            code: Some(ErrorCode::ReleasesUnsupported | ErrorCode::TooLarge),
+            ..
+        } => true,
         // A proxy in front of the socket may allow only Docker's routes.
         Error::Unsupported { .. } | Error::Api { status: 403 | 404, .. } => true,
         _ => false,
@@ -181,7 +214,11 @@ fn announce(revision: &Revision, names: &[String], known: &StackObjects) -> Resu
     for removed in revision.services.iter().filter(|service| service.action == "remove") {
         print_line(&format!("Removing service {}", removed.name))?;
     }
-    revision.actions.iter().filter(|line| daemon_text::is_creation(line)).try_for_each(|line| print_line(line))?;
+    revision
+        .actions
+        .iter()
+        .filter(|line| daemon_text::is_creation(line))
+        .try_for_each(|line| print_line(line))?;
     names.iter().try_for_each(|name| one_by_one::announce(name, known))?;
     revision.warnings.iter().for_each(|warning| note(warning));
     Ok(())
@@ -189,7 +226,12 @@ fn announce(revision: &Revision, names: &[String], known: &StackObjects) -> Resu
 
 /// Watches each service from the time that the release gives it its spec.
 async fn converge(client: &Client, mut revision: Revision, mut names: Vec<String>, quiet: bool) -> Result<(), Error> {
-    let mut follow = Follow::new(Operation::Release { stack: revision.stack.clone() }, Screen::on_stderr(quiet))?;
+    let mut follow = Follow::new(
+        Operation::Release {
+            stack: revision.stack.clone(),
+        },
+        Screen::on_stderr(quiet),
+    )?;
     while !names.is_empty() {
         if !revision.services.is_empty() {
             revision = follow.fetch(|| release::refresh(client, &revision)).await?;
@@ -199,10 +241,14 @@ async fn converge(client: &Client, mut revision: Revision, mut names: Vec<String
             drop(follow);
             return Err(release::failure(client, &revision).await);
         }
-        let lines: Vec<Line> = waiting.iter().map(|service| Line::new(&service.name, &service.status)).collect();
+        let lines: Vec<Line> = waiting
+            .iter()
+            .map(|service| Line::new(&service.name, &service.status))
+            .collect();
         follow.screen.replace(&lines)?;
-        let due: Vec<String> =
-            names.extract_if(.., |name| !waiting.iter().any(|service| service.name == *name)).collect();
+        let due: Vec<String> = names
+            .extract_if(.., |name| !waiting.iter().any(|service| service.name == *name))
+            .collect();
         if due.is_empty() {
             follow.pause().await?;
             continue;
@@ -215,7 +261,9 @@ async fn converge(client: &Client, mut revision: Revision, mut names: Vec<String
 
 /// Waits for each service to converge and reports it. Ctrl-C stops the watch but not the operation.
 async fn watch_all(client: &Client, services: &[String], quiet: bool) -> Result<(), Error> {
-    let watches = services.iter().map(async |name| watch_without_progress(client, name, quiet).await.map(|_| name));
+    let watches = services
+        .iter()
+        .map(async |name| watch_without_progress(client, name, quiet).await.map(|_| name));
     let mut watches = pin!(stream::iter(watches).buffer_unordered(CONCURRENT_WATCHES_MAX));
     let mut failures = Vec::new();
     while let Some(outcome) = watches.next().await {

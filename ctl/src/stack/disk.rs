@@ -25,7 +25,9 @@ pub(super) struct LocalDisk {
 
 impl LocalDisk {
     pub(super) fn of(stack: &Stack) -> Self {
-        Self { directory: Directory::of(stack) }
+        Self {
+            directory: Directory::of(stack),
+        }
     }
 
     /// Describes all that is at and below the update's paths. It reads only the files whose stamps the record lacks.
@@ -57,26 +59,46 @@ pub(super) fn describe_tree(
     let mut files = LocalFiles::new();
     for (path, metadata) in &tree.entries {
         let Ok(name) = name_of(path).into_os_string().into_string() else {
-            note(&format!("WARNING: edits of {} are not sent, because its name is not UTF-8", path.display()));
+            note(&format!(
+                "WARNING: edits of {} are not sent, because its name is not UTF-8",
+                path.display()
+            ));
             continue;
         };
         let changed_at = i128::from(metadata.ctime()) * 1_000_000_000 + i128::from(metadata.ctime_nsec());
         // Another edit within the same tick of the file system's clock would leave the stamp as it is.
         let has_settled =
             metadata.ctime_nsec() != 0 && now - changed_at > FILE_TIME_RESOLUTION.as_nanos().cast_signed();
-        let stamp = if metadata.is_file() && has_settled { stamp(metadata) } else { String::new() };
+        let stamp = if metadata.is_file() && has_settled {
+            stamp(metadata)
+        } else {
+            String::new()
+        };
         let state = match record.state_with_stamp(&name, &stamp) {
             Some(known) => known.clone(),
             None => file_state(path, metadata).map_err(Error::file("read", path))?,
         };
-        files.insert(name, LocalFile { state, stamp, changed_at });
+        files.insert(
+            name,
+            LocalFile {
+                state,
+                stamp,
+                changed_at,
+            },
+        );
     }
     Ok(files)
 }
 
 /// Changes whenever the file does. No program can set the time of its last change of status.
 fn stamp(metadata: &Metadata) -> String {
-    format!("{:x}-{:x}-{:x}-{:x}", metadata.ino(), metadata.len(), metadata.ctime(), metadata.ctime_nsec())
+    format!(
+        "{:x}-{:x}-{:x}-{:x}",
+        metadata.ino(),
+        metadata.len(),
+        metadata.ctime(),
+        metadata.ctime_nsec()
+    )
 }
 
 fn file_state(path: &Path, metadata: &Metadata) -> io::Result<FileState> {
@@ -113,7 +135,12 @@ impl Disk for LocalDisk {
 
     fn file(&self, path: &Path) -> Option<FileInfo> {
         let file = fs::metadata(path).ok().filter(Metadata::is_file)?;
-        Some(FileInfo { size: file.len(), mode: file.mode(), uid: file.uid(), gid: file.gid() })
+        Some(FileInfo {
+            size: file.len(),
+            mode: file.mode(),
+            uid: file.uid(),
+            gid: file.gid(),
+        })
     }
 
     fn resolve(&self, path: &Path) -> PathBuf {
@@ -122,7 +149,9 @@ impl Disk for LocalDisk {
             resolved.extend(path.strip_prefix(existing).ok()?);
             Some(resolved)
         };
-        path.ancestors().find_map(resolve_below).unwrap_or_else(|| path.to_owned())
+        path.ancestors()
+            .find_map(resolve_below)
+            .unwrap_or_else(|| path.to_owned())
     }
 
     fn obstacle(&self, path: &Path, left_out: &[PathBuf]) -> Option<String> {
@@ -132,17 +161,30 @@ impl Disk for LocalDisk {
     fn identity(&self, directory: &Path) -> Option<String> {
         let metadata = fs::metadata(directory).ok()?;
         // A file system reuses inode numbers, but not with the same birth time. Without one, the path must do.
-        Some(match metadata.created().ok().and_then(|birth| birth.duration_since(UNIX_EPOCH).ok()) {
-            Some(birth) => format!("{} {}", metadata.ino(), birth.as_nanos()),
-            None => format!("{} {}", metadata.ino(), directory.display()),
-        })
+        Some(
+            match metadata
+                .created()
+                .ok()
+                .and_then(|birth| birth.duration_since(UNIX_EPOCH).ok())
+            {
+                Some(birth) => format!("{} {}", metadata.ino(), birth.as_nanos()),
+                None => format!("{} {}", metadata.ino(), directory.display()),
+            },
+        )
     }
 
     fn fingerprint(&self, path: &Path) -> String {
         let mut hasher = Hasher::default();
-        for (path, metadata) in Tree::scan(&self.directory, path, &[]).iter().flat_map(|tree| &tree.entries) {
+        for (path, metadata) in Tree::scan(&self.directory, path, &[])
+            .iter()
+            .flat_map(|tree| &tree.entries)
+        {
             // A directory's own times add nothing to its entries, and change when an editor makes a temporary file.
-            let details = if metadata.is_dir() { metadata.mode().to_string() } else { stamp(metadata) };
+            let details = if metadata.is_dir() {
+                metadata.mode().to_string()
+            } else {
+                stamp(metadata)
+            };
             let name = path.file_name().unwrap_or_default().display();
             // A hasher accepts all that is written to it.
             let _written = writeln!(hasher, "{name}/{details}");
@@ -153,7 +195,9 @@ impl Disk for LocalDisk {
 
 /// One that cannot be read may well have data.
 fn examine_directory(path: &Path) -> Found {
-    let Ok(entries) = fs::read_dir(path) else { return Found::Directory };
+    let Ok(entries) = fs::read_dir(path) else {
+        return Found::Directory;
+    };
     let mut found = Found::EmptyDirectory;
     for entry in entries {
         if !entry.is_ok_and(|entry| entry.file_name().as_bytes().starts_with(b".")) {
@@ -167,5 +211,8 @@ fn examine_directory(path: &Path) -> Found {
 fn is_text(path: &Path) -> bool {
     let mut head = Vec::new();
     let read = File::open(path).and_then(|file| file.take(PROJECT_FILE_HEAD_BYTES).read_to_end(&mut head));
-    read.is_ok_and(|length| length > 0) && head.iter().all(|byte| *byte >= b' ' || b"\t\n\r\x0c\x1b".contains(byte))
+    read.is_ok_and(|length| length > 0)
+        && head
+            .iter()
+            .all(|byte| *byte >= b' ' || b"\t\n\r\x0c\x1b".contains(byte))
 }

@@ -79,20 +79,49 @@ pub(crate) async fn down(args: DownArgs, client: &Client) -> Result<u8, Error> {
     let DownArgs { project, flags, .. } = args;
     let stack = project.name()?;
     let deletes = flags.deletes();
-    let outline = if deletes == Deletes::default() { None } else { project.outline(&["volumes"], &[])? };
+    let outline = if deletes == Deletes::default() {
+        None
+    } else {
+        project.outline(&["volumes"], &[])?
+    };
     let paths = flags.named_paths(&project, &Names::new())?;
     let services = stack_services(client, &stack).await?;
     check_timeout(flags.timeout, &services)?;
-    remove(RemoveArgs { detach: false, timeout: flags.timeout, stacks: vec![stack.clone()] }, client).await?;
+    remove(
+        RemoveArgs {
+            detach: false,
+            timeout: flags.timeout,
+            stacks: vec![stack.clone()],
+        },
+        client,
+    )
+    .await?;
     let files = outline.map(|outline| outline.files(&Names::new()));
-    let down = Down { stack, target: Target::Stack, files, deletes };
-    volumes::delete(client, Deletion { down: &down, removed: &services, paths: paths.as_ref() }).await?;
+    let down = Down {
+        stack,
+        target: Target::Stack,
+        files,
+        deletes,
+    };
+    volumes::delete(
+        client,
+        Deletion {
+            down: &down,
+            removed: &services,
+            paths: paths.as_ref(),
+        },
+    )
+    .await?;
     Ok(EXIT_SUCCESS)
 }
 
 impl DownFlags {
     fn deletes(&self) -> Deletes {
-        Deletes { volumes: self.volumes, project_files: self.project_files, earlier_volumes: false }
+        Deletes {
+            volumes: self.volumes,
+            project_files: self.project_files,
+            earlier_volumes: false,
+        }
     }
 
     /// Returns the paths to which `--project-files` is limited: those of the named services, or of all in the files.
@@ -100,18 +129,29 @@ impl DownFlags {
         if !self.project_files {
             return Ok(None);
         }
-        let Some(stack) = edits::outline(project)? else { return Ok(None) };
+        let Some(stack) = edits::outline(project)? else {
+            return Ok(None);
+        };
         let disk = LocalDisk::of(&stack);
-        let binds = stack.binds.iter().filter(|bind| named.is_empty() || named.contains(&bind.service));
+        let binds = stack
+            .binds
+            .iter()
+            .filter(|bind| named.is_empty() || named.contains(&bind.service));
         let paths = binds.map(|bind| disk.resolve(&normalize(&bind.source))).collect();
-        Ok(Some(NamedPaths { directory: disk.directory, paths }))
+        Ok(Some(NamedPaths {
+            directory: disk.directory,
+            paths,
+        }))
     }
 }
 
 impl ComposeDownArgs {
     pub(super) async fn run(self, project: &ProjectFlags, client: &Client) -> Result<u8, Error> {
         if self.earlier_volumes && !self.flags.volumes {
-            return Err(Error::usage("--earlier-volumes has no effect without --volumes", "add --volumes"));
+            return Err(Error::usage(
+                "--earlier-volumes has no effect without --volumes",
+                "add --volumes",
+            ));
         }
         let stack = project.name()?;
         let outline = self.outline(project)?;
@@ -124,15 +164,29 @@ impl ComposeDownArgs {
         let down = Down {
             stack,
             files: outline.as_ref().map(|outline| outline.files(&named)),
-            target: Target::Project { named: named.clone(), removes_orphans },
-            deletes: Deletes { earlier_volumes: self.earlier_volumes, ..self.flags.deletes() },
+            target: Target::Project {
+                named: named.clone(),
+                removes_orphans,
+            },
+            deletes: Deletes {
+                earlier_volumes: self.earlier_volumes,
+                ..self.flags.deletes()
+            },
         };
         let paths = self.flags.named_paths(project, &named)?;
-        let removal = Removal { paths, ..Removal::plan(client, down).await? };
-        let images = self.rmi.map(|which| which.of(outline.as_ref(), &named, &removal)).unwrap_or_default();
+        let removal = Removal {
+            paths,
+            ..Removal::plan(client, down).await?
+        };
+        let images = self
+            .rmi
+            .map(|which| which.of(outline.as_ref(), &named, &removal))
+            .unwrap_or_default();
         if self.dry_run {
             removal.print(client).await?;
-            images.iter().try_for_each(|image| print_line(&format!("Would remove image {image}")))?;
+            images
+                .iter()
+                .try_for_each(|image| print_line(&format!("Would remove image {image}")))?;
             return Ok(EXIT_SUCCESS);
         }
         removal.apply(client, self.flags.timeout).await?;
@@ -169,15 +223,30 @@ impl Removal {
         if members.is_empty() {
             check_visible(client, &down.stack).await?;
         }
-        let needs = |service: &Service| (service.spec.name.clone(), select::dependencies(&down.stack, &service.spec));
+        let needs = |service: &Service| {
+            (
+                service.spec.name.clone(),
+                select::dependencies(&down.stack, &service.spec),
+            )
+        };
         let removed = down.services(&members.services, &members.services.iter().map(needs).collect());
         let mut remaining = members.services.clone();
         remaining.retain(|service| removed.iter().all(|other| other.id != service.id));
-        Ok(Self { down, members, removed, remaining, paths: None })
+        Ok(Self {
+            down,
+            members,
+            removed,
+            remaining,
+            paths: None,
+        })
     }
 
     fn deletion(&self) -> Deletion<'_> {
-        Deletion { down: &self.down, removed: &self.removed, paths: self.paths.as_ref() }
+        Deletion {
+            down: &self.down,
+            removed: &self.removed,
+            paths: self.paths.as_ref(),
+        }
     }
 
     pub(super) async fn print(&self, client: &Client) -> Result<(), Error> {
@@ -226,11 +295,17 @@ impl Removal {
 
     fn report_remaining(&self) {
         let stack = &self.down.stack;
-        let Target::Project { named, .. } = &self.down.target else { return };
+        let Target::Project { named, .. } = &self.down.target else {
+            return;
+        };
         if self.members.is_empty() {
             note(&format!("Nothing found in stack: {stack}"));
         } else if named.is_empty() && !self.remaining.is_empty() {
-            let keys: Vec<&str> = self.remaining.iter().map(|it| select::key(stack, &it.spec.name)).collect();
+            let keys: Vec<&str> = self
+                .remaining
+                .iter()
+                .map(|it| select::key(stack, &it.spec.name))
+                .collect();
             note(&format!(
                 "Keeping the services that are not in the files or their active profiles: {}",
                 keys.join(", ")

@@ -25,13 +25,17 @@ use crate::limits::UNSENT_CHECK_TIMEOUT;
 
 /// Returns the project with its bind mounts but without its services, or `None` if there are no files.
 pub(super) fn outline(project: &ProjectFlags) -> Result<Option<Stack>, Error> {
-    let Some(Outline { document, .. }) = project.given_outline(&[], &["volumes"])? else { return Ok(None) };
+    let Some(Outline { document, .. }) = project.given_outline(&[], &["volumes"])? else {
+        return Ok(None);
+    };
     with_binds(project, &document).map(Some)
 }
 
 /// Like [`outline`], but also returns `None` if the project has nothing that could be edited.
 fn editable_outline(project: &ProjectFlags) -> Result<Option<Stack>, Error> {
-    let Some(Outline { document, .. }) = project.given_outline(&[], &["volumes"])? else { return Ok(None) };
+    let Some(Outline { document, .. }) = project.given_outline(&[], &["volumes"])? else {
+        return Ok(None);
+    };
     let stack = with_binds(project, &document)?;
     let has_secrets_or_configs = !document["secrets"].is_null() || !document["configs"].is_null();
     if stack.binds.is_empty() && !has_secrets_or_configs {
@@ -44,37 +48,61 @@ fn with_binds(project: &ProjectFlags, document: &Value) -> Result<Stack, Error> 
     let (name, files) = project.find()?;
     let directory = files.directory()?;
     let binds = declared_binds(document, &name, base(&directory));
-    Ok(Stack { name, directory, dialect: Dialect::Project, binds, ..Stack::default() })
+    Ok(Stack {
+        name,
+        directory,
+        dialect: Dialect::Project,
+        binds,
+        ..Stack::default()
+    })
 }
 
 /// The intent of a command that redefines no service.
 pub(super) fn only_edits() -> Intent {
-    Intent { meaning: Meaning::Compose, selected: Some(Names::new()), ..Intent::default() }
+    Intent {
+        meaning: Meaning::Compose,
+        selected: Some(Names::new()),
+        ..Intent::default()
+    }
 }
 
 /// Fails if [`send`] would, so that a command can find out before it stops anything.
 pub(super) async fn check(client: &Client, project: &ProjectFlags, started: &Names) -> Result<(), Error> {
-    let Some(stack) = editable_outline(project)? else { return Ok(()) };
+    let Some(stack) = editable_outline(project)? else {
+        return Ok(());
+    };
     let mut deploy = quiet_release(started);
     deploy.release.dry_run = true;
     deploy.preparation(client).run(&stack).await.map(drop)
 }
 
 fn quiet_release(started: &Names) -> DeployFlags {
-    let mut deploy =
-        DeployFlags { intent: Intent { started: started.clone(), ..only_edits() }, ..DeployFlags::default() };
+    let mut deploy = DeployFlags {
+        intent: Intent {
+            started: started.clone(),
+            ..only_edits()
+        },
+        ..DeployFlags::default()
+    };
     deploy.release.wait.quiet = true;
     deploy
 }
 
 /// Sends the edits before the services in `started` start.
 pub(super) async fn send(client: &Client, project: &ProjectFlags, started: &Names) -> Result<(), Error> {
-    let Some(stack) = editable_outline(project)? else { return Ok(()) };
+    let Some(stack) = editable_outline(project)? else {
+        return Ok(());
+    };
     let deploy = quiet_release(started);
     let prepared = deploy.preparation(client).run(&stack).await?;
     if let Some(swarm) = &prepared.swarm {
         let disk = LocalDisk::of(&stack);
-        for unsent in Deployment::unsent(Input { stack: &stack, intent: &deploy.intent, swarm, disk: &disk }) {
+        for unsent in Deployment::unsent(Input {
+            stack: &stack,
+            intent: &deploy.intent,
+            swarm,
+            disk: &disk,
+        }) {
             if let Unsent::OtherCheckout { service } = unsent
                 && started.contains(&service)
             {
@@ -120,9 +148,15 @@ async fn has_changes(
     }
     // Only the managers can compare the contents of secrets.
     let mut preview = request.clone();
-    preview.options = ReleaseOptions { dry_run: true, ..ReleaseOptions::default() };
-    let revision: Revision =
-        client.post(revisions_path(&stack.name), "compare the files").json(&preview).fetch().await?;
+    preview.options = ReleaseOptions {
+        dry_run: true,
+        ..ReleaseOptions::default()
+    };
+    let revision: Revision = client
+        .post(revisions_path(&stack.name), "compare the files")
+        .json(&preview)
+        .fetch()
+        .await?;
     Ok(!revision.actions.is_empty())
 }
 
@@ -141,11 +175,18 @@ pub(super) async fn warn(client: &Client, project: &ProjectFlags) {
 
 /// Describes what has edits.
 async fn find_unsent(client: &Client, project: &ProjectFlags) -> Result<Vec<String>, Error> {
-    let Some(stack) = editable_outline(project)? else { return Ok(Vec::new()) };
+    let Some(stack) = editable_outline(project)? else {
+        return Ok(Vec::new());
+    };
     let intent = only_edits();
     let (swarm, _) = facts::gather(client, &stack, &intent, stack_services(client, &stack.name).await?).await?;
     let disk = LocalDisk::of(&stack);
-    let input = Input { stack: &stack, intent: &intent, swarm: &swarm, disk: &disk };
+    let input = Input {
+        stack: &stack,
+        intent: &intent,
+        swarm: &swarm,
+        disk: &disk,
+    };
     let mut edited = Names::new();
     let mut needs_contents = false;
     for unsent in Deployment::unsent(input) {
@@ -158,9 +199,16 @@ async fn find_unsent(client: &Client, project: &ProjectFlags) -> Result<Vec<Stri
     let deployment = Deployment::new(input);
     let plan = Plan::new(input, &deployment)?;
     for update in &plan.transfers.copies {
-        let Some(record) = update.volume.on_nodes(&swarm).find_map(|copy| copy.record.as_ref()) else { continue };
+        let Some(record) = update.volume.on_nodes(&swarm).find_map(|copy| copy.record.as_ref()) else {
+            continue;
+        };
         let local = disk.local_files(update, record)?;
-        let comparison = Comparison { directory: &disk.directory, update, record, local: &local };
+        let comparison = Comparison {
+            directory: &disk.directory,
+            update,
+            record,
+            local: &local,
+        };
         edited.extend(Some(comparison.list(&comparison.edited_paths())).filter(|list| !list.is_empty()));
     }
     if needs_contents && edited.is_empty() && contents_differ(client, &plan, &stack, &swarm).await? {
@@ -171,8 +219,16 @@ async fn find_unsent(client: &Client, project: &ProjectFlags) -> Result<Vec<Stri
 
 /// Compares the immutable copies by making, in a dry run, the release that would send them.
 async fn contents_differ(client: &Client, plan: &Plan<'_>, stack: &Stack, swarm: &SwarmFacts) -> Result<bool, Error> {
-    let mut prepared = Prepared { swarm: Some(swarm.clone()), ..Prepared::default() };
-    let sender = Sender { client, swarm, disk: &LocalDisk::of(stack), is_dry_run: true };
+    let mut prepared = Prepared {
+        swarm: Some(swarm.clone()),
+        ..Prepared::default()
+    };
+    let sender = Sender {
+        client,
+        swarm,
+        disk: &LocalDisk::of(stack),
+        is_dry_run: true,
+    };
     let images = sender.send_files(&plan.transfers, &mut prepared.request).await?;
     plan.adapt(&mut prepared.request, &images);
     has_changes(client, stack, &prepared).await

@@ -45,18 +45,35 @@ pub(super) async fn gather(
         return Ok((swarm, Questions::default()));
     }
     (swarm.tasks, swarm.homes, swarm.volumes) = try_join!(
-        client.get("/tasks", "list the tasks").filters(&stack_filters(&stack.name)).fetch(),
-        client.get(format!("/shoal/stacks/{}/homes", stack.name), "find the homes").fetch(),
+        client
+            .get("/tasks", "list the tasks")
+            .filters(&stack_filters(&stack.name))
+            .fetch(),
+        client
+            .get(format!("/shoal/stacks/{}/homes", stack.name), "find the homes")
+            .fetch(),
         client.get("/shoal/volume-records", "find the volumes").fetch(),
     )?;
     if swarm.client_node.is_some() && !stack.binds.is_empty() {
         swarm.written_by_others = written_by_other_stacks(client, &stack.name).await?;
     }
-    let questions = Questions::new(Input { stack, intent, swarm: &swarm, disk: &LocalDisk::of(stack) });
+    let questions = Questions::new(Input {
+        stack,
+        intent,
+        swarm: &swarm,
+        disk: &LocalDisk::of(stack),
+    });
     for volume in &questions.copies {
         let nodes: Vec<String> = volume.nodes(&swarm).into_iter().map(str::to_owned).collect();
-        let copies = nodes.iter().map(|node| RemoteCopy { client, stack: &stack.name, volume: &volume.name, node });
-        let answers = stream::iter(copies).map(|copy| copy.describe(&swarm)).buffered(CONCURRENT_LOOKUPS_MAX);
+        let copies = nodes.iter().map(|node| RemoteCopy {
+            client,
+            stack: &stack.name,
+            volume: &volume.name,
+            node,
+        });
+        let answers = stream::iter(copies)
+            .map(|copy| copy.describe(&swarm))
+            .buffered(CONCURRENT_LOOKUPS_MAX);
         let answers: Vec<_> = answers.collect().await;
         swarm.copies.extend(answers.into_iter().flatten());
     }
@@ -67,7 +84,9 @@ pub(super) async fn gather(
 async fn written_by_other_stacks(client: &Client, stack: &str) -> Result<Vec<PathBuf>, Error> {
     let mut services: Vec<Service> = client.get("/services", "list the services").fetch().await?;
     services.retain(|service| service.spec.labels.get(STACK_LABEL).is_none_or(|own| own != stack));
-    let containers = services.into_iter().filter_map(|service| service.spec.task_template.container_spec);
+    let containers = services
+        .into_iter()
+        .filter_map(|service| service.spec.task_template.container_spec);
     let mounts = containers.flat_map(|container| container.mounts);
     let written = mounts.filter(|mount| mount.kind == Some(MountType::Bind) && !mount.read_only);
     Ok(written.map(|mount| normalize(Path::new(&mount.source))).collect())
@@ -83,8 +102,12 @@ async fn find_host_paths(client: &Client, stack: &str, paths: &[PathBuf]) -> Res
     }
     match call.fetch().await {
         // The release is refused too if the user may not mount one of them, with advice that this answer lacks.
-        Err(Error::Api { status: 403, message, .. }) => {
-            note(&format!("WARNING: the nodes were not asked for the host paths: {message}"));
+        Err(Error::Api {
+            status: 403, message, ..
+        }) => {
+            note(&format!(
+                "WARNING: the nodes were not asked for the host paths: {message}"
+            ));
             Ok(Vec::new())
         }
         answers => answers,
@@ -94,15 +117,29 @@ async fn find_host_paths(client: &Client, stack: &str, paths: &[PathBuf]) -> Res
 /// Reads the records of the other stacks' copies, as far as the user may.
 pub(super) async fn other_copies(client: &Client, own_stack: &str, swarm: &SwarmFacts) -> Result<OtherCopies, Error> {
     let mut copies: Vec<RemoteCopy<'_>> = Vec::new();
-    for record in swarm.volumes.iter().filter(|record| record.current && !record.node_removed) {
+    for record in swarm
+        .volumes
+        .iter()
+        .filter(|record| record.current && !record.node_removed)
+    {
         let stack = stack_of_copy(&record.name).filter(|stack| *stack != own_stack);
         if let Some(stack) = stack
             && copies.iter().all(|copy| copy.volume != record.name)
         {
-            copies.push(RemoteCopy { client, stack, volume: &record.name, node: &record.node_id });
+            copies.push(RemoteCopy {
+                client,
+                stack,
+                volume: &record.name,
+                node: &record.node_id,
+            });
         }
     }
-    let is_down = |id: &str| swarm.nodes.iter().any(|node| node.id == id && node.status.state == NodeState::Down);
+    let is_down = |id: &str| {
+        swarm
+            .nodes
+            .iter()
+            .any(|node| node.id == id && node.status.state == NodeState::Down)
+    };
     let mut unreachable: Vec<UnreachableCopy> = Vec::new();
     for copy in copies.iter().filter(|copy| is_down(copy.node)) {
         if unreachable.iter().all(|known| known.stack != copy.stack) {
@@ -114,17 +151,29 @@ pub(super) async fn other_copies(client: &Client, own_stack: &str, swarm: &Swarm
         }
     }
     let read = async |copy: RemoteCopy<'_>| {
-        Some(OtherCopy { stack: copy.stack.to_owned(), record: copy.describe(swarm).await?.record? })
+        Some(OtherCopy {
+            stack: copy.stack.to_owned(),
+            record: copy.describe(swarm).await?.record?,
+        })
     };
-    let records: Vec<_> = stream::iter(copies).map(read).buffered(CONCURRENT_LOOKUPS_MAX).collect().await;
-    Ok(OtherCopies { readable: records.into_iter().flatten().collect(), unreachable })
+    let records: Vec<_> = stream::iter(copies)
+        .map(read)
+        .buffered(CONCURRENT_LOOKUPS_MAX)
+        .collect()
+        .await;
+    Ok(OtherCopies {
+        readable: records.into_iter().flatten().collect(),
+        unreachable,
+    })
 }
 
 /// Returns whether the client sees the daemon's file system. A local socket does not prove that: it may be mounted into a
 /// container, or forwarded from another machine. Users with roles always connect over TCP.
 async fn shares_host(client: &Client, info: &SystemInfo) -> bool {
     let address = client.endpoint().address();
-    let Some(socket) = address.strip_prefix("unix://") else { return false };
+    let Some(socket) = address.strip_prefix("unix://") else {
+        return false;
+    };
     let kernel = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
     let lacks_data_root = fs::metadata(&info.docker_root_dir).is_err_and(|error| error.kind() == ErrorKind::NotFound);
     if kernel.trim() != info.kernel_version || lacks_data_root {

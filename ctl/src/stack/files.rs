@@ -19,7 +19,10 @@ pub(super) type Variables = BTreeMap<String, String>;
 /// Returns the base for the paths of a file in this directory.
 pub(super) fn base(directory: &Path) -> Base<'_> {
     static HOME: LazyLock<Option<PathBuf>> = LazyLock::new(|| std::env::var_os("HOME").map(PathBuf::from));
-    Base { directory, home: HOME.as_deref() }
+    Base {
+        directory,
+        home: HOME.as_deref(),
+    }
 }
 
 #[derive(Default)]
@@ -35,7 +38,10 @@ pub(super) struct Reader {
 
 impl Reader {
     pub(super) fn new(dialect: Dialect) -> Self {
-        Self { dialect, ..Self::default() }
+        Self {
+            dialect,
+            ..Self::default()
+        }
     }
 
     /// Returns `outer` and the variables in `files`. `outer` takes precedence, and then a later file.
@@ -54,7 +60,9 @@ impl Reader {
         self.expansion.count(text.len()).map_err(in_file(file))?;
         compose::parse_dotenv(&text, variables, outer, &mut self.expansion).map_err(in_file(file))?;
         if let Some(error) = encoding_error
-            && variables.values().any(|value| value.contains(char::REPLACEMENT_CHARACTER))
+            && variables
+                .values()
+                .any(|value| value.contains(char::REPLACEMENT_CHARACTER))
         {
             return Err(error);
         }
@@ -76,21 +84,36 @@ impl Reader {
                 tags.iter().for_each(|path| compose::cut(earlier, path));
             }
             if let Some(variables) = variables {
-                let source = Source { file, directory, variables, tags: &tags };
+                let source = Source {
+                    file,
+                    directory,
+                    variables,
+                    tags: &tags,
+                };
                 self.resolve_includes(&mut document, source)?;
                 let original = document.clone();
-                for name in original["services"].as_object().into_iter().flat_map(serde_json::Map::keys) {
+                for name in original["services"]
+                    .as_object()
+                    .into_iter()
+                    .flat_map(serde_json::Map::keys)
+                {
                     document["services"][name] = self.extended(&original, name, source)?;
                 }
             }
             documents.push(document);
         }
         if self.dialect == Dialect::Project {
-            return Ok(documents.into_iter().reduce(compose::merge_projects).unwrap_or_default());
+            return Ok(documents
+                .into_iter()
+                .reduce(compose::merge_projects)
+                .unwrap_or_default());
         }
         let replaced = compose::replaced_keys(&documents);
         if !replaced.is_empty() {
-            note(&format!("Ignoring options of declarations that a later file replaces: {}", replaced.join(", ")));
+            note(&format!(
+                "Ignoring options of declarations that a later file replaces: {}",
+                replaced.join(", ")
+            ));
         }
         Ok(compose::merged(documents))
     }
@@ -110,7 +133,11 @@ impl Reader {
         }
         if let Some(variables) = variables {
             self.expansion
-                .value(&mut document, &|name| variables.get(name).cloned(), self.dialect == Dialect::Project)
+                .value(
+                    &mut document,
+                    &|name| variables.get(name).cloned(),
+                    self.dialect == Dialect::Project,
+                )
                 .map_err(in_file(file))?;
             self.report_unset();
             compose::check(&document, self.dialect)
@@ -131,22 +158,30 @@ impl Reader {
     fn resolve_includes(&mut self, document: &mut Value, source: Source<'_>) -> Result<(), Error> {
         for entry in take(document, "include").as_array().into_iter().flatten() {
             let files = source.paths(if entry.is_object() { &entry["path"] } else { entry })?;
-            let first = files.first().ok_or_else(|| source.error("include", "path is missing"))?;
-            let directory =
-                source.paths(&entry["project_directory"])?.pop().unwrap_or_else(|| first.with_file_name(""));
+            let first = files
+                .first()
+                .ok_or_else(|| source.error("include", "path is missing"))?;
+            let directory = source
+                .paths(&entry["project_directory"])?
+                .pop()
+                .unwrap_or_else(|| first.with_file_name(""));
             let mut env_files = source.paths(&entry["env_file"])?;
             if env_files.is_empty() {
                 env_files.extend(Some(directory.join(".env")).filter(|file| file.is_file()));
             }
             let variables = self.variables(&env_files, source.variables)?;
-            self.expansion.count(variables.values().map(String::len).sum()).map_err(in_file(source.file))?;
-            self.enter(first.display().to_string()).map_err(|reason| source.error("include", &reason))?;
+            self.expansion
+                .count(variables.values().map(String::len).sum())
+                .map_err(in_file(source.file))?;
+            self.enter(first.display().to_string())
+                .map_err(|reason| source.error("include", &reason))?;
             let mut included = self.merged(&files, &directory, Some(&variables))?;
             self.open.pop();
             self.expansion.count_copy(&included).map_err(in_file(source.file))?;
             compose::make_absolute(&mut included, base(&directory));
             if self.dialect == Dialect::Project {
-                self.complete_environments(&mut included, &variables).map_err(in_file(first))?;
+                self.complete_environments(&mut included, &variables)
+                    .map_err(in_file(first))?;
                 source.tags.iter().for_each(|path| compose::cut(&mut included, path));
             }
             compose::include(document, &included, self.dialect).map_err(in_file(source.file))?;
@@ -157,7 +192,9 @@ impl Reader {
     /// Gives a value to the variables of services that have only a name, while the included project's are known.
     fn complete_environments(&mut self, included: &mut Value, variables: &Variables) -> Result<(), StackError> {
         for (_, service) in compose::services(included) {
-            let Some(environment) = service.get_mut("environment") else { continue };
+            let Some(environment) = service.get_mut("environment") else {
+                continue;
+            };
             *environment = compose::map_to_list(environment.take());
             for entry in environment.as_array_mut().into_iter().flatten() {
                 let name = entry.as_str().unwrap_or_default();
@@ -179,12 +216,19 @@ impl Reader {
             if !labels.is_empty() {
                 *service = compose::merge_projects(json!({"labels": labels}), service.take());
             }
-            for option in service.get_mut("security_opt").and_then(Value::as_array_mut).into_iter().flatten() {
+            for option in service
+                .get_mut("security_opt")
+                .and_then(Value::as_array_mut)
+                .into_iter()
+                .flatten()
+            {
                 if let Some(file) = option.as_str().and_then(compose::seccomp_file) {
                     let file = base(directory).resolve(file);
                     let (profile, _) = input::read_commented_text(&file, SPEC_BYTES_MAX)?;
                     let invalid = |error| StackError::at("invalid seccomp profile", error);
-                    let profile: Value = serde_json::from_str(&profile).map_err(invalid).map_err(in_file(&file))?;
+                    let profile: Value = serde_json::from_str(&profile)
+                        .map_err(invalid)
+                        .map_err(in_file(&file))?;
                     self.expansion.count_copy(&profile).map_err(in_file(&file))?;
                     *option = format!("seccomp={profile}").into();
                 }
@@ -203,16 +247,30 @@ impl Reader {
             return Ok(service);
         }
         let invalid = |reason: &str| source.error(&format!("{location}.extends"), reason);
-        let base_name = texts(if extends.is_object() { &extends["service"] } else { &extends })
-            .pop()
-            .ok_or_else(|| invalid("service is missing"))?;
-        self.enter(format!("{name} in {}", source.file.display())).map_err(|reason| invalid(&reason))?;
+        let base_name = texts(if extends.is_object() {
+            &extends["service"]
+        } else {
+            &extends
+        })
+        .pop()
+        .ok_or_else(|| invalid("service is missing"))?;
+        self.enter(format!("{name} in {}", source.file.display()))
+            .map_err(|reason| invalid(&reason))?;
         let base = match source.paths(&extends["file"])?.pop() {
             Some(file) => {
                 let directory = file.with_file_name("");
                 let (mut other, tags) = self.document(&file, Some(source.variables))?;
                 compose::make_absolute(&mut other, base(&directory));
-                self.extended(&other, &base_name, Source { file: &file, directory: &directory, tags: &tags, ..source })?
+                self.extended(
+                    &other,
+                    &base_name,
+                    Source {
+                        file: &file,
+                        directory: &directory,
+                        tags: &tags,
+                        ..source
+                    },
+                )?
             }
             None => self.extended(document, &base_name, source)?,
         };
@@ -221,13 +279,20 @@ impl Reader {
         let [mut base, own] = [base, service].map(|service| json!({"services": {name: service}}));
         source.tags.iter().for_each(|path| compose::cut(&mut base, path));
         let is_project = self.dialect == Dialect::Project;
-        let mut merged = if is_project { compose::merge_projects(base, own) } else { compose::merged(vec![base, own]) };
+        let mut merged = if is_project {
+            compose::merge_projects(base, own)
+        } else {
+            compose::merged(vec![base, own])
+        };
         Ok(merged["services"][name].take())
     }
 
     fn enter(&mut self, reference: String) -> Result<(), String> {
         if self.open.contains(&reference) {
-            return Err(format!("cycle: {} -> {reference}; remove one of these references", self.open.join(" -> ")));
+            return Err(format!(
+                "cycle: {} -> {reference}; remove one of these references",
+                self.open.join(" -> ")
+            ));
         }
         self.open.push(reference);
         self.reference_count += 1;
@@ -272,5 +337,10 @@ impl Source<'_> {
 }
 
 fn in_file<E: Into<StackError>>(file: &Path) -> impl Fn(E) -> Error {
-    move |source| Error::from(CommandError::Stack { path: file.into(), source: source.into() })
+    move |source| {
+        Error::from(CommandError::Stack {
+            path: file.into(),
+            source: source.into(),
+        })
+    }
 }

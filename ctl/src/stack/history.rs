@@ -44,7 +44,11 @@ pub(crate) struct RollbackArgs {
 pub(super) async fn history(args: HistoryArgs, client: &Client) -> Result<u8, Error> {
     let path = revisions_path(&args.stack);
     let revisions = match args.revision {
-        Some(number) => client.get(format!("{path}/{number}"), ACTION).fetch().await.map(|one| vec![one]),
+        Some(number) => client
+            .get(format!("{path}/{number}"), ACTION)
+            .fetch()
+            .await
+            .map(|one| vec![one]),
         None => client.get(path, ACTION).fetch().await,
     };
     let revisions: Vec<Revision> = revisions.map_err(Error::or_unsupported)?;
@@ -74,16 +78,26 @@ pub(super) async fn history(args: HistoryArgs, client: &Client) -> Result<u8, Er
 
 fn row(revision: &Revision) -> Row {
     let summary = |service: &RevisionService| {
-        let name = service.name.strip_prefix(&format!("{}_", revision.stack)).unwrap_or(&service.name);
-        let fields: BTreeSet<&str> =
-            service.changes.iter().filter_map(|change| change.field.split(['.', '[']).next()).collect();
+        let name = service
+            .name
+            .strip_prefix(&format!("{}_", revision.stack))
+            .unwrap_or(&service.name);
+        let fields: BTreeSet<&str> = service
+            .changes
+            .iter()
+            .filter_map(|change| change.field.split(['.', '[']).next())
+            .collect();
         let change = match service.action.as_str() {
             "create" => format!("+{name}"),
             "remove" => format!("-{name}"),
             _ if fields.is_empty() => name.to_owned(),
             _ => format!("{name} ({})", Vec::from_iter(fields).join(", ")),
         };
-        if service.kept { format!("{change} [not reverted]") } else { change }
+        if service.kept {
+            format!("{change} [not reverted]")
+        } else {
+            change
+        }
     };
     Row::default()
         .with("Revision", revision.number.to_string())
@@ -91,7 +105,10 @@ fn row(revision: &Revision) -> Row {
         .with("Origin", &revision.origin)
         .with("Author", &revision.author)
         .with("Result", state_name(revision.state))
-        .with("Changes", revision.services.iter().map(summary).collect::<Vec<_>>().join(", "))
+        .with(
+            "Changes",
+            revision.services.iter().map(summary).collect::<Vec<_>>().join(", "),
+        )
         .with(
             "Error",
             revision
@@ -103,8 +120,10 @@ fn row(revision: &Revision) -> Row {
 }
 
 pub(super) async fn rollback(args: RollbackArgs, client: &Client) -> Result<u8, Error> {
-    let request =
-        RollbackRequest { options: args.release.options(client, true, false).await?, revision: args.revision };
+    let request = RollbackRequest {
+        options: args.release.options(client, true, false).await?,
+        revision: args.revision,
+    };
     let revision = request_rollback(client, &args.stack, &request).await?;
     note(&format!(
         "A {} runs no job or pre_start step, and data changes are not undone.",

@@ -76,21 +76,33 @@ impl Pin {
 
     /// Stands for an image that a dry run would build.
     pub(super) fn unbuilt(image: String) -> Self {
-        Self { image, platforms: Vec::new(), volumes: None }
+        Self {
+            image,
+            platforms: Vec::new(),
+            volumes: None,
+        }
     }
 
     /// Pins an image that the manager has.
     pub(super) fn local(name: &str, digest: &str, found: &ImageInspect) -> Self {
         Self {
             image: format!("{name}@{digest}"),
-            platforms: vec![Platform { architecture: found.architecture.clone(), os: found.os.clone() }],
+            platforms: vec![Platform {
+                architecture: found.architecture.clone(),
+                os: found.os.clone(),
+            }],
             volumes: Some(volume_paths(found)),
         }
     }
 }
 
 fn volume_paths(image: &ImageInspect) -> Vec<String> {
-    image.config.volumes.iter().flat_map(|paths| paths.keys().cloned()).collect()
+    image
+        .config
+        .volumes
+        .iter()
+        .flat_map(|paths| paths.keys().cloned())
+        .collect()
 }
 
 impl ImageFlags {
@@ -111,17 +123,30 @@ impl ImageFlags {
         with_volumes: bool,
     ) -> Result<ImageVolumes, Error> {
         let unchanged = |spec: &ServiceSpec| {
-            known.service(&spec.name).filter(|known| known.spec.labels.get(IMAGE_LABEL) == spec.labels.get(IMAGE_LABEL))
+            known
+                .service(&spec.name)
+                .filter(|known| known.spec.labels.get(IMAGE_LABEL) == spec.labels.get(IMAGE_LABEL))
         };
         let built: BTreeSet<String> = pins.keys().cloned().collect();
         let is_resolved = |spec: &ServiceSpec| {
             let may_have_changed = unchanged(spec).is_none() || built.contains(&with_tag(image(spec)));
             !kept.contains(&spec.name) && (self.resolve_image == Resolve::Always || may_have_changed)
         };
-        let of_services = request.services.iter().filter(|it| is_resolved(&it.spec)).map(|it| image(&it.spec));
-        let of_steps = request.services.iter().flat_map(|it| &it.pre_start).map(|step| step.image.as_str());
-        let names: BTreeSet<String> =
-            of_services.chain(of_steps).filter(|name| !name.is_empty()).map(with_tag).collect();
+        let of_services = request
+            .services
+            .iter()
+            .filter(|it| is_resolved(&it.spec))
+            .map(|it| image(&it.spec));
+        let of_steps = request
+            .services
+            .iter()
+            .flat_map(|it| &it.pre_start)
+            .map(|step| step.image.as_str());
+        let names: BTreeSet<String> = of_services
+            .chain(of_steps)
+            .filter(|name| !name.is_empty())
+            .map(with_tag)
+            .collect();
         let lookup = Lookup {
             skips_registry: self.resolve_image == Resolve::Never,
             sends_credentials: self.with_registry_auth,
@@ -129,13 +154,33 @@ impl ImageFlags {
         };
         let lookups = names.difference(&built).map(async |name| {
             let mut spec = ServiceSpec::default();
-            spec.task_template.container_spec.get_or_insert_default().image.clone_from(name);
+            spec.task_template
+                .container_spec
+                .get_or_insert_default()
+                .image
+                .clone_from(name);
             let volumes = pin_image(client, lookup, &mut spec).await?;
-            Ok::<_, Error>((name.clone(), Pin { volumes, ..Pin::of(&spec) }))
+            Ok::<_, Error>((
+                name.clone(),
+                Pin {
+                    volumes,
+                    ..Pin::of(&spec)
+                },
+            ))
         });
-        pins.extend(stream::iter(lookups).buffer_unordered(CONCURRENT_LOOKUPS_MAX).try_collect::<Pins>().await?);
+        pins.extend(
+            stream::iter(lookups)
+                .buffer_unordered(CONCURRENT_LOOKUPS_MAX)
+                .try_collect::<Pins>()
+                .await?,
+        );
         let mut image_volumes = ImageVolumes::new();
-        for ReleaseService { spec, pre_start, registry_auth: auth } in &mut request.services {
+        for ReleaseService {
+            spec,
+            pre_start,
+            registry_auth: auth,
+        } in &mut request.services
+        {
             let name = with_tag(image(spec));
             let pin = match (pins.get(&name), unchanged(spec)) {
                 (Some(found), _) if is_resolved(spec) && found.image.contains('@') => Some(found.clone()),
@@ -143,7 +188,12 @@ impl ImageFlags {
                 (_, Some(existing)) if !name.contains('@') => Some(Pin::of(&existing.spec)),
                 (found, _) => found.cloned(),
             };
-            if let Some(Pin { image, platforms, volumes }) = pin {
+            if let Some(Pin {
+                image,
+                platforms,
+                volumes,
+            }) = pin
+            {
                 image_volumes.extend(volumes.map(|paths| (spec.name.clone(), paths)));
                 spec.task_template.container_spec.get_or_insert_default().image = image;
                 spec.task_template.placement.get_or_insert_default().platforms = platforms;
@@ -162,8 +212,10 @@ impl ImageFlags {
             }
             if !pre_start.is_empty() {
                 let digest = Sha256::digest(serde_json::json!(pre_start).to_string());
-                spec.labels
-                    .insert(PRE_START.to_owned(), digest[..8].iter().map(|byte| format!("{byte:02x}")).collect());
+                spec.labels.insert(
+                    PRE_START.to_owned(),
+                    digest[..8].iter().map(|byte| format!("{byte:02x}")).collect(),
+                );
             }
         }
         Ok(image_volumes)
@@ -178,12 +230,19 @@ impl ImageFlags {
     ) -> Result<(), Error> {
         for spec in request.services.iter().map(|service| &service.spec) {
             let name = image(spec);
-            let is_replacement = known.service(&spec.name).is_some_and(|deployed| image(&deployed.spec) != name);
+            let is_replacement = known
+                .service(&spec.name)
+                .is_some_and(|deployed| image(&deployed.spec) != name);
             if !is_replacement || name.contains('@') || self.resolve_image == Resolve::Never {
                 continue;
             }
-            let call = client.get(format!("/distribution/{name}/json"), "find the image").query("service", "1");
-            if let Err(Error::Api { status: 404, message, .. }) = call.done().await {
+            let call = client
+                .get(format!("/distribution/{name}/json"), "find the image")
+                .query("service", "1");
+            if let Err(Error::Api {
+                status: 404, message, ..
+            }) = call.done().await
+            {
                 return Err(Error::usage(
                     format!("image {name} of service {} was not found: {message}", spec.name),
                     "correct its name, or add --resolve-image never if only the nodes have it",
@@ -196,7 +255,10 @@ impl ImageFlags {
     /// Reads the `VOLUME` paths from the manager's copy of an image that was not looked up, if the user can.
     async fn local_volumes(&self, client: &Client, spec: &ServiceSpec, is_new: bool) -> Option<Vec<String>> {
         let name = image(spec);
-        let found = client.get(format!("/images/{name}/json"), "inspect the image").fetch::<ImageInspect>().await;
+        let found = client
+            .get(format!("/images/{name}/json"), "inspect the image")
+            .fetch::<ImageInspect>()
+            .await;
         // A lookup that has failed has its own warning.
         if found.is_err() && is_new && self.resolve_image == Resolve::Never {
             note(&format!(
@@ -216,14 +278,24 @@ impl ImageFlags {
         known: &StackObjects,
         pins: &mut Pins,
     ) -> Result<(), Error> {
-        for StackService { spec, pre_start, pull, .. } in &stack.services {
-            let flag = if *pull == Pull::Built { Some(Pull::Built) } else { self.pull };
+        for StackService {
+            spec, pre_start, pull, ..
+        } in &stack.services
+        {
+            let flag = if *pull == Pull::Built {
+                Some(Pull::Built)
+            } else {
+                self.pull
+            };
             if matches!(flag.unwrap_or(*pull), Pull::Unset | Pull::Always | Pull::Build) {
                 continue;
             }
             let deployed = known.service(&spec.name).map(|service| &service.spec);
             let deployed = deployed.filter(|deployed| deployed.labels.get(IMAGE_LABEL) == spec.labels.get(IMAGE_LABEL));
-            let steps = pre_start.iter().filter(|step| !step.image.is_empty()).map(|step| (step.image.as_str(), None));
+            let steps = pre_start
+                .iter()
+                .filter(|step| !step.image.is_empty())
+                .map(|step| (step.image.as_str(), None));
             for (name, deployed) in steps.chain([(image(spec), deployed)]) {
                 let name = with_tag(name);
                 if pins.contains_key(&name) {
@@ -252,13 +324,20 @@ async fn present(
     deployed: Option<&ServiceSpec>,
     policy: Pull,
 ) -> Result<Option<Pin>, Error> {
-    let found = match client.get(format!("/images/{name}/json"), "inspect the image").fetch::<ImageInspect>().await {
+    let found = match client
+        .get(format!("/images/{name}/json"), "inspect the image")
+        .fetch::<ImageInspect>()
+        .await
+    {
         Err(Error::Api { status: 404, .. }) => None,
         // A user who may not build cannot read the manager's images.
         Err(Error::Api { status: 403, .. }) if policy == Pull::Missing || deployed.is_some() => None,
         found => Some(found?),
     };
-    let digest = found.iter().flat_map(|found| &found.repo_digests).find_map(|digest| digest.split_once('@'));
+    let digest = found
+        .iter()
+        .flat_map(|found| &found.repo_digests)
+        .find_map(|digest| digest.split_once('@'));
     match (&found, digest, deployed) {
         (Some(_), _, _) if name.contains('@') => Ok(None),
         (Some(found), None, _) => Ok(Some(Pin::local(name, &found.id, found))),
@@ -278,5 +357,8 @@ async fn present(
 }
 
 pub(super) fn image(spec: &ServiceSpec) -> &str {
-    spec.task_template.container_spec.as_ref().map_or("", |container| container.image.as_str())
+    spec.task_template
+        .container_spec
+        .as_ref()
+        .map_or("", |container| container.image.as_str())
 }

@@ -41,7 +41,9 @@ impl KeptImages<'_> {
             return kept;
         }
         for service in &mut part.services {
-            let Some(deployed) = self.known.service(&service.spec.name) else { continue };
+            let Some(deployed) = self.known.service(&service.spec.name) else {
+                continue;
+            };
             let names_same_image = deployed.spec.labels.get(IMAGE_LABEL) == service.spec.labels.get(IMAGE_LABEL);
             let is_rebuilt = service.build.is_some() && self.intent.builds == Builds::All;
             // A migration runs again before a one-off task, and must fit that task's code.
@@ -63,13 +65,17 @@ impl KeptImages<'_> {
                 continue;
             }
             let name = with_tag(image(&service.spec));
-            let Some(found) = self.inspect(&name).await? else { continue };
+            let Some(found) = self.inspect(&name).await? else {
+                continue;
+            };
             if self.intent.builds == Builds::Usual {
                 if found.config.labels.get(ARGUMENTS_LABEL) != Some(&name) {
                     continue;
                 }
                 if !pins.contains_key(&name) {
-                    note(&format!("Using {name} as `compose build --build-arg` has made it; --build builds it again"));
+                    note(&format!(
+                        "Using {name} as `compose build --build-arg` has made it; --build builds it again"
+                    ));
                 }
             }
             service.build = None;
@@ -97,9 +103,15 @@ impl KeptImages<'_> {
     pub(super) async fn warn_of_other_versions(&self, part: &Stack, kept: &Names) -> Result<(), Error> {
         for service in part.services.iter().filter(|service| kept.contains(&service.spec.name)) {
             let name = with_tag(image(&service.spec));
-            let Some(deployed) = self.known.service(&service.spec.name) else { continue };
-            let Some(found) = self.inspect(&name).await? else { continue };
-            let Some((_, digest)) = image(&deployed.spec).split_once('@') else { continue };
+            let Some(deployed) = self.known.service(&service.spec.name) else {
+                continue;
+            };
+            let Some(found) = self.inspect(&name).await? else {
+                continue;
+            };
+            let Some((_, digest)) = image(&deployed.spec).split_once('@') else {
+                continue;
+            };
             let is_same = digest == found.id || found.repo_digests.iter().any(|known| known.ends_with(digest));
             if !is_same {
                 note(&format!(
@@ -114,7 +126,12 @@ impl KeptImages<'_> {
 
     /// Returns the manager's image. A user who may not build cannot read it.
     async fn inspect(&self, name: &str) -> Result<Option<ImageInspect>, Error> {
-        match self.client.get(format!("/images/{name}/json"), "inspect the image").fetch().await {
+        match self
+            .client
+            .get(format!("/images/{name}/json"), "inspect the image")
+            .fetch()
+            .await
+        {
             Err(Error::Api { status: 403 | 404, .. }) => Ok(None),
             found => found.map(Some),
         }

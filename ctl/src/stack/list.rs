@@ -38,14 +38,21 @@ pub(crate) struct ServicesArgs {
 
 pub(super) async fn list(flags: &FormatArgs, client: &Client) -> Result<u8, Error> {
     let filters = Filters::from([("label".to_owned(), BTreeMap::from([(STACK_LABEL.to_owned(), true)]))]);
-    let services: Vec<Service> = client.get("/services", "list the services").filters(&filters).fetch().await?;
+    let services: Vec<Service> = client
+        .get("/services", "list the services")
+        .filters(&filters)
+        .fetch()
+        .await?;
     print_formatted(&listing(&services).render(&Style::new(flags.format.as_deref(), false))?)?;
     Ok(EXIT_SUCCESS)
 }
 
 fn listing(services: &[Service]) -> Listing {
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-    for stack in services.iter().filter_map(|service| service.spec.labels.get(STACK_LABEL)) {
+    for stack in services
+        .iter()
+        .filter_map(|service| service.spec.labels.get(STACK_LABEL))
+    {
         *counts.entry(stack).or_default() += 1;
     }
     let mut stacks: Vec<(&str, usize)> = counts.into_iter().collect();
@@ -88,7 +95,12 @@ mod tests {
             service.spec.labels.insert(STACK_LABEL.to_owned(), stack.to_owned());
             service
         };
-        let all = [in_stack("shop10"), in_stack("shop9"), in_stack("shop10"), Service::default()];
+        let all = [
+            in_stack("shop10"),
+            in_stack("shop9"),
+            in_stack("shop10"),
+            Service::default(),
+        ];
         insta::assert_snapshot!(listing(&all).render(&Style::Table).unwrap(), @r"
         NAME      SERVICES
         shop9     1

@@ -52,7 +52,9 @@ pub(crate) fn config(args: &ConfigArgs) -> Result<u8, Error> {
         args.files.read("stack", Dialect::Stack, false)?.0
     };
     compose::make_absolute(&mut document, base(&directory));
-    let text = serde_saphyr::to_string(&document).map_err(|source| CommandError::Yaml { source: Box::new(source) })?;
+    let text = serde_saphyr::to_string(&document).map_err(|source| CommandError::Yaml {
+        source: Box::new(source),
+    })?;
     print(&text)?;
     Ok(EXIT_SUCCESS)
 }
@@ -71,7 +73,10 @@ pub(crate) fn read_document(file: &Path) -> Result<Value, Error> {
 
 impl FileFlags {
     pub(crate) fn of_file(file: &Path) -> Self {
-        Self { compose_file: vec![file.into()], ..Self::default() }
+        Self {
+            compose_file: vec![file.into()],
+            ..Self::default()
+        }
     }
 
     /// Loads the files as the stack `name`, and prints any warnings. `builds` selects whether `build` keys are read.
@@ -91,7 +96,11 @@ impl FileFlags {
             Some(list) if self.profile.is_empty() => list.split(',').map(|name| name.trim().to_owned()).collect(),
             _ => self.profile.clone(),
         };
-        profiles.extend(self.services.iter().flat_map(|key| compose::texts(&document["services"][key]["profiles"])));
+        profiles.extend(
+            self.services
+                .iter()
+                .flat_map(|key| compose::texts(&document["services"][key]["profiles"])),
+        );
         if dialect == Dialect::Project {
             compose::take(&mut document, "name");
         }
@@ -104,24 +113,50 @@ impl FileFlags {
         let built_images = compose::built_images(&document, name);
         let inactive = compose::select_profiles(&mut document, &profiles);
         if !inactive.is_empty() {
-            note(&format!("Skipping services that need a --profile: {}", inactive.join(", ")));
+            note(&format!(
+                "Skipping services that need a --profile: {}",
+                inactive.join(", ")
+            ));
         }
         if dialect == Dialect::Project {
             reader.read_service_files(&mut document, &directory)?;
         }
-        let context = StackContext { stack: name, base: base(&directory), dialect, builds };
+        let context = StackContext {
+            stack: name,
+            base: base(&directory),
+            dialect,
+            builds,
+        };
         let stack = compose::read(document.clone(), context).map_err(|source| self.error(source))?;
         if !stack.ignored.is_empty() {
             let keys: Vec<&str> = stack.ignored.iter().map(String::as_str).collect();
-            note(&format!("Ignoring options that swarm services do not support: {}", keys.join(", ")));
+            note(&format!(
+                "Ignoring options that swarm services do not support: {}",
+                keys.join(", ")
+            ));
         }
-        stack.warnings.iter().for_each(|warning| note(&format!("WARNING: {warning}")));
+        stack
+            .warnings
+            .iter()
+            .for_each(|warning| note(&format!("WARNING: {warning}")));
         for variable in stack.named_variables() {
             let bytes = variables.get(variable).map_or(0, String::len);
-            reader.expansion.count(bytes).map_err(|source| self.error(source.into()))?;
+            reader
+                .expansion
+                .count(bytes)
+                .map_err(|source| self.error(source.into()))?;
         }
         let inactive_services = inactive.iter().map(|key| compose::service_name(name, key)).collect();
-        Ok((document, Stack { inactive_services, built_images, binds, variables, ..stack }))
+        Ok((
+            document,
+            Stack {
+                inactive_services,
+                built_images,
+                binds,
+                variables,
+                ..stack
+            },
+        ))
     }
 
     fn add_mounts(&self, document: &mut Value) -> Result<(), Error> {
@@ -136,17 +171,34 @@ impl FileFlags {
 
     /// Returns the base for relative paths: the first file's directory, or the current directory for standard input.
     pub(super) fn directory(&self) -> Result<PathBuf, Error> {
-        let directory = self.compose_file.first().ok_or(FlagError::NoComposeFile)?.parent().unwrap_or(Path::new(""));
+        let directory = self
+            .compose_file
+            .first()
+            .ok_or(FlagError::NoComposeFile)?
+            .parent()
+            .unwrap_or(Path::new(""));
         let directory = self.project_directory.as_deref().unwrap_or(directory);
-        std::path::absolute(directory.join(".")).map_err(|source| Error::ReadFile { path: directory.into(), source })
+        std::path::absolute(directory.join(".")).map_err(|source| Error::ReadFile {
+            path: directory.into(),
+            source,
+        })
     }
 
     fn error(&self, source: StackError) -> Error {
-        let names: Vec<String> = self.compose_file.iter().map(|file| file.display().to_string()).collect();
-        Error::from(CommandError::Stack { path: names.join(", ").into(), source })
+        let names: Vec<String> = self
+            .compose_file
+            .iter()
+            .map(|file| file.display().to_string())
+            .collect();
+        Error::from(CommandError::Stack {
+            path: names.join(", ").into(),
+            source,
+        })
     }
 }
 
 pub(super) fn environment() -> Variables {
-    std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok())).collect()
+    std::env::vars_os()
+        .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()))
+        .collect()
 }

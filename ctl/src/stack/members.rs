@@ -60,7 +60,12 @@ async fn labelled<T: DeserializeOwned>(
 
 /// Returns a stack's services, with their numbers of tasks.
 pub(super) async fn stack_services(client: &Client, stack: &str) -> Result<Vec<Service>, Error> {
-    client.get("/services", "list the services").query("status", "true").filters(&stack_filters(stack)).fetch().await
+    client
+        .get("/services", "list the services")
+        .query("status", "true")
+        .filters(&stack_filters(stack))
+        .fetch()
+        .await
 }
 
 /// Fails if the user's roles do not cover the stack. The lists of objects are filtered, so it would seem empty.
@@ -76,5 +81,8 @@ pub(super) async fn check_visible(client: &Client, stack: &str) -> Result<(), Er
 
 /// Returns the filters that select a stack's objects.
 pub(super) fn stack_filters(stack: &str) -> Filters {
-    Filters::from([("label".to_owned(), BTreeMap::from([(format!("{STACK_LABEL}={stack}"), true)]))])
+    Filters::from([(
+        "label".to_owned(),
+        BTreeMap::from([(format!("{STACK_LABEL}={stack}"), true)]),
+    )])
 }

@@ -2,7 +2,10 @@
 
 /// Validates a stack name, which must contain more than whitespace and quotes.
 pub(super) fn name(text: &str) -> Result<String, NameError> {
-    if text.chars().all(|character| character.is_whitespace() || matches!(character, '"' | '\'')) {
+    if text
+        .chars()
+        .all(|character| character.is_whitespace() || matches!(character, '"' | '\''))
+    {
         Err(NameError)
     } else {
         Ok(text.to_owned())

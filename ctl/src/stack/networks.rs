@@ -18,8 +18,11 @@ const SUBNET: &str = "subnet";
 /// The keys that earlier releases ignored.
 const NEWER_KEYS: [&str; 5] = ["enable_ipv4", "enable_ipv6", "gateway", "ip_range", "aux_addresses"];
 /// The options that an overlay network can have although its request had none.
-const IMPLIED_OPTIONS: [&str; 3] =
-    ["encrypted", "com.docker.network.driver.mtu", "com.docker.network.driver.overlay.vxlanid_list"];
+const IMPLIED_OPTIONS: [&str; 3] = [
+    "encrypted",
+    "com.docker.network.driver.mtu",
+    "com.docker.network.driver.overlay.vxlanid_list",
+];
 
 /// Returns the networks to create. `shoal up` refuses one that differs from the file, and `stack deploy` warns of it.
 pub(super) fn missing(stack: &Stack, known: &[NetworkResource]) -> Result<Vec<NetworkCreateRequest>, Error> {
@@ -30,7 +33,10 @@ pub(super) fn missing(stack: &Stack, known: &[NetworkResource]) -> Result<Vec<Ne
         let Some(existing) = known.iter().find(|known| known.name == wanted.name) else {
             let mut network = wanted.clone();
             if is_project {
-                network.labels.insert(DECLARED.to_owned(), Vec::from_iter(requested(wanted).into_keys()).join(","));
+                network.labels.insert(
+                    DECLARED.to_owned(),
+                    Vec::from_iter(requested(wanted).into_keys()).join(","),
+                );
             }
             missing.push(network);
             continue;
@@ -39,9 +45,15 @@ pub(super) fn missing(stack: &Stack, known: &[NetworkResource]) -> Result<Vec<Ne
         if keys.is_empty() {
             continue;
         }
-        let problem =
-            format!("network {} differs from the file in {}, and cannot be changed", wanted.name, keys.join(", "));
-        let fix = format!("run `shoal stack rm {}`, which keeps the volumes, and then this command again", stack.name);
+        let problem = format!(
+            "network {} differs from the file in {}, and cannot be changed",
+            wanted.name,
+            keys.join(", ")
+        );
+        let fix = format!(
+            "run `shoal stack rm {}`, which keeps the volumes, and then this command again",
+            stack.name
+        );
         let may_be_unchanged =
             !existing.labels.contains_key(DECLARED) && keys.iter().all(|key| NEWER_KEYS.contains(&key.as_str()));
         if is_project && !may_be_unchanged {
@@ -59,9 +71,14 @@ pub(super) fn missing(stack: &Stack, known: &[NetworkResource]) -> Result<Vec<Ne
 /// Removes the static addresses that a project cannot get, with a warning. Earlier releases ignored them, so an old swarm
 /// does not know the label, and a network from then may have given the addresses to others.
 pub(super) fn drop_static_addresses(request: &mut ReleaseRequest, known: &StackObjects, is_old_swarm: bool) {
-    let has_old_network = known.networks.iter().any(|network| !network.labels.contains_key(DECLARED));
+    let has_old_network = known
+        .networks
+        .iter()
+        .any(|network| !network.labels.contains_key(DECLARED));
     for spec in request.services.iter_mut().map(|service| &mut service.spec) {
-        let is_applied = known.service(&spec.name).is_some_and(|known| known.spec.labels.contains_key(VIRTUAL_IPS));
+        let is_applied = known
+            .service(&spec.name)
+            .is_some_and(|known| known.spec.labels.contains_key(VIRTUAL_IPS));
         if (is_old_swarm || has_old_network)
             && !is_applied
             && let Some(addresses) = spec.labels.remove(VIRTUAL_IPS)
@@ -82,11 +99,18 @@ fn changed_keys(wanted: &NetworkCreateRequest, existing: &NetworkResource) -> Ve
         ("internal", wanted.internal == existing.internal),
         ("attachable", wanted.attachable == existing.attachable),
     ];
-    let mut keys: Vec<String> =
-        fixed.iter().filter(|(_, is_same)| !is_same).map(|(key, _)| (*key).to_owned()).collect();
+    let mut keys: Vec<String> = fixed
+        .iter()
+        .filter(|(_, is_same)| !is_same)
+        .map(|(key, _)| (*key).to_owned())
+        .collect();
     let requested = requested(wanted);
-    let actual =
-        settings(Some(existing.enable_ipv4), Some(existing.enable_ipv6), &existing.ipam.config, &existing.options);
+    let actual = settings(
+        Some(existing.enable_ipv4),
+        Some(existing.enable_ipv6),
+        &existing.ipam.config,
+        &existing.options,
+    );
     // A network of another driver has its addresses only on the nodes.
     let is_overlay = existing.driver == "overlay";
     for (key, value) in &requested {
@@ -101,7 +125,11 @@ fn changed_keys(wanted: &NetworkCreateRequest, existing: &NetworkResource) -> Ve
             keys.push(key.clone());
         }
     }
-    let declared: Vec<&str> = existing.labels.get(DECLARED).map(|list| list.split(',').collect()).unwrap_or_default();
+    let declared: Vec<&str> = existing
+        .labels
+        .get(DECLARED)
+        .map(|list| list.split(',').collect())
+        .unwrap_or_default();
     for (key, value) in actual.iter().filter(|(key, _)| !requested.contains_key(*key)) {
         let is_removed = match key.strip_prefix("driver_opts.") {
             Some(option) => declared.contains(&key.as_str()) || (is_overlay && !IMPLIED_OPTIONS.contains(&option)),
@@ -127,7 +155,10 @@ fn requested(network: &NetworkCreateRequest) -> StringMap {
 
 /// Names each optional setting by its key in a file. The values of several subnets are separated by spaces.
 fn settings(ipv4: Option<bool>, ipv6: Option<bool>, subnets: &[IpamConfig], options: &StringMap) -> StringMap {
-    let mut all: StringMap = options.iter().map(|(key, value)| (format!("driver_opts.{key}"), value.clone())).collect();
+    let mut all: StringMap = options
+        .iter()
+        .map(|(key, value)| (format!("driver_opts.{key}"), value.clone()))
+        .collect();
     let mut add = |key: &str, value: &str| {
         if !value.is_empty() {
             let list = all.entry(key.to_owned()).or_default();
@@ -140,7 +171,10 @@ fn settings(ipv4: Option<bool>, ipv6: Option<bool>, subnets: &[IpamConfig], opti
         add(SUBNET, &config.subnet);
         add("gateway", &config.gateway);
         add("ip_range", &config.ip_range);
-        config.auxiliary_addresses.values().for_each(|address| add("aux_addresses", address));
+        config
+            .auxiliary_addresses
+            .values()
+            .for_each(|address| add("aux_addresses", address));
     }
     all
 }
@@ -148,5 +182,7 @@ fn settings(ipv4: Option<bool>, ipv6: Option<bool>, subnets: &[IpamConfig], opti
 /// An IPv6 address has several spellings.
 fn normalized(text: &str) -> String {
     let (address, length) = text.split_at(text.find('/').unwrap_or(text.len()));
-    address.parse::<IpAddr>().map_or_else(|_| text.to_owned(), |address| format!("{address}{length}"))
+    address
+        .parse::<IpAddr>()
+        .map_or_else(|_| text.to_owned(), |address| format!("{address}{length}"))
 }

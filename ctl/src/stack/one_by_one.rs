@@ -23,13 +23,25 @@ pub(super) async fn deploy(client: &Client, request: ReleaseRequest, known: &Sta
     }
     for network in &request.networks {
         print_line(&format!("Creating network {}", network.name))?;
-        client.post("/networks/create", "create the network").json(network).done().await?;
+        client
+            .post("/networks/create", "create the network")
+            .json(network)
+            .done()
+            .await?;
     }
     let secrets = apply(client, Kind::Secret, &request).await?;
     let configs = apply(client, Kind::Config, &request).await?;
-    for ReleaseService { mut spec, registry_auth: auth, .. } in request.services {
+    for ReleaseService {
+        mut spec,
+        registry_auth: auth,
+        ..
+    } in request.services
+    {
         if spec.labels.remove(DEPENDS_ON).is_some() {
-            note(&format!("Ignoring depends_on of {}: the stack is sent one service at a time", spec.name));
+            note(&format!(
+                "Ignoring depends_on of {}: the stack is sent one service at a time",
+                spec.name
+            ));
         }
         let container = spec.task_template.container_spec.get_or_insert_default();
         for secret in &mut container.secrets {
@@ -42,8 +54,21 @@ pub(super) async fn deploy(client: &Client, request: ReleaseRequest, known: &Sta
         if let Some(existing) = known.service(&spec.name) {
             // The file does not specify the force-update counter, so keep the current one.
             spec.task_template.force_update = existing.spec.task_template.force_update;
-            let credentials = if auth.is_some() { Credentials::FromClient } else { Credentials::FromSpec };
-            send(client, existing, &spec, UpdateOptions { credentials, ..UpdateOptions::default() }).await?;
+            let credentials = if auth.is_some() {
+                Credentials::FromClient
+            } else {
+                Credentials::FromSpec
+            };
+            send(
+                client,
+                existing,
+                &spec,
+                UpdateOptions {
+                    credentials,
+                    ..UpdateOptions::default()
+                },
+            )
+            .await?;
             continue;
         }
         let mut call = client.post("/services/create", "create the service");
@@ -66,16 +91,23 @@ pub(super) fn announce(name: &str, known: &StackObjects) -> Result<(), Error> {
 /// Creates the missing objects, and sends the existing ones for the managers to compare. Returns all IDs by name.
 async fn apply(client: &Client, kind: Kind, request: &ReleaseRequest) -> Result<BTreeMap<String, String>, Error> {
     let known = find_existing(client, kind, request).await?;
-    let mut identifiers: BTreeMap<String, String> =
-        known.iter().map(|known| (known.spec.name.clone(), known.id.clone())).collect();
+    let mut identifiers: BTreeMap<String, String> = known
+        .iter()
+        .map(|known| (known.spec.name.clone(), known.id.clone()))
+        .collect();
     for spec in kind.choose(&request.secrets, &request.configs) {
         if let Some(known) = known.iter().find(|known| known.spec.name == spec.name) {
             let path = format!("{}/{}/update", kind.path(), known.id);
             let call = client.post(path, kind.choose("update the secret", "update the config"));
-            call.query("version", known.version.index.to_string()).json(spec).done().await?;
+            call.query("version", known.version.index.to_string())
+                .json(spec)
+                .done()
+                .await?;
             // Changed content creates a new object with the same name, so fetch the ID again.
-            let call =
-                client.get(format!("{}/{}", kind.path(), spec.name), kind.choose("find the secret", "find the config"));
+            let call = client.get(
+                format!("{}/{}", kind.path(), spec.name),
+                kind.choose("find the secret", "find the config"),
+            );
             identifiers.insert(spec.name.clone(), call.fetch::<Secret>().await?.id);
             continue;
         }

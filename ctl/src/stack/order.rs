@@ -18,7 +18,11 @@ pub(super) fn stages(stack: &str, mut rest: Vec<Service>) -> Vec<Vec<Service>> {
     let mut stages = Vec::new();
     while !rest.is_empty() {
         let names: Names = rest.iter().map(|service| service.spec.name.clone()).collect();
-        let is_due = |it: &mut Service| select::dependencies(stack, &it.spec).iter().all(|name| !names.contains(name));
+        let is_due = |it: &mut Service| {
+            select::dependencies(stack, &it.spec)
+                .iter()
+                .all(|name| !names.contains(name))
+        };
         let due: Vec<Service> = rest.extract_if(.., is_due).collect();
         stages.push(if due.is_empty() { std::mem::take(&mut rest) } else { due });
     }
@@ -29,7 +33,9 @@ pub(super) fn stages(stack: &str, mut rest: Vec<Service>) -> Vec<Vec<Service>> {
 pub(super) fn conditions(stack: &str, service: &Service) -> Vec<(String, Condition)> {
     let mut conditions = Vec::new();
     for entry in label::entries(&service.spec.labels, DEPENDS_ON) {
-        let Some((name, word)) = entry.split_once(':') else { continue };
+        let Some((name, word)) = entry.split_once(':') else {
+            continue;
+        };
         let condition = match word.trim_start_matches("service_") {
             "healthy" => Condition::Healthy,
             "completed" | "completed_successfully" => Condition::Completed,

@@ -9,8 +9,16 @@ use shoal_plan::Names;
 use shoal_plan::down::{DeclaredVolume, Files};
 
 /// The keys of a service that decide whether a command is for it.
-pub(super) const SELECTING_KEYS: [&str; 8] =
-    ["profiles", "depends_on", "links", "network_mode", "ipc", "pid", "volumes_from", "attach"];
+pub(super) const SELECTING_KEYS: [&str; 8] = [
+    "profiles",
+    "depends_on",
+    "links",
+    "network_mode",
+    "ipc",
+    "pid",
+    "volumes_from",
+    "attach",
+];
 
 pub(super) struct Outline {
     pub(super) stack: String,
@@ -35,7 +43,9 @@ impl Outline {
 
     /// Returns a service's definition, or null.
     pub(super) fn service(&self, name: &str) -> &Value {
-        self.entries().find(|(known, _)| known == name).map_or(&Value::Null, |(_, service)| service)
+        self.entries()
+            .find(|(known, _)| known == name)
+            .map_or(&Value::Null, |(_, service)| service)
     }
 
     /// Returns the services of all profiles.
@@ -47,9 +57,16 @@ impl Outline {
     pub(super) fn active(&self) -> Names {
         let is_active = |service: &Value| {
             let profiles = texts(&service["profiles"]);
-            profiles.is_empty() || self.profiles.iter().any(|active| active == "*" || profiles.contains(active))
+            profiles.is_empty()
+                || self
+                    .profiles
+                    .iter()
+                    .any(|active| active == "*" || profiles.contains(active))
         };
-        self.entries().filter(|(_, service)| is_active(service)).map(|(name, _)| name).collect()
+        self.entries()
+            .filter(|(_, service)| is_active(service))
+            .map(|(name, _)| name)
+            .collect()
     }
 
     /// Returns whether `logs` and a foreground `up` show a service that they do not name.
@@ -63,19 +80,29 @@ impl Outline {
         let mut needs = Vec::new();
         let mut add = |reference: &str, passes_restart| {
             let key = reference.split(':').next().unwrap_or(reference);
-            needs.push(Need { name: service_name(&self.stack, key), passes_restart });
+            needs.push(Need {
+                name: service_name(&self.stack, key),
+                passes_restart,
+            });
         };
         match &service["depends_on"] {
-            Value::Object(entries) => entries.iter().for_each(|(key, options)| add(key, is_true(&options["restart"]))),
+            Value::Object(entries) => entries
+                .iter()
+                .for_each(|(key, options)| add(key, is_true(&options["restart"]))),
             list => texts(list).iter().for_each(|key| add(key, false)),
         }
         texts(&service["links"]).iter().for_each(|link| add(link, true));
-        for mode in ["network_mode", "ipc", "pid"].iter().flat_map(|key| texts(&service[key])) {
+        for mode in ["network_mode", "ipc", "pid"]
+            .iter()
+            .flat_map(|key| texts(&service[key]))
+        {
             if let Some(key) = mode.strip_prefix("service:") {
                 add(key, true);
             }
         }
-        texts(&service["volumes_from"]).iter().for_each(|source| add(source, false));
+        texts(&service["volumes_from"])
+            .iter()
+            .for_each(|source| add(source, false));
         needs.retain(|need| !self.service(&need.name).is_null());
         needs
     }
@@ -88,9 +115,16 @@ impl Outline {
             return names;
         }
         // Naming a service activates its profiles, but not those of a dependency that is not required.
-        let profiles: Vec<String> = named.iter().flat_map(|name| texts(&self.service(name)["profiles"])).collect();
+        let profiles: Vec<String> = named
+            .iter()
+            .flat_map(|name| texts(&self.service(name)["profiles"]))
+            .collect();
         let shares_profile = |service: &Value| texts(&service["profiles"]).iter().any(|it| profiles.contains(it));
-        names.extend(self.entries().filter(|(_, service)| shares_profile(service)).map(|(name, _)| name));
+        names.extend(
+            self.entries()
+                .filter(|(_, service)| shares_profile(service))
+                .map(|(name, _)| name),
+        );
         let mut selected = named.clone();
         let mut open: Vec<String> = named.iter().cloned().collect();
         while let Some(name) = open.pop() {
@@ -106,18 +140,33 @@ impl Outline {
     /// Returns the facts by which `down` decides.
     pub(super) fn files(&self, named: &Names) -> Files {
         let selected = self.selected(named);
-        let mounts = selected.iter().flat_map(|name| self.service(name)["volumes"].as_array()).flatten();
+        let mounts = selected
+            .iter()
+            .flat_map(|name| self.service(name)["volumes"].as_array())
+            .flatten();
         let mounted: Vec<&str> = mounts.filter_map(source).collect();
         let mut volumes = Vec::new();
         for (key, declaration) in self.document["volumes"].as_object().into_iter().flatten() {
             let external = &declaration["external"];
             let is_external = is_true(external);
             let mut given = texts(&external["name"]).into_iter().chain(texts(&declaration["name"]));
-            let default = if is_external { key.clone() } else { format!("{}_{key}", self.stack) };
+            let default = if is_external {
+                key.clone()
+            } else {
+                format!("{}_{key}", self.stack)
+            };
             let name = given.find(|name| !name.is_empty()).unwrap_or(default);
-            volumes.push(DeclaredVolume { name, is_external, is_selected: mounted.contains(&key.as_str()) });
+            volumes.push(DeclaredVolume {
+                name,
+                is_external,
+                is_selected: mounted.contains(&key.as_str()),
+            });
         }
-        Files { services: self.names(), selected, volumes }
+        Files {
+            services: self.names(),
+            selected,
+            volumes,
+        }
     }
 }
 

@@ -13,5 +13,7 @@ pub(super) fn set_limit(limit: usize) {
 
 /// Returns how many images may be built at once.
 pub(super) fn builds_max() -> usize {
-    LIMIT.get().map_or(CONCURRENT_BUILDS_MAX, |limit| CONCURRENT_BUILDS_MAX.min(*limit))
+    LIMIT
+        .get()
+        .map_or(CONCURRENT_BUILDS_MAX, |limit| CONCURRENT_BUILDS_MAX.min(*limit))
 }

@@ -47,13 +47,26 @@ impl Preparation<'_> {
         let mut stack = stack.clone();
         intent.apply_scale(&mut stack)?;
         let known = StackObjects::fetch(client, &stack.name).await?;
-        let mut part = intent.selected.as_ref().map_or_else(|| stack.clone(), |names| select::part(&stack, names));
+        let mut part = intent
+            .selected
+            .as_ref()
+            .map_or_else(|| stack.clone(), |names| select::part(&stack, names));
         select::drop_absent_dependencies(&mut part, &stack, &known.services);
         let mut request = request::prepare(client, &part, &known).await?;
-        request.services.retain(|service| !request.keep.contains(&service.spec.name));
+        request
+            .services
+            .retain(|service| !request.keep.contains(&service.spec.name));
         request.prune = self.prune;
-        let orphans = known.orphans(&request).map(|service| service.spec.name.clone()).collect();
-        let mut prepared = Prepared { request, known, swarm: None, orphans };
+        let orphans = known
+            .orphans(&request)
+            .map(|service| service.spec.name.clone())
+            .collect();
+        let mut prepared = Prepared {
+            request,
+            known,
+            swarm: None,
+            orphans,
+        };
         if stack.dialect != Dialect::Project {
             self.complete_without_plan(&stack, &part, &mut prepared).await?;
             return Ok(prepared);
@@ -65,7 +78,9 @@ impl Preparation<'_> {
             self.complete_project(&stack, &part, &swarm, &mut prepared).await?;
             prepared.swarm = Some(swarm);
         } else {
-            check_old_swarm(&stack, &swarm)?.iter().for_each(|warning| note(warning));
+            check_old_swarm(&stack, &swarm)?
+                .iter()
+                .for_each(|warning| note(warning));
             self.complete_without_plan(&stack, &part, &mut prepared).await?;
         }
         Ok(prepared)
@@ -78,28 +93,56 @@ impl Preparation<'_> {
         swarm: &SwarmFacts,
         prepared: &mut Prepared,
     ) -> Result<(), Error> {
-        let Self { client, intent, is_dry_run, quiet, .. } = self;
+        let Self {
+            client,
+            intent,
+            is_dry_run,
+            quiet,
+            ..
+        } = self;
         let disk = LocalDisk::of(stack);
-        let input = Input { stack, intent, swarm, disk: &disk };
+        let input = Input {
+            stack,
+            intent,
+            swarm,
+            disk: &disk,
+        };
         let deployment = Deployment::new(input);
         let plan = Plan::new(input, &deployment)?;
         one_off::check_dependency_settings(input, &prepared.request)?;
         if swarm.is_current() && plan.new_paths().next().is_some() {
             let others = facts::other_copies(client, &stack.name, swarm).await?;
-            plan.check_other_stacks(&others)?.iter().for_each(|warning| note(warning));
+            plan.check_other_stacks(&others)?
+                .iter()
+                .for_each(|warning| note(warning));
         }
         secrets::omit(&mut prepared.request, &unedited_secrets(input));
-        secrets::check_unchanged(client, &stack.name, &prepared.request, &protected_secrets(input, self.prune)).await?;
+        secrets::check_unchanged(
+            client,
+            &stack.name,
+            &prepared.request,
+            &protected_secrets(input, self.prune),
+        )
+        .await?;
         let volumes = self.pin_images(stack, part, prepared, true).await?;
         if intent.meaning == Meaning::Compose && intent.one_off.is_none() && !is_dry_run {
-            self.images.check_replacements(client, &prepared.request, &prepared.known).await?;
+            self.images
+                .check_replacements(client, &prepared.request, &prepared.known)
+                .await?;
         }
-        let sender = Sender { client, swarm, disk: &disk, is_dry_run };
+        let sender = Sender {
+            client,
+            swarm,
+            disk: &disk,
+            is_dry_run,
+        };
         let edits = sender.compare(&plan.transfers.copies).await?;
         plan.describe(quiet).iter().for_each(|line| note(line));
         let mut images = sender.send_files(&plan.transfers, &mut prepared.request).await?;
         images.volumes = volumes;
-        plan.adapt(&mut prepared.request, &images).iter().for_each(|line| note(line));
+        plan.adapt(&mut prepared.request, &images)
+            .iter()
+            .for_each(|line| note(line));
         secrets::add_edited(client, &mut prepared.request, deployment.edited_secrets(input)).await?;
         for pending in &edits {
             plan.restart_for_edits(&mut prepared.request, &pending.update.volume, &pending.outcome.edits);
@@ -144,9 +187,18 @@ impl Preparation<'_> {
         let Prepared { request, known, .. } = prepared;
         let is_compose = intent.meaning == Meaning::Compose;
         let mut part = part.clone();
-        let keeper = KeptImages { client, intent, flags: self.images, known };
+        let keeper = KeptImages {
+            client,
+            intent,
+            flags: self.images,
+            known,
+        };
         let kept = keeper.keep_deployed(&mut part);
-        let mut pins = if is_compose { keeper.keep_built(&mut part).await? } else { Pins::new() };
+        let mut pins = if is_compose {
+            keeper.keep_built(&mut part).await?
+        } else {
+            Pins::new()
+        };
         pins.extend(builds::build(client, &part, self.is_dry_run, self.quiet).await?);
         keeper.warn_of_other_versions(&part, &kept).await?;
         part.services.retain(|service| !kept.contains(&service.spec.name));
@@ -163,7 +215,18 @@ async fn check_release(client: &Client, stack: &str, request: &ReleaseRequest) -
     if request.services.is_empty() {
         return Ok(());
     }
-    let options = ReleaseOptions { dry_run: true, compose: true, ..request.options.clone() };
-    let preview = ReleaseRequest { options, ..request.clone() };
-    client.post(revisions_path(stack), "release the stack").json(&preview).done().await
+    let options = ReleaseOptions {
+        dry_run: true,
+        compose: true,
+        ..request.options.clone()
+    };
+    let preview = ReleaseRequest {
+        options,
+        ..request.clone()
+    };
+    client
+        .post(revisions_path(stack), "release the stack")
+        .json(&preview)
+        .done()
+        .await
 }

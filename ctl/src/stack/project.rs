@@ -15,7 +15,12 @@ use super::outline::Outline;
 use crate::failure::CommandError;
 use crate::limits::SPEC_BYTES_MAX;
 
-const NAMES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
+const NAMES: [&str; 4] = [
+    "compose.yaml",
+    "compose.yml",
+    "docker-compose.yml",
+    "docker-compose.yaml",
+];
 
 #[derive(Args, Debug)]
 pub(super) struct ProjectFlags {
@@ -66,7 +71,11 @@ impl ProjectFlags {
     /// Loads the project. Naming a service activates its profiles.
     pub(super) fn load(&self, services: &[String], builds: bool) -> Result<Stack, Error> {
         let (name, files) = self.find()?;
-        FileFlags { services: services.to_vec(), ..files }.load(&name, Dialect::Project, builds)
+        FileFlags {
+            services: services.to_vec(),
+            ..files
+        }
+        .load(&name, Dialect::Project, builds)
     }
 
     /// Like [`Self::outline`], for a command of Compose, which looks for no files if a flag gives the project's name.
@@ -77,9 +86,10 @@ impl ProjectFlags {
         }
         match self.outline(sections, keys)? {
             // Otherwise every service would be an orphan.
-            Some(outline) if outline.document.is_null() => {
-                Err(Error::usage("the Compose file is empty", "name another with --file, or give only --project-name"))
-            }
+            Some(outline) if outline.document.is_null() => Err(Error::usage(
+                "the Compose file is empty",
+                "name another with --file, or give only --project-name",
+            )),
             outline => Ok(outline),
         }
     }
@@ -100,10 +110,15 @@ impl ProjectFlags {
             document = reader.merged(&files.compose_file, &directory, Some(&variables))?;
         } else {
             let expand = |parent: &mut Value, key: &str| {
-                let Some(value) = parent.get_mut(key) else { return Ok(()) };
+                let Some(value) = parent.get_mut(key) else {
+                    return Ok(());
+                };
                 let expanded = compose::expand(value, |name| variables.get(name).cloned(), true);
                 expanded.map(drop).map_err(|error| {
-                    Error::from(CommandError::Stack { path: files.compose_file[0].clone(), source: error.into() })
+                    Error::from(CommandError::Stack {
+                        path: files.compose_file[0].clone(),
+                        source: error.into(),
+                    })
                 })
             };
             sections.iter().try_for_each(|section| expand(&mut document, section))?;
@@ -115,7 +130,11 @@ impl ProjectFlags {
             Some(list) if self.profile.is_empty() => list.split(',').map(|name| name.trim().to_owned()).collect(),
             _ => self.profile.clone(),
         };
-        Ok(Some(Outline { stack, document, profiles }))
+        Ok(Some(Outline {
+            stack,
+            document,
+            profiles,
+        }))
     }
 
     /// Returns the project's name and its files.
@@ -176,14 +195,22 @@ impl ProjectFlags {
     /// Returns the files of `--env-file`, or else the `.env` in `directory` if there is one.
     fn env_files(&self, directory: &Path) -> Vec<PathBuf> {
         let default = directory.join(".env");
-        if self.env_file.is_empty() && default.is_file() { vec![default] } else { self.env_file.clone() }
+        if self.env_file.is_empty() && default.is_file() {
+            vec![default]
+        } else {
+            self.env_file.clone()
+        }
     }
 }
 
 /// Searches a directory and then its parents.
 fn default_files(start: &Path) -> Vec<PathBuf> {
-    let mut candidates = start.ancestors().flat_map(|directory| NAMES.map(|name| directory.join(name)));
-    let Some(main) = candidates.find(|file| file.is_file()) else { return Vec::new() };
+    let mut candidates = start
+        .ancestors()
+        .flat_map(|directory| NAMES.map(|name| directory.join(name)));
+    let Some(main) = candidates.find(|file| file.is_file()) else {
+        return Vec::new();
+    };
     let overrides = NAMES.map(|name| main.with_file_name(name.replace('.', ".override.")));
     match overrides.into_iter().find(|file| file.is_file()) {
         Some(overlay) => vec![main, overlay],
@@ -196,9 +223,17 @@ fn default_name(files: &[PathBuf], directory: &Path, variables: &Variables) -> R
     for file in files.iter().rev() {
         let is_pipe = file.metadata().is_ok_and(|found| !found.is_file() && !found.is_dir());
         if is_pipe || file == Path::new("-") {
-            return Err(Error::usage("a project that is read from a pipe needs a name", "add --project-name"));
+            return Err(Error::usage(
+                "a project that is read from a pipe needs a name",
+                "add --project-name",
+            ));
         }
-        let in_file = |source| Error::from(CommandError::Stack { path: file.clone(), source });
+        let in_file = |source| {
+            Error::from(CommandError::Stack {
+                path: file.clone(),
+                source,
+            })
+        };
         let (text, _) = input::read_commented_text(file, SPEC_BYTES_MAX)?;
         let mut document = compose::parse(&text).map_err(in_file)?;
         let mut name = compose::take(&mut document, "name");
@@ -216,7 +251,10 @@ fn default_name(files: &[PathBuf], directory: &Path, variables: &Variables) -> R
 }
 
 fn normalized(name: &str) -> String {
-    let kept: String =
-        name.to_lowercase().chars().filter(|it| it.is_ascii_alphanumeric() || matches!(it, '-' | '_')).collect();
+    let kept: String = name
+        .to_lowercase()
+        .chars()
+        .filter(|it| it.is_ascii_alphanumeric() || matches!(it, '-' | '_'))
+        .collect();
     kept.trim_start_matches(['-', '_']).to_owned()
 }

@@ -50,7 +50,11 @@ pub(super) struct ReleaseFlags {
 
 async fn require_version(client: &Client, version: u32, action: &'static str) -> Result<(), Error> {
     let info: SystemInfo = client.get("/info", "check the daemon's version").fetch().await?;
-    if info.format_version < version { Err(Error::Unsupported { action }) } else { Ok(()) }
+    if info.format_version < version {
+        Err(Error::Unsupported { action })
+    } else {
+        Ok(())
+    }
 }
 
 impl ReleaseFlags {
@@ -63,7 +67,10 @@ impl ReleaseFlags {
         let dry_run = self.dry_run;
         if self.keep_secrets {
             if !atomic {
-                return Err(Error::usage("--keep-secrets applies only to an atomic release", "add --atomic"));
+                return Err(Error::usage(
+                    "--keep-secrets applies only to an atomic release",
+                    "add --atomic",
+                ));
             }
             require_version(client, KEEP_SECRETS_VERSION, "keep the secrets").await?;
         }
@@ -84,9 +91,15 @@ impl ReleaseFlags {
             });
         }
         if self.monitor.is_some() {
-            return Err(Error::usage("--monitor applies only to an atomic release", "add --atomic"));
+            return Err(Error::usage(
+                "--monitor applies only to an atomic release",
+                "add --atomic",
+            ));
         }
-        Ok(ReleaseOptions { dry_run, ..ReleaseOptions::default() })
+        Ok(ReleaseOptions {
+            dry_run,
+            ..ReleaseOptions::default()
+        })
     }
 
     /// Returns whether a flag is about the revert of a failed release, which Compose does not have.
@@ -95,7 +108,10 @@ impl ReleaseFlags {
     }
 
     fn monitor(&self) -> Nanoseconds {
-        Nanoseconds(self.monitor.map_or(RELEASE_MONITOR.as_nanos().try_into().unwrap_or_default(), |time| time.0))
+        Nanoseconds(
+            self.monitor
+                .map_or(RELEASE_MONITOR.as_nanos().try_into().unwrap_or_default(), |time| time.0),
+        )
     }
 
     /// Bounds the wait for a release that is not atomic. The managers bound an atomic one.
@@ -104,11 +120,20 @@ impl ReleaseFlags {
         stack: &str,
         wait: impl Future<Output = Result<(), Error>>,
     ) -> Result<(), Error> {
-        let Some(PositiveNanoseconds(limit @ 1..)) = self.timeout else { return wait.await };
-        timeout(Duration::from_nanos(limit.unsigned_abs()), wait).await.map_err(|_| Error::Task {
-            message: format!("timed out after {}: stack {stack} has not converged", Nanoseconds(limit)),
-            hint: format!("the deploy continues: see `shoal stack ps {stack}`; with --atomic, it would be reverted"),
-        })?
+        let Some(PositiveNanoseconds(limit @ 1..)) = self.timeout else {
+            return wait.await;
+        };
+        timeout(Duration::from_nanos(limit.unsigned_abs()), wait)
+            .await
+            .map_err(|_| Error::Task {
+                message: format!(
+                    "timed out after {}: stack {stack} has not converged",
+                    Nanoseconds(limit)
+                ),
+                hint: format!(
+                    "the deploy continues: see `shoal stack ps {stack}`; with --atomic, it would be reverted"
+                ),
+            })?
     }
 
     /// Prints a dry run, or watches an atomic release.
@@ -123,7 +148,9 @@ impl ReleaseFlags {
         let mut screen = Screen::new(self.wait.quiet);
         revision.actions.iter().try_for_each(|line| screen.print_line(line))?;
         if revision.services.is_empty() {
-            return screen.print_line(&format!("Stack {stack} is up to date")).map(|()| EXIT_SUCCESS);
+            return screen
+                .print_line(&format!("Stack {stack} is up to date"))
+                .map(|()| EXIT_SUCCESS);
         }
         screen.print_line(&format!("Releasing revision {number} of stack {stack}"))?;
         if self.wait.detach {
@@ -142,10 +169,17 @@ impl ReleaseFlags {
     }
 
     async fn watch(&self, client: &Client, mut revision: Revision, screen: Screen) -> Result<Revision, Error> {
-        let mut follow = Follow::new(Operation::Release { stack: revision.stack.clone() }, screen)?;
+        let mut follow = Follow::new(
+            Operation::Release {
+                stack: revision.stack.clone(),
+            },
+            screen,
+        )?;
         let started = Instant::now();
         while revision.state.is_active() && !self.is_ready_enough(&revision) {
-            follow.pause_for((started.elapsed() / 16).clamp(FIRST_POLL_INTERVAL, POLL_INTERVAL)).await?;
+            follow
+                .pause_for((started.elapsed() / 16).clamp(FIRST_POLL_INTERVAL, POLL_INTERVAL))
+                .await?;
             revision = follow.fetch(|| refresh(client, &revision)).await?;
             let is_reverted = revision.state == RevisionState::Reverted || is_partly_reverted(&revision);
             for service in &revision.services {
@@ -168,7 +202,9 @@ impl ReleaseFlags {
             } else {
                 state_name(revision.state)
             };
-            follow.screen.show(&Line::new(format!("revision {}", revision.number), state))?;
+            follow
+                .screen
+                .show(&Line::new(format!("revision {}", revision.number), state))?;
         }
         Ok(revision)
     }
@@ -185,7 +221,11 @@ pub(super) fn state_name(state: RevisionState) -> String {
 /// Fetches the current state of a revision, without its changes.
 pub(super) async fn refresh(client: &Client, revision: &Revision) -> Result<Revision, Error> {
     let path = format!("{}/{}", revisions_path(&revision.stack), revision.number);
-    client.get(path, "watch the release").query("changes", "0").fetch().await
+    client
+        .get(path, "watch the release")
+        .query("changes", "0")
+        .fetch()
+        .await
 }
 
 /// Prints the log of the task that failed, and returns the error of a release that did not succeed.
@@ -205,16 +245,27 @@ pub(super) async fn failure(client: &Client, revision: &Revision) -> Error {
     if revision.job_ran {
         note("A job or a pre_start step ran in this release: data changes are not undone.");
     }
-    let outcome = if revision.state == RevisionState::Reverted { "failed and was reverted" } else { "failed" };
+    let outcome = if revision.state == RevisionState::Reverted {
+        "failed and was reverted"
+    } else {
+        "failed"
+    };
     Error::Task {
-        message: format!("revision {number} of stack {stack} {outcome}: {}: {}", failure.service, failure.reason),
+        message: format!(
+            "revision {number} of stack {stack} {outcome}: {}: {}",
+            failure.service, failure.reason
+        ),
         hint,
     }
 }
 
 /// Prints the services in the order of their release, each with its changed fields.
 pub(super) fn print_changes(revision: &Revision) -> Result<(), Error> {
-    let mut lines: Vec<String> = revision.actions.iter().map(|action| daemon_text::as_planned(action)).collect();
+    let mut lines: Vec<String> = revision
+        .actions
+        .iter()
+        .map(|action| daemon_text::as_planned(action))
+        .collect();
     if revision.services.is_empty() {
         lines.push("No service changes".to_owned());
     }
@@ -225,12 +276,22 @@ pub(super) fn print_changes(revision: &Revision) -> Result<(), Error> {
             format!(", after {}", service.depends_on.replace(',', ", "))
         };
         lines.push(format!("{position}. {} {}{order}", service.action, service.name));
-        lines.extend(service.pre_start.iter().map(|command| format!("   first run pre_start: {command}")));
-        lines.extend(service.changes.iter().map(|FieldChange { field, before, after }| match (before, after) {
-            (Some(before), Some(after)) => format!("   ~ {field}: {before} -> {after}"),
-            (None, Some(after)) => format!("   + {field}: {after}"),
-            (before, None) => format!("   - {field}: {}", before.as_deref().unwrap_or_default()),
-        }));
+        lines.extend(
+            service
+                .pre_start
+                .iter()
+                .map(|command| format!("   first run pre_start: {command}")),
+        );
+        lines.extend(
+            service
+                .changes
+                .iter()
+                .map(|FieldChange { field, before, after }| match (before, after) {
+                    (Some(before), Some(after)) => format!("   ~ {field}: {before} -> {after}"),
+                    (None, Some(after)) => format!("   + {field}: {after}"),
+                    (before, None) => format!("   - {field}: {}", before.as_deref().unwrap_or_default()),
+                }),
+        );
     }
     lines.iter().try_for_each(|line| print_line(line))
 }

@@ -50,7 +50,9 @@ pub(super) async fn remove(args: RemoveArgs, client: &Client) -> Result<u8, Erro
         let are_services_gone = failures.len() == earlier_failures;
         remove_other_members(client, &members, &mut failures).await?;
         if !args.detach && are_services_gone {
-            let deadline = args.timeout.map(|seconds| Instant::now() + Duration::from_secs(seconds.into()));
+            let deadline = args
+                .timeout
+                .map(|seconds| Instant::now() + Duration::from_secs(seconds.into()));
             until_stopped(client, stack, &|_| true, deadline, Screen::on_stderr(false)).await?;
         }
     }
@@ -67,16 +69,31 @@ pub(super) struct Member<'a> {
 
 impl Member<'_> {
     pub(super) async fn remove(&self, client: &Client) -> Result<(), Error> {
-        client.delete(format!("/{}s/{}", self.kind, self.id), self.action).done().await
+        client
+            .delete(format!("/{}s/{}", self.kind, self.id), self.action)
+            .done()
+            .await
     }
 }
 
 /// Returns a stack's objects other than its services.
 pub(super) fn other_members(members: &StackObjects) -> impl Iterator<Item = Member<'_>> {
-    let secrets = members.secrets.iter().map(|one| ("secret", "remove the secret", &one.id, &one.spec.name));
-    let configs = members.configs.iter().map(|one| ("config", "remove the config", &one.id, &one.spec.name));
-    let networks = members.networks.iter().map(|one| ("network", "remove the network", &one.id, &one.name));
-    secrets.chain(configs).chain(networks).map(|(kind, action, id, name)| Member { kind, id, name, action })
+    let secrets = members
+        .secrets
+        .iter()
+        .map(|one| ("secret", "remove the secret", &one.id, &one.spec.name));
+    let configs = members
+        .configs
+        .iter()
+        .map(|one| ("config", "remove the config", &one.id, &one.spec.name));
+    let networks = members
+        .networks
+        .iter()
+        .map(|one| ("network", "remove the network", &one.id, &one.name));
+    secrets
+        .chain(configs)
+        .chain(networks)
+        .map(|(kind, action, id, name)| Member { kind, id, name, action })
 }
 
 async fn remove_other_members(client: &Client, members: &StackObjects, failures: &mut Vec<Error>) -> Result<(), Error> {
@@ -96,9 +113,16 @@ pub(super) async fn remove_services<'a>(
         if !Screen::is_silenced() {
             print_line(&format!("Removing service {}", service.spec.name))?;
         }
-        let removed = client.delete(format!("/services/{}", service.id), "remove the service").done().await;
+        let removed = client
+            .delete(format!("/services/{}", service.id), "remove the service")
+            .done()
+            .await;
         // The job of a `pre_start` step goes with its service.
-        failures.extend(removed.err().filter(|error| !matches!(error, Error::Api { status: 404, .. })));
+        failures.extend(
+            removed
+                .err()
+                .filter(|error| !matches!(error, Error::Api { status: 404, .. })),
+        );
     }
     Ok(())
 }

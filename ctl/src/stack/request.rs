@@ -22,7 +22,10 @@ use crate::service::check_host_access;
 pub(super) async fn prepare(client: &Client, stack: &Stack, known: &StackObjects) -> Result<ReleaseRequest, Error> {
     check_networks(client, &stack.external_networks).await?;
     let with_data = |item: &StackSecretOrConfig| {
-        Ok(SecretSpec { data: read_data(&item.spec.name, &item.source, &stack.variables)?.into(), ..item.spec.clone() })
+        Ok(SecretSpec {
+            data: read_data(&item.spec.name, &item.source, &stack.variables)?.into(),
+            ..item.spec.clone()
+        })
     };
     let mut request = ReleaseRequest {
         secrets: stack.secrets.iter().map(with_data).collect::<Result<_, Error>>()?,
@@ -46,7 +49,11 @@ pub(super) async fn prepare(client: &Client, stack: &Stack, known: &StackObjects
             step.env = with_values(&step.env, &stack.variables);
             environment::escape_templates(&mut step.env, &spec.name, stack);
         }
-        request.services.push(ReleaseService { spec, pre_start, registry_auth: None });
+        request.services.push(ReleaseService {
+            spec,
+            pre_start,
+            registry_auth: None,
+        });
     }
     for kind in [Kind::Secret, Kind::Config] {
         find_existing(client, kind, &request).await?;
@@ -58,7 +65,9 @@ pub(super) async fn prepare(client: &Client, stack: &Stack, known: &StackObjects
 
 async fn check_networks(client: &Client, external: &[String]) -> Result<(), Error> {
     for name in external {
-        let call = client.get(format!("/networks/{name}"), "find the network").query("scope", "swarm");
+        let call = client
+            .get(format!("/networks/{name}"), "find the network")
+            .query("scope", "swarm");
         match call.fetch::<NetworkResource>().await {
             Ok(_) => {}
             Err(Error::Api { status: 404, .. }) => {
@@ -74,7 +83,11 @@ async fn check_networks(client: &Client, external: &[String]) -> Result<(), Erro
 pub(super) fn with_values(entries: &[String], variables: &Variables) -> Vec<String> {
     entries
         .iter()
-        .map(|entry| variables.get(entry).map_or_else(|| entry.clone(), |value| format!("{entry}={value}")))
+        .map(|entry| {
+            variables
+                .get(entry)
+                .map_or_else(|| entry.clone(), |value| format!("{entry}={value}"))
+        })
         .collect()
 }
 
@@ -83,8 +96,16 @@ pub(super) fn read_data(name: &str, source: &DataSource, variables: &Variables) 
         DataSource::File(file) => input::read(file, SECRET_OR_CONFIG_BYTES_MAX)?,
         DataSource::Content(text) => text.clone().into_bytes(),
         DataSource::Variable(variable) => {
-            let unset = || FlagError::NoDataVariable { name: name.to_owned(), variable: variable.clone() };
-            variables.get(variable).filter(|value| !value.is_empty()).ok_or_else(unset)?.clone().into_bytes()
+            let unset = || FlagError::NoDataVariable {
+                name: name.to_owned(),
+                variable: variable.clone(),
+            };
+            variables
+                .get(variable)
+                .filter(|value| !value.is_empty())
+                .ok_or_else(unset)?
+                .clone()
+                .into_bytes()
         }
         DataSource::Driver => Vec::new(),
     })
@@ -94,18 +115,26 @@ pub(super) fn read_data(name: &str, source: &DataSource, variables: &Variables) 
 pub(super) async fn find_existing(client: &Client, kind: Kind, request: &ReleaseRequest) -> Result<Vec<Secret>, Error> {
     let wanted = kind.choose(&request.secrets, &request.configs);
     let referred = request.services.iter().flat_map(|service| kind.names_in(&service.spec));
-    let names: BTreeMap<String, bool> =
-        referred.chain(wanted.iter().map(|spec| spec.name.clone())).map(|name| (name, true)).collect();
+    let names: BTreeMap<String, bool> = referred
+        .chain(wanted.iter().map(|spec| spec.name.clone()))
+        .map(|name| (name, true))
+        .collect();
     if names.is_empty() {
         return Ok(Vec::new());
     }
     let call = client.get(kind.path(), kind.choose("find the secrets", "find the configs"));
-    let known: Vec<Secret> = call.filters(&[("name".to_owned(), names.clone())].into()).fetch().await?;
+    let known: Vec<Secret> = call
+        .filters(&[("name".to_owned(), names.clone())].into())
+        .fetch()
+        .await?;
     let exists = |name: &String| {
         wanted.iter().any(|spec| spec.name == *name) || known.iter().any(|known| known.spec.name == *name)
     };
     match names.into_keys().find(|name| !exists(name)) {
-        Some(name) => Err(Error::Reference { kind: kind.choose("secret", "config"), name }),
+        Some(name) => Err(Error::Reference {
+            kind: kind.choose("secret", "config"),
+            name,
+        }),
         None => Ok(known),
     }
 }
@@ -113,10 +142,20 @@ pub(super) async fn find_existing(client: &Client, kind: Kind, request: &Release
 impl Kind {
     /// Returns the names of the secrets or configs that a service refers to.
     fn names_in(self, spec: &ServiceSpec) -> Vec<String> {
-        let Some(container) = &spec.task_template.container_spec else { return Vec::new() };
+        let Some(container) = &spec.task_template.container_spec else {
+            return Vec::new();
+        };
         match self {
-            Self::Secret => container.secrets.iter().map(|secret| secret.secret_name.clone()).collect(),
-            Self::Config => container.configs.iter().map(|config| config.config_name.clone()).collect(),
+            Self::Secret => container
+                .secrets
+                .iter()
+                .map(|secret| secret.secret_name.clone())
+                .collect(),
+            Self::Config => container
+                .configs
+                .iter()
+                .map(|config| config.config_name.clone())
+                .collect(),
         }
     }
 }

@@ -24,13 +24,18 @@ pub(super) async fn add_edited(
             SecretName::Secret(name) => (Kind::Secret, name),
             SecretName::Config(name) => (Kind::Config, name),
         };
-        if kind.choose(&request.secrets, &request.configs).iter().any(|spec| spec.name == name) {
+        if kind
+            .choose(&request.secrets, &request.configs)
+            .iter()
+            .any(|spec| spec.name == name)
+        {
             continue;
         }
         let existing = find_existing(client, kind, request).await?;
         if let Some(deployed) = existing.into_iter().find(|known| known.spec.name == name) {
             let data = input::read(&file, SECRET_OR_CONFIG_BYTES_MAX)?.into();
-            kind.choose(&mut request.secrets, &mut request.configs).push(SecretSpec { data, ..deployed.spec });
+            kind.choose(&mut request.secrets, &mut request.configs)
+                .push(SecretSpec { data, ..deployed.spec });
         }
     }
     Ok(())
@@ -38,8 +43,12 @@ pub(super) async fn add_edited(
 
 /// Removes secrets and configs from the request, so that its services get the versions that the swarm has.
 pub(super) fn omit(request: &mut ReleaseRequest, names: &BTreeSet<SecretName>) {
-    request.secrets.retain(|spec| !names.contains(&SecretName::Secret(spec.name.clone())));
-    request.configs.retain(|spec| !names.contains(&SecretName::Config(spec.name.clone())));
+    request
+        .secrets
+        .retain(|spec| !names.contains(&SecretName::Secret(spec.name.clone())));
+    request
+        .configs
+        .retain(|spec| !names.contains(&SecretName::Config(spec.name.clone())));
 }
 
 /// Fails if the request would change the data of one of the `protected` secrets or configs.
@@ -50,21 +59,37 @@ pub(super) async fn check_unchanged(
     protected: &BTreeMap<SecretName, &ServiceSpec>,
 ) -> Result<(), Error> {
     let mut preview = ReleaseRequest {
-        options: ReleaseOptions { dry_run: true, ..ReleaseOptions::default() },
+        options: ReleaseOptions {
+            dry_run: true,
+            ..ReleaseOptions::default()
+        },
         secrets: request.secrets.clone(),
         configs: request.configs.clone(),
         ..ReleaseRequest::default()
     };
-    preview.secrets.retain(|spec| protected.contains_key(&SecretName::Secret(spec.name.clone())));
-    preview.configs.retain(|spec| protected.contains_key(&SecretName::Config(spec.name.clone())));
-    let Some(user) = protected.values().next() else { return Ok(()) };
+    preview
+        .secrets
+        .retain(|spec| protected.contains_key(&SecretName::Secret(spec.name.clone())));
+    preview
+        .configs
+        .retain(|spec| protected.contains_key(&SecretName::Config(spec.name.clone())));
+    let Some(user) = protected.values().next() else {
+        return Ok(());
+    };
     if preview.secrets.is_empty() && preview.configs.is_empty() {
         return Ok(());
     }
     // A release needs a service.
-    preview.services.push(ReleaseService { spec: (*user).clone(), ..ReleaseService::default() });
+    preview.services.push(ReleaseService {
+        spec: (*user).clone(),
+        ..ReleaseService::default()
+    });
     // Only the managers can compare the contents of secrets.
-    let revision: Revision = client.post(revisions_path(stack), "compare the secrets").json(&preview).fetch().await?;
+    let revision: Revision = client
+        .post(revisions_path(stack), "compare the secrets")
+        .json(&preview)
+        .fetch()
+        .await?;
     if revision.actions.is_empty() {
         return Ok(());
     }

@@ -41,14 +41,21 @@ pub(super) async fn end_services(
     seconds: Option<u32>,
 ) -> Result<(), Error> {
     if ending == Ending::Stop && !managers_are_current(client).await? {
-        return Err(Error::Unsupported { action: "stop the services" });
+        return Err(Error::Unsupported {
+            action: "stop the services",
+        });
     }
     let limit = seconds.map(|seconds| Duration::from_secs(seconds.into()));
     services.iter().try_for_each(|service| check(service, ending, limit))?;
     for stage in stages(stack, services.clone()).iter().rev() {
         let deadline = limit.map(|limit| Instant::now() + limit);
-        let endings = stage.iter().map(|service| end_service(client, stack, service, ending, limit));
-        let outcomes: Vec<_> = stream::iter(endings).buffered(CONCURRENT_CONTAINERS_MAX).collect().await;
+        let endings = stage
+            .iter()
+            .map(|service| end_service(client, stack, service, ending, limit));
+        let outcomes: Vec<_> = stream::iter(endings)
+            .buffered(CONCURRENT_CONTAINERS_MAX)
+            .collect()
+            .await;
         Error::all(outcomes.into_iter().filter_map(Result::err).collect())?;
         let is_in_stage = |task: &Task| stage.iter().any(|service| service.id == task.service_id);
         wait::until_stopped(client, stack, &is_in_stage, deadline, Screen::Quiet).await?;
@@ -60,7 +67,10 @@ pub(super) async fn end_services(
 async fn warn_of_unreachable(client: &Client, stack: &str, services: &[Service]) -> Result<(), Error> {
     let snapshot = Snapshot::fetch(client, stack).await?;
     for service in services {
-        for task in snapshot.tasks_of(service).filter(|task| is_running(task) && snapshot.is_away(task)) {
+        for task in snapshot
+            .tasks_of(service)
+            .filter(|task| is_running(task) && snapshot.is_away(task))
+        {
             note(&format!(
                 "WARNING: {} is unreachable, so a container of {} may run there until it returns",
                 snapshot.hostname(task),
@@ -81,8 +91,12 @@ fn check(service: &Service, ending: Ending, limit: Option<Duration>) -> Result<(
         ));
     }
     let period = grace_period(&service.spec);
-    let has_hooks =
-        service.spec.task_template.container_spec.as_ref().is_some_and(|it| it.labels.contains_key(PRE_STOP));
+    let has_hooks = service
+        .spec
+        .task_template
+        .container_spec
+        .as_ref()
+        .is_some_and(|it| it.labels.contains_key(PRE_STOP));
     // The node runs the hooks, so the client's own signal would come before them.
     if has_hooks && limit.is_some_and(|limit| limit > period) {
         return Err(Error::usage(
@@ -112,7 +126,10 @@ async fn end_service(
         let is_up = |task: &&Task| {
             is_running(task) && has_started(task) && task.desired_state < TaskState::Shutdown && !snapshot.is_away(task)
         };
-        let stops = snapshot.tasks_of(service).filter(is_up).map(|task| stop_gently(client, task, extra_time));
+        let stops = snapshot
+            .tasks_of(service)
+            .filter(is_up)
+            .map(|task| stop_gently(client, task, extra_time));
         try_join_all(stops).await?;
     }
     match ending {
@@ -128,15 +145,23 @@ async fn end_service(
 async fn stop_gently(client: &Client, task: &Task, limit: Duration) -> Result<(), Error> {
     let container = container_id(task);
     // The image may name the signal.
-    let inspection: Value = client.get(format!("/containers/{container}/json"), "inspect the task").fetch().await?;
-    let signal = inspection["Config"]["StopSignal"].as_str().filter(|name| !name.is_empty()).unwrap_or("SIGTERM");
+    let inspection: Value = client
+        .get(format!("/containers/{container}/json"), "inspect the task")
+        .fetch()
+        .await?;
+    let signal = inspection["Config"]["StopSignal"]
+        .as_str()
+        .filter(|name| !name.is_empty())
+        .unwrap_or("SIGTERM");
     send_signal(client, container, signal).await?;
     exits_within(client, container, limit).await.map(drop)
 }
 
 /// Asks the container's node, which knows of the exit before the managers can restart it.
 pub(super) async fn exits_within(client: &Client, container: &str, limit: Duration) -> Result<bool, Error> {
-    let exit = client.post(format!("/shoal/containers/{container}/wait"), "wait for the task").done();
+    let exit = client
+        .post(format!("/shoal/containers/{container}/wait"), "wait for the task")
+        .done();
     match timeout(limit, exit).await {
         Ok(Ok(()) | Err(Error::Api { status: 404, .. })) => Ok(true),
         Ok(Err(error)) => Err(error),
@@ -145,7 +170,10 @@ pub(super) async fn exits_within(client: &Client, container: &str, limit: Durati
 }
 
 pub(super) async fn mark_stopped(client: &Client, service: &Service) -> Result<(), Error> {
-    change(client, service, &|spec| drop(spec.labels.insert(STOPPED.to_owned(), "true".to_owned()))).await
+    change(client, service, &|spec| {
+        drop(spec.labels.insert(STOPPED.to_owned(), "true".to_owned()))
+    })
+    .await
 }
 
 /// Edits the service's current spec.

@@ -61,23 +61,44 @@ impl<'a> Sender<'a> {
 
     async fn compare_copy(&self, update: &'a CopyUpdate, copy: &'a CopyOnNode) -> Result<PendingEdits<'a>, Error> {
         let remote = RemoteCopy::new(self.client, self.stack(), copy);
-        let local = self.disk.local_files(update, copy.record.as_ref().unwrap_or(&SentRecord::default()))?;
+        let local = self
+            .disk
+            .local_files(update, copy.record.as_ref().unwrap_or(&SentRecord::default()))?;
         let record = remote.record(copy, update, &local).await?;
-        let comparison = Comparison { directory: &self.disk.directory, update, record: &record, local: &local };
+        let comparison = Comparison {
+            directory: &self.disk.directory,
+            update,
+            record: &record,
+            local: &local,
+        };
         let outcome = comparison.send(&remote.examine(comparison.paths_to_examine()).await?)?;
         warn_of_kept(&comparison, &outcome.kept);
         warn_of_overridden(&comparison, &outcome.overridden);
         let edited: Vec<&String> = outcome.edits.iter().map(|edit| &edit.path).collect();
         let summary = comparison.list(&edited);
-        Ok(PendingEdits { update, copy, outcome, summary })
+        Ok(PendingEdits {
+            update,
+            copy,
+            outcome,
+            summary,
+        })
     }
 
     pub(super) async fn send_edits(&self, pending: Vec<PendingEdits<'_>>, quiet: bool) -> Result<(), Error> {
-        for PendingEdits { update, copy, outcome, summary } in pending {
+        for PendingEdits {
+            update,
+            copy,
+            outcome,
+            summary,
+        } in pending
+        {
             let count = outcome.edits.len();
             if !self.is_dry_run {
                 let remote = RemoteCopy::new(self.client, self.stack(), copy);
-                remote.apply(copy, &update.volume, outcome.edits, &outcome.record).await.map_err(advise_on_conflict)?;
+                remote
+                    .apply(copy, &update.volume, outcome.edits, &outcome.record)
+                    .await
+                    .map_err(advise_on_conflict)?;
             }
             if count > 0 && !quiet {
                 let verb = if self.is_dry_run { "Would send" } else { "Sent" };
@@ -103,7 +124,11 @@ impl<'a> Sender<'a> {
             drop(fs::create_dir_all(directory));
         }
         for (path, file) in &transfers.inline_files {
-            let list = if file.is_secret() { &mut request.secrets } else { &mut request.configs };
+            let list = if file.is_secret() {
+                &mut request.secrets
+            } else {
+                &mut request.configs
+            };
             list.push(SecretSpec {
                 name: file.name.clone(),
                 labels: StringMap::from([(STACK_LABEL.to_owned(), self.stack().to_owned())]),
@@ -115,12 +140,15 @@ impl<'a> Sender<'a> {
         for ImmutableTree { root, left_out } in &transfers.trees {
             let tree = self.scan(root, left_out)?;
             let append = move |archive: &mut Archive<'_>| tree.append_to(archive, Path::new(TOP), Times::FromContent);
-            images
-                .trees
-                .insert(root.clone(), send_image(self.client, self.stack(), self.is_dry_run, Box::new(append)).await?);
+            images.trees.insert(
+                root.clone(),
+                send_image(self.client, self.stack(), self.is_dry_run, Box::new(append)).await?,
+            );
         }
         for update in transfers.copies.iter().filter(|update| update.needs_fill) {
-            images.fills.insert(update.volume.name.clone(), self.send_fill(update).await?);
+            images
+                .fills
+                .insert(update.volume.name.clone(), self.send_fill(update).await?);
         }
         Ok(images)
     }
@@ -129,7 +157,12 @@ impl<'a> Sender<'a> {
     async fn send_fill(&self, update: &CopyUpdate) -> Result<String, Error> {
         let record = SentRecord::default();
         let local = self.disk.local_files(update, &record)?;
-        let comparison = Comparison { directory: &self.disk.directory, update, record: &record, local: &local };
+        let comparison = Comparison {
+            directory: &self.disk.directory,
+            update,
+            record: &record,
+            local: &local,
+        };
         let record = encode(&comparison.send(&RemoteFiles::new())?.record)?;
         let mut trees = Vec::new();
         for root in update.outermost_paths() {
@@ -139,7 +172,11 @@ impl<'a> Sender<'a> {
             // An image's archive must have each directory before its entries.
             let mut parents = BTreeSet::new();
             for (tree, top) in &trees {
-                let above: Vec<&Path> = top.ancestors().skip(1).filter(|it| !it.as_os_str().is_empty()).collect();
+                let above: Vec<&Path> = top
+                    .ancestors()
+                    .skip(1)
+                    .filter(|it| !it.as_os_str().is_empty())
+                    .collect();
                 for parent in above.into_iter().rev().filter(|parent| parents.insert(*parent)) {
                     append_directory(archive, parent)?;
                 }
@@ -162,10 +199,16 @@ fn warn_of_kept(comparison: &Comparison<'_>, kept: &[String]) {
     if kept.is_empty() {
         return;
     }
-    let mut warning = format!("WARNING: the swarm keeps {}, which this checkout lacks", comparison.list(kept));
+    let mut warning = format!(
+        "WARNING: the swarm keeps {}, which this checkout lacks",
+        comparison.list(kept)
+    );
     // `replace` refuses to delete a file that is itself mounted.
     if let Some(path) = kept.iter().find(|path| !comparison.is_named(path)) {
-        warning += &format!("; `shoal compose replace {}` would delete that one", comparison.display(path).display());
+        warning += &format!(
+            "; `shoal compose replace {}` would delete that one",
+            comparison.display(path).display()
+        );
     }
     note(&warning);
 }
@@ -182,7 +225,9 @@ fn warn_of_overridden(comparison: &Comparison<'_>, overridden: &[String]) {
 /// The node finds the conflicts that a comparison of single files cannot, such as a directory that became a symlink.
 fn advise_on_conflict(error: Error) -> Error {
     match error {
-        Error::Api { status: 409, message, .. } => Error::Task {
+        Error::Api {
+            status: 409, message, ..
+        } => Error::Task {
             message: format!("failed to send the edits: {message}"),
             hint: "run the command again; if a service has changed the same directory, choose one version of it with \
                    `shoal compose fetch` or `shoal compose replace`"

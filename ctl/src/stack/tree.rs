@@ -53,7 +53,11 @@ impl Tree {
         let tree = Self::scan(directory, root, left_out)?;
         let mut bytes = 2 * BLOCK_BYTES;
         for (path, metadata) in &tree.entries {
-            if path.file_name().is_some_and(|name| name.as_bytes().starts_with(b".wh.")) && path != root {
+            if path
+                .file_name()
+                .is_some_and(|name| name.as_bytes().starts_with(b".wh."))
+                && path != root
+            {
                 return Err(format!("an image cannot have the name of {}", path.display()));
             }
             // A long name takes a header and blocks of its own.
@@ -68,7 +72,11 @@ impl Tree {
     /// Lists the files without reading them. The error says why they cannot be sent.
     pub(super) fn scan(directory: &Directory, root: &Path, left_out: &[PathBuf]) -> Result<Self, String> {
         let unreadable = |path: &Path, error: io::Error| format!("{} is unreadable: {}", path.display(), error.kind());
-        let mut tree = Self { root: root.into(), entries: Vec::new(), skipped: Vec::new() };
+        let mut tree = Self {
+            root: root.into(),
+            entries: Vec::new(),
+            skipped: Vec::new(),
+        };
         let metadata = match fs::metadata(root) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(tree),
             other => other.map_err(|error| unreadable(root, error))?,
@@ -110,13 +118,20 @@ impl Tree {
 
     pub(super) fn warn_of_skipped(&self) {
         if let Some(first) = self.skipped.first() {
-            note(&format!("WARNING: sockets, pipes and devices are not sent, such as {}", first.display()));
+            note(&format!(
+                "WARNING: sockets, pipes and devices are not sent, such as {}",
+                first.display()
+            ));
         }
     }
 
     /// Adds the files to an archive, in which the tree's root has the name `top`.
     pub(super) fn append_to(&self, archive: &mut Archive<'_>, top: &Path, times: Times) -> Result<(), Error> {
-        let top = if top.as_os_str().is_empty() { Path::new(".") } else { top };
+        let top = if top.as_os_str().is_empty() {
+            Path::new(".")
+        } else {
+            top
+        };
         if self.entries.is_empty() {
             append_directory(archive, top)?;
         }
@@ -141,14 +156,18 @@ type Append = dyn Fn(&mut Archive<'_>) -> Result<(), Error> + Send;
 /// Adds a directory that is not in the checkout.
 pub(super) fn append_directory(archive: &mut Archive<'_>, name: &Path) -> Result<(), Error> {
     let mut header = header(EntryType::Directory, 0o755, 0, 0);
-    archive.append_data(&mut header, name, io::empty()).map_err(Error::file("send", name))
+    archive
+        .append_data(&mut header, name, io::empty())
+        .map_err(Error::file("send", name))
 }
 
 /// Adds a file that is not in the checkout.
 pub(super) fn append_file(archive: &mut Archive<'_>, name: &str, content: &[u8]) -> Result<(), Error> {
     let mut header = header(EntryType::Regular, 0o644, 0, 0);
     header.set_size(content.len() as u64);
-    archive.append_data(&mut header, name, content).map_err(Error::file("send", Path::new(name)))
+    archive
+        .append_data(&mut header, name, content)
+        .map_err(Error::file("send", Path::new(name)))
 }
 
 /// Returns the pinned name of the image with the files that `append` adds. It uploads them if the swarm lacks the image,
@@ -163,7 +182,10 @@ pub(super) async fn send_image(
     let write = move |out: &mut dyn Write| {
         let mut archive = Builder::new(out);
         append(&mut archive)?;
-        archive.finish().map_err(|source| Error::Local { action: SEND.to_owned(), source })
+        archive.finish().map_err(|source| Error::Local {
+            action: SEND.to_owned(),
+            source,
+        })
     };
     let mut hasher = Hasher::default();
     write(&mut hasher)?;
@@ -171,7 +193,11 @@ pub(super) async fn send_image(
     let files: ProjectFiles = client.get(&path, SEND).fetch().await?;
     if !files.present && !is_dry_run {
         let response = upload(client.call(Method::PUT, &path, SEND), write).await?;
-        response.into_body().collect().await.map_err(|source| Error::Transport { action: SEND, source })?;
+        response
+            .into_body()
+            .collect()
+            .await
+            .map_err(|source| Error::Transport { action: SEND, source })?;
     }
     Ok(files.image)
 }
@@ -218,7 +244,11 @@ fn append(archive: &mut Archive<'_>, path: &Path, name: &Path, metadata: &Metada
         header.set_mtime(TIMES_FROM + u64::from(checksum.sum() >> 2));
     }
     archive.append_data(&mut header, name, head.as_slice().chain(&mut content))?;
-    if content.limit() == 0 { Ok(()) } else { Err(io::Error::other("it shrank while it was read")) }
+    if content.limit() == 0 {
+        Ok(())
+    } else {
+        Err(io::Error::other("it shrank while it was read"))
+    }
 }
 
 /// Computes the SHA-256 of what is written to it.

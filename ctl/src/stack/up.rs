@@ -63,7 +63,10 @@ pub(super) struct Selection {
 
 impl SelectionFlags {
     pub(super) fn of_services(services: Vec<String>) -> Self {
-        Self { services, ..Self::default() }
+        Self {
+            services,
+            ..Self::default()
+        }
     }
 
     /// Loads the project, and enters the selection in the intent.
@@ -99,7 +102,10 @@ pub(crate) async fn up(args: UpArgs, client: &Client) -> Result<u8, Error> {
         deploy.release.until_ready = true;
     }
     if deploy.release.wait.detach && args.wait_timeout.is_some() {
-        return Err(Error::usage("--wait-timeout has no effect with only --detach", "add --wait"));
+        return Err(Error::usage(
+            "--wait-timeout has no effect with only --detach",
+            "add --wait",
+        ));
     }
     deploy.awaits_unchanged = args.wait;
     deploy.wait_timeout = args.wait_timeout;

@@ -24,17 +24,23 @@ pub(super) async fn within(
     stack: &str,
     wait: impl Future<Output = Result<(), Error>>,
 ) -> Result<(), Error> {
-    let Some(seconds @ 1..) = seconds else { return wait.await };
-    timeout(Duration::from_secs(seconds.into()), wait).await.map_err(|_| Error::Task {
-        message: format!("timed out after {seconds}s: the services of project {stack} are not ready"),
-        hint: "they go on starting: see `shoal compose ps --all`".to_owned(),
-    })?
+    let Some(seconds @ 1..) = seconds else {
+        return wait.await;
+    };
+    timeout(Duration::from_secs(seconds.into()), wait)
+        .await
+        .map_err(|_| Error::Task {
+            message: format!("timed out after {seconds}s: the services of project {stack} are not ready"),
+            hint: "they go on starting: see `shoal compose ps --all`".to_owned(),
+        })?
 }
 
 /// Waits for the named services that lack running tasks. A release watches only those that it changes.
 pub(super) async fn until_running(client: &Client, stack: &str, names: &Names) -> Result<(), Error> {
     for service in stack_services(client, stack).await? {
-        let is_short = service.service_status.is_some_and(|status| status.running_tasks < status.desired_tasks);
+        let is_short = service
+            .service_status
+            .is_some_and(|status| status.running_tasks < status.desired_tasks);
         if is_short && service.job_status.is_none() && names.contains(&service.spec.name) {
             watch_start(client, &service.spec.name).await?;
         }
@@ -44,7 +50,11 @@ pub(super) async fn until_running(client: &Client, stack: &str, names: &Names) -
 
 /// Returns how long a node lets the service's tasks take to exit.
 pub(super) fn grace_period(spec: &ServiceSpec) -> Duration {
-    let given = spec.task_template.container_spec.as_ref().and_then(|container| container.stop_grace_period);
+    let given = spec
+        .task_template
+        .container_spec
+        .as_ref()
+        .and_then(|container| container.stop_grace_period);
     given.map_or(STOP_GRACE_PERIOD, |nanos| Duration::from_nanos(nanos.unsigned_abs()))
 }
 
@@ -56,7 +66,10 @@ pub(super) fn check_timeout(seconds: Option<u32>, services: &[Service]) -> Resul
         let period = grace_period(spec);
         if period < Duration::from_secs(seconds.into()) {
             return Err(Error::usage(
-                format!("--timeout {seconds} exceeds the grace period of service {}, {period:?}", spec.name),
+                format!(
+                    "--timeout {seconds} exceeds the grace period of service {}, {period:?}",
+                    spec.name
+                ),
                 format!("run `shoal compose stop --timeout {seconds}` first, or raise the service's stop_grace_period"),
             ));
         }
@@ -86,7 +99,9 @@ pub(super) async fn until_stopped(
         if !announced {
             announced = true;
             let count = counted(tasks.len(), "task");
-            follow.screen.print_line(&format!("Waiting for {count} to stop; press Ctrl-C to stop waiting"))?;
+            follow
+                .screen
+                .print_line(&format!("Waiting for {count} to stop; press Ctrl-C to stop waiting"))?;
         }
         if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
             // A task that has yet to be told to stop would be replaced.
@@ -113,7 +128,13 @@ pub(super) async fn kill_slow_tasks(client: &Client, stack: &str, limit: Duratio
         };
         let is_stopping =
             |task: &&Task| is_running(task) && task.desired_state >= TaskState::Shutdown && !snapshot.is_away(task);
-        for container in snapshot.tasks.iter().filter(is_stopping).map(container_id).filter(|id| !id.is_empty()) {
+        for container in snapshot
+            .tasks
+            .iter()
+            .filter(is_stopping)
+            .map(container_id)
+            .filter(|id| !id.is_empty())
+        {
             let since = stopping_since.entry(container.to_owned()).or_insert_with(Instant::now);
             if since.elapsed() >= limit
                 && let Err(error) = send_signal(client, container, "SIGKILL").await
@@ -126,7 +147,9 @@ pub(super) async fn kill_slow_tasks(client: &Client, stack: &str, limit: Duratio
 
 /// Sends a signal to a task's container on any node. It is no error if the container has just ended.
 pub(super) async fn send_signal(client: &Client, container: &str, signal: &str) -> Result<(), Error> {
-    let call = client.post(format!("/shoal/containers/{container}/kill"), "kill the task").query("signal", signal);
+    let call = client
+        .post(format!("/shoal/containers/{container}/kill"), "kill the task")
+        .query("signal", signal);
     match call.done().await {
         Err(error @ Error::Api { status: 404 | 409, .. }) => match error.or_unsupported() {
             unsupported @ Error::Unsupported { .. } => Err(unsupported),

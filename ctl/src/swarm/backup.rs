@@ -75,7 +75,10 @@ pub(crate) async fn backup(args: BackupArgs, client: &Client) -> Result<(), Erro
 /// Restores the swarm from the backup at `path`.
 pub(crate) async fn restore(path: &Path, args: &RestoreFlags, client: &Client) -> Result<(), Error> {
     let passphrase = passphrase(args.unencrypted, args.passphrase_file.as_deref())?;
-    let failed = |source| Error::ReadFile { path: path.to_owned(), source };
+    let failed = |source| Error::ReadFile {
+        path: path.to_owned(),
+        source,
+    };
     let file = tokio::fs::File::open(path).await.map_err(failed)?;
     let body = BodyExt::boxed(StreamBody::new(ReaderStream::new(file).map_ok(Frame::data)));
     let call = client
@@ -123,11 +126,18 @@ fn passphrase(unencrypted: bool, file: Option<&Path>) -> Result<String, Error> {
     let text = match file {
         Some(path) => File::open(path)
             .and_then(|file| decode_passphrase(&read_bounded(file, KEY_BYTES_MAX)?))
-            .map_err(|source| Error::ReadFile { path: path.to_owned(), source })?,
+            .map_err(|source| Error::ReadFile {
+                path: path.to_owned(),
+                source,
+            })?,
         None => read_hidden("Passphrase:")?,
     };
     let line = text.lines().next().unwrap_or_default();
-    if line.is_empty() { Err(CommandError::NoPassphrase.into()) } else { Ok(line.to_owned()) }
+    if line.is_empty() {
+        Err(CommandError::NoPassphrase.into())
+    } else {
+        Ok(line.to_owned())
+    }
 }
 
 /// A UTF-8 byte order mark stays, because existing backups are encrypted with it.

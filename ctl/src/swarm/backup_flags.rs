@@ -36,6 +36,7 @@ impl BackupFlags {
             (label::BACKUP_TIMEZONE, self.timezone),
             (label::BACKUP_KEEP, self.keep),
         ];
-        all.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?)))
+        all.into_iter()
+            .filter_map(|(key, value)| Some((key.to_owned(), value?)))
     }
 }

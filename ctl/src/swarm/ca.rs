@@ -59,7 +59,10 @@ pub(crate) async fn ca(args: CaArgs, client: &Client) -> Result<(), Error> {
     }
     if !args.external_ca.is_empty() {
         let root = &spec.ca_config.signing_ca_cert;
-        let with_root = |external: &ExternalCaFlag| ExternalCa { ca_cert: root.clone(), ..external.0.clone() };
+        let with_root = |external: &ExternalCaFlag| ExternalCa {
+            ca_cert: root.clone(),
+            ..external.0.clone()
+        };
         spec.ca_config.external_cas = args.external_ca.iter().map(with_root).collect();
     }
     send(client, swarm.cluster.version.index, &spec, Rotation::default()).await?;
@@ -71,10 +74,18 @@ pub(crate) async fn ca(args: CaArgs, client: &Client) -> Result<(), Error> {
 
 impl CaArgs {
     fn check(&self) -> Result<(), FlagError> {
-        let (certificate, key, external) =
-            (self.ca_cert.is_some(), self.ca_key.is_some(), !self.external_ca.is_empty());
+        let (certificate, key, external) = (
+            self.ca_cert.is_some(),
+            self.ca_key.is_some(),
+            !self.external_ca.is_empty(),
+        );
         let expiry = self.cert_expiry.is_some();
-        let flags = [("ca-cert", certificate), ("ca-key", key), ("cert-expiry", expiry), ("external-ca", external)];
+        let flags = [
+            ("ca-cert", certificate),
+            ("ca-key", key),
+            ("cert-expiry", expiry),
+            ("external-ca", external),
+        ];
         match flags.into_iter().find(|(_, is_given)| *is_given) {
             Some((flag, _)) if !self.rotate => Err(FlagError::NoRotation(flag)),
             _ if external && !certificate => Err(FlagError::ExternalCaAlone),
@@ -94,7 +105,10 @@ async fn wait(client: &Client, quiet: bool) -> Result<Swarm, Error> {
     loop {
         let swarm = follow.fetch(|| fetch_swarm(client)).await?;
         let nodes: Vec<Node> = follow.fetch(|| client.get("/nodes", "list the nodes").fetch()).await?;
-        let done = nodes.iter().filter(|node| node.description.tls_info == swarm.cluster.tls_info).count();
+        let done = nodes
+            .iter()
+            .filter(|node| node.description.tls_info == swarm.cluster.tls_info)
+            .count();
         if !swarm.cluster.root_rotation_in_progress && done == nodes.len() {
             return Ok(swarm);
         }
@@ -104,10 +118,18 @@ async fn wait(client: &Client, quiet: bool) -> Result<Swarm, Error> {
             last_progress = progress;
             unchanged_since = Some(Instant::now());
         }
-        if !quiet && unchanged_since.take_if(|since| since.elapsed() > STALL_TIMEOUT).is_some() {
-            let info: SystemInfo =
-                follow.fetch(|| client.get("/info", "check which nodes have not rotated").fetch()).await?;
-            info.swarm.warnings.iter().for_each(|warning| note(&format!("WARNING: {warning}")));
+        if !quiet
+            && unchanged_since
+                .take_if(|since| since.elapsed() > STALL_TIMEOUT)
+                .is_some()
+        {
+            let info: SystemInfo = follow
+                .fetch(|| client.get("/info", "check which nodes have not rotated").fetch())
+                .await?;
+            info.swarm
+                .warnings
+                .iter()
+                .for_each(|warning| note(&format!("WARNING: {warning}")));
         }
         follow.pause().await?;
     }

@@ -100,7 +100,11 @@ async fn leave(args: LeaveArgs, client: &Client) -> Result<(), Error> {
     let before = standalone_networks(client).await;
     call.done().await?;
     for (container, remaining) in standalone_networks(client).await {
-        for network in before.get(&container).into_iter().flat_map(|networks| networks.difference(&remaining)) {
+        for network in before
+            .get(&container)
+            .into_iter()
+            .flat_map(|networks| networks.difference(&remaining))
+        {
             note(&format!(
                 "container {container} was disconnected from the overlay network {network}; after a join, run 'shoal network connect {network} {container}'"
             ));
@@ -111,12 +115,24 @@ async fn leave(args: LeaveArgs, client: &Client) -> Result<(), Error> {
 
 /// Returns the networks of each running container that is no task. A failure must not keep the node from leaving.
 async fn standalone_networks(client: &Client) -> BTreeMap<String, BTreeSet<String>> {
-    let containers: Vec<serde_json::Value> =
-        client.get("/containers/json", "list containers").fetch().await.unwrap_or_default();
-    let standalone = containers.iter().filter(|container| container["Labels"]["com.docker.swarm.task.id"].is_null());
+    let containers: Vec<serde_json::Value> = client
+        .get("/containers/json", "list containers")
+        .fetch()
+        .await
+        .unwrap_or_default();
+    let standalone = containers
+        .iter()
+        .filter(|container| container["Labels"]["com.docker.swarm.task.id"].is_null());
     let entry = |container: &serde_json::Value| {
         let name = container["Names"][0].as_str()?.trim_start_matches('/').to_owned();
-        Some((name, container["NetworkSettings"]["Networks"].as_object()?.keys().cloned().collect()))
+        Some((
+            name,
+            container["NetworkSettings"]["Networks"]
+                .as_object()?
+                .keys()
+                .cloned()
+                .collect(),
+        ))
     };
     standalone.filter_map(entry).collect()
 }
@@ -129,8 +145,14 @@ async fn unlock(client: &Client) -> Result<(), Error> {
         _ => return Err(CommandError::NotLocked.into()),
     }
     let key = read_hidden("Please enter unlock key:")?;
-    let body = UnlockRequest { unlock_key: key.trim().to_owned() };
-    client.post("/swarm/unlock", "unlock the swarm").json(&body).done().await
+    let body = UnlockRequest {
+        unlock_key: key.trim().to_owned(),
+    };
+    client
+        .post("/swarm/unlock", "unlock the swarm")
+        .json(&body)
+        .done()
+        .await
 }
 
 async fn unlock_key(args: UnlockKeyArgs, client: &Client) -> Result<(), Error> {
@@ -139,7 +161,10 @@ async fn unlock_key(args: UnlockKeyArgs, client: &Client) -> Result<(), Error> {
         if !swarm.spec.encryption_config.auto_lock_managers {
             return Err(CommandError::NotAutolocked.into());
         }
-        let rotation = Rotation { unlock_key: true, ..Rotation::default() };
+        let rotation = Rotation {
+            unlock_key: true,
+            ..Rotation::default()
+        };
         send(client, swarm.version.index, &swarm.spec, rotation).await?;
         if !args.quiet {
             print("Successfully rotated manager unlock key.\n\n")?;
@@ -149,5 +174,9 @@ async fn unlock_key(args: UnlockKeyArgs, client: &Client) -> Result<(), Error> {
     if key.is_empty() {
         return Err(CommandError::NoUnlockKey.into());
     }
-    if args.quiet { print_line(&key) } else { print(&unlock_text(&key)) }
+    if args.quiet {
+        print_line(&key)
+    } else {
+        print(&unlock_text(&key))
+    }
 }

@@ -50,8 +50,12 @@ fn edit(spec: &SwarmSpec, key: &str, added: &[String], removed: &[String]) -> Op
         return None;
     }
     let mut entries = label::entries(&spec.labels, key);
-    entries
-        .retain(|entry| !added.iter().chain(removed).any(|other| other.split('=').next() == entry.split('=').next()));
+    entries.retain(|entry| {
+        !added
+            .iter()
+            .chain(removed)
+            .any(|other| other.split('=').next() == entry.split('=').next())
+    });
     entries.extend(added.iter().map(String::as_str));
     Some((key.to_owned(), entries.join(",")))
 }

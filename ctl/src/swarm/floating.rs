@@ -35,11 +35,20 @@ pub(crate) struct AddressesArgs {
 impl FloatingFlags {
     /// Returns the labels that the flags change. An empty value removes one.
     pub(super) async fn into_labels(self, spec: &SwarmSpec, client: &Client) -> Result<Vec<(String, String)>, Error> {
-        let mut labels = Vec::from_iter(self.floating_command.map(|command| (FLOATING_COMMAND.to_owned(), command)));
+        let mut labels = Vec::from_iter(
+            self.floating_command
+                .map(|command| (FLOATING_COMMAND.to_owned(), command)),
+        );
         if !self.floating_address_add.is_empty() || !self.floating_address_rm.is_empty() {
-            let mut list: Vec<String> =
-                label::entries(&spec.labels, FLOATING_ADDRESSES).into_iter().map(String::from).collect();
-            list.retain(|entry| !entry.parse().is_ok_and(|address| self.floating_address_rm.contains(&address)));
+            let mut list: Vec<String> = label::entries(&spec.labels, FLOATING_ADDRESSES)
+                .into_iter()
+                .map(String::from)
+                .collect();
+            list.retain(|entry| {
+                !entry
+                    .parse()
+                    .is_ok_and(|address| self.floating_address_rm.contains(&address))
+            });
             for address in self.floating_address_add {
                 if !list.iter().any(|entry| entry.parse() == Ok(address)) {
                     list.push(address.to_string());
@@ -56,7 +65,11 @@ impl FloatingFlags {
 }
 
 async fn fetch(client: &Client) -> Result<FloatingStatus, Error> {
-    client.get("/shoal/swarm/addresses", "read the floating addresses").fetch().await.map_err(Error::or_unsupported)
+    client
+        .get("/shoal/swarm/addresses", "read the floating addresses")
+        .fetch()
+        .await
+        .map_err(Error::or_unsupported)
 }
 
 pub(super) async fn addresses(args: AddressesArgs, client: &Client) -> Result<(), Error> {
@@ -74,14 +87,32 @@ pub(super) async fn addresses(args: AddressesArgs, client: &Client) -> Result<()
             None => "held".to_owned(),
         };
         let holder = entry.holder.unwrap_or_default().name;
-        rows.push(Row::default().with("Address", entry.address).with("Holder", holder).with("State", state));
+        rows.push(
+            Row::default()
+                .with("Address", entry.address)
+                .with("Holder", holder)
+                .with("State", state),
+        );
     }
     let table = vec![("Address", "ADDRESS"), ("Holder", "HOLDER"), ("State", "STATE")];
-    let listing = Listing { table, extra_columns: Vec::new(), identifier: "Address", rows };
+    let listing = Listing {
+        table,
+        extra_columns: Vec::new(),
+        identifier: "Address",
+        rows,
+    };
     print_formatted(&listing.render(&Style::new(None, false))?)?;
-    let mut serving: Vec<String> = status.serving.iter().map(|node| format!("{} ({})", node.name, node.addr)).collect();
+    let mut serving: Vec<String> = status
+        .serving
+        .iter()
+        .map(|node| format!("{} ({})", node.name, node.addr))
+        .collect();
     serving.sort();
-    let serving = if serving.is_empty() { "no node".to_owned() } else { serving.join(", ") };
+    let serving = if serving.is_empty() {
+        "no node".to_owned()
+    } else {
+        serving.join(", ")
+    };
     let describe = |runs: Option<FloatingCommand>, lead_in: &str| match runs {
         None => "none".to_owned(),
         Some(_) if status.paused => "paused".to_owned(),

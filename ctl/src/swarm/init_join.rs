@@ -80,8 +80,14 @@ pub(crate) async fn init(args: InitArgs, client: &Client) -> Result<(), Error> {
     };
     args.settings.apply(&mut request.spec);
     request.spec.encryption_config.auto_lock_managers = args.autolock;
-    let node: String = client.post("/swarm/init", "initialize the swarm").json(&request).fetch().await?;
-    print(&format!("Swarm initialized: current node ({node}) is now a manager.\n\n"))?;
+    let node: String = client
+        .post("/swarm/init", "initialize the swarm")
+        .json(&request)
+        .fetch()
+        .await?;
+    print(&format!(
+        "Swarm initialized: current node ({node}) is now a manager.\n\n"
+    ))?;
     let swarm = fetch_swarm(client).await?;
     print(&join_text(client, &node, JoinRole::Worker, &swarm).await?)?;
     print("To add a manager to this swarm, run 'shoal swarm join-token manager' and follow the instructions.\n\n")?;
@@ -100,8 +106,16 @@ pub(crate) async fn join(args: JoinArgs, client: &Client) -> Result<(), Error> {
         join_token: args.token,
         availability: args.address.availability,
     };
-    client.post("/swarm/join", "join the swarm").json(&request).done().await?;
+    client
+        .post("/swarm/join", "join the swarm")
+        .json(&request)
+        .done()
+        .await?;
     let info: SystemInfo = client.get("/info", "check this node's role").fetch().await?;
-    let role = if info.swarm.control_available { "manager" } else { "worker" };
+    let role = if info.swarm.control_available {
+        "manager"
+    } else {
+        "worker"
+    };
     print_line(&format!("This node joined a swarm as a {role}."))
 }

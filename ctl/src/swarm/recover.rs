@@ -31,7 +31,11 @@ pub(crate) async fn recover(args: RecoverArgs, client: &Client) -> Result<(), Er
         force_new_cluster: true,
         ..InitRequest::default()
     };
-    let node: String = client.post("/swarm/init", "recover the swarm").json(&request).fetch().await?;
+    let node: String = client
+        .post("/swarm/init", "recover the swarm")
+        .json(&request)
+        .fetch()
+        .await?;
     print(&format!(
         "Swarm recovered: current node ({node}) is now its only manager. Services keep running.\n\n\
          Former managers that return become workers, and any changes they made in the meantime are discarded;\n\

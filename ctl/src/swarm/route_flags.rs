@@ -54,6 +54,9 @@ impl RouteFlags {
             (label::PROXY_TRUSTED, self.proxy_trusted.map(|list| list.join(","))),
             (label::PROXY_PROTOCOL, self.proxy_protocol),
         ];
-        Ok(all.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect())
+        Ok(all
+            .into_iter()
+            .filter_map(|(key, value)| Some((key.to_owned(), value?)))
+            .collect())
     }
 }

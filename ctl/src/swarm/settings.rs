@@ -108,7 +108,8 @@ impl SettingsFlags {
         }
         if let Some(period) = self.node_grace_period {
             // It is a label because the Docker CLI preserves labels, but not unknown fields, when it updates a swarm.
-            spec.labels.insert(NODE_GRACE_PERIOD.to_owned(), Nanoseconds(period.0).to_string());
+            spec.labels
+                .insert(NODE_GRACE_PERIOD.to_owned(), Nanoseconds(period.0).to_string());
         }
         if let Some(entries) = self.snapshot_interval {
             spec.raft.snapshot_interval = entries;
@@ -125,7 +126,10 @@ impl SettingsFlags {
 /// Runs `shoal swarm update`.
 pub(crate) async fn update(args: UpdateArgs, client: &Client) -> Result<(), Error> {
     let swarm = fetch_swarm(client).await?;
-    if to_map(&args.label_add).keys().any(|key| key.starts_with(ROUTE_OPTION_PREFIX)) {
+    if to_map(&args.label_add)
+        .keys()
+        .any(|key| key.starts_with(ROUTE_OPTION_PREFIX))
+    {
         check_route_defaults(client).await?;
     }
     let mut spec = swarm.cluster.spec.clone();
@@ -168,7 +172,11 @@ async fn check_route_defaults(client: &Client) -> Result<(), Error> {
     const FORMAT_VERSION_MIN: u32 = 16;
     let action = "set a default for routes";
     let info: SystemInfo = client.get("/info", action).fetch().await?;
-    if info.format_version < FORMAT_VERSION_MIN { Err(Error::Unsupported { action }) } else { Ok(()) }
+    if info.format_version < FORMAT_VERSION_MIN {
+        Err(Error::Unsupported { action })
+    } else {
+        Ok(())
+    }
 }
 
 impl SettingsFlags {
@@ -191,10 +199,15 @@ pub(super) struct Rotation {
 
 /// Posts a spec at the version that was read.
 pub(super) async fn send(client: &Client, version: u64, spec: &SwarmSpec, rotation: Rotation) -> Result<(), Error> {
-    let call = client.post("/swarm/update", "update the swarm").query("version", version.to_string());
+    let call = client
+        .post("/swarm/update", "update the swarm")
+        .query("version", version.to_string());
     let call = call.query("rotateWorkerToken", rotation.worker.to_string());
     let call = call.query("rotateManagerToken", rotation.manager.to_string());
-    call.query("rotateManagerUnlockKey", rotation.unlock_key.to_string()).json(spec).done().await
+    call.query("rotateManagerUnlockKey", rotation.unlock_key.to_string())
+        .json(spec)
+        .done()
+        .await
 }
 
 #[cfg(test)]
@@ -203,9 +216,15 @@ mod tests {
 
     #[test]
     fn the_node_grace_period_is_a_label_beside_the_others() {
-        let mut spec = SwarmSpec { labels: [("team".to_owned(), "a".to_owned())].into(), ..SwarmSpec::default() };
+        let mut spec = SwarmSpec {
+            labels: [("team".to_owned(), "a".to_owned())].into(),
+            ..SwarmSpec::default()
+        };
         for (given, stored) in [("90s", "1m30s"), ("0s", "0s")] {
-            let flags = SettingsFlags { node_grace_period: Some(given.parse().unwrap()), ..SettingsFlags::default() };
+            let flags = SettingsFlags {
+                node_grace_period: Some(given.parse().unwrap()),
+                ..SettingsFlags::default()
+            };
             flags.apply(&mut spec);
             assert!(flags.given());
             assert_eq!([&spec.labels[NODE_GRACE_PERIOD], &spec.labels["team"]], [stored, "a"]);

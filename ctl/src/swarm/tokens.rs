@@ -51,7 +51,11 @@ pub(crate) async fn join_token(args: JoinTokenArgs, client: &Client) -> Result<(
     let mut swarm = fetch_swarm(client).await?;
     if args.rotate {
         let (worker, manager) = (role == JoinRole::Worker, role == JoinRole::Manager);
-        let rotation = Rotation { worker, manager, ..Rotation::default() };
+        let rotation = Rotation {
+            worker,
+            manager,
+            ..Rotation::default()
+        };
         send(client, swarm.cluster.version.index, &swarm.cluster.spec, rotation).await?;
         swarm = fetch_swarm(client).await?;
         if !args.quiet {

@@ -47,7 +47,11 @@ impl SystemCommand {
             Self::Info(args) => info(args, client).await,
             Self::Inspect(args) => inspect(args, client).await,
             Self::Prune(args) => prune::system(args, client).await,
-            Self::Shutdown => client.post("/shoal/shutdown", "stop the containers").done().await.map(|()| EXIT_SUCCESS),
+            Self::Shutdown => client
+                .post("/shoal/shutdown", "stop the containers")
+                .done()
+                .await
+                .map(|()| EXIT_SUCCESS),
             Self::Version(args) => version(args, client).await,
         }
     }

@@ -24,7 +24,12 @@ pub(crate) async fn dial_stdio(endpoint: &Endpoint) -> Result<u8, Error> {
             Ok(count) => print_bytes(&buffer[..count])?,
             // A Unix socket reports a reset after its last byte if the daemon left input unread.
             Err(error) if error.kind() == ErrorKind::ConnectionReset => return Ok(EXIT_SUCCESS),
-            Err(error) => return Err(Error::Body { action: "relay the connection", source: error.into() }),
+            Err(error) => {
+                return Err(Error::Body {
+                    action: "relay the connection",
+                    source: error.into(),
+                });
+            }
         }
     }
 }

@@ -57,9 +57,17 @@ pub(crate) async fn events(args: EventsArgs, client: &Client) -> Result<u8, Erro
 /// Formats an event as `TIME TYPE ACTION ID (key=value, ...)`.
 fn line(event: &EventMessage) -> String {
     let instant = OffsetDateTime::from_unix_timestamp_nanos(event.time_nano.into());
-    let time = instant.ok().and_then(|instant| instant.format(LAYOUT).ok()).unwrap_or_else(|| event.time.to_string());
+    let time = instant
+        .ok()
+        .and_then(|instant| instant.format(LAYOUT).ok())
+        .unwrap_or_else(|| event.time.to_string());
     let mut text = format!("{time} {} {} {}", event.kind, event.action, event.actor.id);
-    let attributes: Vec<String> = event.actor.attributes.iter().map(|(key, value)| format!("{key}={value}")).collect();
+    let attributes: Vec<String> = event
+        .actor
+        .attributes
+        .iter()
+        .map(|(key, value)| format!("{key}={value}"))
+        .collect();
     if !attributes.is_empty() {
         text += &format!(" ({})", attributes.join(", "));
     }
@@ -82,6 +90,9 @@ mod tests {
             r#"{"Type":"container","Action":"start","Actor":{"ID":"abc","Attributes":{"name":"c1","image":"web"}},"time":1,"timeNano":1500000000}"#,
         )
         .unwrap();
-        assert_eq!(line(&event), "1970-01-01T00:00:01.500000000Z container start abc (image=web, name=c1)");
+        assert_eq!(
+            line(&event),
+            "1970-01-01T00:00:01.500000000Z container start abc (image=web, name=c1)"
+        );
     }
 }

@@ -35,7 +35,11 @@ fn pretty(info: &SystemInfo) -> String {
 }
 
 fn write_info(out: &mut String, info: &SystemInfo) -> fmt::Result {
-    writeln!(out, "Client: Shoal\n Version:    {}\n\nServer:", env!("CARGO_PKG_VERSION"))?;
+    writeln!(
+        out,
+        "Client: Shoal\n Version:    {}\n\nServer:",
+        env!("CARGO_PKG_VERSION")
+    )?;
     writeln!(out, " Containers: {}", info.containers)?;
     writeln!(
         out,
@@ -52,27 +56,48 @@ fn write_info(out: &mut String, info: &SystemInfo) -> fmt::Result {
         writeln!(out, "  {name}: {value}")?;
     }
     writeln!(out, " Logging Driver: {}", info.logging_driver)?;
-    writeln!(out, " Cgroup Driver: {}\n Cgroup Version: {}", info.cgroup_driver, info.cgroup_version)?;
+    writeln!(
+        out,
+        " Cgroup Driver: {}\n Cgroup Version: {}",
+        info.cgroup_driver, info.cgroup_version
+    )?;
     write_swarm(out, &info.swarm)?;
     writeln!(out, " Default Runtime: {}", info.default_runtime)?;
     writeln!(out, " Kernel Version: {}", info.kernel_version)?;
     writeln!(out, " Operating System: {}", info.operating_system)?;
     writeln!(out, " OSType: {}\n Architecture: {}", info.os_type, info.architecture)?;
-    writeln!(out, " CPUs: {}\n Total Memory: {}", info.n_cpu, human::size_binary(info.mem_total))?;
+    writeln!(
+        out,
+        " CPUs: {}\n Total Memory: {}",
+        info.n_cpu,
+        human::size_binary(info.mem_total)
+    )?;
     writeln!(out, " Name: {}\n ID: {}", info.name, info.id)?;
-    writeln!(out, " Data Root Dir: {}\n Debug Mode: {}", info.docker_root_dir, info.debug)?;
+    writeln!(
+        out,
+        " Data Root Dir: {}\n Debug Mode: {}",
+        info.docker_root_dir, info.debug
+    )?;
     if !info.labels.is_empty() {
         writeln!(out, " Labels:")?;
     }
     for label in &info.labels {
         writeln!(out, "  {label}")?;
     }
-    let insecure: Vec<&String> =
-        info.registry_config.index_configs.iter().filter(|(_, index)| !index.secure).map(|(name, _)| name).collect();
+    let insecure: Vec<&String> = info
+        .registry_config
+        .index_configs
+        .iter()
+        .filter(|(_, index)| !index.secure)
+        .map(|(name, _)| name)
+        .collect();
     if !insecure.is_empty() || !info.registry_config.insecure_registry_cidrs.is_empty() {
         writeln!(out, " Insecure Registries:")?;
     }
-    for registry in insecure.into_iter().chain(&info.registry_config.insecure_registry_cidrs) {
+    for registry in insecure
+        .into_iter()
+        .chain(&info.registry_config.insecure_registry_cidrs)
+    {
         writeln!(out, "  {registry}")?;
     }
     Ok(())
@@ -80,7 +105,10 @@ fn write_info(out: &mut String, info: &SystemInfo) -> fmt::Result {
 
 fn write_swarm(out: &mut String, swarm: &SwarmInfo) -> fmt::Result {
     writeln!(out, " Swarm: {}", swarm.local_node_state.as_str())?;
-    if matches!(swarm.local_node_state, LocalNodeState::Inactive | LocalNodeState::Locked) {
+    if matches!(
+        swarm.local_node_state,
+        LocalNodeState::Inactive | LocalNodeState::Locked
+    ) {
         return Ok(());
     }
     writeln!(out, "  NodeID: {}", swarm.node_id)?;
@@ -89,11 +117,20 @@ fn write_swarm(out: &mut String, swarm: &SwarmInfo) -> fmt::Result {
     }
     writeln!(out, "  Is Manager: {}", swarm.control_available)?;
     if let Some(cluster) = swarm.cluster.as_ref().filter(|_| swarm.control_available) {
-        writeln!(out, "  ClusterID: {}\n  Managers: {}\n  Nodes: {}", cluster.id, swarm.managers, swarm.nodes)?;
+        writeln!(
+            out,
+            "  ClusterID: {}\n  Managers: {}\n  Nodes: {}",
+            cluster.id, swarm.managers, swarm.nodes
+        )?;
         write_cluster(out, cluster)?;
     }
     writeln!(out, "  Node Address: {}", swarm.node_addr)?;
-    let mut managers: Vec<&str> = swarm.remote_managers.iter().flatten().map(|peer| peer.addr.as_str()).collect();
+    let mut managers: Vec<&str> = swarm
+        .remote_managers
+        .iter()
+        .flatten()
+        .map(|peer| peer.addr.as_str())
+        .collect();
     managers.sort();
     if !managers.is_empty() {
         writeln!(out, "  Manager Addresses:")?;
@@ -109,7 +146,11 @@ fn write_cluster(out: &mut String, cluster: &ClusterInfo) -> fmt::Result {
     if !cluster.default_addr_pool.is_empty() {
         writeln!(out, "  Default Address Pool: {}", cluster.default_addr_pool.join("  "))?;
     }
-    writeln!(out, "  SubnetSize: {}\n  Data Path Port: {}", cluster.subnet_size, cluster.data_path_port)?;
+    writeln!(
+        out,
+        "  SubnetSize: {}\n  Data Path Port: {}",
+        cluster.subnet_size, cluster.data_path_port
+    )?;
     if let Some(limit) = spec.orchestration.task_history_retention_limit {
         writeln!(out, "  Orchestration:\n   Task History Retention Limit: {limit}")?;
     }
@@ -117,10 +158,22 @@ fn write_cluster(out: &mut String, cluster: &ClusterInfo) -> fmt::Result {
     if let Some(count) = spec.raft.keep_old_snapshots {
         writeln!(out, "   Number of Old Snapshots to Retain: {count}")?;
     }
-    writeln!(out, "   Heartbeat Tick: {}\n   Election Tick: {}", spec.raft.heartbeat_tick, spec.raft.election_tick)?;
-    writeln!(out, "  Dispatcher:\n   Heartbeat Period: {}", Nanoseconds(spec.dispatcher.heartbeat_period))?;
+    writeln!(
+        out,
+        "   Heartbeat Tick: {}\n   Election Tick: {}",
+        spec.raft.heartbeat_tick, spec.raft.election_tick
+    )?;
+    writeln!(
+        out,
+        "  Dispatcher:\n   Heartbeat Period: {}",
+        Nanoseconds(spec.dispatcher.heartbeat_period)
+    )?;
     let ca = &spec.ca_config;
-    writeln!(out, "  CA Configuration:\n   Expiry Duration: {}", Nanoseconds(ca.node_cert_expiry))?;
+    writeln!(
+        out,
+        "  CA Configuration:\n   Expiry Duration: {}",
+        Nanoseconds(ca.node_cert_expiry)
+    )?;
     writeln!(out, "   Force Rotate: {}", ca.force_rotate)?;
     if !ca.external_cas.is_empty() {
         writeln!(out, "   External CAs:")?;
@@ -128,8 +181,16 @@ fn write_cluster(out: &mut String, cluster: &ClusterInfo) -> fmt::Result {
     for external in &ca.external_cas {
         writeln!(out, "     {}: {}", external.protocol, external.url)?;
     }
-    writeln!(out, "  Autolock Managers: {}", spec.encryption_config.auto_lock_managers)?;
-    writeln!(out, "  Root Rotation In Progress: {}", cluster.root_rotation_in_progress)
+    writeln!(
+        out,
+        "  Autolock Managers: {}",
+        spec.encryption_config.auto_lock_managers
+    )?;
+    writeln!(
+        out,
+        "  Root Rotation In Progress: {}",
+        cluster.root_rotation_in_progress
+    )
 }
 
 const ACTION: &str = "read the state of the daemon";

@@ -45,7 +45,10 @@ pub(crate) async fn inspect(args: InspectArgs, client: &Client) -> Result<u8, Er
 }
 
 async fn find(client: &Client, name: &str, wanted: Option<&str>) -> Result<Value, Error> {
-    for kind in KINDS.iter().filter(|kind| wanted.is_none_or(|wanted| wanted == kind.name)) {
+    for kind in KINDS
+        .iter()
+        .filter(|kind| wanted.is_none_or(|wanted| wanted == kind.name))
+    {
         let path = format!("{}{name}{}", kind.prefix, kind.suffix);
         match client.get(path, "inspect the object").fetch::<Value>().await {
             // The container of a task on another node, by name. Without `--type`, that name means the task.
@@ -58,17 +61,65 @@ async fn find(client: &Client, name: &str, wanted: Option<&str>) -> Result<Value
             Err(other) => return Err(other),
         }
     }
-    Err(Error::NotFound { kind: "object", name: name.to_owned() })
+    Err(Error::NotFound {
+        kind: "object",
+        name: name.to_owned(),
+    })
 }
 
 const KINDS: [ObjectKind; 9] = [
-    ObjectKind { name: "container", prefix: "/containers/", suffix: "/json", manager_only: false },
-    ObjectKind { name: "image", prefix: "/images/", suffix: "/json", manager_only: false },
-    ObjectKind { name: "network", prefix: "/networks/", suffix: "", manager_only: false },
-    ObjectKind { name: "service", prefix: "/services/", suffix: "", manager_only: true },
-    ObjectKind { name: "task", prefix: "/tasks/", suffix: "", manager_only: true },
-    ObjectKind { name: "node", prefix: "/nodes/", suffix: "", manager_only: true },
-    ObjectKind { name: "secret", prefix: "/secrets/", suffix: "", manager_only: true },
-    ObjectKind { name: "config", prefix: "/configs/", suffix: "", manager_only: true },
-    ObjectKind { name: "plugin", prefix: "/plugins/", suffix: "/json", manager_only: false },
+    ObjectKind {
+        name: "container",
+        prefix: "/containers/",
+        suffix: "/json",
+        manager_only: false,
+    },
+    ObjectKind {
+        name: "image",
+        prefix: "/images/",
+        suffix: "/json",
+        manager_only: false,
+    },
+    ObjectKind {
+        name: "network",
+        prefix: "/networks/",
+        suffix: "",
+        manager_only: false,
+    },
+    ObjectKind {
+        name: "service",
+        prefix: "/services/",
+        suffix: "",
+        manager_only: true,
+    },
+    ObjectKind {
+        name: "task",
+        prefix: "/tasks/",
+        suffix: "",
+        manager_only: true,
+    },
+    ObjectKind {
+        name: "node",
+        prefix: "/nodes/",
+        suffix: "",
+        manager_only: true,
+    },
+    ObjectKind {
+        name: "secret",
+        prefix: "/secrets/",
+        suffix: "",
+        manager_only: true,
+    },
+    ObjectKind {
+        name: "config",
+        prefix: "/configs/",
+        suffix: "",
+        manager_only: true,
+    },
+    ObjectKind {
+        name: "plugin",
+        prefix: "/plugins/",
+        suffix: "/json",
+        manager_only: false,
+    },
 ];

@@ -15,7 +15,10 @@ pub(crate) async fn version(args: FormatArgs, client: &Client) -> Result<u8, Err
     let inspection = Inspection::new(args.format.as_deref())?;
     let mut server: Value = client.get("/version", ACTION).fetch().await?;
     // The server reports a release of Docker, with its own as build metadata.
-    if let Some((_, own)) = server["Version"].as_str().and_then(|version| version.split_once("+shoal.")) {
+    if let Some((_, own)) = server["Version"]
+        .as_str()
+        .and_then(|version| version.split_once("+shoal."))
+    {
         server["Version"] = own.into();
     }
     if let Inspection::Pretty = inspection {
@@ -47,13 +50,23 @@ pub(crate) fn client_text(negotiated: &str) -> String {
 }
 
 fn server_text(server: &SystemVersion) -> String {
-    let name = if server.platform.name.is_empty() { "Engine" } else { &server.platform.name };
-    let format_version = server.components.iter().find_map(|component| component.details.get("FormatVersion"));
+    let name = if server.platform.name.is_empty() {
+        "Engine"
+    } else {
+        &server.platform.name
+    };
+    let format_version = server
+        .components
+        .iter()
+        .find_map(|component| component.details.get("FormatVersion"));
     let mut text = format!("Server: {name}\n");
     text += &field("Version", &server.version);
     text += &field("Git commit", &server.git_commit);
     text += &field("Format version", format_version.map_or("", String::as_str));
-    text += &field("API version", &format!("{} (minimum version {})", server.api_version, server.min_api_version));
+    text += &field(
+        "API version",
+        &format!("{} (minimum version {})", server.api_version, server.min_api_version),
+    );
     text += &field("OS/Arch", &format!("{}/{}", server.os, server.arch));
     text += &field("Kernel", &server.kernel_version);
     for component in server.components.iter().filter(|component| component.name != "Engine") {
@@ -64,7 +77,11 @@ fn server_text(server: &SystemVersion) -> String {
 
 /// Formats one line, or none if the value is unknown.
 fn field(name: &str, value: &str) -> String {
-    if value.is_empty() { String::new() } else { format!(" {:<18} {value}\n", format!("{name}:")) }
+    if value.is_empty() {
+        String::new()
+    } else {
+        format!(" {:<18} {value}\n", format!("{name}:"))
+    }
 }
 
 fn dotted(version: (u16, u16)) -> String {
@@ -104,6 +121,9 @@ mod tests {
          Kernel:            6.1
         ");
         assert!(!server_text(&SystemVersion::default()).contains("Format version"));
-        assert_eq!(client_text("1.51").contains(&format!(" Git commit:        {COMMIT}\n")), !COMMIT.is_empty());
+        assert_eq!(
+            client_text("1.51").contains(&format!(" Git commit:        {COMMIT}\n")),
+            !COMMIT.is_empty()
+        );
     }
 }

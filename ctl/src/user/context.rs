@@ -25,9 +25,15 @@ pub(crate) struct ContextFlags {
 impl ContextFlags {
     /// The file is opened first, because the daemon does not keep the key.
     pub(super) async fn save(self, user: &str, call: Call<'_>) -> Result<(), Error> {
-        let call = call.query_if("lifetime", self.expiry.map(|expiry| (expiry.0 / 1_000_000_000).to_string()));
+        let call = call.query_if(
+            "lifetime",
+            self.expiry.map(|expiry| (expiry.0 / 1_000_000_000).to_string()),
+        );
         let path = self.output.unwrap_or_else(|| format!("{user}.dockercontext").into());
-        let failed = |source| Error::Local { action: format!("write {}", path.display()), source };
+        let failed = |source| Error::Local {
+            action: format!("write {}", path.display()),
+            source,
+        };
         if path.as_os_str() == "-" {
             return write(io::stdout(), user, &call.fetch().await?).map_err(failed);
         }
@@ -39,8 +45,14 @@ impl ContextFlags {
         }
         let mut file = AtomicFile::create(&path.with_added_extension("partial"), &path, 0o600).map_err(failed)?;
         let credentials: UserCredentials = call.fetch().await?;
-        write(&mut file, user, &credentials).and_then(|()| file.commit(Durability::Synced)).map_err(failed)?;
-        let content = if credentials.key.is_empty() { "no secret" } else { "the user's key" };
+        write(&mut file, user, &credentials)
+            .and_then(|()| file.commit(Durability::Synced))
+            .map_err(failed)?;
+        let content = if credentials.key.is_empty() {
+            "no secret"
+        } else {
+            "the user's key"
+        };
         note(&format!(
             "Wrote a context for {}, which holds {content}. To use it: docker context import NAME {}",
             credentials.host,
@@ -56,7 +68,13 @@ impl ContextFlags {
 }
 
 fn write(output: impl Write, user: &str, credentials: &UserCredentials) -> io::Result<()> {
-    let UserCredentials { host, managers, ca, certificate, key } = credentials;
+    let UserCredentials {
+        host,
+        managers,
+        ca,
+        certificate,
+        key,
+    } = credentials;
     let meta = serde_json::json!({
         "Name": user,
         "Metadata": {"Description": format!("Shoal user {user}"), "ShoalManagers": managers},

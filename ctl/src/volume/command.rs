@@ -109,7 +109,12 @@ async fn forget(client: &Client, is_home: bool, name: &str, node: &str) -> Resul
 
 async fn inspect(client: &Client, format: Option<&str>, names: &[String]) -> Result<(), Error> {
     let inspection = Inspection::new(format)?;
-    let fetch = async |name: &str| client.get(format!("/volumes/{name}"), "inspect the volume").fetch().await;
+    let fetch = async |name: &str| {
+        client
+            .get(format!("/volumes/{name}"), "inspect the volume")
+            .fetch()
+            .await
+    };
     let (found, failures) = try_each(names, fetch).await;
     print_formatted(&inspection.render_as::<Volume>(&found)?)?;
     Error::all(failures)
@@ -117,7 +122,9 @@ async fn inspect(client: &Client, format: Option<&str>, names: &[String]) -> Res
 
 async fn prune(client: &Client, all: bool, mut filters: Vec<Filter>) -> Result<(), Error> {
     filters.extend("all=true".parse().ok().filter(|_| all));
-    let call = client.post("/volumes/prune", "prune the volumes").filters(&to_filters(&filters));
+    let call = client
+        .post("/volumes/prune", "prune the volumes")
+        .filters(&to_filters(&filters));
     let pruned: VolumesPruneResponse = call.fetch().await?;
     if let Some(names) = pruned.volumes_deleted.filter(|names| !names.is_empty()) {
         print_line("Deleted Volumes:")?;
@@ -131,7 +138,9 @@ async fn prune(client: &Client, all: bool, mut filters: Vec<Filter>) -> Result<(
 async fn remove(client: &Client, force: bool, names: &[String]) -> Result<(), Error> {
     let mut failures = Vec::new();
     for name in names {
-        let call = client.delete(format!("/volumes/{name}"), "remove the volume").query("force", force.to_string());
+        let call = client
+            .delete(format!("/volumes/{name}"), "remove the volume")
+            .query("force", force.to_string());
         failures.extend(call.done().await.and_then(|()| print_line(name)).err());
     }
     Error::all(failures)
@@ -143,7 +152,15 @@ async fn update(client: &Client, name: &str, availability: Option<NodeAvailabili
     // For a local volume, send the request anyway and let the managers reject it.
     let volume = found.cluster_volume.unwrap_or_default();
     let availability = availability.unwrap_or(volume.spec.availability);
-    let request = VolumeUpdateRequest { spec: Some(ClusterVolumeSpec { availability, ..volume.spec }) };
+    let request = VolumeUpdateRequest {
+        spec: Some(ClusterVolumeSpec {
+            availability,
+            ..volume.spec
+        }),
+    };
     let call = client.call(Method::PUT, path, "update the cluster volume");
-    call.query("version", volume.version.index.to_string()).json(&request).done().await
+    call.query("version", volume.version.index.to_string())
+        .json(&request)
+        .done()
+        .await
 }

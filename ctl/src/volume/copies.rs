@@ -14,11 +14,17 @@ const ACTION: &str = "list the swarm's volumes";
 
 pub(super) async fn list_copies(flags: &ListFlags, client: &Client) -> Result<(), Error> {
     let style = flags.style();
-    let call = client.get("/shoal/volumes", ACTION).query("records", "1").filters(&flags.filters());
+    let call = client
+        .get("/shoal/volumes", ACTION)
+        .query("records", "1")
+        .filters(&flags.filters());
     let call = call.query_if("size", shows_sizes(&style).then_some("1"));
     let list: SwarmVolumes = call.fetch().await.map_err(Error::or_unsupported)?;
     if !list.records_error.is_empty() {
-        note(&format!("WARNING: the managers' volume records are not included: {}", list.records_error));
+        note(&format!(
+            "WARNING: the managers' volume records are not included: {}",
+            list.records_error
+        ));
     } else if !list.has_records {
         // An earlier release ignores the parameters, including the filters.
         return Err(Error::Unsupported { action: ACTION });
@@ -26,7 +32,10 @@ pub(super) async fn list_copies(flags: &ListFlags, client: &Client) -> Result<()
     let mut copies = Vec::new();
     for node in &list.nodes {
         if !node.error.is_empty() {
-            note(&format!("WARNING: the list is incomplete for {}: {}", node.hostname, node.error));
+            note(&format!(
+                "WARNING: the list is incomplete for {}: {}",
+                node.hostname, node.error
+            ));
         }
         copies.extend(node.volumes.iter().map(|volume| (volume, node)));
     }
@@ -62,8 +71,14 @@ fn shows_sizes(style: &Style) -> bool {
 }
 
 fn row(volume: &NodeVolume, node: &NodeVolumes) -> Row {
-    let size = volume.size.map(|bytes| human::size(i64::try_from(bytes).unwrap_or(i64::MAX), 4));
-    let labels: Vec<String> = volume.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
+    let size = volume
+        .size
+        .map(|bytes| human::size(i64::try_from(bytes).unwrap_or(i64::MAX), 4));
+    let labels: Vec<String> = volume
+        .labels
+        .iter()
+        .map(|(key, value)| format!("{key}={value}"))
+        .collect();
     Row::default()
         .with("Name", &volume.name)
         .with("Node", &node.hostname)
@@ -79,14 +94,26 @@ fn row(volume: &NodeVolume, node: &NodeVolumes) -> Row {
 
 /// Returns the slots that have used the copy, or else its containers.
 fn users(volume: &NodeVolume) -> Vec<String> {
-    let slots: Vec<String> =
-        volume.records.iter().map(|record| record.user.clone()).filter(|user| !user.is_empty()).collect();
-    if slots.is_empty() { volume.containers.clone() } else { slots }
+    let slots: Vec<String> = volume
+        .records
+        .iter()
+        .map(|record| record.user.clone())
+        .filter(|user| !user.is_empty())
+        .collect();
+    if slots.is_empty() {
+        volume.containers.clone()
+    } else {
+        slots
+    }
 }
 
 /// The managers do not record a volume that only standalone containers use, and Shoal makes no copies of it.
 fn at_risk(volume: &NodeVolume) -> &str {
-    let recorded = volume.records.iter().map(|record| record.at_risk.as_str()).find(|text| !text.is_empty());
+    let recorded = volume
+        .records
+        .iter()
+        .map(|record| record.at_risk.as_str())
+        .find(|text| !text.is_empty());
     recorded.unwrap_or(if volume.size.is_some() { "everything" } else { "" })
 }
 

@@ -79,7 +79,11 @@ pub(super) async fn create(args: CreateArgs, client: &Client) -> Result<(), Erro
         labels: to_map(&args.label),
         cluster_volume_spec: args.cluster.map(ClusterFlags::into_spec),
     };
-    let created: Volume = client.post("/volumes/create", "create the volume").json(&request).fetch().await?;
+    let created: Volume = client
+        .post("/volumes/create", "create the volume")
+        .json(&request)
+        .fetch()
+        .await?;
     print_line(&created.name)
 }
 
@@ -99,8 +103,14 @@ impl ClusterFlags {
                 requisite: self.topology_required,
                 preferred: self.topology_preferred,
             },
-            capacity_range: CapacityRange { required_bytes, limit_bytes },
-            secrets: to_map(&self.secret).into_iter().map(|(key, secret)| VolumeSecret { key, secret }).collect(),
+            capacity_range: CapacityRange {
+                required_bytes,
+                limit_bytes,
+            },
+            secrets: to_map(&self.secret)
+                .into_iter()
+                .map(|(key, secret)| VolumeSecret { key, secret })
+                .collect(),
             availability: self.availability.unwrap_or_default(),
         }
     }
@@ -108,5 +118,7 @@ impl ClusterFlags {
 
 fn topology(text: &str) -> Result<Topology, PairError> {
     let pairs: Vec<Pair> = text.split(',').map(label).collect::<Result<_, _>>()?;
-    Ok(Topology { segments: to_map(&pairs) })
+    Ok(Topology {
+        segments: to_map(&pairs),
+    })
 }

@@ -27,25 +27,48 @@ pub(super) async fn list(args: ListArgs, client: &Client) -> Result<(), Error> {
     if args.swarm {
         return list_copies(&args.flags, client).await;
     }
-    let call = client.get("/volumes", "list the volumes").filters(&args.flags.filters());
+    let call = client
+        .get("/volumes", "list the volumes")
+        .filters(&args.flags.filters());
     let VolumeListResponse { mut volumes, warnings } = call.fetch().await?;
     warnings.iter().flatten().for_each(|warning| note(warning));
     volumes.retain(|volume| !args.cluster || volume.cluster_volume.is_some());
     volumes.sort_by(|left, right| natural(&left.name, &right.name));
     let (name, driver) = (("Name", "VOLUME NAME"), ("Driver", "DRIVER"));
-    let cluster_columns =
-        vec![name, ("Group", "GROUP"), driver, ("Availability", "AVAILABILITY"), ("Status", "STATUS")];
-    let extra_columns =
-        [&cluster_columns[..], &[("Scope", "SCOPE"), ("Mountpoint", "MOUNTPOINT"), ("Labels", "LABELS")]].concat();
-    let table = if args.cluster { cluster_columns } else { vec![driver, name] };
-    let listing = Listing { table, extra_columns, identifier: "Name", rows: volumes.iter().map(row).collect() };
+    let cluster_columns = vec![
+        name,
+        ("Group", "GROUP"),
+        driver,
+        ("Availability", "AVAILABILITY"),
+        ("Status", "STATUS"),
+    ];
+    let extra_columns = [
+        &cluster_columns[..],
+        &[("Scope", "SCOPE"), ("Mountpoint", "MOUNTPOINT"), ("Labels", "LABELS")],
+    ]
+    .concat();
+    let table = if args.cluster {
+        cluster_columns
+    } else {
+        vec![driver, name]
+    };
+    let listing = Listing {
+        table,
+        extra_columns,
+        identifier: "Name",
+        rows: volumes.iter().map(row).collect(),
+    };
     print_formatted(&listing.render(&args.flags.style())?)
 }
 
 fn row(volume: &Volume) -> Row {
     let cluster_field =
         |text: fn(&ClusterVolume) -> String| volume.cluster_volume.as_ref().map_or("N/A".to_owned(), text);
-    let labels: Vec<String> = volume.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
+    let labels: Vec<String> = volume
+        .labels
+        .iter()
+        .map(|(key, value)| format!("{key}={value}"))
+        .collect();
     let error = volume
         .status
         .get("Error")
@@ -59,7 +82,10 @@ fn row(volume: &Volume) -> Row {
         .with("Mountpoint", &volume.mountpoint)
         .with("Labels", labels.join(","))
         .with("Group", cluster_field(|it| it.spec.group.clone()))
-        .with("Availability", cluster_field(|it| format!("{:?}", it.spec.availability).to_lowercase()))
+        .with(
+            "Availability",
+            cluster_field(|it| format!("{:?}", it.spec.availability).to_lowercase()),
+        )
         .with("Status", cluster_field(status) + &error)
 }
 

@@ -23,7 +23,10 @@ fn status(problems: &[Value], flags: &str) -> (Option<i32>, String) {
         "Nodes": 3, "NodesReady": 2, "Managers": 1, "ManagersReachable": 1, "Services": 5, "ServicesComplete": 4
     });
     let list = json!({"Problems": problems, "Summary": summary});
-    let (code, output, _) = run(&FakeDaemon::start(move |_| ok(list.clone())), format!("status {flags}").trim());
+    let (code, output, _) = run(
+        &FakeDaemon::start(move |_| ok(list.clone())),
+        format!("status {flags}").trim(),
+    );
     (code, output)
 }
 
@@ -31,12 +34,17 @@ fn status(problems: &[Value], flags: &str) -> (Option<i32>, String) {
 fn the_exit_code_is_that_of_the_worst_condition_that_holds() {
     for (problems, expected) in [
         (vec![], 0),
-        (vec![("info", "firing"), ("critical", "ended"), ("critical", "recovering")], 0),
+        (
+            vec![("info", "firing"), ("critical", "ended"), ("critical", "recovering")],
+            0,
+        ),
         (vec![("warning", "pending")], 2),
         (vec![("warning", "firing"), ("critical", "firing")], 3),
     ] {
-        let problems: Vec<Value> =
-            problems.iter().map(|(severity, state)| problem("newer", "a", severity, state)).collect();
+        let problems: Vec<Value> = problems
+            .iter()
+            .map(|(severity, state)| problem("newer", "a", severity, state))
+            .collect();
         for flags in ["", "--format json"] {
             assert_eq!(status(&problems, flags).0, Some(expected), "{problems:?}");
         }
@@ -48,7 +56,10 @@ fn an_older_daemon_is_a_failure_to_ask() {
     let fake = FakeDaemon::start(|_| error_response(404, "page not found"));
     for command in ["status", "alert ls", "alert rm a b", "alert silence --for 1h"] {
         let (code, _, error) = run(&fake, command);
-        assert!(code == Some(1) && error.contains("an older shoald"), "{command}: {error}");
+        assert!(
+            code == Some(1) && error.contains("an older shoald"),
+            "{command}: {error}"
+        );
     }
 }
 
@@ -57,9 +68,15 @@ fn many_problems_of_one_rule_are_condensed() {
     let mut problems = vec![problem("node_down", "host2", "critical", "firing")];
     problems.extend((0..50).map(|index| problem("crash_loop", &format!("web{index}"), "warning", "firing")));
     let (_, output) = status(&problems, "");
-    assert!(output.starts_with("Nodes:    2 of 3 ready\nManagers: 1 of 1 reachable\nServices: 4 of 5 "), "{output}");
+    assert!(
+        output.starts_with("Nodes:    2 of 3 ready\nManagers: 1 of 1 reachable\nServices: 4 of 5 "),
+        "{output}"
+    );
     assert!(output.contains("CRITICAL  Title of host2 (node_down, for "), "{output}");
-    assert!(output.contains("The same problem: web1, web2, web3, web4, web5 and 44 more"), "{output}");
+    assert!(
+        output.contains("The same problem: web1, web2, web3, web4, web5 and 44 more"),
+        "{output}"
+    );
     assert!(output.lines().count() < 24, "{output}");
     assert_eq!(status(&problems, "--no-trunc").1.matches("Fix: A fix.").count(), 51);
     assert_eq!(status(&problems[..3], "").1.matches("Fix: A fix.").count(), 3);
@@ -89,9 +106,12 @@ fn the_text_of_a_task_cannot_drive_the_terminal_or_add_a_line() {
 
 #[test]
 fn only_a_summary_without_channels_advises_one() {
-    for (summary, is_advised) in
-        [(json!({"Channels": 0}), true), (json!({"Channels": 1}), false), (json!({}), false), (Value::Null, false)]
-    {
+    for (summary, is_advised) in [
+        (json!({"Channels": 0}), true),
+        (json!({"Channels": 1}), false),
+        (json!({}), false),
+        (Value::Null, false),
+    ] {
         let fake = FakeDaemon::start(move |_| ok(json!({"Summary": summary})));
         assert_eq!(run(&fake, "status --since 7").1.contains("shoal alert add"), is_advised);
         assert_eq!(targets(&fake), ["/shoal/problems?summary=1&since=7"]);
@@ -110,8 +130,14 @@ fn the_url_and_the_password_can_come_from_files_or_standard_input() {
         (format!("{URL} --password-file -"), "pass word \n".to_owned()),
     ] {
         let mut command = fake.client(Path::new(SHOAL));
-        command.args(["alert", "add", "--stack=a,b", "--severity=critical", "ops"]).args(arguments.split(' '));
-        command.current_dir(directory.path()).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command
+            .args(["alert", "add", "--stack=a,b", "--severity=critical", "ops"])
+            .args(arguments.split(' '));
+        command
+            .current_dir(directory.path())
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped());
         let mut child = command.spawn().unwrap();
         child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
         let output = child.wait_with_output().unwrap();
@@ -164,7 +190,10 @@ fn silences_are_added_listed_and_ended() {
         "GET" => ok(json!([{"ID": "s1", "Node": "host2"}])),
         _ => ok(json!({"ID": "s1"})),
     });
-    assert_eq!(run(&fake, "alert silence --node host2 --problem node_down --for 2d").1, "s1\n");
+    assert_eq!(
+        run(&fake, "alert silence --node host2 --problem node_down --for 2d").1,
+        "s1\n"
+    );
     let sent = fake.take()[0].json();
     assert_eq!(
         json!([sent["Node"], sent["Problem"], sent["Duration"]]),

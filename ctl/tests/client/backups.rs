@@ -11,7 +11,10 @@ fn backup_restore_with_swarm_uploads_the_file() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), "state").unwrap();
     let [old, new] = ["swarm restore", "backup restore --swarm"].map(|command| {
-        let outcome = run(&fake, &format!("{command} --unencrypted --dry-run {}", file.path().display()));
+        let outcome = run(
+            &fake,
+            &format!("{command} --unencrypted --dry-run {}", file.path().display()),
+        );
         let request = fake.take().remove(0);
         (outcome, request.target, request.body)
     });
@@ -25,7 +28,13 @@ fn backup_restore_with_swarm_uploads_the_file() {
 #[test]
 fn the_flags_of_the_two_kinds_of_restore_do_not_mix() {
     let fake = FakeDaemon::start(|_| ok(json!([])));
-    for flags in ["--dry-run", "--advertise-addr eth0", "--swarm --at 1h", "--swarm --node host1", "--swarm -d"] {
+    for flags in [
+        "--dry-run",
+        "--advertise-addr eth0",
+        "--swarm --at 1h",
+        "--swarm --node host1",
+        "--swarm -d",
+    ] {
         let (code, _, error) = run(&fake, &format!("backup restore {flags} db"));
         assert!(code != Some(0) && error.contains("--swarm"), "{flags}: {error}");
         assert!(fake.take().is_empty(), "{flags}");
@@ -42,7 +51,13 @@ fn yes_confirms_a_failover_without_forcing_one_from_a_running_node() {
         targets(&fake).pop().unwrap()
     };
     assert_eq!(last_request(false, "--detach"), "/shoal/services/db/protection");
-    assert_eq!(last_request(false, "--detach --yes"), "/shoal/services/db/failover?force=1");
+    assert_eq!(
+        last_request(false, "--detach --yes"),
+        "/shoal/services/db/failover?force=1"
+    );
     assert_eq!(last_request(true, "--detach --yes"), "/shoal/services/db/failover");
-    assert_eq!(last_request(true, "--detach --force"), "/shoal/services/db/failover?force=1");
+    assert_eq!(
+        last_request(true, "--detach --force"),
+        "/shoal/services/db/failover?force=1"
+    );
 }

@@ -31,7 +31,11 @@ struct Outcome {
 }
 
 fn service(key: &str) -> Value {
-    let labels = if key == "web" { json!({"shoal.depends-on": "db"}) } else { json!({}) };
+    let labels = if key == "web" {
+        json!({"shoal.depends-on": "db"})
+    } else {
+        json!({})
+    };
     let container = json!({"Image": format!("{key}:latest@sha256:old"), "Env": ["A=old", "B=same"]});
     let template = json!({"ContainerSpec": container, "Networks": [{"Target": "shop_default"}]});
     let spec = json!({"Name": format!("shop_{key}"), "Labels": labels, "TaskTemplate": template});
@@ -64,9 +68,19 @@ fn run(arguments: &str, special: fn(&Request) -> Option<FakeResponse>) -> Outcom
             })
         })
     });
-    let output = fake.client(Path::new(SHOAL)).current_dir(&directory).args(arguments.split(' ')).output().unwrap();
+    let output = fake
+        .client(Path::new(SHOAL))
+        .current_dir(&directory)
+        .args(arguments.split(' '))
+        .output()
+        .unwrap();
     let code = output.status.code().unwrap();
-    Outcome { code, stdout: text(&output.stdout), stderr: text(&output.stderr), requests: fake.take() }
+    Outcome {
+        code,
+        stdout: text(&output.stdout),
+        stderr: text(&output.stderr),
+        requests: fake.take(),
+    }
 }
 
 fn plain(_: &Request) -> Option<FakeResponse> {
@@ -75,21 +89,40 @@ fn plain(_: &Request) -> Option<FakeResponse> {
 
 impl Outcome {
     fn bodies(&self, suffix: &str) -> Vec<Value> {
-        let sent = self.requests.iter().filter(|it| it.method == "POST" && it.path().ends_with(suffix));
+        let sent = self
+            .requests
+            .iter()
+            .filter(|it| it.method == "POST" && it.path().ends_with(suffix));
         sent.map(Request::json).collect()
     }
 
     fn release(&self) -> Value {
-        self.bodies("/revisions").pop().unwrap_or_else(|| panic!("{}", self.stderr))
+        self.bodies("/revisions")
+            .pop()
+            .unwrap_or_else(|| panic!("{}", self.stderr))
     }
 
     fn released(&self) -> Vec<Value> {
-        self.release()["Services"].as_array().unwrap().iter().map(|it| it["Spec"]["Name"].clone()).collect()
+        self.release()["Services"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|it| it["Spec"]["Name"].clone())
+            .collect()
     }
 
     fn deleted_volumes(&self) -> Vec<&str> {
-        let deleted = self.requests.iter().filter(|it| it.method == "DELETE" && it.path().contains("volume"));
-        deleted.map(|it| it.target.trim_start_matches("/shoal/").trim_start_matches("stacks/shop/volumes/")).collect()
+        let deleted = self
+            .requests
+            .iter()
+            .filter(|it| it.method == "DELETE" && it.path().contains("volume"));
+        deleted
+            .map(|it| {
+                it.target
+                    .trim_start_matches("/shoal/")
+                    .trim_start_matches("stacks/shop/volumes/")
+            })
+            .collect()
     }
 }
 
@@ -105,7 +138,9 @@ fn up_releases_the_named_services_with_their_dependencies_and_keeps_the_others()
     let sent = run("compose --env-file tag.env up -d tool", plain);
     assert_eq!(sent.released(), ["shop_tool"]);
     assert_eq!(sent.release()["Options"]["KeepFailed"], true);
-    let sent = run("up --env-file tag.env --no-deps web", |it| it.is("GET", "/services").then(|| ok(json!([]))));
+    let sent = run("up --env-file tag.env --no-deps web", |it| {
+        it.is("GET", "/services").then(|| ok(json!([])))
+    });
     assert_eq!(sent.released(), ["shop_web"]);
     assert!(sent.release()["Services"][0]["Spec"]["Labels"]["shoal.depends-on"].is_null());
 }
@@ -117,31 +152,53 @@ fn a_detached_compose_up_returns_when_the_services_are_ready() {
         let revision = json!({"Stack": "shop", "Number": 1, "State": state, "Services": [{"Name": "shop_web"}]});
         request.path().contains("/revisions").then(|| ok(revision))
     }
-    assert_eq!(run("compose --env-file tag.env up -d", |it| in_state(it, "monitoring")).code, 0);
-    assert_eq!(run("compose --env-file tag.env up -d", |it| in_state(it, "failed")).code, 1);
+    assert_eq!(
+        run("compose --env-file tag.env up -d", |it| in_state(it, "monitoring")).code,
+        0
+    );
+    assert_eq!(
+        run("compose --env-file tag.env up -d", |it| in_state(it, "failed")).code,
+        1
+    );
     assert_eq!(run("up --env-file tag.env -d", |it| in_state(it, "failed")).code, 0);
-    let late = run("compose --env-file tag.env up --wait --wait-timeout 1", |it| in_state(it, "applying"));
-    assert!(late.code == 1 && late.stderr.contains("timed out after 1s"), "{}", late.stderr);
+    let late = run("compose --env-file tag.env up --wait --wait-timeout 1", |it| {
+        in_state(it, "applying")
+    });
+    assert!(
+        late.code == 1 && late.stderr.contains("timed out after 1s"),
+        "{}",
+        late.stderr
+    );
 }
 
 #[test]
 fn pull_never_asks_no_registry() {
     let sent = run("up --env-file tag.env --pull never mail", |it| {
-        it.path().starts_with("/images").then(|| ok(json!({"Id": "sha256:local"})))
+        it.path()
+            .starts_with("/images")
+            .then(|| ok(json!({"Id": "sha256:local"})))
     });
     let image = &sent.release()["Services"][0]["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"];
     assert_eq!(image, "mail:latest@sha256:local");
     assert!(sent.requests.iter().all(|it| !it.path().starts_with("/distribution")));
     let refused = run("up --env-file tag.env --pull never mail", |it| {
-        it.path().starts_with("/images").then(|| error_response(404, "No such image"))
+        it.path()
+            .starts_with("/images")
+            .then(|| error_response(404, "No such image"))
     });
-    assert!(refused.stderr.contains("the manager has no image mail:latest"), "{}", refused.stderr);
+    assert!(
+        refused.stderr.contains("the manager has no image mail:latest"),
+        "{}",
+        refused.stderr
+    );
 }
 
 #[test]
 fn pull_missing_needs_no_right_to_read_images() {
     let sent = run("up --env-file tag.env --pull missing mail", |it| {
-        it.path().starts_with("/images").then(|| error_response(403, "access denied"))
+        it.path()
+            .starts_with("/images")
+            .then(|| error_response(403, "access denied"))
     });
     let image = &sent.release()["Services"][0]["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"];
     assert_eq!(image, "mail:latest@sha256:new");
@@ -150,8 +207,14 @@ fn pull_missing_needs_no_right_to_read_images() {
 #[test]
 fn names_and_flags_that_cannot_be_applied_are_refused() {
     for (arguments, expected) in [
-        ("compose logs wbe", "no such service: wbe\nhint: project shop has db, mail, tool, web\n"),
-        ("compose --env-file tag.env up wbe", "project shop has db, mail, tool, web"),
+        (
+            "compose logs wbe",
+            "no such service: wbe\nhint: project shop has db, mail, tool, web\n",
+        ),
+        (
+            "compose --env-file tag.env up wbe",
+            "project shop has db, mail, tool, web",
+        ),
         ("compose exec mail sh", "service mail is not deployed"),
         ("down -t 60", "exceeds the grace period of service shop_web, 10s"),
         ("compose down wbe", "no such service: wbe"),
@@ -159,24 +222,35 @@ fn names_and_flags_that_cannot_be_applied_are_refused() {
         ("up --env-file tag.env -d --wait-timeout 5", "add --wait"),
     ] {
         let refused = run(arguments, plain);
-        assert!(refused.code != 0 && refused.stderr.contains(expected), "{arguments}: {}", refused.stderr);
+        assert!(
+            refused.code != 0 && refused.stderr.contains(expected),
+            "{arguments}: {}",
+            refused.stderr
+        );
         assert!(refused.requests.iter().all(|it| it.method == "GET"), "{arguments}");
     }
-    let old = run("compose stop", |it| it.is("GET", "/nodes").then(|| ok(json!([{"ManagerStatus": {}}]))));
+    let old = run("compose stop", |it| {
+        it.is("GET", "/nodes").then(|| ok(json!([{"ManagerStatus": {}}])))
+    });
     assert!(old.code == 1 && old.bodies("/update").is_empty(), "{}", old.stderr);
 }
 
 #[test]
 fn stop_follows_the_dependencies_and_needs_no_variables() {
     let stopped = run("compose stop", plain).bodies("/update");
-    let changes: Vec<Value> = stopped.iter().map(|it| json!([it["Name"], it["Labels"]["shoal.stopped"]])).collect();
+    let changes: Vec<Value> = stopped
+        .iter()
+        .map(|it| json!([it["Name"], it["Labels"]["shoal.stopped"]]))
+        .collect();
     assert_eq!(changes, [json!(["shop_web", "true"]), json!(["shop_db", "true"])]);
 }
 
 #[test]
 fn ps_shows_the_states_of_compose() {
-    let tasks =
-        |it: &Request| it.is("GET", "/tasks").then(|| ok(json!([task("web", "running"), task("db", "failed")])));
+    let tasks = |it: &Request| {
+        it.is("GET", "/tasks")
+            .then(|| ok(json!([task("web", "running"), task("db", "failed")])))
+    };
     assert_eq!(run("compose ps -q", tasks).stdout, "c-web\n");
     assert_eq!(run("compose ps -a --services", tasks).stdout, "db\nweb\n");
     assert_eq!(run("compose ps -q mail", tasks).stdout, "");
@@ -194,7 +268,13 @@ fn run_uses_the_current_image_and_variables_of_the_files() {
     let spec = &sent.bodies("/shop_web/run")[0];
     assert_eq!(
         json!([spec["Image"], spec["Args"], spec["Env"], spec["OpenStdin"], spec["TTY"]]),
-        json!(["web:latest@sha256:new", ["migrate", "-v"], ["A=new", "PRICE=$1", "C=1"], true, false])
+        json!([
+            "web:latest@sha256:new",
+            ["migrate", "-v"],
+            ["A=new", "PRICE=$1", "C=1"],
+            true,
+            false
+        ])
     );
     let spec = &run("compose --env-file tag.env run --entrypoint sh web", refuse).bodies("/run")[0];
     assert_eq!(json!([spec["Command"], spec["Args"]]), json!([["sh"], []]));
@@ -204,11 +284,18 @@ fn run_uses_the_current_image_and_variables_of_the_files() {
 fn run_of_a_service_that_is_not_deployed_uses_a_stopped_template_and_removes_it() {
     let refuse = |it: &Request| it.path().ends_with("/run").then(|| error_response(400, "enough"));
     let sent = run("compose --env-file tag.env run tool", refuse);
-    let [Value::String(template)] = &sent.released()[..] else { panic!("{:?}", sent.released()) };
+    let [Value::String(template)] = &sent.released()[..] else {
+        panic!("{:?}", sent.released())
+    };
     assert!(template.starts_with("shop_tool-run-"), "{template}");
     assert_eq!(sent.release()["Services"][0]["Spec"]["Labels"]["shoal.stopped"], "true");
     assert_eq!(sent.bodies(&format!("/{template}/run")).len(), 1);
-    assert!(sent.requests.last().unwrap().is("DELETE", &format!("/services/{template}")));
+    assert!(
+        sent.requests
+            .last()
+            .unwrap()
+            .is("DELETE", &format!("/services/{template}"))
+    );
     assert_eq!(sent.stdout, "");
 }
 
@@ -223,7 +310,10 @@ fn config_needs_no_daemon() {
     assert_eq!(config("config --images web"), "web\ndb:1\n");
     assert_eq!(config("config -q"), "");
     let document: Value = serde_json::from_str(&config("config --format json")).unwrap();
-    assert_eq!(json!([document["name"], document["services"]["web"]["environment"][2]]), json!(["shop", "PRICE=$$1"]));
+    assert_eq!(
+        json!([document["name"], document["services"]["web"]["environment"][2]]),
+        json!(["shop", "PRICE=$$1"])
+    );
     assert_eq!(run("compose config -q", plain).code, 1);
 }
 
@@ -270,16 +360,30 @@ fn down_deletes_only_the_projects_own_volumes_and_only_on_request() {
             "shop_data?node=b"
         ]
     );
-    assert!(removed.stdout.contains("Removing volume shop_data on host2\n"), "{}", removed.stdout);
-    assert!(removed.stderr.contains("Keeping volume shop_moved on host1"), "{}", removed.stderr);
+    assert!(
+        removed.stdout.contains("Removing volume shop_data on host2\n"),
+        "{}",
+        removed.stdout
+    );
+    assert!(
+        removed.stderr.contains("Keeping volume shop_moved on host1"),
+        "{}",
+        removed.stderr
+    );
     let unmounted = run("down --project-files", listed);
     assert!(unmounted.deleted_volumes().is_empty() && unmounted.stderr.contains("that these files do not mount"));
     assert_eq!(
         run("compose -p shop down --project-files", listed).deleted_volumes()[0],
         "shop_uploads-0123456789?node=a"
     );
-    let refused = run("compose down -v", |it| it.is("GET", "/shoal/volumes").then(|| volumes("node host2 is down")));
-    assert!(refused.code == 1 && refused.stderr.contains("node host2 is down"), "{}", refused.stderr);
+    let refused = run("compose down -v", |it| {
+        it.is("GET", "/shoal/volumes").then(|| volumes("node host2 is down"))
+    });
+    assert!(
+        refused.code == 1 && refused.stderr.contains("node host2 is down"),
+        "{}",
+        refused.stderr
+    );
     assert_eq!(refused.deleted_volumes(), [""; 0]);
 }
 
@@ -291,6 +395,10 @@ fn a_refused_down_waits_for_no_task_and_deletes_no_volume() {
         (_, "/shoal/volumes") => Some(volumes("")),
         _ => None,
     });
-    assert!(refused.code == 1 && refused.stderr.contains("access denied"), "{}", refused.stderr);
+    assert!(
+        refused.code == 1 && refused.stderr.contains("access denied"),
+        "{}",
+        refused.stderr
+    );
     assert_eq!(refused.deleted_volumes(), [""; 0]);
 }

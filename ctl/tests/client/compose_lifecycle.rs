@@ -52,7 +52,9 @@ impl Swarm {
             let mode = json!({"Replicated": {"Replicas": 1}});
             let spec = json!({"Name": format!("shop_{key}"), "Labels": labels, "TaskTemplate": task, "Mode": mode});
             let ports = json!([{"Protocol": "tcp", "TargetPort": 80, "PublishedPort": 8080, "PublishMode": "ingress"}]);
-            swarm.services.push(json!({"ID": key, "Spec": spec, "Endpoint": {"Ports": ports}}));
+            swarm
+                .services
+                .push(json!({"ID": key, "Spec": spec, "Endpoint": {"Ports": ports}}));
             swarm.start(key);
         }
         swarm
@@ -75,13 +77,20 @@ impl Swarm {
 
     /// Gives the service's running task another status.
     fn end(&mut self, key: &str, status: &Value) {
-        for task in
-            self.tasks.iter_mut().filter(|task| task["ServiceID"] == key && task["Status"]["State"] == "running")
+        for task in self
+            .tasks
+            .iter_mut()
+            .filter(|task| task["ServiceID"] == key && task["Status"]["State"] == "running")
         {
             task["Status"]["State"] = status["State"].clone();
             task["Status"]["Err"] = status["Err"].as_str().unwrap_or_default().into();
             task["Status"]["ContainerStatus"]["ExitCode"] = status["ExitCode"].as_u64().unwrap_or_default().into();
-            task["DesiredState"] = if status["State"] == "starting" { "running" } else { "shutdown" }.into();
+            task["DesiredState"] = if status["State"] == "starting" {
+                "running"
+            } else {
+                "shutdown"
+            }
+            .into();
         }
     }
 
@@ -101,7 +110,11 @@ impl Swarm {
                 "start"
             }
         ));
-        if is_stopped { self.end(key, &json!({"State": "shutdown", "ExitCode": 143})) } else { self.start(key) }
+        if is_stopped {
+            self.end(key, &json!({"State": "shutdown", "ExitCode": 143}))
+        } else {
+            self.start(key)
+        }
     }
 
     fn answer(&mut self, request: &Request) -> FakeResponse {
@@ -114,7 +127,12 @@ impl Swarm {
                 json!([{"ID": "n", "ManagerStatus": {}, "Description": description, "Status": status}])
             }
             ("GET", ["services"]) => json!(self.services),
-            ("GET", ["services", key]) => self.services.iter().find(|service| service["ID"] == *key).unwrap().clone(),
+            ("GET", ["services", key]) => self
+                .services
+                .iter()
+                .find(|service| service["ID"] == *key)
+                .unwrap()
+                .clone(),
             ("GET", ["tasks"]) => json!(self.tasks),
             ("GET", ["networks"]) => {
                 json!([{"Id": "front", "Name": "shop_front"}, {"Id": "back", "Name": "shop_back"}])
@@ -194,17 +212,28 @@ impl Project {
     fn with(prepare: impl FnOnce(&mut Swarm)) -> Self {
         let directory = TempDir::new().unwrap();
         std::fs::write(directory.path().join("compose.yaml"), FILE).unwrap();
-        std::fs::write(directory.path().join("test.yaml"), "name: shop\nservices: {test: {image: test}}").unwrap();
+        std::fs::write(
+            directory.path().join("test.yaml"),
+            "name: shop\nservices: {test: {image: test}}",
+        )
+        .unwrap();
         let mut swarm = Swarm::new();
         prepare(&mut swarm);
         let swarm = Arc::new(Mutex::new(swarm));
         let shared = Arc::clone(&swarm);
-        Self { directory, fake: FakeDaemon::start(move |request| shared.lock().unwrap().answer(request)), swarm }
+        Self {
+            directory,
+            fake: FakeDaemon::start(move |request| shared.lock().unwrap().answer(request)),
+            swarm,
+        }
     }
 
     fn command(&self, arguments: &str) -> Command {
         let mut command = self.fake.client(Path::new(SHOAL));
-        command.current_dir(&self.directory).arg("compose").args(arguments.split(' '));
+        command
+            .current_dir(&self.directory)
+            .arg("compose")
+            .args(arguments.split(' '));
         command
     }
 
@@ -215,7 +244,12 @@ impl Project {
     fn try_run(&self, arguments: &str) -> Outcome {
         let output = self.command(arguments).output().unwrap();
         let code = output.status.code().unwrap();
-        Outcome { code, stdout: text(&output.stdout), stderr: text(&output.stderr), changes: self.changes() }
+        Outcome {
+            code,
+            stdout: text(&output.stdout),
+            stderr: text(&output.stderr),
+            changes: self.changes(),
+        }
     }
 
     fn run(&self, arguments: &str) -> Outcome {
@@ -226,7 +260,11 @@ impl Project {
 
     fn fails(&self, arguments: &str, expected: &str) {
         let outcome = self.try_run(arguments);
-        assert!(outcome.code != 0 && outcome.stderr.contains(expected), "{arguments}: {}", outcome.stderr);
+        assert!(
+            outcome.code != 0 && outcome.stderr.contains(expected),
+            "{arguments}: {}",
+            outcome.stderr
+        );
     }
 }
 
@@ -247,17 +285,28 @@ fn commands_change_only_the_services_that_the_given_files_name() {
 #[test]
 fn down_removes_what_compose_would() {
     let one = Project::new().run("down web");
-    assert!(one.changes == "delete web" && one.stderr.contains("The anonymous volumes stay"), "{}", one.stderr);
+    assert!(
+        one.changes == "delete web" && one.stderr.contains("The anonymous volumes stay"),
+        "{}",
+        one.stderr
+    );
     // Services that do not depend on each other go at the same time.
     let in_either_order = |changes: &str, one: &str, other: &str| {
-        changes.replace(&format!("delete {other}, delete {one}"), &format!("delete {one}, delete {other}"))
+        changes.replace(
+            &format!("delete {other}, delete {one}"),
+            &format!("delete {one}, delete {other}"),
+        )
     };
     let removed = Project::new().run("--profile tools down -v");
     assert_eq!(
         in_either_order(&removed.changes, "db", "tool"),
         "delete web, delete db, delete tool, delete front, delete shop_data, delete shop_db-tmp-1"
     );
-    assert!(removed.stderr.contains("--earlier-volumes` deletes it"), "{}", removed.stderr);
+    assert!(
+        removed.stderr.contains("--earlier-volumes` deletes it"),
+        "{}",
+        removed.stderr
+    );
     let project = Project::new();
     let planned = project.run("--dry-run down -v --remove-orphans");
     assert!(
@@ -266,13 +315,19 @@ fn down_removes_what_compose_would() {
         planned.stdout
     );
     let changes = project.run("down --remove-orphans").changes;
-    assert_eq!(in_either_order(&changes, "db", "old"), "delete web, delete db, delete old, delete back");
+    assert_eq!(
+        in_either_order(&changes, "db", "old"),
+        "delete web, delete db, delete old, delete back"
+    );
     assert_eq!(
         project.run("down -v --earlier-volumes").changes,
         "delete shop_data, delete shop_db-tmp-1, delete shop_db-tmp-a1-1"
     );
     // The files do not mount the path that `shop_files` holds.
-    assert_eq!(project.run("down --project-files --rmi all").changes, "delete db, delete web");
+    assert_eq!(
+        project.run("down --project-files --rmi all").changes,
+        "delete db, delete web"
+    );
     assert_eq!(
         project.run("-p shop down --project-files").changes,
         "delete tool, delete front, delete back, delete shop_files"
@@ -282,7 +337,10 @@ fn down_removes_what_compose_would() {
 #[test]
 fn restart_is_a_stop_and_a_start() {
     let project = Project::new();
-    assert_eq!(project.run("restart db").changes, "stop web, stop db, start db, start web");
+    assert_eq!(
+        project.run("restart db").changes,
+        "stop web, stop db, start db, start web"
+    );
     assert_eq!(project.run("restart --no-deps db").changes, "stop db, start db");
 }
 
@@ -308,7 +366,11 @@ fn a_timeout_beyond_the_grace_period_sends_the_signal_first() {
         swarm.services[0]["Spec"]["TaskTemplate"]["ContainerSpec"]["Labels"] = json!({"shoal.pre-stop": "[]"});
     });
     let refused = hooked.try_run("stop -t 60");
-    assert!(refused.changes.is_empty() && refused.stderr.contains("has pre_stop hooks"), "{}", refused.stderr);
+    assert!(
+        refused.changes.is_empty() && refused.stderr.contains("has pre_stop hooks"),
+        "{}",
+        refused.stderr
+    );
 }
 
 #[test]
@@ -316,9 +378,15 @@ fn a_killed_container_stays_stopped_until_rm_removes_it() {
     let project = Project::new();
     assert_eq!(project.run("kill -s HUP db").changes, "HUP c-db");
     assert_eq!(project.run("rm -f").stderr, "No stopped containers\n");
-    assert_eq!(project.run("kill").changes, "SIGSTOP c-db, stop db, SIGKILL c-db, SIGKILL c-web");
+    assert_eq!(
+        project.run("kill").changes,
+        "SIGSTOP c-db, stop db, SIGKILL c-db, SIGKILL c-web"
+    );
     assert_eq!(project.run("rm").changes, "");
-    assert_eq!(project.run("rm -fv").changes, "delete web, delete db, delete shop_db-tmp-1");
+    assert_eq!(
+        project.run("rm -fv").changes,
+        "delete web, delete db, delete shop_db-tmp-1"
+    );
 }
 
 #[test]
@@ -336,10 +404,18 @@ fn the_listing_commands_print_what_scripts_read() {
     project.fails("port --protocol udp web 80", "no port 80/udp");
     project.fails("port tool 80", "is not running");
     let projects = project.run("ls -a --format json --filter name=^sh").stdout;
-    assert_eq!(projects, "[{\"Name\":\"shop\",\"Status\":\"exited(1), running(3)\",\"ConfigFiles\":\"\"}]\n");
+    assert_eq!(
+        projects,
+        "[{\"Name\":\"shop\",\"Status\":\"exited(1), running(3)\",\"ConfigFiles\":\"\"}]\n"
+    );
     assert_eq!(project.run("ls -q --filter name=^hop").stdout, "");
     assert_eq!(
-        project.run("top db").stdout.split_whitespace().collect::<Vec<_>>().join(" "),
+        project
+            .run("top db")
+            .stdout
+            .split_whitespace()
+            .collect::<Vec<_>>()
+            .join(" "),
         "SERVICE # PID CMD db 1 7 serve"
     );
     assert_eq!(project.run("volumes -q").stdout, "shop_data\n");
@@ -384,12 +460,27 @@ fn an_attached_up_returns_the_chosen_exit_code_and_stops_the_rest() {
     let project = Project::with(|swarm| swarm.next_status = json!({"web": exited(3)}));
     let outcome = project.try_run("up --exit-code-from web");
     assert_eq!(outcome.code, 3, "{}", outcome.stderr);
-    let lines_with = |text: &str| outcome.stdout.lines().filter(|line| line.contains(text)).collect::<Vec<_>>();
+    let lines_with = |text: &str| {
+        outcome
+            .stdout
+            .lines()
+            .filter(|line| line.contains(text))
+            .collect::<Vec<_>>()
+    };
     // The logs of two containers arrive in any order.
     let attaching = "Attaching to db-1, web-1";
-    assert_eq!(lines_with("web-1"), [attaching, "web-1  | hello from c-web", "web-1 exited with code 3"]);
-    assert_eq!(lines_with("db-1"), [attaching, "db-1   | hello from c-db", "db-1 exited with code 143"]);
-    assert_eq!(lines_with("exited"), ["web-1 exited with code 3", "db-1 exited with code 143"]);
+    assert_eq!(
+        lines_with("web-1"),
+        [attaching, "web-1  | hello from c-web", "web-1 exited with code 3"]
+    );
+    assert_eq!(
+        lines_with("db-1"),
+        [attaching, "db-1   | hello from c-db", "db-1 exited with code 143"]
+    );
+    assert_eq!(
+        lines_with("exited"),
+        ["web-1 exited with code 3", "db-1 exited with code 143"]
+    );
     assert_eq!(outcome.changes, "stop web, stop db");
 }
 
@@ -397,12 +488,28 @@ fn an_attached_up_returns_the_chosen_exit_code_and_stops_the_rest() {
 fn an_attached_up_ends_with_its_containers_or_stops_them_on_ctrl_c() {
     let ended =
         Project::with(|swarm| swarm.next_status = json!({"web": exited(3)})).run("up --attach web --no-log-prefix");
-    assert!(ended.changes.is_empty() && ended.stdout.contains("\nhello from c-web\n"), "{}", ended.stdout);
+    assert!(
+        ended.changes.is_empty() && ended.stdout.contains("\nhello from c-web\n"),
+        "{}",
+        ended.stdout
+    );
     let project = Project::new();
-    let mut child = project.command("up --attach db").stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+    let mut child = project
+        .command("up --attach db")
+        .stdout(Stdio::piped())
+        .stderr(Stdio::null())
+        .spawn()
+        .unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
     assert!(lines.any(|line| line.unwrap().contains("hello from c-db")));
-    assert!(Command::new("sh").arg("-c").arg(format!("kill -INT {}", child.id())).status().unwrap().success());
+    assert!(
+        Command::new("sh")
+            .arg("-c")
+            .arg(format!("kill -INT {}", child.id()))
+            .status()
+            .unwrap()
+            .success()
+    );
     assert_eq!(child.wait().unwrap().code(), Some(130));
     assert_eq!(project.changes(), "stop web, stop db");
 }

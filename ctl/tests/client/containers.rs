@@ -30,7 +30,10 @@ fn without_defaults(value: Value) -> Option<Value> {
             };
             Value::Object(members.into_iter().filter_map(kept).collect())
         }
-        Value::Array(items) => items.into_iter().map(|item| without_defaults(item.clone()).unwrap_or(item)).collect(),
+        Value::Array(items) => items
+            .into_iter()
+            .map(|item| without_defaults(item.clone()).unwrap_or(item))
+            .collect(),
         other => other,
     };
     (![Value::Null, json!({}), json!([]), json!(""), json!(0), json!(false)].contains(&value)).then_some(value)
@@ -57,8 +60,12 @@ fn create_sends_the_same_request_as_docker() {
     ] {
         let [theirs, ours] = [&docker(), Path::new(SHOAL)].map(|program| {
             let mut command = fake.client(program);
-            let output =
-                command.arg("create").args(flags.split(' ')).args(["web:1", "cmd", "-x", "--name"]).output().unwrap();
+            let output = command
+                .arg("create")
+                .args(flags.split(' '))
+                .args(["web:1", "cmd", "-x", "--name"])
+                .output()
+                .unwrap();
             assert_eq!(text(&output.stdout), "c1\n", "{flags}: {}", text(&output.stderr));
             let request = fake.take().pop().unwrap();
             let mut body = request.json();
@@ -77,13 +84,20 @@ fn create_sends_the_same_request_as_docker() {
 #[test]
 fn create_reads_label_files_and_proxy_settings() {
     let fake = FakeDaemon::start(respond);
-    let (labels, config) = (fake.socket().with_file_name("labels"), fake.socket().with_file_name("config.json"));
+    let (labels, config) = (
+        fake.socket().with_file_name("labels"),
+        fake.socket().with_file_name("config.json"),
+    );
     std::fs::write(&labels, "# note\na=file\nb=file\nFROM_CALLER\n").unwrap();
     let create = |proxies: Value| {
         std::fs::write(&config, json!({"proxies": proxies}).to_string()).unwrap();
         let flags = "-l a=flag -e http_proxy= --device-cgroup-rule".split(' ');
         let mut command = fake.client(Path::new(SHOAL));
-        command.args(["create", "--label-file"]).arg(&labels).args(flags).args(["c 1:3 r", "web"]);
+        command
+            .args(["create", "--label-file"])
+            .arg(&labels)
+            .args(flags)
+            .args(["c 1:3 r", "web"]);
         assert!(command.output().unwrap().status.success());
         fake.take().pop().unwrap().json()
     };
@@ -91,40 +105,64 @@ fn create_reads_label_files_and_proxy_settings() {
     let request = create(proxies.clone());
     assert_eq!(request["Labels"], json!({"a": "flag", "b": "file", "FROM_CALLER": ""}));
     assert_eq!(request["HostConfig"]["DeviceCgroupRules"], json!(["c 1:3 r"]));
-    assert_eq!(request["Env"], json!(["http_proxy=", "HTTP_PROXY=http://p", "NO_PROXY=n", "no_proxy=n"]));
+    assert_eq!(
+        request["Env"],
+        json!(["http_proxy=", "HTTP_PROXY=http://p", "NO_PROXY=n", "no_proxy=n"])
+    );
 
     proxies[format!("unix://{}", fake.socket().display())] = json!({"allProxy": "own"});
-    assert_eq!(create(proxies)["Env"], json!(["http_proxy=", "ALL_PROXY=own", "all_proxy=own"]));
+    assert_eq!(
+        create(proxies)["Env"],
+        json!(["http_proxy=", "ALL_PROXY=own", "all_proxy=own"])
+    );
 }
 
 #[test]
 fn run_exits_with_125_for_its_own_failures() {
     let fake = FakeDaemon::start(respond);
     for (line, message) in [
-        ("run r.invalid/missing", "Unable to find image 'r.invalid/missing:latest' locally\nerror: failed to pull"),
-        ("container run --pull never r.invalid/missing", "error: failed to create the container"),
+        (
+            "run r.invalid/missing",
+            "Unable to find image 'r.invalid/missing:latest' locally\nerror: failed to pull",
+        ),
+        (
+            "container run --pull never r.invalid/missing",
+            "error: failed to create the container",
+        ),
         ("run --pull sometimes web", "use one of always, missing, never"),
-        ("run --rm --restart always web", "cannot specify both --restart and --rm"),
+        (
+            "run --rm --restart always web",
+            "cannot specify both --restart and --rm",
+        ),
         ("run -d -a stdout web", "cannot specify both --attach and --detach"),
         ("run -p 1-2:3-5 web", "invalid ranges"),
         ("run -p host:1:2 web", "invalid IP address: host"),
         ("run --blkio-weight 10 web", "use the Docker CLI"),
     ] {
         let output = fake.shoal(&line.split(' ').collect::<Vec<_>>());
-        assert!(output.status.code() == Some(125) && text(&output.stderr).contains(message), "{line}: {output:?}");
+        assert!(
+            output.status.code() == Some(125) && text(&output.stderr).contains(message),
+            "{line}: {output:?}"
+        );
     }
 }
 
 #[test]
 fn help_describes_a_command_or_refers_to_the_docker_cli() {
     let fake = FakeDaemon::start(respond);
-    assert_eq!(text(&fake.shoal(&["help", "run"]).stdout), text(&fake.shoal(&["run", "--help"]).stdout));
+    assert_eq!(
+        text(&fake.shoal(&["help", "run"]).stdout),
+        text(&fake.shoal(&["run", "--help"]).stdout)
+    );
     assert!(text(&fake.shoal(&["help", "image", "build"]).stdout).contains("Usage: shoal image build"));
     assert!(text(&fake.shoal(&["help"]).stdout).contains("Usage: shoal"));
     for words in [&["container", "commit", "c"][..], &["help", "container", "commit"]] {
         let output = fake.shoal(words);
         assert_eq!(output.status.code(), Some(1));
-        assert!(text(&output.stderr).contains("for `docker container commit`, use the Docker CLI"), "{output:?}");
+        assert!(
+            text(&output.stderr).contains("for `docker container commit`, use the Docker CLI"),
+            "{output:?}"
+        );
     }
     assert!(!text(&fake.shoal(&["bogus"]).stderr).contains("Docker"));
     assert!(fake.take().is_empty());

@@ -39,16 +39,29 @@ fn precedence_matches_docker() {
         }
     }
     for program in ["docker", "shoal"] {
-        sandbox.assert_fails(&format!("{program} -c one -H {given} ps"), "cannot specify both --host and --context");
+        sandbox.assert_fails(
+            &format!("{program} -c one -H {given} ps"),
+            "cannot specify both --host and --context",
+        );
         sandbox.assert_fails(&format!("DOCKER_CONTEXT=missing {program} ps"), "context not found");
     }
-    assert_eq!(sandbox.reached_by(&format!("SHOAL_HOST={given} DOCKER_CONTEXT=two shoal")), "given");
+    assert_eq!(
+        sandbox.reached_by(&format!("SHOAL_HOST={given} DOCKER_CONTEXT=two shoal")),
+        "given"
+    );
     assert_eq!(sandbox.reached_by(&format!("SHOAL_HOST={given} shoal -c two")), "two");
     let overridden = sandbox.run(&format!("DOCKER_HOST={given} DOCKER_CONTEXT=two shoal volume ls"));
-    assert!(text(&overridden.stderr).contains("DOCKER_HOST overrides DOCKER_CONTEXT"), "{overridden:?}");
+    assert!(
+        text(&overridden.stderr).contains("DOCKER_HOST overrides DOCKER_CONTEXT"),
+        "{overridden:?}"
+    );
 
     fs::write(sandbox.path("stack.yml"), "services: {web: {image: web}}").unwrap();
-    assert!(sandbox.stdout("shoal -c two stack config -c stack.yml").contains("image: web"));
+    assert!(
+        sandbox
+            .stdout("shoal -c two stack config -c stack.yml")
+            .contains("image: web")
+    );
     fs::remove_file(daemons[0].socket()).unwrap();
     sandbox.assert_fails("shoal ps", "context \"one\", selected by `docker context use`");
 }
@@ -59,10 +72,16 @@ fn there_is_no_fallback_to_another_daemon() {
     let (dockerd, shoald) = (named_daemon("dockerd"), named_daemon("shoald"));
     symlink(dockerd.socket(), sandbox.path("run/docker.sock")).unwrap();
     for client in ["shoal", "shoal -H unix://"] {
-        sandbox.assert_fails(&format!("{client} volume ls"), "failed to connect to unix:///var/run/shoal.sock");
+        sandbox.assert_fails(
+            &format!("{client} volume ls"),
+            "failed to connect to unix:///var/run/shoal.sock",
+        );
     }
     assert!(dockerd.take().is_empty());
-    assert_eq!(sandbox.reached_by("SHOAL_HOST=unix:///var/run/docker.sock shoal"), "dockerd");
+    assert_eq!(
+        sandbox.reached_by("SHOAL_HOST=unix:///var/run/docker.sock shoal"),
+        "dockerd"
+    );
 
     symlink(shoald.socket(), sandbox.path("run/shoal.sock")).unwrap();
     fs::write(sandbox.path(".docker/config.json"), "").unwrap();
@@ -78,5 +97,8 @@ fn registry_credentials_come_from_the_config_flag() {
     fs::write(sandbox.path("config.json"), r#"{"auths": 1}"#).unwrap();
     let client = format!("shoal -H {}", address(&daemon));
     sandbox.stdout(&format!("{client} pull web:1"));
-    sandbox.assert_fails(&format!("{client} --config . pull web:1"), "invalid client configuration in ./config.json");
+    sandbox.assert_fails(
+        &format!("{client} --config . pull web:1"),
+        "invalid client configuration in ./config.json",
+    );
 }

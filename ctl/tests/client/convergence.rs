@@ -23,7 +23,11 @@ fn service(update_status: Value) -> Value {
 }
 
 fn task(slot: u64, id: &str, state: &str, error: &str) -> Value {
-    let desired = if state == "running" || state == "preparing" || state == "pending" { "running" } else { "shutdown" };
+    let desired = if state == "running" || state == "preparing" || state == "pending" {
+        "running"
+    } else {
+        "shutdown"
+    };
     json!({
         "ID": id, "ServiceID": "svc1", "Slot": slot, "NodeID": if state == "pending" { "" } else { "node1" },
         "DesiredState": desired, "Status": {"State": state, "Err": error}
@@ -33,17 +37,21 @@ fn task(slot: u64, id: &str, state: &str, error: &str) -> Value {
 /// Starts a daemon with this update status, whose task list depends on how many times it has been polled.
 fn daemon(tasks: impl Fn(usize) -> Value + Send + Sync + 'static, status: Value) -> FakeDaemon {
     let polls = AtomicUsize::new(0);
-    FakeDaemon::start(move |request: &Request| match (request.method.as_str(), request.path()) {
-        ("POST", "/services/create") => FakeResponse::Json(201, json!({"ID": "svc1", "Warnings": ["mind the gap"]})),
-        ("POST", "/services/svc1/update") => ok(json!({})),
-        ("GET", "/services/svc1" | "/services/web") => ok(service(status.clone())),
-        ("GET", "/tasks") => match tasks(polls.fetch_add(1, Ordering::SeqCst)) {
-            Value::Null => error_response(503, "the swarm does not have a leader"),
-            tasks => ok(tasks),
+    FakeDaemon::start(
+        move |request: &Request| match (request.method.as_str(), request.path()) {
+            ("POST", "/services/create") => {
+                FakeResponse::Json(201, json!({"ID": "svc1", "Warnings": ["mind the gap"]}))
+            }
+            ("POST", "/services/svc1/update") => ok(json!({})),
+            ("GET", "/services/svc1" | "/services/web") => ok(service(status.clone())),
+            ("GET", "/tasks") => match tasks(polls.fetch_add(1, Ordering::SeqCst)) {
+                Value::Null => error_response(503, "the swarm does not have a leader"),
+                tasks => ok(tasks),
+            },
+            ("GET", "/nodes") => ok(json!([{"ID": "node1", "Status": {"State": "ready"}}])),
+            _ => error_response(404, "not found"),
         },
-        ("GET", "/nodes") => ok(json!([{"ID": "node1", "Status": {"State": "ready"}}])),
-        _ => error_response(404, "not found"),
-    })
+    )
 }
 
 fn running() -> Value {
@@ -113,7 +121,10 @@ fn repeated_task_failures_exit_with_the_reason() {
     let (code, out, err) = outcome(&fake.shoal(&CREATE));
     assert_eq!(code, Some(1), "{out}{err}");
     assert!(out.contains("1/2: No such image: web:1\n"), "{out}");
-    assert!(err.contains("service svc1 did not converge: 1 of 2 tasks running; slot 1 failed 3 times"), "{err}");
+    assert!(
+        err.contains("service svc1 did not converge: 1 of 2 tasks running; slot 1 failed 3 times"),
+        "{err}"
+    );
     assert!(
         err.contains("No such image: web:1 (task t") && err.contains("desired shutdown, actual rejected)"),
         "{err}"
@@ -124,20 +135,25 @@ fn repeated_task_failures_exit_with_the_reason() {
 #[test]
 fn service_whose_tasks_will_not_be_replaced_is_not_waited_for() {
     let create = |state: &'static str, reason: &'static str| {
-        let fake = FakeDaemon::start(move |request: &Request| match (request.method.as_str(), request.path()) {
-            ("POST", "/services/create") => FakeResponse::Json(201, json!({"ID": "svc1"})),
-            ("GET", "/services/svc1") => ok(service(Value::Null)),
-            ("GET", "/tasks") => ok(json!([task(1, "t1", state, ""), task(2, "b", "running", "")])),
-            ("GET", "/nodes") => ok(json!([{"ID": "node1", "Status": {"State": "ready"}}])),
-            ("GET", "/shoal/tasks/t1/explain") => {
-                let remedy = "service update --force web";
-                ok(json!({"Name": "web.1", "Stage": "ended", "Final": true, "Remedy": remedy, "Reason": reason}))
-            }
-            _ => error_response(404, "not found"),
-        });
+        let fake = FakeDaemon::start(
+            move |request: &Request| match (request.method.as_str(), request.path()) {
+                ("POST", "/services/create") => FakeResponse::Json(201, json!({"ID": "svc1"})),
+                ("GET", "/services/svc1") => ok(service(Value::Null)),
+                ("GET", "/tasks") => ok(json!([task(1, "t1", state, ""), task(2, "b", "running", "")])),
+                ("GET", "/nodes") => ok(json!([{"ID": "node1", "Status": {"State": "ready"}}])),
+                ("GET", "/shoal/tasks/t1/explain") => {
+                    let remedy = "service update --force web";
+                    ok(json!({"Name": "web.1", "Stage": "ended", "Final": true, "Remedy": remedy, "Reason": reason}))
+                }
+                _ => error_response(404, "not found"),
+            },
+        );
         outcome(&fake.shoal(&CREATE))
     };
-    let (code, _, err) = create("failed", "failed on host1: task: non-zero exit (4); it will not be replaced");
+    let (code, _, err) = create(
+        "failed",
+        "failed on host1: task: non-zero exit (4); it will not be replaced",
+    );
     assert_eq!(code, Some(1), "{err}");
     assert_eq!(
         err,
@@ -146,19 +162,36 @@ fn service_whose_tasks_will_not_be_replaced_is_not_waited_for() {
     );
     let (code, out, err) = create("complete", "completed on host1; it will not be replaced");
     assert_eq!(code, Some(0), "{err}");
-    assert!(out.ends_with("verify: web.1 completed on host1; it will not be replaced\n"), "{out}");
+    assert!(
+        out.ends_with("verify: web.1 completed on host1; it will not be replaced\n"),
+        "{out}"
+    );
 }
 
 #[test]
 fn a_paused_update_ends_in_failure() {
     let status = json!({"State": "paused", "Message": "update paused due to failure or early termination of task t1"});
-    let tasks = |_| json!([task(1, "t1", "failed", "task: non-zero exit (3)"), task(2, "b", "running", "")]);
+    let tasks = |_| {
+        json!([
+            task(1, "t1", "failed", "task: non-zero exit (3)"),
+            task(2, "b", "running", "")
+        ])
+    };
     let fake = daemon(tasks, status);
     let (code, _, err) = outcome(&fake.shoal(&["service", "update", "--env-add", "A=1", "web"]));
     assert_eq!(code, Some(1));
-    assert!(err.starts_with("error: service web update paused: update paused due to failure"), "{err}");
-    assert!(err.contains(": task: non-zero exit (3) (task t1, desired shutdown, actual failed)\n"), "{err}");
-    assert!(err.contains("hint: find the cause with `shoal service ps --no-trunc web`"), "{err}");
+    assert!(
+        err.starts_with("error: service web update paused: update paused due to failure"),
+        "{err}"
+    );
+    assert!(
+        err.contains(": task: non-zero exit (3) (task t1, desired shutdown, actual failed)\n"),
+        "{err}"
+    );
+    assert!(
+        err.contains("hint: find the cause with `shoal service ps --no-trunc web`"),
+        "{err}"
+    );
 }
 
 #[test]
@@ -167,13 +200,23 @@ fn rollback_fails_an_update_but_succeeds_when_requested() {
     let fake = daemon(|_| running(), status.clone());
     let (code, _, err) = outcome(&fake.shoal(&["service", "update", "--force", "web"]));
     assert_eq!(
-        (code, err.contains("did not converge: it was rolled back (rollback completed)")),
+        (
+            code,
+            err.contains("did not converge: it was rolled back (rollback completed)")
+        ),
         (Some(1), true),
         "{err}"
     );
     let (code, out, _) = outcome(&fake.shoal(&["service", "rollback", "web"]));
-    assert_eq!((code, out.ends_with("verify: Service web converged\n")), (Some(0), true), "{out}");
-    assert_eq!(outcome(&fake.shoal(&["service", "update", "--rollback", "web"])).0, Some(0));
+    assert_eq!(
+        (code, out.ends_with("verify: Service web converged\n")),
+        (Some(0), true),
+        "{out}"
+    );
+    assert_eq!(
+        outcome(&fake.shoal(&["service", "update", "--rollback", "web"])).0,
+        Some(0)
+    );
 }
 
 /// Starts `shoal` and returns once it has polled the tasks for the first time.
@@ -189,7 +232,12 @@ fn watching(tasks: Value) -> (FakeDaemon, Child) {
         Value::Null,
     );
     let mut command = fake.client(Path::new(SHOAL));
-    let child = command.args(CREATE).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let child = command
+        .args(CREATE)
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
     polled.recv().unwrap();
     (fake, child)
 }
@@ -230,5 +278,8 @@ fn a_service_that_vanishes_ends_the_watch() {
     });
     let (code, _, err) = outcome(&fake.shoal(&CREATE));
     assert_eq!(code, Some(1));
-    assert!(err.contains("Error response from daemon: service svc1 not found"), "{err}");
+    assert!(
+        err.contains("Error response from daemon: service svc1 not found"),
+        "{err}"
+    );
 }

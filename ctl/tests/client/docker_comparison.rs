@@ -47,7 +47,13 @@ fn task(id: &str, slot: u64, created: &str, state: &str, error: &str) -> Value {
 fn tasks() -> Value {
     json!([
         task("t1", 10, LONG_AGO, "running", ""),
-        task("t2", 2, LONG_AGO, "failed", "task: non-zero exit (137): and some words more than fit"),
+        task(
+            "t2",
+            2,
+            LONG_AGO,
+            "failed",
+            "task: non-zero exit (137): and some words more than fit"
+        ),
         task("t3", 2, "2021-01-01T00:00:00Z", "running", ""),
     ])
 }
@@ -139,9 +145,16 @@ fn assert_same_output(lines: &[&[&str]]) {
     for arguments in lines {
         let run = |program: &Path| {
             let output = fake.client(program).env("TZ", "UTC").args(*arguments).output().unwrap();
-            format!("{}{}", text(&output.stdout), if output.status.success() { "" } else { "failed\n" })
+            format!(
+                "{}{}",
+                text(&output.stdout),
+                if output.status.success() { "" } else { "failed\n" }
+            )
         };
-        let (theirs, ours) = (run(&docker).replace("docker swarm", "shoal swarm"), run(Path::new(SHOAL)));
+        let (theirs, ours) = (
+            run(&docker).replace("docker swarm", "shoal swarm"),
+            run(Path::new(SHOAL)),
+        );
         let same_json = || Some(json_lines(&theirs)? == json_lines(&ours)?);
         if theirs != ours && same_json() != Some(true) {
             differences += &format!("{arguments:?}\n-- docker\n{theirs}-- shoal\n{ours}\n");
@@ -186,11 +199,31 @@ fn formats() {
         &["node", "ls", "--format", "json"],
         &["service", "ls", "--format", "{{.Name}} {{.Replicas}} {{.ID}}"],
         &["service", "ls", "--format", r"table {{.Name}}\t{{.Ports}}"],
-        &["service", "ps", "--format", "{{.Name}} {{.CurrentState}} {{.Error}}", "web"],
-        &["node", "ls", "--format", "{{.Hostname}} {{.Self}} {{.ManagerStatus}} {{.TLSStatus}}"],
-        &["node", "ls", "--format", r"table {{.ID}} {{if .Self}}*{{end}}\t{{.Hostname | upper}}"],
+        &[
+            "service",
+            "ps",
+            "--format",
+            "{{.Name}} {{.CurrentState}} {{.Error}}",
+            "web",
+        ],
+        &[
+            "node",
+            "ls",
+            "--format",
+            "{{.Hostname}} {{.Self}} {{.ManagerStatus}} {{.TLSStatus}}",
+        ],
+        &[
+            "node",
+            "ls",
+            "--format",
+            r"table {{.ID}} {{if .Self}}*{{end}}\t{{.Hostname | upper}}",
+        ],
         &["images", "--format", "{{.Repository}}:{{.Tag}} {{.ID}} {{.Size}}"],
-        &["ps", "--format", r#"{{.Names}} {{.Ports}} {{.Image | upper}} {{.Networks}}"#],
+        &[
+            "ps",
+            "--format",
+            r#"{{.Names}} {{.Ports}} {{.Image | upper}} {{.Networks}}"#,
+        ],
         &["network", "ls", "--format", "json"],
         &["plugin", "ls", "--format", "json"],
         &[
@@ -233,7 +266,13 @@ fn formats() {
             "{{range $k, $v := .Spec.Labels}}{{$k}}={{$v}};{{end}}{{printf \"%q %5d|\" .ID .Version.Index}}",
             "web",
         ],
-        &["service", "inspect", "--format", "{{.Spec.Labels}} {{.Spec.TaskTemplate.ContainerSpec.Groups}}", "web"],
+        &[
+            "service",
+            "inspect",
+            "--format",
+            "{{.Spec.Labels}} {{.Spec.TaskTemplate.ContainerSpec.Groups}}",
+            "web",
+        ],
         &[
             "node",
             "inspect",
@@ -241,7 +280,17 @@ fn formats() {
             "{{.Status.Addr}} {{.ManagerStatus.Leader}} {{.Description.Hostname}}",
             "self",
         ],
-        &["network", "inspect", "--format", "{{.Name}} {{.Scope}} {{.Id}}", "ingress"],
-        &["events", "--format", "{{.Type}} {{.Actor.ID}} {{.Actor.Attributes.name}}"],
+        &[
+            "network",
+            "inspect",
+            "--format",
+            "{{.Name}} {{.Scope}} {{.Id}}",
+            "ingress",
+        ],
+        &[
+            "events",
+            "--format",
+            "{{.Type}} {{.Actor.ID}} {{.Actor.Attributes.name}}",
+        ],
     ]);
 }

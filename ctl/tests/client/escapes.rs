@@ -52,7 +52,9 @@ fn has_controls(text: &str) -> bool {
 /// Runs `shoal` with a pseudo-terminal as its output. `arguments` is shell syntax.
 fn on_terminal(fake: &FakeDaemon, arguments: &str) -> String {
     let mut script = fake.client(Path::new("script"));
-    script.env("TERM", "xterm").args(["-qec", &format!("'{SHOAL}' {arguments}"), "/dev/null"]);
+    script
+        .env("TERM", "xterm")
+        .args(["-qec", &format!("'{SHOAL}' {arguments}"), "/dev/null"]);
     let output = script.output().unwrap();
     assert!(output.status.success(), "{output:?}");
     text(&output.stdout).replace("\r\n", "\n")
@@ -81,11 +83,17 @@ fn human_readable_output_is_escaped_and_cannot_forge_a_row() {
         let (stdout, stderr) = (text(&output.stdout), text(&output.stderr));
         let both = format!("{stdout}{stderr}");
         assert!(both.contains(ESCAPED) && !has_controls(&both), "{command}: {both:?}");
-        assert!(!both.contains("\nforged") && !stdout.contains("\tcell"), "{command}: {both:?}");
+        assert!(
+            !both.contains("\nforged") && !stdout.contains("\tcell"),
+            "{command}: {both:?}"
+        );
     }
     assert!(text(&fake.shoal(&["node", "inspect", "--pretty", "node1"]).stdout).contains("\nBEGIN\nEND\n"));
     let progress = on_terminal(&fake, "pull web:1");
-    assert!(progress.contains(ESCAPED) && !progress.contains("x\x1b[2J"), "{progress:?}");
+    assert!(
+        progress.contains(ESCAPED) && !progress.contains("x\x1b[2J"),
+        "{progress:?}"
+    );
 }
 
 #[test]
@@ -98,7 +106,10 @@ fn json_keeps_its_values() {
     ] {
         let json = text(&fake.shoal(&arguments.split(' ').collect::<Vec<_>>()).stdout);
         assert!(!has_controls(&json), "{json:?}");
-        assert_eq!(serde_json::from_str::<Value>(&json).unwrap().pointer(pointer).unwrap(), VALUE);
+        assert_eq!(
+            serde_json::from_str::<Value>(&json).unwrap().pointer(pointer).unwrap(),
+            VALUE
+        );
     }
 }
 
@@ -106,7 +117,10 @@ fn json_keeps_its_values() {
 fn templates_are_exact_in_a_pipe_and_escaped_on_a_terminal() {
     let fake = FakeDaemon::start(respond);
     let piped = |arguments: &[&str]| text(&fake.shoal(arguments).stdout);
-    assert_eq!(piped(&["config", "inspect", "-f", r#"{{printf "%s" .Spec.Data}}"#, "c"]), "a\x1b\r\nb\n");
+    assert_eq!(
+        piped(&["config", "inspect", "-f", r#"{{printf "%s" .Spec.Data}}"#, "c"]),
+        "a\x1b\r\nb\n"
+    );
     assert_eq!(piped(&["volume", "ls", "--format", "{{.Name}}"]), format!("{VALUE}\n"));
     let shown = on_terminal(&fake, "node inspect -f '\x1b[1m{{.Description.Hostname}}' node1");
     assert_eq!(shown, format!("\x1b[1m{ESCAPED}\nforged\tcell\n"));
@@ -125,8 +139,15 @@ fn stack_config_prints_yaml_with_the_same_values() {
     let fake = FakeDaemon::start(respond);
     let file = fake.socket().with_file_name("stack.yml");
     let labels = json!({"one": "a\x1bb", "many": "a\x1b\r\nb\n".repeat(40)});
-    std::fs::write(&file, json!({"services": {"web": {"image": "web", "labels": labels}}}).to_string()).unwrap();
+    std::fs::write(
+        &file,
+        json!({"services": {"web": {"image": "web", "labels": labels}}}).to_string(),
+    )
+    .unwrap();
     let yaml = text(&fake.shoal(&["stack", "config", "-c", file.to_str().unwrap()]).stdout);
     assert!(!has_controls(&yaml), "{yaml:?}");
-    assert_eq!(serde_saphyr::from_str::<Value>(&yaml).unwrap()["services"]["web"]["labels"], labels);
+    assert_eq!(
+        serde_saphyr::from_str::<Value>(&yaml).unwrap()["services"]["web"]["labels"],
+        labels
+    );
 }

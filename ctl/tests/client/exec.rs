@@ -12,17 +12,19 @@ use crate::fake::{FakeDaemon, FakeResponse, Request, SHOAL, error_response, ok, 
 
 /// Starts a daemon with the container `c`. `session` simulates the command, and `state` is the exec inspect response.
 pub(crate) fn daemon(session: impl Fn(UnixStream) + Send + Sync + Clone + 'static, state: Value) -> FakeDaemon {
-    FakeDaemon::start(move |request: &Request| match (request.method.as_str(), request.path()) {
-        ("POST", "/containers/c/exec") => FakeResponse::Json(201, json!({"Id": "e1"})),
-        ("POST", "/exec/e1/start") if request.json()["Detach"] == json!(true) => ok(Value::Null),
-        ("POST", "/exec/e1/start") => {
-            let session = session.clone();
-            FakeResponse::Hijacked(Box::new(session))
-        }
-        ("GET", "/exec/e1/json") => ok(state.clone()),
-        ("POST", "/exec/e1/resize") => ok(Value::Null),
-        _ => error_response(404, "No such container: other"),
-    })
+    FakeDaemon::start(
+        move |request: &Request| match (request.method.as_str(), request.path()) {
+            ("POST", "/containers/c/exec") => FakeResponse::Json(201, json!({"Id": "e1"})),
+            ("POST", "/exec/e1/start") if request.json()["Detach"] == json!(true) => ok(Value::Null),
+            ("POST", "/exec/e1/start") => {
+                let session = session.clone();
+                FakeResponse::Hijacked(Box::new(session))
+            }
+            ("GET", "/exec/e1/json") => ok(state.clone()),
+            ("POST", "/exec/e1/resize") => ok(Value::Null),
+            _ => error_response(404, "No such container: other"),
+        },
+    )
 }
 
 fn frame(channel: u8, bytes: &[u8]) -> Vec<u8> {
@@ -32,7 +34,12 @@ fn frame(channel: u8, bytes: &[u8]) -> Vec<u8> {
 
 fn run(fake: &FakeDaemon, arguments: &[&str], input: &[u8]) -> Output {
     let mut command = fake.client(Path::new(SHOAL));
-    command.arg("exec").args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    command
+        .arg("exec")
+        .args(arguments)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
     let mut child = command.spawn().unwrap();
     let mut stdin = child.stdin.take().unwrap();
     let input = input.to_vec();
@@ -60,16 +67,44 @@ pub(crate) fn echo(mut stream: UnixStream) {
 fn input_is_half_closed_and_the_exit_code_is_propagated() {
     let fake = daemon(echo, json!({"ExitCode": 7, "Running": false}));
     let input: Vec<u8> = (0..300_000u32).flat_map(u32::to_le_bytes).collect();
-    let output =
-        run(&fake, &["-i", "-e", "A=1", "-e", "FROM_CALLER", "-w", "/w", "-u", "me", "c", "cat", "-u"], &input);
+    let output = run(
+        &fake,
+        &[
+            "-i",
+            "-e",
+            "A=1",
+            "-e",
+            "FROM_CALLER",
+            "-w",
+            "/w",
+            "-u",
+            "me",
+            "c",
+            "cat",
+            "-u",
+        ],
+        &input,
+    );
     assert_eq!(output.status.code(), Some(7), "{}", text(&output.stderr));
-    assert!(output.stdout == input, "{} bytes of {} came back", output.stdout.len(), input.len());
+    assert!(
+        output.stdout == input,
+        "{} bytes of {} came back",
+        output.stdout.len(),
+        input.len()
+    );
     assert_eq!(text(&output.stderr), "done\n");
     let requests = fake.take();
-    let spec = requests.iter().find(|request| request.is("POST", "/containers/c/exec")).unwrap().json();
+    let spec = requests
+        .iter()
+        .find(|request| request.is("POST", "/containers/c/exec"))
+        .unwrap()
+        .json();
     assert_eq!(spec["Cmd"], json!(["cat", "-u"]));
     assert_eq!(spec["Env"], json!(["A=1", "FROM_CALLER=yes"]));
-    assert_eq!((&spec["AttachStdin"], &spec["WorkingDir"], &spec["User"]), (&json!(true), &json!("/w"), &json!("me")));
+    assert_eq!(
+        (&spec["AttachStdin"], &spec["WorkingDir"], &spec["User"]),
+        (&json!(true), &json!("/w"), &json!("me"))
+    );
 }
 
 #[test]
@@ -85,7 +120,10 @@ fn tty_output_is_raw_bytes() {
     let session = |mut stream: UnixStream| stream.write_all(b"\x01raw\r\n").unwrap();
     let fake = daemon(session, json!({"ExitCode": 130}));
     let output = run(&fake, &["-t", "c", "sh"], b"");
-    assert_eq!((output.status.code(), output.stdout.as_slice()), (Some(130), &b"\x01raw\r\n"[..]));
+    assert_eq!(
+        (output.status.code(), output.stdout.as_slice()),
+        (Some(130), &b"\x01raw\r\n"[..])
+    );
     let output = run(&fake, &["-it", "c", "sh"], b"");
     assert_eq!(output.status.code(), Some(1));
     assert!(text(&output.stderr).starts_with("error: the input device is not a TTY\nhint: "));
@@ -99,7 +137,10 @@ fn command_exiting_before_its_input_ends_is_not_an_error() {
     };
     let fake = daemon(session, json!({"ExitCode": 3}));
     let output = run(&fake, &["-i", "c", "head"], &vec![b'x'; 1 << 20]);
-    assert_eq!((output.status.code(), text(&output.stdout).as_str()), (Some(3), "enough\n"));
+    assert_eq!(
+        (output.status.code(), text(&output.stdout).as_str()),
+        (Some(3), "enough\n")
+    );
 }
 
 #[test]
@@ -133,7 +174,11 @@ fn failures_have_dockers_codes() {
         text(&output.stderr)
     );
     let fake = daemon(
-        |mut stream| stream.write_all(&frame(3, b"exec: \"nope\": executable file not found in $PATH")).unwrap(),
+        |mut stream| {
+            stream
+                .write_all(&frame(3, b"exec: \"nope\": executable file not found in $PATH"))
+                .unwrap()
+        },
         Value::Null,
     );
     assert_eq!(run(&fake, &["c", "nope"], b"").status.code(), Some(127));

@@ -85,7 +85,9 @@ impl FakeDaemon {
     /// Returns a command that connects to this server and reads none of the machine's configuration.
     pub(crate) fn client(&self, program: &Path) -> Command {
         let mut command = Command::new(program);
-        command.env_clear().env("DOCKER_HOST", format!("unix://{}", self.socket().display()));
+        command
+            .env_clear()
+            .env("DOCKER_HOST", format!("unix://{}", self.socket().display()));
         command
             .env("HOME", self.directory.path())
             .env("DOCKER_CONFIG", self.directory.path())
@@ -112,7 +114,10 @@ pub(crate) fn text(bytes: &[u8]) -> String {
 /// Returns the path of the Docker CLI. Panics if it is missing, because there would be nothing to compare with.
 pub(crate) fn docker() -> PathBuf {
     let directories = std::env::var("PATH").unwrap();
-    let found = directories.split(':').map(|directory| Path::new(directory).join("docker")).find(|path| path.exists());
+    let found = directories
+        .split(':')
+        .map(|directory| Path::new(directory).join("docker"))
+        .find(|path| path.exists());
     found.expect("the Docker CLI must be on the PATH (Debian: apt-get install docker.io)")
 }
 
@@ -128,7 +133,11 @@ fn serve(stream: UnixStream, handler: &dyn Fn(&Request) -> FakeResponse, recorde
         recorded.lock().unwrap().push(request.clone());
         let written = match handler(&request) {
             FakeResponse::Json(status, value) => {
-                let body = if value.is_null() { String::new() } else { value.to_string() };
+                let body = if value.is_null() {
+                    String::new()
+                } else {
+                    value.to_string()
+                };
                 let head = format!("HTTP/1.1 {status} X\r\nContent-Type: application/json\r\n");
                 writer.write_all(format!("{head}Content-Length: {}\r\n\r\n{body}", body.len()).as_bytes())
             }
@@ -143,7 +152,9 @@ fn serve(stream: UnixStream, handler: &dyn Fn(&Request) -> FakeResponse, recorde
                 writer.write_all(&[head.as_bytes(), &body].concat())
             }
             FakeResponse::Streamed(body) => {
-                writer.write_all(b"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n").unwrap();
+                writer
+                    .write_all(b"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n")
+                    .unwrap();
                 body(writer);
                 return;
             }
@@ -184,7 +195,10 @@ fn read(reader: &mut BufReader<UnixStream>) -> Option<Request> {
     if is_chunked {
         body = read_chunks(reader)?;
     }
-    let target = match target.strip_prefix("/v1.").and_then(|rest| rest.find('/').map(|at| &rest[at..])) {
+    let target = match target
+        .strip_prefix("/v1.")
+        .and_then(|rest| rest.find('/').map(|at| &rest[at..]))
+    {
         Some(bare) => bare.to_owned(),
         None => target,
     };

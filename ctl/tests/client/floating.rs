@@ -39,20 +39,33 @@ fn the_addresses_are_listed_with_the_serving_nodes_and_the_command() {
 #[test]
 fn the_flags_edit_the_list_of_addresses() {
     for (flags, expected) in [
-        ("--floating-address-add fd00::9,192.0.2.8", json!("192.0.2.9,fd00:0::9,192.0.2.8")),
+        (
+            "--floating-address-add fd00::9,192.0.2.8",
+            json!("192.0.2.9,fd00:0::9,192.0.2.8"),
+        ),
         ("--floating-address-rm fd00::9", json!("192.0.2.9")),
-        ("--floating-address-rm fd00::9 --floating-address-rm 192.0.2.9", json!(null)),
+        (
+            "--floating-address-rm fd00::9 --floating-address-rm 192.0.2.9",
+            json!(null),
+        ),
     ] {
         let fake = daemon(true);
         assert_eq!(run(&fake, &format!("swarm update {flags}")).0, Some(0));
-        assert_eq!(fake.take().pop().unwrap().json()["Labels"]["shoal.floating.addresses"], expected);
+        assert_eq!(
+            fake.take().pop().unwrap().json()["Labels"]["shoal.floating.addresses"],
+            expected
+        );
     }
 }
 
 #[test]
 fn the_flags_edit_the_lists_of_providers_and_published_hosts() {
     for (flags, key, expected) in [
-        ("--dns-provider-add a.com=new,c.com=c", "shoal.dns.providers", json!("b.com=b,a.com=new,c.com=c")),
+        (
+            "--dns-provider-add a.com=new,c.com=c",
+            "shoal.dns.providers",
+            json!("b.com=b,a.com=new,c.com=c"),
+        ),
         ("--dns-provider-rm a.com,b.com", "shoal.dns.providers", json!(null)),
         ("--dns-publish-add a.com", "shoal.dns.publish", json!("a.com")),
     ] {
@@ -67,6 +80,10 @@ fn an_older_daemon_is_sent_no_label_that_it_would_ignore() {
     let fake = daemon(false);
     let (code, _, error) = run(&fake, "swarm update --floating-command true");
     assert!(code == Some(1) && error.contains("an older shoald"), "{error}");
-    assert!(run(&fake, "swarm update --dns-publish-add a.com").2.contains("shoal swarm upgrade"));
+    assert!(
+        run(&fake, "swarm update --dns-publish-add a.com")
+            .2
+            .contains("shoal swarm upgrade")
+    );
     assert!(fake.take().iter().all(|request| request.method != "POST"));
 }

@@ -18,13 +18,22 @@ fn report(status: &str) -> Value {
 #[test]
 fn doctor_prints_fixes_and_fails_only_on_errors() {
     let output = FakeDaemon::start(|_| ok(report("warning"))).shoal(&["doctor"]);
-    let lines =
-        ["ok       kernel  Linux 6.1", "warning  disk    1% free", "                 fix: remove unused images"];
-    assert_eq!((output.status.code(), text(&output.stdout)), (Some(0), lines.join("\n") + "\n"));
+    let lines = [
+        "ok       kernel  Linux 6.1",
+        "warning  disk    1% free",
+        "                 fix: remove unused images",
+    ];
+    assert_eq!(
+        (output.status.code(), text(&output.stdout)),
+        (Some(0), lines.join("\n") + "\n")
+    );
 
     let fake = FakeDaemon::start(|_| ok(report("error")));
     let output = fake.shoal(&["doctor", "--format", "json"]);
-    assert_eq!((output.status.code(), text(&output.stdout)), (Some(1), format!("{}\n", report("error"))));
+    assert_eq!(
+        (output.status.code(), text(&output.stdout)),
+        (Some(1), format!("{}\n", report("error")))
+    );
     assert!(fake.take()[0].is("GET", "/shoal/doctor"));
 }
 
@@ -36,10 +45,20 @@ fn doctor_runs_shoald_if_no_daemon_answers() {
     fs::hard_link(SHOAL, &shoal).unwrap();
     // The shell reads the script named by its first argument.
     std::os::unix::fs::symlink("/bin/sh", shoald).unwrap();
-    fs::write(directory.path().join("doctor"), format!("echo '{}'; exit 1", report("error"))).unwrap();
+    fs::write(
+        directory.path().join("doctor"),
+        format!("echo '{}'; exit 1", report("error")),
+    )
+    .unwrap();
     let mut command = Command::new(shoal);
-    command.env_clear().env("HOME", directory.path()).current_dir(directory.path());
-    let output = command.args(["-H", &format!("unix://{}", socket.display()), "doctor"]).output().unwrap();
+    command
+        .env_clear()
+        .env("HOME", directory.path())
+        .current_dir(directory.path());
+    let output = command
+        .args(["-H", &format!("unix://{}", socket.display()), "doctor"])
+        .output()
+        .unwrap();
     assert_eq!(output.status.code(), Some(1));
     assert!(text(&output.stdout).contains("error    disk    1% free"), "{output:?}");
     assert!(text(&output.stderr).contains("The daemon is not running"), "{output:?}");
@@ -54,7 +73,12 @@ fn shutdown_posts_one_request() {
 
 /// Runs a command with an invalid daemon address, which only a command that needs no daemon survives.
 fn offline(arguments: &[&str]) -> Output {
-    let output = Command::new(SHOAL).env_clear().env("SHOAL_HOST", "none://").args(arguments).output().unwrap();
+    let output = Command::new(SHOAL)
+        .env_clear()
+        .env("SHOAL_HOST", "none://")
+        .args(arguments)
+        .output()
+        .unwrap();
     assert!(output.status.success(), "{output:?}");
     output
 }
@@ -62,7 +86,10 @@ fn offline(arguments: &[&str]) -> Output {
 #[test]
 fn completions_cover_the_flags_of_subcommands() {
     for shell in ["bash", "zsh", "fish"] {
-        assert!(text(&offline(&["completion", shell]).stdout).contains("node-grace-period"), "{shell}");
+        assert!(
+            text(&offline(&["completion", shell]).stdout).contains("node-grace-period"),
+            "{shell}"
+        );
     }
 }
 

@@ -1,6 +1,10 @@
 //! Tests that run the `shoal` binary against a fake daemon.
 
-#![expect(clippy::unwrap_used, clippy::expect_used, reason = "a panic in a helper is the right way to fail the test")]
+#![expect(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    reason = "a panic in a helper is the right way to fail the test"
+)]
 
 mod alerts;
 mod backups;

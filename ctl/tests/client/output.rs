@@ -12,7 +12,12 @@ fn swarm() -> Value {
 }
 
 fn frame(channel: u8, line: &str) -> Vec<u8> {
-    [&[channel, 0, 0, 0], &u32::try_from(line.len()).unwrap().to_be_bytes()[..], line.as_bytes()].concat()
+    [
+        &[channel, 0, 0, 0],
+        &u32::try_from(line.len()).unwrap().to_be_bytes()[..],
+        line.as_bytes(),
+    ]
+    .concat()
 }
 
 fn respond(request: &Request) -> FakeResponse {
@@ -28,7 +33,11 @@ fn respond(request: &Request) -> FakeResponse {
             "ServiceStatus": {"RunningTasks": 2, "DesiredTasks": 3}}])),
         ("GET", "/services/svc1" | "/services/web") => ok(json!({"ID": "svc1", "Spec": {"Name": "web"}})),
         ("GET", "/services/web/logs") => FakeResponse::Bytes(
-            [frame(1, &format!("{details} first line\n")), frame(2, &format!("{details} second\n"))].concat(),
+            [
+                frame(1, &format!("{details} first line\n")),
+                frame(2, &format!("{details} second\n")),
+            ]
+            .concat(),
         ),
         ("GET", "/tasks/0123456789abcdef") => ok(json!({"ID": "0123456789abcdef", "Slot": 1})),
         ("DELETE", "/services/web") => ok(Value::Null),
@@ -51,7 +60,11 @@ fn pull_stream(target: &str) -> Vec<u8> {
     if target.contains("broken") {
         lines.push(json!({"errorDetail": {"message": "manifest unknown"}, "error": "manifest unknown"}));
     }
-    lines.iter().map(|line| format!("{line}\r\n")).collect::<String>().into_bytes()
+    lines
+        .iter()
+        .map(|line| format!("{line}\r\n"))
+        .collect::<String>()
+        .into_bytes()
 }
 
 /// Returns standard output, standard error and the exit code as one string.
@@ -82,17 +95,32 @@ fn swarm_init_prints_join_instructions() {
 
     [0]
     ");
-    assert_eq!(transcript(&fake, &["swarm", "join-token", "-q", "worker"]), "SWMTKN-1-w\n[0]");
+    assert_eq!(
+        transcript(&fake, &["swarm", "join-token", "-q", "worker"]),
+        "SWMTKN-1-w\n[0]"
+    );
     assert_eq!(transcript(&fake, &["swarm", "ca"]), "PEM\n[0]");
 }
 
 #[test]
 fn lists_forward_filters_and_print_in_every_style() {
     let fake = FakeDaemon::start(respond);
-    assert_eq!(transcript(&fake, &["service", "ls", "-q", "-f", "name=web", "--filter", "label=a=b"]), "svc1\n[0]");
+    assert_eq!(
+        transcript(
+            &fake,
+            &["service", "ls", "-q", "-f", "name=web", "--filter", "label=a=b"]
+        ),
+        "svc1\n[0]"
+    );
     let target = fake.take().remove(0).target;
-    assert!(target.contains("filters=%7B%22label%22%3A%7B%22a%3Db%22%3Atrue%7D%2C%22name%22"), "{target}");
-    assert_eq!(transcript(&fake, &["service", "list", "--format", "{{.Name}} {{.Replicas}}"]), "web 2/3\n[0]");
+    assert!(
+        target.contains("filters=%7B%22label%22%3A%7B%22a%3Db%22%3Atrue%7D%2C%22name%22"),
+        "{target}"
+    );
+    assert_eq!(
+        transcript(&fake, &["service", "list", "--format", "{{.Name}} {{.Replicas}}"]),
+        "web 2/3\n[0]"
+    );
     let json = transcript(&fake, &["service", "ls", "--format", "json"]);
     assert_eq!(
         json,
@@ -101,7 +129,10 @@ fn lists_forward_filters_and_print_in_every_style() {
     assert!(
         transcript(&fake, &["service", "ls", "--format", "{{.Nam}}"]).contains("unknown field .Nam; the fields are ID")
     );
-    assert_eq!(transcript(&fake, &["service", "inspect", "-f", "{{.Spec.Name}}", "web"]), "web\n[0]");
+    assert_eq!(
+        transcript(&fake, &["service", "inspect", "-f", "{{.Spec.Name}}", "web"]),
+        "web\n[0]"
+    );
 }
 
 #[test]
@@ -125,7 +156,10 @@ fn pull_shows_progress_and_fails_on_a_stream_error() {
     reg:5000/web:1
     [0]
     ");
-    assert_eq!(transcript(&fake, &["pull", "-q", "reg:5000/web:1"]), "reg:5000/web:1\n[0]");
+    assert_eq!(
+        transcript(&fake, &["pull", "-q", "reg:5000/web:1"]),
+        "reg:5000/web:1\n[0]"
+    );
     let text = transcript(&fake, &["image", "pull", "-q", "reg:5000/broken:1"]);
     assert_eq!(text, "error: failed to pull the image: manifest unknown\n[1]");
 }
@@ -134,7 +168,10 @@ fn pull_shows_progress_and_fails_on_a_stream_error() {
 fn backup_to_stdout_contains_only_the_backup() {
     let fake = FakeDaemon::start(|_| FakeResponse::Bytes(b"\0sealed".to_vec()));
     let output = fake.shoal(&["swarm", "backup", "--unencrypted", "-o", "-"]);
-    assert_eq!((output.status.code(), output.stdout.as_slice()), (Some(0), &b"\0sealed"[..]));
+    assert_eq!(
+        (output.status.code(), output.stdout.as_slice()),
+        (Some(0), &b"\0sealed"[..])
+    );
     assert!(text(&output.stderr).starts_with("7B\n"), "{}", text(&output.stderr));
 }
 
@@ -142,7 +179,10 @@ fn backup_to_stdout_contains_only_the_backup() {
 fn logs_preserve_stdout_and_stderr() {
     let fake = FakeDaemon::start(respond);
     let output = fake.shoal(&["logs", "c"]);
-    assert_eq!((text(&output.stdout).as_str(), text(&output.stderr).as_str()), ("out\n", "err\n"));
+    assert_eq!(
+        (text(&output.stdout).as_str(), text(&output.stderr).as_str()),
+        ("out\n", "err\n")
+    );
     let output = fake.shoal(&["service", "logs", "web"]);
     assert_eq!(text(&output.stdout), "web.1.0123456789ab@host1    | first line\n");
     assert_eq!(text(&output.stderr), "web.1.0123456789ab@host1    | second\n");
@@ -158,11 +198,18 @@ fn logs_are_refused_if_the_daemon_ignores_grep() {
             respond(request)
         }
     });
-    for command in [&["logs", "--grep", "time", "c"][..], &["service", "logs", "--raw", "--grep", "time", "web"]] {
+    for command in [
+        &["logs", "--grep", "time", "c"][..],
+        &["service", "logs", "--raw", "--grep", "time", "web"],
+    ] {
         assert_eq!(text(&new.shoal(command).stdout), "timeout\n");
         let output = old.shoal(command);
         assert!(!output.status.success() && output.stdout.is_empty());
-        assert!(text(&output.stderr).contains("cannot search logs"), "{}", text(&output.stderr));
+        assert!(
+            text(&output.stderr).contains("cannot search logs"),
+            "{}",
+            text(&output.stderr)
+        );
     }
 }
 
@@ -171,7 +218,12 @@ fn shoal_host_wins_over_docker_host_and_the_flag_over_both() {
     let (one, two) = (FakeDaemon::start(respond), FakeDaemon::start(respond));
     let address = |fake: &FakeDaemon| format!("unix://{}", fake.socket().display());
     let run = |arguments: &[&str]| {
-        let output = one.client(Path::new(SHOAL)).env("SHOAL_HOST", address(&two)).args(arguments).output().unwrap();
+        let output = one
+            .client(Path::new(SHOAL))
+            .env("SHOAL_HOST", address(&two))
+            .args(arguments)
+            .output()
+            .unwrap();
         assert!(output.status.success());
         (one.take().len(), two.take().len())
     };
@@ -191,7 +243,10 @@ fn missing_daemon_gives_a_hint_and_version_still_prints_the_client() {
         "error: failed to connect to HOST: no such file or directory\nhint: is shoald running? check the address given with --host\n[1]"
     );
     let text = hidden(transcript(&fake, &["-H", &host, "version"]));
-    assert!(text.starts_with("Client: Shoal\n Version: ") && text.ends_with("given with --host\n[1]"), "{text}");
+    assert!(
+        text.starts_with("Client: Shoal\n Version: ") && text.ends_with("given with --host\n[1]"),
+        "{text}"
+    );
 }
 
 #[test]
@@ -209,8 +264,14 @@ fn invalid_arguments_send_no_changes() {
         &["nonsense"],
     ] {
         let text = transcript(&fake, arguments);
-        assert!(text.starts_with("error: ") && !text.ends_with("[0]"), "{arguments:?}: {text}");
-        assert!(fake.take().iter().all(|request| request.method == "GET"), "{arguments:?}");
+        assert!(
+            text.starts_with("error: ") && !text.ends_with("[0]"),
+            "{arguments:?}: {text}"
+        );
+        assert!(
+            fake.take().iter().all(|request| request.method == "GET"),
+            "{arguments:?}"
+        );
     }
 }
 

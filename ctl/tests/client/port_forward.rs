@@ -23,16 +23,26 @@ struct Forwarder {
 impl Forwarder {
     fn start(fake: &FakeDaemon) -> Self {
         let mut command = fake.client(SHOAL.as_ref());
-        command.args(["service", "port-forward", "web", ":80", "0:81"]).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command
+            .args(["service", "port-forward", "web", ":80", "0:81"])
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped());
         let mut child = command.spawn().unwrap();
         let lines = BufReader::new(child.stdout.take().unwrap()).lines();
         let errors = BufReader::new(child.stderr.take().unwrap()).lines();
-        let mut forwarder = Self { child, addresses: Vec::new(), errors };
+        let mut forwarder = Self {
+            child,
+            addresses: Vec::new(),
+            errors,
+        };
         for (port, line) in [80, 81].into_iter().zip(lines) {
             let line = line.unwrap();
             let address = line.split(' ').nth(1).unwrap();
             assert!(address.starts_with("127.0.0.1:"), "{line}");
-            assert_eq!(line, format!("Forwarding {address} to port {port} of task web.1 on node host1"));
+            assert_eq!(
+                line,
+                format!("Forwarding {address} to port {port} of task web.1 on node host1")
+            );
             forwarder.addresses.push(address.to_owned());
         }
         forwarder
@@ -117,7 +127,10 @@ fn a_lost_node_is_named_and_the_next_connection_reaches_the_replacement() {
     });
     let mut forwarder = Forwarder::start(&fake);
     assert_eq!(read_all(forwarder.connect(80)), b"partial");
-    assert_eq!(forwarder.next_error(), "error: lost the connection to task web.1 on node host1: no route to host");
+    assert_eq!(
+        forwarder.next_error(),
+        "error: lost the connection to task web.1 on node host1: no route to host"
+    );
     assert_eq!(exchange(forwarder.connect(80), b"again"), b"again");
     assert_eq!(forwarder.next_error(), "Now forwarding to task web.1 on node host2");
 }
@@ -127,7 +140,10 @@ fn a_daemon_without_the_route_ends_the_command() {
     let fake = FakeDaemon::start(|request| swarm(request, &[task(1, 1)]));
     let mut forwarder = Forwarder::start(&fake);
     let _connection = forwarder.connect(80);
-    assert_eq!(forwarder.next_error(), "error: failed to forward the port: the daemon does not support this command");
+    assert_eq!(
+        forwarder.next_error(),
+        "error: failed to forward the port: the daemon does not support this command"
+    );
     assert_eq!(forwarder.child.wait().unwrap().code(), Some(1));
 }
 
@@ -137,11 +153,17 @@ fn nothing_is_forwarded_unless_every_port_is_usable() {
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap();
     for (mapping, message) in [
-        (format!("{address}:80"), format!("failed to listen on {address}: address already in use")),
+        (
+            format!("{address}:80"),
+            format!("failed to listen on {address}: address already in use"),
+        ),
         ("53/udp".to_owned(), "invalid remote port \"53/udp\"".to_owned()),
     ] {
         let output = fake.shoal(&["service", "port-forward", "web", ":80", &mapping]);
-        assert!(output.status.code() == Some(1) && text(&output.stderr).contains(&message), "{output:?}");
+        assert!(
+            output.status.code() == Some(1) && text(&output.stderr).contains(&message),
+            "{output:?}"
+        );
         assert_eq!(text(&output.stdout), "");
     }
 }

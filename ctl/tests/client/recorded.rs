@@ -43,8 +43,15 @@ pub(crate) fn respond(request: &Request) -> FakeResponse {
 pub(crate) fn recorded(fake: &FakeDaemon, program: &Path, arguments: &[&str]) -> Vec<Request> {
     let output = fake.client(program).args(arguments).output().unwrap();
     let printed = format!("{}{}", text(&output.stdout), text(&output.stderr));
-    assert!(output.status.success(), "{} {arguments:?}: {printed}", program.display());
-    fake.take().into_iter().filter(|request| request.method != "GET").collect()
+    assert!(
+        output.status.success(),
+        "{} {arguments:?}: {printed}",
+        program.display()
+    );
+    fake.take()
+        .into_iter()
+        .filter(|request| request.method != "GET")
+        .collect()
 }
 
 /// Normalizes JSON for comparison. It drops insignificant empty values, sorts the lists that Docker emits in hash map
@@ -76,14 +83,26 @@ fn normalize(value: &Value) -> Value {
 }
 
 /// Fields whose presence is significant even when they are empty.
-const SIGNIFICANT_WHEN_EMPTY: [&str; 8] =
-    ["Replicated", "Global", "GlobalJob", "ReplicatedJob", "Limits", "Reservations", "Placement", "DNSConfig"];
+const SIGNIFICANT_WHEN_EMPTY: [&str; 8] = [
+    "Replicated",
+    "Global",
+    "GlobalJob",
+    "ReplicatedJob",
+    "Limits",
+    "Reservations",
+    "Placement",
+    "DNSConfig",
+];
 
 fn comparable(request: &Request) -> Value {
     let (path, query) = request.target.split_once('?').unwrap_or((&request.target, ""));
     let mut query: Vec<&str> = query.split('&').filter(|pair| !pair.is_empty()).collect();
     query.sort_unstable();
-    let mut body = if request.body.is_empty() { Value::Null } else { normalize(&request.json()) };
+    let mut body = if request.body.is_empty() {
+        Value::Null
+    } else {
+        normalize(&request.json())
+    };
     // Docker sends "" for the default availability, and shoal sends "active".
     if let Some(object) = body.as_object_mut()
         && object.get("Availability") == Some(&json!("active"))
@@ -101,7 +120,10 @@ fn assert_same_requests(lines: &[&[&str]]) {
     let mut differences = String::new();
     for arguments in lines {
         let theirs: Vec<Value> = recorded(&fake, &docker, arguments).iter().map(comparable).collect();
-        let ours: Vec<Value> = recorded(&fake, Path::new(SHOAL), arguments).iter().map(comparable).collect();
+        let ours: Vec<Value> = recorded(&fake, Path::new(SHOAL), arguments)
+            .iter()
+            .map(comparable)
+            .collect();
         assert!(!theirs.is_empty(), "docker {arguments:?} sent nothing");
         if ours != theirs {
             differences += &format!("{arguments:?}\n docker: {}\n shoal:  {}\n", json!(theirs), json!(ours));
@@ -115,16 +137,22 @@ fn assert_same_create(lines: &[&[&str]]) {
     let commands: Vec<Vec<&str>> = lines
         .iter()
         .map(|flags| {
-            [&["service", "create", "--detach", "--no-resolve-image"], *flags, &["web:2", "cmd", "-x", "--name"]]
-                .concat()
+            [
+                &["service", "create", "--detach", "--no-resolve-image"],
+                *flags,
+                &["web:2", "cmd", "-x", "--name"],
+            ]
+            .concat()
         })
         .collect();
     assert_same_requests(&commands.iter().map(Vec::as_slice).collect::<Vec<_>>());
 }
 
 fn assert_same_update(lines: &[&[&str]]) {
-    let commands: Vec<Vec<&str>> =
-        lines.iter().map(|flags| [&["service", "update", "--detach"], *flags, &["web"]].concat()).collect();
+    let commands: Vec<Vec<&str>> = lines
+        .iter()
+        .map(|flags| [&["service", "update", "--detach"], *flags, &["web"]].concat())
+        .collect();
     assert_same_requests(&commands.iter().map(Vec::as_slice).collect::<Vec<_>>());
 }
 
@@ -132,7 +160,18 @@ fn assert_same_update(lines: &[&[&str]]) {
 fn create_simple_fields() {
     assert_same_create(&[
         &[],
-        &["--name", "web", "--replicas", "3", "--limit-memory", "64M", "--env", "A=b", "-p", "8080:80"],
+        &[
+            "--name",
+            "web",
+            "--replicas",
+            "3",
+            "--limit-memory",
+            "64M",
+            "--env",
+            "A=b",
+            "-p",
+            "8080:80",
+        ],
         &[
             "--hostname",
             "h{{.Task.Slot}}",
@@ -145,13 +184,48 @@ fn create_simple_fields() {
             "--stop-grace-period",
             "1m30s",
         ],
-        &["-t", "--read-only", "--init", "--isolation", "default", "--oom-score-adj", "-5"],
+        &[
+            "-t",
+            "--read-only",
+            "--init",
+            "--isolation",
+            "default",
+            "--oom-score-adj",
+            "-5",
+        ],
         &["--tty=false", "--read-only=true", "--init=0"],
         &["--entrypoint", "sh -c 'a \"b\"' d\\ e", "--group", "g1", "--group", "2"],
-        &["--label", "a=1", "-l", "b", "--label", "c=x=y", "--container-label", "k=v"],
-        &["--env", "A=1", "-e", "FROM_CALLER", "-e", "SURELY_UNSET", "-e", "B=2", "-e", "A=3"],
+        &[
+            "--label",
+            "a=1",
+            "-l",
+            "b",
+            "--label",
+            "c=x=y",
+            "--container-label",
+            "k=v",
+        ],
+        &[
+            "--env",
+            "A=1",
+            "-e",
+            "FROM_CALLER",
+            "-e",
+            "SURELY_UNSET",
+            "-e",
+            "B=2",
+            "-e",
+            "A=3",
+        ],
         &["--endpoint-mode", "dnsrr"],
-        &["--log-driver", "json-file", "--log-opt", "max-size=10m", "--log-opt", "flag"],
+        &[
+            "--log-driver",
+            "json-file",
+            "--log-opt",
+            "max-size=10m",
+            "--log-opt",
+            "flag",
+        ],
         &["--credential-spec", "file://x"],
         &["--name", "a", "--name", "b"],
     ]);
@@ -187,10 +261,31 @@ fn create_resources_and_placement() {
         ],
         &["--generic-resource", "gpu=2", "--generic-resource", "disk=1"],
         &["--constraint", "node.role==manager", "--constraint", "node.labels.x!=y"],
-        &["--placement-pref", "spread=node.labels.zone", "--placement-pref", "spread=node.labels.rack"],
+        &[
+            "--placement-pref",
+            "spread=node.labels.zone",
+            "--placement-pref",
+            "spread=node.labels.rack",
+        ],
         &["--replicas-max-per-node", "2"],
-        &["--ulimit", "nofile=1:2", "--ulimit", "nproc=3", "--sysctl", "net.a=1", "--sysctl", "b"],
-        &["--cap-add", "net_admin", "--cap-drop", "CAP_CHOWN", "--cap-add", "chown"],
+        &[
+            "--ulimit",
+            "nofile=1:2",
+            "--ulimit",
+            "nproc=3",
+            "--sysctl",
+            "net.a=1",
+            "--sysctl",
+            "b",
+        ],
+        &[
+            "--cap-add",
+            "net_admin",
+            "--cap-drop",
+            "CAP_CHOWN",
+            "--cap-add",
+            "chown",
+        ],
         &["--cap-add", "ALL", "--cap-add", "kill", "--cap-drop", "sys_time"],
         &["--cap-drop", "all", "--cap-add", "kill"],
     ]);
@@ -200,11 +295,32 @@ fn create_resources_and_placement() {
 fn create_policies() {
     assert_same_create(&[
         &["--restart-condition", "on-failure", "--restart-delay", "5s"],
-        &["--restart-delay", "0s", "--restart-max-attempts", "3", "--restart-window", "2m"],
+        &[
+            "--restart-delay",
+            "0s",
+            "--restart-max-attempts",
+            "3",
+            "--restart-window",
+            "2m",
+        ],
         &["--update-parallelism", "2", "--update-delay", "1s"],
         &["--update-order", "start-first"],
-        &["--update-monitor", "3s", "--update-failure-action", "rollback", "--update-max-failure-ratio", "0.25"],
-        &["--rollback-parallelism", "0", "--rollback-delay", "2s", "--rollback-monitor", "4s"],
+        &[
+            "--update-monitor",
+            "3s",
+            "--update-failure-action",
+            "rollback",
+            "--update-max-failure-ratio",
+            "0.25",
+        ],
+        &[
+            "--rollback-parallelism",
+            "0",
+            "--rollback-delay",
+            "2s",
+            "--rollback-monitor",
+            "4s",
+        ],
         &[
             "--rollback-failure-action",
             "continue",
@@ -213,7 +329,14 @@ fn create_policies() {
             "--rollback-order",
             "start-first",
         ],
-        &["--health-cmd", "curl -f localhost", "--health-interval", "5s", "--health-retries", "3"],
+        &[
+            "--health-cmd",
+            "curl -f localhost",
+            "--health-interval",
+            "5s",
+            "--health-retries",
+            "3",
+        ],
         &[
             "--health-cmd",
             "x",
@@ -237,7 +360,14 @@ fn create_ports_and_hosts() {
         &["-p", "8000-8001:80"],
         &["-p", "published=8080,target=80,protocol=tcp,mode=host"],
         &["-p", "target=80", "-p", "mode=host,target=81,published=0"],
-        &["--host", "db:10.0.0.5", "--host", "six:fe80::1", "--host", "eq=10.0.0.6"],
+        &[
+            "--host",
+            "db:10.0.0.5",
+            "--host",
+            "six:fe80::1",
+            "--host",
+            "eq=10.0.0.6",
+        ],
         &[
             "--dns",
             "1.1.1.1",
@@ -263,11 +393,17 @@ fn create_mounts() {
             "type=volume,src=v,dst=/d,ro,volume-nocopy,volume-driver=local,volume-opt=a=b,volume-opt=c,volume-label=x=y,volume-subpath=s",
         ],
         &["--mount", "type=volume,dst=/d,\"volume-opt=o=addr=1,rw\""],
-        &["--mount", "type=bind,source=/a,target=/b,bind-propagation=rshared,readonly=false,consistency=cached"],
+        &[
+            "--mount",
+            "type=bind,source=/a,target=/b,bind-propagation=rshared,readonly=false,consistency=cached",
+        ],
         &["--mount", "type=bind,src=/a,dst=/d,bind-recursive=disabled"],
         &["--mount", "type=bind,src=/a,dst=/d,bind-nonrecursive"],
         &["--mount", "type=bind,src=/a,dst=/d,bind-recursive=writable,readonly"],
-        &["--mount", "type=bind,src=/a,dst=/d,bind-recursive=readonly,readonly,bind-propagation=rprivate"],
+        &[
+            "--mount",
+            "type=bind,src=/a,dst=/d,bind-recursive=readonly,readonly,bind-propagation=rprivate",
+        ],
         &["--mount", "type=tmpfs,dst=/d,tmpfs-size=10m,tmpfs-mode=0700"],
         &["--mount", "type=image,src=alpine,dst=/d,image-subpath=x"],
         &["--mount", "type=cluster,src=group:x,dst=/d"],
@@ -277,8 +413,18 @@ fn create_mounts() {
 #[test]
 fn create_references() {
     assert_same_create(&[
-        &["--network", "netb", "--network", "name=neta,alias=one,alias=two,driver-opt=K=v"],
-        &["--secret", "s1", "--secret", "source=s2,target=/run/x,uid=5,gid=6,mode=0440"],
+        &[
+            "--network",
+            "netb",
+            "--network",
+            "name=neta,alias=one,alias=two,driver-opt=K=v",
+        ],
+        &[
+            "--secret",
+            "s1",
+            "--secret",
+            "source=s2,target=/run/x,uid=5,gid=6,mode=0440",
+        ],
         &["--config", "source=c1,target=/etc/c,mode=444"],
         &["--config", "c1"],
     ]);
@@ -295,7 +441,18 @@ fn update_simple_fields() {
         &["--image", "web:2"],
         &["--image", "nowhere/unknown:7"],
         &["--args", "a 'b c'", "--entrypoint", ""],
-        &["--hostname", "h", "--user", "u", "--workdir", "/w", "--stop-signal", "SIGHUP", "--stop-grace-period", "3s"],
+        &[
+            "--hostname",
+            "h",
+            "--user",
+            "u",
+            "--workdir",
+            "/w",
+            "--stop-signal",
+            "SIGHUP",
+            "--stop-grace-period",
+            "3s",
+        ],
         &["--replicas", "7", "--replicas-max-per-node", "3"],
         &["--tty", "--read-only", "--init", "--oom-score-adj", "4"],
         &["--tty=false"],
@@ -303,7 +460,14 @@ fn update_simple_fields() {
         &["--limit-memory", "1g", "--limit-pids", "3"],
         &["--reserve-memory", "32m"],
         &["--restart-condition", "none", "--restart-delay", "5s"],
-        &["--update-parallelism", "2", "--update-delay", "1s", "--rollback-order", "start-first"],
+        &[
+            "--update-parallelism",
+            "2",
+            "--update-delay",
+            "1s",
+            "--rollback-order",
+            "start-first",
+        ],
         &["--endpoint-mode", "dnsrr"],
         &["--log-driver", "none"],
         &["--rollback"],
@@ -319,11 +483,21 @@ fn update_lists() {
         &["--container-label-add", "k=v", "--container-label-rm", "x"],
         &["--group-add", "a0", "--group-rm", "g2"],
         &["--constraint-add", "node.id==x", "--constraint-rm", "node.role==worker"],
-        &["--placement-pref-add", "spread=node.labels.rack", "--placement-pref-rm", "spread=node.labels.zone"],
+        &[
+            "--placement-pref-add",
+            "spread=node.labels.rack",
+            "--placement-pref-rm",
+            "spread=node.labels.zone",
+        ],
         &["--mount-add", "type=bind,src=/a,dst=/b", "--mount-rm", "/v1"],
         &["--mount-add", "type=volume,src=v2,dst=/v1"],
         &["--publish-add", "443:443", "--publish-rm", "80"],
-        &["--publish-rm", "target=53,protocol=udp,mode=host", "--publish-add", "8080:80"],
+        &[
+            "--publish-rm",
+            "target=53,protocol=udp,mode=host",
+            "--publish-add",
+            "8080:80",
+        ],
         &[
             "--dns-add",
             "1.1.1.1",
@@ -354,11 +528,20 @@ fn update_lists() {
 fn swap_flags_are_sent_in_resources() {
     let fake = FakeDaemon::start(respond);
     let flags = ["--memory-swap", "-1", "--memory-swappiness", "0"];
-    let create = [&["service", "create", "-d", "--no-resolve-image"], &flags[..], &["web:2"]].concat();
+    let create = [
+        &["service", "create", "-d", "--no-resolve-image"],
+        &flags[..],
+        &["web:2"],
+    ]
+    .concat();
     let update = [&["service", "update", "-d"], &flags[..], &["web"]].concat();
     for arguments in [create, update] {
         let resources = recorded(&fake, Path::new(SHOAL), &arguments)[0].json()["TaskTemplate"]["Resources"].take();
-        assert_eq!(json!([resources["SwapBytes"], resources["MemorySwappiness"]]), json!([-1, 0]), "{arguments:?}");
+        assert_eq!(
+            json!([resources["SwapBytes"], resources["MemorySwappiness"]]),
+            json!([-1, 0]),
+            "{arguments:?}"
+        );
     }
 }
 
@@ -374,7 +557,10 @@ fn update_references() {
 
 #[test]
 fn scale_and_rollback() {
-    assert_same_requests(&[&["service", "scale", "--detach", "web=9"], &["service", "rollback", "--detach", "web"]]);
+    assert_same_requests(&[
+        &["service", "scale", "--detach", "web=9"],
+        &["service", "rollback", "--detach", "web"],
+    ]);
 }
 
 #[test]
@@ -476,7 +662,18 @@ fn changing_a_swarm_and_its_nodes() {
 
 #[test]
 fn gateway_is_assigned_to_the_subnet_that_contains_it() {
-    let arguments = ["network", "create", "--subnet", "10.1.0.0/16,fd00::/64", "--gateway", "fd00::2,10.1.0.2", "n"];
+    let arguments = [
+        "network",
+        "create",
+        "--subnet",
+        "10.1.0.0/16,fd00::/64",
+        "--gateway",
+        "fd00::2,10.1.0.2",
+        "n",
+    ];
     let body = recorded(&FakeDaemon::start(respond), Path::new(SHOAL), &arguments)[0].json();
-    assert_eq!([0, 1].map(|index| &body["IPAM"]["Config"][index]["Gateway"]), ["10.1.0.2", "fd00::2"]);
+    assert_eq!(
+        [0, 1].map(|index| &body["IPAM"]["Config"][index]["Gateway"]),
+        ["10.1.0.2", "fd00::2"]
+    );
 }

@@ -37,7 +37,11 @@ impl Outcome {
     fn of(command: &mut Command) -> Self {
         let output = command.output().unwrap();
         let file = serde_saphyr::from_str(&text(&output.stdout)).unwrap_or_default();
-        Self { code: output.status.code().unwrap(), file, notes: text(&output.stderr) }
+        Self {
+            code: output.status.code().unwrap(),
+            file,
+            notes: text(&output.stderr),
+        }
     }
 
     fn labels(&self) -> &Value {
@@ -48,11 +52,19 @@ impl Outcome {
 fn run(services: &Value, statics: &str, flags: &str) -> Outcome {
     let directory = tempfile::TempDir::new().unwrap();
     let stack = json!({"version": "3.8", "services": services}).to_string();
-    for (name, content) in [("stack.yml", stack.as_str()), ("static.yml", statics), ("dynamic.yml", DYNAMIC)] {
+    for (name, content) in [
+        ("stack.yml", stack.as_str()),
+        ("static.yml", statics),
+        ("dynamic.yml", DYNAMIC),
+    ] {
         std::fs::write(directory.path().join(name), content).unwrap();
     }
     let mut command = Command::new(SHOAL);
-    command.env_clear().current_dir(&directory).args(["route", "import", "stack.yml"]).args(flags.split_whitespace());
+    command
+        .env_clear()
+        .current_dir(&directory)
+        .args(["route", "import", "stack.yml"])
+        .args(flags.split_whitespace());
     Outcome::of(&mut command)
 }
 
@@ -94,7 +106,10 @@ fn options_that_differ_between_routes_get_selectors() {
     });
     assert_eq!((outcome.code, outcome.labels()), (0, &expected), "{}", outcome.notes);
     assert_eq!(outcome.file["version"], "3.8");
-    assert_eq!(outcome.file["secrets"], json!({"staff-users": {"file": "staff-users.htpasswd"}}));
+    assert_eq!(
+        outcome.file["secrets"],
+        json!({"staff-users": {"file": "staff-users.htpasswd"}})
+    );
     for note in ["Converted 3 of 3", "not bcrypt", "such as /api.php", "whole segments"] {
         assert!(outcome.notes.contains(note), "{note}: {}", outcome.notes);
     }
@@ -106,7 +121,11 @@ fn each_middleware_becomes_its_options() {
     for (settings, option, value) in [
         ("addprefix.prefix=/v2", "replace-prefix", "/v2/x"),
         ("buffering.maxRequestBodyBytes=1000", "max-body", "1000"),
-        ("forwardauth.address=http://app/check?to=a", "forward-auth", "app:80/check?to=a"),
+        (
+            "forwardauth.address=http://app/check?to=a",
+            "forward-auth",
+            "app:80/check?to=a",
+        ),
         (
             "headers.stsSeconds=9 headers.stsPreload=true",
             "response-header.strict-transport-security",
@@ -125,19 +144,39 @@ fn each_middleware_becomes_its_options() {
             "redirect-to",
             "302 https://b.test/x/*",
         ),
-        ("replacepathregex.regex=^/x/(.*) replacepathregex.replacement=/y/$$1", "replace-prefix", "/y"),
+        (
+            "replacepathregex.regex=^/x/(.*) replacepathregex.replacement=/y/$$1",
+            "replace-prefix",
+            "/y",
+        ),
     ] {
-        let settings: String = settings.split(' ').map(|setting| format!("\nmiddlewares.m.{setting}")).collect();
-        let outcome =
-            import(&format!("routers.r.rule=Host(`a.test`) && PathPrefix(`/x`)\nrouters.r.middlewares=m{settings}"));
-        assert_eq!(outcome.labels()[format!("shoal.route.{option}")], value, "{settings}: {}", outcome.notes);
+        let settings: String = settings
+            .split(' ')
+            .map(|setting| format!("\nmiddlewares.m.{setting}"))
+            .collect();
+        let outcome = import(&format!(
+            "routers.r.rule=Host(`a.test`) && PathPrefix(`/x`)\nrouters.r.middlewares=m{settings}"
+        ));
+        assert_eq!(
+            outcome.labels()[format!("shoal.route.{option}")],
+            value,
+            "{settings}: {}",
+            outcome.notes
+        );
     }
 }
 
 #[test]
 fn a_router_that_is_left_out_takes_the_routes_that_would_serve_its_path_with_it() {
-    let nested = format!("routers.admin.rule={}Host(`a.test`){}", "(".repeat(100), ")".repeat(100));
-    let product = format!("routers.admin.rule=Host(`a.test`){}", " && (Path(`/a`) || Path(`/b`))".repeat(40));
+    let nested = format!(
+        "routers.admin.rule={}Host(`a.test`){}",
+        "(".repeat(100),
+        ")".repeat(100)
+    );
+    let product = format!(
+        "routers.admin.rule=Host(`a.test`){}",
+        " && (Path(`/a`) || Path(`/b`))".repeat(40)
+    );
     for (labels, reason) in [
         ("routers.admin.middlewares=bouncer@file", "no equivalent of this plugin"),
         ("routers.admin.middlewares=missing@file", "add the file"),
@@ -145,11 +184,26 @@ fn a_router_that_is_left_out_takes_the_routes_that_would_serve_its_path_with_it(
         ("routers.admin.middlewares=loop@file", "cycle"),
         ("routers.admin.middlewares=templated@file", "template"),
         ("routers.admin.middlewares=$UNSET", "set the variable"),
-        ("routers.admin.middlewares=m\nmiddlewares.m.ipallowlist.sourcerange=", "ipallowlist"),
-        ("routers.admin.middlewares=m,lan@file\nmiddlewares.m.ipallowlist.sourcerange=::1", "only one"),
-        ("routers.admin.middlewares=m\nmiddlewares.m.headers.allowedHosts=b.test", "allowedhosts"),
-        ("routers.admin.middlewares=m\nmiddlewares.m.forwardauth.address=https://login.test/", "of the swarm"),
-        ("routers.admin.middlewares=m\nmiddlewares.m.stripprefix.prefixes=/admin/x", "not the router's path"),
+        (
+            "routers.admin.middlewares=m\nmiddlewares.m.ipallowlist.sourcerange=",
+            "ipallowlist",
+        ),
+        (
+            "routers.admin.middlewares=m,lan@file\nmiddlewares.m.ipallowlist.sourcerange=::1",
+            "only one",
+        ),
+        (
+            "routers.admin.middlewares=m\nmiddlewares.m.headers.allowedHosts=b.test",
+            "allowedhosts",
+        ),
+        (
+            "routers.admin.middlewares=m\nmiddlewares.m.forwardauth.address=https://login.test/",
+            "of the swarm",
+        ),
+        (
+            "routers.admin.middlewares=m\nmiddlewares.m.stripprefix.prefixes=/admin/x",
+            "not the router's path",
+        ),
         ("routers.admin.middlewares[0]=lan@file", "middlewares[0]"),
         (
             "routers.admin.middlewares=a_b\nmiddlewares.a_b.basicauth.users=ann\nmiddlewares.a-b.basicauth.users=bob",
@@ -171,10 +225,24 @@ fn a_router_that_is_left_out_takes_the_routes_that_would_serve_its_path_with_it(
         let outcome = import(&format!(
             "routers.site.rule=Host(`a.test`)\nrouters.admin.rule=Host(`a.test`) && PathPrefix(`/admin`)\n{labels}"
         ));
-        assert_eq!((outcome.code, &outcome.file["services"]), (2, &json!({})), "{labels}: {}", outcome.notes);
-        let line = outcome.notes.lines().find(|line| line.starts_with("Not converted: router admin:")).unwrap();
+        assert_eq!(
+            (outcome.code, &outcome.file["services"]),
+            (2, &json!({})),
+            "{labels}: {}",
+            outcome.notes
+        );
+        let line = outcome
+            .notes
+            .lines()
+            .find(|line| line.starts_with("Not converted: router admin:"))
+            .unwrap();
         assert!(line.contains(reason), "{labels}: {line}");
-        assert!(outcome.notes.contains("router site: it would get the requests of router admin"), "{labels}");
+        assert!(
+            outcome
+                .notes
+                .contains("router site: it would get the requests of router admin"),
+            "{labels}"
+        );
     }
 }
 
@@ -182,26 +250,43 @@ fn a_router_that_is_left_out_takes_the_routes_that_would_serve_its_path_with_it(
 fn only_routers_that_win_the_same_requests_matter() {
     let unknown = "routers.other.middlewares=bouncer@file\nrouters.other.rule";
     for (labels, routes) in [
-        (format!("{unknown}=Host(`b.test`) && PathPrefix(`/api/admin`)"), json!("a.test/api:80")),
-        (format!("{unknown}=Host(`a.test`) && PathPrefix(`/apis`)"), json!("a.test/api:80")),
+        (
+            format!("{unknown}=Host(`b.test`) && PathPrefix(`/api/admin`)"),
+            json!("a.test/api:80"),
+        ),
+        (
+            format!("{unknown}=Host(`a.test`) && PathPrefix(`/apis`)"),
+            json!("a.test/api:80"),
+        ),
         (format!("{unknown}=Host(`a.test`)"), json!("a.test/api:80")),
-        (format!("{unknown}=Host(`a.test`)\nrouters.other.priority=99"), Value::Null),
+        (
+            format!("{unknown}=Host(`a.test`)\nrouters.other.priority=99"),
+            Value::Null,
+        ),
         (
             format!("{unknown}=Host(`a.test`) && PathPrefix(`/api/x`)\nrouters.other.entrypoints=office"),
             json!("a.test/api:80"),
         ),
-        ("routers.other.rule=Host(`a.test`)\nrouters.other.priority=99".to_owned(), json!("a.test:80")),
+        (
+            "routers.other.rule=Host(`a.test`)\nrouters.other.priority=99".to_owned(),
+            json!("a.test:80"),
+        ),
         (
             "routers.other.rule=Host(`a.test`) && PathPrefix(`/api`)\nrouters.other.entrypoints=web".to_owned(),
             json!("a.test/api:80"),
         ),
     ] {
-        let outcome = import(&format!("routers.api.rule=Host(`a.test`) && PathPrefix(`/api`)\n{labels}"));
+        let outcome = import(&format!(
+            "routers.api.rule=Host(`a.test`) && PathPrefix(`/api`)\n{labels}"
+        ));
         assert_eq!(outcome.labels()["shoal.route"], routes, "{labels}: {}", outcome.notes);
     }
     let catch_all = "routers.all.rule=PathPrefix(`/`)\nrouters.all.entrypoints=web\nrouters.all.priority=1";
     assert_eq!(import(catch_all).labels()["shoal.route"], "http://*:80");
-    assert_eq!(import(&format!("{catch_all}\n{unknown}=Host(`a.test`)")).file["services"], json!({}));
+    assert_eq!(
+        import(&format!("{catch_all}\n{unknown}=Host(`a.test`)")).file["services"],
+        json!({})
+    );
 }
 
 #[test]
@@ -217,10 +302,21 @@ fn a_router_in_the_dynamic_file_guards_its_path_too() {
 fn the_entry_points_must_be_known_and_their_middlewares_apply() {
     let mut services = app("routers.site.rule=Host(`a.test`)\nrouters.site.entrypoints=https");
     let unknown = run(&services, "", "");
-    assert!(unknown.file.is_null() && unknown.notes.contains("entry points are unknown"), "{}", unknown.notes);
-    assert!(run(&services, "", "--entrypoint https=443").notes.contains("lacks traefik.enable=true"));
+    assert!(
+        unknown.file.is_null() && unknown.notes.contains("entry points are unknown"),
+        "{}",
+        unknown.notes
+    );
+    assert!(
+        run(&services, "", "--entrypoint https=443")
+            .notes
+            .contains("lacks traefik.enable=true")
+    );
     services["app"]["labels"] = json!({"traefik.enable": true});
-    assert_eq!(run(&services, "", "--entrypoint https=443").labels(), &json!({"shoal.route": "a.test:80"}));
+    assert_eq!(
+        run(&services, "", "--entrypoint https=443").labels(),
+        &json!({"shoal.route": "a.test:80"})
+    );
 
     let guarded = "entryPoints: {https: {address: ':443', http: {middlewares: [lan@file]}}}";
     let outcome = run(&services, guarded, "--traefik static.yml --traefik dynamic.yml");
@@ -229,9 +325,17 @@ fn the_entry_points_must_be_known_and_their_middlewares_apply() {
         "image": "traefik:3",
         "command": "--entryPoints.https.address=:443 --entryPoints.https.http.middlewares=bouncer@file",
     });
-    assert!(run(&services, "", "--traefik dynamic.yml").notes.contains("middleware bouncer@file: Shoal has no"));
+    assert!(
+        run(&services, "", "--traefik dynamic.yml")
+            .notes
+            .contains("middleware bouncer@file: Shoal has no")
+    );
     services["edge"]["volumes"] = json!(["./traefik.yml:/etc/traefik/traefik.yml"]);
-    assert!(run(&services, "", "--traefik dynamic.yml").notes.contains("entry points are unknown"));
+    assert!(
+        run(&services, "", "--traefik dynamic.yml")
+            .notes
+            .contains("entry points are unknown")
+    );
 }
 
 #[test]
@@ -243,7 +347,10 @@ fn a_router_without_entry_points_guards_its_path_on_port_443_too() {
     services["app"]["labels"] = json!({"traefik.enable": true});
     for flags in ["--entrypoint https=443", "--entrypoint https=443 --entrypoint web=80"] {
         let notes = run(&services, "", flags).notes;
-        assert!(notes.contains("router site: it would get the requests of router admin"), "{flags}: {notes}");
+        assert!(
+            notes.contains("router site: it would get the requests of router admin"),
+            "{flags}: {notes}"
+        );
     }
 }
 
@@ -258,14 +365,21 @@ fn a_traefik_that_listens_on_one_address_causes_a_warning() {
     ] {
         services["edge"] = json!({"image": "traefik:3", "ports": [port]});
         let notes = run(&services, ENTRY_POINTS, "--traefik static.yml").notes;
-        assert_eq!(notes.contains("routes answer on every address"), is_bound, "{port}: {notes}");
+        assert_eq!(
+            notes.contains("routes answer on every address"),
+            is_bound,
+            "{port}: {notes}"
+        );
     }
 }
 
 #[test]
 fn a_running_stack_uses_what_other_stacks_define_and_respects_their_routers() {
     let service = |stack: &str, key: &str, labels: &[(&str, &str)], variables: &[&str]| {
-        let mut labels: Value = labels.iter().map(|(key, value)| (format!("traefik.http.{key}"), *value)).collect();
+        let mut labels: Value = labels
+            .iter()
+            .map(|(key, value)| (format!("traefik.http.{key}"), *value))
+            .collect();
         labels["com.docker.stack.namespace"] = stack.into();
         let task = json!({"ContainerSpec": {"Env": variables}, "Networks": [{"Aliases": [key]}]});
         json!({"Spec": {"Name": format!("{stack}_{key}"), "Labels": labels, "TaskTemplate": task}})
@@ -282,12 +396,25 @@ fn a_running_stack_uses_what_other_stacks_define_and_respects_their_routers() {
     ];
     let services = json!([
         service("edge", "traefik", &[], &variables),
-        service("edge", "auth", &[("middlewares.login.forwardauth.address", "http://auth:9091/check")], &[]),
-        service("tools", "admin", &[("routers.admin.rule", "Host(`b.test`) && PathPrefix(`/admin`)")], &[]),
+        service(
+            "edge",
+            "auth",
+            &[("middlewares.login.forwardauth.address", "http://auth:9091/check")],
+            &[]
+        ),
+        service(
+            "tools",
+            "admin",
+            &[("routers.admin.rule", "Host(`b.test`) && PathPrefix(`/admin`)")],
+            &[]
+        ),
         service("shop", "app", &own, &[]),
     ]);
     let fake = FakeDaemon::start(move |_| ok(services.clone()));
-    let outcome = Outcome::of(fake.client(Path::new(SHOAL)).args(["route", "import", "--stack", "shop"]));
+    let outcome = Outcome::of(
+        fake.client(Path::new(SHOAL))
+            .args(["route", "import", "--stack", "shop"]),
+    );
     let expected = json!({"shoal.route": "http://a.test:80", "shoal.route.forward-auth": "edge_auth:9091/check"});
     assert_eq!(outcome.labels(), &expected, "{}", outcome.notes);
     assert!(outcome.notes.contains("Converted 1 of 2"), "{}", outcome.notes);

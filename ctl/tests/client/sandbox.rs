@@ -36,8 +36,15 @@ impl Sandbox {
     pub(crate) fn run(&self, line: &str) -> Output {
         let script = format!("mount --bind run /var/run || exit 99\nPATH=$HOME/bin\n{line}");
         let mut command = Command::new("unshare");
-        command.env_clear().env("PATH", std::env::var_os("PATH").unwrap()).env("HOME", self.0.path());
-        command.current_dir(self.0.path()).args(["--mount", "sh", "-c", &script]).output().unwrap()
+        command
+            .env_clear()
+            .env("PATH", std::env::var_os("PATH").unwrap())
+            .env("HOME", self.0.path());
+        command
+            .current_dir(self.0.path())
+            .args(["--mount", "sh", "-c", &script])
+            .output()
+            .unwrap()
     }
 
     /// Runs a command line that must succeed, and returns its trimmed output.
@@ -51,7 +58,10 @@ impl Sandbox {
     pub(crate) fn assert_fails(&self, line: &str, message: &str) -> String {
         let output = self.run(line);
         let stderr = text(&output.stderr);
-        assert!(output.status.code() == Some(1) && stderr.contains(message), "{line}: {output:?}");
+        assert!(
+            output.status.code() == Some(1) && stderr.contains(message),
+            "{line}: {output:?}"
+        );
         stderr
     }
 
@@ -65,8 +75,17 @@ impl Sandbox {
         let input: Vec<u8> = (0..300_000u32).flat_map(u32::to_le_bytes).collect();
         fs::write(self.path("input"), &input).unwrap();
         let output = self.run(&format!("{client} exec -i c cat <input"));
-        assert_eq!((output.status.code(), text(&output.stderr).as_str()), (Some(7), "done\n"), "{client}");
-        assert!(output.stdout == input, "{client}: {} of {} bytes came back", output.stdout.len(), input.len());
+        assert_eq!(
+            (output.status.code(), text(&output.stderr).as_str()),
+            (Some(7), "done\n"),
+            "{client}"
+        );
+        assert!(
+            output.stdout == input,
+            "{client}: {} of {} bytes came back",
+            output.stdout.len(),
+            input.len()
+        );
     }
 }
 

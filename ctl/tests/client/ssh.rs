@@ -37,10 +37,16 @@ fn a_remote_host_needs_only_shoal() {
     sandbox.stdout("docker context create remote --docker host=ssh://me@host:2222");
     assert_eq!(sandbox.reached_by("shoal -c remote"), "shoald");
     let log = fs::read_to_string(sandbox.path("ssh.log")).unwrap();
-    assert!(log.starts_with("-o ConnectTimeout=30 -T -l me -p 2222 -- host sh -c "), "{log}");
+    assert!(
+        log.starts_with("-o ConnectTimeout=30 -T -l me -p 2222 -- host sh -c "),
+        "{log}"
+    );
     assert_eq!(log.lines().count(), 1, "the ping and the request share one login");
 
-    assert_eq!(sandbox.reached_by("shoal -H ssh://host/var/run/a%20b%27%22%5C%24%28x%29%3B.sock"), "other");
+    assert_eq!(
+        sandbox.reached_by("shoal -H ssh://host/var/run/a%20b%27%22%5C%24%28x%29%3B.sock"),
+        "other"
+    );
     sandbox.assert_exec_echoes(&format!("shoal -H ssh://host{}", echo.socket().display()));
 
     symlink(SHOAL, sandbox.path("remote/docker")).unwrap();
@@ -62,7 +68,11 @@ fn a_remote_docker_relays_to_shoald_and_not_to_dockerd() {
 fn failures_show_the_cause() {
     let sandbox = sandbox();
     sandbox.assert_fails("shoal -H ssh://-v ps", "invalid host name");
-    assert!(!sandbox.assert_fails("shoal -H ssh://me:secret@host ps", "plain-text password").contains("secret"));
+    assert!(
+        !sandbox
+            .assert_fails("shoal -H ssh://me:secret@host ps", "plain-text password")
+            .contains("secret")
+    );
     assert!(!sandbox.path("ssh.log").exists());
     sandbox.assert_fails(
         "shoal -H ssh://denied ps",
@@ -70,7 +80,10 @@ fn failures_show_the_cause() {
     );
     sandbox.assert_fails("shoal -H ssh://host ps", "has shoal on its PATH");
     symlink(SHOAL, sandbox.path("remote/shoal")).unwrap();
-    sandbox.assert_fails("shoal -H ssh://host ps", "failed to connect to unix:///var/run/shoal.sock");
+    sandbox.assert_fails(
+        "shoal -H ssh://host ps",
+        "failed to connect to unix:///var/run/shoal.sock",
+    );
     fs::remove_file(sandbox.path("bin/ssh")).unwrap();
     sandbox.assert_fails("shoal -H ssh://host ps", "failed to run ssh");
 }

@@ -28,14 +28,28 @@ secrets: {s1: {external: true}, s2: {external: true}}
     let directory = tempfile::TempDir::new().unwrap();
     let file = directory.path().join("stack.yml");
     std::fs::write(&file, stack).unwrap();
-    let arguments = ["stack", "deploy", "--detach", "--resolve-image", "never", "-c", file.to_str().unwrap(), "shop"];
+    let arguments = [
+        "stack",
+        "deploy",
+        "--detach",
+        "--resolve-image",
+        "never",
+        "-c",
+        file.to_str().unwrap(),
+        "shop",
+    ];
     let fake = FakeDaemon::start(respond);
     let [theirs, ours] = [docker().as_path(), Path::new(SHOAL)].map(|program| {
         let body = recorded(&fake, program, &arguments).last().unwrap().json();
         let task = &body["TaskTemplate"];
         let container =
             ["Secrets", "DNSConfig", "CapabilityAdd", "Ulimits", "Env"].map(|key| &task["ContainerSpec"][key]);
-        json!([container, task["Networks"], task["Placement"]["Constraints"], body["EndpointSpec"]["Ports"]])
+        json!([
+            container,
+            task["Networks"],
+            task["Placement"]["Constraints"],
+            body["EndpointSpec"]["Ports"]
+        ])
     });
     assert_eq!(ours, theirs);
 }
@@ -52,7 +66,16 @@ fn orchestrator_flag_is_accepted_and_ignored() {
 #[test]
 fn an_empty_entrypoint_flag_clears_the_images_entrypoint() {
     let fake = FakeDaemon::start(respond);
-    let arguments = ["service", "create", "--detach", "--no-resolve-image", "--entrypoint", "", "web:2", "true"];
+    let arguments = [
+        "service",
+        "create",
+        "--detach",
+        "--no-resolve-image",
+        "--entrypoint",
+        "",
+        "web:2",
+        "true",
+    ];
     let body = recorded(&fake, Path::new(SHOAL), &arguments).last().unwrap().json();
     assert_eq!(body["TaskTemplate"]["ContainerSpec"]["Command"], json!([""]));
 }
@@ -66,11 +89,19 @@ fn the_encoding_of_a_stack_file_does_not_change_the_result() {
         fake.shoal(&["stack", "config", "-c", file.path().to_str().unwrap()])
     };
     let clean = config(b"services:\n  web:\n    image: web\n");
-    let saved = "\u{feff}services:\r\n  web:\r\n    image: web\r\n---\r\n".encode_utf16().flat_map(u16::to_le_bytes);
+    let saved = "\u{feff}services:\r\n  web:\r\n    image: web\r\n---\r\n"
+        .encode_utf16()
+        .flat_map(u16::to_le_bytes);
     assert!(clean.status.success());
     assert_eq!(config(&saved.collect::<Vec<u8>>()), clean);
-    assert_eq!(config(b"# caf\xe9\nservices:\n  web: # caf\xe9\n    image: web\n"), clean);
-    for latin1 in [&b"# \xe9\nservices: {web: {image: web, user: \xe9}}"[..], b"\nservices: {web: {user: '#\xe9'}}"] {
+    assert_eq!(
+        config(b"# caf\xe9\nservices:\n  web: # caf\xe9\n    image: web\n"),
+        clean
+    );
+    for latin1 in [
+        &b"# \xe9\nservices: {web: {image: web, user: \xe9}}"[..],
+        b"\nservices: {web: {user: '#\xe9'}}",
+    ] {
         assert!(String::from_utf8_lossy(&config(latin1).stderr).contains("line 2 is not valid UTF-8"));
     }
 }

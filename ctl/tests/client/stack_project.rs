@@ -48,7 +48,10 @@ fn deploy(files: &[(&str, &str)], flags: &str) -> Result<Vec<Request>, String> {
 
 fn spec(changes: &[Request], name: &str) -> Value {
     let posts = changes.iter().filter(|request| request.method == "POST");
-    posts.map(Request::json).find(|spec| spec["Name"] == name).unwrap_or_default()
+    posts
+        .map(Request::json)
+        .find(|spec| spec["Name"] == name)
+        .unwrap_or_default()
 }
 
 fn container(changes: &[Request], name: &str) -> Value {
@@ -62,7 +65,10 @@ fn an_included_file_has_its_own_directory_and_variables() {
             "main.yml",
             "include: [part/db.yml, {path: [part/../part/db.yml]}]\nservices: {web: {image: 'web:${TAG:-1}'}}",
         ),
-        ("part/db.yml", "services: {db: {image: 'db:$TAG-$OUTER', env_file: db.env}}"),
+        (
+            "part/db.yml",
+            "services: {db: {image: 'db:$TAG-$OUTER', env_file: db.env}}",
+        ),
         ("part/.env", "TAG=17\nOUTER=file"),
         ("part/db.env", "A=1"),
         ("override.yml", "services: {db: {environment: [B=2]}}"),
@@ -88,7 +94,10 @@ fn a_service_extends_others_across_files() {
     ];
     let changes = deploy(&files, "").unwrap();
     let job = container(&changes, "shop_job");
-    assert_eq!(json!([job["Image"], job["Args"], job["Env"]]), json!(["app:1", ["c"], ["A=1"]]));
+    assert_eq!(
+        json!([job["Image"], job["Args"], job["Env"]]),
+        json!(["app:1", ["c"], ["A=1"]])
+    );
     assert_eq!(container(&changes, "shop_web")["Args"], json!(["a", "b"]));
     assert!(spec(&changes, "shop_app").is_null());
 }
@@ -96,7 +105,10 @@ fn a_service_extends_others_across_files() {
 #[test]
 fn the_service_of_an_inactive_profile_is_neither_deployed_nor_pruned() {
     let files = [
-        ("main.yml", "services: {web: {image: web}, debug: {image: web, profiles: [tools]}}"),
+        (
+            "main.yml",
+            "services: {web: {image: web}, debug: {image: web, profiles: [tools]}}",
+        ),
         ("env", "COMPOSE_PROFILES=other,tools"),
     ];
     for (flags, is_active) in [
@@ -132,7 +144,10 @@ configs: {site: {content: '$KEY$KEY'}}";
         ("raw", "C='3'"),
     ];
     let changes = deploy(&files, "--env-file .env").unwrap();
-    assert_eq!(container(&changes, "shop_web")["Env"], json!(["A='1'", "B=2", "C='3'", "KEY=abc", "OUTER=shell"]));
+    assert_eq!(
+        container(&changes, "shop_web")["Env"],
+        json!(["A='1'", "B=2", "C='3'", "KEY=abc", "OUTER=shell"])
+    );
     assert_eq!(spec(&changes, "shop_key")["Data"], "YWJj");
     assert_eq!(spec(&changes, "shop_site")["Data"], "YWJjYWJj");
     // `.env` is read only on request.
@@ -146,17 +161,31 @@ fn a_broken_reference_is_named_and_changes_nothing() {
         ("include: [none.yml]", "none.yml"),
         ("include: [{env_file: a}]", "include: path is missing"),
         ("include: ['oci://example.invalid/app']", "only local files"),
-        ("include: [db.yml]\nservices: {db: {image: other}}", "services.db: an included file defines it differently"),
-        ("services: {a: {extends: b}, b: {extends: a}}", "a in main.yml -> b in main.yml -> a in main.yml"),
-        ("services: {a: {extends: {file: db.yml, service: b}}}", "db.yml: services.b: another service extends it"),
-        ("services: {a: {extends: {file: db.yml}}}", "services.a.extends: service is missing"),
+        (
+            "include: [db.yml]\nservices: {db: {image: other}}",
+            "services.db: an included file defines it differently",
+        ),
+        (
+            "services: {a: {extends: b}, b: {extends: a}}",
+            "a in main.yml -> b in main.yml -> a in main.yml",
+        ),
+        (
+            "services: {a: {extends: {file: db.yml, service: b}}}",
+            "db.yml: services.b: another service extends it",
+        ),
+        (
+            "services: {a: {extends: {file: db.yml}}}",
+            "services.a.extends: service is missing",
+        ),
         ("services: {a: {image: a, env_file: [{path: none.env}]}}", "none.env"),
         (
             "include: [db.yml]\nsecrets: {key: {environment: SURELY_UNSET}}",
             "shop_key takes its data from the variable SURELY_UNSET",
         ),
     ] {
-        let error = deploy(&[("main.yml", main), ("db.yml", "services: {db: {image: db}}")], "").err().unwrap();
+        let error = deploy(&[("main.yml", main), ("db.yml", "services: {db: {image: db}}")], "")
+            .err()
+            .unwrap();
         assert!(error.contains(expected), "{main}: {error}");
     }
 }

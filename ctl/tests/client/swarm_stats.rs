@@ -14,7 +14,10 @@ fn sample(index: u64) -> Value {
         "TaskID": "abcdefghijklmnop", "Name": "web.2", "CPUUsage": 500 * index, "MemoryUsed": 1024, "MemoryLimit": 2048,
         "NetworkReceived": 1500, "NetworkSent": 1, "BlockRead": 7, "BlockWritten": 9, "Pids": 3,
     })];
-    tasks.insert(0, json!({"TaskID": format!("new{index}"), "Name": "web.10", "CPUUsage": 900, "MemoryUsed": 1024}));
+    tasks.insert(
+        0,
+        json!({"TaskID": format!("new{index}"), "Name": "web.10", "CPUUsage": 900, "MemoryUsed": 1024}),
+    );
     json!({"Nodes": [
         {
             "NodeID": "n1", "Hostname": "host1", "CPUs": 4, "CPUTotal": 9000 + 4000 * index, "CPUBusy": 1000 * index,
@@ -35,8 +38,13 @@ fn daemon() -> FakeDaemon {
 
 /// Returns the lines of a table with `|` between the cells.
 fn cells(table: &[u8]) -> Vec<String> {
-    let join =
-        |line: &str| line.split("   ").map(str::trim).filter(|cell| !cell.is_empty()).collect::<Vec<_>>().join("|");
+    let join = |line: &str| {
+        line.split("   ")
+            .map(str::trim)
+            .filter(|cell| !cell.is_empty())
+            .collect::<Vec<_>>()
+            .join("|")
+    };
     text(table).lines().map(join).collect()
 }
 
@@ -55,7 +63,10 @@ fn service_stats_has_a_row_for_each_task_and_each_silent_node() {
 
     let output = fake.shoal(&["service", "stats", "--no-stream", "--no-trunc", "--format", "{{.ID}}"]);
     assert_eq!(text(&output.stdout), "abcdefghijklmnop\nnew3\n--\n");
-    assert_eq!(text(&output.stderr), "WARNING: no statistics from node host2: the node is down\n");
+    assert_eq!(
+        text(&output.stderr),
+        "WARNING: no statistics from node host2: the node is down\n"
+    );
     assert_eq!(fake.take()[0].target, "/shoal/stats");
 }
 
@@ -80,22 +91,37 @@ fn the_stream_outlasts_an_election() {
         index => ok(sample(index)),
     });
     let mut command = fake.client(SHOAL.as_ref());
-    let mut child = command.args(["node", "stats", "--format", "json"]).stdout(Stdio::piped()).spawn().unwrap();
+    let mut child = command
+        .args(["node", "stats", "--format", "json"])
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
     let lines = BufReader::new(child.stdout.take().unwrap()).lines().take(4);
-    let rows: Vec<Value> = lines.map(|line| serde_json::from_str(&line.unwrap()).unwrap()).collect();
+    let rows: Vec<Value> = lines
+        .map(|line| serde_json::from_str(&line.unwrap()).unwrap())
+        .collect();
     // The closed pipe ends the command.
     assert!(child.wait().unwrap().success());
-    assert_eq!((&rows[2]["CPUPerc"], &rows[3]["Error"]), (&json!("25.00%"), &json!("the node is down")));
+    assert_eq!(
+        (&rows[2]["CPUPerc"], &rows[3]["Error"]),
+        (&json!("25.00%"), &json!("the node is down"))
+    );
 }
 
 #[test]
 fn a_daemon_without_the_route_is_told_apart_from_an_unknown_name() {
     for (response, message) in [
-        ("page not found", "the daemon does not support this command\nhint: it is dockerd or an older shoald"),
+        (
+            "page not found",
+            "the daemon does not support this command\nhint: it is dockerd or an older shoald",
+        ),
         ("service db not found", "service db not found\nhint: `shoal service ls`"),
     ] {
         let output = FakeDaemon::start(move |_| error_response(404, response)).shoal(&["service", "stats", "db"]);
-        assert!(output.status.code() == Some(1) && text(&output.stderr).contains(message), "{output:?}");
+        assert!(
+            output.status.code() == Some(1) && text(&output.stderr).contains(message),
+            "{output:?}"
+        );
     }
 }
 
@@ -118,13 +144,25 @@ fn the_history_has_a_row_for_each_interval_and_traffic_only_with_requests() {
         "2026-01-02 04:00:00|0.00%|--|-- / --|0|0|40|3|12.5ms",
     ];
     assert_eq!(cells(&output.stdout), expected, "{output:?}");
-    assert_eq!(text(&output.stderr), "WARNING: samples are missing: node host2 is down\n");
-    assert_eq!(fake.take()[0].target, "/shoal/history?service=web&since=100&until=200&points=24");
+    assert_eq!(
+        text(&output.stderr),
+        "WARNING: samples are missing: node host2 is down\n"
+    );
+    assert_eq!(
+        fake.take()[0].target,
+        "/shoal/history?service=web&since=100&until=200&points=24"
+    );
 
     let output = fake.shoal(&["node", "stats", "--since", "1h", "host1"]);
-    assert_eq!(cells(&output.stdout)[0], "TIME (UTC)|CPU %|MEM|PEAK / LIMIT|DISK USAGE / TOTAL|RESTARTS|OOM");
+    assert_eq!(
+        cells(&output.stdout)[0],
+        "TIME (UTC)|CPU %|MEM|PEAK / LIMIT|DISK USAGE / TOTAL|RESTARTS|OOM"
+    );
     let output = fake.shoal(&["service", "stats", "--since", "1h", "--format", "{{.OOMKills}}", "web"]);
     assert_eq!(text(&output.stdout), "1\n0\n");
     let output = fake.shoal(&["service", "stats", "--since", "1h"]);
-    assert!(!output.status.success() && text(&output.stderr).contains("exactly one service"), "{output:?}");
+    assert!(
+        !output.status.success() && text(&output.stderr).contains("exactly one service"),
+        "{output:?}"
+    );
 }

@@ -53,13 +53,31 @@ fn daemon() -> FakeDaemon {
 #[test]
 fn exec_reaches_the_selected_task_and_returns_its_exit_code() {
     let fake = daemon();
-    for (reference, container) in [("web", "c1"), ("s1", "c1"), ("web.2", "c2"), ("web.2.t2", "c2"), ("t2", "c2")] {
+    for (reference, container) in [
+        ("web", "c1"),
+        ("s1", "c1"),
+        ("web.2", "c2"),
+        ("web.2.t2", "c2"),
+        ("t2", "c2"),
+    ] {
         let output = fake.shoal(&["service", "exec", "-i", "-u", "me", reference, "ls", "-u"]);
-        assert_eq!((output.status.code(), text(&output.stderr).as_str()), (Some(7), "done\n"), "{reference}");
+        assert_eq!(
+            (output.status.code(), text(&output.stderr).as_str()),
+            (Some(7), "done\n"),
+            "{reference}"
+        );
         let (requests, path) = (fake.take(), format!("/containers/{container}/exec"));
-        let spec = requests.iter().find(|request| request.is("POST", &path)).expect(reference).json();
+        let spec = requests
+            .iter()
+            .find(|request| request.is("POST", &path))
+            .expect(reference)
+            .json();
         assert_eq!((&spec["Cmd"], &spec["User"]), (&json!(["ls", "-u"]), &json!("me")));
-        assert!(requests.iter().any(|request| request.path() == "/tasks" && request.target.contains("s1")));
+        assert!(
+            requests
+                .iter()
+                .any(|request| request.path() == "/tasks" && request.target.contains("s1"))
+        );
     }
 }
 
@@ -70,11 +88,20 @@ fn errors_name_the_task() {
         ("db", "error: no such task or service: db\nhint: `shoal service ls`"),
         ("db.1", "error: no such service: db\n"),
         ("web.", "error: invalid task \"web.\"\n"),
-        ("web.4", "error: no such task: web.4: service web has the slots 1, 2, 3\n"),
-        ("web.3", "error: cannot reach task web.3 on node host3: No such container: c3\n"),
+        (
+            "web.4",
+            "error: no such task: web.4: service web has the slots 1, 2, 3\n",
+        ),
+        (
+            "web.3",
+            "error: cannot reach task web.3 on node host3: No such container: c3\n",
+        ),
     ] {
         let output = fake.shoal(&["service", "exec", reference, "true"]);
-        assert!(output.status.code() == Some(1) && text(&output.stderr).starts_with(message), "{output:?}");
+        assert!(
+            output.status.code() == Some(1) && text(&output.stderr).starts_with(message),
+            "{output:?}"
+        );
     }
 }
 
@@ -91,8 +118,13 @@ fn a_copy_into_one_of_several_tasks_needs_the_slot() {
     fs::write(&archive, "archive").unwrap();
     let copy = |destination: &str| {
         let mut command = fake.client(SHOAL.as_ref());
-        command.args(["service", "cp", "-a", "-", destination]).stdin(fs::File::open(&archive).unwrap());
-        (command.output().unwrap(), fake.take().into_iter().find(|request| request.method == "PUT"))
+        command
+            .args(["service", "cp", "-a", "-", destination])
+            .stdin(fs::File::open(&archive).unwrap());
+        (
+            command.output().unwrap(),
+            fake.take().into_iter().find(|request| request.method == "PUT"),
+        )
     };
     let (output, upload) = copy("web:/tmp");
     assert_eq!(output.status.code(), Some(1));
@@ -102,6 +134,9 @@ fn a_copy_into_one_of_several_tasks_needs_the_slot() {
     let (output, upload) = copy("web.2:/tmp");
     assert!(output.status.success(), "{output:?}");
     let upload = upload.unwrap();
-    assert_eq!(upload.target, "/containers/c2/archive?path=%2Ftmp&noOverwriteDirNonDir=true&copyUIDGID=true");
+    assert_eq!(
+        upload.target,
+        "/containers/c2/archive?path=%2Ftmp&noOverwriteDirNonDir=true&copyUIDGID=true"
+    );
     assert_eq!(upload.body, b"archive");
 }

@@ -26,11 +26,16 @@ fn tls_flags_variables_and_contexts_match_docker() {
         sandbox.stdout(&format!("docker context create {name} --docker host={host},{settings}"));
     }
     let line = |environment: &str, program: &str, flags: &str| {
-        format!("{environment} {program} {flags}").replace("ADDRESS", &host).replace("PORT", &proxy.port.to_string())
+        format!("{environment} {program} {flags}")
+            .replace("ADDRESS", &host)
+            .replace("PORT", &proxy.port.to_string())
     };
     let certs_path = "DOCKER_CERT_PATH=certs";
     for (environment, flags) in [
-        ("", "-H ADDRESS --tlsverify --tlscacert certs/ca.pem --tlscert certs/cert.pem --tlskey certs/key.pem"),
+        (
+            "",
+            "-H ADDRESS --tlsverify --tlscacert certs/ca.pem --tlscert certs/cert.pem --tlskey certs/key.pem",
+        ),
         (certs_path, "-H ADDRESS --tlsverify --tlskey certs/key-pkcs1.pem"),
         (certs_path, "-H ADDRESS --tls --tlscacert other.pem"),
         (certs_path, "-H ADDRESS --tlsverify=false --tlscacert other.pem"),
@@ -47,13 +52,37 @@ fn tls_flags_variables_and_contexts_match_docker() {
     daemon.take();
     for (environment, flags, message) in [
         (certs_path, "-H ADDRESS", "add --tlsverify"),
-        (certs_path, "-H ADDRESS --tlsverify --tlscacert other.pem", "UnknownIssuer"),
-        ("DOCKER_CERT_PATH=certs DOCKER_TLS_VERIFY=0", "-H ADDRESS --tls=false --tlscacert other.pem", "UnknownIssuer"),
+        (
+            certs_path,
+            "-H ADDRESS --tlsverify --tlscacert other.pem",
+            "UnknownIssuer",
+        ),
+        (
+            "DOCKER_CERT_PATH=certs DOCKER_TLS_VERIFY=0",
+            "-H ADDRESS --tls=false --tlscacert other.pem",
+            "UnknownIssuer",
+        ),
         (certs_path, "-H tcp://localhost:PORT --tlsverify", "not valid for name"),
-        (certs_path, "-H ADDRESS --tlsverify --tlscert other.pem --tlskey other-key.pem", "your client certificate"),
-        (certs_path, "-H ADDRESS --tlsverify --tlscert other.pem", "does not match the certificate other.pem"),
-        (certs_path, "-H ADDRESS --tlsverify --tlskey other.pem", "other.pem: expected an unencrypted private key"),
-        (certs_path, "-H ADDRESS --tlsverify --tlscacert other-key.pem", "other-key.pem: expected a certificate"),
+        (
+            certs_path,
+            "-H ADDRESS --tlsverify --tlscert other.pem --tlskey other-key.pem",
+            "your client certificate",
+        ),
+        (
+            certs_path,
+            "-H ADDRESS --tlsverify --tlscert other.pem",
+            "does not match the certificate other.pem",
+        ),
+        (
+            certs_path,
+            "-H ADDRESS --tlsverify --tlskey other.pem",
+            "other.pem: expected an unencrypted private key",
+        ),
+        (
+            certs_path,
+            "-H ADDRESS --tlsverify --tlscacert other-key.pem",
+            "other-key.pem: expected a certificate",
+        ),
         ("", "-H ADDRESS --tlsverify", ".docker/ca.pem: no such file"),
         ("", "-H ADDRESS --tlscacert certs/ca.pem", "require TLS"),
         ("", "-c anonymous", "your client certificate"),
@@ -67,5 +96,8 @@ fn tls_flags_variables_and_contexts_match_docker() {
 
     let echo = echo_daemon();
     let proxy = TlsProxy::start(&echo, &certs);
-    sandbox.assert_exec_echoes(&format!("{certs_path} shoal --tlsverify -H tcp://127.0.0.1:{}", proxy.port));
+    sandbox.assert_exec_echoes(&format!(
+        "{certs_path} shoal --tlsverify -H tcp://127.0.0.1:{}",
+        proxy.port
+    ));
 }

@@ -31,7 +31,11 @@ pub(crate) fn create_certificates(dir: &Path) {
         openssl rsa -in key.pem -traditional -out key-pkcs1.pem
         openssl rsa -in key.pem -pubout -out public.pem";
     std::fs::create_dir_all(dir).unwrap();
-    let output = Command::new("sh").args(["-ec", script]).current_dir(dir).output().unwrap();
+    let output = Command::new("sh")
+        .args(["-ec", script])
+        .current_dir(dir)
+        .output()
+        .unwrap();
     assert!(output.status.success(), "{output:?}");
 }
 
@@ -73,7 +77,10 @@ impl TlsProxy {
                 });
             }
         });
-        Self { port, _runtime: runtime }
+        Self {
+            port,
+            _runtime: runtime,
+        }
     }
 }
 

@@ -13,7 +13,11 @@ fn is_snapshot(message: &Value) -> bool {
 }
 
 fn posts(ui: &Dashboard) -> Vec<Request> {
-    ui.daemon.take().into_iter().filter(|request| request.method == "POST").collect()
+    ui.daemon
+        .take()
+        .into_iter()
+        .filter(|request| request.method == "POST")
+        .collect()
 }
 
 /// Previews an action, and returns the body that confirms it.
@@ -28,7 +32,10 @@ fn preview(ui: &Dashboard, mut action: Value) -> Value {
 fn fails_on_a_daemon_that_is_not_a_manager() {
     let output = FakeDaemon::start(|_| error_response(503, "This node is not a swarm manager.")).shoal(&["ui"]);
     assert_eq!((output.status.code(), text(&output.stdout).as_str()), (Some(1), ""));
-    assert!(text(&output.stderr).contains("This node is not a swarm manager."), "{output:?}");
+    assert!(
+        text(&output.stderr).contains("This node is not a swarm manager."),
+        "{output:?}"
+    );
 }
 
 #[test]
@@ -40,12 +47,18 @@ fn a_link_works_once_and_enter_prints_another() {
     }
     let reply = ui.get(&ui.link);
     assert!(reply.status == 303 && reply.headers["location"].starts_with("/#key="));
-    let (cookie, port) = (&reply.headers["set-cookie"], ui.host.strip_prefix("127.0.0.1:").unwrap());
+    let (cookie, port) = (
+        &reply.headers["set-cookie"],
+        ui.host.strip_prefix("127.0.0.1:").unwrap(),
+    );
     assert!(cookie.starts_with(&format!("shoal_ui_{port}=")), "{cookie}");
     assert!(cookie.ends_with("; HttpOnly; SameSite=Strict; Path=/"), "{cookie}");
     for link in [ui.link.as_str(), "/sign-in?token=wrong", "/sign-in"] {
         let reply = ui.get(link);
-        assert_eq!((reply.headers["location"].as_str(), reply.headers.get("set-cookie")), ("/#expired", None));
+        assert_eq!(
+            (reply.headers["location"].as_str(), reply.headers.get("set-cookie")),
+            ("/#expired", None)
+        );
     }
 
     // Standard input also ends here, which must not stop the server.
@@ -60,14 +73,27 @@ fn the_api_needs_the_cookie_the_key_and_the_right_origin() {
     let status = |header| ui.request("GET", "/api/secrets", &[header], "").status;
     assert_eq!(status(("Sec-Fetch-Site", "same-origin")), 200);
     let wrong_cookie = format!("shoal_ui_{}=wrong", ui.host.strip_prefix("127.0.0.1:").unwrap());
-    for header in [("Cookie", ""), ("Cookie", &wrong_cookie), ("X-Shoal-Key", ""), ("X-Shoal-Key", "wrong")] {
+    for header in [
+        ("Cookie", ""),
+        ("Cookie", &wrong_cookie),
+        ("X-Shoal-Key", ""),
+        ("X-Shoal-Key", "wrong"),
+    ] {
         assert_eq!(status(header), 401, "{header:?}");
     }
-    for header in [("Host", "example.test"), ("Origin", "http://127.0.0.1:1"), ("Sec-Fetch-Site", "same-site")] {
+    for header in [
+        ("Host", "example.test"),
+        ("Origin", "http://127.0.0.1:1"),
+        ("Sec-Fetch-Site", "same-site"),
+    ] {
         assert_eq!(status(header), 403, "{header:?}");
     }
     for path in ["/", "/assets/types.js", "/sign-in"] {
-        assert_eq!(ui.request("GET", path, &[("Host", "example.test")], "").status, 403, "{path}");
+        assert_eq!(
+            ui.request("GET", path, &[("Host", "example.test")], "").status,
+            403,
+            "{path}"
+        );
     }
     let without_origin = ui.request("POST", "/api/plan", &[], r#"{"kind":"restart","service":"s1"}"#);
     assert_eq!((without_origin.status, posts(&ui).len()), (403, 0));
@@ -84,10 +110,20 @@ fn the_page_needs_no_sign_in_and_every_response_has_the_policy() {
         ("/api/stream", 401, "application/json"),
     ] {
         let reply = ui.get(path);
-        assert!(reply.status == status && reply.headers["content-type"].starts_with(content_type), "{path}");
+        assert!(
+            reply.status == status && reply.headers["content-type"].starts_with(content_type),
+            "{path}"
+        );
         let policy = &reply.headers["content-security-policy"];
-        for directive in ["default-src 'none'", "frame-ancestors 'none'", "require-trusted-types-for 'script'"] {
-            assert!(policy.contains(directive) && !policy.contains("unsafe"), "{path}: {policy}");
+        for directive in [
+            "default-src 'none'",
+            "frame-ancestors 'none'",
+            "require-trusted-types-for 'script'",
+        ] {
+            assert!(
+                policy.contains(directive) && !policy.contains("unsafe"),
+                "{path}: {policy}"
+            );
         }
         let others = ["x-content-type-options", "referrer-policy", "cache-control"].map(|name| &reply.headers[name]);
         assert_eq!(others, ["nosniff", "same-origin", "no-store"], "{path}");
@@ -99,7 +135,11 @@ fn read_only_refuses_actions() {
     let ui = Dashboard::signed_in(&["--read-only"]);
     assert_eq!(ui.get("/api/stream").until(is_snapshot)["session"]["readOnly"], true);
     for path in ["/api/plan", "/api/apply"] {
-        assert_eq!(ui.post(path, &json!({"kind": "restart", "service": "s1", "token": ""})).status, 403);
+        assert_eq!(
+            ui.post(path, &json!({"kind": "restart", "service": "s1", "token": ""}))
+                .status,
+            403
+        );
     }
     assert_eq!(posts(&ui).len(), 0);
 }
@@ -108,11 +148,24 @@ fn read_only_refuses_actions() {
 fn no_response_has_environment_variables_or_secret_data() {
     let ui = Dashboard::signed_in(&[]);
     let snapshot = ui.get("/api/stream").until(is_snapshot);
-    assert_eq!([&snapshot["services"][0]["previousImage"], &snapshot["tasks"][0]["image"]], ["web:1", "web:2"]);
+    assert_eq!(
+        [
+            &snapshot["services"][0]["previousImage"],
+            &snapshot["tasks"][0]["image"]
+        ],
+        ["web:1", "web:2"]
+    );
     assert!(!snapshot.to_string().contains(HIDDEN));
-    for (path, id) in [("/api/secrets", "c1"), ("/api/configs", "c1"), ("/api/services/s1/tasks", "t1")] {
+    for (path, id) in [
+        ("/api/secrets", "c1"),
+        ("/api/configs", "c1"),
+        ("/api/services/s1/tasks", "t1"),
+    ] {
         let list = ui.get(path).json();
-        assert!(list[0]["id"] == id && !list.to_string().contains(HIDDEN), "{path}: {list}");
+        assert!(
+            list[0]["id"] == id && !list.to_string().contains(HIDDEN),
+            "{path}: {list}"
+        );
     }
 }
 
@@ -142,7 +195,11 @@ fn an_event_refetches_only_its_task_and_sends_a_delta() {
     ui.emit(&event);
     // Only a list that is filtered by ID returns the new state.
     let delta = stream.until(|message| message["type"] != "status");
-    assert_eq!([&delta["type"], &delta["tasks"][0]["desired"]], ["delta", "shutdown"], "{delta}");
+    assert_eq!(
+        [&delta["type"], &delta["tasks"][0]["desired"]],
+        ["delta", "shutdown"],
+        "{delta}"
+    );
     assert_eq!([&delta["nodes"], &delta["services"]], [&json!([]); 2]);
 }
 
@@ -164,7 +221,12 @@ fn the_stream_reports_a_lost_leader_and_survives_a_lost_connection() {
     stream.until(|message| message["type"] == "status" && message["error"].is_null());
     ui.emit(&json!({"Type": "secret", "Action": "create", "Actor": {"ID": "c2"}}));
     stream.until(|message| message["events"][0]["id"] == "c2");
-    assert!(ui.daemon.take().iter().any(|request| request.target.starts_with("/events?since=1.000000002&")));
+    assert!(
+        ui.daemon
+            .take()
+            .iter()
+            .any(|request| request.target.starts_with("/events?since=1.000000002&"))
+    );
 }
 
 #[test]
@@ -176,7 +238,12 @@ fn logs_are_json_lines_and_stats_keep_their_query() {
         json!({"time": 1000, "task": "t1", "name": "", "node": "n1", "stream": "stderr", "text": "<b>hi"})
     );
     assert_eq!(ui.get("/api/stats?node=n1,n2&tasks=0").status, 200);
-    assert!(ui.daemon.take().iter().any(|request| request.target == "/shoal/stats?node=n1%2Cn2&tasks=0"));
+    assert!(
+        ui.daemon
+            .take()
+            .iter()
+            .any(|request| request.target == "/shoal/stats?node=n1%2Cn2&tasks=0")
+    );
 }
 
 #[test]
@@ -191,14 +258,34 @@ fn a_search_merges_the_services_of_a_stack_and_keeps_the_last_lines() {
     let found = ui.get("/api/logs?stack=shop&since=1&until=2&grep=a%26b").json();
     let lines = found["lines"].as_array().unwrap();
     assert!(lines.iter().map(|line| line["time"].as_i64().unwrap()).eq(200..1200));
-    assert_eq!([&lines[0]["name"], &lines[1]["name"], &lines[1]["text"]], ["web.1", "db.1", "line 201"]);
-    assert_eq!([&found["isTruncated"], &found["errors"]], [&json!(true), &json!(["node two is down"])]);
-    let requests: Vec<_> = ui.daemon.take().into_iter().filter(|request| request.path().ends_with("/logs")).collect();
+    assert_eq!(
+        [&lines[0]["name"], &lines[1]["name"], &lines[1]["text"]],
+        ["web.1", "db.1", "line 201"]
+    );
+    assert_eq!(
+        [&found["isTruncated"], &found["errors"]],
+        [&json!(true), &json!(["node two is down"])]
+    );
+    let requests: Vec<_> = ui
+        .daemon
+        .take()
+        .into_iter()
+        .filter(|request| request.path().ends_with("/logs"))
+        .collect();
     assert_eq!(requests.len(), 2);
-    assert!(requests[0].target.ends_with("&archived=1&ordered=1&batched=1&since=1&until=2&grep=a%26b&tail=1001"));
+    assert!(
+        requests[0]
+            .target
+            .ends_with("&archived=1&ordered=1&batched=1&since=1&until=2&grep=a%26b&tail=1001")
+    );
     assert_eq!(ui.get("/api/logs?service=web&since=1").json()["isTruncated"], false);
 
-    for query in ["service=../swarm&since=1", "service=web", "since=1", "service=web&since=2&until=1"] {
+    for query in [
+        "service=../swarm&since=1",
+        "service=web",
+        "since=1",
+        "service=web&since=2&until=1",
+    ] {
         assert_eq!(ui.get(&format!("/api/logs?{query}")).status, 400, "{query}");
     }
 }
@@ -206,13 +293,22 @@ fn a_search_merges_the_services_of_a_stack_and_keeps_the_last_lines() {
 #[test]
 fn problems_history_and_searches_need_a_new_daemon() {
     let ui = Dashboard::signed_in(&[]);
-    assert_eq!(ui.get("/api/problems?since=5").json()["Target"], "/shoal/problems?since=5");
-    assert_eq!(ui.get("/api/history?since=5&node=n1").json()["Target"], "/shoal/history?node=n1&since=5");
+    assert_eq!(
+        ui.get("/api/problems?since=5").json()["Target"],
+        "/shoal/problems?since=5"
+    );
+    assert_eq!(
+        ui.get("/api/history?since=5&node=n1").json()["Target"],
+        "/shoal/history?node=n1&since=5"
+    );
 
     ui.swarm().is_old = true;
     for path in ["/api/problems", "/api/history?node=n1", "/api/logs?service=web&since=1"] {
         let message = ui.get(path).json()["message"].clone();
-        assert!(message.as_str().unwrap().starts_with("upgrade the daemon to "), "{path}: {message}");
+        assert!(
+            message.as_str().unwrap().starts_with("upgrade the daemon to "),
+            "{path}: {message}"
+        );
     }
 }
 
@@ -221,19 +317,41 @@ fn service_actions_apply_the_spec_that_was_planned() {
     let ui = Dashboard::signed_in(&[]);
     let image = "/TaskTemplate/ContainerSpec/Image";
     for (action, pointer, expected) in [
-        (json!({"kind": "scale", "service": "s1", "replicas": 4}), "/Mode/Replicated/Replicas", json!(4)),
-        (json!({"kind": "restart", "service": "s1"}), "/TaskTemplate/ForceUpdate", json!(1)),
-        (json!({"kind": "image", "service": "s1", "image": "web:3"}), image, json!("web:3@sha256:3")),
+        (
+            json!({"kind": "scale", "service": "s1", "replicas": 4}),
+            "/Mode/Replicated/Replicas",
+            json!(4),
+        ),
+        (
+            json!({"kind": "restart", "service": "s1"}),
+            "/TaskTemplate/ForceUpdate",
+            json!(1),
+        ),
+        (
+            json!({"kind": "image", "service": "s1", "image": "web:3"}),
+            image,
+            json!("web:3@sha256:3"),
+        ),
     ] {
         let confirmation = preview(&ui, action);
-        assert_eq!(ui.post("/api/apply", &confirmation).json(), json!({"warnings": ["a warning"]}));
+        assert_eq!(
+            ui.post("/api/apply", &confirmation).json(),
+            json!({"warnings": ["a warning"]})
+        );
         let [plan, update] = <[Request; 2]>::try_from(posts(&ui)).unwrap();
         assert_eq!(update.target, "/services/s1/update?version=7&registryAuthFrom=spec");
         assert_eq!(plan.json()["Spec"], update.json());
         assert_eq!(update.json().pointer(pointer), Some(&expected));
     }
-    let unknown = ui.post("/api/plan", &json!({"kind": "image", "service": "s1", "image": "typo"})).json();
-    assert!(unknown["warnings"][0].as_str().unwrap().starts_with("image typo:latest could not be accessed"));
+    let unknown = ui
+        .post("/api/plan", &json!({"kind": "image", "service": "s1", "image": "typo"}))
+        .json();
+    assert!(
+        unknown["warnings"][0]
+            .as_str()
+            .unwrap()
+            .starts_with("image typo:latest could not be accessed")
+    );
 }
 
 #[test]
@@ -243,8 +361,14 @@ fn node_actions_change_only_the_availability() {
         let confirmation = preview(&ui, json!({"kind": kind, "node": "n1"}));
         assert_eq!(ui.post("/api/apply", &confirmation).status, 200);
         let [plan, update] = <[Request; 2]>::try_from(posts(&ui)).unwrap();
-        assert_eq!((plan.json(), update.target.as_str()), (json!({field: ["n1"]}), "/nodes/n1/update?version=3"));
-        assert_eq!(update.json(), json!({"Labels": {"rack": "a"}, "Role": "manager", "Availability": availability}));
+        assert_eq!(
+            (plan.json(), update.target.as_str()),
+            (json!({field: ["n1"]}), "/nodes/n1/update?version=3")
+        );
+        assert_eq!(
+            update.json(),
+            json!({"Labels": {"rack": "a"}, "Role": "manager", "Availability": availability})
+        );
     }
 }
 
@@ -272,12 +396,18 @@ fn a_token_confirms_only_the_previewed_change() {
 fn the_progress_of_an_update_does_not_prevent_a_rollback() {
     let ui = Dashboard::signed_in(&[]);
     let rollback = preview(&ui, json!({"kind": "rollback", "service": "s1"}));
-    assert_eq!(posts(&ui)[0].json()["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"], "web:1");
+    assert_eq!(
+        posts(&ui)[0].json()["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"],
+        "web:1"
+    );
     let mut swarm = ui.swarm();
     swarm.service["Version"]["Index"] = json!(9);
     swarm.service["UpdateStatus"] = json!({"State": "updating"});
     drop(swarm);
     assert_eq!(ui.post("/api/apply", &rollback).status, 200);
     let targets: Vec<String> = posts(&ui).into_iter().map(|request| request.target).collect();
-    assert_eq!(targets, ["/services/s1/update?version=9&rollback=previous&registryAuthFrom=spec"]);
+    assert_eq!(
+        targets,
+        ["/services/s1/update?version=9&rollback=previous&registryAuthFrom=spec"]
+    );
 }

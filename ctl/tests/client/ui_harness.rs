@@ -45,13 +45,27 @@ fn task() -> Value {
 /// Returns a line for each of these milliseconds, and then an error.
 fn logs_of(service: &str, times: impl Iterator<Item = u32>) -> FakeResponse {
     let frame = |channel: u8, text: String| {
-        [&[channel, 0, 0, 0, 0, 0, 0, u8::try_from(text.len()).unwrap()], text.as_bytes()].concat()
+        [
+            &[channel, 0, 0, 0, 0, 0, 0, u8::try_from(text.len()).unwrap()],
+            text.as_bytes(),
+        ]
+        .concat()
     };
     let line = |time: u32| {
         let details = format!("com.docker.swarm.task.name={service}.1.t1");
-        frame(1, format!("1970-01-01T00:00:0{}.{:03}Z {details} line {time}\n", time / 1000, time % 1000))
+        frame(
+            1,
+            format!(
+                "1970-01-01T00:00:0{}.{:03}Z {details} line {time}\n",
+                time / 1000,
+                time % 1000
+            ),
+        )
     };
-    let body = times.flat_map(line).chain(frame(3, "node two is down".into())).collect();
+    let body = times
+        .flat_map(line)
+        .chain(frame(3, "node two is down".into()))
+        .collect();
     FakeResponse::WithHeader(format!("{}: 1", shoal_api::GREP_HEADER), body)
 }
 
@@ -68,7 +82,9 @@ fn respond(shared: &Arc<Mutex<Swarm>>, request: &Request) -> FakeResponse {
         "/nodes" => ok(json!([node])),
         "/nodes/n1" => ok(node),
         "/nodes/n1/update" => ok(Value::Null),
-        "/services" => ok(json!([std::slice::from_ref(&swarm.service), &swarm.other_services[..]].concat())),
+        "/services" => ok(json!(
+            [std::slice::from_ref(&swarm.service), &swarm.other_services[..]].concat()
+        )),
         "/services/web/logs" if swarm.is_old => FakeResponse::Bytes(Vec::new()),
         "/services/web/logs" => logs_of("web", (0..1200).step_by(2)),
         "/services/db/logs" => logs_of("db", (1..1200).step_by(2)),
@@ -77,7 +93,13 @@ fn respond(shared: &Arc<Mutex<Swarm>>, request: &Request) -> FakeResponse {
         "/services/s1/update" => ok(json!({"Warnings": ["a warning"]})),
         "/services/s1/logs" => {
             let line = "1970-01-01T00:00:01Z com.docker.swarm.node.id=n1,com.docker.swarm.task.id=t1 <b>hi\n";
-            FakeResponse::Bytes([&[2, 0, 0, 0, 0, 0, 0, u8::try_from(line.len()).unwrap()], line.as_bytes()].concat())
+            FakeResponse::Bytes(
+                [
+                    &[2, 0, 0, 0, 0, 0, 0, u8::try_from(line.len()).unwrap()],
+                    line.as_bytes(),
+                ]
+                .concat(),
+            )
         }
         "/tasks" if request.target.contains("%22t1%22") => ok(json!([swarm.task])),
         "/tasks" => ok(json!([task()])),
@@ -128,11 +150,24 @@ impl Dashboard {
         let shared = Arc::clone(&swarm);
         let daemon = FakeDaemon::start(move |request| respond(&shared, request));
         let mut command = daemon.client(Path::new(SHOAL));
-        command.arg("ui").args(flags).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
+        command
+            .arg("ui")
+            .args(flags)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::null());
         let mut process = command.spawn().unwrap();
         let stdout = BufReader::new(process.stdout.take().unwrap());
         let (host, link, headers) = Default::default();
-        let mut dashboard = Self { daemon, process, host, link, swarm, stdout, headers };
+        let mut dashboard = Self {
+            daemon,
+            process,
+            host,
+            link,
+            swarm,
+            stdout,
+            headers,
+        };
         dashboard.read_link();
         dashboard
     }
@@ -150,7 +185,10 @@ impl Dashboard {
     pub(crate) fn read_link(&mut self) {
         let mut line = String::new();
         self.stdout.read_line(&mut line).unwrap();
-        let (_, url) = line.trim_end().split_once("http://").unwrap_or_else(|| panic!("no link in {line:?}"));
+        let (_, url) = line
+            .trim_end()
+            .split_once("http://")
+            .unwrap_or_else(|| panic!("no link in {line:?}"));
         let (host, link) = url.split_at(url.find('/').unwrap());
         (self.host, self.link) = (host.into(), link.into());
         self.headers.insert("Host".into(), host.into());
@@ -177,24 +215,45 @@ impl Dashboard {
     }
 
     pub(crate) fn post(&self, path: &str, body: &Value) -> Reply {
-        self.request("POST", path, &[("Origin", &format!("http://{}", self.host))], &body.to_string())
+        self.request(
+            "POST",
+            path,
+            &[("Origin", &format!("http://{}", self.host))],
+            &body.to_string(),
+        )
     }
 
     /// Sends a request. An empty value in `overrides` removes that header. HTTP/1.0 avoids chunked responses.
     pub(crate) fn request(&self, method: &str, path: &str, overrides: &[(&str, &str)], body: &str) -> Reply {
         let mut headers = self.headers.clone();
-        headers.extend(overrides.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())));
+        headers.extend(
+            overrides
+                .iter()
+                .map(|(name, value)| ((*name).to_owned(), (*value).to_owned())),
+        );
         headers.retain(|_, value| !value.is_empty());
-        let headers: String = headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
+        let headers: String = headers
+            .iter()
+            .map(|(name, value)| format!("{name}: {value}\r\n"))
+            .collect();
         let content = format!("Content-Type: application/json\r\nContent-Length: {}\r\n", body.len());
         let mut stream = TcpStream::connect(&self.host).unwrap();
         stream.set_read_timeout(Some(TIMEOUT)).unwrap();
-        stream.write_all(format!("{method} {path} HTTP/1.0\r\n{headers}{content}\r\n{body}").as_bytes()).unwrap();
+        stream
+            .write_all(format!("{method} {path} HTTP/1.0\r\n{headers}{content}\r\n{body}").as_bytes())
+            .unwrap();
 
         let mut body = BufReader::new(stream);
-        let mut head = body.by_ref().lines().map(Result::unwrap).take_while(|line| !line.is_empty());
+        let mut head = body
+            .by_ref()
+            .lines()
+            .map(Result::unwrap)
+            .take_while(|line| !line.is_empty());
         let status = head.next().unwrap().split(' ').nth(1).unwrap().parse().unwrap();
-        let header = |line: String| line.split_once(": ").map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let header = |line: String| {
+            line.split_once(": ")
+                .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        };
         let headers = head.filter_map(header).collect();
         Reply { status, headers, body }
     }
@@ -217,6 +276,9 @@ impl Reply {
 
     /// Returns the next message of `/api/stream` that matches. Heartbeats come every few seconds, so this ends.
     pub(crate) fn until(&mut self, matches: impl Fn(&Value) -> bool) -> Value {
-        (0..20).map(|_| self.json()).find(matches).expect("the stream did not have the expected message")
+        (0..20)
+            .map(|_| self.json())
+            .find(matches)
+            .expect("the stream did not have the expected message")
     }
 }

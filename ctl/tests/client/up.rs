@@ -35,13 +35,25 @@ fn run(files: &[(&str, &str)], arguments: &str) -> Outcome {
             _ => json!([]),
         })
     });
-    let output =
-        fake.client(Path::new(SHOAL)).current_dir(directory.join("app")).args(arguments.split(' ')).output().unwrap();
+    let output = fake
+        .client(Path::new(SHOAL))
+        .current_dir(directory.join("app"))
+        .args(arguments.split(' '))
+        .output()
+        .unwrap();
     let requests = fake.take();
-    let release = requests.iter().find(|it| it.path().ends_with("/revisions")).map(Request::json).unwrap_or_default();
+    let release = requests
+        .iter()
+        .find(|it| it.path().ends_with("/revisions"))
+        .map(Request::json)
+        .unwrap_or_default();
     let stderr = text(&output.stderr);
     assert_eq!(output.status.success(), !release.is_null(), "{stderr}");
-    Outcome { requests, stderr, release }
+    Outcome {
+        requests,
+        stderr,
+        release,
+    }
 }
 
 impl Outcome {
@@ -55,7 +67,11 @@ impl Outcome {
     }
 
     fn targets(&self, prefix: &str) -> Vec<&str> {
-        self.requests.iter().filter(|it| it.path().starts_with(prefix)).map(|it| it.target.as_str()).collect()
+        self.requests
+            .iter()
+            .filter(|it| it.path().starts_with(prefix))
+            .map(|it| it.target.as_str())
+            .collect()
     }
 }
 
@@ -85,11 +101,17 @@ networks: {default: {attachable: true}}";
     ];
     let sent = run(&files, "up");
     assert_eq!(sent.spec(0)["Name"], "myshop_web");
-    assert_eq!(sent.container(0)["Env"], json!(["NESTED=2-myshop", "PATTERN=^a$", "QUOTED=a b"]));
+    assert_eq!(
+        sent.container(0)["Env"],
+        json!(["NESTED=2-myshop", "PATTERN=^a$", "QUOTED=a b"])
+    );
     assert!(sent.container(0)["DNSConfig"].is_null());
     assert_eq!(sent.spec(0)["EndpointSpec"]["Ports"][0]["PublishedPort"], 81);
     let network = &sent.release["Networks"][0];
-    assert_eq!(json!([network["Driver"], network["Internal"], network["Attachable"]]), json!(["overlay", true, true]));
+    assert_eq!(
+        json!([network["Driver"], network["Internal"], network["Attachable"]]),
+        json!(["overlay", true, true])
+    );
     assert_eq!(
         sent.release["Options"],
         json!({"DryRun": false, "Atomic": true, "Monitor": 30_000_000_000_u64, "Timeout": 0})
@@ -113,7 +135,10 @@ secrets: {token: {file: compose.yaml}}";
     let sent = run(&files, "up");
     assert_eq!(sent.container(3)["Image"], "shop-api:latest@sha256:built");
     assert_eq!(sent.container(5)["Image"], "redis:latest@sha256:found");
-    assert_eq!(sent.release["Services"][3]["PreStart"][0]["Args"], json!(["echo", "a b"]));
+    assert_eq!(
+        sent.release["Services"][3]["PreStart"][0]["Args"],
+        json!(["echo", "a b"])
+    );
     assert_eq!(sent.release["Secrets"], json!([]));
     assert_eq!(sent.targets("/distribution").len(), 1);
     let builds = sent.targets("/build");
@@ -122,7 +147,10 @@ secrets: {token: {file: compose.yaml}}";
         "{builds:?}"
     );
     let preview = run(&files, "up --dry-run");
-    assert_eq!([preview.targets("/build").len(), preview.targets("/distribution").len()], [0, 1]);
+    assert_eq!(
+        [preview.targets("/build").len(), preview.targets("/distribution").len()],
+        [0, 1]
+    );
 }
 
 #[test]
@@ -142,7 +170,10 @@ volumes: {data: }";
     assert_eq!(sent.container(0)["Privileges"]["NoNewPrivileges"], true);
     assert_eq!(sent.spec(0)["RollbackConfig"]["Order"], "start-first");
     assert!(sent.spec(1)["UpdateConfig"].is_null());
-    assert_eq!(sent.spec(1)["TaskTemplate"]["Networks"][0]["Aliases"], json!(["store", "postgres", "db"]));
+    assert_eq!(
+        sent.spec(1)["TaskTemplate"]["Networks"][0]["Aliases"],
+        json!(["store", "postgres", "db"])
+    );
     assert!(sent.spec(2)["Mode"]["ReplicatedJob"].is_object());
     assert_eq!(sent.spec(2)["TaskTemplate"]["Networks"][0]["Target"], "host");
     assert_eq!(sent.stderr, "");
@@ -154,7 +185,10 @@ fn up_refuses_what_it_cannot_apply_and_stack_deploy_still_accepts_it() {
         ("depends_on: [b]", "cycle: b -> a -> b"),
         ("depends_on: [c]", "c is not among the active services"),
         ("depends_on: {b: {condition: up}}", "use one of service_started"),
-        ("volumes: [{type: bind, source: ./absent, target: /a}]", "bind source path does not exist"),
+        (
+            "volumes: [{type: bind, source: ./absent, target: /a}]",
+            "bind source path does not exist",
+        ),
         ("network_mode: 'service:c'", "is not among the active services"),
         ("ipc: none", "`shoal run`"),
         ("security_opt: [apparmor=strict]", "cannot have \"apparmor=strict\""),
@@ -165,8 +199,15 @@ fn up_refuses_what_it_cannot_apply_and_stack_deploy_still_accepts_it() {
         let main = format!("services: {{a: {{image: a, {keys}}}, b: {{image: b, depends_on: [a]}}}}");
         let files = [("compose.yaml", main.as_str())];
         let refused = run(&files, "up");
-        assert!(refused.release.is_null() && refused.stderr.contains(expected), "{keys}: {}", refused.stderr);
-        assert_eq!(run(&files, "stack deploy -d -c ../compose.yaml shop").spec(0)["Name"], "shop_a");
+        assert!(
+            refused.release.is_null() && refused.stderr.contains(expected),
+            "{keys}: {}",
+            refused.stderr
+        );
+        assert_eq!(
+            run(&files, "stack deploy -d -c ../compose.yaml shop").spec(0)["Name"],
+            "shop_a"
+        );
     }
     assert!(run(&[], "up").stderr.contains("no compose.yaml in "));
 }

@@ -20,9 +20,17 @@ fn run(file: &str, networks: Value, arguments: &str) -> (Value, String) {
         })
     });
     let mut client = fake.client(Path::new(SHOAL));
-    let output = client.current_dir(directory.path()).args(arguments.split(' ')).output().unwrap();
-    let release =
-        fake.take().iter().find(|it| it.path().ends_with("/revisions")).map(Request::json).unwrap_or_default();
+    let output = client
+        .current_dir(directory.path())
+        .args(arguments.split(' '))
+        .output()
+        .unwrap();
+    let release = fake
+        .take()
+        .iter()
+        .find(|it| it.path().ends_with("/revisions"))
+        .map(Request::json)
+        .unwrap_or_default();
     let stderr = text(&output.stderr);
     assert_eq!(output.status.success(), !release.is_null(), "{stderr}");
     (release, stderr)
@@ -39,7 +47,10 @@ fn existing(fields: &Value) -> Value {
         "IPAM": {"Config": [{"Subnet": "10.0.1.0/24", "Gateway": "10.0.1.1"}]},
         "Options": {"com.docker.network.driver.overlay.vxlanid_list": "4097", "com.docker.network.driver.mtu": "1400"},
     });
-    network.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
+    network
+        .as_object_mut()
+        .unwrap()
+        .extend(fields.as_object().unwrap().clone());
     json!([network])
 }
 
@@ -53,7 +64,11 @@ fn up_refuses_a_changed_network() {
         ("internal: true", json!({}), "internal"),
         ("", json!({"Attachable": true}), "attachable"),
         ("driver_opts: {encrypted: ''}", json!({}), "driver_opts.encrypted"),
-        ("driver_opts: {com.docker.network.driver.mtu: 1300}", json!({}), "driver_opts.com.docker.network.driver.mtu"),
+        (
+            "driver_opts: {com.docker.network.driver.mtu: 1300}",
+            json!({}),
+            "driver_opts.com.docker.network.driver.mtu",
+        ),
         ("", json!({"Options": {"other": "1"}}), "driver_opts.other"),
         (
             "",
@@ -62,16 +77,29 @@ fn up_refuses_a_changed_network() {
         ),
         ("ipam: {config: [{subnet: 10.9.0.0/24}]}", json!({}), "subnet"),
         ("enable_ipv6: true", json!({"Labels": declared("")}), "enable_ipv6"),
-        ("", json!({"EnableIPv6": true, "Labels": declared("enable_ipv6")}), "enable_ipv6"),
+        (
+            "",
+            json!({"EnableIPv6": true, "Labels": declared("enable_ipv6")}),
+            "enable_ipv6",
+        ),
     ] {
         let (release, stderr) = run(&with_network(keys), existing(&fields), "up -p shop");
-        assert!(release.is_null() && stderr.contains(&format!("differs from the file in {key},")), "{keys}: {stderr}");
+        assert!(
+            release.is_null() && stderr.contains(&format!("differs from the file in {key},")),
+            "{keys}: {stderr}"
+        );
     }
     let file = with_network("internal: true");
     let (release, stderr) = run(&file, existing(&json!({})), "up -p shop --dry-run");
-    assert!(release.is_null() && stderr.contains("`shoal stack rm shop`"), "{stderr}");
+    assert!(
+        release.is_null() && stderr.contains("`shoal stack rm shop`"),
+        "{stderr}"
+    );
     let (release, stderr) = run(&file, existing(&json!({})), "stack deploy -d -c compose.yaml shop");
-    assert!(!release.is_null() && stderr.contains("WARNING: network shop_default differs"), "{stderr}");
+    assert!(
+        !release.is_null() && stderr.contains("WARNING: network shop_default differs"),
+        "{stderr}"
+    );
 }
 
 #[test]
@@ -80,8 +108,14 @@ fn up_accepts_an_unchanged_network() {
     for (keys, fields) in [
         ("", json!({})),
         ("driver: bridge, ipam: {config: [{subnet: 10.0.1.0/24}]}", json!({})),
-        ("", json!({"Options": {"encrypted": "true"}, "EnableIPv6": true, "Labels": declared("")})),
-        ("ipam: {config: [{subnet: 'FD00:0001::/64'}]}", json!({"EnableIPv6": true, "IPAM": dual_stack})),
+        (
+            "",
+            json!({"Options": {"encrypted": "true"}, "EnableIPv6": true, "Labels": declared("")}),
+        ),
+        (
+            "ipam: {config: [{subnet: 'FD00:0001::/64'}]}",
+            json!({"EnableIPv6": true, "IPAM": dual_stack}),
+        ),
     ] {
         let (release, stderr) = run(&with_network(keys), existing(&fields), "up -p shop");
         assert_eq!((&release["Networks"], stderr.as_str()), (&json!([]), ""), "{keys}");
@@ -89,9 +123,15 @@ fn up_accepts_an_unchanged_network() {
     // An earlier release ignored these keys.
     let file = with_network("enable_ipv6: true, ipam: {config: [{subnet: 10.0.1.0/24, gateway: 10.0.1.9}]}");
     let (release, stderr) = run(&file, existing(&json!({})), "up -p shop");
-    assert!(!release.is_null() && stderr.contains("differs from the file in enable_ipv6, gateway"), "{stderr}");
+    assert!(
+        !release.is_null() && stderr.contains("differs from the file in enable_ipv6, gateway"),
+        "{stderr}"
+    );
     let (release, _) = run(&file, json!([]), "up -p shop");
-    assert_eq!(release["Networks"][0]["Labels"]["shoal.declared"], "enable_ipv6,gateway,subnet");
+    assert_eq!(
+        release["Networks"][0]["Labels"]["shoal.declared"],
+        "enable_ipv6,gateway,subnet"
+    );
 }
 
 #[test]
@@ -100,7 +140,10 @@ fn addresses_that_an_earlier_release_ignored_do_not_fail_its_project() {
     let address = |release: &Value| release["Services"][0]["Spec"]["Labels"]["shoal.virtual-ips"].clone();
     let (release, stderr) = run(file, existing(&json!({})), "up -p shop");
     assert!(!release.is_null() && address(&release).is_null(), "{release}");
-    assert!(stderr.contains("does not get the address 10.0.1.2") && stderr.contains("ipv6_address"), "{stderr}");
+    assert!(
+        stderr.contains("does not get the address 10.0.1.2") && stderr.contains("ipv6_address"),
+        "{stderr}"
+    );
     let (release, _) = run(file, existing(&json!({"Labels": declared("")})), "up -p shop");
     assert_eq!(address(&release), "10.0.1.2");
 }
@@ -112,7 +155,13 @@ services:
   web: {image: web, deploy: {update_config: {failure_action: pause}}}
   db: {image: db, deploy: {update_config: {delay: 1s}}}";
     let (release, _) = run(file, json!([]), "up -p shop");
-    assert_eq!(json!([release["Rerun"], release["FailFast"]]), json!([true, ["shop_web"]]));
+    assert_eq!(
+        json!([release["Rerun"], release["FailFast"]]),
+        json!([true, ["shop_web"]])
+    );
     let (release, _) = run(file, json!([]), "stack deploy --atomic -c compose.yaml shop");
-    assert_eq!(json!([release["Rerun"], release["FailFast"]]), json!([null, ["shop_web"]]));
+    assert_eq!(
+        json!([release["Rerun"], release["FailFast"]]),
+        json!([null, ["shop_web"]])
+    );
 }

@@ -59,7 +59,11 @@ impl Project {
                 None => json!([]),
             })
         });
-        let project = Self { root: TempDir::new().unwrap(), fake, responses };
+        let project = Self {
+            root: TempDir::new().unwrap(),
+            fake,
+            responses,
+        };
         project.write("compose.yaml", format!("services:\n{services}"));
         project.run_on(None);
         project
@@ -91,20 +95,37 @@ impl Project {
 
     fn run(&self, arguments: &str) -> Outcome {
         let mut command = self.fake.client(Path::new(SHOAL));
-        let output = command.current_dir(self.path("")).args(arguments.split(' ')).output().unwrap();
+        let output = command
+            .current_dir(self.path(""))
+            .args(arguments.split(' '))
+            .output()
+            .unwrap();
         let requests = self.fake.take();
-        let release =
-            requests.iter().find(|it| it.path().ends_with("/revisions")).map(Request::json).unwrap_or_default();
+        let release = requests
+            .iter()
+            .find(|it| it.path().ends_with("/revisions"))
+            .map(Request::json)
+            .unwrap_or_default();
         let stderr = text(&output.stderr);
         assert_eq!(output.status.success(), !release.is_null(), "{stderr}");
-        Outcome { release, uploads: requests.into_iter().filter(|it| it.method == "PUT").collect(), stderr }
+        Outcome {
+            release,
+            uploads: requests.into_iter().filter(|it| it.method == "PUT").collect(),
+            stderr,
+        }
     }
 }
 
 impl Outcome {
     fn spec(&self, name: &str) -> &Value {
-        let services = self.release["Services"].as_array().unwrap_or_else(|| panic!("{}", self.stderr));
-        services.iter().map(|it| &it["Spec"]).find(|spec| spec["Name"] == format!("shop_{name}")).unwrap()
+        let services = self.release["Services"]
+            .as_array()
+            .unwrap_or_else(|| panic!("{}", self.stderr));
+        services
+            .iter()
+            .map(|it| &it["Spec"])
+            .find(|spec| spec["Name"] == format!("shop_{name}"))
+            .unwrap()
     }
 
     fn container(&self, name: &str) -> &Value {
@@ -117,7 +138,11 @@ impl Outcome {
 
     /// The values of `shoal.home`, `shoal.home.prefer` and `shoal.home.paths-on`.
     fn home(&self, name: &str) -> String {
-        let label = |suffix| self.spec(name)["Labels"][format!("shoal.home{suffix}")].as_str().unwrap_or("-");
+        let label = |suffix| {
+            self.spec(name)["Labels"][format!("shoal.home{suffix}")]
+                .as_str()
+                .unwrap_or("-")
+        };
         ["", ".prefer", ".paths-on"].map(label).join(" ")
     }
 
@@ -144,30 +169,60 @@ fn services_with_state_get_a_home() {
         ("", "- - -", "- - -"),
         ("volumes: ['data:/d:ro']", "true - -", "true - -"),
         ("volumes: ['outer:/d']", "true - -", "true - -"),
-        ("volumes: ['share:/d', 'slots:/e', '/etc/localtime:/f', '/:/g:ro']", "- - -", "- - -"),
+        (
+            "volumes: ['share:/d', 'slots:/e', '/etc/localtime:/f', '/:/g:ro']",
+            "- - -",
+            "- - -",
+        ),
         ("volumes: ['/srv/shop-test:/d']", "true a -", "true - -"),
-        ("volumes: ['/srv/shop-test/logs:/d:ro'], deploy: {replicas: 2}", "true a -", "true - -"),
+        (
+            "volumes: ['/srv/shop-test/logs:/d:ro'], deploy: {replicas: 2}",
+            "true a -",
+            "true - -",
+        ),
         ("volumes: ['/mnt/media:/d:ro']", "true a -", "- - -"),
         ("volumes: ['/mnt/media:/d:ro'], deploy: {replicas: 2}", "- - -", "- - -"),
         ("volumes: ['/run/other.sock:/s:ro']", "true a -", "true - -"),
         ("devices: [/dev/ttyUSB0]", "true a -", "true - -"),
         ("network_mode: host", "true a -", "true - -"),
-        ("ports: [{target: 80, published: 80, mode: host, host_ip: 127.0.0.1}]", "true a -", "true - -"),
-        ("labels: {shoal.namespaces: 'pid=service:shop_s14'}", "true - -", "true - -"),
+        (
+            "ports: [{target: 80, published: 80, mode: host, host_ip: 127.0.0.1}]",
+            "true a -",
+            "true - -",
+        ),
+        (
+            "labels: {shoal.namespaces: 'pid=service:shop_s14'}",
+            "true - -",
+            "true - -",
+        ),
         ("volumes: ['data:/d'], deploy: {mode: global}", "- - -", "- - -"),
         ("", "true - -", "true - -"),
-        ("volumes: ['data:/d'], deploy: {labels: {shoal.home: 'false'}}", "false - -", "false - -"),
-        ("volumes: ['data:/d'], deploy: {replicas: 2, placement: {max_replicas_per_node: 1}}", "- - -", "- - -"),
+        (
+            "volumes: ['data:/d'], deploy: {labels: {shoal.home: 'false'}}",
+            "false - -",
+            "false - -",
+        ),
+        (
+            "volumes: ['data:/d'], deploy: {replicas: 2, placement: {max_replicas_per_node: 1}}",
+            "- - -",
+            "- - -",
+        ),
     ];
-    let mut file: String =
-        (0..).zip(cases).map(|(at, (keys, ..))| format!("  s{at}: {{image: a, {keys}}}\n")).collect();
+    let mut file: String = (0..)
+        .zip(cases)
+        .map(|(at, (keys, ..))| format!("  s{at}: {{image: a, {keys}}}\n"))
+        .collect();
     file += "volumes: {data: , outer: {external: true}, share: {driver_opts: {type: nfs}}, slots: {name: 's{{.Task.Slot}}'}}";
     for node in [Some("a"), None] {
         let project = Project::new(&file);
         project.run_on(node);
         let sent = project.run("up");
         for (at, (keys, on_node, on_laptop)) in cases.into_iter().enumerate() {
-            assert_eq!(sent.home(&format!("s{at}")), if node.is_some() { on_node } else { on_laptop }, "{keys}");
+            assert_eq!(
+                sent.home(&format!("s{at}")),
+                if node.is_some() { on_node } else { on_laptop },
+                "{keys}"
+            );
         }
         assert_eq!(sent.release["ExternalVolumes"], json!(["outer"]));
         assert_eq!(sent.mount("s4", 0)["BindOptions"], json!({"CreateMountpoint": true}));
@@ -201,7 +256,10 @@ fn read_only_files_are_sent_by_content() {
     let first = project.run("up");
     assert_eq!(first.release["Services"], preview.release["Services"]);
     let mounted = |service, index| first.uploaded(&first.mount(service, index)["Source"]);
-    assert_eq!(mounted("web", 0), ["files", "files/css", "files/css/main.css", "files/link -> ../key"]);
+    assert_eq!(
+        mounted("web", 0),
+        ["files", "files/css", "files/css/main.css", "files/link -> ../key"]
+    );
     assert_eq!(mounted("other", 0), ["files", "files/file"]);
     assert_eq!(mounted("other", 1), ["files"]);
     assert_eq!(first.mount("web", 0)["Type"], "image");
@@ -209,14 +267,20 @@ fn read_only_files_are_sent_by_content() {
     let expected =
         json!({"Name": "/key", "UID": owner.uid().to_string(), "GID": owner.gid().to_string(), "Mode": 0o600});
     assert_eq!(first.container("web")["Secrets"][0]["File"], expected);
-    assert_eq!(first.container("web")["Configs"][0]["ConfigName"], first.release["Configs"][0]["Name"]);
+    assert_eq!(
+        first.container("web")["Configs"][0]["ConfigName"],
+        first.release["Configs"][0]["Name"]
+    );
     assert_eq!(first.release["Secrets"][0]["Data"], "c2VjcmV0");
     assert!(first.release["Configs"][0]["Templating"].is_null());
     assert_eq!(first.home("web"), "- - -");
     first.says("../shared is sent with the release and changes only with the next release");
     first.says("sockets, pipes and devices are not sent");
 
-    File::open(project.path("site/css/main.css")).unwrap().set_modified(SystemTime::UNIX_EPOCH).unwrap();
+    File::open(project.path("site/css/main.css"))
+        .unwrap()
+        .set_modified(SystemTime::UNIX_EPOCH)
+        .unwrap();
     let touched = project.run("up");
     assert!(touched.uploads.is_empty() && touched.release == first.release);
 
@@ -227,7 +291,9 @@ fn read_only_files_are_sent_by_content() {
 
     fs::remove_file(project.path("key")).unwrap();
     symlink("../shared/file", project.path("key")).unwrap();
-    project.run("up").says("./key cannot be sent to the swarm: a symlink leads out of the project");
+    project
+        .run("up")
+        .says("./key cannot be sent to the swarm: a symlink leads out of the project");
 }
 
 const WRITERS: &str = "  db: {image: a, volumes: ['./data/db:/db', './app.conf:/app.conf']}
@@ -244,7 +310,10 @@ fn on_a_node_a_writable_path_is_a_bind_and_stays_one() {
     let first = project.run("up");
     let source = project.path("data/db");
     assert!(source.is_dir());
-    assert_eq!(*first.mount("db", 0), json!({"Type": "bind", "Source": source, "Target": "/db"}));
+    assert_eq!(
+        *first.mount("db", 0),
+        json!({"Type": "bind", "Source": source, "Target": "/db"})
+    );
     assert_eq!(
         *first.mount("backup", 0),
         json!({"Type": "bind", "Source": project.path("data"), "Target": "/data", "ReadOnly": true})
@@ -266,7 +335,10 @@ fn on_a_node_a_writable_path_is_a_bind_and_stays_one() {
     let home = json!({"Service": "shop_db", "NodeID": "b", "Hostname": "host-b", "Paths": ["/old/shop/data/db"]});
     project.respond("/shoal/stacks/shop/homes", json!([home]));
     let again = project.run("up");
-    assert_eq!(*again.mount("db", 0), json!({"Type": "bind", "Source": "/old/shop/data/db", "Target": "/db"}));
+    assert_eq!(
+        *again.mount("db", 0),
+        json!({"Type": "bind", "Source": "/old/shop/data/db", "Target": "/db"})
+    );
     again.says("The state of shop_db lives on host-b");
 }
 
@@ -280,7 +352,9 @@ fn a_bind_from_before_homes_stays_where_its_task_ran() {
     let tasks = [("b", ran), ("a", json!({"State": "rejected"}))];
     project.respond(
         "/tasks",
-        tasks.map(|(node, status)| json!({"ServiceID": "db", "NodeID": node, "Status": status})).into(),
+        tasks
+            .map(|(node, status)| json!({"ServiceID": "db", "NodeID": node, "Status": status}))
+            .into(),
     );
     project.run_on(Some("a"));
     let sent = project.run("up");
@@ -290,8 +364,9 @@ fn a_bind_from_before_homes_stays_where_its_task_ran() {
 
 #[test]
 fn a_swarm_that_cannot_take_edits_gets_a_volume_that_is_filled_once() {
-    let project =
-        Project::new(&format!("{WRITERS}\n  log: {{image: a, volumes: ['./data/db/log:/log', './acme.json:/acme']}}"));
+    let project = Project::new(&format!(
+        "{WRITERS}\n  log: {{image: a, volumes: ['./data/db/log:/log', './acme.json:/acme']}}"
+    ));
     project.write("app.conf", "text");
     project.write("acme.json", "");
     project.write("data/db/log/first", "line");
@@ -303,7 +378,10 @@ fn a_swarm_that_cannot_take_edits_gets_a_volume_that_is_filled_once() {
         first.uploaded(&labels["shoal.fill-from"]),
         ["files", "files/log", "files/log/first", ".shoal-sent.json"]
     );
-    assert_eq!([&first.mount("log", 0)["Source"], &first.mount("backup", 1)["Source"]], [&volume["Source"]; 2]);
+    assert_eq!(
+        [&first.mount("log", 0)["Source"], &first.mount("backup", 1)["Source"]],
+        [&volume["Source"]; 2]
+    );
     let options = json!({"NoCopy": true, "Labels": labels, "Subpath": "files/log"});
     assert_eq!(first.mount("log", 0)["VolumeOptions"], options);
     assert_eq!(first.mount("log", 1)["VolumeOptions"]["Subpath"], "files");
@@ -313,7 +391,10 @@ fn a_swarm_that_cannot_take_edits_gets_a_volume_that_is_filled_once() {
 
     project.write("data/db/log/second", "line");
     project.write("acme.json", "{}");
-    project.respond("/shoal/stacks/shop/homes", json!([{"Service": "shop_db", "NodeID": "b"}]));
+    project.respond(
+        "/shoal/stacks/shop/homes",
+        json!([{"Service": "shop_db", "NodeID": "b"}]),
+    );
     for node in [None, Some("a")] {
         project.run_on(node);
         let later = project.run("up");
@@ -332,7 +413,10 @@ fn anonymous_volumes_get_a_name_for_each_slot() {
   sleeper: {image: a, deploy: {labels: {shoal.autoscale: 0-1}}}",
     );
     let lookup = "/distribution/a:latest/json";
-    project.respond(lookup, json!({"Descriptor": {"digest": "sha256:found"}, "Volumes": ["/covered", "/var/lib/db"]}));
+    project.respond(
+        lookup,
+        json!({"Descriptor": {"digest": "sha256:found"}, "Volumes": ["/covered", "/var/lib/db"]}),
+    );
     let first = project.run("up");
     assert_eq!(first.container("db")["Mounts"].as_array().unwrap().len(), 3);
     for (index, start) in [(0, "shop_db-own-"), (2, "shop_db-var-lib-db-")] {
@@ -375,13 +459,21 @@ fn an_old_swarm_gets_nothing_that_it_would_ignore() {
     project.respond("/nodes", nodes(13));
     project.run("up");
     project.respond("/nodes", nodes(12));
-    project.run("up").says("service shop_db has the label shoal.home, which needs format version 13");
+    project
+        .run("up")
+        .says("service shop_db has the label shoal.home, which needs format version 13");
 
     project.respond("/services", json!([]));
     for (keys, expected) in [
         ("volumes: ['./app:/app']", "copy code into the image"),
-        ("labels: {shoal.namespaces: pid=host}", "the label shoal.namespaces, which needs format version 13"),
-        ("volumes: [{type: image, source: b, target: /b}]", "an image mount at /b, which needs format version 13"),
+        (
+            "labels: {shoal.namespaces: pid=host}",
+            "the label shoal.namespaces, which needs format version 13",
+        ),
+        (
+            "volumes: [{type: image, source: b, target: /b}]",
+            "an image mount at /b, which needs format version 13",
+        ),
     ] {
         project.write("compose.yaml", format!("services: {{db: {{image: a, {keys}}}}}"));
         let refused = project.run("up");
@@ -397,11 +489,16 @@ fn a_port_on_one_address_has_a_home_and_is_reported() {
     let mut nodes = nodes(13);
     nodes[1]["Status"] = json!({"Addr": "10.0.0.2"});
     project.respond("/nodes", nodes);
-    project.respond("/shoal/stacks/shop/homes", json!([{"Service": "shop_web", "NodeID": "a", "Hostname": "host-a"}]));
+    project.respond(
+        "/shoal/stacks/shop/homes",
+        json!([{"Service": "shop_web", "NodeID": "a", "Hostname": "host-a"}]),
+    );
     project.run_on(Some("a"));
     let local = project.run("up");
     assert_eq!([local.home("web"), local.home("lan")], ["true a -", "true b -"]);
     local.says("Port 80 of shop_web is open only at 127.0.0.1 on host-a\n");
     project.run_on(None);
-    project.run("up").says("from here, run `shoal service port-forward shop_web 8080:80`");
+    project
+        .run("up")
+        .says("from here, run `shoal service port-forward shop_web 8080:80`");
 }

@@ -19,7 +19,12 @@ fn errors_match_dockers_messages_and_exit_codes() {
     let mut differences = String::new();
     for line in include_str!("refusals.txt").lines().skip(1).flat_map(expanded) {
         let [(expected_code, theirs), (code, ours)] = [&docker(), Path::new(SHOAL)].map(|program| {
-            let output = fake.client(program).current_dir(&directory).args(line.split(' ')).output().unwrap();
+            let output = fake
+                .client(program)
+                .current_dir(&directory)
+                .args(line.split(' '))
+                .output()
+                .unwrap();
             (output.status.code().unwrap(), text(&output.stderr))
         });
         // `shoal` may itself reject input that Docker leaves to the daemon.
@@ -34,7 +39,10 @@ fn errors_match_dockers_messages_and_exit_codes() {
 #[test]
 fn the_closest_command_is_suggested_first() {
     let stderr = text(&FakeDaemon::start(respond).shoal(&["servce"]).stderr);
-    assert!(stderr.contains("hint: did you mean service, secret, user, survive?"), "{stderr}");
+    assert!(
+        stderr.contains("hint: did you mean service, secret, user, survive?"),
+        "{stderr}"
+    );
 }
 
 fn respond(request: &Request) -> FakeResponse {
@@ -55,16 +63,29 @@ fn respond(request: &Request) -> FakeResponse {
 
 fn expanded(line: &str) -> Vec<String> {
     match line.split(['<', '>']).collect::<Vec<_>>()[..] {
-        [head, choices, tail] => choices.split('|').map(|choice| format!("{head}{choice}{tail}")).collect(),
+        [head, choices, tail] => choices
+            .split('|')
+            .map(|choice| format!("{head}{choice}{tail}"))
+            .collect(),
         _ => vec![line.to_owned()],
     }
 }
 
 /// Returns the first line of Docker's error, with the program name replaced and any Go library text cut off.
 fn message(stderr: &str) -> String {
-    let line = stderr.trim().lines().next().unwrap().trim_start_matches("docker: ").trim_start_matches("Error: ");
+    let line = stderr
+        .trim()
+        .lines()
+        .next()
+        .unwrap()
+        .trim_start_matches("docker: ")
+        .trim_start_matches("Error: ");
     let go_prefixes = ["strconv.", "template: ", "parse error on", "parse \"", "parsing time"];
-    let end = go_prefixes.iter().filter_map(|start| line.find(start)).min().unwrap_or(line.len());
+    let end = go_prefixes
+        .iter()
+        .filter_map(|start| line.find(start))
+        .min()
+        .unwrap_or(line.len());
     line[..end].replace("docker", "shoal")
 }
 
@@ -75,5 +96,8 @@ const FILES: [(&str, &str); 5] = [
     ("plain", "a b\n"),
     ("nameless", "=x\n"),
     ("pem", "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"),
-    ("stack.yml", "{services: {a: {image: a, networks: [gone]}}, networks: {gone: {external: true}}}"),
+    (
+        "stack.yml",
+        "{services: {a: {image: a, networks: [gone]}}, networks: {gone: {external: true}}}",
+    ),
 ];

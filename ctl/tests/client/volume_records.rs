@@ -16,12 +16,19 @@ fn record(name: &str, service: &str, changes: &Value) -> Value {
         "Name": name, "NodeID": "node1", "Hostname": "host1", "User": format!("{service}.1"), "Service": service,
         "Slot": 1, "InUse": true, "Current": true, "Written": true
     });
-    record.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
+    record
+        .as_object_mut()
+        .unwrap()
+        .extend(changes.as_object().unwrap().clone());
     record
 }
 
 fn copies() -> Value {
-    let left = record("data", "db", &json!({"Current": false, "Problem": "left", "NodeRemoved": true}));
+    let left = record(
+        "data",
+        "db",
+        &json!({"Current": false, "Problem": "left", "NodeRemoved": true}),
+    );
     let current = record("data", "db", &json!({}));
     json!({"HasRecords": true, "Nodes": [
         {"Hostname": "host1", "Volumes": [
@@ -34,8 +41,10 @@ fn copies() -> Value {
 
 fn respond(request: &Request) -> FakeResponse {
     let idle_move = |phase: &str| {
-        ok(json!([{"ID": "move1", "Kind": "task", "Name": "db.1", "To": {"Hostname": "host2"}, "Phase": phase,
-            "Idle": true, "Finished": phase == "started"}]))
+        ok(
+            json!([{"ID": "move1", "Kind": "task", "Name": "db.1", "To": {"Hostname": "host2"}, "Phase": phase,
+            "Idle": true, "Finished": phase == "started"}]),
+        )
     };
     match (request.method.as_str(), request.path()) {
         ("GET", "/shoal/volumes") => ok(copies()),
@@ -66,8 +75,17 @@ fn has_removed(fake: &FakeDaemon) -> bool {
 fn the_swarm_s_list_has_a_row_per_copy_and_measures_only_for_a_size() {
     let fake = FakeDaemon::start(respond);
     let (code, out, err) = run(&fake, "volume ls --swarm");
-    assert_eq!((code, err.as_str()), (Some(0), "WARNING: the list is incomplete for host2: node host2 is down\n"));
-    let rows: Vec<String> = out.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
+    assert_eq!(
+        (code, err.as_str()),
+        (
+            Some(0),
+            "WARNING: the list is incomplete for host2: node host2 is down\n"
+        )
+    );
+    let rows: Vec<String> = out
+        .lines()
+        .map(|line| line.split_whitespace().collect::<Vec<_>>().join(" "))
+        .collect();
     let expected = [
         "VOLUME NAME NODE SIZE USED BY CURRENT STATUS LOST WITH ITS NODE",
         "data host1 2kB db.1 yes everything",
@@ -77,15 +95,24 @@ fn the_swarm_s_list_has_a_row_per_copy_and_measures_only_for_a_size() {
     ];
     assert_eq!(rows, expected);
     assert_eq!(targets(&fake), ["/shoal/volumes?records=1&size=1"]);
-    assert_eq!(run(&fake, "volume ls --swarm -q -f name=a").1, "data\ndata\nold\nscratch\n");
-    assert_eq!(targets(&fake), ["/shoal/volumes?records=1&filters=%7B%22name%22%3A%7B%22a%22%3Atrue%7D%7D"]);
+    assert_eq!(
+        run(&fake, "volume ls --swarm -q -f name=a").1,
+        "data\ndata\nold\nscratch\n"
+    );
+    assert_eq!(
+        targets(&fake),
+        ["/shoal/volumes?records=1&filters=%7B%22name%22%3A%7B%22a%22%3Atrue%7D%7D"]
+    );
 }
 
 #[test]
 fn forget_prints_the_notes() {
     let fake = FakeDaemon::start(respond);
     let notes = "db.1 starts with an empty volume data\n".to_owned();
-    assert_eq!(run(&fake, "volume forget data --node host1"), (Some(0), "data\n".to_owned(), notes));
+    assert_eq!(
+        run(&fake, "volume forget data --node host1"),
+        (Some(0), "data\n".to_owned(), notes)
+    );
     assert_eq!(targets(&fake), ["/shoal/volume-records/data?node=host1"]);
     assert_eq!(run(&fake, "volume forget data").0, Some(125));
 }
@@ -94,9 +121,15 @@ fn forget_prints_the_notes() {
 fn the_swarm_s_default_is_a_label() {
     let fake = FakeDaemon::start(respond);
     assert_eq!(run(&fake, "swarm update --wait-for-volumes always").0, Some(0));
-    assert_eq!(fake.take().pop().unwrap().json()["Labels"]["shoal.wait-for-volumes"], "always");
+    assert_eq!(
+        fake.take().pop().unwrap().json()["Labels"]["shoal.wait-for-volumes"],
+        "always"
+    );
     let (code, _, err) = run(&fake, "swarm update --wait-for-volumes yes");
-    assert!(code == Some(1) && err.contains("use one of false, true, always"), "{err}");
+    assert!(
+        code == Some(1) && err.contains("use one of false, true, always"),
+        "{err}"
+    );
 }
 
 #[test]
@@ -105,8 +138,18 @@ fn swarm_update_adds_and_removes_labels() {
         "/swarm" => ok(json!({"Spec": {"Labels": {"kept": "1", "old": "2"}}})),
         _ => respond(request),
     });
-    assert_eq!(run(&fake, "swarm update --label-add shoal.rebalance=true --label-rm old --label-rm none").0, Some(0));
-    assert_eq!(fake.take().pop().unwrap().json()["Labels"], json!({"kept": "1", "shoal.rebalance": "true"}));
+    assert_eq!(
+        run(
+            &fake,
+            "swarm update --label-add shoal.rebalance=true --label-rm old --label-rm none"
+        )
+        .0,
+        Some(0)
+    );
+    assert_eq!(
+        fake.take().pop().unwrap().json()["Labels"],
+        json!({"kept": "1", "shoal.rebalance": "true"})
+    );
     assert_eq!(run(&fake, "swarm update --label-add =true").0, Some(125));
 }
 
@@ -127,8 +170,11 @@ fn node_rm_names_what_it_abandons_and_goes_on_without_a_terminal() {
 #[test]
 fn node_rm_asks_on_a_terminal() {
     let fake = FakeDaemon::start(respond);
-    for (flag, answer, asks, removes) in [("", "n\n", true, false), ("", "y\n", true, true), ("--yes", "", false, true)]
-    {
+    for (flag, answer, asks, removes) in [
+        ("", "n\n", true, false),
+        ("", "y\n", true, true),
+        ("--yes", "", false, true),
+    ] {
         let mut script = fake.client(Path::new("script"));
         script.args(["-qec", &format!("'{SHOAL}' node rm {flag} host1"), "/dev/null"]);
         let mut child = script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
@@ -149,7 +195,10 @@ fn a_drain_names_the_volumes_that_stay() {
     let err = run(&fake, "node update --availability drain --move-volumes --detach host1").2;
     assert!(err.contains("host1: cache of web.1, old;"), "{err}");
     let (_, out, err) = run(&fake, "node update --availability drain --move-volumes host1");
-    assert_eq!(out, "host1\nmove1\ndb.1: finishing on host2\ndb.1: volumes moved to host2\n");
+    assert_eq!(
+        out,
+        "host1\nmove1\ndb.1: finishing on host2\ndb.1: volumes moved to host2\n"
+    );
     assert!(err.starts_with(warning), "{err}");
     assert_eq!(run(&fake, "node update --availability pause host1").2, "");
 }
@@ -170,13 +219,25 @@ fn without_records_nodes_are_drained_and_removed_but_not_if_the_records_cannot_b
         })
     };
     let released = refusing(404, "page not found");
-    for fake in [&released, &refusing(400, "this change requires format version 6 on every manager")] {
+    for fake in [
+        &released,
+        &refusing(400, "this change requires format version 6 on every manager"),
+    ] {
         for command in ["node rm host1", "node update --availability drain host1"] {
-            assert_eq!(run(fake, command), (Some(0), "host1\n".to_owned(), String::new()), "{command}");
+            assert_eq!(
+                run(fake, command),
+                (Some(0), "host1\n".to_owned(), String::new()),
+                "{command}"
+            );
         }
     }
     for command in ["volume ls --swarm", "volume forget data --node host1"] {
-        assert!(run(&released, command).2.contains("the daemon does not support this command"), "{command}");
+        assert!(
+            run(&released, command)
+                .2
+                .contains("the daemon does not support this command"),
+            "{command}"
+        );
     }
     let fake = refusing(503, "the leader did not respond");
     assert_eq!((run(&fake, "node rm host1").0, has_removed(&fake)), (Some(1), false));

@@ -60,13 +60,19 @@ impl Config {
             add(&mut self.statics, key, &value);
         }
         let has_provider = self.statics.keys().any(|key| key.starts_with("providers."));
-        let is_exposed_by_default =
-            has_provider && self.provider_values("exposedbydefault").iter().all(|value| is_true(value));
+        let is_exposed_by_default = has_provider
+            && self
+                .provider_values("exposedbydefault")
+                .iter()
+                .all(|value| is_true(value));
         let constraints = self.provider_values("constraints");
         let mut notes = Vec::new();
         for index in 0..self.services.len() {
             let service = &self.services[index];
-            let is_enabled = service.labels.get("traefik.enable").map_or(is_exposed_by_default, |it| is_true(it));
+            let is_enabled = service
+                .labels
+                .get("traefik.enable")
+                .map_or(is_exposed_by_default, |it| is_true(it));
             let mut settings = section(&service.labels, "traefik.");
             let has = |part: &str| settings.keys().any(|key| key.contains(part));
             let has_routers = has(".routers.");
@@ -77,7 +83,10 @@ impl Config {
                 settings.insert(format!("v1.routers.{}.rule", service.key), String::new());
             } else if !is_enabled {
                 if service.is_own && has_routers {
-                    notes.push(format!("Skipping service {}, which lacks traefik.enable=true.", service.key));
+                    notes.push(format!(
+                        "Skipping service {}, which lacks traefik.enable=true.",
+                        service.key
+                    ));
                 }
                 continue;
             } else if has_default_router {
@@ -85,7 +94,11 @@ impl Config {
             }
             if !constraints.iter().all(|constraint| service.meets(constraint)) {
                 let rules: Vec<String> = settings.keys().filter(|key| key.ends_with(".rule")).cloned().collect();
-                settings.extend(rules.iter().map(|key| (format!("{key}.constraints"), constraints.join(" "))));
+                settings.extend(
+                    rules
+                        .iter()
+                        .map(|key| (format!("{key}.constraints"), constraints.join(" "))),
+                );
             }
             self.define(settings, Some(index));
         }
@@ -107,7 +120,10 @@ impl Config {
             }
         }
         for (id, settings) in found {
-            let known = self.definitions.entry(id.clone()).or_insert(Definition { settings: settings.clone(), owner });
+            let known = self.definitions.entry(id.clone()).or_insert(Definition {
+                settings: settings.clone(),
+                owner,
+            });
             // Several services may repeat one middleware.
             let has_two_owners = known.owner != owner && id.0 != "http.middlewares";
             if known.settings != settings || has_two_owners {
@@ -123,16 +139,18 @@ impl Config {
                 Err(Obstacle(format!("{name} is defined more than once")))
             }
             Some(found) => Ok(found.clone()),
-            None => {
-                Err(Obstacle(format!("{name} is not among the {kind}: add the file that defines it with --traefik")))
-            }
+            None => Err(Obstacle(format!(
+                "{name} is not among the {kind}: add the file that defines it with --traefik"
+            ))),
         }
     }
 
     /// Returns the service that Traefik reaches at a host name. The stack's own comes first.
     pub(crate) fn service_named(&self, host: &str) -> Option<usize> {
         let host = host.strip_prefix("tasks.").unwrap_or(host);
-        let mut found: Vec<usize> = (0..self.services.len()).filter(|it| self.services[*it].is_named(host)).collect();
+        let mut found: Vec<usize> = (0..self.services.len())
+            .filter(|it| self.services[*it].is_named(host))
+            .collect();
         if found.len() > 1 {
             found.retain(|index| self.services[*index].is_own);
         }

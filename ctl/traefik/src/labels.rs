@@ -24,11 +24,20 @@ pub(crate) fn add_to(document: &mut Value, routers: &[Router]) {
     let mut services: BTreeMap<&String, ServiceRoutes<'_>> = BTreeMap::new();
     for (converted, route) in overlap::routes(routers).filter(|(_, route)| !overlap::is_replaced(route, routers)) {
         let selector = format!("{}/{}", route.term.host, route.term.path.trim_start_matches('/'));
-        services.entry(&converted.service).or_default().insert(selector, ServedRoute { route, port: converted.port });
+        services.entry(&converted.service).or_default().insert(
+            selector,
+            ServedRoute {
+                route,
+                port: converted.port,
+            },
+        );
     }
     document["services"] = json!({});
     for (service, routes) in services {
-        for secret in routes.values().filter_map(|served| served.route.options.get(ROUTE_BASIC_AUTH)) {
+        for secret in routes
+            .values()
+            .filter_map(|served| served.route.options.get(ROUTE_BASIC_AUTH))
+        {
             document["secrets"][secret]["file"] = format!("{secret}.htpasswd").into();
         }
         document["services"][service]["deploy"]["labels"] = labels(&routes).into_iter().collect();

@@ -15,7 +15,11 @@ const HEADERS: [(&str, &str, &str); 11] = [
     ("browserxssfilter", "x-xss-protection", "1; mode=block"),
     ("custombrowserxssvalue", "x-xss-protection", ""),
     ("contentsecuritypolicy", "content-security-policy", ""),
-    ("contentsecuritypolicyreportonly", "content-security-policy-report-only", ""),
+    (
+        "contentsecuritypolicyreportonly",
+        "content-security-policy-report-only",
+        "",
+    ),
     ("publickey", "public-key-pins", ""),
     ("referrerpolicy", "referrer-policy", ""),
     ("featurepolicy", "feature-policy", ""),
@@ -23,7 +27,13 @@ const HEADERS: [(&str, &str, &str); 11] = [
 ];
 
 /// The headers that Traefik's users set, and that the managers would refuse.
-const FIXED: [&str; 5] = ["connection", "content-length", "keep-alive", "transfer-encoding", "upgrade"];
+const FIXED: [&str; 5] = [
+    "connection",
+    "content-length",
+    "keep-alive",
+    "transfer-encoding",
+    "upgrade",
+];
 
 pub(crate) struct Route {
     pub(crate) term: Term,
@@ -45,7 +55,11 @@ impl Route {
     }
 
     pub(crate) fn apply(&mut self, name: &str, settings: &Settings, config: &Config) -> Result<(), Obstacle> {
-        let kind = settings.keys().next().and_then(|key| key.split('.').next()).unwrap_or_default();
+        let kind = settings
+            .keys()
+            .next()
+            .and_then(|key| key.split('.').next())
+            .unwrap_or_default();
         check_known(settings, kind)?;
         let own = section(settings, &format!("{kind}."));
         let get = |key: &str| own.get(key).map_or("", String::as_str);
@@ -65,7 +79,11 @@ impl Route {
                 )?;
                 self.note("Shoal streams bodies instead of buffering them, and does not limit responses.");
                 let limit = get("maxrequestbodybytes");
-                if matches!(limit, "" | "0") { Ok(()) } else { self.set(label::ROUTE_MAX_BODY, limit) }
+                if matches!(limit, "" | "0") {
+                    Ok(())
+                } else {
+                    self.set(label::ROUTE_MAX_BODY, limit)
+                }
             }
             "compress" if settings.get(kind).is_none_or(|value| value != "false") => {
                 known("excludedcontenttypes includedcontenttypes minresponsebodybytes encodings defaultencoding")?;
@@ -111,7 +129,9 @@ impl Route {
                 Ok(true)
             }
             None if !from.starts_with(&format!("{}/", self.prefix)) => Ok(false),
-            _ => Err(Obstacle(format!("{from} is not the router's path: give it a router with that PathPrefix"))),
+            _ => Err(Obstacle(format!(
+                "{from} is not the router's path: give it a router with that PathPrefix"
+            ))),
         }
     }
 
@@ -123,7 +143,10 @@ impl Route {
             if prefix == self.term.path {
                 return self.set(label::ROUTE_STRIP_PREFIX, "true");
             }
-            return self.set(&format!("{ROUTE_OPTION_PREFIX}request-header.x-forwarded-prefix"), &prefix);
+            return self.set(
+                &format!("{ROUTE_OPTION_PREFIX}request-header.x-forwarded-prefix"),
+                &prefix,
+            );
         }
         Ok(())
     }
@@ -140,8 +163,14 @@ impl Route {
         }
         let name = name.split('@').next().unwrap_or(name).to_lowercase();
         let is_bcrypt = list(own.get("users")).iter().all(|user| user.contains(":$2"));
-        let hashes = if is_bcrypt { "They must have bcrypt hashes" } else { "Their hashes are not bcrypt" };
-        self.note(&format!("Write the users of {name} to {secret}.htpasswd. {hashes}: use `htpasswd -nB USER`."));
+        let hashes = if is_bcrypt {
+            "They must have bcrypt hashes"
+        } else {
+            "Their hashes are not bcrypt"
+        };
+        self.note(&format!(
+            "Write the users of {name} to {secret}.htpasswd. {hashes}: use `htpasswd -nB USER`."
+        ));
         if !own.get("removeheader").is_some_and(|value| is_true(value)) {
             self.note("Behind basic authentication, tasks no longer get the Authorization header.");
         }
@@ -153,7 +182,10 @@ impl Route {
             return Err("Shoal asks the sign-in service before it changes the path".into());
         }
         let outside = "Shoal asks only a service of the swarm, at an address such as http://authelia:9091/PATH";
-        let address = own.get("address").and_then(|address| address.strip_prefix("http://")).ok_or(outside)?;
+        let address = own
+            .get("address")
+            .and_then(|address| address.strip_prefix("http://"))
+            .ok_or(outside)?;
         let (authority, target) = address.split_at(address.find('/').unwrap_or(address.len()));
         let (host, port) = authority.split_once(':').unwrap_or((authority, "80"));
         let name = match config.service_named(host).map(|index| &config.services[index]) {
@@ -171,27 +203,56 @@ impl Route {
     }
 
     fn rate_limit(&mut self, own: &Settings) -> Result<(), Obstacle> {
-        let Some(average) = own.get("average").filter(|average| *average != "0") else { return Ok(()) };
+        let Some(average) = own.get("average").filter(|average| *average != "0") else {
+            return Ok(());
+        };
         let period = own.get("period").map_or("1s", String::as_str);
-        let unit = if period.ends_with(|last: char| last.is_ascii_digit()) { "s" } else { "" };
+        let unit = if period.ends_with(|last: char| last.is_ascii_digit()) {
+            "s"
+        } else {
+            ""
+        };
         self.note("Each node counts a client's requests alone, and refuses an early request instead of delaying it.");
         self.set(label::ROUTE_RATE_LIMIT, &format!("{average}/{period}{unit}"))?;
-        self.set(label::ROUTE_RATE_BURST, own.get("burst").filter(|burst| *burst != "0").map_or("1", String::as_str))
+        self.set(
+            label::ROUTE_RATE_BURST,
+            own.get("burst")
+                .filter(|burst| *burst != "0")
+                .map_or("1", String::as_str),
+        )
     }
 
     fn redirect(&mut self, own: &Settings) -> Result<(), Obstacle> {
         let (regex, replacement) = own.get("regex").zip(own.get("replacement")).ok_or(PATTERN)?;
-        let (from, to) = literal_prefixes(&regex.trim_start_matches('^').replacen("https?", "https", 1), replacement)?;
-        let scheme = if self.is_tls || regex.contains("https?") { "https" } else { "http" };
+        let (from, to) = literal_prefixes(
+            &regex.trim_start_matches('^').replacen("https?", "https", 1),
+            replacement,
+        )?;
+        let scheme = if self.is_tls || regex.contains("https?") {
+            "https"
+        } else {
+            "http"
+        };
         if !from.starts_with("http") || self.term.host.starts_with('*') {
             return Err(PATTERN.into());
         }
         let url = format!("{scheme}://{}{}/", self.term.host, self.prefix);
         let Some(rest) = url.strip_prefix(&from) else {
-            return if from.starts_with(&url) { Err(PATTERN.into()) } else { Ok(()) };
+            return if from.starts_with(&url) {
+                Err(PATTERN.into())
+            } else {
+                Ok(())
+            };
         };
-        let status = if own.get("permanent").is_some_and(|value| is_true(value)) { 301 } else { 302 };
-        self.set(label::ROUTE_REDIRECT_TO, &format!("{status} {}/*", format!("{to}{rest}").trim_end_matches('/')))
+        let status = if own.get("permanent").is_some_and(|value| is_true(value)) {
+            301
+        } else {
+            302
+        };
+        self.set(
+            label::ROUTE_REDIRECT_TO,
+            &format!("{status} {}/*", format!("{to}{rest}").trim_end_matches('/')),
+        )
     }
 
     fn headers(&mut self, mut own: Settings) -> Result<(), Obstacle> {
@@ -205,21 +266,39 @@ impl Route {
         if let Some(seconds) = own.get("stsseconds").filter(|seconds| *seconds != "0")
             && (self.is_tls || own.contains_key("forcestsheader"))
         {
-            let subdomains = if own.contains_key("stsincludesubdomains") { "; includeSubDomains" } else { "" };
-            let preload = if own.contains_key("stspreload") { "; preload" } else { "" };
-            response.insert("strict-transport-security".to_owned(), format!("max-age={seconds}{subdomains}{preload}"));
+            let subdomains = if own.contains_key("stsincludesubdomains") {
+                "; includeSubDomains"
+            } else {
+                ""
+            };
+            let preload = if own.contains_key("stspreload") {
+                "; preload"
+            } else {
+                ""
+            };
+            response.insert(
+                "strict-transport-security".to_owned(),
+                format!("max-age={seconds}{subdomains}{preload}"),
+            );
         }
         response.extend(section(&own, "customresponseheaders."));
         let request = section(&own, "customrequestheaders.");
-        if let Some(name) = response.keys().chain(request.keys()).find(|name| FIXED.contains(&name.as_str())) {
+        if let Some(name) = response
+            .keys()
+            .chain(request.keys())
+            .find(|name| FIXED.contains(&name.as_str()))
+        {
             return Err(Obstacle(format!("only the proxy can set the header {name}")));
         }
         // The first middleware is the last to see a response.
         for (name, value) in response {
-            self.options.entry(format!("{ROUTE_OPTION_PREFIX}response-header.{name}")).or_insert(value);
+            self.options
+                .entry(format!("{ROUTE_OPTION_PREFIX}response-header.{name}"))
+                .or_insert(value);
         }
         for (name, value) in request {
-            self.options.insert(format!("{ROUTE_OPTION_PREFIX}request-header.{name}"), value);
+            self.options
+                .insert(format!("{ROUTE_OPTION_PREFIX}request-header.{name}"), value);
         }
         if self.is_tls {
             own.remove("sslredirect");
@@ -239,14 +318,28 @@ const PATTERN: &str = "Shoal has no patterns, and only ^PREFIX(.*) with OTHER${1
 
 /// Reads a pattern and its replacement that only exchange one prefix for another.
 fn literal_prefixes(regex: &str, replacement: &str) -> Result<(String, String), Obstacle> {
-    let from = regex.trim_end_matches('$').strip_suffix("(.*)").ok_or(PATTERN)?.replace("\\.", ".").replace("\\/", "/");
-    let to = replacement.strip_suffix("${1}").or(replacement.strip_suffix("$1")).ok_or(PATTERN)?;
+    let from = regex
+        .trim_end_matches('$')
+        .strip_suffix("(.*)")
+        .ok_or(PATTERN)?
+        .replace("\\.", ".")
+        .replace("\\/", "/");
+    let to = replacement
+        .strip_suffix("${1}")
+        .or(replacement.strip_suffix("$1"))
+        .ok_or(PATTERN)?;
     let is_literal = !from.contains(['\\', '(', '[', '{', '*', '+', '?', '|', '^', '$']) && !to.contains(['$', '?']);
-    if is_literal && from.ends_with('/') == to.ends_with('/') { Ok((from, to.to_owned())) } else { Err(PATTERN.into()) }
+    if is_literal && from.ends_with('/') == to.ends_with('/') {
+        Ok((from, to.to_owned()))
+    } else {
+        Err(PATTERN.into())
+    }
 }
 
 pub(crate) fn is_https_redirect(settings: &Settings) -> bool {
-    settings.get("redirectscheme.scheme").is_some_and(|scheme| scheme == "https")
+    settings
+        .get("redirectscheme.scheme")
+        .is_some_and(|scheme| scheme == "https")
         && settings.get("redirectscheme.port").is_none_or(|port| port == "443")
         && check_known(settings, "redirectscheme").is_ok()
 }

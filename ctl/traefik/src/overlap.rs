@@ -18,7 +18,12 @@ pub(crate) fn resolve(routers: &mut [Router]) -> Vec<String> {
     for (_, route) in routes(routers).filter(|(_, route)| !route.term.path.is_empty()) {
         let is_open = |wider: &Route| {
             let mut guards = [ROUTE_ALLOW, ROUTE_BASIC_AUTH, ROUTE_FORWARD_AUTH].into_iter();
-            guards.any(|key| route.options.get(key).is_some_and(|value| wider.options.get(key) != Some(value)))
+            guards.any(|key| {
+                route
+                    .options
+                    .get(key)
+                    .is_some_and(|value| wider.options.get(key) != Some(value))
+            })
         };
         let host = &route.term.host;
         let path = &route.term.path;
@@ -66,15 +71,28 @@ fn problem(router: &Router, all: &[Router]) -> Option<String> {
     });
     for route in converted.routes.iter().filter(|route| !is_replaced(route, all)) {
         let own = &route.term;
-        for (other, term) in rivals.clone().flat_map(|other| other.terms.iter().map(move |term| (other, term))) {
+        for (other, term) in rivals
+            .clone()
+            .flat_map(|other| other.terms.iter().map(move |term| (other, term)))
+        {
             if !own.shares_host(term) || !(own.path.starts_with(&term.path) || is_below(&term.path, &own.path)) {
                 continue;
             }
-            let is_narrower =
-                if term.host == own.host { is_below(&term.path, &own.path) } else { own.covers(&term.host) };
+            let is_narrower = if term.host == own.host {
+                is_below(&term.path, &own.path)
+            } else {
+                own.covers(&term.host)
+            };
             if !is_narrower || !routes(all).any(|(_, it)| it.term.host == term.host && it.term.path == term.path) {
-                let state = if other.outcome.is_ok() { "has no lower priority" } else { "is not converted" };
-                return Some(format!("it would get the requests of router {}, which {state}", other.name));
+                let state = if other.outcome.is_ok() {
+                    "has no lower priority"
+                } else {
+                    "is not converted"
+                };
+                return Some(format!(
+                    "it would get the requests of router {}, which {state}",
+                    other.name
+                ));
             }
         }
     }

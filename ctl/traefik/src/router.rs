@@ -34,9 +34,17 @@ pub(crate) struct Converted {
 
 pub(crate) fn routers(config: &Config) -> Vec<Router> {
     let mut routers = Vec::new();
-    for ((kind, name), definition) in config.definitions.iter().filter(|((kind, _), _)| kind.ends_with(".routers")) {
+    for ((kind, name), definition) in config
+        .definitions
+        .iter()
+        .filter(|((kind, _), _)| kind.ends_with(".routers"))
+    {
         let rule = definition.settings.get("rule").map_or("", String::as_str);
-        let priority = definition.settings.get("priority").and_then(|text| text.parse().ok()).filter(|it| *it != 0);
+        let priority = definition
+            .settings
+            .get("priority")
+            .and_then(|text| text.parse().ok())
+            .filter(|it| *it != 0);
         let mut router = Router {
             name: name.clone(),
             is_reported: definition.owner.is_none_or(|index| config.services[index].is_own),
@@ -65,12 +73,17 @@ impl Router {
         self.is_plain = !is_tls;
         config.find("http.routers", &self.name, *owner)?;
         if let Some(constraints) = settings.get("rule.constraints") {
-            return Err(Obstacle(format!("its service may not meet Traefik's constraints, {constraints}")));
+            return Err(Obstacle(format!(
+                "its service may not meet Traefik's constraints, {constraints}"
+            )));
         }
         let known = "rule rulesyntax priority entrypoints middlewares service observability tls";
         check_known(settings, known)?;
         check_known(&section(settings, "tls."), "certresolver domains options")?;
-        if settings.get("middlewares").is_some_and(|names| names.split(',').any(|name| name.trim().is_empty())) {
+        if settings
+            .get("middlewares")
+            .is_some_and(|names| names.split(',').any(|name| name.trim().is_empty()))
+        {
             return Err("a name in its middlewares is empty: set the variable, or remove it".into());
         }
         let mut middlewares = Vec::new();
@@ -100,15 +113,28 @@ impl Router {
         let is_named = !names.is_empty();
         if !is_named {
             let defaults = all.iter().filter(|(_, value)| is_true(value));
-            names.extend(defaults.filter_map(|(key, _)| key.strip_suffix(".asdefault")).map(str::to_owned));
+            names.extend(
+                defaults
+                    .filter_map(|(key, _)| key.strip_suffix(".asdefault"))
+                    .map(str::to_owned),
+            );
         }
         if names.is_empty() {
-            names.extend(all.keys().filter_map(|key| key.strip_suffix(".address")).map(str::to_owned));
+            names.extend(
+                all.keys()
+                    .filter_map(|key| key.strip_suffix(".address"))
+                    .map(str::to_owned),
+            );
         }
-        let entries: Vec<Settings> = names.iter().map(|it| section(&all, &format!("{}.", it.to_lowercase()))).collect();
+        let entries: Vec<Settings> = names
+            .iter()
+            .map(|it| section(&all, &format!("{}.", it.to_lowercase())))
+            .collect();
         let on_port = |port: &str| {
             entries.iter().find(|entry| {
-                let address = entry.get("address").map_or("", |address| address.trim_end_matches("/tcp"));
+                let address = entry
+                    .get("address")
+                    .map_or("", |address| address.trim_end_matches("/tcp"));
                 matches!(address.strip_suffix(port), Some(":" | "0.0.0.0:" | "[::]:"))
             })
         };
@@ -122,7 +148,9 @@ impl Router {
                     self.terms.clear();
                 }
                 let names = names.join(",");
-                Err(Obstacle(format!("entry point {names} is neither HTTP on :80 nor HTTPS on :443: see --entrypoint")))
+                Err(Obstacle(format!(
+                    "entry point {names} is neither HTTP on :80 nor HTTPS on :443: see --entrypoint"
+                )))
             }
         }
     }
@@ -142,7 +170,9 @@ fn expand(
     for name in list(names) {
         let found = config.find("http.middlewares", &name, owner)?;
         if all.len() == ITEMS_MAX {
-            return Err(Obstacle(format!("it has a cycle of chains, or more than {ITEMS_MAX} middlewares")));
+            return Err(Obstacle(format!(
+                "it has a cycle of chains, or more than {ITEMS_MAX} middlewares"
+            )));
         }
         all.push((name, found.settings.clone()));
         if let Some(members) = found.settings.get("chain.middlewares") {
@@ -156,7 +186,10 @@ fn expand(
 fn check_tls(name: Option<&String>, config: &Config) -> Result<(), Obstacle> {
     let options = match name.filter(|name| *name != "default") {
         Some(name) => Some(config.find("tls.options", name, None)?),
-        None => config.definitions.get(&("tls.options".to_owned(), "default@file".to_owned())).cloned(),
+        None => config
+            .definitions
+            .get(&("tls.options".to_owned(), "default@file".to_owned()))
+            .cloned(),
     };
     let known = "minversion maxversion ciphersuites curvepreferences snistrict alpnprotocols preferserverciphersuites";
     check_known(&options.unwrap_or_default().settings, known)
@@ -168,16 +201,33 @@ fn route(term: &Term, is_tls: bool, middlewares: &[(String, Settings)], config: 
     }
     let host = &term.host;
     if is_tls && host != "localhost" && (!host.contains('.') || host.parse::<std::net::Ipv4Addr>().is_ok()) {
-        return Err(Obstacle(format!("Shoal cannot obtain a certificate for the host {host}: use a name in a domain")));
+        return Err(Obstacle(format!(
+            "Shoal cannot obtain a certificate for the host {host}: use a name in a domain"
+        )));
     }
     let prefix = term.path.clone();
-    let mut route = Route { term: term.clone(), is_tls, prefix, options: Settings::new(), notes: Vec::new() };
+    let mut route = Route {
+        term: term.clone(),
+        is_tls,
+        prefix,
+        options: Settings::new(),
+        notes: Vec::new(),
+    };
     for (name, settings) in middlewares {
-        route.apply(name, settings, config).map_err(|obstacle| Obstacle(format!("middleware {name}: {obstacle}")))?;
+        route
+            .apply(name, settings, config)
+            .map_err(|obstacle| Obstacle(format!("middleware {name}: {obstacle}")))?;
     }
-    let implied = if route.options.contains_key(label::ROUTE_STRIP_PREFIX) { "" } else { &term.path };
+    let implied = if route.options.contains_key(label::ROUTE_STRIP_PREFIX) {
+        ""
+    } else {
+        &term.path
+    };
     if route.prefix != implied {
-        route.set(label::ROUTE_REPLACE_PREFIX, &format!("/{}", route.prefix.trim_start_matches('/')))?;
+        route.set(
+            label::ROUTE_REPLACE_PREFIX,
+            &format!("/{}", route.prefix.trim_start_matches('/')),
+        )?;
     }
     route.note("Tasks no longer get X-Forwarded-Port, X-Forwarded-Server and X-Replaced-Path.");
     if is_tls {
@@ -193,20 +243,32 @@ fn route(term: &Term, is_tls: bool, middlewares: &[(String, Settings)], config: 
 }
 
 fn backend(router: &Definition, config: &Config, mut routes: Vec<Route>) -> Result<Converted, Obstacle> {
-    let is_redirect = routes.iter().all(|route| route.options.contains_key(label::ROUTE_REDIRECT_TO));
-    let siblings =
-        config.definitions.iter().filter(|((kind, _), it)| kind == "http.services" && it.owner == router.owner);
+    let is_redirect = routes
+        .iter()
+        .all(|route| route.options.contains_key(label::ROUTE_REDIRECT_TO));
+    let siblings = config
+        .definitions
+        .iter()
+        .filter(|((kind, _), it)| kind == "http.services" && it.owner == router.owner);
     let siblings: Vec<&String> = siblings.map(|((_, name), _)| name).collect();
-    let name = router.settings.get("service").filter(|name| !(is_redirect && name.ends_with("@internal")));
+    let name = router
+        .settings
+        .get("service")
+        .filter(|name| !(is_redirect && name.ends_with("@internal")));
     let Definition { settings, owner } = match (name, &siblings[..]) {
         (Some(name), _) if name.ends_with("@internal") => {
             return Err(Obstacle(format!("{name} is a part of Traefik, and goes with it")));
         }
         (Some(name), _) | (None, &[name]) => config.find("http.services", name, router.owner)?,
-        (None, []) => Definition { settings: Settings::new(), owner: router.owner },
+        (None, []) => Definition {
+            settings: Settings::new(),
+            owner: router.owner,
+        },
         (None, _) => return Err("it does not say which of several services it uses".into()),
     };
-    let service = owner.map(|index| &config.services[index]).filter(|it| it.is_own && !it.is_traefik());
+    let service = owner
+        .map(|index| &config.services[index])
+        .filter(|it| it.is_own && !it.is_traefik());
     let service = service.ok_or("its server is Traefik itself, or has no labels in this stack")?;
     check_known(&settings, "loadbalancer")?;
     let own = section(&settings, "loadbalancer.");
@@ -239,7 +301,10 @@ fn backend(router: &Definition, config: &Config, mut routes: Vec<Route>) -> Resu
                 )));
             }
         }
-        if own.iter().any(|(key, value)| key.starts_with("sticky") && value != "false") {
+        if own
+            .iter()
+            .any(|(key, value)| key.starts_with("sticky") && value != "false")
+        {
             route.note("Shoal names the sticky cookie and sets its attributes itself.");
             route.set(label::ROUTE_STICKY, "true")?;
         }
@@ -250,5 +315,9 @@ fn backend(router: &Definition, config: &Config, mut routes: Vec<Route>) -> Resu
     let port = own.get("server.port").cloned().or_else(|| service.only_port().cloned());
     let port = port.and_then(|port| port.parse().ok()).filter(|port| *port > 0);
     let port = port.ok_or("its port is unknown: add the label traefik.http.services.NAME.loadbalancer.server.port")?;
-    Ok(Converted { service: service.key.clone(), port, routes })
+    Ok(Converted {
+        service: service.key.clone(),
+        port,
+        routes,
+    })
 }

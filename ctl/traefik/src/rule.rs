@@ -18,7 +18,11 @@ pub(crate) struct Term {
 
 impl Term {
     fn any(problem: Option<String>) -> Self {
-        Self { host: "*".to_owned(), path: String::new(), problem }
+        Self {
+            host: "*".to_owned(),
+            path: String::new(),
+            problem,
+        }
     }
 
     fn of(matcher: &str, value: &str) -> Self {
@@ -35,11 +39,17 @@ impl Term {
             }
             "hostregexp" if !value.contains('|') => {
                 let pattern = value.trim_end_matches('$').replace("\\.", ".").to_ascii_lowercase();
-                let suffix = pattern.rsplit(|character| !is_in_name(character)).next().unwrap_or_default();
+                let suffix = pattern
+                    .rsplit(|character| !is_in_name(character))
+                    .next()
+                    .unwrap_or_default();
                 term.host += suffix.find('.').map_or("", |dot| &suffix[dot..]);
             }
             name @ ("path" | "pathprefix") if value.starts_with('/') => {
-                let plain = value.split(|character| !is_in_path(character)).next().unwrap_or_default();
+                let plain = value
+                    .split(|character| !is_in_path(character))
+                    .next()
+                    .unwrap_or_default();
                 term.path = plain.trim_end_matches('/').to_owned();
                 is_exact = name == "pathprefix" && plain == value;
             }
@@ -55,7 +65,8 @@ impl Term {
         let mut term = self.clone();
         term.problem = term.problem.or_else(|| other.problem.clone());
         if (term.host != "*" && other.host != "*") || (!term.path.is_empty() && !other.path.is_empty()) {
-            term.problem.get_or_insert_with(|| "its rule requires two hosts or two paths at once".to_owned());
+            term.problem
+                .get_or_insert_with(|| "its rule requires two hosts or two paths at once".to_owned());
         }
         if term.host == "*" {
             term.host.clone_from(&other.host);
@@ -68,7 +79,9 @@ impl Term {
 
     /// Returns whether the names that `host` stands for may match this term's host. A pattern need not be anchored.
     pub(crate) fn covers(&self, host: &str) -> bool {
-        self.host.strip_prefix('*').map_or(self.host == host, |part| host.contains(part))
+        self.host
+            .strip_prefix('*')
+            .map_or(self.host == host, |part| host.contains(part))
     }
 
     pub(crate) fn shares_host(&self, other: &Self) -> bool {
@@ -99,7 +112,10 @@ fn alternatives(rest: &mut &str, depth: usize) -> Option<Vec<Term>> {
         let mut terms = operand(rest, depth)?;
         while skip(rest, "&&") && terms.len() <= ITEMS_MAX {
             let right = operand(rest, depth)?;
-            terms = terms.iter().flat_map(|left| right.iter().map(|right| left.and(right))).collect();
+            terms = terms
+                .iter()
+                .flat_map(|left| right.iter().map(|right| left.and(right)))
+                .collect();
         }
         all.append(&mut terms);
         if all.len() > ITEMS_MAX {
@@ -117,7 +133,9 @@ fn operand(rest: &mut &str, depth: usize) -> Option<Vec<Term>> {
     }
     if skip(rest, "!") {
         operand(rest, depth + 1)?;
-        return Some(vec![Term::any(Some("Shoal has no equivalent of ! in a rule".to_owned()))]);
+        return Some(vec![Term::any(Some(
+            "Shoal has no equivalent of ! in a rule".to_owned(),
+        ))]);
     }
     let mut terms = Vec::new();
     if skip(rest, "(") {

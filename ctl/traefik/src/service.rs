@@ -62,7 +62,10 @@ impl Service {
             aliases,
             network_mode: text("network_mode"),
             published: list("ports").map(PublishedPort::from_file).collect(),
-            exposed: list("expose").flat_map(texts).map(|entry| container_port(&entry)).collect(),
+            exposed: list("expose")
+                .flat_map(texts)
+                .map(|entry| container_port(&entry))
+                .collect(),
             mounted_paths: list("volumes").chain(list("configs")).flat_map(mounted_paths).collect(),
         }
     }
@@ -70,11 +73,19 @@ impl Service {
     /// Reads a running service. `stack` is the one that is converted, or `None` for the services outside stacks.
     pub(crate) fn from_spec(spec: &ServiceSpec, stack: Option<&str>) -> Self {
         let own_stack = spec.labels.get(STACK_LABEL).map(String::as_str);
-        let key = own_stack.and_then(|stack| spec.name.strip_prefix(stack)?.strip_prefix('_')).unwrap_or(&spec.name);
+        let key = own_stack
+            .and_then(|stack| spec.name.strip_prefix(stack)?.strip_prefix('_'))
+            .unwrap_or(&spec.name);
         let container = spec.task_template.container_spec.clone().unwrap_or_default();
         let labels = container.labels.iter().chain(&spec.labels);
-        let mounts = container.mounts.into_iter().flat_map(|mount| [mount.source, mount.target]);
-        let configs = container.configs.into_iter().filter_map(|config| Some(config.file?.name));
+        let mounts = container
+            .mounts
+            .into_iter()
+            .flat_map(|mount| [mount.source, mount.target]);
+        let configs = container
+            .configs
+            .into_iter()
+            .filter_map(|config| Some(config.file?.name));
         Self {
             key: key.to_owned(),
             name: spec.name.clone(),
@@ -83,7 +94,12 @@ impl Service {
             image: container.image,
             arguments: [container.command, container.args].concat(),
             environment: container.env,
-            aliases: spec.task_template.networks.iter().flat_map(|network| network.aliases.clone()).collect(),
+            aliases: spec
+                .task_template
+                .networks
+                .iter()
+                .flat_map(|network| network.aliases.clone())
+                .collect(),
             mounted_paths: mounts.chain(configs).collect(),
             ..Self::default()
         }
@@ -97,12 +113,16 @@ impl Service {
                 settings.insert(key.replace('_', ".").to_lowercase(), value.to_owned());
             }
         }
-        let line = format!(" {}", self.arguments.join(" ")).replace(['"', '\''], "").replace('\n', " ");
+        let line = format!(" {}", self.arguments.join(" "))
+            .replace(['"', '\''], "")
+            .replace('\n', " ");
         for argument in line.split(" --").skip(1) {
             let (key, value) = argument.split_once(['=', ' ']).unwrap_or((argument, "true"));
             add(&mut settings, key.to_lowercase(), value.trim());
         }
-        let is_traefik = settings.keys().any(|key| key.starts_with("entrypoints.") || key.starts_with("providers."));
+        let is_traefik = settings
+            .keys()
+            .any(|key| key.starts_with("entrypoints.") || key.starts_with("providers."));
         if is_traefik { settings } else { Settings::new() }
     }
 
@@ -113,7 +133,9 @@ impl Service {
 
     /// Returns whether it mounts a file with one of the names under which Traefik looks for its static configuration.
     pub(crate) fn mounts_static_file(&self) -> bool {
-        self.mounted_paths.iter().any(|path| path.contains("/traefik.y") || path.contains("/traefik.toml"))
+        self.mounted_paths
+            .iter()
+            .any(|path| path.contains("/traefik.y") || path.contains("/traefik.toml"))
     }
 
     /// Returns whether it publishes port 80 or 443 on a single address.
@@ -127,8 +149,17 @@ impl Service {
 
     /// Traefik would also see the ports of the image, so a choice among several would be a guess.
     pub(crate) fn only_port(&self) -> Option<&String> {
-        let ports: BTreeSet<&String> = self.published.iter().map(|port| &port.target).chain(&self.exposed).collect();
-        if ports.len() == 1 { ports.into_iter().next() } else { None }
+        let ports: BTreeSet<&String> = self
+            .published
+            .iter()
+            .map(|port| &port.target)
+            .chain(&self.exposed)
+            .collect();
+        if ports.len() == 1 {
+            ports.into_iter().next()
+        } else {
+            None
+        }
     }
 
     pub(crate) fn has_own_network(&self) -> bool {
@@ -142,7 +173,9 @@ impl Service {
     /// Returns whether it is known to meet a provider's constraint. Only a single `Label(KEY, VALUE)` is understood.
     pub(crate) fn meets(&self, constraint: &str) -> bool {
         let constraint = constraint.replace([' ', '`', '"'], "");
-        self.labels.iter().any(|(key, value)| constraint == format!("Label({key},{value})"))
+        self.labels
+            .iter()
+            .any(|(key, value)| constraint == format!("Label({key},{value})"))
     }
 }
 
@@ -154,18 +187,30 @@ impl PublishedPort {
             None => entry["host_ip"].as_str(),
         };
         let target = texts(entry.get("target").unwrap_or(entry)).concat();
-        Self { address: address.unwrap_or_default().to_owned(), target: container_port(&target) }
+        Self {
+            address: address.unwrap_or_default().to_owned(),
+            target: container_port(&target),
+        }
     }
 }
 
 /// Returns the last part of `[[ADDRESS:]PUBLISHED:]TARGET[/tcp]`.
 fn container_port(entry: &str) -> String {
-    entry.rsplit(':').next().unwrap_or_default().trim_end_matches("/tcp").to_owned()
+    entry
+        .rsplit(':')
+        .next()
+        .unwrap_or_default()
+        .trim_end_matches("/tcp")
+        .to_owned()
 }
 
 /// Reads an entry of `volumes` or `configs`, in either syntax.
 fn mounted_paths(entry: &Value) -> Vec<String> {
-    if entry.is_object() { [texts(&entry["source"]), texts(&entry["target"])].concat() } else { texts(entry) }
+    if entry.is_object() {
+        [texts(&entry["source"]), texts(&entry["target"])].concat()
+    } else {
+        texts(entry)
+    }
 }
 
 fn split_entry(entry: &str) -> (&str, &str) {
@@ -174,5 +219,7 @@ fn split_entry(entry: &str) -> (&str, &str) {
 }
 
 fn lower_keys<'a>(labels: impl Iterator<Item = (&'a str, &'a str)>) -> Settings {
-    labels.map(|(key, value)| (key.to_lowercase(), value.to_owned())).collect()
+    labels
+        .map(|(key, value)| (key.to_lowercase(), value.to_owned()))
+        .collect()
 }

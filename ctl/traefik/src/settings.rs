@@ -24,8 +24,16 @@ pub(crate) fn flatten(key: &str, value: &Value, settings: &mut Settings) {
         Value::Object(members) if !members.is_empty() => {
             for (name, member) in members {
                 // The third part of a key is an object's name, which can have dots in a file.
-                let name = if key.matches('.').count() == 1 { name.replace('.', " ") } else { name.clone() };
-                flatten(format!("{key}.{}", name.to_lowercase()).trim_start_matches('.'), member, settings);
+                let name = if key.matches('.').count() == 1 {
+                    name.replace('.', " ")
+                } else {
+                    name.clone()
+                };
+                flatten(
+                    format!("{key}.{}", name.to_lowercase()).trim_start_matches('.'),
+                    member,
+                    settings,
+                );
             }
         }
         Value::Object(_) => add(settings, key.to_owned(), "true"),
@@ -35,7 +43,10 @@ pub(crate) fn flatten(key: &str, value: &Value, settings: &mut Settings) {
 
 /// Returns the settings whose keys have a prefix, without it.
 pub(crate) fn section(settings: &Settings, prefix: &str) -> Settings {
-    settings.iter().filter_map(|(key, value)| Some((key.strip_prefix(prefix)?.to_owned(), value.clone()))).collect()
+    settings
+        .iter()
+        .filter_map(|(key, value)| Some((key.strip_prefix(prefix)?.to_owned(), value.clone())))
+        .collect()
 }
 
 /// Reads a boolean as Traefik does.
@@ -58,7 +69,10 @@ pub(crate) fn check_known(settings: &Settings, known: &str) -> Result<(), Obstac
             .filter_map(|it| key.strip_prefix(it))
             .any(|rest| rest.is_empty() || rest.starts_with('.') || (rest.starts_with('[') && rest.contains("].")))
     };
-    match settings.iter().find(|(key, value)| !is_known(key) || value.contains("{{")) {
+    match settings
+        .iter()
+        .find(|(key, value)| !is_known(key) || value.contains("{{"))
+    {
         Some((key, _)) if is_known(key) => Err(Obstacle(format!("{key} has a template: write its value"))),
         Some((key, _)) => Err(Obstacle(format!("Shoal has no equivalent of {key}"))),
         None => Ok(()),

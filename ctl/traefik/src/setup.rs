@@ -44,7 +44,9 @@ pub struct RouterOutcome {
 impl Setup {
     /// Adds a swarm's services. Those of `stack` are converted or, with `None`, those outside stacks.
     pub fn add_running_services<'a>(&mut self, specs: impl Iterator<Item = &'a ServiceSpec>, stack: Option<&str>) {
-        self.config.services.extend(specs.map(|spec| Service::from_spec(spec, stack)));
+        self.config
+            .services
+            .extend(specs.map(|spec| Service::from_spec(spec, stack)));
     }
 
     /// Adds the Compose file whose services are converted.
@@ -94,8 +96,17 @@ impl Setup {
             notes = BTreeSet::from_iter(notes).into_iter().collect();
         }
         let reported = routers.into_iter().filter(|router| router.is_reported);
-        let routers = reported.map(|it| RouterOutcome { name: it.name, obstacle: it.outcome.err() }).collect();
-        Ok(Conversion { document, notes, routers })
+        let routers = reported
+            .map(|it| RouterOutcome {
+                name: it.name,
+                obstacle: it.outcome.err(),
+            })
+            .collect();
+        Ok(Conversion {
+            document,
+            notes,
+            routers,
+        })
     }
 
     fn traefik_services(&self) -> impl Iterator<Item = &Service> {
@@ -112,7 +123,10 @@ impl Setup {
     fn notes_on_traefik(&self) -> Vec<String> {
         let mut notes = Vec::new();
         for service in self.traefik_services() {
-            notes.push(format!("Routes need ports 80 and 443: remove service {} when you deploy them.", service.name));
+            notes.push(format!(
+                "Routes need ports 80 and 443: remove service {} when you deploy them.",
+                service.name
+            ));
             if service.has_bound_port() {
                 notes.push(format!(
                     "WARNING: service {} publishes its port on one address, but routes answer on every address: \
@@ -133,13 +147,23 @@ impl Setup {
 
     fn add_entry_point(&mut self, entry: &str) -> Result<(), Refusal> {
         let Some((name, port @ ("80" | "443"))) = entry.split_once('=') else {
-            return Err(Refusal::new(format!("invalid entry point {entry:?}"), "write NAME=80 or NAME=443"));
+            return Err(Refusal::new(
+                format!("invalid entry point {entry:?}"),
+                "write NAME=80 or NAME=443",
+            ));
         };
-        self.config.statics.insert(format!("entrypoints.{}.address", name.to_lowercase()), format!(":{port}"));
+        self.config.statics.insert(
+            format!("entrypoints.{}.address", name.to_lowercase()),
+            format!(":{port}"),
+        );
         Ok(())
     }
 }
 
 fn services_of(document: &Value) -> impl Iterator<Item = Service> {
-    document["services"].as_object().into_iter().flatten().map(|(key, keys)| Service::from_file(key, keys))
+    document["services"]
+        .as_object()
+        .into_iter()
+        .flatten()
+        .map(|(key, keys)| Service::from_file(key, keys))
 }

@@ -29,7 +29,12 @@ pub(crate) struct Credentials {
 
 impl Credentials {
     pub(crate) fn new() -> Result<Self, Error> {
-        Ok(Self { cookie: random_token()?, key: random_token()?, salt: random_token()?, links: Mutex::default() })
+        Ok(Self {
+            cookie: random_token()?,
+            key: random_token()?,
+            salt: random_token()?,
+            links: Mutex::default(),
+        })
     }
 
     /// Returns the token of a new sign-in link.
@@ -49,16 +54,28 @@ impl Credentials {
         let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
         let index = links.iter().position(|link| constant_time_eq(link, token))?;
         links.remove(index);
-        Some((format!("{name}={}; HttpOnly; SameSite=Strict; Path=/", self.cookie), &self.key))
+        Some((
+            format!("{name}={}; HttpOnly; SameSite=Strict; Path=/", self.cookie),
+            &self.key,
+        ))
     }
 
     /// Checks that an API request comes from the page, in a browser that is signed in.
     pub(crate) fn check(&self, headers: &HeaderMap) -> Result<(), Failure> {
-        if headers.get("sec-fetch-site").is_some_and(|site| site != "same-origin" && site != "none") {
-            return Err(Failure::new(StatusCode::FORBIDDEN, "requests from other sites are not allowed"));
+        if headers
+            .get("sec-fetch-site")
+            .is_some_and(|site| site != "same-origin" && site != "none")
+        {
+            return Err(Failure::new(
+                StatusCode::FORBIDDEN,
+                "requests from other sites are not allowed",
+            ));
         }
         let name = cookie_name(headers);
-        let lines = headers.get_all(COOKIE).iter().map(|line| String::from_utf8_lossy(line.as_bytes()));
+        let lines = headers
+            .get_all(COOKIE)
+            .iter()
+            .map(|line| String::from_utf8_lossy(line.as_bytes()));
         let cookies = lines.collect::<Vec<_>>().join(";");
         let has_cookie = cookies
             .split(';')
@@ -68,7 +85,10 @@ impl Credentials {
         if has_cookie && key.is_some_and(|key| constant_time_eq(key, &self.key)) {
             Ok(())
         } else {
-            Err(Failure::new(StatusCode::UNAUTHORIZED, "not signed in: open the link that `shoal ui` printed"))
+            Err(Failure::new(
+                StatusCode::UNAUTHORIZED,
+                "not signed in: open the link that `shoal ui` printed",
+            ))
         }
     }
 
@@ -81,7 +101,10 @@ impl Credentials {
 /// Checks that `Host` is a loopback name and that `Origin` is the same host. Any port is allowed, for `ssh -L`.
 pub(crate) fn check_origin(method: &Method, headers: &HeaderMap) -> Result<(), Failure> {
     let Some((host, _)) = loopback_host(headers) else {
-        return Err(Failure::new(StatusCode::FORBIDDEN, "invalid Host header: use 127.0.0.1, localhost or [::1]"));
+        return Err(Failure::new(
+            StatusCode::FORBIDDEN,
+            "invalid Host header: use 127.0.0.1, localhost or [::1]",
+        ));
     };
     let is_allowed = match headers.get(ORIGIN) {
         Some(origin) => origin.as_bytes().strip_prefix(b"http://") == Some(host.as_bytes()),
@@ -90,20 +113,34 @@ pub(crate) fn check_origin(method: &Method, headers: &HeaderMap) -> Result<(), F
     if is_allowed {
         Ok(())
     } else {
-        Err(Failure::new(StatusCode::FORBIDDEN, format!("invalid Origin header: expected http://{host}")))
+        Err(Failure::new(
+            StatusCode::FORBIDDEN,
+            format!("invalid Origin header: expected http://{host}"),
+        ))
     }
 }
 
 /// Returns whether the browser is loading a link before the user has opened it.
 pub(crate) fn is_prefetch(headers: &HeaderMap) -> bool {
-    ["sec-purpose", "purpose", "x-purpose", "x-moz"].into_iter().any(|name| headers.contains_key(name))
+    ["sec-purpose", "purpose", "x-purpose", "x-moz"]
+        .into_iter()
+        .any(|name| headers.contains_key(name))
 }
 
 /// Returns the `Host` header and its port, if it names the loopback interface.
 fn loopback_host(headers: &HeaderMap) -> Option<(&str, u16)> {
     let host = headers.get(HOST)?.to_str().ok()?;
-    let rest = ["127.0.0.1", "localhost", "[::1]"].into_iter().find_map(|name| host.strip_prefix(name))?;
-    Some((host, if rest.is_empty() { 80 } else { rest.strip_prefix(':')?.parse().ok()? }))
+    let rest = ["127.0.0.1", "localhost", "[::1]"]
+        .into_iter()
+        .find_map(|name| host.strip_prefix(name))?;
+    Some((
+        host,
+        if rest.is_empty() {
+            80
+        } else {
+            rest.strip_prefix(':')?.parse().ok()?
+        },
+    ))
 }
 
 /// The name has the port that the browser sees, so that several dashboards do not overwrite each other's cookie.
@@ -112,16 +149,22 @@ fn cookie_name(headers: &HeaderMap) -> Option<String> {
 }
 
 fn constant_time_eq(left: &str, right: &str) -> bool {
-    let difference = left.bytes().zip(right.bytes()).fold(0, |bits, (a, b)| std::hint::black_box(bits | (a ^ b)));
+    let difference = left
+        .bytes()
+        .zip(right.bytes())
+        .fold(0, |bits, (a, b)| std::hint::black_box(bits | (a ^ b)));
     left.len() == right.len() && difference == 0
 }
 
 fn random_token() -> Result<String, Error> {
     let mut bytes = [0; 20];
-    rustls::crypto::ring::default_provider().secure_random.fill(&mut bytes).map_err(|_| Error::Local {
-        action: "generate a sign-in token".to_owned(),
-        source: io::Error::other("the system's random number generator failed"),
-    })?;
+    rustls::crypto::ring::default_provider()
+        .secure_random
+        .fill(&mut bytes)
+        .map_err(|_| Error::Local {
+            action: "generate a sign-in token".to_owned(),
+            source: io::Error::other("the system's random number generator failed"),
+        })?;
     Ok(hex::encode(bytes))
 }
 
@@ -130,7 +173,10 @@ mod tests {
     use super::*;
 
     fn headers(pairs: &[(&'static str, &str)]) -> HeaderMap {
-        pairs.iter().map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap())).collect()
+        pairs
+            .iter()
+            .map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap()))
+            .collect()
     }
 
     #[test]
@@ -139,7 +185,13 @@ mod tests {
         for host in ["127.0.0.1:80", "localhost:9000", "[::1]:1", "localhost"] {
             assert!(accepts(host), "{host}");
         }
-        for host in ["", "example.test:80", "localhost.example.test", "127.0.0.10:80", "localhost:80@example.test"] {
+        for host in [
+            "",
+            "example.test:80",
+            "localhost.example.test",
+            "127.0.0.10:80",
+            "localhost:80@example.test",
+        ] {
             assert!(!accepts(host), "{host}");
         }
         assert!(check_origin(&Method::GET, &HeaderMap::new()).is_err());
@@ -149,8 +201,13 @@ mod tests {
     fn the_origin_must_equal_the_host() {
         let post = |origin: &str| check_origin(&Method::POST, &headers(&[("host", "localhost:1"), ("origin", origin)]));
         assert!(post("http://localhost:1").is_ok());
-        for origin in ["http://localhost:2", "http://localhost:11", "http://127.0.0.1:1", "https://localhost:1", "null"]
-        {
+        for origin in [
+            "http://localhost:2",
+            "http://localhost:11",
+            "http://127.0.0.1:1",
+            "https://localhost:1",
+            "null",
+        ] {
             assert!(post(origin).is_err(), "{origin}");
         }
         assert!(check_origin(&Method::POST, &headers(&[("host", "localhost:1")])).is_err());

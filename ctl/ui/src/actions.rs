@@ -72,10 +72,22 @@ pub(crate) struct Confirmation {
 
 /// An object as it was read, and its new spec.
 enum Change {
-    Service { current: Box<Service>, spec: Box<ServiceSpec>, rollback: bool },
-    Promotion { current: Box<Service> },
-    Node { current: Box<Node>, spec: NodeSpec },
-    Stack { target: u64, preview: Box<Revision> },
+    Service {
+        current: Box<Service>,
+        spec: Box<ServiceSpec>,
+        rollback: bool,
+    },
+    Promotion {
+        current: Box<Service>,
+    },
+    Node {
+        current: Box<Node>,
+        spec: NodeSpec,
+    },
+    Stack {
+        target: u64,
+        preview: Box<Revision>,
+    },
 }
 
 pub(crate) async fn plan(
@@ -88,7 +100,12 @@ pub(crate) async fn plan(
         return Ok(Json(json!({ "token": change.token(&app), "revision": preview })));
     }
     // The daemon has no plan for the verdict on a canary.
-    if let Change::Promotion { current } | Change::Service { current, rollback: true, .. } = &change
+    if let Change::Promotion { current }
+    | Change::Service {
+        current,
+        rollback: true,
+        ..
+    } = &change
         && current.canary.is_some()
     {
         return Ok(Json(json!({ "token": change.token(&app) })));
@@ -96,7 +113,11 @@ pub(crate) async fn plan(
     let plan = request_plan(&app.client, &change.plan_request()).await?;
     let mut warnings = Vec::new();
     if let (Action::Image { .. }, Change::Service { spec, .. }) = (&action, &change)
-        && let Some(container) = spec.task_template.container_spec.as_ref().filter(|it| !it.image.contains('@'))
+        && let Some(container) = spec
+            .task_template
+            .container_spec
+            .as_ref()
+            .filter(|it| !it.image.contains('@'))
     {
         warnings.push(format!(
             "image {} could not be accessed on a registry to record its digest: check its name. Each node will pull it \
@@ -104,7 +125,9 @@ pub(crate) async fn plan(
             container.image
         ));
     }
-    Ok(Json(json!({ "token": change.token(&app), "plan": plan, "warnings": warnings })))
+    Ok(Json(
+        json!({ "token": change.token(&app), "plan": plan, "warnings": warnings }),
+    ))
 }
 
 pub(crate) async fn apply(
@@ -119,9 +142,10 @@ pub(crate) async fn apply(
     }
     match change.send(&app.client).await {
         // The daemon refuses the version only if the spec has been written since it was read.
-        Err(Error::Api { code: Some(ErrorCode::OutOfSequence), .. }) => {
-            Err(Failure::new(StatusCode::CONFLICT, message))
-        }
+        Err(Error::Api {
+            code: Some(ErrorCode::OutOfSequence),
+            ..
+        }) => Err(Failure::new(StatusCode::CONFLICT, message)),
         result => Ok(Json(json!({ "warnings": result? }))),
     }
 }
@@ -131,7 +155,10 @@ impl Change {
         let service = match action {
             Action::StackRollback { stack, revision } => {
                 let preview = Box::new(roll_back_stack(client, checked_id(stack)?, *revision, true).await?);
-                return Ok(Self::Stack { target: *revision, preview });
+                return Ok(Self::Stack {
+                    target: *revision,
+                    preview,
+                });
             }
             Action::Drain { node } => return Self::availability(client, node, NodeAvailability::Drain).await,
             Action::Activate { node } => return Self::availability(client, node, NodeAvailability::Active).await,
@@ -150,7 +177,10 @@ impl Change {
             }
             Action::Promote { .. } => return Ok(Self::Promotion { current }),
             Action::Scale { .. } if current.autoscale.is_some() => {
-                let message = format!("service {} is autoscaled: change its label shoal.autoscale instead", spec.name);
+                let message = format!(
+                    "service {} is autoscaled: change its label shoal.autoscale instead",
+                    spec.name
+                );
                 return Err(Failure::new(StatusCode::BAD_REQUEST, message));
             }
             Action::Scale { replicas, .. } => {
@@ -163,23 +193,43 @@ impl Change {
             Action::Restart { .. } => spec.task_template.force_update += 1,
             Action::Rollback { .. } => {
                 let message = format!("service {} does not have a previous spec", current.spec.name);
-                spec = current.previous_spec.clone().ok_or(Failure::new(StatusCode::BAD_REQUEST, message))?;
+                spec = current
+                    .previous_spec
+                    .clone()
+                    .ok_or(Failure::new(StatusCode::BAD_REQUEST, message))?;
             }
             Action::Drain { .. } | Action::StackRollback { .. } | Action::Activate { .. } => {}
         }
-        Ok(Self::Service { current, spec, rollback: matches!(action, Action::Rollback { .. }) })
+        Ok(Self::Service {
+            current,
+            spec,
+            rollback: matches!(action, Action::Rollback { .. }),
+        })
     }
 
     async fn availability(client: &Client, id: &str, availability: NodeAvailability) -> Result<Self, Failure> {
-        let current: Node = client.get(format!("/nodes/{}", checked_id(id)?), "inspect the node").fetch().await?;
-        Ok(Self::Node { spec: NodeSpec { availability, ..current.spec.clone() }, current: Box::new(current) })
+        let current: Node = client
+            .get(format!("/nodes/{}", checked_id(id)?), "inspect the node")
+            .fetch()
+            .await?;
+        Ok(Self::Node {
+            spec: NodeSpec {
+                availability,
+                ..current.spec.clone()
+            },
+            current: Box::new(current),
+        })
     }
 
     fn token(&self, app: &App) -> String {
         let change = match self {
             // Any change of the stack raises the next number.
             Self::Stack { target, preview } => json!([preview.stack, preview.number, target]),
-            Self::Service { current, spec, rollback } => json!([service_change(current, spec), rollback]),
+            Self::Service {
+                current,
+                spec,
+                rollback,
+            } => json!([service_change(current, spec), rollback]),
             Self::Promotion { current } => json!([service_change(current, &current.spec), "promote"]),
             Self::Node { current, spec } => json!([current.id, current.spec, spec]),
         };
@@ -209,9 +259,16 @@ impl Change {
     /// Sends the change at the version that was read. Returns the daemon's warnings.
     async fn send(&self, client: &Client) -> Result<Vec<String>, Error> {
         match self {
-            Self::Service { current, spec, rollback } => {
-                let options =
-                    UpdateOptions { rollback: *rollback, keep_secrets: false, credentials: Credentials::FromSpec };
+            Self::Service {
+                current,
+                spec,
+                rollback,
+            } => {
+                let options = UpdateOptions {
+                    rollback: *rollback,
+                    keep_secrets: false,
+                    credentials: Credentials::FromSpec,
+                };
                 submit(client, current, if *rollback { &current.spec } else { spec }, options).await
             }
             Self::Promotion { current } => promote(client, current).await.map(|()| Vec::new()),
@@ -220,7 +277,10 @@ impl Change {
             }
             Self::Node { current, spec } => {
                 let call = client.post(format!("/nodes/{}/update", current.id), "update the node");
-                call.query("version", current.version.index.to_string()).json(spec).done().await?;
+                call.query("version", current.version.index.to_string())
+                    .json(spec)
+                    .done()
+                    .await?;
                 if spec.availability != NodeAvailability::Drain {
                     return Ok(Vec::new());
                 }
@@ -248,7 +308,15 @@ async fn roll_back_stack(client: &Client, stack: &str, revision: u64, dry_run: b
         monitor: RELEASE_MONITOR.as_nanos().try_into().unwrap_or_default(),
         ..ReleaseOptions::default()
     };
-    request_rollback(client, stack, &RollbackRequest { options, revision: Some(revision) }).await
+    request_rollback(
+        client,
+        stack,
+        &RollbackRequest {
+            options,
+            revision: Some(revision),
+        },
+    )
+    .await
 }
 
 /// Checks an image reference, which becomes part of a path on the daemon.

@@ -48,13 +48,22 @@ struct Survival {
 
 impl App {
     pub(crate) fn new(client: Client, hub: Arc<Hub>, credentials: Arc<Credentials>) -> Self {
-        Self { client, hub, credentials, streams: Arc::new(Semaphore::new(STREAMS_MAX)), survival: Mutex::default() }
+        Self {
+            client,
+            hub,
+            credentials,
+            streams: Arc::new(Semaphore::new(STREAMS_MAX)),
+            survival: Mutex::default(),
+        }
     }
 
     /// Returns a response that streams JSON lines, unless too many are open.
     pub(crate) fn stream(&self, lines: impl Stream<Item = Bytes> + Send + 'static) -> Result<Response, Failure> {
         let permit = Arc::clone(&self.streams).try_acquire_owned().map_err(|_| {
-            Failure::new(StatusCode::TOO_MANY_REQUESTS, "too many open streams: close some of the dashboard's tabs")
+            Failure::new(
+                StatusCode::TOO_MANY_REQUESTS,
+                "too many open streams: close some of the dashboard's tabs",
+            )
         })?;
         let lines = lines.map(move |line| {
             let _held_by_the_stream = &permit;
@@ -67,8 +76,14 @@ impl App {
 /// Checks the ID or name of a service or node, so that it cannot select another route of the daemon.
 pub(crate) fn checked_id(id: &str) -> Result<&str, Failure> {
     let is_valid = id.starts_with(|first: char| first.is_ascii_alphanumeric())
-        && id.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
-    if is_valid { Ok(id) } else { Err(Failure::new(StatusCode::BAD_REQUEST, format!("invalid ID {id:?}"))) }
+        && id
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
+    if is_valid {
+        Ok(id)
+    } else {
+        Err(Failure::new(StatusCode::BAD_REQUEST, format!("invalid ID {id:?}")))
+    }
 }
 
 pub(crate) async fn stream(State(app): State<Arc<App>>) -> Result<Response, Failure> {
@@ -81,7 +96,9 @@ pub(crate) async fn tasks(State(app): State<Arc<App>>, Path(id): Path<String>) -
 }
 
 pub(crate) async fn settings(State(app): State<Arc<App>>, Path(id): Path<String>) -> Result<Response, Failure> {
-    let call = app.client.get(format!("/services/{}", checked_id(&id)?), "inspect the service");
+    let call = app
+        .client
+        .get(format!("/services/{}", checked_id(&id)?), "inspect the service");
     let service: Service = call.query("insertDefaults", "true").fetch().await?;
     Ok(Json(view::Settings::from(service.spec)).into_response())
 }
@@ -121,7 +138,13 @@ async fn secrets_or_configs(client: &Client, path: &str, action: &'static str) -
 
 pub(crate) async fn cluster_volumes(State(app): State<Arc<App>>) -> Result<Response, Failure> {
     let list: VolumeListResponse = app.client.get("/volumes", "list the volumes").fetch().await?;
-    Ok(Json(list.volumes.into_iter().filter_map(view::ClusterVolume::new).collect::<Vec<_>>()).into_response())
+    Ok(Json(
+        list.volumes
+            .into_iter()
+            .filter_map(view::ClusterVolume::new)
+            .collect::<Vec<_>>(),
+    )
+    .into_response())
 }
 
 #[derive(Deserialize)]
@@ -135,7 +158,11 @@ pub(crate) async fn volumes(
     query: Result<Query<VolumesQuery>, QueryRejection>,
 ) -> Result<Response, Failure> {
     let Query(VolumesQuery { node }) = query?;
-    let call = app.client.get("/shoal/volumes", "list the volumes").query("records", "1").query_if("node", node);
+    let call = app
+        .client
+        .get("/shoal/volumes", "list the volumes")
+        .query("records", "1")
+        .query_if("node", node);
     Ok(json(call.bytes().await.map_err(Error::or_unsupported)?))
 }
 
@@ -154,7 +181,12 @@ pub(crate) async fn routes(State(app): State<Arc<App>>) -> Result<Response, Fail
 }
 
 pub(crate) async fn backup_statuses(State(app): State<Arc<App>>) -> Result<Response, Failure> {
-    match app.client.get("/shoal/protection", "read the state of backups").bytes().await.map_err(Error::or_unsupported)
+    match app
+        .client
+        .get("/shoal/protection", "read the state of backups")
+        .bytes()
+        .await
+        .map_err(Error::or_unsupported)
     {
         Err(Error::Unsupported { .. }) => Ok(json("[]".into())),
         list => Ok(json(list?)),
@@ -165,7 +197,10 @@ pub(crate) async fn problems(
     State(app): State<Arc<App>>,
     query: Result<Query<StringMap>, QueryRejection>,
 ) -> Result<Response, Failure> {
-    let call = app.client.get("/shoal/problems", "list the problems").query_if("since", query?.get("since"));
+    let call = app
+        .client
+        .get("/shoal/problems", "list the problems")
+        .query_if("since", query?.get("since"));
     or_upgrade(call).await
 }
 
@@ -184,9 +219,10 @@ pub(crate) async fn history(
 /// Passes on the daemon's answer, or says that the daemon is too old for the call.
 async fn or_upgrade(call: Call<'_>) -> Result<Response, Failure> {
     match call.bytes().await.map_err(Error::or_unsupported) {
-        Err(Error::Unsupported { action }) => {
-            Err(Failure::new(StatusCode::NOT_IMPLEMENTED, format!("upgrade the daemon to {action}")))
-        }
+        Err(Error::Unsupported { action }) => Err(Failure::new(
+            StatusCode::NOT_IMPLEMENTED,
+            format!("upgrade the daemon to {action}"),
+        )),
         answer => Ok(json(answer?)),
     }
 }
@@ -205,12 +241,21 @@ pub(crate) async fn stats(
 ) -> Result<Response, Failure> {
     let Query(StatsQuery { node, service, tasks }) = query?;
     let call = app.client.get("/shoal/stats", "read the resource usage");
-    let call = call.query_if("node", node).query_if("service", service).query_if("tasks", tasks);
+    let call = call
+        .query_if("node", node)
+        .query_if("service", service)
+        .query_if("tasks", tasks);
     Ok(json(call.bytes().await.map_err(Error::or_unsupported)?))
 }
 
 pub(crate) async fn users(State(app): State<Arc<App>>) -> Result<Response, Failure> {
-    Ok(json(app.client.get("/shoal/users", "list the users").bytes().await.map_err(Error::or_unsupported)?))
+    Ok(json(
+        app.client
+            .get("/shoal/users", "list the users")
+            .bytes()
+            .await
+            .map_err(Error::or_unsupported)?,
+    ))
 }
 
 pub(crate) async fn audit(
@@ -234,10 +279,19 @@ pub(crate) async fn survive(State(app): State<Arc<App>>) -> Result<Response, Fai
     {
         return Ok(json(last.json.clone()));
     }
-    let result = app.client.get("/shoal/survive", "analyze node failures").bytes().await?;
+    let result = app
+        .client
+        .get("/shoal/survive", "analyze node failures")
+        .bytes()
+        .await?;
     let finished = Instant::now();
     let rest_until = finished + (finished - started) * SURVIVE_REST_FACTOR;
-    *cached = Some(Survival { json: result.clone(), revision, finished, rest_until });
+    *cached = Some(Survival {
+        json: result.clone(),
+        revision,
+        finished,
+        rest_until,
+    });
     Ok(json(result))
 }
 

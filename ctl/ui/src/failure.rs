@@ -17,7 +17,10 @@ pub(crate) struct Failure {
 
 impl Failure {
     pub(crate) fn new(status: StatusCode, message: impl Into<String>) -> Self {
-        Self { status, message: message.into() }
+        Self {
+            status,
+            message: message.into(),
+        }
     }
 }
 
@@ -31,9 +34,10 @@ impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         let status = match &error {
             // The daemon's 401 is not passed on: to the page, it would mean that the browser is signed out.
-            Error::Api { status: status @ (400 | 403 | 404 | 409 | 501 | 503), .. } => {
-                StatusCode::from_u16(*status).ok()
-            }
+            Error::Api {
+                status: status @ (400 | 403 | 404 | 409 | 501 | 503),
+                ..
+            } => StatusCode::from_u16(*status).ok(),
             Error::Command(_) => Some(StatusCode::BAD_REQUEST),
             _ => None,
         };

@@ -48,7 +48,11 @@ async fn follow_once(client: &Client, hub: &Arc<Hub>) -> Result<Infallible, Erro
     let events = patiently(hub, subscribe(client, hub)).await?;
     let wake = Arc::new(Notify::new());
     // A task of its own keeps reading while a long list is decoded.
-    let reader = AbortOnDropHandle::new(shoal_spawn::spawn(read_events(events, Arc::clone(hub), Arc::clone(&wake))));
+    let reader = AbortOnDropHandle::new(shoal_spawn::spawn(read_events(
+        events,
+        Arc::clone(hub),
+        Arc::clone(&wake),
+    )));
     tokio::select! {
         ended = reader => ended.unwrap_or_else(|error| Err(stream_error(&error.to_string()))),
         failed = keep_current(client, hub, &wake) => failed,
@@ -62,8 +66,16 @@ async fn subscribe(client: &Client, hub: &Hub) -> Result<JsonStream, Error> {
         None => (OffsetDateTime::now_utc() - EVENT_SEED).unix_timestamp().to_string(),
     };
     // The daemon sends task events only if a `type` filter names them.
-    let filters = Filters::from([("type".to_owned(), EVENT_TYPES.map(|kind| (kind.to_owned(), true)).into())]);
-    let response = client.get("/events", ACTION).query("since", since).filters(&filters).response().await?;
+    let filters = Filters::from([(
+        "type".to_owned(),
+        EVENT_TYPES.map(|kind| (kind.to_owned(), true)).into(),
+    )]);
+    let response = client
+        .get("/events", ACTION)
+        .query("since", since)
+        .filters(&filters)
+        .response()
+        .await?;
     Ok(JsonStream::new(response.into_body(), ACTION))
 }
 
@@ -88,7 +100,13 @@ async fn keep_current(client: &Client, hub: &Hub, wake: &Notify) -> Result<Infal
         }
         let stale = std::mem::take(&mut hub.model().stale);
         let is_reload = started >= next_reload;
-        let requests = async { if is_reload { reload(client, hub).await } else { refetch(client, hub, stale).await } };
+        let requests = async {
+            if is_reload {
+                reload(client, hub).await
+            } else {
+                refetch(client, hub, stale).await
+            }
+        };
         match patiently(hub, requests).await {
             Ok(()) => hub.publish(None),
             // The daemon still answers, for example that there is no leader, so keep the event stream.
@@ -121,9 +139,10 @@ async fn keep_current(client: &Client, hub: &Hub, wake: &Notify) -> Result<Infal
 async fn reload(client: &Client, hub: &Hub) -> Result<(), Error> {
     let user = match client.get("/shoal/whoami", "identify the user").fetch::<User>().await {
         // A daemon without users allows everything.
-        Err(Error::Api { status: 404, .. }) => {
-            User { rights: Rights::of(UserRole::Admin, WHOLE_SWARM), ..User::default() }
-        }
+        Err(Error::Api { status: 404, .. }) => User {
+            rights: Rights::of(UserRole::Admin, WHOLE_SWARM),
+            ..User::default()
+        },
         result => result?,
     };
     hub.set_user(user);
@@ -131,11 +150,16 @@ async fn reload(client: &Client, hub: &Hub) -> Result<(), Error> {
 }
 
 async fn refetch(client: &Client, hub: &Hub, stale: Stale) -> Result<(), Error> {
-    let Stale { nodes, mut services, mut tasks } = stale;
+    let Stale {
+        nodes,
+        mut services,
+        mut tasks,
+    } = stale;
     if !nodes.is_empty() {
         let call = client.get("/nodes", "list the nodes").filters(&nodes.filter("id"));
         let listed: Vec<types::Node> = call.fetch().await?;
-        hub.model().set_nodes(&nodes, listed.into_iter().map(Node::from).collect());
+        hub.model()
+            .set_nodes(&nodes, listed.into_iter().map(Node::from).collect());
     }
     if !tasks.ids.is_empty() {
         let listed = match list_tasks(client, &tasks.filters()).await {
@@ -157,11 +181,17 @@ async fn refetch(client: &Client, hub: &Hub, stale: Stale) -> Result<(), Error> 
 
 /// Lists services with their counts and the progress of their updates.
 async fn list_services(client: &Client, selection: &Selection) -> Result<Vec<Service>, Error> {
-    let call = client.get("/services", "list the services").query("status", "true").filters(&selection.filter("id"));
+    let call = client
+        .get("/services", "list the services")
+        .query("status", "true")
+        .filters(&selection.filter("id"));
     let listed: Vec<types::Service> = call.fetch().await?;
     let mut services: Vec<Service> = listed.into_iter().map(Service::from).collect();
     let mut updating = Selection::default();
-    services.iter().filter(|service| service.is_updating()).for_each(|service| updating.insert(&service.id));
+    services
+        .iter()
+        .filter(|service| service.is_updating())
+        .for_each(|service| updating.insert(&service.id));
     if updating.is_empty() {
         return Ok(services);
     }
@@ -181,8 +211,11 @@ async fn list_services(client: &Client, selection: &Selection) -> Result<Vec<Ser
 pub(crate) async fn list_tasks(client: &Client, filters: &Filters) -> Result<Vec<Task>, Error> {
     let action = "list the tasks";
     let bytes = client.get("/tasks", action).filters(filters).bytes().await?;
-    let records: Vec<TaskRecord> = block_in_place(|| serde_json::from_slice(&bytes))
-        .map_err(|source| Error::InvalidResponse { action, source: source.into() })?;
+    let records: Vec<TaskRecord> =
+        block_in_place(|| serde_json::from_slice(&bytes)).map_err(|source| Error::InvalidResponse {
+            action,
+            source: source.into(),
+        })?;
     Ok(records.into_iter().map(Task::from).collect())
 }
 
@@ -194,7 +227,9 @@ async fn patiently<T>(hub: &Hub, requests: impl Future<Output = Result<T, Error>
     }
     let known = hub.model().error.clone();
     hub.publish(known.or_else(|| Some(NOT_RESPONDING.to_owned())));
-    timeout(READ_TIMEOUT, requests).await.unwrap_or_else(|_| Err(stream_error(NOT_RESPONDING)))
+    timeout(READ_TIMEOUT, requests)
+        .await
+        .unwrap_or_else(|_| Err(stream_error(NOT_RESPONDING)))
 }
 
 async fn back_off(backoff: &mut Duration) {
@@ -203,10 +238,22 @@ async fn back_off(backoff: &mut Duration) {
 }
 
 fn stream_error(message: &str) -> Error {
-    Error::Stream { action: ACTION, message: message.to_owned() }
+    Error::Stream {
+        action: ACTION,
+        message: message.to_owned(),
+    }
 }
 
 const ACTION: &str = "follow the swarm's events";
 const NOT_RESPONDING: &str = "the daemon is not responding";
-const EVENT_TYPES: [&str; 9] =
-    ["node", "service", "task", "network", "volume", "secret", "config", "container", "image"];
+const EVENT_TYPES: [&str; 9] = [
+    "node",
+    "service",
+    "task",
+    "network",
+    "volume",
+    "secret",
+    "config",
+    "container",
+    "image",
+];

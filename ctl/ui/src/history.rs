@@ -35,7 +35,11 @@ impl History {
         let is_frequent = matches!(event.kind.as_str(), "task" | "container");
         let mut attributes = event.actor.attributes;
         self.last_sequence += 1;
-        let queue = if is_frequent { &mut self.frequent } else { &mut self.rare };
+        let queue = if is_frequent {
+            &mut self.frequent
+        } else {
+            &mut self.rare
+        };
         queue.push_back(Event {
             sequence: self.last_sequence,
             time: event.time_nano / 1_000_000,
@@ -46,7 +50,11 @@ impl History {
             attributes,
         });
         if self.frequent.len() + self.rare.len() > EVENTS_MAX {
-            let longer = if self.frequent.len() > self.rare.len() { &mut self.frequent } else { &mut self.rare };
+            let longer = if self.frequent.len() > self.rare.len() {
+                &mut self.frequent
+            } else {
+                &mut self.rare
+            };
             longer.pop_front();
         }
     }
@@ -58,7 +66,9 @@ impl History {
     /// Returns the events whose sequence is greater than `after` and at most `last`, oldest first.
     pub(crate) fn between(&self, after: u64, last: u64) -> Vec<&Event> {
         let all = self.frequent.iter().chain(&self.rare);
-        let mut events: Vec<&Event> = all.filter(|event| after < event.sequence && event.sequence <= last).collect();
+        let mut events: Vec<&Event> = all
+            .filter(|event| after < event.sequence && event.sequence <= last)
+            .collect();
         events.sort_by_key(|event| event.sequence);
         events
     }
@@ -75,7 +85,10 @@ fn is_routine(event: &EventMessage) -> bool {
         // The events of a task's container repeat the task's, and only for this node. Those of exec contain commands.
         "container" => {
             attributes.contains_key("com.docker.swarm.task.id")
-                || !matches!(action, "create" | "start" | "die" | "oom" | "pause" | "unpause" | "rename" | "destroy")
+                || !matches!(
+                    action,
+                    "create" | "start" | "die" | "oom" | "pause" | "unpause" | "rename" | "destroy"
+                )
         }
         _ => matches!(action, "connect" | "disconnect" | "mount" | "unmount"),
     }
@@ -88,8 +101,16 @@ mod tests {
     use super::*;
 
     fn event(kind: &str, action: &str, (key, value): (&str, &str)) -> EventMessage {
-        let actor = EventActor { id: "id".into(), attributes: [(key.into(), value.into())].into() };
-        EventMessage { kind: kind.into(), action: action.into(), actor, ..EventMessage::default() }
+        let actor = EventActor {
+            id: "id".into(),
+            attributes: [(key.into(), value.into())].into(),
+        };
+        EventMessage {
+            kind: kind.into(),
+            action: action.into(),
+            actor,
+            ..EventMessage::default()
+        }
     }
 
     #[test]
@@ -102,7 +123,11 @@ mod tests {
         history.record(event("network", "connect", ("name", "n")));
         history.record(event("container", "die", ("name", "c")));
         history.record(event("task", "update", ("state.new", "failed")));
-        let kept: Vec<_> = history.between(0, u64::MAX).into_iter().map(|it| (&*it.action, &*it.name)).collect();
+        let kept: Vec<_> = history
+            .between(0, u64::MAX)
+            .into_iter()
+            .map(|it| (&*it.action, &*it.name))
+            .collect();
         assert_eq!(kept, [("die", "c"), ("update", "")]);
     }
 

@@ -32,7 +32,11 @@ struct Subscriber {
 
 impl Hub {
     pub(crate) fn new(session: Session) -> Self {
-        Self { session, model: Mutex::default(), lines: Sender::new(DELTA_LAG_MAX) }
+        Self {
+            session,
+            model: Mutex::default(),
+            lines: Sender::new(DELTA_LAG_MAX),
+        }
     }
 
     pub(crate) fn model(&self) -> MutexGuard<'_, Model> {
@@ -50,7 +54,11 @@ impl Hub {
         let is_new_status = is_first_load || model.error != error;
         model.is_loaded |= is_first_load;
         model.error = error;
-        for line in model.take_delta().into_iter().chain(is_new_status.then(|| model.status())) {
+        for line in model
+            .take_delta()
+            .into_iter()
+            .chain(is_new_status.then(|| model.status()))
+        {
             let _no_subscribers = self.lines.send(line);
         }
     }
@@ -67,8 +75,14 @@ impl Hub {
 
     /// Returns the lines of `GET /api/stream`.
     pub(crate) fn subscribe(self: Arc<Self>) -> impl Stream<Item = Bytes> + Send + 'static {
-        let subscriber = Subscriber { lines: self.lines.subscribe(), hub: self, needs_snapshot: true };
-        unfold(subscriber, |mut subscriber| async move { Some((subscriber.next().await, subscriber)) })
+        let subscriber = Subscriber {
+            lines: self.lines.subscribe(),
+            hub: self,
+            needs_snapshot: true,
+        };
+        unfold(subscriber, |mut subscriber| async move {
+            Some((subscriber.next().await, subscriber))
+        })
     }
 }
 
@@ -116,7 +130,10 @@ mod tests {
         hub.publish(None);
         next(&mut lines).await;
         hub.set_user(User::default());
-        hub.set_user(User { name: "ada".into(), ..User::default() });
+        hub.set_user(User {
+            name: "ada".into(),
+            ..User::default()
+        });
         assert!(next(&mut lines).await.contains(r#""user":{"Name":"ada""#));
     }
 
@@ -125,7 +142,10 @@ mod tests {
         let hub = Arc::new(Hub::new(Session::default()));
         let mut lines = Box::pin(Arc::clone(&hub).subscribe());
         hub.publish(Some("no leader".into()));
-        assert_eq!(next(&mut lines).await, "{\"type\":\"status\",\"error\":\"no leader\"}\n");
+        assert_eq!(
+            next(&mut lines).await,
+            "{\"type\":\"status\",\"error\":\"no leader\"}\n"
+        );
         hub.publish(None);
         assert!(next(&mut lines).await.starts_with(r#"{"type":"snapshot""#));
 

@@ -64,11 +64,24 @@ impl Dashboard {
     pub async fn open(client: &Client, options: Options) -> Result<Self, Error> {
         check_manager(client).await?;
         let port = options.port.unwrap_or_default();
-        let listen_error = |source| Error::Local { action: format!("listen on 127.0.0.1:{port}"), source };
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await.map_err(listen_error)?;
+        let listen_error = |source| Error::Local {
+            action: format!("listen on 127.0.0.1:{port}"),
+            source,
+        };
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port))
+            .await
+            .map_err(listen_error)?;
         let port = listener.local_addr().map_err(listen_error)?.port();
-        let links = Links { credentials: Arc::new(Credentials::new()?), port };
-        Ok(Self { client: client.clone(), listener, links, is_read_only: options.is_read_only })
+        let links = Links {
+            credentials: Arc::new(Credentials::new()?),
+            port,
+        };
+        Ok(Self {
+            client: client.clone(),
+            listener,
+            links,
+            is_read_only: options.is_read_only,
+        })
     }
 
     /// Returns the source of this dashboard's sign-in links.
@@ -80,7 +93,11 @@ impl Dashboard {
     /// Follows the swarm and answers browsers, until the process ends.
     pub async fn serve(self) -> Infallible {
         let connection = self.client.endpoint().address();
-        let session = Session { connection, read_only: self.is_read_only, version: env!("CARGO_PKG_VERSION") };
+        let session = Session {
+            connection,
+            read_only: self.is_read_only,
+            version: env!("CARGO_PKG_VERSION"),
+        };
         let hub = Arc::new(Hub::new(session));
         shoal_spawn::spawn(feed::follow(self.client.clone(), Arc::clone(&hub)));
         server::serve(self.listener, App::new(self.client, hub, self.links.credentials)).await
@@ -100,13 +117,19 @@ impl Links {
     /// # Errors
     /// Fails if the system has no random numbers.
     pub fn create(&self) -> Result<String, Error> {
-        Ok(format!("http://127.0.0.1:{}/sign-in?token={}", self.port, self.credentials.new_link()?))
+        Ok(format!(
+            "http://127.0.0.1:{}/sign-in?token={}",
+            self.port,
+            self.credentials.new_link()?
+        ))
     }
 }
 
 impl std::fmt::Debug for Links {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        out.debug_struct("Links").field("port", &self.port).finish_non_exhaustive()
+        out.debug_struct("Links")
+            .field("port", &self.port)
+            .finish_non_exhaustive()
     }
 }
 
@@ -114,7 +137,10 @@ impl std::fmt::Debug for Links {
 async fn check_manager(client: &Client) -> Result<(), Error> {
     let managers = Filters::from([("role".to_owned(), [("manager".to_owned(), true)].into())]);
     match client.get("/nodes", "read the swarm").filters(&managers).done().await {
-        Err(Error::Api { code: Some(ErrorCode::NoLeader), .. }) => Ok(()),
+        Err(Error::Api {
+            code: Some(ErrorCode::NoLeader),
+            ..
+        }) => Ok(()),
         result => result,
     }
 }

@@ -50,13 +50,24 @@ pub(crate) async fn search(
     let services = match (&search.service, &search.stack) {
         (Some(service), None) => vec![checked_id(service)?.to_owned()],
         (None, Some(stack)) => app.hub.model().services_of(stack),
-        _ => return Err(Failure::new(StatusCode::BAD_REQUEST, "name either a service or a stack")),
+        _ => {
+            return Err(Failure::new(
+                StatusCode::BAD_REQUEST,
+                "name either a service or a stack",
+            ));
+        }
     };
     if services.is_empty() {
-        return Err(Failure::new(StatusCode::NOT_FOUND, "the stack has no services: search a removed one by its name"));
+        return Err(Failure::new(
+            StatusCode::NOT_FOUND,
+            "the stack has no services: search a removed one by its name",
+        ));
     }
     if search.until.is_some_and(|until| until < search.since) {
-        return Err(Failure::new(StatusCode::BAD_REQUEST, "the time range ends before it begins"));
+        return Err(Failure::new(
+            StatusCode::BAD_REQUEST,
+            "the time range ends before it begins",
+        ));
     }
 
     let searches = stream::iter(services).map(|service| search_service(&app.client, service, &search));
@@ -75,7 +86,10 @@ async fn search_service(client: &Client, service: String, search: &Search) -> Re
         Ok(()) => {}
         Err(refusal @ Error::Api { status: 400 | 403, .. }) => return Err(refusal.into()),
         Err(Error::Unsupported { .. }) => {
-            return Err(Failure::new(StatusCode::NOT_IMPLEMENTED, "upgrade the daemon to search logs"));
+            return Err(Failure::new(
+                StatusCode::NOT_IMPLEMENTED,
+                "upgrade the daemon to search logs",
+            ));
         }
         Err(error) => found.errors.push(format!("{service}: {}", describe(&error))),
     }
@@ -88,13 +102,23 @@ async fn read(client: &Client, name: &str, search: &Search, found: &mut Found) -
         Err(Error::Api { status: 404, .. }) => None,
         result => Some(result?),
     };
-    let mut call = logs_call(client, name).query("archived", "1").query("ordered", "1").query("batched", "1");
-    call = call.query("since", search.since.to_string()).query_if("until", search.until.map(|time| time.to_string()));
+    let mut call = logs_call(client, name)
+        .query("archived", "1")
+        .query("ordered", "1")
+        .query("batched", "1");
+    call = call
+        .query("since", search.since.to_string())
+        .query_if("until", search.until.map(|time| time.to_string()));
     // Without a pattern, `tail` would be taken before the time range. One more line shows that there are too many.
     call = call.query("grep", if search.grep.is_empty() { "^" } else { &search.grep });
-    let response = call.query("tail", (SEARCH_LINES_MAX + 1).to_string()).response().await?;
+    let response = call
+        .query("tail", (SEARCH_LINES_MAX + 1).to_string())
+        .response()
+        .await?;
     if !task_logs::is_filtered(&response) {
-        return Err(Error::Unsupported { action: "search the logs" });
+        return Err(Error::Unsupported {
+            action: "search the logs",
+        });
     }
     let mut reader = LogReader::new(response.into_body(), service);
     while let Some(entry) = reader.next().await? {

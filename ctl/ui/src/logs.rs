@@ -42,13 +42,20 @@ pub(crate) async fn logs(State(app): State<Arc<App>>, Path(id): Path<String>) ->
     let service = fetch(&app.client, checked_id(&id)?).await?;
     let tasks = app.hub.model().count_tasks(&service.id);
     let tail = (LOG_LINES / tasks.max(1)).clamp(1, LOG_LINES_PER_TASK_MAX);
-    let call = logs_call(&app.client, &service.id).query("tail", tail.to_string()).query("follow", "1");
+    let call = logs_call(&app.client, &service.id)
+        .query("tail", tail.to_string())
+        .query("follow", "1");
     let reader = LogReader::new(call.response().await?.into_body(), Some(service));
     app.stream(unfold(Some(reader), |state| async move {
         let mut reader = state?;
         match reader.next().await {
             Ok(entry) => Some((json_line(&entry?), Some(reader))),
-            Err(error) => Some((json_line(&Entry::Notice { error: describe(&error) }), None)),
+            Err(error) => Some((
+                json_line(&Entry::Notice {
+                    error: describe(&error),
+                }),
+                None,
+            )),
         }
     }))
 }
@@ -56,7 +63,10 @@ pub(crate) async fn logs(State(app): State<Arc<App>>, Path(id): Path<String>) ->
 /// Requests a service's logs in the form that [`LogReader`] expects.
 pub(crate) fn logs_call<'a>(client: &'a Client, service: &str) -> Call<'a> {
     let call = client.get(format!("/services/{service}/logs"), ACTION);
-    call.query("stdout", "1").query("stderr", "1").query("timestamps", "1").query("details", "1")
+    call.query("stdout", "1")
+        .query("stderr", "1")
+        .query("timestamps", "1")
+        .query("details", "1")
 }
 
 pub(crate) struct LogReader {
@@ -67,9 +77,14 @@ pub(crate) struct LogReader {
 impl LogReader {
     /// `service` is `None` if it has been removed.
     pub(crate) fn new(body: Incoming, service: Option<Service>) -> Self {
-        let has_tty = service.and_then(|service| service.spec.task_template.container_spec).is_some_and(|it| it.tty);
-        let decoder =
-            if has_tty { Decoder::Terminal(BytesMut::new()) } else { Decoder::Multiplexed(Frames::default()) };
+        let has_tty = service
+            .and_then(|service| service.spec.task_template.container_spec)
+            .is_some_and(|it| it.tty);
+        let decoder = if has_tty {
+            Decoder::Terminal(BytesMut::new())
+        } else {
+            Decoder::Multiplexed(Frames::default())
+        };
         Self { body, decoder }
     }
 
@@ -78,7 +93,9 @@ impl LogReader {
             if let Some((channel, line)) = self.decoder.next()? {
                 return Ok(Some(convert(channel, &String::from_utf8_lossy(&line))));
             }
-            let Some(chunk) = next_chunk(&mut self.body, ACTION).await? else { return Ok(None) };
+            let Some(chunk) = next_chunk(&mut self.body, ACTION).await? else {
+                return Ok(None);
+            };
             self.decoder.push(&chunk);
         }
     }
@@ -100,7 +117,9 @@ impl Decoder {
 
     fn next(&mut self) -> Result<Option<(Channel, Bytes)>, Error> {
         match self {
-            Self::Multiplexed(frames) => frames.next_frame().map_err(|source| Error::Frames { action: ACTION, source }),
+            Self::Multiplexed(frames) => frames
+                .next_frame()
+                .map_err(|source| Error::Frames { action: ACTION, source }),
             Self::Terminal(buffer) => {
                 let end = buffer.iter().position(|byte| *byte == b'\n').map(|index| index + 1);
                 let end = end.or((buffer.len() > STREAM_LINE_BYTES_MAX).then_some(buffer.len()));
@@ -114,11 +133,23 @@ impl Decoder {
 fn convert(channel: Channel, line: &str) -> Entry {
     let line = line.trim_end_matches(['\n', '\r']);
     let mut parts = line.splitn(3, ' ');
-    let time = parts.next().and_then(|time| time.parse().ok()).filter(|_| channel != Channel::System);
-    let Some(time) = time else { return Entry::Notice { error: line.to_owned() } };
+    let time = parts
+        .next()
+        .and_then(|time| time.parse().ok())
+        .filter(|_| channel != Channel::System);
+    let Some(time) = time else {
+        return Entry::Notice { error: line.to_owned() };
+    };
     let (details, text) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
-    let detail = |key: &str| details.split(',').find_map(|detail| detail.strip_prefix(key)).unwrap_or_default();
-    let (name, _id) = detail("com.docker.swarm.task.name=").rsplit_once('.').unwrap_or_default();
+    let detail = |key: &str| {
+        details
+            .split(',')
+            .find_map(|detail| detail.strip_prefix(key))
+            .unwrap_or_default()
+    };
+    let (name, _id) = detail("com.docker.swarm.task.name=")
+        .rsplit_once('.')
+        .unwrap_or_default();
     Entry::Line(Line {
         time: milliseconds(time),
         task: detail("com.docker.swarm.task.id=").to_owned(),
@@ -147,7 +178,10 @@ mod tests {
         let expected =
             json!({"time": 1500, "task": "t", "name": "", "node": "n", "stream": "stderr", "text": " <b>x y"});
         assert_eq!(converted(Channel::Stderr, line), expected);
-        assert_eq!(converted(Channel::System, "node two is down\n"), json!({"error": "node two is down"}));
+        assert_eq!(
+            converted(Channel::System, "node two is down\n"),
+            json!({"error": "node two is down"})
+        );
     }
 
     #[test]

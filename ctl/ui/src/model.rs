@@ -101,7 +101,12 @@ impl Model {
     /// and those of global services are shown as orphaned.
     fn mark_node_dependents(&mut self) {
         self.stale.services = Selection::All;
-        for service in self.services.objects.values().filter(|service| service.mode == Mode::Global) {
+        for service in self
+            .services
+            .objects
+            .values()
+            .filter(|service| service.mode == Mode::Global)
+        {
             self.stale.tasks.ids = Selection::All;
             self.stale.tasks.services.insert(&service.id);
         }
@@ -110,22 +115,42 @@ impl Model {
     /// Marks what can change without an event: the leader's view of the other managers, the evidence of canaries, and
     /// the error and readiness of the newest tasks that are not running yet.
     pub(crate) fn mark_polled(&mut self) {
-        let managers: Vec<&Node> = self.nodes.objects.values().filter(|node| node.role == NodeRole::Manager).collect();
+        let managers: Vec<&Node> = self
+            .nodes
+            .objects
+            .values()
+            .filter(|node| node.role == NodeRole::Manager)
+            .collect();
         if managers.len() > 1 {
             managers.into_iter().for_each(|node| self.stale.nodes.insert(&node.id));
         }
-        for service in self.services.objects.values().filter(|service| service.canary.is_some()) {
+        for service in self
+            .services
+            .objects
+            .values()
+            .filter(|service| service.canary.is_some())
+        {
             self.stale.services.insert(&service.id);
         }
-        let mut waiting: Vec<&Task> =
-            self.tasks.objects.values().filter(|task| task.state < TaskState::Running).collect();
+        let mut waiting: Vec<&Task> = self
+            .tasks
+            .objects
+            .values()
+            .filter(|task| task.state < TaskState::Running)
+            .collect();
         waiting.sort_by_key(|task| Reverse(task.since));
-        waiting.into_iter().take(POLLED_TASKS_MAX).for_each(|task| self.stale.tasks.insert(&task.id, &task.service));
+        waiting
+            .into_iter()
+            .take(POLLED_TASKS_MAX)
+            .for_each(|task| self.stale.tasks.insert(&task.id, &task.service));
     }
 
     /// Replaces the selected nodes with the listed ones.
     pub(crate) fn set_nodes(&mut self, selection: &Selection, nodes: Vec<Node>) {
-        self.nodes.replace(|node| selection.contains(&node.id), nodes.into_iter().map(|node| (node.id.clone(), node)));
+        self.nodes.replace(
+            |node| selection.contains(&node.id),
+            nodes.into_iter().map(|node| (node.id.clone(), node)),
+        );
     }
 
     /// Replaces the selected services with the listed ones.
@@ -137,9 +162,12 @@ impl Model {
     /// Replaces the selected tasks with the listed ones that should run or still run. Adds the services of changed tasks
     /// to `services`, because their counts may have changed too.
     pub(crate) fn set_tasks(&mut self, selection: &TaskSelection, tasks: Vec<Task>, services: &mut Selection) {
-        let kept = tasks.into_iter().filter(|task| task.state.min(task.desired) <= TaskState::Running);
+        let kept = tasks
+            .into_iter()
+            .filter(|task| task.state.min(task.desired) <= TaskState::Running);
         let is_selected = |task: &Task| selection.ids.contains(&task.id) && selection.services.contains(&task.service);
-        self.tasks.replace(is_selected, kept.map(|task| (task.id.clone(), task)));
+        self.tasks
+            .replace(is_selected, kept.map(|task| (task.id.clone(), task)));
         let changed = self.tasks.changed.iter().filter_map(|id| self.tasks.objects.get(id));
         changed.for_each(|task| services.insert(&task.service));
     }
@@ -151,13 +179,27 @@ impl Model {
 
     /// Counts the current tasks of a service, and the completed ones of a job.
     pub(crate) fn count_tasks(&self, service: &str) -> usize {
-        let completed = self.services.objects.get(service).map_or(0, |service| service.completed);
-        self.tasks.objects.values().filter(|task| task.service == service).count() + completed as usize
+        let completed = self
+            .services
+            .objects
+            .get(service)
+            .map_or(0, |service| service.completed);
+        self.tasks
+            .objects
+            .values()
+            .filter(|task| task.service == service)
+            .count()
+            + completed as usize
     }
 
     /// Returns the names of a stack's services.
     pub(crate) fn services_of(&self, stack: &str) -> Vec<String> {
-        self.services.objects.values().filter(|service| service.stack == stack).map(|it| it.name.clone()).collect()
+        self.services
+            .objects
+            .values()
+            .filter(|service| service.stack == stack)
+            .map(|it| it.name.clone())
+            .collect()
     }
 
     /// Encodes the whole model, except for the events that the next delta will have.
@@ -168,7 +210,11 @@ impl Model {
             tasks: self.tasks.objects.values().collect(),
             events: self.history.between(0, self.sent_sequence),
         };
-        json_line(&Message::Snapshot { session, user: &self.user, objects })
+        json_line(&Message::Snapshot {
+            session,
+            user: &self.user,
+            objects,
+        })
     }
 
     /// Encodes the changes since the last delta, if there are any.
@@ -183,19 +229,33 @@ impl Model {
         let (nodes, services, tasks) = (self.nodes.take(), self.services.take(), self.tasks.take());
         let events = self.history.between(after, self.sent_sequence);
         Some(json_line(&Message::Delta {
-            removed: Removed { nodes: nodes.1, services: services.1, tasks: tasks.1 },
-            objects: Objects { nodes: nodes.0, services: services.0, tasks: tasks.0, events },
+            removed: Removed {
+                nodes: nodes.1,
+                services: services.1,
+                tasks: tasks.1,
+            },
+            objects: Objects {
+                nodes: nodes.0,
+                services: services.0,
+                tasks: tasks.0,
+                events,
+            },
         }))
     }
 
     pub(crate) fn status(&self) -> Bytes {
-        json_line(&Message::Status { error: self.error.as_deref() })
+        json_line(&Message::Status {
+            error: self.error.as_deref(),
+        })
     }
 }
 
 impl<T> Default for Table<T> {
     fn default() -> Self {
-        Self { objects: BTreeMap::new(), changed: BTreeSet::new() }
+        Self {
+            objects: BTreeMap::new(),
+            changed: BTreeSet::new(),
+        }
     }
 }
 

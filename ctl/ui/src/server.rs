@@ -98,7 +98,10 @@ fn check(app: &App, request: &Request) -> Result<(), Failure> {
         app.credentials.check(request.headers())?;
     }
     if app.hub.session.read_only && !matches!(*request.method(), Method::GET | Method::HEAD) {
-        return Err(Failure::new(StatusCode::FORBIDDEN, "the dashboard is read-only: start it without --read-only"));
+        return Err(Failure::new(
+            StatusCode::FORBIDDEN,
+            "the dashboard is read-only: start it without --read-only",
+        ));
     }
     Ok(())
 }
@@ -108,7 +111,11 @@ async fn sign_in(State(app): State<Arc<App>>, request: Request) -> Response {
     if request.method() != Method::GET || is_prefetch(request.headers()) {
         return Failure::new(StatusCode::FORBIDDEN, "open this link in a browser to sign in").into_response();
     }
-    let token = request.uri().query().and_then(|query| query.strip_prefix("token=")).unwrap_or_default();
+    let token = request
+        .uri()
+        .query()
+        .and_then(|query| query.strip_prefix("token="))
+        .unwrap_or_default();
     match app.credentials.sign_in(token, request.headers()) {
         Some((cookie, key)) => ([(SET_COOKIE, cookie)], Redirect::to(&format!("/#key={key}"))).into_response(),
         None => Redirect::to("/#expired").into_response(),

@@ -63,7 +63,11 @@ impl TaskSelection {
     }
 
     pub(crate) fn filters(&self) -> Filters {
-        self.ids.filter("id").into_iter().chain(self.services.filter("service")).collect()
+        self.ids
+            .filter("id")
+            .into_iter()
+            .chain(self.services.filter("service"))
+            .collect()
     }
 }
 
@@ -78,6 +82,9 @@ impl Stale {
     pub(crate) const ALL: Self = Self {
         nodes: Selection::All,
         services: Selection::All,
-        tasks: TaskSelection { ids: Selection::All, services: Selection::All },
+        tasks: TaskSelection {
+            ids: Selection::All,
+            services: Selection::All,
+        },
     };
 }

@@ -44,7 +44,10 @@ pub(crate) struct Terminals {
 
 impl Terminals {
     pub(crate) fn new() -> Self {
-        Self { slots: Arc::new(Semaphore::new(TERMINALS_MAX)), inputs: Mutex::default() }
+        Self {
+            slots: Arc::new(Semaphore::new(TERMINALS_MAX)),
+            inputs: Mutex::default(),
+        }
     }
 }
 
@@ -77,24 +80,37 @@ pub(crate) async fn open(
     body: Result<Json<Size>, JsonRejection>,
 ) -> Result<Response, Failure> {
     let Json(size) = body?;
-    let slot = Arc::clone(&terminals.slots)
-        .try_acquire_owned()
-        .map_err(|_| Failure::new(StatusCode::TOO_MANY_REQUESTS, "too many open terminals: close one of them"))?;
-    let task: Task = app.client.get(format!("/tasks/{}", checked_id(&task)?), ACTION).fetch().await?;
+    let slot = Arc::clone(&terminals.slots).try_acquire_owned().map_err(|_| {
+        Failure::new(
+            StatusCode::TOO_MANY_REQUESTS,
+            "too many open terminals: close one of them",
+        )
+    })?;
+    let task: Task = app
+        .client
+        .get(format!("/tasks/{}", checked_id(&task)?), ACTION)
+        .fetch()
+        .await?;
     let (TaskState::Running, Some(container)) = (task.status.state, task.status.container_status) else {
         return Err(Failure::new(StatusCode::CONFLICT, "the task is not running"));
     };
     // Spawned, so that the watchdog starts even if the browser cancels this request.
     let start = Shell::start(app.client.clone(), container.container_id, size, slot);
     let Ok(Ok(started)) = shoal_spawn::spawn(timeout(READ_TIMEOUT, start)).await else {
-        return Err(Failure::new(StatusCode::GATEWAY_TIMEOUT, "the shell did not start in time"));
+        return Err(Failure::new(
+            StatusCode::GATEWAY_TIMEOUT,
+            "the shell did not start in time",
+        ));
     };
     let shell = started?;
     let mut inputs = terminals.inputs.lock().await;
     inputs.retain(|_, stdin| stdin.strong_count() > 0);
     inputs.insert(shell.id.clone(), Arc::downgrade(&shell.stdin));
     let first = json_line(&json!({ "id": shell.id }));
-    let output = unfold(shell, |mut shell| async move { Some((shell.next_line().await?, shell)) });
+    let output = unfold(
+        shell,
+        |mut shell| async move { Some((shell.next_line().await?, shell)) },
+    );
     app.stream(iter([first]).chain(output))
 }
 
@@ -115,7 +131,10 @@ pub(crate) async fn input(
         }
         Input::Size(Size { rows, columns }) => {
             let call = app.client.post(format!("/exec/{id}/resize"), "resize the terminal");
-            call.query("h", rows.to_string()).query("w", columns.to_string()).done().await?;
+            call.query("h", rows.to_string())
+                .query("w", columns.to_string())
+                .done()
+                .await?;
         }
     }
     Ok(Json(()))
@@ -127,12 +146,25 @@ impl Shell {
         let (output, stdin) = tokio::io::split(connection);
         let mut output = BufReader::new(output);
         let mut greeting = String::new();
-        (&mut output).take(TERMINAL_GREETING_BYTES_MAX).read_line(&mut greeting).await.map_err(disconnected)?;
+        (&mut output)
+            .take(TERMINAL_GREETING_BYTES_MAX)
+            .read_line(&mut greeting)
+            .await
+            .map_err(disconnected)?;
         let Ok(pid) = greeting.trim().parse::<u32>() else {
-            return Err(Failure::new(StatusCode::CONFLICT, format!("cannot run sh in the task: {}", greeting.trim())));
+            return Err(Failure::new(
+                StatusCode::CONFLICT,
+                format!("cannot run sh in the task: {}", greeting.trim()),
+            ));
         };
         let (_, watchdog) = exec(&client, &container, &format!("read line; kill -HUP {pid}"), None).await?;
-        Ok(Self { id, stdin: Arc::new(Mutex::new(stdin)), output, _watchdog: watchdog, _slot: slot })
+        Ok(Self {
+            id,
+            stdin: Arc::new(Mutex::new(stdin)),
+            output,
+            _watchdog: watchdog,
+            _slot: slot,
+        })
     }
 
     /// Returns the next output, or an empty line after a silence, so that a dead connection to the browser fails.
@@ -166,15 +198,29 @@ async fn exec(
         cmd: vec!["sh".to_owned(), "-c".to_owned(), script.to_owned()],
         ..ExecCreateRequest::default()
     };
-    let created: IdResponse =
-        client.post(format!("/containers/{container}/exec"), ACTION).json(&request).fetch().await?;
-    let start = ExecStartRequest { detach: false, tty: request.tty, console_size: request.console_size };
-    let (_, connection) = client.post(format!("/exec/{}/start", created.id), ACTION).json(&start).hijack().await?;
+    let created: IdResponse = client
+        .post(format!("/containers/{container}/exec"), ACTION)
+        .json(&request)
+        .fetch()
+        .await?;
+    let start = ExecStartRequest {
+        detach: false,
+        tty: request.tty,
+        console_size: request.console_size,
+    };
+    let (_, connection) = client
+        .post(format!("/exec/{}/start", created.id), ACTION)
+        .json(&start)
+        .hijack()
+        .await?;
     Ok((created.id, connection))
 }
 
 fn disconnected(error: io::Error) -> Failure {
-    Failure::new(StatusCode::BAD_GATEWAY, format!("the connection to the shell failed: {error}"))
+    Failure::new(
+        StatusCode::BAD_GATEWAY,
+        format!("the connection to the shell failed: {error}"),
+    )
 }
 
 const ACTION: &str = "open a terminal";

@@ -53,8 +53,16 @@ pub(crate) struct Node {
 
 impl From<types::Node> for Node {
     fn from(node: types::Node) -> Self {
-        let types::Node { spec, description, status, .. } = node;
-        let manager_status = match node.manager_status.map(|manager| (manager.leader, manager.reachability)) {
+        let types::Node {
+            spec,
+            description,
+            status,
+            ..
+        } = node;
+        let manager_status = match node
+            .manager_status
+            .map(|manager| (manager.leader, manager.reachability))
+        {
             None => "",
             Some((true, _)) => "leader",
             Some((false, Reachability::Reachable)) => "reachable",
@@ -76,7 +84,9 @@ impl From<types::Node> for Node {
             manager_status,
             cpus,
             memory,
-            platform: format!("{}/{}", platform.os, platform.architecture).trim_matches('/').to_owned(),
+            platform: format!("{}/{}", platform.os, platform.architecture)
+                .trim_matches('/')
+                .to_owned(),
             version: description.engine.engine_version,
             labels: spec.labels,
             engine_labels: description.engine.labels,
@@ -159,16 +169,30 @@ impl Service {
     /// Returns whether an update or rollback has started and not completed. A canary does not count.
     pub(crate) fn is_updating(&self) -> bool {
         let state = self.update.as_ref().map(|update| update.state);
-        self.canary.is_none() && !matches!(state, None | Some(UpdateState::Completed | UpdateState::RollbackCompleted))
+        self.canary.is_none()
+            && !matches!(
+                state,
+                None | Some(UpdateState::Completed | UpdateState::RollbackCompleted)
+            )
     }
 }
 
 impl From<types::Service> for Service {
     fn from(service: types::Service) -> Self {
-        let types::ServiceSpec { name, labels, task_template: task, mode, networks, .. } = service.spec;
+        let types::ServiceSpec {
+            name,
+            labels,
+            task_template: task,
+            mode,
+            networks,
+            ..
+        } = service.spec;
         let container = task.container_spec.unwrap_or_default();
         let resources = task.resources.unwrap_or_default();
-        let (reservations, limits) = (resources.reservations.unwrap_or_default(), resources.limits.unwrap_or_default());
+        let (reservations, limits) = (
+            resources.reservations.unwrap_or_default(),
+            resources.limits.unwrap_or_default(),
+        );
         let status = service.service_status.unwrap_or_default();
         // Jobs have no rolling updates. The daemon uses their update status to describe a cron job's runs.
         let (update_status, schedule_status) = match service.update_status {
@@ -177,7 +201,12 @@ impl From<types::Service> for Service {
         };
         let update = |status: types::UpdateStatus| {
             let started_at = status.started_at.map(milliseconds);
-            Some(Update { state: status.state?, message: status.message, done: 0, started_at })
+            Some(Update {
+                state: status.state?,
+                message: status.message,
+                done: 0,
+                started_at,
+            })
         };
         let port = |port: types::PortConfig| Port {
             published: port.published_port,
@@ -196,11 +225,18 @@ impl From<types::Service> for Service {
             name,
             stack: labels.get(STACK_LABEL).cloned().unwrap_or_default(),
             image: container.image,
-            previous_image: service.previous_spec.map(|it| it.task_template.container_spec.unwrap_or_default().image),
+            previous_image: service
+                .previous_spec
+                .map(|it| it.task_template.container_spec.unwrap_or_default().image),
             mode: match mode {
                 types::ServiceMode { global: Some(_), .. } => Mode::Global,
-                types::ServiceMode { replicated_job: Some(_), .. } => Mode::ReplicatedJob,
-                types::ServiceMode { global_job: Some(_), .. } => Mode::GlobalJob,
+                types::ServiceMode {
+                    replicated_job: Some(_),
+                    ..
+                } => Mode::ReplicatedJob,
+                types::ServiceMode {
+                    global_job: Some(_), ..
+                } => Mode::GlobalJob,
                 _ => Mode::Replicated,
             },
             running: status.running_tasks,
@@ -216,10 +252,14 @@ impl From<types::Service> for Service {
             labels,
             reservations: Resources::new(reservations.nano_cpus, reservations.memory_bytes),
             limits: Resources::new(limits.nano_cpus, limits.memory_bytes),
-            networks: if task.networks.is_empty() { networks } else { task.networks }
-                .into_iter()
-                .map(|network| network.target)
-                .collect(),
+            networks: if task.networks.is_empty() {
+                networks
+            } else {
+                task.networks
+            }
+            .into_iter()
+            .map(|network| network.target)
+            .collect(),
             secrets: container.secrets.into_iter().map(|secret| secret.secret_id).collect(),
             configs: container.configs.into_iter().map(|config| config.config_id).collect(),
             mounts: container.mounts.into_iter().map(mount).collect(),
@@ -230,7 +270,10 @@ impl From<types::Service> for Service {
 
 impl Resources {
     fn new(nano_cpus: i64, memory: i64) -> Self {
-        Self { cpus: nano_cpus as f64 / 1e9, memory }
+        Self {
+            cpus: nano_cpus as f64 / 1e9,
+            memory,
+        }
     }
 }
 
@@ -322,7 +365,14 @@ impl From<TaskRecord> for Task {
             state: task.status.state,
             desired: task.desired_state,
             error: task.status.err,
-            image: task.spec.container_spec.image.split('@').next().unwrap_or_default().to_owned(),
+            image: task
+                .spec
+                .container_spec
+                .image
+                .split('@')
+                .next()
+                .unwrap_or_default()
+                .to_owned(),
             since: milliseconds(task.status.timestamp),
             created_at: milliseconds(task.created_at),
         }
@@ -389,7 +439,12 @@ struct AnnotationsRecord {
 impl From<SecretOrConfigRecord> for SecretOrConfig {
     fn from(record: SecretOrConfigRecord) -> Self {
         let AnnotationsRecord { name, labels } = record.spec;
-        Self { id: record.id, name, labels, created_at: milliseconds(record.created_at) }
+        Self {
+            id: record.id,
+            name,
+            labels,
+            created_at: milliseconds(record.created_at),
+        }
     }
 }
 
@@ -405,7 +460,12 @@ impl ClusterVolume {
     /// Returns `None` for a node's own volume.
     pub(crate) fn new(volume: types::Volume) -> Option<Self> {
         let spec = volume.cluster_volume?.spec;
-        Some(Self { name: volume.name, driver: volume.driver, group: spec.group, availability: spec.availability })
+        Some(Self {
+            name: volume.name,
+            driver: volume.driver,
+            group: spec.group,
+            availability: spec.availability,
+        })
     }
 }
 
@@ -419,7 +479,10 @@ mod tests {
     fn the_runs_of_a_cron_job_are_not_an_update() {
         let status = json!({"State": "completed", "Message": "no next run"});
         let job: types::Service = serde_json::from_value(json!({"JobStatus": {}, "UpdateStatus": status})).unwrap();
-        let other = Service::from(types::Service { job_status: None, ..job.clone() });
+        let other = Service::from(types::Service {
+            job_status: None,
+            ..job.clone()
+        });
         assert!(other.update.is_some());
         assert_eq!(other.schedule_status, "");
 

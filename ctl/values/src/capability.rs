@@ -9,7 +9,11 @@ pub type Capabilities = BTreeSet<String>;
 pub fn normalize(names: &[String]) -> Capabilities {
     let normalize_name = |name: &String| {
         let name = name.trim().to_ascii_uppercase();
-        if name == ALL || name == RESET || name.starts_with("CAP_") { name } else { format!("CAP_{name}") }
+        if name == ALL || name == RESET || name.starts_with("CAP_") {
+            name
+        } else {
+            format!("CAP_{name}")
+        }
     };
     names.iter().map(normalize_name).collect()
 }
@@ -49,7 +53,11 @@ pub fn updated(current: (&[String], &[String]), add: &[String], drop: &[String])
 
 fn collapse(mut names: Capabilities) -> Vec<String> {
     names.remove(RESET);
-    if names.contains(ALL) { vec![ALL.to_owned()] } else { names.into_iter().collect() }
+    if names.contains(ALL) {
+        vec![ALL.to_owned()]
+    } else {
+        names.into_iter().collect()
+    }
 }
 
 const ALL: &str = "ALL";
@@ -70,7 +78,10 @@ mod tests {
             effective("net_admin chown", "CAP_CHOWN kill"),
             (names("CAP_CHOWN CAP_NET_ADMIN"), names("CAP_KILL"))
         );
-        assert_eq!(effective("ALL net_admin", "sys_time"), (names("ALL"), names("CAP_SYS_TIME")));
+        assert_eq!(
+            effective("ALL net_admin", "sys_time"),
+            (names("ALL"), names("CAP_SYS_TIME"))
+        );
         assert_eq!(effective("net_admin", "all"), (names("CAP_NET_ADMIN"), names("ALL")));
     }
 
@@ -80,7 +91,10 @@ mod tests {
         let changed = |add, drop| updated((&current.0, &current.1), &names(add), &names(drop));
         assert_eq!(changed("chown", ""), (names("CAP_KILL"), names("")));
         assert_eq!(changed("", "kill"), (names(""), names("CAP_CHOWN")));
-        assert_eq!(changed("net_raw", "net_raw"), (names("CAP_KILL CAP_NET_RAW"), names("CAP_CHOWN")));
+        assert_eq!(
+            changed("net_raw", "net_raw"),
+            (names("CAP_KILL CAP_NET_RAW"), names("CAP_CHOWN"))
+        );
         assert_eq!(changed("reset", "RESET setuid"), (names(""), names("CAP_SETUID")));
     }
 }

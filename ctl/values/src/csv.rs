@@ -10,7 +10,11 @@ pub enum CsvError {
     #[error("unexpected key '{key}' in '{field}'")]
     Key { key: String, field: String },
     #[error("invalid value for {key}: {value} ({expected})")]
-    Value { key: String, value: String, expected: &'static str },
+    Value {
+        key: String,
+        value: String,
+        expected: &'static str,
+    },
 }
 
 /// Splits a line into fields by CSV rules.
@@ -54,7 +58,11 @@ pub fn boolean(key: &str, value: Option<&str>) -> Result<bool, CsvError> {
 }
 
 pub fn invalid_value(key: &str, value: &str, expected: &'static str) -> CsvError {
-    CsvError::Value { key: key.to_owned(), value: value.to_owned(), expected }
+    CsvError::Value {
+        key: key.to_owned(),
+        value: value.to_owned(),
+        expected,
+    }
 }
 
 fn quoted_field(text: &str) -> Result<(String, &str), CsvError> {
@@ -80,7 +88,10 @@ mod tests {
 
     #[test]
     fn quoted_fields_may_contain_commas() {
-        assert_eq!(fields(r#"type=volume,"volume-opt=o=a,b",x"#).unwrap(), ["type=volume", "volume-opt=o=a,b", "x"]);
+        assert_eq!(
+            fields(r#"type=volume,"volume-opt=o=a,b",x"#).unwrap(),
+            ["type=volume", "volume-opt=o=a,b", "x"]
+        );
         assert_eq!(fields(r#""a""b""#).unwrap(), ["a\"b"]);
         assert!(matches!(fields("\"open"), Err(CsvError::OpenQuote)));
     }

@@ -15,7 +15,8 @@ pub fn parse_enum<T: DeserializeOwned>(text: &str) -> Result<T, EnumValueError> 
 /// Extracts the valid values from serde's error, omitting the empty string, which the API treats as the default.
 fn choices(error: &serde_json::Error) -> String {
     let text = error.to_string().replace("``, ", "").replace(", ``", "");
-    text.rsplit_once(", expected ").map_or_else(|| text.clone(), |(_, values)| format!("use {values}"))
+    text.rsplit_once(", expected ")
+        .map_or_else(|| text.clone(), |(_, values)| format!("use {values}"))
 }
 
 #[cfg(test)]
@@ -26,7 +27,10 @@ mod tests {
 
     #[test]
     fn error_lists_the_valid_values() {
-        assert_eq!(parse_enum::<RestartCondition>("on-failure").unwrap(), RestartCondition::OnFailure);
+        assert_eq!(
+            parse_enum::<RestartCondition>("on-failure").unwrap(),
+            RestartCondition::OnFailure
+        );
         let message = parse_enum::<RestartCondition>("maybe").unwrap_err().to_string();
         assert!(message.starts_with("use one of `none`, `on-failure`, "), "{message}");
     }

@@ -63,7 +63,10 @@ mod tests {
             merge(&["a.com/gpu=0", "/dev/z", "/dev/a:/dev/b"], &[]).unwrap(),
             "/dev/a:/dev/b,/dev/z,a.com/gpu=0"
         );
-        assert_eq!(merge(&["/dev/c:/dev/b:r"], &["a.com/gpu=0"]).unwrap(), "/dev/c:/dev/b:r,/dev/z");
+        assert_eq!(
+            merge(&["/dev/c:/dev/b:r"], &["a.com/gpu=0"]).unwrap(),
+            "/dev/c:/dev/b:r,/dev/z"
+        );
         assert_eq!(merge(&[], &["/dev/c", "/dev/z:rwm"]), None);
     }
 
@@ -72,7 +75,10 @@ mod tests {
         let mut labels = StringMap::new();
         set_privileged_and_shm_size(&mut labels, Some(true), Some(Bytes(4096)));
         set_privileged_and_shm_size(&mut labels, None, None);
-        assert_eq!((labels[PRIVILEGED].as_str(), labels[SHM_SIZE].as_str()), ("true", "4096"));
+        assert_eq!(
+            (labels[PRIVILEGED].as_str(), labels[SHM_SIZE].as_str()),
+            ("true", "4096")
+        );
         set_privileged_and_shm_size(&mut labels, Some(false), Some(Bytes(0)));
         assert!(labels.is_empty());
     }

@@ -37,9 +37,15 @@ impl FromStr for HostEntry {
         let (name, address) = entry.ok_or_else(|| HostEntryError::Form(text.to_owned()))?;
         let invalid = |_| HostEntryError::HostAddress(address.to_owned());
         // Docker replaces this keyword on the node with one of the node's addresses.
-        let address =
-            if address == "host-gateway" { address.to_owned() } else { ip_address(address).map_err(invalid)? };
-        Ok(Self { name: name.to_owned(), address })
+        let address = if address == "host-gateway" {
+            address.to_owned()
+        } else {
+            ip_address(address).map_err(invalid)?
+        };
+        Ok(Self {
+            name: name.to_owned(),
+            address,
+        })
     }
 }
 
@@ -58,7 +64,9 @@ pub fn search_domain(text: &str) -> Result<String, HostEntryError> {
     let label = |label: &str| {
         !label.is_empty()
             && label.len() <= 63
-            && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+            && label
+                .bytes()
+                .all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
     };
     let domain = text.trim_end_matches('.');
     let is_valid = text == "." || (domain.len() < 255 && domain.split('.').all(label));

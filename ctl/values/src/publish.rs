@@ -24,7 +24,11 @@ pub enum PublishError {
     #[error("missing mandatory field 'target'")]
     NoTarget,
     #[error("invalid {key} port ({value}): value must be an integer: {reason}")]
-    Number { key: String, value: String, reason: &'static str },
+    Number {
+        key: String,
+        value: String,
+        reason: &'static str,
+    },
     #[error("invalid publish mode value ({0}): must be either 'ingress' or 'host'")]
     Mode(String),
     #[error("invalid protocol value '{0}': use tcp, udp or sctp")]
@@ -79,7 +83,11 @@ fn parse_long_syntax(text: &str) -> Result<PublishedPorts, PublishError> {
             return Err(PublishError::HostAddress(address));
         }
     }
-    if port.target_port == 0 { Err(PublishError::NoTarget) } else { Ok(PublishedPorts(vec![port])) }
+    if port.target_port == 0 {
+        Err(PublishError::NoTarget)
+    } else {
+        Ok(PublishedPorts(vec![port]))
+    }
 }
 
 fn parse_short_syntax(text: &str) -> Result<PublishedPorts, PublishError> {
@@ -104,14 +112,26 @@ fn parse_short_syntax(text: &str) -> Result<PublishedPorts, PublishError> {
     }
     let publishes = range("host", published)?;
     if publishes.len() != targets.len() && targets.len() != 1 {
-        return Err(PublishError::Ranges { published: published.to_owned(), target: target.to_owned() });
+        return Err(PublishError::Ranges {
+            published: published.to_owned(),
+            target: target.to_owned(),
+        });
     }
     let single = targets.len() == 1;
     let first = *targets.start();
     let targets = targets.chain(std::iter::repeat(first));
-    let pairs =
-        publishes.zip(targets).map(|(published, target)| if single { (published, first) } else { (published, target) });
-    Ok(PublishedPorts(pairs.map(|(published, target)| config(published, target, proto)).collect()))
+    let pairs = publishes.zip(targets).map(|(published, target)| {
+        if single {
+            (published, first)
+        } else {
+            (published, target)
+        }
+    });
+    Ok(PublishedPorts(
+        pairs
+            .map(|(published, target)| config(published, target, proto))
+            .collect(),
+    ))
 }
 
 fn config(published: u16, target: u16, protocol: PortProtocol) -> PortConfig {
@@ -134,14 +154,25 @@ pub fn range(side: &'static str, text: &str) -> Result<std::ops::RangeInclusive<
     let (start, end) = text.split_once('-').unwrap_or((text, text));
     match (start.parse(), end.parse()) {
         (Ok(start), Ok(end)) if 0 < start && start <= end => Ok(start..=end),
-        _ => Err(PublishError::Port { side, text: text.to_owned() }),
+        _ => Err(PublishError::Port {
+            side,
+            text: text.to_owned(),
+        }),
     }
 }
 
 fn number(key: &str, value: &str) -> Result<u16, PublishError> {
     value.parse::<u16>().map_err(|error| {
-        let reason = if *error.kind() == IntErrorKind::PosOverflow { "value out of range" } else { "invalid syntax" };
-        PublishError::Number { key: key.to_owned(), value: value.to_owned(), reason }
+        let reason = if *error.kind() == IntErrorKind::PosOverflow {
+            "value out of range"
+        } else {
+            "invalid syntax"
+        };
+        PublishError::Number {
+            key: key.to_owned(),
+            value: value.to_owned(),
+            reason,
+        }
     })
 }
 
@@ -169,7 +200,10 @@ mod tests {
         assert_eq!(describe("0:80"), "0:80/tcp/ingress");
         assert_eq!(describe("8000-8001:80-81"), "8000:80/tcp/ingress 8001:81/tcp/ingress");
         assert_eq!(describe("8000-8001:80"), "8000:80/tcp/ingress 8001:80/tcp/ingress");
-        assert_eq!(describe("published=8080,target=80,mode=host,protocol=udp"), "8080:80/udp/host");
+        assert_eq!(
+            describe("published=8080,target=80,mode=host,protocol=udp"),
+            "8080:80/udp/host"
+        );
         assert_eq!(describe("target=80,published=0"), "0:80/tcp/ingress");
         let PublishedPorts(ports) = "target=80,published=80,mode=host,host_ip=[::1]".parse().unwrap();
         assert_eq!(ports[0].host_ip, "::1");

@@ -48,7 +48,11 @@ impl FromStr for SwapBytes {
     type Err = QuantityError;
 
     fn from_str(text: &str) -> Result<Self, QuantityError> {
-        if text == "-1" { Ok(Self(-1)) } else { text.parse::<Bytes>().map(|bytes| Self(bytes.0)) }
+        if text == "-1" {
+            Ok(Self(-1))
+        } else {
+            text.parse::<Bytes>().map(|bytes| Self(bytes.0))
+        }
     }
 }
 
@@ -80,21 +84,38 @@ mod tests {
 
     #[test]
     fn memory_is_counted_in_powers_of_1024() {
-        for (text, bytes) in [("64M", 64 << 20), ("1.5GiB", 3 << 29), ("10", 10), ("2kb", 2048), ("1 g", 1 << 30)] {
+        for (text, bytes) in [
+            ("64M", 64 << 20),
+            ("1.5GiB", 3 << 29),
+            ("10", 10),
+            ("2kb", 2048),
+            ("1 g", 1 << 30),
+        ] {
             assert_eq!(text.parse::<Bytes>().unwrap(), Bytes(bytes), "{text}");
         }
         assert!(matches!("64X".parse::<Bytes>(), Err(QuantityError::Suffix(_))));
         assert!(matches!("99999999p".parse::<Bytes>(), Err(QuantityError::TooLarge)));
-        assert_eq!(["-1", "1k"].map(|text| text.parse::<SwapBytes>().unwrap().0), [-1, 1024]);
+        assert_eq!(
+            ["-1", "1k"].map(|text| text.parse::<SwapBytes>().unwrap().0),
+            [-1, 1024]
+        );
         assert!(matches!("-2".parse::<SwapBytes>(), Err(QuantityError::Bytes(_))));
     }
 
     #[test]
     fn cpus_are_exact_decimals() {
-        for (text, nano) in [("0.5", 500_000_000), ("2", 2_000_000_000), (".1", 100_000_000), ("0.000000001", 1)] {
+        for (text, nano) in [
+            ("0.5", 500_000_000),
+            ("2", 2_000_000_000),
+            (".1", 100_000_000),
+            ("0.000000001", 1),
+        ] {
             assert_eq!(text.parse::<NanoCpus>().unwrap(), NanoCpus(nano), "{text}");
         }
-        assert!(matches!("0.0000000001".parse::<NanoCpus>(), Err(QuantityError::TooPrecise)));
+        assert!(matches!(
+            "0.0000000001".parse::<NanoCpus>(),
+            Err(QuantityError::TooPrecise)
+        ));
         assert!(matches!("-1".parse::<NanoCpus>(), Err(QuantityError::Negative)));
         assert!(matches!("1e3".parse::<NanoCpus>(), Err(QuantityError::Cpus(_))));
         assert!(matches!("".parse::<NanoCpus>(), Err(QuantityError::Cpus(_))));

@@ -11,6 +11,9 @@ pub struct Refusal {
 impl Refusal {
     /// `problem` names the value, and `fix` says what the user can do.
     pub fn new(problem: impl Into<String>, fix: impl Into<String>) -> Self {
-        Self { problem: problem.into(), fix: fix.into() }
+        Self {
+            problem: problem.into(),
+            fix: fix.into(),
+        }
     }
 }

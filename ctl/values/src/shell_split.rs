@@ -38,7 +38,9 @@ impl FromStr for ShellWords {
                     }
                 }
                 '"' => double_quoted(&mut chars, word.get_or_insert_default())?,
-                '\\' => word.get_or_insert_default().push(chars.next().ok_or(ShellWordsError::TrailingBackslash)?),
+                '\\' => word
+                    .get_or_insert_default()
+                    .push(chars.next().ok_or(ShellWordsError::TrailingBackslash)?),
                 other => word.get_or_insert_default().push(other),
             }
         }
@@ -69,6 +71,9 @@ mod tests {
         assert_eq!(split("a''b \"\" # not this"), ["ab", ""]);
         assert!(split("  ").is_empty());
         assert!(matches!("'open".parse::<ShellWords>(), Err(ShellWordsError::OpenQuote)));
-        assert!(matches!("end\\".parse::<ShellWords>(), Err(ShellWordsError::TrailingBackslash)));
+        assert!(matches!(
+            "end\\".parse::<ShellWords>(),
+            Err(ShellWordsError::TrailingBackslash)
+        ));
     }
 }

@@ -40,9 +40,17 @@ impl FromStr for UlimitFlag {
             None => (number(limits)?, number(limits)?),
         };
         if hard != -1 && (soft == -1 || soft > hard) {
-            return Err(if soft == -1 { UlimitError::Unlimited { hard } } else { UlimitError::Order { soft, hard } });
+            return Err(if soft == -1 {
+                UlimitError::Unlimited { hard }
+            } else {
+                UlimitError::Order { soft, hard }
+            });
         }
-        Ok(Self { name: name.to_owned(), soft, hard })
+        Ok(Self {
+            name: name.to_owned(),
+            soft,
+            hard,
+        })
     }
 }
 
@@ -70,8 +78,11 @@ mod tests {
 
     #[test]
     fn single_limit_sets_both_soft_and_hard() {
-        let parse =
-            |text: &str| text.parse::<UlimitFlag>().map(|limit| (limit.soft, limit.hard)).map_err(|e| e.to_string());
+        let parse = |text: &str| {
+            text.parse::<UlimitFlag>()
+                .map(|limit| (limit.soft, limit.hard))
+                .map_err(|e| e.to_string())
+        };
         assert_eq!(parse("nofile=1024:2048"), Ok((1024, 2048)));
         assert_eq!(parse("nofile=-1"), Ok((-1, -1)));
     }

@@ -28,7 +28,11 @@ impl AddressBook {
     /// Creates an address book with no peers.
     #[must_use]
     pub fn new(own: Member) -> Self {
-        Self { own, members: Vec::new(), learned: BTreeMap::new() }
+        Self {
+            own,
+            members: Vec::new(),
+            learned: BTreeMap::new(),
+        }
     }
 
     /// Replaces the logged members and drops learned addresses that the log supersedes.
@@ -56,7 +60,13 @@ impl AddressBook {
             self.learned.remove(&sender.raft_id);
         } else {
             let overrides = known.map(|known| known.address.clone());
-            self.learned.insert(sender.raft_id, LearnedAddress { member: sender, overrides });
+            self.learned.insert(
+                sender.raft_id,
+                LearnedAddress {
+                    member: sender,
+                    overrides,
+                },
+            );
         }
     }
 
@@ -78,7 +88,10 @@ impl AddressBook {
 }
 
 fn address_of(members: &[Member], id: u64) -> Option<&str> {
-    members.iter().find(|member| member.raft_id == id).map(|member| member.address.as_str())
+    members
+        .iter()
+        .find(|member| member.raft_id == id)
+        .map(|member| member.address.as_str())
 }
 
 #[cfg(test)]
@@ -88,7 +101,11 @@ mod tests {
     use super::*;
 
     fn member(raft_id: u64, address: &str) -> Member {
-        Member { raft_id, node: NodeId::from_random(raft_id.into()), address: address.to_owned() }
+        Member {
+            raft_id,
+            node: NodeId::from_random(raft_id.into()),
+            address: address.to_owned(),
+        }
     }
 
     #[test]

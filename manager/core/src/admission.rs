@@ -75,7 +75,11 @@ impl Problems {
     fn check_size(&mut self, what: &str, spec: &impl Serialize, remedy: &str) {
         let bytes = codec::encode(spec).map_or(usize::MAX, |bytes| bytes.len());
         self.add_if(bytes > SPEC_BYTES, || {
-            format!("the {what}'s spec is too large: {}, at most {}; {remedy}", byte_size(bytes), byte_size(SPEC_BYTES))
+            format!(
+                "the {what}'s spec is too large: {}, at most {}; {remedy}",
+                byte_size(bytes),
+                byte_size(SPEC_BYTES)
+            )
         });
     }
 
@@ -84,7 +88,12 @@ impl Problems {
             return Ok(());
         }
         let omitted = self.0.len().saturating_sub(PROBLEMS_REPORTED);
-        let mut reported: Vec<String> = self.0.into_iter().take(PROBLEMS_REPORTED).map(truncate_middle).collect();
+        let mut reported: Vec<String> = self
+            .0
+            .into_iter()
+            .take(PROBLEMS_REPORTED)
+            .map(truncate_middle)
+            .collect();
         if omitted > 0 {
             reported.push(format!("and {omitted} more"));
         }

@@ -13,12 +13,17 @@ use shoal_syntax::access::{Allowance, Allowances};
 use crate::store::{PendingState, Tables};
 
 pub(crate) fn is_allowed(tables: &Tables, stack: &str, kind: Allowance, value: &str) -> bool {
-    let Some(allowed) = tables.policy_of(stack).and_then(|policy| policy.allowed.get(&kind)) else { return false };
+    let Some(allowed) = tables.policy_of(stack).and_then(|policy| policy.allowed.get(&kind)) else {
+        return false;
+    };
     allowed.contains(value)
         || match kind {
-            Allowance::Port => value
-                .parse()
-                .is_ok_and(|port| allowed.iter().filter_map(|text| ports(text)).any(|range| range.contains(&port))),
+            Allowance::Port => value.parse().is_ok_and(|port| {
+                allowed
+                    .iter()
+                    .filter_map(|text| ports(text))
+                    .any(|range| range.contains(&port))
+            }),
             Allowance::Host => {
                 let mut domains = allowed.iter().filter_map(|host| host.strip_prefix('*'));
                 // The catch-all allows only itself.
@@ -40,9 +45,15 @@ fn ports(text: &str) -> Option<RangeInclusive<u16>> {
 }
 
 pub(crate) fn check_allowances(tables: &Tables, allowances: &Allowances) -> Result<(), String> {
-    for (kind, value) in allowances.iter().flat_map(|(kind, values)| values.iter().map(move |value| (*kind, value))) {
+    for (kind, value) in allowances
+        .iter()
+        .flat_map(|(kind, values)| values.iter().map(move |value| (*kind, value)))
+    {
         let is_name = |name: &str| {
-            !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.:/".contains(&byte))
+            !name.is_empty()
+                && name
+                    .bytes()
+                    .all(|byte| byte.is_ascii_alphanumeric() || b"-_.:/".contains(&byte))
         };
         let (is_valid, example) = match kind {
             Allowance::Port => (ports(value).is_some(), "a port or a range, such as 8000-8099"),
@@ -57,7 +68,10 @@ pub(crate) fn check_allowances(tables: &Tables, allowances: &Allowances) -> Resu
                 value.starts_with('/') && !value.contains("{{") && !value.contains("/.."),
                 "an absolute path, optionally with :ro",
             ),
-            Allowance::Capability => (is_name(value) && *value == capability(value), "a name such as NET_ADMIN"),
+            Allowance::Capability => (
+                is_name(value) && *value == capability(value),
+                "a name such as NET_ADMIN",
+            ),
             Allowance::Alias | Allowance::Backup => (!value.is_empty(), "the value that the stack file has"),
             Allowance::Config
             | Allowance::ForwardAuth
@@ -75,19 +89,29 @@ pub(crate) fn check_allowances(tables: &Tables, allowances: &Allowances) -> Resu
     }
     // A task could replace the inner path with a symlink to anywhere.
     let contains = |outer: &str, inner: &str| {
-        Path::new(inner.trim_end_matches(":ro")).ancestors().skip(1).any(|above| above == Path::new(outer))
+        Path::new(inner.trim_end_matches(":ro"))
+            .ancestors()
+            .skip(1)
+            .any(|above| above == Path::new(outer))
     };
     for own in allowances.get(&Allowance::Bind).into_iter().flatten() {
-        let mounts = tables.services().flat_map(|service| &service.spec.task.container.mounts);
+        let mounts = tables
+            .services()
+            .flat_map(|service| &service.spec.task.container.mounts);
         let mut paths = mounts.filter_map(|mount| match &mount.kind {
             MountKind::Bind { source, .. } => Some(source),
             MountKind::Volume { options, .. } => options.driver_options.get("device"),
             _ => None,
         });
         if let Some(inner) = paths.find(|path| contains(own, path)) {
-            return Err(format!("a service mounts {inner}, which is inside {own}: allow that path, or {own}:ro"));
+            return Err(format!(
+                "a service mounts {inner}, which is inside {own}: allow that path, or {own}:ro"
+            ));
         }
-        let all = tables.stack_policies().map(|policy| &policy.allowed).chain([allowances]);
+        let all = tables
+            .stack_policies()
+            .map(|policy| &policy.allowed)
+            .chain([allowances]);
         if let Some(other) = all
             .filter_map(|it| it.get(&Allowance::Bind))
             .flatten()
@@ -112,7 +136,10 @@ pub(crate) fn confinement(tables: &Tables, stack: &str, spec: &TaskSpec) -> Conf
         }
         _ => None,
     });
-    Confinement { stack: stack.to_owned(), allowed_volumes: allowed.collect() }
+    Confinement {
+        stack: stack.to_owned(),
+        allowed_volumes: allowed.collect(),
+    }
 }
 
 /// Confines a stored spec that the current request puts to use, unless an administrator makes that request.

@@ -31,7 +31,14 @@ impl PlaneConfig {
     /// 14 ticks.
     #[must_use]
     pub fn new(raft_id: u64, node: NodeId, seed: [u64; 4]) -> Self {
-        Self { raft_id, node, seed, tick: Duration::from_millis(50), election_ticks: 9, heartbeat_ticks: 2 }
+        Self {
+            raft_id,
+            node,
+            seed,
+            tick: Duration::from_millis(50),
+            election_ticks: 9,
+            heartbeat_ticks: 2,
+        }
     }
 }
 

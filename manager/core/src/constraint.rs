@@ -67,10 +67,16 @@ impl<'a> Constraint<'a> {
         let (key, value) = (&text[..at], &text[at + 2..]);
         let (key, value) = (key.trim(), value.trim());
         if !is_key(key) {
-            return Err(ConstraintError::Key { text: text.to_owned(), key: key.to_owned() });
+            return Err(ConstraintError::Key {
+                text: text.to_owned(),
+                key: key.to_owned(),
+            });
         }
         if value.is_empty() || !value.chars().all(is_value_char) {
-            return Err(ConstraintError::Value { text: text.to_owned(), value: value.to_owned() });
+            return Err(ConstraintError::Value {
+                text: text.to_owned(),
+                value: value.to_owned(),
+            });
         }
         Ok(Self { key, operator, value })
     }
@@ -125,7 +131,13 @@ impl<'a> Constraint<'a> {
     /// Returns the command that makes the node satisfy the constraint, or `None` if no command can.
     fn fix_command(&self, node: &Node) -> Option<String> {
         let (key, name) = (self.key_after(NODE_LABELS)?, display_name(node));
-        let quoted = |text: String| if text.contains(char::is_whitespace) { format!("'{text}'") } else { text };
+        let quoted = |text: String| {
+            if text.contains(char::is_whitespace) {
+                format!("'{text}'")
+            } else {
+                text
+            }
+        };
         Some(match self.operator {
             Operator::Equals => {
                 let label = quoted(format!("{key}={}", self.value));
@@ -147,7 +159,9 @@ impl<'a> Constraint<'a> {
     }
 
     fn matches_address(&self, found: &str) -> bool {
-        let Ok(found) = found.parse::<IpAddr>() else { return false };
+        let Ok(found) = found.parse::<IpAddr>() else {
+            return false;
+        };
         let matches = match (self.value.parse::<IpAddr>(), self.value.parse::<Cidr>()) {
             (Ok(address), _) => address == found,
             (_, Ok(subnet)) => subnet.contains(found),
@@ -173,15 +187,27 @@ pub fn first_unmet<'a>(constraints: &'a [String], node: &Node) -> Option<&'a str
 /// Suggests how to make the node satisfy all constraints.
 #[must_use]
 pub(crate) fn remedy<'a>(constraints: &'a [String], node: &Node) -> ConstraintFix<'a> {
-    let all: Vec<Constraint<'a>> = constraints.iter().filter_map(|text| Constraint::parse(text).ok()).collect();
-    let mut pairs =
-        all.iter().enumerate().flat_map(|(index, one)| all[..index].iter().map(move |other| (*other, *one)));
+    let all: Vec<Constraint<'a>> = constraints
+        .iter()
+        .filter_map(|text| Constraint::parse(text).ok())
+        .collect();
+    let mut pairs = all
+        .iter()
+        .enumerate()
+        .flat_map(|(index, one)| all[..index].iter().map(move |other| (*other, *one)));
     if let Some((one, other)) = pairs.find(|(one, other)| one.contradicts(other)) {
         return ConstraintFix::RemoveOne(one, other);
     }
-    let unmet: Vec<Constraint<'a>> = all.into_iter().filter(|constraint| !constraint.matches_node(node)).collect();
-    let fixed = unmet.iter().find(|constraint| constraint.key_after(NODE_LABELS).is_none());
-    fixed.copied().map_or(ConstraintFix::Label(unmet), ConstraintFix::Change)
+    let unmet: Vec<Constraint<'a>> = all
+        .into_iter()
+        .filter(|constraint| !constraint.matches_node(node))
+        .collect();
+    let fixed = unmet
+        .iter()
+        .find(|constraint| constraint.key_after(NODE_LABELS).is_none());
+    fixed
+        .copied()
+        .map_or(ConstraintFix::Label(unmet), ConstraintFix::Change)
 }
 
 /// A suggested fix for unmet constraints. Node labels can be changed with a command; a node's other attributes cannot.
@@ -198,7 +224,10 @@ impl ConstraintFix<'_> {
     pub(crate) fn text(&self, node: &Node) -> String {
         match self {
             Self::Label(unmet) => {
-                let changes: Vec<String> = unmet.iter().filter_map(|constraint| constraint.fix_command(node)).collect();
+                let changes: Vec<String> = unmet
+                    .iter()
+                    .filter_map(|constraint| constraint.fix_command(node))
+                    .collect();
                 changes.join(", and ")
             }
             Self::Change(fixed) => format!("change the constraint '{fixed}', or add a node that meets it"),
@@ -219,7 +248,9 @@ impl fmt::Display for Constraint<'_> {
 
 fn is_key(key: &str) -> bool {
     let mut chars = key.chars();
-    let first = chars.next().is_some_and(|first| first.is_ascii_alphabetic() || first == '_');
+    let first = chars
+        .next()
+        .is_some_and(|first| first.is_ascii_alphabetic() || first == '_');
     first && key.len() > 1 && chars.all(|rest| rest.is_ascii_alphanumeric() || "-_.".contains(rest))
 }
 

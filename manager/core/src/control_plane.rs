@@ -52,7 +52,10 @@ impl ControlPlane {
     /// Fails if the log is invalid or unreadable.
     pub fn new(config: PlaneConfig, restored: Restored) -> Result<Self, RestoreError> {
         let mut random = Random::new(config.seed);
-        let RestoredNode { raft_node, snapshot: store_snapshot } = RaftNode::restore(&config, restored, random.fork())?;
+        let RestoredNode {
+            raft_node,
+            snapshot: store_snapshot,
+        } = RaftNode::restore(&config, restored, random.fork())?;
         let tables = store_snapshot.into_tables();
         Ok(Self {
             config,
@@ -185,7 +188,8 @@ impl ControlPlane {
             Effect::LeadershipConfirmed { check } => {
                 let members = self.members();
                 if let Some(leader_state) = &mut self.leader {
-                    self.outputs.extend(leader_state.on_leadership_confirmed(check, &self.tables, &members));
+                    self.outputs
+                        .extend(leader_state.on_leadership_confirmed(check, &self.tables, &members));
                 }
             }
             Effect::SnapshotWanted => self.raft.offer_snapshot(self.store_snapshot()),
@@ -194,7 +198,10 @@ impl ControlPlane {
 
     fn commit(&mut self, entry: &Committed) {
         let index = entry.index;
-        let proposed = self.leader.as_mut().and_then(|leader_state| leader_state.committed(index, entry.term));
+        let proposed = self
+            .leader
+            .as_mut()
+            .and_then(|leader_state| leader_state.committed(index, entry.term));
         let (authors, changes) = if let Some(ChangeSet { changes, authors, .. }) = proposed {
             self.tables.install(index, &changes);
             (authors, changes)
@@ -209,19 +216,29 @@ impl ControlPlane {
             }
         };
         if let Some(leader_state) = &mut self.leader {
-            let ended = changes.iter().filter_map(|change| leader_state.on_change(change, &self.tables));
+            let ended = changes
+                .iter()
+                .filter_map(|change| leader_state.on_change(change, &self.tables));
             self.outputs.extend(ended);
             self.outputs.extend(leader_state.take_committed_replies(&self.tables));
         }
         if !changes.is_empty() {
-            self.outputs.push(Output::Changed(ChangeSet { index, resynced: false, authors, changes }));
+            self.outputs.push(Output::Changed(ChangeSet {
+                index,
+                resynced: false,
+                authors,
+                changes,
+            }));
         }
     }
 
     fn halt(&mut self, error: &RestoreError) {
         let chain = std::iter::successors(Some(error as &dyn std::error::Error), |error| (*error).source());
         let chain: Vec<String> = chain.map(ToString::to_string).collect();
-        self.halted = Some(format!("this manager has stopped applying the Raft log: {}", chain.join(": ")));
+        self.halted = Some(format!(
+            "this manager has stopped applying the Raft log: {}",
+            chain.join(": ")
+        ));
         self.step_down();
     }
 
@@ -281,7 +298,9 @@ impl ControlPlane {
             (Some(_), _) => Leadership::Leader,
             (None, Role::Follower { leader }) if self.halted.is_none() => {
                 let member = self.reported_members.iter().find(|member| member.raft_id == leader);
-                Leadership::Follower { leader: member.filter(|member| member.raft_id != self.config.raft_id).cloned() }
+                Leadership::Follower {
+                    leader: member.filter(|member| member.raft_id != self.config.raft_id).cloned(),
+                }
             }
             (None, _) => Leadership::Follower { leader: None },
         };
@@ -297,7 +316,11 @@ impl ControlPlane {
             0 => RaftConfig::default().snapshot_interval,
             interval => interval,
         };
-        if self.halted.is_none() && self.raft.is_snapshot_due(interval, settings.log_entries_for_slow_followers) {
+        if self.halted.is_none()
+            && self
+                .raft
+                .is_snapshot_due(interval, settings.log_entries_for_slow_followers)
+        {
             let store_snapshot = self.store_snapshot();
             self.outputs.push(self.raft.save(store_snapshot));
         }
@@ -309,7 +332,10 @@ impl ControlPlane {
     }
 
     fn raft_settings(&self) -> RaftConfig {
-        self.tables.cluster().map(|cluster| cluster.spec.raft.clone()).unwrap_or_default()
+        self.tables
+            .cluster()
+            .map(|cluster| cluster.spec.raft.clone())
+            .unwrap_or_default()
     }
 
     fn store_snapshot(&self) -> StoreSnapshot {
@@ -324,9 +350,18 @@ impl ControlPlane {
         let timeout =
             self.config.tick * u32::try_from(self.config.election_ticks).unwrap_or(u32::MAX) * REACHABLE_ELECTIONS;
         let health = |id: &u64| {
-            let is_recent = self.last_contact.get(id).is_some_and(|at| self.now.since(*at) < timeout);
+            let is_recent = self
+                .last_contact
+                .get(id)
+                .is_some_and(|at| self.now.since(*at) < timeout);
             let reachable = *id == self.config.raft_id || is_recent;
-            (*id, MemberHealth { reachable, lag: self.raft.lag(*id).unwrap_or(u64::MAX) })
+            (
+                *id,
+                MemberHealth {
+                    reachable,
+                    lag: self.raft.lag(*id).unwrap_or(u64::MAX),
+                },
+            )
         };
         MembersView {
             own: self.config.raft_id,
@@ -338,5 +373,10 @@ impl ControlPlane {
 
 /// Returns a change set that creates every object.
 fn resynced(tables: &Tables) -> ChangeSet {
-    ChangeSet { index: tables.index(), resynced: true, authors: Vec::new(), changes: tables.creations() }
+    ChangeSet {
+        index: tables.index(),
+        resynced: true,
+        authors: Vec::new(),
+        changes: tables.creations(),
+    }
 }

@@ -52,14 +52,19 @@ impl Schedule {
     /// Returns the first due time after `last`, if there is one.
     pub(crate) fn after(&self, last: Timestamp) -> Option<Timestamp> {
         let last = Instant::from_nanosecond(i128::from(last.0)).ok()?;
-        let next =
-            if self.expression.is_hourly() { self.next_by_elapsed_time(last) } else { self.next_by_local_time(last) };
+        let next = if self.expression.is_hourly() {
+            self.next_by_elapsed_time(last)
+        } else {
+            self.next_by_local_time(last)
+        };
         i64::try_from(next?.as_nanosecond()).ok().map(Timestamp)
     }
 
     /// Formats a time in the schedule's time zone.
     pub(crate) fn format_local(&self, at: Timestamp) -> String {
-        let Ok(at) = Instant::from_nanosecond(i128::from(at.0)) else { return String::new() };
+        let Ok(at) = Instant::from_nanosecond(i128::from(at.0)) else {
+            return String::new();
+        };
         let local = self.zone.to_datetime(at);
         let (date, hour, minute) = (local.date(), local.hour(), local.minute());
         format!("{date} {hour:02}:{minute:02} {}", self.zone_name)
@@ -69,7 +74,13 @@ impl Schedule {
     fn next_by_elapsed_time(&self, last: Instant) -> Option<Instant> {
         let mut offset = self.zone.to_offset(last);
         let mut from = minute_after(offset.to_datetime(last))?;
-        for change in self.zone.following(last).map(Some).chain([None]).take(CLOCK_CHANGES_MAX) {
+        for change in self
+            .zone
+            .following(last)
+            .map(Some)
+            .chain([None])
+            .take(CLOCK_CHANGES_MAX)
+        {
             let at = offset.to_timestamp(self.expression.first_from(from)?).ok()?;
             match change {
                 Some(change) if at >= change.timestamp() => {
@@ -148,7 +159,10 @@ mod tests {
             runs("30 3 * * *", "Europe/Berlin", "2026-03-27T12:00:00Z", 3),
             ["2026-03-28T02:30:00Z", "2026-03-29T01:30:00Z", "2026-03-30T01:30:00Z"]
         );
-        assert_eq!(runs("0 0 29 2 *", "UTC", "2096-03-01T00:00:00Z", 1), ["2104-02-29T00:00:00Z"]);
+        assert_eq!(
+            runs("0 0 29 2 *", "UTC", "2096-03-01T00:00:00Z", 1),
+            ["2104-02-29T00:00:00Z"]
+        );
     }
 
     #[test]
@@ -159,7 +173,10 @@ mod tests {
             ["2026-03-29T01:00:00Z", "2026-03-30T00:00:00Z"]
         );
         // Samoa skipped this whole day.
-        assert_eq!(runs("0 9 30 12 *", "Pacific/Apia", "2011-12-29T12:00:00Z", 1), ["2011-12-30T10:00:00Z"]);
+        assert_eq!(
+            runs("0 9 30 12 *", "Pacific/Apia", "2011-12-29T12:00:00Z", 1),
+            ["2011-12-30T10:00:00Z"]
+        );
     }
 
     #[test]
@@ -174,11 +191,19 @@ mod tests {
     #[test]
     fn hourly_schedules_follow_elapsed_time() {
         let spring = runs("30 * * * *", "Europe/Berlin", "2026-03-29T00:00:00Z", 3);
-        assert_eq!(spring, ["2026-03-29T00:30:00Z", "2026-03-29T01:30:00Z", "2026-03-29T02:30:00Z"]);
+        assert_eq!(
+            spring,
+            ["2026-03-29T00:30:00Z", "2026-03-29T01:30:00Z", "2026-03-29T02:30:00Z"]
+        );
         let autumn = runs("*/30 * * * *", "Europe/Berlin", "2026-10-25T00:00:00Z", 4);
         assert_eq!(
             autumn,
-            ["2026-10-25T00:30:00Z", "2026-10-25T01:00:00Z", "2026-10-25T01:30:00Z", "2026-10-25T02:00:00Z"]
+            [
+                "2026-10-25T00:30:00Z",
+                "2026-10-25T01:00:00Z",
+                "2026-10-25T01:30:00Z",
+                "2026-10-25T02:00:00Z"
+            ]
         );
         // Lord Howe Island shifts its clocks by only half an hour.
         let island = runs("0 * * * *", "Australia/Lord_Howe", "2026-04-04T14:10:00Z", 2);

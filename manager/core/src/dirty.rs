@@ -65,8 +65,16 @@ impl Dirty {
 
     /// Takes the next service in round-robin order, so that frequently changing services cannot starve the others.
     pub(crate) fn take_service(&mut self) -> Option<ServiceId> {
-        let next_after = |last| self.services.range((Bound::Excluded(last), Bound::Unbounded)).next().copied();
-        self.taken = self.taken.and_then(next_after).or_else(|| self.services.first().copied());
+        let next_after = |last| {
+            self.services
+                .range((Bound::Excluded(last), Bound::Unbounded))
+                .next()
+                .copied()
+        };
+        self.taken = self
+            .taken
+            .and_then(next_after)
+            .or_else(|| self.services.first().copied());
         if let Some(service) = self.taken {
             self.services.remove(&service);
         }
@@ -85,11 +93,19 @@ impl Dirty {
                 self.schedule = true;
             }
             Change::Move(object) => {
-                self.services.extend(object.id(|it| it.subject.slot()).flatten().map(|(service, _)| service));
-                for member in object.before.iter().chain(&object.after).take(1).flat_map(|it| it.subject.members()) {
+                self.services
+                    .extend(object.id(|it| it.subject.slot()).flatten().map(|(service, _)| service));
+                for member in object
+                    .before
+                    .iter()
+                    .chain(&object.after)
+                    .take(1)
+                    .flat_map(|it| it.subject.members())
+                {
                     self.mark_named(member, tables);
                 }
-                self.volume_nodes.extend(object.id(|it| [it.source, it.target]).into_iter().flatten());
+                self.volume_nodes
+                    .extend(object.id(|it| [it.source, it.target]).into_iter().flatten());
                 (self.moves, self.schedule) = (true, true);
             }
             Change::VolumeRecord(record) => {
@@ -109,18 +125,31 @@ impl Dirty {
             Change::StackRevision(revision) => {
                 // The services that a release left waiting go on by themselves.
                 if let Some(before) = revision.before.as_ref().filter(|it| it.state.is_active()) {
-                    self.homes.extend(tables.stack_homes(&before.stack).map(|home| home.service.clone()));
-                    self.services.extend(tables.services().filter(|service| service.is_held).map(|service| service.id));
+                    self.homes
+                        .extend(tables.stack_homes(&before.stack).map(|home| home.service.clone()));
+                    self.services.extend(
+                        tables
+                            .services()
+                            .filter(|service| service.is_held)
+                            .map(|service| service.id),
+                    );
                 }
             }
             Change::BackupRecord(object) => {
                 let placement = |it: &Option<Arc<BackupRecord>>| {
-                    it.as_ref()
-                        .map(|it| (it.home, it.lost_at, it.standby.is_some(), it.switch.as_ref().map(|it| it.stage)))
+                    it.as_ref().map(|it| {
+                        (
+                            it.home,
+                            it.lost_at,
+                            it.standby.is_some(),
+                            it.switch.as_ref().map(|it| it.stage),
+                        )
+                    })
                 };
                 self.schedule |= placement(&object.before) != placement(&object.after);
                 let jobs = object.before.iter().flat_map(|it| &it.jobs);
-                self.volume_nodes.extend(jobs.filter(|job| job.work.renames_trees()).map(|job| job.node));
+                self.volume_nodes
+                    .extend(jobs.filter(|job| job.work.renames_trees()).map(|job| job.node));
             }
             // No reconciler is triggered by these.
             Change::SecretOrConfig(_)
@@ -135,13 +164,16 @@ impl Dirty {
             Change::Cluster(cluster) => {
                 self.rebalance = true;
                 // The swarm's labels set whether tasks wait for their volumes.
-                let with_volumes = tables.services().filter(|service| has_local_volumes(&service.spec.task));
+                let with_volumes = tables
+                    .services()
+                    .filter(|service| has_local_volumes(&service.spec.task));
                 self.services.extend(with_volumes.map(|service| service.id));
                 self.mark_faults(tables.volume_records());
                 self.schedule = true;
                 let limit = |it: &shoal_proto::model::Cluster| it.spec.task_history_retention_limit;
                 if cluster.before.as_deref().map(limit) != cluster.after.as_deref().map(limit) {
-                    self.slots.extend(tables.services().flat_map(|service| tables.slots_of(service.id)));
+                    self.slots
+                        .extend(tables.services().flat_map(|service| tables.slots_of(service.id)));
                 }
             }
         }
@@ -157,20 +189,31 @@ impl Dirty {
 
     /// Marks the groups that a service has left and joined.
     fn mark_groups(&mut self, difference: &Difference<Service>, tables: &Tables) {
-        let versions = || difference.before.iter().chain(&difference.after).map(|service| &service.spec);
+        let versions = || {
+            difference
+                .before
+                .iter()
+                .chain(&difference.after)
+                .map(|service| &service.spec)
+        };
         let has_home = versions().any(|spec| spec.has_home() || tables.home_of(&spec.name).is_some());
         if !has_home || difference.before.as_ref().map(|it| &it.spec) == difference.after.as_ref().map(|it| &it.spec) {
             return;
         }
         for spec in versions() {
             self.homes.insert(spec.name.clone());
-            self.services.extend(Group::around(tables, spec).services().map(|member| member.id));
+            self.services
+                .extend(Group::around(tables, spec).services().map(|member| member.id));
         }
     }
 
     /// A label may now let tasks start without the data that these records miss.
     fn mark_faults<'a>(&mut self, records: impl Iterator<Item = &'a Arc<VolumeRecord>>) {
-        self.volume_nodes.extend(records.filter(|record| record.fault.is_some()).map(|record| record.node));
+        self.volume_nodes.extend(
+            records
+                .filter(|record| record.fault.is_some())
+                .map(|record| record.node),
+        );
     }
 
     fn mark_task(&mut self, difference: &Difference<Task>, tables: &Tables) {
@@ -192,7 +235,9 @@ impl Dirty {
             let progress = |task: &Task| (task.status.pid.is_some(), task.status.runs_unready());
             let has_started = progress(before) < progress(after);
             if (error_changed || has_started)
-                && tables.service(task.service).is_some_and(|service| service.is_updating())
+                && tables
+                    .service(task.service)
+                    .is_some_and(|service| service.is_updating())
             {
                 self.services.insert(task.service);
             }
@@ -211,17 +256,30 @@ impl Dirty {
         self.allocate |= state.is_none_or(TaskState::is_terminal);
         // A migration may have finished.
         let has_ended = state.is_some_and(TaskState::is_terminal);
-        self.rebalance |=
-            has_ended && tables.service(task.service).is_some_and(|service| is_rebalance_enabled(tables, service));
+        self.rebalance |= has_ended
+            && tables
+                .service(task.service)
+                .is_some_and(|service| is_rebalance_enabled(tables, service));
     }
 
     fn mark_node(&mut self, difference: &Difference<Node>, tables: &Tables) {
-        let Some(id) = difference.id(|node| node.id) else { return };
+        let Some(id) = difference.id(|node| node.id) else {
+            return;
+        };
         let relevant_fields = |node: &Node| {
             let liveness = (node.status.state, node.status.is_shutting_down());
-            (node.spec.clone(), node.role, node.description.clone(), liveness, node.status.address.clone())
+            (
+                node.spec.clone(),
+                node.role,
+                node.description.clone(),
+                liveness,
+                node.status.address.clone(),
+            )
         };
-        self.allocate |= difference.after.as_ref().is_none_or(|node| node.ingress_address.is_none());
+        self.allocate |= difference
+            .after
+            .as_ref()
+            .is_none_or(|node| node.ingress_address.is_none());
         // A network attachment needs an address, or has released one.
         let attachments = |node: Option<&Node>| node.map(|node| node.attachments.clone()).unwrap_or_default();
         self.allocate |= attachments(difference.before.as_deref()) != attachments(difference.after.as_deref());
@@ -243,13 +301,17 @@ impl Dirty {
     }
 
     fn mark_service(&mut self, difference: &Difference<Service>, tables: &Tables) {
-        let Some(id) = difference.id(|service| service.id) else { return };
+        let Some(id) = difference.id(|service| service.id) else {
+            return;
+        };
         self.services.insert(id);
         self.mark_groups(difference, tables);
         let is_updating = |service: &Option<Arc<Service>>| service.as_ref().is_some_and(|it| it.is_updating());
         if is_updating(&difference.before) && !is_updating(&difference.after) {
             // The update kept these tasks beyond the history limit.
-            let counted = tables.service_tasks(id).filter(|task| exited_on_its_own(task) || task.node.is_none());
+            let counted = tables
+                .service_tasks(id)
+                .filter(|task| exited_on_its_own(task) || task.node.is_none());
             self.slots.extend(counted.map(|task| (id, Slot::of(task))));
         }
         if let Some(service) = difference.after.as_ref().filter(|it| has_local_volumes(&it.spec.task)) {
@@ -259,7 +321,10 @@ impl Dirty {
         // A removed service may have freed ports.
         self.allocate = true;
         self.schedule = true;
-        self.rebalance |= difference.after.as_ref().is_some_and(|service| is_rebalance_enabled(tables, service));
+        self.rebalance |= difference
+            .after
+            .as_ref()
+            .is_some_and(|service| is_rebalance_enabled(tables, service));
     }
 }
 
@@ -286,7 +351,9 @@ impl Sweep {
                     Some(service) => {
                         dirty.services.insert(service);
                         let spec = tables.service(service).map(|service| &service.spec);
-                        dirty.homes.extend(spec.filter(|spec| spec.has_home()).map(|spec| spec.name.clone()));
+                        dirty
+                            .homes
+                            .extend(spec.filter(|spec| spec.has_home()).map(|spec| spec.name.clone()));
                         (dirty.allocate, dirty.schedule) = (true, true);
                         Self::Slots((service, Slot::FIRST))
                     }
@@ -298,7 +365,9 @@ impl Sweep {
                 },
                 Self::Slots(first) => {
                     let mut slots = tables.slots_from(*first);
-                    dirty.slots.extend(slots.by_ref().take(SWEEP_WORK).inspect(|_| work += 1));
+                    dirty
+                        .slots
+                        .extend(slots.by_ref().take(SWEEP_WORK).inspect(|_| work += 1));
                     slots.next().map_or(Self::Services(Some(first.0)), Self::Slots)
                 }
                 Self::Nodes(last) => match tables.node_after(*last) {
@@ -325,7 +394,10 @@ mod tests {
     #[test]
     fn services_are_taken_round_robin() {
         let service = ServiceId::from_random;
-        let mut dirty = Dirty { services: [1, 2, 3].map(service).into(), ..Dirty::default() };
+        let mut dirty = Dirty {
+            services: [1, 2, 3].map(service).into(),
+            ..Dirty::default()
+        };
         assert_eq!(dirty.take_service(), Some(service(1)));
         dirty.services.insert(service(1));
         assert_eq!(
@@ -333,6 +405,10 @@ mod tests {
             [Some(service(2)), Some(service(3)), Some(service(1)), None]
         );
         dirty.services.extend([service(1), service(2)]);
-        assert_eq!(dirty.take_service(), Some(service(1)), "the order restarts once the set has been emptied");
+        assert_eq!(
+            dirty.take_service(),
+            Some(service(1)),
+            "the order restarts once the set has been emptied"
+        );
     }
 }

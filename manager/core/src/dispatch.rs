@@ -58,7 +58,10 @@ pub(crate) struct Dispatcher {
 impl Dispatcher {
     /// Creates the dispatcher of a new leader, which does not know what the workers have received.
     pub(crate) fn new(tables: &Tables) -> Self {
-        Self { drains: Drains::from_tables(tables), ..Self::default() }
+        Self {
+            drains: Drains::from_tables(tables),
+            ..Self::default()
+        }
     }
 
     /// Opens a worker's session and closes its previous one.
@@ -68,7 +71,9 @@ impl Dispatcher {
         self.pending_nodes.insert(node);
         self.is_urgent = true;
         self.drains.opened(node);
-        before.filter(|before| before.id != id).map(|before| before.close(node, CloseReason::Replaced))
+        before
+            .filter(|before| before.id != id)
+            .map(|before| before.close(node, CloseReason::Replaced))
     }
 
     /// Returns whether this is the node's current session.
@@ -78,7 +83,9 @@ impl Dispatcher {
 
     /// Returns whether the node has a session, and has applied its first assignments.
     pub(crate) fn is_current(&self, node: NodeId) -> bool {
-        self.sessions.get(&node).is_some_and(|session| session.applied() > Revision(0))
+        self.sessions
+            .get(&node)
+            .is_some_and(|session| session.applied() > Revision(0))
     }
 
     /// Closes a node's session.
@@ -99,7 +106,10 @@ impl Dispatcher {
 
     /// Closes all sessions.
     pub(crate) fn close_all(&mut self, reason: CloseReason) -> Vec<Output> {
-        std::mem::take(&mut self.sessions).into_iter().map(|(node, session)| session.close(node, reason)).collect()
+        std::mem::take(&mut self.sessions)
+            .into_iter()
+            .map(|(node, session)| session.close(node, reason))
+            .collect()
     }
 
     /// Records that the worker has applied this revision in its kernel, and to which former backends its proxy still has
@@ -159,7 +169,10 @@ impl Dispatcher {
             for task in tables.node_tasks(*node).filter(|task| is_backend(task)) {
                 let networks = task.attachments.iter().map(|attachment| attachment.network);
                 self.discovery.stale.services.insert(task.service);
-                self.discovery.stale.names.extend(networks.map(|network| (network, task.service)));
+                self.discovery
+                    .stale
+                    .names
+                    .extend(networks.map(|network| (network, task.service)));
             }
         }
         !changed.is_empty()
@@ -173,8 +186,10 @@ impl Dispatcher {
     /// Marks what a committed change makes stale, and for which workers. If a node was removed, returns the output that
     /// closes its session.
     pub(crate) fn on_change(&mut self, change: &Change, tables: &Tables) -> Option<Output> {
-        self.is_urgent |=
-            !matches!(change, Change::Task(_) | Change::VolumeRecord(_) | Change::Home(_) | Change::ProblemRecord(_));
+        self.is_urgent |= !matches!(
+            change,
+            Change::Task(_) | Change::VolumeRecord(_) | Change::Home(_) | Change::ProblemRecord(_)
+        );
         self.routes.on_change(change);
         match change {
             Change::Task(task) => self.on_task_change(task, tables),
@@ -206,7 +221,10 @@ impl Dispatcher {
             }
             Change::FloatingAddress(record) => {
                 let versions = record.before.iter().chain(&record.after);
-                for node in versions.flat_map(|record| [Some(record.holder), record.previous]).flatten() {
+                for node in versions
+                    .flat_map(|record| [Some(record.holder), record.previous])
+                    .flatten()
+                {
                     self.mark_stale(node, |stale| stale.floating = true);
                 }
             }
@@ -219,7 +237,8 @@ impl Dispatcher {
         let versions = || object.before.iter().chain(&object.after);
         let mut with_stale_tasks = BTreeSet::new();
         for job in versions().flat_map(|object| &object.jobs) {
-            job.nodes().for_each(|node| self.mark_stale(node, |stale| stale.data_jobs = true));
+            job.nodes()
+                .for_each(|node| self.mark_stale(node, |stale| stale.data_jobs = true));
             if job.work.renames_trees() {
                 with_stale_tasks.insert(job.node);
             }
@@ -229,7 +248,9 @@ impl Dispatcher {
             with_stale_tasks.extend(versions().filter_map(|object| object.home));
         }
         for node in with_stale_tasks {
-            self.mark_stale(node, |stale| stale.tasks.extend(tables.node_tasks(node).map(|task| task.id)));
+            self.mark_stale(node, |stale| {
+                stale.tasks.extend(tables.node_tasks(node).map(|task| task.id))
+            });
         }
     }
 
@@ -241,7 +262,11 @@ impl Dispatcher {
 
     fn on_volume_change(&mut self, volume: &Difference<Volume>) {
         let versions = [volume.before.as_deref(), volume.after.as_deref()];
-        for node in versions.into_iter().flatten().flat_map(|volume| volume.publications.keys()) {
+        for node in versions
+            .into_iter()
+            .flatten()
+            .flat_map(|volume| volume.publications.keys())
+        {
             let [was, is] = versions.map(|volume| volume?.publications.get(node));
             if was != is {
                 self.mark_stale(*node, |stale| stale.volumes = true);
@@ -266,9 +291,16 @@ impl Dispatcher {
         let id = node.id(|node| node.id)?;
         let mut networks = assignments::networks_needed(tables, id);
         networks.extend(tables.ingress().map(|network| network.id));
-        self.discovery.stale.peers.extend(networks.iter().map(|network| (*network, id)));
+        self.discovery
+            .stale
+            .peers
+            .extend(networks.iter().map(|network| (*network, id)));
         self.mark_stale(id, |stale| stale.networks = true);
-        if node.after.is_none() { self.close(id, CloseReason::UnknownNode) } else { None }
+        if node.after.is_none() {
+            self.close(id, CloseReason::UnknownNode)
+        } else {
+            None
+        }
     }
 
     /// Updates the backends when a node goes away or returns, because lost tasks get no traffic.
@@ -281,7 +313,10 @@ impl Dispatcher {
             return;
         }
         let Some(id) = node.id(|node| node.id) else { return };
-        for task in tables.node_tasks(id).filter(|task| is_backend(task) || is_starting(task)) {
+        for task in tables
+            .node_tasks(id)
+            .filter(|task| is_backend(task) || is_starting(task))
+        {
             let networks = assignments::task_addresses(task).map(|(network, ..)| (network, task.service));
             self.discovery.stale.services.insert(task.service);
             self.discovery.stale.names.extend(networks);
@@ -291,30 +326,48 @@ impl Dispatcher {
     /// Handles changes to a node's standalone attachments. Peers need their addresses and names, and the node needs the
     /// allocation results.
     fn on_attachments_change(&mut self, difference: &Difference<Node>) {
-        let Some(id) = difference.id(|node| node.id) else { return };
+        let Some(id) = difference.id(|node| node.id) else {
+            return;
+        };
         let snapshot = |node: &Node| (node.attachments.clone(), node.status.state == NodeState::Down);
         let [was, is] = [&difference.before, &difference.after].map(|node| node.as_deref().map(snapshot));
         let versions = [&was, &is].map(|snapshot| snapshot.as_ref().map(|(attachments, _)| attachments.values()));
-        let networks: BTreeSet<NetworkId> =
-            versions.into_iter().flatten().flatten().map(|attachment| attachment.spec.network).collect();
+        let networks: BTreeSet<NetworkId> = versions
+            .into_iter()
+            .flatten()
+            .flatten()
+            .map(|attachment| attachment.spec.network)
+            .collect();
         if was == is || networks.is_empty() {
             return;
         }
-        self.discovery.stale.peers.extend(networks.iter().map(|network| (*network, id)));
+        self.discovery
+            .stale
+            .peers
+            .extend(networks.iter().map(|network| (*network, id)));
         self.mark_stale(id, |stale| stale.networks = true);
     }
 
     fn on_service_change(&mut self, service: &Difference<Service>, tables: &Tables) {
-        let Some(id) = service.id(|service| service.id) else { return };
+        let Some(id) = service.id(|service| service.id) else {
+            return;
+        };
         let versions = [service.before.as_deref(), service.after.as_deref()];
-        let networks: BTreeSet<NetworkId> =
-            versions.into_iter().flatten().flat_map(|service| assignments::networks_of(tables, service)).collect();
+        let networks: BTreeSet<NetworkId> = versions
+            .into_iter()
+            .flatten()
+            .flat_map(|service| assignments::networks_of(tables, service))
+            .collect();
         let [before, after] = versions.map(|service| {
             let routed = service.filter(|service| service.spec.labels.contains_key(ROUTE));
             // An option can decide whether a route's port is checked.
             let route = routed.map(|it| (Vec::from_iter(RouteSpec::labels(&it.spec.labels)), update_state(it)));
             // A service with a home shares the standby copy of its group.
-            (service.is_some_and(assignments::needs_task_samples), route, service.is_some_and(|it| it.spec.has_home()))
+            (
+                service.is_some_and(assignments::needs_task_samples),
+                route,
+                service.is_some_and(|it| it.spec.has_home()),
+            )
         });
         if before != after {
             for (task, node) in tables.service_tasks(id).filter_map(|task| Some((task.id, task.node?))) {
@@ -328,7 +381,10 @@ impl Dispatcher {
             self.mark_local_volumes(tables.service_volume_records(&spec.name));
         }
         self.discovery.stale.services.insert(id);
-        self.discovery.stale.names.extend(networks.iter().map(|network| (*network, id)));
+        self.discovery
+            .stale
+            .names
+            .extend(networks.iter().map(|network| (*network, id)));
     }
 
     fn on_task_change(&mut self, task: &Difference<Task>, tables: &Tables) {
@@ -348,29 +404,46 @@ impl Dispatcher {
         let addresses = |task: &Task| assignments::task_addresses(task).collect::<Vec<_>>();
         let [was, is] = versions.map(|task| task.map(addresses).unwrap_or_default());
         if was != is {
-            let peers: BTreeSet<(NetworkId, NodeId)> =
-                was.iter().chain(&is).map(|(network, node, _)| (*network, *node)).collect();
+            let peers: BTreeSet<(NetworkId, NodeId)> = was
+                .iter()
+                .chain(&is)
+                .map(|(network, node, _)| (*network, *node))
+                .collect();
             for (_, node) in &peers {
                 // The node may now need one network more or fewer.
                 self.mark_stale(*node, |stale| stale.networks = true);
             }
             self.discovery.stale.peers.extend(&peers);
         }
-        let Some(service) = task.id(|task| task.service) else { return };
+        let Some(service) = task.id(|task| task.service) else {
+            return;
+        };
         let [was_starting, starts] = versions.map(|task| task.is_some_and(is_starting));
         if was_starting != starts {
-            self.discovery.stale.names.extend(was.iter().chain(&is).map(|(network, ..)| (*network, service)));
+            self.discovery
+                .stale
+                .names
+                .extend(was.iter().chain(&is).map(|(network, ..)| (*network, service)));
         }
         let backend_ports = |task: &Task| {
             let status = &task.status;
-            is_backend(task).then(|| (status.runs_unready(), status.ports.listening, status.ports.routed.clone()))
+            is_backend(task).then(|| {
+                (
+                    status.runs_unready(),
+                    status.ports.listening,
+                    status.ports.routed.clone(),
+                )
+            })
         };
         let [was_backend, is_backend] = versions.map(|task| task.and_then(backend_ports));
         if was_backend != is_backend {
             let networks: BTreeSet<NetworkId> = was.iter().chain(&is).map(|(network, ..)| *network).collect();
             self.is_urgent = true;
             self.discovery.stale.services.insert(service);
-            self.discovery.stale.names.extend(networks.iter().map(|network| (*network, service)));
+            self.discovery
+                .stale
+                .names
+                .extend(networks.iter().map(|network| (*network, service)));
         }
     }
 
@@ -384,7 +457,10 @@ impl Dispatcher {
 
     /// Returns the secret driver requests that are due.
     pub(crate) fn poll_driver_requests(&mut self, tables: &Tables, now: Timestamp) -> impl Iterator<Item = Output> {
-        self.driver_requests.take_due(tables, now).into_iter().map(Output::AskDriver)
+        self.driver_requests
+            .take_due(tables, now)
+            .into_iter()
+            .map(Output::AskDriver)
     }
 
     /// Handles the result of a secret driver request made on the host `manager`.
@@ -395,7 +471,9 @@ impl Dispatcher {
         at: (&Tables, Timestamp),
     ) {
         let id = response.0;
-        let Some((node, assignment)) = self.driver_requests.on_response(response, manager, at) else { return };
+        let Some((node, assignment)) = self.driver_requests.on_response(response, manager, at) else {
+            return;
+        };
         if let Some(session) = self.sessions.get_mut(&node) {
             session.on_driver_response(id, assignment);
             self.pending_nodes.insert(node);
@@ -412,18 +490,43 @@ impl Dispatcher {
     /// Sends each worker its pending changes.
     pub(crate) fn flush(&mut self, tables: &Tables) -> Vec<Output> {
         self.is_urgent = false;
-        let Self { sessions, drains, suspects, discovery, driver_requests, routes, .. } = self;
+        let Self {
+            sessions,
+            drains,
+            suspects,
+            discovery,
+            driver_requests,
+            routes,
+            ..
+        } = self;
         routes.update(tables, suspects, &discovery.stale.services);
         let changes = discovery.update(tables, suspects);
         let pending_nodes = std::mem::take(&mut self.pending_nodes);
-        let mut flush = FlushContext { tables, routes, suspects, drains, discovery, driver_requests, changes };
+        let mut flush = FlushContext {
+            tables,
+            routes,
+            suspects,
+            drains,
+            discovery,
+            driver_requests,
+            changes,
+        };
         let mut outputs = Vec::new();
         if flush.changes.is_empty() && routes.changes.is_empty() {
             for node in pending_nodes {
-                outputs.extend(sessions.get_mut(&node).into_iter().flat_map(|it| it.flush(&mut flush, node)));
+                outputs.extend(
+                    sessions
+                        .get_mut(&node)
+                        .into_iter()
+                        .flat_map(|it| it.flush(&mut flush, node)),
+                );
             }
         } else {
-            outputs.extend(sessions.iter_mut().flat_map(|(node, session)| session.flush(&mut flush, *node)));
+            outputs.extend(
+                sessions
+                    .iter_mut()
+                    .flat_map(|(node, session)| session.flush(&mut flush, *node)),
+            );
         }
         if std::mem::take(&mut flush.changes).networks {
             discovery.forget_networks(tables);
@@ -457,5 +560,8 @@ impl Dispatcher {
 /// they have their own clients.
 fn reachable_nodes(tables: &Tables) -> impl Iterator<Item = NodeId> {
     let is_reachable = |state| matches!(state, NodeState::Ready | NodeState::Unknown);
-    tables.nodes().filter(move |node| is_reachable(node.status.state)).map(|node| node.id)
+    tables
+        .nodes()
+        .filter(move |node| is_reachable(node.status.state))
+        .map(|node| node.id)
 }

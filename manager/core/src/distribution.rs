@@ -69,9 +69,17 @@ impl Distribution {
                 && node.description.format_version >= FormatVersion::V5
         };
         let unreported = tables.nodes().filter(is_expected).map(|node| node.id).collect();
-        let mut distribution = Self { unreported, reports_due: Some(now + IMAGE_REPORTS_WAIT), ..Self::default() };
-        tables.services().for_each(|service| distribution.set_service(None, Some(service)));
-        tables.revision_entries().for_each(|entry| distribution.set_entry(None, Some(entry)));
+        let mut distribution = Self {
+            unreported,
+            reports_due: Some(now + IMAGE_REPORTS_WAIT),
+            ..Self::default()
+        };
+        tables
+            .services()
+            .for_each(|service| distribution.set_service(None, Some(service)));
+        tables
+            .revision_entries()
+            .for_each(|entry| distribution.set_entry(None, Some(entry)));
         distribution
     }
 
@@ -85,7 +93,11 @@ impl Distribution {
 
     /// Handles the end of a session. The node's downloads probably continue, so they still count.
     pub(crate) fn close(&mut self, node: NodeId, session: SessionId) {
-        if let Some(record) = self.nodes.get_mut(&node).filter(|record| record.session == Some(session)) {
+        if let Some(record) = self
+            .nodes
+            .get_mut(&node)
+            .filter(|record| record.session == Some(session))
+        {
             record.close();
             self.reachability.forget(node);
             self.are_unfinished_due = true;
@@ -94,7 +106,9 @@ impl Distribution {
 
     /// Handles a report from the node's current session.
     pub(crate) fn report(&mut self, node: NodeId, report: ImageReport, now: Timestamp) {
-        let Some(record) = self.nodes.get_mut(&node).filter(|record| record.session.is_some()) else { return };
+        let Some(record) = self.nodes.get_mut(&node).filter(|record| record.session.is_some()) else {
+            return;
+        };
         let is_first = !record.has_reported;
         record.has_reported = true;
         if let Some(held) = report.held {
@@ -120,11 +134,17 @@ impl Distribution {
                 self.stale_tasks.extend(nodes.filter(has_requests));
             }
             Change::BackupRecord(record) => {
-                let Some(name) = record.id(|record| record.service.clone()) else { return };
-                for service in
-                    members(pending, &name).iter().chain([&name]).filter_map(|name| pending.service_named(name))
+                let Some(name) = record.id(|record| record.service.clone()) else {
+                    return;
+                };
+                for service in members(pending, &name)
+                    .iter()
+                    .chain([&name])
+                    .filter_map(|name| pending.service_named(name))
                 {
-                    self.next_pass.images.extend(pinned_images([&service.spec].into_iter()).into_keys());
+                    self.next_pass
+                        .images
+                        .extend(pinned_images([&service.spec].into_iter()).into_keys());
                 }
             }
             Change::Move(moved) => self.stale_tasks.extend(moved.id(|moved| moved.target)),
@@ -142,7 +162,10 @@ impl Distribution {
 
     /// Makes a bounded number of decisions, and returns the plans that have changed.
     pub(crate) fn step(&mut self, tables: &Tables, now: Timestamp) -> Vec<Output> {
-        if self.reports_due.is_some_and(|due| self.unreported.is_empty() || now >= due) {
+        if self
+            .reports_due
+            .is_some_and(|due| self.unreported.is_empty() || now >= due)
+        {
             self.reports_due = None;
             let in_use = self.images.iter().filter(|(_, image)| image.is_in_use());
             self.next_pass.images.extend(in_use.map(|(digest, _)| *digest));
@@ -161,7 +184,9 @@ impl Distribution {
         }
         if self.pass.images.is_empty() {
             for node in std::mem::take(&mut self.pass.new_nodes) {
-                self.nodes.entry(node).and_modify(|record| record.is_keep_decided = record.has_reported);
+                self.nodes
+                    .entry(node)
+                    .and_modify(|record| record.is_keep_decided = record.has_reported);
                 self.stale_plans.insert(node);
             }
         }
@@ -169,15 +194,25 @@ impl Distribution {
             let (session, plan) = self.nodes.get_mut(&node)?.take_plan()?;
             Some(Output::ImagePlan { node, session, plan })
         };
-        std::mem::take(&mut self.stale_plans).into_iter().filter_map(changed_plan).collect()
+        std::mem::take(&mut self.stale_plans)
+            .into_iter()
+            .filter_map(changed_plan)
+            .collect()
     }
 
     /// Succeeds if a node has the image and has been told to keep it.
     pub(crate) fn find_kept(&self, digest: ImageDigest) -> Result<Answer, ControlError> {
-        if self.images.get(&digest).is_some_and(|image| !image.keepers.is_disjoint(&image.holders)) {
+        if self
+            .images
+            .get(&digest)
+            .is_some_and(|image| !image.keepers.is_disjoint(&image.holders))
+        {
             return Ok(Answer::Control(ControlReply::Done));
         }
-        Err(ControlError::new(ControlErrorKind::NotFound, format!("no node keeps the image {digest}")))
+        Err(ControlError::new(
+            ControlErrorKind::NotFound,
+            format!("no node keeps the image {digest}"),
+        ))
     }
 
     /// Adds to each failure domain the services' images that are in no registry and have no copy outside it.
@@ -195,11 +230,15 @@ impl Distribution {
 
     fn add_images_by_domain(&self, survival: &mut Survival, tables: &Tables) {
         let domains = survival.domains.iter().enumerate();
-        let domain_of: BTreeMap<NodeId, usize> =
-            domains.flat_map(|(index, domain)| domain.hosts.iter().map(move |host| (host.node, index))).collect();
+        let domain_of: BTreeMap<NodeId, usize> = domains
+            .flat_map(|(index, domain)| domain.hosts.iter().map(move |host| (host.node, index)))
+            .collect();
         let only_domain = |reference: &str| {
             let digest = ImageDigest::of_reference(reference)?;
-            let image = self.images.get(&digest).filter(|image| !image.is_in_registry(digest, &self.nodes))?;
+            let image = self
+                .images
+                .get(&digest)
+                .filter(|image| !image.is_in_registry(digest, &self.nodes))?;
             let mut domains = image.holders.iter().filter_map(|node| domain_of.get(node));
             let first = domains.next()?;
             domains.all(|other| other == first).then_some(*first)
@@ -234,19 +273,29 @@ impl Distribution {
     fn decide(&mut self, digest: ImageDigest, tables: &Tables) -> usize {
         self.unfinished.remove(&digest);
         let is_settled = self.is_settled();
-        let Some(image) = self.images.get_mut(&digest) else { return 1 };
+        let Some(image) = self.images.get_mut(&digest) else {
+            return 1;
+        };
         let mut work = 1 + image.holders.len() + image.requesters.len();
         let mut is_short = false;
         if is_settled {
             let choice = spares::choose(digest, image, &self.nodes, tables);
             is_short = choice.is_short;
             work += choice.work;
-            self.stale_plans.extend(image.set_keepers(digest, choice.keepers, &mut self.nodes));
+            self.stale_plans
+                .extend(image.set_keepers(digest, choice.keepers, &mut self.nodes));
         }
         // Ended transfers free their sources before new ones are chosen.
         let mut granting = image.update_grants(digest, &mut self.nodes);
         let reachability = &self.reachability;
-        let context = SourceContext { digest, image, nodes: &self.nodes, tables, reachability, is_settled };
+        let context = SourceContext {
+            digest,
+            image,
+            nodes: &self.nodes,
+            tables,
+            reachability,
+            is_settled,
+        };
         for (node, source) in sources::choose(&context) {
             image.answer(digest, node, source, &mut self.nodes);
             self.stale_plans.insert(node);
@@ -255,7 +304,9 @@ impl Distribution {
         // Other images may be waiting for the same sources.
         self.are_unfinished_due |= !granting.is_empty();
         self.stale_plans.extend(granting);
-        let has_unanswered = image.requests(digest, &self.nodes).any(|(.., request)| request.source.is_none());
+        let has_unanswered = image
+            .requests(digest, &self.nodes)
+            .any(|(.., request)| request.source.is_none());
         if is_short || has_unanswered {
             self.unfinished.insert(digest);
         }
@@ -278,7 +329,9 @@ impl Distribution {
     }
 
     fn set_service(&mut self, before: Option<&Service>, after: Option<&Service>) {
-        let Some(id) = before.or(after).map(|service| service.id) else { return };
+        let Some(id) = before.or(after).map(|service| service.id) else {
+            return;
+        };
         let old_images = before.map(service_images).unwrap_or_default();
         let new_images = after.map(service_images).unwrap_or_default();
         if before.is_some_and(Service::can_sleep) != after.is_some_and(Service::can_sleep) {
@@ -288,7 +341,9 @@ impl Distribution {
     }
 
     fn set_entry(&mut self, before: Option<&RevisionEntry>, after: Option<&RevisionEntry>) {
-        let Some(id) = before.or(after).map(|entry| entry.id) else { return };
+        let Some(id) = before.or(after).map(|entry| entry.id) else {
+            return;
+        };
         let old_images = before.map(|entry| pinned_images(entry.specs())).unwrap_or_default();
         let new_images = after.map(|entry| pinned_images(entry.specs())).unwrap_or_default();
         self.set_user(ObjectKey::RevisionEntry(id), old_images, new_images);
@@ -307,14 +362,22 @@ impl Distribution {
     }
 
     fn set_held(&mut self, node: NodeId, held: BTreeMap<ImageDigest, HeldImage>) {
-        let Some(record) = self.nodes.get_mut(&node) else { return };
+        let Some(record) = self.nodes.get_mut(&node) else {
+            return;
+        };
         let mut held: BTreeMap<_, _> = held.into_iter().take(REPORTED_IMAGES_MAX).collect();
-        held.values_mut().for_each(|image| image.platforms.truncate(IMAGE_PLATFORMS_MAX));
+        held.values_mut()
+            .for_each(|image| image.platforms.truncate(IMAGE_PLATFORMS_MAX));
         let before = std::mem::replace(&mut record.held, held);
         let digests = before.keys().chain(record.held.keys()).copied();
-        let changed: BTreeSet<_> = digests.filter(|digest| before.get(digest) != record.held.get(digest)).collect();
+        let changed: BTreeSet<_> = digests
+            .filter(|digest| before.get(digest) != record.held.get(digest))
+            .collect();
         for digest in changed {
-            let holds = self.nodes.get(&node).is_some_and(|record| record.held.contains_key(&digest));
+            let holds = self
+                .nodes
+                .get(&node)
+                .is_some_and(|record| record.held.contains_key(&digest));
             self.change_image(digest, |image| image.set_holder(node, holds));
         }
     }
@@ -327,7 +390,9 @@ impl Distribution {
         is_first: bool,
         now: Timestamp,
     ) {
-        let Some(record) = self.nodes.get_mut(&node) else { return };
+        let Some(record) = self.nodes.get_mut(&node) else {
+            return;
+        };
         let mut before = std::mem::take(&mut record.requests);
         let mut changes = Vec::new();
         let is_valid = |(_, request): &(ImageDigest, ImageRequest)| request.failed_peers.len() <= PEER_ATTEMPTS_MAX;
@@ -336,7 +401,9 @@ impl Distribution {
             // Attempt numbers start again when the node's daemon restarts, and answers in flight end with their session.
             let known = if is_first { None } else { known };
             let has_task = known.as_ref().is_some_and(|known| known.has_task);
-            let is_same_attempt = known.as_ref().is_some_and(|known| known.reported.attempt == reported.attempt);
+            let is_same_attempt = known
+                .as_ref()
+                .is_some_and(|known| known.reported.attempt == reported.attempt);
             let mut source = reported.source.clone();
             let mut state = RequestState::Open;
             match known.and_then(|known| known.source) {
@@ -350,7 +417,14 @@ impl Distribution {
                 Some(_) | None => {}
             }
             changes.push((digest, state));
-            record.requests.insert(digest, Request { reported, source, has_task });
+            record.requests.insert(
+                digest,
+                Request {
+                    reported,
+                    source,
+                    has_task,
+                },
+            );
         }
         for (digest, ended) in before {
             let has_arrived = record.held.contains_key(&digest);
@@ -368,12 +442,17 @@ impl Distribution {
 
     /// Finds out which of a node's requests are for its tasks.
     fn match_tasks(&mut self, node: NodeId, tables: &Tables) {
-        let Some(record) = self.nodes.get_mut(&node).filter(|record| !record.requests.is_empty()) else { return };
+        let Some(record) = self.nodes.get_mut(&node).filter(|record| !record.requests.is_empty()) else {
+            return;
+        };
         // The target of a move fetches the image before the task is stopped.
         let tasks = tables.node_tasks(node).chain(tables.tasks_moving_to(node));
         let tasks = tasks.filter(|task| task.desired < TaskState::Shutdown && !task.status.state.is_terminal());
         let references: BTreeSet<&String> = tasks.flat_map(|task| task.spec.container.images()).collect();
-        let used: BTreeSet<_> = references.into_iter().filter_map(|image| ImageDigest::of_reference(image)).collect();
+        let used: BTreeSet<_> = references
+            .into_iter()
+            .filter_map(|image| ImageDigest::of_reference(image))
+            .collect();
         for (digest, request) in &mut record.requests {
             let has_task = used.contains(digest);
             if has_task != request.has_task {
@@ -388,7 +467,9 @@ impl Distribution {
         self.unreported.remove(&node);
         self.reachability.forget(node);
         self.are_unfinished_due = true;
-        let Some(record) = self.nodes.get_mut(&node) else { return };
+        let Some(record) = self.nodes.get_mut(&node) else {
+            return;
+        };
         record.close();
         let kept: Vec<ImageDigest> = record.keep.keys().copied().collect();
         for digest in std::mem::take(&mut record.requests).into_keys().chain(kept) {
@@ -398,7 +479,9 @@ impl Distribution {
 
     fn remove_node(&mut self, node: NodeId) {
         self.disconnect(node);
-        let Some(NodeImages { held, keep, grants, .. }) = self.nodes.remove(&node) else { return };
+        let Some(NodeImages { held, keep, grants, .. }) = self.nodes.remove(&node) else {
+            return;
+        };
         let granted = grants.into_iter().map(|ImageGrant { digest, .. }| digest);
         for digest in held.into_keys().chain(keep.into_keys()).chain(granted) {
             self.change_image(digest, |image| image.forget(node));
@@ -416,5 +499,7 @@ fn service_images(service: &Service) -> References<'_> {
 
 fn pinned_images<'a>(specs: impl Iterator<Item = &'a ServiceSpec>) -> References<'a> {
     let references = specs.flat_map(|spec| spec.task.container.images());
-    references.filter_map(|reference| Some((ImageDigest::of_reference(reference)?, reference))).collect()
+    references
+        .filter_map(|reference| Some((ImageDigest::of_reference(reference)?, reference)))
+        .collect()
 }

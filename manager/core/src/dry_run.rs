@@ -51,5 +51,11 @@ pub fn survive(tables: &Tables, members: &MembersView, now: Timestamp, by: &str)
 
 fn sandbox_init(tables: &Tables, now: Timestamp) -> SandboxInit<'_> {
     let random = Random::new([1, 2, 3, 4]);
-    SandboxInit { tables, next: tables.index() + 1, now, random, cursor: AllocatorCursor::default() }
+    SandboxInit {
+        tables,
+        next: tables.index() + 1,
+        now,
+        random,
+        cursor: AllocatorCursor::default(),
+    }
 }

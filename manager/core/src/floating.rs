@@ -23,11 +23,17 @@ pub(crate) use records::stated_addresses;
 
 /// An earlier release may have stored invalid labels, which mean nothing.
 fn settings(tables: &Tables) -> FloatingSettings<'_> {
-    tables.cluster().and_then(|cluster| FloatingSettings::from_labels(&cluster.spec.labels).ok()).unwrap_or_default()
+    tables
+        .cluster()
+        .and_then(|cluster| FloatingSettings::from_labels(&cluster.spec.labels).ok())
+        .unwrap_or_default()
 }
 
 fn published_hosts(tables: &Tables) -> Vec<&str> {
-    tables.cluster().map(|cluster| dns::published_hosts(&cluster.spec.labels)).unwrap_or_default()
+    tables
+        .cluster()
+        .map(|cluster| dns::published_hosts(&cluster.spec.labels))
+        .unwrap_or_default()
 }
 
 /// Returns the label that a restored swarm needs, because the original may still hold the addresses and the records.
@@ -37,8 +43,14 @@ pub(crate) fn label_after_restore(tables: &Tables) -> Option<(String, String)> {
 }
 
 pub(crate) fn advertised_address(node: &Node) -> Option<IpAddr> {
-    let advertised = node.description.peer_address.as_ref().and_then(|text| text.parse::<SocketAddr>().ok());
-    advertised.map(|it| it.ip()).or_else(|| node.data_path_address.parse().ok())
+    let advertised = node
+        .description
+        .peer_address
+        .as_ref()
+        .and_then(|text| text.parse::<SocketAddr>().ok());
+    advertised
+        .map(|it| it.ip())
+        .or_else(|| node.data_path_address.parse().ok())
 }
 
 /// Returns the floating addresses in a worker's assignments.
@@ -46,7 +58,9 @@ pub(crate) fn node_roles(tables: &Tables, node: NodeId) -> BTreeMap<IpAddr, Floa
     let mut roles = BTreeMap::new();
     for record in tables.floating_addresses() {
         if record.holder == node {
-            let previous = record.previous.and_then(|id| tables.node(id)?.data_path_address.parse().ok());
+            let previous = record
+                .previous
+                .and_then(|id| tables.node(id)?.data_path_address.parse().ok());
             roles.insert(record.address, FloatingRole::Hold { previous });
         } else if record.previous == Some(node) {
             roles.insert(record.address, FloatingRole::HandOver);

@@ -64,7 +64,11 @@ pub enum Input {
     /// A control API request. The reply is [`crate::Answer::Control`].
     Request { id: RequestId, request: ControlRequest },
     /// Like `Request`, but with a client's rights and in its name.
-    ClientRequest { id: RequestId, request: ControlRequest, actor: Actor },
+    ClientRequest {
+        id: RequestId,
+        request: ControlRequest,
+        actor: Actor,
+    },
     /// Creates a new swarm with this node as its first. The reply is [`crate::Answer::Bootstrapped`], or an error if
     /// this node is already in a swarm.
     Bootstrap { id: RequestId, swarm: Box<NewSwarm> },
@@ -123,7 +127,11 @@ pub enum Input {
     /// A heartbeat from a worker.
     Heartbeat { node: NodeId, session: SessionId },
     /// A worker announces that it is about to go away. It may repeat this.
-    Departure { node: NodeId, session: SessionId, departure: Departure },
+    Departure {
+        node: NodeId,
+        session: SessionId,
+        departure: Departure,
+    },
     /// A worker requests a lease renewal. If it is granted, the reply is [`crate::Output::Renewed`].
     Renew {
         node: NodeId,
@@ -147,7 +155,11 @@ pub enum Input {
         open_requests: BTreeSet<TaskId>,
     },
     /// The complete set of data-path faults that a worker's probes have found.
-    PathFaults { node: NodeId, session: SessionId, faults: PathFaults },
+    PathFaults {
+        node: NodeId,
+        session: SessionId,
+        faults: PathFaults,
+    },
     /// The measured offset of a worker's clock has changed.
     Clock {
         node: NodeId,
@@ -165,19 +177,47 @@ pub enum Input {
         requests: BTreeMap<AttachmentId, AttachmentSpec>,
     },
     /// The state of all moves that a worker has been assigned in this session.
-    MoveReports { node: NodeId, session: SessionId, reports: MoveReports },
+    MoveReports {
+        node: NodeId,
+        session: SessionId,
+        reports: MoveReports,
+    },
     /// A worker's reports on its data jobs.
-    DataJobReports { node: NodeId, session: SessionId, reports: DataJobReports },
+    DataJobReports {
+        node: NodeId,
+        session: SessionId,
+        reports: DataJobReports,
+    },
     /// A worker has compared its kernel state with its assignments.
-    Verified { node: NodeId, session: SessionId, verification: Verification },
+    Verified {
+        node: NodeId,
+        session: SessionId,
+        verification: Verification,
+    },
     /// The images that a worker has and needs.
-    Images { node: NodeId, session: SessionId, report: ImageReport },
+    Images {
+        node: NodeId,
+        session: SessionId,
+        report: ImageReport,
+    },
     /// The named volumes that a worker has.
-    LocalVolumes { node: NodeId, session: SessionId, report: VolumeReport },
+    LocalVolumes {
+        node: NodeId,
+        session: SessionId,
+        report: VolumeReport,
+    },
     /// A worker's samples for canaries and autoscaling.
-    Load { node: NodeId, session: SessionId, report: LoadReport },
+    Load {
+        node: NodeId,
+        session: SessionId,
+        report: LoadReport,
+    },
     /// The conditions that a worker has observed on its host.
-    Health { node: NodeId, session: SessionId, report: HealthReport },
+    Health {
+        node: NodeId,
+        session: SessionId,
+        report: HealthReport,
+    },
     /// The result of [`crate::Output::AskDriver`].
     DriverAnswered {
         /// The ID from the request.
@@ -186,9 +226,15 @@ pub enum Input {
         answer: Result<SensitiveBytes, String>,
     },
     /// The result of [`crate::Output::RunFloatingCommand`]. Users see the error, so it has none of the command's output.
-    FloatingCommandEnded { started: Timestamp, result: Result<(), String> },
+    FloatingCommandEnded {
+        started: Timestamp,
+        result: Result<(), String>,
+    },
     /// The result of [`crate::Output::PublishAddresses`].
-    PublishingEnded { started: Timestamp, result: Result<(), String> },
+    PublishingEnded {
+        started: Timestamp,
+        result: Result<(), String>,
+    },
     /// A worker's stream has ended.
     SessionClosed { node: NodeId, session: SessionId },
 }

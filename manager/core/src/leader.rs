@@ -147,7 +147,14 @@ impl LeaderState {
     /// Creates the state of a newly elected leader. The pending state is the committed store plus the unapplied log
     /// entries.
     pub(crate) fn begin(init: LeaderInit<'_>) -> Result<Self, RestoreError> {
-        let LeaderInit { term, node, tables, raft: raft_node, random, now } = init;
+        let LeaderInit {
+            term,
+            node,
+            tables,
+            raft: raft_node,
+            random,
+            now,
+        } = init;
         let mut ahead = tables.clone();
         for entry in raft_node.unapplied() {
             proposals::apply_entry(&mut ahead, &Committed::from_entry(entry))?;
@@ -222,7 +229,11 @@ impl LeaderState {
             .chain(verifications)
             .chain(dry_runs)
             .chain(reads)
-            .map(|id| Output::Reply { id, outcome: Err(leader_changed_error()), index });
+            .map(|id| Output::Reply {
+                id,
+                outcome: Err(leader_changed_error()),
+                index,
+            });
         let mut outputs: Vec<Output> = replies.collect();
         outputs.extend(self.barriers.into_iter().map(|barrier| barrier.into_reply(index, None)));
         outputs.append(&mut self.closed_sessions);
@@ -260,13 +271,22 @@ impl LeaderState {
     /// Sets the wall clock's offset, and re-evaluates scheduled jobs because a run may now be due.
     pub(crate) fn wall_clock_set(&mut self, ahead: i64) {
         if ahead != std::mem::replace(&mut self.clock_ahead, ahead) {
-            let scheduled = self.pending_state.tables().services().filter(|service| service.cron_state.is_some());
+            let scheduled = self
+                .pending_state
+                .tables()
+                .services()
+                .filter(|service| service.cron_state.is_some());
             self.dirty.services.extend(scheduled.map(|service| service.id));
         }
     }
 
     fn wall_clock(&self) -> Timestamp {
-        Timestamp(self.now.0.saturating_sub(self.clock.ahead()).saturating_add(self.clock_ahead))
+        Timestamp(
+            self.now
+                .0
+                .saturating_sub(self.clock.ahead())
+                .saturating_add(self.clock_ahead),
+        )
     }
 
     /// Handles a tick by scheduling the periodic work, including the heartbeat check.
@@ -304,7 +324,8 @@ impl LeaderState {
         own: NodeId,
     ) {
         let manager = node_name(tables, own);
-        self.dispatcher.on_driver_response(response, &manager, (tables, self.now));
+        self.dispatcher
+            .on_driver_response(response, &manager, (tables, self.now));
     }
 
     /// Handles a committed change. If a node was removed, returns the output that closes its session.

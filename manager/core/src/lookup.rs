@@ -16,7 +16,11 @@ pub(crate) fn find_service<'a>(tables: &'a Tables, reference: &str) -> Result<&'
     let named = || tables.service_named(reference);
     match exact.or_else(named) {
         Some(service) => Ok(service),
-        None => by_prefix("service", reference, tables.services().map(|it| (it.id.to_string(), it))),
+        None => by_prefix(
+            "service",
+            reference,
+            tables.services().map(|it| (it.id.to_string(), it)),
+        ),
     }
 }
 
@@ -25,7 +29,11 @@ pub(crate) fn find_network<'a>(tables: &'a Tables, reference: &str) -> Result<&'
     let named = || tables.network_named(reference);
     match exact.or_else(named) {
         Some(network) => Ok(network),
-        None => by_prefix("network", reference, tables.networks().map(|it| (it.id.to_string(), it))),
+        None => by_prefix(
+            "network",
+            reference,
+            tables.networks().map(|it| (it.id.to_string(), it)),
+        ),
     }
 }
 
@@ -34,7 +42,11 @@ pub(crate) fn find_secret_or_config<'a>(
     kind: SecretOrConfigKind,
     reference: &str,
 ) -> Result<&'a Arc<SecretOrConfig>, ControlError> {
-    let exact = reference.parse().ok().and_then(|id| tables.secret_or_config(id)).filter(|object| object.kind == kind);
+    let exact = reference
+        .parse()
+        .ok()
+        .and_then(|id| tables.secret_or_config(id))
+        .filter(|object| object.kind == kind);
     let named = || tables.secret_or_config_named(kind, reference);
     match exact.or_else(named) {
         Some(object) => Ok(object),
@@ -48,16 +60,26 @@ pub(crate) fn find_secret_or_config<'a>(
 /// Does not match ID prefixes: the name of a local volume must never resolve to an unrelated cluster volume.
 pub(crate) fn find_volume<'a>(tables: &'a Tables, reference: &str) -> Result<&'a Arc<Volume>, ControlError> {
     let exact = reference.parse().ok().and_then(|id| tables.volume(id));
-    let named = || tables.volumes_by_source(reference).find(|volume| volume.spec.name == reference);
-    let unknown =
-        || ControlError::new(ControlErrorKind::NotFound, truncate_middle(format!("get {reference}: no such volume")));
+    let named = || {
+        tables
+            .volumes_by_source(reference)
+            .find(|volume| volume.spec.name == reference)
+    };
+    let unknown = || {
+        ControlError::new(
+            ControlErrorKind::NotFound,
+            truncate_middle(format!("get {reference}: no such volume")),
+        )
+    };
     exact.or_else(named).ok_or_else(unknown)
 }
 
 /// Like `find_node_strictly`, but a name also means the only node that has it and is not down, as after a rejoin.
 pub(crate) fn find_node<'a>(tables: &'a Tables, reference: &str) -> Result<&'a Arc<Node>, ControlError> {
     find_node_strictly(tables, reference).or_else(|error| {
-        let mut live = tables.nodes().filter(|node| has_name(node, reference) && node.status.state != NodeState::Down);
+        let mut live = tables
+            .nodes()
+            .filter(|node| has_name(node, reference) && node.status.state != NodeState::Down);
         match (live.next(), live.next()) {
             (Some(node), None) => Ok(node),
             _ => Err(error),
@@ -95,14 +117,22 @@ pub(crate) fn find_task<'a>(tables: &'a Tables, reference: &str) -> Result<&'a A
 /// Like `find_task`, but also accepts `service.slot`. That selects the slot's live task, or else its newest one.
 pub(crate) fn find_task_in_slot<'a>(tables: &'a Tables, reference: &str) -> Result<&'a Arc<Task>, ControlError> {
     let found = find_task(tables, reference);
-    let Some((service, slot)) = reference.rsplit_once('.').filter(|_| found.is_err()) else { return found };
-    let Some(service) = tables.service_named(service) else { return found };
+    let Some((service, slot)) = reference.rsplit_once('.').filter(|_| found.is_err()) else {
+        return found;
+    };
+    let Some(service) = tables.service_named(service) else {
+        return found;
+    };
     let is_in_slot = |task: &&Arc<Task>| match task.slot {
-        0 => task.node.is_some_and(|node| node.to_string() == slot || node_name(tables, node) == slot),
+        0 => task
+            .node
+            .is_some_and(|node| node.to_string() == slot || node_name(tables, node) == slot),
         _ => task.display_slot().to_string() == slot,
     };
     let tasks = tables.service_tasks(service.id).filter(is_in_slot);
-    tasks.max_by_key(|task| (is_live(task), task.meta.created_at, task.id)).map_or(found, Ok)
+    tasks
+        .max_by_key(|task| (is_live(task), task.meta.created_at, task.id))
+        .map_or(found, Ok)
 }
 
 /// Also matches the name of a container, a service or a slot, and then selects its newest move.
@@ -115,7 +145,11 @@ pub(crate) fn find_move<'a>(tables: &'a Tables, reference: &str) -> Result<&'a A
                 || object.subject.has_member(reference)
         }
     };
-    match tables.moves().filter(is_named).max_by_key(|object| object.meta.created_at) {
+    match tables
+        .moves()
+        .filter(is_named)
+        .max_by_key(|object| object.meta.created_at)
+    {
         Some(object) => Ok(object),
         None => by_prefix("move", reference, tables.moves().map(|it| (it.id.to_string(), it))),
     }
@@ -126,13 +160,16 @@ pub(crate) fn by_prefix<'a, T>(
     reference: &str,
     all: impl Iterator<Item = (String, &'a Arc<T>)>,
 ) -> Result<&'a Arc<T>, ControlError> {
-    let candidates: Vec<&Arc<T>> =
-        all.filter(|(id, _)| !reference.is_empty() && id.starts_with(reference)).map(|(_, object)| object).collect();
+    let candidates: Vec<&Arc<T>> = all
+        .filter(|(id, _)| !reference.is_empty() && id.starts_with(reference))
+        .map(|(_, object)| object)
+        .collect();
     match candidates.as_slice() {
         [object] => Ok(object),
-        [] => {
-            Err(ControlError::new(ControlErrorKind::NotFound, truncate_middle(format!("{kind} {reference} not found"))))
-        }
+        [] => Err(ControlError::new(
+            ControlErrorKind::NotFound,
+            truncate_middle(format!("{kind} {reference} not found")),
+        )),
         several => Err(ambiguous(kind, reference, several.len())),
     }
 }
@@ -159,7 +196,10 @@ pub(crate) fn find_slot<'a>(tables: &'a Tables, reference: &str) -> Result<(&'a 
             return Ok((find_service(tables, &task.service.to_string())?, task.slot));
         }
     };
-    let mut slots = tables.service_tasks(service.id).filter(|task| is_live(task)).map(|task| task.slot);
+    let mut slots = tables
+        .service_tasks(service.id)
+        .filter(|task| is_live(task))
+        .map(|task| task.slot);
     let first = slots.next().unwrap_or(1);
     if matches!(service.spec.mode, ServiceMode::Replicated { .. })
         && !service.spec.has_home()
@@ -174,6 +214,8 @@ pub(crate) fn find_slot<'a>(tables: &'a Tables, reference: &str) -> Result<(&'a 
 
 /// Splits `SERVICE[.SLOT]`.
 pub(crate) fn split_slot(reference: &str) -> (&str, Option<u64>) {
-    let numbered = reference.rsplit_once('.').and_then(|(name, slot)| Some((name, Some(slot.parse().ok()?))));
+    let numbered = reference
+        .rsplit_once('.')
+        .and_then(|(name, slot)| Some((name, Some(slot.parse().ok()?))));
     numbered.unwrap_or((reference, None))
 }

@@ -16,17 +16,26 @@ pub(crate) fn display_name(node: &Node) -> String {
 
 /// Returns the display name of a node, or its ID if the node is unknown.
 pub(crate) fn node_name(tables: &Tables, node: NodeId) -> String {
-    tables.node(node).map_or_else(|| node.to_string(), |node| display_name(node))
+    tables
+        .node(node)
+        .map_or_else(|| node.to_string(), |node| display_name(node))
 }
 
 /// Returns the display names of the nodes, separated by commas.
 pub(crate) fn node_names(tables: &Tables, nodes: &[NodeId]) -> String {
-    nodes.iter().map(|node| node_name(tables, *node)).collect::<Vec<_>>().join(", ")
+    nodes
+        .iter()
+        .map(|node| node_name(tables, *node))
+        .collect::<Vec<_>>()
+        .join(", ")
 }
 
 /// Says how to end a node's maintenance.
 pub(crate) fn end_maintenance(node: &Node) -> String {
-    format!("to end the maintenance, run `shoal node update --label-rm {MAINTENANCE} {}`", display_name(node))
+    format!(
+        "to end the maintenance, run `shoal node update --label-rm {MAINTENANCE} {}`",
+        display_name(node)
+    )
 }
 
 /// Returns the name used in task lists: `service.slot`, or `service.node` for a global service.
@@ -42,7 +51,11 @@ pub(crate) fn name_list(mut names: Vec<String>) -> String {
     names.sort();
     let omitted = names.len().saturating_sub(OUTDATED_NODES_NAMED);
     names.truncate(OUTDATED_NODES_NAMED);
-    if omitted == 0 { names.join(", ") } else { format!("{} and {omitted} more", names.join(", ")) }
+    if omitted == 0 {
+        names.join(", ")
+    } else {
+        format!("{} and {omitted} more", names.join(", "))
+    }
 }
 
 /// Shortens an overlong message by cutting out its middle. The middle is an echoed value; the field name comes before
@@ -51,8 +64,10 @@ pub(crate) fn truncate_middle(text: String) -> String {
     if text.len() <= PROBLEM_BYTES {
         return text;
     }
-    let (head, tail) =
-        (text.floor_char_boundary(PROBLEM_BYTES / 2), text.ceil_char_boundary(text.len() - PROBLEM_BYTES / 2));
+    let (head, tail) = (
+        text.floor_char_boundary(PROBLEM_BYTES / 2),
+        text.ceil_char_boundary(text.len() - PROBLEM_BYTES / 2),
+    );
     format!("{}[...]{}", &text[..head], &text[tail..])
 }
 
@@ -72,5 +87,7 @@ pub(crate) fn check_name(kind: &str, name: &str, signs: &str) -> Result<(), Cont
 
 /// Formats a time as in RFC 3339, rounded down to a second.
 pub(crate) fn utc(time: Timestamp) -> String {
-    jiff::Timestamp::from_second(time.0.div_euclid(1_000_000_000)).unwrap_or_default().to_string()
+    jiff::Timestamp::from_second(time.0.div_euclid(1_000_000_000))
+        .unwrap_or_default()
+        .to_string()
 }

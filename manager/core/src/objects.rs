@@ -19,8 +19,10 @@ pub(crate) fn check_version(pending_state: &PendingState, key: ObjectKey, seen: 
     if seen >= tables.spec_written(key) && seen <= newest {
         return Ok(());
     }
-    let text =
-        format!("update out of sequence: the version changed from {} to {}; read the object again", seen.0, newest.0);
+    let text = format!(
+        "update out of sequence: the version changed from {} to {}; read the object again",
+        seen.0, newest.0
+    );
     Err(ControlError::new(ControlErrorKind::OutOfSequence, text))
 }
 
@@ -35,7 +37,10 @@ pub(crate) fn unused_id<T: Id>(random: &mut Random, is_free: impl Fn(&T) -> bool
 }
 
 pub(crate) fn with_fields(error: ControlError, fields: &str) -> ControlError {
-    ControlError { message: format!("{}{fields}", error.message), ..error }
+    ControlError {
+        message: format!("{}{fields}", error.message),
+        ..error
+    }
 }
 
 pub(crate) fn not_found(kind: &str, id: impl std::fmt::Display) -> ControlError {

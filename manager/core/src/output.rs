@@ -62,17 +62,31 @@ pub enum Output {
         diff: AssignmentDiff,
     },
     /// Tell a worker where to fetch images, whom to serve and what to keep.
-    ImagePlan { node: NodeId, session: SessionId, plan: ImagePlan },
+    ImagePlan {
+        node: NodeId,
+        session: SessionId,
+        plan: ImagePlan,
+    },
     /// Close a worker's stream. No [`crate::Input::SessionClosed`] is needed.
-    CloseSession { node: NodeId, session: SessionId, reason: CloseReason },
+    CloseSession {
+        node: NodeId,
+        session: SessionId,
+        reason: CloseReason,
+    },
     /// Call a secret driver in the background, then feed [`crate::Input::DriverAnswered`] back within a bounded time,
     /// whatever the result.
     AskDriver(DriverRequest),
     /// Run the command in the background, then feed [`crate::Input::FloatingCommandEnded`] back within a bounded time.
     /// Kill it if leadership ends or another run is requested.
-    RunFloatingCommand { started: Timestamp, command: FloatingCommand },
+    RunFloatingCommand {
+        started: Timestamp,
+        command: FloatingCommand,
+    },
     /// Like [`Self::RunFloatingCommand`], but update DNS and feed [`crate::Input::PublishingEnded`] back.
-    PublishAddresses { started: Timestamp, records: AddressRecords },
+    PublishAddresses {
+        started: Timestamp,
+        records: AddressRecords,
+    },
     /// The leader has changed.
     Leadership(Leadership),
     /// The managers or their addresses have changed. Lists all of them, including this one.
@@ -122,7 +136,11 @@ pub struct Snapshot {
 impl Snapshot {
     /// Encodes the snapshot, which takes seconds for a large swarm.
     pub fn record(&self) -> Result<SnapshotRecord, CodecError> {
-        Ok(SnapshotRecord { index: self.index, term: self.term, bytes: self.state.encode()?.into() })
+        Ok(SnapshotRecord {
+            index: self.index,
+            term: self.term,
+            bytes: self.state.encode()?.into(),
+        })
     }
 }
 

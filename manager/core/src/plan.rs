@@ -210,7 +210,9 @@ impl Plan {
     pub(crate) fn assigns_any(&mut self, decide: impl FnOnce(&mut Self)) -> bool {
         let known = self.steps.len();
         decide(self);
-        self.steps[known..].iter().any(|step| matches!(step, Step::Assign { .. }))
+        self.steps[known..]
+            .iter()
+            .any(|step| matches!(step, Step::Assign { .. }))
     }
 
     #[must_use]
@@ -258,7 +260,9 @@ impl fmt::Display for Seconds {
 impl fmt::Display for Step {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Step::Create { service, slot, desired, .. } => write!(out, "create {service}.{slot} desired={desired:?}"),
+            Step::Create {
+                service, slot, desired, ..
+            } => write!(out, "create {service}.{slot} desired={desired:?}"),
             Step::SetDesired { task, state } => write!(out, "set-desired {task} {state:?}"),
             Step::SetObserved { task, state, message } => write!(out, "set-observed {task} {state:?}: {message}"),
             Step::SetError { task, error, .. } => write!(out, "set-error {task}: {error}"),
@@ -272,18 +276,32 @@ impl fmt::Display for Step {
             Step::Publish { service, endpoint } => {
                 write!(out, "publish {service}")?;
                 endpoint.ports.iter().try_for_each(|port| {
-                    write!(out, " {}->{}/{:?}/{:?}", port.published_port, port.target_port, port.protocol, port.mode)
+                    write!(
+                        out,
+                        " {}->{}/{:?}/{:?}",
+                        port.published_port, port.target_port, port.protocol, port.mode
+                    )
                 })?;
-                endpoint.virtual_ips.iter().try_for_each(|held| write!(out, " vip {}", held.address))
+                endpoint
+                    .virtual_ips
+                    .iter()
+                    .try_for_each(|held| write!(out, " vip {}", held.address))
             }
             Step::SetUpdateStatus { service, status } => {
                 write!(out, "update {service} {:?}: {}", status.state, status.text())
             }
             Step::RollBack { service, status } => write!(out, "roll back {service}: {}", status.message),
             Step::Schedule { service, cron_state } => write_schedule(out, *service, cron_state),
-            Step::SetIngressAddress { node, address: Some(it) } => write!(out, "set-ingress-address {node} {it}"),
+            Step::SetIngressAddress {
+                node,
+                address: Some(it),
+            } => write!(out, "set-ingress-address {node} {it}"),
             Step::SetIngressAddress { node, address: None } => write!(out, "release-ingress-address {node}"),
-            Step::AllocateAttachment { node, attachment, allocation } => match allocation {
+            Step::AllocateAttachment {
+                node,
+                attachment,
+                allocation,
+            } => match allocation {
                 AttachmentAllocation::Allocated(address) => {
                     write!(out, "allocate attachment {attachment} on {node} {address}")
                 }
@@ -295,7 +313,11 @@ impl fmt::Display for Step {
             Step::ReleaseAttachments { node } => write!(out, "release attachments on {node}"),
             Step::SetNodeMessage { node, message } => write!(out, "set-node-message {node}: {message}"),
             Step::Release { volume, task } => write!(out, "release {volume} of {task}"),
-            Step::Attach { volume, node, publication } => {
+            Step::Attach {
+                volume,
+                node,
+                publication,
+            } => {
                 write!(out, "attach {volume} on {node}: {:?}", publication.state)
             }
             Step::SetMove { object, with } => {
@@ -305,7 +327,11 @@ impl fmt::Display for Step {
             Step::DeleteMove { id } => write!(out, "delete move {id}"),
             Step::CreateVolumeRecord(record) => write!(out, "record volume {} on {}", record.name, record.node),
             Step::SetVolumeRecord(record) => {
-                write!(out, "set volume {} on {} current={}", record.name, record.node, record.is_current)
+                write!(
+                    out,
+                    "set volume {} on {} current={}",
+                    record.name, record.node, record.is_current
+                )
             }
             Step::DeleteVolumeRecord { id } => write!(out, "delete volume record {id}"),
             Step::SetHome(home) => write!(out, "set home of {} to {}", home.service, home.node),
@@ -330,12 +356,18 @@ impl fmt::Display for Step {
 }
 
 fn write_schedule(out: &mut fmt::Formatter<'_>, service: ServiceId, cron_state: &CronState) -> fmt::Result {
-    write!(out, "schedule {service}: handled until {}", Seconds(cron_state.processed_until))?;
+    write!(
+        out,
+        "schedule {service}: handled until {}",
+        Seconds(cron_state.processed_until)
+    )?;
     cron_state.runs.iter().try_for_each(|run| match &run.end {
         None if run.iteration == Version::default() => write!(out, "; start {}", Seconds(run.due)),
         None => write!(out, "; {} running", Seconds(run.due)),
         Some(end) => write!(out, "; {} {:?}", Seconds(run.due), end.outcome),
     })?;
     let skipped = cron_state.last_skipped.iter();
-    skipped.into_iter().try_for_each(|it| write!(out, "; skipped {}: {}", Seconds(it.due), it.reason))
+    skipped
+        .into_iter()
+        .try_for_each(|it| write!(out, "; skipped {}: {}", Seconds(it.due), it.reason))
 }

@@ -23,7 +23,10 @@ pub(crate) fn is_live(task: &Task) -> bool {
 
 /// Returns whether the task completed, failed or was rejected, rather than being shut down.
 pub(crate) fn exited_on_its_own(task: &Task) -> bool {
-    matches!(task.status.state, TaskState::Complete | TaskState::Failed | TaskState::Rejected)
+    matches!(
+        task.status.state,
+        TaskState::Complete | TaskState::Failed | TaskState::Rejected
+    )
 }
 
 /// Like [`exited_on_its_own`], but not for an exit with 0 of a task that is not meant to keep running.
@@ -44,7 +47,9 @@ pub(crate) fn stopped_with_owner(task: &Task) -> bool {
 
 /// Returns whether the node is down or has been removed.
 pub(crate) fn is_down_or_removed(tables: &Tables, node: NodeId) -> bool {
-    tables.node(node).is_none_or(|node| node.status.state == NodeState::Down)
+    tables
+        .node(node)
+        .is_none_or(|node| node.status.state == NodeState::Down)
 }
 
 /// The status message of a working node that a dry run has marked as down in its copy of the store.
@@ -57,16 +62,19 @@ pub(crate) fn is_assumed_lost(node: &Node) -> bool {
 
 /// Returns whether the node's daemon is away and its grace period is running.
 pub(crate) fn is_disconnected(tables: &Tables, node: NodeId) -> bool {
-    tables.node(node).is_some_and(|node| node.status.state == NodeState::Disconnected)
+    tables
+        .node(node)
+        .is_some_and(|node| node.status.state == NodeState::Disconnected)
 }
 
 /// Returns whether the task's node is down or removed, or is disconnected and the task gets no grace period.
 pub(crate) fn is_lost(tables: &Tables, task: &Task) -> bool {
-    task.node.is_some_and(|node| match tables.node(node).map(|node| node.status.state) {
-        None | Some(NodeState::Down) => true,
-        Some(NodeState::Disconnected) => !gets_grace(tables, task),
-        Some(NodeState::Ready | NodeState::Unknown) => false,
-    })
+    task.node
+        .is_some_and(|node| match tables.node(node).map(|node| node.status.state) {
+            None | Some(NodeState::Down) => true,
+            Some(NodeState::Disconnected) => !gets_grace(tables, task),
+            Some(NodeState::Ready | NodeState::Unknown) => false,
+        })
 }
 
 /// Returns whether the node's tunnel for encrypted networks outlives its daemon.
@@ -77,8 +85,14 @@ pub(crate) fn keeps_tunnel(node: &Node) -> bool {
 /// Returns whether a task is worth keeping while its daemon is away. The daemon renews leases and finishes starting
 /// tasks. On an older node, it also runs the tunnel.
 fn gets_grace(tables: &Tables, task: &Task) -> bool {
-    let has_tunnel = task.node.and_then(|node| tables.node(node)).is_some_and(|node| keeps_tunnel(node));
-    let mut networks = task.attachments.iter().filter_map(|attachment| tables.network(attachment.network));
+    let has_tunnel = task
+        .node
+        .and_then(|node| tables.node(node))
+        .is_some_and(|node| keeps_tunnel(node));
+    let mut networks = task
+        .attachments
+        .iter()
+        .filter_map(|attachment| tables.network(attachment.network));
     let is_connected = has_tunnel || !networks.any(|network| is_encrypted(&network.spec));
     let works = task.status.effective_state() == TaskState::Running && is_connected;
     // These may be running too, and a replacement would repeat their work or write to the same data.
@@ -91,13 +105,17 @@ fn gets_grace(tables: &Tables, task: &Task) -> bool {
 /// Returns whether tasks must leave the node because it is down, removed or drained.
 pub(crate) fn must_evacuate(tables: &Tables, node: NodeId) -> bool {
     is_down_or_removed(tables, node)
-        || tables.node(node).is_some_and(|node| node.spec.availability == Availability::Drain)
+        || tables
+            .node(node)
+            .is_some_and(|node| node.spec.availability == Availability::Drain)
 }
 
 /// Returns whether the task is on a node that tasks must leave. A drain does not displace a task that a move holds.
 pub(crate) fn is_on_evacuated_node(tables: &Tables, task: &Task) -> bool {
     is_lost(tables, task)
-        || task.node.is_some_and(|node| must_evacuate(tables, node) && tables.move_holding(task).is_none())
+        || task
+            .node
+            .is_some_and(|node| must_evacuate(tables, node) && tables.move_holding(task).is_none())
 }
 
 /// Returns whether nothing needs to wait for the task to stop: it is terminal, was never assigned, or its node has gone
@@ -129,7 +147,9 @@ pub(crate) fn confirm_stopped(tables: &Tables, task: &Task, now: Timestamp) -> R
         return Ok(());
     }
     // Admission rejects the removal of a node that may still be running an at-most-one task.
-    let Some(node) = task.node.and_then(|node| tables.node(node)) else { return Ok(()) };
+    let Some(node) = task.node.and_then(|node| tables.node(node)) else {
+        return Ok(());
+    };
     match node.status.state {
         // The node still renews its lease.
         NodeState::Down if node.status.is_shutting_down() => Err(None),
@@ -148,7 +168,11 @@ pub(crate) fn confirm_stopped(tables: &Tables, task: &Task, now: Timestamp) -> R
 /// Returns the initial desired state of a new task. An at-most-one task goes no further than `Ready`; `restart` starts
 /// it once no other task can be running.
 pub(crate) fn initial_desired_state(service: &Service, desired: TaskState) -> TaskState {
-    if service.spec.is_at_most_one() || awaits_client(service) { desired.min(TaskState::Ready) } else { desired }
+    if service.spec.is_at_most_one() || awaits_client(service) {
+        desired.min(TaskState::Ready)
+    } else {
+        desired
+    }
 }
 
 /// Returns whether a global service should have a task on the node.
@@ -186,7 +210,11 @@ pub(crate) fn same_spec(one: &Arc<TaskSpec>, other: &Arc<TaskSpec>) -> bool {
 
 /// Returns whether the task matches the spec that its slot should run, so that an update need not replace it.
 pub(crate) fn is_current(tables: &Tables, service: &Service, task: &Task) -> bool {
-    is_current_by(|spec| **spec == service.slot_spec(task.slot).0.task, (tables, service), task)
+    is_current_by(
+        |spec| **spec == service.slot_spec(task.slot).0.task,
+        (tables, service),
+        task,
+    )
 }
 
 /// Like `is_current`, but `matches_spec` compares a task spec with the service's. Callers use it to avoid a full
@@ -213,7 +241,10 @@ pub(crate) fn is_current_by(
     }
     // The routing mesh reaches tasks by their ingress address, so a newly published service needs new tasks.
     let ingress = tables.ingress().map(|network| network.id);
-    let is_on_ingress = task.attachments.iter().any(|attachment| Some(attachment.network) == ingress);
+    let is_on_ingress = task
+        .attachments
+        .iter()
+        .any(|attachment| Some(attachment.network) == ingress);
     if needs_ingress(service) && !is_on_ingress && task.status.state != TaskState::New {
         return false;
     }
@@ -223,7 +254,10 @@ pub(crate) fn is_current_by(
     let mut adjusted = (*task.spec).clone();
     let up = (TaskState::Ready..=TaskState::Running).contains(&task.status.state);
     if up && task.desired <= TaskState::Running {
-        adjusted.container.pull_credentials.clone_from(&desired_spec.container.pull_credentials);
+        adjusted
+            .container
+            .pull_credentials
+            .clone_from(&desired_spec.container.pull_credentials);
     }
     // A placement change matters only if the task's node no longer satisfies it.
     let node = task.node.and_then(|node| tables.node(node));
@@ -244,7 +278,10 @@ pub(crate) fn is_current_by(
 pub(crate) fn is_stuck(tables: &Tables, service: &Service) -> bool {
     let is_blocked =
         |task: &Task| task.service == service.id && !task.status.error.is_empty() && is_current(tables, service, task);
-    let mut blocked = tables.new_tasks().chain(tables.unassigned_tasks()).filter(|task| is_blocked(task));
+    let mut blocked = tables
+        .new_tasks()
+        .chain(tables.unassigned_tasks())
+        .filter(|task| is_blocked(task));
     let is_large = tables.service_tasks(service.id).nth(BLOCKED_TASKS_MAX - 1).is_some();
     is_large && blocked.nth(BLOCKED_TASKS_MAX - 1).is_some()
 }
@@ -252,7 +289,12 @@ pub(crate) fn is_stuck(tables: &Tables, service: &Service) -> bool {
 /// Returns whether the service publishes a port through the routing mesh, or has a route.
 #[must_use]
 pub(crate) fn needs_ingress(service: &Service) -> bool {
-    service.spec.endpoint.ports.iter().any(|port| port.mode == PublishMode::Ingress)
+    service
+        .spec
+        .endpoint
+        .ports
+        .iter()
+        .any(|port| port.mode == PublishMode::Ingress)
         || service.spec.labels.contains_key(ROUTE)
 }
 
@@ -273,7 +315,10 @@ fn may_share_data(spec: &TaskSpec) -> bool {
 }
 
 fn writes_bind_mount(spec: &TaskSpec) -> bool {
-    spec.container.mounts.iter().any(|mount| matches!(mount.kind, MountKind::Bind { .. }) && !mount.read_only)
+    spec.container
+        .mounts
+        .iter()
+        .any(|mount| matches!(mount.kind, MountKind::Bind { .. }) && !mount.read_only)
 }
 
 fn has_shared_data(spec: &TaskSpec) -> bool {
@@ -282,7 +327,9 @@ fn has_shared_data(spec: &TaskSpec) -> bool {
 
 /// Returns whether tasks on two hosts may write to the same data through this volume.
 fn is_shared(mount: &Mount) -> bool {
-    let MountKind::Volume { options, .. } = &mount.kind else { return mount.is_cluster() };
+    let MountKind::Volume { options, .. } = &mount.kind else {
+        return mount.is_cluster();
+    };
     let is_in_data_root = matches!(options.driver.as_str(), "" | "local")
         && VolumeStorage::from_options(&options.driver_options) == VolumeStorage::DataRoot;
     !mount.read_only && !is_in_data_root

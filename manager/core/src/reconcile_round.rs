@@ -112,7 +112,9 @@ pub(crate) fn run_round<F: ReconcileTarget>(target: &mut F, dirty: &mut Dirty) -
 /// Runs only the part of a round that replaces tasks that lost their node and schedules the replacements.
 pub(crate) fn replace_lost<F: ReconcileTarget>(target: &mut F, services: BTreeSet<ServiceId>) -> Result<(), F::Stop> {
     for id in services {
-        let Some(service) = target.tables().service(id).cloned() else { continue };
+        let Some(service) = target.tables().service(id).cloned() else {
+            continue;
+        };
         let plan = restart::decide(target.tables(), &service, target.now());
         target.perform(plan)?;
         if service.spec.mode.is_global() {
@@ -124,8 +126,17 @@ pub(crate) fn replace_lost<F: ReconcileTarget>(target: &mut F, services: BTreeSe
     run_allocator(target, allocator::decide_tasks)?;
     reconcile_homes(target, BTreeSet::new(), true)?;
     loop {
-        let waiting = |target: &F| target.tables().unplaced_tasks().filter(|task| task.has_cluster_volumes()).count();
-        let (before, plan) = (waiting(target), scheduler::decide(target.tables(), target.cache(), target.now()));
+        let waiting = |target: &F| {
+            target
+                .tables()
+                .unplaced_tasks()
+                .filter(|task| task.has_cluster_volumes())
+                .count()
+        };
+        let (before, plan) = (
+            waiting(target),
+            scheduler::decide(target.tables(), target.cache(), target.now()),
+        );
         target.perform(plan)?;
         if waiting(target) == before {
             return Ok(());
@@ -154,7 +165,11 @@ fn reconcile_homes<F: ReconcileTarget>(
     changed: BTreeSet<String>,
     schedules: bool,
 ) -> Result<(), F::Stop> {
-    let mut services = if schedules { homes::unassigned(target.tables()) } else { BTreeMap::new() };
+    let mut services = if schedules {
+        homes::unassigned(target.tables())
+    } else {
+        BTreeMap::new()
+    };
     for name in changed {
         services.entry(name).or_default();
     }
@@ -167,13 +182,21 @@ fn reconcile_homes<F: ReconcileTarget>(
 
 /// Reconciles the moves one by one, so that each sees the capacity that the others have taken.
 fn reconcile_moves<F: ReconcileTarget>(target: &mut F) -> Result<(), F::Stop> {
-    let open: Vec<Arc<Move>> =
-        target.tables().moves().filter(|object| moves::controller::is_open(object)).cloned().collect();
+    let open: Vec<Arc<Move>> = target
+        .tables()
+        .moves()
+        .filter(|object| moves::controller::is_open(object))
+        .cloned()
+        .collect();
     for object in &open {
         let plan = moves::controller::decide(target.tables(), &target.cache().moves, object, target.now());
         target.perform(plan)?;
     }
-    let plan = if open.is_empty() { Plan::default() } else { moves::controller::decide_history(target.tables()) };
+    let plan = if open.is_empty() {
+        Plan::default()
+    } else {
+        moves::controller::decide_history(target.tables())
+    };
     target.perform(plan)
 }
 
@@ -183,7 +206,10 @@ fn reconcile_volumes<F: ReconcileTarget>(
     decide: fn(&Tables, &Volume) -> Plan,
 ) -> Result<(), F::Stop> {
     for id in volumes {
-        let plan = target.tables().volume(*id).map(|volume| decide(target.tables(), volume));
+        let plan = target
+            .tables()
+            .volume(*id)
+            .map(|volume| decide(target.tables(), volume));
         target.perform(plan.unwrap_or_default())?;
     }
     Ok(())
@@ -219,7 +245,11 @@ fn orchestrate<F: ReconcileTarget>(target: &mut F, id: ServiceId, steps_max: usi
     {
         return Ok(true);
     }
-    let service = if service.cron_state.is_some() { schedule(target, &service)? } else { service };
+    let service = if service.cron_state.is_some() {
+        schedule(target, &service)?
+    } else {
+        service
+    };
     let plan = reconcile_slots(target.tables(), &service, steps_max);
     let is_complete = plan.steps.len() < steps_max;
     perform_for(target, id, plan)?;
@@ -240,7 +270,9 @@ pub(crate) fn slots_to_examine(tables: &Tables, service: ServiceId) -> usize {
 
 /// Starts the runs of a job that are due. Returns the updated service.
 fn schedule<F: ReconcileTarget>(target: &mut F, service: &Arc<Service>) -> Result<Arc<Service>, F::Stop> {
-    let Some(wall) = target.wall_clock() else { return Ok(service.clone()) };
+    let Some(wall) = target.wall_clock() else {
+        return Ok(service.clone());
+    };
     let now = target.now();
     let mut plan = cron::decide(target.tables(), service, wall);
     plan.wake = plan.wake.map(|at| now + at.since(wall));
@@ -252,9 +284,10 @@ fn reconcile_slots(tables: &Tables, service: &Arc<Service>, steps_max: usize) ->
     match service.mode() {
         ServiceMode::Replicated { replicas } => replicated::decide(tables, service, replicas, steps_max),
         ServiceMode::Global => global::decide(tables, service),
-        ServiceMode::ReplicatedJob { max_concurrent, total_completions } => {
-            job::decide_replicated(tables, service, max_concurrent, total_completions)
-        }
+        ServiceMode::ReplicatedJob {
+            max_concurrent,
+            total_completions,
+        } => job::decide_replicated(tables, service, max_concurrent, total_completions),
         ServiceMode::GlobalJob => job::decide_global(tables, service),
     }
 }
@@ -265,7 +298,9 @@ fn allocate<F: ReconcileTarget>(target: &mut F, mut services: BTreeSet<ServiceId
     services.extend(&target.cursor().starved);
     for id in services {
         if let Some(service) = target.tables().service(id).cloned() {
-            run_allocator(target, |tables, cursor| allocator::decide_service(tables, &service, cursor))?;
+            run_allocator(target, |tables, cursor| {
+                allocator::decide_service(tables, &service, cursor)
+            })?;
         } else {
             target.cursor().starved.remove(&id);
         }

@@ -76,8 +76,14 @@ impl Recovery {
     /// Returns what the log contains after `persist` has been written.
     #[must_use]
     pub fn restored(&self) -> Restored {
-        let Persist { snapshot, hard_state, .. } = self.persist.clone();
-        Restored { hard_state, snapshot, entries: Vec::new() }
+        let Persist {
+            snapshot, hard_state, ..
+        } = self.persist.clone();
+        Restored {
+            hard_state,
+            snapshot,
+            entries: Vec::new(),
+        }
     }
 }
 
@@ -86,7 +92,12 @@ impl Recovery {
 /// # Errors
 /// Fails if the log is unreadable, contains no swarm, or no longer contains this node.
 pub fn recover(restored: &Restored, recovery_node: &RecoveryNode, now: Timestamp) -> Result<Recovery, RecoveryError> {
-    let Replay { snapshot: store_snapshot, entries, term, last } = Replay::read(restored)?;
+    let Replay {
+        snapshot: store_snapshot,
+        entries,
+        term,
+        last,
+    } = Replay::read(restored)?;
     let mut tables = store_snapshot.into_tables();
     for entry in entries {
         match entry.decode()? {
@@ -127,15 +138,25 @@ pub fn restore_backup(tables: &[u8], restore_node: &RestoreNode, now: Timestamp)
             ..node.status.clone()
         };
         // The node may have received volumes since the backup was taken.
-        pending_state.put(Node { status, has_recorded_volumes: false, ..node });
+        pending_state.put(Node {
+            status,
+            has_recorded_volumes: false,
+            ..node
+        });
     }
-    let has_backups = pending_state.tables().backup_records().any(|object| object.repository.is_some());
+    let has_backups = pending_state
+        .tables()
+        .backup_records()
+        .any(|object| object.repository.is_some());
     let has_channels = pending_state.tables().alert_channels().next().is_some();
     crate::alerts::requests::stop_heartbeats(&mut pending_state);
     if (has_backups || has_channels)
         && let Some(cluster) = pending_state.tables().cluster()
     {
-        pending_state.put(Cluster { restored_at: Some(now), ..Cluster::clone(cluster) });
+        pending_state.put(Cluster {
+            restored_at: Some(now),
+            ..Cluster::clone(cluster)
+        });
     }
     if let Some(label) = crate::floating::label_after_restore(pending_state.tables()) {
         pending_state.change_cluster(|cluster| cluster.spec.labels.extend([label]));
@@ -151,14 +172,28 @@ pub fn restore_backup(tables: &[u8], restore_node: &RestoreNode, now: Timestamp)
 /// Abandons the moves in progress. The lost part of the log may have committed or ended them, so neither copy is known
 /// to be dispensable.
 fn abandon_moves(pending_state: &mut PendingState) {
-    let in_progress = pending_state.tables().moves().filter(|object| !object.phase.is_outcome());
+    let in_progress = pending_state
+        .tables()
+        .moves()
+        .filter(|object| !object.phase.is_outcome());
     for object in in_progress.map(|object| Move::clone(object)).collect::<Vec<_>>() {
         let error = "the swarm was recovered during the move; both nodes keep what they have".to_owned();
         // The move's ID is random, so the IDs of the volume records that follow from it are too.
         let bits = object.id.bits();
         let mut random = Random::new([bits as u64, (bits >> 64) as u64, pending_state.index(), 1]);
-        let object = Box::new(Move { phase: MovePhase::Abandoned, error, ..object });
-        execute(pending_state, &mut random, Step::SetMove { object, with: Vec::new() });
+        let object = Box::new(Move {
+            phase: MovePhase::Abandoned,
+            error,
+            ..object
+        });
+        execute(
+            pending_state,
+            &mut random,
+            Step::SetMove {
+                object,
+                with: Vec::new(),
+            },
+        );
     }
 }
 
@@ -171,8 +206,12 @@ fn become_sole_manager(
 ) -> Result<Recovery, RecoveryError> {
     let index = pending_state.index();
     let is_other_manager = |node: &&std::sync::Arc<Node>| node.manager.is_some() && node.id != recovery_node.node;
-    let managers: Vec<Node> =
-        pending_state.tables().nodes().filter(is_other_manager).map(|node| Node::clone(node)).collect();
+    let managers: Vec<Node> = pending_state
+        .tables()
+        .nodes()
+        .filter(is_other_manager)
+        .map(|node| Node::clone(node))
+        .collect();
     let demoted = managers.iter().map(|node| node.id).collect();
     for mut node in managers {
         node.manager = None;
@@ -180,7 +219,10 @@ fn become_sole_manager(
         pending_state.put(node);
     }
     own.spec.role = Role::Manager;
-    own.manager = Some(ManagerStatus { raft_id: recovery_node.raft_id, address: recovery_node.address.clone() });
+    own.manager = Some(ManagerStatus {
+        raft_id: recovery_node.raft_id,
+        address: recovery_node.address.clone(),
+    });
     pending_state.put(own);
     abandon_moves(&mut pending_state);
     crate::backups::requests::abandon(&mut pending_state);
@@ -189,7 +231,11 @@ fn become_sole_manager(
     tables.advance(index);
     let store_snapshot = StoreSnapshot::new(&tables, vec![recovery_node.raft_id], Vec::new());
     let bytes = Bytes::from(store_snapshot.encode().map_err(RecoveryError::Encode)?);
-    let hard_state = HardState { term, commit: index, ..HardState::default() };
+    let hard_state = HardState {
+        term,
+        commit: index,
+        ..HardState::default()
+    };
     let hard_state = hard_state.write_to_bytes().unwrap_or_default();
     let persist = Persist {
         number: 0,

@@ -13,7 +13,11 @@ use crate::predicates::baseline;
 use crate::store::Tables;
 
 fn secrets(spec: &ServiceSpec) -> impl Iterator<Item = &SecretOrConfigRef> {
-    spec.task.container.secrets_and_configs.iter().filter(|reference| reference.kind == SecretOrConfigKind::Secret)
+    spec.task
+        .container
+        .secrets_and_configs
+        .iter()
+        .filter(|reference| reference.kind == SecretOrConfigKind::Secret)
 }
 
 /// Finds the secret that `spec` mounts at the same path. A rotation by hand changes the name, but not the path.
@@ -53,9 +57,13 @@ pub(crate) fn returning_secrets<'a>(
     let mut names = BTreeSet::new();
     for (current, earlier) in changes {
         for reference in secrets(earlier) {
-            let Some(version) = tables.secret_or_config(reference.id) else { continue };
+            let Some(version) = tables.secret_or_config(reference.id) else {
+                continue;
+            };
             let mounted = current.and_then(|spec| tables.secret_or_config(counterpart(spec, reference)?.id));
-            let mut others = mounted.into_iter().chain(tables.secret_or_config_named(reference.kind, &reference.name));
+            let mut others = mounted
+                .into_iter()
+                .chain(tables.secret_or_config_named(reference.kind, &reference.name));
             if others.any(|other| other.id != version.id && other.meta.created_at >= version.meta.created_at) {
                 names.insert(reference.name.as_str());
             }
@@ -72,7 +80,10 @@ pub(crate) fn returning_secrets<'a>(
 /// final status.
 pub(crate) fn note_returning_secrets(tables: &Tables, from: &ServiceSpec, to: &ServiceSpec, message: &mut String) {
     if let Some(secrets) = returning_secrets(tables, [(Some(from), to)]) {
-        message.insert_str(message.find(';').unwrap_or(message.len()), &format!(", which restores {secrets}"));
+        message.insert_str(
+            message.find(';').unwrap_or(message.len()),
+            &format!(", which restores {secrets}"),
+        );
     }
 }
 
@@ -90,7 +101,10 @@ pub(crate) fn check_not_removed(tables: &Tables, earlier: &ServiceSpec) -> Resul
         }
         SecretOrConfigKind::Config => "deploy the earlier spec with a current config",
     };
-    let text = format!("{kind} not found: {name}: the version that service {} had was removed; {fix}", earlier.name);
+    let text = format!(
+        "{kind} not found: {name}: the version that service {} had was removed; {fix}",
+        earlier.name
+    );
     Err(ControlError::new(ControlErrorKind::Invalid, text))
 }
 
@@ -100,7 +114,9 @@ pub(crate) fn rollback_spec(
     service: &Service,
     rollback: Rollback,
 ) -> Result<Option<ServiceSpec>, ControlError> {
-    let Some(mut spec) = service.previous_spec.as_deref().cloned() else { return Ok(None) };
+    let Some(mut spec) = service.previous_spec.as_deref().cloned() else {
+        return Ok(None);
+    };
     if rollback == Rollback::KeepSecrets {
         keep_secrets(tables, Some(&service.spec), &mut spec);
     }
@@ -126,7 +142,9 @@ pub(crate) fn canary_warning(tables: &Tables, stable: &ServiceSpec, new: &Servic
     let name = &new.name;
     let is_rotated = self::secrets(new).any(|it| counterpart(stable, it).is_some_and(|old| old.id != it.id));
     if skips_canary(stable, new) {
-        Some(format!("Service {name} is updated without a canary, because only its secrets change."))
+        Some(format!(
+            "Service {name} is updated without a canary, because only its secrets change."
+        ))
     } else if is_rotated {
         Some(format!(
             "WARNING: the stable tasks of {name} keep {secrets} until the canary is promoted, and for good if it is rolled back; `shoal service promote {name}` ends the wait"

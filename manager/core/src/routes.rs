@@ -74,7 +74,11 @@ impl<'a> AcmeSettings<'a> {
     #[must_use]
     pub fn account<'t>(&self, tables: &'t Tables) -> Option<&'t Issued> {
         let account = tables.certificate_of(&self.subject())?;
-        if account.issuer == self.directory { account.issued.as_ref() } else { None }
+        if account.issuer == self.directory {
+            account.issued.as_ref()
+        } else {
+            None
+        }
     }
 }
 
@@ -109,7 +113,11 @@ pub(crate) fn issuing_source<'a>(tables: &'a Tables, host: &str) -> CertificateS
     let is_private = PRIVATE_DOMAINS.into_iter().any(is_in);
     // These are the names with which a CA of one's own is tried out.
     let is_trial = (is_in("test") || is_in("example")) && acme.is_some_and(|acme| acme.directory != LETS_ENCRYPT);
-    if is_private && !is_trial { CertificateSource::SwarmCa } else { CertificateSource::Acme(acme) }
+    if is_private && !is_trial {
+        CertificateSource::SwarmCa
+    } else {
+        CertificateSource::Acme(acme)
+    }
 }
 
 /// Returns the version of a secret whose certificate is for the host. That is an earlier one while a release changes both
@@ -130,7 +138,9 @@ pub(crate) fn fitting_version<'a>(
             && other.spec.labels.get(STACK_LABEL) == secret.spec.labels.get(STACK_LABEL)
     };
     let versions = tables.secrets_and_configs().map(AsRef::as_ref);
-    versions.filter(|other| is_earlier(other) && fits(other)).max_by_key(|version| version.meta.created_at)
+    versions
+        .filter(|other| is_earlier(other) && fits(other))
+        .max_by_key(|version| version.meta.created_at)
 }
 
 /// Finds the secret that a label names. In a stack, the stack's own comes first.
@@ -141,7 +151,10 @@ pub(crate) fn secret<'a>(tables: &'a Tables, service: &ServiceSpec, name: &str) 
 /// Returns the swarm's settings for the proxy, or the defaults if its labels are invalid.
 #[must_use]
 pub fn settings(tables: &Tables) -> ProxySettings {
-    tables.cluster().and_then(|cluster| ProxySettings::from_labels(&cluster.spec.labels).ok()).unwrap_or_default()
+    tables
+        .cluster()
+        .and_then(|cluster| ProxySettings::from_labels(&cluster.spec.labels).ok())
+        .unwrap_or_default()
 }
 
 /// Returns whether the settings choose the node to serve routes.
@@ -158,8 +171,11 @@ pub fn check_serving_nodes(tables: &Tables, what: &str) -> Result<(), String> {
     let settings = settings(tables);
     let is_old = |node: &Node| (PROXY_VERSION..FormatVersion::V16).contains(&node.description.format_version);
     let serves = |node: &Node| node.status.state != NodeState::Down && is_selected(&settings, node);
-    let names: Vec<String> =
-        tables.nodes().filter(|node| is_old(node) && serves(node)).map(|node| display_name(node)).collect();
+    let names: Vec<String> = tables
+        .nodes()
+        .filter(|node| is_old(node) && serves(node))
+        .map(|node| display_name(node))
+        .collect();
     if names.is_empty() {
         return Ok(());
     }

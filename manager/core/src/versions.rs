@@ -16,7 +16,9 @@ use crate::store::{Tables, required};
 
 /// Returns the version that every manager is already known to support.
 pub(crate) fn in_use(tables: &Tables) -> FormatVersion {
-    tables.cluster().map_or(FormatVersion::V1, |cluster| cluster.format_version)
+    tables
+        .cluster()
+        .map_or(FormatVersion::V1, |cluster| cluster.format_version)
 }
 
 /// Returns whether the leader may store data that requires this version.
@@ -53,7 +55,10 @@ pub fn check_request_version(
     nodes: &[NodeView],
     request: &ControlRequest,
 ) -> Result<(), ControlError> {
-    let managers = nodes.iter().map(|view| &view.node).filter(|node| node.manager.is_some());
+    let managers = nodes
+        .iter()
+        .map(|view| &view.node)
+        .filter(|node| node.manager.is_some());
     // A manager that is still joining has not reported its version. The leader checked it at the join.
     let known = managers.filter(|node| !node.description.hostname.is_empty());
     check_supported(known, required::for_request(tables, request))
@@ -71,7 +76,11 @@ fn check_supported<'a>(managers: impl Iterator<Item = &'a Node>, required: Forma
     );
     let error = ControlError::new(ControlErrorKind::FailedPrecondition, message);
     // `stack deploy` can do without this version, which added the revisions of stacks.
-    Err(if required == FormatVersion::V7 { error.with_code(ErrorCode::ReleasesUnsupported) } else { error })
+    Err(if required == FormatVersion::V7 {
+        error.with_code(ErrorCode::ReleasesUnsupported)
+    } else {
+        error
+    })
 }
 
 /// Checks that a node which supports version `supported` can read the swarm's Raft log.
@@ -92,7 +101,10 @@ pub(crate) fn check_new_manager(tables: &Tables, node: &Node, supported: FormatV
 #[must_use]
 pub fn version_skew(nodes: &[NodeView]) -> Option<String> {
     let version = |view: &NodeView| view.node.description.format_version;
-    if let Some(leader) = nodes.iter().find(|view| view.leader && version(view) == FormatVersion::V1) {
+    if let Some(leader) = nodes
+        .iter()
+        .find(|view| view.leader && version(view) == FormatVersion::V1)
+    {
         return Some(format!(
             "version skew: the leader {} supports only format version 1, so every node is shown as version 1: upgrade it",
             display_name(&leader.node)
@@ -100,8 +112,14 @@ pub fn version_skew(nodes: &[NodeView]) -> Option<String> {
     }
     let newest = nodes.iter().map(version).fold(FormatVersion::CURRENT, Ord::max);
     // A node that is still joining has not reported anything yet.
-    let outdated = nodes.iter().filter(|view| version(view) < newest && !view.node.description.hostname.is_empty());
+    let outdated = nodes
+        .iter()
+        .filter(|view| version(view) < newest && !view.node.description.hostname.is_empty());
     let names: Vec<String> = outdated.map(|view| display_name(&view.node)).collect();
-    (!names.is_empty())
-        .then(|| format!("version skew: not all nodes support format version {newest}: upgrade {}", name_list(names)))
+    (!names.is_empty()).then(|| {
+        format!(
+            "version skew: not all nodes support format version {newest}: upgrade {}",
+            name_list(names)
+        )
+    })
 }

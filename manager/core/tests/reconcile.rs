@@ -1,6 +1,10 @@
 //! Golden tests of the reconcilers, driven by the scripts in `tests/scripts`.
 
-#![expect(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test reads and writes its scripts")]
+#![expect(
+    clippy::unwrap_used,
+    clippy::disallowed_methods,
+    reason = "a test reads and writes its scripts"
+)]
 
 mod golden;
 

@@ -47,7 +47,10 @@ impl Managers {
             cluster: ClusterId::from_random(1),
             spec: ClusterSpec::default(),
             root_ca: RootCa::default(),
-            join_tokens: JoinTokens { worker: Sensitive::default(), manager: Sensitive::default() },
+            join_tokens: JoinTokens {
+                worker: Sensitive::default(),
+                manager: Sensitive::default(),
+            },
             unlock_key: None,
             default_address_pool: Vec::new(),
             subnet_size: 24,
@@ -57,7 +60,10 @@ impl Managers {
             manager_address: address(1),
             data_path_address: "10.0.0.1".to_owned(),
         };
-        managers.send(1, |id| Input::Bootstrap { id, swarm: Box::new(swarm) });
+        managers.send(1, |id| Input::Bootstrap {
+            id,
+            swarm: Box::new(swarm),
+        });
         for number in [2, 3] {
             managers.join(number);
             managers.advance_until(|managers| managers.planes[&1].voters().len() == number as usize);
@@ -68,21 +74,29 @@ impl Managers {
     /// Adds a manager and returns its Raft ID.
     fn join(&mut self, number: u64) -> u64 {
         let (node, role) = (node(number), Role::Manager);
-        self.send(1, |id| Input::AdmitNode { id, node, role, availability: Availability::Active });
+        self.send(1, |id| Input::AdmitNode {
+            id,
+            node,
+            role,
+            availability: Availability::Active,
+        });
         let joined = self.send(1, |id| Input::JoinMember {
             id,
             node,
             address: address(number),
             format_version: FormatVersion::CURRENT,
         });
-        let Some(Ok(Answer::Joined { raft_id, .. })) = joined else { panic!("unexpected reply {joined:?}") };
+        let Some(Ok(Answer::Joined { raft_id, .. })) = joined else {
+            panic!("unexpected reply {joined:?}")
+        };
         self.start(raft_id, number);
         raft_id
     }
 
     fn start(&mut self, raft_id: u64, number: u64) {
         let config = PlaneConfig::new(raft_id, node(number), [number, 2, 3, 4]);
-        self.planes.insert(raft_id, ControlPlane::new(config, Restored::default()).unwrap());
+        self.planes
+            .insert(raft_id, ControlPlane::new(config, Restored::default()).unwrap());
     }
 
     /// Sends a request to one manager. Returns the reply if it arrives without time passing.
@@ -117,7 +131,11 @@ impl Managers {
                     !self.suspended.contains(&at) && !self.suspended.contains(&to) && self.planes.contains_key(&to);
                 if passes {
                     let deliver = |bytes: Vec<u8>| {
-                        Bytes::from(if self.outdated.contains(&to) { with_unknown_variant(bytes) } else { bytes })
+                        Bytes::from(if self.outdated.contains(&to) {
+                            with_unknown_variant(bytes)
+                        } else {
+                            bytes
+                        })
                     };
                     let snapshot = snapshot.map(|store_snapshot| deliver(store_snapshot.encode().unwrap()));
                     let message = deliver(message.to_vec());
@@ -149,8 +167,13 @@ impl Managers {
     /// Partitions and suspends the first manager, so that it does not learn of its replacement. Returns the new leader.
     fn replace_first_leader(&mut self) -> u64 {
         self.suspended.insert(1);
-        let leader =
-            |managers: &Self| managers.planes.iter().find(|(at, it)| **at != 1 && it.is_leader()).map(|it| *it.0);
+        let leader = |managers: &Self| {
+            managers
+                .planes
+                .iter()
+                .find(|(at, it)| **at != 1 && it.is_leader())
+                .map(|it| *it.0)
+        };
         self.advance_until(|managers| leader(managers).is_some());
         assert!(self.planes[&1].is_leader(), "it still believes that it leads");
         leader(self).unwrap()
@@ -173,7 +196,10 @@ fn address(number: u64) -> String {
 }
 
 fn service(name: &str) -> ControlRequest {
-    let mut spec = ServiceSpec { name: name.to_owned(), ..ServiceSpec::default() };
+    let mut spec = ServiceSpec {
+        name: name.to_owned(),
+        ..ServiceSpec::default()
+    };
     spec.task.container.image = "reg.example/web:1".to_owned();
     ControlRequest::CreateService { spec: Box::new(spec) }
 }
@@ -183,8 +209,13 @@ fn replaced_leader_serves_no_reads() {
     let mut managers = Managers::swarm();
     let leader = managers.replace_first_leader();
     assert!(matches!(managers.request(leader, service("new")), Some(Ok(_))));
-    let read = ControlRequest::GetService { reference: "new".to_owned() };
-    assert!(matches!(managers.request(leader, read.clone()), Some(Ok(Answer::Control(ControlReply::Service(_))))));
+    let read = ControlRequest::GetService {
+        reference: "new".to_owned(),
+    };
+    assert!(matches!(
+        managers.request(leader, read.clone()),
+        Some(Ok(Answer::Control(ControlReply::Service(_))))
+    ));
     assert_eq!(managers.request(1, read), None, "its state is stale");
     let read_id = RequestId(managers.requests);
     managers.suspended.clear();
@@ -202,13 +233,18 @@ fn time_does_not_go_back_when_the_next_leader_has_a_slow_clock() {
     managers.request(leader, service("second"));
     let tables = managers.planes[&leader].tables();
     let created_at = |name| tables.service_named(name).unwrap().meta.created_at;
-    assert!(created_at("first") <= created_at("second"), "timers would otherwise stall for an hour");
+    assert!(
+        created_at("first") <= created_at("second"),
+        "timers would otherwise stall for an hour"
+    );
 }
 
 #[test]
 fn lease_does_not_expire_early_when_the_next_leader_has_a_fast_clock() {
     let mut managers = Managers::swarm();
-    managers.ahead.extend(managers.planes.keys().filter(|at| **at != 1).map(|at| (*at, HOUR)));
+    managers
+        .ahead
+        .extend(managers.planes.keys().filter(|at| **at != 1).map(|at| (*at, HOUR)));
     // Until its own worker has connected, a leader waits for other nodes for longer than a lease.
     let opened = Input::SessionOpened {
         node: node(1),
@@ -219,12 +255,20 @@ fn lease_does_not_expire_early_when_the_next_leader_has_a_fast_clock() {
     };
     managers.inputs.push_back((1, opened));
     let lost = node(9);
-    managers.send(1, |id| Input::AdmitNode { id, node: lost, role: Role::Worker, availability: Availability::Active });
+    managers.send(1, |id| Input::AdmitNode {
+        id,
+        node: lost,
+        role: Role::Worker,
+        availability: Availability::Active,
+    });
     let status = |managers: &Managers, at: u64| managers.planes[&at].tables().node(lost).unwrap().status.clone();
     managers.advance_until(|managers| status(managers, 1).state == NodeState::Down);
     let leader = managers.replace_first_leader();
     managers.settle();
-    assert!(status(&managers, leader).leased_until > managers.clock(leader), "its tasks may still be running");
+    assert!(
+        status(&managers, leader).leased_until > managers.clock(leader),
+        "its tasks may still be running"
+    );
 }
 
 #[test]
@@ -232,12 +276,19 @@ fn member_with_a_longer_log_campaigns_early() {
     let mut managers = Managers::swarm();
     let others: Vec<u64> = managers.planes.keys().copied().filter(|at| *at != 1).collect();
     managers.suspended.insert(others[0]);
-    assert!(matches!(managers.request(1, service("new")), Some(Ok(_))), "the other follower completes the quorum");
+    assert!(
+        matches!(managers.request(1, service("new")), Some(Ok(_))),
+        "the other follower completes the quorum"
+    );
     managers.suspended = [1].into();
     let failed_at = managers.now;
     managers.advance_until(|managers| managers.planes[&others[1]].is_leader());
     let took = managers.now.since(failed_at);
-    assert_eq!(took, Duration::from_millis(550), "the shortest timeout, the first member's pre-vote, and an election");
+    assert_eq!(
+        took,
+        Duration::from_millis(550),
+        "the shortest timeout, the first member's pre-vote, and an election"
+    );
 }
 
 #[test]
@@ -246,7 +297,10 @@ fn a_new_manager_becomes_a_voter_after_the_first_heartbeat_that_it_answers() {
     managers.join(4);
     let joined_at = managers.now;
     managers.advance_until(|managers| managers.planes[&1].voters().len() == 4);
-    assert!(managers.now.since(joined_at) <= Duration::from_millis(100), "its snapshot waited for another heartbeat");
+    assert!(
+        managers.now.since(joined_at) <= Duration::from_millis(100),
+        "its snapshot waited for another heartbeat"
+    );
 }
 
 #[test]
@@ -258,7 +312,10 @@ fn a_follower_that_cannot_decode_an_entry_halts_and_never_leads() {
     let applied = managers.planes[&1].tables().index();
     assert!(matches!(managers.request(1, service("first")), Some(Ok(_))));
     managers.advance_until(|managers| managers.planes[&outdated].halted().is_some());
-    assert!(matches!(managers.request(1, service("second")), Some(Ok(_))), "the other two are a quorum");
+    assert!(
+        matches!(managers.request(1, service("second")), Some(Ok(_))),
+        "the other two are a quorum"
+    );
 
     // It has the lowest Raft ID of the followers, so it would be the first to campaign.
     managers.suspended.insert(1);
@@ -268,7 +325,10 @@ fn a_follower_that_cannot_decode_an_entry_halts_and_never_leads() {
         managers.now >= end
     });
     assert_eq!(managers.planes[&outdated].tables().index(), applied);
-    let error = managers.request(outdated, ControlRequest::ListServices).unwrap().unwrap_err();
+    let error = managers
+        .request(outdated, ControlRequest::ListServices)
+        .unwrap()
+        .unwrap_err();
     assert!(error.message.contains("needs an upgrade"), "{error}");
 }
 
@@ -281,6 +341,9 @@ fn a_manager_that_cannot_decode_a_snapshot_halts_and_does_not_become_a_voter() {
     let end = managers.now + Duration::from_secs(10);
     managers.advance_until(|managers| managers.now >= end);
     let reason = managers.planes[&outdated].halted().unwrap();
-    assert!(reason.contains("Raft snapshot") && reason.contains("needs an upgrade"), "{reason}");
+    assert!(
+        reason.contains("Raft snapshot") && reason.contains("needs an upgrade"),
+        "{reason}"
+    );
     assert_eq!(managers.planes[&1].voters().len(), 3);
 }

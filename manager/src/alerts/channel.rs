@@ -19,14 +19,20 @@ pub fn parse_channel(mut spec: AlertChannelSpec, kind: Option<ChannelKind>) -> R
     let url = parse_url(&spec)?;
     spec.kind = kind.unwrap_or_else(|| kind_of(&url));
     if (spec.kind == ChannelKind::Email) != url.scheme().starts_with("smtp") {
-        return Err(format!("the kind {} does not use {}:// URLs: leave out the kind", spec.kind, url.scheme()));
+        return Err(format!(
+            "the kind {} does not use {}:// URLs: leave out the kind",
+            spec.kind,
+            url.scheme()
+        ));
     }
     let mut roots = RootCertStore::empty();
     if !spec.ca_pem.is_empty() && (add_roots(&mut roots, &spec.ca_pem).is_err() || roots.is_empty()) {
         return Err("the channel's root certificates are invalid: give them in PEM".to_owned());
     }
     let host = url.host_str().unwrap_or_default();
-    spec.destination = url.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"));
+    spec.destination = url
+        .port()
+        .map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"));
     let secret = &mut spec.secret.0;
     match spec.kind {
         ChannelKind::Email => drop(Account::new(&url, secret)?),
@@ -39,7 +45,9 @@ pub fn parse_channel(mut spec: AlertChannelSpec, kind: Option<ChannelKind>) -> R
             *secret = parameter(&url, "routing_key").ok_or(missing)?;
         }
         ChannelKind::Telegram if !url.path().ends_with("/sendMessage") || parameter(&url, "chat_id").is_none() => {
-            return Err("invalid Telegram URL: use https://api.telegram.org/botTOKEN/sendMessage?chat_id=ID".to_owned());
+            return Err(
+                "invalid Telegram URL: use https://api.telegram.org/botTOKEN/sendMessage?chat_id=ID".to_owned(),
+            );
         }
         ChannelKind::Ntfy if url.path() == "/" => return Err("the ntfy URL has no topic: add /TOPIC".to_owned()),
         ChannelKind::Ntfy if !secret.is_empty() && !url.username().is_empty() => {
@@ -57,7 +65,10 @@ pub fn parse_channel(mut spec: AlertChannelSpec, kind: Option<ChannelKind>) -> R
 
 fn kind_of(url: &Url) -> ChannelKind {
     let host = url.host_str().unwrap_or_default();
-    let is_under = |domain: &str| host.strip_suffix(domain).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'));
+    let is_under = |domain: &str| {
+        host.strip_suffix(domain)
+            .is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
+    };
     match host {
         _ if url.scheme().starts_with("smtp") => ChannelKind::Email,
         "hooks.slack.com" | "hooks.slack-gov.com" => ChannelKind::Slack,

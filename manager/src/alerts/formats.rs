@@ -38,7 +38,12 @@ pub(super) fn request(message: &Message, now: Timestamp) -> Result<Request<Full<
         (ChannelKind::Heartbeat | ChannelKind::Email, _) | (_, None) => return finish(head, String::new()),
         (ChannelKind::Ntfy, Some(item)) => return ntfy(head.method(Method::POST), message, item),
         (ChannelKind::Slack, _) => {
-            let escape = |text: &str| in_block(text).replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
+            let escape = |text: &str| {
+                in_block(text)
+                    .replace('&', "&amp;")
+                    .replace('<', "&lt;")
+                    .replace('>', "&gt;")
+            };
             json!({"text": format!("```\n{}\n```", message.text(MESSAGE_TEXT_BYTES, escape)), "unfurl_links": false})
         }
         (ChannelKind::Discord, _) => json!({
@@ -63,14 +68,17 @@ pub(super) fn request(message: &Message, now: Timestamp) -> Result<Request<Full<
     if spec.kind == ChannelKind::Webhook {
         let seconds = now.0 / 1_000_000_000;
         let signature = sign(&spec.secret.0, &format!("{}.{seconds}.{body}", message.id))?;
-        head = head.header("webhook-id", &message.id).header("webhook-timestamp", seconds);
+        head = head
+            .header("webhook-id", &message.id)
+            .header("webhook-timestamp", seconds);
         head = head.header("webhook-signature", signature);
     }
     finish(head.method(Method::POST).header(CONTENT_TYPE, "application/json"), body)
 }
 
 fn finish(head: Builder, body: String) -> Result<Request<Full<Bytes>>, String> {
-    head.body(Full::from(body)).map_err(|error| format!("the channel's URL or secret is invalid: {error}"))
+    head.body(Full::from(body))
+        .map_err(|error| format!("the channel's URL or secret is invalid: {error}"))
 }
 
 /// Puts a zero-width space after each `@` that starts a word. One inside a word, as in an image's digest, can be copied.
@@ -93,12 +101,20 @@ fn in_block(text: &str) -> String {
 
 /// A `TextRun` is not Markdown, unlike a `TextBlock`.
 fn teams(message: &Message) -> Value {
-    let escape = |text: &str| without_mentions(text).replace('<', "<\u{200b}").replace("{{", "{\u{200b}{");
+    let escape = |text: &str| {
+        without_mentions(text)
+            .replace('<', "<\u{200b}")
+            .replace("{{", "{\u{200b}{")
+    };
     let text = message.text(MESSAGE_TEXT_BYTES, escape);
     let mut blocks = Vec::new();
     for paragraph in text.split("\n\n") {
         for (number, line) in paragraph.lines().enumerate() {
-            let (weight, spacing) = if number == 0 { ("Bolder", "Medium") } else { ("Default", "None") };
+            let (weight, spacing) = if number == 0 {
+                ("Bolder", "Medium")
+            } else {
+                ("Default", "None")
+            };
             let run = json!({"type": "TextRun", "text": line, "weight": weight});
             blocks.push(json!({"type": "RichTextBlock", "spacing": spacing, "inlines": [run]}));
         }
@@ -122,7 +138,10 @@ fn ntfy(mut head: Builder, message: &Message, item: &Item) -> Result<Request<Ful
         (None, Severity::Warning) => 4,
         (None, Severity::Info) | (Some(_), _) => 3,
     };
-    head = head.header("Title", title).header("Priority", priority).header(CONTENT_TYPE, "text/plain; charset=utf-8");
+    head = head
+        .header("Title", title)
+        .header("Priority", priority)
+        .header(CONTENT_TYPE, "text/plain; charset=utf-8");
     finish(head, message.text(MESSAGE_TEXT_BYTES, str::to_owned))
 }
 
@@ -149,7 +168,16 @@ fn pager_duty(message: &Message, item: &Item) -> Value {
 }
 
 fn webhook(message: &Message, item: &Item) -> Value {
-    let Problem { rule, subject, severity, since, title, cause, fix, caused_by: _ } = &item.problem;
+    let Problem {
+        rule,
+        subject,
+        severity,
+        since,
+        title,
+        cause,
+        fix,
+        caused_by: _,
+    } = &item.problem;
     let kind = match item.resolution() {
         _ if message.purpose == Purpose::Test => "test",
         None if rule.is_event() => "event",

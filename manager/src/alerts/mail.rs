@@ -29,7 +29,11 @@ impl Account {
         let invalid = |problem: &str| {
             format!("invalid mail URL ({problem}): use smtp://[USER[:PASSWORD]@]HOST[:PORT]?from=ADDRESS&to=ADDRESS")
         };
-        let mailbox = |text: &str| decode(text).parse::<Mailbox>().map_err(|_| invalid("an address is malformed"));
+        let mailbox = |text: &str| {
+            decode(text)
+                .parse::<Mailbox>()
+                .map_err(|_| invalid("an address is malformed"))
+        };
         let user = decode(url.username());
         let password = url.password().map_or_else(|| secret.to_owned(), decode);
         let is_wrapped = url.scheme() == "smtps";
@@ -63,20 +67,36 @@ impl Account {
             Some(Host::Ipv6(address)) => address.to_string(),
             _ => url.host_str().unwrap_or_default().to_owned(),
         };
-        let port = url.port().unwrap_or(if is_wrapped { SUBMISSIONS_PORT } else { SUBMISSION_PORT });
-        Ok(Self { host, port, tls, user, password, from, to })
+        let port = url
+            .port()
+            .unwrap_or(if is_wrapped { SUBMISSIONS_PORT } else { SUBMISSION_PORT });
+        Ok(Self {
+            host,
+            port,
+            tls,
+            user,
+            password,
+            from,
+            to,
+        })
     }
 
     pub(super) fn compose(&self, message: &Message) -> Result<lettre::Message, String> {
-        let mut mail = lettre::Message::builder().from(self.from.clone()).subject(message.subject());
+        let mut mail = lettre::Message::builder()
+            .from(self.from.clone())
+            .subject(message.subject());
         mail = mail.message_id(Some(format!("<{}@{}>", message.id, self.from.email.domain())));
         mail = self.to.iter().cloned().fold(mail, |mail, to| mail.to(to));
         let text = message.text(MAIL_TEXT_BYTES, str::to_owned);
-        mail.header(ContentType::TEXT_PLAIN).body(text).map_err(|error| format!("failed to compose the mail: {error}"))
+        mail.header(ContentType::TEXT_PLAIN)
+            .body(text)
+            .map_err(|error| format!("failed to compose the mail: {error}"))
     }
 
     fn submit(&self, mail: &lettre::Message, ca_pem: &str) -> Result<(), Error> {
-        let mut server = SmtpTransport::builder_dangerous(&self.host).port(self.port).timeout(Some(ALERT_SEND_TIMEOUT));
+        let mut server = SmtpTransport::builder_dangerous(&self.host)
+            .port(self.port)
+            .timeout(Some(ALERT_SEND_TIMEOUT));
         if let Some(tls) = self.tls {
             let mut parameters = TlsParameters::builder(self.host.clone());
             if !ca_pem.is_empty() {
@@ -113,6 +133,9 @@ pub(super) async fn send(message: &Message) -> Result<(), String> {
         let _ = reply.send(result);
     };
     // The daemon would wait for a thread of the runtime when it stops.
-    std::thread::Builder::new().name("mail".to_owned()).spawn(submit).map_err(|error| error.to_string())?;
+    std::thread::Builder::new()
+        .name("mail".to_owned())
+        .spawn(submit)
+        .map_err(|error| error.to_string())?;
     result.await.map_err(|error| error.to_string())?
 }

@@ -20,14 +20,18 @@ pub(super) fn parse_url(spec: &AlertChannelSpec) -> Result<Url, String> {
 }
 
 pub(super) fn signing_key(secret: &str) -> Result<Vec<u8>, &'static str> {
-    let key = secret.strip_prefix("whsec_").and_then(|text| STANDARD.decode(text).ok());
+    let key = secret
+        .strip_prefix("whsec_")
+        .and_then(|text| STANDARD.decode(text).ok());
     key.filter(|key| (24..=64).contains(&key.len()))
         .ok_or("invalid webhook secret: give whsec_ and 24 to 64 bytes in base64, or leave it out to get a new one")
 }
 
 /// Returns a query parameter that is not empty.
 pub(super) fn parameter(url: &Url, name: &str) -> Option<String> {
-    url.query_pairs().find(|(key, value)| key == name && !value.is_empty()).map(|(_, value)| value.into_owned())
+    url.query_pairs()
+        .find(|(key, value)| key == name && !value.is_empty())
+        .map(|(_, value)| value.into_owned())
 }
 
 pub(super) fn decode(text: &str) -> String {

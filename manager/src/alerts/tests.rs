@@ -30,10 +30,18 @@ fn parse(url: &str, secret: &str, kind: Option<ChannelKind>) -> Result<AlertChan
 /// Returns news of 30 problems with the longest texts.
 fn message(url: &str, secret: &str) -> Message {
     let spec = parse(url, secret, None).unwrap();
-    let channel = AlertChannel { id: AlertChannelId::from_random(1), meta: Meta::default(), spec, failure: None };
+    let channel = AlertChannel {
+        id: AlertChannelId::from_random(1),
+        meta: Meta::default(),
+        spec,
+        failure: None,
+    };
     let problem = Problem {
         rule: Rule::CrashLoop,
-        subject: ProblemSubject { id: "web".to_owned(), ..ProblemSubject::default() },
+        subject: ProblemSubject {
+            id: "web".to_owned(),
+            ..ProblemSubject::default()
+        },
         severity: Severity::Critical,
         since: Timestamp(0),
         title: HOSTILE.repeat(100),
@@ -52,8 +60,13 @@ fn message(url: &str, secret: &str) -> Message {
 }
 
 async fn format(message: &Message) -> (Parts, String) {
-    let (head, body) = formats::request(message, Timestamp(7_000_000_000)).unwrap().into_parts();
-    (head, String::from_utf8(body.collect().await.unwrap().to_bytes().to_vec()).unwrap())
+    let (head, body) = formats::request(message, Timestamp(7_000_000_000))
+        .unwrap()
+        .into_parts();
+    (
+        head,
+        String::from_utf8(body.collect().await.unwrap().to_bytes().to_vec()).unwrap(),
+    )
 }
 
 async fn json_of(message: &Message) -> Value {
@@ -79,20 +92,58 @@ fn check_block(text: &Value, limit: usize) {
 fn the_url_tells_the_kind() {
     for (url, kind, destination) in [
         ("https://hooks.slack.com/services/hidden", "slack", "hooks.slack.com"),
-        ("https://ptb.discord.com/api/webhooks/1/hidden", "discord", "ptb.discord.com"),
-        ("https://a.westus.logic.azure.com:443/workflows?sig=hidden", "teams", "a.westus.logic.azure.com"),
-        ("https://a.environment.api.powerplatform.com/hidden", "teams", "a.environment.api.powerplatform.com"),
-        ("https://api.telegram.org/bot1:hidden/sendMessage?chat_id=-5", "telegram", "api.telegram.org"),
+        (
+            "https://ptb.discord.com/api/webhooks/1/hidden",
+            "discord",
+            "ptb.discord.com",
+        ),
+        (
+            "https://a.westus.logic.azure.com:443/workflows?sig=hidden",
+            "teams",
+            "a.westus.logic.azure.com",
+        ),
+        (
+            "https://a.environment.api.powerplatform.com/hidden",
+            "teams",
+            "a.environment.api.powerplatform.com",
+        ),
+        (
+            "https://api.telegram.org/bot1:hidden/sendMessage?chat_id=-5",
+            "telegram",
+            "api.telegram.org",
+        ),
         ("https://ntfy.sh/hidden", "ntfy", "ntfy.sh"),
-        ("https://events.eu.pagerduty.com/v2/enqueue?routing_key=hidden", "pagerduty", "events.eu.pagerduty.com"),
-        ("smtps://a:hidden@example.com?from=a@example.com&to=b@example.com", "email", "example.com"),
-        ("http://a:hidden@notdiscord.com:81/hidden", "webhook", "notdiscord.com:81"),
-        ("https://hooks.slack.com.example.com/", "webhook", "hooks.slack.com.example.com"),
+        (
+            "https://events.eu.pagerduty.com/v2/enqueue?routing_key=hidden",
+            "pagerduty",
+            "events.eu.pagerduty.com",
+        ),
+        (
+            "smtps://a:hidden@example.com?from=a@example.com&to=b@example.com",
+            "email",
+            "example.com",
+        ),
+        (
+            "http://a:hidden@notdiscord.com:81/hidden",
+            "webhook",
+            "notdiscord.com:81",
+        ),
+        (
+            "https://hooks.slack.com.example.com/",
+            "webhook",
+            "hooks.slack.com.example.com",
+        ),
     ] {
         let spec = parse(url, "", None).unwrap();
-        assert_eq!((spec.kind.to_string().as_str(), spec.destination.as_str()), (kind, destination));
+        assert_eq!(
+            (spec.kind.to_string().as_str(), spec.destination.as_str()),
+            (kind, destination)
+        );
     }
-    assert_eq!(parse("http://example.com/a", "", Some(ChannelKind::Ntfy)).unwrap().kind, ChannelKind::Ntfy);
+    assert_eq!(
+        parse("http://example.com/a", "", Some(ChannelKind::Ntfy)).unwrap().kind,
+        ChannelKind::Ntfy
+    );
     let [one, other] = [(); 2].map(|()| parse("http://example.com", "", None).unwrap().secret.0);
     assert!(one != other && secrets::signing_key(&one).is_ok());
 }
@@ -122,7 +173,16 @@ fn an_unusable_channel_is_refused_without_repeating_its_secrets() {
     }
     assert!(parse("https://example.com", "", Some(ChannelKind::Email)).is_err());
     let spec = parse("https://example.com", "", None).unwrap();
-    assert!(parse_channel(AlertChannelSpec { ca_pem: "text".to_owned(), ..spec }, None).is_err());
+    assert!(
+        parse_channel(
+            AlertChannelSpec {
+                ca_pem: "text".to_owned(),
+                ..spec
+            },
+            None
+        )
+        .is_err()
+    );
 }
 
 #[tokio::test]
@@ -140,8 +200,14 @@ async fn chats_get_bounded_text_without_markup_or_mentions() {
     let telegram = json_of(&message("https://api.telegram.org/bot1:a/sendMessage?chat_id=-5", "")).await;
     let text = telegram["text"].as_str().unwrap();
     check_text(text, 4096);
-    assert_eq!(telegram["entities"], json!([{"type": "pre", "offset": 0, "length": text.encode_utf16().count()}]));
-    assert_eq!((&telegram["chat_id"], &telegram["parse_mode"]), (&json!("-5"), &Value::Null));
+    assert_eq!(
+        telegram["entities"],
+        json!([{"type": "pre", "offset": 0, "length": text.encode_utf16().count()}])
+    );
+    assert_eq!(
+        (&telegram["chat_id"], &telegram["parse_mode"]),
+        (&json!("-5"), &Value::Null)
+    );
 
     let (_, teams) = format(&message("https://a.logic.azure.com/a", "")).await;
     check_text(&teams, 28_000);
@@ -160,14 +226,28 @@ async fn ntfy_and_mail_get_no_added_header() {
     let (head, body) = format(&message("https://ntfy.sh/a", "tk_a")).await;
     check_text(&body, 4095);
     assert!(head.headers["title"].to_str().unwrap().starts_with("=?UTF-8?B?"));
-    assert_eq!([&head.headers["priority"], &head.headers["authorization"]], ["5", "Bearer tk_a"]);
+    assert_eq!(
+        [&head.headers["priority"], &head.headers["authorization"]],
+        ["5", "Bearer tk_a"]
+    );
 
-    let message = message("smtp://example.com?from=a@example.com&to=b+ops@example.com,d@example.com", "");
+    let message = message(
+        "smtp://example.com?from=a@example.com&to=b+ops@example.com,d@example.com",
+        "",
+    );
     let account = mail::Account::new(&secrets::parse_url(&message.channel.spec).unwrap(), "").unwrap();
     let mail = String::from_utf8(account.compose(&message).unwrap().formatted()).unwrap();
     let head = mail.split("\r\n\r\n").next().unwrap();
-    assert!(mail.lines().all(|line| line.len() <= 998) && !head.contains("\nBcc"), "{mail}");
-    for header in ["To: b+ops@example.com, d@example.com", "Message-ID: <msg_1@example.com>", "Date: ", "text/plain"] {
+    assert!(
+        mail.lines().all(|line| line.len() <= 998) && !head.contains("\nBcc"),
+        "{mail}"
+    );
+    for header in [
+        "To: b+ops@example.com, d@example.com",
+        "Message-ID: <msg_1@example.com>",
+        "Date: ",
+        "text/plain",
+    ] {
         assert!(head.contains(header), "{head}");
     }
 }
@@ -177,12 +257,24 @@ async fn pager_duty_resolves_the_incident_that_it_triggered_unless_the_swarm_is_
     let mut message = message("https://events.pagerduty.com/v2/enqueue", "key");
     let start = json_of(&message).await;
     assert_eq!([&start["routing_key"], &start["event_action"]], ["key", "trigger"]);
-    assert_eq!([&start["payload"]["severity"], &start["payload"]["custom_details"]["fix"]], ["critical", FIX]);
+    assert_eq!(
+        [
+            &start["payload"]["severity"],
+            &start["payload"]["custom_details"]["fix"]
+        ],
+        ["critical", FIX]
+    );
     assert!(start["payload"]["summary"].as_str().unwrap().len() <= 1024);
-    message.items[0].end = Some(ProblemEnd { at: Timestamp(0), is_removed: false });
+    message.items[0].end = Some(ProblemEnd {
+        at: Timestamp(0),
+        is_removed: false,
+    });
     message.items[0].problem.rule = Rule::NoRunningTask;
     let end = json_of(&message).await;
-    assert_eq!((&end["event_action"], &end["dedup_key"]), (&json!("resolve"), &start["dedup_key"]));
+    assert_eq!(
+        (&end["event_action"], &end["dedup_key"]),
+        (&json!("resolve"), &start["dedup_key"])
+    );
     message.swarm += " (restored)";
     assert_ne!(json_of(&message).await["dedup_key"], start["dedup_key"]);
 }
@@ -190,16 +282,33 @@ async fn pager_duty_resolves_the_incident_that_it_triggered_unless_the_swarm_is_
 #[tokio::test]
 async fn a_webhook_is_signed_as_the_specification_says() {
     let example = r#"msg_p5jXN8AQM9LWM0D4loKWxJek.1614265330.{"test": 2432232314}"#;
-    assert_eq!(formats::sign(SECRET, example).unwrap(), "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE=");
+    assert_eq!(
+        formats::sign(SECRET, example).unwrap(),
+        "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE="
+    );
     let message = message("https://a:b%40@example.com/hook?c=d", SECRET);
     let (head, body) = format(&message).await;
     assert_eq!(head.uri, "https://example.com/hook?c=d");
     let headers = ["authorization", "webhook-id", "webhook-timestamp", "webhook-signature"].map(|it| &head.headers[it]);
-    assert_eq!(headers, ["Basic YTpiQA==", "msg_1", "7", &formats::sign(SECRET, &format!("msg_1.7.{body}")).unwrap()]);
+    assert_eq!(
+        headers,
+        [
+            "Basic YTpiQA==",
+            "msg_1",
+            "7",
+            &formats::sign(SECRET, &format!("msg_1.7.{body}")).unwrap()
+        ]
+    );
     assert!(body.len() < 20_000);
     let body = json_of(&message).await;
-    assert_eq!([&body["type"], &body["timestamp"]], ["problem.started", "1970-01-01T00:00:00Z"]);
-    assert_eq!([&body["data"]["swarm"], &body["data"]["id"], &body["data"]["fix"]], ["abc", "crash_loop:web", FIX]);
+    assert_eq!(
+        [&body["type"], &body["timestamp"]],
+        ["problem.started", "1970-01-01T00:00:00Z"]
+    );
+    assert_eq!(
+        [&body["data"]["swarm"], &body["data"]["id"], &body["data"]["fix"]],
+        ["abc", "crash_loop:web", FIX]
+    );
 }
 
 /// Sends a test message to a receiver that writes `greeting`, and then what `answer` returns for each line.
@@ -227,12 +336,25 @@ async fn only_2xx_is_success_and_an_error_has_no_secret() {
     let accept = |line: &str| if line == "\r\n" { "HTTP/1.1 204 OK\r\n\r\n" } else { "" };
     assert_eq!(converse(url, "", accept).await.0, Ok(()));
     let redirect = |line: &str| {
-        if line == "\r\n" { "HTTP/1.1 307 A\r\nLocation: /b\r\nContent-Length: 7\r\n\r\n/hidden" } else { "" }
+        if line == "\r\n" {
+            "HTTP/1.1 307 A\r\nLocation: /b\r\nContent-Length: 7\r\n\r\n/hidden"
+        } else {
+            ""
+        }
     };
     let error = converse(url, "", redirect).await.0.unwrap_err().message;
     assert!(error.contains("307") && !error.contains("hidden"), "{error}");
-    let limit = |line: &str| if line == "\r\n" { "HTTP/1.1 429 A\r\nRetry-After: 9\r\n\r\n" } else { "" };
-    assert_eq!(converse(url, "", limit).await.0.unwrap_err().retry_after, Some(Duration::from_secs(9)));
+    let limit = |line: &str| {
+        if line == "\r\n" {
+            "HTTP/1.1 429 A\r\nRetry-After: 9\r\n\r\n"
+        } else {
+            ""
+        }
+    };
+    assert_eq!(
+        converse(url, "", limit).await.0.unwrap_err().retry_after,
+        Some(Duration::from_secs(9))
+    );
 }
 
 #[tokio::test]
@@ -246,7 +368,12 @@ async fn a_server_without_tls_gets_mail_but_no_password() {
     let (result, received) = converse("smtp://HOST?from=a@example.com&to=b@example.com", "220 a\r\n", answer).await;
     assert_eq!(result, Ok(()));
     assert!(received.contains("Subject: Info: Test of the channel"), "{received}");
-    let (result, received) = converse("smtp://a:b@HOST?from=a@example.com&to=b@example.com", "220 a\r\n", answer).await;
+    let (result, received) = converse(
+        "smtp://a:b@HOST?from=a@example.com&to=b@example.com",
+        "220 a\r\n",
+        answer,
+    )
+    .await;
     assert!(result.unwrap_err().message.contains("STARTTLS"));
     assert!(!received.contains("AUTH") && !received.contains("MAIL"), "{received}");
 }

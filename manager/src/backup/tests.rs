@@ -16,8 +16,15 @@ fn snapshot() -> StoreSnapshot {
         id: ClusterId::from_random(3),
         meta: Meta::default(),
         spec: ClusterSpec::default(),
-        root_ca: RootCa { certificate_pem: "root".to_owned(), key_pem: Sensitive(KEY.to_owned()), ..RootCa::default() },
-        join_tokens: JoinTokens { worker: Sensitive::default(), manager: Sensitive::default() },
+        root_ca: RootCa {
+            certificate_pem: "root".to_owned(),
+            key_pem: Sensitive(KEY.to_owned()),
+            ..RootCa::default()
+        },
+        join_tokens: JoinTokens {
+            worker: Sensitive::default(),
+            manager: Sensitive::default(),
+        },
         unlock_key: None,
         default_address_pool: Vec::new(),
         subnet_size: 24,
@@ -48,9 +55,15 @@ fn encrypted_backup_round_trips_and_hides_the_ca_key() {
     assert_eq!(backup.header.index, 7);
     assert_eq!(backup.cluster().unwrap().root_ca.key_pem.0, KEY);
     assert_eq!(backup.counts(), BackupCounts::default());
-    assert!(matches!(read(&file, Some(&passphrase("wrong"))), Err(BackupError::WrongPassphrase)));
+    assert!(matches!(
+        read(&file, Some(&passphrase("wrong"))),
+        Err(BackupError::WrongPassphrase)
+    ));
     assert!(matches!(read(&file, None), Err(BackupError::PassphraseRequired)));
-    assert!(matches!(write(&snapshot(), NOW, Some(&passphrase(""))), Err(BackupError::EmptyPassphrase)));
+    assert!(matches!(
+        write(&snapshot(), NOW, Some(&passphrase(""))),
+        Err(BackupError::EmptyPassphrase)
+    ));
 }
 
 #[test]
@@ -82,7 +95,10 @@ fn distinguishes_corruption_newer_format_and_unrelated_files() {
     let mut newer = file;
     newer[8] = 2;
     assert!(matches!(read(&newer, None), Err(BackupError::Newer { found: 2 })));
-    assert!(matches!(read(b"PK\x03\x04 something else", None), Err(BackupError::NotABackup)));
+    assert!(matches!(
+        read(b"PK\x03\x04 something else", None),
+        Err(BackupError::NotABackup)
+    ));
     assert!(matches!(read(b"", None), Err(BackupError::NotABackup)));
 }
 
@@ -94,7 +110,10 @@ fn modified_header_with_valid_checksum_fails_to_decrypt() {
     changed[at + 8] = b'8';
     let checksum: [u8; CHECKSUM_BYTES] = Sha256::digest(&changed).into();
     changed.extend_from_slice(&checksum);
-    assert!(matches!(read(&changed, Some(&passphrase("right"))), Err(BackupError::WrongPassphrase)));
+    assert!(matches!(
+        read(&changed, Some(&passphrase("right"))),
+        Err(BackupError::WrongPassphrase)
+    ));
 }
 
 #[test]
@@ -109,6 +128,11 @@ fn objects_are_counted() {
     };
     pending_state.put(secret);
     pending_state.prepare();
-    let file = write(&StoreSnapshot::new(pending_state.tables(), Vec::new(), Vec::new()), NOW, None).unwrap();
+    let file = write(
+        &StoreSnapshot::new(pending_state.tables(), Vec::new(), Vec::new()),
+        NOW,
+        None,
+    )
+    .unwrap();
     assert_eq!(read(&file, None).unwrap().counts().secrets, 1);
 }

@@ -26,13 +26,22 @@ impl KeyAndRequest {
     /// # Errors
     /// Fails if the system random number generator fails.
     pub fn generate() -> Result<Self, CaError> {
-        let create_error = |source| CaError::Create { what: "the node key and certificate request", source };
+        let create_error = |source| CaError::Create {
+            what: "the node key and certificate request",
+            source,
+        };
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(create_error)?;
         let mut params = CertificateParams::default();
         params.distinguished_name = DistinguishedName::new();
         params.distinguished_name.push(DnType::CommonName, "shoal node");
-        let request_pem = params.serialize_request(&key).and_then(|request| request.pem()).map_err(create_error)?;
-        Ok(Self { key_pem: Sensitive(key.serialize_pem()), request_pem })
+        let request_pem = params
+            .serialize_request(&key)
+            .and_then(|request| request.pem())
+            .map_err(create_error)?;
+        Ok(Self {
+            key_pem: Sensitive(key.serialize_pem()),
+            request_pem,
+        })
     }
 }
 
@@ -67,11 +76,18 @@ impl Identity {
         let node = single_value(subject.iter_common_name());
         let unit = single_value(subject.iter_organizational_unit());
         let cluster = single_value(subject.iter_organization());
-        let foreign = |field, value: &str| CaError::Foreign { field, value: value.to_owned() };
+        let foreign = |field, value: &str| CaError::Foreign {
+            field,
+            value: value.to_owned(),
+        };
         Ok(Self {
-            node: node.parse().map_err(|_| foreign("a node ID as the common name", node))?,
+            node: node
+                .parse()
+                .map_err(|_| foreign("a node ID as the common name", node))?,
             role: role_from_name(unit).ok_or_else(|| foreign("a role as the organizational unit", unit))?,
-            cluster: cluster.parse().map_err(|_| foreign("a swarm ID as the organization", cluster))?,
+            cluster: cluster
+                .parse()
+                .map_err(|_| foreign("a swarm ID as the organization", cluster))?,
         })
     }
 }
@@ -94,7 +110,10 @@ impl Validity {
         let (_, certificate) = x509_parser::parse_x509_certificate(der).map_err(|_| CaError::Certificate)?;
         let at = |seconds: i64| Timestamp(seconds.saturating_mul(1_000_000_000));
         let validity = certificate.validity();
-        Ok(Self { not_before: at(validity.not_before.timestamp()), not_after: at(validity.not_after.timestamp()) })
+        Ok(Self {
+            not_before: at(validity.not_before.timestamp()),
+            not_after: at(validity.not_after.timestamp()),
+        })
     }
 
     /// Returns when to renew the certificate: between 50% and 55% of its lifetime, jittered by `random` so that nodes
@@ -118,7 +137,9 @@ pub(crate) fn role_name(role: Role) -> &'static str {
 }
 
 fn role_from_name(name: &str) -> Option<Role> {
-    [Role::Manager, Role::Worker].into_iter().find(|role| role_name(*role) == name)
+    [Role::Manager, Role::Worker]
+        .into_iter()
+        .find(|role| role_name(*role) == name)
 }
 
 /// A CA's subject and public key, both in DER. Nodes report these for the root CA that they trust.
@@ -134,7 +155,10 @@ impl Issuer {
     pub fn from_pem(pem: &str) -> Result<Self, CaError> {
         let der = first_certificate(pem)?;
         let (_, certificate) = x509_parser::parse_x509_certificate(&der).map_err(|_| CaError::Certificate)?;
-        Ok(Self { subject: certificate.subject().as_raw().to_vec(), public_key: certificate.public_key().raw.to_vec() })
+        Ok(Self {
+            subject: certificate.subject().as_raw().to_vec(),
+            public_key: certificate.public_key().raw.to_vec(),
+        })
     }
 }
 
@@ -148,7 +172,10 @@ pub fn fingerprint(pem: &str) -> Result<String, CaError> {
 /// Returns the fingerprint of the root CA that issued a node certificate: the second certificate in the chain if there
 /// is one, otherwise the node's trusted root.
 pub fn issuer_fingerprint(chain_pem: &str, trusted_pem: &str) -> Result<String, CaError> {
-    let intermediate = chain_pem.match_indices(PEM_BEGIN).nth(1).map(|(at, _)| &chain_pem[at..]);
+    let intermediate = chain_pem
+        .match_indices(PEM_BEGIN)
+        .nth(1)
+        .map(|(at, _)| &chain_pem[at..]);
     fingerprint(intermediate.unwrap_or(trusted_pem))
 }
 
@@ -162,7 +189,11 @@ fn single_value<'a>(mut values: impl Iterator<Item = &'a AttributeTypeAndValue<'
 
 pub(super) fn first_certificate(pem: &str) -> Result<Vec<u8>, CaError> {
     let (_, block) = x509_parser::pem::parse_x509_pem(pem.as_bytes()).map_err(|_| CaError::Certificate)?;
-    if block.label == "CERTIFICATE" { Ok(block.contents) } else { Err(CaError::Certificate) }
+    if block.label == "CERTIFICATE" {
+        Ok(block.contents)
+    } else {
+        Err(CaError::Certificate)
+    }
 }
 
 const PEM_BEGIN: &str = "-----BEGIN CERTIFICATE-----";
@@ -173,7 +204,10 @@ mod tests {
 
     #[test]
     fn renews_at_half_of_the_lifetime() {
-        let validity = Validity { not_before: Timestamp(0), not_after: Timestamp(7_200_000_000_000) };
+        let validity = Validity {
+            not_before: Timestamp(0),
+            not_after: Timestamp(7_200_000_000_000),
+        };
         assert_eq!(validity.renew_at(0), Timestamp(5_400_000_000_000));
         assert_eq!(validity.renew_at(u64::MAX), Timestamp(5_580_000_000_000));
     }
@@ -181,7 +215,11 @@ mod tests {
     #[test]
     fn issuer_has_subject_and_public_key() {
         let key = KeyPair::generate().unwrap();
-        let pem = CertificateParams::new(vec!["example".to_owned()]).unwrap().self_signed(&key).unwrap().pem();
+        let pem = CertificateParams::new(vec!["example".to_owned()])
+            .unwrap()
+            .self_signed(&key)
+            .unwrap()
+            .pem();
         let issuer = Issuer::from_pem(&pem).unwrap();
         assert_eq!(issuer.public_key, rcgen::PublicKeyData::subject_public_key_info(&key));
         // A name is an ASN.1 SEQUENCE.
@@ -192,9 +230,16 @@ mod tests {
     #[test]
     fn rejects_non_swarm_certificates() {
         let key = KeyPair::generate().unwrap();
-        let foreign = CertificateParams::new(vec!["example".to_owned()]).unwrap().self_signed(&key).unwrap().pem();
+        let foreign = CertificateParams::new(vec!["example".to_owned()])
+            .unwrap()
+            .self_signed(&key)
+            .unwrap()
+            .pem();
         assert!(matches!(Identity::from_pem(&foreign), Err(CaError::Foreign { .. })));
         assert!(matches!(Identity::from_pem("nonsense"), Err(CaError::Certificate)));
-        assert!(matches!(Identity::from_pem(&key.serialize_pem()), Err(CaError::Certificate)));
+        assert!(matches!(
+            Identity::from_pem(&key.serialize_pem()),
+            Err(CaError::Certificate)
+        ));
     }
 }

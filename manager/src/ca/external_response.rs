@@ -21,7 +21,9 @@ pub(crate) fn matches_request(
     let (_, signed) = x509_parser::parse_x509_certificate(&der).map_err(|_| CaError::Certificate)?;
     let (_, request) = x509_parser::pem::parse_x509_pem(request_pem.as_bytes()).map_err(|_| CaError::Certificate)?;
     let (_, request) = X509CertificationRequest::from_der(&request.contents).map_err(|_| CaError::Certificate)?;
-    let IssueParams { node, role, cluster, .. } = *issuance;
+    let IssueParams {
+        node, role, cluster, ..
+    } = *issuance;
     Ok(is_signed_by(&signed, root_pem)?
         && signed.public_key().raw == request.certification_request_info.subject_pki.raw
         && Identity::from_pem(signed_pem).is_ok_and(|holder| holder == Identity { node, role, cluster })
@@ -46,8 +48,14 @@ fn is_signed_by(signed: &X509Certificate<'_>, root_pem: &str) -> Result<bool, Ca
 }
 
 fn has_dns_name(certificate: &X509Certificate<'_>, name: &str) -> bool {
-    let Ok(Some(names)) = certificate.subject_alternative_name() else { return false };
-    names.value.general_names.iter().any(|one| matches!(one, GeneralName::DNSName(one) if *one == name))
+    let Ok(Some(names)) = certificate.subject_alternative_name() else {
+        return false;
+    };
+    names
+        .value
+        .general_names
+        .iter()
+        .any(|one| matches!(one, GeneralName::DNSName(one) if *one == name))
 }
 
 #[cfg(test)]
@@ -71,16 +79,42 @@ mod tests {
             expiry: Duration::from_secs(3600),
         };
         let (request, others) = (KeyAndRequest::generate().unwrap(), KeyAndRequest::generate().unwrap());
-        let names = [requested.node.to_string(), "swarm-manager".to_owned(), SWARM_CA_NAME.to_owned()];
+        let names = [
+            requested.node.to_string(),
+            "swarm-manager".to_owned(),
+            SWARM_CA_NAME.to_owned(),
+        ];
         let fits = |signer: &RootSigner, key: &KeyAndRequest, issuance: &IssueParams, now| {
             let signed = signer.sign(&key.request_pem, issuance, NOW).unwrap();
-            matches_request((root.certificate_pem(), &signed), (&request.request_pem, &names), &requested, now).unwrap()
+            matches_request(
+                (root.certificate_pem(), &signed),
+                (&request.request_pem, &names),
+                &requested,
+                now,
+            )
+            .unwrap()
         };
         assert!(fits(&root, &request, &requested, NOW));
         assert!(!fits(&other, &request, &requested, NOW));
         assert!(!fits(&root, &others, &requested, NOW));
-        assert!(!fits(&root, &request, &IssueParams { node: NodeId::from_random(3), ..requested }, NOW));
-        assert!(!fits(&root, &request, &IssueParams { role: Role::Worker, ..requested }, NOW));
+        assert!(!fits(
+            &root,
+            &request,
+            &IssueParams {
+                node: NodeId::from_random(3),
+                ..requested
+            },
+            NOW
+        ));
+        assert!(!fits(
+            &root,
+            &request,
+            &IssueParams {
+                role: Role::Worker,
+                ..requested
+            },
+            NOW
+        ));
         assert!(!fits(&root, &request, &requested, NOW + Duration::from_secs(7200)));
     }
 

@@ -17,7 +17,9 @@ pub(super) fn read_private_key(pem: &str) -> Result<KeyPair, CaError> {
         PrivateKeyDer::Pkcs8(key) => key.secret_pkcs8_der().to_vec(),
         PrivateKeyDer::Sec1(key) => {
             let key = key.secret_sec1_der();
-            let curve = CURVES.iter().find(|curve| key.windows(curve.len()).any(|part| part == **curve));
+            let curve = CURVES
+                .iter()
+                .find(|curve| key.windows(curve.len()).any(|part| part == **curve));
             pkcs8(&[EC_PUBLIC_KEY, curve.ok_or(CaError::Key)?].concat(), key)
         }
         PrivateKeyDer::Pkcs1(key) => pkcs8(&[RSA_ENCRYPTION, NULL].concat(), key.secret_pkcs1_der()),
@@ -29,7 +31,10 @@ pub(super) fn read_private_key(pem: &str) -> Result<KeyPair, CaError> {
 /// Encodes a version 0 PrivateKeyInfo.
 fn pkcs8(algorithm: &[u8], key: &[u8]) -> Vec<u8> {
     let version = [0x02, 0x01, 0x00];
-    der(SEQUENCE, &[&version, der(SEQUENCE, algorithm).as_slice(), &der(OCTET_STRING, key)].concat())
+    der(
+        SEQUENCE,
+        &[&version, der(SEQUENCE, algorithm).as_slice(), &der(OCTET_STRING, key)].concat(),
+    )
 }
 
 /// Encodes a DER tag, length and value. The content must be shorter than 64 KiB, which holds for keys.
@@ -50,8 +55,10 @@ const NULL: &[u8] = &[0x05, 0x00];
 const EC_PUBLIC_KEY: &[u8] = &[0x06, 0x07, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01];
 const RSA_ENCRYPTION: &[u8] = &[0x06, 0x09, 0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x01, 0x01];
 /// P-256 and P-384.
-const CURVES: [&[u8]; 2] =
-    [&[0x06, 0x08, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07], &[0x06, 0x05, 0x2b, 0x81, 0x04, 0x00, 0x22]];
+const CURVES: [&[u8]; 2] = [
+    &[0x06, 0x08, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07],
+    &[0x06, 0x05, 0x2b, 0x81, 0x04, 0x00, 0x22],
+];
 
 #[cfg(test)]
 mod tests {
@@ -63,7 +70,10 @@ mod tests {
     /// Encodes the key as `openssl ecparam -genkey` does, with the curve after the private scalar.
     fn sec1(key: &KeyPair) -> String {
         let whole = key.serialize_der();
-        let offset = whole.windows(5).position(|part| part == [0x02, 0x01, 0x01, 0x04, 0x20]).unwrap();
+        let offset = whole
+            .windows(5)
+            .position(|part| part == [0x02, 0x01, 0x01, 0x04, 0x20])
+            .unwrap();
         let (secret, public) = whole[offset..].split_at(5 + 32);
         let inner = [secret, &der(0xa0, CURVES[0]), public].concat();
         let text = STANDARD.encode(der(SEQUENCE, &inner));
@@ -76,7 +86,10 @@ mod tests {
         for pem in [key.serialize_pem(), sec1(&key)] {
             assert_eq!(read_private_key(&pem).unwrap().public_key_raw(), key.public_key_raw());
         }
-        for wrong in ["nonsense", "-----BEGIN EC PRIVATE KEY-----\nMAA=\n-----END EC PRIVATE KEY-----\n"] {
+        for wrong in [
+            "nonsense",
+            "-----BEGIN EC PRIVATE KEY-----\nMAA=\n-----END EC PRIVATE KEY-----\n",
+        ] {
             assert!(matches!(read_private_key(wrong), Err(CaError::Key)), "{wrong}");
         }
     }

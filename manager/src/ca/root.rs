@@ -48,26 +48,39 @@ impl RootSigner {
     /// # Errors
     /// Fails if the system random number generator fails or `now` is out of range.
     pub fn generate(now: Timestamp) -> Result<Self, CaError> {
-        let create_error = |source| CaError::Create { what: "the root certificate", source };
+        let create_error = |source| CaError::Create {
+            what: "the root certificate",
+            source,
+        };
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(create_error)?;
         let mut params = CertificateParams::default();
         params.distinguished_name = DistinguishedName::new();
         // Use PrintableString, as external CAs do when they cross-sign this root.
         let name = SWARM_CA_NAME.try_into().map_err(create_error)?;
-        params.distinguished_name.push(DnType::CommonName, DnValue::PrintableString(name));
+        params
+            .distinguished_name
+            .push(DnType::CommonName, DnValue::PrintableString(name));
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         params.serial_number = Some(random_serial());
         (params.not_before, params.not_after) = lifetime(now, ROOT_LIFETIME)?;
         let certificate_pem = params.self_signed(&key).map_err(create_error)?.pem();
         let key_pem = Sensitive(key.serialize_pem());
-        Ok(Self { certificate_pem, key_pem, cross_signed_pem: String::new(), issuer: RcgenIssuer::new(params, key) })
+        Ok(Self {
+            certificate_pem,
+            key_pem,
+            cross_signed_pem: String::new(),
+            issuer: RcgenIssuer::new(params, key),
+        })
     }
 
     /// Loads the root CA that currently signs certificates. During a rotation, that is the new root.
     pub fn from_stored(stored: &RootCa) -> Result<Self, CaError> {
         let (certificate_pem, key_pem, cross_signed_pem) = stored.signing();
-        Ok(Self { cross_signed_pem: cross_signed_pem.to_owned(), ..Self::read(certificate_pem, key_pem)? })
+        Ok(Self {
+            cross_signed_pem: cross_signed_pem.to_owned(),
+            ..Self::read(certificate_pem, key_pem)?
+        })
     }
 
     /// Loads a certificate and its private key.
@@ -77,16 +90,27 @@ impl RootSigner {
     pub fn read(certificate_pem: &str, key_pem: &Sensitive) -> Result<Self, CaError> {
         let key = read_private_key(&key_pem.0)?;
         let key_pem = Sensitive(key.serialize_pem());
-        let issuer = RcgenIssuer::from_ca_cert_pem(certificate_pem, key)
-            .map_err(|source| CaError::Read { what: "root certificate", source })?;
+        let issuer = RcgenIssuer::from_ca_cert_pem(certificate_pem, key).map_err(|source| CaError::Read {
+            what: "root certificate",
+            source,
+        })?;
         let certificate_pem = certificate_pem.to_owned();
-        Ok(Self { certificate_pem, key_pem, cross_signed_pem: String::new(), issuer })
+        Ok(Self {
+            certificate_pem,
+            key_pem,
+            cross_signed_pem: String::new(),
+            issuer,
+        })
     }
 
     /// Converts the root CA to its form in the state store.
     #[must_use]
     pub fn to_stored(&self) -> RootCa {
-        RootCa { certificate_pem: self.certificate_pem.clone(), key_pem: self.key_pem.clone(), ..RootCa::default() }
+        RootCa {
+            certificate_pem: self.certificate_pem.clone(),
+            key_pem: self.key_pem.clone(),
+            ..RootCa::default()
+        }
     }
 
     /// Cross-signs another root CA and returns the PEM certificate. With it in the chain, a peer that trusts this root
@@ -95,8 +119,10 @@ impl RootSigner {
     /// # Errors
     /// Fails if the other root's subject cannot be re-encoded byte for byte.
     pub fn cross_sign(&self, other_pem: &str, now: Timestamp) -> Result<String, CaError> {
-        let create_error =
-            |source| CaError::Create { what: "the cross-signed certificate for the new root CA", source };
+        let create_error = |source| CaError::Create {
+            what: "the cross-signed certificate for the new root CA",
+            source,
+        };
         let der = first_certificate(other_pem)?;
         let (_, certificate) = x509_parser::parse_x509_certificate(&der).map_err(|_| CaError::Certificate)?;
         let mut params = CertificateParams::default();
@@ -110,7 +136,11 @@ impl RootSigner {
         let cross_signed = params.signed_by(&key, &self.issuer).map_err(create_error)?.pem();
         // Chain building compares names byte for byte.
         let (theirs, ours) = (Issuer::from_pem(other_pem)?, Issuer::from_pem(&cross_signed)?);
-        if theirs == ours { Ok(cross_signed) } else { Err(CaError::Name) }
+        if theirs == ours {
+            Ok(cross_signed)
+        } else {
+            Err(CaError::Name)
+        }
     }
 
     /// Creates a CSR (PKCS#10, PEM) that asks an external CA to cross-sign this root.
@@ -123,7 +153,10 @@ impl RootSigner {
         let mut params = CertificateParams::default();
         params.distinguished_name = copy_name(certificate.subject())?;
         let request = params.serialize_request(self.key()).and_then(|request| request.pem());
-        request.map_err(|source| CaError::Create { what: "the cross-signing request for the new root CA", source })
+        request.map_err(|source| CaError::Create {
+            what: "the cross-signing request for the new root CA",
+            source,
+        })
     }
 
     /// Returns the PEM certificate that every node trusts.
@@ -141,9 +174,14 @@ impl RootSigner {
     /// # Errors
     /// Fails if the CSR is malformed, its own signature is invalid, or signing fails.
     pub fn sign(&self, request_pem: &str, issuance: &IssueParams, now: Timestamp) -> Result<String, CaError> {
-        let request = CertificateSigningRequestParams::from_pem(request_pem)
-            .map_err(|source| CaError::Read { what: "certificate request", source })?;
-        let create_error = |source| CaError::Create { what: "a node certificate", source };
+        let request = CertificateSigningRequestParams::from_pem(request_pem).map_err(|source| CaError::Read {
+            what: "certificate request",
+            source,
+        })?;
+        let create_error = |source| CaError::Create {
+            what: "a node certificate",
+            source,
+        };
         let node = issuance.node.to_string();
         let role = role_name(issuance.role);
         let mut names = vec![node.clone(), role.to_owned()];
@@ -152,7 +190,9 @@ impl RootSigner {
         }
         let mut params = CertificateParams::default();
         params.distinguished_name = DistinguishedName::new();
-        params.distinguished_name.push(DnType::OrganizationName, issuance.cluster.to_string());
+        params
+            .distinguished_name
+            .push(DnType::OrganizationName, issuance.cluster.to_string());
         params.distinguished_name.push(DnType::OrganizationalUnitName, role);
         params.distinguished_name.push(DnType::CommonName, node);
         params.subject_alt_names = names
@@ -166,7 +206,9 @@ impl RootSigner {
         params.use_authority_key_identifier_extension = true;
         params.serial_number = Some(random_serial());
         (params.not_before, params.not_after) = lifetime(now, issuance.expiry)?;
-        let certificate = params.signed_by(&request.public_key, &self.issuer).map_err(create_error)?;
+        let certificate = params
+            .signed_by(&request.public_key, &self.issuer)
+            .map_err(create_error)?;
         Ok(certificate.pem() + &self.cross_signed_pem)
     }
 }
@@ -189,7 +231,9 @@ fn copy_name(name: &X509Name<'_>) -> Result<DistinguishedName, CaError> {
 
 impl std::fmt::Debug for RootSigner {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        out.debug_struct("Root").field("certificate_pem", &self.certificate_pem).finish_non_exhaustive()
+        out.debug_struct("Root")
+            .field("certificate_pem", &self.certificate_pem)
+            .finish_non_exhaustive()
     }
 }
 
@@ -233,7 +277,11 @@ mod tests {
         let identity = Identity::from_pem(&pem).unwrap();
         assert_eq!(
             identity,
-            Identity { node: NodeId::from_random(7), role: Role::Manager, cluster: ClusterId::from_random(9) }
+            Identity {
+                node: NodeId::from_random(7),
+                role: Role::Manager,
+                cluster: ClusterId::from_random(9)
+            }
         );
         let validity = Validity::from_pem(&pem).unwrap();
         assert_eq!(validity.not_before, Timestamp(NOW.0 - 3_600_000_000_000));
@@ -244,7 +292,10 @@ mod tests {
         let (_, root_parsed) = x509_parser::parse_x509_certificate(&root_der).unwrap();
         parsed.verify_signature(Some(root_parsed.public_key())).unwrap();
         assert_eq!(root_parsed.subject().to_string(), "CN=swarm-ca");
-        let names = format!("{:?}", parsed.subject_alternative_name().unwrap().unwrap().value.general_names);
+        let names = format!(
+            "{:?}",
+            parsed.subject_alternative_name().unwrap().unwrap().value.general_names
+        );
         for name in [&identity.node.to_string(), "swarm-manager", "swarm-ca"] {
             assert!(names.contains(name), "{name} is missing from {names}");
         }
@@ -255,7 +306,9 @@ mod tests {
         let root = RootSigner::generate(NOW).unwrap();
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::new(vec!["swarm-manager".to_owned()]).unwrap();
-        params.distinguished_name.push(DnType::OrganizationalUnitName, "swarm-manager");
+        params
+            .distinguished_name
+            .push(DnType::OrganizationalUnitName, "swarm-manager");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let request = params.serialize_request(&key).unwrap().pem().unwrap();
         let pem = root.sign(&request, &issuance(Role::Worker), NOW).unwrap();
@@ -263,17 +316,30 @@ mod tests {
         let der = pem_contents(&pem);
         let (_, parsed) = x509_parser::parse_x509_certificate(&der).unwrap();
         assert!(!parsed.is_ca());
-        let names = format!("{:?}", parsed.subject_alternative_name().unwrap().unwrap().value.general_names);
+        let names = format!(
+            "{:?}",
+            parsed.subject_alternative_name().unwrap().unwrap().value.general_names
+        );
         assert!(!names.contains("swarm-manager"), "{names}");
     }
 
     #[test]
     fn rejects_a_malformed_csr() {
         let root = RootSigner::generate(NOW).unwrap();
-        assert!(matches!(root.sign("nonsense", &issuance(Role::Worker), NOW), Err(CaError::Read { .. })));
+        assert!(matches!(
+            root.sign("nonsense", &issuance(Role::Worker), NOW),
+            Err(CaError::Read { .. })
+        ));
         let request = KeyAndRequest::generate().unwrap().request_pem;
-        let truncated: String = request.lines().filter(|line| !line.starts_with('M')).collect::<Vec<_>>().join("\n");
-        assert!(matches!(root.sign(&truncated, &issuance(Role::Worker), NOW), Err(CaError::Read { .. })));
+        let truncated: String = request
+            .lines()
+            .filter(|line| !line.starts_with('M'))
+            .collect::<Vec<_>>()
+            .join("\n");
+        assert!(matches!(
+            root.sign(&truncated, &issuance(Role::Worker), NOW),
+            Err(CaError::Read { .. })
+        ));
     }
 
     fn pem_contents(pem: &str) -> Vec<u8> {

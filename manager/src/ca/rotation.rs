@@ -47,32 +47,63 @@ impl RotationTarget {
         match self {
             Self::New => Ok(Some(RootSigner::generate(now)?.to_stored())),
             Self::Given { certificate_pem, .. } if certificate_pem.trim() == current.certificate_pem.trim() => Ok(None),
-            Self::Given { certificate_pem, key_pem } => import_root(&certificate_pem, key_pem, now).map(Some),
+            Self::Given {
+                certificate_pem,
+                key_pem,
+            } => import_root(&certificate_pem, key_pem, now).map(Some),
         }
     }
 }
 
 /// Prepares a rotation when the managers hold the current root's key, and cross-signs the new root with it.
 pub fn rotate(current: &RootCa, target: RotationTarget, now: Timestamp) -> Result<RootChange, RotationError> {
-    let Some(next) = target.resolve(current, now)? else { return Ok(keep_root(current)) };
+    let Some(next) = target.resolve(current, now)? else {
+        return Ok(keep_root(current));
+    };
     let signer = RootSigner::read(&current.certificate_pem, &current.key_pem)?;
     let cross_signed_pem = signer.cross_sign(&next.certificate_pem, now)?;
-    replace_root(current, RootCa { cross_signed_pem, ..next })
+    replace_root(
+        current,
+        RootCa {
+            cross_signed_pem,
+            ..next
+        },
+    )
 }
 
 /// Returns a change that keeps the current root.
 pub(crate) fn keep_root(current: &RootCa) -> RootChange {
-    RootChange { from: current.certificate_pem.clone(), to: None }
+    RootChange {
+        from: current.certificate_pem.clone(),
+        to: None,
+    }
 }
 
 /// Returns a change to `next`, which `current` has already cross-signed, with new join tokens.
 pub(crate) fn replace_root(current: &RootCa, next: RootCa) -> Result<RootChange, RotationError> {
-    let RootCa { certificate_pem, key_pem, cross_signed_pem, .. } = next;
+    let RootCa {
+        certificate_pem,
+        key_pem,
+        cross_signed_pem,
+        ..
+    } = next;
     let token = || JoinToken::new(&certificate_pem, TokenSecret(rand::random())).to_text();
-    let join_tokens = JoinTokens { worker: token(), manager: token() };
+    let join_tokens = JoinTokens {
+        worker: token(),
+        manager: token(),
+    };
     let fingerprint = fingerprint(&certificate_pem)?;
-    let to = NextRootCa { certificate_pem, key_pem, cross_signed_pem, join_tokens, fingerprint };
-    Ok(RootChange { from: current.certificate_pem.clone(), to: Some(Box::new(to)) })
+    let to = NextRootCa {
+        certificate_pem,
+        key_pem,
+        cross_signed_pem,
+        join_tokens,
+        fingerprint,
+    };
+    Ok(RootChange {
+        from: current.certificate_pem.clone(),
+        to: Some(Box::new(to)),
+    })
 }
 
 /// Validates a user-supplied root CA. The key may be empty if an external CA holds it.
@@ -92,11 +123,18 @@ pub fn import_root(certificate_pem: &str, key_pem: Sensitive, now: Timestamp) ->
     let certificate_pem = format!("{}\n", certificate_pem.trim());
     let is_external = key_pem.0.is_empty();
     if !is_external
-        && RootSigner::read(&certificate_pem, &key_pem)?.key().subject_public_key_info() != certificate.public_key().raw
+        && RootSigner::read(&certificate_pem, &key_pem)?
+            .key()
+            .subject_public_key_info()
+            != certificate.public_key().raw
     {
         return Err(RotationError::Mismatch);
     }
-    Ok(RootCa { certificate_pem, key_pem, ..RootCa::default() })
+    Ok(RootCa {
+        certificate_pem,
+        key_pem,
+        ..RootCa::default()
+    })
 }
 
 #[cfg(test)]
@@ -122,15 +160,24 @@ mod tests {
             expiry: Duration::from_secs(7200),
         };
         let request = KeyAndRequest::generate().unwrap().request_pem;
-        RootSigner::from_stored(root).unwrap().sign(&request, &issuance, NOW).unwrap()
+        RootSigner::from_stored(root)
+            .unwrap()
+            .sign(&request, &issuance, NOW)
+            .unwrap()
     }
 
     fn is_trusted(chain_pem: &str, trusted_pem: &str) -> bool {
         let mut roots = rustls::RootCertStore::empty();
-        roots.add(CertificateDer::from_pem_slice(trusted_pem.as_bytes()).unwrap()).unwrap();
+        roots
+            .add(CertificateDer::from_pem_slice(trusted_pem.as_bytes()).unwrap())
+            .unwrap();
         let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build().unwrap();
-        let chain: Vec<_> = CertificateDer::pem_slice_iter(chain_pem.as_bytes()).map(Result::unwrap).collect();
+        let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider)
+            .build()
+            .unwrap();
+        let chain: Vec<_> = CertificateDer::pem_slice_iter(chain_pem.as_bytes())
+            .map(Result::unwrap)
+            .collect();
         let now = UnixTime::since_unix_epoch(Duration::from_secs(1_800_000_000));
         verifier.verify_client_cert(&chain[0], &chain[1..], now).is_ok()
     }
@@ -150,7 +197,10 @@ mod tests {
         let old = RootSigner::generate(NOW).unwrap().to_stored();
         let before = certificate(&old);
         let change = rotate(&old, RotationTarget::New, NOW).unwrap();
-        let rotating = RootCa { next_root: change.to.clone(), ..old.clone() };
+        let rotating = RootCa {
+            next_root: change.to.clone(),
+            ..old.clone()
+        };
         let new = new_root(&change);
         for chain in [certificate(&rotating), certificate(&new)] {
             assert!(is_trusted(&chain, &old.certificate_pem) && is_trusted(&chain, &new.certificate_pem));
@@ -179,15 +229,27 @@ mod tests {
         let same = rotate(&old, target(&old.certificate_pem, &old.key_pem), NOW).unwrap();
         assert_eq!(same.to, None);
         let rejected = |target, now| rotate(&old, target, now).unwrap_err();
-        assert!(matches!(rejected(target(&other.certificate_pem, &old.key_pem), NOW), RotationError::Mismatch));
+        assert!(matches!(
+            rejected(target(&other.certificate_pem, &old.key_pem), NOW),
+            RotationError::Mismatch
+        ));
         let both = format!("{}{}", other.certificate_pem, old.certificate_pem);
-        assert!(matches!(rejected(target(&both, &other.key_pem), NOW), RotationError::MultipleCertificates));
+        assert!(matches!(
+            rejected(target(&both, &other.key_pem), NOW),
+            RotationError::MultipleCertificates
+        ));
         let late = NOW + Duration::from_secs(19 * 365 * 24 * 3600 + 24 * 3600);
         assert!(matches!(
             rejected(target(&other.certificate_pem, &other.key_pem), late),
             RotationError::ExpiresTooSoon
         ));
-        assert!(matches!(rejected(target(&certificate(&other), &other.key_pem), NOW), RotationError::NotARoot));
-        assert!(matches!(rejected(target("nonsense", &other.key_pem), NOW), RotationError::Ca(_)));
+        assert!(matches!(
+            rejected(target(&certificate(&other), &other.key_pem), NOW),
+            RotationError::NotARoot
+        ));
+        assert!(matches!(
+            rejected(target("nonsense", &other.key_pem), NOW),
+            RotationError::Ca(_)
+        ));
     }
 }

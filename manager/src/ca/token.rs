@@ -56,7 +56,10 @@ impl JoinToken {
     /// Creates a token from the digest of `root_pem` and `secret`.
     #[must_use]
     pub fn new(root_pem: &str, secret: TokenSecret) -> Self {
-        Self { digest: root_digest(root_pem), secret: base36(&secret.0.to_be_bytes(), SECRET_DIGITS) }
+        Self {
+            digest: root_digest(root_pem),
+            secret: base36(&secret.0.to_be_bytes(), SECRET_DIGITS),
+        }
     }
 
     /// Checks the root CA sent by a manager against the token's digest. The caller must then trust exactly that text.
@@ -65,7 +68,10 @@ impl JoinToken {
         if found == self.digest {
             Ok(())
         } else {
-            Err(TokenError::RootMismatch { expected: self.digest.clone(), found })
+            Err(TokenError::RootMismatch {
+                expected: self.digest.clone(),
+                found,
+            })
         }
     }
 
@@ -79,7 +85,9 @@ impl JoinToken {
     #[must_use]
     pub fn matches(presented: &str, stored: &Sensitive) -> bool {
         // A MAC under a one-time key hides the compared values, and ring compares MACs in constant time.
-        let Ok(key) = hmac::Key::generate(hmac::HMAC_SHA256, &SystemRandom::new()) else { return false };
+        let Ok(key) = hmac::Key::generate(hmac::HMAC_SHA256, &SystemRandom::new()) else {
+            return false;
+        };
         let tag = hmac::sign(&key, stored.0.as_bytes());
         hmac::verify(&key, presented.as_bytes(), tag.as_ref()).is_ok()
     }
@@ -94,9 +102,15 @@ impl FromStr for JoinToken {
         }
         let rest = text.trim().strip_prefix(PREFIX).ok_or(TokenError::Malformed)?;
         let (digest, secret) = rest.split_once('-').ok_or(TokenError::Malformed)?;
-        let base36 = |part: &str| part.bytes().all(|byte| byte.is_ascii_digit() || byte.is_ascii_lowercase());
+        let base36 = |part: &str| {
+            part.bytes()
+                .all(|byte| byte.is_ascii_digit() || byte.is_ascii_lowercase())
+        };
         if digest.len() == DIGEST_DIGITS && secret.len() == SECRET_DIGITS && base36(digest) && base36(secret) {
-            Ok(Self { digest: digest.to_owned(), secret: secret.to_owned() })
+            Ok(Self {
+                digest: digest.to_owned(),
+                secret: secret.to_owned(),
+            })
         } else {
             Err(TokenError::Malformed)
         }
@@ -117,7 +131,10 @@ impl fmt::Debug for TokenSecret {
 
 /// Hashes the PEM text as transmitted, without surrounding whitespace.
 fn root_digest(root_pem: &str) -> String {
-    base36(digest::digest(&digest::SHA256, root_pem.trim().as_bytes()).as_ref(), DIGEST_DIGITS)
+    base36(
+        digest::digest(&digest::SHA256, root_pem.trim().as_bytes()).as_ref(),
+        DIGEST_DIGITS,
+    )
 }
 
 /// Formats a big-endian number in base 36, left-padded with zeros.
@@ -147,14 +164,23 @@ mod tests {
         let parsed: JoinToken = token.to_text().0.parse().unwrap();
         assert_eq!(parsed, token);
         assert_eq!(parsed.verify_root("root"), Ok(()));
-        assert!(matches!(parsed.verify_root("root and another"), Err(TokenError::RootMismatch { .. })));
+        assert!(matches!(
+            parsed.verify_root("root and another"),
+            Err(TokenError::RootMismatch { .. })
+        ));
     }
 
     #[test]
     fn rejects_malformed_tokens() {
         let good = JoinToken::new("root", TokenSecret(5)).to_text().0;
         assert_eq!(" ".parse::<JoinToken>(), Err(TokenError::Missing));
-        for bad in ["SWMTKN-1-", "SWMTKN-2-x-y", &good[1..], &good[..good.len() - 1], &good.to_uppercase()] {
+        for bad in [
+            "SWMTKN-1-",
+            "SWMTKN-2-x-y",
+            &good[1..],
+            &good[..good.len() - 1],
+            &good.to_uppercase(),
+        ] {
             assert_eq!(bad.parse::<JoinToken>(), Err(TokenError::Malformed), "{bad}");
         }
     }
@@ -164,7 +190,10 @@ mod tests {
         let stored = JoinToken::new("root", TokenSecret(5)).to_text();
         assert!(JoinToken::matches(&stored.0, &stored));
         assert!(!JoinToken::matches(&stored.0[1..], &stored));
-        assert!(!JoinToken::matches(&JoinToken::new("root", TokenSecret(6)).to_text().0, &stored));
+        assert!(!JoinToken::matches(
+            &JoinToken::new("root", TokenSecret(6)).to_text().0,
+            &stored
+        ));
         assert!(!JoinToken::matches("", &stored));
     }
 

@@ -34,14 +34,27 @@ pub(super) async fn create_account(job: &Job<'_>) -> Result<Issued, JobError> {
     let http = Http::new(settings.roots).await?;
     let address = format!("mailto:{}", settings.email);
     let contact = Vec::from_iter((!settings.email.is_empty()).then_some(address.as_str()));
-    let new = NewAccount { contact: &contact, terms_of_service_agreed: true, only_return_existing: false };
+    let new = NewAccount {
+        contact: &contact,
+        terms_of_service_agreed: true,
+        only_return_existing: false,
+    };
     let external = external_account(&job.tables).map_err(JobError::refusal)?;
     let external = external.map(|account| ExternalAccountKey::new(account.id, account.key.reveal()));
     let builder = Account::builder_with_http(Box::new(http.clone()));
-    let created = builder.create(&new, settings.directory.to_owned(), external.as_ref()).await;
+    let created = builder
+        .create(&new, settings.directory.to_owned(), external.as_ref())
+        .await;
     let (account, credentials) = created.map_err(|error| match error {
-        Error::Json(_) => http.classify(Error::Str("the response is not an ACME directory: check --acme-directory")),
-        Error::Api(problem) if problem.r#type.as_ref().is_some_and(|it| it.ends_with("externalAccountRequired")) => {
+        Error::Json(_) => http.classify(Error::Str(
+            "the response is not an ACME directory: check --acme-directory",
+        )),
+        Error::Api(problem)
+            if problem
+                .r#type
+                .as_ref()
+                .is_some_and(|it| it.ends_with("externalAccountRequired")) =>
+        {
             JobError::refusal("the CA requires an external account: run `shoal swarm update --acme-eab SECRET`")
         }
         error => http.classify(error),
@@ -56,7 +69,9 @@ pub(super) async fn create_account(job: &Job<'_>) -> Result<Issued, JobError> {
 async fn sign_in(job: &Job<'_>) -> Result<(Account, Http), JobError> {
     let settings = settings(job)?;
     let http = Http::new(settings.roots).await?;
-    let stored = settings.account(&job.tables).ok_or_else(|| JobError::refusal("there is no ACME account"))?;
+    let stored = settings
+        .account(&job.tables)
+        .ok_or_else(|| JobError::refusal("there is no ACME account"))?;
     let account = Account::builder_with_http(Box::new(http.clone()))
         .from_credentials(serde_json::from_str(&stored.private.0)?)
         .await;
@@ -76,14 +91,19 @@ pub(super) async fn order(job: &mut Job<'_>, host: &str) -> Result<Issued, JobEr
         && is_account_gone(problem)
         && let Some(stored) = job.tables.certificate_of(&settings(job)?.subject())
     {
-        job.manager.call(ControlRequest::RemoveCertificate { id: stored.id }).await?;
+        job.manager
+            .call(ControlRequest::RemoveCertificate { id: stored.id })
+            .await?;
     }
     let mut order = opened.map_err(|error| http.classify(error))?;
     let new_key = Sensitive(KeyPair::generate()?.serialize_pem());
     let key = job
         .certificate
         .order
-        .get_or_insert_with(|| AcmeOrder { url: order.url().to_owned(), key: new_key })
+        .get_or_insert_with(|| AcmeOrder {
+            url: order.url().to_owned(),
+            key: new_key,
+        })
         .key
         .clone();
     job.save().await?;
@@ -97,14 +117,19 @@ pub(super) async fn order(job: &mut Job<'_>, host: &str) -> Result<Issued, JobEr
         let (result, reason) = self_test::run(&job.tables, host).await;
         if record_test(&job.tables, &mut job.certificate, result) {
             let message = format!("the leader's own test of the challenge failed: {reason}; {DNS_ADVICE}");
-            return Err(JobError { failure: Failure::SelfTest, message });
+            return Err(JobError {
+                failure: Failure::SelfTest,
+                message,
+            });
         }
     }
     let request = for_host(host)?.serialize_request(&KeyPair::from_pem(&key.0)?)?;
     let chain = match finish(&mut order, kind, request.der()).await {
         Ok(chain) => chain,
         Err(error) if order.state().status == OrderStatus::Invalid => {
-            let message = reason(&account, order.url()).await.map(|it| format!("validation failed: {it}; {advice}"));
+            let message = reason(&account, order.url())
+                .await
+                .map(|it| format!("validation failed: {it}; {advice}"));
             return Err(JobError::refusal(message.unwrap_or_else(|| error.to_string())));
         }
         Err(error) => return Err(http.classify(error)),
@@ -113,15 +138,24 @@ pub(super) async fn order(job: &mut Job<'_>, host: &str) -> Result<Issued, JobEr
         .and_then(|leaf| leaf.expiry_for(host))
         .map_err(JobError::refusal)?;
     if not_after <= now() {
-        return Err(JobError::refusal("the new certificate has already expired: check the leader's clock"));
+        return Err(JobError::refusal(
+            "the new certificate has already expired: check the leader's clock",
+        ));
     }
-    Ok(Issued { public: chain, private: key, not_after })
+    Ok(Issued {
+        public: chain,
+        private: key,
+        not_after,
+    })
 }
 
 /// `unauthorized` also has causes that a new account must not work around, such as a revocation by the CA.
 fn is_account_gone(problem: &Problem) -> bool {
     let kind = problem.r#type.as_deref().unwrap_or_default();
-    let is_deactivated = problem.detail.as_ref().is_some_and(|detail| detail.contains("deactivated"));
+    let is_deactivated = problem
+        .detail
+        .as_ref()
+        .is_some_and(|detail| detail.contains("deactivated"));
     kind.ends_with("accountDoesNotExist") || (kind.ends_with("unauthorized") && is_deactivated)
 }
 
@@ -146,11 +180,15 @@ async fn open_order(account: &Account, certificate: &mut Certificate, host: &str
 /// Returns the content of the TXT record, unless the CA needs none any more. An order has one name.
 async fn dns_value(order: &mut Order) -> Result<Option<String>, Error> {
     let mut authorizations = order.authorizations();
-    let Some(mut authorization) = authorizations.next().await.transpose()? else { return Ok(None) };
+    let Some(mut authorization) = authorizations.next().await.transpose()? else {
+        return Ok(None);
+    };
     if authorization.status != AuthorizationStatus::Pending {
         return Ok(None);
     }
-    Ok(authorization.challenge(ChallengeType::Dns01).map(|challenge| challenge.key_authorization().dns_value()))
+    Ok(authorization
+        .challenge(ChallengeType::Dns01)
+        .map(|challenge| challenge.key_authorization().dns_value()))
 }
 
 async fn finish(order: &mut Order, kind: ChallengeType, request: &[u8]) -> Result<String, Error> {
@@ -181,28 +219,40 @@ async fn reason(account: &Account, url: &str) -> Option<String> {
     let mut order = account.order(url.to_owned()).await.ok()?;
     let mut authorizations = order.authorizations();
     let authorization = authorizations.next().await?.ok()?;
-    authorization.challenges.iter().find_map(|challenge| challenge.error.as_ref()?.detail.clone())
+    authorization
+        .challenges
+        .iter()
+        .find_map(|challenge| challenge.error.as_ref()?.detail.clone())
 }
 
 fn identifier(certificate: &Certificate) -> Option<CertificateIdentifier<'static>> {
     let leaf = CertificateDer::from_pem_slice(certificate.issued.as_ref()?.public.as_bytes()).ok()?;
-    CertificateIdentifier::try_from(&leaf).ok().map(CertificateIdentifier::into_owned)
+    CertificateIdentifier::try_from(&leaf)
+        .ok()
+        .map(CertificateIdentifier::into_owned)
 }
 
 /// Moves the time of renewal into the window that the CA suggests (RFC 9773). A failure leaves it as it is.
 pub(super) async fn check_renewal(job: &mut Job<'_>) {
     job.certificate.check_at = Some(now() + ACME_PAUSE);
-    let (Ok((account, http)), Some(id)) = (sign_in(job).await, identifier(&job.certificate)) else { return };
+    let (Ok((account, http)), Some(id)) = (sign_in(job).await, identifier(&job.certificate)) else {
+        return;
+    };
     let certificate = &mut job.certificate;
     match account.renewal_info(&id).await {
         Ok((info, pause)) => {
             let [start, end] = [info.suggested_window.start, info.suggested_window.end].map(timestamp);
             let chosen = start + end.since(start).mul_f64(rand::random());
             // A window that is always in the past must not cause one order after another.
-            let earliest =
-                certificate.ordered_at.last().map_or(chosen, |at| (*at + ACME_PAUSE).min(certificate.renew_at));
+            let earliest = certificate
+                .ordered_at
+                .last()
+                .map_or(chosen, |at| (*at + ACME_PAUSE).min(certificate.renew_at));
             if !(start..=end).contains(&certificate.renew_at)
-                && certificate.issued.as_ref().is_some_and(|issued| chosen < issued.not_after)
+                && certificate
+                    .issued
+                    .as_ref()
+                    .is_some_and(|issued| chosen < issued.not_after)
             {
                 certificate.renew_at = if chosen < now() { chosen.max(earliest) } else { chosen };
             }
@@ -225,12 +275,20 @@ mod tests {
     fn only_a_lost_or_deactivated_account_is_replaced() {
         for (kind, detail, expected) in [
             ("accountDoesNotExist", "", true),
-            ("unauthorized", r#"Account is not valid, has status "deactivated""#, true),
+            (
+                "unauthorized",
+                r#"Account is not valid, has status "deactivated""#,
+                true,
+            ),
             ("unauthorized", r#"Account is not valid, has status "revoked""#, false),
             ("rateLimited", "", false),
         ] {
             let problem = serde_json::json!({"type": format!("urn:ietf:params:acme:error:{kind}"), "detail": detail});
-            assert_eq!(is_account_gone(&serde_json::from_value(problem).unwrap()), expected, "{kind}: {detail}");
+            assert_eq!(
+                is_account_gone(&serde_json::from_value(problem).unwrap()),
+                expected,
+                "{kind}: {detail}"
+            );
         }
     }
 }

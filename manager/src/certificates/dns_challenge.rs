@@ -22,13 +22,24 @@ pub(super) async fn present(job: &mut Job<'_>, host: &str, value: &str) -> Resul
     let name = follow_cnames(&provider, &start).await;
     let name = name.map_err(|error| JobError::outage(format!("failed to look up {start}: {error}")))?;
     // An earlier record gets one last try, so that a provider that cannot remove records still renews certificates.
-    if job.certificate.challenge_record.as_ref().is_some_and(|earlier| earlier.name != name || earlier.value != value) {
+    if job
+        .certificate
+        .challenge_record
+        .as_ref()
+        .is_some_and(|earlier| earlier.name != name || earlier.value != value)
+    {
         clean_up(job).await;
     }
-    let record = ChallengeRecord { name: name.clone(), value: value.to_owned(), remove_at: now() };
+    let record = ChallengeRecord {
+        name: name.clone(),
+        value: value.to_owned(),
+        remove_at: now(),
+    };
     job.certificate.challenge_record = Some(record);
     job.save().await?;
-    apply(&provider, &name, Change::AddText(value)).await.map_err(JobError::outage)?;
+    apply(&provider, &name, Change::AddText(value))
+        .await
+        .map_err(JobError::outage)?;
     let mut reason = "the servers did not respond".to_owned();
     let waiting = async {
         while let Err(error) = check_text(&provider, &name, value).await {
@@ -52,7 +63,12 @@ pub(super) async fn clean_up(job: &mut Job<'_>) {
         Err(error) => Err(error),
     };
     if let Err(error) = &removed {
-        tracing::warn!(name = record.name, value = record.value, error, "failed to remove a challenge's TXT record");
+        tracing::warn!(
+            name = record.name,
+            value = record.value,
+            error,
+            "failed to remove a challenge's TXT record"
+        );
     }
     record_cleanup(&job.tables, certificate, removed.is_ok(), now());
 }

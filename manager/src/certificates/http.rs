@@ -27,7 +27,10 @@ pub(super) struct Http {
 impl Http {
     pub(super) async fn new(extra_roots: &str) -> Result<Self, JobError> {
         let connector = https_connector(extra_roots).await?;
-        Ok(Self { client: Client::builder(TokioExecutor::new()).build(connector), pause: Arc::default() })
+        Ok(Self {
+            client: Client::builder(TokioExecutor::new()).build(connector),
+            pause: Arc::default(),
+        })
     }
 
     pub(super) fn classify(&self, error: Error) -> JobError {
@@ -41,22 +44,27 @@ impl Http {
             }
             (None, _) => Failure::Outage,
         };
-        JobError { failure, ..error.into() }
+        JobError {
+            failure,
+            ..error.into()
+        }
     }
 
     async fn send(
         self,
         mut request: Request<BodyWrapper<Bytes>>,
     ) -> Result<BytesResponse, Box<dyn std::error::Error + Send + Sync>> {
-        request
-            .headers_mut()
-            .insert(USER_AGENT, HeaderValue::from_static(concat!("shoal/", env!("CARGO_PKG_VERSION"))));
+        request.headers_mut().insert(
+            USER_AGENT,
+            HeaderValue::from_static(concat!("shoal/", env!("CARGO_PKG_VERSION"))),
+        );
         let url = request.uri().clone();
         let is_post = request.method() == Method::POST;
         let (parts, body) = self.client.request(request).await?.into_parts();
         let asked = parts.headers.get(RETRY_AFTER).and_then(retry_after);
         if parts.status == StatusCode::TOO_MANY_REQUESTS || (parts.status.is_server_error() && asked.is_some()) {
-            self.pause.get_or_init(|| asked.unwrap_or(ACME_PAUSE).min(ACME_PAUSE_MAX));
+            self.pause
+                .get_or_init(|| asked.unwrap_or(ACME_PAUSE).min(ACME_PAUSE_MAX));
         }
         let body = Limited::new(body, ACME_RESPONSE_BYTES_MAX).collect().await?.to_bytes();
         // The library would report any other body as invalid JSON.
@@ -64,7 +72,10 @@ impl Http {
         if !parts.status.is_success() && !is_problem {
             return Err(format!("{url} returned {}", parts.status).into());
         }
-        Ok(BytesResponse { parts, body: Box::new(body) })
+        Ok(BytesResponse {
+            parts,
+            body: Box::new(body),
+        })
     }
 }
 

@@ -21,11 +21,17 @@ pub(super) struct JobError {
 
 impl JobError {
     pub(super) fn refusal(message: impl Into<String>) -> Self {
-        Self { failure: Failure::Refusal, message: message.into() }
+        Self {
+            failure: Failure::Refusal,
+            message: message.into(),
+        }
     }
 
     pub(super) fn outage(message: String) -> Self {
-        Self { failure: Failure::Outage, message }
+        Self {
+            failure: Failure::Outage,
+            message,
+        }
     }
 }
 
@@ -38,7 +44,11 @@ impl<E: std::error::Error> From<E> for JobError {
 impl Job<'_> {
     /// Commits the certificate, and takes its new version.
     pub(super) async fn save(&mut self) -> Result<(), JobError> {
-        self.manager.call(ControlRequest::PutCertificate { certificate: Box::new(self.certificate.clone()) }).await?;
+        self.manager
+            .call(ControlRequest::PutCertificate {
+                certificate: Box::new(self.certificate.clone()),
+            })
+            .await?;
         if let Some(tables) = self.manager.tables().await
             && let Some(stored) = tables.certificate_of(&self.certificate.subject)
             && stored.order == self.certificate.order

@@ -19,7 +19,12 @@ use crate::limits::{ACME_RESPONSE_BYTES_MAX, SELF_TEST_ADDRESSES_MAX, SELF_TEST_
 /// Returns the result, and the reason unless it passed.
 pub(super) async fn run(tables: &Tables, host: &str) -> (SelfTest, String) {
     let found = timeout(SELF_TEST_TIMEOUT, lookup_host((host, 80))).await;
-    let addresses: Vec<SocketAddr> = found.into_iter().flatten().flatten().take(SELF_TEST_ADDRESSES_MAX).collect();
+    let addresses: Vec<SocketAddr> = found
+        .into_iter()
+        .flatten()
+        .flatten()
+        .take(SELF_TEST_ADDRESSES_MAX)
+        .collect();
     if addresses.is_empty() {
         return (SelfTest::NoAddress, "DNS has no address for the name".to_owned());
     }
@@ -31,32 +36,51 @@ pub(super) async fn run(tables: &Tables, host: &str) -> (SelfTest, String) {
 }
 
 async fn test_all(addresses: &[SocketAddr], host: &str, thumbprint: &str) -> Result<(), String> {
-    let tests = addresses.iter().map(|address| timeout(SELF_TEST_TIMEOUT, fetch(*address, host, thumbprint)));
+    let tests = addresses
+        .iter()
+        .map(|address| timeout(SELF_TEST_TIMEOUT, fetch(*address, host, thumbprint)));
     let mut has_answered = false;
     for (address, outcome) in addresses.iter().zip(join_all(tests).await) {
-        has_answered |=
-            outcome.map_err(|_| "timed out".to_owned()).flatten().map_err(|it| format!("{address}: {it}"))?;
+        has_answered |= outcome
+            .map_err(|_| "timed out".to_owned())
+            .flatten()
+            .map_err(|it| format!("{address}: {it}"))?;
     }
-    if has_answered { Ok(()) } else { Err("the leader has no route to the name's addresses".to_owned()) }
+    if has_answered {
+        Ok(())
+    } else {
+        Err("the leader has no route to the name's addresses".to_owned())
+    }
 }
 
 /// Returns false if the leader cannot test the address, as when it has no IPv6. An error never quotes the response.
 async fn fetch(address: SocketAddr, host: &str, thumbprint: &str) -> Result<bool, String> {
     let stream = match TcpStream::connect(address).await {
         Ok(stream) => stream,
-        Err(error) if matches!(error.kind(), ErrorKind::NetworkUnreachable | ErrorKind::AddrNotAvailable) => {
+        Err(error)
+            if matches!(
+                error.kind(),
+                ErrorKind::NetworkUnreachable | ErrorKind::AddrNotAvailable
+            ) =>
+        {
             return Ok(false);
         }
         Err(error) => return Err(error.to_string()),
     };
     let token = format!("{:032x}", rand::random::<u128>());
-    let request = Request::get(format!("/.well-known/acme-challenge/{token}")).header(HOST, host).body(Full::default());
+    let request = Request::get(format!("/.well-known/acme-challenge/{token}"))
+        .header(HOST, host)
+        .body(Full::default());
     let request = request.map_err(|error| error.to_string())?;
-    let (status, body) = exchange(stream, request, ACME_RESPONSE_BYTES_MAX).await.map_err(|error| error.to_string())?;
+    let (status, body) = exchange(stream, request, ACME_RESPONSE_BYTES_MAX)
+        .await
+        .map_err(|error| error.to_string())?;
     if status == 200 && body == format!("{token}.{thumbprint}") {
         Ok(true)
     } else {
-        Err(format!("the response, with status {status}, is not this swarm's answer"))
+        Err(format!(
+            "the response, with status {status}, is not this swarm's answer"
+        ))
     }
 }
 
@@ -79,7 +103,10 @@ mod tests {
                     request.push(stream.read_u8().await.unwrap().into());
                 }
                 let token = request.split(['/', ' ']).nth(4).unwrap();
-                stream.write_all(format!("HTTP/1.1 200 OK\r\n\r\n{token}.{thumbprint}").as_bytes()).await.unwrap();
+                stream
+                    .write_all(format!("HTTP/1.1 200 OK\r\n\r\n{token}.{thumbprint}").as_bytes())
+                    .await
+                    .unwrap();
             }
         });
         address
@@ -91,6 +118,9 @@ mod tests {
         let other = server("other").await;
         assert_eq!(test_all(&[ours], "a.test", "ours").await, Ok(()));
         let reason = test_all(&[ours, other], "a.test", "ours").await.unwrap_err();
-        assert_eq!(reason, format!("{other}: the response, with status 200, is not this swarm's answer"));
+        assert_eq!(
+            reason,
+            format!("{other}: the response, with status 200, is not this swarm's answer")
+        );
     }
 }

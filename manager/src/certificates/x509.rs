@@ -16,11 +16,15 @@ use crate::limits::{ROUTE_CA_LIFETIME, ROUTE_CERTIFICATE_LIFETIME};
 /// Its name constraints make it useless for public sites, so that it is safer to trust.
 pub(super) fn create_ca(cluster: ClusterId) -> Result<Issued, JobError> {
     let mut params = valid_for(CertificateParams::default(), ROUTE_CA_LIFETIME);
-    params.distinguished_name.push(DnType::CommonName, format!("Shoal routes {cluster}"));
+    params
+        .distinguished_name
+        .push(DnType::CommonName, format!("Shoal routes {cluster}"));
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     params.name_constraints = Some(NameConstraints {
-        permitted_subtrees: PRIVATE_DOMAINS.map(|domain| GeneralSubtree::DnsName(domain.to_owned())).into(),
+        permitted_subtrees: PRIVATE_DOMAINS
+            .map(|domain| GeneralSubtree::DnsName(domain.to_owned()))
+            .into(),
         excluded_subtrees: [CidrSubnet::V4([0; 4], [0; 4]), CidrSubnet::V6([0; 16], [0; 16])]
             .map(GeneralSubtree::IpAddress)
             .into(),

@@ -40,7 +40,10 @@ pub(super) async fn apply(api: &HttpApi, name: &str, change: Change<'_>) -> Outc
     // A record without this flag would reveal the address of a site that the user has hidden.
     let proxied = existing.iter().any(|record| record.proxied);
     let ttl = if proxied { AUTOMATIC_TTL } else { DNS_RECORD_TTL };
-    for content in wanted.iter().filter(|content| !existing.iter().any(|record| has(record, content))) {
+    for content in wanted
+        .iter()
+        .filter(|content| !existing.iter().any(|record| has(record, content)))
+    {
         let record = json!({"type": kind, "name": name, "content": content, "ttl": ttl, "proxied": proxied});
         call(&client, Method::POST, &path, Some(record)).await?;
     }
@@ -84,7 +87,10 @@ async fn call(client: &ApiClient<'_>, method: Method, target: &str, body: Option
     if status.is_success() && response["success"] == true {
         return Ok(response["result"].clone());
     }
-    let mut reason = response["errors"][0]["message"].as_str().unwrap_or("no reason given").to_owned();
+    let mut reason = response["errors"][0]["message"]
+        .as_str()
+        .unwrap_or("no reason given")
+        .to_owned();
     if let Some(authorization) = &client.api.authorization {
         reason = reason.replace(authorization.0.trim_start_matches("Bearer "), "...");
     }

@@ -13,8 +13,15 @@ pub(super) async fn apply(api: &HttpApi, name: &str, change: Change<'_>) -> Outc
     let (path, body) = match change {
         Change::AddText(value) => ("/present", json!({"fqdn": fqdn, "value": value})),
         Change::RemoveText(value) => ("/cleanup", json!({"fqdn": fqdn, "value": value})),
-        Change::SetAddresses(all) => ("/addresses", json!({"fqdn": fqdn, "type": change.record_type(), "values": all})),
+        Change::SetAddresses(all) => (
+            "/addresses",
+            json!({"fqdn": fqdn, "type": change.record_type(), "values": all}),
+        ),
     };
     let (status, _) = ApiClient::new(api).await?.send(Method::POST, path, Some(body)).await?;
-    if status.is_success() { Ok(()) } else { Err(format!("the hook returned {status} for POST {path}").into()) }
+    if status.is_success() {
+        Ok(())
+    } else {
+        Err(format!("the hook returned {status} for POST {path}").into())
+    }
 }

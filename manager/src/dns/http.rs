@@ -20,18 +20,30 @@ pub(super) struct ApiClient<'a> {
 
 impl<'a> ApiClient<'a> {
     pub(super) async fn new(api: &'a HttpApi) -> Outcome<Self> {
-        Ok(Self { api, client: Client::builder(TokioExecutor::new()).build(http_connector("").await?) })
+        Ok(Self {
+            api,
+            client: Client::builder(TokioExecutor::new()).build(http_connector("").await?),
+        })
     }
 
     /// Redirects are not followed, so the credentials reach only the configured server.
     pub(super) async fn send(&self, method: Method, path: &str, body: Option<Value>) -> Outcome<(StatusCode, Bytes)> {
         let url = format!("{}{path}", self.api.url.0);
-        let mut request = Request::builder().method(method).uri(url).header(CONTENT_TYPE, "application/json");
+        let mut request = Request::builder()
+            .method(method)
+            .uri(url)
+            .header(CONTENT_TYPE, "application/json");
         if let Some(authorization) = &self.api.authorization {
             request = request.header(AUTHORIZATION, &authorization.0);
         }
         let body = body.map(|json| json.to_string()).unwrap_or_default();
         let (parts, body) = self.client.request(request.body(Full::from(body))?).await?.into_parts();
-        Ok((parts.status, Limited::new(body, DNS_API_RESPONSE_BYTES_MAX).collect().await?.to_bytes()))
+        Ok((
+            parts.status,
+            Limited::new(body, DNS_API_RESPONSE_BYTES_MAX)
+                .collect()
+                .await?
+                .to_bytes(),
+        ))
     }
 }

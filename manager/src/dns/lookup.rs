@@ -43,9 +43,20 @@ pub(crate) async fn check_text(provider: &Provider, name: &str, value: &str) -> 
         let RData::NS(host) = host else { continue };
         let mut addresses = resolvers.ask(&host.0, RecordType::A).await?;
         addresses.extend(resolvers.ask(&host.0, RecordType::AAAA).await?);
-        let server = Servers(addresses.iter().filter_map(|data| Some((data.ip_addr()?, PORT).into())).collect());
-        let texts = server.ask(&name, RecordType::TXT).await.map_err(|error| format!("name server {host}: {error}"))?;
-        if !texts.iter().any(|data| matches!(data, RData::TXT(text) if text.txt_data.concat() == value.as_bytes())) {
+        let server = Servers(
+            addresses
+                .iter()
+                .filter_map(|data| Some((data.ip_addr()?, PORT).into()))
+                .collect(),
+        );
+        let texts = server
+            .ask(&name, RecordType::TXT)
+            .await
+            .map_err(|error| format!("name server {host}: {error}"))?;
+        if !texts
+            .iter()
+            .any(|data| matches!(data, RData::TXT(text) if text.txt_data.concat() == value.as_bytes()))
+        {
             return Err(format!("name server {host} does not have it").into());
         }
     }
@@ -62,8 +73,18 @@ impl Servers {
             return Ok(Self(vec![resolver]));
         }
         let text = tokio::fs::read_to_string("/etc/resolv.conf").await.unwrap_or_default();
-        let address = |line: &str| line.strip_prefix("nameserver")?.split_whitespace().next()?.parse::<IpAddr>().ok();
-        let found: Vec<SocketAddr> = text.lines().filter_map(address).map(|address| (address, PORT).into()).collect();
+        let address = |line: &str| {
+            line.strip_prefix("nameserver")?
+                .split_whitespace()
+                .next()?
+                .parse::<IpAddr>()
+                .ok()
+        };
+        let found: Vec<SocketAddr> = text
+            .lines()
+            .filter_map(address)
+            .map(|address| (address, PORT).into())
+            .collect();
         if found.is_empty() {
             return Err("/etc/resolv.conf has no name server: set DNS_RESOLVER in the provider's secret".into());
         }
@@ -91,7 +112,9 @@ impl Servers {
         for server in &self.0 {
             let reason = match timeout(DNS_QUERY_TIMEOUT, query(*server, &request)).await {
                 Ok(Ok(mut response)) => {
-                    response.answers.retain(|record| record.name == *name && record.record_type() == kind);
+                    response
+                        .answers
+                        .retain(|record| record.name == *name && record.record_type() == kind);
                     return Ok(response.answers.into_iter().map(|record| record.data).collect());
                 }
                 Ok(Err(error)) => error.to_string(),
@@ -105,7 +128,11 @@ impl Servers {
 
 async fn query(server: SocketAddr, request: &Message) -> Outcome<Message> {
     let bytes = request.to_vec()?;
-    let any: IpAddr = if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let any: IpAddr = if server.is_ipv4() {
+        Ipv4Addr::UNSPECIFIED.into()
+    } else {
+        Ipv6Addr::UNSPECIFIED.into()
+    };
     let socket = UdpSocket::bind((any, 0)).await?;
     socket.connect(server).await?;
     socket.send(&bytes).await?;
@@ -124,7 +151,9 @@ async fn query(server: SocketAddr, request: &Message) -> Outcome<Message> {
 
 pub(super) async fn exchange_over_tcp(servers: &[SocketAddr], request: &[u8]) -> Outcome<Vec<u8>> {
     let mut stream = TcpStream::connect(servers).await?;
-    stream.write_all(&[&u16::try_from(request.len())?.to_be_bytes(), request].concat()).await?;
+    stream
+        .write_all(&[&u16::try_from(request.len())?.to_be_bytes(), request].concat())
+        .await?;
     let mut response = vec![0; stream.read_u16().await?.into()];
     stream.read_exact(&mut response).await?;
     Ok(response)

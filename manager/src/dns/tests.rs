@@ -36,18 +36,30 @@ async fn mock(answer: fn(&str) -> Value) -> (HttpApi, Log) {
             let (line, _) = head.split_once(" HTTP/1.1").unwrap();
             let token = header("authorization: ").unwrap();
             let (status, response) = if token != "Bearer hunter2" {
-                (403, json!({"success": false, "errors": [{"message": format!("Invalid {token}")}]}))
+                (
+                    403,
+                    json!({"success": false, "errors": [{"message": format!("Invalid {token}")}]}),
+                )
             } else if let Some(target) = line.strip_prefix("GET /v4") {
                 (200, json!({"success": true, "result": answer(target)}))
             } else {
-                writes.lock().unwrap().push((line.to_owned(), serde_json::from_slice(&body).unwrap_or_default()));
+                writes
+                    .lock()
+                    .unwrap()
+                    .push((line.to_owned(), serde_json::from_slice(&body).unwrap_or_default()));
                 (200, json!({"success": true}))
             };
             let response = format!("HTTP/1.1 {status} -\r\nconnection: close\r\n\r\n{response}");
             stream.write_all(response.as_bytes()).await.unwrap();
         }
     });
-    (HttpApi { url, authorization: Some(Sensitive("Bearer hunter2".to_owned())) }, log)
+    (
+        HttpApi {
+            url,
+            authorization: Some(Sensitive("Bearer hunter2".to_owned())),
+        },
+        log,
+    )
 }
 
 fn zone_a_com(target: &str) -> Value {
@@ -75,11 +87,18 @@ async fn cloudflare_changes_only_its_own_values_and_creates_before_it_deletes() 
     let (api, log) = mock(zone_a_com).await;
     let cloudflare = provider(ProviderApi::Cloudflare(api));
     let name = "_acme-challenge.eu.a.com";
-    for change in [Change::AddText("one"), Change::AddText("new"), Change::RemoveText("two"), Change::RemoveText("x")] {
+    for change in [
+        Change::AddText("one"),
+        Change::AddText("new"),
+        Change::RemoveText("two"),
+        Change::RemoveText("x"),
+    ] {
         apply(&cloudflare, name, change).await.unwrap();
     }
     let addresses = ["192.0.2.2", "192.0.2.3"].map(|text| text.parse().unwrap());
-    apply(&cloudflare, "*.a.com", Change::SetAddresses(&addresses)).await.unwrap();
+    apply(&cloudflare, "*.a.com", Change::SetAddresses(&addresses))
+        .await
+        .unwrap();
     let create = |record: Value| ("POST /v4/zones/z/dns_records".to_owned(), record);
     let delete = |id: u8| (format!("DELETE /v4/zones/z/dns_records/{id}"), Value::Null);
     let expected = [
@@ -89,7 +108,12 @@ async fn cloudflare_changes_only_its_own_values_and_creates_before_it_deletes() 
         delete(3),
     ];
     assert_eq!(*log.lock().unwrap(), expected);
-    assert!(apply(&cloudflare, "b.com", Change::AddText("a")).await.unwrap_err().contains("Zone:Read"));
+    assert!(
+        apply(&cloudflare, "b.com", Change::AddText("a"))
+            .await
+            .unwrap_err()
+            .contains("Zone:Read")
+    );
 }
 
 #[tokio::test]
@@ -98,16 +122,33 @@ async fn the_hook_gets_challenges_and_each_family_even_if_another_host_fails() {
     let hook = provider(ProviderApi::Hook(api));
     apply(&hook, "_c.a.com", Change::AddText("v")).await.unwrap();
     apply(&hook, "_c.a.com", Change::RemoveText("v")).await.unwrap();
-    let hosts = vec![("b.com".to_owned(), Err("no provider".to_owned())), ("a.com".to_owned(), Ok(hook))];
-    let addresses = ["192.0.2.1", "192.0.2.2", "2001:db8::1"].map(|text| text.parse().unwrap()).into();
-    assert_eq!(publish(&AddressRecords { hosts, addresses }).await.unwrap_err(), "no provider");
+    let hosts = vec![
+        ("b.com".to_owned(), Err("no provider".to_owned())),
+        ("a.com".to_owned(), Ok(hook)),
+    ];
+    let addresses = ["192.0.2.1", "192.0.2.2", "2001:db8::1"]
+        .map(|text| text.parse().unwrap())
+        .into();
+    assert_eq!(
+        publish(&AddressRecords { hosts, addresses }).await.unwrap_err(),
+        "no provider"
+    );
     let expected = [
         ("present", json!({"fqdn": "_c.a.com.", "value": "v"})),
         ("cleanup", json!({"fqdn": "_c.a.com.", "value": "v"})),
-        ("addresses", json!({"fqdn": "a.com.", "type": "A", "values": ["192.0.2.1", "192.0.2.2"]})),
-        ("addresses", json!({"fqdn": "a.com.", "type": "AAAA", "values": ["2001:db8::1"]})),
+        (
+            "addresses",
+            json!({"fqdn": "a.com.", "type": "A", "values": ["192.0.2.1", "192.0.2.2"]}),
+        ),
+        (
+            "addresses",
+            json!({"fqdn": "a.com.", "type": "AAAA", "values": ["2001:db8::1"]}),
+        ),
     ];
-    assert_eq!(*log.lock().unwrap(), expected.map(|(path, body)| (format!("POST /v4/{path}"), body)));
+    assert_eq!(
+        *log.lock().unwrap(),
+        expected.map(|(path, body)| (format!("POST /v4/{path}"), body))
+    );
 }
 
 #[tokio::test]
@@ -116,22 +157,35 @@ async fn a_refusal_that_repeats_the_token_does_not_reveal_it() {
     api.authorization = Some(Sensitive("Bearer hunter3".to_owned()));
     for api in [ProviderApi::Cloudflare(api.clone()), ProviderApi::Hook(api)] {
         let error = apply(&provider(api), "a.com", Change::AddText("v")).await.unwrap_err();
-        assert!(error.contains("403 Forbidden") && !error.contains("hunter") && !error.contains("/v4"), "{error}");
+        assert!(
+            error.contains("403 Forbidden") && !error.contains("hunter") && !error.contains("/v4"),
+            "{error}"
+        );
     }
 }
 
 #[tokio::test]
 async fn cnames_are_followed_to_their_end_and_a_loop_is_an_error() {
     let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-    let api = ProviderApi::Hook(HttpApi { url: Sensitive::default(), authorization: None });
-    let provider = Provider { api, resolver: Some(socket.local_addr().unwrap()) };
+    let api = ProviderApi::Hook(HttpApi {
+        url: Sensitive::default(),
+        authorization: None,
+    });
+    let provider = Provider {
+        api,
+        resolver: Some(socket.local_addr().unwrap()),
+    };
     tokio::spawn(async move {
         loop {
             let mut buffer = [0; 512];
             let (length, client) = socket.recv_from(&mut buffer).await.unwrap();
             let request = Message::from_vec(&buffer[..length]).unwrap();
             let mut response = Message::response(request.id, OpCode::Query);
-            for (from, to) in [("_c.a.test", "b.test"), ("b.test", "C.test"), ("loop.test", "loop.test")] {
+            for (from, to) in [
+                ("_c.a.test", "b.test"),
+                ("b.test", "C.test"),
+                ("loop.test", "loop.test"),
+            ] {
                 let target = RData::CNAME(CNAME(absolute(to).unwrap()));
                 response.add_answer(Record::from_rdata(absolute(from).unwrap(), 60, target));
             }
@@ -140,5 +194,11 @@ async fn cnames_are_followed_to_their_end_and_a_loop_is_an_error() {
     });
     assert_eq!(follow_cnames(&provider, "_c.a.test").await.unwrap(), "c.test");
     assert_eq!(follow_cnames(&provider, "_c.d.test").await.unwrap(), "_c.d.test");
-    assert!(follow_cnames(&provider, "loop.test").await.unwrap_err().to_string().contains("more than 8"));
+    assert!(
+        follow_cnames(&provider, "loop.test")
+            .await
+            .unwrap_err()
+            .to_string()
+            .contains("more than 8")
+    );
 }

@@ -24,7 +24,11 @@ pub(crate) struct Clock {
 
 impl Default for Clock {
     fn default() -> Self {
-        Self { now: wall(), read_at: Instant::now(), reported_offset: 0 }
+        Self {
+            now: wall(),
+            read_at: Instant::now(),
+            reported_offset: 0,
+        }
     }
 }
 

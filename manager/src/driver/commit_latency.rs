@@ -23,8 +23,18 @@ impl CommitLatency {
     /// Returns each bucket's upper bound in seconds and its own count, which excludes the lower buckets.
     #[must_use]
     pub fn buckets(&self) -> Vec<(f64, u64)> {
-        let bound = |bucket| if bucket + 1 < BUCKETS { upper_bound(bucket).as_secs_f64() } else { f64::INFINITY };
-        self.counts.iter().enumerate().map(|(bucket, count)| (bound(bucket), count.load(Ordering::Relaxed))).collect()
+        let bound = |bucket| {
+            if bucket + 1 < BUCKETS {
+                upper_bound(bucket).as_secs_f64()
+            } else {
+                f64::INFINITY
+            }
+        };
+        self.counts
+            .iter()
+            .enumerate()
+            .map(|(bucket, count)| (bound(bucket), count.load(Ordering::Relaxed)))
+            .collect()
     }
 
     /// Returns the sum of all latencies.
@@ -34,9 +44,14 @@ impl CommitLatency {
     }
 
     fn record(&self, latency: Duration) {
-        let bucket = (0..BUCKETS).find(|bucket| latency <= upper_bound(*bucket)).unwrap_or(BUCKETS - 1);
+        let bucket = (0..BUCKETS)
+            .find(|bucket| latency <= upper_bound(*bucket))
+            .unwrap_or(BUCKETS - 1);
         self.counts[bucket].fetch_add(1, Ordering::Relaxed);
-        self.sum_micros.fetch_add(u64::try_from(latency.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
+        self.sum_micros.fetch_add(
+            u64::try_from(latency.as_micros()).unwrap_or(u64::MAX),
+            Ordering::Relaxed,
+        );
     }
 }
 
@@ -54,7 +69,8 @@ pub(crate) struct CommitTimer {
 
 impl CommitTimer {
     pub(super) fn writing(&mut self, persist: &Persist, now: Instant) {
-        self.pending.extend(persist.entries.last().map(|entry| (entry.index, now)));
+        self.pending
+            .extend(persist.entries.last().map(|entry| (entry.index, now)));
     }
 
     /// Records the batches up to `index`. A follower records nothing, because it learns of commits late.
@@ -75,12 +91,24 @@ mod tests {
     use super::*;
 
     fn batch(indexes: &[u64]) -> Persist {
-        let entry = |index: &u64| LogEntry { index: *index, term: 1, bytes: bytes::Bytes::new() };
-        Persist { entries: indexes.iter().map(entry).collect(), ..Persist::default() }
+        let entry = |index: &u64| LogEntry {
+            index: *index,
+            term: 1,
+            bytes: bytes::Bytes::new(),
+        };
+        Persist {
+            entries: indexes.iter().map(entry).collect(),
+            ..Persist::default()
+        }
     }
 
     fn used_buckets(timer: &CommitTimer) -> Vec<(f64, u64)> {
-        timer.latency.buckets().into_iter().filter(|(_, count)| *count > 0).collect()
+        timer
+            .latency
+            .buckets()
+            .into_iter()
+            .filter(|(_, count)| *count > 0)
+            .collect()
     }
 
     #[test]

@@ -28,7 +28,10 @@ pub(crate) enum Message {
     /// Control plane inputs that need no reply.
     Inputs(Vec<Input>),
     /// A request to the control plane.
-    Request { request: PlaneRequest, reply: oneshot::Sender<RequestResult> },
+    Request {
+        request: PlaneRequest,
+        reply: oneshot::Sender<RequestResult>,
+    },
     /// A worker has opened a session stream.
     OpenSession {
         /// Always [`Input::SessionOpened`].
@@ -38,17 +41,36 @@ pub(crate) enum Message {
     /// A peer has connected; records its address.
     Sender(Member),
     /// Looks up a node's authorization state; `None` if the node is not in the swarm.
-    NodeAuth { node: NodeId, reply: oneshot::Sender<Option<NodeAuth>> },
+    NodeAuth {
+        node: NodeId,
+        reply: oneshot::Sender<Option<NodeAuth>>,
+    },
     /// Looks up a node in this manager's copy of the store.
-    Node { node: NodeId, reply: oneshot::Sender<Option<Arc<Node>>> },
+    Node {
+        node: NodeId,
+        reply: oneshot::Sender<Option<Arc<Node>>>,
+    },
     /// Checks whether a request deletes an object that exists in this manager's copy of the store.
-    DeletesExisting { request: ControlRequest, reply: oneshot::Sender<bool> },
+    DeletesExisting {
+        request: ControlRequest,
+        reply: oneshot::Sender<bool>,
+    },
     /// Sends a log request to a node's session. Replies false if no session can accept it now.
-    RequestLogs { node: NodeId, wanted: LogsWanted, reply: oneshot::Sender<bool> },
+    RequestLogs {
+        node: NodeId,
+        wanted: LogsWanted,
+        reply: oneshot::Sender<bool>,
+    },
     /// Takes a snapshot of the store. Replies `None` if the store has not reached index `at_least`.
-    Snapshot { at_least: u64, reply: oneshot::Sender<Option<StoreSnapshot>> },
+    Snapshot {
+        at_least: u64,
+        reply: oneshot::Sender<Option<StoreSnapshot>>,
+    },
     /// Switches the write-ahead log to this encryption key.
-    Rekey { key: DataKey, reply: oneshot::Sender<Result<(), LogError>> },
+    Rekey {
+        key: DataKey,
+        reply: oneshot::Sender<Result<(), LogError>>,
+    },
     /// Transfers leadership, then exits.
     Stop,
 }
@@ -58,9 +80,19 @@ pub(crate) enum Message {
 pub(crate) enum PlaneRequest {
     Control(ControlRequest, Option<Actor>),
     Bootstrap(Box<NewSwarm>),
-    Admit { node: NodeId, role: Role, availability: Availability },
-    Join { node: NodeId, address: String, format_version: FormatVersion },
-    Leave { node: NodeId },
+    Admit {
+        node: NodeId,
+        role: Role,
+        availability: Availability,
+    },
+    Join {
+        node: NodeId,
+        address: String,
+        format_version: FormatVersion,
+    },
+    Leave {
+        node: NodeId,
+    },
 }
 
 /// An event for a worker's session.
@@ -123,8 +155,15 @@ impl Mailbox {
     pub(crate) fn new() -> (Self, Inbox) {
         let ((normal, normal_receiver), (priority, priority_receiver)) = (mpsc::channel(INBOX), mpsc::channel(INBOX));
         (
-            Self { normal, priority, throttle: WriteThrottle::new() },
-            Inbox { normal: normal_receiver, priority: priority_receiver },
+            Self {
+                normal,
+                priority,
+                throttle: WriteThrottle::new(),
+            },
+            Inbox {
+                normal: normal_receiver,
+                priority: priority_receiver,
+            },
         )
     }
 
@@ -143,10 +182,20 @@ impl Mailbox {
         let (reply, answer) = oneshot::channel();
         let is_bulk = matches!(&plane_request, PlaneRequest::Control(request, _) if WriteThrottle::applies_to(request));
         let exchange = async {
-            self.send(Message::Request { request: plane_request, reply }).await?;
+            self.send(Message::Request {
+                request: plane_request,
+                reply,
+            })
+            .await?;
             answer.await.map_err(|_| Stopped)
         };
-        let throttled = async { if is_bulk { self.throttle.run(exchange).await } else { exchange.await } };
+        let throttled = async {
+            if is_bulk {
+                self.throttle.run(exchange).await
+            } else {
+                exchange.await
+            }
+        };
         match timeout(REQUEST_TIMEOUT, throttled).await {
             Ok(Ok(result)) => result,
             // This is permanent, so the error kind must not invite a retry.
@@ -220,8 +269,26 @@ impl PlaneRequest {
             Self::Control(request, None) => Input::Request { id, request },
             Self::Control(request, Some(actor)) => Input::ClientRequest { id, request, actor },
             Self::Bootstrap(swarm) => Input::Bootstrap { id, swarm },
-            Self::Admit { node, role, availability } => Input::AdmitNode { id, node, role, availability },
-            Self::Join { node, address, format_version } => Input::JoinMember { id, node, address, format_version },
+            Self::Admit {
+                node,
+                role,
+                availability,
+            } => Input::AdmitNode {
+                id,
+                node,
+                role,
+                availability,
+            },
+            Self::Join {
+                node,
+                address,
+                format_version,
+            } => Input::JoinMember {
+                id,
+                node,
+                address,
+                format_version,
+            },
             Self::Leave { node } => Input::LeaveMember { id, node },
         }
     }

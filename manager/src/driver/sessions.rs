@@ -63,13 +63,24 @@ pub(super) struct SessionGone;
 
 impl Sessions {
     pub(super) fn open(&mut self, session: SessionId, node: NodeId, events: mpsc::Sender<SessionEvent>) {
-        self.0.insert(session, Session { node, events, last_sent: None });
+        self.0.insert(
+            session,
+            Session {
+                node,
+                events,
+                last_sent: None,
+            },
+        );
     }
 
     /// Queues an event. If the queue is full or closed, drops the session, which ends its stream.
     pub(super) fn send(&mut self, session: SessionId, event: SessionEvent) -> Result<(), SessionGone> {
-        let Some(open) = self.0.get(&session) else { return Err(SessionGone) };
-        let Err(error) = open.events.try_send(event) else { return Ok(()) };
+        let Some(open) = self.0.get(&session) else {
+            return Err(SessionGone);
+        };
+        let Err(error) = open.events.try_send(event) else {
+            return Ok(());
+        };
         if let mpsc::error::TrySendError::Full(_) = error {
             tracing::warn!(node = %open.node, "closed the session of a node that is not reading its stream");
         }
@@ -83,7 +94,10 @@ impl Sessions {
         // Reserve half of the queue for events that must not be lost.
         let with_capacity =
             node_sessions.filter(|session| session.events.capacity() > session.events.max_capacity() / 2);
-        with_capacity.filter(|session| session.events.try_send(event.clone()).is_ok()).count() > 0
+        with_capacity
+            .filter(|session| session.events.try_send(event.clone()).is_ok())
+            .count()
+            > 0
     }
 
     pub(super) fn close(&mut self, session: SessionId, reason: CloseReason) {
@@ -139,16 +153,24 @@ mod tests {
         let (events, mut queue) = SessionEvents::channel();
         let assign = |base| {
             let (base, result) = (Revision(base), Revision(base + 1));
-            SessionEvent::Assign(Box::new(AssignmentDiff { base, result, ..AssignmentDiff::default() }))
+            SessionEvent::Assign(Box::new(AssignmentDiff {
+                base,
+                result,
+                ..AssignmentDiff::default()
+            }))
         };
         for event in [assign(0), assign(1), SessionEvent::Renewed(7), assign(2)] {
             events.try_send(event).unwrap();
         }
         drop(events);
-        let Some(SessionEvent::Assign(first)) = queue.recv().await else { panic!("expected a diff first") };
+        let Some(SessionEvent::Assign(first)) = queue.recv().await else {
+            panic!("expected a diff first")
+        };
         assert_eq!((first.base, first.result), (Revision(0), Revision(2)));
         assert!(matches!(queue.recv().await, Some(SessionEvent::Renewed(7))));
-        let Some(SessionEvent::Assign(last)) = queue.recv().await else { panic!("expected a diff last") };
+        let Some(SessionEvent::Assign(last)) = queue.recv().await else {
+            panic!("expected a diff last")
+        };
         assert_eq!((last.base, last.result), (Revision(2), Revision(3)));
         assert!(queue.recv().await.is_none());
     }
@@ -159,9 +181,15 @@ mod tests {
         let (events, mut queue) = mpsc::channel(2);
         sessions.open(SessionId(1), NodeId::from_random(1), events);
         let offer = SessionEvent::Close(CloseReason::HeartbeatTimeout);
-        assert!(!sessions.offer(NodeId::from_random(2), &offer), "that node has no session");
+        assert!(
+            !sessions.offer(NodeId::from_random(2), &offer),
+            "that node has no session"
+        );
         assert!(sessions.offer(NodeId::from_random(1), &offer));
-        assert!(!sessions.offer(NodeId::from_random(1), &offer), "the remaining capacity is reserved");
+        assert!(
+            !sessions.offer(NodeId::from_random(1), &offer),
+            "the remaining capacity is reserved"
+        );
         assert!(sessions.send_swarm_info(|_| swarm_info(Role::Worker)).is_empty());
         assert!(queue.try_recv().is_ok() && queue.try_recv().is_ok());
     }
@@ -176,7 +204,10 @@ mod tests {
         assert!(matches!(queue.try_recv(), Ok(SessionEvent::SwarmInfo(_))));
         assert!(queue.try_recv().is_err());
         assert!(sessions.send_swarm_info(|_| swarm_info(Role::Manager)).is_empty());
-        assert_eq!(sessions.send_swarm_info(|_| swarm_info(Role::Worker)), [(SessionId(1), NodeId::from_random(1))]);
+        assert_eq!(
+            sessions.send_swarm_info(|_| swarm_info(Role::Worker)),
+            [(SessionId(1), NodeId::from_random(1))]
+        );
         assert!(matches!(queue.try_recv(), Ok(SessionEvent::SwarmInfo(_))));
         assert!(matches!(queue.try_recv(), Err(mpsc::error::TryRecvError::Disconnected)));
     }

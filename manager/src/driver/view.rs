@@ -47,9 +47,9 @@ impl View {
     pub(crate) fn is_leader_reachable(&self) -> bool {
         match &self.leadership {
             Leadership::Leader => true,
-            Leadership::Follower { leader } => {
-                leader.as_ref().is_some_and(|leader| self.reachable.contains(&leader.raft_id))
-            }
+            Leadership::Follower { leader } => leader
+                .as_ref()
+                .is_some_and(|leader| self.reachable.contains(&leader.raft_id)),
         }
     }
 

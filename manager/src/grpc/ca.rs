@@ -30,16 +30,26 @@ impl CertificateAuthority for Services {
         let time_limit = deadline(&request, REQUEST_TIMEOUT);
         with_timeout(time_limit, async {
             let leader = self.forward_target(&request).await?;
-            let holder =
-                if request.get_ref().token.is_empty() { Some(self.renewal_subject(&request).await?) } else { None };
+            let holder = if request.get_ref().token.is_empty() {
+                Some(self.renewal_subject(&request).await?)
+            } else {
+                None
+            };
             let remote = super::Caller::from_request(&request)?.remote;
             let mut issue_request = request.into_inner();
             if issue_request.request_pem.len() > REQUEST_BYTES {
-                return Err(Status::invalid_argument(format!("the certificate request exceeds {REQUEST_BYTES} bytes")));
+                return Err(Status::invalid_argument(format!(
+                    "the certificate request exceeds {REQUEST_BYTES} bytes"
+                )));
             }
             if let Some(leader) = leader {
                 issue_request.node_id = holder.map(|node| node.to_string()).unwrap_or_default();
-                return self.manager.leader().issue(&leader, issue_request, time_limit).await.map(Response::new);
+                return self
+                    .manager
+                    .leader()
+                    .issue(&leader, issue_request, time_limit)
+                    .await
+                    .map(Response::new);
             }
             let issued = match holder {
                 Some(node) => self.renew(node, &issue_request).await,
@@ -48,7 +58,8 @@ impl CertificateAuthority for Services {
             match issued {
                 Ok(reply) => Ok(Response::new(reply)),
                 Err(status) => {
-                    self.rejections.log(remote.ip(), status.message(), "rejected a certificate request");
+                    self.rejections
+                        .log(remote.ip(), status.message(), "rejected a certificate request");
                     Err(status)
                 }
             }
@@ -63,7 +74,11 @@ impl Services {
     async fn renewal_subject(&self, request: &Request<IssueRequest>) -> Result<NodeId, Status> {
         let identity = self.authenticate_allow_expired(request).await?.0.holder;
         let named = &request.get_ref().node_id;
-        let named = if named.is_empty() { identity.node } else { parse_node(named)? };
+        let named = if named.is_empty() {
+            identity.node
+        } else {
+            parse_node(named)?
+        };
         if named == identity.node {
             return Ok(named);
         }
@@ -76,13 +91,25 @@ impl Services {
 
     async fn admit(&self, issue_request: &IssueRequest) -> Result<IssueReply, Status> {
         let cluster = self.cluster_settings()?;
-        let _: JoinToken = issue_request.token.parse().map_err(|error| Status::invalid_argument(format!("{error}")))?;
+        let _: JoinToken = issue_request
+            .token
+            .parse()
+            .map_err(|error| Status::invalid_argument(format!("{error}")))?;
         let availability = parse_availability(&issue_request.availability)?;
         let role = role_of_token(&issue_request.token, &cluster)?;
         let node = NodeId::from_random(rand::random());
         // Sign before creating the node, so that an invalid CSR leaves no node behind.
         let reply = self.sign(&cluster, &issue_request.request_pem, node, role).await?;
-        match self.manager.mailbox().request(PlaneRequest::Admit { node, role, availability }).await {
+        match self
+            .manager
+            .mailbox()
+            .request(PlaneRequest::Admit {
+                node,
+                role,
+                availability,
+            })
+            .await
+        {
             Ok((Answer::Admitted { .. }, _)) => Ok(reply),
             Ok(_) => Err(Status::internal("unexpected reply type")),
             Err(error) => Err(to_status(error)),
@@ -94,26 +121,47 @@ impl Services {
         let stopped = |_| Status::unavailable("this manager has stopped");
         let auth = self.manager.mailbox().node_auth(node).await.map_err(stopped)?;
         let role = auth.map(|auth| auth.role).ok_or_else(|| {
-            Status::not_found(format!("node {node} was removed from the swarm: leave the swarm and join it again"))
+            Status::not_found(format!(
+                "node {node} was removed from the swarm: leave the swarm and join it again"
+            ))
         })?;
         let reply = self.sign(&cluster, &issue_request.request_pem, node, role).await?;
         let issued = Message::Inputs(vec![Input::CertificateRole { node, role }]);
-        self.manager.mailbox().send(issued).await.map_err(|_| Status::unavailable("this manager has stopped"))?;
+        self.manager
+            .mailbox()
+            .send(issued)
+            .await
+            .map_err(|_| Status::unavailable("this manager has stopped"))?;
         Ok(reply)
     }
 
     async fn sign(&self, cluster: &Cluster, request_pem: &str, node: NodeId, role: Role) -> Result<IssueReply, Status> {
-        let signer = Signer::new(&cluster.root_ca, &cluster.spec, Some(self.manager.client_cert_resolver()));
+        let signer = Signer::new(
+            &cluster.root_ca,
+            &cluster.spec,
+            Some(self.manager.client_cert_resolver()),
+        );
         let expiry = cluster.spec.ca.node_certificate_expiry;
-        let issuance = IssueParams { node, role, cluster: cluster.id, expiry };
+        let issuance = IssueParams {
+            node,
+            role,
+            cluster: cluster.id,
+            expiry,
+        };
         let now = wall_clock();
-        let certificate_pem = signer.sign(request_pem, &issuance, now).await.map_err(|error| match error {
-            SigningError::Ca(error @ CaError::Read { what: "certificate request", .. }) => {
-                Status::invalid_argument(format!("{error}"))
-            }
-            SigningError::Ca(error) => Status::internal(format!("{error}")),
-            error => Status::unavailable(shoal_fs::chain(&error)),
-        })?;
+        let certificate_pem = signer
+            .sign(request_pem, &issuance, now)
+            .await
+            .map_err(|error| match error {
+                SigningError::Ca(
+                    error @ CaError::Read {
+                        what: "certificate request",
+                        ..
+                    },
+                ) => Status::invalid_argument(format!("{error}")),
+                SigningError::Ca(error) => Status::internal(format!("{error}")),
+                error => Status::unavailable(shoal_fs::chain(&error)),
+            })?;
         let unlock_key = cluster.unlock_key.as_ref().filter(|_| role == Role::Manager);
         Ok(IssueReply {
             certificate_pem,
@@ -152,8 +200,8 @@ fn parse_availability(text: &str) -> Result<Availability, Status> {
         "" | "active" => Ok(Availability::Active),
         "pause" => Ok(Availability::Pause),
         "drain" => Ok(Availability::Drain),
-        other => {
-            Err(Status::invalid_argument(format!("invalid availability '{other}': expected active, pause or drain")))
-        }
+        other => Err(Status::invalid_argument(format!(
+            "invalid availability '{other}': expected active, pause or drain"
+        ))),
     }
 }

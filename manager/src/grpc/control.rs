@@ -44,8 +44,14 @@ impl Control for Services {
 
 fn encode_reply(outcome: Result<(ControlReply, u64), ControlError>) -> Result<ControlResponse, CodecError> {
     let answer = match outcome {
-        Ok((reply, index)) => ControlResponse { outcome: Some(Outcome::Reply(encode(&reply)?.into())), index },
-        Err(error) => ControlResponse { outcome: Some(Outcome::Refusal(encode(&error)?.into())), index: 0 },
+        Ok((reply, index)) => ControlResponse {
+            outcome: Some(Outcome::Reply(encode(&reply)?.into())),
+            index,
+        },
+        Err(error) => ControlResponse {
+            outcome: Some(Outcome::Refusal(encode(&error)?.into())),
+            index: 0,
+        },
     };
     if answer.encoded_len() <= MESSAGE_BYTES {
         return Ok(answer);

@@ -48,6 +48,10 @@ impl Services {
             _ = timeout(SESSION_LEADER_WAIT, settled) => {}
         }
         let view = self.manager.view();
-        if view.is_leader() { Ok(()) } else { Err(not_leader(view.leader_address())) }
+        if view.is_leader() {
+            Ok(())
+        } else {
+            Err(not_leader(view.leader_address()))
+        }
     }
 }

@@ -80,16 +80,34 @@ impl Listener {
         let mut tls = ServerConfig::clone(&config.tls.server);
         tls.alpn_protocols = vec![b"h2".to_vec()];
         let other_protocol = config.other_protocol.clone();
-        tls.alpn_protocols.extend(other_protocol.as_ref().map(|other| other.alpn.to_vec()));
+        tls.alpn_protocols
+            .extend(other_protocol.as_ref().map(|other| other.alpn.to_vec()));
         // Disable resumption: a resumed session would keep its original certificate, whose role may be stale.
         tls.session_storage = Arc::new(NoServerSessionStorage {});
         tls.send_tls13_tickets = 0;
         let (managers, manager_queue) = mpsc::channel(ACCEPT_QUEUE);
         let (others, other_queue) = mpsc::channel(ACCEPT_QUEUE);
-        let (accepted, connections) =
-            (Queues { managers, others }, Connections { managers: manager_queue, others: other_queue });
+        let (accepted, connections) = (
+            Queues { managers, others },
+            Connections {
+                managers: manager_queue,
+                others: other_queue,
+            },
+        );
         let (tls, clock) = (Arc::new(tls), config.tls.clock.clone());
-        (Self { listener, tls, other_protocol, clock, rejections, peers, accepted, stop }, connections)
+        (
+            Self {
+                listener,
+                tls,
+                other_protocol,
+                clock,
+                rejections,
+                peers,
+                accepted,
+                stop,
+            },
+            connections,
+        )
     }
 
     pub(crate) async fn run(self) {
@@ -99,12 +117,17 @@ impl Listener {
         let accept = async {
             loop {
                 // The semaphore is never closed, so this cannot fail.
-                let Ok(permit) = Arc::clone(&handshakes).acquire_owned().await else { return };
+                let Ok(permit) = Arc::clone(&handshakes).acquire_owned().await else {
+                    return;
+                };
                 let (stream, remote) = match self.listener.accept().await {
                     Ok(accepted) => accepted,
                     Err(error) => {
                         // The client disconnected or file descriptors ran out; both are transient.
-                        tracing::warn!(error = &error as &dyn std::error::Error, "failed to accept a connection");
+                        tracing::warn!(
+                            error = &error as &dyn std::error::Error,
+                            "failed to accept a connection"
+                        );
                         tokio::time::sleep(ACCEPT_RETRY).await;
                         continue;
                     }
@@ -150,7 +173,11 @@ impl Handshake {
             Ok(Ok(None)) => {}
             Ok(Ok(Some(connection))) => {
                 let Queues { managers, others } = &self.accepted;
-                let queue = if connection.caller.is_manager() { managers } else { others };
+                let queue = if connection.caller.is_manager() {
+                    managers
+                } else {
+                    others
+                };
                 // Fails only if the server has stopped, and then the connection is not needed.
                 let _ = queue.send(Ok(connection)).await;
             }

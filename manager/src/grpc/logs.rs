@@ -23,8 +23,13 @@ impl Logs for Services {
             }
         }
         let body = request.into_inner();
-        let node: NodeId = body.node_id.parse().map_err(|error| Status::invalid_argument(format!("{error}")))?;
-        let wanted = body.wanted.ok_or_else(|| Status::invalid_argument("the log request is missing"))?;
+        let node: NodeId = body
+            .node_id
+            .parse()
+            .map_err(|error| Status::invalid_argument(format!("{error}")))?;
+        let wanted = body
+            .wanted
+            .ok_or_else(|| Status::invalid_argument("the log request is missing"))?;
         // Validate it here, so that no worker receives a request that it cannot decode.
         decode::<LogRequest>(&wanted.request).map_err(|error| {
             Status::invalid_argument(format!(
@@ -41,8 +46,10 @@ impl Logs for Services {
         let first = timeout(REGISTER_TIMEOUT, batches.message()).await;
         let first = first.map_err(|_| Status::deadline_exceeded("timed out waiting for the first batch"))??;
         let mut batch = first.ok_or_else(|| Status::invalid_argument("the first batch is missing"))?;
-        let publication =
-            self.manager.log_subscriptions().accept_publication(LogRequestId(batch.request_id), identity.node);
+        let publication = self
+            .manager
+            .log_subscriptions()
+            .accept_publication(LogRequestId(batch.request_id), identity.node);
         let publication = publication.map_err(|error| match error {
             PublishError::Unknown | PublishError::NotRequested => Status::not_found(error.to_string()),
         })?;
@@ -84,7 +91,11 @@ fn lines(batch: LogBatch, node: NodeId, service: ServiceId) -> Result<(Vec<LogLi
             service,
             task: task(&line.task_id)?,
             time: Timestamp(line.time_ns),
-            stream: if line.is_stderr { LogStream::Stderr } else { LogStream::Stdout },
+            stream: if line.is_stderr {
+                LogStream::Stderr
+            } else {
+                LogStream::Stdout
+            },
             details: line.details.into_iter().collect(),
             text: line.text,
         });

@@ -35,7 +35,12 @@ impl Raft for Services {
                     return Err(Status::invalid_argument("the first batch must identify its sender"));
                 }
                 let inputs = batch.messages.into_iter();
-                let inputs = inputs.map(|message| Input::RaftMessage { message, snapshot: None }).collect();
+                let inputs = inputs
+                    .map(|message| Input::RaftMessage {
+                        message,
+                        snapshot: None,
+                    })
+                    .collect();
                 self.feed(inputs).await?;
             }
             Ok(Response::new(RaftDone {}))
@@ -51,7 +56,11 @@ impl Raft for Services {
         self.authorize_peer(&request).await?;
         let receive = with_timeout(SNAPSHOT_TIMEOUT, async {
             let (message, data) = receive_snapshot(request.into_inner()).await?;
-            self.feed(vec![Input::RaftMessage { message, snapshot: Some(data) }]).await?;
+            self.feed(vec![Input::RaftMessage {
+                message,
+                snapshot: Some(data),
+            }])
+            .await?;
             Ok(Response::new(RaftDone {}))
         });
         tokio::select! {
@@ -70,19 +79,29 @@ impl Raft for Services {
             let node = subject(&body.node_id, caller, forwarded)?;
             body.address = reachable_address(&body.address, from.remote.ip())?;
             if let Some(leader) = leader {
-                return self.manager.leader().join(&leader, body, time_limit).await.map(Response::new);
+                return self
+                    .manager
+                    .leader()
+                    .join(&leader, body, time_limit)
+                    .await
+                    .map(Response::new);
             }
             self.dial_back(node, &body.address).await?;
             let format_version = FormatVersion(body.format_version).max(FormatVersion::V1);
             match self
                 .manager
                 .mailbox()
-                .request(PlaneRequest::Join { node, address: body.address, format_version })
+                .request(PlaneRequest::Join {
+                    node,
+                    address: body.address,
+                    format_version,
+                })
                 .await
             {
-                Ok((Answer::Joined { raft_id, members }, _)) => {
-                    Ok(Response::new(JoinReply { raft_id, members: members.into_iter().map(raft_member).collect() }))
-                }
+                Ok((Answer::Joined { raft_id, members }, _)) => Ok(Response::new(JoinReply {
+                    raft_id,
+                    members: members.into_iter().map(raft_member).collect(),
+                })),
                 Ok(_) => Err(Status::internal("unexpected reply type")),
                 Err(error) => Err(to_status(error)),
             }
@@ -98,7 +117,12 @@ impl Raft for Services {
             let body = request.into_inner();
             let node = parse_node(&body.node_id)?;
             if let Some(leader) = leader {
-                return self.manager.leader().leave(&leader, body, time_limit).await.map(Response::new);
+                return self
+                    .manager
+                    .leader()
+                    .leave(&leader, body, time_limit)
+                    .await
+                    .map(Response::new);
             }
             match self.manager.mailbox().request(PlaneRequest::Leave { node }).await {
                 Ok((Answer::Left, _)) => Ok(Response::new(LeaveReply {})),
@@ -131,7 +155,11 @@ impl Services {
 
     async fn feed(&self, inputs: Vec<Input>) -> Result<(), Status> {
         let stopped = |_| Status::unavailable("this manager has stopped");
-        self.manager.mailbox().send_priority(Message::Inputs(inputs)).await.map_err(stopped)
+        self.manager
+            .mailbox()
+            .send_priority(Message::Inputs(inputs))
+            .await
+            .map_err(stopped)
     }
 
     /// Resolves once this manager is the leader and the sender is not a Raft member. This is the only way that a
@@ -148,9 +176,17 @@ impl Services {
 
     async fn record_sender(&self, sender: RaftMember, caller: NodeId) -> Result<(), Status> {
         let node = subject(&sender.node_id, caller, false)?;
-        let member = Member { raft_id: sender.raft_id, node, address: sender.address };
+        let member = Member {
+            raft_id: sender.raft_id,
+            node,
+            address: sender.address,
+        };
         let stopped = |_| Status::unavailable("this manager has stopped");
-        self.manager.mailbox().send_priority(Message::Sender(member)).await.map_err(stopped)
+        self.manager
+            .mailbox()
+            .send_priority(Message::Sender(member))
+            .await
+            .map_err(stopped)
     }
 
     /// Connects back to a joining manager before adding it, because an unreachable member could cost the swarm its
@@ -182,14 +218,19 @@ fn subject(named: &str, caller: NodeId, forwarded: bool) -> Result<NodeId, Statu
     if named == caller || forwarded {
         Ok(named)
     } else {
-        Err(Status::permission_denied(format!("node {caller} cannot act on behalf of node {named}")))
+        Err(Status::permission_denied(format!(
+            "node {caller} cannot act on behalf of node {named}"
+        )))
     }
 }
 
 /// Validates a host:port and replaces an unspecified host (0.0.0.0 or ::) with the caller's IP address.
 fn reachable_address(address: &str, observed: IpAddr) -> Result<String, Status> {
-    let invalid =
-        || Status::invalid_argument(format!("invalid address '{address}': expected host:port, such as 192.0.2.1:2377"));
+    let invalid = || {
+        Status::invalid_argument(format!(
+            "invalid address '{address}': expected host:port, such as 192.0.2.1:2377"
+        ))
+    };
     let (host, port) = address.rsplit_once(':').ok_or_else(invalid)?;
     let port: u16 = port.parse().map_err(|_| invalid())?;
     let bare = host.trim_start_matches('[').trim_end_matches(']');
@@ -209,7 +250,9 @@ async fn receive_snapshot(mut chunks: Streaming<SnapshotChunk>) -> Result<(Bytes
             message = chunk.message;
         }
         if data.len() + chunk.data.len() > SNAPSHOT_BYTES {
-            return Err(Status::resource_exhausted(format!("the snapshot exceeds {SNAPSHOT_BYTES} bytes")));
+            return Err(Status::resource_exhausted(format!(
+                "the snapshot exceeds {SNAPSHOT_BYTES} bytes"
+            )));
         }
         data.extend_from_slice(&chunk.data);
         if chunk.last {
@@ -220,7 +263,11 @@ async fn receive_snapshot(mut chunks: Streaming<SnapshotChunk>) -> Result<(Bytes
 }
 
 fn raft_member(member: Member) -> RaftMember {
-    RaftMember { raft_id: member.raft_id, node_id: member.node.to_string(), address: member.address }
+    RaftMember {
+        raft_id: member.raft_id,
+        node_id: member.node.to_string(),
+        address: member.address,
+    }
 }
 
 #[cfg(test)]

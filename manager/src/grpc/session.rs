@@ -69,7 +69,10 @@ impl Session {
             () = stop.cancelled() => SessionEnd::Rejected(Status::unavailable("this manager is stopping")),
             end = self.serve(&mut stream) => end,
         };
-        let closed = Input::SessionClosed { node: self.node, session: self.id };
+        let closed = Input::SessionClosed {
+            node: self.node,
+            session: self.id,
+        };
         // Fails only if the driver has exited, which also closes its sessions.
         let _ = self.manager.mailbox().send(Message::Inputs(vec![closed])).await;
         if let SessionEnd::Rejected(status) = end {
@@ -97,10 +100,18 @@ impl Session {
         }))
         .await?;
         let (events, mut queue) = SessionEvents::channel();
-        self.send_to_driver(Message::OpenSession { opened: Box::new(self.opened_input(register)?), events }).await?;
+        self.send_to_driver(Message::OpenSession {
+            opened: Box::new(self.opened_input(register)?),
+            events,
+        })
+        .await?;
         // Report the role again. It was reported when the certificate was issued, but a leader failure may have lost
         // that.
-        self.send_to_driver(Message::Inputs(vec![Input::CertificateRole { node: self.node, role: self.role }])).await?;
+        self.send_to_driver(Message::Inputs(vec![Input::CertificateRole {
+            node: self.node,
+            role: self.role,
+        }]))
+        .await?;
         let mut skew = Skew::default();
         loop {
             tokio::select! {
@@ -143,7 +154,9 @@ impl Session {
 
     async fn registration(&self, stream: &mut Streaming<WorkerFrame>) -> Result<Register, SessionEnd> {
         match timeout(REGISTER_TIMEOUT, stream.message()).await {
-            Ok(Ok(Some(WorkerFrame { kind: Some(WorkerKind::Register(register)) }))) => Ok(register),
+            Ok(Ok(Some(WorkerFrame {
+                kind: Some(WorkerKind::Register(register)),
+            }))) => Ok(register),
             Ok(Ok(Some(_))) => Err(Status::invalid_argument("the first frame must be Register").into()),
             Ok(Ok(None) | Err(_)) => Err(SessionEnd::Disconnected),
             Err(_) => Err(Status::deadline_exceeded("timed out waiting for the first frame").into()),
@@ -174,25 +187,49 @@ impl Session {
             session: self.id,
             description: Box::new(description),
             // A manager behind NAT connects to itself over loopback, which is not the node's address.
-            observed_address: data_path_address.filter(|_| self.observed.is_loopback()).unwrap_or(self.observed),
+            observed_address: data_path_address
+                .filter(|_| self.observed.is_loopback())
+                .unwrap_or(self.observed),
             data_path_address,
         })
     }
 
     async fn handle_frame(&self, kind: WorkerKind, heartbeat: Duration) -> Result<(), SessionEnd> {
         let (node, session) = (self.node, self.id);
-        let announced = if let WorkerKind::Heartbeat(beat) = &kind { beat.departure() } else { WireDeparture::None };
+        let announced = if let WorkerKind::Heartbeat(beat) = &kind {
+            beat.departure()
+        } else {
+            WireDeparture::None
+        };
         let input = match kind {
-            WorkerKind::Heartbeat(beat) if beat.lease > 0 => Input::Renew { node, session, number: beat.lease },
+            WorkerKind::Heartbeat(beat) if beat.lease > 0 => Input::Renew {
+                node,
+                session,
+                number: beat.lease,
+            },
             WorkerKind::Heartbeat(_) => Input::Heartbeat { node, session },
-            WorkerKind::Statuses(it) => Input::Reports { node, session, reports: parse(&it.reports, "task reports")? },
+            WorkerKind::Statuses(it) => Input::Reports {
+                node,
+                session,
+                reports: parse(&it.reports, "task reports")?,
+            },
             WorkerKind::Applied(applied) => {
                 let tasks = applied.busy_task_ids.iter().map(|id| id.parse::<TaskId>());
-                let open_requests =
-                    tasks.collect::<Result<_, _>>().map_err(|_| Status::invalid_argument("invalid task ID"))?;
-                Input::Applied { node, session, revision: Revision(applied.revision), open_requests }
+                let open_requests = tasks
+                    .collect::<Result<_, _>>()
+                    .map_err(|_| Status::invalid_argument("invalid task ID"))?;
+                Input::Applied {
+                    node,
+                    session,
+                    revision: Revision(applied.revision),
+                    open_requests,
+                }
             }
-            WorkerKind::PathFaults(faults) => Input::PathFaults { node, session, faults: path_faults(faults)? },
+            WorkerKind::PathFaults(faults) => Input::PathFaults {
+                node,
+                session,
+                faults: path_faults(faults)?,
+            },
             WorkerKind::Pressure(report) => {
                 let pressure = NodePressure {
                     cpu: report.cpu,
@@ -200,27 +237,57 @@ impl Session {
                     disk: report.disk,
                     disk_space: report.disk_space,
                 };
-                Input::Shortage { node, session, shortage: pressure }
+                Input::Shortage {
+                    node,
+                    session,
+                    shortage: pressure,
+                }
             }
-            WorkerKind::VolumesReleased(it) => {
-                Input::VolumesReleased { node, session, volumes: parse(&it.volumes, "released volumes")? }
-            }
-            WorkerKind::DataJobs(it) => {
-                Input::DataJobReports { node, session, reports: parse(&it.reports, "data job reports")? }
-            }
-            WorkerKind::Moves(it) => Input::MoveReports { node, session, reports: parse(&it.reports, "move reports")? },
-            WorkerKind::Verified(it) => {
-                Input::Verified { node, session, verification: parse(&it.verification, "verification result")? }
-            }
-            WorkerKind::Attachments(it) => {
-                Input::Attachments { node, session, requests: parse(&it.requests, "network attachment requests")? }
-            }
-            WorkerKind::Images(it) => Input::Images { node, session, report: parse(&it.report, "image report")? },
-            WorkerKind::Load(it) => Input::Load { node, session, report: parse(&it.report, "load report")? },
-            WorkerKind::Health(it) => Input::Health { node, session, report: parse(&it.report, "health report")? },
-            WorkerKind::LocalVolumes(it) => {
-                Input::LocalVolumes { node, session, report: parse(&it.report, "volume report")? }
-            }
+            WorkerKind::VolumesReleased(it) => Input::VolumesReleased {
+                node,
+                session,
+                volumes: parse(&it.volumes, "released volumes")?,
+            },
+            WorkerKind::DataJobs(it) => Input::DataJobReports {
+                node,
+                session,
+                reports: parse(&it.reports, "data job reports")?,
+            },
+            WorkerKind::Moves(it) => Input::MoveReports {
+                node,
+                session,
+                reports: parse(&it.reports, "move reports")?,
+            },
+            WorkerKind::Verified(it) => Input::Verified {
+                node,
+                session,
+                verification: parse(&it.verification, "verification result")?,
+            },
+            WorkerKind::Attachments(it) => Input::Attachments {
+                node,
+                session,
+                requests: parse(&it.requests, "network attachment requests")?,
+            },
+            WorkerKind::Images(it) => Input::Images {
+                node,
+                session,
+                report: parse(&it.report, "image report")?,
+            },
+            WorkerKind::Load(it) => Input::Load {
+                node,
+                session,
+                report: parse(&it.report, "load report")?,
+            },
+            WorkerKind::Health(it) => Input::Health {
+                node,
+                session,
+                report: parse(&it.report, "health report")?,
+            },
+            WorkerKind::LocalVolumes(it) => Input::LocalVolumes {
+                node,
+                session,
+                report: parse(&it.report, "volume report")?,
+            },
             WorkerKind::Register(_) => return Err(Status::invalid_argument("Register must be the first frame").into()),
         };
         let needs_reply = matches!(input, Input::Heartbeat { .. } | Input::Renew { .. });
@@ -230,7 +297,11 @@ impl Session {
             WireDeparture::Shutdown => Some(Departure::Shutdown),
         };
         let mut inputs = vec![input];
-        inputs.extend(departure.map(|departure| Input::Departure { node, session, departure }));
+        inputs.extend(departure.map(|departure| Input::Departure {
+            node,
+            session,
+            departure,
+        }));
         self.send_to_driver(Message::Inputs(inputs)).await?;
         if needs_reply {
             self.send(ManagerKind::Heartbeat(HeartbeatReply {
@@ -244,7 +315,11 @@ impl Session {
     }
 
     async fn send_to_driver(&self, message: Message) -> Result<(), Status> {
-        self.manager.mailbox().send(message).await.map_err(|_| Status::unavailable("this manager has stopped"))
+        self.manager
+            .mailbox()
+            .send(message)
+            .await
+            .map_err(|_| Status::unavailable("this manager has stopped"))
     }
 
     /// Queues a frame on the stream. A timeout means that the worker is not reading.
@@ -262,7 +337,9 @@ impl Session {
 
     fn heartbeat_period(&self) -> Duration {
         let view = self.manager.view();
-        view.cluster.as_ref().map_or(Duration::from_secs(1), |cluster| cluster.spec.heartbeat_period)
+        view.cluster
+            .as_ref()
+            .map_or(Duration::from_secs(1), |cluster| cluster.spec.heartbeat_period)
     }
 
     fn close_status(&self, reason: CloseReason) -> Status {

@@ -81,12 +81,22 @@ mod tests {
 
     #[test]
     fn a_stepped_clock_is_measured_at_the_next_heartbeat() {
-        let beat = Heartbeat { time_ns: 20 * SECOND, ahead_ns_max: Some(0), ..Heartbeat::default() };
+        let beat = Heartbeat {
+            time_ns: 20 * SECOND,
+            ahead_ns_max: Some(0),
+            ..Heartbeat::default()
+        };
         assert_eq!(Skew::default().observe(&beat, Timestamp(10 * SECOND)), None);
         // The first heartbeat of a session, and one from a release that sends no time.
-        let first = Heartbeat { time_ns: 20 * SECOND, ..Heartbeat::default() };
+        let first = Heartbeat {
+            time_ns: 20 * SECOND,
+            ..Heartbeat::default()
+        };
         assert_eq!(Skew::default().observe(&first, Timestamp(10 * SECOND)), Some(10_000));
         assert_eq!(Skew::default().observe(&first, Timestamp(30 * SECOND)), None);
-        assert_eq!(Skew::default().observe(&Heartbeat::default(), Timestamp(30 * SECOND)), None);
+        assert_eq!(
+            Skew::default().observe(&Heartbeat::default(), Timestamp(30 * SECOND)),
+            None
+        );
     }
 }

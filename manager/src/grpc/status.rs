@@ -4,7 +4,8 @@ use shoal_proto::model::{ControlError, ControlErrorKind, NodeId};
 use tonic::Status;
 
 pub(super) fn parse_node(text: &str) -> Result<NodeId, Status> {
-    text.parse().map_err(|error| Status::invalid_argument(format!("node id: {error}")))
+    text.parse()
+        .map_err(|error| Status::invalid_argument(format!("node id: {error}")))
 }
 
 /// Converts a control plane error to a gRPC status.

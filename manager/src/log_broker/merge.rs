@@ -27,8 +27,11 @@ impl Merge {
 
     /// Takes the earliest lines until one node has no more, because its next batch may hold the next line.
     pub(super) fn take(&mut self) -> Vec<LogLine> {
-        let mut heads: BTreeSet<_> =
-            self.0.iter().filter_map(|(node, queue)| Some((queue.front()?.time, *node))).collect();
+        let mut heads: BTreeSet<_> = self
+            .0
+            .iter()
+            .filter_map(|(node, queue)| Some((queue.front()?.time, *node)))
+            .collect();
         let mut lines = Vec::new();
         while let Some((_, node)) = heads.pop_first()
             && let Some(queue) = self.0.get_mut(&node)

@@ -65,7 +65,10 @@ struct LogSource {
 impl LogSource {
     fn new(task: Option<TaskId>, resumes: bool, now: Instant) -> Self {
         Self {
-            phase: Phase::Requested { next: now, until: now + LOG_NODE_TIMEOUT },
+            phase: Phase::Requested {
+                next: now,
+                until: now + LOG_NODE_TIMEOUT,
+            },
             task,
             positions: BTreeMap::new(),
             resumes,
@@ -186,7 +189,10 @@ impl SubscriptionState {
             return;
         }
         let resumes = self.started;
-        let source = self.sources.entry(node).or_insert_with(|| LogSource::new(Some(task.id), resumes, now));
+        let source = self
+            .sources
+            .entry(node)
+            .or_insert_with(|| LogSource::new(Some(task.id), resumes, now));
         if task.status.state <= TaskState::Running {
             source.task = Some(task.id);
         }
@@ -198,7 +204,9 @@ impl SubscriptionState {
             return;
         }
         for (id, _) in self.nodes.iter().filter(|(_, node)| node.has_archive) {
-            self.sources.entry(*id).or_insert_with(|| LogSource::new(None, self.started, now));
+            self.sources
+                .entry(*id)
+                .or_insert_with(|| LogSource::new(None, self.started, now));
         }
     }
 
@@ -208,7 +216,9 @@ impl SubscriptionState {
 
     /// Returns whether the merge has lines, and no node may yet send an earlier one.
     pub(super) fn can_merge(&self) -> bool {
-        let Some(merge) = self.merge.as_ref().filter(|merge| !merge.is_empty()) else { return false };
+        let Some(merge) = self.merge.as_ref().filter(|merge| !merge.is_empty()) else {
+            return false;
+        };
         let is_awaited = |(node, source): (&NodeId, &LogSource)| {
             matches!(source.phase, Phase::Requested { .. } | Phase::Publishing)
                 && !source.is_caught_up
@@ -231,7 +241,9 @@ impl SubscriptionState {
     /// Records that a node has started publishing. Returns false if it was not asked to, or is already publishing or
     /// done.
     pub(super) fn begin_publication(&mut self, node: NodeId) -> bool {
-        let Some(source) = self.sources.get_mut(&node) else { return false };
+        let Some(source) = self.sources.get_mut(&node) else {
+            return false;
+        };
         if matches!(source.phase, Phase::Publishing | Phase::Done) {
             return false;
         }
@@ -245,10 +257,15 @@ impl SubscriptionState {
     /// Records that a line was received. Returns false if the subscriber has it from an earlier publication.
     pub(super) fn record_line(&mut self, node: NodeId, task: TaskId, time: Timestamp, now: Instant) -> bool {
         self.last_activity = now;
-        let Some(source) = self.sources.get_mut(&node) else { return true };
+        let Some(source) = self.sources.get_mut(&node) else {
+            return true;
+        };
         let position = source.positions.entry(task).or_default();
         if position.time != time {
-            *position = Position { time, ..Position::default() };
+            *position = Position {
+                time,
+                ..Position::default()
+            };
         }
         position.received += 1;
         if position.received <= position.delivered {
@@ -280,7 +297,9 @@ impl SubscriptionState {
 
     /// Records that a publication ended, either complete or interrupted.
     pub(super) fn end_publication(&mut self, node: NodeId, is_complete: bool, now: Instant) {
-        let Some(source) = self.sources.get_mut(&node) else { return };
+        let Some(source) = self.sources.get_mut(&node) else {
+            return;
+        };
         if is_complete {
             source.phase = Phase::Done;
             return;
@@ -289,7 +308,10 @@ impl SubscriptionState {
         source.phase = if source.interruptions >= LOG_ATTEMPTS {
             Phase::Requested { next: now, until: now }
         } else {
-            Phase::Requested { next: now, until: now + LOG_NODE_TIMEOUT }
+            Phase::Requested {
+                next: now,
+                until: now + LOG_NODE_TIMEOUT,
+            }
         };
     }
 
@@ -300,10 +322,15 @@ impl SubscriptionState {
             let reason = missing_reason(self.nodes.get(node));
             match source.phase {
                 Phase::Missing { retry_at } if self.follow && retry_at <= now && reason.is_none() => {
-                    source.phase = Phase::Requested { next: now, until: now + LOG_NODE_TIMEOUT };
+                    source.phase = Phase::Requested {
+                        next: now,
+                        until: now + LOG_NODE_TIMEOUT,
+                    };
                 }
                 Phase::Requested { until, .. } if reason.is_some() || until <= now => {
-                    source.phase = Phase::Missing { retry_at: now + LOG_NODE_RETRY };
+                    source.phase = Phase::Missing {
+                        retry_at: now + LOG_NODE_RETRY,
+                    };
                     source.is_caught_up = true;
                     if !std::mem::replace(&mut source.warned, true) {
                         let reason = reason.unwrap_or("it is not responding");
@@ -321,10 +348,18 @@ impl SubscriptionState {
                 && *next <= now
             {
                 *next = now + LOG_REQUEST_RETRY;
-                let after =
-                    source.positions.iter().map(|(task, last)| (*task, Timestamp(last.time.0.saturating_sub(1))));
-                let resume = LogResume { started_at: self.started_at, after: after.collect() };
-                actions.push(SubscriptionAction::Request { node: *node, resume: source.resumes.then_some(resume) });
+                let after = source
+                    .positions
+                    .iter()
+                    .map(|(task, last)| (*task, Timestamp(last.time.0.saturating_sub(1))));
+                let resume = LogResume {
+                    started_at: self.started_at,
+                    after: after.collect(),
+                };
+                actions.push(SubscriptionAction::Request {
+                    node: *node,
+                    resume: source.resumes.then_some(resume),
+                });
             }
         }
         self.started = true;
@@ -378,15 +413,26 @@ impl SubscriptionState {
 fn missing_reason(node: Option<&KnownNode>) -> Option<&'static str> {
     match node {
         None => Some("it is no longer in the swarm"),
-        Some(KnownNode { state: NodeState::Down, .. }) => Some("it is down"),
-        Some(KnownNode { state: NodeState::Disconnected, .. }) => Some("its daemon is away"),
-        Some(KnownNode { state: NodeState::Ready | NodeState::Unknown, .. }) => None,
+        Some(KnownNode {
+            state: NodeState::Down, ..
+        }) => Some("it is down"),
+        Some(KnownNode {
+            state: NodeState::Disconnected,
+            ..
+        }) => Some("its daemon is away"),
+        Some(KnownNode {
+            state: NodeState::Ready | NodeState::Unknown,
+            ..
+        }) => None,
     }
 }
 
 fn missing_text(id: NodeId, node: Option<&KnownNode>, reason: &str) -> String {
     match node {
-        Some(node) => format!("{INCOMPLETE} logs on node {} ({id}) are missing: {reason}\n", node.hostname),
+        Some(node) => format!(
+            "{INCOMPLETE} logs on node {} ({id}) are missing: {reason}\n",
+            node.hostname
+        ),
         None => format!("{INCOMPLETE} logs on node {id} are missing: {reason}\n"),
     }
 }

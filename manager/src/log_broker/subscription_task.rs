@@ -46,9 +46,19 @@ impl SubscriptionTask {
         let changes = manager.subscribe_changes();
         let (lines, reader) = mpsc::channel(LOG_BATCHES_QUEUED);
         let state = SubscriptionState::new(target, &options, now(), Instant::now());
-        let guard = manager.log_subscriptions().subscribe(LogRequestId(rand::random()), state, service, lines);
+        let guard = manager
+            .log_subscriptions()
+            .subscribe(LogRequestId(rand::random()), state, service, lines);
         let guard = guard.map_err(|error| ControlError::new(ControlErrorKind::Unavailable, error.to_string()))?;
-        let task = Self { manager, guard, target, service, options, changes, requests: JoinSet::new() };
+        let task = Self {
+            manager,
+            guard,
+            target,
+            service,
+            options,
+            changes,
+            requests: JoinSet::new(),
+        };
         task.load().await?;
         Ok((task, reader))
     }
@@ -117,7 +127,9 @@ impl SubscriptionTask {
     }
 
     fn request_logs(&mut self, node: NodeId, resume: Option<LogResume>) {
-        let Some(address) = self.manager.own_address() else { return };
+        let Some(address) = self.manager.own_address() else {
+            return;
+        };
         let request = LogRequest {
             id: self.guard.id,
             manager: address,
@@ -153,7 +165,9 @@ impl SubscriptionTask {
         for change in &set.changes {
             match change {
                 Change::Task(difference) => {
-                    let Some(task) = difference.after.as_ref().or(difference.before.as_ref()) else { continue };
+                    let Some(task) = difference.after.as_ref().or(difference.before.as_ref()) else {
+                        continue;
+                    };
                     match &difference.after {
                         _ if !self.concerns(task) => {}
                         Some(task) => state.update_task(task, at),
@@ -185,8 +199,15 @@ impl SubscriptionTask {
 
     /// Reloads the state after changes were missed.
     async fn resync(&self) {
-        let service = ControlRequest::GetService { reference: self.service.to_string() };
-        if self.manager.call(service).await.is_err_and(|error| error.kind == ControlErrorKind::NotFound) {
+        let service = ControlRequest::GetService {
+            reference: self.service.to_string(),
+        };
+        if self
+            .manager
+            .call(service)
+            .await
+            .is_err_and(|error| error.kind == ControlErrorKind::NotFound)
+        {
             self.guard.subscriber.state().target_removed();
         }
         if let Err(error) = self.load().await {
@@ -197,8 +218,14 @@ impl SubscriptionTask {
     /// Loads all nodes and the target's tasks.
     async fn load(&self) -> Result<(), ControlError> {
         let filter = match self.target {
-            LogTarget::Service(service) => TaskFilter { services: vec![service.to_string()], ..TaskFilter::default() },
-            LogTarget::Task(task) => TaskFilter { ids: vec![task.to_string()], ..TaskFilter::default() },
+            LogTarget::Service(service) => TaskFilter {
+                services: vec![service.to_string()],
+                ..TaskFilter::default()
+            },
+            LogTarget::Task(task) => TaskFilter {
+                ids: vec![task.to_string()],
+                ..TaskFilter::default()
+            },
         };
         let (nodes, _) = self.manager.call(ControlRequest::ListNodes).await?;
         let tasks = match self.manager.call(ControlRequest::ListTasks { filter }).await {

@@ -86,7 +86,11 @@ impl Subscriptions {
         });
         // Insert before counting, so that concurrent calls cannot exceed the limit. Dropping the guard removes the entry.
         self.0.insert(id, Arc::clone(&subscriber));
-        let guard = SubscriptionGuard { subscriptions: Arc::clone(self), id, subscriber };
+        let guard = SubscriptionGuard {
+            subscriptions: Arc::clone(self),
+            id,
+            subscriber,
+        };
         if self.0.len() > LOG_READERS_MAX {
             return Err(TooManySubscribers);
         }
@@ -95,12 +99,20 @@ impl Subscriptions {
 
     /// Accepts a publication from a node.
     pub(crate) fn accept_publication(&self, id: LogRequestId, node: NodeId) -> Result<Publication, PublishError> {
-        let subscriber = self.0.get(&id).map(|entry| Arc::clone(&entry)).ok_or(PublishError::Unknown)?;
+        let subscriber = self
+            .0
+            .get(&id)
+            .map(|entry| Arc::clone(&entry))
+            .ok_or(PublishError::Unknown)?;
         if !subscriber.state().begin_publication(node) {
             return Err(PublishError::NotRequested);
         }
         subscriber.changed.notify_one();
-        Ok(Publication { subscriber, node, is_complete: false })
+        Ok(Publication {
+            subscriber,
+            node,
+            is_complete: false,
+        })
     }
 }
 
@@ -149,10 +161,20 @@ impl Publication {
     async fn wait_for_merge(&self) -> Result<(), SubscriberGone> {
         loop {
             let merged = self.subscriber.merged.notified();
-            if !self.subscriber.state().merge.as_ref().is_some_and(|merge| merge.holds(self.node)) {
+            if !self
+                .subscriber
+                .state()
+                .merge
+                .as_ref()
+                .is_some_and(|merge| merge.holds(self.node))
+            {
                 return Ok(());
             }
-            self.subscriber.closed.run_until_cancelled(merged).await.ok_or(SubscriberGone)?;
+            self.subscriber
+                .closed
+                .run_until_cancelled(merged)
+                .await
+                .ok_or(SubscriberGone)?;
         }
     }
 
@@ -178,7 +200,9 @@ impl Publication {
 
 impl Drop for Publication {
     fn drop(&mut self) {
-        self.subscriber.state().end_publication(self.node, self.is_complete, Instant::now());
+        self.subscriber
+            .state()
+            .end_publication(self.node, self.is_complete, Instant::now());
         self.subscriber.changed.notify_one();
     }
 }

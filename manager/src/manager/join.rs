@@ -34,10 +34,16 @@ pub(super) async fn request_join(
                 Err(status) => last = status,
             }
         }
-        let is_transient =
-            matches!(last.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Unknown | Code::Cancelled);
+        let is_transient = matches!(
+            last.code(),
+            Code::Unavailable | Code::DeadlineExceeded | Code::Unknown | Code::Cancelled
+        );
         if !is_transient || Instant::now() >= until {
-            let kind = if is_transient { ControlErrorKind::Unavailable } else { ControlErrorKind::FailedPrecondition };
+            let kind = if is_transient {
+                ControlErrorKind::Unavailable
+            } else {
+                ControlErrorKind::FailedPrecondition
+            };
             return Err(ManagerError::Join {
                 remotes: remotes.join(", "),
                 source: ControlError::new(kind, last.message()),
@@ -69,17 +75,32 @@ async fn try_to_join(
 
 /// Asks the manager at `remote` to remove this node. The leader refuses if the node has become a Raft member.
 pub(super) async fn request_removal(config: &ManagerConfig, remote: &str) -> Result<(), Status> {
-    let removal = ControlRequest::RemoveNode { reference: config.node.to_string(), force: false };
-    let request = encode(&removal).map_err(|error| Status::internal(error.to_string()))?.into();
+    let removal = ControlRequest::RemoveNode {
+        reference: config.node.to_string(),
+        force: false,
+    };
+    let request = encode(&removal)
+        .map_err(|error| Status::internal(error.to_string()))?
+        .into();
     let call = async {
         let channel = ManagerConnector::new(&config.tls.client).connect(remote).await;
         let channel = channel.map_err(|error| Status::unavailable(error.to_string()))?;
-        ControlClient::new(channel).call(ControlCall { request, forwarded: false, ..Default::default() }).await
+        ControlClient::new(channel)
+            .call(ControlCall {
+                request,
+                forwarded: false,
+                ..Default::default()
+            })
+            .await
     };
-    let response = timeout(REQUEST_TIMEOUT, call).await.map_err(|_| Status::deadline_exceeded("timed out"))??;
+    let response = timeout(REQUEST_TIMEOUT, call)
+        .await
+        .map_err(|_| Status::deadline_exceeded("timed out"))??;
     match response.into_inner().outcome {
         Some(Outcome::Refusal(bytes)) => Err(Status::failed_precondition(
-            decode::<ControlError>(&bytes).map(|error| error.message).unwrap_or_default(),
+            decode::<ControlError>(&bytes)
+                .map(|error| error.message)
+                .unwrap_or_default(),
         )),
         _ => Ok(()),
     }

@@ -33,8 +33,19 @@ pub(super) struct Parts {
 }
 
 pub(super) fn launch(config: &ManagerConfig, parts: Parts) -> Result<Manager, ManagerError> {
-    let Parts { log, restored, member, server, address, stop } = parts;
-    let own = Member { raft_id: member.raft_id, node: config.node, address: advertised(config, address) };
+    let Parts {
+        log,
+        restored,
+        member,
+        server,
+        address,
+        stop,
+    } = parts;
+    let own = Member {
+        raft_id: member.raft_id,
+        node: config.node,
+        address: advertised(config, address),
+    };
     let core = ControlPlane::new(PlaneConfig::new(member.raft_id, config.node, rand::random()), restored)?;
     let connector = ManagerConnector::new(&config.tls.client);
     let (mailbox, inbox) = Mailbox::new();
@@ -82,7 +93,12 @@ pub(super) fn launch(config: &ManagerConfig, parts: Parts) -> Result<Manager, Ma
         handle: handle.clone(),
         stop: stop.clone(),
     };
-    Ok(Manager { handle, address, stop, supervisor: shoal_spawn::spawn(supervisor.run()) })
+    Ok(Manager {
+        handle,
+        address,
+        stop,
+        supervisor: shoal_spawn::spawn(supervisor.run()),
+    })
 }
 
 /// Runs the driver on a dedicated thread, where it may block.
@@ -134,7 +150,10 @@ impl Supervisor {
         };
         match &end {
             ManagerExit::Failed(error) => {
-                tracing::error!(error = error as &dyn std::error::Error, "the manager stopped with an error");
+                tracing::error!(
+                    error = error as &dyn std::error::Error,
+                    "the manager stopped with an error"
+                );
             }
             end => tracing::info!(?end, "the manager stopped"),
         }

@@ -33,11 +33,24 @@ impl Manager {
         let (mut log, restored) = FileLog::open(&log_directory(&config), config.data_keys.clone())?;
         let (server, address, stop) = bind_server(&config).await?;
         let recovery_node = new_recovery_node(&config, address);
-        let member = MemberFile { raft_id: recovery_node.raft_id, ..member };
+        let member = MemberFile {
+            raft_id: recovery_node.raft_id,
+            ..member
+        };
         let recovery = recover(&restored, &recovery_node, now())?;
         let restored = persist_recovery(&config, &mut log, member, &recovery)?;
         tracing::warn!(demoted = ?recovery.demoted, "forced a new cluster: this manager is now the only Raft member");
-        launch(&config, Parts { log, restored, member, server, address, stop })
+        launch(
+            &config,
+            Parts {
+                log,
+                restored,
+                member,
+                server,
+                address,
+                stop,
+            },
+        )
     }
 }
 
@@ -55,20 +68,47 @@ impl Manager {
         check_node_description(&parameters.description)?;
         let (mut log, _) = open_empty_log(&config)?;
         let (server, address, stop) = bind_server(&config).await?;
-        let RestoreParameters { description, availability, data_path_address } = parameters;
+        let RestoreParameters {
+            description,
+            availability,
+            data_path_address,
+        } = parameters;
         let manager = new_recovery_node(&config, address);
-        let member =
-            MemberFile { raft_id: manager.raft_id, node: config.node, cluster: config.cluster, recovering: false };
-        let restore_node = RestoreNode { manager, description, availability, data_path_address };
+        let member = MemberFile {
+            raft_id: manager.raft_id,
+            node: config.node,
+            cluster: config.cluster,
+            recovering: false,
+        };
+        let restore_node = RestoreNode {
+            manager,
+            description,
+            availability,
+            data_path_address,
+        };
         let recovery = restore_backup(&backup.snapshot, &restore_node, now())?;
         member.save(&config.data_dir)?;
         log.append(recovery.persist.clone())?;
-        launch(&config, Parts { log, restored: recovery.restored(), member, server, address, stop })
+        launch(
+            &config,
+            Parts {
+                log,
+                restored: recovery.restored(),
+                member,
+                server,
+                address,
+                stop,
+            },
+        )
     }
 }
 
 fn new_recovery_node(config: &ManagerConfig, bound: SocketAddr) -> RecoveryNode {
-    RecoveryNode { raft_id: new_raft_id(), node: config.node, address: advertised(config, bound) }
+    RecoveryNode {
+        raft_id: new_raft_id(),
+        node: config.node,
+        address: advertised(config, bound),
+    }
 }
 
 /// Persists a recovery and returns the resulting log contents.
@@ -78,9 +118,17 @@ fn persist_recovery(
     member: MemberFile,
     recovery: &Recovery,
 ) -> Result<Restored, ManagerError> {
-    MemberFile { recovering: true, ..member }.save(&config.data_dir)?;
+    MemberFile {
+        recovering: true,
+        ..member
+    }
+    .save(&config.data_dir)?;
     log.append(recovery.persist.clone())?;
-    MemberFile { recovering: false, ..member }.save(&config.data_dir)?;
+    MemberFile {
+        recovering: false,
+        ..member
+    }
+    .save(&config.data_dir)?;
     Ok(recovery.restored())
 }
 

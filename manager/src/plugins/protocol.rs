@@ -93,7 +93,10 @@ fn endpoint(service: &Service) -> PluginEndpointSpec<'_> {
         EndpointMode::Vip => 0,
         EndpointMode::DnsRoundRobin => 1,
     };
-    PluginEndpointSpec { mode, ports: ports.collect() }
+    PluginEndpointSpec {
+        mode,
+        ports: ports.collect(),
+    }
 }
 
 /// The `GetSecret` response. `DoNotReuse` is ignored, because values are never reused.
@@ -110,6 +113,9 @@ impl SecretResponse {
         if value.len() > PLUGIN_RESPONSE_BYTES {
             return Err(SecretError::TooLarge);
         }
-        STANDARD.decode(value).map(SensitiveBytes::from).map_err(|_| SecretError::Encoding)
+        STANDARD
+            .decode(value)
+            .map(SensitiveBytes::from)
+            .map_err(|_| SecretError::Encoding)
     }
 }

@@ -40,10 +40,24 @@ fn driver_request(driver: &str) -> DriverRequest {
         failures: 0,
         generic: GenericResources::default(),
     };
-    let spec = SecretOrConfigSpec { name: "key".to_owned(), ..SecretOrConfigSpec::default() };
+    let spec = SecretOrConfigSpec {
+        name: "key".to_owned(),
+        ..SecretOrConfigSpec::default()
+    };
     let (id, kind) = (SecretOrConfigId::from_random(1), SecretOrConfigKind::Secret);
-    let secret = Arc::new(SecretOrConfig { id, meta: Meta::default(), kind, spec });
-    DriverRequest { id, driver: driver.to_owned(), secret, task: Arc::new(task), service: None }
+    let secret = Arc::new(SecretOrConfig {
+        id,
+        meta: Meta::default(),
+        kind,
+        spec,
+    });
+    DriverRequest {
+        id,
+        driver: driver.to_owned(),
+        secret,
+        task: Arc::new(task),
+        service: None,
+    }
 }
 
 /// Starts a plugin that responds to `GetSecret` with this status and body. Returns a channel of the requests that it
@@ -62,14 +76,19 @@ fn serve(path: &Path, implements: &'static str, reply: (u16, String)) -> mpsc::R
                     reply
                 }
             };
-            let response = Response::builder().status(status).body(Full::new(Bytes::from(text))).unwrap();
+            let response = Response::builder()
+                .status(status)
+                .body(Full::new(Bytes::from(text)))
+                .unwrap();
             Ok::<_, Infallible>(response)
         }
     });
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             // A client that disconnects is not a plugin error.
-            let _ = hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), &plugin).await;
+            let _ = hyper::server::conn::http1::Builder::new()
+                .serve_connection(TokioIo::new(stream), &plugin)
+                .await;
         }
     });
     requests
@@ -84,7 +103,9 @@ async fn request_identifies_the_secret_and_task() {
     let root = tempfile::tempdir().unwrap();
     let reply = json!({ "Value": "cHc=", "Err": "", "DoNotReuse": true }).to_string();
     let mut received = serve(&root.path().join("vault.sock"), "secretprovider", (200, reply));
-    let value = fetch_secret(&directories(root.path()), &driver_request("vault"), PLUGIN_TIMEOUT).await.unwrap();
+    let value = fetch_secret(&directories(root.path()), &driver_request("vault"), PLUGIN_TIMEOUT)
+        .await
+        .unwrap();
     assert_eq!(value.reveal(), b"pw");
     let task = driver_request("vault").task;
     let wanted = json!({
@@ -101,28 +122,75 @@ async fn errors_name_the_fix_and_never_contain_the_secret() {
     let directories = directories(root.path());
     let large = json!({ "Value": "A".repeat(PLUGIN_RESPONSE_BYTES + 4) }).to_string();
     let plugins = [
-        ("refuses", "secretprovider", (200, json!({ "Err": "no such path" }).to_string()), "GetSecret: no such path"),
-        ("breaks", "secretprovider", (500, json!({ "Err": "sealed" }).to_string()), "GetSecret: sealed"),
-        ("leaks", "secretprovider", (500, json!({ "Value": "hidden" }).to_string()), "no reason given"),
-        ("numbers", "secretprovider", (200, json!({ "Value": 718_281_828 }).to_string()), "GetSecret is invalid"),
-        ("garbles", "secretprovider", (200, json!({ "Value": "hidden" }).to_string().replace('}', "]")), "is invalid"),
-        ("encodes", "secretprovider", (200, json!({ "Value": "hidden!" }).to_string()), "not valid base64"),
+        (
+            "refuses",
+            "secretprovider",
+            (200, json!({ "Err": "no such path" }).to_string()),
+            "GetSecret: no such path",
+        ),
+        (
+            "breaks",
+            "secretprovider",
+            (500, json!({ "Err": "sealed" }).to_string()),
+            "GetSecret: sealed",
+        ),
+        (
+            "leaks",
+            "secretprovider",
+            (500, json!({ "Value": "hidden" }).to_string()),
+            "no reason given",
+        ),
+        (
+            "numbers",
+            "secretprovider",
+            (200, json!({ "Value": 718_281_828 }).to_string()),
+            "GetSecret is invalid",
+        ),
+        (
+            "garbles",
+            "secretprovider",
+            (200, json!({ "Value": "hidden" }).to_string().replace('}', "]")),
+            "is invalid",
+        ),
+        (
+            "encodes",
+            "secretprovider",
+            (200, json!({ "Value": "hidden!" }).to_string()),
+            "not valid base64",
+        ),
         ("floods", "secretprovider", (200, large), "store a smaller secret"),
-        ("volumes", "VolumeDriver", (200, String::new()), "it must implement secretprovider"),
+        (
+            "volumes",
+            "VolumeDriver",
+            (200, String::new()),
+            "it must implement secretprovider",
+        ),
     ];
     for (name, implements, reply, expected) in plugins {
         let _received = serve(&root.path().join(format!("{name}.sock")), implements, reply);
-        let error =
-            shoal_fs::chain(&fetch_secret(&directories, &driver_request(name), PLUGIN_TIMEOUT).await.unwrap_err());
+        let error = shoal_fs::chain(
+            &fetch_secret(&directories, &driver_request(name), PLUGIN_TIMEOUT)
+                .await
+                .unwrap_err(),
+        );
         assert!(
             error.contains(expected) && !error.contains("hidden") && !error.contains("718281828"),
             "{name}: {error}"
         );
     }
-    let error = fetch_secret(&directories, &driver_request("none"), PLUGIN_TIMEOUT).await.unwrap_err().to_string();
-    assert!(error.contains("install it on every manager") && error.ends_with("none.sock"), "{error}");
+    let error = fetch_secret(&directories, &driver_request("none"), PLUGIN_TIMEOUT)
+        .await
+        .unwrap_err()
+        .to_string();
+    assert!(
+        error.contains("install it on every manager") && error.ends_with("none.sock"),
+        "{error}"
+    );
     drop(std::os::unix::net::UnixListener::bind(root.path().join("dead.sock")).unwrap());
-    let error = fetch_secret(&directories, &driver_request("dead"), PLUGIN_TIMEOUT).await.unwrap_err().to_string();
+    let error = fetch_secret(&directories, &driver_request("dead"), PLUGIN_TIMEOUT)
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(error.contains("dead.sock: check that it is running"), "{error}");
 }
 
@@ -141,6 +209,11 @@ async fn hanging_plugin_times_out() {
         rootfs: PathBuf::new(),
         propagated_mount: None,
     });
-    let error = fetch_secret(&registry, &driver_request("vault"), Duration::from_millis(300)).await.unwrap_err();
-    assert!(matches!(error, SecretError::Plugin(PluginError::TimedOut { .. })), "{error}");
+    let error = fetch_secret(&registry, &driver_request("vault"), Duration::from_millis(300))
+        .await
+        .unwrap_err();
+    assert!(
+        matches!(error, SecretError::Plugin(PluginError::TimedOut { .. })),
+        "{error}"
+    );
 }

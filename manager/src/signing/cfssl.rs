@@ -117,7 +117,9 @@ pub(super) struct Cfssl {
 
 impl fmt::Debug for Cfssl {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_struct("Cfssl").field("url", &self.url).finish_non_exhaustive()
+        out.debug_struct("Cfssl")
+            .field("url", &self.url)
+            .finish_non_exhaustive()
     }
 }
 
@@ -141,7 +143,11 @@ impl Cfssl {
             Some(client_cert) => builder.with_client_cert_resolver(client_cert),
             None => builder.with_no_client_auth(),
         };
-        Ok(Self { url, uri, tls: Arc::new(tls) })
+        Ok(Self {
+            url,
+            uri,
+            tls: Arc::new(tls),
+        })
     }
 
     /// Checks that the CA is reachable and presents a certificate from its root.
@@ -160,25 +166,47 @@ impl Cfssl {
             Some(signed) if response.success => Ok(signed.certificate),
             _ => {
                 let reasons: Vec<String> = response.errors.into_iter().map(|error| error.message).collect();
-                Err(CfsslError::Refused { url, reason: reasons.join("; ") })
+                Err(CfsslError::Refused {
+                    url,
+                    reason: reasons.join("; "),
+                })
             }
         }
     }
 
     async fn with_timeout<T>(&self, work: impl Future<Output = Result<T, CfsslError>>) -> Result<T, CfsslError> {
-        timeout(EXTERNAL_CA_TIMEOUT, work).await.map_err(|_| CfsslError::TimedOut(self.url.clone()))?
+        timeout(EXTERNAL_CA_TIMEOUT, work)
+            .await
+            .map_err(|_| CfsslError::TimedOut(self.url.clone()))?
     }
 
     async fn connect(&self) -> Result<TlsStream<TcpStream>, CfsslError> {
-        let unreachable = |source| CfsslError::Unreachable { url: self.url.clone(), source };
-        let host = self.uri.host().unwrap_or_default().trim_start_matches('[').trim_end_matches(']').to_owned();
-        let stream = TcpStream::connect((&*host, self.uri.port_u16().unwrap_or(443))).await.map_err(unreachable)?;
+        let unreachable = |source| CfsslError::Unreachable {
+            url: self.url.clone(),
+            source,
+        };
+        let host = self
+            .uri
+            .host()
+            .unwrap_or_default()
+            .trim_start_matches('[')
+            .trim_end_matches(']')
+            .to_owned();
+        let stream = TcpStream::connect((&*host, self.uri.port_u16().unwrap_or(443)))
+            .await
+            .map_err(unreachable)?;
         let name = ServerName::try_from(host).map_err(|_| CfsslError::Url(self.url.clone()))?;
-        TlsConnector::from(Arc::clone(&self.tls)).connect(name, stream).await.map_err(unreachable)
+        TlsConnector::from(Arc::clone(&self.tls))
+            .connect(name, stream)
+            .await
+            .map_err(unreachable)
     }
 
     async fn post(&self, request: &SignRequest) -> Result<(u16, Bytes), CfsslError> {
-        let broken = |source| CfsslError::Http { url: self.url.clone(), source };
+        let broken = |source| CfsslError::Http {
+            url: self.url.clone(),
+            source,
+        };
         let body = serde_json::to_vec(request).map_err(|error| broken(error.into()))?;
         let stream = self.connect().await?;
         let post = Post {

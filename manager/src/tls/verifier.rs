@@ -46,7 +46,12 @@ impl SwarmVerifier {
         expired: ExpiredPolicy,
     ) -> Self {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
-        Self { roots: Box::new(roots), clock: clock.clone(), expired, provider }
+        Self {
+            roots: Box::new(roots),
+            clock: clock.clone(),
+            expired,
+            provider,
+        }
     }
 
     /// Checks expiry and returns the time at which to validate the chain: the last moment at which the certificate and its
@@ -64,7 +69,10 @@ impl SwarmVerifier {
             return Err(CertificateError::ExpiredContext { time, not_after }.into());
         }
         let earliest = time.min(not_after).max(at(validity.not_before.0));
-        let ends = intermediates.iter().filter_map(|der| Validity::from_der(der).ok()).map(|it| at(it.not_after.0));
+        let ends = intermediates
+            .iter()
+            .filter_map(|der| Validity::from_der(der).ok())
+            .map(|it| at(it.not_after.0));
         Ok(ends.filter(|end| *end >= earliest).fold(not_after, Ord::min))
     }
 
@@ -75,7 +83,9 @@ impl SwarmVerifier {
 
 impl fmt::Debug for SwarmVerifier {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_struct("SwarmVerifier").field("expired", &self.expired).finish_non_exhaustive()
+        out.debug_struct("SwarmVerifier")
+            .field("expired", &self.expired)
+            .finish_non_exhaustive()
     }
 }
 
@@ -93,7 +103,9 @@ impl ServerCertVerifier for SwarmVerifier {
         _now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
         let (roots, provider) = (Arc::new((self.roots)()?), Arc::clone(&self.provider));
-        let verifier = WebPkiServerVerifier::builder_with_provider(roots, provider).build().map_err(builder_error)?;
+        let verifier = WebPkiServerVerifier::builder_with_provider(roots, provider)
+            .build()
+            .map_err(builder_error)?;
         verifier.verify_server_cert(
             end_entity,
             intermediates,
@@ -143,8 +155,14 @@ impl ClientCertVerifier for SwarmVerifier {
         _now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
         let (roots, provider) = (Arc::new((self.roots)()?), Arc::clone(&self.provider));
-        let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider).build().map_err(builder_error)?;
-        verifier.verify_client_cert(end_entity, intermediates, self.validation_time(end_entity, intermediates)?)
+        let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider)
+            .build()
+            .map_err(builder_error)?;
+        verifier.verify_client_cert(
+            end_entity,
+            intermediates,
+            self.validation_time(end_entity, intermediates)?,
+        )
     }
 
     fn verify_tls12_signature(
@@ -194,8 +212,15 @@ mod tests {
         expired: ExpiredPolicy,
     ) -> bool {
         let (node, cluster) = (NodeId::from_random(1), ClusterId::from_random(2));
-        let issuance = IssueParams { node, role: Role::Manager, cluster, expiry: DAY };
-        let pem = root.sign(&KeyAndRequest::generate().unwrap().request_pem, &issuance, signed).unwrap();
+        let issuance = IssueParams {
+            node,
+            role: Role::Manager,
+            cluster,
+            expiry: DAY,
+        };
+        let pem = root
+            .sign(&KeyAndRequest::generate().unwrap().request_pem, &issuance, signed)
+            .unwrap();
         let certificate = CertificateDer::from_pem_slice(pem.as_bytes()).unwrap();
         let anchor = CertificateDer::from_pem_slice(trusted.certificate_pem().as_bytes()).unwrap();
         let roots = move || {
@@ -206,7 +231,12 @@ mod tests {
         let verifier = SwarmVerifier::new(roots, clock, expired);
         let name = ServerName::try_from(crate::tls::MANAGER_SERVER_NAME).unwrap();
         let as_client = verifier.verify_client_cert(&certificate, &[], UnixTime::now()).is_ok();
-        assert_eq!(verifier.verify_server_cert(&certificate, &[], &name, &[], UnixTime::now()).is_ok(), as_client);
+        assert_eq!(
+            verifier
+                .verify_server_cert(&certificate, &[], &name, &[], UnixTime::now())
+                .is_ok(),
+            as_client
+        );
         as_client
     }
 
@@ -216,38 +246,73 @@ mod tests {
         let clock = SwarmClock::default();
         let accepts = |signed, clock, expired| is_accepted(&root, &root, signed, clock, expired);
         assert!(accepts(days_ago(0), &clock, ExpiredPolicy::Reject));
-        assert!(accepts(days_ago(-100), &clock, ExpiredPolicy::Reject), "signed by a clock that is ahead");
+        assert!(
+            accepts(days_ago(-100), &clock, ExpiredPolicy::Reject),
+            "signed by a clock that is ahead"
+        );
         assert!(!accepts(days_ago(2), &clock, ExpiredPolicy::Reject));
         assert!(accepts(days_ago(2), &clock, ExpiredPolicy::Allow));
         clock.set(days_ago(2));
-        assert!(accepts(days_ago(2), &clock, ExpiredPolicy::Reject), "this host's clock is ahead");
+        assert!(
+            accepts(days_ago(2), &clock, ExpiredPolicy::Reject),
+            "this host's clock is ahead"
+        );
     }
 
     #[test]
     fn a_certificate_may_outlive_its_cross_signed_root() {
         let accepts = |rotated: Timestamp, expiry: Duration| {
             let old = RootSigner::generate(rotated).unwrap().to_stored();
-            let rotating = RootCa { next_root: rotate(&old, RotationTarget::New, rotated).unwrap().to, ..old.clone() };
+            let rotating = RootCa {
+                next_root: rotate(&old, RotationTarget::New, rotated).unwrap().to,
+                ..old.clone()
+            };
             let (node, cluster) = (NodeId::from_random(1), ClusterId::from_random(2));
-            let issuance = IssueParams { node, role: Role::Worker, cluster, expiry };
+            let issuance = IssueParams {
+                node,
+                role: Role::Worker,
+                cluster,
+                expiry,
+            };
             let request = KeyAndRequest::generate().unwrap().request_pem;
-            let pem = RootSigner::from_stored(&rotating).unwrap().sign(&request, &issuance, rotated).unwrap();
-            let chain: Vec<_> = CertificateDer::pem_slice_iter(pem.as_bytes()).map(Result::unwrap).collect();
+            let pem = RootSigner::from_stored(&rotating)
+                .unwrap()
+                .sign(&request, &issuance, rotated)
+                .unwrap();
+            let chain: Vec<_> = CertificateDer::pem_slice_iter(pem.as_bytes())
+                .map(Result::unwrap)
+                .collect();
             let mut roots = RootCertStore::empty();
-            roots.add(CertificateDer::from_pem_slice(old.certificate_pem.as_bytes()).unwrap()).unwrap();
+            roots
+                .add(CertificateDer::from_pem_slice(old.certificate_pem.as_bytes()).unwrap())
+                .unwrap();
             let verifier = SwarmVerifier::new(move || Ok(roots.clone()), &SwarmClock::default(), ExpiredPolicy::Reject);
-            verifier.verify_client_cert(&chain[0], &chain[1..], UnixTime::now()).is_ok()
+            verifier
+                .verify_client_cert(&chain[0], &chain[1..], UnixTime::now())
+                .is_ok()
         };
         let century = DAY * 36_500;
         assert!(accepts(days_ago(1), century));
-        assert!(!accepts(days_ago(21 * 365), century), "the cross-signed root has expired");
+        assert!(
+            !accepts(days_ago(21 * 365), century),
+            "the cross-signed root has expired"
+        );
     }
 
     #[test]
     fn rejects_certificates_of_another_root() {
-        let (ours, theirs) = (RootSigner::generate(days_ago(3)).unwrap(), RootSigner::generate(days_ago(3)).unwrap());
+        let (ours, theirs) = (
+            RootSigner::generate(days_ago(3)).unwrap(),
+            RootSigner::generate(days_ago(3)).unwrap(),
+        );
         for signed in [0, 2, -2] {
-            assert!(!is_accepted(&ours, &theirs, days_ago(signed), &SwarmClock::default(), ExpiredPolicy::Allow));
+            assert!(!is_accepted(
+                &ours,
+                &theirs,
+                days_ago(signed),
+                &SwarmClock::default(),
+                ExpiredPolicy::Allow
+            ));
         }
     }
 }

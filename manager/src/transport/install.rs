@@ -39,7 +39,13 @@ impl InstallJob {
                 }
             };
             // Fails only if the driver has exited, which also stops this actor.
-            let _ = self.events.send(PeerEvent::SnapshotSent { to: self.member.raft_id, outcome }).await;
+            let _ = self
+                .events
+                .send(PeerEvent::SnapshotSent {
+                    to: self.member.raft_id,
+                    outcome,
+                })
+                .await;
         }
     }
 
@@ -48,8 +54,13 @@ impl InstallJob {
         // Encoding takes seconds for a large swarm, so use a blocking thread.
         let data = spawn_blocking(move || store.encode()).await??;
         let expected_peer = self.certificates.expected_peer(self.member.node);
-        let channel = self.connector.connect_member(&self.member.address, expected_peer).await?;
-        RaftClient::new(channel).install(tokio_stream::iter(chunks(message, data.into()))).await?;
+        let channel = self
+            .connector
+            .connect_member(&self.member.address, expected_peer)
+            .await?;
+        RaftClient::new(channel)
+            .install(tokio_stream::iter(chunks(message, data.into())))
+            .await?;
         Ok(())
     }
 }
@@ -61,7 +72,11 @@ fn chunks(message: Bytes, data: Bytes) -> impl Iterator<Item = SnapshotChunk> + 
         let from = index * SNAPSHOT_CHUNK_BYTES;
         let to = (from + SNAPSHOT_CHUNK_BYTES).min(data.len());
         let message = if index == 0 { message.clone() } else { Bytes::new() };
-        SnapshotChunk { message, data: data.slice(from..to), last: index + 1 == count }
+        SnapshotChunk {
+            message,
+            data: data.slice(from..to),
+            last: index + 1 == count,
+        }
     })
 }
 
@@ -78,7 +93,11 @@ mod tests {
             assert_eq!(all.iter().map(|chunk| chunk.data.len()).sum::<usize>(), length);
             assert_eq!(all.iter().filter(|chunk| chunk.last).count(), 1);
             assert!(all.last().unwrap().last);
-            assert!(all.iter().enumerate().all(|(index, chunk)| chunk.message.is_empty() == (index > 0)));
+            assert!(
+                all.iter()
+                    .enumerate()
+                    .all(|(index, chunk)| chunk.message.is_empty() == (index > 0))
+            );
         }
     }
 }

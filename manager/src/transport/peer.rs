@@ -66,7 +66,14 @@ impl Peer {
             address: self.own.address.clone(),
         };
         let pump = async {
-            if batches.send(RaftBatch { messages: Vec::new(), sender: Some(sender) }).await.is_err() {
+            if batches
+                .send(RaftBatch {
+                    messages: Vec::new(),
+                    sender: Some(sender),
+                })
+                .await
+                .is_err()
+            {
                 return;
             }
             while let Some(batch) = next_batch(&mut self.messages).await {

@@ -15,7 +15,11 @@ impl PeerRuntime {
     /// The thread calls `on_idle` when it runs out of work.
     pub(crate) fn start(on_idle: fn()) -> io::Result<Self> {
         let mut builder = Builder::new_multi_thread();
-        builder.worker_threads(1).thread_name("shoal-peers").on_thread_start(priority::raise).on_thread_park(on_idle);
+        builder
+            .worker_threads(1)
+            .thread_name("shoal-peers")
+            .on_thread_start(priority::raise)
+            .on_thread_park(on_idle);
         let runtime = builder.enable_all().build()?;
         Ok(Self(Some(runtime)))
     }
@@ -23,7 +27,9 @@ impl PeerRuntime {
     /// Returns the runtime's handle. Tasks on it must not compute for long or block on disk I/O.
     pub(crate) fn handle(&self) -> Handle {
         // The runtime is `None` only during drop.
-        self.0.as_ref().map_or_else(Handle::current, |runtime| runtime.handle().clone())
+        self.0
+            .as_ref()
+            .map_or_else(Handle::current, |runtime| runtime.handle().clone())
     }
 }
 

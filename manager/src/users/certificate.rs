@@ -33,7 +33,9 @@ pub fn create_ca(cluster: ClusterId) -> Result<Issued, Failure> {
 /// Fails if the CA is damaged.
 pub fn issue(ca: &Issued, name: &str, key: UserKey, lifetime: Duration) -> Result<Issued, Failure> {
     let mut params = CertificateParams::default();
-    params.distinguished_name.push(DnType::OrganizationalUnitName, format!("{}.{}", key.id, key.serial));
+    params
+        .distinguished_name
+        .push(DnType::OrganizationalUnitName, format!("{}.{}", key.id, key.serial));
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
     sign(params, name, lifetime, Some(ca))
 }
@@ -73,9 +75,10 @@ fn sign(mut params: CertificateParams, name: &str, lifetime: Duration, ca: Optio
     params.use_authority_key_identifier_extension = ca.is_some();
     let key = KeyPair::generate()?;
     let certificate = match ca {
-        Some(ca) => {
-            params.signed_by(&key, &Issuer::from_ca_cert_pem(&ca.public, KeyPair::from_pem(&ca.private.0)?)?)?
-        }
+        Some(ca) => params.signed_by(
+            &key,
+            &Issuer::from_ca_cert_pem(&ca.public, KeyPair::from_pem(&ca.private.0)?)?,
+        )?,
         None => params.self_signed(&key)?,
     };
     Ok(Issued {
@@ -105,9 +108,23 @@ impl Holder {
         let subject = certificate.subject();
         let key = subject.iter_organizational_unit().next().and_then(|unit| {
             let (id, serial) = unit.as_str().ok()?.split_once('.')?;
-            Some(UserKey { id: id.parse().ok()?, serial: serial.parse().ok()? })
+            Some(UserKey {
+                id: id.parse().ok()?,
+                serial: serial.parse().ok()?,
+            })
         });
-        let name = subject.iter_common_name().next()?.as_str().ok()?.escape_debug().take(64).collect();
-        Some(Self { name, key, expires: timestamp(certificate.validity().not_after.to_datetime()) })
+        let name = subject
+            .iter_common_name()
+            .next()?
+            .as_str()
+            .ok()?
+            .escape_debug()
+            .take(64)
+            .collect();
+        Some(Self {
+            name,
+            key,
+            expires: timestamp(certificate.validity().not_after.to_datetime()),
+        })
     }
 }

@@ -38,11 +38,20 @@ impl Issuers {
     /// # Errors
     /// Fails unless the token meets all conditions.
     pub async fn verify(&self, trust: &OidcTrust, token: &str) -> Result<String, TokenError> {
-        let keys = self.0.lock().await.entry([trust.issuer.clone(), trust.roots.clone()]).or_default().clone();
+        let keys = self
+            .0
+            .lock()
+            .await
+            .entry([trust.issuer.clone(), trust.roots.clone()])
+            .or_default()
+            .clone();
         let mut keys = keys.lock().await;
         let check = |keys: &Keys| {
-            let (_, keys) =
-                keys.fetched.as_ref().filter(|(at, _)| at.elapsed() < OIDC_KEYS_LIFETIME).ok_or(TokenError::Issuer)?;
+            let (_, keys) = keys
+                .fetched
+                .as_ref()
+                .filter(|(at, _)| at.elapsed() < OIDC_KEYS_LIFETIME)
+                .ok_or(TokenError::Issuer)?;
             verify(token, keys, trust, OffsetDateTime::now_utc().unix_timestamp() as f64)
         };
         match check(&keys) {
@@ -50,7 +59,10 @@ impl Issuers {
                 if keys.tried_at.is_none_or(|at| at.elapsed() >= OIDC_REFRESH_MIN) => {}
             checked => return checked,
         }
-        match tokio::time::timeout(OIDC_FETCH_TIMEOUT, fetch(trust)).await.unwrap_or_else(|late| Err(late.into())) {
+        match tokio::time::timeout(OIDC_FETCH_TIMEOUT, fetch(trust))
+            .await
+            .unwrap_or_else(|late| Err(late.into()))
+        {
             Ok(fetched) => keys.fetched = Some((Instant::now(), fetched)),
             Err(error) => tracing::warn!(
                 issuer = trust.issuer,
@@ -64,8 +76,14 @@ impl Issuers {
 }
 
 async fn fetch(trust: &OidcTrust) -> Result<Vec<Value>, Failure> {
-    let configuration =
-        get(trust, &format!("{}/.well-known/openid-configuration", trust.issuer.trim_end_matches('/'))).await?;
+    let configuration = get(
+        trust,
+        &format!(
+            "{}/.well-known/openid-configuration",
+            trust.issuer.trim_end_matches('/')
+        ),
+    )
+    .await?;
     let set = get(trust, keys_url(&configuration, &trust.issuer)?).await?;
     Ok(set["keys"].as_array().ok_or("it lists no keys")?.clone())
 }
@@ -75,17 +93,23 @@ fn keys_url<'a>(configuration: &'a Value, issuer: &str) -> Result<&'a str, Failu
     if configuration["issuer"] != issuer {
         return Err(format!("its configuration is for the issuer {}", configuration["issuer"]).into());
     }
-    Ok(configuration["jwks_uri"].as_str().ok_or("its configuration has no jwks_uri")?)
+    Ok(configuration["jwks_uri"]
+        .as_str()
+        .ok_or("its configuration has no jwks_uri")?)
 }
 
 async fn get(trust: &OidcTrust, url: &str) -> Result<Value, Failure> {
     let client = Client::builder(TokioExecutor::new()).build(https_connector(&trust.roots).await?);
-    let request = hyper::Request::get(url).header("user-agent", "shoal").body(Empty::<Bytes>::new())?;
+    let request = hyper::Request::get(url)
+        .header("user-agent", "shoal")
+        .body(Empty::<Bytes>::new())?;
     let (head, body) = client.request(request).await?.into_parts();
     if head.status != hyper::StatusCode::OK {
         return Err(format!("{url} returned {}", head.status).into());
     }
-    Ok(serde_json::from_slice(&Limited::new(body, OIDC_RESPONSE_BYTES_MAX).collect().await?.to_bytes())?)
+    Ok(serde_json::from_slice(
+        &Limited::new(body, OIDC_RESPONSE_BYTES_MAX).collect().await?.to_bytes(),
+    )?)
 }
 
 #[cfg(test)]
@@ -97,9 +121,14 @@ mod tests {
     #[test]
     fn only_the_issuers_own_configuration_is_used() {
         let url = |issuer: Value| {
-            keys_url(&json!({"issuer": issuer, "jwks_uri": "https://keys"}), "https://ci").ok().map(str::to_owned)
+            keys_url(&json!({"issuer": issuer, "jwks_uri": "https://keys"}), "https://ci")
+                .ok()
+                .map(str::to_owned)
         };
         assert_eq!(url(json!("https://ci")).as_deref(), Some("https://keys"));
-        assert_eq!([json!("https://ci/"), json!("https://other"), Value::Null].map(url), [None, None, None]);
+        assert_eq!(
+            [json!("https://ci/"), json!("https://other"), Value::Null].map(url),
+            [None, None, None]
+        );
     }
 }

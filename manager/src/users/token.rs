@@ -29,7 +29,11 @@ pub enum TokenError {
 /// Returns the token's subject. `keys` are JSON Web Keys, and `now` is in seconds since 1970.
 pub(super) fn verify(token: &str, keys: &[Value], trust: &OidcTrust, now: f64) -> Result<String, TokenError> {
     let claims = signed_claims(token, keys).ok_or(TokenError::Signature)?;
-    let has_begun = |name: &str| claims[name].as_f64().is_some_and(|start| start - OIDC_CLOCK_SKEW <= now);
+    let has_begun = |name: &str| {
+        claims[name]
+            .as_f64()
+            .is_some_and(|start| start - OIDC_CLOCK_SKEW <= now)
+    };
     if claims["iat"].is_null() {
         return Err(TokenError::Missing("iat"));
     }
@@ -39,17 +43,34 @@ pub(super) fn verify(token: &str, keys: &[Value], trust: &OidcTrust, now: f64) -
     {
         return Err(TokenError::Time);
     }
-    let subject = claims["sub"].as_str().filter(|subject| !subject.is_empty()).ok_or(TokenError::Missing("sub"))?;
-    let require = |name: &str, is_met: bool| if is_met { Ok(()) } else { Err(TokenError::Claim(name.to_owned())) };
+    let subject = claims["sub"]
+        .as_str()
+        .filter(|subject| !subject.is_empty())
+        .ok_or(TokenError::Missing("sub"))?;
+    let require = |name: &str, is_met: bool| {
+        if is_met {
+            Ok(())
+        } else {
+            Err(TokenError::Claim(name.to_owned()))
+        }
+    };
     require("iss", claims["iss"] == trust.issuer)?;
     // Any other audience could use the token here, so the user's claims must name it.
-    let audiences = claims["aud"].as_array().map_or(std::slice::from_ref(&claims["aud"]), Vec::as_slice);
+    let audiences = claims["aud"]
+        .as_array()
+        .map_or(std::slice::from_ref(&claims["aud"]), Vec::as_slice);
     let is_own = |audience: &Value| *audience == trust.audience;
     let is_named = |audience: &Value| trust.claims.get("aud").is_some_and(|named| audience == named);
-    require("aud", audiences.iter().any(is_own) && audiences.iter().all(|it| is_own(it) || is_named(it)))?;
+    require(
+        "aud",
+        audiences.iter().any(is_own) && audiences.iter().all(|it| is_own(it) || is_named(it)),
+    )?;
     // The party that requested the token. A service account requests its own.
     let party = &claims["azp"];
-    require("azp", party.is_null() || is_own(party) || party == subject || trust.claims.contains_key("azp"))?;
+    require(
+        "azp",
+        party.is_null() || is_own(party) || party == subject || trust.claims.contains_key("azp"),
+    )?;
     for (name, wanted) in &trust.claims {
         require(name, has(&claims[name], wanted))?;
     }
@@ -69,8 +90,9 @@ fn signed_claims(token: &str, keys: &[Value]) -> Option<Value> {
     let decode = |text: &str| BASE64_URL_SAFE_NO_PAD.decode(text.trim_end_matches('=')).ok();
     let (message, signature) = token.rsplit_once('.')?;
     let (header, claims) = message.split_once('.')?;
-    let header: Value =
-        serde_json::from_slice(&decode(header)?).ok().filter(|header: &Value| header["crit"].is_null())?;
+    let header: Value = serde_json::from_slice(&decode(header)?)
+        .ok()
+        .filter(|header: &Value| header["crit"].is_null())?;
     let signature = decode(signature)?;
     keys.iter()
         .filter(|key| header["kid"].is_null() || key["kid"] == header["kid"])
@@ -78,9 +100,12 @@ fn signed_claims(token: &str, keys: &[Value]) -> Option<Value> {
         .find_map(|key| {
             let part = |name: &str| decode(key[name].as_str()?);
             match (header["alg"].as_str()?, key["kty"].as_str()?) {
-                ("RS256", "RSA") => RsaPublicKeyComponents { n: part("n")?, e: part("e")? }
-                    .verify(&RSA_PKCS1_2048_8192_SHA256, message.as_bytes(), &signature)
-                    .ok(),
+                ("RS256", "RSA") => RsaPublicKeyComponents {
+                    n: part("n")?,
+                    e: part("e")?,
+                }
+                .verify(&RSA_PKCS1_2048_8192_SHA256, message.as_bytes(), &signature)
+                .ok(),
                 ("ES256", "EC") if key["crv"] == "P-256" => {
                     UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, [vec![4], part("x")?, part("y")?].concat())
                         .verify(message.as_bytes(), &signature)
@@ -133,17 +158,24 @@ mod tests {
             let mut claims =
                 json!({"iss": "https://ci", "aud": ["shoal"], "iat": 890, "exp": 1000, "project": 7, "sub": "job"});
             claims[name] = value;
-            let message =
-                format!("{}.{}", encode(json!({"alg": algorithm, "kid": "1"}).to_string()), encode(claims.to_string()));
+            let message = format!(
+                "{}.{}",
+                encode(json!({"alg": algorithm, "kid": "1"}).to_string()),
+                encode(claims.to_string())
+            );
             format!("{message}.{}", encode(pair.sign(&random, message.as_bytes()).unwrap()))
         };
         let check = |token: &str| verify(token, &keys, &trust, 900.0);
         let good = token("ES256", "nbf", json!(910));
         assert_eq!(check(&good), Ok("job".to_owned()));
         let with = |name: &str, value: Value| check(&token("ES256", name, value));
-        for (name, value) in
-            [("exp", json!(800)), ("exp", Value::Null), ("nbf", json!(990)), ("nbf", json!("0")), ("iat", json!(990))]
-        {
+        for (name, value) in [
+            ("exp", json!(800)),
+            ("exp", Value::Null),
+            ("nbf", json!(990)),
+            ("nbf", json!("0")),
+            ("iat", json!(990)),
+        ] {
             assert_eq!(with(name, value), Err(TokenError::Time), "{name}");
         }
         for (name, value) in [("iat", Value::Null), ("sub", Value::Null), ("sub", json!(""))] {
@@ -165,8 +197,14 @@ mod tests {
             assert_eq!(with(name, json!(value)), Ok("job".to_owned()));
         }
         for (name, value) in [("aud", json!(["other", "shoal"])), ("azp", json!("other"))] {
-            let trust = OidcTrust { claims: [(name.into(), "other".into())].into(), ..trust.clone() };
-            assert_eq!(verify(&token("ES256", name, value), &keys, &trust, 900.0), Ok("job".to_owned()));
+            let trust = OidcTrust {
+                claims: [(name.into(), "other".into())].into(),
+                ..trust.clone()
+            };
+            assert_eq!(
+                verify(&token("ES256", name, value), &keys, &trust, 900.0),
+                Ok("job".to_owned())
+            );
         }
         for (name, value) in [
             ("use", json!("enc")),
@@ -176,13 +214,20 @@ mod tests {
         ] {
             let mut keys = keys.clone();
             keys[0][name] = value;
-            assert_eq!(verify(&good, &keys, &trust, 900.0), Err(TokenError::Signature), "{name}");
+            assert_eq!(
+                verify(&good, &keys, &trust, 900.0),
+                Err(TokenError::Signature),
+                "{name}"
+            );
         }
         for algorithm in ["none", "HS256", "RS256"] {
             assert_eq!(check(&token(algorithm, "nbf", Value::Null)), Err(TokenError::Signature));
         }
         for index in 0..good.len() {
-            assert_eq!(check(&[&good[..index], &good[index + 1..]].concat()), Err(TokenError::Signature));
+            assert_eq!(
+                check(&[&good[..index], &good[index + 1..]].concat()),
+                Err(TokenError::Signature)
+            );
         }
     }
 }

@@ -74,11 +74,18 @@ impl FileLog {
             match contents.tail {
                 Tail::None => {}
                 // A segment is finished before the next one starts, so only the last can have a torn tail.
-                Tail::Torn(_) if !last => return Err(LogError::Corrupt { path, offset: contents.end }),
+                Tail::Torn(_) if !last => {
+                    return Err(LogError::Corrupt {
+                        path,
+                        offset: contents.end,
+                    });
+                }
                 Tail::Torn(_) | Tail::Zeros => contents.truncate_tail(&path)?,
             }
-            let highest =
-                replay.apply(contents.records).map_err(|()| LogError::Corrupt { path: path.clone(), offset: 0 })?;
+            let highest = replay.apply(contents.records).map_err(|()| LogError::Corrupt {
+                path: path.clone(),
+                offset: 0,
+            })?;
             finished.push_back(FinishedSegment { path, highest });
         }
         let snapshot_index = snapshot.as_ref().map_or(0, |snapshot| snapshot.index);
@@ -91,7 +98,11 @@ impl FileLog {
             current: None,
             current_sequence: names.segments.last().copied().unwrap_or(0),
             current_highest: 0,
-            last_index: contents.entries.last().map_or(0, |entry| entry.index).max(snapshot_index),
+            last_index: contents
+                .entries
+                .last()
+                .map_or(0, |entry| entry.index)
+                .max(snapshot_index),
             snapshot_index,
             old_snapshots_kept: 0,
             hard_state: contents.hard_state.clone(),
@@ -99,13 +110,20 @@ impl FileLog {
         };
         // A crash between writing the leader's snapshot and the record that refers to it leaves entries that contradict
         // the snapshot. They were dropped above, and the reset record in the new segment makes that permanent.
-        let reset = contents.entries.is_empty().then_some(snapshot_index).filter(|index| *index > 0);
+        let reset = contents
+            .entries
+            .is_empty()
+            .then_some(snapshot_index)
+            .filter(|index| *index > 0);
         log.start_segment(reset)?;
         Ok((log, contents))
     }
 
     fn try_append(&mut self, write: Persist) -> Result<(), LogError> {
-        let mut record = Record { entries: write.entries, ..Record::default() };
+        let mut record = Record {
+            entries: write.entries,
+            ..Record::default()
+        };
         let mut last_index = self.last_index;
         if let Some(snapshot) = &write.snapshot {
             self.write_snapshot(snapshot)?;
@@ -113,13 +131,24 @@ impl FileLog {
             last_index = snapshot.index;
         }
         for (position, entry) in record.entries.iter().enumerate() {
-            let follows = if position == 0 { entry.index <= last_index + 1 } else { entry.index == last_index + 1 };
+            let follows = if position == 0 {
+                entry.index <= last_index + 1
+            } else {
+                entry.index == last_index + 1
+            };
             if !follows {
-                return Err(LogError::Order { expected: last_index + 1, found: entry.index });
+                return Err(LogError::Order {
+                    expected: last_index + 1,
+                    found: entry.index,
+                });
             }
             last_index = entry.index;
         }
-        let deferred = if self.hard_state_deferred { self.hard_state.clone() } else { None };
+        let deferred = if self.hard_state_deferred {
+            self.hard_state.clone()
+        } else {
+            None
+        };
         record.hard_state = write.hard_state.or(deferred);
         let is_deferred = !write.must_sync && record.entries.is_empty() && record.reset.is_none();
         if !is_deferred {
@@ -138,7 +167,11 @@ impl FileLog {
         if let Some(snapshot) = &write.snapshot {
             self.retire_snapshots_before(snapshot.index)?;
         }
-        if self.current.as_ref().is_some_and(|segment| segment.len() >= SEGMENT_BYTES) {
+        if self
+            .current
+            .as_ref()
+            .is_some_and(|segment| segment.len() >= SEGMENT_BYTES)
+        {
             self.start_segment(None)?;
         }
         Ok(())
@@ -157,9 +190,16 @@ impl FileLog {
 
     fn write_snapshot(&mut self, snapshot: &SnapshotRecord) -> Result<(), LogError> {
         if snapshot.index < self.snapshot_index {
-            return Err(LogError::Order { expected: self.snapshot_index, found: snapshot.index });
+            return Err(LogError::Order {
+                expected: self.snapshot_index,
+                found: snapshot.index,
+            });
         }
-        snapshot::write(&snapshot_path(&self.directory, snapshot.index), self.keys.current(), snapshot)?;
+        snapshot::write(
+            &snapshot_path(&self.directory, snapshot.index),
+            self.keys.current(),
+            snapshot,
+        )?;
         sync_directory(&self.directory)?;
         self.snapshot_index = snapshot.index;
         Ok(())
@@ -175,9 +215,15 @@ impl FileLog {
     }
 
     fn retire_snapshots_before(&self, index: u64) -> Result<(), LogError> {
-        let old: Vec<u64> = list(&self.directory)?.snapshots.into_iter().filter(|old| *old < index).collect();
+        let old: Vec<u64> = list(&self.directory)?
+            .snapshots
+            .into_iter()
+            .filter(|old| *old < index)
+            .collect();
         let excess = old.len().saturating_sub(self.old_snapshots_kept);
-        old.into_iter().take(excess).try_for_each(|old| snapshot::retire(&snapshot_path(&self.directory, old)))?;
+        old.into_iter()
+            .take(excess)
+            .try_for_each(|old| snapshot::retire(&snapshot_path(&self.directory, old)))?;
         // The next snapshot overwrites the retired file, so the rename must survive a power loss.
         sync_directory(&self.directory)
     }
@@ -186,10 +232,17 @@ impl FileLog {
         if let Some(current) = self.current.take() {
             current.finish()?;
             let path = segment_path(&self.directory, self.current_sequence);
-            self.finished.push_back(FinishedSegment { path, highest: self.current_highest });
+            self.finished.push_back(FinishedSegment {
+                path,
+                highest: self.current_highest,
+            });
         }
         self.current_sequence += 1;
-        let first = Record { reset, hard_state: self.hard_state.clone(), entries: Vec::new() };
+        let first = Record {
+            reset,
+            hard_state: self.hard_state.clone(),
+            entries: Vec::new(),
+        };
         let path = segment_path(&self.directory, self.current_sequence);
         self.current = Some(SegmentWriter::create(&path, self.keys.current(), &first)?);
         self.hard_state_deferred = false;
@@ -199,7 +252,10 @@ impl FileLog {
 
     fn delete_segments(&mut self, through: u64) -> Result<(), LogError> {
         if through > self.snapshot_index {
-            return Err(LogError::Order { expected: self.snapshot_index, found: through });
+            return Err(LogError::Order {
+                expected: self.snapshot_index,
+                found: through,
+            });
         }
         let mut obsolete = Vec::new();
         while let Some(segment) = self.finished.pop_front_if(|segment| segment.highest <= through) {
@@ -299,7 +355,11 @@ impl Replay {
 
     fn put(&mut self, entry: LogEntry) -> Result<(), ()> {
         if let Some(first) = self.entries.first().map(|entry| entry.index) {
-            let keep = entry.index.checked_sub(first).and_then(|keep| usize::try_from(keep).ok()).unwrap_or(0);
+            let keep = entry
+                .index
+                .checked_sub(first)
+                .and_then(|keep| usize::try_from(keep).ok())
+                .unwrap_or(0);
             if keep > self.entries.len() {
                 return Err(());
             }
@@ -312,7 +372,10 @@ impl Replay {
     /// Combines the entries with the snapshot, dropping them if they contradict it.
     fn into_contents(mut self, snapshot: Option<SnapshotRecord>, directory: &Path) -> Result<Restored, LogError> {
         let covered = snapshot.as_ref().map_or(0, |snapshot| snapshot.index);
-        let corrupt = |index| LogError::Corrupt { path: snapshot_path(directory, index), offset: 0 };
+        let corrupt = |index| LogError::Corrupt {
+            path: snapshot_path(directory, index),
+            offset: 0,
+        };
         let next = covered.checked_add(1).ok_or_else(|| corrupt(covered))?;
         let first = self.entries.first().map_or(next, |entry| entry.index);
         if self.reset > covered || first > next {
@@ -327,7 +390,11 @@ impl Replay {
                 self.entries.clear();
             }
         }
-        Ok(Restored { snapshot, hard_state: self.hard_state, entries: self.entries })
+        Ok(Restored {
+            snapshot,
+            hard_state: self.hard_state,
+            entries: self.entries,
+        })
     }
 }
 
@@ -348,7 +415,10 @@ fn remove_in_background(files: Vec<PathBuf>) {
         priority::lower();
         for path in &files {
             if let Err(error) = remove(path) {
-                tracing::warn!(error = &error as &dyn std::error::Error, "failed to remove an obsolete log segment");
+                tracing::warn!(
+                    error = &error as &dyn std::error::Error,
+                    "failed to remove an obsolete log segment"
+                );
             }
         }
     });
@@ -380,11 +450,19 @@ fn remove_temporary_files(directory: &Path) -> Result<(), LogError> {
 /// Lists the directory, ignoring temporary files.
 fn list(directory: &Path) -> Result<DirectoryListing, LogError> {
     let failed = |source| LogError::io("list", directory)(source);
-    let mut names = DirectoryListing { segments: Vec::new(), snapshots: Vec::new() };
+    let mut names = DirectoryListing {
+        segments: Vec::new(),
+        snapshots: Vec::new(),
+    };
     for item in fs::read_dir(directory).map_err(failed)? {
         let path = item.map_err(failed)?.path();
-        let Some(name) = path.file_name().and_then(|name| name.to_str()) else { continue };
-        let number = |prefix| name.strip_prefix(prefix).and_then(|digits| u64::from_str_radix(digits, 16).ok());
+        let Some(name) = path.file_name().and_then(|name| name.to_str()) else {
+            continue;
+        };
+        let number = |prefix| {
+            name.strip_prefix(prefix)
+                .and_then(|digits| u64::from_str_radix(digits, 16).ok())
+        };
         if let Some(sequence) = number("log-") {
             names.segments.push(sequence);
         } else if let Some(index) = number("snapshot-") {
@@ -406,8 +484,12 @@ fn snapshot_path(directory: &Path, index: u64) -> PathBuf {
 
 fn lock(directory: &Path) -> Result<File, LogError> {
     let path = directory.join("lock");
-    let file =
-        File::options().create(true).truncate(false).write(true).open(&path).map_err(LogError::io("create", &path))?;
+    let file = File::options()
+        .create(true)
+        .truncate(false)
+        .write(true)
+        .open(&path)
+        .map_err(LogError::io("create", &path))?;
     match file.try_lock() {
         Ok(()) => Ok(file),
         Err(fs::TryLockError::WouldBlock) => Err(LogError::Locked { path }),

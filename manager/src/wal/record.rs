@@ -39,7 +39,10 @@ impl Record {
     /// Decodes a record, or returns `None` if it is malformed. Records are authenticated, so that can only result from
     /// a bug.
     pub(super) fn read(mut bytes: Bytes) -> Option<Self> {
-        let flags = bytes.try_get_u8().ok().filter(|flags| flags & !(HAS_RESET | HAS_HARD_STATE) == 0)?;
+        let flags = bytes
+            .try_get_u8()
+            .ok()
+            .filter(|flags| flags & !(HAS_RESET | HAS_HARD_STATE) == 0)?;
         let mut record = Self::default();
         if flags & HAS_RESET != 0 {
             record.reset = Some(bytes.try_get_u64_le().ok()?);
@@ -50,7 +53,11 @@ impl Record {
         while bytes.has_remaining() {
             let index = bytes.try_get_u64_le().ok()?;
             let term = bytes.try_get_u64_le().ok()?;
-            record.entries.push(LogEntry { index, term, bytes: read_length_prefixed(&mut bytes)? });
+            record.entries.push(LogEntry {
+                index,
+                term,
+                bytes: read_length_prefixed(&mut bytes)?,
+            });
         }
         Some(record)
     }

@@ -84,13 +84,23 @@ impl SegmentWriter {
     fn create_via(temporary: &Path, path: &Path, key: &DataKey, first: &Record) -> Result<Self, LogError> {
         let failed = |action| LogError::io(action, temporary);
         let (mut contents, key) = new_header(key, path)?;
-        let file = OpenOptions::new().write(true).create(true).truncate(false).open(temporary);
+        let file = OpenOptions::new()
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .open(temporary);
         let file = file.map_err(failed("create"))?;
         let allocated = file.metadata().map_err(failed("read"))?.len().max(HEADER_BYTES as u64);
         contents.resize(allocated as usize, 0);
         file.write_all_at(&contents, 0).map_err(failed("write"))?;
-        let mut segment =
-            Self { file, path: path.to_owned(), key: KeyInUse(key), records: 0, end: HEADER_BYTES as u64, allocated };
+        let mut segment = Self {
+            file,
+            path: path.to_owned(),
+            key: KeyInUse(key),
+            records: 0,
+            end: HEADER_BYTES as u64,
+            allocated,
+        };
         segment.append(first)?;
         segment.file.sync_all().map_err(failed("sync"))?;
         std::fs::rename(temporary, path).map_err(failed("rename"))?;
@@ -101,7 +111,9 @@ impl SegmentWriter {
     pub(super) fn append(&mut self, record: &Record) -> Result<(), LogError> {
         let frame = encrypt_frame(&self.key.0, self.records, record, &self.path)?;
         self.preallocate(frame.len() as u64)?;
-        self.file.write_all_at(&frame, self.end).map_err(LogError::io("write", &self.path))?;
+        self.file
+            .write_all_at(&frame, self.end)
+            .map_err(LogError::io("write", &self.path))?;
         self.file.sync_data().map_err(LogError::io("sync", &self.path))?;
         self.records += 1;
         self.end += frame.len() as u64;
@@ -122,7 +134,10 @@ impl SegmentWriter {
     fn preallocate(&mut self, bytes: u64) -> Result<(), LogError> {
         while self.end + bytes > self.allocated {
             // A nearly full disk takes only a part, which may be enough.
-            let written = self.file.write_at(&ZEROS, self.allocated).map_err(LogError::io("extend", &self.path))?;
+            let written = self
+                .file
+                .write_at(&ZEROS, self.allocated)
+                .map_err(LogError::io("extend", &self.path))?;
             self.allocated += written as u64;
         }
         Ok(())
@@ -133,19 +148,32 @@ impl SegmentContents {
     /// Reads a segment. Corruption in the middle is an error; an invalid end is reported in `tail`.
     pub(super) fn read(path: &Path, keys: &DataKeys) -> Result<Self, LogError> {
         let mut bytes = Vec::new();
-        File::open(path).and_then(|mut file| file.read_to_end(&mut bytes)).map_err(LogError::io("read", path))?;
+        File::open(path)
+            .and_then(|mut file| file.read_to_end(&mut bytes))
+            .map_err(LogError::io("read", path))?;
         if has_newer_magic(&bytes, HEADER_MAGIC) {
             return Err(LogError::Newer { path: path.to_owned() });
         }
-        let corrupt = |offset: usize| LogError::Corrupt { path: path.to_owned(), offset: offset as u64 };
+        let corrupt = |offset: usize| LogError::Corrupt {
+            path: path.to_owned(),
+            offset: offset as u64,
+        };
         let salt = header_salt(&bytes).ok_or_else(|| corrupt(0))?;
         let key = find_file_key(keys, &salt, frame_at(&bytes, HEADER_BYTES), path)?;
-        let mut contents = Self { records: Vec::new(), end: HEADER_BYTES as u64, tail: Tail::None };
+        let mut contents = Self {
+            records: Vec::new(),
+            end: HEADER_BYTES as u64,
+            tail: Tail::None,
+        };
         let mut offset = HEADER_BYTES;
         while let Some(encrypted) = frame_at(&bytes, offset) {
             let number = contents.records.len() as u64;
-            let plain = key.decrypt(number, encrypted).map_err(|_| LogError::Key { path: path.to_owned() })?;
-            contents.records.push(Record::read(plain.into()).ok_or_else(|| corrupt(offset))?);
+            let plain = key
+                .decrypt(number, encrypted)
+                .map_err(|_| LogError::Key { path: path.to_owned() })?;
+            contents
+                .records
+                .push(Record::read(plain.into()).ok_or_else(|| corrupt(offset))?);
             offset += FRAME_HEADER_BYTES + encrypted.len();
         }
         contents.end = offset as u64;
@@ -185,13 +213,18 @@ impl SegmentContents {
                  during a write, but otherwise this manager has lost its last write"
             );
         }
-        let file = OpenOptions::new().write(true).open(path).map_err(LogError::io("open", path))?;
+        let file = OpenOptions::new()
+            .write(true)
+            .open(path)
+            .map_err(LogError::io("open", path))?;
         truncate(&file, path, self.end)
     }
 }
 
 fn truncate(file: &File, path: &Path, end: u64) -> Result<(), LogError> {
-    file.set_len(end).and_then(|()| file.sync_all()).map_err(LogError::io("truncate", path))
+    file.set_len(end)
+        .and_then(|()| file.sync_all())
+        .map_err(LogError::io("truncate", path))
 }
 
 /// Returns the header of a new segment and the key derived from its salt.
@@ -207,7 +240,8 @@ fn new_header(key: &DataKey, path: &Path) -> Result<(Vec<u8>, FileKey), LogError
 fn encrypt_frame(key: &FileKey, number: u64, record: &Record, path: &Path) -> Result<Vec<u8>, LogError> {
     let mut frame = vec![0; FRAME_HEADER_BYTES];
     record.write(&mut frame);
-    key.encrypt(number, &mut frame, FRAME_HEADER_BYTES).map_err(|_| LogError::Key { path: path.to_owned() })?;
+    key.encrypt(number, &mut frame, FRAME_HEADER_BYTES)
+        .map_err(|_| LogError::Key { path: path.to_owned() })?;
     let body = u32::try_from(frame.len() - FRAME_HEADER_BYTES)
         .map_err(|_| std::io::Error::new(std::io::ErrorKind::FileTooLarge, "a record holds at most 4 GiB"))
         .map_err(LogError::io("write", path))?;
@@ -229,7 +263,9 @@ fn find_file_key(
     first: Option<&[u8]>,
     path: &Path,
 ) -> Result<FileKey, LogError> {
-    let Some(first) = first else { return file_key(keys.current(), salt, path) };
+    let Some(first) = first else {
+        return file_key(keys.current(), salt, path);
+    };
     for key in keys.all() {
         let key = file_key(key, salt, path)?;
         if key.decrypt(0, first).is_ok() {
@@ -243,7 +279,11 @@ fn header_salt(bytes: &[u8]) -> Option<[u8; SALT_BYTES]> {
     let header = bytes.get(..HEADER_BYTES)?;
     let (signed, checksum) = header.split_at(HEADER_BYTES - 4);
     let is_valid = signed.starts_with(HEADER_MAGIC) && crc32fast::hash(signed).to_le_bytes() == checksum;
-    if is_valid { signed[HEADER_MAGIC.len()..].try_into().ok() } else { None }
+    if is_valid {
+        signed[HEADER_MAGIC.len()..].try_into().ok()
+    } else {
+        None
+    }
 }
 
 /// Returns the body of the frame at `offset`, if the frame is valid.

@@ -54,9 +54,19 @@ impl SnapshotWriter {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             renamed => renamed.map_err(LogError::io("create", &temporary))?,
         }
-        let file = File::options().write(true).create(true).truncate(false).open(&temporary);
+        let file = File::options()
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .open(&temporary);
         let file = file.map_err(LogError::io("create", &temporary))?;
-        Ok(Self { index, file, temporary, path, key: key.clone() })
+        Ok(Self {
+            index,
+            file,
+            temporary,
+            path,
+            key: key.clone(),
+        })
     }
 
     /// Writes and syncs the snapshot. It is encrypted in place, unless its buffer is shared.
@@ -87,7 +97,9 @@ fn write_contents(file: &mut File, path: &Path, key: &DataKey, snapshot: Snapsho
     let key_error = |_| LogError::Key { path: path.to_owned() };
     let salt = new_salt().map_err(failed("generate a salt for"))?;
     let mut body = Vec::from(snapshot.bytes);
-    FileKey::new(key, &salt, KIND).and_then(|key| key.encrypt(0, &mut body, 0)).map_err(key_error)?;
+    FileKey::new(key, &salt, KIND)
+        .and_then(|key| key.encrypt(0, &mut body, 0))
+        .map_err(key_error)?;
     let mut header = Vec::with_capacity(HEADER_BYTES);
     header.extend_from_slice(MAGIC);
     header.extend_from_slice(&salt);
@@ -100,7 +112,8 @@ fn write_contents(file: &mut File, path: &Path, key: &DataKey, snapshot: Snapsho
         file.write_all(part).map_err(failed("write"))?;
         file.sync_data().map_err(failed("sync"))?;
     }
-    file.set_len((HEADER_BYTES + body.len()) as u64).map_err(failed("truncate"))?;
+    file.set_len((HEADER_BYTES + body.len()) as u64)
+        .map_err(failed("truncate"))?;
     file.sync_all().map_err(failed("sync"))
 }
 
@@ -110,19 +123,31 @@ pub(super) fn read(path: &Path, keys: &DataKeys) -> Result<SnapshotRecord, LogEr
     if has_newer_magic(&bytes, MAGIC) {
         return Err(LogError::Newer { path: path.to_owned() });
     }
-    let corrupt = |offset: usize| LogError::Corrupt { path: path.to_owned(), offset: offset as u64 };
+    let corrupt = |offset: usize| LogError::Corrupt {
+        path: path.to_owned(),
+        offset: offset as u64,
+    };
     let (header, body) = bytes.split_at_checked(HEADER_BYTES).ok_or_else(|| corrupt(0))?;
     let (signed, checksum) = header.split_at(HEADER_BYTES - 4);
     if !signed.starts_with(MAGIC) || crc32fast::hash(signed).to_le_bytes() != checksum {
         return Err(corrupt(0));
     }
-    let (salt, numbers) = signed[MAGIC.len()..].split_first_chunk::<SALT_BYTES>().ok_or_else(|| corrupt(0))?;
+    let (salt, numbers) = signed[MAGIC.len()..]
+        .split_first_chunk::<SALT_BYTES>()
+        .ok_or_else(|| corrupt(0))?;
     let (index, numbers) = numbers.split_first_chunk::<8>().ok_or_else(|| corrupt(0))?;
     let (term, checksum) = numbers.split_first_chunk::<8>().ok_or_else(|| corrupt(0))?;
     if crc32fast::hash(body).to_le_bytes() != checksum {
         return Err(corrupt(HEADER_BYTES));
     }
     let open = |key| FileKey::new(key, salt, KIND).and_then(|key| key.decrypt(0, body)).ok();
-    let plain = keys.all().find_map(open).ok_or_else(|| LogError::Key { path: path.to_owned() })?;
-    Ok(SnapshotRecord { index: u64::from_le_bytes(*index), term: u64::from_le_bytes(*term), bytes: Bytes::from(plain) })
+    let plain = keys
+        .all()
+        .find_map(open)
+        .ok_or_else(|| LogError::Key { path: path.to_owned() })?;
+    Ok(SnapshotRecord {
+        index: u64::from_le_bytes(*index),
+        term: u64::from_le_bytes(*term),
+        bytes: Bytes::from(plain),
+    })
 }

@@ -19,7 +19,10 @@ pub(crate) struct Authority {
 
 impl Authority {
     pub(crate) fn new() -> Self {
-        Self { root: RootSigner::generate(wall_clock()).unwrap(), cluster: ClusterId::from_random(rand::random()) }
+        Self {
+            root: RootSigner::generate(wall_clock()).unwrap(),
+            cluster: ClusterId::from_random(rand::random()),
+        }
     }
 
     /// Returns a TLS configuration with a valid certificate for `node`.
@@ -34,7 +37,12 @@ impl Authority {
 
     fn tls_signed_at(&self, node: NodeId, role: Role, signed: Timestamp) -> NodeTls {
         let request = KeyAndRequest::generate().unwrap();
-        let issuance = IssueParams { node, role, cluster: self.cluster, expiry: Duration::from_secs(3600) };
+        let issuance = IssueParams {
+            node,
+            role,
+            cluster: self.cluster,
+            expiry: Duration::from_secs(3600),
+        };
         let pem = self.root.sign(&request.request_pem, &issuance, signed).unwrap();
         node_tls(self.root.certificate_pem(), &pem, &request.key_pem.0)
     }
@@ -65,12 +73,21 @@ pub(crate) fn node_tls(root_pem: &str, certificate_pem: &str, key_pem: &str) -> 
         Arc::new(builder.with_client_auth_cert(chain.clone(), key.clone_key()).unwrap())
     };
     let (client, client_allow_expired) = (client(ExpiredPolicy::Reject), client(ExpiredPolicy::Allow));
-    NodeTls { client, client_allow_expired, server: Arc::new(server), clock: SwarmClock::default() }
+    NodeTls {
+        client,
+        client_allow_expired,
+        server: Arc::new(server),
+        clock: SwarmClock::default(),
+    }
 }
 
 fn verifier(root_pem: &str, expired: ExpiredPolicy) -> Arc<SwarmVerifier> {
     let roots = roots(root_pem);
-    Arc::new(SwarmVerifier::new(move || Ok(roots.clone()), &SwarmClock::default(), expired))
+    Arc::new(SwarmVerifier::new(
+        move || Ok(roots.clone()),
+        &SwarmClock::default(),
+        expired,
+    ))
 }
 
 fn client_builder(
@@ -85,6 +102,8 @@ fn client_builder(
 
 fn roots(pem: &str) -> RootCertStore {
     let mut roots = RootCertStore::empty();
-    roots.add(CertificateDer::from_pem_slice(pem.as_bytes()).unwrap()).unwrap();
+    roots
+        .add(CertificateDer::from_pem_slice(pem.as_bytes()).unwrap())
+        .unwrap();
     roots
 }

@@ -13,7 +13,10 @@ struct SmallDisk(std::path::PathBuf);
 impl SmallDisk {
     fn mount(path: std::path::PathBuf) -> Self {
         std::fs::create_dir_all(&path).unwrap();
-        let status = Command::new("mount").args(["-t", "tmpfs", "-o", "size=3m", "tmpfs"]).arg(&path).status();
+        let status = Command::new("mount")
+            .args(["-t", "tmpfs", "-o", "size=3m", "tmpfs"])
+            .arg(&path)
+            .status();
         assert!(status.unwrap().success());
         Self(path)
     }
@@ -46,7 +49,15 @@ async fn a_manager_whose_disk_is_full_steps_down() {
     let aside = hosts[full].directory.path().join("aside");
     std::fs::rename(&directory, &aside).unwrap();
     let disk = SmallDisk::mount(directory.clone());
-    assert!(Command::new("cp").arg("-a").arg(aside.join(".")).arg(&directory).status().unwrap().success());
+    assert!(
+        Command::new("cp")
+            .arg("-a")
+            .arg(aside.join("."))
+            .arg(&directory)
+            .status()
+            .unwrap()
+            .success()
+    );
     hosts[full].start(&swarm).await;
     create(&hosts[full].handle(), "before").await.unwrap();
     disk.fill();
@@ -68,7 +79,10 @@ async fn a_manager_whose_disk_is_full_steps_down() {
             }
         }
     };
-    assert!(matches!(end, ManagerExit::Failed(ManagerError::Log(LogError::Full { .. }))), "{end:?}");
+    assert!(
+        matches!(end, ManagerExit::Failed(ManagerError::Log(LogError::Full { .. }))),
+        "{end:?}"
+    );
     drop(manager);
     create(&writer, "during").await.unwrap();
     disk.empty();

@@ -23,8 +23,16 @@ async fn managers_with_expired_certificates_elect_a_leader_and_renew() {
         host.start(&swarm).await;
     }
     let has_leader = |status: &shoal_manager::LocalStatus| status.members.iter().any(|member| member.is_leader);
-    with_deadline("a leader", hosts[0].handle().wait_for_status(has_leader)).await.unwrap();
-    let leader = hosts[0].handle().local_status().members.into_iter().find(|member| member.is_leader).unwrap();
+    with_deadline("a leader", hosts[0].handle().wait_for_status(has_leader))
+        .await
+        .unwrap();
+    let leader = hosts[0]
+        .handle()
+        .local_status()
+        .members
+        .into_iter()
+        .find(|member| member.is_leader)
+        .unwrap();
     let leader = hosts.iter().find(|host| host.node == leader.member.node).unwrap();
     leader.wait_until_leader().await;
     assert_eq!(service_names(&leader.handle()).await, ["web"]);
@@ -32,7 +40,11 @@ async fn managers_with_expired_certificates_elect_a_leader_and_renew() {
         let renewed = Identity::from_pem(&renew(&host.tls, &leader.address, "").await.unwrap()).unwrap();
         assert_eq!((renewed.node, renewed.role), (host.node, Role::Manager));
         let error = control(&host.tls, &leader.address).await.unwrap_err();
-        assert_eq!(error.code(), Code::Unavailable, "the leader's own certificate has expired: {error}");
+        assert_eq!(
+            error.code(),
+            Code::Unavailable,
+            "the leader's own certificate has expired: {error}"
+        );
     }
 }
 
@@ -45,14 +57,20 @@ async fn expired_certificate_is_accepted_only_for_renewal() {
     let (leader, _) = leader_of(&hosts);
     let error = Worker::open(&expired, &hosts[leader].address).await.err().unwrap();
     assert_eq!(error.code(), Code::Unauthenticated, "{error}");
-    let error =
-        control(&swarm.authority.expired_tls(hosts[0].node, Role::Manager), &hosts[0].address).await.unwrap_err();
+    let error = control(
+        &swarm.authority.expired_tls(hosts[0].node, Role::Manager),
+        &hosts[0].address,
+    )
+    .await
+    .unwrap_err();
     assert_eq!(error.code(), Code::Unauthenticated, "{error}");
     for host in &hosts {
         renew(&expired, &host.address, "").await.unwrap();
     }
     // Once the node has presented a newer certificate, a copy of the old one and its key is useless.
-    Worker::open(&swarm.authority.tls(worker, Role::Worker), &hosts[leader].address).await.unwrap();
+    Worker::open(&swarm.authority.tls(worker, Role::Worker), &hosts[leader].address)
+        .await
+        .unwrap();
     let error = renew(&expired, &hosts[leader].address, "").await.unwrap_err();
     assert_eq!(error.code(), Code::Unauthenticated, "{error}");
     assert!(error.message().contains("has since presented a newer one"), "{error}");
@@ -80,12 +98,20 @@ async fn node_removed_while_offline_is_rejected() {
 
 /// Opens a Raft stream and sends no messages.
 async fn open_raft_stream(tls: &NodeTls, to: &Host) -> Result<(), Status> {
-    let channel = ManagerConnector::new(&tls.client_allow_expired).connect(&to.address).await.unwrap();
-    with_deadline("a reply", RaftClient::new(channel).deliver(tokio_stream::iter([]))).await.map(|_| ())
+    let channel = ManagerConnector::new(&tls.client_allow_expired)
+        .connect(&to.address)
+        .await
+        .unwrap();
+    with_deadline("a reply", RaftClient::new(channel).deliver(tokio_stream::iter([])))
+        .await
+        .map(|_| ())
 }
 
 async fn remove(host: &Host, node: NodeId) {
-    let request = ControlRequest::RemoveNode { reference: node.to_string(), force: true };
+    let request = ControlRequest::RemoveNode {
+        reference: node.to_string(),
+        force: true,
+    };
     let (reply, _) = with_deadline("the removal", host.handle().call(request)).await.unwrap();
     assert!(matches!(reply, ControlReply::Done), "{reply:?}");
 }

@@ -24,7 +24,9 @@ use crate::credentials::{Authority, node_tls};
 pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
 
 pub(crate) async fn with_deadline<T>(what: &str, work: impl Future<Output = T>) -> T {
-    timeout(DEADLINE, work).await.unwrap_or_else(|_| panic!("timed out waiting for {what}"))
+    timeout(DEADLINE, work)
+        .await
+        .unwrap_or_else(|_| panic!("timed out waiting for {what}"))
 }
 
 /// A test swarm's CA, join tokens and settings.
@@ -58,8 +60,15 @@ impl Swarm {
             .try_init();
         let authority = Authority::new();
         let token = || JoinToken::new(authority.root.certificate_pem(), TokenSecret(rand::random())).to_text();
-        let tokens = JoinTokens { worker: token(), manager: token() };
-        Arc::new(Self { authority, tokens, spec })
+        let tokens = JoinTokens {
+            worker: token(),
+            manager: token(),
+        };
+        Arc::new(Self {
+            authority,
+            tokens,
+            spec,
+        })
     }
 
     /// Starts the first manager.
@@ -91,10 +100,15 @@ impl Swarm {
             let all_reach = |status: &shoal_manager::LocalStatus| {
                 status.members.len() == 3
                     && status.members.iter().all(|member| member.is_voter)
-                    && status.members.iter().all(|m| m.reachability == shoal_proto::model::Reachability::Reachable)
+                    && status
+                        .members
+                        .iter()
+                        .all(|m| m.reachability == shoal_proto::model::Reachability::Reachable)
                     && status.members.iter().any(|m| m.is_leader)
             };
-            with_deadline("three managers", host.handle().wait_for_status(all_reach)).await.unwrap();
+            with_deadline("three managers", host.handle().wait_for_status(all_reach))
+                .await
+                .unwrap();
         }
         hosts
     }
@@ -117,7 +131,10 @@ impl Swarm {
             default_address_pool: vec!["10.0.0.0/8".parse().unwrap()],
             subnet_size: 24,
             data_path_port: 4789,
-            description: NodeDescription { hostname: "first".to_owned(), ..NodeDescription::default() },
+            description: NodeDescription {
+                hostname: "first".to_owned(),
+                ..NodeDescription::default()
+            },
             availability: Availability::Active,
             data_path_address: "127.0.0.1".to_owned(),
         }
@@ -142,7 +159,13 @@ impl Swarm {
 impl Host {
     pub(crate) fn new(node: NodeId, tls: NodeTls) -> Self {
         let directory = TempDir::new().unwrap();
-        Self { node, tls, directory, address: "127.0.0.1:0".to_owned(), manager: None }
+        Self {
+            node,
+            tls,
+            directory,
+            address: "127.0.0.1:0".to_owned(),
+            manager: None,
+        }
     }
 
     /// Joins the Raft group with this host's credentials.
@@ -208,13 +231,18 @@ pub(crate) fn leader_of(hosts: &[Host]) -> (usize, Vec<usize>) {
 }
 
 pub(crate) fn service(name: &str) -> ServiceSpec {
-    let mut spec = ServiceSpec { name: name.to_owned(), ..ServiceSpec::default() };
+    let mut spec = ServiceSpec {
+        name: name.to_owned(),
+        ..ServiceSpec::default()
+    };
     spec.task.container.image = "registry.example/web:1".to_owned();
     spec
 }
 
 pub(crate) async fn create(handle: &ManagerHandle, name: &str) -> Result<ServiceId, ControlError> {
-    let request = ControlRequest::CreateService { spec: Box::new(service(name)) };
+    let request = ControlRequest::CreateService {
+        spec: Box::new(service(name)),
+    };
     match with_deadline("a reply", handle.call(request)).await? {
         (ControlReply::ServiceCreated { service, .. }, _) => Ok(service),
         other => panic!("unexpected reply: {other:?}"),
@@ -222,7 +250,10 @@ pub(crate) async fn create(handle: &ManagerHandle, name: &str) -> Result<Service
 }
 
 pub(crate) async fn service_names(handle: &ManagerHandle) -> Vec<String> {
-    match with_deadline("a reply", handle.call(ControlRequest::ListServices)).await.unwrap() {
+    match with_deadline("a reply", handle.call(ControlRequest::ListServices))
+        .await
+        .unwrap()
+    {
         (ControlReply::Services(services), _) => {
             let mut names: Vec<String> = services.into_iter().map(|view| view.service.spec.name).collect();
             names.sort();

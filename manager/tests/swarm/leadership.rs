@@ -42,13 +42,22 @@ async fn delete_succeeds_even_if_its_reply_is_lost() {
         let follower = follower.clone();
         removals.spawn(async move { follower.call(ControlRequest::RemoveService { reference }).await });
     }
-    with_deadline("a reply", removals.join_next()).await.unwrap().unwrap().unwrap();
+    with_deadline("a reply", removals.join_next())
+        .await
+        .unwrap()
+        .unwrap()
+        .unwrap();
     hosts[leader].kill().await;
     while let Some(result) = with_deadline("a reply", removals.join_next()).await {
         result.unwrap().unwrap();
     }
     assert_eq!(service_names(&follower).await, [""; 0]);
-    let error = follower.call(ControlRequest::RemoveService { reference: "web1".to_owned() }).await.unwrap_err();
+    let error = follower
+        .call(ControlRequest::RemoveService {
+            reference: "web1".to_owned(),
+        })
+        .await
+        .unwrap_err();
     assert_eq!(error.kind, ControlErrorKind::NotFound);
 }
 
@@ -60,7 +69,10 @@ async fn only_a_leader_with_a_quorum_returns_a_snapshot() {
     let (leader, followers) = leader_of(&hosts);
     let handle = hosts[leader].handle();
     let snapshot = handle.leader_snapshot().await.unwrap();
-    assert_eq!((snapshot.services.len(), snapshot.nodes().count(), snapshot.voters().0), (1, 3, 3));
+    assert_eq!(
+        (snapshot.services.len(), snapshot.nodes().count(), snapshot.voters().0),
+        (1, 3, 3)
+    );
     assert_eq!(snapshot.analyze_node_loss(Timestamp(0)).unwrap().domains.len(), 3);
     assert!(handle.commit_latency().buckets().iter().any(|(_, count)| *count > 0));
     assert!(hosts[followers[0]].handle().leader_snapshot().await.is_none());
@@ -79,7 +91,10 @@ async fn graceful_stop_transfers_leadership() {
     let end = with_deadline("the stop", hosts[leader].manager.take().unwrap().shutdown()).await;
     assert!(matches!(end, ManagerExit::Stopped), "{end:?}");
     create(&hosts[followers[0]].handle(), "after").await.unwrap();
-    println!("leader stopped gracefully -> next write accepted: {:?}", stopped.elapsed());
+    println!(
+        "leader stopped gracefully -> next write accepted: {:?}",
+        stopped.elapsed()
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -19,7 +19,10 @@ async fn one_manager_restarts_from_its_disk() {
     host.start(&swarm).await;
     assert_eq!(service_names(&host.handle()).await, ["web"]);
     create(&host.handle(), "db").await.unwrap();
-    assert!(matches!(host.manager.take().unwrap().shutdown().await, ManagerExit::Stopped));
+    assert!(matches!(
+        host.manager.take().unwrap().shutdown().await,
+        ManagerExit::Stopped
+    ));
     host.start(&swarm).await;
     assert_eq!(service_names(&host.handle()).await, ["db", "web"]);
 }
@@ -41,10 +44,14 @@ async fn write_on_a_follower_is_forwarded_to_the_leader() {
     let hosts = swarm.three_managers().await;
     let (leader, followers) = leader_of(&hosts);
     for follower in &followers {
-        create(&hosts[*follower].handle(), &format!("from-{follower}")).await.unwrap();
+        create(&hosts[*follower].handle(), &format!("from-{follower}"))
+            .await
+            .unwrap();
     }
     assert_eq!(service_names(&hosts[leader].handle()).await.len(), 2);
-    let error = create(&hosts[followers[0]].handle(), &format!("from-{}", followers[1])).await.unwrap_err();
+    let error = create(&hosts[followers[0]].handle(), &format!("from-{}", followers[1]))
+        .await
+        .unwrap_err();
     assert_eq!(error.kind, ControlErrorKind::Conflict, "{error}");
 }
 
@@ -55,13 +62,21 @@ async fn demoted_member_leaves_and_its_manager_exits() {
     let (leader, followers) = leader_of(&hosts);
     let gone = hosts[followers[0]].node;
     demote(&hosts[leader].handle(), gone).await;
-    let end = with_deadline("the demoted manager", hosts[followers[0]].manager.as_mut().unwrap().wait()).await;
+    let end = with_deadline(
+        "the demoted manager",
+        hosts[followers[0]].manager.as_mut().unwrap().wait(),
+    )
+    .await;
     assert!(matches!(end, ManagerExit::Demoted), "{end:?}");
     let rest = hosts[leader].handle();
-    with_deadline("two members", rest.wait_for_status(|status| status.members.len() == 2)).await.unwrap();
+    with_deadline("two members", rest.wait_for_status(|status| status.members.len() == 2))
+        .await
+        .unwrap();
     create(&rest, "web").await.unwrap();
     // Its certificate still has the manager role, but the store does not.
-    let error = control(&hosts[followers[0]].tls, &hosts[leader].address).await.unwrap_err();
+    let error = control(&hosts[followers[0]].tls, &hosts[leader].address)
+        .await
+        .unwrap_err();
     assert_eq!(error.code(), Code::PermissionDenied, "{error}");
     assert!(error.message().contains("is no longer a manager"), "{error}");
     let foreign_renewal = forwarded_renewal(&hosts[followers[0]].tls, &hosts[leader].address, hosts[leader].node);
@@ -93,7 +108,9 @@ async fn removal_that_would_lose_quorum_is_rejected() {
         while reachability(&handle, hosts[followers[0]].node).await != Reachability::Unreachable {}
     })
     .await;
-    let error = with_deadline("a reply", handle.remove_member(hosts[followers[1]].node)).await.unwrap_err();
+    let error = with_deadline("a reply", handle.remove_member(hosts[followers[1]].node))
+        .await
+        .unwrap_err();
     assert_eq!(error.kind, ControlErrorKind::FailedPrecondition, "{error}");
     assert!(error.message.to_lowercase().contains("quorum"), "{error}");
     create(&handle, "web").await.unwrap();
@@ -101,20 +118,34 @@ async fn removal_that_would_lose_quorum_is_rejected() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wiped_member_catches_up_by_snapshot() {
-    let raft = RaftConfig { snapshot_interval: 5, log_entries_for_slow_followers: 2, ..RaftConfig::default() };
-    let swarm = Swarm::with(ClusterSpec { raft, ..ClusterSpec::default() });
+    let raft = RaftConfig {
+        snapshot_interval: 5,
+        log_entries_for_slow_followers: 2,
+        ..RaftConfig::default()
+    };
+    let swarm = Swarm::with(ClusterSpec {
+        raft,
+        ..ClusterSpec::default()
+    });
     let mut hosts = swarm.three_managers().await;
     let (leader, followers) = leader_of(&hosts);
     let wiped = followers[0];
     hosts[wiped].kill().await;
     for number in 0..20 {
-        create(&hosts[leader].handle(), &format!("service-{number}")).await.unwrap();
+        create(&hosts[leader].handle(), &format!("service-{number}"))
+            .await
+            .unwrap();
     }
     std::fs::remove_dir_all(hosts[wiped].directory.path().join("swarm")).unwrap();
     let through = hosts[leader].address.clone();
     hosts[wiped].join(&swarm, &through).await;
     let handle = hosts[wiped].handle();
-    with_deadline("three members", handle.wait_for_status(|status| status.members.len() == 3)).await.unwrap();
+    with_deadline(
+        "three members",
+        handle.wait_for_status(|status| status.members.len() == 3),
+    )
+    .await
+    .unwrap();
     let raft_directory = hosts[wiped].directory.path().join("swarm/raft");
     let mut changes = handle.subscribe_changes();
     create(&handle, "last").await.unwrap();
@@ -137,17 +168,32 @@ async fn a_wiped_member_catches_up_by_snapshot() {
 }
 
 async fn reachability(handle: &shoal_manager::ManagerHandle, node: NodeId) -> Reachability {
-    let request = ControlRequest::GetNode { reference: node.to_string() };
+    let request = ControlRequest::GetNode {
+        reference: node.to_string(),
+    };
     let (reply, _) = with_deadline("the node", handle.call(request)).await.unwrap();
-    let ControlReply::Node(view) = reply else { panic!("unexpected reply: {reply:?}") };
+    let ControlReply::Node(view) = reply else {
+        panic!("unexpected reply: {reply:?}")
+    };
     view.reachability
 }
 
 async fn demote(handle: &shoal_manager::ManagerHandle, node: NodeId) {
     let reference = node.to_string();
-    let (reply, _) = with_deadline("the node", handle.call(ControlRequest::GetNode { reference })).await.unwrap();
-    let ControlReply::Node(view) = reply else { panic!("unexpected reply: {reply:?}") };
-    let spec = NodeSpec { role: Role::Worker, ..view.node.spec.clone() };
-    let request = ControlRequest::UpdateNode { node, version: view.node.meta.version, spec };
+    let (reply, _) = with_deadline("the node", handle.call(ControlRequest::GetNode { reference }))
+        .await
+        .unwrap();
+    let ControlReply::Node(view) = reply else {
+        panic!("unexpected reply: {reply:?}")
+    };
+    let spec = NodeSpec {
+        role: Role::Worker,
+        ..view.node.spec.clone()
+    };
+    let request = ControlRequest::UpdateNode {
+        node,
+        version: view.node.meta.version,
+        spec,
+    };
     with_deadline("the demotion", handle.call(request)).await.unwrap();
 }

@@ -9,7 +9,11 @@ use crate::host::{Host, Swarm, create, leader_of, service_names, with_deadline};
 
 async fn recover(host: &mut Host, swarm: &Swarm) {
     host.kill().await;
-    host.manager = Some(with_deadline("recovery", Manager::recover(swarm.config(host))).await.unwrap());
+    host.manager = Some(
+        with_deadline("recovery", Manager::recover(swarm.config(host)))
+            .await
+            .unwrap(),
+    );
     host.wait_until_leader().await;
 }
 
@@ -19,7 +23,9 @@ async fn one_of_three_recovers_and_returning_managers_are_demoted() {
     let mut hosts = swarm.three_managers().await;
     let (leader, followers) = leader_of(&hosts);
     for number in 0..20 {
-        create(&hosts[leader].handle(), &format!("before-{number}")).await.unwrap();
+        create(&hosts[leader].handle(), &format!("before-{number}"))
+            .await
+            .unwrap();
     }
     // Recovery uses only the survivor's log, so check that it has these services.
     assert_eq!(service_names(&hosts[followers[0]].handle()).await.len(), 20);
@@ -30,12 +36,23 @@ async fn one_of_three_recovers_and_returning_managers_are_demoted() {
     assert_eq!(stuck.kind, ControlErrorKind::Unavailable, "{stuck}");
     recover(&mut hosts[survivor], &swarm).await;
     let handle = hosts[survivor].handle();
-    assert_eq!(service_names(&handle).await.iter().filter(|name| name.starts_with("before-")).count(), 20);
+    assert_eq!(
+        service_names(&handle)
+            .await
+            .iter()
+            .filter(|name| name.starts_with("before-"))
+            .count(),
+        20
+    );
     create(&handle, "after").await.unwrap();
     assert_eq!(role(&handle, hosts[leader].node).await, (Role::Worker, false));
     // A lost manager returns. It learns that it is no longer a member and does not disrupt the swarm.
     hosts[leader].start(&swarm).await;
-    let end = with_deadline("the old manager to exit", hosts[leader].manager.as_mut().unwrap().wait()).await;
+    let end = with_deadline(
+        "the old manager to exit",
+        hosts[leader].manager.as_mut().unwrap().wait(),
+    )
+    .await;
     assert!(matches!(end, ManagerExit::Demoted), "{end:?}");
     create(&handle, "undisturbed").await.unwrap();
     // New managers can join, and the recovered manager restarts from disk normally.
@@ -91,7 +108,15 @@ async fn recovery_rejects_a_non_member_directory_without_changing_it() {
 
 /// Returns a node's desired role and whether it is a Raft member.
 async fn role(handle: &shoal_manager::ManagerHandle, node: NodeId) -> (Role, bool) {
-    let reply = handle.call(ControlRequest::GetNode { reference: node.to_string() }).await.unwrap().0;
-    let ControlReply::Node(view) = reply else { unreachable!("the request was for a node") };
+    let reply = handle
+        .call(ControlRequest::GetNode {
+            reference: node.to_string(),
+        })
+        .await
+        .unwrap()
+        .0;
+    let ControlReply::Node(view) = reply else {
+        unreachable!("the request was for a node")
+    };
     (view.node.spec.role, view.node.manager.is_some())
 }

@@ -28,23 +28,54 @@ async fn worker_receives_the_full_set_then_diffs() {
     assert_eq!(cluster.managers, std::slice::from_ref(&host.address));
     assert_eq!(cluster.role, "worker");
     assert_eq!(cluster.root_pem, swarm.authority.root.certificate_pem());
-    worker.until("the first set", |worker| worker.revision > Revision(0)).await;
-    let spec = Box::new(ServiceSpec { mode: ServiceMode::Global, ..service("web") });
-    let (reply, _) = host.handle().call(ControlRequest::CreateService { spec }).await.unwrap();
-    let ControlReply::ServiceCreated { service, .. } = reply else { panic!("unexpected reply type") };
-    worker.until("a task", |worker| !worker.assignments.tasks.is_empty()).await;
+    worker
+        .until("the first set", |worker| worker.revision > Revision(0))
+        .await;
+    let spec = Box::new(ServiceSpec {
+        mode: ServiceMode::Global,
+        ..service("web")
+    });
+    let (reply, _) = host
+        .handle()
+        .call(ControlRequest::CreateService { spec })
+        .await
+        .unwrap();
+    let ControlReply::ServiceCreated { service, .. } = reply else {
+        panic!("unexpected reply type")
+    };
+    worker
+        .until("a task", |worker| !worker.assignments.tasks.is_empty())
+        .await;
     assert_eq!(worker.bases[0], Revision(0));
-    assert!(worker.bases[1..].iter().all(|base| *base != Revision(0)), "{:?}", worker.bases);
+    assert!(
+        worker.bases[1..].iter().all(|base| *base != Revision(0)),
+        "{:?}",
+        worker.bases
+    );
     let task = worker.assignments.tasks.values().next().unwrap().task.clone();
     assert_eq!(task.service, service);
     let mut changes = host.handle().subscribe_changes();
-    worker.report(&[TaskReport { task: task.id, status: running() }]).await.unwrap();
+    worker
+        .report(&[TaskReport {
+            task: task.id,
+            status: running(),
+        }])
+        .await
+        .unwrap();
     with_deadline("the task to be seen running", async {
         loop {
-            let filter = TaskFilter { services: vec!["web".to_owned()], ..TaskFilter::default() };
+            let filter = TaskFilter {
+                services: vec!["web".to_owned()],
+                ..TaskFilter::default()
+            };
             let (reply, _) = host.handle().call(ControlRequest::ListTasks { filter }).await.unwrap();
-            let ControlReply::Tasks(tasks) = reply else { panic!("unexpected reply type") };
-            if tasks.iter().any(|seen| seen.id == task.id && seen.status.state == TaskState::Running) {
+            let ControlReply::Tasks(tasks) = reply else {
+                panic!("unexpected reply type")
+            };
+            if tasks
+                .iter()
+                .any(|seen| seen.id == task.id && seen.status.state == TaskState::Running)
+            {
                 return;
             }
             changes.recv().await.unwrap();
@@ -77,10 +108,17 @@ async fn follower_rejects_a_session_and_names_the_leader() {
     for follower in followers {
         let error = Worker::open(&tls, &hosts[follower].address).await.err().unwrap();
         assert_eq!(error.code(), Code::FailedPrecondition, "{error}");
-        assert_eq!(error.metadata().get("shoal-leader").unwrap().to_str().unwrap(), hosts[leader].address);
+        assert_eq!(
+            error.metadata().get("shoal-leader").unwrap().to_str().unwrap(),
+            hosts[leader].address
+        );
     }
     let mut worker = Worker::open(&tls, &hosts[leader].address).await.unwrap();
-    worker.until("all managers", |worker| worker.cluster.as_ref().is_some_and(|c| c.managers.len() == 3)).await;
+    worker
+        .until("all managers", |worker| {
+            worker.cluster.as_ref().is_some_and(|c| c.managers.len() == 3)
+        })
+        .await;
     assert_eq!(worker.cluster.unwrap().managers[0], hosts[leader].address);
 }
 
@@ -90,19 +128,29 @@ async fn clock_skew_appears_in_the_node_status() {
     let host = swarm.bootstrap().await;
     let (node, tls) = swarm.admit(&host.address, &swarm.tokens.worker).await.unwrap();
     let mut worker = Worker::open(&tls, &host.address).await.unwrap();
-    for (ahead, expected) in
-        [(9, "this host's clock is 9 seconds ahead"), (0, ""), (-9, "this host's clock is 9 seconds b")]
-    {
+    for (ahead, expected) in [
+        (9, "this host's clock is 9 seconds ahead"),
+        (0, ""),
+        (-9, "this host's clock is 9 seconds b"),
+    ] {
         let message = with_deadline("the status message", async {
             loop {
                 // Simulate a reply that took half a second, which must not count as skew.
                 let ahead_ns_max = Some(ahead * 1_000_000_000 + 500_000_000);
                 let time_ns = wall_clock().0 + ahead * 1_000_000_000;
-                let beat = Heartbeat { time_ns, ahead_ns_max, ..Heartbeat::default() };
+                let beat = Heartbeat {
+                    time_ns,
+                    ahead_ns_max,
+                    ..Heartbeat::default()
+                };
                 worker.send(WorkerKind::Heartbeat(beat)).await.unwrap();
                 while !matches!(worker.frame().await.unwrap(), Kind::Heartbeat(_)) {}
-                let request = ControlRequest::GetNode { reference: node.to_string() };
-                let (ControlReply::Node(view), _) = host.handle().call(request).await.unwrap() else { panic!() };
+                let request = ControlRequest::GetNode {
+                    reference: node.to_string(),
+                };
+                let (ControlReply::Node(view), _) = host.handle().call(request).await.unwrap() else {
+                    panic!()
+                };
                 let message = view.node.status.message.clone();
                 if message.is_empty() == expected.is_empty() && message.starts_with(expected) {
                     return message;
@@ -119,8 +167,13 @@ async fn removed_node_is_notified() {
     let host = swarm.bootstrap().await;
     let (node, tls) = swarm.admit(&host.address, &swarm.tokens.worker).await.unwrap();
     let mut worker = Worker::open(&tls, &host.address).await.unwrap();
-    worker.until("the first set", |worker| worker.revision > Revision(0)).await;
-    let request = ControlRequest::RemoveNode { reference: node.to_string(), force: true };
+    worker
+        .until("the first set", |worker| worker.revision > Revision(0))
+        .await;
+    let request = ControlRequest::RemoveNode {
+        reference: node.to_string(),
+        force: true,
+    };
     host.handle().call(request).await.unwrap();
     let status = read_until_closed(&mut worker).await;
     assert_eq!(status.code(), Code::NotFound, "{status}");
@@ -135,8 +188,16 @@ async fn invalid_frame_closes_only_that_session() {
     let host = swarm.bootstrap().await;
     let (_, tls) = swarm.admit(&host.address, &swarm.tokens.worker).await.unwrap();
     let mut worker = Worker::open(&tls, &host.address).await.unwrap();
-    let broken = TaskStatuses { reports: encode("no reports").unwrap().into() };
-    worker.frames.send(WorkerFrame { kind: Some(WorkerKind::Statuses(broken)) }).await.unwrap();
+    let broken = TaskStatuses {
+        reports: encode("no reports").unwrap().into(),
+    };
+    worker
+        .frames
+        .send(WorkerFrame {
+            kind: Some(WorkerKind::Statuses(broken)),
+        })
+        .await
+        .unwrap();
     let status = read_until_closed(&mut worker).await;
     assert_eq!(status.code(), Code::InvalidArgument, "{status}");
     Worker::open(&tls, &host.address).await.unwrap();
@@ -152,14 +213,21 @@ async fn a_worker_that_does_not_read_loses_its_session() {
     let stalled = Worker::open(&stalled_tls, &host.address).await.unwrap();
     let (_, tls) = swarm.admit(&host.address, &swarm.tokens.worker).await.unwrap();
     let mut reader = Worker::open(&tls, &host.address).await.unwrap();
-    reader.until("the first set", |worker| worker.revision > Revision(0)).await;
+    reader
+        .until("the first set", |worker| worker.revision > Revision(0))
+        .await;
     for number in 0..SERVICES {
         let mut spec = service(&format!("large-{number}"));
         spec.mode = ServiceMode::Global;
         spec.task.container.env = vec![format!("LARGE={}", "x".repeat(LARGE_BYTES))];
-        host.handle().call(ControlRequest::CreateService { spec: Box::new(spec) }).await.unwrap();
+        host.handle()
+            .call(ControlRequest::CreateService { spec: Box::new(spec) })
+            .await
+            .unwrap();
         stalled.try_heartbeat();
-        reader.until("its task", |worker| worker.assignments.tasks.len() > number).await;
+        reader
+            .until("its task", |worker| worker.assignments.tasks.len() > number)
+            .await;
     }
     let mut beat = tokio::time::interval(Duration::from_millis(200));
     with_deadline("the stalled node to be marked down", async {
@@ -171,13 +239,23 @@ async fn a_worker_that_does_not_read_loses_its_session() {
         }
     })
     .await;
-    let spec = Box::new(ServiceSpec { mode: ServiceMode::Global, ..service("after") });
-    host.handle().call(ControlRequest::CreateService { spec }).await.unwrap();
-    reader.until("the next task", |worker| worker.assignments.tasks.len() > SERVICES).await;
+    let spec = Box::new(ServiceSpec {
+        mode: ServiceMode::Global,
+        ..service("after")
+    });
+    host.handle()
+        .call(ControlRequest::CreateService { spec })
+        .await
+        .unwrap();
+    reader
+        .until("the next task", |worker| worker.assignments.tasks.len() > SERVICES)
+        .await;
 }
 
 async fn state_of(host: &Host, node: NodeId) -> NodeState {
-    let request = ControlRequest::GetNode { reference: node.to_string() };
+    let request = ControlRequest::GetNode {
+        reference: node.to_string(),
+    };
     let (ControlReply::Node(view), _) = host.handle().call(request).await.unwrap() else {
         panic!("unexpected reply type");
     };

@@ -19,7 +19,12 @@ fn rename_variant(swarm: &Swarm, host: &Host, from: &[u8], to: &[u8]) {
         }
         entry.bytes = bytes.into();
     }
-    log.append(Persist { entries, must_sync: true, ..Persist::default() }).unwrap();
+    log.append(Persist {
+        entries,
+        must_sync: true,
+        ..Persist::default()
+    })
+    .unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -46,7 +51,13 @@ async fn requests_and_recovery_fail_until_the_entry_is_readable() {
     host.kill().await;
 
     let error = Manager::recover(swarm.config(&host)).await.unwrap_err();
-    assert!(matches!(error, ManagerError::Recovery(RecoveryError::Restore(RestoreError::Entry { .. }))), "{error:?}");
+    assert!(
+        matches!(
+            error,
+            ManagerError::Recovery(RecoveryError::Restore(RestoreError::Entry { .. }))
+        ),
+        "{error:?}"
+    );
 
     rename_variant(&swarm, &host, b"FromFuture", b"Replicated");
     // The refused recovery may not have released the port yet.

@@ -35,7 +35,10 @@ impl Worker {
     pub(crate) fn description() -> NodeDescription {
         NodeDescription {
             hostname: "worker".to_owned(),
-            resources: ResourceReservations { nano_cpus: 4_000_000_000, memory_bytes: 8 << 30 },
+            resources: ResourceReservations {
+                nano_cpus: 4_000_000_000,
+                memory_bytes: 8 << 30,
+            },
             ..NodeDescription::default()
         }
     }
@@ -44,10 +47,19 @@ impl Worker {
         let connected = ManagerConnector::new(&tls.client).connect(manager).await;
         let channel = connected.map_err(|error| Status::unavailable(error.to_string()))?;
         let (frames, outgoing) = mpsc::channel(16);
-        let register = Register { description: encode(description).unwrap().into(), data_path_address: String::new() };
-        frames.try_send(WorkerFrame { kind: Some(WorkerKind::Register(register)) }).unwrap();
+        let register = Register {
+            description: encode(description).unwrap().into(),
+            data_path_address: String::new(),
+        };
+        frames
+            .try_send(WorkerFrame {
+                kind: Some(WorkerKind::Register(register)),
+            })
+            .unwrap();
         let mut client = DispatcherClient::new(channel);
-        let stream = with_deadline("a session", client.session(ReceiverStream::new(outgoing))).await?.into_inner();
+        let stream = with_deadline("a session", client.session(ReceiverStream::new(outgoing)))
+            .await?
+            .into_inner();
         let mut worker = Self {
             frames,
             stream,
@@ -66,7 +78,9 @@ impl Worker {
     /// Receives and applies the next frame.
     pub(crate) async fn frame(&mut self) -> Result<Kind, Status> {
         let frame = with_deadline("a frame", self.stream.message()).await?;
-        let Some(kind) = frame.and_then(|frame| frame.kind) else { return Err(Status::cancelled("the stream ended")) };
+        let Some(kind) = frame.and_then(|frame| frame.kind) else {
+            return Err(Status::cancelled("the stream ended"));
+        };
         match &kind {
             Kind::Assignments(assignments) => {
                 let diff: AssignmentDiff = decode(&assignments.diff).unwrap();
@@ -99,25 +113,39 @@ impl Worker {
     }
 
     pub(crate) fn try_heartbeat(&self) {
-        let _ = self.frames.try_send(WorkerFrame { kind: Some(WorkerKind::Heartbeat(Heartbeat::default())) });
+        let _ = self.frames.try_send(WorkerFrame {
+            kind: Some(WorkerKind::Heartbeat(Heartbeat::default())),
+        });
     }
 
     pub(crate) async fn heartbeat(&self) {
-        let frame = WorkerFrame { kind: Some(WorkerKind::Heartbeat(Heartbeat::default())) };
+        let frame = WorkerFrame {
+            kind: Some(WorkerKind::Heartbeat(Heartbeat::default())),
+        };
         self.frames.send(frame).await.unwrap();
     }
 
     /// Acknowledges the latest assignments as applied.
     pub(crate) async fn applied(&self) -> Result<(), Status> {
-        self.send(WorkerKind::Applied(Applied { revision: self.revision.0, ..Applied::default() })).await
+        self.send(WorkerKind::Applied(Applied {
+            revision: self.revision.0,
+            ..Applied::default()
+        }))
+        .await
     }
 
     pub(crate) async fn report(&self, reports: &[TaskReport]) -> Result<(), Status> {
-        self.send(WorkerKind::Statuses(TaskStatuses { reports: encode(reports).unwrap().into() })).await
+        self.send(WorkerKind::Statuses(TaskStatuses {
+            reports: encode(reports).unwrap().into(),
+        }))
+        .await
     }
 
     pub(crate) async fn send(&self, kind: WorkerKind) -> Result<(), Status> {
         let frame = WorkerFrame { kind: Some(kind) };
-        self.frames.send(frame).await.map_err(|_| Status::cancelled("the stream ended"))
+        self.frames
+            .send(frame)
+            .await
+            .map_err(|_| Status::cancelled("the stream ended"))
     }
 }

@@ -389,12 +389,16 @@ impl fmt::Debug for Backend {
 
 impl fmt::Debug for EventFeed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("EventFeed").field("past", &self.past).finish_non_exhaustive()
+        f.debug_struct("EventFeed")
+            .field("past", &self.past)
+            .finish_non_exhaustive()
     }
 }
 
 impl fmt::Debug for LogFeed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("LogFeed").field("tty", &self.tty).finish_non_exhaustive()
+        f.debug_struct("LogFeed")
+            .field("tty", &self.tty)
+            .finish_non_exhaustive()
     }
 }

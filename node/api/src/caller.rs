@@ -80,7 +80,9 @@ impl Caller {
 
     #[must_use]
     pub fn current() -> Arc<Self> {
-        CALLER.try_with(Arc::clone).unwrap_or_else(|_| Arc::new(Self::anonymous("the request has no caller")))
+        CALLER
+            .try_with(Arc::clone)
+            .unwrap_or_else(|_| Arc::new(Self::anonymous("the request has no caller")))
     }
 
     pub fn scope<F: Future>(self: Arc<Self>, work: F) -> impl Future<Output = F::Output> {
@@ -100,7 +102,8 @@ impl Caller {
     /// Returns whether the caller has a right for an object with these labels.
     #[must_use]
     pub fn has(&self, right: Right, labels: &StringMap) -> bool {
-        self.rights.has(right, labels.get("com.docker.stack.namespace").map(String::as_str))
+        self.rights
+            .has(right, labels.get("com.docker.stack.namespace").map(String::as_str))
     }
 
     /// Users other than administrators see only the containers of tasks.
@@ -116,7 +119,11 @@ impl Caller {
     /// # Errors
     /// Fails with a refusal that names `object`.
     pub fn require(&self, right: Right, object: &str) -> Result<(), ApiError> {
-        if self.rights.has(right, None) { Ok(()) } else { Err(ApiError::forbidden(right.refusal(&self.name, object))) }
+        if self.rights.has(right, None) {
+            Ok(())
+        } else {
+            Err(ApiError::forbidden(right.refusal(&self.name, object)))
+        }
     }
 
     /// Adds details to the audit entry of the current request, if there is one.

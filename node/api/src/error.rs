@@ -58,13 +58,20 @@ impl ErrorKind {
 impl ApiError {
     #[must_use]
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
-        Self { kind, message: message.into(), code: None }
+        Self {
+            kind,
+            message: message.into(),
+            code: None,
+        }
     }
 
     /// Adds the code by which clients recognize the error.
     #[must_use]
     pub fn with_code(self, code: ErrorCode) -> Self {
-        Self { code: Some(code), ..self }
+        Self {
+            code: Some(code),
+            ..self
+        }
     }
 
     /// Creates Docker's error for a missing container. `detail` starts with the reference that was looked up.
@@ -140,6 +147,9 @@ mod tests {
         let broken = crate::types::decode::<crate::types::ServiceSpec>(b"{").unwrap_err();
         let error = ApiError::from_source(&broken);
         assert_eq!(error.kind.status(), 500);
-        assert!(error.message.starts_with("malformed JSON: EOF while parsing"), "{error}");
+        assert!(
+            error.message.starts_with("malformed JSON: EOF while parsing"),
+            "{error}"
+        );
     }
 }

@@ -52,19 +52,31 @@ fn check(path: &str, handling: Handling, value: &Value, messages: &mut Vec<Strin
         (Handling::Applied | Handling::NoEffect(_), _) => return,
         (Handling::Refused, _) => "Shoal does not support this field; leave it out".to_owned(),
         (_, Value::Array(elements)) => {
-            return elements.iter().for_each(|element| check(path, handling, element, messages));
+            return elements
+                .iter()
+                .for_each(|element| check(path, handling, element, messages));
         }
         (Handling::Object(schema), _) => {
             for (key, member) in value.as_object().into_iter().flatten() {
                 if let Some((name, handling)) = schema.iter().find(|(name, _)| name.eq_ignore_ascii_case(key)) {
-                    check(format!("{path}.{name}").trim_start_matches('.'), *handling, member, messages);
+                    check(
+                        format!("{path}.{name}").trim_start_matches('.'),
+                        *handling,
+                        member,
+                        messages,
+                    );
                 }
             }
             return;
         }
         (Handling::Map(schema), _) => {
             for (key, member) in value.as_object().into_iter().flatten() {
-                check(&format!("{path}.{}", printable(key)), Handling::Object(schema), member, messages);
+                check(
+                    &format!("{path}.{}", printable(key)),
+                    Handling::Object(schema),
+                    member,
+                    messages,
+                );
             }
             return;
         }
@@ -76,7 +88,10 @@ fn check(path: &str, handling: Handling, value: &Value, messages: &mut Vec<Strin
         _ => return,
     };
     let text = printable(&value.as_str().map_or_else(|| value.to_string(), str::to_owned));
-    messages.push(format!("{}invalid value '{text}' for {path}: {remedy}", dockerd_prefix(path, &text)));
+    messages.push(format!(
+        "{}invalid value '{text}' for {path}: {remedy}",
+        dockerd_prefix(path, &text)
+    ));
 }
 
 /// Returns the start of the message for a value that dockerd refuses too: dockerd's own text.
@@ -105,7 +120,10 @@ fn is_zero(value: &Value) -> bool {
 
 /// Shortens client input and replaces its control characters, for use in an error message.
 fn printable(text: &str) -> String {
-    text.chars().take(REFUSED_VALUE_CHARS_MAX).map(|char| if char.is_control() { '?' } else { char }).collect()
+    text.chars()
+        .take(REFUSED_VALUE_CHARS_MAX)
+        .map(|char| if char.is_control() { '?' } else { char })
+        .collect()
 }
 
 #[cfg(test)]
@@ -128,6 +146,10 @@ mod tests {
         let options = vec![format!("\n{}", "x".repeat(1000)); 100];
         let messages = refusals(CONTAINER_CREATE, &json!({ "HostConfig": { "UsernsMode": options } }));
         assert_eq!(messages.len(), REFUSED_FIELDS_MAX);
-        assert!(messages[0].len() < 400 && messages[0].contains("'?xxx"), "{}", messages[0]);
+        assert!(
+            messages[0].len() < 400 && messages[0].contains("'?xxx"),
+            "{}",
+            messages[0]
+        );
     }
 }

@@ -41,9 +41,10 @@ impl AccessBackend for Access {
         let caller = match credential {
             Credential::Unix(uid) => Caller::host(format!("uid:{uid}")),
             Credential::Tcp(None) => Caller::host("tcp:"),
-            Credential::Tcp(Some(der)) => {
-                Caller::host(format!("tls:{}", Holder::of(&der).map(|it| it.name).unwrap_or_default()))
-            }
+            Credential::Tcp(Some(der)) => Caller::host(format!(
+                "tls:{}",
+                Holder::of(&der).map(|it| it.name).unwrap_or_default()
+            )),
             Credential::Task(pid) => Caller::task(&pid.and_then(|pid| self.task_of_process(pid)).unwrap_or_default()),
             Credential::User(der) => {
                 let refused = |reason| Identity {
@@ -61,8 +62,11 @@ impl AccessBackend for Access {
         let tables = self.nodes.swarm.control()?.tables().await?;
         // A container of this node that matches the reference would get the request.
         let local = self.worker.containers().inspect(reference).ok();
-        let task = task_of_container(&tables, reference)
-            .filter(|task| local.as_ref().is_none_or(|view| view.record.id == container_id(task.id)));
+        let task = task_of_container(&tables, reference).filter(|task| {
+            local
+                .as_ref()
+                .is_none_or(|view| view.record.id == container_id(task.id))
+        });
         let task = task.ok_or_else(|| match local {
             Some(_) => ApiError::forbidden(Right::Administer.refusal(
                 &caller.name,
@@ -79,28 +83,55 @@ impl AccessBackend for Access {
             .and_then(|node| tables.node(node))
             .is_some_and(|node| node.description.format_version < FormatVersion::V10)
         {
-            return Err(ApiError::unavailable("the task's node is too old to limit a user's rights: upgrade it"));
+            return Err(ApiError::unavailable(
+                "the task's node is too old to limit a user's rights: upgrade it",
+            ));
         }
         let stack = task.service_labels.get(STACK_LABEL).cloned().unwrap_or_default();
-        let user = if let CallerKind::User { id, serial } = caller.kind { Some((id, serial)) } else { None };
+        let user = if let CallerKind::User { id, serial } = caller.kind {
+            Some((id, serial))
+        } else {
+            None
+        };
         Ok(Caller {
             name: caller.name.clone(),
             address: caller.address.clone(),
             // The key is never the whole swarm's, whatever the task's label says.
-            rights: caller.rights.role(Some(&stack)).map(|role| Rights::of(role, "")).unwrap_or_default(),
-            kind: CallerKind::Admitted { stack, volumes: confinement.unwrap_or_default().allowed_volumes, user },
+            rights: caller
+                .rights
+                .role(Some(&stack))
+                .map(|role| Rights::of(role, ""))
+                .unwrap_or_default(),
+            kind: CallerKind::Admitted {
+                stack,
+                volumes: confinement.unwrap_or_default().allowed_volumes,
+                user,
+            },
         })
     }
 
     fn check_volumes(&self, reference: &str, stack: &str, allowed: &[String]) -> Result<(), ApiError> {
-        let record = self.worker.containers().inspect(reference).map_err(container_error)?.record;
-        let confinement = Confinement { stack: stack.to_owned(), allowed_volumes: allowed.to_vec() };
+        let record = self
+            .worker
+            .containers()
+            .inspect(reference)
+            .map_err(container_error)?
+            .record;
+        let confinement = Confinement {
+            stack: stack.to_owned(),
+            allowed_volumes: allowed.to_vec(),
+        };
         check_container(self.worker.volumes(), &confinement, &record)
             .map_err(|reason| ApiError::forbidden(format!("{DENIED}{reason}")))
     }
 
     fn track_exec(&self, id: &str) {
-        if let Ok(ExecView { container, pid: Some(pid), .. }) = self.worker.containers().execs().inspect(id) {
+        if let Ok(ExecView {
+            container,
+            pid: Some(pid),
+            ..
+        }) = self.worker.containers().execs().inspect(id)
+        {
             self.execs.add(container, pid);
         }
     }
@@ -115,15 +146,24 @@ impl AccessBackend for Access {
 
     fn manager(&self) -> Option<Arc<dyn RemoteNode>> {
         let view = self.nodes.swarm.view();
-        (view.manager.is_none() && view.node.is_some())
-            .then(|| Arc::new(AnyManager { peers: self.nodes.peers.clone(), addresses: view.managers.clone() }) as _)
+        (view.manager.is_none() && view.node.is_some()).then(|| {
+            Arc::new(AnyManager {
+                peers: self.nodes.peers.clone(),
+                addresses: view.managers.clone(),
+            }) as _
+        })
     }
 }
 
 impl Access {
     pub(super) fn new(nodes: NodeQueries, worker: WorkerHandle, exec_root: &Path) -> Self {
         let execs = UserExecs::open(exec_root.join("user-execs.json"));
-        Self { nodes, worker, is_current: watch::Sender::new(false), execs }
+        Self {
+            nodes,
+            worker,
+            is_current: watch::Sender::new(false),
+            execs,
+        }
     }
 
     /// Only for the audit log, because every client of the read-only socket has the same rights.
@@ -159,7 +199,10 @@ impl Access {
         let caller = Caller {
             name,
             address: String::new(),
-            kind: CallerKind::User { id: user.id.bits(), serial: user.serial },
+            kind: CallerKind::User {
+                id: user.id.bits(),
+                serial: user.serial,
+            },
             rights: user.rights.clone(),
         };
         let changed = async move {
@@ -168,6 +211,9 @@ impl Access {
                 && find().await.is_some_and(|now| now.rights == user.rights)
             {}
         };
-        Ok(Identity { caller, revoked: Some(tokio::time::timeout(expires.since(now()), changed).map(drop).boxed()) })
+        Ok(Identity {
+            caller,
+            revoked: Some(tokio::time::timeout(expires.since(now()), changed).map(drop).boxed()),
+        })
     }
 }

@@ -24,24 +24,55 @@ pub(super) struct Selector<'a> {
 impl<'a> Selector<'a> {
     pub(super) fn new(name: &'a str, selection: &'a AccessLogSelection) -> Result<Self, ApiError> {
         let invalid = |what, value: &str, fix| ApiError::invalid_parameter(format!("invalid {what} {value:?}: {fix}"));
-        let is_status =
-            |text: &str| matches!(text.as_bytes(), [b'1'..=b'9', b'0'..=b'9', b'0'..=b'9'] | [b'1'..=b'9', b'x', b'x']);
+        let is_status = |text: &str| {
+            matches!(
+                text.as_bytes(),
+                [b'1'..=b'9', b'0'..=b'9', b'0'..=b'9'] | [b'1'..=b'9', b'x', b'x']
+            )
+        };
         if let Some(status) = selection.status.iter().find(|status| !is_status(status)) {
-            return Err(invalid("status", status, "write a code such as 404, or a class such as 5xx"));
+            return Err(invalid(
+                "status",
+                status,
+                "write a code such as 404, or a class such as 5xx",
+            ));
         }
         let AccessLogSelection { path, client, .. } = selection;
         if !path.is_empty() && (!path.starts_with('/') || path.contains('?')) {
-            return Err(invalid("path", path, "write the beginning of a path without a query, such as /api"));
+            return Err(invalid(
+                "path",
+                path,
+                "write the beginning of a path without a query, such as /api",
+            ));
         }
-        let subnet = client.parse().map(|address: IpAddr| Cidr::host(address)).or_else(|_| client.parse()).ok();
+        let subnet = client
+            .parse()
+            .map(|address: IpAddr| Cidr::host(address))
+            .or_else(|_| client.parse())
+            .ok();
         if subnet.is_none() && !client.is_empty() {
-            return Err(invalid("client", client, "write an address or a subnet, such as 192.0.2.0/24"));
+            return Err(invalid(
+                "client",
+                client,
+                "write an address or a subnet, such as 192.0.2.0/24",
+            ));
         }
-        Ok(Self { name, selection, subnet })
+        Ok(Self {
+            name,
+            selection,
+            subnet,
+        })
     }
 
     pub(super) fn matches(&self, entry: &AccessLogEntry) -> bool {
-        let AccessLogSelection { since, until, status, path, services, client: _ } = self.selection;
+        let AccessLogSelection {
+            since,
+            until,
+            status,
+            path,
+            services,
+            client: _,
+        } = self.selection;
         let address = entry.url.split_once("://").map_or("", |(_, address)| address);
         let (host, requested) = address.split_at(address.find('/').unwrap_or(address.len()));
         let has_status = |text: &String| match text.strip_suffix("xx") {
@@ -52,8 +83,12 @@ impl<'a> Selector<'a> {
             && until.is_none_or(|until| entry.time <= until)
             && (status.is_empty() || status.iter().any(has_status))
             && requested.starts_with(path)
-            && self.subnet.is_none_or(|subnet| entry.client.parse().is_ok_and(|client| subnet.contains(client)))
-            && services.as_ref().is_none_or(|services| services.contains(&entry.service))
+            && self
+                .subnet
+                .is_none_or(|subnet| entry.client.parse().is_ok_and(|client| subnet.contains(client)))
+            && services
+                .as_ref()
+                .is_none_or(|services| services.contains(&entry.service))
             && (["", &entry.service, host].contains(&self.name)
                 || Route::wildcard_of(host).is_some_and(|wildcard| wildcard == self.name))
     }
@@ -64,7 +99,10 @@ pub(super) async fn search(proxy: &ProxyHandle, request: NodeLogRequest) -> Resu
     let selector = Selector::new(&request.filter, &request.selection)?;
     let AccessLogSelection { since, until, .. } = request.selection;
     let tail = request.tail.min(ACCESS_LOG_NODE_ENTRIES_MAX);
-    let mut log = AccessLog { selected: true, ..AccessLog::default() };
+    let mut log = AccessLog {
+        selected: true,
+        ..AccessLog::default()
+    };
     let mut surplus = 0;
     let mut visit = |entry, lost| {
         let entry = convert::access_log_entry(entry);
@@ -82,7 +120,10 @@ pub(super) async fn search(proxy: &ProxyHandle, request: NodeLogRequest) -> Resu
         }
         surplus < ACCESS_LOG_SURPLUS_MAX && since.is_none_or(|since| end >= since.unix_nanos())
     };
-    let walk = proxy.walk_log(request.after, &mut visit).await.map_err(ApiError::unavailable)?;
+    let walk = proxy
+        .walk_log(request.after, &mut visit)
+        .await
+        .map_err(ApiError::unavailable)?;
     log.entries.reverse();
     log.cursor = walk.cursor;
     log.missed += surplus + walk.dropped;
@@ -91,7 +132,12 @@ pub(super) async fn search(proxy: &ProxyHandle, request: NodeLogRequest) -> Resu
 
 /// The filter must need no escapes.
 pub(super) fn node_path(request: &NodeLogRequest) -> String {
-    let NodeLogRequest { filter, after, tail, selection } = request;
+    let NodeLogRequest {
+        filter,
+        after,
+        tail,
+        selection,
+    } = request;
     let selection = serde_json::to_string(selection).unwrap_or_default();
     let selection = utf8_percent_encode(&selection, NON_ALPHANUMERIC);
     format!("/shoal/node/access-log?filter={filter}&after={after}&tail={tail}&selection={selection}")
@@ -101,9 +147,15 @@ pub(super) fn node_path(request: &NodeLogRequest) -> String {
 pub(super) fn restrict(selection: &mut AccessLogSelection, tables: &Tables, caller: &Caller) {
     if !caller.rights.has(Right::Logs, None) {
         let specs = tables.routed_services().map(|(service, _)| &service.spec);
-        let names = specs.filter(|spec| caller.rights.has(Right::Logs, spec.stack())).map(|spec| spec.name.clone());
+        let names = specs
+            .filter(|spec| caller.rights.has(Right::Logs, spec.stack()))
+            .map(|spec| spec.name.clone());
         let wanted = selection.services.take();
-        selection.services = Some(names.filter(|name| wanted.as_ref().is_none_or(|it| it.contains(name))).collect());
+        selection.services = Some(
+            names
+                .filter(|name| wanted.as_ref().is_none_or(|it| it.contains(name)))
+                .collect(),
+        );
     }
 }
 
@@ -152,7 +204,11 @@ mod tests {
 
     #[test]
     fn a_condition_that_could_match_nothing_is_refused() {
-        for selection in [json!({"Status": ["40"]}), json!({"Path": "api"}), json!({"Client": "host1"})] {
+        for selection in [
+            json!({"Status": ["40"]}),
+            json!({"Path": "api"}),
+            json!({"Client": "host1"}),
+        ] {
             assert!(matches("", selection).unwrap_err().starts_with("invalid "));
         }
     }

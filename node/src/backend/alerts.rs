@@ -24,7 +24,10 @@ pub(super) struct Alerts {
 /// Asks the leader. Returns `None` if there is none, and at once if that has lasted for longer than an election.
 async fn from_leader(control: &ControlClient, since: Option<Timestamp>) -> Result<Option<Vec<ProblemView>>, ApiError> {
     let manager = control.manager();
-    if manager.leaderless_since().is_some_and(|lost| now().since(lost) >= LEADER_WAIT) {
+    if manager
+        .leaderless_since()
+        .is_some_and(|lost| now().since(lost) >= LEADER_WAIT)
+    {
         return Ok(None);
     }
     // An older leader cannot decode the request, which would look like a lost quorum. The other managers may be older.
@@ -34,7 +37,10 @@ async fn from_leader(control: &ControlClient, since: Option<Timestamp>) -> Resul
         && let Some(node) = manager.known_node(leader.member.node).await
         && node.description.format_version < FormatVersion::V14
     {
-        let text = format!("the leader is too old to list problems: upgrade {}", node.description.hostname);
+        let text = format!(
+            "the leader is too old to list problems: upgrade {}",
+            node.description.hostname
+        );
         return Err(ApiError::new(ErrorKind::NotImplemented, text));
     }
     match control.problems(since).await {
@@ -44,7 +50,9 @@ async fn from_leader(control: &ControlClient, since: Option<Timestamp>) -> Resul
 }
 
 fn change(request: AlertRequest) -> ControlRequest {
-    ControlRequest::Alert { request: Box::new(request) }
+    ControlRequest::Alert {
+        request: Box::new(request),
+    }
 }
 
 #[boxed_async]
@@ -64,9 +72,15 @@ impl AlertBackend for Alerts {
                 silenced_until: None,
             }];
             views.extend(problems::stored_views(&tables, Some(&caller.rights), since, now()));
-            return Ok(ProblemList { problems: views.into_iter().map(convert::problem).collect(), summary: None });
+            return Ok(ProblemList {
+                problems: views.into_iter().map(convert::problem).collect(),
+                summary: None,
+            });
         };
-        let mut list = ProblemList { problems: views.into_iter().map(convert::problem).collect(), summary: None };
+        let mut list = ProblemList {
+            problems: views.into_iter().map(convert::problem).collect(),
+            summary: None,
+        };
         if with_summary {
             let mut summary = convert::swarm_summary(&control.nodes().await?, &control.services().await?);
             if caller.is_admin() {
@@ -97,47 +111,100 @@ impl AlertBackend for Alerts {
         };
         let spec = alerts::parse_channel(spec, request.kind).map_err(ApiError::invalid_parameter)?;
         let is_generated = spec.kind == ChannelKind::Webhook && !has_password;
-        let signing_secret = if is_generated { spec.secret.0.clone() } else { String::new() };
+        let signing_secret = if is_generated {
+            spec.secret.0.clone()
+        } else {
+            String::new()
+        };
         let (mut channels, _) = control.alerts(change(AlertRequest::AddChannel(spec))).await?;
-        let added = channels.pop().ok_or_else(|| ApiError::system("the leader returned no channel"))?;
+        let added = channels
+            .pop()
+            .ok_or_else(|| ApiError::system("the leader returned no channel"))?;
         // Not before the leader has checked the name, which could be a misplaced URL.
         Caller::note(|entry| entry.object.clone_from(&added.spec.name));
-        Ok(Channel { signing_secret, ..convert::channel(added) })
+        Ok(Channel {
+            signing_secret,
+            ..convert::channel(added)
+        })
     }
 
     async fn remove_channel(&self, name: &str) -> Result<(), ApiError> {
-        self.swarm.control()?.alerts(change(AlertRequest::RemoveChannel { name: name.to_owned() })).await.map(drop)
+        self.swarm
+            .control()?
+            .alerts(change(AlertRequest::RemoveChannel { name: name.to_owned() }))
+            .await
+            .map(drop)
     }
 
     async fn test_channel(&self, name: &str) -> Result<(), ApiError> {
         if !self.channels().await?.iter().any(|channel| channel.name == name) {
             return Err(ApiError::not_found(format!("channel {name} not found")));
         }
-        alerts::test(self.swarm.control()?.manager(), name).await.map_err(ApiError::conflict)
+        alerts::test(self.swarm.control()?.manager(), name)
+            .await
+            .map_err(ApiError::conflict)
     }
 
     async fn silences(&self) -> Result<Vec<Silence>, ApiError> {
         let control = self.swarm.control()?;
         let (_, silences) = control.alerts(ControlRequest::ListAlerts).await?;
         let tables = control.tables().await?;
-        Ok(silences.into_iter().map(|silence| convert::silence(silence, &tables)).collect())
+        Ok(silences
+            .into_iter()
+            .map(|silence| convert::silence(silence, &tables))
+            .collect())
     }
 
     async fn add_silence(&self, request: Silence) -> Result<Silence, ApiError> {
-        let Silence { problem, stack, service, node, comment, duration, .. } = request;
-        let given = [("problem", &problem), ("stack", &stack), ("service", &service), ("node", &node)];
-        let terms = given.iter().filter(|(_, value)| !value.is_empty()).map(|(key, value)| format!(" {key}={value}"));
+        let Silence {
+            problem,
+            stack,
+            service,
+            node,
+            comment,
+            duration,
+            ..
+        } = request;
+        let given = [
+            ("problem", &problem),
+            ("stack", &stack),
+            ("service", &service),
+            ("node", &node),
+        ];
+        let terms = given
+            .iter()
+            .filter(|(_, value)| !value.is_empty())
+            .map(|(key, value)| format!(" {key}={value}"));
         let duration = Duration::from_nanos(duration);
         Caller::note(|entry| entry.detail = format!("for={duration:?}{}", terms.collect::<String>()));
         let control = self.swarm.control()?;
-        let scope = SilenceScope { problem, stack, service, node };
-        let (_, mut silences) = control.alerts(change(AlertRequest::AddSilence { scope, duration, comment })).await?;
-        let added = silences.pop().ok_or_else(|| ApiError::system("the leader returned no silence"))?;
+        let scope = SilenceScope {
+            problem,
+            stack,
+            service,
+            node,
+        };
+        let (_, mut silences) = control
+            .alerts(change(AlertRequest::AddSilence {
+                scope,
+                duration,
+                comment,
+            }))
+            .await?;
+        let added = silences
+            .pop()
+            .ok_or_else(|| ApiError::system("the leader returned no silence"))?;
         Caller::note(|entry| entry.object = added.id.to_string());
         Ok(convert::silence(added, &control.tables().await?))
     }
 
     async fn remove_silence(&self, id: &str) -> Result<(), ApiError> {
-        self.swarm.control()?.alerts(change(AlertRequest::RemoveSilence { reference: id.to_owned() })).await.map(drop)
+        self.swarm
+            .control()?
+            .alerts(change(AlertRequest::RemoveSilence {
+                reference: id.to_owned(),
+            }))
+            .await
+            .map(drop)
     }
 }

@@ -30,7 +30,11 @@ pub(super) struct Audit {
 impl Audit {
     pub(super) fn new(nodes: NodeQueries, data_root: &Path) -> Self {
         let files = Arc::new(Mutex::new(AuditFiles::new(data_root.join("audit"))));
-        Self { nodes, files, unsent: watch::Sender::default() }
+        Self {
+            nodes,
+            files,
+            unsent: watch::Sender::default(),
+        }
     }
 
     fn files(&self) -> MutexGuard<'_, AuditFiles> {
@@ -42,7 +46,12 @@ impl Audit {
         // Only a manager may speak for another node.
         let is_manager = |id| nodes.iter().any(|node| node.id == id && node.manager.is_some());
         let path = |id| format!("/shoal/node/audit?copies={}&{encoded}", is_manager(id));
-        let local = |_| self.node_entries(AuditQuery { with_copies: true, ..query.clone() });
+        let local = |_| {
+            self.node_entries(AuditQuery {
+                with_copies: true,
+                ..query.clone()
+            })
+        };
         let mut log = AuditLog::default();
         // In groups, which bounds the memory.
         for group in nodes.chunks(NODES_ASKED_AT_ONCE) {
@@ -61,9 +70,9 @@ impl Audit {
                     Err(_) if node.description.format_version < FormatVersion::V10 => {
                         log.errors.push(format!("node {name} keeps no audit log: upgrade it"))
                     }
-                    Err(error) if node.manager.is_some() => {
-                        log.errors.push(format!("{error}; those that it has copied to other managers are shown"))
-                    }
+                    Err(error) if node.manager.is_some() => log
+                        .errors
+                        .push(format!("{error}; those that it has copied to other managers are shown")),
                     Err(error) => log.errors.push(error.to_string()),
                 }
             }
@@ -81,7 +90,8 @@ impl Audit {
         };
         let encoded = format!("action=DELETE%20/nodes/&result=ok&limit={REMOVED_NODES_NAMED}");
         let mut log = self.collect(managers, &removals, &encoded).await;
-        log.entries.retain(|entry| query.since.is_none_or(|since| entry.time >= since));
+        log.entries
+            .retain(|entry| query.since.is_none_or(|since| entry.time >= since));
         let last = log.entries.last()?.time;
         let mut names: Vec<&str> = log.entries.iter().map(|entry| entry.object.as_str()).collect();
         if log.truncated && names.len() == REMOVED_NODES_NAMED {
@@ -119,11 +129,25 @@ impl AuditBackend for Audit {
     }
 
     fn record(&self, caller: &Caller, entry: AuditEntry) {
-        let node = nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned();
-        let user = if entry.user.is_empty() { caller.name.clone() } else { entry.user };
-        let entry =
-            AuditEntry { time: convert::timestamp(now()), node, user, address: caller.address.clone(), ..entry };
-        let Some(copy) = self.files().append(caller, entry) else { return };
+        let node = nix::unistd::gethostname()
+            .unwrap_or_default()
+            .to_string_lossy()
+            .into_owned();
+        let user = if entry.user.is_empty() {
+            caller.name.clone()
+        } else {
+            entry.user
+        };
+        let entry = AuditEntry {
+            time: convert::timestamp(now()),
+            node,
+            user,
+            address: caller.address.clone(),
+            ..entry
+        };
+        let Some(copy) = self.files().append(caller, entry) else {
+            return;
+        };
         if self.nodes.swarm.view().manager.is_none() {
             return;
         }
@@ -137,15 +161,27 @@ impl AuditBackend for Audit {
     }
 
     async fn node_entries(&self, query: AuditQuery) -> Result<AuditLog, ApiError> {
-        let histories = self.files().histories(query.with_copies).map_err(|error| ApiError::from_source(&error))?;
-        spawn_blocking(move || search(histories, &query)).await.map_err(|error| ApiError::from_source(&error))
+        let histories = self
+            .files()
+            .histories(query.with_copies)
+            .map_err(|error| ApiError::from_source(&error))?;
+        spawn_blocking(move || search(histories, &query))
+            .await
+            .map_err(|error| ApiError::from_source(&error))
     }
 
     async fn swarm_entries(&self, query: AuditQuery, encoded: &str) -> Result<AuditLog, ApiError> {
         let Ok(control) = self.nodes.swarm.control() else {
-            let note =
-                self.nodes.swarm.view().node.map(|_| "this node shows only its own entries: ask a manager".to_owned());
-            return Ok(AuditLog { errors: Vec::from_iter(note), ..self.node_entries(query).await? });
+            let note = self
+                .nodes
+                .swarm
+                .view()
+                .node
+                .map(|_| "this node shows only its own entries: ask a manager".to_owned());
+            return Ok(AuditLog {
+                errors: Vec::from_iter(note),
+                ..self.node_entries(query).await?
+            });
         };
         let mut nodes: Vec<Node> = control.tables().await?.nodes().map(|node| Node::clone(node)).collect();
         let mut log = self.collect(&nodes, &query, encoded).await;

@@ -27,7 +27,9 @@ pub(super) async fn copy_audit_entries(audit: &Audit) {
     let mut unsent = audit.unsent.subscribe();
     while unsent.wait_for(|unsent| !unsent.is_empty()).await.is_ok() {
         let batch = audit.unsent.send_replace(Vec::new());
-        let Some(manager) = audit.nodes.swarm.view().manager.clone() else { continue };
+        let Some(manager) = audit.nodes.swarm.view().manager.clone() else {
+            continue;
+        };
         let Some(tables) = manager.tables().await else { continue };
         let mut sends = Vec::new();
         for node in tables.managers() {
@@ -44,12 +46,19 @@ pub(super) async fn copy_audit_entries(audit: &Audit) {
 
 async fn send(peers: &Peers, node: &Node, batch: &[EntryCopy]) {
     let exchange = async {
-        let address = node.description.peer_address.as_deref().ok_or("it does not listen for other nodes")?;
+        let address = node
+            .description
+            .peer_address
+            .as_deref()
+            .ok_or("it does not listen for other nodes")?;
         let mut stream = peers.connect(node.id, address, SERVICE).await?;
         stream.send(batch).await?;
         Ok::<(), Failure>(stream.receive::<Result<(), String>>().await??)
     };
-    if let Err(error) = timeout(AUDIT_COPY_TIMEOUT, exchange).await.unwrap_or_else(|late| Err(late.into())) {
+    if let Err(error) = timeout(AUDIT_COPY_TIMEOUT, exchange)
+        .await
+        .unwrap_or_else(|late| Err(late.into()))
+    {
         tracing::warn!(node = %node.id, %error, "failed to copy audit entries to another manager");
     }
 }
@@ -68,7 +77,10 @@ impl Receiver {
 #[shoal_boxed_async::boxed_async]
 impl Handler for Receiver {
     async fn handle(&self, caller: Caller, mut stream: Stream) {
-        let stored = self.store(&caller, &mut stream).await.map_err(|error| error.to_string());
+        let stored = self
+            .store(&caller, &mut stream)
+            .await
+            .map_err(|error| error.to_string());
         let _caller_gone = stream.send(&stored).await;
     }
 }

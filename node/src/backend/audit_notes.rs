@@ -36,7 +36,11 @@ fn describe(tables: &Tables, request: &Request) -> Option<(String, Vec<String>)>
     let name = match request {
         Request::UpdateCluster { spec, rotation, .. } => {
             fields = changed_fields(&tables.cluster()?.spec, spec);
-            fields.extend(changed_fields(&Default::default(), rotation).iter().map(|name| format!("rotation.{name}")));
+            fields.extend(
+                changed_fields(&Default::default(), rotation)
+                    .iter()
+                    .map(|name| format!("rotation.{name}")),
+            );
             "swarm"
         }
         Request::UpdateNode { node, spec, .. } => {
@@ -46,7 +50,10 @@ fn describe(tables: &Tables, request: &Request) -> Option<(String, Vec<String>)>
         }
         Request::UpdateSecretOrConfig { kind, spec, .. } => {
             let stored = &tables.secret_or_config_named(*kind, &spec.name)?.spec;
-            let [old, new] = [stored, spec].map(|spec| SecretOrConfigSpec { data: Default::default(), ..spec.clone() });
+            let [old, new] = [stored, spec].map(|spec| SecretOrConfigSpec {
+                data: Default::default(),
+                ..spec.clone()
+            });
             fields = changed_fields(&old, &new);
             fields.extend((!spec.data.is_empty() && spec.data != stored.data).then(|| "data".to_owned()));
             &stored.name

@@ -21,12 +21,21 @@ pub(super) async fn create_backup(swarm: &SwarmHandle, request: BackupRequest) -
         (true, true) => None,
         (true, false) => return Err(ApiError::invalid_parameter(PASSPHRASE_REQUIRED)),
         (false, true) => {
-            return Err(ApiError::invalid_parameter("a passphrase and Unencrypted are mutually exclusive"));
+            return Err(ApiError::invalid_parameter(
+                "a passphrase and Unencrypted are mutually exclusive",
+            ));
         }
     };
-    let snapshot = swarm.control()?.manager().snapshot(SNAPSHOT_TIMEOUT).await.map_err(control_error)?;
+    let snapshot = swarm
+        .control()?
+        .manager()
+        .snapshot(SNAPSHOT_TIMEOUT)
+        .await
+        .map_err(control_error)?;
     let written = spawn_blocking(move || backup::write(&snapshot, now(), passphrase.as_ref())).await;
-    let file = written.map_err(|error| ApiError::from_source(&error))?.map_err(|error| backup_error(&error))?;
+    let file = written
+        .map_err(|error| ApiError::from_source(&error))?
+        .map_err(|error| backup_error(&error))?;
     Ok(file.into())
 }
 
@@ -38,15 +47,32 @@ pub(super) async fn restore_backup(
 ) -> Result<BackupSummary, ApiError> {
     let passphrase = (!query.passphrase.is_empty()).then_some(Sensitive(query.passphrase));
     let read = spawn_blocking(move || backup::read(&file, passphrase.as_ref())).await;
-    let backup = read.map_err(|error| ApiError::from_source(&error))?.map_err(|error| backup_error(&error))?;
+    let backup = read
+        .map_err(|error| ApiError::from_source(&error))?
+        .map_err(|error| backup_error(&error))?;
     let summary = summary(&backup);
     if query.dry_run {
         return Ok(summary);
     }
-    let RestoreQuery { listen_addr: listen, advertise_addr: advertise, data_path_addr: data_path, .. } = query;
-    let parameters = RestoreParameters { backup, addresses: AddressFlags { listen, advertise, data_path } };
+    let RestoreQuery {
+        listen_addr: listen,
+        advertise_addr: advertise,
+        data_path_addr: data_path,
+        ..
+    } = query;
+    let parameters = RestoreParameters {
+        backup,
+        addresses: AddressFlags {
+            listen,
+            advertise,
+            data_path,
+        },
+    };
     let node = swarm.restore(parameters).await.map_err(membership_error)?;
-    Ok(BackupSummary { node_id: node.to_string(), ..summary })
+    Ok(BackupSummary {
+        node_id: node.to_string(),
+        ..summary
+    })
 }
 
 fn summary(backup: &Backup) -> BackupSummary {

@@ -25,19 +25,33 @@ impl Backups {
     pub(super) fn new(nodes: NodeQueries, worker: WorkerHandle) -> Self {
         // A handle would keep the swarm actor alive, which owns the worker.
         let view = nodes.swarm.watch();
-        worker.swarm_state().0.get_or_init(|| Box::new(move || export_state(view.borrow().manager.clone()).boxed()));
+        worker
+            .swarm_state()
+            .0
+            .get_or_init(|| Box::new(move || export_state(view.borrow().manager.clone()).boxed()));
         Self { nodes, worker }
     }
 }
 
 async fn export_state(manager: Option<ManagerHandle>) -> Result<(String, Vec<u8>), String> {
     let manager = manager.ok_or("this node is not a manager")?;
-    let cluster =
-        manager.tables().await.and_then(|tables| Some(tables.cluster()?.id)).ok_or("this manager has no state yet")?;
-    let snapshot = manager.snapshot(SNAPSHOT_TIMEOUT).await.map_err(|error| error.to_string())?;
+    let cluster = manager
+        .tables()
+        .await
+        .and_then(|tables| Some(tables.cluster()?.id))
+        .ok_or("this manager has no state yet")?;
+    let snapshot = manager
+        .snapshot(SNAPSHOT_TIMEOUT)
+        .await
+        .map_err(|error| error.to_string())?;
     // restic encrypts it.
     let written = spawn_blocking(move || backup::write(&snapshot, now(), None)).await;
-    Ok((cluster.to_string(), written.map_err(|error| error.to_string())?.map_err(|error| shoal_fs::chain(&error))?))
+    Ok((
+        cluster.to_string(),
+        written
+            .map_err(|error| error.to_string())?
+            .map_err(|error| shoal_fs::chain(&error))?,
+    ))
 }
 
 #[boxed_async]
@@ -48,21 +62,32 @@ impl BackupBackend for Backups {
         if subject.is_none() && control.cluster().await?.format_version < FormatVersion::V9 {
             return Ok(Vec::new());
         }
-        let views =
-            control.backup_records(ControlRequest::ListBackupRecords { reference: subject.map(str::to_owned) }).await?;
+        let views = control
+            .backup_records(ControlRequest::ListBackupRecords {
+                reference: subject.map(str::to_owned),
+            })
+            .await?;
         Ok(views.into_iter().map(convert::backup_status).collect())
     }
 
     async fn stored_backups(&self, subject: &str) -> Result<Vec<StoredBackup>, ApiError> {
         let control = self.nodes.swarm.control()?;
-        let views =
-            control.backup_records(ControlRequest::ListBackupRecords { reference: Some(subject.to_owned()) }).await?;
-        let Some(view) = views.iter().max_by_key(|view| view.is_home_up) else { return Ok(Vec::new()) };
+        let views = control
+            .backup_records(ControlRequest::ListBackupRecords {
+                reference: Some(subject.to_owned()),
+            })
+            .await?;
+        let Some(view) = views.iter().max_by_key(|view| view.is_home_up) else {
+            return Ok(Vec::new());
+        };
         let tables = control.tables().await?;
         let repository = backups::repository(&tables, &view.object).map_err(ApiError::invalid_parameter)?;
         let swarm = repository.swarm.clone();
         let subjects: Vec<String> = views.iter().map(|view| view.object.subject()).collect();
-        let home = view.object.home.filter(|home| view.is_home_up && *home != control.manager().node());
+        let home = view
+            .object
+            .home
+            .filter(|home| view.is_home_up && *home != control.manager().node());
         let listed = match home.and_then(|home| tables.node(home)) {
             Some(node) => list_backups_on(&self.nodes.peers, node, repository, subjects)
                 .await
@@ -94,7 +119,10 @@ impl BackupBackend for Backups {
             .nodes
             .swarm
             .control()?
-            .backup_records(ControlRequest::RequestBackupAction { reference: subject.to_owned(), request })
+            .backup_records(ControlRequest::RequestBackupAction {
+                reference: subject.to_owned(),
+                request,
+            })
             .await?;
         Ok(views.into_iter().map(convert::backup_status).collect())
     }

@@ -46,14 +46,39 @@ impl BuildBackend for Builds {
             self.buildkit.posted().upload(id, archive).await.map_err(build_error)?;
             return Ok(stream::empty().boxed());
         }
-        let tags = query.tags.iter().filter_map(|tag| new_name(tag, "").transpose()).collect::<Result<Vec<_>, _>>()?;
+        let tags = query
+            .tags
+            .iter()
+            .filter_map(|tag| new_name(tag, "").transpose())
+            .collect::<Result<Vec<_>, _>>()?;
         let request = build_request(&query, self.step_template(&query.host_config).await?)?;
         let session = match query.client {
             BuildClient::BuildKit if !query.session.is_empty() => {
-                let BuildQuery { id, session, remote, outputs, quiet, .. } = query;
-                let build = PostedBuild { id, session_id: session, request, remote, tags, outputs };
-                let reports = self.buildkit.posted().start(build, archive).await.map_err(build_error)?;
-                return Ok(reports.flat_map(move |report| stream::iter(report_messages(report, quiet))).boxed());
+                let BuildQuery {
+                    id,
+                    session,
+                    remote,
+                    outputs,
+                    quiet,
+                    ..
+                } = query;
+                let build = PostedBuild {
+                    id,
+                    session_id: session,
+                    request,
+                    remote,
+                    tags,
+                    outputs,
+                };
+                let reports = self
+                    .buildkit
+                    .posted()
+                    .start(build, archive)
+                    .await
+                    .map_err(build_error)?;
+                return Ok(reports
+                    .flat_map(move |report| stream::iter(report_messages(report, quiet)))
+                    .boxed());
             }
             BuildClient::Shoal if !query.session.is_empty() => {
                 Some(self.buildkit.session(&query.session).await.map_err(build_error)?)
@@ -61,8 +86,9 @@ impl BuildBackend for Builds {
             BuildClient::Classic | BuildClient::BuildKit | BuildClient::Shoal => None,
         };
         let output = Output::new(query.quiet);
-        let (request, session) =
-            read_sources(&self.builder, request, query, archive, session).await.map_err(build_error)?;
+        let (request, session) = read_sources(&self.builder, request, query, archive, session)
+            .await
+            .map_err(build_error)?;
         Ok(run(self.builder.clone(), request, session, tags, output))
     }
 
@@ -76,7 +102,11 @@ impl Builds {
     async fn step_template(&self, host: &HostConfig) -> Result<ContainerSpec, ApiError> {
         let invalid = |error: convert::ValidationError| ApiError::invalid_parameter(error.to_string());
         let mut spec = convert::resource_spec(host).map_err(invalid)?;
-        let hosts = host.extra_hosts.iter().flatten().map(|entry| convert::host_entry(entry));
+        let hosts = host
+            .extra_hosts
+            .iter()
+            .flatten()
+            .map(|entry| convert::host_entry(entry));
         spec.extra_hosts = hosts.collect::<Result<_, _>>().map_err(invalid)?;
         spec.network_mode.clone_from(&host.network_mode);
         match host.network_mode.as_str() {
@@ -118,7 +148,11 @@ fn build_request(query: &BuildQuery, container: ContainerSpec) -> Result<BuildRe
             (false, false) => CacheMode::ImagesOnly,
         },
         cache_from: query.cache_from.clone(),
-        contexts: query.contexts.iter().map(|(name, source)| (name.clone(), named_context(source))).collect(),
+        contexts: query
+            .contexts
+            .iter()
+            .map(|(name, source)| (name.clone(), named_context(source)))
+            .collect(),
         container,
         is_classic: query.client == BuildClient::Classic,
         ..BuildRequest::default()
@@ -133,11 +167,19 @@ async fn read_sources(
     archive: BoxStream<'static, io::Result<Bytes>>,
     session: Option<Arc<dyn ClientServices>>,
 ) -> Result<(BuildRequest, RequestSession), BuildError> {
-    let secrets = query.secrets.into_iter().map(|(id, value)| (id, value.into())).collect();
+    let secrets = query
+        .secrets
+        .into_iter()
+        .map(|(id, value)| (id, value.into()))
+        .collect();
     let services = Arc::new(RequestServices { secrets, session });
     let mut context = match query.remote.as_str() {
         "" => builder.read_context(archive).await?,
-        url => builder.fetch_context(url, request.keeps_git_dir(), services.clone()).await?,
+        url => {
+            builder
+                .fetch_context(url, request.keeps_git_dir(), services.clone())
+                .await?
+        }
     };
     request.dockerfile = context.take_dockerfile(&query.dockerfile)?;
     if !query.dockerfile_name.is_empty() {
@@ -158,7 +200,11 @@ async fn read_sources(
 
 /// Unlike text, traces are also sent for a quiet build: the client decides whether to show them.
 fn report_messages(report: Report, quiet: bool) -> Vec<ProgressMessage> {
-    let aux = |id: &str, value| ProgressMessage { id: id.to_owned(), aux: Some(value), ..ProgressMessage::default() };
+    let aux = |id: &str, value| ProgressMessage {
+        id: id.to_owned(),
+        aux: Some(value),
+        ..ProgressMessage::default()
+    };
     match report {
         Report::Trace(status) => vec![aux("moby.buildkit.trace", STANDARD.encode(status).into())],
         Report::Finished(Ok(Some(id))) => {
@@ -184,8 +230,11 @@ fn run(
     let (events, mut received) = mpsc::channel(PROGRESS_MESSAGES);
     // Sending cannot fail, because the receiver and this future are dropped together.
     let work = async move {
-        let build =
-            async { builder.export(builder.build(request, Arc::new(session), events).await?, tags.clone()).await };
+        let build = async {
+            builder
+                .export(builder.build(request, Arc::new(session), events).await?, tags.clone())
+                .await
+        };
         let relay = async {
             while let Some(event) = received.recv().await {
                 for message in output.event(event) {

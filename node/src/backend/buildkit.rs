@@ -12,6 +12,8 @@ impl BuildKitBackend for Builds {
     }
 
     async fn serve_build_session(&self, session: BuildSession, connection: Box<dyn UpgradedConnection>) {
-        self.buildkit.serve_session(session.id, session.shared_key, connection).await;
+        self.buildkit
+            .serve_session(session.id, session.shared_key, connection)
+            .await;
     }
 }

@@ -23,7 +23,11 @@ impl Lifecycle {
         query: ContainerCreateQuery,
         mut request: ContainerCreateRequest,
     ) -> Result<ContainerCreateResponse, ApiError> {
-        let name = if query.name.is_empty() { convert::generate_name(rand::random()) } else { query.name };
+        let name = if query.name.is_empty() {
+            convert::generate_name(rand::random())
+        } else {
+            query.name
+        };
         convert::normalize_networking(&mut request).map_err(bad_request)?;
         let networks = self.requested_networks(&request).await?;
         // The engine reports a missing image, after the request's own errors.
@@ -40,10 +44,20 @@ impl Lifecycle {
         spec.networks = networks;
         self.resolve_links(&mut spec)?;
         for mount in &mut spec.image_mounts {
-            mount.image_id =
-                self.worker.images().inspect(&mount.source).map_err(|error| image_error(&error))?.id.to_string();
+            mount.image_id = self
+                .worker
+                .images()
+                .inspect(&mount.source)
+                .map_err(|error| image_error(&error))?
+                .id
+                .to_string();
         }
-        warnings.extend(resource_warnings(&spec).into_iter().chain(platform_warning).chain(label_warnings));
+        warnings.extend(
+            resource_warnings(&spec)
+                .into_iter()
+                .chain(platform_warning)
+                .chain(label_warnings),
+        );
         let id = self.worker.containers().create(spec).await.map_err(container_error)?;
         Ok(ContainerCreateResponse { id, warnings })
     }
@@ -88,8 +102,14 @@ impl Lifecycle {
         let mut configs: Vec<EndpointConfig> = Vec::new();
         let default_settings = EndpointSettings::default();
         // Clients repeat the network mode's network in the endpoint list, along with its settings.
-        for name in [mode].into_iter().chain(endpoints.keys().map(String::as_str).filter(|name| *name != mode)) {
-            let network = self.networks.attachment_network(if name == "default" { "bridge" } else { name }).await;
+        for name in [mode]
+            .into_iter()
+            .chain(endpoints.keys().map(String::as_str).filter(|name| *name != mode))
+        {
+            let network = self
+                .networks
+                .attachment_network(if name == "default" { "bridge" } else { name })
+                .await;
             let network = network.map_err(not_found_is_invalid)?;
             let spec = convert::standalone_endpoint_spec(network, endpoints.get(name).unwrap_or(&default_settings))
                 .map_err(bad_request)?;
@@ -115,18 +135,28 @@ impl Lifecycle {
 
 /// Clients take a 404 from a create request for a missing image, and pull it.
 fn not_found_is_invalid(error: ApiError) -> ApiError {
-    if error.kind == ErrorKind::NotFound { ApiError::invalid_parameter(error.message) } else { error }
+    if error.kind == ErrorKind::NotFound {
+        ApiError::invalid_parameter(error.message)
+    } else {
+        error
+    }
 }
 
 /// Checks that the image matches the requested platform. A mismatch returns 404, so that the client pulls the image for
 /// that platform and retries. If no platform is requested, an image that this host cannot run causes a warning.
 fn check_platform(name: &str, image: Option<&ImageRecord>, requested: &str) -> Result<Option<String>, ApiError> {
     let requested = (!requested.is_empty()).then(|| requested.parse::<Platform>());
-    let requested = requested.transpose().map_err(|error| ApiError::invalid_parameter(error.to_string()))?;
-    let Some(actual) = image.map(|image| &image.platform) else { return Ok(None) };
+    let requested = requested
+        .transpose()
+        .map_err(|error| ApiError::invalid_parameter(error.to_string()))?;
+    let Some(actual) = image.map(|image| &image.platform) else {
+        return Ok(None);
+    };
     let host = Platform::host();
-    let is_32_bit_variant =
-        matches!((host.architecture.as_str(), actual.architecture.as_str()), ("amd64", "386") | ("arm64", "arm"));
+    let is_32_bit_variant = matches!(
+        (host.architecture.as_str(), actual.architecture.as_str()),
+        ("amd64", "386") | ("arm64", "arm")
+    );
     match requested {
         Some(requested) if requested.rank(actual).is_none() => Err(ApiError::not_found(format!(
             "image with reference {name} was found but its platform ({actual}) does not match the specified platform \

@@ -33,7 +33,10 @@ impl Containers {
             let (target, _) = bridge_links(&spec).find(|(_, link)| *link == name)?;
             engine.inspect(target).ok()
         };
-        let view = engine.inspect(id).or_else(|error| linked().ok_or(error)).map_err(container_error)?;
+        let view = engine
+            .inspect(id)
+            .or_else(|error| linked().ok_or(error))
+            .map_err(container_error)?;
         let spec = engine.spec(&view.record.id);
         let mut inspect = self.with_facts(&view, spec.as_ref(), convert::container_inspect);
         inspect.exec_ids = Some(engine.execs().running_in(&inspect.id)).filter(|execs| !execs.is_empty());
@@ -41,7 +44,12 @@ impl Containers {
         let links: Vec<_> = spec.iter().flat_map(bridge_links).filter_map(link).collect();
         inspect.host_config.links = (!links.is_empty()).then_some(links);
         self.add_host_paths(&mut inspect);
-        let task = view.record.config.labels.get("com.docker.swarm.task.id").and_then(|id| id.parse().ok());
+        let task = view
+            .record
+            .config
+            .labels
+            .get("com.docker.swarm.task.id")
+            .and_then(|id| id.parse().ok());
         if spec.is_none()
             && let Some(task) = task
             && let Some(assigned) = self.worker.assignments().tasks.get(&task)
@@ -74,7 +82,10 @@ impl Containers {
                 continue;
             }
             let (mut summary, health) = self.with_facts(view, spec.as_ref(), |facts| {
-                (convert::container_summary(&facts, now), convert::health_status(&facts.health))
+                (
+                    convert::container_summary(&facts, now),
+                    convert::health_status(&facts.health),
+                )
             });
             // As in Docker, the ID replaces a name that no longer refers to the container's image.
             if spec.is_some() && self.image_id(&summary.image).as_ref() != Some(&summary.image_id) {
@@ -84,7 +95,12 @@ impl Containers {
                 summaries.push(summary);
             }
         }
-        summaries.truncate(query.limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX));
+        summaries.truncate(
+            query
+                .limit
+                .and_then(|limit| usize::try_from(limit).ok())
+                .unwrap_or(usize::MAX),
+        );
         for summary in &mut summaries {
             summary.names.extend(link_names.remove(&summary.id).unwrap_or_default());
         }
@@ -104,7 +120,12 @@ impl Containers {
             health.status = HealthStatus::Unhealthy;
         }
         let network_name = &|network| self.worker.networks().name_of(network);
-        describe(ContainerFacts { view, spec, health, network_name })
+        describe(ContainerFacts {
+            view,
+            spec,
+            health,
+            network_name,
+        })
     }
 
     /// Applies the `ancestor` filter, which matches the container's image and the parents of that image.
@@ -124,7 +145,11 @@ impl Containers {
     }
 
     fn image_id(&self, name: &str) -> Option<String> {
-        self.worker.images().inspect(name).ok().map(|image| image.id.to_string())
+        self.worker
+            .images()
+            .inspect(name)
+            .ok()
+            .map(|image| image.id.to_string())
     }
 
     fn add_host_paths(&self, inspect: &mut ContainerInspect) {
@@ -133,20 +158,41 @@ impl Containers {
         // These files exist once the container has started.
         [inspect.resolv_conf_path, inspect.hostname_path, inspect.hosts_path] = ["resolv.conf", "hostname", "hosts"]
             .map(|name| path(&self.settings.exec_root, name))
-            .map(|file| if file.exists() { file.display().to_string() } else { String::new() });
-        let data = [("UpperDir", "upper"), ("WorkDir", "work")]
-            .map(|(key, name)| (key.to_owned(), path(&self.settings.data_root, name).display().to_string()));
-        inspect.graph_driver = GraphDriver { name: inspect.driver.clone(), data: data.into() };
+            .map(|file| {
+                if file.exists() {
+                    file.display().to_string()
+                } else {
+                    String::new()
+                }
+            });
+        let data = [("UpperDir", "upper"), ("WorkDir", "work")].map(|(key, name)| {
+            (
+                key.to_owned(),
+                path(&self.settings.data_root, name).display().to_string(),
+            )
+        });
+        inspect.graph_driver = GraphDriver {
+            name: inspect.driver.clone(),
+            data: data.into(),
+        };
     }
 
     fn list_filter<'a>(&self, query: &'a ContainerListQuery) -> Result<ListFilter<'a>, ApiError> {
         let filters = &query.filters;
         let created_at = |key| {
-            let named = filters.values(key).next().map(|name| self.worker.containers().inspect(name));
-            named.transpose().map(|view| view.map(|view| view.record.created_at)).map_err(container_error)
+            let named = filters
+                .values(key)
+                .next()
+                .map(|name| self.worker.containers().inspect(name));
+            named
+                .transpose()
+                .map(|view| view.map(|view| view.record.created_at))
+                .map_err(container_error)
         };
         let exit_code = |text: &str| text.parse().map_err(|_| invalid_filter("exited", text, "an exit code"));
-        let implies_all = ["status", "exited", "before", "since"].iter().any(|key| filters.contains(key));
+        let implies_all = ["status", "exited", "before", "since"]
+            .iter()
+            .any(|key| filters.contains(key));
         Ok(ListFilter {
             filters,
             includes_stopped: query.all || query.limit.is_some() || implies_all,
@@ -161,8 +207,13 @@ impl Containers {
 
 /// Returns the ID of each container that `spec` links to on the default bridge, and the name that the link gives it.
 fn bridge_links(spec: &ContainerSpec) -> impl Iterator<Item = (&str, String)> {
-    let links = spec.links.iter().filter(|_| matches!(spec.network_mode.as_str(), "default" | "bridge"));
-    links.filter_map(|link| link.split_once(':')).map(|(id, alias)| (id, format!("/{}/{alias}", spec.name)))
+    let links = spec
+        .links
+        .iter()
+        .filter(|_| matches!(spec.network_mode.as_str(), "default" | "bridge"));
+    links
+        .filter_map(|link| link.split_once(':'))
+        .map(|(id, alias)| (id, format!("/{}/{alias}", spec.name)))
 }
 
 /// The filters of a list request, parsed and resolved. As in Docker on Linux, `isolation` matches every container.
@@ -197,7 +248,9 @@ impl ListFilter<'_> {
             && filters.matches_name("name", &record.name)
             && filters.matches_labels("label", &record.config.labels)
             && filters.matches_exact("status", status)
-            && filters.matches("is-task", |value| matches!(value, "true" | "1") == (record.owner == Owner::Client))
+            && filters.matches("is-task", |value| {
+                matches!(value, "true" | "1") == (record.owner == Owner::Client)
+            })
             && filters.matches("volume", has_volume)
     }
 
@@ -209,8 +262,13 @@ impl ListFilter<'_> {
             networks.contains_key(value) || ids.any(|id| id.starts_with(value) && !networks.contains_key(id))
         };
         let has_port = |port: &PortSummary| {
-            self.published.iter().any(|filter| filter.matches(port.public_port, &port.kind))
-                || self.exposed.iter().any(|filter| filter.matches(port.private_port, &port.kind))
+            self.published
+                .iter()
+                .any(|filter| filter.matches(port.public_port, &port.kind))
+                || self
+                    .exposed
+                    .iter()
+                    .any(|filter| filter.matches(port.private_port, &port.kind))
         };
         self.filters.matches("network", has_network)
             && ((self.published.is_empty() && self.exposed.is_empty()) || summary.ports.iter().any(has_port))
@@ -227,12 +285,20 @@ struct PortFilter<'a> {
 impl<'a> PortFilter<'a> {
     fn parse(filters: &'a Filters, key: &str, default_protocol: Option<&'a str>) -> Result<Vec<Self>, ApiError> {
         let parse = |text: &'a str| {
-            let (range, protocol) =
-                text.split_once('/').map_or((text, default_protocol), |(range, protocol)| (range, Some(protocol)));
+            let (range, protocol) = text
+                .split_once('/')
+                .map_or((text, default_protocol), |(range, protocol)| (range, Some(protocol)));
             let (first, last) = range.split_once('-').unwrap_or((range, range));
             match (first.parse(), last.parse()) {
-                (Ok(first), Ok(last)) => Ok(Self { numbers: first..=last, protocol }),
-                _ => Err(invalid_filter(key, text, "a port or a range, such as 53/udp or 8000-8010")),
+                (Ok(first), Ok(last)) => Ok(Self {
+                    numbers: first..=last,
+                    protocol,
+                }),
+                _ => Err(invalid_filter(
+                    key,
+                    text,
+                    "a port or a range, such as 53/udp or 8000-8010",
+                )),
             }
         };
         filters.values(key).map(parse).collect()
@@ -244,5 +310,8 @@ impl<'a> PortFilter<'a> {
 }
 
 fn invalid_filter(key: &str, value: &str, expected: &str) -> ApiError {
-    ApiError::invalid_parameter(format!("invalid filter '{key}={}': expected {expected}", value.escape_debug()))
+    ApiError::invalid_parameter(format!(
+        "invalid filter '{key}={}': expected {expected}",
+        value.escape_debug()
+    ))
 }

@@ -41,7 +41,11 @@ impl ContainerBackend for Containers {
     }
 
     async fn container_logs(&self, id: &str, query: LogsQuery) -> Result<LogFeed, ApiError> {
-        let is_running = self.worker.containers().inspect(id).is_ok_and(|view| view.state.is_running());
+        let is_running = self
+            .worker
+            .containers()
+            .inspect(id)
+            .is_ok_and(|view| view.state.is_running());
         let log_query = LogQuery {
             follow: query.follow && is_running,
             stdout: query.streams.stdout,
@@ -51,8 +55,15 @@ impl ContainerBackend for Containers {
             tail: query.tail,
             grep: log_pattern(query.grep.as_deref())?,
         };
-        let (tty, records) = self.worker.containers().logs(id, log_query).await.map_err(container_error)?;
-        let records = records.map(|record| record.map(log_record).map_err(container_error)).boxed();
+        let (tty, records) = self
+            .worker
+            .containers()
+            .logs(id, log_query)
+            .await
+            .map_err(container_error)?;
+        let records = records
+            .map(|record| record.map(log_record).map_err(container_error))
+            .boxed();
         Ok(LogFeed { tty, records })
     }
 
@@ -71,13 +82,21 @@ impl ContainerBackend for Containers {
             stdout: request.attach_stdout,
             stderr: request.attach_stderr,
         };
-        self.worker.containers().execs().create(container, request).map_err(container_error)
+        self.worker
+            .containers()
+            .execs()
+            .create(container, request)
+            .map_err(container_error)
     }
 
     async fn start_exec(&self, id: &str, request: ExecStartRequest) -> Result<ExecStarted, ApiError> {
         let containers = self.worker.containers();
         if let Some((rows, columns)) = request.console_size.and_then(size) {
-            containers.execs().resize(id, rows, columns).await.map_err(container_error)?;
+            containers
+                .execs()
+                .resize(id, rows, columns)
+                .await
+                .map_err(container_error)?;
         }
         match containers.execs().start(id, request.detach).await {
             Ok(None) => Ok(ExecStarted::Detached),
@@ -88,7 +107,12 @@ impl ContainerBackend for Containers {
     }
 
     async fn resize_exec(&self, id: &str, size: TerminalSize) -> Result<(), ApiError> {
-        self.worker.containers().execs().resize(id, size.rows, size.columns).await.map_err(container_error)
+        self.worker
+            .containers()
+            .execs()
+            .resize(id, size.rows, size.columns)
+            .await
+            .map_err(container_error)
     }
 
     async fn inspect_exec(&self, id: &str) -> Result<ExecInspect, ApiError> {

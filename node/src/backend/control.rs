@@ -37,7 +37,10 @@ impl SwarmHandle {
     pub(super) fn control(&self) -> Result<ControlClient, ApiError> {
         let view = self.view();
         if let Some(manager) = &view.manager {
-            return Ok(ControlClient { manager: manager.clone(), caller: Caller::current() });
+            return Ok(ControlClient {
+                manager: manager.clone(),
+                caller: Caller::current(),
+            });
         }
         Err(match view.membership {
             Membership::Active => ApiError::unavailable(NOT_MANAGER),
@@ -50,7 +53,9 @@ impl SwarmHandle {
 
     /// Like [`Self::control`], but returns a client only while this manager is the leader.
     pub(super) fn leader_control(&self) -> Option<ControlClient> {
-        self.control().ok().filter(|control| control.manager().local_status().is_leader)
+        self.control()
+            .ok()
+            .filter(|control| control.manager().local_status().is_leader)
     }
 }
 
@@ -64,12 +69,18 @@ pub(super) struct ControlClient {
 impl ControlClient {
     /// For cleaning up after a caller who may have lost their rights.
     pub(super) fn with_all_rights(self) -> Self {
-        Self { caller: Arc::new(Caller::host(&self.caller.name)), ..self }
+        Self {
+            caller: Arc::new(Caller::host(&self.caller.name)),
+            ..self
+        }
     }
 
     /// Returns this manager's copy of the store, which is not filtered for the caller.
     pub(super) async fn tables(&self) -> Result<Tables, ApiError> {
-        self.manager.tables().await.ok_or_else(|| ApiError::unavailable("this manager is stopping"))
+        self.manager
+            .tables()
+            .await
+            .ok_or_else(|| ApiError::unavailable("this manager is stopping"))
     }
 
     /// Returns this node's manager.
@@ -94,13 +105,22 @@ impl ControlClient {
         let kind = match self.caller.kind {
             CallerKind::Host => ActorKind::Host,
             CallerKind::Task => ActorKind::Task,
-            CallerKind::User { id, serial } => ActorKind::User(UserKey { id: UserId::from_random(id), serial }),
+            CallerKind::User { id, serial } => ActorKind::User(UserKey {
+                id: UserId::from_random(id),
+                serial,
+            }),
             CallerKind::Admitted { .. } | CallerKind::Anonymous { .. } => {
                 return Err(ApiError::forbidden(Right::View.refusal(&self.caller.name, "the swarm")));
             }
         };
         self.manager
-            .call_as(Some(&Actor { name: self.caller.name.clone(), kind }), request)
+            .call_as(
+                Some(&Actor {
+                    name: self.caller.name.clone(),
+                    kind,
+                }),
+                request,
+            )
             .await
             .map(|(reply, _index)| reply)
             .map_err(to_api_error)
@@ -127,7 +147,9 @@ impl ControlClient {
     }
 
     pub(super) async fn service(&self, reference: &str) -> Result<ServiceView, ApiError> {
-        let request = ControlRequest::GetService { reference: reference.to_owned() };
+        let request = ControlRequest::GetService {
+            reference: reference.to_owned(),
+        };
         call!(self, request, ControlReply::Service(service) => *service)
     }
 
@@ -136,7 +158,9 @@ impl ControlClient {
     }
 
     pub(super) async fn remove_service(&self, reference: &str) -> Result<Vec<String>, ApiError> {
-        let request = ControlRequest::RemoveService { reference: reference.to_owned() };
+        let request = ControlRequest::RemoveService {
+            reference: reference.to_owned(),
+        };
         call!(self, request, ControlReply::ServiceRemoved { warnings } => warnings)
     }
 
@@ -159,12 +183,16 @@ impl ControlClient {
     }
 
     pub(super) async fn explain_task(&self, reference: &str) -> Result<TaskExplanation, ApiError> {
-        let request = ControlRequest::ExplainTask { reference: reference.to_owned() };
+        let request = ControlRequest::ExplainTask {
+            reference: reference.to_owned(),
+        };
         call!(self, request, ControlReply::TaskExplained(reply) => *reply)
     }
 
     pub(super) async fn explain_service(&self, reference: &str) -> Result<ServiceExplanation, ApiError> {
-        let request = ControlRequest::ExplainService { reference: reference.to_owned() };
+        let request = ControlRequest::ExplainService {
+            reference: reference.to_owned(),
+        };
         call!(self, request, ControlReply::ServiceExplained(reply) => *reply)
     }
 
@@ -182,7 +210,9 @@ impl ControlClient {
     }
 
     pub(super) async fn network(&self, reference: &str) -> Result<Network, ApiError> {
-        let request = ControlRequest::GetNetwork { reference: reference.to_owned() };
+        let request = ControlRequest::GetNetwork {
+            reference: reference.to_owned(),
+        };
         call!(self, request, ControlReply::Network(network) => *network)
     }
 
@@ -195,7 +225,9 @@ impl ControlClient {
     }
 
     pub(super) async fn endpoints(&self, reference: &str) -> Result<Vec<TaskEndpoint>, ApiError> {
-        let request = ControlRequest::ListEndpoints { reference: reference.to_owned() };
+        let request = ControlRequest::ListEndpoints {
+            reference: reference.to_owned(),
+        };
         call!(self, request, ControlReply::Endpoints(endpoints) => endpoints)
     }
 
@@ -208,7 +240,10 @@ impl ControlClient {
         kind: SecretOrConfigKind,
         reference: &str,
     ) -> Result<SecretOrConfig, ApiError> {
-        let request = ControlRequest::GetSecretOrConfig { kind, reference: reference.to_owned() };
+        let request = ControlRequest::GetSecretOrConfig {
+            kind,
+            reference: reference.to_owned(),
+        };
         call!(self, request, ControlReply::SecretOrConfig(object) => *object)
     }
 
@@ -234,7 +269,10 @@ impl ControlClient {
 
     /// Returns the notes for the user.
     pub(super) async fn forget_volume(&self, name: &str, node: &str) -> Result<Vec<String>, ApiError> {
-        let request = ControlRequest::ForgetVolume { name: name.to_owned(), node: node.to_owned() };
+        let request = ControlRequest::ForgetVolume {
+            name: name.to_owned(),
+            node: node.to_owned(),
+        };
         call!(self, request, ControlReply::VolumeForgotten { notes } => notes)
     }
 
@@ -248,7 +286,10 @@ impl ControlClient {
 
     /// Returns the notes for the user.
     pub(super) async fn forget_home(&self, service: &str, node: &str) -> Result<Vec<String>, ApiError> {
-        let request = ControlRequest::ForgetHome { service: service.to_owned(), node: node.to_owned() };
+        let request = ControlRequest::ForgetHome {
+            service: service.to_owned(),
+            node: node.to_owned(),
+        };
         call!(self, request, ControlReply::VolumeForgotten { notes } => notes)
     }
 
@@ -287,7 +328,10 @@ impl ControlClient {
         service: ServiceId,
         options: LogOptions,
     ) -> Result<LogLines, ApiError> {
-        self.manager.read_logs(target, service, options).await.map_err(to_api_error)
+        self.manager
+            .read_logs(target, service, options)
+            .await
+            .map_err(to_api_error)
     }
 
     /// Returns the cluster object, and its root CAs in Docker's format.
@@ -316,13 +360,19 @@ pub(super) fn to_api_error(error: ControlError) -> ApiError {
         let message = error.message + ErrorResponse::OUT_OF_SEQUENCE_SUFFIX;
         return ApiError::new(kind, message).with_code(ErrorCode::OutOfSequence);
     }
-    ApiError { kind, message: error.message, code: error.code }
+    ApiError {
+        kind,
+        message: error.message,
+        code: error.code,
+    }
 }
 
 fn unexpected(reply: &ControlReply) -> ApiError {
     let text = format!("{reply:?}");
     let name: String = text.chars().take_while(char::is_ascii_alphanumeric).collect();
-    ApiError::system(format!("unexpected reply '{name}' from the leader; check that all managers run the same version"))
+    ApiError::system(format!(
+        "unexpected reply '{name}' from the leader; check that all managers run the same version"
+    ))
 }
 
 /// Converts a request validation error to a 400 response.

@@ -25,8 +25,12 @@ pub(super) async fn control_volumes(swarm: &SwarmHandle, plugins: CsiPlugins) {
     loop {
         if let Some(control) = swarm.leader_control() {
             let manager = control.manager().clone();
-            let controller =
-                CsiController { control, plugins: plugins.clone(), attempts: BTreeMap::new(), calls: JoinSet::new() };
+            let controller = CsiController {
+                control,
+                plugins: plugins.clone(),
+                attempts: BTreeMap::new(),
+                calls: JoinSet::new(),
+            };
             tokio::select! {
                 () = controller.run() => {}
                 _deposed = manager.wait_for_status(|status| !status.is_leader) => {}
@@ -70,11 +74,17 @@ impl CsiController {
 
     async fn start_calls(&mut self) -> Result<(), ApiError> {
         let operations = self.control.volume_operations().await?;
-        let by_volume: BTreeMap<_, _> =
-            operations.chunk_by(|one, next| one.0.id == next.0.id).map(|all| (all[0].0.id, all)).collect();
-        self.attempts.retain(|id, attempt| attempt.retry_at.is_none() || by_volume.contains_key(id));
+        let by_volume: BTreeMap<_, _> = operations
+            .chunk_by(|one, next| one.0.id == next.0.id)
+            .map(|all| (all[0].0.id, all))
+            .collect();
+        self.attempts
+            .retain(|id, attempt| attempt.retry_at.is_none() || by_volume.contains_key(id));
         for (id, operations) in by_volume {
-            let attempt = self.attempts.entry(id).or_insert(Attempt { failures: 0, retry_at: Some(Instant::now()) });
+            let attempt = self.attempts.entry(id).or_insert(Attempt {
+                failures: 0,
+                retry_at: Some(Instant::now()),
+            });
             if self.calls.len() >= VOLUME_CALLS || attempt.retry_at.take_if(|at| *at <= Instant::now()).is_none() {
                 continue;
             }
@@ -85,20 +95,43 @@ impl CsiController {
                 let outcome = Box::new(plugins.control(&volume, operation).await);
                 let succeeded = !matches!(*outcome, VolumeOutcome::Rejected(_) | VolumeOutcome::Failed(_));
                 // If the report does not reach the managers, the operation is retried.
-                (id, control.execute(ControlRequest::ReportVolume { volume: id, outcome }).await.is_ok() && succeeded)
+                (
+                    id,
+                    control
+                        .execute(ControlRequest::ReportVolume { volume: id, outcome })
+                        .await
+                        .is_ok()
+                        && succeeded,
+                )
             }));
         }
         Ok(())
     }
 
     fn record_result(&mut self, volume: VolumeId, succeeded: bool) {
-        let Some(Attempt { failures, .. }) = self.attempts.remove(&volume).filter(|_| !succeeded) else { return };
-        let pause: Duration = VOLUME_RETRY.saturating_mul(2_u32.saturating_pow(failures)).min(VOLUME_RETRY_MAX);
-        self.attempts.insert(volume, Attempt { failures: failures + 1, retry_at: Some(Instant::now() + pause) });
+        let Some(Attempt { failures, .. }) = self.attempts.remove(&volume).filter(|_| !succeeded) else {
+            return;
+        };
+        let pause: Duration = VOLUME_RETRY
+            .saturating_mul(2_u32.saturating_pow(failures))
+            .min(VOLUME_RETRY_MAX);
+        self.attempts.insert(
+            volume,
+            Attempt {
+                failures: failures + 1,
+                retry_at: Some(Instant::now() + pause),
+            },
+        );
     }
 }
 
 async fn volume_changed(changes: &mut broadcast::Receiver<Arc<ChangeSet>>) -> Result<(), RecvError> {
-    while !changes.recv().await?.changes.iter().any(|change| matches!(change, Change::Volume(_))) {}
+    while !changes
+        .recv()
+        .await?
+        .changes
+        .iter()
+        .any(|change| matches!(change, Change::Volume(_)))
+    {}
     Ok(())
 }

@@ -29,7 +29,9 @@ pub(super) async fn event_feed(
         Some(since) => {
             let since_nanos = i64::try_from(since.unix_nanos()).unwrap_or(i64::MIN);
             let read = spawn_blocking(move || swarm.since(since_nanos)).await;
-            let (mut past, live) = read.map_err(|error| read_error(&error))?.map_err(|error| read_error(&error))?;
+            let (mut past, live) = read
+                .map_err(|error| read_error(&error))?
+                .map_err(|error| read_error(&error))?;
             past.extend(local.past.into_iter().map(Arc::unwrap_or_clone).map(local_message));
             past.sort_by_key(|event| event.time_nano);
             (past, live)
@@ -76,7 +78,10 @@ fn local_message(event: LocalEvent) -> EventMessage {
     EventMessage {
         kind: kind.to_owned(),
         action: event.action,
-        actor: EventActor { id: event.id, attributes: attributes.into_iter().collect() },
+        actor: EventActor {
+            id: event.id,
+            attributes: attributes.into_iter().collect(),
+        },
         scope: "local".to_owned(),
         time: seconds,
         time_nano: event.time.0,

@@ -24,7 +24,13 @@ pub(super) struct Files {
 #[boxed_async]
 impl FilesBackend for Files {
     async fn stat_path(&self, id: &str, path: &str) -> Result<PathStat, ApiError> {
-        self.worker.containers().files().stat_path(id, path).await.map(path_stat).map_err(container_error)
+        self.worker
+            .containers()
+            .files()
+            .stat_path(id, path)
+            .await
+            .map(path_stat)
+            .map_err(container_error)
     }
 
     async fn read_archive(
@@ -32,7 +38,13 @@ impl FilesBackend for Files {
         id: &str,
         path: &str,
     ) -> Result<(PathStat, BoxStream<'static, Result<Bytes, ApiError>>), ApiError> {
-        let (stat, archive) = self.worker.containers().files().read_archive(id, path).await.map_err(container_error)?;
+        let (stat, archive) = self
+            .worker
+            .containers()
+            .files()
+            .read_archive(id, path)
+            .await
+            .map_err(container_error)?;
         Ok((path_stat(stat), archive.map_err(container_error).boxed()))
     }
 
@@ -42,32 +54,73 @@ impl FilesBackend for Files {
         query: ExtractQuery,
         archive: BoxStream<'static, io::Result<Bytes>>,
     ) -> Result<(), ApiError> {
-        let ExtractQuery { path, no_overwrite_dir_non_dir, copy_uid_gid } = query;
-        let options = CopyOptions { chown_to_user: copy_uid_gid, no_overwrite_dir_non_dir };
-        self.worker.containers().files().extract_archive(id, &path, options, archive).await.map_err(container_error)
+        let ExtractQuery {
+            path,
+            no_overwrite_dir_non_dir,
+            copy_uid_gid,
+        } = query;
+        let options = CopyOptions {
+            chown_to_user: copy_uid_gid,
+            no_overwrite_dir_non_dir,
+        };
+        self.worker
+            .containers()
+            .files()
+            .extract_archive(id, &path, options, archive)
+            .await
+            .map_err(container_error)
     }
 
     async fn container_changes(&self, id: &str) -> Result<Vec<FilesystemChange>, ApiError> {
-        let changes = self.worker.containers().files().changes(id).await.map_err(container_error)?.into_iter();
+        let changes = self
+            .worker
+            .containers()
+            .files()
+            .changes(id)
+            .await
+            .map_err(container_error)?
+            .into_iter();
         let kind = |change| match change {
             Change::Modified => 0,
             Change::Added => 1,
             Change::Deleted => 2,
         };
         Ok(changes
-            .map(|(path, change)| FilesystemChange { path: path.display().to_string(), kind: kind(change) })
+            .map(|(path, change)| FilesystemChange {
+                path: path.display().to_string(),
+                kind: kind(change),
+            })
             .collect())
     }
 
     async fn export_container(&self, id: &str) -> Result<BoxStream<'static, Result<Bytes, ApiError>>, ApiError> {
-        Ok(self.worker.containers().files().export(id).await.map_err(container_error)?.map_err(container_error).boxed())
+        Ok(self
+            .worker
+            .containers()
+            .files()
+            .export(id)
+            .await
+            .map_err(container_error)?
+            .map_err(container_error)
+            .boxed())
     }
 
     async fn commit_container(&self, request: CommitRequest) -> Result<String, ApiError> {
         let (engine, name) = (self.worker.containers(), new_name(&request.repository, &request.tag)?);
         let record = engine.inspect(&request.container).map_err(container_error)?.record;
-        let parent = self.worker.images().inspect(&record.image_id).map_err(|error| image_error(&error))?.id.clone();
-        let (base, mut config) = self.worker.images().open_image(&parent).await.map_err(|error| image_error(&error))?;
+        let parent = self
+            .worker
+            .images()
+            .inspect(&record.image_id)
+            .map_err(|error| image_error(&error))?
+            .id
+            .clone();
+        let (base, mut config) = self
+            .worker
+            .images()
+            .open_image(&parent)
+            .await
+            .map_err(|error| image_error(&error))?;
         config.config = convert::commit_config(&record.config, request.config).map_err(invalid)?;
         let volumes = &mut config.config.volumes;
         volumes.extend(engine.spec(&record.id).map(|spec| spec.volumes).unwrap_or_default());
@@ -75,8 +128,18 @@ impl FilesBackend for Files {
         volumes.dedup();
         shoal_build::apply_changes(&mut config, &request.changes).map_err(invalid)?;
         (config.author, config.comment) = (request.author, request.comment);
-        let options = CommitOptions { base, config, name, pause: request.pause };
-        Ok(engine.files().commit(&record.id, options).await.map_err(container_error)?.to_string())
+        let options = CommitOptions {
+            base,
+            config,
+            name,
+            pause: request.pause,
+        };
+        Ok(engine
+            .files()
+            .commit(&record.id, options)
+            .await
+            .map_err(container_error)?
+            .to_string())
     }
 }
 

@@ -32,7 +32,10 @@ impl ImageTransferBackend for ImageTransfer {
             platform: parse_platform(&request.platform)?,
         };
         Ok(with_progress(move |progress| async move {
-            images.push(&reference, options, Some(progress)).await.map(|()| Vec::new())
+            images
+                .push(&reference, options, Some(progress))
+                .await
+                .map(|()| Vec::new())
         }))
     }
 
@@ -42,7 +45,11 @@ impl ImageTransferBackend for ImageTransfer {
         platform: &str,
     ) -> Result<BoxStream<'static, Result<Bytes, ApiError>>, ApiError> {
         let platform = parse_platform(platform)?;
-        let chunks = self.store.save(&names, platform.as_ref()).await.map_err(|error| image_error(&error))?;
+        let chunks = self
+            .store
+            .save(&names, platform.as_ref())
+            .await
+            .map_err(|error| image_error(&error))?;
         Ok(chunks.map_err(|error| image_error(&error)).boxed())
     }
 
@@ -54,8 +61,14 @@ impl ImageTransferBackend for ImageTransfer {
     ) -> Result<Messages, ApiError> {
         let (platform, images) = (parse_platform(platform)?, self.store.clone());
         Ok(with_progress(move |progress| async move {
-            let loaded = images.load_with(StreamReader::new(archive), platform, (!quiet).then_some(progress)).await?;
-            Ok(loaded.iter().flat_map(loaded_lines).map(ProgressMessage::stream).collect())
+            let loaded = images
+                .load_with(StreamReader::new(archive), platform, (!quiet).then_some(progress))
+                .await?;
+            Ok(loaded
+                .iter()
+                .flat_map(loaded_lines)
+                .map(ProgressMessage::stream)
+                .collect())
         }))
     }
 
@@ -68,7 +81,11 @@ impl ImageTransferBackend for ImageTransfer {
         let (source, note) = match request.source.as_str() {
             "-" => (ImportSource::Stream(Box::pin(StreamReader::new(body))), None),
             url => {
-                let url = if url.contains("://") { url.to_owned() } else { format!("http://{url}") };
+                let url = if url.contains("://") {
+                    url.to_owned()
+                } else {
+                    format!("http://{url}")
+                };
                 let note = Status::Note(format!("Downloading from {}", without_secrets(&url)));
                 (ImportSource::Url(url), Some(Progress { id: None, status: note }))
             }
@@ -86,14 +103,20 @@ impl ImageTransferBackend for ImageTransfer {
     }
 
     async fn search_images(&self, query: SearchQuery) -> Result<Vec<SearchResult>, ApiError> {
-        let found = self.store.search(&query.term, query.limit, registry_auth(query.auth)).await;
-        let results = found.map_err(|error| image_error(&error))?.into_iter().map(|result| SearchResult {
-            name: result.name,
-            description: result.description,
-            star_count: result.star_count,
-            is_official: result.is_official,
-            is_automated: false,
-        });
+        let found = self
+            .store
+            .search(&query.term, query.limit, registry_auth(query.auth))
+            .await;
+        let results = found
+            .map_err(|error| image_error(&error))?
+            .into_iter()
+            .map(|result| SearchResult {
+                name: result.name,
+                description: result.description,
+                star_count: result.star_count,
+                is_official: result.is_official,
+                is_automated: false,
+            });
         Ok(results.collect())
     }
 }
@@ -102,7 +125,11 @@ fn loaded_lines(image: &LoadedImage) -> Vec<String> {
     if image.names.is_empty() {
         return vec![format!("Loaded image ID: {}\n", image.id)];
     }
-    image.names.iter().map(|name| format!("Loaded image: {}\n", name.familiar())).collect()
+    image
+        .names
+        .iter()
+        .map(|name| format!("Loaded image: {}\n", name.familiar()))
+        .collect()
 }
 
 fn import_config(request: &ImportRequest) -> Result<ImageConfig, ApiError> {
@@ -122,7 +149,11 @@ fn import_config(request: &ImportRequest) -> Result<ImageConfig, ApiError> {
         message => message.to_owned(),
     };
     let (created, comment) = (config.created.clone(), config.comment.clone());
-    config.history = vec![HistoryEntry { created, comment, ..HistoryEntry::default() }];
+    config.history = vec![HistoryEntry {
+        created,
+        comment,
+        ..HistoryEntry::default()
+    }];
     Ok(config)
 }
 
@@ -130,7 +161,11 @@ fn import_config(request: &ImportRequest) -> Result<ImageConfig, ApiError> {
 fn without_secrets(url: &str) -> String {
     let url = url.split(['?', '#']).next().unwrap_or_default();
     let (scheme, rest) = url.split_at(url.find("://").map_or(0, |at| at + 3));
-    let host = rest.split('/').next().and_then(|authority| authority.rfind('@')).map_or(0, |at| at + 1);
+    let host = rest
+        .split('/')
+        .next()
+        .and_then(|authority| authority.rfind('@'))
+        .map_or(0, |at| at + 1);
     format!("{scheme}{}", &rest[host..])
 }
 
@@ -142,10 +177,17 @@ mod tests {
     fn an_imported_image_does_not_record_the_secrets_of_its_url() {
         for (source, expected) in [
             ("-", "-"),
-            ("https://ann:p@ss@files.test/a@b.tar?signature=x", "https://files.test/a@b.tar"),
+            (
+                "https://ann:p@ss@files.test/a@b.tar?signature=x",
+                "https://files.test/a@b.tar",
+            ),
             ("ann:secret@files.test/a.tar", "files.test/a.tar"),
         ] {
-            let config = import_config(&ImportRequest { source: source.into(), ..ImportRequest::default() }).unwrap();
+            let config = import_config(&ImportRequest {
+                source: source.into(),
+                ..ImportRequest::default()
+            })
+            .unwrap();
             assert_eq!(config.history[0].comment, format!("Imported from {expected}"));
         }
     }

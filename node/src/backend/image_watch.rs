@@ -71,7 +71,9 @@ impl ImageWatch {
                     }
                 }
             };
-            futures_util::stream::iter(due).for_each_concurrent(IMAGE_LOOKUPS_MAX, follow).await;
+            futures_util::stream::iter(due)
+                .for_each_concurrent(IMAGE_LOOKUPS_MAX, follow)
+                .await;
         }
     }
 
@@ -91,12 +93,23 @@ impl ImageWatch {
     async fn look_up_tag(&self, service: &Service) -> Result<DistributionInspect, ApiError> {
         let container = &service.spec.task.container;
         let auth = container.pull_credentials.as_ref().map(auth_config).unwrap_or_default();
-        let lookup =
-            timeout(IMAGE_LOOKUP_TIMEOUT, self.images.inspect_distribution(without_digest(&container.image), auth));
-        let timed_out = |_| Err(ApiError::system(format!("timed out waiting for the registry of {}", container.image)));
+        let lookup = timeout(
+            IMAGE_LOOKUP_TIMEOUT,
+            self.images.inspect_distribution(without_digest(&container.image), auth),
+        );
+        let timed_out = |_| {
+            Err(ApiError::system(format!(
+                "timed out waiting for the registry of {}",
+                container.image
+            )))
+        };
         let found = lookup.await.unwrap_or_else(timed_out);
         let interval = watch_interval(&service.spec).ok().flatten().unwrap_or_default();
-        self.checks.record(service, interval, found.as_ref().err().map(|error| error.message.clone()));
+        self.checks.record(
+            service,
+            interval,
+            found.as_ref().err().map(|error| error.message.clone()),
+        );
         found
     }
 
@@ -110,14 +123,23 @@ impl ImageWatch {
         if *image == container.image {
             return Ok(());
         }
-        if service.update_status.as_ref().is_some_and(|status| status.abandoned_image == *image) {
+        if service
+            .update_status
+            .as_ref()
+            .is_some_and(|status| status.abandoned_image == *image)
+        {
             tracing::debug!(service = spec.name, image, "skipping an image that was rolled back");
             return Ok(());
         }
         tracing::info!(service = spec.name, image, "rolling out a new image");
         let (version, spec) = (service.meta.version, Box::new(spec));
         control
-            .execute(ControlRequest::UpdateService { service: service.id, version, spec, rollback: Rollback::No })
+            .execute(ControlRequest::UpdateService {
+                service: service.id,
+                version,
+                spec,
+                rollback: Rollback::No,
+            })
             .await
     }
 }

@@ -45,7 +45,11 @@ impl ImageBackend for Images {
             return Err(ApiError::forbidden("'scratch' is a reserved name"));
         }
         let platform = parse_platform(&request.platform)?;
-        let options = PullOptions { auth: registry_auth(request.auth), platform, ..PullOptions::default() };
+        let options = PullOptions {
+            auth: registry_auth(request.auth),
+            platform,
+            ..PullOptions::default()
+        };
         Ok(with_progress(move |progress| async move {
             if Reference::is_repository(&name) {
                 images.pull_all_tags(&reference, options, Some(progress)).await?;
@@ -58,31 +62,63 @@ impl ImageBackend for Images {
 
     async fn list_images(&self, query: ImageListQuery) -> Result<Vec<ImageSummary>, ApiError> {
         let filters = image_filters(&query)?;
-        let records = self.worker.images().list(&filters).map_err(|error| image_error(&error))?;
-        let shared_sizes = if query.shared_size { self.worker.images().shared_sizes() } else { BTreeMap::new() };
+        let records = self
+            .worker
+            .images()
+            .list(&filters)
+            .map_err(|error| image_error(&error))?;
+        let shared_sizes = if query.shared_size {
+            self.worker.images().shared_sizes()
+        } else {
+            BTreeMap::new()
+        };
         let containers = self.worker.containers().list();
         let summaries = records.into_iter().map(|record| {
-            let users = containers.iter().filter(|view| view.record.image_id == record.id.as_str()).count();
+            let users = containers
+                .iter()
+                .filter(|view| view.record.image_id == record.id.as_str())
+                .count();
             let shared_size = shared_sizes.get(&record.id).copied().map_or(-1, bytes);
-            ImageSummary { shared_size, containers: bytes(users as u64), ..summary(record) }
+            ImageSummary {
+                shared_size,
+                containers: bytes(users as u64),
+                ..summary(record)
+            }
         });
         Ok(summaries.collect())
     }
 
     async fn inspect_image(&self, name: &str) -> Result<ImageInspect, ApiError> {
-        let record = self.worker.images().inspect(name).map_err(|error| image_error(&error))?;
-        let layers = self.worker.images().layers(&record.id).map_err(|error| image_error(&error))?;
-        Ok(ImageInspect { graph_driver: graph_driver(&layers), ..inspect(record) })
+        let record = self
+            .worker
+            .images()
+            .inspect(name)
+            .map_err(|error| image_error(&error))?;
+        let layers = self
+            .worker
+            .images()
+            .layers(&record.id)
+            .map_err(|error| image_error(&error))?;
+        Ok(ImageInspect {
+            graph_driver: graph_driver(&layers),
+            ..inspect(record)
+        })
     }
 
     async fn check_image_platform(&self, name: &str, platform: &str) -> Result<(), ApiError> {
         let (images, platform) = (self.worker.images(), parse_platform(platform)?);
-        let checked = images.inspect(name).and_then(|image| images.check_platform(name, &image.id, platform.as_ref()));
+        let checked = images
+            .inspect(name)
+            .and_then(|image| images.check_platform(name, &image.id, platform.as_ref()));
         checked.map_err(|error| image_error(&error))
     }
 
     async fn remove_image(&self, name: &str, query: ImageRemoveQuery) -> Result<Vec<ImageDeleteItem>, ApiError> {
-        let removed = self.worker.images().remove_except(name, query.force, self.kept_for_swarm()).await;
+        let removed = self
+            .worker
+            .images()
+            .remove_except(name, query.force, self.kept_for_swarm())
+            .await;
         let removed = removed.map_err(|error| self.removal_error(&error))?;
         Ok(removed.into_iter().map(delete_item).collect())
     }
@@ -90,11 +126,19 @@ impl ImageBackend for Images {
     async fn tag_image(&self, name: &str, repository: &str, tag: &str) -> Result<(), ApiError> {
         let reference = parse(&with_tag(repository, tag))?;
         check_unambiguous(&reference)?;
-        self.worker.images().tag(name, &reference).await.map_err(|error| image_error(&error))
+        self.worker
+            .images()
+            .tag(name, &reference)
+            .await
+            .map_err(|error| image_error(&error))
     }
 
     async fn image_history(&self, name: &str) -> Result<Vec<ImageHistoryItem>, ApiError> {
-        let image = self.worker.images().inspect(name).map_err(|error| image_error(&error))?;
+        let image = self
+            .worker
+            .images()
+            .inspect(name)
+            .map_err(|error| image_error(&error))?;
         let mut steps = history(&image);
         // Only a commit records a parent, and it adds one step to its parent's history.
         let parent = |child: &ImageRecord| self.worker.images().inspect(child.parent.as_ref()?.as_str()).ok();
@@ -111,14 +155,22 @@ impl ImageBackend for Images {
     }
 
     async fn resolve_service_image(&self, name: &str, auth: AuthConfig) -> Result<DistributionInspect, ApiError> {
-        self.find_pin(&parse(name)?, registry_auth(auth)).await.map(distribution).map_err(|error| image_error(&error))
+        self.find_pin(&parse(name)?, registry_auth(auth))
+            .await
+            .map(distribution)
+            .map_err(|error| image_error(&error))
     }
 
     async fn image_volumes(&self, name: &str, digest: &str, auth: AuthConfig) -> Option<Vec<String>> {
         let reference = parse(name).ok()?;
-        let found = self.worker.images().declared_volumes(&reference, &digest.parse().ok()?, registry_auth(auth)).await;
-        let declared =
-            found.inspect_err(|error| tracing::warn!(name, %error, "failed to read an image's volumes")).ok()?;
+        let found = self
+            .worker
+            .images()
+            .declared_volumes(&reference, &digest.parse().ok()?, registry_auth(auth))
+            .await;
+        let declared = found
+            .inspect_err(|error| tracing::warn!(name, %error, "failed to read an image's volumes"))
+            .ok()?;
         let paths: BTreeSet<String> = declared.iter().map(|path| clean_path(&format!("/{path}"))).collect();
         Some(paths.into_iter().filter(|path| path != "/").collect())
     }
@@ -131,12 +183,20 @@ impl ImageBackend for Images {
     ) -> Result<ProjectFiles, ApiError> {
         let invalid = |error| ApiError::invalid_parameter(chain(&error));
         digest.parse::<ImageDigest>().map_err(invalid)?;
-        let archive_digest = digest.parse().map_err(|error| image_error(&ImageError::Digest(error)))?;
-        let files = image::ProjectFiles { stack: stack.to_owned(), archive: archive_digest };
+        let archive_digest = digest
+            .parse()
+            .map_err(|error| image_error(&ImageError::Digest(error)))?;
+        let files = image::ProjectFiles {
+            stack: stack.to_owned(),
+            archive: archive_digest,
+        };
         let image = files.reference();
         let digest = ImageDigest::of_reference(&image).ok_or_else(|| ApiError::system("the image has no digest"))?;
         // The leader also checks the caller's role for the stack.
-        let request = ControlRequest::FindKeptImage { stack: stack.to_owned(), digest };
+        let request = ControlRequest::FindKeptImage {
+            stack: stack.to_owned(),
+            digest,
+        };
         let mut present = match self.swarm.control()?.execute(request).await {
             Ok(()) => true,
             Err(error) if error.kind == ErrorKind::NotFound => false,
@@ -144,7 +204,11 @@ impl ImageBackend for Images {
         };
         if let Some(archive) = archive {
             let keep = self.worker.assignments().kept_images.iter().cloned().collect();
-            let added = self.worker.images().add_project_files(files, StreamReader::new(archive), keep).await;
+            let added = self
+                .worker
+                .images()
+                .add_project_files(files, StreamReader::new(archive), keep)
+                .await;
             added.map_err(|error| image_error(&error))?;
             present = true;
         }
@@ -155,23 +219,41 @@ impl ImageBackend for Images {
 impl Images {
     /// Returns the images that the leader relies on this node to keep.
     pub(super) fn kept_for_swarm(&self) -> BTreeSet<ImageId> {
-        let find = |name: &String| self.worker.images().find_by_digest(Reference::parse(name).ok()?.digest()?);
+        let find = |name: &String| {
+            self.worker
+                .images()
+                .find_by_digest(Reference::parse(name).ok()?.digest()?)
+        };
         self.worker.assignments().kept_images.iter().filter_map(find).collect()
     }
 
     /// Clients match on whether the container that uses an image is running or stopped, which the store does not know.
     fn removal_error(&self, error: &ImageError) -> ApiError {
-        let ImageError::InUse { image, container } = error else { return image_error(error) };
-        let is_running = self.worker.containers().inspect(container).is_ok_and(|view| view.is_active());
+        let ImageError::InUse { image, container } = error else {
+            return image_error(error);
+        };
+        let is_running = self
+            .worker
+            .containers()
+            .inspect(container)
+            .is_ok_and(|view| view.is_active());
         let state = if is_running { "running" } else { "stopped" };
         let reason = format!("image is being used by {state} container {container}");
-        ApiError::new(ErrorKind::Conflict, format!("conflict: unable to delete {image} (must be forced) - {reason}"))
+        ApiError::new(
+            ErrorKind::Conflict,
+            format!("conflict: unable to delete {image} (must be forced) - {reason}"),
+        )
     }
 
     /// Checks credentials against a registry. Clients give the registry as a host or a URL; empty means the default
     /// registry.
     pub(super) async fn log_in(&self, auth: AuthConfig) -> Result<(), ApiError> {
-        let host = auth.server_address.rsplit("://").next().and_then(|rest| rest.split('/').next()).unwrap_or_default();
+        let host = auth
+            .server_address
+            .rsplit("://")
+            .next()
+            .and_then(|rest| rest.split('/').next())
+            .unwrap_or_default();
         // In an image reference, a host without a dot or a port would be parsed as part of the repository name.
         if !host.is_empty() && !host.contains(['.', ':']) && host != "localhost" {
             return Err(ApiError::invalid_parameter(format!(
@@ -179,7 +261,11 @@ impl Images {
             )));
         }
         let reference = parse(format!("{host}/any").trim_start_matches('/'))?;
-        self.worker.images().log_in(&reference, registry_auth(auth)).await.map_err(|error| image_error(&error))
+        self.worker
+            .images()
+            .log_in(&reference, registry_auth(auth))
+            .await
+            .map_err(|error| image_error(&error))
     }
 }
 
@@ -202,7 +288,10 @@ fn relay_progress(
     let relay = async move {
         let forward = async {
             while let Some(update) = updates.recv().await {
-                for message in [Some(progress_message(&update)), push_result(&update)].into_iter().flatten() {
+                for message in [Some(progress_message(&update)), push_result(&update)]
+                    .into_iter()
+                    .flatten()
+                {
                     drop(out.send(Ok(message)).await);
                 }
             }
@@ -222,7 +311,12 @@ fn relay_progress(
 
 /// Combines a name with a tag or digest, which replaces the name's own unless it is empty.
 pub(super) fn with_tag(name: &str, tag: &str) -> String {
-    PullRequest { image: name.to_owned(), tag: tag.to_owned(), ..PullRequest::default() }.reference()
+    PullRequest {
+        image: name.to_owned(),
+        tag: tag.to_owned(),
+        ..PullRequest::default()
+    }
+    .reference()
 }
 
 /// Parses the `repo` and `tag` parameters that name a new image. Without a repository, the image has no name.
@@ -232,7 +326,9 @@ pub(super) fn new_name(repository: &str, tag: &str) -> Result<Option<Reference>,
     }
     let name = parse(&with_tag(repository, tag))?;
     if name.digest().is_some() || repository.contains('@') {
-        return Err(ApiError::invalid_parameter(format!("cannot import digest reference {repository}: use a tag")));
+        return Err(ApiError::invalid_parameter(format!(
+            "cannot import digest reference {repository}: use a tag"
+        )));
     }
     check_unambiguous(&name)?;
     Ok(Some(name))
@@ -277,7 +373,11 @@ pub(super) fn image_error(error: &ImageError) -> ApiError {
         image::ErrorKind::Registry | image::ErrorKind::Storage | image::ErrorKind::Cancelled => ErrorKind::System,
     };
     let is_missing = matches!(error, ImageError::NoSuchImage(_) | ImageError::PlatformMismatch { .. });
-    ApiError { kind, message: chain(error), code: is_missing.then_some(ErrorCode::NoSuchImage) }
+    ApiError {
+        kind,
+        message: chain(error),
+        code: is_missing.then_some(ErrorCode::NoSuchImage),
+    }
 }
 
 pub(super) fn progress_message(progress: &image::Progress) -> ProgressMessage {
@@ -285,14 +385,19 @@ pub(super) fn progress_message(progress: &image::Progress) -> ProgressMessage {
     match (&progress.id, progress.counter()) {
         (Some(id), Some(counter)) => ProgressMessage::layer_progress(id, status, counter.current, counter.total),
         (Some(id), None) if progress.has_detail() => ProgressMessage::layer(id, status),
-        (Some(id), None) => ProgressMessage { id: id.clone(), ..ProgressMessage::status(status) },
+        (Some(id), None) => ProgressMessage {
+            id: id.clone(),
+            ..ProgressMessage::status(status)
+        },
         (None, _) => ProgressMessage::status(status),
     }
 }
 
 /// Returns the message in which clients find the digest of a pushed tag.
 fn push_result(progress: &image::Progress) -> Option<ProgressMessage> {
-    let image::Status::PushedTag { tag, digest, size } = &progress.status else { return None };
+    let image::Status::PushedTag { tag, digest, size } = &progress.status else {
+        return None;
+    };
     Some(ProgressMessage {
         progress_detail: Some(types::ProgressDetail::default()),
         aux: Some(serde_json::json!({"Tag": tag, "Digest": digest.as_str(), "Size": size})),
@@ -324,8 +429,14 @@ fn image_filters(ImageListQuery { filters, until, .. }: &ImageListQuery) -> Resu
 /// Converts an untagged name or a deleted image to its API form.
 pub(super) fn delete_item(removed: Removed) -> ImageDeleteItem {
     match removed {
-        Removed::Untagged(name) => ImageDeleteItem { untagged: name, ..ImageDeleteItem::default() },
-        Removed::Deleted(id) => ImageDeleteItem { deleted: id.to_string(), ..ImageDeleteItem::default() },
+        Removed::Untagged(name) => ImageDeleteItem {
+            untagged: name,
+            ..ImageDeleteItem::default()
+        },
+        Removed::Deleted(id) => ImageDeleteItem {
+            deleted: id.to_string(),
+            ..ImageDeleteItem::default()
+        },
     }
 }
 
@@ -339,7 +450,11 @@ fn history(image: &ImageRecord) -> Vec<ImageHistoryItem> {
             id: "<missing>".to_owned(),
             created: step.created_seconds(),
             created_by: step.created_by.clone(),
-            size: if step.empty_layer { 0 } else { sizes.next().copied().map_or(0, bytes) },
+            size: if step.empty_layer {
+                0
+            } else {
+                sizes.next().copied().map_or(0, bytes)
+            },
             comment: step.comment.clone(),
             ..ImageHistoryItem::default()
         })
@@ -389,9 +504,18 @@ fn inspect(record: ImageRecord) -> ImageInspect {
 /// Takes the layers' directories, top first.
 fn graph_driver(layers: &[PathBuf]) -> types::GraphDriver {
     let mut paths = layers.iter().map(|path| path.display().to_string());
-    let directories = [("UpperDir", paths.next().unwrap_or_default()), ("LowerDir", Vec::from_iter(paths).join(":"))];
-    let data = directories.into_iter().filter(|(_, path)| !path.is_empty()).map(|(key, path)| (key.to_owned(), path));
-    types::GraphDriver { name: "overlay2".to_owned(), data: data.collect() }
+    let directories = [
+        ("UpperDir", paths.next().unwrap_or_default()),
+        ("LowerDir", Vec::from_iter(paths).join(":")),
+    ];
+    let data = directories
+        .into_iter()
+        .filter(|(_, path)| !path.is_empty())
+        .map(|(key, path)| (key.to_owned(), path));
+    types::GraphDriver {
+        name: "overlay2".to_owned(),
+        data: data.collect(),
+    }
 }
 
 fn image_config(config: image::ContainerConfig) -> types::ImageConfig {

@@ -53,7 +53,10 @@ impl LifecycleBackend for Lifecycle {
         if view.record.owner == Owner::Client && !view.state.is_running() {
             return Err(ApiError::not_modified());
         }
-        engine.stop(id, stop.signal, stop.grace).await.map_err(prefixed(format!("cannot stop container: {id}")))
+        engine
+            .stop(id, stop.signal, stop.grace)
+            .await
+            .map_err(prefixed(format!("cannot stop container: {id}")))
     }
 
     async fn restart_container(&self, id: &str, stop: StopQuery) -> Result<(), ApiError> {
@@ -69,7 +72,11 @@ impl LifecycleBackend for Lifecycle {
     }
 
     async fn kill_container(&self, id: &str, signal: &str) -> Result<(), ApiError> {
-        self.worker.containers().kill(id, signal).await.map_err(prefixed(format!("cannot kill container: {id}")))
+        self.worker
+            .containers()
+            .kill(id, signal)
+            .await
+            .map_err(prefixed(format!("cannot kill container: {id}")))
     }
 
     async fn pause_container(&self, id: &str) -> Result<(), ApiError> {
@@ -89,9 +96,9 @@ impl LifecycleBackend for Lifecycle {
                 warnings = found;
                 Ok(spec)
             }
-            Err(error) if error.is_conflict() => {
-                Err(ContainerError::Conflict(format!("Cannot update container {id}: {error}")))
-            }
+            Err(error) if error.is_conflict() => Err(ContainerError::Conflict(format!(
+                "Cannot update container {id}: {error}"
+            ))),
             Err(error) => Err(ContainerError::InvalidRequest(error.to_string())),
         };
         engine.update(&id, change).await.map_err(container_error)?;
@@ -102,21 +109,40 @@ impl LifecycleBackend for Lifecycle {
         if name.is_empty() {
             return Err(ApiError::invalid_parameter("Neither old nor new names may be empty"));
         }
-        self.engine_for(id)?.rename(id, name).await.map_err(|error| match error {
-            ContainerError::NameTaken { .. } => ApiError::conflict(format!("Error when allocating new name: {error}")),
-            error => container_error(error),
-        })
+        self.engine_for(id)?
+            .rename(id, name)
+            .await
+            .map_err(|error| match error {
+                ContainerError::NameTaken { .. } => {
+                    ApiError::conflict(format!("Error when allocating new name: {error}"))
+                }
+                error => container_error(error),
+            })
     }
 
     async fn remove_container(&self, id: &str, query: ContainerRemoveQuery) -> Result<(), ApiError> {
-        if query.force && self.worker.containers().remove_unreadable(id).await.map_err(container_error)? {
+        if query.force
+            && self
+                .worker
+                .containers()
+                .remove_unreadable(id)
+                .await
+                .map_err(container_error)?
+        {
             return Ok(());
         }
-        self.worker.containers().remove(id, query.force, query.volumes).await.map_err(container_error)
+        self.worker
+            .containers()
+            .remove(id, query.force, query.volumes)
+            .await
+            .map_err(container_error)
     }
 
     async fn remove_link(&self, id: &str, alias: &str) -> Result<(), ApiError> {
-        self.engine_for(id)?.remove_link(id, alias).await.map_err(container_error)
+        self.engine_for(id)?
+            .remove_link(id, alias)
+            .await
+            .map_err(container_error)
     }
 
     async fn wait_container(&self, id: &str, condition: WaitCondition) -> Result<BoxFuture<'static, i64>, ApiError> {
@@ -132,9 +158,17 @@ impl LifecycleBackend for Lifecycle {
     async fn attach_container(&self, id: &str, query: AttachQuery) -> Result<AttachedContainer, ApiError> {
         let engine = self.worker.containers();
         let view = engine.inspect(id).map_err(container_error)?;
-        let (tty, streams) = engine.attach(id, query.stream, query.stdin).await.map_err(container_error)?;
+        let (tty, streams) = engine
+            .attach(id, query.stream, query.stdin)
+            .await
+            .map_err(container_error)?;
         let (id, running) = (view.record.id.clone(), view.state.is_running());
-        Ok(AttachedContainer { id, tty, running, streams: exec_streams(streams) })
+        Ok(AttachedContainer {
+            id,
+            tty,
+            running,
+            streams: exec_streams(streams),
+        })
     }
 
     fn report_detach(&self, target: &AttachTarget) {
@@ -145,14 +179,21 @@ impl LifecycleBackend for Lifecycle {
     }
 
     async fn resize_container(&self, id: &str, size: TerminalSize) -> Result<(), ApiError> {
-        self.worker.containers().resize(id, size.rows, size.columns).await.map_err(container_error)
+        self.worker
+            .containers()
+            .resize(id, size.rows, size.columns)
+            .await
+            .map_err(container_error)
     }
 
     async fn connect_network(&self, network: &str, request: NetworkConnectRequest) -> Result<(), ApiError> {
         let network = self.networks.attachment_network(network).await?;
         let settings = request.endpoint_config.unwrap_or_default();
         let spec = convert::standalone_endpoint_spec(network, &settings).map_err(bad_request)?;
-        self.engine_for(&request.container)?.connect(&request.container, spec).await.map_err(container_error)
+        self.engine_for(&request.container)?
+            .connect(&request.container, spec)
+            .await
+            .map_err(container_error)
     }
 
     async fn disconnect_network(&self, network: &str, request: NetworkDisconnectRequest) -> Result<(), ApiError> {
@@ -160,7 +201,11 @@ impl LifecycleBackend for Lifecycle {
             Some(own) => own,
             None => self.networks.attachment_network(network).await?,
         };
-        match self.engine_for(&request.container)?.disconnect(&request.container, network).await {
+        match self
+            .engine_for(&request.container)?
+            .disconnect(&request.container, network)
+            .await
+        {
             Err(ContainerError::NotFound(_)) if request.force => Ok(()),
             outcome => outcome.map_err(container_error),
         }
@@ -186,9 +231,19 @@ impl Lifecycle {
     /// network that has been removed, and cannot start until it is disconnected.
     async fn own_network(&self, container: &str, reference: &str) -> Option<AttachmentNetwork> {
         let inspect = self.containers.container_details(container, false).await.ok()?;
-        let wanted = inspect.network_settings.networks.get(reference).map_or(reference, |own| &own.network_id);
+        let wanted = inspect
+            .network_settings
+            .networks
+            .get(reference)
+            .map_or(reference, |own| &own.network_id);
         let is_wanted = |network: &AttachmentNetwork| network.id().is_some_and(|id| id.to_string() == wanted);
-        self.worker.containers().spec(&inspect.id)?.networks.iter().map(|config| config.network).find(is_wanted)
+        self.worker
+            .containers()
+            .spec(&inspect.id)?
+            .networks
+            .iter()
+            .map(|config| config.network)
+            .find(is_wanted)
     }
 }
 

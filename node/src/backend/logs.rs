@@ -71,12 +71,20 @@ async fn logs_of_removed(
     if options.archive.is_none() || error.kind != ErrorKind::NotFound {
         return Err(error);
     }
-    let options = LogOptions { follow: false, ..options };
+    let options = LogOptions {
+        follow: false,
+        ..options
+    };
     let spec = TaskSpec::default();
     let collect = |options| collect_logs(control, target, ServiceId::from_random(0), &spec, options);
     // Any line shows that the target existed, even if none matches.
     let tail = if options.grep.is_some() { None } else { options.tail };
-    let mut feed = collect(LogOptions { grep: None, tail, ..options.clone() }).await?;
+    let mut feed = collect(LogOptions {
+        grep: None,
+        tail,
+        ..options.clone()
+    })
+    .await?;
     // Warnings about nodes may come first.
     let mut first = Vec::new();
     while let Some(record) = feed.records.try_next().await? {
@@ -86,7 +94,10 @@ async fn logs_of_removed(
             return collect(options).await;
         }
         if is_of_task {
-            return Ok(LogFeed { tty: false, records: stream::iter(first).chain(feed.records).boxed() });
+            return Ok(LogFeed {
+                tty: false,
+                records: stream::iter(first).chain(feed.records).boxed(),
+            });
         }
     }
     Err(error)
@@ -107,10 +118,18 @@ async fn collect_logs(
     }
     let caller = Caller::current();
     let is_limited = options.archive.is_some() && !caller.rights.has(Right::Logs, None);
-    let tables = if is_limited { Some(control.tables().await?) } else { None };
+    let tables = if is_limited {
+        Some(control.tables().await?)
+    } else {
+        None
+    };
     let has_tail = options.tail.is_some_and(|lines| lines > 0);
     let pattern = log_pattern(options.grep.as_deref())?;
-    let filter = pattern.map(|pattern| Filter { pattern, has_tail, warned: BTreeSet::new() });
+    let filter = pattern.map(|pattern| Filter {
+        pattern,
+        has_tail,
+        warned: BTreeSet::new(),
+    });
     let lines = control.logs(target, service, options).await?;
     let batches = unfold((lines, filter), |(mut lines, filter)| async move {
         match (lines.recv().await?, filter) {
@@ -131,11 +150,16 @@ async fn collect_logs(
         .map_err(|error| ApiError::unavailable(error.to_string()))
         .try_flatten()
         .boxed();
-    Ok(LogFeed { tty: spec.container.tty, records })
+    Ok(LogFeed {
+        tty: spec.container.tty,
+        records,
+    })
 }
 
 pub(super) fn log_pattern(grep: Option<&str>) -> Result<Option<LogPattern>, ApiError> {
-    grep.map(LogPattern::new).transpose().map_err(|error| ApiError::invalid_parameter(error.to_string()))
+    grep.map(LogPattern::new)
+        .transpose()
+        .map_err(|error| ApiError::invalid_parameter(error.to_string()))
 }
 
 /// Applies the pattern for the nodes before format version 14, which send all lines.
@@ -157,7 +181,11 @@ impl Filter {
                     "warning: node {} runs an older release, so only its last lines were searched: upgrade it, or omit --tail\n",
                     line.node
                 );
-                kept.push(LogLine { stream: LogStream::Warning, text: text.into(), ..line });
+                kept.push(LogLine {
+                    stream: LogStream::Warning,
+                    text: text.into(),
+                    ..line
+                });
             }
         }
         kept
@@ -168,13 +196,17 @@ impl Filter {
 fn may_read(tables: &Tables, rights: &Rights, line: &LogLine) -> bool {
     let detail = |name: &str| line.details.get(name).map(String::as_str);
     // A task that was found by its service's ID has been checked with that.
-    let Some(task_name) = detail(convert::TASK_NAME_LABEL) else { return true };
+    let Some(task_name) = detail(convert::TASK_NAME_LABEL) else {
+        return true;
+    };
     let stack = match (tables.task(line.task), detail(LogOptions::STACK_DETAIL)) {
         (Some(task), _) => task.service_labels.get(STACK_LABEL).map(String::as_str),
         (None, Some(stack)) if !stack.is_empty() => Some(stack),
         (None, _) => {
             let service = tables.service_named(task_name.split('.').next().unwrap_or_default());
-            service.filter(|service| service.meta.created_at <= line.time).and_then(|service| service.spec.stack())
+            service
+                .filter(|service| service.meta.created_at <= line.time)
+                .and_then(|service| service.spec.stack())
         }
     };
     rights.has(Right::Logs, stack)
@@ -182,7 +214,10 @@ fn may_read(tables: &Tables, rights: &Rights, line: &LogLine) -> bool {
 
 fn require_logs(service: &str, labels: &Labels) -> Result<(), ApiError> {
     let caller = Caller::current();
-    if caller.rights.has(Right::Logs, labels.get(STACK_LABEL).map(String::as_str)) {
+    if caller
+        .rights
+        .has(Right::Logs, labels.get(STACK_LABEL).map(String::as_str))
+    {
         Ok(())
     } else {
         caller.require(Right::Logs, &format!("service {service}"))
@@ -253,11 +288,19 @@ mod tests {
         let other = line(LogStream::Stdout, "ok\n");
         let warning = line(LogStream::Warning, "a node is down\n");
         let lines = vec![matching.clone(), other.clone(), warning.clone(), other];
-        let mut filter = Filter { pattern: LogPattern::new("err").unwrap(), has_tail: false, warned: BTreeSet::new() };
+        let mut filter = Filter {
+            pattern: LogPattern::new("err").unwrap(),
+            has_tail: false,
+            warned: BTreeSet::new(),
+        };
         assert_eq!(filter.apply(lines.clone()), [matching, warning]);
 
         filter.has_tail = true;
         let streams: Vec<_> = filter.apply(lines).iter().map(|line| line.stream).collect();
-        assert_eq!(streams, [LogStream::Stderr, LogStream::Warning, LogStream::Warning], "one warning for each node");
+        assert_eq!(
+            streams,
+            [LogStream::Stderr, LogStream::Warning, LogStream::Warning],
+            "one warning for each node"
+        );
     }
 }

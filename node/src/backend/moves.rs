@@ -25,22 +25,39 @@ impl MoveBackend for Moves {
     async fn move_container(&self, container: &str, node: &str) -> Result<Move, ApiError> {
         let control = self.nodes.swarm.control()?;
         let subject = self.locate_container(&control, container).await?;
-        control.one_move(ControlRequest::CreateMove { subject, target: node.to_owned() }).await.map(api_move)
+        control
+            .one_move(ControlRequest::CreateMove {
+                subject,
+                target: node.to_owned(),
+            })
+            .await
+            .map(api_move)
     }
 
     async fn move_task(&self, task: &str, node: &str) -> Result<Move, ApiError> {
-        let subject = MoveRequest::Task { reference: task.to_owned() };
+        let subject = MoveRequest::Task {
+            reference: task.to_owned(),
+        };
         self.nodes
             .swarm
             .control()?
-            .one_move(ControlRequest::CreateMove { subject, target: node.to_owned() })
+            .one_move(ControlRequest::CreateMove {
+                subject,
+                target: node.to_owned(),
+            })
             .await
             .map(api_move)
     }
 
     async fn drain_with_volumes(&self, node: &str) -> Result<Vec<Move>, ApiError> {
-        let views =
-            self.nodes.swarm.control()?.moves(ControlRequest::DrainWithVolumes { reference: node.to_owned() }).await?;
+        let views = self
+            .nodes
+            .swarm
+            .control()?
+            .moves(ControlRequest::DrainWithVolumes {
+                reference: node.to_owned(),
+            })
+            .await?;
         Ok(views.into_iter().map(api_move).collect())
     }
 
@@ -53,7 +70,11 @@ impl MoveBackend for Moves {
 
     async fn inspect_move(&self, id: &str) -> Result<Move, ApiError> {
         let control = self.nodes.swarm.control()?;
-        let mut view = control.one_move(ControlRequest::GetMove { reference: id.to_owned() }).await?;
+        let mut view = control
+            .one_move(ControlRequest::GetMove {
+                reference: id.to_owned(),
+            })
+            .await?;
         report_absent_targets(&control, std::slice::from_mut(&mut view)).await?;
         Ok(api_move(view))
     }
@@ -62,7 +83,10 @@ impl MoveBackend for Moves {
         self.nodes
             .swarm
             .control()?
-            .one_move(ControlRequest::CancelMove { reference: id.to_owned(), force })
+            .one_move(ControlRequest::CancelMove {
+                reference: id.to_owned(),
+                force,
+            })
             .await
             .map(api_move)
     }
@@ -103,7 +127,11 @@ impl Moves {
                 Ok(Some(container)) => {
                     // Both nodes of an unfinished move can have the container.
                     let node = home_during_move(&moves, &container.id).unwrap_or(view.node.id);
-                    candidates.push(Candidate { node, hostname, container });
+                    candidates.push(Candidate {
+                        node,
+                        hostname,
+                        container,
+                    });
                 }
                 Ok(None) => {}
                 Err(reason) => failures.push(format!("{hostname} ({reason})")),
@@ -119,15 +147,18 @@ impl Moves {
         match (node.status.state, &node.description.peer_address) {
             (NodeState::Down | NodeState::Disconnected, _) => Err("it is unreachable".to_owned()),
             (_, None) => Err("it accepts no connections from other nodes; it may need an upgrade".to_owned()),
-            (_, Some(address)) => {
-                find_container(&self.nodes.peers, node.id, address, reference).await.map_err(|error| error.to_string())
-            }
+            (_, Some(address)) => find_container(&self.nodes.peers, node.id, address, reference)
+                .await
+                .map_err(|error| error.to_string()),
         }
     }
 }
 
 fn home_during_move(moves: &[MoveView], container: &str) -> Option<NodeId> {
-    let mut unfinished = moves.iter().map(|view| &view.object).filter(|object| !object.is_finished());
+    let mut unfinished = moves
+        .iter()
+        .map(|view| &view.object)
+        .filter(|object| !object.is_finished());
     let found = unfinished.find(|it| matches!(&it.subject, MoveSubject::Container { id, .. } if id == container));
     found.map(|object| object.home)
 }
@@ -138,8 +169,11 @@ fn select(reference: &str, mut candidates: Vec<Candidate>, failures: &[String]) 
     let rank = |it: &Candidate| (it.container.id == reference, it.container.name == reference);
     let best = candidates.iter().map(rank).max();
     candidates.retain(|it| Some(rank(it)) == best);
-    let unsearched =
-        if failures.is_empty() { String::new() } else { format!("; failed to search {}", failures.join(", ")) };
+    let unsearched = if failures.is_empty() {
+        String::new()
+    } else {
+        format!("; failed to search {}", failures.join(", "))
+    };
     let Some(first) = candidates.first() else {
         return Err(ApiError::no_such_container(&format!(
             "{reference}: no standalone container has this name or ID{unsearched}"
@@ -148,14 +182,25 @@ fn select(reference: &str, mut candidates: Vec<Candidate>, failures: &[String]) 
     let ambiguous = |detail: String| Err(ApiError::invalid_parameter(format!("container {reference} {detail}")));
     let has_same_id = candidates.iter().all(|it| it.container.id == first.container.id);
     if !has_same_id || candidates.iter().any(|it| it.node != first.node) {
-        let list: Vec<_> = candidates.iter().map(|it| format!("{} on {}", it.container.id, it.hostname)).collect();
-        let fix = if has_same_id { "remove the copy that you do not need" } else { "give the ID" };
+        let list: Vec<_> = candidates
+            .iter()
+            .map(|it| format!("{} on {}", it.container.id, it.hostname))
+            .collect();
+        let fix = if has_same_id {
+            "remove the copy that you do not need"
+        } else {
+            "give the ID"
+        };
         return ambiguous(format!("is ambiguous ({}): {fix}", list.join(", ")));
     }
     if best == Some((false, false)) && reference.len() < SHORT_ID_LENGTH && !failures.is_empty() {
         return ambiguous(format!("may be ambiguous: give its name or ID{unsearched}"));
     }
-    Ok(MoveRequest::Container { node: first.node, id: first.container.id.clone(), name: first.container.name.clone() })
+    Ok(MoveRequest::Container {
+        node: first.node,
+        id: first.container.id.clone(),
+        name: first.container.name.clone(),
+    })
 }
 
 #[cfg(test)]
@@ -167,7 +212,10 @@ mod tests {
         let candidates = candidates.iter().map(|&(node, id, name)| Candidate {
             node: format!("{node:025}").parse().unwrap(),
             hostname: format!("host{node}"),
-            container: FoundContainer { id: id.into(), name: name.into() },
+            container: FoundContainer {
+                id: id.into(),
+                name: name.into(),
+            },
         });
         match select(reference, candidates.collect(), failures) {
             Ok(MoveRequest::Container { id, .. }) => id,
@@ -179,7 +227,10 @@ mod tests {
     #[test]
     fn an_id_beats_a_name_which_beats_a_prefix() {
         assert_eq!(selected("db", &[(1, "db01", "web"), (2, "ff02", "db")], &[]), "ff02");
-        assert_eq!(selected("db01", &[(1, "db01", "web"), (2, "ff02", "db01")], &[]), "db01");
+        assert_eq!(
+            selected("db01", &[(1, "db01", "web"), (2, "ff02", "db01")], &[]),
+            "db01"
+        );
         assert_eq!(selected("db", &[(1, "db01", "web"), (1, "db01", "web")], &[]), "db01");
     }
 

@@ -38,11 +38,19 @@ impl NetworkBackend for Networks {
         if self.predefined().any(is_listed)
             && let Err(error) = self.worker.networks().ensure_bridge().await
         {
-            tracing::warn!(error = &error as &dyn std::error::Error, "failed to create the default bridge");
+            tracing::warn!(
+                error = &error as &dyn std::error::Error,
+                "failed to create the default bridge"
+            );
         }
-        let mut networks: Vec<NetworkResource> =
-            self.predefined().map(|(name, driver)| self.predefined_network(name, driver, false)).collect();
-        let dangling = filters.values("dangling").next().map(|value| matches!(value, "true" | "1"));
+        let mut networks: Vec<NetworkResource> = self
+            .predefined()
+            .map(|(name, driver)| self.predefined_network(name, driver, false))
+            .collect();
+        let dangling = filters
+            .values("dangling")
+            .next()
+            .map(|value| matches!(value, "true" | "1"));
         match self.swarm.control() {
             Ok(control) => {
                 let overlays = overlays(&control).await?;
@@ -58,8 +66,12 @@ impl NetworkBackend for Networks {
             Err(_) if dangling == Some(true) => {}
             Err(_) => {
                 let assignments = self.worker.assignments();
-                networks
-                    .extend(assignments.networks.iter().map(|(id, network)| convert::assigned_network(*id, network)));
+                networks.extend(
+                    assignments
+                        .networks
+                        .iter()
+                        .map(|(id, network)| convert::assigned_network(*id, network)),
+                );
             }
         }
         if dangling == Some(true) {
@@ -78,7 +90,11 @@ impl NetworkBackend for Networks {
             if let Some((name, driver)) = self.predefined().find(|(name, _)| *name == id) {
                 if name == "bridge" {
                     // Clients bind to the gateway's address before they start a container.
-                    self.worker.networks().ensure_bridge().await.map_err(|error| network_error(&error))?;
+                    self.worker
+                        .networks()
+                        .ensure_bridge()
+                        .await
+                        .map_err(|error| network_error(&error))?;
                 }
                 return Ok(self.predefined_network(name, driver, true));
             }
@@ -92,7 +108,9 @@ impl NetworkBackend for Networks {
         if !is_in("swarm") || (query.scope.is_empty() && id == "bridge") {
             return Err(not_found(id));
         }
-        let Ok(control) = self.swarm.control() else { return self.inspect_assigned(id) };
+        let Ok(control) = self.swarm.control() else {
+            return self.inspect_assigned(id);
+        };
         let network = control.network(id).await?;
         let mut resource = convert::network_resource(network.clone());
         if query.verbose {
@@ -116,21 +134,38 @@ impl NetworkBackend for Networks {
             Caller::current().require(Right::Administer, "a network of one host")?;
             return self.create_local(request).await;
         }
-        check_name_unused(&request.name, self.worker.networks().list().iter().map(|view| &view.record.spec.name))?;
+        check_name_unused(
+            &request.name,
+            self.worker.networks().list().iter().map(|view| &view.record.spec.name),
+        )?;
         let spec = convert::network_spec(request).map_err(bad_request)?;
         let request = ControlRequest::CreateNetwork { spec: Box::new(spec) };
         // As in Docker, creating a swarm network on a node that is not a manager is forbidden.
-        let control = self.swarm.control().map_err(|error| ApiError::forbidden(error.message))?;
+        let control = self
+            .swarm
+            .control()
+            .map_err(|error| ApiError::forbidden(error.message))?;
         let id = control.create_network(request).await?;
-        Ok(NetworkCreateResponse { id: id.to_string(), ..NetworkCreateResponse::default() })
+        Ok(NetworkCreateResponse {
+            id: id.to_string(),
+            ..NetworkCreateResponse::default()
+        })
     }
 
     async fn remove_network(&self, id: &str) -> Result<(), ApiError> {
         if PREDEFINED.iter().any(|(name, _)| *name == id) {
-            return Err(ApiError::forbidden(format!("{id} is a pre-defined network and cannot be removed")));
+            return Err(ApiError::forbidden(format!(
+                "{id} is a pre-defined network and cannot be removed"
+            )));
         }
         if !Caller::current().is_admin() {
-            return self.swarm.control()?.execute(ControlRequest::RemoveNetwork { reference: id.to_owned() }).await;
+            return self
+                .swarm
+                .control()?
+                .execute(ControlRequest::RemoveNetwork {
+                    reference: id.to_owned(),
+                })
+                .await;
         }
         self.check_config_network_unused(id)?;
         match self.worker.networks().remove(id).await {
@@ -139,7 +174,13 @@ impl NetworkBackend for Networks {
             Err(error) => return Err(network_error(&error)),
         }
         match self.swarm.control() {
-            Ok(control) => control.execute(ControlRequest::RemoveNetwork { reference: id.to_owned() }).await,
+            Ok(control) => {
+                control
+                    .execute(ControlRequest::RemoveNetwork {
+                        reference: id.to_owned(),
+                    })
+                    .await
+            }
             // Outside a swarm there are no other networks to try.
             Err(_) if self.swarm.view().node.is_none() => Err(not_found(id)),
             Err(error) => Err(error),
@@ -155,7 +196,9 @@ impl NetworkBackend for Networks {
         let mut deleted = self.prune_local(&query).await?;
         // Only a manager can remove swarm networks.
         let Ok(control) = self.swarm.control() else {
-            return Ok(NetworkPruneResponse { networks_deleted: Some(deleted) });
+            return Ok(NetworkPruneResponse {
+                networks_deleted: Some(deleted),
+            });
         };
         let overlays = overlays(&control).await?;
         let unused = self.unused(&control, &overlays).await?;
@@ -164,14 +207,19 @@ impl NetworkBackend for Networks {
             if !matches_prune_query(&resource, &query) {
                 continue;
             }
-            match control.execute(ControlRequest::RemoveNetwork { reference: resource.id }).await {
+            match control
+                .execute(ControlRequest::RemoveNetwork { reference: resource.id })
+                .await
+            {
                 Ok(()) => deleted.push(resource.name),
                 // The network came into use, or was removed, since it was listed.
                 Err(error) if matches!(error.kind, ErrorKind::InvalidParameter | ErrorKind::NotFound) => {}
                 Err(error) => return Err(error),
             }
         }
-        Ok(NetworkPruneResponse { networks_deleted: Some(deleted) })
+        Ok(NetworkPruneResponse {
+            networks_deleted: Some(deleted),
+        })
     }
 }
 
@@ -179,7 +227,9 @@ impl Networks {
     /// The name and driver of the predefined networks that this daemon has.
     fn predefined(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
         let has_bridge = self.worker.networks().settings().has_default_network;
-        PREDEFINED.into_iter().filter(move |(name, _)| has_bridge || *name != "bridge")
+        PREDEFINED
+            .into_iter()
+            .filter(move |(name, _)| has_bridge || *name != "bridge")
     }
 
     /// Describes a predefined network. `with_containers` includes the attached containers.
@@ -188,10 +238,21 @@ impl Networks {
         let networks = self.worker.networks();
         resource.ipam.driver = "default".to_owned();
         if name != "bridge" {
-            let views = if with_containers { self.worker.containers().list() } else { Vec::new() };
-            for view in views.iter().filter(|view| view.state.is_running() && view.record.network.mode == name) {
+            let views = if with_containers {
+                self.worker.containers().list()
+            } else {
+                Vec::new()
+            };
+            for view in views
+                .iter()
+                .filter(|view| view.state.is_running() && view.record.network.mode == name)
+            {
                 let (id, name) = (view.record.id.clone(), view.record.name.clone());
-                let endpoint = EndpointResource { name, endpoint_id: id.clone(), ..EndpointResource::default() };
+                let endpoint = EndpointResource {
+                    name,
+                    endpoint_id: id.clone(),
+                    ..EndpointResource::default()
+                };
                 resource.containers.insert(id, endpoint);
             }
             return resource;
@@ -201,16 +262,28 @@ impl Networks {
             ("bridge.default_bridge", true.to_string()),
             ("bridge.enable_icc", settings.inter_container.to_string()),
             ("bridge.enable_ip_masquerade", true.to_string()),
-            ("bridge.host_binding_ipv4", settings.default_host_ip.unwrap_or(Ipv4Addr::UNSPECIFIED.into()).to_string()),
+            (
+                "bridge.host_binding_ipv4",
+                settings
+                    .default_host_ip
+                    .unwrap_or(Ipv4Addr::UNSPECIFIED.into())
+                    .to_string(),
+            ),
         ];
         options.extend(settings.mtu.map(|mtu| ("driver.mtu", mtu.to_string())));
         if let Some((bridge, subnet, gateway)) = networks.bridge() {
             let (subnet, gateway) = (subnet.to_string(), gateway.address.to_string());
-            resource.ipam.config = vec![IpamConfig { subnet, gateway, ..IpamConfig::default() }];
+            resource.ipam.config = vec![IpamConfig {
+                subnet,
+                gateway,
+                ..IpamConfig::default()
+            }];
             options.push(("bridge.name", bridge));
         }
-        resource.options =
-            options.into_iter().map(|(key, value)| (format!("com.docker.network.{key}"), value)).collect();
+        resource.options = options
+            .into_iter()
+            .map(|(key, value)| (format!("com.docker.network.{key}"), value))
+            .collect();
         if with_containers {
             resource.containers = networks.bridge_members().into_iter().map(convert::member).collect();
         }
@@ -223,9 +296,17 @@ impl Networks {
             return Err(ApiError::forbidden(message));
         }
         let spec = convert::local_network_spec(request).map_err(bad_request)?;
-        let mut taken: Vec<Cidr> =
-            self.worker.assignments().networks.values().flat_map(NetworkAssignment::subnets).collect();
-        check_name_unused(&spec.name, self.worker.assignments().networks.values().map(|network| &network.name))?;
+        let mut taken: Vec<Cidr> = self
+            .worker
+            .assignments()
+            .networks
+            .values()
+            .flat_map(NetworkAssignment::subnets)
+            .collect();
+        check_name_unused(
+            &spec.name,
+            self.worker.assignments().networks.values().map(|network| &network.name),
+        )?;
         if let Ok(control) = self.swarm.control() {
             let overlays = overlays(&control).await?;
             check_name_unused(&spec.name, overlays.iter().map(|network| &network.spec.name))?;
@@ -237,13 +318,23 @@ impl Networks {
         } else {
             format!("the unknown options {ignored:?} are stored, but have no effect")
         };
-        let record = self.worker.networks().create(spec, taken).await.map_err(|error| network_error(&error))?;
-        Ok(NetworkCreateResponse { id: record.id.to_string(), warning })
+        let record = self
+            .worker
+            .networks()
+            .create(spec, taken)
+            .await
+            .map_err(|error| network_error(&error))?;
+        Ok(NetworkCreateResponse {
+            id: record.id.to_string(),
+            warning,
+        })
     }
 
     /// Rejects removing a config-only network while tasks on this node use networks that were created from it.
     fn check_config_network_unused(&self, reference: &str) -> Result<(), ApiError> {
-        let Ok(view) = self.worker.networks().find(reference) else { return Ok(()) };
+        let Ok(view) = self.worker.networks().find(reference) else {
+            return Ok(());
+        };
         let spec = &view.record.spec;
         let assignments = self.worker.assignments();
         let mut uses = assignments.tasks.values().filter(|_| spec.config_only);
@@ -258,7 +349,12 @@ impl Networks {
 
     async fn prune_local(&self, query: &PruneQuery) -> Result<Vec<String>, ApiError> {
         let mut deleted = Vec::new();
-        let unused = self.worker.networks().list().into_iter().filter(|view| view.members.is_empty());
+        let unused = self
+            .worker
+            .networks()
+            .list()
+            .into_iter()
+            .filter(|view| view.members.is_empty());
         for view in unused.filter(|view| !view.record.spec.config_only) {
             let resource = convert::local_network_resource(view, false);
             if !matches_prune_query(&resource, query) {
@@ -309,7 +405,9 @@ impl Networks {
         let (services, nodes) = (control.services().await?, control.nodes().await?);
         let tasks = control.tasks(TaskFilter::default()).await?;
         let is_used = |network: &Network| convert::is_used(network, &services, &tasks, &nodes);
-        let unused = networks.iter().filter(|network| !network.spec.ingress && !is_used(network));
+        let unused = networks
+            .iter()
+            .filter(|network| !network.spec.ingress && !is_used(network));
         Ok(unused.map(|network| network.id).collect())
     }
 
@@ -348,7 +446,11 @@ impl Networks {
         if let Ok(control) = self.swarm.control() {
             let network = control.network(reference).await?;
             let is_attachable = network.spec.attachable && !network.spec.ingress;
-            return if is_attachable { Ok(AttachmentNetwork::Overlay(network.id)) } else { Err(not_attachable()) };
+            return if is_attachable {
+                Ok(AttachmentNetwork::Overlay(network.id))
+            } else {
+                Err(not_attachable())
+            };
         }
         // A worker knows the attachable networks from its assignments.
         let assignments = self.worker.assignments();
@@ -356,14 +458,23 @@ impl Networks {
         if let Some((id, _)) = assignments.attachable.iter().find(|(id, name)| is_match(id, name)) {
             return Ok(AttachmentNetwork::Overlay(*id));
         }
-        let exists = assignments.networks.iter().any(|(id, network)| is_match(id, &network.name));
-        Err(if exists { not_attachable() } else { ApiError::not_found(format!("network {reference} not found")) })
+        let exists = assignments
+            .networks
+            .iter()
+            .any(|(id, network)| is_match(id, &network.name));
+        Err(if exists {
+            not_attachable()
+        } else {
+            ApiError::not_found(format!("network {reference} not found"))
+        })
     }
 }
 
 async fn overlays(control: &ControlClient) -> Result<Vec<Network>, ApiError> {
     let networks = control.networks().await?.into_values();
-    Ok(networks.filter(|network| network.is_user_defined() || network.spec.ingress).collect())
+    Ok(networks
+        .filter(|network| network.is_user_defined() || network.spec.ingress)
+        .collect())
 }
 
 fn matches_prune_query(network: &NetworkResource, query: &PruneQuery) -> bool {
@@ -374,10 +485,15 @@ fn matches_prune_query(network: &NetworkResource, query: &PruneQuery) -> bool {
 
 /// Rejects invalid values of the `type` and `dangling` filters.
 fn check_filters(filters: &Filters) -> Result<(), ApiError> {
-    for (key, known) in [("type", &["custom", "builtin"][..]), ("dangling", &["true", "false", "1", "0"])] {
+    for (key, known) in [
+        ("type", &["custom", "builtin"][..]),
+        ("dangling", &["true", "false", "1", "0"]),
+    ] {
         if let Some(other) = filters.values(key).find(|value| !known.contains(value)) {
             let expected = known.join(" or ");
-            return Err(ApiError::invalid_parameter(format!("invalid filter '{key}={other}': expected {expected}")));
+            return Err(ApiError::invalid_parameter(format!(
+                "invalid filter '{key}={other}': expected {expected}"
+            )));
         }
     }
     Ok(())
@@ -397,7 +513,9 @@ fn matches_filters(network: &NetworkResource, filters: &Filters) -> bool {
 /// Rejects a duplicate name. A name must be unique on a node across local and swarm networks.
 pub(super) fn check_name_unused<'a>(name: &str, mut others: impl Iterator<Item = &'a String>) -> Result<(), ApiError> {
     if others.any(|other| other == name) {
-        return Err(ApiError::conflict(format!("network with name {name} already exists: choose another name")));
+        return Err(ApiError::conflict(format!(
+            "network with name {name} already exists: choose another name"
+        )));
     }
     Ok(())
 }
@@ -447,8 +565,15 @@ mod tests {
 
     #[test]
     fn filters_select_networks() {
-        let ingress = NetworkResource { name: "ingress".into(), ingress: true, ..local_network("a1", "overlay") };
-        let mut net = NetworkResource { scope: "swarm".into(), ..local_network("net", "overlay") };
+        let ingress = NetworkResource {
+            name: "ingress".into(),
+            ingress: true,
+            ..local_network("a1", "overlay")
+        };
+        let mut net = NetworkResource {
+            scope: "swarm".into(),
+            ..local_network("net", "overlay")
+        };
         net.labels.insert("tier".into(), "front".into());
         let all = [local_network("host", "host"), ingress, net];
         for (text, expected) in [
@@ -461,8 +586,11 @@ mod tests {
             (r#"{"id":["ne"]}"#, vec!["net"]),
         ] {
             let filters = Filters::parse(text).unwrap();
-            let chosen: Vec<&str> =
-                all.iter().filter(|one| matches_filters(one, &filters)).map(|one| one.name.as_str()).collect();
+            let chosen: Vec<&str> = all
+                .iter()
+                .filter(|one| matches_filters(one, &filters))
+                .map(|one| one.name.as_str())
+                .collect();
             assert_eq!(chosen, expected, "{text}");
         }
         let error = check_filters(&Filters::parse(r#"{"type":["odd"]}"#).unwrap()).unwrap_err();

@@ -32,10 +32,17 @@ pub(crate) async fn serve_nodes(daemon: Arc<Daemon>, stop: CancellationToken) {
     let (queue, of_managers) = mpsc::channel(FORWARDED_STREAMS_MAX);
     daemon.nodes.peers.serve(SERVICE, Arc::new(Enqueue(queue, None)));
     let (queue, of_workers) = mpsc::channel(FORWARDED_STREAMS_MAX);
-    daemon.nodes.peers.serve(DISCOVERY, Arc::new(Enqueue(queue, Some(daemon.nodes.swarm.watch()))));
+    daemon
+        .nodes
+        .peers
+        .serve(DISCOVERY, Arc::new(Enqueue(queue, Some(daemon.nodes.swarm.watch()))));
     tokio::join!(
         serve_all(|| PeerServer::new(daemon.api(), stop.clone()), of_managers, &stop),
-        serve_all(|| PeerServer::for_workers(daemon.api(), stop.clone()), of_workers, &stop)
+        serve_all(
+            || PeerServer::for_workers(daemon.api(), stop.clone()),
+            of_workers,
+            &stop
+        )
     );
 }
 
@@ -81,7 +88,11 @@ async fn require_socket(view: &watch::Receiver<Arc<SwarmView>>, node: NodeId) ->
     let has_socket = tables
         .node_tasks(node)
         .any(|task| task.desired < TaskState::Shutdown && task.spec.container.labels.contains_key(API));
-    if has_socket && tables.node(node).is_some() { Ok(()) } else { Err("no task of this node has the label shoal.api") }
+    if has_socket && tables.node(node).is_some() {
+        Ok(())
+    } else {
+        Err("no task of this node has the label shoal.api")
+    }
 }
 
 #[shoal_boxed_async::boxed_async]

@@ -48,14 +48,22 @@ impl PluginBackend for Plugins {
             let plugin = self.managed.find_for_upgrade(&request.name)?;
             (plugin.name().to_owned(), Some(plugin.id().to_owned()))
         } else if request.name.is_empty() {
-            (self.new_plugin_name(&format!("{}:{}", remote.name(), remote.tag().unwrap_or("latest")))?, None)
+            (
+                self.new_plugin_name(&format!("{}:{}", remote.name(), remote.tag().unwrap_or("latest")))?,
+                None,
+            )
         } else {
             (self.new_plugin_name(&request.name)?, None)
         };
         let (found, config) = self.resolve_plugin(&remote, request.auth).await?;
         config::check_granted(&config, &request.privileges)?;
         let plugins = self.clone();
-        let pull = Pull { remote, name: name.clone(), upgraded, config };
+        let pull = Pull {
+            remote,
+            name: name.clone(),
+            upgraded,
+            config,
+        };
         let messages = with_progress(move |progress| async move {
             let content = found.download(plugins.managed.staging_path(), progress).await?;
             let outcome = plugins.finish_pull(pull, content).await;
@@ -66,30 +74,42 @@ impl PluginBackend for Plugins {
 
     async fn create_plugin(&self, name: &str, archive: BoxStream<'static, io::Result<Bytes>>) -> Result<(), ApiError> {
         let name = self.new_plugin_name(name)?;
-        let upload = self.worker.images().receive_plugin(StreamReader::new(archive), self.managed.staging_path()).await;
+        let upload = self
+            .worker
+            .images()
+            .receive_plugin(StreamReader::new(archive), self.managed.staging_path())
+            .await;
         let upload = upload.map_err(|error| image_error(&error))?;
         let created = self.change_plugins(move |plugins| {
             let mut config = config::parse(&upload.config)?;
             // dockerd also lists the digest of the compressed layer here.
-            config.rootfs =
-                Some(PluginRootFs { diff_ids: vec![upload.layer.digest.to_string()], kind: "layers".into() });
+            config.rootfs = Some(PluginRootFs {
+                diff_ids: vec![upload.layer.digest.to_string()],
+                kind: "layers".into(),
+            });
             let content = upload.finish(serde_json::json!(config).to_string().as_bytes())?;
             plugins.add(&name, &name, config, content)
         });
-        created.await.map(|plugin| self.publish_plugin_event("create", plugin.id(), plugin.name()))
+        created
+            .await
+            .map(|plugin| self.publish_plugin_event("create", plugin.id(), plugin.name()))
     }
 
     async fn push_plugin(&self, name: &str, auth: AuthConfig) -> Result<Messages, ApiError> {
         let (plugin, images) = (self.managed.find(name)?, self.worker.images().clone());
         let reference = parse(plugin.name())?;
         Ok(with_progress(move |progress| async move {
-            images.push_plugin(&reference, registry_auth(auth), &plugin.content(), progress).await.map(|()| Vec::new())
+            images
+                .push_plugin(&reference, registry_auth(auth), &plugin.content(), progress)
+                .await
+                .map(|()| Vec::new())
         }))
     }
 
     async fn set_plugin(&self, name: &str, assignments: Vec<String>) -> Result<(), ApiError> {
         let name = name.to_owned();
-        self.change_plugins(move |plugins| plugins.set(&name, &assignments)).await
+        self.change_plugins(move |plugins| plugins.set(&name, &assignments))
+            .await
     }
 
     async fn enable_plugin(&self, name: &str, timeout: Option<Duration>) -> Result<(), ApiError> {
@@ -134,7 +154,9 @@ impl Plugins {
     fn new_plugin_name(&self, text: &str) -> Result<String, ApiError> {
         let name = parse(text)?;
         if name.digest().is_some() {
-            return Err(ApiError::invalid_parameter(format!("cannot use digest in plugin tag: {text}: use a tag")));
+            return Err(ApiError::invalid_parameter(format!(
+                "cannot use digest in plugin tag: {text}: use a tag"
+            )));
         }
         self.managed.check_unused(&name.familiar())?;
         Ok(name.familiar())
@@ -162,11 +184,18 @@ impl Plugins {
 
     /// Returns the last messages of the pull.
     async fn finish_pull(&self, pull: Pull, content: StagedPlugin) -> Result<Vec<ProgressMessage>, ApiError> {
-        let Pull { remote, name, upgraded, config } = pull;
+        let Pull {
+            remote,
+            name,
+            upgraded,
+            config,
+        } = pull;
         let (reference, local_name) = (remote.to_string(), name.clone());
         let dropped = self.change_plugins(move |plugins| match upgraded {
             Some(id) => plugins.upgrade(&id, &reference, config, content),
-            None => plugins.add(&local_name, &reference, config, content).map(|_| Vec::new()),
+            None => plugins
+                .add(&local_name, &reference, config, content)
+                .map(|_| Vec::new()),
         });
         let warn = |name| format!("Warning: the new version has no setting {name:?}, so its value was discarded");
         let mut lines: Vec<String> = dropped.await?.into_iter().map(warn).collect();
@@ -186,9 +215,18 @@ impl Plugins {
     }
 
     fn publish_plugin_event(&self, action: &str, id: &str, name: &str) {
-        let (action, id, attributes) =
-            (action.to_owned(), id.to_owned(), [("name".to_owned(), name.to_owned())].into());
-        self.worker.publish_event(LocalEvent { time: now(), kind: LocalEventKind::Plugin, action, id, attributes });
+        let (action, id, attributes) = (
+            action.to_owned(),
+            id.to_owned(),
+            [("name".to_owned(), name.to_owned())].into(),
+        );
+        self.worker.publish_event(LocalEvent {
+            time: now(),
+            kind: LocalEventKind::Plugin,
+            action,
+            id,
+            attributes,
+        });
     }
 }
 
@@ -227,9 +265,15 @@ pub(super) async fn check_log_plugin(
     current: Option<&LogDriver>,
 ) -> Result<(), ApiError> {
     let is_new = |driver: &&LogDriver| driver.is_plugin() && current.is_none_or(|it| it.name != driver.name);
-    let Some(LogDriver { name, .. }) = wanted.filter(is_new) else { return Ok(()) };
+    let Some(LogDriver { name, .. }) = wanted.filter(is_new) else {
+        return Ok(());
+    };
     // This node may have a plugin that it has not reported yet.
-    if control.nodes().await?.iter().any(|view| view.node.description.has_plugin("Log", name))
+    if control
+        .nodes()
+        .await?
+        .iter()
+        .any(|view| view.node.description.has_plugin("Log", name))
         || worker.plugins().get(name, Capability::Log).await.is_ok()
     {
         return Ok(());

@@ -21,14 +21,22 @@ pub(super) async fn connect(engine: &Engine, container: &str, port: u16) -> Resu
         return Err(container_error(ContainerError::NotRunning(view.record.id.clone())));
     };
     let mut addresses: Vec<IpAddr> = vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
-    addresses.extend(view.record.network.interfaces.iter().map(|interface| interface.address.address));
+    addresses.extend(
+        view.record
+            .network
+            .interfaces
+            .iter()
+            .map(|interface| interface.address.address),
+    );
     let connected = timeout(PORT_CONNECT_TIMEOUT, connect_in_namespace(pid, addresses, port)).await;
-    connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())).map_err(|error| {
-        ApiError::unavailable(format!(
-            "failed to connect to port {port} in container {}: {error}; check that a process listens on it",
-            view.record.name
-        ))
-    })
+    connected
+        .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+        .map_err(|error| {
+            ApiError::unavailable(format!(
+                "failed to connect to port {port} in container {}: {error}; check that a process listens on it",
+                view.record.name
+            ))
+        })
 }
 
 /// If no address accepts the connection, returns the first one's error.
@@ -49,6 +57,15 @@ async fn connect_in_namespace(pid: i32, addresses: Vec<IpAddr>, port: u16) -> io
 /// Enters the namespace of process `pid`, and creates a socket for each address whose family the kernel supports.
 fn create_sockets(pid: i32, addresses: &[IpAddr]) -> io::Result<Vec<(IpAddr, TcpSocket)>> {
     setns(File::open(format!("/proc/{pid}/ns/net"))?, CloneFlags::CLONE_NEWNET)?;
-    let socket = |address: &IpAddr| if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() };
-    Ok(addresses.iter().filter_map(|address| Some((*address, socket(address).ok()?))).collect())
+    let socket = |address: &IpAddr| {
+        if address.is_ipv4() {
+            TcpSocket::new_v4()
+        } else {
+            TcpSocket::new_v6()
+        }
+    };
+    Ok(addresses
+        .iter()
+        .filter_map(|address| Some((*address, socket(address).ok()?)))
+        .collect())
 }

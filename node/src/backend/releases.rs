@@ -48,7 +48,9 @@ impl ReleaseBackend for Releases {
             fail_fast,
         } = request;
         if services.is_empty() {
-            return Err(ApiError::invalid_parameter("the release has no services: list them in Services"));
+            return Err(ApiError::invalid_parameter(
+                "the release has no services: list them in Services",
+            ));
         }
         let mut specs = StackSpecs {
             prune: prune.then_some(keep),
@@ -62,18 +64,29 @@ impl ReleaseBackend for Releases {
             specs.networks.push(self.stack_network(network)?);
         }
         if let Some(config) = configs.iter().find(|config| config.driver.is_some()) {
-            return Err(ApiError::invalid_parameter(format!("config {} has a Driver: only secrets can", config.name)));
+            return Err(ApiError::invalid_parameter(format!(
+                "config {} has a Driver: only secrets can",
+                config.name
+            )));
         }
-        for (kind, list) in [(SecretOrConfigKind::Secret, secrets), (SecretOrConfigKind::Config, configs)] {
+        for (kind, list) in [
+            (SecretOrConfigKind::Secret, secrets),
+            (SecretOrConfigKind::Config, configs),
+        ] {
             for spec in list {
-                specs.secrets_and_configs.push((kind, convert::secret_spec(spec).map_err(bad_request)?));
+                specs
+                    .secrets_and_configs
+                    .push((kind, convert::secret_spec(spec).map_err(bad_request)?));
             }
         }
         let known = self.swarm.control()?.services().await?;
         let mut warnings = Vec::new();
         for service in services {
             let name = service.spec.name.clone();
-            let current = known.iter().map(|view| &view.service.spec).find(|spec| spec.name == name);
+            let current = known
+                .iter()
+                .map(|view| &view.service.spec)
+                .find(|spec| spec.name == name);
             let converted = self.stack_service(service, current).await;
             let (mut spec, steps) =
                 converted.map_err(|error| ApiError::new(error.kind, format!("service {name}: {error}")))?;
@@ -82,34 +95,62 @@ impl ReleaseBackend for Releases {
             warnings.extend(labels::service_warnings(&spec));
             specs.services.push((spec, steps));
         }
-        let mut revision = self.submit_release(stack, &options, ReleaseTarget::Specs(specs)).await?;
+        let mut revision = self
+            .submit_release(stack, &options, ReleaseTarget::Specs(specs))
+            .await?;
         revision.warnings.extend(warnings);
         Ok(revision)
     }
 
     async fn roll_back_stack(&self, stack: &str, request: RollbackRequest) -> Result<Revision, ApiError> {
         if !request.options.recreate.is_empty() {
-            return Err(ApiError::invalid_parameter("a rollback cannot recreate tasks: remove Options.Recreate"));
+            return Err(ApiError::invalid_parameter(
+                "a rollback cannot recreate tasks: remove Options.Recreate",
+            ));
         }
-        self.submit_release(stack, &request.options, ReleaseTarget::Revision(request.revision)).await
+        self.submit_release(stack, &request.options, ReleaseTarget::Revision(request.revision))
+            .await
     }
 
     async fn revisions(&self, stack: &str, number: Option<u64>, with_changes: bool) -> Result<Vec<Revision>, ApiError> {
-        let views =
-            self.swarm.control()?.revisions(ControlRequest::ListRevisions { stack: stack.to_owned(), number }).await?;
-        Ok(views.into_iter().map(|view| convert::api_revision(view, with_changes)).collect())
+        let views = self
+            .swarm
+            .control()?
+            .revisions(ControlRequest::ListRevisions {
+                stack: stack.to_owned(),
+                number,
+            })
+            .await?;
+        Ok(views
+            .into_iter()
+            .map(|view| convert::api_revision(view, with_changes))
+            .collect())
     }
 
     async fn remove_revisions(&self, stack: &str) -> Result<(), ApiError> {
-        self.swarm.control()?.execute(ControlRequest::RemoveRevisions { stack: stack.to_owned() }).await
+        self.swarm
+            .control()?
+            .execute(ControlRequest::RemoveRevisions {
+                stack: stack.to_owned(),
+            })
+            .await
     }
 
     async fn homes(&self, stack: &str) -> Result<Vec<Home>, ApiError> {
-        Ok(self.swarm.control()?.homes(stack).await?.into_iter().map(convert::api_home).collect())
+        Ok(self
+            .swarm
+            .control()?
+            .homes(stack)
+            .await?
+            .into_iter()
+            .map(convert::api_home)
+            .collect())
     }
 
     async fn forget_home(&self, service: &str, node: &str) -> Result<VolumeForgetResponse, ApiError> {
-        Ok(VolumeForgetResponse { notes: self.swarm.control()?.forget_home(service, node).await? })
+        Ok(VolumeForgetResponse {
+            notes: self.swarm.control()?.forget_home(service, node).await?,
+        })
     }
 
     async fn create_one_off(&self, service: &str, spec: OneOffSpec) -> Result<(String, RunGuard), ApiError> {
@@ -135,12 +176,20 @@ impl ReleaseBackend for Releases {
     }
 
     async fn promote(&self, service: &str, version: Option<u64>) -> Result<(), ApiError> {
-        let request = ControlRequest::PromoteService { reference: service.to_owned(), version: version.map(Version) };
+        let request = ControlRequest::PromoteService {
+            reference: service.to_owned(),
+            version: version.map(Version),
+        };
         self.swarm.control()?.execute(request).await
     }
 
     async fn start_one_off(&self, job: &str) -> Result<(), ApiError> {
-        self.swarm.control()?.execute(ControlRequest::StartTask { reference: job.to_owned() }).await
+        self.swarm
+            .control()?
+            .execute(ControlRequest::StartTask {
+                reference: job.to_owned(),
+            })
+            .await
     }
 }
 
@@ -169,18 +218,29 @@ impl Releases {
             .await?
             .pop()
             .ok_or_else(|| ApiError::system("the leader returned no revision"))?;
-        let changes = view.entries.iter().filter_map(|(entry, _)| entry.before.as_ref().zip(entry.after.as_ref()));
-        let weakened: Vec<String> =
-            changes.filter_map(|(before, after)| shoal_manager::backups::warnings::of_change(before, after)).collect();
+        let changes = view
+            .entries
+            .iter()
+            .filter_map(|(entry, _)| entry.before.as_ref().zip(entry.after.as_ref()));
+        let weakened: Vec<String> = changes
+            .filter_map(|(before, after)| shoal_manager::backups::warnings::of_change(before, after))
+            .collect();
         let mut revision = convert::api_revision(view, true);
         revision.warnings.extend(weakened);
         Caller::note(|entry| {
-            entry.detail = if options.dry_run { "dry run".to_owned() } else { format!("revision {}", revision.number) };
+            entry.detail = if options.dry_run {
+                "dry run".to_owned()
+            } else {
+                format!("revision {}", revision.number)
+            };
             for service in &revision.services {
                 match service.action.as_str() {
-                    "update" => entry
-                        .fields
-                        .extend(service.changes.iter().map(|change| format!("{}.{}", service.name, change.field))),
+                    "update" => entry.fields.extend(
+                        service
+                            .changes
+                            .iter()
+                            .map(|change| format!("{}.{}", service.name, change.field)),
+                    ),
                     action => entry.fields.push(format!("{} ({action})", service.name)),
                 }
             }
@@ -190,13 +250,18 @@ impl Releases {
     }
 
     fn stack_network(&self, mut request: NetworkCreateRequest) -> Result<NetworkSpec, ApiError> {
-        let NetworkCreateRequest { name, driver, scope, .. } = &request;
+        let NetworkCreateRequest {
+            name, driver, scope, ..
+        } = &request;
         if driver != "overlay" && scope != "swarm" {
             return Err(ApiError::invalid_parameter(format!(
                 "network {name} has the driver {driver:?}, so it cannot be used with services: use overlay"
             )));
         }
-        check_name_unused(name, self.worker.networks().list().iter().map(|view| &view.record.spec.name))?;
+        check_name_unused(
+            name,
+            self.worker.networks().list().iter().map(|view| &view.record.spec.name),
+        )?;
         self.settings.network_defaults.apply(&mut request);
         convert::network_spec(request).map_err(bad_request)
     }
@@ -206,12 +271,22 @@ impl Releases {
         service: ReleaseService,
         current: Option<&ServiceSpec>,
     ) -> Result<(ServiceSpec, Vec<OneOff>), ApiError> {
-        let ReleaseService { mut spec, pre_start, registry_auth } = service;
+        let ReleaseService {
+            mut spec,
+            pre_start,
+            registry_auth,
+        } = service;
         // The leader looks the IDs up.
         let unknown = SecretOrConfigId::from_random(0).to_string();
         let container = spec.task_template.container_spec.get_or_insert_default();
-        container.secrets.iter_mut().for_each(|secret| secret.secret_id.clone_from(&unknown));
-        container.configs.iter_mut().for_each(|config| config.config_id.clone_from(&unknown));
+        container
+            .secrets
+            .iter_mut()
+            .for_each(|secret| secret.secret_id.clone_from(&unknown));
+        container
+            .configs
+            .iter_mut()
+            .for_each(|config| config.config_id.clone_from(&unknown));
         if let Some(current) = current {
             convert::keep_bindings(&mut spec, &current.endpoint);
         }
@@ -223,8 +298,10 @@ impl Releases {
             current.and_then(|current| current.task.log_driver.as_ref()),
         )
         .await?;
-        spec.task.container.pull_credentials =
-            registry_auth.as_ref().map(credentials).or_else(|| kept_credentials(current?, &spec));
+        spec.task.container.pull_credentials = registry_auth
+            .as_ref()
+            .map(credentials)
+            .or_else(|| kept_credentials(current?, &spec));
         Ok((spec, pre_start.into_iter().map(convert::one_off).collect()))
     }
 }

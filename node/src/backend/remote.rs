@@ -34,27 +34,51 @@ pub(super) struct Remote {
 #[boxed_async]
 impl RemoteBackend for Remote {
     async fn locate_container(&self, reference: &str) -> Result<Option<RemoteContainer>, ApiError> {
-        let Some(wanted) = Reference::parse(reference) else { return Ok(None) };
-        let Some(manager) = self.nodes.swarm.view().manager.clone() else { return Ok(None) };
-        if !matches!(self.worker.containers().inspect(reference), Err(ContainerError::NotFound(_))) {
+        let Some(wanted) = Reference::parse(reference) else {
+            return Ok(None);
+        };
+        let Some(manager) = self.nodes.swarm.view().manager.clone() else {
+            return Ok(None);
+        };
+        if !matches!(
+            self.worker.containers().inspect(reference),
+            Err(ContainerError::NotFound(_))
+        ) {
             return Ok(None);
         }
-        let Some(tables) = manager.tables().await else { return Ok(None) };
+        let Some(tables) = manager.tables().await else {
+            return Ok(None);
+        };
         let task = task_of_container(&tables, reference);
-        let node = task.and_then(|task| tables.node(task.node?)).filter(|node| node.id != manager.node());
-        let (Some(task), Some(node)) = (task, node) else { return Ok(None) };
+        let node = task
+            .and_then(|task| tables.node(task.node?))
+            .filter(|node| node.id != manager.node());
+        let (Some(task), Some(node)) = (task, node) else {
+            return Ok(None);
+        };
         let peer = PeerNode::new(&self.nodes.peers, node);
         if node.status.state != NodeState::Down {
-            let sees_spec =
-                Caller::current().rights.has(Right::Logs, task.service_labels.get(STACK_LABEL).map(String::as_str));
+            let sees_spec = Caller::current()
+                .rights
+                .has(Right::Logs, task.service_labels.get(STACK_LABEL).map(String::as_str));
             let named_task = (sees_spec && matches!(wanted, Reference::Name(_))).then(|| {
-                let networks = task.attachments.iter().filter_map(|attachment| tables.network(attachment.network));
+                let networks = task
+                    .attachments
+                    .iter()
+                    .filter_map(|attachment| tables.network(attachment.network));
                 let networks = networks.map(|network| (network.id, Network::clone(network))).collect();
                 let volumes: Vec<_> = tables.task_volumes(task).map(|volume| Volume::clone(volume)).collect();
                 let volumes = convert::task_volumes(task, &volumes);
-                types::Task { volumes, ..convert::task(Task::clone(task), &networks) }
+                types::Task {
+                    volumes,
+                    ..convert::task(Task::clone(task), &networks)
+                }
             });
-            return Ok(Some(RemoteContainer { id: container_id(task.id), node: Arc::new(peer), named_task }));
+            return Ok(Some(RemoteContainer {
+                id: container_id(task.id),
+                node: Arc::new(peer),
+                named_task,
+            }));
         }
         Err(match wanted {
             // The name is also the task's, and `docker inspect` goes on to tasks only after a 404.
@@ -71,7 +95,9 @@ impl RemoteBackend for Remote {
     }
 
     async fn connect_to_port(&self, container: &str, port: u16) -> Result<Box<dyn UpgradedConnection>, ApiError> {
-        Ok(Box::new(port_forward::connect(self.worker.containers(), container, port).await?))
+        Ok(Box::new(
+            port_forward::connect(self.worker.containers(), container, port).await?,
+        ))
     }
 }
 
@@ -101,7 +127,10 @@ impl RemoteNode for AnyManager {
             attempts.push(async move {
                 tokio::time::sleep(delay).await;
                 await_consent(
-                    self.peers.connect_to_manager(address, DISCOVERY).await.map_err(|error| error.to_string())?,
+                    self.peers
+                        .connect_to_manager(address, DISCOVERY)
+                        .await
+                        .map_err(|error| error.to_string())?,
                 )
                 .await
             });
@@ -142,7 +171,10 @@ impl NodeQueries {
                 *response = Some(if Some(node.id) == own {
                     local(node.id).await.map_err(NodeError::Local)
                 } else if node.status.state == NodeState::Down {
-                    Err(NodeError::Unavailable(format!("node {} is down", node.description.hostname)))
+                    Err(NodeError::Unavailable(format!(
+                        "node {} is down",
+                        node.description.hostname
+                    )))
                 } else {
                     shoal_api::get_from_node(&PeerNode::new(&self.peers, node), &path(node.id)).await
                 });
@@ -176,7 +208,11 @@ async fn run_until(deadline: Instant, queries: Vec<BoxFuture<'_, ()>>) {
 }
 
 fn too_late(node: &Node, timeout: Duration) -> NodeError {
-    NodeError::Unavailable(format!("node {} did not respond within {} s", node.description.hostname, timeout.as_secs()))
+    NodeError::Unavailable(format!(
+        "node {} did not respond within {} s",
+        node.description.hostname,
+        timeout.as_secs()
+    ))
 }
 
 /// A reference that can name a task's container on another node.
@@ -201,7 +237,11 @@ impl Reference {
 /// The ID that the worker reported only saves hashing most tasks: it is not trusted, and a follower may lack it.
 fn has_container_prefix(task: &Task, prefix: &str) -> bool {
     task.node.is_some()
-        && task.status.container_id.as_ref().is_none_or(|reported| reported.starts_with(prefix))
+        && task
+            .status
+            .container_id
+            .as_ref()
+            .is_none_or(|reported| reported.starts_with(prefix))
         && container_id(task.id).starts_with(prefix)
 }
 
@@ -219,28 +259,40 @@ impl PeerNode {
             "" => node.id.to_string(),
             hostname => hostname.escape_debug().to_string(),
         };
-        Self { peers: peers.clone(), id: node.id, name, address: node.description.peer_address.clone() }
+        Self {
+            peers: peers.clone(),
+            id: node.id,
+            name,
+            address: node.description.peer_address.clone(),
+        }
     }
 
     async fn open(&self) -> Result<PausableStream, String> {
         let address = self.address.as_deref().ok_or(
             "it does not listen for other nodes; upgrade shoald there, or look in its log for a port that is in use",
         )?;
-        let stream = self.peers.connect(self.id, address, SERVICE).await.map_err(|error| match error {
-            PeerError::Refused { .. } => "its version of shoald lacks this feature; upgrade it".to_owned(),
-            PeerError::Unreachable { source, .. } => format!(
-                "{source}; check that it is running, and that firewalls allow TCP to {} from this manager",
-                address.escape_debug()
-            ),
-            PeerError::NotInSwarm => error.to_string(),
-        })?;
+        let stream = self
+            .peers
+            .connect(self.id, address, SERVICE)
+            .await
+            .map_err(|error| match error {
+                PeerError::Refused { .. } => "its version of shoald lacks this feature; upgrade it".to_owned(),
+                PeerError::Unreachable { source, .. } => format!(
+                    "{source}; check that it is running, and that firewalls allow TCP to {} from this manager",
+                    address.escape_debug()
+                ),
+                PeerError::NotInSwarm => error.to_string(),
+            })?;
         await_consent(stream).await
     }
 }
 
 async fn await_consent(mut stream: Stream) -> Result<PausableStream, String> {
     let response = timeout(AUTHORIZATION_TIMEOUT, stream.receive::<Refusal>()).await;
-    match response.map_err(|_| "it did not respond in time")?.map_err(|error| error.to_string())? {
+    match response
+        .map_err(|_| "it did not respond in time")?
+        .map_err(|error| error.to_string())?
+    {
         Some(reason) => Err(format!("it refused the request: {}", reason.escape_debug())),
         None => PausableStream::opened(stream).map_err(|error| error.to_string()),
     }
@@ -255,7 +307,10 @@ impl RemoteNode for PeerNode {
     async fn connect(&self) -> Result<Box<dyn UpgradedConnection>, ApiError> {
         match self.open().await {
             Ok(stream) => Ok(Box::new(stream)),
-            Err(cause) => Err(ApiError::unavailable(format!("failed to reach node {}: {cause}", self.name))),
+            Err(cause) => Err(ApiError::unavailable(format!(
+                "failed to reach node {}: {cause}",
+                self.name
+            ))),
         }
     }
 }
@@ -279,9 +334,20 @@ mod tests {
     fn only_full_names_and_long_prefixes_are_looked_up() {
         let task = TaskId::from_random(u128::MAX);
         let id = container_id(task);
-        assert_eq!(Reference::parse(&format!("my.web.1.{task}")), Some(Reference::Name(task)));
+        assert_eq!(
+            Reference::parse(&format!("my.web.1.{task}")),
+            Some(Reference::Name(task))
+        );
         assert_eq!([&id[..12], &id].map(Reference::parse), [Some(Reference::IdPrefix); 2]);
-        for other in ["", "web", "web.1", "alpine:3.20", &task.to_string(), &id[..11], &format!("{id}0")] {
+        for other in [
+            "",
+            "web",
+            "web.1",
+            "alpine:3.20",
+            &task.to_string(),
+            &id[..11],
+            &format!("{id}0"),
+        ] {
             assert_eq!(Reference::parse(other), None, "{other}");
         }
     }

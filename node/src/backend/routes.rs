@@ -36,7 +36,11 @@ impl RouteBackend for Routes {
         if asks_nodes {
             let path = |_| "/shoal/node/traffic".to_owned();
             let local = |_| self.node_traffic();
-            for (node, result) in self.nodes.ask(serving_nodes(&tables), &path, &local, NODE_STATS_TIMEOUT).await {
+            for (node, result) in self
+                .nodes
+                .ask(serving_nodes(&tables), &path, &local, NODE_STATS_TIMEOUT)
+                .await
+            {
                 list.nodes.push(proxy_node(node, result.as_ref().err()));
                 convert::add_traffic(&mut list, &result.unwrap_or_default());
             }
@@ -48,8 +52,15 @@ impl RouteBackend for Routes {
     async fn set_pause(&self, host: &str, pause: Option<RoutePause>) -> Result<Vec<String>, ApiError> {
         let host = host.trim_end_matches('.').to_ascii_lowercase();
         Caller::note(|entry| entry.object.clone_from(&host));
-        let pause = pause.map(|pause| HostPause { hold: Duration::from_nanos(pause.hold), message: pause.message });
-        self.nodes.swarm.control()?.update_service(ControlRequest::PauseHost { host, pause }).await
+        let pause = pause.map(|pause| HostPause {
+            hold: Duration::from_nanos(pause.hold),
+            message: pause.message,
+        });
+        self.nodes
+            .swarm
+            .control()?
+            .update_service(ControlRequest::PauseHost { host, pause })
+            .await
     }
 
     async fn floating_status(&self) -> Result<FloatingStatus, ApiError> {
@@ -58,7 +69,9 @@ impl RouteBackend for Routes {
 
     async fn route_ca(&self) -> Result<RouteCa, ApiError> {
         let created = certificates::swarm_ca(self.nodes.swarm.control()?.manager(), self.tables().await?).await;
-        Ok(RouteCa { certificate: created.map_err(ApiError::unavailable)? })
+        Ok(RouteCa {
+            certificate: created.map_err(ApiError::unavailable)?,
+        })
     }
 
     async fn retry_certificates(&self, host: &str) -> Result<Vec<RouteRetry>, ApiError> {
@@ -67,7 +80,12 @@ impl RouteBackend for Routes {
         let mut hosts = BTreeSet::new();
         for (service, spec) in tables.routed_services() {
             if caller.rights.has(Right::Operate, service.spec.stack()) {
-                hosts.extend(spec.routes.iter().filter(|route| route.is_tls).map(|route| route.host.as_str()));
+                hosts.extend(
+                    spec.routes
+                        .iter()
+                        .filter(|route| route.is_tls)
+                        .map(|route| route.host.as_str()),
+                );
             }
         }
         if !host.is_empty() {
@@ -80,18 +98,30 @@ impl RouteBackend for Routes {
         }
         Caller::note(|entry| host.clone_into(&mut entry.object));
         let control = self.nodes.swarm.control()?;
-        let attempts = certificates::retry(control.manager(), &tables, &hosts).await.map_err(ApiError::unavailable)?;
+        let attempts = certificates::retry(control.manager(), &tables, &hosts)
+            .await
+            .map_err(ApiError::unavailable)?;
         Ok(attempts
             .into_iter()
-            .map(|(name, at)| RouteRetry { name, next_attempt: at.map(convert::timestamp) })
+            .map(|(name, at)| RouteRetry {
+                name,
+                next_attempt: at.map(convert::timestamp),
+            })
             .collect())
     }
 
     async fn access_logs(&self, request: AccessLogRequest) -> Result<Vec<ProxyNode>, ApiError> {
-        let AccessLogRequest { filter, tail, after, mut selection } = request;
+        let AccessLogRequest {
+            filter,
+            tail,
+            after,
+            mut selection,
+        } = request;
         let tables = self.tables().await?;
         // The filter goes into a URL without escaping.
-        let is_well_formed = filter.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.*".contains(&byte));
+        let is_well_formed = filter
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b"-_.*".contains(&byte));
         // A client that follows the log outlasts a route that is removed and added again.
         let is_following = !after.is_empty();
         let may_match = filter.is_empty() || is_following || names_a_route(&tables, &filter);
@@ -111,7 +141,9 @@ impl RouteBackend for Routes {
         };
         let request = |node: NodeId| {
             // An older node ignores the selection, so its requests are selected here.
-            let can_select = tables.node(node).is_some_and(|it| it.description.format_version >= FormatVersion::V16);
+            let can_select = tables
+                .node(node)
+                .is_some_and(|it| it.description.format_version >= FormatVersion::V16);
             NodeLogRequest {
                 filter: filter.clone(),
                 after: after.get(&node.to_string()).copied().unwrap_or_default(),
@@ -121,13 +153,18 @@ impl RouteBackend for Routes {
         };
         let path = |node| access_log::node_path(&request(node));
         let local = |node| self.node_access_log(request(node));
-        let timeout = if is_following { NODE_STATS_TIMEOUT } else { ACCESS_LOG_SEARCH_TIMEOUT };
+        let timeout = if is_following {
+            NODE_STATS_TIMEOUT
+        } else {
+            ACCESS_LOG_SEARCH_TIMEOUT
+        };
         let mut logs = Vec::new();
         for (node, result) in self.nodes.ask(nodes, &path, &local, timeout).await {
             let tail = tail(node.id);
             let mut node = proxy_node(node, result.as_ref().err());
             if let Ok(mut log) = result {
-                log.entries.retain(|entry| selector.matches(entry) && access_log::may_see(entry, &tables, &caller));
+                log.entries
+                    .retain(|entry| selector.matches(entry) && access_log::may_see(entry, &tables, &caller));
                 log.missed += log.entries.drain(..log.entries.len().saturating_sub(tail)).len() as u64;
                 log.selected = true;
                 node.log = Some(log);
@@ -138,7 +175,12 @@ impl RouteBackend for Routes {
     }
 
     async fn node_traffic(&self) -> Result<NodeTraffic, ApiError> {
-        Ok(convert::node_traffic(self.proxy.query(ProxyRequest::Stats).await.map_err(ApiError::unavailable)?))
+        Ok(convert::node_traffic(
+            self.proxy
+                .query(ProxyRequest::Stats)
+                .await
+                .map_err(ApiError::unavailable)?,
+        ))
     }
 
     async fn node_access_log(&self, request: NodeLogRequest) -> Result<AccessLog, ApiError> {
@@ -167,7 +209,11 @@ fn serving_nodes(tables: &Tables) -> Vec<Node> {
         return Vec::new();
     }
     let settings = settings(tables);
-    tables.nodes().filter(|node| is_selected(&settings, node)).map(|node| Node::clone(node)).collect()
+    tables
+        .nodes()
+        .filter(|node| is_selected(&settings, node))
+        .map(|node| Node::clone(node))
+        .collect()
 }
 
 /// Describes a node's proxy, without its log. `error` is why the node did not answer.

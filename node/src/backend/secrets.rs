@@ -17,20 +17,33 @@ pub(super) struct Secrets {
 #[boxed_async]
 impl SecretBackend for Secrets {
     async fn list_secrets(&self, filters: Filters) -> Result<Vec<Secret>, ApiError> {
-        Ok(self.list_secrets_or_configs(SecretOrConfigKind::Secret, &filters).await?.map(convert::secret).collect())
+        Ok(self
+            .list_secrets_or_configs(SecretOrConfigKind::Secret, &filters)
+            .await?
+            .map(convert::secret)
+            .collect())
     }
 
     async fn inspect_secret(&self, id: &str) -> Result<Secret, ApiError> {
-        self.swarm.control()?.secret_or_config(SecretOrConfigKind::Secret, id).await.map(convert::secret)
+        self.swarm
+            .control()?
+            .secret_or_config(SecretOrConfigKind::Secret, id)
+            .await
+            .map(convert::secret)
     }
 
     async fn create_secret(&self, spec: SecretSpec) -> Result<String, ApiError> {
-        self.create_secret_or_config(SecretOrConfigKind::Secret, convert::secret_spec(spec).map_err(bad_request)?).await
+        self.create_secret_or_config(
+            SecretOrConfigKind::Secret,
+            convert::secret_spec(spec).map_err(bad_request)?,
+        )
+        .await
     }
 
     async fn update_secret(&self, id: &str, version: u64, spec: SecretSpec) -> Result<(), ApiError> {
         let spec = convert::secret_spec(spec).map_err(bad_request)?;
-        self.update_secret_or_config(SecretOrConfigKind::Secret, (id, version), spec).await
+        self.update_secret_or_config(SecretOrConfigKind::Secret, (id, version), spec)
+            .await
     }
 
     async fn remove_secret(&self, id: &str) -> Result<(), ApiError> {
@@ -38,20 +51,33 @@ impl SecretBackend for Secrets {
     }
 
     async fn list_configs(&self, filters: Filters) -> Result<Vec<Config>, ApiError> {
-        Ok(self.list_secrets_or_configs(SecretOrConfigKind::Config, &filters).await?.map(convert::config).collect())
+        Ok(self
+            .list_secrets_or_configs(SecretOrConfigKind::Config, &filters)
+            .await?
+            .map(convert::config)
+            .collect())
     }
 
     async fn inspect_config(&self, id: &str) -> Result<Config, ApiError> {
-        self.swarm.control()?.secret_or_config(SecretOrConfigKind::Config, id).await.map(convert::config)
+        self.swarm
+            .control()?
+            .secret_or_config(SecretOrConfigKind::Config, id)
+            .await
+            .map(convert::config)
     }
 
     async fn create_config(&self, spec: ConfigSpec) -> Result<String, ApiError> {
-        self.create_secret_or_config(SecretOrConfigKind::Config, convert::config_spec(spec).map_err(bad_request)?).await
+        self.create_secret_or_config(
+            SecretOrConfigKind::Config,
+            convert::config_spec(spec).map_err(bad_request)?,
+        )
+        .await
     }
 
     async fn update_config(&self, id: &str, version: u64, spec: ConfigSpec) -> Result<(), ApiError> {
         let spec = convert::config_spec(spec).map_err(bad_request)?;
-        self.update_secret_or_config(SecretOrConfigKind::Config, (id, version), spec).await
+        self.update_secret_or_config(SecretOrConfigKind::Config, (id, version), spec)
+            .await
     }
 
     async fn remove_config(&self, id: &str) -> Result<(), ApiError> {
@@ -75,8 +101,15 @@ impl Secrets {
         kind: SecretOrConfigKind,
         spec: SecretOrConfigSpec,
     ) -> Result<String, ApiError> {
-        let request = ControlRequest::CreateSecretOrConfig { kind, spec: Box::new(spec) };
-        self.swarm.control()?.create_secret_or_config(request).await.map(|id| id.to_string())
+        let request = ControlRequest::CreateSecretOrConfig {
+            kind,
+            spec: Box::new(spec),
+        };
+        self.swarm
+            .control()?
+            .create_secret_or_config(request)
+            .await
+            .map(|id| id.to_string())
     }
 
     async fn update_secret_or_config(
@@ -88,12 +121,23 @@ impl Secrets {
         let (reference, version) = (id.to_owned(), Version(version));
         self.swarm
             .control()?
-            .execute(ControlRequest::UpdateSecretOrConfig { kind, reference, version, spec: Box::new(spec) })
+            .execute(ControlRequest::UpdateSecretOrConfig {
+                kind,
+                reference,
+                version,
+                spec: Box::new(spec),
+            })
             .await
     }
 
     async fn remove_secret_or_config(&self, kind: SecretOrConfigKind, id: &str) -> Result<(), ApiError> {
-        self.swarm.control()?.execute(ControlRequest::RemoveSecretOrConfig { kind, reference: id.to_owned() }).await
+        self.swarm
+            .control()?
+            .execute(ControlRequest::RemoveSecretOrConfig {
+                kind,
+                reference: id.to_owned(),
+            })
+            .await
     }
 }
 
@@ -116,7 +160,10 @@ mod tests {
 
     #[test]
     fn names_match_by_prefix_or_exactly() {
-        let spec = SecretOrConfigSpec { name: "app_key".into(), ..SecretOrConfigSpec::default() };
+        let spec = SecretOrConfigSpec {
+            name: "app_key".into(),
+            ..SecretOrConfigSpec::default()
+        };
         let object = SecretOrConfig {
             id: SecretOrConfigId::from_random(1),
             meta: Meta::default(),

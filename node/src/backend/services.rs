@@ -44,7 +44,9 @@ impl ServiceBackend for Services {
         let control = self.swarm.control()?;
         let (services, networks) = (control.services().await?, control.networks().await?);
         let matching = services.into_iter().filter(|view| matches(view, &query.filters));
-        Ok(matching.map(|view| self.api_service(view, query.status, Defaults::Omit, &networks)).collect())
+        Ok(matching
+            .map(|view| self.api_service(view, query.status, Defaults::Omit, &networks))
+            .collect())
     }
 
     async fn create_service(
@@ -59,11 +61,14 @@ impl ServiceBackend for Services {
         spec.task.container.pull_credentials = query.registry_auth.as_ref().map(credentials);
         // Old clients expect the daemon to pin the image.
         if query.resolve_image && !spec.task.container.image.contains('@') {
-            self.pin_image(&mut spec.task, query.registry_auth.unwrap_or_default()).await;
+            self.pin_image(&mut spec.task, query.registry_auth.unwrap_or_default())
+                .await;
         }
         let mut label_warnings = labels::service_warnings(&spec);
         label_warnings.extend(self.images.pin_mounts(&mut spec.task.container, None).await);
-        let (id, mut warnings) = control.create_service(ControlRequest::CreateService { spec: Box::new(spec) }).await?;
+        let (id, mut warnings) = control
+            .create_service(ControlRequest::CreateService { spec: Box::new(spec) })
+            .await?;
         warnings.extend(label_warnings);
         Ok(ServiceCreateResponse { id, warnings })
     }
@@ -72,15 +77,26 @@ impl ServiceBackend for Services {
         let (mut spec, conversion_error) = convert::service_spec_lenient(spec);
         generate_name_if_empty(&mut spec);
         let admission_error = match self.swarm.control() {
-            Ok(control) => control.execute(ControlRequest::CheckService { spec: Box::new(spec) }).await.err(),
+            Ok(control) => control
+                .execute(ControlRequest::CheckService { spec: Box::new(spec) })
+                .await
+                .err(),
             Err(error) => Some(error),
         };
-        conversion_error.iter().map(ToString::to_string).chain(admission_error.map(|error| error.to_string())).collect()
+        conversion_error
+            .iter()
+            .map(ToString::to_string)
+            .chain(admission_error.map(|error| error.to_string()))
+            .collect()
     }
 
     async fn inspect_service(&self, id: &str, insert_defaults: bool) -> Result<Service, ApiError> {
         let control = self.swarm.control()?;
-        let defaults = if insert_defaults { Defaults::Insert } else { Defaults::Omit };
+        let defaults = if insert_defaults {
+            Defaults::Insert
+        } else {
+            Defaults::Omit
+        };
         Ok(self.api_service(control.service(id).await?, false, defaults, &control.networks().await?))
     }
 
@@ -93,8 +109,15 @@ impl ServiceBackend for Services {
         let control = self.swarm.control()?;
         let current = control.service(id).await?.service;
         let may_deploy = Caller::current().rights.has(Right::Deploy, current.spec.stack());
-        let rollback_warnings = current.previous_spec.as_deref().map(labels::service_warnings).unwrap_or_default();
-        let (image, force_update) = (current.spec.task.container.image.clone(), current.spec.task.force_update);
+        let rollback_warnings = current
+            .previous_spec
+            .as_deref()
+            .map(labels::service_warnings)
+            .unwrap_or_default();
+        let (image, force_update) = (
+            current.spec.task.container.image.clone(),
+            current.spec.task.force_update,
+        );
         convert::keep_bindings(&mut spec, &current.spec.endpoint);
         // Convert a rollback's spec leniently, because an earlier release may have accepted values that this one
         // rejects.
@@ -114,24 +137,36 @@ impl ServiceBackend for Services {
         spec.task.container.pull_credentials = match (&query.registry_auth, query.registry_auth_from) {
             (Some(auth), _) => Some(credentials(auth)),
             (None, RegistryAuthFrom::Spec) => kept_credentials(&current.spec, &spec),
-            (None, RegistryAuthFrom::PreviousSpec) => {
-                current.previous_spec.as_ref().and_then(|previous| kept_credentials(previous, &spec))
-            }
+            (None, RegistryAuthFrom::PreviousSpec) => current
+                .previous_spec
+                .as_ref()
+                .and_then(|previous| kept_credentials(previous, &spec)),
         };
         if may_deploy && query.resolve_image && !spec.task.container.image.contains('@') {
-            self.pin_image(&mut spec.task, query.registry_auth.unwrap_or_default()).await;
+            self.pin_image(&mut spec.task, query.registry_auth.unwrap_or_default())
+                .await;
         } else if may_deploy
             && !query.rollback
             && spec.task.force_update != force_update
             && spec.task.container.image == image
         {
             // A forced update picks up a rebuild of an image that is in no registry.
-            let auth = spec.task.container.pull_credentials.as_ref().map(auth_config).unwrap_or_default();
+            let auth = spec
+                .task
+                .container
+                .pull_credentials
+                .as_ref()
+                .map(auth_config)
+                .unwrap_or_default();
             if self.images.is_pinned_locally(&image, auth.clone()).await {
                 self.pin_image(&mut spec.task, auth).await;
             }
         }
-        let mut label_warnings = if query.rollback { rollback_warnings } else { labels::service_warnings(&spec) };
+        let mut label_warnings = if query.rollback {
+            rollback_warnings
+        } else {
+            labels::service_warnings(&spec)
+        };
         if may_deploy && !query.rollback && spec.task.container.mounts != current.spec.task.container.mounts {
             let current = Some(&current.spec.task.container);
             label_warnings.extend(self.images.pin_mounts(&mut spec.task.container, current).await);
@@ -173,7 +208,12 @@ impl ServiceBackend for Services {
             && let Ok(updated) = control.service(id).await
             && let Ok(tables) = control.tables().await
         {
-            warnings.extend(rotation::update_warning(&tables, &current, &updated.service.spec, rollback));
+            warnings.extend(rotation::update_warning(
+                &tables,
+                &current,
+                &updated.service.spec,
+                rollback,
+            ));
         }
         Ok(ServiceUpdateResponse { warnings })
     }
@@ -218,12 +258,23 @@ impl ServiceBackend for Services {
     }
 
     async fn service_endpoints(&self, id: &str) -> Result<Vec<TaskEndpoint>, ApiError> {
-        Ok(self.swarm.control()?.endpoints(id).await?.into_iter().map(convert::task_endpoint).collect())
+        Ok(self
+            .swarm
+            .control()?
+            .endpoints(id)
+            .await?
+            .into_iter()
+            .map(convert::task_endpoint)
+            .collect())
     }
 
     async fn plan(&self, request: PlanRequest) -> Result<Forecast, ApiError> {
         let what_if = convert::what_if(request).map_err(bad_request)?;
-        let label_warnings = what_if.spec.as_deref().map(labels::service_warnings).unwrap_or_default();
+        let label_warnings = what_if
+            .spec
+            .as_deref()
+            .map(labels::service_warnings)
+            .unwrap_or_default();
         let mut forecast = convert::forecast(self.swarm.control()?.plan(what_if).await?);
         forecast.notes.extend(label_warnings);
         Ok(forecast)
@@ -257,7 +308,9 @@ impl Services {
     async fn convert_service_spec(&self, spec: ServiceSpec) -> Result<model::ServiceSpec, ApiError> {
         match convert::service_spec(spec.clone()) {
             Ok(converted) => Ok(converted),
-            Err(_) => Err(ApiError::invalid_parameter(self.service_problems(spec).await.join("; "))),
+            Err(_) => Err(ApiError::invalid_parameter(
+                self.service_problems(spec).await.join("; "),
+            )),
         }
     }
 
@@ -295,14 +348,20 @@ fn matches(view: &ServiceView, filters: &Filters) -> bool {
 
 fn task_filter(filters: &Filters) -> Result<TaskFilter, ApiError> {
     let all = |key: &str| filters.values(key).map(str::to_owned).collect::<Vec<_>>();
-    let desired = filters.values("desired-state").map(desired_state).collect::<Result<BTreeSet<_>, _>>()?;
+    let desired = filters
+        .values("desired-state")
+        .map(desired_state)
+        .collect::<Result<BTreeSet<_>, _>>()?;
     Ok(TaskFilter {
         services: all("service"),
         nodes: all("node"),
         ids: all("id"),
         names: all("name"),
         desired: desired.into_iter().collect(),
-        up_to_date: filters.values("_up-to-date").next().map(|value| matches!(value, "true" | "1")),
+        up_to_date: filters
+            .values("_up-to-date")
+            .next()
+            .map(|value| matches!(value, "true" | "1")),
     })
 }
 
@@ -333,9 +392,15 @@ fn desired_state(value: &str) -> Result<TaskState, ApiError> {
 
 async fn api_tasks(control: &ControlClient, tasks: Vec<model::Task>) -> Result<Vec<Task>, ApiError> {
     let networks = control.networks().await?;
-    let volumes =
-        if tasks.iter().any(model::Task::has_cluster_volumes) { control.volumes().await? } else { Vec::new() };
-    let convert = |task| Task { volumes: convert::task_volumes(&task, &volumes), ..convert::task(task, &networks) };
+    let volumes = if tasks.iter().any(model::Task::has_cluster_volumes) {
+        control.volumes().await?
+    } else {
+        Vec::new()
+    };
+    let convert = |task| Task {
+        volumes: convert::task_volumes(&task, &volumes),
+        ..convert::task(task, &networks)
+    };
     Ok(tasks.into_iter().map(convert).collect())
 }
 
@@ -343,14 +408,18 @@ async fn api_tasks(control: &ControlClient, tasks: Vec<model::Task>) -> Result<V
 pub(super) fn credentials(auth: &AuthConfig) -> PullCredentials {
     let json = serde_json::to_vec(auth).unwrap_or_default();
     let encoded = base64::engine::general_purpose::URL_SAFE.encode(json);
-    PullCredentials { registry_auth: Sensitive(encoded) }
+    PullCredentials {
+        registry_auth: Sensitive(encoded),
+    }
 }
 
 /// Returns the stored credentials for a new spec. They may be another user's, so only an administrator can send them to
 /// another registry.
 pub(super) fn kept_credentials(stored: &model::ServiceSpec, new: &model::ServiceSpec) -> Option<PullCredentials> {
     let registry = |spec: &model::ServiceSpec| {
-        shoal_image::Reference::parse(&spec.task.container.image).ok().map(|image| image.registry().to_owned())
+        shoal_image::Reference::parse(&spec.task.container.image)
+            .ok()
+            .map(|image| image.registry().to_owned())
     };
     if !Caller::current().is_admin() && registry(stored) != registry(new) {
         return None;
@@ -361,7 +430,9 @@ pub(super) fn kept_credentials(stored: &model::ServiceSpec, new: &model::Service
 /// The inverse of [`credentials`].
 pub(super) fn auth_config(stored: &PullCredentials) -> AuthConfig {
     let json = base64::engine::general_purpose::URL_SAFE.decode(&stored.registry_auth.0);
-    json.ok().and_then(|json| serde_json::from_slice(&json).ok()).unwrap_or_default()
+    json.ok()
+        .and_then(|json| serde_json::from_slice(&json).ok())
+        .unwrap_or_default()
 }
 
 pub(super) fn without_digest(image: &str) -> &str {
@@ -372,10 +443,20 @@ pub(super) fn without_digest(image: &str) -> &str {
 pub(super) fn set_pin(task: &mut model::TaskSpec, found: DistributionInspect) {
     task.container.image = format!("{}@{}", without_digest(&task.container.image), found.descriptor.digest);
     // As in the Docker CLI, leave out the architecture for 32-bit ARM, because hosts report it under many names.
-    let named = |architecture: String| if architecture == "arm" { String::new() } else { architecture };
+    let named = |architecture: String| {
+        if architecture == "arm" {
+            String::new()
+        } else {
+            architecture
+        }
+    };
     let platforms = found.platforms.into_iter();
-    task.placement.platforms =
-        platforms.map(|it| model::Platform { architecture: named(it.architecture), os: it.os }).collect();
+    task.placement.platforms = platforms
+        .map(|it| model::Platform {
+            architecture: named(it.architecture),
+            os: it.os,
+        })
+        .collect();
 }
 
 #[cfg(test)]
@@ -390,10 +471,16 @@ mod tests {
 
     #[test]
     fn credentials_are_hidden() {
-        let auth = AuthConfig { username: "u".into(), password: "geheim".into(), ..AuthConfig::default() };
+        let auth = AuthConfig {
+            username: "u".into(),
+            password: "geheim".into(),
+            ..AuthConfig::default()
+        };
         let encoded = credentials(&auth);
         assert!(!format!("{encoded:?}").contains("geheim"));
-        let json = base64::engine::general_purpose::URL_SAFE.decode(encoded.registry_auth.0).unwrap();
+        let json = base64::engine::general_purpose::URL_SAFE
+            .decode(encoded.registry_auth.0)
+            .unwrap();
         let back: AuthConfig = shoal_api::types::decode(&json).unwrap();
         assert_eq!(back.password, "geheim");
     }

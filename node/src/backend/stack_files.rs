@@ -61,10 +61,16 @@ impl StackFilesBackend for StackFiles {
         }
         let peer = PeerNode::new(&self.nodes.peers, &node);
         if node.status.state == NodeState::Down {
-            return Err(ApiError::unavailable(format!("node {} is down: start it, then try again", peer.name())));
+            return Err(ApiError::unavailable(format!(
+                "node {} is down: start it, then try again",
+                peer.name()
+            )));
         }
         if node.description.format_version < FormatVersion::V17 {
-            let text = format!("node {} is too old to serve the files of its volumes: upgrade it", peer.name());
+            let text = format!(
+                "node {} is too old to serve the files of its volumes: upgrade it",
+                peer.name()
+            );
             return Err(ApiError::not_implemented(text));
         }
         Ok(Some(Arc::new(peer)))
@@ -84,14 +90,21 @@ impl StackFilesBackend for StackFiles {
         request: FileStatRequest,
     ) -> Result<FileStatResponse, ApiError> {
         let (files, thread) = self.open(stack, volume).await?;
-        let depth = if request.recursive { Depth::Recursive } else { Depth::Itself };
+        let depth = if request.recursive {
+            Depth::Recursive
+        } else {
+            Depth::Itself
+        };
         blocking(move || {
             let _thread = thread;
             let found = files.describe(&request.paths, depth).map_err(files_error)?;
             Ok(FileStatResponse {
                 created_at: crate::convert::timestamp(files.created_at()),
                 recovered_at: files.recovered_at().map(crate::convert::timestamp),
-                files: found.into_iter().map(|(path, state)| (path, convert::api_state(state))).collect(),
+                files: found
+                    .into_iter()
+                    .map(|(path, state)| (path, convert::api_state(state)))
+                    .collect(),
             })
         })
         .await
@@ -107,7 +120,9 @@ impl StackFilesBackend for StackFiles {
         let path = path.to_owned();
         let (walk, top) = blocking(move || {
             let (directory, name) = files.locate(&path).map_err(files_error)?;
-            let walk = Root::from(directory).walk(Path::new(name)).map_err(|error| ApiError::from_source(&error))?;
+            let walk = Root::from(directory)
+                .walk(Path::new(name))
+                .map_err(|error| ApiError::from_source(&error))?;
             Ok((walk, name.to_owned()))
         })
         .await?;
@@ -149,17 +164,33 @@ impl StackFilesBackend for StackFiles {
 
 impl StackFiles {
     pub(super) fn new(nodes: NodeQueries, worker: WorkerHandle) -> Self {
-        Self { nodes, worker, threads: Arc::new(Semaphore::new(VOLUME_FILE_REQUESTS_MAX)) }
+        Self {
+            nodes,
+            worker,
+            threads: Arc::new(Semaphore::new(VOLUME_FILE_REQUESTS_MAX)),
+        }
     }
 
     /// Also returns the permit that the request must hold while it occupies a thread.
     async fn open(&self, stack: &str, volume: &str) -> Result<(VolumeFiles, OwnedSemaphorePermit), ApiError> {
         let thread = self.take_thread()?;
-        let recorded = self.worker.assignments().local_volumes.get(volume).copied().unwrap_or_default();
+        let recorded = self
+            .worker
+            .assignments()
+            .local_volumes
+            .get(volume)
+            .copied()
+            .unwrap_or_default();
         let volumes = self.worker.volumes().clone();
         let stack = stack.to_owned();
         let volume = volume.to_owned();
-        blocking(move || Ok((volumes.open_files(&volume, &stack, recorded).map_err(files_error)?, thread))).await
+        blocking(move || {
+            Ok((
+                volumes.open_files(&volume, &stack, recorded).map_err(files_error)?,
+                thread,
+            ))
+        })
+        .await
     }
 
     fn take_thread(&self) -> Result<OwnedSemaphorePermit, ApiError> {
@@ -174,7 +205,9 @@ impl StackFiles {
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, ApiError> + Send + 'static,
 ) -> Result<T, ApiError> {
-    spawn_blocking(work).await.map_err(|error| ApiError::from_source(&error))?
+    spawn_blocking(work)
+        .await
+        .map_err(|error| ApiError::from_source(&error))?
 }
 
 /// Reads the first line of the body.
@@ -189,7 +222,9 @@ fn read_edits(body: &mut BufReader<FromClient>) -> Result<Vec<FileEdit>, ApiErro
     }
     let FileEdits { edits } = types::decode(&line).map_err(|error| {
         let cause = shoal_fs::chain(&error);
-        ApiError::invalid_parameter(format!("the body must begin with the edits as one line of JSON: {cause}"))
+        ApiError::invalid_parameter(format!(
+            "the body must begin with the edits as one line of JSON: {cause}"
+        ))
     })?;
     Ok(edits.into_iter().map(convert::edit).collect())
 }

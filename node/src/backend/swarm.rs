@@ -43,7 +43,10 @@ impl SwarmBackend for SwarmAdmin {
 
         // `ForceRotate` is only stored, because the root certificate is new anyway.
         let ca_config = &request.spec.ca_config;
-        if convert::rotation_target(ca_config, ca_config.force_rotate).map_err(bad_request)?.is_some() {
+        if convert::rotation_target(ca_config, ca_config.force_rotate)
+            .map_err(bad_request)?
+            .is_some()
+        {
             let text =
                 "a new swarm generates its own root certificate: replace it afterwards with 'docker swarm ca --rotate'";
             return Err(ApiError::invalid_parameter(text));
@@ -61,7 +64,11 @@ impl SwarmBackend for SwarmAdmin {
             default_address_pool: request.default_addr_pool,
             subnet_size: request.subnet_size,
         };
-        let result = if forced { self.swarm.recover(parameters).await } else { self.swarm.init(parameters).await };
+        let result = if forced {
+            self.swarm.recover(parameters).await
+        } else {
+            self.swarm.init(parameters).await
+        };
         let node = result.map_err(membership_error)?;
         if forced && let Err(mut error) = self.amend_settings(request.spec).await {
             error.message.insert_str(
@@ -80,7 +87,11 @@ impl SwarmBackend for SwarmAdmin {
                 advertise: request.advertise_addr,
                 data_path: request.data_path_addr,
             },
-            remotes: request.remote_addrs.iter().map(|remote| address::remote(remote)).collect(),
+            remotes: request
+                .remote_addrs
+                .iter()
+                .map(|remote| address::remote(remote))
+                .collect(),
             token: request.join_token,
             availability: convert::availability(request.availability),
         };
@@ -95,7 +106,9 @@ impl SwarmBackend for SwarmAdmin {
             self.check_swarm_state_is_loaded()?;
         }
         if !force && let Ok(control) = self.swarm.control() {
-            return Err(ApiError::unavailable(leave_warning(&control.manager().local_status().members)));
+            return Err(ApiError::unavailable(leave_warning(
+                &control.manager().local_status().members,
+            )));
         }
         self.swarm.leave().await.map_err(membership_error)
     }
@@ -124,14 +137,22 @@ impl SwarmBackend for SwarmAdmin {
     async fn list_nodes(&self, filters: Filters) -> Result<Vec<Node>, ApiError> {
         let control = self.swarm.control()?;
         let (_, roots) = control.cluster_and_roots().await?;
-        let matching = control.nodes().await?.into_iter().filter(|view| matches(view, &filters));
+        let matching = control
+            .nodes()
+            .await?
+            .into_iter()
+            .filter(|view| matches(view, &filters));
         Ok(matching.map(|view| convert::node(view, &roots)).collect())
     }
 
     async fn inspect_node(&self, id: &str) -> Result<Node, ApiError> {
         let control = self.swarm.control()?;
         let own_id = self.swarm.view().node.map(|node| node.to_string());
-        let reference = if id == "self" { own_id.unwrap_or_else(|| id.to_owned()) } else { id.to_owned() };
+        let reference = if id == "self" {
+            own_id.unwrap_or_else(|| id.to_owned())
+        } else {
+            id.to_owned()
+        };
         let (_, roots) = control.cluster_and_roots().await?;
         Ok(convert::node(control.node(&reference).await?, &roots))
     }
@@ -139,12 +160,22 @@ impl SwarmBackend for SwarmAdmin {
     async fn update_node(&self, id: &str, version: u64, spec: NodeSpec) -> Result<(), ApiError> {
         let control = self.swarm.control()?;
         let node = control.node(id).await?.node.id;
-        let request = ControlRequest::UpdateNode { node, version: Version(version), spec: convert::node_spec(spec) };
+        let request = ControlRequest::UpdateNode {
+            node,
+            version: Version(version),
+            spec: convert::node_spec(spec),
+        };
         control.execute(request).await
     }
 
     async fn remove_node(&self, id: &str, force: bool) -> Result<(), ApiError> {
-        self.swarm.control()?.execute(ControlRequest::RemoveNode { reference: id.to_owned(), force }).await
+        self.swarm
+            .control()?
+            .execute(ControlRequest::RemoveNode {
+                reference: id.to_owned(),
+                force,
+            })
+            .await
     }
 }
 
@@ -161,7 +192,12 @@ impl SwarmAdmin {
         let root = &before.root_ca.certificate_pem;
         let fresh = |rotate: bool| rotate.then(|| JoinToken::new(root, TokenSecret(rand::rng().random())).to_text());
         let target = convert::rotation_target(&spec.ca_config, before.spec.ca.force_rotate).map_err(bad_request)?;
-        for external in spec.ca_config.external_cas.iter_mut().filter(|external| external.ca_cert.trim().is_empty()) {
+        for external in spec
+            .ca_config
+            .external_cas
+            .iter_mut()
+            .filter(|external| external.ca_cert.trim().is_empty())
+        {
             external.ca_cert.clone_from(root);
         }
         let spec = convert::cluster_spec(spec, base).map_err(bad_request)?;
@@ -182,7 +218,11 @@ impl SwarmAdmin {
             unlock_key: unlock_key.as_ref().map(UnlockKey::to_text),
             root: change.map_err(|error| ApiError::invalid_parameter(ApiError::from_source(&error).message))?,
         };
-        let request = ControlRequest::UpdateCluster { version: Version(query.version), spec: Box::new(spec), rotation };
+        let request = ControlRequest::UpdateCluster {
+            version: Version(query.version),
+            spec: Box::new(spec),
+            rotation,
+        };
         control.execute(request).await?;
         if unlock_key.is_some() || !locks {
             self.swarm.wait_for_unlock_key(unlock_key.as_ref()).await;
@@ -199,7 +239,10 @@ impl SwarmAdmin {
         if convert::cluster_spec(spec.clone(), &current.spec).map_err(bad_request)? == current.spec {
             return Ok(());
         }
-        let query = SwarmUpdateQuery { version: current.meta.version.0, rotate: Default::default() };
+        let query = SwarmUpdateQuery {
+            version: current.meta.version.0,
+            rotate: Default::default(),
+        };
         self.change_settings(query, spec, &current.spec).await
     }
 
@@ -243,7 +286,11 @@ fn leave_warning(members: &[MemberStatus]) -> String {
         );
         return text;
     }
-    let left = members.iter().filter(|member| member.reachability == Reachability::Reachable).count().saturating_sub(1);
+    let left = members
+        .iter()
+        .filter(|member| member.reachability == Reachability::Reachable)
+        .count()
+        .saturating_sub(1);
     if left < managers / 2 + 1 {
         text.push_str(&format!(
             "Removing this node leaves {left} managers out of {managers}. Without a Raft quorum your swarm will be \
@@ -265,7 +312,11 @@ pub(super) fn membership_error(error: SwarmError) -> ApiError {
         _ => {}
     }
     let chain = ApiError::from_source(&error).message;
-    if error.is_invalid_request() { ApiError::invalid_parameter(chain) } else { ApiError::unavailable(chain) }
+    if error.is_invalid_request() {
+        ApiError::invalid_parameter(chain)
+    } else {
+        ApiError::unavailable(chain)
+    }
 }
 
 /// Docker's error message for leaving a locked swarm without `--force`.

@@ -51,19 +51,39 @@ impl SwarmUsageBackend for SwarmUsage {
             }
             keep_nodes_that_run(&control, tasks.services.clone(), &mut nodes).await?;
         }
-        let path = format!("/shoal/node/stats?service={}&tasks={}", tasks.services.join(","), tasks.listed);
-        let results =
-            self.nodes.ask(nodes, &|_| path.clone(), &|_| self.node_stats(tasks.clone()), NODE_STATS_TIMEOUT).await;
+        let path = format!(
+            "/shoal/node/stats?service={}&tasks={}",
+            tasks.services.join(","),
+            tasks.listed
+        );
+        let results = self
+            .nodes
+            .ask(
+                nodes,
+                &|_| path.clone(),
+                &|_| self.node_stats(tasks.clone()),
+                NODE_STATS_TIMEOUT,
+            )
+            .await;
         let nodes = results.into_iter().map(|(node, result)| NodeStats {
             node_id: node.id.to_string(),
             hostname: node.description.hostname,
-            ..result.unwrap_or_else(|error| NodeStats { error: error.to_string(), ..NodeStats::default() })
+            ..result.unwrap_or_else(|error| NodeStats {
+                error: error.to_string(),
+                ..NodeStats::default()
+            })
         });
         let mut nodes: Vec<NodeStats> = nodes.collect();
         if tasks.listed && !Caller::current().rights.has(Right::View, None) {
-            let visible: BTreeSet<String> =
-                control.services().await?.iter().map(|view| view.service.id.to_string()).collect();
-            nodes.iter_mut().for_each(|node| node.tasks.retain(|task| visible.contains(&task.service_id)));
+            let visible: BTreeSet<String> = control
+                .services()
+                .await?
+                .iter()
+                .map(|view| view.service.id.to_string())
+                .collect();
+            nodes
+                .iter_mut()
+                .for_each(|node| node.tasks.retain(|task| visible.contains(&task.service_id)));
         }
         Ok(SwarmStats { nodes })
     }
@@ -75,14 +95,20 @@ impl SwarmUsageBackend for SwarmUsage {
             record.owner == Owner::Client
                 && (services.is_empty() || services.iter().any(|service| references.contains(&service.as_str())))
         };
-        let samples = if listed { engine.usage(is_selected).await.map_err(container_error)? } else { Vec::new() };
+        let samples = if listed {
+            engine.usage(is_selected).await.map_err(container_error)?
+        } else {
+            Vec::new()
+        };
         let mut tasks: Vec<_> = samples.iter().map(convert::task_stats).collect();
         tasks.sort_by(|a, b| a.name.cmp(&b.name));
         let running_tasks = engine.owned().iter().filter(|(_, _, state)| state.is_running()).count() as u64;
         let ((node_id, hostname), data_root) = (self.own_names(), self.settings.data_root.clone());
         let read_host = move || {
-            let (cpu, memory) =
-                (HostCpu::read().map_err(container_error)?, HostMemory::read().map_err(container_error)?);
+            let (cpu, memory) = (
+                HostCpu::read().map_err(container_error)?,
+                HostMemory::read().map_err(container_error)?,
+            );
             let read = convert::timestamp(now());
             let disk = statvfs(&data_root).map_err(|error| ApiError::from_source(&error))?;
             Ok(NodeStats {
@@ -96,12 +122,17 @@ impl SwarmUsageBackend for SwarmUsage {
                 memory_total: memory.total,
                 memory_used: memory.used,
                 disk_total: disk.blocks().saturating_mul(disk.fragment_size()),
-                disk_used: disk.blocks().saturating_sub(disk.blocks_free()).saturating_mul(disk.fragment_size()),
+                disk_used: disk
+                    .blocks()
+                    .saturating_sub(disk.blocks_free())
+                    .saturating_mul(disk.fragment_size()),
                 running_tasks,
                 tasks,
             })
         };
-        spawn_blocking(read_host).await.map_err(|error| ApiError::from_source(&error))?
+        spawn_blocking(read_host)
+            .await
+            .map_err(|error| ApiError::from_source(&error))?
     }
 
     async fn swarm_history(&self, query: HistoryQuery) -> Result<UsageHistory, ApiError> {
@@ -115,30 +146,54 @@ impl SwarmUsageBackend for SwarmUsage {
     async fn swarm_volumes(&self, nodes: Vec<String>, measure: bool) -> Result<SwarmVolumes, ApiError> {
         let nodes = select_nodes(&self.nodes.swarm.control()?, &nodes).await?;
         let path = format!("/shoal/node/volumes?size={measure}");
-        let timeout = if measure { NODE_VOLUMES_TIMEOUT + VOLUME_SIZES_TIMEOUT } else { NODE_VOLUMES_TIMEOUT };
-        let results = self.nodes.ask(nodes, &|_| path.clone(), &|_| self.node_volumes(measure), timeout).await;
+        let timeout = if measure {
+            NODE_VOLUMES_TIMEOUT + VOLUME_SIZES_TIMEOUT
+        } else {
+            NODE_VOLUMES_TIMEOUT
+        };
+        let results = self
+            .nodes
+            .ask(nodes, &|_| path.clone(), &|_| self.node_volumes(measure), timeout)
+            .await;
         let nodes = results.into_iter().map(|(node, result)| NodeVolumes {
             node_id: node.id.to_string(),
             hostname: node.description.hostname,
-            ..result.unwrap_or_else(|error| NodeVolumes { error: error.to_string(), ..NodeVolumes::default() })
+            ..result.unwrap_or_else(|error| NodeVolumes {
+                error: error.to_string(),
+                ..NodeVolumes::default()
+            })
         });
-        Ok(SwarmVolumes { nodes: nodes.collect(), ..SwarmVolumes::default() })
+        Ok(SwarmVolumes {
+            nodes: nodes.collect(),
+            ..SwarmVolumes::default()
+        })
     }
 
     async fn node_volumes(&self, measure: bool) -> Result<NodeVolumes, ApiError> {
         let mut users: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
         for view in self.worker.containers().list() {
             for volume in view.record.mounts.iter().filter_map(|mount| mount.volume()) {
-                users.entry(volume.to_owned()).or_default().insert(view.record.name.clone());
+                users
+                    .entry(volume.to_owned())
+                    .or_default()
+                    .insert(view.record.name.clone());
             }
         }
         let store = self.worker.volumes();
         let local = store.list().map_err(volume_error)?;
         let (plugin_volumes, mut warnings) = store.list_in_plugins(&users.keys().cloned().collect()).await;
         warnings.extend(store.unreadable());
-        let sizes = if measure { self.volume_sizes(&local, &mut warnings).await } else { BTreeMap::new() };
-        let local = local.into_iter().map(|volume| ((volume.name, "local".to_owned()), volume.labels));
-        let in_plugins = plugin_volumes.into_iter().map(|it| ((it.volume.name, it.volume.driver), it.volume.labels));
+        let sizes = if measure {
+            self.volume_sizes(&local, &mut warnings).await
+        } else {
+            BTreeMap::new()
+        };
+        let local = local
+            .into_iter()
+            .map(|volume| ((volume.name, "local".to_owned()), volume.labels));
+        let in_plugins = plugin_volumes
+            .into_iter()
+            .map(|it| ((it.volume.name, it.volume.driver), it.volume.labels));
         let all: BTreeMap<_, _> = local.chain(in_plugins).collect();
         let volumes = all.into_iter().map(|((name, driver), labels)| NodeVolume {
             containers: users.get(&name).into_iter().flatten().cloned().collect(),
@@ -149,15 +204,30 @@ impl SwarmUsageBackend for SwarmUsage {
             ..NodeVolume::default()
         });
         let (node_id, hostname) = self.own_names();
-        Ok(NodeVolumes { node_id, hostname, error: warnings.join("; "), volumes: volumes.collect() })
+        Ok(NodeVolumes {
+            node_id,
+            hostname,
+            error: warnings.join("; "),
+            volumes: volumes.collect(),
+        })
     }
 
     async fn volume_records(&self) -> Result<Vec<VolumeRecord>, ApiError> {
-        Ok(self.nodes.swarm.control()?.volume_records().await?.into_iter().map(convert::volume_record).collect())
+        Ok(self
+            .nodes
+            .swarm
+            .control()?
+            .volume_records()
+            .await?
+            .into_iter()
+            .map(convert::volume_record)
+            .collect())
     }
 
     async fn forget_volume(&self, name: &str, node: &str) -> Result<VolumeForgetResponse, ApiError> {
-        Ok(VolumeForgetResponse { notes: self.nodes.swarm.control()?.forget_volume(name, node).await? })
+        Ok(VolumeForgetResponse {
+            notes: self.nodes.swarm.control()?.forget_volume(name, node).await?,
+        })
     }
 
     async fn remove_volume_on(&self, name: &str, node: &str) -> Result<(), ApiError> {
@@ -165,7 +235,12 @@ impl SwarmUsageBackend for SwarmUsage {
         let control = self.nodes.swarm.control()?.with_all_rights();
         let node = control.node(node).await?.node;
         let hostname = &node.description.hostname;
-        if control.volume_records().await?.iter().any(|view| view.record.name == name && view.is_in_use) {
+        if control
+            .volume_records()
+            .await?
+            .iter()
+            .any(|view| view.record.name == name && view.is_in_use)
+        {
             return Err(ApiError::conflict(format!(
                 "a service uses volume {name}: `shoal volume ls --swarm` shows which"
             )));
@@ -173,11 +248,19 @@ impl SwarmUsageBackend for SwarmUsage {
         // A standby copy becomes a volume if the home has lost the data, so it must be retired first.
         let tables = control.tables().await?;
         let copies = tables.backup_records().filter_map(|record| record.standby.as_ref());
-        if copies.flat_map(|standby| &standby.point.trees).any(|tree| tree.name() == name) {
-            return Err(ApiError::conflict(format!("volume {name} still has a standby copy: try again later")));
+        if copies
+            .flat_map(|standby| &standby.point.trees)
+            .any(|tree| tree.name() == name)
+        {
+            return Err(ApiError::conflict(format!(
+                "volume {name} still has a standby copy: try again later"
+            )));
         }
         if self.nodes.swarm.view().node == Some(node.id) {
-            let volumes = Volumes { swarm: self.nodes.swarm.clone(), worker: self.worker.clone() };
+            let volumes = Volumes {
+                swarm: self.nodes.swarm.clone(),
+                worker: self.worker.clone(),
+            };
             return volumes.remove_node_volume(name, false).await;
         }
         if node.description.format_version < FormatVersion::V13 {
@@ -200,8 +283,9 @@ impl SwarmUsage {
             let measured = volume.clone();
             let Ok(size) = timeout_at(deadline, spawn_blocking(move || store.size(&measured))).await else {
                 let seconds = VOLUME_SIZES_TIMEOUT.as_secs();
-                warnings
-                    .push(format!("not all sizes were measured in {seconds} s: run 'shoal system df -v' on the node"));
+                warnings.push(format!(
+                    "not all sizes were measured in {seconds} s: run 'shoal system df -v' on the node"
+                ));
                 break;
             };
             if let Ok(Some(size)) = size {
@@ -213,8 +297,19 @@ impl SwarmUsage {
 
     /// Returns this node's ID, which is empty outside a swarm, and its hostname.
     fn own_names(&self) -> (String, String) {
-        let hostname = nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned();
-        (self.nodes.swarm.view().node.map(|node| node.to_string()).unwrap_or_default(), hostname)
+        let hostname = nix::unistd::gethostname()
+            .unwrap_or_default()
+            .to_string_lossy()
+            .into_owned();
+        (
+            self.nodes
+                .swarm
+                .view()
+                .node
+                .map(|node| node.to_string())
+                .unwrap_or_default(),
+            hostname,
+        )
     }
 }
 
@@ -236,8 +331,17 @@ async fn keep_nodes_that_run(
     services: Vec<String>,
     nodes: &mut Vec<Node>,
 ) -> Result<(), ApiError> {
-    let tasks = control.tasks(TaskFilter { services, ..TaskFilter::default() }).await?;
-    let started = || tasks.iter().filter(|task| matches!(task.status.state, TaskState::Starting | TaskState::Running));
+    let tasks = control
+        .tasks(TaskFilter {
+            services,
+            ..TaskFilter::default()
+        })
+        .await?;
+    let started = || {
+        tasks
+            .iter()
+            .filter(|task| matches!(task.status.state, TaskState::Starting | TaskState::Running))
+    };
     let with_task: BTreeSet<_> = started().filter_map(|task| task.node).collect();
     let wanted = started().filter(|task| task.desired < TaskState::Shutdown);
     let with_wanted_task: BTreeSet<_> = wanted.filter_map(|task| task.node).collect();

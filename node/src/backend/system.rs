@@ -53,7 +53,10 @@ impl SystemBackend for System {
 
     fn swarm_membership(&self) -> SwarmMembership {
         let view = self.swarm.view();
-        SwarmMembership { state: local_state(view.membership), manager: view.manager.is_some() }
+        SwarmMembership {
+            state: local_state(view.membership),
+            manager: view.manager.is_some(),
+        }
     }
 
     async fn version(&self) -> Result<SystemVersion, ApiError> {
@@ -74,7 +77,9 @@ impl SystemBackend for System {
             details: details.into_iter().collect(),
         };
         Ok(SystemVersion {
-            platform: VersionPlatform { name: "Shoal".to_owned() },
+            platform: VersionPlatform {
+                name: "Shoal".to_owned(),
+            },
             // Clients compare this with releases of Docker.
             version: format!("{DOCKER_RELEASE}+shoal.{VERSION}"),
             git_commit: COMMIT.to_owned(),
@@ -104,7 +109,13 @@ impl SystemBackend for System {
             containers_paused: count(paused),
             containers_stopped: count(containers.len() - active),
             images: count(images),
-            discovered_devices: devices.into_iter().map(|id| DeviceInfo { source: "cdi".to_owned(), id }).collect(),
+            discovered_devices: devices
+                .into_iter()
+                .map(|id| DeviceInfo {
+                    source: "cdi".to_owned(),
+                    id,
+                })
+                .collect(),
             ipv4_forwarding: fs::read_to_string("/proc/sys/net/ipv4/ip_forward").is_ok_and(|text| text.trim() == "1"),
             debug: self.settings.log_level == "debug",
             n_fd: u64::try_from(fs::read_dir("/proc/self/fd").map_or(0, Iterator::count)).unwrap_or(u64::MAX),
@@ -127,11 +138,22 @@ impl SystemBackend for System {
             https_proxy: proxies.https,
             no_proxy: proxies.no_proxy,
             name: facts.hostname,
-            labels: self.settings.labels.iter().map(|(key, value)| format!("{key}={value}")).collect(),
+            labels: self
+                .settings
+                .labels
+                .iter()
+                .map(|(key, value)| format!("{key}={value}"))
+                .collect(),
             server_version: VERSION.to_owned(),
             format_version: shoal_proto::format::FORMAT_VERSION,
-            runtimes: [("shoal".to_owned(), RuntimeInfo { path: "shoal-runtime".to_owned(), ..Default::default() })]
-                .into(),
+            runtimes: [(
+                "shoal".to_owned(),
+                RuntimeInfo {
+                    path: "shoal-runtime".to_owned(),
+                    ..Default::default()
+                },
+            )]
+            .into(),
             default_runtime: "shoal".to_owned(),
             warnings: Some(self.warnings(&swarm)),
             swarm,
@@ -145,21 +167,29 @@ impl SystemBackend for System {
         let settings = Arc::clone(&self.settings);
         let host = spawn_blocking(move || doctor::host_checks(&settings));
         let swarm = self.doctor.checks().await;
-        let mut checks = host.await.map_err(|error| ApiError::system(format!("failed to check the host: {error}")))?;
+        let mut checks = host
+            .await
+            .map_err(|error| ApiError::system(format!("failed to check the host: {error}")))?;
         checks.extend(swarm);
         Ok(DoctorReport { checks })
     }
 
     async fn shut_down_host(&self) -> Result<(), ApiError> {
         tracing::info!("the host is shutting down; stopping all containers");
-        self.worker.shut_down_host().await.map_err(|error| ApiError::system(shoal_fs::chain(&error)))?;
+        self.worker
+            .shut_down_host()
+            .await
+            .map_err(|error| ApiError::system(shoal_fs::chain(&error)))?;
         self.worker.containers().finish_plugin_calls().await;
         self.plugins.stop_plugins().await
     }
 
     async fn authenticate(&self, auth: AuthConfig) -> Result<AuthStatus, ApiError> {
         self.images.log_in(auth).await?;
-        Ok(AuthStatus { status: "Login Succeeded".to_owned(), ..AuthStatus::default() })
+        Ok(AuthStatus {
+            status: "Login Succeeded".to_owned(),
+            ..AuthStatus::default()
+        })
     }
 
     async fn events(&self, since: Option<Timestamp>) -> Result<EventFeed, ApiError> {
@@ -174,7 +204,10 @@ impl System {
         let names = |list: &[&str]| list.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
         let drivers = self.worker.plugins().drivers().borrow().clone();
         let with_plugins = |built_in: &[&str], wanted: Capability| {
-            let plugins = drivers.iter().filter(|(capability, _)| *capability == wanted).map(|(_, name)| name.clone());
+            let plugins = drivers
+                .iter()
+                .filter(|(capability, _)| *capability == wanted)
+                .map(|(_, name)| name.clone());
             names(built_in).into_iter().chain(plugins).collect()
         };
         let pools = settings.bridges.address_pools.iter();
@@ -204,9 +237,17 @@ impl System {
                 settings.containers.userns_remap.is_some(),
                 has_private_cgroupns,
             ),
-            cdi_spec_dirs: settings.containers.cdi_spec_dirs.iter().map(|path| path.display().to_string()).collect(),
+            cdi_spec_dirs: settings
+                .containers
+                .cdi_spec_dirs
+                .iter()
+                .map(|path| path.display().to_string())
+                .collect(),
             default_address_pools: pools
-                .map(|pool| AddressPool { base: pool.base.to_string(), size: pool.size })
+                .map(|pool| AddressPool {
+                    base: pool.base.to_string(),
+                    size: pool.size,
+                })
                 .collect(),
             ..SystemInfo::default()
         }
@@ -221,7 +262,10 @@ impl System {
             self.worker.images().unreadable(),
             self.worker.volumes().unreadable(),
         ];
-        all.iter().flatten().map(|warning| format!("WARNING: {warning}")).collect()
+        all.iter()
+            .flatten()
+            .map(|warning| format!("WARNING: {warning}"))
+            .collect()
     }
 
     fn registry_config(&self) -> RegistryConfig {
@@ -231,16 +275,30 @@ impl System {
             official: true,
             mirrors: self.settings.registries.mirrors.clone(),
         };
-        let (networks, hosts): (Vec<_>, Vec<_>) =
-            self.settings.registries.insecure_registries.iter().cloned().partition(|registry| registry.contains('/'));
+        let (networks, hosts): (Vec<_>, Vec<_>) = self
+            .settings
+            .registries
+            .insecure_registries
+            .iter()
+            .cloned()
+            .partition(|registry| registry.contains('/'));
         let insecure = |name: String| {
-            let config = IndexConfig { name: name.clone(), mirrors: Vec::new(), secure: false, official: false };
+            let config = IndexConfig {
+                name: name.clone(),
+                mirrors: Vec::new(),
+                secure: false,
+                official: false,
+            };
             (name, config)
         };
         let loopback = ["127.0.0.0/8", "::1/128"].map(str::to_owned);
         RegistryConfig {
             insecure_registry_cidrs: networks.into_iter().chain(loopback).collect(),
-            index_configs: hosts.into_iter().map(insecure).chain([("docker.io".to_owned(), docker_hub)]).collect(),
+            index_configs: hosts
+                .into_iter()
+                .map(insecure)
+                .chain([("docker.io".to_owned(), docker_hub)])
+                .collect(),
             mirrors: Some(self.settings.registries.mirrors.clone()),
         }
     }
@@ -258,8 +316,15 @@ impl System {
         if view.membership != Membership::Active {
             return info;
         }
-        info.remote_managers =
-            Some(view.managers.iter().map(|addr| Peer { node_id: String::new(), addr: addr.clone() }).collect());
+        info.remote_managers = Some(
+            view.managers
+                .iter()
+                .map(|addr| Peer {
+                    node_id: String::new(),
+                    addr: addr.clone(),
+                })
+                .collect(),
+        );
         let Ok(control) = self.swarm.control() else { return info };
         // `GET /info` must work during an election, so fields that the managers cannot provide now stay empty.
         let request = async { Ok::<_, ApiError>((control.cluster_and_roots().await?, control.nodes().await?)) };
@@ -268,14 +333,19 @@ impl System {
                 info.cluster = Some(convert::cluster_info(&cluster, roots.desired()));
                 info.warnings.extend(shoal_manager::version_skew(&nodes));
                 info.warnings.extend(rotation_warning(&cluster, &nodes));
-                info.warnings.extend(labels::warnings(&cluster.spec.labels, Object::Swarm));
+                info.warnings
+                    .extend(labels::warnings(&cluster.spec.labels, Object::Swarm));
                 info.warnings.extend(labels::ignored_route_defaults(&cluster));
-                info.warnings.extend(nodes.iter().filter_map(node_warning).take(WARNING_NODES_MAX));
+                info.warnings
+                    .extend(nodes.iter().filter_map(node_warning).take(WARNING_NODES_MAX));
                 info.nodes = nodes.len() as u64;
                 info.managers = nodes.iter().filter(|node| node.node.manager.is_some()).count() as u64;
                 let peer = |node: &NodeView| {
                     let addr = node.node.manager.as_ref()?.address.clone();
-                    Some(Peer { node_id: node.node.id.to_string(), addr })
+                    Some(Peer {
+                        node_id: node.node.id.to_string(),
+                        addr,
+                    })
                 };
                 info.remote_managers = Some(nodes.iter().filter_map(peer).collect());
                 if info.managers == 2 {
@@ -301,9 +371,13 @@ fn node_warning(NodeView { node, .. }: &NodeView) -> Option<String> {
 /// Returns a warning that names the nodes that a root CA rotation is waiting for.
 fn rotation_warning(cluster: &Cluster, nodes: &[NodeView]) -> Option<String> {
     let next = cluster.root_ca.next_root.as_ref()?;
-    let pending = nodes.iter().filter(|view| view.node.description.certificate.issuer != next.fingerprint);
-    let names: Vec<&str> =
-        pending.map(|view| view.node.description.hostname.as_str()).take(WARNING_NODES_MAX).collect();
+    let pending = nodes
+        .iter()
+        .filter(|view| view.node.description.certificate.issuer != next.fingerprint);
+    let names: Vec<&str> = pending
+        .map(|view| view.node.description.hostname.as_str())
+        .take(WARNING_NODES_MAX)
+        .collect();
     Some(format!(
         "root CA rotation is in progress; these nodes have no certificate from the new root yet: {}; bring them back online, or remove them with 'docker node rm --force'",
         names.join(", ")

@@ -45,12 +45,19 @@ impl UsageBackend for Usage {
             Err(ContainerError::NotRunning(_)) => None,
             Err(error) => return Err(container_error(error)),
         };
-        Ok(convert::container_stats(&view.record, sample, HostFacts::gather().memory))
+        Ok(convert::container_stats(
+            &view.record,
+            sample,
+            HostFacts::gather().memory,
+        ))
     }
 
     async fn list_processes(&self, id: &str, ps_arguments: &str) -> Result<ProcessList, ApiError> {
         let processes = self.worker.containers().processes(id).await.map_err(container_error)?;
-        let context = convert::PsContext { now: crate::swarm::now(), memory: HostFacts::gather().memory };
+        let context = convert::PsContext {
+            now: crate::swarm::now(),
+            memory: HostFacts::gather().memory,
+        };
         convert::process_list(ps_arguments, &processes, context).map_err(bad_request)
     }
 
@@ -58,11 +65,21 @@ impl UsageBackend for Usage {
         let mut usage = DiskUsage::default();
         if query.images {
             usage.layers_size = bytes(self.worker.images().layers_size());
-            usage.images =
-                Some(self.images.list_images(ImageListQuery { shared_size: true, ..Default::default() }).await?);
+            usage.images = Some(
+                self.images
+                    .list_images(ImageListQuery {
+                        shared_size: true,
+                        ..Default::default()
+                    })
+                    .await?,
+            );
         }
         if query.containers {
-            let all = ContainerListQuery { all: true, size: true, ..Default::default() };
+            let all = ContainerListQuery {
+                all: true,
+                size: true,
+                ..Default::default()
+            };
             usage.containers = Some(self.containers.list_containers(all).await?);
             usage.logs = Some(self.log_usage().await?);
         }
@@ -70,7 +87,12 @@ impl UsageBackend for Usage {
             usage.volumes = Some(self.volumes.measured_volumes().await?);
         }
         if query.build_cache {
-            let entries = self.worker.images().cache_entries().await.map_err(|error| image_error(&error))?;
+            let entries = self
+                .worker
+                .images()
+                .cache_entries()
+                .await
+                .map_err(|error| image_error(&error))?;
             usage.build_cache = Some(entries.into_iter().map(build_cache_record).collect());
         }
         Ok(usage)
@@ -82,7 +104,11 @@ impl UsageBackend for Usage {
         // Task containers are removed by their service's rules, not by prune.
         for view in views.filter(|view| view.record.owner != Owner::Client && !view.is_active()) {
             let record = &view.record;
-            if !matches_prune_query(record.created_at, record.config.labels.clone().into_iter().collect(), &query) {
+            if !matches_prune_query(
+                record.created_at,
+                record.config.labels.clone().into_iter().collect(),
+                &query,
+            ) {
                 continue;
             }
             let written = self.containers.writable_layer_size(&record.id).await;
@@ -97,11 +123,17 @@ impl UsageBackend for Usage {
             }
         }
         self.publish_prune(LocalEventKind::Container, space_reclaimed);
-        Ok(ContainersPruneResponse { containers_deleted: Some(deleted), space_reclaimed })
+        Ok(ContainersPruneResponse {
+            containers_deleted: Some(deleted),
+            space_reclaimed,
+        })
     }
 
     async fn prune_images(&self, query: PruneQuery) -> Result<ImagesPruneResponse, ApiError> {
-        let dangling_only = !query.filters.values("dangling").any(|value| matches!(value, "false" | "0"));
+        let dangling_only = !query
+            .filters
+            .values("dangling")
+            .any(|value| matches!(value, "false" | "0"));
         let kept = self.images.kept_for_swarm();
         let pruned = self.worker.images().prune(move |image| {
             let built = Timestamp(image.created_seconds().saturating_mul(1_000_000_000));
@@ -113,7 +145,10 @@ impl UsageBackend for Usage {
         let pruned = pruned.await.map_err(|error| image_error(&error))?;
         self.publish_prune(LocalEventKind::Image, pruned.bytes);
         let images_deleted = Some(pruned.removed.into_iter().map(delete_item).collect());
-        Ok(ImagesPruneResponse { images_deleted, space_reclaimed: pruned.bytes })
+        Ok(ImagesPruneResponse {
+            images_deleted,
+            space_reclaimed: pruned.bytes,
+        })
     }
 
     async fn prune_volumes(&self, query: PruneQuery, all: bool) -> Result<VolumesPruneResponse, ApiError> {
@@ -123,15 +158,26 @@ impl UsageBackend for Usage {
         let mut used: BTreeSet<String> = self.volumes.used_volumes().map(|(name, _)| name).collect();
         // A service that sleeps or is scaled to zero has no container.
         let assignments = self.worker.assignments();
-        used.extend(assignments.local_volumes.iter().filter(|(_, it)| it.is_in_use).map(|(name, _)| name.clone()));
+        used.extend(
+            assignments
+                .local_volumes
+                .iter()
+                .filter(|(_, it)| it.is_in_use)
+                .map(|(name, _)| name.clone()),
+        );
         let is_kept = |name: &String| used.contains(name) || is_kept_copy(name);
-        let unused = found.into_iter().filter(|volume| (all || volume.anonymous) && !is_kept(&volume.name));
+        let unused = found
+            .into_iter()
+            .filter(|volume| (all || volume.anonymous) && !is_kept(&volume.name));
         let selected = unused.filter(|volume| {
             matches_prune_query(volume.created_at, volume.labels.clone().into_iter().collect(), &query)
         });
         let selected: Vec<_> = selected.collect();
         let remove = move || {
-            selected.iter().try_for_each(|volume| volumes.check_no_mounts(&volume.name)).map_err(volume_error)?;
+            selected
+                .iter()
+                .try_for_each(|volume| volumes.check_no_mounts(&volume.name))
+                .map_err(volume_error)?;
             let (mut deleted, mut space_reclaimed) = (Vec::new(), 0);
             for volume in selected {
                 let size = volumes.size(&volume);
@@ -145,24 +191,49 @@ impl UsageBackend for Usage {
                     Err(error) => return Err(volume_error(error)),
                 }
             }
-            Ok(VolumesPruneResponse { volumes_deleted: Some(deleted), space_reclaimed })
+            Ok(VolumesPruneResponse {
+                volumes_deleted: Some(deleted),
+                space_reclaimed,
+            })
         };
-        let pruned = spawn_blocking(remove).await.map_err(|error| ApiError::from_source(&error))??;
+        let pruned = spawn_blocking(remove)
+            .await
+            .map_err(|error| ApiError::from_source(&error))??;
         self.publish_prune(LocalEventKind::Volume, pruned.space_reclaimed);
         Ok(pruned)
     }
 
     async fn prune_build_cache(&self, query: BuildCachePruneQuery) -> Result<BuildCachePruneResponse, ApiError> {
-        let BuildCachePruneQuery { all, until, filters, reserved_space, max_used_space, min_free_space } = query;
+        let BuildCachePruneQuery {
+            all,
+            until,
+            filters,
+            reserved_space,
+            max_used_space,
+            min_free_space,
+        } = query;
         let nanos = |time: types::Timestamp| i64::try_from(time.unix_nanos().max(0)).unwrap_or(i64::MAX);
-        let options =
-            CachePrune { all, unused_since: until.map(nanos), reserved_space, max_used_space, min_free_space };
+        let options = CachePrune {
+            all,
+            unused_since: until.map(nanos),
+            reserved_space,
+            max_used_space,
+            min_free_space,
+        };
         let matches = move |entry: &CacheEntry| filters.iter().all(|(field, value)| entry.matches(field, value));
-        let pruned = self.worker.images().prune_cache(options, matches).await.map_err(|error| image_error(&error))?;
+        let pruned = self
+            .worker
+            .images()
+            .prune_cache(options, matches)
+            .await
+            .map_err(|error| image_error(&error))?;
         let space_reclaimed = pruned.iter().map(CacheEntry::reclaimable).sum();
         self.publish_prune(LocalEventKind::Builder, space_reclaimed);
         let caches_deleted = (!pruned.is_empty()).then(|| pruned.into_iter().map(|entry| entry.id).collect());
-        Ok(BuildCachePruneResponse { caches_deleted, space_reclaimed })
+        Ok(BuildCachePruneResponse {
+            caches_deleted,
+            space_reclaimed,
+        })
     }
 }
 
@@ -189,7 +260,10 @@ impl Usage {
         };
         let measured = spawn_blocking(move || views.iter().map(measure).collect()).await;
         let mut logs: Vec<LogUsage> = measured.map_err(|error| ApiError::from_source(&error))?;
-        logs.push(LogUsage { size: bytes(self.worker.archived_log_size().await), ..LogUsage::default() });
+        logs.push(LogUsage {
+            size: bytes(self.worker.archived_log_size().await),
+            ..LogUsage::default()
+        });
         logs.retain(|log| log.size > 0);
         logs.sort_by_key(|log| std::cmp::Reverse(log.size));
         Ok(logs)

@@ -39,28 +39,48 @@ pub(super) async fn of_swarm(
         HistorySubject::Route(url) => find_route(&tables, url)?,
     };
     let [created_at, now] = [created_at, now()].map(|time| time.since(Timestamp(0)).as_secs());
-    let grid = Grid::covering(query.since.max(created_at), query.until, now, query.points.unwrap_or(POINTS_MAX));
+    let grid = Grid::covering(
+        query.since.max(created_at),
+        query.until,
+        now,
+        query.points.unwrap_or(POINTS_MAX),
+    );
     let (sums, warnings) = collect(queries, own, nodes, &series, grid).await;
     let mut points = Vec::new();
     let hides_tasks = series == NODE_SERIES && !Caller::current().rights.has(Right::View, None);
     for (index, mut sample) in sums.into_iter().enumerate().filter(|(_, sample)| sample.seconds > 0) {
         if hides_tasks {
-            sample = Sample { restarts: 0, oom_kills: 0, ..sample };
+            sample = Sample {
+                restarts: 0,
+                oom_kills: 0,
+                ..sample
+            };
         }
         points.push(point(grid.start_of(index), &sample));
     }
-    Ok(UsageHistory { step_seconds: grid.step, points, warnings })
+    Ok(UsageHistory {
+        step_seconds: grid.step,
+        points,
+        warnings,
+    })
 }
 
 pub(super) async fn of_node(own: &History, query: NodeHistoryQuery) -> Result<NodeHistory, ApiError> {
-    let NodeHistoryQuery { series, since, step, count } = query;
+    let NodeHistoryQuery {
+        series,
+        since,
+        step,
+        count,
+    } = query;
     let grid = Grid { since, step, count };
     if !grid.is_valid() {
         return Err(ApiError::invalid_parameter(format!(
             "no history has {count} steps of {step} s: use GET /shoal/history on a manager"
         )));
     }
-    Ok(NodeHistory { samples: own.query(series, grid).await.into_iter().map(Sample::encode).collect() })
+    Ok(NodeHistory {
+        samples: own.query(series, grid).await.into_iter().map(Sample::encode).collect(),
+    })
 }
 
 /// Returns the route's series, and when its service was created.
@@ -71,7 +91,9 @@ fn find_route(tables: &Tables, url: &str) -> Result<(String, Timestamp), ApiErro
             return Ok((route_series(service.id, url), service.meta.created_at));
         }
     }
-    Err(ApiError::not_found(format!("no route has the URL {url:?}: `shoal route ls` lists them")))
+    Err(ApiError::not_found(format!(
+        "no route has the URL {url:?}: `shoal route ls` lists them"
+    )))
 }
 
 /// Returns the sum for each interval, and the warnings. It holds the responses of one batch of nodes at a time.
@@ -84,19 +106,33 @@ async fn collect(
 ) -> (Vec<Sample>, Vec<String>) {
     let Grid { since, step, count } = grid;
     let path = |_| format!("/shoal/node/history?series={series}&since={since}&step={step}&count={count}");
-    let local = |_| of_node(own, NodeHistoryQuery { series: series.to_owned(), since, step, count }).boxed();
+    let local = |_| {
+        of_node(
+            own,
+            NodeHistoryQuery {
+                series: series.to_owned(),
+                since,
+                step,
+                count,
+            },
+        )
+        .boxed()
+    };
     let mut sums = vec![Sample::default(); count];
     let mut warnings = Vec::new();
     for batch in nodes.chunks(NODES_ASKED_AT_ONCE) {
         let batch = batch.iter().copied().cloned().collect();
         for (node, result) in queries.ask(batch, &path, &local, NODE_STATS_TIMEOUT).await {
             match result {
-                Ok(history) => {
-                    sums.iter_mut().zip(history.samples).for_each(|(sum, text)| sum.add(Sample::decode(&text)))
-                }
+                Ok(history) => sums
+                    .iter_mut()
+                    .zip(history.samples)
+                    .for_each(|(sum, text)| sum.add(Sample::decode(&text))),
                 Err(_) if node.description.format_version < FormatVersion::V14 => {
-                    warnings
-                        .push(format!("node {} is too old to keep a history: upgrade it", node.description.hostname));
+                    warnings.push(format!(
+                        "node {} is too old to keep a history: upgrade it",
+                        node.description.hostname
+                    ));
                 }
                 Err(error) => warnings.push(error.to_string()),
             }

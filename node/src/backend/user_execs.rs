@@ -40,15 +40,31 @@ impl Permit {
     fn of(caller: &Caller) -> Option<Self> {
         let ((id, serial), stack) = match &caller.kind {
             CallerKind::User { id, serial } => ((*id, *serial), None),
-            CallerKind::Admitted { stack, user, volumes: _ } => ((*user)?, Some(stack.clone())),
+            CallerKind::Admitted {
+                stack,
+                user,
+                volumes: _,
+            } => ((*user)?, Some(stack.clone())),
             CallerKind::Host | CallerKind::Task | CallerKind::Anonymous { .. } => return None,
         };
-        Some(Self { user: UserKey { id: UserId::from_random(id), serial }, stack })
+        Some(Self {
+            user: UserKey {
+                id: UserId::from_random(id),
+                serial,
+            },
+            stack,
+        })
     }
 
     fn is_valid(&self, tables: &Tables) -> bool {
-        let right = if self.stack.is_some() { Right::Exec } else { Right::Administer };
-        tables.user_with(self.user).is_some_and(|user| user.rights.has(right, self.stack.as_deref()))
+        let right = if self.stack.is_some() {
+            Right::Exec
+        } else {
+            Right::Administer
+        };
+        tables
+            .user_with(self.user)
+            .is_some_and(|user| user.rights.has(right, self.stack.as_deref()))
     }
 }
 
@@ -67,12 +83,21 @@ impl Session {
         if getsid(Some(leader)) == Ok(leader) {
             return false;
         }
-        engine.execs().session_processes(&self.container, self.leader).await.is_ok_and(|found| found.is_empty())
+        engine
+            .execs()
+            .session_processes(&self.container, self.leader)
+            .await
+            .is_ok_and(|found| found.is_empty())
     }
 
     /// The next check finds any process that is forked meanwhile.
     async fn end(&self, engine: &Engine) {
-        for pid in engine.execs().session_processes(&self.container, self.leader).await.unwrap_or_default() {
+        for pid in engine
+            .execs()
+            .session_processes(&self.container, self.leader)
+            .await
+            .unwrap_or_default()
+        {
             tracing::info!(container = self.container, pid, "killing a process of a revoked user");
             let _already_gone = kill(Pid::from_raw(pid.cast_signed()), Signal::SIGKILL);
         }
@@ -96,13 +121,22 @@ impl UserExecs {
             tracing::warn!(path = %path.display(), %error, "failed to read which execs users have started");
             Vec::new()
         });
-        Self { path, sessions: watch::Sender::new(sessions) }
+        Self {
+            path,
+            sessions: watch::Sender::new(sessions),
+        }
     }
 
     /// Does nothing unless the current caller is a user.
     pub(super) fn add(&self, container: String, leader: i32) {
         if let Some(permit) = Permit::of(&Caller::current()) {
-            self.change(|sessions| sessions.push(Session { permit, container, leader }));
+            self.change(|sessions| {
+                sessions.push(Session {
+                    permit,
+                    container,
+                    leader,
+                })
+            });
         }
     }
 
@@ -120,7 +154,10 @@ impl UserExecs {
 
 /// Runs until it is dropped.
 pub(super) async fn end_revoked_execs(access: &Access) {
-    let permits = Permits { view: access.nodes.swarm.watch(), is_current: access.is_current.subscribe() };
+    let permits = Permits {
+        view: access.nodes.swarm.watch(),
+        is_current: access.is_current.subscribe(),
+    };
     access.nodes.peers.serve(SERVICE, Arc::new(permits.clone()));
     let engine = access.worker.containers();
     let mut sessions = access.execs.sessions.subscribe();
@@ -137,7 +174,9 @@ pub(super) async fn end_revoked_execs(access: &Access) {
             }
         }
         if !ended.is_empty() {
-            access.execs.change(|sessions| sessions.retain(|session| !ended.contains(session)));
+            access
+                .execs
+                .change(|sessions| sessions.retain(|session| !ended.contains(session)));
         }
         if running.is_empty() {
             continue;
@@ -187,7 +226,12 @@ impl Permits {
             // This manager may have yet to apply a new user or role.
             tables = manager.snapshot(AUTHORIZATION_TIMEOUT).await.ok()?.into_tables();
         }
-        Some(held.iter().filter(|permit| !permit.is_valid(&tables)).cloned().collect())
+        Some(
+            held.iter()
+                .filter(|permit| !permit.is_valid(&tables))
+                .cloned()
+                .collect(),
+        )
     }
 }
 

@@ -55,7 +55,9 @@ async fn follow_leader(is_current: &watch::Sender<bool>, manager: &ManagerHandle
         }
         is_current.send_replace(true);
         while leadership.wait_for(|it| !has_leader(it)).await.is_ok()
-            && timeout(LEADERLESS_USERS_MAX, leadership.wait_for(has_leader)).await.is_ok_and(|it| it.is_ok())
+            && timeout(LEADERLESS_USERS_MAX, leadership.wait_for(has_leader))
+                .await
+                .is_ok_and(|it| it.is_ok())
         {}
         is_current.send_replace(false);
     }
@@ -67,12 +69,17 @@ async fn follow_store(daemon: &Daemon, manager: &ManagerHandle) {
     loop {
         daemon.access.is_current.send_modify(|_| ());
         let wanted = manager.tables().await.and_then(|tables| port_settings(&tables));
-        if serving.take_if(|(settings, _)| Some(&*settings) != wanted.as_ref()).is_some() {
+        if serving
+            .take_if(|(settings, _)| Some(&*settings) != wanted.as_ref())
+            .is_some()
+        {
             // The server closes its socket meanwhile.
             tokio::time::sleep(USER_PORT_RETRY / 20).await;
         }
         if let (None, Some(settings)) = (&serving, wanted) {
-            let started = start(daemon, manager, &settings).await.map_err(|error| error.to_string());
+            let started = start(daemon, manager, &settings)
+                .await
+                .map_err(|error| error.to_string());
             let failure = started.as_ref().err().cloned();
             if daemon.users.port_failure.send_replace(failure.clone()) != failure && failure.is_some() {
                 tracing::error!(port = settings.port, error = failure, "failed to serve users");
@@ -85,8 +92,11 @@ async fn follow_store(daemon: &Daemon, manager: &ManagerHandle) {
         }
         loop {
             match changes.recv().await {
-                Ok(set) if !set.changes.iter().any(|change| matches!(change, Change::User(_) | Change::Cluster(_))) => {
-                }
+                Ok(set)
+                    if !set
+                        .changes
+                        .iter()
+                        .any(|change| matches!(change, Change::User(_) | Change::Cluster(_))) => {}
                 Ok(_) | Err(RecvError::Lagged(_)) => break,
                 Err(RecvError::Closed) => return,
             }
@@ -104,8 +114,16 @@ async fn start(
         Err(_) => TcpListener::bind((Ipv4Addr::UNSPECIFIED, settings.port)).await?,
     };
     let hostname = nix::unistd::gethostname()?.to_string_lossy().into_owned();
-    let own = [daemon.nodes.swarm.view().address.clone(), hostname, "localhost".to_owned(), "127.0.0.1".to_owned()];
-    let config = users::server_config(&user_ca(manager).await?, settings.names.iter().cloned().chain(own).collect())?;
+    let own = [
+        daemon.nodes.swarm.view().address.clone(),
+        hostname,
+        "localhost".to_owned(),
+        "127.0.0.1".to_owned(),
+    ];
+    let config = users::server_config(
+        &user_ca(manager).await?,
+        settings.names.iter().cloned().chain(own).collect(),
+    )?;
     let stop = CancellationToken::new();
     shoal_spawn::spawn(shoal_api::serve(
         vec![Listener::Users(socket, ServerTls::new(config))],

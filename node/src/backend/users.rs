@@ -31,19 +31,34 @@ pub(super) fn port_settings(tables: &Tables) -> Option<UserPort> {
 
 /// Returns the addresses that an administrator has set, and then each manager's own.
 pub(super) fn user_addresses(tables: &Tables) -> Vec<String> {
-    let Some(UserPort { port, names }) = port_settings(tables) else { return Vec::new() };
-    let advertised = tables.managers().filter_map(|node| node.manager.as_ref()?.address.rsplit_once(':'));
-    let hosts = names.iter().map(String::as_str).chain(advertised.map(|(host, _)| host.trim_matches(['[', ']'])));
+    let Some(UserPort { port, names }) = port_settings(tables) else {
+        return Vec::new();
+    };
+    let advertised = tables
+        .managers()
+        .filter_map(|node| node.manager.as_ref()?.address.rsplit_once(':'));
+    let hosts = names
+        .iter()
+        .map(String::as_str)
+        .chain(advertised.map(|(host, _)| host.trim_matches(['[', ']'])));
     hosts.map(|host| tcp_address(host, port)).collect()
 }
 
 fn tcp_address(host: &str, port: u16) -> String {
-    if host.contains(':') { format!("tcp://[{host}]:{port}") } else { format!("tcp://{host}:{port}") }
+    if host.contains(':') {
+        format!("tcp://[{host}]:{port}")
+    } else {
+        format!("tcp://{host}:{port}")
+    }
 }
 
 /// Returns the store with every write that was acknowledged before the call.
 pub(super) async fn current_tables(manager: &ManagerHandle) -> Result<Tables, ApiError> {
-    Ok(manager.snapshot(SNAPSHOT_TIMEOUT).await.map_err(to_api_error)?.into_tables())
+    Ok(manager
+        .snapshot(SNAPSHOT_TIMEOUT)
+        .await
+        .map_err(to_api_error)?
+        .into_tables())
 }
 
 /// Returns the CA for users, which the first caller creates.
@@ -54,7 +69,9 @@ pub(super) async fn user_ca(manager: &ManagerHandle) -> Result<Issued, ApiError>
     }
     let ca = users::create_ca(manager.cluster()).map_err(|error| ApiError::from_source(&*error))?;
     manager
-        .call(ControlRequest::Access { request: Box::new(AccessRequest::CreateCa(ca)) })
+        .call(ControlRequest::Access {
+            request: Box::new(AccessRequest::CreateCa(ca)),
+        })
         .await
         .map_err(to_api_error)?;
     stored(current_tables(manager).await?).ok_or_else(|| ApiError::system("the CA for users was not stored"))
@@ -62,7 +79,11 @@ pub(super) async fn user_ca(manager: &ManagerHandle) -> Result<Issued, ApiError>
 
 impl Users {
     pub(super) fn new(swarm: SwarmHandle) -> Self {
-        Self { swarm, issuers: Issuers::default(), port_failure: watch::Sender::new(None) }
+        Self {
+            swarm,
+            issuers: Issuers::default(),
+            port_failure: watch::Sender::new(None),
+        }
     }
 
     async fn tables(&self) -> Result<Tables, ApiError> {
@@ -71,7 +92,12 @@ impl Users {
 
     async fn execute(&self, request: AccessRequest) -> Result<(), ApiError> {
         let ends_connection = matches!(&request, AccessRequest::Renew { name, .. } if *name == Caller::current().name);
-        self.swarm.control()?.execute(ControlRequest::Access { request: Box::new(request) }).await?;
+        self.swarm
+            .control()?
+            .execute(ControlRequest::Access {
+                request: Box::new(request),
+            })
+            .await?;
         // The user's next connection may be to this manager.
         if !ends_connection {
             let _applied_later = self.tables().await;
@@ -103,7 +129,10 @@ impl Users {
             )));
         }
         let issued = users::issue(&ca, name, key, lifetime).map_err(|error| ApiError::from_source(&*error))?;
-        let host = names.into_iter().next().unwrap_or_else(|| self.swarm.view().address.clone());
+        let host = names
+            .into_iter()
+            .next()
+            .unwrap_or_else(|| self.swarm.view().address.clone());
         let credentials = UserCredentials {
             host: tcp_address(&host, port),
             managers: user_addresses(&tables),
@@ -118,7 +147,11 @@ impl Users {
 /// A user with OIDC gets no lasting secret.
 fn for_user(credentials: UserCredentials, has_oidc: bool) -> UserCredentials {
     if has_oidc {
-        UserCredentials { certificate: String::new(), key: String::new(), ..credentials }
+        UserCredentials {
+            certificate: String::new(),
+            key: String::new(),
+            ..credentials
+        }
     } else {
         credentials
     }
@@ -130,7 +163,9 @@ impl UserBackend for Users {
         let caller = Caller::current();
         let describe = |user: &User| {
             let mut rights = user.rights.clone();
-            rights.roles.retain(|scope, _| caller.rights.has(Right::Grant, Some(scope)));
+            rights
+                .roles
+                .retain(|scope, _| caller.rights.has(Right::Grant, Some(scope)));
             types::User {
                 name: user.name.clone(),
                 rights,
@@ -142,14 +177,22 @@ impl UserBackend for Users {
     }
 
     async fn create_user(&self, user: types::User, lifetime: Option<Duration>) -> Result<UserCredentials, ApiError> {
-        let types::User { name, rights, oidc, expires } = user;
+        let types::User {
+            name,
+            rights,
+            oidc,
+            expires,
+        } = user;
         let has_oidc = oidc.is_some();
         if expires.is_some() || (has_oidc && lifetime.is_some()) {
             return Err(ApiError::invalid_parameter(
                 "only the parameter lifetime sets an expiry, and only for a user without OIDC",
             ));
         }
-        let key = UserKey { id: UserId::from_random(rand::random()), serial: rand::random() };
+        let key = UserKey {
+            id: UserId::from_random(rand::random()),
+            serial: rand::random(),
+        };
         let (credentials, expires) = self.issue(&name, key, lifetime).await?;
         self.execute(AccessRequest::CreateUser(User {
             id: key.id,
@@ -206,7 +249,17 @@ impl UserBackend for Users {
             entry.user.clone_from(&name);
             entry.detail = subject;
         });
-        Ok(self.issue(&name, UserKey { id: user.id, serial: user.serial }, Some(OIDC_CERTIFICATE_LIFETIME)).await?.0)
+        Ok(self
+            .issue(
+                &name,
+                UserKey {
+                    id: user.id,
+                    serial: user.serial,
+                },
+                Some(OIDC_CERTIFICATE_LIFETIME),
+            )
+            .await?
+            .0)
     }
 
     async fn allowances(&self, stack: &str) -> Result<Allowances, ApiError> {
@@ -214,7 +267,12 @@ impl UserBackend for Users {
         if !caller.rights.has(Right::View, Some(stack)) {
             caller.require(Right::View, &format!("stack {stack:?}"))?;
         }
-        Ok(self.tables().await?.policy_of(stack).map(|policy| policy.allowed.clone()).unwrap_or_default())
+        Ok(self
+            .tables()
+            .await?
+            .policy_of(stack)
+            .map(|policy| policy.allowed.clone())
+            .unwrap_or_default())
     }
 
     async fn change_allowances(&self, stack: String, allowances: Allowances, adds: bool) -> Result<(), ApiError> {

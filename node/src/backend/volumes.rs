@@ -30,7 +30,11 @@ impl VolumeBackend for Volumes {
             return self.create_node_volume(request).await;
         }
         let spec = convert::volume_spec(request).map_err(bad_request)?;
-        self.swarm.control()?.create_volume(spec).await.map(convert::cluster_volume)
+        self.swarm
+            .control()?
+            .create_volume(spec)
+            .await
+            .map(convert::cluster_volume)
     }
 
     async fn update_volume(&self, name: &str, version: u64, availability: NodeAvailability) -> Result<(), ApiError> {
@@ -45,47 +49,82 @@ impl VolumeBackend for Volumes {
     async fn remove_volume(&self, name: &str, force: bool) -> Result<(), ApiError> {
         let removed = match (self.remove_node_volume(name, force).await, self.swarm.control()) {
             (Err(error), Ok(control)) if error.kind == ErrorKind::NotFound => {
-                control.execute(ControlRequest::RemoveVolume { reference: name.to_owned(), force }).await
+                control
+                    .execute(ControlRequest::RemoveVolume {
+                        reference: name.to_owned(),
+                        force,
+                    })
+                    .await
             }
             (removed, _) => removed,
         };
-        removed.or_else(|error| if force && error.kind == ErrorKind::NotFound { Ok(()) } else { Err(error) })
+        removed.or_else(|error| {
+            if force && error.kind == ErrorKind::NotFound {
+                Ok(())
+            } else {
+                Err(error)
+            }
+        })
     }
 
     async fn inspect_plugin_volume(&self, name: &str) -> Result<Option<Volume>, ApiError> {
         // "Not found" would say that the volume is missing, when only its plugin is.
         let found = self.worker.volumes().inspect_in_plugin(name).await;
-        Ok(found.map_err(|error| ApiError::from_source(&error))?.map(api_plugin_volume))
+        Ok(found
+            .map_err(|error| ApiError::from_source(&error))?
+            .map(api_plugin_volume))
     }
 
     /// Lists local volumes, those of plugins and, on a manager, cluster volumes. If a plugin or the leader is
     /// unavailable, the response has a warning instead.
     async fn list_volumes(&self, filters: Filters) -> Result<VolumeListResponse, ApiError> {
-        let volumes = self.worker.volumes().list().map_err(|error| container_error(error.into()))?;
+        let volumes = self
+            .worker
+            .volumes()
+            .list()
+            .map_err(|error| container_error(error.into()))?;
         let mut used: BTreeSet<String> = self.used_volumes().map(|(name, _)| name).collect();
         let wants_plugins = filters.matches("driver", |driver| driver != "local");
-        let (plugin_volumes, mut warnings) =
-            if wants_plugins { self.worker.volumes().list_in_plugins(&used).await } else { Default::default() };
+        let (plugin_volumes, mut warnings) = if wants_plugins {
+            self.worker.volumes().list_in_plugins(&used).await
+        } else {
+            Default::default()
+        };
         let cluster_volumes = match self.swarm.control() {
             Ok(control) if wants_plugins => control.volumes().await,
             _ => Ok(Vec::new()),
         };
         warnings.extend(self.worker.volumes().unreadable());
-        warnings.extend(cluster_volumes.as_ref().err().map(|error| format!("cluster volumes are not listed: {error}")));
+        warnings.extend(
+            cluster_volumes
+                .as_ref()
+                .err()
+                .map(|error| format!("cluster volumes are not listed: {error}")),
+        );
         let warnings = Some(warnings).filter(|warnings| !warnings.is_empty());
         let cluster_volumes = cluster_volumes.unwrap_or_default();
-        let taken =
-            cluster_volumes.iter().filter(|volume| !volume.users.is_empty()).map(|volume| volume.spec.name.clone());
+        let taken = cluster_volumes
+            .iter()
+            .filter(|volume| !volume.users.is_empty())
+            .map(|volume| volume.spec.name.clone());
         used.extend(taken);
-        let all = volumes.into_iter().map(api_volume).chain(plugin_volumes.into_iter().map(api_plugin_volume));
+        let all = volumes
+            .into_iter()
+            .map(api_volume)
+            .chain(plugin_volumes.into_iter().map(api_plugin_volume));
         let all = all.chain(cluster_volumes.into_iter().map(convert::cluster_volume));
         let is_match = |volume: &Volume| {
             filters.matches_name("name", &volume.name)
                 && filters.matches("driver", |driver| short_name(driver) == short_name(&volume.driver))
                 && filters.matches_labels("label", &volume.labels)
-                && filters.matches("dangling", |value| matches!(value, "true" | "1") != used.contains(&volume.name))
+                && filters.matches("dangling", |value| {
+                    matches!(value, "true" | "1") != used.contains(&volume.name)
+                })
         };
-        Ok(VolumeListResponse { volumes: all.filter(is_match).collect(), warnings })
+        Ok(VolumeListResponse {
+            volumes: all.filter(is_match).collect(),
+            warnings,
+        })
     }
 }
 
@@ -99,25 +138,43 @@ impl Volumes {
                 let ref_count = used.iter().filter(|name| **name == volume.name).count();
                 let ref_count = i64::try_from(ref_count).unwrap_or(i64::MAX);
                 let size = volumes.size(&volume).map_or(-1, bytes);
-                Volume { usage_data: Some(VolumeUsage { ref_count, size }), ..api_volume(volume) }
+                Volume {
+                    usage_data: Some(VolumeUsage { ref_count, size }),
+                    ..api_volume(volume)
+                }
             };
-            Ok(volumes.list().map_err(volume_error)?.into_iter().map(measured).collect())
+            Ok(volumes
+                .list()
+                .map_err(volume_error)?
+                .into_iter()
+                .map(measured)
+                .collect())
         };
-        spawn_blocking(measure).await.map_err(|error| ApiError::from_source(&error))?
+        spawn_blocking(measure)
+            .await
+            .map_err(|error| ApiError::from_source(&error))?
     }
 
     /// Creates a local volume or a plugin's. Without a driver, it returns a plugin's volume of that name if there is one.
     async fn create_node_volume(&self, request: VolumeCreateRequest) -> Result<Volume, ApiError> {
         let (volumes, name) = (self.worker.volumes(), &request.name);
-        let (labels, options) = (request.labels.into_iter().collect(), request.driver_opts.into_iter().collect());
+        let (labels, options) = (
+            request.labels.into_iter().collect(),
+            request.driver_opts.into_iter().collect(),
+        );
         let plugin = match request.driver.as_str() {
             "" => volumes.find_plugin(name).await.map_err(volume_error)?,
             "local" => None,
             _ => Some(request.driver),
         };
         let created = match plugin {
-            Some(plugin) => volumes.create_in_plugin(name, &plugin, &labels, &options).await.map(api_plugin_volume),
-            None => DriverOptions::new(options).and_then(|it| volumes.create(name, &labels, it)).map(api_volume),
+            Some(plugin) => volumes
+                .create_in_plugin(name, &plugin, &labels, &options)
+                .await
+                .map(api_plugin_volume),
+            None => DriverOptions::new(options)
+                .and_then(|it| volumes.create(name, &labels, it))
+                .map(api_volume),
         };
         created.map_err(volume_error)
     }
@@ -129,27 +186,42 @@ impl Volumes {
             self.worker.volumes().inspect(name).map_err(volume_error)?;
         }
         self.check_volume_users_are_known()?;
-        let users: Vec<String> = self.used_volumes().filter(|(used, _)| used == name).map(|(_, user)| user).collect();
+        let users: Vec<String> = self
+            .used_volumes()
+            .filter(|(used, _)| used == name)
+            .map(|(_, user)| user)
+            .collect();
         if !users.is_empty() {
             let message = format!("remove {name}: volume is in use - [{}]", users.join(", "));
             return Err(ApiError::conflict(message));
         }
         if let Some(plugin) = plugin {
-            return self.worker.volumes().remove_from_plugin(name, &plugin, force).await.map_err(|error| match error {
-                VolumeError::InUse(_) => volume_error(error),
-                _ => ApiError::from_source(&error),
-            });
+            return self
+                .worker
+                .volumes()
+                .remove_from_plugin(name, &plugin, force)
+                .await
+                .map_err(|error| match error {
+                    VolumeError::InUse(_) => volume_error(error),
+                    _ => ApiError::from_source(&error),
+                });
         }
         let (volumes, name) = (self.worker.volumes().clone(), name.to_owned());
         let removed = spawn_blocking(move || volumes.remove(&name)).await;
-        removed.map_err(|error| ApiError::from_source(&error))?.map_err(volume_error)
+        removed
+            .map_err(|error| ApiError::from_source(&error))?
+            .map_err(volume_error)
     }
 
     /// Returns the volume name and container ID of each volume mount.
     pub(super) fn used_volumes(&self) -> impl Iterator<Item = (String, String)> {
         self.worker.containers().list().into_iter().flat_map(|view| {
-            let names: Vec<String> =
-                view.record.mounts.iter().filter_map(|mount| mount.volume().map(str::to_owned)).collect();
+            let names: Vec<String> = view
+                .record
+                .mounts
+                .iter()
+                .filter_map(|mount| mount.volume().map(str::to_owned))
+                .collect();
             names.into_iter().map(move |name| (name, view.record.id.clone()))
         })
     }
@@ -157,7 +229,9 @@ impl Volumes {
     /// Fails while a container is unreadable, because it may use any volume.
     pub(super) fn check_volume_users_are_known(&self) -> Result<(), ApiError> {
         match self.worker.containers().unreadable().first() {
-            Some(cause) => Err(ApiError::conflict(format!("cannot tell which volumes are in use: {cause}"))),
+            Some(cause) => Err(ApiError::conflict(format!(
+                "cannot tell which volumes are in use: {cause}"
+            ))),
             None => Ok(()),
         }
     }
@@ -177,7 +251,13 @@ fn api_volume(volume: volumes::Volume) -> Volume {
 }
 
 fn api_plugin_volume(view: PluginVolumeView) -> Volume {
-    let PluginVolumeView { volume, mountpoint, created_at, status, is_global } = view;
+    let PluginVolumeView {
+        volume,
+        mountpoint,
+        created_at,
+        status,
+        is_global,
+    } = view;
     let recorded =
         (volume.created_at != Timestamp::default()).then(|| convert::timestamp(volume.created_at).to_string());
     Volume {
@@ -218,8 +298,16 @@ mod tests {
 
     #[test]
     fn an_unknown_driver_is_not_found_except_for_a_container() {
-        let source = || Box::new(PluginError::NotFound { name: "nfs".into(), socket: "/nfs.sock".into() });
-        let unknown = || VolumeError::Driver { name: "nfs".into(), source: source() };
+        let source = || {
+            Box::new(PluginError::NotFound {
+                name: "nfs".into(),
+                socket: "/nfs.sock".into(),
+            })
+        };
+        let unknown = || VolumeError::Driver {
+            name: "nfs".into(),
+            source: source(),
+        };
         assert_eq!(volume_error(unknown()).kind, ErrorKind::NotFound);
         assert_eq!(container_error(unknown().into()).kind, ErrorKind::InvalidParameter);
     }

@@ -9,7 +9,13 @@ use shoal_proto::model::{
 use super::timestamp;
 
 pub(crate) fn problem(view: ProblemView) -> types::Problem {
-    let ProblemView { problem, state, end, affected, silenced_until } = view;
+    let ProblemView {
+        problem,
+        state,
+        end,
+        affected,
+        silenced_until,
+    } = view;
     types::Problem {
         id: problem.key(),
         rule: problem.rule,
@@ -27,8 +33,20 @@ pub(crate) fn problem(view: ProblemView) -> types::Problem {
 }
 
 fn subject(subject: ProblemSubject) -> types::ProblemSubject {
-    let ProblemSubject { kind, id, name, stack, service } = subject;
-    types::ProblemSubject { kind, id, name, stack: stack.unwrap_or_default(), service }
+    let ProblemSubject {
+        kind,
+        id,
+        name,
+        stack,
+        service,
+    } = subject;
+    types::ProblemSubject {
+        kind,
+        id,
+        name,
+        stack: stack.unwrap_or_default(),
+        service,
+    }
 }
 
 pub(crate) fn swarm_summary(nodes: &[NodeView], services: &[ServiceView]) -> types::SwarmSummary {
@@ -36,11 +54,18 @@ pub(crate) fn swarm_summary(nodes: &[NodeView], services: &[ServiceView]) -> typ
     let services = services.iter().filter(|view| !view.service.spec.mode.is_job());
     types::SwarmSummary {
         nodes: nodes.len(),
-        nodes_ready: nodes.iter().filter(|view| view.node.status.state == NodeState::Ready).count(),
+        nodes_ready: nodes
+            .iter()
+            .filter(|view| view.node.status.state == NodeState::Ready)
+            .count(),
         managers: managers.clone().count(),
-        managers_reachable: managers.filter(|view| view.reachability == Reachability::Reachable).count(),
+        managers_reachable: managers
+            .filter(|view| view.reachability == Reachability::Reachable)
+            .count(),
         services: services.clone().count(),
-        services_complete: services.filter(|view| view.status.running >= view.status.desired).count(),
+        services_complete: services
+            .filter(|view| view.status.running >= view.status.desired)
+            .count(),
         channels: None,
     }
 }
@@ -62,7 +87,14 @@ pub(crate) fn channel(channel: AlertChannel) -> types::Channel {
 
 /// A node is given by its hostname, or by its ID after its removal.
 pub(crate) fn silence(silence: Silence, tables: &Tables) -> types::Silence {
-    let Silence { id, scope, until, author, comment, meta: _ } = silence;
+    let Silence {
+        id,
+        scope,
+        until,
+        author,
+        comment,
+        meta: _,
+    } = silence;
     let node = scope.node.parse().ok().and_then(|id| tables.node(id));
     types::Silence {
         id: id.to_string(),

@@ -34,7 +34,10 @@ pub fn backup_status(view: BackupView) -> types::BackupStatus {
         backup: object.backup.map(point),
         standby_node: standby_name,
         standby: object.standby.map(|standby| point(standby.point)),
-        running: running.into_iter().map(|(activity, view)| (activity.to_string(), running_activity(view))).collect(),
+        running: running
+            .into_iter()
+            .map(|(activity, view)| (activity.to_string(), running_activity(view)))
+            .collect(),
         last: object
             .outcomes
             .into_iter()
@@ -46,7 +49,10 @@ pub fn backup_status(view: BackupView) -> types::BackupStatus {
 
 fn running_activity(view: ActivityView) -> types::RunningActivity {
     let MoveProgress { total, done, sent } = view.progress;
-    types::RunningActivity { status: view.status, progress: types::MoveProgress { total, done, sent } }
+    types::RunningActivity {
+        status: view.status,
+        progress: types::MoveProgress { total, done, sent },
+    }
 }
 
 fn ended_activity(outcome: ActivityOutcome) -> types::EndedActivity {

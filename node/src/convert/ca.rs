@@ -28,10 +28,16 @@ impl RootCas {
     pub fn parse(authority: &RootCa) -> Result<Self, CaError> {
         let next = authority.next_root.as_ref().map(|next| &next.certificate_pem);
         let root = |pem: &String| {
-            Ok(Root { fingerprint: fingerprint(pem)?, pem: pem.clone(), issuer: Issuer::from_pem(pem)? })
+            Ok(Root {
+                fingerprint: fingerprint(pem)?,
+                pem: pem.clone(),
+                issuer: Issuer::from_pem(pem)?,
+            })
         };
         let known = std::iter::once(&authority.certificate_pem).chain(next).map(root);
-        Ok(Self { known: known.collect::<Result<_, CaError>>()? })
+        Ok(Self {
+            known: known.collect::<Result<_, CaError>>()?,
+        })
     }
 
     /// Returns the TLS information that every node should converge to. Clients compare each node's with it.
@@ -51,8 +57,14 @@ impl RootCas {
 fn tls_info(trusted: Option<&Root>, issuer: Option<&Root>) -> TlsInfo {
     TlsInfo {
         trust_root: trusted.map(|root| root.pem.clone()).unwrap_or_default(),
-        cert_issuer_subject: issuer.map(|root| root.issuer.subject.clone()).unwrap_or_default().into(),
-        cert_issuer_public_key: issuer.map(|root| root.issuer.public_key.clone()).unwrap_or_default().into(),
+        cert_issuer_subject: issuer
+            .map(|root| root.issuer.subject.clone())
+            .unwrap_or_default()
+            .into(),
+        cert_issuer_public_key: issuer
+            .map(|root| root.issuer.public_key.clone())
+            .unwrap_or_default()
+            .into(),
     }
 }
 
@@ -73,7 +85,12 @@ pub fn rotation_target(config: &CaConfig, forced: u64) -> Result<Option<Rotation
             "",
             "if a signing CA key is provided, the signing CA cert must also be provided",
         )),
-        (false, true) if config.external_cas.iter().any(|external| external.ca_cert.trim() == certificate) => {
+        (false, true)
+            if config
+                .external_cas
+                .iter()
+                .any(|external| external.ca_cert.trim() == certificate) =>
+        {
             Ok(Some(RotationTarget::Given {
                 certificate_pem: format!("{certificate}\n"),
                 key_pem: Sensitive::default(),
@@ -94,17 +111,34 @@ pub fn rotation_target(config: &CaConfig, forced: u64) -> Result<Option<Rotation
 /// Fails if the protocol or the URL is invalid. Without a certificate, the caller fills in the swarm's root.
 pub(super) fn external_ca(external: ExternalCa) -> Result<model::ExternalCa, ValidationError> {
     let invalid = |field, value: &str, remedy: &str| {
-        Err(ValidationError::new(&format!("Spec.CAConfig.ExternalCAs.{field}"), value, remedy))
+        Err(ValidationError::new(
+            &format!("Spec.CAConfig.ExternalCAs.{field}"),
+            value,
+            remedy,
+        ))
     };
-    let ExternalCa { protocol, url, options, ca_cert } = external;
+    let ExternalCa {
+        protocol,
+        url,
+        options,
+        ca_cert,
+    } = external;
     if !protocol.eq_ignore_ascii_case(CFSSL) {
         return invalid("Protocol", &protocol, "only cfssl is supported (protocol=cfssl)");
     }
     if !url.starts_with("https://") {
-        return invalid("URL", &url, "expected a URL such as https://ca.example:8888/api/v1/cfssl/sign");
+        return invalid(
+            "URL",
+            &url,
+            "expected a URL such as https://ca.example:8888/api/v1/cfssl/sign",
+        );
     }
 
-    Ok(model::ExternalCa { url, root_pem: ca_cert, options: options.into_iter().collect() })
+    Ok(model::ExternalCa {
+        url,
+        root_pem: ca_cert,
+        options: options.into_iter().collect(),
+    })
 }
 
 /// Converts an external CA to its API form.
@@ -130,8 +164,10 @@ mod tests {
         let now = Timestamp(1_800_000_000_000_000_000);
         let mut authority = ca::RootSigner::generate(now).unwrap().to_stored();
         authority.next_root = rotate(&authority, RotationTarget::New, now).unwrap().to;
-        let (old, new) =
-            (fingerprint(&authority.certificate_pem).unwrap(), authority.next_root.clone().unwrap().fingerprint);
+        let (old, new) = (
+            fingerprint(&authority.certificate_pem).unwrap(),
+            authority.next_root.clone().unwrap().fingerprint,
+        );
         let roots = RootCas::parse(&authority).unwrap();
         let node = |issuer: &str| NodeCertificate {
             issuer: issuer.to_owned(),
@@ -154,8 +190,21 @@ mod tests {
         };
         assert_eq!(rotation_target(&config(3, "", ""), 3), Ok(None));
         assert_eq!(rotation_target(&config(4, "", ""), 3), Ok(Some(RotationTarget::New)));
-        assert!(matches!(rotation_target(&config(3, "c", "k"), 3), Ok(Some(RotationTarget::Given { .. }))));
-        assert!(rotation_target(&config(3, "", "k"), 3).unwrap_err().to_string().contains("SigningCACert"));
-        assert!(rotation_target(&config(3, "c", ""), 3).unwrap_err().to_string().contains("--ca-key"));
+        assert!(matches!(
+            rotation_target(&config(3, "c", "k"), 3),
+            Ok(Some(RotationTarget::Given { .. }))
+        ));
+        assert!(
+            rotation_target(&config(3, "", "k"), 3)
+                .unwrap_err()
+                .to_string()
+                .contains("SigningCACert")
+        );
+        assert!(
+            rotation_target(&config(3, "c", ""), 3)
+                .unwrap_err()
+                .to_string()
+                .contains("--ca-key")
+        );
     }
 }

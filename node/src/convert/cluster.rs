@@ -31,7 +31,12 @@ pub fn cluster_spec(spec: types::SwarmSpec, base: &ClusterSpec) -> Result<Cluste
         0 => base.ca.node_certificate_expiry,
         expiry => duration("Spec.CAConfig.NodeCertExpiry", expiry)?,
     };
-    let external: Vec<_> = spec.ca_config.external_cas.into_iter().map(external_ca).collect::<Result<_, _>>()?;
+    let external: Vec<_> = spec
+        .ca_config
+        .external_cas
+        .into_iter()
+        .map(external_ca)
+        .collect::<Result<_, _>>()?;
     Ok(ClusterSpec {
         labels: base.labels.clone().into_iter().chain(spec.labels).collect(),
         task_history_retention_limit: spec
@@ -45,17 +50,33 @@ pub fn cluster_spec(spec: types::SwarmSpec, base: &ClusterSpec) -> Result<Cluste
                 spec.raft.log_entries_for_slow_followers,
                 base.raft.log_entries_for_slow_followers,
             ),
-            election_tick: tick("Spec.Raft.ElectionTick", spec.raft.election_tick, base.raft.election_tick)?,
-            heartbeat_tick: tick("Spec.Raft.HeartbeatTick", spec.raft.heartbeat_tick, base.raft.heartbeat_tick)?,
+            election_tick: tick(
+                "Spec.Raft.ElectionTick",
+                spec.raft.election_tick,
+                base.raft.election_tick,
+            )?,
+            heartbeat_tick: tick(
+                "Spec.Raft.HeartbeatTick",
+                spec.raft.heartbeat_tick,
+                base.raft.heartbeat_tick,
+            )?,
         },
         heartbeat_period: heartbeat,
         ca: CaConfig {
             node_certificate_expiry: expiry,
             force_rotate: or(spec.ca_config.force_rotate, base.ca.force_rotate),
-            external: if external.is_empty() { base.ca.external.clone() } else { external },
+            external: if external.is_empty() {
+                base.ca.external.clone()
+            } else {
+                external
+            },
         },
         autolock_managers: spec.encryption_config.auto_lock_managers || base.autolock_managers,
-        log_driver: spec.task_defaults.log_driver.map(log_driver).or_else(|| base.log_driver.clone()),
+        log_driver: spec
+            .task_defaults
+            .log_driver
+            .map(log_driver)
+            .or_else(|| base.log_driver.clone()),
     })
 }
 
@@ -92,19 +113,28 @@ fn api_spec(spec: &ClusterSpec) -> types::SwarmSpec {
             election_tick: tick(spec.raft.election_tick),
             heartbeat_tick: tick(spec.raft.heartbeat_tick),
         },
-        dispatcher: types::DispatcherConfig { heartbeat_period: nanoseconds(spec.heartbeat_period) },
+        dispatcher: types::DispatcherConfig {
+            heartbeat_period: nanoseconds(spec.heartbeat_period),
+        },
         ca_config: types::CaConfig {
             node_cert_expiry: nanoseconds(spec.ca.node_certificate_expiry),
             force_rotate: spec.ca.force_rotate,
             external_cas: spec.ca.external.iter().map(api_external_ca).collect(),
             ..types::CaConfig::default()
         },
-        task_defaults: types::TaskDefaults { log_driver: spec.log_driver.clone().map(api_log_driver) },
-        encryption_config: types::EncryptionConfig { auto_lock_managers: spec.autolock_managers },
+        task_defaults: types::TaskDefaults {
+            log_driver: spec.log_driver.clone().map(api_log_driver),
+        },
+        encryption_config: types::EncryptionConfig {
+            auto_lock_managers: spec.autolock_managers,
+        },
     }
 }
 
 #[must_use]
 pub fn join_tokens(cluster: &Cluster) -> types::JoinTokens {
-    types::JoinTokens { worker: cluster.join_tokens.worker.0.clone(), manager: cluster.join_tokens.manager.0.clone() }
+    types::JoinTokens {
+        worker: cluster.join_tokens.worker.0.clone(),
+        manager: cluster.join_tokens.manager.0.clone(),
+    }
 }

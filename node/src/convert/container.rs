@@ -28,14 +28,20 @@ pub(super) fn container_spec(spec: types::ContainerSpec, errors: &mut ErrorColle
         tty: spec.tty,
         open_stdin: spec.open_stdin,
         read_only: spec.read_only,
-        mounts: errors.all(spec.mounts.into_iter().map(|one| mount("TaskTemplate.ContainerSpec.Mounts", one))),
+        mounts: errors.all(
+            spec.mounts
+                .into_iter()
+                .map(|one| mount("TaskTemplate.ContainerSpec.Mounts", one)),
+        ),
         stop_grace_period: errors.take(
             spec.stop_grace_period
                 .map(|period| duration("TaskTemplate.ContainerSpec.StopGracePeriod", period))
                 .transpose(),
         ),
         health_check: errors.take(
-            spec.healthcheck.map(|check| health_check("TaskTemplate.ContainerSpec.Healthcheck", check)).transpose(),
+            spec.healthcheck
+                .map(|check| health_check("TaskTemplate.ContainerSpec.Healthcheck", check))
+                .transpose(),
         ),
         hosts: spec.hosts,
         dns: spec.dns_config.map(dns).unwrap_or_default(),
@@ -45,7 +51,11 @@ pub(super) fn container_spec(spec: types::ContainerSpec, errors: &mut ErrorColle
         ulimits: spec
             .ulimits
             .into_iter()
-            .map(|limit| Ulimit { name: limit.name, soft: limit.soft, hard: limit.hard })
+            .map(|limit| Ulimit {
+                name: limit.name,
+                soft: limit.soft,
+                hard: limit.hard,
+            })
             .collect(),
         oom_score_adj: errors.take(i32::try_from(spec.oom_score_adj).map_err(|_| {
             ValidationError::new(
@@ -57,13 +67,17 @@ pub(super) fn container_spec(spec: types::ContainerSpec, errors: &mut ErrorColle
         pull_credentials: None,
         secrets_and_configs: errors.take(references(spec.secrets, spec.configs)),
     };
-    process_problems(&converted).iter().for_each(|problem| errors.add(problem));
+    process_problems(&converted)
+        .iter()
+        .for_each(|problem| errors.add(problem));
     converted
 }
 
 fn privileges(privileges: Option<types::Privileges>) -> Result<Privileges, ValidationError> {
     const FIELD: &str = "TaskTemplate.ContainerSpec.Privileges";
-    let Some(privileges) = privileges else { return Ok(Privileges::default()) };
+    let Some(privileges) = privileges else {
+        return Ok(Privileges::default());
+    };
     let mut converted = Privileges {
         no_new_privileges: privileges.no_new_privileges,
         apparmor_unconfined: privileges.app_armor.is_some_and(|options| options.mode == "disabled"),
@@ -72,7 +86,11 @@ fn privileges(privileges: Option<types::Privileges>) -> Result<Privileges, Valid
     if let Some(seccomp) = privileges.seccomp {
         if seccomp.mode != "custom" && !seccomp.profile.0.is_empty() {
             let remedy = "set it to custom, or leave out Seccomp.Profile";
-            return Err(ValidationError::new(&format!("{FIELD}.Seccomp.Mode"), seccomp.mode, remedy));
+            return Err(ValidationError::new(
+                &format!("{FIELD}.Seccomp.Mode"),
+                seccomp.mode,
+                remedy,
+            ));
         }
         match seccomp.mode.as_str() {
             "" | "default" => {}
@@ -85,7 +103,11 @@ fn privileges(privileges: Option<types::Privileges>) -> Result<Privileges, Valid
             }
             _ => {
                 let remedy = "expected default, unconfined or custom";
-                return Err(ValidationError::new(&format!("{FIELD}.Seccomp.Mode"), seccomp.mode, remedy));
+                return Err(ValidationError::new(
+                    &format!("{FIELD}.Seccomp.Mode"),
+                    seccomp.mode,
+                    remedy,
+                ));
             }
         }
     }
@@ -106,9 +128,15 @@ pub(super) fn mount(field: &str, mount: types::Mount) -> Result<Mount, Validatio
         },
         Some(types::MountType::Tmpfs) => {
             if !mount.source.is_empty() {
-                return Err(ValidationError::new(&format!("{field}.Source"), mount.source, "a tmpfs has no source"));
+                return Err(ValidationError::new(
+                    &format!("{field}.Source"),
+                    mount.source,
+                    "a tmpfs has no source",
+                ));
             }
-            MountKind::Tmpfs { options: tmpfs_options(field, mount.tmpfs_options.unwrap_or_default())? }
+            MountKind::Tmpfs {
+                options: tmpfs_options(field, mount.tmpfs_options.unwrap_or_default())?,
+            }
         }
         Some(types::MountType::Cluster) => MountKind::Cluster { source: mount.source },
         Some(types::MountType::Image) => MountKind::Image {
@@ -129,7 +157,12 @@ pub(super) fn mount(field: &str, mount: types::Mount) -> Result<Mount, Validatio
         ValidationError::new(&format!("{field}.Consistency"), mount.consistency, remedy)
     })?;
     let read_only = mount.read_only || matches!(kind, MountKind::Image { .. });
-    Ok(Mount { kind, target: mount.target, read_only, consistency })
+    Ok(Mount {
+        kind,
+        target: mount.target,
+        read_only,
+        consistency,
+    })
 }
 
 fn reject_options_of_other_types(field: &str, mount: &types::Mount) -> Result<(), ValidationError> {
@@ -138,14 +171,34 @@ fn reject_options_of_other_types(field: &str, mount: &types::Mount) -> Result<()
     }
     let kind = mount.kind.unwrap_or(types::MountType::Volume);
     for (name, owner, is_set) in [
-        ("BindOptions", types::MountType::Bind, is_set(mount.bind_options.as_ref())),
-        ("VolumeOptions", types::MountType::Volume, is_set(mount.volume_options.as_ref())),
-        ("TmpfsOptions", types::MountType::Tmpfs, is_set(mount.tmpfs_options.as_ref())),
-        ("ImageOptions", types::MountType::Image, is_set(mount.image_options.as_ref())),
+        (
+            "BindOptions",
+            types::MountType::Bind,
+            is_set(mount.bind_options.as_ref()),
+        ),
+        (
+            "VolumeOptions",
+            types::MountType::Volume,
+            is_set(mount.volume_options.as_ref()),
+        ),
+        (
+            "TmpfsOptions",
+            types::MountType::Tmpfs,
+            is_set(mount.tmpfs_options.as_ref()),
+        ),
+        (
+            "ImageOptions",
+            types::MountType::Image,
+            is_set(mount.image_options.as_ref()),
+        ),
     ] {
         if is_set && kind != owner {
             let remedy = format!("this type of mount does not take {name}; change the type or leave them out");
-            return Err(ValidationError::new(&format!("{field}.Type"), format!("{kind:?}").to_lowercase(), remedy));
+            return Err(ValidationError::new(
+                &format!("{field}.Type"),
+                format!("{kind:?}").to_lowercase(),
+                remedy,
+            ));
         }
     }
     Ok(())
@@ -154,7 +207,11 @@ fn reject_options_of_other_types(field: &str, mount: &types::Mount) -> Result<()
 fn bind_options(field: &str, options: types::BindOptions) -> Result<BindOptions, ValidationError> {
     if options.read_only_force_recursive && options.read_only_non_recursive {
         let remedy = "it conflicts with ReadOnlyNonRecursive; set only one of them";
-        return Err(ValidationError::new(&format!("{field}.BindOptions.ReadOnlyForceRecursive"), true, remedy));
+        return Err(ValidationError::new(
+            &format!("{field}.BindOptions.ReadOnlyForceRecursive"),
+            true,
+            remedy,
+        ));
     }
     let propagation = match options.propagation.as_str() {
         "" | "rprivate" => MountPropagation::RPrivate,
@@ -165,7 +222,11 @@ fn bind_options(field: &str, options: types::BindOptions) -> Result<BindOptions,
         "slave" => MountPropagation::Slave,
         other => {
             let remedy = "expected rprivate, private, rshared, shared, rslave or slave";
-            return Err(ValidationError::new(&format!("{field}.BindOptions.Propagation"), other, remedy));
+            return Err(ValidationError::new(
+                &format!("{field}.BindOptions.Propagation"),
+                other,
+                remedy,
+            ));
         }
     };
     Ok(BindOptions {
@@ -206,7 +267,13 @@ fn tmpfs_options(field: &str, options: types::TmpfsOptions) -> Result<TmpfsOptio
             "expected a non-negative number of bytes",
         )
     })?;
-    Ok(TmpfsOptions { size_bytes, mode: (options.mode != 0).then_some(options.mode), exec, uid, gid })
+    Ok(TmpfsOptions {
+        size_bytes,
+        mode: (options.mode != 0).then_some(options.mode),
+        exec,
+        uid,
+        gid,
+    })
 }
 
 pub(super) fn health_check(field: &str, check: types::HealthConfig) -> Result<HealthCheck, ValidationError> {
@@ -218,19 +285,30 @@ pub(super) fn health_check(field: &str, check: types::HealthConfig) -> Result<He
         start_period: period("StartPeriod", check.start_period)?,
         start_interval: period("StartInterval", check.start_interval)?,
         retries: u32::try_from(check.retries).map_err(|_| {
-            ValidationError::new(&format!("{field}.Retries"), check.retries, "expected a non-negative number")
+            ValidationError::new(
+                &format!("{field}.Retries"),
+                check.retries,
+                "expected a non-negative number",
+            )
         })?,
     })
 }
 
 fn dns(config: types::DnsConfig) -> DnsConfig {
-    DnsConfig { nameservers: config.nameservers, search: config.search, options: config.options }
+    DnsConfig {
+        nameservers: config.nameservers,
+        search: config.search,
+        options: config.options,
+    }
 }
 
 /// Converts a container spec to its API form, omitting registry credentials.
 pub(super) fn api_container_spec(spec: ContainerSpec) -> types::ContainerSpec {
-    let dns =
-        types::DnsConfig { nameservers: spec.dns.nameservers, search: spec.dns.search, options: spec.dns.options };
+    let dns = types::DnsConfig {
+        nameservers: spec.dns.nameservers,
+        search: spec.dns.search,
+        options: spec.dns.options,
+    };
     let (secrets, configs) = api_references(spec.secrets_and_configs);
     types::ContainerSpec {
         image: spec.image,
@@ -265,7 +343,11 @@ pub(super) fn api_container_spec(spec: ContainerSpec) -> types::ContainerSpec {
 }
 
 pub(super) fn api_ulimit(limit: Ulimit) -> types::Ulimit {
-    types::Ulimit { name: limit.name, soft: limit.soft, hard: limit.hard }
+    types::Ulimit {
+        name: limit.name,
+        soft: limit.soft,
+        hard: limit.hard,
+    }
 }
 
 fn api_privileges(privileges: Privileges) -> Option<types::Privileges> {
@@ -283,7 +365,9 @@ fn api_privileges(privileges: Privileges) -> Option<types::Privileges> {
             mode: mode.to_owned(),
             profile: types::Base64Bytes(profile.into_bytes()),
         }),
-        app_armor: privileges.apparmor_unconfined.then(|| types::AppArmorOpts { mode: "disabled".to_owned() }),
+        app_armor: privileges.apparmor_unconfined.then(|| types::AppArmorOpts {
+            mode: "disabled".to_owned(),
+        }),
         ..types::Privileges::default()
     })
 }
@@ -308,7 +392,11 @@ pub(crate) fn api_mount(mount: Mount) -> types::Mount {
             volume_options: (options != VolumeOptions::default()).then(|| api_volume_options(options)),
             ..base
         },
-        MountKind::Cluster { source } => types::Mount { kind: Some(types::MountType::Cluster), source, ..base },
+        MountKind::Cluster { source } => types::Mount {
+            kind: Some(types::MountType::Cluster),
+            source,
+            ..base
+        },
         MountKind::Image { source, subpath } => types::Mount {
             kind: Some(types::MountType::Image),
             source,
@@ -329,7 +417,10 @@ fn api_tmpfs_options(options: &TmpfsOptions) -> types::TmpfsOptions {
     types::TmpfsOptions {
         size_bytes: i64::try_from(options.size_bytes).unwrap_or(i64::MAX),
         mode: options.mode.unwrap_or(0),
-        options: [exec, owner("uid", options.uid), owner("gid", options.gid)].into_iter().flatten().collect(),
+        options: [exec, owner("uid", options.uid), owner("gid", options.gid)]
+            .into_iter()
+            .flatten()
+            .collect(),
     }
 }
 
@@ -357,8 +448,10 @@ fn api_volume_options(options: VolumeOptions) -> types::VolumeOptions {
         no_copy: options.no_copy,
         labels: options.labels.into_iter().collect(),
         subpath: options.subpath.unwrap_or_default(),
-        driver_config: named
-            .then(|| types::Driver { name: options.driver, options: options.driver_options.into_iter().collect() }),
+        driver_config: named.then(|| types::Driver {
+            name: options.driver,
+            options: options.driver_options.into_iter().collect(),
+        }),
     }
 }
 

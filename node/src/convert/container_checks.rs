@@ -10,7 +10,11 @@ use crate::limits::{HEALTH_DURATION_NANOS_MIN, HOSTNAME_BYTES_MAX};
 /// Checks the fields that an image can have too.
 pub(super) fn check_config(config: &ContainerConfig) -> Result<(), ValidationError> {
     reject_control_characters("User", [&config.user])?;
-    if let Some(entry) = config.env.iter().find(|entry| entry.is_empty() || entry.starts_with('=')) {
+    if let Some(entry) = config
+        .env
+        .iter()
+        .find(|entry| entry.is_empty() || entry.starts_with('='))
+    {
         let entry = entry.escape_debug();
         return Err(ValidationError::text(format!(
             "invalid environment variable: {entry}: expected NAME or NAME=VALUE"
@@ -23,7 +27,11 @@ pub(super) fn check_config(config: &ContainerConfig) -> Result<(), ValidationErr
         )));
     }
     if matches!(config.entrypoint.as_deref(), Some([program, _, ..]) if program.is_empty()) {
-        return Err(ValidationError::new("Entrypoint", "", "the first element must name a program"));
+        return Err(ValidationError::new(
+            "Entrypoint",
+            "",
+            "the first element must name a program",
+        ));
     }
     config.healthcheck.as_ref().map_or(Ok(()), check_health)
 }
@@ -35,7 +43,10 @@ fn check_health(check: &HealthConfig) -> Result<(), ValidationError> {
         ("StartPeriod", check.start_period),
         ("StartInterval", check.start_interval),
     ];
-    let message = match durations.into_iter().find(|(_, nanos)| *nanos != 0 && *nanos < HEALTH_DURATION_NANOS_MIN) {
+    let message = match durations
+        .into_iter()
+        .find(|(_, nanos)| *nanos != 0 && *nanos < HEALTH_DURATION_NANOS_MIN)
+    {
         Some((field, nanos)) => format!("{field} in Healthcheck cannot be less than 1ms: it is {nanos} nanoseconds"),
         None if check.retries < 0 => format!("Retries in Healthcheck cannot be negative: it is {}", check.retries),
         None => return Ok(()),
@@ -63,8 +74,17 @@ pub(super) fn check_names(config: &ContainerConfig, host: &HostConfig) -> Result
             "invalid Annotations: the empty string is not permitted as an annotation key",
         ));
     }
-    match host.dns.iter().flatten().find(|server| server.parse::<IpAddr>().is_err()) {
-        Some(server) => Err(ValidationError::new("HostConfig.Dns", server.escape_debug(), "use an IP address")),
+    match host
+        .dns
+        .iter()
+        .flatten()
+        .find(|server| server.parse::<IpAddr>().is_err())
+    {
+        Some(server) => Err(ValidationError::new(
+            "HostConfig.Dns",
+            server.escape_debug(),
+            "use an IP address",
+        )),
         None => Ok(()),
     }
 }
@@ -75,7 +95,9 @@ pub(super) fn check_network_mode(config: &ContainerConfig, host: &HostConfig) ->
     let mode = host.network_mode.as_str();
     let conflict = match mode {
         "container" | "container:" => {
-            return Err(ValidationError::text("invalid network mode: invalid container format container:<name|id>"));
+            return Err(ValidationError::text(
+                "invalid network mode: invalid container format container:<name|id>",
+            ));
         }
         "host" if is_set(&host.links) => {
             "host type networking can't be used with links. This would result in undefined behavior"
@@ -102,7 +124,11 @@ pub(super) fn reject_control_characters<'a>(
     values: impl IntoIterator<Item = &'a String>,
 ) -> Result<(), ValidationError> {
     match values.into_iter().find(|value| value.contains(char::is_control)) {
-        Some(value) => Err(ValidationError::new(field, value.escape_debug(), "remove the control characters")),
+        Some(value) => Err(ValidationError::new(
+            field,
+            value.escape_debug(),
+            "remove the control characters",
+        )),
         None => Ok(()),
     }
 }

@@ -28,10 +28,16 @@ pub fn commit_config(
             base.exposed_ports,
             |port| port,
         ),
-        env: union(overrides.env, base.env, |entry| entry.split_once('=').map_or(entry, |(name, _)| name)),
+        env: union(overrides.env, base.env, |entry| {
+            entry.split_once('=').map_or(entry, |(name, _)| name)
+        }),
         entrypoint: overrides.entrypoint.or(base.entrypoint),
         cmd: cmd.or(base.cmd.filter(|_| keeps_cmd)),
-        volumes: union(overrides.volumes.unwrap_or_default().into_keys().collect(), base.volumes, |path| path),
+        volumes: union(
+            overrides.volumes.unwrap_or_default().into_keys().collect(),
+            base.volumes,
+            |path| path,
+        ),
         working_dir: non_empty(clean_path(&overrides.working_dir)).unwrap_or(base.working_dir),
         labels: base.labels.into_iter().chain(overrides.labels).collect(),
         stop_signal: non_empty(overrides.stop_signal).unwrap_or(base.stop_signal),
@@ -71,7 +77,10 @@ mod tests {
     use super::*;
 
     fn commit(container: Value, overrides: Value) -> Result<ContainerConfig, ValidationError> {
-        commit_config(&serde_json::from_value(container).unwrap(), serde_json::from_value(overrides).unwrap())
+        commit_config(
+            &serde_json::from_value(container).unwrap(),
+            serde_json::from_value(overrides).unwrap(),
+        )
     }
 
     #[test]
@@ -80,7 +89,10 @@ mod tests {
             "User": "web", "Env": ["A=1", "B=2"], "Cmd": ["serve"], "Labels": { "a": "1", "b": "2" },
             "Healthcheck": { "Test": ["CMD", "true"], "Retries": 2 },
         });
-        assert_eq!(commit(container.clone(), json!({})), Ok(serde_json::from_value(container.clone()).unwrap()));
+        assert_eq!(
+            commit(container.clone(), json!({})),
+            Ok(serde_json::from_value(container.clone()).unwrap())
+        );
         let overrides = json!({
             "Env": ["B=3"], "Entrypoint": ["sh"], "Labels": { "b": "3" }, "WorkingDir": "/srv/", "Healthcheck": { "Retries": 5 },
         });
@@ -88,7 +100,10 @@ mod tests {
             "User": "web", "Env": ["B=3", "A=1"], "Entrypoint": ["sh"], "Labels": { "a": "1", "b": "3" }, "WorkingDir": "/srv",
             "Healthcheck": { "Test": ["CMD", "true"], "Retries": 5 },
         });
-        assert_eq!(commit(container.clone(), overrides), Ok(serde_json::from_value(expected).unwrap()));
+        assert_eq!(
+            commit(container.clone(), overrides),
+            Ok(serde_json::from_value(expected).unwrap())
+        );
         commit(container, json!({ "Env": ["=1"] })).unwrap_err();
     }
 }

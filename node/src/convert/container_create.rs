@@ -40,7 +40,11 @@ pub fn standalone_spec(
     request: ContainerCreateRequest,
     context: CreateContext<'_>,
 ) -> Result<(ContainerSpec, Vec<String>), ValidationError> {
-    let ContainerCreateRequest { config, host_config: mut host, .. } = request;
+    let ContainerCreateRequest {
+        config,
+        host_config: mut host,
+        ..
+    } = request;
     check_config(&config)?;
     check_names(&config, &host)?;
     check_network_mode(&config, &host)?;
@@ -51,15 +55,22 @@ pub fn standalone_spec(
         restart_policy: restart_policy(&host.restart_policy)?,
         auto_remove: host.auto_remove,
         annotations: host.annotations.clone(),
-        log_driver: (*log != types::LogConfig::default())
-            .then(|| LogDriver { name: log.kind.clone(), options: log.config.clone() }),
+        log_driver: (*log != types::LogConfig::default()).then(|| LogDriver {
+            name: log.kind.clone(),
+            options: log.config.clone(),
+        }),
         read_only: host.readonly_rootfs,
         mounts: mounts(&config, &host)?,
         image_mounts: image_mounts(&host),
         tmpfs: host.tmpfs.clone(),
         binds: host.binds.clone().unwrap_or_default(),
         private_binds: private_binds(&host),
-        volumes: config.volumes.iter().flatten().map(|(target, _)| target.clone()).collect(),
+        volumes: config
+            .volumes
+            .iter()
+            .flatten()
+            .map(|(target, _)| target.clone())
+            .collect(),
         volume_driver: host.volume_driver.clone(),
         volumes_from: host.volumes_from.clone().unwrap_or_default(),
         storage_opt: host.storage_opt.clone(),
@@ -104,7 +115,10 @@ fn warnings(spec: &ContainerSpec, host: &HostConfig, settings: &ContainerSetting
     let shm_size = (spec.shm_size.is_none() && host.shm_size != default_shm_size(settings))
         .then(|| "ShmSize has no effect, because in this IPC mode the container has no /dev/shm of its own".to_owned());
     let cgroup = (!host.cgroup.is_empty()).then(|| "Cgroup has no effect; use CgroupParent".to_owned());
-    [ports, shm_size, cgroup, kernel_memory_warning(host)].into_iter().flatten().collect()
+    [ports, shm_size, cgroup, kernel_memory_warning(host)]
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
 /// Sets the fields that describe the process and its environment.
@@ -114,7 +128,10 @@ fn set_process(spec: &mut ContainerSpec, config: &ContainerConfig, host: &HostCo
     spec.on_build = config.on_build.clone().unwrap_or_default();
     spec.entrypoint = config.entrypoint.clone().unwrap_or_default();
     // The docker client sends `[""]` for `--entrypoint ""`; Compose sends `[]`.
-    spec.clear_entrypoint = config.entrypoint.as_ref().is_some_and(|words| words.is_empty() || *words == [""]);
+    spec.clear_entrypoint = config
+        .entrypoint
+        .as_ref()
+        .is_some_and(|words| words.is_empty() || *words == [""]);
     spec.cmd = config.cmd.clone().unwrap_or_default();
     spec.shell.clone_from(&config.shell);
     spec.env.clone_from(&config.env);
@@ -127,8 +144,14 @@ fn set_process(spec: &mut ContainerSpec, config: &ContainerConfig, host: &HostCo
     spec.console_size = Some((rows, columns)).filter(|size| config.tty && *size != (0, 0));
     spec.stop_signal = non_empty(config.stop_signal.clone());
     let timeout = |seconds| u64::try_from(seconds).map_or(STOP_TIMEOUT_UNLIMITED, Duration::from_secs);
-    spec.stop_timeout = config.stop_timeout.map(|seconds: i64| timeout(seconds).min(STOP_TIMEOUT_UNLIMITED));
-    spec.health_check = config.healthcheck.clone().map(|check| health_check("Healthcheck", check)).transpose()?;
+    spec.stop_timeout = config
+        .stop_timeout
+        .map(|seconds: i64| timeout(seconds).min(STOP_TIMEOUT_UNLIMITED));
+    spec.health_check = config
+        .healthcheck
+        .clone()
+        .map(|check| health_check("Healthcheck", check))
+        .transpose()?;
     spec.oom_score_adj = match i32::try_from(host.oom_score_adj) {
         Ok(score @ -1000..=1000) => score,
         _ => {
@@ -152,13 +175,27 @@ fn set_network(
     spec.ports = ports(config, host, ports_of_image)?;
     spec.exposed_ports = config.exposed_ports.keys().map(|port| with_protocol(port)).collect();
     spec.publish_all_ports = host.publish_all_ports;
-    spec.links = host.links.iter().flatten().map(|text| link(text)).collect::<Result<_, _>>()?;
+    spec.links = host
+        .links
+        .iter()
+        .flatten()
+        .map(|text| link(text))
+        .collect::<Result<_, _>>()?;
     spec.hostname = non_empty(config.hostname.clone());
     spec.domainname = non_empty(config.domainname.clone());
-    spec.extra_hosts = host.extra_hosts.iter().flatten().map(|entry| host_entry(entry)).collect::<Result<_, _>>()?;
+    spec.extra_hosts = host
+        .extra_hosts
+        .iter()
+        .flatten()
+        .map(|entry| host_entry(entry))
+        .collect::<Result<_, _>>()?;
     let [nameservers, search, options] =
         [&host.dns, &host.dns_search, &host.dns_options].map(|list| list.clone().unwrap_or_default());
-    spec.dns = DnsConfig { nameservers, search, options };
+    spec.dns = DnsConfig {
+        nameservers,
+        search,
+        options,
+    };
     Ok(())
 }
 
@@ -169,21 +206,30 @@ fn set_network(
 pub fn host_entry(entry: &str) -> Result<String, ValidationError> {
     reject_control_characters("HostConfig.ExtraHosts", [&entry.to_owned()])?;
     let Some((name, address)) = entry.split_once([':', '=']).filter(|(name, _)| !name.is_empty()) else {
-        return Err(ValidationError::text(format!("bad format for add-host: {entry:?}: expected NAME:IP")));
+        return Err(ValidationError::text(format!(
+            "bad format for add-host: {entry:?}: expected NAME:IP"
+        )));
     };
     match address.trim_matches(['[', ']']).parse::<IpAddr>() {
         Ok(address) => Ok(format!("{address} {name}")),
         Err(_) if address == "host-gateway" => Ok(format!("{address} {name}")),
-        Err(_) => Err(ValidationError::text(format!("invalid IP address in add-host: {address:?}"))),
+        Err(_) => Err(ValidationError::text(format!(
+            "invalid IP address in add-host: {address:?}"
+        ))),
     }
 }
 
 /// Converts `CONTAINER[:ALIAS]`, or `/CONTAINER:/NAME/ALIAS` from inspect, to `CONTAINER:ALIAS`.
 pub(super) fn link(text: &str) -> Result<String, ValidationError> {
     let (container, alias) = text.split_once(':').unwrap_or((text, text));
-    let (container, alias) = (container.trim_start_matches('/'), alias.rsplit('/').next().unwrap_or_default());
+    let (container, alias) = (
+        container.trim_start_matches('/'),
+        alias.rsplit('/').next().unwrap_or_default(),
+    );
     if container.is_empty() || alias.is_empty() || text.matches(':').count() > 1 || text.contains(' ') {
-        return Err(ValidationError::text(format!("bad format for links: {text}: expected CONTAINER[:ALIAS]")));
+        return Err(ValidationError::text(format!(
+            "bad format for links: {text}: expected CONTAINER[:ALIAS]"
+        )));
     }
     Ok(format!("{container}:{alias}"))
 }
@@ -211,14 +257,18 @@ pub fn normalize_networking(request: &mut ContainerCreateRequest) -> Result<(), 
         endpoints.retain(|name, _| !matches!(name.as_str(), "default" | "bridge"));
     }
     if matches!(mode.as_str(), "" | "default")
-        && !endpoints.keys().any(|name| matches!(name.as_str(), "default" | "bridge"))
+        && !endpoints
+            .keys()
+            .any(|name| matches!(name.as_str(), "default" | "bridge"))
         && let Some(first) = endpoints.keys().find(|name| has_interfaces(name))
     {
         mode.clone_from(first);
     }
     if let Some(mac) = non_empty(request.config.mac_address.clone()) {
         if !has_interfaces(mode) {
-            return Err(ValidationError::text("conflicting options: mac-address and the network mode"));
+            return Err(ValidationError::text(
+                "conflicting options: mac-address and the network mode",
+            ));
         }
         let primary = if mode.is_empty() { "default" } else { mode.as_str() };
         let endpoint = endpoints.entry(primary.to_owned()).or_default();
@@ -234,14 +284,21 @@ pub fn normalize_networking(request: &mut ContainerCreateRequest) -> Result<(), 
         Some(settings) if !has_interfaces(mode) && configures_interface(settings) => {
             let remedy =
                 "this network mode has no interface to configure; leave out its aliases, addresses and options";
-            Err(ValidationError::new("NetworkingConfig.EndpointsConfig", mode.escape_debug(), remedy))
+            Err(ValidationError::new(
+                "NetworkingConfig.EndpointsConfig",
+                mode.escape_debug(),
+                remedy,
+            ))
         }
         _ => Ok(()),
     }
 }
 
 fn configures_interface(settings: &EndpointSettings) -> bool {
-    settings.ipam_config.as_ref().is_some_and(|ipam| *ipam != Default::default())
+    settings
+        .ipam_config
+        .as_ref()
+        .is_some_and(|ipam| *ipam != Default::default())
         || settings.aliases.as_ref().is_some_and(|aliases| !aliases.is_empty())
         || settings.links.as_ref().is_some_and(|links| !links.is_empty())
         || settings.driver_opts.as_ref().is_some_and(|options| !options.is_empty())

@@ -34,7 +34,9 @@ pub struct ContainerFacts<'a> {
 
 impl fmt::Debug for ContainerFacts<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ContainerFacts").field("view", &self.view).finish_non_exhaustive()
+        f.debug_struct("ContainerFacts")
+            .field("view", &self.view)
+            .finish_non_exhaustive()
     }
 }
 
@@ -43,20 +45,38 @@ impl fmt::Debug for ContainerFacts<'_> {
 pub fn container_summary(facts: &ContainerFacts<'_>, now: Timestamp) -> ContainerSummary {
     let (view, record) = (facts.view, &facts.view.record);
     let quoted = |(index, word): (usize, &String)| {
-        if index > 0 && word.contains(' ') { format!("'{word}'") } else { word.clone() }
+        if index > 0 && word.contains(' ') {
+            format!("'{word}'")
+        } else {
+            word.clone()
+        }
     };
     let mut networks = api_endpoints(view, facts.spec, facts.network_name);
     for endpoint in networks.values_mut() {
-        (endpoint.links, endpoint.aliases, endpoint.driver_opts, endpoint.dns_names) = (None, None, None, None);
+        (
+            endpoint.links,
+            endpoint.aliases,
+            endpoint.driver_opts,
+            endpoint.dns_names,
+        ) = (None, None, None, None);
     }
     ContainerSummary {
         id: record.id.clone(),
         names: vec![format!("/{}", record.name)],
         image: record.image.clone(),
         image_id: record.image_id.clone(),
-        command: record.command.iter().enumerate().map(quoted).collect::<Vec<_>>().join(" "),
+        command: record
+            .command
+            .iter()
+            .enumerate()
+            .map(quoted)
+            .collect::<Vec<_>>()
+            .join(" "),
         created: record.created_at.0.div_euclid(1_000_000_000),
-        ports: api_ports(view).into_iter().flat_map(|(port, bindings)| port_summaries(&port, bindings)).collect(),
+        ports: api_ports(view)
+            .into_iter()
+            .flat_map(|(port, bindings)| port_summaries(&port, bindings))
+            .collect(),
         labels: record.config.labels.clone(),
         state: container_status(view).to_owned(),
         status: status_text(view, &facts.health, now),
@@ -74,14 +94,20 @@ pub fn container_summary(facts: &ContainerFacts<'_>, now: Timestamp) -> Containe
 fn port_summaries(port: &str, bindings: Option<Vec<PortBinding>>) -> Vec<PortSummary> {
     let (number, protocol) = port.split_once('/').unwrap_or_default();
     // An image may expose anything.
-    let Ok(private_port) = number.parse() else { return Vec::new() };
+    let Ok(private_port) = number.parse() else {
+        return Vec::new();
+    };
     let summary = |binding: PortBinding| PortSummary {
         ip: binding.host_ip,
         private_port,
         public_port: binding.host_port.parse().unwrap_or_default(),
         kind: protocol.to_owned(),
     };
-    bindings.unwrap_or_else(|| vec![PortBinding::default()]).into_iter().map(summary).collect()
+    bindings
+        .unwrap_or_else(|| vec![PortBinding::default()])
+        .into_iter()
+        .map(summary)
+        .collect()
 }
 
 /// Builds a container's inspect response, except for its exec IDs, links and paths on the host.
@@ -96,7 +122,12 @@ pub fn container_inspect(facts: ContainerFacts<'_>) -> ContainerInspect {
         args: command.collect(),
         state: api_state(view, facts.health),
         image: record.image_id.clone(),
-        log_path: record.log.path.as_ref().map(|path| path.display().to_string()).unwrap_or_default(),
+        log_path: record
+            .log
+            .path
+            .as_ref()
+            .map(|path| path.display().to_string())
+            .unwrap_or_default(),
         name: format!("/{}", record.name),
         restart_count: i64::from(view.restart_count),
         driver: "overlay2".to_owned(),
@@ -162,8 +193,22 @@ fn config(record: &ContainerRecord) -> types::ContainerConfig {
 /// Converts the health check of an image, or of a container after merging it with the image's.
 #[must_use]
 pub fn health_config(check: Healthcheck) -> HealthConfig {
-    let Healthcheck { test, interval, timeout, start_period, start_interval, retries } = check;
-    HealthConfig { test, interval, timeout, start_period, start_interval, retries }
+    let Healthcheck {
+        test,
+        interval,
+        timeout,
+        start_period,
+        start_interval,
+        retries,
+    } = check;
+    HealthConfig {
+        test,
+        interval,
+        timeout,
+        start_period,
+        start_interval,
+        retries,
+    }
 }
 
 /// Returns the part of `HostConfig` that the record holds, which is all that a task's container has.
@@ -175,12 +220,23 @@ fn host_config(view: &ContainerView) -> HostConfig {
     let options = record.options.clone();
     let paths = |paths: &[&str]| (!options.privileged).then(|| paths.iter().map(|path| (*path).to_owned()).collect());
     let mut host = HostConfig {
-        log_config: LogConfig { kind: record.log.driver.clone(), config: record.log.options.clone() },
+        log_config: LogConfig {
+            kind: record.log.driver.clone(),
+            config: record.log.options.clone(),
+        },
         network_mode: record.network.mode.clone(),
-        restart_policy: types::RestartPolicyConfig { name: "no".to_owned(), maximum_retry_count: 0 },
+        restart_policy: types::RestartPolicyConfig {
+            name: "no".to_owned(),
+            maximum_retry_count: 0,
+        },
         cap_add: listed(record.capabilities.0.clone()),
         cap_drop: listed(record.capabilities.1.clone()),
-        cgroup_ns_mode: if options.host_cgroup_namespace { "host" } else { "private" }.to_owned(),
+        cgroup_ns_mode: if options.host_cgroup_namespace {
+            "host"
+        } else {
+            "private"
+        }
+        .to_owned(),
         ipc_mode: if options.shareable_ipc { "shareable" } else { "private" }.to_owned(),
         privileged: options.privileged,
         readonly_rootfs: record.read_only,
@@ -222,7 +278,12 @@ fn mounts(record: &ContainerRecord, spec: Option<&ContainerSpec>) -> Vec<MountPo
             kind: mount.kind.clone(),
             name: mount.name.clone().unwrap_or_default(),
             source: mount.source.display().to_string(),
-            driver: if mount.kind == "volume" && mount.driver.is_empty() { "local" } else { &mount.driver }.to_owned(),
+            driver: if mount.kind == "volume" && mount.driver.is_empty() {
+                "local"
+            } else {
+                &mount.driver
+            }
+            .to_owned(),
             mode: mount_mode(&destination, mount.kind == "volume", record, spec),
             destination,
             read_write: mount.writable,
@@ -235,8 +296,15 @@ fn mounts(record: &ContainerRecord, spec: Option<&ContainerSpec>) -> Vec<MountPo
 /// Returns the options that `Binds` gives the mount at `target`. Without any, Docker shows `z` for a volume, unless it
 /// exists only because `Config.Volumes` declares it.
 fn mount_mode(target: &str, is_volume: bool, record: &ContainerRecord, spec: Option<&ContainerSpec>) -> String {
-    let mut binds = spec.iter().flat_map(|spec| &spec.binds).filter_map(|text| bind_parts(text));
-    let mut declared = record.config.volumes.iter().chain(spec.iter().flat_map(|spec| &spec.volumes));
+    let mut binds = spec
+        .iter()
+        .flat_map(|spec| &spec.binds)
+        .filter_map(|text| bind_parts(text));
+    let mut declared = record
+        .config
+        .volumes
+        .iter()
+        .chain(spec.iter().flat_map(|spec| &spec.volumes));
     match binds.find(|(_, path, _)| clean_path(path) == target) {
         Some((_, _, mode)) if !mode.is_empty() => mode.to_owned(),
         None if declared.any(|path| clean_path(path) == target) => String::new(),

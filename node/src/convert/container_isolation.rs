@@ -11,7 +11,10 @@ use super::validation::{ValidationError, non_empty};
 /// Sets the namespace modes other than the network's. The spec must already have its domain name.
 pub(super) fn set_namespaces(spec: &mut ContainerSpec, host: &HostConfig) -> Result<(), ValidationError> {
     let invalid = |what: &str, mode: &str, expected: &str| {
-        Err(ValidationError::text(format!("invalid {what} mode: {}: expected {expected}", mode.escape_debug())))
+        Err(ValidationError::text(format!(
+            "invalid {what} mode: {}: expected {expected}",
+            mode.escape_debug()
+        )))
     };
     let container = |mode: &str| mode.strip_prefix("container:").map(str::to_owned).and_then(non_empty);
     match (host.ipc_mode.as_str(), container(&host.ipc_mode)) {
@@ -59,13 +62,18 @@ pub(super) fn set_security(spec: &mut ContainerSpec, host: &HostConfig) -> Resul
     spec.capability_add = host.cap_add.clone().unwrap_or_default();
     spec.capability_drop = host.cap_drop.clone().unwrap_or_default();
     spec.sysctls.clone_from(&host.sysctls);
-    host.security_opt.iter().flatten().try_for_each(|option| set_security_option(spec, option))?;
+    host.security_opt
+        .iter()
+        .flatten()
+        .try_for_each(|option| set_security_option(spec, option))?;
     reject_control_characters("HostConfig.SecurityOpt", &spec.apparmor_profile)
 }
 
 /// Applies one entry of `SecurityOpt`. It overrides an earlier entry with the same name.
 fn set_security_option(spec: &mut ContainerSpec, option: &str) -> Result<(), ValidationError> {
-    let (name, value) = option.split_once(['=', ':']).map_or((option, None), |(name, value)| (name, Some(value)));
+    let (name, value) = option
+        .split_once(['=', ':'])
+        .map_or((option, None), |(name, value)| (name, Some(value)));
     let invalid = |remedy: &str| {
         // The number in Docker's message depends on whether the option has a value.
         let number = if value.is_some() { 2 } else { 1 };
@@ -95,7 +103,9 @@ fn set_security_option(spec: &mut ContainerSpec, option: &str) -> Result<(), Val
         }
         ("label", Some("disable")) | ("disable", None) => {}
         ("label", Some(_)) => {
-            return Err(invalid("Shoal applies no SELinux labels; leave it out, or use label=disable"));
+            return Err(invalid(
+                "Shoal applies no SELinux labels; leave it out, or use label=disable",
+            ));
         }
         _ => {
             let remedy = "expected no-new-privileges, writable-cgroups, seccomp=PROFILE, apparmor=PROFILE, \
@@ -113,9 +123,11 @@ fn check_paths<'a>(field: &str, paths: impl IntoIterator<Item = &'a String>) -> 
             && !path.split('/').any(|part| matches!(part, "." | ".."))
     };
     match paths.into_iter().find(|path| !is_clean(path)) {
-        Some(path) => {
-            Err(ValidationError::new(field, path.escape_debug(), "use an absolute path without . or .. components"))
-        }
+        Some(path) => Err(ValidationError::new(
+            field,
+            path.escape_debug(),
+            "use an absolute path without . or .. components",
+        )),
         None => Ok(()),
     }
 }

@@ -25,9 +25,20 @@ pub(super) fn mounts(config: &ContainerConfig, host: &HostConfig) -> Result<Vec<
         check_target(target).map_err(ValidationError::text)?;
         let read_only = options.split(',').rfind(|option| matches!(*option, "ro" | "rw")) == Some("ro");
         // The target stays as written, because it is also the key of the options in the spec.
-        all.push(Mount { read_only, ..Mount::new(MountKind::Tmpfs { options: tmpfs_options(options)? }, target) });
+        all.push(Mount {
+            read_only,
+            ..Mount::new(
+                MountKind::Tmpfs {
+                    options: tmpfs_options(options)?,
+                },
+                target,
+            )
+        });
     }
-    let named = all.iter().map(|mount| &mount.target).chain(host.mounts.iter().map(|mount| &mount.target));
+    let named = all
+        .iter()
+        .map(|mount| &mount.target)
+        .chain(host.mounts.iter().map(|mount| &mount.target));
     let mut taken: Vec<String> = named.map(|target| clean_path(target)).collect();
     for target in config.volumes.iter().flatten().map(|(target, _)| clean_path(target)) {
         if !taken.contains(&target) {
@@ -40,10 +51,19 @@ pub(super) fn mounts(config: &ContainerConfig, host: &HostConfig) -> Result<Vec<
 
 /// Returns the targets of the bind mounts that name the default propagation.
 pub(super) fn private_binds(host: &HostConfig) -> Vec<String> {
-    let binds = host.binds.iter().flatten().filter_map(|text| bind_parts(text)).map(|(_, target, mode)| (target, mode));
-    let mounts =
-        host.mounts.iter().filter_map(|mount| Some((&*mount.target, &*mount.bind_options.as_ref()?.propagation)));
-    let private = binds.chain(mounts).filter(|(_, mode)| mode.split(',').any(|word| word == "rprivate"));
+    let binds = host
+        .binds
+        .iter()
+        .flatten()
+        .filter_map(|text| bind_parts(text))
+        .map(|(_, target, mode)| (target, mode));
+    let mounts = host
+        .mounts
+        .iter()
+        .filter_map(|mount| Some((&*mount.target, &*mount.bind_options.as_ref()?.propagation)));
+    let private = binds
+        .chain(mounts)
+        .filter(|(_, mode)| mode.split(',').any(|word| word == "rprivate"));
     private.map(|(target, _)| clean_path(target)).collect()
 }
 
@@ -53,9 +73,16 @@ pub(super) fn image_mounts(host: &HostConfig) -> Vec<ImageMount> {
         source: mount.source.clone(),
         image_id: String::new(),
         target: clean_path(&mount.target),
-        subpath: mount.image_options.clone().and_then(|options| non_empty(options.subpath)),
+        subpath: mount
+            .image_options
+            .clone()
+            .and_then(|options| non_empty(options.subpath)),
     };
-    host.mounts.iter().filter(|mount| mount.kind == Some(MountType::Image)).map(convert).collect()
+    host.mounts
+        .iter()
+        .filter(|mount| mount.kind == Some(MountType::Image))
+        .map(convert)
+        .collect()
 }
 
 /// Removes repeated and trailing slashes from an absolute path, and resolves `.` and `..` without looking at any file.
@@ -99,14 +126,21 @@ fn check(mount: &types::Mount) -> Result<(), ValidationError> {
         ("TmpfsOptions", MountType::Tmpfs, is_set(mount.tmpfs_options.as_ref())),
     ] {
         if is_set && kind != owner {
-            return Err(ValidationError::text(format!("{options} must not be specified on mount type {name:?}")));
+            return Err(ValidationError::text(format!(
+                "{options} must not be specified on mount type {name:?}"
+            )));
         }
     }
     check_target(&mount.target).map_err(invalid)?;
-    let (source, propagation_name) =
-        (&mount.source, mount.bind_options.as_ref().map_or("", |options| &options.propagation));
+    let (source, propagation_name) = (
+        &mount.source,
+        mount.bind_options.as_ref().map_or("", |options| &options.propagation),
+    );
     let volume_subpath = mount.volume_options.as_ref().map_or("", |options| &options.subpath);
-    let subpath = mount.image_options.as_ref().map_or(volume_subpath, |options| &options.subpath);
+    let subpath = mount
+        .image_options
+        .as_ref()
+        .map_or(volume_subpath, |options| &options.subpath);
     let problem = match kind {
         MountType::Bind | MountType::Image if source.is_empty() => "field Source must not be empty".to_owned(),
         MountType::Tmpfs if !source.is_empty() => "field Source must not be specified".to_owned(),
@@ -147,14 +181,20 @@ fn check_target(target: &str) -> Result<(), String> {
 }
 
 fn not_absolute(path: &str) -> String {
-    format!("invalid mount path: '{}' mount path must be absolute", path.escape_debug())
+    format!(
+        "invalid mount path: '{}' mount path must be absolute",
+        path.escape_debug()
+    )
 }
 
 /// Parses `SOURCE:TARGET[:OPTIONS]`, where the source is a host path or a volume name. A target alone is an anonymous
 /// volume.
 fn bind(text: &str) -> Result<Mount, ValidationError> {
     let invalid = |problem: &str| {
-        ValidationError::text(format!("invalid volume specification: '{}': {problem}", text.escape_debug()))
+        ValidationError::text(format!(
+            "invalid volume specification: '{}': {problem}",
+            text.escape_debug()
+        ))
     };
     let (source, target, mode) = bind_parts(text).ok_or_else(|| invalid("expected SOURCE:TARGET[:OPTIONS]"))?;
     let kind = if source.starts_with('/') { "bind" } else { "volume" };
@@ -192,10 +232,19 @@ pub(super) fn bind_parts(text: &str) -> Option<(&str, &str, &str)> {
 
 fn bind_kind(source: &str) -> MountKind {
     if source.starts_with('/') {
-        let options = BindOptions { create_source: true, ..BindOptions::default() };
-        return MountKind::Bind { source: source.to_owned(), options };
+        let options = BindOptions {
+            create_source: true,
+            ..BindOptions::default()
+        };
+        return MountKind::Bind {
+            source: source.to_owned(),
+            options,
+        };
     }
-    MountKind::Volume { source: source.to_owned(), options: VolumeOptions::default() }
+    MountKind::Volume {
+        source: source.to_owned(),
+        options: VolumeOptions::default(),
+    }
 }
 
 fn propagation(name: &str) -> Option<MountPropagation> {
@@ -237,7 +286,10 @@ fn tmpfs_options(text: &str) -> Result<TmpfsOptions, ValidationError> {
                     _ => 0,
                 };
                 let digits = lower.trim_end_matches(['k', 'm', 'g']);
-                let bytes = digits.parse::<u64>().ok().and_then(|number| number.checked_mul(1 << shift));
+                let bytes = digits
+                    .parse::<u64>()
+                    .ok()
+                    .and_then(|number| number.checked_mul(1 << shift));
                 options.size_bytes = bytes.ok_or_else(invalid)?;
             }
             _ => return Err(invalid()),
@@ -272,7 +324,10 @@ mod tests {
         let host = json!({ "Binds": ["/srv/:/a//b/"], "Mounts": [{ "Type": "image", "Source": "x", "Target": "/c" }] });
         let volumes = json!({ "/a/b": {}, "/c/": {}, "/d/": {}, "/e/../d/.": {} });
         let mounts = convert(json!({ "Volumes": volumes, "HostConfig": host })).unwrap();
-        assert_eq!(mounts.iter().map(|mount| mount.target.as_str()).collect::<Vec<_>>(), ["/a/b", "/d"]);
+        assert_eq!(
+            mounts.iter().map(|mount| mount.target.as_str()).collect::<Vec<_>>(),
+            ["/a/b", "/d"]
+        );
         assert!(matches!(&mounts[0].kind, MountKind::Bind { source, .. } if source == "/srv"));
     }
 
@@ -280,13 +335,19 @@ mod tests {
     fn errors_have_dockers_text() {
         let image = json!({ "Type": "image", "Source": "x", "Target": "/a", "ImageOptions": { "Subpath": "b/../.." } });
         for (host, expected) in [
-            (json!({ "Binds": ["a:b:c:d"] }), "invalid volume specification: 'a:b:c:d'"),
+            (
+                json!({ "Binds": ["a:b:c:d"] }),
+                "invalid volume specification: 'a:b:c:d'",
+            ),
             (
                 json!({ "Binds": ["/a:b"] }),
                 "invalid volume specification: '/a:b': invalid mount config for type \"bind\"",
             ),
             (json!({ "Binds": ["/a:/b:ro,fast"] }), "invalid mode: ro,fast"),
-            (json!({ "Tmpfs": { "/a/..": "" } }), "invalid specification: destination can't be '/'"),
+            (
+                json!({ "Tmpfs": { "/a/..": "" } }),
+                "invalid specification: destination can't be '/'",
+            ),
             (
                 json!({ "Mounts": [{ "Type": "bind", "Target": "/a" }] }),
                 "invalid mount config for type \"bind\": field Source",
@@ -295,7 +356,10 @@ mod tests {
                 json!({ "Mounts": [{ "Type": "bind", "VolumeOptions": { "NoCopy": true } }] }),
                 "VolumeOptions must not be",
             ),
-            (json!({ "Mounts": [image] }), "invalid mount config for type \"image\": subpath must be a relative path"),
+            (
+                json!({ "Mounts": [image] }),
+                "invalid mount config for type \"image\": subpath must be a relative path",
+            ),
         ] {
             let message = convert(json!({ "HostConfig": host })).unwrap_err();
             assert!(message.starts_with(expected), "{message}");

@@ -21,22 +21,41 @@ pub(super) fn ports(
         let (target, protocol) = container_port(key)?;
         let default_binding = [PortBinding::default()];
         // A port without bindings is published on an automatically chosen host port.
-        for binding in if bindings.is_empty() { &default_binding[..] } else { bindings } {
+        for binding in if bindings.is_empty() {
+            &default_binding[..]
+        } else {
+            bindings
+        } {
             let host_ip = non_empty(binding.host_ip.clone()).map(|text| text.parse::<IpAddr>());
             let host_ip = host_ip.transpose().map_err(|_| {
                 let remedy = "expected an IP address of this host";
                 ValidationError::new("HostConfig.PortBindings", binding.host_ip.escape_debug(), remedy)
             })?;
             let (first, last) = host_ports(&binding.host_port)?;
-            ports.push(PortRequest { protocol, host_ip, first, last, target });
+            ports.push(PortRequest {
+                protocol,
+                host_ip,
+                first,
+                last,
+                target,
+            });
         }
     }
     if host.publish_all_ports {
-        let mut published: HashSet<_> = ports.iter().map(|port| (port.target, protocol_name(port.protocol))).collect();
+        let mut published: HashSet<_> = ports
+            .iter()
+            .map(|port| (port.target, protocol_name(port.protocol)))
+            .collect();
         for key in config.exposed_ports.keys().chain(of_image) {
             let (target, protocol) = container_port(key)?;
             if published.insert((target, protocol_name(protocol))) {
-                ports.push(PortRequest { protocol, host_ip: None, first: 0, last: 0, target });
+                ports.push(PortRequest {
+                    protocol,
+                    host_ip: None,
+                    first: 0,
+                    last: 0,
+                    target,
+                });
             }
         }
     }
@@ -49,7 +68,10 @@ fn host_ports(text: &str) -> Result<(u16, u16), ValidationError> {
     match (first.parse(), last.parse()) {
         _ if text.is_empty() => Ok((0, 0)),
         (Ok(first), Ok(last)) if first <= last => Ok((first, last)),
-        _ => Err(invalid_port(text, "a port from 0 to 65535, or a range such as 8000-8010")),
+        _ => Err(invalid_port(
+            text,
+            "a port from 0 to 65535, or a range such as 8000-8010",
+        )),
     }
 }
 
@@ -57,7 +79,9 @@ fn host_ports(text: &str) -> Result<(u16, u16), ValidationError> {
 fn container_port(key: &str) -> Result<(u16, PortProtocol), ValidationError> {
     let (number, name) = key.split_once('/').unwrap_or((key, "tcp"));
     let all = [PortProtocol::Tcp, PortProtocol::Udp, PortProtocol::Sctp];
-    let protocol = all.into_iter().find(|protocol| protocol_name(*protocol).eq_ignore_ascii_case(name));
+    let protocol = all
+        .into_iter()
+        .find(|protocol| protocol_name(*protocol).eq_ignore_ascii_case(name));
     let port = number.parse().ok().filter(|number| *number != 0).zip(protocol);
     port.ok_or_else(|| invalid_port(key, "a port and tcp, udp or sctp, such as 80/tcp"))
 }
@@ -68,7 +92,11 @@ fn invalid_port(text: &str, expected: &str) -> ValidationError {
 
 /// Adds the default protocol to a port that has none.
 pub(super) fn with_protocol(port: &str) -> String {
-    if port.contains('/') { port.to_owned() } else { format!("{port}/tcp") }
+    if port.contains('/') {
+        port.to_owned()
+    } else {
+        format!("{port}/tcp")
+    }
 }
 
 pub(super) fn protocol_name(protocol: PortProtocol) -> &'static str {
@@ -90,7 +118,10 @@ pub(super) fn requested_bindings(spec: &ContainerSpec) -> BTreeMap<String, Vec<P
         };
         let host_ip = port.host_ip.map(|address| address.to_string()).unwrap_or_default();
         let key = format!("{}/{}", port.target, protocol_name(port.protocol));
-        bindings.entry(key).or_default().push(PortBinding { host_ip, host_port });
+        bindings
+            .entry(key)
+            .or_default()
+            .push(PortBinding { host_ip, host_port });
     }
     bindings
 }
@@ -98,14 +129,23 @@ pub(super) fn requested_bindings(spec: &ContainerSpec) -> BTreeMap<String, Vec<P
 /// Returns the host ports that are forwarded to a container. A standalone container has them only while it is running.
 pub(super) fn active_bindings(view: &ContainerView) -> BTreeMap<String, Vec<PortBinding>> {
     let network = &view.record.network;
-    let of_task = network.ports.iter().map(|port| (None, port.published_port, port.target_port, port.protocol));
+    let of_task = network
+        .ports
+        .iter()
+        .map(|port| (None, port.published_port, port.target_port, port.protocol));
     let standalone = network.bindings.iter().filter(|_| view.state.is_running());
     let standalone = standalone.map(|port| (port.host_ip, port.published, port.target, port.protocol));
     let mut bindings: BTreeMap<String, Vec<PortBinding>> = BTreeMap::new();
     for (address, published, target, protocol) in of_task.chain(standalone) {
         let host_ip = address.map_or_else(|| "0.0.0.0".to_owned(), |address| address.to_string());
-        let binding = PortBinding { host_ip, host_port: published.to_string() };
-        bindings.entry(format!("{target}/{}", protocol_name(protocol))).or_default().push(binding);
+        let binding = PortBinding {
+            host_ip,
+            host_port: published.to_string(),
+        };
+        bindings
+            .entry(format!("{target}/{}", protocol_name(protocol)))
+            .or_default()
+            .push(binding);
     }
     bindings
 }
@@ -115,7 +155,11 @@ pub(super) fn api_ports(view: &ContainerView) -> BTreeMap<String, Option<Vec<Por
     let is_reachable = view.state.is_running() && !view.record.network.interfaces.is_empty();
     let exposed = view.record.config.exposed_ports.iter().filter(|_| is_reachable);
     let mut ports: BTreeMap<_, _> = exposed.map(|port| (with_protocol(port), None)).collect();
-    ports.extend(active_bindings(view).into_iter().map(|(port, bindings)| (port, Some(bindings))));
+    ports.extend(
+        active_bindings(view)
+            .into_iter()
+            .map(|(port, bindings)| (port, Some(bindings))),
+    );
     ports
 }
 
@@ -124,8 +168,14 @@ mod tests {
     use super::*;
 
     fn published(key: &str, host_ip: &str, host_port: &str) -> Result<Vec<PortRequest>, String> {
-        let binding = PortBinding { host_ip: host_ip.to_owned(), host_port: host_port.to_owned() };
-        let host = HostConfig { port_bindings: [(key.to_owned(), vec![binding])].into(), ..HostConfig::default() };
+        let binding = PortBinding {
+            host_ip: host_ip.to_owned(),
+            host_port: host_port.to_owned(),
+        };
+        let host = HostConfig {
+            port_bindings: [(key.to_owned(), vec![binding])].into(),
+            ..HostConfig::default()
+        };
         ports(&ContainerConfig::default(), &host, &[]).map_err(|error| error.to_string())
     }
 
@@ -133,10 +183,19 @@ mod tests {
     fn ports_keep_their_address_and_range() {
         let loopback = "127.0.0.1".parse().ok();
         let expected = |host_ip, first, last| {
-            Ok(vec![PortRequest { protocol: PortProtocol::Tcp, host_ip, first, last, target: 80 }])
+            Ok(vec![PortRequest {
+                protocol: PortProtocol::Tcp,
+                host_ip,
+                first,
+                last,
+                target: 80,
+            }])
         };
         assert_eq!(published("80/tcp", "127.0.0.1", "8080"), expected(loopback, 8080, 8080));
-        assert_eq!(published("80", "0.0.0.0", "8080"), expected("0.0.0.0".parse().ok(), 8080, 8080));
+        assert_eq!(
+            published("80", "0.0.0.0", "8080"),
+            expected("0.0.0.0".parse().ok(), 8080, 8080)
+        );
         assert_eq!(published("80/tcp", "", "8000-8010"), expected(None, 8000, 8010));
         assert_eq!(published("80/tcp", "", ""), expected(None, 0, 0));
         for (key, host_ip, host_port) in [
@@ -151,7 +210,13 @@ mod tests {
                 "{key} {host_ip} {host_port}"
             );
         }
-        let host = HostConfig { publish_all_ports: true, ..HostConfig::default() };
-        assert_eq!(ports(&ContainerConfig::default(), &host, &["9/udp".to_owned()]).unwrap()[0].target, 9);
+        let host = HostConfig {
+            publish_all_ports: true,
+            ..HostConfig::default()
+        };
+        assert_eq!(
+            ports(&ContainerConfig::default(), &host, &["9/udp".to_owned()]).unwrap()[0].target,
+            9
+        );
     }
 }

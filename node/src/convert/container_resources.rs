@@ -36,9 +36,17 @@ pub fn resource_spec(host: &HostConfig) -> Result<ContainerSpec, ValidationError
         cpu: cpu_options(host)?,
         blkio: blkio_options(host),
         oom_kill_disable: host.oom_kill_disable == Some(true),
-        ulimits: ulimits.map(|limit| Ulimit { name: limit.name.clone(), soft: limit.soft, hard: limit.hard }).collect(),
+        ulimits: ulimits
+            .map(|limit| Ulimit {
+                name: limit.name.clone(),
+                soft: limit.soft,
+                hard: limit.hard,
+            })
+            .collect(),
         cgroup_parent: non_empty(host.cgroup_parent.clone()),
-        shm_size: unsigned(host.shm_size, |size| format!("SHM size can not be less than 0: ShmSize is {size}"))?,
+        shm_size: unsigned(host.shm_size, |size| {
+            format!("SHM size can not be less than 0: ShmSize is {size}")
+        })?,
         ..ContainerSpec::default()
     })
 }
@@ -61,8 +69,15 @@ fn resources(host: &HostConfig) -> Result<Resources, ValidationError> {
     };
     let pids = host.pids_limit.unwrap_or_default().max(0);
     Ok(Resources {
-        limits: ResourceLimits { nano_cpus: host.nano_cpus, memory_bytes: host.memory, pids },
-        reservations: ResourceReservations { nano_cpus: 0, memory_bytes: host.memory_reservation },
+        limits: ResourceLimits {
+            nano_cpus: host.nano_cpus,
+            memory_bytes: host.memory,
+            pids,
+        },
+        reservations: ResourceReservations {
+            nano_cpus: 0,
+            memory_bytes: host.memory_reservation,
+        },
         swap_bytes,
         memory_swappiness: host.memory_swappiness.filter(|swappiness| *swappiness != -1),
         ..Resources::default()
@@ -99,12 +114,18 @@ fn unsigned(value: i64, if_negative: impl Fn(i64) -> String) -> Result<Option<u6
 
 fn blkio_options(host: &HostConfig) -> BlkioOptions {
     let rates = |devices: &Option<Vec<ThrottleDevice>>| {
-        devices.iter().flatten().map(|device| (device.path.clone(), device.rate)).collect()
+        devices
+            .iter()
+            .flatten()
+            .map(|device| (device.path.clone(), device.rate))
+            .collect()
     };
     let weights = host.blkio_weight_device.iter().flatten();
     BlkioOptions {
         weight: (host.blkio_weight != 0).then_some(host.blkio_weight),
-        weight_devices: weights.map(|WeightDevice { path, weight }| (path.clone(), *weight)).collect(),
+        weight_devices: weights
+            .map(|WeightDevice { path, weight }| (path.clone(), *weight))
+            .collect(),
         read_bps: rates(&host.blkio_device_read_bps),
         write_bps: rates(&host.blkio_device_write_bps),
         read_iops: rates(&host.blkio_device_read_iops),
@@ -116,11 +137,13 @@ pub(super) fn restart_policy(policy: &RestartPolicyConfig) -> Result<RestartPoli
     let invalid = |problem: String| ValidationError::text(format!("invalid restart policy: {problem}"));
     let (name, count) = (policy.name.as_str(), policy.maximum_retry_count);
     match name {
-        "on-failure" if count < 0 => Err(invalid(format!("maximum retry count cannot be negative: it is {count}"))),
+        "on-failure" if count < 0 => Err(invalid(format!(
+            "maximum retry count cannot be negative: it is {count}"
+        ))),
         "on-failure" => Ok(RestartPolicy::OnFailure(u32::try_from(count).unwrap_or(u32::MAX))),
-        "" | "no" | "always" | "unless-stopped" if count != 0 => {
-            Err(invalid(format!("maximum retry count can only be used with 'on-failure': it is {count}")))
-        }
+        "" | "no" | "always" | "unless-stopped" if count != 0 => Err(invalid(format!(
+            "maximum retry count can only be used with 'on-failure': it is {count}"
+        ))),
         "" | "no" => Ok(RestartPolicy::No),
         "always" => Ok(RestartPolicy::Always),
         "unless-stopped" => Ok(RestartPolicy::UnlessStopped),
@@ -164,7 +187,10 @@ pub(super) fn show_updatable(host: &mut HostConfig, spec: &ContainerSpec) {
         RestartPolicy::UnlessStopped => ("unless-stopped", 0),
         RestartPolicy::OnFailure(count) => ("on-failure", i64::from(count)),
     };
-    host.restart_policy = RestartPolicyConfig { name: name.to_owned(), maximum_retry_count };
+    host.restart_policy = RestartPolicyConfig {
+        name: name.to_owned(),
+        maximum_retry_count,
+    };
 }
 
 /// Applies the body of an update request, in which a zero value means "unchanged". Returns the new spec and warnings.
@@ -199,7 +225,10 @@ pub fn updated_spec(spec: &ContainerSpec, update: &HostConfig) -> Result<(Contai
     let updated = ContainerSpec {
         resources,
         cpu: cpu_options(&host)?,
-        blkio: BlkioOptions { weight: blkio_options(&host).weight, ..spec.blkio.clone() },
+        blkio: BlkioOptions {
+            weight: blkio_options(&host).weight,
+            ..spec.blkio.clone()
+        },
         restart_policy: restart_policy(&host.restart_policy)?,
         ..spec.clone()
     };
@@ -249,7 +278,10 @@ fn fixed_fields(update: &HostConfig) -> impl Iterator<Item = &'static str> {
         ("Devices", is_set(update.devices.as_ref())),
         ("DeviceCgroupRules", is_set(update.device_cgroup_rules.as_ref())),
         ("DeviceRequests", is_set(update.device_requests.as_ref())),
-        ("MemorySwappiness", update.memory_swappiness.is_some_and(|swappiness| swappiness != -1)),
+        (
+            "MemorySwappiness",
+            update.memory_swappiness.is_some_and(|swappiness| swappiness != -1),
+        ),
         ("OomKillDisable", update.oom_kill_disable == Some(true)),
         ("Ulimits", is_set(update.ulimits.as_ref())),
     ];
@@ -282,8 +314,10 @@ mod tests {
     fn an_update_changes_only_the_fields_that_it_sets() {
         let before = json!({ "Memory": 400, "CpuShares": 2, "CpusetCpus": "0", "PidsLimit": 9 });
         let policy = json!({ "Name": "on-failure", "MaximumRetryCount": 3 });
-        let after =
-            update(before, json!({ "Memory": 300, "BlkioWeight": 50, "PidsLimit": 0, "RestartPolicy": policy }));
+        let after = update(
+            before,
+            json!({ "Memory": 300, "BlkioWeight": 50, "PidsLimit": 0, "RestartPolicy": policy }),
+        );
         let expected = json!({
             "Memory": 300, "MemorySwap": 800, "CpuShares": 2, "CpusetCpus": "0", "BlkioWeight": 50, "RestartPolicy": policy,
             "PidsLimit": 0,
@@ -294,15 +328,36 @@ mod tests {
     #[test]
     fn an_update_that_contradicts_the_container_is_a_conflict() {
         for (before, change, expected) in [
-            (json!({ "Memory": 400 }), json!({ "Memory": 801 }), "update the memoryswap at the same time"),
-            (json!({ "CpuQuota": 5000 }), json!({ "NanoCpus": 1 }), "Nano CPUs cannot be updated"),
-            (json!({ "NanoCpus": 1 }), json!({ "CpuPeriod": 5000 }), "CPU Period cannot be updated"),
+            (
+                json!({ "Memory": 400 }),
+                json!({ "Memory": 801 }),
+                "update the memoryswap at the same time",
+            ),
+            (
+                json!({ "CpuQuota": 5000 }),
+                json!({ "NanoCpus": 1 }),
+                "Nano CPUs cannot be updated",
+            ),
+            (
+                json!({ "NanoCpus": 1 }),
+                json!({ "CpuPeriod": 5000 }),
+                "CPU Period cannot be updated",
+            ),
         ] {
             let error = update(before, change).unwrap_err();
             assert!(error.is_conflict() && error.to_string().contains(expected), "{error}");
         }
-        assert!(!update(json!({ "Memory": 400 }), json!({ "MemorySwap": 1 })).unwrap_err().is_conflict());
-        assert_eq!(update(json!({ "Memory": 400, "MemorySwap": -1 }), json!({ "Memory": 900 })).unwrap().memory, 900);
+        assert!(
+            !update(json!({ "Memory": 400 }), json!({ "MemorySwap": 1 }))
+                .unwrap_err()
+                .is_conflict()
+        );
+        assert_eq!(
+            update(json!({ "Memory": 400, "MemorySwap": -1 }), json!({ "Memory": 900 }))
+                .unwrap()
+                .memory,
+            900
+        );
     }
 
     #[test]
@@ -310,6 +365,9 @@ mod tests {
         let change = host(json!({ "Ulimits": [{ "Name": "nofile" }], "Devices": [], "OomKillDisable": false }));
         let (spec, warnings) = updated_spec(&ContainerSpec::default(), &change).unwrap();
         assert_eq!(spec, ContainerSpec::default());
-        assert_eq!(warnings, ["Ulimits cannot be updated; recreate the container to change it"]);
+        assert_eq!(
+            warnings,
+            ["Ulimits cannot be updated; recreate the container to change it"]
+        );
     }
 }

@@ -38,9 +38,11 @@ pub(super) fn api_state(view: &ContainerView, health: Health) -> ContainerState 
     match (&view.restarting, &view.state) {
         (Some(exit), _) | (None, RunState::Exited(exit)) => with_exit(state, exit),
         (None, RunState::Created { .. }) => state,
-        (None, RunState::Running { pid, started_at }) => {
-            ContainerState { pid: i64::from(*pid), started_at: timestamp(*started_at), ..state }
-        }
+        (None, RunState::Running { pid, started_at }) => ContainerState {
+            pid: i64::from(*pid),
+            started_at: timestamp(*started_at),
+            ..state
+        },
         (None, RunState::Lost | RunState::Removed { .. }) => ContainerState { dead: true, ..state },
     }
 }
@@ -51,7 +53,11 @@ fn with_exit(state: ContainerState, exit: &ExitInfo) -> ContainerState {
         exit_code: i64::from(exit.code),
         error: exit.error.clone(),
         // A container that never started has Go's zero time.
-        started_at: if exit.started_at.0 == 0 { state.started_at } else { timestamp(exit.started_at) },
+        started_at: if exit.started_at.0 == 0 {
+            state.started_at
+        } else {
+            timestamp(exit.started_at)
+        },
         finished_at: timestamp(exit.finished_at),
         ..state
     }
@@ -80,7 +86,11 @@ fn api_health(health: Health) -> Option<ContainerHealth> {
         output: result.output,
     };
     let log = health.log.into_iter().map(entry).collect();
-    Some(ContainerHealth { status, failing_streak: i64::from(health.failing_streak), log })
+    Some(ContainerHealth {
+        status,
+        failing_streak: i64::from(health.failing_streak),
+        log,
+    })
 }
 
 /// Returns Docker's status text, such as `Up 5 minutes (healthy)` or `Exited (0) 2 hours ago`.

@@ -15,7 +15,12 @@ use super::validation::{ValidationError, nanoseconds};
 /// Fails if the service spec is invalid.
 pub fn what_if(request: types::PlanRequest) -> Result<WhatIf, ValidationError> {
     let spec = request.spec.map(service_spec).transpose()?.map(Box::new);
-    Ok(WhatIf { spec, drain: request.drain, lose: request.lose, activate: request.activate })
+    Ok(WhatIf {
+        spec,
+        drain: request.drain,
+        lose: request.lose,
+        activate: request.activate,
+    })
 }
 
 /// Converts a dry-run result to its API form.
@@ -63,7 +68,10 @@ fn task(source: TaskForecast) -> types::TaskForecast {
 }
 
 fn host(source: HostName) -> types::HostName {
-    types::HostName { node_id: source.node.to_string(), hostname: source.hostname }
+    types::HostName {
+        node_id: source.node.to_string(),
+        hostname: source.hostname,
+    }
 }
 
 /// Converts a failure-analysis result to its API form.

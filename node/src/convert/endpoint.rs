@@ -24,10 +24,17 @@ pub fn standalone_endpoint_spec(
     const FIELD: &str = "EndpointConfig";
     reject_control_characters(&format!("{FIELD}.Aliases"), settings.aliases.iter().flatten())?;
     reject_control_characters(&format!("{FIELD}.Links"), settings.links.iter().flatten())?;
-    let mac = parsed("MacAddress", settings.mac_address.clone(), "expected an address such as 02:42:ac:11:00:02")?;
+    let mac = parsed(
+        "MacAddress",
+        settings.mac_address.clone(),
+        "expected an address such as 02:42:ac:11:00:02",
+    )?;
     // Settings copied from inspect output carry the MAC address that was generated from the old IP address. Reusing it
     // would clash with the next container that gets that IP address.
-    let old_address = settings.ip_address.parse().or_else(|_| settings.global_ipv6_address.parse::<IpAddr>());
+    let old_address = settings
+        .ip_address
+        .parse()
+        .or_else(|_| settings.global_ipv6_address.parse::<IpAddr>());
     let mac = mac.filter(|mac| old_address.map(MacAddress::from_ip) != Ok(*mac));
     let ipam = settings.ipam_config.clone().unwrap_or_default();
     let link_local = ipam.link_local_ips.iter().map(|text| {
@@ -47,7 +54,12 @@ pub fn standalone_endpoint_spec(
         link_local: link_local.collect::<Result<_, _>>()?,
         mac,
         options: settings.driver_opts.clone().unwrap_or_default().into_iter().collect(),
-        links: settings.links.iter().flatten().map(|text| link(text)).collect::<Result<_, _>>()?,
+        links: settings
+            .links
+            .iter()
+            .flatten()
+            .map(|text| link(text))
+            .collect::<Result<_, _>>()?,
         gateway_priority: settings.gw_priority,
     })
 }
@@ -55,7 +67,8 @@ pub fn standalone_endpoint_spec(
 /// Parses an endpoint settings field. Returns `None` if it is empty.
 fn parsed<T: FromStr>(field: &str, text: String, remedy: &str) -> Result<Option<T>, ValidationError> {
     let read = |text: String| {
-        text.parse().map_err(|_| ValidationError::new(&format!("EndpointConfig.{field}"), &text, remedy))
+        text.parse()
+            .map_err(|_| ValidationError::new(&format!("EndpointConfig.{field}"), &text, remedy))
     };
     non_empty(text).map(read).transpose()
 }
@@ -69,13 +82,26 @@ pub(super) fn api_endpoints(
     let record = &view.record;
     let mode = &record.network.mode;
     if matches!(mode.as_str(), "host" | "none") {
-        return [(mode.clone(), EndpointSettings { network_id: mode.clone(), ..EndpointSettings::default() })].into();
+        return [(
+            mode.clone(),
+            EndpointSettings {
+                network_id: mode.clone(),
+                ..EndpointSettings::default()
+            },
+        )]
+        .into();
     }
-    let Some(spec) = spec else { return task_endpoints(record) };
+    let Some(spec) = spec else {
+        return task_endpoints(record);
+    };
     let endpoint = |config: &EndpointConfig| {
         let settings = requested_settings(config);
         // The record keeps the interfaces of the latest run.
-        let interface = record.network.interfaces.iter().find(|interface| interface.network == settings.network_id);
+        let interface = record
+            .network
+            .interfaces
+            .iter()
+            .find(|interface| interface.network == settings.network_id);
         let name = network_name(config.network).or_else(|| interface.map(|interface| interface.name.clone()));
         let name = name.unwrap_or_else(|| settings.network_id.clone());
         match interface.filter(|_| view.state.is_running()) {
@@ -97,7 +123,10 @@ fn task_endpoints(record: &ContainerRecord) -> BTreeMap<String, EndpointSettings
         };
         (interface.name.clone(), with_addresses(settings, interface, record))
     };
-    all.iter().filter(|interface| all.len() == 1 || interface.network != "bridge").map(endpoint).collect()
+    all.iter()
+        .filter(|interface| all.len() == 1 || interface.network != "bridge")
+        .map(endpoint)
+        .collect()
 }
 
 fn requested_settings(config: &EndpointConfig) -> EndpointSettings {
@@ -183,7 +212,10 @@ mod tests {
     fn invalid_addresses_are_refused() {
         for (settings, expected) in [
             (json!({ "IPAMConfig": { "IPv4Address": "10.9" } }), "'10.9'"),
-            (json!({ "IPAMConfig": { "LinkLocalIPs": ["10.9.0.5"] } }), "169.254.0.0/16"),
+            (
+                json!({ "IPAMConfig": { "LinkLocalIPs": ["10.9.0.5"] } }),
+                "169.254.0.0/16",
+            ),
             (json!({ "MacAddress": "03:42:00:00:00:01" }), "MacAddress"),
             (json!({ "Links": ["a:b:c"] }), "bad format for links"),
         ] {

@@ -33,10 +33,20 @@ pub fn swarm_events(set: &ChangeSet, now: Timestamp) -> Vec<EventMessage> {
             let is_reportable = update.is_none_or(|(before, after)| before.attachments == after.attachments);
             is_reportable.then(|| event("node", difference, now, (node_info, |_, _| ()), node_change))
         }
-        Change::Service(difference) => {
-            Some(event("service", difference, now, (service_info, |_, _| ()), service_change))
-        }
-        Change::Network(difference) => Some(event("network", difference, now, (network_info, |_, _| ()), |_, _, _| ())),
+        Change::Service(difference) => Some(event(
+            "service",
+            difference,
+            now,
+            (service_info, |_, _| ()),
+            service_change,
+        )),
+        Change::Network(difference) => Some(event(
+            "network",
+            difference,
+            now,
+            (network_info, |_, _| ()),
+            |_, _, _| (),
+        )),
         Change::Task(difference) => {
             let update = difference.before.as_ref().zip(difference.after.as_ref());
             let is_reportable = update.is_none_or(|(before, after)| reported_state(before) != reported_state(after));
@@ -44,7 +54,13 @@ pub fn swarm_events(set: &ChangeSet, now: Timestamp) -> Vec<EventMessage> {
         }
         Change::SecretOrConfig(difference) => {
             let object = difference.after.as_deref().or(difference.before.as_deref())?;
-            Some(event(object.kind.as_str(), difference, now, (secret_or_config_info, |_, _| ()), |_, _, _| ()))
+            Some(event(
+                object.kind.as_str(),
+                difference,
+                now,
+                (secret_or_config_info, |_, _| ()),
+                |_, _, _| (),
+            ))
         }
         Change::Volume(difference) => Some(event("volume", difference, now, (volume_info, |_, _| ()), |_, _, _| ())),
         Change::StackRevision(_)
@@ -66,7 +82,10 @@ pub fn swarm_events(set: &ChangeSet, now: Timestamp) -> Vec<EventMessage> {
         // A label must not pass for it.
         event.actor.attributes.remove(AUTHOR);
         if let Ok(index) = set.authors.binary_search_by_key(&change.key(), |(key, _)| *key) {
-            event.actor.attributes.insert(AUTHOR.to_owned(), set.authors[index].1.clone());
+            event
+                .actor
+                .attributes
+                .insert(AUTHOR.to_owned(), set.authors[index].1.clone());
         }
         Some(event)
     };
@@ -77,12 +96,31 @@ pub fn swarm_events(set: &ChangeSet, now: Timestamp) -> Vec<EventMessage> {
 /// Raft log.
 #[must_use]
 pub fn manager_event(node: &Node, statuses: [&MemberStatus; 2], now: Timestamp) -> EventMessage {
-    let node = Some(Arc::new(Node { meta: Meta { updated_at: now, ..node.meta }, ..node.clone() }));
+    let node = Some(Arc::new(Node {
+        meta: Meta {
+            updated_at: now,
+            ..node.meta
+        },
+        ..node.clone()
+    }));
     let change = |attributes: &mut Attributes, _: &Node, _: &Node| {
         attributes.change("leader", statuses.map(|status| Some(status.is_leader)), lowercase_name);
-        attributes.change("reachability", statuses.map(|status| Some(status.reachability)), lowercase_name);
+        attributes.change(
+            "reachability",
+            statuses.map(|status| Some(status.reachability)),
+            lowercase_name,
+        );
     };
-    event("node", &Difference { before: node.clone(), after: node }, now, (node_info, |_, _| ()), change)
+    event(
+        "node",
+        &Difference {
+            before: node.clone(),
+            after: node,
+        },
+        now,
+        (node_info, |_, _| ()),
+        change,
+    )
 }
 
 /// The fields common to all events of an object.
@@ -122,7 +160,9 @@ fn event<T>(
     change: impl Fn(&mut Attributes, &T, &T),
 ) -> EventMessage {
     let (before, after) = (difference.before.as_deref(), difference.after.as_deref());
-    let Some(object) = after.or(before) else { return EventMessage::default() };
+    let Some(object) = after.or(before) else {
+        return EventMessage::default();
+    };
     let ObjectInfo { id, name, labels, meta } = info(object);
     let mut attributes = Attributes(labels.clone().into_iter().collect());
     attributes.set("name", name);
@@ -135,7 +175,15 @@ fn event<T>(
             ("update", meta.updated_at)
         }
     };
-    message(kind, action, EventActor { id, attributes: attributes.0 }, time)
+    message(
+        kind,
+        action,
+        EventActor {
+            id,
+            attributes: attributes.0,
+        },
+        time,
+    )
 }
 
 fn message(kind: &str, action: &str, actor: EventActor, time: Timestamp) -> EventMessage {
@@ -162,7 +210,15 @@ fn backups_ended_event(difference: &Difference<BackupRecord>, now: Timestamp) ->
     attributes.set("name", before.subject());
     attributes.set("service", &before.service);
     attributes.set("message", text);
-    Some(message("volume", "unprotected", EventActor { id: before.subject(), attributes: attributes.0 }, now))
+    Some(message(
+        "volume",
+        "unprotected",
+        EventActor {
+            id: before.subject(),
+            attributes: attributes.0,
+        },
+        now,
+    ))
 }
 
 /// Returns an event if a failover, a restore or a backup has ended.
@@ -180,7 +236,10 @@ fn backup_event(difference: &Difference<BackupRecord>) -> Option<EventMessage> {
     Some(message(
         "volume",
         &activity.to_string(),
-        EventActor { id: after.subject(), attributes: attributes.0 },
+        EventActor {
+            id: after.subject(),
+            attributes: attributes.0,
+        },
         outcome.at,
     ))
 }
@@ -193,7 +252,14 @@ fn left_behind_event(difference: &Difference<VolumeRecord>, now: Timestamp) -> O
     let (action, record) = match (before, after) {
         (None, Some(record)) => ("left_behind", record),
         (Some(record), None) => {
-            attributes.set("outcome", if difference.after.is_some() { "current" } else { "dropped" });
+            attributes.set(
+                "outcome",
+                if difference.after.is_some() {
+                    "current"
+                } else {
+                    "dropped"
+                },
+            );
             ("resolved", record)
         }
         (None, None) | (Some(_), Some(_)) => return None,
@@ -207,18 +273,43 @@ fn left_behind_event(difference: &Difference<VolumeRecord>, now: Timestamp) -> O
         attributes.set("slot", user.slot);
     }
     let time = difference.after.as_ref().map_or(now, |record| record.meta.updated_at);
-    Some(message("volume", action, EventActor { id: record.name.clone(), attributes: attributes.0 }, time))
+    Some(message(
+        "volume",
+        action,
+        EventActor {
+            id: record.name.clone(),
+            attributes: attributes.0,
+        },
+        time,
+    ))
 }
 
 fn node_info(node: &Node) -> ObjectInfo<'_> {
-    let name = if node.spec.name.is_empty() { &node.description.hostname } else { &node.spec.name };
-    ObjectInfo { id: node.id.to_string(), name: name.clone(), labels: &node.spec.labels, meta: node.meta }
+    let name = if node.spec.name.is_empty() {
+        &node.description.hostname
+    } else {
+        &node.spec.name
+    };
+    ObjectInfo {
+        id: node.id.to_string(),
+        name: name.clone(),
+        labels: &node.spec.labels,
+        meta: node.meta,
+    }
 }
 
 fn node_change(attributes: &mut Attributes, before: &Node, after: &Node) {
-    attributes.change("availability", [before.spec.availability, after.spec.availability].map(Some), lowercase_name);
+    attributes.change(
+        "availability",
+        [before.spec.availability, after.spec.availability].map(Some),
+        lowercase_name,
+    );
     attributes.change("role", [before.role, after.role].map(Some), lowercase_name);
-    attributes.change("state", [before.status.state, after.status.state].map(Some), lowercase_name);
+    attributes.change(
+        "state",
+        [before.status.state, after.status.state].map(Some),
+        lowercase_name,
+    );
 }
 
 /// Formats a value as its variant name in lower case, which is Docker's name for it.
@@ -228,16 +319,25 @@ fn lowercase_name(value: impl Debug) -> String {
 
 fn service_info(service: &Service) -> ObjectInfo<'_> {
     let name = service.spec.name.clone();
-    ObjectInfo { id: service.id.to_string(), name, labels: &service.spec.labels, meta: service.meta }
+    ObjectInfo {
+        id: service.id.to_string(),
+        name,
+        labels: &service.spec.labels,
+        meta: service.meta,
+    }
 }
 
 fn service_change(attributes: &mut Attributes, before: &Service, after: &Service) {
     let image = |service: &Service| Some(service.spec.task.container.image.clone());
     attributes.change("image", [image(before), image(after)], |image| image);
     let replicas = |service: &Service| service.mode().replicas();
-    attributes.change("replicas", [replicas(before), replicas(after)], |replicas| replicas.to_string());
+    attributes.change("replicas", [replicas(before), replicas(after)], |replicas| {
+        replicas.to_string()
+    });
     let state = |service: &Service| service.update_status.as_ref().map(|status| status.state);
-    attributes.change("updatestate", [state(before), state(after)], |state| update_state_name(state).to_owned());
+    attributes.change("updatestate", [state(before), state(after)], |state| {
+        update_state_name(state).to_owned()
+    });
     let stages = [before, after].map(|service| service.canary.as_ref().map(|canary| canary.stage));
     attributes.change("canary", stages, |stage| stage.as_str().to_owned());
     if let Some(status) = &after.update_status
@@ -266,7 +366,12 @@ pub fn update_state_name(state: UpdateState) -> &'static str {
 
 fn network_info(network: &Network) -> ObjectInfo<'_> {
     let name = network.spec.name.clone();
-    ObjectInfo { id: network.id.to_string(), name, labels: &network.spec.labels, meta: network.meta }
+    ObjectInfo {
+        id: network.id.to_string(),
+        name,
+        labels: &network.spec.labels,
+        meta: network.meta,
+    }
 }
 
 fn volume_info(volume: &Volume) -> ObjectInfo<'_> {
@@ -280,11 +385,21 @@ fn volume_info(volume: &Volume) -> ObjectInfo<'_> {
 
 fn secret_or_config_info(object: &SecretOrConfig) -> ObjectInfo<'_> {
     let name = object.spec.name.clone();
-    ObjectInfo { id: object.id.to_string(), name, labels: &object.spec.labels, meta: object.meta }
+    ObjectInfo {
+        id: object.id.to_string(),
+        name,
+        labels: &object.spec.labels,
+        meta: object.meta,
+    }
 }
 
 fn task_info(task: &Task) -> ObjectInfo<'_> {
-    ObjectInfo { id: task.id.to_string(), name: task.name(), labels: &task.service_labels, meta: task.meta }
+    ObjectInfo {
+        id: task.id.to_string(),
+        name: task.name(),
+        labels: &task.service_labels,
+        meta: task.meta,
+    }
 }
 
 /// Adds the task's state, service and node, so that `service` and `node` filters match it.
@@ -298,8 +413,16 @@ fn task_context(attributes: &mut Attributes, task: &Task) {
 }
 
 fn task_change(attributes: &mut Attributes, before: &Task, after: &Task) {
-    attributes.change("state", [before.status.state, after.status.state].map(Some), lowercase_name);
-    attributes.change("desiredstate", [before.desired, after.desired].map(Some), lowercase_name);
+    attributes.change(
+        "state",
+        [before.status.state, after.status.state].map(Some),
+        lowercase_name,
+    );
+    attributes.change(
+        "desiredstate",
+        [before.desired, after.desired].map(Some),
+        lowercase_name,
+    );
     if !after.status.error.is_empty() {
         attributes.set("error", &after.status.error);
     }

@@ -41,8 +41,11 @@ pub fn service_explanation(source: ServiceExplanation) -> types::ServiceExplanat
 }
 
 fn filter_result(source: NodeFilterResult) -> types::NodeFilterResult {
-    let node =
-        types::NodeFilterResult { node_id: source.node.to_string(), hostname: source.hostname, ..Default::default() };
+    let node = types::NodeFilterResult {
+        node_id: source.node.to_string(),
+        hostname: source.hostname,
+        ..Default::default()
+    };
     match source.rejection {
         None => node,
         Some(rejection) => types::NodeFilterResult {

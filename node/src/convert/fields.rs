@@ -29,11 +29,23 @@ fn create(
         types::decode(document.to_string().as_bytes()).map_err(|error| error.to_string())?;
     normalize_networking(&mut request).map_err(|error| error.to_string())?;
     let endpoints = request.networking_config.endpoints_config.values();
-    let networks: Result<_, _> =
-        endpoints.map(|settings| standalone_endpoint_spec(AttachmentNetwork::Bridge, settings)).collect();
-    let context = CreateContext { image: &Default::default(), settings, legacy, cgroup_version: 1 };
+    let networks: Result<_, _> = endpoints
+        .map(|settings| standalone_endpoint_spec(AttachmentNetwork::Bridge, settings))
+        .collect();
+    let context = CreateContext {
+        image: &Default::default(),
+        settings,
+        legacy,
+        cgroup_version: 1,
+    };
     let (spec, warnings) = standalone_spec("web".to_owned(), request, context).map_err(|error| error.to_string())?;
-    Ok((ContainerSpec { networks: networks.map_err(|error| error.to_string())?, ..spec }, warnings))
+    Ok((
+        ContainerSpec {
+            networks: networks.map_err(|error| error.to_string())?,
+            ..spec
+        },
+        warnings,
+    ))
 }
 
 fn create_with_defaults(document: &Value) -> Result<(ContainerSpec, Vec<String>), String> {
@@ -42,7 +54,10 @@ fn create_with_defaults(document: &Value) -> Result<(ContainerSpec, Vec<String>)
 
 /// Returns the spec without its copy of the request, so that only the fields that take effect are compared.
 fn container(document: &Value) -> Result<ContainerSpec, String> {
-    create_with_defaults(document).map(|(spec, _)| ContainerSpec { inspect_only: Value::Null, ..spec })
+    create_with_defaults(document).map(|(spec, _)| ContainerSpec {
+        inspect_only: Value::Null,
+        ..spec
+    })
 }
 
 fn inspect(spec: &ContainerSpec) -> ContainerInspect {
@@ -85,7 +100,11 @@ fn service_examples() -> Vec<Value> {
 
 /// Returns the leaves of a schema, by dotted path. `*` stands for a map key.
 fn rows(schema: Schema) -> Vec<(String, Handling)> {
-    let below = |prefix: String, schema| rows(schema).into_iter().map(move |(path, one)| (prefix.clone() + &path, one));
+    let below = |prefix: String, schema| {
+        rows(schema)
+            .into_iter()
+            .map(move |(path, one)| (prefix.clone() + &path, one))
+    };
     let expand = |&(name, handling): &(&str, Handling)| match handling {
         Handling::Object(schema) => below(format!("{name}."), schema).collect(),
         Handling::Map(schema) => below(format!("{name}.*."), schema).collect(),
@@ -115,16 +134,26 @@ fn requests(path: &str, values: &[Value]) -> Vec<Value> {
             _ => json!({ name: inner }),
         })
     };
-    values.iter().flat_map(|value| [wrap(value), wrap(&json!([value]))]).collect()
+    values
+        .iter()
+        .flat_map(|value| [wrap(value), wrap(&json!([value]))])
+        .collect()
 }
 
 fn check_rows<T: PartialEq>(schema: Schema, examples: &[Value], convert: fn(&Value) -> Result<T, String>) {
     assert_eq!(examples.iter().find_map(|example| convert(example).err()), None);
-    let non_zero = [json!("npipe"), json!(1), json!(true), json!({ "Name": "x", "File": "x", "Kind": "x" })];
+    let non_zero = [
+        json!("npipe"),
+        json!(1),
+        json!(true),
+        json!({ "Name": "x", "File": "x", "Kind": "x" }),
+    ];
     for (path, handling) in rows(schema) {
         let is_refused = |values: &[Value]| {
             let names_it = |message: String| message.contains(&format!("for {path}: Shoal "));
-            requests(&path, values).iter().any(|request| convert(request).err().is_some_and(names_it))
+            requests(&path, values)
+                .iter()
+                .any(|request| convert(request).err().is_some_and(names_it))
         };
         let listed = |values: &[&str]| values.iter().map(|value| json!(value)).collect::<Vec<_>>();
         let changes_the_model = |example: &Value| {
@@ -133,7 +162,10 @@ fn check_rows<T: PartialEq>(schema: Schema, examples: &[Value], convert: fn(&Val
             convert(&without) != convert(example)
         };
         if matches!(handling, Handling::Applied | Handling::AppliedOnly(_)) {
-            assert!(examples.iter().any(changes_the_model), "{path} is dropped, or no example sets it");
+            assert!(
+                examples.iter().any(changes_the_model),
+                "{path} is dropped, or no example sets it"
+            );
         }
         match handling {
             Handling::Refused => assert!(is_refused(&non_zero), "{path}"),
@@ -180,7 +212,13 @@ fn values_that_clients_send_by_default_are_accepted() {
         },
         "NetworkingConfig": { "EndpointsConfig": { "default": { "Links": null, "GwPriority": 0, "IPAMConfig": null } } },
     });
-    assert_eq!(container(&request).map(|spec| ContainerSpec { networks: Vec::new(), ..spec }), container(&json!({})));
+    assert_eq!(
+        container(&request).map(|spec| ContainerSpec {
+            networks: Vec::new(),
+            ..spec
+        }),
+        container(&json!({}))
+    );
     let privileges = json!({ "CredentialSpec": {}, "SELinuxContext": { "Disable": null, "User": null } });
     assert_eq!(
         service(&json!({ "TaskTemplate": { "ContainerSpec": { "Privileges": privileges } } })),
@@ -198,27 +236,45 @@ fn invalid_and_conflicting_container_values_are_refused_by_name() {
         (json!({ "Domainname": "a\rb" }), "Domainname"),
         (json!({ "User": "a\u{1b}b" }), "User"),
         (host(json!({ "GroupAdd": ["a\nb"] })), "HostConfig.GroupAdd"),
-        (host(json!({ "ExtraHosts": ["a\nb:10.0.0.1"] })), "HostConfig.ExtraHosts"),
+        (
+            host(json!({ "ExtraHosts": ["a\nb:10.0.0.1"] })),
+            "HostConfig.ExtraHosts",
+        ),
         (host(json!({ "Dns": ["10.0.0.1\nb"] })), "HostConfig.Dns"),
         (host(json!({ "DnsSearch": ["a\nb"] })), "HostConfig.DnsSearch"),
         (host(json!({ "DnsOptions": ["a\0b"] })), "HostConfig.DnsOptions"),
-        (host(json!({ "LogConfig": { "Config": { "tag": "a\nb" } } })), "HostConfig.LogConfig.Config"),
-        (json!({ "NetworkingConfig": endpoint(json!({ "Aliases": ["a\nb"] })) }), "EndpointConfig.Aliases"),
+        (
+            host(json!({ "LogConfig": { "Config": { "tag": "a\nb" } } })),
+            "HostConfig.LogConfig.Config",
+        ),
+        (
+            json!({ "NetworkingConfig": endpoint(json!({ "Aliases": ["a\nb"] })) }),
+            "EndpointConfig.Aliases",
+        ),
         (host(json!({ "MaskedPaths": ["proc"] })), "HostConfig.MaskedPaths"),
         (host(json!({ "Links": ["a:b\nc"] })), "HostConfig.Links"),
         (
             host(json!({ "Mounts": [{ "Type": "bind", "Source": "/a", "Target": "/a", "BindOptions": both }] })),
             "HostConfig.Mounts.BindOptions.ReadOnlyForceRecursive",
         ),
-        (json!({ "Domainname": "a", "HostConfig": { "UTSMode": "host" } }), "Domainname"),
-        (json!({ "NetworkDisabled": true, "HostConfig": { "NetworkMode": "host" } }), "NetworkDisabled"),
+        (
+            json!({ "Domainname": "a", "HostConfig": { "UTSMode": "host" } }),
+            "Domainname",
+        ),
+        (
+            json!({ "NetworkDisabled": true, "HostConfig": { "NetworkMode": "host" } }),
+            "NetworkDisabled",
+        ),
         (
             json!({ "HostConfig": { "NetworkMode": "host" }, "NetworkingConfig": endpoint(json!({ "Aliases": ["a"] })) }),
             "NetworkingConfig.EndpointsConfig",
         ),
     ] {
         let message = container(&request).unwrap_err();
-        assert!(message.contains(&format!("for {field}: ")) && !message.contains(char::is_control), "{message}");
+        assert!(
+            message.contains(&format!("for {field}: ")) && !message.contains(char::is_control),
+            "{message}"
+        );
     }
 }
 
@@ -231,33 +287,96 @@ fn errors_start_with_dockers_text() {
         (json!({ "Env": [""] }), "invalid environment variable: "),
         (json!({ "WorkingDir": "srv" }), "the working directory 'srv' is invalid"),
         (json!({ "Hostname": "h".repeat(65) }), "hostname \"hhh"),
-        (json!({ "Healthcheck": { "Interval": 999_999 } }), "Interval in Healthcheck cannot be less than 1ms"),
-        (json!({ "Healthcheck": { "StartPeriod": -1 } }), "StartPeriod in Healthcheck cannot be less than 1ms"),
-        (json!({ "Healthcheck": { "Retries": -1 } }), "Retries in Healthcheck cannot be negative"),
-        (json!({ "Hostname": "a", "HostConfig": joined }), "conflicting options: hostname and the network mode"),
-        (json!({ "ExposedPorts": { "80": {} }, "HostConfig": joined }), "conflicting options: port exposing"),
-        (json!({ "MacAddress": "02:00:00:00:00:07", "HostConfig": joined }), "conflicting options: mac-address"),
-        (host(json!({ "NetworkMode": "container:" })), "invalid network mode: invalid container format"),
-        (host(json!({ "NetworkMode": "host", "Links": ["a"] })), "conflicting options: host type networking"),
+        (
+            json!({ "Healthcheck": { "Interval": 999_999 } }),
+            "Interval in Healthcheck cannot be less than 1ms",
+        ),
+        (
+            json!({ "Healthcheck": { "StartPeriod": -1 } }),
+            "StartPeriod in Healthcheck cannot be less than 1ms",
+        ),
+        (
+            json!({ "Healthcheck": { "Retries": -1 } }),
+            "Retries in Healthcheck cannot be negative",
+        ),
+        (
+            json!({ "Hostname": "a", "HostConfig": joined }),
+            "conflicting options: hostname and the network mode",
+        ),
+        (
+            json!({ "ExposedPorts": { "80": {} }, "HostConfig": joined }),
+            "conflicting options: port exposing",
+        ),
+        (
+            json!({ "MacAddress": "02:00:00:00:00:07", "HostConfig": joined }),
+            "conflicting options: mac-address",
+        ),
+        (
+            host(json!({ "NetworkMode": "container:" })),
+            "invalid network mode: invalid container format",
+        ),
+        (
+            host(json!({ "NetworkMode": "host", "Links": ["a"] })),
+            "conflicting options: host type networking",
+        ),
         (host(json!({ "Links": ["a:b:c"] })), "bad format for links: a:b:c"),
         (host(json!({ "ExtraHosts": ["db"] })), "bad format for add-host: \"db\""),
-        (host(json!({ "ExtraHosts": ["db:x"] })), "invalid IP address in add-host: \"x\""),
+        (
+            host(json!({ "ExtraHosts": ["db:x"] })),
+            "invalid IP address in add-host: \"x\"",
+        ),
         (host(json!({ "IpcMode": "container:" })), "invalid IPC mode: container:"),
         (host(json!({ "PidMode": "private" })), "invalid PID mode: private"),
-        (host(json!({ "UTSMode": "container:db" })), "invalid UTS mode: container:db"),
-        (host(json!({ "CgroupnsMode": "own" })), "invalid cgroup namespace mode: own"),
-        (host(json!({ "SecurityOpt": ["seccomp"] })), "invalid --security-opt 1: \"seccomp\""),
-        (host(json!({ "SecurityOpt": ["no-new-privileges=maybe"] })), "invalid --security-opt 2: "),
-        (host(json!({ "SecurityOpt": ["label=type:web_t"] })), "invalid --security-opt 2: \"label=type:web_t\""),
-        (host(json!({ "Runtime": "runsc" })), "unknown or invalid runtime name: runsc"),
-        (host(json!({ "Isolation": "hyperv" })), "invalid isolation (hyperv): linux only supports 'default'"),
+        (
+            host(json!({ "UTSMode": "container:db" })),
+            "invalid UTS mode: container:db",
+        ),
+        (
+            host(json!({ "CgroupnsMode": "own" })),
+            "invalid cgroup namespace mode: own",
+        ),
+        (
+            host(json!({ "SecurityOpt": ["seccomp"] })),
+            "invalid --security-opt 1: \"seccomp\"",
+        ),
+        (
+            host(json!({ "SecurityOpt": ["no-new-privileges=maybe"] })),
+            "invalid --security-opt 2: ",
+        ),
+        (
+            host(json!({ "SecurityOpt": ["label=type:web_t"] })),
+            "invalid --security-opt 2: \"label=type:web_t\"",
+        ),
+        (
+            host(json!({ "Runtime": "runsc" })),
+            "unknown or invalid runtime name: runsc",
+        ),
+        (
+            host(json!({ "Isolation": "hyperv" })),
+            "invalid isolation (hyperv): linux only supports 'default'",
+        ),
         (host(json!({ "ShmSize": -1 })), "SHM size can not be less than 0"),
         (host(json!({ "CpuShares": -1 })), "invalid CPU shares (-1)"),
-        (host(json!({ "MemorySwap": 1 })), "You should always set the Memory limit"),
-        (host(json!({ "OomScoreAdj": 1001 })), "Invalid value 1001, range for oom score adj is [-1000, 1000]"),
-        (host(json!({ "RestartPolicy": { "Name": "often" } })), "invalid restart policy: unknown policy 'often'"),
-        (host(json!({ "RestartPolicy": { "MaximumRetryCount": 1 } })), "invalid restart policy: maximum retry count"),
-        (host(json!({ "Annotations": { "": "a" } })), "invalid Annotations: the empty string"),
+        (
+            host(json!({ "MemorySwap": 1 })),
+            "You should always set the Memory limit",
+        ),
+        (
+            host(json!({ "OomScoreAdj": 1001 })),
+            "Invalid value 1001, range for oom score adj is [-1000, 1000]",
+        ),
+        (
+            host(json!({ "RestartPolicy": { "Name": "often" } })),
+            "invalid restart policy: unknown policy 'often'",
+        ),
+        (
+            host(json!({ "RestartPolicy": { "MaximumRetryCount": 1 } })),
+            "invalid restart policy: maximum retry count",
+        ),
+        (
+            host(json!({ "Annotations": { "": "a" } })),
+            "invalid Annotations: the empty string",
+        ),
     ] {
         let message = container(&request).unwrap_err();
         assert!(message.starts_with(expected), "{request}: {message}");
@@ -267,14 +386,23 @@ fn errors_start_with_dockers_text() {
 #[test]
 fn settings_without_effect_cause_a_warning() {
     let warnings = |host: Value| create_with_defaults(&json!({ "HostConfig": host })).unwrap().1;
-    assert_eq!(warnings(json!({ "IpcMode": "host", "NetworkMode": "host", "VolumeDriver": "nfs" })), [""; 0]);
+    assert_eq!(
+        warnings(json!({ "IpcMode": "host", "NetworkMode": "host", "VolumeDriver": "nfs" })),
+        [""; 0]
+    );
     for (host, expected) in [
-        (json!({ "NetworkMode": "host", "PortBindings": { "80": [] } }), "Published ports are discarded"),
+        (
+            json!({ "NetworkMode": "host", "PortBindings": { "80": [] } }),
+            "Published ports are discarded",
+        ),
         (json!({ "IpcMode": "host", "ShmSize": 4096 }), "ShmSize has no effect"),
         (json!({ "KernelMemory": 1 }), "KernelMemory"),
         (json!({ "Cgroup": "container:db" }), "Cgroup has no effect"),
     ] {
-        assert!(matches!(&warnings(host)[..], [one] if one.starts_with(expected)), "{expected}");
+        assert!(
+            matches!(&warnings(host)[..], [one] if one.starts_with(expected)),
+            "{expected}"
+        );
     }
 }
 
@@ -282,14 +410,28 @@ fn settings_without_effect_cause_a_warning() {
 fn defaults_come_from_the_api_version_and_the_daemon() {
     let resolved = |host: Value, settings: &ContainerSettings, legacy| {
         let (spec, _) = create(&json!({ "HostConfig": host }), settings, legacy).unwrap();
-        (spec.ipc_mode == IpcMode::Shareable, spec.host_namespaces.cgroup, spec.shm_size)
+        (
+            spec.ipc_mode == IpcMode::Shareable,
+            spec.host_namespaces.cgroup,
+            spec.shm_size,
+        )
     };
     let (plain, current) = (ContainerSettings::default(), LegacyDefaults::default());
-    let custom =
-        ContainerSettings { shareable_ipc: true, host_cgroup_namespace: true, shm_size: Some(7), ..plain.clone() };
-    let old = LegacyDefaults { shareable_ipc: true, host_cgroupns_on_v1: true };
+    let custom = ContainerSettings {
+        shareable_ipc: true,
+        host_cgroup_namespace: true,
+        shm_size: Some(7),
+        ..plain.clone()
+    };
+    let old = LegacyDefaults {
+        shareable_ipc: true,
+        host_cgroupns_on_v1: true,
+    };
     assert_eq!(resolved(json!({}), &plain, current), (false, false, Some(64 << 20)));
-    assert_eq!(resolved(json!({ "Privileged": true }), &plain, current), (false, true, Some(64 << 20)));
+    assert_eq!(
+        resolved(json!({ "Privileged": true }), &plain, current),
+        (false, true, Some(64 << 20))
+    );
     assert_eq!(resolved(json!({}), &plain, old), (true, true, Some(64 << 20)));
     assert_eq!(resolved(json!({}), &custom, current), (true, true, Some(7)));
     let own = json!({ "IpcMode": "private", "CgroupnsMode": "private", "ShmSize": 9 });
@@ -315,7 +457,10 @@ fn endpoints_without_a_network_mode_replace_the_default_bridge() {
             .extend(names.iter().map(|name| ((*name).to_owned(), Default::default())));
         normalize_networking(&mut request).unwrap();
         assert_eq!(request.host_config.network_mode, expected_mode);
-        assert_eq!(request.networking_config.endpoints_config.keys().collect::<Vec<_>>(), expected_names);
+        assert_eq!(
+            request.networking_config.endpoints_config.keys().collect::<Vec<_>>(),
+            expected_names
+        );
     }
 }
 
@@ -326,9 +471,14 @@ fn inspect_repeats_the_request() {
         "Init": false, "Isolation": "default", "Runtime": "runc", "VolumeDriver": "nfs", "UsernsMode": "host",
         "ContainerIDFile": "/id", "CapAdd": [], "CapDrop": null, "SecurityOpt": ["label:disable"],
     });
-    fields.as_object_mut().unwrap().extend(without_effect.as_object().unwrap().clone());
+    fields
+        .as_object_mut()
+        .unwrap()
+        .extend(without_effect.as_object().unwrap().clone());
     let request = json!({ "AttachStdout": true, "StopTimeout": -1, "HostConfig": fields });
-    let ContainerInspect { config, host_config, .. } = inspect(&create_with_defaults(&request).unwrap().0);
+    let ContainerInspect {
+        config, host_config, ..
+    } = inspect(&create_with_defaults(&request).unwrap().0);
     assert_eq!((config.attach_stdout, config.stop_timeout), (true, Some(-1)));
     let shown = json!(host_config);
     for (name, value) in fields.as_object().unwrap() {
@@ -348,7 +498,10 @@ fn the_last_apparmor_option_wins() {
         let spec = container(&json!({ "HostConfig": { "SecurityOpt": options } })).unwrap();
         (spec.apparmor_profile, spec.privileges.apparmor_unconfined)
     };
-    assert_eq!(profile(&["apparmor=unconfined", "apparmor:web"]), (Some("web".to_owned()), false));
+    assert_eq!(
+        profile(&["apparmor=unconfined", "apparmor:web"]),
+        (Some("web".to_owned()), false)
+    );
     assert_eq!(profile(&["apparmor=web", "apparmor=unconfined"]), (None, true));
 }
 
@@ -356,9 +509,18 @@ fn the_last_apparmor_option_wins() {
 fn service_fields_that_would_have_no_effect_are_refused() {
     let seccomp = json!({ "Privileges": { "Seccomp": { "Profile": "e30=" } } });
     for (spec, field) in [
-        (json!({ "Mode": { "GlobalJob": {} }, "RollbackConfig": { "Parallelism": 2 } }), "RollbackConfig"),
-        (json!({ "Networks": [{ "Target": "a" }], "TaskTemplate": { "Networks": [{ "Target": "b" }] } }), "Networks"),
-        (json!({ "TaskTemplate": { "ContainerSpec": seccomp } }), "Seccomp.Profile"),
+        (
+            json!({ "Mode": { "GlobalJob": {} }, "RollbackConfig": { "Parallelism": 2 } }),
+            "RollbackConfig",
+        ),
+        (
+            json!({ "Networks": [{ "Target": "a" }], "TaskTemplate": { "Networks": [{ "Target": "b" }] } }),
+            "Networks",
+        ),
+        (
+            json!({ "TaskTemplate": { "ContainerSpec": seccomp } }),
+            "Seccomp.Profile",
+        ),
     ] {
         assert!(service(&spec).unwrap_err().contains(field), "{spec}");
     }
@@ -376,16 +538,29 @@ fn inspect_shows_the_mounts_of_a_container_from_format_version_1() {
     let spec =
         container(&json!({ "HostConfig": { "Binds": ["/a:/b:ro"], "Tmpfs": { "/c": "size=1m,noatime" } } })).unwrap();
     // Version 1 stored only `mounts`.
-    let stored = ContainerSpec { binds: Vec::new(), tmpfs: Default::default(), ..spec.clone() };
+    let stored = ContainerSpec {
+        binds: Vec::new(),
+        tmpfs: Default::default(),
+        ..spec.clone()
+    };
     let recreated = container(&json!({ "HostConfig": inspect(&stored).host_config })).unwrap();
     assert_eq!(recreated.mounts, spec.mounts);
 }
 
 /// Builds a Markdown table of the rows that are not simply applied. Adjacent rows with the same handling share a line.
 fn manual_table(schema: Schema) -> String {
-    let quoted = |names: &[&str]| names.iter().map(|name| format!("`{name}`")).collect::<Vec<_>>().join(", ");
+    let quoted = |names: &[&str]| {
+        names
+            .iter()
+            .map(|name| format!("`{name}`"))
+            .collect::<Vec<_>>()
+            .join(", ")
+    };
     let rows = rows(schema);
-    let rows: Vec<_> = rows.iter().map(|(path, one)| (path.rsplit_once('.').unwrap_or(("", path)), *one)).collect();
+    let rows: Vec<_> = rows
+        .iter()
+        .map(|(path, one)| (path.rsplit_once('.').unwrap_or(("", path)), *one))
+        .collect();
     let mut table = "| In | Fields | Handling |\n|---|---|---|\n".to_owned();
     for group in rows.chunk_by(|((left, _), one), ((right, _), other)| (left, one) == (right, other)) {
         let ((parent, _), handling) = group[0];
@@ -395,7 +570,11 @@ fn manual_table(schema: Schema) -> String {
             Handling::NoEffect(reason) => format!("Accepted without effect: {reason}"),
             _ => continue,
         };
-        let parent = if parent.is_empty() { "top level".to_owned() } else { quoted(&[parent]) };
+        let parent = if parent.is_empty() {
+            "top level".to_owned()
+        } else {
+            quoted(&[parent])
+        };
         let names: Vec<&str> = group.iter().map(|((_, name), _)| *name).collect();
         table.push_str(&format!("| {parent} | {} | {handling} |\n", quoted(&names)));
     }

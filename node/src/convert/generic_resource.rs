@@ -26,21 +26,35 @@ pub(super) fn reserved_generic(list: Vec<types::GenericResource>) -> Result<Reso
 /// Converts a service's reservations to their API form.
 pub(super) fn api_reserved_generic(resources: &Resources) -> Vec<types::GenericResource> {
     let counted = resources.generic.iter().map(|(kind, count)| discrete(kind, *count));
-    let units =
-        resources.named_generic.iter().flat_map(|(kind, names)| names.iter().map(move |name| named(kind, name)));
+    let units = resources
+        .named_generic
+        .iter()
+        .flat_map(|(kind, names)| names.iter().map(move |name| named(kind, name)));
     counted.chain(units).collect()
 }
 
 /// Builds an entry for `count` interchangeable units.
 fn discrete(kind: &str, count: u64) -> types::GenericResource {
     let value = i64::try_from(count).unwrap_or(i64::MAX);
-    let spec = types::DiscreteGenericResource { kind: kind.to_owned(), value };
-    types::GenericResource { discrete_resource_spec: Some(spec), ..types::GenericResource::default() }
+    let spec = types::DiscreteGenericResource {
+        kind: kind.to_owned(),
+        value,
+    };
+    types::GenericResource {
+        discrete_resource_spec: Some(spec),
+        ..types::GenericResource::default()
+    }
 }
 
 fn named(kind: &str, name: &str) -> types::GenericResource {
-    let spec = types::NamedGenericResource { kind: kind.to_owned(), value: name.to_owned() };
-    types::GenericResource { named_resource_spec: Some(spec), ..types::GenericResource::default() }
+    let spec = types::NamedGenericResource {
+        kind: kind.to_owned(),
+        value: name.to_owned(),
+    };
+    types::GenericResource {
+        named_resource_spec: Some(spec),
+        ..types::GenericResource::default()
+    }
 }
 
 /// Converts a node's or a task's generic resources to their API form.

@@ -72,17 +72,30 @@ impl Visitor<'_> {
     }
 
     fn service(&mut self, spec: &mut types::ServiceSpec) {
-        let UpdateConfig { parallelism, monitor, .. } = UpdateConfig::default();
+        let UpdateConfig {
+            parallelism, monitor, ..
+        } = UpdateConfig::default();
         let monitor = nanoseconds(monitor);
-        for (name, config) in [("UpdateConfig", &mut spec.update_config), ("RollbackConfig", &mut spec.rollback_config)]
-        {
-            if let Some(config) =
-                self.part(name, config, types::UpdateConfig { parallelism, monitor, ..Default::default() })
-            {
+        for (name, config) in [
+            ("UpdateConfig", &mut spec.update_config),
+            ("RollbackConfig", &mut spec.rollback_config),
+        ] {
+            if let Some(config) = self.part(
+                name,
+                config,
+                types::UpdateConfig {
+                    parallelism,
+                    monitor,
+                    ..Default::default()
+                },
+            ) {
                 self.field(&format!("{name}.Monitor"), &mut config.monitor, monitor);
             }
         }
-        let endpoint = types::EndpointSpec { mode: Some(types::EndpointMode::Vip), ports: Vec::new() };
+        let endpoint = types::EndpointSpec {
+            mode: Some(types::EndpointMode::Vip),
+            ports: Vec::new(),
+        };
         self.part("EndpointSpec", &mut spec.endpoint_spec, endpoint);
         self.task(&mut spec.task_template);
     }
@@ -92,7 +105,11 @@ impl Visitor<'_> {
             self.part("Limits", &mut resources.limits, Default::default());
             self.part("Reservations", &mut resources.reservations, Default::default());
         }
-        let policy = types::RestartPolicy { max_attempts: Some(0), window: Some(0), ..Default::default() };
+        let policy = types::RestartPolicy {
+            max_attempts: Some(0),
+            window: Some(0),
+            ..Default::default()
+        };
         if let Some(policy) = self.part("RestartPolicy", &mut task.restart_policy, policy) {
             self.part("RestartPolicy.Window", &mut policy.window, 0);
         }
@@ -106,8 +123,19 @@ impl Visitor<'_> {
         self.part("DNSConfig", &mut container.dns_config, Default::default());
         if let Some(privileges) = self.part("Privileges", &mut container.privileges, Default::default()) {
             let mode = || "default".to_owned();
-            self.part("Seccomp", &mut privileges.seccomp, types::SeccompOpts { mode: mode(), ..Default::default() });
-            self.part("AppArmor", &mut privileges.app_armor, types::AppArmorOpts { mode: mode() });
+            self.part(
+                "Seccomp",
+                &mut privileges.seccomp,
+                types::SeccompOpts {
+                    mode: mode(),
+                    ..Default::default()
+                },
+            );
+            self.part(
+                "AppArmor",
+                &mut privileges.app_armor,
+                types::AppArmorOpts { mode: mode() },
+            );
             // Shoal applies no SELinux labels, so only this record keeps the request to disable them.
             if let Some(context) = self.part("SELinuxContext", &mut privileges.selinux_context, Default::default()) {
                 self.field("SELinuxContext.Disable", &mut context.disable, true);
@@ -115,7 +143,10 @@ impl Visitor<'_> {
         }
         for mount in &mut container.mounts {
             let name = |options: &str| format!("{options} {}", mount.target);
-            let bind = types::BindOptions { propagation: "rprivate".to_owned(), ..Default::default() };
+            let bind = types::BindOptions {
+                propagation: "rprivate".to_owned(),
+                ..Default::default()
+            };
             self.part(&name("BindOptions"), &mut mount.bind_options, bind);
             self.part(&name("VolumeOptions"), &mut mount.volume_options, Default::default());
             self.part(&name("TmpfsOptions"), &mut mount.tmpfs_options, Default::default());

@@ -19,24 +19,39 @@ pub fn local_network_spec(request: types::NetworkCreateRequest) -> Result<LocalN
         name => LocalDriver::from_name(name).ok_or_else(|| ValidationError::unsupported("Driver", name))?,
     };
     if request.ingress {
-        return Err(ValidationError::new("Ingress", "true", "the ingress network must be an overlay network"));
+        return Err(ValidationError::new(
+            "Ingress",
+            "true",
+            "the ingress network must be an overlay network",
+        ));
     }
     let ipam = request.ipam.unwrap_or_default();
     if !matches!(ipam.driver.as_str(), "" | "default") {
         return Err(ValidationError::unsupported("IPAM.Driver", &ipam.driver));
     }
-    let configs: Vec<_> = ipam.config.into_iter().filter(|config| *config != types::IpamConfig::default()).collect();
+    let configs: Vec<_> = ipam
+        .config
+        .into_iter()
+        .filter(|config| *config != types::IpamConfig::default())
+        .collect();
     let reserved = reserved_addresses(&configs)?;
     let mut named: Vec<IpamConfig> = configs.into_iter().map(ipam_config).collect::<Result<_, _>>()?;
     named.sort_by_key(|config| config.subnet.address.is_ipv6());
     let mut named = named.into_iter();
     let first = named.next();
-    let config_from = request.config_from.map(|from| from.network).filter(|name| !name.is_empty());
+    let config_from = request
+        .config_from
+        .map(|from| from.network)
+        .filter(|name| !name.is_empty());
     Ok(LocalNetworkSpec {
         name: request.name,
         labels: request.labels.into_iter().collect(),
         // A config-only network has no driver. Networks that are created from it choose their own.
-        driver: if request.config_only { LocalDriver::default() } else { driver },
+        driver: if request.config_only {
+            LocalDriver::default()
+        } else {
+            driver
+        },
         options: request.options.into_iter().collect(),
         subnet: first.as_ref().map(|first| first.subnet),
         range: first.as_ref().and_then(|first| first.range),
@@ -57,7 +72,11 @@ pub fn local_network_spec(request: types::NetworkCreateRequest) -> Result<LocalN
 pub fn local_network_resource(view: LocalNetworkView, with_containers: bool) -> types::NetworkResource {
     let LocalNetworkView { record, members } = view;
     let reserved = |subnet: Cidr| {
-        let own = record.spec.reserved.iter().filter(move |(_, address)| subnet.contains(**address));
+        let own = record
+            .spec
+            .reserved
+            .iter()
+            .filter(move |(_, address)| subnet.contains(**address));
         own.map(|(name, address)| (name.clone(), address.to_string())).collect()
     };
     let ipam_entry = |subnet: Cidr, range: Option<Cidr>, gateway: Option<IpAddr>| types::IpamConfig {
@@ -66,10 +85,18 @@ pub fn local_network_resource(view: LocalNetworkView, with_containers: bool) -> 
         gateway: gateway.map(|gateway| gateway.to_string()).unwrap_or_default(),
         auxiliary_addresses: reserved(subnet),
     };
-    let chosen = record.subnets().map(|part| ipam_entry(part.subnet, part.range, Some(part.gateway)));
+    let chosen = record
+        .subnets()
+        .map(|part| ipam_entry(part.subnet, part.range, Some(part.gateway)));
     // A config-only network has only the subnets that its spec names.
-    let named = record.spec.specified_subnets().into_iter().filter(|_| record.spec.config_only);
-    let config: Vec<_> = chosen.chain(named.map(|part| ipam_entry(part.subnet, part.range, part.gateway))).collect();
+    let named = record
+        .spec
+        .specified_subnets()
+        .into_iter()
+        .filter(|_| record.spec.config_only);
+    let config: Vec<_> = chosen
+        .chain(named.map(|part| ipam_entry(part.subnet, part.range, part.gateway)))
+        .collect();
     let has = |ipv4: bool| record.spec.has_family(ipv4);
     let (enable_ipv4, enable_ipv6) = (has(true), has(false));
     let members = if with_containers { members } else { Default::default() };
@@ -78,12 +105,19 @@ pub fn local_network_resource(view: LocalNetworkView, with_containers: bool) -> 
         id: record.id.to_string(),
         created: timestamp(record.created_at),
         scope: "local".to_owned(),
-        driver: if record.spec.config_only { "null" } else { record.spec.driver.name() }.to_owned(),
+        driver: if record.spec.config_only {
+            "null"
+        } else {
+            record.spec.driver.name()
+        }
+        .to_owned(),
         enable_ipv4,
         enable_ipv6,
         ipam: api_ipam(config, record.spec.ipam_options),
         config_only: record.spec.config_only,
-        config_from: types::ConfigReferenceName { network: record.spec.config_from.unwrap_or_default() },
+        config_from: types::ConfigReferenceName {
+            network: record.spec.config_from.unwrap_or_default(),
+        },
         internal: record.spec.internal,
         attachable: record.spec.attachable,
         containers: members.into_iter().map(member).collect(),
@@ -98,12 +132,17 @@ pub fn local_network_resource(view: LocalNetworkView, with_containers: bool) -> 
 pub fn member((id, member): (String, LocalMember)) -> (String, types::EndpointResource) {
     let address_in = |ipv4: bool| {
         let mut own = std::iter::once(member.address).chain(member.ipv6);
-        own.find(|own| own.address.is_ipv4() == ipv4).map(|own| own.to_string()).unwrap_or_default()
+        own.find(|own| own.address.is_ipv4() == ipv4)
+            .map(|own| own.to_string())
+            .unwrap_or_default()
     };
     let endpoint = types::EndpointResource {
         name: member.names.into_iter().next().unwrap_or_default(),
         endpoint_id: id.clone(),
-        mac_address: member.mac.unwrap_or_else(|| MacAddress::from_ip(member.address.address)).to_string(),
+        mac_address: member
+            .mac
+            .unwrap_or_else(|| MacAddress::from_ip(member.address.address))
+            .to_string(),
         ipv4_address: address_in(true),
         ipv6_address: address_in(false),
     };
@@ -115,8 +154,14 @@ mod tests {
     use super::*;
 
     fn spec(config: types::IpamConfig) -> Result<LocalNetworkSpec, String> {
-        let ipam = types::Ipam { config: vec![config], ..types::Ipam::default() };
-        let request = types::NetworkCreateRequest { ipam: Some(ipam), ..types::NetworkCreateRequest::default() };
+        let ipam = types::Ipam {
+            config: vec![config],
+            ..types::Ipam::default()
+        };
+        let request = types::NetworkCreateRequest {
+            ipam: Some(ipam),
+            ..types::NetworkCreateRequest::default()
+        };
         local_network_spec(request).map_err(|error| error.to_string())
     }
 
@@ -130,9 +175,16 @@ mod tests {
         assert_eq!(spec(config("", "")).unwrap().subnet, None);
         let complete = spec(config("10.9.0.0/24", "10.9.0.254")).unwrap();
         assert_eq!(complete.gateway, "10.9.0.254".parse().ok());
-        assert!(spec(config("", "10.9.0.1")).unwrap_err().contains("no matching subnet for gateway 10.9.0.1"));
+        assert!(
+            spec(config("", "10.9.0.1"))
+                .unwrap_err()
+                .contains("no matching subnet for gateway 10.9.0.1")
+        );
         assert!(spec(config("10.9.0.0", "")).unwrap_err().contains("IPAM.Config.Subnet"));
-        let other = types::NetworkCreateRequest { driver: "weave".to_owned(), ..Default::default() };
+        let other = types::NetworkCreateRequest {
+            driver: "weave".to_owned(),
+            ..Default::default()
+        };
         assert!(local_network_spec(other).unwrap_err().to_string().contains("weave"));
     }
 
@@ -146,8 +198,14 @@ mod tests {
                 .collect(),
             ..types::IpamConfig::default()
         };
-        let configs = vec![config("fd07::/64", &[]), config("10.7.0.0/24", &[("router", "10.7.0.9")])];
-        let ipam = types::Ipam { config: configs, ..types::Ipam::default() };
+        let configs = vec![
+            config("fd07::/64", &[]),
+            config("10.7.0.0/24", &[("router", "10.7.0.9")]),
+        ];
+        let ipam = types::Ipam {
+            config: configs,
+            ..types::Ipam::default()
+        };
         let request = types::NetworkCreateRequest {
             driver: "macvlan".to_owned(),
             ipam: Some(ipam),

@@ -7,7 +7,13 @@ use super::validation::timestamp;
 
 #[must_use]
 pub fn api_move(view: MoveView) -> types::Move {
-    let MoveView { object, source_name, target_name, progress, obstacle } = view;
+    let MoveView {
+        object,
+        source_name,
+        target_name,
+        progress,
+        obstacle,
+    } = view;
     let (kind, name) = match &object.subject {
         MoveSubject::Container { name, .. } => ("container", name.clone()),
         MoveSubject::Task { service_name, slot, .. } => ("task", format!("{service_name}.{slot}")),
@@ -19,12 +25,22 @@ pub fn api_move(view: MoveView) -> types::Move {
         kind: kind.to_owned(),
         name,
         members: object.subject.members().to_vec(),
-        from: types::HostName { node_id: object.source.to_string(), hostname: source_name },
-        to: types::HostName { node_id: object.target.to_string(), hostname: target_name },
+        from: types::HostName {
+            node_id: object.source.to_string(),
+            hostname: source_name,
+        },
+        to: types::HostName {
+            node_id: object.target.to_string(),
+            hostname: target_name,
+        },
         phase: phase(object.phase),
         finished: object.is_finished(),
         idle: is_past_copying && object.subject.slot().is_some() && object.stopped.is_empty(),
-        progress: types::MoveProgress { total: progress.total, done: progress.done, sent: progress.sent },
+        progress: types::MoveProgress {
+            total: progress.total,
+            done: progress.done,
+            sent: progress.sent,
+        },
         error: object.error,
         obstacle,
     }

@@ -35,7 +35,11 @@ pub fn network_spec(request: types::NetworkCreateRequest) -> Result<NetworkSpec,
         return Err(ValidationError::unsupported("IPAM.Driver", &ipam.driver));
     }
     // A client may send an empty entry when the user set no IPAM options.
-    let configs: Vec<_> = ipam.config.into_iter().filter(|config| *config != types::IpamConfig::default()).collect();
+    let configs: Vec<_> = ipam
+        .config
+        .into_iter()
+        .filter(|config| *config != types::IpamConfig::default())
+        .collect();
     Ok(NetworkSpec {
         name: request.name,
         labels: request.labels.into_iter().collect(),
@@ -61,7 +65,11 @@ pub(super) fn families(ipv4: Option<bool>, ipv6: Option<bool>) -> Result<Address
         (true, false) => Ok(AddressFamilies::Ipv4),
         (true, true) => Ok(AddressFamilies::Both),
         (false, true) => Ok(AddressFamilies::Ipv6),
-        (false, false) => Err(ValidationError::new("EnableIPv4", "false", "IPv4 or IPv6 must be enabled")),
+        (false, false) => Err(ValidationError::new(
+            "EnableIPv4",
+            "false",
+            "IPv4 or IPv6 must be enabled",
+        )),
     }
 }
 
@@ -71,26 +79,46 @@ pub(super) fn reserved_addresses(configs: &[types::IpamConfig]) -> Result<BTreeM
         let invalid = |_| ValidationError::new("IPAM.Config.AuxiliaryAddresses", text, "expected an IP address");
         Ok((name.clone(), text.parse().map_err(invalid)?))
     };
-    configs.iter().flat_map(|config| &config.auxiliary_addresses).map(read).collect()
+    configs
+        .iter()
+        .flat_map(|config| &config.auxiliary_addresses)
+        .map(read)
+        .collect()
 }
 
 pub(super) fn ipam_config(config: types::IpamConfig) -> Result<IpamConfig, ValidationError> {
     let cidr = |field: &str, text: &str| {
-        text.parse::<Cidr>().map_err(|_| ValidationError::new(field, text, "expected a subnet such as 10.0.9.0/24"))
+        text.parse::<Cidr>()
+            .map_err(|_| ValidationError::new(field, text, "expected a subnet such as 10.0.9.0/24"))
     };
-    let gateway = if config.gateway.is_empty() { None } else { Some(config.gateway) };
-    let range = if config.ip_range.is_empty() { None } else { Some(config.ip_range) };
+    let gateway = if config.gateway.is_empty() {
+        None
+    } else {
+        Some(config.gateway)
+    };
+    let range = if config.ip_range.is_empty() {
+        None
+    } else {
+        Some(config.ip_range)
+    };
     if config.subnet.is_empty() {
-        let alone = range.map(|range| ("range", range)).or_else(|| gateway.map(|gateway| ("gateway", gateway)));
+        let alone = range
+            .map(|range| ("range", range))
+            .or_else(|| gateway.map(|gateway| ("gateway", gateway)));
         let (what, value) = alone.unwrap_or_default();
-        return Err(ValidationError::new("IPAM.Config.Subnet", "", format!("no matching subnet for {what} {value}")));
+        return Err(ValidationError::new(
+            "IPAM.Config.Subnet",
+            "",
+            format!("no matching subnet for {what} {value}"),
+        ));
     }
     Ok(IpamConfig {
         subnet: cidr("IPAM.Config.Subnet", &config.subnet)?,
         range: range.map(|range| cidr("IPAM.Config.IPRange", &range)).transpose()?,
         gateway: gateway
             .map(|text| {
-                text.parse().map_err(|_| ValidationError::new("IPAM.Config.Gateway", text, "expected an IP address"))
+                text.parse()
+                    .map_err(|_| ValidationError::new("IPAM.Config.Gateway", text, "expected an IP address"))
             })
             .transpose()?,
     })
@@ -100,12 +128,19 @@ pub(super) fn ipam_config(config: types::IpamConfig) -> Result<IpamConfig, Valid
 #[must_use]
 pub fn network_resource(network: Network) -> types::NetworkResource {
     let options = api_options(&network);
-    let config = network.subnets().map(|subnet| api_ipam_config(&network, subnet)).collect();
+    let config = network
+        .subnets()
+        .map(|subnet| api_ipam_config(&network, subnet))
+        .collect();
     let has = |ipv4: bool| network.subnets().any(|subnet| subnet.address.is_ipv4() == ipv4);
     let is_swarm_scoped = network.is_user_defined() || network.spec.ingress;
     let driver = network.spec.driver_name().to_owned();
     let (enable_ipv4, enable_ipv6) = (has(true) || network.subnet.is_none(), has(false));
-    let configuration = network.spec.per_host.map(|per_host| per_host.configuration).unwrap_or_default();
+    let configuration = network
+        .spec
+        .per_host
+        .map(|per_host| per_host.configuration)
+        .unwrap_or_default();
     types::NetworkResource {
         name: network.spec.name,
         id: network.id.to_string(),
@@ -126,21 +161,39 @@ pub fn network_resource(network: Network) -> types::NetworkResource {
 }
 
 pub(super) fn api_ipam(config: Vec<types::IpamConfig>, options: types::StringMap) -> types::Ipam {
-    types::Ipam { driver: "default".to_owned(), config, options: (!options.is_empty()).then_some(options) }
+    types::Ipam {
+        driver: "default".to_owned(),
+        config,
+        options: (!options.is_empty()).then_some(options),
+    }
 }
 
 fn api_options(network: &Network) -> types::StringMap {
-    let vni = network.vni.map(|vni| ("com.docker.network.driver.overlay.vxlanid_list".to_owned(), vni.to_string()));
+    let vni = network.vni.map(|vni| {
+        (
+            "com.docker.network.driver.overlay.vxlanid_list".to_owned(),
+            vni.to_string(),
+        )
+    });
     network.spec.driver_options.clone().into_iter().chain(vni).collect()
 }
 
 fn api_ipam_config(network: &Network, subnet: Cidr) -> types::IpamConfig {
-    let reserved = network.spec.reserved.iter().filter(|(_, address)| subnet.contains(**address));
+    let reserved = network
+        .spec
+        .reserved
+        .iter()
+        .filter(|(_, address)| subnet.contains(**address));
     types::IpamConfig {
         subnet: subnet.to_string(),
         ip_range: network.range(subnet).map(|range| range.to_string()).unwrap_or_default(),
-        gateway: network.gateway(subnet).map(|gateway| gateway.to_string()).unwrap_or_default(),
-        auxiliary_addresses: reserved.map(|(name, address)| (name.clone(), address.to_string())).collect(),
+        gateway: network
+            .gateway(subnet)
+            .map(|gateway| gateway.to_string())
+            .unwrap_or_default(),
+        auxiliary_addresses: reserved
+            .map(|(name, address)| (name.clone(), address.to_string()))
+            .collect(),
     }
 }
 
@@ -188,13 +241,28 @@ pub fn task_endpoint(endpoint: TaskEndpoint) -> types::TaskEndpoint {
 /// Converts a network to the form that is embedded in a task's attachments.
 pub(super) fn attached_network(network: &Network) -> types::SwarmNetwork {
     let api_meta = meta(network.meta);
-    let driver = types::Driver { name: network.spec.driver_name().to_owned(), options: api_options(network) };
+    let driver = types::Driver {
+        name: network.spec.driver_name().to_owned(),
+        options: api_options(network),
+    };
     let config = |subnet: Cidr| {
-        let types::IpamConfig { subnet, ip_range, gateway, .. } = api_ipam_config(network, subnet);
-        types::SwarmIpamConfig { subnet, range: ip_range, gateway }
+        let types::IpamConfig {
+            subnet,
+            ip_range,
+            gateway,
+            ..
+        } = api_ipam_config(network, subnet);
+        types::SwarmIpamConfig {
+            subnet,
+            range: ip_range,
+            gateway,
+        }
     };
     let ipam = types::SwarmIpamOptions {
-        driver: types::Driver { name: "default".to_owned(), options: network.spec.ipam_options.clone() },
+        driver: types::Driver {
+            name: "default".to_owned(),
+            options: network.spec.ipam_options.clone(),
+        },
         configs: network.subnets().map(config).collect(),
     };
     types::SwarmNetwork {

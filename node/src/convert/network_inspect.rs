@@ -16,12 +16,19 @@ use shoal_proto::model::{
 #[must_use]
 pub fn assigned_network(id: NetworkId, network: &NetworkAssignment) -> types::NetworkResource {
     let mut options = types::StringMap::new();
-    options.insert("com.docker.network.driver.overlay.vxlanid_list".to_owned(), network.vni.to_string());
+    options.insert(
+        "com.docker.network.driver.overlay.vxlanid_list".to_owned(),
+        network.vni.to_string(),
+    );
     if network.encrypted {
         options.insert("encrypted".to_owned(), String::new());
     }
     let config = |subnet: Cidr| {
-        let range = network.ipam.iter().find(|config| config.subnet == subnet).and_then(|config| config.range);
+        let range = network
+            .ipam
+            .iter()
+            .find(|config| config.subnet == subnet)
+            .and_then(|config| config.range);
         let gateway = IpamConfig::gateway_of(&network.ipam, subnet);
         types::IpamConfig {
             subnet: subnet.to_string(),
@@ -55,11 +62,21 @@ pub fn network_containers(id: NetworkId, containers: &[ContainerView]) -> BTreeM
     let network = id.to_string();
     let running = containers.iter().filter(|view| view.state.is_running());
     let attached = running.filter_map(|view| {
-        let interface = view.record.network.interfaces.iter().find(|interface| interface.network == network)?;
+        let interface = view
+            .record
+            .network
+            .interfaces
+            .iter()
+            .find(|interface| interface.network == network)?;
         Some((view, interface))
     });
     let address_in = attached.map(|(view, interface): (&ContainerView, &ContainerInterface)| {
-        let address_in = |ipv4: bool| interface.address_in(ipv4).map(|address| address.to_string()).unwrap_or_default();
+        let address_in = |ipv4: bool| {
+            interface
+                .address_in(ipv4)
+                .map(|address| address.to_string())
+                .unwrap_or_default()
+        };
         let endpoint = types::EndpointResource {
             name: view.record.name.clone(),
             // A container has one endpoint per network, which uses the container's ID.
@@ -76,10 +93,15 @@ pub fn network_containers(id: NetworkId, containers: &[ContainerView]) -> BTreeM
 /// Returns the nodes that participate in a network, including this one if it does.
 #[must_use]
 pub fn network_peers(id: NetworkId, own: (NodeId, IpAddr), assignments: &AssignmentSet) -> Vec<types::NetworkPeer> {
-    let peer = |node: NodeId, address: IpAddr| types::NetworkPeer { name: node.to_string(), ip: address.to_string() };
+    let peer = |node: NodeId, address: IpAddr| types::NetworkPeer {
+        name: node.to_string(),
+        ip: address.to_string(),
+    };
     let own = assignments.networks.contains_key(&id).then(|| peer(own.0, own.1));
     let others = assignments.peers.iter().filter(|((network, _), _)| *network == id);
-    own.into_iter().chain(others.map(|((_, node), endpoints)| peer(*node, endpoints.host))).collect()
+    own.into_iter()
+        .chain(others.map(|((_, node), endpoints)| peer(*node, endpoints.host)))
+        .collect()
 }
 
 /// Returns the services on a network, with their starting and running tasks.
@@ -93,29 +115,49 @@ pub fn network_services(
     let hosts: BTreeMap<NodeId, &Node> = nodes.iter().map(|view| (view.node.id, &view.node)).collect();
     let entries = services.iter().filter(|view| is_on(view, network, tasks)).map(|view| {
         let service = &view.service;
-        let vip = service.endpoint.virtual_ips.iter().find(|vip| vip.network == network.id);
+        let vip = service
+            .endpoint
+            .virtual_ips
+            .iter()
+            .find(|vip| vip.network == network.id);
         let of_service = tasks.iter().filter(|task| task.service == service.id);
-        let ports = service.endpoint.ports.iter().filter(|port| port.mode == PublishMode::Ingress);
+        let ports = service
+            .endpoint
+            .ports
+            .iter()
+            .filter(|port| port.mode == PublishMode::Ingress);
         let entries = types::NetworkService {
             vip: vip.map(|vip| vip.address.address.to_string()).unwrap_or_default(),
             ports: ports
                 .map(|port| format!("Target: {}, Publish: {}", port.target_port, port.published_port))
                 .collect(),
             local_lb_index: 0,
-            tasks: of_service.filter_map(|task| network_task(view, task, network.id, &hosts)).collect(),
+            tasks: of_service
+                .filter_map(|task| network_task(view, task, network.id, &hosts))
+                .collect(),
         };
         (service.spec.name.clone(), entries)
     });
-    let standalone_endpoints: Vec<_> =
-        nodes.iter().flat_map(|view| standalone_containers(&view.node, network.id)).collect();
+    let standalone_endpoints: Vec<_> = nodes
+        .iter()
+        .flat_map(|view| standalone_containers(&view.node, network.id))
+        .collect();
     // As in Docker, standalone containers are listed under a service with an empty name.
-    let unnamed = types::NetworkService { tasks: standalone_endpoints, ..types::NetworkService::default() };
-    entries.chain((!unnamed.tasks.is_empty()).then(|| (String::new(), unnamed))).collect()
+    let unnamed = types::NetworkService {
+        tasks: standalone_endpoints,
+        ..types::NetworkService::default()
+    };
+    entries
+        .chain((!unnamed.tasks.is_empty()).then(|| (String::new(), unnamed)))
+        .collect()
 }
 
 /// Returns a node's standalone containers that have an address on the network.
 fn standalone_containers(node: &Node, network: NetworkId) -> impl Iterator<Item = types::NetworkServiceTask> {
-    let attached = node.attachments.values().filter(move |attachment| attachment.spec.network == network);
+    let attached = node
+        .attachments
+        .values()
+        .filter(move |attachment| attachment.spec.network == network);
     attached.filter_map(|attachment| {
         Some(types::NetworkServiceTask {
             name: attachment.spec.names.first().cloned().unwrap_or_default(),
@@ -130,20 +172,32 @@ fn standalone_containers(node: &Node, network: NetworkId) -> impl Iterator<Item 
 #[must_use]
 pub fn is_used(network: &Network, services: &[ServiceView], tasks: &[Task], nodes: &[NodeView]) -> bool {
     services.iter().any(|view| is_on(view, network, tasks))
-        || nodes.iter().any(|view| standalone_containers(&view.node, network.id).next().is_some())
+        || nodes
+            .iter()
+            .any(|view| standalone_containers(&view.node, network.id).next().is_some())
 }
 
 fn is_on(view: &ServiceView, network: &Network, tasks: &[Task]) -> bool {
     let service = &view.service;
     let id = network.id.to_string();
-    let in_spec = service.spec.task.networks.iter().any(|spec| spec.target == id || spec.target == network.spec.name);
+    let in_spec = service
+        .spec
+        .task
+        .networks
+        .iter()
+        .any(|spec| spec.target == id || spec.target == network.spec.name);
     let has_vip = service.endpoint.virtual_ips.iter().any(|vip| vip.network == network.id);
-    let mut own = tasks.iter().filter(|task| task.service == service.id && task.desired <= TaskState::Running);
+    let mut own = tasks
+        .iter()
+        .filter(|task| task.service == service.id && task.desired <= TaskState::Running);
     in_spec || has_vip || own.any(|task| attachment(task, network.id).is_some())
 }
 
 fn attachment(task: &Task, network: NetworkId) -> Option<Cidr> {
-    task.attachments.iter().find(|attachment| attachment.network == network).map(|attachment| attachment.address)
+    task.attachments
+        .iter()
+        .find(|attachment| attachment.network == network)
+        .map(|attachment| attachment.address)
 }
 
 fn network_task(
@@ -155,12 +209,18 @@ fn network_task(
     let is_started = matches!(task.status.state, TaskState::Starting | TaskState::Running);
     let address = attachment(task, network).filter(|_| is_started)?;
     let host = &hosts.get(&task.node?)?.status;
-    let state = EndpointState::for_task(task, Some(&view.service), host.state != NodeState::Down).as_str().to_owned();
+    let state = EndpointState::for_task(task, Some(&view.service), host.state != NodeState::Down)
+        .as_str()
+        .to_owned();
     Some(types::NetworkServiceTask {
         name: task.name(),
         endpoint_id: task.status.container_id.clone().unwrap_or_default(),
         endpoint_ip: address.address.to_string(),
-        info: [("Host IP".to_owned(), host.address.clone()), ("State".to_owned(), state)].into(),
+        info: [
+            ("Host IP".to_owned(), host.address.clone()),
+            ("State".to_owned(), state),
+        ]
+        .into(),
     })
 }
 
@@ -175,19 +235,37 @@ mod tests {
     use crate::convert::testing::{node, service, task};
 
     fn network() -> Network {
-        let spec = NetworkSpec { name: "net".to_owned(), ..NetworkSpec::default() };
+        let spec = NetworkSpec {
+            name: "net".to_owned(),
+            ..NetworkSpec::default()
+        };
         let subnet = "10.0.1.0/24".parse().ok();
         let (id, extra_subnets) = (NetworkId::from_random(9), Vec::new());
-        Network { id, meta: Meta::default(), spec, subnet, extra_subnets, vni: Some(4097) }
+        Network {
+            id,
+            meta: Meta::default(),
+            spec,
+            subnet,
+            extra_subnets,
+            vni: Some(4097),
+        }
     }
 
     fn view() -> ServiceView {
-        ServiceView { service: service(), status: ServiceStatus::default(), schedule: None }
+        ServiceView {
+            service: service(),
+            status: ServiceStatus::default(),
+            schedule: None,
+        }
     }
 
     fn on_network(state: TaskState) -> Task {
         let address = "10.0.1.3/24".parse().unwrap();
-        let attachment = NetworkAttachment { network: network().id, address, aliases: Vec::new() };
+        let attachment = NetworkAttachment {
+            network: network().id,
+            address,
+            aliases: Vec::new(),
+        };
         let mut task = task(state);
         task.attachments.push(attachment);
         task.status.container_id = Some("c1".to_owned());
@@ -198,10 +276,17 @@ mod tests {
     fn service_lists_its_started_tasks() {
         let mut attached = view();
         let address = "10.0.1.2/24".parse().unwrap();
-        attached.service.endpoint.virtual_ips.push(VirtualIp { network: network().id, address });
+        attached.service.endpoint.virtual_ips.push(VirtualIp {
+            network: network().id,
+            address,
+        });
         let mut host = node();
         host.status.address = "192.0.2.7".to_owned();
-        let nodes = [NodeView { node: host, leader: false, reachability: Reachability::Unknown }];
+        let nodes = [NodeView {
+            node: host,
+            leader: false,
+            reachability: Reachability::Unknown,
+        }];
         let tasks = [on_network(TaskState::Running)];
         let services = network_services(&network(), &[attached.clone()], &tasks, &nodes);
         let json = serde_json::to_string(&services).unwrap();
@@ -226,16 +311,29 @@ mod tests {
         let network = network();
         assert!(!is_used(&network, &[view()], &[task(TaskState::Running)], &[]));
         let mut host = node();
-        let spec =
-            AttachmentSpec { network: network.id, container: "c".into(), names: vec!["box".into()], address: None };
+        let spec = AttachmentSpec {
+            network: network.id,
+            container: "c".into(),
+            names: vec!["box".into()],
+            address: None,
+        };
         let allocation = AttachmentAllocation::Allocated("10.0.1.9/24".parse().unwrap());
-        host.attachments.insert(AttachmentId::from_random(1), StandaloneAttachment { spec, allocation });
-        let nodes = [NodeView { node: host, leader: false, reachability: Reachability::Unknown }];
+        host.attachments
+            .insert(AttachmentId::from_random(1), StandaloneAttachment { spec, allocation });
+        let nodes = [NodeView {
+            node: host,
+            leader: false,
+            reachability: Reachability::Unknown,
+        }];
         assert!(is_used(&network, &[], &[], &nodes));
         assert_eq!(network_services(&network, &[], &[], &nodes)[""].tasks[0].name, "box");
         for target in [network.id.to_string(), "net".to_owned()] {
             let mut with_network = view();
-            let spec = NetworkAttachmentSpec { target, aliases: Vec::new(), driver_options: Default::default() };
+            let spec = NetworkAttachmentSpec {
+                target,
+                aliases: Vec::new(),
+                driver_options: Default::default(),
+            };
             with_network.service.spec.task.networks.push(spec);
             assert!(is_used(&network, &[with_network], &[], &[]));
         }
@@ -250,7 +348,11 @@ mod tests {
 
     #[test]
     fn peers_are_the_nodes_on_the_network() {
-        let (own, other, host) = (NodeId::from_random(1), NodeId::from_random(2), "192.0.2.2".parse().unwrap());
+        let (own, other, host) = (
+            NodeId::from_random(1),
+            NodeId::from_random(2),
+            "192.0.2.2".parse().unwrap(),
+        );
         let mut assignments = AssignmentSet::default();
         let endpoints = PeerEndpoints {
             host,

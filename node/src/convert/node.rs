@@ -35,7 +35,10 @@ pub fn node(view: NodeView, roots: &RootCas) -> types::Node {
     };
     let leader = view.leader;
     let description = node.description;
-    let plugin = |plugin: shoal_proto::model::Plugin| types::PluginDescription { kind: plugin.kind, name: plugin.name };
+    let plugin = |plugin: shoal_proto::model::Plugin| types::PluginDescription {
+        kind: plugin.kind,
+        name: plugin.name,
+    };
     types::Node {
         id: node.id.to_string(),
         version: api_meta.version,
@@ -53,7 +56,10 @@ pub fn node(view: NodeView, roots: &RootCas) -> types::Node {
         description: types::NodeDescription {
             csi_info: description.csi.into_iter().map(api_csi_info).collect(),
             hostname: description.hostname,
-            platform: types::Platform { architecture: description.platform.architecture, os: description.platform.os },
+            platform: types::Platform {
+                architecture: description.platform.architecture,
+                os: description.platform.os,
+            },
             resources: types::Resources {
                 nano_cpus: description.resources.nano_cpus,
                 memory_bytes: description.resources.memory_bytes,
@@ -93,5 +99,8 @@ fn pressured_resources(pressure: NodePressure) -> Vec<String> {
         ("disk", pressure.disk),
         (types::NodeStatus::DISK_SPACE, pressure.disk_space),
     ];
-    all.iter().filter(|(_, is_short)| *is_short).map(|(name, _)| (*name).to_owned()).collect()
+    all.iter()
+        .filter(|(_, is_short)| *is_short)
+        .map(|(name, _)| (*name).to_owned())
+        .collect()
 }

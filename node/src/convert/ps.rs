@@ -49,7 +49,11 @@ const AUX: &str = "user,pid,%cpu,%mem,vsz,rss,tty,stat,start,time,command";
 fn columns(arguments: &str) -> Result<Vec<&'static Column>, ValidationError> {
     let invalid = |value: &str| {
         let known: Vec<&str> = COLUMNS.iter().flat_map(|column| column.names).copied().collect();
-        ValidationError::new("ps_args", value, format!("expected -ef, aux, or -o with any of {}", known.join(", ")))
+        ValidationError::new(
+            "ps_args",
+            value,
+            format!("expected -ef, aux, or -o with any of {}", known.join(", ")),
+        )
     };
     let (mut format, mut selected) = (FULL_FORMAT, Vec::new());
     let mut words = arguments.split_whitespace();
@@ -59,7 +63,9 @@ fn columns(arguments: &str) -> Result<Vec<&'static Column>, ValidationError> {
             continue;
         }
         let letters = word.strip_prefix('-').unwrap_or(word);
-        let (flags, list) = letters.split_once('o').map_or((letters, None), |(flags, list)| (flags, Some(list)));
+        let (flags, list) = letters
+            .split_once('o')
+            .map_or((letters, None), |(flags, list)| (flags, Some(list)));
         // Apart from `u`, these select processes or the width, and the list is always complete.
         if !flags.chars().all(|flag| "Aaefuwx".contains(flag)) {
             return Err(invalid(arguments));
@@ -71,16 +77,45 @@ fn columns(arguments: &str) -> Result<Vec<&'static Column>, ValidationError> {
             None => {}
         }
     }
-    let selected = if selected.is_empty() { format.to_owned() } else { selected.join(",") };
-    let column = |name: &str| COLUMNS.iter().find(|column| column.names.contains(&name)).ok_or_else(|| invalid(name));
-    selected.split(',').filter(|name| !name.is_empty()).map(column).collect()
+    let selected = if selected.is_empty() {
+        format.to_owned()
+    } else {
+        selected.join(",")
+    };
+    let column = |name: &str| {
+        COLUMNS
+            .iter()
+            .find(|column| column.names.contains(&name))
+            .ok_or_else(|| invalid(name))
+    };
+    selected
+        .split(',')
+        .filter(|name| !name.is_empty())
+        .map(column)
+        .collect()
 }
 
 const COLUMNS: &[Column] = &[
-    Column { names: &["uid"], title: "UID", show: user_name },
-    Column { names: &["user", "euser"], title: "USER", show: user_name },
-    Column { names: &["pid"], title: "PID", show: |process, _| process.pid.to_string() },
-    Column { names: &["ppid"], title: "PPID", show: |process, _| process.parent.to_string() },
+    Column {
+        names: &["uid"],
+        title: "UID",
+        show: user_name,
+    },
+    Column {
+        names: &["user", "euser"],
+        title: "USER",
+        show: user_name,
+    },
+    Column {
+        names: &["pid"],
+        title: "PID",
+        show: |process, _| process.pid.to_string(),
+    },
+    Column {
+        names: &["ppid"],
+        title: "PPID",
+        show: |process, _| process.parent.to_string(),
+    },
     Column {
         names: &["c"],
         title: "C",
@@ -96,18 +131,66 @@ const COLUMNS: &[Column] = &[
         title: "%MEM",
         show: |process, context| format!("{:.1}", memory_share(process, context)),
     },
-    Column { names: &["vsz", "vsize"], title: "VSZ", show: |process, _| (process.virtual_memory / 1024).to_string() },
-    Column { names: &["rss", "rssize"], title: "RSS", show: |process, _| (process.resident_memory / 1024).to_string() },
-    Column { names: &["nlwp"], title: "NLWP", show: |process, _| process.threads.to_string() },
-    Column { names: &["stat", "state", "s"], title: "STAT", show: |process, _| process.state.to_string() },
-    Column { names: &["stime"], title: "STIME", show: start_time },
-    Column { names: &["start", "start_time"], title: "START", show: start_time },
-    Column { names: &["etime"], title: "ELAPSED", show: |process, context| format_duration(age(process, context)) },
-    Column { names: &["tty", "tt"], title: "TTY", show: terminal },
-    Column { names: &["time", "cputime"], title: "TIME", show: |process, _| format_duration(process.cpu_time) },
-    Column { names: &["comm", "ucmd"], title: "COMMAND", show: |process, _| process.name.clone() },
-    Column { names: &["cmd"], title: "CMD", show: |process, _| process.command.clone() },
-    Column { names: &["command", "args"], title: "COMMAND", show: |process, _| process.command.clone() },
+    Column {
+        names: &["vsz", "vsize"],
+        title: "VSZ",
+        show: |process, _| (process.virtual_memory / 1024).to_string(),
+    },
+    Column {
+        names: &["rss", "rssize"],
+        title: "RSS",
+        show: |process, _| (process.resident_memory / 1024).to_string(),
+    },
+    Column {
+        names: &["nlwp"],
+        title: "NLWP",
+        show: |process, _| process.threads.to_string(),
+    },
+    Column {
+        names: &["stat", "state", "s"],
+        title: "STAT",
+        show: |process, _| process.state.to_string(),
+    },
+    Column {
+        names: &["stime"],
+        title: "STIME",
+        show: start_time,
+    },
+    Column {
+        names: &["start", "start_time"],
+        title: "START",
+        show: start_time,
+    },
+    Column {
+        names: &["etime"],
+        title: "ELAPSED",
+        show: |process, context| format_duration(age(process, context)),
+    },
+    Column {
+        names: &["tty", "tt"],
+        title: "TTY",
+        show: terminal,
+    },
+    Column {
+        names: &["time", "cputime"],
+        title: "TIME",
+        show: |process, _| format_duration(process.cpu_time),
+    },
+    Column {
+        names: &["comm", "ucmd"],
+        title: "COMMAND",
+        show: |process, _| process.name.clone(),
+    },
+    Column {
+        names: &["cmd"],
+        title: "CMD",
+        show: |process, _| process.command.clone(),
+    },
+    Column {
+        names: &["command", "args"],
+        title: "COMMAND",
+        show: |process, _| process.command.clone(),
+    },
 ];
 
 /// Looks the user up in the host's user database.
@@ -117,7 +200,9 @@ fn user_name(process: &Process, _: PsContext) -> String {
 }
 
 fn terminal(process: &Process, _: PsContext) -> String {
-    process.terminal.map_or_else(|| "?".to_owned(), |number| format!("pts/{number}"))
+    process
+        .terminal
+        .map_or_else(|| "?".to_owned(), |number| format!("pts/{number}"))
 }
 
 fn age(process: &Process, context: PsContext) -> Duration {
@@ -127,7 +212,11 @@ fn age(process: &Process, context: PsContext) -> Duration {
 /// Returns the average CPU usage since the process started, as a percentage of one CPU.
 fn cpu_share(process: &Process, context: PsContext) -> f64 {
     let age = age(process, context).as_secs_f64();
-    if age > 0.0 { 100.0 * process.cpu_time.as_secs_f64() / age } else { 0.0 }
+    if age > 0.0 {
+        100.0 * process.cpu_time.as_secs_f64() / age
+    } else {
+        0.0
+    }
 }
 
 fn memory_share(process: &Process, context: PsContext) -> f64 {
@@ -178,7 +267,10 @@ mod tests {
             name: "sleep".into(),
             command: "sleep 10".into(),
         };
-        let context = PsContext { now: Timestamp(1_700_200_000 * SECOND), memory: 100 << 20 };
+        let context = PsContext {
+            now: Timestamp(1_700_200_000 * SECOND),
+            memory: 100 << 20,
+        };
         let list = process_list(arguments, &[process], context).map_err(|error| error.to_string())?;
         Ok(format!("{}\n{}", list.titles.join(" "), list.processes[0].join(" ")))
     }
@@ -186,7 +278,10 @@ mod tests {
     #[test]
     fn columns_match_ps() {
         for (arguments, expected) in [
-            ("", "UID PID PPID C STIME TTY TIME CMD\nroot 42 7 45 Nov14 pts/1 1-01:01:01 sleep 10"),
+            (
+                "",
+                "UID PID PPID C STIME TTY TIME CMD\nroot 42 7 45 Nov14 pts/1 1-01:01:01 sleep 10",
+            ),
             (
                 "aux",
                 "USER PID %CPU %MEM VSZ RSS TTY STAT START TIME COMMAND\n\
@@ -203,7 +298,10 @@ mod tests {
             assert_eq!(render(arguments).unwrap(), render(same).unwrap());
         }
         for arguments in ["--forest", "--sort", "-o", "-o colour", "-L"] {
-            assert!(render(arguments).unwrap_err().contains("-ef, aux, or -o"), "{arguments}");
+            assert!(
+                render(arguments).unwrap_err().contains("-ef, aux, or -o"),
+                "{arguments}"
+            );
         }
     }
 }

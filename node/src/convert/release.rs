@@ -21,22 +21,58 @@ pub fn release_policy(options: &ReleaseOptions) -> ReleasePolicy {
         keeps_secrets: options.keep_secrets,
         keeps_failed: options.keep_failed,
         is_compose: options.compose,
-        monitor: if options.compose { Duration::ZERO } else { Duration::from_nanos(options.monitor) },
+        monitor: if options.compose {
+            Duration::ZERO
+        } else {
+            Duration::from_nanos(options.monitor)
+        },
         timeout: (options.timeout > 0).then(|| Duration::from_nanos(options.timeout)),
     }
 }
 
 #[must_use]
 pub fn one_off(spec: OneOffSpec) -> OneOff {
-    let OneOffSpec { image, command, args, user, dir, env, privileged, tty, open_stdin, fresh_volumes } = spec;
-    OneOff { image, command, args, user, dir, env, privileged, tty, open_stdin, fresh_volumes }
+    let OneOffSpec {
+        image,
+        command,
+        args,
+        user,
+        dir,
+        env,
+        privileged,
+        tty,
+        open_stdin,
+        fresh_volumes,
+    } = spec;
+    OneOff {
+        image,
+        command,
+        args,
+        user,
+        dir,
+        env,
+        privileged,
+        tty,
+        open_stdin,
+        fresh_volumes,
+    }
 }
 
 #[must_use]
 pub fn api_revision(view: RevisionView, with_changes: bool) -> types::Revision {
-    let RevisionView { revision, entries, networks, actions, warnings, homes } = view;
+    let RevisionView {
+        revision,
+        entries,
+        networks,
+        actions,
+        warnings,
+        homes,
+    } = view;
     let ran_job = |entry: &RevisionEntry| {
-        let is_job = entry.after.as_ref().is_some_and(|spec| spec.mode.is_job() && !spec.labels.contains_key(SCHEDULE));
+        let is_job = entry
+            .after
+            .as_ref()
+            .is_some_and(|spec| spec.mode.is_job() && !spec.labels.contains_key(SCHEDULE));
         (is_job && entry.is_applied()) || (!entry.hooks.is_empty() && entry.stage != EntryStage::Waiting)
     };
     let service = |(entry, status): (RevisionEntry, String)| types::RevisionService {
@@ -49,7 +85,11 @@ pub fn api_revision(view: RevisionView, with_changes: bool) -> types::Revision {
         applied: entry.is_applied(),
         kept: entry.is_kept,
         status,
-        depends_on: entry.after.as_ref().and_then(|spec| spec.labels.get(DEPENDS_ON).cloned()).unwrap_or_default(),
+        depends_on: entry
+            .after
+            .as_ref()
+            .and_then(|spec| spec.labels.get(DEPENDS_ON).cloned())
+            .unwrap_or_default(),
         pre_start: entry.hooks.iter().map(|hook| hook.args.join(" ")).collect(),
         changes: match &entry.after {
             Some(after) if with_changes => changes(entry.before.as_deref(), after, &networks),
@@ -111,19 +151,32 @@ fn changes(before: Option<&ServiceSpec>, after: &ServiceSpec, networks: &BTreeMa
     let change = |field: &String| {
         // The options of log and volume drivers hold tokens and passwords.
         let is_hidden = field.starts_with("Env.") || field.contains(".Options.") || field == CREDENTIALS;
-        let show = |value: &String| if is_hidden { "(hidden)".to_owned() } else { value.clone() };
+        let show = |value: &String| {
+            if is_hidden {
+                "(hidden)".to_owned()
+            } else {
+                value.clone()
+            }
+        };
         FieldChange {
             field: field.clone(),
             before: before.and(old.get(field)).map(show),
             after: new.get(field).map(show),
         }
     };
-    names.into_iter().filter(|name| old.get(*name) != new.get(*name)).map(change).collect()
+    names
+        .into_iter()
+        .filter(|name| old.get(*name) != new.get(*name))
+        .map(change)
+        .collect()
 }
 
 /// Returns the names of the fields in which two specs differ.
 pub(crate) fn changed_service_fields(before: &ServiceSpec, after: &ServiceSpec) -> Vec<String> {
-    changes(Some(before), after, &BTreeMap::new()).into_iter().map(|change| change.field).collect()
+    changes(Some(before), after, &BTreeMap::new())
+        .into_iter()
+        .map(|change| change.field)
+        .collect()
 }
 
 /// Like [`changed_service_fields`], for any other spec.
@@ -134,7 +187,11 @@ pub(crate) fn changed_fields<T: serde::Serialize>(before: &T, after: &T) -> Vec<
         fields
     });
     let names: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
-    names.into_iter().filter(|name| old.get(*name) != new.get(*name)).cloned().collect()
+    names
+        .into_iter()
+        .filter(|name| old.get(*name) != new.get(*name))
+        .cloned()
+        .collect()
 }
 
 const CREDENTIALS: &str = "RegistryAuth";
@@ -145,28 +202,41 @@ fn fields(mut spec: ServiceSpec, networks: &BTreeMap<String, String>) -> BTreeMa
     spec.given_parts = GivenParts::default();
     let container = &mut spec.task.container;
     for variable in container.env.drain(..) {
-        fields.insert(format!("Env.{}", variable.split('=').next().unwrap_or_default()), variable);
+        fields.insert(
+            format!("Env.{}", variable.split('=').next().unwrap_or_default()),
+            variable,
+        );
     }
     fields.extend(
-        std::mem::take(&mut container.labels).into_iter().map(|(key, value)| (format!("ContainerLabels.{key}"), value)),
+        std::mem::take(&mut container.labels)
+            .into_iter()
+            .map(|(key, value)| (format!("ContainerLabels.{key}"), value)),
     );
     fields.extend(
-        container.pull_credentials.take().map(|credentials| (CREDENTIALS.to_owned(), credentials.registry_auth.0)),
+        container
+            .pull_credentials
+            .take()
+            .map(|credentials| (CREDENTIALS.to_owned(), credentials.registry_auth.0)),
     );
     for attachment in &mut spec.task.networks {
         if let Some(name) = networks.get(&attachment.target) {
             attachment.target.clone_from(name);
         }
     }
-    flatten("", serde_json::to_value(api_service_spec(spec, Defaults::Insert)).unwrap_or_default(), &mut fields);
+    flatten(
+        "",
+        serde_json::to_value(api_service_spec(spec, Defaults::Insert)).unwrap_or_default(),
+        &mut fields,
+    );
     fields.retain(|name, _| !name.contains("Labels.com.docker.stack."));
     fields
 }
 
 /// Names each value by its path in the API's spec, without the levels that only group fields.
 fn flatten(path: &str, value: Value, fields: &mut BTreeMap<String, String>) {
-    let is_duration =
-        ["Delay", "Monitor", "Window", "Period", "Interval", "Timeout"].iter().any(|end| path.ends_with(end));
+    let is_duration = ["Delay", "Monitor", "Window", "Period", "Interval", "Timeout"]
+        .iter()
+        .any(|end| path.ends_with(end));
     let text = match value {
         Value::Object(members) if !members.is_empty() || !path.starts_with("Mode") => {
             for (key, member) in members {
@@ -181,11 +251,18 @@ fn flatten(path: &str, value: Value, fields: &mut BTreeMap<String, String>) {
         }
         Value::Array(elements) if elements.iter().all(Value::is_object) => {
             for (index, mut element) in elements.into_iter().enumerate() {
-                let name =
-                    ["Target", "SecretName", "ConfigName"].iter().find_map(|key| element.get_mut(key).map(Value::take));
-                let mut path =
-                    format!("{path}[{}]", name.as_ref().and_then(Value::as_str).unwrap_or(&index.to_string()));
-                if fields.range(path.clone()..).next().is_some_and(|(known, _)| known.starts_with(&path)) {
+                let name = ["Target", "SecretName", "ConfigName"]
+                    .iter()
+                    .find_map(|key| element.get_mut(key).map(Value::take));
+                let mut path = format!(
+                    "{path}[{}]",
+                    name.as_ref().and_then(Value::as_str).unwrap_or(&index.to_string())
+                );
+                if fields
+                    .range(path.clone()..)
+                    .next()
+                    .is_some_and(|(known, _)| known.starts_with(&path))
+                {
                     path = format!("{path}[{index}]");
                 }
                 let count = fields.len();

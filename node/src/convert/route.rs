@@ -25,8 +25,11 @@ use crate::labels::ignored_route_defaults;
 const ROUTE_ERRORS_MIN: u64 = 3;
 
 pub(crate) fn floating_status(status: FloatingStatus) -> types::FloatingStatus {
-    let node =
-        |it: FloatingNode| types::FloatingNode { id: it.id.to_string(), name: it.name, addr: it.address.to_string() };
+    let node = |it: FloatingNode| types::FloatingNode {
+        id: it.id.to_string(),
+        name: it.name,
+        addr: it.address.to_string(),
+    };
     let address = |view: FloatingAddressView| types::FloatingAddress {
         address: view.address.to_string(),
         holder: view.holder.map(node),
@@ -49,14 +52,24 @@ pub(crate) fn floating_status(status: FloatingStatus) -> types::FloatingStatus {
 /// With a host, it lists only the route that would get a request for that host and path.
 pub(crate) fn route_list(tables: &Tables, rights: &Rights, host: &str, path: &str) -> RouteList {
     let [http_port, https_port] = settings(tables).ports();
-    let mut list =
-        RouteList { http_port, https_port, latency_bounds: LATENCY_BOUNDS_MS.into(), ..RouteList::default() };
+    let mut list = RouteList {
+        http_port,
+        https_port,
+        latency_bounds: LATENCY_BOUNDS_MS.into(),
+        ..RouteList::default()
+    };
     let selected = matching_route(tables, host, path);
-    let mut certificates = Certificates { tables, parsed: BTreeMap::new() };
+    let mut certificates = Certificates {
+        tables,
+        parsed: BTreeMap::new(),
+    };
     let mut needs_new_nodes = false;
     for (service, spec) in tables.routed_services() {
-        let routes: Vec<&Route> =
-            spec.routes.iter().filter(|route| host.is_empty() || selected == Some(route)).collect();
+        let routes: Vec<&Route> = spec
+            .routes
+            .iter()
+            .filter(|route| host.is_empty() || selected == Some(route))
+            .collect();
         if routes.is_empty() || !rights.has(Right::View, service.spec.stack()) {
             continue;
         }
@@ -64,15 +77,27 @@ pub(crate) fn route_list(tables: &Tables, rights: &Rights, host: &str, path: &st
         let backends = route_backends(tables, service.id, Side::Stable);
         needs_new_nodes |=
             !spec.suits_older_nodes() || spec.routes.iter().any(|it| tables.host_pause(&it.host).is_some());
-        for group in spec.groups.iter().filter(|group| selected.is_none_or(|route| group.routes.contains(route))) {
-            if let Some(auth) = group.middleware.as_ref().and_then(|middleware| middleware.forward_auth.as_ref())
+        for group in spec
+            .groups
+            .iter()
+            .filter(|group| selected.is_none_or(|route| group.routes.contains(route)))
+        {
+            if let Some(auth) = group
+                .middleware
+                .as_ref()
+                .and_then(|middleware| middleware.forward_auth.as_ref())
                 && let Err(problem) = sign_in_service(tables, &service.spec, auth)
             {
-                list.warnings.push(format!("route {} admits nobody, because {problem}", group.routes[0]));
+                list.warnings
+                    .push(format!("route {} admits nobody, because {problem}", group.routes[0]));
             }
         }
         for route in routes {
-            let certificate = if route.is_tls { certificates.describe(&route.host) } else { None };
+            let certificate = if route.is_tls {
+                certificates.describe(&route.host)
+            } else {
+                None
+            };
             list.routes.push(types::Route {
                 url: route.to_string(),
                 host: route.host.clone(),
@@ -87,8 +112,14 @@ pub(crate) fn route_list(tables: &Tables, rights: &Rights, host: &str, path: &st
                 problem: String::new(),
             });
         }
-        for (id, backend) in backends.into_iter().chain(route_backends(tables, service.id, Side::Canary)) {
-            let hostname = tables.node(backend.node).map(|node| node.description.hostname.clone()).unwrap_or_default();
+        for (id, backend) in backends
+            .into_iter()
+            .chain(route_backends(tables, service.id, Side::Canary))
+        {
+            let hostname = tables
+                .node(backend.node)
+                .map(|node| node.description.hostname.clone())
+                .unwrap_or_default();
             list.tasks.push(RouteTask {
                 id: id.to_string(),
                 name: backend.name,
@@ -100,16 +131,26 @@ pub(crate) fn route_list(tables: &Tables, rights: &Rights, host: &str, path: &st
         }
     }
     if needs_new_nodes {
-        list.warnings.extend(check_serving_nodes(tables, "newer route options or a pause").err());
+        list.warnings
+            .extend(check_serving_nodes(tables, "newer route options or a pause").err());
     }
-    list.warnings.extend(tables.cluster().into_iter().flat_map(|cluster| ignored_route_defaults(cluster)));
+    list.warnings.extend(
+        tables
+            .cluster()
+            .into_iter()
+            .flat_map(|cluster| ignored_route_defaults(cluster)),
+    );
     list.routes.sort_by(|a, b| (&a.host, &a.url).cmp(&(&b.host, &b.url)));
-    list.tasks.sort_by(|a, b| (&a.service, a.name.len(), &a.name).cmp(&(&b.service, b.name.len(), &b.name)));
+    list.tasks
+        .sort_by(|a, b| (&a.service, a.name.len(), &a.name).cmp(&(&b.service, b.name.len(), &b.name)));
     list
 }
 
 fn route_pause(pause: &HostPause) -> RoutePause {
-    RoutePause { hold: pause.hold.as_nanos().try_into().unwrap_or(u64::MAX), message: pause.message.clone() }
+    RoutePause {
+        hold: pause.hold.as_nanos().try_into().unwrap_or(u64::MAX),
+        message: pause.message.clone(),
+    }
 }
 
 fn matching_route<'a>(tables: &'a Tables, host: &str, path: &str) -> Option<&'a Route> {
@@ -123,7 +164,9 @@ fn matching_route<'a>(tables: &'a Tables, host: &str, path: &str) -> Option<&'a 
         .find(|it| tables.host_services(it).next().is_some())?;
     let path = normalize_path(path);
     let routes = tables.routed_services().flat_map(|(_, spec)| &spec.routes);
-    routes.filter(|route| route.host == host && route.matches(&path)).max_by_key(|route| route.path.len())
+    routes
+        .filter(|route| route.host == host && route.matches(&path))
+        .max_by_key(|route| route.path.len())
 }
 
 struct Certificates<'a> {
@@ -135,7 +178,10 @@ struct Certificates<'a> {
 impl Certificates<'_> {
     fn describe(&mut self, host: &str) -> Option<RouteCertificate> {
         let mut parse = |secret: &SecretOrConfig| {
-            self.parsed.entry(secret.id).or_insert_with(|| Leaf::parse(secret.spec.data.reveal())).clone()
+            self.parsed
+                .entry(secret.id)
+                .or_insert_with(|| Leaf::parse(secret.spec.data.reveal()))
+                .clone()
         };
         let status = certificate_status(self.tables, host, now(), &mut parse)?;
         Some(RouteCertificate {
@@ -166,12 +212,24 @@ pub(crate) fn node_traffic(reply: Reply) -> NodeTraffic {
 }
 
 pub(crate) fn add_traffic(list: &mut RouteList, node: &NodeTraffic) {
-    let routes = list.routes.iter_mut().map(|route| (&route.service, &route.url, &mut route.traffic));
-    let tasks = list.tasks.iter_mut().map(|task| (&task.service, &task.name, &mut task.traffic));
+    let routes = list
+        .routes
+        .iter_mut()
+        .map(|route| (&route.service, &route.url, &mut route.traffic));
+    let tasks = list
+        .tasks
+        .iter_mut()
+        .map(|task| (&task.service, &task.name, &mut task.traffic));
     for (service, name, sum) in routes.chain(tasks) {
-        let Some(part) = node.get(service).and_then(|names| names.get(name)) else { continue };
+        let Some(part) = node.get(service).and_then(|names| names.get(name)) else {
+            continue;
+        };
         let sum = sum.get_or_insert_default();
-        let counts = sum.responses.iter_mut().zip(part.responses).chain(sum.latencies.iter_mut().zip(part.latencies));
+        let counts = sum
+            .responses
+            .iter_mut()
+            .zip(part.responses)
+            .chain(sum.latencies.iter_mut().zip(part.latencies));
         let totals = [
             (&mut sum.total_microseconds, part.total_microseconds),
             (&mut sum.recent_requests, part.recent_requests),
@@ -185,18 +243,42 @@ pub(crate) fn add_traffic(list: &mut RouteList, node: &NodeTraffic) {
 
 /// Marks the routes and tasks of which at least half of the recent requests have failed.
 pub(crate) fn judge_traffic(list: &mut RouteList) {
-    let routes = list.routes.iter_mut().map(|route| (&route.traffic, &mut route.problem, ROUTE_ERRORS_MIN));
+    let routes = list
+        .routes
+        .iter_mut()
+        .map(|route| (&route.traffic, &mut route.problem, ROUTE_ERRORS_MIN));
     let tasks = list.tasks.iter_mut().map(|task| (&task.traffic, &mut task.problem, 1));
     for (traffic, problem, errors_min) in routes.chain(tasks) {
-        let Some(RouteTraffic { recent_requests, recent_errors, .. }) = *traffic else { continue };
+        let Some(RouteTraffic {
+            recent_requests,
+            recent_errors,
+            ..
+        }) = *traffic
+        else {
+            continue;
+        };
         if recent_errors >= errors_min && recent_errors >= recent_requests.div_ceil(2) {
-            *problem = format!("{recent_errors} of its last {} failed", counted(recent_requests, "request"));
+            *problem = format!(
+                "{recent_errors} of its last {} failed",
+                counted(recent_requests, "request")
+            );
         }
     }
 }
 
 pub(crate) fn access_log_entry(entry: LogEntry) -> AccessLogEntry {
-    let LogEntry { unix_micros, client, method, url, status, micros, service, task, failed_tasks, .. } = entry;
+    let LogEntry {
+        unix_micros,
+        client,
+        method,
+        url,
+        status,
+        micros,
+        service,
+        task,
+        failed_tasks,
+        ..
+    } = entry;
     AccessLogEntry {
         time: timestamp(Timestamp(unix_micros.cast_signed().saturating_mul(1000))),
         client,

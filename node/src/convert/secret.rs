@@ -18,7 +18,10 @@ pub fn secret_spec(spec: types::SecretSpec) -> Result<SecretOrConfigSpec, Valida
         labels: spec.labels.into_iter().collect(),
         data: SensitiveBytes::from(spec.data.0),
         template: template(spec.templating)?,
-        driver: spec.driver.map(|driver| SecretDriver { name: driver.name, options: driver.options }),
+        driver: spec.driver.map(|driver| SecretDriver {
+            name: driver.name,
+            options: driver.options,
+        }),
     })
 }
 
@@ -45,11 +48,17 @@ fn template(driver: Option<types::Driver>) -> Result<Option<TemplateDriver>, Val
 }
 
 fn api_template_driver(driver: Option<TemplateDriver>) -> Option<types::Driver> {
-    driver.map(|TemplateDriver::Golang| types::Driver { name: "golang".to_owned(), ..types::Driver::default() })
+    driver.map(|TemplateDriver::Golang| types::Driver {
+        name: "golang".to_owned(),
+        ..types::Driver::default()
+    })
 }
 
 fn api_driver(driver: SecretDriver) -> types::Driver {
-    types::Driver { name: driver.name, options: driver.options }
+    types::Driver {
+        name: driver.name,
+        options: driver.options,
+    }
 }
 
 /// Converts a secret to its API form, without its data.
@@ -104,7 +113,12 @@ pub(super) fn references(
             ));
         };
         let target = SecretOrConfigTarget::File(file_target(field, &file)?);
-        reference(SecretOrConfigKind::Secret, (format!("{field}.SecretID"), &it.secret_id), it.secret_name, target)
+        reference(
+            SecretOrConfigKind::Secret,
+            (format!("{field}.SecretID"), &it.secret_id),
+            it.secret_name,
+            target,
+        )
     });
     let configs = configs.into_iter().map(|it| {
         let field = "TaskTemplate.ContainerSpec.Configs";
@@ -116,7 +130,12 @@ pub(super) fn references(
                 return Err(ValidationError::new(&format!("{field}.File"), it.config_name, remedy));
             }
         };
-        reference(SecretOrConfigKind::Config, (format!("{field}.ConfigID"), &it.config_id), it.config_name, target)
+        reference(
+            SecretOrConfigKind::Config,
+            (format!("{field}.ConfigID"), &it.config_id),
+            it.config_name,
+            target,
+        )
     });
     secrets.chain(configs).collect()
 }
@@ -127,7 +146,9 @@ fn reference(
     name: String,
     target: SecretOrConfigTarget,
 ) -> Result<SecretOrConfigRef, ValidationError> {
-    let id = id.parse().map_err(|_| ValidationError::new(&field, id, format!("expected the ID of {kind} '{name}'")))?;
+    let id = id
+        .parse()
+        .map_err(|_| ValidationError::new(&field, id, format!("expected the ID of {kind} '{name}'")))?;
     Ok(SecretOrConfigRef { kind, id, name, target })
 }
 
@@ -135,7 +156,11 @@ fn file_target(field: &str, file: &types::FileTarget) -> Result<FileTarget, Vali
     let owner = |part: &str, text: &str| match text {
         "" => Ok(0),
         number => number.parse::<u32>().map_err(|_| {
-            ValidationError::new(&format!("{field}.File.{part}"), number, "expected a non-negative number")
+            ValidationError::new(
+                &format!("{field}.File.{part}"),
+                number,
+                "expected a non-negative number",
+            )
         }),
     };
     Ok(FileTarget {
@@ -150,8 +175,9 @@ fn file_target(field: &str, file: &types::FileTarget) -> Result<FileTarget, Vali
 pub(super) fn api_references(
     references: Vec<SecretOrConfigRef>,
 ) -> (Vec<types::SecretReference>, Vec<types::ConfigReference>) {
-    let (secrets, configs): (Vec<_>, Vec<_>) =
-        references.into_iter().partition(|it| it.kind == SecretOrConfigKind::Secret);
+    let (secrets, configs): (Vec<_>, Vec<_>) = references
+        .into_iter()
+        .partition(|it| it.kind == SecretOrConfigKind::Secret);
     let secrets = secrets.into_iter().map(|it| types::SecretReference {
         file: api_file_target(it.target),
         secret_id: it.id.to_string(),
@@ -168,9 +194,12 @@ pub(super) fn api_references(
 
 fn api_file_target(target: SecretOrConfigTarget) -> Option<types::FileTarget> {
     match target {
-        SecretOrConfigTarget::File(FileTarget { name, uid, gid, mode }) => {
-            Some(types::FileTarget { name, uid: uid.to_string(), gid: gid.to_string(), mode })
-        }
+        SecretOrConfigTarget::File(FileTarget { name, uid, gid, mode }) => Some(types::FileTarget {
+            name,
+            uid: uid.to_string(),
+            gid: gid.to_string(),
+            mode,
+        }),
         SecretOrConfigTarget::Runtime => None,
     }
 }
@@ -182,13 +211,29 @@ mod tests {
 
     #[test]
     fn references_round_trip() {
-        let file = |mode| types::FileTarget { name: "key".into(), uid: "5".into(), gid: "0".into(), mode };
+        let file = |mode| types::FileTarget {
+            name: "key".into(),
+            uid: "5".into(),
+            gid: "0".into(),
+            mode,
+        };
         let id = "0123456789012345678901234".to_owned();
-        let secrets =
-            vec![types::SecretReference { file: Some(file(0o400)), secret_id: id.clone(), secret_name: "s".into() }];
+        let secrets = vec![types::SecretReference {
+            file: Some(file(0o400)),
+            secret_id: id.clone(),
+            secret_name: "s".into(),
+        }];
         let configs = vec![
-            types::ConfigReference { file: Some(file(0o444)), config_id: id.clone(), ..Default::default() },
-            types::ConfigReference { runtime: Some(types::Empty::default()), config_id: id, ..Default::default() },
+            types::ConfigReference {
+                file: Some(file(0o444)),
+                config_id: id.clone(),
+                ..Default::default()
+            },
+            types::ConfigReference {
+                runtime: Some(types::Empty::default()),
+                config_id: id,
+                ..Default::default()
+            },
         ];
         let converted = references(secrets.clone(), configs.clone()).unwrap();
         assert_eq!(api_references(converted), (secrets, configs));
@@ -197,17 +242,42 @@ mod tests {
     #[test]
     fn secret_driver_round_trips() {
         let options = [("path".to_owned(), "kv".to_owned())].into();
-        let driver = Some(types::Driver { name: "vault".into(), options });
-        let spec = secret_spec(types::SecretSpec { driver: driver.clone(), ..Default::default() }).unwrap();
+        let driver = Some(types::Driver {
+            name: "vault".into(),
+            options,
+        });
+        let spec = secret_spec(types::SecretSpec {
+            driver: driver.clone(),
+            ..Default::default()
+        })
+        .unwrap();
         let (id, kind) = (SecretOrConfigId::from_random(1), SecretOrConfigKind::Secret);
-        assert_eq!(secret(SecretOrConfig { id, meta: Meta::default(), kind, spec }).spec.driver, driver);
+        assert_eq!(
+            secret(SecretOrConfig {
+                id,
+                meta: Meta::default(),
+                kind,
+                spec
+            })
+            .spec
+            .driver,
+            driver
+        );
     }
 
     #[test]
     fn invalid_values_are_named_in_errors() {
         let secret = |id: &str, uid: &str| {
-            let file = types::FileTarget { name: "key".into(), uid: uid.into(), ..types::FileTarget::default() };
-            let one = types::SecretReference { file: Some(file), secret_id: id.into(), secret_name: "s".into() };
+            let file = types::FileTarget {
+                name: "key".into(),
+                uid: uid.into(),
+                ..types::FileTarget::default()
+            };
+            let one = types::SecretReference {
+                file: Some(file),
+                secret_id: id.into(),
+                secret_name: "s".into(),
+            };
             references(vec![one], Vec::new()).unwrap_err().to_string()
         };
         assert!(secret("s1", "0").contains("'s1' for TaskTemplate.ContainerSpec.Secrets.SecretID"));
@@ -215,8 +285,19 @@ mod tests {
             secret("0123456789012345678901234", "root")
                 .contains("'root' for TaskTemplate.ContainerSpec.Secrets.File.UID")
         );
-        let driver = Some(types::Driver { name: "vault".into(), ..types::Driver::default() });
-        let error = config_spec(types::ConfigSpec { templating: driver, ..Default::default() }).unwrap_err();
-        assert!(error.to_string().contains("'vault' for Templating.Name: expected golang"));
+        let driver = Some(types::Driver {
+            name: "vault".into(),
+            ..types::Driver::default()
+        });
+        let error = config_spec(types::ConfigSpec {
+            templating: driver,
+            ..Default::default()
+        })
+        .unwrap_err();
+        assert!(
+            error
+                .to_string()
+                .contains("'vault' for Templating.Name: expected golang")
+        );
     }
 }

@@ -31,7 +31,9 @@ pub fn service_spec_lenient(mut spec: types::ServiceSpec) -> (ServiceSpec, Optio
     let mut errors = ErrorCollector::default();
     // `types::ServiceSpec` has every field of the schema. Checking here also covers `plan` and `simulate`.
     match serde_json::to_value(&spec) {
-        Ok(document) => fields::refusals(fields::SERVICE_SPEC, &document).iter().for_each(|field| errors.add(field)),
+        Ok(document) => fields::refusals(fields::SERVICE_SPEC, &document)
+            .iter()
+            .for_each(|field| errors.add(field)),
         Err(error) => errors.add(&error),
     }
     let given_parts = given_parts(&mut spec);
@@ -65,9 +67,9 @@ fn mode(mode: types::ServiceMode) -> Result<ServiceMode, ValidationError> {
     let kinds = (mode.replicated, mode.global, mode.replicated_job, mode.global_job);
     match kinds {
         (None, None, None, None) => Ok(ServiceMode::default()),
-        (Some(replicated), None, None, None) => {
-            Ok(ServiceMode::Replicated { replicas: replicated.replicas.unwrap_or(1) })
-        }
+        (Some(replicated), None, None, None) => Ok(ServiceMode::Replicated {
+            replicas: replicated.replicas.unwrap_or(1),
+        }),
         (None, Some(_), None, None) => Ok(ServiceMode::Global),
         (None, None, Some(job), None) => {
             let max_concurrent = job.max_concurrent.unwrap_or(1);
@@ -77,12 +79,18 @@ fn mode(mode: types::ServiceMode) -> Result<ServiceMode, ValidationError> {
             })
         }
         (None, None, None, Some(_)) => Ok(ServiceMode::GlobalJob),
-        _ => Err(ValidationError::new("Mode", "several", "must specify only one service mode")),
+        _ => Err(ValidationError::new(
+            "Mode",
+            "several",
+            "must specify only one service mode",
+        )),
     }
 }
 
 fn update_config(field: &str, config: Option<types::UpdateConfig>) -> Result<UpdateConfig, ValidationError> {
-    let Some(config) = config else { return Ok(UpdateConfig::default()) };
+    let Some(config) = config else {
+        return Ok(UpdateConfig::default());
+    };
     Ok(UpdateConfig {
         parallelism: config.parallelism,
         delay: duration(&format!("{field}.Delay"), config.delay)?,
@@ -119,7 +127,12 @@ pub fn keep_bindings(spec: &mut types::ServiceSpec, current: &EndpointSpec) {
     // A port without a published number is identified by its target.
     let key = |port: &types::PortConfig| {
         let target = (port.published_port == 0).then_some(port.target_port);
-        (discriminant(&port.publish_mode), discriminant(&port.protocol), port.published_port, target)
+        (
+            discriminant(&port.publish_mode),
+            discriminant(&port.protocol),
+            port.published_port,
+            target,
+        )
     };
     let mut bound: HashMap<_, VecDeque<String>> = HashMap::new();
     for port in current.ports.iter().cloned().map(api_port) {
@@ -127,7 +140,10 @@ pub fn keep_bindings(spec: &mut types::ServiceSpec, current: &EndpointSpec) {
     }
     let ports = spec.endpoint_spec.iter_mut().flat_map(|endpoint| &mut endpoint.ports);
     for port in ports.filter(|port| port.host_ip.is_empty()) {
-        port.host_ip = bound.get_mut(&key(port)).and_then(VecDeque::pop_front).unwrap_or_default();
+        port.host_ip = bound
+            .get_mut(&key(port))
+            .and_then(VecDeque::pop_front)
+            .unwrap_or_default();
     }
 }
 
@@ -186,10 +202,17 @@ pub fn service(
         desired_tasks: view.status.desired,
         completed_tasks: view.status.completed,
     };
-    let last_run = service.cron_state.as_ref().and_then(|cron_state| cron_state.runs.last());
+    let last_run = service
+        .cron_state
+        .as_ref()
+        .and_then(|cron_state| cron_state.runs.last());
     let last_execution = last_run.map_or(api_meta.updated_at, |run| timestamp(run.started_at));
     let next_execution = view.schedule.as_ref().and_then(|schedule| schedule.next).map(timestamp);
-    let job_status = |iteration| types::JobStatus { job_iteration: version(iteration), last_execution, next_execution };
+    let job_status = |iteration| types::JobStatus {
+        job_iteration: version(iteration),
+        last_execution,
+        next_execution,
+    };
     let update_status = service.update_status.clone().map(api_update_status);
     types::Service {
         id: service.id.to_string(),
@@ -197,20 +220,28 @@ pub fn service(
         created_at: api_meta.created_at,
         updated_at: api_meta.updated_at,
         job_status: service.job_iteration.map(job_status),
-        update_status: view.schedule.map(|schedule| api_cron_status(&service, schedule)).or(update_status),
+        update_status: view
+            .schedule
+            .map(|schedule| api_cron_status(&service, schedule))
+            .or(update_status),
         canary: service.canary.as_ref().map(|canary| types::CanaryStatus {
             percent: canary.share.percent(),
             stage: canary.stage.as_str().to_owned(),
             slots: canary.slots.iter().copied().collect(),
         }),
-        autoscale: service.autoscale().zip(service.scale).map(|(settings, scale)| types::AutoscaleStatus {
-            min: settings.min,
-            max: settings.max,
-            asleep: scale.replicas == 0,
-            reason: scale.reason,
-        }),
+        autoscale: service
+            .autoscale()
+            .zip(service.scale)
+            .map(|(settings, scale)| types::AutoscaleStatus {
+                min: settings.min,
+                max: settings.max,
+                asleep: scale.replicas == 0,
+                reason: scale.reason,
+            }),
         spec: api_service_spec(service.spec, defaults),
-        previous_spec: service.previous_spec.map(|spec| Box::new(api_service_spec(*spec, defaults))),
+        previous_spec: service
+            .previous_spec
+            .map(|spec| Box::new(api_service_spec(*spec, defaults))),
         endpoint: api_endpoint(service.endpoint, networks),
         service_status: with_status.then_some(status),
     }
@@ -221,13 +252,23 @@ pub fn service(
 /// the routing mesh answers at any node's `address`.
 pub fn add_mesh_address(service: &mut types::Service, networks: &BTreeMap<NetworkId, Network>, address: IpAddr) {
     let endpoint = &mut service.endpoint;
-    let is_published = endpoint.ports.iter().any(|port| port.publish_mode == types::PublishMode::Ingress);
+    let is_published = endpoint
+        .ports
+        .iter()
+        .any(|port| port.publish_mode == types::PublishMode::Ingress);
     if is_published
         && endpoint.virtual_ips.is_empty()
         && let Some(ingress) = networks.values().find(|network| network.spec.ingress)
     {
-        let addr = Cidr { address, prefix: if address.is_ipv4() { 32 } else { 128 } }.to_string();
-        endpoint.virtual_ips.push(types::EndpointVirtualIp { network_id: ingress.id.to_string(), addr });
+        let addr = Cidr {
+            address,
+            prefix: if address.is_ipv4() { 32 } else { 128 },
+        }
+        .to_string();
+        endpoint.virtual_ips.push(types::EndpointVirtualIp {
+            network_id: ingress.id.to_string(),
+            addr,
+        });
     }
 }
 
@@ -250,18 +291,30 @@ pub(super) fn api_service_spec(spec: ServiceSpec, defaults: Defaults) -> types::
 fn api_mode(mode: &ServiceMode) -> types::ServiceMode {
     let none = types::ServiceMode::default();
     match *mode {
-        ServiceMode::Replicated { replicas } => {
-            types::ServiceMode { replicated: Some(types::ReplicatedService { replicas: Some(replicas) }), ..none }
-        }
-        ServiceMode::Global => types::ServiceMode { global: Some(types::Empty {}), ..none },
-        ServiceMode::ReplicatedJob { max_concurrent, total_completions } => types::ServiceMode {
+        ServiceMode::Replicated { replicas } => types::ServiceMode {
+            replicated: Some(types::ReplicatedService {
+                replicas: Some(replicas),
+            }),
+            ..none
+        },
+        ServiceMode::Global => types::ServiceMode {
+            global: Some(types::Empty {}),
+            ..none
+        },
+        ServiceMode::ReplicatedJob {
+            max_concurrent,
+            total_completions,
+        } => types::ServiceMode {
             replicated_job: Some(types::ReplicatedJob {
                 max_concurrent: Some(max_concurrent),
                 total_completions: Some(total_completions),
             }),
             ..none
         },
-        ServiceMode::GlobalJob => types::ServiceMode { global_job: Some(types::Empty {}), ..none },
+        ServiceMode::GlobalJob => types::ServiceMode {
+            global_job: Some(types::Empty {}),
+            ..none
+        },
     }
 }
 
@@ -295,8 +348,9 @@ fn api_endpoint_spec(spec: EndpointSpec) -> types::EndpointSpec {
 
 fn api_endpoint(endpoint: Endpoint, networks: &BTreeMap<NetworkId, Network>) -> types::Endpoint {
     let api_ips = |ip: VirtualIp| {
-        let ipv6 =
-            networks.get(&ip.network).and_then(|network| Cidr::paired_ipv6(ip.address.address, network.subnets()));
+        let ipv6 = networks
+            .get(&ip.network)
+            .and_then(|network| Cidr::paired_ipv6(ip.address.address, network.subnets()));
         let api_ip = move |address: Cidr| types::EndpointVirtualIp {
             network_id: ip.network.to_string(),
             addr: address.to_string(),
@@ -336,7 +390,11 @@ fn api_cron_status(service: &Service, schedule: CronStatus) -> types::UpdateStat
     let is_active =
         service.active_iterations().next().is_some() || cron_state.is_some_and(|cron_state| cron_state.run_requested);
     types::UpdateStatus {
-        state: Some(if is_active { types::UpdateState::Updating } else { types::UpdateState::Completed }),
+        state: Some(if is_active {
+            types::UpdateState::Updating
+        } else {
+            types::UpdateState::Completed
+        }),
         started_at: last.map(|run| timestamp(run.started_at)),
         completed_at: last.and_then(|run| run.end).map(|end| timestamp(end.at)),
         message: schedule.message,

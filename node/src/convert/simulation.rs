@@ -31,8 +31,16 @@ pub fn simulation_config(request: types::SimulationRequest) -> Result<StackSimCo
             start: duration("Start", request.start)?,
             stop: duration("Stop", request.stop)?,
         },
-        networks: request.networks.into_iter().map(network_spec).collect::<Result<_, _>>()?,
-        services: request.services.into_iter().map(service_spec).collect::<Result<_, _>>()?,
+        networks: request
+            .networks
+            .into_iter()
+            .map(network_spec)
+            .collect::<Result<_, _>>()?,
+        services: request
+            .services
+            .into_iter()
+            .map(service_spec)
+            .collect::<Result<_, _>>()?,
         loss,
     })
 }
@@ -40,10 +48,20 @@ pub fn simulation_config(request: types::SimulationRequest) -> Result<StackSimCo
 /// Builds a simulated node with the description that a real shoald would report, independent of the host that runs the
 /// simulation.
 fn node(node: types::SimulatedNode) -> SimNode {
-    let facts = HostFacts { hostname: node.hostname, machine: "x86_64".to_owned(), ..HostFacts::default() };
+    let facts = HostFacts {
+        hostname: node.hostname,
+        machine: "x86_64".to_owned(),
+        ..HostFacts::default()
+    };
     let mut description = facts.description(&[]);
-    description.resources = ResourceReservations { nano_cpus: node.nano_cpus, memory_bytes: node.memory_bytes };
-    SimNode { description, labels: node.labels }
+    description.resources = ResourceReservations {
+        nano_cpus: node.nano_cpus,
+        memory_bytes: node.memory_bytes,
+    };
+    SimNode {
+        description,
+        labels: node.labels,
+    }
 }
 
 /// Converts a simulation result to its API form.

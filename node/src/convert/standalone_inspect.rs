@@ -28,8 +28,20 @@ pub(super) struct StoredRequest {
 
 impl StoredRequest {
     pub(super) fn encode(config: &ContainerConfig, host_config: HostConfig) -> Value {
-        let ContainerConfig { attach_stdin, attach_stdout, attach_stderr, args_escaped, .. } = *config;
-        json!(Self { attach_stdin, attach_stdout, attach_stderr, args_escaped, host_config })
+        let ContainerConfig {
+            attach_stdin,
+            attach_stdout,
+            attach_stderr,
+            args_escaped,
+            ..
+        } = *config;
+        json!(Self {
+            attach_stdin,
+            attach_stdout,
+            attach_stderr,
+            args_escaped,
+            host_config
+        })
     }
 }
 
@@ -39,8 +51,12 @@ pub(super) fn add_standalone_spec(inspect: &mut ContainerInspect, spec: &Contain
     config.domainname = spec.domainname.clone().unwrap_or_default();
     config.stdin_once = spec.stdin_once;
     config.network_disabled = spec.network_disabled;
-    config.mac_address =
-        spec.networks.first().and_then(|first| first.mac).map(|mac| mac.to_string()).unwrap_or_default();
+    config.mac_address = spec
+        .networks
+        .first()
+        .and_then(|first| first.mac)
+        .map(|mac| mac.to_string())
+        .unwrap_or_default();
     config.shell.clone_from(&spec.shell);
     config.on_build = (!spec.on_build.is_empty()).then(|| spec.on_build.clone());
     if spec.stop_timeout >= Some(STOP_TIMEOUT_UNLIMITED) {
@@ -75,8 +91,17 @@ fn resolved(mut requested: HostConfig, recorded: HostConfig, spec: &ContainerSpe
     }
     // Docker adds this option to a container that could not use the host's resources under an SELinux label.
     let is_unlabelled = spec.privileged || spec.host_namespaces.pid || spec.host_namespaces.ipc;
-    if is_unlabelled && !requested.security_opt.iter().flatten().any(|option| option.starts_with("label")) {
-        requested.security_opt.get_or_insert_default().push("label=disable".to_owned());
+    if is_unlabelled
+        && !requested
+            .security_opt
+            .iter()
+            .flatten()
+            .any(|option| option.starts_with("label"))
+    {
+        requested
+            .security_opt
+            .get_or_insert_default()
+            .push("label=disable".to_owned());
     }
     HostConfig {
         log_config: recorded.log_config,
@@ -121,13 +146,20 @@ fn reconstruct(host: &mut HostConfig, spec: &ContainerSpec) {
 /// Returns the mounts that `Binds`, `Tmpfs` and `Volumes` do not account for. Format version 1 did not store those
 /// three fields, so all mounts of its containers appear here.
 fn explicit_mounts(spec: &ContainerSpec) -> Vec<types::Mount> {
-    let anonymous = MountKind::Volume { source: String::new(), options: VolumeOptions::default() };
+    let anonymous = MountKind::Volume {
+        source: String::new(),
+        options: VolumeOptions::default(),
+    };
     let is_implied = |mount: &Mount| {
         spec.tmpfs.contains_key(&mount.target)
             || (spec.volumes.contains(&mount.target) && *mount == Mount::new(anonymous.clone(), &mount.target))
     };
     let mounts = spec.mounts.iter().skip(spec.binds.len());
-    mounts.filter(|mount| !is_implied(mount)).cloned().map(api_mount).collect()
+    mounts
+        .filter(|mount| !is_implied(mount))
+        .cloned()
+        .map(api_mount)
+        .collect()
 }
 
 fn security_options(spec: &ContainerSpec) -> Vec<String> {
@@ -135,10 +167,15 @@ fn security_options(spec: &ContainerSpec) -> Vec<String> {
     let options = [
         privileges.no_new_privileges.then(|| "no-new-privileges".to_owned()),
         spec.allow_new_privileges.then(|| "no-new-privileges=false".to_owned()),
-        privileges.seccomp_profile.as_ref().map(|profile| format!("seccomp={profile}")),
+        privileges
+            .seccomp_profile
+            .as_ref()
+            .map(|profile| format!("seccomp={profile}")),
         privileges.seccomp_unconfined.then(|| "seccomp=unconfined".to_owned()),
         privileges.apparmor_unconfined.then(|| "apparmor=unconfined".to_owned()),
-        spec.apparmor_profile.as_ref().map(|profile| format!("apparmor={profile}")),
+        spec.apparmor_profile
+            .as_ref()
+            .map(|profile| format!("apparmor={profile}")),
     ];
     options.into_iter().flatten().collect()
 }

@@ -21,7 +21,11 @@ pub fn task(task: Task, networks: &BTreeMap<NetworkId, Network>) -> types::Task 
         let shown = if network.spec.ingress { 1 } else { usize::MAX };
         Some(types::NetworkAttachment {
             network: attached_network(network),
-            addresses: network.addresses(attachment.address).take(shown).map(|address| address.to_string()).collect(),
+            addresses: network
+                .addresses(attachment.address)
+                .take(shown)
+                .map(|address| address.to_string())
+                .collect(),
         })
     });
     types::Task {
@@ -61,7 +65,9 @@ fn status(task: TaskId, status: TaskStatus) -> types::TaskStatus {
         message: status.message,
         err: status.error,
         container_status: known.then_some(container),
-        port_status: types::PortStatus { ports: status.ports.ports.into_iter().map(api_port).collect() },
+        port_status: types::PortStatus {
+            ports: status.ports.ports.into_iter().map(api_port).collect(),
+        },
     }
 }
 
@@ -94,6 +100,13 @@ mod tests {
         let mut running = testing::task(TaskState::Running);
         running.status.container_id = Some("db".to_owned());
         let expected = container_id(running.id);
-        assert_eq!(task(running, &BTreeMap::new()).status.container_status.unwrap().container_id, expected);
+        assert_eq!(
+            task(running, &BTreeMap::new())
+                .status
+                .container_status
+                .unwrap()
+                .container_id,
+            expected
+        );
     }
 }

@@ -28,7 +28,11 @@ fn resources(resources: types::ResourceRequirements) -> Result<Resources, Valida
     let limits = resources.limits.unwrap_or_default();
     let reservations = resources.reservations.unwrap_or_default();
     Ok(Resources {
-        limits: ResourceLimits { nano_cpus: limits.nano_cpus, memory_bytes: limits.memory_bytes, pids: limits.pids },
+        limits: ResourceLimits {
+            nano_cpus: limits.nano_cpus,
+            memory_bytes: limits.memory_bytes,
+            pids: limits.pids,
+        },
         reservations: ResourceReservations {
             nano_cpus: reservations.nano_cpus,
             memory_bytes: reservations.memory_bytes,
@@ -40,7 +44,9 @@ fn resources(resources: types::ResourceRequirements) -> Result<Resources, Valida
 }
 
 fn restart(policy: Option<types::RestartPolicy>) -> Result<RestartPolicy, ValidationError> {
-    let Some(policy) = policy else { return Ok(RestartPolicy::default()) };
+    let Some(policy) = policy else {
+        return Ok(RestartPolicy::default());
+    };
     let default = RestartPolicy::default();
     let optional_duration = |field: &str, value: Option<i64>| value.map(|value| duration(field, value)).transpose();
     Ok(RestartPolicy {
@@ -63,13 +69,18 @@ fn placement(placement: types::Placement) -> Placement {
             .preferences
             .into_iter()
             .filter_map(|preference| preference.spread)
-            .map(|spread| Preference { spread: spread.spread_descriptor })
+            .map(|spread| Preference {
+                spread: spread.spread_descriptor,
+            })
             .collect(),
         max_replicas: placement.max_replicas,
         platforms: placement
             .platforms
             .into_iter()
-            .map(|platform| Platform { architecture: platform.architecture, os: platform.os })
+            .map(|platform| Platform {
+                architecture: platform.architecture,
+                os: platform.os,
+            })
             .collect(),
     }
 }
@@ -100,7 +111,11 @@ pub(super) fn api_task_spec(spec: TaskSpec) -> types::TaskSpec {
 
 fn api_resources(resources: &Resources) -> types::ResourceRequirements {
     let (limits, reservations) = (resources.limits, resources.reservations);
-    let limit = types::Limit { nano_cpus: limits.nano_cpus, memory_bytes: limits.memory_bytes, pids: limits.pids };
+    let limit = types::Limit {
+        nano_cpus: limits.nano_cpus,
+        memory_bytes: limits.memory_bytes,
+        pids: limits.pids,
+    };
     let reserved = types::Resources {
         nano_cpus: reservations.nano_cpus,
         memory_bytes: reservations.memory_bytes,
@@ -128,16 +143,24 @@ fn api_restart_policy(policy: &RestartPolicy) -> types::RestartPolicy {
 }
 
 pub(super) fn log_driver(driver: types::Driver) -> LogDriver {
-    LogDriver { name: driver.name, options: driver.options.into_iter().collect() }
+    LogDriver {
+        name: driver.name,
+        options: driver.options.into_iter().collect(),
+    }
 }
 
 pub(super) fn api_log_driver(driver: LogDriver) -> types::Driver {
-    types::Driver { name: driver.name, options: driver.options.into_iter().collect() }
+    types::Driver {
+        name: driver.name,
+        options: driver.options.into_iter().collect(),
+    }
 }
 
 fn api_placement(placement: Placement) -> types::Placement {
     let spread = |preference: Preference| types::PlacementPreference {
-        spread: Some(types::SpreadOver { spread_descriptor: preference.spread }),
+        spread: Some(types::SpreadOver {
+            spread_descriptor: preference.spread,
+        }),
     };
     types::Placement {
         constraints: placement.constraints,
@@ -146,7 +169,10 @@ fn api_placement(placement: Placement) -> types::Placement {
         platforms: placement
             .platforms
             .into_iter()
-            .map(|platform| types::Platform { architecture: platform.architecture, os: platform.os })
+            .map(|platform| types::Platform {
+                architecture: platform.architecture,
+                os: platform.os,
+            })
             .collect(),
     }
 }

@@ -16,7 +16,14 @@ pub fn label<'a>(record: &'a ContainerRecord, key: &str) -> &'a str {
 }
 
 #[must_use]
-pub fn task_stats(ContainerUsage { record, cgroup, network, .. }: &ContainerUsage) -> TaskStats {
+pub fn task_stats(
+    ContainerUsage {
+        record,
+        cgroup,
+        network,
+        ..
+    }: &ContainerUsage,
+) -> TaskStats {
     let (network_received, network_sent) = network.as_ref().map_or((0, 0), NetworkUsage::bytes);
     let name = label(record, TASK_NAME_LABEL);
     TaskStats {
@@ -61,7 +68,10 @@ pub fn example_task_usage(task_id: &str) -> ContainerUsage {
         created_at: Timestamp(1),
         command: Vec::new(),
         hostname: String::new(),
-        config: shoal_image::ContainerConfig { labels, ..Default::default() },
+        config: shoal_image::ContainerConfig {
+            labels,
+            ..Default::default()
+        },
         tty: false,
         open_stdin: false,
         init: false,
@@ -83,9 +93,21 @@ pub fn example_task_usage(task_id: &str) -> ContainerUsage {
         pids: 3,
         ..Default::default()
     };
-    let [received, sent] = [10, 20].map(|bytes| TrafficCounters { bytes, ..Default::default() });
-    let network = NetworkUsage { interfaces: vec![("eth0".into(), InterfaceCounters { received, sent })], accepted: 5 };
-    ContainerUsage { record: record.into(), started_at: Timestamp(2), paused: false, cgroup, network: Some(network) }
+    let [received, sent] = [10, 20].map(|bytes| TrafficCounters {
+        bytes,
+        ..Default::default()
+    });
+    let network = NetworkUsage {
+        interfaces: vec![("eth0".into(), InterfaceCounters { received, sent })],
+        accepted: 5,
+    };
+    ContainerUsage {
+        record: record.into(),
+        started_at: Timestamp(2),
+        paused: false,
+        cgroup,
+        network: Some(network),
+    }
 }
 
 #[cfg(test)]

@@ -9,7 +9,11 @@ use shoal_proto::model::{
 };
 
 fn meta() -> Meta {
-    Meta { version: Version(1), created_at: Timestamp(1_000_000_000), updated_at: Timestamp(2_000_000_000) }
+    Meta {
+        version: Version(1),
+        created_at: Timestamp(1_000_000_000),
+        updated_at: Timestamp(2_000_000_000),
+    }
 }
 
 /// Returns a ready worker node.
@@ -19,7 +23,10 @@ pub(crate) fn node() -> Node {
         meta: meta(),
         spec: NodeSpec::default(),
         role: Role::Worker,
-        description: NodeDescription { hostname: "host1".to_owned(), ..NodeDescription::default() },
+        description: NodeDescription {
+            hostname: "host1".to_owned(),
+            ..NodeDescription::default()
+        },
         status: NodeStatus {
             state: NodeState::Ready,
             message: String::new(),
@@ -39,7 +46,10 @@ pub(crate) fn node() -> Node {
 
 /// Returns a service named `web` that runs `web:1`.
 pub(crate) fn service() -> Service {
-    let mut spec = ServiceSpec { name: "web".to_owned(), ..ServiceSpec::default() };
+    let mut spec = ServiceSpec {
+        name: "web".to_owned(),
+        ..ServiceSpec::default()
+    };
     spec.labels.insert("tier".to_owned(), "front".to_owned());
     spec.task.container.image = "web:1".to_owned();
     Service {
@@ -90,7 +100,12 @@ pub(crate) fn volume_record() -> VolumeRecord {
         name: "data".to_owned(),
         node: node().id,
         hostname: "host1".to_owned(),
-        user: Some(VolumeUser { service: service.id, service_name: service.spec.name, stack: None, slot: 1 }),
+        user: Some(VolumeUser {
+            service: service.id,
+            service_name: service.spec.name,
+            stack: None,
+            slot: 1,
+        }),
         is_written: true,
         is_current: true,
         device: None,

@@ -13,18 +13,27 @@ use super::validation::timestamp;
 /// total in bytes.
 #[must_use]
 pub fn container_stats(record: &ContainerRecord, sample: Option<StatsSample>, memory: u64) -> ContainerStats {
-    let named =
-        ContainerStats { id: record.id.clone(), name: format!("/{}", record.name), ..ContainerStats::default() };
+    let named = ContainerStats {
+        id: record.id.clone(),
+        name: format!("/{}", record.name),
+        ..ContainerStats::default()
+    };
     let Some(sample) = sample else { return named };
     let stats = sample.stats;
     // Counters that the kernel does not provide are reported as zero.
     let or_zero = Option::unwrap_or_default;
     let blocks = [("read", stats.bytes_read), ("write", stats.bytes_written)];
-    let blocks = blocks
-        .into_iter()
-        .filter_map(|(op, value)| Some(BlkioEntry { op: op.to_owned(), value: value?, ..BlkioEntry::default() }));
+    let blocks = blocks.into_iter().filter_map(|(op, value)| {
+        Some(BlkioEntry {
+            op: op.to_owned(),
+            value: value?,
+            ..BlkioEntry::default()
+        })
+    });
     // An older keeper reports no other memory counter.
-    let inactive = stats.memory_inactive_file.map(|bytes| ("inactive_file".to_owned(), bytes));
+    let inactive = stats
+        .memory_inactive_file
+        .map(|bytes| ("inactive_file".to_owned(), bytes));
     ContainerStats {
         read: timestamp(sample.read),
         cpu_stats: CpuStats {
@@ -48,8 +57,13 @@ pub fn container_stats(record: &ContainerRecord, sample: Option<StatsSample>, me
             stats: stats.memory_counters.into_iter().chain(inactive).collect(),
             limit: stats.memory_limit.unwrap_or(memory).min(memory),
         },
-        pids_stats: PidsStats { current: or_zero(stats.pids), limit: or_zero(stats.pids_limit) },
-        blkio_stats: BlkioStats { io_service_bytes_recursive: blocks.collect() },
+        pids_stats: PidsStats {
+            current: or_zero(stats.pids),
+            limit: or_zero(stats.pids_limit),
+        },
+        blkio_stats: BlkioStats {
+            io_service_bytes_recursive: blocks.collect(),
+        },
         networks: interfaces(sample.interfaces),
         ..named
     }
@@ -66,5 +80,8 @@ fn interfaces(counters: BTreeMap<String, InterfaceCounters>) -> BTreeMap<String,
         tx_errors: sent.errors,
         tx_dropped: sent.dropped,
     };
-    counters.into_iter().map(|(name, counters)| (name, convert(counters))).collect()
+    counters
+        .into_iter()
+        .map(|(name, counters)| (name, convert(counters)))
+        .collect()
 }

@@ -15,7 +15,11 @@ pub struct ValidationError(Vec<String>);
 impl ValidationError {
     /// Creates an error for `value`. `field` is the field's name in Docker's API.
     pub(super) fn new(field: &str, value: impl ToString, remedy: impl Into<String>) -> Self {
-        Self(vec![format!("invalid value '{}' for {field}: {}", value.to_string(), remedy.into())])
+        Self(vec![format!(
+            "invalid value '{}' for {field}: {}",
+            value.to_string(),
+            remedy.into()
+        )])
     }
 
     /// Creates an error from a complete message, for the cases in which Docker has its own text.
@@ -45,14 +49,21 @@ impl ErrorCollector {
 
     /// Returns the valid values and records the errors of the others.
     pub(super) fn all<T>(&mut self, parts: impl IntoIterator<Item = Result<T, ValidationError>>) -> Vec<T> {
-        let valid = parts.into_iter().filter_map(|part| part.map_err(|error| self.0.extend(error.0)).ok()).collect();
+        let valid = parts
+            .into_iter()
+            .filter_map(|part| part.map_err(|error| self.0.extend(error.0)).ok())
+            .collect();
         self.0.truncate(VALIDATION_ERRORS_MAX);
         valid
     }
 
     /// Returns `value` if no errors were recorded.
     pub(super) fn into_result<T>(self, value: T) -> Result<T, ValidationError> {
-        if self.0.is_empty() { Ok(value) } else { Err(ValidationError(self.0)) }
+        if self.0.is_empty() {
+            Ok(value)
+        } else {
+            Err(ValidationError(self.0))
+        }
     }
 }
 

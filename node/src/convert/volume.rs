@@ -35,12 +35,27 @@ pub fn volume_spec(request: types::VolumeCreateRequest) -> Result<VolumeSpec, Va
 fn access(mode: types::AccessMode) -> Result<VolumeAccess, ValidationError> {
     if mode.mount_volume.is_some() == mode.block_volume.is_some() {
         let remedy = "expected exactly one of MountVolume and BlockVolume (--type mount or --type block)";
-        return Err(ValidationError::new("ClusterVolumeSpec.AccessMode", "both or neither", remedy));
+        return Err(ValidationError::new(
+            "ClusterVolumeSpec.AccessMode",
+            "both or neither",
+            remedy,
+        ));
     }
     Ok(VolumeAccess {
-        scope: if mode.scope == types::VolumeScope::Multi { VolumeScope::Multi } else { VolumeScope::Single },
-        sharing: SHARING_MODES.into_iter().find(|(api_sharing, _)| *api_sharing == mode.sharing).unwrap_or_default().1,
-        file_system: mode.mount_volume.map(|it| VolumeFileSystem { kind: it.fs_type, flags: it.mount_flags }),
+        scope: if mode.scope == types::VolumeScope::Multi {
+            VolumeScope::Multi
+        } else {
+            VolumeScope::Single
+        },
+        sharing: SHARING_MODES
+            .into_iter()
+            .find(|(api_sharing, _)| *api_sharing == mode.sharing)
+            .unwrap_or_default()
+            .1,
+        file_system: mode.mount_volume.map(|it| VolumeFileSystem {
+            kind: it.fs_type,
+            flags: it.mount_flags,
+        }),
     })
 }
 
@@ -60,8 +75,15 @@ pub fn cluster_volume(volume: Volume) -> types::Volume {
                 requisite: api_topologies(spec.requisite),
                 preferred: api_topologies(spec.preferred),
             },
-            capacity_range: types::CapacityRange { required_bytes: spec.required_bytes, limit_bytes: spec.limit_bytes },
-            secrets: spec.secrets.into_iter().map(|(key, secret)| types::VolumeSecret { key, secret }).collect(),
+            capacity_range: types::CapacityRange {
+                required_bytes: spec.required_bytes,
+                limit_bytes: spec.limit_bytes,
+            },
+            secrets: spec
+                .secrets
+                .into_iter()
+                .map(|(key, secret)| types::VolumeSecret { key, secret })
+                .collect(),
             availability: api_availability(spec.availability),
         },
         publish_status: volume.publications.into_iter().map(api_publish_status).collect(),
@@ -80,7 +102,10 @@ pub fn cluster_volume(volume: Volume) -> types::Volume {
         name: spec.name,
         options: Some(spec.options),
         scope: "global".to_owned(),
-        status: (!volume.error.is_empty()).then(|| ("Error".to_owned(), volume.error.into())).into_iter().collect(),
+        status: (!volume.error.is_empty())
+            .then(|| ("Error".to_owned(), volume.error.into()))
+            .into_iter()
+            .collect(),
         ..types::Volume::default()
     }
 }
@@ -90,9 +115,12 @@ pub fn cluster_volume(volume: Volume) -> types::Volume {
 pub fn task_volumes(task: &Task, volumes: &[Volume]) -> Vec<types::VolumeAttachment> {
     let mounts = task.spec.container.mounts.iter().enumerate();
     let attachments = mounts.filter_map(|(index, mount)| {
-        let MountKind::Cluster { source } = &mount.kind else { return None };
-        let volume =
-            volumes.iter().find(|it| it.users.get(&task.id).is_some_and(|user| user.mounts.contains(&index)))?;
+        let MountKind::Cluster { source } = &mount.kind else {
+            return None;
+        };
+        let volume = volumes
+            .iter()
+            .find(|it| it.users.get(&task.id).is_some_and(|user| user.mounts.contains(&index)))?;
         Some(types::VolumeAttachment {
             id: volume.id.to_string(),
             source: source.clone(),
@@ -103,7 +131,9 @@ pub fn task_volumes(task: &Task, volumes: &[Volume]) -> Vec<types::VolumeAttachm
 }
 
 pub(super) fn api_csi_info((plugin_name, node): (String, CsiNode)) -> types::NodeCsiInfo {
-    let accessible_topology = types::Topology { segments: node.topology };
+    let accessible_topology = types::Topology {
+        segments: node.topology,
+    };
     types::NodeCsiInfo {
         plugin_name,
         node_id: node.handle,
@@ -114,10 +144,21 @@ pub(super) fn api_csi_info((plugin_name, node): (String, CsiNode)) -> types::Nod
 
 fn api_access_mode(access: VolumeAccess) -> types::AccessMode {
     types::AccessMode {
-        scope: if access.scope == VolumeScope::Multi { types::VolumeScope::Multi } else { types::VolumeScope::Single },
-        sharing: SHARING_MODES.into_iter().find(|(_, sharing)| *sharing == access.sharing).unwrap_or_default().0,
+        scope: if access.scope == VolumeScope::Multi {
+            types::VolumeScope::Multi
+        } else {
+            types::VolumeScope::Single
+        },
+        sharing: SHARING_MODES
+            .into_iter()
+            .find(|(_, sharing)| *sharing == access.sharing)
+            .unwrap_or_default()
+            .0,
         block_volume: access.file_system.is_none().then_some(types::Empty {}),
-        mount_volume: access.file_system.map(|it| types::MountVolume { fs_type: it.kind, mount_flags: it.flags }),
+        mount_volume: access.file_system.map(|it| types::MountVolume {
+            fs_type: it.kind,
+            mount_flags: it.flags,
+        }),
     }
 }
 
@@ -128,11 +169,18 @@ fn api_publish_status((node, publication): (NodeId, Publication)) -> types::Publ
         PublicationState::PendingNodeUnpublish => "pending-node-unpublish",
         PublicationState::PendingUnpublish => "pending-controller-unpublish",
     };
-    types::PublishStatus { node_id: node.to_string(), state: state.to_owned(), publish_context: publication.context }
+    types::PublishStatus {
+        node_id: node.to_string(),
+        state: state.to_owned(),
+        publish_context: publication.context,
+    }
 }
 
 fn api_topologies(topologies: Vec<Topology>) -> Vec<types::Topology> {
-    topologies.into_iter().map(|segments| types::Topology { segments }).collect()
+    topologies
+        .into_iter()
+        .map(|segments| types::Topology { segments })
+        .collect()
 }
 
 const SHARING_MODES: [(types::VolumeSharing, VolumeSharing); 4] = [

@@ -16,7 +16,10 @@ pub fn volume_record(view: VolumeRecordView) -> types::VolumeRecord {
         recovery,
         always_waits,
     } = view;
-    let (service, slot) = record.user.map(|user| (user.service_name, user.slot)).unwrap_or_default();
+    let (service, slot) = record
+        .user
+        .map(|user| (user.service_name, user.slot))
+        .unwrap_or_default();
     types::VolumeRecord {
         name: record.name,
         node_id: record.node.to_string(),

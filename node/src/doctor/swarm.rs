@@ -48,7 +48,9 @@ impl SwarmDoctor {
                     for slot in slots {
                         let name = format!("data of {}", slot.subject);
                         checks.extend(
-                            slot.problems.iter().map(|problem| warning(&name, problem, "see 'shoal backup status'")),
+                            slot.problems
+                                .iter()
+                                .map(|problem| warning(&name, problem, "see 'shoal backup status'")),
                         );
                     }
                     for user in self.users.list_users().await.unwrap_or_default() {
@@ -109,11 +111,20 @@ fn node_problems(node: &Node, slots: &[BackupStatus]) -> Vec<DoctorCheck> {
         return vec![warning(&name, format!("not ready: {}", node.status.message), fix)];
     }
     let mut problems = Vec::new();
-    if node.status.short_of.iter().any(|resource| resource == NodeStatus::DISK_SPACE) {
+    if node
+        .status
+        .short_of
+        .iter()
+        .any(|resource| resource == NodeStatus::DISK_SPACE)
+    {
         problems.push(error(&name, "a disk is full, or nearly so", FREE_SPACE));
     }
     if !node.status.message.is_empty() {
-        problems.push(warning(&name, &node.status.message, format!("see 'shoal node inspect --pretty {hostname}'")));
+        problems.push(warning(
+            &name,
+            &node.status.message,
+            format!("see 'shoal node inspect --pretty {hostname}'"),
+        ));
     }
     problems
 }
@@ -121,10 +132,16 @@ fn node_problems(node: &Node, slots: &[BackupStatus]) -> Vec<DoctorCheck> {
 /// Names the commands that bring back a node's data from its copies, as the start of a sentence. Empty without copies.
 fn recovery(hostname: &str, slots: &[BackupStatus]) -> String {
     let mut commands = Vec::new();
-    for slot in slots.iter().filter(|slot| slot.node == hostname && !slot.service.is_empty()) {
+    for slot in slots
+        .iter()
+        .filter(|slot| slot.node == hostname && !slot.service.is_empty())
+    {
         let subject = &slot.subject;
         if slot.standby.is_some() {
-            commands.push(format!("'shoal service failover {subject}' (standby copy on {})", slot.standby_node));
+            commands.push(format!(
+                "'shoal service failover {subject}' (standby copy on {})",
+                slot.standby_node
+            ));
         } else if slot.backup.is_some() {
             commands.push(format!("'shoal backup restore {subject}'"));
         }

@@ -75,7 +75,13 @@ impl EventFiles {
         if !directory.exists() {
             remove(root);
         }
-        Self { directory, file_bytes, open: Default::default(), day: 0, task_events: BTreeMap::new() }
+        Self {
+            directory,
+            file_bytes,
+            open: Default::default(),
+            day: 0,
+            task_events: BTreeMap::new(),
+        }
     }
 
     /// Copies the other history, if it exists. Returns false if that fails.
@@ -97,7 +103,10 @@ impl EventFiles {
     }
 
     pub(super) fn histories(&self) -> io::Result<Vec<History>> {
-        NAMES.iter().map(|name| History::of(&self.directory.join(name))).collect()
+        NAMES
+            .iter()
+            .map(|name| History::of(&self.directory.join(name)))
+            .collect()
     }
 
     /// Returns a few records from the end of each file.
@@ -108,7 +117,10 @@ impl EventFiles {
     pub(super) fn append(&mut self, index: u64, events: &[EventMessage]) -> io::Result<()> {
         let mut batches: [Vec<Record>; 3] = Default::default();
         for event in events {
-            batches[self.count(event)].push(Record { index, event: event.clone() });
+            batches[self.count(event)].push(Record {
+                index,
+                event: event.clone(),
+            });
         }
         for (kind, records) in batches.iter().enumerate().filter(|(_, records)| !records.is_empty()) {
             self.write(kind, records)?;

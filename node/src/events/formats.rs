@@ -11,6 +11,11 @@ fn event_history() {
     let lines = text.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
     let records: Vec<Record> = lines.map(|line| Json.round_trip(line)).collect();
     for kind in ["node", "service", "task", "network", "secret", "config"] {
-        assert!(records.iter().any(|record| record.event.kind == kind && record.event.action == "create"), "{kind}");
+        assert!(
+            records
+                .iter()
+                .any(|record| record.event.kind == kind && record.event.action == "create"),
+            "{kind}"
+        );
     }
 }

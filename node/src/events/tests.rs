@@ -14,8 +14,14 @@ struct Host {
 impl Host {
     fn new() -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let roots = Roots { durable: directory.path().join("data"), volatile: directory.path().join("exec") };
-        Self { roots, _directory: directory }
+        let roots = Roots {
+            durable: directory.path().join("data"),
+            volatile: directory.path().join("exec"),
+        };
+        Self {
+            roots,
+            _directory: directory,
+        }
     }
 
     fn start(&self, member: u64, has_autolock: bool) -> EventBus {
@@ -30,18 +36,36 @@ impl Host {
 }
 
 fn event(kind: &str, time: i64) -> EventMessage {
-    EventMessage { kind: kind.to_owned(), time_nano: time, ..EventMessage::default() }
+    EventMessage {
+        kind: kind.to_owned(),
+        time_nano: time,
+        ..EventMessage::default()
+    }
 }
 
 fn times(bus: &EventBus) -> Vec<i64> {
-    bus.subscribe().unwrap().since(0).unwrap().0.iter().map(|event| event.time_nano).collect()
+    bus.subscribe()
+        .unwrap()
+        .since(0)
+        .unwrap()
+        .0
+        .iter()
+        .map(|event| event.time_nano)
+        .collect()
 }
 
 #[test]
 fn timestamps_increase_and_stay_near_the_clock() {
     let mut last = 0;
     let times = [5, 5, 3, i64::MAX, i64::MAX].map(|time_nano| {
-        last = stamp(&mut EventMessage { time_nano, ..EventMessage::default() }, last, 100);
+        last = stamp(
+            &mut EventMessage {
+                time_nano,
+                ..EventMessage::default()
+            },
+            last,
+            100,
+        );
         last
     });
     assert_eq!(times, [5, 6, 7, 100, 101]);
@@ -58,14 +82,26 @@ fn history_survives_a_reboot_and_is_deleted_for_a_new_membership() {
 
     bus.publish(Some(8), vec![event("node", 4)]);
     bus.publish(Some(9), vec![event("node", 5)]);
-    assert_eq!(*live.try_recv().unwrap(), event("node", 5), "an entry is published only once");
+    assert_eq!(
+        *live.try_recv().unwrap(),
+        event("node", 5),
+        "an entry is published only once"
+    );
 
     host.reboot();
     let bus = host.start(1, false);
     bus.publish(Some(9), vec![event("node", 6)]);
-    assert_eq!(times(&bus), [1, 5, 2, 3], "an entry is not published again after a restart");
+    assert_eq!(
+        times(&bus),
+        [1, 5, 2, 3],
+        "an entry is not published again after a restart"
+    );
     bus.publish(None, vec![event("node", 4)]);
-    assert_eq!(times(&bus), [1, 5, 6, 2, 3], "timestamps continue from the last stored one");
+    assert_eq!(
+        times(&bus),
+        [1, 5, 6, 2, 3],
+        "timestamps continue from the last stored one"
+    );
     bus.open_history(&host.roots, 2, false);
     bus.publish(Some(3), vec![event("node", 7)]);
     assert_eq!(times(&bus), [7]);
@@ -103,7 +139,10 @@ fn events_are_published_once_while_they_cannot_be_stored() {
         fs::remove_file(&host.roots.durable).unwrap();
     }
     bus.publish(Some(2), vec![event("node", 2)]);
-    assert_eq!([live.try_recv().unwrap().time_nano, live.try_recv().unwrap().time_nano], [1, 2]);
+    assert_eq!(
+        [live.try_recv().unwrap().time_nano, live.try_recv().unwrap().time_nano],
+        [1, 2]
+    );
     assert_eq!(times(&bus), [2]);
 }
 
@@ -113,8 +152,14 @@ fn a_crash_loop_displaces_only_its_own_events() {
     let bus = host.start(1, true);
     let of_task = |service: &str, error_bytes: u64| {
         let mut event = event(TASK_EVENT, 0);
-        event.actor.attributes.insert("service.id".to_owned(), service.to_owned());
-        event.actor.attributes.insert("error".to_owned(), "x".repeat(error_bytes.try_into().unwrap()));
+        event
+            .actor
+            .attributes
+            .insert("service.id".to_owned(), service.to_owned());
+        event
+            .actor
+            .attributes
+            .insert("error".to_owned(), "x".repeat(error_bytes.try_into().unwrap()));
         event
     };
     bus.publish(None, vec![event("service", 1), of_task("quiet", 0)]);

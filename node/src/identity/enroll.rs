@@ -74,7 +74,9 @@ pub struct TransportError(Box<tonic::Status>);
 
 fn root_cause(status: &tonic::Status) -> String {
     let causes = std::iter::successors(std::error::Error::source(status), |cause| cause.source());
-    causes.last().map_or_else(|| status.message().to_owned(), ToString::to_string)
+    causes
+        .last()
+        .map_or_else(|| status.message().to_owned(), ToString::to_string)
 }
 
 /// Enrolls with a join token. Fetches the root CA, checks it against the token's digest, and requests a certificate
@@ -87,11 +89,17 @@ pub async fn enroll(remote: &str, token: &str, availability: Availability) -> Re
     let attempt = async {
         let mut unverified =
             CertificateAuthorityClient::new(ManagerConnector::new(&insecure_config()).channel(remote)?);
-        let root =
-            unverified.root(RootRequest {}).await.map_err(|status| enroll_error(remote, status))?.into_inner().root_pem;
+        let root = unverified
+            .root(RootRequest {})
+            .await
+            .map_err(|status| enroll_error(remote, status))?
+            .into_inner()
+            .root_pem;
         parsed.verify_root(&root)?;
         let trust = trust(roots(&root)?, ExpiredPolicy::Reject);
-        let config = ClientConfig::builder().dangerous().with_custom_certificate_verifier(Arc::new(trust));
+        let config = ClientConfig::builder()
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(trust));
         let config = config.with_no_client_auth();
         let mut verified = CertificateAuthorityClient::new(ManagerConnector::new(&Arc::new(config)).channel(remote)?);
         let key_and_csr = KeyAndRequest::generate()?;
@@ -101,10 +109,16 @@ pub async fn enroll(remote: &str, token: &str, availability: Availability) -> Re
             availability: availability_name(availability).to_owned(),
             node_id: String::new(),
         };
-        let reply = verified.issue(request).await.map_err(|status| enroll_error(remote, status))?.into_inner();
+        let reply = verified
+            .issue(request)
+            .await
+            .map_err(|status| enroll_error(remote, status))?
+            .into_inner();
         enrolled(reply, key_and_csr.key_pem)
     };
-    tokio::time::timeout(ENROLL_TIMEOUT, attempt).await.map_err(|_| EnrollError::TimedOut(remote.to_owned()))?
+    tokio::time::timeout(ENROLL_TIMEOUT, attempt)
+        .await
+        .map_err(|_| EnrollError::TimedOut(remote.to_owned()))?
 }
 
 /// Requests a new certificate for a new key, authenticating with the current certificate. Both that and the manager's
@@ -123,7 +137,11 @@ pub async fn renew(remote: &str, tls: &NodeTls, current: &Credentials) -> Result
             availability: String::new(),
             node_id: current.holder.node.to_string(),
         };
-        let reply = client.issue(request).await.map_err(|status| enroll_error(remote, status))?.into_inner();
+        let reply = client
+            .issue(request)
+            .await
+            .map_err(|status| enroll_error(remote, status))?
+            .into_inner();
         let enrolled = enrolled(reply, key_and_csr.key_pem)?;
         if is_trusted_renewal(&enrolled.credentials, current)? {
             Ok(enrolled)
@@ -131,16 +149,22 @@ pub async fn renew(remote: &str, tls: &NodeTls, current: &Credentials) -> Result
             Err(EnrollError::UntrustedIssuer(remote.to_owned()))
         }
     };
-    tokio::time::timeout(ENROLL_TIMEOUT, attempt).await.map_err(|_| EnrollError::TimedOut(remote.to_owned()))?
+    tokio::time::timeout(ENROLL_TIMEOUT, attempt)
+        .await
+        .map_err(|_| EnrollError::TimedOut(remote.to_owned()))?
 }
 
 /// Returns whether the new certificate is for this node's new key and chains to the root that the node already trusts.
 /// Only the real CA can produce such a certificate, so the rest of the response can be trusted too.
 fn is_trusted_renewal(next: &Credentials, current: &Credentials) -> Result<bool, EnrollError> {
     let key = certified_key(next)?;
-    let Some((certificate, intermediates)) = key.cert.split_first() else { return Ok(false) };
+    let Some((certificate, intermediates)) = key.cert.split_first() else {
+        return Ok(false);
+    };
     let trust = trust(roots(&current.root_pem)?, ExpiredPolicy::Allow);
-    let chains_to_root = trust.verify_client_cert(certificate, intermediates, UnixTime::now()).is_ok();
+    let chains_to_root = trust
+        .verify_client_cert(certificate, intermediates, UnixTime::now())
+        .is_ok();
     let (next, current) = (next.holder, current.holder);
     Ok(chains_to_root && next.node == current.node && next.cluster == current.cluster)
 }
@@ -150,11 +174,23 @@ fn trust(roots: RootCertStore, expired: ExpiredPolicy) -> SwarmVerifier {
 }
 
 fn enrolled(reply: IssueReply, key: Sensitive) -> Result<Enrolled, EnrollError> {
-    let unlock_key = if reply.unlock_key.is_empty() { None } else { Some(reply.unlock_key.parse()?) };
+    let unlock_key = if reply.unlock_key.is_empty() {
+        None
+    } else {
+        Some(reply.unlock_key.parse()?)
+    };
     let credentials = Credentials::new(reply.certificate_pem, key, reply.root_pem)?;
     // Older releases do not send their time.
-    let time = if reply.time_ns == 0 { wall_clock() } else { Timestamp(reply.time_ns) };
-    Ok(Enrolled { credentials, unlock_key, time })
+    let time = if reply.time_ns == 0 {
+        wall_clock()
+    } else {
+        Timestamp(reply.time_ns)
+    };
+    Ok(Enrolled {
+        credentials,
+        unlock_key,
+        time,
+    })
 }
 
 fn enroll_error(remote: &str, status: tonic::Status) -> EnrollError {
@@ -163,7 +199,10 @@ fn enroll_error(remote: &str, status: tonic::Status) -> EnrollError {
         tonic::Code::Unavailable | tonic::Code::Unknown | tonic::Code::Cancelled
             if status.message().is_empty() || std::error::Error::source(&status).is_some() =>
         {
-            EnrollError::Unreachable { address: remote.to_owned(), source: TransportError(Box::new(status)) }
+            EnrollError::Unreachable {
+                address: remote.to_owned(),
+                source: TransportError(Box::new(status)),
+            }
         }
         _ => EnrollError::Rejected(status.message().to_owned()),
     }
@@ -175,7 +214,12 @@ fn is_expired_certificate(status: &tonic::Status) -> bool {
     causes.any(|cause| {
         let within = cause.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref);
         let tls = within.and_then(|error| error.downcast_ref::<rustls::Error>());
-        matches!(tls, Some(rustls::Error::InvalidCertificate(CertificateError::ExpiredContext { .. })))
+        matches!(
+            tls,
+            Some(rustls::Error::InvalidCertificate(
+                CertificateError::ExpiredContext { .. }
+            ))
+        )
     })
 }
 

@@ -57,7 +57,9 @@ impl CertificateFiles {
     /// Uses `certificates/` under the daemon's swarm directory.
     #[must_use]
     pub fn new(swarm_directory: &Path) -> Self {
-        Self { directory: swarm_directory.join("certificates") }
+        Self {
+            directory: swarm_directory.join("certificates"),
+        }
     }
 
     /// Returns the identity in the stored certificate, or `None` if there is none. Does not need the private key.
@@ -80,7 +82,9 @@ impl CertificateFiles {
     pub fn expiry(&self) -> Result<[Timestamp; 2], FilesError> {
         let of = |name: &str| {
             let path = self.directory.join(name);
-            Validity::from_pem(&read(&path)?).map(|validity| validity.not_after).map_err(invalid(&path))
+            Validity::from_pem(&read(&path)?)
+                .map(|validity| validity.not_after)
+                .map_err(invalid(&path))
         };
         Ok([of(CERTIFICATE)?, of(ROOT)?])
     }
@@ -159,12 +163,19 @@ fn read(path: &Path) -> Result<String, FilesError> {
 }
 
 fn invalid<E: std::error::Error + Send + Sync + 'static>(path: &Path) -> impl FnOnce(E) -> FilesError {
-    move |source| FilesError::Invalid { path: path.to_owned(), source: Box::new(source) }
+    move |source| FilesError::Invalid {
+        path: path.to_owned(),
+        source: Box::new(source),
+    }
 }
 
 fn write(path: &Path, text: &str, mode: u32) -> Result<(), FilesError> {
     let attempt = || {
-        let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(mode).open(path)?;
+        let mut file = fs::OpenOptions::new()
+            .write(true)
+            .create_new(true)
+            .mode(mode)
+            .open(path)?;
         file.write_all(text.as_bytes())?;
         file.sync_all()
     };
@@ -180,5 +191,9 @@ fn sync_directory(path: &Path) -> Result<(), FilesError> {
 }
 
 fn failed(action: &'static str, path: &Path, source: io::Error) -> FilesError {
-    FilesError::Io { action, path: path.to_owned(), source }
+    FilesError::Io {
+        action,
+        path: path.to_owned(),
+        source,
+    }
 }

@@ -37,8 +37,13 @@ impl Keystore {
     /// Fails with [`KeyError::Locked`] if an unlock key is required, and with [`KeyError::WrongKey`] if `unlock` is
     /// wrong.
     pub fn open(swarm_directory: &Path, unlock: Option<UnlockKey>) -> Result<Option<(Self, Credentials)>, FilesError> {
-        let mut keystore = Self { unlock, ..Self::empty(swarm_directory) };
-        let Some(holder) = keystore.certificates.holder()? else { return Ok(None) };
+        let mut keystore = Self {
+            unlock,
+            ..Self::empty(swarm_directory)
+        };
+        let Some(holder) = keystore.certificates.holder()? else {
+            return Ok(None);
+        };
         if holder.role == Role::Manager {
             keystore.keys = keystore.key_file.load(keystore.unlock.as_ref())?;
             if keystore.keys.is_none() {
@@ -51,7 +56,12 @@ impl Keystore {
 
     fn empty(swarm_directory: &Path) -> Self {
         let certificates = CertificateFiles::new(swarm_directory);
-        Self { certificates, key_file: KeyFile::new(swarm_directory), keys: None, unlock: None }
+        Self {
+            certificates,
+            key_file: KeyFile::new(swarm_directory),
+            keys: None,
+            unlock: None,
+        }
     }
 
     /// Stores new credentials. If autolock is on, a worker that is promoted to manager is locked immediately.
@@ -75,7 +85,8 @@ impl Keystore {
 
     fn write(&self, credentials: &Credentials) -> Result<(), FilesError> {
         let encrypt = self.unlock.is_some() && credentials.holder.role == Role::Manager;
-        self.certificates.store(credentials, self.keys.as_ref().filter(|_| encrypt))
+        self.certificates
+            .store(credentials, self.keys.as_ref().filter(|_| encrypt))
     }
 
     /// Returns the keys that encrypt the manager's Raft log. `None` on a worker.
@@ -108,7 +119,10 @@ impl Keystore {
     /// Returns the data key with which the log must still be re-encrypted, if a rotation is in progress.
     #[must_use]
     pub fn pending_key(&self) -> Option<&DataKey> {
-        self.keys.as_ref().filter(|keys| !keys.is_rotation_complete()).map(DataKeys::current)
+        self.keys
+            .as_ref()
+            .filter(|keys| !keys.is_rotation_complete())
+            .map(DataKeys::current)
     }
 
     /// Completes a rotation once the log is encrypted with the current data key: re-encrypts the private key and drops
@@ -155,11 +169,20 @@ mod tests {
         let root = RootSigner::generate(NOW).unwrap();
         let key_and_csr = KeyAndRequest::generate().unwrap();
         let (node, cluster) = (NodeId::from_random(1), ClusterId::from_random(2));
-        let issuance = IssueParams { node, role, cluster, expiry: std::time::Duration::from_secs(7200) };
+        let issuance = IssueParams {
+            node,
+            role,
+            cluster,
+            expiry: std::time::Duration::from_secs(7200),
+        };
         let certificate = root.sign(&key_and_csr.request_pem, &issuance, NOW).unwrap();
         let credentials =
             Credentials::new(certificate, key_and_csr.key_pem, root.certificate_pem().to_owned()).unwrap();
-        Enrolled { credentials, unlock_key, time: NOW }
+        Enrolled {
+            credentials,
+            unlock_key,
+            time: NOW,
+        }
     }
 
     fn copy(from: &Path, to: &Path) {
@@ -188,7 +211,10 @@ mod tests {
         let wrong = Keystore::open(directory.path(), Some(UnlockKey::generate())).unwrap_err();
         assert!(matches!(wrong, FilesError::Key(KeyError::WrongKey)));
         let (keystore, credentials) = Keystore::open(directory.path(), Some(key)).unwrap().unwrap();
-        assert_eq!((keystore.keys().cloned(), credentials.key_pem), (keys, manager.credentials.key_pem));
+        assert_eq!(
+            (keystore.keys().cloned(), credentials.key_pem),
+            (keys, manager.credentials.key_pem)
+        );
     }
 
     #[test]
@@ -251,6 +277,13 @@ mod tests {
         assert_eq!(credentials.holder.role, Role::Worker);
         keystore.remove_keys().unwrap();
         keystore.store(&enrolled(Role::Manager, None)).unwrap();
-        assert!(Keystore::open(directory.path(), None).unwrap().unwrap().0.unlock_key().is_none());
+        assert!(
+            Keystore::open(directory.path(), None)
+                .unwrap()
+                .unwrap()
+                .0
+                .unlock_key()
+                .is_none()
+        );
     }
 }

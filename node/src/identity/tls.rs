@@ -41,7 +41,9 @@ fn server_config(identity: &NodeIdentity) -> Result<Arc<ServerConfig>, TlsError>
     certified_key(&identity.current())?;
     let mut config = ServerConfig::builder()
         .with_client_cert_verifier(trust(identity, ExpiredPolicy::Allow)?)
-        .with_cert_resolver(Arc::new(CertResolver { identity: identity.clone() }));
+        .with_cert_resolver(Arc::new(CertResolver {
+            identity: identity.clone(),
+        }));
     config.alpn_protocols = vec![b"h2".to_vec()];
     Ok(Arc::new(config))
 }
@@ -52,7 +54,9 @@ fn client_config(identity: &NodeIdentity, expired: ExpiredPolicy) -> Result<Arc<
     let mut config = ClientConfig::builder()
         .dangerous()
         .with_custom_certificate_verifier(trust(identity, expired)?)
-        .with_client_cert_resolver(Arc::new(CertResolver { identity: identity.clone() }));
+        .with_client_cert_resolver(Arc::new(CertResolver {
+            identity: identity.clone(),
+        }));
     config.alpn_protocols = vec![b"h2".to_vec()];
     Ok(Arc::new(config))
 }
@@ -66,7 +70,11 @@ pub(super) fn roots(pem: &str) -> Result<RootCertStore, TlsError> {
     for certificate in CertificateDer::pem_slice_iter(pem.as_bytes()) {
         roots.add(certificate.map_err(|_| TlsError::Pem("root certificate"))?)?;
     }
-    if roots.is_empty() { Err(TlsError::Pem("root certificate")) } else { Ok(roots) }
+    if roots.is_empty() {
+        Err(TlsError::Pem("root certificate"))
+    } else {
+        Ok(roots)
+    }
 }
 
 pub(super) fn certified_key(credentials: &Credentials) -> Result<CertifiedKey, TlsError> {
@@ -74,7 +82,11 @@ pub(super) fn certified_key(credentials: &Credentials) -> Result<CertifiedKey, T
         .collect::<Result<Vec<_>, _>>()
         .map_err(|_| TlsError::Pem("certificate"))?;
     let key = PrivateKeyDer::from_pem_slice(credentials.key_pem.0.as_bytes()).map_err(|_| TlsError::Pem("key"))?;
-    Ok(CertifiedKey::from_der(chain, key, &rustls::crypto::ring::default_provider())?)
+    Ok(CertifiedKey::from_der(
+        chain,
+        key,
+        &rustls::crypto::ring::default_provider(),
+    )?)
 }
 
 /// Builds a verifier that uses the current root for each handshake. An unusable root fails here, not at the first

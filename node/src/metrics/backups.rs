@@ -9,10 +9,14 @@ use shoal_proto::model::{Activity, Timestamp};
 
 use super::family::Family;
 
-const RECOVERY_POINT: Family =
-    Family::new("shoal_data_copy_timestamp_seconds", "The time up to which a backup or a standby copy has all writes.");
-const PROBLEM: Family =
-    Family::new("shoal_data_copy_problem", "Whether a backup or a standby copy is late or has failed.");
+const RECOVERY_POINT: Family = Family::new(
+    "shoal_data_copy_timestamp_seconds",
+    "The time up to which a backup or a standby copy has all writes.",
+);
+const PROBLEM: Family = Family::new(
+    "shoal_data_copy_problem",
+    "Whether a backup or a standby copy is late or has failed.",
+);
 
 #[derive(Debug, Clone)]
 pub(super) struct BackupSeries(Vec<Sample>);
@@ -49,12 +53,18 @@ impl BackupSeries {
 
 impl Collector for BackupSeries {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let labelled =
-            || self.0.iter().map(|sample| ([("subject", sample.subject.as_str()), ("kind", &sample.kind)], sample));
+        let labelled = || {
+            self.0
+                .iter()
+                .map(|sample| ([("subject", sample.subject.as_str()), ("kind", &sample.kind)], sample))
+        };
         RECOVERY_POINT.gauge(
             &mut encoder,
             labelled().filter_map(|(labels, sample)| Some((labels, sample.time?.0 / 1_000_000_000))),
         )?;
-        PROBLEM.gauge(&mut encoder, labelled().map(|(labels, sample)| (labels, i64::from(sample.has_problem))))
+        PROBLEM.gauge(
+            &mut encoder,
+            labelled().map(|(labels, sample)| (labels, i64::from(sample.has_problem))),
+        )
     }
 }

@@ -37,14 +37,25 @@ impl ContainerMetrics {
         let samples = logged(timeout(SOURCE_TIMEOUT, engine.usage(|_| true)).await);
         let samples = samples.and_then(logged).unwrap_or_default();
         let read = now();
-        let services = self.0.lock().unwrap_or_else(PoisonError::into_inner).update(&samples, read);
+        let services = self
+            .0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .update(&samples, read);
         let host = spawn_blocking(Host::read).await.ok().and_then(logged);
-        ContainerSeries { samples, services, host, read }
+        ContainerSeries {
+            samples,
+            services,
+            host,
+            read,
+        }
     }
 }
 
 fn logged<T>(outcome: Result<T, impl fmt::Display>) -> Option<T> {
-    outcome.inspect_err(|error| tracing::warn!(%error, "failed to sample resource usage for metrics")).ok()
+    outcome
+        .inspect_err(|error| tracing::warn!(%error, "failed to sample resource usage for metrics"))
+        .ok()
 }
 
 #[derive(Debug)]
@@ -75,11 +86,18 @@ pub(super) struct ContainerSeries {
 
 impl Collector for ContainerSeries {
     fn encode(&self, mut out: DescriptorEncoder<'_>) -> fmt::Result {
-        let labels: Vec<_> = self.samples.iter().map(|sample| ContainerLabels::new(&sample.record)).collect();
+        let labels: Vec<_> = self
+            .samples
+            .iter()
+            .map(|sample| ContainerLabels::new(&sample.record))
+            .collect();
         let containers = || labels.iter().map(ContainerLabels::as_one_label).zip(&self.samples);
         let values = |value: Value| containers().filter_map(move |(labels, sample)| Some(([labels], value(sample)?)));
         for (family, nanos) in TIMES {
-            family.counter(&mut out, values(nanos).map(|(labels, nanos)| (labels, nanos as f64 / 1e9)))?;
+            family.counter(
+                &mut out,
+                values(nanos).map(|(labels, nanos)| (labels, nanos as f64 / 1e9)),
+            )?;
         }
         for (family, value) in COUNTERS {
             family.counter(&mut out, values(value))?;
@@ -87,9 +105,15 @@ impl Collector for ContainerSeries {
         for (family, value) in GAUGES {
             family.gauge(&mut out, values(value))?;
         }
-        LAST_SEEN.gauge(&mut out, containers().map(|(labels, _)| ([labels], unix_seconds(self.read))))?;
+        LAST_SEEN.gauge(
+            &mut out,
+            containers().map(|(labels, _)| ([labels], unix_seconds(self.read))),
+        )?;
         let frozen = |sample: &ContainerUsage| if sample.paused { sample.cgroup.pids } else { 0 };
-        STATE.gauge(&mut out, containers().map(|(labels, sample)| ([labels, ("state", "stopped")], frozen(sample))))?;
+        STATE.gauge(
+            &mut out,
+            containers().map(|(labels, sample)| ([labels, ("state", "stopped")], frozen(sample))),
+        )?;
         for (family, bytes) in NETWORK {
             let of_containers = containers().flat_map(|(labels, sample)| {
                 let interfaces = sample.network.iter().flat_map(|network| &network.interfaces);
@@ -117,67 +141,144 @@ type Value = fn(&ContainerUsage) -> Option<u64>;
 
 /// Counters whose values are converted from nanoseconds.
 const TIMES: [(Family, Value); 4] = [
-    (Family::new("container_cpu_usage_seconds", "CPU time used."), |it| Some(it.cgroup.cpu_total)),
-    (Family::new("container_cpu_user_seconds", "CPU time used in user space."), |it| Some(it.cgroup.cpu_user)),
-    (Family::new("container_cpu_system_seconds", "CPU time used in the kernel."), |it| Some(it.cgroup.cpu_kernel)),
-    (Family::new("container_cpu_cfs_throttled_seconds", "Time spent waiting because of the CPU limit."), |it| {
-        Some(it.cgroup.throttling?.throttled_time)
+    (Family::new("container_cpu_usage_seconds", "CPU time used."), |it| {
+        Some(it.cgroup.cpu_total)
     }),
+    (
+        Family::new("container_cpu_user_seconds", "CPU time used in user space."),
+        |it| Some(it.cgroup.cpu_user),
+    ),
+    (
+        Family::new("container_cpu_system_seconds", "CPU time used in the kernel."),
+        |it| Some(it.cgroup.cpu_kernel),
+    ),
+    (
+        Family::new(
+            "container_cpu_cfs_throttled_seconds",
+            "Time spent waiting because of the CPU limit.",
+        ),
+        |it| Some(it.cgroup.throttling?.throttled_time),
+    ),
 ];
 
 const COUNTERS: [(Family, Value); 7] = [
-    (Family::new("container_cpu_cfs_periods", "Periods of the CPU limit in which the container ran."), |it| {
-        Some(it.cgroup.throttling?.periods)
+    (
+        Family::new(
+            "container_cpu_cfs_periods",
+            "Periods of the CPU limit in which the container ran.",
+        ),
+        |it| Some(it.cgroup.throttling?.periods),
+    ),
+    (
+        Family::new(
+            "container_cpu_cfs_throttled_periods",
+            "Periods in which the CPU limit was reached.",
+        ),
+        |it| Some(it.cgroup.throttling?.throttled_periods),
+    ),
+    (
+        Family::new("container_oom_events", "Processes killed for lack of memory."),
+        |it| Some(it.cgroup.oom_kills),
+    ),
+    (Family::new("container_fs_reads", "Reads from block devices."), |it| {
+        Some(it.cgroup.reads)
     }),
-    (Family::new("container_cpu_cfs_throttled_periods", "Periods in which the CPU limit was reached."), |it| {
-        Some(it.cgroup.throttling?.throttled_periods)
+    (Family::new("container_fs_writes", "Writes to block devices."), |it| {
+        Some(it.cgroup.writes)
     }),
-    (Family::new("container_oom_events", "Processes killed for lack of memory."), |it| Some(it.cgroup.oom_kills)),
-    (Family::new("container_fs_reads", "Reads from block devices."), |it| Some(it.cgroup.reads)),
-    (Family::new("container_fs_writes", "Writes to block devices."), |it| Some(it.cgroup.writes)),
-    (Family::new("container_fs_reads_bytes", "Bytes read from block devices."), |it| Some(it.cgroup.bytes_read)),
-    (Family::new("container_fs_writes_bytes", "Bytes written to block devices."), |it| Some(it.cgroup.bytes_written)),
+    (
+        Family::new("container_fs_reads_bytes", "Bytes read from block devices."),
+        |it| Some(it.cgroup.bytes_read),
+    ),
+    (
+        Family::new("container_fs_writes_bytes", "Bytes written to block devices."),
+        |it| Some(it.cgroup.bytes_written),
+    ),
 ];
 
 const GAUGES: [(Family, Value); 9] = [
-    (Family::new("container_memory_usage_bytes", "Memory in use, with page cache."), |it| Some(it.cgroup.memory_usage)),
-    (Family::new("container_memory_working_set_bytes", "Memory in use, without inactive page cache."), |it| {
-        Some(it.cgroup.working_set())
+    (
+        Family::new("container_memory_usage_bytes", "Memory in use, with page cache."),
+        |it| Some(it.cgroup.memory_usage),
+    ),
+    (
+        Family::new(
+            "container_memory_working_set_bytes",
+            "Memory in use, without inactive page cache.",
+        ),
+        |it| Some(it.cgroup.working_set()),
+    ),
+    (
+        Family::new("container_memory_rss", "Anonymous memory in bytes."),
+        |it| Some(it.cgroup.memory_anonymous),
+    ),
+    (Family::new("container_memory_cache", "Page cache in bytes."), |it| {
+        Some(it.cgroup.memory_cache)
     }),
-    (Family::new("container_memory_rss", "Anonymous memory in bytes."), |it| Some(it.cgroup.memory_anonymous)),
-    (Family::new("container_memory_cache", "Page cache in bytes."), |it| Some(it.cgroup.memory_cache)),
-    (Family::new("container_spec_memory_limit_bytes", "The memory limit, or 0 without one."), |it| {
-        it.record.resources.limits.memory_bytes.try_into().ok()
+    (
+        Family::new(
+            "container_spec_memory_limit_bytes",
+            "The memory limit, or 0 without one.",
+        ),
+        |it| it.record.resources.limits.memory_bytes.try_into().ok(),
+    ),
+    (
+        Family::new("container_spec_cpu_quota", "The CPU limit in microseconds per period."),
+        |it| Some(it.cgroup.throttling?.quota_us),
+    ),
+    (
+        Family::new(
+            "container_spec_cpu_period",
+            "The period of the CPU limit in microseconds.",
+        ),
+        |it| Some(it.cgroup.throttling?.period_us),
+    ),
+    (Family::new("container_threads", "Processes and threads."), |it| {
+        Some(it.cgroup.pids)
     }),
-    (Family::new("container_spec_cpu_quota", "The CPU limit in microseconds per period."), |it| {
-        Some(it.cgroup.throttling?.quota_us)
-    }),
-    (Family::new("container_spec_cpu_period", "The period of the CPU limit in microseconds."), |it| {
-        Some(it.cgroup.throttling?.period_us)
-    }),
-    (Family::new("container_threads", "Processes and threads."), |it| Some(it.cgroup.pids)),
-    (Family::new("container_start_time_seconds", "When the container started, in Unix time."), |it| {
-        unix_seconds(it.started_at).try_into().ok()
-    }),
+    (
+        Family::new(
+            "container_start_time_seconds",
+            "When the container started, in Unix time.",
+        ),
+        |it| unix_seconds(it.started_at).try_into().ok(),
+    ),
 ];
 
 type Bytes = fn(&InterfaceCounters) -> u64;
 
 const NETWORK: [(Family, Bytes); 2] = [
-    (Family::new("container_network_receive_bytes", "Bytes received."), |counters| counters.received.bytes),
-    (Family::new("container_network_transmit_bytes", "Bytes sent."), |counters| counters.sent.bytes),
+    (
+        Family::new("container_network_receive_bytes", "Bytes received."),
+        |counters| counters.received.bytes,
+    ),
+    (
+        Family::new("container_network_transmit_bytes", "Bytes sent."),
+        |counters| counters.sent.bytes,
+    ),
 ];
 
 /// In the order of [`ServiceTotals::traffic`].
 const SERVICE_TRAFFIC: [Family; 3] = [
-    Family::new("shoal_service_connections", "TCP connections accepted by the service's tasks on this node."),
-    Family::new("shoal_service_receive_bytes", "Bytes received by the service's tasks on this node."),
-    Family::new("shoal_service_transmit_bytes", "Bytes sent by the service's tasks on this node."),
+    Family::new(
+        "shoal_service_connections",
+        "TCP connections accepted by the service's tasks on this node.",
+    ),
+    Family::new(
+        "shoal_service_receive_bytes",
+        "Bytes received by the service's tasks on this node.",
+    ),
+    Family::new(
+        "shoal_service_transmit_bytes",
+        "Bytes sent by the service's tasks on this node.",
+    ),
 ];
 
 const LAST_SEEN: Family = Family::new("container_last_seen", "When the container was sampled, in Unix time.");
-const STATE: Family =
-    Family::new("container_tasks_state", "Threads by state. Only those of a paused container are counted, as stopped.");
+const STATE: Family = Family::new(
+    "container_tasks_state",
+    "Threads by state. Only those of a paused container are counted, as stopped.",
+);
 const CPU_CORES: Family = Family::new("machine_cpu_cores", "The host's logical CPUs.");
 const MEMORY: Family = Family::new("machine_memory_bytes", "The host's memory.");
 
@@ -196,13 +297,25 @@ mod tests {
         let read = Timestamp(9_000_000_000);
         let services = ServiceTraffic::new(Timestamp(0)).update(&samples, read);
         let interfaces = [("ens3".to_owned(), InterfaceCounters::default())].into();
-        text(ContainerSeries { samples, services, host: Some(Host { cpus: 2, memory: 4096, interfaces }), read })
+        text(ContainerSeries {
+            samples,
+            services,
+            host: Some(Host {
+                cpus: 2,
+                memory: 4096,
+                interfaces,
+            }),
+            read,
+        })
     }
 
     #[test]
     fn a_task_has_cadvisors_names_and_labels() {
         let mut task = example_task_usage("t1");
-        task.cgroup.throttling = Some(Throttling { throttled_periods: 4, ..Throttling::default() });
+        task.cgroup.throttling = Some(Throttling {
+            throttled_periods: 4,
+            ..Throttling::default()
+        });
         task.paused = true;
         let labels = concat!(
             r#"container_label_com_docker_stack_namespace="shop",container_label_com_docker_swarm_node_id="n1","#,
@@ -239,7 +352,10 @@ mod tests {
             record.config.labels.insert(key.to_owned(), hostile.to_owned());
         }
         let interfaces = vec![(hostile.to_owned(), InterfaceCounters::default())];
-        container.network = Some(NetworkUsage { interfaces, accepted: 0 });
+        container.network = Some(NetworkUsage {
+            interfaces,
+            accepted: 0,
+        });
         let text = encode(vec![container]).replace(r#"a\"} 1\nb\\"#, "TEXT");
         let labels = r#"container_label_com_docker_compose_project="TEXT",id="/docker/ct1",image="web:1",name="TEXT""#;
         let line = format!("\ncontainer_network_receive_bytes_total{{{labels},interface=\"TEXT\"}} 0\n");

@@ -31,7 +31,9 @@ impl Family {
         out: &mut DescriptorEncoder<'_>,
         samples: impl IntoIterator<Item = (L, V)>,
     ) -> fmt::Result {
-        self.write(out, MetricType::Gauge, samples, |series, value| series.encode_gauge(value))
+        self.write(out, MetricType::Gauge, samples, |series, value| {
+            series.encode_gauge(value)
+        })
     }
 
     /// Writes the family as a counter, or nothing if there are no samples.
@@ -92,5 +94,9 @@ pub(super) fn text(collector: impl prometheus_client::collector::Collector) -> S
 /// Returns the lines of [`text`] that are not comments.
 #[cfg(test)]
 pub(super) fn samples(collector: impl prometheus_client::collector::Collector) -> Vec<String> {
-    text(collector).lines().filter(|line| !line.starts_with('#')).map(str::to_owned).collect()
+    text(collector)
+        .lines()
+        .filter(|line| !line.starts_with('#'))
+        .map(str::to_owned)
+        .collect()
 }

@@ -16,7 +16,11 @@ impl Format {
     /// Chooses OpenMetrics if the client accepts it and does not prefer plain text.
     pub(super) fn negotiate(accept: &str) -> Self {
         let open_metrics = quality(accept, "application/openmetrics-text");
-        if open_metrics > 0.0 && open_metrics >= quality(accept, "text/plain") { Self::OpenMetrics } else { Self::Text }
+        if open_metrics > 0.0 && open_metrics >= quality(accept, "text/plain") {
+            Self::OpenMetrics
+        } else {
+            Self::Text
+        }
     }
 
     pub(super) fn content_type(self) -> &'static str {
@@ -39,7 +43,9 @@ fn quality(accept: &str, media_type: &str) -> f32 {
     let of_entry = |entry: &str| {
         let mut parts = entry.split(';').map(str::trim);
         parts.next().filter(|name| name.eq_ignore_ascii_case(media_type))?;
-        parts.find_map(|part| part.strip_prefix("q=")).map_or(Some(1.0), |q| q.parse().ok())
+        parts
+            .find_map(|part| part.strip_prefix("q="))
+            .map_or(Some(1.0), |q| q.parse().ok())
     };
     accept.split(',').filter_map(of_entry).fold(0.0, f32::max)
 }
@@ -55,8 +61,12 @@ mod tests {
         for accept in [prometheus, "text/html, Application/OpenMetrics-Text; q=0.1"] {
             assert_eq!(Format::negotiate(accept), Format::OpenMetrics, "{accept}");
         }
-        for accept in ["", "*/*", "application/openmetrics-text;q=0", "application/openmetrics-text;q=0.5, text/plain"]
-        {
+        for accept in [
+            "",
+            "*/*",
+            "application/openmetrics-text;q=0",
+            "application/openmetrics-text;q=0.5, text/plain",
+        ] {
             assert_eq!(Format::negotiate(accept), Format::Text, "{accept}");
         }
     }

@@ -27,12 +27,21 @@ pub(super) struct ServiceHistory {
 impl ServiceHistory {
     /// Adds the finished runs that the service has now.
     pub(super) fn add_runs(&mut self, service: &Service) {
-        for end in service.cron_state.iter().flat_map(|state| &state.runs).filter_map(|run| run.end) {
+        for end in service
+            .cron_state
+            .iter()
+            .flat_map(|state| &state.runs)
+            .filter_map(|run| run.end)
+        {
             if end.outcome == RunOutcome::Complete {
                 self.last_success = self.last_success.max(Some(end.at));
             }
         }
-        self.last_run = self.last_run.into_iter().chain(last_run(service)).max_by_key(|end| end.at);
+        self.last_run = self
+            .last_run
+            .into_iter()
+            .chain(last_run(service))
+            .max_by_key(|end| end.at);
     }
 }
 
@@ -42,7 +51,12 @@ pub(super) struct History(Arc<Mutex<BTreeMap<ServiceId, ServiceHistory>>>);
 
 impl History {
     pub(super) fn of(&self, service: ServiceId) -> ServiceHistory {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&service).copied().unwrap_or_default()
+        self.0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .get(&service)
+            .copied()
+            .unwrap_or_default()
     }
 
     /// Follows whichever manager this node runs, until the swarm actor stops.
@@ -70,19 +84,35 @@ impl History {
     fn apply(&self, set: &ChangeSet, since: Option<Timestamp>) {
         let mut services = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         // A snapshot lists every service that still exists.
-        let mut previous = if set.resynced { std::mem::take(&mut *services) } else { BTreeMap::new() };
+        let mut previous = if set.resynced {
+            std::mem::take(&mut *services)
+        } else {
+            BTreeMap::new()
+        };
         for change in &set.changes {
             match change {
-                Change::Service(Difference { before, after: Some(after) }) => {
-                    let history = services.entry(after.id).or_insert(previous.remove(&after.id).unwrap_or_default());
-                    before.iter().chain([after]).for_each(|service| history.add_runs(service));
+                Change::Service(Difference {
+                    before,
+                    after: Some(after),
+                }) => {
+                    let history = services
+                        .entry(after.id)
+                        .or_insert(previous.remove(&after.id).unwrap_or_default());
+                    before
+                        .iter()
+                        .chain([after])
+                        .for_each(|service| history.add_runs(service));
                 }
-                Change::Service(Difference { before: Some(removed), after: None }) => {
+                Change::Service(Difference {
+                    before: Some(removed),
+                    after: None,
+                }) => {
                     services.remove(&removed.id);
                 }
-                Change::Task(Difference { before: Some(before), after: Some(after) })
-                    if since.is_some_and(|since| after.meta.updated_at >= since) && causes_restart(before, after) =>
-                {
+                Change::Task(Difference {
+                    before: Some(before),
+                    after: Some(after),
+                }) if since.is_some_and(|since| after.meta.updated_at >= since) && causes_restart(before, after) => {
                     services.entry(after.service).or_default().restarts += 1;
                 }
                 _ => {}
@@ -104,15 +134,26 @@ mod tests {
     use crate::convert::testing::{service, task};
 
     fn changed<T>(before: Option<T>, after: Option<T>) -> Difference<T> {
-        Difference { before: before.map(Arc::new), after: after.map(Arc::new) }
+        Difference {
+            before: before.map(Arc::new),
+            after: after.map(Arc::new),
+        }
     }
 
     fn set(changes: Vec<Change>) -> ChangeSet {
-        ChangeSet { index: 1, resynced: false, authors: Vec::new(), changes }
+        ChangeSet {
+            index: 1,
+            resynced: false,
+            authors: Vec::new(),
+            changes,
+        }
     }
 
     fn failure() -> ChangeSet {
-        set(vec![Change::Task(changed(Some(task(TaskState::Running)), Some(task(TaskState::Failed))))])
+        set(vec![Change::Task(changed(
+            Some(task(TaskState::Running)),
+            Some(task(TaskState::Failed)),
+        ))])
     }
 
     fn job(runs: &[(i64, RunOutcome)]) -> Service {
@@ -120,10 +161,16 @@ mod tests {
             iteration: Version(1),
             due: Timestamp(0),
             started_at: Timestamp(0),
-            end: Some(RunEnd { at: Timestamp(*at), outcome: *outcome }),
+            end: Some(RunEnd {
+                at: Timestamp(*at),
+                outcome: *outcome,
+            }),
         };
         Service {
-            cron_state: Some(CronState { runs: runs.iter().map(run).collect(), ..CronState::default() }),
+            cron_state: Some(CronState {
+                runs: runs.iter().map(run).collect(),
+                ..CronState::default()
+            }),
             ..service()
         }
     }
@@ -147,9 +194,27 @@ mod tests {
             Arc::make_mut(&mut after.spec).restart.condition = condition;
             assert_eq!(causes_restart(&running, &after), expected, "{state:?} {condition:?}");
         }
-        assert!(!causes_restart(&running, &Task { job_iteration: Some(Version(1)), ..task(Complete) }));
-        assert!(!causes_restart(&Task { desired: Shutdown, ..task(Running) }, &task(Failed)));
-        assert!(!causes_restart(&task(Failed), &Task { desired: Shutdown, ..task(Failed) }));
+        assert!(!causes_restart(
+            &running,
+            &Task {
+                job_iteration: Some(Version(1)),
+                ..task(Complete)
+            }
+        ));
+        assert!(!causes_restart(
+            &Task {
+                desired: Shutdown,
+                ..task(Running)
+            },
+            &task(Failed)
+        ));
+        assert!(!causes_restart(
+            &task(Failed),
+            &Task {
+                desired: Shutdown,
+                ..task(Failed)
+            }
+        ));
     }
 
     #[test]
@@ -164,7 +229,10 @@ mod tests {
 
     #[test]
     fn a_history_lasts_as_long_as_its_service() {
-        let snapshot = |changes| ChangeSet { resynced: true, ..set(changes) };
+        let snapshot = |changes| ChangeSet {
+            resynced: true,
+            ..set(changes)
+        };
         for (change, restarts) in [
             (snapshot(vec![Change::Service(changed(None, Some(service())))]), 1),
             (snapshot(Vec::new()), 0),
@@ -184,6 +252,12 @@ mod tests {
         history.apply(&set(vec![Change::Service(changed(Some(before), Some(job(&[]))))]), None);
         let found = history.of(service().id);
         assert_eq!(found.last_success, Some(Timestamp(10)));
-        assert_eq!(found.last_run, Some(RunEnd { at: Timestamp(20), outcome: RunOutcome::Failed }));
+        assert_eq!(
+            found.last_run,
+            Some(RunEnd {
+                at: Timestamp(20),
+                outcome: RunOutcome::Failed
+            })
+        );
     }
 }

@@ -16,22 +16,37 @@ use super::family::{Family, NO_LABELS, unix_seconds};
 const BUILD: Family = Family::new("shoal_build_info", "The version of shoald.");
 const INFO: Family = Family::new("shoal_node_info", "This node's hostname, and its ID in the swarm.");
 const MANAGER: Family = Family::new("shoal_node_manager", "Whether this node is a manager.");
-const EXPIRY: Family = Family::new("shoal_certificate_expiry_timestamp_seconds", "When a swarm certificate expires.");
-const DISK_SIZE: Family = Family::new("shoal_node_disk_size_bytes", "The size of a disk that holds Shoal's data.");
+const EXPIRY: Family = Family::new(
+    "shoal_certificate_expiry_timestamp_seconds",
+    "When a swarm certificate expires.",
+);
+const DISK_SIZE: Family = Family::new(
+    "shoal_node_disk_size_bytes",
+    "The size of a disk that holds Shoal's data.",
+);
 const DISK_AVAILABLE: Family = Family::new("shoal_node_disk_available_bytes", "The free space of that disk.");
-const DISK_FULL: Family = Family::new("shoal_node_disk_full", "Whether that disk is nearly out of space or inodes.");
+const DISK_FULL: Family = Family::new(
+    "shoal_node_disk_full",
+    "Whether that disk is nearly out of space or inodes.",
+);
 const LEADER: Family = Family::new("shoal_raft_leader", "Whether this manager is the leader.");
 const HAS_LEADER: Family = Family::new("shoal_raft_has_leader", "Whether this manager knows a leader.");
 const COMMITS: Family = Family::new(
     "shoal_raft_commit_duration_seconds",
     "Time from writing Raft log entries to applying them, while this manager is the leader.",
 );
-const CONNECTIONS: Family =
-    Family::new("shoal_published_port_connections", "Connections to a port of the routing mesh on this node.");
-const RECEIVED: Family =
-    Family::new("shoal_published_port_receive_bytes", "Bytes from clients of a port of the routing mesh on this node.");
-const SENT: Family =
-    Family::new("shoal_published_port_transmit_bytes", "Bytes to clients of a port of the routing mesh on this node.");
+const CONNECTIONS: Family = Family::new(
+    "shoal_published_port_connections",
+    "Connections to a port of the routing mesh on this node.",
+);
+const RECEIVED: Family = Family::new(
+    "shoal_published_port_receive_bytes",
+    "Bytes from clients of a port of the routing mesh on this node.",
+);
+const SENT: Family = Family::new(
+    "shoal_published_port_transmit_bytes",
+    "Bytes to clients of a port of the routing mesh on this node.",
+);
 
 /// The series of this node.
 #[derive(Debug, Default)]
@@ -69,7 +84,9 @@ impl RaftSample {
     fn encode(&self, out: &mut DescriptorEncoder<'_>) -> fmt::Result {
         LEADER.gauge(out, [(NO_LABELS, u64::from(self.is_leader))])?;
         HAS_LEADER.gauge(out, [(NO_LABELS, u64::from(self.has_leader))])?;
-        let Some((sum, buckets)) = &self.commits else { return Ok(()) };
+        let Some((sum, buckets)) = &self.commits else {
+            return Ok(());
+        };
         let count = buckets.iter().map(|(_, count)| count).sum();
         let mut histogram = out.encode_descriptor(COMMITS.name, COMMITS.help, None, MetricType::Histogram)?;
         histogram.encode_histogram::<NoLabelSet>(*sum, count, buckets, None)
@@ -83,8 +100,15 @@ impl Collector for LocalNodeSeries {
         INFO.gauge(out, [([("node", &self.hostname), ("node_id", &self.id)], 1)])?;
         MANAGER.gauge(out, [(NO_LABELS, u64::from(self.raft.is_some()))])?;
         let certificates = ["node", "root_ca"].into_iter().zip(self.expiry.into_iter().flatten());
-        EXPIRY.gauge(out, certificates.map(|(name, time)| ([("certificate", name)], unix_seconds(time))))?;
-        let disks = || self.disks.iter().map(|disk| ([("path", disk.path.display().to_string())], disk));
+        EXPIRY.gauge(
+            out,
+            certificates.map(|(name, time)| ([("certificate", name)], unix_seconds(time))),
+        )?;
+        let disks = || {
+            self.disks
+                .iter()
+                .map(|disk| ([("path", disk.path.display().to_string())], disk))
+        };
         DISK_SIZE.gauge(out, disks().map(|(labels, disk)| (labels, disk.bytes)))?;
         DISK_AVAILABLE.gauge(out, disks().map(|(labels, disk)| (labels, disk.available_bytes)))?;
         DISK_FULL.gauge(out, disks().map(|(labels, disk)| (labels, u64::from(disk.is_full()))))?;
@@ -93,7 +117,10 @@ impl Collector for LocalNodeSeries {
         }
         let ports = || {
             self.ports.iter().map(|it| {
-                let names = [("service", it.service.as_str()), ("protocol", protocol_name(it.protocol))];
+                let names = [
+                    ("service", it.service.as_str()),
+                    ("protocol", protocol_name(it.protocol)),
+                ];
                 ((names, [("port", it.port)]), it)
             })
         };
@@ -119,8 +146,18 @@ mod tests {
     #[test]
     fn a_node_outside_a_swarm_has_only_its_version_name_and_role() {
         let build = concat!(r#"shoal_build_info{version=""#, env!("CARGO_PKG_VERSION"), r#""} 1"#);
-        let lines = samples(LocalNodeSeries { hostname: "a".to_owned(), ..LocalNodeSeries::default() });
-        assert_eq!(lines, [build, r#"shoal_node_info{node="a",node_id=""} 1"#, "shoal_node_manager 0"]);
+        let lines = samples(LocalNodeSeries {
+            hostname: "a".to_owned(),
+            ..LocalNodeSeries::default()
+        });
+        assert_eq!(
+            lines,
+            [
+                build,
+                r#"shoal_node_info{node="a",node_id=""} 1"#,
+                "shoal_node_manager 0"
+            ]
+        );
     }
 
     #[test]
@@ -129,9 +166,25 @@ mod tests {
         let (service, protocol) = ("web".to_owned(), PortProtocol::Tcp);
         let lines = samples(LocalNodeSeries {
             expiry: Some([Timestamp(5_000_000_000), Timestamp(7_000_000_000)]),
-            disks: vec![Disk { path: "/data".into(), bytes: 1000, available_bytes: 30, ..Disk::default() }],
-            raft: Some(RaftSample { is_leader: false, has_leader: true, commits }),
-            ports: vec![PortTraffic { service, protocol, port: 80, connections: 1, received_bytes: 2, sent_bytes: 3 }],
+            disks: vec![Disk {
+                path: "/data".into(),
+                bytes: 1000,
+                available_bytes: 30,
+                ..Disk::default()
+            }],
+            raft: Some(RaftSample {
+                is_leader: false,
+                has_leader: true,
+                commits,
+            }),
+            ports: vec![PortTraffic {
+                service,
+                protocol,
+                port: 80,
+                connections: 1,
+                received_bytes: 2,
+                sent_bytes: 3,
+            }],
             ..LocalNodeSeries::default()
         });
         let expected = [

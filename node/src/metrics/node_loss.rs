@@ -27,13 +27,21 @@ pub(super) struct NodeLoss {
 impl NodeLoss {
     fn new(survival: &Survival, services: impl Iterator<Item = ServiceId>) -> Self {
         let mut result = Self::default();
-        if survival.domains.iter().all(|domain| domain.is_complete && domain.omitted == 0) {
+        if survival
+            .domains
+            .iter()
+            .all(|domain| domain.is_complete && domain.omitted == 0)
+        {
             result.services.extend(services.map(|service| (service, true)));
         }
         for domain in &survival.domains {
-            result.services.extend(domain.losses.iter().map(|loss| (loss.service, false)));
+            result
+                .services
+                .extend(domain.losses.iter().map(|loss| (loss.service, false)));
             if domain.is_complete || domain.loses_quorum {
-                result.nodes.extend(domain.hosts.iter().map(|host| (host.node, domain.survives())));
+                result
+                    .nodes
+                    .extend(domain.hosts.iter().map(|host| (host.node, domain.survives())));
             }
         }
         result
@@ -68,9 +76,14 @@ impl NodeLossCache {
             // only the thread.
             let thread = std::thread::Builder::new().name(REQUEST_THREAD_NAME.to_owned());
             let started = thread.spawn(move || analyze(&snapshot));
-            self.running = started.inspect_err(|error| tracing::warn!(%error, "failed to start a thread")).ok();
+            self.running = started
+                .inspect_err(|error| tracing::warn!(%error, "failed to start a thread"))
+                .ok();
         }
-        self.last.as_ref().map(|last| Arc::clone(&last.result)).unwrap_or_default()
+        self.last
+            .as_ref()
+            .map(|last| Arc::clone(&last.result))
+            .unwrap_or_default()
     }
 
     /// Drops the result when this node is not the leader, so that it is not served after a later election.
@@ -87,9 +100,15 @@ fn input(snapshot: &LeaderSnapshot) -> (u64, (usize, usize)) {
 fn analyze(snapshot: &LeaderSnapshot) -> Analysis {
     let started = Instant::now();
     let services = snapshot.services.iter().map(|view| view.service.id);
-    let result = snapshot.analyze_node_loss(now()).map(|survival| NodeLoss::new(&survival, services));
+    let result = snapshot
+        .analyze_node_loss(now())
+        .map(|survival| NodeLoss::new(&survival, services));
     let stale_at = started + ANALYSIS_AGE_MIN.max(started.elapsed() * ANALYSIS_AGE_FACTOR);
-    Analysis { result: Arc::new(result.unwrap_or_default()), input: input(snapshot), stale_at }
+    Analysis {
+        result: Arc::new(result.unwrap_or_default()),
+        input: input(snapshot),
+        stale_at,
+    }
 }
 
 #[cfg(test)]
@@ -109,7 +128,10 @@ mod tests {
         };
         DomainSurvival {
             name: String::new(),
-            hosts: vec![HostName { node: NodeId::from_random(node), hostname: String::new() }],
+            hosts: vec![HostName {
+                node: NodeId::from_random(node),
+                hostname: String::new(),
+            }],
             managers: 0,
             loses_quorum: false,
             losses: lost_services.iter().map(loss).collect(),
@@ -124,8 +146,13 @@ mod tests {
     /// Returns the results for services 1 and 2, and for nodes 1 and 2.
     fn results(domains: [DomainSurvival; 2]) -> [[Option<bool>; 2]; 2] {
         let domains = domains.into();
-        let survival =
-            Survival { by: String::new(), domains, managers: 1, managers_reachable: 1, managers_expendable: 0 };
+        let survival = Survival {
+            by: String::new(),
+            domains,
+            managers: 1,
+            managers_reachable: 1,
+            managers_expendable: 0,
+        };
         let loss = NodeLoss::new(&survival, [1, 2].map(ServiceId::from_random).into_iter());
         [
             [1, 2].map(|id| loss.services.get(&ServiceId::from_random(id)).copied()),
@@ -135,16 +162,37 @@ mod tests {
 
     #[test]
     fn a_loss_counts_against_its_service_and_its_node() {
-        assert_eq!(results([domain(1, &[2]), domain(2, &[])]), [[Some(true), Some(false)], [Some(false), Some(true)]]);
-        let manager = DomainSurvival { loses_quorum: true, ..domain(1, &[]) };
-        assert_eq!(results([manager, domain(2, &[])]), [[Some(true); 2], [Some(false), Some(true)]]);
+        assert_eq!(
+            results([domain(1, &[2]), domain(2, &[])]),
+            [[Some(true), Some(false)], [Some(false), Some(true)]]
+        );
+        let manager = DomainSurvival {
+            loses_quorum: true,
+            ..domain(1, &[])
+        };
+        assert_eq!(
+            results([manager, domain(2, &[])]),
+            [[Some(true); 2], [Some(false), Some(true)]]
+        );
     }
 
     #[test]
     fn an_incomplete_analysis_reports_only_what_it_found() {
-        let skipped = DomainSurvival { is_complete: false, ..domain(2, &[]) };
-        assert_eq!(results([domain(1, &[2]), skipped]), [[None, Some(false)], [Some(false), None]]);
-        let truncated = DomainSurvival { omitted: 1, ..domain(1, &[2]) };
-        assert_eq!(results([truncated, domain(2, &[])]), [[None, Some(false)], [Some(false), Some(true)]]);
+        let skipped = DomainSurvival {
+            is_complete: false,
+            ..domain(2, &[])
+        };
+        assert_eq!(
+            results([domain(1, &[2]), skipped]),
+            [[None, Some(false)], [Some(false), None]]
+        );
+        let truncated = DomainSurvival {
+            omitted: 1,
+            ..domain(1, &[2])
+        };
+        assert_eq!(
+            results([truncated, domain(2, &[])]),
+            [[None, Some(false)], [Some(false), Some(true)]]
+        );
     }
 }

@@ -7,7 +7,9 @@ pub(super) fn reason(task: &Task) -> Option<&'static str> {
     if task.desired > TaskState::Complete || task.status.state > TaskState::Pending {
         return None;
     }
-    let Some(reason) = task.status.reason() else { return Some("queued") };
+    let Some(reason) = task.status.reason() else {
+        return Some("queued");
+    };
     Some(match reason {
         TaskReason::Address => "address",
         TaskReason::NodeUnavailable => "node_unavailable",
@@ -43,8 +45,16 @@ mod tests {
             (Pending, "", Some("queued")),
             (New, "network a has no free address", Some("address")),
             (Pending, several, Some("constraint")),
-            (Pending, "no suitable node (missing plugin on 1 node): no volume driver a on 1 node", Some("plugin")),
-            (Pending, "no suitable node (cannot fulfill requested CSI volume mounts on 1 node)", Some("volume")),
+            (
+                Pending,
+                "no suitable node (missing plugin on 1 node): no volume driver a on 1 node",
+                Some("plugin"),
+            ),
+            (
+                Pending,
+                "no suitable node (cannot fulfill requested CSI volume mounts on 1 node)",
+                Some("volume"),
+            ),
             (Pending, "its volume a is on b, which is down", Some("volume")),
             (Pending, "no suitable node", Some("node_unavailable")),
             (Assigned, "", None),
@@ -53,7 +63,13 @@ mod tests {
             task.status.error = error.to_owned();
             assert_eq!(reason(&task), expected, "{error}");
         }
-        assert_eq!(reason(&Task { desired: TaskState::Remove, ..task(Pending) }), None);
+        assert_eq!(
+            reason(&Task {
+                desired: TaskState::Remove,
+                ..task(Pending)
+            }),
+            None
+        );
     }
 
     #[test]

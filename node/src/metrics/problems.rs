@@ -42,8 +42,12 @@ mod tests {
 
     #[test]
     fn a_problem_has_one_series_without_its_texts() {
-        let subject =
-            ProblemSubject { kind: SubjectKind::Node, id: "n1".into(), name: "host1".into(), ..Default::default() };
+        let subject = ProblemSubject {
+            kind: SubjectKind::Node,
+            id: "n1".into(),
+            name: "host1".into(),
+            ..Default::default()
+        };
         let problem = Problem {
             rule: Rule::NodeDown,
             subject,
@@ -62,6 +66,9 @@ mod tests {
             silenced_until: None,
         };
         let labels = r#"rule="node_down",severity="critical",kind="node",id="n1",name="host1",service="",stack="""#;
-        assert_eq!(samples(ProblemSeries(vec![view])), [format!(r#"shoal_problem{{{labels},state="pending"}} 1"#)]);
+        assert_eq!(
+            samples(ProblemSeries(vec![view])),
+            [format!(r#"shoal_problem{{{labels},state="pending"}} 1"#)]
+        );
     }
 }

@@ -61,17 +61,25 @@ pub(super) async fn listen(address: &MetricsAddress) -> Option<TcpListener> {
 async fn bind(MetricsAddress { host, port }: &MetricsAddress) -> io::Result<TcpListener> {
     if host.is_empty() {
         // The IPv6 socket also accepts IPv4. The second address is for a kernel without IPv6.
-        let any = [SocketAddr::from((Ipv6Addr::UNSPECIFIED, *port)), SocketAddr::from((Ipv4Addr::UNSPECIFIED, *port))];
+        let any = [
+            SocketAddr::from((Ipv6Addr::UNSPECIFIED, *port)),
+            SocketAddr::from((Ipv4Addr::UNSPECIFIED, *port)),
+        ];
         return TcpListener::bind(&any[..]).await;
     }
     // Like dockerd, use one of a name's addresses, and prefer IPv4.
-    let address = lookup_host((host.as_str(), *port)).await?.min_by_key(SocketAddr::is_ipv6);
+    let address = lookup_host((host.as_str(), *port))
+        .await?
+        .min_by_key(SocketAddr::is_ipv6);
     TcpListener::bind(address.ok_or(io::ErrorKind::AddrNotAvailable)?).await
 }
 
 /// Serves `GET /metrics`. Dropping the future closes the connections.
 pub(super) async fn serve(listener: TcpListener, source: impl Source) {
-    let scraper = Arc::new(Mutex::new(Scraper { source: Box::new(source), last_bytes: 0 }));
+    let scraper = Arc::new(Mutex::new(Scraper {
+        source: Box::new(source),
+        last_bytes: 0,
+    }));
     let mut connections = JoinSet::new();
     loop {
         tokio::select! {
@@ -95,7 +103,11 @@ async fn serve_connection(stream: TcpStream, scraper: Arc<Mutex<Scraper>>) {
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
     builder.max_buf_size(HEADER_BYTES_MAX).keep_alive(false);
-    let outcome = timeout(CONNECTION_TIMEOUT, builder.serve_connection(TokioIo::new(stream), service)).await;
+    let outcome = timeout(
+        CONNECTION_TIMEOUT,
+        builder.serve_connection(TokioIo::new(stream), service),
+    )
+    .await;
     if !matches!(outcome, Ok(Ok(()))) {
         tracing::debug!(?outcome, "a metrics connection failed");
     }
@@ -104,26 +116,44 @@ async fn serve_connection(stream: TcpStream, scraper: Arc<Mutex<Scraper>>) {
 async fn respond(request: Request<Incoming>, scraper: Arc<Mutex<Scraper>>) -> Response<Full<Bytes>> {
     const PLAIN: &str = "text/plain; charset=utf-8";
     if request.uri().path() != "/metrics" {
-        return response(StatusCode::NOT_FOUND, PLAIN, "404 page not found: metrics are at /metrics\n");
+        return response(
+            StatusCode::NOT_FOUND,
+            PLAIN,
+            "404 page not found: metrics are at /metrics\n",
+        );
     }
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
         let mut refusal = response(StatusCode::METHOD_NOT_ALLOWED, PLAIN, "method not allowed: use GET\n");
-        refusal.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
+        refusal
+            .headers_mut()
+            .insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
         return refusal;
     }
-    let format = Format::negotiate(request.headers().get(ACCEPT).and_then(|it| it.to_str().ok()).unwrap_or_default());
+    let format = Format::negotiate(
+        request
+            .headers()
+            .get(ACCEPT)
+            .and_then(|it| it.to_str().ok())
+            .unwrap_or_default(),
+    );
     // The task keeps the lock even if this client disconnects, so that scrapes never overlap.
     let mut scraper = scraper.lock_owned().await;
     match shoal_spawn::spawn(async move { scraper.scrape(format).await }).await {
         Ok(Some(body)) => response(StatusCode::OK, format.content_type(), body),
-        _ => response(StatusCode::INTERNAL_SERVER_ERROR, PLAIN, "failed to collect metrics: see the daemon's log\n"),
+        _ => response(
+            StatusCode::INTERNAL_SERVER_ERROR,
+            PLAIN,
+            "failed to collect metrics: see the daemon's log\n",
+        ),
     }
 }
 
 fn response(status: StatusCode, content_type: &'static str, body: impl Into<Bytes>) -> Response<Full<Bytes>> {
     let mut response = Response::new(Full::new(body.into()));
     *response.status_mut() = status;
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+    response
+        .headers_mut()
+        .insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     response
 }
 
@@ -137,8 +167,12 @@ impl Scraper {
     async fn scrape(&mut self, format: Format) -> Option<String> {
         let registry = self.source.read().await;
         let mut body = String::with_capacity(self.last_bytes + self.last_bytes / 8);
-        let encoded = spawn_blocking(move || format.encode(&registry, &mut body).map(|()| body)).await.ok()?;
-        let body = encoded.inspect_err(|error| tracing::error!(%error, "failed to encode metrics")).ok()?;
+        let encoded = spawn_blocking(move || format.encode(&registry, &mut body).map(|()| body))
+            .await
+            .ok()?;
+        let body = encoded
+            .inspect_err(|error| tracing::error!(%error, "failed to encode metrics"))
+            .ok()?;
         self.last_bytes = body.len();
         Some(body)
     }
@@ -172,7 +206,10 @@ mod tests {
     }
 
     fn loopback(port: u16) -> MetricsAddress {
-        MetricsAddress { host: "127.0.0.1".to_owned(), port }
+        MetricsAddress {
+            host: "127.0.0.1".to_owned(),
+            port,
+        }
     }
 
     async fn start() -> SocketAddr {
@@ -185,7 +222,10 @@ mod tests {
     /// Returns everything that the server sends until it closes the connection.
     async fn request(address: SocketAddr, line: &str, accept: &str) -> String {
         let (mut stream, mut response) = (TcpStream::connect(address).await.unwrap(), String::new());
-        stream.write_all(format!("{line} HTTP/1.1\r\nHost: a\r\nAccept: {accept}\r\n\r\n").as_bytes()).await.unwrap();
+        stream
+            .write_all(format!("{line} HTTP/1.1\r\nHost: a\r\nAccept: {accept}\r\n\r\n").as_bytes())
+            .await
+            .unwrap();
         stream.read_to_string(&mut response).await.unwrap();
         response
     }
@@ -194,13 +234,26 @@ mod tests {
     async fn serves_only_metrics_in_the_negotiated_format() {
         let address = start().await;
         let text = request(address, "GET /metrics?x=1", "*/*").await;
-        assert!(text.contains("text/plain; version=0.0.4") && text.ends_with("\nreads 1\n"), "{text}");
+        assert!(
+            text.contains("text/plain; version=0.0.4") && text.ends_with("\nreads 1\n"),
+            "{text}"
+        );
         let open = request(address, "GET /metrics", "application/openmetrics-text").await;
-        assert!(open.contains("application/openmetrics-text") && open.ends_with("\nreads 1\n# EOF\n"), "{open}");
-        for (line, status) in [("HEAD /metrics", 200), ("GET /", 404), ("GET /metrics/a", 404), ("POST /metrics", 405)]
-        {
+        assert!(
+            open.contains("application/openmetrics-text") && open.ends_with("\nreads 1\n# EOF\n"),
+            "{open}"
+        );
+        for (line, status) in [
+            ("HEAD /metrics", 200),
+            ("GET /", 404),
+            ("GET /metrics/a", 404),
+            ("POST /metrics", 405),
+        ] {
             let response = request(address, line, "*/*").await;
-            assert!(response.starts_with(&format!("HTTP/1.1 {status} ")) && !response.contains("reads"), "{response}");
+            assert!(
+                response.starts_with(&format!("HTTP/1.1 {status} ")) && !response.contains("reads"),
+                "{response}"
+            );
         }
     }
 

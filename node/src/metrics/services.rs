@@ -18,19 +18,32 @@ use crate::image_checks::ImageChecks;
 const INFO: Family = Family::new("shoal_service_info", "A service and its mode.");
 const DESIRED: Family = Family::new("shoal_service_replicas_desired", "Tasks that a service should run.");
 const RUNNING: Family = Family::new("shoal_service_replicas_running", "Tasks that a service runs.");
-const PENDING: Family = Family::new("shoal_service_tasks_pending", "Tasks that are not scheduled yet, by reason.");
+const PENDING: Family = Family::new(
+    "shoal_service_tasks_pending",
+    "Tasks that are not scheduled yet, by reason.",
+);
 const UPDATE: Family = Family::new("shoal_service_update_state", "The state of a service's last update.");
-const RESTARTS: Family =
-    Family::new("shoal_service_restarts", "Tasks that ended on their own under a restart policy that replaces them.");
-const SURVIVES: Family =
-    Family::new("shoal_service_survives_node_loss", "Whether a service regains its tasks after losing any one node.");
-const LAST_SUCCESS: Family =
-    Family::new("shoal_job_last_success_timestamp_seconds", "When the last successful run of a scheduled job ended.");
-const LAST_FAILED: Family =
-    Family::new("shoal_job_last_run_failed", "Whether the last run of a scheduled job failed or was replaced.");
+const RESTARTS: Family = Family::new(
+    "shoal_service_restarts",
+    "Tasks that ended on their own under a restart policy that replaces them.",
+);
+const SURVIVES: Family = Family::new(
+    "shoal_service_survives_node_loss",
+    "Whether a service regains its tasks after losing any one node.",
+);
+const LAST_SUCCESS: Family = Family::new(
+    "shoal_job_last_success_timestamp_seconds",
+    "When the last successful run of a scheduled job ended.",
+);
+const LAST_FAILED: Family = Family::new(
+    "shoal_job_last_run_failed",
+    "Whether the last run of a scheduled job failed or was replaced.",
+);
 
-const WATCH_FAILED: Family =
-    Family::new("shoal_service_image_watch_failed", "Whether the last check for a new image of a service failed.");
+const WATCH_FAILED: Family = Family::new(
+    "shoal_service_image_watch_failed",
+    "Whether the last check for a new image of a service failed.",
+);
 
 /// The series of all services.
 #[derive(Debug)]
@@ -108,14 +121,25 @@ impl Collector for ServiceSeries {
         DESIRED.gauge(out, replicated().map(|it| (it.labels(), it.status.desired)))?;
         RUNNING.gauge(out, replicated().map(|it| (it.labels(), it.status.running)))?;
         let pending = all().flat_map(|it| it.pending.iter().map(move |(reason, count)| (it, *reason, *count)));
-        PENDING.gauge(out, pending.map(|(it, reason, count)| ((it.labels(), [("reason", reason)]), count)))?;
-        UPDATE
-            .gauge(out, all().filter_map(|it| Some(((it.labels(), [("state", update_state_name(it.update?))]), 1))))?;
+        PENDING.gauge(
+            out,
+            pending.map(|(it, reason, count)| ((it.labels(), [("reason", reason)]), count)),
+        )?;
+        UPDATE.gauge(
+            out,
+            all().filter_map(|it| Some(((it.labels(), [("state", update_state_name(it.update?))]), 1))),
+        )?;
         RESTARTS.counter(out, all().map(|it| (it.labels(), it.restarts)))?;
         SURVIVES.gauge(out, all().filter_map(|it| Some((it.labels(), u64::from(it.survives?)))))?;
-        WATCH_FAILED.gauge(out, all().filter_map(|it| Some((it.labels(), u64::from(it.watch_failed?)))))?;
+        WATCH_FAILED.gauge(
+            out,
+            all().filter_map(|it| Some((it.labels(), u64::from(it.watch_failed?)))),
+        )?;
         LAST_SUCCESS.gauge(out, all().filter_map(|it| Some((it.labels(), it.last_success?))))?;
-        LAST_FAILED.gauge(out, all().filter_map(|it| Some((it.labels(), u64::from(it.last_run_failed?)))))
+        LAST_FAILED.gauge(
+            out,
+            all().filter_map(|it| Some((it.labels(), u64::from(it.last_run_failed?)))),
+        )
     }
 }
 
@@ -139,9 +163,22 @@ mod tests {
     use crate::convert::testing::{service, task};
 
     fn series(service: Service, pending: &[Task], node_loss: &NodeLoss) -> ServiceSeries {
-        let view =
-            ServiceView { service, status: ServiceStatus { running: 1, desired: 4, completed: 0 }, schedule: None };
-        ServiceSeries::new(&[view], pending.iter(), &History::default(), node_loss, &ImageChecks::default())
+        let view = ServiceView {
+            service,
+            status: ServiceStatus {
+                running: 1,
+                desired: 4,
+                completed: 0,
+            },
+            schedule: None,
+        };
+        ServiceSeries::new(
+            &[view],
+            pending.iter(),
+            &History::default(),
+            node_loss,
+            &ImageChecks::default(),
+        )
     }
 
     #[test]
@@ -151,7 +188,10 @@ mod tests {
         service.update_status = Some(UpdateStatus::new(UpdateState::RollbackPaused, "", Timestamp(0)));
         let mut blocked = task(TaskState::Pending);
         blocked.status.error = "no suitable node (insufficient resources on 3 nodes)".to_owned();
-        let node_loss = NodeLoss { services: [(service.id, false)].into(), ..NodeLoss::default() };
+        let node_loss = NodeLoss {
+            services: [(service.id, false)].into(),
+            ..NodeLoss::default()
+        };
         let expected = [
             r#"shoal_service_info{service="web",stack="shop",mode="replicated"} 1"#,
             r#"shoal_service_replicas_desired{service="web",stack="shop"} 4"#,
@@ -162,7 +202,14 @@ mod tests {
             r#"shoal_service_restarts_total{service="web",stack="shop"} 0"#,
             r#"shoal_service_survives_node_loss{service="web",stack="shop"} 0"#,
         ];
-        assert_eq!(samples(series(service, &[blocked.clone(), blocked, task(TaskState::New)], &node_loss)), expected);
+        assert_eq!(
+            samples(series(
+                service,
+                &[blocked.clone(), blocked, task(TaskState::New)],
+                &node_loss
+            )),
+            expected
+        );
     }
 
     #[test]
@@ -171,10 +218,21 @@ mod tests {
             iteration: Version(1),
             due: Timestamp(0),
             started_at: Timestamp(0),
-            end: end.map(|(seconds, outcome)| RunEnd { at: Timestamp(seconds * 1_000_000_000), outcome }),
+            end: end.map(|(seconds, outcome)| RunEnd {
+                at: Timestamp(seconds * 1_000_000_000),
+                outcome,
+            }),
         };
-        let runs = [Some((60, RunOutcome::Complete)), Some((120, RunOutcome::Failed)), None].map(run).into();
-        let mut job = Service { cron_state: Some(CronState { runs, ..CronState::default() }), ..service() };
+        let runs = [Some((60, RunOutcome::Complete)), Some((120, RunOutcome::Failed)), None]
+            .map(run)
+            .into();
+        let mut job = Service {
+            cron_state: Some(CronState {
+                runs,
+                ..CronState::default()
+            }),
+            ..service()
+        };
         job.spec.mode = ServiceMode::GlobalJob;
         let expected = [
             r#"shoal_service_info{service="web",stack="",mode="global-job"} 1"#,
@@ -188,7 +246,10 @@ mod tests {
     #[test]
     fn label_values_are_escaped_in_both_formats() {
         let mut service = service();
-        service.spec.labels.insert(STACK_LABEL.to_owned(), "a\"} 1\nb\\é".to_owned());
+        service
+            .spec
+            .labels
+            .insert(STACK_LABEL.to_owned(), "a\"} 1\nb\\é".to_owned());
         let mut registry = Registry::default();
         registry.register_collector(Box::new(series(service, &[], &NodeLoss::default())));
         for format in [Format::Text, Format::OpenMetrics] {

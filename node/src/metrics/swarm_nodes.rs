@@ -11,9 +11,14 @@ use super::family::{Family, NO_LABELS};
 use super::node_loss::NodeLoss;
 
 const MANAGERS: Family = Family::new("shoal_swarm_managers", "Managers that vote in Raft.");
-const REACHABLE: Family = Family::new("shoal_swarm_managers_reachable", "Voting managers that the leader can reach.");
-const TOLERANCE: Family =
-    Family::new("shoal_swarm_manager_failure_tolerance", "How many more managers can fail without losing quorum.");
+const REACHABLE: Family = Family::new(
+    "shoal_swarm_managers_reachable",
+    "Voting managers that the leader can reach.",
+);
+const TOLERANCE: Family = Family::new(
+    "shoal_swarm_manager_failure_tolerance",
+    "How many more managers can fail without losing quorum.",
+);
 const INFO: Family = Family::new("shoal_swarm_node_info", "A node, its role and its version.");
 const STATE: Family = Family::new("shoal_swarm_node_state", "Whether a node is in this state.");
 const AVAILABILITY: Family = Family::new("shoal_swarm_node_availability", "Whether a node has this availability.");
@@ -29,8 +34,11 @@ const STATES: [(&str, NodeState); 4] = [
     ("disconnected", NodeState::Disconnected),
     ("unknown", NodeState::Unknown),
 ];
-const AVAILABILITIES: [(&str, Availability); 3] =
-    [("active", Availability::Active), ("pause", Availability::Pause), ("drain", Availability::Drain)];
+const AVAILABILITIES: [(&str, Availability); 3] = [
+    ("active", Availability::Active),
+    ("pause", Availability::Pause),
+    ("drain", Availability::Drain),
+];
 
 /// The series of all nodes.
 #[derive(Debug)]
@@ -52,12 +60,19 @@ impl SwarmNodeSeries {
             let id = node.id.to_string();
             (node, id)
         };
-        Self { nodes: nodes.map(with_id).collect(), voters, reachable, node_loss }
+        Self {
+            nodes: nodes.map(with_id).collect(),
+            voters,
+            reachable,
+            node_loss,
+        }
     }
 
     /// Hostnames need not be unique, so the labels include the ID.
     fn labeled(&self) -> impl Iterator<Item = ([(&str, &str); 2], &Node)> {
-        self.nodes.iter().map(|(node, id)| ([("node", &*node.description.hostname), ("node_id", &**id)], &**node))
+        self.nodes
+            .iter()
+            .map(|(node, id)| ([("node", &*node.description.hostname), ("node_id", &**id)], &**node))
     }
 
     /// Writes one series of 0 or 1 for each node and each value of a label.
@@ -81,11 +96,23 @@ impl Collector for SwarmNodeSeries {
         REACHABLE.gauge(out, [(NO_LABELS, self.reachable)])?;
         TOLERANCE.gauge(out, [(NO_LABELS, self.reachable.saturating_sub(self.voters / 2 + 1))])?;
         let infos = self.labeled().map(|(labels, node)| {
-            let role = if node.role == Role::Manager { "manager" } else { "worker" };
-            ((labels, [("role", role), ("version", node.description.engine_version.as_str())]), 1)
+            let role = if node.role == Role::Manager {
+                "manager"
+            } else {
+                "worker"
+            };
+            (
+                (
+                    labels,
+                    [("role", role), ("version", node.description.engine_version.as_str())],
+                ),
+                1,
+            )
         });
         INFO.gauge(out, infos)?;
-        self.flags(out, (STATE, "state"), |node| STATES.map(|(name, state)| (name, node.status.state == state)))?;
+        self.flags(out, (STATE, "state"), |node| {
+            STATES.map(|(name, state)| (name, node.status.state == state))
+        })?;
         self.flags(out, (AVAILABILITY, "availability"), |node| {
             AVAILABILITIES.map(|(name, availability)| (name, node.spec.availability == availability))
         })?;
@@ -99,8 +126,11 @@ impl Collector for SwarmNodeSeries {
             ]
         })?;
         let known = &self.node_loss.nodes;
-        SURVIVABLE
-            .gauge(out, self.labeled().filter_map(|(labels, node)| Some((labels, u64::from(*known.get(&node.id)?)))))
+        SURVIVABLE.gauge(
+            out,
+            self.labeled()
+                .filter_map(|(labels, node)| Some((labels, u64::from(*known.get(&node.id)?)))),
+        )
     }
 }
 
@@ -117,8 +147,15 @@ mod tests {
         node.status.pressure.memory = true;
         node.description.engine_version = "1.2.3".to_owned();
         let labels = format!(r#"node="host1",node_id="{}""#, node.id);
-        let node_loss = NodeLoss { nodes: [(node.id, true)].into(), ..NodeLoss::default() };
-        let lines = samples(SwarmNodeSeries::new([Arc::new(node)].into_iter(), (5, 4), Arc::new(node_loss)));
+        let node_loss = NodeLoss {
+            nodes: [(node.id, true)].into(),
+            ..NodeLoss::default()
+        };
+        let lines = samples(SwarmNodeSeries::new(
+            [Arc::new(node)].into_iter(),
+            (5, 4),
+            Arc::new(node_loss),
+        ));
         let expected = [
             "shoal_swarm_managers 5",
             "shoal_swarm_managers_reachable 4",

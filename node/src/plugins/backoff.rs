@@ -10,7 +10,11 @@ pub(super) struct Backoff(Duration);
 impl Backoff {
     /// Returns the delay after a failure. `uptime` is zero if the plugin did not start.
     pub(super) fn after(&mut self, uptime: Duration) -> Duration {
-        let previous = if uptime >= PLUGIN_STABLE_AFTER { Duration::ZERO } else { self.0 };
+        let previous = if uptime >= PLUGIN_STABLE_AFTER {
+            Duration::ZERO
+        } else {
+            self.0
+        };
         self.0 = (previous * 2).clamp(PLUGIN_RESTART_DELAY, PLUGIN_RESTART_DELAY_MAX);
         self.0
     }

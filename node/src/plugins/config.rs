@@ -13,15 +13,33 @@ pub(crate) fn parse(document: &[u8]) -> Result<PluginConfig, Error> {
     let config: PluginConfig = decode(document).map_err(Error::Parse)?;
     check_interface(&config)?;
     if !["", "host", "bridge", "none", "null"].contains(&config.network.kind.as_str()) {
-        return Err(Error::config("network.type", &config.network.kind, "use host, bridge or none"));
+        return Err(Error::config(
+            "network.type",
+            &config.network.kind,
+            "use host, bridge or none",
+        ));
     }
     if (config.user.uid, config.user.gid) != (0, 0) {
         let user = format!("{}:{}", config.user.uid, config.user.gid);
-        return Err(Error::config("user", &user, "plugins run as root, also in Docker: remove the field"));
+        return Err(Error::config(
+            "user",
+            &user,
+            "plugins run as root, also in Docker: remove the field",
+        ));
     }
-    let optional = [("propagatedMount", &config.propagated_mount), ("workdir", &config.work_dir)];
-    let destinations = config.mounts.iter().map(|mount| ("mounts.destination", &mount.destination));
-    for (field, path) in optional.into_iter().filter(|(_, path)| !path.is_empty()).chain(destinations) {
+    let optional = [
+        ("propagatedMount", &config.propagated_mount),
+        ("workdir", &config.work_dir),
+    ];
+    let destinations = config
+        .mounts
+        .iter()
+        .map(|mount| ("mounts.destination", &mount.destination));
+    for (field, path) in optional
+        .into_iter()
+        .filter(|(_, path)| !path.is_empty())
+        .chain(destinations)
+    {
         if !path.starts_with('/') {
             return Err(Error::config(field, path, "use an absolute path"));
         }
@@ -33,17 +51,35 @@ pub(crate) fn parse(document: &[u8]) -> Result<PluginConfig, Error> {
 
 fn check_interface(config: &PluginConfig) -> Result<(), Error> {
     let interface = &config.interface;
-    let capabilities = interface.capabilities().map(Capability::parse).collect::<Result<Vec<_>, _>>()?;
-    let foreign = interface.types.iter().find(|kind| !kind.starts_with("docker.") || !kind.contains("/1."));
+    let capabilities = interface
+        .capabilities()
+        .map(Capability::parse)
+        .collect::<Result<Vec<_>, _>>()?;
+    let foreign = interface
+        .types
+        .iter()
+        .find(|kind| !kind.starts_with("docker.") || !kind.contains("/1."));
     if foreign.is_some() || capabilities.is_empty() {
         let remedy = "use a type such as docker.volumedriver/1.0";
-        return Err(Error::config("interface.types", foreign.map_or("", String::as_str), remedy));
+        return Err(Error::config(
+            "interface.types",
+            foreign.map_or("", String::as_str),
+            remedy,
+        ));
     }
-    let is_csi = capabilities.iter().all(|it| matches!(it, Capability::CsiNode | Capability::CsiController));
+    let is_csi = capabilities
+        .iter()
+        .all(|it| matches!(it, Capability::CsiNode | Capability::CsiController));
     if !is_csi && !["", "moby.plugins.http/v1"].contains(&interface.protocol_scheme.as_str()) {
-        return Err(Error::config("interface.protocolScheme", &interface.protocol_scheme, "use moby.plugins.http/v1"));
+        return Err(Error::config(
+            "interface.protocolScheme",
+            &interface.protocol_scheme,
+            "use moby.plugins.http/v1",
+        ));
     }
-    let is_name = Path::new(&interface.socket).components().all(|part| matches!(part, Component::Normal(_)));
+    let is_name = Path::new(&interface.socket)
+        .components()
+        .all(|part| matches!(part, Component::Normal(_)));
     if interface.socket.is_empty() || !is_name {
         let remedy = "use the name of the plugin's socket in /run/docker/plugins";
         return Err(Error::config("interface.socket", &interface.socket, remedy));
@@ -55,11 +91,19 @@ fn check_interface(config: &PluginConfig) -> Result<(), Error> {
 pub(crate) fn privileges(config: &PluginConfig) -> Vec<PluginPrivilege> {
     let mut all = Vec::new();
     let mut require = |name: &str, description: &str, value: &[String]| {
-        all.push(PluginPrivilege { name: name.into(), description: description.into(), value: value.to_vec() });
+        all.push(PluginPrivilege {
+            name: name.into(),
+            description: description.into(),
+            value: value.to_vec(),
+        });
     };
     let yes = ["true".to_owned()];
     if !["", "null", "bridge"].contains(&config.network.kind.as_str()) {
-        require("network", "permissions to access a network", std::slice::from_ref(&config.network.kind));
+        require(
+            "network",
+            "permissions to access a network",
+            std::slice::from_ref(&config.network.kind),
+        );
     }
     if config.ipc_host {
         require("host ipc namespace", "allow access to host ipc namespace", &yes);
@@ -77,7 +121,11 @@ pub(crate) fn privileges(config: &PluginConfig) -> Vec<PluginPrivilege> {
         require("allow-all-devices", "allow 'rwm' access to all devices", &yes);
     }
     if !config.linux.capabilities.is_empty() {
-        require("capabilities", "list of additional capabilities required", &config.linux.capabilities);
+        require(
+            "capabilities",
+            "list of additional capabilities required",
+            &config.linux.capabilities,
+        );
     }
     all
 }
@@ -86,7 +134,10 @@ pub(crate) fn privileges(config: &PluginConfig) -> Vec<PluginPrivilege> {
 /// changed since the user saw its privileges.
 pub(crate) fn check_granted(config: &PluginConfig, granted: &[PluginPrivilege]) -> Result<(), Error> {
     let normalize = |privileges: &[PluginPrivilege]| {
-        let mut pairs: Vec<_> = privileges.iter().map(|it| (it.name.clone(), it.value.clone())).collect();
+        let mut pairs: Vec<_> = privileges
+            .iter()
+            .map(|it| (it.name.clone(), it.value.clone()))
+            .collect();
         pairs.iter_mut().for_each(|(_, values)| values.sort());
         pairs.sort();
         pairs
@@ -95,8 +146,15 @@ pub(crate) fn check_granted(config: &PluginConfig, granted: &[PluginPrivilege]) 
     if required == normalize(granted) {
         return Ok(());
     }
-    let names: Vec<String> = required.iter().map(|(name, values)| format!("{name} {values:?}")).collect();
-    Err(Error::Privileges(if names.is_empty() { "none".to_owned() } else { names.join(", ") }))
+    let names: Vec<String> = required
+        .iter()
+        .map(|(name, values)| format!("{name} {values:?}"))
+        .collect();
+    Err(Error::Privileges(if names.is_empty() {
+        "none".to_owned()
+    } else {
+        names.join(", ")
+    }))
 }
 
 #[cfg(test)]
@@ -108,7 +166,10 @@ pub(super) mod tests {
     /// Parses a volume plugin's configuration, with the members of `extra` added or replaced.
     pub(in crate::plugins) fn parse_with(extra: Value) -> Result<PluginConfig, Error> {
         let mut document = json!({"interface": {"types": ["docker.volumedriver/1.0"], "socket": "a.sock"}});
-        document.as_object_mut().unwrap().extend(extra.as_object().unwrap().clone());
+        document
+            .as_object_mut()
+            .unwrap()
+            .extend(extra.as_object().unwrap().clone());
         parse(document.to_string().as_bytes())
     }
 
@@ -155,8 +216,14 @@ pub(super) mod tests {
             (json!({"user": {"uid": 7}}), "7:0"),
             (json!({"propagatedMount": "mnt"}), "propagatedmount"),
             (json!({"linux": {"capabilities": ["CAP_FLY"]}}), "cap_fly"),
-            (json!({"mounts": [{"source": "x", "destination": "/a", "type": "nfs"}]}), "nfs"),
-            (json!({"mounts": [{"source": "/a", "destination": "/a", "options": ["rbind", "idmap"]}]}), "idmap"),
+            (
+                json!({"mounts": [{"source": "x", "destination": "/a", "type": "nfs"}]}),
+                "nfs",
+            ),
+            (
+                json!({"mounts": [{"source": "/a", "destination": "/a", "options": ["rbind", "idmap"]}]}),
+                "idmap",
+            ),
             (json!({"entrypoint": "/a"}), "failed to parse config"),
         ] {
             let error = parse_with(extra).unwrap_err().to_string().to_lowercase();

@@ -34,7 +34,11 @@ pub enum ManagedPluginError {
     Parse(#[source] DecodeError),
     /// The configuration has a value that Shoal cannot apply.
     #[error("invalid plugin config: {field} {value:?}: {remedy}")]
-    Config { field: &'static str, value: String, remedy: &'static str },
+    Config {
+        field: &'static str,
+        value: String,
+        remedy: &'static str,
+    },
     /// The plugin is of a type that Shoal does not call.
     #[error(transparent)]
     Unsupported(#[from] shoal_plugin::PluginError),
@@ -43,9 +47,17 @@ pub enum ManagedPluginError {
     Setting(String),
     /// A mount's source or a device is missing on this host.
     #[error("the plugin needs {path:?} on this host: {reason}; {remedy}")]
-    HostPath { path: String, reason: String, remedy: String },
+    HostPath {
+        path: String,
+        reason: String,
+        remedy: String,
+    },
     #[error("plugin {name} {reason}; {output}")]
-    NotListening { name: String, reason: String, output: String },
+    NotListening {
+        name: String,
+        reason: String,
+        output: String,
+    },
     #[error("the host is shutting down")]
     ShuttingDown,
     #[error("failed to run the plugin")]
@@ -53,15 +65,27 @@ pub enum ManagedPluginError {
     #[error(transparent)]
     Content(#[from] ImageError),
     #[error("failed to {action} {}", path.display())]
-    File { action: &'static str, path: PathBuf, source: io::Error },
+    File {
+        action: &'static str,
+        path: PathBuf,
+        source: io::Error,
+    },
 }
 
 impl ManagedPluginError {
     pub(super) fn config(field: &'static str, value: &str, remedy: &'static str) -> Self {
-        Self::Config { field, value: value.to_owned(), remedy }
+        Self::Config {
+            field,
+            value: value.to_owned(),
+            remedy,
+        }
     }
 
     pub(super) fn file<E: Into<io::Error>>(action: &'static str, path: &Path) -> impl FnOnce(E) -> Self {
-        move |source| Self::File { action, path: path.to_owned(), source: source.into() }
+        move |source| Self::File {
+            action,
+            path: path.to_owned(),
+            source: source.into(),
+        }
     }
 }

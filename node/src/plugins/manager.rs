@@ -66,16 +66,41 @@ impl LoadedPlugins {
     pub fn open(data_root: &Path, exec_root: &Path, registry: Plugins) -> Result<Self, Error> {
         let store = Store::open(data_root, exec_root)?;
         let plugins = store.load()?;
-        plugins.iter().for_each(|plugin| registry.register(plugin.registration()));
-        Ok(Self { store, registry, plugins })
+        plugins
+            .iter()
+            .for_each(|plugin| registry.register(plugin.registration()));
+        Ok(Self {
+            store,
+            registry,
+            plugins,
+        })
     }
 
     /// Adopts the running plugins and starts the other enabled ones, in the background.
     pub fn start(self, keeper: Keeper) -> ManagedPlugins {
-        let Self { store, registry, plugins } = self;
-        let slot = |plugin: &Installed| Slot { plugin: plugin.clone(), lock: Arc::new(Mutex::new(true)) };
-        let slots = Mutex::new(plugins.iter().map(|plugin| (plugin.id().to_owned(), slot(plugin))).collect());
-        let inner = Inner { store, registry, keeper, slots, adding: Mutex::new(()), is_shutting_down: false.into() };
+        let Self {
+            store,
+            registry,
+            plugins,
+        } = self;
+        let slot = |plugin: &Installed| Slot {
+            plugin: plugin.clone(),
+            lock: Arc::new(Mutex::new(true)),
+        };
+        let slots = Mutex::new(
+            plugins
+                .iter()
+                .map(|plugin| (plugin.id().to_owned(), slot(plugin)))
+                .collect(),
+        );
+        let inner = Inner {
+            store,
+            registry,
+            keeper,
+            slots,
+            adding: Mutex::new(()),
+            is_shutting_down: false.into(),
+        };
         let manager = ManagedPlugins(Arc::new(inner));
         // A disabled plugin still has a process if the daemon was killed while it enabled or disabled it.
         plugins.iter().for_each(|plugin| manager.spawn_supervisor(plugin));
@@ -99,17 +124,25 @@ impl ManagedPlugins {
         if named.is_empty() && others.len() > 1 {
             return Err(Error::Ambiguous(key.to_owned()));
         }
-        named.pop().or(others.pop()).ok_or_else(|| Error::NotFound(key.to_owned()))
+        named
+            .pop()
+            .or(others.pop())
+            .ok_or_else(|| Error::NotFound(key.to_owned()))
     }
 
     pub(crate) fn check_unused(&self, name: &str) -> Result<(), Error> {
         let is_used = lock(&self.0.slots).values().any(|slot| slot.plugin.name() == name);
-        if is_used { Err(Error::Exists(name.to_owned())) } else { Ok(()) }
+        if is_used {
+            Err(Error::Exists(name.to_owned()))
+        } else {
+            Ok(())
+        }
     }
 
     /// Finds a plugin that can be upgraded.
     pub(crate) fn find_for_upgrade(&self, key: &str) -> Result<Installed, Error> {
-        self.find(key).and_then(|plugin| require_disabled(&plugin, Error::UpgradeEnabled).map(|()| plugin))
+        self.find(key)
+            .and_then(|plugin| require_disabled(&plugin, Error::UpgradeEnabled).map(|()| plugin))
     }
 
     /// Returns where the content of a new plugin may be prepared.
@@ -179,7 +212,9 @@ impl ManagedPlugins {
             drop(std::fs::remove_file(plugin.log()));
             plugin.record.enabled = true;
             let started = process::start(keeper, plugin).and_then(|()| process::await_socket(keeper, plugin, timeout));
-            started.and_then(|()| self.save(plugin)).inspect_err(|_| self.stop_or_warn(plugin))?;
+            started
+                .and_then(|()| self.save(plugin))
+                .inspect_err(|_| self.stop_or_warn(plugin))?;
             if !std::mem::replace(is_supervised, true) {
                 self.spawn_supervisor(plugin);
             }
@@ -234,7 +269,12 @@ impl ManagedPlugins {
         work: impl FnOnce(&mut Installed, &mut bool) -> Result<T, Error>,
     ) -> Result<T, Error> {
         let id = self.find(key)?.record.id;
-        let current = || lock(&self.0.slots).get(&id).cloned().ok_or_else(|| Error::NotFound(key.to_owned()));
+        let current = || {
+            lock(&self.0.slots)
+                .get(&id)
+                .cloned()
+                .ok_or_else(|| Error::NotFound(key.to_owned()))
+        };
         let slot = current()?;
         let mut is_supervised = lock(&slot.lock);
         // The previous holder of the lock may have changed or removed the plugin.
@@ -243,7 +283,11 @@ impl ManagedPlugins {
 
     fn check_not_in_use(&self, plugin: &Installed, force: bool) -> Result<(), Error> {
         let is_in_use = !force && self.0.registry.references(plugin.name()) > 0;
-        if is_in_use { Err(Error::InUse(plugin.name().to_owned())) } else { Ok(()) }
+        if is_in_use {
+            Err(Error::InUse(plugin.name().to_owned()))
+        } else {
+            Ok(())
+        }
     }
 
     fn deactivate(&self, plugin: &mut Installed) -> Result<(), Error> {
@@ -267,14 +311,24 @@ impl ManagedPlugins {
     fn publish(&self, plugin: &Installed) {
         self.0.registry.register(plugin.registration());
         let mut slots = lock(&self.0.slots);
-        let lock = slots.get(plugin.id()).map(|slot| Arc::clone(&slot.lock)).unwrap_or_default();
-        slots.insert(plugin.id().to_owned(), Slot { plugin: plugin.clone(), lock });
+        let lock = slots
+            .get(plugin.id())
+            .map(|slot| Arc::clone(&slot.lock))
+            .unwrap_or_default();
+        slots.insert(
+            plugin.id().to_owned(),
+            Slot {
+                plugin: plugin.clone(),
+                lock,
+            },
+        );
     }
 
     fn spawn_supervisor(&self, plugin: &Installed) {
         let (manager, supervised) = (self.clone(), plugin.clone());
-        if let Err(error) =
-            thread::Builder::new().name("plugin".to_owned()).spawn(move || manager.supervise(&supervised))
+        if let Err(error) = thread::Builder::new()
+            .name("plugin".to_owned())
+            .spawn(move || manager.supervise(&supervised))
         {
             tracing::error!(plugin = plugin.name(), %error, "failed to start the thread that restarts a plugin");
         }
@@ -287,7 +341,9 @@ impl ManagedPlugins {
             matches!(&event, Event::Exited { id, .. } if *id == plugin.container) || matches!(event, Event::Lagged)
         };
         loop {
-            match self.change(plugin.id(), |plugin, is_supervised| self.converge(plugin, is_supervised)) {
+            match self.change(plugin.id(), |plugin, is_supervised| {
+                self.converge(plugin, is_supervised)
+            }) {
                 Ok(Next::AwaitExit) => {
                     if !std::iter::from_fn(|| events.next()).any(may_be_exit) {
                         return;
@@ -321,17 +377,29 @@ impl ManagedPlugins {
             Some(ContainerStatus::Created) => 0,
             Some(ContainerStatus::Exited(exit)) => {
                 let output = process::last_output(&plugin.log()).unwrap_or_default();
-                tracing::warn!(plugin = plugin.name(), code = exit.code(), ?output, "a plugin exited; restarting it");
-                exit.started_at.map_or(0, |start| exit.finished_at.as_nanos().saturating_sub(start.as_nanos()))
+                tracing::warn!(
+                    plugin = plugin.name(),
+                    code = exit.code(),
+                    ?output,
+                    "a plugin exited; restarting it"
+                );
+                exit.started_at
+                    .map_or(0, |start| exit.finished_at.as_nanos().saturating_sub(start.as_nanos()))
             }
         };
         keeper.delete(&plugin.container)?;
-        Ok(Next::Restart(Duration::from_nanos(nanos.try_into().unwrap_or_default())))
+        Ok(Next::Restart(Duration::from_nanos(
+            nanos.try_into().unwrap_or_default(),
+        )))
     }
 }
 
 fn require_disabled(plugin: &Installed, error: fn(String) -> Error) -> Result<(), Error> {
-    if plugin.record.enabled { Err(error(plugin.name().to_owned())) } else { Ok(()) }
+    if plugin.record.enabled {
+        Err(error(plugin.name().to_owned()))
+    } else {
+        Ok(())
+    }
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

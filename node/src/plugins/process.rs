@@ -21,7 +21,11 @@ use crate::limits::{PLUGIN_OUTPUT_CHARS_MAX, PLUGIN_POLL_INTERVAL, PLUGIN_STOP_T
 
 /// Returns `None` if the keeper has no container for the plugin.
 pub(super) fn status(keeper: &Keeper, plugin: &Installed) -> Result<Option<ContainerStatus>, Error> {
-    Ok(keeper.list()?.into_iter().find(|state| state.id == plugin.container).map(|state| state.status))
+    Ok(keeper
+        .list()?
+        .into_iter()
+        .find(|state| state.id == plugin.container)
+        .map(|state| state.status))
 }
 
 /// Starts a plugin that has no container.
@@ -59,14 +63,25 @@ pub(super) fn await_socket(keeper: &Keeper, plugin: &Installed, timeout: Duratio
         Some(line) => format!("its output in {} ends with {line:?}", log.display()),
         None => "it wrote no output".to_owned(),
     };
-    Err(Error::NotListening { name: plugin.name().to_owned(), reason, output })
+    Err(Error::NotListening {
+        name: plugin.name().to_owned(),
+        reason,
+        output,
+    })
 }
 
 /// Returns the last line that the plugin wrote.
 pub(super) fn last_output(log: &Path) -> Option<String> {
     let text = fs::read_to_string(log).ok()?;
     let entry: serde_json::Value = serde_json::from_str(text.lines().next_back()?).ok()?;
-    Some(entry["log"].as_str()?.trim_end().chars().take(PLUGIN_OUTPUT_CHARS_MAX).collect())
+    Some(
+        entry["log"]
+            .as_str()?
+            .trim_end()
+            .chars()
+            .take(PLUGIN_OUTPUT_CHARS_MAX)
+            .collect(),
+    )
 }
 
 /// Stops the plugin if it runs, deletes its container and detaches its mounts from the host.
@@ -81,12 +96,16 @@ pub(super) fn stop(keeper: &Keeper, plugin: &Installed) -> Result<(), Error> {
         }
         keeper.delete(&plugin.container)?;
     }
-    plugin.propagated_mount().map_or(Ok(()), |(_, directory)| unshare(&directory))
+    plugin
+        .propagated_mount()
+        .map_or(Ok(()), |(_, directory)| unshare(&directory))
 }
 
 /// Detaches the mounts of all plugins in a data root, after their processes have ended.
 pub(crate) fn release_mounts(data_root: &Path) -> Result<(), Error> {
-    let Ok(plugins) = data_root.join(DATA_DIRECTORY).canonicalize() else { return Ok(()) };
+    let Ok(plugins) = data_root.join(DATA_DIRECTORY).canonicalize() else {
+        return Ok(());
+    };
     let mut directories = fs::read_dir(&plugins).map_err(Error::file("list", &plugins))?.flatten();
     directories.try_for_each(|entry| unshare(&entry.path().join(PROPAGATED_MOUNT)))
 }
@@ -121,7 +140,10 @@ fn unshare(directory: &Path) -> Result<(), Error> {
 
 fn mounts_in(directory: &Path) -> Result<Vec<MountEntry>, Error> {
     let all = mount_table::read().map_err(Error::file("read", Path::new(mount_table::PATH)))?;
-    Ok(all.into_iter().filter(|entry| entry.point.starts_with(directory)).collect())
+    Ok(all
+        .into_iter()
+        .filter(|entry| entry.point.starts_with(directory))
+        .collect())
 }
 
 fn set_propagation(point: &Path, flags: MsFlags) -> Result<(), Error> {

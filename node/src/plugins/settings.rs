@@ -23,7 +23,9 @@ enum Setting {
 pub(super) fn parse_assignment(config: &PluginConfig, text: &str) -> Result<(String, String), Error> {
     let (key, value) = text.split_once('=').unwrap_or((text, ""));
     if key.is_empty() || text.contains('\0') {
-        return Err(Error::Setting(format!("invalid format, must be <name>[.<field>][=<value>]: {key:?}")));
+        return Err(Error::Setting(format!(
+            "invalid format, must be <name>[.<field>][=<value>]: {key:?}"
+        )));
     }
     let (name, field) = match key.rsplit_once('.') {
         Some((name, field)) if find(config, key).is_none() => (name, Some(field)),
@@ -48,26 +50,50 @@ pub(super) fn survives_upgrade(old: &PluginConfig, new: &PluginConfig, name: &st
 /// Returns the configuration's values, with the user's in place of the defaults.
 pub(super) fn resolve(config: &PluginConfig, overrides: &Overrides) -> PluginSettings {
     let mut env = config.env.clone();
-    let (mut args, mut mounts, mut devices) =
-        (config.args.value.clone(), config.mounts.clone(), config.linux.devices.clone());
+    let (mut args, mut mounts, mut devices) = (
+        config.args.value.clone(),
+        config.mounts.clone(),
+        config.linux.devices.clone(),
+    );
     for (name, value) in overrides {
         match find(config, name).and_then(|(setting, field)| field.map(|_| setting)) {
             Some(Setting::Env(at)) => env[at].value = Some(value.clone()),
             Some(Setting::Mount(at)) => mounts[at].source = Some(value.clone()),
             Some(Setting::Device(at)) => devices[at].path = Some(value.clone()),
-            Some(Setting::Args) => args = value.split(' ').filter(|word| !word.is_empty()).map(Into::into).collect(),
+            Some(Setting::Args) => {
+                args = value
+                    .split(' ')
+                    .filter(|word| !word.is_empty())
+                    .map(Into::into)
+                    .collect()
+            }
             None => {}
         }
     }
-    let env = env.into_iter().filter_map(|variable| Some(format!("{}={}", variable.name, variable.value?))).collect();
-    PluginSettings { args, devices, env, mounts }
+    let env = env
+        .into_iter()
+        .filter_map(|variable| Some(format!("{}={}", variable.name, variable.value?)))
+        .collect();
+    PluginSettings {
+        args,
+        devices,
+        env,
+        mounts,
+    }
 }
 
 /// Returns the first setting of this name, and the name of its field if that is settable.
 fn find(config: &PluginConfig, name: &str) -> Option<(Setting, Option<&'static str>)> {
-    let env = config.env.iter().enumerate().map(|(at, it)| (&it.name, &it.settable, Setting::Env(at), "value"));
-    let mounts =
-        config.mounts.iter().enumerate().map(|(at, it)| (&it.name, &it.settable, Setting::Mount(at), "source"));
+    let env = config
+        .env
+        .iter()
+        .enumerate()
+        .map(|(at, it)| (&it.name, &it.settable, Setting::Env(at), "value"));
+    let mounts = config
+        .mounts
+        .iter()
+        .enumerate()
+        .map(|(at, it)| (&it.name, &it.settable, Setting::Mount(at), "source"));
     let devices = config.linux.devices.iter().enumerate();
     let devices = devices.map(|(at, it)| (&it.name, &it.settable, Setting::Device(at), "path"));
     let args = (&config.args.name, &config.args.settable, Setting::Args, "value");
@@ -97,8 +123,17 @@ mod tests {
     fn each_kind_of_setting_replaces_its_default() {
         let config = config();
         assert_eq!(resolve(&config, &Overrides::new()).env, ["DEBUG=0", "FIXED=1"]);
-        let texts = ["DEBUG.value=x=y", "a.b=c", "state.source=/new", "disk=/dev/sdb", "args=-v --all"];
-        let settings = resolve(&config, &texts.map(|text| parse_assignment(&config, text).unwrap()).into());
+        let texts = [
+            "DEBUG.value=x=y",
+            "a.b=c",
+            "state.source=/new",
+            "disk=/dev/sdb",
+            "args=-v --all",
+        ];
+        let settings = resolve(
+            &config,
+            &texts.map(|text| parse_assignment(&config, text).unwrap()).into(),
+        );
         assert_eq!(settings.env, ["DEBUG=x=y", "a.b=c", "FIXED=1"]);
         assert_eq!(settings.mounts[0].source.as_deref(), Some("/new"));
         assert_eq!(settings.devices[0].path.as_deref(), Some("/dev/sdb"));
@@ -112,7 +147,10 @@ mod tests {
             "mounts": [{"name": "DEBUG", "settable": ["source"], "destination": "/b", "type": "bind"}]
         }));
         let (old, new) = (config(), new.unwrap());
-        assert_eq!(["a.b", "DEBUG", "disk"].map(|name| survives_upgrade(&old, &new, name)), [true, false, false]);
+        assert_eq!(
+            ["a.b", "DEBUG", "disk"].map(|name| survives_upgrade(&old, &new, name)),
+            [true, false, false]
+        );
     }
 
     #[test]

@@ -36,19 +36,32 @@ pub(super) fn container_spec(plugin: &Installed) -> Result<ContainerSpec, Error>
     spec.namespaces.pid = shared_if(config.pid_host);
     spec.namespaces.ipc = shared_if(config.ipc_host);
     spec.namespaces.cgroup = Namespace::Host;
-    spec.namespaces.network =
-        if config.network.kind == "host" { NetworkNamespace::Host } else { NetworkNamespace::New };
+    spec.namespaces.network = if config.network.kind == "host" {
+        NetworkNamespace::Host
+    } else {
+        NetworkNamespace::New
+    };
     (spec.seccomp, spec.apparmor) = (SeccompProfile::Unconfined, AppArmorProfile::Unconfined);
     spec.mounts = mounts(plugin, &settings.mounts)?;
     for device in &settings.devices {
-        let Some(path) = device.path.as_deref().filter(|path| !path.is_empty()) else { continue };
+        let Some(path) = device.path.as_deref().filter(|path| !path.is_empty()) else {
+            continue;
+        };
         let nodes = shoal_engine::mapped_nodes(Path::new(path), Path::new(path));
-        spec.devices.extend(nodes.map_err(|error| missing(path, &error, &device.name, &device.settable))?);
+        spec.devices
+            .extend(nodes.map_err(|error| missing(path, &error, &device.name, &device.settable))?);
     }
     spec.resources.device_rules = spec.devices.iter().map(|node| node.rule(DeviceAccess::ALL)).collect();
-    spec.resources.device_rules.extend(config.linux.allow_all_devices.then_some(DeviceRule::ALL));
+    spec.resources
+        .device_rules
+        .extend(config.linux.allow_all_devices.then_some(DeviceRule::ALL));
     let (path, attributes) = (plugin.log(), BTreeMap::new());
-    spec.log = Some(LogSpec { path, max_size: Some(PLUGIN_LOG_BYTES), max_files: 2, attributes });
+    spec.log = Some(LogSpec {
+        path,
+        max_size: Some(PLUGIN_LOG_BYTES),
+        max_files: 2,
+        attributes,
+    });
     Ok(spec)
 }
 
@@ -61,13 +74,18 @@ pub(super) fn linux_capabilities(config: &PluginConfig) -> Result<Capabilities, 
 fn mounts(plugin: &Installed, declared: &[PluginMount]) -> Result<Vec<Mount>, Error> {
     let mut all = BTreeMap::<PathBuf, MountKind>::new();
     if !plugin.config.network.kind.is_empty() {
-        let files = ["/etc/hosts", "/etc/resolv.conf"].into_iter().filter(|file| Path::new(file).exists());
+        let files = ["/etc/hosts", "/etc/resolv.conf"]
+            .into_iter()
+            .filter(|file| Path::new(file).exists());
         all.extend(files.map(|file| (file.into(), MountKind::Bind(BindMount::new(file, true)))));
     }
     if let Some((target, source)) = plugin.propagated_mount() {
         all.insert(
             target,
-            MountKind::Bind(BindMount { propagation: Propagation::Rshared, ..BindMount::new(source, false) }),
+            MountKind::Bind(BindMount {
+                propagation: Propagation::Rshared,
+                ..BindMount::new(source, false)
+            }),
         );
     }
     for mount in declared {
@@ -81,14 +99,20 @@ fn mounts(plugin: &Installed, declared: &[PluginMount]) -> Result<Vec<Mount>, Er
         }
         all.insert(mount.destination.clone().into(), kind);
     }
-    all.insert("/run/docker/plugins".into(), MountKind::Bind(BindMount::new(&plugin.socket_directory, false)));
+    all.insert(
+        "/run/docker/plugins".into(),
+        MountKind::Bind(BindMount::new(&plugin.socket_directory, false)),
+    );
     Ok(all.into_iter().map(|(target, kind)| Mount { target, kind }).collect())
 }
 
 /// Interprets a mount's type and options.
 pub(super) fn mount_kind(mount: &PluginMount) -> Result<MountKind, Error> {
     if mount.kind == "tmpfs" {
-        return Ok(MountKind::Tmpfs(TmpfsMount { options: mount.options.clone(), ..TmpfsMount::default() }));
+        return Ok(MountKind::Tmpfs(TmpfsMount {
+            options: mount.options.clone(),
+            ..TmpfsMount::default()
+        }));
     }
     if mount.kind != "bind" && !mount.options.iter().any(|option| option == "bind" || option == "rbind") {
         return Err(Error::config("mounts.type", &mount.kind, "use bind or tmpfs"));
@@ -124,7 +148,11 @@ fn missing(path: &str, error: &std::io::Error, name: &str, settable: &[String]) 
     } else {
         format!(", or change it with 'plugin set PLUGIN {name}=PATH'")
     };
-    Error::HostPath { path: path.to_owned(), reason: error.to_string(), remedy: format!("create it{alternative}") }
+    Error::HostPath {
+        path: path.to_owned(),
+        reason: error.to_string(),
+        remedy: format!("create it{alternative}"),
+    }
 }
 
 #[cfg(test)]
@@ -139,7 +167,11 @@ mod tests {
     fn spec_of(extra: Value) -> Result<ContainerSpec, Error> {
         let root = tempfile::tempdir().unwrap();
         let store = Store::open(root.path(), root.path()).unwrap();
-        container_spec(&store.locate(Record::new("a:latest", ""), parse_with(extra).unwrap()).unwrap())
+        container_spec(
+            &store
+                .locate(Record::new("a:latest", ""), parse_with(extra).unwrap())
+                .unwrap(),
+        )
     }
 
     #[test]
@@ -147,10 +179,16 @@ mod tests {
         let spec = spec_of(json!({"entrypoint": ["/a"], "args": {"value": ["-v"]}})).unwrap();
         assert_eq!(spec.process.args, ["/a", "-v"]);
         assert_eq!(spec.process.capabilities, Capabilities::default());
-        assert_eq!((spec.namespaces.pid, spec.namespaces.ipc), (Namespace::New, Namespace::New));
+        assert_eq!(
+            (spec.namespaces.pid, spec.namespaces.ipc),
+            (Namespace::New, Namespace::New)
+        );
         assert_eq!(spec.namespaces.network, NetworkNamespace::New);
         assert!(spec.devices.is_empty() && spec.resources.device_rules.is_empty());
-        assert_eq!(Vec::from_iter(spec.mounts.iter().map(|mount| &mount.target)), [Path::new("/run/docker/plugins")]);
+        assert_eq!(
+            Vec::from_iter(spec.mounts.iter().map(|mount| &mount.target)),
+            [Path::new("/run/docker/plugins")]
+        );
     }
 
     #[test]
@@ -166,12 +204,27 @@ mod tests {
             MountKind::Bind(bind) => Some((bind.read_only, bind.propagation)),
             _ => None,
         };
-        let expected = [Some((false, Propagation::Rshared)), Some((true, Propagation::Rslave)), None];
+        let expected = [
+            Some((false, Propagation::Rshared)),
+            Some((true, Propagation::Rslave)),
+            None,
+        ];
         assert_eq!(["/mnt", "/host", "/optional"].map(bind), expected);
-        assert!(spec.process.capabilities.effective.contains(CapabilitySet::parse("SYS_ADMIN").unwrap()));
-        assert_eq!((&spec.namespaces.pid, &spec.namespaces.ipc), (&Namespace::Host, &Namespace::Host));
+        assert!(
+            spec.process
+                .capabilities
+                .effective
+                .contains(CapabilitySet::parse("SYS_ADMIN").unwrap())
+        );
+        assert_eq!(
+            (&spec.namespaces.pid, &spec.namespaces.ipc),
+            (&Namespace::Host, &Namespace::Host)
+        );
         assert_eq!(spec.namespaces.network, NetworkNamespace::Host);
-        assert_eq!(spec.resources.device_rules, [spec.devices[0].rule(DeviceAccess::ALL), DeviceRule::ALL]);
+        assert_eq!(
+            spec.resources.device_rules,
+            [spec.devices[0].rule(DeviceAccess::ALL), DeviceRule::ALL]
+        );
     }
 
     #[test]

@@ -71,13 +71,26 @@ impl Record {
     pub(super) fn new(name: &str, reference: &str) -> Self {
         let id = hex::encode(rand::random::<[u8; 32]>());
         let (name, reference) = (name.to_owned(), reference.to_owned());
-        Self { id, name, reference, enabled: false, content: content_name(), settings: Overrides::new() }
+        Self {
+            id,
+            name,
+            reference,
+            enabled: false,
+            content: content_name(),
+            settings: Overrides::new(),
+        }
     }
 }
 
 impl Installed {
     pub(crate) fn describe(&self) -> Plugin {
-        let Record { id, name, reference, enabled, .. } = self.record.clone();
+        let Record {
+            id,
+            name,
+            reference,
+            enabled,
+            ..
+        } = self.record.clone();
         Plugin {
             config: self.config.clone(),
             enabled,
@@ -131,7 +144,12 @@ impl Installed {
             id: self.record.id.clone(),
             name: self.record.name.clone(),
             enabled: self.record.enabled,
-            capabilities: self.config.interface.capabilities().filter_map(|it| Capability::parse(it).ok()).collect(),
+            capabilities: self
+                .config
+                .interface
+                .capabilities()
+                .filter_map(|it| Capability::parse(it).ok())
+                .collect(),
             socket: self.socket(),
             rootfs: self.rootfs(),
             propagated_mount: self.propagated_mount(),
@@ -171,12 +189,17 @@ impl Store {
             // The mount table has canonical paths.
             fs::canonicalize(&path).map_err(Error::file("resolve", &path))
         };
-        let store =
-            Self { data: prepare(data_root.join(DATA_DIRECTORY))?, exec: prepare(exec_root.join(EXEC_DIRECTORY))? };
+        let store = Self {
+            data: prepare(data_root.join(DATA_DIRECTORY))?,
+            exec: prepare(exec_root.join(EXEC_DIRECTORY))?,
+        };
         // The directory itself stays, because a full disk may not allow creating it again.
         let temporary = store.temporary();
         create_private(&temporary)?;
-        for entry in fs::read_dir(&temporary).map_err(Error::file("list", &temporary))?.flatten() {
+        for entry in fs::read_dir(&temporary)
+            .map_err(Error::file("list", &temporary))?
+            .flatten()
+        {
             discard(&entry.path());
         }
         Ok(store)
@@ -196,7 +219,10 @@ impl Store {
                     plugins.push(plugin);
                 }
                 Err(error) => {
-                    tracing::error!(error = shoal_fs::chain(&error), "a plugin is unreadable and is left untouched")
+                    tracing::error!(
+                        error = shoal_fs::chain(&error),
+                        "a plugin is unreadable and is left untouched"
+                    )
                 }
             }
         }
@@ -222,7 +248,13 @@ impl Store {
         let container = ContainerId::for_plugin(&record.id).map_err(|_| Error::NotFound(record.id.clone()))?;
         // A socket's path may have only 107 bytes.
         let socket_directory = self.exec.join(record.id.get(..12).unwrap_or(&record.id));
-        Ok(Installed { directory: self.data.join(&record.id), socket_directory, container, record, config })
+        Ok(Installed {
+            directory: self.data.join(&record.id),
+            socket_directory,
+            container,
+            record,
+            config,
+        })
     }
 
     /// Returns an unused path on the store's file system.
@@ -254,7 +286,11 @@ impl Store {
     fn rename(&self, from: &Path, to: &Path) -> Result<(), Error> {
         fs::rename(from, to).map_err(Error::file("rename", from))?;
         // The plugins' directory may be new itself.
-        self.data.ancestors().take(2).try_for_each(sync_directory).map_err(Error::file("sync", &self.data))
+        self.data
+            .ancestors()
+            .take(2)
+            .try_for_each(sync_directory)
+            .map_err(Error::file("sync", &self.data))
     }
 
     fn temporary(&self) -> PathBuf {
@@ -263,7 +299,11 @@ impl Store {
 }
 
 pub(super) fn create_private(path: &Path) -> Result<(), Error> {
-    DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(Error::file("create", path))
+    DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(path)
+        .map_err(Error::file("create", path))
 }
 
 /// Removes a directory that nothing refers to. A failure only costs space.
@@ -304,7 +344,10 @@ mod tests {
         create_private(&staging).unwrap();
 
         let loaded = Store::open(root.path(), root.path()).unwrap().load().unwrap();
-        assert_eq!(Vec::from_iter(loaded.iter().map(|plugin| &plugin.record)), [&good.record]);
+        assert_eq!(
+            Vec::from_iter(loaded.iter().map(|plugin| &plugin.record)),
+            [&good.record]
+        );
         assert!(!staging.exists() && !good.directory.join("content-interrupted").exists());
         assert!(good.content().exists() && broken.content().exists());
     }

@@ -35,7 +35,11 @@ impl ApiSettings {
             let remedy = "expected unix:///path/to.sock, tcp://ADDRESS:PORT or fd://";
             host.parse().map_err(|_| SettingsError::invalid("host", host, remedy))
         };
-        let mut hosts = values.all("host").iter().map(parse_host).collect::<Result<Vec<_>, _>>()?;
+        let mut hosts = values
+            .all("host")
+            .iter()
+            .map(parse_host)
+            .collect::<Result<Vec<_>, _>>()?;
         if hosts.is_empty() {
             hosts.push(ListenAddress::Unix(DEFAULT_SOCKET.into()));
             let local = SocketAddr::from((Ipv4Addr::LOCALHOST, DEFAULT_TLS_PORT));
@@ -48,7 +52,12 @@ impl ApiSettings {
             let remedy = "TLS is off, so the file would not be used; add --tlsverify, or --tls=false for plain HTTP";
             return Err(SettingsError::invalid(flag, path, remedy));
         }
-        Ok(Self { hosts, tls, socket_group: socket_group(values)?, has_explicit_group: values.is_set("group") })
+        Ok(Self {
+            hosts,
+            tls,
+            socket_group: socket_group(values)?,
+            has_explicit_group: values.is_set("group"),
+        })
     }
 
     /// Returns one warning for each listener that other hosts can use without authentication.
@@ -78,7 +87,11 @@ fn tls_files(values: &Values) -> Result<Option<TlsFiles>, SettingsError> {
     if !(tls || verify || encrypt_only) {
         return Ok(None);
     }
-    let file = |flag, name| values.text(flag).map_or_else(|| certificate_directory().join(name), PathBuf::from);
+    let file = |flag, name| {
+        values
+            .text(flag)
+            .map_or_else(|| certificate_directory().join(name), PathBuf::from)
+    };
     Ok(Some(TlsFiles {
         certificate: file("tlscert", "cert.pem"),
         key: file("tlskey", "key.pem"),
@@ -88,9 +101,15 @@ fn tls_files(values: &Values) -> Result<Option<TlsFiles>, SettingsError> {
 
 /// Returns the directory in which dockerd looks for TLS files that no flag specifies.
 fn certificate_directory() -> PathBuf {
-    let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+    let variable = |name| {
+        std::env::var_os(name)
+            .filter(|value| !value.is_empty())
+            .map(PathBuf::from)
+    };
     let home = || variable("HOME").unwrap_or_else(|| "/root".into()).join(".docker");
-    variable("DOCKER_CERT_PATH").or_else(|| variable("DOCKER_CONFIG")).unwrap_or_else(home)
+    variable("DOCKER_CERT_PATH")
+        .or_else(|| variable("DOCKER_CONFIG"))
+        .unwrap_or_else(home)
 }
 
 /// Resolves `--group` to a group ID. Only the default group may be missing.
@@ -100,7 +119,11 @@ fn socket_group(values: &Values) -> Result<Option<u32>, SettingsError> {
         (Some(group), _) => Ok(Some(group.gid.as_raw())),
         (None, Ok(id)) => Ok(Some(id)),
         (None, _) if name.is_empty() || name == DEFAULT_GROUP => Ok(None),
-        (None, _) => Err(SettingsError::invalid("group", name, "no such group; create it, or give a group ID")),
+        (None, _) => Err(SettingsError::invalid(
+            "group",
+            name,
+            "no such group; create it, or give a group ID",
+        )),
     }
 }
 
@@ -127,8 +150,16 @@ mod tests {
         ];
         for (flags, mode) in cases {
             let settings = parse(&format!("-H tcp://192.0.2.1:2376 {flags}")).unwrap();
-            assert_eq!(settings.tls.as_ref().map(|files| files.client_ca.is_some()), mode, "{flags}");
-            assert_eq!(settings.exposure_warnings().len(), usize::from(mode != Some(true)), "{flags}");
+            assert_eq!(
+                settings.tls.as_ref().map(|files| files.client_ca.is_some()),
+                mode,
+                "{flags}"
+            );
+            assert_eq!(
+                settings.exposure_warnings().len(),
+                usize::from(mode != Some(true)),
+                "{flags}"
+            );
         }
     }
 
@@ -143,13 +174,21 @@ mod tests {
     fn certificates_without_tls_are_refused() {
         for host in ["tcp://192.0.2.1", "fd://"] {
             let error = parse(&format!("-H {host} --tlscacert ca.pem")).unwrap_err().to_string();
-            assert!(error.contains("--tlscacert") && error.contains("add --tlsverify"), "{error}");
+            assert!(
+                error.contains("--tlscacert") && error.contains("add --tlsverify"),
+                "{error}"
+            );
         }
     }
 
     #[test]
     fn tls_adds_a_loopback_listener_when_no_host_is_named() {
-        let hosts: Vec<String> = parse("--tlsverify").unwrap().hosts.iter().map(ToString::to_string).collect();
+        let hosts: Vec<String> = parse("--tlsverify")
+            .unwrap()
+            .hosts
+            .iter()
+            .map(ToString::to_string)
+            .collect();
         assert_eq!(hosts, ["unix:///var/run/shoal.sock", "tcp://127.0.0.1:2376"]);
     }
 
@@ -158,6 +197,11 @@ mod tests {
         assert_eq!(parse("--group root").unwrap().socket_group, Some(0));
         assert_eq!(parse("-G 4242").unwrap().socket_group, Some(4242));
         assert_eq!(parse("--group=").unwrap().socket_group, None);
-        assert!(parse("--group no-such-group").unwrap_err().to_string().contains("'no-such-group' for --group"));
+        assert!(
+            parse("--group no-such-group")
+                .unwrap_err()
+                .to_string()
+                .contains("'no-such-group' for --group")
+        );
     }
 }

@@ -26,7 +26,11 @@ pub(super) fn parse(values: &Values) -> Result<BridgeSettings, SettingsError> {
         enable_forwarding: values.flag_or("ip-forward", true)?,
         drop_foreign_forwarding: !values.flag("ip-forward-no-drop")?,
         // As in dockerd, zero means the default.
-        mtu: values.text("mtu").filter(|text| *text != "0").map(parse_mtu).transpose()?,
+        mtu: values
+            .text("mtu")
+            .filter(|text| *text != "0")
+            .map(parse_mtu)
+            .transpose()?,
     })
 }
 
@@ -36,7 +40,8 @@ fn parse_mtu(text: &str) -> Result<u32, SettingsError> {
 }
 
 fn parse_host_ip(text: &str) -> Result<IpAddr, SettingsError> {
-    text.parse().map_err(|_| SettingsError::invalid("ip", text, "expected an IP address, such as 127.0.0.1"))
+    text.parse()
+        .map_err(|_| SettingsError::invalid("ip", text, "expected an IP address, such as 127.0.0.1"))
 }
 
 fn parse_bridge_address(text: &str) -> Result<Cidr, SettingsError> {
@@ -45,7 +50,10 @@ fn parse_bridge_address(text: &str) -> Result<Cidr, SettingsError> {
         cidr.address.is_ipv4() && network < address && address < broadcast
     };
     let remedy = "expected the bridge's own IPv4 address and prefix length, such as 172.26.0.1/16";
-    text.parse().ok().filter(is_host_address).ok_or_else(|| SettingsError::invalid("bip", text, remedy))
+    text.parse()
+        .ok()
+        .filter(is_host_address)
+        .ok_or_else(|| SettingsError::invalid("bip", text, remedy))
 }
 
 fn parse_pool(text: &str) -> Result<AddressPool, SettingsError> {
@@ -62,7 +70,11 @@ fn parse_pool(text: &str) -> Result<AddressPool, SettingsError> {
     let (base, size) = base.zip(size).ok_or_else(invalid)?;
     // dockerd accepts IPv6 pools of any size.
     let longest = Cidr::host(base.address).prefix - if base.address.is_ipv4() { HOST_BITS_MIN } else { 0 };
-    if (base.prefix..=longest).contains(&size) { Ok(AddressPool { base, size }) } else { Err(invalid()) }
+    if (base.prefix..=longest).contains(&size) {
+        Ok(AddressPool { base, size })
+    } else {
+        Err(invalid())
+    }
 }
 
 #[cfg(test)]
@@ -71,11 +83,17 @@ mod tests {
 
     #[test]
     fn every_flag_is_read() {
-        assert_eq!(parse(&Values::from_arguments("--ip 0.0.0.0 --bip= --mtu 0")).unwrap(), BridgeSettings::default());
+        assert_eq!(
+            parse(&Values::from_arguments("--ip 0.0.0.0 --bip= --mtu 0")).unwrap(),
+            BridgeSettings::default()
+        );
         let flags = "--ip 127.0.0.1 --icc=false --bip 10.60.0.1/24 --ip-forward=false --ip-forward-no-drop \
                      --default-address-pool Base=10.61.0.0/16,Size=24 --mtu 1400 --bridge none";
         let expected = BridgeSettings {
-            address_pools: vec![AddressPool { base: "10.61.0.0/16".parse().unwrap(), size: 24 }],
+            address_pools: vec![AddressPool {
+                base: "10.61.0.0/16".parse().unwrap(),
+                size: 24,
+            }],
             has_default_network: false,
             bridge_address: "10.60.0.1/24".parse().ok(),
             default_host_ip: Some(Ipv4Addr::LOCALHOST.into()),

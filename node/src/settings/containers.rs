@@ -30,7 +30,10 @@ pub(super) fn parse(values: &Values) -> Result<ContainerSettings, SettingsError>
     };
     if values.is_set("cdi-spec-dir") {
         // As in dockerd, an empty name alone turns CDI off.
-        let directories = values.all("cdi-spec-dir").into_iter().filter(|directory| !directory.is_empty());
+        let directories = values
+            .all("cdi-spec-dir")
+            .into_iter()
+            .filter(|directory| !directory.is_empty());
         settings.cdi_spec_dirs = directories.map(PathBuf::from).collect();
     }
     let features = values.all("feature");
@@ -46,13 +49,20 @@ fn is_mode(values: &Values, flag: &str, other: &str) -> Result<bool, SettingsErr
     match values.text(flag) {
         None | Some("private") => Ok(false),
         Some(mode) if mode == other => Ok(true),
-        Some(mode) => Err(SettingsError::invalid(flag, mode, format!("expected private or {other}"))),
+        Some(mode) => Err(SettingsError::invalid(
+            flag,
+            mode,
+            format!("expected private or {other}"),
+        )),
     }
 }
 
 /// As in dockerd, zero means that the flag is not set.
 fn microseconds<T: FromStr>(values: &Values, flag: &str) -> Result<Option<T>, SettingsError> {
-    let read = |text: &str| text.parse().map_err(|_| SettingsError::invalid(flag, text, "expected microseconds"));
+    let read = |text: &str| {
+        text.parse()
+            .map_err(|_| SettingsError::invalid(flag, text, "expected microseconds"))
+    };
     values.text(flag).filter(|text| *text != "0").map(read).transpose()
 }
 
@@ -107,7 +117,12 @@ mod tests {
             userns_remap: None,
         };
         assert_eq!(settings(flags), Ok(expected));
-        assert!(settings("--cdi-spec-dir /a --feature cdi=false").unwrap().cdi_spec_dirs.is_empty());
+        assert!(
+            settings("--cdi-spec-dir /a --feature cdi=false")
+                .unwrap()
+                .cdi_spec_dirs
+                .is_empty()
+        );
         assert!(settings("--cdi-spec-dir=").unwrap().cdi_spec_dirs.is_empty());
     }
 
@@ -116,9 +131,15 @@ mod tests {
         for (flags, expected) in [
             ("--default-shm-size 1x", "'1x' for --default-shm-size"),
             ("--default-ipc-mode host", "'host' for --default-ipc-mode"),
-            ("--default-cgroupns-mode shareable", "'shareable' for --default-cgroupns-mode"),
+            (
+                "--default-cgroupns-mode shareable",
+                "'shareable' for --default-cgroupns-mode",
+            ),
             ("--cpu-rt-period -1", "'-1' for --cpu-rt-period"),
-            ("--host-gateway-ip 192.0.2.1 --host-gateway-ip 192.0.2.2", "'192.0.2.2' for --host-gateway-ip"),
+            (
+                "--host-gateway-ip 192.0.2.1 --host-gateway-ip 192.0.2.2",
+                "'192.0.2.2' for --host-gateway-ip",
+            ),
         ] {
             assert!(settings(flags).unwrap_err().contains(expected), "{flags}");
         }

@@ -16,7 +16,11 @@ pub(super) fn parse(values: &Values) -> Result<DnsConfig, SettingsError> {
         Ok(all)
     };
     Ok(DnsConfig {
-        nameservers: read("dns", |text| text.parse::<IpAddr>().is_ok(), "expected one IP address, without a port")?,
+        nameservers: read(
+            "dns",
+            |text| text.parse::<IpAddr>().is_ok(),
+            "expected one IP address, without a port",
+        )?,
         search: read("dns-search", is_word, "expected one domain, or . for none")?,
         options: read("dns-opt", is_word, "expected one resolv.conf option, such as ndots:2")?,
     })

@@ -22,7 +22,12 @@ pub enum SettingsError {
         "--{flag}={value} (\"{key}\" in the configuration file) is not supported: Shoal {missing}; remove the setting to \
          run without that protection"
     )]
-    Unsupported { flag: &'static str, key: &'static str, value: String, missing: &'static str },
+    Unsupported {
+        flag: &'static str,
+        key: &'static str,
+        value: String,
+        missing: &'static str,
+    },
     /// A registry or proxy setting is malformed. The source has the value, without credentials.
     #[error("failed to apply {name}")]
     Registry {
@@ -47,7 +52,11 @@ pub enum SettingsError {
 impl SettingsError {
     /// Creates an invalid-value error. `flag` is the long name, without dashes.
     pub(super) fn invalid(flag: &str, value: &str, remedy: impl Into<String>) -> Self {
-        Self::Value { name: format!("--{flag}"), value: value.to_owned(), remedy: remedy.into() }
+        Self::Value {
+            name: format!("--{flag}"),
+            value: value.to_owned(),
+            remedy: remedy.into(),
+        }
     }
 
     /// Returns the long name of the flag whose value is wrong.
@@ -79,5 +88,9 @@ pub enum FileError {
         source: serde_json::Error,
     },
     #[error("configuration file {path}, line {line}: {problem}")]
-    Invalid { path: PathBuf, line: usize, problem: String },
+    Invalid {
+        path: PathBuf,
+        line: usize,
+        problem: String,
+    },
 }

@@ -35,14 +35,23 @@ pub(super) fn read(path: &Path, named: bool) -> Result<Contents, FileError> {
         Ok(length) if length as u64 > CONFIG_FILE_BYTES_MAX => return Err(FileError::TooLarge(path.to_owned())),
         Ok(_) => {}
         Err(error) if error.kind() == io::ErrorKind::NotFound && !named => return Ok(Contents::default()),
-        Err(source) => return Err(FileError::Read { path: path.to_owned(), source }),
+        Err(source) => {
+            return Err(FileError::Read {
+                path: path.to_owned(),
+                source,
+            });
+        }
     }
     let text = to_strict_json(&bytes).map_err(|TextError { line, problem }| FileError::Invalid {
         path: path.to_owned(),
         line,
         problem: problem.to_owned(),
     })?;
-    let mut document = Document { path, text: &text, contents: Contents::default() };
+    let mut document = Document {
+        path,
+        text: &text,
+        contents: Contents::default(),
+    };
     if !text.trim().is_empty() {
         document.add_all()?;
     }
@@ -79,7 +88,10 @@ impl<'a> Document<'a> {
     fn add_proxies(&mut self, raw: &'a RawValue) -> Result<(), FileError> {
         let expected = PROXY_KEYS.join(", ");
         let Ok(members) = serde_json::from_str::<Option<Members<'_>>>(raw.get()) else {
-            return Err(self.invalid(raw, format!("invalid value for 'proxies': expected an object with {expected}")));
+            return Err(self.invalid(
+                raw,
+                format!("invalid value for 'proxies': expected an object with {expected}"),
+            ));
         };
         for (key, raw) in members.into_iter().flat_map(Members::without_repeats) {
             if !PROXY_KEYS.contains(&key.as_str()) {
@@ -145,7 +157,10 @@ impl<'a> Document<'a> {
     }
 
     fn parse<T: Deserialize<'a>>(&self, json: &'a str) -> Result<T, FileError> {
-        serde_json::from_str(json).map_err(|source| FileError::Parse { path: self.path.to_owned(), source })
+        serde_json::from_str(json).map_err(|source| FileError::Parse {
+            path: self.path.to_owned(),
+            source,
+        })
     }
 
     fn line(&self, raw: &'a RawValue) -> usize {
@@ -153,7 +168,11 @@ impl<'a> Document<'a> {
     }
 
     fn invalid(&self, raw: &'a RawValue, problem: String) -> FileError {
-        FileError::Invalid { path: self.path.to_owned(), line: self.line(raw), problem }
+        FileError::Invalid {
+            path: self.path.to_owned(),
+            line: self.line(raw),
+            problem,
+        }
     }
 }
 
@@ -193,7 +212,11 @@ impl<'a> Visitor<'a> for Members<'a> {
 /// Converts a JSON value to command-line values. A list gives one value per element. An object gives `key=value` pairs,
 /// which are joined by commas if the object is inside a list.
 fn flag_values(value: &Value) -> Vec<String> {
-    let element = |item: &Value| item.as_object().map(|members| pairs(members).join(",")).or_else(|| text(item));
+    let element = |item: &Value| {
+        item.as_object()
+            .map(|members| pairs(members).join(","))
+            .or_else(|| text(item))
+    };
     match value {
         Value::Array(items) => items.iter().filter_map(element).collect(),
         Value::Object(members) => pairs(members),
@@ -202,7 +225,10 @@ fn flag_values(value: &Value) -> Vec<String> {
 }
 
 fn pairs(members: &serde_json::Map<String, Value>) -> Vec<String> {
-    members.iter().filter_map(|(key, value)| Some(format!("{key}={}", text(value)?))).collect()
+    members
+        .iter()
+        .filter_map(|(key, value)| Some(format!("{key}={}", text(value)?)))
+        .collect()
 }
 
 fn text(value: &Value) -> Option<String> {
@@ -225,11 +251,19 @@ mod tests {
 
     #[test]
     fn empty_sets_nothing() {
-        for text in ["", "\u{feff}", "// only a comment", r#"{"data-root": null, "dns": [null], "proxies": null}"#] {
+        for text in [
+            "",
+            "\u{feff}",
+            "// only a comment",
+            r#"{"data-root": null, "dns": [null], "proxies": null}"#,
+        ] {
             assert_eq!(read_text(text).unwrap(), Contents::default(), "{text}");
         }
         assert_eq!(read(Path::new("/dev/null"), true).unwrap(), Contents::default());
-        assert_eq!(read(Path::new("/nonexistent/daemon.json"), false).unwrap(), Contents::default());
+        assert_eq!(
+            read(Path::new("/nonexistent/daemon.json"), false).unwrap(),
+            Contents::default()
+        );
     }
 
     #[test]
@@ -256,10 +290,20 @@ mod tests {
         let expected = read_text(clean).unwrap();
         assert_eq!(expected.values.all("label"), [r#"a=é // " /* # \"#, "b=,]"]);
         for text in [clean, edited] {
-            for (mark, newline) in [("", "\n"), ("\u{feff}", "\n"), ("", "\r\n"), ("\u{feff}", "\r\n"), ("", "\r")] {
+            for (mark, newline) in [
+                ("", "\n"),
+                ("\u{feff}", "\n"),
+                ("", "\r\n"),
+                ("\u{feff}", "\r\n"),
+                ("", "\r"),
+            ] {
                 let text = format!("{mark}{}", text.replace('\n', newline));
                 let utf16 = |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<u8>>();
-                for bytes in [text.as_bytes().to_vec(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
+                for bytes in [
+                    text.as_bytes().to_vec(),
+                    utf16(u16::to_le_bytes),
+                    utf16(u16::to_be_bytes),
+                ] {
                     assert_eq!(read_text(&bytes).unwrap(), expected, "{bytes:?}");
                 }
             }
@@ -271,13 +315,24 @@ mod tests {
         for (first, second, flag, expected) in [
             (r#""dns": ["a"],"#, r#""dns": ["b"]"#, "dns", "b"),
             (r#""log-opts": {"tag": "a","#, r#""tag": "b"}"#, "log-opt", "tag=b"),
-            (r#""proxies": {"no-proxy": "a"},"#, r#""no-proxy": "b""#, "no-proxy", "b"),
+            (
+                r#""proxies": {"no-proxy": "a"},"#,
+                r#""no-proxy": "b""#,
+                "no-proxy",
+                "b",
+            ),
         ] {
             let Contents { values, warnings } = read_text(format!("{{{first}\n{second}}}")).unwrap();
             assert_eq!(values.last(flag), Some(expected));
-            assert!(matches!(&warnings[..], [one] if one.contains("line 2") && one.contains("line 1")), "{warnings:?}");
+            assert!(
+                matches!(&warnings[..], [one] if one.contains("line 2") && one.contains("line 1")),
+                "{warnings:?}"
+            );
         }
-        assert_eq!(read_text(r#"{"dns": ["a"], "dns": ["b"]}"#).unwrap().values.all("dns"), ["b"]);
+        assert_eq!(
+            read_text(r#"{"dns": ["a"], "dns": ["b"]}"#).unwrap().values.all("dns"),
+            ["b"]
+        );
         assert_eq!(read_text(r#"{"data-root": ["/a", "/b"]}"#).unwrap().warnings.len(), 1);
     }
 
@@ -289,7 +344,10 @@ mod tests {
             (br#""label": ["a=b"]"#, "use 'labels'"),
             (br#""data-root": [["/a"]]"#, "cannot contain a list"),
             (br#""proxies": "http://user:secret@proxy""#, "expected an object"),
-            (br#""proxies": {"httpProxy": "http://user:secret@proxy"}"#, "unknown key 'httpProxy'"),
+            (
+                br#""proxies": {"httpProxy": "http://user:secret@proxy"}"#,
+                "unknown key 'httpProxy'",
+            ),
             (br#""debug": true "icc": true"#, "expected `,` or `}`"),
             (b"/* unclosed", "no closing */"),
             (b"\"data-root\": \"/caf\xe9\"", "save the file as UTF-8"),
@@ -297,7 +355,10 @@ mod tests {
         for (line, cause) in cases {
             let error = read_text([&b"/* one\r\n two */ {\r\n"[..], line, &b"\r\n}"[..]].concat()).unwrap_err();
             let message = shoal_fs::chain(&error);
-            assert!(message.contains(cause) && message.contains("line 3") && !message.contains("secret"), "{message}");
+            assert!(
+                message.contains(cause) && message.contains("line 3") && !message.contains("secret"),
+                "{message}"
+            );
         }
     }
 
@@ -305,7 +366,13 @@ mod tests {
     fn rejects_files_that_are_not_a_configuration() {
         assert!(matches!(read_text("[]"), Err(FileError::Invalid { line: 1, .. })));
         assert!(matches!(read_text("[".repeat(100_000)), Err(FileError::Parse { .. })));
-        assert!(matches!(read(Path::new("/dev/zero"), true), Err(FileError::TooLarge(_))));
-        assert!(matches!(read(Path::new("/nonexistent/daemon.json"), true), Err(FileError::Read { .. })));
+        assert!(matches!(
+            read(Path::new("/dev/zero"), true),
+            Err(FileError::TooLarge(_))
+        ));
+        assert!(matches!(
+            read(Path::new("/nonexistent/daemon.json"), true),
+            Err(FileError::Read { .. })
+        ));
     }
 }

@@ -72,10 +72,17 @@ pub fn command() -> clap::Command {
     let cleanup = clap::Command::new(CLEANUP)
         .about("Stop all containers, and remove Shoal's network state, mounts and cgroups; keeps the data root");
     let doctor = clap::Command::new(DOCTOR).about("Check this host and print the results as JSON");
-    let directory = clap::Arg::new(MAN_DIRECTORY).required(true).value_parser(clap::value_parser!(PathBuf));
-    let man = clap::Command::new(MAN).about("Write the manual page to a directory").arg(directory).hide(true);
+    let directory = clap::Arg::new(MAN_DIRECTORY)
+        .required(true)
+        .value_parser(clap::value_parser!(PathBuf));
+    let man = clap::Command::new(MAN)
+        .about("Write the manual page to a directory")
+        .arg(directory)
+        .hide(true);
     let command = command.subcommands([ADMIT, COPY_VOLUMES].map(|name| clap::Command::new(name).hide(true)));
-    command.args(FLAGS.iter().map(argument)).subcommands([cleanup, doctor, simulate, man])
+    command
+        .args(FLAGS.iter().map(argument))
+        .subcommands([cleanup, doctor, simulate, man])
 }
 
 /// Writes `shoald.8` to `directory`.
@@ -100,7 +107,11 @@ fn argument(flag: &'static Flag) -> clap::Arg {
         None => argument,
     };
     match flag.kind {
-        Kind::Switch => argument.num_args(0..=1).require_equals(true).default_missing_value("true").value_name("BOOL"),
+        Kind::Switch => argument
+            .num_args(0..=1)
+            .require_equals(true)
+            .default_missing_value("true")
+            .value_name("BOOL"),
         Kind::One | Kind::Many => argument.num_args(1).value_name("VALUE").allow_hyphen_values(true),
     }
 }
@@ -112,7 +123,14 @@ const fn implemented(
     key: &'static str,
     help: &'static str,
 ) -> Flag {
-    Flag { long, short, kind, key, support: Support::Implemented, help }
+    Flag {
+        long,
+        short,
+        kind,
+        key,
+        support: Support::Implemented,
+        help,
+    }
 }
 
 const fn accepted(long: &'static str, short: Option<char>, kind: Kind, key: &'static str) -> Flag {
@@ -134,7 +152,13 @@ pub(super) const FLAGS: &[Flag] = &[
         "hosts",
         "Daemon socket(s) to listen on: unix://PATH, tcp://ADDRESS:PORT or fd://",
     ),
-    implemented("data-root", None, Kind::One, "data-root", "Root directory of persistent state"),
+    implemented(
+        "data-root",
+        None,
+        Kind::One,
+        "data-root",
+        "Root directory of persistent state",
+    ),
     implemented(
         "exec-root",
         None,
@@ -142,7 +166,13 @@ pub(super) const FLAGS: &[Flag] = &[
         "exec-root",
         "Root directory for runtime state, such as sockets and namespaces",
     ),
-    implemented("pidfile", Some('p'), Kind::One, "pidfile", "Path to use for the daemon PID file"),
+    implemented(
+        "pidfile",
+        Some('p'),
+        Kind::One,
+        "pidfile",
+        "Path to use for the daemon PID file",
+    ),
     implemented("config-file", None, Kind::One, "", "Daemon configuration file (JSON)"),
     implemented("debug", Some('D'), Kind::Switch, "debug", "Enable debug logging"),
     implemented(
@@ -152,7 +182,13 @@ pub(super) const FLAGS: &[Flag] = &[
         "log-level",
         "Set the logging level: debug, info, warn, error or fatal",
     ),
-    implemented("log-format", None, Kind::One, "log-format", "Set the logging format: text or json"),
+    implemented(
+        "log-format",
+        None,
+        Kind::One,
+        "log-format",
+        "Set the logging format: text or json",
+    ),
     implemented(
         "metrics-addr",
         None,
@@ -160,11 +196,41 @@ pub(super) const FLAGS: &[Flag] = &[
         "metrics-addr",
         "Serve Prometheus metrics on this address: [HOST]:PORT",
     ),
-    implemented("insecure-registry", None, Kind::Many, "insecure-registries", "Allow a registry without verified TLS"),
-    implemented("registry-mirror", None, Kind::Many, "registry-mirrors", "Registry mirror to try before docker.io"),
-    implemented("http-proxy", None, Kind::One, "http-proxy", "Proxy URL for HTTP registries (default: HTTP_PROXY)"),
-    implemented("https-proxy", None, Kind::One, "https-proxy", "Proxy URL for HTTPS requests (default: HTTPS_PROXY)"),
-    implemented("no-proxy", None, Kind::One, "no-proxy", "Comma-separated hosts to reach directly (default: NO_PROXY)"),
+    implemented(
+        "insecure-registry",
+        None,
+        Kind::Many,
+        "insecure-registries",
+        "Allow a registry without verified TLS",
+    ),
+    implemented(
+        "registry-mirror",
+        None,
+        Kind::Many,
+        "registry-mirrors",
+        "Registry mirror to try before docker.io",
+    ),
+    implemented(
+        "http-proxy",
+        None,
+        Kind::One,
+        "http-proxy",
+        "Proxy URL for HTTP registries (default: HTTP_PROXY)",
+    ),
+    implemented(
+        "https-proxy",
+        None,
+        Kind::One,
+        "https-proxy",
+        "Proxy URL for HTTPS requests (default: HTTPS_PROXY)",
+    ),
+    implemented(
+        "no-proxy",
+        None,
+        Kind::One,
+        "no-proxy",
+        "Comma-separated hosts to reach directly (default: NO_PROXY)",
+    ),
     implemented(
         "image-gc-threshold",
         None,
@@ -187,10 +253,28 @@ pub(super) const FLAGS: &[Flag] = &[
         "Total size of the kept logs of removed tasks (default 1G)",
     ),
     implemented("dns", None, Kind::Many, "dns", "Default DNS server of containers"),
-    implemented("dns-search", None, Kind::Many, "dns-search", "Default DNS search domain of containers"),
-    implemented("dns-opt", None, Kind::Many, "dns-opts", "Default resolv.conf option of containers"),
+    implemented(
+        "dns-search",
+        None,
+        Kind::Many,
+        "dns-search",
+        "Default DNS search domain of containers",
+    ),
+    implemented(
+        "dns-opt",
+        None,
+        Kind::Many,
+        "dns-opts",
+        "Default resolv.conf option of containers",
+    ),
     implemented("mtu", None, Kind::One, "mtu", "MTU of the default bridge"),
-    implemented("cgroup-parent", None, Kind::One, "cgroup-parent", "Set the parent cgroup for all containers"),
+    implemented(
+        "cgroup-parent",
+        None,
+        Kind::One,
+        "cgroup-parent",
+        "Set the parent cgroup for all containers",
+    ),
     implemented(
         "vip-translation",
         None,
@@ -227,7 +311,13 @@ pub(super) const FLAGS: &[Flag] = &[
         "node-generic-resources",
         "Advertise a user-defined resource, by count (gpu=2) or by name (gpu=GPU-1a)",
     ),
-    implemented("csi-plugin", None, Kind::Many, "csi-plugins", "CSI plugin for cluster volumes: NAME=SOCKET"),
+    implemented(
+        "csi-plugin",
+        None,
+        Kind::Many,
+        "csi-plugins",
+        "CSI plugin for cluster volumes: NAME=SOCKET",
+    ),
     implemented(
         "plugin-dir",
         None,
@@ -235,7 +325,13 @@ pub(super) const FLAGS: &[Flag] = &[
         "plugin-dir",
         "Directory of plugin sockets and spec files, instead of Docker's",
     ),
-    implemented("storage-driver", Some('s'), Kind::One, "storage-driver", "Storage driver to use (only overlay2)"),
+    implemented(
+        "storage-driver",
+        Some('s'),
+        Kind::One,
+        "storage-driver",
+        "Storage driver to use (only overlay2)",
+    ),
     implemented(
         "tunnel-key-age",
         None,
@@ -243,8 +339,20 @@ pub(super) const FLAGS: &[Flag] = &[
         "tunnel-key-age",
         "Key rotation interval for encrypted networks, such as 12h",
     ),
-    implemented("log-driver", None, Kind::One, "log-driver", "Default driver for container logs"),
-    implemented("log-opt", None, Kind::Many, "log-opts", "Default log driver option for containers: KEY=VALUE"),
+    implemented(
+        "log-driver",
+        None,
+        Kind::One,
+        "log-driver",
+        "Default driver for container logs",
+    ),
+    implemented(
+        "log-opt",
+        None,
+        Kind::Many,
+        "log-opts",
+        "Default log driver option for containers: KEY=VALUE",
+    ),
     implemented(
         "group",
         Some('G'),
@@ -273,8 +381,20 @@ pub(super) const FLAGS: &[Flag] = &[
         "tlscacert",
         "CA that signs client certificates (default: ~/.docker/ca.pem)",
     ),
-    implemented("tlscert", None, Kind::One, "tlscert", "The daemon's certificate (default: ~/.docker/cert.pem)"),
-    implemented("tlskey", None, Kind::One, "tlskey", "The daemon's private key (default: ~/.docker/key.pem)"),
+    implemented(
+        "tlscert",
+        None,
+        Kind::One,
+        "tlscert",
+        "The daemon's certificate (default: ~/.docker/cert.pem)",
+    ),
+    implemented(
+        "tlskey",
+        None,
+        Kind::One,
+        "tlskey",
+        "The daemon's private key (default: ~/.docker/key.pem)",
+    ),
     implemented(
         "no-new-privileges",
         None,
@@ -303,8 +423,20 @@ pub(super) const FLAGS: &[Flag] = &[
         "default-ulimits",
         "Default ulimit of containers: NAME=SOFT[:HARD]",
     ),
-    implemented("default-shm-size", None, Kind::One, "default-shm-size", "Default size of /dev/shm (default: 64m)"),
-    implemented("default-ipc-mode", None, Kind::One, "default-ipc-mode", "Default IPC mode: private or shareable"),
+    implemented(
+        "default-shm-size",
+        None,
+        Kind::One,
+        "default-shm-size",
+        "Default size of /dev/shm (default: 64m)",
+    ),
+    implemented(
+        "default-ipc-mode",
+        None,
+        Kind::One,
+        "default-ipc-mode",
+        "Default IPC mode: private or shareable",
+    ),
     implemented(
         "default-cgroupns-mode",
         None,
@@ -319,7 +451,13 @@ pub(super) const FLAGS: &[Flag] = &[
         "max-download-attempts",
         "Attempts for each download of a layer",
     ),
-    implemented("cdi-spec-dir", None, Kind::Many, "cdi-spec-dirs", "Directory of CDI specifications"),
+    implemented(
+        "cdi-spec-dir",
+        None,
+        Kind::Many,
+        "cdi-spec-dirs",
+        "Directory of CDI specifications",
+    ),
     implemented(
         "cpu-rt-period",
         None,
@@ -334,8 +472,20 @@ pub(super) const FLAGS: &[Flag] = &[
         "cpu-rt-runtime",
         "Real-time runtime of the parent cgroup, in microseconds",
     ),
-    implemented("host-gateway-ip", None, Kind::Many, "host-gateway-ips", "Address that host-gateway resolves to"),
-    implemented("bridge", Some('b'), Kind::One, "bridge", "Set to none to disable the default bridge network"),
+    implemented(
+        "host-gateway-ip",
+        None,
+        Kind::Many,
+        "host-gateway-ips",
+        "Address that host-gateway resolves to",
+    ),
+    implemented(
+        "bridge",
+        Some('b'),
+        Kind::One,
+        "bridge",
+        "Set to none to disable the default bridge network",
+    ),
     implemented(
         "default-network-opt",
         None,
@@ -343,8 +493,20 @@ pub(super) const FLAGS: &[Flag] = &[
         "default-network-opts",
         "Default option of new networks, as DRIVER=KEY=VALUE",
     ),
-    implemented("bip", None, Kind::One, "bip", "Address and prefix length of the default bridge"),
-    implemented("ip", None, Kind::One, "ip", "Default host address of ports published on the default bridge"),
+    implemented(
+        "bip",
+        None,
+        Kind::One,
+        "bip",
+        "Address and prefix length of the default bridge",
+    ),
+    implemented(
+        "ip",
+        None,
+        Kind::One,
+        "ip",
+        "Default host address of ports published on the default bridge",
+    ),
     implemented(
         "icc",
         None,
@@ -352,7 +514,13 @@ pub(super) const FLAGS: &[Flag] = &[
         "icc",
         "Allow traffic between containers on the default bridge (default: true)",
     ),
-    implemented("ip-forward", None, Kind::Switch, "ip-forward", "Enable IP forwarding on the host (default: true)"),
+    implemented(
+        "ip-forward",
+        None,
+        Kind::Switch,
+        "ip-forward",
+        "Enable IP forwarding on the host (default: true)",
+    ),
     implemented(
         "ip-forward-no-drop",
         None,
@@ -360,7 +528,13 @@ pub(super) const FLAGS: &[Flag] = &[
         "ip-forward-no-drop",
         "Do not drop other forwarded traffic after enabling IP forwarding",
     ),
-    implemented("validate", None, Kind::Switch, "validate", "Check the settings and the configuration file, then exit"),
+    implemented(
+        "validate",
+        None,
+        Kind::Switch,
+        "validate",
+        "Check the settings and the configuration file, then exit",
+    ),
     accepted("cri-containerd", None, Kind::Switch, "cri-containerd"),
     accepted("debug-http", None, Kind::Switch, "debug-http"),
     accepted("experimental", None, Kind::Switch, "experimental"),
@@ -380,7 +554,12 @@ pub(super) const FLAGS: &[Flag] = &[
     accepted("bridge-accept-fwmark", None, Kind::One, "bridge-accept-fwmark"),
     accepted("containerd", None, Kind::One, "containerd"),
     accepted("containerd-namespace", None, Kind::One, "containerd-namespace"),
-    accepted("containerd-plugins-namespace", None, Kind::One, "containerd-plugins-namespace"),
+    accepted(
+        "containerd-plugins-namespace",
+        None,
+        Kind::One,
+        "containerd-plugins-namespace",
+    ),
     accepted("default-gateway", None, Kind::One, "default-gateway"),
     accepted("default-gateway-v6", None, Kind::One, "default-gateway-v6"),
     accepted("default-runtime", None, Kind::One, "default-runtime"),
@@ -392,17 +571,32 @@ pub(super) const FLAGS: &[Flag] = &[
     accepted("max-concurrent-downloads", None, Kind::One, "max-concurrent-downloads"),
     accepted("max-concurrent-uploads", None, Kind::One, "max-concurrent-uploads"),
     accepted("min-api-version", None, Kind::One, "min-api-version"),
-    accepted("network-control-plane-mtu", None, Kind::One, "network-control-plane-mtu"),
+    accepted(
+        "network-control-plane-mtu",
+        None,
+        Kind::One,
+        "network-control-plane-mtu",
+    ),
     accepted("network-diagnostic-port", None, Kind::One, "network-diagnostic-port"),
     accepted("oom-score-adjust", None, Kind::One, "oom-score-adjust"),
     accepted("shutdown-timeout", None, Kind::One, "shutdown-timeout"),
     accepted("swarm-raft-election-tick", None, Kind::One, "swarm-raft-election-tick"),
-    accepted("swarm-raft-heartbeat-tick", None, Kind::One, "swarm-raft-heartbeat-tick"),
+    accepted(
+        "swarm-raft-heartbeat-tick",
+        None,
+        Kind::One,
+        "swarm-raft-heartbeat-tick",
+    ),
     accepted("userland-proxy-path", None, Kind::One, "userland-proxy-path"),
     accepted("cluster-advertise", None, Kind::One, "cluster-advertise"),
     accepted("cluster-store", None, Kind::One, "cluster-store"),
     accepted("add-runtime", None, Kind::Many, "runtimes"),
-    accepted("allow-nondistributable-artifacts", None, Kind::Many, "allow-nondistributable-artifacts"),
+    accepted(
+        "allow-nondistributable-artifacts",
+        None,
+        Kind::Many,
+        "allow-nondistributable-artifacts",
+    ),
     accepted("authorization-plugin", None, Kind::Many, "authorization-plugins"),
     accepted("builder", None, Kind::Many, "builder"),
     accepted("cluster-store-opt", None, Kind::Many, "cluster-store-opts"),

@@ -20,7 +20,10 @@ pub(super) fn last_line(text: &str) -> usize {
 
 fn decode(bytes: &[u8]) -> Result<String, TextError> {
     let problem = "the text is neither UTF-8 nor UTF-16; save the file as UTF-8";
-    let text = shoal_syntax::text::decode(bytes).map_err(|error| TextError { line: error.line, problem })?;
+    let text = shoal_syntax::text::decode(bytes).map_err(|error| TextError {
+        line: error.line,
+        problem,
+    })?;
     Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
 }
 
@@ -31,9 +34,16 @@ fn blank_comments(text: &str) -> Result<String, TextError> {
     let mut comma = None;
     let mut rest = text;
     while let Some(first) = rest.chars().next() {
-        let comment = comment_length(rest).map_err(|problem| TextError { line: last_line(&json), problem })?;
+        let comment = comment_length(rest).map_err(|problem| TextError {
+            line: last_line(&json),
+            problem,
+        })?;
         if comment > 0 {
-            json.extend(rest[..comment].chars().map(|character| if character == '\n' { '\n' } else { ' ' }));
+            json.extend(
+                rest[..comment]
+                    .chars()
+                    .map(|character| if character == '\n' { '\n' } else { ' ' }),
+            );
             rest = &rest[comment..];
             continue;
         }
@@ -46,7 +56,11 @@ fn blank_comments(text: &str) -> Result<String, TextError> {
             }
             _ => comma = None,
         }
-        let (token, after) = rest.split_at(if first == '"' { string_length(rest) } else { first.len_utf8() });
+        let (token, after) = rest.split_at(if first == '"' {
+            string_length(rest)
+        } else {
+            first.len_utf8()
+        });
         json.push_str(token);
         rest = after;
     }
@@ -58,8 +72,12 @@ fn comment_length(text: &str) -> Result<usize, &'static str> {
     if text.starts_with('#') || text.starts_with("//") {
         return Ok(text.find('\n').unwrap_or(text.len()));
     }
-    let Some(body) = text.strip_prefix("/*") else { return Ok(0) };
-    body.find("*/").map(|end| end + "/**/".len()).ok_or("the comment that starts with /* has no closing */")
+    let Some(body) = text.strip_prefix("/*") else {
+        return Ok(0);
+    };
+    body.find("*/")
+        .map(|end| end + "/**/".len())
+        .ok_or("the comment that starts with /* has no closing */")
 }
 
 /// Returns the length of the string at the start of `text`, with its quotes. The JSON parser reports an unclosed one.

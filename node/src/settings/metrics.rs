@@ -44,18 +44,32 @@ impl MetricsAddress {
             None if host.contains(':') => return None,
             None => host,
         };
-        if !host.chars().all(|it| it.is_ascii_alphanumeric() || ".-_:%".contains(it)) {
+        if !host
+            .chars()
+            .all(|it| it.is_ascii_alphanumeric() || ".-_:%".contains(it))
+        {
             return None;
         }
-        let host = if host.eq_ignore_ascii_case("localhost") { "127.0.0.1" } else { host };
-        Some(Self { host: host.to_owned(), port: if port.is_empty() { 0 } else { port.parse().ok()? } })
+        let host = if host.eq_ignore_ascii_case("localhost") {
+            "127.0.0.1"
+        } else {
+            host
+        };
+        Some(Self {
+            host: host.to_owned(),
+            port: if port.is_empty() { 0 } else { port.parse().ok()? },
+        })
     }
 }
 
 impl fmt::Display for MetricsAddress {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { host, port } = self;
-        if host.contains(':') { write!(out, "[{host}]:{port}") } else { write!(out, "{host}:{port}") }
+        if host.contains(':') {
+            write!(out, "[{host}]:{port}")
+        } else {
+            write!(out, "{host}:{port}")
+        }
     }
 }
 
@@ -71,9 +85,11 @@ mod tests {
 
     #[test]
     fn loopback_addresses_cause_no_warning() {
-        for (value, address) in
-            [("localhost:9323", "127.0.0.1:9323"), ("127.0.0.2:", "127.0.0.2:0"), ("[::1]:9323", "[::1]:9323")]
-        {
+        for (value, address) in [
+            ("localhost:9323", "127.0.0.1:9323"),
+            ("127.0.0.2:", "127.0.0.2:0"),
+            ("[::1]:9323", "[::1]:9323"),
+        ] {
             assert_eq!(parse(value), (Some(address.to_owned()), Vec::new()));
         }
         assert_eq!(parse(""), (None, Vec::new()));
@@ -81,20 +97,42 @@ mod tests {
 
     #[test]
     fn other_addresses_cause_a_warning() {
-        for value in [":9323", "0.0.0.0:9323", "[::]:9323", "[fe80::1%eth0]:9323", "host-1.example:9323"] {
+        for value in [
+            ":9323",
+            "0.0.0.0:9323",
+            "[::]:9323",
+            "[fe80::1%eth0]:9323",
+            "host-1.example:9323",
+        ] {
             let (address, warnings) = parse(value);
             assert_eq!(address.as_deref(), Some(value));
-            assert!(matches!(&warnings[..], [one] if one.contains("without authentication")), "{warnings:?}");
+            assert!(
+                matches!(&warnings[..], [one] if one.contains("without authentication")),
+                "{warnings:?}"
+            );
         }
     }
 
     #[test]
     fn a_malformed_value_turns_metrics_off_with_a_warning() {
-        for value in ["9323", "127.0.0.1", "::1:9323", "[::1:9323", "[::1]", "tcp://a:1", "a/b:1", ":65536", ":http"] {
+        for value in [
+            "9323",
+            "127.0.0.1",
+            "::1:9323",
+            "[::1:9323",
+            "[::1]",
+            "tcp://a:1",
+            "a/b:1",
+            ":65536",
+            ":http",
+        ] {
             let (address, warnings) = parse(value);
             assert_eq!(address, None, "{value}");
             let expected = format!("invalid value '{value}' for --metrics-addr");
-            assert!(matches!(&warnings[..], [one] if one.starts_with(&expected)), "{warnings:?}");
+            assert!(
+                matches!(&warnings[..], [one] if one.starts_with(&expected)),
+                "{warnings:?}"
+            );
         }
     }
 }

@@ -15,7 +15,13 @@ const FLAG: &str = "default-network-opt";
 const ENABLE_IPV4: &str = "com.docker.network.enable_ipv4";
 const ENABLE_IPV6: &str = "com.docker.network.enable_ipv6";
 /// Parts of the names of options that protect a network.
-const PROTECTIVE: [&str; 5] = ["enable_icc", "host_binding_ip", "inhibit_ipv4", "gateway_mode", "encrypted"];
+const PROTECTIVE: [&str; 5] = [
+    "enable_icc",
+    "host_binding_ip",
+    "inhibit_ipv4",
+    "gateway_mode",
+    "encrypted",
+];
 
 /// The default options, by driver.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -43,11 +49,18 @@ impl NetworkDefaults {
     /// Adds the defaults of the request's driver. The ingress network, config-only networks and the networks created
     /// from those get none.
     pub fn apply(&self, request: &mut NetworkCreateRequest) {
-        let has_template = request.config_from.as_ref().is_some_and(|from| !from.network.is_empty());
+        let has_template = request
+            .config_from
+            .as_ref()
+            .is_some_and(|from| !from.network.is_empty());
         if request.ingress || request.config_only || has_template {
             return;
         }
-        let driver = if request.driver.is_empty() { "bridge" } else { request.driver.as_str() };
+        let driver = if request.driver.is_empty() {
+            "bridge"
+        } else {
+            request.driver.as_str()
+        };
         for (key, value) in self.0.get(driver).into_iter().flatten() {
             if !request.options.contains_key(key) {
                 match key.as_str() {
@@ -81,9 +94,16 @@ fn is_supported(driver: &str, key: &str, value: &str) -> bool {
 fn ignore(value: String, warnings: &mut Vec<String>) -> Result<(), SettingsError> {
     if PROTECTIVE.iter().any(|name| value.contains(name)) {
         let missing = "does not have this option or value for that driver";
-        return Err(SettingsError::Unsupported { flag: FLAG, key: "default-network-opts", value, missing });
+        return Err(SettingsError::Unsupported {
+            flag: FLAG,
+            key: "default-network-opts",
+            value,
+            missing,
+        });
     }
-    warnings.push(format!("ignoring --{FLAG} '{value}': expected DRIVER=KEY=VALUE with an option that Shoal supports"));
+    warnings.push(format!(
+        "ignoring --{FLAG} '{value}': expected DRIVER=KEY=VALUE with an option that Shoal supports"
+    ));
     Ok(())
 }
 
@@ -98,9 +118,15 @@ mod tests {
             --default-network-opt overlay=encrypted=true"#;
         let mut warnings = Vec::new();
         let defaults = NetworkDefaults::parse(&Values::from_arguments(flags), &mut warnings).unwrap();
-        assert!(matches!(&warnings[..], [warning] if warning.contains("bridge=odd=1")), "{warnings:?}");
+        assert!(
+            matches!(&warnings[..], [warning] if warning.contains("bridge=odd=1")),
+            "{warnings:?}"
+        );
         let options = [("com.docker.network.driver.mtu".to_owned(), "1300".to_owned())].into();
-        let mut request = NetworkCreateRequest { options, ..NetworkCreateRequest::default() };
+        let mut request = NetworkCreateRequest {
+            options,
+            ..NetworkCreateRequest::default()
+        };
         defaults.apply(&mut request);
         assert_eq!(request.options.values().collect::<Vec<_>>(), ["false", "1300"]);
         assert_eq!(request.enable_ipv6, Some(true));
@@ -109,7 +135,9 @@ mod tests {
     #[test]
     fn an_unsupported_restriction_is_refused() {
         let flag = "--default-network-opt=bridge=com.docker.network.bridge.inhibit_ipv4=true";
-        let error = NetworkDefaults::parse(&Values::from_arguments(flag), &mut Vec::new()).unwrap_err().to_string();
+        let error = NetworkDefaults::parse(&Values::from_arguments(flag), &mut Vec::new())
+            .unwrap_err()
+            .to_string();
         assert!(error.starts_with(flag) && error.contains("not supported"), "{error}");
     }
 }

@@ -28,9 +28,21 @@ struct Unsupported {
 }
 
 const UNSUPPORTED: &[Unsupported] = &[
-    Unsupported { flag: "authorization-plugin", protects: |_| true, missing: "does not call authorization plugins" },
-    Unsupported { flag: "selinux-enabled", protects: |_| true, missing: "does not label containers for SELinux" },
-    Unsupported { flag: "rootless", protects: |_| true, missing: "runs as root" },
+    Unsupported {
+        flag: "authorization-plugin",
+        protects: |_| true,
+        missing: "does not call authorization plugins",
+    },
+    Unsupported {
+        flag: "selinux-enabled",
+        protects: |_| true,
+        missing: "does not label containers for SELinux",
+    },
+    Unsupported {
+        flag: "rootless",
+        protects: |_| true,
+        missing: "runs as root",
+    },
     Unsupported {
         flag: "default-runtime",
         protects: |name| !["shoal", "runc", "io.containerd.runc.v2"].contains(&name),
@@ -56,7 +68,11 @@ impl ContainerProtection {
         }
         Ok(Self {
             no_new_privileges: values.flag("no-new-privileges")?,
-            seccomp_profile: values.text("seccomp-profile").map(read_seccomp_profile).transpose()?.unwrap_or_default(),
+            seccomp_profile: values
+                .text("seccomp-profile")
+                .map(read_seccomp_profile)
+                .transpose()?
+                .unwrap_or_default(),
             ulimits,
         })
     }
@@ -80,14 +96,24 @@ impl ContainerProtection {
 
 fn reject_unsupported(values: &Values) -> Result<(), SettingsError> {
     for flag in FLAGS {
-        let Some(setting) = UNSUPPORTED.iter().find(|setting| setting.flag == flag.long) else { continue };
+        let Some(setting) = UNSUPPORTED.iter().find(|setting| setting.flag == flag.long) else {
+            continue;
+        };
         let given = match flag.kind {
             Kind::Switch => Vec::from_iter(values.flag(flag.long)?.then(|| "true".to_owned())),
             Kind::One => Vec::from_iter(values.last(flag.long).map(str::to_owned)),
             Kind::Many => values.all(flag.long),
         };
-        if let Some(value) = given.into_iter().find(|value| !value.is_empty() && (setting.protects)(value)) {
-            return Err(SettingsError::Unsupported { flag: flag.long, key: flag.key, value, missing: setting.missing });
+        if let Some(value) = given
+            .into_iter()
+            .find(|value| !value.is_empty() && (setting.protects)(value))
+        {
+            return Err(SettingsError::Unsupported {
+                flag: flag.long,
+                key: flag.key,
+                value,
+                missing: setting.missing,
+            });
         }
     }
     Ok(())
@@ -122,7 +148,11 @@ fn parse_ulimit(text: &str) -> Option<Ulimit> {
     // -1 means unlimited, and becomes the largest unsigned value.
     let is_valid = soft >= -1 && hard >= -1 && soft.cast_unsigned() <= hard.cast_unsigned();
     let kind = RlimitKind::parse(name).filter(|_| is_valid)?;
-    Some(Ulimit { name: kind.name().to_owned(), soft, hard })
+    Some(Ulimit {
+        name: kind.name().to_owned(),
+        soft,
+        hard,
+    })
 }
 
 #[cfg(test)]
@@ -145,7 +175,10 @@ mod tests {
         assert_eq!(arguments.len(), UNSUPPORTED.len());
         for argument in arguments {
             let error = parse(argument).unwrap_err().to_string();
-            assert!(error.starts_with(argument) && error.contains("not supported"), "{error}");
+            assert!(
+                error.starts_with(argument) && error.contains("not supported"),
+                "{error}"
+            );
         }
     }
 
@@ -161,7 +194,10 @@ mod tests {
         let flags = r#"--default-ulimit core=5 --default-ulimit nofile={"Name":"nofile","Soft":1,"Hard":2}
                        --default-ulimit core=0:-1"#;
         let ulimits = parse(flags).unwrap().ulimits;
-        let found: Vec<_> = ulimits.iter().map(|ulimit| (ulimit.name.as_str(), ulimit.soft, ulimit.hard)).collect();
+        let found: Vec<_> = ulimits
+            .iter()
+            .map(|ulimit| (ulimit.name.as_str(), ulimit.soft, ulimit.hard))
+            .collect();
         assert_eq!(found, [("nofile", 1, 2), ("core", 0, -1)]);
     }
 }

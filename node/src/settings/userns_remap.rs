@@ -16,8 +16,14 @@ pub(super) fn parse(value: &str) -> Result<IdMappings, SettingsError> {
 }
 
 fn resolve(value: &str) -> Result<IdMappings, String> {
-    let (user, group) = value.split_once(':').map_or((value, None), |(user, group)| (user, Some(group)));
-    let user = if user == "default" { vec![DEFAULT_USER.to_owned()] } else { find_user(user)? };
+    let (user, group) = value
+        .split_once(':')
+        .map_or((value, None), |(user, group)| (user, Some(group)));
+    let user = if user == "default" {
+        vec![DEFAULT_USER.to_owned()]
+    } else {
+        find_user(user)?
+    };
     let group = group.map(find_group).transpose()?;
     let read = |path: &str, owners: &[&Vec<String>]| {
         let text = match std::fs::read_to_string(path) {
@@ -32,22 +38,38 @@ fn resolve(value: &str) -> Result<IdMappings, String> {
                 return Ok(found);
             }
         }
-        Err(format!("{path} has no ranges for {0}: add a line with unused IDs, such as {0}:231072:65536", user[0]))
+        Err(format!(
+            "{path} has no ranges for {0}: add a line with unused IDs, such as {0}:231072:65536",
+            user[0]
+        ))
     };
     let groups = Vec::from_iter(group.iter().chain([&user]));
-    Ok(IdMappings { uids: read("/etc/subuid", &[&user])?, gids: read("/etc/subgid", &groups)? })
+    Ok(IdMappings {
+        uids: read("/etc/subuid", &[&user])?,
+        gids: read("/etc/subgid", &groups)?,
+    })
 }
 
 /// Returns the name and the number, either of which can own a range.
 fn find_user(text: &str) -> Result<Vec<String>, String> {
-    let found = text.parse().map_or_else(|_| User::from_name(text), |uid| User::from_uid(Uid::from_raw(uid)));
-    let user = found.ok().flatten().ok_or("no such user: expected default, or an existing USER[:GROUP]")?;
+    let found = text
+        .parse()
+        .map_or_else(|_| User::from_name(text), |uid| User::from_uid(Uid::from_raw(uid)));
+    let user = found
+        .ok()
+        .flatten()
+        .ok_or("no such user: expected default, or an existing USER[:GROUP]")?;
     Ok(vec![user.name, user.uid.to_string()])
 }
 
 fn find_group(text: &str) -> Result<Vec<String>, String> {
-    let found = text.parse().map_or_else(|_| Group::from_name(text), |gid| Group::from_gid(Gid::from_raw(gid)));
-    let group = found.ok().flatten().ok_or("no such group: expected default, or an existing USER[:GROUP]")?;
+    let found = text
+        .parse()
+        .map_or_else(|_| Group::from_name(text), |gid| Group::from_gid(Gid::from_raw(gid)));
+    let group = found
+        .ok()
+        .flatten()
+        .ok_or("no such group: expected default, or an existing USER[:GROUP]")?;
     Ok(vec![group.name])
 }
 
@@ -55,10 +77,15 @@ fn find_group(text: &str) -> Result<Vec<String>, String> {
 fn ranges<'a>(text: &'a str, names: &[String]) -> Result<Vec<IdRange>, &'a str> {
     let (mut found, mut container) = (Vec::new(), 0_u32);
     for line in text.lines().map(str::trim) {
-        let Some((_, range)) = line.split_once(':').filter(|(owner, _)| names.iter().any(|name| name == owner)) else {
+        let Some((_, range)) = line
+            .split_once(':')
+            .filter(|(owner, _)| names.iter().any(|name| name == owner))
+        else {
             continue;
         };
-        let numbers = range.split_once(':').and_then(|(host, size)| host.parse().ok().zip(size.parse().ok()));
+        let numbers = range
+            .split_once(':')
+            .and_then(|(host, size)| host.parse().ok().zip(size.parse().ok()));
         let is_valid = |&(host, size): &(u32, u32)| host > 0 && size > 0 && host.checked_add(size).is_some();
         let (host, size) = numbers.filter(is_valid).ok_or(line)?;
         found.push(IdRange { container, host, size });
@@ -74,8 +101,22 @@ mod tests {
     #[test]
     fn ranges_of_the_name_and_the_number_are_joined() {
         let names = ["web", "7"].map(str::to_owned);
-        let expected = [IdRange { container: 0, host: 500, size: 10 }, IdRange { container: 10, host: 100, size: 5 }];
-        assert_eq!(ranges("# web:1:1\nweb:500:10\nwebs:x\n\n7:100:5\n", &names).unwrap(), expected);
+        let expected = [
+            IdRange {
+                container: 0,
+                host: 500,
+                size: 10,
+            },
+            IdRange {
+                container: 10,
+                host: 100,
+                size: 5,
+            },
+        ];
+        assert_eq!(
+            ranges("# web:1:1\nweb:500:10\nwebs:x\n\n7:100:5\n", &names).unwrap(),
+            expected
+        );
         for line in ["web:0:65536", "web:1:0", "web:1", "web:1:2:3", "web:4294967295:2"] {
             assert_eq!(ranges(line, &names), Err(line));
         }

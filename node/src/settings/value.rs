@@ -21,7 +21,13 @@ impl Values {
     pub(super) fn from_matches(matches: &clap::ArgMatches) -> Self {
         let values_of = |long: &'static str| {
             let values = matches.get_many::<String>(long)?;
-            Some((long, Given { values: values.cloned().collect(), line: None }))
+            Some((
+                long,
+                Given {
+                    values: values.cloned().collect(),
+                    line: None,
+                },
+            ))
         };
         Self(FLAGS.iter().filter_map(|flag| values_of(flag.long)).collect())
     }
@@ -49,7 +55,10 @@ impl Values {
     }
 
     pub(super) fn last(&self, long: &str) -> Option<&str> {
-        self.0.get(long).and_then(|given| given.values.last()).map(String::as_str)
+        self.0
+            .get(long)
+            .and_then(|given| given.values.last())
+            .map(String::as_str)
     }
 
     /// Returns the last value, unless it is empty: dockerd reads an empty string as "not set".
@@ -68,7 +77,9 @@ impl Values {
 
     /// Returns a switch's value, accepting the spellings of Go's `ParseBool`.
     pub(super) fn flag_or(&self, long: &str, default: bool) -> Result<bool, SettingsError> {
-        let Some(text) = self.last(long) else { return Ok(default) };
+        let Some(text) = self.last(long) else {
+            return Ok(default);
+        };
         shoal_syntax::boolean::parse(text).ok_or_else(|| SettingsError::invalid(long, text, "expected true or false"))
     }
 

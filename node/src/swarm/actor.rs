@@ -76,7 +76,9 @@ impl SwarmNode {
         let (requests_in, requests) = mpsc::channel(SWARM_REQUESTS);
         let (view, view_out) = watch::channel(Arc::new(SwarmView::default()));
         let current = view_out.clone();
-        config.peers.follow_managers(move || current.borrow().current_managers());
+        config
+            .peers
+            .follow_managers(move || current.borrow().current_managers());
         let node = Self {
             state_file: StateFile::new(&config.directory),
             directory: config.directory,
@@ -96,20 +98,33 @@ impl SwarmNode {
             discovery_task: JoinSet::new(),
             renewal_jitter: rand::rng().random(),
         };
-        (node, SwarmHandle { requests: requests_in, view: view_out })
+        (
+            node,
+            SwarmHandle {
+                requests: requests_in,
+                view: view_out,
+            },
+        )
     }
 
     /// Resumes the node's previous swarm membership, then handles requests until it is stopped.
     pub async fn run(mut self) {
         if let Err(error) = self.resume().await {
-            tracing::error!(error = &error as &dyn std::error::Error, "failed to resume swarm membership");
+            tracing::error!(
+                error = &error as &dyn std::error::Error,
+                "failed to resume swarm membership"
+            );
             let cause = shoal_api::ApiError::from_source(&error).message;
             self.error = format!("{cause}; fix this and restart shoald, or leave the swarm with --force");
         }
         self.publish_view();
         // Renew immediately if the certificate expired while the node was down, because nothing else works without it.
         let has_expired = self.member.as_ref().is_some_and(|member| member.identity.has_expired());
-        let first = if has_expired { Duration::ZERO } else { self.until_renewal_check() };
+        let first = if has_expired {
+            Duration::ZERO
+        } else {
+            self.until_renewal_check()
+        };
         let mut renewal = Box::pin(tokio::time::sleep(first));
         let watch = AddressWatch::open();
         if let Err(error) = &watch {
@@ -147,15 +162,19 @@ impl SwarmNode {
             if let Some(member) = &mut self.member {
                 member.update_peer_port(!self.manager_failure.is_empty()).await;
             }
-            renewal.as_mut().reset(tokio::time::Instant::now() + self.until_renewal_check());
+            renewal
+                .as_mut()
+                .reset(tokio::time::Instant::now() + self.until_renewal_check());
             self.publish_view();
         }
     }
 
     pub(super) fn record_manager_failure(&mut self, error: &(dyn std::error::Error + 'static)) {
         let cause = shoal_api::ApiError::from_source(error).message;
-        let text =
-            format!("the manager on this node is not running; retrying every {}s: {cause}", RENEW_RETRY.as_secs());
+        let text = format!(
+            "the manager on this node is not running; retrying every {}s: {cause}",
+            RENEW_RETRY.as_secs()
+        );
         if self.manager_failure != text {
             tracing::error!(error, "the manager on this node is not running");
             self.manager_failure = text;
@@ -229,7 +248,9 @@ impl SwarmNode {
         member.update_peer_port(!self.manager_failure.is_empty()).await;
         let holder = member.identity.current().holder;
         let validity = member.identity.current().validity;
-        self.worker.history().watch_certificate(validity.renew_at(u64::MAX), validity.not_after);
+        self.worker
+            .history()
+            .watch_certificate(validity.renew_at(u64::MAX), validity.not_after);
         let session = SwarmSession {
             node: holder.node,
             managers: member.state.managers.clone(),
@@ -241,7 +262,10 @@ impl SwarmNode {
             }),
             certificate: member.identity.current().certificate.clone(),
         };
-        self.worker.join_swarm(session).await.map_err(|error| SwarmError::Worker(Box::new(error)))
+        self.worker
+            .join_swarm(session)
+            .await
+            .map_err(|error| SwarmError::Worker(Box::new(error)))
     }
 
     async fn leave(&mut self) -> Result<(), SwarmError> {
@@ -260,7 +284,10 @@ impl SwarmNode {
                 }
             }
         }
-        self.worker.leave_swarm().await.map_err(|error| SwarmError::Worker(Box::new(error)))?;
+        self.worker
+            .leave_swarm()
+            .await
+            .map_err(|error| SwarmError::Worker(Box::new(error)))?;
         if let Some(mut member) = self.member.take() {
             member.stop_manager().await;
         }
@@ -281,14 +308,22 @@ impl SwarmNode {
                 }
             }
             WorkerEvent::Authority(authority) => {
-                if self.member.as_mut().is_some_and(|member| member.update_authority(authority)) {
+                if self
+                    .member
+                    .as_mut()
+                    .is_some_and(|member| member.update_authority(authority))
+                {
                     self.renew().await;
                 }
             }
             WorkerEvent::CertificateRejected => {
                 // If a freshly renewed certificate is rejected too, the problem is that manager's clock, so renewing
                 // again would not help.
-                if self.member.as_ref().is_some_and(|member| !member.has_renewed_within(RENEWAL_CHECK_INTERVAL)) {
+                if self
+                    .member
+                    .as_ref()
+                    .is_some_and(|member| !member.has_renewed_within(RENEWAL_CHECK_INTERVAL))
+                {
                     self.renew().await;
                 }
             }
@@ -306,7 +341,10 @@ impl SwarmNode {
         }
         member.state.managers = managers;
         if let Err(error) = self.state_file.store(&member.state) {
-            tracing::warn!(error = &error as &dyn std::error::Error, "failed to store the managers' addresses");
+            tracing::warn!(
+                error = &error as &dyn std::error::Error,
+                "failed to store the managers' addresses"
+            );
         }
         self.contact_known_managers();
     }
@@ -318,7 +356,11 @@ impl SwarmNode {
     }
 
     pub(super) fn ensure_not_in_swarm(&self) -> Result<(), SwarmError> {
-        if self.is_inactive() { Ok(()) } else { Err(SwarmError::Member) }
+        if self.is_inactive() {
+            Ok(())
+        } else {
+            Err(SwarmError::Member)
+        }
     }
 
     /// Returns whether this node is in no swarm, not even one that it failed to resume.
@@ -334,12 +376,19 @@ impl SwarmNode {
 
     /// Builds this node's swarm state from the address flags, with no known managers yet.
     pub(super) fn new_state(&self, flags: &AddressFlags) -> Result<SwarmState, SwarmError> {
-        Ok(SwarmState::on_host(flags, self.advertise_default.as_deref(), &host_addresses())?)
+        Ok(SwarmState::on_host(
+            flags,
+            self.advertise_default.as_deref(),
+            &host_addresses(),
+        )?)
     }
 
     /// Returns this node's description. The host may have been renamed since the daemon started.
     pub(super) fn current_description(&self) -> NodeDescription {
-        NodeDescription { hostname: self.worker.refresh_hostname(), ..self.description.clone() }
+        NodeDescription {
+            hostname: self.worker.refresh_hostname(),
+            ..self.description.clone()
+        }
     }
 
     fn publish_view(&self) {
@@ -352,13 +401,24 @@ impl SwarmNode {
                 error: LOCKED.to_owned(),
                 ..SwarmView::default()
             },
-            None if self.error.is_empty() => SwarmView { membership: Membership::Inactive, ..SwarmView::default() },
-            None => SwarmView { membership: Membership::Error, error: self.error.clone(), ..SwarmView::default() },
+            None if self.error.is_empty() => SwarmView {
+                membership: Membership::Inactive,
+                ..SwarmView::default()
+            },
+            None => SwarmView {
+                membership: Membership::Error,
+                error: self.error.clone(),
+                ..SwarmView::default()
+            },
             Some(member) => {
                 let holder = member.identity.current().holder;
                 let error = if self.removed { REMOVED } else { &self.manager_failure };
                 SwarmView {
-                    membership: if error.is_empty() { Membership::Active } else { Membership::Error },
+                    membership: if error.is_empty() {
+                        Membership::Active
+                    } else {
+                        Membership::Error
+                    },
                     node: Some(holder.node),
                     role: holder.role,
                     address: member.state.advertise.ip().to_string(),

@@ -17,7 +17,10 @@ const DATA_PATH: &str = "--data-path-addr";
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
     /// The value is neither an IP address nor an interface of this host.
-    #[error("{}: {flag} '{value}' is neither an address nor an interface of this host", requirement(flag))]
+    #[error(
+        "{}: {flag} '{value}' is neither an address nor an interface of this host",
+        requirement(flag)
+    )]
     Unknown { flag: &'static str, value: String },
     #[error("interface {interface} has no usable IPv4 or IPv6 address: give {flag} an IP address instead")]
     InterfaceWithoutAddress { flag: &'static str, interface: String },
@@ -25,7 +28,12 @@ pub enum AddressError {
         "interface {interface} has more than one IPv{} address ({first} and {second}): give {flag} one of them",
         if first.is_ipv4() { 4 } else { 6 }
     )]
-    AmbiguousInterface { flag: &'static str, interface: String, first: IpAddr, second: IpAddr },
+    AmbiguousInterface {
+        flag: &'static str,
+        interface: String,
+        first: IpAddr,
+        second: IpAddr,
+    },
     /// The unspecified address cannot be advertised.
     #[error("{rule}: other nodes cannot connect to '{0}'", rule = requirement(ADVERTISE))]
     Unspecified(String),
@@ -88,7 +96,9 @@ pub struct InterfaceAddress {
 /// Returns this host's addresses without the floating ones, or an empty list if the kernel call fails.
 #[must_use]
 pub fn host_addresses() -> Vec<InterfaceAddress> {
-    let Ok(interfaces) = getifaddrs() else { return Vec::new() };
+    let Ok(interfaces) = getifaddrs() else {
+        return Vec::new();
+    };
     let floating = floating_addresses();
     let address = |storage: &nix::sys::socket::SockaddrStorage| {
         let v4 = storage.as_sockaddr_in().map(|v4| IpAddr::V4(v4.ip()));
@@ -96,10 +106,18 @@ pub fn host_addresses() -> Vec<InterfaceAddress> {
     };
     interfaces
         .filter_map(|interface| {
-            let address = interface.address.as_ref().and_then(address).filter(|address| !floating.contains(address))?;
+            let address = interface
+                .address
+                .as_ref()
+                .and_then(address)
+                .filter(|address| !floating.contains(address))?;
             let usable = interface.flags.contains(InterfaceFlags::IFF_UP)
                 && !interface.flags.contains(InterfaceFlags::IFF_LOOPBACK);
-            Some(InterfaceAddress { interface: interface.interface_name, address, usable })
+            Some(InterfaceAddress {
+                interface: interface.interface_name,
+                address,
+                usable,
+            })
         })
         .collect()
 }
@@ -120,7 +138,11 @@ pub fn listen(value: &str, host: &[InterfaceAddress]) -> Result<SocketAddr, Addr
 #[must_use]
 pub fn reachable(listen: SocketAddr, advertise: SocketAddr) -> SocketAddr {
     let needs_ipv6 = listen.ip() == IpAddr::V4(Ipv4Addr::UNSPECIFIED) && advertise.is_ipv6();
-    if needs_ipv6 { SocketAddr::new(IpAddr::V6(Ipv6Addr::UNSPECIFIED), listen.port()) } else { listen }
+    if needs_ipv6 {
+        SocketAddr::new(IpAddr::V6(Ipv6Addr::UNSPECIFIED), listen.port())
+    } else {
+        listen
+    }
 }
 
 /// Resolves the advertise address. Uses the first that is available: the flag, the daemon's default, the listen
@@ -134,7 +156,11 @@ pub fn advertise(
     listen: SocketAddr,
     host: &[InterfaceAddress],
 ) -> Result<SocketAddr, AddressError> {
-    let given = if value.is_empty() { default.unwrap_or_default() } else { value };
+    let given = if value.is_empty() {
+        default.unwrap_or_default()
+    } else {
+        value
+    };
     if !given.is_empty() {
         let address = resolve(ADVERTISE, given, listen.port(), host)?;
         return if address.ip().is_unspecified() {
@@ -153,10 +179,19 @@ pub fn advertise(
 pub async fn source_address_for(remotes: &[String]) -> Option<IpAddr> {
     let source = |remote: SocketAddr| {
         let socket = UdpSocket::bind(if remote.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).ok()?;
-        socket.connect(remote).and_then(|()| socket.local_addr()).ok().filter(|local| !local.ip().is_loopback())
+        socket
+            .connect(remote)
+            .and_then(|()| socket.local_addr())
+            .ok()
+            .filter(|local| !local.ip().is_loopback())
     };
     for remote in remotes {
-        if let Some(local) = tokio::net::lookup_host(remote).await.into_iter().flatten().find_map(source) {
+        if let Some(local) = tokio::net::lookup_host(remote)
+            .await
+            .into_iter()
+            .flatten()
+            .find_map(source)
+        {
             return Some(local.ip());
         }
     }
@@ -183,13 +218,19 @@ pub fn data_path(value: &str, advertise: SocketAddr, host: &[InterfaceAddress]) 
         return Ok(advertise.ip());
     }
     let address = resolve(DATA_PATH, value, 0, host)?.ip();
-    if address.is_unspecified() { Err(AddressError::UnspecifiedDataPath(value.to_owned())) } else { Ok(address) }
+    if address.is_unspecified() {
+        Err(AddressError::UnspecifiedDataPath(value.to_owned()))
+    } else {
+        Ok(address)
+    }
 }
 
 /// Returns the addresses at which other hosts on the same LANs can reach this one.
 pub fn lan_addresses(host: &[InterfaceAddress]) -> impl Iterator<Item = &InterfaceAddress> {
     let is_external = |one: &&InterfaceAddress| one.usable && !is_container_interface(&one.interface);
-    host.iter().filter(is_external).filter(|one| one.address.is_ipv4() || is_routable_ipv6(one.address))
+    host.iter()
+        .filter(is_external)
+        .filter(|one| one.address.is_ipv4() || is_routable_ipv6(one.address))
 }
 
 /// Returns the address that replaced `lost` on `interface`, or `None` if there is no candidate or more than one.
@@ -198,7 +239,11 @@ pub fn replacement_address(lost: IpAddr, interface: &str, host: &[InterfaceAddre
     let of_interface: Vec<&InterfaceAddress> = same_family().filter(|one| one.interface == interface).collect();
     // A host that was moved to other hardware may have different interface names.
     let interface_exists = host.iter().any(|one| one.interface == interface);
-    let candidates = if interface_exists { of_interface } else { same_family().collect() };
+    let candidates = if interface_exists {
+        of_interface
+    } else {
+        same_family().collect()
+    };
     match candidates.as_slice() {
         [one] => Some(one.address),
         _ => None,
@@ -207,17 +252,31 @@ pub fn replacement_address(lost: IpAddr, interface: &str, host: &[InterfaceAddre
 
 fn only_address(host: &[InterfaceAddress]) -> Result<IpAddr, AddressError> {
     let v4: Vec<&InterfaceAddress> = lan_addresses(host).filter(|one| one.address.is_ipv4()).collect();
-    let candidates = if v4.is_empty() { lan_addresses(host).collect() } else { v4 };
+    let candidates = if v4.is_empty() {
+        lan_addresses(host).collect()
+    } else {
+        v4
+    };
     match candidates.as_slice() {
         [] => Err(AddressError::None),
         [one] => Ok(one.address),
         [first, others @ ..] if others.iter().all(|other| other.interface == first.interface) => {
             let list: Vec<String> = candidates.iter().map(|one| one.address.to_string()).collect();
-            Err(AddressError::Several(format!("interface {} ({})", first.interface, list.join(" and "))))
+            Err(AddressError::Several(format!(
+                "interface {} ({})",
+                first.interface,
+                list.join(" and ")
+            )))
         }
         several => {
-            let list: Vec<String> = several.iter().map(|one| format!("{} on {}", one.address, one.interface)).collect();
-            Err(AddressError::Several(format!("different interfaces ({})", list.join(" and "))))
+            let list: Vec<String> = several
+                .iter()
+                .map(|one| format!("{} on {}", one.address, one.interface))
+                .collect();
+            Err(AddressError::Several(format!(
+                "different interfaces ({})",
+                list.join(" and ")
+            )))
         }
     }
 }
@@ -229,7 +288,10 @@ fn is_routable_ipv6(address: IpAddr) -> bool {
 
 /// Returns whether the interface belongs to a container engine, and so does not connect to other hosts.
 fn is_container_interface(interface: &str) -> bool {
-    tag_of_link(interface).is_some() || ["docker", "br-", "veth"].iter().any(|prefix| interface.starts_with(prefix))
+    tag_of_link(interface).is_some()
+        || ["docker", "br-", "veth"]
+            .iter()
+            .any(|prefix| interface.starts_with(prefix))
 }
 
 fn resolve(flag: &'static str, value: &str, port: u16, host: &[InterfaceAddress]) -> Result<SocketAddr, AddressError> {
@@ -239,7 +301,10 @@ fn resolve(flag: &'static str, value: &str, port: u16, host: &[InterfaceAddress]
     if let Ok(address) = value.parse::<IpAddr>() {
         return Ok(SocketAddr::new(address, port));
     }
-    let invalid = || AddressError::Unknown { flag, value: value.to_owned() };
+    let invalid = || AddressError::Unknown {
+        flag,
+        value: value.to_owned(),
+    };
     let (interface, port) = match value.rsplit_once(':') {
         Some((interface, port)) => (interface, port.parse().map_err(|_| invalid())?),
         None => (value, port),
@@ -250,13 +315,22 @@ fn resolve(flag: &'static str, value: &str, port: u16, host: &[InterfaceAddress]
     }
     let mut candidates: Vec<IpAddr> = of_interface().map(|one| one.address).filter(IpAddr::is_ipv4).collect();
     if candidates.is_empty() {
-        candidates.extend(of_interface().map(|one| one.address).filter(|address| is_routable_ipv6(*address)));
+        candidates.extend(
+            of_interface()
+                .map(|one| one.address)
+                .filter(|address| is_routable_ipv6(*address)),
+        );
     }
     let interface = interface.to_owned();
     match candidates[..] {
         [] => Err(AddressError::InterfaceWithoutAddress { flag, interface }),
         [one] => Ok(SocketAddr::new(one, port)),
-        [first, second, ..] => Err(AddressError::AmbiguousInterface { flag, interface, first, second }),
+        [first, second, ..] => Err(AddressError::AmbiguousInterface {
+            flag,
+            interface,
+            first,
+            second,
+        }),
     }
 }
 
@@ -275,10 +349,17 @@ mod tests {
 
     #[test]
     fn advertises_the_only_address() {
-        let container_interfaces =
-            [("docker0", "172.17.0.1"), ("sb671866", "172.18.0.1"), ("so671866-1000", "10.0.0.1")];
+        let container_interfaces = [
+            ("docker0", "172.17.0.1"),
+            ("sb671866", "172.18.0.1"),
+            ("so671866-1000", "10.0.0.1"),
+        ];
         let host = host(
-            &[&[("lo", "127.0.0.1"), ("eth0", "10.1.0.1"), ("eth0", "fe80::1")][..], &container_interfaces].concat(),
+            &[
+                &[("lo", "127.0.0.1"), ("eth0", "10.1.0.1"), ("eth0", "fe80::1")][..],
+                &container_interfaces,
+            ]
+            .concat(),
         );
         let listen = listen("", &host).unwrap();
         assert_eq!(advertise("", None, listen, &host).unwrap().to_string(), "10.1.0.1:2377");
@@ -322,9 +403,18 @@ mod tests {
         let host = host(&[("eth0", "10.1.0.1"), ("eth1", "10.2.0.1")]);
         let listen = listen("", &host).unwrap();
         let message = advertise("", None, listen, &host).unwrap_err().to_string();
-        assert!(message.contains("on different interfaces (10.1.0.1 on eth0 and 10.2.0.1 on eth1)"), "{message}");
-        assert_eq!(advertise("", Some("eth1"), listen, &host).unwrap().to_string(), "10.2.0.1:2377");
-        assert_eq!(advertise("eth0:4000", None, listen, &host).unwrap().to_string(), "10.1.0.1:4000");
+        assert!(
+            message.contains("on different interfaces (10.1.0.1 on eth0 and 10.2.0.1 on eth1)"),
+            "{message}"
+        );
+        assert_eq!(
+            advertise("", Some("eth1"), listen, &host).unwrap().to_string(),
+            "10.2.0.1:2377"
+        );
+        assert_eq!(
+            advertise("eth0:4000", None, listen, &host).unwrap().to_string(),
+            "10.1.0.1:4000"
+        );
     }
 
     #[test]
@@ -332,11 +422,26 @@ mod tests {
         let host = host(&[("eth0", "10.1.0.1"), ("eth0", "10.1.0.2"), ("eth1", "fe80::1")]);
         let any = listen("", &host).unwrap();
         for (error, expected) in [
-            (listen("wlan9", &host).err(), "listen address must be an IP address or network interface"),
-            (advertise("wlan9", None, any, &host).err(), "advertise address must be a non-zero IP address"),
-            (data_path("0.0.0.0", any, &host).err(), "data path address must be a non-zero IP address"),
-            (listen("eth0", &host).err(), "interface eth0 has more than one IPv4 address (10.1.0.1 and 10.1.0.2)"),
-            (listen("eth1", &host).err(), "interface eth1 has no usable IPv4 or IPv6 address"),
+            (
+                listen("wlan9", &host).err(),
+                "listen address must be an IP address or network interface",
+            ),
+            (
+                advertise("wlan9", None, any, &host).err(),
+                "advertise address must be a non-zero IP address",
+            ),
+            (
+                data_path("0.0.0.0", any, &host).err(),
+                "data path address must be a non-zero IP address",
+            ),
+            (
+                listen("eth0", &host).err(),
+                "interface eth0 has more than one IPv4 address (10.1.0.1 and 10.1.0.2)",
+            ),
+            (
+                listen("eth1", &host).err(),
+                "interface eth1 has no usable IPv4 or IPv6 address",
+            ),
             (
                 advertise("", None, any, &host).err(),
                 "could not choose an IP address to advertise since this system has multiple addresses on interface eth0 (",
@@ -351,9 +456,18 @@ mod tests {
     fn unreachable_addresses_are_rejected() {
         let host = host(&[("eth0", "10.1.0.1")]);
         let listen = listen("0.0.0.0:2400", &host).unwrap();
-        assert!(matches!(advertise("0.0.0.0", None, listen, &host), Err(AddressError::Unspecified(_))));
-        assert!(matches!(advertise("wlan9", None, listen, &host), Err(AddressError::Unknown { .. })));
-        assert!(matches!(data_path("0.0.0.0", listen, &host), Err(AddressError::UnspecifiedDataPath(_))));
+        assert!(matches!(
+            advertise("0.0.0.0", None, listen, &host),
+            Err(AddressError::Unspecified(_))
+        ));
+        assert!(matches!(
+            advertise("wlan9", None, listen, &host),
+            Err(AddressError::Unknown { .. })
+        ));
+        assert!(matches!(
+            data_path("0.0.0.0", listen, &host),
+            Err(AddressError::UnspecifiedDataPath(_))
+        ));
         assert_eq!(advertise("", None, listen, &host).unwrap().port(), 2400);
     }
 }

@@ -26,7 +26,10 @@ impl SwarmNode {
         let before = std::mem::replace(&mut member.state, current);
         let current = &member.state;
         if let Err(error) = self.state_file.store(current) {
-            tracing::warn!(error = &error as &dyn std::error::Error, "failed to store this host's addresses");
+            tracing::warn!(
+                error = &error as &dyn std::error::Error,
+                "failed to store this host's addresses"
+            );
         }
         let used = |state: &SwarmState| (state.listen, state.advertise, state.data_path);
         if used(&before) == used(current) {
@@ -51,9 +54,17 @@ impl SwarmNode {
     /// address of one that moved recently.
     pub(super) fn contact_known_managers(&mut self) {
         let Some(member) = &self.member else { return };
-        let Some(manager) = member.manager.as_ref().map(shoal_manager::Manager::handle) else { return };
+        let Some(manager) = member.manager.as_ref().map(shoal_manager::Manager::handle) else {
+            return;
+        };
         let own = member.state.advertise.to_string();
-        let others: Vec<String> = member.state.managers.iter().filter(|other| **other != own).cloned().collect();
+        let others: Vec<String> = member
+            .state
+            .managers
+            .iter()
+            .filter(|other| **other != own)
+            .cloned()
+            .collect();
         self.discovery_task.spawn(boxed(async move {
             contact_managers(&manager, others).await;
             Vec::new()
@@ -66,12 +77,19 @@ impl SwarmNode {
         if !self.discovery_task.is_empty() {
             return;
         }
-        let known = member.state.managers.iter().filter_map(|manager| manager.rsplit_once(':')?.1.parse().ok());
+        let known = member
+            .state
+            .managers
+            .iter()
+            .filter_map(|manager| manager.rsplit_once(':')?.1.parse().ok());
         let mut ports: Vec<u16> = known.chain([member.state.listen.port()]).collect();
         ports.sort();
         ports.dedup();
         let holder = member.identity.current().holder;
-        let requester = discovery::Requester { cluster: holder.cluster, node: holder.node };
+        let requester = discovery::Requester {
+            cluster: holder.cluster,
+            node: holder.node,
+        };
         let manager = member.manager.as_ref().map(shoal_manager::Manager::handle);
         self.discovery_task.spawn(boxed(async move {
             let found = discovery::discover(requester, &ports, &host_addresses()).await;
@@ -87,8 +105,11 @@ impl SwarmNode {
     pub(super) async fn use_discovered(&mut self, found: Vec<SocketAddr>) {
         let Some(member) = &mut self.member else { return };
         let known = &member.state.managers;
-        let mut managers: Vec<String> =
-            found.iter().map(ToString::to_string).filter(|one| !known.contains(one)).collect();
+        let mut managers: Vec<String> = found
+            .iter()
+            .map(ToString::to_string)
+            .filter(|one| !known.contains(one))
+            .collect();
         if managers.is_empty() {
             return;
         }
@@ -107,7 +128,11 @@ impl SwarmNode {
 async fn contact_managers(manager: &ManagerHandle, addresses: impl IntoIterator<Item = String>) {
     for address in addresses {
         if let Err(error) = manager.probe_discovered_manager(&address).await {
-            tracing::debug!(address, error = &error as &dyn std::error::Error, "failed to contact a manager");
+            tracing::debug!(
+                address,
+                error = &error as &dyn std::error::Error,
+                "failed to contact a manager"
+            );
         }
     }
 }

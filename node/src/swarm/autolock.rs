@@ -18,7 +18,9 @@ use crate::identity::{CertificateFiles, FilesError, Keystore, is_locked};
 impl SwarmNode {
     /// Resumes the node's previous swarm membership. A locked manager waits for its key.
     pub(super) async fn resume(&mut self) -> Result<(), SwarmError> {
-        let Some(state) = self.state_file.load()? else { return Ok(()) };
+        let Some(state) = self.state_file.load()? else {
+            return Ok(());
+        };
         match self.resume_with_key(state.clone(), None).await {
             Err(SwarmError::Files(error)) if is_locked(&error) => self.stay_locked(state).await,
             result => result,
@@ -42,7 +44,9 @@ impl SwarmNode {
     }
 
     async fn stay_locked(&mut self, state: SwarmState) -> Result<(), SwarmError> {
-        let holder = CertificateFiles::new(&self.directory).holder()?.ok_or(SwarmError::NotMember)?;
+        let holder = CertificateFiles::new(&self.directory)
+            .holder()?
+            .ok_or(SwarmError::NotMember)?;
         tracing::warn!("this manager is locked; run 'docker swarm unlock' or 'shoal swarm unlock' to start it");
         let session = SwarmSession {
             node: holder.node,
@@ -51,13 +55,21 @@ impl SwarmNode {
             connect: Arc::new(LockedConnector),
             certificate: NodeCertificate::default(),
         };
-        self.locked = Some(Locked { node: holder.node, state });
-        self.worker.join_swarm(session).await.map_err(|error| SwarmError::Worker(Box::new(error)))
+        self.locked = Some(Locked {
+            node: holder.node,
+            state,
+        });
+        self.worker
+            .join_swarm(session)
+            .await
+            .map_err(|error| SwarmError::Worker(Box::new(error)))
     }
 
     /// Starts a locked manager. A wrong key changes nothing.
     pub(super) async fn unlock(&mut self, key: &str) -> Result<(), SwarmError> {
-        let Some(locked) = &self.locked else { return Err(SwarmError::NotLocked) };
+        let Some(locked) = &self.locked else {
+            return Err(SwarmError::NotLocked);
+        };
         let key: UnlockKey = key.parse().map_err(SwarmError::UnlockKey)?;
         match self.resume_with_key(locked.state.clone(), Some(key)).await {
             Err(SwarmError::Files(FilesError::Key(error @ KeyError::WrongKey))) => Err(SwarmError::UnlockKey(error)),

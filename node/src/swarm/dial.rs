@@ -50,7 +50,11 @@ mod tests {
     #[test]
     fn only_a_manager_dials_its_own_address_locally() {
         let address = "10.0.0.1".parse().unwrap();
-        let host = [InterfaceAddress { interface: "eth0".to_owned(), address, usable: true }];
+        let host = [InterfaceAddress {
+            interface: "eth0".to_owned(),
+            address,
+            usable: true,
+        }];
         for (listen, advertise, local) in [
             ("", "10.0.0.1:2377", "10.0.0.1:2377"),
             ("", "10.0.0.1:4000", "10.0.0.1:2377"),
@@ -58,11 +62,18 @@ mod tests {
             ("", "[2001:db8::1]:2377", "[::1]:2377"),
             ("10.0.0.1:2400", "192.0.2.1:2377", "10.0.0.1:2400"),
         ] {
-            let flags = AddressFlags { listen: listen.into(), advertise: advertise.into(), data_path: String::new() };
+            let flags = AddressFlags {
+                listen: listen.into(),
+                advertise: advertise.into(),
+                data_path: String::new(),
+            };
             let state = SwarmState::on_host(&flags, None, &host).unwrap();
             assert_eq!(dial_address(&state, Role::Manager, advertise), local);
             assert_eq!(dial_address(&state, Role::Worker, advertise), advertise);
-            assert_eq!(dial_address(&state, Role::Manager, "manager.example:2377"), "manager.example:2377");
+            assert_eq!(
+                dial_address(&state, Role::Manager, "manager.example:2377"),
+                "manager.example:2377"
+            );
         }
     }
 }

@@ -85,8 +85,12 @@ pub(super) async fn discover(requester: Requester, ports: &[u16], host: &[Interf
     let until = Instant::now() + DISCOVERY_TIMEOUT;
     let searches = lan_addresses(host).map(|from| discover_from(from, requester, ports, until));
     let is_local = |found: &SocketAddr| host.iter().any(|one| one.address == found.ip());
-    let mut found: Vec<SocketAddr> =
-        join_all(searches).await.into_iter().flatten().filter(|one| !is_local(one)).collect();
+    let mut found: Vec<SocketAddr> = join_all(searches)
+        .await
+        .into_iter()
+        .flatten()
+        .filter(|one| !is_local(one))
+        .collect();
     found.sort();
     found.dedup();
     found.truncate(DISCOVERED_MANAGERS_MAX);
@@ -163,10 +167,16 @@ impl DiscoveryMessage {
         let text = std::str::from_utf8(datagram).ok()?;
         if let Some(requester) = text.strip_prefix(QUERY_PREFIX) {
             let (cluster, node) = requester.trim_start().split_once(' ')?;
-            return Some(Self::Query(Requester { cluster: cluster.parse().ok()?, node: node.parse().ok()? }));
+            return Some(Self::Query(Requester {
+                cluster: cluster.parse().ok()?,
+                node: node.parse().ok()?,
+            }));
         }
         let (cluster, port) = text.strip_prefix(REPLY_PREFIX)?.trim_start().split_once(' ')?;
-        Some(Self::Reply { cluster: cluster.parse().ok()?, port: port.parse().ok()? })
+        Some(Self::Reply {
+            cluster: cluster.parse().ok()?,
+            port: port.parse().ok()?,
+        })
     }
 }
 
@@ -183,7 +193,10 @@ mod tests {
     fn messages_round_trip() {
         let cluster = ClusterId::from_random(7);
         let messages = [
-            DiscoveryMessage::Query(Requester { cluster, node: NodeId::from_random(1) }),
+            DiscoveryMessage::Query(Requester {
+                cluster,
+                node: NodeId::from_random(1),
+            }),
             DiscoveryMessage::Reply { cluster, port: 65535 },
         ];
         for message in messages {
@@ -201,7 +214,10 @@ mod tests {
             REPLY_PREFIX.as_bytes(),
             b"shoal: I do, at this port: x 70000",
         ];
-        assert!(rest.into_iter().all(|datagram| DiscoveryMessage::parse(datagram).is_none()));
+        assert!(
+            rest.into_iter()
+                .all(|datagram| DiscoveryMessage::parse(datagram).is_none())
+        );
     }
 
     #[tokio::test]
@@ -212,19 +228,36 @@ mod tests {
         let manager = socket.local_addr().unwrap();
         let mut task = JoinSet::new();
         let [known, unknown] = [1, 2].map(NodeId::from_random);
-        task.spawn(respond(socket, ours, 2377, move |node| std::future::ready(node == known)));
+        task.spawn(respond(socket, ours, 2377, move |node| {
+            std::future::ready(node == known)
+        }));
         let stranger = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
-        for (from, cluster, node) in [(&stranger, theirs, known), (&stranger, ours, unknown), (&member, ours, known)] {
-            from.send_to(DiscoveryMessage::Query(Requester { cluster, node }).to_text().as_bytes(), manager)
-                .await
-                .unwrap();
+        for (from, cluster, node) in [
+            (&stranger, theirs, known),
+            (&stranger, ours, unknown),
+            (&member, ours, known),
+        ] {
+            from.send_to(
+                DiscoveryMessage::Query(Requester { cluster, node })
+                    .to_text()
+                    .as_bytes(),
+                manager,
+            )
+            .await
+            .unwrap();
         }
         let mut buffer = [0; DATAGRAM_BYTES_MAX];
         let length = member.recv(&mut buffer).await.unwrap();
         assert_eq!(
             DiscoveryMessage::parse(&buffer[..length]),
-            Some(DiscoveryMessage::Reply { cluster: ours, port: 2377 })
+            Some(DiscoveryMessage::Reply {
+                cluster: ours,
+                port: 2377
+            })
         );
-        assert!(stranger.into_std().unwrap().recv(&mut buffer).is_err(), "the earlier queries must get no reply");
+        assert!(
+            stranger.into_std().unwrap().recv(&mut buffer).is_err(),
+            "the earlier queries must get no reply"
+        );
     }
 }

@@ -17,7 +17,8 @@ impl SwarmNode {
         state.managers = vec![state.advertise.to_string()];
         let (enrolled, init) = bootstrap(parameters, &state, self.current_description()).await?;
         let node = enrolled.credentials.holder.node;
-        self.become_member(enrolled, state, StartMode::Bootstrap(Box::new(init))).await?;
+        self.become_member(enrolled, state, StartMode::Bootstrap(Box::new(init)))
+            .await?;
         Ok(node)
     }
 
@@ -28,8 +29,14 @@ impl SwarmNode {
         }
         let mut state = match self.new_state(&parameters.addresses) {
             Err(several @ SwarmError::Address(AddressError::Several(_))) => {
-                let advertise = source_address_for(&parameters.remotes).await.ok_or(several)?.to_string();
-                self.new_state(&AddressFlags { advertise, ..parameters.addresses })?
+                let advertise = source_address_for(&parameters.remotes)
+                    .await
+                    .ok_or(several)?
+                    .to_string();
+                self.new_state(&AddressFlags {
+                    advertise,
+                    ..parameters.addresses
+                })?
             }
             state => state?,
         };

@@ -111,7 +111,10 @@ impl SwarmError {
             | Self::EmptyRemote
             | Self::Signing(_) => true,
             Self::Enroll(error) => {
-                matches!(error, EnrollError::Token(_) | EnrollError::Address(_) | EnrollError::Rejected(_))
+                matches!(
+                    error,
+                    EnrollError::Token(_) | EnrollError::Address(_) | EnrollError::Rejected(_)
+                )
             }
             _ => false,
         }

@@ -16,15 +16,25 @@ fn swarm_state() {
 
 #[test]
 fn certificates_and_keys() {
-    assert!(is_locked(&Keystore::open(&Host::unpack("v1/locked.tar.gz").path("data/swarm"), None).unwrap_err()));
-    let unlock_key = std::fs::read_to_string(fixture("v1/unlock-key")).unwrap().parse().unwrap();
+    assert!(is_locked(
+        &Keystore::open(&Host::unpack("v1/locked.tar.gz").path("data/swarm"), None).unwrap_err()
+    ));
+    let unlock_key = std::fs::read_to_string(fixture("v1/unlock-key"))
+        .unwrap()
+        .parse()
+        .unwrap();
     for (archive, unlock_key, role) in [
         ("v1/manager.tar.gz", None, Role::Manager),
         ("v1/worker.tar.gz", None, Role::Worker),
         ("v1/locked.tar.gz", Some(unlock_key), Role::Manager),
     ] {
-        let (_, credentials) = Keystore::open(&Host::unpack(archive).path("data/swarm"), unlock_key).unwrap().unwrap();
+        let (_, credentials) = Keystore::open(&Host::unpack(archive).path("data/swarm"), unlock_key)
+            .unwrap()
+            .unwrap();
         assert_eq!(credentials.holder.role, role, "{archive}");
-        assert!(credentials.key_pem.0.starts_with("-----BEGIN PRIVATE KEY-----"), "{archive}");
+        assert!(
+            credentials.key_pem.0.starts_with("-----BEGIN PRIVATE KEY-----"),
+            "{archive}"
+        );
     }
 }

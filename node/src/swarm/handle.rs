@@ -60,7 +60,10 @@ impl SwarmHandle {
     ) {
         let mut view = self.watch();
         loop {
-            let found = view.wait_for(|view| view.manager.is_some()).await.map(|view| view.manager.clone());
+            let found = view
+                .wait_for(|view| view.manager.is_some())
+                .await
+                .map(|view| view.manager.clone());
             let Ok(Some(manager)) = found else { return };
             let working = async {
                 work(manager.clone()).await;
@@ -116,7 +119,10 @@ impl SwarmHandle {
         }
         if let Some(manager) = &self.view().manager {
             let voting = manager.wait_for_status(|status| {
-                status.members.iter().any(|it| it.is_voter && it.member.raft_id == status.raft_id)
+                status
+                    .members
+                    .iter()
+                    .any(|it| it.is_voter && it.member.raft_id == status.raft_id)
             });
             let _catching_up = tokio::time::timeout(VOTER_WAIT, voting).await;
         }
@@ -188,7 +194,10 @@ impl SwarmHandle {
 
     async fn call<T>(&self, request: impl FnOnce(oneshot::Sender<T>) -> Request) -> Result<T, SwarmError> {
         let (reply, response) = oneshot::channel();
-        self.requests.send(request(reply)).await.map_err(|_| SwarmError::ShuttingDown)?;
+        self.requests
+            .send(request(reply))
+            .await
+            .map_err(|_| SwarmError::ShuttingDown)?;
         response.await.map_err(|_| SwarmError::ShuttingDown)
     }
 }

@@ -28,11 +28,23 @@ pub(super) async fn bootstrap(
     let (node, cluster) = (NodeId::from_random(random()), ClusterId::from_random(random()));
     let key_and_csr = KeyAndRequest::generate()?;
     let expiry = parameters.spec.ca.node_certificate_expiry;
-    let issuance = IssueParams { node, role: Role::Manager, cluster, expiry };
-    let certificate =
-        Signer::new(&root_ca, &parameters.spec, None).sign(&key_and_csr.request_pem, &issuance, now).await?;
+    let issuance = IssueParams {
+        node,
+        role: Role::Manager,
+        cluster,
+        expiry,
+    };
+    let certificate = Signer::new(&root_ca, &parameters.spec, None)
+        .sign(&key_and_csr.request_pem, &issuance, now)
+        .await?;
     let root_pem = root_ca.certificate_pem.clone();
-    for external in parameters.spec.ca.external.iter_mut().filter(|external| external.root_pem.trim().is_empty()) {
+    for external in parameters
+        .spec
+        .ca
+        .external
+        .iter_mut()
+        .filter(|external| external.root_pem.trim().is_empty())
+    {
         external.root_pem.clone_from(&root_pem);
     }
     let token = || JoinToken::new(&root_pem, TokenSecret(random())).to_text();
@@ -40,7 +52,10 @@ pub(super) async fn bootstrap(
     let init = shoal_manager::InitParameters {
         spec: parameters.spec,
         root_ca,
-        join_tokens: JoinTokens { worker: token(), manager: token() },
+        join_tokens: JoinTokens {
+            worker: token(),
+            manager: token(),
+        },
         unlock_key: unlock_key.as_ref().map(UnlockKey::to_text),
         default_address_pool: pool,
         subnet_size,
@@ -50,26 +65,51 @@ pub(super) async fn bootstrap(
         data_path_address: state.data_path.to_string(),
     };
     let credentials = Credentials::new(certificate, key_and_csr.key_pem, root_pem)?;
-    Ok((Enrolled { credentials, unlock_key, time: now }, init))
+    Ok((
+        Enrolled {
+            credentials,
+            unlock_key,
+            time: now,
+        },
+        init,
+    ))
 }
 
 /// Generates a root CA or, if an external CA names its root, uses that.
 fn first_root(parameters: &InitParameters, now: Timestamp) -> Result<RootCa, SwarmError> {
-    match parameters.spec.ca.external.iter().find(|external| !external.root_pem.trim().is_empty()) {
+    match parameters
+        .spec
+        .ca
+        .external
+        .iter()
+        .find(|external| !external.root_pem.trim().is_empty())
+    {
         None => Ok(RootSigner::generate(now)?.to_stored()),
         Some(external) => Ok(import_root(&external.root_pem, Sensitive::default(), now).map_err(SigningError::from)?),
     }
 }
 
 fn default_address_pool(pools: &[String]) -> Result<Vec<Cidr>, SwarmError> {
-    let invalid =
-        |value: &str, remedy| SwarmError::Parameter { field: "--default-addr-pool", value: value.to_owned(), remedy };
-    let named: Vec<String> = if pools.is_empty() { vec!["10.0.0.0/8".to_owned()] } else { pools.to_vec() };
+    let invalid = |value: &str, remedy| SwarmError::Parameter {
+        field: "--default-addr-pool",
+        value: value.to_owned(),
+        remedy,
+    };
+    let named: Vec<String> = if pools.is_empty() {
+        vec!["10.0.0.0/8".to_owned()]
+    } else {
+        pools.to_vec()
+    };
     let mut taken: Vec<Cidr> = Vec::new();
     for pool in &named {
-        let cidr: Cidr = pool.parse().map_err(|_| invalid(pool, "expected a subnet such as 10.10.0.0/16"))?;
+        let cidr: Cidr = pool
+            .parse()
+            .map_err(|_| invalid(pool, "expected a subnet such as 10.10.0.0/16"))?;
         if taken.iter().any(|other| other.overlaps(&cidr)) {
-            return Err(invalid(pool, "it overlaps another pool; specify pools that do not overlap"));
+            return Err(invalid(
+                pool,
+                "it overlaps another pool; specify pools that do not overlap",
+            ));
         }
         taken.push(cidr.network());
     }
@@ -78,7 +118,10 @@ fn default_address_pool(pools: &[String]) -> Result<Vec<Cidr>, SwarmError> {
 
 fn subnet_size(size: u32, pools: &[Cidr]) -> Result<u8, SwarmError> {
     let size = if size == 0 { 24 } else { size };
-    let prefix = u8::try_from(size).ok().filter(|prefix| *prefix <= 29).ok_or(SwarmError::SubnetSize(size))?;
+    let prefix = u8::try_from(size)
+        .ok()
+        .filter(|prefix| *prefix <= 29)
+        .ok_or(SwarmError::SubnetSize(size))?;
     match pools.iter().find(|pool| pool.prefix > prefix) {
         Some(pool) => Err(SwarmError::SubnetLargerThanPool { pool: *pool, size }),
         None => Ok(prefix),
@@ -87,10 +130,20 @@ fn subnet_size(size: u32, pools: &[Cidr]) -> Result<u8, SwarmError> {
 
 fn data_path_port(port: u32, manager_port: u16) -> Result<u16, SwarmError> {
     let port = if port == 0 { 4789 } else { port };
-    let invalid = |remedy| SwarmError::Parameter { field: "--data-path-port", value: port.to_string(), remedy };
+    let invalid = |remedy| SwarmError::Parameter {
+        field: "--data-path-port",
+        value: port.to_string(),
+        remedy,
+    };
     let fits = (1024..=49151).contains(&port);
-    let port = u16::try_from(port).ok().filter(|_| fits).ok_or(SwarmError::DataPathPort(port))?;
-    if [manager_port, DEFAULT_PORT].iter().any(|taken| [port, port + 1].contains(taken)) {
+    let port = u16::try_from(port)
+        .ok()
+        .filter(|_| fits)
+        .ok_or(SwarmError::DataPathPort(port))?;
+    if [manager_port, DEFAULT_PORT]
+        .iter()
+        .any(|taken| [port, port + 1].contains(taken))
+    {
         return Err(invalid(
             "this port, or the next one (used by encrypted networks), is needed for manager discovery; choose another",
         ));
@@ -112,7 +165,10 @@ mod tests {
     fn bootstrap_with(change: impl FnOnce(&mut InitParameters)) -> Result<shoal_manager::InitParameters, SwarmError> {
         let mut parameters = InitParameters::default();
         change(&mut parameters);
-        let flags = AddressFlags { advertise: "10.1.0.1".to_owned(), ..AddressFlags::default() };
+        let flags = AddressFlags {
+            advertise: "10.1.0.1".to_owned(),
+            ..AddressFlags::default()
+        };
         let state = SwarmState::on_host(&flags, None, &[]).unwrap();
         let future = bootstrap(parameters, &state, NodeDescription::default());
         // The future completes immediately when no external CA is involved.

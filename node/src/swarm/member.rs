@@ -156,7 +156,9 @@ impl Member {
             None if self.role() == Role::Worker || manager_has_failed => {
                 self.peer_port.listen(&self.state, &self.tls).await
             }
-            manager => self.peer_port.advertise(&self.state, manager.as_ref().map(Manager::listen_address)),
+            manager => self
+                .peer_port
+                .advertise(&self.state, manager.as_ref().map(Manager::listen_address)),
         }
     }
 
@@ -189,7 +191,9 @@ impl Member {
 
     /// Waits for an event from the manager. Never returns if none is running.
     pub(super) async fn manager_event(&mut self) -> ManagerEvent {
-        let Some(manager) = &mut self.manager else { return std::future::pending().await };
+        let Some(manager) = &mut self.manager else {
+            return std::future::pending().await;
+        };
         let handle = manager.handle();
         let (keystore, relock_at) = (&self.keystore, self.relock_at);
         let lock = async {
@@ -224,7 +228,9 @@ impl Member {
     }
 
     async fn finish_key_rotation(&mut self) -> Result<(), SwarmError> {
-        let (Some(manager), Some(key)) = (&self.manager, self.keystore.pending_key()) else { return Ok(()) };
+        let (Some(manager), Some(key)) = (&self.manager, self.keystore.pending_key()) else {
+            return Ok(());
+        };
         manager.handle().rekey(key).await?;
         Ok(self.keystore.finish_rotation(&self.identity.current())?)
     }
@@ -243,7 +249,10 @@ impl Member {
         if self.remove_log().await
             && let Err(error) = self.keystore.remove_keys()
         {
-            tracing::warn!(error = &error as &dyn std::error::Error, "failed to delete the former manager's data keys");
+            tracing::warn!(
+                error = &error as &dyn std::error::Error,
+                "failed to delete the former manager's data keys"
+            );
         }
     }
 

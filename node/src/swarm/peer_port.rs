@@ -24,13 +24,24 @@ pub(super) struct PeerPort {
 
 impl PeerPort {
     pub(super) fn new(peers: Peers, cluster: ClusterId, tls: &NodeTls) -> Self {
-        peers.set_credentials(Some(Arc::new(SwarmCredentials { cluster, tls: tls.clone() })));
-        Self { peers, listener: None, has_failed: false }
+        peers.set_credentials(Some(Arc::new(SwarmCredentials {
+            cluster,
+            tls: tls.clone(),
+        })));
+        Self {
+            peers,
+            listener: None,
+            has_failed: false,
+        }
     }
 
     /// Listens as a worker. A port that is in use is not fatal, because the node can still run tasks.
     pub(super) async fn listen(&mut self, state: &SwarmState, tls: &NodeTls) {
-        if self.listener.as_ref().is_none_or(|(address, _)| *address != state.listen) {
+        if self
+            .listener
+            .as_ref()
+            .is_none_or(|(address, _)| *address != state.listen)
+        {
             self.release().await;
             match Listener::bind(state.listen, &tls.server, self.peers.clone()).await {
                 Ok(listener) => self.listener = Some((state.listen, listener)),
@@ -55,7 +66,10 @@ impl PeerPort {
     /// Returns the hook through which a manager's listener passes streams on.
     pub(super) fn protocol(&self) -> OtherProtocol {
         let peers = self.peers.clone();
-        OtherProtocol { alpn: shoal_peer::PROTOCOL, accept: Arc::new(move |connection| peers.accept(connection)) }
+        OtherProtocol {
+            alpn: shoal_peer::PROTOCOL,
+            accept: Arc::new(move |connection| peers.accept(connection)),
+        }
     }
 
     /// Publishes the node's address, given the address on which it listens, if any.
@@ -86,8 +100,14 @@ impl Credentials for SwarmCredentials {
     }
 
     fn identify(&self, certificate: &[u8]) -> Option<CertificateHolder> {
-        let (holder, validity) = (Identity::from_der(certificate).ok()?, Validity::from_der(certificate).ok()?);
+        let (holder, validity) = (
+            Identity::from_der(certificate).ok()?,
+            Validity::from_der(certificate).ok()?,
+        );
         let is_valid = holder.cluster == self.cluster && self.tls.clock.now() <= validity.not_after;
-        is_valid.then_some(CertificateHolder { node: holder.node, role: holder.role })
+        is_valid.then_some(CertificateHolder {
+            node: holder.node,
+            role: holder.role,
+        })
     }
 }

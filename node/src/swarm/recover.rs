@@ -21,7 +21,11 @@ impl SwarmNode {
             return Err(SwarmError::Locked);
         }
         let Some(member) = &self.member else {
-            return Err(if self.is_inactive() { SwarmError::NotMember } else { SwarmError::Member });
+            return Err(if self.is_inactive() {
+                SwarmError::NotMember
+            } else {
+                SwarmError::Member
+            });
         };
         if member.role() != Role::Manager {
             return Err(SwarmError::NotManager);
@@ -34,7 +38,9 @@ impl SwarmNode {
     }
 
     async fn restart_as_sole_manager(&mut self, state: SwarmState) -> Result<NodeId, SwarmError> {
-        let Some(member) = &mut self.member else { return Err(SwarmError::NotMember) };
+        let Some(member) = &mut self.member else {
+            return Err(SwarmError::NotMember);
+        };
         member.stop_manager().await;
         let before = std::mem::replace(&mut member.state, state);
         // Store the addresses before touching the Raft log, because a restart that completes an interrupted recovery
@@ -72,7 +78,11 @@ fn reject_immutable_flags(parameters: &InitParameters) -> Result<(), SwarmError>
     if parameters.availability != Availability::Active {
         let remedy = "recovery does not change the node's availability; omit the flag and use 'docker node update --availability' afterwards";
         let value = format!("{:?}", parameters.availability).to_lowercase();
-        return Err(SwarmError::Parameter { field: "--availability", value, remedy });
+        return Err(SwarmError::Parameter {
+            field: "--availability",
+            value,
+            remedy,
+        });
     }
     Ok(())
 }
@@ -100,13 +110,23 @@ fn recovered_state(
     advertise_default: Option<&str>,
 ) -> Result<SwarmState, SwarmError> {
     let cli_default = format!("0.0.0.0:{DEFAULT_PORT}");
-    let listen = Some(&specified.listen).filter(|listen| **listen != cli_default).cloned().unwrap_or_default();
-    let specified = AddressFlags { listen, ..specified.clone() };
+    let listen = Some(&specified.listen)
+        .filter(|listen| **listen != cli_default)
+        .cloned()
+        .unwrap_or_default();
+    let specified = AddressFlags {
+        listen,
+        ..specified.clone()
+    };
     let follows_advertise = before.data_path == before.advertise.ip() && !specified.advertise.is_empty();
     let kept = AddressFlags {
         listen: before.listen.to_string(),
         advertise: before.advertise.to_string(),
-        data_path: if follows_advertise { String::new() } else { before.data_path.to_string() },
+        data_path: if follows_advertise {
+            String::new()
+        } else {
+            before.data_path.to_string()
+        },
     };
     let mut state = SwarmState::on_host(&specified.or(&kept), advertise_default, &host_addresses())?;
     state.managers = vec![state.advertise.to_string()];
@@ -132,27 +152,61 @@ mod tests {
 
     #[test]
     fn addresses_are_kept_unless_specified() {
-        let specified = AddressFlags { listen: "0.0.0.0:2377".to_owned(), ..AddressFlags::default() };
+        let specified = AddressFlags {
+            listen: "0.0.0.0:2377".to_owned(),
+            ..AddressFlags::default()
+        };
         let after = recovered_state(&before(), &specified, Some("192.0.2.1")).unwrap();
-        assert_eq!(after, SwarmState { managers: vec!["10.0.0.1:2400".to_owned()], ..before() });
+        assert_eq!(
+            after,
+            SwarmState {
+                managers: vec!["10.0.0.1:2400".to_owned()],
+                ..before()
+            }
+        );
     }
 
     #[test]
     fn data_path_follows_the_advertise_address() {
-        let specified = AddressFlags { advertise: "127.0.0.1".to_owned(), ..AddressFlags::default() };
+        let specified = AddressFlags {
+            advertise: "127.0.0.1".to_owned(),
+            ..AddressFlags::default()
+        };
         let after = recovered_state(&before(), &specified, None).unwrap();
         assert_eq!(after.advertise, "127.0.0.1:2400".parse().unwrap());
         assert_eq!(after.data_path, after.advertise.ip());
-        let separate = SwarmState { data_path: "10.9.0.1".parse().unwrap(), ..before() };
-        assert_eq!(recovered_state(&separate, &specified, None).unwrap().data_path, separate.data_path);
+        let separate = SwarmState {
+            data_path: "10.9.0.1".parse().unwrap(),
+            ..before()
+        };
+        assert_eq!(
+            recovered_state(&separate, &specified, None).unwrap().data_path,
+            separate.data_path
+        );
     }
 
     #[test]
     fn immutable_settings_are_rejected() {
-        let port = InitParameters { data_path_port: 4790, ..InitParameters::default() };
-        assert!(reject_immutable_flags(&port).unwrap_err().to_string().contains("--data-path-port"));
-        let pool = InitParameters { default_address_pool: vec!["10.0.0.0/8".to_owned()], ..InitParameters::default() };
-        assert!(reject_immutable_flags(&pool).unwrap_err().to_string().contains("--default-addr-pool"));
+        let port = InitParameters {
+            data_path_port: 4790,
+            ..InitParameters::default()
+        };
+        assert!(
+            reject_immutable_flags(&port)
+                .unwrap_err()
+                .to_string()
+                .contains("--data-path-port")
+        );
+        let pool = InitParameters {
+            default_address_pool: vec!["10.0.0.0/8".to_owned()],
+            ..InitParameters::default()
+        };
+        assert!(
+            reject_immutable_flags(&pool)
+                .unwrap_err()
+                .to_string()
+                .contains("--default-addr-pool")
+        );
         assert!(reject_immutable_flags(&InitParameters::default()).is_ok());
     }
 }

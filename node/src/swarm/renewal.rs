@@ -26,7 +26,10 @@ impl SwarmNode {
             Err(error) => Err(error),
         };
         if let Err(error) = &outcome {
-            tracing::warn!(error = error as &dyn std::error::Error, "failed to renew the certificate");
+            tracing::warn!(
+                error = error as &dyn std::error::Error,
+                "failed to renew the certificate"
+            );
         }
         let after = member.role();
         if before != after {
@@ -51,7 +54,12 @@ impl SwarmNode {
 
     /// Returns the time until the certificate is due for renewal, by this host's clock.
     fn until_renewal_due(&self, member: &Member) -> Duration {
-        member.identity.current().validity.renew_at(self.renewal_jitter).since(now())
+        member
+            .identity
+            .current()
+            .validity
+            .renew_at(self.renewal_jitter)
+            .since(now())
     }
 
     /// Returns the time until the next renewal check. It is capped, because the clock may be changed during a long
@@ -60,7 +68,9 @@ impl SwarmNode {
         match &self.member {
             None => RENEWAL_CHECK_INTERVAL,
             Some(_) if self.needs_renewal() => RENEW_RETRY,
-            Some(member) => self.until_renewal_due(member).clamp(RENEW_RETRY, RENEWAL_CHECK_INTERVAL),
+            Some(member) => self
+                .until_renewal_due(member)
+                .clamp(RENEW_RETRY, RENEWAL_CHECK_INTERVAL),
         }
     }
 }

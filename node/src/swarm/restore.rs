@@ -36,7 +36,12 @@ impl SwarmNode {
             availability: Availability::Active,
             data_path_address: state.data_path.to_string(),
         };
-        self.become_member(enrolled, state, StartMode::Restore(Box::new((backup, manager_parameters)))).await?;
+        self.become_member(
+            enrolled,
+            state,
+            StartMode::Restore(Box::new((backup, manager_parameters))),
+        )
+        .await?;
         Ok(node)
     }
 }
@@ -48,11 +53,30 @@ async fn issue_credentials(backup: &Backup) -> Result<Enrolled, SwarmError> {
     let key_and_csr = KeyAndRequest::generate()?;
     let node = NodeId::from_random(random());
     let expiry = cluster.spec.ca.node_certificate_expiry;
-    let issuance = IssueParams { node, role: Role::Manager, cluster: cluster.id, expiry };
+    let issuance = IssueParams {
+        node,
+        role: Role::Manager,
+        cluster: cluster.id,
+        expiry,
+    };
     let time = now();
-    let certificate =
-        Signer::new(&cluster.root_ca, &cluster.spec, None).sign(&key_and_csr.request_pem, &issuance, time).await?;
-    let unlock_key = cluster.unlock_key.as_ref().map(|key| key.0.parse()).transpose().map_err(SwarmError::UnlockKey)?;
-    let credentials = Credentials::new(certificate, key_and_csr.key_pem, cluster.root_ca.certificate_pem.clone())?;
-    Ok(Enrolled { credentials, unlock_key, time })
+    let certificate = Signer::new(&cluster.root_ca, &cluster.spec, None)
+        .sign(&key_and_csr.request_pem, &issuance, time)
+        .await?;
+    let unlock_key = cluster
+        .unlock_key
+        .as_ref()
+        .map(|key| key.0.parse())
+        .transpose()
+        .map_err(SwarmError::UnlockKey)?;
+    let credentials = Credentials::new(
+        certificate,
+        key_and_csr.key_pem,
+        cluster.root_ca.certificate_pem.clone(),
+    )?;
+    Ok(Enrolled {
+        credentials,
+        unlock_key,
+        time,
+    })
 }

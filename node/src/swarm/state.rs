@@ -43,7 +43,13 @@ impl SwarmState {
         let advertise = address::advertise(&flags.advertise, advertise_default, listen, host)?;
         let data_path = address::data_path(&flags.data_path, advertise, host)?;
         let listen = address::reachable(listen, advertise);
-        let state = Self { listen, advertise, data_path, managers: Vec::new(), interfaces: BTreeMap::new() };
+        let state = Self {
+            listen,
+            advertise,
+            data_path,
+            managers: Vec::new(),
+            interfaces: BTreeMap::new(),
+        };
         Ok(state.with_host_addresses(host))
     }
 
@@ -63,10 +69,18 @@ impl SwarmState {
         next.advertise.set_ip(follow(self.advertise.ip()));
         next.data_path = follow(self.data_path);
         let used = [next.listen.ip(), next.advertise.ip(), next.data_path];
-        let seen = |address| Some((address, interface_of(address).or_else(|| self.interfaces.get(&address))?.clone()));
+        let seen = |address| {
+            Some((
+                address,
+                interface_of(address).or_else(|| self.interfaces.get(&address))?.clone(),
+            ))
+        };
         next.interfaces = used.into_iter().filter_map(seen).collect();
         let (before, now) = (self.advertise.to_string(), next.advertise.to_string());
-        next.managers.iter_mut().filter(|manager| **manager == before).for_each(|manager| manager.clone_from(&now));
+        next.managers
+            .iter_mut()
+            .filter(|manager| **manager == before)
+            .for_each(|manager| manager.clone_from(&now));
         next
     }
 }
@@ -102,7 +116,9 @@ impl StateFile {
     /// Uses `state.json` in the daemon's swarm directory.
     #[must_use]
     pub fn new(swarm_directory: &Path) -> Self {
-        Self { directory: swarm_directory.to_owned() }
+        Self {
+            directory: swarm_directory.to_owned(),
+        }
     }
 
     /// Loads the state. Returns `None` if this node is in no swarm.
@@ -115,9 +131,15 @@ impl StateFile {
         }
         let path = self.path();
         match fs::read(&path) {
-            Ok(bytes) => serde_json::from_slice(&bytes).map(Some).map_err(|source| StateError::Parse { path, source }),
+            Ok(bytes) => serde_json::from_slice(&bytes)
+                .map(Some)
+                .map_err(|source| StateError::Parse { path, source }),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(source) => Err(StateError::Io { action: "read", path, source }),
+            Err(source) => Err(StateError::Io {
+                action: "read",
+                path,
+                source,
+            }),
         }
     }
 
@@ -129,16 +151,33 @@ impl StateFile {
         let path = self.path();
         let fresh = path.with_extension("new");
         let attempt = || {
-            fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.directory)?;
+            fs::DirBuilder::new()
+                .recursive(true)
+                .mode(0o700)
+                .create(&self.directory)?;
             shoal_fs::sync_parent(&self.directory)?;
-            write_atomic(&fresh, &path, &serde_json::to_vec_pretty(state)?, 0o600, Durability::Synced)
+            write_atomic(
+                &fresh,
+                &path,
+                &serde_json::to_vec_pretty(state)?,
+                0o600,
+                Durability::Synced,
+            )
         };
-        attempt().map_err(|source| StateError::Io { action: "write", path: path.clone(), source })
+        attempt().map_err(|source| StateError::Io {
+            action: "write",
+            path: path.clone(),
+            source,
+        })
     }
 
     /// Removes the swarm directory. After a crash, the node has either all of its swarm state or none.
     pub fn remove(&self) -> Result<(), StateError> {
-        let failed = |source| StateError::Io { action: "remove", path: self.directory.clone(), source };
+        let failed = |source| StateError::Io {
+            action: "remove",
+            path: self.directory.clone(),
+            source,
+        };
         remove_directory(&self.directory).map_err(failed)
     }
 
@@ -183,7 +222,10 @@ mod tests {
     fn follows_a_changed_host_address() {
         let first = host(&[("eth0", "10.0.0.1"), ("eth1", "192.0.2.1")]);
         for advertise in ["10.0.0.1", "eth0"] {
-            let flags = AddressFlags { advertise: advertise.to_owned(), ..AddressFlags::default() };
+            let flags = AddressFlags {
+                advertise: advertise.to_owned(),
+                ..AddressFlags::default()
+            };
             let mut before = SwarmState::on_host(&flags, None, &first).unwrap();
             before.managers = vec!["10.0.0.1:2377".to_owned(), "10.0.0.2:2377".to_owned()];
             assert_eq!(before.with_host_addresses(&first), before);
@@ -197,7 +239,10 @@ mod tests {
             assert_eq!((after.data_path, after.listen), (after.advertise.ip(), before.listen));
             assert_eq!(after.managers, ["10.1.0.1:2377", "10.0.0.2:2377"]);
             assert_eq!(
-                after.with_host_addresses(&host(&[("ens3", "10.2.0.1")])).advertise.to_string(),
+                after
+                    .with_host_addresses(&host(&[("ens3", "10.2.0.1")]))
+                    .advertise
+                    .to_string(),
                 "10.2.0.1:2377"
             );
         }
@@ -205,7 +250,10 @@ mod tests {
 
     #[test]
     fn keeps_an_address_that_the_host_never_had() {
-        let flags = AddressFlags { advertise: "192.0.2.1".to_owned(), ..AddressFlags::default() };
+        let flags = AddressFlags {
+            advertise: "192.0.2.1".to_owned(),
+            ..AddressFlags::default()
+        };
         let named = SwarmState::on_host(&flags, None, &host(&[("eth0", "10.0.0.1")])).unwrap();
         assert_eq!(
             named.with_host_addresses(&host(&[("eth0", "10.1.0.1")])),

@@ -22,7 +22,10 @@ pub(super) struct Decoder<'de> {
 
 impl<'de> Decoder<'de> {
     pub(super) fn new(bytes: &'de [u8]) -> Self {
-        Self { tokens: Tokens(bytes), depth: 0 }
+        Self {
+            tokens: Tokens(bytes),
+            depth: 0,
+        }
     }
 
     fn enter(&mut self, left: u32) -> Result<Elements<'_, 'de>, Error> {
@@ -104,7 +107,11 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        if self.tokens.take_nil() { visitor.visit_none() } else { visitor.visit_some(self) }
+        if self.tokens.take_nil() {
+            visitor.visit_none()
+        } else {
+            visitor.visit_some(self)
+        }
     }
 
     fn deserialize_unit_struct<V: Visitor<'de>>(self, _: &str, visitor: V) -> Result<V::Value, Error> {
@@ -136,9 +143,14 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
             Token::Map(1) => (self.tokens.next()?, true),
             token => (token, false),
         };
-        let Token::Str(name) = token else { return Err(token.mismatch(&visitor)) };
+        let Token::Str(name) = token else {
+            return Err(token.mismatch(&visitor));
+        };
         let mut contents = self.enter(has_contents.into())?;
-        let value = visitor.visit_enum(Variant { name, contents: &mut contents })?;
+        let value = visitor.visit_enum(Variant {
+            name,
+            contents: &mut contents,
+        })?;
         contents.finish().map(|()| value)
     }
 
@@ -166,7 +178,11 @@ impl<'de> Elements<'_, 'de> {
 
     fn finish(self) -> Result<(), Error> {
         self.decoder.depth -= 1;
-        if self.left == 0 { Ok(()) } else { Err(Error::custom("more values than the type has")) }
+        if self.left == 0 {
+            Ok(())
+        } else {
+            Err(Error::custom("more values than the type has"))
+        }
     }
 }
 
@@ -210,7 +226,9 @@ struct Variant<'a, 'b, 'de> {
 impl<'a, 'de> Variant<'a, '_, 'de> {
     fn contents(self) -> Result<&'a mut Decoder<'de>, Error> {
         let name = self.name;
-        self.contents.advance().ok_or_else(|| Error::custom(format_args!("variant `{name}` has no contents")))
+        self.contents
+            .advance()
+            .ok_or_else(|| Error::custom(format_args!("variant `{name}` has no contents")))
     }
 }
 

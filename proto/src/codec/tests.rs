@@ -18,7 +18,11 @@ enum Value {
     Empty,
     Units((), Unit),
     Numbers(u8, u64, i8, i64, f32, f64),
-    Text { text: String, letter: char, flag: Option<bool> },
+    Text {
+        text: String,
+        letter: char,
+        flag: Option<bool>,
+    },
     Bytes(SensitiveBytes, Vec<u8>),
     Standard(IpAddr, Duration),
     List(Vec<Value>),
@@ -44,7 +48,9 @@ fn values() -> impl Strategy<Value = Value> {
     leaf.prop_recursive(3, 40, 20, |inner| {
         prop_oneof![
             prop::collection::vec(inner.clone(), 0..20).prop_map(Value::List),
-            prop::collection::btree_map("[a-z]{0,4}", inner, 0..20).prop_map(BTreeMap::from_iter).prop_map(Value::Map),
+            prop::collection::btree_map("[a-z]{0,4}", inner, 0..20)
+                .prop_map(BTreeMap::from_iter)
+                .prop_map(Value::Map),
         ]
     })
 }
@@ -88,7 +94,11 @@ proptest! {
 #[test]
 fn reads_32_bit_lengths() {
     let long = Value::List(vec![
-        Value::Text { text: "x".repeat(70_000), letter: 'x', flag: None },
+        Value::Text {
+            text: "x".repeat(70_000),
+            letter: 'x',
+            flag: None,
+        },
         Value::Bytes(vec![1; 70_000].into(), vec![2; 70_000]),
         Value::Map((0..70_000).map(|key| (key.to_string(), Value::Empty)).collect()),
     ]);
@@ -99,5 +109,8 @@ fn reads_32_bit_lengths() {
 fn refuses_deep_nesting() {
     let nested = (0..100).fold(Value::Empty, |inner, _| Value::List(vec![inner]));
     let error = decode::<Value>(&encode(&nested).unwrap()).unwrap_err();
-    assert_eq!(std::error::Error::source(&error).unwrap().to_string(), "values are nested too deeply");
+    assert_eq!(
+        std::error::Error::source(&error).unwrap().to_string(),
+        "values are nested too deeply"
+    );
 }

@@ -81,7 +81,10 @@ impl<'de> Tokens<'de> {
 
     /// Consumes the next token if it is nil, and returns whether it was.
     pub(super) fn take_nil(&mut self) -> bool {
-        self.0.strip_prefix(&[Marker::Null.to_u8()]).map(|rest| self.0 = rest).is_some()
+        self.0
+            .strip_prefix(&[Marker::Null.to_u8()])
+            .map(|rest| self.0 = rest)
+            .is_some()
     }
 
     /// Skips one value, however deeply it is nested.
@@ -113,7 +116,10 @@ impl<'de> Tokens<'de> {
     /// Reads a big-endian integer of `N` bytes, at most four.
     #[inline(always)]
     fn unsigned<const N: usize>(&mut self) -> Result<u32, Error> {
-        Ok(self.array::<N>()?.into_iter().fold(0, |value, byte| value << 8 | u32::from(byte)))
+        Ok(self
+            .array::<N>()?
+            .into_iter()
+            .fold(0, |value, byte| value << 8 | u32::from(byte)))
     }
 
     /// Reads a length of `N` bytes, and then that many bytes.

@@ -102,12 +102,17 @@ impl Confinement {
     #[must_use]
     pub fn from_labels(labels: &Labels) -> Option<Self> {
         let allowed_volumes = labels.get(CONFINED)?.split(',').skip(1).map(str::to_owned).collect();
-        Some(Self { stack: labels.get(STACK_LABEL).cloned().unwrap_or_default(), allowed_volumes })
+        Some(Self {
+            stack: labels.get(STACK_LABEL).cloned().unwrap_or_default(),
+            allowed_volumes,
+        })
     }
 
     #[must_use]
     pub fn to_label(&self) -> String {
-        self.allowed_volumes.iter().fold("true".to_owned(), |label, name| label + "," + name)
+        self.allowed_volumes
+            .iter()
+            .fold("true".to_owned(), |label, name| label + "," + name)
     }
 }
 
@@ -122,13 +127,21 @@ pub struct UserPort {
 impl UserPort {
     /// Returns `None` if the swarm has no such port.
     pub fn from_labels(labels: &Labels) -> Result<Option<Self>, LabelError> {
-        let Some(port) = label::port(labels, label::USERS_PORT)? else { return Ok(None) };
+        let Some(port) = label::port(labels, label::USERS_PORT)? else {
+            return Ok(None);
+        };
         let names = label::entries(labels, label::USERS_NAMES);
         let is_part =
             |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
-        match names.iter().find(|name| name.parse::<IpAddr>().is_err() && !name.split('.').all(is_part)) {
+        match names
+            .iter()
+            .find(|name| name.parse::<IpAddr>().is_err() && !name.split('.').all(is_part))
+        {
             Some(name) => Err(LabelError::malformed(label::USERS_NAMES, name)),
-            None => Ok(Some(Self { port, names: names.into_iter().map(str::to_owned).collect() })),
+            None => Ok(Some(Self {
+                port,
+                names: names.into_iter().map(str::to_owned).collect(),
+            })),
         }
     }
 }

@@ -94,7 +94,12 @@ pub struct TaskAssignment {
 impl TaskAssignment {
     /// Returns the images that the task needs, and those that a rollback would need.
     pub fn images(&self) -> impl Iterator<Item = &String> {
-        self.task.spec.container.images().chain(&self.rollback_image).chain(&self.rollback_mount_images)
+        self.task
+            .spec
+            .container
+            .images()
+            .chain(&self.rollback_image)
+            .chain(&self.rollback_mount_images)
     }
 }
 
@@ -202,7 +207,14 @@ pub struct PeerEndpoints {
 /// Leaves out `keeps_tunnel`, because nodes before format version 15 must compute the same [`EndpointDigest`].
 impl Hash for PeerEndpoints {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        let Self { host, addresses, node_address, tunnel_keys, keeps_tunnel: _, standalone_names } = self;
+        let Self {
+            host,
+            addresses,
+            node_address,
+            tunnel_keys,
+            keeps_tunnel: _,
+            standalone_names,
+        } = self;
         (host, addresses, node_address, tunnel_keys, standalone_names).hash(state);
     }
 }
@@ -249,9 +261,17 @@ impl ServiceSet {
     /// Returns whether new connections to `service` can reach `task`.
     #[must_use]
     pub fn routes_to(&self, service: ServiceId, task: TaskId) -> bool {
-        self.published.get(&service).is_some_and(|service| service.backends.contains_key(&task))
-            || self.routes.as_ref().is_some_and(|routes| routes.routes_to(service, task))
-            || self.discovery.iter().any(|((_, id), it)| *id == service && it.tasks.contains_key(&task))
+        self.published
+            .get(&service)
+            .is_some_and(|service| service.backends.contains_key(&task))
+            || self
+                .routes
+                .as_ref()
+                .is_some_and(|routes| routes.routes_to(service, task))
+            || self
+                .discovery
+                .iter()
+                .any(|((_, id), it)| *id == service && it.tasks.contains_key(&task))
     }
 }
 
@@ -276,7 +296,14 @@ pub struct NetworkService {
 /// Omits the later fields, so that nodes of every format version compute the same [`EndpointDigest`].
 impl Hash for NetworkService {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        let Self { name, aliases, vip, tasks, starting: _, resolves_to_tasks: _ } = self;
+        let Self {
+            name,
+            aliases,
+            vip,
+            tasks,
+            starting: _,
+            resolves_to_tasks: _,
+        } = self;
         (name, aliases, vip, tasks).hash(state);
     }
 }
@@ -303,7 +330,14 @@ pub struct NetworkTask {
 /// Omits `compose_name`, so that nodes of every format version compute the same [`EndpointDigest`].
 impl Hash for NetworkTask {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        let Self { name, hostname, address, node, listening, compose_name: _ } = self;
+        let Self {
+            name,
+            hostname,
+            address,
+            node,
+            listening,
+            compose_name: _,
+        } = self;
         (name, hostname, address, node, listening).hash(state);
     }
 }
@@ -471,14 +505,19 @@ impl AssignmentSet {
         EndpointDigest::compute(
             services,
             discovery,
-            self.peers.iter().map(|((network, node), peer)| ((network, *node), &**peer)),
+            self.peers
+                .iter()
+                .map(|((network, node), peer)| ((network, *node), &**peer)),
         )
     }
 
     /// Applies a diff. The caller must have checked that `base` is the current revision. A full set replaces this one.
     pub fn apply(&mut self, mut diff: AssignmentDiff) {
         if diff.base == Revision(0) {
-            *self = AssignmentSet { kept_images: std::mem::take(&mut self.kept_images), ..AssignmentSet::default() };
+            *self = AssignmentSet {
+                kept_images: std::mem::take(&mut self.kept_images),
+                ..AssignmentSet::default()
+            };
         }
         map_apply(&mut self.tasks, diff.tasks);
         map_apply(&mut self.networks, diff.networks);
@@ -520,9 +559,14 @@ fn map_difference<K: Ord + Clone, V: PartialEq + Clone>(
     old: &BTreeMap<K, V>,
     new: &BTreeMap<K, V>,
 ) -> BTreeMap<K, Option<V>> {
-    let changed =
-        new.iter().filter(|(key, value)| old.get(key) != Some(value)).map(|(k, v)| (k.clone(), Some(v.clone())));
-    let removed = old.keys().filter(|key| !new.contains_key(key)).map(|key| (key.clone(), None));
+    let changed = new
+        .iter()
+        .filter(|(key, value)| old.get(key) != Some(value))
+        .map(|(k, v)| (k.clone(), Some(v.clone())));
+    let removed = old
+        .keys()
+        .filter(|key| !new.contains_key(key))
+        .map(|key| (key.clone(), None));
     changed.chain(removed).collect()
 }
 

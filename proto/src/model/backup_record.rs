@@ -49,7 +49,11 @@ impl BackupRecord {
     /// Returns `SERVICE.SLOT` or [`Self::SWARM`].
     #[must_use]
     pub fn subject(&self) -> String {
-        if self.service.is_empty() { Self::SWARM.to_owned() } else { format!("{}.{}", self.service, self.slot) }
+        if self.service.is_empty() {
+            Self::SWARM.to_owned()
+        } else {
+            format!("{}.{}", self.service, self.slot)
+        }
     }
 
     /// Returns the standby copy and its successor.
@@ -125,7 +129,11 @@ impl Switch {
     /// Returns the activity under which the switch's outcome is recorded.
     #[must_use]
     pub fn activity(&self) -> Activity {
-        if self.cause == SwitchCause::Restore { Activity::Restore } else { Activity::Failover }
+        if self.cause == SwitchCause::Restore {
+            Activity::Restore
+        } else {
+            Activity::Failover
+        }
     }
 
     /// Returns whether no task of the slot may run.

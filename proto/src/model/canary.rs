@@ -22,13 +22,18 @@ impl CanaryDeadlines {
     pub fn from_labels(labels: &Labels) -> Result<Self, LabelError> {
         let promote_after = label::duration(labels, PROMOTE_AFTER)?;
         let rollback_after = label::duration(labels, ROLLBACK_AFTER)?;
-        Ok(Self { promote_after, rollback_after })
+        Ok(Self {
+            promote_after,
+            rollback_after,
+        })
     }
 
     /// Returns the first of their labels that is set.
     #[must_use]
     pub fn label(labels: &Labels) -> Option<&'static str> {
-        [PROMOTE_AFTER, ROLLBACK_AFTER].into_iter().find(|key| labels.contains_key(*key))
+        [PROMOTE_AFTER, ROLLBACK_AFTER]
+            .into_iter()
+            .find(|key| labels.contains_key(*key))
     }
 }
 

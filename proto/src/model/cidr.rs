@@ -38,7 +38,10 @@ impl Cidr {
     /// Returns the /32 or /128 that contains only `address`.
     #[must_use]
     pub fn host(address: IpAddr) -> Self {
-        Self { address, prefix: if address.is_ipv4() { 32 } else { 128 } }
+        Self {
+            address,
+            prefix: if address.is_ipv4() { 32 } else { 128 },
+        }
     }
 
     /// Returns the subnet's lowest and highest address as integers.
@@ -48,7 +51,9 @@ impl Cidr {
             IpAddr::V4(address) => (u128::from(u32::from(address)), 32),
             IpAddr::V6(address) => (u128::from(address), 128),
         };
-        let hosts = u128::MAX.checked_shr(128 - (bits - u32::from(self.prefix).min(bits))).unwrap_or(0);
+        let hosts = u128::MAX
+            .checked_shr(128 - (bits - u32::from(self.prefix).min(bits)))
+            .unwrap_or(0);
         (number & !hosts, number | hosts)
     }
 
@@ -65,7 +70,13 @@ impl Cidr {
     /// Returns whether the subnet contains `address`. Always false for an address of the other family.
     #[must_use]
     pub fn contains(&self, address: IpAddr) -> bool {
-        self.address.is_ipv4() == address.is_ipv4() && self.bounds() == Cidr { address, prefix: self.prefix }.bounds()
+        self.address.is_ipv4() == address.is_ipv4()
+            && self.bounds()
+                == Cidr {
+                    address,
+                    prefix: self.prefix,
+                }
+                .bounds()
     }
 
     /// Returns whether the two subnets share an address.
@@ -78,7 +89,10 @@ impl Cidr {
     #[must_use]
     pub fn network(&self) -> Cidr {
         let address = self.address_from_bits(self.bounds().0).unwrap_or(self.address);
-        Cidr { address, prefix: self.prefix }
+        Cidr {
+            address,
+            prefix: self.prefix,
+        }
     }
 
     /// Returns the address in this IPv6 subnet whose last four bytes equal those of `address`. Returns `None` if the
@@ -87,7 +101,10 @@ impl Cidr {
     pub fn with_tail_of(&self, address: IpAddr) -> Option<Cidr> {
         let number = self.bounds().0 & !TAIL | u128::from(address_tail(address));
         let address = self.address_from_bits(number).filter(IpAddr::is_ipv6)?;
-        Some(Cidr { address, prefix: self.prefix })
+        Some(Cidr {
+            address,
+            prefix: self.prefix,
+        })
     }
 
     /// Returns the IPv6 address that is paired with an IPv4 `address` on a network with these subnets. The IPv6 address
@@ -95,7 +112,10 @@ impl Cidr {
     /// dual-stack.
     #[must_use]
     pub fn paired_ipv6(address: IpAddr, subnets: impl IntoIterator<Item = Cidr>) -> Option<Cidr> {
-        subnets.into_iter().filter(|_| address.is_ipv4()).find_map(|subnet| subnet.with_tail_of(address))
+        subnets
+            .into_iter()
+            .filter(|_| address.is_ipv4())
+            .find_map(|subnet| subnet.with_tail_of(address))
     }
 }
 
@@ -113,7 +133,11 @@ impl FromStr for Cidr {
         let address: IpAddr = address.parse().map_err(|_| invalid())?;
         let prefix: u8 = prefix.parse().map_err(|_| invalid())?;
         let longest = if address.is_ipv4() { 32 } else { 128 };
-        if prefix > longest { Err(invalid()) } else { Ok(Self { address, prefix }) }
+        if prefix > longest {
+            Err(invalid())
+        } else {
+            Ok(Self { address, prefix })
+        }
     }
 }
 
@@ -167,8 +191,15 @@ mod tests {
         let paired = |address: &str| Cidr::paired_ipv6(address.parse().unwrap(), subnets);
         assert_eq!(paired("10.1.0.5"), Some(cidr("fd00:1::a01:5/64")));
         assert_eq!(paired("fd00:1::5"), None, "the input is already IPv6");
-        assert_eq!(Cidr::paired_ipv6("10.1.0.5".parse().unwrap(), [cidr("10.1.0.0/24")]), None);
-        assert_eq!(cidr("fd00::/112").with_tail_of("10.1.0.5".parse().unwrap()), None, "the subnet is too small");
+        assert_eq!(
+            Cidr::paired_ipv6("10.1.0.5".parse().unwrap(), [cidr("10.1.0.0/24")]),
+            None
+        );
+        assert_eq!(
+            cidr("fd00::/112").with_tail_of("10.1.0.5".parse().unwrap()),
+            None,
+            "the subnet is too small"
+        );
     }
 
     proptest! {

@@ -132,7 +132,11 @@ pub struct ExternalCa {
 
 impl Default for CaConfig {
     fn default() -> Self {
-        Self { node_certificate_expiry: Duration::from_secs(2160 * 3600), force_rotate: 0, external: Vec::new() }
+        Self {
+            node_certificate_expiry: Duration::from_secs(2160 * 3600),
+            force_rotate: 0,
+            external: Vec::new(),
+        }
     }
 }
 

@@ -73,7 +73,10 @@ impl Task {
         self.compose_container()?;
         let project = self.spec.container.labels.get(COMPOSE_PROJECT_LABEL)?;
         let service = self.spec.container.labels.get(COMPOSE_SERVICE_LABEL)?;
-        let is_own_project = self.service_labels.get(STACK_LABEL).is_none_or(|stack| stack == project);
+        let is_own_project = self
+            .service_labels
+            .get(STACK_LABEL)
+            .is_none_or(|stack| stack == project);
         is_own_project.then(|| format!("{project}-{service}-{}", self.compose_number()))
     }
 }

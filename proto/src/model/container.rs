@@ -78,7 +78,11 @@ impl ContainerSpec {
     #[must_use]
     pub fn credentials_for(&self, image: &str) -> Option<&PullCredentials> {
         let is_same_registry = Parts::split(image).registry == Parts::split(&self.image).registry;
-        if is_same_registry { self.pull_credentials.as_ref() } else { None }
+        if is_same_registry {
+            self.pull_credentials.as_ref()
+        } else {
+            None
+        }
     }
 }
 
@@ -160,7 +164,12 @@ impl Mount {
     /// Creates a writable mount with default options.
     #[must_use]
     pub fn new(kind: MountKind, target: impl Into<String>) -> Self {
-        Self { kind, target: target.into(), read_only: false, consistency: MountConsistency::default() }
+        Self {
+            kind,
+            target: target.into(),
+            read_only: false,
+            consistency: MountConsistency::default(),
+        }
     }
 
     /// Returns whether this mounts a cluster volume.
@@ -182,7 +191,9 @@ impl Mount {
     /// Returns whether this mounts a named volume that stands for an anonymous one.
     #[must_use]
     pub fn replaces_anonymous(&self) -> bool {
-        let MountKind::Volume { options, .. } = &self.kind else { return false };
+        let MountKind::Volume { options, .. } = &self.kind else {
+            return false;
+        };
         label::boolean(&options.labels, ANONYMOUS) == Ok(Some(true))
     }
 }
@@ -215,13 +226,19 @@ impl MountConsistency {
     /// Returns Docker's name for this value, or an empty string if it is unspecified.
     #[must_use]
     pub fn as_str(self) -> &'static str {
-        Self::NAMES.iter().find(|(known, _)| *known == self).map_or("", |(_, name)| name)
+        Self::NAMES
+            .iter()
+            .find(|(known, _)| *known == self)
+            .map_or("", |(_, name)| name)
     }
 
     /// Parses Docker's name for a value.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
-        Self::NAMES.iter().find(|(_, known)| *known == name).map(|(known, _)| *known)
+        Self::NAMES
+            .iter()
+            .find(|(_, known)| *known == name)
+            .map(|(known, _)| *known)
     }
 }
 

@@ -27,19 +27,32 @@ pub enum ControlRequest {
     /// Reply: `Cluster`.
     GetCluster,
     /// Replaces the swarm settings. Reply: `Done`.
-    UpdateCluster { version: Version, spec: Box<ClusterSpec>, rotation: Rotation },
+    UpdateCluster {
+        version: Version,
+        spec: Box<ClusterSpec>,
+        rotation: Rotation,
+    },
     /// Reply: `Nodes`.
     ListNodes,
     /// Reply: `Node`.
     GetNode { reference: Reference },
     /// Reply: `Done`.
-    UpdateNode { node: NodeId, version: Version, spec: NodeSpec },
+    UpdateNode {
+        node: NodeId,
+        version: Version,
+        spec: NodeSpec,
+    },
     /// Reply: `Done`.
     RemoveNode { reference: Reference, force: bool },
     /// Reply: `ServiceCreated`.
     CreateService { spec: Box<ServiceSpec> },
     /// Reply: `Done`.
-    UpdateService { service: ServiceId, version: Version, spec: Box<ServiceSpec>, rollback: Rollback },
+    UpdateService {
+        service: ServiceId,
+        version: Version,
+        spec: Box<ServiceSpec>,
+        rollback: Rollback,
+    },
     /// Waits until no node routes connections to the service, or until a timeout. Reply: `ServiceRemoved`.
     RemoveService { reference: Reference },
     /// Reply: `Services`.
@@ -81,7 +94,10 @@ pub enum ControlRequest {
     FindKeptImage { stack: String, digest: super::ImageDigest },
     /// Reply: `SecretOrConfigCreated`.
     #[serde(rename = "CreatePayload")]
-    CreateSecretOrConfig { kind: SecretOrConfigKind, spec: Box<SecretOrConfigSpec> },
+    CreateSecretOrConfig {
+        kind: SecretOrConfigKind,
+        spec: Box<SecretOrConfigSpec>,
+    },
     /// Replaces the labels. The data must be absent or unchanged. Reply: `Done`.
     #[serde(rename = "UpdatePayload")]
     UpdateSecretOrConfig {
@@ -92,17 +108,27 @@ pub enum ControlRequest {
     },
     /// Reply: `Done`.
     #[serde(rename = "RemovePayload")]
-    RemoveSecretOrConfig { kind: SecretOrConfigKind, reference: Reference },
+    RemoveSecretOrConfig {
+        kind: SecretOrConfigKind,
+        reference: Reference,
+    },
     /// Secrets are returned without their data. Reply: `SecretsOrConfigs`.
     #[serde(rename = "ListPayloads")]
     ListSecretsOrConfigs { kind: SecretOrConfigKind },
     /// A secret is returned without its data. Reply: `SecretOrConfig`.
     #[serde(rename = "GetPayload")]
-    GetSecretOrConfig { kind: SecretOrConfigKind, reference: Reference },
+    GetSecretOrConfig {
+        kind: SecretOrConfigKind,
+        reference: Reference,
+    },
     /// Reply: `Volume`.
     CreateVolume { spec: Box<VolumeSpec> },
     /// Reply: `Done`.
-    UpdateVolume { reference: Reference, version: Version, availability: Availability },
+    UpdateVolume {
+        reference: Reference,
+        version: Version,
+        availability: Availability,
+    },
     /// With `force`, removes the volume from the store without calling its plugin. Reply: `Done`.
     RemoveVolume { reference: Reference, force: bool },
     /// Reply: `Volumes`.
@@ -111,7 +137,10 @@ pub enum ControlRequest {
     #[serde(rename = "ListVolumeOrders")]
     ListVolumeOperations,
     /// Reports the result of a CSI controller operation. Reply: `Done`.
-    ReportVolume { volume: VolumeId, outcome: Box<VolumeOutcome> },
+    ReportVolume {
+        volume: VolumeId,
+        outcome: Box<VolumeOutcome>,
+    },
     /// Starts moving a container, or a task with its volumes, to the node `target`. Reply: `Move`.
     CreateMove { subject: MoveRequest, target: Reference },
     /// Drains a node and starts a move for each task whose local volumes are on it. Reply: `Moves`.
@@ -139,7 +168,11 @@ pub enum ControlRequest {
 
     /// Creates the job of a one-off task, whose container waits for `StartTask`. `suffix` makes its name unique. Reply:
     /// `ServiceCreated`.
-    RunTask { reference: Reference, suffix: String, one_off: Box<OneOff> },
+    RunTask {
+        reference: Reference,
+        suffix: String,
+        one_off: Box<OneOff>,
+    },
     /// Drops the history of a stack that has no services. Reply: `Done`.
     RemoveRevisions { stack: String },
     /// Stores a certificate, unless the stored one has another version. With an order, the reply waits until the nodes
@@ -155,11 +188,17 @@ pub enum ControlRequest {
     ListBackupRecords { reference: Option<Reference> },
     /// Reply: `BackupRecords`, with the slots that are affected.
     #[serde(rename = "Protect")]
-    RequestBackupAction { reference: Reference, request: BackupAction },
+    RequestBackupAction {
+        reference: Reference,
+        request: BackupAction,
+    },
     /// Reply: `Done`.
     Access { request: Box<AccessRequest> },
     /// Promotes the canary, unless the spec has changed since `version`. Reply: `Done`.
-    PromoteService { reference: Reference, version: Option<Version> },
+    PromoteService {
+        reference: Reference,
+        version: Option<Version>,
+    },
     /// Lists the current problems, worst first, and then those that have ended since the given time, with the events,
     /// newest first. Reply: `Problems`.
     ListProblems { since: Option<Timestamp> },
@@ -344,13 +383,20 @@ pub enum ControlErrorKind {
 impl ControlError {
     #[must_use]
     pub fn new(kind: ControlErrorKind, message: impl Into<String>) -> Self {
-        Self { kind, message: message.into(), code: None }
+        Self {
+            kind,
+            message: message.into(),
+            code: None,
+        }
     }
 
     /// Adds the code by which clients recognize the error.
     #[must_use]
     pub fn with_code(self, code: ErrorCode) -> Self {
-        Self { code: Some(code), ..self }
+        Self {
+            code: Some(code),
+            ..self
+        }
     }
 
     /// Creates the error of a swarm without a leader, with Docker's message.

@@ -124,7 +124,11 @@ impl DataWork {
 impl DataJob {
     /// Returns the nodes to which the job is assigned.
     pub fn nodes(&self) -> impl Iterator<Item = NodeId> + use<> {
-        let receiver = if let DataWork::Sync { to } = self.work { Some(to.node) } else { None };
+        let receiver = if let DataWork::Sync { to } = self.work {
+            Some(to.node)
+        } else {
+            None
+        };
         std::iter::once(self.node).chain(receiver)
     }
 }

@@ -47,11 +47,17 @@ impl EndpointOptions {
     pub fn parse(options: &Labels) -> Result<Self, EndpointOptionError> {
         let mut parsed = Self::default();
         for (key, value) in options {
-            let invalid = |remedy| EndpointOptionError { key: key.clone(), value: value.clone(), remedy };
+            let invalid = |remedy| EndpointOptionError {
+                key: key.clone(),
+                value: value.clone(),
+                remedy,
+            };
             match key.as_str() {
                 IFNAME_OPTION if is_valid_interface_name(value) => parsed.name = Some(value.clone()),
                 IFNAME_OPTION => {
-                    return Err(invalid("use 1 to 15 characters without slashes, colons or spaces, other than lo"));
+                    return Err(invalid(
+                        "use 1 to 15 characters without slashes, colons or spaces, other than lo",
+                    ));
                 }
                 SYSCTLS_OPTION => {
                     let settings = value.split(',').map(InterfaceSysctl::parse).collect::<Option<_>>();
@@ -61,7 +67,9 @@ impl EndpointOptions {
                 }
                 _ if Self::is_foreign(key) => {}
                 _ => {
-                    return Err(invalid("only com.docker.network.endpoint.ifname and .sysctls are supported"));
+                    return Err(invalid(
+                        "only com.docker.network.endpoint.ifname and .sysctls are supported",
+                    ));
                 }
             }
         }
@@ -79,10 +87,14 @@ impl InterfaceSysctl {
     /// Parses `net.ipv4.conf.IFNAME.KEY=VALUE`. The `IFNAME` placeholder is case-insensitive, because clients differ.
     fn parse(text: &str) -> Option<Self> {
         let (path, value) = text.trim().split_once('=')?;
-        let ["net", family, kind, placeholder, key] = path.split('.').collect::<Vec<_>>()[..] else { return None };
+        let ["net", family, kind, placeholder, key] = path.split('.').collect::<Vec<_>>()[..] else {
+            return None;
+        };
         let is_known = matches!(family, "ipv4" | "ipv6" | "mpls") && matches!(kind, "conf" | "neigh");
-        let is_key =
-            !key.is_empty() && key.bytes().all(|byte| byte.is_ascii_lowercase() || b"_0123456789".contains(&byte));
+        let is_key = !key.is_empty()
+            && key
+                .bytes()
+                .all(|byte| byte.is_ascii_lowercase() || b"_0123456789".contains(&byte));
         let is_valid = is_known && placeholder.eq_ignore_ascii_case("IFNAME") && is_key && !value.is_empty();
         let (directory, key, value) = (format!("{family}/{kind}"), key.to_owned(), value.to_owned());
         is_valid.then_some(Self { directory, key, value })
@@ -115,11 +127,20 @@ mod tests {
     fn parses_interface_name_and_sysctls() {
         assert_eq!(parse(IFNAME_OPTION, "lan0").unwrap().name.as_deref(), Some("lan0"));
         assert_eq!(parse("com.example.odd", "1"), Ok(EndpointOptions::default()));
-        let two =
-            parse(SYSCTLS_OPTION, "net.ipv4.conf.IFNAME.log_martians=1,net.ipv6.neigh.ifname.gc_stale_time=9").unwrap();
-        let rendered: Vec<String> =
-            two.sysctls.iter().map(|one| format!("{}={}", one.path("eth0"), one.value)).collect();
-        assert_eq!(rendered, ["ipv4/conf/eth0/log_martians=1", "ipv6/neigh/eth0/gc_stale_time=9"]);
+        let two = parse(
+            SYSCTLS_OPTION,
+            "net.ipv4.conf.IFNAME.log_martians=1,net.ipv6.neigh.ifname.gc_stale_time=9",
+        )
+        .unwrap();
+        let rendered: Vec<String> = two
+            .sysctls
+            .iter()
+            .map(|one| format!("{}={}", one.path("eth0"), one.value))
+            .collect();
+        assert_eq!(
+            rendered,
+            ["ipv4/conf/eth0/log_martians=1", "ipv6/neigh/eth0/gc_stale_time=9"]
+        );
     }
 
     #[test]

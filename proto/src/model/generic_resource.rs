@@ -44,9 +44,13 @@ impl GenericAmount {
         }
         Some(match self {
             Self::Count(_) => Self::Count(count),
-            Self::Names(names) => {
-                Self::Names(names.iter().take(usize::try_from(count).unwrap_or(usize::MAX)).cloned().collect())
-            }
+            Self::Names(names) => Self::Names(
+                names
+                    .iter()
+                    .take(usize::try_from(count).unwrap_or(usize::MAX))
+                    .cloned()
+                    .collect(),
+            ),
         })
     }
 }

@@ -30,7 +30,10 @@ impl Home {
     /// Returns every host path with its node.
     pub fn all_paths(&self) -> impl Iterator<Item = (NodeId, &str)> {
         let elsewhere = self.paths_elsewhere.iter().map(|(node, path)| (*node, path.as_str()));
-        self.paths.iter().map(|path| (self.node, path.as_str())).chain(elsewhere)
+        self.paths
+            .iter()
+            .map(|path| (self.node, path.as_str()))
+            .chain(elsewhere)
     }
 
     /// Keeps the host paths that `keep` accepts with their node.

@@ -60,7 +60,9 @@ fn parse_base36(text: &str) -> Result<u128, IdError> {
             };
             number = number * 36 + u64::from(digit);
         }
-        let shifted = value.checked_mul(PART).and_then(|shifted| shifted.checked_add(u128::from(number)));
+        let shifted = value
+            .checked_mul(PART)
+            .and_then(|shifted| shifted.checked_add(u128::from(number)));
         value = shifted.ok_or_else(invalid)?;
         rest = others;
     }
@@ -82,7 +84,9 @@ impl de::Visitor<'_> for IdVisitor {
     }
 
     fn visit_bytes<E: de::Error>(self, bytes: &[u8]) -> Result<u128, E> {
-        let bytes = bytes.try_into().map_err(|_| E::invalid_length(bytes.len(), &"16 bytes"))?;
+        let bytes = bytes
+            .try_into()
+            .map_err(|_| E::invalid_length(bytes.len(), &"16 bytes"))?;
         Ok(u128::from_be_bytes(bytes))
     }
 }

@@ -42,7 +42,10 @@ impl ImageDigest {
 impl FromStr for ImageDigest {
     type Err = ImageDigestError;
     fn from_str(text: &str) -> Result<Self, ImageDigestError> {
-        text.strip_prefix("sha256:").and_then(hex::parse).map(Self).ok_or_else(|| ImageDigestError(text.to_owned()))
+        text.strip_prefix("sha256:")
+            .and_then(hex::parse)
+            .map(Self)
+            .ok_or_else(|| ImageDigestError(text.to_owned()))
     }
 }
 
@@ -176,7 +179,10 @@ mod tests {
     #[test]
     fn only_a_sha256_digest_pins_a_reference() {
         let digest = ImageDigest([0xab; 32]);
-        assert_eq!(ImageDigest::of_reference(&format!("host:5000/app:1@{digest}")), Some(digest));
+        assert_eq!(
+            ImageDigest::of_reference(&format!("host:5000/app:1@{digest}")),
+            Some(digest)
+        );
         let sha512 = format!("app@sha512:{}", "ab".repeat(64));
         for reference in ["app", "app@", "app@sha256:ab", &digest.to_string(), &sha512] {
             assert_eq!(ImageDigest::of_reference(reference), None, "{reference}");
@@ -185,8 +191,14 @@ mod tests {
 
     #[test]
     fn an_index_serves_only_the_platforms_that_are_held() {
-        let linux = |architecture: &str| Platform { architecture: architecture.to_owned(), os: "linux".to_owned() };
-        let index = HeldImage { platforms: vec![linux("amd64")], in_registry: true };
+        let linux = |architecture: &str| Platform {
+            architecture: architecture.to_owned(),
+            os: "linux".to_owned(),
+        };
+        let index = HeldImage {
+            platforms: vec![linux("amd64")],
+            in_registry: true,
+        };
         assert!(index.serves(&linux("x86_64")) && !index.serves(&linux("aarch64")));
         assert!(HeldImage::default().serves(&linux("aarch64")));
     }

@@ -102,13 +102,18 @@ impl RequestCounts {
 
     #[must_use]
     pub fn successes(&self) -> u64 {
-        self.requests.saturating_sub(self.errors).saturating_sub(self.client_errors.count)
+        self.requests
+            .saturating_sub(self.errors)
+            .saturating_sub(self.client_errors.count)
     }
 
     #[must_use]
     pub fn faults(&self, fault: RequestFault) -> FaultCounts {
         match fault {
-            RequestFault::Error => FaultCounts { count: self.errors, bursts: self.bursts },
+            RequestFault::Error => FaultCounts {
+                count: self.errors,
+                bursts: self.bursts,
+            },
             RequestFault::ClientError => self.client_errors,
             RequestFault::Stall => self.stalls,
         }

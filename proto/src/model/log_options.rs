@@ -66,7 +66,9 @@ impl LogDriver {
     pub fn is_plugin(&self) -> bool {
         let name = self.name.as_str();
         name.starts_with(|first: char| first.is_ascii_alphanumeric())
-            && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.:/".contains(&byte))
+            && name
+                .bytes()
+                .all(|byte| byte.is_ascii_alphanumeric() || b"-_.:/".contains(&byte))
             && !LOG_DRIVERS.contains(&name)
             && !UNSUPPORTED_DRIVERS.contains(&name)
     }
@@ -74,45 +76,94 @@ impl LogDriver {
 
 impl LogConfig {
     /// The fields that a tag template may use.
-    pub const TAG_FIELDS: [&str; 7] = ["ID", "FullID", "Name", "ImageID", "ImageFullID", "ImageName", "DaemonName"];
+    pub const TAG_FIELDS: [&str; 7] = [
+        "ID",
+        "FullID",
+        "Name",
+        "ImageID",
+        "ImageFullID",
+        "ImageName",
+        "DaemonName",
+    ];
 
     /// Parses a driver's options. Returns `None` for the `none` driver, which keeps no logs.
     ///
     /// # Errors
     /// Returns every problem found, each with its fix.
     pub fn parse(driver: &LogDriver) -> Result<Option<Self>, Vec<String>> {
-        let name = if driver.name.is_empty() { "json-file" } else { &driver.name };
+        let name = if driver.name.is_empty() {
+            "json-file"
+        } else {
+            &driver.name
+        };
         let is_plugin = driver.is_plugin();
         if !LOG_DRIVERS.contains(&name) && !is_plugin {
             let (name, known) = (name.escape_debug(), LOG_DRIVERS.join(", "));
-            return Err(vec![format!("unsupported log driver '{name}': use a log plugin or one of {known}")]);
+            return Err(vec![format!(
+                "unsupported log driver '{name}': use a log plugin or one of {known}"
+            )]);
         }
         if name == "none" {
             return Ok(None);
         }
-        let mut options = Options { remaining: driver.options.clone(), known: Vec::new(), problems: Vec::new() };
-        options.remaining.retain(|key, _| !is_plugin || PLUGIN_OPTIONS.contains(&key.as_str()));
+        let mut options = Options {
+            remaining: driver.options.clone(),
+            known: Vec::new(),
+            problems: Vec::new(),
+        };
+        options
+            .remaining
+            .retain(|key, _| !is_plugin || PLUGIN_OPTIONS.contains(&key.as_str()));
         let sink = options.sink(name);
-        let [bytes, files] =
-            if sink.is_some() || is_plugin { ["cache-max-size", "cache-max-file"] } else { ["max-size", "max-file"] };
-        let defaults = if name == "json-file" { (None, 1) } else { (Some(20 << 20), 5) };
+        let [bytes, files] = if sink.is_some() || is_plugin {
+            ["cache-max-size", "cache-max-file"]
+        } else {
+            ["max-size", "max-file"]
+        };
+        let defaults = if name == "json-file" {
+            (None, 1)
+        } else {
+            (Some(20 << 20), 5)
+        };
         let list = |text: &str| Some(text.split(',').map(str::to_owned).collect());
         let count = |text: &str| text.parse().ok().filter(|files| (1..=LOG_FILES_MAX).contains(files));
-        let fields = format!("use only these fields, as in {{{{.Name}}}}: {}", Self::TAG_FIELDS.join(", "));
+        let fields = format!(
+            "use only these fields, as in {{{{.Name}}}}: {}",
+            Self::TAG_FIELDS.join(", ")
+        );
         let config = Self {
-            file_bytes: options.take(bytes, "use a size such as 10m", size).unwrap_or(defaults.0),
-            files: options.take(files, "use a number from 1 to 1000", count).unwrap_or(defaults.1),
+            file_bytes: options
+                .take(bytes, "use a size such as 10m", size)
+                .unwrap_or(defaults.0),
+            files: options
+                .take(files, "use a number from 1 to 1000", count)
+                .unwrap_or(defaults.1),
             labels: options.take("labels", "", list).unwrap_or_default(),
             variables: options.take("env", "", list).unwrap_or_default(),
-            tag: options.take("tag", &fields, |text| expand(text, Self::TAG_FIELDS).map(|_| text.to_owned())),
+            tag: options.take("tag", &fields, |text| {
+                expand(text, Self::TAG_FIELDS).map(|_| text.to_owned())
+            }),
             sink,
         };
-        let Options { remaining, known, mut problems } = options;
-        let unknown = remaining.into_keys().filter(|key| !IGNORED_OPTIONS.contains(&key.as_str()));
+        let Options {
+            remaining,
+            known,
+            mut problems,
+        } = options;
+        let unknown = remaining
+            .into_keys()
+            .filter(|key| !IGNORED_OPTIONS.contains(&key.as_str()));
         problems.extend(unknown.map(|key| {
-            format!("unknown log opt '{key}' for {name} log driver: supported options are {}", known.join(", "))
+            format!(
+                "unknown log opt '{key}' for {name} log driver: supported options are {}",
+                known.join(", ")
+            )
         }));
-        if problems.is_empty() { Ok(Some(config)) } else { Err(problems) }
+        if problems.is_empty() {
+            Ok(Some(config))
+        } else {
+            Err(problems)
+        }
     }
 
     /// Expands the configured tag with these values of [`LogConfig::TAG_FIELDS`]. Returns `None` if no tag is
@@ -135,21 +186,32 @@ impl Options {
         self.known.push(key);
         let text = self.remaining.remove(key)?;
         let value = parse(&text);
-        self.problems.extend(value.is_none().then(|| format!("log opt {key} '{text}' is invalid: {remedy}")));
+        self.problems.extend(
+            value
+                .is_none()
+                .then(|| format!("log opt {key} '{text}' is invalid: {remedy}")),
+        );
         value
     }
 
     fn sink(&mut self, driver: &str) -> Option<(LogFormat, LogAddress)> {
         match driver {
-            "journald" => Some((LogFormat::Journald, LogAddress::Unixgram("/run/systemd/journal/socket".to_owned()))),
+            "journald" => Some((
+                LogFormat::Journald,
+                LogAddress::Unixgram("/run/systemd/journal/socket".to_owned()),
+            )),
             "syslog" => {
                 let address = self.address("syslog-address", &["udp", "tcp", "unix", "unixgram"], 514);
                 let facility = self.take("syslog-facility", "use a facility such as daemon or local0", facility);
-                let header = self.take("syslog-format", "use rfc3164, rfc5424 or rfc5424micro", |text| match text {
-                    "rfc3164" => Some(SyslogHeader::Rfc3164),
-                    "rfc5424" | "rfc5424micro" => Some(SyslogHeader::Rfc5424),
-                    _ => None,
-                });
+                let header = self.take(
+                    "syslog-format",
+                    "use rfc3164, rfc5424 or rfc5424micro",
+                    |text| match text {
+                        "rfc3164" => Some(SyslogHeader::Rfc3164),
+                        "rfc5424" | "rfc5424micro" => Some(SyslogHeader::Rfc5424),
+                        _ => None,
+                    },
+                );
                 let (facility, header) = (facility.unwrap_or(DAEMON), header.unwrap_or(SyslogHeader::Local));
                 Some((
                     LogFormat::Syslog { facility, header },
@@ -163,7 +225,10 @@ impl Options {
             }
             "fluentd" => {
                 let address = self.address("fluentd-address", &["tcp", "unix"], 24224);
-                Some((LogFormat::Fluentd, address.unwrap_or(LogAddress::Tcp("127.0.0.1:24224".to_owned()))))
+                Some((
+                    LogFormat::Fluentd,
+                    address.unwrap_or(LogAddress::Tcp("127.0.0.1:24224".to_owned())),
+                ))
             }
             _ => None,
         }
@@ -171,20 +236,24 @@ impl Options {
 
     /// Parses an address option. The first of `schemes` is the default scheme, and `port` is the default port.
     fn address(&mut self, key: &'static str, schemes: &[&str], port: u16) -> Option<LogAddress> {
-        self.take(key, &format!("use SCHEME://ADDRESS, where SCHEME is one of {}", schemes.join(", ")), |text| {
-            let (scheme, address) = text.split_once("://").unwrap_or((schemes[0], text));
-            let host = || match address.rsplit_once(':').filter(|_| !address.ends_with(']')) {
-                Some((_, port)) => port.parse::<u16>().ok().map(|_| address.to_owned()),
-                None => Some(format!("{address}:{port}")),
-            };
-            match scheme {
-                _ if address.is_empty() || !schemes.contains(&scheme) => None,
-                "tcp" => host().map(LogAddress::Tcp),
-                "udp" => host().map(LogAddress::Udp),
-                "unix" => Some(LogAddress::Unix(address.to_owned())),
-                _ => Some(LogAddress::Unixgram(address.to_owned())),
-            }
-        })
+        self.take(
+            key,
+            &format!("use SCHEME://ADDRESS, where SCHEME is one of {}", schemes.join(", ")),
+            |text| {
+                let (scheme, address) = text.split_once("://").unwrap_or((schemes[0], text));
+                let host = || match address.rsplit_once(':').filter(|_| !address.ends_with(']')) {
+                    Some((_, port)) => port.parse::<u16>().ok().map(|_| address.to_owned()),
+                    None => Some(format!("{address}:{port}")),
+                };
+                match scheme {
+                    _ if address.is_empty() || !schemes.contains(&scheme) => None,
+                    "tcp" => host().map(LogAddress::Tcp),
+                    "udp" => host().map(LogAddress::Udp),
+                    "unix" => Some(LogAddress::Unix(address.to_owned())),
+                    _ => Some(LogAddress::Unixgram(address.to_owned())),
+                }
+            },
+        )
     }
 }
 
@@ -193,7 +262,9 @@ fn expand(tag: &str, values: [&str; 7]) -> Option<String> {
     let first = parts.next()?.to_owned();
     parts.try_fold(first, |text, part| {
         let (field, rest) = part.split_once("}}")?;
-        let index = LogConfig::TAG_FIELDS.iter().position(|known| field.trim().strip_prefix('.') == Some(known))?;
+        let index = LogConfig::TAG_FIELDS
+            .iter()
+            .position(|known| field.trim().strip_prefix('.') == Some(known))?;
         Some(text + values[index] + rest)
     })
 }
@@ -207,9 +278,15 @@ fn size(text: &str) -> Option<Option<u64>> {
 /// Parses a syslog facility name or number (RFC 5424, section 6.2.1).
 fn facility(text: &str) -> Option<u8> {
     let names = "kern user mail daemon auth syslog lpr news uucp cron authpriv ftp";
-    let named = names.split(' ').zip(0..).find_map(|(name, number)| (name == text).then_some(number));
+    let named = names
+        .split(' ')
+        .zip(0..)
+        .find_map(|(name, number)| (name == text).then_some(number));
     let local = || text.strip_prefix("local")?.parse::<u8>().ok()?.checked_add(16);
-    named.or_else(local).or_else(|| text.parse().ok()).filter(|number| *number < 24)
+    named
+        .or_else(local)
+        .or_else(|| text.parse().ok())
+        .filter(|number| *number < 24)
 }
 
 const DAEMON: u8 = 3;
@@ -236,23 +313,44 @@ mod tests {
     use super::*;
 
     fn parse(name: &str, options: &[(&str, &str)]) -> Result<LogConfig, Vec<String>> {
-        let options = options.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
-        LogConfig::parse(&LogDriver { name: name.to_owned(), options }).map(Option::unwrap)
+        let options = options
+            .iter()
+            .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()))
+            .collect();
+        LogConfig::parse(&LogDriver {
+            name: name.to_owned(),
+            options,
+        })
+        .map(Option::unwrap)
     }
 
     #[test]
     fn a_plugin_validates_its_own_options() {
-        let options = [("loki-url", "http://far"), ("tag", "{{.Other}}"), ("max-file", "x"), ("cache-max-file", "2")];
+        let options = [
+            ("loki-url", "http://far"),
+            ("tag", "{{.Other}}"),
+            ("max-file", "x"),
+            ("cache-max-file", "2"),
+        ];
         let config = parse("grafana/loki:3", &options).unwrap();
         assert_eq!((config.files, config.sink), (2, None));
         for name in ["splunk", "a b", "../a"] {
-            assert!(parse(name, &[]).unwrap_err()[0].starts_with("unsupported log driver"), "{name}");
+            assert!(
+                parse(name, &[]).unwrap_err()[0].starts_with("unsupported log driver"),
+                "{name}"
+            );
         }
     }
 
     #[test]
     fn parses_sizes_like_docker() {
-        for (text, bytes) in [("10m", 10 << 20), ("512K", 512 << 10), ("1g", 1 << 30), ("1gb", 1 << 30), ("77", 77)] {
+        for (text, bytes) in [
+            ("10m", 10 << 20),
+            ("512K", 512 << 10),
+            ("1g", 1 << 30),
+            ("1gb", 1 << 30),
+            ("77", 77),
+        ] {
             assert_eq!(size(text), Some(Some(bytes)), "{text}");
         }
         for text in ["", "m", "-1m", "1x", "0", "99999999999g"] {
@@ -262,13 +360,28 @@ mod tests {
 
     #[test]
     fn parses_options_and_reports_all_errors() {
-        let options = [("syslog-address", "tcp://[::1]"), ("syslog-facility", "local1"), ("tag", "a/{{ .Name }}.")];
+        let options = [
+            ("syslog-address", "tcp://[::1]"),
+            ("syslog-facility", "local1"),
+            ("tag", "a/{{ .Name }}."),
+        ];
         let config = parse("syslog", &options).unwrap();
         assert_eq!(config.tag(LogConfig::TAG_FIELDS).unwrap(), "a/Name.");
-        let format = LogFormat::Syslog { facility: 17, header: SyslogHeader::Local };
-        assert_eq!((config.sink, config.files), (Some((format, LogAddress::Tcp("[::1]:514".to_owned()))), 5));
+        let format = LogFormat::Syslog {
+            facility: 17,
+            header: SyslogHeader::Local,
+        };
+        assert_eq!(
+            (config.sink, config.files),
+            (Some((format, LogAddress::Tcp("[::1]:514".to_owned()))), 5)
+        );
         assert_eq!(parse("", &[("mode", "non-blocking")]).unwrap().file_bytes, None);
-        assert_eq!(parse("gelf", &[("tag", "{{.Nam}}"), ("colour", "red")]).unwrap_err().len(), 3);
+        assert_eq!(
+            parse("gelf", &[("tag", "{{.Nam}}"), ("colour", "red")])
+                .unwrap_err()
+                .len(),
+            3
+        );
         assert!(
             parse("syslog", &[("syslog-address", "tcp+tls://far")]).is_err(),
             "TLS must not fall back to plaintext"

@@ -29,7 +29,10 @@ impl Timestamp {
 impl std::ops::Add<Duration> for Timestamp {
     type Output = Timestamp;
     fn add(self, after: Duration) -> Timestamp {
-        Timestamp(self.0.saturating_add(i64::try_from(after.as_nanos()).unwrap_or(i64::MAX)))
+        Timestamp(
+            self.0
+                .saturating_add(i64::try_from(after.as_nanos()).unwrap_or(i64::MAX)),
+        )
     }
 }
 

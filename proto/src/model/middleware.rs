@@ -31,7 +31,12 @@ impl Middleware {
     /// Returns whether a proxy that ignores all of it still lets nothing through that it should not.
     #[must_use]
     pub fn is_optional(&self) -> bool {
-        Self { compress: false, timeout: None, error_page: None, ..self.clone() } == Self::default()
+        Self {
+            compress: false,
+            timeout: None,
+            error_page: None,
+            ..self.clone()
+        } == Self::default()
     }
 }
 

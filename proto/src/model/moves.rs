@@ -104,7 +104,9 @@ impl MoveSubject {
     /// Returns whether the subject is a group that has this service.
     #[must_use]
     pub fn has_member(&self, service_name: &str) -> bool {
-        self.members().iter().any(|member| member.eq_ignore_ascii_case(service_name))
+        self.members()
+            .iter()
+            .any(|member| member.eq_ignore_ascii_case(service_name))
     }
 
     /// Returns whether the task's slot moves. A one-off task has the name of its service, so it belongs to that group.
@@ -119,7 +121,9 @@ impl fmt::Display for MoveSubject {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Container { name, .. } => write!(out, "container {name}"),
-            Self::Task { service_name, members, .. } if !members.is_empty() => {
+            Self::Task {
+                service_name, members, ..
+            } if !members.is_empty() => {
                 write!(out, "the group of {service_name}")
             }
             Self::Task { service_name, slot, .. } => write!(out, "task {service_name}.{slot}"),

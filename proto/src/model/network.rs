@@ -95,7 +95,9 @@ impl NetworkSpec {
     /// Returns whether each node creates its instance of this network from this spec, without a config-only network.
     #[must_use]
     pub fn configures_each_host(&self) -> bool {
-        self.per_host.as_ref().is_some_and(|per_host| per_host.configuration.is_empty())
+        self.per_host
+            .as_ref()
+            .is_some_and(|per_host| per_host.configuration.is_empty())
     }
 
     /// Returns Docker's name for the network's driver.
@@ -132,18 +134,28 @@ pub enum LocalDriver {
 }
 
 impl LocalDriver {
-    const NAMES: [(Self, &str); 3] = [(Self::Bridge, "bridge"), (Self::Macvlan, "macvlan"), (Self::Ipvlan, "ipvlan")];
+    const NAMES: [(Self, &str); 3] = [
+        (Self::Bridge, "bridge"),
+        (Self::Macvlan, "macvlan"),
+        (Self::Ipvlan, "ipvlan"),
+    ];
 
     /// Returns Docker's name for the driver.
     #[must_use]
     pub fn name(self) -> &'static str {
-        Self::NAMES.iter().find(|(driver, _)| *driver == self).map_or("", |(_, name)| name)
+        Self::NAMES
+            .iter()
+            .find(|(driver, _)| *driver == self)
+            .map_or("", |(_, name)| name)
     }
 
     /// Looks up a driver by Docker's name for it.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
-        Self::NAMES.iter().find(|(_, known)| *known == name).map(|(driver, _)| *driver)
+        Self::NAMES
+            .iter()
+            .find(|(_, known)| *known == name)
+            .map(|(driver, _)| *driver)
     }
 }
 
@@ -166,7 +178,12 @@ impl Listening {
     /// Returns whether the task may accept connections in the given family.
     #[must_use]
     pub fn accepts(self, ipv4: bool) -> bool {
-        self.0 != Some(if ipv4 { AddressFamilies::Ipv6 } else { AddressFamilies::Ipv4 })
+        self.0
+            != Some(if ipv4 {
+                AddressFamilies::Ipv6
+            } else {
+                AddressFamilies::Ipv4
+            })
     }
 
     /// Returns the display name of the only family on which the task listens, or `None` if it is both or unknown.
@@ -223,7 +240,10 @@ impl IpamConfig {
     /// Returns the gateway that one of `configs` sets for `subnet`, or else the subnet's first address.
     #[must_use]
     pub fn gateway_of(configs: &[Self], subnet: Cidr) -> Option<IpAddr> {
-        let configured = configs.iter().find(|config| config.subnet == subnet).and_then(|config| config.gateway);
+        let configured = configs
+            .iter()
+            .find(|config| config.subnet == subnet)
+            .and_then(|config| config.gateway);
         configured.or_else(|| subnet.address_from_bits(subnet.bounds().0 + 1))
     }
 }

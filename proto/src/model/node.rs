@@ -40,7 +40,9 @@ pub struct Node {
 impl Node {
     /// Returns the network and allocated address of each attachment.
     pub fn attachment_addresses(&self) -> impl Iterator<Item = (NetworkId, Cidr)> {
-        self.attachments.values().filter_map(|attachment| Some((attachment.spec.network, attachment.address()?)))
+        self.attachments
+            .values()
+            .filter_map(|attachment| Some((attachment.spec.network, attachment.address()?)))
     }
 }
 
@@ -182,13 +184,18 @@ impl NodeDescription {
     /// Returns whether the node has a driver of a kind such as `Volume`.
     #[must_use]
     pub fn has_plugin(&self, kind: &str, name: &str) -> bool {
-        self.plugins.iter().any(|plugin| plugin.kind == kind && is_same_plugin(&plugin.name, name))
+        self.plugins
+            .iter()
+            .any(|plugin| plugin.kind == kind && is_same_plugin(&plugin.name, name))
     }
 
     /// Returns what a CSI plugin has reported about the node.
     #[must_use]
     pub fn csi_node(&self, driver: &str) -> Option<&CsiNode> {
-        self.csi.iter().find(|(name, _)| is_same_plugin(name, driver)).map(|(_, node)| node)
+        self.csi
+            .iter()
+            .find(|(name, _)| is_same_plugin(name, driver))
+            .map(|(_, node)| node)
     }
 }
 

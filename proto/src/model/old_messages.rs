@@ -58,16 +58,44 @@ mod tests {
     fn a_task_s_message_counts_only_without_a_stored_reason() {
         let several = "no suitable node (missing plugin on 2 nodes; insufficient resources on 1 node): max replicas";
         for (state, message, error, expected) in [
-            (TaskState::New, "", "network a has no free address", Some(TaskReason::Address)),
+            (
+                TaskState::New,
+                "",
+                "network a has no free address",
+                Some(TaskReason::Address),
+            ),
             (TaskState::Pending, "", several, Some(TaskReason::Plugin)),
-            (TaskState::Pending, "", "its volume a is on b, which is down", Some(TaskReason::LocalVolume)),
-            (TaskState::Pending, "", "no suitable node", Some(TaskReason::NodeUnavailable)),
-            (TaskState::Running, "", "assigned node no longer meets constraints", Some(TaskReason::Evicted)),
-            (TaskState::Shutdown, "stopped to move its volumes", "", Some(TaskReason::Moved)),
+            (
+                TaskState::Pending,
+                "",
+                "its volume a is on b, which is down",
+                Some(TaskReason::LocalVolume),
+            ),
+            (
+                TaskState::Pending,
+                "",
+                "no suitable node",
+                Some(TaskReason::NodeUnavailable),
+            ),
+            (
+                TaskState::Running,
+                "",
+                "assigned node no longer meets constraints",
+                Some(TaskReason::Evicted),
+            ),
+            (
+                TaskState::Shutdown,
+                "stopped to move its volumes",
+                "",
+                Some(TaskReason::Moved),
+            ),
             (TaskState::Pending, "", "", None),
             (TaskState::Failed, "", "its volume is full", None),
         ] {
-            let mut status = TaskStatus { error: error.to_owned(), ..TaskStatus::new(state, message, Timestamp(0)) };
+            let mut status = TaskStatus {
+                error: error.to_owned(),
+                ..TaskStatus::new(state, message, Timestamp(0))
+            };
             assert_eq!(status.reason(), expected, "{message}{error}");
             status.stored_reason = Some(TaskReason::HostPort);
             assert_eq!(status.reason(), Some(TaskReason::HostPort));
@@ -78,10 +106,22 @@ mod tests {
     fn an_update_s_message_counts_only_without_a_stored_cause() {
         let status = |message| UpdateStatus::new(UpdateState::RollbackStarted, message, Timestamp(0));
         let old = status("rollback completed: update rolled back due to failure; host2 is unreachable");
-        assert_eq!(old.cause(), Some(UpdateCause::new(UpdateReason::Failed, "update rolled back due to failure")));
+        assert_eq!(
+            old.cause(),
+            Some(UpdateCause::new(
+                UpdateReason::Failed,
+                "update rolled back due to failure"
+            ))
+        );
         assert_eq!(status("manually requested rollback").cause(), None);
         let reworded = status("undone; see the logs").caused_by(UpdateReason::CanaryFailed);
-        assert_eq!(reworded.cause(), Some(UpdateCause { reason: UpdateReason::CanaryFailed, text: "undone".into() }));
+        assert_eq!(
+            reworded.cause(),
+            Some(UpdateCause {
+                reason: UpdateReason::CanaryFailed,
+                text: "undone".into()
+            })
+        );
     }
 
     #[test]

@@ -34,7 +34,9 @@ impl PeerTable {
 
     /// Iterates over all entries, ordered by network and then by node.
     pub fn iter(&self) -> impl Iterator<Item = ((NetworkId, &NodeId), &Arc<PeerEndpoints>)> {
-        self.0.iter().flat_map(|(network, peers)| peers.iter().map(|(node, peer)| ((*network, node), peer)))
+        self.0
+            .iter()
+            .flat_map(|(network, peers)| peers.iter().map(|(node, peer)| ((*network, node), peer)))
     }
 
     /// Sets a node's endpoints on a network.
@@ -63,7 +65,10 @@ impl From<Entries> for PeerTable {
 
 impl From<PeerTable> for Entries {
     fn from(table: PeerTable) -> Self {
-        table.iter().map(|((network, node), peer)| ((network, *node), Arc::clone(peer))).collect()
+        table
+            .iter()
+            .map(|((network, node), peer)| ((network, *node), Arc::clone(peer)))
+            .collect()
     }
 }
 
@@ -84,7 +89,9 @@ mod tests {
             keeps_tunnel: false,
             standalone_names: BTreeMap::new(),
         });
-        let entries: Entries = [key(1, 1), key(1, 2), key(2, 1)].map(|key| (key, Arc::clone(&peer))).into();
+        let entries: Entries = [key(1, 1), key(1, 2), key(2, 1)]
+            .map(|key| (key, Arc::clone(&peer)))
+            .into();
         let mut table = PeerTable::from(entries.clone());
         assert_eq!(encode(&table).unwrap(), encode(&entries).unwrap());
         assert_eq!(decode::<PeerTable>(&encode(&table).unwrap()).unwrap(), table);

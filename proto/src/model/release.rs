@@ -245,8 +245,15 @@ impl ServiceSpec {
                 _ => return Err(LabelError::malformed(DEPENDS_ON, entry)),
             };
             let prefix = self.stack().map(|stack| format!("{stack}_")).unwrap_or_default();
-            Ok((format!("{prefix}{}", name.strip_prefix(&prefix).unwrap_or(name)), condition))
+            Ok((
+                format!("{prefix}{}", name.strip_prefix(&prefix).unwrap_or(name)),
+                condition,
+            ))
         };
-        label::entries(&self.labels, DEPENDS_ON).into_iter().filter(|entry| !entry.is_empty()).map(parse).collect()
+        label::entries(&self.labels, DEPENDS_ON)
+            .into_iter()
+            .filter(|entry| !entry.is_empty())
+            .map(parse)
+            .collect()
     }
 }

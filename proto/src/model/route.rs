@@ -11,8 +11,16 @@ use shoal_syntax::label::{self, LabelError, ROUTE};
 use super::{Cidr, HostPause, Labels, LogDriver, Middleware};
 
 /// The domains in which no public CA signs names.
-pub const PRIVATE_DOMAINS: [&str; 8] =
-    ["localhost", "internal", "local", "lan", "home.arpa", "test", "example", "invalid"];
+pub const PRIVATE_DOMAINS: [&str; 8] = [
+    "localhost",
+    "internal",
+    "local",
+    "lan",
+    "home.arpa",
+    "test",
+    "example",
+    "invalid",
+];
 
 /// A host and a path prefix whose HTTP requests the proxy sends to a service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -119,13 +127,19 @@ impl Route {
         if !is_plain_path(path) {
             return Err("the path is a plain prefix such as /api, without patterns, escapes or dot segments");
         }
-        Ok(Self { host, path: path.trim_end_matches('/').to_owned(), port, is_tls: plain.is_none() })
+        Ok(Self {
+            host,
+            path: path.trim_end_matches('/').to_owned(),
+            port,
+            is_tls: plain.is_none(),
+        })
     }
 
     /// Returns whether the route's prefix matches whole segments of a normalized path.
     #[must_use]
     pub fn matches(&self, path: &str) -> bool {
-        path.strip_prefix(&self.path).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+        path.strip_prefix(&self.path)
+            .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     }
 
     /// Returns the wildcard that covers a host.
@@ -137,16 +151,23 @@ impl Route {
 
 impl fmt::Display for Route {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{}://{}{}", if self.is_tls { "https" } else { "http" }, self.host, self.path)
+        write!(
+            out,
+            "{}://{}{}",
+            if self.is_tls { "https" } else { "http" },
+            self.host,
+            self.path
+        )
     }
 }
 
 impl RouteSpec {
     /// Returns the labels that concern routes.
     pub fn labels(labels: &Labels) -> impl Iterator<Item = (&String, &String)> {
-        labels
-            .iter()
-            .filter(|(key, _)| key.strip_prefix(ROUTE).is_some_and(|rest| rest.is_empty() || rest.starts_with('.')))
+        labels.iter().filter(|(key, _)| {
+            key.strip_prefix(ROUTE)
+                .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+        })
     }
 
     /// Returns whether the proxy redirects every request for one of these routes.
@@ -154,7 +175,10 @@ impl RouteSpec {
     pub fn only_redirects(&self, route: &Route) -> bool {
         let is_other_host = |target: &String| *target != route.host && !route.host.starts_with('*');
         self.redirect.as_ref().is_some_and(is_other_host)
-            || self.middleware.as_ref().is_some_and(|middleware| middleware.redirect_to.is_some())
+            || self
+                .middleware
+                .as_ref()
+                .is_some_and(|middleware| middleware.redirect_to.is_some())
     }
 }
 
@@ -183,13 +207,19 @@ impl ProxySettings {
         let settings = Self {
             http_port: label::port(labels, label::PROXY_HTTP_PORT)?.unwrap_or(default.http_port),
             https_port: label::port(labels, label::PROXY_HTTPS_PORT)?.unwrap_or(default.https_port),
-            nodes: label::list(labels, label::PROXY_NODES)?.into_iter().map(str::to_owned).collect(),
+            nodes: label::list(labels, label::PROXY_NODES)?
+                .into_iter()
+                .map(str::to_owned)
+                .collect(),
             trusted: subnets(labels, label::PROXY_TRUSTED)?,
             proxy_protocol: label::boolean(labels, label::PROXY_PROTOCOL)?.unwrap_or(false),
             ..default
         };
         if settings.http_port == settings.https_port {
-            let problem = format!("HTTP and HTTPS both have the port {}: change one of them", settings.http_port);
+            let problem = format!(
+                "HTTP and HTTPS both have the port {}: change one of them",
+                settings.http_port
+            );
             return Err(LabelError::new(label::PROXY_HTTPS_PORT, &problem));
         }
         if settings.proxy_protocol && settings.trusted.is_empty() {

@@ -58,14 +58,20 @@ impl Options {
     }
 
     pub(super) fn apply(&mut self, labels: &Labels, key: &str) -> Result<(), LabelError> {
-        let Some(option) = RouteOption::parse(key) else { return Ok(()) };
+        let Some(option) = RouteOption::parse(key) else {
+            return Ok(());
+        };
         let value = &labels[key];
         // The readers return `None` for a label that is not set.
         let unset = Labels::new();
         let labels = if is_off(&option, value) { &unset } else { labels };
         let is_on = || label::boolean(labels, key).map(Option::unwrap_or_default);
         let name = || label::exact(labels, key, |name| (!name.is_empty()).then(|| name.to_owned()));
-        let host = || label::exact(labels, key, |host| is_host_name(host).then(|| host.to_ascii_lowercase()));
+        let host = || {
+            label::exact(labels, key, |host| {
+                is_host_name(host).then(|| host.to_ascii_lowercase())
+            })
+        };
         let Self { spec, middleware, .. } = self;
         match option.row.key {
             label::ROUTE_ALLOW => spec.allow = subnets(labels, key)?,
@@ -112,13 +118,20 @@ impl Options {
             }
         };
         let middleware = (middleware != Middleware::default()).then(|| Box::new(middleware));
-        Ok(RouteSpec { routes, middleware, ..self.spec })
+        Ok(RouteSpec {
+            routes,
+            middleware,
+            ..self.spec
+        })
     }
 }
 
 fn header_name(key: &str, name: &str) -> Result<String, LabelError> {
     let lower = name.to_ascii_lowercase();
-    let problem = if name.is_empty() || !name.bytes().all(|byte| is_unreserved(byte) || b"!#$%&'*+^`|".contains(&byte))
+    let problem = if name.is_empty()
+        || !name
+            .bytes()
+            .all(|byte| is_unreserved(byte) || b"!#$%&'*+^`|".contains(&byte))
     {
         "is not a header's name: use letters, digits and hyphens"
     } else if RESERVED_HEADERS.contains(&lower.replace('_', "-").as_str()) {
@@ -134,10 +147,18 @@ fn header(key: &str, name: &str, value: &str) -> Result<(String, String), LabelE
     // A folded value in YAML ends with a line break.
     let text = value.trim();
     if text.contains(char::is_control) {
-        return Err(LabelError::invalid(key, value, "write one line without control characters"));
+        return Err(LabelError::invalid(
+            key,
+            value,
+            "write one line without control characters",
+        ));
     }
     if name == "host" && !is_authority(text) {
-        return Err(LabelError::invalid(key, value, "use HOST or HOST:PORT, because every request needs one"));
+        return Err(LabelError::invalid(
+            key,
+            value,
+            "use HOST or HOST:PORT, because every request needs one",
+        ));
     }
     Ok((name, text.to_owned()))
 }
@@ -146,7 +167,11 @@ fn identity_headers(labels: &Labels, key: &str) -> Result<Vec<String>, LabelErro
     let parse = |name: &str| {
         let own = ["host", "x-forwarded-for", "x-forwarded-host", "x-forwarded-proto"];
         if own.contains(&name.to_ascii_lowercase().replace(['_', '.'], "-").as_str()) {
-            return Err(LabelError::invalid(key, name, "the proxy sets this header: remove it from the list"));
+            return Err(LabelError::invalid(
+                key,
+                name,
+                "the proxy sets this header: remove it from the list",
+            ));
         }
         header_name(key, name)
     };
@@ -169,7 +194,8 @@ fn count(text: &str) -> Option<u32> {
 
 /// Returns whether the text can follow the authority of a URL.
 fn is_url_tail(text: &str) -> bool {
-    text.bytes().all(|byte| is_unreserved(byte) || b"/?#%&=:@+,;!$'()".contains(&byte))
+    text.bytes()
+        .all(|byte| is_unreserved(byte) || b"/?#%&=:@+,;!$'()".contains(&byte))
 }
 
 fn split_at_path(text: &str) -> (&str, &str) {
@@ -183,22 +209,35 @@ fn forward_auth(text: &str) -> Option<ForwardAuth> {
         return None;
     }
     let target = if target.is_empty() { "/" } else { target };
-    Some(ForwardAuth { service: service.to_owned(), port: parse_port(port)?, target: target.to_owned() })
+    Some(ForwardAuth {
+        service: service.to_owned(),
+        port: parse_port(port)?,
+        target: target.to_owned(),
+    })
 }
 
 fn rate_limit(text: &str) -> Option<RateLimit> {
     let (requests, period) = text.split_once('/')?;
     let requests = count(requests)?;
     let period = label::duration_in(&(Duration::from_millis(1)..=Duration::from_hours(24)), period)?;
-    Some(RateLimit { requests, period, burst: requests })
+    Some(RateLimit {
+        requests,
+        period,
+        burst: requests,
+    })
 }
 
 fn redirect(text: &str) -> Option<Redirect> {
     let (status, target) = text.split_once(' ').unwrap_or(("302", text));
-    let status = status.parse().ok().filter(|status| matches!(status, 301..=303 | 307 | 308))?;
+    let status = status
+        .parse()
+        .ok()
+        .filter(|status| matches!(status, 301..=303 | 307 | 308))?;
     let target = target.trim_start();
     let keeps_path = target.ends_with("/*");
-    let location = target.strip_suffix("/*").map_or(target, |rest| rest.trim_end_matches('/'));
+    let location = target
+        .strip_suffix("/*")
+        .map_or(target, |rest| rest.trim_end_matches('/'));
     let is_valid = match location.strip_prefix("https://").or(location.strip_prefix("http://")) {
         Some(rest) => {
             let (authority, tail) = split_at_path(rest);
@@ -210,7 +249,11 @@ fn redirect(text: &str) -> Option<Redirect> {
     if !is_valid || (keeps_path && location.contains(['?', '#'])) {
         return None;
     }
-    Some(Redirect { status, location: location.to_owned(), keeps_path })
+    Some(Redirect {
+        status,
+        location: location.to_owned(),
+        keeps_path,
+    })
 }
 
 fn prefix(text: &str) -> Option<String> {

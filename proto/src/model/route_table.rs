@@ -92,20 +92,33 @@ pub struct HostRecord {
 impl RouteTable {
     #[must_use]
     pub fn settings(&self) -> Option<&Arc<ProxySettings>> {
-        if let RouteRecord::Settings(settings) = self.0.get(&RouteKey::Settings)? { Some(settings) } else { None }
+        if let RouteRecord::Settings(settings) = self.0.get(&RouteKey::Settings)? {
+            Some(settings)
+        } else {
+            None
+        }
     }
 
     #[must_use]
     pub fn routes_to(&self, service: ServiceId, task: TaskId) -> bool {
-        let Some(RouteRecord::Service(record)) = self.0.get(&RouteKey::Service(service)) else { return false };
+        let Some(RouteRecord::Service(record)) = self.0.get(&RouteKey::Service(service)) else {
+            return false;
+        };
         record.backends.contains_key(&task)
-            || record.canary.as_ref().is_some_and(|canary| canary.backends.contains_key(&task))
+            || record
+                .canary
+                .as_ref()
+                .is_some_and(|canary| canary.backends.contains_key(&task))
     }
 
     pub fn services(&self) -> impl Iterator<Item = &Arc<ServiceRecord>> {
-        self.0
-            .values()
-            .filter_map(|record| if let RouteRecord::Service(service) = record { Some(service) } else { None })
+        self.0.values().filter_map(|record| {
+            if let RouteRecord::Service(service) = record {
+                Some(service)
+            } else {
+                None
+            }
+        })
     }
 
     pub fn apply(&mut self, diff: RouteDiff) {
@@ -120,7 +133,14 @@ impl RouteTable {
     #[must_use]
     pub fn difference(&self, newer: &Self) -> RouteDiff {
         let changed = newer.0.iter().filter(|(key, record)| self.0.get(key) != Some(record));
-        let removed = self.0.keys().filter(|key| !newer.0.contains_key(key)).map(|key| (key.clone(), None));
-        changed.map(|(key, record)| (key.clone(), Some(record.clone()))).chain(removed).collect()
+        let removed = self
+            .0
+            .keys()
+            .filter(|key| !newer.0.contains_key(key))
+            .map(|key| (key.clone(), None));
+        changed
+            .map(|(key, record)| (key.clone(), Some(record.clone())))
+            .chain(removed)
+            .collect()
     }
 }

@@ -96,9 +96,15 @@ impl SecretOrConfigRef {
     /// following links, and cannot lead above the container's root.
     #[must_use]
     pub fn path(&self) -> Option<String> {
-        let SecretOrConfigTarget::File(file) = &self.target else { return None };
+        let SecretOrConfigTarget::File(file) = &self.target else {
+            return None;
+        };
         let is_in_secrets = self.kind == SecretOrConfigKind::Secret && !file.name.starts_with('/');
-        let mut segments = if is_in_secrets { vec!["run", "secrets"] } else { Vec::new() };
+        let mut segments = if is_in_secrets {
+            vec!["run", "secrets"]
+        } else {
+            Vec::new()
+        };
         for segment in file.name.split('/') {
             match segment {
                 "" | "." => {}
@@ -210,7 +216,11 @@ mod tests {
     #[test]
     fn data_is_encoded_and_never_printed() {
         let data = SensitiveBytes::from(vec![0, 200, b'p', b'w']);
-        let spec = SecretOrConfigSpec { name: "s".to_owned(), data, ..SecretOrConfigSpec::default() };
+        let spec = SecretOrConfigSpec {
+            name: "s".to_owned(),
+            data,
+            ..SecretOrConfigSpec::default()
+        };
         let bytes = codec::encode(&spec).unwrap();
         assert_eq!(codec::decode::<SecretOrConfigSpec>(&bytes).unwrap(), spec);
         let debug = format!("{spec:?}");
@@ -223,7 +233,12 @@ mod tests {
             kind,
             id: SecretOrConfigId::from_random(1),
             name: "n".to_owned(),
-            target: SecretOrConfigTarget::File(FileTarget { name: name.to_owned(), uid: 0, gid: 0, mode: 0o444 }),
+            target: SecretOrConfigTarget::File(FileTarget {
+                name: name.to_owned(),
+                uid: 0,
+                gid: 0,
+                mode: 0o444,
+            }),
         };
         let path = |kind, name| reference(kind, name).path().unwrap();
         assert_eq!(path(SecretOrConfigKind::Secret, "db"), "/run/secrets/db");
@@ -231,8 +246,10 @@ mod tests {
         assert_eq!(path(SecretOrConfigKind::Config, "etc/web.conf"), "/etc/web.conf");
         assert_eq!(path(SecretOrConfigKind::Secret, "../keys/./db"), "/run/keys/db");
         assert_eq!(path(SecretOrConfigKind::Secret, "../../../../etc//db"), "/etc/db");
-        let runtime =
-            SecretOrConfigRef { target: SecretOrConfigTarget::Runtime, ..reference(SecretOrConfigKind::Config, "x") };
+        let runtime = SecretOrConfigRef {
+            target: SecretOrConfigTarget::Runtime,
+            ..reference(SecretOrConfigKind::Config, "x")
+        };
         assert_eq!(runtime.path(), None);
     }
 }

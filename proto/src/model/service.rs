@@ -51,7 +51,11 @@ impl Service {
     /// Returns the spec that a slot should run, and its version.
     #[must_use]
     pub fn slot_spec(&self, slot: u64) -> (&ServiceSpec, Version) {
-        if self.is_canary_slot(slot) { (&self.spec, self.spec_version) } else { self.stable_spec() }
+        if self.is_canary_slot(slot) {
+            (&self.spec, self.spec_version)
+        } else {
+            self.stable_spec()
+        }
     }
 
     /// Returns the newest spec that is not a canary, and its version.
@@ -71,12 +75,18 @@ impl Service {
     /// Returns the spec's mode, with the current number of replicas if the service is autoscaled.
     #[must_use]
     pub fn mode(&self) -> ServiceMode {
-        self.scale.as_ref().map_or(self.spec.mode.clone(), |scale| ServiceMode::Replicated { replicas: scale.replicas })
+        self.scale
+            .as_ref()
+            .map_or(self.spec.mode.clone(), |scale| ServiceMode::Replicated {
+                replicas: scale.replicas,
+            })
     }
 
     #[must_use]
     pub fn autoscale(&self) -> Option<AutoscaleSettings> {
-        self.scale.as_ref().and_then(|_| AutoscaleSettings::from_labels(&self.spec.labels).ok()?)
+        self.scale
+            .as_ref()
+            .and_then(|_| AutoscaleSettings::from_labels(&self.spec.labels).ok()?)
     }
 
     #[must_use]
@@ -96,7 +106,11 @@ impl Service {
 
     /// Returns a job's active iterations: the latest one or, for a cron job, those of the unfinished runs.
     pub fn active_iterations(&self) -> impl Iterator<Item = Version> {
-        let runs = self.cron_state.iter().flat_map(|cron_state| &cron_state.runs).filter(|run| run.end.is_none());
+        let runs = self
+            .cron_state
+            .iter()
+            .flat_map(|cron_state| &cron_state.runs)
+            .filter(|run| run.end.is_none());
         let only = self.job_iteration.filter(|_| self.cron_state.is_none());
         only.into_iter().chain(runs.map(|run| run.iteration))
     }
@@ -117,7 +131,11 @@ impl Service {
     /// Like [`Self::is_updating`], but not while a canary awaits its verdict, which can take weeks on a quiet site.
     #[must_use]
     pub fn is_changing_tasks(&self) -> bool {
-        self.is_updating() && self.canary.as_ref().is_none_or(|canary| canary.stage == super::CanaryStage::Starting)
+        self.is_updating()
+            && self
+                .canary
+                .as_ref()
+                .is_none_or(|canary| canary.stage == super::CanaryStage::Starting)
     }
 }
 
@@ -154,7 +172,10 @@ pub enum ServiceMode {
     /// Runs one task on every eligible node.
     Global,
     /// Runs a fixed number of tasks to successful completion.
-    ReplicatedJob { max_concurrent: u64, total_completions: u64 },
+    ReplicatedJob {
+        max_concurrent: u64,
+        total_completions: u64,
+    },
     /// Runs one task on every eligible node to successful completion.
     GlobalJob,
 }
@@ -169,7 +190,11 @@ impl ServiceMode {
     /// Returns `None` unless the mode is `Replicated`.
     #[must_use]
     pub fn replicas(&self) -> Option<u64> {
-        if let Self::Replicated { replicas } = self { Some(*replicas) } else { None }
+        if let Self::Replicated { replicas } = self {
+            Some(*replicas)
+        } else {
+            None
+        }
     }
 
     /// Returns whether tasks run to completion.
@@ -244,7 +269,10 @@ impl Resources {
     /// Returns the number of reserved units of each kind of generic resource, including the named ones.
     pub fn generic_counts(&self) -> impl Iterator<Item = (&String, u64)> {
         let named = |kind: &String| self.named_generic.get(kind).map_or(0, |names| names.len() as u64);
-        let only_named = self.named_generic.keys().filter(|kind| !self.generic.contains_key(*kind));
+        let only_named = self
+            .named_generic
+            .keys()
+            .filter(|kind| !self.generic.contains_key(*kind));
         let counted = self.generic.iter().map(|(kind, count)| (kind, *count));
         let all = counted.chain(only_named.map(|kind| (kind, 0)));
         all.map(move |(kind, count)| (kind, count.saturating_add(named(kind))))
@@ -405,7 +433,10 @@ pub struct UpdateCause {
 impl UpdateCause {
     pub(super) fn new(reason: UpdateReason, message: &str) -> Self {
         let first_clause = message.split(';').next().unwrap_or_default();
-        Self { reason, text: first_clause.to_owned() }
+        Self {
+            reason,
+            text: first_clause.to_owned(),
+        }
     }
 }
 
@@ -430,13 +461,18 @@ impl UpdateStatus {
     /// Records the reason, with the first clause of the message, as the cause.
     #[must_use]
     pub fn caused_by(self, reason: UpdateReason) -> Self {
-        Self { stored_cause: Some(UpdateCause::new(reason, &self.message)), ..self }
+        Self {
+            stored_cause: Some(UpdateCause::new(reason, &self.message)),
+            ..self
+        }
     }
 
     /// Returns why the update was rolled back or promoted, also if an older manager wrote the status.
     #[must_use]
     pub fn cause(&self) -> Option<UpdateCause> {
-        self.stored_cause.clone().or_else(|| old_messages::update_cause(&self.message))
+        self.stored_cause
+            .clone()
+            .or_else(|| old_messages::update_cause(&self.message))
     }
 
     /// Returns the message, followed by the reason why a new task is pending, if any.

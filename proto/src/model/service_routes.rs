@@ -52,13 +52,21 @@ impl<'a> Selectors<'a> {
     fn parse(labels: &'a Labels) -> Result<Self, LabelError> {
         let mut all = Self::default();
         for key in labels.keys() {
-            let Some(option) = RouteOption::parse(key) else { continue };
+            let Some(option) = RouteOption::parse(key) else {
+                continue;
+            };
             let selector = option.selector.map(Selector::parse).unwrap_or_default();
             if option.row.key == label::ROUTE_CERTIFICATE && selector.path.is_some() {
-                return Err(LabelError::new(key, "a certificate is for a whole host: remove the path"));
+                return Err(LabelError::new(
+                    key,
+                    "a certificate is for a whole host: remove the path",
+                ));
             }
             if let Some(other) = all.0.entry(selector).or_default().insert(option_name(key), key) {
-                return Err(LabelError::new(key, &format!("it is the same option as {other:?}: remove one of them")));
+                return Err(LabelError::new(
+                    key,
+                    &format!("it is the same option as {other:?}: remove one of them"),
+                ));
             }
         }
         Ok(all)
@@ -69,7 +77,10 @@ impl<'a> Selectors<'a> {
         let mut keys = Vec::new();
         for path in [None, Some(&route.path)] {
             for host in [None, Some(&route.host)] {
-                let selected = self.0.get(&Selector { host: host.cloned(), path: path.cloned() });
+                let selected = self.0.get(&Selector {
+                    host: host.cloned(),
+                    path: path.cloned(),
+                });
                 keys.extend(selected.into_iter().flat_map(|options| options.values().copied()));
             }
         }
@@ -80,7 +91,9 @@ impl<'a> Selectors<'a> {
 /// Returns the key without its prefix and selector, in lower case.
 fn option_name(key: &str) -> String {
     let name = key.split_once('@').map_or(key, |(name, _)| name);
-    name.strip_prefix(ROUTE_OPTION_PREFIX).unwrap_or(name).to_ascii_lowercase()
+    name.strip_prefix(ROUTE_OPTION_PREFIX)
+        .unwrap_or(name)
+        .to_ascii_lowercase()
 }
 
 fn check_size(labels: &Labels) -> Result<(), LabelError> {
@@ -121,7 +134,10 @@ impl ServiceRoutes {
         if !labels.contains_key(ROUTE) {
             return Ok(None);
         }
-        let mut all = Self { routes: parse_routes(labels)?, ..Self::default() };
+        let mut all = Self {
+            routes: parse_routes(labels)?,
+            ..Self::default()
+        };
         check_size(labels)?;
         let selectors = Selectors::parse(labels)?;
         let mut groups: BTreeMap<Vec<&str>, Vec<Route>> = BTreeMap::new();
@@ -139,7 +155,9 @@ impl ServiceRoutes {
             all.groups.push(Arc::new(options.into_spec(routes)?));
         }
         for (key, value) in labels {
-            let Some(option) = RouteOption::parse(key) else { continue };
+            let Some(option) = RouteOption::parse(key) else {
+                continue;
+            };
             if !applied.contains(key.as_str()) {
                 let fix = "after @, write the exact HOST, /PATH or HOST/PATH of a route in shoal.route";
                 return Err(LabelError::new(key, &format!("it selects no route: {fix}")));
@@ -167,20 +185,33 @@ impl ServiceRoutes {
         let is_default = |row: &&label::Label| row.objects.contains(&Object::Swarm);
         for key in defaults.keys() {
             if !RouteOption::parse(key).is_some_and(|option| option.selector.is_none() && is_default(&option.row)) {
-                let names: Vec<&str> = label::ROUTE_LABELS.iter().filter(is_default).map(|row| row.key).collect();
+                let names: Vec<&str> = label::ROUTE_LABELS
+                    .iter()
+                    .filter(is_default)
+                    .map(|row| row.key)
+                    .collect();
                 let names = names.join(", ").replace(ROUTE_OPTION_PREFIX, "");
-                return Err(LabelError::new(key, &format!("the swarm has defaults without a selector for {names}")));
+                return Err(LabelError::new(
+                    key,
+                    &format!("the swarm has defaults without a selector for {names}"),
+                ));
             }
         }
         check_size(defaults)?;
         Selectors::parse(defaults)?;
-        Ok(*Options::from_defaults(defaults)?.into_spec(Vec::new())?.middleware.unwrap_or_default())
+        Ok(*Options::from_defaults(defaults)?
+            .into_spec(Vec::new())?
+            .middleware
+            .unwrap_or_default())
     }
 
     /// Returns the value of each option that is set for one route, by its name without the prefix.
     #[must_use]
     pub fn values_for(labels: &Labels, defaults: &Labels, route: &Route) -> Labels {
-        let mut values: Labels = defaults.iter().map(|(key, value)| (option_name(key), value.clone())).collect();
+        let mut values: Labels = defaults
+            .iter()
+            .map(|(key, value)| (option_name(key), value.clone()))
+            .collect();
         for key in Selectors::parse(labels).unwrap_or_default().keys_for(route) {
             values.insert(option_name(key), labels[key].clone());
         }
@@ -189,19 +220,26 @@ impl ServiceRoutes {
 
     /// Returns each route with its options.
     pub fn with_options(&self) -> impl Iterator<Item = (&Route, &RouteSpec)> {
-        self.groups.iter().flat_map(|group| group.routes.iter().map(move |route| (route, &**group)))
+        self.groups
+            .iter()
+            .flat_map(|group| group.routes.iter().map(move |route| (route, &**group)))
     }
 
     /// Returns the routes whose requests reach the tasks. The others only redirect.
     pub fn to_tasks(&self) -> impl Iterator<Item = &Route> {
-        self.with_options().filter(|(route, options)| !options.only_redirects(route)).map(|(route, _)| route)
+        self.with_options()
+            .filter(|(route, options)| !options.only_redirects(route))
+            .map(|(route, _)| route)
     }
 
     /// Returns the name of the secret that has the user's own certificate for the host.
     #[must_use]
     pub fn certificate(&self, host: &str) -> Option<&String> {
         let mut supplied = self.groups.iter().filter(|group| group.certificate.is_some());
-        supplied.find(|group| group.routes.iter().any(|route| route.host == host))?.certificate.as_ref()
+        supplied
+            .find(|group| group.routes.iter().any(|route| route.host == host))?
+            .certificate
+            .as_ref()
     }
 
     #[must_use]
@@ -211,12 +249,18 @@ impl ServiceRoutes {
 
     /// Returns the wildcard hosts that have TLS and no certificate of the user's own.
     pub fn wildcards_without_certificate(&self) -> impl Iterator<Item = &String> {
-        let without = self.with_options().filter(|(route, options)| route.is_tls && options.certificate.is_none());
-        without.map(|(route, _)| &route.host).filter(|host| host.starts_with('*'))
+        let without = self
+            .with_options()
+            .filter(|(route, options)| route.is_tls && options.certificate.is_none());
+        without
+            .map(|(route, _)| &route.host)
+            .filter(|host| host.starts_with('*'))
     }
 
     pub fn forward_auths(&self) -> impl Iterator<Item = &ForwardAuth> {
-        self.groups.iter().filter_map(|group| group.middleware.as_ref()?.forward_auth.as_ref())
+        self.groups
+            .iter()
+            .filter_map(|group| group.middleware.as_ref()?.forward_auth.as_ref())
     }
 
     /// Returns whether a proxy before format version 16 would ignore nothing that matters.
@@ -230,10 +274,21 @@ impl ServiceRoutes {
     #[must_use]
     pub fn record(&self, has_paused_host: bool) -> ServiceRecord {
         if self.suits_older_nodes() && !has_paused_host {
-            return ServiceRecord { spec: Arc::clone(&self.groups[0]), ..ServiceRecord::default() };
+            return ServiceRecord {
+                spec: Arc::clone(&self.groups[0]),
+                ..ServiceRecord::default()
+            };
         }
         let nobody = Cidr::host(Ipv4Addr::BROADCAST.into());
-        let closed = RouteSpec { routes: self.routes.clone(), allow: vec![nobody], ..RouteSpec::default() };
-        ServiceRecord { spec: Arc::new(closed), overrides: self.groups.clone(), ..ServiceRecord::default() }
+        let closed = RouteSpec {
+            routes: self.routes.clone(),
+            allow: vec![nobody],
+            ..RouteSpec::default()
+        };
+        ServiceRecord {
+            spec: Arc::new(closed),
+            overrides: self.groups.clone(),
+            ..ServiceRecord::default()
+        }
     }
 }

@@ -66,7 +66,9 @@ impl Task {
     /// Returns the routes that led to its service's tasks when the task was created.
     #[must_use]
     pub fn original_routes(&self) -> Vec<Route> {
-        let routes = ServiceRoutes::from_labels(&self.service_labels).unwrap_or_default().unwrap_or_default();
+        let routes = ServiceRoutes::from_labels(&self.service_labels)
+            .unwrap_or_default()
+            .unwrap_or_default();
         routes.to_tasks().cloned().collect()
     }
 
@@ -204,13 +206,21 @@ impl TaskStatus {
     /// Returns the effective state, which falls back to `Starting` while the container is being recreated.
     #[must_use]
     pub fn effective_state(&self) -> TaskState {
-        if self.is_restarting() { TaskState::Starting } else { self.state }
+        if self.is_restarting() {
+            TaskState::Starting
+        } else {
+            self.state
+        }
     }
 
     /// Returns when the task started running, or `None` if it was never seen running.
     #[must_use]
     pub fn running_since(&self) -> Option<Timestamp> {
-        if self.state == TaskState::Running { Some(self.timestamp) } else { self.ran_from }
+        if self.state == TaskState::Running {
+            Some(self.timestamp)
+        } else {
+            self.ran_from
+        }
     }
 }
 

@@ -61,7 +61,10 @@ impl Burst {
             self.start = canary_requests;
         }
         self.gaps[side as usize] = BURST_GAP;
-        FaultCounts { count: 1, bursts: is_new.into() }
+        FaultCounts {
+            count: 1,
+            bursts: is_new.into(),
+        }
     }
 }
 
@@ -114,14 +117,23 @@ impl TrafficSplit {
             RequestOutcome::Failure(fault) => {
                 let new = self.bursts[fault as usize].add_fault(side, self.total.canary.requests);
                 match fault {
-                    RequestFault::Error => counts = RequestCounts { errors: 1, bursts: new.bursts, ..counts },
+                    RequestFault::Error => {
+                        counts = RequestCounts {
+                            errors: 1,
+                            bursts: new.bursts,
+                            ..counts
+                        }
+                    }
                     RequestFault::ClientError => counts.client_errors = new,
                     // The request is still open.
                     RequestFault::Stall => return RequestCounts { stalls: new, ..counts },
                 }
             }
         }
-        for fault in RequestFault::ALL.into_iter().filter(|fault| outcome != RequestOutcome::Failure(*fault)) {
+        for fault in RequestFault::ALL
+            .into_iter()
+            .filter(|fault| outcome != RequestOutcome::Failure(*fault))
+        {
             let gap = &mut self.bursts[fault as usize].gaps[side as usize];
             *gap = gap.saturating_sub(1);
         }

@@ -33,7 +33,9 @@ impl fmt::Debug for TunnelKey {
 impl FromStr for TunnelKey {
     type Err = TunnelKeyError;
     fn from_str(text: &str) -> Result<Self, TunnelKeyError> {
-        hex::parse(text).map(Self).ok_or_else(|| TunnelKeyError(text.to_owned()))
+        hex::parse(text)
+            .map(Self)
+            .ok_or_else(|| TunnelKeyError(text.to_owned()))
     }
 }
 

@@ -32,7 +32,17 @@ impl Volume {
     #[must_use]
     pub fn new(id: VolumeId, spec: VolumeSpec) -> Self {
         let (meta, users, publications, error) = Default::default();
-        Self { id, meta, spec, info: None, may_exist: false, users, publications, removed: false, error }
+        Self {
+            id,
+            meta,
+            spec,
+            info: None,
+            may_exist: false,
+            users,
+            publications,
+            removed: false,
+            error,
+        }
     }
 }
 

@@ -259,14 +259,29 @@ mod tests {
     fn only_shares_and_memory_are_available_anywhere() {
         let storage = |options: &[(&str, &str)]| {
             VolumeStorage::from_options(
-                &options.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect(),
+                &options
+                    .iter()
+                    .map(|(key, value)| (key.to_string(), value.to_string()))
+                    .collect(),
             )
         };
         assert_eq!(storage(&[]), VolumeStorage::DataRoot);
-        assert_eq!(storage(&[("type", "none"), ("o", "rw,bind"), ("device", "/srv")]), VolumeStorage::Host);
-        assert_eq!(storage(&[("type", "ext4"), ("device", "/dev/sdb")]), VolumeStorage::Host);
-        assert_eq!(storage(&[("type", "nfs"), ("o", "addr=nas"), ("device", ":/export")]), VolumeStorage::Anywhere);
-        assert_eq!(storage(&[("type", "tmpfs"), ("device", "tmpfs")]), VolumeStorage::Anywhere);
+        assert_eq!(
+            storage(&[("type", "none"), ("o", "rw,bind"), ("device", "/srv")]),
+            VolumeStorage::Host
+        );
+        assert_eq!(
+            storage(&[("type", "ext4"), ("device", "/dev/sdb")]),
+            VolumeStorage::Host
+        );
+        assert_eq!(
+            storage(&[("type", "nfs"), ("o", "addr=nas"), ("device", ":/export")]),
+            VolumeStorage::Anywhere
+        );
+        assert_eq!(
+            storage(&[("type", "tmpfs"), ("device", "tmpfs")]),
+            VolumeStorage::Anywhere
+        );
     }
 
     #[test]

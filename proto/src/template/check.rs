@@ -11,9 +11,17 @@ use super::functions::Function;
 use super::value::ContextPath;
 
 pub(super) fn check(template: &Template) -> Result<(), TemplateError> {
-    let check = |nodes, dot| Checker { variables: vec![("", dot)] }.nodes(nodes, dot);
+    let check = |nodes, dot| {
+        Checker {
+            variables: vec![("", dot)],
+        }
+        .nodes(nodes, dot)
+    };
     check(&template.nodes, ContextPath::Root)?;
-    template.defined.values().try_for_each(|nodes| check(nodes, ContextPath::Unknown))
+    template
+        .defined
+        .values()
+        .try_for_each(|nodes| check(nodes, ContextPath::Unknown))
 }
 
 pub(super) fn unknown_field(path: &[String]) -> TemplateError {
@@ -42,7 +50,11 @@ impl<'a> Checker<'a> {
                 }
                 Node::Range(block) => {
                     let over_labels = self.infer(&block.value, dot)? == ContextPath::ServiceLabels;
-                    let item = if over_labels { ContextPath::Text } else { ContextPath::Unknown };
+                    let item = if over_labels {
+                        ContextPath::Text
+                    } else {
+                        ContextPath::Unknown
+                    };
                     self.block(block, item, item, dot)?;
                 }
             }
@@ -97,7 +109,9 @@ impl<'a> Checker<'a> {
             Expression::Dot => dot,
             Expression::Variable(name) => self.variables[self.find_variable(name)?].1,
             Expression::Fields(base, path) => {
-                let found = path.iter().try_fold(self.infer(base, dot)?, |parent, name| parent.member(name));
+                let found = path
+                    .iter()
+                    .try_fold(self.infer(base, dot)?, |parent, name| parent.member(name));
                 found.ok_or_else(|| unknown_field(path))?
             }
             Expression::Call(function, arguments) => {

@@ -56,7 +56,11 @@ impl TaskContext {
             node_os: node.platform.os.clone(),
             task_id: task.id.to_string(),
             task_name: task.name(),
-            task_slot: if task.slot == 0 { node_id.clone() } else { task.display_slot().to_string() },
+            task_slot: if task.slot == 0 {
+                node_id.clone()
+            } else {
+                task.display_slot().to_string()
+            },
             node_id,
         }
     }
@@ -81,7 +85,11 @@ impl Template {
         lookup: &dyn TaskLookup,
         budget: &mut Budget,
     ) -> Result<String, TemplateError> {
-        let mut expansion = Expansion { lookup, budget, text: String::new() };
+        let mut expansion = Expansion {
+            lookup,
+            budget,
+            text: String::new(),
+        };
         self.0.execute(&mut expansion, &Value::at(ContextPath::Root, task))?;
         Ok(expansion.text)
     }
@@ -115,9 +123,11 @@ impl<'a> Environment for Expansion<'a> {
 
     fn items(value: Value<'a>) -> Result<Self::Items, TemplateError> {
         Ok(match value {
-            Value::Labels(labels) => {
-                Box::new(labels.iter().map(|(key, value)| (Value::text(key.as_str()), Value::text(value.as_str()))))
-            }
+            Value::Labels(labels) => Box::new(
+                labels
+                    .iter()
+                    .map(|(key, value)| (Value::text(key.as_str()), Value::text(value.as_str()))),
+            ),
             Value::Number(count) => Box::new((0..count).map(|number| (Value::Number(number), Value::Number(number)))),
             Value::Nil => Box::new(std::iter::empty()),
             other => return Err(TemplateError::NotIterable(excerpt(&other.to_string()))),
@@ -173,10 +183,16 @@ impl TaskLookup for NoLookup {
     }
 
     fn secret(&self, target: &str) -> Result<String, TemplateError> {
-        Err(TemplateError::TargetNotFound { kind: "secret", target: target.to_owned() })
+        Err(TemplateError::TargetNotFound {
+            kind: "secret",
+            target: target.to_owned(),
+        })
     }
 
     fn config(&self, target: &str) -> Result<String, TemplateError> {
-        Err(TemplateError::TargetNotFound { kind: "config", target: target.to_owned() })
+        Err(TemplateError::TargetNotFound {
+            kind: "config",
+            target: target.to_owned(),
+        })
     }
 }

@@ -36,7 +36,12 @@ enum Kind {
 }
 
 const fn function(name: &'static str, kind: Kind, arguments: RangeInclusive<usize>, takes: &'static str) -> Function {
-    Function { name, kind, arguments, takes }
+    Function {
+        name,
+        kind,
+        arguments,
+        takes,
+    }
 }
 
 const ANY: usize = usize::MAX;
@@ -44,9 +49,24 @@ const PAIR: &str = "two strings or two numbers";
 
 /// The functions that are available only in secrets and configs come first.
 static FUNCTIONS: [Function; 22] = [
-    function("env", Kind::Env, 1..=1, "the name of one of the service's environment variables"),
-    function("secret", Kind::Secret, 1..=1, "the target of one of the service's secrets"),
-    function("config", Kind::Config, 1..=1, "the target of one of the service's configs"),
+    function(
+        "env",
+        Kind::Env,
+        1..=1,
+        "the name of one of the service's environment variables",
+    ),
+    function(
+        "secret",
+        Kind::Secret,
+        1..=1,
+        "the target of one of the service's secrets",
+    ),
+    function(
+        "config",
+        Kind::Config,
+        1..=1,
+        "the target of one of the service's configs",
+    ),
     function("and", Kind::And, 1..=ANY, "conditions"),
     function(
         "eq",
@@ -67,9 +87,19 @@ static FUNCTIONS: [Function; 22] = [
     function("not", Kind::Not, 1..=1, "a condition"),
     function("or", Kind::Or, 1..=ANY, "conditions"),
     function("print", Kind::Print, 0..=ANY, "strings"),
-    function("printf", Kind::Printf, 1..=ANY, "a format, and a value for each %s, %v, %q, %d, %x or %t in it"),
+    function(
+        "printf",
+        Kind::Printf,
+        1..=ANY,
+        "a format, and a value for each %s, %v, %q, %d, %x or %t in it",
+    ),
     function("println", Kind::Println, 0..=ANY, "strings"),
-    function("slice", Kind::Slice, 1..=3, "a string, and start and end byte offsets within it"),
+    function(
+        "slice",
+        Kind::Slice,
+        1..=3,
+        "a string, and start and end byte offsets within it",
+    ),
     function("urlquery", Kind::Escape, 0..=ANY, "strings"),
 ];
 
@@ -78,7 +108,12 @@ const LOOKUP_FUNCTIONS: usize = 3;
 
 impl Function {
     fn available(scope: Scope) -> impl Iterator<Item = &'static Self> {
-        FUNCTIONS[if scope == Scope::SecretOrConfig { 0 } else { LOOKUP_FUNCTIONS }..].iter()
+        FUNCTIONS[if scope == Scope::SecretOrConfig {
+            0
+        } else {
+            LOOKUP_FUNCTIONS
+        }..]
+            .iter()
     }
 
     pub(super) fn lookup(name: &str, scope: Scope) -> Option<&'static Self> {
@@ -92,15 +127,25 @@ impl Function {
     }
 
     pub(super) fn names(scope: Scope) -> String {
-        Self::available(scope).map(|function| function.name).collect::<Vec<_>>().join(", ")
+        Self::available(scope)
+            .map(|function| function.name)
+            .collect::<Vec<_>>()
+            .join(", ")
     }
 
     pub(super) fn check_argument_count(&self, count: usize) -> Result<(), TemplateError> {
-        if self.arguments.contains(&count) { Ok(()) } else { Err(self.usage_error()) }
+        if self.arguments.contains(&count) {
+            Ok(())
+        } else {
+            Err(self.usage_error())
+        }
     }
 
     fn usage_error(&self) -> TemplateError {
-        TemplateError::Arguments { function: self.name, takes: self.takes }
+        TemplateError::Arguments {
+            function: self.name,
+            takes: self.takes,
+        }
     }
 
     /// Calls the function. The number of arguments was checked during parsing.
@@ -132,7 +177,10 @@ impl Function {
             Kind::Printf => Value::text(self.printf(&render(first, budget)?, others, budget)?),
             Kind::Print => Value::text(print(arguments, budget)?),
             Kind::Println => {
-                let texts = arguments.iter().map(|value| render(value, budget)).collect::<Result<Vec<_>, _>>()?;
+                let texts = arguments
+                    .iter()
+                    .map(|value| render(value, budget))
+                    .collect::<Result<Vec<_>, _>>()?;
                 Value::text(texts.join(" ") + "\n")
             }
             Kind::Escape => {
@@ -148,7 +196,10 @@ impl Function {
             Kind::Join => {
                 let separator = render(first, budget)?;
                 budget.spend(separator.len().saturating_mul(others.len()))?;
-                let texts = others.iter().map(|value| render(value, budget)).collect::<Result<Vec<_>, _>>()?;
+                let texts = others
+                    .iter()
+                    .map(|value| render(value, budget))
+                    .collect::<Result<Vec<_>, _>>()?;
                 Value::text(texts.join(&*separator))
             }
             Kind::Env | Kind::Secret | Kind::Config => {
@@ -215,7 +266,11 @@ impl Function {
             budget.spend(text.len())?;
             out.push_str(&text);
         }
-        if values.next().is_none() { Ok(out) } else { Err(self.usage_error()) }
+        if values.next().is_none() {
+            Ok(out)
+        } else {
+            Err(self.usage_error())
+        }
     }
 }
 
@@ -259,7 +314,11 @@ fn slice<'v>(value: &'v Value<'_>, bounds: &[Value<'_>]) -> Option<&'v str> {
 fn padded(text: String, flags: &str) -> Option<String> {
     let (width, precision) = flags.split_once('.').unwrap_or((flags, ""));
     let number = |digits: &str| digits.parse::<usize>().ok().filter(|number| *number <= WIDTH_MAX);
-    let text = if precision.is_empty() { text } else { text.chars().take(number(precision)?).collect() };
+    let text = if precision.is_empty() {
+        text
+    } else {
+        text.chars().take(number(precision)?).collect()
+    };
     Some(match width.trim_start_matches(['-', '0']) {
         "" => text,
         digits => {

@@ -54,9 +54,10 @@ impl ContextPath {
         match self {
             Self::Unknown => Some(Self::Unknown),
             Self::ServiceLabels => Some(Self::Text),
-            _ => {
-                MEMBERS.iter().find(|(parent, field, _)| *parent == self && *field == name).map(|(.., member)| *member)
-            }
+            _ => MEMBERS
+                .iter()
+                .find(|(parent, field, _)| *parent == self && *field == name)
+                .map(|(.., member)| *member),
         }
     }
 }
@@ -131,7 +132,9 @@ impl fmt::Display for Value<'_> {
             }
             Self::Struct(path, task) => {
                 let members = MEMBERS.iter().filter(|(parent, ..)| parent == path);
-                let members: Vec<String> = members.map(|(.., member)| Self::at(*member, task).to_string()).collect();
+                let members: Vec<String> = members
+                    .map(|(.., member)| Self::at(*member, task).to_string())
+                    .collect();
                 write!(out, "{{{}}}", members.join(" "))
             }
             Self::Nil => out.write_str("<no value>"),

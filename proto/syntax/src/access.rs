@@ -53,7 +53,10 @@ pub struct Rights {
 impl Rights {
     #[must_use]
     pub fn of(role: UserRole, scope: &str) -> Self {
-        Self { roles: [(scope.to_owned(), role)].into(), build: false }
+        Self {
+            roles: [(scope.to_owned(), role)].into(),
+            build: false,
+        }
     }
 
     #[must_use]
@@ -64,7 +67,10 @@ impl Rights {
     /// Returns the role for an object. One that is in no stack needs a role for the whole swarm.
     #[must_use]
     pub fn role(&self, stack: Option<&str>) -> Option<UserRole> {
-        self.roles.get(WHOLE_SWARM).max(stack.and_then(|stack| self.roles.get(stack))).copied()
+        self.roles
+            .get(WHOLE_SWARM)
+            .max(stack.and_then(|stack| self.roles.get(stack)))
+            .copied()
     }
 
     #[must_use]
@@ -77,7 +83,10 @@ impl Rights {
 
     #[must_use]
     pub fn has_anywhere(&self, right: Right) -> bool {
-        self.has(right, None) || right.least_role().is_some_and(|least| self.roles.values().any(|role| *role >= least))
+        self.has(right, None)
+            || right
+                .least_role()
+                .is_some_and(|least| self.roles.values().any(|role| *role >= least))
     }
 }
 

@@ -8,12 +8,19 @@ use crate::wildcard::{Pattern, PatternError};
 /// Returns the patterns in a `.dockerignore` file, cleaned and relative. Exceptions keep their `!`.
 #[must_use]
 pub fn parse(text: &str) -> Vec<String> {
-    let lines = text.trim_start_matches('\u{feff}').lines().filter(|line| !line.starts_with('#'));
+    let lines = text
+        .trim_start_matches('\u{feff}')
+        .lines()
+        .filter(|line| !line.starts_with('#'));
     let pattern = |line: &str| match line.strip_prefix('!') {
         Some(exception) => format!("!{}", clean(exception.trim())),
         None => clean(line),
     };
-    lines.map(str::trim).filter(|line| !line.is_empty()).map(pattern).collect()
+    lines
+        .map(str::trim)
+        .filter(|line| !line.is_empty())
+        .map(pattern)
+        .collect()
 }
 
 /// Removes leading, trailing and repeated slashes, and resolves `.` and `..`.
@@ -26,7 +33,11 @@ fn clean(pattern: &str) -> String {
             name => components.push(name),
         }
     }
-    if components.is_empty() { ".".to_owned() } else { components.join("/") }
+    if components.is_empty() {
+        ".".to_owned()
+    } else {
+        components.join("/")
+    }
 }
 
 /// Decides which paths a list of patterns excludes. Paths are relative, with `/` between their components.
@@ -51,19 +62,27 @@ impl Matcher {
                 is_exception: exception.is_some(),
             })
         };
-        Ok(Self { rules: patterns.iter().map(rule).collect::<Result<_, _>>()? })
+        Ok(Self {
+            rules: patterns.iter().map(rule).collect::<Result<_, _>>()?,
+        })
     }
 
     #[must_use]
     pub fn excludes(&self, path: &str) -> bool {
-        let decisive = self.rules.iter().rev().find(|rule| rule.pattern.matches_path_or_parent(path));
+        let decisive = self
+            .rules
+            .iter()
+            .rev()
+            .find(|rule| rule.pattern.matches_path_or_parent(path));
         decisive.is_some_and(|rule| !rule.is_exception)
     }
 
     /// Returns whether an exception may include something inside an excluded directory, which must then be walked.
     #[must_use]
     pub fn has_exceptions_below(&self, directory: &str) -> bool {
-        self.rules.iter().any(|rule| rule.is_exception && rule.pattern.may_match_below(directory))
+        self.rules
+            .iter()
+            .any(|rule| rule.is_exception && rule.pattern.may_match_below(directory))
     }
 }
 
@@ -80,10 +99,25 @@ mod tests {
     #[test]
     fn the_last_matching_pattern_decides() {
         let matcher = Matcher::new(&parse("*.md\n!README*.md\nREADME-old.md\ntarget\n!target/keep\n**/*.o")).unwrap();
-        for path in ["a.md", "README-old.md", "target", "target/a/b", "target/keep/a.o", "a.o", "src/a.o"] {
+        for path in [
+            "a.md",
+            "README-old.md",
+            "target",
+            "target/a/b",
+            "target/keep/a.o",
+            "a.o",
+            "src/a.o",
+        ] {
             assert!(matcher.excludes(path), "{path}");
         }
-        for path in ["README.md", "docs/a.md", "src/target", "targets", "target/keep", "target/keep/a"] {
+        for path in [
+            "README.md",
+            "docs/a.md",
+            "src/target",
+            "targets",
+            "target/keep",
+            "target/keep/a",
+        ] {
             assert!(!matcher.excludes(path), "{path}");
         }
         assert!(matcher.has_exceptions_below("target"));

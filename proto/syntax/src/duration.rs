@@ -72,7 +72,12 @@ fn nanos(text: &str, allow_days: bool) -> Result<i128, DurationError> {
             "h" => 3600 * SECOND,
             "d" if allow_days => 24 * 3600 * SECOND,
             "" => return Err(DurationError::NoUnit(text.to_owned())),
-            other => return Err(DurationError::Unit { unit: other.to_owned(), text: text.to_owned() }),
+            other => {
+                return Err(DurationError::Unit {
+                    unit: other.to_owned(),
+                    text: text.to_owned(),
+                });
+            }
         };
         total = total.saturating_add(whole.saturating_mul(unit));
         fractions += fraction * unit as f64;
@@ -89,7 +94,10 @@ fn split_number(number: &str) -> Option<(i128, f64)> {
     if whole.is_empty() && fraction.is_empty() {
         return None;
     }
-    Some((format!("0{whole}").parse().unwrap_or(i128::MAX), format!("0.{fraction}").parse().ok()?))
+    Some((
+        format!("0{whole}").parse().unwrap_or(i128::MAX),
+        format!("0.{fraction}").parse().ok()?,
+    ))
 }
 
 const SECOND: i128 = 1_000_000_000;
@@ -100,7 +108,13 @@ mod tests {
 
     #[test]
     fn units_are_summed() {
-        for (text, millis) in [("0", 0), ("+1h30m", 5_400_000), (".5s", 500), ("1.s1000µs", 1001), ("1.1m", 66_000)] {
+        for (text, millis) in [
+            ("0", 0),
+            ("+1h30m", 5_400_000),
+            (".5s", 500),
+            ("1.s1000µs", 1001),
+            ("1.1m", 66_000),
+        ] {
             assert_eq!(parse(text), Ok(Duration::from_millis(millis)), "{text}");
             assert_eq!(parse_with_days(text), parse(text), "{text}");
         }
@@ -115,6 +129,9 @@ mod tests {
         }
         assert_eq!(parse("-1s"), Err(DurationError::Negative));
         assert!(matches!(parse_nanos("2562048h"), Err(DurationError::TooLong(_))));
-        assert!(matches!(parse(&format!("{0}h{0}.9h", "9".repeat(50))), Err(DurationError::TooLong(_))));
+        assert!(matches!(
+            parse(&format!("{0}h{0}.9h", "9".repeat(50))),
+            Err(DurationError::TooLong(_))
+        ));
     }
 }

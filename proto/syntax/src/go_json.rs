@@ -45,7 +45,11 @@ pub struct ValueError {
 /// Decodes a document, whose keys it may rewrite.
 pub fn decode<T: DeserializeOwned>(value: &mut Value, case: KeyCase) -> Result<T, ValueError> {
     let mut cursor = Cursor { case, path: Vec::new() };
-    T::deserialize(Reader { value, cursor: &mut cursor }).map_err(|source| cursor.locate(source))
+    T::deserialize(Reader {
+        value,
+        cursor: &mut cursor,
+    })
+    .map_err(|source| cursor.locate(source))
 }
 
 /// Decodes the reply of a registry or a plugin, which is usually tested only against Go's decoder. That also reads
@@ -113,7 +117,10 @@ impl Cursor<'_> {
             Segment::Key(key) => Segment::Key(key.to_owned()),
             Segment::Index(index) => Segment::Index(index),
         });
-        ValueError { path: path.collect(), source }
+        ValueError {
+            path: path.collect(),
+            source,
+        }
     }
 }
 
@@ -142,7 +149,12 @@ struct Members<'de, 'c> {
 
 impl<'de, 'c> Members<'de, 'c> {
     fn new(members: &'de mut Map<String, Value>, cursor: &'c mut Cursor<'de>) -> Self {
-        Self { rest: members.iter_mut(), value: None, depth: cursor.path.len(), cursor }
+        Self {
+            rest: members.iter_mut(),
+            value: None,
+            depth: cursor.path.len(),
+            cursor,
+        }
     }
 
     fn advance(&mut self) -> Option<StrDeserializer<'de, Error>> {
@@ -163,8 +175,13 @@ impl<'de> MapAccess<'de> for Members<'de, '_> {
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Error> {
-        let Some(value) = self.value.take() else { return Err(Error::custom("a value was read before its key")) };
-        seed.deserialize(Reader { value, cursor: self.cursor })
+        let Some(value) = self.value.take() else {
+            return Err(Error::custom("a value was read before its key"));
+        };
+        seed.deserialize(Reader {
+            value,
+            cursor: self.cursor,
+        })
     }
 }
 
@@ -180,7 +197,12 @@ struct Elements<'de, 'c> {
 
 impl<'de, 'c> Elements<'de, 'c> {
     fn new(values: &'de mut [Value], cursor: &'c mut Cursor<'de>) -> Self {
-        Self { rest: values.iter_mut(), count: 0, depth: cursor.path.len(), cursor }
+        Self {
+            rest: values.iter_mut(),
+            count: 0,
+            depth: cursor.path.len(),
+            cursor,
+        }
     }
 
     fn advance(&mut self) -> Option<Reader<'de, '_>> {
@@ -188,7 +210,10 @@ impl<'de, 'c> Elements<'de, 'c> {
         let value = self.rest.next()?;
         self.cursor.path.push(Segment::Index(self.count));
         self.count += 1;
-        Some(Reader { value, cursor: self.cursor })
+        Some(Reader {
+            value,
+            cursor: self.cursor,
+        })
     }
 
     /// Fails if the array is longer than the tuple that was read from it.
@@ -272,7 +297,11 @@ impl<'de> Deserializer<'de> for Reader<'de, '_> {
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        if self.value.is_null() { visitor.visit_none() } else { visitor.visit_some(self) }
+        if self.value.is_null() {
+            visitor.visit_none()
+        } else {
+            visitor.visit_some(self)
+        }
     }
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(self, _name: &'static str, visitor: V) -> Result<V::Value, Error> {
@@ -329,13 +358,22 @@ mod tests {
         let error = |text| decode::<Node>(&mut serde_json::from_str(text).unwrap(), KeyCase::Ignored).unwrap_err();
         let key = |key: &str| Segment::Key(key.to_owned());
         let nested = error(r#"{"children": [{"Pair": [1, 2]}, {"pair": [1, "x"]}]}"#);
-        assert_eq!(nested.path, [key("Children"), Segment::Index(1), key("Pair"), Segment::Index(1)]);
-        assert_eq!(error(r#"{"Children": [{"Other": {"a": 1}}]}"#).path, [key("Children"), Segment::Index(0)]);
+        assert_eq!(
+            nested.path,
+            [key("Children"), Segment::Index(1), key("Pair"), Segment::Index(1)]
+        );
+        assert_eq!(
+            error(r#"{"Children": [{"Other": {"a": 1}}]}"#).path,
+            [key("Children"), Segment::Index(0)]
+        );
         assert_eq!(error(r#"{"Pair": [1]}"#).path, [key("Pair")]);
         assert_eq!(error("[]").path, []);
         let long = error(r#"{"Pair": [1, 2, 3]}"#);
         assert_eq!(long.path, [key("Pair")]);
-        assert_eq!(long.source.to_string(), "invalid length 3, expected 2 elements in sequence");
+        assert_eq!(
+            long.source.to_string(),
+            "invalid length 3, expected 2 elements in sequence"
+        );
     }
 
     #[test]

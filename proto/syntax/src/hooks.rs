@@ -35,12 +35,21 @@ impl Hook {
     /// # Errors
     /// Fails if the value is malformed, has too many commands, or has one that could never run.
     pub fn from_label(labels: &BTreeMap<String, String>, key: &str) -> Result<Vec<Self>, LabelError> {
-        let Some(value) = labels.get(key) else { return Ok(Vec::new()) };
+        let Some(value) = labels.get(key) else {
+            return Ok(Vec::new());
+        };
         let hooks: Vec<Self> = serde_json::from_str(value).map_err(|error| {
-            LabelError::invalid(key, value, &format!(r#"{error}; write [{{"command": ["PROGRAM", "ARGUMENT"]}}]"#))
+            LabelError::invalid(
+                key,
+                value,
+                &format!(r#"{error}; write [{{"command": ["PROGRAM", "ARGUMENT"]}}]"#),
+            )
         })?;
         if hooks.len() > HOOKS_MAX {
-            return Err(LabelError::new(key, &format!("it has {} commands: use at most {HOOKS_MAX}", hooks.len())));
+            return Err(LabelError::new(
+                key,
+                &format!("it has {} commands: use at most {HOOKS_MAX}", hooks.len()),
+            ));
         }
         for hook in &hooks {
             if hook.command.first().is_none_or(String::is_empty) {
@@ -49,7 +58,11 @@ impl Hook {
             if let Some(directory) = &hook.working_dir
                 && !directory.starts_with('/')
             {
-                return Err(LabelError::invalid(key, directory, "use an absolute path as working_dir"));
+                return Err(LabelError::invalid(
+                    key,
+                    directory,
+                    "use an absolute path as working_dir",
+                ));
             }
         }
         Ok(hooks)
@@ -74,8 +87,15 @@ mod tests {
     #[test]
     fn a_label_is_read_as_it_was_written() {
         let command = vec!["chown".to_owned(), "app".to_owned(), "/data".to_owned()];
-        let hooks = [Hook { command, user: Some("root".to_owned()), ..Hook::default() }];
-        assert_eq!(Hook::to_label(&hooks), r#"[{"command":["chown","app","/data"],"user":"root"}]"#);
+        let hooks = [Hook {
+            command,
+            user: Some("root".to_owned()),
+            ..Hook::default()
+        }];
+        assert_eq!(
+            Hook::to_label(&hooks),
+            r#"[{"command":["chown","app","/data"],"user":"root"}]"#
+        );
         assert_eq!(parse(&Hook::to_label(&hooks)).unwrap(), hooks);
         assert!(parse(&Hook::to_label(&vec![hooks[0].clone(); HOOKS_MAX + 1])).is_err());
     }
@@ -84,7 +104,15 @@ mod tests {
     fn a_command_that_could_never_run_is_refused() {
         let unknown_key = r#"[{"command": ["true"], "Privileged": true}]"#;
         let relative = r#"[{"command": ["true"], "working_dir": "data"}]"#;
-        for value in ["", "true", "[{}]", r#"[{"command": [""]}]"#, r#"[{"command": "true"}]"#, unknown_key, relative] {
+        for value in [
+            "",
+            "true",
+            "[{}]",
+            r#"[{"command": [""]}]"#,
+            r#"[{"command": "true"}]"#,
+            unknown_key,
+            relative,
+        ] {
             assert!(parse(value).is_err(), "{value}");
         }
     }

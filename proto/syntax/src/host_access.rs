@@ -23,7 +23,11 @@ pub struct HostAccess {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Device {
     /// `HOST[:CONTAINER][:PERMISSIONS]`. The defaults are the host's path and `rwm`.
-    Path { host: String, container: String, permissions: String },
+    Path {
+        host: String,
+        container: String,
+        permissions: String,
+    },
     /// A qualified CDI name: `VENDOR/CLASS=NAME`.
     Cdi(String),
 }
@@ -97,7 +101,11 @@ impl FromStr for Device {
         if !is_path(host) || !is_path(container) {
             return Err(invalid());
         }
-        Ok(Self::Path { host: host.to_owned(), container: container.to_owned(), permissions: permissions.to_owned() })
+        Ok(Self::Path {
+            host: host.to_owned(),
+            container: container.to_owned(),
+            permissions: permissions.to_owned(),
+        })
     }
 }
 
@@ -106,9 +114,20 @@ impl std::fmt::Display for Device {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Cdi(name) => out.write_str(name),
-            Self::Path { host, container, permissions } => {
-                let parts = [(host, true), (container, container != host), (permissions, permissions != "rwm")];
-                let shown = parts.into_iter().filter(|(_, is_shown)| *is_shown).map(|(part, _)| part.as_str());
+            Self::Path {
+                host,
+                container,
+                permissions,
+            } => {
+                let parts = [
+                    (host, true),
+                    (container, container != host),
+                    (permissions, permissions != "rwm"),
+                ];
+                let shown = parts
+                    .into_iter()
+                    .filter(|(_, is_shown)| *is_shown)
+                    .map(|(part, _)| part.as_str());
                 out.write_str(&shown.collect::<Vec<_>>().join(":"))
             }
         }
@@ -117,7 +136,12 @@ impl std::fmt::Display for Device {
 
 /// Returns whether the text has each of `r`, `w` and `m` at most once, at least one of them, and nothing else.
 fn are_permissions(text: &str) -> bool {
-    !text.is_empty() && ['r', 'w', 'm'].into_iter().filter(|letter| text.contains(*letter)).count() == text.len()
+    !text.is_empty()
+        && ['r', 'w', 'm']
+            .into_iter()
+            .filter(|letter| text.contains(*letter))
+            .count()
+            == text.len()
 }
 
 fn is_cdi_name(text: &str) -> bool {
@@ -125,7 +149,9 @@ fn is_cdi_name(text: &str) -> bool {
         word.starts_with(|c: char| c.is_ascii_alphanumeric())
             && word.chars().all(|c| c.is_ascii_alphanumeric() || others.contains(c))
     };
-    let parts = text.split_once('=').and_then(|(kind, name)| Some((kind.split_once('/')?, name)));
+    let parts = text
+        .split_once('=')
+        .and_then(|(kind, name)| Some((kind.split_once('/')?, name)));
     parts
         .is_some_and(|((vendor, class), name)| is_word(vendor, "_-.") && is_word(class, "_-.") && is_word(name, "_-.:"))
 }
@@ -162,18 +188,38 @@ mod tests {
     use super::*;
 
     fn labels(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
-        pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
+        pairs
+            .iter()
+            .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()))
+            .collect()
     }
 
     #[test]
     fn parses_all_labels() {
-        let given = [(PRIVILEGED, "true"), (DEVICES, "/dev/a:/dev/b:r, nvidia.com/gpu=0:1"), (SHM_SIZE, "256M")];
-        let path = Device::Path { host: "/dev/a".into(), container: "/dev/b".into(), permissions: "r".into() };
+        let given = [
+            (PRIVILEGED, "true"),
+            (DEVICES, "/dev/a:/dev/b:r, nvidia.com/gpu=0:1"),
+            (SHM_SIZE, "256M"),
+        ];
+        let path = Device::Path {
+            host: "/dev/a".into(),
+            container: "/dev/b".into(),
+            permissions: "r".into(),
+        };
         let devices = vec![path, Device::Cdi("nvidia.com/gpu=0:1".into())];
-        let expected = HostAccess { privileged: true, devices, shm_size: Some(256 << 20), has_api: false };
+        let expected = HostAccess {
+            privileged: true,
+            devices,
+            shm_size: Some(256 << 20),
+            has_api: false,
+        };
         assert_eq!(HostAccess::from_labels(&labels(&given)), Ok(expected));
         assert!(given.iter().all(|pair| HostAccess::is_requested(&labels(&[*pair]))));
-        assert!(!HostAccess::is_requested(&labels(&[(PRIVILEGED, "false"), (DEVICES, ""), (SHM_SIZE, "0")])));
+        assert!(!HostAccess::is_requested(&labels(&[
+            (PRIVILEGED, "false"),
+            (DEVICES, ""),
+            (SHM_SIZE, "0")
+        ])));
     }
 
     #[test]
@@ -191,10 +237,21 @@ mod tests {
 
     #[test]
     fn malformed_values_are_refused_by_label() {
-        let devices =
-            ["fuse", "/", "/dev/a:b", "/dev/a:rr", "/dev/a:/dev/b:x", "/dev/a\nb", "gpu=0", "/dev/a,/dev/b:/dev/a"];
+        let devices = [
+            "fuse",
+            "/",
+            "/dev/a:b",
+            "/dev/a:rr",
+            "/dev/a:/dev/b:x",
+            "/dev/a\nb",
+            "gpu=0",
+            "/dev/a,/dev/b:/dev/a",
+        ];
         let sizes = ["", "m", "-1", "1.5.0g", "1x", "9999999999t"];
-        let cases = devices.map(|value| (DEVICES, value)).into_iter().chain(sizes.map(|value| (SHM_SIZE, value)));
+        let cases = devices
+            .map(|value| (DEVICES, value))
+            .into_iter()
+            .chain(sizes.map(|value| (SHM_SIZE, value)));
         for (label, value) in cases.chain([(PRIVILEGED, "yes")]) {
             let labels = labels(&[(label, value)]);
             let message = HostAccess::from_labels(&labels).unwrap_err().to_string();

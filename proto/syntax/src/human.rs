@@ -31,7 +31,10 @@ mod tests {
 
     #[test]
     fn only_one_is_singular() {
-        assert_eq!([0, 1, 11].map(|count| counted(count, "task")), ["0 tasks", "1 task", "11 tasks"]);
+        assert_eq!(
+            [0, 1, 11].map(|count| counted(count, "task")),
+            ["0 tasks", "1 task", "11 tasks"]
+        );
         assert_eq!([0.5, 1.0].map(|count| counted(count, "CPU")), ["0.5 CPUs", "1 CPU"]);
     }
 

@@ -33,6 +33,9 @@ mod tests {
     fn fields_are_renamed_and_map_keys_are_not() {
         let mut value = json!({"CONFIG": [{"user": "a", "labels": {"user": "b"}}], "other": 1});
         normalize(&mut value, &["config", "User"], &["Labels"]);
-        assert_eq!(value, json!({"config": [{"User": "a", "Labels": {"user": "b"}}], "other": 1}));
+        assert_eq!(
+            value,
+            json!({"config": [{"User": "a", "Labels": {"user": "b"}}], "other": 1})
+        );
     }
 }

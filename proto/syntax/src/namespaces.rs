@@ -28,7 +28,12 @@ impl<'a> Namespaces<'a> {
     /// Fails if an entry is malformed, or repeats a kind.
     pub fn from_labels(labels: &'a BTreeMap<String, String>) -> Result<Self, LabelError> {
         let mut found = Self::default();
-        for entry in labels.get(NAMESPACES).into_iter().flat_map(|list| list.split(',')).map(str::trim) {
+        for entry in labels
+            .get(NAMESPACES)
+            .into_iter()
+            .flat_map(|list| list.split(','))
+            .map(str::trim)
+        {
             let invalid = |fix| LabelError::invalid(NAMESPACES, entry, fix);
             let (kind, owner) = entry.split_once('=').unwrap_or((entry, ""));
             let owner = match owner.strip_prefix("service:") {
@@ -52,10 +57,12 @@ impl<'a> Namespaces<'a> {
 
     /// Returns the names of the services whose namespaces are joined. A name may be repeated.
     pub fn services(self) -> impl Iterator<Item = &'a str> {
-        [self.network, self.pid, self.ipc].into_iter().filter_map(|owner| match owner? {
-            Owner::Host => None,
-            Owner::Service(name) => Some(name),
-        })
+        [self.network, self.pid, self.ipc]
+            .into_iter()
+            .filter_map(|owner| match owner? {
+                Owner::Host => None,
+                Owner::Service(name) => Some(name),
+            })
     }
 }
 
@@ -67,9 +74,21 @@ mod tests {
     fn each_kind_has_at_most_one_owner() {
         let labels = |value: &str| BTreeMap::from([(NAMESPACES.to_owned(), value.to_owned())]);
         let valid = labels("network=service:app_vpn, pid=host");
-        let expected = Namespaces { network: Some(Owner::Service("app_vpn")), pid: Some(Owner::Host), ipc: None };
+        let expected = Namespaces {
+            network: Some(Owner::Service("app_vpn")),
+            pid: Some(Owner::Host),
+            ipc: None,
+        };
         assert_eq!(Namespaces::from_labels(&valid), Ok(expected));
-        for value in ["", "pid", "pid=db", "pid=service:", "uts=host", "network=host", "ipc=host,ipc=service:db"] {
+        for value in [
+            "",
+            "pid",
+            "pid=db",
+            "pid=service:",
+            "uts=host",
+            "network=host",
+            "ipc=host,ipc=service:db",
+        ] {
             assert!(Namespaces::from_labels(&labels(value)).is_err(), "{value}");
         }
     }

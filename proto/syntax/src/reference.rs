@@ -28,9 +28,18 @@ impl<'a> Parts<'a> {
             Some((first, rest)) if is_host(first) => (Some(first), rest),
             _ => (None, text),
         };
-        let (rest, digest) = rest.split_once('@').map_or((rest, None), |(rest, digest)| (rest, Some(digest)));
-        let (path, tag) = rest.split_once(':').map_or((rest, None), |(path, tag)| (path, Some(tag)));
-        Self { registry, path, tag, digest }
+        let (rest, digest) = rest
+            .split_once('@')
+            .map_or((rest, None), |(rest, digest)| (rest, Some(digest)));
+        let (path, tag) = rest
+            .split_once(':')
+            .map_or((rest, None), |(path, tag)| (path, Some(tag)));
+        Self {
+            registry,
+            path,
+            tag,
+            digest,
+        }
     }
 
     /// Returns whether every part matches the grammar. The length of the name is not checked.
@@ -53,7 +62,9 @@ pub fn is_reference(text: &str) -> bool {
 /// Returns whether `text` is a SHA-256 or SHA-512 digest in the form `algorithm:hex`.
 #[must_use]
 pub fn is_digest(text: &str) -> bool {
-    let Some((algorithm, hex)) = text.split_once(':') else { return false };
+    let Some((algorithm, hex)) = text.split_once(':') else {
+        return false;
+    };
     matches!((algorithm, hex.len()), ("sha256", 64) | ("sha512", 128))
         && hex.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
 }
@@ -96,9 +107,13 @@ fn is_path_component(text: &str) -> bool {
     let is_word = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
     let bytes = text.as_bytes();
     let has_valid_ends = bytes.first().copied().is_some_and(is_word) && bytes.last().copied().is_some_and(is_word);
-    let separators = text.split(|c: char| c.is_ascii() && is_word(c as u8)).filter(|run| !run.is_empty());
+    let separators = text
+        .split(|c: char| c.is_ascii() && is_word(c as u8))
+        .filter(|run| !run.is_empty());
     has_valid_ends
-        && separators.into_iter().all(|run| matches!(run, "." | "_" | "__") || run.bytes().all(|b| b == b'-'))
+        && separators
+            .into_iter()
+            .all(|run| matches!(run, "." | "_" | "__") || run.bytes().all(|b| b == b'-'))
 }
 
 /// Returns whether `text` is a valid tag.
@@ -118,11 +133,31 @@ mod tests {
     #[test]
     fn accepts_only_valid_references() {
         let digest = format!("a/b@sha256:{}", "0a".repeat(32));
-        let good = ["nginx", "a/b:1", "r.example:5000/a_b/c-d:V1.2_x", "localhost/x", "127.0.0.1:5000/web:1", &digest];
+        let good = [
+            "nginx",
+            "a/b:1",
+            "r.example:5000/a_b/c-d:V1.2_x",
+            "localhost/x",
+            "127.0.0.1:5000/web:1",
+            &digest,
+        ];
         for text in good.into_iter().chain(["[::1]:5000/a", "Host/a", "a__b", "a--b.c"]) {
             assert!(is_reference(text), "{text}");
         }
-        let bad = ["", "Nginx", "a:", "a/b:-x", "a//b", "/a", "a/", "a b", "a@sha256:12", "a._b", "h.x:p/a", "a@b"];
+        let bad = [
+            "",
+            "Nginx",
+            "a:",
+            "a/b:-x",
+            "a//b",
+            "/a",
+            "a/",
+            "a b",
+            "a@sha256:12",
+            "a._b",
+            "h.x:p/a",
+            "a@b",
+        ];
         for text in bad {
             assert!(!is_reference(text), "{text}");
         }

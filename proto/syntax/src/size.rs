@@ -15,8 +15,15 @@ pub fn parse(text: &str) -> Result<u64, SizeError> {
     // `inf` and `nan` count as units, so they are never numbers.
     let digits = text.trim_end_matches(|letter: char| letter.is_ascii_alphabetic());
     let unit = text[digits.len()..].to_ascii_lowercase();
-    let number = digits.trim_end().parse::<f64>().ok().filter(|number| *number >= 0.0).ok_or(SizeError::Number)?;
-    let power = ["", "k", "m", "g", "t", "p"].iter().position(|known| *known == unit.trim_end_matches(['i', 'b']));
+    let number = digits
+        .trim_end()
+        .parse::<f64>()
+        .ok()
+        .filter(|number| *number >= 0.0)
+        .ok_or(SizeError::Number)?;
+    let power = ["", "k", "m", "g", "t", "p"]
+        .iter()
+        .position(|known| *known == unit.trim_end_matches(['i', 'b']));
     let unit: u64 = 1 << (10 * power.ok_or(SizeError::Unit(unit))?);
     Ok(match digits.trim_end().parse::<u64>() {
         Ok(exact) => exact.saturating_mul(unit),
@@ -36,14 +43,58 @@ mod tests {
     #[test]
     fn every_setting_keeps_its_accepted_forms() {
         const ODD: u64 = (1 << 53) + 1;
-        let shm_size = [("0", 0), ("7B", 7), ("2kb", 2048), ("3MiB", 3 << 20), ("1t", TIB), ("9007199254740993", ODD)];
-        let log_size = [("+7", 7), ("7b", 7), ("512K", 512 << 10), ("2048gb", 2 * TIB), ("9007199254740993", ODD)];
-        let tmpfs_size = [("64Mi", 64 << 20), ("1kbib", 1024), ("7i", 7), ("18446744073709551615", u64::MAX)];
+        let shm_size = [
+            ("0", 0),
+            ("7B", 7),
+            ("2kb", 2048),
+            ("3MiB", 3 << 20),
+            ("1t", TIB),
+            ("9007199254740993", ODD),
+        ];
+        let log_size = [
+            ("+7", 7),
+            ("7b", 7),
+            ("512K", 512 << 10),
+            ("2048gb", 2 * TIB),
+            ("9007199254740993", ODD),
+        ];
+        let tmpfs_size = [
+            ("64Mi", 64 << 20),
+            ("1kbib", 1024),
+            ("7i", 7),
+            ("18446744073709551615", u64::MAX),
+        ];
 
-        let runtime_flags = [("1e3k", 1_024_000), ("1E-1k", 102), ("+.5k", 512), ("-0", 0), ("7ib", 7), ("1pb", PIB)];
-        let storage_size = [("1.5 \t MiB", 3 << 19), ("7 ", 7), ("1.g", GIB), ("99999999p", u64::MAX)];
-        let cli_flags = [("1 g", GIB), ("1.5GiB", 3 << 29), ("1.9", 1), ("1PiB", PIB), ("9007199254740993", ODD)];
-        for (text, bytes) in [&runtime_flags[..], &storage_size, &cli_flags, &shm_size, &log_size, &tmpfs_size].concat()
+        let runtime_flags = [
+            ("1e3k", 1_024_000),
+            ("1E-1k", 102),
+            ("+.5k", 512),
+            ("-0", 0),
+            ("7ib", 7),
+            ("1pb", PIB),
+        ];
+        let storage_size = [
+            ("1.5 \t MiB", 3 << 19),
+            ("7 ", 7),
+            ("1.g", GIB),
+            ("99999999p", u64::MAX),
+        ];
+        let cli_flags = [
+            ("1 g", GIB),
+            ("1.5GiB", 3 << 29),
+            ("1.9", 1),
+            ("1PiB", PIB),
+            ("9007199254740993", ODD),
+        ];
+        for (text, bytes) in [
+            &runtime_flags[..],
+            &storage_size,
+            &cli_flags,
+            &shm_size,
+            &log_size,
+            &tmpfs_size,
+        ]
+        .concat()
         {
             assert_eq!(parse(text), Ok(bytes), "{text}");
         }

@@ -21,7 +21,9 @@ pub fn decode(bytes: &[u8]) -> Result<String, EncodingError> {
         }
     };
     if let Some(end) = text.find('\0').or((!is_complete).then_some(text.len())) {
-        return Err(EncodingError { line: text[..end].matches('\n').count() + 1 });
+        return Err(EncodingError {
+            line: text[..end].matches('\n').count() + 1,
+        });
     }
     Ok(text.trim_start_matches('\u{feff}').to_owned())
 }
@@ -36,7 +38,11 @@ pub fn decode_lossy(bytes: &[u8]) -> String {
 /// ASCII, so dropping all other bytes decodes each part.
 #[must_use]
 pub fn pem(bytes: &[u8]) -> String {
-    let ascii: String = bytes.iter().filter(|byte| matches!(byte, 1..=0x7f)).map(|byte| char::from(*byte)).collect();
+    let ascii: String = bytes
+        .iter()
+        .filter(|byte| matches!(byte, 1..=0x7f))
+        .map(|byte| char::from(*byte))
+        .collect();
     ascii.replace("----------BEGIN ", "-----\n-----BEGIN ")
 }
 

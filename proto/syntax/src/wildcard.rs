@@ -208,6 +208,10 @@ mod tests {
 
     #[test]
     fn many_stars_do_not_backtrack() {
-        assert!(!Pattern::for_paths(&format!("{}b", "*a".repeat(50))).unwrap().matches(&"a".repeat(500)));
+        assert!(
+            !Pattern::for_paths(&format!("{}b", "*a".repeat(50)))
+                .unwrap()
+                .matches(&"a".repeat(500))
+        );
     }
 }

@@ -59,7 +59,14 @@ impl Template {
     /// Fails if the host does, if a variable or template is undefined, or if calls are nested too deeply.
     pub fn execute<H: Environment>(&self, host: &mut H, root: &H::Value) -> Result<(), H::Error> {
         let variables = vec![("", root.clone())];
-        let mut walk = Walk { template: self, host, root, variables, depth: 0, is_outermost: true };
+        let mut walk = Walk {
+            template: self,
+            host,
+            root,
+            variables,
+            depth: 0,
+            is_outermost: true,
+        };
         walk.nodes(&self.nodes, root).map(drop)
     }
 }
@@ -121,7 +128,10 @@ impl<'a, H: Environment> Walk<'a, H> {
             Node::If(block) => return self.branch(block, false, dot),
             Node::With(block) => return self.branch(block, true, dot),
             Node::Range(block) => self.range(block, dot)?,
-            Node::Call { template, dot: argument } => self.call_template(template, argument.as_ref(), dot)?,
+            Node::Call {
+                template,
+                dot: argument,
+            } => self.call_template(template, argument.as_ref(), dot)?,
             Node::Break => return Ok(Flow::Break),
             Node::Continue => return Ok(Flow::Continue),
         }
@@ -175,7 +185,11 @@ impl<'a, H: Environment> Walk<'a, H> {
             Some(argument) => self.evaluate(argument, dot)?,
             None => H::literal(&Literal::Nil),
         };
-        let nodes = self.template.defined.get(name).ok_or_else(|| Error::UnknownTemplate(excerpt(name)))?;
+        let nodes = self
+            .template
+            .defined
+            .get(name)
+            .ok_or_else(|| Error::UnknownTemplate(excerpt(name)))?;
         let variables = std::mem::replace(&mut self.variables, vec![("", dot.clone())]);
         let is_outermost = std::mem::replace(&mut self.is_outermost, false);
         self.nodes(nodes, &dot)?;
@@ -204,7 +218,8 @@ impl<'a, H: Environment> Walk<'a, H> {
 
     fn evaluate(&mut self, expression: &Expression, dot: &H::Value) -> Result<H::Value, H::Error> {
         // Grouping is free, so that it does not matter to the budget how an expression is written.
-        self.host.spend(usize::from(!matches!(expression, Expression::Group(_))))?;
+        self.host
+            .spend(usize::from(!matches!(expression, Expression::Group(_))))?;
         match expression {
             Expression::Literal(literal) => {
                 if let Literal::Text(text) = literal {
@@ -241,7 +256,13 @@ impl<'a, H: Environment> Walk<'a, H> {
                 (Expression::Call(function, arguments), piped) => {
                     self.call_function(function, arguments, piped, dot)?
                 }
-                _ => return Err(Error::Misplaced { keyword: PIPELINE, reason: "a function must follow it" }.into()),
+                _ => {
+                    return Err(Error::Misplaced {
+                        keyword: PIPELINE,
+                        reason: "a function must follow it",
+                    }
+                    .into());
+                }
             });
         }
         Ok(value.unwrap_or_else(|| H::literal(&Literal::Nil)))

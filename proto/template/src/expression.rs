@@ -22,12 +22,20 @@ pub(crate) struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     pub(crate) fn new(action: Action, dialect: Dialect, functions: Functions<'a>) -> Self {
-        Self { text: action.text, tokens: action.tokens.into_iter().peekable(), dialect, functions, depth: 0 }
+        Self {
+            text: action.text,
+            tokens: action.tokens.into_iter().peekable(),
+            dialect,
+            functions,
+            depth: 0,
+        }
     }
 
     /// Consumes the next token if it is one of `words`.
     pub(crate) fn keyword(&mut self, words: &[&'static str]) -> Option<&'static str> {
-        let Some(Token::Word(next)) = self.tokens.peek() else { return None };
+        let Some(Token::Word(next)) = self.tokens.peek() else {
+            return None;
+        };
         let word = words.iter().find(|word| *word == next).copied();
         if word.is_some() {
             self.tokens.next();
@@ -110,7 +118,11 @@ impl<'a> Reader<'a> {
 
     fn command(&mut self, piped: Option<Expression>) -> Result<Expression, Error> {
         let Some(Token::Word(name)) = self.tokens.next_if(|token| matches!(token, Token::Word(_))) else {
-            return if piped.is_some() { Err(self.syntax()) } else { self.operand() };
+            return if piped.is_some() {
+                Err(self.syntax())
+            } else {
+                self.operand()
+            };
         };
         let function = self.function(&name)?;
         let mut arguments = Vec::new();
@@ -147,12 +159,17 @@ impl<'a> Reader<'a> {
             }
             _ => return Err(self.syntax()),
         };
-        while let Some(Token::Field { name, .. }) =
-            self.tokens.next_if(|token| matches!(token, Token::Field { joined: true, .. }))
+        while let Some(Token::Field { name, .. }) = self
+            .tokens
+            .next_if(|token| matches!(token, Token::Field { joined: true, .. }))
         {
             path.push(name);
         }
-        Ok(if path.is_empty() { base } else { Expression::Fields(Box::new(base), path) })
+        Ok(if path.is_empty() {
+            base
+        } else {
+            Expression::Fields(Box::new(base), path)
+        })
     }
 
     /// Parentheses and the pipeline commands of a task template both nest the tree, which is walked recursively.
@@ -161,11 +178,20 @@ impl<'a> Reader<'a> {
             Dialect::Task => TASK_DEPTH_MAX,
             Dialect::Format => FORMAT_DEPTH_MAX,
         };
-        if depth <= limit { Ok(()) } else { Err(Error::ExpressionTooDeep { action: self.text.clone(), limit }) }
+        if depth <= limit {
+            Ok(())
+        } else {
+            Err(Error::ExpressionTooDeep {
+                action: self.text.clone(),
+                limit,
+            })
+        }
     }
 
     fn syntax(&self) -> Error {
-        Error::Syntax { action: self.text.clone() }
+        Error::Syntax {
+            action: self.text.clone(),
+        }
     }
 }
 

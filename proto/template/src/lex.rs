@@ -46,9 +46,14 @@ pub(crate) fn parts(mut text: &str, dialect: Dialect) -> Result<Vec<Part>, Error
         let end = end_of_action(rest)?;
         let (action, trims_before, trims_after) = without_trim_markers(&rest[..end], dialect);
         let before = if trims { before.trim_start() } else { before };
-        parts.push(Part::Text(if trims_before { before.trim_end() } else { before }.to_owned()));
+        parts.push(Part::Text(
+            if trims_before { before.trim_end() } else { before }.to_owned(),
+        ));
         if !is_comment(action) {
-            parts.push(Part::Action(Action { text: excerpt(action), tokens: tokens(action, dialect)? }));
+            parts.push(Part::Action(Action {
+                text: excerpt(action),
+                tokens: tokens(action, dialect)?,
+            }));
         }
         (trims, text) = (trims_after, &rest[end + 2..]);
     }
@@ -59,9 +64,14 @@ pub(crate) fn parts(mut text: &str, dialect: Dialect) -> Result<Vec<Part>, Error
 
 /// Finds the first `}}` that is not inside a string or a comment.
 fn end_of_action(action: &str) -> Result<usize, Error> {
-    let unclosed = |in_string| Error::Unclosed { action: excerpt(action), in_string };
+    let unclosed = |in_string| Error::Unclosed {
+        action: excerpt(action),
+        in_string,
+    };
     if is_comment(action.strip_prefix('-').unwrap_or(action).trim_start()) {
-        let end = action.find("*/").and_then(|closed| Some(closed + action[closed..].find("}}")?));
+        let end = action
+            .find("*/")
+            .and_then(|closed| Some(closed + action[closed..].find("}}")?));
         return end.ok_or_else(|| unclosed(false));
     }
     let mut quote = None;
@@ -82,7 +92,9 @@ fn end_of_action(action: &str) -> Result<usize, Error> {
 
 /// Returns the action, and whether it trims the text before it and after it.
 fn without_trim_markers(action: &str, dialect: Dialect) -> (&str, bool, bool) {
-    let starts = action.strip_prefix('-').filter(|rest| rest.starts_with(char::is_whitespace));
+    let starts = action
+        .strip_prefix('-')
+        .filter(|rest| rest.starts_with(char::is_whitespace));
     let rest = starts.unwrap_or(action);
     let may_precede_marker = |char: char| char.is_whitespace() || char == '/' && dialect == Dialect::Format;
     let ends = rest.strip_suffix('-').filter(|rest| rest.ends_with(may_precede_marker));
@@ -100,7 +112,9 @@ pub fn excerpt(text: &str) -> String {
 }
 
 fn tokens(action: &str, dialect: Dialect) -> Result<Vec<Token>, Error> {
-    let syntax = || Error::Syntax { action: excerpt(action) };
+    let syntax = || Error::Syntax {
+        action: excerpt(action),
+    };
     let mut tokens = Vec::new();
     let (mut rest, mut joined) = (action, false);
     while let Some(first) = rest.chars().next() {
@@ -123,7 +137,13 @@ fn tokens(action: &str, dialect: Dialect) -> Result<Vec<Token>, Error> {
             }
             '.' => {
                 let (name, remaining) = word(after);
-                (Token::Field { name: name.to_owned(), joined }, remaining)
+                (
+                    Token::Field {
+                        name: name.to_owned(),
+                        joined,
+                    },
+                    remaining,
+                )
             }
             '$' => {
                 let (name, remaining) = word(after);
@@ -157,8 +177,17 @@ fn number(text: &str, dialect: Dialect) -> Option<(Token, &str)> {
     let has_floats = dialect == Dialect::Format;
     let remaining = text[1..].trim_start_matches(|char| is_word_char(char) || has_floats && char == '.');
     let digits = text[..text.len() - remaining.len()].replace('_', "");
-    let float = || digits.parse().ok().filter(|float: &f64| has_floats && float.is_finite()).map(Literal::Float);
-    Some((Token::Literal(digits.parse().ok().map(Literal::Integer).or_else(float)?), remaining))
+    let float = || {
+        digits
+            .parse()
+            .ok()
+            .filter(|float: &f64| has_floats && float.is_finite())
+            .map(Literal::Float)
+    };
+    Some((
+        Token::Literal(digits.parse().ok().map(Literal::Integer).or_else(float)?),
+        remaining,
+    ))
 }
 
 /// Reads a string that starts after its opening quote, and returns it with the remaining text.

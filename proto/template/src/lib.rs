@@ -43,7 +43,10 @@ pub enum Error {
     /// The block that this keyword opened has no `end`.
     MissingEnd(&'static str),
     /// A keyword is not allowed where it appears.
-    Misplaced { keyword: &'static str, reason: &'static str },
+    Misplaced {
+        keyword: &'static str,
+        reason: &'static str,
+    },
     /// The host has no function of this name.
     UnknownFunction(String),
     /// No variable of this name, given without the `$`, is in scope.

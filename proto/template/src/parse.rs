@@ -18,9 +18,20 @@ impl Template {
         functions: impl Fn(&str) -> Option<&'static str>,
     ) -> Result<Self, Error> {
         let parts = parts(text, dialect)?.into_iter();
-        let mut parser = Parser { parts, dialect, functions: &functions, defined: BTreeMap::new(), depth: 0, loops: 0 };
+        let mut parser = Parser {
+            parts,
+            dialect,
+            functions: &functions,
+            defined: BTreeMap::new(),
+            depth: 0,
+            loops: 0,
+        };
         match parser.nodes()? {
-            (nodes, Stop::EndOfText) => Ok(Self { nodes, defined: parser.defined, dialect }),
+            (nodes, Stop::EndOfText) => Ok(Self {
+                nodes,
+                defined: parser.defined,
+                dialect,
+            }),
             (_, Stop::End) => Err(misplaced("end", "no block is open here")),
             (_, Stop::Else(_)) => Err(misplaced("else", "no block is open here")),
         }
@@ -73,7 +84,11 @@ impl<'a> Parser<'a> {
                 Some(keyword) => nodes.push(self.statement(keyword, action)?),
                 None => {
                     let (target, value) = (action.target(1)?, action.expression()?);
-                    nodes.push(if target.names.is_empty() { Node::Output(value) } else { Node::Set(target, value) });
+                    nodes.push(if target.names.is_empty() {
+                        Node::Output(value)
+                    } else {
+                        Node::Set(target, value)
+                    });
                 }
             }
         };
@@ -83,7 +98,11 @@ impl<'a> Parser<'a> {
 
     fn descend(&mut self) -> Result<(), Error> {
         self.depth += 1;
-        if self.depth > BLOCKS_MAX { Err(Error::TooDeep(BLOCKS_MAX)) } else { Ok(()) }
+        if self.depth > BLOCKS_MAX {
+            Err(Error::TooDeep(BLOCKS_MAX))
+        } else {
+            Ok(())
+        }
     }
 
     fn statement(&mut self, keyword: &'static str, mut action: Reader<'a>) -> Result<Node, Error> {
@@ -91,14 +110,24 @@ impl<'a> Parser<'a> {
             "if" | "with" | "range" => self.block(keyword, action),
             "template" | "block" => {
                 let template = action.name()?;
-                let dot = if action.is_at_end() { None } else { Some(action.expression()?) };
+                let dot = if action.is_at_end() {
+                    None
+                } else {
+                    Some(action.expression()?)
+                };
                 if keyword == "block" {
                     self.define(template.clone(), keyword)?;
                 }
                 Ok(Node::Call { template, dot })
             }
             _ if self.loops == 0 => Err(misplaced(keyword, "it is only allowed inside a range")),
-            _ => action.end().map(|()| if keyword == "break" { Node::Break } else { Node::Continue }),
+            _ => action.end().map(|()| {
+                if keyword == "break" {
+                    Node::Break
+                } else {
+                    Node::Continue
+                }
+            }),
         }
     }
 
@@ -116,7 +145,10 @@ impl<'a> Parser<'a> {
             let chained: &[&'static str] = if keyword == "range" { &[] } else { &["if", "with"] };
             let Some(next) = action.keyword(chained) else {
                 action.end()?;
-                break Block { otherwise: self.nodes_to_end(keyword, "the block already has one")?, ..block };
+                break Block {
+                    otherwise: self.nodes_to_end(keyword, "the block already has one")?,
+                    ..block
+                };
             };
             if self.dialect == Dialect::Task {
                 self.descend()?;
@@ -125,8 +157,15 @@ impl<'a> Parser<'a> {
             keyword = next;
         };
         self.depth = depth;
-        let nest =
-            |inner, (keyword, block): (&str, Block)| block_node(keyword, Block { otherwise: vec![inner], ..block });
+        let nest = |inner, (keyword, block): (&str, Block)| {
+            block_node(
+                keyword,
+                Block {
+                    otherwise: vec![inner],
+                    ..block
+                },
+            )
+        };
         Ok(earlier.into_iter().rev().fold(block_node(keyword, last), nest))
     }
 
@@ -138,7 +177,15 @@ impl<'a> Parser<'a> {
         self.loops += usize::from(is_loop);
         let (body, stop) = self.nodes()?;
         self.loops -= usize::from(is_loop);
-        Ok((Block { target, value, body, otherwise: Vec::new() }, stop))
+        Ok((
+            Block {
+                target,
+                value,
+                body,
+                otherwise: Vec::new(),
+            },
+            stop,
+        ))
     }
 
     fn define(&mut self, name: String, keyword: &'static str) -> Result<(), Error> {
@@ -172,7 +219,9 @@ fn misplaced(keyword: &'static str, reason: &'static str) -> Error {
     Error::Misplaced { keyword, reason }
 }
 
-const KEYWORDS: &[&str] = &["if", "else", "end", "range", "with", "define", "template", "block", "break", "continue"];
+const KEYWORDS: &[&str] = &[
+    "if", "else", "end", "range", "with", "define", "template", "block", "break", "continue",
+];
 
 /// Maximum depth of nested blocks, counting each `else if` of a task template. This bounds the parser's recursion.
 const BLOCKS_MAX: usize = 100;

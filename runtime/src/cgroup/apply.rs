@@ -40,7 +40,12 @@ pub(crate) fn apply<'a>(steps: impl IntoIterator<Item = &'a Step>) -> Result<(),
         };
         match (outcome, step) {
             (Ok(()), _) | (Err(_), Step::Write { optional: true, .. }) => {}
-            (Err(source), _) => return Err(CgroupError { what: describe(step), source }),
+            (Err(source), _) => {
+                return Err(CgroupError {
+                    what: describe(step),
+                    source,
+                });
+            }
         }
     }
     Ok(())
@@ -122,8 +127,10 @@ pub(crate) fn enter(location: &CgroupLocation) -> Result<(), CgroupError> {
     // A thread that moves itself skips the kernel's global lock, which waits about 10 ms for an RCU grace period.
     let file = if location.v2 { "cgroup.procs" } else { "tasks" };
     for (directory, _) in &location.directories {
-        write(&directory.join(file), "0")
-            .map_err(|source| CgroupError { what: format!("enter {}", directory.display()), source })?;
+        write(&directory.join(file), "0").map_err(|source| CgroupError {
+            what: format!("enter {}", directory.display()),
+            source,
+        })?;
     }
     Ok(())
 }
@@ -135,7 +142,10 @@ pub(crate) fn attach(location: &CgroupLocation, pid: u32) -> Result<(), CgroupEr
         value: pid.to_string(),
         optional: false,
     };
-    location.directories.iter().try_for_each(|(directory, _)| apply([&step(directory)]))
+    location
+        .directories
+        .iter()
+        .try_for_each(|(directory, _)| apply([&step(directory)]))
 }
 
 /// Renames a v1 cgroup, including its processes.
@@ -144,8 +154,10 @@ pub(crate) fn attach(location: &CgroupLocation, pid: u32) -> Result<(), CgroupEr
 /// Stops at the first hierarchy that fails. Earlier ones stay renamed.
 pub(crate) fn rename(from: &CgroupLocation, to: &CgroupLocation) -> Result<(), CgroupError> {
     for ((old, _), (new, _)) in from.directories.iter().zip(&to.directories) {
-        fs::rename(old, new)
-            .map_err(|source| CgroupError { what: format!("rename {} to {}", old.display(), new.display()), source })?;
+        fs::rename(old, new).map_err(|source| CgroupError {
+            what: format!("rename {} to {}", old.display(), new.display()),
+            source,
+        })?;
     }
     Ok(())
 }
@@ -156,8 +168,10 @@ pub(crate) fn rename(from: &CgroupLocation, to: &CgroupLocation) -> Result<(), C
 /// Fails with EBUSY if processes remain. Retry after they exit.
 pub(crate) fn remove(location: &CgroupLocation) -> Result<(), CgroupError> {
     for (directory, _) in &location.directories {
-        remove_tree(directory)
-            .map_err(|source| CgroupError { what: format!("rmdir {}", directory.display()), source })?;
+        remove_tree(directory).map_err(|source| CgroupError {
+            what: format!("rmdir {}", directory.display()),
+            source,
+        })?;
     }
     Ok(())
 }
@@ -204,7 +218,9 @@ pub(crate) fn remove_empty(location: &CgroupLocation) {
 /// # Errors
 /// Fails if writing `cgroup.kill` (v2) fails.
 pub(crate) fn kill(location: &CgroupLocation) -> io::Result<()> {
-    let Some((directory, _)) = location.directories.first() else { return Ok(()) };
+    let Some((directory, _)) = location.directories.first() else {
+        return Ok(());
+    };
     if location.v2 {
         return write_unless_removed(&directory.join("cgroup.kill"), "1");
     }
@@ -215,7 +231,12 @@ pub(crate) fn kill(location: &CgroupLocation) -> io::Result<()> {
 /// Sends a signal to every process in the cgroup and its descendants.
 pub(crate) fn signal_all(location: &CgroupLocation, signal: Signal) {
     for batch in Vec::from_iter(all_pids(location)).chunks(PIDFDS_MAX) {
-        let open = |pid: &u32| Some((*pid, pidfd_open(Pid::from_raw(pid.cast_signed())?, PidfdFlags::empty()).ok()?));
+        let open = |pid: &u32| {
+            Some((
+                *pid,
+                pidfd_open(Pid::from_raw(pid.cast_signed())?, PidfdFlags::empty()).ok()?,
+            ))
+        };
         let opened: Vec<_> = batch.iter().filter_map(open).collect();
         // A PID may have been reused between reading the list and opening the pidfd, so check membership again.
         let members = all_pids(location);
@@ -227,7 +248,12 @@ pub(crate) fn signal_all(location: &CgroupLocation, signal: Signal) {
 
 /// Returns the host PIDs of the processes in the cgroup and its descendants.
 pub(crate) fn all_pids(location: &CgroupLocation) -> BTreeSet<u32> {
-    let mut pending: Vec<PathBuf> = location.directories.iter().take(1).map(|(path, _)| path.clone()).collect();
+    let mut pending: Vec<PathBuf> = location
+        .directories
+        .iter()
+        .take(1)
+        .map(|(path, _)| path.clone())
+        .collect();
     let mut pids = BTreeSet::new();
     while let Some(directory) = pending.pop() {
         // A cgroup that was removed meanwhile has no processes.

@@ -4,10 +4,19 @@ use crate::spec::DeviceKind::{Block, Character};
 use crate::spec::{BlockDevice, DeviceAccess, DeviceKind, DeviceRule, Resources};
 
 const fn rule(kind: DeviceKind, major: Option<u32>, minor: Option<u32>, access: DeviceAccess) -> DeviceRule {
-    DeviceRule { kind: Some(kind), major, minor, access }
+    DeviceRule {
+        kind: Some(kind),
+        major,
+        minor,
+        access,
+    }
 }
 
-const MKNOD_ONLY: DeviceAccess = DeviceAccess { read: false, write: false, mknod: true };
+const MKNOD_ONLY: DeviceAccess = DeviceAccess {
+    read: false,
+    write: false,
+    mknod: true,
+};
 
 /// Docker's default rules: any device node may be created, but only a few may be opened (null, zero, full, random,
 /// urandom, tty, console, ptmx, pts, tun).
@@ -33,13 +42,22 @@ pub(super) fn extra_rules(resources: &Resources) -> Option<Vec<DeviceRule>> {
         return None;
     }
     let of_block_device = |device: &BlockDevice| {
-        let access = DeviceAccess { read: true, write: device.writable, mknod: false };
+        let access = DeviceAccess {
+            read: true,
+            write: device.writable,
+            mknod: false,
+        };
         rule(Block, Some(device.major), Some(device.minor), access)
     };
     let mut rules: Vec<DeviceRule> = resources.block_devices.iter().map(of_block_device).collect();
     for requested in &resources.device_rules {
-        let kinds = [Character, Block].into_iter().filter(|kind| requested.kind.is_none_or(|wanted| wanted == *kind));
-        rules.extend(kinds.map(|kind| DeviceRule { kind: Some(kind), ..*requested }));
+        let kinds = [Character, Block]
+            .into_iter()
+            .filter(|kind| requested.kind.is_none_or(|wanted| wanted == *kind));
+        rules.extend(kinds.map(|kind| DeviceRule {
+            kind: Some(kind),
+            ..*requested
+        }));
     }
     Some(rules)
 }
@@ -67,7 +85,10 @@ pub(crate) fn program(rules: &[(DeviceRule, bool)]) -> Vec<u64> {
 fn block(rule: &DeviceRule, allow: bool) -> Vec<u64> {
     let access = i32::from(rule.access.mknod) | i32::from(rule.access.read) << 1 | i32::from(rule.access.write) << 2;
     let mut body = if allow {
-        vec![insn(AND_IMMEDIATE, 3, 0, 0, 7 & !access), insn(JUMP_ANY_BIT, 3, 0, 2, 7)]
+        vec![
+            insn(AND_IMMEDIATE, 3, 0, 0, 7 & !access),
+            insn(JUMP_ANY_BIT, 3, 0, 2, 7),
+        ]
     } else {
         vec![insn(JUMP_ANY_BIT, 3, 0, 1, access), insn(JUMP, 0, 0, 2, 0)]
     };
@@ -76,7 +97,10 @@ fn block(rule: &DeviceRule, allow: bool) -> Vec<u64> {
     for (register, number) in [(5, rule.minor), (4, rule.major), (2, kind)] {
         if let Some(number) = number {
             // Skip the rest of the block for another device.
-            body.insert(0, insn(JUMP_NOT_EQUAL, register, 0, body.len() as i16, number.cast_signed()));
+            body.insert(
+                0,
+                insn(JUMP_NOT_EQUAL, register, 0, body.len() as i16, number.cast_signed()),
+            );
         }
     }
     body
@@ -115,7 +139,13 @@ mod tests {
             let (destination, offset) = ((word >> 8 & 0xf) as usize, (word >> 16) as u16 as i16);
             let immediate = u64::from((word >> 32) as u32);
             at += 1;
-            let jump = |taken: bool| if taken { (at as i64 + i64::from(offset)) as usize } else { at };
+            let jump = |taken: bool| {
+                if taken {
+                    (at as i64 + i64::from(offset)) as usize
+                } else {
+                    at
+                }
+            };
             match word as u8 {
                 LOAD_WORD => registers[destination] = context[offset as usize / 4],
                 AND_IMMEDIATE => registers[destination] &= immediate,
@@ -180,10 +210,17 @@ mod tests {
 
     #[test]
     fn a_rule_for_any_kind_keeps_its_numbers_and_access() {
-        let rules =
-            |text: &str| extra_rules(&Resources { device_rules: vec![text.parse().unwrap()], ..Default::default() });
+        let rules = |text: &str| {
+            extra_rules(&Resources {
+                device_rules: vec![text.parse().unwrap()],
+                ..Default::default()
+            })
+        };
         let both = rules("a 7:* r").unwrap();
-        assert_eq!(both.iter().map(ToString::to_string).collect::<Vec<_>>(), ["c 7:* r", "b 7:* r"]);
+        assert_eq!(
+            both.iter().map(ToString::to_string).collect::<Vec<_>>(),
+            ["c 7:* r", "b 7:* r"]
+        );
         let code = allowlist(&both);
         assert!(allowed(&code, 1, 2, 7, 3) && !allowed(&code, 1, 4, 7, 3) && !allowed(&code, 1, 2, 8, 3));
         assert_eq!(rules("a *:* rwm"), None);

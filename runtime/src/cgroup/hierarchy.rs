@@ -13,7 +13,10 @@ pub(crate) enum Hierarchy {
     /// One hierarchy per controller or group of controllers.
     V1(Vec<Controllers>),
     /// The unified hierarchy and the controllers available at its root.
-    V2 { mount: PathBuf, controllers: BTreeSet<String> },
+    V2 {
+        mount: PathBuf,
+        controllers: BTreeSet<String>,
+    },
 }
 
 /// One v1 hierarchy.
@@ -35,7 +38,10 @@ impl Hierarchy {
         // The mount table of a host with many containers is slow to read.
         if let Ok(names) = fs::read_to_string("/sys/fs/cgroup/cgroup.controllers") {
             let controllers = names.split_whitespace().map(str::to_owned).collect();
-            return Ok(Self::V2 { mount: PathBuf::from("/sys/fs/cgroup"), controllers });
+            return Ok(Self::V2 {
+                mount: PathBuf::from("/sys/fs/cgroup"),
+                controllers,
+            });
         }
         let controllers = |mount: &Path| fs::read_to_string(mount.join("cgroup.controllers")).unwrap_or_default();
         Self::detect(mount_table::read()?, controllers).map_err(io::Error::other)
@@ -55,7 +61,10 @@ impl Hierarchy {
                         .map(str::to_owned)
                         .collect();
                     if !names.is_empty() && !v1.iter().any(|known| known.names == names) {
-                        v1.push(Controllers { mount: mount.point, names });
+                        v1.push(Controllers {
+                            mount: mount.point,
+                            names,
+                        });
                     }
                 }
                 "cgroup2" if v2.is_none() => v2 = Some(mount.point),
@@ -63,7 +72,11 @@ impl Hierarchy {
             }
         }
         v1.sort_by(|a, b| a.names.cmp(&b.names));
-        if v1.iter().any(|tree| tree.names.iter().any(|name| name == "memory" || name == "pids" || name == "cpu")) {
+        if v1.iter().any(|tree| {
+            tree.names
+                .iter()
+                .any(|name| name == "memory" || name == "pids" || name == "cpu")
+        }) {
             return Ok(Self::V1(v1));
         }
         let mount = v2.ok_or(NoHierarchy)?;
@@ -74,7 +87,9 @@ impl Hierarchy {
     /// Returns whether the controller is available.
     pub(crate) fn has(&self, controller: &str) -> bool {
         match self {
-            Self::V1(trees) => trees.iter().any(|tree| tree.names.iter().any(|name| name == controller)),
+            Self::V1(trees) => trees
+                .iter()
+                .any(|tree| tree.names.iter().any(|name| name == controller)),
             Self::V2 { controllers, .. } => controllers.contains(controller),
         }
     }
@@ -93,7 +108,11 @@ impl Hierarchy {
             Self::V1(_) => self.has_file("memory.memsw.limit_in_bytes"),
             Self::V2 { mount, .. } => {
                 // The root has no limit files, so ask one of its children. Without any, assume the kernel's default.
-                let mut children = fs::read_dir(mount).into_iter().flatten().flatten().map(|entry| entry.path());
+                let mut children = fs::read_dir(mount)
+                    .into_iter()
+                    .flatten()
+                    .flatten()
+                    .map(|entry| entry.path());
                 let sample = children.find(|child| child.join("memory.max").exists());
                 self.has("memory")
                     && sample
@@ -106,8 +125,17 @@ impl Hierarchy {
 
 /// Returns whether a cgroup mount option names a controller.
 fn is_controller(option: &str) -> bool {
-    const OTHERS: &[&str] =
-        &["rw", "ro", "xattr", "clone_children", "noprefix", "cpuset_v2_mode", "relatime", "favordynmods", "seclabel"];
+    const OTHERS: &[&str] = &[
+        "rw",
+        "ro",
+        "xattr",
+        "clone_children",
+        "noprefix",
+        "cpuset_v2_mode",
+        "relatime",
+        "favordynmods",
+        "seclabel",
+    ];
     !OTHERS.contains(&option) && !option.starts_with("release_agent=") && !option.is_empty()
 }
 
@@ -128,8 +156,13 @@ mod tests {
     #[test]
     fn a_hybrid_host_is_v1() {
         let found = Hierarchy::detect(mount_table::parse(HYBRID), |_| "hugetlb".to_owned()).unwrap();
-        let Hierarchy::V1(trees) = &found else { panic!("{found:?}") };
-        let seen: Vec<_> = trees.iter().map(|tree| (tree.mount.to_str().unwrap(), tree.names.join(","))).collect();
+        let Hierarchy::V1(trees) = &found else {
+            panic!("{found:?}")
+        };
+        let seen: Vec<_> = trees
+            .iter()
+            .map(|tree| (tree.mount.to_str().unwrap(), tree.names.join(",")))
+            .collect();
         assert_eq!(
             seen,
             [
@@ -144,7 +177,10 @@ mod tests {
     #[test]
     fn swap_accounting_is_read_from_a_child_of_the_root() {
         let root = tempfile::tempdir().unwrap();
-        let host = Hierarchy::V2 { mount: root.path().to_owned(), controllers: ["memory".to_owned()].into() };
+        let host = Hierarchy::V2 {
+            mount: root.path().to_owned(),
+            controllers: ["memory".to_owned()].into(),
+        };
         fs::create_dir(root.path().join("init.scope")).unwrap();
         fs::write(root.path().join("init.scope/memory.max"), "max").unwrap();
         assert!(!host.accounts_swap());

@@ -36,7 +36,9 @@ pub struct CgroupUsage {
 impl CgroupUsage {
     /// The memory usage without inactive page cache, as `docker stats` shows it.
     pub fn working_set(&self) -> u64 {
-        self.memory_usage.checked_sub(self.memory_inactive_file).unwrap_or(self.memory_usage)
+        self.memory_usage
+            .checked_sub(self.memory_inactive_file)
+            .unwrap_or(self.memory_usage)
     }
 }
 
@@ -61,7 +63,10 @@ pub struct KernelFile {
 
 impl KernelFile {
     pub fn new(path: impl Into<PathBuf>) -> Self {
-        Self { path: path.into(), file: None }
+        Self {
+            path: path.into(),
+            file: None,
+        }
     }
 
     /// Returns the current content, which is empty if the file does not exist. It usually takes one system call.
@@ -131,7 +136,10 @@ impl Cgroups {
     pub fn meter(&self, id: &str, pid: i32) -> Option<CgroupMeter> {
         let memberships = fs::read(format!("/proc/{pid}/cgroup")).ok()?;
         let memberships = String::from_utf8_lossy(&memberships);
-        Some(CgroupMeter::new(&CgroupLocation::new(&self.0, container_path(&memberships, id)?)))
+        Some(CgroupMeter::new(&CgroupLocation::new(
+            &self.0,
+            container_path(&memberships, id)?,
+        )))
     }
 }
 
@@ -140,7 +148,9 @@ fn container_path<'a>(memberships: &'a str, id: &str) -> Option<&'a str> {
     memberships.lines().find_map(|line| {
         let path = line.splitn(3, ':').nth(2)?;
         let mut ancestors = std::path::Path::new(path).ancestors();
-        ancestors.find(|ancestor| ancestor.file_name().is_some_and(|name| name == id))?.to_str()
+        ancestors
+            .find(|ancestor| ancestor.file_name().is_some_and(|name| name == id))?
+            .to_str()
     })
 }
 
@@ -158,10 +168,18 @@ enum Files {
 impl CgroupMeter {
     fn new(location: &CgroupLocation) -> Self {
         let file = |name: &str| {
-            let directory = name.split_once('.').and_then(|(controller, _)| location.directory(controller));
-            directory.map(|directory| KernelFile::new(directory.join(name))).unwrap_or_default()
+            let directory = name
+                .split_once('.')
+                .and_then(|(controller, _)| location.directory(controller));
+            directory
+                .map(|directory| KernelFile::new(directory.join(name)))
+                .unwrap_or_default()
         };
-        Self(if location.v2 { Files::V2(V2_FILES.map(file).into()) } else { Files::V1(V1_FILES.map(file).into()) })
+        Self(if location.v2 {
+            Files::V2(V2_FILES.map(file).into())
+        } else {
+            Files::V1(V1_FILES.map(file).into())
+        })
     }
 
     /// `buffer` is scratch space that can be shared by all meters.
@@ -195,14 +213,30 @@ impl CgroupMeter {
 }
 
 fn read_v1(files: &mut [KernelFile; V1_FILES.len()], all: bool, buffer: &mut Vec<u8>) -> io::Result<CgroupUsage> {
-    let [memory, memory_stat, oom, io_bytes, io_operations, pids, cpu_stat, quota, period, cpu_modes, cpu] = files;
+    let [
+        memory,
+        memory_stat,
+        oom,
+        io_bytes,
+        io_operations,
+        pids,
+        cpu_stat,
+        quota,
+        period,
+        cpu_modes,
+        cpu,
+    ] = files;
     let io_counts = |text: &str| [" Read ", " Write "].map(|marker| sum_over_devices(text, marker).unwrap_or(0));
     let [bytes_read, bytes_written] = io_counts(io_bytes.read(buffer)?);
     let [reads, writes] = io_counts(io_operations.read_if(all, buffer)?);
-    let [memory_cache, memory_anonymous, memory_inactive_file] =
-        values(memory_stat.read(buffer)?, ["total_cache", "total_rss", "total_inactive_file"]);
-    let [periods, throttled_periods, throttled_time] =
-        values(cpu_stat.read_and_keep(all, buffer)?, ["nr_periods", "nr_throttled", "throttled_time"]);
+    let [memory_cache, memory_anonymous, memory_inactive_file] = values(
+        memory_stat.read(buffer)?,
+        ["total_cache", "total_rss", "total_inactive_file"],
+    );
+    let [periods, throttled_periods, throttled_time] = values(
+        cpu_stat.read_and_keep(all, buffer)?,
+        ["nr_periods", "nr_throttled", "throttled_time"],
+    );
     // Only a cgroup that has had a limit has periods.
     let limit = match periods {
         0 => None,
@@ -250,8 +284,16 @@ fn read_v2(files: &mut [KernelFile; V2_FILES.len()], all: bool, buffer: &mut Vec
     let mut limit = cpu_max.and_then(|(quota, period)| number(quota).zip(number(period)));
     // Last, as on v1. This file exists even without the CPU controller.
     let cpu_stat = cpu_stat.read(buffer)?;
-    let [user, kernel, periods, throttled_periods, throttled] =
-        values(cpu_stat, ["user_usec", "system_usec", "nr_periods", "nr_throttled", "throttled_usec"]);
+    let [user, kernel, periods, throttled_periods, throttled] = values(
+        cpu_stat,
+        [
+            "user_usec",
+            "system_usec",
+            "nr_periods",
+            "nr_throttled",
+            "throttled_usec",
+        ],
+    );
     let throttled_time = throttled * 1000;
     if !all && periods > 0 {
         limit = Some((0, 0));
@@ -310,8 +352,15 @@ const V1_FILES: [&str; 11] = [
     "cpuacct.stat",
     "cpuacct.usage",
 ];
-const V2_FILES: [&str; 7] =
-    ["memory.current", "memory.stat", "memory.events", "io.stat", "pids.current", "cpu.max", "cpu.stat"];
+const V2_FILES: [&str; 7] = [
+    "memory.current",
+    "memory.stat",
+    "memory.events",
+    "io.stat",
+    "pids.current",
+    "cpu.max",
+    "cpu.stat",
+];
 /// The smallest page size.
 const PAGE_BYTES: usize = 4096;
 
@@ -347,11 +396,18 @@ mod tests {
 
     /// Returns a meter for a cgroup whose controllers are all in `directory`.
     fn meter(directory: &Path, v2: bool, files: &[(&str, &str)]) -> CgroupMeter {
-        files.iter().for_each(|(name, text)| fs::write(directory.join(name), text).unwrap());
+        files
+            .iter()
+            .for_each(|(name, text)| fs::write(directory.join(name), text).unwrap());
         let mount = directory.to_owned();
-        let names = ["blkio", "cpu", "cpuacct", "memory", "pids"].map(str::to_owned).to_vec();
+        let names = ["blkio", "cpu", "cpuacct", "memory", "pids"]
+            .map(str::to_owned)
+            .to_vec();
         let host = match v2 {
-            true => Hierarchy::V2 { mount, controllers: names.into_iter().collect() },
+            true => Hierarchy::V2 {
+                mount,
+                controllers: names.into_iter().collect(),
+            },
             false => Hierarchy::V1(vec![Controllers { mount, names }]),
         };
         CgroupMeter::new(&CgroupLocation::new(&host, "/"))
@@ -360,7 +416,16 @@ mod tests {
     fn check_main_counters(meter: &mut CgroupMeter) {
         let main = |usage: CgroupUsage| {
             let throttling = usage.throttling.map(|it| (it.periods, it.throttled_periods));
-            ([usage.cpu_total, usage.working_set(), usage.oom_kills, usage.bytes_read, usage.bytes_written], throttling)
+            (
+                [
+                    usage.cpu_total,
+                    usage.working_set(),
+                    usage.oom_kills,
+                    usage.bytes_read,
+                    usage.bytes_written,
+                ],
+                throttling,
+            )
         };
         assert_eq!(main(meter.read_main(&mut Vec::new()).unwrap()), main(EXPECTED));
         assert_eq!(meter.open_files(), 4);
@@ -376,8 +441,14 @@ mod tests {
                 "cache 1\nrss 1\ntotal_cache 300\ntotal_rss 600\ntotal_rss_huge 1\ntotal_inactive_file 100\n",
             ),
             ("memory.oom_control", "oom_kill_disable 0\nunder_oom 0\noom_kill 2\n"),
-            ("blkio.throttle.io_service_bytes_recursive", "8:0 Read 5\n8:0 Write 7\n8:16 Read 1\nTotal 13\n"),
-            ("blkio.throttle.io_serviced_recursive", "8:0 Read 3\n8:0 Write 1\nTotal 4\n"),
+            (
+                "blkio.throttle.io_service_bytes_recursive",
+                "8:0 Read 5\n8:0 Write 7\n8:16 Read 1\nTotal 13\n",
+            ),
+            (
+                "blkio.throttle.io_serviced_recursive",
+                "8:0 Read 3\n8:0 Write 1\nTotal 4\n",
+            ),
             ("pids.current", "5\n"),
             ("cpu.stat", "nr_periods 9\nnr_throttled 4\nthrottled_time 7000\n"),
             ("cpu.cfs_quota_us", "50000\n"),
@@ -390,7 +461,13 @@ mod tests {
         assert_eq!(meter.read(&mut buffer).unwrap(), EXPECTED);
         assert_eq!((meter.open_files(), EXPECTED.working_set()), (11, 900));
         fs::write(directory.path().join("cpu.cfs_quota_us"), "-1\n").unwrap();
-        assert_eq!(meter.read(&mut buffer).unwrap(), CgroupUsage { throttling: None, ..EXPECTED });
+        assert_eq!(
+            meter.read(&mut buffer).unwrap(),
+            CgroupUsage {
+                throttling: None,
+                ..EXPECTED
+            }
+        );
     }
 
     #[test]
@@ -400,9 +477,18 @@ mod tests {
             "usage_usec 31000\nuser_usec 20000\nsystem_usec 10000\nnr_periods 9\nnr_throttled 4\nthrottled_usec 7\n";
         let files = [
             ("memory.current", "1000\n"),
-            ("memory.stat", "anon 600\nfile 300\nfile_mapped 1\nanon_thp 1\ninactive_anon 1\ninactive_file 100\n"),
-            ("memory.events", "low 0\nhigh 0\nmax 9\noom 3\noom_kill 2\noom_group_kill 0\n"),
-            ("io.stat", "8:0 rbytes=5 wbytes=7 rios=2 wios=1 dbytes=9 dios=9\n8:16 rbytes=1 wbytes=0 rios=1 wios=0\n"),
+            (
+                "memory.stat",
+                "anon 600\nfile 300\nfile_mapped 1\nanon_thp 1\ninactive_anon 1\ninactive_file 100\n",
+            ),
+            (
+                "memory.events",
+                "low 0\nhigh 0\nmax 9\noom 3\noom_kill 2\noom_group_kill 0\n",
+            ),
+            (
+                "io.stat",
+                "8:0 rbytes=5 wbytes=7 rios=2 wios=1 dbytes=9 dios=9\n8:16 rbytes=1 wbytes=0 rios=1 wios=0\n",
+            ),
             ("pids.current", "5\n"),
             ("cpu.max", "50000 100000\n"),
             ("cpu.stat", cpu),
@@ -411,7 +497,13 @@ mod tests {
         check_main_counters(&mut meter);
         assert_eq!(meter.read(&mut buffer).unwrap(), EXPECTED);
         fs::write(directory.path().join("cpu.max"), "max 100000\n").unwrap();
-        assert_eq!(meter.read(&mut buffer).unwrap(), CgroupUsage { throttling: None, ..EXPECTED });
+        assert_eq!(
+            meter.read(&mut buffer).unwrap(),
+            CgroupUsage {
+                throttling: None,
+                ..EXPECTED
+            }
+        );
     }
 
     #[test]
@@ -421,7 +513,13 @@ mod tests {
             meter(directory.path(), v2, &[]).read(&mut Vec::new()).unwrap_err();
         }
         let usage = meter(directory.path(), true, &[("cpu.stat", "usage_usec 1\n")]).read(&mut Vec::new());
-        assert_eq!(usage.unwrap(), CgroupUsage { cpu_total: 1000, ..CgroupUsage::default() });
+        assert_eq!(
+            usage.unwrap(),
+            CgroupUsage {
+                cpu_total: 1000,
+                ..CgroupUsage::default()
+            }
+        );
     }
 
     #[test]

@@ -23,27 +23,42 @@ impl DevicePolicy {
     /// # Errors
     /// Fails if an entry is invalid, or needs cgroup v2 and `v2` is false.
     pub(crate) fn new(entries: &[LinuxDeviceCgroup], v2: bool) -> Result<Self, Failure> {
-        let mut policy = Self { allow_others: false, rules: Vec::new() };
+        let mut policy = Self {
+            allow_others: false,
+            rules: Vec::new(),
+        };
         for entry in entries {
             let (rule, allow) = (parse(entry)?, entry.allow());
             if rule == DeviceRule::ALL {
-                policy = Self { allow_others: allow, rules: Vec::new() };
+                policy = Self {
+                    allow_others: allow,
+                    rules: Vec::new(),
+                };
                 continue;
             }
             let kinds = [DeviceKind::Character, DeviceKind::Block].map(Some);
-            for kind in kinds.into_iter().filter(|kind| rule.kind.is_none() || rule.kind == *kind) {
+            for kind in kinds
+                .into_iter()
+                .filter(|kind| rule.kind.is_none() || rule.kind == *kind)
+            {
                 let rule = DeviceRule { kind, ..rule };
                 // v1 keeps a list of exceptions to the default, and can only remove one with exactly the same numbers.
                 let is_cut = |(earlier, allows): &(DeviceRule, bool)| *allows != allow && cuts(&rule, earlier);
                 if !v2 && allow == policy.allow_others && policy.rules.iter().any(is_cut) {
-                    return Err(refuse("devices", entry, "cgroup v1 cannot override part of an earlier rule"));
+                    return Err(refuse(
+                        "devices",
+                        entry,
+                        "cgroup v1 cannot override part of an earlier rule",
+                    ));
                 }
                 policy.rules.push((rule, allow));
             }
         }
         if !policy.allow_others || !policy.rules.is_empty() {
             // 5:1 is the host's console. A container's /dev/console is a pseudo-terminal.
-            let defaults = DEVICE_RULES.iter().filter(|rule| (rule.major, rule.minor) != (Some(5), Some(1)));
+            let defaults = DEVICE_RULES
+                .iter()
+                .filter(|rule| (rule.major, rule.minor) != (Some(5), Some(1)));
             policy.rules.extend(defaults.map(|rule| (*rule, true)));
         }
         Ok(policy)
@@ -58,28 +73,52 @@ impl DevicePolicy {
             return Ok(Vec::new());
         }
         let Some(directory) = location.directory("devices") else {
-            return Err(refuse("devices", "set", "this host has no devices controller; enable it"));
+            return Err(refuse(
+                "devices",
+                "set",
+                "this host has no devices controller; enable it",
+            ));
         };
         let others = std::iter::once((DeviceRule::ALL, self.allow_others));
-        let setting = |step| Setting { field: qualified("devices"), step };
+        let setting = |step| Setting {
+            field: qualified("devices"),
+            step,
+        };
         if location.v2 {
             let rules = others.chain(self.rules.iter().copied()).collect();
             return Ok(vec![setting(Step::DeviceProgram(directory.to_owned(), rules))]);
         }
         let write = |(rule, allow): (DeviceRule, bool)| {
             let file = directory.join(if allow { "devices.allow" } else { "devices.deny" });
-            setting(Step::Write { file, value: rule.to_string(), optional: false })
+            setting(Step::Write {
+                file,
+                value: rule.to_string(),
+                optional: false,
+            })
         };
         // A new cgroup already allows what its parent allows.
-        Ok(others.filter(|(_, allow)| !allow).chain(self.rules.iter().copied()).map(write).collect())
+        Ok(others
+            .filter(|(_, allow)| !allow)
+            .chain(self.rules.iter().copied())
+            .map(write)
+            .collect())
     }
 }
 
 fn parse(entry: &LinuxDeviceCgroup) -> Result<DeviceRule, Failure> {
-    let invalid = || refuse("devices", entry, "use a type (a, b or c), device numbers and an access such as rwm");
+    let invalid = || {
+        refuse(
+            "devices",
+            entry,
+            "use a type (a, b or c), device numbers and an access such as rwm",
+        )
+    };
     let number = |number: Option<i64>| match number {
         None | Some(-1) => Ok(None),
-        Some(number) => i32::try_from(number).and_then(u32::try_from).map(Some).map_err(|_| invalid()),
+        Some(number) => i32::try_from(number)
+            .and_then(u32::try_from)
+            .map(Some)
+            .map_err(|_| invalid()),
     };
     let kind = match entry.typ().unwrap_or_default() {
         LinuxDeviceType::A => None,
@@ -87,8 +126,17 @@ fn parse(entry: &LinuxDeviceCgroup) -> Result<DeviceRule, Failure> {
         LinuxDeviceType::C | LinuxDeviceType::U => Some(DeviceKind::Character),
         LinuxDeviceType::P => return Err(invalid()),
     };
-    let access = entry.access().as_deref().map_or(Some(DeviceAccess::ALL), DeviceAccess::parse).ok_or_else(invalid)?;
-    Ok(DeviceRule { kind, major: number(entry.major())?, minor: number(entry.minor())?, access })
+    let access = entry
+        .access()
+        .as_deref()
+        .map_or(Some(DeviceAccess::ALL), DeviceAccess::parse)
+        .ok_or_else(invalid)?;
+    Ok(DeviceRule {
+        kind,
+        major: number(entry.major())?,
+        minor: number(entry.minor())?,
+        access,
+    })
 }
 
 /// Returns whether two rules with different numbers cover a common access.
@@ -116,14 +164,23 @@ mod tests {
     fn only_the_default_devices_are_allowed_without_rules() {
         let policy = policy(json!([]), false).unwrap();
         let rules: Vec<String> = policy.rules.iter().map(|(rule, _)| rule.to_string()).collect();
-        assert!(!policy.allow_others && rules.contains(&"c 1:3 rwm".to_owned()), "{rules:?}");
+        assert!(
+            !policy.allow_others && rules.contains(&"c 1:3 rwm".to_owned()),
+            "{rules:?}"
+        );
         assert!(!rules.contains(&"c 5:1 rwm".to_owned()));
     }
 
     #[test]
     fn a_rule_for_everything_replaces_the_earlier_ones() {
         let entries = json!([{"allow": false, "type": "b", "access": "r"}, {"allow": true, "access": "rwm"}]);
-        assert_eq!(policy(entries, false), Ok(DevicePolicy { allow_others: true, rules: Vec::new() }));
+        assert_eq!(
+            policy(entries, false),
+            Ok(DevicePolicy {
+                allow_others: true,
+                rules: Vec::new()
+            })
+        );
     }
 
     #[test]
@@ -133,13 +190,22 @@ mod tests {
             {"allow": false, "type": "b", "major": 7, "minor": 1, "access": "w"},
         ]);
         assert!(policy(entries.clone(), true).is_ok());
-        assert!(policy(entries, false).unwrap_err().to_string().contains("linux.resources.devices \"b 7:1 w\""));
+        assert!(
+            policy(entries, false)
+                .unwrap_err()
+                .to_string()
+                .contains("linux.resources.devices \"b 7:1 w\"")
+        );
     }
 
     #[test]
     fn invalid_entries_are_refused() {
-        for entry in [json!({"type": "p"}), json!({"major": -2}), json!({"minor": 1u64 << 32}), json!({"access": "x"})]
-        {
+        for entry in [
+            json!({"type": "p"}),
+            json!({"major": -2}),
+            json!({"minor": 1u64 << 32}),
+            json!({"access": "x"}),
+        ] {
             assert!(policy(json!([entry]), true).is_err(), "{entry}");
         }
     }

@@ -39,12 +39,20 @@ pub(crate) fn oci_limits(
     resources: &LinuxResources,
     current: Option<CurrentLimits>,
 ) -> Result<Vec<Setting>, Failure> {
-    let mut plan = Planner { host, location, current, settings: Vec::new() };
+    let mut plan = Planner {
+        host,
+        location,
+        current,
+        settings: Vec::new(),
+    };
     resources.memory().iter().try_for_each(|memory| plan.memory(memory))?;
     resources.cpu().iter().try_for_each(|cpu| plan.cpu(cpu))?;
     let pids = nonzero(resources.pids().map(|pids| pids.limit()));
     plan.set("pids.limit", ["pids.max"; 2], pids.map(or_max))?;
-    resources.block_io().iter().try_for_each(|block_io| plan.block_io(block_io))?;
+    resources
+        .block_io()
+        .iter()
+        .try_for_each(|block_io| plan.block_io(block_io))?;
     plan.huge_pages(resources)?;
     plan.network_and_rdma(resources)?;
     plan.unified(resources)?;
@@ -73,32 +81,55 @@ impl Planner<'_> {
         value: Option<impl Display>,
         optional: bool,
     ) -> Result<(), Failure> {
-        let Some(value) = value.map(|value| value.to_string()) else { return Ok(()) };
+        let Some(value) = value.map(|value| value.to_string()) else {
+            return Ok(());
+        };
         let name = files[usize::from(self.location.v2)];
         if name.is_empty() {
             let version = if self.location.v2 { 2 } else { 1 };
-            return Err(refuse(field, &value, &format!("cgroup v{version} has no such setting; remove it")));
+            return Err(refuse(
+                field,
+                &value,
+                &format!("cgroup v{version} has no such setting; remove it"),
+            ));
         }
-        let file = self.directory(field, &value, name.split('.').next().unwrap_or(name))?.join(name);
-        self.settings.push(Setting { field: qualified(field), step: Step::Write { file, value, optional } });
+        let file = self
+            .directory(field, &value, name.split('.').next().unwrap_or(name))?
+            .join(name);
+        self.settings.push(Setting {
+            field: qualified(field),
+            step: Step::Write { file, value, optional },
+        });
         Ok(())
     }
 
     fn directory(&self, field: &str, value: &str, controller: &str) -> Result<&std::path::Path, Failure> {
         let directory = self.location.directory(controller);
-        directory.filter(|_| controller == "cgroup" || self.host.has(controller)).ok_or_else(|| {
-            refuse(field, value, &format!("this host has no {controller} controller; remove the field or enable it"))
-        })
+        directory
+            .filter(|_| controller == "cgroup" || self.host.has(controller))
+            .ok_or_else(|| {
+                refuse(
+                    field,
+                    value,
+                    &format!("this host has no {controller} controller; remove the field or enable it"),
+                )
+            })
     }
 
     /// Formats a limit for which a negative number means unlimited.
     fn limit(&self, value: i64) -> String {
-        if self.location.v2 { or_max(value) } else { value.max(-1).to_string() }
+        if self.location.v2 {
+            or_max(value)
+        } else {
+            value.max(-1).to_string()
+        }
     }
 
     fn memory(&mut self, memory: &LinuxMemory) -> Result<(), Failure> {
         let limit = nonzero(memory.limit());
-        if let Some((limit, current)) = limit.zip(self.current).filter(|_| memory.check_before_update() == Some(true))
+        if let Some((limit, current)) = limit
+            .zip(self.current)
+            .filter(|_| memory.check_before_update() == Some(true))
             && u64::try_from(limit).is_ok_and(|limit| limit <= current.memory_usage)
         {
             return Err(refuse(
@@ -110,13 +141,26 @@ impl Planner<'_> {
         let swap = self.swap(limit, nonzero(memory.swap()))?;
         let swap_files = ["memory.memsw.limit_in_bytes", "memory.swap.max"];
         // v1 keeps memory below memory+swap, so the order of an update depends on the current values.
-        self.push("memory.swap", swap_files, swap.as_ref().filter(|_| self.current.is_some()), true)?;
-        self.set("memory.limit", ["memory.limit_in_bytes", "memory.max"], limit.map(|limit| self.limit(limit)))?;
+        self.push(
+            "memory.swap",
+            swap_files,
+            swap.as_ref().filter(|_| self.current.is_some()),
+            true,
+        )?;
+        self.set(
+            "memory.limit",
+            ["memory.limit_in_bytes", "memory.max"],
+            limit.map(|limit| self.limit(limit)),
+        )?;
         // A kernel without swap accounting has no such file, and these values need none.
         let optional = matches!(swap.as_deref(), Some("-1" | "max" | "0"));
         self.push("memory.swap", swap_files, swap, optional)?;
         let reservation = nonzero(memory.reservation()).map(|bytes| self.limit(bytes));
-        self.set("memory.reservation", ["memory.soft_limit_in_bytes", "memory.low"], reservation)?;
+        self.set(
+            "memory.reservation",
+            ["memory.soft_limit_in_bytes", "memory.low"],
+            reservation,
+        )?;
         let swappiness = memory.swappiness().filter(|swappiness| *swappiness != u64::MAX);
         self.set("memory.swappiness", ["memory.swappiness", ""], swappiness)?;
         let disable = (memory.disable_oom_killer() == Some(true)).then_some(1);
@@ -124,31 +168,49 @@ impl Planner<'_> {
         let tcp = memory.kernel_tcp().filter(|bytes| *bytes > 0);
         self.set("memory.kernelTCP", ["memory.kmem.tcp.limit_in_bytes", ""], tcp)?;
         if let Some(bytes) = memory.kernel().filter(|bytes| *bytes > 0) {
-            return Err(refuse("memory.kernel", bytes, "Linux no longer enforces it; use memory.limit"));
+            return Err(refuse(
+                "memory.kernel",
+                bytes,
+                "Linux no longer enforces it; use memory.limit",
+            ));
         }
         if memory.use_hierarchy() == Some(false) {
-            return Err(refuse("memory.useHierarchy", false, "memory accounting is always hierarchical; remove it"));
+            return Err(refuse(
+                "memory.useHierarchy",
+                false,
+                "memory accounting is always hierarchical; remove it",
+            ));
         }
         Ok(())
     }
 
     /// Returns the value of the swap file. The field and v1 count memory plus swap, and v2 counts only swap.
     fn swap(&self, limit: Option<i64>, swap: Option<i64>) -> Result<Option<String>, Failure> {
-        let Some(swap) = swap.or(limit.filter(|limit| *limit < 0)) else { return Ok(None) };
+        let Some(swap) = swap.or(limit.filter(|limit| *limit < 0)) else {
+            return Ok(None);
+        };
         if swap < 0 {
             return Ok(Some(self.limit(swap)));
         }
         let current = self.current.and_then(|current| i64::try_from(current.memory?).ok());
         match limit.or(current).filter(|limit| (0..=swap).contains(limit)) {
             Some(limit) => Ok(Some((if self.location.v2 { swap - limit } else { swap }).to_string())),
-            None => Err(refuse("memory.swap", swap, "it includes memory, so set a memory.limit that is not larger")),
+            None => Err(refuse(
+                "memory.swap",
+                swap,
+                "it includes memory, so set a memory.limit that is not larger",
+            )),
         }
     }
 
     fn cpu(&mut self, cpu: &LinuxCpu) -> Result<(), Failure> {
         let is_update = self.current.is_some();
         // The weight of an idle cgroup cannot be changed.
-        self.set("cpu.idle", ["cpu.idle"; 2], cpu.idle().filter(|idle| *idle == 0 && is_update))?;
+        self.set(
+            "cpu.idle",
+            ["cpu.idle"; 2],
+            cpu.idle().filter(|idle| *idle == 0 && is_update),
+        )?;
         if let Some(shares) = nonzero(cpu.shares()) {
             if !(2..=262_144).contains(&shares) {
                 return Err(refuse("cpu.shares", shares, "use a value from 2 to 262144"));
@@ -162,7 +224,11 @@ impl Planner<'_> {
         self.set("cpu.burst", ["cpu.cfs_burst_us", "cpu.max.burst"], burst)?;
         let (runtime, files) = (nonzero(cpu.realtime_runtime()), ["cpu.rt_runtime_us", ""]);
         self.push("cpu.realtimeRuntime", files, runtime.filter(|_| is_update), true)?;
-        self.set("cpu.realtimePeriod", ["cpu.rt_period_us", ""], nonzero(cpu.realtime_period()))?;
+        self.set(
+            "cpu.realtimePeriod",
+            ["cpu.rt_period_us", ""],
+            nonzero(cpu.realtime_period()),
+        )?;
         self.set("cpu.realtimeRuntime", files, runtime)?;
         self.set("cpu.cpus", ["cpuset.cpus"; 2], nonzero(cpu.cpus().clone()))?;
         self.set("cpu.mems", ["cpuset.mems"; 2], nonzero(cpu.mems().clone()))
@@ -173,9 +239,15 @@ impl Planner<'_> {
             return Ok(());
         }
         let quota = self.limit(quota.or(self.current.map(|current| current.cpu_quota)).unwrap_or(-1));
-        let period = period.or(self.current.map(|current| current.cpu_period)).unwrap_or(CPU_PERIOD_US);
+        let period = period
+            .or(self.current.map(|current| current.cpu_period))
+            .unwrap_or(CPU_PERIOD_US);
         if !(1000..=1_000_000).contains(&period) {
-            return Err(refuse("cpu.period", period, "use a value from 1000 to 1000000 microseconds"));
+            return Err(refuse(
+                "cpu.period",
+                period,
+                "use a value from 1000 to 1000000 microseconds",
+            ));
         }
         let files = ["cpu.cfs_quota_us", "cpu.max"];
         if self.location.v2 {
@@ -189,16 +261,29 @@ impl Planner<'_> {
 
     fn block_io(&mut self, block_io: &LinuxBlockIo) -> Result<(), Failure> {
         let weighted = || block_io.weight_device().iter().flatten();
-        let mut leaf_weights = weighted().map(|device| device.leaf_weight()).chain([block_io.leaf_weight()]);
+        let mut leaf_weights = weighted()
+            .map(|device| device.leaf_weight())
+            .chain([block_io.leaf_weight()]);
         if let Some(weight) = leaf_weights.find_map(nonzero) {
-            return Err(refuse("blockIO.leafWeight", weight, "Linux 5.0 removed it with the CFQ scheduler; remove it"));
+            return Err(refuse(
+                "blockIO.leafWeight",
+                weight,
+                "Linux 5.0 removed it with the CFQ scheduler; remove it",
+            ));
         }
-        let mut weights = weighted().map(|device| device.weight()).chain([block_io.weight()]).filter_map(nonzero);
+        let mut weights = weighted()
+            .map(|device| device.weight())
+            .chain([block_io.weight()])
+            .filter_map(nonzero);
         if let Some(weight) = weights.find(|weight| !(10..=1000).contains(weight)) {
             return Err(refuse("blockIO.weight", weight, "use a value from 10 to 1000"));
         }
         let throttles = |devices: &Option<Vec<LinuxThrottleDevice>>| -> Result<_, Failure> {
-            devices.iter().flatten().map(|device| device_value(device.major(), device.minor(), device.rate())).collect()
+            devices
+                .iter()
+                .flatten()
+                .map(|device| device_value(device.major(), device.minor(), device.rate()))
+                .collect()
         };
         let blkio = Blkio {
             weight: nonzero(block_io.weight()),
@@ -213,14 +298,25 @@ impl Planner<'_> {
         if blkio == Blkio::default() {
             return Ok(());
         }
-        let directory = self.directory("blockIO", "set", if self.location.v2 { "io" } else { "blkio" })?.to_owned();
-        let (mut writes, resources) = (Writes::new(&directory), Resources { blkio, ..Resources::default() });
+        let directory = self
+            .directory("blockIO", "set", if self.location.v2 { "io" } else { "blkio" })?
+            .to_owned();
+        let (mut writes, resources) = (
+            Writes::new(&directory),
+            Resources {
+                blkio,
+                ..Resources::default()
+            },
+        );
         if self.location.v2 {
             writes.v2_limits(&[], &resources);
         } else {
             writes.v1_limits("blkio", &resources, false);
         }
-        self.settings.extend(writes.steps.into_iter().map(|step| Setting { field: qualified("blockIO"), step }));
+        self.settings.extend(writes.steps.into_iter().map(|step| Setting {
+            field: qualified("blockIO"),
+            step,
+        }));
         Ok(())
     }
 
@@ -248,8 +344,15 @@ impl Planner<'_> {
             }
         }
         for (device, limits) in resources.rdma().iter().flatten().collect::<BTreeMap<_, _>>() {
-            for (key, limit) in [("hca_handle", limits.hca_handles()), ("hca_object", limits.hca_objects())] {
-                self.set("rdma", ["rdma.max"; 2], limit.map(|limit| format!("{device} {key}={limit}")))?;
+            for (key, limit) in [
+                ("hca_handle", limits.hca_handles()),
+                ("hca_object", limits.hca_objects()),
+            ] {
+                self.set(
+                    "rdma",
+                    ["rdma.max"; 2],
+                    limit.map(|limit| format!("{device} {key}={limit}")),
+                )?;
             }
         }
         Ok(())
@@ -259,7 +362,11 @@ impl Planner<'_> {
         const NOT_SETTINGS: [&str; 4] = ["cgroup.procs", "cgroup.threads", "cgroup.kill", "cgroup.freeze"];
         for (name, value) in resources.unified().iter().flatten().collect::<BTreeMap<_, _>>() {
             if name.contains('/') || !name.trim_matches('.').contains('.') || NOT_SETTINGS.contains(&name.as_str()) {
-                return Err(refuse("unified", name, "use the name of a cgroup setting, such as memory.high"));
+                return Err(refuse(
+                    "unified",
+                    name,
+                    "use the name of a cgroup setting, such as memory.high",
+                ));
             }
             // The kernel parses one line per write.
             for line in value.lines().filter(|line| !line.is_empty()) {
@@ -273,7 +380,11 @@ impl Planner<'_> {
 fn device_value(major: i64, minor: i64, value: u64) -> Result<DeviceValue, Failure> {
     match (major.try_into(), minor.try_into()) {
         (Ok(major), Ok(minor)) => Ok(DeviceValue { major, minor, value }),
-        _ => Err(refuse("blockIO", format!("{major}:{minor}"), "use the numbers of a block device")),
+        _ => Err(refuse(
+            "blockIO",
+            format!("{major}:{minor}"),
+            "use the numbers of a block device",
+        )),
     }
 }
 

@@ -45,7 +45,11 @@ pub(crate) enum Step {
     InheritCpuset(PathBuf),
     /// Writes a value. An optional write may fail, for example without swap accounting or if a controller is not
     /// delegated.
-    Write { file: PathBuf, value: String, optional: bool },
+    Write {
+        file: PathBuf,
+        value: String,
+        optional: bool,
+    },
     /// Writes each value to its file. At least one write must succeed.
     WriteAny(Vec<(PathBuf, String)>),
     /// Attaches the v2 device filter. Each rule is paired with whether it allows, and a later one takes precedence.
@@ -65,7 +69,12 @@ impl CgroupPlan {
             Hierarchy::V1(trees) => v1(trees, &path, resources),
             Hierarchy::V2 { mount, controllers } => {
                 let known = |name: &&str| controllers.contains(*name);
-                v2(mount, &V2_CONTROLLERS.iter().copied().filter(known).collect::<Vec<_>>(), &path, resources)
+                v2(
+                    mount,
+                    &V2_CONTROLLERS.iter().copied().filter(known).collect::<Vec<_>>(),
+                    &path,
+                    resources,
+                )
             }
         })
     }
@@ -105,18 +114,29 @@ impl CgroupLocation {
     pub(crate) fn new(host: &Hierarchy, path: &str) -> Self {
         let below = |mount: &Path| mount.join(path.trim_start_matches('/'));
         let (directories, v2) = match host {
-            Hierarchy::V1(trees) => {
-                (trees.iter().map(|tree| (below(&tree.mount), tree.names.clone())).collect(), false)
-            }
+            Hierarchy::V1(trees) => (
+                trees
+                    .iter()
+                    .map(|tree| (below(&tree.mount), tree.names.clone()))
+                    .collect(),
+                false,
+            ),
             Hierarchy::V2 { mount, .. } => (vec![(below(mount), Vec::new())], true),
         };
-        Self { path: path.to_owned(), directories, v2 }
+        Self {
+            path: path.to_owned(),
+            directories,
+            v2,
+        }
     }
 
     /// Returns the directory of a v1 controller, or the single v2 directory.
     pub(crate) fn directory(&self, controller: &str) -> Option<&Path> {
         let found = |names: &Vec<String>| self.v2 || names.iter().any(|name| name == controller);
-        self.directories.iter().find(|(_, names)| found(names)).map(|(path, _)| path.as_path())
+        self.directories
+            .iter()
+            .find(|(_, names)| found(names))
+            .map(|(path, _)| path.as_path())
     }
 }
 
@@ -150,7 +170,12 @@ fn v1_directories(trees: &[Controllers], path: &str) -> CgroupPlan {
     }
     let own = trees.iter().flat_map(|tree| create_steps(tree, path)).collect();
     let location = CgroupLocation::new(&Hierarchy::V1(trees.to_vec()), path);
-    CgroupPlan { ancestors, own, limits: Vec::new(), location }
+    CgroupPlan {
+        ancestors,
+        own,
+        limits: Vec::new(),
+        location,
+    }
 }
 
 fn v1_limits(trees: &[Controllers], path: &str, resources: &Resources, update: bool) -> Vec<Step> {
@@ -168,7 +193,9 @@ fn v1_limits(trees: &[Controllers], path: &str, resources: &Resources, update: b
         }
         let directory = below(path);
         let mut writes = Writes::new(&directory);
-        tree.names.iter().for_each(|name| writes.v1_limits(name, resources, update));
+        tree.names
+            .iter()
+            .for_each(|name| writes.v1_limits(name, resources, update));
         steps.extend(writes.steps);
     }
     steps
@@ -176,9 +203,16 @@ fn v1_limits(trees: &[Controllers], path: &str, resources: &Resources, update: b
 
 /// Returns the default device rules. They are the same for all containers, so they can be applied ahead of time.
 fn v1_devices(directory: &Path) -> impl Iterator<Item = Step> {
-    let write = |file: &str, value: String| Step::Write { file: directory.join(file), value, optional: false };
+    let write = |file: &str, value: String| Step::Write {
+        file: directory.join(file),
+        value,
+        optional: false,
+    };
     let deny = write("devices.deny", "a".to_owned());
-    let allow: Vec<Step> = DEVICE_RULES.iter().map(|rule| write("devices.allow", rule.to_string())).collect();
+    let allow: Vec<Step> = DEVICE_RULES
+        .iter()
+        .map(|rule| write("devices.allow", rule.to_string()))
+        .collect();
     std::iter::once(deny).chain(allow)
 }
 
@@ -216,7 +250,11 @@ fn v2_directories(mount: &Path, controllers: &[&str], path: &str) -> CgroupPlan 
         ancestors,
         own: vec![Step::MakeDirectory(directory.clone())],
         limits: Vec::new(),
-        location: CgroupLocation { path: path.to_owned(), directories: vec![(directory, Vec::new())], v2: true },
+        location: CgroupLocation {
+            path: path.to_owned(),
+            directories: vec![(directory, Vec::new())],
+            v2: true,
+        },
     }
 }
 
@@ -258,11 +296,18 @@ impl fmt::Display for Step {
             Self::MakeDirectory(path) => write!(f, "mkdir {}", path.display()),
             Self::InheritCpuset(path) => write!(f, "inherit cpuset {}", path.display()),
             Self::Write { file, value, optional } => {
-                write!(f, "write {value:?} {}{}", file.display(), if *optional { " (optional)" } else { "" })
+                write!(
+                    f,
+                    "write {value:?} {}{}",
+                    file.display(),
+                    if *optional { " (optional)" } else { "" }
+                )
             }
             Self::WriteAny(writes) => {
-                let writes: Vec<String> =
-                    writes.iter().map(|(file, value)| format!("{value:?} {}", file.display())).collect();
+                let writes: Vec<String> = writes
+                    .iter()
+                    .map(|(file, value)| format!("{value:?} {}", file.display()))
+                    .collect();
                 write!(f, "write {}", writes.join(" or "))
             }
             Self::DeviceProgram(path, _) => write!(f, "attach devices {}", path.display()),

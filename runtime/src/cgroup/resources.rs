@@ -15,7 +15,10 @@ pub(super) struct Writes<'a> {
 
 impl<'a> Writes<'a> {
     pub(super) fn new(directory: &'a Path) -> Self {
-        Self { directory, steps: Vec::new() }
+        Self {
+            directory,
+            steps: Vec::new(),
+        }
     }
 
     pub(super) fn set(&mut self, file: &str, value: Option<impl fmt::Display>) {
@@ -64,7 +67,10 @@ impl<'a> Writes<'a> {
                     self.set("blkio.bfq.weight_device", Some(for_device(device, device.value)));
                 }
                 for (name, _, device) in throttles(&resources.blkio) {
-                    self.set(&format!("blkio.throttle.{name}_device"), Some(for_device(device, device.value)));
+                    self.set(
+                        &format!("blkio.throttle.{name}_device"),
+                        Some(for_device(device, device.value)),
+                    );
                 }
             }
             "pids" => self.set("pids.max", pids(resources)),
@@ -75,9 +81,18 @@ impl<'a> Writes<'a> {
     /// Adds the limits of a v2 cgroup that has `controllers`.
     pub(super) fn v2_limits(&mut self, controllers: &[&str], resources: &Resources) {
         self.set("memory.max", resources.memory);
-        self.set("memory.low", resources.memory_reservation.filter(|_| controllers.contains(&"memory")));
+        self.set(
+            "memory.low",
+            resources.memory_reservation.filter(|_| controllers.contains(&"memory")),
+        );
         self.set("cpu.weight", resources.cpu_shares.map(weight));
-        let cpu_max = |(quota, period)| if quota < 0 { format!("max {period}") } else { format!("{quota} {period}") };
+        let cpu_max = |(quota, period)| {
+            if quota < 0 {
+                format!("max {period}")
+            } else {
+                format!("{quota} {period}")
+            }
+        };
         self.set("cpu.max", cpu_quota(resources).map(cpu_max));
         self.set("cpuset.cpus", resources.cpuset_cpus.as_ref());
         self.set("cpuset.mems", resources.cpuset_mems.as_ref());
@@ -87,15 +102,29 @@ impl<'a> Writes<'a> {
             self.push("memory.swap.max", Some(value), resources.memory_swap.is_none());
         }
         let blkio = &resources.blkio;
-        let weights = blkio.weight_devices.iter().map(|device| (for_device(device, ""), device.value));
-        for (prefix, weight) in blkio.weight.map(|weight| (String::new(), weight.into())).into_iter().chain(weights) {
+        let weights = blkio
+            .weight_devices
+            .iter()
+            .map(|device| (for_device(device, ""), device.value));
+        for (prefix, weight) in blkio
+            .weight
+            .map(|weight| (String::new(), weight.into()))
+            .into_iter()
+            .chain(weights)
+        {
             // A disk obeys the BFQ scheduler's weight or iocost's, whose range is 1 to 10000.
             let scaled = 1 + (weight.clamp(10, 1000) - 10) * 9999 / 990;
             let write = |(file, weight)| (self.directory.join(file), format!("{prefix}{weight}"));
-            self.steps.push(Step::WriteAny([("io.bfq.weight", weight), ("io.weight", scaled)].map(write).into()));
+            self.steps.push(Step::WriteAny(
+                [("io.bfq.weight", weight), ("io.weight", scaled)].map(write).into(),
+            ));
         }
         for (_, key, device) in throttles(blkio) {
-            let limit = if device.value == 0 { "max".to_owned() } else { text(device.value) };
+            let limit = if device.value == 0 {
+                "max".to_owned()
+            } else {
+                text(device.value)
+            };
             self.set("io.max", Some(for_device(device, format!("{key}={limit}"))));
         }
     }
@@ -109,7 +138,9 @@ fn throttles(blkio: &Blkio) -> impl Iterator<Item = (&'static str, &'static str,
         ("read_iops", "riops", &blkio.read_iops),
         ("write_iops", "wiops", &blkio.write_iops),
     ];
-    lists.into_iter().flat_map(|(name, key, devices)| devices.iter().map(move |device| (name, key, device)))
+    lists
+        .into_iter()
+        .flat_map(|(name, key, devices)| devices.iter().map(move |device| (name, key, device)))
 }
 
 fn for_device(device: &DeviceValue, value: impl fmt::Display) -> String {
@@ -127,7 +158,10 @@ fn memory_and_swap(resources: &Resources) -> Option<i64> {
 
 /// Returns the CFS quota and period in microseconds.
 fn cpu_quota(resources: &Resources) -> Option<(i64, u64)> {
-    let period = resources.cpu_period.filter(|period| *period != 0).unwrap_or(CPU_PERIOD_US);
+    let period = resources
+        .cpu_period
+        .filter(|period| *period != 0)
+        .unwrap_or(CPU_PERIOD_US);
     if let Some(quota) = resources.cpu_quota.filter(|quota| *quota != 0) {
         return Some((quota, period));
     }
@@ -137,7 +171,10 @@ fn cpu_quota(resources: &Resources) -> Option<(i64, u64)> {
             let quota = u128::from(cpus) * u128::from(period) / 1_000_000_000;
             Some((i64::try_from(quota).unwrap_or(i64::MAX).max(1000), period))
         }
-        None => resources.cpu_period.filter(|period| *period != 0).map(|period| (-1, period)),
+        None => resources
+            .cpu_period
+            .filter(|period| *period != 0)
+            .map(|period| (-1, period)),
     }
 }
 
@@ -148,7 +185,9 @@ pub(crate) fn milli_cpus(resources: &Resources) -> Option<u32> {
 }
 
 fn pids(resources: &Resources) -> Option<String> {
-    resources.pids.map(|pids| if pids > 0 { text(pids) } else { "max".to_owned() })
+    resources
+        .pids
+        .map(|pids| if pids > 0 { text(pids) } else { "max".to_owned() })
 }
 
 /// Converts v1 shares (2 to 262144, default 1024) to a v2 weight (1 to 10000, default 100), as runc and crun do. On
@@ -172,7 +211,11 @@ pub(super) fn check(host: &Hierarchy, resources: &Resources) -> Result<(), Failu
         ("cpu", "resources.cpu_shares", resources.cpu_shares.map(text)),
         ("cpuset", "resources.cpuset_cpus", resources.cpuset_cpus.clone()),
         ("cpuset", "resources.cpuset_mems", resources.cpuset_mems.clone()),
-        ("pids", "resources.pids", resources.pids.filter(|pids| *pids > 0).map(text)),
+        (
+            "pids",
+            "resources.pids",
+            resources.pids.filter(|pids| *pids > 0).map(text),
+        ),
         (
             if is_v2 { "io" } else { "blkio" },
             "resources.blkio",
@@ -180,7 +223,11 @@ pub(super) fn check(host: &Hierarchy, resources: &Resources) -> Result<(), Failu
         ),
     ];
     if is_v2 && (resources.oom_kill_disable || resources.realtime != Realtime::default()) {
-        let field = if resources.oom_kill_disable { "resources.oom_kill_disable" } else { "resources.realtime" };
+        let field = if resources.oom_kill_disable {
+            "resources.oom_kill_disable"
+        } else {
+            "resources.realtime"
+        };
         return Err(invalid(field, "set", "cgroup v2 has no such setting; remove it"));
     }
     for (controller, field, value) in wanted {
@@ -191,11 +238,19 @@ pub(super) fn check(host: &Hierarchy, resources: &Resources) -> Result<(), Failu
         }
     }
     if let Some(memory) = resources.memory.filter(|memory| *memory < MEMORY_MIN) {
-        return Err(invalid("resources.memory", &text(memory), "use at least 6 MiB (6291456)"));
+        return Err(invalid(
+            "resources.memory",
+            &text(memory),
+            "use at least 6 MiB (6291456)",
+        ));
     }
     match (resources.memory, resources.memory_swap) {
         (None, Some(swap)) if swap != 0 => {
-            return Err(invalid("resources.memory_swap", &text(swap), "set resources.memory too"));
+            return Err(invalid(
+                "resources.memory_swap",
+                &text(swap),
+                "set resources.memory too",
+            ));
         }
         (Some(memory), Some(swap)) if swap > 0 && u64::try_from(swap).is_ok_and(|swap| swap < memory) => {
             return Err(invalid(
@@ -205,21 +260,40 @@ pub(super) fn check(host: &Hierarchy, resources: &Resources) -> Result<(), Failu
             ));
         }
         (_, Some(swap)) if swap < -1 => {
-            return Err(invalid("resources.memory_swap", &text(swap), "use a size in bytes, or -1 for no limit"));
+            return Err(invalid(
+                "resources.memory_swap",
+                &text(swap),
+                "use a size in bytes, or -1 for no limit",
+            ));
         }
         _ => {}
     }
     if let Some(shares) = resources.cpu_shares.filter(|shares| !(2..=262_144).contains(shares)) {
-        return Err(invalid("resources.cpu_shares", &text(shares), "use a value from 2 to 262144"));
+        return Err(invalid(
+            "resources.cpu_shares",
+            &text(shares),
+            "use a value from 2 to 262144",
+        ));
     }
-    if let Some(period) = resources.cpu_period.filter(|period| *period != 0 && !(1000..=1_000_000).contains(period)) {
-        return Err(invalid("resources.cpu_period", &text(period), "use a value from 1000 to 1000000 microseconds"));
+    if let Some(period) = resources
+        .cpu_period
+        .filter(|period| *period != 0 && !(1000..=1_000_000).contains(period))
+    {
+        return Err(invalid(
+            "resources.cpu_period",
+            &text(period),
+            "use a value from 1000 to 1000000 microseconds",
+        ));
     }
     Ok(())
 }
 
 pub(super) fn invalid(field: &str, value: &str, remedy: &str) -> Failure {
-    Failure::Invalid { field: field.to_owned(), value: value.to_owned(), remedy: remedy.to_owned() }
+    Failure::Invalid {
+        field: field.to_owned(),
+        value: value.to_owned(),
+        remedy: remedy.to_owned(),
+    }
 }
 
 /// The kernel's own default period.
@@ -233,6 +307,9 @@ mod tests {
 
     #[test]
     fn default_shares_are_the_default_weight() {
-        assert_eq!([2, 3, 512, 1024, 2048, 262_144].map(weight), [1, 2, 59, 100, 174, 10_000]);
+        assert_eq!(
+            [2, 3, 512, 1024, 2048, 262_144].map(weight),
+            [1, 2, 59, 100, 174, 10_000]
+        );
     }
 }

@@ -29,21 +29,43 @@ impl Scope {
     pub(crate) fn parse(cgroups_path: &str) -> Result<Self, Failure> {
         let remedy = "with --systemd-cgroup, use \"slice:prefix:name\", as in system.slice:shoal:web";
         let invalid = || invalid("linux.cgroupsPath", cgroups_path, remedy);
-        let [slice, prefix, name] = cgroups_path.split(':').collect::<Vec<_>>()[..] else { return Err(invalid()) };
+        let [slice, prefix, name] = cgroups_path.split(':').collect::<Vec<_>>()[..] else {
+            return Err(invalid());
+        };
         let slice = if slice.is_empty() { "system.slice" } else { slice };
         let stem = slice.strip_suffix(".slice").ok_or_else(invalid)?;
-        let is_valid = cgroups_path.bytes().all(|byte| byte.is_ascii_alphanumeric() || b":-_.\\".contains(&byte))
+        let is_valid = cgroups_path
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b":-_.\\".contains(&byte))
             && (stem == "-" || !stem.split('-').any(str::is_empty))
             && !name.is_empty()
             && !name.ends_with(".slice");
-        let unit = if prefix.is_empty() { format!("{name}.scope") } else { format!("{prefix}-{name}.scope") };
-        if is_valid { Ok(Self { unit, slice: slice.to_owned() }) } else { Err(invalid()) }
+        let unit = if prefix.is_empty() {
+            format!("{name}.scope")
+        } else {
+            format!("{prefix}-{name}.scope")
+        };
+        if is_valid {
+            Ok(Self {
+                unit,
+                slice: slice.to_owned(),
+            })
+        } else {
+            Err(invalid())
+        }
     }
 
     /// Returns the cgroup's path. Each dash in a slice's name adds a level.
     pub(crate) fn path(&self) -> String {
-        let stem = self.slice.strip_suffix(".slice").filter(|stem| *stem != "-").unwrap_or_default();
-        let ends = stem.match_indices('-').map(|(at, _)| at).chain((!stem.is_empty()).then_some(stem.len()));
+        let stem = self
+            .slice
+            .strip_suffix(".slice")
+            .filter(|stem| *stem != "-")
+            .unwrap_or_default();
+        let ends = stem
+            .match_indices('-')
+            .map(|(at, _)| at)
+            .chain((!stem.is_empty()).then_some(stem.len()));
         let slices: String = ends.map(|end| format!("/{}.slice", &stem[..end])).collect();
         format!("{slices}/{}", self.unit)
     }
@@ -51,7 +73,10 @@ impl Scope {
 
 pub(crate) fn property(name: &str, signature: &str, value: impl IntoIterator<Item = impl ToString>) -> Property {
     let value = value.into_iter().map(|word| word.to_string());
-    [name.to_owned(), signature.to_owned()].into_iter().chain(value).collect()
+    [name.to_owned(), signature.to_owned()]
+        .into_iter()
+        .chain(value)
+        .collect()
 }
 
 /// Returns the properties that make systemd write the same values as `settings`.
@@ -75,15 +100,27 @@ pub(crate) fn limit_properties(settings: &[Setting], v2: bool) -> Vec<Property> 
     }
     let bandwidth = last("cpu.max").map(|both| both.split_once(' ').unwrap_or((both, "")));
     if let Some((quota, period)) = bandwidth.or(last("cpu.cfs_quota_us").zip(last("cpu.cfs_period_us"))) {
-        let period = period.parse().ok().filter(|period| *period != 0).unwrap_or(CPU_PERIOD_US);
+        let period = period
+            .parse()
+            .ok()
+            .filter(|period| *period != 0)
+            .unwrap_or(CPU_PERIOD_US);
         // systemd stores whole percents, so round up.
         let per_second = |quota: u64| quota.checked_mul(100)?.div_ceil(period).checked_mul(10_000);
-        properties.push(property("CPUQuotaPerSecUSec", "t", [number(quota).and_then(per_second).unwrap_or(u64::MAX)]));
+        properties.push(property(
+            "CPUQuotaPerSecUSec",
+            "t",
+            [number(quota).and_then(per_second).unwrap_or(u64::MAX)],
+        ));
         properties.push(property("CPUQuotaPeriodUSec", "t", [period]));
     }
     for (file, name) in [("cpuset.cpus", "AllowedCPUs"), ("cpuset.mems", "AllowedMemoryNodes")] {
         if let Some(mask) = last(file).filter(|_| v2).and_then(bit_mask) {
-            properties.push(property(name, "ay", [mask.len()].into_iter().chain(mask.into_iter().map(usize::from))));
+            properties.push(property(
+                name,
+                "ay",
+                [mask.len()].into_iter().chain(mask.into_iter().map(usize::from)),
+            ));
         }
     }
     properties
@@ -100,17 +137,30 @@ pub(crate) fn device_properties(policy: &DevicePolicy) -> Result<Vec<Property>, 
     }
     let mut words = vec![policy.rules.len().to_string()];
     for (rule, allow) in &policy.rules {
-        let kind = if rule.kind == Some(DeviceKind::Block) { "block" } else { "char" };
+        let kind = if rule.kind == Some(DeviceKind::Block) {
+            "block"
+        } else {
+            "char"
+        };
         let text = rule.to_string();
         words.push(match (*allow && !policy.allow_others, rule.major, rule.minor) {
             (true, None, None) => format!("{kind}-*"),
             (true, Some(major), None) => format!("{kind}-{major}"),
             (true, Some(major), Some(minor)) => format!("/dev/{kind}/{major}:{minor}"),
-            _ => return Err(refuse("devices", text, "on cgroup v1, systemd can only allow devices by major number")),
+            _ => {
+                return Err(refuse(
+                    "devices",
+                    text,
+                    "on cgroup v1, systemd can only allow devices by major number",
+                ));
+            }
         });
         words.extend(text.rsplit(' ').next().map(str::to_owned));
     }
-    Ok(vec![property("DevicePolicy", "s", ["strict"]), property("DeviceAllow", "a(ss)", words)])
+    Ok(vec![
+        property("DevicePolicy", "s", ["strict"]),
+        property("DeviceAllow", "a(ss)", words),
+    ])
 }
 
 fn number(value: &str) -> Option<u64> {
@@ -118,8 +168,15 @@ fn number(value: &str) -> Option<u64> {
         return Some(u64::MAX);
     }
     // The memory controller accepts a binary suffix.
-    let shift = value.chars().last().and_then(|last| "KMGT".find(last.to_ascii_uppercase())).map_or(0, |at| at + 1);
-    value[..value.len() - shift.min(1)].parse::<u64>().ok()?.checked_mul(1 << (10 * shift))
+    let shift = value
+        .chars()
+        .last()
+        .and_then(|last| "KMGT".find(last.to_ascii_uppercase()))
+        .map_or(0, |at| at + 1);
+    value[..value.len() - shift.min(1)]
+        .parse::<u64>()
+        .ok()?
+        .checked_mul(1 << (10 * shift))
 }
 
 /// Converts a list such as `0-3,7` to a little-endian bit mask. The kernel reports an invalid list when it is written.
@@ -158,10 +215,24 @@ mod tests {
     fn slices_nest_by_dashes() {
         let path = |text| Scope::parse(text).map(|scope| scope.path());
         assert_eq!(path(":docker:abc").unwrap(), "/system.slice/docker-abc.scope");
-        assert_eq!(path("a-b-c.slice::web").unwrap(), "/a.slice/a-b.slice/a-b-c.slice/web.scope");
+        assert_eq!(
+            path("a-b-c.slice::web").unwrap(),
+            "/a.slice/a-b.slice/a-b-c.slice/web.scope"
+        );
         assert_eq!(path("-.slice:x:y").unwrap(), "/x-y.scope");
-        for bad in ["/docker/abc", "a:b:c", "a--b.slice:x:y", ".slice:x:y", "a.slice:x:../y", "a.slice:x:", ":::"] {
-            assert!(path(bad).unwrap_err().to_string().contains("linux.cgroupsPath"), "{bad}");
+        for bad in [
+            "/docker/abc",
+            "a:b:c",
+            "a--b.slice:x:y",
+            ".slice:x:y",
+            "a.slice:x:../y",
+            "a.slice:x:",
+            ":::",
+        ] {
+            assert!(
+                path(bad).unwrap_err().to_string().contains("linux.cgroupsPath"),
+                "{bad}"
+            );
         }
     }
 
@@ -170,7 +241,10 @@ mod tests {
         let properties = device_properties(&DevicePolicy::new(&[], false).unwrap()).unwrap();
         assert_eq!(properties[0], ["DevicePolicy", "s", "strict"]);
         let allowed = properties[1].join(" ");
-        assert!(allowed.starts_with("DeviceAllow a(ss) 11 char-* m block-* m /dev/char/1:3 rwm"), "{allowed}");
+        assert!(
+            allowed.starts_with("DeviceAllow a(ss) 11 char-* m block-* m /dev/char/1:3 rwm"),
+            "{allowed}"
+        );
         assert!(allowed.contains("char-136 rwm"), "{allowed}");
     }
 }

@@ -10,15 +10,26 @@ use crate::state::Stats;
 
 /// Returns the number of OOM kills in the cgroup, or 0 if the kernel does not report it.
 pub(crate) fn oom_kills(location: &CgroupLocation) -> u64 {
-    let Some(directory) = location.directory("memory") else { return 0 };
-    let file = if location.v2 { "memory.events" } else { "memory.oom_control" };
+    let Some(directory) = location.directory("memory") else {
+        return 0;
+    };
+    let file = if location.v2 {
+        "memory.events"
+    } else {
+        "memory.oom_control"
+    };
     keyed(&read(&directory.join(file)), "oom_kill").unwrap_or(0)
 }
 
 /// Returns the host PIDs of the cgroup's processes.
 pub(crate) fn member_pids(location: &CgroupLocation) -> Vec<u32> {
-    let Some((directory, _)) = location.directories.first() else { return Vec::new() };
-    read(&directory.join("cgroup.procs")).lines().filter_map(|line| line.parse().ok()).collect()
+    let Some((directory, _)) = location.directories.first() else {
+        return Vec::new();
+    };
+    read(&directory.join("cgroup.procs"))
+        .lines()
+        .filter_map(|line| line.parse().ok())
+        .collect()
 }
 
 /// Returns the cgroup's current resource usage.
@@ -28,20 +39,35 @@ pub(crate) fn stats(location: &CgroupLocation) -> Stats {
 
 /// Returns the values that an update of an OCI container's limits depends on.
 pub(crate) fn current_limits(location: &CgroupLocation) -> CurrentLimits {
-    let file = |name: &str| location.directory("cpu").map(|directory| read(&directory.join(name))).unwrap_or_default();
-    let both = if location.v2 { file("cpu.max") } else { file("cpu.cfs_quota_us") + &file("cpu.cfs_period_us") };
+    let file = |name: &str| {
+        location
+            .directory("cpu")
+            .map(|directory| read(&directory.join(name)))
+            .unwrap_or_default()
+    };
+    let both = if location.v2 {
+        file("cpu.max")
+    } else {
+        file("cpu.cfs_quota_us") + &file("cpu.cfs_period_us")
+    };
     let (mut words, stats) = (both.split_whitespace(), stats(location));
     CurrentLimits {
         memory: stats.memory_limit,
         memory_usage: stats.memory_usage.unwrap_or(0),
         cpu_quota: words.next().and_then(|quota| quota.parse().ok()).unwrap_or(-1),
-        cpu_period: words.next().and_then(|period| period.parse().ok()).unwrap_or(CPU_PERIOD_US),
+        cpu_period: words
+            .next()
+            .and_then(|period| period.parse().ok())
+            .unwrap_or(CPU_PERIOD_US),
     }
 }
 
 fn v1(location: &CgroupLocation) -> Stats {
     let file = |controller: &str, name: &str| {
-        location.directory(controller).map(|directory| read(&directory.join(name))).unwrap_or_default()
+        location
+            .directory(controller)
+            .map(|directory| read(&directory.join(name)))
+            .unwrap_or_default()
     };
     let number = |controller: &str, name: &str| file(controller, name).trim().parse::<u64>().ok();
     let (memory, cpu) = (file("memory", "memory.stat"), file("cpu", "cpu.stat"));
@@ -55,7 +81,10 @@ fn v1(location: &CgroupLocation) -> Stats {
         memory_peak: number("memory", "memory.max_usage_in_bytes"),
         memory_limit: number("memory", "memory.limit_in_bytes").filter(|limit| *limit < V1_NO_LIMIT),
         cpu_total: number("cpuacct", "cpuacct.usage"),
-        cpu_each: file("cpuacct", "cpuacct.usage_percpu").split_whitespace().flat_map(str::parse).collect(),
+        cpu_each: file("cpuacct", "cpuacct.usage_percpu")
+            .split_whitespace()
+            .flat_map(str::parse)
+            .collect(),
         cpu_kernel: ticks("system"),
         cpu_user: ticks("user"),
         cpu_periods: keyed(&cpu, "nr_periods"),
@@ -69,8 +98,13 @@ fn v1(location: &CgroupLocation) -> Stats {
 }
 
 fn v2(location: &CgroupLocation) -> Stats {
-    let file =
-        |name: &str| location.directories.first().map(|(directory, _)| read(&directory.join(name))).unwrap_or_default();
+    let file = |name: &str| {
+        location
+            .directories
+            .first()
+            .map(|(directory, _)| read(&directory.join(name)))
+            .unwrap_or_default()
+    };
     let number = |name: &str| file(name).trim().parse::<u64>().ok();
     let (memory, cpu) = (file("memory.stat"), file("cpu.stat"));
     let micros = |key| keyed(&cpu, key).map(|micros| micros * 1000);
@@ -97,18 +131,28 @@ fn v2(location: &CgroupLocation) -> Stats {
 
 /// Returns the number that follows `key` in a file of `key number` lines.
 pub(super) fn keyed(text: &str, key: &str) -> Option<u64> {
-    text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix(' ')?.trim().parse().ok())
+    text.lines()
+        .find_map(|line| line.strip_prefix(key)?.strip_prefix(' ')?.trim().parse().ok())
 }
 
 /// Parses a file of `key number` lines.
 fn counters(text: &str) -> BTreeMap<String, u64> {
     let pairs = text.lines().filter_map(|line| line.split_once(' '));
-    pairs.filter_map(|(key, number)| Some((key.to_owned(), number.trim().parse().ok()?))).collect()
+    pairs
+        .filter_map(|(key, number)| Some((key.to_owned(), number.trim().parse().ok()?)))
+        .collect()
 }
 
 /// Sums the number that follows `marker` on each per-device line. Returns `None` if no line matches.
 pub(super) fn sum_over_devices(text: &str, marker: &str) -> Option<u64> {
-    let number = |line: &str| line.split_once(marker)?.1.split_whitespace().next()?.parse::<u64>().ok();
+    let number = |line: &str| {
+        line.split_once(marker)?
+            .1
+            .split_whitespace()
+            .next()?
+            .parse::<u64>()
+            .ok()
+    };
     text.lines().filter_map(number).reduce(u64::saturating_add)
 }
 
@@ -131,15 +175,26 @@ mod tests {
         let text = "oom_kill_disable 0\nunder_oom 0\noom_kill 3\n";
         assert_eq!(keyed(text, "oom_kill"), Some(3));
         assert_eq!(keyed(text, "oom"), None);
-        assert_eq!(counters("anon 1\nfile 2\n"), [("anon".to_owned(), 1), ("file".to_owned(), 2)].into());
+        assert_eq!(
+            counters("anon 1\nfile 2\n"),
+            [("anon".to_owned(), 1), ("file".to_owned(), 2)].into()
+        );
     }
 
     #[test]
     fn devices_add_up() {
-        let (v1, v2) =
-            ("8:0 Read 5\n8:0 Write 7\n8:16 Read 1\nTotal 13\n", "8:0 rbytes=5 wbytes=7 rios=1\n8:16 rbytes=1\n");
-        assert_eq!((sum_over_devices(v1, " Read "), sum_over_devices(v1, " Write ")), (Some(6), Some(7)));
-        assert_eq!((sum_over_devices(v2, " rbytes="), sum_over_devices(v2, " wbytes=")), (Some(6), Some(7)));
+        let (v1, v2) = (
+            "8:0 Read 5\n8:0 Write 7\n8:16 Read 1\nTotal 13\n",
+            "8:0 rbytes=5 wbytes=7 rios=1\n8:16 rbytes=1\n",
+        );
+        assert_eq!(
+            (sum_over_devices(v1, " Read "), sum_over_devices(v1, " Write ")),
+            (Some(6), Some(7))
+        );
+        assert_eq!(
+            (sum_over_devices(v2, " rbytes="), sum_over_devices(v2, " wbytes=")),
+            (Some(6), Some(7))
+        );
         assert_eq!(sum_over_devices("", " rbytes="), None);
     }
 }

@@ -51,8 +51,10 @@ pub(super) struct Reply {
 impl Connection {
     /// Connects without sending anything.
     pub(super) fn open(path: &Path) -> Result<Self, KeeperError> {
-        let socket =
-            UnixStream::connect(path).map_err(|source| KeeperError::Connect { socket: path.to_owned(), source })?;
+        let socket = UnixStream::connect(path).map_err(|source| KeeperError::Connect {
+            socket: path.to_owned(),
+            source,
+        })?;
         Ok(Self {
             socket,
             writing: Mutex::new(()),
@@ -84,8 +86,15 @@ impl Connection {
     pub(super) fn call_with(&self, request: &Request, descriptors: Vec<OwnedFd>) -> Result<Reply, KeeperError> {
         let sequence = self.sequence.fetch_add(1, Ordering::Relaxed);
         let body = serde_json::to_vec(request).map_err(|error| KeeperError::Protocol(error.to_string()))?;
-        let frame = Frame { kind: Kind::Request, sequence, body, descriptors };
-        let bytes = frame.encode().map_err(|error| KeeperError::Protocol(error.to_string()))?;
+        let frame = Frame {
+            kind: Kind::Request,
+            sequence,
+            body,
+            descriptors,
+        };
+        let bytes = frame
+            .encode()
+            .map_err(|error| KeeperError::Protocol(error.to_string()))?;
         let (sender, receiver) = sync_channel(1);
         match self.pending.lock().unwrap_or_else(PoisonError::into_inner).as_mut() {
             Some(pending) => pending.insert(sequence, sender),
@@ -100,12 +109,17 @@ impl Connection {
             }
         }
         match receiver.recv_timeout(CALL_TIMEOUT) {
-            Ok(Reply { response: Response::Failed(failure), .. }) => Err(KeeperError::Rejected(failure)),
+            Ok(Reply {
+                response: Response::Failed(failure),
+                ..
+            }) => Err(KeeperError::Rejected(failure)),
             Ok(reply) => Ok(reply),
             Err(RecvTimeoutError::Disconnected) => Err(self.disconnected()),
             Err(RecvTimeoutError::Timeout) => {
                 self.forget(sequence);
-                Err(KeeperError::Timeout { seconds: CALL_TIMEOUT.as_secs() })
+                Err(KeeperError::Timeout {
+                    seconds: CALL_TIMEOUT.as_secs(),
+                })
             }
         }
     }
@@ -136,7 +150,9 @@ impl Connection {
             if received.bytes == 0 {
                 return Ok(());
             }
-            decoder.push(&buffer[..received.bytes], received.descriptors).map_err(io::Error::other)?;
+            decoder
+                .push(&buffer[..received.bytes], received.descriptors)
+                .map_err(io::Error::other)?;
             while let Some(frame) = decoder.next().map_err(io::Error::other)? {
                 self.handle_frame(frame, inbox)?;
             }
@@ -163,7 +179,10 @@ impl Connection {
                 };
                 if let Some(waiter) = waiter {
                     // The caller may have just timed out. Dropping the reply then closes its descriptors.
-                    let _given_up = waiter.try_send(Reply { response, descriptors: frame.descriptors });
+                    let _given_up = waiter.try_send(Reply {
+                        response,
+                        descriptors: frame.descriptors,
+                    });
                 }
             }
             Kind::Request => return Err(io::Error::other("the keeper sent a request")),
@@ -174,7 +193,9 @@ impl Connection {
     fn disconnected(&self) -> KeeperError {
         self.unsupported_version
             .get()
-            .map_or(KeeperError::Disconnected, |&version| KeeperError::UnsupportedVersion { version })
+            .map_or(KeeperError::Disconnected, |&version| KeeperError::UnsupportedVersion {
+                version,
+            })
     }
 
     fn forget(&self, sequence: u32) {
@@ -187,7 +208,10 @@ impl Connection {
 /// Returns the error for a response whose type does not match the request.
 pub(super) fn unexpected(response: &Response) -> KeeperError {
     let text = format!("{response:?}");
-    KeeperError::Protocol(format!("unexpected response type: {}", text.chars().take(64).collect::<String>()))
+    KeeperError::Protocol(format!(
+        "unexpected response type: {}",
+        text.chars().take(64).collect::<String>()
+    ))
 }
 
 const READ_BYTES: usize = 64 << 10;

@@ -30,7 +30,13 @@ impl Keeper {
     /// Like [`Self::pause`], but the keeper thaws the container after `limit`, or when it is replaced. The container is
     /// not listed as paused.
     pub fn freeze(&self, id: &ContainerId, limit: Duration) -> Result<(), KeeperError> {
-        self.call_if_known("freeze", &Request::Freeze { id: id.clone(), limit_ms: limit.as_millis() as u64 })
+        self.call_if_known(
+            "freeze",
+            &Request::Freeze {
+                id: id.clone(),
+                limit_ms: limit.as_millis() as u64,
+            },
+        )
     }
 
     /// Ends a freeze.
@@ -46,7 +52,13 @@ impl Keeper {
     /// # Errors
     /// Fails if the container has exited or the kernel rejects a limit. The previous limits then stay.
     pub fn update(&self, id: &ContainerId, resources: &Resources) -> Result<(), KeeperError> {
-        self.call_if_known("update", &Request::Update { id: id.clone(), resources: Box::new(resources.clone()) })
+        self.call_if_known(
+            "update",
+            &Request::Update {
+                id: id.clone(),
+                resources: Box::new(resources.clone()),
+            },
+        )
     }
 
     /// Creates a network namespace for containers in `user`, whose root then has all privileges over it. The first call
@@ -67,7 +79,11 @@ impl Keeper {
     /// Fails if the keeper, left by a failed takeover, does not know all of the spec's options.
     pub(super) fn check_options(&self, spec: &ContainerSpec) -> Result<(), KeeperError> {
         let needs_version_5 = spec.namespaces.user.is_some() || spec.namespaces.network == NetworkNamespace::New;
-        let needed = if needs_version_5 { Some(5) } else { needs_version_4(spec).then_some(4) };
+        let needed = if needs_version_5 {
+            Some(5)
+        } else {
+            needs_version_4(spec).then_some(4)
+        };
         if let Some(needed) = needed
             && self.format_version()? < needed
         {
@@ -115,7 +131,9 @@ fn needs_version_4(spec: &ContainerSpec) -> bool {
         || spec.writable_cgroups
         || spec.shm_size == 0
         || matches!(namespaces.network, NetworkNamespace::Container(_))
-        || [&namespaces.pid, &namespaces.ipc].into_iter().any(|it| matches!(it, Namespace::Container(_)))
+        || [&namespaces.pid, &namespaces.ipc]
+            .into_iter()
+            .any(|it| matches!(it, Namespace::Container(_)))
         || !resources.device_rules.is_empty()
         || resources.oom_kill_disable
         || resources.realtime != Realtime::default()

@@ -70,22 +70,26 @@ impl Subscribers {
     pub(super) fn add(&self) -> Events {
         let (sender, receiver) = sync_channel(EVENT_QUEUE_MAX);
         let lagged = Arc::new(AtomicBool::new(false));
-        self.senders.lock().unwrap_or_else(PoisonError::into_inner).push((sender, Arc::clone(&lagged)));
+        self.senders
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .push((sender, Arc::clone(&lagged)));
         Events { receiver, lagged }
     }
 
     /// Sends the event to every subscriber. A subscriber whose queue is full is marked as lagged instead.
     pub(super) fn publish(&self, event: &Event) {
-        self.senders.lock().unwrap_or_else(PoisonError::into_inner).retain(|(sender, lagged)| {
-            match sender.try_send(event.clone()) {
+        self.senders
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .retain(|(sender, lagged)| match sender.try_send(event.clone()) {
                 Ok(()) => true,
                 Err(TrySendError::Full(_)) => {
                     lagged.store(true, Ordering::Release);
                     true
                 }
                 Err(TrySendError::Disconnected(_)) => false,
-            }
-        });
+            });
     }
 
     /// Removes all subscribers, which ends their streams.

@@ -75,7 +75,13 @@ mod tests {
             if is_late {
                 store.close_stdin(&id);
             }
-            store.insert(StoredFd { id: id.clone(), what: StoredFdKind::Stdin }, writer.into());
+            store.insert(
+                StoredFd {
+                    id: id.clone(),
+                    what: StoredFdKind::Stdin,
+                },
+                writer.into(),
+            );
             if !is_late {
                 assert_eq!(reader.read(&mut [0]).unwrap_err().kind(), ErrorKind::WouldBlock);
                 store.close_stdin(&id);

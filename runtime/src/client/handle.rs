@@ -31,7 +31,11 @@ impl Keeper {
     /// # Errors
     /// Fails if no keeper is listening or its protocol version is unsupported.
     pub fn connect(socket: impl Into<PathBuf>) -> Result<Self, KeeperError> {
-        Self::open(Target { socket: socket.into(), launch: None, takeover: Takeover::NotNeeded })
+        Self::open(Target {
+            socket: socket.into(),
+            launch: None,
+            takeover: Takeover::NotNeeded,
+        })
     }
 
     /// Connects to the keeper, starting it if necessary. The keeper runs in its own session and cgroup, so it outlives
@@ -42,7 +46,11 @@ impl Keeper {
     pub fn launch(options: KeeperOptions) -> Result<Self, KeeperError> {
         mount_namespace::check(&options.socket)?;
         let takeover = Takeover::attempt(&options);
-        Self::open(Target { socket: options.socket.clone(), launch: Some(options), takeover })
+        Self::open(Target {
+            socket: options.socket.clone(),
+            launch: Some(options),
+            takeover,
+        })
     }
 
     /// The result of the takeover that `launch` attempted.
@@ -62,7 +70,10 @@ impl Keeper {
 
     /// Asks the keeper to execute `program`. Success shows as `KeeperError::Disconnected`.
     pub(crate) fn hand_over(&self, program: OwnedFd, arguments: Vec<String>) -> Result<(), KeeperError> {
-        self.shared.connection()?.call_with(&Request::HandOver { arguments }, vec![program]).map(drop)
+        self.shared
+            .connection()?
+            .call_with(&Request::HandOver { arguments }, vec![program])
+            .map(drop)
     }
 
     /// Copies of the containers' terminal masters.
@@ -116,13 +127,19 @@ impl Keeper {
     /// Fails if the container does not exist.
     pub fn stop(&self, id: &ContainerId, signal: Option<Signal>, grace: Option<Duration>) -> Result<(), KeeperError> {
         let grace_ms = grace.map(|grace| u64::try_from(grace.min(GRACE_MAX).as_millis()).unwrap_or(u64::MAX));
-        self.call_expecting_done(&Request::Stop { id: id.clone(), signal, grace_ms })
+        self.call_expecting_done(&Request::Stop {
+            id: id.clone(),
+            signal,
+            grace_ms,
+        })
     }
 
     /// Sets the lease deadline, as time since boot. Containers that require a lease are killed at that time unless it
     /// is extended first.
     pub fn hold_lease(&self, until: Duration) -> Result<(), KeeperError> {
-        self.call_expecting_done(&Request::HoldLease { until_ms: u64::try_from(until.as_millis()).unwrap_or(u64::MAX) })
+        self.call_expecting_done(&Request::HoldLease {
+            until_ms: u64::try_from(until.as_millis()).unwrap_or(u64::MAX),
+        })
     }
 
     /// Deletes a container, killing it first if it is running. On return its processes, mounts and cgroups are gone;
@@ -147,17 +164,33 @@ impl Keeper {
     /// # Errors
     /// Fails if the container does not exist or is not running, or the command cannot be executed.
     pub fn exec(&self, id: &ContainerId, spec: &ExecSpec) -> Result<ExecHandle, KeeperError> {
-        let Reply { response, descriptors } =
-            self.call(&Request::Exec { id: id.clone(), spec: Box::new(spec.clone()) })?;
-        let Response::Exec { exec, pid, streams } = response else { return Err(unexpected(&response)) };
+        let Reply { response, descriptors } = self.call(&Request::Exec {
+            id: id.clone(),
+            spec: Box::new(spec.clone()),
+        })?;
+        let Response::Exec { exec, pid, streams } = response else {
+            return Err(unexpected(&response));
+        };
         let mut descriptors = descriptors.into_iter();
         let stdio = if streams.terminal {
             Stdio::Terminal(expected(descriptors.next())?)
         } else {
             Stdio::Pipes {
-                stdin: if streams.stdin { Some(expected(descriptors.next())?) } else { None },
-                stdout: if streams.stdout { Some(expected(descriptors.next())?) } else { None },
-                stderr: if streams.stderr { Some(expected(descriptors.next())?) } else { None },
+                stdin: if streams.stdin {
+                    Some(expected(descriptors.next())?)
+                } else {
+                    None
+                },
+                stdout: if streams.stdout {
+                    Some(expected(descriptors.next())?)
+                } else {
+                    None
+                },
+                stderr: if streams.stderr {
+                    Some(expected(descriptors.next())?)
+                } else {
+                    None
+                },
             }
         };
         Ok(ExecHandle { exec, pid, stdio })
@@ -165,12 +198,19 @@ impl Keeper {
 
     /// Resizes an exec process's terminal. Fails if the process has exited or has no terminal.
     pub fn exec_resize(&self, exec: &ExecId, rows: u16, columns: u16) -> Result<(), KeeperError> {
-        self.call_expecting_done(&Request::ExecResize { exec: exec.clone(), rows, columns })
+        self.call_expecting_done(&Request::ExecResize {
+            exec: exec.clone(),
+            rows,
+            columns,
+        })
     }
 
     /// Sends a signal to an exec process and the rest of its process group. Fails if it has exited.
     pub fn exec_signal(&self, exec: &ExecId, signal: Signal) -> Result<(), KeeperError> {
-        self.call_expecting_done(&Request::ExecSignal { exec: exec.clone(), signal })
+        self.call_expecting_done(&Request::ExecSignal {
+            exec: exec.clone(),
+            signal,
+        })
     }
 
     /// Attaches to a container's streams. Call this before `start` to receive all output.
@@ -180,15 +220,32 @@ impl Keeper {
     pub fn attach(&self, id: &ContainerId, stdin: bool) -> Result<Attachment, KeeperError> {
         let connection = self.shared.connection()?;
         let Reply { response, descriptors } = connection.call(&Request::Attach { id: id.clone(), stdin })?;
-        let Response::Attached { streams: Streams { terminal, stdin, stderr, .. } } = response else {
+        let Response::Attached {
+            streams:
+                Streams {
+                    terminal,
+                    stdin,
+                    stderr,
+                    ..
+                },
+        } = response
+        else {
             return Err(unexpected(&response));
         };
         let mut descriptors = descriptors.into_iter();
         Ok(Attachment {
             terminal,
-            stdin: if stdin { Some(expected(descriptors.next())?) } else { None },
+            stdin: if stdin {
+                Some(expected(descriptors.next())?)
+            } else {
+                None
+            },
             stdout: expected(descriptors.next())?,
-            stderr: if stderr { Some(expected(descriptors.next())?) } else { None },
+            stderr: if stderr {
+                Some(expected(descriptors.next())?)
+            } else {
+                None
+            },
             source: OutputSource(Arc::downgrade(&connection)),
         })
     }
@@ -205,7 +262,11 @@ impl Keeper {
 
     /// Resizes the container's terminal. Fails if the container does not exist, has exited or has no terminal.
     pub fn resize(&self, id: &ContainerId, rows: u16, columns: u16) -> Result<(), KeeperError> {
-        self.call_expecting_done(&Request::Resize { id: id.clone(), rows, columns })
+        self.call_expecting_done(&Request::Resize {
+            id: id.clone(),
+            rows,
+            columns,
+        })
     }
 
     /// Returns the container's resource usage. Fails if it does not exist or has exited.
@@ -227,7 +288,10 @@ impl Keeper {
             operation: format!("duplicate the descriptor {name}"),
             errno: error.raw_os_error().unwrap_or(libc::EIO),
         })?;
-        let request = Request::Hold { id: id.clone(), name: name.to_owned() };
+        let request = Request::Hold {
+            id: id.clone(),
+            name: name.to_owned(),
+        };
         match self.shared.connection()?.call_with(&request, vec![copy]) {
             Err(error) if holds_nothing(&error) => Ok(false),
             outcome => outcome.map(|_| true),
@@ -237,9 +301,10 @@ impl Keeper {
     /// Returns duplicates of a container's held descriptors, sorted by name.
     pub fn held(&self, id: &ContainerId) -> Result<Vec<(String, OwnedFd)>, KeeperError> {
         match self.call(&Request::Held { id: id.clone() }) {
-            Ok(Reply { response: Response::Held { names }, descriptors }) => {
-                Ok(names.into_iter().zip(descriptors).collect())
-            }
+            Ok(Reply {
+                response: Response::Held { names },
+                descriptors,
+            }) => Ok(names.into_iter().zip(descriptors).collect()),
             Ok(other) => Err(unexpected(&other.response)),
             Err(error) if holds_nothing(&error) => Ok(Vec::new()),
             Err(error) => Err(error),
@@ -269,7 +334,10 @@ impl Keeper {
 
     fn create_container(&self, spec: &ContainerSpec, start: bool) -> Result<Created, KeeperError> {
         self.check_options(spec)?;
-        let spec = Box::new(ContainerSpec { apparmor: self.prepare_apparmor(&spec.apparmor)?, ..spec.clone() });
+        let spec = Box::new(ContainerSpec {
+            apparmor: self.prepare_apparmor(&spec.apparmor)?,
+            ..spec.clone()
+        });
         match self.call(&Request::Create { spec, start })?.response {
             Response::Created { pid } => Ok(Created { pid }),
             other => Err(unexpected(&other)),
@@ -278,7 +346,9 @@ impl Keeper {
 
     /// Returns the profile to request, after loading it if it is the built-in one.
     fn prepare_apparmor(&self, profile: &AppArmorProfile) -> Result<AppArmorProfile, KeeperError> {
-        let Some(name) = profile.name(HostSupport::get().apparmor) else { return Ok(AppArmorProfile::Unconfined) };
+        let Some(name) = profile.name(HostSupport::get().apparmor) else {
+            return Ok(AppArmorProfile::Unconfined);
+        };
         // An older keeper, left by a failed takeover, would ignore the profile.
         if *profile != AppArmorProfile::Default && self.format_version()? < 3 {
             return Err(too_old("AppArmor profile", name));
@@ -310,14 +380,20 @@ impl Keeper {
         let shared = Arc::new(Shared {
             target,
             inbox,
-            state: Mutex::new(ConnectionState { connection: Some(Arc::clone(&connection.0)), closed: false }),
+            state: Mutex::new(ConnectionState {
+                connection: Some(Arc::clone(&connection.0)),
+                closed: false,
+            }),
             changed: Condvar::new(),
         });
         let watched = Arc::downgrade(&shared);
         thread::Builder::new()
             .name("keeper-client".to_owned())
             .spawn(move || reconnect_loop(&watched, connection))
-            .map_err(|source| KeeperError::Connect { socket: shared.target.socket.clone(), source })?;
+            .map_err(|source| KeeperError::Connect {
+                socket: shared.target.socket.clone(),
+                source,
+            })?;
         Ok(Self { shared })
     }
 }
@@ -352,7 +428,10 @@ impl Shared {
             if state.closed || left.is_zero() {
                 return Err(KeeperError::Disconnected);
             }
-            (state, _) = self.changed.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner);
+            (state, _) = self
+                .changed
+                .wait_timeout(state, left)
+                .unwrap_or_else(PoisonError::into_inner);
         }
     }
 }
@@ -396,7 +475,10 @@ impl Target {
         let reader = thread::Builder::new()
             .name("keeper-events".to_owned())
             .spawn(move || reading.read(&reader_inbox))
-            .map_err(|source| KeeperError::Connect { socket: self.socket.clone(), source })?;
+            .map_err(|source| KeeperError::Connect {
+                socket: self.socket.clone(),
+                source,
+            })?;
         for (id, master) in inbox.fd_store.terminals() {
             // The keeper rejects this if it already has the terminal or the container has exited. The copy is not
             // needed in either case.

@@ -47,11 +47,17 @@ impl KeeperOptions {
             .stdout(Stdio::null())
             .stderr(Stdio::piped())
             .output()
-            .map_err(|source| KeeperError::Launch { binary: self.binary.clone(), source })?;
+            .map_err(|source| KeeperError::Launch {
+                binary: self.binary.clone(),
+                source,
+            })?;
         if output.status.success() {
             return Ok(());
         }
         let message = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-        Err(KeeperError::ExitedAtStartup { binary: self.binary.clone(), message })
+        Err(KeeperError::ExitedAtStartup {
+            binary: self.binary.clone(),
+            message,
+        })
     }
 }

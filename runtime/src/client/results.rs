@@ -74,7 +74,12 @@ impl OutputSource {
     /// Fails if that keeper is gone, in which case the output may be incomplete.
     pub fn check(&self) -> Result<(), KeeperError> {
         // Any response will do, and this request is cheap and has no effect.
-        match self.0.upgrade().ok_or(KeeperError::Disconnected)?.call(&Request::UnreadableRecords) {
+        match self
+            .0
+            .upgrade()
+            .ok_or(KeeperError::Disconnected)?
+            .call(&Request::UnreadableRecords)
+        {
             Ok(_) | Err(KeeperError::Rejected(_)) => Ok(()),
             Err(error) => Err(error),
         }

@@ -43,10 +43,17 @@ impl Takeover {
 
 fn run(options: &KeeperOptions) -> std::io::Result<Output> {
     let mut command = Command::new(&options.binary);
-    command.arg("take-over").arg("--socket").arg(&options.socket).arg("--state-dir").arg(&options.state_directory);
+    command
+        .arg("take-over")
+        .arg("--socket")
+        .arg(&options.socket)
+        .arg("--state-dir")
+        .arg(&options.state_directory);
     command.current_dir("/").stdin(Stdio::null());
     // A process that hangs is left running: killing it while it traces the keeper could crash the keeper.
     let (sender, receiver) = sync_channel(1);
-    thread::Builder::new().name("keeper-takeover".to_owned()).spawn(move || drop(sender.send(command.output())))?;
+    thread::Builder::new()
+        .name("keeper-takeover".to_owned())
+        .spawn(move || drop(sender.send(command.output())))?;
     receiver.recv_timeout(SPAWN_TIMEOUT).map_err(std::io::Error::other)?
 }

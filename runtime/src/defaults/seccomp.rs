@@ -9,29 +9,66 @@ use crate::seccomp::{Action, ArgumentRule, Comparison, Conditions, Profile, Rule
 pub fn seccomp_profile(apparmor_filters_sockets: bool) -> Profile {
     let mut syscalls = vec![allow(ALWAYS)];
     syscalls.extend(apparmor_filters_sockets.then(|| allow(&["socketcall"])));
-    syscalls.extend(SOCKET_FAMILIES.iter().map(|family| allow_if(&["socket"], equal(0, *family))));
-    syscalls.push(allow_if(&["socket"], ArgumentRule { index: 0, value: 12, value_two: 0, op: Comparison::Less }));
-    syscalls.extend(PERSONALITIES.iter().map(|persona| allow_if(&["personality"], equal(0, *persona))));
+    syscalls.extend(
+        SOCKET_FAMILIES
+            .iter()
+            .map(|family| allow_if(&["socket"], equal(0, *family))),
+    );
+    syscalls.push(allow_if(
+        &["socket"],
+        ArgumentRule {
+            index: 0,
+            value: 12,
+            value_two: 0,
+            op: Comparison::Less,
+        },
+    ));
+    syscalls.extend(
+        PERSONALITIES
+            .iter()
+            .map(|persona| allow_if(&["personality"], equal(0, *persona))),
+    );
     syscalls.extend(WITH_CAPABILITY.iter().map(|(capability, names)| Rule {
-        includes: Conditions { caps: vec![(*capability).to_owned()], ..Conditions::default() },
+        includes: Conditions {
+            caps: vec![(*capability).to_owned()],
+            ..Conditions::default()
+        },
         ..allow(names)
     }));
     syscalls.extend(ON_ARCH.iter().map(|(arch, names)| Rule {
-        includes: Conditions { arches: vec![(*arch).to_owned()], ..Conditions::default() },
+        includes: Conditions {
+            arches: vec![(*arch).to_owned()],
+            ..Conditions::default()
+        },
         ..allow(names)
     }));
-    let no_admin = || Conditions { caps: vec!["CAP_SYS_ADMIN".to_owned()], ..Conditions::default() };
+    let no_admin = || Conditions {
+        caps: vec!["CAP_SYS_ADMIN".to_owned()],
+        ..Conditions::default()
+    };
     // Deny new namespaces without CAP_SYS_ADMIN. A filter cannot inspect clone3's flags, which are behind a pointer, so
     // return ENOSYS to make libraries fall back to clone.
-    let namespaces = ArgumentRule { index: 0, value: CLONE_NEW, value_two: 0, op: Comparison::MaskedEqual };
-    syscalls.push(Rule { excludes: no_admin(), ..allow_if(&["clone"], namespaces) });
+    let namespaces = ArgumentRule {
+        index: 0,
+        value: CLONE_NEW,
+        value_two: 0,
+        op: Comparison::MaskedEqual,
+    };
+    syscalls.push(Rule {
+        excludes: no_admin(),
+        ..allow_if(&["clone"], namespaces)
+    });
     syscalls.push(Rule {
         action: Action::Errno,
         errno_ret: Some(libc::ENOSYS.unsigned_abs()),
         excludes: no_admin(),
         ..allow(&["clone3"])
     });
-    Profile { default_action: Action::Errno, default_errno_ret: Some(libc::EPERM.unsigned_abs()), syscalls }
+    Profile {
+        default_action: Action::Errno,
+        default_errno_ret: Some(libc::EPERM.unsigned_abs()),
+        syscalls,
+    }
 }
 
 fn allow(names: &[&str]) -> Rule {
@@ -47,17 +84,26 @@ fn allow(names: &[&str]) -> Rule {
 }
 
 fn allow_if(names: &[&str], argument: ArgumentRule) -> Rule {
-    Rule { args: vec![argument], ..allow(names) }
+    Rule {
+        args: vec![argument],
+        ..allow(names)
+    }
 }
 
 fn equal(index: u32, value: u64) -> ArgumentRule {
-    ArgumentRule { index, value, value_two: 0, op: Comparison::Equal }
+    ArgumentRule {
+        index,
+        value,
+        value_two: 0,
+        op: Comparison::Equal,
+    }
 }
 
 /// Address families from 12 up that a container may open: without DECnet, Econet, ATM, IrDA, WANPIPE, IUCV, CAIF, the
 /// kernel's crypto (AF_ALG) and AF_VSOCK. Those below 12 are allowed by one comparison.
-const SOCKET_FAMILIES: &[u64] =
-    &[13, 14, 15, 16, 17, 18, 21, 22, 24, 26, 27, 28, 29, 30, 31, 32, 33, 35, 36, 39, 41, 42, 43, 44, 45];
+const SOCKET_FAMILIES: &[u64] = &[
+    13, 14, 15, 16, 17, 18, 21, 22, 24, 26, 27, 28, 29, 30, 31, 32, 33, 35, 36, 39, 41, 42, 43, 44, 45,
+];
 
 /// Linux, uname26 and their variants, and the query.
 const PERSONALITIES: &[u64] = &[0, 0x8, 0x2_0000, 0x2_0008, 0xffff_ffff];

@@ -29,15 +29,28 @@ pub enum Severity {
 
 impl Finding {
     fn ok(subject: &'static str, detail: &str) -> Self {
-        Self { subject, severity: Severity::Ok, detail: detail.to_owned(), fix: None }
+        Self {
+            subject,
+            severity: Severity::Ok,
+            detail: detail.to_owned(),
+            fix: None,
+        }
     }
 
     fn warning(subject: &'static str, missing: &Feature) -> Self {
-        Self { severity: Severity::Warning, ..Self::error(subject, missing.consequence, missing.fix) }
+        Self {
+            severity: Severity::Warning,
+            ..Self::error(subject, missing.consequence, missing.fix)
+        }
     }
 
     fn error(subject: &'static str, detail: &str, fix: &str) -> Self {
-        Self { subject, severity: Severity::Error, detail: detail.to_owned(), fix: Some(fix.to_owned()) }
+        Self {
+            subject,
+            severity: Severity::Error,
+            detail: detail.to_owned(),
+            fix: Some(fix.to_owned()),
+        }
     }
 }
 
@@ -45,7 +58,11 @@ impl Finding {
 pub fn diagnose() -> Vec<Finding> {
     let mut findings = match Hierarchy::of_host() {
         Ok(hierarchy) => cgroups(HostSupport::of(&hierarchy)),
-        Err(error) => vec![Finding::error("cgroups", &error.to_string(), "run `mount -t cgroup2 none /sys/fs/cgroup`")],
+        Err(error) => vec![Finding::error(
+            "cgroups",
+            &error.to_string(),
+            "run `mount -t cgroup2 none /sys/fs/cgroup`",
+        )],
     };
     findings.extend([seccomp(), overlayfs(), system_calls(), apparmor(HostSupport::get())]);
     findings
@@ -56,7 +73,10 @@ fn cgroups(support: HostSupport) -> Vec<Finding> {
     let mut findings = vec![Finding::ok("cgroups", &format!("version {}", support.cgroup_version))];
     findings.extend(support.missing().map(|feature| Finding::warning(SUBJECT, feature)));
     if findings.len() == 1 {
-        findings.push(Finding::ok(SUBJECT, "memory with swap accounting, cpu, cpuset and pids"));
+        findings.push(Finding::ok(
+            SUBJECT,
+            "memory with swap accounting, cpu, cpuset and pids",
+        ));
     }
     findings
 }
@@ -65,20 +85,30 @@ fn seccomp() -> Finding {
     if Path::new("/proc/sys/kernel/seccomp/actions_avail").exists() {
         return Finding::ok("seccomp", "filters are supported");
     }
-    Finding::error("seccomp", "the kernel does not support seccomp filters", "boot a kernel with CONFIG_SECCOMP_FILTER")
+    Finding::error(
+        "seccomp",
+        "the kernel does not support seccomp filters",
+        "boot a kernel with CONFIG_SECCOMP_FILTER",
+    )
 }
 
 fn overlayfs() -> Finding {
     let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
     let release = read("/proc/sys/kernel/osrelease");
     // The first mount loads the module.
-    if read("/proc/filesystems").split_whitespace().any(|name| name == "overlay")
+    if read("/proc/filesystems")
+        .split_whitespace()
+        .any(|name| name == "overlay")
         || read(&format!("/lib/modules/{}/modules.dep", release.trim())).contains("/overlay.ko")
     {
         return Finding::ok("overlayfs", "available");
     }
     let fix = "install the running kernel's modules, or reboot if the kernel was upgraded";
-    Finding::error("overlayfs", "the kernel has no overlay file system, and its module is not installed", fix)
+    Finding::error(
+        "overlayfs",
+        "the kernel has no overlay file system, and its module is not installed",
+        fix,
+    )
 }
 
 fn system_calls() -> Finding {
@@ -105,7 +135,13 @@ mod tests {
     #[test]
     fn every_problem_has_a_fix() {
         let without_controllers = cgroups(HostSupport::of(&Hierarchy::V1(Vec::new())));
-        assert_eq!(without_controllers.iter().filter(|finding| finding.severity == Severity::Warning).count(), 4);
+        assert_eq!(
+            without_controllers
+                .iter()
+                .filter(|finding| finding.severity == Severity::Warning)
+                .count(),
+            4
+        );
         for finding in diagnose().into_iter().chain(without_controllers) {
             assert_eq!(finding.fix.is_none(), finding.severity == Severity::Ok, "{finding:?}");
         }

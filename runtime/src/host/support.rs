@@ -60,15 +60,19 @@ impl HostSupport {
 
     /// Returns a sentence for each kind of limit or protection that this host cannot enforce.
     pub fn warnings(&self) -> Vec<String> {
-        self.missing().chain(self.missing_parser()).map(Feature::warning).collect()
+        self.missing()
+            .chain(self.missing_parser())
+            .map(Feature::warning)
+            .collect()
     }
 
     /// Removes the limits that this host cannot enforce, as Docker does, and returns Docker's warning for each kind. A memory
     /// reservation gets no warning, because scheduling still honours it.
     pub fn discard_unsupported(&self, resources: &mut Resources) -> Vec<String> {
         let discarded = self.missing().filter(|feature| (feature.discard)(resources));
-        let mut warnings: Vec<String> =
-            discarded.map(|feature| format!("{} To enforce it, {}.", feature.discarded, feature.fix)).collect();
+        let mut warnings: Vec<String> = discarded
+            .map(|feature| format!("{} To enforce it, {}.", feature.discarded, feature.fix))
+            .collect();
         // Many hosts lack these, so they are reported only to those who ask for them.
         let (blkio, throttle) = (&mut resources.blkio, self.blkio_throttle);
         let optional = [
@@ -76,7 +80,10 @@ impl HostSupport {
                 !self.memory_swappiness && resources.memory_swappiness.take().is_some(),
                 ("memory swappiness capabilities", "Memory swappiness"),
             ),
-            (!self.blkio_weight && blkio.weight.take().is_some(), ("Block I/O weight", "Weight")),
+            (
+                !self.blkio_weight && blkio.weight.take().is_some(),
+                ("Block I/O weight", "Weight"),
+            ),
             (
                 !self.blkio_weight && !take(&mut blkio.weight_devices).is_empty(),
                 ("Block I/O weight_device", "Weight-device"),
@@ -98,9 +105,14 @@ impl HostSupport {
                 ("IOPS Block write limit", "Block I/O IOPS write limit"),
             ),
         ];
-        warnings.extend(optional.into_iter().filter(|(discarded, _)| *discarded).map(|(_, (feature, setting))| {
-            format!("Your kernel does not support {feature} or the cgroup is not mounted. {setting} discarded.")
-        }));
+        warnings.extend(
+            optional
+                .into_iter()
+                .filter(|(discarded, _)| *discarded)
+                .map(|(_, (feature, setting))| {
+                    format!("Your kernel does not support {feature} or the cgroup is not mounted. {setting} discarded.")
+                }),
+        );
         if !self.oom_kill_disable && take(&mut resources.oom_kill_disable) {
             warnings.push("Your kernel does not support OomKillDisable. OomKillDisable discarded.".to_owned());
         }
@@ -114,9 +126,15 @@ impl HostSupport {
     pub(super) fn missing(&self) -> impl Iterator<Item = &'static Feature> + use<> {
         // A missing memory controller implies missing swap accounting, so only the former is reported.
         let swap = self.swap || !self.memory;
-        [(self.memory, &MEMORY), (swap, &SWAP), (self.cpu, &CPU), (self.cpuset, &CPUSET), (self.pids, &PIDS)]
-            .into_iter()
-            .filter_map(|(present, feature)| (!present).then_some(feature))
+        [
+            (self.memory, &MEMORY),
+            (swap, &SWAP),
+            (self.cpu, &CPU),
+            (self.cpuset, &CPUSET),
+            (self.pids, &PIDS),
+        ]
+        .into_iter()
+        .filter_map(|(present, feature)| (!present).then_some(feature))
     }
 }
 
@@ -141,7 +159,11 @@ static MEMORY: Feature = Feature {
     fix: "add cgroup_enable=memory to the kernel command line, remove cgroup_disable=memory from it, and reboot",
     discarded: "Your kernel does not support memory limit capabilities or the cgroup is not mounted. Limitation discarded.",
     discard: |resources| {
-        (resources.memory_swap, resources.memory_swappiness, resources.memory_reservation) = (None, None, None);
+        (
+            resources.memory_swap,
+            resources.memory_swappiness,
+            resources.memory_reservation,
+        ) = (None, None, None);
         resources.memory.take().is_some()
     },
 };
@@ -194,7 +216,10 @@ mod tests {
 
     fn v2(controllers: &str) -> Hierarchy {
         let controllers = controllers.split_whitespace().map(str::to_owned).collect();
-        Hierarchy::V2 { mount: "/nonexistent".into(), controllers }
+        Hierarchy::V2 {
+            mount: "/nonexistent".into(),
+            controllers,
+        }
     }
 
     fn limited() -> Resources {
@@ -213,31 +238,71 @@ mod tests {
     #[test]
     fn without_the_memory_controller_limits_warn_and_reservations_do_not() {
         let support = HostSupport::of(&v2("cpuset cpu io pids"));
-        assert_eq!((support.cgroup_version, support.memory, support.swap), (2, false, false));
+        assert_eq!(
+            (support.cgroup_version, support.memory, support.swap),
+            (2, false, false)
+        );
         let mut resources = limited();
         let warnings = support.discard_unsupported(&mut resources);
-        assert!(matches!(&warnings[..], [only] if only.contains("cgroup_enable=memory")), "{warnings:?}");
-        assert_eq!(resources, Resources { memory: None, memory_swap: None, memory_reservation: None, ..limited() });
-        let mut reserved = Resources { memory_reservation: Some(1 << 30), ..Resources::default() };
+        assert!(
+            matches!(&warnings[..], [only] if only.contains("cgroup_enable=memory")),
+            "{warnings:?}"
+        );
+        assert_eq!(
+            resources,
+            Resources {
+                memory: None,
+                memory_swap: None,
+                memory_reservation: None,
+                ..limited()
+            }
+        );
+        let mut reserved = Resources {
+            memory_reservation: Some(1 << 30),
+            ..Resources::default()
+        };
         assert!(support.discard_unsupported(&mut reserved).is_empty());
     }
 
     #[test]
     fn without_swap_accounting_the_memory_limit_stays() {
-        let support = HostSupport { swap: false, ..HostSupport::of(&v2("cpuset cpu memory pids")) };
+        let support = HostSupport {
+            swap: false,
+            ..HostSupport::of(&v2("cpuset cpu memory pids"))
+        };
         let mut resources = limited();
         let warnings = support.discard_unsupported(&mut resources);
-        assert!(matches!(&warnings[..], [only] if only.starts_with(SWAP.discarded)), "{warnings:?}");
-        assert_eq!(resources, Resources { memory_swap: None, ..limited() });
+        assert!(
+            matches!(&warnings[..], [only] if only.starts_with(SWAP.discarded)),
+            "{warnings:?}"
+        );
+        assert_eq!(
+            resources,
+            Resources {
+                memory_swap: None,
+                ..limited()
+            }
+        );
     }
 
     #[test]
     fn optional_limits_are_discarded_with_dockers_warnings() {
         let host = v2("cpuset cpu memory pids");
-        let support = HostSupport { swap: true, ..HostSupport::of(&host) };
-        let mut resources = Resources { memory_swappiness: Some(0), oom_kill_disable: true, ..limited() };
+        let support = HostSupport {
+            swap: true,
+            ..HostSupport::of(&host)
+        };
+        let mut resources = Resources {
+            memory_swappiness: Some(0),
+            oom_kill_disable: true,
+            ..limited()
+        };
         resources.blkio.weight = Some(100);
-        resources.blkio.write_iops.push(crate::spec::DeviceValue { major: 8, minor: 0, value: 5 });
+        resources.blkio.write_iops.push(crate::spec::DeviceValue {
+            major: 8,
+            minor: 0,
+            value: 5,
+        });
         CgroupPlan::new(&host, "/shoal", "c", &resources).unwrap_err();
         let warnings = support.discard_unsupported(&mut resources);
         assert_eq!((warnings.len(), resources), (4, limited()));
@@ -250,7 +315,10 @@ mod tests {
         for controllers in ["", "cpu", "memory", "cpuset pids"] {
             let (host, mut resources) = (v2(controllers), limited());
             let support = HostSupport::of(&host);
-            assert_eq!(support.discard_unsupported(&mut resources).len(), support.missing().count());
+            assert_eq!(
+                support.discard_unsupported(&mut resources).len(),
+                support.missing().count()
+            );
             CgroupPlan::new(&host, "/shoal", "c", &resources).unwrap();
         }
     }

@@ -22,17 +22,24 @@ impl PendingChange {
 /// Makes the next exec enter the plan's profile, or returns a change to apply before that exec.
 /// `has_helpers` says that the process runs the minimal init or hooks. Must run while `/proc` is still the host's.
 pub(super) fn prepare(process: &ProcessPlan, has_helpers: bool) -> Result<Option<PendingChange>, StartFailure> {
-    let Some(profile) = &process.apparmor else { return Ok(None) };
+    let Some(profile) = &process.apparmor else {
+        return Ok(None);
+    };
     // The minimal init never execs, hooks would inherit a pending change, and an exec that changes the profile clears
     // the parent-death signal.
     let immediate = has_helpers || process.ends_with_keeper;
-    let path = format!("/proc/thread-self/attr/apparmor/{}", if immediate { "current" } else { "exec" });
-    let attribute = File::options()
-        .write(true)
-        .open(&path)
-        .at(Stage::AppArmor, || format!("{profile:?} needs a host with AppArmor enabled: {path}"))?;
+    let path = format!(
+        "/proc/thread-self/attr/apparmor/{}",
+        if immediate { "current" } else { "exec" }
+    );
+    let attribute = File::options().write(true).open(&path).at(Stage::AppArmor, || {
+        format!("{profile:?} needs a host with AppArmor enabled: {path}")
+    })?;
     if immediate {
-        return Ok(Some(PendingChange { attribute, profile: profile.clone() }));
+        return Ok(Some(PendingChange {
+            attribute,
+            profile: profile.clone(),
+        }));
     }
     request(&attribute, "exec", profile).map(|()| None)
 }

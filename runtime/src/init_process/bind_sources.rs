@@ -48,7 +48,10 @@ impl BindSources {
         user: Option<&OwnedFd>,
     ) -> Result<Self, StartFailure> {
         let host = HostMounts::open().at(Stage::Namespace, || "the host's mounts".to_owned())?;
-        let mut sources = Self { host: Some(host), ..Self::default() };
+        let mut sources = Self {
+            host: Some(host),
+            ..Self::default()
+        };
         for (index, mount) in plan.mounts.iter().enumerate() {
             let source = match (&mount.kind, ipc_owner) {
                 (PlannedKind::Bind(bind), _) if !bind.in_root && (user.is_some() || !can_open_late(bind, plan)) => {
@@ -67,10 +70,15 @@ impl BindSources {
     /// Adds the overlay mounts. Must run in the container's mount namespace, before its root is mounted.
     pub(super) fn open_overlays(&mut self, plan: &StartPlan, remap: Option<Remap<'_>>) -> Result<(), StartFailure> {
         for (index, mount) in plan.mounts.iter().enumerate() {
-            let PlannedKind::Overlay(overlay) = &mount.kind else { continue };
+            let PlannedKind::Overlay(overlay) = &mount.kind else {
+                continue;
+            };
             let subpath = overlay.subpath.as_deref().unwrap_or(Path::new("/"));
             let detail = || format!("path {subpath:?} of the image for {}", mount.target.display());
-            self.mounts.insert(index, open_layers(overlay, &plan.rootfs.mountpoint, remap).at(Stage::Mount, detail)?);
+            self.mounts.insert(
+                index,
+                open_layers(overlay, &plan.rootfs.mountpoint, remap).at(Stage::Mount, detail)?,
+            );
         }
         Ok(())
     }
@@ -126,7 +134,14 @@ impl BindSources {
         for (index, source) in &self.mounts {
             let name = index.to_string();
             let name = Path::new(&name);
-            attach(source, if is_directory(source)? { staging.directory(name)? } else { staging.file(name)? })?;
+            attach(
+                source,
+                if is_directory(source)? {
+                    staging.directory(name)?
+                } else {
+                    staging.file(name)?
+                },
+            )?;
         }
         fchdir(&staging)?;
         Ok(Staged(self.mounts.into_keys().collect()))
@@ -136,12 +151,17 @@ impl BindSources {
 impl Staged {
     /// Returns the sources and the root in the new mount namespace. The root is on its mountpoint again.
     pub(super) fn reopen(self) -> io::Result<(BindSources, Root)> {
-        let sources = self
-            .0
-            .into_iter()
-            .map(|index| Ok((index, open(index.to_string(), OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?)));
-        let sources =
-            BindSources { mounts: sources.collect::<io::Result<_>>()?, is_staged: true, ..BindSources::default() };
+        let sources = self.0.into_iter().map(|index| {
+            Ok((
+                index,
+                open(index.to_string(), OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?,
+            ))
+        });
+        let sources = BindSources {
+            mounts: sources.collect::<io::Result<_>>()?,
+            is_staged: true,
+            ..BindSources::default()
+        };
         let root = clone_path(STAGED_ROOT, true)?;
         attach(&root, open_directory(".")?)?;
         Ok((sources, Root::new(root)))
@@ -153,7 +173,10 @@ fn open_shm(single: &SingleThread, pidfd: &OwnedFd) -> io::Result<OwnedFd> {
     let own = File::open("/proc/self/ns/mnt")?;
     sys::join_namespaces(single, pidfd, libc::CLONE_NEWNS)?;
     let root = Root::new(open_directory("/")?);
-    let mount = clone_mount(root.open_no_symlinks(Path::new("/dev/shm"), OFlags::PATH | OFlags::DIRECTORY)?, false)?;
+    let mount = clone_mount(
+        root.open_no_symlinks(Path::new("/dev/shm"), OFlags::PATH | OFlags::DIRECTORY)?,
+        false,
+    )?;
     sys::join_namespaces(single, &own, libc::CLONE_NEWNS)?;
     sys::set_attributes(&mount, Propagate::Private.change(false))?;
     Ok(mount)
@@ -173,30 +196,57 @@ fn can_open_late(bind: &PlannedBind, plan: &StartPlan) -> bool {
         return true;
     }
     // A source that contains the root would expose the container's own mounts before they are masked.
-    let paths = bind.source.canonicalize().ok().zip(plan.rootfs.mountpoint.canonicalize().ok());
+    let paths = bind
+        .source
+        .canonicalize()
+        .ok()
+        .zip(plan.rootfs.mountpoint.canonicalize().ok());
     paths.is_some_and(|(source, root)| !root.starts_with(source))
 }
 
 fn open_bind(single: &SingleThread, bind: &PlannedBind, user: Option<&OwnedFd>) -> Result<OwnedFd, StartFailure> {
     let mount = configure(bind, clone_source(bind))?;
     let Some(id_map) = &bind.id_map else { return Ok(mount) };
-    let detail = || format!("mapping the IDs of {}, which its file system must support", bind.source.display());
-    let own = id_map.mappings.as_ref().map(|mappings| user_namespace::create(single, mappings));
+    let detail = || {
+        format!(
+            "mapping the IDs of {}, which its file system must support",
+            bind.source.display()
+        )
+    };
+    let own = id_map
+        .mappings
+        .as_ref()
+        .map(|mappings| user_namespace::create(single, mappings));
     let own = own.transpose().at(Stage::Mount, detail)?;
-    let namespace = own.as_ref().or(user).ok_or_else(|| stage_failure(Stage::Protocol, "a mount has no mappings"))?;
+    let namespace = own
+        .as_ref()
+        .or(user)
+        .ok_or_else(|| stage_failure(Stage::Protocol, "a mount has no mappings"))?;
     sys::map_ids(&mount, namespace.as_fd(), id_map.recursive).at(Stage::Mount, detail)?;
     Ok(mount)
 }
 
 fn configure(bind: &PlannedBind, mount: io::Result<OwnedFd>) -> Result<OwnedFd, StartFailure> {
-    let apply = |mount| bind.changes.iter().try_for_each(|change| sys::set_attributes(&mount, *change)).map(|()| mount);
-    mount.and_then(apply).at(Stage::Mount, || format!("bind source {}", bind.source.display()))
+    let apply = |mount| {
+        bind.changes
+            .iter()
+            .try_for_each(|change| sys::set_attributes(&mount, *change))
+            .map(|()| mount)
+    };
+    mount
+        .and_then(apply)
+        .at(Stage::Mount, || format!("bind source {}", bind.source.display()))
 }
 
 fn clone_source(bind: &PlannedBind) -> io::Result<OwnedFd> {
-    let Some(base) = &bind.beneath else { return clone_path(&bind.source, bind.recursive) };
+    let Some(base) = &bind.beneath else {
+        return clone_path(&bind.source, bind.recursive);
+    };
     let subpath = Path::new("/").join(bind.source.strip_prefix(base).map_err(io::Error::other)?);
-    clone_mount(Root::new(open_directory(base)?).open_no_symlinks(&subpath, OFlags::PATH)?, bind.recursive)
+    clone_mount(
+        Root::new(open_directory(base)?).open_no_symlinks(&subpath, OFlags::PATH)?,
+        bind.recursive,
+    )
 }
 
 const STAGED_ROOT: &str = "root";

@@ -61,7 +61,10 @@ pub(super) struct HostMounts {
 
 impl HostMounts {
     pub(super) fn open() -> io::Result<Self> {
-        Ok(Self { namespace: File::open("/proc/self/ns/mnt")?, root: open_directory("/")? })
+        Ok(Self {
+            namespace: File::open("/proc/self/ns/mnt")?,
+            root: open_directory("/")?,
+        })
     }
 
     /// Calls `open` there, and returns to the current mount namespace.
@@ -75,7 +78,9 @@ impl HostMounts {
         sys::join_namespaces(single, &self.namespace, libc::CLONE_NEWNS).at(Stage::Namespace, detail)?;
         rootfs::enter(&self.root).at(Stage::Namespace, detail)?;
         let opened = open();
-        sys::join_namespaces(single, &own, libc::CLONE_NEWNS).at(Stage::Namespace, detail).and(opened)
+        sys::join_namespaces(single, &own, libc::CLONE_NEWNS)
+            .at(Stage::Namespace, detail)
+            .and(opened)
     }
 }
 

@@ -91,7 +91,10 @@ pub(crate) struct Channel {
 
 impl Channel {
     pub(crate) fn new(socket: OwnedFd) -> Self {
-        Self { socket, decoder: Decoder::default() }
+        Self {
+            socket,
+            decoder: Decoder::default(),
+        }
     }
 
     /// Waits for the parent's next message and its descriptors. Fails if the parent has exited.
@@ -110,15 +113,21 @@ impl Channel {
             if received.bytes == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
-            self.decoder.push(&buffer[..received.bytes], received.descriptors).map_err(io::Error::other)?;
+            self.decoder
+                .push(&buffer[..received.bytes], received.descriptors)
+                .map_err(io::Error::other)?;
         }
     }
 
     /// Sends a message. Fails if the other end is closed.
     pub(crate) fn report(&self, message: &impl Serialize, descriptor: Option<BorrowedFd<'_>>) -> io::Result<()> {
         let descriptors = descriptor.as_slice();
-        let frame =
-            Frame { kind: Kind::Response, sequence: 0, body: serde_json::to_vec(message)?, descriptors: Vec::new() };
+        let frame = Frame {
+            kind: Kind::Response,
+            sequence: 0,
+            body: serde_json::to_vec(message)?,
+            descriptors: Vec::new(),
+        };
         let bytes = frame.encode_with(descriptors.len()).map_err(io::Error::other)?;
         send_all(self.socket.as_fd(), &bytes, descriptors)
     }
@@ -127,7 +136,9 @@ impl Channel {
 /// Returns this process's PID as its parent sees it. Must run while `/proc` is still the host's.
 pub(super) fn host_pid() -> Result<u32, StartFailure> {
     let parse = |link: std::path::PathBuf| link.to_string_lossy().parse().map_err(io::Error::other);
-    std::fs::read_link("/proc/self").and_then(parse).at(Stage::Namespace, || "/proc/self".to_owned())
+    std::fs::read_link("/proc/self")
+        .and_then(parse)
+        .at(Stage::Namespace, || "/proc/self".to_owned())
 }
 
 const READ_BYTES: usize = 32 << 10;

@@ -69,7 +69,11 @@ pub(super) fn run_child(
         channel.report(&FromChild::Failed(failure), None)
     }));
     // If the report failed, the parent has exited. Exit without running the destructors of state copied from it.
-    sys::exit_now(if matches!(outcome, Ok(Ok(()))) { 1 } else { EXIT_UNREPORTED })
+    sys::exit_now(if matches!(outcome, Ok(Ok(()))) {
+        1
+    } else {
+        EXIT_UNREPORTED
+    })
 }
 
 /// Closes the parent's descriptors from `first` on, by number. Their owning values are never dropped in a child.
@@ -98,8 +102,9 @@ pub(super) fn perform(
             start::start(single, channel, *plan, entry, descriptors)?
         }
         Work::Join(plan) => {
-            let pidfd =
-                descriptors.next().ok_or_else(|| stage_failure(Stage::Protocol, "the task has no pidfd attached"))?;
+            let pidfd = descriptors
+                .next()
+                .ok_or_else(|| stage_failure(Stage::Protocol, "the task has no pidfd attached"))?;
             chown_pipes(plan.root_ids)?;
             join::join(single, *plan, &pidfd)?
         }
@@ -130,7 +135,9 @@ pub(super) fn perform(
         confine(&mut prepared)?;
     }
     let master = terminal.as_ref().map(|terminal| terminal.master().as_fd());
-    channel.report(&FromChild::Built, master).at(Stage::Protocol, || "reporting".to_owned())?;
+    channel
+        .report(&FromChild::Built, master)
+        .at(Stage::Protocol, || "reporting".to_owned())?;
     drop(terminal);
     wait_for_start(channel, gate).at(Stage::Protocol, || "waiting for the start".to_owned())?;
     execute(single, channel, prepared, is_confined)
@@ -159,7 +166,10 @@ fn execute(
     // The seccomp filter may forbid the report, so it comes first, unless it has to confirm a later step: that the hooks
     // have finished, or that the keeper outlived the setting of the parent-death signal.
     let stages = [HookStage::StartContainer];
-    let has_hooks = prepared.hooks.as_ref().is_some_and(|plan| plan.of(&stages).next().is_some());
+    let has_hooks = prepared
+        .hooks
+        .as_ref()
+        .is_some_and(|plan| plan.of(&stages).next().is_some());
     let reports_last = has_hooks || prepared.process.ends_with_keeper;
     if !reports_last {
         report(channel, &FromChild::Executing)?;
@@ -182,7 +192,14 @@ fn execute(
 
 /// Drops privileges. The order matters because each step gives up some.
 fn confine(prepared: &mut PreparedProcess) -> Result<(), StartFailure> {
-    let PreparedProcess { process, identity, init, profile_change, listener, .. } = prepared;
+    let PreparedProcess {
+        process,
+        identity,
+        init,
+        profile_change,
+        listener,
+        ..
+    } = prepared;
     umask(Mode::from_raw_mode(process.options.umask.unwrap_or(UMASK)));
     if *init {
         init::set_process_title(&process.args);
@@ -206,7 +223,9 @@ fn confine(prepared: &mut PreparedProcess) -> Result<(), StartFailure> {
 }
 
 fn report(channel: &Channel, message: &FromChild) -> Result<(), StartFailure> {
-    channel.report(message, None).at(Stage::Protocol, || "reporting".to_owned())
+    channel
+        .report(message, None)
+        .at(Stage::Protocol, || "reporting".to_owned())
 }
 
 /// The first descriptor after stdin, stdout and stderr.

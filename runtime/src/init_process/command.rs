@@ -18,9 +18,13 @@ pub(super) fn execute(process: &ProcessPlan, identity: &ResolvedUser) -> Result<
     let environment = environment(&process.env, &identity.home);
     let arguments = c_strings(&process.args)?;
     let strings = c_strings(&environment)?;
-    let (arguments, strings): (Vec<&CStr>, Vec<&CStr>) =
-        (arguments.iter().map(CString::as_c_str).collect(), strings.iter().map(CString::as_c_str).collect());
-    search(process, |path| Err(sys::execute(&CString::new(path)?, &arguments, &strings)))
+    let (arguments, strings): (Vec<&CStr>, Vec<&CStr>) = (
+        arguments.iter().map(CString::as_c_str).collect(),
+        strings.iter().map(CString::as_c_str).collect(),
+    );
+    search(process, |path| {
+        Err(sys::execute(&CString::new(path)?, &arguments, &strings))
+    })
 }
 
 /// Keeps the last value of each variable, and sets `HOME` if it is missing or empty.
@@ -43,13 +47,20 @@ pub(super) fn check(process: &ProcessPlan) -> Result<(), StartFailure> {
     search(process, |path| {
         let metadata = std::fs::metadata(path)?;
         let is_executable = metadata.is_file() && metadata.mode() & 0o111 != 0;
-        if is_executable { Ok(()) } else { Err(io::Error::from_raw_os_error(libc::EACCES)) }
+        if is_executable {
+            Ok(())
+        } else {
+            Err(io::Error::from_raw_os_error(libc::EACCES))
+        }
     })
 }
 
 /// Returns the first success of `try_path` on the paths that the command may have.
 fn search<T>(process: &ProcessPlan, try_path: impl Fn(&str) -> io::Result<T>) -> Result<T, StartFailure> {
-    let name = process.args.first().ok_or_else(|| stage_failure(Stage::Execute, "the container has no process"))?;
+    let name = process
+        .args
+        .first()
+        .ok_or_else(|| stage_failure(Stage::Execute, "the container has no process"))?;
     if name.contains('/') {
         return try_path(name).map_err(|error| explicit_failure(name, &error));
     }
@@ -63,15 +74,26 @@ fn search<T>(process: &ProcessPlan, try_path: impl Fn(&str) -> io::Result<T>) ->
             // As with execvp(3), a later directory may have a file of this name that can be executed.
             Some(libc::ENOENT | libc::ENOTDIR) => incomplete = incomplete.or_else(|| explain_missing(&candidate)),
             Some(libc::EACCES) => forbidden = forbidden.or(Some(candidate)),
-            errno => return Err(StartFailure { stage: Stage::Execute, errno: errno.unwrap_or(0), detail: candidate }),
+            errno => {
+                return Err(StartFailure {
+                    stage: Stage::Execute,
+                    errno: errno.unwrap_or(0),
+                    detail: candidate,
+                });
+            }
         }
     }
     Err(match (incomplete, forbidden) {
         (Some(reason), _) => stage_failure(Stage::CommandLookup, format!("exec: {name:?}: {reason}")),
-        (None, Some(path)) => StartFailure { stage: Stage::Execute, errno: libc::EACCES, detail: path },
-        (None, None) => {
-            stage_failure(Stage::CommandLookup, format!("exec: {name:?}: executable file not found in $PATH"))
-        }
+        (None, Some(path)) => StartFailure {
+            stage: Stage::Execute,
+            errno: libc::EACCES,
+            detail: path,
+        },
+        (None, None) => stage_failure(
+            Stage::CommandLookup,
+            format!("exec: {name:?}: executable file not found in $PATH"),
+        ),
     })
 }
 
@@ -81,15 +103,29 @@ fn explicit_failure(path: &str, error: &io::Error) -> StartFailure {
             let reason = explain_missing(path).unwrap_or_else(|| format!("stat {path}: no such file or directory"));
             stage_failure(Stage::CommandLookup, format!("exec: {path:?}: {reason}"))
         }
-        errno => StartFailure { stage: Stage::Execute, errno: errno.unwrap_or(0), detail: path.to_owned() },
+        errno => StartFailure {
+            stage: Stage::Execute,
+            errno: errno.unwrap_or(0),
+            detail: path.to_owned(),
+        },
     }
 }
 
 /// Returns the candidate paths for a bare command name, from `PATH`.
 fn candidates(name: &str, environment: &[String]) -> Vec<String> {
-    let path = environment.iter().rev().find_map(|pair| pair.strip_prefix("PATH=")).unwrap_or(defaults::PATH);
+    let path = environment
+        .iter()
+        .rev()
+        .find_map(|pair| pair.strip_prefix("PATH="))
+        .unwrap_or(defaults::PATH);
     path.split(':')
-        .map(|directory| if directory.is_empty() { format!("./{name}") } else { format!("{directory}/{name}") })
+        .map(|directory| {
+            if directory.is_empty() {
+                format!("./{name}")
+            } else {
+                format!("{directory}/{name}")
+            }
+        })
         .collect()
 }
 
@@ -113,6 +149,9 @@ mod tests {
     #[test]
     fn bare_name_is_searched_in_path() {
         assert_eq!(candidates("x", &["PATH=/a::/b".into()]), ["/a/x", "./x", "/b/x"]);
-        assert_eq!(candidates("x", &[]).first().map(String::as_str), Some("/usr/local/sbin/x"));
+        assert_eq!(
+            candidates("x", &[]).first().map(String::as_str),
+            Some("/usr/local/sbin/x")
+        );
     }
 }

@@ -27,18 +27,31 @@ impl Terminal {
     pub(super) fn open(root: &Root, process: &ProcessPlan) -> Result<Self, StartFailure> {
         let detail = || "/dev/pts/ptmx".to_owned();
         let flags = OFlags::RDWR | OFlags::NOCTTY;
-        let master = root.open_no_symlinks(Path::new("/dev/pts/ptmx"), flags).at(Stage::Terminal, detail)?;
+        let master = root
+            .open_no_symlinks(Path::new("/dev/pts/ptmx"), flags)
+            .at(Stage::Terminal, detail)?;
         if !has_magic(&master, DEVPTS_SUPER_MAGIC).at(Stage::Terminal, detail)? {
-            return Err(stage_failure(Stage::Terminal, "the container's /dev/pts is not a devpts filesystem"));
+            return Err(stage_failure(
+                Stage::Terminal,
+                "the container's /dev/pts is not a devpts filesystem",
+            ));
         }
         sys::unlock_peer(&master).at(Stage::Terminal, detail)?;
         let peer = sys::open_peer(&master).at(Stage::Terminal, detail)?;
         let device = fstat(&peer).at(Stage::Terminal, detail)?.st_rdev;
         if !PTS_MAJORS.contains(&major(device)) {
-            return Err(stage_failure(Stage::Terminal, "the terminal's peer is not a pseudo-terminal"));
+            return Err(stage_failure(
+                Stage::Terminal,
+                "the terminal's peer is not a pseudo-terminal",
+            ));
         }
         if let Some((rows, columns)) = process.terminal_size {
-            let size = Winsize { ws_row: rows, ws_col: columns, ws_xpixel: 0, ws_ypixel: 0 };
+            let size = Winsize {
+                ws_row: rows,
+                ws_col: columns,
+                ws_xpixel: 0,
+                ws_ypixel: 0,
+            };
             tcsetwinsize(&master, size).at(Stage::Terminal, detail)?;
         }
         Ok(Self { master, peer })

@@ -66,9 +66,18 @@ fn copy_entry(from: BorrowedFd<'_>, to: BorrowedFd<'_>, name: &CStr, depth: usiz
 
 /// A file whose owner the user namespace does not map belongs to the container's root.
 fn ignore_unmapped(outcome: rustix::io::Result<()>) -> io::Result<()> {
-    if outcome == Err(Errno::INVAL) { Ok(()) } else { Ok(outcome?) }
+    if outcome == Err(Errno::INVAL) {
+        Ok(())
+    } else {
+        Ok(outcome?)
+    }
 }
 
 fn open(directory: BorrowedFd<'_>, name: &CStr, flags: OFlags) -> rustix::io::Result<OwnedFd> {
-    openat(directory, name, flags | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())
+    openat(
+        directory,
+        name,
+        flags | OFlags::NOFOLLOW | OFlags::CLOEXEC,
+        Mode::empty(),
+    )
 }

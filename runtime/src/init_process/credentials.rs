@@ -22,8 +22,9 @@ use crate::sys;
 
 /// Returns the capabilities that this process can pass on.
 pub(crate) fn own_capabilities() -> CapabilitySet {
-    rustix::thread::capabilities(None)
-        .map_or(CapabilitySet::EMPTY, |sets| CapabilitySet::from_bits(sets.permitted.bits()))
+    rustix::thread::capabilities(None).map_or(CapabilitySet::EMPTY, |sets| {
+        CapabilitySet::from_bits(sets.permitted.bits())
+    })
 }
 
 /// Applies the settings that need the host's `/proc` or its root user, before any namespace is entered. The rlimits are
@@ -37,7 +38,10 @@ pub(super) fn use_host_privileges(process: &ProcessPlan) -> Result<(), StartFail
         _ => {}
     }
     for limit in &process.rlimits {
-        if getrlimit(resource(limit.kind)).maximum.is_some_and(|now| now < limit.hard) {
+        if getrlimit(resource(limit.kind))
+            .maximum
+            .is_some_and(|now| now < limit.hard)
+        {
             set_rlimit(limit, limit.hard)?;
         }
     }
@@ -46,9 +50,9 @@ pub(super) fn use_host_privileges(process: &ProcessPlan) -> Result<(), StartFail
 
 fn set_oom_score_adj(score: i32) -> Result<(), StartFailure> {
     match std::fs::write("/proc/self/oom_score_adj", score.to_string()) {
-        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-            Err(error).at(Stage::Rlimit, || format!("oom_score_adj {score}: lowering it needs CAP_SYS_RESOURCE"))
-        }
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Err(error).at(Stage::Rlimit, || {
+            format!("oom_score_adj {score}: lowering it needs CAP_SYS_RESOURCE")
+        }),
         outcome => outcome.at(Stage::Rlimit, || format!("oom_score_adj {score}")),
     }
 }
@@ -59,16 +63,31 @@ pub(super) fn set_rlimits(process: &ProcessPlan) -> Result<(), StartFailure> {
         // Raising the hard limit needs a capability that root lacks on some hosts.
         let hard = defaults::OPEN_FILES_HARD.min(getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX));
         let soft = defaults::OPEN_FILES_SOFT.min(hard);
-        set_rlimit(&Rlimit { kind: RlimitKind::Nofile, soft, hard }, soft)?;
+        set_rlimit(
+            &Rlimit {
+                kind: RlimitKind::Nofile,
+                soft,
+                hard,
+            },
+            soft,
+        )?;
     }
-    process.rlimits.iter().try_for_each(|limit| set_rlimit(limit, limit.soft))
+    process
+        .rlimits
+        .iter()
+        .try_for_each(|limit| set_rlimit(limit, limit.soft))
 }
 
 /// Applies `limit`, but with this soft limit.
 fn set_rlimit(limit: &Rlimit, soft: u64) -> Result<(), StartFailure> {
     let finite = |value: u64| (value != u64::MAX).then_some(value);
-    let outcome =
-        setrlimit(resource(limit.kind), rustix::process::Rlimit { current: finite(soft), maximum: finite(limit.hard) });
+    let outcome = setrlimit(
+        resource(limit.kind),
+        rustix::process::Rlimit {
+            current: finite(soft),
+            maximum: finite(limit.hard),
+        },
+    );
     outcome.at(Stage::Rlimit, || {
         let name = format!("{}={}:{}", limit.kind, limit.soft, limit.hard);
         match getrlimit(resource(limit.kind)).maximum {
@@ -121,7 +140,9 @@ pub(super) fn drop_privileges(
     if process.seccomp.is_some() {
         // Without no_new_privs, installing a filter needs CAP_SYS_ADMIN. Install it before capabilities are dropped;
         // the profile must allow the few system calls that follow.
-        raise_effective().at(Stage::Capability, || "raising CAP_SYS_ADMIN for the seccomp filter".to_owned())?;
+        raise_effective().at(Stage::Capability, || {
+            "raising CAP_SYS_ADMIN for the seccomp filter".to_owned()
+        })?;
         install_filter(process, listener)?;
     }
     set_capability_sets(process)
@@ -130,7 +151,13 @@ pub(super) fn drop_privileges(
 /// Makes the permitted capabilities effective again after a change of user has cleared them.
 pub(super) fn raise_effective() -> rustix::io::Result<()> {
     let now = rustix::thread::capabilities(None)?;
-    set_capabilities(None, CapabilitySets { effective: now.permitted, ..now })
+    set_capabilities(
+        None,
+        CapabilitySets {
+            effective: now.permitted,
+            ..now
+        },
+    )
 }
 
 fn set_capability_sets(process: &ProcessPlan) -> Result<(), StartFailure> {
@@ -140,8 +167,9 @@ fn set_capability_sets(process: &ProcessPlan) -> Result<(), StartFailure> {
     let missing = CapabilitySet::from_bits(sets.permitted.bits() & !current.permitted.bits());
     if !missing.is_empty() {
         let names: Vec<String> = missing.names().collect();
-        return Err(rustix::io::Errno::PERM)
-            .at(Stage::Capability, || format!("root lacks {} on this host", names.join(", ")));
+        return Err(rustix::io::Errno::PERM).at(Stage::Capability, || {
+            format!("root lacks {} on this host", names.join(", "))
+        });
     }
     let wanted = CapabilitySets {
         effective: bits(sets.effective),

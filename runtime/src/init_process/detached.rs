@@ -18,7 +18,11 @@ pub(super) fn attach(mount: impl AsFd, target: impl AsFd) -> io::Result<()> {
 
 /// Creates a detached bind mount of a file or directory in this mount namespace.
 pub(super) fn clone_mount(target: impl AsFd, recursive: bool) -> io::Result<OwnedFd> {
-    Ok(open_tree(target, "", clone_flags(recursive) | OpenTreeFlags::AT_EMPTY_PATH)?)
+    Ok(open_tree(
+        target,
+        "",
+        clone_flags(recursive) | OpenTreeFlags::AT_EMPTY_PATH,
+    )?)
 }
 
 /// Like `clone_mount`, for a trusted path.
@@ -27,7 +31,11 @@ pub(super) fn clone_path(path: impl AsRef<Path>, recursive: bool) -> io::Result<
 }
 
 fn clone_flags(recursive: bool) -> OpenTreeFlags {
-    let below = if recursive { OpenTreeFlags::AT_RECURSIVE } else { OpenTreeFlags::empty() };
+    let below = if recursive {
+        OpenTreeFlags::AT_RECURSIVE
+    } else {
+        OpenTreeFlags::empty()
+    };
     OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC | below
 }
 
@@ -36,14 +44,24 @@ pub(super) fn new_mount(kind: &str, options: &[(&str, &str)], attributes: u64) -
     let fs = fsopen(kind, FsOpenFlags::FSOPEN_CLOEXEC)?;
     // Without a source, `mount` and `df` show "none".
     fsconfig_set_string(&fs, "source", kind)?;
-    options.iter().try_for_each(|(name, value)| fsconfig_set_string(&fs, *name, *value))?;
+    options
+        .iter()
+        .try_for_each(|(name, value)| fsconfig_set_string(&fs, *name, *value))?;
     fsconfig_create(&fs)?;
-    Ok(fsmount(&fs, FsMountFlags::FSMOUNT_CLOEXEC, MountAttrFlags::from_bits_retain(attributes as u32))?)
+    Ok(fsmount(
+        &fs,
+        FsMountFlags::FSMOUNT_CLOEXEC,
+        MountAttrFlags::from_bits_retain(attributes as u32),
+    )?)
 }
 
 /// Opens a trusted path.
 pub(super) fn open_directory(path: impl AsRef<Path>) -> rustix::io::Result<OwnedFd> {
-    open(path.as_ref(), OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())
+    open(
+        path.as_ref(),
+        OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC,
+        Mode::empty(),
+    )
 }
 
 pub(super) fn is_directory(descriptor: impl AsFd) -> io::Result<bool> {
@@ -52,7 +70,10 @@ pub(super) fn is_directory(descriptor: impl AsFd) -> io::Result<bool> {
 
 /// Returns whether a descriptor is on a filesystem with this magic number.
 pub(super) fn has_magic(descriptor: impl AsFd, magic: i64) -> io::Result<bool> {
-    #[expect(clippy::useless_conversion, reason = "the field's type differs between architectures")]
+    #[expect(
+        clippy::useless_conversion,
+        reason = "the field's type differs between architectures"
+    )]
     Ok(i64::from(fstatfs(descriptor)?.f_type) == magic)
 }
 

@@ -21,12 +21,22 @@ use crate::sys::{self, Propagate};
 
 /// Adds the standard files to `/dev`, except where the plan has its own, and returns that directory.
 pub(super) fn populate(root: &Root, plan: &StartPlan) -> Result<OwnedFd, StartFailure> {
-    let dev = root.real_directory(Path::new("/dev")).at(Stage::Device, || "/dev".to_owned())?;
+    let dev = root
+        .real_directory(Path::new("/dev"))
+        .at(Stage::Device, || "/dev".to_owned())?;
     for &(name, major, minor) in NODES {
         let path = Path::new("/dev").join(name);
         if plan.devices.iter().all(|node| node.path != path) && plan.mounts.iter().all(|mount| mount.target != path) {
             let mode = libc::S_IFCHR | 0o666;
-            let node = PlannedDevice { path, mode, major, minor, uid: None, gid: None, exclusive: false };
+            let node = PlannedDevice {
+                path,
+                mode,
+                major,
+                minor,
+                uid: None,
+                gid: None,
+                exclusive: false,
+            };
             create_node(&dev, name.as_ref(), &node, plan).at(Stage::Device, || format!("/dev/{name}"))?;
         }
     }
@@ -52,14 +62,22 @@ pub(super) fn create(root: &Root, plan: &StartPlan, identity: &ResolvedUser) -> 
         }
         Ok(())
     };
-    plan.devices.iter().try_for_each(|node| create(node).at(Stage::Device, || node.path.display().to_string()))
+    plan.devices
+        .iter()
+        .try_for_each(|node| create(node).at(Stage::Device, || node.path.display().to_string()))
 }
 
 /// Returns whether the node is new. It may exist from an earlier run, or be the host's.
 fn create_node(parent: &OwnedFd, name: &OsStr, node: &PlannedDevice, plan: &StartPlan) -> io::Result<bool> {
     let kind = FileType::from_raw_mode(node.mode);
     if plan.namespaces.user.is_none() || kind == FileType::Fifo {
-        match mknodat(parent, name, kind, Mode::from_raw_mode(node.mode), makedev(node.major, node.minor)) {
+        match mknodat(
+            parent,
+            name,
+            kind,
+            Mode::from_raw_mode(node.mode),
+            makedev(node.major, node.minor),
+        ) {
             Ok(()) => return Ok(true),
             Err(Errno::EXIST)
                 if !node.exclusive || is_node(&statat(parent, name, AtFlags::SYMLINK_NOFOLLOW)?, node) =>
@@ -70,10 +88,15 @@ fn create_node(parent: &OwnedFd, name: &OsStr, node: &PlannedDevice, plan: &Star
             Err(error) => return Err(error.into()),
         }
     }
-    let by_number =
-        format!("/dev/{}/{}:{}", if kind.is_block_device() { "block" } else { "char" }, node.major, node.minor);
-    let mut candidates =
-        [node.path.clone(), PathBuf::from(by_number)].into_iter().flat_map(|path| clone_path(path, false));
+    let by_number = format!(
+        "/dev/{}/{}:{}",
+        if kind.is_block_device() { "block" } else { "char" },
+        node.major,
+        node.minor
+    );
+    let mut candidates = [node.path.clone(), PathBuf::from(by_number)]
+        .into_iter()
+        .flat_map(|path| clone_path(path, false));
     let source = candidates.find(|source| fstat(source).is_ok_and(|stat| is_node(&stat, node)));
     let source = source.ok_or_else(|| io::Error::other("it cannot be created here, and the host has no such node"))?;
     sys::set_attributes(&source, Propagate::Private.change(false))?;
@@ -86,7 +109,12 @@ pub(super) fn mount_point(parent: &OwnedFd, name: &OsStr) -> io::Result<OwnedFd>
         Ok(()) | Err(Errno::EXIST) => {}
         Err(error) => return Err(error.into()),
     }
-    Ok(openat(parent, name, OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())?)
+    Ok(openat(
+        parent,
+        name,
+        OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC,
+        Mode::empty(),
+    )?)
 }
 
 fn is_node(stat: &Stat, node: &PlannedDevice) -> bool {
@@ -95,8 +123,14 @@ fn is_node(stat: &Stat, node: &PlannedDevice) -> bool {
         && (kind == FileType::Fifo || stat.st_rdev == makedev(node.major, node.minor))
 }
 
-const NODES: &[(&str, u32, u32)] =
-    &[("null", 1, 3), ("zero", 1, 5), ("full", 1, 7), ("random", 1, 8), ("urandom", 1, 9), ("tty", 5, 0)];
+const NODES: &[(&str, u32, u32)] = &[
+    ("null", 1, 3),
+    ("zero", 1, 5),
+    ("full", 1, 7),
+    ("random", 1, 8),
+    ("urandom", 1, 9),
+    ("tty", 5, 0),
+];
 
 const LINKS: &[(&str, &str)] = &[
     ("fd", "/proc/self/fd"),

@@ -31,8 +31,14 @@ pub(super) fn write_config(plan: &HookPlan) -> Result<(), StartFailure> {
     let Some(config) = &plan.config else { return Ok(()) };
     let path = plan.config_path();
     // The configuration includes the environment, which may hold credentials.
-    let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&path);
-    file.and_then(|mut file| file.write_all(config.as_bytes())).at(Stage::Hook, || path.display().to_string())
+    let file = OpenOptions::new()
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(0o600)
+        .open(&path);
+    file.and_then(|mut file| file.write_all(config.as_bytes()))
+        .at(Stage::Hook, || path.display().to_string())
 }
 
 /// Runs the hooks that precede pivot_root, in the init process. `runner` is its socket to the hook runner.
@@ -50,7 +56,9 @@ pub(super) fn create(plan: &HookPlan, runner: OwnedFd, has_user_namespace: bool)
     // The namespace's root may not search the daemon's directories. The hooks inherit descriptors instead.
     let relocate = || -> io::Result<_> {
         let inherited = [dup(new_mount("tmpfs", &[], 0)?)?, dup(File::open(".")?)?];
-        let [bundle, root] = inherited.each_ref().map(|directory| format!("/proc/self/fd/{}", directory.as_raw_fd()));
+        let [bundle, root] = inherited
+            .each_ref()
+            .map(|directory| format!("/proc/self/fd/{}", directory.as_raw_fd()));
         Ok((plan.with_paths(&bundle, &root)?, inherited))
     };
     let (plan, _inherited) = relocate().at(Stage::Hook, || "creating the bundle".to_owned())?;
@@ -61,7 +69,10 @@ pub(super) fn create(plan: &HookPlan, runner: OwnedFd, has_user_namespace: bool)
 /// Does the work of a hook runner. With a socket to the init process, it waits for that first and reports to it.
 pub(super) fn run_on_host(work: &HookRun, init: Option<OwnedFd>) {
     let Some(mut init) = init.map(File::from) else {
-        let failures = work.stages.iter().flat_map(|stage| run_hooks(&work.plan, *stage, work.pid));
+        let failures = work
+            .stages
+            .iter()
+            .flat_map(|stage| run_hooks(&work.plan, *stage, work.pid));
         return failures.for_each(|failure| eprintln!("{failure}"));
     };
     // If the socket fails, the init process has exited, and its parent reports why.
@@ -73,7 +84,9 @@ pub(super) fn run_on_host(work: &HookRun, init: Option<OwnedFd>) {
 
 /// Runs all hooks of a stage whose failures do not stop the container, and returns those failures.
 pub(crate) fn run_hooks(plan: &HookPlan, stage: HookStage, pid: u32) -> Vec<StartFailure> {
-    plan.of(&[stage]).filter_map(|hook| run_hook(plan, hook, pid).err()).collect()
+    plan.of(&[stage])
+        .filter_map(|hook| run_hook(plan, hook, pid).err())
+        .collect()
 }
 
 /// Runs the hooks of `stages` in this process's namespaces, and stops at the first failure.
@@ -89,7 +102,10 @@ fn run_hook(plan: &HookPlan, hook: &Hook, pid: u32) -> Result<(), StartFailure> 
         Some(status) => format!("failed ({status})"),
         None => "timed out".to_owned(),
     };
-    Err(stage_failure(Stage::Hook, format!("the {} {problem}; its output: {:?}", name(), output.trim())))
+    Err(stage_failure(
+        Stage::Hook,
+        format!("the {} {problem}; its output: {:?}", name(), output.trim()),
+    ))
 }
 
 /// Returns the hook's exit status, or `None` if it timed out, and the beginning of its output.
@@ -103,8 +119,13 @@ fn execute(hook: &Hook, state: &str) -> io::Result<(Option<ExitStatus>, String)>
     if let Some((name, arguments)) = hook.args.split_first() {
         command.arg0(name).args(arguments);
     }
-    command.env_clear().envs(hook.env.iter().filter_map(|pair| pair.split_once('=')));
-    command.stdin(input).stdout(output.try_clone()?).stderr(output.try_clone()?);
+    command
+        .env_clear()
+        .envs(hook.env.iter().filter_map(|pair| pair.split_once('=')));
+    command
+        .stdin(input)
+        .stdout(output.try_clone()?)
+        .stderr(output.try_clone()?);
     sys::unblock_signals_of(&mut command);
     // The init process has no umask while it sets up a container.
     let own_umask = umask(Mode::from_raw_mode(0o022));
@@ -112,8 +133,14 @@ fn execute(hook: &Hook, state: &str) -> io::Result<(Option<ExitStatus>, String)>
     umask(own_umask);
     let mut child = spawned?;
     let pidfd = pidfd_open(Pid::from_child(&child), PidfdFlags::empty())?;
-    let seconds = hook.timeout_s.unwrap_or(HOOK_TIMEOUT.as_secs()).min(GRACE_MAX.as_secs());
-    let timeout = Timespec { tv_sec: seconds.cast_signed(), tv_nsec: 0 };
+    let seconds = hook
+        .timeout_s
+        .unwrap_or(HOOK_TIMEOUT.as_secs())
+        .min(GRACE_MAX.as_secs());
+    let timeout = Timespec {
+        tv_sec: seconds.cast_signed(),
+        tv_nsec: 0,
+    };
     let has_exited = poll(&mut [PollFd::new(&pidfd, PollFlags::IN)], Some(&timeout))? > 0;
     if !has_exited {
         child.kill()?;
@@ -122,5 +149,8 @@ fn execute(hook: &Hook, state: &str) -> io::Result<(Option<ExitStatus>, String)>
     let mut text = Vec::new();
     output.rewind()?;
     output.take(HOOK_OUTPUT_BYTES_MAX).read_to_end(&mut text)?;
-    Ok((has_exited.then_some(status), String::from_utf8_lossy(&text).into_owned()))
+    Ok((
+        has_exited.then_some(status),
+        String::from_utf8_lossy(&text).into_owned(),
+    ))
 }

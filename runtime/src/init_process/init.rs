@@ -11,7 +11,9 @@ use crate::sys::{self, Cloned, SingleThread, WaitStatus};
 /// Shows this process under docker-init's name and command line instead of the keeper's, which contains host paths.
 /// Failures are ignored.
 pub(super) fn set_process_title(command: &[String]) {
-    let words = ["/sbin/docker-init", "--"].into_iter().chain(command.iter().map(String::as_str));
+    let words = ["/sbin/docker-init", "--"]
+        .into_iter()
+        .chain(command.iter().map(String::as_str));
     let line: Vec<u8> = words.flat_map(|word| word.bytes().chain([0])).collect();
     let _unnamed = rustix::thread::set_name(c"docker-init");
     let _unshown = sys::set_command_line(line.leak());

@@ -16,31 +16,51 @@ pub(super) fn explain_missing(program: &str) -> Option<String> {
     for _ in 0..INTERPRETERS_MAX {
         let header = read_header(&current).unwrap_or_default();
         let (kind, needed, advice) = match (script_interpreter(&header), elf_loader(&header)) {
-            (Some(name), _) if name.ends_with('\r') => {
-                ("interpreter", name, "the script has Windows (CRLF) line endings; convert them to LF")
-            }
-            (Some(name), _) => ("interpreter", name, "install it in the image or change the script's #! line"),
-            (None, Some(name)) => ("ELF loader", name, "the program was built for another C library or architecture"),
+            (Some(name), _) if name.ends_with('\r') => (
+                "interpreter",
+                name,
+                "the script has Windows (CRLF) line endings; convert them to LF",
+            ),
+            (Some(name), _) => (
+                "interpreter",
+                name,
+                "install it in the image or change the script's #! line",
+            ),
+            (None, Some(name)) => (
+                "ELF loader",
+                name,
+                "the program was built for another C library or architecture",
+            ),
             (None, None) => break,
         };
         if !Path::new(&needed).is_file() {
-            return Some(format!("{kind} {needed:?} of {current}: no such file or directory; {advice}"));
+            return Some(format!(
+                "{kind} {needed:?} of {current}: no such file or directory; {advice}"
+            ));
         }
         current = needed;
     }
-    Some(format!("the interpreter or ELF loader of {current}: no such file or directory"))
+    Some(format!(
+        "the interpreter or ELF loader of {current}: no such file or directory"
+    ))
 }
 
 fn read_header(path: &str) -> Option<Vec<u8>> {
     let mut header = Vec::new();
-    File::open(path).ok()?.take(PROGRAM_HEADER_BYTES_MAX).read_to_end(&mut header).ok()?;
+    File::open(path)
+        .ok()?
+        .take(PROGRAM_HEADER_BYTES_MAX)
+        .read_to_end(&mut header)
+        .ok()?;
     Some(header)
 }
 
 /// Returns the first word after `#!`. As in the kernel, a carriage return is part of the word.
 fn script_interpreter(header: &[u8]) -> Option<String> {
     let line = header.strip_prefix(b"#!")?.split(|byte| *byte == b'\n').next()?;
-    let word = line.split(|byte| matches!(byte, b' ' | b'\t' | 0)).find(|word| !word.is_empty())?;
+    let word = line
+        .split(|byte| matches!(byte, b' ' | b'\t' | 0))
+        .find(|word| !word.is_empty())?;
     Some(String::from_utf8_lossy(word).into_owned())
 }
 
@@ -57,11 +77,18 @@ fn elf_loader(header: &[u8]) -> Option<String> {
         Some(field.iter().rfold(0, |value, byte| (value << 8) | usize::from(*byte)))
     };
     // e_phoff, e_phentsize and e_phnum
-    let (table, size, count) = (number(24 + word, word)?, number(30 + 3 * word, 2)?, number(32 + 3 * word, 2)?);
+    let (table, size, count) = (
+        number(24 + word, word)?,
+        number(30 + 3 * word, 2)?,
+        number(32 + 3 * word, 2)?,
+    );
     let mut segments = (0..count).map(|index| table.saturating_add(index * size));
     let segment = segments.find(|at| number(*at, 4) == Some(PT_INTERP))?;
     // p_offset
-    let path = header.get(number(segment + word, word)?..)?.split(|byte| *byte == 0).next()?;
+    let path = header
+        .get(number(segment + word, word)?..)?
+        .split(|byte| *byte == 0)
+        .next()?;
     Some(String::from_utf8_lossy(path).into_owned())
 }
 

@@ -48,5 +48,13 @@ pub(super) fn join(single: &SingleThread, plan: ExecPlan, pidfd: &OwnedFd) -> Re
     let identity = user::resolve(&root, &process)?;
     let terminal = process.terminal.then(|| Terminal::open(&root, &process)).transpose()?;
     enter_directory(&root, &process)?;
-    Ok(PreparedProcess { process, identity, terminal, init: false, hooks: None, profile_change, listener })
+    Ok(PreparedProcess {
+        process,
+        identity,
+        terminal,
+        init: false,
+        hooks: None,
+        profile_change,
+        listener,
+    })
 }

@@ -75,19 +75,39 @@ pub(crate) fn launch(
         Placement::CloneInto(directory) => (CgroupEntry::Inside, Some(directory.as_fd())),
         Placement::ByCaller => (CgroupEntry::Inside, None),
     };
-    let (flags, preserved) = (plan.namespaces.clone_flags(), plan.process.options.preserved_descriptors);
-    let work = Work::Start { plan: Box::new(plan), entry };
-    let job = Job { work, descriptors, preserved, gate, is_held: matches!(placement, Placement::ByCaller) };
+    let (flags, preserved) = (
+        plan.namespaces.clone_flags(),
+        plan.process.options.preserved_descriptors,
+    );
+    let work = Work::Start {
+        plan: Box::new(plan),
+        entry,
+    };
+    let job = Job {
+        work,
+        descriptors,
+        preserved,
+        gate,
+        is_held: matches!(placement, Placement::ByCaller),
+    };
     let launched = fork(single, job, flags, cgroup, pid_namespace.as_ref().map(AsFd::as_fd));
-    Ok(Launched { hooks, ..launched.at(Stage::Clone, || "clone3".to_owned())? })
+    Ok(Launched {
+        hooks,
+        ..launched.at(Stage::Clone, || "clone3".to_owned())?
+    })
 }
 
 /// Forks a process in the container whose init process `container` refers to.
 pub(crate) fn launch_exec(single: &SingleThread, plan: ExecPlan, container: OwnedFd) -> Result<Launched, StartFailure> {
     let preserved = plan.process.options.preserved_descriptors;
     let launched = container.try_clone().and_then(|copy| {
-        let job =
-            Job { work: Work::Join(Box::new(plan)), descriptors: vec![copy], preserved, gate: None, is_held: false };
+        let job = Job {
+            work: Work::Join(Box::new(plan)),
+            descriptors: vec![copy],
+            preserved,
+            gate: None,
+            is_held: false,
+        };
         fork(single, job, 0, None, Some(container.as_fd()))
     });
     launched.at(Stage::Clone, || "clone3 in the container's PID namespace".to_owned())
@@ -104,19 +124,32 @@ fn fork(
     // The child may be visible in a container before its first instruction.
     set_dumpable_behavior(DumpableBehavior::NotDumpable)?;
     match sys::clone_in(single, flags as u64, cgroup, pid_namespace)? {
-        Cloned::Parent { pid, pidfd } => {
-            Ok(Launched { pid, pidfd, channel: Channel::new(ours.into()), is_held: job.is_held, hooks: None })
-        }
+        Cloned::Parent { pid, pidfd } => Ok(Launched {
+            pid,
+            pidfd,
+            channel: Channel::new(ours.into()),
+            is_held: job.is_held,
+            hooks: None,
+        }),
         Cloned::Child => {
             drop(ours);
             sys::default_signals();
-            let own = job.descriptors.iter().map(AsRawFd::as_raw_fd).chain(job.gate.as_ref().map(AsRawFd::as_raw_fd));
-            run_child(theirs.into(), job.preserved, own.map(i32::cast_unsigned).collect(), |channel| {
-                if job.is_held {
-                    channel.wait().at(Stage::Cgroup, || "waiting to be moved".to_owned())?;
-                }
-                perform(single, channel, job.work, job.descriptors.into_iter(), job.gate)
-            })
+            let own = job
+                .descriptors
+                .iter()
+                .map(AsRawFd::as_raw_fd)
+                .chain(job.gate.as_ref().map(AsRawFd::as_raw_fd));
+            run_child(
+                theirs.into(),
+                job.preserved,
+                own.map(i32::cast_unsigned).collect(),
+                |channel| {
+                    if job.is_held {
+                        channel.wait().at(Stage::Cgroup, || "waiting to be moved".to_owned())?;
+                    }
+                    perform(single, channel, job.work, job.descriptors.into_iter(), job.gate)
+                },
+            )
         }
     }
 }
@@ -130,7 +163,14 @@ impl Launched {
         }
         if let Some((plan, socket)) = self.hooks.take() {
             let stages = vec![HookStage::Prestart, HookStage::CreateRuntime];
-            hooks::run_on_host(&HookRun { plan, stages, pid: self.pid }, Some(socket));
+            hooks::run_on_host(
+                &HookRun {
+                    plan,
+                    stages,
+                    pid: self.pid,
+                },
+                Some(socket),
+            );
         }
         loop {
             match receive(&mut self.channel)? {

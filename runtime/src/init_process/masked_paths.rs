@@ -16,7 +16,9 @@ use crate::sys;
 pub(super) fn read_only(root: &Root, paths: &[PathBuf]) -> Result<(), StartFailure> {
     for path in paths {
         let detail = || path.display().to_string();
-        let Some(target) = open_if_exists(root, path)? else { continue };
+        let Some(target) = open_if_exists(root, path)? else {
+            continue;
+        };
         let mount = clone_mount(&target, true).at(Stage::Mask, detail)?;
         // A cloned mount keeps its source's flags; this adds read-only.
         sys::make_read_only(&mount).at(Stage::Mask, detail)?;
@@ -32,7 +34,9 @@ pub(super) fn mask(root: &Root, paths: &[PathBuf]) -> Result<(), StartFailure> {
     let mut null: Option<OwnedFd> = None;
     for path in paths {
         let detail = || path.display().to_string();
-        let Some(target) = open_if_exists(root, path)? else { continue };
+        let Some(target) = open_if_exists(root, path)? else {
+            continue;
+        };
         let is_directory = FileType::from_raw_mode(fstat(&target).at(Stage::Mask, detail)?.st_mode).is_dir();
         let mount = if is_directory {
             match &empty {
@@ -70,7 +74,10 @@ fn host_null() -> Result<OwnedFd, StartFailure> {
     let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let null = openat(CWD, "/dev/null", flags, Mode::empty()).at(Stage::Mask, || "the host's /dev/null".to_owned())?;
     if !is_null(&null) {
-        return Err(stage_failure(Stage::Mask, "the host's /dev/null is not the null device"));
+        return Err(stage_failure(
+            Stage::Mask,
+            "the host's /dev/null is not the null device",
+        ));
     }
     Ok(null)
 }

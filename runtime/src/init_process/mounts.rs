@@ -23,7 +23,9 @@ pub(super) struct Unfinished<'a>(Vec<(&'a PlannedMount, OwnedFd)>);
 
 impl Unfinished<'_> {
     pub(super) fn finish(self) -> Result<(), StartFailure> {
-        self.0.iter().try_for_each(|(planned, mount)| apply(planned, mount, &planned.last_changes))
+        self.0
+            .iter()
+            .try_for_each(|(planned, mount)| apply(planned, mount, &planned.last_changes))
     }
 }
 
@@ -36,7 +38,9 @@ pub(super) fn mount_all<'a>(
 ) -> Result<Unfinished<'a>, StartFailure> {
     let mut unfinished = Vec::new();
     for (index, planned) in plan.mounts.iter().enumerate() {
-        let source = sources.take(index).at(Stage::Mount, || planned.target.display().to_string())?;
+        let source = sources
+            .take(index)
+            .at(Stage::Mount, || planned.target.display().to_string())?;
         let mount = match (&planned.kind, source) {
             (PlannedKind::Bind(source), opened) => {
                 let opened = opened.map_or_else(|| sources.open_late(single, root, source), Ok)?;
@@ -44,7 +48,9 @@ pub(super) fn mount_all<'a>(
                     if failure.errno != libc::ELOOP {
                         return Err(failure);
                     }
-                    let reopened = sources.reopen_without_namespaces(single, source).unwrap_or(Err(failure))?;
+                    let reopened = sources
+                        .reopen_without_namespaces(single, source)
+                        .unwrap_or(Err(failure))?;
                     bind(root, &planned.target, reopened)
                 })?)
             }
@@ -70,7 +76,9 @@ pub(super) fn mount_all<'a>(
 
 fn apply(planned: &PlannedMount, mount: &OwnedFd, changes: &[MountAttributes]) -> Result<(), StartFailure> {
     let detail = || format!("the options of {}", planned.target.display());
-    changes.iter().try_for_each(|change| sys::set_attributes(mount, *change).at(Stage::Mount, detail))
+    changes
+        .iter()
+        .try_for_each(|change| sys::set_attributes(mount, *change).at(Stage::Mount, detail))
 }
 
 /// Mounts with mount(2), which takes the options of every file system. Returns the mount if later steps need it.
@@ -86,7 +94,13 @@ fn mount_filesystem(
     let target = checked_target(root, path, target)?;
     let flags = MountFlags::from_bits_retain(filesystem.flags as u32);
     // The host's /proc is trusted, and leads to the target without a second lookup.
-    match rustix::mount::mount(&filesystem.source, shoal_fs::descriptor_path(&target), kind, flags, data.as_c_str()) {
+    match rustix::mount::mount(
+        &filesystem.source,
+        shoal_fs::descriptor_path(&target),
+        kind,
+        flags,
+        data.as_c_str(),
+    ) {
         // Only the user namespace that owns the network namespace may mount a sysfs.
         Err(Errno::PERM) if kind == "sysfs" && in_user_namespace => {
             bind_host_sysfs(&target, filesystem.flags).at(Stage::Mount, detail)?;
@@ -127,9 +141,19 @@ fn open_target(root: &Root, path: &Path, filesystem: &PlannedFilesystem) -> io::
 
 fn bind_host_sysfs(target: &OwnedFd, flags: u64) -> io::Result<()> {
     let mount = clone_path("/sys", true)?;
-    let read_only = if flags & libc::MS_RDONLY == 0 { 0 } else { sys::ATTR_RDONLY };
+    let read_only = if flags & libc::MS_RDONLY == 0 {
+        0
+    } else {
+        sys::ATTR_RDONLY
+    };
     let set = read_only | sys::ATTR_NOSUID | sys::ATTR_NODEV | sys::ATTR_NOEXEC;
-    sys::set_attributes(&mount, MountAttributes { set, ..sys::Propagate::Private.change(true) })?;
+    sys::set_attributes(
+        &mount,
+        MountAttributes {
+            set,
+            ..sys::Propagate::Private.change(true)
+        },
+    )?;
     attach(&mount, target)
 }
 
@@ -150,7 +174,9 @@ fn bind(root: &Root, path: &Path, source: OwnedFd) -> Result<OwnedFd, StartFailu
     let mut target = target.at(Stage::Mount, detail)?;
     if !is_directory && is_proc(&target).at(Stage::Mount, detail)? {
         // If the target is a symlink into /proc, as `/etc/mtab` is, the mount covers the link itself.
-        target = root.open(path, OFlags::PATH | OFlags::NOFOLLOW).at(Stage::Mount, detail)?;
+        target = root
+            .open(path, OFlags::PATH | OFlags::NOFOLLOW)
+            .at(Stage::Mount, detail)?;
     }
     let target = checked_target(root, path, target)?;
     attach(&source, &target).at(Stage::Mount, detail)?;

@@ -39,15 +39,17 @@ impl<'a> Namespaces<'a> {
         let mut joins = Vec::new();
         for (flag, source) in &plan.joins {
             let descriptor = match source {
-                JoinSource::Container(_) => {
-                    pidfds.next().ok_or_else(|| stage_failure(Stage::Protocol, "the task is missing a descriptor"))?
-                }
+                JoinSource::Container(_) => pidfds
+                    .next()
+                    .ok_or_else(|| stage_failure(Stage::Protocol, "the task is missing a descriptor"))?,
                 JoinSource::Path(path) => {
                     let detail = || format!("{} {}", namespace_name(*flag), path.display());
                     let file = File::open(path).at(Stage::Namespace, detail)?.into();
                     if plan.modified & flag != 0 && is_own(*flag, &file).at(Stage::Namespace, detail)? {
-                        let text =
-                            format!("{} is the host's namespace, whose settings cannot be changed", path.display());
+                        let text = format!(
+                            "{} is the host's namespace, whose settings cannot be changed",
+                            path.display()
+                        );
                         return Err(stage_failure(Stage::Namespace, text));
                     }
                     file
@@ -60,25 +62,34 @@ impl<'a> Namespaces<'a> {
             joins.push((libc::CLONE_NEWNS, own.into()));
         }
         let user = plan.user.as_ref().map(|user| match &user.path {
-            Some(path) => {
-                File::open(path).map(OwnedFd::from).at(Stage::Namespace, || format!("user {}", path.display()))
-            }
+            Some(path) => File::open(path)
+                .map(OwnedFd::from)
+                .at(Stage::Namespace, || format!("user {}", path.display())),
             None => user_namespace::create(single, &user.mappings)
                 .at(Stage::Namespace, || "creating the user namespace".to_owned()),
         });
-        Ok(Self { single, plan, joins, user: user.transpose()? })
+        Ok(Self {
+            single,
+            plan,
+            joins,
+            user: user.transpose()?,
+        })
     }
 
     pub(super) fn joined(&self, flag: i32) -> Option<&OwnedFd> {
-        self.joins.iter().find(|(known, _)| *known == flag).map(|(_, descriptor)| descriptor)
+        self.joins
+            .iter()
+            .find(|(known, _)| *known == flag)
+            .map(|(_, descriptor)| descriptor)
     }
 
     /// Joins the existing namespaces, and creates a mount namespace in which the root can be assembled. A mount
     /// namespace to join is left to `rootfs::change_root`.
     pub(super) fn join(&self) -> Result<(), StartFailure> {
         for (flag, descriptor) in self.joins.iter().filter(|(flag, _)| *flag != libc::CLONE_NEWNS) {
-            sys::join_namespaces(self.single, descriptor, *flag)
-                .at(Stage::Namespace, || format!("joining the {} namespace", namespace_name(*flag)))?;
+            sys::join_namespaces(self.single, descriptor, *flag).at(Stage::Namespace, || {
+                format!("joining the {} namespace", namespace_name(*flag))
+            })?;
         }
         sys::unshare_namespaces(self.single, libc::CLONE_NEWNS).at(Stage::Namespace, || "mount".to_owned())?;
         // Do this before the first mount so that no mount propagates to the host.
@@ -99,13 +110,16 @@ impl<'a> Namespaces<'a> {
             sys::unshare_namespaces(self.single, flags).at(Stage::Namespace, || "unshare".to_owned())?;
         }
         if flags & libc::CLONE_NEWTIME != 0 {
-            self.enter_time().at(Stage::Namespace, || format!("time offsets {:?}", self.plan.time_offsets))?;
+            self.enter_time().at(Stage::Namespace, || {
+                format!("time offsets {:?}", self.plan.time_offsets)
+            })?;
         }
         if self.plan.new & libc::CLONE_NEWNET != 0 {
             sys::bring_up_loopback().at(Stage::Namespace, || "bringing up the loopback interface".to_owned())?;
         }
         if self.user.is_some() && self.plan.entered() & libc::CLONE_NEWPID != 0 {
-            self.fork(channel).at(Stage::Clone, || "forking into the PID namespace".to_owned())?;
+            self.fork(channel)
+                .at(Stage::Clone, || "forking into the PID namespace".to_owned())?;
         }
         Ok(())
     }
@@ -113,7 +127,11 @@ impl<'a> Namespaces<'a> {
     /// The offsets can be set only while no process is in the namespace.
     fn enter_time(&self) -> io::Result<()> {
         fs::write("/proc/self/timens_offsets", &self.plan.time_offsets)?;
-        sys::join_namespaces(self.single, File::open("/proc/self/ns/time_for_children")?, libc::CLONE_NEWTIME)
+        sys::join_namespaces(
+            self.single,
+            File::open("/proc/self/ns/time_for_children")?,
+            libc::CLONE_NEWTIME,
+        )
     }
 
     /// Replaces this process with a sibling, which the parent hears of before anything else from it.
@@ -124,7 +142,9 @@ impl<'a> Namespaces<'a> {
             drop(report);
             return reported.read_exact(&mut [0]);
         };
-        let outcome = channel.report(&FromChild::Forked { pid }, Some(pidfd.as_fd())).and_then(|()| report.write(&[0]));
+        let outcome = channel
+            .report(&FromChild::Forked { pid }, Some(pidfd.as_fd()))
+            .and_then(|()| report.write(&[0]));
         sys::exit_now(i32::from(outcome.is_err()))
     }
 }

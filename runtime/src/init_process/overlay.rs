@@ -43,11 +43,24 @@ impl Overlay<'_> {
     pub(super) fn open_remapped(&self, scratch: &Path, remap: Remap<'_>) -> io::Result<OwnedFd> {
         Scratch::with(scratch, Some(remap), |scratch| {
             // Overlayfs needs these two on one mount.
-            let shared = self.upper.ancestors().find(|parent| self.work.starts_with(parent)).ok_or(Errno::INVAL)?;
+            let shared = self
+                .upper
+                .ancestors()
+                .find(|parent| self.work.starts_with(parent))
+                .ok_or(Errno::INVAL)?;
             let mapped = scratch.layer("writable", shared)?;
-            let below = |path: &Path| path.strip_prefix(shared).map(|rest| mapped.join(rest)).map_err(io::Error::other);
+            let below = |path: &Path| {
+                path.strip_prefix(shared)
+                    .map(|rest| mapped.join(rest))
+                    .map_err(io::Error::other)
+            };
             let (lower, upper, work) = (scratch.layers(self.lower)?, below(self.upper)?, below(self.work)?);
-            let overlay = Overlay { lower: &lower, upper: &upper, work: &work, options: self.options };
+            let overlay = Overlay {
+                lower: &lower,
+                upper: &upper,
+                work: &work,
+                options: self.options,
+            };
             clone_mount(overlay.mount(&scratch.directory("merged")?)?, false)
         })
     }
@@ -56,7 +69,11 @@ impl Overlay<'_> {
         // Before Linux 6.5, each failed attempt would also write an error to the kernel's log.
         let names = nix::sys::utsname::uname().map_err(|_| Errno::NOSYS)?;
         let release = names.release().to_string_lossy();
-        if release.split(['.', '-']).map_while(|number| number.parse::<u32>().ok()).lt([6, 5]) {
+        if release
+            .split(['.', '-'])
+            .map_while(|number| number.parse::<u32>().ok())
+            .lt([6, 5])
+        {
             return Err(Errno::NOSYS);
         }
         let fs = fsopen("overlay", FsOpenFlags::FSOPEN_CLOEXEC)?;
@@ -94,11 +111,22 @@ impl Overlay<'_> {
         let mut held: Vec<OwnedFd> = Vec::new();
         let mut short = |path: &Path| -> io::Result<String> {
             held.push(open_directory(path)?);
-            Ok(held.last().map(|directory| directory.as_raw_fd().to_string()).unwrap_or_default())
+            Ok(held
+                .last()
+                .map(|directory| directory.as_raw_fd().to_string())
+                .unwrap_or_default())
         };
-        let layers = self.lower.iter().map(|layer| short(layer)).collect::<io::Result<Vec<_>>>()?.join(":");
-        let mut options =
-            vec![format!("lowerdir={layers},upperdir={},workdir={}", short(self.upper)?, short(self.work)?)];
+        let layers = self
+            .lower
+            .iter()
+            .map(|layer| short(layer))
+            .collect::<io::Result<Vec<_>>>()?
+            .join(":");
+        let mut options = vec![format!(
+            "lowerdir={layers},upperdir={},workdir={}",
+            short(self.upper)?,
+            short(self.work)?
+        )];
         options.extend(self.options.iter().map(|(name, value)| match value {
             Some(value) => format!("{name}={value}"),
             None => (*name).to_owned(),
@@ -106,7 +134,13 @@ impl Overlay<'_> {
         let options = std::ffi::CString::new(options.join(","))?;
         let previous = open_directory(".")?;
         chdir("/proc/self/fd")?;
-        rustix::mount::mount("overlay", mountpoint, "overlay", MountFlags::empty(), Some(options.as_c_str()))?;
+        rustix::mount::mount(
+            "overlay",
+            mountpoint,
+            "overlay",
+            MountFlags::empty(),
+            Some(options.as_c_str()),
+        )?;
         fchdir(previous)?;
         Ok(open_directory(mountpoint)?)
     }
@@ -117,11 +151,22 @@ impl Overlay<'_> {
 pub(super) fn open_layers(mount: &OverlayMount, scratch: &Path, remap: Option<Remap<'_>>) -> io::Result<OwnedFd> {
     let detached = Scratch::with(scratch, remap, |scratch| {
         // Even a read-only mount gets an upper directory, because overlayfs would otherwise need two layers.
-        let (lower, upper, work) =
-            (scratch.layers(&mount.lower)?, scratch.directory("upper")?, scratch.directory("work")?);
-        let overlay = Overlay { lower: &lower, upper: &upper, work: &work, options: &[] };
+        let (lower, upper, work) = (
+            scratch.layers(&mount.lower)?,
+            scratch.directory("upper")?,
+            scratch.directory("work")?,
+        );
+        let overlay = Overlay {
+            lower: &lower,
+            upper: &upper,
+            work: &work,
+            options: &[],
+        };
         let root = Root::new(overlay.mount(&scratch.directory("merged")?)?);
-        clone_mount(root.open(mount.subpath.as_deref().unwrap_or(Path::new("/")), OFlags::PATH)?, false)
+        clone_mount(
+            root.open(mount.subpath.as_deref().unwrap_or(Path::new("/")), OFlags::PATH)?,
+            false,
+        )
     })?;
     if !mount.writable {
         sys::make_read_only(&detached)?;
@@ -138,7 +183,11 @@ struct Scratch<'a> {
 
 impl<'a> Scratch<'a> {
     fn with<T>(path: &'a Path, remap: Option<Remap<'a>>, work: impl FnOnce(&Self) -> io::Result<T>) -> io::Result<T> {
-        let scratch = Self { path, tmpfs: Root::new(new_mount("tmpfs", &[], 0)?), remap };
+        let scratch = Self {
+            path,
+            tmpfs: Root::new(new_mount("tmpfs", &[], 0)?),
+            remap,
+        };
         attach(&scratch.tmpfs, open_directory(path)?)?;
         let outcome = match remap {
             Some(remap) => remap.as_root(|| work(&scratch))?,
@@ -154,7 +203,9 @@ impl<'a> Scratch<'a> {
 
     /// Returns the path at which `directory` has the container's IDs.
     fn layer(&self, name: &str, directory: &Path) -> io::Result<PathBuf> {
-        let Some(remap) = self.remap else { return Ok(directory.to_owned()) };
+        let Some(remap) = self.remap else {
+            return Ok(directory.to_owned());
+        };
         let mount = clone_path(directory, false)?;
         sys::set_attributes(&mount, Propagate::Private.change(false))?;
         sys::map_ids(&mount, remap.namespace, false)?;
@@ -163,7 +214,11 @@ impl<'a> Scratch<'a> {
     }
 
     fn layers(&self, lower: &[PathBuf]) -> io::Result<Vec<PathBuf>> {
-        lower.iter().enumerate().map(|(index, layer)| self.layer(&index.to_string(), layer)).collect()
+        lower
+            .iter()
+            .enumerate()
+            .map(|(index, layer)| self.layer(&index.to_string(), layer))
+            .collect()
     }
 }
 

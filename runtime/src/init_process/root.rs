@@ -33,7 +33,10 @@ impl Root {
 
     /// Chooses whether creating a path through a dangling symlink creates the link's target, inside the root, or fails.
     pub(super) fn creating_link_targets(self, creates: bool) -> Self {
-        Self { links: if creates { SYMLINKS_MAX } else { 0 }, ..self }
+        Self {
+            links: if creates { SYMLINKS_MAX } else { 0 },
+            ..self
+        }
     }
 
     /// Opens a path, resolving symlinks inside the root.
@@ -75,7 +78,11 @@ impl Root {
 
     fn open_or_create(&self, path: &Path, is_directory: bool, links: &mut usize) -> io::Result<OwnedFd> {
         let path = Path::new("/").join(path);
-        let flags = if is_directory { OFlags::PATH | OFlags::DIRECTORY } else { OFlags::PATH };
+        let flags = if is_directory {
+            OFlags::PATH | OFlags::DIRECTORY
+        } else {
+            OFlags::PATH
+        };
         match self.open(&path, flags) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             outcome => return outcome,
@@ -138,7 +145,13 @@ mod tests {
         root.file(Path::new("/up/made")).unwrap();
         assert!(inside.path().join("etc/made").is_file());
         root.directory(Path::new("/out/made")).unwrap();
-        assert!(inside.path().join(outside.path().strip_prefix("/").unwrap()).join("made").is_dir());
+        assert!(
+            inside
+                .path()
+                .join(outside.path().strip_prefix("/").unwrap())
+                .join("made")
+                .is_dir()
+        );
         assert_eq!(std::fs::read_dir(outside.path()).unwrap().count(), 0);
     }
 }

@@ -27,8 +27,15 @@ pub(super) fn mount(plan: &StartPlan, remap: Option<Remap<'_>>) -> Result<Root, 
         Layers::Directory(path) => clone_directory(path, plan, remap).at(Stage::Rootfs, detail)?,
         Layers::Overlay { lower, upper, work } => {
             check_directories(lower.iter().chain([upper, work]))?;
-            let overlay = Overlay { lower, upper, work, options: if rootfs.volatile { VOLATILE } else { &[] } };
-            let Some(remap) = remap else { return overlay.mount(mountpoint).at(Stage::Rootfs, detail).map(Root::new) };
+            let overlay = Overlay {
+                lower,
+                upper,
+                work,
+                options: if rootfs.volatile { VOLATILE } else { &[] },
+            };
+            let Some(remap) = remap else {
+                return overlay.mount(mountpoint).at(Stage::Rootfs, detail).map(Root::new);
+            };
             let detail = || format!("{} with mapped IDs, which needs Linux 5.19", detail());
             overlay.open_remapped(mountpoint, remap).at(Stage::Rootfs, detail)?
         }
@@ -39,10 +46,17 @@ pub(super) fn mount(plan: &StartPlan, remap: Option<Remap<'_>>) -> Result<Root, 
 
 /// Returns the root as a detached mount, if it is an overlay that the kernel can create so. [`mount`] explains a failure.
 pub(super) fn open_detached(plan: &StartPlan) -> Option<Root> {
-    let Layers::Overlay { lower, upper, work } = &plan.rootfs.layers else { return None };
+    let Layers::Overlay { lower, upper, work } = &plan.rootfs.layers else {
+        return None;
+    };
     // The mountpoint goes unused, but a spec must not be valid on some kernels only.
     open_directory(&plan.rootfs.mountpoint).ok()?;
-    let overlay = Overlay { lower, upper, work, options: if plan.rootfs.volatile { VOLATILE } else { &[] } };
+    let overlay = Overlay {
+        lower,
+        upper,
+        work,
+        options: if plan.rootfs.volatile { VOLATILE } else { &[] },
+    };
     overlay.detached().ok().map(Root::new)
 }
 
@@ -52,7 +66,9 @@ fn clone_directory(path: &Path, plan: &StartPlan, remap: Option<Remap<'_>>) -> i
     if plan.root.propagation.propagation == Some(Propagate::Private) {
         sys::set_attributes(&mount, plan.root.propagation)?;
     }
-    remap.map(|remap| sys::map_ids(&mount, remap.namespace, false)).transpose()?;
+    remap
+        .map(|remap| sys::map_ids(&mount, remap.namespace, false))
+        .transpose()?;
     Ok(mount)
 }
 
@@ -66,13 +82,18 @@ pub(super) fn change_root(
 ) -> Result<Root, StartFailure> {
     if plan.rootfs.read_only {
         // Mounts below it keep their own flags.
-        let change = MountAttributes { set: sys::ATTR_RDONLY, ..MountAttributes::default() };
+        let change = MountAttributes {
+            set: sys::ATTR_RDONLY,
+            ..MountAttributes::default()
+        };
         sys::set_attributes(&root, change).at(Stage::Rootfs, || "making it read-only".to_owned())?;
     }
     if let Some(namespace) = namespace {
         // The namespace is not the container's to change. A detached tree is invisible there, and cannot leak.
         root = Root::new(clone_mount(&root, true).at(Stage::Rootfs, || "detaching the root".to_owned())?);
-        channel.report(&FromChild::HoldRoot, Some(root.as_fd())).at(Stage::Protocol, || "reporting".to_owned())?;
+        channel
+            .report(&FromChild::HoldRoot, Some(root.as_fd()))
+            .at(Stage::Protocol, || "reporting".to_owned())?;
         sys::join_namespaces(single, namespace, libc::CLONE_NEWNS)
             .at(Stage::Namespace, || "joining the mnt namespace".to_owned())?;
         return enter(&root).at(Stage::Rootfs, || "chroot".to_owned()).map(|()| root);
@@ -86,7 +107,10 @@ pub(super) fn change_root(
         unmount(".", UnmountFlags::DETACH).at(Stage::Rootfs, || "detaching the host's root".to_owned())?;
     }
     // pivot_root refuses a shared root, and read-only paths cannot be bound from an unbindable one.
-    if matches!(plan.root.propagation.propagation, Some(Propagate::Shared | Propagate::Unbindable)) {
+    if matches!(
+        plan.root.propagation.propagation,
+        Some(Propagate::Shared | Propagate::Unbindable)
+    ) {
         sys::set_attributes(&root, plan.root.propagation).at(Stage::Rootfs, || "setting its propagation".to_owned())?;
     }
     Ok(root)
@@ -128,5 +152,9 @@ fn describe(layers: &Layers) -> String {
     }
 }
 
-const VOLATILE: &[(&str, Option<&str>)] =
-    &[("volatile", None), ("index", Some("off")), ("metacopy", Some("off")), ("redirect_dir", Some("off"))];
+const VOLATILE: &[(&str, Option<&str>)] = &[
+    ("volatile", None),
+    ("index", Some("off")),
+    ("metacopy", Some("off")),
+    ("redirect_dir", Some("off")),
+];

@@ -10,10 +10,22 @@ use crate::sys;
 /// Must run before the capabilities are dropped.
 pub(super) fn apply(process: &ProcessPlan) -> Result<(), StartFailure> {
     let options = &process.options;
-    options.scheduler.map(sys::set_scheduler).transpose().at(Stage::Rlimit, || "process.scheduler".to_owned())?;
-    let priority = options.io_priority.map(|(class, level)| sys::set_io_priority(class, level));
-    priority.transpose().at(Stage::Rlimit, || "process.ioPriority".to_owned())?;
-    options.personality.map(sys::set_personality).transpose().at(Stage::Execute, || "linux.personality".to_owned())?;
+    options
+        .scheduler
+        .map(sys::set_scheduler)
+        .transpose()
+        .at(Stage::Rlimit, || "process.scheduler".to_owned())?;
+    let priority = options
+        .io_priority
+        .map(|(class, level)| sys::set_io_priority(class, level));
+    priority
+        .transpose()
+        .at(Stage::Rlimit, || "process.ioPriority".to_owned())?;
+    options
+        .personality
+        .map(sys::set_personality)
+        .transpose()
+        .at(Stage::Execute, || "linux.personality".to_owned())?;
     Ok(())
 }
 

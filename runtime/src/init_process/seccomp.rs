@@ -22,10 +22,15 @@ pub(super) struct Listener {
 impl Listener {
     /// Returns `None` if the filter sends no notifications. Must run in the host's mount namespace.
     pub(super) fn connect(process: &ProcessPlan) -> Result<Option<Self>, StartFailure> {
-        let Some(listener) = &process.options.seccomp_listener else { return Ok(None) };
+        let Some(listener) = &process.options.seccomp_listener else {
+            return Ok(None);
+        };
         let socket = UnixStream::connect(&listener.path)
             .at(Stage::Seccomp, || format!("listener {}", listener.path.display()))?;
-        Ok(Some(Self { socket, message: listener.message.clone() }))
+        Ok(Some(Self {
+            socket,
+            message: listener.message.clone(),
+        }))
     }
 
     /// Names this process in the message, also as the container's unless that has one. Needs the host's `/proc`.
@@ -46,6 +51,8 @@ pub(super) fn install_filter(process: &ProcessPlan, listener: Option<Listener>) 
     let listener = listener.map(|listener| (listener.socket, listener.message.to_string()));
     let notifications = sys::install_filter(&program, process.options.seccomp_flags, listener.is_some())
         .at(Stage::Seccomp, || format!("{} instructions", program.len()))?;
-    let Some(((socket, message), notifications)) = listener.zip(notifications) else { return Ok(()) };
+    let Some(((socket, message), notifications)) = listener.zip(notifications) else {
+        return Ok(());
+    };
     send_all(socket, message.as_bytes(), &[notifications.as_fd()]).at(Stage::Seccomp, || "the listener".to_owned())
 }

@@ -56,9 +56,20 @@ pub(super) fn start(
     set_host_and_domain_name(&plan)?;
     sysctls(&plan)?;
     let identity = user::resolve(&root, &plan.process)?;
-    let dev = plan.default_devices.then(|| devices::populate(&root, &plan)).transpose()?;
-    let terminal = plan.process.terminal.then(|| Terminal::open(&root, &plan.process)).transpose()?;
-    terminal.as_ref().zip(dev).map(|(terminal, dev)| terminal.bind_console(&dev)).transpose()?;
+    let dev = plan
+        .default_devices
+        .then(|| devices::populate(&root, &plan))
+        .transpose()?;
+    let terminal = plan
+        .process
+        .terminal
+        .then(|| Terminal::open(&root, &plan.process))
+        .transpose()?;
+    terminal
+        .as_ref()
+        .zip(dev)
+        .map(|(terminal, dev)| terminal.bind_console(&dev))
+        .transpose()?;
     devices::create(&root, &plan, &identity)?;
     if let Some((hooks, runner)) = plan.hooks.as_ref().zip(hook_runner) {
         // Hooks expect the root as their working directory, and need it writable.
@@ -66,7 +77,8 @@ pub(super) fn start(
         hooks::create(hooks, runner, namespaces.user.is_some())?;
     }
     let cwd = Path::new(&plan.process.cwd);
-    root.directory(cwd).at(Stage::WorkingDirectory, || plan.process.cwd.clone())?;
+    root.directory(cwd)
+        .at(Stage::WorkingDirectory, || plan.process.cwd.clone())?;
     unfinished.finish()?;
     masked_paths::read_only(&root, &plan.readonly)?;
     masked_paths::mask(&root, &plan.masked)?;
@@ -76,8 +88,18 @@ pub(super) fn start(
         stdio::reopen_null(&root)?;
     }
     drop(namespaces);
-    let StartPlan { process, init, hooks, .. } = plan;
-    Ok(PreparedProcess { process, identity, terminal, init, hooks, profile_change, listener })
+    let StartPlan {
+        process, init, hooks, ..
+    } = plan;
+    Ok(PreparedProcess {
+        process,
+        identity,
+        terminal,
+        init,
+        hooks,
+        profile_change,
+        listener,
+    })
 }
 
 fn enter_cgroup(plan: &StartPlan, entry: CgroupEntry) -> Result<(), StartFailure> {
@@ -113,7 +135,10 @@ fn enter_namespaces(
     }
     namespaces.join()?;
     let remap = user.zip(plan.namespaces.root_ids()).filter(|_| plan.root.id_mapped);
-    let remap = remap.map(|(namespace, root)| Remap { namespace: namespace.as_fd(), root });
+    let remap = remap.map(|(namespace, root)| Remap {
+        namespace: namespace.as_fd(),
+        root,
+    });
     sources.open_overlays(plan, remap)?;
     let root = rootfs::mount(plan, remap)?;
     if user.is_none() {
@@ -162,12 +187,16 @@ fn sysctls(plan: &StartPlan) -> Result<(), StartFailure> {
 /// return an unreachable path.
 pub(super) fn enter_directory(root: &Root, process: &ProcessPlan) -> Result<(), StartFailure> {
     let detail = || process.cwd.clone();
-    let cwd =
-        root.open(Path::new(&process.cwd), OFlags::PATH | OFlags::DIRECTORY).at(Stage::WorkingDirectory, detail)?;
+    let cwd = root
+        .open(Path::new(&process.cwd), OFlags::PATH | OFlags::DIRECTORY)
+        .at(Stage::WorkingDirectory, detail)?;
     fchdir(cwd).at(Stage::WorkingDirectory, detail)?;
     let seen = getcwd(Vec::new()).at(Stage::WorkingDirectory, detail)?;
     if !seen.as_bytes().starts_with(b"/") {
-        return Err(stage_failure(Stage::WorkingDirectory, format!("{} is not inside the container", process.cwd)));
+        return Err(stage_failure(
+            Stage::WorkingDirectory,
+            format!("{} is not inside the container", process.cwd),
+        ));
     }
     Ok(())
 }

@@ -17,7 +17,9 @@ use crate::init_process::root::Root;
 pub(super) fn install(present: [bool; 3], descriptors: &mut impl Iterator<Item = OwnedFd>) -> Result<(), StartFailure> {
     let [stdin, stdout, stderr] = present.map(|present| {
         if present {
-            return descriptors.next().ok_or_else(|| stage_failure(Stage::Protocol, "the task is missing a stream"));
+            return descriptors
+                .next()
+                .ok_or_else(|| stage_failure(Stage::Protocol, "the task is missing a stream"));
         }
         openat(CWD, "/dev/null", OFlags::RDWR | OFlags::CLOEXEC, Mode::empty())
             .at(Stage::Terminal, || "the host's /dev/null".to_owned())
@@ -47,7 +49,13 @@ pub(super) fn reopen_null(root: &Root) -> Result<(), StartFailure> {
 /// Opens a null device that has no path, for a container whose own is missing or has been replaced.
 fn new_null() -> io::Result<OwnedFd> {
     let mount = new_mount("tmpfs", &[], 0)?;
-    mknodat(&mount, "null", FileType::CharacterDevice, Mode::from_raw_mode(0o666), makedev(1, 3))?;
+    mknodat(
+        &mount,
+        "null",
+        FileType::CharacterDevice,
+        Mode::from_raw_mode(0o666),
+        makedev(1, 3),
+    )?;
     Ok(openat(&mount, "null", OFlags::RDWR | OFlags::CLOEXEC, Mode::empty())?)
 }
 
@@ -70,7 +78,10 @@ pub(super) fn chown_pipes(uid: u32, gid: Option<u32>) -> Result<(), StartFailure
     let is_pipe =
         |stream: &BorrowedFd<'_>| fstat(stream).is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode).is_fifo());
     let streams = [stdin.as_fd(), stdout.as_fd(), stderr.as_fd()];
-    streams.into_iter().filter(is_pipe).try_for_each(|pipe| chown(pipe, uid, gid))
+    streams
+        .into_iter()
+        .filter(is_pipe)
+        .try_for_each(|pipe| chown(pipe, uid, gid))
 }
 
 fn chown(stream: BorrowedFd<'_>, uid: u32, gid: Option<u32>) -> Result<(), StartFailure> {
@@ -82,6 +93,10 @@ fn chown(stream: BorrowedFd<'_>, uid: u32, gid: Option<u32>) -> Result<(), Start
 }
 
 fn replace(stdin: &OwnedFd, stdout: &OwnedFd, stderr: &OwnedFd) -> Result<(), StartFailure> {
-    let outcome = dup2_stdin(stdin).and_then(|()| dup2_stdout(stdout)).and_then(|()| dup2_stderr(stderr));
-    outcome.map_err(io::Error::from).at(Stage::Terminal, || "installing stdin, stdout and stderr".to_owned())
+    let outcome = dup2_stdin(stdin)
+        .and_then(|()| dup2_stdout(stdout))
+        .and_then(|()| dup2_stderr(stderr));
+    outcome
+        .map_err(io::Error::from)
+        .at(Stage::Terminal, || "installing stdin, stdout and stderr".to_owned())
 }

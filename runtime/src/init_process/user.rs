@@ -38,10 +38,21 @@ pub(super) fn resolve(root: &Root, process: &ProcessPlan) -> Result<ResolvedUser
                 .rev()
                 .find_map(|pair| pair.strip_prefix("HOME="))
                 .is_some_and(|home| !home.is_empty());
-            let passwd = if has_home { String::new() } else { read(root, "/etc/passwd").unwrap_or_default() };
-            let home = accounts(&passwd).find(|entry| entry.uid == *uid).map(|entry| entry.home);
+            let passwd = if has_home {
+                String::new()
+            } else {
+                read(root, "/etc/passwd").unwrap_or_default()
+            };
+            let home = accounts(&passwd)
+                .find(|entry| entry.uid == *uid)
+                .map(|entry| entry.home);
             let home = home.filter(|home| !home.is_empty()).unwrap_or("/").to_owned();
-            Ok(ResolvedUser { uid: *uid, gid: *gid, groups: groups.clone(), home })
+            Ok(ResolvedUser {
+                uid: *uid,
+                gid: *gid,
+                groups: groups.clone(),
+                home,
+            })
         }
     }
 }
@@ -69,7 +80,10 @@ fn read(root: &Root, path: &str) -> Result<String, StartFailure> {
         outcome => outcome.at(Stage::User, || path.to_owned())?,
     };
     if bytes.len() > ACCOUNT_FILE_BYTES_MAX {
-        return Err(stage_failure(Stage::User, format!("{path} is longer than {ACCOUNT_FILE_BYTES_MAX} bytes")));
+        return Err(stage_failure(
+            Stage::User,
+            format!("{path} is longer than {ACCOUNT_FILE_BYTES_MAX} bytes"),
+        ));
     }
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
@@ -91,16 +105,25 @@ fn resolve_in(user: &str, additional: &[String], passwd: &str, group: &str) -> R
     let (uid, mut gid, home) = match (&entry, number) {
         (Some(entry), _) => (entry.uid, entry.gid, entry.home.to_owned()),
         (None, Some(uid)) => (uid, 0, "/".to_owned()),
-        (None, None) => return Err(format!("unable to find user {wanted}: no matching entries in passwd file")),
+        (None, None) => {
+            return Err(format!(
+                "unable to find user {wanted}: no matching entries in passwd file"
+            ));
+        }
     };
     let mut groups = Vec::new();
     match given_group {
         Some(name) => gid = find_group(name, group)?,
         None => {
-            let member =
-                |members: &str| entry.as_ref().is_some_and(|entry| members.split(',').any(|m| m == entry.name));
+            let member = |members: &str| {
+                entry
+                    .as_ref()
+                    .is_some_and(|entry| members.split(',').any(|m| m == entry.name))
+            };
             groups.extend(
-                lines(group).filter(|fields| fields.get(3).is_some_and(|list| member(list))).filter_map(|f| gid_of(&f)),
+                lines(group)
+                    .filter(|fields| fields.get(3).is_some_and(|list| member(list)))
+                    .filter_map(|f| gid_of(&f)),
             );
         }
     }
@@ -112,7 +135,10 @@ fn resolve_in(user: &str, additional: &[String], passwd: &str, group: &str) -> R
     groups.sort();
     groups.dedup();
     if groups.len() > GROUPS_MAX {
-        return Err(format!("user {wanted} is in {} groups, more than {GROUPS_MAX}", groups.len()));
+        return Err(format!(
+            "user {wanted} is in {} groups, more than {GROUPS_MAX}",
+            groups.len()
+        ));
     }
     let home = if home.is_empty() { "/".to_owned() } else { home };
     Ok(ResolvedUser { uid, gid, groups, home })
@@ -123,7 +149,9 @@ fn find_group(wanted: &str, group: &str) -> Result<u32, String> {
     if let Some(gid) = parse_number(wanted)? {
         return Ok(gid);
     }
-    let found = lines(group).find(|fields| fields.first() == Some(&wanted)).and_then(|fields| gid_of(&fields));
+    let found = lines(group)
+        .find(|fields| fields.first() == Some(&wanted))
+        .and_then(|fields| gid_of(&fields));
     found.ok_or_else(|| format!("unable to find group {wanted}: no matching entries in group file"))
 }
 
@@ -150,7 +178,12 @@ fn accounts(passwd: &str) -> impl Iterator<Item = Account<'_>> {
     lines(passwd).filter_map(|fields| {
         let uid = parse_number(fields.get(2)?).ok()??;
         let gid = parse_number(fields.get(3)?).ok()??;
-        Some(Account { name: fields[0], uid, gid, home: fields.get(5).copied().unwrap_or("/") })
+        Some(Account {
+            name: fields[0],
+            uid,
+            gid,
+            home: fields.get(5).copied().unwrap_or("/"),
+        })
     })
 }
 
@@ -192,7 +225,18 @@ mod tests {
 
     #[test]
     fn invalid_users_do_not_fall_back_to_root() {
-        for user in ["nobody", "web:nogroup", "4294967296", "2147483648", "root\0x", "-1", "+0", "0x0", " 0", "big"] {
+        for user in [
+            "nobody",
+            "web:nogroup",
+            "4294967296",
+            "2147483648",
+            "root\0x",
+            "-1",
+            "+0",
+            "0x0",
+            " 0",
+            "big",
+        ] {
             assert!(identity(user).is_err(), "{user:?} was accepted: {:?}", identity(user));
         }
     }
@@ -210,7 +254,12 @@ mod tests {
 
     #[test]
     fn an_empty_user_or_group_has_its_default() {
-        for (user, expected) in [("1000:", (1000, 0)), (":1000", (0, 1000)), (":", (0, 0)), ("web:", (5, 6))] {
+        for (user, expected) in [
+            ("1000:", (1000, 0)),
+            (":1000", (0, 1000)),
+            (":", (0, 0)),
+            ("web:", (5, 6)),
+        ] {
             assert_eq!(resolve_user(user, "web:x:5:6::/:", ""), Ok(expected), "{user}");
         }
     }

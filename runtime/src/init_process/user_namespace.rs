@@ -28,7 +28,10 @@ impl Remap<'_> {
     /// Runs `work` with the host's privileges, but creating files as the namespace's root. The host's root has no ID
     /// on an ID-mapped mount, and overlayfs keeps the credentials that it was mounted with.
     pub(super) fn as_root<T>(self, work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
-        let (uid, gid) = (setfsuid(Uid::from_raw(self.root.0)), setfsgid(Gid::from_raw(self.root.1)));
+        let (uid, gid) = (
+            setfsuid(Uid::from_raw(self.root.0)),
+            setfsgid(Gid::from_raw(self.root.1)),
+        );
         let outcome = raise_effective().map_err(io::Error::from).and_then(|()| work());
         setfsuid(uid);
         setfsgid(gid);
@@ -87,9 +90,13 @@ pub(super) fn with_helper<T>(
     let (mut ours, mut theirs) = UnixStream::pair()?;
     let Cloned::Parent { pidfd, .. } = sys::clone_process(single, 0, None)? else {
         drop(ours);
-        let errno = enter().err().map_or(0, |error| error.raw_os_error().unwrap_or(libc::EIO));
+        let errno = enter()
+            .err()
+            .map_or(0, |error| error.raw_os_error().unwrap_or(libc::EIO));
         // The read returns when the parent closes its end.
-        let _closed = theirs.write_all(&errno.to_ne_bytes()).and_then(|()| theirs.read_exact(&mut [0]));
+        let _closed = theirs
+            .write_all(&errno.to_ne_bytes())
+            .and_then(|()| theirs.read_exact(&mut [0]));
         sys::exit_now(0)
     };
     drop(theirs);
@@ -100,7 +107,10 @@ pub(super) fn with_helper<T>(
         }
         // This process may be in another PID namespace than /proc.
         let info = fs::read_to_string(format!("/proc/self/fdinfo/{}", pidfd.as_raw_fd()))?;
-        let pid = info.lines().find_map(|line| line.strip_prefix("Pid:")).ok_or(io::ErrorKind::NotFound)?;
+        let pid = info
+            .lines()
+            .find_map(|line| line.strip_prefix("Pid:"))
+            .ok_or(io::ErrorKind::NotFound)?;
         inspect(&Path::new("/proc").join(pid.trim()))
     });
     drop(ours);

@@ -54,7 +54,10 @@ impl Keeper {
             return Err(container.wrong_status("attached to"));
         }
         if container.streams.attached.len() >= 2 * ATTACHED_MAX {
-            return Err(Failure::Full { what: "attached clients".to_owned(), held: ATTACHED_MAX });
+            return Err(Failure::Full {
+                what: "attached clients".to_owned(),
+                held: ATTACHED_MAX,
+            });
         }
         let duplicate = |descriptor: &OwnedFd| descriptor.try_clone().map_err(system_failure("duplicate stdin"));
         let input = match (stdin, container.terminal()) {
@@ -63,12 +66,22 @@ impl Keeper {
             (true, None) => container.streams.stdin.as_ref().map(duplicate).transpose()?,
         };
         let terminal = container.record.terminal;
-        let streams = Streams { terminal, stdin: input.is_some(), stdout: true, stderr: !terminal };
+        let streams = Streams {
+            terminal,
+            stdin: input.is_some(),
+            stdout: true,
+            stderr: !terminal,
+        };
         let mut descriptors: Vec<OwnedFd> = input.into_iter().collect();
-        descriptors.push(self.attach_pipe(serial, container, Stream::Stdout).map_err(system_failure("create a pipe"))?);
+        descriptors.push(
+            self.attach_pipe(serial, container, Stream::Stdout)
+                .map_err(system_failure("create a pipe"))?,
+        );
         if !terminal {
-            descriptors
-                .push(self.attach_pipe(serial, container, Stream::Stderr).map_err(system_failure("create a pipe"))?);
+            descriptors.push(
+                self.attach_pipe(serial, container, Stream::Stderr)
+                    .map_err(system_failure("create a pipe"))?,
+            );
         }
         Ok((streams, descriptors))
     }
@@ -79,7 +92,13 @@ impl Keeper {
         self.next_client += 1;
         let key = self.next_client;
         let token = self.poller.watch_hangup(&writer, Source::Attached(serial, key))?;
-        container.streams.attached.push(AttachedPipe { key, stream, writer, token, queue: VecDeque::new() });
+        container.streams.attached.push(AttachedPipe {
+            key,
+            stream,
+            writer,
+            token,
+            queue: VecDeque::new(),
+        });
         Ok(reader)
     }
 
@@ -101,7 +120,9 @@ impl Keeper {
             return self.drain_pipe(pipe);
         }
         self.with_container(serial, |keeper, container| {
-            let Some(at) = container.streams.attached.iter().position(|pipe| pipe.key == key) else { return };
+            let Some(at) = container.streams.attached.iter().position(|pipe| pipe.key == key) else {
+                return;
+            };
             let was_full = container.streams.attached[at].is_full();
             if hung_up {
                 keeper.detach(container, at)
@@ -152,15 +173,27 @@ impl Keeper {
     /// Sets the size of a container's terminal.
     pub(super) fn resize(&mut self, id: &ContainerId, rows: u16, columns: u16) -> Result<(), Failure> {
         let serial = self.find(id)?;
-        let Some(container) = self.containers.get(&serial) else { return Ok(()) };
-        let master = container.terminal().ok_or_else(|| container.wrong_status("resized without a terminal"))?;
+        let Some(container) = self.containers.get(&serial) else {
+            return Ok(());
+        };
+        let master = container
+            .terminal()
+            .ok_or_else(|| container.wrong_status("resized without a terminal"))?;
         set_size(master, rows, columns).map_err(system_failure("resize the terminal"))
     }
 }
 
 /// Sets the size of a terminal by its master.
 pub(super) fn set_size(master: &OwnedFd, rows: u16, columns: u16) -> io::Result<()> {
-    Ok(tcsetwinsize(master, Winsize { ws_row: rows, ws_col: columns, ws_xpixel: 0, ws_ypixel: 0 })?)
+    Ok(tcsetwinsize(
+        master,
+        Winsize {
+            ws_row: rows,
+            ws_col: columns,
+            ws_xpixel: 0,
+            ws_ypixel: 0,
+        },
+    )?)
 }
 
 impl AttachedPipe {

@@ -34,10 +34,15 @@ use crate::wire::listener_pid;
 pub fn cleanup(directory: &Path, cgroup_parent: Option<&str>) -> Result<usize, KeepError> {
     let socket = KeeperOptions::in_directory("", directory).socket;
     let host = Host::detect(&socket, cgroup_parent.unwrap_or(defaults::CGROUP_PARENT))?;
-    let own = host.own_cgroup().map_err(io::Error::other).map_err(KeepError::host("find the keeper's cgroup"))?;
+    let own = host
+        .own_cgroup()
+        .map_err(io::Error::other)
+        .map_err(KeepError::host("find the keeper's cgroup"))?;
     let records = Records::new(directory);
-    let (mut running, mut cgroups) = find_containers(&host, &records)
-        .map_err(|source| KeepError::StateDirectory { path: directory.to_owned(), source })?;
+    let (mut running, mut cgroups) = find_containers(&host, &records).map_err(|source| KeepError::StateDirectory {
+        path: directory.to_owned(),
+        source,
+    })?;
 
     // Plugins stop last, because containers use their volumes until they exit.
     running.sort_by_key(|process| (process.is_plugin, process.grace));
@@ -81,15 +86,31 @@ struct Process {
 impl Process {
     fn with_defaults(pid: u32) -> Self {
         let grace = Duration::from_secs(defaults::STOP_TIMEOUT_S);
-        Self { pid, start_ticks: start_ticks(pid), stop_signal: defaults::STOP_SIGNAL, grace, is_plugin: false }
+        Self {
+            pid,
+            start_ticks: start_ticks(pid),
+            stop_signal: defaults::STOP_SIGNAL,
+            grace,
+            is_plugin: false,
+        }
     }
 
     fn of(record: &Record) -> Self {
         let grace = Duration::from_secs(record.stop_timeout_s.unwrap_or(defaults::STOP_TIMEOUT_S)).min(GRACE_MAX);
         // Before it has executed its command, only SIGKILL affects an init process.
-        let stop_signal = if record.started_at.is_some() { record.stop_signal } else { Signal::KILL };
+        let stop_signal = if record.started_at.is_some() {
+            record.stop_signal
+        } else {
+            Signal::KILL
+        };
         let is_plugin = record.id.plugin().is_some();
-        Self { pid: record.pid, start_ticks: record.start_ticks, stop_signal, grace, is_plugin }
+        Self {
+            pid: record.pid,
+            start_ticks: record.start_ticks,
+            stop_signal,
+            grace,
+            is_plugin,
+        }
     }
 
     fn open(&self) -> Option<OwnedFd> {
@@ -103,7 +124,8 @@ impl Process {
 
     fn has_exited(&self) -> bool {
         let now = Timespec { tv_sec: 0, tv_nsec: 0 };
-        self.open().is_none_or(|pidfd| poll(&mut [PollFd::new(&pidfd, PollFlags::IN)], Some(&now)) == Ok(1))
+        self.open()
+            .is_none_or(|pidfd| poll(&mut [PollFd::new(&pidfd, PollFlags::IN)], Some(&now)) == Ok(1))
     }
 }
 
@@ -120,7 +142,12 @@ fn find_containers(host: &Host, records: &Records) -> io::Result<(Vec<Process>, 
     }
     for id in unreadable.iter().filter_map(|record| record.id()) {
         let location = host.locate(&format!("{}/{id}", host.facts.cgroup_parent));
-        processes.extend(cgroup::member_pids(&location).into_iter().min().map(Process::with_defaults));
+        processes.extend(
+            cgroup::member_pids(&location)
+                .into_iter()
+                .min()
+                .map(Process::with_defaults),
+        );
         cgroups.push(location);
     }
     processes.retain(|process| !process.has_exited());
@@ -141,11 +168,18 @@ fn remove_cgroups(mut cgroups: Vec<CgroupLocation>) -> Result<(), KeepError> {
         cgroups.retain(|location| {
             // If this fails, so does the removal.
             let _killed = cgroup::kill(location);
-            cgroup::remove(location).map_err(|error| last_error = Some(error)).is_err()
+            cgroup::remove(location)
+                .map_err(|error| last_error = Some(error))
+                .is_err()
         });
         cgroups.is_empty()
     });
-    last_error.map_or(Ok(()), |error| Err(KeepError::Host { what: error.what, source: error.source }))
+    last_error.map_or(Ok(()), |error| {
+        Err(KeepError::Host {
+            what: error.what,
+            source: error.source,
+        })
+    })
 }
 
 /// Polls until `done` returns `true` or the deadline passes. It is called at least once.

@@ -91,10 +91,16 @@ impl Keeper {
         if writable {
             self.flush(key);
         }
-        let Some(client) = self.clients.get_mut(&key) else { return };
+        let Some(client) = self.clients.get_mut(&key) else {
+            return;
+        };
         match receive(&client.socket, &mut self.buffer) {
             Ok(received) if received.bytes > 0 => {
-                if client.decoder.push(&self.buffer[..received.bytes], received.descriptors).is_err() {
+                if client
+                    .decoder
+                    .push(&self.buffer[..received.bytes], received.descriptors)
+                    .is_err()
+                {
                     return self.disconnect(key);
                 }
             }
@@ -104,7 +110,10 @@ impl Keeper {
         while let Some(client) = self.clients.get_mut(&key) {
             match client.decoder.next() {
                 Ok(Some(frame)) if frame.kind == Kind::Request => {
-                    let reply = ReplyTo { client: key, sequence: frame.sequence };
+                    let reply = ReplyTo {
+                        client: key,
+                        sequence: frame.sequence,
+                    };
                     match serde_json::from_slice::<Request>(&frame.body) {
                         Ok(request) => self.handle_request(reply, request, frame.descriptors),
                         Err(error) => self.send_failure(
@@ -120,7 +129,10 @@ impl Keeper {
                 Ok(None) => return,
                 Err(FrameError::Version(_)) => {
                     // Any frame's header carries this keeper's protocol version, so reply once before disconnecting.
-                    self.send_done(ReplyTo { client: key, sequence: 0 });
+                    self.send_done(ReplyTo {
+                        client: key,
+                        sequence: 0,
+                    });
                     return self.disconnect(key);
                 }
                 _ => return self.disconnect(key),
@@ -131,9 +143,15 @@ impl Keeper {
     /// Sends a response.
     pub(super) fn send_response(&mut self, reply: ReplyTo, response: &Response, descriptors: Vec<OwnedFd>) {
         match serde_json::to_vec(response) {
-            Ok(body) => {
-                self.queue(reply.client, Frame { kind: Kind::Response, sequence: reply.sequence, body, descriptors })
-            }
+            Ok(body) => self.queue(
+                reply.client,
+                Frame {
+                    kind: Kind::Response,
+                    sequence: reply.sequence,
+                    body,
+                    descriptors,
+                },
+            ),
             Err(error) => eprintln!("failed to encode a response: {error}"),
         }
     }
@@ -154,7 +172,15 @@ impl Keeper {
             Ok(body) => {
                 for key in self.clients.keys().copied().collect::<Vec<_>>() {
                     let (body, descriptors) = (body.clone(), Vec::new());
-                    self.queue(key, Frame { kind: Kind::Event, sequence: 0, body, descriptors });
+                    self.queue(
+                        key,
+                        Frame {
+                            kind: Kind::Event,
+                            sequence: 0,
+                            body,
+                            descriptors,
+                        },
+                    );
                 }
             }
             Err(error) => eprintln!("failed to encode an event: {error}"),
@@ -172,31 +198,55 @@ impl Keeper {
     /// Sends a new client those duplicates for every container.
     pub(super) fn send_all_backup_fds(&mut self, reply: ReplyTo) {
         for serial in self.containers.keys().copied().collect::<Vec<_>>() {
-            self.with_container(serial, |keeper, container| keeper.send_backup_fds(reply.client, container));
+            self.with_container(serial, |keeper, container| {
+                keeper.send_backup_fds(reply.client, container)
+            });
         }
     }
 
     fn send_backup_fds(&mut self, key: u64, container: &Container) {
-        let held =
-            [(StoredFdKind::Terminal, container.terminal()), (StoredFdKind::Stdin, container.streams.stdin.as_ref())];
+        let held = [
+            (StoredFdKind::Terminal, container.terminal()),
+            (StoredFdKind::Stdin, container.streams.stdin.as_ref()),
+        ];
         for (what, descriptor) in held {
             let Some(descriptor) = descriptor else { continue };
-            let stored = StoredFd { id: container.record.id.clone(), what };
+            let stored = StoredFd {
+                id: container.record.id.clone(),
+                what,
+            };
             match (serde_json::to_vec(&stored), descriptor.try_clone()) {
                 (Ok(body), Ok(copy)) => {
-                    self.queue(key, Frame { kind: Kind::StoredFd, sequence: 0, body, descriptors: vec![copy] });
+                    self.queue(
+                        key,
+                        Frame {
+                            kind: Kind::StoredFd,
+                            sequence: 0,
+                            body,
+                            descriptors: vec![copy],
+                        },
+                    );
                 }
-                _ => eprintln!("failed to send a duplicate of the terminal or stdin of {}", container.record.id),
+                _ => eprintln!(
+                    "failed to send a duplicate of the terminal or stdin of {}",
+                    container.record.id
+                ),
             }
         }
     }
 
     fn queue(&mut self, key: u64, frame: Frame) {
-        let Some(client) = self.clients.get_mut(&key) else { return };
+        let Some(client) = self.clients.get_mut(&key) else {
+            return;
+        };
         match frame.encode() {
             Ok(bytes) => {
                 client.out_bytes += bytes.len();
-                client.out.push_back(Message { bytes, sent: 0, descriptors: frame.descriptors });
+                client.out.push_back(Message {
+                    bytes,
+                    sent: 0,
+                    descriptors: frame.descriptors,
+                });
                 if client.out_bytes > CLIENT_QUEUE_BYTES_MAX {
                     eprintln!("disconnecting a client that is not reading");
                     return self.disconnect(key);
@@ -211,7 +261,9 @@ impl Keeper {
     }
 
     fn flush(&mut self, key: u64) {
-        let Some(client) = self.clients.get_mut(&key) else { return };
+        let Some(client) = self.clients.get_mut(&key) else {
+            return;
+        };
         let outcome = client.flush();
         let blocked = matches!(&outcome, Err(error) if error.kind() == io::ErrorKind::WouldBlock);
         if outcome.is_err() && !blocked {
@@ -219,7 +271,11 @@ impl Keeper {
         }
         if blocked != client.waiting_to_write {
             client.waiting_to_write = blocked;
-            if self.poller.set_interest(&client.socket, client.token, true, blocked).is_err() {
+            if self
+                .poller
+                .set_interest(&client.socket, client.token, true, blocked)
+                .is_err()
+            {
                 self.disconnect(key);
             }
         }
@@ -236,8 +292,11 @@ impl Client {
     fn flush(&mut self) -> io::Result<()> {
         while let Some(message) = self.out.front_mut() {
             while message.sent < message.bytes.len() {
-                let with: Vec<_> =
-                    if message.sent == 0 { message.descriptors.iter().map(AsFd::as_fd).collect() } else { Vec::new() };
+                let with: Vec<_> = if message.sent == 0 {
+                    message.descriptors.iter().map(AsFd::as_fd).collect()
+                } else {
+                    Vec::new()
+                };
                 let sent = send(&self.socket, &message.bytes[message.sent..], &with)?;
                 message.sent += sent;
                 self.out_bytes = self.out_bytes.saturating_sub(sent);

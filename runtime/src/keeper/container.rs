@@ -163,7 +163,11 @@ impl Container {
 
     /// Returns the terminal master, if the container has a terminal.
     pub(super) fn terminal(&self) -> Option<&OwnedFd> {
-        self.record.terminal.then_some(self.streams.stdout.as_ref()).flatten().map(|watched| &watched.descriptor)
+        self.record
+            .terminal
+            .then_some(self.streams.stdout.as_ref())
+            .flatten()
+            .map(|watched| &watched.descriptor)
     }
 
     /// Closes the control socket to the child.

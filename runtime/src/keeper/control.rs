@@ -38,7 +38,11 @@ impl Keeper {
     fn set_freeze_limit(&self, container: &mut Container, until: Option<Instant>) -> Result<(), Failure> {
         if container.frozen_until.is_some() != until.is_some() {
             let marker = self.records.path(&container.record.id, FROZEN);
-            let marked = if until.is_some() { fs::write(marker, "") } else { fs::remove_file(marker) };
+            let marked = if until.is_some() {
+                fs::write(marker, "")
+            } else {
+                fs::remove_file(marker)
+            };
             marked.map_err(system_failure("record the freeze"))?;
         }
         container.frozen_until = until;
@@ -71,13 +75,16 @@ impl Keeper {
             Some(_) => keeper.thaw(container),
             None => Err(container.wrong_status("thawed")),
         };
-        self.with_container(serial, end).unwrap_or_else(|| Err(Failure::NotFound { id: id.clone() }))
+        self.with_container(serial, end)
+            .unwrap_or_else(|| Err(Failure::NotFound { id: id.clone() }))
     }
 
     /// Responds to the pending pause requests if the container is frozen, and otherwise tries again later.
     pub(super) fn continue_pause(&mut self, serial: Serial) {
         self.with_container(serial, |keeper, container| {
-            let Some((_, since)) = container.pausing.first() else { return };
+            let Some((_, since)) = container.pausing.first() else {
+                return;
+            };
             let location = keeper.host.locate(&container.record.cgroup);
             let failure = match container.is_running().then(|| cgroup::freeze(&location)) {
                 Some(Ok(true)) => {
@@ -107,7 +114,11 @@ impl Keeper {
     pub(super) fn unpause(&mut self, id: &ContainerId) -> Result<(), Failure> {
         let serial = self.find(id)?;
         let unpause = |keeper: &mut Self, container: &mut Container| {
-            if container.is_running() { keeper.thaw(container) } else { Err(container.wrong_status("unpaused")) }
+            if container.is_running() {
+                keeper.thaw(container)
+            } else {
+                Err(container.wrong_status("unpaused"))
+            }
         };
         self.with_container(serial, unpause).unwrap_or(Ok(()))
     }
@@ -147,7 +158,10 @@ impl Keeper {
     /// Applies the limits that `resources` sets to a container that has not exited.
     pub(super) fn update(&mut self, id: &ContainerId, resources: &Resources) -> Result<(), Failure> {
         let serial = self.find(id)?;
-        self.with_container(serial, |keeper, container| keeper.update_container(container, resources)).unwrap_or(Ok(()))
+        self.with_container(serial, |keeper, container| {
+            keeper.update_container(container, resources)
+        })
+        .unwrap_or(Ok(()))
     }
 
     fn update_container(&self, container: &mut Container, resources: &Resources) -> Result<(), Failure> {
@@ -158,19 +172,25 @@ impl Keeper {
         let steps = CgroupPlan::update(&self.host.facts.cgroups, &record.cgroup, resources)?;
         cgroup::apply_or_revert(&steps).map_err(|error| system_failure(&error.what)(error.source))?;
         if resources.memory.is_some() && !record.memory_limited {
-            self.oom.watch(&self.host.locate(&record.cgroup)).map_err(system_failure("watch for OOM kills"))?;
+            self.oom
+                .watch(&self.host.locate(&record.cgroup))
+                .map_err(system_failure("watch for OOM kills"))?;
             record.memory_limited = true;
         }
         if resources.nano_cpus.is_some() || resources.cpu_quota.is_some() {
             record.milli_cpus = cgroup::milli_cpus(resources);
         }
-        self.records.mark_updated(record).map_err(system_failure("record the update"))
+        self.records
+            .mark_updated(record)
+            .map_err(system_failure("record the update"))
     }
 }
 
 fn has_pending_kill(pid: u32) -> bool {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-    let mask = status.lines().find_map(|line| u128::from_str_radix(line.strip_prefix("ShdPnd:")?.trim(), 16).ok());
+    let mask = status
+        .lines()
+        .find_map(|line| u128::from_str_radix(line.strip_prefix("ShdPnd:")?.trim(), 16).ok());
     mask.is_some_and(|mask| mask & (1 << (libc::SIGKILL - 1)) != 0)
 }
 

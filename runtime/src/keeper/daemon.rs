@@ -60,7 +60,11 @@ pub fn keep(options: &KeepOptions) -> Result<(), KeepError> {
             BufReader::new(reader)
                 .read_line(&mut line)
                 .map_err(KeepError::host("read the status of the background process"))?;
-            if line == SERVING { Ok(()) } else { Err(launch_error(&line)) }
+            if line == SERVING {
+                Ok(())
+            } else {
+                Err(launch_error(&line))
+            }
         }
     }
 }
@@ -96,7 +100,13 @@ fn reexec_read_only() -> io::Error {
 pub(super) fn read_only_program() -> io::Result<OwnedFd> {
     let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
     let mount = open_tree(CWD, std::env::current_exe()?, flags)?;
-    sys::set_attributes(&mount, MountAttributes { set: sys::ATTR_RDONLY, ..MountAttributes::default() })?;
+    sys::set_attributes(
+        &mount,
+        MountAttributes {
+            set: sys::ATTR_RDONLY,
+            ..MountAttributes::default()
+        },
+    )?;
     Ok(mount)
 }
 
@@ -107,10 +117,15 @@ fn pipe() -> io::Result<(File, OwnedFd)> {
 
 fn serve(single: SingleThread, options: &KeepOptions, ready: &mut Option<File>) -> Result<(), KeepError> {
     let state = &options.state_directory;
-    let bad_state = |source| KeepError::StateDirectory { path: state.clone(), source };
+    let bad_state = |source| KeepError::StateDirectory {
+        path: state.clone(),
+        source,
+    };
     create_private_directory(state).map_err(bad_state)?;
     let lock = lock(state)?;
-    format::check(state).and_then(|()| format::mark(state)).map_err(bad_state)?;
+    format::check(state)
+        .and_then(|()| format::mark(state))
+        .map_err(bad_state)?;
     reset_signals_and_name()?;
     if options.detach {
         detach(state).map_err(bad_state)?;
@@ -125,7 +140,9 @@ fn serve(single: SingleThread, options: &KeepOptions, ready: &mut Option<File>) 
     let listener = listen(&options.socket)?;
     let keeper = keeper.listen(listener)?;
     if let Some(mut ready) = ready.take() {
-        ready.write_all(SERVING.as_bytes()).map_err(KeepError::host("notify the launcher"))?;
+        ready
+            .write_all(SERVING.as_bytes())
+            .map_err(KeepError::host("notify the launcher"))?;
     }
     keeper.run()
 }
@@ -134,7 +151,10 @@ fn serve(single: SingleThread, options: &KeepOptions, ready: &mut Option<File>) 
 /// `shoal-runtime take-over` has checked the format version.
 fn resume(single: SingleThread, options: &KeepOptions) -> Result<(), KeepError> {
     let state = &options.state_directory;
-    let bad_state = |source| KeepError::StateDirectory { path: state.clone(), source };
+    let bad_state = |source| KeepError::StateDirectory {
+        path: state.clone(),
+        source,
+    };
     let handover = Handover::take(state).map_err(bad_state)?;
     let lock = sys::inherit_descriptor(handover.lock).map_err(KeepError::host("inherit the lock"))?;
     let listener = sys::inherit_descriptor(handover.listener).map_err(KeepError::host("inherit the socket"))?;
@@ -144,7 +164,12 @@ fn resume(single: SingleThread, options: &KeepOptions) -> Result<(), KeepError> 
     }
     reset_signals_and_name()?;
     raise_open_files()?;
-    let mut keeper = Keeper::new(single, options, Host::detect(&options.socket, &options.cgroup_parent)?, lock)?;
+    let mut keeper = Keeper::new(
+        single,
+        options,
+        Host::detect(&options.socket, &options.cgroup_parent)?,
+        lock,
+    )?;
     keeper.recover(&handover.containers).map_err(bad_state)?;
     keeper.resume(handover);
     keeper.listen(listener.into())?.run()
@@ -163,12 +188,23 @@ fn create_private_directory(directory: &Path) -> io::Result<()> {
 
 /// Takes the lock that allows only one keeper per state directory. It is held until the keeper exits.
 fn lock(state: &Path) -> Result<File, KeepError> {
-    let open = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(state.join("lock"));
-    let file = open.map_err(|source| KeepError::StateDirectory { path: state.to_owned(), source })?;
+    let open = OpenOptions::new()
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .mode(0o600)
+        .open(state.join("lock"));
+    let file = open.map_err(|source| KeepError::StateDirectory {
+        path: state.to_owned(),
+        source,
+    })?;
     match flock(&file, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => Ok(file),
         Err(rustix::io::Errno::WOULDBLOCK) => Err(KeepError::Running { path: state.to_owned() }),
-        Err(error) => Err(KeepError::StateDirectory { path: state.to_owned(), source: error.into() }),
+        Err(error) => Err(KeepError::StateDirectory {
+            path: state.to_owned(),
+            source: error.into(),
+        }),
     }
 }
 
@@ -177,7 +213,11 @@ fn detach(state: &Path) -> io::Result<()> {
     setsid()?;
     chdir("/")?;
     let null = File::options().read(true).write(true).open("/dev/null")?;
-    let log = OpenOptions::new().append(true).create(true).mode(0o600).open(state.join("keeper.log"))?;
+    let log = OpenOptions::new()
+        .append(true)
+        .create(true)
+        .mode(0o600)
+        .open(state.join("keeper.log"))?;
     dup2_stdin(&null)?;
     dup2_stdout(&null)?;
     dup2_stderr(&log)?;
@@ -187,8 +227,14 @@ fn detach(state: &Path) -> io::Result<()> {
 /// Raises the soft `RLIMIT_NOFILE` to the hard limit, because each container needs several descriptors.
 fn raise_open_files() -> Result<(), KeepError> {
     let hard = getrlimit(Resource::Nofile).maximum;
-    setrlimit(Resource::Nofile, Rlimit { current: hard, maximum: hard })
-        .map_err(|error| KeepError::host("raise the open file limit")(error.into()))
+    setrlimit(
+        Resource::Nofile,
+        Rlimit {
+            current: hard,
+            maximum: hard,
+        },
+    )
+    .map_err(|error| KeepError::host("raise the open file limit")(error.into()))
 }
 
 /// Leaves the launcher's cgroup, so that stopping the launcher (`systemctl stop`) does not kill the keeper.
@@ -198,10 +244,16 @@ fn enter_own_cgroup(host: &Host) -> Result<(), KeepError> {
         source: io::ErrorKind::InvalidInput.into(),
     })?;
     // Skip the device rules, which apply only to containers.
-    let create_steps = plan.own.iter().filter(|step| matches!(step, Step::MakeDirectory(_) | Step::InheritCpuset(_)));
+    let create_steps = plan
+        .own
+        .iter()
+        .filter(|step| matches!(step, Step::MakeDirectory(_) | Step::InheritCpuset(_)));
     cgroup::apply(plan.ancestors.iter().chain(create_steps))
         .and_then(|()| cgroup::enter(&plan.location))
-        .map_err(|error| KeepError::Host { what: error.what, source: error.source })?;
+        .map_err(|error| KeepError::Host {
+            what: error.what,
+            source: error.source,
+        })?;
     // On a hybrid host, systemd finds a unit's processes in the v2 hierarchy, which the keeper does not otherwise use.
     let unified = Path::new("/sys/fs/cgroup/unified/cgroup.procs");
     if Path::new("/run/systemd/system").exists() && unified.exists() {
@@ -227,7 +279,10 @@ fn listen(socket: &Path) -> Result<UnixListener, KeepError> {
         listener.set_nonblocking(true)?;
         Ok(listener)
     };
-    listen().map_err(|source| KeepError::Listen { path: socket.to_owned(), source })
+    listen().map_err(|source| KeepError::Listen {
+        path: socket.to_owned(),
+        source,
+    })
 }
 
 /// The line that signals readiness to the launcher.

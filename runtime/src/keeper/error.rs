@@ -47,9 +47,18 @@ mod tests {
     #[test]
     fn messages_say_what_failed() {
         let source = || io::Error::other("cause");
-        let listen = KeepError::Listen { path: "/run/keeper.sock".into(), source: source() };
+        let listen = KeepError::Listen {
+            path: "/run/keeper.sock".into(),
+            source: source(),
+        };
         assert_eq!(listen.to_string(), "failed to listen on /run/keeper.sock");
-        assert_eq!(KeepError::host("create a pipe")(source()).to_string(), "failed to create a pipe");
-        assert_eq!(KeepError::Background(listen.to_string()).to_string(), listen.to_string());
+        assert_eq!(
+            KeepError::host("create a pipe")(source()).to_string(),
+            "failed to create a pipe"
+        );
+        assert_eq!(
+            KeepError::Background(listen.to_string()).to_string(),
+            listen.to_string()
+        );
     }
 }

@@ -81,31 +81,57 @@ impl Keeper {
         let serial = self.find(id)?;
         let held = self.execs.values().filter(|exec| exec.serial == serial).count();
         if held >= EXECS_MAX {
-            return Err(Failure::Full { what: format!("exec processes of {id}"), held });
+            return Err(Failure::Full {
+                what: format!("exec processes of {id}"),
+                held,
+            });
         }
-        let container = self.containers.get(&serial).ok_or_else(|| Failure::NotFound { id: id.clone() })?;
+        let container = self
+            .containers
+            .get(&serial)
+            .ok_or_else(|| Failure::NotFound { id: id.clone() })?;
         let pidfd = self.pidfd_to_join(id)?;
         if self.is_paused(container) {
             return Err(Failure::Paused { id: id.clone() });
         }
-        let container_spec = self.records.read_spec(id).map_err(system_failure("read the container's spec"))?;
+        let container_spec = self
+            .records
+            .read_spec(id)
+            .map_err(system_failure("read the container's spec"))?;
         let cgroup = self.exec_cgroup(&container.record, &container_spec);
         let capabilities = spec.capabilities.unwrap_or(container_spec.process.capabilities);
-        let filter = self.seccomp_cache.compile(&container_spec, capabilities.bounding, &self.host.facts)?;
+        let filter = self
+            .seccomp_cache
+            .compile(&container_spec, capabilities.bounding, &self.host.facts)?;
         let start = StartPlan::new(&container_spec, &self.host.facts, filter)?;
         let plan = ExecPlan::new(cgroup, start.process.for_exec(spec)?, &start.namespaces);
         let pipes = Pipes::create(spec).map_err(system_failure("create a pipe"))?;
-        let options = SpawnOptions { pid_namespace: Some(pidfd.as_fd()), ..SpawnOptions::default() };
+        let options = SpawnOptions {
+            pid_namespace: Some(pidfd.as_fd()),
+            ..SpawnOptions::default()
+        };
         let child = spawn(&self.single, &options).map_err(|error| {
             let detail = "clone3 in the container's PID namespace".to_owned();
-            Failure::Start(StartFailure { stage: Stage::Clone, errno: error.raw_os_error().unwrap_or(0), detail })
+            Failure::Start(StartFailure {
+                stage: Stage::Clone,
+                errno: error.raw_os_error().unwrap_or(0),
+                detail,
+            })
         })?;
-        let task = ChildTask { work: Work::Join(Box::new(plan)), stdio: pipes.child.each_ref().map(Option::is_some) };
+        let task = ChildTask {
+            work: Work::Join(Box::new(plan)),
+            stdio: pipes.child.each_ref().map(Option::is_some),
+        };
         let mut descriptors: Vec<BorrowedFd<'_>> = pipes.child.iter().flatten().map(AsFd::as_fd).collect();
         descriptors.push(pidfd.as_fd());
         let sent = child.control.send(&ToChild::Task(Box::new(task)), &descriptors);
         drop(descriptors);
-        let streams = Streams { terminal: spec.terminal, stdin: spec.stdin, stdout: spec.stdout, stderr: spec.stderr };
+        let streams = Streams {
+            terminal: spec.terminal,
+            stdin: spec.stdin,
+            stdout: spec.stdout,
+            stderr: spec.stderr,
+        };
         self.next_exec += 1;
         let key = self.next_exec;
         let exec_id = ExecId(format!("{id}:{}-{key}", self.host.instance));
@@ -124,7 +150,10 @@ impl Keeper {
                 container: id.clone(),
                 serial,
                 pid,
-                process: WatchedFd { descriptor: pidfd, token: exit_token },
+                process: WatchedFd {
+                    descriptor: pidfd,
+                    token: exit_token,
+                },
                 control: Some((control, control_token)),
                 reply: Some(reply),
                 executing: false,
@@ -154,7 +183,9 @@ impl Keeper {
         }
         let memberships = fs::read_to_string(format!("/proc/{}/cgroup", record.pid)).unwrap_or_default();
         let of_init = memberships.lines().find_map(|line| line.strip_prefix("0::"));
-        of_init.filter(|path| Path::new(path).starts_with(&record.cgroup)).map_or(own, |path| self.host.locate(path))
+        of_init
+            .filter(|path| Path::new(path).starts_with(&record.cgroup))
+            .map_or(own, |path| self.host.locate(path))
     }
 
     /// Handles a message or EOF on an exec child's control socket.
@@ -202,12 +233,23 @@ impl Keeper {
         let Some(reply) = exec.reply else { return };
         if exec.executing {
             exec.reply = None;
-            let response = Response::Exec { exec: exec.id.clone(), pid: exec.pid, streams: exec.streams };
+            let response = Response::Exec {
+                exec: exec.id.clone(),
+                pid: exec.pid,
+                streams: exec.streams,
+            };
             let ends = std::mem::take(&mut exec.client_fds);
             self.send_response(reply, &response, ends);
         } else {
             let detail = "the process exited before its command was executed".to_owned();
-            self.fail_exec(key, Failure::Start(StartFailure { stage: Stage::Protocol, errno: 0, detail }));
+            self.fail_exec(
+                key,
+                Failure::Start(StartFailure {
+                    stage: Stage::Protocol,
+                    errno: 0,
+                    detail,
+                }),
+            );
         }
     }
 
@@ -239,7 +281,11 @@ impl Keeper {
             self.poller.unwatch(control.as_fd(), token);
         }
         if started {
-            self.broadcast(&Event::ExecExited { id: exec.container, exec: exec.id, termination });
+            self.broadcast(&Event::ExecExited {
+                id: exec.container,
+                exec: exec.id,
+                termination,
+            });
         }
     }
 

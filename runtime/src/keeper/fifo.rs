@@ -35,12 +35,20 @@ pub(super) fn create_input(path: &Path) -> io::Result<Fifo> {
 
 /// Opens the keeper's end of an existing output pipe.
 pub(super) fn reopen_output(path: &Path) -> io::Result<OwnedFd> {
-    Ok(open(path, OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC | OFlags::NOFOLLOW, Mode::empty())?)
+    Ok(open(
+        path,
+        OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC | OFlags::NOFOLLOW,
+        Mode::empty(),
+    )?)
 }
 
 /// Opens the keeper's end of an existing stdin pipe.
 pub(super) fn reopen_input(path: &Path) -> io::Result<OwnedFd> {
-    Ok(open(path, OFlags::WRONLY | OFlags::NONBLOCK | OFlags::CLOEXEC | OFlags::NOFOLLOW, Mode::empty())?)
+    Ok(open(
+        path,
+        OFlags::WRONLY | OFlags::NONBLOCK | OFlags::CLOEXEC | OFlags::NOFOLLOW,
+        Mode::empty(),
+    )?)
 }
 
 fn create_fifo(path: &Path) -> io::Result<()> {

@@ -29,5 +29,11 @@ pub(super) fn check(directory: &Path) -> io::Result<()> {
 /// Atomically marks the directory as having this program's version.
 pub(super) fn mark(directory: &Path) -> io::Result<()> {
     let path = directory.join(FILE);
-    write_atomic(&path.with_extension("tmp"), &path, format!("{VERSION}\n").as_bytes(), 0o666, Durability::Unsynced)
+    write_atomic(
+        &path.with_extension("tmp"),
+        &path,
+        format!("{VERSION}\n").as_bytes(),
+        0o666,
+        Durability::Unsynced,
+    )
 }

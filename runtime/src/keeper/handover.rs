@@ -75,7 +75,12 @@ impl Handover {
     /// Writes the file, calls `execute`, and removes the file again if that fails.
     pub(super) fn save_and<T>(&self, directory: &Path, execute: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
         let path = file(directory);
-        let written = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&path);
+        let written = OpenOptions::new()
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(0o600)
+            .open(&path);
         written
             .and_then(|mut file| file.write_all(&serde_json::to_vec(self)?))
             .map_err(|error| io::Error::other(format!("write {}: {error}", path.display())))
@@ -92,11 +97,17 @@ impl Handover {
 
     /// The descriptors that must stay open across execve(2).
     pub(super) fn descriptors(&self) -> impl Iterator<Item = RawFd> {
-        let of_containers =
-            self.containers.values().flat_map(|one| [one.stdin, one.outputs[0], one.outputs[1], one.control]);
+        let of_containers = self
+            .containers
+            .values()
+            .flat_map(|one| [one.stdin, one.outputs[0], one.outputs[1], one.control]);
         let of_children = self.children.iter().map(|child| child.terminal);
         let held = self.containers.values().flat_map(|one| one.held.values().copied());
-        of_containers.chain(of_children).flatten().chain(held).chain([self.lock, self.listener])
+        of_containers
+            .chain(of_children)
+            .flatten()
+            .chain(held)
+            .chain([self.lock, self.listener])
     }
 }
 
@@ -132,7 +143,11 @@ impl Keeper {
     }
 
     fn handover(&self) -> io::Result<Handover> {
-        let live = || self.containers.iter().filter(|(_, container)| container.process.is_some());
+        let live = || {
+            self.containers
+                .iter()
+                .filter(|(_, container)| container.process.is_some())
+        };
         let containers = live()
             .filter(|(_, container)| container.record.start_ticks.is_some())
             .map(|(serial, container)| (container.record.id.clone(), self.container_handover(*serial, container)));
@@ -140,8 +155,15 @@ impl Keeper {
             .map(|(_, container)| (container.record.pid, None))
             .chain(self.prefork.pids().map(|pid| (pid, None)))
             .chain(self.execs.values().map(|exec| (exec.pid, exec.master.as_ref())))
-            .chain(self.inherited_children.iter().map(|(pid, child)| (*pid, child.terminal.as_ref())))
-            .map(|(pid, terminal)| ChildHandover { pid, terminal: terminal.map(AsRawFd::as_raw_fd) });
+            .chain(
+                self.inherited_children
+                    .iter()
+                    .map(|(pid, child)| (*pid, child.terminal.as_ref())),
+            )
+            .map(|(pid, terminal)| ChildHandover {
+                pid,
+                terminal: terminal.map(AsRawFd::as_raw_fd),
+            });
         Ok(Handover {
             lock: self.lock.as_raw_fd(),
             listener: self.listener.as_ref().ok_or(io::ErrorKind::NotConnected)?.as_raw_fd(),
@@ -153,15 +175,23 @@ impl Keeper {
 
     fn container_handover(&self, serial: Serial, container: &Container) -> ContainerHandover {
         let streams = &container.streams;
-        let grace =
-            (container.stops > 0).then(|| self.timers.remaining(TimerKind::Kill(serial, container.stops))).flatten();
+        let grace = (container.stops > 0)
+            .then(|| self.timers.remaining(TimerKind::Kill(serial, container.stops)))
+            .flatten();
         ContainerHandover {
             stdin: streams.stdin.as_ref().map(AsRawFd::as_raw_fd),
             outputs: [&streams.stdout, &streams.stderr].map(|output| Some(output.as_ref()?.descriptor.as_raw_fd())),
             partial_lines: streams.log.as_ref().map(Log::partial_lines).unwrap_or_default(),
-            control: container.control.as_ref().map(|(control, _)| control.as_fd().as_raw_fd()),
+            control: container
+                .control
+                .as_ref()
+                .map(|(control, _)| control.as_fd().as_raw_fd()),
             kill_at: grace.map(|grace| boot_time().saturating_add(grace)),
-            held: streams.held.iter().map(|(name, descriptor)| (name.clone(), descriptor.as_raw_fd())).collect(),
+            held: streams
+                .held
+                .iter()
+                .map(|(name, descriptor)| (name.clone(), descriptor.as_raw_fd()))
+                .collect(),
         }
     }
 
@@ -169,7 +199,11 @@ impl Keeper {
     pub(super) fn resume(&mut self, handover: Handover) {
         let live = self.containers.values().filter(|container| container.process.is_some());
         let containers: HashSet<u32> = live.map(|container| container.record.pid).collect();
-        for child in handover.children.iter().filter(|child| !containers.contains(&child.pid)) {
+        for child in handover
+            .children
+            .iter()
+            .filter(|child| !containers.contains(&child.pid))
+        {
             if let Err(error) = self.inherit_child(child) {
                 eprintln!("watch child process {}: {error}", child.pid);
             }
@@ -194,7 +228,10 @@ impl Keeper {
         } else if container.control.is_some() {
             // The previous program may already have read the child's `Executing` report.
             container.executing = true;
-            container.phase = Phase::Starting { reply: ReplyTo::DISCARD, fresh: false };
+            container.phase = Phase::Starting {
+                reply: ReplyTo::DISCARD,
+                fresh: false,
+            };
         }
         container.streams.stdin = handover.stdin.map(sys::inherit_descriptor).transpose()?;
         for (stream, number) in [Stream::Stdout, Stream::Stderr].into_iter().zip(handover.outputs) {
@@ -203,14 +240,20 @@ impl Keeper {
             }
         }
         for (name, number) in &handover.held {
-            container.streams.held.insert(name.clone(), sys::inherit_descriptor(*number)?);
+            container
+                .streams
+                .held
+                .insert(name.clone(), sys::inherit_descriptor(*number)?);
         }
         if let Some(log) = &mut container.streams.log {
             log.set_partial_lines(handover.partial_lines.clone());
         }
         if let Some(kill_at) = handover.kill_at {
             container.stops += 1;
-            self.timers.add(kill_at.saturating_sub(boot_time()), TimerKind::Kill(serial, container.stops));
+            self.timers.add(
+                kill_at.saturating_sub(boot_time()),
+                TimerKind::Kill(serial, container.stops),
+            );
         }
         Ok(())
     }
@@ -221,23 +264,36 @@ impl Keeper {
         let pid = Pid::from_raw(child.pid.cast_signed()).ok_or(io::ErrorKind::InvalidData)?;
         let descriptor = pidfd_open(pid, PidfdFlags::empty())?;
         let token = self.poller.watch(&descriptor, Source::InheritedChild(child.pid))?;
-        self.inherited_children
-            .insert(child.pid, InheritedChild { process: WatchedFd { descriptor, token }, terminal });
+        self.inherited_children.insert(
+            child.pid,
+            InheritedChild {
+                process: WatchedFd { descriptor, token },
+                terminal,
+            },
+        );
         Ok(())
     }
 
     /// Lets the hook runners finish before the keeper exits, because they are in its cgroup.
     pub(super) fn wait_for_inherited_children(&self) {
-        let limit = Timespec { tv_sec: HOOK_TIMEOUT.as_secs().cast_signed(), tv_nsec: 0 };
+        let limit = Timespec {
+            tv_sec: HOOK_TIMEOUT.as_secs().cast_signed(),
+            tv_nsec: 0,
+        };
         for child in self.inherited_children.values() {
             // One that remains is reported when the cgroup cannot be removed.
-            let _exited = poll(&mut [PollFd::new(&child.process.descriptor, PollFlags::IN)], Some(&limit));
+            let _exited = poll(
+                &mut [PollFd::new(&child.process.descriptor, PollFlags::IN)],
+                Some(&limit),
+            );
         }
     }
 
     /// Reaps an inherited child that has exited.
     pub(super) fn inherited_child_ready(&mut self, pid: u32) {
-        let Some(child) = self.inherited_children.get(&pid) else { return };
+        let Some(child) = self.inherited_children.get(&pid) else {
+            return;
+        };
         if !matches!(sys::try_reap(&child.process.descriptor), Ok(None))
             && let Some(child) = self.inherited_children.remove(&pid)
         {

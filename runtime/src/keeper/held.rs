@@ -27,7 +27,10 @@ impl Keeper {
                 return Err(invalid(format!("use a name of at most {HELD_NAME_BYTES_MAX} bytes")));
             }
             if held.len() >= HELD_DESCRIPTORS_MAX && !held.contains_key(&name) {
-                return Err(Failure::Full { what: format!("held descriptors of {id}"), held: held.len() });
+                return Err(Failure::Full {
+                    what: format!("held descriptors of {id}"),
+                    held: held.len(),
+                });
             }
             held.insert(name, descriptor);
             Ok(())
@@ -40,7 +43,10 @@ impl Keeper {
         let outcome = self.live_container(id).and_then(|container| {
             let held = &container.streams.held;
             let copies: Result<Vec<_>, _> = held.values().map(OwnedFd::try_clone).collect();
-            Ok((held.keys().cloned().collect(), copies.map_err(system_failure("duplicate a held descriptor"))?))
+            Ok((
+                held.keys().cloned().collect(),
+                copies.map_err(system_failure("duplicate a held descriptor"))?,
+            ))
         });
         match outcome {
             Ok((names, copies)) => self.send_response(reply, &Response::Held { names }, copies),
@@ -51,7 +57,9 @@ impl Keeper {
     /// Finds a container that has not exited.
     fn live_container(&mut self, id: &ContainerId) -> Result<&mut Container, Failure> {
         let container = self.serials.get(id).and_then(|serial| self.containers.get_mut(serial));
-        let live = container.map(|container| &mut **container).filter(|container| container.process.is_some());
+        let live = container
+            .map(|container| &mut **container)
+            .filter(|container| container.process.is_some());
         live.ok_or_else(|| Failure::NotFound { id: id.clone() })
     }
 }

@@ -27,7 +27,14 @@ impl Keeper {
         let mut start = || -> io::Result<()> {
             let plan = HookPlan::new(&self.records.read_spec(&record.id)?).map_err(io::Error::other)?;
             match plan.filter(|plan| plan.of(&[stage]).next().is_some()) {
-                Some(plan) => self.spawn_hook_runner(HookRun { plan, stages: vec![stage], pid: record.pid }, &[]),
+                Some(plan) => self.spawn_hook_runner(
+                    HookRun {
+                        plan,
+                        stages: vec![stage],
+                        pid: record.pid,
+                    },
+                    &[],
+                ),
                 None => Ok(()),
             }
         };
@@ -40,9 +47,17 @@ impl Keeper {
 
     fn spawn_hook_runner(&mut self, work: HookRun, descriptors: &[BorrowedFd<'_>]) -> io::Result<()> {
         let child = spawn(&self.single, &SpawnOptions::default())?;
-        let task = ChildTask { work: Work::Hooks(Box::new(work)), stdio: [false; 3] };
+        let task = ChildTask {
+            work: Work::Hooks(Box::new(work)),
+            stdio: [false; 3],
+        };
         let sent = child.control.send(&ToChild::Task(Box::new(task)), descriptors);
-        sent.and_then(|()| self.inherit_child(&ChildHandover { pid: child.pid, terminal: None }))
-            .inspect_err(|_| kill_and_reap(child))
+        sent.and_then(|()| {
+            self.inherit_child(&ChildHandover {
+                pid: child.pid,
+                terminal: None,
+            })
+        })
+        .inspect_err(|_| kill_and_reap(child))
     }
 }

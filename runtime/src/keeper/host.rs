@@ -51,7 +51,12 @@ impl Host {
     /// The keeper's own cgroup.
     pub(super) fn own_cgroup(&self) -> Result<CgroupPlan, Failure> {
         let name = format!("keeper-{}", self.keeper_id);
-        CgroupPlan::new(&self.facts.cgroups, &self.facts.cgroup_parent, &name, &Resources::default())
+        CgroupPlan::new(
+            &self.facts.cgroups,
+            &self.facts.cgroup_parent,
+            &name,
+            &Resources::default(),
+        )
     }
 
     /// The name prefix of the cgroups of pre-forked children, for all keepers that have had this socket.
@@ -66,7 +71,11 @@ impl Host {
         for (directory, _) in &self.locate(parent).directories {
             // A hierarchy without the parent has none.
             let Ok(entries) = fs::read_dir(directory) else { continue };
-            names.extend(entries.flatten().filter_map(|entry| entry.file_name().into_string().ok()));
+            names.extend(
+                entries
+                    .flatten()
+                    .filter_map(|entry| entry.file_name().into_string().ok()),
+            );
         }
         let own = names.iter().filter(|name| name.starts_with(&prefix));
         own.map(|name| self.locate(&format!("{parent}/{name}"))).collect()

@@ -19,7 +19,8 @@ impl Keeper {
 
     /// Schedules a check for when the lease expires, or immediately if it has.
     pub(super) fn schedule_lease_check(&mut self) {
-        self.timers.add(self.lease.saturating_sub(boot_time()), TimerKind::LeaseEnd);
+        self.timers
+            .add(self.lease.saturating_sub(boot_time()), TimerKind::LeaseEnd);
     }
 
     /// Kills all leased containers unless the lease was renewed.
@@ -30,12 +31,19 @@ impl Keeper {
         let runs = |container: &Container| {
             container.record.leased && container.record.started_at.is_some() && container.process.is_some()
         };
-        let expired: Vec<Serial> =
-            self.containers.iter().filter(|(_, container)| runs(container)).map(|(serial, _)| *serial).collect();
+        let expired: Vec<Serial> = self
+            .containers
+            .iter()
+            .filter(|(_, container)| runs(container))
+            .map(|(serial, _)| *serial)
+            .collect();
         for serial in expired {
             self.with_container(serial, |keeper, container| {
                 if let Err(failure) = keeper.kill(container) {
-                    eprintln!("failed to kill {} after its lease expired: {failure}", container.record.id);
+                    eprintln!(
+                        "failed to kill {} after its lease expired: {failure}",
+                        container.record.id
+                    );
                 }
             });
         }

@@ -23,7 +23,10 @@ impl Keeper {
     /// Looks up a container's serial number by ID.
     pub(super) fn find(&self, id: &ContainerId) -> Result<Serial, Failure> {
         self.check_readable(id)?;
-        self.serials.get(id).copied().ok_or_else(|| Failure::NotFound { id: id.clone() })
+        self.serials
+            .get(id)
+            .copied()
+            .ok_or_else(|| Failure::NotFound { id: id.clone() })
     }
 
     /// Starts a created container.
@@ -70,7 +73,9 @@ impl Keeper {
         let serial = self.find(id)?;
         self.with_container(serial, |keeper, container| {
             let running = container.is_running();
-            let Some(process) = &container.process else { return Ok(()) };
+            let Some(process) = &container.process else {
+                return Ok(());
+            };
             if !running {
                 // The init process has not executed the command yet, and only SIGKILL affects it.
                 return keeper.kill(container);
@@ -81,7 +86,9 @@ impl Keeper {
             }
             container.stops += 1;
             if let Some(grace) = grace_ms {
-                keeper.timers.add(Duration::from_millis(grace), TimerKind::Kill(serial, container.stops));
+                keeper
+                    .timers
+                    .add(Duration::from_millis(grace), TimerKind::Kill(serial, container.stops));
             }
             keeper.thaw(container)
         })
@@ -101,7 +108,9 @@ impl Keeper {
 
     /// Kills all of a container's processes.
     pub(super) fn kill(&mut self, container: &mut Container) -> Result<(), Failure> {
-        let Some(process) = &container.process else { return Ok(()) };
+        let Some(process) = &container.process else {
+            return Ok(());
+        };
         let outcome = sys::send_signal(&process.descriptor, Signal::KILL);
         if container.record.host_pids {
             self.kill_members(container);
@@ -154,9 +163,15 @@ impl Keeper {
             }
             _ => return,
         };
-        container.phase = Phase::Failing { reply: Some((reply, failure)), termination };
+        container.phase = Phase::Failing {
+            reply: Some((reply, failure)),
+            termination,
+        };
         if let Err(failure) = self.kill(container) {
-            eprintln!("failed to kill {} after its start failed: {failure}", container.record.id);
+            eprintln!(
+                "failed to kill {} after its start failed: {failure}",
+                container.record.id
+            );
         }
     }
 
@@ -195,7 +210,10 @@ impl Keeper {
             None => {
                 // The process is being reaped, so neither source has the status yet. The pidfd stays readable, so wait
                 // only for the hangup, which epoll always reports and which signals that it was reaped.
-                match self.poller.set_interest(&process.descriptor, process.token, false, false) {
+                match self
+                    .poller
+                    .set_interest(&process.descriptor, process.token, false, false)
+                {
                     Ok(()) => self.timers.add(REAPING_MAX, TimerKind::ExitUnknown(serial)),
                     Err(_) => self.reaped(serial, container, Termination::Unknown),
                 }
@@ -239,12 +257,18 @@ impl Keeper {
         self.start_hooks(&container.record, HookStage::Poststop);
         let (mut termination, mut failed) = (termination, None);
         match std::mem::replace(&mut container.phase, Phase::Exited) {
-            Phase::Failing { reply, termination: None } => {
+            Phase::Failing {
+                reply,
+                termination: None,
+            } => {
                 let reply = reply.map(|(to, failure)| (to, attribute_to_oom(failure, oom_killed)));
                 container.phase = Phase::Discarding { reply };
                 return;
             }
-            Phase::Failing { reply, termination: Some(code) } => {
+            Phase::Failing {
+                reply,
+                termination: Some(code),
+            } => {
                 termination = code;
                 container.record.started_at = None;
                 failed = reply;
@@ -252,7 +276,12 @@ impl Keeper {
             _ => {}
         }
         let started_at = container.record.started_at;
-        let status = ExitStatus { termination, oom_killed, started_at, finished_at: Timestamp::now() };
+        let status = ExitStatus {
+            termination,
+            oom_killed,
+            started_at,
+            finished_at: Timestamp::now(),
+        };
         container.record.exit = Some(status.clone());
         if let Err(error) = self.records.mark_exited(&container.record.id, &status) {
             eprintln!("failed to record the exit of {}: {error}", container.record.id);
@@ -291,7 +320,10 @@ impl Keeper {
                 }
                 keeper.timers.add(REMOVAL_PAUSE, TimerKind::RemoveCgroup(serial));
             } else {
-                eprintln!("{}: {error}: {}; leaving the cgroup in place", container.record.id, error.source);
+                eprintln!(
+                    "{}: {error}: {}; leaving the cgroup in place",
+                    container.record.id, error.source
+                );
                 container.cgroup = CgroupRemoval::Done;
             }
         });
@@ -311,10 +343,15 @@ impl Keeper {
         if !done {
             return;
         }
-        let Some(container) = self.containers.remove(&serial) else { return };
+        let Some(container) = self.containers.remove(&serial) else {
+            return;
+        };
         self.serials.remove(&container.record.id);
         self.records.remove(&container.record.id);
-        if let Phase::Discarding { reply: Some((reply, failure)) } = container.phase {
+        if let Phase::Discarding {
+            reply: Some((reply, failure)),
+        } = container.phase
+        {
             self.send_failure(reply, failure);
         }
         for reply in container.deleting {

@@ -41,7 +41,14 @@ impl Log {
         } else {
             format!(",\"attrs\":{}", serde_json::to_string(&spec.attributes)?)
         };
-        Ok(Self { spec: spec.clone(), attributes, file, size, torn, partial: [Vec::new(), Vec::new()] })
+        Ok(Self {
+            spec: spec.clone(),
+            attributes,
+            file,
+            size,
+            torn,
+            partial: [Vec::new(), Vec::new()],
+        })
     }
 
     /// The bytes after the last newline of stdout and of stderr, which are not written yet.
@@ -90,7 +97,11 @@ impl Log {
         let end = format!("{},\"time\":\"{at}\"}}\n", self.attributes);
         let mut text = Vec::new();
         for (bytes, is_partial) in entries {
-            if self.spec.max_size.is_some_and(|max| max > 0 && self.size + text.len() as u64 >= max) {
+            if self
+                .spec
+                .max_size
+                .is_some_and(|max| max > 0 && self.size + text.len() as u64 >= max)
+            {
                 self.flush(&mut text)?;
                 self.rotate()?;
             }
@@ -139,7 +150,11 @@ impl Log {
         let _unsupported = fsetxattr(&next, LogSpec::START_ATTRIBUTE, &link, XattrFlags::empty())
             .and_then(|()| fsetxattr(&self.file, LogSpec::END_ATTRIBUTE, &link, XattrFlags::empty()));
         (self.file, self.size, self.torn) = (next, 0, false);
-        if self.spec.max_files <= 1 { fs::remove_file(numbered(path, 1)) } else { Ok(()) }
+        if self.spec.max_files <= 1 {
+            fs::remove_file(numbered(path, 1))
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -167,7 +182,12 @@ fn inspect_end(file: &File) -> io::Result<(u64, bool)> {
 }
 
 fn open(path: &Path) -> io::Result<File> {
-    OpenOptions::new().read(true).append(true).create(true).mode(0o640).open(path)
+    OpenOptions::new()
+        .read(true)
+        .append(true)
+        .create(true)
+        .mode(0o640)
+        .open(path)
 }
 
 fn numbered(path: &Path, n: u32) -> PathBuf {
@@ -191,7 +211,12 @@ mod tests {
     use proptest::prelude::*;
 
     fn spec(directory: &Path, max_size: Option<u64>, max_files: u32) -> LogSpec {
-        LogSpec { path: directory.join("log"), max_size, max_files, attributes: BTreeMap::new() }
+        LogSpec {
+            path: directory.join("log"),
+            max_size,
+            max_files,
+            attributes: BTreeMap::new(),
+        }
     }
 
     fn lines(path: &Path) -> Vec<(String, String)> {
@@ -199,7 +224,10 @@ mod tests {
         text.lines()
             .map(|line| {
                 let value: serde_json::Value = serde_json::from_str(line).unwrap();
-                (value["stream"].as_str().unwrap().to_owned(), value["log"].as_str().unwrap().to_owned())
+                (
+                    value["stream"].as_str().unwrap().to_owned(),
+                    value["log"].as_str().unwrap().to_owned(),
+                )
             })
             .collect()
     }
@@ -210,7 +238,8 @@ mod tests {
         let mut log_spec = spec(directory.path(), None, 1);
         log_spec.attributes = BTreeMap::from([("a".to_owned(), "b".to_owned())]);
         let mut log = Log::open(&log_spec).unwrap();
-        log.append(Stream::Stdout, b"say \"hi\"\nand", Timestamp(1_700_000_000_000_000_001)).unwrap();
+        log.append(Stream::Stdout, b"say \"hi\"\nand", Timestamp(1_700_000_000_000_000_001))
+            .unwrap();
         log.append(Stream::Stderr, b"oops\n", Timestamp(0)).unwrap();
         log.finish(Timestamp(0)).unwrap();
         assert_eq!(
@@ -228,7 +257,10 @@ mod tests {
         let line = vec![b'x'; LOG_LINE_BYTES_MAX + 10];
         log.append(Stream::Stdout, &line, Timestamp(0)).unwrap();
         log.append(Stream::Stdout, b"\n", Timestamp(0)).unwrap();
-        let sizes: Vec<usize> = lines(&directory.path().join("log")).iter().map(|(_, text)| text.len()).collect();
+        let sizes: Vec<usize> = lines(&directory.path().join("log"))
+            .iter()
+            .map(|(_, text)| text.len())
+            .collect();
         assert_eq!(sizes, [LOG_LINE_BYTES_MAX, 11]);
     }
 
@@ -237,11 +269,15 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let mut log = Log::open(&spec(directory.path(), Some(100), 3)).unwrap();
         for n in 0..20 {
-            log.append(Stream::Stdout, format!("line {n}\n").as_bytes(), Timestamp(0)).unwrap();
+            log.append(Stream::Stdout, format!("line {n}\n").as_bytes(), Timestamp(0))
+                .unwrap();
         }
         let names = ["log.2", "log.1", "log"];
-        let kept: Vec<String> =
-            names.iter().flat_map(|name| lines(&directory.path().join(name))).map(|(_, text)| text).collect();
+        let kept: Vec<String> = names
+            .iter()
+            .flat_map(|name| lines(&directory.path().join(name)))
+            .map(|(_, text)| text)
+            .collect();
         let last = kept.len();
         let expected: Vec<String> = (20 - last..20).map(|n| format!("line {n}\n")).collect();
         assert_eq!(kept, expected);
@@ -261,7 +297,10 @@ mod tests {
             let path = directory.path().join("log");
             assert_eq!(lines(&path).into_iter().map(|(_, text)| text).collect::<String>(), line);
             let text = fs::read_to_string(path).unwrap();
-            let marks: Vec<bool> = text.lines().map(|entry| entry.contains(r#","partial":true,"#)).collect();
+            let marks: Vec<bool> = text
+                .lines()
+                .map(|entry| entry.contains(r#","partial":true,"#))
+                .collect();
             assert_eq!(marks, [true, true, false]);
         }
     }
@@ -271,7 +310,10 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let log_spec = spec(directory.path(), None, 1);
         fs::write(&log_spec.path, r#"{"log":"to"#).unwrap();
-        Log::open(&log_spec).unwrap().append(Stream::Stdout, b"next\n", Timestamp(0)).unwrap();
+        Log::open(&log_spec)
+            .unwrap()
+            .append(Stream::Stdout, b"next\n", Timestamp(0))
+            .unwrap();
         let text = fs::read_to_string(&log_spec.path).unwrap();
         assert!(text.starts_with("{\"log\":\"to\n{\"log\":\"next\\n\","), "{text}");
     }

@@ -28,9 +28,9 @@ impl OomWatch {
     pub(super) fn new(poller: &mut Poller, host: &Host) -> io::Result<Self> {
         let watch = match host.facts.cgroups {
             Hierarchy::V1(_) => Self::V1(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?),
-            Hierarchy::V2 { .. } => {
-                Self::V2(inotify::init(inotify::CreateFlags::CLOEXEC | inotify::CreateFlags::NONBLOCK)?)
-            }
+            Hierarchy::V2 { .. } => Self::V2(inotify::init(
+                inotify::CreateFlags::CLOEXEC | inotify::CreateFlags::NONBLOCK,
+            )?),
         };
         let (Self::V1(descriptor) | Self::V2(descriptor)) = &watch;
         poller.watch(descriptor, Source::Oom)?;
@@ -39,7 +39,9 @@ impl OomWatch {
 
     /// Watches a cgroup until it is removed.
     pub(super) fn watch(&self, location: &CgroupLocation) -> io::Result<()> {
-        let Some(directory) = location.directory("memory") else { return Ok(()) };
+        let Some(directory) = location.directory("memory") else {
+            return Ok(());
+        };
         match self {
             Self::V1(eventfd) => {
                 let control = File::open(directory.join("memory.oom_control"))?;
@@ -74,7 +76,8 @@ impl Keeper {
     /// The delay grows with the cost of a scan, so that removing all containers takes linear time.
     fn schedule_oom_scan(&mut self) {
         let count = u32::try_from(self.containers.len()).unwrap_or(u32::MAX);
-        self.timers.add(SCAN_DELAY + SCAN_DELAY_PER_CONTAINER * count, TimerKind::OomScan);
+        self.timers
+            .add(SCAN_DELAY + SCAN_DELAY_PER_CONTAINER * count, TimerKind::OomScan);
     }
 
     /// Scans the OOM kill counters of all running containers with a memory limit.

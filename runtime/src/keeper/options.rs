@@ -39,8 +39,16 @@ impl TakeoverOptions {
     /// Fails if an argument is unknown, has no value or is missing.
     pub fn parse(arguments: impl IntoIterator<Item = String>) -> Result<Self, OptionsError> {
         let (ptrace, others): (Vec<_>, Vec<_>) = arguments.into_iter().partition(|argument| argument == "--ptrace");
-        let KeepOptions { socket, state_directory, .. } = KeepOptions::parse(others)?;
-        Ok(Self { socket, state_directory, ptrace: !ptrace.is_empty() })
+        let KeepOptions {
+            socket,
+            state_directory,
+            ..
+        } = KeepOptions::parse(others)?;
+        Ok(Self {
+            socket,
+            state_directory,
+            ptrace: !ptrace.is_empty(),
+        })
     }
 }
 
@@ -69,7 +77,11 @@ impl KeepOptions {
             resume: false,
         };
         while let Some(argument) = arguments.next() {
-            let mut value = || arguments.next().ok_or_else(|| OptionsError(format!("{argument} requires a value")));
+            let mut value = || {
+                arguments
+                    .next()
+                    .ok_or_else(|| OptionsError(format!("{argument} requires a value")))
+            };
             match argument.as_str() {
                 "--socket" => socket = Some(value()?),
                 "--state-dir" => state = Some(value()?),
@@ -77,9 +89,12 @@ impl KeepOptions {
                 "--spares" => {
                     let text = value()?;
                     options.prefork_count =
-                        text.parse().ok().filter(|count| *count <= PREFORKED_MAX).ok_or_else(|| {
-                            OptionsError(format!("--spares {text:?} is not a number from 0 to {PREFORKED_MAX}"))
-                        })?;
+                        text.parse()
+                            .ok()
+                            .filter(|count| *count <= PREFORKED_MAX)
+                            .ok_or_else(|| {
+                                OptionsError(format!("--spares {text:?} is not a number from 0 to {PREFORKED_MAX}"))
+                            })?;
                 }
                 "--detach" => options.detach = true,
                 "--sealed" => options.sealed = true,
@@ -109,7 +124,10 @@ mod tests {
     #[test]
     fn command_line_is_parsed() {
         let options = parse("--socket /run/k.sock --state-dir /run/k --cgroup-parent /x --detach --spares 0").unwrap();
-        assert_eq!((options.cgroup_parent.as_str(), options.detach, options.prefork_count), ("/x", true, 0));
+        assert_eq!(
+            (options.cgroup_parent.as_str(), options.detach, options.prefork_count),
+            ("/x", true, 0)
+        );
         for bad in [
             "",
             "--socket /a",

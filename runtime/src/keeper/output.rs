@@ -23,7 +23,10 @@ impl Keeper {
             if container.streams.is_output_paused() {
                 return;
             }
-            let before = container.record.milli_cpus.map(|milli_cpus| (milli_cpus, thread_cpu_time()));
+            let before = container
+                .record
+                .milli_cpus
+                .map(|milli_cpus| (milli_cpus, thread_cpu_time()));
             keeper.read_output(container, stream, 1);
             if let Some((milli_cpus, before)) = before {
                 let cost = thread_cpu_time().saturating_sub(before);
@@ -49,14 +52,20 @@ impl Keeper {
     /// Watches the container's outputs, unless they are paused.
     pub(super) fn poll_outputs(&self, container: &Container) {
         let is_paused = container.streams.is_output_paused();
-        for output in [&container.streams.stdout, &container.streams.stderr].into_iter().flatten() {
+        for output in [&container.streams.stdout, &container.streams.stderr]
+            .into_iter()
+            .flatten()
+        {
             let outcome = if is_paused {
                 self.poller.suspend(&output.descriptor, output.token)
             } else {
                 self.poller.set_interest(&output.descriptor, output.token, true, false)
             };
             if let Err(error) = outcome {
-                eprintln!("failed to pause or resume the output of {}: {error}", container.record.id);
+                eprintln!(
+                    "failed to pause or resume the output of {}: {error}",
+                    container.record.id
+                );
             }
         }
     }
@@ -158,6 +167,9 @@ mod tests {
     fn idle_time_earns_only_one_burst() {
         let (mut charged_until, now) = (Duration::ZERO, Duration::from_secs(3600));
         assert_eq!(charge(&mut charged_until, now, OUTPUT_BURST / 10, 100), Duration::ZERO);
-        assert_eq!(charge(&mut charged_until, now, Duration::from_millis(1), 100), Duration::from_millis(10));
+        assert_eq!(
+            charge(&mut charged_until, now, Duration::from_millis(1), 100),
+            Duration::from_millis(10)
+        );
     }
 }

@@ -63,7 +63,11 @@ pub(super) struct Ready {
 impl Poller {
     pub(super) fn new() -> io::Result<Self> {
         let epoll = epoll::create(CreateFlags::CLOEXEC)?;
-        Ok(Self { epoll, sources: HashMap::new(), next: 1 })
+        Ok(Self {
+            epoll,
+            sources: HashMap::new(),
+            next: 1,
+        })
     }
 
     /// Watches a descriptor for input. Hangups are always reported.
@@ -89,12 +93,22 @@ impl Poller {
         let mut flags = EventFlags::empty();
         flags.set(EventFlags::IN, read);
         flags.set(EventFlags::OUT, write);
-        Ok(epoll::modify(&self.epoll, descriptor, EventData::new_u64(token.0), flags)?)
+        Ok(epoll::modify(
+            &self.epoll,
+            descriptor,
+            EventData::new_u64(token.0),
+            flags,
+        )?)
     }
 
     /// Stops reporting a descriptor until the next `set_interest`. A hangup cannot be masked, and is reported once.
     pub(super) fn suspend(&self, descriptor: impl AsFd, token: Token) -> io::Result<()> {
-        Ok(epoll::modify(&self.epoll, descriptor, EventData::new_u64(token.0), EventFlags::ONESHOT)?)
+        Ok(epoll::modify(
+            &self.epoll,
+            descriptor,
+            EventData::new_u64(token.0),
+            EventFlags::ONESHOT,
+        )?)
     }
 
     /// Deregisters a descriptor. Call this before closing it, because a duplicate in another process would keep it

@@ -49,7 +49,11 @@ const PREFORK_NAMESPACES: i32 = libc::CLONE_NEWPID | libc::CLONE_NEWIPC | libc::
 
 impl PreforkPool {
     pub(super) fn new(host: &Host, target_size: usize) -> Self {
-        let target_size = if matches!(host.facts.cgroups, Hierarchy::V1(_)) { target_size } else { 0 };
+        let target_size = if matches!(host.facts.cgroups, Hierarchy::V1(_)) {
+            target_size
+        } else {
+            0
+        };
         let prefix = format!("{}{}-", host.prefork_prefix(), host.instance);
         Self {
             target_size,
@@ -94,10 +98,17 @@ impl Keeper {
         let facts = &self.host.facts;
         let plan = CgroupPlan::new(&facts.cgroups, &facts.cgroup_parent, &name, &Resources::default())?;
         // The ancestors already exist, because the keeper's own cgroup is a sibling.
-        let prefork_cgroup = PreforkCgroup { steps: plan.own, location: plan.location };
+        let prefork_cgroup = PreforkCgroup {
+            steps: plan.own,
+            location: plan.location,
+        };
         let child = spawn(
             &self.single,
-            &SpawnOptions { flags: PREFORK_NAMESPACES, prefork_cgroup: Some(&prefork_cgroup), ..Default::default() },
+            &SpawnOptions {
+                flags: PREFORK_NAMESPACES,
+                prefork_cgroup: Some(&prefork_cgroup),
+                ..Default::default()
+            },
         )?;
         let token = self.poller.watch(&child.control, Source::Prefork(key))?;
         self.prefork.children.push(PreforkedChild {
@@ -118,7 +129,11 @@ impl Keeper {
         if plan.namespaces.clone_flags() != PREFORK_NAMESPACES {
             return None;
         }
-        let at = self.prefork.children.iter().position(|preforked| preforked.ready && has_same_parent(preforked))?;
+        let at = self
+            .prefork
+            .children
+            .iter()
+            .position(|preforked| preforked.ready && has_same_parent(preforked))?;
         let preforked = self.prefork.children.remove(at);
         self.poller.unwatch(preforked.child.control.as_fd(), preforked.token);
         if !self.prefork.is_resting {
@@ -130,7 +145,9 @@ impl Keeper {
 
     /// Handles a message or EOF from a pre-forked child.
     pub(super) fn preforked_ready(&mut self, key: u64) {
-        let Some(at) = self.prefork.children.iter().position(|preforked| preforked.key == key) else { return };
+        let Some(at) = self.prefork.children.iter().position(|preforked| preforked.key == key) else {
+            return;
+        };
         let preforked = &mut self.prefork.children[at];
         let (messages, open) = preforked.child.control.read();
         for (message, _) in messages {

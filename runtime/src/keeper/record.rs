@@ -83,7 +83,10 @@ enum Line<S> {
     /// Its command may be executed from now on.
     Started { at: Timestamp },
     /// Its resource limits were changed. The spec in the first line keeps the original ones.
-    Updated { memory_limited: bool, milli_cpus: Option<u32> },
+    Updated {
+        memory_limited: bool,
+        milli_cpus: Option<u32>,
+    },
     /// The container exited.
     Ended { status: ExitStatus },
 }
@@ -96,7 +99,9 @@ pub(super) struct Records {
 
 impl Records {
     pub(super) fn new(directory: &Path) -> Self {
-        Self { directory: directory.to_owned() }
+        Self {
+            directory: directory.to_owned(),
+        }
     }
 
     pub(super) fn directory(&self) -> &Path {
@@ -111,7 +116,13 @@ impl Records {
     /// Creates a container's file atomically: without a complete first line it would be unreadable.
     pub(super) fn begin(&self, record: &Record, spec: &ContainerSpec) -> io::Result<()> {
         let mut file = AtomicFile::create(&self.path(&record.id, TEMPORARY), &self.path(&record.id, STATE), 0o600)?;
-        append_line(&mut file, &Line::Begun { record: Box::new(record.clone()), spec })?;
+        append_line(
+            &mut file,
+            &Line::Begun {
+                record: Box::new(record.clone()),
+                spec,
+            },
+        )?;
         file.commit(Durability::Unsynced)
     }
 
@@ -127,7 +138,10 @@ impl Records {
 
     /// Records the fields that depend on the resource limits.
     pub(super) fn mark_updated(&self, record: &Record) -> io::Result<()> {
-        let line = Line::<()>::Updated { memory_limited: record.memory_limited, milli_cpus: record.milli_cpus };
+        let line = Line::<()>::Updated {
+            memory_limited: record.memory_limited,
+            milli_cpus: record.milli_cpus,
+        };
         append_line(self.reopen(&record.id)?, &line)
     }
 
@@ -141,7 +155,11 @@ impl Records {
         let mut file = OpenOptions::new().read(true).append(true).open(self.path(id, STATE))?;
         let mut bytes = Vec::new();
         file.read_to_end(&mut bytes)?;
-        if let Some(last) = bytes.iter().rposition(|byte| *byte == b'\n').filter(|last| last + 1 < bytes.len()) {
+        if let Some(last) = bytes
+            .iter()
+            .rposition(|byte| *byte == b'\n')
+            .filter(|last| last + 1 < bytes.len())
+        {
             file.set_len(last as u64 + 1)?;
         }
         Ok(file)
@@ -164,7 +182,10 @@ impl Records {
             if path.extension().is_some_and(|kind| kind == STATE) {
                 match fs::read_to_string(&path).and_then(|text| replay(&text)) {
                     Ok(record) => records.push(record),
-                    Err(error) => broken.push(UnreadableRecord { path, reason: error.to_string() }),
+                    Err(error) => broken.push(UnreadableRecord {
+                        path,
+                        reason: error.to_string(),
+                    }),
                 }
             }
         }
@@ -206,7 +227,9 @@ fn append_line<S: Serialize>(mut file: impl Write, line: &Line<S>) -> io::Result
 /// Replays a file's lines into a record.
 fn replay(text: &str) -> io::Result<Record> {
     let mut lines = text.split_inclusive('\n').filter(|line| line.ends_with('\n'));
-    let first = lines.next().ok_or_else(|| io::Error::other("the first line is incomplete"))?;
+    let first = lines
+        .next()
+        .ok_or_else(|| io::Error::other("the first line is incomplete"))?;
     let Line::Begun { mut record, .. } = serde_json::from_str::<Line<IgnoredAny>>(first)? else {
         return Err(io::Error::other("the first line does not begin a container"));
     };
@@ -215,7 +238,10 @@ fn replay(text: &str) -> io::Result<Record> {
             Line::Begun { .. } => return Err(io::Error::other("a container begins twice")),
             Line::Made { start_ticks } => record.start_ticks = Some(start_ticks),
             Line::Started { at } => record.started_at = Some(at),
-            Line::Updated { memory_limited, milli_cpus } => {
+            Line::Updated {
+                memory_limited,
+                milli_cpus,
+            } => {
                 (record.memory_limited, record.milli_cpus) = (memory_limited, milli_cpus);
             }
             Line::Ended { status } => {
@@ -305,7 +331,11 @@ mod tests {
 
     fn spec(id: &str) -> ContainerSpec {
         let rootfs = RootFs::new(Layers::Directory("/r".into()), "/m".into());
-        ContainerSpec::new(ContainerId::new(id).unwrap(), rootfs, ProcessSpec::new(vec!["x".into()]))
+        ContainerSpec::new(
+            ContainerId::new(id).unwrap(),
+            rootfs,
+            ProcessSpec::new(vec!["x".into()]),
+        )
     }
 
     #[test]
@@ -320,7 +350,10 @@ mod tests {
         first.milli_cpus = Some(500);
         records.mark_updated(&first).unwrap();
         fs::write(directory.path().join("torn.state"), b"{\"begun\":{\"record").unwrap();
-        let mut file = OpenOptions::new().append(true).open(directory.path().join("a.state")).unwrap();
+        let mut file = OpenOptions::new()
+            .append(true)
+            .open(directory.path().join("a.state"))
+            .unwrap();
         file.write_all(b"{\"ended\":{\"sta").unwrap();
         (first.start_ticks, first.started_at) = (Some(9), Some(Timestamp(5)));
         let (mut found, broken) = records.read_all().unwrap();
@@ -372,8 +405,11 @@ mod tests {
 
     #[test]
     fn exit_status_is_readable_before_reaping() {
-        let mut child =
-            std::process::Command::new("/bin/sh").args(["-c", "read x; exit 5"]).stdin(Stdio::piped()).spawn().unwrap();
+        let mut child = std::process::Command::new("/bin/sh")
+            .args(["-c", "read x; exit 5"])
+            .stdin(Stdio::piped())
+            .spawn()
+            .unwrap();
         let ticks = start_ticks(child.id()).unwrap();
         assert_eq!(unreaped_exit(child.id(), ticks), None);
         let pid = Pid::from_child(&child);

@@ -25,7 +25,11 @@ impl Keeper {
         self.records.remove_orphans()?;
         let (records, unreadable) = self.records.read_all()?;
         for record in &unreadable {
-            eprintln!("cannot read {}; leaving it unchanged: {}", record.path.display(), record.reason);
+            eprintln!(
+                "cannot read {}; leaving it unchanged: {}",
+                record.path.display(),
+                record.reason
+            );
         }
         self.unreadable = unreadable;
         for record in records {
@@ -117,7 +121,9 @@ impl Keeper {
             let Some(master) = master.filter(|_| wanted) else {
                 return Err(container.wrong_status("reattached to its terminal"));
             };
-            keeper.watch_output(serial, container, Stream::Stdout, master).map_err(system_failure("watch the terminal"))
+            keeper
+                .watch_output(serial, container, Stream::Stdout, master)
+                .map_err(system_failure("watch the terminal"))
         });
         restored.unwrap_or_else(|| Err(Failure::NotFound { id: id.clone() }))
     }

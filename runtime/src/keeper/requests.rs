@@ -35,7 +35,11 @@ impl Keeper {
             // The remaining requests send their own responses, some of them later.
             Request::Hello => {
                 let version = env!("CARGO_PKG_VERSION").to_owned();
-                let welcome = Welcome { pid: std::process::id(), version, format_version: format::VERSION };
+                let welcome = Welcome {
+                    pid: std::process::id(),
+                    version,
+                    format_version: format::VERSION,
+                };
                 self.send_response(reply, &Response::Welcome(welcome), Vec::new());
                 return self.send_all_backup_fds(reply);
             }
@@ -95,14 +99,21 @@ impl Keeper {
                     Phase::Building { .. } | Phase::Discarding { .. } | Phase::Failing { termination: None, .. }
                 )
             })
-            .map(|container| container.record.state(container.frozen_until.is_none() && self.is_paused(container)))
+            .map(|container| {
+                container
+                    .record
+                    .state(container.frozen_until.is_none() && self.is_paused(container))
+            })
             .chain(self.unreadable_running())
             .collect()
     }
 
     fn stats(&self, id: &ContainerId) -> Result<Stats, Failure> {
         let serial = self.find(id)?;
-        let container = self.containers.get(&serial).ok_or_else(|| Failure::NotFound { id: id.clone() })?;
+        let container = self
+            .containers
+            .get(&serial)
+            .ok_or_else(|| Failure::NotFound { id: id.clone() })?;
         if container.process.is_none() {
             return Err(container.wrong_status("queried for stats"));
         }

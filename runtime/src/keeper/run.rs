@@ -103,7 +103,9 @@ impl Keeper {
 
     /// Starts accepting connections.
     pub(super) fn listen(mut self, listener: UnixListener) -> Result<Self, KeepError> {
-        self.poller.watch(&listener, Source::Listener).map_err(KeepError::Poll)?;
+        self.poller
+            .watch(&listener, Source::Listener)
+            .map_err(KeepError::Poll)?;
         self.listener = Some(listener);
         Ok(self)
     }

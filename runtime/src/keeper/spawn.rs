@@ -41,7 +41,11 @@ pub(super) fn spawn(single: &SingleThread, options: &SpawnOptions<'_>) -> io::Re
         Cloned::Child => child_main(single, theirs, options.prefork_cgroup),
         Cloned::Parent { pid, pidfd } => {
             rustix::io::ioctl_fionbio(&ours, true)?;
-            Ok(Child { pid, pidfd, control: ControlSocket::new(ours) })
+            Ok(Child {
+                pid,
+                pidfd,
+                control: ControlSocket::new(ours),
+            })
         }
     }
 }
@@ -72,13 +76,21 @@ impl AsFd for ControlSocket {
 impl ControlSocket {
     /// Wraps a non-blocking socket.
     pub(super) fn new(socket: OwnedFd) -> Self {
-        Self { socket, decoder: Decoder::default() }
+        Self {
+            socket,
+            decoder: Decoder::default(),
+        }
     }
 
     /// Sends a message. This blocks only briefly, because the child is waiting to read it.
     pub(super) fn send(&self, message: &ToChild, descriptors: &[BorrowedFd<'_>]) -> io::Result<()> {
         let body = serde_json::to_vec(message)?;
-        let frame = Frame { kind: Kind::Request, sequence: 0, body, descriptors: Vec::new() };
+        let frame = Frame {
+            kind: Kind::Request,
+            sequence: 0,
+            body,
+            descriptors: Vec::new(),
+        };
         let bytes = frame.encode_with(descriptors.len()).map_err(io::Error::other)?;
         let mut sent = 0;
         while sent < bytes.len() {
@@ -93,7 +105,10 @@ impl ControlSocket {
     }
 
     fn wait_until_writable(&self) -> io::Result<()> {
-        let limit = Timespec { tv_sec: TASK_TIMEOUT.as_secs().cast_signed(), tv_nsec: 0 };
+        let limit = Timespec {
+            tv_sec: TASK_TIMEOUT.as_secs().cast_signed(),
+            tv_nsec: 0,
+        };
         match poll(&mut [PollFd::new(&self.socket, PollFlags::OUT)], Some(&limit))? {
             0 => Err(io::ErrorKind::TimedOut.into()),
             _ => Ok(()),
@@ -108,7 +123,11 @@ impl ControlSocket {
             match receive(&self.socket, &mut buffer) {
                 Ok(received) if received.bytes == 0 => break false,
                 Ok(received) => {
-                    if self.decoder.push(&buffer[..received.bytes], received.descriptors).is_err() {
+                    if self
+                        .decoder
+                        .push(&buffer[..received.bytes], received.descriptors)
+                        .is_err()
+                    {
                         break false;
                     }
                 }

@@ -55,17 +55,35 @@ impl Keeper {
             return Err(Failure::AlreadyExists { id: id.clone() });
         }
         if self.containers.len() >= CONTAINERS_MAX {
-            return Err(Failure::Full { what: "containers".to_owned(), held: self.containers.len() });
+            return Err(Failure::Full {
+                what: "containers".to_owned(),
+                held: self.containers.len(),
+            });
         }
-        let filter = self.seccomp_cache.compile(spec, spec.process.capabilities.bounding, &self.host.facts)?;
+        let filter = self
+            .seccomp_cache
+            .compile(spec, spec.process.capabilities.bounding, &self.host.facts)?;
         let mut plan = StartPlan::new(spec, &self.host.facts, filter)?;
-        if spec.cgroup_parent.as_ref().is_none_or(|parent| *parent == self.host.facts.cgroup_parent) {
+        if spec
+            .cgroup_parent
+            .as_ref()
+            .is_none_or(|parent| *parent == self.host.facts.cgroup_parent)
+        {
             // The keeper's own cgroup and its ancestors already exist.
             plan.cgroup.ancestors.clear();
         }
-        let joined =
-            plan.namespaces.joins.iter().filter_map(|(_, source)| self.pidfd_of(source)).collect::<Result<_, _>>()?;
-        let log = spec.log.as_ref().map(Log::open).transpose().map_err(system_failure("open the log"))?;
+        let joined = plan
+            .namespaces
+            .joins
+            .iter()
+            .filter_map(|(_, source)| self.pidfd_of(source))
+            .collect::<Result<_, _>>()?;
+        let log = spec
+            .log
+            .as_ref()
+            .map(Log::open)
+            .transpose()
+            .map_err(system_failure("open the log"))?;
         let prepared = self.create_stdio_pipes(spec).and_then(|pipes| {
             let (child, entry) = self.child_for(&plan)?;
             let record = self.initial_record(spec, &plan, child.pid);
@@ -88,7 +106,17 @@ impl Keeper {
         container.streams.log = log;
         self.next_serial += 1;
         let serial = self.next_serial;
-        let outcome = self.send_start_task(serial, &mut container, child, StartTask { plan, entry, pipes, joined });
+        let outcome = self.send_start_task(
+            serial,
+            &mut container,
+            child,
+            StartTask {
+                plan,
+                entry,
+                pipes,
+                joined,
+            },
+        );
         self.serials.insert(id.clone(), serial);
         self.containers.insert(serial, container);
         self.building += 1;
@@ -101,14 +129,24 @@ impl Keeper {
 
     /// Returns a pidfd of a running container's init process.
     pub(super) fn pidfd_to_join(&self, id: &ContainerId) -> Result<OwnedFd, Failure> {
-        let container = self.containers.get(&self.find(id)?).ok_or_else(|| Failure::NotFound { id: id.clone() })?;
+        let container = self
+            .containers
+            .get(&self.find(id)?)
+            .ok_or_else(|| Failure::NotFound { id: id.clone() })?;
         let process = container.process.as_ref().filter(|_| container.is_running());
         let process = process.ok_or_else(|| container.wrong_status("joined"))?;
-        process.descriptor.try_clone().map_err(system_failure("duplicate a pidfd"))
+        process
+            .descriptor
+            .try_clone()
+            .map_err(system_failure("duplicate a pidfd"))
     }
 
     fn pidfd_of(&self, source: &JoinSource) -> Option<Result<OwnedFd, Failure>> {
-        if let JoinSource::Container(id) = source { Some(self.pidfd_to_join(id)) } else { None }
+        if let JoinSource::Container(id) = source {
+            Some(self.pidfd_to_join(id))
+        } else {
+            None
+        }
     }
 
     fn create_stdio_pipes(&self, spec: &ContainerSpec) -> Result<Pipes, Failure> {
@@ -122,7 +160,11 @@ impl Keeper {
         } else {
             None
         };
-        Ok(Pipes { stdin, stdout: Some(output("stdout")?), stderr: Some(output("stderr")?) })
+        Ok(Pipes {
+            stdin,
+            stdout: Some(output("stdout")?),
+            stderr: Some(output("stderr")?),
+        })
     }
 
     /// Takes a pre-forked child if a suitable one is available, and otherwise spawns one.
@@ -138,9 +180,16 @@ impl Keeper {
                 detail: "clone3".to_owned(),
             })
         };
-        let pid_namespace = plan.namespaces.clone_in().and_then(|source| self.pidfd_of(source)).transpose()?;
-        let options =
-            SpawnOptions { flags, pid_namespace: pid_namespace.as_ref().map(AsFd::as_fd), ..Default::default() };
+        let pid_namespace = plan
+            .namespaces
+            .clone_in()
+            .and_then(|source| self.pidfd_of(source))
+            .transpose()?;
+        let options = SpawnOptions {
+            flags,
+            pid_namespace: pid_namespace.as_ref().map(AsFd::as_fd),
+            ..Default::default()
+        };
         let location = &plan.cgroup.location;
         if !location.v2 {
             return Ok((spawn(&self.single, &options).map_err(clone_failure)?, CgroupEntry::Move));
@@ -153,7 +202,11 @@ impl Keeper {
             })
         });
         let spawned = cgroup_created.and_then(|()| {
-            let directory = location.directories.first().map(|(path, _)| File::open(path)).transpose();
+            let directory = location
+                .directories
+                .first()
+                .map(|(path, _)| File::open(path))
+                .transpose();
             let directory = directory.map_err(system_failure("open the cgroup"))?;
             let cgroup = directory.as_ref().map(AsFd::as_fd);
             spawn(&self.single, &SpawnOptions { cgroup, ..options }).map_err(clone_failure)
@@ -191,19 +244,45 @@ impl Keeper {
         serial: Serial,
         container: &mut Container,
         child: Child,
-        StartTask { plan, entry, pipes, joined }: StartTask,
+        StartTask {
+            plan,
+            entry,
+            pipes,
+            joined,
+        }: StartTask,
     ) -> io::Result<()> {
         let token = self.poller.watch(&child.pidfd, Source::Exit(serial))?;
-        container.process = Some(WatchedFd { descriptor: child.pidfd, token });
+        container.process = Some(WatchedFd {
+            descriptor: child.pidfd,
+            token,
+        });
         let token = self.poller.watch(&child.control, Source::Control(serial))?;
         let (control, _) = container.control.insert((child.control, token));
-        let hook_runner = plan.hooks.clone().map(|hooks| self.start_creation_hooks(hooks, child.pid)).transpose()?;
-        let blank = if plan.needs_host_mounts() { None } else { self.blank_namespace() };
+        let hook_runner = plan
+            .hooks
+            .clone()
+            .map(|hooks| self.start_creation_hooks(hooks, child.pid))
+            .transpose()?;
+        let blank = if plan.needs_host_mounts() {
+            None
+        } else {
+            self.blank_namespace()
+        };
         let ends = [&pipes.stdin, &pipes.stdout, &pipes.stderr];
-        let task = ChildTask { work: Work::Start { plan: Box::new(plan), entry }, stdio: ends.map(Option::is_some) };
+        let task = ChildTask {
+            work: Work::Start {
+                plan: Box::new(plan),
+                entry,
+            },
+            stdio: ends.map(Option::is_some),
+        };
         let streams = ends.into_iter().flatten().map(|pipe| &pipe.container);
-        let descriptors: Vec<BorrowedFd<'_>> =
-            streams.chain(&joined).chain(&hook_runner).chain(blank).map(AsFd::as_fd).collect();
+        let descriptors: Vec<BorrowedFd<'_>> = streams
+            .chain(&joined)
+            .chain(&hook_runner)
+            .chain(blank)
+            .map(AsFd::as_fd)
+            .collect();
         control.send(&ToChild::Task(Box::new(task)), &descriptors)?;
         container.streams.stdin = pipes.stdin.map(|pipe| pipe.keeper);
         for (pipe, stream) in [(pipes.stdout, Stream::Stdout), (pipes.stderr, Stream::Stderr)] {
@@ -241,12 +320,16 @@ impl Keeper {
 
     /// Handles a readable or closed control socket of a container's child.
     pub(super) fn control_ready(&mut self, serial: Serial) {
-        self.with_container(serial, |keeper, container| keeper.read_child_messages(serial, container));
+        self.with_container(serial, |keeper, container| {
+            keeper.read_child_messages(serial, container)
+        });
     }
 
     /// Processes all pending messages from the child.
     pub(super) fn read_child_messages(&mut self, serial: Serial, container: &mut Container) {
-        let Some((control, _)) = &mut container.control else { return };
+        let Some((control, _)) = &mut container.control else {
+            return;
+        };
         let (messages, open) = control.read();
         for (message, descriptor) in messages {
             match message {
@@ -277,7 +360,9 @@ impl Keeper {
         container: &mut Container,
         master: Option<OwnedFd>,
     ) -> io::Result<()> {
-        let Phase::Building { reply, start } = container.phase else { return Ok(()) };
+        let Phase::Building { reply, start } = container.phase else {
+            return Ok(());
+        };
         if let Some(master) = master {
             rustix::io::ioctl_fionbio(&master, true)?;
             self.watch_output(serial, container, Stream::Stdout, master)?;
@@ -336,7 +421,14 @@ impl Keeper {
             Phase::Building { .. } | Phase::Starting { .. } => {
                 let detail =
                     "the process exited before executing its command (it was killed or ran out of memory)".to_owned();
-                self.fail_start(container, Failure::Start(StartFailure { stage: Stage::Protocol, errno: 0, detail }));
+                self.fail_start(
+                    container,
+                    Failure::Start(StartFailure {
+                        stage: Stage::Protocol,
+                        errno: 0,
+                        detail,
+                    }),
+                );
             }
             _ => {}
         }
@@ -348,6 +440,9 @@ pub(super) fn system_failure(operation: &str) -> impl FnOnce(io::Error) -> Failu
     let operation = operation.to_owned();
     move |error| match error.raw_os_error() {
         Some(errno) => Failure::System { operation, errno },
-        None => Failure::System { operation: format!("{operation}: {error}"), errno: libc::EIO },
+        None => Failure::System {
+            operation: format!("{operation}: {error}"),
+            errno: libc::EIO,
+        },
     }
 }

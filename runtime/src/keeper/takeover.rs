@@ -40,18 +40,28 @@ pub fn take_over(options: &TakeoverOptions) -> Result<bool, KeepError> {
         return Ok(false);
     }
     let directory = &options.state_directory;
-    format::check(directory).map_err(|source| KeepError::StateDirectory { path: directory.clone(), source })?;
+    format::check(directory).map_err(|source| KeepError::StateDirectory {
+        path: directory.clone(),
+        source,
+    })?;
     check_records(&keeper, directory)?;
     let program = Program::new(pid).map_err(KeepError::host("prepare the new program"))?;
     if options.ptrace || !request_handover(&keeper, &program)? {
         version1::take_over(pid, directory, &keeper.terminals(), &program)?;
     }
-    if runs_this_program(pid)? { Ok(true) } else { Err(takeover_error("the keeper still runs its previous program")) }
+    if runs_this_program(pid)? {
+        Ok(true)
+    } else {
+        Err(takeover_error("the keeper still runs its previous program"))
+    }
 }
 
 /// Asks the keeper to execute the program. Returns `false` if it does not know the request.
 fn request_handover(keeper: &Keeper, program: &Program) -> Result<bool, KeepError> {
-    let file = program.file.try_clone().map_err(KeepError::host("duplicate a descriptor"))?;
+    let file = program
+        .file
+        .try_clone()
+        .map_err(KeepError::host("duplicate a descriptor"))?;
     match keeper.hand_over(file, program.arguments.clone()) {
         // A successful execve(2) closes the connection without a response.
         Ok(()) | Err(KeeperError::Disconnected) => Ok(true),
@@ -74,15 +84,23 @@ fn check_records(keeper: &Keeper, directory: &Path) -> Result<(), KeepError> {
     // The keeper sends its terminal descriptors before it responds to `list`, so `Keeper::terminals` is complete after
     // this.
     let listed = keeper.list().map_err(client_error("list the containers"))?;
-    let known = keeper.unreadable_records().map_err(client_error("list the unreadable records"))?;
+    let known = keeper
+        .unreadable_records()
+        .map_err(client_error("list the unreadable records"))?;
     let records = Records::new(directory);
-    let (_, unreadable) = records.read_all().map_err(KeepError::host(format!("read {}", directory.display())))?;
+    let (_, unreadable) = records
+        .read_all()
+        .map_err(KeepError::host(format!("read {}", directory.display())))?;
     let lost = unreadable.iter().find(|record| {
         listed.iter().any(|state| record.id().as_ref() == Some(&state.id))
             && known.iter().all(|known| known.path != record.path)
     });
     lost.map_or(Ok(()), |record| {
-        Err(takeover_error(format!("cannot read {}: {}", record.path.display(), record.reason)))
+        Err(takeover_error(format!(
+            "cannot read {}: {}",
+            record.path.display(),
+            record.reason
+        )))
     })
 }
 
@@ -90,10 +108,16 @@ impl Program {
     /// Returns this program with the options that the running keeper was started with.
     fn new(pid: u32) -> io::Result<Self> {
         let command_line = fs::read_to_string(format!("/proc/{pid}/cmdline"))?;
-        let options = command_line.split_terminator('\0').skip(1).filter(|argument| *argument != RESUME);
+        let options = command_line
+            .split_terminator('\0')
+            .skip(1)
+            .filter(|argument| *argument != RESUME);
         let mut arguments = vec![std::env::current_exe()?.to_string_lossy().into_owned()];
         arguments.extend(options.chain([RESUME]).map(str::to_owned));
-        Ok(Self { file: read_only_program()?, arguments })
+        Ok(Self {
+            file: read_only_program()?,
+            arguments,
+        })
     }
 }
 

@@ -16,7 +16,10 @@ impl Keeper {
 
     /// Fails if the container's record is unreadable.
     pub(super) fn check_readable(&self, id: &ContainerId) -> Result<(), Failure> {
-        match self.unreadable_records().find(|record| record.id().as_ref() == Some(id)) {
+        match self
+            .unreadable_records()
+            .find(|record| record.id().as_ref() == Some(id))
+        {
             None => Ok(()),
             Some(record) => Err(Failure::Invalid {
                 field: "container record".to_owned(),
@@ -36,10 +39,24 @@ impl Keeper {
             let id = record.id()?;
             let location = self.host.locate(&format!("{}/{id}", self.host.facts.cgroup_parent));
             let pid = cgroup::member_pids(&location).into_iter().min()?;
-            let modified = record.path.metadata().ok()?.modified().ok()?.duration_since(UNIX_EPOCH).ok()?;
+            let modified = record
+                .path
+                .metadata()
+                .ok()?
+                .modified()
+                .ok()?
+                .duration_since(UNIX_EPOCH)
+                .ok()?;
             let at = Timestamp(i64::try_from(modified.as_nanos()).ok()?);
             let status = ContainerStatus::Running { started_at: at };
-            Some(ContainerState { id, pid: Some(pid), status, created_at: at, terminal: false, paused: false })
+            Some(ContainerState {
+                id,
+                pid: Some(pid),
+                status,
+                created_at: at,
+                terminal: false,
+                paused: false,
+            })
         })
     }
 }

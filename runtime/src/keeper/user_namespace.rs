@@ -18,7 +18,10 @@ use crate::spec::UserNamespace;
 impl Keeper {
     pub(super) fn network_namespace_in(&self, user: &UserNamespace) -> Result<OwnedFd, Failure> {
         UserPlan::of(user)?;
-        let operation = format!("create a network namespace in the user namespace {}", user.path.display());
+        let operation = format!(
+            "create a network namespace in the user namespace {}",
+            user.path.display()
+        );
         create_network_namespace(&self.single, user).map_err(system_failure(&operation))
     }
 
@@ -41,6 +44,7 @@ impl Keeper {
         if !matches!(container.phase, Phase::Building { .. }) || !container.deleting.is_empty() {
             return self.kill(container).map_err(io::Error::other);
         }
-        self.records.begin(&container.record, &self.records.read_spec(&container.record.id)?)
+        self.records
+            .begin(&container.record, &self.records.read_spec(&container.record.id)?)
     }
 }

@@ -246,7 +246,10 @@ pub(super) struct Exec {
 }
 
 #[derive(Debug, Args)]
-#[command(allow_negative_numbers = true, after_help = "A SIZE is in bytes, or has a suffix: 512m. -1 means unlimited.")]
+#[command(
+    allow_negative_numbers = true,
+    after_help = "A SIZE is in bytes, or has a suffix: 512m. -1 means unlimited."
+)]
 pub(super) struct Update {
     /// Read linux.resources from this JSON file, or from standard input with -; other options override it
     #[arg(short, long, value_name = "FILE")]
@@ -315,7 +318,9 @@ fn size(text: &str) -> Result<i64, &'static str> {
         return Ok(-1);
     }
     let bytes = shoal_syntax::size::parse(text).ok();
-    bytes.and_then(|bytes| i64::try_from(bytes).ok()).ok_or("use a size such as 512m, or -1 for no limit")
+    bytes
+        .and_then(|bytes| i64::try_from(bytes).ok())
+        .ok_or("use a size such as 512m, or -1 for no limit")
 }
 
 #[cfg(test)]
@@ -332,23 +337,48 @@ mod tests {
     #[test]
     fn options_after_the_id_belong_to_the_command() {
         let line = "shoal-runtime --rootless=false exec -e A=1 -e B=2 web -t ls -d";
-        let Some(Command::Exec(exec)) = Arguments::parse_from(line.split(' ')).command else { panic!() };
-        assert_eq!((exec.env.len(), exec.tty, exec.words.join(" ")), (2, false, "web -t ls -d".to_owned()));
+        let Some(Command::Exec(exec)) = Arguments::parse_from(line.split(' ')).command else {
+            panic!()
+        };
+        assert_eq!(
+            (exec.env.len(), exec.tty, exec.words.join(" ")),
+            (2, false, "web -t ls -d".to_owned())
+        );
     }
 
     #[test]
     fn users_are_parsed_strictly() {
-        assert_eq!((user("1"), user("0:4294967294")), (Ok((1, None)), Ok((0, Some(u32::MAX - 1)))));
-        for bad in ["", "1:", ":1", "root", "-1", "+1", "4294967295", "4294967296", "1:2:3", "1\0", " 1"] {
+        assert_eq!(
+            (user("1"), user("0:4294967294")),
+            (Ok((1, None)), Ok((0, Some(u32::MAX - 1))))
+        );
+        for bad in [
+            "",
+            "1:",
+            ":1",
+            "root",
+            "-1",
+            "+1",
+            "4294967295",
+            "4294967296",
+            "1:2:3",
+            "1\0",
+            " 1",
+        ] {
             assert!(user(bad).is_err(), "{bad:?}");
         }
     }
 
     #[test]
     fn sizes_are_binary() {
-        for (text, bytes) in
-            [("7", 7), ("2k", 2048), ("1.5G", 3 << 29), ("3MiB", 3 << 20), ("1tb", 1 << 40), ("-1", -1)]
-        {
+        for (text, bytes) in [
+            ("7", 7),
+            ("2k", 2048),
+            ("1.5G", 3 << 29),
+            ("3MiB", 3 << 20),
+            ("1tb", 1 << 40),
+            ("-1", -1),
+        ] {
             assert_eq!(size(text), Ok(bytes));
         }
         for bad in ["", "m", "-2", "1x", "nan", "inf", "9999999p"] {

@@ -13,10 +13,17 @@ use crate::plan;
 /// Reads a file, or standard input if `path` is `-`.
 pub(super) fn read(path: &Path) -> Result<Vec<u8>> {
     let read = || -> io::Result<Vec<u8>> {
-        let source: Box<dyn Read> = if path == "-" { Box::new(io::stdin()) } else { Box::new(File::open(path)?) };
+        let source: Box<dyn Read> = if path == "-" {
+            Box::new(io::stdin())
+        } else {
+            Box::new(File::open(path)?)
+        };
         let mut bytes = Vec::with_capacity(32 << 10);
         if source.take(CONFIG_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > CONFIG_BYTES_MAX {
-            return Err(io::Error::other(format!("it is larger than {} MiB", CONFIG_BYTES_MAX >> 20)));
+            return Err(io::Error::other(format!(
+                "it is larger than {} MiB",
+                CONFIG_BYTES_MAX >> 20
+            )));
         }
         Ok(bytes)
     };
@@ -28,8 +35,15 @@ pub(super) fn parse<T: DeserializeOwned>(path: &Path, json: &[u8], warnings: &mu
     plan::oci::parse(json, warnings).map_err(|error| {
         // Tracking the field costs time, so it is done only for an error.
         let tracked = serde_path_to_error::deserialize::<_, T>(&mut serde_json::Deserializer::from_slice(json));
-        let field = tracked.err().filter(|_| error.is_data()).map(|error| format!("{}: ", error.path()));
-        Error::refused(format!("invalid {}: {}{error}", path.display(), field.unwrap_or_default()))
+        let field = tracked
+            .err()
+            .filter(|_| error.is_data())
+            .map(|error| format!("{}: ", error.path()));
+        Error::refused(format!(
+            "invalid {}: {}{error}",
+            path.display(),
+            field.unwrap_or_default()
+        ))
     })
 }
 
@@ -37,9 +51,10 @@ pub(super) fn parse<T: DeserializeOwned>(path: &Path, json: &[u8], warnings: &mu
 pub(super) fn write_default(bundle: &Path) -> Result<()> {
     let path = bundle.join("config.json");
     match File::create_new(&path).and_then(|mut file| file.write_all(include_bytes!("default_config.json"))) {
-        Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-            Err(Error::refused(format!("File {} exists. Remove it first", path.display())))
-        }
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => Err(Error::refused(format!(
+            "File {} exists. Remove it first",
+            path.display()
+        ))),
         written => written.context(format_args!("write {}", path.display())),
     }
 }

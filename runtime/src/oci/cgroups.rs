@@ -31,8 +31,9 @@ impl NewCgroup {
     pub(super) fn plan(global: &Global, id: &ContainerId, spec: &Spec) -> Result<Self> {
         let host = Hierarchy::of_host().context("detect the cgroup hierarchy")?;
         let linux = spec.linux().as_ref();
-        let requested =
-            linux.and_then(|linux| linux.cgroups_path().as_deref()?.to_str()).filter(|path| !path.is_empty());
+        let requested = linux
+            .and_then(|linux| linux.cgroups_path().as_deref()?.to_str())
+            .filter(|path| !path.is_empty());
         let scope = if global.systemd_cgroup {
             Some(Scope::parse(requested.unwrap_or(&format!(":shoal:{id}")))?)
         } else {
@@ -51,10 +52,19 @@ impl NewCgroup {
         let mut properties = Vec::new();
         if scope.is_some() {
             properties = cgroup::limit_properties(&settings, location.v2);
-            properties.extend(if location.v2 { Vec::new() } else { cgroup::device_properties(&devices)? });
+            properties.extend(if location.v2 {
+                Vec::new()
+            } else {
+                cgroup::device_properties(&devices)?
+            });
         }
         settings.extend(devices.settings(location)?);
-        Ok(Self { directories, settings, scope, properties })
+        Ok(Self {
+            directories,
+            settings,
+            scope,
+            properties,
+        })
     }
 
     pub(super) fn location(&self) -> &CgroupLocation {
@@ -69,7 +79,10 @@ impl NewCgroup {
             (false, _) => "is not empty",
             (true, true) => "is frozen",
         };
-        Err(Error::refused(format!("container's cgroup {} {problem}; choose another linux.cgroupsPath", location.path)))
+        Err(Error::refused(format!(
+            "container's cgroup {} {problem}; choose another linux.cgroupsPath",
+            location.path
+        )))
     }
 
     /// Creates the cgroup unless systemd does, and returns how the init process gets into it.
@@ -79,9 +92,9 @@ impl NewCgroup {
         }
         self.apply()?;
         match self.location().directories.first() {
-            Some((directory, _)) if self.location().v2 => {
-                Ok(Placement::CloneInto(File::open(directory).context(directory.display())?.into()))
-            }
+            Some((directory, _)) if self.location().v2 => Ok(Placement::CloneInto(
+                File::open(directory).context(directory.display())?.into(),
+            )),
             _ => Ok(Placement::Enter),
         }
     }
@@ -104,9 +117,14 @@ impl NewCgroup {
 
 /// Adds the configuration's field to the error of one of `settings`.
 pub(super) fn in_field(settings: &[Setting], error: CgroupError) -> Error {
-    let failed = settings.iter().find(|setting| error.what.starts_with(&setting.step.to_string()));
+    let failed = settings
+        .iter()
+        .find(|setting| error.what.starts_with(&setting.step.to_string()));
     match failed {
-        Some(Setting { field, step }) => Error::System { what: format!("apply {field}: {step}"), source: error.source },
+        Some(Setting { field, step }) => Error::System {
+            what: format!("apply {field}: {step}"),
+            source: error.source,
+        },
         None => error.into(),
     }
 }
@@ -115,7 +133,10 @@ pub(super) fn in_field(settings: &[Setting], error: CgroupError) -> Error {
 pub(super) fn remove(record: &Record, is_vacated: bool) -> Result<()> {
     let (location, deadline) = (&record.cgroup, Instant::now() + CGROUP_REMOVAL_MAX);
     // Without its cgroup the scope is gone, and a unit of that name is someone else's.
-    let scope = record.scope.as_ref().filter(|_| location.directory("name=systemd").is_some_and(Path::exists));
+    let scope = record
+        .scope
+        .as_ref()
+        .filter(|_| location.directory("name=systemd").is_some_and(Path::exists));
     while let Err(error) = cgroup::remove(location) {
         if error.source.kind() != ErrorKind::ResourceBusy || Instant::now() > deadline {
             return Err(error.into());
@@ -136,7 +157,11 @@ pub(super) fn remove(record: &Record, is_vacated: bool) -> Result<()> {
 fn absolute_path(path: &str) -> std::result::Result<String, Failure> {
     let names: Vec<&str> = path.split('/').filter(|name| !matches!(*name, "" | ".")).collect();
     if names.is_empty() || !stays_below(path) {
-        return Err(Failure::invalid("linux.cgroupsPath", path, "name a cgroup below the root, without .."));
+        return Err(Failure::invalid(
+            "linux.cgroupsPath",
+            path,
+            "name a cgroup below the root, without ..",
+        ));
     }
     Ok(format!("/{}", names.join("/")))
 }

@@ -51,7 +51,10 @@ impl Container {
         // Unless `create` holds the lock, it has just finished or was killed.
         let is_creating = directory.is_locked();
         let record = if is_creating { record } else { directory.read_record()? };
-        Ok(Self { is_creating, ..Self::new(id, directory, record)? })
+        Ok(Self {
+            is_creating,
+            ..Self::new(id, directory, record)?
+        })
     }
 
     /// Opens a container once no other command is changing it. It stays locked until it is dropped.
@@ -63,8 +66,18 @@ impl Container {
     }
 
     pub(super) fn new(id: ContainerId, directory: StateDirectory, record: Record) -> Result<Self> {
-        let init = record.init.as_ref().map_or(Ok(None), |init| init.open()).context("find the init process")?;
-        Ok(Self { id, directory, record, init, is_creating: false })
+        let init = record
+            .init
+            .as_ref()
+            .map_or(Ok(None), |init| init.open())
+            .context("find the init process")?;
+        Ok(Self {
+            id,
+            directory,
+            record,
+            init,
+            is_creating: false,
+        })
     }
 
     pub(super) fn status(&self) -> Status {
@@ -79,12 +92,20 @@ impl Container {
 
     /// Returns the host PID of the init process, or 0 if it has exited.
     pub(super) fn pid(&self) -> u32 {
-        self.record.init.as_ref().filter(|_| self.init.is_some()).map_or(0, |init| init.pid)
+        self.record
+            .init
+            .as_ref()
+            .filter(|_| self.init.is_some())
+            .map_or(0, |init| init.pid)
     }
 
     /// Returns the configuration as it was when the container was created.
     pub(super) fn config(&self) -> Result<Spec> {
-        bundle::parse(&self.directory.config(), &bundle::read(&self.directory.config())?, &mut Vec::new())
+        bundle::parse(
+            &self.directory.config(),
+            &bundle::read(&self.directory.config())?,
+            &mut Vec::new(),
+        )
     }
 
     /// Sends a signal to the init process.
@@ -120,7 +141,9 @@ impl Container {
         if let Some(init) = &self.init
             && !wait_for_exit(init, KILL_TIMEOUT).context("wait for the init process")?
         {
-            return Err(Error::refused("container init still running: it is blocked in the kernel; try again later"));
+            return Err(Error::refused(
+                "container init still running: it is blocked in the kernel; try again later",
+            ));
         }
         cgroups::remove(&self.record, self.has_no_process_without_init())?;
         let hooks = self.late_hooks();
@@ -146,7 +169,10 @@ impl Container {
 /// Runs hooks whose failure, according to the specification, is only a warning.
 fn report_hooks(global: &Global, hooks: Result<Option<HookPlan>>, stage: HookStage, pid: u32) {
     match hooks {
-        Ok(hooks) => hooks.iter().flat_map(|plan| run_hooks(plan, stage, pid)).for_each(|failure| global.warn(failure)),
+        Ok(hooks) => hooks
+            .iter()
+            .flat_map(|plan| run_hooks(plan, stage, pid))
+            .for_each(|failure| global.warn(failure)),
         Err(error) => global.warn(error),
     }
 }

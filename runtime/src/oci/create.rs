@@ -29,7 +29,9 @@ enum Mode {
 }
 
 pub(super) fn create(single: &SingleThread, global: &Global, options: &Create) -> Result<()> {
-    Request::load(global, options, Mode::WaitForStart)?.perform(single).map(drop)
+    Request::load(global, options, Mode::WaitForStart)?
+        .perform(single)
+        .map(drop)
 }
 
 /// Returns the container's exit code, or 0 if it is detached.
@@ -87,15 +89,34 @@ impl<'a> Request<'a> {
         let (id, no_pivot, no_new_keyring) = (&options.target.id, options.no_pivot, options.no_new_keyring);
         let cgroup = NewCgroup::plan(global, id, &spec)?;
         let location = cgroup.location().clone();
-        let existing = CgroupPlan { ancestors: Vec::new(), own: Vec::new(), limits: Vec::new(), location };
+        let existing = CgroupPlan {
+            ancestors: Vec::new(),
+            own: Vec::new(),
+            limits: Vec::new(),
+            location,
+        };
         let capabilities = own_capabilities();
-        let planning =
-            Options { id: id.as_str(), bundle: &bundle, no_pivot, no_new_keyring, preserved_descriptors, capabilities };
+        let planning = Options {
+            id: id.as_str(),
+            bundle: &bundle,
+            no_pivot,
+            no_new_keyring,
+            preserved_descriptors,
+            capabilities,
+        };
         let plan = start_plan(&spec, &planning, existing, &mut warnings)?;
-        options.handoff.check_terminal(plan.process.terminal, mode != Mode::Foreground)?;
+        options
+            .handoff
+            .check_terminal(plan.process.terminal, mode != Mode::Foreground)?;
         warnings.iter().for_each(|warning| global.warn_in_log(warning));
-        let mut namespaces = spec.linux().iter().flat_map(|linux| linux.namespaces().iter().flatten());
-        let late_hooks = spec.hooks().iter().flat_map(|hooks| [hooks.poststart(), hooks.poststop()]);
+        let mut namespaces = spec
+            .linux()
+            .iter()
+            .flat_map(|linux| linux.namespaces().iter().flatten());
+        let late_hooks = spec
+            .hooks()
+            .iter()
+            .flat_map(|hooks| [hooks.poststart(), hooks.poststop()]);
         let record = Record {
             oci_version: spec.version().clone(),
             bundle,
@@ -110,12 +131,28 @@ impl<'a> Request<'a> {
             has_late_hooks: late_hooks.flatten().any(|hooks| !hooks.is_empty()),
             init: None,
         };
-        Ok(Self { global, options, mode, config, record, cgroup, plan })
+        Ok(Self {
+            global,
+            options,
+            mode,
+            config,
+            record,
+            cgroup,
+            plan,
+        })
     }
 
     /// Creates the container and, unless it must wait, starts it. The container is returned unlocked.
     fn perform(self, single: &SingleThread) -> Result<(Container, Launched, Option<Foreground>)> {
-        let Self { global, options, mode, config, record, cgroup, plan } = self;
+        let Self {
+            global,
+            options,
+            mode,
+            config,
+            record,
+            cgroup,
+            plan,
+        } = self;
         let directory = StateDirectory::create(&global.root, &options.target.id)?;
         let recorded = cgroup.check_unused().and_then(|()| {
             fs::write(directory.config(), config).context("copy config.json to the state directory")?;
@@ -124,14 +161,20 @@ impl<'a> Request<'a> {
         recorded.inspect_err(|_| drop(directory.remove()))?;
         let mut container = Container::new(options.target.id.clone(), directory, record)?;
         let spawn = || -> Result<Launched> {
-            let gate = (mode == Mode::WaitForStart).then(|| container.directory.listen_for_start()).transpose()?;
+            let gate = (mode == Mode::WaitForStart)
+                .then(|| container.directory.listen_for_start())
+                .transpose()?;
             Ok(launch(single, plan, cgroup.create()?, gate)?)
         };
         let mut process = spawn().inspect_err(|_| clean_up(global, &container))?;
         let prepared = prepare(&mut container, &cgroup, &mut process, options);
         match prepared.and_then(|master| release(&container, &mut process, master, mode)) {
             Ok(foreground) => {
-                global.debug(format_args!("created process {} in the cgroup {}", process.pid, cgroup.location().path));
+                global.debug(format_args!(
+                    "created process {} in the cgroup {}",
+                    process.pid,
+                    cgroup.location().path
+                ));
                 Ok((container, process, foreground))
             }
             Err(error) => {
@@ -167,8 +210,14 @@ fn release(
     master: Option<OwnedFd>,
     mode: Mode,
 ) -> Result<Option<Foreground>> {
-    let foreground = (mode == Mode::Foreground).then(|| Foreground::new(master)).transpose()?;
-    if mode == Mode::WaitForStart { process.detach() } else { process.start() }?;
+    let foreground = (mode == Mode::Foreground)
+        .then(|| Foreground::new(master))
+        .transpose()?;
+    if mode == Mode::WaitForStart {
+        process.detach()
+    } else {
+        process.start()
+    }?;
     container.directory.unlock();
     Ok(foreground)
 }
@@ -176,7 +225,11 @@ fn release(
 /// Returns how many sockets systemd has passed to this process; see sd_listen_fds(3).
 fn activated_sockets() -> u16 {
     let is_ours = std::env::var("LISTEN_PID").is_ok_and(|pid| pid == std::process::id().to_string());
-    std::env::var("LISTEN_FDS").ok().filter(|_| is_ours).and_then(|count| count.parse().ok()).unwrap_or(0)
+    std::env::var("LISTEN_FDS")
+        .ok()
+        .filter(|_| is_ours)
+        .and_then(|count| count.parse().ok())
+        .unwrap_or(0)
 }
 
 pub(super) const NO_PROCESS: &str = "config.json has no process to start";

@@ -22,11 +22,16 @@ pub fn main() -> ExitCode {
         Arguments { version: true, .. } => {
             let version = env!("CARGO_PKG_VERSION");
             // dockerd looks for a line that has the word "version".
-            let printed =
-                print(format_args!("shoal-runtime {version}\nspec: {SPEC_VERSION}\nshoal-runtime version {version}"));
+            let printed = print(format_args!(
+                "shoal-runtime {version}\nspec: {SPEC_VERSION}\nshoal-runtime version {version}"
+            ));
             return ExitCode::from(u8::from(printed.is_err()));
         }
-        Arguments { global, command: Some(command), .. } => (global, command),
+        Arguments {
+            global,
+            command: Some(command),
+            ..
+        } => (global, command),
         Arguments { command: None, .. } => {
             return usage(&Arguments::command().error(ErrorKind::MissingSubcommand, "a command is required"));
         }
@@ -70,7 +75,11 @@ fn execute(global: &Global, command: Command) -> Result<u8> {
         Command::List { format, quiet } => listing::list(global, format, quiet),
         Command::Ps { format, words } => listing::processes(global, format, &words),
         Command::Update(options) => update::update(global, &options),
-        Command::Events { interval, stats, target } => events::events(&open(target.id)?, interval, stats),
+        Command::Events {
+            interval,
+            stats,
+            target,
+        } => events::events(&open(target.id)?, interval, stats),
         Command::Spec { rootless: true, .. } => Err(Error::refused(NEEDS_ROOT)),
         Command::Spec { bundle, .. } => bundle::write_default(&bundle),
         Command::Features => print(format_args!("{:#}", features::features())),

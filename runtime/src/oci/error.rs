@@ -36,7 +36,10 @@ impl Error {
 
 impl From<CgroupError> for Error {
     fn from(error: CgroupError) -> Self {
-        Self::System { what: error.what, source: error.source }
+        Self::System {
+            what: error.what,
+            source: error.source,
+        }
     }
 }
 
@@ -47,12 +50,16 @@ pub(super) trait Context<T> {
 
 impl<T, E: Into<io::Error>> Context<T> for std::result::Result<T, E> {
     fn context(self, what: impl std::fmt::Display) -> Result<T> {
-        self.map_err(|error| Error::System { what: what.to_string(), source: error.into() })
+        self.map_err(|error| Error::System {
+            what: what.to_string(),
+            source: error.into(),
+        })
     }
 }
 
 /// Words an errno as Go does: in lowercase and without its number.
 fn describe(error: &io::Error) -> String {
     let text = error.to_string();
-    text.split_once(" (os error").map_or(text.clone(), |(bare, _)| bare.to_lowercase())
+    text.split_once(" (os error")
+        .map_or(text.clone(), |(bare, _)| bare.to_lowercase())
 }

@@ -17,7 +17,10 @@ pub(super) fn events(container: &Container, interval: Duration, once: bool) -> R
     if interval.is_zero() {
         return Err(Error::refused("duration interval must be greater than 0"));
     }
-    let init = container.init.as_ref().ok_or(Error::refused(format!("container with id {id} is not running")))?;
+    let init = container
+        .init
+        .as_ref()
+        .ok_or(Error::refused(format!("container with id {id} is not running")))?;
     let print_usage = || print(json!({"type": "stats", "id": id, "data": usage(&cgroup::stats(location))}));
     if once {
         return print_usage();
@@ -41,7 +44,9 @@ pub(super) fn events(container: &Container, interval: Duration, once: bool) -> R
 /// A figure that the kernel does not report is 0. Block I/O is the sum over all devices.
 fn usage(stats: &Stats) -> Value {
     let or_zero = |figure: Option<u64>| figure.unwrap_or(0);
-    let cache = ["cache", "file"].into_iter().find_map(|name| stats.memory_counters.get(name).copied());
+    let cache = ["cache", "file"]
+        .into_iter()
+        .find_map(|name| stats.memory_counters.get(name).copied());
     json!({
         "cpu": {
             "usage": {

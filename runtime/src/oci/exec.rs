@@ -24,9 +24,14 @@ pub(super) fn exec(single: &SingleThread, global: &Global, options: &Exec) -> Re
     let (id, command) = split_id(&options.words)?;
     let mut container = Container::open(&global.root, id)?;
     let (pid, status) = (container.pid(), container.status());
-    let init = container.init.take().ok_or(Error::refused(format!("cannot exec in a {status} container")))?;
+    let init = container
+        .init
+        .take()
+        .ok_or(Error::refused(format!("cannot exec in a {status} container")))?;
     if status == Status::Paused && !options.ignore_paused {
-        return Err(Error::refused("cannot exec in a paused container (use --ignore-paused to override)"));
+        return Err(Error::refused(
+            "cannot exec in a paused container (use --ignore-paused to override)",
+        ));
     }
     let (spec, mut warnings) = (container.config()?, Vec::new());
     let mut process: Process = match (&options.process, command) {
@@ -37,7 +42,9 @@ pub(super) fn exec(single: &SingleThread, global: &Global, options: &Exec) -> Re
     };
     process.set_terminal(Some(options.tty || process.terminal() == Some(true)));
     process.set_no_new_privileges(options.no_new_privs.or(process.no_new_privileges()));
-    options.handoff.check_terminal(process.terminal() == Some(true), options.detach)?;
+    options
+        .handoff
+        .check_terminal(process.terminal() == Some(true), options.detach)?;
     let planning = Options {
         id: container.id.as_str(),
         bundle: &container.record.bundle,
@@ -69,9 +76,18 @@ pub(super) fn exec(single: &SingleThread, global: &Global, options: &Exec) -> Re
 
 /// Splits the operands of `exec` or `ps` into the container's ID and the words after it.
 pub(super) fn split_id(words: &[String]) -> Result<(ContainerId, &[String])> {
-    let (id, rest) = words.split_first().ok_or(Error::refused("a container ID is required"))?;
+    let (id, rest) = words
+        .split_first()
+        .ok_or(Error::refused("a container ID is required"))?;
     let id = ContainerId::new(id).map_err(|error| Error::refused(error.to_string()))?;
-    Ok((id, if rest.first().is_some_and(|word| word == "--") { &rest[1..] } else { rest }))
+    Ok((
+        id,
+        if rest.first().is_some_and(|word| word == "--") {
+            &rest[1..]
+        } else {
+            rest
+        },
+    ))
 }
 
 /// Returns the container's process with the changes from the command line.
@@ -91,15 +107,21 @@ fn from_command_line(spec: &Spec, options: &Exec, command: &[String]) -> Result<
     }
     append(&mut process["env"], json!(options.env));
     append(&mut process["user"]["additionalGids"], json!(options.additional_gids));
-    for set in ["bounding", "effective", "permitted"].into_iter().filter(|_| !options.cap.is_empty()) {
+    for set in ["bounding", "effective", "permitted"]
+        .into_iter()
+        .filter(|_| !options.cap.is_empty())
+    {
         append(&mut process["capabilities"][set], json!(options.cap));
     }
     if let Some((uid, gid)) = options.user {
         process["user"]["uid"] = json!(uid);
         gid.into_iter().for_each(|gid| process["user"]["gid"] = json!(gid));
     }
-    let texts =
-        [("cwd", &options.cwd), ("apparmorProfile", &options.apparmor), ("selinuxLabel", &options.process_label)];
+    let texts = [
+        ("cwd", &options.cwd),
+        ("apparmorProfile", &options.apparmor),
+        ("selinuxLabel", &options.process_label),
+    ];
     for (key, value) in texts.into_iter().filter(|(_, value)| value.is_some()) {
         process[key] = json!(value);
     }
@@ -119,7 +141,9 @@ fn target_cgroup(container: &CgroupLocation, init: u32, choices: &[String]) -> R
             let is_named = |names: &[String]| controller.is_empty() || names.iter().any(|name| name == controller);
             let pairs = target.directories.iter_mut().zip(&container.directories);
             let mut named = pairs.filter(|(_, (_, names))| is_named(names)).peekable();
-            named.peek().ok_or_else(|| invalid("name only cgroup v1 controllers that this host has"))?;
+            named
+                .peek()
+                .ok_or_else(|| invalid("name only cgroup v1 controllers that this host has"))?;
             named.for_each(|((directory, _), (base, _))| *directory = base.join(path.trim_start_matches('/')));
         }
     }
@@ -130,7 +154,10 @@ fn target_cgroup(container: &CgroupLocation, init: u32, choices: &[String]) -> R
     {
         // A v2 cgroup that has controllers enabled for its children cannot hold processes, so join the init process.
         let own = fs::read_to_string(format!("/proc/{init}/cgroup")).context("read the init process's cgroup")?;
-        let own = own.lines().find_map(|line| line.strip_prefix("0::")).unwrap_or_default();
+        let own = own
+            .lines()
+            .find_map(|line| line.strip_prefix("0::"))
+            .unwrap_or_default();
         directory.extend(Path::new(own).strip_prefix(&container.path));
     }
     Ok(target)

@@ -10,7 +10,11 @@ use crate::seccomp::Arch;
 pub(super) fn features() -> Value {
     let prefixed =
         |prefix: &str, names: &str| -> Value { names.split(' ').map(|name| [prefix, name].concat()).collect() };
-    let architectures = if Arch::host() == Some(Arch::X86_64) { "X86_64 X86" } else { "AARCH64 ARM" };
+    let architectures = if Arch::host() == Some(Arch::X86_64) {
+        "X86_64 X86"
+    } else {
+        "AARCH64 ARM"
+    };
     let flags = prefixed("SECCOMP_FILTER_FLAG_", "TSYNC LOG SPEC_ALLOW WAIT_KILLABLE_RECV");
     json!({
         "ociVersionMin": "1.0.0",

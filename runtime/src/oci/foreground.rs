@@ -26,7 +26,10 @@ impl Foreground {
         sys::block_signals().context("block signals")?;
         let signals = SignalFd::with_flags(&SigSet::all(), SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK);
         let terminal = master.map(Relay::new).transpose().context("set up the terminal")?;
-        Ok(Self { signals: signals.context("create a signalfd")?, terminal })
+        Ok(Self {
+            signals: signals.context("create a signalfd")?,
+            terminal,
+        })
     }
 
     /// Returns the exit code of the process, or 128 plus the signal that killed it.
@@ -43,8 +46,10 @@ impl Foreground {
 
     fn relay_until_exit(&mut self, process: &Launched) -> io::Result<WaitStatus> {
         loop {
-            let mut watched =
-                vec![PollFd::new(&process.pidfd, PollFlags::IN), PollFd::new(&self.signals, PollFlags::IN)];
+            let mut watched = vec![
+                PollFd::new(&process.pidfd, PollFlags::IN),
+                PollFd::new(&self.signals, PollFlags::IN),
+            ];
             watched.extend(self.terminal.iter().flat_map(Relay::watched));
             rustix::io::retry_on_intr(|| poll(&mut watched, None))?;
             while let Some(received) = self.signals.read_signal()? {

@@ -18,7 +18,9 @@ impl Handoff {
     pub(super) fn inherited_descriptors(&self, activated: u16) -> Result<u32> {
         let count = u32::from(activated) + u32::from(self.preserve_fds);
         match (3..3 + count).find(|number| !Path::new(&format!("/proc/self/fd/{number}")).is_symlink()) {
-            Some(number) => Err(Error::refused(format!("descriptor {number} is not open; lower --preserve-fds"))),
+            Some(number) => Err(Error::refused(format!(
+                "descriptor {number} is not open; lower --preserve-fds"
+            ))),
             None => Ok(count),
         }
     }
@@ -45,8 +47,14 @@ impl Handoff {
         }
         if let Some(path) = &self.pid_file {
             let temporary = path.with_file_name(format!(".{}", path.file_name().unwrap_or_default().display()));
-            write_atomic(&temporary, path, process.pid.to_string().as_bytes(), 0o644, Durability::Unsynced)
-                .context(format_args!("write the PID file {}", path.display()))?;
+            write_atomic(
+                &temporary,
+                path,
+                process.pid.to_string().as_bytes(),
+                0o644,
+                Durability::Unsynced,
+            )
+            .context(format_args!("write the PID file {}", path.display()))?;
         }
         Ok(master)
     }

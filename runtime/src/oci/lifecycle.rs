@@ -19,7 +19,11 @@ pub(super) fn start(global: &Global, id: ContainerId) -> Result<()> {
         Status::Created => {}
         Status::Stopped => return Err(Error::refused("cannot start a container that has stopped")),
         Status::Running => return Err(Error::refused("cannot start an already running container")),
-        status => return Err(Error::refused(format!("cannot start a container in the {status} state"))),
+        status => {
+            return Err(Error::refused(format!(
+                "cannot start a container in the {status} state"
+            )));
+        }
     }
     if container.config()?.process().is_none() {
         return Err(Error::refused(NO_PROCESS));
@@ -44,7 +48,11 @@ pub(super) fn kill(container: &Container, signal: &str, all: bool) -> Result<()>
         Some(signal) if is_alive => container.signal(signal)?,
         _ => {}
     }
-    if is_alive || all { Ok(()) } else { Err(Error::NotRunning) }
+    if is_alive || all {
+        Ok(())
+    } else {
+        Err(Error::NotRunning)
+    }
 }
 
 pub(super) fn pause(global: &Global, id: ContainerId) -> Result<()> {
@@ -56,7 +64,9 @@ pub(super) fn pause(global: &Global, id: ContainerId) -> Result<()> {
     while !cgroup::freeze(location).context("freeze the cgroup")? {
         if Instant::now() > deadline {
             cgroup::thaw(location).context("thaw the cgroup")?;
-            return Err(Error::refused("unable to freeze: a process is blocked in the kernel; try again later"));
+            return Err(Error::refused(
+                "unable to freeze: a process is blocked in the kernel; try again later",
+            ));
         }
         // Cgroup v1 has no notification for this.
         std::thread::sleep(Duration::from_millis(1));
@@ -86,9 +96,10 @@ pub(super) fn delete(global: &Global, id: ContainerId, force: bool) -> Result<()
             record => Container::new(id, directory, record?)?,
         };
         match container.status() {
-            status @ (Status::Running | Status::Paused) if !force => {
-                Err(Error::refused(format!("cannot delete container {} that is not stopped: {status}", container.id)))
-            }
+            status @ (Status::Running | Status::Paused) if !force => Err(Error::refused(format!(
+                "cannot delete container {} that is not stopped: {status}",
+                container.id
+            ))),
             _ => container.destroy(global),
         }
     };

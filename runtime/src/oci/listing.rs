@@ -17,7 +17,9 @@ use crate::spec::ContainerId;
 
 /// Prints a line. Unlike `println!`, it does not panic if the reader has gone.
 pub(super) fn print(line: impl Display) -> Result<()> {
-    io::stdout().write_all(format!("{line}\n").as_bytes()).context("write to standard output")
+    io::stdout()
+        .write_all(format!("{line}\n").as_bytes())
+        .context("write to standard output")
 }
 
 pub(super) fn state(container: &Container) -> Result<()> {
@@ -47,9 +49,13 @@ pub(super) fn list(global: &Global, format: Format, quiet: bool) -> Result<()> {
     let mut ids: Vec<ContainerId> = match fs::read_dir(&global.root) {
         Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
         entries => {
-            let entries = entries.context(format_args!("read {}", global.root.display()))?.flatten();
+            let entries = entries
+                .context(format_args!("read {}", global.root.display()))?
+                .flatten();
             let directories = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
-            directories.filter_map(|entry| ContainerId::new(entry.file_name().to_str()?).ok()).collect()
+            directories
+                .filter_map(|entry| ContainerId::new(entry.file_name().to_str()?).ok())
+                .collect()
         }
     };
     ids.sort();
@@ -68,16 +74,30 @@ pub(super) fn list(global: &Global, format: Format, quiet: bool) -> Result<()> {
         Format::Table => {
             let keys = ["id", "pid", "status", "bundle", "created", "owner"];
             let rows = states.iter().map(|state| keys.map(|key| cell(&state[key])));
-            print_table(&[keys.map(str::to_uppercase)].into_iter().chain(rows).collect::<Vec<_>>())
+            print_table(
+                &[keys.map(str::to_uppercase)]
+                    .into_iter()
+                    .chain(rows)
+                    .collect::<Vec<_>>(),
+            )
         }
     }
 }
 
 fn print_table<const N: usize>(rows: &[[String; N]]) -> Result<()> {
-    let widths: [usize; N] =
-        std::array::from_fn(|column| rows.iter().map(|row| row[column].chars().count() + 3).fold(12, usize::max));
+    let widths: [usize; N] = std::array::from_fn(|column| {
+        rows.iter()
+            .map(|row| row[column].chars().count() + 3)
+            .fold(12, usize::max)
+    });
     rows.iter().try_for_each(|row| {
-        print(row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}")).collect::<String>().trim_end())
+        print(
+            row.iter()
+                .zip(widths)
+                .map(|(cell, width)| format!("{cell:width$}"))
+                .collect::<String>()
+                .trim_end(),
+        )
     })
 }
 
@@ -88,16 +108,29 @@ pub(super) fn processes(global: &Global, format: Format, words: &[String]) -> Re
     if format == Format::Json {
         return print(json!(pids));
     }
-    let output =
-        Command::new("ps").args(options).args(options.is_empty().then_some("-ef")).output().context("run ps")?;
+    let output = Command::new("ps")
+        .args(options)
+        .args(options.is_empty().then_some("-ef"))
+        .output()
+        .context("run ps")?;
     if !output.status.success() {
-        return Err(Error::refused(format!("ps failed: {}", String::from_utf8_lossy(&output.stderr).trim())));
+        return Err(Error::refused(format!(
+            "ps failed: {}",
+            String::from_utf8_lossy(&output.stderr).trim()
+        )));
     }
     let text = String::from_utf8_lossy(&output.stdout);
     let header = text.lines().next().unwrap_or_default();
     let column = header.split_whitespace().position(|title| title == "PID");
-    let column = column.ok_or(Error::refused("couldn't find PID field in ps output: select a PID column"))?;
+    let column = column.ok_or(Error::refused(
+        "couldn't find PID field in ps output: select a PID column",
+    ))?;
     let pid = |line: &str| line.split_whitespace().nth(column)?.parse::<u32>().ok();
-    let own = text.lines().filter(|line| pid(line).is_some_and(|pid| pids.contains(&pid)));
-    [header].into_iter().chain(own).try_for_each(|line| print(printable(line)))
+    let own = text
+        .lines()
+        .filter(|line| pid(line).is_some_and(|pid| pids.contains(&pid)));
+    [header]
+        .into_iter()
+        .chain(own)
+        .try_for_each(|line| print(printable(line)))
 }

@@ -48,7 +48,8 @@ impl Global {
             LogFormat::Text => format!("time={:?} level={level} msg={:?}", now(), message.to_string()),
         };
         let file = OpenOptions::new().append(true).create(true).open(path);
-        file.and_then(|mut file| file.write_all((line + "\n").as_bytes())).is_ok()
+        file.and_then(|mut file| file.write_all((line + "\n").as_bytes()))
+            .is_ok()
     }
 
     fn print(&self, level: &str, message: &dyn Display) {
@@ -75,5 +76,13 @@ pub(super) fn now() -> String {
 
 /// Escapes control characters, which a terminal would interpret.
 pub(super) fn printable(text: &str) -> String {
-    text.chars().map(|c| if c.is_control() { c.escape_default().to_string() } else { c.to_string() }).collect()
+    text.chars()
+        .map(|c| {
+            if c.is_control() {
+                c.escape_default().to_string()
+            } else {
+                c.to_string()
+            }
+        })
+        .collect()
 }

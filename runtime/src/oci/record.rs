@@ -46,9 +46,16 @@ impl ProcessIdentity {
         // The second field is the name in parentheses, which may contain any byte. The start time is field 22.
         let stat = fs::read(format!("/proc/{pid}/stat"))?;
         let stat = String::from_utf8_lossy(&stat);
-        let start_time = stat.rsplit(')').next().and_then(|rest| rest.split_whitespace().nth(19)?.parse().ok());
+        let start_time = stat
+            .rsplit(')')
+            .next()
+            .and_then(|rest| rest.split_whitespace().nth(19)?.parse().ok());
         let boot_id = fs::read_to_string("/proc/sys/kernel/random/boot_id")?.trim().to_owned();
-        Ok(Self { pid, start_time: start_time.ok_or(io::ErrorKind::InvalidData)?, boot_id })
+        Ok(Self {
+            pid,
+            start_time: start_time.ok_or(io::ErrorKind::InvalidData)?,
+            boot_id,
+        })
     }
 
     /// Returns a pidfd of the process, or `None` if it has exited.
@@ -61,7 +68,11 @@ impl ProcessIdentity {
         };
         // If the process of the pidfd is alive after the comparison, it is the one that was compared.
         let current = Self::of(self.pid);
-        if wait_for_exit(&pidfd, Duration::ZERO)? { Ok(None) } else { Ok((current? == *self).then_some(pidfd)) }
+        if wait_for_exit(&pidfd, Duration::ZERO)? {
+            Ok(None)
+        } else {
+            Ok((current? == *self).then_some(pidfd))
+        }
     }
 }
 
@@ -79,8 +90,24 @@ mod tests {
     fn another_process_with_the_same_pid_is_not_opened() {
         let own = ProcessIdentity::of(std::process::id()).unwrap();
         assert!(own.open().unwrap().is_some());
-        assert!(ProcessIdentity { start_time: own.start_time - 1, ..own.clone() }.open().unwrap().is_none());
-        assert!(ProcessIdentity { boot_id: "earlier".to_owned(), ..own }.open().unwrap().is_none());
+        assert!(
+            ProcessIdentity {
+                start_time: own.start_time - 1,
+                ..own.clone()
+            }
+            .open()
+            .unwrap()
+            .is_none()
+        );
+        assert!(
+            ProcessIdentity {
+                boot_id: "earlier".to_owned(),
+                ..own
+            }
+            .open()
+            .unwrap()
+            .is_none()
+        );
     }
 
     #[test]
@@ -90,6 +117,9 @@ mod tests {
             "scope":{"unit":"c.scope","slice":"-.slice"},"own_pid_namespace":true,"has_late_hooks":false,
             "init":{"pid":7,"start_time":8,"boot_id":"9"}}"#;
         let record: Record = serde_json::from_str(stored).unwrap();
-        assert_eq!((record.init.unwrap().pid, record.scope.unwrap().unit), (7, "c.scope".to_owned()));
+        assert_eq!(
+            (record.init.unwrap().pid, record.scope.unwrap().unit),
+            (7, "c.scope".to_owned())
+        );
     }
 }

@@ -16,7 +16,11 @@ pub(super) fn run_read_only(single: &SingleThread) -> io::Result<()> {
     if statvfs(PROGRAM)?.f_flag.contains(StatVfsMountFlags::RDONLY) {
         return Ok(());
     }
-    let mount = open_tree(CWD, PROGRAM, OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC)?;
+    let mount = open_tree(
+        CWD,
+        PROGRAM,
+        OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC,
+    )?;
     sys::make_read_only(&mount)?;
     if sys::switch_program_file(single, &mount).is_ok() {
         return Ok(());

@@ -30,7 +30,11 @@ impl StateDirectory {
         let path = root.join(id.as_str());
         let create = || DirBuilder::new().mode(0o700).create(&path);
         let created = create().or_else(|error| match error.kind() {
-            ErrorKind::NotFound => DirBuilder::new().mode(0o700).recursive(true).create(root).and_then(|()| create()),
+            ErrorKind::NotFound => DirBuilder::new()
+                .mode(0o700)
+                .recursive(true)
+                .create(root)
+                .and_then(|()| create()),
             _ => Err(error),
         });
         match created {
@@ -46,7 +50,10 @@ impl StateDirectory {
         let path = root.join(id.as_str());
         match File::open(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => Err(Error::NotFound),
-            opened => Ok(Self { handle: opened.context(format_args!("open {}", path.display()))?, path }),
+            opened => Ok(Self {
+                handle: opened.context(format_args!("open {}", path.display()))?,
+                path,
+            }),
         }
     }
 
@@ -54,7 +61,11 @@ impl StateDirectory {
     pub(super) fn lock(&self) -> Result<()> {
         flock(&self.handle, FlockOperation::LockExclusive).context("lock the state directory")?;
         let own = self.handle.metadata().context("examine the state directory")?;
-        if fs::metadata(&self.path).is_ok_and(|named| named.ino() == own.ino()) { Ok(()) } else { Err(Error::NotFound) }
+        if fs::metadata(&self.path).is_ok_and(|named| named.ino() == own.ino()) {
+            Ok(())
+        } else {
+            Err(Error::NotFound)
+        }
     }
 
     pub(super) fn unlock(&self) {
@@ -81,8 +92,14 @@ impl StateDirectory {
     pub(super) fn write_record(&self, record: &Record) -> Result<()> {
         let bytes = serde_json::to_vec(record).context("encode the container's state")?;
         // No container outlives a power failure.
-        write_atomic(&self.path.join("state.new"), &self.path.join(RECORD), &bytes, 0o600, Durability::Unsynced)
-            .context(format_args!("write the state in {}", self.path.display()))
+        write_atomic(
+            &self.path.join("state.new"),
+            &self.path.join(RECORD),
+            &bytes,
+            0o600,
+            Durability::Unsynced,
+        )
+        .context(format_args!("write the state in {}", self.path.display()))
     }
 
     /// Returns the path of the configuration as it was when the container was created.
@@ -120,7 +137,9 @@ impl StateDirectory {
             )));
         }
         // A file that remains makes the last step fail.
-        names.iter().for_each(|name| drop(fs::remove_file(self.path.join(name))));
+        names
+            .iter()
+            .for_each(|name| drop(fs::remove_file(self.path.join(name))));
         fs::remove_dir(&self.path).context(what)
     }
 

@@ -22,7 +22,12 @@ pub(super) fn start(scope: &Scope, location: &CgroupLocation, pid: u32, limits: 
     let accounting = ["CPU", "Memory", "Tasks", if location.v2 { "IO" } else { "BlockIO" }];
     properties.extend(accounting.map(|kind| property(&format!("{kind}Accounting"), "b", [true])));
     properties.extend_from_slice(limits);
-    let words = [vec![scope.unit.clone(), "fail".to_owned()], array(&properties), vec!["0".to_owned()]].concat();
+    let words = [
+        vec![scope.unit.clone(), "fail".to_owned()],
+        array(&properties),
+        vec!["0".to_owned()],
+    ]
+    .concat();
     let deadline = Instant::now() + SCOPE_TIMEOUT;
     let what = format!("start the systemd unit {}", scope.unit);
     loop {
@@ -35,8 +40,13 @@ pub(super) fn start(scope: &Scope, location: &CgroupLocation, pid: u32, limits: 
         }
     }
     // The call only queues a job. systemd moves the process after it has written the limits.
-    let owned = location.directory("name=systemd").map(|directory| (directory.to_owned(), Vec::new()));
-    let owned = CgroupLocation { directories: owned.into_iter().collect(), ..location.clone() };
+    let owned = location
+        .directory("name=systemd")
+        .map(|directory| (directory.to_owned(), Vec::new()));
+    let owned = CgroupLocation {
+        directories: owned.into_iter().collect(),
+        ..location.clone()
+    };
     while !cgroup::all_pids(&owned).contains(&pid) {
         if Instant::now() > deadline {
             return Err(io::Error::other("it did not start in time; see systemd's journal")).context(what);
@@ -65,12 +75,22 @@ fn array(properties: &[Property]) -> Vec<String> {
 
 fn call(method: &str, signature: &str, words: &[String]) -> io::Result<()> {
     let output = Command::new("busctl")
-        .args(["--system", "--", "call", "org.freedesktop.systemd1", "/org/freedesktop/systemd1"])
+        .args([
+            "--system",
+            "--",
+            "call",
+            "org.freedesktop.systemd1",
+            "/org/freedesktop/systemd1",
+        ])
         .args(["org.freedesktop.systemd1.Manager", method, signature])
         .args(words)
         .stdin(Stdio::null())
         .output()
         .map_err(|error| io::Error::other(format!("--systemd-cgroup needs systemd's busctl: {}", error.kind())))?;
     let message = String::from_utf8_lossy(&output.stderr);
-    if output.status.success() { Ok(()) } else { Err(io::Error::other(format!("busctl: {}", message.trim()))) }
+    if output.status.success() {
+        Ok(())
+    } else {
+        Err(io::Error::other(format!("busctl: {}", message.trim())))
+    }
 }

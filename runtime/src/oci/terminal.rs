@@ -38,7 +38,14 @@ impl Relay {
             mode.make_raw();
             tcsetattr(stdin(), OptionalActions::Now, &mode)?;
         }
-        let relay = Self { master, stdin: stdin(), saved_mode, pending: Vec::new(), has_input: true, has_output: true };
+        let relay = Self {
+            master,
+            stdin: stdin(),
+            saved_mode,
+            pending: Vec::new(),
+            has_input: true,
+            has_output: true,
+        };
         relay.resize();
         Ok(relay)
     }
@@ -51,7 +58,11 @@ impl Relay {
 
     /// Returns the events after which `transfer` has work.
     pub(super) fn watched(&self) -> impl Iterator<Item = PollFd<'_>> {
-        let events = if self.pending.is_empty() { PollFlags::IN } else { PollFlags::IN | PollFlags::OUT };
+        let events = if self.pending.is_empty() {
+            PollFlags::IN
+        } else {
+            PollFlags::IN | PollFlags::OUT
+        };
         let master = self.has_output.then(|| PollFd::new(&self.master, events));
         master.into_iter().chain(self.input())
     }
@@ -64,7 +75,10 @@ impl Relay {
     pub(super) fn transfer(&mut self) {
         self.copy_output();
         // Standard input is shared with the caller, so it cannot be made non-blocking.
-        if self.input().is_some_and(|input| poll(&mut [input], Some(&Timespec::default())) == Ok(1)) {
+        if self
+            .input()
+            .is_some_and(|input| poll(&mut [input], Some(&Timespec::default())) == Ok(1))
+        {
             let mut buffer = [0; BUFFER_BYTES];
             match read(stdin(), &mut buffer) {
                 Ok(count @ 1..) => self.pending.extend(&buffer[..count]),

@@ -17,17 +17,29 @@ pub(super) fn update(global: &Global, options: &Update) -> Result<()> {
     if let Some(devices) = resources.devices().as_ref().filter(|devices| !devices.is_empty()) {
         // Some engines send the whole of linux.resources again.
         let config = container.config()?;
-        if config.linux().as_ref().and_then(|linux| linux.resources().as_ref()?.devices().as_ref()) != Some(devices) {
-            return Err(Error::refused("linux.resources.devices cannot be updated; create a new container"));
+        if config
+            .linux()
+            .as_ref()
+            .and_then(|linux| linux.resources().as_ref()?.devices().as_ref())
+            != Some(devices)
+        {
+            return Err(Error::refused(
+                "linux.resources.devices cannot be updated; create a new container",
+            ));
         }
     }
-    let (host, location) = (Hierarchy::of_host().context("detect the cgroup hierarchy")?, &container.record.cgroup);
+    let (host, location) = (
+        Hierarchy::of_host().context("detect the cgroup hierarchy")?,
+        &container.record.cgroup,
+    );
     let settings = cgroup::oci_limits(&host, location, &resources, Some(cgroup::current_limits(location)))?;
     let steps = settings.iter().map(|setting| &setting.step);
     let apply = || cgroup::apply_or_revert(steps.clone()).map_err(|error| in_field(&settings, error));
     // The kernel validates the values, and systemd does not.
     apply()?;
-    let Some(scope) = &container.record.scope else { return Ok(()) };
+    let Some(scope) = &container.record.scope else {
+        return Ok(());
+    };
     systemd::set_properties(scope, &cgroup::limit_properties(&settings, location.v2))?;
     // systemd has written rounded values.
     apply()

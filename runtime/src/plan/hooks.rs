@@ -48,7 +48,10 @@ impl HookPlan {
 
     /// Returns the plan for hooks that find the bundle and the root file system at other paths.
     pub(crate) fn with_paths(&self, bundle: &str, root: &str) -> serde_json::Result<Self> {
-        let mut plan = Self { root: Some(root.into()), ..self.clone() };
+        let mut plan = Self {
+            root: Some(root.into()),
+            ..self.clone()
+        };
         plan.hooks.bundle = bundle.into();
         if let Some(config) = &mut plan.config {
             let mut value: Value = serde_json::from_str(config)?;
@@ -71,12 +74,16 @@ impl HookPlan {
 
     /// Returns the hooks of `stages`, in the order in which they run.
     pub(crate) fn of<'a>(&'a self, stages: &'a [HookStage]) -> impl Iterator<Item = &'a Hook> {
-        stages.iter().flat_map(|stage| self.hooks.hooks.iter().filter(move |hook| hook.stage == *stage))
+        stages
+            .iter()
+            .flat_map(|stage| self.hooks.hooks.iter().filter(move |hook| hook.stage == *stage))
     }
 
     /// Returns whether the init process runs some of the hooks itself.
     pub(crate) fn runs_in_container(&self) -> bool {
-        self.of(&[HookStage::CreateContainer, HookStage::StartContainer]).next().is_some()
+        self.of(&[HookStage::CreateContainer, HookStage::StartContainer])
+            .next()
+            .is_some()
     }
 
     /// Returns the container's OCI state. `pid` is that of its init process, in the hook's PID namespace.

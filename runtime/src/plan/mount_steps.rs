@@ -81,7 +81,12 @@ pub(crate) struct PlannedDevice {
 
 impl PlannedMount {
     pub(super) fn new(target: impl Into<Target>, kind: PlannedKind) -> Self {
-        Self { target: target.into(), kind, changes: Vec::new(), last_changes: Vec::new() }
+        Self {
+            target: target.into(),
+            kind,
+            changes: Vec::new(),
+            last_changes: Vec::new(),
+        }
     }
 
     /// Plans a new file system. A tmpfs becomes read-only last, because later steps create files in it.
@@ -89,22 +94,38 @@ impl PlannedMount {
         let mut last_changes = Vec::new();
         if filesystem.kind == "tmpfs" && filesystem.flags & (libc::MS_RDONLY | libc::MS_REMOUNT) == libc::MS_RDONLY {
             filesystem.flags &= !libc::MS_RDONLY;
-            last_changes.push(MountAttributes { set: sys::ATTR_RDONLY, ..MountAttributes::default() });
+            last_changes.push(MountAttributes {
+                set: sys::ATTR_RDONLY,
+                ..MountAttributes::default()
+            });
         }
-        Self { last_changes, ..Self::new(target, PlannedKind::Filesystem(filesystem)) }
+        Self {
+            last_changes,
+            ..Self::new(target, PlannedKind::Filesystem(filesystem))
+        }
     }
 }
 
 impl PlannedFilesystem {
     /// Returns a file system that needs no source.
     pub(super) fn new(kind: &str, flags: u64, data: impl Into<String>) -> Self {
-        Self { kind: kind.to_owned(), source: kind.into(), flags, data: data.into(), copy_up: false }
+        Self {
+            kind: kind.to_owned(),
+            source: kind.into(),
+            flags,
+            data: data.into(),
+            copy_up: false,
+        }
     }
 }
 
 /// Plans bind mounts of a cgroup: on v2 its directory, and on v1 a tmpfs with a directory for each hierarchy.
 pub(super) fn cgroup_mounts(target: &Path, cgroup: &CgroupLocation, writable: bool) -> Vec<PlannedMount> {
-    let (read_only, attribute) = if writable { (0, 0) } else { (libc::MS_RDONLY, sys::ATTR_RDONLY) };
+    let (read_only, attribute) = if writable {
+        (0, 0)
+    } else {
+        (libc::MS_RDONLY, sys::ATTR_RDONLY)
+    };
     let bind = |target: PathBuf, source: &Path| {
         let change = MountAttributes {
             set: attribute | sys::ATTR_NOSUID | sys::ATTR_NODEV | sys::ATTR_NOEXEC,
@@ -112,20 +133,33 @@ pub(super) fn cgroup_mounts(target: &Path, cgroup: &CgroupLocation, writable: bo
             propagation: Some(Propagate::Private),
             ..MountAttributes::default()
         };
-        let bind = PlannedBind { source: source.to_owned(), changes: vec![change], ..PlannedBind::default() };
+        let bind = PlannedBind {
+            source: source.to_owned(),
+            changes: vec![change],
+            ..PlannedBind::default()
+        };
         PlannedMount::new(target, PlannedKind::Bind(bind))
     };
     if cgroup.v2 {
-        return cgroup.directories.iter().map(|(directory, _)| bind(target.to_owned(), directory)).collect();
+        return cgroup
+            .directories
+            .iter()
+            .map(|(directory, _)| bind(target.to_owned(), directory))
+            .collect();
     }
-    let mut mounts =
-        vec![PlannedMount::filesystem(target, PlannedFilesystem::new("tmpfs", HARDENED | read_only, "mode=755"))];
+    let mut mounts = vec![PlannedMount::filesystem(
+        target,
+        PlannedFilesystem::new("tmpfs", HARDENED | read_only, "mode=755"),
+    )];
     for (directory, names) in &cgroup.directories {
         let joined = names.join(",");
         let name = joined.strip_prefix("name=").unwrap_or(&joined);
         mounts.push(bind(target.join(name), directory));
         for single in name.split(',').filter(|single| *single != name) {
-            mounts.push(PlannedMount::new(target.join(single), PlannedKind::Symlink(name.to_owned())));
+            mounts.push(PlannedMount::new(
+                target.join(single),
+                PlannedKind::Symlink(name.to_owned()),
+            ));
         }
     }
     mounts
@@ -140,7 +174,11 @@ pub(super) fn plan_devices(
     let mut nodes = BTreeMap::new();
     for node in devices {
         let path = normalize_target(&node.path).ok_or_else(|| {
-            Failure::invalid(field, node.path.display(), "use an absolute path in the container other than /")
+            Failure::invalid(
+                field,
+                node.path.display(),
+                "use an absolute path in the container other than /",
+            )
         })?;
         if !is_in_bind(&path, mounts) {
             nodes.insert(path.clone(), PlannedDevice { path, ..node });
@@ -152,7 +190,9 @@ pub(super) fn plan_devices(
 /// Returns whether the last mount at or above `path` is a bind mount.
 pub(super) fn is_in_bind(path: &Path, mounts: &[PlannedMount]) -> bool {
     let is_remount = |mount: &PlannedMount| matches!(&mount.kind, PlannedKind::Filesystem(filesystem) if filesystem.flags & libc::MS_REMOUNT != 0);
-    let top = mounts.iter().rfind(|mount| path.starts_with(&mount.target) && !is_remount(mount));
+    let top = mounts
+        .iter()
+        .rfind(|mount| path.starts_with(&mount.target) && !is_remount(mount));
     top.is_some_and(|mount| matches!(mount.kind, PlannedKind::Bind(_)))
 }
 
@@ -173,7 +213,12 @@ impl fmt::Display for PlannedMount {
         match &self.kind {
             PlannedKind::Filesystem(it) => write!(f, "{} {:#x} {:?}", it.kind, it.flags, it.data)?,
             PlannedKind::Bind(bind) => {
-                write!(f, "{} {}", if bind.recursive { "rbind" } else { "bind" }, bind.source.display())?;
+                write!(
+                    f,
+                    "{} {}",
+                    if bind.recursive { "rbind" } else { "bind" },
+                    bind.source.display()
+                )?;
                 detached = &bind.changes;
             }
             other => write!(f, "{other:?}")?,
@@ -208,7 +253,10 @@ const PROC_FILES: &[&str] = &[
 
 /// Parses a propagation type, with or without the `r` prefix.
 pub(super) fn propagation(word: &str) -> Option<MountAttributes> {
-    PROPAGATIONS.iter().find(|(name, _)| *name == word).map(|(_, kind)| kind.change(word.starts_with('r')))
+    PROPAGATIONS
+        .iter()
+        .find(|(name, _)| *name == word)
+        .map(|(_, kind)| kind.change(word.starts_with('r')))
 }
 
 pub(super) const PROPAGATIONS: &[(&str, Propagate)] = &[

@@ -19,8 +19,15 @@ pub(super) fn plan_mounts(spec: &ContainerSpec, cgroup: &CgroupLocation) -> Resu
     let mut requested = Vec::new();
     for mount in &spec.mounts {
         let planned = plan_mount(mount, spec.namespaces.user.is_some())?;
-        if requested.iter().any(|known: &PlannedMount| known.target == planned.target) {
-            return Err(Failure::invalid("mounts.target", planned.target.display(), "mount each target only once"));
+        if requested
+            .iter()
+            .any(|known: &PlannedMount| known.target == planned.target)
+        {
+            return Err(Failure::invalid(
+                "mounts.target",
+                planned.target.display(),
+                "mount each target only once",
+            ));
         }
         requested.push(planned);
     }
@@ -33,12 +40,17 @@ pub(super) fn plan_mounts(spec: &ContainerSpec, cgroup: &CgroupLocation) -> Resu
         {
             // The image may lack their mount points, so it becomes read-only once those exist.
             overlay.writable = true;
-            outer.last_changes.push(MountAttributes { set: sys::ATTR_RDONLY, ..MountAttributes::default() });
+            outer.last_changes.push(MountAttributes {
+                set: sys::ATTR_RDONLY,
+                ..MountAttributes::default()
+            });
         }
     }
     let replaced = |target: &Path| requested.iter().any(|mount| target.starts_with(&mount.target));
-    let mut all: Vec<PlannedMount> =
-        default_mounts(spec, cgroup).into_iter().filter(|mount| !replaced(&mount.target)).collect();
+    let mut all: Vec<PlannedMount> = default_mounts(spec, cgroup)
+        .into_iter()
+        .filter(|mount| !replaced(&mount.target))
+        .collect();
     all.extend(requested);
     Ok(all)
 }
@@ -50,26 +62,73 @@ fn default_mounts(spec: &ContainerSpec, cgroup: &CgroupLocation) -> Vec<PlannedM
     };
     let mut mounts = vec![
         mount("/proc", "proc", HARDENED, ""),
-        mount("/dev", "tmpfs", libc::MS_NOSUID | libc::MS_STRICTATIME, "mode=755,size=65536k"),
-        mount("/dev/pts", "devpts", libc::MS_NOSUID | libc::MS_NOEXEC, "newinstance,ptmxmode=0666,mode=0620,gid=5"),
-        mount("/sys", "sysfs", HARDENED | if spec.writable_sysfs { 0 } else { libc::MS_RDONLY }, ""),
+        mount(
+            "/dev",
+            "tmpfs",
+            libc::MS_NOSUID | libc::MS_STRICTATIME,
+            "mode=755,size=65536k",
+        ),
+        mount(
+            "/dev/pts",
+            "devpts",
+            libc::MS_NOSUID | libc::MS_NOEXEC,
+            "newinstance,ptmxmode=0666,mode=0620,gid=5",
+        ),
+        mount(
+            "/sys",
+            "sysfs",
+            HARDENED | if spec.writable_sysfs { 0 } else { libc::MS_RDONLY },
+            "",
+        ),
     ];
-    mounts.extend(cgroup_mounts(Path::new("/sys/fs/cgroup"), cgroup, spec.writable_cgroups));
+    mounts.extend(cgroup_mounts(
+        Path::new("/sys/fs/cgroup"),
+        cgroup,
+        spec.writable_cgroups,
+    ));
     // An mqueue mount shows the queues of the mounting process's IPC namespace, which may be the host's.
     mounts.push(mount("/dev/mqueue", "mqueue", HARDENED, ""));
     mounts.extend(match spec.namespaces.ipc {
         Namespace::New if spec.shm_size == 0 => None,
-        Namespace::New => Some(mount("/dev/shm", "tmpfs", HARDENED, &format!("mode=1777,size={}", spec.shm_size))),
-        Namespace::Host => Some(PlannedMount::new("/dev/shm", plan_bind(&BindMount::new("/dev/shm", false), false))),
+        Namespace::New => Some(mount(
+            "/dev/shm",
+            "tmpfs",
+            HARDENED,
+            &format!("mode=1777,size={}", spec.shm_size),
+        )),
+        Namespace::Host => Some(PlannedMount::new(
+            "/dev/shm",
+            plan_bind(&BindMount::new("/dev/shm", false), false),
+        )),
         Namespace::Container(_) => Some(PlannedMount::new("/dev/shm", PlannedKind::JoinedShm)),
     });
     mounts
 }
 
 pub(super) fn plan_device(node: &DeviceNode) -> PlannedDevice {
-    let DeviceNode { path, kind, major, minor, mode, uid, gid } = node.clone();
-    let kind = if kind == DeviceKind::Block { libc::S_IFBLK } else { libc::S_IFCHR };
-    PlannedDevice { path, mode: kind | mode & 0o777, major, minor, uid, gid, exclusive: false }
+    let DeviceNode {
+        path,
+        kind,
+        major,
+        minor,
+        mode,
+        uid,
+        gid,
+    } = node.clone();
+    let kind = if kind == DeviceKind::Block {
+        libc::S_IFBLK
+    } else {
+        libc::S_IFCHR
+    };
+    PlannedDevice {
+        path,
+        mode: kind | mode & 0o777,
+        major,
+        minor,
+        uid,
+        gid,
+        exclusive: false,
+    }
 }
 
 /// Validates the lower directories of an overlay.
@@ -77,12 +136,18 @@ pub(super) fn check_layers(field: &str, lower: &[PathBuf]) -> Result<(), Failure
     if lower.is_empty() {
         return Err(Failure::invalid(field, "[]", "specify at least one layer"));
     }
-    lower.iter().try_for_each(|path| require_absolute(field, path).map(drop))
+    lower
+        .iter()
+        .try_for_each(|path| require_absolute(field, path).map(drop))
 }
 
 fn plan_mount(mount: &Mount, has_user_namespace: bool) -> Result<PlannedMount, Failure> {
     let target = normalize_target(&mount.target).ok_or_else(|| {
-        Failure::invalid("mounts.target", mount.target.display(), "use an absolute path in the container other than /")
+        Failure::invalid(
+            "mounts.target",
+            mount.target.display(),
+            "use an absolute path in the container other than /",
+        )
     })?;
     check_proc("mounts.target", &target)?;
     Ok(match &mount.kind {
@@ -91,8 +156,16 @@ fn plan_mount(mount: &Mount, has_user_namespace: bool) -> Result<PlannedMount, F
             PlannedMount::new(target, plan_bind(bind, has_user_namespace))
         }
         MountKind::Tmpfs(tmpfs) => {
-            let changes = tmpfs.options.iter().flat_map(|words| words.split(',')).filter_map(propagation).collect();
-            PlannedMount { changes, ..PlannedMount::filesystem(target, plan_tmpfs(tmpfs)?) }
+            let changes = tmpfs
+                .options
+                .iter()
+                .flat_map(|words| words.split(','))
+                .filter_map(propagation)
+                .collect();
+            PlannedMount {
+                changes,
+                ..PlannedMount::filesystem(target, plan_tmpfs(tmpfs)?)
+            }
         }
         MountKind::Overlay(overlay) => {
             check_layers("mounts.lower", &overlay.lower)?;
@@ -117,9 +190,15 @@ fn plan_bind(bind: &BindMount, has_user_namespace: bool) -> PlannedKind {
         (nodev, sys::ATTR_NODEV),
         (noexec, sys::ATTR_NOEXEC),
     ];
-    let set = flags.iter().fold(0, |set, (on, flag)| if *on { set | flag } else { set });
+    let set = flags
+        .iter()
+        .fold(0, |set, (on, flag)| if *on { set | flag } else { set });
     if set != 0 {
-        changes.push(MountAttributes { set, recursive: !bind.writable_below, ..MountAttributes::default() });
+        changes.push(MountAttributes {
+            set,
+            recursive: !bind.writable_below,
+            ..MountAttributes::default()
+        });
     }
     PlannedKind::Bind(PlannedBind {
         source: bind.source.clone(),
@@ -127,7 +206,10 @@ fn plan_bind(bind: &BindMount, has_user_namespace: bool) -> PlannedKind {
         recursive: bind.recursive,
         beneath: bind.beneath.clone(),
         changes,
-        id_map: (bind.id_mapped && has_user_namespace).then_some(IdMap { mappings: None, recursive: false }),
+        id_map: (bind.id_mapped && has_user_namespace).then_some(IdMap {
+            mappings: None,
+            recursive: false,
+        }),
     })
 }
 
@@ -135,7 +217,12 @@ fn plan_tmpfs(tmpfs: &TmpfsMount) -> Result<PlannedFilesystem, Failure> {
     let mut flags = HARDENED;
     let mut data = vec![format!("mode={:o}", tmpfs.mode.unwrap_or(0o1777) & 0o7777)];
     data.extend(tmpfs.size.map(|size| format!("size={size}")));
-    for word in tmpfs.options.iter().flat_map(|words| words.split(',')).filter(|word| !word.is_empty()) {
+    for word in tmpfs
+        .options
+        .iter()
+        .flat_map(|words| words.split(','))
+        .filter(|word| !word.is_empty())
+    {
         match word {
             "ro" => flags |= libc::MS_RDONLY,
             "rw" => flags &= !libc::MS_RDONLY,
@@ -167,4 +254,14 @@ fn plan_tmpfs(tmpfs: &TmpfsMount) -> Result<PlannedFilesystem, Failure> {
     Ok(PlannedFilesystem::new("tmpfs", flags, data.join(",")))
 }
 
-const TMPFS_OPTIONS: &[&str] = &["size", "mode", "uid", "gid", "nr_inodes", "nr_blocks", "mpol", "huge", "inode64"];
+const TMPFS_OPTIONS: &[&str] = &[
+    "size",
+    "mode",
+    "uid",
+    "gid",
+    "nr_inodes",
+    "nr_blocks",
+    "mpol",
+    "huge",
+    "inode64",
+];

@@ -41,12 +41,19 @@ pub(crate) struct UserPlan {
 impl NamespacePlan {
     pub(super) fn of(namespaces: &Namespaces) -> Result<Self, Failure> {
         let user = namespaces.user.as_ref().map(UserPlan::of).transpose()?;
-        let mut plan = Self { new: libc::CLONE_NEWNS, user, ..Self::default() };
+        let mut plan = Self {
+            new: libc::CLONE_NEWNS,
+            user,
+            ..Self::default()
+        };
         match &namespaces.network {
             NetworkNamespace::Host => {}
             NetworkNamespace::New => plan.new |= libc::CLONE_NEWNET,
             NetworkNamespace::Path(path) => {
-                plan.joins.push((libc::CLONE_NEWNET, JoinSource::Path(require_absolute("namespaces.network", path)?)));
+                plan.joins.push((
+                    libc::CLONE_NEWNET,
+                    JoinSource::Path(require_absolute("namespaces.network", path)?),
+                ));
             }
             NetworkNamespace::Container(id) => plan.joins.push((libc::CLONE_NEWNET, JoinSource::Container(id.clone()))),
         }
@@ -64,7 +71,10 @@ impl NamespacePlan {
         }
         // The container's root could not mount the /proc, /dev/mqueue or /sys of these.
         let needed = [libc::CLONE_NEWPID, libc::CLONE_NEWIPC, libc::CLONE_NEWNET];
-        match needed.into_iter().find(|flag| plan.user.is_some() && plan.entered() & flag == 0) {
+        match needed
+            .into_iter()
+            .find(|flag| plan.user.is_some() && plan.entered() & flag == 0)
+        {
             Some(flag) => Err(Failure::invalid(
                 format!("namespaces.{}", namespace_name(flag)),
                 "host",
@@ -87,7 +97,10 @@ impl NamespacePlan {
 
     /// Returns the PID namespace to clone the child in.
     pub(crate) fn clone_in(&self) -> Option<&JoinSource> {
-        let found = self.joins.iter().find(|(flag, _)| *flag == libc::CLONE_NEWPID && self.user.is_none());
+        let found = self
+            .joins
+            .iter()
+            .find(|(flag, _)| *flag == libc::CLONE_NEWPID && self.user.is_none());
         found.map(|(_, source)| source)
     }
 
@@ -100,7 +113,10 @@ impl NamespacePlan {
 impl UserPlan {
     pub(crate) fn of(user: &UserNamespace) -> Result<Self, Failure> {
         check_root_mappings("namespaces.user.mappings", &user.mappings)?;
-        Ok(Self { path: Some(require_absolute("namespaces.user.path", &user.path)?), mappings: user.mappings.clone() })
+        Ok(Self {
+            path: Some(require_absolute("namespaces.user.path", &user.path)?),
+            mappings: user.mappings.clone(),
+        })
     }
 }
 
@@ -109,7 +125,11 @@ pub(super) fn check_root_mappings(field: &str, mappings: &IdMappings) -> Result<
     check_mappings(field, mappings)?;
     match mappings.to_host(0, 0) {
         Some(_) => Ok(()),
-        None => Err(Failure::invalid(field, id_map(&mappings.uids).trim(), "map the container's UID 0 and GID 0")),
+        None => Err(Failure::invalid(
+            field,
+            id_map(&mappings.uids).trim(),
+            "map the container's UID 0 and GID 0",
+        )),
     }
 }
 
@@ -137,12 +157,18 @@ pub(super) fn check_mappings(field: &str, mappings: &IdMappings) -> Result<(), F
 
 /// Returns the content of `uid_map` or `gid_map`.
 pub(crate) fn id_map(ranges: &[IdRange]) -> String {
-    ranges.iter().map(|range| format!("{} {} {}\n", range.container, range.host, range.size)).collect()
+    ranges
+        .iter()
+        .map(|range| format!("{} {} {}\n", range.container, range.host, range.size))
+        .collect()
 }
 
 /// Returns a namespace's name in `/proc/PID/ns`.
 pub(crate) fn namespace_name(flag: i32) -> &'static str {
-    NAMES.iter().find(|(known, _)| *known == flag).map_or("user", |(_, name)| name)
+    NAMES
+        .iter()
+        .find(|(known, _)| *known == flag)
+        .map_or("user", |(_, name)| name)
 }
 
 impl fmt::Display for NamespacePlan {
@@ -153,7 +179,9 @@ impl fmt::Display for NamespacePlan {
         for (_, name) in NAMES.iter().filter(|(flag, _)| self.new & flag != 0) {
             writeln!(f, "namespace {name} new")?;
         }
-        self.joins.iter().try_for_each(|(flag, source)| writeln!(f, "namespace {} {source:?}", namespace_name(*flag)))
+        self.joins
+            .iter()
+            .try_for_each(|(flag, source)| writeln!(f, "namespace {} {source:?}", namespace_name(*flag)))
     }
 }
 

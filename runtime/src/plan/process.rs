@@ -96,10 +96,22 @@ impl ExecPlan {
         let always =
             libc::CLONE_NEWNS | libc::CLONE_NEWNET | libc::CLONE_NEWIPC | libc::CLONE_NEWUTS | libc::CLONE_NEWCGROUP;
         // Not every kernel has time namespaces, and a process cannot join its own user namespace.
-        let user = if container.user.is_some() { libc::CLONE_NEWUSER } else { 0 };
+        let user = if container.user.is_some() {
+            libc::CLONE_NEWUSER
+        } else {
+            0
+        };
         let namespaces = always | user | container.entered() & libc::CLONE_NEWTIME;
         let (initial_cpus, final_cpus) = (Vec::new(), Vec::new());
-        Self { cgroup, process, namespaces, root_ids: container.root_ids(), root_of: None, initial_cpus, final_cpus }
+        Self {
+            cgroup,
+            process,
+            namespaces,
+            root_ids: container.root_ids(),
+            root_of: None,
+            initial_cpus,
+            final_cpus,
+        }
     }
 }
 
@@ -109,7 +121,10 @@ pub(super) fn plan_process(process: &ProcessSpec, seccomp: Option<Vec<u64>>) -> 
         args: process.args.clone(),
         env: process.env.clone(),
         cwd: process.cwd.clone(),
-        user: PlannedUser::Names { user: process.user.clone(), groups: process.additional_groups.clone() },
+        user: PlannedUser::Names {
+            user: process.user.clone(),
+            groups: process.additional_groups.clone(),
+        },
         capabilities: process.capabilities,
         no_new_privileges: process.no_new_privileges,
         rlimits: process.rlimits.clone(),
@@ -119,7 +134,10 @@ pub(super) fn plan_process(process: &ProcessSpec, seccomp: Option<Vec<u64>>) -> 
         seccomp,
         apparmor: None,
         ends_with_keeper: false,
-        options: ProcessOptions { default_open_files: true, ..ProcessOptions::default() },
+        options: ProcessOptions {
+            default_open_files: true,
+            ..ProcessOptions::default()
+        },
     };
     check_process("process", &plan)?;
     Ok(plan)
@@ -133,7 +151,11 @@ impl ProcessPlan {
     pub(crate) fn for_exec(self, exec: &ExecSpec) -> Result<Self, Failure> {
         let name = |pair: &str| pair.split('=').next().unwrap_or_default().to_owned();
         let overridden: Vec<String> = exec.env.iter().map(|pair| name(pair)).collect();
-        let mut env: Vec<String> = self.env.into_iter().filter(|pair| !overridden.contains(&name(pair))).collect();
+        let mut env: Vec<String> = self
+            .env
+            .into_iter()
+            .filter(|pair| !overridden.contains(&name(pair)))
+            .collect();
         env.extend(exec.env.iter().filter(|pair| pair.contains('=')).cloned());
         let plan = Self {
             args: exec.args.clone(),
@@ -141,7 +163,10 @@ impl ProcessPlan {
             cwd: exec.cwd.clone().unwrap_or(self.cwd),
             user: match (self.user, exec.user.clone()) {
                 (PlannedUser::Names { groups, .. }, Some(user)) => PlannedUser::Names { user, groups },
-                (_, Some(user)) => PlannedUser::Names { user, groups: Vec::new() },
+                (_, Some(user)) => PlannedUser::Names {
+                    user,
+                    groups: Vec::new(),
+                },
                 (inherited, None) => inherited,
             },
             capabilities: exec.capabilities.unwrap_or(self.capabilities),
@@ -170,7 +195,11 @@ pub(super) fn check_profile_name(name: &str) -> Result<String, Failure> {
 
 pub(super) fn check_process(prefix: &str, plan: &ProcessPlan) -> Result<(), Failure> {
     let reject = |field: &str, value: &str, remedy: &str| {
-        Err(Failure::Invalid { field: format!("{prefix}.{field}"), value: value.to_owned(), remedy: remedy.to_owned() })
+        Err(Failure::Invalid {
+            field: format!("{prefix}.{field}"),
+            value: value.to_owned(),
+            remedy: remedy.to_owned(),
+        })
     };
     if plan.args.first().is_none_or(String::is_empty) {
         return reject("args", "", "specify a command");
@@ -232,7 +261,11 @@ impl fmt::Display for ProcessPlan {
         writeln!(
             f,
             "{} {:?} in {}",
-            if self.terminal { "execute with a terminal" } else { "execute" },
+            if self.terminal {
+                "execute with a terminal"
+            } else {
+                "execute"
+            },
             self.args,
             self.cwd
         )
@@ -247,7 +280,12 @@ impl Instruction {
 
     /// The reverse of `to_word`.
     pub(crate) fn from_word(word: u64) -> Self {
-        Self { code: word as u16, jt: (word >> 16) as u8, jf: (word >> 24) as u8, k: (word >> 32) as u32 }
+        Self {
+            code: word as u16,
+            jt: (word >> 16) as u8,
+            jf: (word >> 24) as u8,
+            k: (word >> 32) as u32,
+        }
     }
 }
 
@@ -257,7 +295,12 @@ mod tests {
 
     #[test]
     fn instruction_round_trips_through_a_word() {
-        let instruction = Instruction { code: 0x35, jt: 3, jf: 250, k: 0xdead_beef };
+        let instruction = Instruction {
+            code: 0x35,
+            jt: 3,
+            jf: 250,
+            k: 0xdead_beef,
+        };
         assert_eq!(Instruction::from_word(instruction.to_word()), instruction);
     }
 
@@ -273,7 +316,11 @@ mod tests {
         let joined = plan.clone().for_exec(&exec).unwrap();
         assert_eq!(
             (joined.env, joined.user, joined.cwd),
-            (vec!["A=1".into(), "B=3".into(), "C=4".into()], plan.user.clone(), "/srv".into())
+            (
+                vec!["A=1".into(), "B=3".into(), "C=4".into()],
+                plan.user.clone(),
+                "/srv".into()
+            )
         );
         exec.env = vec!["A".into()];
         assert_eq!(plan.clone().for_exec(&exec).unwrap().env, ["B=2"]);

@@ -36,8 +36,17 @@ impl SeccompCache {
         };
         let apparmor_filters_sockets =
             host.apparmor_mediates_sockets && spec.apparmor.name(host.apparmor) == Some(AppArmorProfile::DEFAULT_NAME);
-        let target = FilterTarget { arch, capabilities, kernel: host.kernel, apparmor_filters_sockets };
-        if let Some(at) = self.entries.iter().position(|entry| entry.0 == *profile && entry.1 == target) {
+        let target = FilterTarget {
+            arch,
+            capabilities,
+            kernel: host.kernel,
+            apparmor_filters_sockets,
+        };
+        if let Some(at) = self
+            .entries
+            .iter()
+            .position(|entry| entry.0 == *profile && entry.1 == target)
+        {
             let found = self.entries.remove(at);
             let program = found.2.clone();
             self.entries.push(found);
@@ -54,5 +63,9 @@ impl SeccompCache {
 }
 
 fn invalid(value: &str, remedy: String) -> Failure {
-    Failure::Invalid { field: "seccomp".to_owned(), value: value.to_owned(), remedy }
+    Failure::Invalid {
+        field: "seccomp".to_owned(),
+        value: value.to_owned(),
+        remedy,
+    }
 }

@@ -81,8 +81,11 @@ impl StartPlan {
             let own = namespaces.new | namespaces.entered() & libc::CLONE_NEWNET;
             sysctls.push((check_sysctl(name, value, own)?.0, value.clone()));
         }
-        let masked =
-            spec.masked_paths.iter().map(|path| require_absolute("masked_paths", path)).collect::<Result<_, _>>()?;
+        let masked = spec
+            .masked_paths
+            .iter()
+            .map(|path| require_absolute("masked_paths", path))
+            .collect::<Result<_, _>>()?;
         let readonly = spec
             .readonly_paths
             .iter()
@@ -120,7 +123,10 @@ impl StartPlan {
 
     /// Whether the child needs the host's mounts in its own mount namespace: to run hooks, or to assemble mounts there.
     pub(crate) fn needs_host_mounts(&self) -> bool {
-        let has_image_mount = self.mounts.iter().any(|mount| matches!(mount.kind, PlannedKind::Overlay(_)));
+        let has_image_mount = self
+            .mounts
+            .iter()
+            .any(|mount| matches!(mount.kind, PlannedKind::Overlay(_)));
         self.hooks.is_some() || self.namespaces.user.is_some() || has_image_mount
     }
 }
@@ -139,7 +145,9 @@ fn check_rootfs(rootfs: &RootFs) -> Result<RootFs, Failure> {
 }
 
 fn check_apparmor(profile: &AppArmorProfile, enabled: bool) -> Result<Option<String>, Failure> {
-    let Some(name) = profile.name(enabled) else { return Ok(None) };
+    let Some(name) = profile.name(enabled) else {
+        return Ok(None);
+    };
     if !enabled {
         let remedy = "AppArmor is not enabled on this host; enable it or remove the option";
         return Err(Failure::invalid("AppArmor profile", name, remedy));
@@ -149,13 +157,18 @@ fn check_apparmor(profile: &AppArmorProfile, enabled: bool) -> Result<Option<Str
 
 pub(super) fn check_uts_name(field: &str, name: Option<&str>, has_uts: bool) -> Result<Option<String>, Failure> {
     let reject = |value: &str, remedy: &str| {
-        Err(Failure::Invalid { field: field.to_owned(), value: value.to_owned(), remedy: remedy.to_owned() })
+        Err(Failure::Invalid {
+            field: field.to_owned(),
+            value: value.to_owned(),
+            remedy: remedy.to_owned(),
+        })
     };
     match name {
         None | Some("") => Ok(None),
-        Some(name) if !has_uts => {
-            reject(name, "it cannot be set when the container does not have its own UTS namespace; omit it")
-        }
+        Some(name) if !has_uts => reject(
+            name,
+            "it cannot be set when the container does not have its own UTS namespace; omit it",
+        ),
         Some(name) if name.len() > HOST_NAME_BYTES_MAX || name.contains('\0') => reject(name, "use at most 64 bytes"),
         Some(name) => Ok(Some(name.to_owned())),
     }
@@ -164,12 +177,24 @@ pub(super) fn check_uts_name(field: &str, name: Option<&str>, has_uts: bool) -> 
 impl fmt::Display for StartPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}{}", self.cgroup, self.namespaces)?;
-        writeln!(f, "root {:?} on {}", self.rootfs.layers, self.rootfs.mountpoint.display())?;
+        writeln!(
+            f,
+            "root {:?} on {}",
+            self.rootfs.layers,
+            self.rootfs.mountpoint.display()
+        )?;
         for mount in &self.mounts {
             writeln!(f, "mount {mount}")?;
         }
         for node in &self.devices {
-            writeln!(f, "device {} {:o} {}:{}", node.path.display(), node.mode, node.major, node.minor)?;
+            writeln!(
+                f,
+                "device {} {:o} {}:{}",
+                node.path.display(),
+                node.mode,
+                node.major,
+                node.minor
+            )?;
         }
         for (name, value) in &self.sysctls {
             writeln!(f, "sysctl {name} = {value:?}")?;

@@ -10,7 +10,11 @@ use crate::failure::Failure;
 /// Fails if the name or value is malformed, or if the sysctl would affect the host.
 pub(super) fn check_sysctl(name: &str, value: &str, namespaces: i32) -> Result<(String, i32), Failure> {
     let reject = |remedy: &str| {
-        Err(Failure::Invalid { field: format!("sysctls.{name}"), value: value.to_owned(), remedy: remedy.to_owned() })
+        Err(Failure::Invalid {
+            field: format!("sysctls.{name}"),
+            value: value.to_owned(),
+            remedy: remedy.to_owned(),
+        })
     };
     let path = to_path(name);
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.' | '/' | ':' | '@');
@@ -29,7 +33,11 @@ pub(super) fn check_sysctl(name: &str, value: &str, namespaces: i32) -> Result<(
         }
         _ => return reject("this sysctl is not namespaced; set it on the host"),
     };
-    if namespaces & namespace == 0 { reject(remedy) } else { Ok((path, namespace)) }
+    if namespaces & namespace == 0 {
+        reject(remedy)
+    } else {
+        Ok((path, namespace))
+    }
 }
 
 /// Converts a sysctl name to a path. In `net.ipv4.conf.eth0/1.x`, dots separate components and a slash stands for a
@@ -68,9 +76,27 @@ mod tests {
         let (own, host_ipc) = (libc::CLONE_NEWIPC | libc::CLONE_NEWUTS, libc::CLONE_NEWUTS);
         let cases: [(&str, &str, bool, &i32, Option<&str>); 14] = [
             ("net.core.somaxconn", "1024", true, &own, Some("net/core/somaxconn")),
-            ("net.ipv4.conf.eth0/1.forwarding", "1", true, &own, Some("net/ipv4/conf/eth0.1/forwarding")),
-            ("net/ipv4/conf/eth0.1/forwarding", "1", true, &own, Some("net/ipv4/conf/eth0.1/forwarding")),
-            ("net.ipv4.ping_group_range", "0\t100", true, &own, Some("net/ipv4/ping_group_range")),
+            (
+                "net.ipv4.conf.eth0/1.forwarding",
+                "1",
+                true,
+                &own,
+                Some("net/ipv4/conf/eth0.1/forwarding"),
+            ),
+            (
+                "net/ipv4/conf/eth0.1/forwarding",
+                "1",
+                true,
+                &own,
+                Some("net/ipv4/conf/eth0.1/forwarding"),
+            ),
+            (
+                "net.ipv4.ping_group_range",
+                "0\t100",
+                true,
+                &own,
+                Some("net/ipv4/ping_group_range"),
+            ),
             ("net.core.somaxconn", "1024", false, &own, None),
             ("kernel.shmmax", "1", true, &own, Some("kernel/shmmax")),
             ("kernel.shmmax", "1", true, &host_ipc, None),

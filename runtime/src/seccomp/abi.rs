@@ -12,16 +12,28 @@ pub(super) struct Abi {
 impl Abi {
     pub(super) const fn native(arch: Arch) -> Self {
         match arch {
-            Arch::X86_64 => Self { audit_arch: 0xc000_003e, calls: calls_x86_64::CALLS },
-            Arch::Aarch64 => Self { audit_arch: 0xc000_00b7, calls: calls_aarch64::CALLS },
+            Arch::X86_64 => Self {
+                audit_arch: 0xc000_003e,
+                calls: calls_x86_64::CALLS,
+            },
+            Arch::Aarch64 => Self {
+                audit_arch: 0xc000_00b7,
+                calls: calls_aarch64::CALLS,
+            },
         }
     }
 
     /// The ABI of 32-bit programs.
     pub(super) const fn compat(arch: Arch) -> Self {
         match arch {
-            Arch::X86_64 => Self { audit_arch: 0x4000_0003, calls: calls_i386::CALLS },
-            Arch::Aarch64 => Self { audit_arch: 0x4000_0028, calls: calls_arm::CALLS },
+            Arch::X86_64 => Self {
+                audit_arch: 0x4000_0003,
+                calls: calls_i386::CALLS,
+            },
+            Arch::Aarch64 => Self {
+                audit_arch: 0x4000_0028,
+                calls: calls_arm::CALLS,
+            },
         }
     }
 
@@ -34,7 +46,11 @@ impl Abi {
 /// Returns the native call that does the same as a call of a 32-bit ABI, such as `chown` for `chown32`.
 pub(super) fn native_equivalent(name: &str) -> &str {
     let renamed = RENAMED.iter().find(|(old, _)| *old == name).map(|(_, native)| *native);
-    let stripped = || ["_time64", "32", "64"].into_iter().find_map(|suffix| name.strip_suffix(suffix));
+    let stripped = || {
+        ["_time64", "32", "64"]
+            .into_iter()
+            .find_map(|suffix| name.strip_suffix(suffix))
+    };
     renamed.or_else(stripped).unwrap_or(name)
 }
 

@@ -57,7 +57,16 @@ pub(crate) fn compile(
 /// Fails as `compile` does.
 pub(crate) fn compile_oci(profile: &Profile, arch: Arch, has_compat: bool) -> Result<Vec<Instruction>, CompileError> {
     let (capabilities, kernel) = (CapabilitySet::EMPTY, KernelVersion(0, 0));
-    assemble(profile, &FilterTarget { arch, capabilities, kernel, apparmor_filters_sockets: false }, has_compat)
+    assemble(
+        profile,
+        &FilterTarget {
+            arch,
+            capabilities,
+            kernel,
+            apparmor_filters_sockets: false,
+        },
+        has_compat,
+    )
 }
 
 fn compile_profile(profile: &Profile, target: &FilterTarget) -> Result<Vec<Instruction>, CompileError> {
@@ -70,7 +79,11 @@ fn assemble(profile: &Profile, target: &FilterTarget, has_compat: bool) -> Resul
     let mut program = vec![load(ARCH)];
     program.extend(section(&leaves, &Abi::native(target.arch)));
     // A profile that fits only once still confines native programs, and 32-bit programs are killed.
-    let compat = if has_compat { section(&leaves, &Abi::compat(target.arch)) } else { Vec::new() };
+    let compat = if has_compat {
+        section(&leaves, &Abi::compat(target.arch))
+    } else {
+        Vec::new()
+    };
     if program.len() + compat.len() < SECCOMP_INSTRUCTIONS_MAX {
         program.extend(compat);
     }
@@ -83,12 +96,20 @@ fn assemble(profile: &Profile, target: &FilterTarget, has_compat: bool) -> Resul
 
 fn check_arguments(profile: &Profile, target: &FilterTarget) -> Result<(), CompileError> {
     for rule in profile.syscalls.iter().filter(|rule| rule_applies(rule, target)) {
-        let Some(name) = rule.names.first().or(rule.name.as_ref()) else { continue };
+        let Some(name) = rule.names.first().or(rule.name.as_ref()) else {
+            continue;
+        };
         if let Some(argument) = rule.args.iter().find(|argument| argument.index > 5) {
-            return Err(CompileError::Argument { call: name.clone(), index: argument.index });
+            return Err(CompileError::Argument {
+                call: name.clone(),
+                index: argument.index,
+            });
         }
         if rule.args.len() > CONDITIONS_MAX {
-            return Err(CompileError::Conditions { call: name.clone(), count: rule.args.len() });
+            return Err(CompileError::Conditions {
+                call: name.clone(),
+                count: rule.args.len(),
+            });
         }
     }
     Ok(())
@@ -112,7 +133,9 @@ struct Run {
 fn runs(leaves: &Leaves<'_>, abi: &Abi) -> Vec<Run> {
     let (by_number, default) = (leaves.of(abi), leaves.default);
     let enosys = RET_ERRNO | libc::ENOSYS.unsigned_abs();
-    let allows = [Action::Allow, Action::Log].iter().any(|action| verdict(*action, None) == default);
+    let allows = [Action::Allow, Action::Log]
+        .iter()
+        .any(|action| verdict(*action, None) == default);
     let mut runs: Vec<Run> = Vec::new();
     let mut add = |first: u32, code: Vec<Instruction>| {
         if runs.last().is_none_or(|last| last.code != code) {
@@ -121,9 +144,14 @@ fn runs(leaves: &Leaves<'_>, abi: &Abi) -> Vec<Run> {
     };
     for range in [0..ARM_PRIVATE_FIRST, ARM_PRIVATE_FIRST..X32_FIRST] {
         let numbers = abi.calls.iter().map(|(_, number)| *number);
-        let Some(newest) = numbers.filter(|number| range.contains(number)).max() else { continue };
+        let Some(newest) = numbers.filter(|number| range.contains(number)).max() else {
+            continue;
+        };
         for number in range.start..=newest {
-            add(number, code(by_number.get(&number).unwrap_or(&Leaf::default()), default, abi));
+            add(
+                number,
+                code(by_number.get(&number).unwrap_or(&Leaf::default()), default, abi),
+            );
         }
         add(newest + 1, vec![return_verdict(if allows { default } else { enosys })]);
     }
@@ -135,7 +163,11 @@ fn runs(leaves: &Leaves<'_>, abi: &Abi) -> Vec<Run> {
 fn code(leaf: &Leaf, default: u32, abi: &Abi) -> Vec<Instruction> {
     let mut code = Vec::new();
     for (rules, verdict) in &leaf.alternatives {
-        code.extend(if abi.is_32_bit() { conditions_32_bit(rules, 1) } else { conditions(rules, 1) });
+        code.extend(if abi.is_32_bit() {
+            conditions_32_bit(rules, 1)
+        } else {
+            conditions(rules, 1)
+        });
         code.push(return_verdict(*verdict));
     }
     code.push(return_verdict(leaf.otherwise.unwrap_or(default)));
@@ -183,7 +215,12 @@ mod tests {
     const ENOSYS: u32 = RET_ERRNO | 38;
 
     fn filter_target(arch: Arch, capabilities: CapabilitySet) -> FilterTarget {
-        FilterTarget { arch, capabilities, kernel: KernelVersion(6, 1), apparmor_filters_sockets: false }
+        FilterTarget {
+            arch,
+            capabilities,
+            kernel: KernelVersion(6, 1),
+            apparmor_filters_sockets: false,
+        }
     }
 
     fn calls(arch: Arch) -> &'static [(&'static str, u32)] {
@@ -199,8 +236,14 @@ mod tests {
     }
 
     fn default_verdict(capabilities: CapabilitySet, name: &str, arguments: [u64; 6]) -> u32 {
-        let program = compile(&SeccompProfile::Default, &filter_target(Arch::X86_64, capabilities)).unwrap().unwrap();
-        let call = Call { arch: audit_arch(Arch::X86_64), number: number(Arch::X86_64, name), arguments };
+        let program = compile(&SeccompProfile::Default, &filter_target(Arch::X86_64, capabilities))
+            .unwrap()
+            .unwrap();
+        let call = Call {
+            arch: audit_arch(Arch::X86_64),
+            number: number(Arch::X86_64, name),
+            arguments,
+        };
         evaluate(&program, &call)
     }
 
@@ -213,7 +256,17 @@ mod tests {
         let docker = defaults::CAPABILITIES;
         let admin = with("SYS_ADMIN");
         let verdict = |caps, name, first| default_verdict(caps, name, [first, 0, 0, 0, 0, 0]);
-        for name in ["read", "execve", "ptrace", "io_setup", "chroot", "mknod", "openat2", "seccomp", "setxattrat"] {
+        for name in [
+            "read",
+            "execve",
+            "ptrace",
+            "io_setup",
+            "chroot",
+            "mknod",
+            "openat2",
+            "seccomp",
+            "setxattrat",
+        ] {
             assert_eq!(verdict(docker, name, 0), ALLOW, "{name}");
         }
         for name in [
@@ -242,10 +295,19 @@ mod tests {
         assert_eq!(verdict(docker, "clone", 0x3d0f00), ALLOW);
         assert_eq!(verdict(docker, "clone", 0x1000_0000), EPERM);
         assert_eq!(verdict(admin, "clone", 0x1000_0000), ALLOW);
-        for (persona, expected) in
-            [(0, ALLOW), (8, ALLOW), (0x2_0008, ALLOW), (0xffff_ffff, ALLOW), (4, EPERM), (0x40000, EPERM)]
-        {
-            assert_eq!(verdict(docker, "personality", persona), expected, "personality {persona:#x}");
+        for (persona, expected) in [
+            (0, ALLOW),
+            (8, ALLOW),
+            (0x2_0008, ALLOW),
+            (0xffff_ffff, ALLOW),
+            (4, EPERM),
+            (0x40000, EPERM),
+        ] {
+            assert_eq!(
+                verdict(docker, "personality", persona),
+                expected,
+                "personality {persona:#x}"
+            );
         }
         for (family, expected) in [
             (1, ALLOW),
@@ -265,9 +327,19 @@ mod tests {
     #[test]
     fn other_architectures_and_newer_calls_are_rejected() {
         for arch in [Arch::X86_64, Arch::Aarch64] {
-            let program =
-                compile(&SeccompProfile::Default, &filter_target(arch, defaults::CAPABILITIES)).unwrap().unwrap();
-            let result = |arch, number| evaluate(&program, &Call { arch, number, arguments: [0; 6] });
+            let program = compile(&SeccompProfile::Default, &filter_target(arch, defaults::CAPABILITIES))
+                .unwrap()
+                .unwrap();
+            let result = |arch, number| {
+                evaluate(
+                    &program,
+                    &Call {
+                        arch,
+                        number,
+                        arguments: [0; 6],
+                    },
+                )
+            };
             assert_eq!(result(0xc000_00f3, 0), RET_KILL_PROCESS, "riscv64");
             assert_eq!(result(audit_arch(arch), number(arch, "read")), ALLOW);
             assert_eq!(result(audit_arch(arch), 470), ENOSYS);
@@ -283,11 +355,24 @@ mod tests {
             {"names":["mkdir","no_such_call"],"action":"SCMP_ACT_ERRNO","errnoRet":13,"args":null},
             {"name":"kill","action":"SCMP_ACT_KILL_PROCESS","args":[{"index":1,"value":9,"op":"SCMP_CMP_EQ"}]}]}"#;
         let profile = SeccompProfile::parse(json).unwrap();
-        let program = compile(&profile, &filter_target(Arch::X86_64, CapabilitySet::EMPTY)).unwrap().unwrap();
-        let result =
-            |number, arguments| evaluate(&program, &Call { arch: audit_arch(Arch::X86_64), number, arguments });
+        let program = compile(&profile, &filter_target(Arch::X86_64, CapabilitySet::EMPTY))
+            .unwrap()
+            .unwrap();
+        let result = |number, arguments| {
+            evaluate(
+                &program,
+                &Call {
+                    arch: audit_arch(Arch::X86_64),
+                    number,
+                    arguments,
+                },
+            )
+        };
         assert_eq!(result(number(Arch::X86_64, "mkdir"), [0; 6]), RET_ERRNO | 13);
-        assert_eq!(result(number(Arch::X86_64, "kill"), [0, 9, 0, 0, 0, 0]), RET_KILL_PROCESS);
+        assert_eq!(
+            result(number(Arch::X86_64, "kill"), [0, 9, 0, 0, 0, 0]),
+            RET_KILL_PROCESS
+        );
         assert_eq!(result(number(Arch::X86_64, "kill"), [0, 15, 0, 0, 0, 0]), ALLOW);
         assert_eq!(result(1000, [0; 6]), ALLOW);
         assert_eq!(result(X32_FIRST + 83, [0; 6]), ENOSYS);
@@ -299,8 +384,17 @@ mod tests {
         assert!(SeccompProfile::parse(r#"{"defaultAction":"SCMP_ACT_MAYBE"}"#).is_err());
         let json = r#"{"defaultAction":"SCMP_ACT_ALLOW","syscalls":[
             {"names":["kill"],"action":"SCMP_ACT_ERRNO","args":[{"index":6,"value":9,"op":"SCMP_CMP_EQ"}]}]}"#;
-        let error = compile(&SeccompProfile::parse(json).unwrap(), &filter_target(Arch::X86_64, CapabilitySet::EMPTY));
-        assert_eq!(error, Err(CompileError::Argument { call: "kill".into(), index: 6 }));
+        let error = compile(
+            &SeccompProfile::parse(json).unwrap(),
+            &filter_target(Arch::X86_64, CapabilitySet::EMPTY),
+        );
+        assert_eq!(
+            error,
+            Err(CompileError::Argument {
+                call: "kill".into(),
+                index: 6
+            })
+        );
     }
 
     #[test]
@@ -308,15 +402,29 @@ mod tests {
         let args = [r#"{"index":1,"value":9,"op":"SCMP_CMP_MASKED_EQ"}"#; CONDITIONS_MAX + 1].join(",");
         let rule = format!(r#"{{"names":["kill"],"action":"SCMP_ACT_ERRNO","args":[{args}]}}"#);
         let json = format!(r#"{{"defaultAction":"SCMP_ACT_ALLOW","syscalls":[{rule}]}}"#);
-        let error = compile(&SeccompProfile::parse(&json).unwrap(), &filter_target(Arch::X86_64, CapabilitySet::EMPTY));
-        assert_eq!(error, Err(CompileError::Conditions { call: "kill".into(), count: CONDITIONS_MAX + 1 }));
+        let error = compile(
+            &SeccompProfile::parse(&json).unwrap(),
+            &filter_target(Arch::X86_64, CapabilitySet::EMPTY),
+        );
+        assert_eq!(
+            error,
+            Err(CompileError::Conditions {
+                call: "kill".into(),
+                count: CONDITIONS_MAX + 1
+            })
+        );
     }
 
     #[test]
     fn long_profile_has_correct_jumps() {
         // Give every call its own rule, so that no runs merge and jump distances exceed eight bits.
         let rules = (0..300).map(|n| {
-            let argument = ArgumentRule { index: 0, value: u64::from(n), value_two: 0, op: Comparison::Equal };
+            let argument = ArgumentRule {
+                index: 0,
+                value: u64::from(n),
+                value_two: 0,
+                op: Comparison::Equal,
+            };
             let name = calls(Arch::X86_64).iter().find(|(_, number)| *number == n).unwrap().0;
             crate::seccomp::Rule {
                 names: vec![name.to_owned()],
@@ -328,13 +436,21 @@ mod tests {
                 excludes: Default::default(),
             }
         });
-        let profile = Profile { default_action: Action::Errno, default_errno_ret: None, syscalls: rules.collect() };
+        let profile = Profile {
+            default_action: Action::Errno,
+            default_errno_ret: None,
+            syscalls: rules.collect(),
+        };
         let program = compile_profile(&profile, &filter_target(Arch::X86_64, CapabilitySet::EMPTY)).unwrap();
         for n in 0..300u32 {
             let result = |first: u64| {
                 evaluate(
                     &program,
-                    &Call { arch: audit_arch(Arch::X86_64), number: n, arguments: [first, 0, 0, 0, 0, 0] },
+                    &Call {
+                        arch: audit_arch(Arch::X86_64),
+                        number: n,
+                        arguments: [first, 0, 0, 0, 0, 0],
+                    },
                 )
             };
             assert_eq!(result(u64::from(n)), ALLOW, "call {n}");

@@ -34,13 +34,19 @@ pub(super) fn rule_applies(rule: &Rule, target: &FilterTarget) -> bool {
 fn includes(conditions: &Conditions, target: &FilterTarget) -> bool {
     (conditions.arches.is_empty() || conditions.arches.iter().any(|arch| arch == target.arch.go_name()))
         && conditions.caps.iter().all(|name| has_capability(name, target))
-        && conditions.min_kernel.as_deref().is_none_or(|minimum| kernel_is_at_least(minimum, target))
+        && conditions
+            .min_kernel
+            .as_deref()
+            .is_none_or(|minimum| kernel_is_at_least(minimum, target))
 }
 
 fn excludes(conditions: &Conditions, target: &FilterTarget) -> bool {
     conditions.arches.iter().any(|arch| arch == target.arch.go_name())
         || conditions.caps.iter().any(|name| has_capability(name, target))
-        || conditions.min_kernel.as_deref().is_some_and(|minimum| kernel_is_at_least(minimum, target))
+        || conditions
+            .min_kernel
+            .as_deref()
+            .is_some_and(|minimum| kernel_is_at_least(minimum, target))
 }
 
 /// Returns whether the container has the capability. An unknown name never matches.

@@ -40,30 +40,52 @@ impl<'a> Leaves<'a> {
             }
         }
         let default = verdict(profile.default_action, profile.default_errno_ret);
-        Self { by_name, default, native: Abi::native(target.arch) }
+        Self {
+            by_name,
+            default,
+            native: Abi::native(target.arch),
+        }
     }
 
     /// Returns the leaves of an ABI by system call number. Calls without one get the default.
     pub(super) fn of(&self, abi: &Abi) -> BTreeMap<u32, Leaf> {
-        let leaf = |name: &str| if abi.is_32_bit() { self.compat_leaf(name) } else { self.by_name.get(name).cloned() };
-        abi.calls.iter().filter_map(|(name, number)| Some((*number, leaf(name)?))).collect()
+        let leaf = |name: &str| {
+            if abi.is_32_bit() {
+                self.compat_leaf(name)
+            } else {
+                self.by_name.get(name).cloned()
+            }
+        };
+        abi.calls
+            .iter()
+            .filter_map(|(name, number)| Some((*number, leaf(name)?)))
+            .collect()
     }
 
     fn compat_leaf(&self, name: &str) -> Option<Leaf> {
         match self.find(name) {
-            Some(leaf) if INDIRECT_ARGUMENTS.contains(&name) => {
-                Some(Leaf { alternatives: Vec::new(), otherwise: Some(self.strictest(leaf)) })
-            }
+            Some(leaf) if INDIRECT_ARGUMENTS.contains(&name) => Some(Leaf {
+                alternatives: Vec::new(),
+                otherwise: Some(self.strictest(leaf)),
+            }),
             Some(leaf) => Some(leaf.clone()),
             None => {
                 let alternative = |(call, selector): &(&str, u32)| {
                     // ipc(2) takes a version in the upper 16 bits.
                     let value_two = u64::from(*selector);
-                    let selected = ArgumentRule { index: 0, value: 0xffff, value_two, op: Comparison::MaskedEqual };
+                    let selected = ArgumentRule {
+                        index: 0,
+                        value: 0xffff,
+                        value_two,
+                        op: Comparison::MaskedEqual,
+                    };
                     Some((vec![selected], self.strictest(self.find(call)?)))
                 };
                 let alternatives: Vec<_> = multiplexed(name).iter().filter_map(alternative).collect();
-                (!alternatives.is_empty()).then_some(Leaf { alternatives, otherwise: None })
+                (!alternatives.is_empty()).then_some(Leaf {
+                    alternatives,
+                    otherwise: None,
+                })
             }
         }
     }
@@ -71,7 +93,9 @@ impl<'a> Leaves<'a> {
     fn find(&self, name: &str) -> Option<&Leaf> {
         // A native name such as getdents64 is not a variant of another call.
         let is_native = || self.native.calls.iter().any(|(native, _)| *native == name);
-        self.by_name.get(name).or_else(|| self.by_name.get(native_equivalent(name)).filter(|_| !is_native()))
+        self.by_name
+            .get(name)
+            .or_else(|| self.by_name.get(native_equivalent(name)).filter(|_| !is_native()))
     }
 
     /// Returns the verdict for a call whose arguments cannot be read: it is allowed only if all arguments would be.
@@ -79,6 +103,8 @@ impl<'a> Leaves<'a> {
         let otherwise = leaf.otherwise.unwrap_or(self.default);
         let verdicts = leaf.alternatives.iter().map(|(_, verdict)| *verdict).chain([otherwise]);
         // The kernel ranks verdicts as signed numbers, with the lowest taking precedence.
-        verdicts.min_by_key(|verdict| verdict.cast_signed()).unwrap_or(otherwise)
+        verdicts
+            .min_by_key(|verdict| verdict.cast_signed())
+            .unwrap_or(otherwise)
     }
 }

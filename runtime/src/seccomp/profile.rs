@@ -188,6 +188,9 @@ mod tests {
             "errnoRet": 2, "args": [{"index": 1, "value": 3, "valueTwo": 2, "op": "SCMP_CMP_MASKED_EQ"}],
             "includes": {"minKernel": "4.8"}, "excludes": {"caps": ["CAP_KILL"]}}]}"#;
         let upper = exact.to_ascii_uppercase();
-        assert_eq!(SeccompProfile::parse(&upper).unwrap(), SeccompProfile::parse(exact).unwrap());
+        assert_eq!(
+            SeccompProfile::parse(&upper).unwrap(),
+            SeccompProfile::parse(exact).unwrap()
+        );
     }
 }

@@ -23,24 +23,49 @@ const JUMP_GREATER_OR_EQUAL: u16 = 0x35;
 const RETURN: u16 = 0x06;
 
 pub(super) const fn load(offset: u32) -> Instruction {
-    Instruction { code: LOAD, jt: 0, jf: 0, k: offset }
+    Instruction {
+        code: LOAD,
+        jt: 0,
+        jf: 0,
+        k: offset,
+    }
 }
 
 pub(super) const fn return_verdict(verdict: u32) -> Instruction {
-    Instruction { code: RETURN, jt: 0, jf: 0, k: verdict }
+    Instruction {
+        code: RETURN,
+        jt: 0,
+        jf: 0,
+        k: verdict,
+    }
 }
 
 pub(super) const fn jump(over: u32) -> Instruction {
-    Instruction { code: JUMP, jt: 0, jf: 0, k: over }
+    Instruction {
+        code: JUMP,
+        jt: 0,
+        jf: 0,
+        k: over,
+    }
 }
 
 /// Skips `jt` instructions if the loaded value is at least `k`, otherwise `jf`.
 pub(super) const fn jump_if_at_least(k: u32, jt: u8, jf: u8) -> Instruction {
-    Instruction { code: JUMP_GREATER_OR_EQUAL, jt, jf, k }
+    Instruction {
+        code: JUMP_GREATER_OR_EQUAL,
+        jt,
+        jf,
+        k,
+    }
 }
 
 pub(super) const fn jump_if_equal(k: u32, jt: u8, jf: u8) -> Instruction {
-    Instruction { code: JUMP_EQUAL, jt, jf, k }
+    Instruction {
+        code: JUMP_EQUAL,
+        jt,
+        jf,
+        k,
+    }
 }
 
 /// Returns the filter's return value for an action.
@@ -89,7 +114,11 @@ pub(super) fn conditions(rules: &[ArgumentRule], on_fail: usize) -> Vec<Instruct
                 JumpTarget::Fail => (total + on_fail - after) as u8,
             };
             let (jt, jf) = step.targets.map_or((0, 0), |(yes, no)| (distance(yes), distance(no)));
-            code.push(Instruction { jt, jf, ..step.instruction });
+            code.push(Instruction {
+                jt,
+                jf,
+                ..step.instruction
+            });
         }
     }
     code
@@ -99,11 +128,20 @@ pub(super) fn conditions(rules: &[ArgumentRule], on_fail: usize) -> Vec<Instruct
 /// although a 64-bit process that makes such a call can set it.
 pub(super) fn conditions_32_bit(rules: &[ArgumentRule], on_fail: usize) -> Vec<Instruction> {
     let low = |value: u64| u64::from(halves(value).1);
-    let narrow = |rule: &ArgumentRule| ArgumentRule { value: low(rule.value), value_two: low(rule.value_two), ..*rule };
+    let narrow = |rule: &ArgumentRule| ArgumentRule {
+        value: low(rule.value),
+        value_two: low(rule.value_two),
+        ..*rule
+    };
     let mut code = conditions(&rules.iter().map(narrow).collect::<Vec<_>>(), on_fail);
     for instruction in &mut code {
         if rules.iter().any(|rule| *instruction == load_high(rule.index)) {
-            *instruction = Instruction { code: LOAD_IMMEDIATE, jt: 0, jf: 0, k: 0 };
+            *instruction = Instruction {
+                code: LOAD_IMMEDIATE,
+                jt: 0,
+                jf: 0,
+                k: 0,
+            };
         }
     }
     code
@@ -121,9 +159,31 @@ fn comparison(rule: &ArgumentRule) -> Vec<Step> {
         Comparison::LessOrEqual => ordered(rule, JUMP_GREATER, JumpTarget::Fail, JumpTarget::Pass),
         Comparison::MaskedEqual => {
             let (expected_high, expected_low) = halves(rule.value_two);
-            let mut steps = equal(rule.index, expected_high, expected_low, JumpTarget::Pass, JumpTarget::Fail);
-            steps.insert(1, plain(Instruction { code: AND, jt: 0, jf: 0, k: high }));
-            steps.insert(4, plain(Instruction { code: AND, jt: 0, jf: 0, k: low }));
+            let mut steps = equal(
+                rule.index,
+                expected_high,
+                expected_low,
+                JumpTarget::Pass,
+                JumpTarget::Fail,
+            );
+            steps.insert(
+                1,
+                plain(Instruction {
+                    code: AND,
+                    jt: 0,
+                    jf: 0,
+                    k: high,
+                }),
+            );
+            steps.insert(
+                4,
+                plain(Instruction {
+                    code: AND,
+                    jt: 0,
+                    jf: 0,
+                    k: low,
+                }),
+            );
             steps
         }
     }
@@ -152,11 +212,17 @@ fn ordered(rule: &ArgumentRule, low_test: u16, yes: JumpTarget, no: JumpTarget) 
 }
 
 fn plain(instruction: Instruction) -> Step {
-    Step { instruction, targets: None }
+    Step {
+        instruction,
+        targets: None,
+    }
 }
 
 fn test(code: u16, k: u32, yes: JumpTarget, no: JumpTarget) -> Step {
-    Step { instruction: Instruction { code, jt: 0, jf: 0, k }, targets: Some((yes, no)) }
+    Step {
+        instruction: Instruction { code, jt: 0, jf: 0, k },
+        targets: Some((yes, no)),
+    }
 }
 
 const fn load_low(index: u32) -> Instruction {

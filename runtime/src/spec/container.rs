@@ -191,8 +191,16 @@ impl ContainerId {
         let value = value.into();
         let ok = (1..=128).contains(&value.len())
             && value.as_bytes()[0].is_ascii_alphanumeric()
-            && value.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'.' | b'-'));
-        if ok { Ok(Self(value)) } else { Err(ContainerIdError { value: value.chars().take(64).collect() }) }
+            && value
+                .bytes()
+                .all(|b| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'.' | b'-'));
+        if ok {
+            Ok(Self(value))
+        } else {
+            Err(ContainerIdError {
+                value: value.chars().take(64).collect(),
+            })
+        }
     }
 
     /// Returns the ID of the container that runs a managed plugin. Fails like [`Self::new`].

@@ -32,7 +32,12 @@ pub struct DeviceNode {
 impl DeviceNode {
     /// Returns the rule that allows `access` to this device.
     pub fn rule(&self, access: DeviceAccess) -> DeviceRule {
-        DeviceRule { kind: Some(self.kind), major: Some(self.major), minor: Some(self.minor), access }
+        DeviceRule {
+            kind: Some(self.kind),
+            major: Some(self.major),
+            minor: Some(self.minor),
+            access,
+        }
     }
 }
 
@@ -45,12 +50,20 @@ pub struct DeviceAccess {
 }
 
 impl DeviceAccess {
-    pub const ALL: Self = Self { read: true, write: true, mknod: true };
+    pub const ALL: Self = Self {
+        read: true,
+        write: true,
+        mknod: true,
+    };
 
     /// Parses one to three of the letters `r`, `w` and `m`.
     pub fn parse(text: &str) -> Option<Self> {
         let is_valid = (1..=3).contains(&text.len()) && text.chars().all(|letter| "rwm".contains(letter));
-        is_valid.then(|| Self { read: text.contains('r'), write: text.contains('w'), mknod: text.contains('m') })
+        is_valid.then(|| Self {
+            read: text.contains('r'),
+            write: text.contains('w'),
+            mknod: text.contains('m'),
+        })
     }
 }
 
@@ -65,7 +78,12 @@ pub struct DeviceRule {
 
 impl DeviceRule {
     /// Allows everything.
-    pub const ALL: Self = Self { kind: None, major: None, minor: None, access: DeviceAccess::ALL };
+    pub const ALL: Self = Self {
+        kind: None,
+        major: None,
+        minor: None,
+        access: DeviceAccess::ALL,
+    };
 }
 
 /// A text that is not a device cgroup rule.
@@ -96,7 +114,12 @@ impl FromStr for DeviceRule {
                 "c" => Some(DeviceKind::Character),
                 _ => return None,
             };
-            Some(Self { kind, major: number(major)?, minor: number(minor)?, access: DeviceAccess::parse(access)? })
+            Some(Self {
+                kind,
+                major: number(major)?,
+                minor: number(minor)?,
+                access: DeviceAccess::parse(access)?,
+            })
         };
         parse().ok_or_else(|| DeviceRuleError(text.to_owned()))
     }
@@ -110,8 +133,15 @@ impl fmt::Display for DeviceRule {
             Some(DeviceKind::Character) => 'c',
         };
         let number = |number: Option<u32>| number.map_or_else(|| "*".to_owned(), |number| number.to_string());
-        let letters = [(self.access.read, 'r'), (self.access.write, 'w'), (self.access.mknod, 'm')];
-        let access: String = letters.into_iter().filter_map(|(allowed, letter)| allowed.then_some(letter)).collect();
+        let letters = [
+            (self.access.read, 'r'),
+            (self.access.write, 'w'),
+            (self.access.mknod, 'm'),
+        ];
+        let access: String = letters
+            .into_iter()
+            .filter_map(|(allowed, letter)| allowed.then_some(letter))
+            .collect();
         write!(f, "{kind} {}:{} {access}", number(self.major), number(self.minor))
     }
 }
@@ -126,9 +156,22 @@ mod tests {
             assert_eq!(good.parse::<DeviceRule>().unwrap().to_string(), good);
         }
         assert_eq!("a *:* mwr".parse(), Ok(DeviceRule::ALL));
-        for bad in ["", "a", "c 1:3", "c 1:3 ", "x 1:3 r", "c 1 r", "c -1:3 r", "c 1:3 rx", "c 4294967295:0 r"] {
+        for bad in [
+            "",
+            "a",
+            "c 1:3",
+            "c 1:3 ",
+            "x 1:3 r",
+            "c 1 r",
+            "c -1:3 r",
+            "c 1:3 rx",
+            "c 4294967295:0 r",
+        ] {
             let error = bad.parse::<DeviceRule>().unwrap_err().to_string();
-            assert!(error.starts_with(&format!("invalid device cgroup rule format: '{bad}'")), "{error}");
+            assert!(
+                error.starts_with(&format!("invalid device cgroup rule format: '{bad}'")),
+                "{error}"
+            );
         }
     }
 }

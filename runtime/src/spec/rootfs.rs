@@ -22,7 +22,12 @@ pub struct RootFs {
 impl RootFs {
     /// Creates a writable root.
     pub fn new(layers: Layers, mountpoint: PathBuf) -> Self {
-        Self { layers, mountpoint, read_only: false, volatile: false }
+        Self {
+            layers,
+            mountpoint,
+            read_only: false,
+            volatile: false,
+        }
     }
 }
 

@@ -32,7 +32,9 @@ impl IdMappings {
     pub fn to_host(&self, uid: u32, gid: u32) -> Option<(u32, u32)> {
         let map = |ranges: &[IdRange], id: u32| {
             ranges.iter().find_map(|range| {
-                range.host.checked_add(id.checked_sub(range.container).filter(|offset| *offset < range.size)?)
+                range
+                    .host
+                    .checked_add(id.checked_sub(range.container).filter(|offset| *offset < range.size)?)
             })
         };
         map(&self.uids, uid).zip(map(&self.gids, gid))

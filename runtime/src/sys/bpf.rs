@@ -52,5 +52,9 @@ pub(crate) fn attach_device_program(cgroup: impl AsFd, program: impl AsFd) -> io
     };
     // SAFETY: the struct has the given size and outlives the call.
     let outcome = unsafe { libc::syscall(libc::SYS_bpf, BPF_PROG_ATTACH, &raw const attach, size_of::<Attach>()) };
-    if outcome == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+    if outcome == 0 {
+        Ok(())
+    } else {
+        Err(io::Error::last_os_error())
+    }
 }

@@ -43,8 +43,15 @@ pub(crate) fn switch_program_file(single: &SingleThread, mount: impl AsFd) -> io
             unsafe { make_anonymous(single, start, length) }?;
             continue;
         }
-        let protection = if segment.p_flags & libc::PF_X == 0 { PROT_READ } else { PROT_READ | libc::PROT_EXEC };
-        let (flags, offset) = (MAP_PRIVATE | libc::MAP_FIXED, (segment.p_offset - skipped).cast_signed());
+        let protection = if segment.p_flags & libc::PF_X == 0 {
+            PROT_READ
+        } else {
+            PROT_READ | libc::PROT_EXEC
+        };
+        let (flags, offset) = (
+            MAP_PRIVATE | libc::MAP_FIXED,
+            (segment.p_offset - skipped).cast_signed(),
+        );
         // SAFETY: a read-only segment is replaced in one step by the same bytes of the same file.
         mapped(unsafe { libc::mmap(start, length, protection, flags, file.as_raw_fd(), offset) })?;
     }
@@ -64,14 +71,32 @@ unsafe fn make_anonymous(_single: &SingleThread, start: *mut c_void, length: usi
     let flags = MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_POPULATE;
     // SAFETY: the new mapping has the same length. With one thread, nothing writes between the copy and the move.
     unsafe {
-        let copy = mapped(libc::mmap(std::ptr::null_mut(), length, PROT_READ | PROT_WRITE, flags, -1, 0))?;
+        let copy = mapped(libc::mmap(
+            std::ptr::null_mut(),
+            length,
+            PROT_READ | PROT_WRITE,
+            flags,
+            -1,
+            0,
+        ))?;
         libc::memcpy(copy, start, length);
-        mapped(libc::mremap(copy, length, length, libc::MREMAP_MAYMOVE | libc::MREMAP_FIXED, start)).map(drop)
+        mapped(libc::mremap(
+            copy,
+            length,
+            length,
+            libc::MREMAP_MAYMOVE | libc::MREMAP_FIXED,
+            start,
+        ))
+        .map(drop)
     }
 }
 
 fn mapped(address: *mut c_void) -> io::Result<*mut c_void> {
-    if address == MAP_FAILED { Err(io::Error::last_os_error()) } else { Ok(address) }
+    if address == MAP_FAILED {
+        Err(io::Error::last_os_error())
+    } else {
+        Ok(address)
+    }
 }
 
 /// Changes the values that are given, and keeps all others.
@@ -115,6 +140,14 @@ fn set_memory_map(line: Option<&'static [u8]>, program: Option<&File>) -> io::Re
     let size: libc::c_ulong = size_of_val(&map) as libc::c_ulong;
     // SAFETY: the struct outlives the call. All other addresses keep their current values, and the kernel only reads
     // `line`, which is static.
-    check(unsafe { libc::prctl(libc::PR_SET_MM, libc::PR_SET_MM_MAP, &raw const map, size, 0 as libc::c_ulong) })
-        .map(drop)
+    check(unsafe {
+        libc::prctl(
+            libc::PR_SET_MM,
+            libc::PR_SET_MM_MAP,
+            &raw const map,
+            size,
+            0 as libc::c_ulong,
+        )
+    })
+    .map(drop)
 }

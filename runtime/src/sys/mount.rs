@@ -43,13 +43,24 @@ pub(crate) enum Propagate {
 impl Propagate {
     /// Returns the change to this type.
     pub(crate) fn change(self, recursive: bool) -> MountAttributes {
-        MountAttributes { propagation: Some(self), recursive, ..MountAttributes::default() }
+        MountAttributes {
+            propagation: Some(self),
+            recursive,
+            ..MountAttributes::default()
+        }
     }
 }
 
 /// Makes a mount and its submounts read-only. The descriptor must refer to the root of the mount.
 pub fn make_read_only(mount: impl AsFd) -> io::Result<()> {
-    set_attributes(mount, MountAttributes { set: ATTR_RDONLY, recursive: true, ..MountAttributes::default() })
+    set_attributes(
+        mount,
+        MountAttributes {
+            set: ATTR_RDONLY,
+            recursive: true,
+            ..MountAttributes::default()
+        },
+    )
 }
 
 /// Applies `attributes` with mount_setattr(2). The descriptor must refer to the root of the mount.
@@ -59,7 +70,11 @@ pub(crate) fn set_attributes(mount: impl AsFd, attributes: MountAttributes) -> i
 
 /// Makes a mount that was never attached show the IDs on disk as those of a user namespace.
 pub(crate) fn map_ids(mount: impl AsFd, namespace: BorrowedFd<'_>, recursive: bool) -> io::Result<()> {
-    let change = MountAttributes { set: ATTR_IDMAP, recursive, ..MountAttributes::default() };
+    let change = MountAttributes {
+        set: ATTR_IDMAP,
+        recursive,
+        ..MountAttributes::default()
+    };
     mount_setattr(mount.as_fd(), change, namespace.as_raw_fd() as u64)
 }
 
@@ -89,5 +104,9 @@ fn mount_setattr(mount: BorrowedFd<'_>, attributes: MountAttributes, userns: u64
             size_of::<MountAttr>(),
         )
     };
-    if outcome == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+    if outcome == 0 {
+        Ok(())
+    } else {
+        Err(io::Error::last_os_error())
+    }
 }

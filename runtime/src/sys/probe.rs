@@ -12,7 +12,11 @@ pub(crate) fn missing_system_calls() -> Vec<&'static str> {
         let outcome = unsafe { libc::syscall(number, invalid, invalid, invalid, invalid, invalid) };
         outcome < 0 && io::Error::last_os_error().raw_os_error() == Some(libc::ENOSYS)
     };
-    REQUIRED.iter().filter(|(_, number)| is_missing(*number)).map(|(name, _)| *name).collect()
+    REQUIRED
+        .iter()
+        .filter(|(_, number)| is_missing(*number))
+        .map(|(name, _)| *name)
+        .collect()
 }
 
 /// The newest is mount_setattr, from Linux 5.12.

@@ -28,7 +28,11 @@ pub(crate) fn clone_process(_single: &SingleThread, flags: u64, cgroup: Option<B
         child_tid: 0,
         parent_tid: 0,
         // A sibling has the exit signal of this process.
-        exit_signal: if flags & libc::CLONE_PARENT as u64 == 0 { libc::SIGCHLD as u64 } else { 0 },
+        exit_signal: if flags & libc::CLONE_PARENT as u64 == 0 {
+            libc::SIGCHLD as u64
+        } else {
+            0
+        },
         stack: 0,
         stack_size: 0,
         tls: 0,
@@ -52,7 +56,10 @@ pub(crate) fn clone_process(_single: &SingleThread, flags: u64, cgroup: Option<B
     match u32::try_from(outcome) {
         Ok(0) => Ok(Cloned::Child),
         // SAFETY: the kernel has just stored a new descriptor there, so nothing else owns it.
-        Ok(pid) => Ok(Cloned::Parent { pid, pidfd: unsafe { OwnedFd::from_raw_fd(pidfd) } }),
+        Ok(pid) => Ok(Cloned::Parent {
+            pid,
+            pidfd: unsafe { OwnedFd::from_raw_fd(pidfd) },
+        }),
         Err(_) => Err(io::Error::from_raw_os_error(libc::EOVERFLOW)),
     }
 }
@@ -64,7 +71,9 @@ pub(crate) fn clone_in(
     cgroup: Option<BorrowedFd<'_>>,
     pid_namespace: Option<BorrowedFd<'_>>,
 ) -> io::Result<Cloned> {
-    let Some(namespace) = pid_namespace else { return clone_process(single, flags, cgroup) };
+    let Some(namespace) = pid_namespace else {
+        return clone_process(single, flags, cgroup);
+    };
     // Joining a PID namespace affects only the children that are created afterwards.
     let own = std::fs::File::open("/proc/self/ns/pid")?;
     join_namespaces(single, namespace, libc::CLONE_NEWPID)?;
@@ -130,7 +139,10 @@ pub(crate) fn try_reap(pidfd: impl AsFd) -> io::Result<Option<WaitStatus>> {
     let (outcome, info) = unsafe {
         let mut info: libc::siginfo_t = std::mem::zeroed();
         let id = pidfd.as_fd().as_raw_fd() as libc::id_t;
-        (libc::waitid(libc::P_PIDFD, id, &raw mut info, libc::WEXITED | libc::WNOHANG), info)
+        (
+            libc::waitid(libc::P_PIDFD, id, &raw mut info, libc::WEXITED | libc::WNOHANG),
+            info,
+        )
     };
     check(outcome)?;
     // SAFETY: waitid filled it for SIGCHLD, or left it zero.
@@ -138,7 +150,11 @@ pub(crate) fn try_reap(pidfd: impl AsFd) -> io::Result<Option<WaitStatus>> {
     if pid == 0 {
         return Ok(None);
     }
-    Ok(Some(if info.si_code == libc::CLD_EXITED { WaitStatus::Exited(status) } else { WaitStatus::Killed(status) }))
+    Ok(Some(if info.si_code == libc::CLD_EXITED {
+        WaitStatus::Exited(status)
+    } else {
+        WaitStatus::Killed(status)
+    }))
 }
 
 /// A decoded wait status.
@@ -172,7 +188,10 @@ pub(crate) fn pidfd_exit_status(pidfd: impl AsFd) -> Option<WaitStatus> {
     const PIDFD_INFO_EXIT: u64 = 1 << 3;
     // _IOWR(0xFF, 11, size), where size is the first published size of the struct.
     const PIDFD_GET_INFO: u64 = 0xC000_FF0B | ((size_of::<PidfdInfo>() as u64) << 16);
-    let mut info = PidfdInfo { mask: PIDFD_INFO_EXIT, ..PidfdInfo::default() };
+    let mut info = PidfdInfo {
+        mask: PIDFD_INFO_EXIT,
+        ..PidfdInfo::default()
+    };
     // SAFETY: the struct has the size encoded in the request and outlives the call.
     let outcome = unsafe { libc::ioctl(pidfd.as_fd().as_raw_fd(), PIDFD_GET_INFO as libc::Ioctl, &raw mut info) };
     if outcome != 0 || info.mask & PIDFD_INFO_EXIT == 0 {
@@ -190,7 +209,11 @@ pub(crate) fn exit_now(code: i32) -> ! {
 /// Calls execve(2), which returns only on failure.
 pub(crate) fn execute(path: &CStr, arguments: &[&CStr], environment: &[&CStr]) -> io::Error {
     let pointers = |strings: &[&CStr]| -> Vec<*const libc::c_char> {
-        strings.iter().map(|string| string.as_ptr()).chain(std::iter::once(std::ptr::null())).collect()
+        strings
+            .iter()
+            .map(|string| string.as_ptr())
+            .chain(std::iter::once(std::ptr::null()))
+            .collect()
     };
     let (arguments, environment) = (pointers(arguments), pointers(environment));
     // SAFETY: both arrays end with a null pointer, and they and their strings outlive the call.
@@ -278,7 +301,12 @@ pub(crate) fn close_descriptors_between(first: u32, before: u32) -> io::Result<(
     }
     // SAFETY: as in `close_range`.
     check(unsafe {
-        libc::syscall(libc::SYS_close_range, libc::c_ulong::from(first), libc::c_ulong::from(before - 1), 0)
+        libc::syscall(
+            libc::SYS_close_range,
+            libc::c_ulong::from(first),
+            libc::c_ulong::from(before - 1),
+            0,
+        )
     })
     .map(drop)
 }
@@ -322,8 +350,15 @@ pub(crate) fn reap_any() -> Option<(u32, WaitStatus)> {
 fn close_range(first: u32, flags: libc::c_ulong) -> io::Result<()> {
     // SAFETY: callers are about to exec. They either never use a descriptor in this range again, or
     // only mark it close-on-exec.
-    check(unsafe { libc::syscall(libc::SYS_close_range, libc::c_ulong::from(first), u32::MAX as libc::c_ulong, flags) })
-        .map(drop)
+    check(unsafe {
+        libc::syscall(
+            libc::SYS_close_range,
+            libc::c_ulong::from(first),
+            u32::MAX as libc::c_ulong,
+            flags,
+        )
+    })
+    .map(drop)
 }
 
 /// Gives this process a new, empty session keyring, so that it holds none of its parent's keys.
@@ -350,5 +385,9 @@ pub(crate) fn set_domain_name(name: &str) -> io::Result<()> {
 
 pub(super) fn check(outcome: impl Into<i64>) -> io::Result<i64> {
     let outcome = outcome.into();
-    if outcome < 0 { Err(io::Error::last_os_error()) } else { Ok(outcome) }
+    if outcome < 0 {
+        Err(io::Error::last_os_error())
+    } else {
+        Ok(outcome)
+    }
 }

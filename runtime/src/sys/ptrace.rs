@@ -16,7 +16,10 @@ pub(crate) struct Tracee {
 impl Tracee {
     /// Attaches to a process and stops it outside any system call.
     pub(crate) fn attach(pid: u32) -> io::Result<Self> {
-        let mut tracee = Self { pid: pid.cast_signed(), signal: 0 };
+        let mut tracee = Self {
+            pid: pid.cast_signed(),
+            signal: 0,
+        };
         tracee.request(libc::PTRACE_SEIZE.into(), 0, libc::PTRACE_O_TRACESYSGOOD as usize)?;
         tracee.request(libc::PTRACE_INTERRUPT.into(), 0, 0)?;
         tracee.wait()?;
@@ -44,8 +47,15 @@ impl Tracee {
     }
 
     fn transfer(&self, request: i64, registers: &mut Registers) -> io::Result<()> {
-        let mut vector = libc::iovec { iov_base: registers.0.as_mut_ptr().cast(), iov_len: size_of_val(&registers.0) };
-        self.request(request, libc::NT_PRSTATUS as usize, (&raw mut vector).expose_provenance())
+        let mut vector = libc::iovec {
+            iov_base: registers.0.as_mut_ptr().cast(),
+            iov_len: size_of_val(&registers.0),
+        };
+        self.request(
+            request,
+            libc::NT_PRSTATUS as usize,
+            (&raw mut vector).expose_provenance(),
+        )
     }
 
     /// Waits for the next stop and returns whether it is a system call stop.
@@ -60,7 +70,11 @@ impl Tracee {
         }
         let is_system_call = libc::WSTOPSIG(status) == libc::SIGTRAP | 0x80;
         let is_event = status >> 16 != 0;
-        self.signal = if is_system_call || is_event { 0 } else { libc::WSTOPSIG(status) as usize };
+        self.signal = if is_system_call || is_event {
+            0
+        } else {
+            libc::WSTOPSIG(status) as usize
+        };
         Ok(is_system_call)
     }
 

@@ -70,19 +70,41 @@ pub(crate) fn project_of(file: impl AsFd) -> io::Result<u32> {
 /// Puts a directory, and the files that are created in it later, into a project.
 pub(crate) fn set_project(directory: impl AsFd, project: u32) -> io::Result<()> {
     let current = attributes(&directory)?;
-    let wanted = FileAttributes { flags: current.flags | FS_XFLAG_PROJINHERIT, project, ..current };
+    let wanted = FileAttributes {
+        flags: current.flags | FS_XFLAG_PROJINHERIT,
+        project,
+        ..current
+    };
     // SAFETY: the struct has the size encoded in the request and outlives the call.
-    let outcome =
-        unsafe { libc::ioctl(directory.as_fd().as_raw_fd(), FS_IOC_FSSETXATTR as libc::Ioctl, &raw const wanted) };
-    if outcome == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+    let outcome = unsafe {
+        libc::ioctl(
+            directory.as_fd().as_raw_fd(),
+            FS_IOC_FSSETXATTR as libc::Ioctl,
+            &raw const wanted,
+        )
+    };
+    if outcome == 0 {
+        Ok(())
+    } else {
+        Err(io::Error::last_os_error())
+    }
 }
 
 fn attributes(file: impl AsFd) -> io::Result<FileAttributes> {
     let mut attributes = FileAttributes::default();
     // SAFETY: as in `set_project`.
-    let outcome =
-        unsafe { libc::ioctl(file.as_fd().as_raw_fd(), FS_IOC_FSGETXATTR as libc::Ioctl, &raw mut attributes) };
-    if outcome == 0 { Ok(attributes) } else { Err(io::Error::last_os_error()) }
+    let outcome = unsafe {
+        libc::ioctl(
+            file.as_fd().as_raw_fd(),
+            FS_IOC_FSGETXATTR as libc::Ioctl,
+            &raw mut attributes,
+        )
+    };
+    if outcome == 0 {
+        Ok(attributes)
+    } else {
+        Err(io::Error::last_os_error())
+    }
 }
 
 /// # Safety
@@ -91,7 +113,11 @@ unsafe fn quotactl(file: impl AsFd, command: u32, project: u32, data: *mut libc:
     let command = command << 8 | PRJQUOTA;
     // SAFETY: the caller vouches for `data`.
     let outcome = unsafe { libc::syscall(SYS_QUOTACTL_FD, file.as_fd().as_raw_fd(), command, project, data) };
-    if outcome == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+    if outcome == 0 {
+        Ok(())
+    } else {
+        Err(io::Error::last_os_error())
+    }
 }
 
 const _: () = assert!(size_of::<FileAttributes>() == 28 && size_of::<DiskQuota>() == 112);

@@ -23,7 +23,10 @@ pub(crate) struct Scheduler {
 
 /// Calls sched_setattr(2).
 pub(crate) fn set_scheduler(scheduler: Scheduler) -> io::Result<()> {
-    let mut attributes = Scheduler { size: size_of::<Scheduler>() as u32, ..scheduler };
+    let mut attributes = Scheduler {
+        size: size_of::<Scheduler>() as u32,
+        ..scheduler
+    };
     // SAFETY: the struct has the kernel's layout and the size that it states, and outlives the call.
     check(unsafe { libc::syscall(libc::SYS_sched_setattr, 0, &raw mut attributes, 0) })
 }
@@ -43,5 +46,9 @@ pub(crate) fn set_personality(persona: u32) -> io::Result<()> {
 }
 
 fn check(outcome: libc::c_long) -> io::Result<()> {
-    if outcome < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
+    if outcome < 0 {
+        Err(io::Error::last_os_error())
+    } else {
+        Ok(())
+    }
 }

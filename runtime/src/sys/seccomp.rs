@@ -23,10 +23,25 @@ pub(crate) fn install_filter(program: &[Instruction], flags: u64, listen: bool) 
         instructions: *const Instruction,
     }
     let length = u16::try_from(program.len()).map_err(|_| io::Error::from_raw_os_error(libc::EINVAL))?;
-    let filter = Program { length, instructions: program.as_ptr() };
-    let flags = flags | if listen { libc::SECCOMP_FILTER_FLAG_NEW_LISTENER } else { 0 };
+    let filter = Program {
+        length,
+        instructions: program.as_ptr(),
+    };
+    let flags = flags
+        | if listen {
+            libc::SECCOMP_FILTER_FLAG_NEW_LISTENER
+        } else {
+            0
+        };
     // SAFETY: the struct matches the kernel's `sock_fprog`. It and the program outlive the call, which copies them.
-    let outcome = unsafe { libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, flags, &raw const filter) };
+    let outcome = unsafe {
+        libc::syscall(
+            libc::SYS_seccomp,
+            libc::SECCOMP_SET_MODE_FILTER,
+            flags,
+            &raw const filter,
+        )
+    };
     if outcome < 0 {
         return Err(io::Error::last_os_error());
     }

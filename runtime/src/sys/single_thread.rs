@@ -14,6 +14,10 @@ impl SingleThread {
     /// Fails if there are several threads or `/proc` cannot be read.
     pub(crate) fn prove() -> io::Result<Self> {
         let threads = std::fs::read_dir("/proc/self/task")?.count();
-        if threads == 1 { Ok(Self(())) } else { Err(io::Error::other("the process has more than one thread")) }
+        if threads == 1 {
+            Ok(Self(()))
+        } else {
+            Err(io::Error::other("the process has more than one thread"))
+        }
     }
 }

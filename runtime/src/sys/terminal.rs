@@ -9,7 +9,11 @@ pub(crate) fn unlock_peer(master: impl AsFd) -> io::Result<()> {
     let locked: libc::c_int = 0;
     // SAFETY: TIOCSPTLCK reads one int, which outlives the call.
     let outcome = unsafe { libc::ioctl(master.as_fd().as_raw_fd(), libc::TIOCSPTLCK, &raw const locked) };
-    if outcome == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+    if outcome == 0 {
+        Ok(())
+    } else {
+        Err(io::Error::last_os_error())
+    }
 }
 
 /// Opens the peer of a master as close-on-exec, without making it a controlling terminal.

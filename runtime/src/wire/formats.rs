@@ -18,7 +18,11 @@ fn bodies(label: &str, kind: Kind) -> Vec<Vec<u8>> {
         assert_eq!(frame.kind, kind);
         frame.body
     };
-    messages("v1/keeper.hex.gz").into_iter().filter(|(found, _)| found == label).map(decode).collect()
+    messages("v1/keeper.hex.gz")
+        .into_iter()
+        .filter(|(found, _)| found == label)
+        .map(decode)
+        .collect()
 }
 
 #[test]
@@ -31,13 +35,32 @@ fn samples() {
 
 #[test]
 fn recorded_frames() {
-    let requests: Vec<Request> = bodies("request", Kind::Request).iter().map(|body| Json.round_trip(body)).collect();
-    assert!(requests.iter().any(|it| matches!(it, Request::Create { spec, .. } if spec.process.args == ["/app", "3"])));
-    let responses: Vec<Response> =
-        bodies("response", Kind::Response).iter().map(|body| Json.round_trip(body)).collect();
-    assert!(responses.iter().any(|it| matches!(it, Response::Welcome(welcome) if welcome.version == "0.1.0")));
-    let events: Vec<Event> = bodies("event", Kind::Event).iter().map(|body| Json.round_trip(body)).collect();
+    let requests: Vec<Request> = bodies("request", Kind::Request)
+        .iter()
+        .map(|body| Json.round_trip(body))
+        .collect();
+    assert!(
+        requests
+            .iter()
+            .any(|it| matches!(it, Request::Create { spec, .. } if spec.process.args == ["/app", "3"]))
+    );
+    let responses: Vec<Response> = bodies("response", Kind::Response)
+        .iter()
+        .map(|body| Json.round_trip(body))
+        .collect();
+    assert!(
+        responses
+            .iter()
+            .any(|it| matches!(it, Response::Welcome(welcome) if welcome.version == "0.1.0"))
+    );
+    let events: Vec<Event> = bodies("event", Kind::Event)
+        .iter()
+        .map(|body| Json.round_trip(body))
+        .collect();
     assert!(events.iter().any(|it| matches!(it, Event::Exited { .. })));
-    let stored_fds: Vec<StoredFd> = bodies("hold", Kind::StoredFd).iter().map(|body| Json.round_trip(body)).collect();
+    let stored_fds: Vec<StoredFd> = bodies("hold", Kind::StoredFd)
+        .iter()
+        .map(|body| Json.round_trip(body))
+        .collect();
     assert!(!stored_fds.is_empty());
 }

@@ -55,10 +55,17 @@ const MAGIC: [u8; 2] = *b"SH";
 /// # Errors
 /// Fails if the body is too long or there are too many descriptors.
 pub(super) fn encode(kind: Kind, sequence: u32, body: &[u8], descriptors: usize) -> Result<Vec<u8>, FrameError> {
-    let length = u32::try_from(body.len()).ok().filter(|_| body.len() <= MESSAGE_BYTES_MAX);
+    let length = u32::try_from(body.len())
+        .ok()
+        .filter(|_| body.len() <= MESSAGE_BYTES_MAX);
     let length = length.ok_or(FrameError::Length(body.len() as u64))?;
-    let count = u8::try_from(descriptors).ok().filter(|_| descriptors <= MESSAGE_DESCRIPTORS_MAX);
-    let count = count.ok_or(FrameError::Descriptors { declared: descriptors, received: 0 })?;
+    let count = u8::try_from(descriptors)
+        .ok()
+        .filter(|_| descriptors <= MESSAGE_DESCRIPTORS_MAX);
+    let count = count.ok_or(FrameError::Descriptors {
+        declared: descriptors,
+        received: 0,
+    })?;
     let mut bytes = Vec::with_capacity(HEADER_BYTES + body.len());
     bytes.extend_from_slice(&MAGIC);
     bytes.extend_from_slice(&[PROTOCOL_VERSION, kind as u8, count, 0, 0, 0]);
@@ -100,7 +107,10 @@ impl Decoder {
         self.descriptors.extend(descriptors);
         // One read may contain several small frames, each with its own descriptors, so this bound is loose.
         if self.descriptors.len() > MESSAGE_DESCRIPTORS_MAX * (1 + self.bytes.len() / HEADER_BYTES) {
-            return Err(FrameError::Descriptors { declared: 0, received: self.descriptors.len() });
+            return Err(FrameError::Descriptors {
+                declared: 0,
+                received: self.descriptors.len(),
+            });
         }
         Ok(())
     }
@@ -110,7 +120,9 @@ impl Decoder {
     /// # Errors
     /// Fails if the input is not a valid frame.
     pub(crate) fn next(&mut self) -> Result<Option<Frame>, FrameError> {
-        let Some(header) = self.bytes.first_chunk::<HEADER_BYTES>() else { return Ok(None) };
+        let Some(header) = self.bytes.first_chunk::<HEADER_BYTES>() else {
+            return Ok(None);
+        };
         if header[..2] != MAGIC {
             return Err(FrameError::Magic);
         }
@@ -131,18 +143,29 @@ impl Decoder {
             return Err(FrameError::Length(length as u64));
         }
         if declared > MESSAGE_DESCRIPTORS_MAX {
-            return Err(FrameError::Descriptors { declared, received: self.descriptors.len() });
+            return Err(FrameError::Descriptors {
+                declared,
+                received: self.descriptors.len(),
+            });
         }
         let end = HEADER_BYTES + length;
         if self.bytes.len() < end {
             return Ok(None);
         }
         if declared > self.descriptors.len() {
-            return Err(FrameError::Descriptors { declared, received: self.descriptors.len() });
+            return Err(FrameError::Descriptors {
+                declared,
+                received: self.descriptors.len(),
+            });
         }
         let body = self.bytes[HEADER_BYTES..end].to_vec();
         self.bytes.drain(..end);
-        Ok(Some(Frame { kind, sequence, body, descriptors: self.descriptors.drain(..declared).collect() }))
+        Ok(Some(Frame {
+            kind,
+            sequence,
+            body,
+            descriptors: self.descriptors.drain(..declared).collect(),
+        }))
     }
 }
 
@@ -168,8 +191,20 @@ mod tests {
         assert_eq!(broken(0, b'X'), FrameError::Magic);
         assert_eq!(broken(2, 99), FrameError::Version(99));
         assert_eq!(broken(3, 0), FrameError::Kind(0));
-        assert_eq!(broken(4, 1), FrameError::Descriptors { declared: 1, received: 0 });
-        assert_eq!(broken(4, 200), FrameError::Descriptors { declared: 200, received: 0 });
+        assert_eq!(
+            broken(4, 1),
+            FrameError::Descriptors {
+                declared: 1,
+                received: 0
+            }
+        );
+        assert_eq!(
+            broken(4, 200),
+            FrameError::Descriptors {
+                declared: 200,
+                received: 0
+            }
+        );
         assert!(matches!(broken(11, 0xff), FrameError::Length(_)));
         assert!(encode(Kind::Request, 0, &vec![0; MESSAGE_BYTES_MAX + 1], 0).is_err());
     }

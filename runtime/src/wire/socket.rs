@@ -39,7 +39,10 @@ pub(crate) fn receive(socket: impl AsFd, buffer: &mut [u8]) -> io::Result<Receiv
             descriptors.extend(rights);
         }
     }
-    Ok(Received { bytes: message.bytes, descriptors })
+    Ok(Received {
+        bytes: message.bytes,
+        descriptors,
+    })
 }
 
 /// Sends as many bytes as the socket accepts and returns their number. The descriptors are sent with the first byte.

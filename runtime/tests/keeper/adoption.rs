@@ -23,8 +23,10 @@ pub(crate) fn kill_and_replace_keeper(fixture: &Fixture) {
 #[test]
 fn containers_outlive_their_keeper() {
     let fixture = Fixture::new();
-    let talker = fixture
-        .shell("talker", "trap 'echo bye; exit 8' TERM; n=0; while :; do echo tick $n; n=$((n+1)); sleep 0.01; done");
+    let talker = fixture.shell(
+        "talker",
+        "trap 'echo bye; exit 8' TERM; n=0; while :; do echo tick $n; n=$((n+1)); sleep 0.01; done",
+    );
     let created = fixture.keeper.run(&talker).unwrap();
     fixture.wait_logged(&talker.id, "tick 3");
     kill_and_replace_keeper(&fixture);
@@ -38,25 +40,39 @@ fn containers_outlive_their_keeper() {
     for (n, line) in fixture.log_text(&talker.id).lines().enumerate() {
         assert_eq!(line, format!("tick {n}"));
     }
-    let handle =
-        fixture.keeper.exec(&talker.id, &ExecSpec::new(vec!["/bin/sh".into(), "-c".into(), "exit 2".into()])).unwrap();
+    let handle = fixture
+        .keeper
+        .exec(
+            &talker.id,
+            &ExecSpec::new(vec!["/bin/sh".into(), "-c".into(), "exit 2".into()]),
+        )
+        .unwrap();
     let termination = fixture.wait_event("exec exit", |event| match event {
         Event::ExecExited { exec, termination, .. } if *exec == handle.exec => Some(*termination),
         _ => None,
     });
     assert_eq!(termination, Termination::Code(2));
-    fixture.keeper.stop(&talker.id, None, Some(Duration::from_secs(100))).unwrap();
+    fixture
+        .keeper
+        .stop(&talker.id, None, Some(Duration::from_secs(100)))
+        .unwrap();
     let status = fixture.wait(&talker.id);
     // The new keeper is not the container's parent, so it learns the exit status only if the kernel keeps it for pidfd
     // holders (Linux 6.15 and later).
-    let expected = if kernel_keeps_pidfd_exit_status() { Termination::Code(8) } else { Termination::Unknown };
+    let expected = if kernel_keeps_pidfd_exit_status() {
+        Termination::Code(8)
+    } else {
+        Termination::Unknown
+    };
     assert_eq!(status.termination, expected);
     assert!(fixture.log_text(&talker.id).ends_with("bye\n"));
 }
 
 fn kernel_keeps_pidfd_exit_status() -> bool {
     let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();
-    let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map(|n| n.parse::<u32>().unwrap_or(0));
+    let mut numbers = release
+        .split(|c: char| !c.is_ascii_digit())
+        .map(|n| n.parse::<u32>().unwrap_or(0));
     (numbers.next(), numbers.next()) >= (Some(6), Some(15))
 }
 
@@ -98,19 +114,31 @@ fn exits_while_no_keeper_runs_appear_in_the_list() {
     kill_process(Pid::from_raw(pid.cast_signed()).unwrap(), RawSignal::KILL).unwrap();
     kill_process(Pid::from_raw(keeper.cast_signed()).unwrap(), RawSignal::KILL).unwrap();
     fixture.wait_event("connection loss", |event| matches!(event, Event::Lagged).then_some(()));
-    let mut names: Vec<_> = fixture.keeper.list().unwrap().into_iter().map(|state| state.id.to_string()).collect();
+    let mut names: Vec<_> = fixture
+        .keeper
+        .list()
+        .unwrap()
+        .into_iter()
+        .map(|state| state.id.to_string())
+        .collect();
     names.sort();
     assert_eq!(names, ["ended", "killed", "never"]);
     assert_eq!(fixture.wait(&exited.id).termination, Termination::Code(4));
     assert_eq!(fixture.wait(&never.id).started_at, None);
     // Whether the status is known depends on which process reaped the container, and when.
-    assert!(matches!(fixture.wait(&killed.id).termination, Termination::Unknown | Termination::Signal(Signal::KILL)));
+    assert!(matches!(
+        fixture.wait(&killed.id).termination,
+        Termination::Unknown | Termination::Signal(Signal::KILL)
+    ));
 }
 
 #[test]
 fn state_directory_allows_only_one_keeper() {
     let fixture = Fixture::new();
-    let other = KeeperOptions { socket: fixture.path("other.sock"), ..fixture.options.clone() };
+    let other = KeeperOptions {
+        socket: fixture.path("other.sock"),
+        ..fixture.options.clone()
+    };
     let error = shoal_runtime::client::Keeper::launch(other).unwrap_err().to_string();
     assert!(error.contains("another keeper is already running"), "{error}");
 }

@@ -20,9 +20,16 @@ fn container_starts_in_its_cgroup() {
     assert!(groups.lines().any(|line| line == own), "{groups}");
     let script =
         "cat /proc/self/cgroup; cat /sys/fs/cgroup/cgroup.procs; touch /sys/fs/cgroup/x 2>/dev/null && echo wrote";
-    let handle =
-        fixture.keeper.exec(&spec.id, &ExecSpec::new(["/bin/sh", "-c", script].map(str::to_owned).to_vec())).unwrap();
-    let Stdio::Pipes { stdout, .. } = handle.stdio else { panic!("expected pipes, got a terminal") };
+    let handle = fixture
+        .keeper
+        .exec(
+            &spec.id,
+            &ExecSpec::new(["/bin/sh", "-c", script].map(str::to_owned).to_vec()),
+        )
+        .unwrap();
+    let Stdio::Pipes { stdout, .. } = handle.stdio else {
+        panic!("expected pipes, got a terminal")
+    };
     let output = std::io::read_to_string(fs::File::from(stdout.unwrap())).unwrap();
     assert!(output.contains("0::/\n1\n") && !output.contains("wrote"), "{output}");
 }
@@ -83,7 +90,10 @@ fn a_meter_follows_a_container_until_it_is_deleted() {
 
     fixture.keeper.pause(&spec.id).unwrap();
     let paused = meter.read(&mut buffer).unwrap();
-    assert!(first.cpu_total > 0 && paused.cpu_total >= first.cpu_total, "{first:?} {paused:?}");
+    assert!(
+        first.cpu_total > 0 && paused.cpu_total >= first.cpu_total,
+        "{first:?} {paused:?}"
+    );
     assert!(paused.working_set() > 0 && paused.pids == 2, "{paused:?}");
 
     fixture.keeper.delete(&spec.id).unwrap();

@@ -17,7 +17,13 @@ fn cleanup_stops_only_its_own_containers_and_keeper() {
     let (directory, parent) = (fixture.path("second"), fixture.options.cgroup_parent.as_str());
     let options = KeeperOptions::in_directory(&fixture.options.binary, &directory);
     // Drop the handle that launches the keeper, because it would launch it again.
-    drop(Keeper::launch(KeeperOptions { cgroup_parent: parent.to_owned(), ..options.clone() }).unwrap());
+    drop(
+        Keeper::launch(KeeperOptions {
+            cgroup_parent: parent.to_owned(),
+            ..options.clone()
+        })
+        .unwrap(),
+    );
     let keeper = Keeper::connect(&options.socket).unwrap();
 
     let mut polite = fixture.shell("polite", "trap 'echo bye; exit' HUP; echo up; sleep 1000 & wait");

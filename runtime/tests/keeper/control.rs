@@ -23,9 +23,20 @@ pub(crate) fn start_paused(fixture: &Fixture, id: &str) -> ContainerId {
 
 /// Returns whether the keeper lists the container as paused, after checking that the kernel agrees.
 pub(crate) fn is_paused(fixture: &Fixture, id: &ContainerId) -> bool {
-    let listed = fixture.keeper.list().unwrap().into_iter().find(|state| state.id == *id).unwrap().paused;
+    let listed = fixture
+        .keeper
+        .list()
+        .unwrap()
+        .into_iter()
+        .find(|state| state.id == *id)
+        .unwrap()
+        .paused;
     let states = [read(fixture, id, "freezer.state"), read(fixture, id, "cgroup.freeze")];
-    assert_eq!(states.iter().flatten().any(|state| state == "FROZEN" || state == "1"), listed, "{states:?}");
+    assert_eq!(
+        states.iter().flatten().any(|state| state == "FROZEN" || state == "1"),
+        listed,
+        "{states:?}"
+    );
     listed
 }
 
@@ -41,7 +52,10 @@ fn a_paused_container_can_be_unpaused_stopped_killed_and_deleted() {
         let [stopped, killed, deleted] = ["stopped", "killed", "deleted"].map(|id| start_paused(&fixture, id));
         let (keeper, exec) = (&fixture.keeper, ExecSpec::new(vec!["/bin/id".into()]));
         assert!(is_paused(&fixture, &stopped));
-        assert!(matches!(keeper.exec(&stopped, &exec), Err(KeeperError::Rejected(Failure::Paused { .. }))));
+        assert!(matches!(
+            keeper.exec(&stopped, &exec),
+            Err(KeeperError::Rejected(Failure::Paused { .. }))
+        ));
         keeper.unpause(&stopped).unwrap();
         assert!(!is_paused(&fixture, &stopped));
         keeper.exec(&stopped, &exec).unwrap();
@@ -49,7 +63,10 @@ fn a_paused_container_can_be_unpaused_stopped_killed_and_deleted() {
         keeper.pause(&stopped).unwrap();
         keeper.stop(&stopped, None, Some(Duration::from_secs(1000))).unwrap();
         assert_eq!(fixture.wait(&stopped).code(), 7);
-        assert!(matches!(keeper.pause(&stopped), Err(KeeperError::Rejected(Failure::WrongStatus { .. }))));
+        assert!(matches!(
+            keeper.pause(&stopped),
+            Err(KeeperError::Rejected(Failure::WrongStatus { .. }))
+        ));
         keeper.signal(&killed, Signal::KILL).unwrap();
         assert_eq!(fixture.wait(&killed).code(), 137);
         keeper.delete(&deleted).unwrap();
@@ -71,14 +88,28 @@ fn limits_are_raised_and_lowered_and_a_failed_update_changes_nothing() {
     let fixture = Fixture::new();
     let spec = fixture.container("c", &["/bin/sleep", "1000"]);
     fixture.keeper.run(&spec).unwrap();
-    let limits = || fixture.keeper.stats(&spec.id).map(|stats| (stats.memory_limit, stats.pids_limit)).unwrap();
+    let limits = || {
+        fixture
+            .keeper
+            .stats(&spec.id)
+            .map(|stats| (stats.memory_limit, stats.pids_limit))
+            .unwrap()
+    };
     for (mebibytes, pids, expected_pids) in [(32, 9, Some(9)), (256, -1, None), (16, 20, Some(20))] {
-        let resources = Resources { memory: Some(mebibytes << 20), pids: Some(pids), ..Resources::default() };
+        let resources = Resources {
+            memory: Some(mebibytes << 20),
+            pids: Some(pids),
+            ..Resources::default()
+        };
         fixture.keeper.update(&spec.id, &resources).unwrap();
         assert_eq!(limits(), (Some(mebibytes << 20), expected_pids));
     }
     // The kernel rejects this number of processes, after the memory limit has been written.
-    let impossible = Resources { memory: Some(512 << 20), pids: Some(i64::MAX), ..Resources::default() };
+    let impossible = Resources {
+        memory: Some(512 << 20),
+        pids: Some(i64::MAX),
+        ..Resources::default()
+    };
     let error = fixture.keeper.update(&spec.id, &impossible).unwrap_err().to_string();
     assert!(error.contains("pids.max"), "{error}");
     assert_eq!(limits(), (Some(16 << 20), Some(20)));
@@ -89,11 +120,20 @@ fn an_oom_kill_is_reported_for_a_limit_that_an_update_added() {
     let fixture = Fixture::new();
     let spec = fixture.container("c", &["/bin/sleep", "1000"]);
     fixture.keeper.run(&spec).unwrap();
-    let resources = Resources { memory: Some(16 << 20), memory_swap: Some(16 << 20), ..Resources::default() };
+    let resources = Resources {
+        memory: Some(16 << 20),
+        memory_swap: Some(16 << 20),
+        ..Resources::default()
+    };
     fixture.keeper.update(&spec.id, &resources).unwrap();
     kill_and_replace_keeper(&fixture);
-    fixture.keeper.exec(&spec.id, &ExecSpec::new(vec!["/bin/eat".into(), "200".into()])).unwrap();
-    fixture.wait_event("OOM kill", |event| matches!(event, Event::OomKilled { .. }).then_some(()));
+    fixture
+        .keeper
+        .exec(&spec.id, &ExecSpec::new(vec!["/bin/eat".into(), "200".into()]))
+        .unwrap();
+    fixture.wait_event("OOM kill", |event| {
+        matches!(event, Event::OomKilled { .. }).then_some(())
+    });
 }
 
 #[test]
@@ -104,7 +144,13 @@ fn the_keeper_ends_a_freeze_at_its_limit_or_when_it_is_replaced() {
         let [limited, inherited] = ["limited", "inherited"].map(|id| start_paused(&fixture, id));
         keeper.unpause(&limited).unwrap();
         keeper.freeze(&limited, long).unwrap();
-        assert!(!keeper.list().unwrap().iter().any(|state| state.id == limited && state.paused));
+        assert!(
+            !keeper
+                .list()
+                .unwrap()
+                .iter()
+                .any(|state| state.id == limited && state.paused)
+        );
         keeper.thaw(&limited).unwrap();
         assert!(!is_paused(&fixture, &limited));
 

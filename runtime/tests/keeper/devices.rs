@@ -9,7 +9,15 @@ use crate::fixture::Fixture;
 /// A character device in the range for local use. No driver has it, so opening it fails even if the cgroup allows that.
 fn node(path: &str) -> DeviceNode {
     let kind = DeviceKind::Character;
-    DeviceNode { path: path.into(), kind, major: 60, minor: 7, mode: 0o640, uid: None, gid: Some(4) }
+    DeviceNode {
+        path: path.into(),
+        kind,
+        major: 60,
+        minor: 7,
+        mode: 0o640,
+        uid: None,
+        gid: Some(4),
+    }
 }
 
 #[test]
@@ -40,8 +48,13 @@ fn nodes_are_created_anywhere_except_in_a_bind_mount() {
     fs::create_dir(&shared).unwrap();
     let mut spec = fixture.shell("c", "stat -c '%t:%T %a %u %g' /dev/a/b /dev/full /outside");
     spec.process.user = "web".to_owned();
-    spec.devices = ["/dev/a/b", "/dev/full", "/outside", "/dev/shared/c"].map(node).to_vec();
-    spec.mounts = vec![Mount { target: "/dev/shared".into(), kind: MountKind::Bind(BindMount::new(&shared, false)) }];
+    spec.devices = ["/dev/a/b", "/dev/full", "/outside", "/dev/shared/c"]
+        .map(node)
+        .to_vec();
+    spec.mounts = vec![Mount {
+        target: "/dev/shared".into(),
+        kind: MountKind::Bind(BindMount::new(&shared, false)),
+    }];
     // The second run finds `/outside` in the writable layer.
     for _ in 0..2 {
         assert_eq!(fixture.output(&spec), (0, "3c:7 640 33 4\n".repeat(3)));
@@ -58,9 +71,13 @@ fn sysfs_and_cgroups_are_writable_on_request() {
             (spec.writable_sysfs, spec.writable_cgroups) = (writable, writable);
             let (_, mounts) = fixture.output(&spec);
             let fields = mounts.lines().map(|line| line.split(' ').collect::<Vec<_>>());
-            let found: Vec<_> =
-                fields.filter(|line| line[1] == "/sys" || line[1].starts_with("/sys/fs/cgroup")).collect();
-            assert!(found.len() >= 2 && found.iter().all(|line| line[3].starts_with(option)), "{mounts}");
+            let found: Vec<_> = fields
+                .filter(|line| line[1] == "/sys" || line[1].starts_with("/sys/fs/cgroup"))
+                .collect();
+            assert!(
+                found.len() >= 2 && found.iter().all(|line| line[3].starts_with(option)),
+                "{mounts}"
+            );
         }
     }
 }

@@ -32,7 +32,9 @@ fn wait_exec_exit(fixture: &Fixture, exec_id: &ExecId) -> Termination {
 }
 
 fn output(fixture: &Fixture, handle: ExecHandle) -> (Termination, String, String) {
-    let Stdio::Pipes { stdout, stderr, .. } = handle.stdio else { panic!("expected pipes, got a terminal") };
+    let Stdio::Pipes { stdout, stderr, .. } = handle.stdio else {
+        panic!("expected pipes, got a terminal")
+    };
     let read = |end: Option<std::os::fd::OwnedFd>| std::io::read_to_string(File::from(end.unwrap())).unwrap();
     let (out, err) = (read(stdout), read(stderr));
     (wait_exec_exit(fixture, &handle.exec), out, err)
@@ -48,7 +50,12 @@ fn exec_joins_the_containers_namespaces_and_cgroups() {
     let (termination, out, err) = output(&fixture, fixture.keeper.exec(&id, &spec).unwrap());
     assert_eq!(termination, Termination::Code(3));
     assert_eq!(out, "inside\n1 2\n/bin/sleep\n");
-    assert!(err.lines().filter(|line| line.contains("memory")).all(|line| line.ends_with(":/")), "{err}");
+    assert!(
+        err.lines()
+            .filter(|line| line.contains("memory"))
+            .all(|line| line.ends_with(":/")),
+        "{err}"
+    );
     let mut spec = shell("id -u; id -g; id -G; cd; echo $PWD");
     spec.user = Some("web".to_owned());
     spec.cwd = Some("/tmp".to_owned());
@@ -63,7 +70,9 @@ fn exec_streams_and_signals() {
     let mut spec = ExecSpec::new(vec!["cat".to_owned()]);
     spec.stdin = true;
     let handle = fixture.keeper.exec(&id, &spec).unwrap();
-    let Stdio::Pipes { stdin, stdout, .. } = handle.stdio else { panic!("expected pipes, got a terminal") };
+    let Stdio::Pipes { stdin, stdout, .. } = handle.stdio else {
+        panic!("expected pipes, got a terminal")
+    };
     let mut stdin = File::from(stdin.unwrap());
     let data = vec![b'x'; 300_000];
     let reader = std::thread::spawn(move || {
@@ -75,9 +84,15 @@ fn exec_streams_and_signals() {
     drop(stdin);
     assert_eq!(reader.join().unwrap(), data);
     assert_eq!(wait_exec_exit(&fixture, &handle.exec), Termination::Code(0));
-    let handle = fixture.keeper.exec(&id, &ExecSpec::new(vec!["sleep".to_owned(), "1000".to_owned()])).unwrap();
+    let handle = fixture
+        .keeper
+        .exec(&id, &ExecSpec::new(vec!["sleep".to_owned(), "1000".to_owned()]))
+        .unwrap();
     fixture.keeper.exec_signal(&handle.exec, Signal::TERM).unwrap();
-    assert_eq!(wait_exec_exit(&fixture, &handle.exec), Termination::Signal(Signal::TERM));
+    assert_eq!(
+        wait_exec_exit(&fixture, &handle.exec),
+        Termination::Signal(Signal::TERM)
+    );
     assert!(fixture.keeper.exec_signal(&handle.exec, Signal::TERM).is_err());
 }
 
@@ -90,7 +105,9 @@ fn exec_with_a_terminal() {
     spec.terminal_size = Some((10, 20));
     let handle = fixture.keeper.exec(&id, &spec).unwrap();
     fixture.keeper.exec_resize(&handle.exec, 30, 40).unwrap();
-    let Stdio::Terminal(master) = handle.stdio else { panic!("expected a terminal, got pipes") };
+    let Stdio::Terminal(master) = handle.stdio else {
+        panic!("expected a terminal, got pipes")
+    };
     let mut master = File::from(master);
     master.write_all(b"word\n").unwrap();
     assert_eq!(wait_exec_exit(&fixture, &handle.exec), Termination::Code(0));
@@ -98,7 +115,10 @@ fn exec_with_a_terminal() {
     // Reading a terminal master fails with EIO once its peer is closed.
     let _eio = master.read_to_end(&mut transcript);
     let transcript = String::from_utf8(transcript).unwrap();
-    assert!(transcript.contains("tty\r\n") && transcript.ends_with("got word\r\n"), "{transcript:?}");
+    assert!(
+        transcript.contains("tty\r\n") && transcript.ends_with("got word\r\n"),
+        "{transcript:?}"
+    );
 }
 
 #[test]
@@ -109,7 +129,10 @@ fn exec_failures_report_their_stage() {
         Err(KeeperError::Rejected(Failure::Start(failure))) => failure,
         other => panic!("{other:?}"),
     };
-    assert_eq!(failed(&ExecSpec::new(vec!["nope".to_owned()])).stage, Stage::CommandLookup);
+    assert_eq!(
+        failed(&ExecSpec::new(vec!["nope".to_owned()])).stage,
+        Stage::CommandLookup
+    );
     let mut spec = shell("true");
     spec.cwd = Some("/nowhere".to_owned());
     assert_eq!(failed(&spec).stage, Stage::WorkingDirectory);
@@ -135,9 +158,15 @@ fn exec_failures_report_their_stage() {
 fn deleting_a_container_kills_its_exec_processes() {
     let fixture = Fixture::new();
     let id = start_container(&fixture);
-    let handle = fixture.keeper.exec(&id, &ExecSpec::new(vec!["sleep".to_owned(), "1000".to_owned()])).unwrap();
+    let handle = fixture
+        .keeper
+        .exec(&id, &ExecSpec::new(vec!["sleep".to_owned(), "1000".to_owned()]))
+        .unwrap();
     fixture.keeper.delete(&id).unwrap();
-    assert_eq!(wait_exec_exit(&fixture, &handle.exec), Termination::Signal(Signal::KILL));
+    assert_eq!(
+        wait_exec_exit(&fixture, &handle.exec),
+        Termination::Signal(Signal::KILL)
+    );
 }
 
 #[test]
@@ -145,7 +174,9 @@ fn killing_an_exec_ends_its_process_group() {
     let fixture = Fixture::new();
     let id = start_container(&fixture);
     let handle = fixture.keeper.exec(&id, &shell("sleep 1000 & echo up; wait")).unwrap();
-    let Stdio::Pipes { stdout, .. } = handle.stdio else { panic!("expected pipes, got a terminal") };
+    let Stdio::Pipes { stdout, .. } = handle.stdio else {
+        panic!("expected pipes, got a terminal")
+    };
     let mut stdout = File::from(stdout.unwrap());
     stdout.read_exact(&mut [0; 3]).unwrap();
     fixture.keeper.exec_signal(&handle.exec, Signal::KILL).unwrap();

@@ -29,8 +29,10 @@ impl Fixture {
         Self::with_program(|directory| {
             let script = directory.join("on-v2");
             let line = "umount -R /sys/fs/cgroup; mount -t cgroup2 none /sys/fs/cgroup && exec \"$0\" \"$@\"";
-            let text =
-                format!("#!/bin/sh\nexec unshare -m sh -c '{line}' {} \"$@\"\n", env!("CARGO_BIN_EXE_shoal-runtime"));
+            let text = format!(
+                "#!/bin/sh\nexec unshare -m sh -c '{line}' {} \"$@\"\n",
+                env!("CARGO_BIN_EXE_shoal-runtime")
+            );
             fs::write(&script, text).unwrap();
             fs::set_permissions(&script, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
             script
@@ -44,7 +46,12 @@ impl Fixture {
         options.cgroup_parent = format!("/shoal-test-{name}");
         let keeper = Keeper::launch(options.clone()).unwrap();
         let events = keeper.subscribe();
-        Self { keeper, events, options, directory }
+        Self {
+            keeper,
+            events,
+            options,
+            directory,
+        }
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {
@@ -65,19 +72,29 @@ impl Fixture {
         // An earlier container with the same ID may have left a log.
         let _fresh = fs::remove_file(base.join("log"));
         let lower = vec![root_file_system().to_owned()];
-        let layers = Layers::Overlay { lower, upper: base.join("upper"), work: base.join("work") };
+        let layers = Layers::Overlay {
+            lower,
+            upper: base.join("upper"),
+            work: base.join("work"),
+        };
         let rootfs = RootFs::new(layers, base.join("merged"));
         let mut process = ProcessSpec::new(args.iter().map(|arg| (*arg).to_owned()).collect());
         process.env = vec!["PATH=/bin".to_owned()];
         let mut spec = ContainerSpec::new(ContainerId::new(id).unwrap(), rootfs, process);
-        spec.log =
-            Some(LogSpec { path: base.join("log"), max_size: None, max_files: 1, attributes: Default::default() });
+        spec.log = Some(LogSpec {
+            path: base.join("log"),
+            max_size: None,
+            max_files: 1,
+            attributes: Default::default(),
+        });
         spec
     }
 
     /// Runs a container until it exits and returns its exit status.
     pub(crate) fn run_to_exit(&self, spec: &ContainerSpec) -> ExitStatus {
-        self.keeper.run(spec).unwrap_or_else(|error| panic!("run {}: {error}", spec.id));
+        self.keeper
+            .run(spec)
+            .unwrap_or_else(|error| panic!("run {}: {error}", spec.id));
         self.wait(&spec.id)
     }
 
@@ -89,7 +106,11 @@ impl Fixture {
             if let Some(status) = self.exit_status(id) {
                 return status;
             }
-            match self.events.next_timeout(deadline.saturating_duration_since(Instant::now())).unwrap() {
+            match self
+                .events
+                .next_timeout(deadline.saturating_duration_since(Instant::now()))
+                .unwrap()
+            {
                 // The event may be about an earlier container with the same ID, so check the list again.
                 Some(_) => {}
                 None => panic!("{id} did not exit within {TIMEOUT:?}; its log: {:?}", self.log_text(id)),
@@ -109,7 +130,11 @@ impl Fixture {
     pub(crate) fn wait_event<T>(&self, what: &str, select: impl Fn(&Event) -> Option<T>) -> T {
         let deadline = Instant::now() + TIMEOUT;
         loop {
-            match self.events.next_timeout(deadline.saturating_duration_since(Instant::now())).unwrap() {
+            match self
+                .events
+                .next_timeout(deadline.saturating_duration_since(Instant::now()))
+                .unwrap()
+            {
                 Some(event) => {
                     if let Some(found) = select(&event) {
                         return found;
@@ -126,7 +151,12 @@ impl Fixture {
         // The keeper may be in the middle of writing the last entry.
         text.split_inclusive('\n')
             .filter(|line| line.ends_with('\n'))
-            .map(|line| serde_json::from_str::<serde_json::Value>(line).unwrap()["log"].as_str().unwrap().to_owned())
+            .map(|line| {
+                serde_json::from_str::<serde_json::Value>(line).unwrap()["log"]
+                    .as_str()
+                    .unwrap()
+                    .to_owned()
+            })
             .collect()
     }
 
@@ -180,7 +210,9 @@ impl Fixture {
         // The keeper exits after it responds to the shutdown request. Its lock is released once it has exited.
         let lock = fs::File::open(self.path("run/lock")).unwrap();
         rustix::fs::flock(&lock, rustix::fs::FlockOperation::LockExclusive).unwrap();
-        let run = fs::read_dir(self.path("run")).unwrap().map(|entry| entry.unwrap().file_name());
+        let run = fs::read_dir(self.path("run"))
+            .unwrap()
+            .map(|entry| entry.unwrap().file_name());
         let mut left: Vec<_> = run
             .filter(|name| !["lock", "format-version", "keeper.log", "keeper.sock"].contains(&name.to_str().unwrap()))
             .collect();
@@ -196,8 +228,14 @@ impl Fixture {
 
 /// Returns the existing cgroup directories with this name in every hierarchy.
 pub(crate) fn cgroups_of(name: &str) -> Vec<PathBuf> {
-    let trees = fs::read_dir("/sys/fs/cgroup").unwrap().map(|entry| entry.unwrap().path());
-    trees.chain([PathBuf::from("/sys/fs/cgroup")]).map(|tree| tree.join(name)).filter(|path| path.exists()).collect()
+    let trees = fs::read_dir("/sys/fs/cgroup")
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
+    trees
+        .chain([PathBuf::from("/sys/fs/cgroup")])
+        .map(|tree| tree.join(name))
+        .filter(|path| path.exists())
+        .collect()
 }
 
 /// Returns a root file system with a shell, some utilities, their libraries and the `eat` program. It is built once and
@@ -221,19 +259,32 @@ fn build_root(root: &Path) {
     for directory in ["bin", "etc", "tmp", "root", "proc", "dev", "sys"] {
         fs::create_dir_all(root.join(directory)).unwrap();
     }
-    fs::write(root.join("etc/passwd"), "root:x:0:0:root:/root:/bin/sh\nweb:x:33:34:web:/srv/web:/bin/sh\n").unwrap();
+    fs::write(
+        root.join("etc/passwd"),
+        "root:x:0:0:root:/root:/bin/sh\nweb:x:33:34:web:/srv/web:/bin/sh\n",
+    )
+    .unwrap();
     fs::write(root.join("etc/group"), "root:x:0:\nwww:x:34:\nlog:x:4:web\n").unwrap();
-    for program in
-        ["sh", "cat", "sleep", "id", "ls", "stat", "head", "env", "hostname", "touch", "mknod", "dd", "readlink"]
-    {
-        let path = ["/bin", "/usr/bin"].map(|bin| Path::new(bin).join(program)).into_iter().find(|path| path.exists());
+    for program in [
+        "sh", "cat", "sleep", "id", "ls", "stat", "head", "env", "hostname", "touch", "mknod", "dd", "readlink",
+    ] {
+        let path = ["/bin", "/usr/bin"]
+            .map(|bin| Path::new(bin).join(program))
+            .into_iter()
+            .find(|path| path.exists());
         let path = path.unwrap_or_else(|| panic!("this host has no {program}"));
         fs::copy(&path, root.join("bin").join(program)).unwrap();
         copy_libraries(root, &path);
     }
     let source = root.join("tmp/eat.c");
     fs::write(&source, EAT).unwrap();
-    let built = Command::new("cc").arg("-O0").arg("-static").arg("-o").arg(root.join("bin/eat")).arg(&source).status();
+    let built = Command::new("cc")
+        .arg("-O0")
+        .arg("-static")
+        .arg("-o")
+        .arg(root.join("bin/eat"))
+        .arg(&source)
+        .status();
     assert!(built.unwrap().success(), "cc -static failed");
     fs::remove_file(source).unwrap();
 }
@@ -241,7 +292,10 @@ fn build_root(root: &Path) {
 /// Copies the libraries that `ldd` lists for `program` to the same paths under `root`.
 fn copy_libraries(root: &Path, program: &Path) {
     let output = Command::new("ldd").arg(program).output().unwrap();
-    for word in String::from_utf8_lossy(&output.stdout).split_whitespace().filter(|word| word.starts_with('/')) {
+    for word in String::from_utf8_lossy(&output.stdout)
+        .split_whitespace()
+        .filter(|word| word.starts_with('/'))
+    {
         let target = root.join(word.trim_start_matches('/'));
         if !target.exists() {
             fs::create_dir_all(target.parent().unwrap()).unwrap();

@@ -23,10 +23,18 @@ fn held_descriptors_reach_a_new_client_and_close_when_the_container_exits() {
     other.process.open_stdin = true;
     let pid = fixture.keeper.run(&other).unwrap().pid;
     fixture.wait_logged(&other.id, "loaded");
-    assert_eq!(fs::read_dir(format!("/proc/{pid}/fd")).unwrap().count(), 3, "a container inherited a descriptor");
+    assert_eq!(
+        fs::read_dir(format!("/proc/{pid}/fd")).unwrap().count(),
+        3,
+        "a container inherited a descriptor"
+    );
     assert!(fixture.keeper.held(&other.id).unwrap().is_empty());
 
-    let (name, writer) = Keeper::connect(&fixture.options.socket).unwrap().held(&spec.id).unwrap().remove(0);
+    let (name, writer) = Keeper::connect(&fixture.options.socket)
+        .unwrap()
+        .held(&spec.id)
+        .unwrap()
+        .remove(0);
     File::from(writer).write_all(name.as_bytes()).unwrap();
     fixture.keeper.signal(&spec.id, Signal::KILL).unwrap();
     assert_eq!(io::read_to_string(&reader).unwrap(), "pipe");

@@ -18,8 +18,10 @@ use crate::fixture::{Fixture, TIMEOUT};
 /// Returns a container that runs a script with busybox's commands.
 fn busybox(fixture: &Fixture, script: &str) -> ContainerSpec {
     let mut spec = fixture.shell("c", script);
-    spec.mounts =
-        vec![Mount { target: "/bin/busybox".into(), kind: MountKind::Bind(BindMount::new("/bin/busybox", true)) }];
+    spec.mounts = vec![Mount {
+        target: "/bin/busybox".into(),
+        kind: MountKind::Bind(BindMount::new("/bin/busybox", true)),
+    }];
     spec
 }
 
@@ -27,7 +29,14 @@ fn busybox(fixture: &Fixture, script: &str) -> ContainerSpec {
 fn the_program_cannot_be_overwritten_through_a_containers_process() {
     let fixture = Fixture::with_program(|directory| {
         let copy = directory.join("runtime");
-        assert!(Command::new("cp").arg(env!("CARGO_BIN_EXE_shoal-runtime")).arg(&copy).status().unwrap().success());
+        assert!(
+            Command::new("cp")
+                .arg(env!("CARGO_BIN_EXE_shoal-runtime"))
+                .arg(&copy)
+                .status()
+                .unwrap()
+                .success()
+        );
         copy
     });
     let mut spec = fixture.shell("c", "echo replaced >/proc/1/exe");
@@ -73,7 +82,10 @@ fn an_exec_has_no_capability_session_or_descriptor_of_the_keeper() {
         };
         let output = std::io::read_to_string(File::from(stdout.unwrap())).unwrap();
         // Descriptor 3 is the directory that ls reads.
-        assert_eq!(output, format!("0 0 0022 {groups} 0 1 2 3{}\n", " 0000000000000000".repeat(3)));
+        assert_eq!(
+            output,
+            format!("0 0 0022 {groups} 0 1 2 3{}\n", " 0000000000000000".repeat(3))
+        );
     }
     for number in 0..64 {
         exec.cwd = Some(format!("/proc/self/fd/{number}"));
@@ -100,20 +112,36 @@ fn a_container_sees_only_its_own_cgroup_and_cannot_change_it() {
 fn only_root_can_reach_the_socket_and_the_state() {
     let fixture = Fixture::new();
     fixture.keeper.run(&fixture.shell("c", "exec sleep 1000")).unwrap();
-    for path in ["run", "run/keeper.sock", "run/keeper.log", "run/c.state", "run/c.stdout"] {
+    for path in [
+        "run",
+        "run/keeper.sock",
+        "run/keeper.log",
+        "run/c.state",
+        "run/c.stdout",
+    ] {
         assert_eq!(fs::metadata(fixture.path(path)).unwrap().mode() & 0o077, 0, "{path}");
     }
 
     // An abstract socket has no permissions, so any container in the host's network could connect to it.
     let descriptors = fs::read_dir(format!("/proc/{}/fd", fixture.keeper.info().unwrap().pid)).unwrap();
-    let inodes: Vec<_> = descriptors.filter_map(|entry| Some(fs::metadata(entry.ok()?.path()).ok()?.ino())).collect();
+    let inodes: Vec<_> = descriptors
+        .filter_map(|entry| Some(fs::metadata(entry.ok()?.path()).ok()?.ino()))
+        .collect();
     let sockets = String::from_utf8_lossy(&fs::read("/proc/net/unix").unwrap()).into_owned();
     let named = sockets.lines().filter_map(|line| {
         let mut fields = line.split_whitespace().skip(6);
-        fields.next()?.parse().ok().filter(|inode| inodes.contains(inode)).and(fields.next())
+        fields
+            .next()?
+            .parse()
+            .ok()
+            .filter(|inode| inodes.contains(inode))
+            .and(fields.next())
     });
     let names: Vec<_> = named.collect();
-    assert!(!names.is_empty() && names.iter().all(|name| name.ends_with("/keeper.sock")), "{names:?}");
+    assert!(
+        !names.is_empty() && names.iter().all(|name| name.ends_with("/keeper.sock")),
+        "{names:?}"
+    );
 
     // The keeper also checks the caller. The descriptor leads past the private directory.
     fs::set_permissions(&fixture.options.socket, PermissionsExt::from_mode(0o666)).unwrap();
@@ -138,7 +166,9 @@ fn a_process_that_reuses_a_containers_pid_is_not_adopted() {
     let [keeper, container] =
         [fixture.keeper.info().unwrap().pid, pid].map(|it| Pid::from_raw(it.cast_signed()).unwrap());
     let exit = pidfd_open(container, PidfdFlags::empty()).unwrap();
-    kill_process(keeper, Signal::STOP).and_then(|()| kill_process(container, Signal::KILL)).unwrap();
+    kill_process(keeper, Signal::STOP)
+        .and_then(|()| kill_process(container, Signal::KILL))
+        .unwrap();
     poll(&mut [PollFd::new(&exit, PollFlags::IN)], None).unwrap();
     let mut other = Command::new("sleep").arg("1000").spawn().unwrap();
     let record = fs::read_to_string(fixture.path("run/c.state")).unwrap();

@@ -15,24 +15,38 @@ use crate::fixture::Fixture;
 
 fn bind(source: &Path, target: &str, read_only: bool) -> Mount {
     let bind = BindMount::new(source, read_only);
-    Mount { target: target.into(), kind: MountKind::Bind(bind) }
+    Mount {
+        target: target.into(),
+        kind: MountKind::Bind(bind),
+    }
 }
 
 #[test]
 fn container_has_its_own_namespaces_and_devices() {
     let fixture = Fixture::new();
-    let mut spec = fixture
-        .shell("c", "hostname; echo pid $$; ls /proc | head -1; readlink /dev/fd; ls -1 /dev; touch /made && ls /made");
+    let mut spec = fixture.shell(
+        "c",
+        "hostname; echo pid $$; ls /proc | head -1; readlink /dev/fd; ls -1 /dev; touch /made && ls /made",
+    );
     spec.hostname = Some("web-1".to_owned());
     let (code, output) = fixture.output(&spec);
     assert_eq!(code, 0, "{output}");
     assert!(output.starts_with("web-1\npid 1\n1\n/proc/self/fd\n"), "{output}");
-    for node in ["null", "zero", "full", "random", "urandom", "tty", "pts", "shm", "mqueue", "ptmx"] {
+    for node in [
+        "null", "zero", "full", "random", "urandom", "tty", "pts", "shm", "mqueue", "ptmx",
+    ] {
         assert!(output.lines().any(|line| line == node), "no /dev/{node} in {output}");
     }
-    assert_eq!(output.lines().any(|line| line == "core"), Path::new("/proc/kcore").exists(), "{output}");
+    assert_eq!(
+        output.lines().any(|line| line == "core"),
+        Path::new("/proc/kcore").exists(),
+        "{output}"
+    );
     assert!(fixture.path("c/upper/made").exists());
-    assert!(!fixture.path("c/merged/made").exists(), "the root file system should not be mounted on the host");
+    assert!(
+        !fixture.path("c/merged/made").exists(),
+        "the root file system should not be mounted on the host"
+    );
 }
 
 #[test]
@@ -45,14 +59,25 @@ fn mounts_that_the_host_makes_after_the_first_container_are_bound_and_propagate(
         let script = r#"mkdir "$0" && mount -t tmpfs --make-shared tmpfs "$0" && echo "${0##*/}" >"$0/name""#;
         let mut command = std::process::Command::new("nsenter");
         assert!(
-            command.args(["--mount", "--target", &keeper, "sh", "-c", script]).arg(path).status().unwrap().success()
+            command
+                .args(["--mount", "--target", &keeper, "sh", "-c", script])
+                .arg(path)
+                .status()
+                .unwrap()
+                .success()
         );
     };
     mount_on_host(&fixture.path("disk"));
     let mut spec = fixture.shell("second", "cat /slave/name /slave/later/name; ls /private/later");
     for (target, propagation) in [("/slave", Propagation::Rslave), ("/private", Propagation::Rprivate)] {
-        let kind = MountKind::Bind(BindMount { propagation, ..BindMount::new(fixture.path("disk"), false) });
-        spec.mounts.push(Mount { target: target.into(), kind });
+        let kind = MountKind::Bind(BindMount {
+            propagation,
+            ..BindMount::new(fixture.path("disk"), false)
+        });
+        spec.mounts.push(Mount {
+            target: target.into(),
+            kind,
+        });
     }
     fixture.keeper.create(&spec).unwrap();
     mount_on_host(&fixture.path("disk/later"));
@@ -69,12 +94,17 @@ fn a_directory_with_a_pinned_mount_namespace_can_be_bound() {
     let script = r#"mkdir "$0" && mount -t tmpfs --make-private tmpfs "$0" && cd "$0" && touch ns &&
         unshare --mount=ns true && mkdir disk && mount -t tmpfs tmpfs disk && echo found >disk/name"#;
     let mut command = std::process::Command::new("nsenter");
-    command.args(["--mount", "--target", &keeper, "sh", "-c", script]).arg(fixture.path("pins"));
+    command
+        .args(["--mount", "--target", &keeper, "sh", "-c", script])
+        .arg(fixture.path("pins"));
     assert!(command.status().unwrap().success());
     let mut spec = fixture.shell("c", "cat /late/disk/name /early/pins/disk/name");
     // A source that contains the container's root is opened before the others.
     for (target, source) in [("/late", fixture.path("pins")), ("/early", fixture.path(""))] {
-        spec.mounts.push(Mount { target: target.into(), kind: MountKind::Bind(BindMount::new(source, false)) });
+        spec.mounts.push(Mount {
+            target: target.into(),
+            kind: MountKind::Bind(BindMount::new(source, false)),
+        });
     }
     fixture.keeper.create(&spec).unwrap();
     fixture.keeper.start(&spec.id).unwrap();
@@ -87,8 +117,14 @@ fn submounts_of_a_read_only_bind_can_stay_writable() {
     let fixture = Fixture::new();
     for (writable_below, options) in [(false, " /m/shm ro"), (true, " /m/shm rw")] {
         let mut spec = fixture.shell(&writable_below.to_string(), "cat /proc/self/mountinfo");
-        let kind = MountKind::Bind(BindMount { writable_below, ..BindMount::new("/dev", true) });
-        spec.mounts.push(Mount { target: "/m".into(), kind });
+        let kind = MountKind::Bind(BindMount {
+            writable_below,
+            ..BindMount::new("/dev", true)
+        });
+        spec.mounts.push(Mount {
+            target: "/m".into(),
+            kind,
+        });
         let (_, mounts) = fixture.output(&spec);
         assert!(mounts.contains(" /m ro") && mounts.contains(options), "{mounts}");
     }
@@ -104,24 +140,41 @@ fn credentials_and_capabilities_match_the_spec() {
         let (code, output) = fixture.output(&spec);
         assert_eq!(code, 0, "{output}");
         move |key: &str| {
-            let line = output.lines().find(|line| line.starts_with(&format!("{key}:"))).map(str::to_owned);
-            line.map(|line| line[key.len() + 1..].split_whitespace().collect::<Vec<_>>().join(" ")).unwrap_or_default()
+            let line = output
+                .lines()
+                .find(|line| line.starts_with(&format!("{key}:")))
+                .map(str::to_owned);
+            line.map(|line| line[key.len() + 1..].split_whitespace().collect::<Vec<_>>().join(" "))
+                .unwrap_or_default()
         }
     };
     let root = status(&|_| {});
-    assert_eq!((root("CapInh"), root("CapAmb")), ("0000000000000000".into(), "0000000000000000".into()));
+    assert_eq!(
+        (root("CapInh"), root("CapAmb")),
+        ("0000000000000000".into(), "0000000000000000".into())
+    );
     for set in ["CapPrm", "CapEff", "CapBnd"] {
         assert_eq!(root(set), "00000000a80425fb", "{set}");
     }
-    assert_eq!((root("NoNewPrivs"), root("Seccomp"), root("Uid")), ("0".into(), "2".into(), "0 0 0 0".into()));
+    assert_eq!(
+        (root("NoNewPrivs"), root("Seccomp"), root("Uid")),
+        ("0".into(), "2".into(), "0 0 0 0".into())
+    );
     let user = status(&|spec| {
         spec.process.user = "web".to_owned();
         spec.process.no_new_privileges = true;
     });
-    assert_eq!((user("Uid"), user("Gid"), user("Groups")), ("33 33 33 33".into(), "34 34 34 34".into(), "4 34".into()));
+    assert_eq!(
+        (user("Uid"), user("Gid"), user("Groups")),
+        ("33 33 33 33".into(), "34 34 34 34".into(), "4 34".into())
+    );
     assert_eq!(
         (user("CapPrm"), user("CapEff"), user("CapBnd")),
-        ("0000000000000000".into(), "0000000000000000".into(), "00000000a80425fb".into())
+        (
+            "0000000000000000".into(),
+            "0000000000000000".into(),
+            "00000000a80425fb".into()
+        )
     );
     assert_eq!((user("NoNewPrivs"), user("Seccomp")), ("1".into(), "2".into()));
     let unconfined = status(&|spec| spec.seccomp = shoal_runtime::seccomp::SeccompProfile::Unconfined);
@@ -129,9 +182,16 @@ fn credentials_and_capabilities_match_the_spec() {
     let ambient = status(&|spec| {
         let set = shoal_runtime::capability::CapabilitySet::parse("NET_BIND_SERVICE").unwrap();
         spec.process.user = "33".to_owned();
-        spec.process.capabilities = Capabilities { inheritable: set, ambient: set, ..Capabilities::same(set) };
+        spec.process.capabilities = Capabilities {
+            inheritable: set,
+            ambient: set,
+            ..Capabilities::same(set)
+        };
     });
-    assert_eq!((ambient("CapAmb"), ambient("CapEff")), ("0000000000000400".into(), "0000000000000400".into()));
+    assert_eq!(
+        (ambient("CapAmb"), ambient("CapEff")),
+        ("0000000000000400".into(), "0000000000000400".into())
+    );
 }
 
 #[test]
@@ -145,7 +205,10 @@ fn sensitive_host_paths_and_devices_are_inaccessible() {
     let (_, output) = fixture.output(&fixture.shell("c", script));
     assert!(!output.contains("wrote") && !output.contains("leaked"), "{output}");
     assert!(output.contains("end\n"), "{output}");
-    assert!(output.contains("Operation not permitted"), "the disk could be opened: {output}");
+    assert!(
+        output.contains("Operation not permitted"),
+        "the disk could be opened: {output}"
+    );
 }
 
 #[test]
@@ -165,7 +228,11 @@ fn bind_and_tmpfs_mounts_are_applied() {
         bind(&shared.join("file"), "/etc/resolv.conf", true),
         Mount {
             target: "/scratch".into(),
-            kind: MountKind::Tmpfs(TmpfsMount { size: Some(1 << 20), mode: Some(0o700), options: vec![] }),
+            kind: MountKind::Tmpfs(TmpfsMount {
+                size: Some(1 << 20),
+                mode: Some(0o700),
+                options: vec![],
+            }),
         },
     ];
     let (code, output) = fixture.output(&spec);
@@ -185,11 +252,16 @@ fn missing_bind_source_is_named_in_the_error() {
 #[test]
 fn read_only_root_rejects_writes() {
     let fixture = Fixture::new();
-    let mut spec =
-        fixture.shell("c", "touch /x 2>/dev/null && echo wrote; touch /tmp/x && touch /dev/shm/x && echo scratch");
+    let mut spec = fixture.shell(
+        "c",
+        "touch /x 2>/dev/null && echo wrote; touch /tmp/x && touch /dev/shm/x && echo scratch",
+    );
     spec.rootfs.read_only = true;
     spec.process.cwd = "/new/place".to_owned();
-    spec.mounts = vec![Mount { target: "/tmp".into(), kind: MountKind::Tmpfs(TmpfsMount::default()) }];
+    spec.mounts = vec![Mount {
+        target: "/tmp".into(),
+        kind: MountKind::Tmpfs(TmpfsMount::default()),
+    }];
     assert_eq!(fixture.output(&spec), (0, "scratch\n".to_owned()));
 }
 
@@ -204,8 +276,10 @@ fn container_joins_the_requested_network_namespace() {
         .arg(&netns_path)
         .status();
     assert!(created.unwrap().success());
-    let mut spec =
-        fixture.shell("c", "ls /sys/class/net; cat /proc/sys/net/core/somaxconn; readlink /proc/self/ns/net");
+    let mut spec = fixture.shell(
+        "c",
+        "ls /sys/class/net; cat /proc/sys/net/core/somaxconn; readlink /proc/self/ns/net",
+    );
     spec.namespaces.network = NetworkNamespace::Path(netns_path.clone());
     spec.sysctls.insert("net.core.somaxconn".to_owned(), "77".to_owned());
     let (code, output) = fixture.output(&spec);
@@ -226,10 +300,18 @@ fn rlimits_are_applied_or_rejected_with_a_reason() {
     rustix::thread::remove_capability_from_bounding_set(rustix::thread::CapabilitySet::SYS_RESOURCE).unwrap();
     let fixture = Fixture::new();
     let mut spec = fixture.shell("c", "ulimit -n; ulimit -Hn");
-    spec.process.rlimits = vec![Rlimit { kind: RlimitKind::Nofile, soft: 100, hard: 200 }];
+    spec.process.rlimits = vec![Rlimit {
+        kind: RlimitKind::Nofile,
+        soft: 100,
+        hard: 200,
+    }];
     assert_eq!(fixture.output(&spec), (0, "100\n200\n".to_owned()));
     let mut spec = fixture.shell("c", "true");
-    spec.process.rlimits = vec![Rlimit { kind: RlimitKind::Nofile, soft: u64::MAX, hard: u64::MAX }];
+    spec.process.rlimits = vec![Rlimit {
+        kind: RlimitKind::Nofile,
+        soft: u64::MAX,
+        hard: u64::MAX,
+    }];
     let error = fixture.keeper.run(&spec).unwrap_err().to_string();
     assert!(error.contains("CAP_SYS_RESOURCE"), "{error}");
     let mut spec = fixture.shell("c", "true");
@@ -273,7 +355,11 @@ fn malicious_image_cannot_escape_the_root() {
     let mut spec = hostile_root(&fixture, |_| {});
     spec.process.cwd = "/proc/self/fd/5".to_owned();
     assert!(fixture.keeper.run(&spec).is_err());
-    assert_eq!(fs::read_dir(&outside).unwrap().count(), 0, "a file was created outside the root");
+    assert_eq!(
+        fs::read_dir(&outside).unwrap().count(),
+        0,
+        "a file was created outside the root"
+    );
     let spec = hostile_root(&fixture, |_| {});
     assert_eq!(fixture.run_to_exit(&spec).code(), 0);
 }
@@ -290,7 +376,10 @@ fn container_is_in_its_cgroups_and_inherits_no_descriptors() {
         let groups = fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap();
         let own = format!("{}/{name}", fixture.options.cgroup_parent);
         // On a hybrid host the v2 hierarchy has no controllers and is not used.
-        for line in groups.lines().filter(|line| !line.starts_with("0::") || groups.lines().count() == 1) {
+        for line in groups
+            .lines()
+            .filter(|line| !line.starts_with("0::") || groups.lines().count() == 1)
+        {
             assert!(line.ends_with(&own), "preforked {preforked}: {line}");
         }
         let fds = fs::read_dir(format!("/proc/{pid}/fd")).unwrap().count();
@@ -304,8 +393,16 @@ fn tmpfs_takes_dockers_mount_options() {
     let fixture = Fixture::new();
     let mut spec = fixture.shell("c", "cat /proc/self/mounts");
     let options = vec!["strictatime,noatime,nodiratime,sync,nomand,rprivate".to_owned()];
-    spec.mounts =
-        vec![Mount { target: "/tmp".into(), kind: MountKind::Tmpfs(TmpfsMount { options, ..Default::default() }) }];
+    spec.mounts = vec![Mount {
+        target: "/tmp".into(),
+        kind: MountKind::Tmpfs(TmpfsMount {
+            options,
+            ..Default::default()
+        }),
+    }];
     let (_, mounts) = fixture.output(&spec);
-    assert!(mounts.contains("tmpfs /tmp tmpfs rw,sync,nosuid,nodev,noexec,noatime,nodiratime"), "{mounts}");
+    assert!(
+        mounts.contains("tmpfs /tmp tmpfs rw,sync,nosuid,nodev,noexec,noatime,nodiratime"),
+        "{mounts}"
+    );
 }

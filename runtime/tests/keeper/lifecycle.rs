@@ -23,7 +23,12 @@ fn exit_codes_are_reported_exactly() {
         assert!(!status.oom_killed);
         assert!(status.started_at.unwrap() <= status.finished_at);
     }
-    assert_eq!(fixture.run_to_exit(&fixture.shell("self-kill", "(exit 3); exit $?")).code(), 3);
+    assert_eq!(
+        fixture
+            .run_to_exit(&fixture.shell("self-kill", "(exit 3); exit $?"))
+            .code(),
+        3
+    );
 }
 
 #[test]
@@ -33,16 +38,26 @@ fn create_waits_for_start() {
     let created = fixture.keeper.create(&spec).unwrap();
     let listed = fixture.keeper.list().unwrap();
     assert_eq!(listed.len(), 1);
-    assert_eq!((listed[0].pid, &listed[0].status), (Some(created.pid), &ContainerStatus::Created));
+    assert_eq!(
+        (listed[0].pid, &listed[0].status),
+        (Some(created.pid), &ContainerStatus::Created)
+    );
     let attachment = fixture.keeper.attach(&spec.id, false).unwrap();
     assert_eq!(fixture.log_text(&spec.id), "");
     fixture.keeper.start(&spec.id).unwrap();
-    fixture
-        .wait_event("start", |event| matches!(event, Event::Started { pid, .. } if *pid == created.pid).then_some(()));
+    fixture.wait_event("start", |event| {
+        matches!(event, Event::Started { pid, .. } if *pid == created.pid).then_some(())
+    });
     assert_eq!(fixture.wait(&spec.id).code(), 0);
-    assert_eq!(std::io::read_to_string(std::fs::File::from(attachment.stdout)).unwrap(), "ran\n");
+    assert_eq!(
+        std::io::read_to_string(std::fs::File::from(attachment.stdout)).unwrap(),
+        "ran\n"
+    );
     assert_eq!(fixture.log_text(&spec.id), "ran\n");
-    assert!(matches!(fixture.keeper.start(&spec.id), Err(KeeperError::Rejected(Failure::WrongStatus { .. }))));
+    assert!(matches!(
+        fixture.keeper.start(&spec.id),
+        Err(KeeperError::Rejected(Failure::WrongStatus { .. }))
+    ));
 }
 
 #[test]
@@ -51,7 +66,10 @@ fn deleting_a_container_that_never_started_leaks_nothing() {
     fixture.keeper.create(&fixture.shell("c", "true")).unwrap();
     fixture.keeper.delete(&id("c")).unwrap();
     assert_eq!(fixture.keeper.list().unwrap(), []);
-    assert_eq!(cgroups_of(&format!("{}/c", fixture.options.cgroup_parent.trim_start_matches('/'))).len(), 0);
+    assert_eq!(
+        cgroups_of(&format!("{}/c", fixture.options.cgroup_parent.trim_start_matches('/'))).len(),
+        0
+    );
 }
 
 #[test]
@@ -76,11 +94,20 @@ fn stop_signals_first_and_kills_after_the_grace_period() {
         fixture.keeper.run(spec).unwrap();
         fixture.wait_logged(&spec.id, "up");
     }
-    fixture.keeper.stop(&polite.id, None, Some(Duration::from_secs(100))).unwrap();
+    fixture
+        .keeper
+        .stop(&polite.id, None, Some(Duration::from_secs(100)))
+        .unwrap();
     assert_eq!(fixture.wait(&polite.id).termination, Termination::Code(5));
     let before = Instant::now();
-    fixture.keeper.stop(&stubborn.id, None, Some(Duration::from_millis(300))).unwrap();
-    assert_eq!(fixture.wait(&stubborn.id).termination, Termination::Signal(Signal::KILL));
+    fixture
+        .keeper
+        .stop(&stubborn.id, None, Some(Duration::from_millis(300)))
+        .unwrap();
+    assert_eq!(
+        fixture.wait(&stubborn.id).termination,
+        Termination::Signal(Signal::KILL)
+    );
     assert!(before.elapsed() >= Duration::from_millis(300));
     fixture.keeper.stop(&stubborn.id, None, None).unwrap();
     assert!(matches!(
@@ -96,7 +123,10 @@ fn stop_uses_the_containers_stop_signal() {
     spec.stop_signal = Signal::parse("USR1").unwrap();
     fixture.keeper.run(&spec).unwrap();
     fixture.wait_logged(&spec.id, "up");
-    fixture.keeper.stop(&spec.id, None, Some(Duration::from_secs(100))).unwrap();
+    fixture
+        .keeper
+        .stop(&spec.id, None, Some(Duration::from_secs(100)))
+        .unwrap();
     assert_eq!(fixture.wait(&spec.id).termination, Termination::Code(9));
 }
 
@@ -112,7 +142,9 @@ fn oom_kills_are_reported() {
     let mut child = fixture.shell("child", "/bin/eat 100; echo survived; sleep 1000");
     child.resources = spec.resources.clone();
     fixture.keeper.run(&child).unwrap();
-    fixture.wait_event("OOM event", |event| matches!(event, Event::OomKilled { id } if *id == child.id).then_some(()));
+    fixture.wait_event("OOM event", |event| {
+        matches!(event, Event::OomKilled { id } if *id == child.id).then_some(())
+    });
     fixture.wait_logged(&child.id, "survived");
     let stats = fixture.keeper.stats(&child.id).unwrap();
     assert_eq!(stats.memory_limit, Some(32 << 20));
@@ -126,8 +158,9 @@ fn oom_kills_are_reported() {
     twice.resources = spec.resources.clone();
     fixture.keeper.run(&twice).unwrap();
     for _ in 0..2 {
-        fixture
-            .wait_event("OOM event", |event| matches!(event, Event::OomKilled { id } if *id == twice.id).then_some(()));
+        fixture.wait_event("OOM event", |event| {
+            matches!(event, Event::OomKilled { id } if *id == twice.id).then_some(())
+        });
     }
     let mut enough = fixture.container("enough", &["/bin/eat", "20"]);
     enough.resources = spec.resources;
@@ -137,7 +170,10 @@ fn oom_kills_are_reported() {
 #[test]
 fn pids_limit_is_enforced() {
     let fixture = Fixture::new();
-    let mut spec = fixture.shell("pids", "(sleep 5 & sleep 5 & sleep 5 & sleep 5 & sleep 5 & wait) 2>&1; true");
+    let mut spec = fixture.shell(
+        "pids",
+        "(sleep 5 & sleep 5 & sleep 5 & sleep 5 & sleep 5 & wait) 2>&1; true",
+    );
     spec.resources.pids = Some(4);
     let (_, output) = fixture.output(&spec);
     assert!(output.contains("fork"), "{output}");
@@ -152,13 +188,19 @@ fn missing_command_fails_and_leaks_nothing() {
     };
     let failure = start_failure(&["nope"]);
     assert_eq!((failure.stage, failure.exit_code()), (Stage::CommandLookup, 127));
-    assert_eq!(failure.to_string(), "exec: \"nope\": executable file not found in $PATH");
+    assert_eq!(
+        failure.to_string(),
+        "exec: \"nope\": executable file not found in $PATH"
+    );
     assert_eq!(
         start_failure(&["/bin/nope"]).to_string(),
         "exec: \"/bin/nope\": stat /bin/nope: no such file or directory"
     );
     let failure = start_failure(&["/etc/passwd"]);
-    assert_eq!((failure.exit_code(), failure.to_string().as_str()), (126, "exec: \"/etc/passwd\": permission denied"));
+    assert_eq!(
+        (failure.exit_code(), failure.to_string().as_str()),
+        (126, "exec: \"/etc/passwd\": permission denied")
+    );
     assert_eq!(fixture.keeper.list().unwrap(), []);
     let spec = fixture.container("late", &["nope"]);
     fixture.keeper.create(&spec).unwrap();
@@ -172,28 +214,53 @@ fn invalid_requests_are_rejected_with_context() {
     let mut spec = fixture.shell("c", "true");
     spec.process.user = "stranger".to_owned();
     let error = fixture.keeper.run(&spec).unwrap_err().to_string();
-    assert_eq!(error, "unable to find user stranger: no matching entries in passwd file");
+    assert_eq!(
+        error,
+        "unable to find user stranger: no matching entries in passwd file"
+    );
     let mut spec = fixture.shell("c", "true");
     spec.rootfs.mountpoint = "/nonexistent".into();
     let error = fixture.keeper.run(&spec).unwrap_err().to_string();
-    assert_eq!(error, "mounting the root file system: mountpoint /nonexistent: no such file or directory");
+    assert_eq!(
+        error,
+        "mounting the root file system: mountpoint /nonexistent: no such file or directory"
+    );
     let mut spec = fixture.shell("c", "true");
-    spec.process.rlimits = vec![Rlimit { kind: RlimitKind::Core, soft: 2, hard: 1 }];
+    spec.process.rlimits = vec![Rlimit {
+        kind: RlimitKind::Core,
+        soft: 2,
+        hard: 1,
+    }];
     assert!(fixture.keeper.run(&spec).is_err());
-    fixture.keeper.run(&fixture.container("c", &["/bin/sleep", "1000"])).unwrap();
+    fixture
+        .keeper
+        .run(&fixture.container("c", &["/bin/sleep", "1000"]))
+        .unwrap();
     let again = fixture.keeper.run(&fixture.shell("c", "true"));
-    assert!(matches!(again, Err(KeeperError::Rejected(Failure::AlreadyExists { .. }))), "{again:?}");
-    assert!(matches!(fixture.keeper.shutdown(), Err(KeeperError::Rejected(Failure::InUse { held: 1 }))));
+    assert!(
+        matches!(again, Err(KeeperError::Rejected(Failure::AlreadyExists { .. }))),
+        "{again:?}"
+    );
+    assert!(matches!(
+        fixture.keeper.shutdown(),
+        Err(KeeperError::Rejected(Failure::InUse { held: 1 }))
+    ));
 }
 
 #[test]
 fn init_reaps_orphans_and_forwards_signals() {
     let fixture = Fixture::new();
-    let mut spec = fixture.shell("c", "trap 'exit 6' TERM; (sleep 0.01 &) ; echo pid $$; while :; do sleep 0.01; done");
+    let mut spec = fixture.shell(
+        "c",
+        "trap 'exit 6' TERM; (sleep 0.01 &) ; echo pid $$; while :; do sleep 0.01; done",
+    );
     spec.init = true;
     fixture.keeper.run(&spec).unwrap();
     fixture.wait_logged(&spec.id, "pid 2");
-    fixture.keeper.stop(&spec.id, None, Some(Duration::from_secs(100))).unwrap();
+    fixture
+        .keeper
+        .stop(&spec.id, None, Some(Duration::from_secs(100)))
+        .unwrap();
     assert_eq!(fixture.wait(&spec.id).termination, Termination::Code(6));
     let mut spec = fixture.shell("shown", "cat /proc/1/comm /proc/1/cmdline");
     spec.init = true;

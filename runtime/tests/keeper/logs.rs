@@ -16,9 +16,15 @@ fn both_streams_are_logged_in_dockers_format() {
     assert_eq!(fixture.run_to_exit(&spec).code(), 0);
     let text = fs::read_to_string(fixture.path("c/log")).unwrap();
     let lines: Vec<serde_json::Value> = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
-    let mut seen: Vec<_> = lines.iter().map(|l| (l["stream"].as_str().unwrap(), l["log"].as_str().unwrap())).collect();
+    let mut seen: Vec<_> = lines
+        .iter()
+        .map(|l| (l["stream"].as_str().unwrap(), l["log"].as_str().unwrap()))
+        .collect();
     seen.sort_unstable();
-    assert_eq!(seen, [("stderr", "err \"q\"\n"), ("stdout", "out\n"), ("stdout", "tail")]);
+    assert_eq!(
+        seen,
+        [("stderr", "err \"q\"\n"), ("stdout", "out\n"), ("stdout", "tail")]
+    );
     assert!(lines.iter().all(|line| line["time"].as_str().unwrap().ends_with('Z')));
 }
 
@@ -27,8 +33,12 @@ fn log_rotation_loses_no_lines() {
     let fixture = Fixture::new();
     let mut spec = fixture.shell("c", "n=0; while [ $n -lt 20000 ]; do echo line $n; n=$((n+1)); done");
     let path = fixture.path("c/rotated");
-    spec.log =
-        Some(LogSpec { path: path.clone(), max_size: Some(1 << 20), max_files: 3, attributes: Default::default() });
+    spec.log = Some(LogSpec {
+        path: path.clone(),
+        max_size: Some(1 << 20),
+        max_files: 3,
+        attributes: Default::default(),
+    });
     assert_eq!(fixture.run_to_exit(&spec).code(), 0);
     let all: String = ["rotated.2", "rotated.1", "rotated"]
         .map(|name| fs::read_to_string(path.with_file_name(name)).unwrap_or_default())
@@ -64,7 +74,10 @@ fn stdin_reaches_the_container_and_can_be_closed() {
 #[test]
 fn terminal_merges_stdout_and_stderr() {
     let fixture = Fixture::new();
-    let mut spec = fixture.shell("c", "[ -t 0 ] && [ -t 1 ] && stat -c %t /dev/console; read line; echo got $line");
+    let mut spec = fixture.shell(
+        "c",
+        "[ -t 0 ] && [ -t 1 ] && stat -c %t /dev/console; read line; echo got $line",
+    );
     spec.process.terminal = true;
     spec.process.open_stdin = true;
     fixture.keeper.create(&spec).unwrap();
@@ -94,12 +107,24 @@ fn a_container_waits_for_a_stalled_client_but_can_be_deleted() {
         fixture.keeper.start(&spec.id).unwrap();
         reading.read_exact(&mut vec![0; ATTACH_QUEUE_BYTES_MAX]).unwrap();
         let rest = std::thread::spawn(move || std::io::copy(&mut reading, &mut std::io::sink()).unwrap());
-        assert_eq!(fixture.run_to_exit(&fixture.shell(&format!("beside-{name}"), "echo hello")).code(), 0);
+        assert_eq!(
+            fixture
+                .run_to_exit(&fixture.shell(&format!("beside-{name}"), "echo hello"))
+                .code(),
+            0
+        );
         fixture.keeper.delete(&spec.id).unwrap();
 
         let written = ATTACH_QUEUE_BYTES_MAX as u64 + rest.join().unwrap();
-        assert!(written < 2 * ATTACH_QUEUE_BYTES_MAX as u64, "{name}: {written} bytes were queued");
-        assert_eq!(std::io::copy(&mut stalled, &mut std::io::sink()).unwrap(), written, "{name}");
+        assert!(
+            written < 2 * ATTACH_QUEUE_BYTES_MAX as u64,
+            "{name}: {written} bytes were queued"
+        );
+        assert_eq!(
+            std::io::copy(&mut stalled, &mut std::io::sink()).unwrap(),
+            written,
+            "{name}"
+        );
     }
 }
 
@@ -131,7 +156,10 @@ fn the_first_line_after_a_full_disk_is_kept() {
     spec.log.as_mut().unwrap().path = disk.join("log");
     fixture.keeper.run(&spec).unwrap();
     let attachment = fixture.keeper.attach(&spec.id, true).unwrap();
-    let (mut stdin, mut stdout) = (fs::File::from(attachment.stdin.unwrap()), fs::File::from(attachment.stdout));
+    let (mut stdin, mut stdout) = (
+        fs::File::from(attachment.stdin.unwrap()),
+        fs::File::from(attachment.stdout),
+    );
     // The keeper logs output before it forwards it.
     let mut print = |line: &str| {
         stdin.write_all(line.as_bytes()).unwrap();

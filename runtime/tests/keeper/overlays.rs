@@ -18,8 +18,15 @@ fn layers_are_mounted_whole_or_in_part_and_never_change() {
     }
     symlink("/etc/passwd", lower[1].join("link")).unwrap();
     let mount = |target: &str, lower: &[PathBuf], subpath: Option<&str>, writable| {
-        let overlay = OverlayMount { lower: lower.to_vec(), subpath: subpath.map(PathBuf::from), writable };
-        Mount { target: target.into(), kind: MountKind::Overlay(overlay) }
+        let overlay = OverlayMount {
+            lower: lower.to_vec(),
+            subpath: subpath.map(PathBuf::from),
+            writable,
+        };
+        Mount {
+            target: target.into(),
+            kind: MountKind::Overlay(overlay),
+        }
     };
     let script =
         "touch /all/x 2>/dev/null && echo wrote; echo more >> /one/passwd; cat /all/etc/passwd /file /one/passwd";
@@ -33,7 +40,10 @@ fn layers_are_mounted_whole_or_in_part_and_never_change() {
     assert_eq!(fs::read_to_string(lower[1].join("etc/passwd")).unwrap(), "bottom\n");
     spec.mounts = vec![mount("/file", &lower, Some("missing"), false)];
     let error = fixture.keeper.run(&spec).unwrap_err().to_string();
-    assert_eq!(error, r#"mounting: path "missing" of the image for /file: no such file or directory"#);
+    assert_eq!(
+        error,
+        r#"mounting: path "missing" of the image for /file: no such file or directory"#
+    );
 }
 
 #[test]
@@ -42,8 +52,17 @@ fn a_volatile_root_is_not_synced_and_copies_whole_files() {
     let mut spec = fixture.shell("c", "touch /etc/group; cat /proc/self/mounts");
     spec.rootfs.volatile = true;
     let (_, mounts) = fixture.output(&spec);
-    assert!(mounts.lines().any(|line| line.starts_with("overlay / ") && line.contains("volatile")), "{mounts}");
-    assert!(fs::read_to_string(fixture.path("c/upper/etc/group")).unwrap().starts_with("root:"));
+    assert!(
+        mounts
+            .lines()
+            .any(|line| line.starts_with("overlay / ") && line.contains("volatile")),
+        "{mounts}"
+    );
+    assert!(
+        fs::read_to_string(fixture.path("c/upper/etc/group"))
+            .unwrap()
+            .starts_with("root:")
+    );
 }
 
 #[test]
@@ -56,12 +75,25 @@ fn no_symlink_is_followed_in_the_untrusted_part_of_a_bind_source() {
     symlink(fixture.path("outside"), fixture.path("volume/link")).unwrap();
     let mounting = |name, source| {
         let mut spec = fixture.shell(name, "cat /data/file");
-        let bind = BindMount { beneath: Some(fixture.path("volume")), ..BindMount::new(fixture.path(source), true) };
-        spec.mounts = vec![Mount { target: "/data".into(), kind: MountKind::Bind(bind) }];
+        let bind = BindMount {
+            beneath: Some(fixture.path("volume")),
+            ..BindMount::new(fixture.path(source), true)
+        };
+        spec.mounts = vec![Mount {
+            target: "/data".into(),
+            kind: MountKind::Bind(bind),
+        }];
         spec
     };
-    assert_eq!(fixture.output(&mounting("real", "volume/real/sub")), (0, "inside\n".to_owned()));
-    for (name, source) in [("last", "volume/link"), ("parent", "volume/link/sub"), ("other", "outside/sub")] {
+    assert_eq!(
+        fixture.output(&mounting("real", "volume/real/sub")),
+        (0, "inside\n".to_owned())
+    );
+    for (name, source) in [
+        ("last", "volume/link"),
+        ("parent", "volume/link/sub"),
+        ("other", "outside/sub"),
+    ] {
         let error = shoal_fs::chain(&fixture.keeper.run(&mounting(name, source)).unwrap_err());
         assert!(error.contains("bind source"), "{source}: {error}");
     }
@@ -73,9 +105,19 @@ fn a_bind_mount_covers_a_symlink_into_proc_and_keeps_its_flags() {
     let mut spec = fixture.shell("c", "cat /mtab /proc/mounts");
     symlink("/proc/mounts", fixture.path("c/upper/mtab")).unwrap();
     fs::write(fixture.path("table"), "own\n").unwrap();
-    let flags = BindFlags { nosuid: true, nodev: true, noexec: true };
-    let kind = MountKind::Bind(BindMount { flags, ..BindMount::new(fixture.path("table"), false) });
-    spec.mounts = vec![Mount { target: "/mtab".into(), kind }];
+    let flags = BindFlags {
+        nosuid: true,
+        nodev: true,
+        noexec: true,
+    };
+    let kind = MountKind::Bind(BindMount {
+        flags,
+        ..BindMount::new(fixture.path("table"), false)
+    });
+    spec.mounts = vec![Mount {
+        target: "/mtab".into(),
+        kind,
+    }];
     let (_, output) = fixture.output(&spec);
     let has_flags = |line: &str| line.contains(" /mtab ") && line.contains(" rw,nosuid,nodev,noexec");
     assert!(output.starts_with("own\n") && output.lines().any(has_flags), "{output}");

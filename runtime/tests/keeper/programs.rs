@@ -39,8 +39,12 @@ fn the_terminal_starts_with_the_requested_size() {
     let mut spec = fixture.container("c", &["/bin/sleep", "1000"]);
     (spec.process.terminal, spec.process.terminal_size) = (true, Some((33, 111)));
     let pid = fixture.keeper.run(&spec).unwrap().pid;
-    let terminal =
-        rustix::fs::open(format!("/proc/{pid}/fd/0"), OFlags::RDONLY | OFlags::NOCTTY, Mode::empty()).unwrap();
+    let terminal = rustix::fs::open(
+        format!("/proc/{pid}/fd/0"),
+        OFlags::RDONLY | OFlags::NOCTTY,
+        Mode::empty(),
+    )
+    .unwrap();
     let size = rustix::termios::tcgetwinsize(terminal).unwrap();
     assert_eq!((size.ws_row, size.ws_col), (33, 111));
 }
@@ -50,7 +54,10 @@ fn open_file_limit_has_a_stated_default() {
     let fixture = Fixture::new();
     let hard = getrlimit(Resource::Nofile).maximum.unwrap().min(1_048_576);
     let expected = format!("{}\n{hard}\n", hard.min(65_536));
-    assert_eq!(fixture.output(&fixture.shell("c", "ulimit -n; ulimit -Hn")), (0, expected));
+    assert_eq!(
+        fixture.output(&fixture.shell("c", "ulimit -n; ulimit -Hn")),
+        (0, expected)
+    );
 }
 
 #[test]
@@ -63,7 +70,10 @@ fn an_i386_program_runs_under_the_default_filter() {
     let spec = fixture.container("c", &["/i386"]);
     fs::write(fixture.path("i386.s"), SOURCE).unwrap();
     let mut compiler = std::process::Command::new("cc");
-    compiler.args(["-m32", "-nostdlib", "-static", "-o"]).arg(fixture.path("c/upper/i386")).arg(fixture.path("i386.s"));
+    compiler
+        .args(["-m32", "-nostdlib", "-static", "-o"])
+        .arg(fixture.path("c/upper/i386"))
+        .arg(fixture.path("i386.s"));
     assert!(compiler.status().unwrap().success());
     assert_eq!(fixture.run_to_exit(&spec).code(), libc::EPERM);
 }

@@ -23,9 +23,14 @@ fn the_services_environment_descriptors_and_oom_score_are_not_inherited() {
     let pid = fixture.keeper.info().unwrap().pid;
     assert_eq!(fs::read_to_string(format!("/proc/{pid}/environ")).unwrap(), "");
     let descriptors = fs::read_dir(format!("/proc/{pid}/fd")).unwrap();
-    let files: Vec<_> = descriptors.filter_map(|entry| fs::read_link(entry.ok()?.path()).ok()).collect();
+    let files: Vec<_> = descriptors
+        .filter_map(|entry| fs::read_link(entry.ok()?.path()).ok())
+        .collect();
     assert!(!files.contains(&"/dev/full".into()), "{files:?}");
-    assert_eq!(fixture.output(&fixture.shell("c", "cat /proc/self/oom_score_adj")), (0, "0\n".to_owned()));
+    assert_eq!(
+        fixture.output(&fixture.shell("c", "cat /proc/self/oom_score_adj")),
+        (0, "0\n".to_owned())
+    );
 }
 
 #[test]

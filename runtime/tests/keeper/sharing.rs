@@ -10,7 +10,10 @@ use crate::fixture::Fixture;
 
 fn joining(mut spec: ContainerSpec, owner: &ContainerSpec) -> ContainerSpec {
     let namespaces = &mut spec.namespaces;
-    (namespaces.pid, namespaces.ipc) = (Namespace::Container(owner.id.clone()), Namespace::Container(owner.id.clone()));
+    (namespaces.pid, namespaces.ipc) = (
+        Namespace::Container(owner.id.clone()),
+        Namespace::Container(owner.id.clone()),
+    );
     namespaces.network = NetworkNamespace::Container(owner.id.clone());
     spec
 }
@@ -22,13 +25,24 @@ fn a_container_joins_the_namespaces_and_shared_memory_of_another() {
         let script = "readlink /proc/self/ns/pid /proc/self/ns/ipc; cat /dev/shm/file";
         let guest = joining(fixture.shell("guest", "sleep 1000 & exec sleep 1000"), &owner);
         fixture.keeper.create(&owner).unwrap();
-        assert!(matches!(fixture.keeper.run(&guest), Err(KeeperError::Rejected(Failure::WrongStatus { .. }))));
+        assert!(matches!(
+            fixture.keeper.run(&guest),
+            Err(KeeperError::Rejected(Failure::WrongStatus { .. }))
+        ));
         fixture.keeper.start(&owner.id).unwrap();
         fixture.wait_logged(&owner.id, "up");
         let pid = fixture.keeper.list().unwrap()[0].pid.unwrap();
-        let link = |name| fs::read_link(format!("/proc/{pid}/ns/{name}")).unwrap().display().to_string();
+        let link = |name| {
+            fs::read_link(format!("/proc/{pid}/ns/{name}"))
+                .unwrap()
+                .display()
+                .to_string()
+        };
         let expected = format!("{}\n{}\nshared\n", link("pid"), link("ipc"));
-        assert_eq!(fixture.output(&joining(fixture.shell("once", script), &owner)), (0, expected.clone()));
+        assert_eq!(
+            fixture.output(&joining(fixture.shell("once", script), &owner)),
+            (0, expected.clone())
+        );
 
         fixture.keeper.run(&guest).unwrap();
         let exec = ExecSpec::new(["/bin/sh", "-c", script].map(str::to_owned).to_vec());
@@ -64,6 +78,9 @@ fn deleting_a_guest_kills_only_its_own_processes() {
     fixture.keeper.run(&guest).unwrap();
     fixture.wait_logged(&guest.id, "up");
     fixture.keeper.delete(&guest.id).unwrap();
-    assert_eq!(crate::fixture::cgroups_of(&format!("{}/guest", &fixture.options.cgroup_parent[1..])).len(), 0);
+    assert_eq!(
+        crate::fixture::cgroups_of(&format!("{}/guest", &fixture.options.cgroup_parent[1..])).len(),
+        0
+    );
     assert_eq!(fixture.keeper.list().unwrap()[0].pid, Some(pid));
 }

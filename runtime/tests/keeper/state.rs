@@ -18,9 +18,15 @@ const NEWER_FRAME: &[u8; 16] = b"SH\x02\x02\0\0\0\0\0\0\0\0\0\0\0\0";
 #[test]
 fn keeper_rejects_newer_or_invalid_state() {
     let directory = tempfile::tempdir().unwrap();
-    let (version, stray) = (directory.path().join("format-version"), directory.path().join("c.stdout"));
+    let (version, stray) = (
+        directory.path().join("format-version"),
+        directory.path().join("c.stdout"),
+    );
     fs::write(&stray, "").unwrap();
-    for (content, expected) in [("99\n", "the state has format version 99"), ("x", "invalid format version")] {
+    for (content, expected) in [
+        ("99\n", "the state has format version 99"),
+        ("x", "invalid format version"),
+    ] {
         fs::write(&version, content).unwrap();
         let options = KeeperOptions::in_directory(env!("CARGO_BIN_EXE_shoal-runtime"), directory.path());
         let error = Keeper::launch(options).unwrap_err().to_string();
@@ -42,17 +48,30 @@ fn a_container_with_an_unreadable_record_is_left_alone() {
     kill_and_replace_keeper(&fixture);
 
     let reported = fixture.keeper.unreadable_records().unwrap();
-    assert!(matches!(&reported[..], [one] if one.path == record && one.reason.contains("paused")), "{reported:?}");
+    assert!(
+        matches!(&reported[..], [one] if one.path == record && one.reason.contains("paused")),
+        "{reported:?}"
+    );
     let listed = fixture.keeper.list().unwrap();
-    assert!(matches!(listed[0].status, ContainerStatus::Running { .. }) && listed[0].pid == Some(pid), "{listed:?}");
+    assert!(
+        matches!(listed[0].status, ContainerStatus::Running { .. }) && listed[0].pid == Some(pid),
+        "{listed:?}"
+    );
     let keeper = &fixture.keeper;
-    for outcome in [keeper.delete(&spec.id), keeper.stop(&spec.id, None, None), keeper.run(&spec).map(drop)] {
+    for outcome in [
+        keeper.delete(&spec.id),
+        keeper.stop(&spec.id, None, None),
+        keeper.run(&spec).map(drop),
+    ] {
         let error = outcome.unwrap_err().to_string();
         assert!(error.contains(record.to_str().unwrap()), "{error}");
     }
     assert_eq!(fs::read_to_string(&record).unwrap(), content);
     assert!(fixture.path("run/c.stdout").exists());
-    assert_eq!(fs::read(format!("/proc/{pid}/cmdline")).unwrap(), b"/bin/sleep\x001000\0");
+    assert_eq!(
+        fs::read(format!("/proc/{pid}/cmdline")).unwrap(),
+        b"/bin/sleep\x001000\0"
+    );
 
     // The remedy that the error names makes the ID usable again.
     pidfd_send_signal(&process, Signal::KILL).unwrap();
@@ -61,7 +80,10 @@ fn a_container_with_an_unreadable_record_is_left_alone() {
     cgroups_of(&format!("{}/c", &fixture.options.cgroup_parent[1..]))
         .iter()
         .for_each(|path| drop(fs::remove_dir(path)));
-    assert_eq!(fixture.output(&fixture.shell("c", "echo again")), (0, "again\n".to_owned()));
+    assert_eq!(
+        fixture.output(&fixture.shell("c", "echo again")),
+        (0, "again\n".to_owned())
+    );
 }
 
 #[test]

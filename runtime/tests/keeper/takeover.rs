@@ -74,7 +74,10 @@ fn the_keeper_of_an_old_release_is_taken_over() {
     let fixture = start_keeper(&old);
     let id = start_dialog(&fixture, "dialog", false);
     let holds_descriptors = version >= 3;
-    assert_eq!(fixture.keeper.hold(&id, "stdin", std::io::stdin().as_fd()).unwrap(), holds_descriptors);
+    assert_eq!(
+        fixture.keeper.hold(&id, "stdin", std::io::stdin().as_fd()).unwrap(),
+        holds_descriptors
+    );
     assert_eq!(fixture.keeper.held(&id).unwrap().len(), usize::from(holds_descriptors));
     upgrade(&fixture, &fixture.options.binary, Method::Launch);
     assert_eq!(fixture.keeper.held(&id).unwrap().len(), usize::from(holds_descriptors));
@@ -106,13 +109,21 @@ fn a_container_stays_paused_during_a_takeover() {
 
 fn containers_survive(old: &Path, method: Method) {
     let fixture = start_keeper(old);
-    let counter =
-        fixture.shell("counter", "n=0; while :; do printf \"line $n\"; sleep 0.01; echo ' end'; n=$((n+1)); done");
+    let counter = fixture.shell(
+        "counter",
+        "n=0; while :; do printf \"line $n\"; sleep 0.01; echo ' end'; n=$((n+1)); done",
+    );
     fixture.keeper.run(&counter).unwrap();
     let before = fixture.shell("before", "exit 4");
     fixture.run_to_exit(&before);
-    let during = [start_dialog(&fixture, "during-pipe", false), start_dialog(&fixture, "during-tty", true)];
-    let (piped, tty) = (start_dialog(&fixture, "pipe", false), start_dialog(&fixture, "tty", true));
+    let during = [
+        start_dialog(&fixture, "during-pipe", false),
+        start_dialog(&fixture, "during-tty", true),
+    ];
+    let (piped, tty) = (
+        start_dialog(&fixture, "pipe", false),
+        start_dialog(&fixture, "tty", true),
+    );
     let mut created = fixture.shell("created", "echo started; exit 6");
     created.process.terminal = true;
     fixture.keeper.create(&created).unwrap();
@@ -129,7 +140,10 @@ fn containers_survive(old: &Path, method: Method) {
     upgrade(&fixture, &fixture.options.binary, method);
     exits.join().unwrap();
     upgrade(&fixture, &fixture.path("shoal-runtime-next"), Method::Launch);
-    assert_eq!(launch(&fixture, &fixture.path("shoal-runtime-next")), Takeover::NotNeeded);
+    assert_eq!(
+        launch(&fixture, &fixture.path("shoal-runtime-next")),
+        Takeover::NotNeeded
+    );
     let version = fs::read_to_string(fixture.path("run/format-version")).unwrap();
     assert_eq!(version, format!("{}\n", format_version(Path::new(PROGRAM))));
 
@@ -148,11 +162,17 @@ fn containers_survive(old: &Path, method: Method) {
     fixture.keeper.start(&created.id).unwrap();
     assert_eq!(fixture.wait(&created.id).termination, Termination::Code(6));
     assert_eq!(fixture.log_text(&created.id), "started\r\n");
-    assert_eq!(fixture.output(&fixture.shell("after", "echo new")), (0, "new\n".to_owned()));
+    assert_eq!(
+        fixture.output(&fixture.shell("after", "echo new")),
+        (0, "new\n".to_owned())
+    );
 
     let lines = fixture.log_text(&counter.id).lines().count();
     fixture.wait_logged(&counter.id, &format!("line {} end", lines + 3));
-    assert_eq!(fs::read(format!("/proc/{exec}/cmdline")).unwrap(), b"/bin/sleep\x001000\0");
+    assert_eq!(
+        fs::read(format!("/proc/{exec}/cmdline")).unwrap(),
+        b"/bin/sleep\x001000\0"
+    );
     assert!(pid_of(&fixture, &leased).is_some());
     // The container can only finish exiting if the keeper reaps the exec process.
     fixture.keeper.signal(&counter.id, Signal::KILL).unwrap();
@@ -177,7 +197,10 @@ fn deadlines_survive(old: &Path, method: Method, with_stop: bool) {
     assert_eq!(fixture.wait(&leased).termination, Termination::Signal(Signal::KILL));
     assert!(boot_time() >= deadline);
     if with_stop {
-        assert_eq!(fixture.wait(&stopping.id).termination, Termination::Signal(Signal::KILL));
+        assert_eq!(
+            fixture.wait(&stopping.id).termination,
+            Termination::Signal(Signal::KILL)
+        );
     }
 }
 
@@ -187,7 +210,10 @@ fn failures_change_nothing(old: &Path) {
     let new = install(Path::new(PROGRAM), &fixture.path("shoal-runtime-next"));
     let assert_fails = |program: &Path, expected: &str| {
         let outcome = launch(&fixture, program);
-        assert!(matches!(&outcome, Takeover::Failed(reason) if reason.contains(expected)), "{outcome:?}");
+        assert!(
+            matches!(&outcome, Takeover::Failed(reason) if reason.contains(expected)),
+            "{outcome:?}"
+        );
     };
     assert_fails(&fixture.path("missing"), "cannot run");
     assert_fails(Path::new("/bin/false"), "/bin/false failed");
@@ -195,7 +221,10 @@ fn failures_change_nothing(old: &Path) {
     let version = fixture.path("run/format-version");
     let newer = format_version(Path::new(PROGRAM)) + 1;
     fs::write(&version, format!("{newer}\n")).unwrap();
-    assert_fails(&new, &format!("{}: the state has format version {newer}", version.display()));
+    assert_fails(
+        &new,
+        &format!("{}: the state has format version {newer}", version.display()),
+    );
     fs::remove_file(version).unwrap();
 
     let record = fixture.path("run/dialog.state");
@@ -230,7 +259,15 @@ fn format_version(program: &Path) -> u32 {
 
 /// Copies in a subprocess: a file that this process had open for writing during a fork could not be executed.
 fn install(program: &Path, target: &Path) -> PathBuf {
-    assert!(Command::new("cp").arg("--remove-destination").arg(program).arg(target).status().unwrap().success());
+    assert!(
+        Command::new("cp")
+            .arg("--remove-destination")
+            .arg(program)
+            .arg(target)
+            .status()
+            .unwrap()
+            .success()
+    );
     target.to_owned()
 }
 
@@ -243,20 +280,39 @@ fn upgrade(fixture: &Fixture, target: &Path, method: Method) {
         Method::Ptrace => force_ptrace(fixture, target).unwrap(),
     }
     // Calls fail until the test's own client has noticed that its connection was closed.
-    let pid_after = std::iter::repeat_with(|| fixture.keeper.info()).find_map(Result::ok).unwrap().pid;
+    let pid_after = std::iter::repeat_with(|| fixture.keeper.info())
+        .find_map(Result::ok)
+        .unwrap()
+        .pid;
     assert_eq!(pid_after, pid);
     assert!(keeper_runs(fixture, target));
 }
 
 fn launch(fixture: &Fixture, program: &Path) -> Takeover {
-    Keeper::launch(KeeperOptions { binary: program.to_owned(), ..fixture.options.clone() }).unwrap().takeover().clone()
+    Keeper::launch(KeeperOptions {
+        binary: program.to_owned(),
+        ..fixture.options.clone()
+    })
+    .unwrap()
+    .takeover()
+    .clone()
 }
 
 fn force_ptrace(fixture: &Fixture, program: &Path) -> Result<(), String> {
     let mut command = Command::new(program);
-    command.args(["take-over", "--ptrace", "--socket"]).arg(&fixture.options.socket);
-    let output = command.arg("--state-dir").arg(&fixture.options.state_directory).output().unwrap();
-    if output.status.success() { Ok(()) } else { Err(String::from_utf8(output.stderr).unwrap()) }
+    command
+        .args(["take-over", "--ptrace", "--socket"])
+        .arg(&fixture.options.socket);
+    let output = command
+        .arg("--state-dir")
+        .arg(&fixture.options.state_directory)
+        .output()
+        .unwrap();
+    if output.status.success() {
+        Ok(())
+    } else {
+        Err(String::from_utf8(output.stderr).unwrap())
+    }
 }
 
 fn keeper_runs(fixture: &Fixture, program: &Path) -> bool {
@@ -269,8 +325,12 @@ fn keeper_runs(fixture: &Fixture, program: &Path) -> bool {
 fn exit_during_takeover(fixture: &Fixture, ids: &[ContainerId]) -> JoinHandle<()> {
     let path = fixture.path("run/handover.json");
     mknodat(CWD, &path, FileType::Fifo, Mode::RUSR | Mode::WUSR, 0).unwrap();
-    let pidfd =
-        |id| pidfd_open(Pid::from_raw(pid_of(fixture, id).unwrap().cast_signed()).unwrap(), PidfdFlags::empty());
+    let pidfd = |id| {
+        pidfd_open(
+            Pid::from_raw(pid_of(fixture, id).unwrap().cast_signed()).unwrap(),
+            PidfdFlags::empty(),
+        )
+    };
     let containers: Vec<_> = ids.iter().map(|id| (stdin(fixture, id), pidfd(id).unwrap())).collect();
     thread::spawn(move || {
         let handover = fs::read(&path).unwrap();
@@ -299,14 +359,25 @@ fn start_dialog(fixture: &Fixture, id: &str, terminal: bool) -> ContainerId {
 }
 
 fn assert_dialog_is_complete(fixture: &Fixture, id: &ContainerId) {
-    let entries: Vec<String> = entries(fixture, id).iter().map(|entry| entry.replace('\r', "")).collect();
+    let entries: Vec<String> = entries(fixture, id)
+        .iter()
+        .map(|entry| entry.replace('\r', ""))
+        .collect();
     assert_eq!(entries, ["ready\n", "half € word\n"], "{id}");
 }
 
 fn start_leased(fixture: &Fixture, until: Duration) -> ContainerId {
     // The keeper receives whole milliseconds. Round up to an odd number so that it is never a whole second.
-    fixture.keeper.hold_lease(Duration::from_millis((u64::try_from(until.as_millis()).unwrap() + 1) | 1)).unwrap();
-    let spec = ContainerSpec { leased: true, ..fixture.container("leased", &["/bin/sleep", "1000"]) };
+    fixture
+        .keeper
+        .hold_lease(Duration::from_millis(
+            (u64::try_from(until.as_millis()).unwrap() + 1) | 1,
+        ))
+        .unwrap();
+    let spec = ContainerSpec {
+        leased: true,
+        ..fixture.container("leased", &["/bin/sleep", "1000"])
+    };
     fixture.keeper.run(&spec).unwrap();
     spec.id
 }
@@ -316,12 +387,23 @@ fn stdin(fixture: &Fixture, id: &ContainerId) -> File {
 }
 
 fn pid_of(fixture: &Fixture, id: &ContainerId) -> Option<u32> {
-    fixture.keeper.list().unwrap().into_iter().find(|state| state.id == *id)?.pid
+    fixture
+        .keeper
+        .list()
+        .unwrap()
+        .into_iter()
+        .find(|state| state.id == *id)?
+        .pid
 }
 
 /// Returns the text of each entry in a container's log.
 fn entries(fixture: &Fixture, id: &ContainerId) -> Vec<String> {
     let log = fs::read_to_string(fixture.path(id.as_str()).join("log")).unwrap();
-    let text = |line| serde_json::from_str::<serde_json::Value>(line).unwrap()["log"].as_str().unwrap().to_owned();
+    let text = |line| {
+        serde_json::from_str::<serde_json::Value>(line).unwrap()["log"]
+            .as_str()
+            .unwrap()
+            .to_owned()
+    };
     log.lines().map(text).collect()
 }

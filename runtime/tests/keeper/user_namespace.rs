@@ -26,10 +26,25 @@ impl Remapped {
     fn new(fixture: &Fixture) -> Self {
         // Like the data root, the directory cannot be searched by the container's root.
         fs::set_permissions(fixture.path(""), fs::Permissions::from_mode(0o700)).unwrap();
-        let range = |host| vec![IdRange { container: 0, host, size: 65_536 }];
-        let mappings = IdMappings { uids: range(100_000), gids: range(200_000) };
-        let user = UserNamespace { path: fixture.path("userns"), mappings };
-        Self { network: fixture.keeper.create_network_namespace(&user).unwrap(), user }
+        let range = |host| {
+            vec![IdRange {
+                container: 0,
+                host,
+                size: 65_536,
+            }]
+        };
+        let mappings = IdMappings {
+            uids: range(100_000),
+            gids: range(200_000),
+        };
+        let user = UserNamespace {
+            path: fixture.path("userns"),
+            mappings,
+        };
+        Self {
+            network: fixture.keeper.create_network_namespace(&user).unwrap(),
+            user,
+        }
     }
 
     fn apply(&self, mut spec: ContainerSpec) -> ContainerSpec {
@@ -57,12 +72,28 @@ fn ids_on_disk_are_the_containers_except_in_plain_bind_mounts() {
     spec.sysctls.insert("net.core.somaxconn".into(), "77".into());
     for name in ["volume", "bind"] {
         fs::create_dir(fixture.path(name)).unwrap();
-        let bind = BindMount { id_mapped: name == "volume", ..BindMount::new(fixture.path(name), false) };
-        spec.mounts.push(Mount { target: format!("/{name}").into(), kind: MountKind::Bind(bind) });
+        let bind = BindMount {
+            id_mapped: name == "volume",
+            ..BindMount::new(fixture.path(name), false)
+        };
+        spec.mounts.push(Mount {
+            target: format!("/{name}").into(),
+            kind: MountKind::Bind(bind),
+        });
     }
-    let image = OverlayMount { lower: vec![root_file_system().to_owned()], subpath: None, writable: true };
-    spec.mounts.push(Mount { target: "/image".into(), kind: MountKind::Overlay(image) });
-    assert_eq!(fixture.output(&spec), (0, "0:0\n0:0\n65534:65534\n0:0\n0:0\n0:0\n77\n".to_owned()));
+    let image = OverlayMount {
+        lower: vec![root_file_system().to_owned()],
+        subpath: None,
+        writable: true,
+    };
+    spec.mounts.push(Mount {
+        target: "/image".into(),
+        kind: MountKind::Overlay(image),
+    });
+    assert_eq!(
+        fixture.output(&spec),
+        (0, "0:0\n0:0\n65534:65534\n0:0\n0:0\n0:0\n77\n".to_owned())
+    );
     for name in ["c/upper/new", "c/upper/etc/passwd", "volume/new"] {
         let metadata = fs::metadata(fixture.path(name)).unwrap();
         assert_eq!((metadata.uid(), metadata.gid()), (0, 0), "{name}");
@@ -78,13 +109,26 @@ fn the_keeper_follows_the_process_and_others_join_it() {
     let pid = fixture.keeper.run(&spec).unwrap().pid;
     fixture.wait_logged(&spec.id, "ready");
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
-    assert!(status.contains("Uid:\t100033\t") && status.contains(&format!("NSpid:\t{pid}\t1\n")), "{status}");
+    assert!(
+        status.contains("Uid:\t100033\t") && status.contains(&format!("NSpid:\t{pid}\t1\n")),
+        "{status}"
+    );
 
-    let command = ["sh", "-c", "id -u >/dev/stdout; cat /proc/self/gid_map"].map(str::to_owned).to_vec();
+    let command = ["sh", "-c", "id -u >/dev/stdout; cat /proc/self/gid_map"]
+        .map(str::to_owned)
+        .to_vec();
     let exec = fixture.keeper.exec(&spec.id, &ExecSpec::new(command)).unwrap();
-    let Stdio::Pipes { stdout: Some(stdout), .. } = exec.stdio else { panic!("{exec:?}") };
+    let Stdio::Pipes {
+        stdout: Some(stdout), ..
+    } = exec.stdio
+    else {
+        panic!("{exec:?}")
+    };
     let output = read_to_string(File::from(stdout)).unwrap();
-    assert_eq!(Vec::from_iter(output.split_whitespace()), ["33", "0", "200000", "65536"]);
+    assert_eq!(
+        Vec::from_iter(output.split_whitespace()),
+        ["33", "0", "200000", "65536"]
+    );
 
     let mut other = remapped.apply(fixture.shell("other", "cat /dev/shm/file; stat -c %u /proc/1/"));
     other.namespaces.pid = Namespace::Container(spec.id.clone());
@@ -104,7 +148,14 @@ fn failures_leave_nothing_behind_and_name_their_cause() {
     assert!(error(&spec).contains("--userns=host"));
     let mut other = remapped.user.clone();
     other.mappings.uids[0].host += 1;
-    assert!(fixture.keeper.create_network_namespace(&other).unwrap_err().to_string().contains("other mappings"));
+    assert!(
+        fixture
+            .keeper
+            .create_network_namespace(&other)
+            .unwrap_err()
+            .to_string()
+            .contains("other mappings")
+    );
 }
 
 #[test]
@@ -121,8 +172,11 @@ fn a_hook_finds_the_root_through_the_bundle() {
     let namespace = Remapped::new(&fixture);
     let hook = r#"field() { grep -o "\"$1\":\"[^\"]*" | cut -d'"' -f4; }
         cd / && root=$(field path < "$(field bundle)/config.json") && echo found > "${root:?}/mark""#;
-    let spec =
-        namespace.apply(with_hooks(&fixture, "cat /mark; ls /proc/1/fd; true", &[(HookStage::CreateContainer, hook)]));
+    let spec = namespace.apply(with_hooks(
+        &fixture,
+        "cat /mark; ls /proc/1/fd; true",
+        &[(HookStage::CreateContainer, hook)],
+    ));
     fixture.keeper.run(&spec).unwrap();
     assert_eq!(fixture.wait(&spec.id).code(), 0);
     assert_eq!(fixture.log_text(&spec.id), "found\n0\n1\n2\n");

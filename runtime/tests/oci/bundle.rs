@@ -39,7 +39,11 @@ impl Bundle {
         let directory = tempfile::Builder::new().prefix("shoal-oci-").tempdir().unwrap();
         // The root user of a user namespace must be able to reach the root file system.
         fs::set_permissions(&directory, PermissionsExt::from_mode(0o755)).unwrap();
-        let mut bundle = Self { config: Value::Null, on_v2: false, directory };
+        let mut bundle = Self {
+            config: Value::Null,
+            on_v2: false,
+            directory,
+        };
         for name in ["bin", "dev", "mnt", "proc", "sys", "tmp"] {
             fs::create_dir_all(bundle.path("rootfs").join(name)).unwrap();
         }
@@ -48,7 +52,9 @@ impl Bundle {
         for applet in applets.lines().filter(|applet| *applet != "busybox") {
             symlink("busybox", bundle.path("rootfs/bin").join(applet)).unwrap();
         }
-        Running::start(Command::new(PROGRAM).arg("spec").current_dir(&bundle.directory)).finish().ok();
+        Running::start(Command::new(PROGRAM).arg("spec").current_dir(&bundle.directory))
+            .finish()
+            .ok();
         bundle.config = serde_json::from_str(&bundle.read("config.json")).unwrap();
         bundle.config["process"]["terminal"] = json!(false);
         bundle.config["root"]["readonly"] = json!(false);
@@ -68,11 +74,19 @@ impl Bundle {
 
     /// Appends to the array at a JSON pointer.
     pub(crate) fn push(&mut self, pointer: &str, value: Value) {
-        self.config.pointer_mut(pointer).unwrap().as_array_mut().unwrap().push(value);
+        self.config
+            .pointer_mut(pointer)
+            .unwrap()
+            .as_array_mut()
+            .unwrap()
+            .push(value);
     }
 
     pub(crate) fn remove_namespace(&mut self, kind: &str) {
-        self.config["linux"]["namespaces"].as_array_mut().unwrap().retain(|namespace| namespace["type"] != kind);
+        self.config["linux"]["namespaces"]
+            .as_array_mut()
+            .unwrap()
+            .retain(|namespace| namespace["type"] != kind);
     }
 
     pub(crate) fn name(&self) -> &str {
@@ -96,7 +110,10 @@ impl Bundle {
         let mut script = format!("set -e; {setup}\nexec \"$0\" \"$@\"");
         if self.on_v2 {
             command.args(["--mount", "sh"]);
-            script.insert_str(0, "umount -R /sys/fs/cgroup; mount -t cgroup2 none /sys/fs/cgroup || exit; ");
+            script.insert_str(
+                0,
+                "umount -R /sys/fs/cgroup; mount -t cgroup2 none /sys/fs/cgroup || exit; ",
+            );
         }
         command.args(["-c", &script, PROGRAM, "--root"]).arg(self.path("state"));
         command.current_dir(&self.directory).stdin(Stdio::null());
@@ -121,7 +138,13 @@ impl Bundle {
     /// Runs a shell script in the container. `options` come before the ID.
     pub(crate) fn exec(&self, options: &str, script: &str) -> Outcome {
         let mut command = self.command_after("");
-        Running::start(command.arg("exec").args(options.split_whitespace()).args(["box", "sh", "-c", script])).finish()
+        Running::start(
+            command
+                .arg("exec")
+                .args(options.split_whitespace())
+                .args(["box", "sh", "-c", script]),
+        )
+        .finish()
     }
 
     pub(crate) fn state(&self) -> Value {
@@ -129,18 +152,26 @@ impl Bundle {
     }
 
     pub(crate) fn wait_status(&self, status: &str) {
-        wait_until(&format!("the container is {status}"), || self.state()["status"] == status);
+        wait_until(&format!("the container is {status}"), || {
+            self.state()["status"] == status
+        });
     }
 
     /// Waits until the container has created a file in its `/tmp`.
     pub(crate) fn wait_file(&self, name: &str) {
-        wait_until(&format!("/tmp/{name} exists"), || self.path("rootfs/tmp").join(name).exists());
+        wait_until(&format!("/tmp/{name} exists"), || {
+            self.path("rootfs/tmp").join(name).exists()
+        });
     }
 
     /// Returns the directories of the container's cgroup that exist.
     pub(crate) fn cgroups(&self) -> Vec<PathBuf> {
-        let trees = fs::read_dir("/sys/fs/cgroup").unwrap().map(|entry| entry.unwrap().path());
-        let directories = trees.chain([PathBuf::from("/sys/fs/cgroup")]).map(|tree| tree.join(self.name()));
+        let trees = fs::read_dir("/sys/fs/cgroup")
+            .unwrap()
+            .map(|entry| entry.unwrap().path());
+        let directories = trees
+            .chain([PathBuf::from("/sys/fs/cgroup")])
+            .map(|tree| tree.join(self.name()));
         directories.filter(|directory| directory.exists()).collect()
     }
 
@@ -167,8 +198,13 @@ impl Drop for Bundle {
 impl Running {
     pub(crate) fn start(command: &mut Command) -> Self {
         let files = [(); 2].map(|()| tempfile::tempfile().unwrap());
-        command.stdout(files[0].try_clone().unwrap()).stderr(files[1].try_clone().unwrap());
-        Self { child: command.spawn().unwrap(), files }
+        command
+            .stdout(files[0].try_clone().unwrap())
+            .stderr(files[1].try_clone().unwrap());
+        Self {
+            child: command.spawn().unwrap(),
+            files,
+        }
     }
 
     pub(crate) fn finish(mut self) -> Outcome {
@@ -178,7 +214,11 @@ impl Running {
             file.rewind().and_then(|()| file.read_to_string(&mut text)).unwrap();
             text
         });
-        Outcome { code: self.child.wait().unwrap().code().unwrap_or(-1), out, err }
+        Outcome {
+            code: self.child.wait().unwrap().code().unwrap_or(-1),
+            out,
+            err,
+        }
     }
 }
 
@@ -198,7 +238,10 @@ impl Outcome {
 
     #[track_caller]
     pub(crate) fn fails(self, code: i32, message: &str) {
-        assert!(self.code == code && self.err.contains(message), "expected {code} and {message:?}: {self:?}");
+        assert!(
+            self.code == code && self.err.contains(message),
+            "expected {code} and {message:?}: {self:?}"
+        );
     }
 }
 

@@ -8,13 +8,25 @@ use crate::bundle::{Bundle, Running, wait_until};
 
 /// Reads a file of the container's cgroup by its name on v1 or on v2, whichever exists.
 fn setting(bundle: &Bundle, names: &[&str]) -> String {
-    let mut files = bundle.cgroups().into_iter().flat_map(|cgroup| names.iter().map(move |name| cgroup.join(name)));
-    files.find_map(|file| fs::read_to_string(file).ok()).unwrap().split_whitespace().next().unwrap().to_owned()
+    let mut files = bundle
+        .cgroups()
+        .into_iter()
+        .flat_map(|cgroup| names.iter().map(move |name| cgroup.join(name)));
+    files
+        .find_map(|file| fs::read_to_string(file).ok())
+        .unwrap()
+        .split_whitespace()
+        .next()
+        .unwrap()
+        .to_owned()
 }
 
 fn limits(bundle: &Bundle) -> [String; 3] {
-    let files: [&[&str]; 3] =
-        [&["memory.limit_in_bytes", "memory.max"], &["cpu.cfs_quota_us", "cpu.max"], &["pids.max"]];
+    let files: [&[&str]; 3] = [
+        &["memory.limit_in_bytes", "memory.max"],
+        &["cpu.cfs_quota_us", "cpu.max"],
+        &["pids.max"],
+    ];
     files.map(|names| setting(bundle, names))
 }
 
@@ -28,11 +40,23 @@ fn limits_are_set_and_updated() {
     bundle.runtime("update --memory 32m --pids-limit -1 box").ok();
     assert_eq!(limits(&bundle), ["33554432", "20000", "max"]);
 
-    fs::write(bundle.path("new.json"), r#"{"cpu": {"quota": 30000, "shares": 0}, "memory": {"limit": 0}}"#).unwrap();
-    Running::start(bundle.command_after("exec <new.json").args(["update", "--resources", "-", "box"])).finish().ok();
+    fs::write(
+        bundle.path("new.json"),
+        r#"{"cpu": {"quota": 30000, "shares": 0}, "memory": {"limit": 0}}"#,
+    )
+    .unwrap();
+    Running::start(
+        bundle
+            .command_after("exec <new.json")
+            .args(["update", "--resources", "-", "box"]),
+    )
+    .finish()
+    .ok();
     assert_eq!(limits(&bundle), ["33554432", "30000", "max"]);
 
-    bundle.runtime("update --memory 48m --cpuset-cpus 99999 box").fails(1, "linux.resources.cpu.cpus");
+    bundle
+        .runtime("update --memory 48m --cpuset-cpus 99999 box")
+        .fails(1, "linux.resources.cpu.cpus");
     assert_eq!(limits(&bundle), ["33554432", "30000", "max"]);
 }
 
@@ -89,10 +113,16 @@ fn events_report_usage_and_oom_kills() {
     assert_eq!(event["data"]["memory"]["usage"]["limit"], 16 << 20);
     assert_eq!(event["data"]["pids"]["current"], 1);
 
-    let events = Running::start(bundle.command_after("exec >events").args(["events", "--interval", "20ms", "box"]));
+    let events = Running::start(
+        bundle
+            .command_after("exec >events")
+            .args(["events", "--interval", "20ms", "box"]),
+    );
     wait_until("the usage is reported", || bundle.read("events").contains("stats"));
     assert_eq!(bundle.exec("", "x=x; while true; do x=$x$x; done").code, 137);
-    wait_until("the OOM kill is reported", || bundle.read("events").contains(r#"{"type":"oom","id":"box"}"#));
+    wait_until("the OOM kill is reported", || {
+        bundle.read("events").contains(r#"{"type":"oom","id":"box"}"#)
+    });
     bundle.runtime("kill box KILL").ok();
     events.finish().ok();
 }
@@ -116,7 +146,9 @@ fn without_a_path_containers_with_one_id_get_different_cgroups() {
         bundle.runtime("run -d box").ok();
         bundle
     });
-    let [a, b] = bundles.each_ref().map(|bundle| fs::read_to_string(format!("/proc/{}/cgroup", bundle.state()["pid"])));
+    let [a, b] = bundles
+        .each_ref()
+        .map(|bundle| fs::read_to_string(format!("/proc/{}/cgroup", bundle.state()["pid"])));
     assert!(a.as_ref().unwrap().contains("/shoal-box-"));
     assert_ne!(a.unwrap(), b.unwrap());
 }

@@ -22,10 +22,20 @@ fn list_and_ps_describe_a_running_container() {
     let table = bundle.runtime("list").ok();
     let rows: Vec<Vec<&str>> = table.lines().map(|line| line.split_whitespace().collect()).collect();
     assert_eq!(rows[0], ["ID", "PID", "STATUS", "BUNDLE", "CREATED", "OWNER"]);
-    assert_eq!(rows[1][..4], ["box", &pid, "running", state["bundle"].as_str().unwrap()]);
+    assert_eq!(
+        rows[1][..4],
+        ["box", &pid, "running", state["bundle"].as_str().unwrap()]
+    );
 
     assert_eq!(bundle.runtime("ps --format json box").ok(), format!("[{pid}]"));
-    assert_eq!(bundle.runtime("ps box -eo pid").ok().split_whitespace().collect::<Vec<_>>(), ["PID", &pid]);
+    assert_eq!(
+        bundle
+            .runtime("ps box -eo pid")
+            .ok()
+            .split_whitespace()
+            .collect::<Vec<_>>(),
+        ["PID", &pid]
+    );
     assert_eq!(bundle.runtime("ps box").ok().lines().count(), 2);
     bundle.runtime("ps box -eo comm").fails(1, "couldn't find PID field");
 }
@@ -33,9 +43,14 @@ fn list_and_ps_describe_a_running_container() {
 #[test]
 fn errors_go_to_the_log_in_the_format_that_engines_read() {
     let bundle = Bundle::new("true");
-    bundle.runtime("--log log.json --log-format json --rootless=false state box").fails(1, "does not exist");
+    bundle
+        .runtime("--log log.json --log-format json --rootless=false state box")
+        .fails(1, "does not exist");
     let entry = parse(&bundle.read("log.json"));
-    assert_eq!((&entry["level"], &entry["msg"]), (&json!("error"), &json!("container does not exist")));
+    assert_eq!(
+        (&entry["level"], &entry["msg"]),
+        (&json!("error"), &json!("container does not exist"))
+    );
     assert!(entry["time"].as_str().unwrap().ends_with('Z'));
 
     assert_eq!(bundle.runtime("--log=log.txt --debug run box").err, "");
@@ -45,12 +60,20 @@ fn errors_go_to_the_log_in_the_format_that_engines_read() {
 #[test]
 fn version_features_and_usage() {
     let bundle = Bundle::idle();
-    let version = format!("shoal-runtime {0}\nspec: 1.2.0\nshoal-runtime version {0}", env!("CARGO_PKG_VERSION"));
+    let version = format!(
+        "shoal-runtime {0}\nspec: 1.2.0\nshoal-runtime version {0}",
+        env!("CARGO_PKG_VERSION")
+    );
     assert_eq!(bundle.runtime("--version").ok(), version);
     let text = bundle.runtime("features").ok();
     let features: oci_spec::runtime::Features = serde_json::from_str(&text).unwrap();
     assert!(features.mount_options().as_ref().unwrap().contains(&"rro".to_owned()));
-    assert!(parse(&text)["linux"]["namespaces"].as_array().unwrap().contains(&json!("time")));
+    assert!(
+        parse(&text)["linux"]["namespaces"]
+            .as_array()
+            .unwrap()
+            .contains(&json!("time"))
+    );
     assert!(bundle.runtime("create --help").ok().contains("--console-socket"));
     bundle.runtime("spec").fails(1, "exists. Remove it first");
     bundle.runtime("checkpoint box").fails(2, "checkpoint");

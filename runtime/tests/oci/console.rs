@@ -15,8 +15,16 @@ fn receive_descriptor(listener: &UnixListener) -> File {
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
     let mut ancillary = RecvAncillaryBuffer::new(&mut space);
     let stream = listener.accept().unwrap().0;
-    recvmsg(stream, &mut [IoSliceMut::new(&mut [0; 64])], &mut ancillary, RecvFlags::CMSG_CLOEXEC).unwrap();
-    let Some(RecvAncillaryMessage::ScmRights(mut rights)) = ancillary.drain().next() else { panic!("no descriptor") };
+    recvmsg(
+        stream,
+        &mut [IoSliceMut::new(&mut [0; 64])],
+        &mut ancillary,
+        RecvFlags::CMSG_CLOEXEC,
+    )
+    .unwrap();
+    let Some(RecvAncillaryMessage::ScmRights(mut rights)) = ancillary.drain().next() else {
+        panic!("no descriptor")
+    };
     rights.next().unwrap().into()
 }
 
@@ -32,21 +40,34 @@ fn the_master_is_sent_to_the_console_socket() {
     bundle.config["process"]["terminal"] = json!(true);
     bundle.config["process"]["consoleSize"] = json!({"height": 11, "width": 22});
     let [console, pidfd] = ["console", "pidfd"].map(|name| UnixListener::bind(bundle.path(name)).unwrap());
-    bundle.runtime("create --console-socket console --pidfd-socket pidfd box").ok();
+    bundle
+        .runtime("create --console-socket console --pidfd-socket pidfd box")
+        .ok();
     let master = receive_descriptor(&console);
     let pidfd = receive_descriptor(&pidfd);
-    assert!(fs::read_link(shoal_fs::descriptor_path(&pidfd)).unwrap().to_str().unwrap().contains("pidfd"));
+    assert!(
+        fs::read_link(shoal_fs::descriptor_path(&pidfd))
+            .unwrap()
+            .to_str()
+            .unwrap()
+            .contains("pidfd")
+    );
     bundle.runtime("start box").ok();
     assert_eq!(answer(&master, "hello"), "hello /dev/pts/0 11 22");
 
     bundle.exec("-t -d", "true").fails(255, "--console-socket");
-    bundle.exec("-t -d --console-socket console", "read x; echo $x $(tty); read x").ok();
+    bundle
+        .exec("-t -d --console-socket console", "read x; echo $x $(tty); read x")
+        .ok();
     assert_eq!(answer(&receive_descriptor(&console), "again"), "again /dev/pts/1");
 }
 
 #[test]
 fn the_console_socket_is_ignored_without_a_terminal() {
-    assert_eq!(Bundle::new("tty || true").runtime("run --console-socket nope box").ok(), "not a tty");
+    assert_eq!(
+        Bundle::new("tty || true").runtime("run --console-socket nope box").ok(),
+        "not a tty"
+    );
 }
 
 #[test]
@@ -54,21 +75,43 @@ fn a_foreground_terminal_has_the_callers_size_and_restores_its_mode() {
     let mut bundle = Bundle::new("touch /tmp/ready; read x; echo $x $(stty size); exit 4");
     bundle.config["process"]["terminal"] = json!(true);
     let own = nix::pty::openpty(None, None).unwrap();
-    rustix::termios::tcsetwinsize(&own.master, Winsize { ws_row: 33, ws_col: 44, ws_xpixel: 0, ws_ypixel: 0 }).unwrap();
+    rustix::termios::tcsetwinsize(
+        &own.master,
+        Winsize {
+            ws_row: 33,
+            ws_col: 44,
+            ws_xpixel: 0,
+            ws_ypixel: 0,
+        },
+    )
+    .unwrap();
     let is_raw = || !tcgetattr(&own.slave).unwrap().local_modes.contains(LocalModes::ICANON);
-    let running = Running::start(bundle.command_after("").args(["run", "box"]).stdin(own.slave.try_clone().unwrap()));
+    let running = Running::start(
+        bundle
+            .command_after("")
+            .args(["run", "box"])
+            .stdin(own.slave.try_clone().unwrap()),
+    );
     bundle.wait_file("ready");
     assert!(is_raw());
     rustix::io::write(&own.master, b"hello\r").unwrap();
     let outcome = running.finish();
-    assert_eq!((outcome.code, outcome.out.as_str(), is_raw()), (4, "hello\nhello 33 44\n", false));
+    assert_eq!(
+        (outcome.code, outcome.out.as_str(), is_raw()),
+        (4, "hello\nhello 33 44\n", false)
+    );
 }
 
 #[test]
 fn a_foreground_terminal_loses_nothing_in_either_direction() {
     let mut bundle = Bundle::new("stty -echo; touch /tmp/ready; head -n 30000");
     bundle.config["process"]["terminal"] = json!(true);
-    let mut running = Running::start(bundle.command_after("").args(["run", "box"]).stdin(std::process::Stdio::piped()));
+    let mut running = Running::start(
+        bundle
+            .command_after("")
+            .args(["run", "box"])
+            .stdin(std::process::Stdio::piped()),
+    );
     bundle.wait_file("ready");
     let lines: String = (0..30_000).map(|number| format!("{number}\n")).collect();
     running.child.stdin.take().unwrap().write_all(lines.as_bytes()).unwrap();

@@ -12,7 +12,14 @@ fn hook(script: &str) -> Value {
 fn hooks_run_in_order_with_the_state() {
     let mut bundle = Bundle::idle();
     let log = bundle.path("rootfs/tmp/log").display().to_string();
-    let stages = ["prestart", "createRuntime", "createContainer", "startContainer", "poststart", "poststop"];
+    let stages = [
+        "prestart",
+        "createRuntime",
+        "createContainer",
+        "startContainer",
+        "poststart",
+        "poststop",
+    ];
     for stage in stages {
         let log = if stage == "startContainer" { "/tmp/log" } else { &log };
         bundle.config["hooks"][stage] = hook(&format!("echo {stage} $(hostname) $(cat) >>{log}"));
@@ -30,7 +37,10 @@ fn hooks_run_in_order_with_the_state() {
         lines.iter().map(|line| line[1] == "shoal").collect::<Vec<_>>(),
         [false, false, true, true, false, false]
     );
-    let states: Vec<Value> = lines.iter().map(|line| serde_json::from_str(line[2]).unwrap()).collect();
+    let states: Vec<Value> = lines
+        .iter()
+        .map(|line| serde_json::from_str(line[2]).unwrap())
+        .collect();
     assert!(states.iter().all(|state| state["id"] == "box"));
     assert_eq!(states[0]["root"].as_str(), bundle.path("rootfs").to_str());
     assert_eq!([&states[0]["pid"], &states[1]["pid"], &states[4]["pid"]], [&pid; 3]);
@@ -60,7 +70,11 @@ fn a_failure_before_the_start_destroys_the_container() {
         bundle.config["hooks"]["poststop"] = hook(&format!("echo >>{}", bundle.path("stopped").display()));
         bundle.runtime("run box").fails(1, "broken");
         bundle.assert_nothing_left();
-        assert_eq!((bundle.path("rootfs/tmp/ran").exists(), bundle.read("stopped").as_str()), (false, "\n"), "{stage}");
+        assert_eq!(
+            (bundle.path("rootfs/tmp/ran").exists(), bundle.read("stopped").as_str()),
+            (false, "\n"),
+            "{stage}"
+        );
     }
 }
 
@@ -77,7 +91,10 @@ fn a_failure_after_the_start_is_a_warning() {
     let mut bundle = Bundle::new("true");
     bundle.config["hooks"] = json!({"poststart": hook("echo first; exit 1"), "poststop": hook("echo second; exit 1")});
     let outcome = bundle.runtime("run box");
-    assert!(outcome.code == 0 && outcome.err.contains("first") && outcome.err.contains("second"), "{outcome:?}");
+    assert!(
+        outcome.code == 0 && outcome.err.contains("first") && outcome.err.contains("second"),
+        "{outcome:?}"
+    );
 }
 
 #[test]

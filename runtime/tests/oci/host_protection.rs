@@ -14,7 +14,9 @@ fn the_program_cannot_be_overwritten_after_it_has_exited() {
     let bundle = Bundle::idle();
     let copy = bundle.path("runtime");
     assert!(Command::new("cp").arg(PROGRAM).arg(&copy).status().unwrap().success());
-    Running::start(bundle.command_after("exec ./runtime \"$@\"").args(["create", "box"])).finish().ok();
+    Running::start(bundle.command_after("exec ./runtime \"$@\"").args(["create", "box"]))
+        .finish()
+        .ok();
     let link = format!("/proc/{}/exe", bundle.state()["pid"]);
     let held = File::from(rustix::fs::open(link, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()).unwrap());
     assert_eq!(held.metadata().unwrap().ino(), fs::metadata(&copy).unwrap().ino());
@@ -39,7 +41,10 @@ fn the_runtime_cannot_be_inspected_from_the_container() {
     }
     bundle.runtime("delete --force box").ok();
     let seen = bundle.read("rootfs/tmp/seen");
-    assert!(!seen.is_empty() && seen.lines().all(|path| path == "/bin/busybox"), "{seen}");
+    assert!(
+        !seen.is_empty() && seen.lines().all(|path| path == "/bin/busybox"),
+        "{seen}"
+    );
 }
 
 #[test]
@@ -49,7 +54,10 @@ fn nothing_is_inherited_from_the_caller() {
     // The session's ID is the process's own, and it has no controlling terminal.
     let script = "echo $(umask) $(ulimit -n) $(id -G) $(cut -d' ' -f6,7 /proc/$$/stat | sed s/^$$/own/) \
                   $(grep -E '^Cap(Inh|Amb)' /proc/$$/status | cut -f2); sh -c 'kill -USR1 $$' 2>&-; echo $?";
-    let expected = format!("0022 1024 6 own 0 0000000000000000 0000000000000000\n{}", 128 + libc::SIGUSR1);
+    let expected = format!(
+        "0022 1024 6 own 0 0000000000000000 0000000000000000\n{}",
+        128 + libc::SIGUSR1
+    );
     let mut bundle = Bundle::idle();
     let run = |bundle: &Bundle, words: &[&str]| Running::start(bundle.command_after(caller).args(words)).finish().ok();
     for uid in [0, 5] {
@@ -69,9 +77,13 @@ fn each_process_has_its_own_session_keyring() {
     let bundle = Bundle::new("keyring");
     fs::write(bundle.path("keyring.c"), source).unwrap();
     let mut compiler = Command::new("cc");
-    compiler.args(["-static", "-o", "rootfs/bin/keyring", "keyring.c"]).current_dir(bundle.path(""));
+    compiler
+        .args(["-static", "-o", "rootfs/bin/keyring", "keyring.c"])
+        .current_dir(bundle.path(""));
     Running::start(&mut compiler).finish().ok();
-    let callers = Running::start(&mut Command::new(bundle.path("rootfs/bin/keyring"))).finish().ok();
+    let callers = Running::start(&mut Command::new(bundle.path("rootfs/bin/keyring")))
+        .finish()
+        .ok();
     assert_eq!(bundle.runtime("run --no-new-keyring box").ok(), callers);
     assert_ne!(bundle.output(), callers);
     bundle.runtime("create box").ok();
@@ -82,9 +94,14 @@ fn each_process_has_its_own_session_keyring() {
 fn no_stream_is_the_hosts_dev_null() {
     let script = "cat; stat -L -c '%t:%T %d:%i' /proc/self/fd/0";
     let mut bundle = Bundle::new(script);
-    let hosts = fs::metadata("/dev/null").map(|null| format!("{}:{}", null.dev(), null.ino())).unwrap();
+    let hosts = fs::metadata("/dev/null")
+        .map(|null| format!("{}:{}", null.dev(), null.ino()))
+        .unwrap();
     let assert_private = |output: String| {
-        assert!(output.strip_prefix("1:3 ").is_some_and(|inode| inode != hosts), "{output}");
+        assert!(
+            output.strip_prefix("1:3 ").is_some_and(|inode| inode != hosts),
+            "{output}"
+        );
     };
     assert_private(bundle.output());
     bundle.config["mounts"] = json!([{"destination": "/proc", "type": "proc"}]);
@@ -99,7 +116,9 @@ fn no_stream_is_the_hosts_dev_null() {
 #[test]
 fn only_root_can_reach_the_state() {
     let bundle = Bundle::idle();
-    Running::start(bundle.command_after("umask 0").args(["create", "box"])).finish().ok();
+    Running::start(bundle.command_after("umask 0").args(["create", "box"]))
+        .finish()
+        .ok();
     for name in ["state", "state/box"] {
         assert_eq!(fs::metadata(bundle.path(name)).unwrap().mode() & 0o777, 0o700, "{name}");
     }

@@ -17,17 +17,29 @@ fn a_container_goes_through_its_states() {
         bundle.runtime("create --pid-file pid box").ok();
         let state = bundle.state();
         assert_eq!((&state["status"], &state["id"]), (&json!("created"), &json!("box")));
-        assert_eq!((&state["annotations"]["team"], &state["rootfs"]), (&json!("blue"), &json!(bundle.path("rootfs"))));
+        assert_eq!(
+            (&state["annotations"]["team"], &state["rootfs"]),
+            (&json!("blue"), &json!(bundle.path("rootfs")))
+        );
         assert_eq!(bundle.read("pid"), state["pid"].to_string());
         assert!(!bundle.path("rootfs/tmp/started").exists());
-        bundle.runtime("create box").fails(1, "container with given ID already exists");
+        bundle
+            .runtime("create box")
+            .fails(1, "container with given ID already exists");
 
         // Changes to config.json after `create` have no effect.
         bundle.config = Value::Null;
         bundle.runtime("start box").ok();
-        assert_eq!((&bundle.state()["status"], &bundle.state()["pid"]), (&json!("running"), &state["pid"]));
-        bundle.runtime("start box").fails(1, "cannot start an already running container");
-        bundle.runtime("delete box").fails(1, "cannot delete container box that is not stopped: running");
+        assert_eq!(
+            (&bundle.state()["status"], &bundle.state()["pid"]),
+            (&json!("running"), &state["pid"])
+        );
+        bundle
+            .runtime("start box")
+            .fails(1, "cannot start an already running container");
+        bundle
+            .runtime("delete box")
+            .fails(1, "cannot delete container box that is not stopped: running");
         bundle.wait_file("started");
 
         bundle.runtime("kill box 0").ok();
@@ -37,7 +49,9 @@ fn a_container_goes_through_its_states() {
         assert_eq!(bundle.state()["pid"], 0);
         bundle.runtime("kill box 9").fails(1, "container not running");
         bundle.runtime("kill --all box 9").ok();
-        bundle.runtime("start box").fails(1, "cannot start a container that has stopped");
+        bundle
+            .runtime("start box")
+            .fails(1, "cannot start a container that has stopped");
         bundle.runtime("delete box").ok();
         bundle.assert_nothing_left();
     }
@@ -46,8 +60,12 @@ fn a_container_goes_through_its_states() {
 #[test]
 fn a_missing_container_is_reported_in_the_words_that_engines_expect() {
     let bundle = Bundle::idle();
-    for command in ["state", "start", "kill", "delete", "pause", "resume", "ps", "update", "events"] {
-        bundle.runtime(&format!("{command} box")).fails(1, "container does not exist");
+    for command in [
+        "state", "start", "kill", "delete", "pause", "resume", "ps", "update", "events",
+    ] {
+        bundle
+            .runtime(&format!("{command} box"))
+            .fails(1, "container does not exist");
     }
     bundle.exec("", "true").fails(255, "container does not exist");
     bundle.runtime("delete --force box").ok();
@@ -72,7 +90,10 @@ fn run_passes_the_streams_and_the_exit_code() {
     let bundle = Bundle::new("cat; echo problem >&2; exit 7");
     fs::write(bundle.path("input"), "hello").unwrap();
     let outcome = Running::start(bundle.command_after("exec <input").args(["run", "box"])).finish();
-    assert_eq!((outcome.code, outcome.out.as_str(), outcome.err.as_str()), (7, "hello", "problem\n"));
+    assert_eq!(
+        (outcome.code, outcome.out.as_str(), outcome.err.as_str()),
+        (7, "hello", "problem\n")
+    );
     bundle.assert_nothing_left();
     assert_eq!(bundle.runtime("run --keep box").code, 7);
     assert_eq!(bundle.state()["status"], "stopped");
@@ -86,7 +107,9 @@ fn run_never_misses_an_early_exit() {
         bundle.output();
     }
     let mut ignoring = Command::new("env");
-    ignoring.args(["--ignore-signal=CHLD", PROGRAM, "--root", "state", "run", "box"]).current_dir(bundle.path(""));
+    ignoring
+        .args(["--ignore-signal=CHLD", PROGRAM, "--root", "state", "run", "box"])
+        .current_dir(bundle.path(""));
     Running::start(&mut ignoring).finish().ok();
 }
 
@@ -136,7 +159,11 @@ fn a_failed_create_leaves_nothing() {
         ("/root/path", json!("nope"), "no such file or directory"),
         ("/mounts/1/type", json!("nope"), "/dev"),
         ("/linux/cgroupsPath", json!("/a/../../b"), "linux.cgroupsPath"),
-        ("/linux/resources", json!({"cpu": {"cpus": "99999"}}), "linux.resources.cpu.cpus"),
+        (
+            "/linux/resources",
+            json!({"cpu": {"cpus": "99999"}}),
+            "linux.resources.cpu.cpus",
+        ),
     ] {
         *bundle.config.pointer_mut(pointer).unwrap() = value;
         bundle.runtime("create --pid-file pid box").fails(1, message);
@@ -144,7 +171,10 @@ fn a_failed_create_leaves_nothing() {
         assert!(!bundle.path("pid").exists());
         bundle.config = valid.clone();
     }
-    for (options, message) in [("--pid-file nope/pid", "PID file"), ("--preserve-fds 900", "is not open")] {
+    for (options, message) in [
+        ("--pid-file nope/pid", "PID file"),
+        ("--preserve-fds 900", "is not open"),
+    ] {
         bundle.runtime(&format!("create {options} box")).fails(1, message);
         bundle.assert_nothing_left();
     }
@@ -174,7 +204,15 @@ fn of_concurrent_commands_one_creates_and_one_starts() {
     let bundle = Bundle::idle();
     for line in ["create box", "start box"] {
         let commands = [(); 4].map(|()| bundle.spawn(line));
-        assert_eq!(commands.map(Running::finish).iter().filter(|outcome| outcome.code == 0).count(), 1, "{line}");
+        assert_eq!(
+            commands
+                .map(Running::finish)
+                .iter()
+                .filter(|outcome| outcome.code == 0)
+                .count(),
+            1,
+            "{line}"
+        );
     }
     assert_eq!(bundle.state()["status"], "running");
 }
@@ -197,10 +235,15 @@ fn a_created_container_holds_the_program_read_only() {
     let bundle = Bundle::idle();
     let assert_read_only = || {
         let pid = bundle.state()["pid"].clone();
-        let mappings = fs::read_dir(format!("/proc/{pid}/map_files")).unwrap().map(|entry| entry.unwrap().path());
+        let mappings = fs::read_dir(format!("/proc/{pid}/map_files"))
+            .unwrap()
+            .map(|entry| entry.unwrap().path());
         let own = mappings.filter(|link| !fs::read_link(link).unwrap().to_string_lossy().contains(".so"));
         for link in own.chain([format!("/proc/{pid}/exe").into()]) {
-            assert!(statvfs(&link).unwrap().f_flag.contains(StatVfsMountFlags::RDONLY), "{link:?}");
+            assert!(
+                statvfs(&link).unwrap().f_flag.contains(StatVfsMountFlags::RDONLY),
+                "{link:?}"
+            );
         }
     };
     bundle.runtime("create box").ok();
@@ -209,8 +252,22 @@ fn a_created_container_holds_the_program_read_only() {
 
     // If the kernel lacks PR_SET_MM, which is the first prctl, the runtime executes itself again.
     let mut failing = Command::new("strace");
-    failing.args(["-o", "trace", "-e", "trace=prctl,execveat", "-e", "inject=prctl:error=EINVAL:when=1", PROGRAM]);
-    Running::start(failing.args(["--root", "state", "create", "box"]).current_dir(bundle.path(""))).finish().ok();
+    failing.args([
+        "-o",
+        "trace",
+        "-e",
+        "trace=prctl,execveat",
+        "-e",
+        "inject=prctl:error=EINVAL:when=1",
+        PROGRAM,
+    ]);
+    Running::start(
+        failing
+            .args(["--root", "state", "create", "box"])
+            .current_dir(bundle.path("")),
+    )
+    .finish()
+    .ok();
     assert!(bundle.read("trace").contains("execveat"));
     assert_read_only();
 }

@@ -13,7 +13,10 @@ fn with_bind(script: &str, options: &[&str]) -> Bundle {
     let mut bundle = Bundle::new(script);
     fs::create_dir(bundle.path("shared")).unwrap();
     fs::write(bundle.path("shared/file"), "content").unwrap();
-    bundle.push("/mounts", json!({"destination": "/mnt", "source": "shared", "options": options}));
+    bundle.push(
+        "/mounts",
+        json!({"destination": "/mnt", "source": "shared", "options": options}),
+    );
     bundle
 }
 
@@ -21,10 +24,19 @@ const OPTIONS: &str = "grep ' /mnt ' /proc/self/mountinfo | cut -d' ' -f6";
 
 #[test]
 fn a_bind_mount_has_its_options() {
-    let output = with_bind(&format!("cat /mnt/file; echo; {OPTIONS}"), &["rbind", "ro", "nosuid", "noexec"]).output();
+    let output = with_bind(
+        &format!("cat /mnt/file; echo; {OPTIONS}"),
+        &["rbind", "ro", "nosuid", "noexec"],
+    )
+    .output();
     let (content, options) = output.split_once('\n').unwrap();
     assert_eq!(content, "content");
-    assert!(["ro", "nosuid", "noexec"].iter().all(|option| options.split(',').any(|set| set == *option)), "{options}");
+    assert!(
+        ["ro", "nosuid", "noexec"]
+            .iter()
+            .all(|option| options.split(',').any(|set| set == *option)),
+        "{options}"
+    );
     let bundle = with_bind("echo written >/mnt/file", &["bind", "ro", "rw"]);
     bundle.output();
     assert_eq!(bundle.read("shared/file"), "written\n");
@@ -33,8 +45,10 @@ fn a_bind_mount_has_its_options() {
 #[test]
 fn only_recursive_options_reach_submounts() {
     for (option, expected) in [("ro", "writable"), ("rro", "read-only")] {
-        let mut bundle =
-            with_bind("touch /mnt/sub/new 2>/dev/null && echo writable || echo read-only", &["rbind", option]);
+        let mut bundle = with_bind(
+            "touch /mnt/sub/new 2>/dev/null && echo writable || echo read-only",
+            &["rbind", option],
+        );
         fs::create_dir(bundle.path("shared/sub")).unwrap();
         // This runs the runtime in a mount namespace of its own.
         bundle.on_v2 = true;
@@ -45,12 +59,20 @@ fn only_recursive_options_reach_submounts() {
 
 #[test]
 fn a_tmpfs_takes_flags_and_data() {
-    let mut bundle = Bundle::new(&format!("{OPTIONS}; stat -c %a /mnt; df -k /mnt | grep -c ' 128 '; cat /mnt/file"));
+    let mut bundle = Bundle::new(&format!(
+        "{OPTIONS}; stat -c %a /mnt; df -k /mnt | grep -c ' 128 '; cat /mnt/file"
+    ));
     fs::write(bundle.path("rootfs/mnt/file"), "copied").unwrap();
     let options = ["nodev", "noatime", "size=128k", "mode=710", "tmpcopyup"];
-    bundle.push("/mounts", json!({"destination": "/mnt", "type": "tmpfs", "source": "tmpfs", "options": options}));
+    bundle.push(
+        "/mounts",
+        json!({"destination": "/mnt", "type": "tmpfs", "source": "tmpfs", "options": options}),
+    );
     assert_eq!(bundle.output(), "rw,nodev,noatime\n710\n1\ncopied");
-    bundle.push("/mounts", json!({"destination": "/tmp", "type": "tmpfs", "source": "tmpfs", "options": ["nope"]}));
+    bundle.push(
+        "/mounts",
+        json!({"destination": "/tmp", "type": "tmpfs", "source": "tmpfs", "options": ["nope"]}),
+    );
     bundle.runtime("run box").fails(1, "/tmp");
 }
 
@@ -86,7 +108,10 @@ fn the_root_has_the_requested_propagation() {
 fn nothing_is_mounted_that_the_configuration_lacks() {
     let mut bundle = Bundle::new("cut -d' ' -f5 /proc/self/mountinfo; echo $(ls /dev)");
     bundle.config["mounts"].as_array_mut().unwrap().truncate(2);
-    (bundle.config["linux"]["maskedPaths"], bundle.config["linux"]["readonlyPaths"]) = (json!([]), json!([]));
+    (
+        bundle.config["linux"]["maskedPaths"],
+        bundle.config["linux"]["readonlyPaths"],
+    ) = (json!([]), json!([]));
     let expected = "/\n/proc\n/dev\nfd full null ptmx random stderr stdin stdout tty urandom zero";
     assert_eq!(bundle.output(), expected);
     assert_eq!(bundle.runtime("run --no-pivot --no-new-keyring box").ok(), expected);
@@ -95,13 +120,25 @@ fn nothing_is_mounted_that_the_configuration_lacks() {
 #[test]
 fn mounts_happen_in_the_order_of_the_configuration() {
     for has_user_namespace in [false, true] {
-        let mut bundle =
-            with_bind("cut -d' ' -f5 /proc/self/mountinfo | grep -E '^/($|mnt|tmp)'; cat /tmp/b", &["bind"]);
+        let mut bundle = with_bind(
+            "cut -d' ' -f5 /proc/self/mountinfo | grep -E '^/($|mnt|tmp)'; cat /tmp/b",
+            &["bind"],
+        );
         std::os::unix::fs::symlink("rootfs", bundle.path("link")).unwrap();
-        let earlier = if has_user_namespace { "rootfs/tmp/a/file" } else { "link/tmp/a/file" };
+        let earlier = if has_user_namespace {
+            "rootfs/tmp/a/file"
+        } else {
+            "link/tmp/a/file"
+        };
         bundle.push("/mounts", json!({"destination": "/tmp", "type": "tmpfs"}));
-        bundle.push("/mounts", json!({"destination": "/tmp/a", "source": "shared", "options": ["rbind"]}));
-        bundle.push("/mounts", json!({"destination": "/tmp/b", "source": earlier, "options": ["bind"]}));
+        bundle.push(
+            "/mounts",
+            json!({"destination": "/tmp/a", "source": "shared", "options": ["rbind"]}),
+        );
+        bundle.push(
+            "/mounts",
+            json!({"destination": "/tmp/b", "source": earlier, "options": ["bind"]}),
+        );
         if has_user_namespace {
             map_ids(&mut bundle);
         }

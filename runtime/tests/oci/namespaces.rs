@@ -7,11 +7,20 @@ use serde_json::json;
 use crate::bundle::Bundle;
 
 /// The names in `config.json` and in `/proc`.
-const KINDS: [(&str, &str); 6] =
-    [("pid", "pid"), ("network", "net"), ("ipc", "ipc"), ("uts", "uts"), ("cgroup", "cgroup"), ("time", "time")];
+const KINDS: [(&str, &str); 6] = [
+    ("pid", "pid"),
+    ("network", "net"),
+    ("ipc", "ipc"),
+    ("uts", "uts"),
+    ("cgroup", "cgroup"),
+    ("time", "time"),
+];
 
 fn namespace(pid: impl std::fmt::Display, name: &str) -> String {
-    fs::read_link(format!("/proc/{pid}/ns/{name}")).unwrap().display().to_string()
+    fs::read_link(format!("/proc/{pid}/ns/{name}"))
+        .unwrap()
+        .display()
+        .to_string()
 }
 
 /// Gives the container a user namespace whose root is the host's user 100000 and group 200000.
@@ -36,7 +45,10 @@ fn a_namespace_is_new_joined_or_inherited() {
         bundle.set_script(&format!("readlink /proc/self/ns/{name}"));
         bundle.remove_namespace(kind);
         assert_eq!(bundle.output(), namespace("self", name));
-        bundle.push("/linux/namespaces", json!({"type": kind, "path": format!("/proc/{pid}/ns/{name}")}));
+        bundle.push(
+            "/linux/namespaces",
+            json!({"type": kind, "path": format!("/proc/{pid}/ns/{name}")}),
+        );
         assert_eq!(bundle.output(), namespace(&pid, name));
     }
     assert_eq!(owner.state()["status"], "running");
@@ -66,13 +78,19 @@ fn ids_are_mapped_for_the_container_and_for_exec() {
         bundle.runtime("start box").ok();
         let pid = bundle.state()["pid"].clone();
         let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
-        assert!(status.contains("Uid:\t100005\t") && status.contains("Gid:\t200006\t"), "{status}");
+        assert!(
+            status.contains("Uid:\t100005\t") && status.contains("Gid:\t200006\t"),
+            "{status}"
+        );
         let script = "echo $(id -u) $(cat /proc/self/uid_map) $(head -c 1 /dev/zero | wc -c)";
         assert_eq!(bundle.exec("-u 0", script).ok(), "0 0 100000 1000 1");
         assert_eq!(bundle.runtime("ps -f json box").ok(), format!("[{pid}]"));
 
         let mut guest = Bundle::new("readlink /proc/self/ns/user");
-        guest.push("/linux/namespaces", json!({"type": "user", "path": format!("/proc/{pid}/ns/user")}));
+        guest.push(
+            "/linux/namespaces",
+            json!({"type": "user", "path": format!("/proc/{pid}/ns/user")}),
+        );
         assert_eq!(guest.output(), namespace(&pid, "user"));
     }
 }

@@ -38,7 +38,9 @@ fn seccomp_filters_the_container_and_exec() {
     bundle.runtime("run -d box").ok();
     assert_eq!(bundle.exec("", "grep Seccomp: /proc/1/status").ok(), "Seccomp:\t2");
     bundle.exec("", "mkdir /tmp/new").fails(1, "No space left on device");
-    bundle.exec("", "kill -USR2 1 && kill -USR1 1").fails(1, "Operation not permitted");
+    bundle
+        .exec("", "kill -USR2 1 && kill -USR1 1")
+        .fails(1, "Operation not permitted");
     assert_eq!(bundle.runtime("exec box sync").code, 128 + libc::SIGSYS);
 }
 
@@ -72,14 +74,20 @@ fn the_last_value_of_a_variable_counts_and_the_user_is_optional() {
     std::fs::create_dir_all(bundle.path("rootfs/etc")).unwrap();
     std::fs::write(bundle.path("rootfs/etc/passwd"), "root:x:0:0::/home:").unwrap();
     std::fs::write(bundle.path("process.json"), bundle.config["process"].to_string()).unwrap();
-    assert_eq!(bundle.runtime("exec --process process.json box").ok(), "V=b\nHOME=/home");
+    assert_eq!(
+        bundle.runtime("exec --process process.json box").ok(),
+        "V=b\nHOME=/home"
+    );
 }
 
 #[test]
 fn the_cpu_affinity_of_the_caller_is_not_inherited() {
     let bundle = Bundle::new("grep Cpus_allowed_list /proc/self/status");
     let mut pinned = bundle.command_after("taskset -pc 0 $$ >/dev/null");
-    assert_eq!(Running::start(pinned.args(["run", "box"])).finish().ok(), bundle.output());
+    assert_eq!(
+        Running::start(pinned.args(["run", "box"])).finish().ok(),
+        bundle.output()
+    );
 }
 
 #[test]

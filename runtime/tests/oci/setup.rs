@@ -55,8 +55,15 @@ fn the_root_can_be_entered_without_pivot_root_or_a_mount_namespace() {
         let output = bundle.exec("", "ls /..; ls /dev/null; readlink /proc/1/ns/mnt").ok();
         let (files, namespace) = output.rsplit_once('\n').unwrap();
         assert_eq!(files, "bin\ndev\nmnt\nproc\nsys\ntmp\n/dev/null");
-        assert_eq!(fs::read_link("/proc/self/ns/mnt").unwrap().as_os_str() == namespace, option.is_empty());
-        assert!(!fs::read_to_string("/proc/self/mountinfo").unwrap().contains(bundle.name()));
+        assert_eq!(
+            fs::read_link("/proc/self/ns/mnt").unwrap().as_os_str() == namespace,
+            option.is_empty()
+        );
+        assert!(
+            !fs::read_to_string("/proc/self/mountinfo")
+                .unwrap()
+                .contains(bundle.name())
+        );
     }
 }
 
@@ -70,7 +77,10 @@ fn devices_are_created_as_listed_and_never_replace_another_file() {
     for _ in 0..2 {
         assert_eq!(bundle.output(), "character special file 640 3:4 1:5\nfifo 666 0:0 0:0");
     }
-    bundle.push("/linux/devices", json!({"path": "/bin/busybox", "type": "c", "major": 1, "minor": 3}));
+    bundle.push(
+        "/linux/devices",
+        json!({"path": "/bin/busybox", "type": "c", "major": 1, "minor": 3}),
+    );
     bundle.runtime("run box").fails(1, "/bin/busybox: file exists");
 }
 
@@ -86,7 +96,10 @@ fn the_root_of_a_user_namespace_has_the_hosts_devices_and_cannot_lift_mount_flag
     fs::create_dir_all(bundle.path("private/data")).unwrap();
     fs::write(bundle.path("private/data/file"), "data").unwrap();
     fs::set_permissions(bundle.path("private"), PermissionsExt::from_mode(0o700)).unwrap();
-    bundle.push("/mounts", json!({"destination": "/mnt", "source": "private/data", "options": ["rbind", "ro"]}));
+    bundle.push(
+        "/mounts",
+        json!({"destination": "/mnt", "source": "private/data", "options": ["rbind", "ro"]}),
+    );
     assert_eq!(bundle.output(), "2\n1:b\ndata");
 }
 
@@ -104,7 +117,10 @@ fn hooks_and_other_containers_find_the_process_in_a_user_namespace() {
     let mut other = Bundle::new("id -u; stat -c %u /proc/1/; ls /sys/class/net");
     for kind in ["user", "pid"] {
         other.remove_namespace(kind);
-        other.push("/linux/namespaces", json!({"type": kind, "path": format!("/proc/{pid}/ns/{kind}")}));
+        other.push(
+            "/linux/namespaces",
+            json!({"type": kind, "path": format!("/proc/{pid}/ns/{kind}")}),
+        );
     }
     assert_eq!(other.output(), "0\n0\nlo");
 }
@@ -118,7 +134,10 @@ fn scheduling_settings_apply_and_the_affinity_only_to_exec() {
     bundle.config["linux"]["personality"] = json!({"domain": "LINUX32"});
     bundle.runtime("run --detach box").ok();
     let script = "cut -d' ' -f19,41 /proc/1/stat; ionice -p 1; cat /proc/self/personality; grep Cpus_allowed_list /proc/self/status";
-    assert_eq!(bundle.exec("", script).ok(), "7 3\nbest-effort: prio 6\n00000008\nCpus_allowed_list:\t0");
+    assert_eq!(
+        bundle.exec("", script).ok(),
+        "7 3\nbest-effort: prio 6\n00000008\nCpus_allowed_list:\t0"
+    );
 }
 
 #[test]
@@ -136,12 +155,19 @@ fn the_seccomp_listener_gets_its_descriptor_during_create() {
     let (mut buffer, mut space) = ([0; 4096], [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))]);
     let mut ancillary = RecvAncillaryBuffer::new(&mut space);
     let (socket, flags) = (listener.accept().unwrap().0, RecvFlags::CMSG_CLOEXEC);
-    let length = recvmsg(socket, &mut [IoSliceMut::new(&mut buffer)], &mut ancillary, flags).unwrap().bytes;
+    let length = recvmsg(socket, &mut [IoSliceMut::new(&mut buffer)], &mut ancillary, flags)
+        .unwrap()
+        .bytes;
     let message: Value = serde_json::from_slice(&buffer[..length]).unwrap();
     let pid = &bundle.state()["pid"];
     assert_eq!((&message["pid"], &message["state"]["pid"]), (pid, pid));
-    assert_eq!((&message["fds"], &message["metadata"]), (&json!(["seccompFd"]), &json!("data")));
-    let Some(RecvAncillaryMessage::ScmRights(mut rights)) = ancillary.drain().next() else { panic!("no descriptor") };
+    assert_eq!(
+        (&message["fds"], &message["metadata"]),
+        (&json!(["seccompFd"]), &json!("data"))
+    );
+    let Some(RecvAncillaryMessage::ScmRights(mut rights)) = ancillary.drain().next() else {
+        panic!("no descriptor")
+    };
     let notifications = rights.next().unwrap();
     let link = fs::read_link(format!("/proc/self/fd/{}", notifications.as_raw_fd())).unwrap();
     assert_eq!(link.to_str(), Some("anon_inode:seccomp notify"));
@@ -149,5 +175,9 @@ fn the_seccomp_listener_gets_its_descriptor_during_create() {
     drop(notifications);
     bundle.runtime("start box").ok();
     bundle.wait_status("stopped");
-    assert!(bundle.read("rootfs/tmp/error").contains("not implemented"), "{}", bundle.read("rootfs/tmp/error"));
+    assert!(
+        bundle.read("rootfs/tmp/error").contains("not implemented"),
+        "{}",
+        bundle.read("rootfs/tmp/error")
+    );
 }

@@ -21,7 +21,10 @@ fn write(bundle: &Bundle, name: &str, content: &str) {
 }
 
 fn remove_mount(bundle: &mut Bundle, destination: &str) {
-    bundle.config["mounts"].as_array_mut().unwrap().retain(|mount| mount["destination"] != destination);
+    bundle.config["mounts"]
+        .as_array_mut()
+        .unwrap()
+        .retain(|mount| mount["destination"] != destination);
 }
 
 #[test]
@@ -37,11 +40,21 @@ fn proc_sys_and_dev_must_be_real_directories() {
         }
         fs::remove_file(&path).and_then(|()| fs::create_dir(&path)).unwrap();
     };
-    ["proc", "sys", "dev"].into_iter().for_each(|name| refuses(&bundle, name));
+    ["proc", "sys", "dev"]
+        .into_iter()
+        .for_each(|name| refuses(&bundle, name));
     // The device nodes are also created if nothing is mounted on /dev.
-    ["/dev", "/dev/pts", "/dev/shm", "/dev/mqueue"].into_iter().for_each(|path| remove_mount(&mut bundle, path));
+    ["/dev", "/dev/pts", "/dev/shm", "/dev/mqueue"]
+        .into_iter()
+        .for_each(|path| remove_mount(&mut bundle, path));
     refuses(&bundle, "dev");
-    assert_eq!(fs::read_dir(decoy).unwrap().chain(fs::read_dir(bundle.path("rootfs/mnt")).unwrap()).count(), 0);
+    assert_eq!(
+        fs::read_dir(decoy)
+            .unwrap()
+            .chain(fs::read_dir(bundle.path("rootfs/mnt")).unwrap())
+            .count(),
+        0
+    );
     bundle.output();
 }
 
@@ -50,11 +63,16 @@ fn nothing_is_mounted_over_proc() {
     let mut bundle = Bundle::new("true");
     let (decoy, valid) = (decoy_directory(&bundle), bundle.config.clone());
     symlink("/proc/self/attr", bundle.path("rootfs/link")).unwrap();
-    for (destination, message) in
-        [("/proc", "only a procfs"), ("/proc/sys/net", "mounts under /proc"), ("/link", "resolves into /proc")]
-    {
+    for (destination, message) in [
+        ("/proc", "only a procfs"),
+        ("/proc/sys/net", "mounts under /proc"),
+        ("/link", "resolves into /proc"),
+    ] {
         bundle.config = valid.clone();
-        bundle.push("/mounts", json!({"destination": destination, "source": decoy, "options": ["bind"]}));
+        bundle.push(
+            "/mounts",
+            json!({"destination": destination, "source": decoy, "options": ["bind"]}),
+        );
         bundle.runtime("run box").fails(1, message);
     }
 }
@@ -62,13 +80,29 @@ fn nothing_is_mounted_over_proc() {
 #[test]
 fn a_mount_point_that_is_swapped_for_a_symlink_never_leads_outside() {
     let mut bundle = Bundle::new("touch /mnt/swapped/directory/written");
-    let (decoy, swapped, link) = (decoy_directory(&bundle), bundle.path("volume/swapped"), bundle.path("volume/link"));
+    let (decoy, swapped, link) = (
+        decoy_directory(&bundle),
+        bundle.path("volume/swapped"),
+        bundle.path("volume/link"),
+    );
     fs::create_dir_all(&swapped).unwrap();
     symlink(&decoy, &link).unwrap();
-    bundle.push("/mounts", json!({"destination": "/mnt", "source": "volume", "options": ["bind"]}));
-    bundle.push("/mounts", json!({"destination": "/mnt/swapped/directory", "type": "tmpfs"}));
-    bundle.push("/mounts", json!({"destination": "/mnt/swapped/file", "source": "config.json", "options": ["bind"]}));
-    bundle.push("/mounts", json!({"destination": "/mnt/swapped", "type": "tmpfs", "options": ["mode=755"]}));
+    bundle.push(
+        "/mounts",
+        json!({"destination": "/mnt", "source": "volume", "options": ["bind"]}),
+    );
+    bundle.push(
+        "/mounts",
+        json!({"destination": "/mnt/swapped/directory", "type": "tmpfs"}),
+    );
+    bundle.push(
+        "/mounts",
+        json!({"destination": "/mnt/swapped/file", "source": "config.json", "options": ["bind"]}),
+    );
+    bundle.push(
+        "/mounts",
+        json!({"destination": "/mnt/swapped", "type": "tmpfs", "options": ["mode=755"]}),
+    );
     let exchange = || renameat_with(CWD, &swapped, CWD, &link, RenameFlags::EXCHANGE).unwrap();
     std::thread::scope(|scope| {
         // A start that loses the race may fail.
@@ -97,7 +131,12 @@ fn a_descriptor_is_never_the_working_directory() {
     let paths = || (0..24).map(|number| format!("/proc/self/fd/{number}"));
     bundle.runtime("run -d box").ok();
     for path in paths() {
-        refuses(&bundle, &format!("exec --preserve-fds 1 --cwd {path} box true"), 255, &path);
+        refuses(
+            &bundle,
+            &format!("exec --preserve-fds 1 --cwd {path} box true"),
+            255,
+            &path,
+        );
     }
     bundle.runtime("delete --force box").ok();
     for path in paths() {
@@ -118,7 +157,10 @@ fn a_mask_is_read_only_and_does_not_come_from_the_containers_dev_null() {
     symlink("../decoy", bundle.path("rootfs/dev/null")).unwrap();
     bundle.config["linux"]["maskedPaths"] = json!(["/secret", "/hidden"]);
     assert_eq!(bundle.output(), "1:3\nro\nro");
-    assert_eq!([bundle.read("rootfs/secret"), bundle.read("rootfs/decoy")], ["original"; 2]);
+    assert_eq!(
+        [bundle.read("rootfs/secret"), bundle.read("rootfs/decoy")],
+        ["original"; 2]
+    );
 }
 
 #[test]

@@ -34,8 +34,14 @@ fn crowd(it: &mut Harness, host: HostId) {
 
 fn expect_one_loss(it: &Harness, host: HostId) {
     let name = hostname(host);
-    assert_eq!(it.receiver.transcript(OPS), [format!("node_down {name}"), format!("resolved {name}")]);
-    assert_eq!(it.receiver.transcript(SHOP), ["no_running_task shop_db", "resolved shop_db"]);
+    assert_eq!(
+        it.receiver.transcript(OPS),
+        [format!("node_down {name}"), format!("resolved {name}")]
+    );
+    assert_eq!(
+        it.receiver.transcript(SHOP),
+        ["no_running_task shop_db", "resolved shop_db"]
+    );
 }
 
 #[test]
@@ -50,7 +56,11 @@ fn a_lost_host_is_one_message_and_a_stack_hears_only_of_its_service() {
     it.settle();
     expect_one_loss(&it, WORKER);
     for message in &it.receiver.messages {
-        assert_eq!(message.affected.contains("misc_1"), message.channel == OPS, "{message:?}");
+        assert_eq!(
+            message.affected.contains("misc_1"),
+            message.channel == OPS,
+            "{message:?}"
+        );
     }
     assert_eq!(it.receiver.repetitions, 0);
 }
@@ -92,7 +102,10 @@ fn a_manager_whose_node_still_works_is_one_message() {
     let follower = HostId((it.leader().0 + 1) % MANAGERS);
     it.swarm.world.hosts[follower.0].manager = None;
     it.run_for(seconds(330));
-    assert_eq!(it.receiver.transcript(OPS), [format!("manager_unreachable {}", hostname(follower))]);
+    assert_eq!(
+        it.receiver.transcript(OPS),
+        [format!("manager_unreachable {}", hostname(follower))]
+    );
     assert_eq!(it.receiver.messages[0].affected, "");
 }
 
@@ -119,7 +132,10 @@ fn new_leaders_neither_repeat_nor_resolve_a_problem() {
     expect_one_loss(&it, WORKER);
     assert_eq!(it.receiver.repetitions, 0);
     let quiet = it.receiver.messages.last().unwrap().at.since(returned_at);
-    assert!((seconds(300)..seconds(310)).contains(&quiet), "resolved {quiet:?} after the return");
+    assert!(
+        (seconds(300)..seconds(310)).contains(&quiet),
+        "resolved {quiet:?} after the return"
+    );
 }
 
 #[test]
@@ -146,7 +162,10 @@ fn a_crash_loop_is_one_message() {
     it.release("shop_api");
     it.settle();
     for channel in [OPS, SHOP] {
-        assert_eq!(it.receiver.transcript(channel), ["crash_loop shop_api", "resolved shop_api"]);
+        assert_eq!(
+            it.receiver.transcript(channel),
+            ["crash_loop shop_api", "resolved shop_api"]
+        );
     }
 }
 
@@ -169,7 +188,12 @@ fn a_flapping_node_or_service_is_one_message() {
 #[test]
 fn planned_work_sends_nothing() {
     let mut it = Harness::new(6);
-    it.deploy([pinned("shop_db", WORKER), pinned("misc_db", it.leader()), service("shop_web", 5), slow("shop_app")]);
+    it.deploy([
+        pinned("shop_db", WORKER),
+        pinned("misc_db", it.leader()),
+        service("shop_web", 5),
+        slow("shop_app"),
+    ]);
     // Longer than the delay of a quorum at risk.
     it.reboot(it.leader(), seconds(320));
     it.reboot(WORKER, seconds(90));
@@ -232,7 +256,10 @@ fn a_manager_that_speaks_after_the_end_of_another_outage_gets_its_own_resolution
     it.run_for(seconds(20));
     let mut outages = it.receiver.transcript(OPS);
     outages.retain(|line| line.ends_with("swarm"));
-    assert_eq!(outages, ["no_leader swarm", "resolved swarm", "no_leader swarm", "resolved swarm"]);
+    assert_eq!(
+        outages,
+        ["no_leader swarm", "resolved swarm", "no_leader swarm", "resolved swarm"]
+    );
 }
 
 #[test]
@@ -257,8 +284,15 @@ fn a_silence_hides_what_heals_in_its_time_and_delays_the_rest() {
     let mut it = Harness::new(10);
     it.deploy([pinned("shop_db", WORKER), pinned("shop_cache", OTHER_WORKER)]);
     for host in [WORKER, OTHER_WORKER] {
-        let scope = SilenceScope { node: hostname(host), ..SilenceScope::default() };
-        it.alert(AlertRequest::AddSilence { scope, duration: seconds(150), comment: String::new() });
+        let scope = SilenceScope {
+            node: hostname(host),
+            ..SilenceScope::default()
+        };
+        it.alert(AlertRequest::AddSilence {
+            scope,
+            duration: seconds(150),
+            comment: String::new(),
+        });
         it.power_off(host);
     }
     let end = it.now() + seconds(150);

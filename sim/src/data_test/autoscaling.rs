@@ -37,7 +37,8 @@ fn a_service_shrinks_slowly_and_samples_stay_out_of_the_log() {
 fn saturated_tasks_get_enough_cores_for_ten_times_the_load_within_ten_seconds() {
     let mut site = Site::new(2, routed(2, ""));
     site.millicores = 1000;
-    site.swarm.update(|spec| set_labels(spec, "autoscale=1-30 autoscale.cpu=0.5"));
+    site.swarm
+        .update(|spec| set_labels(spec, "autoscale=1-30 autoscale.cpu=0.5"));
     site.expect("1 1");
     site.millicores = 10_000;
     site.run(10);
@@ -53,10 +54,14 @@ fn missing_samples_and_new_leaders_do_not_scale_down() {
     site.requests = 0;
     site.silent = Some(HostId(4));
     site.run(400);
-    assert_has(&site.swarm.explain(), "does not scale down while the proxy on h4 sends no samples");
+    assert_has(
+        &site.swarm.explain(),
+        "does not scale down while the proxy on h4 sends no samples",
+    );
     site.silent = None;
     site.run(200);
-    site.swarm.inject(site.swarm.world.leader().unwrap(), Fault::Kill, Duration::from_secs(2));
+    site.swarm
+        .inject(site.swarm.world.leader().unwrap(), Fault::Kill, Duration::from_secs(2));
     site.run(250);
     assert_eq!(site.replicas(), 10);
     site.run(70);
@@ -71,20 +76,32 @@ fn deploys_keep_the_count_and_are_never_out_of_sequence() {
     site.run(8);
     let mut spec = Box::new(routed(10, BY_REQUESTS));
     set_version(&mut spec, "2");
-    let request =
-        ControlRequest::UpdateService { service: seen.id, version: seen.meta.version, spec, rollback: Rollback::No };
+    let request = ControlRequest::UpdateService {
+        service: seen.id,
+        version: seen.meta.version,
+        spec,
+        rollback: Rollback::No,
+    };
     site.swarm.request(request).unwrap();
     assert_eq!(site.replicas(), 16);
     site.run(60);
 
-    let what_if = Box::new(WhatIf { spec: Some(Box::new(routed(1, BY_REQUESTS))), ..WhatIf::default() });
+    let what_if = Box::new(WhatIf {
+        spec: Some(Box::new(routed(1, BY_REQUESTS))),
+        ..WhatIf::default()
+    });
     let Ok(ControlReply::Planned(forecast)) = site.swarm.request(ControlRequest::Plan { what_if }) else {
         panic!("expected a forecast")
     };
     assert_eq!(forecast.services[0].desired, 16);
 
-    let by_hand = site.swarm.try_update(|spec| spec.mode = ServiceMode::Replicated { replicas: 3 });
-    assert_has(&by_hand.unwrap_err().message, "shoal.autoscale=1-20: change or remove the label");
+    let by_hand = site
+        .swarm
+        .try_update(|spec| spec.mode = ServiceMode::Replicated { replicas: 3 });
+    assert_has(
+        &by_hand.unwrap_err().message,
+        "shoal.autoscale=1-20: change or remove the label",
+    );
     site.swarm.update(|spec| set_labels(spec, "autoscale=1-3"));
     site.expect("2 2 2");
     site.swarm.update(|spec| set_labels(spec, "autoscale="));
@@ -110,7 +127,8 @@ fn a_service_wakes_with_its_data_even_while_its_task_is_still_stopping() {
             );
             assert_eq!(site.swarm.writers().len(), usize::from(pause == 12));
         }
-        site.swarm.inject(site.swarm.world.leader().unwrap(), Fault::Kill, Duration::from_secs(2));
+        site.swarm
+            .inject(site.swarm.world.leader().unwrap(), Fault::Kill, Duration::from_secs(2));
         site.requests = 1;
         site.expect("1");
     }
@@ -134,7 +152,10 @@ fn a_service_wakes_in_its_slot_and_waits_for_its_data() {
     site.expect("");
     site.swarm.repair(home);
     site.expect("2");
-    assert_eq!(Vec::from_iter(site.swarm.acknowledged.keys().map(|(slot, _)| *slot)), [2]);
+    assert_eq!(
+        Vec::from_iter(site.swarm.acknowledged.keys().map(|(slot, _)| *slot)),
+        [2]
+    );
 }
 
 #[test]
@@ -155,12 +176,17 @@ fn a_service_with_an_anonymous_volume_shrinks_but_does_not_sleep() {
     let mut site = grown(12);
     site.anonymous_volume = Some("/data");
     site.requests = 0;
-    site.swarm.update(|spec| set_labels(spec, "autoscale=0-20 autoscale.idle=1s"));
+    site.swarm
+        .update(|spec| set_labels(spec, "autoscale=0-20 autoscale.idle=1s"));
     site.run(5);
-    site.swarm.inject(site.swarm.world.leader().unwrap(), Fault::Kill, Duration::from_secs(2));
+    site.swarm
+        .inject(site.swarm.world.leader().unwrap(), Fault::Kill, Duration::from_secs(2));
     site.run(330);
     site.expect("1");
-    assert_has(&site.swarm.explain(), "has an anonymous volume at \"/data\", which would be deleted");
+    assert_has(
+        &site.swarm.explain(),
+        "has an anonymous volume at \"/data\", which would be deleted",
+    );
     site.anonymous_volume = None;
     site.expect("");
 }
@@ -183,11 +209,15 @@ fn an_update_of_a_sleeping_service_is_judged() {
 #[test]
 fn a_service_shrinks_sleeps_and_wakes_while_its_canary_is_undecided() {
     for share in ["10%", "0%"] {
-        let mut site = Site::new(13, routed(2, &format!("autoscale=1-2 autoscale.requests=50 canary={share}")));
+        let mut site = Site::new(
+            13,
+            routed(2, &format!("autoscale=1-2 autoscale.requests=50 canary={share}")),
+        );
         site.swarm.update(|spec| set_version(spec, "2"));
         site.run(310);
         assert_eq!(site.replicas(), 1);
-        site.swarm.update(|spec| set_labels(spec, "autoscale=0-2 autoscale.idle=10s"));
+        site.swarm
+            .update(|spec| set_labels(spec, "autoscale=0-2 autoscale.idle=10s"));
         site.expect(" + ");
         site.requests = 1;
         site.expect(if share == "0%" { "1 + 2 2" } else { "1 + 2" });
@@ -198,8 +228,13 @@ fn a_service_shrinks_sleeps_and_wakes_while_its_canary_is_undecided() {
 #[test]
 fn a_canary_reaches_its_deadline_also_while_its_service_sleeps() {
     for (label, backends) in [("promote-after", "2"), ("rollback-after", "1")] {
-        let mut site =
-            Site::new(14, routed(1, &format!("autoscale=0-1 autoscale.idle=5s canary=10% canary.{label}=40s")));
+        let mut site = Site::new(
+            14,
+            routed(
+                1,
+                &format!("autoscale=0-1 autoscale.idle=5s canary=10% canary.{label}=40s"),
+            ),
+        );
         site.swarm.update(|spec| set_version(spec, "2"));
         site.expect(" + ");
         site.expect("");
@@ -221,12 +256,22 @@ fn settings_that_cannot_work_are_refused() {
         ("autoscale=2-5", "needs a target"),
         ("autoscale=0-99999999999", "too large"),
         ("autoscale=2-5 autoscale.cpu=50%", "shoal.autoscale.cpu: invalid value"),
-        ("autoscale=2-5 autoscale.requests=0", "shoal.autoscale.requests: invalid value"),
+        (
+            "autoscale=2-5 autoscale.requests=0",
+            "shoal.autoscale.requests: invalid value",
+        ),
         ("autoscale=0-1 autoscale.idle=10", "shoal.autoscale.idle: invalid value"),
         ("autoscale=2-5 autoscale.cpu=0.5", "would never grow"),
         ("autoscale=0-1 route=", "only on a route"),
         ("autoscale=0-2 at-most-one=true", "allows only one task"),
     ] {
-        assert_has(&site.swarm.try_update(|spec| set_labels(spec, labels)).unwrap_err().message, problem);
+        assert_has(
+            &site
+                .swarm
+                .try_update(|spec| set_labels(spec, labels))
+                .unwrap_err()
+                .message,
+            problem,
+        );
     }
 }

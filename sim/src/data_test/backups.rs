@@ -14,8 +14,10 @@ use crate::rng::SimRng;
 
 pub(super) const MANUAL: &[(&str, &str)] = &[("shoal.standby", "2s")];
 pub(super) const AUTOMATIC: &[(&str, &str)] = &[("shoal.standby", "2s"), (FAILOVER_AFTER, "1s")];
-pub(super) const BACKUPS: &[(&str, &str)] =
-    &[("shoal.backup.to", "rest:http://backups/db"), ("shoal.backup.secret", "keys")];
+pub(super) const BACKUPS: &[(&str, &str)] = &[
+    ("shoal.backup.to", "rest:http://backups/db"),
+    ("shoal.backup.secret", "keys"),
+];
 const FAILOVER: BackupAction = BackupAction::Failover { is_forced: false };
 pub(super) const FORCED: BackupAction = BackupAction::Failover { is_forced: true };
 pub(super) const RESTORE: BackupAction = BackupAction::Restore { at: None, node: None };
@@ -27,7 +29,11 @@ pub(super) fn seconds(count: u64) -> Duration {
 
 pub(super) fn labelled(labels: &[(&str, &str)]) -> ServiceSpec {
     let mut spec = service("data");
-    spec.labels.extend(labels.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())));
+    spec.labels.extend(
+        labels
+            .iter()
+            .map(|(key, value)| ((*key).to_owned(), (*value).to_owned())),
+    );
     spec
 }
 
@@ -40,9 +46,14 @@ pub(super) fn start(seed: u64, spec: ServiceSpec, case: &str) -> Swarm {
         ..Default::default()
     };
     swarm
-        .request(ControlRequest::CreateSecretOrConfig { kind: SecretOrConfigKind::Secret, spec: Box::new(secret) })
+        .request(ControlRequest::CreateSecretOrConfig {
+            kind: SecretOrConfigKind::Secret,
+            spec: Box::new(secret),
+        })
         .unwrap();
-    swarm.request(ControlRequest::CreateService { spec: Box::new(spec) }).unwrap();
+    swarm
+        .request(ControlRequest::CreateService { spec: Box::new(spec) })
+        .unwrap();
     settle(&mut swarm);
     swarm
 }
@@ -52,19 +63,28 @@ pub(super) fn record(swarm: &Swarm) -> Option<&BackupRecord> {
 }
 
 pub(super) fn request(swarm: &mut Swarm, request: BackupAction) -> Result<ControlReply, ControlError> {
-    swarm.request(ControlRequest::RequestBackupAction { reference: "db".to_owned(), request })
+    swarm.request(ControlRequest::RequestBackupAction {
+        reference: "db".to_owned(),
+        request,
+    })
 }
 
 /// Performs a request, and returns its outcome.
 pub(super) fn perform(swarm: &mut Swarm, wanted: BackupAction, activity: Activity) -> String {
     request(swarm, wanted).unwrap();
-    swarm
-        .run_while("it ends", |swarm| record(swarm).is_none_or(|it| it.switch.is_some() || it.job(activity).is_some()));
+    swarm.run_while("it ends", |swarm| {
+        record(swarm).is_none_or(|it| it.switch.is_some() || it.job(activity).is_some())
+    });
     record(swarm).unwrap().outcomes[&activity].message.clone()
 }
 
 pub(super) fn standbys(swarm: &Swarm) -> Vec<HostId> {
-    swarm.world.hosts.iter().flat_map(|host| host.kernel.data.staged.keys().map(|_| host.id)).collect()
+    swarm
+        .world
+        .hosts
+        .iter()
+        .flat_map(|host| host.kernel.data.staged.keys().map(|_| host.id))
+        .collect()
 }
 
 /// Waits until a task runs on the only current copy, and the only other copy is a fresh standby if the service has one.
@@ -72,8 +92,14 @@ pub(super) fn settle(swarm: &mut Swarm) {
     let began = swarm.world.now();
     swarm.run_while("the slot settles", |swarm| {
         let Some(object) = record(swarm) else { return true };
-        let has_standby =
-            swarm.tables().unwrap().service_named("db").unwrap().spec.labels.contains_key("shoal.standby");
+        let has_standby = swarm
+            .tables()
+            .unwrap()
+            .service_named("db")
+            .unwrap()
+            .spec
+            .labels
+            .contains_key("shoal.standby");
         let is_fresh = object.standby.as_ref().is_some_and(|standby| standby.point.at > began);
         let is_idle = object.jobs.is_empty() && object.switch.is_none() && object.home.is_some();
         !(is_idle
@@ -101,13 +127,20 @@ fn an_automatic_failover_waits_for_the_lease_and_the_old_node_sets_its_copy_asid
         assert_has(&swarm.explain(), "there is no standby copy");
         swarm.repair(home);
         settle(&mut swarm);
-        assert_eq!((standbys(&swarm), swarm.world.hosts[home.0].kernel.data.set_aside.len()), (vec![home], 1));
+        assert_eq!(
+            (standbys(&swarm), swarm.world.hosts[home.0].kernel.data.set_aside.len()),
+            (vec![home], 1)
+        );
     }
 }
 
 #[test]
 fn a_copy_that_is_too_old_needs_a_manual_failover() {
-    let mut swarm = start(2, labelled(&[AUTOMATIC, &[("shoal.standby.max-age", "20s")]].concat()), "");
+    let mut swarm = start(
+        2,
+        labelled(&[AUTOMATIC, &[("shoal.standby.max-age", "20s")]].concat()),
+        "",
+    );
     let [home, standby] = swarm.source_and_target();
     swarm.begin_fault(standby, Fault::Reboot);
     swarm.run_for(seconds(30));
@@ -117,7 +150,10 @@ fn a_copy_that_is_too_old_needs_a_manual_failover() {
     swarm.run_for(seconds(60));
     assert_eq!(swarm.writers(), []);
     assert_has(&swarm.explain(), "exceeds shoal.standby.max-age");
-    assert_has(&perform(&mut swarm, FAILOVER, Activity::Failover), "without the writes since");
+    assert_has(
+        &perform(&mut swarm, FAILOVER, Activity::Failover),
+        "without the writes since",
+    );
     swarm.expect_writers(&[standby]);
 }
 
@@ -135,7 +171,10 @@ fn without_a_lease_the_task_outlives_the_quorum_and_a_failover_needs_the_users_w
     swarm.begin_fault(home, Fault::Partition);
     swarm.run_for(seconds(60));
     assert_eq!((swarm.writers(), swarm.world.scenario.starts.len()), (vec![home], 1));
-    assert_has(&request(&mut swarm, FAILOVER).unwrap_err().message, "make sure that the host is off");
+    assert_has(
+        &request(&mut swarm, FAILOVER).unwrap_err().message,
+        "make sure that the host is off",
+    );
     assert_has(&swarm.explain(), "shoal service failover db.1");
 
     swarm.begin_fault(home, Fault::Reboot);
@@ -156,10 +195,16 @@ fn a_planned_failover_or_move_loses_nothing() {
     settle(&mut swarm);
     assert_eq!((swarm.writers(), standbys(&swarm)), (vec![standby], vec![home]));
     swarm.request(swarm.move_request(standby, home)).unwrap();
-    assert_has(&request(&mut swarm, FAILOVER).unwrap_err().message, "a move of its volumes");
+    assert_has(
+        &request(&mut swarm, FAILOVER).unwrap_err().message,
+        "a move of its volumes",
+    );
     swarm.settle();
     settle(&mut swarm);
-    assert_eq!((swarm.writers(), standbys(&swarm), swarm.losses), (vec![home], vec![standby], 0));
+    assert_eq!(
+        (swarm.writers(), standbys(&swarm), swarm.losses),
+        (vec![home], vec![standby], 0)
+    );
 }
 
 #[test]
@@ -178,11 +223,17 @@ fn the_standby_survives_a_source_that_is_lost_during_a_move() {
 fn the_only_copy_outlives_its_service_and_its_homes_removal() {
     let mut swarm = start(6, labelled(MANUAL), "");
     let [home, standby] = swarm.source_and_target();
-    let remove = ControlRequest::RemoveService { reference: "db".to_owned() };
+    let remove = ControlRequest::RemoveService {
+        reference: "db".to_owned(),
+    };
     swarm.lose_and_remove(home);
     swarm.request(remove.clone()).unwrap();
     swarm.run_for(seconds(10));
-    swarm.request(ControlRequest::CreateService { spec: Box::new(labelled(MANUAL)) }).unwrap();
+    swarm
+        .request(ControlRequest::CreateService {
+            spec: Box::new(labelled(MANUAL)),
+        })
+        .unwrap();
     swarm.run_for(seconds(10));
     assert_has(&swarm.explain(), "shoal service failover db.1");
     swarm.request(forget("data", home)).unwrap();
@@ -191,7 +242,9 @@ fn the_only_copy_outlives_its_service_and_its_homes_removal() {
     perform(&mut swarm, FORCED, Activity::Failover);
     swarm.expect_writers(&[standby]);
     swarm.request(remove).unwrap();
-    swarm.run_until("the record is deleted", |tables| tables.backup_records().next().is_none());
+    swarm.run_until("the record is deleted", |tables| {
+        tables.backup_records().next().is_none()
+    });
     assert_eq!(standbys(&swarm), []);
 }
 
@@ -200,17 +253,32 @@ fn the_standby_follows_failure_domains_and_drains_without_a_gap() {
     let mut swarm = start(7, labelled(MANUAL), "");
     swarm.update(|spec| spec.task.placement.constraints.clear());
     for host in (0..HOSTS).rev() {
-        let node = swarm.tables().unwrap().node(swarm.world.hosts[host].node).unwrap().clone();
+        let node = swarm
+            .tables()
+            .unwrap()
+            .node(swarm.world.hosts[host].node)
+            .unwrap()
+            .clone();
         let mut spec = node.spec.clone();
         spec.labels.insert("rack".to_owned(), (host == 1).to_string());
-        swarm.request(ControlRequest::UpdateNode { node: node.id, version: node.meta.version, spec }).unwrap();
+        swarm
+            .request(ControlRequest::UpdateNode {
+                node: node.id,
+                version: node.meta.version,
+                spec,
+            })
+            .unwrap();
     }
-    swarm.run_while("the standby is in the other rack", |swarm| standbys(swarm) != [HostId(1)]);
+    swarm.run_while("the standby is in the other rack", |swarm| {
+        standbys(swarm) != [HostId(1)]
+    });
     swarm.set_availability(HostId(1), Availability::Drain);
     swarm.run_while("the standby has left", |swarm| standbys(swarm).contains(&HostId(1)));
     assert_eq!(standbys(&swarm).len(), 1);
     swarm.update(|spec| spec.labels.clear());
-    swarm.run_while("the copy is deleted", |swarm| !standbys(swarm).is_empty() || record(swarm).is_some());
+    swarm.run_while("the copy is deleted", |swarm| {
+        !standbys(swarm).is_empty() || record(swarm).is_some()
+    });
 }
 
 #[test]
@@ -246,7 +314,14 @@ fn each_replica_gets_one_scheduled_backup_a_minute_and_one_at_a_time() {
     spec.task.container.mounts = vec![mount(PER_SLOT, "/data")];
     let mut swarm = start(9, spec, "");
     swarm.update(|spec| spec.mode = ServiceMode::Replicated { replicas: 3 });
-    let count = |swarm: &Swarm| swarm.world.hosts.iter().map(|host| host.kernel.data.backups.len()).sum::<usize>();
+    let count = |swarm: &Swarm| {
+        swarm
+            .world
+            .hosts
+            .iter()
+            .map(|host| host.kernel.data.backups.len())
+            .sum::<usize>()
+    };
     swarm.run_while("each has a backup", |swarm| {
         assert!(
             swarm
@@ -262,10 +337,18 @@ fn each_replica_gets_one_scheduled_backup_a_minute_and_one_at_a_time() {
     });
     swarm.inject(swarm.world.leader().unwrap(), Fault::Reboot, seconds(140));
     assert_eq!(count(&swarm), 9);
-    assert_has(&request(&mut swarm, RESTORE).unwrap_err().message, "name one, such as db.1");
-    let removal =
-        ControlRequest::RemoveSecretOrConfig { kind: SecretOrConfigKind::Secret, reference: "keys".to_owned() };
-    assert_has(&swarm.request(removal).unwrap_err().message, "in use by the backups of db");
+    assert_has(
+        &request(&mut swarm, RESTORE).unwrap_err().message,
+        "name one, such as db.1",
+    );
+    let removal = ControlRequest::RemoveSecretOrConfig {
+        kind: SecretOrConfigKind::Secret,
+        reference: "keys".to_owned(),
+    };
+    assert_has(
+        &swarm.request(removal).unwrap_err().message,
+        "in use by the backups of db",
+    );
 }
 
 #[test]
@@ -278,7 +361,10 @@ fn a_failed_restore_changes_nothing_and_one_works_without_the_old_node() {
     swarm.lose_and_remove(home);
     swarm.run_for(seconds(5));
     assert_has(&swarm.explain(), "shoal backup restore db.1");
-    assert_has(&perform(&mut swarm, RESTORE, Activity::Restore), "restored the backup of");
+    assert_has(
+        &perform(&mut swarm, RESTORE, Activity::Restore),
+        "restored the backup of",
+    );
     swarm.expect_writers(&[other]);
     assert_eq!(swarm.records(), [format!("data h{} db.1", other.0)]);
 }
@@ -291,7 +377,11 @@ fn a_restore_keeps_the_standby_copy_of_a_lost_node() {
     let copy = record(&swarm).unwrap().standby.as_ref().unwrap().copy.id;
     request(&mut swarm, RESTORE).unwrap();
     swarm.run_while("the copy is released", |swarm| {
-        record(swarm).unwrap().jobs.iter().all(|job| job.work != DataWork::Release { copy })
+        record(swarm)
+            .unwrap()
+            .jobs
+            .iter()
+            .all(|job| job.work != DataWork::Release { copy })
     });
 }
 
@@ -312,13 +402,35 @@ fn the_labels_are_refused_where_they_cannot_work() {
     let mut refused =
         |change: fn(&mut ServiceSpec), part| assert_has(&swarm.try_update(change).unwrap_err().message, part);
     refused(|spec| spec.task.container.mounts.clear(), "no named local volume");
-    refused(|spec| spec.task.container.mounts.push(mount("on-{{.Node.ID}}", "/x")), "remove .Node");
-    refused(|spec| spec.labels.extend(labelled(&[("shoal.snapshot.binds", "/data")]).labels), "no bind mount");
-    refused(|spec| spec.labels.extend(labelled(&[("shoal.wait-for-volumes", "false")]).labels), "always waits");
-    refused(|spec| spec.labels = labelled(&[BACKUPS[0], ("shoal.backup.secret", "typo")]).labels, "was not found");
+    refused(
+        |spec| spec.task.container.mounts.push(mount("on-{{.Node.ID}}", "/x")),
+        "remove .Node",
+    );
+    refused(
+        |spec| {
+            spec.labels
+                .extend(labelled(&[("shoal.snapshot.binds", "/data")]).labels)
+        },
+        "no bind mount",
+    );
+    refused(
+        |spec| {
+            spec.labels
+                .extend(labelled(&[("shoal.wait-for-volumes", "false")]).labels)
+        },
+        "always waits",
+    );
+    refused(
+        |spec| spec.labels = labelled(&[BACKUPS[0], ("shoal.backup.secret", "typo")]).labels,
+        "was not found",
+    );
     let mut old = Swarm::form(11, FormatVersion::V8, "");
     assert_has(
-        &old.request(ControlRequest::CreateService { spec: Box::new(labelled(MANUAL)) }).unwrap_err().message,
+        &old.request(ControlRequest::CreateService {
+            spec: Box::new(labelled(MANUAL)),
+        })
+        .unwrap_err()
+        .message,
         "upgrade",
     );
 }
@@ -347,8 +459,13 @@ fn run(seed: u64) -> usize {
         let mut victims = Vec::new();
         for longest in [2000, 16_000].into_iter().take(1 + rng.index(2)) {
             swarm.run_for(rng.millis(0..longest));
-            let involved =
-                [swarm.copies(), standbys(&swarm), Vec::from_iter(swarm.world.leader()), vec![other]].concat();
+            let involved = [
+                swarm.copies(),
+                standbys(&swarm),
+                Vec::from_iter(swarm.world.leader()),
+                vec![other],
+            ]
+            .concat();
             let victim = involved[rng.index(involved.len())];
             let fault = FAULTS[rng.index(FAULTS.len())];
             println!(

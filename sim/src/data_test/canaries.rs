@@ -26,7 +26,10 @@ fn with_canary(seed: u64, replicas: u64, share: &str, version: &str) -> Site {
 }
 
 fn promote(site: &mut Site, version: Option<Version>) -> Result<ControlReply, ControlError> {
-    site.swarm.request(ControlRequest::PromoteService { reference: "db".to_owned(), version })
+    site.swarm.request(ControlRequest::PromoteService {
+        reference: "db".to_owned(),
+        version,
+    })
 }
 
 fn roll_back(site: &mut Site) {
@@ -46,16 +49,22 @@ fn under_faults_a_flaky_version_is_rolled_back_and_a_good_one_is_promoted() {
     for seed in 0..std::env::var("SHOAL_RELEASE_SEEDS").map_or(6, |count| count.parse().unwrap()) {
         let mut site = with_canary(seed, 3, "20%", "1");
         site.requests = 20;
-        for (version, backends, message) in
-            [(FLAKY, "1 1 1", "the canary had more errors: "), ("2", "2 2 2", "canary promoted: 0 errors in ")]
-        {
+        for (version, backends, message) in [
+            (FLAKY, "1 1 1", "the canary had more errors: "),
+            ("2", "2 2 2", "canary promoted: 0 errors in "),
+        ] {
             site.swarm.update(|spec| set_version(spec, version));
             for _ in 0..3 {
                 let [before, during] = [0..4, 1..12].map(|range| site.rng.number(range));
                 site.run(before);
-                let host =
-                    site.swarm.world.leader().filter(|_| site.rng.chance(500)).unwrap_or(HostId(site.rng.index(HOSTS)));
-                site.swarm.begin_fault(host, [Fault::Kill, Fault::Partition, Fault::Reboot][site.rng.index(3)]);
+                let host = site
+                    .swarm
+                    .world
+                    .leader()
+                    .filter(|_| site.rng.chance(500))
+                    .unwrap_or(HostId(site.rng.index(HOSTS)));
+                site.swarm
+                    .begin_fault(host, [Fault::Kill, Fault::Partition, Fault::Reboot][site.rng.index(3)]);
                 site.run(during);
                 site.swarm.repair(host);
             }
@@ -80,7 +89,8 @@ fn crashes_drains_and_scaling_do_not_promote_a_waiting_canary() {
         site.swarm.set_availability(host, Availability::Active);
     }
     for (replicas, backends) in [(4, "1 1 1 1 + 2 2"), (0, " + "), (3, "1 1 1 + 2 2")] {
-        site.swarm.update(|spec| spec.mode = ServiceMode::Replicated { replicas });
+        site.swarm
+            .update(|spec| spec.mode = ServiceMode::Replicated { replicas });
         site.expect(backends);
     }
     assert_has(
@@ -117,7 +127,10 @@ fn the_labels_say_what_a_lack_of_traffic_means() {
     site.expect("1 1 + 2");
     site.run(20);
     site.expect("2 2");
-    assert_has(&site.message(), "canary promoted by shoal.canary.promote-after: 0 errors in 0 requests");
+    assert_has(
+        &site.message(),
+        "canary promoted by shoal.canary.promote-after: 0 errors in 0 requests",
+    );
 
     // One error is too few for a verdict, but it is a sign.
     site.swarm.update(|spec| set_version(spec, "3"));
@@ -125,7 +138,10 @@ fn the_labels_say_what_a_lack_of_traffic_means() {
     site.fail_one_canary_request();
     site.expect("2 2 + 3");
     site.expect("2 2");
-    assert_has(&site.message(), "no verdict within shoal.canary.rollback-after: 1 error in 1 request");
+    assert_has(
+        &site.message(),
+        "no verdict within shoal.canary.rollback-after: 1 error in 1 request",
+    );
 }
 
 #[test]
@@ -137,10 +153,16 @@ fn further_updates_keep_the_stable_version() {
     assert_eq!(site.service().canary, seen.canary);
     site.swarm.update(|spec| set_version(spec, "3"));
     site.expect("1 1 + 3");
-    assert_has(&promote(&mut site, Some(seen.meta.version)).unwrap_err().message, "out of sequence");
+    assert_has(
+        &promote(&mut site, Some(seen.meta.version)).unwrap_err().message,
+        "out of sequence",
+    );
     site.crash("3");
     site.expect("1 1");
-    assert_has(&site.message(), "rollback completed: update rolled back because a canary task failed: ");
+    assert_has(
+        &site.message(),
+        "rollback completed: update rolled back because a canary task failed: ",
+    );
     for (version, backends) in [("4", "1 1 + 4"), ("1", "1 1"), ("5", "1 1 + 5")] {
         site.swarm.update(|spec| set_version(spec, version));
         site.expect(backends);
@@ -163,7 +185,13 @@ fn a_late_report_about_a_replaced_canary_does_not_count_against_the_next() {
     counts.canary.errors = 20;
     let canaries = vec![(replaced.id, replaced.canary.as_ref().unwrap().id, counts)];
     let session = site.swarm.world.session_of(HostId(0)).unwrap();
-    site.swarm.world.send_up(session, Up::Load(LoadReport { canaries, ..LoadReport::default() }));
+    site.swarm.world.send_up(
+        session,
+        Up::Load(LoadReport {
+            canaries,
+            ..LoadReport::default()
+        }),
+    );
     site.expect("1 1 + 3");
 }
 
@@ -186,9 +214,18 @@ fn a_failed_canary_in_the_lowest_slot_does_not_displace_the_stable_task() {
 fn a_canary_is_ready_only_when_all_its_tasks_run() {
     let mut site = with_canary(12, 6, "50%", "2");
     site.swarm.run_until("the canary is ready", |tables| {
-        tables.services().any(|it| it.canary.as_ref().is_some_and(|canary| canary.stage == CanaryStage::Ready))
+        tables.services().any(|it| {
+            it.canary
+                .as_ref()
+                .is_some_and(|canary| canary.stage == CanaryStage::Ready)
+        })
     });
-    let running = site.swarm.tables().unwrap().tasks().filter(|task| task.status.state == TaskState::Running);
+    let running = site
+        .swarm
+        .tables()
+        .unwrap()
+        .tasks()
+        .filter(|task| task.status.state == TaskState::Running);
     assert_eq!(running.filter(|task| task.spec.container.args == ["2"]).count(), 3);
 }
 
@@ -207,7 +244,10 @@ fn a_canary_without_room_says_so_and_can_be_promoted() {
     let mut site = Site::new(4, spec);
     site.swarm.update(|spec| set_version(spec, "2"));
     site.expect("1 1 + ");
-    assert_has(&site.message(), "canary starting; a new task is pending: no suitable node");
+    assert_has(
+        &site.message(),
+        "canary starting; a new task is pending: no suitable node",
+    );
     promote(&mut site, None).unwrap();
     site.expect("2 2");
 }
@@ -217,13 +257,20 @@ fn a_plan_shows_what_follows_the_promotion() {
     let mut site = Site::new(9, routed(3, "canary=10%"));
     let mut spec = Box::new(site.service().spec.clone());
     spec.task.resources.reservations.memory_bytes = 3 << 30;
-    let what_if = Box::new(WhatIf { spec: Some(spec), ..WhatIf::default() });
+    let what_if = Box::new(WhatIf {
+        spec: Some(spec),
+        ..WhatIf::default()
+    });
     let Ok(ControlReply::Planned(forecast)) = site.swarm.request(ControlRequest::Plan { what_if }) else {
         panic!("expected a forecast")
     };
     // The canary fits, but the third replacement does not, so its old task stays.
     let service = &forecast.services[0];
-    assert_eq!((service.desired, service.after, service.waiting.len()), (3, 3, 1), "{service:?}");
+    assert_eq!(
+        (service.desired, service.after, service.waiting.len()),
+        (3, 3, 1),
+        "{service:?}"
+    );
     assert_has(&forecast.notes.concat(), "assumes that it is promoted");
 }
 
@@ -245,18 +292,35 @@ fn a_rollback_reverts_the_release_and_never_returns_to_an_earlier_canary() {
         let mut others = Vec::new();
         for (number, version) in [(1, "2"), (2, FLAKY)] {
             set_version(&mut spec, version);
-            let services = others.drain(..).chain([spec.clone()]).map(|spec| (spec, Vec::new())).collect();
+            let services = others
+                .drain(..)
+                .chain([spec.clone()])
+                .map(|spec| (spec, Vec::new()))
+                .collect();
             let release = Box::new(Release {
                 id: RevisionId::from_random(number),
                 stack: "s".to_owned(),
-                policy: ReleasePolicy { is_atomic, monitor: Duration::from_secs(3), ..ReleasePolicy::default() },
-                target: ReleaseTarget::Specs(StackSpecs { services, ..StackSpecs::default() }),
+                policy: ReleasePolicy {
+                    is_atomic,
+                    monitor: Duration::from_secs(3),
+                    ..ReleasePolicy::default()
+                },
+                target: ReleaseTarget::Specs(StackSpecs {
+                    services,
+                    ..StackSpecs::default()
+                }),
             });
             site.swarm.request(ControlRequest::Release { release }).unwrap();
             site.expect(&format!("1 + {version}"));
-            others.push(ServiceSpec { name: "s_other".to_owned(), ..routed(1, "route=") });
+            others.push(ServiceSpec {
+                name: "s_other".to_owned(),
+                ..routed(1, "route=")
+            });
         }
-        let listed = site.swarm.request(ControlRequest::ListRevisions { stack: "s".to_owned(), number: None });
+        let listed = site.swarm.request(ControlRequest::ListRevisions {
+            stack: "s".to_owned(),
+            number: None,
+        });
         assert_has(&format!("{listed:?}"), "canary at 20%: 0 errors in 0 requests");
         if is_by_hand {
             roll_back(&mut site)
@@ -266,9 +330,18 @@ fn a_rollback_reverts_the_release_and_never_returns_to_an_earlier_canary() {
         site.expect("1");
         let tables = site.swarm.tables().unwrap();
         let last = tables.stack_revisions("s").pop().unwrap();
-        assert_eq!((last.state, tables.services().count(), site.served.len()), (RevisionState::Reverted, 1, 1));
-        assert!(tables.stack_revisions("s")[1].failure.is_some(), "the first canary counts as a good revision");
-        assert_has(&last.failure.as_ref().unwrap().reason, if is_by_hand { "by hand" } else { "had more errors" });
+        assert_eq!(
+            (last.state, tables.services().count(), site.served.len()),
+            (RevisionState::Reverted, 1, 1)
+        );
+        assert!(
+            tables.stack_revisions("s")[1].failure.is_some(),
+            "the first canary counts as a good revision"
+        );
+        assert_has(
+            &last.failure.as_ref().unwrap().reason,
+            if is_by_hand { "by hand" } else { "had more errors" },
+        );
     }
 }
 
@@ -284,7 +357,10 @@ fn what_cannot_have_a_canary_is_refused_with_the_reason() {
         update.unwrap_err().message
     };
     for value in ["10", "100%", "-1%", "0.001%", "NaN%", "ten%"] {
-        assert_has(&refusal(&|spec| set_labels(spec, &format!("canary={value}"))), &format!("invalid value {value:?}"));
+        assert_has(
+            &refusal(&|spec| set_labels(spec, &format!("canary={value}"))),
+            &format!("invalid value {value:?}"),
+        );
     }
     for (labels, problem) in [
         ("canary.promote-after=5", "invalid value \"5\""),
@@ -295,8 +371,14 @@ fn what_cannot_have_a_canary_is_refused_with_the_reason() {
     }
     assert_has(&refusal(&|spec| set_labels(spec, "route=")), "has no route");
     assert_has(&refusal(&|spec| set_labels(spec, "at-most-one=true")), "is at-most-one");
-    assert_has(&refusal(&|spec| spec.task.container.mounts.push(mount("data", "/data"))), "writable local volume");
-    assert_has(&refusal(&|spec| set_labels(spec, "route=http://db.test:81")), "has no route to port 81");
+    assert_has(
+        &refusal(&|spec| spec.task.container.mounts.push(mount("data", "/data"))),
+        "writable local volume",
+    );
+    assert_has(
+        &refusal(&|spec| set_labels(spec, "route=http://db.test:81")),
+        "has no route to port 81",
+    );
     assert_has(&refusal(&|spec| spec.endpoint.ports.clear()), "its port 80 published");
     assert_eq!(site.service(), before);
 }
@@ -305,12 +387,19 @@ fn what_cannot_have_a_canary_is_refused_with_the_reason() {
 fn older_managers_cannot_be_given_the_labels() {
     let mut swarm = Swarm::form(8, FormatVersion::V10, "older managers");
     for labels in ["canary=10%", "autoscale=0-1"] {
-        let refusal = swarm.request(ControlRequest::CreateService { spec: Box::new(routed(1, labels)) }).unwrap_err();
+        let refusal = swarm
+            .request(ControlRequest::CreateService {
+                spec: Box::new(routed(1, labels)),
+            })
+            .unwrap_err();
         assert_has(&refusal.message, "requires format version 11");
     }
     let spec = Box::new(routed(1, "canary=10% canary.promote-after=1m"));
     assert_has(
-        &swarm.request(ControlRequest::CreateService { spec }).unwrap_err().message,
+        &swarm
+            .request(ControlRequest::CreateService { spec })
+            .unwrap_err()
+            .message,
         "requires format version 12",
     );
 }

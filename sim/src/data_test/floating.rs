@@ -72,7 +72,10 @@ fn a_holder_that_is_cut_off_from_the_managers_yields_to_its_successor() {
         let holder = HostId(MANAGERS);
         pin(&mut lan, holder);
         lan.must_serve = true;
-        lan.swarm.world.network.cut(Cut { from: HostSet::first(MANAGERS), to: HostSet::default().with(holder) });
+        lan.swarm.world.network.cut(Cut {
+            from: HostSet::first(MANAGERS),
+            to: HostSet::default().with(holder),
+        });
         lan.run_until(5, |lan| lan.server() != Some(holder));
         let successor = lan.server();
         let end = lan.now() + Duration::from_secs(10);
@@ -90,7 +93,10 @@ fn a_holder_without_a_session_drops_an_address_that_another_host_announces() {
     lan.run_for(10);
     // It returns to the LAN, but still reaches no manager.
     lan.swarm.world.network.clear_faults();
-    lan.swarm.world.network.cut(Cut { from: HostSet::first(MANAGERS), to: HostSet::default().with(holder) });
+    lan.swarm.world.network.cut(Cut {
+        from: HostSet::first(MANAGERS),
+        to: HostSet::default().with(holder),
+    });
     assert_ne!(lan.settle(), [holder]);
 }
 
@@ -130,7 +136,13 @@ fn the_holder_keeps_the_address_without_a_quorum_even_if_its_daemon_restarts() {
 fn a_drain_and_maintenance_end_only_after_the_handover() {
     for finished in [NodeStatus::DRAINED, "ready to reboot"] {
         let (mut lan, holder) = held(0);
-        let node = lan.swarm.tables().unwrap().node(lan.swarm.world.hosts[holder.0].node).unwrap().clone();
+        let node = lan
+            .swarm
+            .tables()
+            .unwrap()
+            .node(lan.swarm.world.hosts[holder.0].node)
+            .unwrap()
+            .clone();
         let mut spec = node.spec.clone();
         if finished != NodeStatus::DRAINED {
             spec.labels.insert("shoal.maintenance".to_owned(), "true".to_owned());
@@ -139,8 +151,14 @@ fn a_drain_and_maintenance_end_only_after_the_handover() {
         }
         lan.must_serve = true;
         let began = lan.now();
-        lan.swarm.submit(ControlRequest::UpdateNode { node: node.id, version: node.meta.version, spec });
-        lan.run_until(1, |lan| lan.role(holder) == Some(FloatingRole::HandOver) && lan.server() != Some(holder));
+        lan.swarm.submit(ControlRequest::UpdateNode {
+            node: node.id,
+            version: node.meta.version,
+            spec,
+        });
+        lan.run_until(1, |lan| {
+            lan.role(holder) == Some(FloatingRole::HandOver) && lan.server() != Some(holder)
+        });
         let previous = Some(lan.swarm.world.hosts[holder.0].ip());
         assert_eq!(lan.role(lan.server().unwrap()), Some(FloatingRole::Hold { previous }));
         lan.run_until(7, |lan| lan.message(holder).starts_with(finished));
@@ -153,8 +171,17 @@ fn a_drain_and_maintenance_end_only_after_the_handover() {
 fn a_host_hands_over_before_it_shuts_down() {
     let (mut lan, holder) = held(1);
     lan.must_serve = true;
-    lan.swarm.world.feed_agent(holder, shoal_worker_core::Input::HostShutdown);
-    lan.run_until(7, |lan| lan.swarm.world.hosts[holder.0].agent.as_ref().unwrap().core.is_shut_down());
+    lan.swarm
+        .world
+        .feed_agent(holder, shoal_worker_core::Input::HostShutdown);
+    lan.run_until(7, |lan| {
+        lan.swarm.world.hosts[holder.0]
+            .agent
+            .as_ref()
+            .unwrap()
+            .core
+            .is_shut_down()
+    });
     assert_eq!(lan.role(holder), None);
     lan.fail(holder, Fault::Reboot);
     assert_ne!(lan.settle(), [holder]);
@@ -172,8 +199,13 @@ fn the_last_node_that_can_serve_keeps_the_address_and_older_nodes_get_none() {
     assert_eq!(lan.problem(Rule::FloatingAddressDown), None);
     lan.fail(HostId(4), Fault::Reboot);
     lan.run_for(15);
-    assert_eq!(lan.problem(Rule::FloatingAddressDown).unwrap(), format!("{ADDRESS}: its holder h4 is unreachable."));
-    lan.describe(HostId(3), |description| description.format_version = FormatVersion::CURRENT);
+    assert_eq!(
+        lan.problem(Rule::FloatingAddressDown).unwrap(),
+        format!("{ADDRESS}: its holder h4 is unreachable.")
+    );
+    lan.describe(HostId(3), |description| {
+        description.format_version = FormatVersion::CURRENT
+    });
     assert_eq!(lan.settle(), [HostId(3)]);
 }
 
@@ -181,7 +213,10 @@ fn the_last_node_that_can_serve_keeps_the_address_and_older_nodes_get_none() {
 fn an_address_of_a_lan_stays_on_that_lan() {
     let mut lan = Lan::new(0);
     let leader = lan.leader();
-    let route = HostRoute { subnet: "198.51.100.0/24".parse().unwrap(), is_direct: true };
+    let route = HostRoute {
+        subnet: "198.51.100.0/24".parse().unwrap(),
+        is_direct: true,
+    };
     lan.describe(leader, |description| description.routes = vec![route]);
     assert_eq!(lan.float(ADDRESS), [leader]);
     lan.swarm.set_availability(leader, Availability::Drain);
@@ -193,18 +228,35 @@ fn an_address_of_a_lan_stays_on_that_lan() {
 #[test]
 fn an_address_leaves_a_failed_proxy_and_does_not_circle_between_nodes_that_cannot_hold_it() {
     let (mut lan, first) = held(0);
-    lan.report(first, HealthReport { proxy_error: Some("port 80 is taken".to_owned()), ..HealthReport::default() });
+    lan.report(
+        first,
+        HealthReport {
+            proxy_error: Some("port 80 is taken".to_owned()),
+            ..HealthReport::default()
+        },
+    );
     let mut tried = vec![first];
     for _ in 1..HOSTS {
         let holder = lan.settle()[0];
         assert!(!tried.contains(&holder), "{tried:?}");
         // A node's error ends with its role.
-        tried[1..].iter().for_each(|host| lan.report(*host, HealthReport::default()));
-        lan.report(holder, HealthReport { floating_error: Some("no".to_owned()), ..HealthReport::default() });
+        tried[1..]
+            .iter()
+            .for_each(|host| lan.report(*host, HealthReport::default()));
+        lan.report(
+            holder,
+            HealthReport {
+                floating_error: Some("no".to_owned()),
+                ..HealthReport::default()
+            },
+        );
         tried.push(holder);
     }
     assert_eq!(lan.settle(), tried[HOSTS - 1..]);
-    assert_eq!(lan.problem(Rule::FloatingAddressDown).unwrap(), format!("{ADDRESS}: h{}: no.", tried[HOSTS - 1].0));
+    assert_eq!(
+        lan.problem(Rule::FloatingAddressDown).unwrap(),
+        format!("{ADDRESS}: h{}: no.", tried[HOSTS - 1].0)
+    );
 }
 
 #[test]
@@ -213,9 +265,17 @@ fn the_command_is_retried_with_the_newest_facts_and_holds_up_a_handover() {
     lan.command_result = Some(Err("ended with exit status: 1".to_owned()));
     lan.label(FLOATING_COMMAND, "assign").unwrap();
     lan.run_until(20, |lan| lan.runs.len() == 5);
-    let pauses: Vec<u64> = lan.runs.windows(2).map(|pair| pair[1].0.since(pair[0].0).as_secs()).collect();
+    let pauses: Vec<u64> = lan
+        .runs
+        .windows(2)
+        .map(|pair| pair[1].0.since(pair[0].0).as_secs())
+        .collect();
     assert_eq!(pauses, [1, 2, 4, 8]);
-    assert!(lan.problem(Rule::FloatingCommandFailing).unwrap().contains("exit status: 1"));
+    assert!(
+        lan.problem(Rule::FloatingCommandFailing)
+            .unwrap()
+            .contains("exit status: 1")
+    );
     // A move ends the pause. The facts change again while that run hangs.
     lan.command_result = None;
     lan.swarm.set_availability(holder, Availability::Drain);
@@ -257,7 +317,10 @@ fn the_command_follows_the_serving_nodes_without_an_address_and_never_gets_none(
     let count = |name: &str| Vec::from_iter(lan.runs.iter().map(|(_, facts)| facts[name].split(' ').count()));
     assert_eq!(count("SHOAL_SERVING_NAMES"), [2, 2, 1]);
     let facts = &lan.runs[2].1;
-    assert_eq!([&facts["SHOAL_SERVING_NAMES"], &facts["SHOAL_SERVING_ADDRESSES"]], ["h4", "192.0.2.5"]);
+    assert_eq!(
+        [&facts["SHOAL_SERVING_NAMES"], &facts["SHOAL_SERVING_ADDRESSES"]],
+        ["h4", "192.0.2.5"]
+    );
     assert_eq!(facts["SHOAL_HOLDERS"], "");
 }
 
@@ -281,8 +344,13 @@ fn after_any_faults_each_address_has_one_holder_and_the_command_knows_it() {
         lan.run_for(10);
         let holders = lan.settle();
         let facts = &lan.runs.last().unwrap().1;
-        let told = facts["SHOAL_HOLDERS"].lines().map(|line| line.split(' ').nth(1).unwrap().to_owned());
-        assert!(told.eq(holders.iter().map(|host| format!("h{}", host.0))), "seed {seed}: {facts:?}");
+        let told = facts["SHOAL_HOLDERS"]
+            .lines()
+            .map(|line| line.split(' ').nth(1).unwrap().to_owned());
+        assert!(
+            told.eq(holders.iter().map(|host| format!("h{}", host.0))),
+            "seed {seed}: {facts:?}"
+        );
         assert_eq!(facts["SHOAL_SERVING_NAMES"].split(' ').count(), HOSTS, "seed {seed}");
     }
 }

@@ -24,17 +24,37 @@ fn pick<T: Clone>(rng: &mut SimRng, choices: &[T]) -> T {
 
 /// Changes one part of the spec. The patterns are exhaustive, so that a new part must be added here.
 fn change_service(spec: &mut ServiceSpec, rng: &mut SimRng) {
-    let ServiceSpec { name: _, given_parts: _, labels, task, mode, update, rollback, endpoint } = spec;
+    let ServiceSpec {
+        name: _,
+        given_parts: _,
+        labels,
+        task,
+        mode,
+        update,
+        rollback,
+        endpoint,
+    } = spec;
     match rng.index(16) {
         0 => drop(labels.insert("revision".to_owned(), rng.bits().to_string())),
         1 => drop(labels.insert(AT_MOST_ONE.to_owned(), rng.chance(500).to_string())),
-        2 | 3 => *mode = ServiceMode::Replicated { replicas: rng.number(0..4) },
+        2 | 3 => {
+            *mode = ServiceMode::Replicated {
+                replicas: rng.number(0..4),
+            }
+        }
         4 => *update = update_config(rng),
         5 => *rollback = update_config(rng),
         6 => {
             let mode = pick(rng, &[PublishMode::Host, PublishMode::Ingress]);
             let (name, protocol) = (String::new(), PortProtocol::Tcp);
-            let port = PortConfig { name, protocol, target_port: 80, published_port: 80, mode, host_address: None };
+            let port = PortConfig {
+                name,
+                protocol,
+                target_port: 80,
+                published_port: 80,
+                mode,
+                host_address: None,
+            };
             endpoint.ports = if rng.chance(700) { vec![port] } else { Vec::new() };
             endpoint.mode = pick(rng, &[EndpointMode::Vip, EndpointMode::DnsRoundRobin]);
         }
@@ -46,7 +66,10 @@ fn update_config(rng: &mut SimRng) -> UpdateConfig {
     UpdateConfig {
         parallelism: rng.number(0..3),
         delay: rng.millis(0..500),
-        failure_action: pick(rng, &[FailureAction::Pause, FailureAction::Continue, FailureAction::Rollback]),
+        failure_action: pick(
+            rng,
+            &[FailureAction::Pause, FailureAction::Continue, FailureAction::Rollback],
+        ),
         monitor: rng.millis(0..2000),
         max_failure_ratio: 0.0,
         order: pick(rng, &[UpdateOrder::StopFirst, UpdateOrder::StartFirst]),
@@ -54,7 +77,15 @@ fn update_config(rng: &mut SimRng) -> UpdateConfig {
 }
 
 fn change_task(task: &mut TaskSpec, rng: &mut SimRng) {
-    let TaskSpec { container, resources, restart, placement, networks, log_driver, force_update } = task;
+    let TaskSpec {
+        container,
+        resources,
+        restart,
+        placement,
+        networks,
+        log_driver,
+        force_update,
+    } = task;
     match rng.index(16) {
         0 => resources.reservations.memory_bytes = pick(rng, &[0, 1 << 30, 3 << 30, 8 << 30]),
         1 => {
@@ -67,14 +98,37 @@ fn change_task(task: &mut TaskSpec, rng: &mut SimRng) {
         }
         4 => {
             placement.max_replicas = rng.number(0..2);
-            placement.preferences = pick(rng, &[vec![], vec![Preference { spread: "node.labels.rack".to_owned() }]]);
+            placement.preferences = pick(
+                rng,
+                &[
+                    vec![],
+                    vec![Preference {
+                        spread: "node.labels.rack".to_owned(),
+                    }],
+                ],
+            );
         }
         5 => {
             let target = "back".to_owned();
-            let attachment = NetworkAttachmentSpec { target, aliases: Vec::new(), driver_options: Default::default() };
+            let attachment = NetworkAttachmentSpec {
+                target,
+                aliases: Vec::new(),
+                driver_options: Default::default(),
+            };
             *networks = pick(rng, &[vec![], vec![attachment]]);
         }
-        6 => *log_driver = pick(rng, &[None, Some(LogDriver { name: "none".to_owned(), options: Default::default() })]),
+        6 => {
+            *log_driver = pick(
+                rng,
+                &[
+                    None,
+                    Some(LogDriver {
+                        name: "none".to_owned(),
+                        options: Default::default(),
+                    }),
+                ],
+            )
+        }
         7 => *force_update += 1,
         _ => change_container(container, rng),
     }
@@ -88,7 +142,10 @@ fn change_container(container: &mut ContainerSpec, rng: &mut SimRng) {
         2 => drop(container.labels.insert("revision".to_owned(), text)),
         3 => container.args = vec![text],
         4 => {
-            let check = HealthCheck { test: vec!["CMD".to_owned(), text], ..HealthCheck::default() };
+            let check = HealthCheck {
+                test: vec!["CMD".to_owned(), text],
+                ..HealthCheck::default()
+            };
             container.health_check = pick(rng, &[None, Some(check)]);
         }
         _ => container.mounts = (0..rng.index(4)).map(|index| generate_mount(index, rng)).collect(),
@@ -98,12 +155,29 @@ fn change_container(container: &mut ContainerSpec, rng: &mut SimRng) {
 fn generate_mount(index: usize, rng: &mut SimRng) -> Mount {
     let target = format!("/mnt/{index}");
     match rng.index(8) {
-        0 => Mount::new(MountKind::Tmpfs { options: Default::default() }, target),
-        1 => Mount::new(MountKind::Bind { source: "/srv".to_owned(), options: Default::default() }, target),
+        0 => Mount::new(
+            MountKind::Tmpfs {
+                options: Default::default(),
+            },
+            target,
+        ),
+        1 => Mount::new(
+            MountKind::Bind {
+                source: "/srv".to_owned(),
+                options: Default::default(),
+            },
+            target,
+        ),
         _ => {
             // `data-1` is also the name that the template gives to the first slot's volume.
-            let name = pick(rng, &["data", "data", "wal", PER_SLOT, "data-1", "{{.Service.Name}}-logs", ""]);
-            Mount { read_only: rng.chance(200), ..mount(name, &target) }
+            let name = pick(
+                rng,
+                &["data", "data", "wal", PER_SLOT, "data-1", "{{.Service.Name}}-logs", ""],
+            );
+            Mount {
+                read_only: rng.chance(200),
+                ..mount(name, &target)
+            }
         }
     }
 }
@@ -117,7 +191,12 @@ fn base_spec(value: &str) -> ServiceSpec {
 /// Makes sure that the service exists. A request can fail when the leader changes.
 fn ensure_service(swarm: &mut Swarm, spec: &ServiceSpec) {
     while swarm.tables().is_none_or(|tables| tables.service_named("db").is_none()) {
-        if swarm.request(ControlRequest::CreateService { spec: Box::new(spec.clone()) }).is_err() {
+        if swarm
+            .request(ControlRequest::CreateService {
+                spec: Box::new(spec.clone()),
+            })
+            .is_err()
+        {
             swarm.run_for(Duration::from_millis(200));
         }
     }
@@ -127,9 +206,19 @@ fn ensure_service(swarm: &mut Swarm, spec: &ServiceSpec) {
 fn step(swarm: &mut Swarm, rng: &mut SimRng) -> String {
     swarm.run_until("there is a leader", |tables| tables.service_named("db").is_some());
     let service = swarm.tables().unwrap().service_named("db").unwrap().clone();
-    let members: Vec<HostId> = swarm.world.hosts.iter().filter(|host| host.up).map(|host| host.id).collect();
+    let members: Vec<HostId> = swarm
+        .world
+        .hosts
+        .iter()
+        .filter(|host| host.up)
+        .map(|host| host.id)
+        .collect();
     let writers = swarm.writers();
-    let host = if writers.is_empty() || rng.chance(300) { pick(rng, &members) } else { pick(rng, &writers) };
+    let host = if writers.is_empty() || rng.chance(300) {
+        pick(rng, &members)
+    } else {
+        pick(rng, &writers)
+    };
     let request = match rng.index(20) {
         0 | 1 => {
             swarm.fail_containers(host);
@@ -137,7 +226,11 @@ fn step(swarm: &mut Swarm, rng: &mut SimRng) -> String {
         }
         2 | 3 => {
             let fault = pick(rng, &[Fault::Kill, Fault::Reboot, Fault::Partition]);
-            swarm.inject(host, fault, pick(rng, &[Duration::from_millis(300), Duration::from_secs(6)]));
+            swarm.inject(
+                host,
+                fault,
+                pick(rng, &[Duration::from_millis(300), Duration::from_secs(6)]),
+            );
             return format!("{fault:?} {host:?}");
         }
         4 | 5 => {
@@ -146,23 +239,40 @@ fn step(swarm: &mut Swarm, rng: &mut SimRng) -> String {
             return format!("{availability:?} {host:?}");
         }
         6 => {
-            swarm.submit(ControlRequest::RemoveService { reference: "db".to_owned() });
+            swarm.submit(ControlRequest::RemoveService {
+                reference: "db".to_owned(),
+            });
             swarm.run_for(rng.millis(20..1000));
             ensure_service(swarm, &service.spec);
             return "remove and create".to_owned();
         }
         7 => drain_with_volumes(host),
         8 | 9 => {
-            let subject = MoveRequest::Task { reference: format!("db.{}", rng.number(1..3)) };
-            ControlRequest::CreateMove { subject, target: format!("h{}", pick(rng, &members).0) }
+            let subject = MoveRequest::Task {
+                reference: format!("db.{}", rng.number(1..3)),
+            };
+            ControlRequest::CreateMove {
+                subject,
+                target: format!("h{}", pick(rng, &members).0),
+            }
         }
-        10 => ControlRequest::CancelMove { reference: "db".to_owned(), force: false },
+        10 => ControlRequest::CancelMove {
+            reference: "db".to_owned(),
+            force: false,
+        },
         kind => {
             let mut spec = Box::new(service.spec.clone());
             (0..rng.number(1..3)).for_each(|_| change_service(&mut spec, rng));
-            swarm.allows_overlap |= [&spec.update, &spec.rollback].iter().any(|it| it.order == UpdateOrder::StartFirst);
+            swarm.allows_overlap |= [&spec.update, &spec.rollback]
+                .iter()
+                .any(|it| it.order == UpdateOrder::StartFirst);
             let rollback = if kind == 11 { Rollback::Previous } else { Rollback::No };
-            ControlRequest::UpdateService { service: service.id, version: service.meta.version, spec, rollback }
+            ControlRequest::UpdateService {
+                service: service.id,
+                version: service.meta.version,
+                spec,
+                rollback,
+            }
         }
     };
     let description = format!("{request:?}");
@@ -173,8 +283,15 @@ fn run(seed: u64) {
     let value = if seed.is_multiple_of(2) { "always" } else { "true" };
     let mut swarm = Swarm::new(seed, Some(base_spec(value)), value);
     let mut rng = SimRng::new(!seed);
-    let network = NetworkSpec { name: "back".to_owned(), ..NetworkSpec::default() };
-    swarm.request(ControlRequest::CreateNetwork { spec: Box::new(network) }).unwrap();
+    let network = NetworkSpec {
+        name: "back".to_owned(),
+        ..NetworkSpec::default()
+    };
+    swarm
+        .request(ControlRequest::CreateNetwork {
+            spec: Box::new(network),
+        })
+        .unwrap();
     let removal = (value == "always" && rng.chance(300)).then(|| rng.index(STEPS));
     for number in 0..STEPS {
         if removal == Some(number) {
@@ -191,13 +308,19 @@ fn run(seed: u64) {
     // Waiting must end: once every node is back, the first slot runs on the data that it began with.
     swarm.run_for(Duration::from_secs(5));
     (0..HOSTS).for_each(|host| assert!(swarm.set_availability(HostId(host), Availability::Active)));
-    swarm.request(ControlRequest::RemoveService { reference: "db".to_owned() }).unwrap();
+    swarm
+        .request(ControlRequest::RemoveService {
+            reference: "db".to_owned(),
+        })
+        .unwrap();
     swarm.expect_writers(&[]);
     let mut spec = base_spec(value);
     spec.task.placement.constraints.clear();
     ensure_service(&mut swarm, &spec);
     swarm.run_while("the task runs again", |swarm| swarm.writers().is_empty());
-    swarm.run_until("all moves have ended", |tables| tables.moves().all(|it| it.is_finished() && !it.holds_slot));
+    swarm.run_until("all moves have ended", |tables| {
+        tables.moves().all(|it| it.is_finished() && !it.holds_slot)
+    });
 }
 
 #[test]

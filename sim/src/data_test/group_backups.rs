@@ -15,11 +15,18 @@ const SNAPSHOT_SKIP: &str = "shoal.snapshot.skip";
 const FAILOVER: BackupAction = BackupAction::Failover { is_forced: false };
 
 fn with_backups(spec: &mut ServiceSpec) {
-    spec.labels.extend(BACKUPS.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())));
+    spec.labels.extend(
+        BACKUPS
+            .iter()
+            .map(|(key, value)| ((*key).to_owned(), (*value).to_owned())),
+    );
 }
 
 fn restore_on_target() -> BackupAction {
-    BackupAction::Restore { at: None, node: Some("h4".to_owned()) }
+    BackupAction::Restore {
+        at: None,
+        node: Some("h4".to_owned()),
+    }
 }
 
 fn started(seed: u64, services: &[ServiceSpec]) -> Project {
@@ -29,7 +36,10 @@ fn started(seed: u64, services: &[ServiceSpec]) -> Project {
         data: b"RESTIC_PASSWORD=x".to_vec().into(),
         ..Default::default()
     };
-    let request = ControlRequest::CreateSecretOrConfig { kind: SecretOrConfigKind::Secret, spec: Box::new(spec) };
+    let request = ControlRequest::CreateSecretOrConfig {
+        kind: SecretOrConfigKind::Secret,
+        spec: Box::new(spec),
+    };
     it.swarm.request(request).unwrap();
     it.up_on_source(services);
     it
@@ -43,31 +53,60 @@ impl Project {
         request: BackupAction,
         activity: Activity,
     ) -> Result<ActivityOutcome, String> {
-        let reply = self.swarm.request(ControlRequest::RequestBackupAction { reference: service.to_owned(), request });
-        let ControlReply::BackupRecords(views) = reply.map_err(|error| error.message)? else { panic!("no records") };
+        let reply = self.swarm.request(ControlRequest::RequestBackupAction {
+            reference: service.to_owned(),
+            request,
+        });
+        let ControlReply::BackupRecords(views) = reply.map_err(|error| error.message)? else {
+            panic!("no records")
+        };
         let id = views[0].object.id;
         self.swarm.run_until("the work ends", |tables| {
-            tables.backup_record(id).is_some_and(|record| record.switch.is_none() && record.job(activity).is_none())
+            tables
+                .backup_record(id)
+                .is_some_and(|record| record.switch.is_none() && record.job(activity).is_none())
         });
         Ok(self.swarm.tables().unwrap().backup_record(id).unwrap().outcomes[&activity].clone())
     }
 
     /// Waits for a snapshot that begins after this call, and returns its trees.
     fn fresh_standby(&mut self) -> Vec<String> {
-        let began =
-            self.swarm.tables().unwrap().backup_records().filter_map(|it| Some(it.standby.as_ref()?.point.at)).max();
+        let began = self
+            .swarm
+            .tables()
+            .unwrap()
+            .backup_records()
+            .filter_map(|it| Some(it.standby.as_ref()?.point.at))
+            .max();
         self.swarm.run_for(seconds(5));
         self.swarm.run_until("the standby copy is fresh", |tables| {
-            tables.backup_records().filter_map(|it| it.standby.as_ref()).any(|standby| Some(standby.point.at) > began)
+            tables
+                .backup_records()
+                .filter_map(|it| it.standby.as_ref())
+                .any(|standby| Some(standby.point.at) > began)
         });
-        let standby = self.swarm.tables().unwrap().backup_records().find_map(|it| it.standby.as_ref()).unwrap();
+        let standby = self
+            .swarm
+            .tables()
+            .unwrap()
+            .backup_records()
+            .find_map(|it| it.standby.as_ref())
+            .unwrap();
         standby.point.trees.iter().map(|tree| tree.name().to_owned()).collect()
     }
 
     fn problems(&mut self) -> String {
-        let reply = self.swarm.request(ControlRequest::ListBackupRecords { reference: None });
-        let Ok(ControlReply::BackupRecords(views)) = reply else { panic!("no records") };
-        views.into_iter().flat_map(|view| view.problems).map(|(_, text)| text).collect()
+        let reply = self
+            .swarm
+            .request(ControlRequest::ListBackupRecords { reference: None });
+        let Ok(ControlReply::BackupRecords(views)) = reply else {
+            panic!("no records")
+        };
+        views
+            .into_iter()
+            .flat_map(|view| view.problems)
+            .map(|(_, text)| text)
+            .collect()
     }
 }
 
@@ -79,17 +118,36 @@ fn the_labels_of_any_member_make_one_copy_and_a_failover_takes_every_member() {
     }
     let mut it = started(1, &services);
     assert_eq!(it.fresh_standby(), ["cache-1", "cache-2", "data", "keys", "uploads"]);
-    assert_eq!((it.swarm.tables().unwrap().backup_records().count(), standbys(&it.swarm)), (1, vec![TARGET]));
-    let Ok(ControlReply::VolumeRecords(views)) = it.swarm.request(ControlRequest::ListVolumeRecords) else { panic!() };
+    assert_eq!(
+        (it.swarm.tables().unwrap().backup_records().count(), standbys(&it.swarm)),
+        (1, vec![TARGET])
+    );
+    let Ok(ControlReply::VolumeRecords(views)) = it.swarm.request(ControlRequest::ListVolumeRecords) else {
+        panic!()
+    };
     assert!(
-        views.iter().filter(|view| view.record.is_written).all(|view| view.at_risk.contains("standby on h4")),
+        views
+            .iter()
+            .filter(|view| view.record.is_written)
+            .all(|view| view.at_risk.contains("standby on h4")),
         "{views:?}"
     );
 
-    assert_has(&it.request_action("s_key", FAILOVER, Activity::Failover).unwrap().message, "with all writes");
+    assert_has(
+        &it.request_action("s_key", FAILOVER, Activity::Failover)
+            .unwrap()
+            .message,
+        "with all writes",
+    );
     it.expect_on(TARGET, 4);
     it.fresh_standby();
-    assert_eq!((it.swarm.copies(), it.swarm.world.hosts[SOURCE.0].kernel.data.set_aside.len()), (vec![TARGET], 5));
+    assert_eq!(
+        (
+            it.swarm.copies(),
+            it.swarm.world.hosts[SOURCE.0].kernel.data.set_aside.len()
+        ),
+        (vec![TARGET], 5)
+    );
     assert_eq!(it.swarm.losses, 0);
 }
 
@@ -102,7 +160,12 @@ fn every_member_gets_a_lease_for_an_automatic_failover() {
         services[0] = labelled(labelled(services[0].clone(), STANDBY, "2s"), FAILOVER_AFTER, "1s");
         it.up(&services);
         it.fresh_standby();
-        let running = it.swarm.tables().unwrap().tasks().filter(|task| task.status.state == TaskState::Running);
+        let running = it
+            .swarm
+            .tables()
+            .unwrap()
+            .tasks()
+            .filter(|task| task.status.state == TaskState::Running);
         assert_eq!(Vec::from_iter(running.map(|task| task.is_leased())), [true; 4]);
         it.swarm.begin_fault(SOURCE, fault);
         it.expect_on(TARGET, 4);
@@ -112,7 +175,9 @@ fn every_member_gets_a_lease_for_an_automatic_failover() {
 
         it.up(&shop());
         it.swarm.run_until("the leases end", |tables| {
-            tables.tasks().all(|task| !task.is_leased() || task.status.state.is_terminal())
+            tables
+                .tasks()
+                .all(|task| !task.is_leased() || task.status.state.is_terminal())
         });
         it.expect_on(TARGET, 4);
     }
@@ -144,12 +209,21 @@ fn a_restore_takes_the_group_and_keeps_the_standby_copy_of_another_member() {
     with_backups(&mut services[0]);
     services[1].labels.insert(STANDBY.to_owned(), "2s".to_owned());
     let mut it = started(6, &services);
-    it.request_action("s_db", BackupAction::Backup, Activity::Backup).unwrap();
+    it.request_action("s_db", BackupAction::Backup, Activity::Backup)
+        .unwrap();
     it.fresh_standby();
-    assert_has(&it.request_action("s_key", RESTORE, Activity::Restore).unwrap_err(), "name one of s_db, s_web");
-    assert_has(&it.request_action("s_web", RESTORE, Activity::Restore).unwrap_err(), "s_db does that for its group");
     assert_has(
-        &it.request_action("s_db", restore_on_target(), Activity::Restore).unwrap().message,
+        &it.request_action("s_key", RESTORE, Activity::Restore).unwrap_err(),
+        "name one of s_db, s_web",
+    );
+    assert_has(
+        &it.request_action("s_web", RESTORE, Activity::Restore).unwrap_err(),
+        "s_db does that for its group",
+    );
+    assert_has(
+        &it.request_action("s_db", restore_on_target(), Activity::Restore)
+            .unwrap()
+            .message,
         "restored the backup",
     );
     it.expect_on(TARGET, 4);
@@ -165,23 +239,33 @@ fn a_backup_from_before_the_group_leaves_no_volume_behind() {
     let mut before = services.clone().map(|spec| on(SOURCE.0, spec));
     before.iter_mut().for_each(|spec| drop(spec.labels.remove(HOME)));
     let mut it = started(7, &before);
-    it.request_action("s_db", BackupAction::Backup, Activity::Backup).unwrap();
+    it.request_action("s_db", BackupAction::Backup, Activity::Backup)
+        .unwrap();
     services[1].task.container.mounts.push(data("data:ro"));
     it.up(&services);
 
-    let failed = it.request_action("s_web", restore_on_target(), Activity::Restore).unwrap();
-    assert_has(&failed.message, "the copy lacks uploads, which its group has on h3; restore it there");
+    let failed = it
+        .request_action("s_web", restore_on_target(), Activity::Restore)
+        .unwrap();
+    assert_has(
+        &failed.message,
+        "the copy lacks uploads, which its group has on h3; restore it there",
+    );
     let restored = it.request_action("s_web", RESTORE, Activity::Restore).unwrap();
     assert_has(&restored.details.warning, "keep their present data: uploads");
     it.expect_on(SOURCE, 2);
 
     it.swarm.lose_and_remove(SOURCE);
-    let failed = it.request_action("s_db", restore_on_target(), Activity::Restore).unwrap();
+    let failed = it
+        .request_action("s_db", restore_on_target(), Activity::Restore)
+        .unwrap();
     assert_has(&failed.message, "shoal volume forget uploads --node h3");
     it.allow_copies();
     it.swarm.request(forget("uploads", SOURCE)).unwrap();
     assert_has(
-        &it.request_action("s_db", restore_on_target(), Activity::Restore).unwrap().message,
+        &it.request_action("s_db", restore_on_target(), Activity::Restore)
+            .unwrap()
+            .message,
         "restored the backup",
     );
     it.expect_on(TARGET, 2);
@@ -195,12 +279,20 @@ fn a_failover_needs_a_choice_about_each_host_path() {
     let mut it = started(8, &services);
     it.fresh_standby();
     assert_has(&it.problems(), "snapshots leave out /mnt/-srv-logs of s_web");
-    assert_has(&it.request_action("s_db", FORCED, Activity::Failover).unwrap_err(), SNAPSHOT_SKIP);
-    services[1].labels.insert(SNAPSHOT_SKIP.to_owned(), "/mnt/-srv-logs".to_owned());
+    assert_has(
+        &it.request_action("s_db", FORCED, Activity::Failover).unwrap_err(),
+        SNAPSHOT_SKIP,
+    );
+    services[1]
+        .labels
+        .insert(SNAPSHOT_SKIP.to_owned(), "/mnt/-srv-logs".to_owned());
     it.up(&services);
     assert_eq!(it.problems(), "");
     it.swarm.shared = None;
-    assert_has(&it.request_action("s_db", FAILOVER, Activity::Failover).unwrap().message, "with all writes");
+    assert_has(
+        &it.request_action("s_db", FAILOVER, Activity::Failover).unwrap().message,
+        "with all writes",
+    );
     it.expect_on(TARGET, 4);
 }
 
@@ -212,8 +304,15 @@ fn a_failover_needs_a_choice_about_a_path_that_a_container_of_compose_reads() {
     let mut it = started(8, &services);
     it.fresh_standby();
     assert_eq!(it.problems(), "");
-    services[1].labels.insert(HOME_PATHS_ON.to_owned(), it.swarm.world.hosts[SOURCE.0].node.to_string());
-    services[1].task.container.labels.insert(COMPOSE_CONTAINER.to_owned(), "digest-0".to_owned());
+    services[1].labels.insert(
+        HOME_PATHS_ON.to_owned(),
+        it.swarm.world.hosts[SOURCE.0].node.to_string(),
+    );
+    services[1]
+        .task
+        .container
+        .labels
+        .insert(COMPOSE_CONTAINER.to_owned(), "digest-0".to_owned());
     it.up(&services);
     assert_has(
         &it.request_action("s_db", FORCED, Activity::Failover).unwrap_err(),
@@ -227,7 +326,10 @@ fn a_failover_warns_of_a_path_that_another_service_reads_at_its_home() {
     services[0].labels.insert(STANDBY.to_owned(), "2s".to_owned());
     services[1].task.container.mounts.push(data("/srv/media:ro"));
     let mut it = started(8, &services);
-    services[1].labels.insert(HOME_PATHS_ON.to_owned(), it.swarm.world.hosts[SOURCE.0].node.to_string());
+    services[1].labels.insert(
+        HOME_PATHS_ON.to_owned(),
+        it.swarm.world.hosts[SOURCE.0].node.to_string(),
+    );
     it.up(&services);
     it.fresh_standby();
     it.swarm.shared = None;
@@ -240,12 +342,23 @@ fn a_standby_copy_gets_a_new_volume_before_its_interval_has_passed() {
     let mut services = shop();
     services[0].labels.insert(STANDBY.to_owned(), "1h".to_owned());
     let mut it = started(8, &services);
-    it.swarm.run_until("there is a standby copy", |tables| tables.backup_records().any(|it| it.standby.is_some()));
+    it.swarm.run_until("there is a standby copy", |tables| {
+        tables.backup_records().any(|it| it.standby.is_some())
+    });
     services[1].task.container.mounts.push(data("added"));
     it.up(&services);
     it.swarm.run_for(seconds(10));
-    let standby = it.swarm.tables().unwrap().backup_records().find_map(|it| it.standby.as_ref()).unwrap();
-    assert!(standby.point.trees.iter().any(|tree| tree.name() == "added"), "{standby:?}");
+    let standby = it
+        .swarm
+        .tables()
+        .unwrap()
+        .backup_records()
+        .find_map(|it| it.standby.as_ref())
+        .unwrap();
+    assert!(
+        standby.point.trees.iter().any(|tree| tree.name() == "added"),
+        "{standby:?}"
+    );
 }
 
 #[test]
@@ -253,11 +366,22 @@ fn a_deployers_labels_reach_no_other_stack() {
     let mut own = labelled(member("web", &["shared"]), CONFINED, "true,shared");
     own = labelled(labelled(own, STANDBY, "2s"), FAILOVER_AFTER, "1s");
     let mut it = started(9, &[own]);
-    let bank = ServiceSpec { name: "bank".to_owned(), ..member("bank", &["shared:ro", "accounts"]) };
-    it.swarm.request(ControlRequest::CreateService { spec: Box::new(bank) }).unwrap();
+    let bank = ServiceSpec {
+        name: "bank".to_owned(),
+        ..member("bank", &["shared:ro", "accounts"])
+    };
+    it.swarm
+        .request(ControlRequest::CreateService { spec: Box::new(bank) })
+        .unwrap();
     it.expect_on(SOURCE, 2);
     assert_eq!(it.fresh_standby(), ["shared"]);
-    assert!(it.swarm.tables().unwrap().tasks().all(|task| task.is_leased() == (task.service_name == "s_web")));
+    assert!(
+        it.swarm
+            .tables()
+            .unwrap()
+            .tasks()
+            .all(|task| task.is_leased() == (task.service_name == "s_web"))
+    );
     assert_has(
         &it.request_action("s_web", FORCED, Activity::Failover).unwrap_err(),
         "snapshots leave out service bank",

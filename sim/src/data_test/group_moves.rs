@@ -23,11 +23,20 @@ pub(super) fn shop() -> Vec<ServiceSpec> {
     let mut web = member("web", &["uploads", "cache-{{.Task.Slot}}"]);
     web.mode = ServiceMode::Replicated { replicas: 2 };
     let mut key = member("key", &["uploads", "keys"]);
-    key.mode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
+    key.mode = ServiceMode::ReplicatedJob {
+        max_concurrent: 1,
+        total_completions: 1,
+    };
     let mut sidecar = member("sidecar", &[]);
-    sidecar.task.container.labels.insert(NAMESPACES.to_owned(), "pid=service:s_db".to_owned());
+    sidecar
+        .task
+        .container
+        .labels
+        .insert(NAMESPACES.to_owned(), "pid=service:s_db".to_owned());
     let mut services = vec![member("db", &["data", "uploads:ro"]), web, key, sidecar];
-    services.iter_mut().for_each(|spec| spec.task.placement.constraints = vec!["node.role==worker".to_owned()]);
+    services
+        .iter_mut()
+        .for_each(|spec| spec.task.placement.constraints = vec!["node.role==worker".to_owned()]);
     services
 }
 
@@ -35,7 +44,11 @@ impl Project {
     /// Releases the services, with the first one's home on [`SOURCE`].
     pub(super) fn up_on_source(&mut self, services: &[ServiceSpec]) {
         let mut services = services.to_vec();
-        services[0] = labelled(services[0].clone(), HOME_PREFER, &self.swarm.world.hosts[SOURCE.0].node.to_string());
+        services[0] = labelled(
+            services[0].clone(),
+            HOME_PREFER,
+            &self.swarm.world.hosts[SOURCE.0].node.to_string(),
+        );
         self.up(&services);
     }
 
@@ -53,31 +66,52 @@ impl Project {
         let tables = self.swarm.tables().unwrap();
         let node = self.swarm.world.hosts[host.0].node;
         assert!(tables.homes().all(|home| home.node == node), "{}", self.swarm.case);
-        assert!(tables.volume_records().all(|record| !record.is_current || record.node == node), "{}", self.swarm.case);
+        assert!(
+            tables
+                .volume_records()
+                .all(|record| !record.is_current || record.node == node),
+            "{}",
+            self.swarm.case
+        );
     }
 
     /// Waits until the newest move has finished, and checks that the whole group is on its home.
     fn settle_move(&mut self, tasks: usize) -> Move {
-        self.swarm.run_while("the move finishes", |swarm| !swarm.newest_move().is_some_and(|it| it.is_finished()));
+        self.swarm.run_while("the move finishes", |swarm| {
+            !swarm.newest_move().is_some_and(|it| it.is_finished())
+        });
         let object = self.swarm.newest_move().unwrap();
-        let home = if object.home == self.swarm.world.hosts[SOURCE.0].node { SOURCE } else { TARGET };
+        let home = if object.home == self.swarm.world.hosts[SOURCE.0].node {
+            SOURCE
+        } else {
+            TARGET
+        };
         self.expect_on(home, tasks);
         object
     }
 }
 
 fn move_request(service: &str, target: HostId) -> ControlRequest {
-    let subject = MoveRequest::Task { reference: service.to_owned() };
-    ControlRequest::CreateMove { subject, target: format!("h{}", target.0) }
+    let subject = MoveRequest::Task {
+        reference: service.to_owned(),
+    };
+    ControlRequest::CreateMove {
+        subject,
+        target: format!("h{}", target.0),
+    }
 }
 
 /// Drops the host paths of a generated stack, which the simulator cannot copy, and gives some services a standby copy.
 pub(super) fn make_movable(stack: &mut StackSpecs, rng: &mut SimRng) {
     for (spec, _) in &mut stack.services {
-        spec.task.container.mounts.retain(|mount| !matches!(mount.kind, MountKind::Bind { .. }));
+        spec.task
+            .container
+            .mounts
+            .retain(|mount| !matches!(mount.kind, MountKind::Bind { .. }));
         if !spec.mode.is_job() && rng.chance(250) {
             spec.labels.insert(STANDBY.to_owned(), "2s".to_owned());
-            spec.labels.extend(rng.chance(400).then(|| (FAILOVER_AFTER.to_owned(), "1s".to_owned())));
+            spec.labels
+                .extend(rng.chance(400).then(|| (FAILOVER_AFTER.to_owned(), "1s".to_owned())));
         }
     }
 }
@@ -86,10 +120,16 @@ pub(super) fn make_movable(stack: &mut StackSpecs, rng: &mut SimRng) {
 pub(super) fn move_or_fail_over(it: &mut Project, host: HostId, rng: &mut SimRng) -> String {
     let reference = ["s_one", "s_job", "s_two", "s_three", "s_four"][rng.index(5)].to_owned();
     let request = match rng.index(8) {
-        0 => ControlRequest::CancelMove { reference, force: false },
+        0 => ControlRequest::CancelMove {
+            reference,
+            force: false,
+        },
         1 => drain_with_volumes(host),
         2..=4 => move_request(&reference, HostId(rng.index(HOSTS))),
-        _ => ControlRequest::RequestBackupAction { reference, request: BackupAction::Failover { is_forced: false } },
+        _ => ControlRequest::RequestBackupAction {
+            reference,
+            request: BackupAction::Failover { is_forced: false },
+        },
     };
     format!("{request:?}: {:?}", it.swarm.request(request.clone()).err())
 }
@@ -103,15 +143,37 @@ fn started(seed: u64) -> Project {
 #[test]
 fn any_member_moves_the_whole_group_and_a_finished_job_does_not_run_again() {
     let mut it = started(1);
-    for (name, target) in [("s_web", TARGET), ("s_key", SOURCE), ("s_sidecar", TARGET), ("s_web.2", SOURCE)] {
+    for (name, target) in [
+        ("s_web", TARGET),
+        ("s_key", SOURCE),
+        ("s_sidecar", TARGET),
+        ("s_web.2", SOURCE),
+    ] {
         it.move_to(name, target).unwrap();
         assert_has(&it.move_to("s_db", target).unwrap_err().message, "already being moved");
         let object = it.settle_move(4);
         assert_eq!(object.subject.members(), ["s_db", "s_key", "s_sidecar", "s_web"]);
-        assert_eq!(object.subject.volumes(), ["cache-1", "cache-2", "data", "keys", "uploads"]);
-        assert_eq!((object.phase, it.swarm.copies()), (MovePhase::Started, vec![target]), "{}", object.error);
+        assert_eq!(
+            object.subject.volumes(),
+            ["cache-1", "cache-2", "data", "keys", "uploads"]
+        );
+        assert_eq!(
+            (object.phase, it.swarm.copies()),
+            (MovePhase::Started, vec![target]),
+            "{}",
+            object.error
+        );
     }
-    assert_eq!(it.swarm.world.scenario.starts.iter().filter(|(.., name)| name.starts_with("s_key")).count(), 1);
+    assert_eq!(
+        it.swarm
+            .world
+            .scenario
+            .starts
+            .iter()
+            .filter(|(.., name)| name.starts_with("s_key"))
+            .count(),
+        1
+    );
 }
 
 #[test]
@@ -132,14 +194,19 @@ fn a_drained_group_stays_together_after_a_fault_at_every_step() {
         outcomes.push(it.settle_move(4).phase);
         assert_eq!(it.swarm.copies().len(), 1, "{}", it.swarm.case);
     }
-    assert!(outcomes.contains(&MovePhase::Started) && outcomes.contains(&MovePhase::Aborted), "{outcomes:?}");
+    assert!(
+        outcomes.contains(&MovePhase::Started) && outcomes.contains(&MovePhase::Aborted),
+        "{outcomes:?}"
+    );
 }
 
 #[test]
 fn a_source_that_reboots_without_a_manager_starts_no_member() {
     let mut it = started(2);
     it.swarm.submit(move_request("s_db", TARGET));
-    it.swarm.run_while("the source is fenced", |swarm| swarm.world.hosts[SOURCE.0].kernel.data.records.is_empty());
+    it.swarm.run_while("the source is fenced", |swarm| {
+        swarm.world.hosts[SOURCE.0].kernel.data.records.is_empty()
+    });
     it.swarm.begin_fault(SOURCE, Fault::Partition);
     it.swarm.begin_fault(SOURCE, Fault::Reboot);
     it.swarm.world.boot(SOURCE);
@@ -151,7 +218,10 @@ fn a_source_that_reboots_without_a_manager_starts_no_member() {
 
 #[test]
 fn a_release_that_adds_a_member_aborts_the_move_or_follows_it() {
-    for (phase, outcome) in [(MovePhase::Stopping, MovePhase::Aborted), (MovePhase::Committed, MovePhase::Started)] {
+    for (phase, outcome) in [
+        (MovePhase::Stopping, MovePhase::Aborted),
+        (MovePhase::Committed, MovePhase::Started),
+    ] {
         let mut it = started(3);
         it.swarm.submit(move_request("s_db", TARGET));
         it.swarm.run_to_phase(phase);
@@ -170,7 +240,12 @@ fn a_forced_cancellation_returns_every_member() {
     it.swarm.submit(move_request("s_db", TARGET));
     it.swarm.run_to_phase(MovePhase::Committed);
     it.swarm.begin_fault(TARGET, Fault::Reboot);
-    it.swarm.request(ControlRequest::CancelMove { reference: "s_web".to_owned(), force: true }).unwrap();
+    it.swarm
+        .request(ControlRequest::CancelMove {
+            reference: "s_web".to_owned(),
+            force: true,
+        })
+        .unwrap();
     it.expect_on(SOURCE, 4);
     it.swarm.repair(TARGET);
     assert_eq!(it.settle_move(4).phase, MovePhase::Abandoned);
@@ -185,11 +260,19 @@ fn a_group_without_data_moves_and_a_removed_one_stays_together() {
 
     let mut it = started(6);
     it.down();
-    let Ok(ControlReply::Moves(moves)) = it.swarm.request(drain_with_volumes(SOURCE)) else { panic!("no moves") };
+    let Ok(ControlReply::Moves(moves)) = it.swarm.request(drain_with_volumes(SOURCE)) else {
+        panic!("no moves")
+    };
     assert_eq!(moves.len(), 1);
     it.swarm.run_to_phase(MovePhase::Started);
     let node = moves[0].object.target;
-    assert!(it.swarm.tables().unwrap().volume_records().all(|record| record.node == node));
+    assert!(
+        it.swarm
+            .tables()
+            .unwrap()
+            .volume_records()
+            .all(|record| record.node == node)
+    );
 }
 
 #[test]
@@ -201,7 +284,10 @@ fn a_service_that_reads_a_path_of_its_node_moves_only_without_the_label() {
     services[1].labels.insert(HOME_PATHS_ON.to_owned(), source);
     it.up_on_source(&services);
     for request in [move_request("s_db", TARGET), drain_with_volumes(SOURCE)] {
-        assert_has(&it.swarm.request(request).unwrap_err().message, "--label-rm shoal.home.paths-on s_web");
+        assert_has(
+            &it.swarm.request(request).unwrap_err().message,
+            "--label-rm shoal.home.paths-on s_web",
+        );
     }
     services[1].labels.remove(HOME_PATHS_ON);
     it.up(&services);
@@ -215,23 +301,37 @@ fn a_move_is_refused_for_host_paths_for_lack_of_room_and_for_an_old_node() {
     services[1].task.container.mounts.push(data("/srv/media"));
     it.up_on_source(&services);
     for request in [move_request("s_db", TARGET), drain_with_volumes(SOURCE)] {
-        assert_has(&it.swarm.request(request).unwrap_err().message, "does not copy the host path /srv/media of s_web");
+        assert_has(
+            &it.swarm.request(request).unwrap_err().message,
+            "does not copy the host path /srv/media of s_web",
+        );
     }
 
     // Each task would fit on the target, but not all three.
     let mut services = shop();
-    services[..2].iter_mut().for_each(|spec| spec.task.resources.reservations.memory_bytes = 1 << 30);
-    let mut other = ServiceSpec { name: "s_other".to_owned(), ..services[0].clone() };
+    services[..2]
+        .iter_mut()
+        .for_each(|spec| spec.task.resources.reservations.memory_bytes = 1 << 30);
+    let mut other = ServiceSpec {
+        name: "s_other".to_owned(),
+        ..services[0].clone()
+    };
     other.labels.clear();
     other.task.container.mounts.clear();
     other.task.resources.reservations.memory_bytes = 2 << 30;
     other.task.placement.constraints = vec!["node.hostname==h4".to_owned()];
     services.push(other);
     it.up(&services);
-    assert_has(&it.move_to("s_db", TARGET).unwrap_err().message, "s_web cannot run on h4");
+    assert_has(
+        &it.move_to("s_db", TARGET).unwrap_err().message,
+        "s_web cannot run on h4",
+    );
 
     it.swarm.world.hosts[TARGET.0].description.format_version = FormatVersion::V12;
     it.swarm.inject(TARGET, Fault::Kill, Duration::from_millis(200));
     it.swarm.run_for(seconds(5));
-    assert_has(&it.move_to("s_db", TARGET).unwrap_err().message, "cannot move a group: upgrade it");
+    assert_has(
+        &it.move_to("s_db", TARGET).unwrap_err().message,
+        "cannot move a group: upgrade it",
+    );
 }

@@ -24,13 +24,22 @@ fn scale(swarm: &mut Swarm, replicas: u64) {
 }
 
 fn set_aside_count(swarm: &Swarm) -> usize {
-    swarm.world.hosts.iter().map(|host| host.kernel.data.set_aside.len()).sum()
+    swarm
+        .world
+        .hosts
+        .iter()
+        .map(|host| host.kernel.data.set_aside.len())
+        .sum()
 }
 
 /// Checks that every backup is of the slot's first volume.
 fn check_backups(swarm: &Swarm, identity: u64) {
     let mut backups = swarm.world.hosts.iter().flat_map(|host| &host.kernel.data.backups);
-    assert!(backups.all(|(.., volumes)| volumes["data"][&IDENTITY] == identity), "{}", swarm.case);
+    assert!(
+        backups.all(|(.., volumes)| volumes["data"][&IDENTITY] == identity),
+        "{}",
+        swarm.case
+    );
 }
 
 fn identity_on(swarm: &Swarm, host: HostId) -> u64 {
@@ -40,17 +49,39 @@ fn identity_on(swarm: &Swarm, host: HostId) -> u64 {
 #[test]
 fn a_task_and_its_copies_wait_for_a_disk_that_is_not_mounted() {
     for is_replaced in [true, false] {
-        let mut swarm = start(1, labelled(&[MANUAL, BACKUPS, EVERY_MINUTE].concat()), &format!("{is_replaced}"));
+        let mut swarm = start(
+            1,
+            labelled(&[MANUAL, BACKUPS, EVERY_MINUTE].concat()),
+            &format!("{is_replaced}"),
+        );
         let [home, standby] = swarm.source_and_target();
         let identity = identity_on(&swarm, home);
         swarm.unmount(home, is_replaced);
         swarm.run_for(seconds(70));
         let advice = swarm.explain();
-        assert_has(&advice, if is_replaced { "its disk is not mounted" } else { "is missing" });
-        let order = ["mount its disk", "shoal service failover", "shoal backup restore", "shoal volume forget"];
+        assert_has(
+            &advice,
+            if is_replaced {
+                "its disk is not mounted"
+            } else {
+                "is missing"
+            },
+        );
+        let order = [
+            "mount its disk",
+            "shoal service failover",
+            "shoal backup restore",
+            "shoal volume forget",
+        ];
         assert!(order.map(|remedy| advice.find(remedy).unwrap()).is_sorted(), "{advice}");
-        assert_has(&swarm.request(swarm.move_request(home, standby)).unwrap_err().message, "mount its disk");
-        assert_has(&perform(&mut swarm, BackupAction::Backup, Activity::Backup), "missing or was replaced");
+        assert_has(
+            &swarm.request(swarm.move_request(home, standby)).unwrap_err().message,
+            "mount its disk",
+        );
+        assert_has(
+            &perform(&mut swarm, BackupAction::Backup, Activity::Backup),
+            "missing or was replaced",
+        );
         swarm.mount_again();
         settle(&mut swarm);
         check_backups(&swarm, identity);
@@ -84,8 +115,17 @@ fn only_the_user_lets_a_task_start_on_other_data() {
         if uses_label {
             swarm.update(|spec| spec.labels = waiting("false").labels);
         } else {
-            let Ok(ControlReply::VolumeForgotten { notes }) = swarm.request(forget("data", home)) else { panic!() };
-            assert_has(&notes[0], if is_replaced { "goes on with what is in" } else { "starts with an empty" });
+            let Ok(ControlReply::VolumeForgotten { notes }) = swarm.request(forget("data", home)) else {
+                panic!()
+            };
+            assert_has(
+                &notes[0],
+                if is_replaced {
+                    "goes on with what is in"
+                } else {
+                    "starts with an empty"
+                },
+            );
         }
         swarm.run_while("the task runs", |swarm| swarm.writers().is_empty());
         swarm.run_for(seconds(5));
@@ -115,7 +155,10 @@ fn a_drain_does_not_replace_the_last_copy() {
     swarm.set_availability(standby, Availability::Drain);
     swarm.run_for(seconds(90));
     swarm.set_availability(standby, Availability::Active);
-    assert_has(&perform(&mut swarm, FORCED, Activity::Failover), "without the writes since");
+    assert_has(
+        &perform(&mut swarm, FORCED, Activity::Failover),
+        "without the writes since",
+    );
     swarm.expect_writers(&[standby]);
 }
 
@@ -126,7 +169,10 @@ fn a_deploy_without_the_labels_keeps_the_task_waiting_for_its_dead_host() {
     swarm.begin_fault(home, Fault::Reboot);
     swarm.update(|spec| spec.labels.clear());
     swarm.run_for(seconds(60));
-    assert_has(&swarm.explain(), "the label shoal.standby was removed, but the copy is kept");
+    assert_has(
+        &swarm.explain(),
+        "the label shoal.standby was removed, but the copy is kept",
+    );
     swarm.lose_and_remove(home);
     swarm.run_for(seconds(10));
     assert_has(&swarm.explain(), "shoal service failover db.1");
@@ -157,9 +203,15 @@ fn a_prune_takes_a_volume_only_after_its_service() {
     let mut swarm = Swarm::new(8, Some(service("data")), "");
     let [home, _] = swarm.source_and_target();
     scale(&mut swarm, 0);
-    swarm.run_while("the container is gone", |swarm| !swarm.world.hosts[home.0].kernel.containers.is_empty());
+    swarm.run_while("the container is gone", |swarm| {
+        !swarm.world.hosts[home.0].kernel.containers.is_empty()
+    });
     swarm.prune();
-    swarm.request(ControlRequest::RemoveService { reference: "db".to_owned() }).unwrap();
+    swarm
+        .request(ControlRequest::RemoveService {
+            reference: "db".to_owned(),
+        })
+        .unwrap();
     swarm.run_for(seconds(2));
     assert_eq!(swarm.copies(), [home]);
     swarm.acknowledged.clear();
@@ -175,18 +227,30 @@ fn a_failover_names_the_own_volume_of_a_second_writer() {
     swarm.allows_overlap = true;
     swarm.empty_starts = Some(0);
     swarm.set_availability(swarm.source_and_target()[1], Availability::Pause);
-    let mut other = ServiceSpec { name: "other".to_owned(), ..waiting("always") };
+    let mut other = ServiceSpec {
+        name: "other".to_owned(),
+        ..waiting("always")
+    };
     other.task.container.mounts.push(mount("own", "/own"));
-    swarm.request(ControlRequest::CreateService { spec: Box::new(other) }).unwrap();
+    swarm
+        .request(ControlRequest::CreateService { spec: Box::new(other) })
+        .unwrap();
     swarm.expect_writers(&[home, home]);
     swarm.set_availability(swarm.source_and_target()[1], Availability::Active);
     perform(&mut swarm, FORCED, Activity::Failover);
-    assert_has(&record(&swarm).unwrap().outcomes[&Activity::Failover].details.warning, "own of other.1");
+    assert_has(
+        &record(&swarm).unwrap().outcomes[&Activity::Failover].details.warning,
+        "own of other.1",
+    );
 }
 
 #[test]
 fn a_repository_is_verified_on_a_schedule_and_needs_one_for_backups() {
-    let mut swarm = start(10, labelled(&[BACKUPS, &[("shoal.backup.verify-schedule", "* * * * *")]].concat()), "");
+    let mut swarm = start(
+        10,
+        labelled(&[BACKUPS, &[("shoal.backup.verify-schedule", "* * * * *")]].concat()),
+        "",
+    );
     assert_has(&swarm.explain(), "no backup is scheduled");
     perform(&mut swarm, BackupAction::Backup, Activity::Backup);
     let verified_at = |swarm: &Swarm| record(swarm).unwrap().outcomes.get(&Activity::Verify).map(|it| it.at);
@@ -199,7 +263,11 @@ fn a_repository_is_verified_on_a_schedule_and_needs_one_for_backups() {
 #[test]
 fn a_swarm_with_an_older_manager_stores_no_identities() {
     let mut swarm = Swarm::form(11, FormatVersion::V11, "");
-    swarm.request(ControlRequest::CreateService { spec: Box::new(labelled(MANUAL)) }).unwrap();
+    swarm
+        .request(ControlRequest::CreateService {
+            spec: Box::new(labelled(MANUAL)),
+        })
+        .unwrap();
     settle(&mut swarm);
     swarm.update(|spec| spec.labels.clear());
     swarm.run_while("the copy is gone", |swarm| record(swarm).is_some());
@@ -213,13 +281,26 @@ fn healthy_home(swarm: &Swarm) -> Option<HostId> {
     let is_switching = record(swarm).is_some_and(|object| object.switch.is_some());
     let is_settled = !is_switching && tables.moves().all(|object| object.is_finished());
     let host = *swarm.writers().first()?;
-    let recorded = swarm.world.hosts[host.0].agent.as_ref()?.core.assignments().local_volumes.get("data")?;
+    let recorded = swarm.world.hosts[host.0]
+        .agent
+        .as_ref()?
+        .core
+        .assignments()
+        .local_volumes
+        .get("data")?;
     (is_settled && recorded.identity.is_some()).then_some(host)
 }
 
 fn has_complete_standby(swarm: &Swarm) -> bool {
     // A deletion that the home has confirmed may be on its way.
-    let is_wanted = swarm.tables().unwrap().service_named("db").unwrap().spec.labels.contains_key("shoal.standby");
+    let is_wanted = swarm
+        .tables()
+        .unwrap()
+        .service_named("db")
+        .unwrap()
+        .spec
+        .labels
+        .contains_key("shoal.standby");
     is_wanted && record(swarm).is_some_and(|it| it.standby.as_ref().is_some_and(|copy| Some(copy.copy.node) != it.home))
 }
 
@@ -254,7 +335,12 @@ fn step(swarm: &mut Swarm, rng: &mut SimRng) -> String {
             swarm.set_availability(host, availability);
             return format!("{availability:?} {host:?}");
         }
-        (6, _) => return format!("drain {host:?} with volumes: {:?}", swarm.request(drain_with_volumes(host)).err()),
+        (6, _) => {
+            return format!(
+                "drain {host:?} with volumes: {:?}",
+                swarm.request(drain_with_volumes(host)).err()
+            );
+        }
         (7, _) => {
             let fault = FAULTS[rng.index(FAULTS.len())];
             swarm.inject(host, fault, rng.millis(0..8000));
@@ -263,14 +349,23 @@ fn step(swarm: &mut Swarm, rng: &mut SimRng) -> String {
         (8, _) if swarm.unmounted.is_empty() && swarm.survivors.is_empty() => {
             return format!("restore: {:?}", request(swarm, RESTORE).err());
         }
-        (8 | 9, _) => spec.mode = ServiceMode::Replicated { replicas: u64::from(rng.chance(700)) },
+        (8 | 9, _) => {
+            spec.mode = ServiceMode::Replicated {
+                replicas: u64::from(rng.chance(700)),
+            }
+        }
         (10, _) => rollback = Rollback::Previous,
         _ => {
             spec.labels = labels([&[][..], BACKUPS, MANUAL, &[MANUAL, BACKUPS, EVERY_MINUTE].concat()][rng.index(4)]);
         }
     }
     let description = format!("{:?} {:?} {rollback:?}", spec.mode, spec.labels.keys());
-    let update = ControlRequest::UpdateService { service: service.id, version: service.meta.version, spec, rollback };
+    let update = ControlRequest::UpdateService {
+        service: service.id,
+        version: service.meta.version,
+        spec,
+        rollback,
+    };
     format!("{description}: {:?}", swarm.request(update).err())
 }
 
@@ -281,7 +376,10 @@ fn labels(pairs: &[(&str, &str)]) -> shoal_proto::model::Labels {
 /// Returns whether a standby copy was the last copy of the data at some time.
 fn run(seed: u64) -> bool {
     let mut rng = SimRng::new(!seed);
-    let mut spec = ServiceSpec { labels: labels(&[MANUAL, BACKUPS, EVERY_MINUTE].concat()), ..service("data") };
+    let mut spec = ServiceSpec {
+        labels: labels(&[MANUAL, BACKUPS, EVERY_MINUTE].concat()),
+        ..service("data")
+    };
     spec.task.placement.constraints.clear();
     let mut swarm = start(seed, spec, "generated");
     let identity = identity_on(&swarm, swarm.copies()[0]);

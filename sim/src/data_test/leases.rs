@@ -17,11 +17,18 @@ fn start(seed: u64) -> (Swarm, HostId) {
 }
 
 fn runners(swarm: &Swarm) -> Vec<HostId> {
-    swarm.world.hosts.iter().flat_map(|host| host.kernel.running().map(|_| host.id)).collect()
+    swarm
+        .world
+        .hosts
+        .iter()
+        .flat_map(|host| host.kernel.running().map(|_| host.id))
+        .collect()
 }
 
 fn expect_replacement(swarm: &mut Swarm, old: HostId) {
-    swarm.run_while("the task is replaced", |swarm| runners(swarm).iter().all(|host| *host == old));
+    swarm.run_while("the task is replaced", |swarm| {
+        runners(swarm).iter().all(|host| *host == old)
+    });
     assert_eq!(runners(swarm).len(), 1, "{}: two tasks run", swarm.case);
 }
 
@@ -38,9 +45,14 @@ fn a_replacement_waits_for_the_last_renewal() {
 fn a_new_leader_waits_for_a_renewal_that_it_has_not_seen() {
     let (mut swarm, host) = start(1);
     let lease = swarm.world.hosts[host.0].kernel.lease;
-    swarm.run_while("the lease is renewed", |swarm| swarm.world.hosts[host.0].kernel.lease == lease);
+    swarm.run_while("the lease is renewed", |swarm| {
+        swarm.world.hosts[host.0].kernel.lease == lease
+    });
     swarm.begin_fault(host, Fault::Kill);
-    swarm.world.feed_manager(swarm.world.leader().unwrap(), shoal_manager_core::Input::TransferLeadership);
+    swarm.world.feed_manager(
+        swarm.world.leader().unwrap(),
+        shoal_manager_core::Input::TransferLeadership,
+    );
     expect_replacement(&mut swarm, host);
 }
 
@@ -53,8 +65,12 @@ fn a_new_leader_whose_clock_is_ahead_does_not_trust_the_stored_expiry() {
     }
     swarm.begin_fault(host, Fault::Kill);
     let node = swarm.world.hosts[host.0].node;
-    swarm.run_until("the expiry is stored", |tables| tables.node(node).unwrap().status.state != NodeState::Ready);
-    swarm.world.feed_manager(leader, shoal_manager_core::Input::TransferLeadership);
+    swarm.run_until("the expiry is stored", |tables| {
+        tables.node(node).unwrap().status.state != NodeState::Ready
+    });
+    swarm
+        .world
+        .feed_manager(leader, shoal_manager_core::Input::TransferLeadership);
     expect_replacement(&mut swarm, host);
 }
 
@@ -62,7 +78,10 @@ fn a_new_leader_whose_clock_is_ahead_does_not_trust_the_stored_expiry() {
 #[test]
 fn a_grant_that_arrives_after_the_next_request_counts_from_its_own() {
     let (mut swarm, host) = start(3);
-    let slow = LinkConditions { delay_max: 2_900_000, ..LinkConditions::HEALTHY };
+    let slow = LinkConditions {
+        delay_max: 2_900_000,
+        ..LinkConditions::HEALTHY
+    };
     swarm.world.network.set_pair(swarm.world.leader().unwrap(), host, slow);
     let lease = swarm.world.hosts[host.0].kernel.lease;
     swarm.run_for(seconds(60));

@@ -20,13 +20,22 @@ fn set_label(swarm: &mut Swarm, host: HostId, key: &str, value: Option<&str>) ->
     // The node's status may still be changing, which would outdate its version.
     swarm.run_for(seconds(2));
     swarm.run_until("there is a leader", |_| true);
-    let node = swarm.tables().unwrap().node(swarm.world.hosts[host.0].node).unwrap().clone();
+    let node = swarm
+        .tables()
+        .unwrap()
+        .node(swarm.world.hosts[host.0].node)
+        .unwrap()
+        .clone();
     let mut spec = node.spec.clone();
     match value {
         Some(value) => spec.labels.insert(key.to_owned(), value.to_owned()),
         None => spec.labels.remove(key),
     };
-    swarm.request(ControlRequest::UpdateNode { node: node.id, version: node.meta.version, spec })
+    swarm.request(ControlRequest::UpdateNode {
+        node: node.id,
+        version: node.meta.version,
+        spec,
+    })
 }
 
 fn message(swarm: &Swarm, host: HostId) -> Option<&str> {
@@ -45,7 +54,10 @@ pub(super) fn begin_maintenance(swarm: &mut Swarm, host: HostId) {
 fn shut_down(swarm: &mut Swarm, host: HostId) {
     swarm.world.feed_agent(host, Input::HostShutdown);
     swarm.run_while("the tasks have stopped", |swarm| {
-        swarm.world.hosts[host.0].agent.as_ref().is_some_and(|it| !it.core.is_shut_down() || it.saving.is_some())
+        swarm.world.hosts[host.0]
+            .agent
+            .as_ref()
+            .is_some_and(|it| !it.core.is_shut_down() || it.saving.is_some())
     });
     swarm.world.kill_daemon(host, true);
 }
@@ -53,30 +65,45 @@ fn shut_down(swarm: &mut Swarm, host: HostId) {
 fn boot_and_end(swarm: &mut Swarm, host: HostId) {
     swarm.world.boot(host);
     swarm.run_for(seconds(5));
-    swarm.run_until("the nodes are ready", |tables| tables.nodes().all(|node| node.status.state == NodeState::Ready));
+    swarm.run_until("the nodes are ready", |tables| {
+        tables.nodes().all(|node| node.status.state == NodeState::Ready)
+    });
     set_label(swarm, host, MAINTENANCE, None).unwrap();
 }
 
 fn web(replicas: u64) -> ServiceSpec {
     let mode = ServiceMode::Replicated { replicas };
-    let mut spec = ServiceSpec { name: "web".to_owned(), mode, ..ServiceSpec::default() };
+    let mut spec = ServiceSpec {
+        name: "web".to_owned(),
+        mode,
+        ..ServiceSpec::default()
+    };
     spec.task.container.image = "registry.example/web:1".to_owned();
     spec
 }
 
 fn deploy(swarm: &mut Swarm, spec: ServiceSpec) {
-    swarm.request(ControlRequest::CreateService { spec: Box::new(spec) }).unwrap();
+    swarm
+        .request(ControlRequest::CreateService { spec: Box::new(spec) })
+        .unwrap();
     swarm.run_for(seconds(1));
     swarm.run_until("the tasks run", is_settled);
 }
 
 fn is_settled(tables: &Tables) -> bool {
-    tables.tasks().all(|task| task.status.state == TaskState::Running || task.status.state.is_terminal())
+    tables
+        .tasks()
+        .all(|task| task.status.state == TaskState::Running || task.status.state.is_terminal())
 }
 
 /// Returns the host of each running container.
 fn containers(swarm: &Swarm) -> Vec<HostId> {
-    swarm.world.hosts.iter().flat_map(|host| host.kernel.running().map(|_| host.id)).collect()
+    swarm
+        .world
+        .hosts
+        .iter()
+        .flat_map(|host| host.kernel.running().map(|_| host.id))
+        .collect()
 }
 
 #[test]
@@ -84,9 +111,17 @@ fn a_database_keeps_its_data_and_its_node_whatever_its_labels_say() {
     let mut group = waiting("false");
     group.labels.insert(HOME.to_owned(), "true".to_owned());
     let mut binds = service("data");
-    let kind = MountKind::Bind { source: "/srv/db".to_owned(), options: Default::default() };
+    let kind = MountKind::Bind {
+        source: "/srv/db".to_owned(),
+        options: Default::default(),
+    };
     binds.task.container.mounts = vec![Mount::new(kind, "/data")];
-    let cases = [("no label", service("data")), ("false", waiting("false")), ("group", group), ("bind mount", binds)];
+    let cases = [
+        ("no label", service("data")),
+        ("false", waiting("false")),
+        ("group", group),
+        ("bind mount", binds),
+    ];
     for (case, spec) in cases {
         for seed in seeds("0..2") {
             let mut swarm = Swarm::new(seed, Some(spec.clone()), case);
@@ -104,7 +139,11 @@ fn a_database_keeps_its_data_and_its_node_whatever_its_labels_say() {
             swarm.world.boot(leader);
             swarm.run_for(seconds(20));
             assert_eq!(containers(&swarm), [], "{}", swarm.case);
-            assert!(swarm.explain().contains("--label-rm shoal.maintenance"), "{}", swarm.explain());
+            assert!(
+                swarm.explain().contains("--label-rm shoal.maintenance"),
+                "{}",
+                swarm.explain()
+            );
             boot_and_end(&mut swarm, home);
             swarm.run_for(seconds(10));
             assert_eq!(containers(&swarm), [home], "{}", swarm.case);
@@ -124,7 +163,9 @@ fn a_database_restarts_in_place_during_maintenance_and_an_update_adds_no_second_
     assert_eq!(swarm.writers(), [home]);
     shut_down(&mut swarm, home);
     boot_and_end(&mut swarm, home);
-    swarm.run_while("the update runs", |swarm| swarm.world.scenario.starts.last().unwrap().2 != "db new");
+    swarm.run_while("the update runs", |swarm| {
+        swarm.world.scenario.starts.last().unwrap().2 != "db new"
+    });
     assert_eq!(swarm.writers(), [home]);
 }
 
@@ -185,7 +226,10 @@ fn tasks_that_write_to_host_paths_do_not_move_to_a_rebooted_node() {
     begin_maintenance(&mut swarm, host);
     let mut spec = web(HOSTS as u64);
     spec.update.order = UpdateOrder::StartFirst;
-    let kind = MountKind::Bind { source: "/srv/web".to_owned(), options: Default::default() };
+    let kind = MountKind::Bind {
+        source: "/srv/web".to_owned(),
+        options: Default::default(),
+    };
     spec.task.container.mounts = vec![Mount::new(kind, "/data")];
     deploy(&mut swarm, spec);
     let before = containers(&swarm);
@@ -201,13 +245,21 @@ fn a_swarm_of_one_node_keeps_its_tasks_until_the_shutdown_and_starts_them_again(
     let host = HostId(0);
     let mut database = service("data");
     database.task.placement.constraints.clear();
-    let global = ServiceSpec { name: "agent".to_owned(), mode: ServiceMode::Global, ..web(1) };
+    let global = ServiceSpec {
+        name: "agent".to_owned(),
+        mode: ServiceMode::Global,
+        ..web(1)
+    };
     for spec in [database, web(3), global] {
         deploy(&mut swarm, spec);
     }
     begin_maintenance(&mut swarm, host);
     assert_eq!(containers(&swarm).len(), 5);
-    assert!(message(&swarm, host).unwrap().contains("`shoal node update --label-rm shoal.maintenance h0`"));
+    assert!(
+        message(&swarm, host)
+            .unwrap()
+            .contains("`shoal node update --label-rm shoal.maintenance h0`")
+    );
     shut_down(&mut swarm, host);
     boot_and_end(&mut swarm, host);
     swarm.run_for(seconds(10));

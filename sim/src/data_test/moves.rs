@@ -21,7 +21,12 @@ enum Workload {
     DrainedTask,
 }
 
-const WORKLOADS: [Workload; 4] = [Workload::Container, Workload::Task, Workload::AtMostOneTask, Workload::DrainedTask];
+const WORKLOADS: [Workload; 4] = [
+    Workload::Container,
+    Workload::Task,
+    Workload::AtMostOneTask,
+    Workload::DrainedTask,
+];
 
 /// Starts a workload and requests its move. Returns the swarm, the source and the target.
 fn begin(seed: u64, workload: Workload, case: &str) -> (Swarm, [HostId; 2]) {
@@ -31,12 +36,19 @@ fn begin(seed: u64, workload: Workload, case: &str) -> (Swarm, [HostId; 2]) {
     }
     let mut swarm = Swarm::new(seed, (workload != Workload::Container).then_some(spec), case);
     let [source, target] = swarm.source_and_target();
-    swarm.submit(if workload == Workload::DrainedTask { drain(source) } else { swarm.move_request(source, target) });
+    swarm.submit(if workload == Workload::DrainedTask {
+        drain(source)
+    } else {
+        swarm.move_request(source, target)
+    });
     (swarm, [source, target])
 }
 
 fn cancel(force: bool) -> ControlRequest {
-    ControlRequest::CancelMove { reference: "db".to_owned(), force }
+    ControlRequest::CancelMove {
+        reference: "db".to_owned(),
+        force,
+    }
 }
 
 #[test]
@@ -45,7 +57,11 @@ fn a_move_pauses_briefly_and_can_be_reversed() {
         let (mut swarm, [source, target]) = begin(1, workload, &format!("{workload:?}"));
         assert_eq!(swarm.settle().phase, MovePhase::Started, "{workload:?}");
         // This is simulated time. A stop and a start take up to 0.4 s, and a restart delay would be 3.75 s or more.
-        assert!(swarm.pause < Duration::from_secs(1), "{workload:?} paused for {:?}", swarm.pause);
+        assert!(
+            swarm.pause < Duration::from_secs(1),
+            "{workload:?} paused for {:?}",
+            swarm.pause
+        );
         if workload != Workload::DrainedTask {
             swarm.request(swarm.move_request(target, source)).unwrap();
             assert_eq!(swarm.settle().phase, MovePhase::Started, "{workload:?}");
@@ -78,7 +94,10 @@ fn survives_every_fault(workload: Workload) {
             }
         }
     }
-    assert!(outcomes.contains(&MovePhase::Started) && outcomes.contains(&MovePhase::Aborted), "{outcomes:?}");
+    assert!(
+        outcomes.contains(&MovePhase::Started) && outcomes.contains(&MovePhase::Aborted),
+        "{outcomes:?}"
+    );
 }
 
 #[test]
@@ -146,7 +165,12 @@ fn a_cancelled_move_restarts_the_task_and_uses_no_restart_attempt() {
 
 #[test]
 fn an_update_or_a_scale_down_in_any_phase_loses_nothing() {
-    for phase in [MovePhase::Checking, MovePhase::Copying, MovePhase::Stopping, MovePhase::Committed] {
+    for phase in [
+        MovePhase::Checking,
+        MovePhase::Copying,
+        MovePhase::Stopping,
+        MovePhase::Committed,
+    ] {
         for scales_down in [false, true] {
             let (mut swarm, _) = begin(4, Workload::Task, &format!("{phase:?}, scale down: {scales_down}"));
             swarm.run_to_phase(phase);
@@ -170,15 +194,36 @@ fn the_old_copy_is_used_if_the_target_is_given_up_before_the_start() {
         swarm.run_to_phase(MovePhase::Committed);
         swarm.world.kill_daemon(target, true);
         let node = swarm.world.hosts[target.0].node;
-        swarm.run_until("the target is down", |tables| tables.node(node).unwrap().status.state == NodeState::Down);
+        swarm.run_until("the target is down", |tables| {
+            tables.node(node).unwrap().status.state == NodeState::Down
+        });
         swarm.run_for(Duration::from_secs(20));
-        assert_eq!((swarm.writers(), swarm.copies()), (vec![], vec![source]), "the source stays fenced");
-        assert!(swarm.request(cancel(false)).unwrap_err().message.contains("it is committed"));
-        let remove = ControlRequest::RemoveNode { reference: node.to_string(), force: false };
+        assert_eq!(
+            (swarm.writers(), swarm.copies()),
+            (vec![], vec![source]),
+            "the source stays fenced"
+        );
+        assert!(
+            swarm
+                .request(cancel(false))
+                .unwrap_err()
+                .message
+                .contains("it is committed")
+        );
+        let remove = ControlRequest::RemoveNode {
+            reference: node.to_string(),
+            force: false,
+        };
         swarm.request(if is_removed { remove } else { cancel(true) }).unwrap();
         swarm.run_while("the task runs again", |swarm| swarm.writers().is_empty());
-        assert_eq!((swarm.writers(), swarm.newest_move().unwrap().phase), (vec![source], MovePhase::Abandoned));
-        let mut expected = [format!("data-1 h{} db.1", source.0), format!("data-1 h{} db.1 left", target.0)];
+        assert_eq!(
+            (swarm.writers(), swarm.newest_move().unwrap().phase),
+            (vec![source], MovePhase::Abandoned)
+        );
+        let mut expected = [
+            format!("data-1 h{} db.1", source.0),
+            format!("data-1 h{} db.1 left", target.0),
+        ];
         expected.sort();
         assert_eq!(swarm.records(), expected);
     }
@@ -188,14 +233,24 @@ fn the_old_copy_is_used_if_the_target_is_given_up_before_the_start() {
 fn restoring_a_backup_abandons_the_moves_in_progress() {
     let (mut swarm, _) = begin(6, Workload::Task, "backup");
     swarm.run_to_phase(MovePhase::Stopping);
-    let backup = StoreSnapshot::new(swarm.tables().unwrap(), Vec::new(), Vec::new()).encode().unwrap();
+    let backup = StoreSnapshot::new(swarm.tables().unwrap(), Vec::new(), Vec::new())
+        .encode()
+        .unwrap();
     let node = RestoreNode {
-        manager: RecoveryNode { raft_id: 1, node: NodeId::from_random(1), address: "192.0.2.9:2377".to_owned() },
+        manager: RecoveryNode {
+            raft_id: 1,
+            node: NodeId::from_random(1),
+            address: "192.0.2.9:2377".to_owned(),
+        },
         description: NodeDescription::default(),
         availability: Availability::Active,
         data_path_address: "192.0.2.9".to_owned(),
     };
-    let snapshot = restore_backup(&backup, &node, swarm.world.now()).unwrap().persist.snapshot.unwrap();
+    let snapshot = restore_backup(&backup, &node, swarm.world.now())
+        .unwrap()
+        .persist
+        .snapshot
+        .unwrap();
     let tables = StoreSnapshot::decode(&snapshot.bytes).unwrap().into_tables();
     let object = tables.moves().next().unwrap();
     assert_eq!((object.phase, object.home), (MovePhase::Abandoned, object.source));
@@ -208,24 +263,41 @@ fn impossible_moves_are_refused_with_the_reason() {
     let [source, target] = swarm.source_and_target();
     let refusal = |swarm: &mut Swarm, target: HostId, expected: &str| {
         let message = swarm.request(swarm.move_request(source, target)).unwrap_err().message;
-        assert!(message.starts_with("cannot move task db.1: ") && message.contains(expected), "{message}");
+        assert!(
+            message.starts_with("cannot move task db.1: ") && message.contains(expected),
+            "{message}"
+        );
     };
     refusal(&mut swarm, source, "it is already on node");
     refusal(&mut swarm, HostId(0), "the task cannot run on h0");
 
     // The source is suspended and lacks the image, so this task is removed before it becomes a second writer.
-    let mut other = ServiceSpec { name: "other".to_owned(), ..service("data") };
+    let mut other = ServiceSpec {
+        name: "other".to_owned(),
+        ..service("data")
+    };
     other.task.container.image = "registry.example/other:1".to_owned();
     other.task.placement.constraints = vec![format!("node.hostname==h{}", source.0)];
     swarm.world.hosts[source.0].suspended_until = swarm.world.now() + Duration::from_secs(1);
-    swarm.request(ControlRequest::CreateService { spec: Box::new(other) }).unwrap();
-    swarm.run_until("it is assigned", |tables| tables.tasks().any(|task| task.status.state == TaskState::Assigned));
+    swarm
+        .request(ControlRequest::CreateService { spec: Box::new(other) })
+        .unwrap();
+    swarm.run_until("it is assigned", |tables| {
+        tables.tasks().any(|task| task.status.state == TaskState::Assigned)
+    });
     refusal(&mut swarm, target, "is also used by task other.1.");
     assert!(swarm.request(drain(source)).is_err());
     let node = swarm.world.hosts[source.0].node;
-    assert_eq!(swarm.tables().unwrap().node(node).unwrap().spec.availability, Availability::Active);
-    swarm.submit(ControlRequest::RemoveService { reference: "other".to_owned() });
-    swarm.run_until("it is gone", |tables| tables.tasks().all(|task| task.service_name == "db"));
+    assert_eq!(
+        swarm.tables().unwrap().node(node).unwrap().spec.availability,
+        Availability::Active
+    );
+    swarm.submit(ControlRequest::RemoveService {
+        reference: "other".to_owned(),
+    });
+    swarm.run_until("it is gone", |tables| {
+        tables.tasks().all(|task| task.service_name == "db")
+    });
 
     swarm.world.hosts[target.0].suspended_until = swarm.world.now() + Duration::from_secs(1);
     swarm.request(swarm.move_request(source, target)).unwrap();
@@ -248,19 +320,32 @@ fn volumes_move_without_a_task() {
         let mut swarm = Swarm::new(8, Some(service("data")), &format!("no task, removed: {is_removed}"));
         let [source, target] = swarm.source_and_target();
         if is_removed {
-            swarm.request(ControlRequest::RemoveService { reference: "db".to_owned() }).unwrap();
+            swarm
+                .request(ControlRequest::RemoveService {
+                    reference: "db".to_owned(),
+                })
+                .unwrap();
             (0..MANAGERS).for_each(|manager| assert!(swarm.set_availability(HostId(manager), Availability::Pause)));
         } else {
             swarm.update(|spec| spec.mode = ServiceMode::Replicated { replicas: 0 });
         }
         swarm.run_until("the task is deleted", |tables| tables.task_count() == 0);
         swarm.request(drain(source)).unwrap();
-        swarm.run_until("the move has ended", |tables| tables.moves().any(|it| it.is_finished() && !it.holds_slot));
-        assert_eq!((swarm.newest_move().unwrap().phase, swarm.copies()), (MovePhase::Started, vec![target]));
+        swarm.run_until("the move has ended", |tables| {
+            tables.moves().any(|it| it.is_finished() && !it.holds_slot)
+        });
+        assert_eq!(
+            (swarm.newest_move().unwrap().phase, swarm.copies()),
+            (MovePhase::Started, vec![target])
+        );
         assert_eq!(swarm.records(), [format!("data h{} db.1", target.0)]);
         swarm.set_availability(source, Availability::Active);
         if is_removed {
-            swarm.request(ControlRequest::CreateService { spec: Box::new(service("data")) }).unwrap();
+            swarm
+                .request(ControlRequest::CreateService {
+                    spec: Box::new(service("data")),
+                })
+                .unwrap();
         } else {
             swarm.update(|spec| spec.mode = ServiceMode::Replicated { replicas: 1 });
         }

@@ -21,13 +21,20 @@ fn create(swarm: &mut Swarm, spec: ServiceSpec) -> Vec<String> {
 }
 
 fn remove_db(swarm: &mut Swarm) {
-    swarm.request(ControlRequest::RemoveService { reference: "db".to_owned() }).unwrap();
+    swarm
+        .request(ControlRequest::RemoveService {
+            reference: "db".to_owned(),
+        })
+        .unwrap();
 }
 
 /// Makes the host the one that the scheduler likes least.
 fn load(swarm: &mut Swarm, host: HostId) {
-    let mut spec =
-        ServiceSpec { name: "load".to_owned(), mode: ServiceMode::Replicated { replicas: 3 }, ..service("") };
+    let mut spec = ServiceSpec {
+        name: "load".to_owned(),
+        mode: ServiceMode::Replicated { replicas: 3 },
+        ..service("")
+    };
     spec.task.container.mounts.clear();
     spec.task.placement.constraints = vec![format!("node.hostname==h{}", host.0)];
     create(swarm, spec);
@@ -39,7 +46,9 @@ fn force_update(swarm: &mut Swarm) {
 }
 
 fn plan(swarm: &mut Swarm, what_if: WhatIf) -> Forecast {
-    match swarm.request(ControlRequest::Plan { what_if: Box::new(what_if) }) {
+    match swarm.request(ControlRequest::Plan {
+        what_if: Box::new(what_if),
+    }) {
         Ok(ControlReply::Planned(forecast)) => *forecast,
         other => panic!("unexpected reply {other:?}"),
     }
@@ -67,10 +76,18 @@ fn a_service_that_is_created_again_returns_to_its_volume() {
         let mut swarm = Swarm::new(2, Some(service("data")), name);
         let [home, _] = swarm.source_and_target();
         load(&mut swarm, home);
-        swarm.submit(ControlRequest::RemoveService { reference: "db".to_owned() });
+        swarm.submit(ControlRequest::RemoveService {
+            reference: "db".to_owned(),
+        });
         swarm.run_until("it is removed", |tables| tables.service_named("db").is_none());
         swarm.run_for(pause);
-        create(&mut swarm, ServiceSpec { name: name.to_owned(), ..service("data") });
+        create(
+            &mut swarm,
+            ServiceSpec {
+                name: name.to_owned(),
+                ..service("data")
+            },
+        );
         swarm.run_for(SETTLE);
         assert_eq!(swarm.writers(), [home]);
     }
@@ -81,7 +98,13 @@ fn a_service_does_not_wait_for_a_copy_that_another_one_uses() {
     let mut swarm = Swarm::new(3, Some(waiting("always")), "two services");
     swarm.empty_starts = Some(0);
     swarm.allows_overlap = true;
-    create(&mut swarm, ServiceSpec { name: "other".to_owned(), ..waiting("always") });
+    create(
+        &mut swarm,
+        ServiceSpec {
+            name: "other".to_owned(),
+            ..waiting("always")
+        },
+    );
     swarm.expect_writers(&[HostId(3), HostId(4)]);
     assert!(swarm.records().iter().all(|record| !record.ends_with("left")));
 }
@@ -89,7 +112,9 @@ fn a_service_does_not_wait_for_a_copy_that_another_one_uses() {
 #[test]
 fn a_directory_of_the_host_counts_as_local() {
     let mut spec = waiting("true");
-    let MountKind::Volume { options, .. } = &mut spec.task.container.mounts[0].kind else { unreachable!() };
+    let MountKind::Volume { options, .. } = &mut spec.task.container.mounts[0].kind else {
+        unreachable!()
+    };
     let pairs = [("type", "none"), ("o", "bind"), ("device", "/srv/db")];
     options.driver_options = pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
     let mut swarm = Swarm::new(4, Some(spec), "bind");
@@ -98,7 +123,10 @@ fn a_directory_of_the_host_counts_as_local() {
     force_update(&mut swarm);
     assert_eq!(swarm.writers(), [home]);
     let refusal = swarm.request(swarm.move_request(home, other)).unwrap_err().message;
-    assert!(refusal.contains("/srv/db") && refusal.contains("does not copy"), "{refusal}");
+    assert!(
+        refusal.contains("/srv/db") && refusal.contains("does not copy"),
+        "{refusal}"
+    );
 }
 
 #[test]
@@ -119,10 +147,16 @@ fn a_task_does_not_leave_because_its_predecessor_holds_the_port_or_the_memory() 
     assert_eq!(swarm.writers(), [home]);
     swarm.set_availability(home, Availability::Pause);
     force_update(&mut swarm);
-    assert_eq!(swarm.writers(), [home], "a paused node is no reason to leave the data either");
+    assert_eq!(
+        swarm.writers(),
+        [home],
+        "a paused node is no reason to leave the data either"
+    );
     let starts = swarm.world.scenario.starts.len();
     swarm.set_availability(home, Availability::Active);
-    swarm.run_while("the update goes on", |swarm| swarm.world.scenario.starts.len() == starts);
+    swarm.run_while("the update goes on", |swarm| {
+        swarm.world.scenario.starts.len() == starts
+    });
     swarm.expect_writers(&[home]);
 }
 
@@ -133,15 +167,33 @@ fn a_drain_keeps_a_waiting_task_running_until_it_is_moved() {
         spec.labels.insert(AT_MOST_ONE.to_owned(), is_at_most_one.to_string());
         let mut swarm = Swarm::new(6, Some(spec), &format!("at most one: {is_at_most_one}"));
         let [home, other] = swarm.source_and_target();
-        let forecast = plan(&mut swarm, WhatIf { drain: vec![format!("h{}", home.0)], ..WhatIf::default() });
-        assert!(forecast.is_complete && forecast.notes[0].contains("--move-volumes"), "{forecast:?}");
+        let forecast = plan(
+            &mut swarm,
+            WhatIf {
+                drain: vec![format!("h{}", home.0)],
+                ..WhatIf::default()
+            },
+        );
+        assert!(
+            forecast.is_complete && forecast.notes[0].contains("--move-volumes"),
+            "{forecast:?}"
+        );
         assert_eq!(forecast.volumes, ["data of db.1"]);
 
         swarm.set_availability(home, Availability::Drain);
         swarm.run_for(SETTLE);
         assert!(swarm.writers() == [home] && swarm.pause < Duration::from_secs(1));
-        let message = &swarm.tables().unwrap().node(swarm.world.hosts[home.0].node).unwrap().status.message;
-        assert!(message.contains("db.1") && message.contains("--move-volumes"), "{message}");
+        let message = &swarm
+            .tables()
+            .unwrap()
+            .node(swarm.world.hosts[home.0].node)
+            .unwrap()
+            .status
+            .message;
+        assert!(
+            message.contains("db.1") && message.contains("--move-volumes"),
+            "{message}"
+        );
         assert!(!message.contains("volume forget"), "{message}");
         let advice = swarm.explain();
         assert!(advice.find("shoal service move db.1").unwrap() < advice.find("to lose the data").unwrap());
@@ -160,12 +212,21 @@ fn a_drain_keeps_a_waiting_task_running_until_it_is_moved() {
 fn a_drain_stops_a_task_with_a_writable_bind_mount_first() {
     for (order, expected) in [(UpdateOrder::StopFirst, 1), (UpdateOrder::StartFirst, 2)] {
         let mut spec = service("");
-        let kind = MountKind::Bind { source: "/mnt/nfs".to_owned(), options: BindOptions::default() };
+        let kind = MountKind::Bind {
+            source: "/mnt/nfs".to_owned(),
+            options: BindOptions::default(),
+        };
         spec.task.container.mounts = vec![Mount::new(kind, "/data")];
         spec.update.order = order;
         let mut swarm = Swarm::new(7, Some(spec), "bind mount");
         let running = |swarm: &Swarm| -> Vec<HostId> {
-            swarm.world.hosts.iter().filter(|host| host.kernel.running().count() > 0).map(|host| host.id).collect()
+            swarm
+                .world
+                .hosts
+                .iter()
+                .filter(|host| host.kernel.running().count() > 0)
+                .map(|host| host.id)
+                .collect()
         };
         let first = running(&swarm);
         swarm.set_availability(first[0], Availability::Drain);
@@ -183,18 +244,33 @@ fn always_waits_for_a_removed_node_until_the_volume_is_forgotten() {
     let mut swarm = Swarm::new(8, Some(waiting("always")), "always");
     let [home, other] = swarm.source_and_target();
     let refusal = swarm.request(forget("data", home)).unwrap_err().message;
-    assert!(refusal.contains("task db.1.") && refusal.contains("uses it"), "{refusal}");
+    assert!(
+        refusal.contains("task db.1.") && refusal.contains("uses it"),
+        "{refusal}"
+    );
     swarm.lose_and_remove(home);
     remove_db(&mut swarm);
     create(&mut swarm, waiting("always"));
     swarm.run_for(SETTLE);
     let advice = swarm.explain();
-    assert!(advice.contains(&format!("its volume data is on the removed node h{}", home.0)), "{advice}");
-    assert!(swarm.request(forget("data", other)).unwrap_err().message.contains("no record of volume data"));
+    assert!(
+        advice.contains(&format!("its volume data is on the removed node h{}", home.0)),
+        "{advice}"
+    );
+    assert!(
+        swarm
+            .request(forget("data", other))
+            .unwrap_err()
+            .message
+            .contains("no record of volume data")
+    );
 
     swarm.acknowledged.clear();
     let notes = vec!["db.1 starts with an empty volume data".to_owned()];
-    assert_eq!(swarm.request(forget("data", home)), Ok(ControlReply::VolumeForgotten { notes }));
+    assert_eq!(
+        swarm.request(forget("data", home)),
+        Ok(ControlReply::VolumeForgotten { notes })
+    );
     swarm.expect_writers(&[other]);
     assert_eq!(swarm.records(), [format!("data h{} db.1", other.0)]);
 }
@@ -209,7 +285,10 @@ fn true_leaves_a_removed_node_and_reports_it_until_the_volume_is_forgotten() {
     swarm.lose_and_remove(home);
     swarm.expect_writers(&[other]);
     let advice = swarm.explain();
-    assert!(advice.contains("db.1 was started without its data in volume data on the removed node"), "{advice}");
+    assert!(
+        advice.contains("db.1 was started without its data in volume data on the removed node"),
+        "{advice}"
+    );
     swarm.request(forget("data", home)).unwrap();
     swarm.run_for(SETTLE);
     assert_eq!((swarm.explain(), swarm.empty_starts), (String::new(), Some(1)));
@@ -223,8 +302,16 @@ fn the_failure_analysis_does_not_ask_to_repair_a_working_node() {
     else {
         panic!("expected an analysis")
     };
-    let loss = survival.domains.iter().flat_map(|domain| &domain.losses).find(|loss| loss.name == "db").unwrap();
-    assert_eq!(loss.reason, format!("its volume data is on h{}, which is assumed to be lost", home.0));
+    let loss = survival
+        .domains
+        .iter()
+        .flat_map(|domain| &domain.losses)
+        .find(|loss| loss.name == "db")
+        .unwrap();
+    assert_eq!(
+        loss.reason,
+        format!("its volume data is on h{}, which is assumed to be lost", home.0)
+    );
     let remedy = "back up the data, or use shared storage; before planned work, move the task with its data: \
                   shoal service move db.1 NODE";
     assert_eq!(loss.remedy, remedy);
@@ -235,19 +322,32 @@ fn without_the_label_a_start_elsewhere_is_predicted_reported_and_reversible() {
     let mut swarm = Swarm::form(10, FormatVersion::CURRENT, "default");
     let warnings = create(&mut swarm, service("data"));
     assert!(warnings[0].contains("shoal.wait-for-volumes=always"), "{warnings:?}");
-    swarm.run_until("the task runs", |tables| tables.tasks().any(|it| it.status.state == TaskState::Running));
+    swarm.run_until("the task runs", |tables| {
+        tables.tasks().any(|it| it.status.state == TaskState::Running)
+    });
     let [home, other] = swarm.source_and_target();
     let Ok(ControlReply::FailuresAnalyzed(survival)) = swarm.request(ControlRequest::Survive { by: String::new() })
     else {
         panic!("expected an analysis")
     };
-    let fatal: Vec<&str> = survival.domains.iter().filter(|it| !it.survives()).map(|it| it.name.as_str()).collect();
+    let fatal: Vec<&str> = survival
+        .domains
+        .iter()
+        .filter(|it| !it.survives())
+        .map(|it| it.name.as_str())
+        .collect();
     assert_eq!(fatal, [format!("h{}", home.0)]);
-    let lose = WhatIf { lose: vec![format!("h{}", home.0)], ..WhatIf::default() };
+    let lose = WhatIf {
+        lose: vec![format!("h{}", home.0)],
+        ..WhatIf::default()
+    };
     assert_eq!(plan(&mut swarm, lose).volumes, ["data of db.1"]);
     let mut elsewhere = service("data");
     elsewhere.task.placement.constraints = vec![format!("node.hostname==h{}", other.0)];
-    let update = WhatIf { spec: Some(Box::new(elsewhere)), ..WhatIf::default() };
+    let update = WhatIf {
+        spec: Some(Box::new(elsewhere)),
+        ..WhatIf::default()
+    };
     assert_eq!(plan(&mut swarm, update).volumes, ["data of db.1"]);
 
     let original = swarm.acknowledged.clone();
@@ -262,7 +362,10 @@ fn without_the_label_a_start_elsewhere_is_predicted_reported_and_reversible() {
     swarm.world.boot(home);
     swarm.run_for(SETTLE);
     let advice = swarm.explain();
-    assert!(advice.contains(&format!("lose what was written on h{0}: shoal volume forget data --node h{0}", other.0)));
+    assert!(advice.contains(&format!(
+        "lose what was written on h{0}: shoal volume forget data --node h{0}",
+        other.0
+    )));
     swarm.request(forget("data", other)).unwrap();
     swarm.expect_writers(&[home]);
     assert_eq!(swarm.records(), [format!("data h{} db.1", home.0)]);
@@ -272,7 +375,10 @@ fn without_the_label_a_start_elsewhere_is_predicted_reported_and_reversible() {
 fn a_task_that_outlives_its_replacement_has_the_current_copy_again() {
     let mut spec = service("data");
     let test = vec!["CMD".to_owned(), "check".to_owned()];
-    spec.task.container.health_check = Some(HealthCheck { test, ..HealthCheck::default() });
+    spec.task.container.health_check = Some(HealthCheck {
+        test,
+        ..HealthCheck::default()
+    });
     let mut swarm = Swarm::new(14, Some(spec), "failed replacement");
     swarm.world.latencies.listen = 5_000_000..6_000_000;
     let [home, other] = swarm.source_and_target();
@@ -310,9 +416,18 @@ fn the_swarm_sets_the_default() {
         let mut spec = Box::new(cluster.spec.clone());
         spec.labels.insert(WAIT_FOR_VOLUMES.to_owned(), value.to_owned());
         let version = cluster.meta.version;
-        swarm.request(ControlRequest::UpdateCluster { version, spec, rotation: Default::default() })
+        swarm.request(ControlRequest::UpdateCluster {
+            version,
+            spec,
+            rotation: Default::default(),
+        })
     };
-    assert!(set_default(&mut swarm, "yes").unwrap_err().message.contains("use true, false or always"));
+    assert!(
+        set_default(&mut swarm, "yes")
+            .unwrap_err()
+            .message
+            .contains("use true, false or always")
+    );
     set_default(&mut swarm, "always").unwrap();
     assert_eq!(create(&mut swarm, service("data")), [""; 0]);
     swarm.run_while("the task runs", |swarm| swarm.writers().is_empty());
@@ -352,7 +467,10 @@ fn volumes_on_two_nodes_are_joined_by_a_move() {
     });
     swarm.run_for(SETTLE);
     let advice = swarm.explain();
-    assert!(advice.contains(&format!("its volume data is on h{}, and its volume wal is on h{}", home.0, other.0)));
+    assert!(advice.contains(&format!(
+        "its volume data is on h{}, and its volume wal is on h{}",
+        home.0, other.0
+    )));
     swarm.request(swarm.move_request(other, home)).unwrap();
     assert_eq!(swarm.settle().home, swarm.world.hosts[home.0].node);
 }

@@ -33,7 +33,13 @@ impl SharedData {
                         |key: &(u64, String)| key.1 == mount.name && !swarm.reported_losses.contains_key(key);
                     for ((slot, name), last) in swarm.acknowledged.iter().filter(|(key, _)| is_expected(key)) {
                         let found = data.copies[name].get(slot);
-                        assert_eq!(found, Some(last), "{}: {:?} runs on another copy of {name}", swarm.case, host.id);
+                        assert_eq!(
+                            found,
+                            Some(last),
+                            "{}: {:?} runs on another copy of {name}",
+                            swarm.case,
+                            host.id
+                        );
                     }
                 }
                 if self.seen.insert(task) {
@@ -46,13 +52,22 @@ impl SharedData {
     }
 
     fn use_path(&mut self, swarm: &Swarm, host: HostId, task: TaskId, mount: &Mount) {
-        let MountKind::Bind { source, .. } = &mount.kind else { return };
-        let created_at = swarm.tables().and_then(|tables| tables.task(task)).map(|task| task.meta.created_at);
+        let MountKind::Bind { source, .. } = &mount.kind else {
+            return;
+        };
+        let created_at = swarm
+            .tables()
+            .and_then(|tables| tables.task(task))
+            .map(|task| task.meta.created_at);
         for (path, (place, since)) in &self.paths {
             let overlaps = Path::new(path).starts_with(source) || Path::new(source).starts_with(path);
             // A reader may have been placed before any service wrote there, and be about to leave the group.
             let needs_it = overlaps && (!mount.read_only || created_at > Some(*since));
-            assert!(!needs_it || *place == host, "{}: {task} on {host:?} runs without {path} of {place:?}", swarm.case);
+            assert!(
+                !needs_it || *place == host,
+                "{}: {task} on {host:?} runs without {path} of {place:?}",
+                swarm.case
+            );
         }
         if !mount.read_only && source.starts_with("/srv") {
             self.paths.entry(source.clone()).or_insert((host, swarm.world.now()));
@@ -63,16 +78,28 @@ impl SharedData {
 /// Mounts a volume, or a host path if the source is absolute. The suffix `:ro` makes it read-only.
 pub(super) fn data(source: &str) -> Mount {
     let name = source.trim_end_matches(":ro");
-    let mut mount = mount(name, &format!("/mnt/{}", name.replace(|it: char| !it.is_alphanumeric(), "-")));
+    let mut mount = mount(
+        name,
+        &format!("/mnt/{}", name.replace(|it: char| !it.is_alphanumeric(), "-")),
+    );
     if name.starts_with('/') {
-        mount.kind = MountKind::Bind { source: name.to_owned(), options: Default::default() };
+        mount.kind = MountKind::Bind {
+            source: name.to_owned(),
+            options: Default::default(),
+        };
     }
-    Mount { read_only: name != source, ..mount }
+    Mount {
+        read_only: name != source,
+        ..mount
+    }
 }
 
 /// Returns the service `s_NAME`, which has a home.
 pub(super) fn member(name: &str, sources: &[&str]) -> ServiceSpec {
-    let mut spec = ServiceSpec { name: format!("s_{name}"), ..ServiceSpec::default() };
+    let mut spec = ServiceSpec {
+        name: format!("s_{name}"),
+        ..ServiceSpec::default()
+    };
     spec.labels.insert(HOME.to_owned(), "true".to_owned());
     spec.task.container.image = "registry.example/app:1".to_owned();
     spec.task.container.mounts = sources.iter().map(|source| data(source)).collect();
@@ -93,7 +120,11 @@ pub(super) fn on(host: usize, mut spec: ServiceSpec) -> ServiceSpec {
 
 pub(super) fn specs(services: &[ServiceSpec]) -> StackSpecs {
     let services = services.iter().map(|spec| (spec.clone(), Vec::new())).collect();
-    StackSpecs { services, prune: Some(Vec::new()), ..StackSpecs::default() }
+    StackSpecs {
+        services,
+        prune: Some(Vec::new()),
+        ..StackSpecs::default()
+    }
 }
 
 /// The stack `s`, released as `shoal up` does.
@@ -120,8 +151,17 @@ impl Project {
 
     pub(super) fn release(&mut self, target: ReleaseTarget) -> Box<Release> {
         self.releases += 1;
-        let policy = ReleasePolicy { is_atomic: true, timeout: Some(Duration::from_secs(20)), ..Default::default() };
-        Box::new(Release { id: RevisionId::from_random(self.releases), stack: "s".to_owned(), policy, target })
+        let policy = ReleasePolicy {
+            is_atomic: true,
+            timeout: Some(Duration::from_secs(20)),
+            ..Default::default()
+        };
+        Box::new(Release {
+            id: RevisionId::from_random(self.releases),
+            stack: "s".to_owned(),
+            policy,
+            target,
+        })
     }
 
     pub(super) fn send(&mut self, target: ReleaseTarget) -> Result<RevisionView, ControlError> {
@@ -134,9 +174,16 @@ impl Project {
 
     /// Waits until the release has succeeded.
     pub(super) fn finish(&mut self) {
-        self.swarm.run_until("the release ends", |tables| tables.active_revision("s").is_none());
+        self.swarm
+            .run_until("the release ends", |tables| tables.active_revision("s").is_none());
         let last = self.swarm.tables().unwrap().stack_revisions("s").pop().unwrap();
-        assert_eq!(last.state, RevisionState::Succeeded, "{}: {:?}", self.swarm.case, last.failure);
+        assert_eq!(
+            last.state,
+            RevisionState::Succeeded,
+            "{}: {:?}",
+            self.swarm.case,
+            last.failure
+        );
     }
 
     pub(super) fn up(&mut self, services: &[ServiceSpec]) -> RevisionView {
@@ -149,7 +196,9 @@ impl Project {
     pub(super) fn down(&mut self) {
         loop {
             self.swarm.run_until("there is a leader", |_| true);
-            let Some(service) = self.swarm.tables().unwrap().services().next() else { break };
+            let Some(service) = self.swarm.tables().unwrap().services().next() else {
+                break;
+            };
             let reference = service.id.to_string();
             let _lost = self.swarm.request(ControlRequest::RemoveService { reference });
         }
@@ -171,13 +220,23 @@ impl Project {
         let running =
             tasks.filter(|task| task.status.state == TaskState::Running && task.desired == TaskState::Running);
         let nodes: BTreeSet<_> = running.filter_map(|task| task.node).collect();
-        self.swarm.world.hosts.iter().filter(|host| nodes.contains(&host.node)).map(|host| host.id.0).collect()
+        self.swarm
+            .world
+            .hosts
+            .iter()
+            .filter(|host| nodes.contains(&host.node))
+            .map(|host| host.id.0)
+            .collect()
     }
 
     /// Creates a volume as a standalone container would, and waits for the node's report.
     pub(super) fn fill(&mut self, host: usize, volume: &str) {
         let content = Content::from([(IDENTITY, host as u64)]);
-        self.swarm.world.hosts[host].kernel.data.copies.insert(volume.to_owned(), content);
+        self.swarm.world.hosts[host]
+            .kernel
+            .data
+            .copies
+            .insert(volume.to_owned(), content);
         self.swarm.run_for(Duration::from_secs(3));
     }
 }

@@ -73,7 +73,11 @@ impl Run {
 
     /// The test harness shows this if the test fails.
     fn log(&self, text: &str) {
-        println!("{} at {:?}: {text}", self.project.swarm.case, self.project.swarm.world.now());
+        println!(
+            "{} at {:?}: {text}",
+            self.project.swarm.case,
+            self.project.swarm.world.now()
+        );
     }
 
     fn observe(&mut self) {
@@ -149,13 +153,17 @@ impl Run {
     }
 
     fn move_data(&mut self, host: HostId) {
-        let Some(tables) = self.project.swarm.tables() else { return };
+        let Some(tables) = self.project.swarm.tables() else {
+            return;
+        };
         let specs: Vec<_> = tables.services().map(|service| &service.spec).collect();
         let mut mounts = specs.iter().flat_map(|spec| &spec.task.container.mounts);
         // The simulator cannot copy a host's directories.
         let has_binds = mounts.any(|mount| matches!(mount.kind, MountKind::Bind { .. }));
         let names: Vec<String> = specs.iter().map(|spec| spec.name.clone()).collect();
-        let Some(reference) = self.rng.one_of(&names).cloned() else { return };
+        let Some(reference) = self.rng.one_of(&names).cloned() else {
+            return;
+        };
         self.log("activate all nodes");
         self.activate_all();
         if has_binds {
@@ -165,14 +173,21 @@ impl Run {
             drain_with_volumes(host)
         } else {
             let target = format!("h{}", self.rng.index(HOSTS));
-            ControlRequest::CreateMove { subject: MoveRequest::Task { reference }, target }
+            ControlRequest::CreateMove {
+                subject: MoveRequest::Task { reference },
+                target,
+            }
         };
         let error = self.project.swarm.request(request.clone()).err();
         self.log(&format!("{request:?}: {error:?}"));
     }
 
     fn choose_meaning(&mut self) -> Meaning {
-        if self.rng.chance(600) { Meaning::Compose } else { Meaning::Swarm }
+        if self.rng.chance(600) {
+            Meaning::Compose
+        } else {
+            Meaning::Swarm
+        }
     }
 
     fn down(&mut self, meaning: Meaning) {
@@ -229,16 +244,23 @@ impl Run {
         self.observe();
         self.may_roll_back = false;
         self.directories.give_up(up.checkout.machine);
-        self.release(&Up { uses_checkout: true, ..up })
+        self.release(&Up {
+            uses_checkout: true,
+            ..up
+        })
     }
 
     fn release(&mut self, up: &Up) -> Result<(), Failure> {
         self.log(&format!("{up:?}\n{}", self.files.to_yaml()));
-        let result = self.client.plan(&mut self.project, &mut self.machines, &self.files, up).and_then(|release| {
-            self.observe();
-            self.directories.note_release(&self.project.swarm, &self.files, &release);
-            client::submit(&mut self.project, release)
-        });
+        let result = self
+            .client
+            .plan(&mut self.project, &mut self.machines, &self.files, up)
+            .and_then(|release| {
+                self.observe();
+                self.directories
+                    .note_release(&self.project.swarm, &self.files, &release);
+                client::submit(&mut self.project, release)
+            });
         match &result {
             Ok(()) => {}
             Err(Failure::Refused(message)) => self.log(&format!("refused: {message}")),
@@ -268,6 +290,12 @@ fn a_path_names_one_directory_and_few_releases_are_refused() {
         counts.comparisons += run.directories.comparisons();
     }
     println!("{counts:?}");
-    assert!(counts.comparisons >= counts.releases / 4, "too few tasks shared a path to show anything: {counts:?}");
-    assert!(counts.refusals <= counts.releases / 5, "too many releases were refused: {counts:?}");
+    assert!(
+        counts.comparisons >= counts.releases / 4,
+        "too few tasks shared a path to show anything: {counts:?}"
+    );
+    assert!(
+        counts.refusals <= counts.releases / 5,
+        "too many releases were refused: {counts:?}"
+    );
 }

@@ -27,9 +27,13 @@ const ATOMIC: ReleasePolicy = ReleasePolicy {
 };
 
 fn service(name: &str, version: u32, needs: &str) -> ServiceSpec {
-    let mut spec = ServiceSpec { name: format!("s_{name}"), ..ServiceSpec::default() };
-    spec.labels =
-        [(DEPENDS_ON, needs), (STACK_LABEL, "s")].map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+    let mut spec = ServiceSpec {
+        name: format!("s_{name}"),
+        ..ServiceSpec::default()
+    };
+    spec.labels = [(DEPENDS_ON, needs), (STACK_LABEL, "s")]
+        .map(|(key, value)| (key.to_owned(), value.to_owned()))
+        .into();
     spec.task.container.image = "registry.example/app:1".to_owned();
     spec.task.container.args = vec![version.to_string()];
     spec.update.monitor = Duration::from_millis(100);
@@ -38,13 +42,20 @@ fn service(name: &str, version: u32, needs: &str) -> ServiceSpec {
 
 /// `worker` waits for `api`, which has a hook and waits for `db`.
 fn stack(version: u32) -> StackSpecs {
-    let hook = OneOff { args: vec![format!("hook {version}")], ..OneOff::default() };
+    let hook = OneOff {
+        args: vec![format!("hook {version}")],
+        ..OneOff::default()
+    };
     let services = vec![
         (service("api", version, "db:healthy"), vec![hook]),
         (service("db", version, ""), Vec::new()),
         (service("worker", version, "api:healthy"), Vec::new()),
     ];
-    StackSpecs { services, prune: Some(Vec::new()), ..StackSpecs::default() }
+    StackSpecs {
+        services,
+        prune: Some(Vec::new()),
+        ..StackSpecs::default()
+    }
 }
 
 pub(super) fn port(number: u16) -> Vec<PortConfig> {
@@ -68,7 +79,11 @@ impl Releases {
     fn new(seed: u64, first: StackSpecs) -> Self {
         let mut swarm = Swarm::form(seed, FormatVersion::CURRENT, "releases");
         swarm.world.latencies.job_failures = 0;
-        let mut releases = Self { swarm, count: 0, policy: ATOMIC };
+        let mut releases = Self {
+            swarm,
+            count: 0,
+            policy: ATOMIC,
+        };
         releases.deploy(first);
         assert_eq!(releases.finish(), RevisionState::Succeeded);
         releases
@@ -96,21 +111,32 @@ impl Releases {
     }
 
     fn states(&self) -> Vec<RevisionState> {
-        self.swarm.tables().unwrap().stack_revisions("s").iter().map(|it| it.state).collect()
+        self.swarm
+            .tables()
+            .unwrap()
+            .stack_revisions("s")
+            .iter()
+            .map(|it| it.state)
+            .collect()
     }
 
     fn finish(&mut self) -> RevisionState {
-        self.swarm.run_until("the release ends", |tables| tables.active_revision("s").is_none());
+        self.swarm
+            .run_until("the release ends", |tables| tables.active_revision("s").is_none());
         self.states().pop().unwrap()
     }
 
     fn wait_start(&mut self, command: &str) {
-        self.swarm.run_while(command, |swarm| !swarm.world.scenario.starts.iter().any(|it| it.2 == command));
+        self.swarm.run_while(command, |swarm| {
+            !swarm.world.scenario.starts.iter().any(|it| it.2 == command)
+        });
     }
 
     fn wait_monitoring(&mut self) {
         self.swarm.run_until("all are ready", |tables| {
-            tables.active_revision("s").is_some_and(|it| it.state == RevisionState::Monitoring)
+            tables
+                .active_revision("s")
+                .is_some_and(|it| it.state == RevisionState::Monitoring)
         });
     }
 
@@ -121,8 +147,9 @@ impl Releases {
     /// Returns `NAME=VERSION` for each service.
     fn versions(&self) -> String {
         let services = self.swarm.tables().unwrap().services();
-        let mut all: Vec<_> =
-            services.map(|it| format!("{}={}", &it.spec.name[2..], it.spec.task.container.args[0])).collect();
+        let mut all: Vec<_> = services
+            .map(|it| format!("{}={}", &it.spec.name[2..], it.spec.task.container.args[0]))
+            .collect();
         all.sort();
         all.join(" ")
     }
@@ -139,11 +166,20 @@ impl Releases {
     /// this call, and returns its exit code if it exits now.
     fn finish_with(&mut self, mut exit: impl FnMut(&str, Duration) -> Option<i32>) -> RevisionState {
         let begin = self.swarm.world.now();
-        while self.swarm.tables().is_none_or(|tables| tables.active_revision("s").is_some()) {
+        while self
+            .swarm
+            .tables()
+            .is_none_or(|tables| tables.active_revision("s").is_some())
+        {
             let elapsed = self.swarm.world.now().since(begin);
             assert!(elapsed < Duration::from_secs(400), "the release does not end");
             for (task, start, command) in self.swarm.world.scenario.starts.clone() {
-                let host = self.swarm.world.hosts.iter().position(|host| host.kernel.running().any(|it| it == task));
+                let host = self
+                    .swarm
+                    .world
+                    .hosts
+                    .iter()
+                    .position(|host| host.kernel.running().any(|it| it == task));
                 if let Some(host) = host
                     && let Some(code) = exit(&command, elapsed)
                 {
@@ -193,7 +229,12 @@ fn under_faults_every_release_is_whole_and_no_hook_runs_twice() {
                 if rng.chance(150) {
                     it.crash("s_worker");
                 }
-                let host = it.swarm.world.leader().filter(|_| rng.chance(700)).unwrap_or(HostId(rng.index(HOSTS)));
+                let host = it
+                    .swarm
+                    .world
+                    .leader()
+                    .filter(|_| rng.chance(700))
+                    .unwrap_or(HostId(rng.index(HOSTS)));
                 it.swarm.inject(
                     host,
                     [Fault::Kill, Fault::Partition, Fault::Reboot][rng.index(3)],
@@ -211,7 +252,11 @@ fn under_faults_every_release_is_whole_and_no_hook_runs_twice() {
                 assert_eq!(outcome, RevisionState::Reverted, "seed {seed}");
             }
             outcomes.push(outcome);
-            assert_eq!(it.versions(), format!("api={good} db={good} worker={good}"), "seed {seed}");
+            assert_eq!(
+                it.versions(),
+                format!("api={good} db={good} worker={good}"),
+                "seed {seed}"
+            );
             it.swarm.run_until("only that version runs", |tables| {
                 tables
                     .tasks()
@@ -222,7 +267,10 @@ fn under_faults_every_release_is_whole_and_no_hook_runs_twice() {
         }
         let starts = it.take_starts();
         for version in 1..6 {
-            let hooks = starts.iter().filter(|it| **it == format!("s_api hook {version}")).count();
+            let hooks = starts
+                .iter()
+                .filter(|it| **it == format!("s_api hook {version}"))
+                .count();
             assert!(
                 hooks == 1 || (hooks == 0 && !starts.contains(&format!("s_api {version}"))),
                 "seed {seed}: {starts:?}"
@@ -236,20 +284,44 @@ fn under_faults_every_release_is_whole_and_no_hook_runs_twice() {
 fn a_release_keeps_its_order_and_a_rollback_runs_no_hook_or_job() {
     let with_job = |version| {
         let mut specs = stack(version);
-        let mode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
-        specs.services.push((ServiceSpec { mode, ..service("seed", version, "api:healthy") }, Vec::new()));
+        let mode = ServiceMode::ReplicatedJob {
+            max_concurrent: 1,
+            total_completions: 1,
+        };
+        specs.services.push((
+            ServiceSpec {
+                mode,
+                ..service("seed", version, "api:healthy")
+            },
+            Vec::new(),
+        ));
         specs.services[2].0 = service("worker", version, "seed:completed");
         specs
     };
     let mut it = Releases::new(1, with_job(1));
-    assert_eq!(it.take_starts(), ["s_db 1", "s_api hook 1", "s_api 1", "s_seed 1", "s_worker 1"]);
+    assert_eq!(
+        it.take_starts(),
+        ["s_db 1", "s_api hook 1", "s_api 1", "s_seed 1", "s_worker 1"]
+    );
     it.deploy(with_job(1));
     assert_eq!(it.states().len(), 1);
     let mut second = with_job(2);
-    second.services.push((service("extra", 2, "worker:healthy"), Vec::new()));
+    second
+        .services
+        .push((service("extra", 2, "worker:healthy"), Vec::new()));
     it.deploy(second);
     it.finish();
-    assert_eq!(it.take_starts(), ["s_db 2", "s_api hook 2", "s_api 2", "s_seed 2", "s_worker 2", "s_extra 2"]);
+    assert_eq!(
+        it.take_starts(),
+        [
+            "s_db 2",
+            "s_api hook 2",
+            "s_api 2",
+            "s_seed 2",
+            "s_worker 2",
+            "s_extra 2"
+        ]
+    );
     it.send(ReleaseTarget::Revision(None)).unwrap();
     assert_eq!(it.finish(), RevisionState::Succeeded);
     assert_eq!(it.take_starts(), ["s_db 1", "s_api 1", "s_worker 1"]);
@@ -267,9 +339,21 @@ fn a_superseding_release_that_fails_returns_to_the_last_good_one() {
     it.deploy(stack(3));
     it.wait_monitoring();
     it.finish_failing("s_worker 3");
-    assert_eq!(it.states(), [RevisionState::Succeeded, RevisionState::Superseded, RevisionState::Reverted]);
+    assert_eq!(
+        it.states(),
+        [
+            RevisionState::Succeeded,
+            RevisionState::Superseded,
+            RevisionState::Reverted
+        ]
+    );
     assert_eq!(it.versions(), "api=1 db=1 worker=1");
-    assert!(it.send(ReleaseTarget::Revision(Some(2))).unwrap_err().message.contains("never applied in full"));
+    assert!(
+        it.send(ReleaseTarget::Revision(Some(2)))
+            .unwrap_err()
+            .message
+            .contains("never applied in full")
+    );
 }
 
 #[test]
@@ -278,7 +362,10 @@ fn an_invalid_release_changes_nothing() {
     let mut cycle = stack(2);
     cycle.services[1].0 = service("db", 2, "worker");
     let mut same_port = stack(2);
-    same_port.services.iter_mut().for_each(|(spec, _)| spec.endpoint.ports = port(80));
+    same_port
+        .services
+        .iter_mut()
+        .for_each(|(spec, _)| spec.endpoint.ports = port(80));
     let mut other_mode = stack(2);
     other_mode.services[2].0.mode = ServiceMode::Global;
     let mut missing = stack(2);
@@ -308,8 +395,14 @@ fn a_revert_restores_swapped_ports_and_keeps_a_service_that_was_to_be_pruned() {
     };
     let holders = |it: &Releases| {
         let tables = it.swarm.tables().unwrap();
-        [80, 81, 82]
-            .map(|port| tables.service(tables.publisher(PortProtocol::Tcp, port).unwrap()).unwrap().spec.name.clone())
+        [80, 81, 82].map(|port| {
+            tables
+                .service(tables.publisher(PortProtocol::Tcp, port).unwrap())
+                .unwrap()
+                .spec
+                .name
+                .clone()
+        })
     };
     let mut it = Releases::new(4, with_ports(1, [80, 81, 82]));
     let mut second = with_ports(2, [81, 80, 82]);
@@ -354,7 +447,9 @@ fn scaling_and_a_drain_leave_a_release_running_but_an_update_ends_it() {
     it.wait_start("s_api fix");
     assert_eq!(it.states()[3], RevisionState::Superseded);
     for count in 0..25 {
-        it.update("s_db", |spec| drop(spec.labels.insert("count".to_owned(), count.to_string())));
+        it.update("s_db", |spec| {
+            drop(spec.labels.insert("count".to_owned(), count.to_string()))
+        });
     }
     assert_eq!(it.states().len(), 20);
     assert_eq!(it.swarm.tables().unwrap().revision_entries().count(), 20);
@@ -384,7 +479,11 @@ fn a_failure_at_the_end_of_the_monitor_period_reverts_the_release() {
 #[test]
 fn a_dependency_that_is_down_delays_no_restart() {
     let mut it = Releases::new(8, stack(1));
-    it.swarm.request(ControlRequest::RemoveService { reference: "s_db".to_owned() }).unwrap();
+    it.swarm
+        .request(ControlRequest::RemoveService {
+            reference: "s_db".to_owned(),
+        })
+        .unwrap();
     it.crash("s_api");
     it.take_starts();
     it.wait_start("s_api 1");
@@ -406,8 +505,17 @@ fn a_hook_runs_where_its_service_has_its_volume() {
 
 #[test]
 fn older_managers_refuse_a_release_and_record_no_history() {
-    let mut it = Releases { swarm: Swarm::form(10, FormatVersion::V6, "older"), count: 0, policy: ATOMIC };
-    assert!(it.send(ReleaseTarget::Specs(stack(1))).unwrap_err().message.contains("requires format version 7"));
+    let mut it = Releases {
+        swarm: Swarm::form(10, FormatVersion::V6, "older"),
+        count: 0,
+        policy: ATOMIC,
+    };
+    assert!(
+        it.send(ReleaseTarget::Specs(stack(1)))
+            .unwrap_err()
+            .message
+            .contains("requires format version 7")
+    );
     let mut spec = Box::new(service("db", 1, ""));
     spec.labels.remove(DEPENDS_ON);
     it.swarm.request(ControlRequest::CreateService { spec }).unwrap();
@@ -420,8 +528,17 @@ fn a_reboot_does_not_repeat_a_hook() {
     it.deploy(stack(2));
     it.wait_start("s_api hook 2");
     let task = it.swarm.world.scenario.starts.last().unwrap().0;
-    let host = it.swarm.world.hosts.iter().position(|host| host.kernel.running().any(|it| it == task)).unwrap();
+    let host = it
+        .swarm
+        .world
+        .hosts
+        .iter()
+        .position(|host| host.kernel.running().any(|it| it == task))
+        .unwrap();
     it.swarm.inject(HostId(host), Fault::Reboot, Duration::from_millis(100));
     assert_eq!(it.finish(), RevisionState::Reverted);
-    assert_eq!(it.take_starts().iter().filter(|start| *start == "s_api hook 2").count(), 1);
+    assert_eq!(
+        it.take_starts().iter().filter(|start| *start == "s_api hook 2").count(),
+        1
+    );
 }

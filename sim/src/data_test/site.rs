@@ -22,7 +22,10 @@ pub(super) const FLAKY: &str = "flaky";
 
 /// `labels` has pairs such as `canary=10%`.
 pub(super) fn routed(replicas: u64, labels: &str) -> ServiceSpec {
-    let mut spec = ServiceSpec { mode: ServiceMode::Replicated { replicas }, ..service("") };
+    let mut spec = ServiceSpec {
+        mode: ServiceMode::Replicated { replicas },
+        ..service("")
+    };
     spec.task.container.mounts.clear();
     set_version(&mut spec, "1");
     spec.labels.insert(ROUTE.to_owned(), "http://db.test:80".to_owned());
@@ -33,7 +36,8 @@ pub(super) fn routed(replicas: u64, labels: &str) -> ServiceSpec {
 /// An empty value removes a label.
 pub(super) fn set_labels(spec: &mut ServiceSpec, labels: &str) {
     let pairs = labels.split(' ').filter_map(|pair| pair.split_once('='));
-    spec.labels.extend(pairs.map(|(key, value)| (format!("shoal.{key}"), value.to_owned())));
+    spec.labels
+        .extend(pairs.map(|(key, value)| (format!("shoal.{key}"), value.to_owned())));
     spec.labels.retain(|_, value| !value.is_empty());
 }
 
@@ -62,7 +66,9 @@ pub(super) struct Site {
 impl Site {
     pub(super) fn new(seed: u64, spec: ServiceSpec) -> Self {
         let mut swarm = Swarm::form(seed, FormatVersion::CURRENT, "traffic");
-        swarm.request(ControlRequest::CreateService { spec: Box::new(spec) }).unwrap();
+        swarm
+            .request(ControlRequest::CreateService { spec: Box::new(spec) })
+            .unwrap();
         let mut site = Self {
             id: swarm.tables().unwrap().service_named("db").unwrap().id,
             swarm,
@@ -93,7 +99,15 @@ impl Site {
     }
 
     fn version(&self, task: &TaskId) -> String {
-        self.swarm.world.scenario.starts.iter().find(|start| start.0 == *task).unwrap().2.replace("db ", "")
+        self.swarm
+            .world
+            .scenario
+            .starts
+            .iter()
+            .find(|start| start.0 == *task)
+            .unwrap()
+            .2
+            .replace("db ", "")
     }
 
     pub(super) fn record(&self, host: usize) -> Option<Arc<ServiceRecord>> {
@@ -108,7 +122,9 @@ impl Site {
     /// Returns the versions of the first host's backends, as `STABLE...` or `STABLE... + CANARY...`.
     pub(super) fn backends(&self) -> String {
         let record = self.record(0).unwrap();
-        let sides = [&record.backends].into_iter().chain(record.canary.as_ref().map(|canary| &canary.backends));
+        let sides = [&record.backends]
+            .into_iter()
+            .chain(record.canary.as_ref().map(|canary| &canary.backends));
         let lists = sides.map(|side| side.keys().map(|task| self.version(task)).collect::<Vec<_>>().join(" "));
         lists.collect::<Vec<_>>().join(" + ")
     }
@@ -154,8 +170,16 @@ impl Site {
 
     fn note_served(&mut self) {
         let Some(record) = self.record(0) else { return };
-        let published = self.swarm.world.hosts[0].kernel.services.iter().filter_map(|set| set.published.get(&self.id));
-        for task in record.backends.keys().chain(published.flat_map(|service| service.backends.keys())) {
+        let published = self.swarm.world.hosts[0]
+            .kernel
+            .services
+            .iter()
+            .filter_map(|set| set.published.get(&self.id));
+        for task in record
+            .backends
+            .keys()
+            .chain(published.flat_map(|service| service.backends.keys()))
+        {
             self.served.insert(self.version(task));
         }
     }
@@ -163,11 +187,19 @@ impl Site {
     fn report(&mut self, host: usize) -> Option<LoadReport> {
         let record = self.record(host)?;
         let requests = (record.is_measured && self.requests > 0).then_some((self.id, self.requests * 1000));
-        let mut report = LoadReport { requests: Some(requests.into_iter().collect()), ..LoadReport::default() };
+        let mut report = LoadReport {
+            requests: Some(requests.into_iter().collect()),
+            ..LoadReport::default()
+        };
         let assigned = &self.swarm.world.hosts[host].agent.as_ref()?.core.assignments().tasks;
-        let tasks = record.backends.keys().chain(record.canary.iter().flat_map(|canary| canary.backends.keys()));
+        let tasks = record
+            .backends
+            .keys()
+            .chain(record.canary.iter().flat_map(|canary| canary.backends.keys()));
         for task in tasks.filter(|task| assigned.get(task).is_some_and(|it| it.reports_cpu)) {
-            report.cpu.insert(*task, (self.millicores / record.backends.len().max(1) as u64).min(1000));
+            report
+                .cpu
+                .insert(*task, (self.millicores / record.backends.len().max(1) as u64).min(1000));
             if let Some(target) = self.anonymous_volume {
                 report.anonymous_volumes.insert(*task, target.to_owned());
             }
@@ -178,11 +210,17 @@ impl Site {
             let per_mille = if self.version(task) == FLAKY { 50 } else { 0 };
             let split = self.splits.entry((host, canary.id)).or_default();
             for _ in 0..self.requests {
-                let Some(side) = split.choose(canary.share, self.rng.bits(), self.elapsed) else { continue };
+                let Some(side) = split.choose(canary.share, self.rng.bits(), self.elapsed) else {
+                    continue;
+                };
                 let fails = side == Side::Canary && self.rng.chance(per_mille);
                 split.record(
                     side,
-                    if fails { RequestOutcome::Failure(RequestFault::Error) } else { RequestOutcome::Success(TICK) },
+                    if fails {
+                        RequestOutcome::Failure(RequestFault::Error)
+                    } else {
+                        RequestOutcome::Success(TICK)
+                    },
                     self.elapsed,
                 );
             }

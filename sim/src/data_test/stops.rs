@@ -18,7 +18,13 @@ fn start(spec: &mut ServiceSpec) {
 }
 
 fn active_tasks(swarm: &Swarm) -> Option<usize> {
-    Some(swarm.tables()?.tasks().filter(|task| !task.status.state.is_terminal()).count())
+    Some(
+        swarm
+            .tables()?
+            .tasks()
+            .filter(|task| !task.status.state.is_terminal())
+            .count(),
+    )
 }
 
 #[test]
@@ -43,15 +49,30 @@ fn a_stopped_service_returns_to_its_data_and_leaves_no_trace_in_the_history() {
 fn a_stopped_service_starts_in_the_slot_that_it_had() {
     let running_slots = |swarm: &Swarm| -> Vec<u64> {
         let tasks = swarm.tables().unwrap().tasks();
-        tasks.filter(|task| task.status.state == TaskState::Running).map(|task| task.slot).collect()
+        tasks
+            .filter(|task| task.status.state == TaskState::Running)
+            .map(|task| task.slot)
+            .collect()
     };
     let mut spec = service("data-{{.Task.Slot}}");
     spec.mode = ServiceMode::Replicated { replicas: 2 };
     spec.task.restart.delay = Some(Duration::from_secs(60));
     let mut swarm = Swarm::new(3, Some(spec), "slots");
     swarm.run_while("both run", |swarm| running_slots(swarm).len() < 2);
-    let node = swarm.tables().unwrap().tasks().find(|task| task.slot == 1).unwrap().node;
-    let host = swarm.world.hosts.iter().find(|host| Some(host.node) == node).unwrap().id;
+    let node = swarm
+        .tables()
+        .unwrap()
+        .tasks()
+        .find(|task| task.slot == 1)
+        .unwrap()
+        .node;
+    let host = swarm
+        .world
+        .hosts
+        .iter()
+        .find(|host| Some(host.node) == node)
+        .unwrap()
+        .id;
     swarm.fail_containers(host);
     swarm.run_while("the first has failed", |swarm| running_slots(swarm) != [2]);
     swarm.update(|spec| spec.mode = ServiceMode::Replicated { replicas: 1 });
@@ -75,7 +96,14 @@ fn a_rollback_does_not_stop_a_service_that_an_update_has_started() {
     let db = swarm.tables().unwrap().service_named("db").unwrap().clone();
     let spec = Box::new(db.spec.clone());
     let rollback = Rollback::Previous;
-    swarm.request(ControlRequest::UpdateService { service: db.id, version: db.meta.version, spec, rollback }).unwrap();
+    swarm
+        .request(ControlRequest::UpdateService {
+            service: db.id,
+            version: db.meta.version,
+            spec,
+            rollback,
+        })
+        .unwrap();
     let restored = &swarm.tables().unwrap().service_named("db").unwrap().spec;
     assert!(restored.task.container.args.is_empty());
     assert!(!restored.is_stopped());
@@ -83,23 +111,41 @@ fn a_rollback_does_not_stop_a_service_that_an_update_has_started() {
 
 #[test]
 fn no_mode_has_tasks_while_it_is_stopped() {
-    let job = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
+    let job = ServiceMode::ReplicatedJob {
+        max_concurrent: 1,
+        total_completions: 1,
+    };
     let cases = [
         (ServiceMode::Replicated { replicas: 3 }, vec![]),
         (ServiceMode::Global, vec![]),
-        (ServiceMode::Replicated { replicas: 1 }, vec![(AUTOSCALE, "2-4"), ("shoal.autoscale.cpu", "1")]),
+        (
+            ServiceMode::Replicated { replicas: 1 },
+            vec![(AUTOSCALE, "2-4"), ("shoal.autoscale.cpu", "1")],
+        ),
         (job.clone(), vec![]),
         (job, vec![(SCHEDULE, "* * * * *")]),
     ];
     let mut swarm = Swarm::new(2, None, "modes");
     for (mode, labels) in cases {
-        let mut spec = ServiceSpec { name: "db".to_owned(), mode, ..ServiceSpec::default() };
+        let mut spec = ServiceSpec {
+            name: "db".to_owned(),
+            mode,
+            ..ServiceSpec::default()
+        };
         spec.task.container.image = "registry.example/db:1".to_owned();
-        spec.labels.extend(labels.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())));
+        spec.labels.extend(
+            labels
+                .iter()
+                .map(|(key, value)| ((*key).to_owned(), (*value).to_owned())),
+        );
         let pause = Duration::from_secs(if spec.labels.contains_key(SCHEDULE) { 61 } else { 5 });
-        swarm.request(ControlRequest::CreateService { spec: Box::new(spec) }).unwrap();
+        swarm
+            .request(ControlRequest::CreateService { spec: Box::new(spec) })
+            .unwrap();
         let runs = |swarm: &mut Swarm| {
-            swarm.run_until("a task runs", |tables| tables.tasks().any(|task| task.status.state == TaskState::Running));
+            swarm.run_until("a task runs", |tables| {
+                tables.tasks().any(|task| task.status.state == TaskState::Running)
+            });
         };
         runs(&mut swarm);
         let before = active_tasks(&swarm);
@@ -112,7 +158,11 @@ fn no_mode_has_tasks_while_it_is_stopped() {
         swarm.update(start);
         runs(&mut swarm);
         assert_eq!(active_tasks(&swarm), before, "{labels:?}");
-        swarm.request(ControlRequest::RemoveService { reference: "db".to_owned() }).unwrap();
+        swarm
+            .request(ControlRequest::RemoveService {
+                reference: "db".to_owned(),
+            })
+            .unwrap();
         swarm.run_until("its tasks are gone", |tables| tables.tasks().next().is_none());
     }
 }

@@ -85,7 +85,9 @@ impl Scenario for Observer {
     }
 
     fn on_task_start(world: &mut World<Self>, host: HostId, task: TaskId) {
-        let Some(container) = world.hosts[host.0].kernel.containers.get(&task) else { return };
+        let Some(container) = world.hosts[host.0].kernel.containers.get(&task) else {
+            return;
+        };
         let start = (task, container.start, world.scenario.commands[&task].clone());
         if !world.scenario.starts.contains(&start) {
             world.scenario.starts.push(start);
@@ -96,7 +98,10 @@ impl Scenario for Observer {
         self.floating.on_actions(core.config().node, actions);
         for action in actions {
             if let Action::CreateContainer { task, .. } = action {
-                self.commands.insert(task.id, format!("{} {}", task.service_name, task.spec.container.args.join(" ")));
+                self.commands.insert(
+                    task.id,
+                    format!("{} {}", task.service_name, task.spec.container.args.join(" ")),
+                );
                 self.mounts.insert(task.id, task.spec.container.mounts.clone());
             }
         }
@@ -156,13 +161,22 @@ pub(super) fn seeds(default: &str) -> Range<u64> {
 }
 
 pub(super) fn mount(volume: &str, target: &str) -> Mount {
-    Mount::new(MountKind::Volume { source: volume.to_owned(), options: VolumeOptions::default() }, target)
+    Mount::new(
+        MountKind::Volume {
+            source: volume.to_owned(),
+            options: VolumeOptions::default(),
+        },
+        target,
+    )
 }
 
 /// Returns the service `db`, whose one task runs on a worker and writes to a volume.
 pub(super) fn service(volume: &str) -> ServiceSpec {
-    let mut spec =
-        ServiceSpec { name: "db".to_owned(), mode: ServiceMode::Replicated { replicas: 1 }, ..Default::default() };
+    let mut spec = ServiceSpec {
+        name: "db".to_owned(),
+        mode: ServiceMode::Replicated { replicas: 1 },
+        ..Default::default()
+    };
     spec.task.container.image = "registry.example/db:1".to_owned();
     spec.task.container.mounts = vec![mount(volume, "/data")];
     spec.task.placement.constraints = vec!["node.role==worker".to_owned()];
@@ -177,11 +191,16 @@ pub(super) fn waiting(value: &str) -> ServiceSpec {
 }
 
 pub(super) fn drain_with_volumes(host: HostId) -> ControlRequest {
-    ControlRequest::DrainWithVolumes { reference: format!("h{}", host.0) }
+    ControlRequest::DrainWithVolumes {
+        reference: format!("h{}", host.0),
+    }
 }
 
 pub(super) fn forget(volume: &str, host: HostId) -> ControlRequest {
-    ControlRequest::ForgetVolume { name: volume.to_owned(), node: format!("h{}", host.0) }
+    ControlRequest::ForgetVolume {
+        name: volume.to_owned(),
+        node: format!("h{}", host.0),
+    }
 }
 
 impl Swarm {
@@ -189,8 +208,12 @@ impl Swarm {
     pub(super) fn new(seed: u64, spec: Option<ServiceSpec>, case: &str) -> Self {
         let mut swarm = Self::form(seed, FormatVersion::CURRENT, case);
         if let Some(spec) = spec {
-            swarm.request(ControlRequest::CreateService { spec: Box::new(spec) }).unwrap();
-            swarm.run_until("the task runs", |tables| tables.tasks().any(|it| it.status.state == TaskState::Running));
+            swarm
+                .request(ControlRequest::CreateService { spec: Box::new(spec) })
+                .unwrap();
+            swarm.run_until("the task runs", |tables| {
+                tables.tasks().any(|it| it.status.state == TaskState::Running)
+            });
         } else {
             let data = &mut swarm.world.hosts[MANAGERS].kernel.data;
             data.standalone.insert(CONTAINER.to_owned());
@@ -213,18 +236,29 @@ impl Swarm {
             let description = NodeDescription {
                 hostname: format!("h{number}"),
                 format_version,
-                resources: ResourceReservations { nano_cpus: 4_000_000_000, memory_bytes: 4 << 30 },
+                resources: ResourceReservations {
+                    nano_cpus: 4_000_000_000,
+                    memory_bytes: 4 << 30,
+                },
                 peer_address: Some(format!("h{number}:2377")),
                 ..NodeDescription::default()
             };
-            Host::new(HostId(number), NodeId::from_random(rng.wide_bits()), description, (0, 0))
+            Host::new(
+                HostId(number),
+                NodeId::from_random(rng.wide_bits()),
+                description,
+                (0, 0),
+            )
         };
         let hosts = (0..size).map(host).collect();
         let world = World::new(WorldParts {
             scenario: Observer::default(),
             hosts,
             initial_managers: managers,
-            latencies: Latencies { ignores_stop: 0, ..Latencies::FAST },
+            latencies: Latencies {
+                ignores_stop: 0,
+                ..Latencies::FAST
+            },
             eager: seed.is_multiple_of(2),
             rng,
             trace: Trace::new(false),
@@ -255,7 +289,13 @@ impl Swarm {
 
     /// Returns the leader's store.
     pub(super) fn tables(&self) -> Option<&Tables> {
-        Some(self.world.hosts[self.world.leader()?.0].manager.as_ref()?.plane.tables())
+        Some(
+            self.world.hosts[self.world.leader()?.0]
+                .manager
+                .as_ref()?
+                .plane
+                .tables(),
+        )
     }
 
     /// Returns each mount of each running process, with its host.
@@ -264,8 +304,18 @@ impl Swarm {
         for host in &self.world.hosts {
             let data = &host.kernel.data;
             let of_tasks = host.kernel.running().filter_map(|task| data.mounts.get(&task).cloned());
-            let standalone = |name: &String| vec![VolumeMount { slot: 0, name: name.clone(), is_writable: true }];
-            all.extend(of_tasks.chain(data.standalone.iter().map(standalone)).map(|mounts| (host.id, mounts)));
+            let standalone = |name: &String| {
+                vec![VolumeMount {
+                    slot: 0,
+                    name: name.clone(),
+                    is_writable: true,
+                }]
+            };
+            all.extend(
+                of_tasks
+                    .chain(data.standalone.iter().map(standalone))
+                    .map(|mounts| (host.id, mounts)),
+            );
         }
         all
     }
@@ -277,7 +327,12 @@ impl Swarm {
 
     /// Returns the hosts that have any volume.
     pub(super) fn copies(&self) -> Vec<HostId> {
-        self.world.hosts.iter().filter(|host| !host.kernel.data.copies.is_empty()).map(|host| host.id).collect()
+        self.world
+            .hosts
+            .iter()
+            .filter(|host| !host.kernel.data.copies.is_empty())
+            .map(|host| host.id)
+            .collect()
     }
 
     /// Returns the worker that has the data, and the other one.
@@ -289,11 +344,20 @@ impl Swarm {
     pub(super) fn move_request(&self, source: HostId, target: HostId) -> ControlRequest {
         let source = &self.world.hosts[source.0];
         let subject = if self.acknowledged.contains_key(&(0, CONTAINER.to_owned())) {
-            MoveRequest::Container { node: source.node, id: "c".into(), name: "db".into() }
+            MoveRequest::Container {
+                node: source.node,
+                id: "c".into(),
+                name: "db".into(),
+            }
         } else {
-            MoveRequest::Task { reference: "db".to_owned() }
+            MoveRequest::Task {
+                reference: "db".to_owned(),
+            }
         };
-        ControlRequest::CreateMove { subject, target: format!("h{}", target.0) }
+        ControlRequest::CreateMove {
+            subject,
+            target: format!("h{}", target.0),
+        }
     }
 
     pub(super) fn step(&mut self) {
@@ -303,9 +367,16 @@ impl Swarm {
         let mut written = BTreeSet::new();
         for (host, mounts) in self.mounts() {
             let writable = mounts.iter().filter(|mount| mount.is_writable);
-            for key in writable.map(|mount| (mount.slot, mount.name.clone())).collect::<BTreeSet<_>>() {
+            for key in writable
+                .map(|mount| (mount.slot, mount.name.clone()))
+                .collect::<BTreeSet<_>>()
+            {
                 let is_first = written.insert(key.clone());
-                assert!(is_first || self.allows_overlap, "{}: several writers of {key:?}", self.case);
+                assert!(
+                    is_first || self.allows_overlap,
+                    "{}: several writers of {key:?}",
+                    self.case
+                );
             }
             mounts.into_iter().for_each(|mount| self.use_volume(host, mount));
         }
@@ -319,12 +390,25 @@ impl Swarm {
     /// Checks that nothing has deleted or overwritten the last copy of any data.
     fn check_last_copies(&self) {
         let hosts = || self.world.hosts.iter().map(|host| &host.kernel.data);
-        let set_aside = || hosts().flat_map(|data| &data.set_aside).map(|(name, content)| (name, content));
+        let set_aside = || {
+            hosts()
+                .flat_map(|data| &data.set_aside)
+                .map(|(name, content)| (name, content))
+        };
         let unmounted = || self.unmounted.iter().map(|(_, name, content)| (name, content));
-        let volumes = || hosts().flat_map(|data| &data.copies).chain(set_aside()).chain(unmounted());
+        let volumes = || {
+            hosts()
+                .flat_map(|data| &data.copies)
+                .chain(set_aside())
+                .chain(unmounted())
+        };
         for (key @ (slot, name), last) in &self.acknowledged {
             let has_it = volumes().any(|(of, content)| of == name && content.get(slot) == Some(last));
-            assert!(has_it || self.survivors.contains_key(key), "{}: writes to {name} were lost", self.case);
+            assert!(
+                has_it || self.survivors.contains_key(key),
+                "{}: writes to {name} were lost",
+                self.case
+            );
         }
         for ((slot, name), last) in &self.survivors {
             let mut all = volumes().chain(hosts().flat_map(|data| data.staged.values().flatten()));
@@ -341,7 +425,8 @@ impl Swarm {
         data.unnoticed.extend(identities(&data.copies));
         let content = data.copies.remove("data").unwrap();
         if is_replaced {
-            data.copies.insert("data".to_owned(), Content::from([(IDENTITY, !content[&IDENTITY])]));
+            data.copies
+                .insert("data".to_owned(), Content::from([(IDENTITY, !content[&IDENTITY])]));
         }
         self.unmounted.push((host, "data".to_owned(), content));
     }
@@ -354,9 +439,26 @@ impl Swarm {
 
     /// Like [`Self::unmount`], but only the standby copy is left of the data.
     pub(super) fn destroy(&mut self, host: HostId, is_replaced: bool) {
-        let copy = self.tables().unwrap().backup_record_of("db", 1).unwrap().standby.as_ref().unwrap().copy.id;
-        let staged = self.world.hosts.iter().find_map(|host| host.kernel.data.staged.get(&copy)).unwrap();
-        self.survivors.insert((1, "data".to_owned()), staged["data"].get(&1).copied().unwrap_or_default());
+        let copy = self
+            .tables()
+            .unwrap()
+            .backup_record_of("db", 1)
+            .unwrap()
+            .standby
+            .as_ref()
+            .unwrap()
+            .copy
+            .id;
+        let staged = self
+            .world
+            .hosts
+            .iter()
+            .find_map(|host| host.kernel.data.staged.get(&copy))
+            .unwrap();
+        self.survivors.insert(
+            (1, "data".to_owned()),
+            staged["data"].get(&1).copied().unwrap_or_default(),
+        );
         self.unmount(host, is_replaced);
         self.unmounted.clear();
     }
@@ -365,11 +467,26 @@ impl Swarm {
     pub(super) fn prune(&mut self) {
         for Host { agent, kernel, .. } in &mut self.world.hosts {
             let Some(agent) = agent else { continue };
-            let mounts = kernel.containers.keys().filter_map(|task| kernel.data.mounts.get(task)).flatten();
+            let mounts = kernel
+                .containers
+                .keys()
+                .filter_map(|task| kernel.data.mounts.get(task))
+                .flatten();
             let mut kept: BTreeSet<String> = mounts.map(|mount| mount.name.clone()).collect();
-            kept.extend(kernel.data.records.values().flat_map(|stored| stored.record.subject.volumes()).cloned());
+            kept.extend(
+                kernel
+                    .data
+                    .records
+                    .values()
+                    .flat_map(|stored| stored.record.subject.volumes())
+                    .cloned(),
+            );
             let recorded = agent.core.assignments().local_volumes.iter();
-            kept.extend(recorded.filter(|(_, volume)| volume.is_in_use).map(|(name, _)| name.clone()));
+            kept.extend(
+                recorded
+                    .filter(|(_, volume)| volume.is_in_use)
+                    .map(|(name, _)| name.clone()),
+            );
             for name in Vec::from_iter(kernel.data.copies.keys().filter(|name| !kept.contains(*name)).cloned()) {
                 kernel.data.remove(&name);
             }
@@ -377,14 +494,25 @@ impl Swarm {
     }
 
     fn note_reported_losses(&mut self) {
-        for object in self.tables().into_iter().flat_map(Tables::backup_records).cloned().collect::<Vec<_>>() {
-            let Some(switch) =
-                object.switch.as_ref().filter(|it| it.stage == SwitchStage::Committed && !it.is_lossless)
+        for object in self
+            .tables()
+            .into_iter()
+            .flat_map(Tables::backup_records)
+            .cloned()
+            .collect::<Vec<_>>()
+        {
+            let Some(switch) = object
+                .switch
+                .as_ref()
+                .filter(|it| it.stage == SwitchStage::Committed && !it.is_lossless)
             else {
                 continue;
             };
             for tree in &switch.point.trees {
-                let others = self.history.keys().filter(|(_, name)| self.shared.is_some() && name == tree.name());
+                let others = self
+                    .history
+                    .keys()
+                    .filter(|(_, name)| self.shared.is_some() && name == tree.name());
                 for key in others.cloned().chain([(object.slot, tree.name().to_owned())]) {
                     let since = self.reported_losses.entry(key).or_insert(switch.point.at);
                     *since = switch.point.at.min(*since);
@@ -397,7 +525,12 @@ impl Swarm {
     fn use_volume(&mut self, host: HostId, mount: VolumeMount) {
         let now = self.world.now();
         let key = (mount.slot, mount.name);
-        let content = self.world.hosts[host.0].kernel.data.copies.entry(key.1.clone()).or_default();
+        let content = self.world.hosts[host.0]
+            .kernel
+            .data
+            .copies
+            .entry(key.1.clone())
+            .or_default();
         let history = self.history.entry(key.clone()).or_default();
         if let Some(since) = self.reported_losses.remove(&key) {
             let lost = history.split_off(history.partition_point(|(number, _)| Some(number) <= content.get(&key.0)));
@@ -413,7 +546,11 @@ impl Swarm {
                 Some(last) => self.acknowledged.insert(key.clone(), *last),
                 None => self.acknowledged.remove(&key),
             };
-        } else if self.acknowledged.get(&key).is_some_and(|last| content.get(&key.0) != Some(last)) {
+        } else if self
+            .acknowledged
+            .get(&key)
+            .is_some_and(|last| content.get(&key.0) != Some(last))
+        {
             match &mut self.empty_starts {
                 Some(count) => *count += 1,
                 None => panic!("{}: {key:?} runs on stale or empty data on {host:?}", self.case),
@@ -457,8 +594,13 @@ impl Swarm {
     /// Makes every container on the host fail.
     pub(super) fn fail_containers(&mut self, host: HostId) {
         let kernel = &self.world.hosts[host.0].kernel;
-        let running: Vec<_> = kernel.running().map(|task| (task, kernel.containers[&task].start)).collect();
-        running.into_iter().for_each(|(task, start)| self.world.on_container_exit(host, task, start, 1));
+        let running: Vec<_> = kernel
+            .running()
+            .map(|task| (task, kernel.containers[&task].start))
+            .collect();
+        running
+            .into_iter()
+            .for_each(|(task, start)| self.world.on_container_exit(host, task, start, 1));
     }
 
     /// Updates the service `db`.
@@ -468,7 +610,12 @@ impl Swarm {
         let mut spec = Box::new(current.spec.clone());
         change(&mut spec);
         let (service, version) = (current.id, current.meta.version);
-        self.request(ControlRequest::UpdateService { service, version, spec, rollback: Rollback::No })
+        self.request(ControlRequest::UpdateService {
+            service,
+            version,
+            spec,
+            rollback: Rollback::No,
+        })
     }
 
     pub(super) fn update(&mut self, change: impl FnOnce(&mut ServiceSpec)) {
@@ -477,9 +624,19 @@ impl Swarm {
 
     pub(super) fn set_availability(&mut self, host: HostId, availability: Availability) -> bool {
         self.run_until("there is a leader", |_| true);
-        let Some(node) = self.tables().unwrap().node(self.world.hosts[host.0].node) else { return false };
-        let spec = NodeSpec { availability, ..node.spec.clone() };
-        self.request(ControlRequest::UpdateNode { node: node.id, version: node.meta.version, spec }).is_ok()
+        let Some(node) = self.tables().unwrap().node(self.world.hosts[host.0].node) else {
+            return false;
+        };
+        let spec = NodeSpec {
+            availability,
+            ..node.spec.clone()
+        };
+        self.request(ControlRequest::UpdateNode {
+            node: node.id,
+            version: node.meta.version,
+            spec,
+        })
+        .is_ok()
     }
 
     /// Powers a worker off for good, and removes it from the swarm.
@@ -489,7 +646,10 @@ impl Swarm {
         // The removal is refused until the node is down and its lease has expired.
         while self.tables().is_none_or(|tables| tables.node(node).is_some()) {
             self.run_for(Duration::from_secs(2));
-            let _refused = self.request(ControlRequest::RemoveNode { reference: node.to_string(), force: false });
+            let _refused = self.request(ControlRequest::RemoveNode {
+                reference: node.to_string(),
+                force: false,
+            });
         }
     }
 
@@ -499,19 +659,30 @@ impl Swarm {
             panic!("{}: expected the volume records", self.case)
         };
         let left = |problem: &str| if problem.is_empty() { "" } else { " left" };
-        let rows = views
-            .iter()
-            .map(|it| format!("{} {} {}{}", it.record.name, it.record.hostname, it.user_name, left(&it.problem)));
+        let rows = views.iter().map(|it| {
+            format!(
+                "{} {} {}{}",
+                it.record.name,
+                it.record.hostname,
+                it.user_name,
+                left(&it.problem)
+            )
+        });
         rows.collect()
     }
 
     /// Returns the notes, reasons and remedies in the explanation of the service `db`.
     pub(super) fn explain(&mut self) -> String {
-        let request = ControlRequest::ExplainService { reference: "db".to_owned() };
+        let request = ControlRequest::ExplainService {
+            reference: "db".to_owned(),
+        };
         let Ok(ControlReply::ServiceExplained(found)) = self.request(request) else {
             panic!("expected an explanation")
         };
-        let tasks = found.tasks.iter().map(|task| format!("{}; {}", task.reason, task.remedy));
+        let tasks = found
+            .tasks
+            .iter()
+            .map(|task| format!("{}; {}", task.reason, task.remedy));
         found.notes.iter().cloned().chain(tasks).collect::<Vec<_>>().join("\n")
     }
 
@@ -544,7 +715,9 @@ impl Swarm {
     }
 
     pub(super) fn run_to_phase(&mut self, phase: MovePhase) {
-        self.run_while("the move reaches its phase", |swarm| swarm.newest_move().is_none_or(|it| it.phase != phase));
+        self.run_while("the move reaches its phase", |swarm| {
+            swarm.newest_move().is_none_or(|it| it.phase != phase)
+        });
     }
 
     /// Sends a request without waiting for its response.
@@ -552,21 +725,31 @@ impl Swarm {
         self.run_until("there is a leader", |_| true);
         self.world.scenario.attempt += 1;
         self.world.scenario.response = None;
-        let requester = Requester::Client { client: 0, attempt: self.world.scenario.attempt };
-        self.world.submit_request(requester, self.world.leader().unwrap(), RequestBody::Control(request));
+        let requester = Requester::Client {
+            client: 0,
+            attempt: self.world.scenario.attempt,
+        };
+        self.world
+            .submit_request(requester, self.world.leader().unwrap(), RequestBody::Control(request));
     }
 
     pub(super) fn request(&mut self, request: ControlRequest) -> Result<ControlReply, ControlError> {
         self.submit(request);
         self.run_while("the response arrives", |swarm| swarm.world.scenario.response.is_none());
         match self.world.scenario.response.take().unwrap()? {
-            Reply::Plane { answer: Answer::Control(reply), .. } => Ok(reply),
+            Reply::Plane {
+                answer: Answer::Control(reply),
+                ..
+            } => Ok(reply),
             other => panic!("unexpected reply {other:?}"),
         }
     }
 
     pub(super) fn newest_move(&self) -> Option<Move> {
-        self.tables()?.moves().max_by_key(|object| object.meta.created_at).map(|object| Move::clone(object))
+        self.tables()?
+            .moves()
+            .max_by_key(|object| object.meta.created_at)
+            .map(|object| Move::clone(object))
     }
 
     /// Waits until the newest move has finished, and checks that its home has the only copy and runs it.
@@ -575,10 +758,30 @@ impl Swarm {
             swarm.writers().is_empty() || !swarm.newest_move().is_some_and(|object| object.is_finished())
         });
         let object = self.newest_move().unwrap();
-        let home = self.world.hosts.iter().find(|host| host.node == object.home).unwrap().id;
-        assert_eq!((self.copies(), self.writers()), (vec![home], vec![home]), "{}: {object:?}", self.case);
-        assert!(self.world.hosts.iter().all(|host| host.kernel.data.records.is_empty()), "{}", self.case);
-        assert_eq!(object.phase == MovePhase::Started, object.home == object.target, "{}", self.case);
+        let home = self
+            .world
+            .hosts
+            .iter()
+            .find(|host| host.node == object.home)
+            .unwrap()
+            .id;
+        assert_eq!(
+            (self.copies(), self.writers()),
+            (vec![home], vec![home]),
+            "{}: {object:?}",
+            self.case
+        );
+        assert!(
+            self.world.hosts.iter().all(|host| host.kernel.data.records.is_empty()),
+            "{}",
+            self.case
+        );
+        assert_eq!(
+            object.phase == MovePhase::Started,
+            object.home == object.target,
+            "{}",
+            self.case
+        );
         object
     }
 }

@@ -12,7 +12,10 @@ use super::swarm::{Fault, MANAGERS, Swarm, service};
 use crate::network::HostId;
 
 fn stateless(replicas: u64) -> ServiceSpec {
-    let mut spec = ServiceSpec { mode: ServiceMode::Replicated { replicas }, ..service("") };
+    let mut spec = ServiceSpec {
+        mode: ServiceMode::Replicated { replicas },
+        ..service("")
+    };
     spec.task.container.mounts.clear();
     spec
 }
@@ -30,7 +33,9 @@ fn a_drain_starts_the_next_replacement_only_when_an_earlier_one_runs() {
     let mut spec = stateless(12);
     spec.update.parallelism = 2;
     let mut swarm = Swarm::new(0, Some(spec), "");
-    swarm.run_until("all run", |tables| count(tables, |task| task.status.state == TaskState::Running) == 12);
+    swarm.run_until("all run", |tables| {
+        count(tables, |task| task.status.state == TaskState::Running) == 12
+    });
     swarm.set_availability(HostId(3), Availability::Drain);
     swarm.run_while("the node is empty", |swarm| {
         let starting = count(swarm.tables().unwrap(), |task| task.status.state < TaskState::Running);
@@ -64,7 +69,13 @@ fn an_update_pauses_only_if_its_failures_exceed_the_ratio() {
         swarm.run_for(seconds(10));
         swarm.fail_containers(HostId(3));
         swarm.run_for(seconds(60));
-        let status = swarm.tables().unwrap().service_named("db").unwrap().update_status.as_ref();
+        let status = swarm
+            .tables()
+            .unwrap()
+            .service_named("db")
+            .unwrap()
+            .update_status
+            .as_ref();
         assert_eq!(status.unwrap().state, expected);
     }
 }
@@ -78,7 +89,13 @@ fn a_task_leaves_a_node_that_gets_an_excluded_label() {
     let node = swarm.tables().unwrap().node(swarm.world.hosts[3].node).unwrap().clone();
     let mut spec = node.spec.clone();
     spec.labels.insert("zone".to_owned(), "b".to_owned());
-    swarm.request(ControlRequest::UpdateNode { node: node.id, version: node.meta.version, spec }).unwrap();
+    swarm
+        .request(ControlRequest::UpdateNode {
+            node: node.id,
+            version: node.meta.version,
+            spec,
+        })
+        .unwrap();
     swarm.run_for(seconds(10));
     assert_eq!([3, 4].map(|host| running_on(&swarm, HostId(host))), [0, 2]);
 }
@@ -87,13 +104,24 @@ fn a_task_leaves_a_node_that_gets_an_excluded_label() {
 fn a_reboot_does_not_move_a_starting_task_backwards() {
     let mut spec = Box::new(stateless(1));
     let test = vec!["CMD".to_owned(), "/healthy".to_owned()];
-    spec.task.container.health_check = Some(HealthCheck { test, ..HealthCheck::default() });
+    spec.task.container.health_check = Some(HealthCheck {
+        test,
+        ..HealthCheck::default()
+    });
     let mut swarm = Swarm::form(2, FormatVersion::CURRENT, "");
     swarm.world.latencies.listen = 5_000_000..5_000_001;
     swarm.request(ControlRequest::CreateService { spec }).unwrap();
-    swarm.run_until("it starts", |tables| count(tables, |task| task.status.state == TaskState::Starting) == 1);
+    swarm.run_until("it starts", |tables| {
+        count(tables, |task| task.status.state == TaskState::Starting) == 1
+    });
     let task = swarm.tables().unwrap().tasks().next().unwrap().clone();
-    let host = swarm.world.hosts.iter().find(|host| Some(host.node) == task.node).unwrap().id;
+    let host = swarm
+        .world
+        .hosts
+        .iter()
+        .find(|host| Some(host.node) == task.node)
+        .unwrap()
+        .id;
     swarm.inject(host, Fault::Reboot, seconds(1));
     swarm.run_until("it runs", |tables| {
         let state = tables.task(task.id).unwrap().status.state;
@@ -110,24 +138,46 @@ fn a_task_is_not_drained_while_a_returning_node_has_the_routes_from_before_its_a
     spec.update.delay = seconds(3600);
     let mut swarm = Swarm::new(3, Some(spec), "");
     swarm.run_for(seconds(5));
-    let away = (0..MANAGERS).map(HostId).find(|host| Some(*host) != swarm.world.leader()).unwrap();
+    let away = (0..MANAGERS)
+        .map(HostId)
+        .find(|host| Some(*host) != swarm.world.leader())
+        .unwrap();
     swarm.begin_fault(away, Fault::Kill);
     // The node's next assignments will not mention the service. The delay keeps one old task.
     swarm.update(|spec| spec.endpoint.ports.clear());
     swarm.run_for(seconds(10));
     swarm.repair(away);
-    swarm.run_while("its session opens", |swarm| swarm.world.streams.values().all(|stream| stream.agent != away));
+    swarm.run_while("its session opens", |swarm| {
+        swarm.world.streams.values().all(|stream| stream.agent != away)
+    });
     swarm.world.hosts[away.0].suspended_until = swarm.world.now() + seconds(2);
 
     let current = swarm.tables().unwrap().service_named("db").unwrap().clone();
     let routes_to = |swarm: &Swarm, task| {
-        swarm.world.hosts[away.0].kernel.services.as_ref().is_some_and(|set| set.routes_to(current.id, task))
+        swarm.world.hosts[away.0]
+            .kernel
+            .services
+            .as_ref()
+            .is_some_and(|set| set.routes_to(current.id, task))
     };
-    let old = swarm.world.hosts.iter().flat_map(|host| host.kernel.running()).find(|task| routes_to(&swarm, *task));
+    let old = swarm
+        .world
+        .hosts
+        .iter()
+        .flat_map(|host| host.kernel.running())
+        .find(|task| routes_to(&swarm, *task));
     let old = old.unwrap();
-    let spec = Box::new(ServiceSpec { mode: ServiceMode::Replicated { replicas: 0 }, ..current.spec.clone() });
+    let spec = Box::new(ServiceSpec {
+        mode: ServiceMode::Replicated { replicas: 0 },
+        ..current.spec.clone()
+    });
     let version = current.meta.version;
-    swarm.submit(ControlRequest::UpdateService { service: current.id, version, spec, rollback: Rollback::No });
+    swarm.submit(ControlRequest::UpdateService {
+        service: current.id,
+        version,
+        spec,
+        rollback: Rollback::No,
+    });
     swarm.run_while("the task is drained", |swarm| {
         let mut agents = swarm.world.hosts.iter().filter_map(|host| host.agent.as_ref());
         !agents.any(|agent| agent.core.assignments().drained.contains_key(&old))

@@ -18,7 +18,9 @@ fn update_is_held(swarm: &mut Swarm, change: impl FnOnce(&mut ServiceSpec), reas
 
 fn update_completes(swarm: &mut Swarm) {
     swarm.run_until("the update has completed", |tables| {
-        let status = tables.service_named("db").and_then(|service| service.update_status.as_ref());
+        let status = tables
+            .service_named("db")
+            .and_then(|service| service.update_status.as_ref());
         status.is_some_and(|status| status.state == UpdateState::Completed)
     });
 }
@@ -44,7 +46,11 @@ fn an_update_on_a_drained_node_keeps_the_old_task_until_the_new_one_can_be_place
 #[test]
 fn an_update_that_does_not_fit_beside_the_data_keeps_the_old_task() {
     let mut swarm = Swarm::new(1, Some(waiting("true")), "too large");
-    update_is_held(&mut swarm, |spec| spec.task.resources.reservations.memory_bytes = 1 << 40, "which cannot run it");
+    update_is_held(
+        &mut swarm,
+        |spec| spec.task.resources.reservations.memory_bytes = 1 << 40,
+        "which cannot run it",
+    );
     swarm.update(|spec| spec.task.resources.reservations.memory_bytes = 1 << 30);
     update_completes(&mut swarm);
 }

@@ -21,13 +21,24 @@ fn create(spec: ServiceSpec) -> ControlRequest {
 }
 
 fn add_volume(swarm: &mut Swarm, host: usize) {
-    swarm.world.hosts[host].kernel.data.copies.entry("data".to_owned()).or_default();
+    swarm.world.hosts[host]
+        .kernel
+        .data
+        .copies
+        .entry("data".to_owned())
+        .or_default();
 }
 
 #[test]
 fn the_last_task_decides_before_and_after_the_upgrade() {
     let mut swarm = Swarm::form(1, FormatVersion::V5, "with a task");
-    assert!(swarm.request(create(waiting("always"))).unwrap_err().message.contains("requires format version 6"));
+    assert!(
+        swarm
+            .request(create(waiting("always")))
+            .unwrap_err()
+            .message
+            .contains("requires format version 6")
+    );
     swarm.request(create(waiting("true"))).unwrap();
     swarm.run_while("the task runs", |swarm| swarm.writers().is_empty());
     let [home, other] = swarm.source_and_target();
@@ -64,13 +75,20 @@ fn without_a_task_a_waiting_service_stays_pending_until_one_copy_is_left() {
     swarm.expect_writers(&[HostId(4)]);
     swarm.inject(HostId(3), Fault::Kill, Duration::from_millis(100));
     swarm.run_for(Duration::from_secs(3));
-    assert_eq!(swarm.records(), ["data h4 db.1"], "a forgotten volume is not recorded again");
+    assert_eq!(
+        swarm.records(),
+        ["data h4 db.1"],
+        "a forgotten volume is not recorded again"
+    );
 }
 
 #[test]
 fn a_volume_that_is_created_by_hand_later_does_not_hold_a_service() {
     let mut swarm = Swarm::form(3, FormatVersion::V6, "created by hand");
-    assert!(!swarm.tables().unwrap().has_volume_records(), "a swarm without volumes stores nothing new");
+    assert!(
+        !swarm.tables().unwrap().has_volume_records(),
+        "a swarm without volumes stores nothing new"
+    );
     (0..HOSTS).for_each(|host| add_volume(&mut swarm, host));
     swarm.run_for(Duration::from_secs(3));
     swarm.request(create(waiting("always"))).unwrap();

@@ -12,7 +12,9 @@ impl World<FaultTest> {
     /// dropped.
     pub(super) fn change_attachments(&mut self, host: HostId) {
         let networks = &self.scenario.checks.history.committed().networks;
-        let attachable = networks.values().filter(|network| network.spec.attachable && !network.spec.ingress);
+        let attachable = networks
+            .values()
+            .filter(|network| network.spec.attachable && !network.spec.ingress);
         let attachable: Vec<NetworkId> = attachable.map(|network| network.id).collect();
         let attachments = &mut self.hosts[host.0].kernel.attachments;
         let before = attachments.clone();
@@ -26,7 +28,12 @@ impl World<FaultTest> {
                     let container = id.to_string();
                     let names = vec![container.clone(), "guest".to_owned()];
                     let network = self.rng.one_of(&attachable).copied();
-                    let request = network.map(|network| AttachmentSpec { network, container, names, address: None });
+                    let request = network.map(|network| AttachmentSpec {
+                        network,
+                        container,
+                        names,
+                        address: None,
+                    });
                     attachments.extend(request.map(|request| (id, request)));
                 }
             }

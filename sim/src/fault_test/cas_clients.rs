@@ -21,7 +21,13 @@ impl World<FaultTest> {
         let cas_client = &mut self.scenario.cas_clients[number];
         cas_client.attempt += 1;
         let (pause, attempt) = (cas_client.rng.millis(CAS_PAUSE_MILLIS), cas_client.attempt);
-        self.queue.schedule(pause, Event::Client { client: CLIENTS + number, attempt });
+        self.queue.schedule(
+            pause,
+            Event::Client {
+                client: CLIENTS + number,
+                attempt,
+            },
+        );
     }
 
     /// Handles the end of a pause or a request timeout.
@@ -31,17 +37,25 @@ impl World<FaultTest> {
         }
         self.scenario.cas_clients[number].give_up();
         let (now, managers) = (self.queue.now(), self.known_managers());
-        let nodes = self.hosts.iter().take(SHARED_NODES).map(|host| SharedObject::Node(host.node));
+        let nodes = self
+            .hosts
+            .iter()
+            .take(SHARED_NODES)
+            .map(|host| SharedObject::Node(host.node));
         let objects: Vec<SharedObject> = nodes.chain([SharedObject::Service("shared")]).collect();
         let cas_client = &mut self.scenario.cas_clients[number];
         cas_client.attempt += 1;
         let (client, attempt) = (CLIENTS + number, cas_client.attempt);
-        let Some(request) = cas_client.next_request(&objects, now) else { return };
+        let Some(request) = cas_client.next_request(&objects, now) else {
+            return;
+        };
         let to = cas_client.rng.one_of(&managers).copied().unwrap_or(HostId(0));
         if let Some((object, write)) = cas_client.pending_write() {
             self.scenario.checks.op_history.on_start(object, write);
         }
-        self.trace_cas_client(now, client, || format!("requests from {to:?}: {}", crate::text::request(&request)));
+        self.trace_cas_client(now, client, || {
+            format!("requests from {to:?}: {}", crate::text::request(&request))
+        });
         self.queue.schedule(RESPONSE_TIMEOUT, Event::Client { client, attempt });
         self.submit_request(Requester::Client { client, attempt }, to, RequestBody::Control(request));
     }
@@ -61,6 +75,7 @@ impl World<FaultTest> {
     }
 
     fn trace_cas_client(&mut self, now: Timestamp, client: usize, text: impl FnOnce() -> String) {
-        self.trace.record(now, "cas-client", client as u64, || format!("{client} {}", text()));
+        self.trace
+            .record(now, "cas-client", client as u64, || format!("{client} {}", text()));
     }
 }

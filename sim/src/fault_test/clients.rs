@@ -18,7 +18,13 @@ impl World<FaultTest> {
             let client = &mut self.scenario.clients[number];
             client.learn_nodes(nodes.into_iter());
             let (first, attempt) = (client.rng.millis(1..1_000), client.attempt);
-            self.queue.schedule(first, Event::Client { client: number, attempt });
+            self.queue.schedule(
+                first,
+                Event::Client {
+                    client: number,
+                    attempt,
+                },
+            );
         }
     }
 
@@ -50,13 +56,30 @@ impl World<FaultTest> {
         self.trace.record(self.queue.now(), "client", number as u64, || {
             format!("{number} requests from {to:?}: {}", crate::text::request(&request))
         });
-        self.queue.schedule(RESPONSE_TIMEOUT, Event::Client { client: number, attempt });
-        self.submit_request(Requester::Client { client: number, attempt }, to, RequestBody::Control(request));
+        self.queue.schedule(
+            RESPONSE_TIMEOUT,
+            Event::Client {
+                client: number,
+                attempt,
+            },
+        );
+        self.submit_request(
+            Requester::Client {
+                client: number,
+                attempt,
+            },
+            to,
+            RequestBody::Control(request),
+        );
     }
 
     /// Returns the hosts that clients may contact: those with a Raft ID.
     pub(super) fn known_managers(&self) -> Vec<HostId> {
-        self.hosts.iter().filter(|host| host.raft_id.is_some()).map(|host| host.id).collect()
+        self.hosts
+            .iter()
+            .filter(|host| host.raft_id.is_some())
+            .map(|host| host.id)
+            .collect()
     }
 
     pub(super) fn deliver_to_client(&mut self, number: usize, attempt: u64, outcome: Outcome) {
@@ -87,6 +110,12 @@ impl World<FaultTest> {
             }
         };
         let attempt = client.attempt;
-        self.queue.schedule(pause, Event::Client { client: number, attempt });
+        self.queue.schedule(
+            pause,
+            Event::Client {
+                client: number,
+                attempt,
+            },
+        );
     }
 }

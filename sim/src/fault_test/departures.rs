@@ -40,9 +40,16 @@ impl World<FaultTest> {
     pub(super) fn shut_down(&mut self, host: HostId) {
         let (now, target) = (self.queue.now(), &mut self.hosts[host.0]);
         let is_awake = target.suspended_until <= now;
-        let Some(agent) = target.agent.as_mut().filter(|agent| is_awake && !agent.is_shutting_down) else { return };
+        let Some(agent) = target
+            .agent
+            .as_mut()
+            .filter(|agent| is_awake && !agent.is_shutting_down)
+        else {
+            return;
+        };
         agent.is_shutting_down = true;
-        self.trace.record(now, "shutdown", host.0 as u64, || format!("{host:?}"));
+        self.trace
+            .record(now, "shutdown", host.0 as u64, || format!("{host:?}"));
         self.feed_agent(host, Input::HostShutdown);
         self.queue.schedule(DEPARTURE_STEP, Event::PowerOff { host });
     }
@@ -50,13 +57,18 @@ impl World<FaultTest> {
     /// Powers a host off once its worker has stopped its tasks, and checks that it has.
     pub(super) fn power_off_when_stopped(&mut self, host: HostId) {
         let target = &self.hosts[host.0];
-        let Some(agent) = target.agent.as_ref().filter(|agent| agent.is_shutting_down) else { return };
+        let Some(agent) = target.agent.as_ref().filter(|agent| agent.is_shutting_down) else {
+            return;
+        };
         if !agent.core.is_shut_down() || agent.saving.is_some() {
             return self.queue.schedule(DEPARTURE_STEP, Event::PowerOff { host });
         }
         let running = target.kernel.running().next();
         if let Some(task) = running {
-            self.scenario.checks.violate("a host shutdown stops every task", format!("{host:?} still runs {task}"));
+            self.scenario.checks.violate(
+                "a host shutdown stops every task",
+                format!("{host:?} still runs {task}"),
+            );
         }
         self.stay_away(host, true);
     }

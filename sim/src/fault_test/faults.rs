@@ -77,8 +77,15 @@ impl Faults {
         let mut kinds = FAULTS.to_vec();
         if theme.leased {
             // Use few other faults, so that leases expire under a live leader or under the next one.
-            let kinds = vec![(Fault::LeaseRunsOut, 12), (Fault::LeaderCrashes, 1), (Fault::HostShutdown, 2)];
-            return Self { kinds, pause_millis: FAULT_MILLIS.start * 3..FAULT_MILLIS.end * 3 };
+            let kinds = vec![
+                (Fault::LeaseRunsOut, 12),
+                (Fault::LeaderCrashes, 1),
+                (Fault::HostShutdown, 2),
+            ];
+            return Self {
+                kinds,
+                pause_millis: FAULT_MILLIS.start * 3..FAULT_MILLIS.end * 3,
+            };
         }
         let uses_subset = rng.chance(500);
         if uses_subset {
@@ -89,7 +96,10 @@ impl Faults {
             kinds.iter_mut().for_each(|(_, weight)| *weight = 1);
         }
         let slower = if uses_subset { [1, 2, 5][rng.index(3)] } else { 1 };
-        Self { kinds, pause_millis: FAULT_MILLIS.start * slower..FAULT_MILLIS.end * slower }
+        Self {
+            kinds,
+            pause_millis: FAULT_MILLIS.start * slower..FAULT_MILLIS.end * slower,
+        }
     }
 
     fn next(&self, rng: &mut SimRng) -> Fault {
@@ -99,7 +109,10 @@ impl Faults {
             left = left.saturating_sub(*weight);
             found
         };
-        self.kinds.iter().find(is_it).map_or(Fault::HostCrashes, |(fault, _)| *fault)
+        self.kinds
+            .iter()
+            .find(is_it)
+            .map_or(Fault::HostCrashes, |(fault, _)| *fault)
     }
 }
 
@@ -119,10 +132,21 @@ impl World<FaultTest> {
         let next = self.rng.millis(self.scenario.faults.pause_millis.clone());
         self.queue.schedule(next, Event::Fault);
         let in_rack = self.scenario.theme.crowded && self.rng.chance(500);
-        let index = if in_rack { RACK.start + self.rng.index(RACK.len()) } else { self.rng.index(self.hosts.len()) };
+        let index = if in_rack {
+            RACK.start + self.rng.index(RACK.len())
+        } else {
+            self.rng.index(self.hosts.len())
+        };
         let any_host = HostId(index);
-        let managers: Vec<HostId> = self.hosts.iter().filter(|it| it.raft_id.is_some()).map(|it| it.id).collect();
-        let Some(manager) = self.rng.one_of(&managers).copied() else { return };
+        let managers: Vec<HostId> = self
+            .hosts
+            .iter()
+            .filter(|it| it.raft_id.is_some())
+            .map(|it| it.id)
+            .collect();
+        let Some(manager) = self.rng.one_of(&managers).copied() else {
+            return;
+        };
         let leader = self.leader().unwrap_or(manager);
         match self.scenario.faults.next(&mut self.rng) {
             Fault::ManagerCrashes => self.crash(manager),
@@ -135,7 +159,11 @@ impl World<FaultTest> {
                 self.network.set_conditions(conditions);
             }
             Fault::BadLink => {
-                let conditions = LinkConditions { loss: 700, duplication: 100, delay_max: 800_000 };
+                let conditions = LinkConditions {
+                    loss: 700,
+                    duplication: 100,
+                    delay_max: 800_000,
+                };
                 self.network.set_pair(leader, manager, conditions);
             }
             Fault::SlowDisk => {
@@ -179,7 +207,8 @@ impl World<FaultTest> {
     fn change_address(&mut self, host: HostId) {
         let target = &mut self.hosts[host.0];
         target.address_changes = target.address_changes.wrapping_add(1);
-        self.trace.record(self.queue.now(), "readdress", host.0 as u64, || format!("{host:?}"));
+        self.trace
+            .record(self.queue.now(), "readdress", host.0 as u64, || format!("{host:?}"));
         self.break_streams(host, true, true);
         if self.hosts[host.0].manager.is_some() {
             self.kill_daemon(host, false);
@@ -216,17 +245,24 @@ impl World<FaultTest> {
     fn suspend(&mut self, host: HostId) {
         let until = self.queue.now() + self.rng.millis(300..16_000);
         self.fault_rates.stats.suspensions += 1;
-        self.trace.record(self.queue.now(), "suspend", host.0 as u64, || format!("{host:?} until {until:?}"));
+        self.trace.record(self.queue.now(), "suspend", host.0 as u64, || {
+            format!("{host:?} until {until:?}")
+        });
         self.hosts[host.0].suspended_until = until;
     }
 
     /// Cuts a host that runs an at-most-one task off from the managers, for about as long as its lease lasts.
     fn lease_runs_out(&mut self, leader: HostId) {
         let leased = |host: &&Host| {
-            host.kernel.containers.values().any(|it| it.at_most_one_service.is_some() && it.is_running())
+            host.kernel
+                .containers
+                .values()
+                .any(|it| it.at_most_one_service.is_some() && it.is_running())
         };
         let hosts: Vec<HostId> = self.hosts.iter().filter(leased).map(|host| host.id).collect();
-        let Some(host) = self.rng.one_of(&hosts).copied() else { return };
+        let Some(host) = self.rng.one_of(&hosts).copied() else {
+            return;
+        };
         // The next leader has then never been in contact with that host.
         if host != leader && self.rng.chance(100) {
             self.crash(leader);
@@ -247,7 +283,12 @@ impl World<FaultTest> {
     /// Creates a temporary partition of a random shape.
     fn cut(&mut self, leader: HostId, manager: HostId, any_host: HostId) {
         let all = HostSet::first(self.hosts.len());
-        let alone = |host| (HostSet::default().with(host), all.without(HostSet::default().with(host)));
+        let alone = |host| {
+            (
+                HostSet::default().with(host),
+                all.without(HostSet::default().with(host)),
+            )
+        };
         let pair = |one, other| (HostSet::default().with(one), HostSet::default().with(other));
         let shape = self.rng.number(0..100);
         let (one, other) = match shape {
@@ -257,13 +298,22 @@ impl World<FaultTest> {
             50..65 => pair(leader, manager),
             65..75 => pair(leader, any_host),
             _ => {
-                let half: HostSet = (0..self.hosts.len()).map(HostId).filter(|_| self.rng.chance(500)).collect();
+                let half: HostSet = (0..self.hosts.len())
+                    .map(HostId)
+                    .filter(|_| self.rng.chance(500))
+                    .collect();
                 (half, all.without(half))
             }
         };
         let directions = self.rng.number(0..100);
-        self.trace.record(self.queue.now(), "partition", shape, || format!("{one:?} {other:?} {directions}"));
-        let duration = if self.rng.chance(700) { self.rng.millis(50..3_000) } else { self.rng.millis(3_000..9_000) };
+        self.trace.record(self.queue.now(), "partition", shape, || {
+            format!("{one:?} {other:?} {directions}")
+        });
+        let duration = if self.rng.chance(700) {
+            self.rng.millis(50..3_000)
+        } else {
+            self.rng.millis(3_000..9_000)
+        };
         for (from, to, passes) in [(one, other, 70..85), (other, one, 85..100)] {
             if !passes.contains(&directions) {
                 self.fault_rates.stats.partitions += 1;
@@ -283,8 +333,14 @@ impl World<FaultTest> {
         for _ in 0..self.rng.number(1..6) {
             let host = HostId(self.rng.index(self.hosts.len()));
             let running: Vec<_> = self.hosts[host.0].kernel.running().collect();
-            let Some(task) = self.rng.one_of(&running).copied() else { continue };
-            let start = self.hosts[host.0].kernel.containers.get(&task).map_or(0, |container| container.start);
+            let Some(task) = self.rng.one_of(&running).copied() else {
+                continue;
+            };
+            let start = self.hosts[host.0]
+                .kernel
+                .containers
+                .get(&task)
+                .map_or(0, |container| container.start);
             let code = [0, 1, 137][self.rng.index(3)];
             self.on_container_exit(host, task, start, code);
         }
@@ -296,7 +352,11 @@ impl World<FaultTest> {
         self.fault_rates.clear();
         for host in 0..self.hosts.len() {
             self.hosts[host].suspended_until = Timestamp::default();
-            if self.hosts[host].agent.as_ref().is_some_and(|agent| agent.is_shutting_down) {
+            if self.hosts[host]
+                .agent
+                .as_ref()
+                .is_some_and(|agent| agent.is_shutting_down)
+            {
                 self.kill_daemon(HostId(host), true);
             }
             self.boot(HostId(host));
@@ -310,7 +370,13 @@ impl World<FaultTest> {
 
     /// Stops the clients from starting new operations.
     pub(super) fn stop_clients(&mut self) {
-        self.scenario.clients.iter_mut().for_each(|client| client.stopped = true);
-        self.scenario.cas_clients.iter_mut().for_each(|cas_client| cas_client.stopped = true);
+        self.scenario
+            .clients
+            .iter_mut()
+            .for_each(|client| client.stopped = true);
+        self.scenario
+            .cas_clients
+            .iter_mut()
+            .for_each(|cas_client| cas_client.stopped = true);
     }
 }

@@ -18,7 +18,11 @@ pub(super) enum Phase {
     /// Faults have stopped, and the swarm is converging.
     Settling { by: Timestamp },
     /// The swarm has converged, and must stay that way.
-    Steady { since: Timestamp, index: u64, by: Timestamp },
+    Steady {
+        since: Timestamp,
+        index: u64,
+        by: Timestamp,
+    },
     /// It stayed steady, so the run is over.
     Settled,
 }
@@ -62,7 +66,11 @@ impl World<FaultTest> {
                     if grown > STEADY_ENTRIES && now <= by {
                         // A rebalancing move may start late, once its destination has been ready long enough. Moves do
                         // not continue forever.
-                        self.scenario.phase = Phase::Steady { since: now, index: last, by };
+                        self.scenario.phase = Phase::Steady {
+                            since: now,
+                            index: last,
+                            by,
+                        };
                         return;
                     }
                     self.scenario.phase = Phase::Settled;
@@ -78,7 +86,9 @@ impl World<FaultTest> {
 
     /// Enters the convergence phase after faults have stopped.
     pub(super) fn begin_settling(&mut self) {
-        self.scenario.phase = Phase::Settling { by: self.queue.now() + CONVERGENCE_MAX };
+        self.scenario.phase = Phase::Settling {
+            by: self.queue.now() + CONVERGENCE_MAX,
+        };
     }
 
     fn begin_chaos(&mut self) {
@@ -97,15 +107,28 @@ impl World<FaultTest> {
     fn unconverged_reason(&self) -> Option<String> {
         let busy = self.scenario.clients.iter().find(|client| !client.is_idle());
         if let Some(client) = busy {
-            return Some(format!("client {} is still working on {:?}", client.number, client.work()));
+            return Some(format!(
+                "client {} is still working on {:?}",
+                client.number,
+                client.work()
+            ));
         }
-        if let Some(cas_client) = self.scenario.cas_clients.iter().find(|cas_client| !cas_client.is_idle()) {
+        if let Some(cas_client) = self
+            .scenario
+            .cas_clients
+            .iter()
+            .find(|cas_client| !cas_client.is_idle())
+        {
             return Some(format!("a compare-and-swap client is still waiting: {cas_client:?}"));
         }
         self.swarm().check_converged()
     }
 
     fn swarm(&self) -> Swarm<'_> {
-        Swarm { history: &self.scenario.checks.history, hosts: &self.hosts, streams: &self.streams }
+        Swarm {
+            history: &self.scenario.checks.history,
+            hosts: &self.hosts,
+            streams: &self.streams,
+        }
     }
 }

@@ -37,9 +37,18 @@ impl fmt::Display for RunResult {
             self.steps, self.trace_hash
         )?;
         write!(out, "; {}", self.summary)?;
-        let Some(violation) = &self.violation else { return Ok(()) };
-        let quiet = if self.config.fault_mode == FaultMode::Quiet { " --quiet" } else { "" };
-        write!(out, "\n  {violation}\n  replay: cargo run -p shoal-sim -- --seed {seed}{quiet}")
+        let Some(violation) = &self.violation else {
+            return Ok(());
+        };
+        let quiet = if self.config.fault_mode == FaultMode::Quiet {
+            " --quiet"
+        } else {
+            ""
+        };
+        write!(
+            out,
+            "\n  {violation}\n  replay: cargo run -p shoal-sim -- --seed {seed}{quiet}"
+        )
     }
 }
 
@@ -52,7 +61,10 @@ pub fn run_seed(config: WorldConfig) -> RunResult {
     let run = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| world.run()));
     let violation = match run {
         Ok(outcome) => outcome.err(),
-        Err(panic) => Some(Violation { invariant: "no core panics", found: panic_text(panic.as_ref()) }),
+        Err(panic) => Some(Violation {
+            invariant: "no core panics",
+            found: panic_text(panic.as_ref()),
+        }),
     };
     RunResult {
         config,
@@ -78,7 +90,11 @@ pub fn run_seeds(seeds: Range<u64>, fault_mode: FaultMode, on_result: impl Fn(&R
                     if seed >= seeds.end {
                         return;
                     }
-                    let result = run_seed(WorldConfig { seed, fault_mode, trace: false });
+                    let result = run_seed(WorldConfig {
+                        seed,
+                        fault_mode,
+                        trace: false,
+                    });
                     on_result(&result);
                     if result.violation.is_some()
                         && let Ok(mut failed) = failed.lock()
@@ -96,5 +112,6 @@ pub fn run_seeds(seeds: Range<u64>, fault_mode: FaultMode, on_result: impl Fn(&R
 
 fn panic_text(panic: &(dyn std::any::Any + Send)) -> String {
     let text = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
-    text.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap_or_default()
+    text.or_else(|| panic.downcast_ref::<String>().cloned())
+        .unwrap_or_default()
 }

@@ -107,7 +107,10 @@ impl AgentProcess {
     /// Returns the stop operation in progress for this task, if any.
     pub(crate) fn stop_of(&self, task: TaskId) -> Option<u64> {
         let is_stop = |action: &Action| matches!(action, Action::StopContainer { task: of, .. } if *of == task);
-        self.operations.iter().find(|(_, action)| is_stop(action)).map(|(number, _)| *number)
+        self.operations
+            .iter()
+            .find(|(_, action)| is_stop(action))
+            .map(|(number, _)| *number)
     }
 }
 

@@ -51,7 +51,11 @@ impl Disk {
     /// Stores a snapshot that the local control plane took.
     pub(crate) fn save_snapshot(&mut self, snapshot: SnapshotRecord) -> Result<(), DiskMisuse> {
         if snapshot.index < self.snapshot_index() {
-            return Err(DiskMisuse(format!("snapshot {} after snapshot {}", snapshot.index, self.snapshot_index())));
+            return Err(DiskMisuse(format!(
+                "snapshot {} after snapshot {}",
+                snapshot.index,
+                self.snapshot_index()
+            )));
         }
         self.durable.snapshot = Some(snapshot);
         Ok(())
@@ -60,7 +64,10 @@ impl Disk {
     /// Discards entries, but only sometimes, because the real log deletes only whole segments.
     pub(crate) fn compact(&mut self, through: u64, rng: &mut SimRng) -> Result<(), DiskMisuse> {
         if through > self.snapshot_index() {
-            return Err(DiskMisuse(format!("compact through {through}, snapshot at {}", self.snapshot_index())));
+            return Err(DiskMisuse(format!(
+                "compact through {through}, snapshot at {}",
+                self.snapshot_index()
+            )));
         }
         if !rng.chance(300) {
             self.durable.entries.retain(|entry| entry.index > through);
@@ -71,7 +78,9 @@ impl Disk {
     /// Applies the effect of a process crash.
     pub(crate) fn crash(&mut self, rng: &mut SimRng) {
         let deferred = self.deferred.take();
-        let Some(mut write) = self.in_progress.take() else { return };
+        let Some(mut write) = self.in_progress.take() else {
+            return;
+        };
         match rng.number(0..4) {
             0 => self.apply(write, deferred),
             // The snapshot file was renamed into place, but its record was not written.
@@ -91,16 +100,27 @@ impl Disk {
     }
 
     fn last_index(&self) -> u64 {
-        self.durable.entries.last().map_or(0, |entry| entry.index).max(self.snapshot_index())
+        self.durable
+            .entries
+            .last()
+            .map_or(0, |entry| entry.index)
+            .max(self.snapshot_index())
     }
 
     fn check(&self, write: &Persist) -> Result<(), DiskMisuse> {
         if self.in_progress.is_some() {
             return Err(DiskMisuse("two writes in progress".to_owned()));
         }
-        let mut last = write.snapshot.as_ref().map_or(self.last_index(), |snapshot| snapshot.index);
+        let mut last = write
+            .snapshot
+            .as_ref()
+            .map_or(self.last_index(), |snapshot| snapshot.index);
         for (position, entry) in write.entries.iter().enumerate() {
-            let follows = if position == 0 { entry.index <= last + 1 } else { entry.index == last + 1 };
+            let follows = if position == 0 {
+                entry.index <= last + 1
+            } else {
+                entry.index == last + 1
+            };
             if !follows {
                 return Err(DiskMisuse(format!("entry {} written after entry {last}", entry.index)));
             }
@@ -140,15 +160,27 @@ mod tests {
     use super::*;
 
     fn entry(index: u64, term: u64) -> LogEntry {
-        LogEntry { index, term, bytes: Bytes::new() }
+        LogEntry {
+            index,
+            term,
+            bytes: Bytes::new(),
+        }
     }
 
     fn write(entries: Vec<LogEntry>) -> Persist {
-        Persist { entries, must_sync: true, ..Persist::default() }
+        Persist {
+            entries,
+            must_sync: true,
+            ..Persist::default()
+        }
     }
 
     fn indexes(disk: &Disk) -> Vec<(u64, u64)> {
-        disk.contents().entries.iter().map(|entry| (entry.index, entry.term)).collect()
+        disk.contents()
+            .entries
+            .iter()
+            .map(|entry| (entry.index, entry.term))
+            .collect()
     }
 
     #[test]
@@ -169,7 +201,10 @@ mod tests {
             let mut disk = Disk::default();
             disk.begin(write(vec![entry(1, 1)])).unwrap();
             disk.synced();
-            let late = Persist { hard_state: Some(Bytes::from_static(b"late")), ..Persist::default() };
+            let late = Persist {
+                hard_state: Some(Bytes::from_static(b"late")),
+                ..Persist::default()
+            };
             assert_eq!(disk.begin(late), Ok(false));
             disk.begin(write(vec![entry(2, 1), entry(3, 1)])).unwrap();
             disk.crash(&mut SimRng::new(seed));

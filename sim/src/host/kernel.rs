@@ -88,7 +88,10 @@ impl Kernel {
 
     /// Returns the tasks whose containers are running.
     pub(crate) fn running(&self) -> impl Iterator<Item = TaskId> {
-        self.containers.iter().filter(|(_, container)| container.is_running()).map(|(task, _)| *task)
+        self.containers
+            .iter()
+            .filter(|(_, container)| container.is_running())
+            .map(|(task, _)| *task)
     }
 
     /// Returns whether the kernel answers its peers' probes, which it does while it has the ingress network.
@@ -113,14 +116,20 @@ impl Kernel {
     }
 
     pub(crate) fn ensure_network(&mut self, network: NetworkId, assignment: NetworkAssignment) {
-        let peers = self.networks.remove(&network).map(|existing| existing.peers).unwrap_or_default();
+        let peers = self
+            .networks
+            .remove(&network)
+            .map(|existing| existing.peers)
+            .unwrap_or_default();
         self.networks.insert(network, KernelNetwork { assignment, peers });
     }
 
     pub(crate) fn remove_network(&mut self, network: NetworkId) -> Result<(), Misuse> {
         let attached = |plan: &EndpointPlan| plan.attachments.iter().any(|at| at.network == network);
         if let Some((task, _)) = self.endpoints.iter().find(|(_, plan)| attached(plan)) {
-            return Err(Misuse(format!("network {network} removed while task {task} is attached to it")));
+            return Err(Misuse(format!(
+                "network {network} removed while task {task} is attached to it"
+            )));
         }
         self.networks.remove(&network);
         Ok(())
@@ -135,14 +144,23 @@ impl Kernel {
     }
 
     pub(crate) fn create_endpoint(&mut self, plan: &EndpointPlan) -> Effect<EndpointInfo> {
-        if let Some(missing) = plan.attachments.iter().find(|at| !self.networks.contains_key(&at.network)) {
-            let text =
-                format!("endpoint of task {} created on network {}, which does not exist", plan.task, missing.network);
+        if let Some(missing) = plan
+            .attachments
+            .iter()
+            .find(|at| !self.networks.contains_key(&at.network))
+        {
+            let text = format!(
+                "endpoint of task {} created on network {}, which does not exist",
+                plan.task, missing.network
+            );
             return Err(Misuse(text));
         }
         let wanted: BTreeSet<_> = host_ports(plan).collect();
         let others = self.endpoints.iter().filter(|(task, _)| **task != plan.task);
-        if let Some(port) = others.flat_map(|(_, other)| host_ports(other)).find(|port| wanted.contains(port)) {
+        if let Some(port) = others
+            .flat_map(|(_, other)| host_ports(other))
+            .find(|port| wanted.contains(port))
+        {
             return Ok(Err(temporary(format!("host port {}/{:?} is in use", port.0, port.1))));
         }
         self.endpoints.insert(plan.task, plan.clone());
@@ -151,7 +169,9 @@ impl Kernel {
 
     pub(crate) fn remove_endpoint(&mut self, task: TaskId) -> Result<(), Misuse> {
         if self.containers.get(&task).is_some_and(Container::is_running) {
-            return Err(Misuse(format!("endpoint of task {task} removed while its container runs")));
+            return Err(Misuse(format!(
+                "endpoint of task {task} removed while its container runs"
+            )));
         }
         self.endpoints.remove(&task);
         Ok(())
@@ -159,7 +179,9 @@ impl Kernel {
 
     pub(crate) fn create_container(&mut self, task: TaskId, image: &str, endpoint: bool) -> Effect<()> {
         if !self.images.contains(image) {
-            return Err(Misuse(format!("container of task {task} created from image {image}, which was not pulled")));
+            return Err(Misuse(format!(
+                "container of task {task} created from image {image}, which was not pulled"
+            )));
         }
         if endpoint && !self.endpoints.contains_key(&task) {
             return Ok(Err(temporary("the task's network namespace is gone".to_owned())));
@@ -185,11 +207,18 @@ impl Kernel {
             return Ok(Err(fatal(format!("no container of task {task}"))));
         };
         if container.state != AdoptedState::Created {
-            return Err(Misuse(format!("container of task {task} started when it is {:?}", container.state)));
+            return Err(Misuse(format!(
+                "container of task {task} started when it is {:?}",
+                container.state
+            )));
         }
         self.starts += 1;
         let pid = i32::try_from(1000 + self.starts % 30_000).unwrap_or(1);
-        container.state = AdoptedState::Running { pid, started_at: now, healthy: !container.has_health_check };
+        container.state = AdoptedState::Running {
+            pid,
+            started_at: now,
+            healthy: !container.has_health_check,
+        };
         container.start = self.starts;
         Ok(Ok((pid, container.has_health_check)))
     }
@@ -202,11 +231,24 @@ impl Kernel {
         code: i32,
         now: Timestamp,
     ) -> Option<ContainerExit> {
-        let container = self.containers.get_mut(&task).filter(|container| container.start == start)?;
-        let AdoptedState::Running { started_at, .. } = container.state else { return None };
+        let container = self
+            .containers
+            .get_mut(&task)
+            .filter(|container| container.start == start)?;
+        let AdoptedState::Running { started_at, .. } = container.state else {
+            return None;
+        };
         let signal = (code > 128).then_some(code - 128);
-        let exit = TaskExit { code, oom_killed: false };
-        let exit = ContainerExit { exit, signal, started_at, finished_at: now };
+        let exit = TaskExit {
+            code,
+            oom_killed: false,
+        };
+        let exit = ContainerExit {
+            exit,
+            signal,
+            started_at,
+            finished_at: now,
+        };
         container.state = AdoptedState::Exited(exit.clone());
         Some(exit)
     }
@@ -240,24 +282,39 @@ impl ToEndpointInfo for EndpointPlan {
     /// Dynamic ports get their target port's number. It only matters that the choice is deterministic.
     fn info(&self) -> EndpointInfo {
         let chosen = |port: &PortConfig| PortConfig {
-            published_port: if port.published_port == 0 { port.target_port } else { port.published_port },
+            published_port: if port.published_port == 0 {
+                port.target_port
+            } else {
+                port.published_port
+            },
             ..port.clone()
         };
-        EndpointInfo { ports: self.host_ports.iter().map(chosen).collect() }
+        EndpointInfo {
+            ports: self.host_ports.iter().map(chosen).collect(),
+        }
     }
 }
 
 fn host_ports(plan: &EndpointPlan) -> impl Iterator<Item = (u16, PortProtocol)> {
-    let fixed = plan.host_ports.iter().filter(|port| port.mode == PublishMode::Host && port.published_port != 0);
+    let fixed = plan
+        .host_ports
+        .iter()
+        .filter(|port| port.mode == PublishMode::Host && port.published_port != 0);
     fixed.map(|port| (port.published_port, port.protocol))
 }
 
 /// Creates a transient failure.
 pub(crate) fn temporary(message: String) -> Failure {
-    Failure { message, kind: FailureKind::Temporary }
+    Failure {
+        message,
+        kind: FailureKind::Temporary,
+    }
 }
 
 /// Creates a permanent failure.
 pub(crate) fn fatal(message: String) -> Failure {
-    Failure { message, kind: FailureKind::Fatal }
+    Failure {
+        message,
+        kind: FailureKind::Fatal,
+    }
 }

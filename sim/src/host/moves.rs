@@ -64,9 +64,17 @@ impl HostData {
                 && !source.is_empty()
             {
                 let identity = task.id.bits() as u64 ^ mounts.len() as u64;
-                self.copies.entry(source.clone()).or_default().entry(IDENTITY).or_insert(identity);
+                self.copies
+                    .entry(source.clone())
+                    .or_default()
+                    .entry(IDENTITY)
+                    .or_insert(identity);
                 self.examine(source);
-                mounts.push(VolumeMount { slot: task.slot, name: source.clone(), is_writable: !mount.read_only });
+                mounts.push(VolumeMount {
+                    slot: task.slot,
+                    name: source.clone(),
+                    is_writable: !mount.read_only,
+                });
             }
         }
         if !mounts.is_empty() {
@@ -91,12 +99,19 @@ impl HostData {
 
     /// Returns the volumes that a move transfers, or `None` if one is missing.
     pub(crate) fn copies_of(&self, subject: &MoveSubject) -> Option<Copies> {
-        volume_names(subject).into_iter().map(|name| Some((name.clone(), self.copies.get(&name)?.clone()))).collect()
+        volume_names(subject)
+            .into_iter()
+            .map(|name| Some((name.clone(), self.copies.get(&name)?.clone())))
+            .collect()
     }
 }
 
 pub(crate) fn volume_names(subject: &MoveSubject) -> Vec<String> {
-    if subject.slot().is_some() { subject.volumes().to_vec() } else { vec![subject.to_string()] }
+    if subject.slot().is_some() {
+        subject.volumes().to_vec()
+    } else {
+        vec![subject.to_string()]
+    }
 }
 
 /// A move's durable record.

@@ -32,7 +32,13 @@ impl Runner {
                 runner.send_request(&subject, |_| Some(ControlRequest::CreateService { spec: spec.clone() }))?;
             if let ControlReply::ServiceCreated { service, .. } = reply {
                 let since = runner.phase_started;
-                runner.services.push((service, TaskCounts { since, ..TaskCounts::default() }));
+                runner.services.push((
+                    service,
+                    TaskCounts {
+                        since,
+                        ..TaskCounts::default()
+                    },
+                ));
             }
         }
         let report = runner.finish_phase()?;
@@ -40,12 +46,24 @@ impl Runner {
     }
 
     fn label(&mut self, config: &StackSimConfig) -> Result<(), StackSimError> {
-        for (number, node) in config.nodes.iter().enumerate().filter(|(_, node)| !node.labels.is_empty()) {
+        for (number, node) in config
+            .nodes
+            .iter()
+            .enumerate()
+            .filter(|(_, node)| !node.labels.is_empty())
+        {
             let id = self.world.hosts[number].node;
             self.send_request(&format!("node {}", node.description.hostname), |tables| {
                 let stored = tables.node(id)?;
-                let spec = NodeSpec { labels: node.labels.clone(), ..stored.spec.clone() };
-                Some(ControlRequest::UpdateNode { node: id, version: stored.meta.version, spec })
+                let spec = NodeSpec {
+                    labels: node.labels.clone(),
+                    ..stored.spec.clone()
+                };
+                Some(ControlRequest::UpdateNode {
+                    node: id,
+                    version: stored.meta.version,
+                    spec,
+                })
             })?;
         }
         Ok(())
@@ -63,7 +81,12 @@ impl Runner {
                 // There is no traffic to judge a canary.
                 spec.labels.remove(CANARY);
                 let (version, rollback) = (stored.meta.version, Rollback::No);
-                Some(ControlRequest::UpdateService { service: id, version, spec, rollback })
+                Some(ControlRequest::UpdateService {
+                    service: id,
+                    version,
+                    spec,
+                    rollback,
+                })
             })?;
         }
         self.finish_phase()
@@ -84,7 +107,10 @@ impl Runner {
         let report = self.finish_phase()?;
         Ok(LossReport {
             domain,
-            hosts: hosts.iter().map(|host| self.world.hosts[host.0].description.hostname.clone()).collect(),
+            hosts: hosts
+                .iter()
+                .map(|host| self.world.hosts[host.0].description.hostname.clone())
+                .collect(),
             managers,
             loses_quorum: (voters.len() - managers) * 2 <= voters.len(),
             volumes,
@@ -94,8 +120,9 @@ impl Runner {
 
     fn choose(&mut self, count: usize) -> Vec<HostId> {
         let mut left: Vec<HostId> = self.world.hosts.iter().map(|host| host.id).collect();
-        let mut chosen: Vec<HostId> =
-            (0..count.min(left.len())).map(|_| left.remove(self.rng.index(left.len()))).collect();
+        let mut chosen: Vec<HostId> = (0..count.min(left.len()))
+            .map(|_| left.remove(self.rng.index(left.len())))
+            .collect();
         chosen.sort();
         chosen
     }
@@ -103,34 +130,52 @@ impl Runner {
     /// Picks the worst failure domain from the managers' own analysis: first by loss of quorum, then by tasks lost
     /// permanently, then by volumes lost, then by running tasks.
     fn worst_domain(&mut self, label: &str) -> Result<(String, Vec<HostId>), StackSimError> {
-        let reply =
-            self.send_request("the failure domains", |_| Some(ControlRequest::Survive { by: label.to_owned() }))?;
-        let ControlReply::FailuresAnalyzed(survival) = reply else { return Ok(Default::default()) };
+        let reply = self.send_request("the failure domains", |_| {
+            Some(ControlRequest::Survive { by: label.to_owned() })
+        })?;
+        let ControlReply::FailuresAnalyzed(survival) = reply else {
+            return Ok(Default::default());
+        };
         let host_ids: BTreeMap<NodeId, HostId> = self.world.hosts.iter().map(|host| (host.node, host.id)).collect();
         let hosts = |domain: &DomainSurvival| -> Vec<HostId> {
-            let mut hosts: Vec<HostId> =
-                domain.hosts.iter().filter_map(|host| host_ids.get(&host.node)).copied().collect();
+            let mut hosts: Vec<HostId> = domain
+                .hosts
+                .iter()
+                .filter_map(|host| host_ids.get(&host.node))
+                .copied()
+                .collect();
             hosts.sort();
             hosts
         };
         let weight = |domain: &&DomainSurvival| {
             let lost: u64 = domain.losses.iter().map(|loss| loss.before - loss.after).sum();
-            let running: usize =
-                hosts(domain).iter().map(|host| self.world.hosts[host.0].kernel.running().count()).sum();
+            let running: usize = hosts(domain)
+                .iter()
+                .map(|host| self.world.hosts[host.0].kernel.running().count())
+                .sum();
             (domain.loses_quorum, lost, domain.volumes.len(), running)
         };
         // Ties go to the first by name.
         let worst = survival.domains.iter().rev().max_by_key(weight);
-        Ok(worst.map(|domain| (domain.name.clone(), hosts(domain))).unwrap_or_default())
+        Ok(worst
+            .map(|domain| (domain.name.clone(), hosts(domain)))
+            .unwrap_or_default())
     }
 
     /// Waits until the swarm has settled, and reports on the services.
     fn finish_phase(&mut self) -> Result<PhaseReport, StackSimError> {
         self.count();
         let is_complete = self.settle()?;
-        let services =
-            self.services.iter().filter_map(|(id, task_counts)| self.service_report(*id, *task_counts)).collect();
-        Ok(PhaseReport { services, duration: self.phase_duration(), is_complete })
+        let services = self
+            .services
+            .iter()
+            .filter_map(|(id, task_counts)| self.service_report(*id, *task_counts))
+            .collect();
+        Ok(PhaseReport {
+            services,
+            duration: self.phase_duration(),
+            is_complete,
+        })
     }
 
     fn service_report(&self, id: ServiceId, task_counts: TaskCounts) -> Option<ServiceReport> {
@@ -141,7 +186,11 @@ impl Runner {
         let is_excused =
             |node: Option<NodeId>| service.spec.mode.is_global() && node.is_some_and(|node| self.lost.contains(&node));
         // The managers already exclude the nodes that they marked down, but that requires a quorum.
-        let counts = |node: NodeId| tables.node(node).is_some_and(|node| node.status.state != NodeState::Down);
+        let counts = |node: NodeId| {
+            tables
+                .node(node)
+                .is_some_and(|node| node.status.state != NodeState::Down)
+        };
         let excused = |task: &&std::sync::Arc<Task>| {
             task.desired == TaskState::Running && is_excused(task.node) && task.node.is_some_and(counts)
         };
@@ -155,7 +204,10 @@ impl Runner {
             running: task_counts.now,
             completed,
             steady_after: task_counts.since.since(self.phase_started),
-            update: service.update_status.as_ref().map(|status| (status.text(), duration(status))),
+            update: service
+                .update_status
+                .as_ref()
+                .map(|status| (status.text(), duration(status))),
             hosts: self.hosts_of(id),
             waiting: explanation
                 .tasks
@@ -168,8 +220,11 @@ impl Runner {
     fn hosts_of(&self, service: ServiceId) -> BTreeMap<String, u64> {
         let mut hosts = BTreeMap::new();
         for host in &self.world.hosts {
-            let containers =
-                host.kernel.containers.values().filter(|it| it.is_running() && it.service == Some(service));
+            let containers = host
+                .kernel
+                .containers
+                .values()
+                .filter(|it| it.is_running() && it.service == Some(service));
             let count = containers.count() as u64;
             if count > 0 {
                 hosts.insert(host.description.hostname.clone(), count);
@@ -181,12 +236,21 @@ impl Runner {
 
 /// Returns how long an update took, or zero if it has not finished.
 fn duration(status: &UpdateStatus) -> Duration {
-    status.completed_at.map_or(Duration::ZERO, |at| at.since(status.started_at))
+    status
+        .completed_at
+        .map_or(Duration::ZERO, |at| at.since(status.started_at))
 }
 
 fn completed<'a>(service: &Service, tasks: impl Iterator<Item = &'a Task>) -> u64 {
-    let is_job = matches!(service.spec.mode, ServiceMode::ReplicatedJob { .. } | ServiceMode::GlobalJob);
-    if is_job { tasks.filter(|task| task.status.state == TaskState::Complete).count() as u64 } else { 0 }
+    let is_job = matches!(
+        service.spec.mode,
+        ServiceMode::ReplicatedJob { .. } | ServiceMode::GlobalJob
+    );
+    if is_job {
+        tasks.filter(|task| task.status.state == TaskState::Complete).count() as u64
+    } else {
+        0
+    }
 }
 
 /// Returns the same image name with a different tag.

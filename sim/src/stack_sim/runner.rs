@@ -76,7 +76,10 @@ impl Scenario for Observer {
 
     fn on_plane_output(&mut self, _: HostId, _: u64, output: &Output) {
         if let Output::Changed(set) = output {
-            self.tables_changed |= set.changes.iter().any(|it| matches!(it, Change::Task(_) | Change::Service(_)));
+            self.tables_changed |= set
+                .changes
+                .iter()
+                .any(|it| matches!(it, Change::Task(_) | Change::Service(_)));
         }
     }
 
@@ -88,7 +91,12 @@ impl Scenario for Observer {
 impl TaskCounts {
     fn record(&mut self, count: u64, at: Timestamp) {
         if count != self.now {
-            *self = Self { now: count, since: at, fewest: self.fewest.min(count), ..*self };
+            *self = Self {
+                now: count,
+                since: at,
+                fewest: self.fewest.min(count),
+                ..*self
+            };
         }
     }
 }
@@ -138,15 +146,22 @@ impl Runner {
 
     fn has_formed(&self, managers: usize) -> bool {
         let tables = self.tables();
-        let ready = tables.nodes().filter(|node| node.status.state == NodeState::Ready && node.role == node.spec.role);
+        let ready = tables
+            .nodes()
+            .filter(|node| node.status.state == NodeState::Ready && node.role == node.spec.role);
         self.world.leader().is_some() && tables.members().len() == managers && ready.count() == self.world.hosts.len()
     }
 
     /// Returns the leader's store, or else that of any remaining manager, or else the last known one.
     pub(super) fn tables(&self) -> &Tables {
-        let leader = self.world.leader().and_then(|leader| self.world.hosts[leader.0].manager.as_ref());
+        let leader = self
+            .world
+            .leader()
+            .and_then(|leader| self.world.hosts[leader.0].manager.as_ref());
         let any = || self.world.hosts.iter().find_map(|host| host.manager.as_ref());
-        leader.or_else(any).map_or(&self.last_tables, |process| process.plane.tables())
+        leader
+            .or_else(any)
+            .map_or(&self.last_tables, |process| process.plane.tables())
     }
 
     /// Runs the next event and processes what the scenario recorded.
@@ -178,8 +193,14 @@ impl Runner {
     pub(super) fn count(&mut self) {
         let mut counts: BTreeMap<ServiceId, u64> = BTreeMap::new();
         for host in &self.world.hosts {
-            let running = host.kernel.containers.values().filter(|container| container.is_running());
-            running.filter_map(|container| container.service).for_each(|id| *counts.entry(id).or_default() += 1);
+            let running = host
+                .kernel
+                .containers
+                .values()
+                .filter(|container| container.is_running());
+            running
+                .filter_map(|container| container.service)
+                .for_each(|id| *counts.entry(id).or_default() += 1);
         }
         let now = self.world.now();
         for (id, task_counts) in &mut self.services {
@@ -193,8 +214,12 @@ impl Runner {
         (self.phase_started, self.last_change) = (now, now);
         self.last_tables = self.tables().clone();
         for (_, task_counts) in &mut self.services {
-            *task_counts =
-                TaskCounts { before: task_counts.now, fewest: task_counts.now, now: task_counts.now, since: now };
+            *task_counts = TaskCounts {
+                before: task_counts.now,
+                fewest: task_counts.now,
+                now: task_counts.now,
+                since: now,
+            };
         }
     }
 
@@ -217,7 +242,11 @@ impl Runner {
     fn has_nothing_to_do(&self) -> bool {
         let tables = self.tables();
         let is_lost = |node: Option<NodeId>| node.is_some_and(|node| self.lost.contains(&node));
-        let is_down = |node: &NodeId| tables.node(*node).is_none_or(|node| node.status.state == NodeState::Down);
+        let is_down = |node: &NodeId| {
+            tables
+                .node(*node)
+                .is_none_or(|node| node.status.state == NodeState::Down)
+        };
         let is_updated = |service: &Service| {
             let state = service.update_status.as_ref().map(|status| status.state);
             !matches!(state, Some(UpdateState::Updating | UpdateState::RollbackStarted))
@@ -247,27 +276,50 @@ impl Runner {
     ) -> Result<ControlReply, StackSimError> {
         let until = self.world.now() + NO_LEADER_TIMEOUT;
         loop {
-            let Some(request) = request(self.tables()) else { return Ok(ControlReply::Done) };
+            let Some(request) = request(self.tables()) else {
+                return Ok(ControlReply::Done);
+            };
             let error = match self.send_once(request)? {
-                Some(Ok(Reply::Plane { answer: Answer::Control(reply), .. })) => return Ok(reply),
+                Some(Ok(Reply::Plane {
+                    answer: Answer::Control(reply),
+                    ..
+                })) => return Ok(reply),
                 Some(Err(error)) => error,
                 _ => ControlError::new(ControlErrorKind::Unavailable, "no manager responded"),
             };
-            let is_transient = matches!(error.kind, ControlErrorKind::Unavailable | ControlErrorKind::OutOfSequence);
+            let is_transient = matches!(
+                error.kind,
+                ControlErrorKind::Unavailable | ControlErrorKind::OutOfSequence
+            );
             if !is_transient || self.world.now() > until {
-                return Err(StackSimError::Rejected { subject: subject.to_owned(), error });
+                return Err(StackSimError::Rejected {
+                    subject: subject.to_owned(),
+                    error,
+                });
             }
             self.wait(CHECK_PERIOD)?;
         }
     }
 
     fn send_once(&mut self, request: ControlRequest) -> Result<Option<Outcome>, StackSimError> {
-        let any = || self.world.hosts.iter().find(|host| host.manager.is_some()).map(|host| host.id);
-        let Some(to) = self.world.leader().or_else(any) else { return Ok(None) };
+        let any = || {
+            self.world
+                .hosts
+                .iter()
+                .find(|host| host.manager.is_some())
+                .map(|host| host.id)
+        };
+        let Some(to) = self.world.leader().or_else(any) else {
+            return Ok(None);
+        };
         self.world.scenario.attempt += 1;
         self.world.scenario.response = None;
         let attempt = self.world.scenario.attempt;
-        self.world.submit_request(Requester::Client { client: 0, attempt }, to, RequestBody::Control(request));
+        self.world.submit_request(
+            Requester::Client { client: 0, attempt },
+            to,
+            RequestBody::Control(request),
+        );
         let deadline = self.world.now() + RESPONSE_TIMEOUT * 3;
         while self.world.scenario.response.is_none() && self.world.now() < deadline {
             self.step()?;
@@ -298,7 +350,11 @@ fn latencies(times: OperationTimes) -> Latencies {
 /// Returns a time that exceeds anything that the managers or the nodes wait for.
 fn settle_time(config: &StackSimConfig) -> Duration {
     let delay = |spec: &ServiceSpec| {
-        let delays = [spec.update.delay, spec.update.monitor, spec.task.restart.delay.unwrap_or_default()];
+        let delays = [
+            spec.update.delay,
+            spec.update.monitor,
+            spec.task.restart.delay.unwrap_or_default(),
+        ];
         delays.into_iter().max().unwrap_or_default()
     };
     let longest = config.services.iter().map(delay).max().unwrap_or_default();

@@ -29,7 +29,9 @@ impl<S: Scenario> World<S> {
 
     pub(crate) fn adopt_existing(&mut self, host: HostId) {
         let (networks, containers) = self.hosts[host.0].kernel.adopt();
-        containers.iter().for_each(|found| self.schedule_health_check(host, found.task));
+        containers
+            .iter()
+            .for_each(|found| self.schedule_health_check(host, found.task));
         self.feed_attachments(host);
         self.feed_move_records(host);
         self.feed_images(host);
@@ -62,7 +64,9 @@ impl<S: Scenario> World<S> {
     }
 
     fn begin_save(&mut self, host: HostId) {
-        let Some(agent) = &mut self.hosts[host.0].agent else { return };
+        let Some(agent) = &mut self.hosts[host.0].agent else {
+            return;
+        };
         if let Some(record) = agent.write_queue.begin() {
             agent.saving = Some(record);
             let latency = self.fault_rates.sync_latency(host, &mut self.rng);
@@ -84,14 +88,19 @@ impl<S: Scenario> World<S> {
     fn begin_actions(&mut self, host: HostId, actions: Vec<Action>) {
         for action in actions {
             if !matches!(action, Action::ArmTimer { .. }) {
-                self.trace.record(self.queue.now(), "action", host.0 as u64, || format!("{host:?} {action}"));
+                self.trace.record(self.queue.now(), "action", host.0 as u64, || {
+                    format!("{host:?} {action}")
+                });
             }
             match action {
                 Action::Report { sequence, reports } => {
                     self.check_running_tasks_healthy(host, &reports);
                     self.check_running_tasks_listen(host, &reports);
                     self.report_volumes(host);
-                    let session = self.hosts[host.0].agent.as_mut().and_then(|agent| agent.session.as_mut());
+                    let session = self.hosts[host.0]
+                        .agent
+                        .as_mut()
+                        .and_then(|agent| agent.session.as_mut());
                     if let Some(live) = session {
                         live.last_report = Some(sequence);
                         let id = live.id;
@@ -123,7 +132,14 @@ impl<S: Scenario> World<S> {
                     }
                     let (due, generation) = (host_state.world_time(at), host_state.generation);
                     let daemon_event = DaemonEvent::Timer { at };
-                    self.queue.schedule_at(due, Event::Daemon { host, generation, event: daemon_event });
+                    self.queue.schedule_at(
+                        due,
+                        Event::Daemon {
+                            host,
+                            generation,
+                            event: daemon_event,
+                        },
+                    );
                 }
                 action => self.begin_operation(host, action),
             }
@@ -132,13 +148,17 @@ impl<S: Scenario> World<S> {
 
     fn request_lease(&mut self, host: HostId, number: u64) {
         let now = self.hosts[host.0].clock(self.queue.now());
-        let Some(agent) = &mut self.hosts[host.0].agent else { return };
+        let Some(agent) = &mut self.hosts[host.0].agent else {
+            return;
+        };
         agent.lease_requests.insert(number, now);
         self.send_to_leader(host, Up::Renew(number));
     }
 
     pub(crate) fn on_agent_timer(&mut self, host: HostId, at: Timestamp) {
-        let Some(agent) = &mut self.hosts[host.0].agent else { return };
+        let Some(agent) = &mut self.hosts[host.0].agent else {
+            return;
+        };
         if agent.timer == Some(at) {
             agent.timer = None;
             self.feed_agent(host, Input::Tick);
@@ -158,14 +178,21 @@ impl<S: Scenario> World<S> {
     }
 
     pub(crate) fn session_of(&self, host: HostId) -> Option<SessionId> {
-        self.hosts[host.0].agent.as_ref()?.session.as_ref().map(|session| session.id)
+        self.hosts[host.0]
+            .agent
+            .as_ref()?
+            .session
+            .as_ref()
+            .map(|session| session.id)
     }
 
     /// Tries to open a stream to the next manager.
     pub(crate) fn connect_to_manager(&mut self, host: HostId, attempt: u64) {
         let host_state = &mut self.hosts[host.0];
-        let Some(agent) =
-            host_state.agent.as_mut().filter(|agent| agent.leader_search.attempt == attempt && agent.session.is_none())
+        let Some(agent) = host_state
+            .agent
+            .as_mut()
+            .filter(|agent| agent.leader_search.attempt == attempt && agent.session.is_none())
         else {
             return;
         };
@@ -174,15 +201,27 @@ impl<S: Scenario> World<S> {
         let address = agent.leader_search.next(&host_state.managers);
         let generation = host_state.generation;
         self.schedule_daemon_event(REGISTER_TIMEOUT, host, DaemonEvent::ConnectFailed { attempt });
-        let Some(manager) = address.as_deref().and_then(host_at) else { return };
+        let Some(manager) = address.as_deref().and_then(host_at) else {
+            return;
+        };
         if self.network.connects(host, manager) {
             let after = self.network.delay(&mut self.rng, host, manager);
-            self.queue.schedule(after, Event::Opening { agent: host, generation, attempt, manager });
+            self.queue.schedule(
+                after,
+                Event::Opening {
+                    agent: host,
+                    generation,
+                    attempt,
+                    manager,
+                },
+            );
         }
     }
 
     pub(crate) fn on_connect_failed(&mut self, host: HostId, attempt: u64) {
-        let Some(agent) = &mut self.hosts[host.0].agent else { return };
+        let Some(agent) = &mut self.hosts[host.0].agent else {
+            return;
+        };
         if agent.leader_search.attempt != attempt || agent.session.is_some() {
             return;
         }
@@ -195,7 +234,9 @@ impl<S: Scenario> World<S> {
     }
 
     pub(crate) fn on_redirected(&mut self, host: HostId, attempt: u64, leader: Option<String>) {
-        let Some(agent) = &mut self.hosts[host.0].agent else { return };
+        let Some(agent) = &mut self.hosts[host.0].agent else {
+            return;
+        };
         if agent.leader_search.attempt != attempt || agent.session.is_some() {
             return;
         }
@@ -205,7 +246,9 @@ impl<S: Scenario> World<S> {
     /// Connects to `leader` at once. If no leader was named or the redirect limit is reached, tries the next manager
     /// after a backoff.
     fn follow_redirect(&mut self, host: HostId, leader: Option<String>) {
-        let Some(agent) = &mut self.hosts[host.0].agent else { return };
+        let Some(agent) = &mut self.hosts[host.0].agent else {
+            return;
+        };
         let attempt = agent.leader_search.attempt;
         if agent.leader_search.redirect(leader) {
             self.schedule_daemon_event(Duration::from_micros(10), host, DaemonEvent::Connect { attempt });
@@ -215,7 +258,9 @@ impl<S: Scenario> World<S> {
     }
 
     fn reconnect_after_backoff(&mut self, host: HostId) {
-        let Some(agent) = &mut self.hosts[host.0].agent else { return };
+        let Some(agent) = &mut self.hosts[host.0].agent else {
+            return;
+        };
         let pause = jitter(agent.leader_search.pause, &mut self.rng);
         agent.leader_search.pause = (agent.leader_search.pause * 2).min(RECONNECT.1);
         let attempt = agent.leader_search.attempt;
@@ -225,7 +270,9 @@ impl<S: Scenario> World<S> {
     /// Handles a frame that has arrived at a worker.
     pub(crate) fn on_agent_frame(&mut self, host: HostId, session: SessionId, frame: Down) {
         let now = self.queue.now();
-        let Some(agent) = &mut self.hosts[host.0].agent else { return };
+        let Some(agent) = &mut self.hosts[host.0].agent else {
+            return;
+        };
         if agent.leader_search.opening == Some(session) {
             return self.on_first_frame(host, session, frame);
         }
@@ -235,11 +282,15 @@ impl<S: Scenario> World<S> {
         };
         live.last_received = now;
         match frame {
-            Down::Welcome => self.scenario.violate("a stream gets only one welcome frame", format!("{host:?}")),
+            Down::Welcome => self
+                .scenario
+                .violate("a stream gets only one welcome frame", format!("{host:?}")),
             Down::Assign(diff) => self.feed_agent(host, Input::Assignments(*diff)),
             Down::SwarmInfo(swarm_info) => self.on_swarm_info(host, swarm_info),
             Down::Renewed(number) => {
-                agent.lease_start = agent.lease_start.max(agent.lease_requests.remove(&number).unwrap_or_default());
+                agent.lease_start = agent
+                    .lease_start
+                    .max(agent.lease_requests.remove(&number).unwrap_or_default());
                 self.feed_agent(host, Input::LeaseRenewed { number });
             }
             Down::ImagePlan(plan) => self.feed_agent(host, Input::ImagePlan(plan)),
@@ -259,7 +310,9 @@ impl<S: Scenario> World<S> {
 
     fn on_first_frame(&mut self, host: HostId, session: SessionId, frame: Down) {
         let now = self.queue.now();
-        let Some(agent) = &mut self.hosts[host.0].agent else { return };
+        let Some(agent) = &mut self.hosts[host.0].agent else {
+            return;
+        };
         agent.leader_search.opening = None;
         match frame {
             Down::Welcome => {
@@ -273,13 +326,17 @@ impl<S: Scenario> World<S> {
                 self.schedule_daemon_event(SESSION_TIMEOUT, host, DaemonEvent::SessionTimeout { session });
             }
             Down::Closed { leader, .. } => self.follow_redirect(host, leader),
-            _ => self.scenario.violate("the first frame is a welcome", format!("{host:?}")),
+            _ => self
+                .scenario
+                .violate("the first frame is a welcome", format!("{host:?}")),
         }
     }
 
     /// Ends a worker's session, because the stream was closed or because the worker closes it, and reconnects.
     pub(crate) fn end_session(&mut self, host: HostId, leader: Option<String>) {
-        let Some(agent) = &mut self.hosts[host.0].agent else { return };
+        let Some(agent) = &mut self.hosts[host.0].agent else {
+            return;
+        };
         let Some(live) = agent.session.take() else { return };
         self.close_agent_end(live.id);
         self.feed_agent(host, Input::SessionDown);
@@ -287,8 +344,12 @@ impl<S: Scenario> World<S> {
     }
 
     pub(crate) fn send_heartbeat(&mut self, host: HostId, session: SessionId) {
-        let Some(agent) = &mut self.hosts[host.0].agent else { return };
-        let Some(live) = agent.session.as_mut().filter(|live| live.id == session) else { return };
+        let Some(agent) = &mut self.hosts[host.0].agent else {
+            return;
+        };
+        let Some(live) = agent.session.as_mut().filter(|live| live.id == session) else {
+            return;
+        };
         live.heartbeats.push_back(live.last_report);
         self.send_up(session, Up::Heartbeat);
         self.report_volumes(host);
@@ -312,10 +373,19 @@ impl<S: Scenario> World<S> {
             }
         }
         // A path with a low MTU affects only the reported status.
-        let low_mtu = if starved { self.hosts.iter().map(|other| other.node).collect() } else { BTreeSet::new() };
+        let low_mtu = if starved {
+            self.hosts.iter().map(|other| other.node).collect()
+        } else {
+            BTreeSet::new()
+        };
         self.feed_agent(
             host,
-            Input::PathFaults(PathFaults { unreachable, daemon_away, low_mtu, ..PathFaults::default() }),
+            Input::PathFaults(PathFaults {
+                unreachable,
+                daemon_away,
+                low_mtu,
+                ..PathFaults::default()
+            }),
         );
     }
 
@@ -323,13 +393,21 @@ impl<S: Scenario> World<S> {
         let now = self.queue.now();
         let host_state = &self.hosts[host.0];
         let live = host_state.agent.as_ref().and_then(|agent| agent.session.as_ref());
-        let Some(live) = live.filter(|live| live.id == session) else { return };
+        let Some(live) = live.filter(|live| live.id == session) else {
+            return;
+        };
         let limit = live.last_received + SESSION_TIMEOUT;
         if now >= limit {
             return self.end_session(host, None);
         }
         let generation = host_state.generation;
-        self.queue
-            .schedule_at(limit, Event::Daemon { host, generation, event: DaemonEvent::SessionTimeout { session } });
+        self.queue.schedule_at(
+            limit,
+            Event::Daemon {
+                host,
+                generation,
+                event: DaemonEvent::SessionTimeout { session },
+            },
+        );
     }
 }

@@ -24,8 +24,18 @@ impl<S: Scenario> World<S> {
             }
         };
         if let Some(after) = after {
-            let routed = Box::new(RoutedRequest { requester, via: None, body });
-            self.queue.schedule(after, Event::Request { at: to, request: routed });
+            let routed = Box::new(RoutedRequest {
+                requester,
+                via: None,
+                body,
+            });
+            self.queue.schedule(
+                after,
+                Event::Request {
+                    at: to,
+                    request: routed,
+                },
+            );
         }
     }
 
@@ -35,7 +45,12 @@ impl<S: Scenario> World<S> {
         let host_state = &mut self.hosts[at.0];
         let RoutedRequest { requester, via, body } = routed;
         let Some(process) = host_state.manager.as_mut().filter(|_| host_state.up) else {
-            return self.send_response(at, via, requester, Err(unavailable("no manager is running on this host")));
+            return self.send_response(
+                at,
+                via,
+                requester,
+                Err(unavailable("no manager is running on this host")),
+            );
         };
         if !process.is_leader() {
             let leader = process.leader_elsewhere().and_then(|address| host_at(&address));
@@ -44,18 +59,40 @@ impl<S: Scenario> World<S> {
             };
             if self.network.connects(at, leader) {
                 let after = self.network.delay(&mut self.rng, at, leader);
-                let routed = Box::new(RoutedRequest { requester, via: Some(at), body });
-                self.queue.schedule(after, Event::Request { at: leader, request: routed });
+                let routed = Box::new(RoutedRequest {
+                    requester,
+                    via: Some(at),
+                    body,
+                });
+                self.queue.schedule(
+                    after,
+                    Event::Request {
+                        at: leader,
+                        request: routed,
+                    },
+                );
             }
             return;
         }
         let id = RequestId(process.requests);
         let input = match body {
             RequestBody::Control(request) => Input::Request { id, request },
-            RequestBody::Admit { node, role, availability } => Input::AdmitNode { id, node, role, availability },
-            RequestBody::Join { node, address } => {
-                Input::JoinMember { id, node, address, format_version: FormatVersion::CURRENT }
-            }
+            RequestBody::Admit {
+                node,
+                role,
+                availability,
+            } => Input::AdmitNode {
+                id,
+                node,
+                role,
+                availability,
+            },
+            RequestBody::Join { node, address } => Input::JoinMember {
+                id,
+                node,
+                address,
+                format_version: FormatVersion::CURRENT,
+            },
             RequestBody::Renew { node } => {
                 let Some(role) = process.plane.tables().certificate_role(node) else {
                     let not_found = ControlError::new(ControlErrorKind::NotFound, "the node is not part of the swarm");
@@ -66,14 +103,25 @@ impl<S: Scenario> World<S> {
             }
         };
         process.requests += 1;
-        process.pending.retain(|_, pending_request| now.since(pending_request.since) < RESPONSE_TIMEOUT * 4);
-        process.pending.insert(id, PendingRequest { requester, via, since: now });
+        process
+            .pending
+            .retain(|_, pending_request| now.since(pending_request.since) < RESPONSE_TIMEOUT * 4);
+        process.pending.insert(
+            id,
+            PendingRequest {
+                requester,
+                via,
+                since: now,
+            },
+        );
         self.feed_manager(at, input);
     }
 
     /// Sends the control plane's reply to the requester.
     pub(crate) fn reply(&mut self, host: HostId, id: RequestId, outcome: Result<Answer, ControlError>, index: u64) {
-        let Some(process) = &mut self.hosts[host.0].manager else { return };
+        let Some(process) = &mut self.hosts[host.0].manager else {
+            return;
+        };
         let Some(pending_request) = process.pending.remove(&id) else {
             // The requester has stopped waiting. The scenario checks that no request is answered twice.
             return self.scenario.on_unexpected_reply(host, id, process.requests);
@@ -124,7 +172,9 @@ impl<S: Scenario> World<S> {
 
     /// Fails all requests that are pending on a stopping manager, as if their connections were closed.
     pub(crate) fn fail_pending_requests(&mut self, host: HostId) {
-        let Some(process) = &mut self.hosts[host.0].manager else { return };
+        let Some(process) = &mut self.hosts[host.0].manager else {
+            return;
+        };
         let pending = std::mem::take(&mut process.pending);
         for pending_request in pending.into_values() {
             self.send_response(

@@ -14,20 +14,33 @@ use crate::scenario::Scenario;
 
 impl<S: Scenario> World<S> {
     pub(super) fn begin_data_job(&mut self, host: HostId, assignment: Arc<DataJobAssignment>) {
-        let Host { agent: Some(agent), kernel, .. } = &mut self.hosts[host.0] else { return };
+        let Host {
+            agent: Some(agent),
+            kernel,
+            ..
+        } = &mut self.hosts[host.0]
+        else {
+            return;
+        };
         let mut expected = assignment.identities.iter();
         let is_expected = expected.all(|(name, identity)| kernel.data.examine(name) == Some(*identity));
         let read = |name: &str| Some((name.to_owned(), kernel.data.copies.get(name)?.clone()));
-        let snapshot =
-            if is_expected { assignment.job.trees.iter().map(|tree| read(tree.name())).collect() } else { None };
+        let snapshot = if is_expected {
+            assignment.job.trees.iter().map(|tree| read(tree.name())).collect()
+        } else {
+            None
+        };
         agent.data_jobs.insert(assignment.job.id, snapshot);
         self.begin_operation(host, Action::BeginDataJob(assignment));
     }
 
     pub(super) fn end_data_job(&mut self, host: HostId, assignment: &DataJobAssignment) -> Input {
         let id = assignment.job.id;
-        let snapshot =
-            self.hosts[host.0].agent.as_mut().and_then(|agent| agent.data_jobs.remove(&id)).ok_or("cancelled");
+        let snapshot = self.hosts[host.0]
+            .agent
+            .as_mut()
+            .and_then(|agent| agent.data_jobs.remove(&id))
+            .ok_or("cancelled");
         let result = snapshot.and_then(|snapshot| {
             self.perform_data_job(host, assignment, snapshot.ok_or("a volume is missing or was replaced"))
         });
@@ -55,7 +68,10 @@ impl<S: Scenario> World<S> {
             DataWork::Check | DataWork::Verify | DataWork::Prepare { .. } => {}
             DataWork::Confirm { .. } => drop(snapshot?),
             DataWork::Backup { .. } => {
-                host.kernel.data.backups.push((subject.clone(), job.issued_at.unwrap_or_default(), snapshot?))
+                host.kernel
+                    .data
+                    .backups
+                    .push((subject.clone(), job.issued_at.unwrap_or_default(), snapshot?))
             }
             DataWork::Sync { to } => {
                 let accepts = |other: &&mut Host| {
@@ -76,11 +92,21 @@ impl<S: Scenario> World<S> {
                 let (_, time, mut volumes) = matching.max().cloned().ok_or("no such backup")?;
                 let missing = select_trees(&mut volumes, assignment)?;
                 self.hosts[id.0].kernel.data.staged.insert(*copy, volumes);
-                return Ok(DataJobSuccess { backup: Some((String::new(), time)), missing, ..Default::default() });
+                return Ok(DataJobSuccess {
+                    backup: Some((String::new(), time)),
+                    missing,
+                    ..Default::default()
+                });
             }
 
             DataWork::Publish { copy, .. } => {
-                let volumes = host.kernel.data.staged.get(copy).cloned().ok_or("the copy is missing")?;
+                let volumes = host
+                    .kernel
+                    .data
+                    .staged
+                    .get(copy)
+                    .cloned()
+                    .ok_or("the copy is missing")?;
                 if !volumes.is_empty() {
                     set_aside(host, job)?;
                     host.kernel.data.copies.extend(volumes);
@@ -112,7 +138,9 @@ impl Host {
 }
 
 fn has_job(host: &Host, id: DataJobId) -> bool {
-    host.agent.as_ref().is_some_and(|agent| agent.data_jobs.contains_key(&id))
+    host.agent
+        .as_ref()
+        .is_some_and(|agent| agent.data_jobs.contains_key(&id))
 }
 
 /// Keeps the volumes of a backup that a restore asks for, and returns the names of those that it lacks.
@@ -129,9 +157,19 @@ fn select_trees(volumes: &mut Copies, assignment: &DataJobAssignment) -> Result<
 fn set_aside(host: &mut Host, job: &DataJob) -> Result<(), &'static str> {
     let data = &host.kernel.data;
     let is_affected = |name: &String| job.trees.iter().any(|tree| tree.name() == name);
-    let is_mounted =
-        host.kernel.running().filter_map(|task| data.mounts.get(&task)).flatten().any(|mount| is_affected(&mount.name));
-    if is_mounted || data.records.values().flat_map(|stored| stored.record.subject.volumes()).any(is_affected) {
+    let is_mounted = host
+        .kernel
+        .running()
+        .filter_map(|task| data.mounts.get(&task))
+        .flatten()
+        .any(|mount| is_affected(&mount.name));
+    if is_mounted
+        || data
+            .records
+            .values()
+            .flat_map(|stored| stored.record.subject.volumes())
+            .any(is_affected)
+    {
         return Err("a container or a move uses the volume");
     }
     let data = &mut host.kernel.data;

@@ -15,7 +15,9 @@ use crate::scenario::Scenario;
 impl<S: Scenario> World<S> {
     pub(crate) fn begin_operation(&mut self, host: HostId, action: Action) {
         let now = self.queue.now();
-        let Some(agent) = &mut self.hosts[host.0].agent else { return };
+        let Some(agent) = &mut self.hosts[host.0].agent else {
+            return;
+        };
         if let Action::CancelPull { pull: id } = action {
             let is_cancelled =
                 |it: &Action| matches!(it, Action::Pull { pull, .. } | Action::FetchImage { pull, .. } if *pull == id);
@@ -38,18 +40,32 @@ impl<S: Scenario> World<S> {
         let latency = latency.unwrap_or_else(|| self.rng.micros(self.latencies.micros(&action)));
         let operation = agent.begin(action);
         if let Some((task, grace)) = stop
-            && let Some(container) =
-                host_state.kernel.containers.get_mut(&task).filter(|container| container.is_running())
+            && let Some(container) = host_state
+                .kernel
+                .containers
+                .get_mut(&task)
+                .filter(|container| container.is_running())
         {
             // The stop operation completes when the container exits.
             container.stopping = true;
             let start = container.start;
             let ignores_stop = self.rng.chance(self.latencies.ignores_stop);
-            let after =
-                if ignores_stop { grace } else { self.rng.millis(self.latencies.stop_millis.clone()).min(grace) };
+            let after = if ignores_stop {
+                grace
+            } else {
+                self.rng.millis(self.latencies.stop_millis.clone()).min(grace)
+            };
             let code = if ignores_stop { 137 } else { 143 };
             if !self.fault_rates.operation_fails(&mut self.rng) {
-                self.queue.schedule_at(now + after, Event::ContainerExits { host, task, start, code });
+                self.queue.schedule_at(
+                    now + after,
+                    Event::ContainerExits {
+                        host,
+                        task,
+                        start,
+                        code,
+                    },
+                );
                 return;
             }
         }
@@ -60,14 +76,20 @@ impl<S: Scenario> World<S> {
     pub(crate) fn on_container_exit(&mut self, host: HostId, task: TaskId, start: u64, code: i32) {
         let host_state = &mut self.hosts[host.0];
         let now = host_state.clock(self.queue.now());
-        let Some(exit) = host_state.kernel.exit_container(task, start, code, now) else { return };
-        self.trace.record(self.queue.now(), "exit", host.0 as u64, || format!("{host:?} {task} exits with {code}"));
+        let Some(exit) = host_state.kernel.exit_container(task, start, code, now) else {
+            return;
+        };
+        self.trace.record(self.queue.now(), "exit", host.0 as u64, || {
+            format!("{host:?} {task} exits with {code}")
+        });
         self.scenario.on_containers_changed();
         if !host_state.up {
             return;
         }
         self.feed_agent(host, Input::ContainerExited { task, exit });
-        let Some(agent) = &mut self.hosts[host.0].agent else { return };
+        let Some(agent) = &mut self.hosts[host.0].agent else {
+            return;
+        };
         if let Some(operation) = agent.stop_of(task) {
             agent.operations.remove(&operation);
             self.feed_agent(host, Input::StopDone { task });
@@ -75,14 +97,24 @@ impl<S: Scenario> World<S> {
     }
 
     pub(crate) fn on_operation_done(&mut self, host: HostId, operation: u64) {
-        let Some(agent) = &mut self.hosts[host.0].agent else { return };
-        let Some(action) = agent.operations.remove(&operation) else { return };
+        let Some(agent) = &mut self.hosts[host.0].agent else {
+            return;
+        };
+        let Some(action) = agent.operations.remove(&operation) else {
+            return;
+        };
         if self.move_step_waits(host, &action) || self.hosts[host.0].data_job_waits(&action) {
             return self.begin_operation(host, action);
         }
         let fails = self.fault_rates.operation_fails(&mut self.rng);
-        let input = if fails { self.fail_operation(&action) } else { self.apply_operation(host, &action) };
-        self.trace.record(self.queue.now(), "done", host.0 as u64, || format!("{host:?} {action}: {fails}"));
+        let input = if fails {
+            self.fail_operation(&action)
+        } else {
+            self.apply_operation(host, &action)
+        };
+        self.trace.record(self.queue.now(), "done", host.0 as u64, || {
+            format!("{host:?} {action}: {fails}")
+        });
         if matches!(input, Some(Input::ImageReady { .. })) {
             self.feed_images(host);
         }
@@ -104,7 +136,10 @@ impl<S: Scenario> World<S> {
         {
             return Some(failed);
         }
-        if let Some(input) = self.end_download(host, action).or_else(|| self.apply_to_routes(host, action)) {
+        if let Some(input) = self
+            .end_download(host, action)
+            .or_else(|| self.apply_to_routes(host, action))
+        {
             return Some(input);
         }
         let host_state = &mut self.hosts[host.0];
@@ -126,7 +161,8 @@ impl<S: Scenario> World<S> {
         match outcome {
             Ok(input) => input,
             Err(Misuse(text)) => {
-                self.scenario.violate("a worker requests only valid operations", format!("{host:?}: {text}"));
+                self.scenario
+                    .violate("a worker requests only valid operations", format!("{host:?}: {text}"));
                 None
             }
         }
@@ -140,7 +176,15 @@ impl<S: Scenario> World<S> {
                 self.rng.millis(self.latencies.job_millis.clone()),
                 i32::from(self.rng.chance(self.latencies.job_failures)),
             );
-            self.queue.schedule(after, Event::ContainerExits { host, task, start, code });
+            self.queue.schedule(
+                after,
+                Event::ContainerExits {
+                    host,
+                    task,
+                    start,
+                    code,
+                },
+            );
         }
     }
 
@@ -160,11 +204,19 @@ impl<S: Scenario> World<S> {
     /// Extends the host's lease after the worker has received a renewal.
     pub(crate) fn hold_lease(&mut self, host: HostId, until: Timestamp) {
         let host_state = &mut self.hosts[host.0];
-        if host_state.agent.as_ref().is_some_and(|agent| until > agent.lease_start + LEASE) {
-            self.scenario.violate("a lease counts from the request that was granted", format!("{host:?}: {until:?}"));
+        if host_state
+            .agent
+            .as_ref()
+            .is_some_and(|agent| until > agent.lease_start + LEASE)
+        {
+            self.scenario.violate(
+                "a lease counts from the request that was granted",
+                format!("{host:?}: {until:?}"),
+            );
         }
         host_state.kernel.lease = host_state.world_time(until);
-        self.queue.schedule_at(host_state.kernel.lease, Event::LeaseEnd { host });
+        self.queue
+            .schedule_at(host_state.kernel.lease, Event::LeaseEnd { host });
     }
 
     /// Kills the containers that need the lease if it has expired. The container supervisor does this regardless of the
@@ -180,7 +232,9 @@ impl<S: Scenario> World<S> {
             .filter(|(_, container)| container.is_running() && container.at_most_one_service.is_some());
         let leased: Vec<(TaskId, u64)> = leased.map(|(task, container)| (*task, container.start)).collect();
         self.fault_rates.stats.lease_expiries += leased.len() as u64;
-        leased.into_iter().for_each(|(task, start)| self.on_container_exit(host, task, start, 137));
+        leased
+            .into_iter()
+            .for_each(|(task, start)| self.on_container_exit(host, task, start, 137));
     }
 
     fn fail_operation(&mut self, action: &Action) -> Option<Input> {
@@ -194,10 +248,19 @@ impl<S: Scenario> World<S> {
             }
             Action::EnsureNetwork { network, .. }
             | Action::RemoveNetwork { network }
-            | Action::SetPeers { network, .. } => return Some(Input::NetworkFailed { network: *network, failure }),
+            | Action::SetPeers { network, .. } => {
+                return Some(Input::NetworkFailed {
+                    network: *network,
+                    failure,
+                });
+            }
             Action::SetServices(_) => return Some(Input::ServicesFailed { failure }),
             Action::Verify { number } => {
-                return Some(Input::Verified { number: *number, outcome: Err(failure), traffic: BTreeMap::new() });
+                return Some(Input::Verified {
+                    number: *number,
+                    outcome: Err(failure),
+                    traffic: BTreeMap::new(),
+                });
             }
             // This simulates a program that is slow to listen, which is not a failure.
             Action::AwaitPorts { task, ports, .. } => {
@@ -219,7 +282,11 @@ impl<S: Scenario> World<S> {
             Action::RemoveContainer { task, .. } => (*task, Operation::RemoveContainer),
             _ => return None,
         };
-        Some(Input::OperationFailed { task, operation, failure })
+        Some(Input::OperationFailed {
+            task,
+            operation,
+            failure,
+        })
     }
 }
 
@@ -228,7 +295,10 @@ fn perform(kernel: &mut Kernel, action: &Action, now: Timestamp) -> Result<Optio
     Ok(Some(match action {
         Action::Pull { pull, image, .. } => {
             kernel.images.insert(image.clone());
-            Input::ImageReady { pull: *pull, image: image.clone() }
+            Input::ImageReady {
+                pull: *pull,
+                image: image.clone(),
+            }
         }
         Action::EnsureNetwork { network, assignment } => {
             kernel.ensure_network(*network, assignment.clone());
@@ -248,13 +318,21 @@ fn perform(kernel: &mut Kernel, action: &Action, now: Timestamp) -> Result<Optio
         }
         Action::CreateEndpoint(plan) => {
             let (task, created) = (plan.task, kernel.create_endpoint(plan));
-            result_input(task, Operation::CreateEndpoint, created, |endpoint| Input::EndpointReady { task, endpoint })?
+            result_input(task, Operation::CreateEndpoint, created, |endpoint| {
+                Input::EndpointReady { task, endpoint }
+            })?
         }
         Action::RemoveEndpoint { task } => {
             kernel.remove_endpoint(*task)?;
             Input::EndpointRemoved { task: *task }
         }
-        Action::CreateContainer { task, image, namespace, joined, .. } => {
+        Action::CreateContainer {
+            task,
+            image,
+            namespace,
+            joined,
+            ..
+        } => {
             let id = task.id;
             let endpoint = *namespace == NetworkNamespace::Endpoint;
             let created = kernel.create_container(id, image, endpoint);
@@ -262,29 +340,55 @@ fn perform(kernel: &mut Kernel, action: &Action, now: Timestamp) -> Result<Optio
                 kernel.data.create_volumes(task);
                 container.service = Some(task.service);
                 container.joined.clone_from(joined);
-                container.has_health_check =
-                    task.spec.container.health_check.as_ref().is_some_and(|check| check.test.len() > 1);
+                container.has_health_check = task
+                    .spec
+                    .container
+                    .health_check
+                    .as_ref()
+                    .is_some_and(|check| check.test.len() > 1);
                 container.at_most_one_service = task.is_leased().then(|| task.service_name.clone());
             }
             let container = Kernel::container_id(id);
-            result_input(id, Operation::CreateContainer, created, |()| Input::ContainerCreated { task: id, container })?
+            result_input(id, Operation::CreateContainer, created, |()| Input::ContainerCreated {
+                task: id,
+                container,
+            })?
         }
         Action::StartContainer { task, .. } => {
             let started = kernel.start_container(*task, now);
-            let ready = |(pid, awaits_health)| Input::ContainerStarted { task: *task, pid, awaits_health };
+            let ready = |(pid, awaits_health)| Input::ContainerStarted {
+                task: *task,
+                pid,
+                awaits_health,
+            };
             result_input(*task, Operation::StartContainer, started, ready)?
         }
-        Action::Verify { number } => {
-            Input::Verified { number: *number, outcome: Ok(Vec::new()), traffic: BTreeMap::new() }
-        }
-        Action::AwaitPorts { task, .. } => {
-            Input::PortsAwaited { task: *task, closed: BTreeSet::new(), listening: Listening::default() }
-        }
-        Action::RunPostStart { task, .. } => Input::PostStartDone { task: *task, failure: None },
+        Action::Verify { number } => Input::Verified {
+            number: *number,
+            outcome: Ok(Vec::new()),
+            traffic: BTreeMap::new(),
+        },
+        Action::AwaitPorts { task, .. } => Input::PortsAwaited {
+            task: *task,
+            closed: BTreeSet::new(),
+            listening: Listening::default(),
+        },
+        Action::RunPostStart { task, .. } => Input::PostStartDone {
+            task: *task,
+            failure: None,
+        },
         Action::StopContainer { task, .. } => {
-            if kernel.containers.get(task).is_some_and(|container| container.is_running()) {
+            if kernel
+                .containers
+                .get(task)
+                .is_some_and(|container| container.is_running())
+            {
                 let failure = temporary("the signal could not be sent".to_owned());
-                return Ok(Some(Input::OperationFailed { task: *task, operation: Operation::StopContainer, failure }));
+                return Ok(Some(Input::OperationFailed {
+                    task: *task,
+                    operation: Operation::StopContainer,
+                    failure,
+                }));
             }
             Input::StopDone { task: *task }
         }
@@ -304,6 +408,10 @@ fn result_input<T>(
 ) -> Result<Input, Misuse> {
     Ok(match effect? {
         Ok(value) => done(value),
-        Err(failure) => Input::OperationFailed { task, operation, failure },
+        Err(failure) => Input::OperationFailed {
+            task,
+            operation,
+            failure,
+        },
     })
 }

@@ -57,7 +57,10 @@ impl FaultRates {
     }
 
     pub(crate) fn clear(&mut self) {
-        *self = Self { stats: std::mem::take(&mut self.stats), ..Self::none() };
+        *self = Self {
+            stats: std::mem::take(&mut self.stats),
+            ..Self::none()
+        };
     }
 
     pub(crate) fn randomize(&mut self, rng: &mut SimRng) {
@@ -70,7 +73,11 @@ impl FaultRates {
     /// Returns a random time for a write to reach the disk of `host`.
     pub(crate) fn sync_latency(&self, host: HostId, rng: &mut SimRng) -> Duration {
         let latency = rng.micros(50..self.sync_max.max(51));
-        if self.slow_disks.contains(&host) { latency * 100 } else { latency }
+        if self.slow_disks.contains(&host) {
+            latency * 100
+        } else {
+            latency
+        }
     }
 
     /// Decides at random whether a worker operation or a secret driver call fails.

@@ -12,17 +12,32 @@ use crate::scenario::Scenario;
 impl<S: Scenario> World<S> {
     pub(super) fn schedule_health_check(&mut self, host: HostId, task: TaskId) {
         let container = self.hosts[host.0].kernel.containers.get(&task);
-        if let Some(start) = container.filter(|it| it.has_health_check && it.is_running()).map(|it| it.start) {
+        if let Some(start) = container
+            .filter(|it| it.has_health_check && it.is_running())
+            .map(|it| it.start)
+        {
             let after = self.rng.micros(self.latencies.listen.clone());
             self.schedule_daemon_event(after, host, DaemonEvent::HealthCheck { task, start });
         }
     }
 
     pub(super) fn run_health_check(&mut self, host: HostId, task: TaskId, start: u64) {
-        let container = self.hosts[host.0].kernel.containers.get_mut(&task).filter(|it| it.start == start);
-        let Some(AdoptedState::Running { healthy, .. }) = container.map(|it| &mut it.state) else { return };
+        let container = self.hosts[host.0]
+            .kernel
+            .containers
+            .get_mut(&task)
+            .filter(|it| it.start == start);
+        let Some(AdoptedState::Running { healthy, .. }) = container.map(|it| &mut it.state) else {
+            return;
+        };
         if self.fault_rates.operation_fails(&mut self.rng) {
-            return self.feed_agent(host, Input::Unhealthy { task, reason: "simulated failure".to_owned() });
+            return self.feed_agent(
+                host,
+                Input::Unhealthy {
+                    task,
+                    reason: "simulated failure".to_owned(),
+                },
+            );
         }
         if !std::mem::replace(healthy, true) {
             self.feed_agent(host, Input::Healthy { task });
@@ -34,7 +49,10 @@ impl<S: Scenario> World<S> {
 
     /// Checks that a worker reports no task as running before its first health check has passed.
     pub(super) fn check_running_tasks_healthy(&mut self, host: HostId, reports: &[TaskReport]) {
-        for report in reports.iter().filter(|report| report.status.state == TaskState::Running) {
+        for report in reports
+            .iter()
+            .filter(|report| report.status.state == TaskState::Running)
+        {
             let container = self.hosts[host.0].kernel.containers.get(&report.task);
             if container.is_some_and(|it| matches!(it.state, AdoptedState::Running { healthy: false, .. })) {
                 self.scenario.violate(

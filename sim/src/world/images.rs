@@ -36,14 +36,19 @@ impl Registry {
             let uses = |spec: &TaskSpec| ImageDigest::of_reference(&spec.container.image) == Some(*digest);
             let needs =
                 |it: &Service| uses(&it.spec.task) || it.previous_spec.as_ref().is_some_and(|spec| uses(&spec.task));
-            tables.node_tasks(*node).any(|task| task.desired < TaskState::Shutdown && uses(&task.spec))
+            tables
+                .node_tasks(*node)
+                .any(|task| task.desired < TaskState::Shutdown && uses(&task.spec))
                 || (self.lacks.contains(digest) && tables.services().any(|service| needs(service)))
         };
         let plans = outputs.iter().filter_map(|output| match output {
             Output::ImagePlan { plan, .. } => Some(plan),
             _ => None,
         });
-        plans.flat_map(|plan| &plan.grants).find(|grant| !is_justified(grant)).map(|grant| format!("{grant:?}"))
+        plans
+            .flat_map(|plan| &plan.grants)
+            .find(|grant| !is_justified(grant))
+            .map(|grant| format!("{grant:?}"))
     }
 }
 
@@ -61,7 +66,9 @@ impl<S: Scenario> World<S> {
     pub(super) fn grant_images(&mut self, host: HostId, grants: BTreeSet<ImageGrant>) {
         let source = self.hosts[host.0].node;
         for other in &mut self.hosts {
-            let (node, Some(agent)) = (other.node, &mut other.agent) else { continue };
+            let (node, Some(agent)) = (other.node, &mut other.agent) else {
+                continue;
+            };
             let fetches = agent.operations.values().filter_map(fetch_of);
             let granted =
                 fetches.filter(|&(_, digest, from)| from == source && grants.contains(&ImageGrant { digest, node }));
@@ -84,7 +91,10 @@ impl<S: Scenario> World<S> {
             *self.registry.downloads.entry(digest?).or_default() += 1;
         }
         let (pull, digest, from) = fetch_of(action)?;
-        let grant = ImageGrant { digest, node: host_state.node };
+        let grant = ImageGrant {
+            digest,
+            node: host_state.node,
+        };
         let source = self.reachable_peer(host, from).and_then(|source| source.agent.as_ref());
         let (is_reachable, is_granted) = (source.is_some(), source.is_some_and(|it| it.grants.contains(&grant)));
         let admitted = &mut self.hosts[host.0].agent.as_mut()?.admitted_fetches;
@@ -98,28 +108,47 @@ impl<S: Scenario> World<S> {
 
     /// Ends a pull or a fetch of a pinned image. Returns `None` for any other action.
     pub(super) fn end_download(&mut self, host: HostId, action: &Action) -> Option<Input> {
-        let (Action::Pull { pull, image, .. } | Action::FetchImage { pull, image, .. }) = action else { return None };
+        let (Action::Pull { pull, image, .. } | Action::FetchImage { pull, image, .. }) = action else {
+            return None;
+        };
         let (pull, digest) = (*pull, ImageDigest::of_reference(image)?);
         let copy = if let Some(copy) = self.hosts[host.0].images.get(&digest) {
             Ok(copy.clone())
         } else if let Action::FetchImage { peer, .. } = action {
             let Some(source) = self.reachable_peer(host, peer.node) else {
-                return Some(Input::PeerUnreachable { pull, failure: temporary("connection timed out".to_owned()) });
+                return Some(Input::PeerUnreachable {
+                    pull,
+                    failure: temporary("connection timed out".to_owned()),
+                });
             };
-            let is_admitted = self.hosts[host.0].agent.as_ref().is_some_and(|it| it.admitted_fetches.contains(&pull));
-            source.images.get(&digest).filter(|_| is_admitted).cloned().ok_or_else(|| temporary("refused".to_owned()))
+            let is_admitted = self.hosts[host.0]
+                .agent
+                .as_ref()
+                .is_some_and(|it| it.admitted_fetches.contains(&pull));
+            source
+                .images
+                .get(&digest)
+                .filter(|_| is_admitted)
+                .cloned()
+                .ok_or_else(|| temporary("refused".to_owned()))
         } else if self.registry.is_down {
             Err(temporary("the registry is down".to_owned()))
         } else if self.registry.lacks.contains(&digest) {
             Err(fatal("manifest unknown".to_owned()))
         } else {
-            Ok(HeldImage { platforms: Vec::new(), in_registry: true })
+            Ok(HeldImage {
+                platforms: Vec::new(),
+                in_registry: true,
+            })
         };
         Some(match copy {
             Ok(copy) => {
                 self.hosts[host.0].images.insert(digest, copy);
                 self.hosts[host.0].kernel.images.insert(image.clone());
-                Input::ImageReady { pull, image: image.clone() }
+                Input::ImageReady {
+                    pull,
+                    image: image.clone(),
+                }
             }
             Err(failure) => Input::ImageFailed { pull, failure },
         })
@@ -133,6 +162,8 @@ impl<S: Scenario> World<S> {
 
 /// Returns the pull, the image and the source of a fetch from a peer.
 fn fetch_of(action: &Action) -> Option<(PullId, ImageDigest, NodeId)> {
-    let Action::FetchImage { pull, image, peer } = action else { return None };
+    let Action::FetchImage { pull, image, peer } = action else {
+        return None;
+    };
     Some((*pull, ImageDigest::of_reference(image)?, peer.node))
 }

@@ -31,36 +31,55 @@ impl<S: Scenario> World<S> {
         let plane = match ControlPlane::new(config, host_state.disk.contents()) {
             Ok(plane) => plane,
             Err(error) => {
-                let source = std::error::Error::source(&error).map(ToString::to_string).unwrap_or_default();
-                self.scenario.violate("persisted state can be restored", format!("{host:?}: {error}: {source}"));
+                let source = std::error::Error::source(&error)
+                    .map(ToString::to_string)
+                    .unwrap_or_default();
+                self.scenario.violate(
+                    "persisted state can be restored",
+                    format!("{host:?}: {error}: {source}"),
+                );
                 return;
             }
         };
         self.scenario.on_plane_start(host, plane.tables());
-        let own = Member { raft_id, node: host_state.node, address: host_state.address() };
+        let own = Member {
+            raft_id,
+            node: host_state.node,
+            address: host_state.address(),
+        };
         host_state.manager = Some(ManagerProcess::new(plane, own, self.eager));
         let first = self.rng.micros(0..50_000).min(tick);
-        self.trace.record(self.queue.now(), "manager", host.0 as u64, || format!("{host:?} starts as {raft_id:x}"));
+        self.trace.record(self.queue.now(), "manager", host.0 as u64, || {
+            format!("{host:?} starts as {raft_id:x}")
+        });
         self.schedule_daemon_event(first, host, DaemonEvent::Tick);
     }
 
     /// Queues an input for a control plane, which handles it shortly afterwards.
     pub(crate) fn feed_manager(&mut self, host: HostId, input: Input) {
-        let Some(process) = &mut self.hosts[host.0].manager else { return };
+        let Some(process) = &mut self.hosts[host.0].manager else {
+            return;
+        };
         if matches!(input, Input::Tick) && process.inbox.contains(&Input::Tick) {
             // Do not let ticks pile up behind a slow disk.
             return;
         }
         process.inbox.push(input);
         if process.inbox.len() + process.outputs.len() > MANAGER_QUEUE {
-            let text = format!("{host:?}: {} inputs, {} outputs", process.inbox.len(), process.outputs.len());
+            let text = format!(
+                "{host:?}: {} inputs, {} outputs",
+                process.inbox.len(),
+                process.outputs.len()
+            );
             self.scenario.violate("a manager's queues are bounded", text);
         }
         self.schedule_wake(host);
     }
 
     fn schedule_wake(&mut self, host: HostId) {
-        let Some(process) = &mut self.hosts[host.0].manager else { return };
+        let Some(process) = &mut self.hosts[host.0].manager else {
+            return;
+        };
         let free = process.eager || !process.performing;
         if free && !process.woken && !process.inbox.is_empty() {
             process.woken = true;
@@ -70,11 +89,15 @@ impl<S: Scenario> World<S> {
     }
 
     pub(crate) fn tick(&mut self, host: HostId) {
-        let Some(process) = &mut self.hosts[host.0].manager else { return };
+        let Some(process) = &mut self.hosts[host.0].manager else {
+            return;
+        };
         let tick = process.plane.config().tick;
         let unreachable = std::mem::take(&mut process.unreachable);
         let moved: Vec<Member> = process.address_book.moved().cloned().collect();
-        moved.into_iter().for_each(|member| self.feed_manager(host, Input::MemberAddress(member)));
+        moved
+            .into_iter()
+            .for_each(|member| self.feed_manager(host, Input::MemberAddress(member)));
         for raft_id in unreachable {
             self.feed_manager(host, Input::PeerUnreachable { raft_id });
         }
@@ -109,29 +132,39 @@ impl<S: Scenario> World<S> {
                 .iter()
                 .filter(|input| !matches!(input, Input::Tick | Input::WallClock { .. } | Input::RaftMessage { .. }))
             {
-                self.trace
-                    .record(self.queue.now(), "input", count, || format!("{host:?} {}", crate::text::input(input)));
+                self.trace.record(self.queue.now(), "input", count, || {
+                    format!("{host:?} {}", crate::text::input(input))
+                });
             }
         }
         let (mut inputs, mut outputs) = (Some(inputs), Vec::new());
         while inputs.is_some() || process.plane.has_more() {
             let new = process.plane.handle_all(now, inputs.take().unwrap_or_default());
             if let Some(found) = self.registry.unjustified_grant(&new, process.plane.tables()) {
-                self.scenario.violate("an image is granted only for a task or a spare copy", found);
+                self.scenario
+                    .violate("an image is granted only for a task or a spare copy", found);
             }
             outputs.extend(new);
         }
         self.fault_rates.stats.handled += 1;
-        self.trace.record(self.queue.now(), "handle", count << 32 | outputs.len() as u64, || format!("{host:?}"));
+        self.trace
+            .record(self.queue.now(), "handle", count << 32 | outputs.len() as u64, || {
+                format!("{host:?}")
+            });
         for output in &outputs {
-            self.scenario.on_plane_output(host, process.plane.config().raft_id, output);
+            self.scenario
+                .on_plane_output(host, process.plane.config().raft_id, output);
         }
         process.outputs.extend(outputs);
         if !process.performing && !process.outputs.is_empty() {
             process.performing = true;
             self.schedule_daemon_event(Duration::from_micros(2), host, DaemonEvent::Perform);
         }
-        if self.hosts[host.0].manager.as_ref().is_some_and(|process| !process.performing) {
+        if self.hosts[host.0]
+            .manager
+            .as_ref()
+            .is_some_and(|process| !process.performing)
+        {
             self.on_outputs_drained(host);
         }
     }
@@ -142,8 +175,12 @@ impl<S: Scenario> World<S> {
             self.fault_rates.stats.crashes_at_output += 1;
             return self.crash(host);
         }
-        let Some(process) = &mut self.hosts[host.0].manager else { return };
-        let Some(output) = process.outputs.pop_front() else { return };
+        let Some(process) = &mut self.hosts[host.0].manager else {
+            return;
+        };
+        let Some(output) = process.outputs.pop_front() else {
+            return;
+        };
         self.trace_output(host, &output);
         let pause = match output {
             Output::Persist(persist) => return self.persist(host, persist),
@@ -153,7 +190,9 @@ impl<S: Scenario> World<S> {
     }
 
     fn continue_outputs(&mut self, host: HostId, pause: Duration) {
-        let Some(process) = &mut self.hosts[host.0].manager else { return };
+        let Some(process) = &mut self.hosts[host.0].manager else {
+            return;
+        };
         process.performing = !process.outputs.is_empty();
         if process.performing {
             self.schedule_daemon_event(pause, host, DaemonEvent::Perform);
@@ -164,7 +203,9 @@ impl<S: Scenario> World<S> {
 
     /// Runs once all queued outputs have been performed.
     fn on_outputs_drained(&mut self, host: HostId) {
-        let Some(process) = &mut self.hosts[host.0].manager else { return };
+        let Some(process) = &mut self.hosts[host.0].manager else {
+            return;
+        };
         if process.was_member && !process.is_manager() {
             return self.on_demoted(host);
         }
@@ -189,7 +230,9 @@ impl<S: Scenario> World<S> {
                 self.feed_manager(host, Input::Persisted { number });
                 self.continue_outputs(host, Duration::from_micros(2));
             }
-            Err(misuse) => self.scenario.violate("the log is written in order", format!("{host:?}: {}", misuse.0)),
+            Err(misuse) => self
+                .scenario
+                .violate("the log is written in order", format!("{host:?}: {}", misuse.0)),
         }
     }
 
@@ -232,7 +275,11 @@ impl<S: Scenario> World<S> {
             Output::AskDriver(request) => {
                 let fails = self.fault_rates.operation_fails(&mut self.rng);
                 let data = request.secret.spec.name.clone().into_bytes().into();
-                let answer = if fails { Err("it is sealed: unseal it".to_owned()) } else { Ok(data) };
+                let answer = if fails {
+                    Err("it is sealed: unseal it".to_owned())
+                } else {
+                    Ok(data)
+                };
                 self.feed_manager(host, Input::DriverAnswered { id: request.id, answer });
             }
             Output::RunFloatingCommand { .. } | Output::PublishAddresses { .. } => {}
@@ -250,7 +297,10 @@ impl<S: Scenario> World<S> {
 
     fn check_disk_result(&mut self, host: HostId, outcome: Result<(), crate::host::DiskMisuse>) {
         if let Err(misuse) = outcome {
-            self.scenario.violate("the log is compacted only up to its snapshot", format!("{host:?}: {}", misuse.0));
+            self.scenario.violate(
+                "the log is compacted only up to its snapshot",
+                format!("{host:?}: {}", misuse.0),
+            );
         }
     }
 
@@ -275,12 +325,20 @@ impl<S: Scenario> World<S> {
     /// Returns the host that a manager reaches at its known address for a member. A member whose address has changed is
     /// found eventually, which simulates LAN discovery.
     fn dial(&mut self, host: HostId, raft_id: u64) -> Option<HostId> {
-        let member = *self.hosts[host.0].manager.as_ref()?.address_book.others().get(&raft_id)?;
+        let member = *self.hosts[host.0]
+            .manager
+            .as_ref()?
+            .address_book
+            .others()
+            .get(&raft_id)?;
         let to = host_at(&member.address)?;
         if self.hosts[to.0].address_changes == 0 || self.hosts[to.0].address() == member.address {
             return Some(to);
         }
-        let found = Member { address: self.hosts[to.0].address(), ..member.clone() };
+        let found = Member {
+            address: self.hosts[to.0].address(),
+            ..member.clone()
+        };
         if self.network.passes(host, to) && self.rng.chance(100) {
             self.hosts[host.0].manager.as_mut()?.address_book.learn(found);
         }
@@ -290,7 +348,9 @@ impl<S: Scenario> World<S> {
     fn send_raft_message(&mut self, host: HostId, raft_id: u64, message: Bytes, snapshot: Option<Bytes>) {
         let to = self.dial(host, raft_id);
         let reachable = to.is_some_and(|to| self.network.passes(host, to) && self.hosts[to.0].manager.is_some());
-        let Some(process) = &mut self.hosts[host.0].manager else { return };
+        let Some(process) = &mut self.hosts[host.0].manager else {
+            return;
+        };
         if reachable {
             process.reachable.insert(raft_id);
         } else {
@@ -303,21 +363,37 @@ impl<S: Scenario> World<S> {
         };
         if snapshot.is_some() {
             let delivered = !arrivals.is_empty();
-            let outcome = if delivered { SnapshotOutcome::Delivered } else { SnapshotOutcome::Failed };
+            let outcome = if delivered {
+                SnapshotOutcome::Delivered
+            } else {
+                SnapshotOutcome::Failed
+            };
             let reported_after = arrivals.iter().max().copied().unwrap_or_default() + self.rng.micros(100..300_000);
             self.schedule_daemon_event(reported_after, host, DaemonEvent::SnapshotSent { raft_id, outcome });
         }
         for after in arrivals {
             if let Some(to) = to {
                 let (message, snapshot) = (message.clone(), snapshot.clone());
-                self.queue.schedule(after, Event::Message { from: host, to, message, snapshot });
+                self.queue.schedule(
+                    after,
+                    Event::Message {
+                        from: host,
+                        to,
+                        message,
+                        snapshot,
+                    },
+                );
             }
         }
     }
 
     pub(crate) fn on_raft_message(&mut self, (from, to): (HostId, HostId), message: Bytes, snapshot: Option<Bytes>) {
         let sender = &self.hosts[from.0];
-        let sender = sender.raft_id.map(|raft_id| Member { raft_id, node: sender.node, address: sender.address() });
+        let sender = sender.raft_id.map(|raft_id| Member {
+            raft_id,
+            node: sender.node,
+            address: sender.address(),
+        });
         if self.hosts[to.0].up {
             if let (Some(process), Some(sender)) = (&mut self.hosts[to.0].manager, sender) {
                 let is_member = process.members.iter().any(|member| member.raft_id == sender.raft_id);
@@ -335,7 +411,9 @@ impl<S: Scenario> World<S> {
     /// unreachable has no other way to find out.
     fn on_rejected_by_leader(&mut self, host: HostId) {
         let now = self.queue.now();
-        let Some(process) = &mut self.hosts[host.0].manager else { return };
+        let Some(process) = &mut self.hosts[host.0].manager else {
+            return;
+        };
         if now.since(*process.rejected_since.get_or_insert(now)) >= REMOVAL_TIMEOUT {
             self.on_demoted(host);
         }
@@ -359,8 +437,9 @@ impl<S: Scenario> World<S> {
             Output::Changed(changes) => digest.word(changes.index),
             _ => {}
         }
-        self.trace
-            .record(self.queue.now(), "output", digest.value(), || format!("{host:?} {}", crate::text::output(output)));
+        self.trace.record(self.queue.now(), "output", digest.value(), || {
+            format!("{host:?} {}", crate::text::output(output))
+        });
     }
 }
 

@@ -18,7 +18,13 @@ const DISCONNECTED: &str = "the connection to the source was lost";
 
 impl<S: Scenario> World<S> {
     pub(super) fn feed_move_records(&mut self, host: HostId) {
-        let records = self.hosts[host.0].kernel.data.records.values().map(|stored| stored.record.clone()).collect();
+        let records = self.hosts[host.0]
+            .kernel
+            .data
+            .records
+            .values()
+            .map(|stored| stored.record.clone())
+            .collect();
         self.feed_agent(host, Input::Move(MoveInput::Found(records)));
     }
 
@@ -47,8 +53,15 @@ impl<S: Scenario> World<S> {
 
     /// Returns whether the action is a target's wait for a final pass that its source has yet to send.
     pub(super) fn move_step_waits(&self, host: HostId, action: &Action) -> bool {
-        let Action::Move { id, step: MoveStep::ReceiveFinal } = action else { return false };
-        self.source_end(host, *id).is_some_and(|transfer| transfer.final_pass.is_none())
+        let Action::Move {
+            id,
+            step: MoveStep::ReceiveFinal,
+        } = action
+        else {
+            return false;
+        };
+        self.source_end(host, *id)
+            .is_some_and(|transfer| transfer.final_pass.is_none())
     }
 
     pub(super) fn apply_move_step(&mut self, host: HostId, id: MoveId, step: &MoveStep) -> Option<Input> {
@@ -68,12 +81,21 @@ impl<S: Scenario> World<S> {
     /// Returns the source's end of a target's transfer, if the two are connected.
     fn source_end(&self, target: HostId, id: MoveId) -> Option<&Transfer> {
         let source = self.hosts[target.0].agent.as_ref()?.transfers.get(&id)?.source?;
-        self.hosts[source.0].agent.as_ref()?.transfers.get(&id).filter(|_| self.network.connects(target, source))
+        self.hosts[source.0]
+            .agent
+            .as_ref()?
+            .transfers
+            .get(&id)
+            .filter(|_| self.network.connects(target, source))
     }
 
     fn open_transfer(&mut self, host: HostId, assignment: &MoveAssignment, source: Option<HostId>) {
         if let Some(agent) = &mut self.hosts[host.0].agent {
-            let transfer = Transfer { subject: assignment.subject.clone(), source, final_pass: None };
+            let transfer = Transfer {
+                subject: assignment.subject.clone(),
+                source,
+                final_pass: None,
+            };
             agent.transfers.insert(assignment.id, transfer);
         }
     }
@@ -87,32 +109,57 @@ impl<S: Scenario> World<S> {
     }
 
     fn receive(&mut self, host: HostId, assignment: &MoveAssignment) -> Result<(), &'static str> {
-        let source = self.hosts.iter().find(|other| other.node == assignment.source).map(|other| other.id);
+        let source = self
+            .hosts
+            .iter()
+            .find(|other| other.node == assignment.source)
+            .map(|other| other.id);
         self.open_transfer(host, assignment, source);
         self.source_end(host, assignment.id).ok_or(DISCONNECTED)?;
         let kernel = &mut self.hosts[host.0].kernel;
-        if volume_names(&assignment.subject).iter().any(|name| kernel.data.copies.contains_key(name)) {
+        if volume_names(&assignment.subject)
+            .iter()
+            .any(|name| kernel.data.copies.contains_key(name))
+        {
             return Err("the name is in use");
         }
-        kernel.images.extend(assignment.tasks().map(|it| it.task.spec.container.image.clone()));
-        kernel.data.records.insert(assignment.id, stored(assignment.id, &assignment.subject, MoveStage::Staging));
+        kernel
+            .images
+            .extend(assignment.tasks().map(|it| it.task.spec.container.image.clone()));
+        kernel.data.records.insert(
+            assignment.id,
+            stored(assignment.id, &assignment.subject, MoveStage::Staging),
+        );
         Ok(())
     }
 
     fn receive_final(&mut self, host: HostId, id: MoveId) -> Result<(), &'static str> {
-        let copies = self.source_end(host, id).and_then(|transfer| transfer.final_pass.clone()).ok_or(DISCONNECTED)?;
-        let stored = self.hosts[host.0].kernel.data.records.get_mut(&id).ok_or("there is no staging")?;
+        let copies = self
+            .source_end(host, id)
+            .and_then(|transfer| transfer.final_pass.clone())
+            .ok_or(DISCONNECTED)?;
+        let stored = self.hosts[host.0]
+            .kernel
+            .data
+            .records
+            .get_mut(&id)
+            .ok_or("there is no staging")?;
         (stored.record.stage, stored.staged) = (MoveStage::Verified, copies);
         Ok(())
     }
 
     fn change_transfer(&mut self, host: HostId, id: MoveId, step: &MoveStep) -> Result<(), &'static str> {
         let host = &mut self.hosts[host.0];
-        let transfer = host.agent.as_mut().and_then(|agent| agent.transfers.get_mut(&id)).ok_or("no such transfer")?;
+        let transfer = host
+            .agent
+            .as_mut()
+            .and_then(|agent| agent.transfers.get_mut(&id))
+            .ok_or("no such transfer")?;
         let (data, name) = (&mut host.kernel.data, transfer.subject.to_string());
         match step {
             MoveStep::Fence => {
-                data.records.insert(id, stored(id, &transfer.subject, MoveStage::Fenced));
+                data.records
+                    .insert(id, stored(id, &transfer.subject, MoveStage::Fenced));
                 data.standalone.remove(&name);
             }
             MoveStep::SendFinal => transfer.final_pass = data.copies_of(&transfer.subject),
@@ -128,8 +175,13 @@ impl<S: Scenario> World<S> {
             agent.transfers.remove(&id);
         }
         let data = &mut host.kernel.data;
-        let Some(stored) = data.records.get_mut(&id) else { return };
-        let (name, is_standalone) = (stored.record.subject.to_string(), stored.record.subject.slot().is_none());
+        let Some(stored) = data.records.get_mut(&id) else {
+            return;
+        };
+        let (name, is_standalone) = (
+            stored.record.subject.to_string(),
+            stored.record.subject.slot().is_none(),
+        );
         match step {
             MoveStep::Publish if stored.record.stage != MoveStage::Published => {
                 stored.record.stage = MoveStage::Published;
@@ -152,7 +204,14 @@ impl<S: Scenario> World<S> {
 }
 
 fn stored(id: MoveId, subject: &MoveSubject, stage: MoveStage) -> StoredMove {
-    StoredMove { record: MoveRecord { id, subject: subject.clone(), stage }, staged: Copies::new() }
+    StoredMove {
+        record: MoveRecord {
+            id,
+            subject: subject.clone(),
+            stage,
+        },
+        staged: Copies::new(),
+    }
 }
 
 /// Returns the input that answers a step, if it gets one.
@@ -163,7 +222,14 @@ pub(super) fn result(id: MoveId, step: &MoveStep, result: Result<(), String>) ->
 impl Host {
     /// Examines the recorded volumes of a task whose container is to be created. Returns the failure if it must wait.
     pub(super) fn check_volumes(&mut self, task: &Task) -> Option<Input> {
-        let Self { agent: Some(agent), kernel, .. } = self else { return None };
+        let Self {
+            agent: Some(agent),
+            kernel,
+            ..
+        } = self
+        else {
+            return None;
+        };
         let mut fault = None;
         for mount in &task.spec.container.mounts {
             if let MountKind::Volume { source, .. } = &mount.kind
@@ -172,15 +238,25 @@ impl Host {
                 fault = recorded.fault(kernel.data.examine(source)).or(fault);
             }
         }
-        let failure = Failure { message: format!("a volume {}", fault?), kind: FailureKind::Early };
-        Some(Input::OperationFailed { task: task.id, operation: Operation::CreateContainer, failure })
+        let failure = Failure {
+            message: format!("a volume {}", fault?),
+            kind: FailureKind::Early,
+        };
+        Some(Input::OperationFailed {
+            task: task.id,
+            operation: Operation::CreateContainer,
+            failure,
+        })
     }
 }
 
 fn volume_report(data: &HostData, version: FormatVersion) -> VolumeReport {
     let names = data.copies.keys().chain(data.unnoticed.keys());
     let volumes = names.map(|name| (name.clone(), VolumeStorage::DataRoot)).collect();
-    let mut report = VolumeReport { volumes, ..VolumeReport::default() };
+    let mut report = VolumeReport {
+        volumes,
+        ..VolumeReport::default()
+    };
     if version >= FormatVersion::V12 {
         report.removed.extend(&data.removed);
         for (name, identity) in identities(&data.copies).iter().chain(&data.unnoticed) {

@@ -22,11 +22,27 @@ impl<S: Scenario> World<S> {
         self.start_manager(first);
         let now = self.queue.now();
         if let Some(process) = &mut self.hosts[first.0].manager {
-            let requester = Requester::Node { host: first, attempt: 0 };
+            let requester = Requester::Node {
+                host: first,
+                attempt: 0,
+            };
             process.requests = 1;
-            process.pending.insert(RequestId(0), PendingRequest { requester, via: None, since: now });
+            process.pending.insert(
+                RequestId(0),
+                PendingRequest {
+                    requester,
+                    via: None,
+                    since: now,
+                },
+            );
         }
-        self.feed_manager(first, Input::Bootstrap { id: RequestId(0), swarm: Box::new(swarm) });
+        self.feed_manager(
+            first,
+            Input::Bootstrap {
+                id: RequestId(0),
+                swarm: Box::new(swarm),
+            },
+        );
         for host in 1..self.hosts.len() {
             let later = Duration::from_millis(1_000) + self.rng.millis(0..1_500);
             self.hosts[host].managers = vec![self.hosts[0].address()];
@@ -41,8 +57,15 @@ impl<S: Scenario> World<S> {
         NewSwarm {
             cluster: ClusterId::from_random(self.rng.wide_bits()),
             spec,
-            root_ca: RootCa { certificate_pem: "certificate".to_owned(), key_pem: secret("key"), ..RootCa::default() },
-            join_tokens: JoinTokens { worker: secret("worker"), manager: secret("manager") },
+            root_ca: RootCa {
+                certificate_pem: "certificate".to_owned(),
+                key_pem: secret("key"),
+                ..RootCa::default()
+            },
+            join_tokens: JoinTokens {
+                worker: secret("worker"),
+                manager: secret("manager"),
+            },
             unlock_key: None,
             default_address_pool: Vec::new(),
             subnet_size: 24,
@@ -58,20 +81,36 @@ impl<S: Scenario> World<S> {
     /// membership.
     pub(crate) fn reconcile_node(&mut self, host: HostId) {
         let host_state = &mut self.hosts[host.0];
-        let role = if host.0 < self.initial_managers { Role::Manager } else { Role::Worker };
+        let role = if host.0 < self.initial_managers {
+            Role::Manager
+        } else {
+            Role::Worker
+        };
         let body = match host_state.certificate {
-            None => RequestBody::Admit { node: host_state.node, role, availability: Availability::Active },
+            None => RequestBody::Admit {
+                node: host_state.node,
+                role,
+                availability: Availability::Active,
+            },
             Some(certificate) if host_state.desired_role.is_some_and(|wanted| wanted != certificate) => {
                 RequestBody::Renew { node: host_state.node }
             }
-            Some(Role::Manager) if host_state.raft_id.is_none() => {
-                RequestBody::Join { node: host_state.node, address: host_state.address() }
-            }
+            Some(Role::Manager) if host_state.raft_id.is_none() => RequestBody::Join {
+                node: host_state.node,
+                address: host_state.address(),
+            },
             Some(_) => return,
         };
         host_state.attempt += 1;
-        let requester = Requester::Node { host, attempt: host_state.attempt };
-        let managers: Vec<HostId> = host_state.managers.iter().filter_map(|address| host_at(address)).collect();
+        let requester = Requester::Node {
+            host,
+            attempt: host_state.attempt,
+        };
+        let managers: Vec<HostId> = host_state
+            .managers
+            .iter()
+            .filter_map(|address| host_at(address))
+            .collect();
         if let Some(to) = self.rng.one_of(&managers).copied() {
             self.submit_request(requester, to, body);
         }
@@ -106,9 +145,13 @@ impl<S: Scenario> World<S> {
             }
             Ok(Reply::Plane { answer, .. }) => answer,
             Err(error) => {
-                if !matches!(error.kind, ControlErrorKind::Unavailable | ControlErrorKind::FailedPrecondition) {
+                if !matches!(
+                    error.kind,
+                    ControlErrorKind::Unavailable | ControlErrorKind::FailedPrecondition
+                ) {
                     let text = format!("{host:?}: {:?}: {}", error.kind, error.message);
-                    self.scenario.violate("a node's requests for its assigned role are not rejected", text);
+                    self.scenario
+                        .violate("a node's requests for its assigned role are not rejected", text);
                 }
                 return;
             }
@@ -131,7 +174,9 @@ impl<S: Scenario> World<S> {
                     host_state.raft_id = Some(raft_id);
                     self.start_manager(host);
                     if let Some(process) = &mut self.hosts[host.0].manager {
-                        members.iter().for_each(|member| process.address_book.learn(member.clone()));
+                        members
+                            .iter()
+                            .for_each(|member| process.address_book.learn(member.clone()));
                         process.members = members;
                     }
                 }
@@ -143,7 +188,8 @@ impl<S: Scenario> World<S> {
     /// Stops the manager of a demoted node and wipes its Raft log.
     pub(crate) fn on_demoted(&mut self, host: HostId) {
         self.fault_rates.stats.demotions += 1;
-        self.trace.record(self.queue.now(), "demoted", host.0 as u64, || format!("{host:?}"));
+        self.trace
+            .record(self.queue.now(), "demoted", host.0 as u64, || format!("{host:?}"));
         self.fail_pending_requests(host);
         self.break_streams(host, false, false);
         let host_state = &mut self.hosts[host.0];
@@ -158,7 +204,11 @@ impl<S: Scenario> World<S> {
     pub(crate) fn crash(&mut self, host: HostId) {
         let loses_power = self.rng.chance(self.fault_rates.power_loss);
         self.kill_daemon(host, loses_power);
-        let downtime = if self.rng.chance(700) { self.rng.millis(10..2_000) } else { self.rng.millis(2_000..12_000) };
+        let downtime = if self.rng.chance(700) {
+            self.rng.millis(10..2_000)
+        } else {
+            self.rng.millis(2_000..12_000)
+        };
         self.queue.schedule(downtime, Event::Boot { host });
     }
 
@@ -190,7 +240,9 @@ impl<S: Scenario> World<S> {
 
     /// Interrupts the operations in progress. Each one may or may not take effect, and no result is reported.
     fn interrupt_operations(&mut self, host: HostId) {
-        let Some(agent) = &mut self.hosts[host.0].agent else { return };
+        let Some(agent) = &mut self.hosts[host.0].agent else {
+            return;
+        };
         let saving = agent.saving.take();
         let operations = std::mem::take(&mut agent.operations);
         if let Some(record) = saving
@@ -212,7 +264,8 @@ impl<S: Scenario> World<S> {
         }
         host_state.up = true;
         host_state.generation += 1;
-        self.trace.record(self.queue.now(), "boot", host.0 as u64, || format!("{host:?}"));
+        self.trace
+            .record(self.queue.now(), "boot", host.0 as u64, || format!("{host:?}"));
         self.start_manager(host);
         if self.hosts[host.0].certificate.is_some() {
             self.start_agent(host);

@@ -16,7 +16,11 @@ impl<S: Scenario> World<S> {
     pub(super) fn apply_to_routes(&mut self, host: HostId, action: &Action) -> Option<Input> {
         match action {
             Action::AwaitPorts { task, ports, .. } if self.hosts[host.0].is_opening_ports(*task, self.queue.now()) => {
-                Some(Input::PortsAwaited { task: *task, closed: ports.clone(), listening: Listening::default() })
+                Some(Input::PortsAwaited {
+                    task: *task,
+                    closed: ports.clone(),
+                    listening: Listening::default(),
+                })
             }
             Action::SetServices(services) => {
                 self.leave_requests_open(host, services);
@@ -27,14 +31,18 @@ impl<S: Scenario> World<S> {
     }
 
     fn leave_requests_open(&mut self, host: HostId, next: &ServiceSet) {
-        let Some((per_mille, millis)) = self.scenario.open_requests() else { return };
+        let Some((per_mille, millis)) = self.scenario.open_requests() else {
+            return;
+        };
         let kernel = &mut self.hosts[host.0].kernel;
         let (Some(before), Some(after)) = (kernel.services.as_deref().and_then(backends), backends(next)) else {
             return;
         };
         for task in before.difference(&after) {
             if self.rng.chance(per_mille) {
-                kernel.open_requests.insert(*task, self.queue.now() + self.rng.millis(0..millis));
+                kernel
+                    .open_requests
+                    .insert(*task, self.queue.now() + self.rng.millis(0..millis));
             }
         }
     }
@@ -45,7 +53,9 @@ impl<S: Scenario> World<S> {
         let host_state = &mut self.hosts[host.0];
         host_state.kernel.open_requests.retain(|_, end| *end > now);
         let open: BTreeSet<TaskId> = host_state.kernel.open_requests.keys().copied().collect();
-        let Some(session) = host_state.agent.as_mut().and_then(|agent| agent.session.as_mut()) else { return };
+        let Some(session) = host_state.agent.as_mut().and_then(|agent| agent.session.as_mut()) else {
+            return;
+        };
         let report = (revision.unwrap_or(session.applied.0), open);
         if report != session.applied {
             session.applied = report.clone();
@@ -54,10 +64,14 @@ impl<S: Scenario> World<S> {
     }
 
     pub(super) fn check_running_tasks_listen(&mut self, host: HostId, reports: &[TaskReport]) {
-        for report in reports.iter().filter(|report| report.status.state == TaskState::Running) {
+        for report in reports
+            .iter()
+            .filter(|report| report.status.state == TaskState::Running)
+        {
             if self.hosts[host.0].is_opening_ports(report.task, self.queue.now()) {
                 let found = format!("{} on {host:?}", report.task);
-                self.scenario.violate("a routed task is reported running only once it listens", found);
+                self.scenario
+                    .violate("a routed task is reported running only once it listens", found);
             }
         }
     }
@@ -66,12 +80,23 @@ impl<S: Scenario> World<S> {
 impl Host {
     /// Returns whether the task's program runs but has not opened its ports yet.
     fn is_opening_ports(&self, task: TaskId, now: Timestamp) -> bool {
-        let Some(container) = self.kernel.containers.get(&task) else { return false };
-        let AdoptedState::Running { started_at, .. } = container.state else { return false };
+        let Some(container) = self.kernel.containers.get(&task) else {
+            return false;
+        };
+        let AdoptedState::Running { started_at, .. } = container.state else {
+            return false;
+        };
         self.clock(now).since(started_at) < container.listen_delay
     }
 }
 
 fn backends(services: &ServiceSet) -> Option<BTreeSet<TaskId>> {
-    Some(services.routes.as_ref()?.services().flat_map(|service| service.backends.keys().copied()).collect())
+    Some(
+        services
+            .routes
+            .as_ref()?
+            .services()
+            .flat_map(|service| service.backends.keys().copied())
+            .collect(),
+    )
 }

@@ -59,33 +59,55 @@ impl<S: Scenario> World<S> {
             observed_address: from.ip(),
             data_path_address: None,
         };
-        let certificate = from.certificate.map(|role| Input::CertificateRole { node: from.node, role });
+        let certificate = from
+            .certificate
+            .map(|role| Input::CertificateRole { node: from.node, role });
         self.feed_manager(manager, opened);
-        certificate.into_iter().for_each(|input| self.feed_manager(manager, input));
+        certificate
+            .into_iter()
+            .for_each(|input| self.feed_manager(manager, input));
         self.queue.schedule(SESSION_TIMEOUT, Event::KeepAlive { session });
     }
 
     /// Sends a frame to the manager.
     pub(crate) fn send_up(&mut self, session: SessionId, frame: Up) {
-        let Some(stream) = self.streams.get_mut(&session) else { return };
+        let Some(stream) = self.streams.get_mut(&session) else {
+            return;
+        };
         let delay = self.network.delay(&mut self.rng, stream.agent, stream.manager);
         let at = stream.up.send(self.queue.now() + delay, frame);
-        self.queue.schedule_at(at, Event::Frames { session, direction: Direction::Up });
+        self.queue.schedule_at(
+            at,
+            Event::Frames {
+                session,
+                direction: Direction::Up,
+            },
+        );
     }
 
     /// Sends a frame to the worker.
     pub(crate) fn send_down(&mut self, session: SessionId, frame: Down) {
-        let Some(stream) = self.streams.get_mut(&session) else { return };
+        let Some(stream) = self.streams.get_mut(&session) else {
+            return;
+        };
         let delay = self.network.delay(&mut self.rng, stream.manager, stream.agent);
         let at = stream.down.send(self.queue.now() + delay, frame);
-        self.queue.schedule_at(at, Event::Frames { session, direction: Direction::Down });
+        self.queue.schedule_at(
+            at,
+            Event::Frames {
+                session,
+                direction: Direction::Down,
+            },
+        );
     }
 
     /// Delivers the frames that have arrived in this direction. During a partition they stay queued.
     pub(crate) fn deliver_frames(&mut self, session: SessionId, direction: Direction) {
         loop {
             let now = self.queue.now();
-            let Some(stream) = self.streams.get_mut(&session) else { return };
+            let Some(stream) = self.streams.get_mut(&session) else {
+                return;
+            };
             if !self.network.connects(stream.agent, stream.manager) {
                 return;
             }
@@ -106,8 +128,12 @@ impl<S: Scenario> World<S> {
     /// Resumes the delivery of queued frames after a partition has healed.
     pub(crate) fn resume_streams(&mut self) {
         let waiting = |stream: &Stream| !stream.up.is_empty() || !stream.down.is_empty();
-        let sessions: Vec<SessionId> =
-            self.streams.iter().filter(|(_, stream)| waiting(stream)).map(|(session, _)| *session).collect();
+        let sessions: Vec<SessionId> = self
+            .streams
+            .iter()
+            .filter(|(_, stream)| waiting(stream))
+            .map(|(session, _)| *session)
+            .collect();
         for session in sessions {
             for direction in [Direction::Up, Direction::Down] {
                 let after = self.rng.millis(1..200);
@@ -117,32 +143,52 @@ impl<S: Scenario> World<S> {
     }
 
     fn deliver_up(&mut self, session: SessionId, frame: Up) {
-        let Some(stream) = self.streams.get_mut(&session) else { return };
+        let Some(stream) = self.streams.get_mut(&session) else {
+            return;
+        };
         if !stream.manager_open {
             return;
         }
         let (manager, node) = (stream.manager, self.hosts[stream.agent.0].node);
         stream.manager_last_received = self.queue.now();
-        self.trace
-            .record(self.queue.now(), "up", session.0, || format!("{manager:?} from {node}: {}", describe_up(&frame)));
+        self.trace.record(self.queue.now(), "up", session.0, || {
+            format!("{manager:?} from {node}: {}", describe_up(&frame))
+        });
         let input = match frame {
             Up::Heartbeat => {
                 self.send_down(session, Down::HeartbeatReply);
                 Input::Heartbeat { node, session }
             }
             Up::Renew(number) => Input::Renew { node, session, number },
-            Up::Departure(departure) => Input::Departure { node, session, departure },
+            Up::Departure(departure) => Input::Departure {
+                node,
+                session,
+                departure,
+            },
             Up::Reports(reports) => Input::Reports { node, session, reports },
             Up::PathFaults(faults) => Input::PathFaults { node, session, faults },
-            Up::Verified(verification) => Input::Verified { node, session, verification },
-            Up::Attachments(attachments) => Input::Attachments { node, session, requests: attachments },
+            Up::Verified(verification) => Input::Verified {
+                node,
+                session,
+                verification,
+            },
+            Up::Attachments(attachments) => Input::Attachments {
+                node,
+                session,
+                requests: attachments,
+            },
             Up::Images(report) => Input::Images { node, session, report },
             Up::DataJobs(reports) => Input::DataJobReports { node, session, reports },
             Up::Moves(reports) => Input::MoveReports { node, session, reports },
             #[cfg(test)]
             Up::Load(report) => Input::Load { node, session, report },
             Up::LocalVolumes(report) => Input::LocalVolumes { node, session, report },
-            Up::Applied(revision, open_requests) => Input::Applied { node, session, revision, open_requests },
+            Up::Applied(revision, open_requests) => Input::Applied {
+                node,
+                session,
+                revision,
+                open_requests,
+            },
             Up::Closed => {
                 self.close_manager_end(session);
                 Input::SessionClosed { node, session }
@@ -152,7 +198,9 @@ impl<S: Scenario> World<S> {
     }
 
     fn deliver_down(&mut self, session: SessionId, frame: Down) {
-        let Some(stream) = self.streams.get_mut(&session) else { return };
+        let Some(stream) = self.streams.get_mut(&session) else {
+            return;
+        };
         let agent = stream.agent;
         if !stream.agent_open || stream.agent_generation != self.hosts[agent.0].generation {
             return;
@@ -160,13 +208,17 @@ impl<S: Scenario> World<S> {
         if matches!(frame, Down::Closed { .. }) {
             stream.agent_open = false;
         }
-        self.trace.record(self.queue.now(), "down", session.0, || format!("{agent:?}: {}", describe_down(&frame)));
+        self.trace.record(self.queue.now(), "down", session.0, || {
+            format!("{agent:?}: {}", describe_down(&frame))
+        });
         self.on_agent_frame(agent, session, frame);
     }
 
     /// Simulates the manager's keepalive, which closes the stream if the worker's host no longer responds.
     pub(crate) fn keep_alive(&mut self, session: SessionId) {
-        let Some(stream) = self.streams.get(&session) else { return };
+        let Some(stream) = self.streams.get(&session) else {
+            return;
+        };
         if !stream.manager_open {
             return self.remove_stream_if_closed(session);
         }
@@ -178,14 +230,23 @@ impl<S: Scenario> World<S> {
         }
         let (manager, node) = (stream.manager, agent.node);
         self.close_manager_end(session);
-        self.send_down(session, Down::Closed { reason: None, leader: None });
+        self.send_down(
+            session,
+            Down::Closed {
+                reason: None,
+                leader: None,
+            },
+        );
         self.feed_manager(manager, Input::SessionClosed { node, session });
         self.remove_stream_if_closed(session);
     }
 
     /// Sends an assignment diff from the control plane to a worker.
     pub(crate) fn send_assignments(&mut self, host: HostId, node: NodeId, session: SessionId, diff: AssignmentDiff) {
-        let open = self.streams.get(&session).is_some_and(|stream| stream.manager_open && stream.manager == host);
+        let open = self
+            .streams
+            .get(&session)
+            .is_some_and(|stream| stream.manager_open && stream.manager == host);
         if open {
             self.send_down(session, Down::Assign(Box::new(diff)));
         } else {
@@ -195,18 +256,31 @@ impl<S: Scenario> World<S> {
 
     /// Sends a frame from the control plane to a worker, if their stream is open.
     pub(crate) fn send_if_open(&mut self, host: HostId, session: SessionId, frame: Down) {
-        if self.streams.get(&session).is_some_and(|stream| stream.manager_open && stream.manager == host) {
+        if self
+            .streams
+            .get(&session)
+            .is_some_and(|stream| stream.manager_open && stream.manager == host)
+        {
             self.send_down(session, frame);
         }
     }
 
     /// Closes a worker's stream at the request of the control plane.
     pub(crate) fn close_session(&mut self, host: HostId, session: SessionId, reason: CloseReason) {
-        let leader = self.hosts[host.0].manager.as_ref().and_then(|process| process.leader_elsewhere());
+        let leader = self.hosts[host.0]
+            .manager
+            .as_ref()
+            .and_then(|process| process.leader_elsewhere());
         let leader = leader.filter(|_| reason == CloseReason::NotLeader);
         if self.streams.get(&session).is_some_and(|stream| stream.manager_open) {
             self.close_manager_end(session);
-            self.send_down(session, Down::Closed { reason: Some(reason), leader });
+            self.send_down(
+                session,
+                Down::Closed {
+                    reason: Some(reason),
+                    leader,
+                },
+            );
         }
     }
 
@@ -220,7 +294,9 @@ impl<S: Scenario> World<S> {
     }
 
     fn close_manager_end(&mut self, session: SessionId) {
-        let Some(stream) = self.streams.get_mut(&session) else { return };
+        let Some(stream) = self.streams.get_mut(&session) else {
+            return;
+        };
         stream.manager_open = false;
         if let Some(process) = &mut self.hosts[stream.manager.0].manager {
             process.streams.remove(&session);
@@ -231,14 +307,26 @@ impl<S: Scenario> World<S> {
     /// loss.
     pub(crate) fn break_streams(&mut self, host: HostId, agents_too: bool, silently: bool) {
         let is_affected = |stream: &Stream| stream.manager == host || (agents_too && stream.agent == host);
-        let sessions: Vec<SessionId> =
-            self.streams.iter().filter(|(_, stream)| is_affected(stream)).map(|(session, _)| *session).collect();
+        let sessions: Vec<SessionId> = self
+            .streams
+            .iter()
+            .filter(|(_, stream)| is_affected(stream))
+            .map(|(session, _)| *session)
+            .collect();
         for session in sessions {
-            let Some(stream) = self.streams.get_mut(&session) else { continue };
+            let Some(stream) = self.streams.get_mut(&session) else {
+                continue;
+            };
             let manager = stream.manager == host && std::mem::take(&mut stream.manager_open);
             let agent = stream.agent == host && agents_too && std::mem::take(&mut stream.agent_open);
             if manager && !silently {
-                self.send_down(session, Down::Closed { reason: None, leader: None });
+                self.send_down(
+                    session,
+                    Down::Closed {
+                        reason: None,
+                        leader: None,
+                    },
+                );
             }
             if agent && !silently {
                 self.send_up(session, Up::Closed);
@@ -249,17 +337,24 @@ impl<S: Scenario> World<S> {
 
     /// Sends each worker the list of managers and its role, if they have changed.
     pub(crate) fn send_swarm_info(&mut self, host: HostId) {
-        let Some(process) = &mut self.hosts[host.0].manager else { return };
+        let Some(process) = &mut self.hosts[host.0].manager else {
+            return;
+        };
         let managers = process.addresses();
         if managers.is_empty() {
             return;
         }
         let mut to_send = Vec::new();
         for (session, last_sent) in &mut process.streams {
-            let Some(stream) = self.streams.get(session) else { continue };
+            let Some(stream) = self.streams.get(session) else {
+                continue;
+            };
             let node = stream.node;
             let role = process.plane.tables().certificate_role(node).unwrap_or(Role::Worker);
-            let swarm_info = SwarmInfo { managers: managers.clone(), role };
+            let swarm_info = SwarmInfo {
+                managers: managers.clone(),
+                role,
+            };
             if last_sent.as_ref() != Some(&swarm_info) {
                 *last_sent = Some(swarm_info.clone());
                 to_send.push((*session, swarm_info));
@@ -283,7 +378,9 @@ fn describe_up(frame: &Up) -> String {
         Up::Renew(number) => format!("renew {number}"),
         Up::Departure(departure) => format!("announces {departure:?}"),
         Up::Reports(reports) => {
-            let each = reports.iter().map(|report| format!("{} {:?}", report.task, report.status.state));
+            let each = reports
+                .iter()
+                .map(|report| format!("{} {:?}", report.task, report.status.state));
             format!("reports {}", each.collect::<Vec<_>>().join(", "))
         }
         Up::PathFaults(faults) => format!("{} unreachable", faults.unreachable.len()),
@@ -305,10 +402,16 @@ fn describe_down(frame: &Down) -> String {
         Down::Welcome => "welcome".to_owned(),
         Down::Assign(diff) => {
             let wanted = |task: &Option<Arc<shoal_proto::model::TaskAssignment>>| {
-                task.as_ref().map_or("removed".to_owned(), |assigned| format!("{:?}", assigned.task.desired))
+                task.as_ref()
+                    .map_or("removed".to_owned(), |assigned| format!("{:?}", assigned.task.desired))
             };
             let each = diff.tasks.iter().map(|(id, task)| format!("{id} {}", wanted(task)));
-            format!("assign {}->{}: {}", diff.base.0, diff.result.0, each.collect::<Vec<_>>().join(", "))
+            format!(
+                "assign {}->{}: {}",
+                diff.base.0,
+                diff.result.0,
+                each.collect::<Vec<_>>().join(", ")
+            )
         }
         Down::SwarmInfo(swarm_info) => format!("swarm info {:?} {}", swarm_info.role, swarm_info.managers.join(" ")),
         Down::ImagePlan(plan) => format!("{plan:?}"),

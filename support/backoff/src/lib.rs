@@ -22,7 +22,10 @@ impl Backoff {
     /// Starts a series of delays, for a caller that keeps no count of its own.
     #[must_use]
     pub const fn start(self) -> Delays {
-        Delays { backoff: self, retries: 0 }
+        Delays {
+            backoff: self,
+            retries: 0,
+        }
     }
 }
 
@@ -51,7 +54,10 @@ impl Delays {
 mod tests {
     use super::*;
 
-    const BACKOFF: Backoff = Backoff { first: Duration::from_secs(1), longest: Duration::from_secs(10) };
+    const BACKOFF: Backoff = Backoff {
+        first: Duration::from_secs(1),
+        longest: Duration::from_secs(10),
+    };
 
     #[test]
     fn the_delay_doubles_up_to_the_limit() {

@@ -31,7 +31,11 @@ pub fn boxed_async(_: TokenStream, item: TokenStream) -> TokenStream {
                 }
             }
         }
-        other => return syn::Error::new_spanned(other, "expected a trait or an impl").to_compile_error().into(),
+        other => {
+            return syn::Error::new_spanned(other, "expected a trait or an impl")
+                .to_compile_error()
+                .into();
+        }
     }
     item.into_token_stream().into()
 }

@@ -35,7 +35,13 @@ impl AtomicFile {
     /// # Errors
     /// Fails if the temporary file cannot be created.
     pub fn create(temporary: &Path, target: &Path, mode: u32) -> io::Result<Self> {
-        let create = || OpenOptions::new().write(true).create_new(true).mode(mode).open(temporary);
+        let create = || {
+            OpenOptions::new()
+                .write(true)
+                .create_new(true)
+                .mode(mode)
+                .open(temporary)
+        };
         let file = match create() {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
                 fs::remove_file(temporary)?;
@@ -43,7 +49,11 @@ impl AtomicFile {
             }
             created => created?,
         };
-        Ok(Self { file, temporary: temporary.to_owned(), target: target.to_owned() })
+        Ok(Self {
+            file,
+            temporary: temporary.to_owned(),
+            target: target.to_owned(),
+        })
     }
 
     /// Renames the temporary file to the target.
@@ -55,7 +65,11 @@ impl AtomicFile {
             self.file.sync_all()?;
         }
         fs::rename(&self.temporary, &self.target)?;
-        if durability == Durability::Synced { sync_parent(&self.target) } else { Ok(()) }
+        if durability == Durability::Synced {
+            sync_parent(&self.target)
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -100,7 +114,11 @@ pub fn sync_parent(path: &Path) -> io::Result<()> {
 
 pub(crate) fn parent_of(path: &Path) -> io::Result<&Path> {
     let parent = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
-    Ok(if parent.as_os_str().is_empty() { Path::new(".") } else { parent })
+    Ok(if parent.as_os_str().is_empty() {
+        Path::new(".")
+    } else {
+        parent
+    })
 }
 
 #[cfg(test)]

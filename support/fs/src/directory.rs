@@ -64,7 +64,9 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let path = root.path().join("raft");
         for directories in [&["raft/log", "raft.removed/log"][..], &["raft.removed/log"], &[]] {
-            directories.iter().for_each(|name| fs::create_dir_all(root.path().join(name)).unwrap());
+            directories
+                .iter()
+                .for_each(|name| fs::create_dir_all(root.path().join(name)).unwrap());
             remove_directory(&path).unwrap();
             assert_eq!(fs::read_dir(root.path()).unwrap().count(), 0);
         }

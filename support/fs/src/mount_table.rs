@@ -29,7 +29,11 @@ pub fn read() -> io::Result<Vec<MountEntry>> {
 
 /// Parses the content of [`PATH`], the last line first. Paths need not be UTF-8.
 pub fn parse(mountinfo: impl AsRef<[u8]>) -> Vec<MountEntry> {
-    mountinfo.as_ref().rsplit(|byte| *byte == b'\n').filter_map(parse_line).collect()
+    mountinfo
+        .as_ref()
+        .rsplit(|byte| *byte == b'\n')
+        .filter_map(parse_line)
+        .collect()
 }
 
 fn parse_line(line: &[u8]) -> Option<MountEntry> {
@@ -42,7 +46,13 @@ fn parse_line(line: &[u8]) -> Option<MountEntry> {
     fields.find(|field| *field == b"-")?;
     let file_system = text(fields.next()?);
     let super_options = text(fields.nth(1).unwrap_or_default());
-    Some(MountEntry { device, root, point, file_system, super_options })
+    Some(MountEntry {
+        device,
+        root,
+        point,
+        file_system,
+        super_options,
+    })
 }
 
 /// The kernel writes a space, tab, newline or backslash as a backslash and three octal digits.
@@ -63,7 +73,11 @@ pub fn points_in(directory: &Path) -> io::Result<Vec<PathBuf>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         resolved => resolved?,
     };
-    Ok(read()?.into_iter().map(|mount| mount.point).filter(|point| point.starts_with(&directory)).collect())
+    Ok(read()?
+        .into_iter()
+        .map(|mount| mount.point)
+        .filter(|point| point.starts_with(&directory))
+        .collect())
 }
 
 /// Fails, and names the mount point, if anything is mounted at or below a directory.
@@ -77,7 +91,10 @@ pub fn check_unmounted(directory: &Path) -> io::Result<()> {
 /// The error of a copy or a removal that has reached a mount point.
 #[must_use]
 pub fn mount_point_error(point: &Path) -> io::Error {
-    io::Error::new(io::ErrorKind::ResourceBusy, format!("{} is a mount point: unmount it first", point.display()))
+    io::Error::new(
+        io::ErrorKind::ResourceBusy,
+        format!("{} is a mount point: unmount it first", point.display()),
+    )
 }
 
 #[cfg(test)]
@@ -87,9 +104,14 @@ mod tests {
     #[test]
     fn paths_keep_their_bytes() {
         let mounts = parse(b"1 0 0:1 / / rw - ext4 a rw\n2 1 0:2 /b /c\\040\\134040\xff rw shared:1 - tmpfs  ro,x\n");
-        let [last, _first] = &mounts[..] else { panic!("{mounts:?}") };
+        let [last, _first] = &mounts[..] else {
+            panic!("{mounts:?}")
+        };
         assert_eq!(last.point.as_os_str().as_encoded_bytes(), b"/c \\040\xff");
         assert_eq!(last.root, Path::new("/b"));
-        assert_eq!([&last.device, &last.file_system, &last.super_options], ["0:2", "tmpfs", "ro,x"]);
+        assert_eq!(
+            [&last.device, &last.file_system, &last.super_options],
+            ["0:2", "tmpfs", "ro,x"]
+        );
     }
 }

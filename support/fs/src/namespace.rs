@@ -30,7 +30,9 @@ pub fn in_namespace<T: Send>(
 
 fn on_thread<T: Send>(work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
     thread::scope(|scope| {
-        let thread = thread::Builder::new().name("mounts".to_owned()).spawn_scoped(scope, work)?;
+        let thread = thread::Builder::new()
+            .name("mounts".to_owned())
+            .spawn_scoped(scope, work)?;
         thread.join().unwrap_or_else(|panic| resume_unwind(panic))
     })
 }

@@ -61,12 +61,25 @@ struct Options {
 impl Options {
     fn new(lower: &[PathBuf], upper: Option<Upper<'_>>) -> Result<Self, Errno> {
         let mut options = Self::default();
-        options.lower = lower.iter().map(|layer| options.hold(layer)).collect::<Result<_, _>>()?;
+        options.lower = lower
+            .iter()
+            .map(|layer| options.hold(layer))
+            .collect::<Result<_, _>>()?;
         if let Some(upper) = upper {
-            options.others = vec![("upperdir", options.hold(upper.directory)?), ("workdir", options.hold(upper.work)?)];
+            options.others = vec![
+                ("upperdir", options.hold(upper.directory)?),
+                ("workdir", options.hold(upper.work)?),
+            ];
             if upper.is_scratch {
-                let scratch = [("index", "off"), ("metacopy", "off"), ("redirect_dir", "off"), ("volatile", "")];
-                options.others.extend(scratch.map(|(key, value)| (key, value.to_owned())));
+                let scratch = [
+                    ("index", "off"),
+                    ("metacopy", "off"),
+                    ("redirect_dir", "off"),
+                    ("volatile", ""),
+                ];
+                options
+                    .others
+                    .extend(scratch.map(|(key, value)| (key, value.to_owned())));
             }
         }
         Ok(options)
@@ -81,12 +94,19 @@ impl Options {
 }
 
 fn mount_detached(lower: &[PathBuf], upper: Option<Upper<'_>>) -> Result<OwnedFd, Errno> {
-    let (options, context) = (Options::new(lower, upper)?, fsopen("overlay", FsOpenFlags::FSOPEN_CLOEXEC)?);
+    let (options, context) = (
+        Options::new(lower, upper)?,
+        fsopen("overlay", FsOpenFlags::FSOPEN_CLOEXEC)?,
+    );
     for layer in &options.lower {
         fsconfig_set_string(&context, "lowerdir+", layer)?;
     }
     for (key, value) in &options.others {
-        if value.is_empty() { fsconfig_set_flag(&context, *key)? } else { fsconfig_set_string(&context, *key, value)? }
+        if value.is_empty() {
+            fsconfig_set_flag(&context, *key)?
+        } else {
+            fsconfig_set_string(&context, *key, value)?
+        }
     }
     fsconfig_create(&context)?;
     fsmount(&context, FsMountFlags::FSMOUNT_CLOEXEC, MountAttrFlags::empty())
@@ -97,13 +117,27 @@ fn mount_and_detach(lower: &[PathBuf], upper: Option<Upper<'_>>) -> io::Result<O
     let (options, target) = (Options::new(lower, upper)?, lower.first().ok_or(Errno::INVAL)?);
     // The options must fit in one page, which holds 500 layers only if they have relative names.
     rustix::process::chdir("/proc/self/fd")?;
-    let numbers: Vec<&str> = options.lower.iter().filter_map(|path| path.rsplit('/').next()).collect();
+    let numbers: Vec<&str> = options
+        .lower
+        .iter()
+        .filter_map(|path| path.rsplit('/').next())
+        .collect();
     let mut text = format!("lowerdir={}", numbers.join(":"));
     for (key, value) in &options.others {
         text.extend([",", key, if value.is_empty() { "" } else { "=" }, value]);
     }
-    rustix::mount::mount("overlay", target, "overlay", MountFlags::empty(), Some(CString::new(text)?.as_c_str()))?;
-    let detached = open_tree(CWD, target, OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC);
+    rustix::mount::mount(
+        "overlay",
+        target,
+        "overlay",
+        MountFlags::empty(),
+        Some(CString::new(text)?.as_c_str()),
+    )?;
+    let detached = open_tree(
+        CWD,
+        target,
+        OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC,
+    );
     // The kernel destroys the namespace only some time after the thread has ended.
     unmount(target, UnmountFlags::DETACH)?;
     Ok(detached?)
@@ -133,7 +167,14 @@ mod tests {
         }
         for is_legacy in [false, true] {
             let [directory, work] = ["upper", "work"].map(|name| create(&format!("{name}-{is_legacy}")));
-            for upper in [None, Some(Upper { directory: &directory, work: &work, is_scratch: true })] {
+            for upper in [
+                None,
+                Some(Upper {
+                    directory: &directory,
+                    work: &work,
+                    is_scratch: true,
+                }),
+            ] {
                 let legacy = || in_private_namespace(|| mount_and_detach(&layers, upper));
                 let root = if is_legacy { legacy() } else { mount(&layers, upper) }.unwrap();
                 let inside = descriptor_path(&root);

@@ -55,7 +55,9 @@ fn unlink_or_open(parent: BorrowedFd<'_>, name: &OsStr) -> io::Result<Option<(Di
         Err(Errno::ISDIR) => {
             let flags = OFlags::DIRECTORY | OFlags::CLOEXEC;
             let resolve = ResolveFlags::NO_XDEV | ResolveFlags::NO_SYMLINKS;
-            openat2(parent, name, flags, Mode::empty(), resolve).and_then(Dir::new).map(Some)
+            openat2(parent, name, flags, Mode::empty(), resolve)
+                .and_then(Dir::new)
+                .map(Some)
         }
         unlinked => unlinked.map(|()| None),
     };

@@ -35,7 +35,11 @@ pub fn replace_essential(path: &Path, bytes: &[u8]) -> io::Result<()> {
 pub fn replace_via(temporary: &Path, path: &Path, bytes: &[u8], durability: Durability) -> io::Result<()> {
     let is_synced = durability == Durability::Synced;
     // The directory is synced after the lock is released, so that other writers do not wait for it.
-    let of_file = if is_synced { Durability::ContentSynced } else { durability };
+    let of_file = if is_synced {
+        Durability::ContentSynced
+    } else {
+        durability
+    };
     let directory = with_directory_lock(path, || {
         let Err(error) = write_atomic(temporary, path, bytes, 0o600, of_file) else {
             reserve::refill();
@@ -43,7 +47,11 @@ pub fn replace_via(temporary: &Path, path: &Path, bytes: &[u8], durability: Dura
         };
         let _missing = fs::remove_file(temporary);
         let may_use_reserve = is_synced && reserve::is_full(&error) && path.exists();
-        if may_use_reserve && reserve::write(path, bytes) { Ok(()) } else { Err(error) }
+        if may_use_reserve && reserve::write(path, bytes) {
+            Ok(())
+        } else {
+            Err(error)
+        }
     })?;
     if is_synced { directory.sync_all() } else { Ok(()) }
 }
@@ -56,7 +64,8 @@ pub fn append(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let append = || {
         let mut file = File::options().append(true).open(path)?;
         let length = file.metadata()?.len();
-        file.write_all(bytes).or_else(|error| file.set_len(length).and(Err(error)))
+        file.write_all(bytes)
+            .or_else(|error| file.set_len(length).and(Err(error)))
     };
     with_directory_lock(path, append).map(drop)
 }
@@ -75,7 +84,10 @@ fn with_directory_lock(path: &Path, write: impl FnOnce() -> io::Result<()>) -> i
 /// The source of a "failed to read PATH" error for a file that cannot be used. `alternative` completes the sentence
 /// "repair or restore the file, or ...".
 pub fn unreadable(reason: impl Display, alternative: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("{reason}; repair or restore the file, or {alternative}"))
+    io::Error::new(
+        io::ErrorKind::InvalidData,
+        format!("{reason}; repair or restore the file, or {alternative}"),
+    )
 }
 
 #[cfg(test)]
@@ -95,7 +107,10 @@ mod tests {
         replace(&path, b"new", Durability::Unsynced).unwrap();
         let mut text = String::new();
         old.read_to_string(&mut text).unwrap();
-        assert_eq!((text.as_str(), fs::read_to_string(&path).unwrap().as_str()), ("old", "new"));
+        assert_eq!(
+            (text.as_str(), fs::read_to_string(&path).unwrap().as_str()),
+            ("old", "new")
+        );
         assert_eq!(old.metadata().unwrap().mode() & 0o777, 0o600);
 
         fs::create_dir(path.with_extension("new")).unwrap();

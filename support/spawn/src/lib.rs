@@ -25,7 +25,10 @@ pub fn spawn<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static
 
 /// Runs a closure on a thread where it may block, like `tokio::task::spawn_blocking`.
 pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Blocking<T> {
-    Blocking { handle: start_blocking(None, Box::new(|| Box::new(work()))), output: PhantomData }
+    Blocking {
+        handle: start_blocking(None, Box::new(|| Box::new(work()))),
+        output: PhantomData,
+    }
 }
 
 /// Like [`spawn_blocking`], and the tracker waits for the closure to return.
@@ -33,7 +36,10 @@ pub fn spawn_blocking_in<T: Send + 'static>(
     tracker: &TaskTracker,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Blocking<T> {
-    Blocking { handle: start_blocking(Some(tracker), Box::new(|| Box::new(work()))), output: PhantomData }
+    Blocking {
+        handle: start_blocking(Some(tracker), Box::new(|| Box::new(work()))),
+        output: PhantomData,
+    }
 }
 
 fn start_blocking(tracker: Option<&TaskTracker>, work: BoxedWork) -> JoinHandle<Box<dyn Any + Send>> {
@@ -57,7 +63,9 @@ impl<T: 'static> Future for Blocking<T> {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let output = ready!(Pin::new(&mut self.handle).poll(context))?;
-        let Ok(output) = output.downcast() else { unreachable!("the closure returns this type") };
+        let Ok(output) = output.downcast() else {
+            unreachable!("the closure returns this type")
+        };
         Poll::Ready(Ok(*output))
     }
 }

@@ -18,9 +18,21 @@ const SERVICE: &str = "/services/stack0_web";
 macro_rules! rows {
     ($request:literal) => {
         [
-            Row { name: concat!($request, ", CPU for an admin"), unit: "ms", target: "" },
-            Row { name: concat!($request, ", whole-swarm deployer / admin"), unit: "ratio", target: "at most 1.05" },
-            Row { name: concat!($request, ", one-stack deployer / admin"), unit: "ratio", target: "at most 1.05" },
+            Row {
+                name: concat!($request, ", CPU for an admin"),
+                unit: "ms",
+                target: "",
+            },
+            Row {
+                name: concat!($request, ", whole-swarm deployer / admin"),
+                unit: "ratio",
+                target: "at most 1.05",
+            },
+            Row {
+                name: concat!($request, ", one-stack deployer / admin"),
+                unit: "ratio",
+                target: "at most 1.05",
+            },
         ]
     };
 }
@@ -37,7 +49,11 @@ pub(crate) fn measure(engine: Engine) -> Vec<(Row, f64)> {
         interrupt::check();
         let stack = format!("stack{number}");
         create_user(&mut root, &format!("user{number}"), &stack, "deployer");
-        root.post(&format!("/shoal/stacks/{stack}/allow"), &json!({"capability": ["SYS_NICE"]})).ok();
+        root.post(
+            &format!("/shoal/stacks/{stack}/allow"),
+            &json!({"capability": ["SYS_NICE"]}),
+        )
+        .ok();
         let container = json!({
             "Image": format!("{}/web:1", swarm.registry()), "Env": ["ROUND=0"], "CapabilityAdd": ["CAP_SYS_NICE"],
             "Mounts": [{"Type": "volume", "Source": format!("{stack}_data"), "Target": "/data"}],
@@ -48,19 +64,31 @@ pub(crate) fn measure(engine: Engine) -> Vec<(Row, f64)> {
         });
         root.post("/services/create", &spec).ok();
     }
-    let mut callers = [("boss", "*", "admin"), ("wide", "*", "deployer"), ("narrow", "stack0", "deployer")]
-        .map(|(name, scope, role)| swarm.connect_user(0, &create_user(&mut root, name, scope, role)));
+    let mut callers = [
+        ("boss", "*", "admin"),
+        ("wide", "*", "deployer"),
+        ("narrow", "stack0", "deployer"),
+    ]
+    .map(|(name, scope, role)| swarm.connect_user(0, &create_user(&mut root, name, scope, role)));
     let pid = swarm.hosts[0].pid().unwrap_or_default().to_string();
     [
-        compare(&mut callers, rows!("service inspect"), |api| read(api, &pid, SERVICE, 200)),
-        compare(&mut callers, rows!("service list"), |api| read(api, &pid, "/services", 5)),
+        compare(&mut callers, rows!("service inspect"), |api| {
+            read(api, &pid, SERVICE, 200)
+        }),
+        compare(&mut callers, rows!("service list"), |api| {
+            read(api, &pid, "/services", 5)
+        }),
         compare(&mut callers, rows!("service update"), |api| update(api, &pid)),
     ]
     .concat()
 }
 
 fn create_user(root: &mut Api, name: &str, scope: &str, role: &str) -> Value {
-    root.post("/shoal/users", &json!({"Name": name, "Rights": {"Roles": {scope: role}}})).ok()
+    root.post(
+        "/shoal/users",
+        &json!({"Name": name, "Rights": {"Roles": {scope: role}}}),
+    )
+    .ok()
 }
 
 /// `cost` returns the CPU seconds per request.

@@ -44,7 +44,11 @@ pub(crate) fn compare(other: &Path, selected: &[String]) -> i32 {
         }
     }
     let count = |verdict| verdicts.iter().filter(|it| **it == verdict).count();
-    println!("\n{} worse by more than 10%, {} undecided", count(Verdict::Worse), count(Verdict::Undecided));
+    println!(
+        "\n{} worse by more than 10%, {} undecided",
+        count(Verdict::Worse),
+        count(Verdict::Undecided)
+    );
     verdicts.into_iter().max().unwrap_or(Verdict::Undecided).exit_status()
 }
 
@@ -74,7 +78,10 @@ fn sample(operation: &Operation, other: &Path, error_rate: f64) -> Vec<Ratios> {
         // In this order, a steady drift cancels, and each build runs once after itself and once after the other.
         let values = [0, 1, 1, 0].map(|build| (operation.run)(&mut testbeds[build]));
         for (index, ratios) in figures.iter_mut().enumerate() {
-            ratios.add_round([values[0][index], values[3][index]], [values[1][index], values[2][index]]);
+            ratios.add_round(
+                [values[0][index], values[3][index]],
+                [values[1][index], values[2][index]],
+            );
         }
     }
     figures

@@ -8,10 +8,26 @@ use crate::footprint::settle;
 use crate::measurement::{WAIT_TIMEOUT, host_with_idle_image, wait_containers};
 use crate::table::Row;
 
-const FEW: Row = Row { name: "start 100 tasks on a bridge, median of 3", unit: "s", target: "" };
-const MANY: Row = Row { name: "start 1,000 tasks on a bridge", unit: "s", target: "at most 10" };
-const GROWTH: Row = Row { name: "start 1,000 tasks on a bridge, against 100", unit: "times", target: "at most 11" };
-const HOST: Row = Row { name: "start 1,000 tasks on the host network", unit: "s", target: "" };
+const FEW: Row = Row {
+    name: "start 100 tasks on a bridge, median of 3",
+    unit: "s",
+    target: "",
+};
+const MANY: Row = Row {
+    name: "start 1,000 tasks on a bridge",
+    unit: "s",
+    target: "at most 10",
+};
+const GROWTH: Row = Row {
+    name: "start 1,000 tasks on a bridge, against 100",
+    unit: "times",
+    target: "at most 11",
+};
+const HOST: Row = Row {
+    name: "start 1,000 tasks on the host network",
+    unit: "s",
+    target: "",
+};
 
 pub(crate) fn measure(engine: Engine) -> Vec<(Row, f64)> {
     // The baselines are Shoal's own times with fewer tasks, and without a bridge.
@@ -31,12 +47,21 @@ fn time_start(swarm: &Swarm, name: &str, arguments: &str, replicas: usize) -> f6
     let host = &swarm.hosts[0];
     let own = format!("--filter=label=com.docker.swarm.service.name={name}");
     // Polling with `docker ps` would take one of the cores.
-    let events = ["events", "--since=10m", "--filter=type=container", "--filter=event=start", &own, "--format=start"];
+    let events = [
+        "events",
+        "--since=10m",
+        "--filter=type=container",
+        "--filter=event=start",
+        &own,
+        "--format=start",
+    ];
     let mut starts = Follower::start(host.client_command(Client::Docker).args(events));
     settle(swarm);
     let started = Instant::now();
     let flags = "-d --no-resolve-image --restart-condition none";
-    swarm.cli_ok(&format!("service create {flags} --name {name} --replicas {replicas} {arguments}"));
+    swarm.cli_ok(&format!(
+        "service create {flags} --name {name} --replicas {replicas} {arguments}"
+    ));
     starts.wait("all tasks have started", WAIT_TIMEOUT, |lines| lines.len() >= replicas);
     let took = started.elapsed();
     drop(starts);

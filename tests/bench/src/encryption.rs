@@ -13,16 +13,50 @@ use shoal_cluster_tests::{Client, Engine, Swarm, in_netns, wait_for};
 use crate::measurement::{Measurement, WAIT_TIMEOUT};
 use crate::table::Row;
 
-pub(crate) const ENCRYPTION: Measurement = Measurement { name: "encryption", run: encryption };
+pub(crate) const ENCRYPTION: Measurement = Measurement {
+    name: "encryption",
+    run: encryption,
+};
 
-const PLAINTEXT: Row = Row { name: "throughput between hosts, plaintext network", unit: "Gbit/s", target: "-" };
-const ENCRYPTED: Row = Row { name: "throughput between hosts, encrypted network", unit: "Gbit/s", target: "-" };
-const RATIO: Row = Row { name: "encrypted / plaintext", unit: "", target: "at least 0.5, aim 0.6" };
-const RATIO_ON_LINKS: Row = Row { name: "encrypted / plaintext on 10 Gbit/s links", ..RATIO };
-const PLAINTEXT_CPU: Row = Row { name: "CPU time per byte, plaintext network", unit: "ns", target: "-" };
-const ENCRYPTED_CPU: Row = Row { name: "CPU time per byte, encrypted network", unit: "ns", target: "-" };
-const PLAINTEXT_RTT: Row = Row { name: "round trip between hosts, plaintext network, median", unit: "us", target: "-" };
-const ENCRYPTED_RTT: Row = Row { name: "round trip between hosts, encrypted network, median", unit: "us", target: "-" };
+const PLAINTEXT: Row = Row {
+    name: "throughput between hosts, plaintext network",
+    unit: "Gbit/s",
+    target: "-",
+};
+const ENCRYPTED: Row = Row {
+    name: "throughput between hosts, encrypted network",
+    unit: "Gbit/s",
+    target: "-",
+};
+const RATIO: Row = Row {
+    name: "encrypted / plaintext",
+    unit: "",
+    target: "at least 0.5, aim 0.6",
+};
+const RATIO_ON_LINKS: Row = Row {
+    name: "encrypted / plaintext on 10 Gbit/s links",
+    ..RATIO
+};
+const PLAINTEXT_CPU: Row = Row {
+    name: "CPU time per byte, plaintext network",
+    unit: "ns",
+    target: "-",
+};
+const ENCRYPTED_CPU: Row = Row {
+    name: "CPU time per byte, encrypted network",
+    unit: "ns",
+    target: "-",
+};
+const PLAINTEXT_RTT: Row = Row {
+    name: "round trip between hosts, plaintext network, median",
+    unit: "us",
+    target: "-",
+};
+const ENCRYPTED_RTT: Row = Row {
+    name: "round trip between hosts, encrypted network, median",
+    unit: "us",
+    target: "-",
+};
 
 /// Rounds per network. The networks alternate so that background load affects both equally.
 const ROUNDS: usize = 5;
@@ -65,16 +99,32 @@ impl ContainerPair {
         let registry = swarm.start_registry();
         let image = registry.push_idle("idle", "1");
         let create = ["network", "create", "--driver", "overlay"];
-        for rest in
-            [&["--opt", "encrypted", "--subnet", "10.7.0.0/24", "sealed"][..], &["--subnet", "10.8.0.0/24", "clear"]]
-        {
+        for rest in [
+            &["--opt", "encrypted", "--subnet", "10.7.0.0/24", "sealed"][..],
+            &["--subnet", "10.8.0.0/24", "clear"],
+        ] {
             swarm.cli(0, &[&create[..], rest].concat()).ok();
         }
-        let create = ["service", "create", "-d", "--name", "idle", "--mode", "global", "--network", "sealed"];
-        swarm.cli(0, &[&create[..], &["--network", "clear", &image]].concat()).ok();
+        let create = [
+            "service",
+            "create",
+            "-d",
+            "--name",
+            "idle",
+            "--mode",
+            "global",
+            "--network",
+            "sealed",
+        ];
+        swarm
+            .cli(0, &[&create[..], &["--network", "clear", &image]].concat())
+            .ok();
         swarm.wait_running(0, "idle", 2, &[]);
         let namespaces = [0, 1].map(|host: usize| {
-            let listed = std::fs::read_dir(swarm.hosts[host].exec_root().join("netns")).into_iter().flatten().flatten();
+            let listed = std::fs::read_dir(swarm.hosts[host].exec_root().join("netns"))
+                .into_iter()
+                .flatten()
+                .flatten();
             listed.map(|entry| entry.path()).next().unwrap_or_default()
         });
         Self { namespaces, swarm }
@@ -125,7 +175,11 @@ impl ContainerPair {
         self.with_connection(to, |mut client, mut server| {
             let echo = std::thread::spawn(move || {
                 let mut byte = [0];
-                while server.read_exact(&mut byte).and_then(|()| server.write_all(&byte)).is_ok() {}
+                while server
+                    .read_exact(&mut byte)
+                    .and_then(|()| server.write_all(&byte))
+                    .is_ok()
+                {}
             });
             let trip = |_| {
                 let begin = Instant::now();
@@ -152,11 +206,15 @@ impl ContainerPair {
         })
         .0;
         for end in [&client, &server] {
-            wait_for("TCP_NODELAY is set", WAIT_TIMEOUT, || end.set_nodelay(true).map_err(|error| error.to_string()));
+            wait_for("TCP_NODELAY is set", WAIT_TIMEOUT, || {
+                end.set_nodelay(true).map_err(|error| error.to_string())
+            });
         }
-        wait_for("congestion control is set to cubic, the Linux default", WAIT_TIMEOUT, || {
-            setsockopt(&client, TcpCongestion, &"cubic".into()).map_err(|error| error.to_string())
-        });
+        wait_for(
+            "congestion control is set to cubic, the Linux default",
+            WAIT_TIMEOUT,
+            || setsockopt(&client, TcpCongestion, &"cubic".into()).map_err(|error| error.to_string()),
+        );
         work(client, server)
     }
 }
@@ -172,7 +230,11 @@ fn retry_in_netns<T: Send>(namespace: &Path, mut work: impl FnMut() -> std::io::
 fn busy_seconds() -> f64 {
     const TICKS_PER_SECOND: f64 = 100.0;
     let stat = std::fs::read_to_string("/proc/stat").unwrap_or_default();
-    let ticks = stat.lines().next().into_iter().flat_map(|line| line.split_whitespace().skip(1));
+    let ticks = stat
+        .lines()
+        .next()
+        .into_iter()
+        .flat_map(|line| line.split_whitespace().skip(1));
     let ticks: Vec<f64> = ticks.filter_map(|word| word.parse().ok()).collect();
     // Sums user, nice, system, irq and softirq. Columns 3 and 4 are idle and iowait.
     [0, 1, 2, 5, 6].iter().filter_map(|at| ticks.get(*at)).sum::<f64>() / TICKS_PER_SECOND

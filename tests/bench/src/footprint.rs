@@ -19,25 +19,36 @@ pub(crate) fn proportional_kib(pid: &str) -> u64 {
 
 /// Returns the resident set size of a process in KiB, or zero if it has exited.
 pub(crate) fn resident_kib(pid: &str) -> u64 {
-    field(&fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default(), "VmRSS:")
+    field(
+        &fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default(),
+        "VmRSS:",
+    )
 }
 
 /// Returns the anonymous and the file-backed part of a process's resident set in KiB. Shared memory counts as anonymous,
 /// because the kernel cannot drop it.
 pub(crate) fn resident_parts_kib(pid: &str) -> (u64, u64) {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-    (field(&status, "RssAnon:") + field(&status, "RssShmem:"), field(&status, "RssFile:"))
+    (
+        field(&status, "RssAnon:") + field(&status, "RssShmem:"),
+        field(&status, "RssFile:"),
+    )
 }
 
 /// Returns the highest resident set size of a process in KiB, since it started or since `clear_refs` reset the value.
 pub(crate) fn peak_resident_kib(pid: &str) -> u64 {
-    field(&fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default(), "VmHWM:")
+    field(
+        &fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default(),
+        "VmHWM:",
+    )
 }
 
 /// Returns the PIDs of processes whose command line contains all of `words`. Callers identify an engine's processes by
 /// its directory.
 pub(crate) fn processes_with(words: &[&str]) -> Vec<String> {
-    let Ok(entries) = fs::read_dir("/proc") else { return Vec::new() };
+    let Ok(entries) = fs::read_dir("/proc") else {
+        return Vec::new();
+    };
     entries
         .flatten()
         .map(|entry| entry.file_name().to_string_lossy().into_owned())
@@ -51,20 +62,33 @@ pub(crate) fn processes_with(words: &[&str]) -> Vec<String> {
 }
 
 fn field(text: &str, name: &str) -> u64 {
-    let line = text.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default();
-    line.split_whitespace().next().and_then(|number| number.parse().ok()).unwrap_or(0)
+    let line = text
+        .lines()
+        .find_map(|line| line.strip_prefix(name))
+        .unwrap_or_default();
+    line.split_whitespace()
+        .next()
+        .and_then(|number| number.parse().ok())
+        .unwrap_or(0)
 }
 
 /// Returns the user and system CPU time of a process, without its children's.
 pub(crate) fn cpu_seconds(pid: &str) -> f64 {
-    let clock = pid.parse().ok().and_then(|pid| ClockId::pid_cpu_clock_id(Pid::from_raw(pid)).ok());
-    clock.and_then(|clock| clock_gettime(clock).ok()).map_or(0.0, |time| Duration::from(time).as_secs_f64())
+    let clock = pid
+        .parse()
+        .ok()
+        .and_then(|pid| ClockId::pid_cpu_clock_id(Pid::from_raw(pid)).ok());
+    clock
+        .and_then(|clock| clock_gettime(clock).ok())
+        .map_or(0.0, |time| Duration::from(time).as_secs_f64())
 }
 
 /// Returns the CPU time of this process's children that have exited, in milliseconds.
 pub(crate) fn children_cpu_ms() -> f64 {
     let usage = getrusage(UsageWho::RUSAGE_CHILDREN);
-    usage.map_or(f64::NAN, |usage| (usage.user_time() + usage.system_time()).num_microseconds() as f64 / 1000.0)
+    usage.map_or(f64::NAN, |usage| {
+        (usage.user_time() + usage.system_time()).num_microseconds() as f64 / 1000.0
+    })
 }
 
 /// Returns the PIDs of the engine's processes on all hosts, excluding the containers' own processes.
@@ -74,7 +98,10 @@ pub(crate) fn engine_processes(engine: Engine, swarm: &Swarm) -> Vec<String> {
         Engine::Docker => &["dockerd", "containerd", "docker-proxy"],
         Engine::Shoal => &["shoald", "shoal-runtime"],
     };
-    let mut pids: Vec<String> = programs.iter().flat_map(|program| processes_with(&[program, &directory])).collect();
+    let mut pids: Vec<String> = programs
+        .iter()
+        .flat_map(|program| processes_with(&[program, &directory]))
+        .collect();
     pids.sort_unstable();
     pids.dedup();
     pids
@@ -93,6 +120,10 @@ pub(crate) fn settle(swarm: &Swarm) -> f64 {
         let before = total();
         pause(Duration::from_millis(500));
         let after = total();
-        if after - before < 0.025 { Ok(after) } else { Err(format!("used {:.2} s", after - before)) }
+        if after - before < 0.025 {
+            Ok(after)
+        } else {
+            Err(format!("used {:.2} s", after - before))
+        }
     })
 }

@@ -9,26 +9,73 @@ use crate::footprint::{engine_processes, mib, resident_parts_kib, settle};
 use crate::measurement::{host_with_idle_image, pause, wait_containers};
 use crate::table::Row;
 
-const IDLE: Row = Row { name: "idle manager with its helper processes, RSS", unit: "MiB", target: "at most 35" };
-const IDLE_ANONYMOUS: Row = Row { name: "idle manager, anonymous part of RSS", unit: "MiB", target: "" };
-const IDLE_FILES: Row = Row { name: "idle manager, file-backed part of RSS", unit: "MiB", target: "" };
-const REPLICA_FEW: Row = Row { name: "CPU to add a replica behind 20 ports", unit: "ms", target: "" };
-const REPLICA_MANY: Row = Row { name: "CPU to add a replica behind 2,000 ports", unit: "ms", target: "at most 50" };
-const PUBLISH: Row = Row { name: "CPU to publish 10,001 UDP ports", unit: "s", target: "at most 1" };
-const START_FEW: Row = Row { name: "CPU to start 100 containers", unit: "s", target: "" };
-const START_MANY: Row = Row { name: "CPU to start 1,000 containers", unit: "s", target: "12 times that of 100" };
-const REPLACED: Row = Row { name: "daemon away for 30 s: tasks replaced", unit: "of 6", target: "0" };
-const FAILED: Row = Row { name: "daemon away for 30 s: requests failed", unit: "at 100/s", target: "0" };
+const IDLE: Row = Row {
+    name: "idle manager with its helper processes, RSS",
+    unit: "MiB",
+    target: "at most 35",
+};
+const IDLE_ANONYMOUS: Row = Row {
+    name: "idle manager, anonymous part of RSS",
+    unit: "MiB",
+    target: "",
+};
+const IDLE_FILES: Row = Row {
+    name: "idle manager, file-backed part of RSS",
+    unit: "MiB",
+    target: "",
+};
+const REPLICA_FEW: Row = Row {
+    name: "CPU to add a replica behind 20 ports",
+    unit: "ms",
+    target: "",
+};
+const REPLICA_MANY: Row = Row {
+    name: "CPU to add a replica behind 2,000 ports",
+    unit: "ms",
+    target: "at most 50",
+};
+const PUBLISH: Row = Row {
+    name: "CPU to publish 10,001 UDP ports",
+    unit: "s",
+    target: "at most 1",
+};
+const START_FEW: Row = Row {
+    name: "CPU to start 100 containers",
+    unit: "s",
+    target: "",
+};
+const START_MANY: Row = Row {
+    name: "CPU to start 1,000 containers",
+    unit: "s",
+    target: "12 times that of 100",
+};
+const REPLACED: Row = Row {
+    name: "daemon away for 30 s: tasks replaced",
+    unit: "of 6",
+    target: "0",
+};
+const FAILED: Row = Row {
+    name: "daemon away for 30 s: requests failed",
+    unit: "at 100/s",
+    target: "0",
+};
 
 pub(crate) fn idle(engine: Engine) -> Vec<(Row, f64)> {
     let swarm = Swarm::with_engine(engine, Client::Docker, 1, 0);
     let registry = swarm.start_registry();
     swarm.cli_ok(&format!("pull {}", registry.push_shell("shell", "1")));
     pause(Duration::from_secs(15));
-    let parts: Vec<_> = engine_processes(engine, &swarm).iter().map(|pid| resident_parts_kib(pid)).collect();
+    let parts: Vec<_> = engine_processes(engine, &swarm)
+        .iter()
+        .map(|pid| resident_parts_kib(pid))
+        .collect();
     let anonymous = mib(parts.iter().map(|(anonymous, _)| anonymous).sum());
     let files = mib(parts.iter().map(|(_, files)| files).sum());
-    vec![(IDLE, anonymous + files), (IDLE_ANONYMOUS, anonymous), (IDLE_FILES, files)]
+    vec![
+        (IDLE, anonymous + files),
+        (IDLE_ANONYMOUS, anonymous),
+        (IDLE_FILES, files),
+    ]
 }
 
 pub(crate) fn growth(engine: Engine) -> Vec<(Row, f64)> {
@@ -39,7 +86,9 @@ pub(crate) fn growth(engine: Engine) -> Vec<(Row, f64)> {
     let (swarm, _registry, image) = host_with_idle_image();
     let host = &swarm.hosts[0];
     let create = |flags: &str, replicas: usize| {
-        swarm.cli_ok(&format!("service create -d --name app --replicas {replicas} {flags} {image}"));
+        swarm.cli_ok(&format!(
+            "service create -d --name app --replicas {replicas} {flags} {image}"
+        ));
         wait_containers(host, replicas);
     };
     let remove = || {
@@ -66,7 +115,9 @@ pub(crate) fn growth(engine: Engine) -> Vec<(Row, f64)> {
         (START_MANY, "--network host", 1000),
     ] {
         let start = || {
-            swarm.cli_ok(&format!("service create -d --name app --replicas {replicas} {flags} {image}"));
+            swarm.cli_ok(&format!(
+                "service create -d --name app --replicas {replicas} {flags} {image}"
+            ));
             // Listing containers costs the daemon CPU time, so wait until it is idle before asking.
             settle(&swarm);
             wait_containers(host, replicas);
@@ -85,7 +136,9 @@ pub(crate) fn daemon_away(engine: Engine) -> Vec<(Row, f64)> {
     let mut swarm = Swarm::new(Client::Docker, 1, 2);
     let registry = swarm.start_registry();
     let image = registry.push_web("web", "1");
-    swarm.cli_ok(&format!("service create -d --name web --replicas 6 -p 8080:80 -e SLOT={{{{.Task.Slot}}}} {image}"));
+    swarm.cli_ok(&format!(
+        "service create -d --name web --replicas 6 -p 8080:80 -e SLOT={{{{.Task.Slot}}}} {image}"
+    ));
     let before = swarm.wait_running(0, "web", 6, &[]);
     for host in 0..3 {
         swarm.wait_responses(host, 8080, 6);
@@ -97,9 +150,23 @@ pub(crate) fn daemon_away(engine: Engine) -> Vec<(Row, f64)> {
     swarm.hosts[2].start_daemon();
     swarm.wait_ready(3);
     let after = swarm.wait_running(0, "web", 6, &[]);
-    let failed = poller.finish().iter().filter(|result| result.response.is_err()).fold(0.0, |count, _| count + 1.0);
-    let is_gone = |task: &&String| !after.iter().any(|other| other.split(' ').next() == task.split(' ').next());
-    vec![(REPLACED, before.iter().filter(is_gone).fold(0.0, |count, _| count + 1.0)), (FAILED, failed)]
+    let failed = poller
+        .finish()
+        .iter()
+        .filter(|result| result.response.is_err())
+        .fold(0.0, |count, _| count + 1.0);
+    let is_gone = |task: &&String| {
+        !after
+            .iter()
+            .any(|other| other.split(' ').next() == task.split(' ').next())
+    };
+    vec![
+        (
+            REPLACED,
+            before.iter().filter(is_gone).fold(0.0, |count, _| count + 1.0),
+        ),
+        (FAILED, failed),
+    ]
 }
 
 /// Returns the CPU time that the daemon and the keeper use for `work` and for whatever it leaves them to do.

@@ -12,9 +12,21 @@ use crate::interrupt;
 use crate::measurement::{pause, wait_containers};
 use crate::table::Row;
 
-const CPU: Row = Row { name: "CPU for the history of 100 services", unit: "% of a core", target: "at most 0.2" };
-const DISK: Row = Row { name: "its files after 8 days, each with a busy route", unit: "MB", target: "at most 100" };
-const WEEK: Row = Row { name: "a week of one service, median of 9", unit: "ms", target: "at most 300" };
+const CPU: Row = Row {
+    name: "CPU for the history of 100 services",
+    unit: "% of a core",
+    target: "at most 0.2",
+};
+const DISK: Row = Row {
+    name: "its files after 8 days, each with a busy route",
+    unit: "MB",
+    target: "at most 100",
+};
+const WEEK: Row = Row {
+    name: "a week of one service, median of 9",
+    unit: "ms",
+    target: "at most 300",
+};
 
 const SERVICES: usize = 100;
 const SAMPLES: u32 = 8;
@@ -37,10 +49,17 @@ pub(crate) fn measure(engine: Engine) -> Vec<(Row, f64)> {
     let directory = swarm.hosts[0].data_root().join("history");
     generate(&mut Store::open(&directory), &ids);
     let files = fs::read_dir(&directory).into_iter().flatten().flatten();
-    let bytes: u64 = files.flat_map(|file| file.metadata()).map(|metadata| metadata.len()).sum();
+    let bytes: u64 = files
+        .flat_map(|file| file.metadata())
+        .map(|metadata| metadata.len())
+        .sum();
     swarm.hosts[0].start_daemon();
     swarm.wait_ready(1);
-    vec![(CPU, cpu), (DISK, bytes as f64 / 1e6), (WEEK, week_millis(&swarm, &ids[SERVICES / 2][..12]))]
+    vec![
+        (CPU, cpu),
+        (DISK, bytes as f64 / 1e6),
+        (WEEK, week_millis(&swarm, &ids[SERVICES / 2][..12])),
+    ]
 }
 
 fn unix_time() -> Duration {
@@ -67,12 +86,20 @@ fn cpu_percent(swarm: &Swarm) -> f64 {
 fn generate(store: &mut Store, ids: &[String]) {
     let task = Sample::decode(",300000000,536870912,,,4500000000,1500000,4096,1000000,150,20");
     let route = Sample::decode(",,,,,,,,,,,,,3,15000000,100,400,500,300,100,50,20,10,5,1");
-    let series = ids.iter().flat_map(|id| [(id[..12].to_owned(), task), (format!("{}/0123abcd", &id[..12]), route)]);
-    let mut frame = Frame { start: 0, seconds: SAMPLE_SECONDS, series: series.collect() };
+    let series = ids
+        .iter()
+        .flat_map(|id| [(id[..12].to_owned(), task), (format!("{}/0123abcd", &id[..12]), route)]);
+    let mut frame = Frame {
+        start: 0,
+        seconds: SAMPLE_SECONDS,
+        series: series.collect(),
+    };
     let now = unix_time().as_secs() / SAMPLE_SECONDS;
     for index in now - 8 * 86_400 / SAMPLE_SECONDS..now {
         frame.start = index * SAMPLE_SECONDS;
-        store.append(&frame).unwrap_or_else(|error| panic!("failed to write the history: {error}"));
+        store
+            .append(&frame)
+            .unwrap_or_else(|error| panic!("failed to write the history: {error}"));
     }
 }
 
@@ -82,8 +109,17 @@ fn week_millis(swarm: &Swarm, series: &str) -> f64 {
     let since = unix_time().as_secs() - 7 * 86_400;
     let mut times = [(); 9].map(|()| {
         let started = Instant::now();
-        let history = api.get(&format!("/shoal/node/history?series={series}&since={since}&step=1800&count=336")).ok();
-        assert!(history["Samples"].as_array().is_some_and(|all| all.iter().all(|sample| sample != "")), "{history}");
+        let history = api
+            .get(&format!(
+                "/shoal/node/history?series={series}&since={since}&step=1800&count=336"
+            ))
+            .ok();
+        assert!(
+            history["Samples"]
+                .as_array()
+                .is_some_and(|all| all.iter().all(|sample| sample != "")),
+            "{history}"
+        );
         started.elapsed()
     });
     times.sort();

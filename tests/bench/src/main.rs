@@ -34,8 +34,13 @@ fn main() {
     {
         std::process::exit(against::compare(other.as_ref(), names));
     }
-    let mut flag =
-        |name| selected.iter().position(|word| word == name).map(|position| selected.remove(position)).is_some();
+    let mut flag = |name| {
+        selected
+            .iter()
+            .position(|word| word == name)
+            .map(|position| selected.remove(position))
+            .is_some()
+    };
     let (shoal_only, short) = (flag("--shoal-alone"), flag("--short"));
     let known: Vec<&str> = measure::ALL
         .iter()
@@ -46,10 +51,17 @@ fn main() {
         .chain([oci_runtime::NAME])
         .collect();
     if let Some(unknown) = selected.iter().find(|name| !known.contains(&name.as_str())) {
-        eprintln!("unknown benchmark {unknown}; available benchmarks: {}", known.join(", "));
+        eprintln!(
+            "unknown benchmark {unknown}; available benchmarks: {}",
+            known.join(", ")
+        );
         std::process::exit(2);
     }
-    let engines: &[Engine] = if shoal_only { &[Engine::Shoal] } else { &[Engine::Docker, Engine::Shoal] };
+    let engines: &[Engine] = if shoal_only {
+        &[Engine::Shoal]
+    } else {
+        &[Engine::Docker, Engine::Shoal]
+    };
     let mut table = table::Table::new();
     for measurement in measure::ALL {
         if !selected.is_empty() && !selected.iter().any(|name| name == measurement.name) {

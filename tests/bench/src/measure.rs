@@ -15,38 +15,105 @@ use crate::moves::MOVES;
 use crate::table::Row;
 
 pub(crate) const ALL: &[Measurement] = &[
-    Measurement { name: "scale", run: scale },
-    Measurement { name: "first-answer", run: first_response },
+    Measurement {
+        name: "scale",
+        run: scale,
+    },
+    Measurement {
+        name: "first-answer",
+        run: first_response,
+    },
     crate::form::FORM,
-    Measurement { name: "failover", run: failover },
-    Measurement { name: "idle", run: growth::idle },
-    Measurement { name: "growth", run: growth::growth },
-    Measurement { name: "bridge", run: crate::bridge::measure },
-    Measurement { name: "daemon-away", run: growth::daemon_away },
-    Measurement { name: "releases", run: crate::releases::measure },
-    Measurement { name: "compose", run: crate::releases::measure_changes },
+    Measurement {
+        name: "failover",
+        run: failover,
+    },
+    Measurement {
+        name: "idle",
+        run: growth::idle,
+    },
+    Measurement {
+        name: "growth",
+        run: growth::growth,
+    },
+    Measurement {
+        name: "bridge",
+        run: crate::bridge::measure,
+    },
+    Measurement {
+        name: "daemon-away",
+        run: growth::daemon_away,
+    },
+    Measurement {
+        name: "releases",
+        run: crate::releases::measure,
+    },
+    Measurement {
+        name: "compose",
+        run: crate::releases::measure_changes,
+    },
     ENCRYPTION,
     IMAGE_FAN_OUT,
     MOVES,
-    Measurement { name: "standby", run: crate::standby::database },
-    Measurement { name: "standby-memory", run: crate::standby::memory },
+    Measurement {
+        name: "standby",
+        run: crate::standby::database,
+    },
+    Measurement {
+        name: "standby-memory",
+        run: crate::standby::memory,
+    },
     METRICS,
-    Measurement { name: "history", run: crate::history::measure },
-    Measurement { name: "access", run: crate::access::measure },
+    Measurement {
+        name: "history",
+        run: crate::history::measure,
+    },
+    Measurement {
+        name: "access",
+        run: crate::access::measure,
+    },
 ];
 
-const SCALE_UP: Row = Row { name: "scale 100 -> 200, one host, host network", unit: "s", target: "30 times faster" };
-const REMOVE: Row = Row { name: "remove 200", unit: "s", target: "10 times faster" };
-const MEMORY: Row = Row { name: "memory per running container, PSS", unit: "MiB", target: "at most 0.5, aim 0.1" };
-const FIRST_RESPONSE: Row =
-    Row { name: "service create -> first HTTP response, median of 10", unit: "ms", target: "at most 400, aim 150" };
-const FIRST_SERVICE: Row = Row { name: "the same for a new swarm's first service", unit: "ms", target: "" };
-const HOST_LOST: Row =
-    Row { name: "host partitioned -> all replicas running elsewhere", unit: "s", target: "at most 5, aim 3" };
-const LEADER_LOST: Row =
-    Row { name: "leader partitioned -> next write, median of 9", unit: "s", target: "at most 1.5, aim 0.7" };
-const LEADER_LOST_WORST: Row =
-    Row { name: "leader partitioned -> next write, worst of 9", unit: "s", target: "at most 1.5" };
+const SCALE_UP: Row = Row {
+    name: "scale 100 -> 200, one host, host network",
+    unit: "s",
+    target: "30 times faster",
+};
+const REMOVE: Row = Row {
+    name: "remove 200",
+    unit: "s",
+    target: "10 times faster",
+};
+const MEMORY: Row = Row {
+    name: "memory per running container, PSS",
+    unit: "MiB",
+    target: "at most 0.5, aim 0.1",
+};
+const FIRST_RESPONSE: Row = Row {
+    name: "service create -> first HTTP response, median of 10",
+    unit: "ms",
+    target: "at most 400, aim 150",
+};
+const FIRST_SERVICE: Row = Row {
+    name: "the same for a new swarm's first service",
+    unit: "ms",
+    target: "",
+};
+const HOST_LOST: Row = Row {
+    name: "host partitioned -> all replicas running elsewhere",
+    unit: "s",
+    target: "at most 5, aim 3",
+};
+const LEADER_LOST: Row = Row {
+    name: "leader partitioned -> next write, median of 9",
+    unit: "s",
+    target: "at most 1.5, aim 0.7",
+};
+const LEADER_LOST_WORST: Row = Row {
+    name: "leader partitioned -> next write, worst of 9",
+    unit: "s",
+    target: "at most 1.5",
+};
 
 fn scale(engine: Engine) -> Vec<(Row, f64)> {
     let swarm = Swarm::with_engine(engine, Client::Docker, 1, 0);
@@ -55,10 +122,27 @@ fn scale(engine: Engine) -> Vec<(Row, f64)> {
     let image = registry.push_idle("idle", "1");
     host.docker(&["pull", &image]).ok();
     // Polling with `docker ps` would take one of the cores.
-    let events = ["events", "--since=10m", "--filter=type=container", "--filter=event=start", "--format=start"];
+    let events = [
+        "events",
+        "--since=10m",
+        "--filter=type=container",
+        "--filter=event=start",
+        "--format=start",
+    ];
     let mut starts = Follower::start(host.client_command(Client::Docker).args(events));
-    let create = ["service", "create", "-d", "--name", "many", "--network", "host", "--replicas", "100"];
-    host.docker(&[&create[..], &["--restart-condition", "none", &image]].concat()).ok();
+    let create = [
+        "service",
+        "create",
+        "-d",
+        "--name",
+        "many",
+        "--network",
+        "host",
+        "--replicas",
+        "100",
+    ];
+    host.docker(&[&create[..], &["--restart-condition", "none", &image]].concat())
+        .ok();
     wait_containers(host, 100);
     let before = overhead_kib(engine, &swarm);
     let started = Instant::now();
@@ -71,7 +155,11 @@ fn scale(engine: Engine) -> Vec<(Row, f64)> {
     let started = Instant::now();
     host.docker(&["service", "rm", "many"]).ok();
     wait_containers(host, 0);
-    vec![(SCALE_UP, up.as_secs_f64()), (REMOVE, started.elapsed().as_secs_f64()), (MEMORY, per_container)]
+    vec![
+        (SCALE_UP, up.as_secs_f64()),
+        (REMOVE, started.elapsed().as_secs_f64()),
+        (MEMORY, per_container),
+    ]
 }
 
 fn first_response(engine: Engine) -> Vec<(Row, f64)> {
@@ -89,8 +177,17 @@ fn first_response(engine: Engine) -> Vec<(Row, f64)> {
             let (name, port) = (format!("web{round}"), 8000 + round);
             let publish = format!("{port}:80");
             let started = Instant::now();
-            let create =
-                ["service", "create", "-d", "--no-resolve-image", "--name", &name, "--publish", &publish, &image];
+            let create = [
+                "service",
+                "create",
+                "-d",
+                "--no-resolve-image",
+                "--name",
+                &name,
+                "--publish",
+                &publish,
+                &image,
+            ];
             host.docker(&create).ok();
             let server = host.port(port);
             in_netns(&swarm.external_namespace(), || {
@@ -120,7 +217,9 @@ fn failover(engine: Engine) -> Vec<(Row, f64)> {
     for host in &swarm.hosts {
         host.docker(&["pull", &image]).ok();
     }
-    swarm.hosts[0].docker(&["service", "create", "--name", "web", "--replicas", "10", &image]).ok();
+    swarm.hosts[0]
+        .docker(&["service", "create", "--name", "web", "--replicas", "10", &image])
+        .ok();
     swarm.wait_running(0, "web", 10, &[]);
     let started = Instant::now();
     swarm.hosts[4].partition();
@@ -139,9 +238,23 @@ fn failover(engine: Engine) -> Vec<(Row, f64)> {
         let started = Instant::now();
         swarm.hosts[leader].partition();
         wait_for("a write is accepted", WAIT_TIMEOUT, || {
-            let create = ["service", "create", "-d", "--no-resolve-image", "--replicas", "0", "--name", &name, &image];
+            let create = [
+                "service",
+                "create",
+                "-d",
+                "--no-resolve-image",
+                "--replicas",
+                "0",
+                "--name",
+                &name,
+                &image,
+            ];
             let created = swarm.hosts[other].docker(&create);
-            if created.code == 0 || created.err.contains("already exists") { Ok(()) } else { Err(created.err) }
+            if created.code == 0 || created.err.contains("already exists") {
+                Ok(())
+            } else {
+                Err(created.err)
+            }
         });
         times.push(started.elapsed().as_secs_f64());
         swarm.hosts[leader].heal();
@@ -158,5 +271,8 @@ fn failover(engine: Engine) -> Vec<(Row, f64)> {
 
 /// Returns the total PSS of the engine's processes on all hosts.
 fn overhead_kib(engine: Engine, swarm: &Swarm) -> u64 {
-    engine_processes(engine, swarm).iter().map(|pid| proportional_kib(pid)).sum()
+    engine_processes(engine, swarm)
+        .iter()
+        .map(|pid| proportional_kib(pid))
+        .sum()
 }

@@ -29,7 +29,11 @@ pub(crate) fn wait_containers(host: &Host, count: usize) {
     wait_for(&format!("{count} containers are running"), WAIT_TIMEOUT, || {
         let list = host.docker(&["ps", "-q"]);
         let running = list.out.lines().count();
-        if list.code == 0 && running == count { Ok(()) } else { Err(format!("{running} running; {}", list.err)) }
+        if list.code == 0 && running == count {
+            Ok(())
+        } else {
+            Err(format!("{running} running; {}", list.err))
+        }
     });
 }
 

@@ -12,15 +12,46 @@ use crate::interrupt;
 use crate::measurement::{Measurement, pause, wait_containers};
 use crate::table::Row;
 
-pub(crate) const METRICS: Measurement = Measurement { name: "metrics", run: metrics };
+pub(crate) const METRICS: Measurement = Measurement {
+    name: "metrics",
+    run: metrics,
+};
 
-const FIRST: Row = Row { name: "CPU for the first scrape, 1,000 idle tasks", unit: "ms", target: "" };
-const SCRAPE: Row = Row { name: "CPU per scrape, 1,000 idle tasks, mean of 20", unit: "ms", target: "at most 100" };
-const STATS: Row = Row { name: "CPU for one stats request per task instead", unit: "ms", target: "" };
-const RATIO: Row = Row { name: "scrape / stats requests", unit: "ratio", target: "" };
-const SIZE: Row = Row { name: "size of a scrape, 1,000 tasks", unit: "MB", target: "" };
-const IDLE_WITHOUT: Row = Row { name: "idle CPU, 1,000 tasks, without --metrics-addr", unit: "ms/s", target: "5" };
-const IDLE_WITH: Row = Row { name: "idle CPU, 1,000 tasks, with --metrics-addr", unit: "ms/s", target: "the same" };
+const FIRST: Row = Row {
+    name: "CPU for the first scrape, 1,000 idle tasks",
+    unit: "ms",
+    target: "",
+};
+const SCRAPE: Row = Row {
+    name: "CPU per scrape, 1,000 idle tasks, mean of 20",
+    unit: "ms",
+    target: "at most 100",
+};
+const STATS: Row = Row {
+    name: "CPU for one stats request per task instead",
+    unit: "ms",
+    target: "",
+};
+const RATIO: Row = Row {
+    name: "scrape / stats requests",
+    unit: "ratio",
+    target: "",
+};
+const SIZE: Row = Row {
+    name: "size of a scrape, 1,000 tasks",
+    unit: "MB",
+    target: "",
+};
+const IDLE_WITHOUT: Row = Row {
+    name: "idle CPU, 1,000 tasks, without --metrics-addr",
+    unit: "ms/s",
+    target: "5",
+};
+const IDLE_WITH: Row = Row {
+    name: "idle CPU, 1,000 tasks, with --metrics-addr",
+    unit: "ms/s",
+    target: "the same",
+};
 
 const TASKS: usize = 1000;
 const SCRAPES: u32 = 20;
@@ -44,7 +75,9 @@ fn metrics(engine: Engine) -> Vec<(Row, f64)> {
     swarm.cli_ok(&format!("pull {image}"));
     // Each task has its own network namespace, with an interface on the default bridge, and the labels of a stack.
     let label = "--container-label com.docker.stack.namespace=shop";
-    swarm.cli_ok(&format!("service create -d --name shop_app --replicas {TASKS} {label} {image}"));
+    swarm.cli_ok(&format!(
+        "service create -d --name shop_app --replicas {TASKS} {label} {image}"
+    ));
     wait_containers(&swarm.hosts[0], TASKS);
 
     // Both idle figures are those of a daemon that has adopted the containers.
@@ -73,7 +106,11 @@ fn metrics(engine: Engine) -> Vec<(Row, f64)> {
     });
     let mean = total / f64::from(SCRAPES);
     let containers = swarm.cli_ok("ps -q");
-    let stats = above_idle(&mut || containers.lines().for_each(|container| request_stats(&swarm, container)));
+    let stats = above_idle(&mut || {
+        containers
+            .lines()
+            .for_each(|container| request_stats(&swarm, container))
+    });
     vec![
         (FIRST, first),
         (SCRAPE, mean),
@@ -87,9 +124,16 @@ fn metrics(engine: Engine) -> Vec<(Row, f64)> {
 
 /// Takes one sample through the Docker API, as an exporter without access to the cgroups does.
 fn request_stats(swarm: &Swarm, container: &str) {
-    let response = UnixStream::connect(swarm.hosts[0].socket())
-        .and_then(|connection| get(connection, &format!("/containers/{container}/stats?stream=0&one-shot=1")));
-    assert!(response.as_ref().is_ok_and(|response| response.contains("cpu_stats")), "{response:?}");
+    let response = UnixStream::connect(swarm.hosts[0].socket()).and_then(|connection| {
+        get(
+            connection,
+            &format!("/containers/{container}/stats?stream=0&one-shot=1"),
+        )
+    });
+    assert!(
+        response.as_ref().is_ok_and(|response| response.contains("cpu_stats")),
+        "{response:?}"
+    );
 }
 
 fn get(mut connection: impl Read + Write, path: &str) -> std::io::Result<String> {
@@ -112,10 +156,17 @@ fn cpu_during(swarm: &Swarm, work: impl FnOnce()) -> (f64, Duration) {
 /// Scrapes from another host, checks that no task is missing, and returns the size of the response.
 fn scrape(swarm: &Swarm) -> usize {
     let server = swarm.hosts[0].port(PORT);
-    let response = in_netns(&swarm.external_namespace(), || get(TcpStream::connect(server)?, "/metrics"));
+    let response = in_netns(&swarm.external_namespace(), || {
+        get(TcpStream::connect(server)?, "/metrics")
+    });
     let response = response.unwrap_or_else(|error| panic!("failed to scrape {server}: {error}"));
-    for name in ["container_cpu_usage_seconds_total", "container_network_receive_bytes_total"] {
-        let series = response.lines().filter(|line| line.starts_with(name) && line.contains("shop_app"));
+    for name in [
+        "container_cpu_usage_seconds_total",
+        "container_network_receive_bytes_total",
+    ] {
+        let series = response
+            .lines()
+            .filter(|line| line.starts_with(name) && line.contains("shop_app"));
         assert_eq!(series.count(), TASKS, "series of {name}");
     }
     response.len()

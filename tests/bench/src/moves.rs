@@ -11,7 +11,10 @@ use shoal_cluster_tests::{Client, Engine, Host, Swarm, wait_for};
 use crate::measurement::{Measurement, WAIT_TIMEOUT};
 use crate::table::Row;
 
-pub(crate) const MOVES: Measurement = Measurement { name: "move", run: moves };
+pub(crate) const MOVES: Measurement = Measurement {
+    name: "move",
+    run: moves,
+};
 
 /// How the volume's data is spread over files.
 struct Layout {
@@ -28,7 +31,11 @@ const LAYOUTS: [Layout; 2] = [
         fill: "for n in $(seq 1000); do head -c 1000000 /dev/urandom > $n; done",
         change: "for n in $(seq 1 100 1000); do head -c 1000000 /dev/urandom > $n; done",
         rows: [
-            ["move 1,000 files: full copy", "move 1,000 files: pause", "move 1,000 files: pause / full copy"],
+            [
+                "move 1,000 files: full copy",
+                "move 1,000 files: pause",
+                "move 1,000 files: pause / full copy",
+            ],
             [
                 "move 1,000 files at 1 Gbit/s: full copy",
                 "move 1,000 files at 1 Gbit/s: pause",
@@ -40,7 +47,11 @@ const LAYOUTS: [Layout; 2] = [
         fill: "head -c 1000000000 /dev/urandom > file",
         change: "for n in $(seq 0 100 9999); do dd if=/dev/urandom of=file bs=100000 seek=$n count=1 conv=notrunc; done",
         rows: [
-            ["move one file: full copy", "move one file: pause", "move one file: pause / full copy"],
+            [
+                "move one file: full copy",
+                "move one file: pause",
+                "move one file: pause / full copy",
+            ],
             [
                 "move one file at 1 Gbit/s: full copy",
                 "move one file at 1 Gbit/s: pause",
@@ -64,16 +75,38 @@ fn moves(engine: Engine) -> Vec<(Row, f64)> {
         let script = format!(
             "trap '{change} 2>/dev/null; cat /proc/uptime; exit' TERM; cat /proc/uptime; while :; do usleep 10000; done"
         );
-        home.docker(&[&["create", "--name", "app"], &volume[..], &[script.as_str()]].concat()).ok();
+        home.docker(&[&["create", "--name", "app"], &volume[..], &[script.as_str()]].concat())
+            .ok();
         for ([copy, pause, ratio], is_limited) in rows.into_iter().zip([false, true]) {
             if is_limited {
                 swarm.lan.limit_links(1);
             }
             let (copied, paused) = round_trip(&swarm);
             results.extend([
-                (Row { name: copy, unit: "s", target: "-" }, copied),
-                (Row { name: pause, unit: "s", target: "-" }, paused),
-                (Row { name: ratio, unit: "", target: "at most 0.2" }, paused / copied),
+                (
+                    Row {
+                        name: copy,
+                        unit: "s",
+                        target: "-",
+                    },
+                    copied,
+                ),
+                (
+                    Row {
+                        name: pause,
+                        unit: "s",
+                        target: "-",
+                    },
+                    paused,
+                ),
+                (
+                    Row {
+                        name: ratio,
+                        unit: "",
+                        target: "at most 0.2",
+                    },
+                    paused / copied,
+                ),
             ]);
         }
         swarm.lan.remove_link_limits();
@@ -96,9 +129,11 @@ fn round_trip(swarm: &Swarm) -> (f64, f64) {
     away.docker(&["start", "app"]).ok();
     move_to("host1");
     // The container has started, exited, and started again.
-    let paused = wait_for("the container has started", WAIT_TIMEOUT, || match uptimes(home).get(before..) {
-        Some([_, exited, started]) => Ok(started - exited),
-        other => Err(format!("{other:?}")),
+    let paused = wait_for("the container has started", WAIT_TIMEOUT, || {
+        match uptimes(home).get(before..) {
+            Some([_, exited, started]) => Ok(started - exited),
+            other => Err(format!("{other:?}")),
+        }
     });
     home.docker(&["kill", "app"]).ok();
     (copied, paused)
@@ -107,5 +142,9 @@ fn round_trip(swarm: &Swarm) -> (f64, f64) {
 /// The times in the container's log, in seconds.
 fn uptimes(host: &Host) -> Vec<f64> {
     let seconds = |line: &str| line.split(' ').next()?.parse().ok();
-    host.docker(&["logs", "app"]).ok().lines().map(|line| seconds(line).expect("a line has an uptime")).collect()
+    host.docker(&["logs", "app"])
+        .ok()
+        .lines()
+        .map(|line| seconds(line).expect("a line has an uptime"))
+        .collect()
 }

@@ -27,10 +27,17 @@ pub(crate) const NAME: &str = "oci-runtime";
 /// Runs the benchmark and prints the results.
 pub(crate) fn measure(length: RunLength) {
     interrupt::watch();
-    let (rounds, leak_runs) = if matches!(length, RunLength::Short) { (31, 500) } else { (501, 10_000) };
+    let (rounds, leak_runs) = if matches!(length, RunLength::Short) {
+        (31, 500)
+    } else {
+        (501, 10_000)
+    };
     let measuring = std::thread::spawn(move || {
         hide_unified_hierarchy();
-        let directory = tempfile::Builder::new().prefix("shoal-oci-").tempdir().expect("failed to create a directory");
+        let directory = tempfile::Builder::new()
+            .prefix("shoal-oci-")
+            .tempdir()
+            .expect("failed to create a directory");
         // All runtimes keep their state in a tmpfs, as they do on a host.
         mount(Some("tmpfs"), "/run", Some("tmpfs"), MsFlags::empty(), None::<&str>).expect("failed to mount /run");
         create_bundle(directory.path());
@@ -43,8 +50,14 @@ pub(crate) fn measure(length: RunLength) {
 /// crun refuses a host that mounts both cgroup versions, so this thread gets a mount namespace without the second.
 fn hide_unified_hierarchy() {
     unshare(CloneFlags::CLONE_NEWNS).expect("failed to create a mount namespace");
-    mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>)
-        .expect("failed to make the mounts private");
+    mount(
+        None::<&str>,
+        "/",
+        None::<&str>,
+        MsFlags::MS_REC | MsFlags::MS_PRIVATE,
+        None::<&str>,
+    )
+    .expect("failed to make the mounts private");
     if Path::new("/sys/fs/cgroup/unified/cgroup.procs").exists() {
         umount2("/sys/fs/cgroup/unified", MntFlags::MNT_DETACH).expect("failed to unmount cgroup v2");
     }
@@ -68,13 +81,26 @@ fn run_once(runtime: &Path, bundle: &Path, output: Stdio) -> [f64; 2] {
     interrupt::check();
     let (before, started) = (children_cpu_ms(), Instant::now());
     let mut command = Command::new(runtime);
-    let status = command.args(["run", "bench"]).current_dir(bundle).stdin(Stdio::null()).stdout(output).status();
-    assert!(status.as_ref().is_ok_and(|status| status.success()), "{} failed: {status:?}", runtime.display());
+    let status = command
+        .args(["run", "bench"])
+        .current_dir(bundle)
+        .stdin(Stdio::null())
+        .stdout(output)
+        .status();
+    assert!(
+        status.as_ref().is_ok_and(|status| status.success()),
+        "{} failed: {status:?}",
+        runtime.display()
+    );
     [children_cpu_ms() - before, started.elapsed().as_secs_f64() * 1000.0]
 }
 
 fn compare(bundle: &Path, rounds: usize) {
-    let runtimes = [PathBuf::from("/usr/bin/crun"), PathBuf::from(RUNC), binary("shoal-runtime")];
+    let runtimes = [
+        PathBuf::from("/usr/bin/crun"),
+        PathBuf::from(RUNC),
+        binary("shoal-runtime"),
+    ];
     let mut samples: [Vec<[f64; 2]>; 3] = Default::default();
     for round in 0..rounds {
         // The kernel frees a container's namespaces during the next run, so the order changes.
@@ -84,13 +110,19 @@ fn compare(bundle: &Path, rounds: usize) {
     }
     println!("| `run` of `/bin/true`, median of {rounds} | unit | crun, runc | Shoal | Shoal / crun | target |");
     println!("|---|---|---|---|---|---|");
-    let figures = [("OCI runtime, CPU time", "at most 0.7"), ("OCI runtime, wall-clock time", "-")];
+    let figures = [
+        ("OCI runtime, CPU time", "at most 0.7"),
+        ("OCI runtime, wall-clock time", "-"),
+    ];
     for (figure, (name, target)) in figures.iter().enumerate() {
         let [crun, runc, shoal] = samples.each_mut().map(|samples| {
             samples.sort_by(|a, b| a[figure].total_cmp(&b[figure]));
             samples[rounds / 2][figure]
         });
-        println!("| {name} | ms | {crun:.2}, {runc:.2} | {shoal:.2} | {:.2} | {target} |", shoal / crun);
+        println!(
+            "| {name} | ms | {crun:.2}, {runc:.2} | {shoal:.2} | {:.2} | {target} |",
+            shoal / crun
+        );
     }
 }
 
@@ -100,27 +132,49 @@ fn check_leaks(bundle: &Path, runs: usize) {
     let (runtime, before) = (binary("shoal-runtime"), inventory(bundle));
     let (reader, writer) = std::io::pipe().expect("failed to create a pipe");
     for _ in 0..runs {
-        run_once(&runtime, bundle, writer.try_clone().expect("failed to duplicate the pipe").into());
+        run_once(
+            &runtime,
+            bundle,
+            writer.try_clone().expect("failed to duplicate the pipe").into(),
+        );
     }
     drop(writer);
     let left: Vec<String> = inventory(bundle).difference(&before).cloned().collect();
     set_child_subreaper(false).expect("failed to stop being a subreaper");
     assert!(left.is_empty(), "{runs} runs left these behind: {left:#?}");
     let mut pipe = [PollFd::new(reader.as_fd(), PollFlags::empty())];
-    assert_eq!(poll(&mut pipe, PollTimeout::ZERO), Ok(1), "a descriptor of the containers' output is still open");
+    assert_eq!(
+        poll(&mut pipe, PollTimeout::ZERO),
+        Ok(1),
+        "a descriptor of the containers' output is still open"
+    );
     println!("\n{runs} runs left no process, mount, cgroup, state or descriptor behind.\n");
 }
 
 /// Lists this process's children, the mounts, the container's cgroups and the runtime's state.
 fn inventory(bundle: &Path) -> BTreeSet<String> {
-    let entries = |path: &str| fs::read_dir(path).into_iter().flatten().flatten().map(|entry| entry.path());
+    let entries = |path: &str| {
+        fs::read_dir(path)
+            .into_iter()
+            .flatten()
+            .flatten()
+            .map(|entry| entry.path())
+    };
     let parent = format!("PPid:\t{}\n", std::process::id());
     let is_child = |path: &PathBuf| fs::read_to_string(path.join("status")).is_ok_and(|text| text.contains(&parent));
     let trees = entries("/sys/fs/cgroup").chain([PathBuf::from("/sys/fs/cgroup")]);
-    let cgroups = trees.map(|tree| tree.join(bundle.file_name().unwrap_or_default())).filter(|path| path.exists());
-    let paths = entries("/proc").filter(is_child).chain(cgroups).chain(entries("/run/shoal-runtime"));
+    let cgroups = trees
+        .map(|tree| tree.join(bundle.file_name().unwrap_or_default()))
+        .filter(|path| path.exists());
+    let paths = entries("/proc")
+        .filter(is_child)
+        .chain(cgroups)
+        .chain(entries("/run/shoal-runtime"));
     let mounts = fs::read_to_string("/proc/thread-self/mountinfo").expect("failed to read the mounts");
-    paths.map(|path| path.display().to_string()).chain(mounts.lines().map(str::to_owned)).collect()
+    paths
+        .map(|path| path.display().to_string())
+        .chain(mounts.lines().map(str::to_owned))
+        .collect()
 }
 
 const RUNC: &str = "/usr/sbin/runc";

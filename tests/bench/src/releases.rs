@@ -10,15 +10,46 @@ use crate::footprint::cpu_seconds;
 use crate::measurement::{WAIT_TIMEOUT, wait_containers};
 use crate::table::Row;
 
-const UNCHANGED: Row = Row { name: "build and deploy 10 unchanged services", unit: "s", target: "half of Docker's" };
-const FILES: Row = Row { name: "up of an unchanged project with 10,000 files", unit: "s", target: "under 1" };
-const ONE_OF_SIX: Row =
-    Row { name: "compose up after a change to one of 6 services", unit: "s", target: "a third of Docker's" };
-const NO_FILES: Row = Row { name: "compose up from elsewhere, 1 file, edited", unit: "s", target: "" };
-const WRITABLE_FILES: Row = Row { name: "the same with 10,000 files", unit: "s", target: "under 1 more" };
-const READ_ONLY_FILES: Row = Row { name: "the same with 10,000 read-only files", unit: "s", target: "under 1 more" };
-const FEW: Row = Row { name: "manager CPU to release 10 services", unit: "s", target: "" };
-const MANY: Row = Row { name: "manager CPU to release 100 services", unit: "s", target: "12 times that of 10" };
+const UNCHANGED: Row = Row {
+    name: "build and deploy 10 unchanged services",
+    unit: "s",
+    target: "half of Docker's",
+};
+const FILES: Row = Row {
+    name: "up of an unchanged project with 10,000 files",
+    unit: "s",
+    target: "under 1",
+};
+const ONE_OF_SIX: Row = Row {
+    name: "compose up after a change to one of 6 services",
+    unit: "s",
+    target: "a third of Docker's",
+};
+const NO_FILES: Row = Row {
+    name: "compose up from elsewhere, 1 file, edited",
+    unit: "s",
+    target: "",
+};
+const WRITABLE_FILES: Row = Row {
+    name: "the same with 10,000 files",
+    unit: "s",
+    target: "under 1 more",
+};
+const READ_ONLY_FILES: Row = Row {
+    name: "the same with 10,000 read-only files",
+    unit: "s",
+    target: "under 1 more",
+};
+const FEW: Row = Row {
+    name: "manager CPU to release 10 services",
+    unit: "s",
+    target: "",
+};
+const MANY: Row = Row {
+    name: "manager CPU to release 100 services",
+    unit: "s",
+    target: "12 times that of 10",
+};
 
 pub(crate) fn measure(engine: Engine) -> Vec<(Row, f64)> {
     let mut rows = vec![(UNCHANGED, unchanged(engine)), (FILES, unchanged_files(engine))];
@@ -62,7 +93,11 @@ fn one_of_six(engine: Engine) -> f64 {
             format!("image: '{image}', environment: [V={}], stop_signal: KILL", version(it))
         });
     };
-    let client = if engine == Engine::Docker { Client::Docker } else { Client::Shoal };
+    let client = if engine == Engine::Docker {
+        Client::Docker
+    } else {
+        Client::Shoal
+    };
     after_changes(&change, &|| in_project(&swarm, client, "compose up -d"))
 }
 
@@ -74,9 +109,15 @@ fn one_edit(files: usize, mode: &str) -> f64 {
     swarm.enable_users();
     let laptop = UserShell::import(&swarm, "create owner --role admin");
     for number in 0..files {
-        write(&swarm, &format!("site/{}/{number}", number % 100), &format!("{number:1000}"));
+        write(
+            &swarm,
+            &format!("site/{}/{number}", number % 100),
+            &format!("{number:1000}"),
+        );
     }
-    write_services(&swarm, 1, |_| format!("image: '{image}', volumes: ['./site:/site:{mode}'], stop_signal: KILL"));
+    write_services(&swarm, 1, |_| {
+        format!("image: '{image}', volumes: ['./site:/site:{mode}'], stop_signal: KILL")
+    });
     let change = |round: usize| write(&swarm, "site/0/0", &round.to_string());
     after_changes(&change, &|| {
         run(&mut laptop.command("cd shop; shoal compose up -d"), WAIT_TIMEOUT).ok();
@@ -91,7 +132,9 @@ fn write(swarm: &Swarm, name: &str, text: &str) {
 }
 
 fn write_services(swarm: &Swarm, count: usize, keys: impl Fn(usize) -> String) {
-    let services: String = (0..count).map(|number| format!("  s{number}: {{{}}}\n", keys(number))).collect();
+    let services: String = (0..count)
+        .map(|number| format!("  s{number}: {{{}}}\n", keys(number)))
+        .collect();
     write(swarm, "compose.yaml", &format!("version: '3.8'\nservices:\n{services}"));
 }
 
@@ -102,12 +145,23 @@ fn in_project(swarm: &Swarm, client: Client, arguments: &str) {
     if matches!(client, Client::Docker) {
         command.env("DOCKER_BUILDKIT", "0");
     }
-    run(command.current_dir(&directory).env("DOCKER_CONFIG", &directory).args(arguments.split(' ')), WAIT_TIMEOUT).ok();
+    run(
+        command
+            .current_dir(&directory)
+            .env("DOCKER_CONFIG", &directory)
+            .args(arguments.split(' ')),
+        WAIT_TIMEOUT,
+    )
+    .ok();
 }
 
 fn enable_compose(swarm: &Swarm) {
     let plugins = std::env::var("SHOAL_DOCKER_PLUGINS").expect("SHOAL_DOCKER_PLUGINS is not set");
-    write(swarm, "config.json", &format!(r#"{{"cliPluginsExtraDirs": ["{plugins}/bin"]}}"#));
+    write(
+        swarm,
+        "config.json",
+        &format!(r#"{{"cliPluginsExtraDirs": ["{plugins}/bin"]}}"#),
+    );
 }
 
 /// Deploys once, and returns the median time of five more deploys, with which Shoal must restart nothing.
@@ -120,7 +174,10 @@ fn redeploy(swarm: &Swarm, engine: Engine, containers: usize, deploy: &dyn Fn())
         deploy();
         start.elapsed().as_secs_f64()
     });
-    assert!(engine == Engine::Docker || swarm.cli_ok("ps -aq") == before, "tasks were restarted");
+    assert!(
+        engine == Engine::Docker || swarm.cli_ok("ps -aq") == before,
+        "tasks were restarted"
+    );
     times.sort_by(f64::total_cmp);
     times[2]
 }
@@ -132,7 +189,11 @@ fn unchanged_files(engine: Engine) -> f64 {
     let image = registry.push_idle("idle", "1");
     enable_compose(&swarm);
     for number in 0..10_000 {
-        write(&swarm, &format!("site/{}/{number}", number % 100), &format!("{number:1000}"));
+        write(
+            &swarm,
+            &format!("site/{}/{number}", number % 100),
+            &format!("{number:1000}"),
+        );
     }
     write_services(&swarm, 1, |_| format!("image: '{image}', volumes: ['./site:/site:ro']"));
     redeploy(&swarm, engine, 1, &|| match engine {
@@ -149,13 +210,21 @@ fn unchanged(engine: Engine) -> f64 {
     swarm.cli_ok(&format!("pull {base}"));
     enable_compose(&swarm);
     write_services(&swarm, 10, |number| {
-        write(&swarm, &format!("s{number}/Dockerfile"), &format!("FROM {base}\nCOPY Dockerfile /{number}\n"));
+        write(
+            &swarm,
+            &format!("s{number}/Dockerfile"),
+            &format!("FROM {base}\nCOPY Dockerfile /{number}\n"),
+        );
         format!("image: '{}/s{number}', build: s{number}", swarm.registry())
     });
     redeploy(&swarm, engine, 10, &|| {
         if engine == Engine::Docker {
             in_project(&swarm, Client::Docker, "compose build");
-            in_project(&swarm, Client::Docker, "stack deploy --resolve-image never -c compose.yaml shop");
+            in_project(
+                &swarm,
+                Client::Docker,
+                "stack deploy --resolve-image never -c compose.yaml shop",
+            );
         } else {
             in_project(&swarm, Client::Shoal, "up --monitor 0");
         }

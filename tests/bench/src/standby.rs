@@ -19,7 +19,11 @@ const LEASE: f64 = 12.5;
 type Results = Vec<(Row, f64)>;
 
 fn row(name: String, unit: &'static str, target: &'static str) -> Row {
-    Row { name: name.leak(), unit, target }
+    Row {
+        name: name.leak(),
+        unit,
+        target,
+    }
 }
 
 pub(crate) fn database(engine: Engine) -> Results {
@@ -37,21 +41,28 @@ fn on_file_system(kind: &str) -> Results {
     for node in ["host1", "host3"] {
         swarm.cli_ok(&format!("node update --availability pause {node}"));
     }
-    let database =
-        Postgres::deploy(&swarm, manager, &Postgres::stack_file(&swarm, &registry.push_shell("shell", "1"), "", &[]));
+    let database = Postgres::deploy(
+        &swarm,
+        manager,
+        &Postgres::stack_file(&swarm, &registry.push_shell("shell", "1"), "", &[]),
+    );
     swarm.cli_ok("node update --availability active host3");
     database.pgbench(&["-iq", "-IdtGvp", "-s67"]);
     database.pgbench(&["-n", "-c4", "-T20"]);
     let copy = stop_and_copy(&swarm, &database);
-    let set_interval =
-        |interval: &str| swarm.cli_ok(&format!("service update -d --label-add shoal.standby={interval} shop_db"));
+    let set_interval = |interval: &str| {
+        swarm.cli_ok(&format!(
+            "service update -d --label-add shoal.standby={interval} shop_db"
+        ))
+    };
     let before = throughput(&database, 60);
     set_interval("1m");
     manager.wait_fresh_standby(SLOT);
     // This puts a snapshot into the middle of each run.
     throughput(&database, 10);
-    let (rates, freezes): (Vec<f64>, Vec<f64>) =
-        (0..3).map(|_| (throughput(&database, 60), last_freeze(manager))).unzip();
+    let (rates, freezes): (Vec<f64>, Vec<f64>) = (0..3)
+        .map(|_| (throughput(&database, 60), last_freeze(manager)))
+        .unzip();
     let with = rates.iter().sum::<f64>() / rates.len() as f64;
     let freeze = freezes.iter().sum::<f64>() / freezes.len() as f64;
     set_interval("1h");
@@ -69,7 +80,10 @@ fn on_file_system(kind: &str) -> Results {
             freeze / copy,
         ),
         (row(format!("{kind}: pgbench without a standby"), "tps", "-"), without),
-        (row(format!("{kind}: pgbench with / without a standby"), "", "at least 0.85"), with / without),
+        (
+            row(format!("{kind}: pgbench with / without a standby"), "", "at least 0.85"),
+            with / without,
+        ),
     ];
     if kind == "xfs" {
         results.extend(failover(&mut swarm, &database));
@@ -96,7 +110,9 @@ fn stop_and_copy(swarm: &Swarm, database: &Postgres) -> f64 {
     let root = swarm.hosts[1].data_root().display().to_string();
     let began = Instant::now();
     swarm.cli_ok("service scale -d shop_db=0");
-    wait_until_eq("the containers", WAIT_TIMEOUT, &"", || swarm.cli(1, &["ps", "-q"]).ok().to_owned());
+    wait_until_eq("the containers", WAIT_TIMEOUT, &"", || {
+        swarm.cli(1, &["ps", "-q"]).ok().to_owned()
+    });
     run_ok("rsync", &["-a", &format!("{root}/volumes"), &format!("{root}/copy")]);
     swarm.cli_ok("service scale -d shop_db=1");
     database.query("select");
@@ -125,14 +141,34 @@ fn failover(swarm: &mut Swarm, database: &Postgres) -> Results {
             .find(|line| line.contains(text))
             .and_then(|line| line.split(' ').nth(1))
             .expect("the log has the line");
-        time.split(':').fold(0.0, |sum, part| sum * 60.0 + part.parse::<f64>().expect("the line has a time"))
+        time.split(':').fold(0.0, |sum, part| {
+            sum * 60.0 + part.parse::<f64>().expect("the line has a time")
+        })
     };
     let recovery = (time_of("ready to accept connections") - time_of("starting PostgreSQL")).rem_euclid(86_400.0);
     vec![
-        (Row { name: "power off -> PostgreSQL answers on the standby", unit: "s", target: "-" }, total),
-        (Row { name: "of that, PostgreSQL's recovery", unit: "s", target: "-" }, recovery),
         (
-            Row { name: "of that, neither recovery nor the lease", unit: "s", target: "at most 3" },
+            Row {
+                name: "power off -> PostgreSQL answers on the standby",
+                unit: "s",
+                target: "-",
+            },
+            total,
+        ),
+        (
+            Row {
+                name: "of that, PostgreSQL's recovery",
+                unit: "s",
+                target: "-",
+            },
+            recovery,
+        ),
+        (
+            Row {
+                name: "of that, neither recovery nor the lease",
+                unit: "s",
+                target: "at most 3",
+            },
             total - recovery - LEASE,
         ),
     ]
@@ -148,14 +184,18 @@ pub(crate) fn memory(engine: Engine) -> Results {
     let manager = &swarm.hosts[0];
     let create = |name: &str| {
         swarm.cli_ok("node update --availability pause host2");
-        swarm.cli_ok(&format!("service create -d --name {name} --mount src={name},dst=/data {image}"));
+        swarm.cli_ok(&format!(
+            "service create -d --name {name} --mount src={name},dst=/data {image}"
+        ));
         swarm.wait_running(0, name, 1, &[]);
         swarm.cli_ok("node update --availability active host2");
         manager.data_root().join(format!("volumes/{name}/_data"))
     };
     let copy = |name: &str| {
         swarm.cli_ok(&format!("service update -d --label-add shoal.standby=10s {name}"));
-        (0..3).map(|_| manager.wait_fresh_standby(&format!("{name}.1"))).fold(Default::default(), |_, slot| slot)
+        (0..3)
+            .map(|_| manager.wait_fresh_standby(&format!("{name}.1")))
+            .fold(Default::default(), |_, slot| slot)
     };
     let many = create("many");
     for number in 0..200_000 {
@@ -181,17 +221,38 @@ pub(crate) fn memory(engine: Engine) -> Results {
     }
     manager.wait_fresh_standby("large.1");
     vec![
-        (Row { name: "200,000 files: growth of the sender's peak memory", unit: "MiB", target: "at most 150" }, sender),
         (
-            Row { name: "200,000 files: growth of the receiver's peak memory", unit: "MiB", target: "at most 150" },
+            Row {
+                name: "200,000 files: growth of the sender's peak memory",
+                unit: "MiB",
+                target: "at most 150",
+            },
+            sender,
+        ),
+        (
+            Row {
+                name: "200,000 files: growth of the receiver's peak memory",
+                unit: "MiB",
+                target: "at most 150",
+            },
             receiver,
         ),
         (
-            Row { name: "200,000 files: freeze", unit: "s", target: "-" },
-            slot["Last"]["standby"]["FrozenSeconds"].as_f64().expect("the freeze is a number"),
+            Row {
+                name: "200,000 files: freeze",
+                unit: "s",
+                target: "-",
+            },
+            slot["Last"]["standby"]["FrozenSeconds"]
+                .as_f64()
+                .expect("the freeze is a number"),
         ),
         (
-            Row { name: "bytes on the wire when 1% of the 4 KiB blocks change", unit: "%", target: "at most 3" },
+            Row {
+                name: "bytes on the wire when 1% of the 4 KiB blocks change",
+                unit: "%",
+                target: "at most 3",
+            },
             (received() - before) * 100.0 / f64::from(1 << 30),
         ),
     ]

@@ -30,7 +30,11 @@ impl<T: Read + Write + Debug> Stream for T {}
 #[derive(Debug)]
 enum Endpoint {
     Unix(PathBuf),
-    Tls { namespace: PathBuf, port: u16, config: Arc<ClientConfig> },
+    Tls {
+        namespace: PathBuf,
+        port: u16,
+        config: Arc<ClientConfig>,
+    },
 }
 
 #[derive(Debug)]
@@ -65,14 +69,26 @@ impl Response {
 impl Api {
     #[must_use]
     pub fn unix(path: PathBuf) -> Self {
-        Self { endpoint: Endpoint::Unix(path), source: Ipv4Addr::LOCALHOST, idle: None }
+        Self {
+            endpoint: Endpoint::Unix(path),
+            source: Ipv4Addr::LOCALHOST,
+            idle: None,
+        }
     }
 
     /// Uses a loopback port in a host's namespace. `credentials` has `CA`, and optionally `Certificate` and `Key`, in PEM.
     #[must_use]
     pub fn tls(namespace: PathBuf, port: u16, credentials: &Value) -> Self {
         let config = Arc::new(tls_config(credentials).expect("invalid credentials"));
-        Self { endpoint: Endpoint::Tls { namespace, port, config }, source: Ipv4Addr::LOCALHOST, idle: None }
+        Self {
+            endpoint: Endpoint::Tls {
+                namespace,
+                port,
+                config,
+            },
+            source: Ipv4Addr::LOCALHOST,
+            idle: None,
+        }
     }
 
     /// Sends the following requests from the next address in 127.0.0.0/8.
@@ -90,12 +106,20 @@ impl Api {
     }
 
     pub fn send(&mut self, method: &str, path: &str, body: &str) -> Response {
-        self.exchange(method, path, body, false).unwrap_or_else(|error| Response { status: 0, body: error.to_string() })
+        self.exchange(method, path, body, false)
+            .unwrap_or_else(|error| Response {
+                status: 0,
+                body: error.to_string(),
+            })
     }
 
     /// Like [`Api::send`], but closes the connection instead of reading a successful response, which may never end.
     pub fn probe_stream(&mut self, method: &str, path: &str, body: &str) -> Response {
-        self.exchange(method, path, body, true).unwrap_or_else(|error| Response { status: 0, body: error.to_string() })
+        self.exchange(method, path, body, true)
+            .unwrap_or_else(|error| Response {
+                status: 0,
+                body: error.to_string(),
+            })
     }
 
     fn exchange(&mut self, method: &str, path: &str, body: &str, is_endless: bool) -> Fallible<Response> {
@@ -103,21 +127,40 @@ impl Api {
             Some((stream, since)) if since.elapsed() < IDLE_MAX => stream,
             _ => BufReader::new(self.connect()?),
         };
-        let headers = format!("Host: test\r\nContent-Type: application/json\r\nContent-Length: {}", body.len());
-        stream.get_mut().write_all(format!("{method} {path} HTTP/1.1\r\n{headers}\r\n\r\n{body}").as_bytes())?;
+        let headers = format!(
+            "Host: test\r\nContent-Type: application/json\r\nContent-Length: {}",
+            body.len()
+        );
+        stream
+            .get_mut()
+            .write_all(format!("{method} {path} HTTP/1.1\r\n{headers}\r\n\r\n{body}").as_bytes())?;
         stream.get_mut().flush()?;
         let mut head = String::new();
         while stream.read_line(&mut head)? > 2 {}
         head.make_ascii_lowercase();
-        let status: u16 = head.split(' ').nth(1).ok_or("the daemon closed the connection")?.parse()?;
+        let status: u16 = head
+            .split(' ')
+            .nth(1)
+            .ok_or("the daemon closed the connection")?
+            .parse()?;
         if is_endless && status < 300 {
-            return Ok(Response { status, body: String::new() });
+            return Ok(Response {
+                status,
+                body: String::new(),
+            });
         }
-        let body = if method == "HEAD" { Vec::new() } else { read_body(&mut stream, &head)? };
+        let body = if method == "HEAD" {
+            Vec::new()
+        } else {
+            read_body(&mut stream, &head)?
+        };
         if !head.contains("connection: close") {
             self.idle = Some((stream, Instant::now()));
         }
-        Ok(Response { status, body: String::from_utf8_lossy(&body).into_owned() })
+        Ok(Response {
+            status,
+            body: String::from_utf8_lossy(&body).into_owned(),
+        })
     }
 
     fn connect(&self) -> Fallible<Box<dyn Stream>> {
@@ -127,7 +170,11 @@ impl Api {
                 stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
                 Ok(Box::new(stream))
             }
-            Endpoint::Tls { namespace, port, config } => {
+            Endpoint::Tls {
+                namespace,
+                port,
+                config,
+            } => {
                 // A socket stays in the namespace in which it was created.
                 let create = || socket(AddressFamily::Inet, SockType::Stream, SockFlag::SOCK_CLOEXEC, None);
                 let stream = TcpStream::from(in_netns(namespace, create)?);
@@ -144,7 +191,10 @@ impl Api {
 
 fn read_body(stream: &mut impl BufRead, head: &str) -> Fallible<Vec<u8>> {
     if !head.contains("transfer-encoding: chunked") {
-        let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")).unwrap_or("0");
+        let length = head
+            .lines()
+            .find_map(|line| line.strip_prefix("content-length: "))
+            .unwrap_or("0");
         let mut body = vec![0; length.parse()?];
         stream.read_exact(&mut body)?;
         return Ok(body);

@@ -13,7 +13,10 @@ impl Host {
     /// Runs a `shoal` command that may take long. Its arguments are separated by spaces.
     #[must_use]
     pub fn shoal_line(&self, line: &str) -> CommandOutput {
-        run(self.client_command(Client::Shoal).args(line.split_whitespace()), TIMEOUT)
+        run(
+            self.client_command(Client::Shoal).args(line.split_whitespace()),
+            TIMEOUT,
+        )
     }
 
     /// # Panics
@@ -26,17 +29,24 @@ impl Host {
 
     /// Waits until the API's entry for a slot or for `swarm` meets a condition, and returns it.
     pub fn wait_backup_status(&self, subject: &str, condition: impl Fn(&Value) -> bool) -> Value {
-        wait_for(&format!("the backups or the standby copy of {subject} are as expected"), TIMEOUT / 2, || {
-            let output = run(
-                Command::new("curl")
-                    .args(["-s", "--unix-socket"])
-                    .arg(self.socket())
-                    .arg("http://shoal/shoal/protection"),
-                TIMEOUT,
-            );
-            let slots: Vec<Value> = serde_json::from_str(&output.out).unwrap_or_default();
-            slots.into_iter().find(|slot| slot["Subject"] == subject && condition(slot)).ok_or(output.out)
-        })
+        wait_for(
+            &format!("the backups or the standby copy of {subject} are as expected"),
+            TIMEOUT / 2,
+            || {
+                let output = run(
+                    Command::new("curl")
+                        .args(["-s", "--unix-socket"])
+                        .arg(self.socket())
+                        .arg("http://shoal/shoal/protection"),
+                    TIMEOUT,
+                );
+                let slots: Vec<Value> = serde_json::from_str(&output.out).unwrap_or_default();
+                slots
+                    .into_iter()
+                    .find(|slot| slot["Subject"] == subject && condition(slot))
+                    .ok_or(output.out)
+            },
+        )
     }
 
     /// Waits until the standby copy has a snapshot that began after this call.

@@ -61,8 +61,11 @@ fn remove_tree(path: &Path) {
 /// Unmounts everything under `directory`, deepest first.
 pub(crate) fn unmount_below(directory: &str) {
     let table = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
-    let mut points: Vec<&str> =
-        table.lines().filter_map(|line| line.split(' ').nth(4)).filter(|point| point.starts_with(directory)).collect();
+    let mut points: Vec<&str> = table
+        .lines()
+        .filter_map(|line| line.split(' ').nth(4))
+        .filter(|point| point.starts_with(directory))
+        .collect();
     points.sort_unstable_by_key(|point| std::cmp::Reverse(point.len()));
     for point in points {
         if let Err(error) = umount2(Path::new(point), MntFlags::MNT_DETACH) {
@@ -72,7 +75,9 @@ pub(crate) fn unmount_below(directory: &str) {
 }
 
 fn processes_of(directory: &str) -> Vec<Pid> {
-    let Ok(entries) = fs::read_dir("/proc") else { return Vec::new() };
+    let Ok(entries) = fs::read_dir("/proc") else {
+        return Vec::new();
+    };
     let own = std::process::id().to_string();
     entries
         .flatten()

@@ -47,11 +47,18 @@ impl HttpPoller {
                 {
                     break;
                 }
-                results.push(PollResult { started: Instant::now(), to, response: http_get(to) });
+                results.push(PollResult {
+                    started: Instant::now(),
+                    to,
+                    response: http_get(to),
+                });
             }
             results
         };
-        Self { stop, thread: std::thread::spawn(move || in_netns(&namespace, poll)) }
+        Self {
+            stop,
+            thread: std::thread::spawn(move || in_netns(&namespace, poll)),
+        }
     }
 
     /// Stops polling and returns all results.
@@ -100,8 +107,11 @@ pub fn http_get_host(server: SocketAddr, host: &str) -> io::Result<String> {
     if response.starts_with("HTTP/1.1 5") {
         return Err(io::Error::other(response));
     }
-    let body = response.split_once("\r\n\r\n").and_then(|(_, body)| body.strip_suffix('\n'));
-    body.map(str::to_owned).ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
+    let body = response
+        .split_once("\r\n\r\n")
+        .and_then(|(_, body)| body.strip_suffix('\n'));
+    body.map(str::to_owned)
+        .ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
 }
 
 /// A connection to an echo server.
@@ -147,7 +157,11 @@ pub fn resolve(name: &str) -> Result<BTreeSet<IpAddr>, String> {
     };
     let response = exchange().map_err(|error| error.to_string())?;
     match response.metadata.response_code {
-        ResponseCode::NoError => Ok(response.answers.iter().filter_map(|record| record.data.ip_addr()).collect()),
+        ResponseCode::NoError => Ok(response
+            .answers
+            .iter()
+            .filter_map(|record| record.data.ip_addr())
+            .collect()),
         code => Err(format!("{code:?}")),
     }
 }
@@ -155,7 +169,11 @@ pub fn resolve(name: &str) -> Result<BTreeSet<IpAddr>, String> {
 /// Waits until `name` resolves in a namespace and returns port 80 of its first address.
 #[must_use]
 pub fn resolve_server(namespace: &Path, name: &str) -> SocketAddr {
-    let first = || in_netns(namespace, || resolve(name))?.pop_first().ok_or_else(|| "no address".to_owned());
+    let first = || {
+        in_netns(namespace, || resolve(name))?
+            .pop_first()
+            .ok_or_else(|| "no address".to_owned())
+    };
     SocketAddr::new(wait_for(&format!("{name} resolves"), RESPONSE_TIMEOUT * 8, first), 80)
 }
 

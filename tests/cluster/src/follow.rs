@@ -27,7 +27,10 @@ impl Follower {
         let text = format!("{command:?}");
         // Tests that run in the background ignore SIGINT, and their children would inherit that.
         let mut wrapper = Command::new("env");
-        wrapper.arg("--default-signal=INT").arg(command.get_program()).args(command.get_args());
+        wrapper
+            .arg("--default-signal=INT")
+            .arg(command.get_program())
+            .args(command.get_args());
         if let Some(directory) = command.get_current_dir() {
             wrapper.current_dir(directory);
         }
@@ -37,12 +40,20 @@ impl Follower {
                 None => wrapper.env_remove(key),
             };
         }
-        let command = wrapper.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let command = wrapper
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped());
         let mut child = command.spawn().expect("failed to start the program");
         let (sender, lines) = channel();
         forward_lines(child.stdout.take(), sender.clone());
         forward_lines(child.stderr.take(), sender);
-        Self { child, lines, seen: Vec::new(), command: text }
+        Self {
+            child,
+            lines,
+            seen: Vec::new(),
+            command: text,
+        }
     }
 
     /// Waits until the lines read so far satisfy `predicate`, and returns them.
@@ -56,7 +67,11 @@ impl Follower {
             let rest = until.saturating_duration_since(Instant::now());
             match self.lines.recv_timeout(rest) {
                 Ok(line) => self.seen.push(line),
-                Err(_) => panic!("{}: no {what} within {limit:?}; output:\n{}", self.command, self.seen.join("\n")),
+                Err(_) => panic!(
+                    "{}: no {what} within {limit:?}; output:\n{}",
+                    self.command,
+                    self.seen.join("\n")
+                ),
             }
         }
         &self.seen
@@ -69,7 +84,9 @@ impl Follower {
     #[track_caller]
     pub fn wait_line(&mut self, parts: &[&str], limit: Duration) -> String {
         let is_match = |line: &&String| parts.iter().all(|part| line.contains(part));
-        let seen = self.wait(&format!("line with {parts:?}"), limit, |lines| lines.iter().any(|line| is_match(&line)));
+        let seen = self.wait(&format!("line with {parts:?}"), limit, |lines| {
+            lines.iter().any(|line| is_match(&line))
+        });
         seen.iter().find(is_match).cloned().unwrap_or_default()
     }
 
@@ -102,7 +119,11 @@ impl Follower {
     #[track_caller]
     pub fn wait_exit(&mut self, limit: Duration) -> i32 {
         let status = wait_for(&format!("{} exits", self.command), limit, || {
-            self.child.try_wait().ok().flatten().ok_or_else(|| "still running".to_owned())
+            self.child
+                .try_wait()
+                .ok()
+                .flatten()
+                .ok_or_else(|| "still running".to_owned())
         });
         self.seen.extend(self.lines.iter());
         let signal = std::os::unix::process::ExitStatusExt::signal(&status).unwrap_or(0);

@@ -67,7 +67,14 @@ impl Host {
         let directory = directory.join(number.to_string());
         std::fs::create_dir_all(&directory).expect("failed to create the host's directory");
         let flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
-        Self { lan: Rc::clone(lan), number, directory, daemon: None, engine, flags }
+        Self {
+            lan: Rc::clone(lan),
+            number,
+            directory,
+            daemon: None,
+            engine,
+            flags,
+        }
     }
 
     /// Installs the programs in `source` on this host, replacing earlier ones by rename as a package manager does.
@@ -105,7 +112,14 @@ impl Host {
 
     fn pids_of(&self, program: &[u8]) -> Vec<String> {
         let namespace = self.lan.namespace(self.number);
-        let pids = run_ok("ip", &["netns", "pids", &namespace.file_name().unwrap_or_default().to_string_lossy()]);
+        let pids = run_ok(
+            "ip",
+            &[
+                "netns",
+                "pids",
+                &namespace.file_name().unwrap_or_default().to_string_lossy(),
+            ],
+        );
         let is_match =
             |pid: &&str| std::fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|line| line.starts_with(program));
         pids.lines().filter(is_match).map(str::to_owned).collect()
@@ -114,7 +128,9 @@ impl Host {
     /// Returns the path of the program installed on this host, falling back to the workspace's build.
     #[must_use]
     pub fn program(&self, name: &str) -> PathBuf {
-        Some(self.directory.join("bin").join(name)).filter(|path| path.exists()).unwrap_or_else(|| binary(name))
+        Some(self.directory.join("bin").join(name))
+            .filter(|path| path.exists())
+            .unwrap_or_else(|| binary(name))
     }
 
     /// Starts the daemon and waits until it responds.
@@ -131,9 +147,9 @@ impl Host {
     /// Panics and prints the daemon's log if it does not respond in time.
     pub fn start_with_hosts_file(&mut self, file: &Path) {
         let bind = format!(r#"mount --bind {} /etc/hosts && exec "$@""#, file.display());
-        self.spawn_daemon(
-            self.daemon_command(&format!(r#"set -- unshare --mount --propagation slave sh -c '{bind}' sh "$@";"#)),
-        );
+        self.spawn_daemon(self.daemon_command(&format!(
+            r#"set -- unshare --mount --propagation slave sh -c '{bind}' sh "$@";"#
+        )));
     }
 
     /// Starts the daemon as systemd does, with `listener` as an activated socket named `api`. `flags` apply only to
@@ -143,7 +159,10 @@ impl Host {
     /// Panics and prints the daemon's log if it does not respond in time.
     pub fn start_activated(&mut self, listener: impl AsFd, notify_socket: &Path, flags: &[&str]) {
         let mut command = self.daemon_command("exec 3<&0 </dev/null; export LISTEN_PID=$$;");
-        let listener = listener.as_fd().try_clone_to_owned().expect("failed to duplicate the listener");
+        let listener = listener
+            .as_fd()
+            .try_clone_to_owned()
+            .expect("failed to duplicate the listener");
         command.args(flags).stdin(listener).env("NOTIFY_SOCKET", notify_socket);
         command.env("LISTEN_FDS", "1").env("LISTEN_FDNAMES", "api");
         self.spawn_daemon(command);
@@ -151,7 +170,11 @@ impl Host {
 
     /// Returns the command that runs the shell commands in `setup`, and then the daemon in the same process.
     fn daemon_command(&self, setup: &str) -> Command {
-        let log = File::options().create(true).append(true).open(self.log()).expect("failed to open the log");
+        let log = File::options()
+            .create(true)
+            .append(true)
+            .open(self.log())
+            .expect("failed to open the log");
         let mut command = self.lan.command(self.number, "unshare");
         command
             .args(["--uts", "sh", "-c"])
@@ -181,13 +204,17 @@ impl Host {
 
     fn spawn_daemon(&mut self, mut command: Command) {
         self.daemon = Some(command.spawn().expect("failed to start shoald"));
-        wait_for(&format!("host {} responds", self.number), Duration::from_secs(40), || {
-            self.assert_alive();
-            // This is much cheaper than a client that fails.
-            UnixStream::connect(self.socket()).map_err(|error| error.to_string())?;
-            let output = self.docker(&["version", "--format", "{{.Server.Version}}"]);
-            if output.code == 0 { Ok(()) } else { Err(output.err) }
-        });
+        wait_for(
+            &format!("host {} responds", self.number),
+            Duration::from_secs(40),
+            || {
+                self.assert_alive();
+                // This is much cheaper than a client that fails.
+                UnixStream::connect(self.socket()).map_err(|error| error.to_string())?;
+                let output = self.docker(&["version", "--format", "{{.Server.Version}}"]);
+                if output.code == 0 { Ok(()) } else { Err(output.err) }
+            },
+        );
     }
 
     /// Returns an empty configuration, so that the machine's own is not used. `shoald` accepts an empty file; dockerd
@@ -225,7 +252,10 @@ impl Host {
 
     /// Restarts the daemon if it has exited, and returns whether it had.
     pub fn restart_if_exited(&mut self) -> bool {
-        let has_exited = self.daemon.as_mut().is_none_or(|daemon| !matches!(daemon.try_wait(), Ok(None)));
+        let has_exited = self
+            .daemon
+            .as_mut()
+            .is_none_or(|daemon| !matches!(daemon.try_wait(), Ok(None)));
         if has_exited {
             self.start_daemon();
         }
@@ -235,7 +265,9 @@ impl Host {
     /// Returns the socket address of `port` on this host.
     #[must_use]
     pub fn port(&self, port: u16) -> SocketAddr {
-        format!("{}:{port}", self.address()).parse().expect("a host has a valid address")
+        format!("{}:{port}", self.address())
+            .parse()
+            .expect("a host has a valid address")
     }
 
     /// Stops the daemon with SIGTERM and returns its exit status.
@@ -247,7 +279,12 @@ impl Host {
         let pid = nix::unistd::Pid::from_raw(i32::try_from(daemon.id()).expect("a PID fits in an i32"));
         nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGTERM).expect("failed to send SIGTERM");
         wait_for("shoald exits on SIGTERM", Duration::from_secs(20), || {
-            daemon.try_wait().ok().flatten().map(|status| status.code()).ok_or_else(|| "still running".to_owned())
+            daemon
+                .try_wait()
+                .ok()
+                .flatten()
+                .map(|status| status.code())
+                .ok_or_else(|| "still running".to_owned())
         })
     }
 
@@ -269,7 +306,10 @@ impl Host {
     /// Returns the parent of all cgroups that the daemon creates.
     fn cgroup(&self) -> String {
         let namespace = self.lan.namespace(self.number);
-        namespace.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default()
+        namespace
+            .file_name()
+            .map(|name| name.to_string_lossy().into_owned())
+            .unwrap_or_default()
     }
 
     #[must_use]
@@ -331,7 +371,10 @@ impl Host {
             Client::Shoal => Command::new(self.program("shoal")),
         };
         let url = format!("unix://{}", self.socket().display());
-        command.env("DOCKER_HOST", &url).env("SHOAL_HOST", &url).env("DOCKER_CONFIG", self.directory.join("client"));
+        command
+            .env("DOCKER_HOST", &url)
+            .env("SHOAL_HOST", &url)
+            .env("DOCKER_CONFIG", self.directory.join("client"));
         command
     }
 
@@ -344,9 +387,16 @@ impl Host {
     /// Sends `GET http://ADDRESS:PORT/` from this host and returns the body, or curl's error message.
     pub fn get(&self, address: &str, port: u16) -> Result<String, String> {
         let url = format!("http://{address}:{port}/");
-        let output =
-            run(self.command("curl").args(["-sS", "--noproxy", "*", "--max-time", "2", &url]), Duration::from_secs(5));
-        if output.code == 0 { Ok(output.out) } else { Err(output.err) }
+        let output = run(
+            self.command("curl")
+                .args(["-sS", "--noproxy", "*", "--max-time", "2", &url]),
+            Duration::from_secs(5),
+        );
+        if output.code == 0 {
+            Ok(output.out)
+        } else {
+            Err(output.err)
+        }
     }
 
     fn assert_alive(&self) {
@@ -397,7 +447,15 @@ impl Host {
         if disk.exists() {
             // Another mount namespace may still hold the file system that was shut down.
             let script = r#"cp "$0" "$0.new" && mv "$0.new" "$0" && mount -o loop,nouuid "$0" "$1""#;
-            run_ok("sh", &["-c", script, &disk.to_string_lossy(), &self.data_root().to_string_lossy()]);
+            run_ok(
+                "sh",
+                &[
+                    "-c",
+                    script,
+                    &disk.to_string_lossy(),
+                    &self.data_root().to_string_lossy(),
+                ],
+            );
             self.heal();
         }
         self.start_daemon();
@@ -423,9 +481,13 @@ impl Host {
 #[must_use]
 pub fn binary(name: &str) -> PathBuf {
     if let Some(directory) = std::env::var_os("SHOAL_BIN_DIR") {
-        return std::path::absolute(directory).expect("SHOAL_BIN_DIR is empty").join(name);
+        return std::path::absolute(directory)
+            .expect("SHOAL_BIN_DIR is empty")
+            .join(name);
     }
     let test_binary = std::env::current_exe().expect("failed to get the test's path");
     let directory = test_binary.ancestors().find(|directory| directory.join(name).is_file());
-    directory.unwrap_or_else(|| panic!("{name} is not built: run `cargo build --workspace` first")).join(name)
+    directory
+        .unwrap_or_else(|| panic!("{name} is not built: run `cargo build --workspace` first"))
+        .join(name)
 }

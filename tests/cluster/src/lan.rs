@@ -45,7 +45,11 @@ impl Lan {
         let sysctls = ["iptables", "ip6tables", "arptables"].map(|kind| format!("net.bridge.bridge-nf-call-{kind}=0"));
         run_ok(
             "ip",
-            &[&["netns", "exec", &switch, "sysctl", "-eqw"][..], &sysctls.each_ref().map(String::as_str)].concat(),
+            &[
+                &["netns", "exec", &switch, "sysctl", "-eqw"][..],
+                &sysctls.each_ref().map(String::as_str),
+            ]
+            .concat(),
         );
         for number in 1..=hosts {
             lan.add_host(number);
@@ -56,11 +60,27 @@ impl Lan {
     fn add_host(&self, number: usize) {
         let (switch, name, port) = (self.switch(), self.name(number), format!("port{number}"));
         run_ok("ip", &["netns", "add", &name]);
-        run_ok("ip", &["-n", &switch, "link", "add", &port, "type", "veth", "peer", "name", "eth0", "netns", &name]);
+        run_ok(
+            "ip",
+            &[
+                "-n", &switch, "link", "add", &port, "type", "veth", "peer", "name", "eth0", "netns", &name,
+            ],
+        );
         run_ok("ip", &["-n", &switch, "link", "set", &port, "master", "br0", "up"]);
         run_ok("ip", &["-n", &name, "link", "set", "lo", "up"]);
         if !self.ipv6_only {
-            run_ok("ip", &["-n", &name, "addr", "add", &format!("10.99.0.{number}/24"), "dev", "eth0"]);
+            run_ok(
+                "ip",
+                &[
+                    "-n",
+                    &name,
+                    "addr",
+                    "add",
+                    &format!("10.99.0.{number}/24"),
+                    "dev",
+                    "eth0",
+                ],
+            );
         }
         // The address is unique, so skip duplicate address detection to make it usable immediately.
         let ipv6 = format!("{}/64", self.ipv6_address(number));
@@ -91,7 +111,11 @@ impl Lan {
     /// Returns the address of host `number`, in brackets if it is IPv6, so that a port can be appended.
     #[must_use]
     pub fn address(&self, number: usize) -> String {
-        if self.ipv6_only { format!("[{}]", self.ipv6_address(number)) } else { format!("10.99.0.{number}") }
+        if self.ipv6_only {
+            format!("[{}]", self.ipv6_address(number))
+        } else {
+            format!("10.99.0.{number}")
+        }
     }
 
     /// Returns the IPv6 address of host `number`.
@@ -110,7 +134,10 @@ impl Lan {
     #[must_use]
     pub fn command(&self, number: usize, program: impl AsRef<std::ffi::OsStr>) -> Command {
         let mut command = Command::new("nsenter");
-        command.arg(format!("--net={}", self.namespace(number).display())).arg("--").arg(program);
+        command
+            .arg(format!("--net={}", self.namespace(number).display()))
+            .arg("--")
+            .arg(program);
         // This machine's proxy cannot be reached from the LAN.
         for variable in ["HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY", "NO_PROXY"] {
             command.env_remove(variable).env_remove(variable.to_lowercase());
@@ -120,14 +147,36 @@ impl Lan {
 
     /// Disconnects host `number` from the switch.
     pub fn partition(&self, number: usize) {
-        run_ok("ip", &["-n", &self.switch(), "link", "set", &format!("port{number}"), "nomaster", "down"]);
+        run_ok(
+            "ip",
+            &[
+                "-n",
+                &self.switch(),
+                "link",
+                "set",
+                &format!("port{number}"),
+                "nomaster",
+                "down",
+            ],
+        );
     }
 
     /// Sets the MTU of all links, on both the hosts and the switch.
     #[must_use]
     pub fn with_mtu(self, bytes: u32) -> Self {
         for number in 1..=self.hosts {
-            run_ok("ip", &["-n", &self.name(number), "link", "set", "eth0", "mtu", &bytes.to_string()]);
+            run_ok(
+                "ip",
+                &[
+                    "-n",
+                    &self.name(number),
+                    "link",
+                    "set",
+                    "eth0",
+                    "mtu",
+                    &bytes.to_string(),
+                ],
+            );
             self.limit_path_mtu(number, bytes);
         }
         self
@@ -138,9 +187,23 @@ impl Lan {
     pub fn limit_path_mtu(&self, number: usize, bytes: u32) {
         for host in 1..=self.hosts {
             // Disable GSO, because a Linux bridge forwards unsegmented GSO packets regardless of the MTU.
-            run_ok("ip", &["-n", &self.name(host), "link", "set", "eth0", "gso_max_segs", "1"]);
+            run_ok(
+                "ip",
+                &["-n", &self.name(host), "link", "set", "eth0", "gso_max_segs", "1"],
+            );
         }
-        run_ok("ip", &["-n", &self.switch(), "link", "set", &format!("port{number}"), "mtu", &bytes.to_string()]);
+        run_ok(
+            "ip",
+            &[
+                "-n",
+                &self.switch(),
+                "link",
+                "set",
+                &format!("port{number}"),
+                "mtu",
+                &bytes.to_string(),
+            ],
+        );
     }
 
     /// Limits every host's egress rate to `gigabits` Gbit/s, like a physical NIC, until [`Lan::remove_link_limits`] is
@@ -152,7 +215,11 @@ impl Lan {
             let limits = ["rate", &rate, "burst", "256k", "limit", "2mb"];
             run_ok(
                 "tc",
-                &[&["-n", &self.name(number), "qdisc", "add", "dev", "eth0", "root", "tbf"], &limits[..]].concat(),
+                &[
+                    &["-n", &self.name(number), "qdisc", "add", "dev", "eth0", "root", "tbf"],
+                    &limits[..],
+                ]
+                .concat(),
             );
         }
     }
@@ -168,7 +235,17 @@ impl Lan {
     /// address detection.
     pub fn make_address_tentative(&self, number: usize) {
         let (name, address) = (self.name(number), format!("{}/64", self.ipv6_address(number)));
-        run_ok("ip", &["netns", "exec", &name, "sysctl", "-qw", "net.ipv6.conf.eth0.dad_transmits=4"]);
+        run_ok(
+            "ip",
+            &[
+                "netns",
+                "exec",
+                &name,
+                "sysctl",
+                "-qw",
+                "net.ipv6.conf.eth0.dad_transmits=4",
+            ],
+        );
         run_ok("ip", &["-n", &name, "addr", "del", &address, "dev", "eth0"]);
         run_ok("ip", &["-n", &name, "addr", "add", &address, "dev", "eth0"]);
     }
@@ -177,7 +254,10 @@ impl Lan {
     pub fn renumber(&self, number: usize, address: &str) {
         let name = self.name(number);
         run_ok("ip", &["-n", &name, "-4", "addr", "flush", "dev", "eth0"]);
-        run_ok("ip", &["-n", &name, "addr", "add", &format!("{address}/24"), "dev", "eth0"]);
+        run_ok(
+            "ip",
+            &["-n", &name, "addr", "add", &format!("{address}/24"), "dev", "eth0"],
+        );
     }
 
     /// Randomly drops one in `one_in` packets to or from a TCP port between hosts. Zero disables the loss.
@@ -205,7 +285,19 @@ impl Lan {
 
     /// Reconnects host `number` after [`Lan::partition`].
     pub fn heal(&self, number: usize) {
-        run_ok("ip", &["-n", &self.switch(), "link", "set", &format!("port{number}"), "master", "br0", "up"]);
+        run_ok(
+            "ip",
+            &[
+                "-n",
+                &self.switch(),
+                "link",
+                "set",
+                &format!("port{number}"),
+                "master",
+                "br0",
+                "up",
+            ],
+        );
     }
 }
 
@@ -220,10 +312,14 @@ impl Drop for Lan {
 
 /// Removes the namespaces left behind by killed runs.
 fn remove_stale_namespaces() {
-    let Ok(entries) = std::fs::read_dir("/run/netns") else { return };
+    let Ok(entries) = std::fs::read_dir("/run/netns") else {
+        return;
+    };
     for entry in entries.flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
-        let Some(rest) = name.strip_prefix("shoalt") else { continue };
+        let Some(rest) = name.strip_prefix("shoalt") else {
+            continue;
+        };
         let pid = rest.split('x').next().unwrap_or_default();
         if pid.parse::<u32>().is_ok() && !std::path::Path::new(&format!("/proc/{pid}")).exists() {
             remove(&name);

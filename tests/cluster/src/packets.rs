@@ -44,9 +44,13 @@ impl PacketCapture {
         let (ready, opened) = std::sync::mpsc::sync_channel(1);
         let listener = std::thread::spawn(move || {
             enter(&namespace);
-            let packet_socket =
-                socket(AddressFamily::Packet, SockType::Raw, SockFlag::SOCK_CLOEXEC, SockProtocol::EthAll)
-                    .expect("failed to open a packet socket on the switch");
+            let packet_socket = socket(
+                AddressFamily::Packet,
+                SockType::Raw,
+                SockFlag::SOCK_CLOEXEC,
+                SockProtocol::EthAll,
+            )
+            .expect("failed to open a packet socket on the switch");
             setsockopt(&packet_socket, sockopt::RcvBufForce, &(64 << 20))
                 .expect("failed to set the receive buffer size");
             setsockopt(&packet_socket, sockopt::ReceiveTimeout, &TimeVal::new(0, 50_000))
@@ -84,7 +88,8 @@ impl CaptureStats {
         let port = u16::from_be_bytes([frame[36], frame[37]]);
         *self.udp.entry(port).or_default() += 1;
         if port == 4789 && frame.len() > 50 {
-            self.vnis.insert(u32::from_be_bytes([0, frame[46], frame[47], frame[48]]));
+            self.vnis
+                .insert(u32::from_be_bytes([0, frame[46], frame[47], frame[48]]));
         }
     }
 }
@@ -95,14 +100,19 @@ impl CaptureStats {
 pub fn forged_vxlan(vni: u32, from: [u8; 4], to: [u8; 4], port: u16, data: &[u8]) -> Vec<u8> {
     let [_, v0, v1, v2] = vni.to_be_bytes();
     let mut packet = vec![8, 0, 0, 0, v0, v1, v2, 0];
-    packet.extend_from_slice(&[2, 0x42, to[0], to[1], to[2], to[3], 2, 0x42, from[0], from[1], from[2], from[3], 8, 0]);
+    packet.extend_from_slice(&[
+        2, 0x42, to[0], to[1], to[2], to[3], 2, 0x42, from[0], from[1], from[2], from[3], 8, 0,
+    ]);
     let length = 28 + data.len() as u16;
     let mut header = vec![0x45, 0];
     header.extend_from_slice(&length.to_be_bytes());
     header.extend_from_slice(&[0, 0, 0x40, 0, 64, 17, 0, 0]);
     header.extend_from_slice(&from);
     header.extend_from_slice(&to);
-    let mut sum: u32 = header.chunks_exact(2).map(|pair| u32::from(u16::from_be_bytes([pair[0], pair[1]]))).sum();
+    let mut sum: u32 = header
+        .chunks_exact(2)
+        .map(|pair| u32::from(u16::from_be_bytes([pair[0], pair[1]])))
+        .sum();
     sum = (sum & 0xffff) + (sum >> 16);
     let sum = !(((sum & 0xffff) + (sum >> 16)) as u16);
     header[10..12].copy_from_slice(&sum.to_be_bytes());
@@ -121,7 +131,9 @@ pub fn send_from(namespace: &Path, packet: &[u8], to: SocketAddr) {
     in_netns(namespace, || {
         let any: IpAddr = if to.is_ipv4() { [0; 4].into() } else { [0; 16].into() };
         let socket = UdpSocket::bind(SocketAddr::new(any, 0)).expect("failed to bind a UDP socket");
-        socket.set_write_timeout(Some(Duration::from_secs(1))).expect("failed to set the write timeout");
+        socket
+            .set_write_timeout(Some(Duration::from_secs(1)))
+            .expect("failed to set the write timeout");
         socket.send_to(packet, to).expect("failed to send the datagram");
     });
 }
@@ -135,7 +147,12 @@ pub fn in_netns<T: Send>(namespace: &Path, work: impl FnOnce() -> T + Send) -> T
         enter(namespace);
         work()
     };
-    std::thread::scope(|scope| scope.spawn(inside).join().expect("the thread in the namespace panicked"))
+    std::thread::scope(|scope| {
+        scope
+            .spawn(inside)
+            .join()
+            .expect("the thread in the namespace panicked")
+    })
 }
 
 fn enter(namespace: &Path) {

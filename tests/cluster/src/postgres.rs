@@ -48,10 +48,17 @@ impl Postgres {
     /// Panics if the file cannot be written.
     #[must_use]
     pub fn stack_file(swarm: &Swarm, image: &str, options: &str, labels: &[&str]) -> PathBuf {
-        let binds = ["/usr", "/lib", "/lib64"].into_iter().filter(|path| Path::new(path).exists());
+        let binds = ["/usr", "/lib", "/lib64"]
+            .into_iter()
+            .filter(|path| Path::new(path).exists());
         let binds: Vec<String> = binds.map(|path| format!("'{path}:{path}:ro'")).collect();
-        let stack = STACK.replace("BINDS", &binds.join(", ")).replace("BIN", &postgresql_programs().to_string_lossy());
-        let stack = stack.replace("IMAGE", image).replace("OPTIONS", options).replace("LABELS", &format!("{labels:?}"));
+        let stack = STACK
+            .replace("BINDS", &binds.join(", "))
+            .replace("BIN", &postgresql_programs().to_string_lossy());
+        let stack = stack
+            .replace("IMAGE", image)
+            .replace("OPTIONS", options)
+            .replace("LABELS", &format!("{labels:?}"));
         let path = swarm.directory().join("shop.yml");
         fs::write(&path, stack).expect("failed to write the stack file");
         path
@@ -60,8 +67,20 @@ impl Postgres {
     /// Deploys the stack, and waits until the database answers through the manager's published port.
     #[must_use]
     pub fn deploy(swarm: &Swarm, manager: &Host, stack_file: &Path) -> Self {
-        manager.shoal(&["stack", "deploy", "--detach=true", "-c", &stack_file.to_string_lossy(), "shop"]).ok();
-        let database = Self { namespace: swarm.external_namespace(), address: manager.address() };
+        manager
+            .shoal(&[
+                "stack",
+                "deploy",
+                "--detach=true",
+                "-c",
+                &stack_file.to_string_lossy(),
+                "shop",
+            ])
+            .ok();
+        let database = Self {
+            namespace: swarm.external_namespace(),
+            address: manager.address(),
+        };
         database.query("select");
         database
     }
@@ -80,9 +99,16 @@ impl Postgres {
     pub fn query(&self, sql: &str) -> String {
         wait_for("the database answers", TIMEOUT / 3, || {
             let ready = run(&mut self.command("pg_isready", &["-t2", "-d"]), TIMEOUT);
-            let output =
-                if ready.code == 0 { run(&mut self.command("psql", &["-XAtqc", sql]), TIMEOUT) } else { ready };
-            if output.code == 0 { Ok(output.out.trim().to_owned()) } else { Err(output.out + &output.err) }
+            let output = if ready.code == 0 {
+                run(&mut self.command("psql", &["-XAtqc", sql]), TIMEOUT)
+            } else {
+                ready
+            };
+            if output.code == 0 {
+                Ok(output.out.trim().to_owned())
+            } else {
+                Err(output.out + &output.err)
+            }
         })
     }
 
@@ -101,9 +127,17 @@ impl Postgres {
     /// # Panics
     /// Panics unless the accounts, tellers, branches and history add up to the same sum.
     pub fn check_balances(&self) -> u64 {
-        let sums = [("abalance", "accounts"), ("tbalance", "tellers"), ("bbalance", "branches"), ("delta", "history")];
+        let sums = [
+            ("abalance", "accounts"),
+            ("tbalance", "tellers"),
+            ("bbalance", "branches"),
+            ("delta", "history"),
+        ];
         let sums = sums.map(|(column, table)| format!("(select coalesce(sum({column}), 0) from pgbench_{table})"));
-        let row = self.query(&format!("select (select count(*) from pgbench_history), {}", sums.join(", ")));
+        let row = self.query(&format!(
+            "select (select count(*) from pgbench_history), {}",
+            sums.join(", ")
+        ));
         let fields: Vec<&str> = row.split('|').collect();
         assert_eq!(fields[1..], [fields[1]; 4], "the balances differ");
         fields[0].parse().expect("the count is a number")
@@ -115,5 +149,9 @@ impl Postgres {
 #[must_use]
 pub fn postgresql_programs() -> PathBuf {
     let versions = fs::read_dir("/usr/lib/postgresql").expect("Debian's postgresql package is not installed");
-    versions.flatten().map(|version| version.path().join("bin")).max().expect("PostgreSQL has no programs")
+    versions
+        .flatten()
+        .map(|version| version.path().join("bin"))
+        .max()
+        .expect("PostgreSQL has no programs")
 }

@@ -41,7 +41,13 @@ impl Registry {
             let source = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("src/{name}.c"));
             compile(&source, &directory.join(name));
         }
-        let registry = Self { lan: Rc::clone(lan), number, address, directory: directory.to_owned(), child };
+        let registry = Self {
+            lan: Rc::clone(lan),
+            number,
+            address,
+            directory: directory.to_owned(),
+            child,
+        };
         registry.wait_ready();
         registry
     }
@@ -52,13 +58,18 @@ impl Registry {
     /// Panics if it does not respond after the restart.
     pub fn require_auth(&mut self) {
         let users = self.directory.join("htpasswd");
-        let written = std::fs::write(&users, "user:$2b$04$vjXQ6u9LIg959D5WMP4E0OJR2TCKPi8UtJLAULiLFwgZ2YtemxNHu\n");
+        let written = std::fs::write(
+            &users,
+            "user:$2b$04$vjXQ6u9LIg959D5WMP4E0OJR2TCKPi8UtJLAULiLFwgZ2YtemxNHu\n",
+        );
         written
             .and_then(|()| self.child.kill())
             .and_then(|()| self.child.wait())
             .expect("failed to write htpasswd or stop the registry");
         let mut command = self.command("docker-registry");
-        command.env("REGISTRY_AUTH_HTPASSWD_REALM", "tests").env("REGISTRY_AUTH_HTPASSWD_PATH", users);
+        command
+            .env("REGISTRY_AUTH_HTPASSWD_REALM", "tests")
+            .env("REGISTRY_AUTH_HTPASSWD_PATH", users);
         self.child = serve(&mut command, &self.directory);
         self.wait_ready();
     }
@@ -71,7 +82,9 @@ impl Registry {
     pub fn blob_downloads(&self, repository: &str) -> Vec<String> {
         let log = std::fs::read_to_string(self.directory.join("registry.log")).expect("failed to read the log");
         let request = format!("\"GET /v2/{repository}/blobs/");
-        log.lines().filter_map(|line| Some(line.split_once(&request)?.1.split_once(' ')?.0.to_owned())).collect()
+        log.lines()
+            .filter_map(|line| Some(line.split_once(&request)?.1.split_once(' ')?.0.to_owned()))
+            .collect()
     }
 
     fn wait_ready(&self) {
@@ -117,7 +130,11 @@ impl Registry {
         let script = demo().join("image.sh");
         let program = self.directory.join(program).to_string_lossy().into_owned();
         let arguments = [program, self.address.clone(), name.into(), tag.into()];
-        run(self.command("bash").arg(script).args(&arguments), Duration::from_secs(30)).ok();
+        run(
+            self.command("bash").arg(script).args(&arguments),
+            Duration::from_secs(30),
+        )
+        .ok();
         format!("{}/{name}:{tag}", self.address)
     }
 
@@ -136,8 +153,13 @@ impl Drop for Registry {
 
 fn serve(command: &mut Command, directory: &Path) -> Child {
     let log = std::fs::File::create(directory.join("registry.log")).expect("failed to create the log");
-    command.arg("serve").arg(directory.join("registry.yml")).stdin(Stdio::null());
-    command.stdout(log.try_clone().expect("failed to duplicate the log descriptor")).stderr(log);
+    command
+        .arg("serve")
+        .arg(directory.join("registry.yml"))
+        .stdin(Stdio::null());
+    command
+        .stdout(log.try_clone().expect("failed to duplicate the log descriptor"))
+        .stderr(log);
     command.spawn().expect("failed to start docker-registry")
 }
 
@@ -149,14 +171,23 @@ fn demo() -> PathBuf {
 /// Puts the static program for `source` at `program`. It is compiled once for all tests, into the target directory.
 fn compile(source: &Path, program: &Path) {
     let mut hasher = DefaultHasher::new();
-    std::fs::read(source).expect("failed to read the source").hash(&mut hasher);
+    std::fs::read(source)
+        .expect("failed to read the source")
+        .hash(&mut hasher);
     let compiled = std::env::current_exe().expect("failed to get the test's path");
     let compiled = compiled.with_file_name(format!("test-program-{:016x}", hasher.finish()));
     if !compiled.exists() {
         // Other tests may compile it at the same time, and must not find half a file.
         let partial = tempfile::NamedTempFile::new_in(compiled.with_file_name("")).expect("failed to create a file");
         let partial = partial.into_temp_path();
-        run(Command::new("cc").args(["-static", "-O2", "-o"]).arg(&partial).arg(source), Duration::from_secs(30)).ok();
+        run(
+            Command::new("cc")
+                .args(["-static", "-O2", "-o"])
+                .arg(&partial)
+                .arg(source),
+            Duration::from_secs(30),
+        )
+        .ok();
         partial.persist(&compiled).expect("failed to store the program");
     }
     // Not `fs::copy`: a process that another thread forks would inherit the open file, and executing it would fail.

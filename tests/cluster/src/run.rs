@@ -63,7 +63,9 @@ pub fn run(command: &mut Command, limit: Duration) -> CommandOutput {
         let err = err.join().unwrap_or_default();
         panic!("{text} did not exit within {limit:?}\n{out}\n{err}");
     }
-    let status = child.wait().unwrap_or_else(|error| panic!("failed to wait for {text}: {error}"));
+    let status = child
+        .wait()
+        .unwrap_or_else(|error| panic!("failed to wait for {text}: {error}"));
     let signal = std::os::unix::process::ExitStatusExt::signal(&status).unwrap_or(0);
     CommandOutput {
         code: status.code().unwrap_or(128 + signal),
@@ -76,7 +78,9 @@ pub fn run(command: &mut Command, limit: Duration) -> CommandOutput {
 /// Runs a program, asserts that it succeeds and returns its trimmed stdout.
 #[track_caller]
 pub fn run_ok(program: &str, arguments: &[&str]) -> String {
-    run(Command::new(program).args(arguments), Duration::from_secs(30)).ok().to_owned()
+    run(Command::new(program).args(arguments), Duration::from_secs(30))
+        .ok()
+        .to_owned()
 }
 
 static POLLS_CLOSELY: AtomicBool = AtomicBool::new(false);
@@ -94,7 +98,11 @@ pub fn poll_closely() {
 #[track_caller]
 pub fn wait_for<T>(what: &str, limit: Duration, mut condition: impl FnMut() -> Result<T, String>) -> T {
     let pause_min = Duration::from_millis(20);
-    let pause_max = if POLLS_CLOSELY.load(Ordering::Relaxed) { pause_min } else { Duration::from_millis(250) };
+    let pause_max = if POLLS_CLOSELY.load(Ordering::Relaxed) {
+        pause_min
+    } else {
+        Duration::from_millis(250)
+    };
     let started = Instant::now();
     loop {
         match condition() {
@@ -118,7 +126,11 @@ pub fn wait_until_eq<T: PartialEq<W> + Debug, W: Debug>(
 ) {
     wait_for(&format!("{what} is {expected:#?}"), limit, || {
         let found = observe();
-        if found == *expected { Ok(()) } else { Err(format!("{found:#?}")) }
+        if found == *expected {
+            Ok(())
+        } else {
+            Err(format!("{found:#?}"))
+        }
     });
 }
 
@@ -133,7 +145,11 @@ pub fn hold_for(time: Duration, mut check: impl FnMut()) {
 
 /// Selects the size of a long test: `short` by default, or `full` if `SHOAL_WHOLE` is set.
 pub fn sized<T>(short: T, full: T) -> T {
-    if std::env::var_os("SHOAL_WHOLE").is_some() { full } else { short }
+    if std::env::var_os("SHOAL_WHOLE").is_some() {
+        full
+    } else {
+        short
+    }
 }
 
 fn exits_within(child: &Child, limit: Duration) -> bool {

@@ -22,7 +22,13 @@ use self::csi::{Capabilities, Nothing, VolumeAtPath};
 use crate::Swarm;
 use crate::run::run_ok;
 
-#[allow(unreachable_pub, unused_qualifications, clippy::all, clippy::pedantic, reason = "generated")]
+#[allow(
+    unreachable_pub,
+    unused_qualifications,
+    clippy::all,
+    clippy::pedantic,
+    reason = "generated"
+)]
 mod csi {
     tonic::include_proto!("csi.v1");
 }
@@ -80,17 +86,29 @@ impl Storage {
     }
 
     fn new() -> Self {
-        Self { state: Arc::default(), runtime: Runtime::new().expect("failed to create a Tokio runtime") }
+        Self {
+            state: Arc::default(),
+            runtime: Runtime::new().expect("failed to create a Tokio runtime"),
+        }
     }
 
     fn serve(&self, directory: &Path, host: String, is_relayed: bool) -> PathBuf {
         let socket = directory.join(format!("san{host}.sock"));
-        let plugin = Plugin { host, is_relayed, directory: directory.to_owned(), state: Arc::clone(&self.state) };
+        let plugin = Plugin {
+            host,
+            is_relayed,
+            directory: directory.to_owned(),
+            state: Arc::clone(&self.state),
+        };
         let _guard = self.runtime.enter();
         let connections =
             UnixListenerStream::new(UnixListener::bind(&socket).expect("failed to bind the plugin socket"));
         let server = Server::builder().add_service(ControllerServer::new(plugin.clone()));
-        self.runtime.spawn(server.add_service(NodeServer::new(plugin)).serve_with_incoming(connections));
+        self.runtime.spawn(
+            server
+                .add_service(NodeServer::new(plugin))
+                .serve_with_incoming(connections),
+        );
         socket
     }
 
@@ -137,7 +155,10 @@ impl Plugin {
             return Ok(None);
         }
         if stage != from || (disk.is_single_node && disk.hosts.keys().any(|other| other != host)) {
-            violations.push(format!("cannot move {volume} to {to:?} on {host}; current stages: {:?}", disk.hosts));
+            violations.push(format!(
+                "cannot move {volume} to {to:?} on {host}; current stages: {:?}",
+                disk.hosts
+            ));
             return Err(Status::failed_precondition("call violates the volume lifecycle"));
         }
         disk.hosts.insert(host.to_owned(), to);
@@ -147,7 +168,12 @@ impl Plugin {
 
     /// Returns the relay that sent a request. The request's paths are in its mount namespace.
     fn relay<T>(&self, request: &Request<T>) -> Option<i32> {
-        request.extensions().get::<UdsConnectInfo>().filter(|_| self.is_relayed)?.peer_cred?.pid()
+        request
+            .extensions()
+            .get::<UdsConnectInfo>()
+            .filter(|_| self.is_relayed)?
+            .peer_cred?
+            .pid()
     }
 
     fn create_disk(&self, name: &str, capability: &csi::VolumeCapability) -> std::io::Result<Disk> {
@@ -158,8 +184,14 @@ impl Plugin {
         } else {
             fs::create_dir_all(&path)?;
         }
-        let is_single_node = capability.access_mode.is_some_and(|access| access.mode() <= Mode::SingleNodeReaderOnly);
-        Ok(Disk { path, is_single_node, hosts: BTreeMap::new() })
+        let is_single_node = capability
+            .access_mode
+            .is_some_and(|access| access.mode() <= Mode::SingleNodeReaderOnly);
+        Ok(Disk {
+            path,
+            is_single_node,
+            hosts: BTreeMap::new(),
+        })
     }
 }
 
@@ -174,16 +206,25 @@ impl Controller for Plugin {
         require_entry(&request.secrets, "key", "open")?;
         let disks = &mut lock(&self.state).disks;
         if !disks.contains_key(&request.name) {
-            disks.insert(request.name.clone(), self.create_disk(&request.name, &request.volume_capabilities[0])?);
+            disks.insert(
+                request.name.clone(),
+                self.create_disk(&request.name, &request.volume_capabilities[0])?,
+            );
         }
         let accessible_topology = request.accessibility_requirements.unwrap_or_default().requisite;
-        let volume = csi::Volume { volume_id: request.name, accessible_topology, ..csi::Volume::default() };
+        let volume = csi::Volume {
+            volume_id: request.name,
+            accessible_topology,
+            ..csi::Volume::default()
+        };
         Ok(csi::CreateVolumeResponse { volume: Some(volume) }.into())
     }
 
     async fn delete_volume(&self, request: Request<csi::DeleteVolumeRequest>) -> RpcResult<Nothing> {
         let StorageState { disks, violations } = &mut *lock(&self.state);
-        let used = disks.remove(&request.get_ref().volume_id).filter(|disk| !disk.hosts.is_empty());
+        let used = disks
+            .remove(&request.get_ref().volume_id)
+            .filter(|disk| !disk.hosts.is_empty());
         violations.extend(used.map(|disk| format!("{disk:?} was deleted while in use")));
         Ok(Nothing {}.into())
     }
@@ -194,14 +235,22 @@ impl Controller for Plugin {
     ) -> RpcResult<csi::ControllerPublishVolumeResponse> {
         let request = request.into_inner();
         self.transition(&request.volume_id, &request.node_id, Stage::Detached, Stage::Attached)?;
-        Ok(csi::ControllerPublishVolumeResponse { publish_context: [("to".to_owned(), request.node_id)].into() }.into())
+        Ok(csi::ControllerPublishVolumeResponse {
+            publish_context: [("to".to_owned(), request.node_id)].into(),
+        }
+        .into())
     }
 
     async fn controller_unpublish_volume(
         &self,
         request: Request<csi::ControllerUnpublishVolumeRequest>,
     ) -> RpcResult<Nothing> {
-        self.transition(&request.get_ref().volume_id, &request.get_ref().node_id, Stage::Attached, Stage::Detached)?;
+        self.transition(
+            &request.get_ref().volume_id,
+            &request.get_ref().node_id,
+            Stage::Attached,
+            Stage::Detached,
+        )?;
         Ok(Nothing {}.into())
     }
 }
@@ -213,8 +262,15 @@ impl Node for Plugin {
     }
 
     async fn node_get_info(&self, _: Request<Nothing>) -> RpcResult<csi::NodeGetInfoResponse> {
-        let accessible_topology = Some(csi::Topology { segments: [("zone".to_owned(), self.host.clone())].into() });
-        Ok(csi::NodeGetInfoResponse { node_id: self.host.clone(), max_volumes_per_node: 0, accessible_topology }.into())
+        let accessible_topology = Some(csi::Topology {
+            segments: [("zone".to_owned(), self.host.clone())].into(),
+        });
+        Ok(csi::NodeGetInfoResponse {
+            node_id: self.host.clone(),
+            max_volumes_per_node: 0,
+            accessible_topology,
+        }
+        .into())
     }
 
     async fn node_stage_volume(&self, request: Request<csi::NodeStageVolumeRequest>) -> RpcResult<Nothing> {
@@ -236,18 +292,33 @@ impl Node for Plugin {
 
     async fn node_publish_volume(&self, request: Request<csi::NodePublishVolumeRequest>) -> RpcResult<Nothing> {
         let (relay, target) = (self.relay(&request), &request.get_ref().target_path);
-        if let Some(path) =
-            self.transition(&request.get_ref().volume_id, &self.host, Stage::Staged, Stage::Published)?
-        {
+        if let Some(path) = self.transition(
+            &request.get_ref().volume_id,
+            &self.host,
+            Stage::Staged,
+            Stage::Published,
+        )? {
             let point = path_in(relay, target);
-            if Path::new(&path).is_dir() { fs::create_dir(point) } else { fs::write(point, "") }?;
+            if Path::new(&path).is_dir() {
+                fs::create_dir(point)
+            } else {
+                fs::write(point, "")
+            }?;
             run_in(relay, "mount", &["--bind", &path, target]);
         }
         Ok(Nothing {}.into())
     }
 
     async fn node_unpublish_volume(&self, request: Request<VolumeAtPath>) -> RpcResult<Nothing> {
-        if self.transition(&request.get_ref().volume_id, &self.host, Stage::Published, Stage::Staged)?.is_some() {
+        if self
+            .transition(
+                &request.get_ref().volume_id,
+                &self.host,
+                Stage::Published,
+                Stage::Staged,
+            )?
+            .is_some()
+        {
             run_in(self.relay(&request), "umount", &[&request.get_ref().path]);
         }
         Ok(Nothing {}.into())
@@ -260,14 +331,22 @@ fn path_in(relay: Option<i32>, path: &str) -> String {
 
 fn run_in(relay: Option<i32>, program: &str, arguments: &[&str]) {
     match relay.map(|pid| format!("--mount=/proc/{pid}/ns/mnt")) {
-        Some(namespace) => run_ok("nsenter", &[&[namespace.as_str(), "/busybox", program], arguments].concat()),
+        Some(namespace) => run_ok(
+            "nsenter",
+            &[&[namespace.as_str(), "/busybox", program], arguments].concat(),
+        ),
         None => run_ok(program, arguments),
     };
 }
 
 fn capabilities_response(numbers: &[i32]) -> Response<Capabilities> {
-    let one = |number: &i32| csi::capabilities::Capability { rpc: Some(csi::capabilities::Calls { r#type: *number }) };
-    Capabilities { capabilities: numbers.iter().map(one).collect() }.into()
+    let one = |number: &i32| csi::capabilities::Capability {
+        rpc: Some(csi::capabilities::Calls { r#type: *number }),
+    };
+    Capabilities {
+        capabilities: numbers.iter().map(one).collect(),
+    }
+    .into()
 }
 
 fn require_entry(entries: &HashMap<String, String>, key: &str, value: &str) -> Result<(), Status> {

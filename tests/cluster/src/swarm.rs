@@ -34,14 +34,22 @@ impl Swarm {
     /// Like [`Swarm::new`], for either engine.
     #[must_use]
     pub fn with_engine(engine: Engine, client: Client, managers: usize, workers: usize) -> Self {
-        Self::form_swarm(Self::start_hosts(engine, client, managers + workers, &["--debug"]), managers, workers)
+        Self::form_swarm(
+            Self::start_hosts(engine, client, managers + workers, &["--debug"]),
+            managers,
+            workers,
+        )
     }
 
     /// Like [`Swarm::new`], with additional daemon flags.
     #[must_use]
     pub fn with_flags(client: Client, managers: usize, workers: usize, flags: &[&str]) -> Self {
         let flags = [&["--debug"], flags].concat();
-        Self::form_swarm(Self::start_hosts(Engine::Shoal, client, managers + workers, &flags), managers, workers)
+        Self::form_swarm(
+            Self::start_hosts(Engine::Shoal, client, managers + workers, &flags),
+            managers,
+            workers,
+        )
     }
 
     /// Like [`Swarm::new`], with IPv6-only hosts.
@@ -82,21 +90,32 @@ impl Swarm {
             host
         };
         let hosts = (1..=hosts).map(start).collect();
-        Self { hosts, lan, client: Client::Shoal, directory }
+        Self {
+            hosts,
+            lan,
+            client: Client::Shoal,
+            directory,
+        }
     }
 
     fn form_swarm(swarm: Self, managers: usize, workers: usize) -> Self {
         let client = swarm.client;
         let address = swarm.hosts[0].address();
         let unbracketed = |address: &str| address.trim_matches(['[', ']']).to_owned();
-        swarm.cli(0, &["swarm", "init", "--advertise-addr", &unbracketed(&address)]).ok();
+        swarm
+            .cli(0, &["swarm", "init", "--advertise-addr", &unbracketed(&address)])
+            .ok();
         let token = |role| swarm.cli(0, &["swarm", "join-token", "-q", role]).ok().to_owned();
         let (manager, worker) = (token("manager"), token("worker"));
         for (index, host) in swarm.hosts.iter().enumerate().skip(1) {
             let token = if index < managers { &manager } else { &worker };
             let own = unbracketed(&host.address());
             let remote = format!("{address}:2377");
-            host.client(client, &["swarm", "join", "--advertise-addr", &own, "--token", token, &remote]).ok();
+            host.client(
+                client,
+                &["swarm", "join", "--advertise-addr", &own, "--token", token, &remote],
+            )
+            .ok();
         }
         swarm.wait_ready(managers + workers);
         swarm
@@ -115,8 +134,17 @@ impl Swarm {
         let data_root = directory.path().join(format!("{}/data", index + 1));
         std::fs::create_dir_all(&data_root).expect("failed to create the data root");
         let options = format!("size={size_mib}m,nr_inodes=8k");
-        run_ok("mount", &["-t", "tmpfs", "-o", &options, "none", &data_root.to_string_lossy()]);
-        let swarm = Self::start_hosts_in(directory, Engine::Shoal, Client::Docker, managers + workers, &["--debug"]);
+        run_ok(
+            "mount",
+            &["-t", "tmpfs", "-o", &options, "none", &data_root.to_string_lossy()],
+        );
+        let swarm = Self::start_hosts_in(
+            directory,
+            Engine::Shoal,
+            Client::Docker,
+            managers + workers,
+            &["--debug"],
+        );
         Self::form_swarm(swarm, managers, workers)
     }
 
@@ -128,9 +156,22 @@ impl Swarm {
         let script = r#"set -e; mkdir -p "$0/data"; cd "$0"; truncate -s "$2" "disk.$1"; "mkfs.$1" -q "disk.$1"
             mount -o loop "disk.$1" data; losetup --direct-io=on "$(findmnt -no SOURCE data)" || true"#;
         for number in 2..=workers + 1 {
-            run_ok("sh", &["-c", script, &directory.path().join(number.to_string()).to_string_lossy(), kind, size]);
+            run_ok(
+                "sh",
+                &[
+                    "-c",
+                    script,
+                    &directory.path().join(number.to_string()).to_string_lossy(),
+                    kind,
+                    size,
+                ],
+            );
         }
-        Self::form_swarm(Self::start_hosts_in(directory, Engine::Shoal, Client::Docker, workers + 1, &[]), 1, workers)
+        Self::form_swarm(
+            Self::start_hosts_in(directory, Engine::Shoal, Client::Docker, workers + 1, &[]),
+            1,
+            workers,
+        )
     }
 
     /// Starts hosts that have not joined a swarm, plus a spare host for a registry.
@@ -154,7 +195,9 @@ impl Swarm {
     /// Runs a whitespace-separated CLI command against the first host, asserts that it succeeds and returns its stdout.
     #[track_caller]
     pub fn cli_ok(&self, command_line: &str) -> String {
-        self.cli(0, &command_line.split_whitespace().collect::<Vec<_>>()).ok().to_owned()
+        self.cli(0, &command_line.split_whitespace().collect::<Vec<_>>())
+            .ok()
+            .to_owned()
     }
 
     /// Runs a shell script in a service's container on `host`. The image must have a shell.
@@ -168,7 +211,10 @@ impl Swarm {
     /// Returns the network namespace of a service's container on `host`.
     #[must_use]
     pub fn namespace(&self, service: &str, host: usize) -> PathBuf {
-        let found = self.cli(host, &["inspect", "--format", "{{.State.Pid}}", &self.container(service, host)]);
+        let found = self.cli(
+            host,
+            &["inspect", "--format", "{{.State.Pid}}", &self.container(service, host)],
+        );
         PathBuf::from(format!("/proc/{}/ns/net", found.ok()))
     }
 
@@ -203,7 +249,12 @@ impl Swarm {
         let flags = [flags, &[flag.as_str()]].concat();
         let start = |number| Host::start_engine(engine, lan, number, directory.path(), &flags);
         let hosts = (1..=hosts).map(start).collect();
-        Self { hosts, lan: Rc::clone(lan), client, directory }
+        Self {
+            hosts,
+            lan: Rc::clone(lan),
+            client,
+            directory,
+        }
     }
 
     /// Starts a registry on the spare host.
@@ -220,9 +271,13 @@ impl Swarm {
     pub fn leader(&self, via: usize) -> usize {
         wait_for("a leader is elected", Duration::from_secs(20), || {
             let list = self.cli(via, &["node", "ls", "--format", "{{.Hostname}} {{.ManagerStatus}}"]);
-            let leader =
-                list.out.lines().find_map(|line| line.strip_suffix(" Leader")?.strip_prefix("host")?.parse().ok());
-            leader.map(|number: usize| number - 1).ok_or_else(|| format!("{}{}", list.out, list.err))
+            let leader = list
+                .out
+                .lines()
+                .find_map(|line| line.strip_suffix(" Leader")?.strip_prefix("host")?.parse().ok());
+            leader
+                .map(|number: usize| number - 1)
+                .ok_or_else(|| format!("{}{}", list.out, list.err))
         })
     }
 
@@ -230,31 +285,57 @@ impl Swarm {
     /// host `via`. Only tasks whose desired state is running count. Returns their `service ps` lines as `ID NODE
     /// STATE`.
     pub fn wait_running(&self, via: usize, service: &str, count: usize, excluded_hosts: &[usize]) -> Vec<String> {
-        wait_for(&format!("{count} tasks of {service} are running"), Duration::from_secs(60), || {
-            let arguments = ["service", "ps", service, "--no-trunc", "--filter", "desired-state=running"];
-            let format = ["--format", "{{.ID}} {{.Node}} {{.CurrentState}}"];
-            let list = self.cli(via, &[&arguments[..], &format[..]].concat());
-            let excluded =
-                |line: &str| excluded_hosts.iter().any(|index| line.contains(&format!(" host{} ", index + 1)));
-            let running: Vec<String> = list
-                .out
-                .lines()
-                .filter(|line| line.contains(" Running ") && !excluded(line))
-                .map(str::to_owned)
-                .collect();
-            if running.len() == count { Ok(running) } else { Err(format!("{}{}", list.out, list.err)) }
-        })
+        wait_for(
+            &format!("{count} tasks of {service} are running"),
+            Duration::from_secs(60),
+            || {
+                let arguments = [
+                    "service",
+                    "ps",
+                    service,
+                    "--no-trunc",
+                    "--filter",
+                    "desired-state=running",
+                ];
+                let format = ["--format", "{{.ID}} {{.Node}} {{.CurrentState}}"];
+                let list = self.cli(via, &[&arguments[..], &format[..]].concat());
+                let excluded = |line: &str| {
+                    excluded_hosts
+                        .iter()
+                        .any(|index| line.contains(&format!(" host{} ", index + 1)))
+                };
+                let running: Vec<String> = list
+                    .out
+                    .lines()
+                    .filter(|line| line.contains(" Running ") && !excluded(line))
+                    .map(str::to_owned)
+                    .collect();
+                if running.len() == count {
+                    Ok(running)
+                } else {
+                    Err(format!("{}{}", list.out, list.err))
+                }
+            },
+        )
     }
 
     /// Polls `port` on a host until `tasks` distinct tasks have responded, and returns their responses.
     pub fn wait_responses(&self, host: usize, port: u16, tasks: usize) -> BTreeSet<String> {
         let mut seen = BTreeSet::new();
         let address = self.hosts[host].address();
-        wait_for(&format!("{tasks} tasks respond on host{}", host + 1), Duration::from_secs(30), || {
-            let response = self.hosts[host].get(&address, port)?;
-            seen.insert(response.trim().to_owned());
-            if seen.len() >= tasks { Ok(seen.clone()) } else { Err(format!("{seen:?}")) }
-        })
+        wait_for(
+            &format!("{tasks} tasks respond on host{}", host + 1),
+            Duration::from_secs(30),
+            || {
+                let response = self.hosts[host].get(&address, port)?;
+                seen.insert(response.trim().to_owned());
+                if seen.len() >= tasks {
+                    Ok(seen.clone())
+                } else {
+                    Err(format!("{seen:?}"))
+                }
+            },
+        )
     }
 
     /// Returns the directory that holds all of this swarm's files.
@@ -279,7 +360,11 @@ impl Swarm {
         wait_for("all nodes are ready", Duration::from_secs(40), || {
             let list = self.cli(via, &["node", "ls", "--format", "{{.Hostname}} {{.Status}}"]);
             let ready = list.out.lines().filter(|line| line.ends_with(" Ready")).count();
-            if ready == nodes { Ok(()) } else { Err(format!("{}{}", list.out, list.err)) }
+            if ready == nodes {
+                Ok(())
+            } else {
+                Err(format!("{}{}", list.out, list.err))
+            }
         });
     }
 }

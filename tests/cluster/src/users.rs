@@ -15,17 +15,27 @@ const TIMEOUT: Duration = Duration::from_secs(90);
 
 impl Swarm {
     pub fn enable_users(&self) {
-        self.hosts[0].shoal(&["swarm", "update", "--user-port", &USER_PORT.to_string()]).ok();
+        self.hosts[0]
+            .shoal(&["swarm", "update", "--user-port", &USER_PORT.to_string()])
+            .ok();
     }
 
     /// Waits until a manager accepts the credentials, which have the form that [`Api::tls`] takes.
     #[must_use]
     pub fn connect_user(&self, host: usize, credentials: &Value) -> Api {
-        let path = if credentials["Key"].is_null() { "/_ping" } else { "/shoal/whoami" };
+        let path = if credentials["Key"].is_null() {
+            "/_ping"
+        } else {
+            "/shoal/whoami"
+        };
         wait_for("the manager serves the user", TIMEOUT, || {
             let mut api = Api::tls(self.lan.namespace(host + 1), USER_PORT, credentials);
             let response = api.get(path);
-            if response.is_success() { Ok(api) } else { Err(response.body) }
+            if response.is_success() {
+                Ok(api)
+            } else {
+                Err(response.body)
+            }
         })
     }
 }
@@ -46,8 +56,18 @@ impl UserShell {
         let file = config.path().join("user.dockercontext").display().to_string();
         let line = format!("user {arguments} --output {file}");
         swarm.hosts[0].shoal(&line.split_whitespace().collect::<Vec<_>>()).ok();
-        let shell = Self { lan: Rc::clone(&swarm.lan), directory: swarm.directory().to_owned(), config };
-        run(shell.command(&format!("docker context import prod {file}")).env_remove("DOCKER_CONTEXT"), TIMEOUT).ok();
+        let shell = Self {
+            lan: Rc::clone(&swarm.lan),
+            directory: swarm.directory().to_owned(),
+            config,
+        };
+        run(
+            shell
+                .command(&format!("docker context import prod {file}"))
+                .env_remove("DOCKER_CONTEXT"),
+            TIMEOUT,
+        )
+        .ok();
         shell
     }
 
@@ -58,7 +78,10 @@ impl UserShell {
         let script = format!(r#"cd "$0"; program=$1; shoal() {{ "$program" "$@"; }}; {script}"#);
         command.args(["-ec", &script]).arg(&self.directory).arg(binary("shoal"));
         command.env_remove("DOCKER_HOST").env_remove("SHOAL_HOST");
-        command.env("DOCKER_CONFIG", self.config.path()).env("DOCKER_CONTEXT", "prod").env("DOCKER_BUILDKIT", "0");
+        command
+            .env("DOCKER_CONFIG", self.config.path())
+            .env("DOCKER_CONTEXT", "prod")
+            .env("DOCKER_BUILDKIT", "0");
         command
     }
 
@@ -72,7 +95,11 @@ impl UserShell {
     pub fn wait_output(&self, script: &str, text: &str) {
         wait_for(&format!("{script} prints {text:?}"), TIMEOUT, || {
             let output = self.run(script);
-            if output.out.contains(text) { Ok(()) } else { Err(output.out + &output.err) }
+            if output.out.contains(text) {
+                Ok(())
+            } else {
+                Err(output.out + &output.err)
+            }
         });
     }
 
@@ -84,7 +111,9 @@ impl UserShell {
             let CommandOutput { code, out, err, .. } = self.run(script);
             let text = out + &err;
             if code == 0 || !text.contains("access denied: ") || !text.contains(reason) {
-                mismatches.push(format!("{script}: expected a refusal with {reason:?}, got status {code}: {text}"));
+                mismatches.push(format!(
+                    "{script}: expected a refusal with {reason:?}, got status {code}: {text}"
+                ));
             }
         }
         assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));

@@ -35,7 +35,10 @@ impl Encoding {
         };
         let value = decoded.unwrap_or_else(|error| panic!("{} cannot read its fixture: {error}", type_name::<T>()));
         if let Some(difference) = first_difference(&self.tree(bytes), &self.tree(&self.encode(&value))) {
-            panic!("{} no longer writes its released format: {difference}", type_name::<T>());
+            panic!(
+                "{} no longer writes its released format: {difference}",
+                type_name::<T>()
+            );
         }
         value
     }
@@ -60,8 +63,12 @@ impl Encoding {
         if let Some(directory) = std::env::var_os(RECORD_VARIABLE) {
             self.record_samples(Path::new(&directory), &file, generate().into_iter().map(build));
         }
-        let versions = fs::read_dir(fixture("")).expect("failed to list the fixtures").flatten();
-        let paths = versions.map(|version| version.path().join("samples").join(&file)).filter(|path| path.exists());
+        let versions = fs::read_dir(fixture(""))
+            .expect("failed to list the fixtures")
+            .flatten();
+        let paths = versions
+            .map(|version| version.path().join("samples").join(&file))
+            .filter(|path| path.exists());
         let lines: String = paths.map(|path| read_compressed(&path)).collect();
         assert!(!lines.is_empty(), "no format version has samples/{file}");
         for line in lines.lines() {
@@ -100,6 +107,9 @@ impl Encoding {
         let file = File::create_new(directory.join(file))
             .expect("failed to create the samples file; existing samples are never overwritten");
         let mut encoder = GzEncoder::new(file, Compression::best());
-        encoder.write_all(&lines).and_then(|()| encoder.try_finish()).expect("failed to write the samples");
+        encoder
+            .write_all(&lines)
+            .and_then(|()| encoder.try_finish())
+            .expect("failed to write the samples");
     }
 }

@@ -28,7 +28,9 @@ pub struct Host(TempDir);
 impl Host {
     pub fn unpack(archive: &str) -> Self {
         let directory = tempfile::tempdir().expect("failed to create a temporary directory");
-        tar::Archive::new(open(&fixture(archive))).unpack(&directory).expect("failed to unpack the archive");
+        tar::Archive::new(open(&fixture(archive)))
+            .unpack(&directory)
+            .expect("failed to unpack the archive");
         Self(directory)
     }
 
@@ -42,11 +44,17 @@ impl Host {
     pub fn files(&self, pattern: &str) -> Vec<Vec<u8>> {
         let mut paths = vec![self.0.path().to_owned()];
         for component in pattern.split('/') {
-            paths = paths.iter().flat_map(|directory| matching(directory, component)).collect();
+            paths = paths
+                .iter()
+                .flat_map(|directory| matching(directory, component))
+                .collect();
         }
         paths.sort();
         assert!(!paths.is_empty(), "no file matches {pattern}");
-        paths.iter().map(|path| fs::read(path).expect("failed to read the file")).collect()
+        paths
+            .iter()
+            .map(|path| fs::read(path).expect("failed to read the file"))
+            .collect()
     }
 
     /// Returns the content of the only file that matches `pattern`.
@@ -59,9 +67,16 @@ impl Host {
 }
 
 fn matching(directory: &Path, pattern: &str) -> Vec<PathBuf> {
-    let matches = |name: &str| pattern.strip_prefix('*').map_or(name == pattern, |suffix| name.ends_with(suffix));
+    let matches = |name: &str| {
+        pattern
+            .strip_prefix('*')
+            .map_or(name == pattern, |suffix| name.ends_with(suffix))
+    };
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
-    entries.filter(|entry| matches(&entry.file_name().to_string_lossy())).map(|entry| entry.path()).collect()
+    entries
+        .filter(|entry| matches(&entry.file_name().to_string_lossy()))
+        .map(|entry| entry.path())
+        .collect()
 }
 
 fn open(path: &Path) -> GzDecoder<File> {
@@ -70,7 +85,9 @@ fn open(path: &Path) -> GzDecoder<File> {
 
 pub(crate) fn read_compressed(path: &Path) -> String {
     let mut text = String::new();
-    open(path).read_to_string(&mut text).expect("the fixture is not gzip-compressed text");
+    open(path)
+        .read_to_string(&mut text)
+        .expect("the fixture is not gzip-compressed text");
     text
 }
 
@@ -79,5 +96,8 @@ pub(crate) fn to_hex(bytes: &[u8]) -> String {
 }
 
 pub(crate) fn from_hex(hex: &str) -> Vec<u8> {
-    (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).expect("invalid hex")).collect()
+    (0..hex.len())
+        .step_by(2)
+        .map(|at| u8::from_str_radix(&hex[at..at + 2], 16).expect("invalid hex"))
+        .collect()
 }

@@ -23,10 +23,18 @@ const ID: &str = "0123456789abcdefghijklmno";
 pub(crate) fn generate<T: DeserializeOwned>() -> Vec<T> {
     let mut generator = Generator::default();
     let mut samples = Vec::new();
-    while samples.is_empty() || generator.enums.values().any(|progress| progress.visits < progress.variants) {
+    while samples.is_empty()
+        || generator
+            .enums
+            .values()
+            .any(|progress| progress.visits < progress.variants)
+    {
         let covered = generator.covered;
         let sample = generator.value(PhantomData::<T>).unwrap_or_else(|error| {
-            panic!("cannot generate {}; a type in it may need an entry in `literals`: {error}", type_name::<T>())
+            panic!(
+                "cannot generate {}; a type in it may need an entry in `literals`: {error}",
+                type_name::<T>()
+            )
         });
         if samples.is_empty() || generator.covered > covered {
             samples.push(sample);
@@ -38,7 +46,10 @@ pub(crate) fn generate<T: DeserializeOwned>() -> Vec<T> {
 /// Returns the values to use for a type that validates its input or has a flattened field.
 fn literals(type_name: &str) -> Option<Vec<Value>> {
     let wrappers = ["core::option::Option<", "alloc::boxed::Box<", "alloc::sync::Arc<"];
-    if let Some(inner) = wrappers.iter().find_map(|wrapper| type_name.strip_prefix(wrapper)?.strip_suffix('>')) {
+    if let Some(inner) = wrappers
+        .iter()
+        .find_map(|wrapper| type_name.strip_prefix(wrapper)?.strip_suffix('>'))
+    {
         return literals(inner);
     }
     Some(match type_name.rsplit("::").next()? {
@@ -134,7 +145,10 @@ impl<'de> Deserializer<'de> for &mut Generator {
     }
 
     fn deserialize_tuple<V: Visitor<'de>>(self, length: usize, visitor: V) -> Result<V::Value> {
-        visitor.visit_seq(Items { generator: self, indexes: 0..length })
+        visitor.visit_seq(Items {
+            generator: self,
+            indexes: 0..length,
+        })
     }
 
     fn deserialize_tuple_struct<V: Visitor<'de>>(self, _: &str, length: usize, visitor: V) -> Result<V::Value> {
@@ -142,7 +156,10 @@ impl<'de> Deserializer<'de> for &mut Generator {
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        visitor.visit_map(Items { generator: self, indexes: 0..1 })
+        visitor.visit_map(Items {
+            generator: self,
+            indexes: 0..1,
+        })
     }
 
     // Fields are supplied by position because `fields` also lists aliases.

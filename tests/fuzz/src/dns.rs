@@ -10,11 +10,18 @@ pub fn run(input: &[u8]) -> bool {
     let mut is_answered = false;
     for is_udp in [true, false] {
         for response in shoal_network::dns_responses(query, upstream, is_udp) {
-            assert!(response.len() >= HEADER_BYTES && response[2] & RESPONSE != 0, "not a response");
+            assert!(
+                response.len() >= HEADER_BYTES && response[2] & RESPONSE != 0,
+                "not a response"
+            );
             assert_eq!(response[..2], query[..2], "the ID differs");
             assert_eq!(query[2] & RESPONSE, 0, "answering a response could cause a loop");
             // Only an EDNS record, which is an additional record, allows larger datagrams.
-            let limit = if is_udp && query[10..HEADER_BYTES] == [0, 0] { 512 } else { 65_535 };
+            let limit = if is_udp && query[10..HEADER_BYTES] == [0, 0] {
+                512
+            } else {
+                65_535
+            };
             assert!(response.len() <= limit, "a response has {} bytes", response.len());
             is_answered |= response[6..8] != [0, 0];
         }

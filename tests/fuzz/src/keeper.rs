@@ -11,11 +11,18 @@ pub fn run(input: &[u8]) -> bool {
     // Most mutations of a body change its length, so also supply the header for each kind of frame.
     let length = (input.len() as u32).to_le_bytes();
     for kind in 1..=4 {
-        frames.extend(decode(&[&[b'S', b'H', 1, kind, 0, 0, 0, 0][..], &length, &[0; 4], input].concat(), usize::MAX));
+        frames.extend(decode(
+            &[&[b'S', b'H', 1, kind, 0, 0, 0, 0][..], &length, &[0; 4], input].concat(),
+            usize::MAX,
+        ));
     }
     frames.retain(Option::is_some);
     for frame in frames.iter().flatten() {
-        assert_eq!(decode(frame, usize::MAX), [Some(frame.clone())], "a message changed in a round trip");
+        assert_eq!(
+            decode(frame, usize::MAX),
+            [Some(frame.clone())],
+            "a message changed in a round trip"
+        );
     }
     !frames.is_empty()
 }
@@ -23,5 +30,8 @@ pub fn run(input: &[u8]) -> bool {
 /// Decodes a stream that comes with two descriptors.
 fn decode(stream: &[u8], read_bytes: usize) -> Vec<Option<Vec<u8>>> {
     let (reader, writer) = std::io::pipe().expect("failed to create a pipe");
-    reencode_frames(stream.chunks(read_bytes), vec![OwnedFd::from(reader), OwnedFd::from(writer)])
+    reencode_frames(
+        stream.chunks(read_bytes),
+        vec![OwnedFd::from(reader), OwnedFd::from(writer)],
+    )
 }

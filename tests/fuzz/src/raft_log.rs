@@ -29,8 +29,19 @@ pub fn run(input: &[u8]) -> bool {
     let open = || FileLog::open(directory.path(), DataKey(KEY)).map(|(_, restored)| restored);
     let Ok(restored) = open() else { return false };
     let covered = restored.snapshot.as_ref().map_or(0, |snapshot| snapshot.index);
-    assert!(restored.entries.first().is_none_or(|first| first.index.saturating_sub(1) <= covered), "a leading gap");
-    assert!(restored.entries.is_sorted_by(|one, next| one.index.checked_add(1) == Some(next.index)), "a gap");
+    assert!(
+        restored
+            .entries
+            .first()
+            .is_none_or(|first| first.index.saturating_sub(1) <= covered),
+        "a leading gap"
+    );
+    assert!(
+        restored
+            .entries
+            .is_sorted_by(|one, next| one.index.checked_add(1) == Some(next.index)),
+        "a gap"
+    );
     assert_eq!(open().expect("failed to open the log again"), restored);
     !restored.entries.is_empty()
 }
@@ -57,8 +68,12 @@ fn files(input: &[u8]) -> Vec<(String, Vec<u8>)> {
         }
     }
     segments.push(current);
-    let segments = (1u64..).zip(segments).map(|(sequence, bytes)| (format!("log-{sequence:016x}"), bytes));
-    segments.chain(snapshot.map(|bytes| (format!("snapshot-{:016x}", 1), bytes))).collect()
+    let segments = (1u64..)
+        .zip(segments)
+        .map(|(sequence, bytes)| (format!("log-{sequence:016x}"), bytes));
+    segments
+        .chain(snapshot.map(|bytes| (format!("snapshot-{:016x}", 1), bytes)))
+        .collect()
 }
 
 fn frame(number: u64, plain: &[u8]) -> Vec<u8> {
@@ -70,7 +85,13 @@ fn frame(number: u64, plain: &[u8]) -> Vec<u8> {
 
 fn snapshot_file(index_and_term: &[u8], plain: &[u8]) -> Vec<u8> {
     let body = encrypt(b"shoal raft snapshot", 0, plain);
-    let header = [&b"SHOALSN1"[..], &SALT, index_and_term, &crc32fast::hash(&body).to_le_bytes()].concat();
+    let header = [
+        &b"SHOALSN1"[..],
+        &SALT,
+        index_and_term,
+        &crc32fast::hash(&body).to_le_bytes(),
+    ]
+    .concat();
     [with_checksum(header), body].concat()
 }
 
@@ -81,7 +102,12 @@ fn with_checksum(mut header: Vec<u8>) -> Vec<u8> {
 
 fn encrypt(kind: &[u8], number: u64, plain: &[u8]) -> Vec<u8> {
     let (secret, context) = (Salt::new(HKDF_SHA256, &SALT).extract(&KEY), [kind]);
-    let key = LessSafeKey::new(secret.expand(&context, &AES_256_GCM).expect("failed to derive the key").into());
+    let key = LessSafeKey::new(
+        secret
+            .expand(&context, &AES_256_GCM)
+            .expect("failed to derive the key")
+            .into(),
+    );
     let (mut nonce, mut body) = ([0; 12], plain.to_vec());
     nonce[4..].copy_from_slice(&number.to_be_bytes());
     key.seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::empty(), &mut body)

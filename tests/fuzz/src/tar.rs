@@ -9,7 +9,9 @@ const BLOCK: usize = 512;
 
 /// Checks that cleaned paths stay inside the archive, and that entries are the same after they are written again.
 pub fn run(input: &[u8]) -> bool {
-    let Ok(mut entries) = read(&with_checksums(input)) else { return false };
+    let Ok(mut entries) = read(&with_checksums(input)) else {
+        return false;
+    };
     for path in entries.iter().filter_map(|(entry, _)| clean_path(&entry.path).ok()) {
         let escapes = path.starts_with(b"/") || path.split(|byte| *byte == b'/').any(|name| name == b"..");
         assert!(!escapes, "{} is outside the archive", path.escape_ascii());
@@ -36,7 +38,11 @@ fn read(archive: &[u8]) -> Result<Vec<(Entry, Vec<u8>)>, TarError> {
     while let Some(entry) = reader.next_entry()? {
         let (start, mut data) = (reader.position() as usize, Vec::new());
         reader.read_to_end(&mut data)?;
-        assert_eq!(data, archive[start..][..entry.size as usize], "the data is not at the reported position");
+        assert_eq!(
+            data,
+            archive[start..][..entry.size as usize],
+            "the data is not at the reported position"
+        );
         entries.push((entry, data));
     }
     Ok(entries)
@@ -44,7 +50,10 @@ fn read(archive: &[u8]) -> Result<Vec<(Entry, Vec<u8>)>, TarError> {
 
 fn with_checksums(input: &[u8]) -> Vec<u8> {
     let mut archive = input.to_vec();
-    for block in archive.chunks_exact_mut(BLOCK).filter(|block| block[257..].starts_with(b"ustar")) {
+    for block in archive
+        .chunks_exact_mut(BLOCK)
+        .filter(|block| block[257..].starts_with(b"ustar"))
+    {
         block[148..156].fill(b' ');
         let sum: u32 = block.iter().copied().map(u32::from).sum();
         block[148..155].copy_from_slice(format!("{sum:06o}\0").as_bytes());

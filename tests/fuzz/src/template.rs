@@ -15,7 +15,11 @@ pub fn run(input: &[u8]) -> bool {
     let Ok(output) = template.and_then(|template| template.expand(&task(), &mut Budget::for_name())) else {
         return false;
     };
-    assert!(output.len() <= OUTPUT_BYTES_MAX, "the output has {} bytes", output.len());
+    assert!(
+        output.len() <= OUTPUT_BYTES_MAX,
+        "the output has {} bytes",
+        output.len()
+    );
     assert!(text.contains("{{") || output == text, "plain text changed");
     is_format
 }
@@ -24,7 +28,10 @@ fn task() -> TaskContext {
     TaskContext {
         service_id: "sid".to_owned(),
         service_name: "web".to_owned(),
-        service_labels: Labels::from([("tier".to_owned(), "front".to_owned()), ("a.b".to_owned(), "é€".to_owned())]),
+        service_labels: Labels::from([
+            ("tier".to_owned(), "front".to_owned()),
+            ("a.b".to_owned(), "é€".to_owned()),
+        ]),
         node_id: "nid".to_owned(),
         node_hostname: "host1".to_owned(),
         node_architecture: "x86_64".to_owned(),

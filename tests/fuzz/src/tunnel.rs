@@ -12,10 +12,16 @@ const HEADERS_MAX: usize = 256;
 pub fn run(input: &[u8]) -> bool {
     let sent: Vec<_> = crate::parts(input).flat_map(|frame| split_frame(frame, MTU)).collect();
     let frames = merge_packets(&sent, VXLAN_PORT);
-    let received: Vec<_> = frames.iter().flat_map(|frame| split_frame(frame, usize::from(u16::MAX))).collect();
+    let received: Vec<_> = frames
+        .iter()
+        .flat_map(|frame| split_frame(frame, usize::from(u16::MAX)))
+        .collect();
     assert_eq!(sent.len(), received.len(), "the number of packets changed");
     for (sent, received) in sent.iter().zip(&received) {
-        assert_eq!((sent.len(), sent.get(HEADERS_MAX..)), (received.len(), received.get(HEADERS_MAX..)));
+        assert_eq!(
+            (sent.len(), sent.get(HEADERS_MAX..)),
+            (received.len(), received.get(HEADERS_MAX..))
+        );
     }
     sent.len() > 1
 }

@@ -8,8 +8,18 @@ use std::path::Path;
 /// Returns the name and contents of each file in `directory/target`, or nothing if there is no such directory.
 fn inputs(directory: &str, target: &str) -> Vec<(String, Vec<u8>)> {
     let files = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(directory).join(target));
-    let paths = files.into_iter().flatten().map(|file| file.expect("failed to list the inputs").path());
-    paths.map(|path| (path.display().to_string(), fs::read(path).expect("failed to read an input"))).collect()
+    let paths = files
+        .into_iter()
+        .flatten()
+        .map(|file| file.expect("failed to list the inputs").path());
+    paths
+        .map(|path| {
+            (
+                path.display().to_string(),
+                fs::read(path).expect("failed to read an input"),
+            )
+        })
+        .collect()
 }
 
 fn check(target: &str, run: fn(&[u8]) -> bool) {

@@ -4,7 +4,10 @@
 /// the file's own path. Grouped imports are expanded, and comments are skipped.
 #[must_use]
 pub fn crate_paths(module: &[&str], text: &str) -> Vec<Vec<String>> {
-    let lines: Vec<&str> = text.lines().filter(|line| !line.trim_start().starts_with("//")).collect();
+    let lines: Vec<&str> = text
+        .lines()
+        .filter(|line| !line.trim_start().starts_with("//"))
+        .collect();
     let code = lines.join("\n");
     let tokens = tokens(&code);
     let mut rest = tokens.as_slice();

@@ -13,7 +13,9 @@ pub fn object_sizes(sources: &[Source]) -> BTreeMap<String, usize> {
     let mut sizes = BTreeMap::new();
     for source in sources.iter().filter(|source| !source.is_test()) {
         let path = source.path.to_string_lossy();
-        let Some((directory, _)) = path.split_once("/src/") else { continue };
+        let Some((directory, _)) = path.split_once("/src/") else {
+            continue;
+        };
         let mut lines = source.without_tests().lines();
         while let Some(line) = lines.next() {
             let Some(name) = implemented_type(line) else { continue };
@@ -33,6 +35,10 @@ fn implemented_type(line: &str) -> Option<&str> {
         return None;
     }
     let rest = rest.split_once(" for ").map_or(rest, |(_, implementor)| implementor);
-    let rest = if rest.starts_with('<') { rest.split_once("> ")?.1 } else { rest };
+    let rest = if rest.starts_with('<') {
+        rest.split_once("> ")?.1
+    } else {
+        rest
+    };
     rest.trim_start().split(['<', ' ']).next()?.rsplit("::").next()
 }

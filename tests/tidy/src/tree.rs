@@ -16,7 +16,11 @@ impl Source {
     #[must_use]
     pub fn is_exempt_from(&self, rule: &str) -> bool {
         let mark = format!("// tidy: allow {rule}: ");
-        self.text.lines().any(|line| line.trim_start().strip_prefix(&mark).is_some_and(|reason| reason.len() > 10))
+        self.text.lines().any(|line| {
+            line.trim_start()
+                .strip_prefix(&mark)
+                .is_some_and(|reason| reason.len() > 10)
+        })
     }
 
     /// Returns the text before the file's test module.
@@ -37,7 +41,10 @@ impl Source {
 #[must_use]
 fn root() -> &'static Path {
     #[expect(clippy::expect_used, reason = "this crate is at tests/tidy")]
-    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("tests/tidy has two parents")
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .ancestors()
+        .nth(2)
+        .expect("tests/tidy has two parents")
 }
 
 /// Returns every Rust file in the workspace, excluding `target`, `node_modules` and hidden directories.
@@ -52,12 +59,19 @@ pub fn workspace_sources() -> Vec<Source> {
     while let Some(directory) = directories.pop() {
         for entry in fs::read_dir(&directory).expect("failed to read the directory") {
             let path = entry.expect("failed to read the directory entry").path();
-            let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default().to_owned();
+            let name = path
+                .file_name()
+                .and_then(|name| name.to_str())
+                .unwrap_or_default()
+                .to_owned();
             if path.is_dir() && name != "target" && name != "node_modules" && !name.starts_with('.') {
                 directories.push(path);
             } else if name.ends_with(".rs") {
                 let text = fs::read_to_string(&path).expect("failed to read the file");
-                let path = path.strip_prefix(root()).expect("the file is under the workspace root").to_owned();
+                let path = path
+                    .strip_prefix(root())
+                    .expect("the file is under the workspace root")
+                    .to_owned();
                 sources.push(Source { path, text });
             }
         }

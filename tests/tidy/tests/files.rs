@@ -6,8 +6,11 @@ use shoal_tidy::{RULES, Source, object_sizes, workspace_sources};
 const OBJECT_LINES_MAX: usize = 1_200;
 
 /// Types that are larger, each with a size that it must not exceed. Split one when your work touches it.
-const LARGE_OBJECTS: &[(&str, usize)] =
-    &[("runtime::Keeper", 2_200), ("sim::World", 2_200), ("worker/network::Actor", 2_000)];
+const LARGE_OBJECTS: &[(&str, usize)] = &[
+    ("runtime::Keeper", 2_200),
+    ("sim::World", 2_200),
+    ("worker/network::Actor", 2_000),
+];
 
 #[test]
 fn every_file_follows_every_rule() {
@@ -17,31 +20,62 @@ fn every_file_follows_every_rule() {
     for source in sources.iter().filter(|source| !source.path.starts_with("tests/tidy")) {
         for rule in RULES.iter().filter(|rule| !source.is_exempt_from(rule.name)) {
             let found = (rule.check)(source);
-            violations
-                .extend(found.into_iter().map(|what| format!("{}: {what} [{}]", source.path.display(), rule.name)));
+            violations.extend(
+                found
+                    .into_iter()
+                    .map(|what| format!("{}: {what} [{}]", source.path.display(), rule.name)),
+            );
         }
     }
-    assert!(violations.is_empty(), "{} violations:\n{}", violations.len(), violations.join("\n"));
+    assert!(
+        violations.is_empty(),
+        "{} violations:\n{}",
+        violations.len(),
+        violations.join("\n")
+    );
 }
 
 #[test]
 fn no_object_is_too_large() {
     let sizes = object_sizes(&workspace_sources());
-    let limit = |name: &str| LARGE_OBJECTS.iter().find(|(large, _)| *large == name).map_or(OBJECT_LINES_MAX, |it| it.1);
+    let limit = |name: &str| {
+        LARGE_OBJECTS
+            .iter()
+            .find(|(large, _)| *large == name)
+            .map_or(OBJECT_LINES_MAX, |it| it.1)
+    };
     let too_large: Vec<_> = sizes.iter().filter(|(name, lines)| **lines > limit(name)).collect();
-    assert!(too_large.is_empty(), "split these types into parts that own their state: {too_large:?}");
+    assert!(
+        too_large.is_empty(),
+        "split these types into parts that own their state: {too_large:?}"
+    );
     for (name, _) in LARGE_OBJECTS {
-        assert!(sizes.get(*name) > Some(&OBJECT_LINES_MAX), "{name} is no longer large; remove it from the list");
+        assert!(
+            sizes.get(*name) > Some(&OBJECT_LINES_MAX),
+            "{name} is no longer large; remove it from the list"
+        );
     }
 }
 
 #[test]
 fn an_object_is_measured_across_files_without_comments() {
-    let source = |path: &str, text: &str| Source { path: path.into(), text: text.to_owned() };
+    let source = |path: &str, text: &str| Source {
+        path: path.into(),
+        text: text.to_owned(),
+    };
     let sizes = object_sizes(&[
-        source("a/src/one.rs", "impl<'a> Big<'a> {\n    /// Doc.\n    fn f() {\n\n    }\n}\nfn free() {\n}\n"),
-        source("a/src/two.rs", "impl super::Big<'_> {\n    fn g() {}\n}\nimpl Drop for Big<'_> {\n    fn h() {}\n}\n"),
+        source(
+            "a/src/one.rs",
+            "impl<'a> Big<'a> {\n    /// Doc.\n    fn f() {\n\n    }\n}\nfn free() {\n}\n",
+        ),
+        source(
+            "a/src/two.rs",
+            "impl super::Big<'_> {\n    fn g() {}\n}\nimpl Drop for Big<'_> {\n    fn h() {}\n}\n",
+        ),
         source("b/src/lib.rs", "impl Big {\n    fn f() {}\n}\n"),
     ]);
-    assert_eq!(Vec::from_iter(sizes), [("a::Big".to_owned(), 4), ("b::Big".to_owned(), 1)]);
+    assert_eq!(
+        Vec::from_iter(sizes),
+        [("a::Big".to_owned(), 4), ("b::Big".to_owned(), 1)]
+    );
 }

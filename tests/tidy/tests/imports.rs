@@ -16,9 +16,22 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("proto/syntax", &[]),
     ("proto", &["shoal-template", "shoal-syntax"]),
     ("manager/core", &["shoal-proto", "shoal-syntax"]),
-    ("manager", &["shoal-proto", "shoal-manager-core", "shoal-plugin", "shoal-syntax"]),
+    (
+        "manager",
+        &["shoal-proto", "shoal-manager-core", "shoal-plugin", "shoal-syntax"],
+    ),
     ("worker/core", &["shoal-proto", "shoal-syntax"]),
-    ("worker/build", &["shoal-engine", "shoal-image", "shoal-network", "shoal-proto", "shoal-runtime", "shoal-syntax"]),
+    (
+        "worker/build",
+        &[
+            "shoal-engine",
+            "shoal-image",
+            "shoal-network",
+            "shoal-proto",
+            "shoal-runtime",
+            "shoal-syntax",
+        ],
+    ),
     (
         "worker/engine",
         &[
@@ -82,7 +95,10 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ),
     ("ctl/values", &["shoal-api", "shoal-syntax"]),
     ("ctl/compose", &["shoal-api", "shoal-syntax", "shoal-values"]),
-    ("ctl/plan", &["shoal-api", "shoal-compose", "shoal-syntax", "shoal-values"]),
+    (
+        "ctl/plan",
+        &["shoal-api", "shoal-compose", "shoal-syntax", "shoal-values"],
+    ),
     (
         "ctl",
         &[
@@ -102,10 +118,40 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ),
     ("ctl/console", &["shoal-api", "shoal-syntax", "shoal-values"]),
     ("ctl/client", &["shoal-api", "shoal-console", "shoal-syntax"]),
-    ("ctl/ui", &["shoal-api", "shoal-client", "shoal-compose", "shoal-console", "shoal-syntax"]),
-    ("ctl/traefik", &["shoal-api", "shoal-compose", "shoal-syntax", "shoal-values"]),
-    ("ctl/hosts", &["shoal-api", "shoal-client", "shoal-console", "shoal-syntax", "shoal-values"]),
-    ("ctl/migrate", &["shoal-api", "shoal-client", "shoal-console", "shoal-hosts", "shoal-syntax"]),
+    (
+        "ctl/ui",
+        &[
+            "shoal-api",
+            "shoal-client",
+            "shoal-compose",
+            "shoal-console",
+            "shoal-syntax",
+        ],
+    ),
+    (
+        "ctl/traefik",
+        &["shoal-api", "shoal-compose", "shoal-syntax", "shoal-values"],
+    ),
+    (
+        "ctl/hosts",
+        &[
+            "shoal-api",
+            "shoal-client",
+            "shoal-console",
+            "shoal-syntax",
+            "shoal-values",
+        ],
+    ),
+    (
+        "ctl/migrate",
+        &[
+            "shoal-api",
+            "shoal-client",
+            "shoal-console",
+            "shoal-hosts",
+            "shoal-syntax",
+        ],
+    ),
     ("sim", &["shoal-manager-core", "shoal-worker-core", "shoal-proto"]),
     ("tests/cluster", &[]),
     ("tests/bench", &["shoal-cluster-tests", "shoal-history"]),
@@ -113,7 +159,14 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("tests/formats", &["shoal-proto"]),
     (
         "tests/fuzz",
-        &["shoal-image", "shoal-manager", "shoal-network", "shoal-proto", "shoal-runtime", "shoal-template"],
+        &[
+            "shoal-image",
+            "shoal-manager",
+            "shoal-network",
+            "shoal-proto",
+            "shoal-runtime",
+            "shoal-template",
+        ],
     ),
     ("tests/tidy", &[]),
 ];
@@ -122,10 +175,19 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
 const WITHOUT_IO: &[&str] = &["proto", "proto/template", "proto/syntax"];
 
 /// The sans-I/O cores, which may not use those crates either.
-const CORES: &[&str] = &["manager/core", "worker/core", "ctl/values", "ctl/compose", "ctl/plan", "ctl/traefik"];
+const CORES: &[&str] = &[
+    "manager/core",
+    "worker/core",
+    "ctl/values",
+    "ctl/compose",
+    "ctl/plan",
+    "ctl/traefik",
+];
 
 /// Crates that the sans-I/O cores may not depend on, mostly because they have side effects.
-const BANNED_IN_CORES: &[&str] = &["tokio", "tonic", "hyper", "nix", "rustix", "libc", "rand", "time", "anyhow"];
+const BANNED_IN_CORES: &[&str] = &[
+    "tokio", "tonic", "hyper", "nix", "rustix", "libc", "rand", "time", "anyhow",
+];
 
 fn manifest(directory: &str) -> String {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap();
@@ -167,18 +229,27 @@ fn table_lists_every_workspace_member() {
     let members: BTreeSet<String> = manifest(".")
         .split_once("members = [")
         .and_then(|(_, rest)| rest.split_once(']'))
-        .map(|(list, _)| list.split(',').map(|name| name.trim().trim_matches('"').to_owned()).collect())
+        .map(|(list, _)| {
+            list.split(',')
+                .map(|name| name.trim().trim_matches('"').to_owned())
+                .collect()
+        })
         .unwrap();
     for member in members.iter().filter(|member| !member.is_empty()) {
-        assert!(ALLOWED_DEPENDENCIES.iter().any(|(directory, _)| directory == member), "{member} is not in the table");
+        assert!(
+            ALLOWED_DEPENDENCIES.iter().any(|(directory, _)| directory == member),
+            "{member} is not in the table"
+        );
     }
 }
 
 #[test]
 fn cores_have_no_io_dependencies() {
     for core in CORES {
-        let wrong: Vec<String> =
-            dependencies(&manifest(core)).into_iter().filter(|name| BANNED_IN_CORES.contains(&name.as_str())).collect();
+        let wrong: Vec<String> = dependencies(&manifest(core))
+            .into_iter()
+            .filter(|name| BANNED_IN_CORES.contains(&name.as_str()))
+            .collect();
         assert!(wrong.is_empty(), "{core} may not depend on {wrong:?}");
     }
 }
@@ -186,7 +257,10 @@ fn cores_have_no_io_dependencies() {
 #[test]
 fn no_crate_uses_anyhow() {
     for (directory, _) in ALLOWED_DEPENDENCIES {
-        assert!(!dependencies(&manifest(directory)).contains("anyhow"), "{directory} uses anyhow");
+        assert!(
+            !dependencies(&manifest(directory)).contains("anyhow"),
+            "{directory} uses anyhow"
+        );
     }
 }
 
@@ -194,13 +268,18 @@ fn no_crate_uses_anyhow() {
 #[test]
 fn the_engine_names_no_task_or_service_types() {
     let sources = shoal_tidy::workspace_sources();
-    let engine: Vec<_> = sources.iter().filter(|source| source.path.starts_with("worker/engine")).collect();
+    let engine: Vec<_> = sources
+        .iter()
+        .filter(|source| source.path.starts_with("worker/engine"))
+        .collect();
     assert!(!engine.is_empty());
     for source in engine {
         // String literals are skipped, because the disk format has such names.
         let code = source.text.lines().flat_map(|line| line.split('"').step_by(2));
         for word in code.flat_map(|code| code.split(|letter: char| !letter.is_alphanumeric())) {
-            let is_banned = ["Task", "Service", "Swarm", "Assignment"].iter().any(|name| word.contains(name));
+            let is_banned = ["Task", "Service", "Swarm", "Assignment"]
+                .iter()
+                .any(|name| word.contains(name));
             assert!(!is_banned, "{} names {word}", source.path.display());
         }
     }

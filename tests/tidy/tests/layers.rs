@@ -35,7 +35,9 @@ const LAYERS: &[&[&str]] = &[
 ];
 
 /// One of these may use another only through the items of its root module, or through a module in [`INTERFACES`].
-const FEATURES: &[&str] = &["access", "backups", "floating", "moves", "releases", "routes", "traffic"];
+const FEATURES: &[&str] = &[
+    "access", "backups", "floating", "moves", "releases", "routes", "traffic",
+];
 
 /// The modules that a feature offers to other features.
 const INTERFACES: &[&str] = &["releases::canary"];
@@ -83,9 +85,14 @@ fn imports(modules: &BTreeMap<String, String>) -> BTreeSet<(&str, String)> {
     let mut imports = BTreeSet::new();
     for (module, code) in modules.iter().filter(|(module, _)| *module != "lib") {
         for path in crate_paths(&Vec::from_iter(module.split("::")), code) {
-            let path = reexports.iter().find(|reexport| reexport.last() == path.first()).unwrap_or(&path);
+            let path = reexports
+                .iter()
+                .find(|reexport| reexport.last() == path.first())
+                .unwrap_or(&path);
             let mut prefixes = (1..=path.len()).rev().map(|length| path[..length].join("::"));
-            let imported = prefixes.find(|prefix| modules.contains_key(prefix)).unwrap_or_else(|| path.join("::"));
+            let imported = prefixes
+                .find(|prefix| modules.contains_key(prefix))
+                .unwrap_or_else(|| path.join("::"));
             if top_level(&imported) != top_level(module) {
                 imports.insert((module.as_str(), imported));
             }
@@ -97,7 +104,11 @@ fn imports(modules: &BTreeMap<String, String>) -> BTreeSet<(&str, String)> {
 #[test]
 fn the_table_lists_every_top_level_module_once() {
     let modules = modules();
-    let found: BTreeSet<&str> = modules.keys().map(|module| top_level(module)).filter(|name| *name != "lib").collect();
+    let found: BTreeSet<&str> = modules
+        .keys()
+        .map(|module| top_level(module))
+        .filter(|name| *name != "lib")
+        .collect();
     let mut listed = LAYERS.concat();
     listed.sort_unstable();
     assert_eq!(listed, Vec::from_iter(found));
@@ -107,9 +118,15 @@ fn the_table_lists_every_top_level_module_once() {
 fn modules_import_only_from_lower_layers() {
     let modules = modules();
     let mut imports = imports(&modules);
-    assert!(imports.contains(&("control_plane", "input".to_owned())), "the root's re-exports were not resolved");
+    assert!(
+        imports.contains(&("control_plane", "input".to_owned())),
+        "the root's re-exports were not resolved"
+    );
     imports.retain(|(module, imported)| row(imported) <= row(module));
-    assert!(imports.is_empty(), "move what these need to a lower layer: {imports:#?}");
+    assert!(
+        imports.is_empty(),
+        "move what these need to a lower layer: {imports:#?}"
+    );
 }
 
 #[test]
@@ -119,7 +136,10 @@ fn features_do_not_import_each_others_insides() {
     let is_inside = |module: &str| module.contains("::") && !INTERFACES.contains(&module);
     let mut imports = imports(&modules);
     imports.retain(|(module, imported)| is_feature(module) && is_feature(imported) && is_inside(imported));
-    assert!(imports.is_empty(), "read the result from the store, or use the feature's root module: {imports:#?}");
+    assert!(
+        imports.is_empty(),
+        "read the result from the store, or use the feature's root module: {imports:#?}"
+    );
 }
 
 #[test]
@@ -130,7 +150,10 @@ fn controllers_write_only_by_steps() {
         }
         let code: String = code.replace("pending_state", "pending").split_whitespace().collect();
         for method in ["put", "rewrite", "change", "change_cluster", "remove"] {
-            assert!(!code.contains(&format!("pending.{method}(")), "{module} calls PendingState::{method}: use a Step");
+            assert!(
+                !code.contains(&format!("pending.{method}(")),
+                "{module} calls PendingState::{method}: use a Step"
+            );
         }
     }
 }
@@ -139,6 +162,9 @@ fn controllers_write_only_by_steps() {
 fn paths_are_found_in_groups_in_expressions_and_through_super() {
     let code = "use crate::{a, b::{self, C as D},\n};\nuse super::{e, super::f::*};\n/// [`crate::g`]\n\
                 pub(crate) fn h() -> super::super::I { crate::j::k() }";
-    let paths: Vec<String> = crate_paths(&["top", "file"], code).iter().map(|path| path.join("::")).collect();
+    let paths: Vec<String> = crate_paths(&["top", "file"], code)
+        .iter()
+        .map(|path| path.join("::"))
+        .collect();
     assert_eq!(paths, ["a", "b", "b::C", "top::e", "f::*", "I", "j::k"]);
 }

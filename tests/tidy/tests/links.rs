@@ -36,7 +36,9 @@ fn prose(text: &str) -> impl Iterator<Item = &str> {
 /// The targets of inline links, except those in code and those with a URL scheme.
 fn relative_links(text: &str) -> Vec<&str> {
     let outside_code = prose(text).flat_map(|line| line.split('`').step_by(2));
-    let targets = outside_code.flat_map(|part| part.split("](").skip(1)).filter_map(|rest| rest.split(')').next());
+    let targets = outside_code
+        .flat_map(|part| part.split("](").skip(1))
+        .filter_map(|rest| rest.split(')').next());
     targets.filter(|target| !target.contains(':')).collect()
 }
 
@@ -44,21 +46,30 @@ fn relative_links(text: &str) -> Vec<&str> {
 fn named_pages(text: &str) -> Vec<&str> {
     let words = text.split(|letter: char| !letter.is_ascii_alphanumeric() && !"/.#-_".contains(letter));
     let paths = words.map(|word| word.trim_matches(['.', '/']));
-    paths.filter(|path| path.starts_with("docs/") && path.contains(".md") && *path != NOT_A_PAGE).collect()
+    paths
+        .filter(|path| path.starts_with("docs/") && path.contains(".md") && *path != NOT_A_PAGE)
+        .collect()
 }
 
 /// The anchor that GitHub generates for each heading.
 fn anchors(text: &str) -> Vec<String> {
     let anchor = |heading: &str| {
         let title = heading.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
-        title.chars().filter(|letter| letter.is_alphanumeric() || matches!(letter, '-' | '_')).collect()
+        title
+            .chars()
+            .filter(|letter| letter.is_alphanumeric() || matches!(letter, '-' | '_'))
+            .collect()
     };
     prose(text).filter(|line| line.starts_with('#')).map(anchor).collect()
 }
 
 fn resolves(page: &Path, link: &str) -> bool {
     let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
-    let target = if file.is_empty() { page.to_owned() } else { page.parent().unwrap().join(file) };
+    let target = if file.is_empty() {
+        page.to_owned()
+    } else {
+        page.parent().unwrap().join(file)
+    };
     if anchor.is_empty() {
         return target.exists();
     }

@@ -34,7 +34,10 @@ pub struct Builder {
 impl Builder {
     #[must_use]
     pub fn new(engine: Engine, images: ImageStore) -> Self {
-        Self { host: Arc::new(Host::new(engine, images)), stop: CancellationToken::new() }
+        Self {
+            host: Arc::new(Host::new(engine, images)),
+            stop: CancellationToken::new(),
+        }
     }
 
     #[must_use]
@@ -53,7 +56,9 @@ impl Builder {
     pub fn check(request: &BuildRequest) -> Result<(), BuildError> {
         let planned =
             dockerfile::parse(&request.dockerfile).and_then(|file| plan::plan(&file, request, &HashMap::new()));
-        planned.map(drop).map_err(|error| error.in_file(&request.dockerfile_name))
+        planned
+            .map(drop)
+            .map_err(|error| error.in_file(&request.dockerfile_name))
     }
 
     /// Runs a build. The caller must receive the events meanwhile, or close the channel.
@@ -68,19 +73,38 @@ impl Builder {
     ) -> Result<Built, BuildError> {
         let (name, cancel) = (request.dockerfile_name.clone(), self.stop.child_token());
         let _cancel_on_drop = cancel.clone().drop_guard();
-        let build =
-            self.host.tasks.spawn(boxed(execute::build(Arc::clone(&self.host), request, session, events, cancel)));
+        let build = self.host.tasks.spawn(boxed(execute::build(
+            Arc::clone(&self.host),
+            request,
+            session,
+            events,
+            cancel,
+        )));
         joined(build.await).map_err(|error| error.in_file(&name))
     }
 
     /// Stores a build's result as an image with these names. Equal results have the same ID.
     pub async fn export(&self, built: Built, tags: Vec<Reference>) -> Result<ImageId, BuildError> {
-        let (images, Built { chain, config, unchanged }) = (&self.host.images, built);
+        let (
+            images,
+            Built {
+                chain,
+                config,
+                unchanged,
+            },
+        ) = (&self.host.images, built);
         let Some(id) = unchanged else {
             if config.history.is_empty() {
                 return Err(BuildError::invalid("No image was generated. Is your Dockerfile empty?"));
             }
-            return Ok(images.create_image(NewImage { chain, config, parent: None, names: tags }).await?);
+            return Ok(images
+                .create_image(NewImage {
+                    chain,
+                    config,
+                    parent: None,
+                    names: tags,
+                })
+                .await?);
         };
         for tag in &tags {
             images.tag(id.as_str(), tag).await?;
@@ -107,12 +131,17 @@ impl Builder {
         }
         if let Some(mut source) = GitSource::of_context(url)? {
             source.keep_git_dir |= keep_git_dir;
-            let fetched = self.stop.run_until_cancelled(git::fetch(&self.host, &source, client)).await;
+            let fetched = self
+                .stop
+                .run_until_cancelled(git::fetch(&self.host, &source, client))
+                .await;
             return fetched.unwrap_or_else(|| Err(BuildError::cancelled()));
         }
         if !is_http(url) {
             let remedy = "give the HTTP(S) URL of an archive, or a Git URL with http, https, ssh or git";
-            return Err(BuildError::unsupported(format!("unsupported remote build context {url:?}: {remedy}")));
+            return Err(BuildError::unsupported(format!(
+                "unsupported remote build context {url:?}: {remedy}"
+            )));
         }
         let (file, _) = self.host.download(url).await?;
         let host = Arc::clone(&self.host);

@@ -64,7 +64,10 @@ impl Context {
         entries.into_iter().try_for_each(|item| context.insert(item))?;
         for node in context.nodes.values_mut() {
             if node.item.entry.kind != EntryKind::Directory && !node.children.is_empty() {
-                return Err(malformed(&node.item.entry, "it has entries below it, but is not a directory"));
+                return Err(malformed(
+                    &node.item.entry,
+                    "it has entries below it, but is not a directory",
+                ));
             }
             node.children.sort();
         }
@@ -74,12 +77,19 @@ impl Context {
     /// Reads a regular file, following symlinks inside the context. Returns `None` if there is none. May block.
     pub fn read(&self, path: &str, bytes_max: u64) -> Result<Option<Vec<u8>>, BuildError> {
         let found = resolve(self, relative(path).as_bytes())?;
-        let Some(entry) = found.filter(|entry| entry.kind == EntryKind::File) else { return Ok(None) };
+        let Some(entry) = found.filter(|entry| entry.kind == EntryKind::File) else {
+            return Ok(None);
+        };
         if entry.size > bytes_max {
-            return Err(BuildError::invalid(format!("{path} is larger than {}", byte_size(bytes_max))));
+            return Err(BuildError::invalid(format!(
+                "{path} is larger than {}",
+                byte_size(bytes_max)
+            )));
         }
         let mut content = Vec::new();
-        let read = self.open(&entry.path).and_then(|mut file| file.read_to_end(&mut content));
+        let read = self
+            .open(&entry.path)
+            .and_then(|mut file| file.read_to_end(&mut content));
         read.map_err(BuildError::io(format!("read {path}")))?;
         Ok(Some(content))
     }
@@ -94,7 +104,12 @@ impl Context {
             "" => "Dockerfile".to_owned(),
             name => relative(name),
         };
-        let missing = || BuildError::new(ErrorKind::NotFound, format!("Cannot locate specified Dockerfile: {name}"));
+        let missing = || {
+            BuildError::new(
+                ErrorKind::NotFound,
+                format!("Cannot locate specified Dockerfile: {name}"),
+            )
+        };
         let text = self.read(&name, DOCKERFILE_BYTES_MAX)?.ok_or_else(missing)?;
         let patterns = self.read(IGNORE_FILE, DOCKERFILE_BYTES_MAX)?.unwrap_or_default();
         let matcher = Matcher::new(&dockerignore::parse(&decode_lossy(&patterns)))?;
@@ -127,10 +142,18 @@ impl Context {
             return Ok(());
         }
         if item.entry.kind == EntryKind::HardLink {
-            let first = self.nodes.get(&clean_path(&item.entry.link)?).map(|node| node.item.clone());
+            let first = self
+                .nodes
+                .get(&clean_path(&item.entry.link)?)
+                .map(|node| node.item.clone());
             item = first.ok_or_else(|| malformed(&item.entry, "it is a hard link to a missing entry"))?;
         }
-        item.entry = Entry { path: path.clone(), uid: 0, gid: 0, ..item.entry };
+        item.entry = Entry {
+            path: path.clone(),
+            uid: 0,
+            gid: 0,
+            ..item.entry
+        };
         if let Some(known) = self.nodes.get_mut(&path) {
             let replaced = std::mem::replace(&mut known.item, item);
             if path == IGNORE_FILE.as_bytes() {
@@ -144,10 +167,22 @@ impl Context {
                 node.children.push(name.to_vec());
                 break;
             }
-            self.nodes.insert(parent.to_vec(), Node { children: vec![name.to_vec()], ..Node::directory(parent) });
+            self.nodes.insert(
+                parent.to_vec(),
+                Node {
+                    children: vec![name.to_vec()],
+                    ..Node::directory(parent)
+                },
+            );
             (parent, name) = split(parent);
         }
-        self.nodes.insert(path, Node { item, children: Vec::new() });
+        self.nodes.insert(
+            path,
+            Node {
+                item,
+                children: Vec::new(),
+            },
+        );
         check_entry_count(self.nodes.len())
     }
 
@@ -181,21 +216,33 @@ impl Tree for Context {
 
 impl Node {
     fn directory(path: &[u8]) -> Self {
-        let item = ContextEntry { entry: new_entry(EntryKind::Directory, path), id: 0, digest: [0; 32] };
-        Self { item, children: Vec::new() }
+        let item = ContextEntry {
+            entry: new_entry(EntryKind::Directory, path),
+            id: 0,
+            digest: [0; 32],
+        };
+        Self {
+            item,
+            children: Vec::new(),
+        }
     }
 }
 
 impl fmt::Debug for Context {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_struct("Context").field("entries", &self.nodes.len()).finish_non_exhaustive()
+        out.debug_struct("Context")
+            .field("entries", &self.nodes.len())
+            .finish_non_exhaustive()
     }
 }
 
 /// Describes a file that the builder makes up. It is dated now, because some tools refuse a date before 1980.
 pub(crate) fn new_entry(kind: EntryKind, path: impl Into<Vec<u8>>) -> Entry {
     let seconds = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-    Entry { mtime: (seconds.cast_signed(), 0), ..Entry::new(kind, path) }
+    Entry {
+        mtime: (seconds.cast_signed(), 0),
+        ..Entry::new(kind, path)
+    }
 }
 
 pub(crate) fn check_entry_count(count: usize) -> Result<(), BuildError> {
@@ -207,7 +254,10 @@ pub(crate) fn check_entry_count(count: usize) -> Result<(), BuildError> {
 }
 
 fn malformed(entry: &Entry, reason: &str) -> BuildError {
-    BuildError::invalid(format!("invalid build context entry {:?}: {reason}", entry.display_path()))
+    BuildError::invalid(format!(
+        "invalid build context entry {:?}: {reason}",
+        entry.display_path()
+    ))
 }
 
 const IGNORE_FILE: &str = ".dockerignore";

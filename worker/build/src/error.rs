@@ -34,7 +34,11 @@ pub enum ErrorKind {
 
 impl BuildError {
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
-        Self { kind, message: printable(&message.into()), line: None }
+        Self {
+            kind,
+            message: printable(&message.into()),
+            line: None,
+        }
     }
 
     pub(crate) fn invalid(message: impl Into<String>) -> Self {
@@ -51,19 +55,30 @@ impl BuildError {
 
     /// For `map_err`. `action` completes "failed to".
     pub(crate) fn io(action: impl std::fmt::Display) -> impl FnOnce(io::Error) -> Self {
-        move |error| Self::new(ErrorKind::System, format!("failed to {action}: {}", shoal_fs::chain(&error)))
+        move |error| {
+            Self::new(
+                ErrorKind::System,
+                format!("failed to {action}: {}", shoal_fs::chain(&error)),
+            )
+        }
     }
 
     /// Sets the line unless one is set. Line 0 stands for a step that is not in the Dockerfile.
     pub(crate) fn at(self, line: usize) -> Self {
-        Self { line: self.line.or((line > 0).then_some(line)), ..self }
+        Self {
+            line: self.line.or((line > 0).then_some(line)),
+            ..self
+        }
     }
 
     /// Adds the file's name and the line to the message.
     pub(crate) fn in_file(self, name: &str) -> Self {
         let Some(line) = self.line else { return self };
         let name = if name.is_empty() { "Dockerfile" } else { name };
-        Self { message: format!("{} ({} line {line})", self.message, printable(name)), ..self }
+        Self {
+            message: format!("{} ({} line {line})", self.message, printable(name)),
+            ..self
+        }
     }
 }
 
@@ -71,7 +86,11 @@ impl BuildError {
 pub(crate) fn printable(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for char in text.chars() {
-        if char.is_control() && char != '\t' { escaped.extend(char.escape_default()) } else { escaped.push(char) }
+        if char.is_control() && char != '\t' {
+            escaped.extend(char.escape_default())
+        } else {
+            escaped.push(char)
+        }
     }
     escaped
 }
@@ -88,13 +107,24 @@ impl From<ImageError> for BuildError {
 
 impl From<ContainerError> for BuildError {
     fn from(error: ContainerError) -> Self {
-        Self::new(if error.is_permanent() { ErrorKind::Invalid } else { ErrorKind::System }, shoal_fs::chain(&error))
+        Self::new(
+            if error.is_permanent() {
+                ErrorKind::Invalid
+            } else {
+                ErrorKind::System
+            },
+            shoal_fs::chain(&error),
+        )
     }
 }
 
 impl From<ArchiveError> for BuildError {
     fn from(error: ArchiveError) -> Self {
-        let kind = if matches!(error, ArchiveError::Tar(_)) { ErrorKind::Invalid } else { ErrorKind::System };
+        let kind = if matches!(error, ArchiveError::Tar(_)) {
+            ErrorKind::Invalid
+        } else {
+            ErrorKind::System
+        };
         Self::new(kind, shoal_fs::chain(&error))
     }
 }

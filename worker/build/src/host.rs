@@ -76,7 +76,10 @@ impl Host {
         let directory = self.images.temp_dir()?;
         let path = directory.path().join("file");
         let downloaded = self.images.download(url, &path).await?;
-        Ok((File::open(path).map_err(BuildError::io("open a downloaded file"))?, downloaded))
+        Ok((
+            File::open(path).map_err(BuildError::io("open a downloaded file"))?,
+            downloaded,
+        ))
     }
 }
 

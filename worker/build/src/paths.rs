@@ -26,7 +26,11 @@ pub(crate) fn absolute(directory: &str, path: &str) -> String {
 }
 
 pub(crate) fn join(directory: &[u8], path: &[u8]) -> Vec<u8> {
-    let separator: &[u8] = if directory.is_empty() || path.is_empty() { b"" } else { b"/" };
+    let separator: &[u8] = if directory.is_empty() || path.is_empty() {
+        b""
+    } else {
+        b"/"
+    };
     [directory, separator, path].concat()
 }
 

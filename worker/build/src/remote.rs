@@ -20,7 +20,9 @@ pub fn is_url(source: &str) -> bool {
 fn is_scp_style(source: &str) -> bool {
     let is_name = |name: &str| {
         name.starts_with(|char: char| char.is_ascii_alphanumeric())
-            && name.chars().all(|char| char.is_ascii_alphanumeric() || "-_.".contains(char))
+            && name
+                .chars()
+                .all(|char| char.is_ascii_alphanumeric() || "-_.".contains(char))
     };
     let address = source.split_once(':').and_then(|(address, _)| address.split_once('@'));
     address.is_some_and(|(user, host)| is_name(user) && is_name(host))
@@ -37,7 +39,9 @@ pub(crate) fn split_user_info(url: &str) -> Option<(String, &str)> {
 /// Removes the credentials from the URLs in a text.
 pub(crate) fn redact(text: &str) -> String {
     let words = text.split_inclusive(char::is_whitespace);
-    words.map(|word| split_user_info(word).map_or_else(|| word.to_owned(), |(url, _)| url)).collect()
+    words
+        .map(|word| split_user_info(word).map_or_else(|| word.to_owned(), |(url, _)| url))
+        .collect()
 }
 
 /// Returns the name under which `ADD` stores a download in a directory.
@@ -45,7 +49,10 @@ pub(crate) fn file_name(url: &str) -> String {
     let path = without_query(url).splitn(4, '/').nth(3).unwrap_or_default();
     // Decoding comes first, so that an escaped slash or dot cannot be part of the name.
     let path = percent_decode(path).unwrap_or_else(|| path.to_owned());
-    path.rsplit('/').find(|name| !matches!(*name, "" | "." | "..")).unwrap_or("__unnamed__").to_owned()
+    path.rsplit('/')
+        .find(|name| !matches!(*name, "" | "." | ".."))
+        .unwrap_or("__unnamed__")
+        .to_owned()
 }
 
 /// Returns `None` if an escape is malformed, or the result cannot be a path.
@@ -70,13 +77,23 @@ mod tests {
 
     #[test]
     fn git_urls_and_file_names_are_recognized() {
-        for url in ["git@host:a/b", "git://host/a", "ssh://host/a", "https://host/a.git#main:dir"] {
+        for url in [
+            "git@host:a/b",
+            "git://host/a",
+            "ssh://host/a",
+            "https://host/a.git#main:dir",
+        ] {
             assert!(is_git(url), "{url}");
         }
         assert!(!is_git("https://host/a.git/archive.tar") && !is_git("vendor/a.git"));
         assert_eq!(file_name("https://host/a/b.tar?c=/d"), "b.tar");
         assert_eq!(file_name("https://host/.."), "__unnamed__");
-        for (path, name) in [("a%20b%2B1.deb", "a b+1.deb"), ("..%2Fa/%2e%2e", "a"), ("a%00", "a%00"), ("5%", "5%")] {
+        for (path, name) in [
+            ("a%20b%2B1.deb", "a b+1.deb"),
+            ("..%2Fa/%2e%2e", "a"),
+            ("a%00", "a%00"),
+            ("5%", "5%"),
+        ] {
             assert_eq!(file_name(&format!("https://host/{path}")), name);
         }
     }

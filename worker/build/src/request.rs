@@ -52,7 +52,9 @@ impl BuildRequest {
     #[must_use]
     pub fn keeps_git_dir(&self) -> bool {
         let value = self.args.get("BUILDKIT_CONTEXT_KEEP_GIT_DIR");
-        value.map_or(self.is_classic, |value| matches!(value.to_ascii_lowercase().as_str(), "1" | "t" | "true"))
+        value.map_or(self.is_classic, |value| {
+            matches!(value.to_ascii_lowercase().as_str(), "1" | "t" | "true")
+        })
     }
 }
 

@@ -69,7 +69,11 @@ pub(crate) fn select(tree: &dyn Tree, query: &Query) -> Result<Vec<Selection>, B
             let contents = walk(tree, &top.path, &excludes, include.as_ref())?;
             selections.push(Selection { name, top, contents });
         } else if !is_excluded {
-            selections.push(Selection { name, top, contents: Vec::new() });
+            selections.push(Selection {
+                name,
+                top,
+                contents: Vec::new(),
+            });
         }
     }
     let full = query.full_path();
@@ -82,11 +86,17 @@ pub(crate) fn select(tree: &dyn Tree, query: &Query) -> Result<Vec<Selection>, B
 impl Query {
     /// Selects one path, in which wildcard characters are literal.
     pub(crate) fn literal(path: &str) -> Self {
-        Self { path: path.replace('[', "[[]").replace('*', "[*]").replace('?', "[?]"), ..Self::default() }
+        Self {
+            path: path.replace('[', "[[]").replace('*', "[*]").replace('?', "[?]"),
+            ..Self::default()
+        }
     }
 
     pub(crate) fn full_path(&self) -> String {
-        let full = join(self.path.as_bytes(), self.include.as_deref().unwrap_or_default().as_bytes());
+        let full = join(
+            self.path.as_bytes(),
+            self.include.as_deref().unwrap_or_default().as_bytes(),
+        );
         String::from_utf8_lossy(&full).into_owned()
     }
 }
@@ -100,14 +110,27 @@ pub(crate) fn digest(tree: &dyn Tree, selections: &[Selection]) -> Result<[u8; 3
     };
     for Selection { name, top, contents } in selections {
         field(&contents.len().to_le_bytes());
-        let inside = contents.iter().map(|entry| (&entry.path, join(&top.path, &entry.path), entry));
+        let inside = contents
+            .iter()
+            .map(|entry| (&entry.path, join(&top.path, &entry.path), entry));
         for (name, path, entry) in [(name, top.path.clone(), top)].into_iter().chain(inside) {
             field(name);
             field(&entry.link);
-            let numbers = [entry.kind as u32, entry.mode, entry.uid, entry.gid, entry.device.0, entry.device.1];
+            let numbers = [
+                entry.kind as u32,
+                entry.mode,
+                entry.uid,
+                entry.gid,
+                entry.device.0,
+                entry.device.1,
+            ];
             field(numbers.map(u32::to_le_bytes).as_flattened());
             field(&entry.xattrs.len().to_le_bytes());
-            entry.xattrs.iter().flat_map(|(name, value)| [name, value]).for_each(|bytes| field(bytes));
+            entry
+                .xattrs
+                .iter()
+                .flat_map(|(name, value)| [name, value])
+                .for_each(|bytes| field(bytes));
             if entry.kind == EntryKind::File {
                 field(&tree.digest(&path).map_err(unreadable(&path))?);
             }
@@ -118,7 +141,11 @@ pub(crate) fn digest(tree: &dyn Tree, selections: &[Selection]) -> Result<[u8; 3
 
 /// Follows the symlinks in a path as if the tree were the root directory. The entry has the resolved path.
 pub(crate) fn resolve(tree: &dyn Tree, path: &[u8]) -> Result<Option<Entry>, BuildError> {
-    let components = |path: &[u8]| path.rsplit(|byte| *byte == b'/').map(<[u8]>::to_vec).collect::<Vec<_>>();
+    let components = |path: &[u8]| {
+        path.rsplit(|byte| *byte == b'/')
+            .map(<[u8]>::to_vec)
+            .collect::<Vec<_>>()
+    };
     let (mut pending, mut resolved, mut links) = (components(path), Vec::new(), 0);
     while let Some(name) = pending.pop() {
         let next = match name.as_slice() {
@@ -126,21 +153,29 @@ pub(crate) fn resolve(tree: &dyn Tree, path: &[u8]) -> Result<Option<Entry>, Bui
             b".." => split(&resolved).0.to_vec(),
             name => join(&resolved, name),
         };
-        let Some(entry) = lookup(tree, &next)? else { return Ok(None) };
+        let Some(entry) = lookup(tree, &next)? else {
+            return Ok(None);
+        };
         if entry.kind != EntryKind::Symlink {
             resolved = next;
             continue;
         }
         links += 1;
         if links > SYMLINKS_MAX {
-            return Err(BuildError::invalid(format!("{}: too many levels of symbolic links", rooted(path).display())));
+            return Err(BuildError::invalid(format!(
+                "{}: too many levels of symbolic links",
+                rooted(path).display()
+            )));
         }
         if entry.link.starts_with(b"/") {
             resolved.clear();
         }
         pending.extend(components(&entry.link));
     }
-    Ok(lookup(tree, &resolved)?.map(|entry| Entry { path: resolved, ..entry }))
+    Ok(lookup(tree, &resolved)?.map(|entry| Entry {
+        path: resolved,
+        ..entry
+    }))
 }
 
 fn lookup(tree: &dyn Tree, path: &[u8]) -> Result<Option<Entry>, BuildError> {
@@ -158,21 +193,31 @@ fn missing(path: &str) -> BuildError {
 
 /// Splits a path before its first component with a wildcard. Returns `None` if it has none.
 pub(crate) fn split_at_wildcard(path: &str) -> Option<(&str, &str)> {
-    let literal = path.split_inclusive('/').take_while(|component| !has_wildcards(component));
+    let literal = path
+        .split_inclusive('/')
+        .take_while(|component| !has_wildcards(component));
     let (directory, pattern) = path.split_at(literal.map(str::len).sum());
     (!pattern.is_empty()).then(|| (directory.trim_end_matches('/'), pattern))
 }
 
 /// Returns the matching paths. As in Docker, no symlink is followed from the first wildcard on.
 fn expand_wildcards(tree: &dyn Tree, path: &str) -> Result<Vec<Vec<u8>>, BuildError> {
-    let Some((directory, pattern)) = split_at_wildcard(path) else { return Ok(vec![path.into()]) };
+    let Some((directory, pattern)) = split_at_wildcard(path) else {
+        return Ok(vec![path.into()]);
+    };
     let start = resolve(tree, directory.as_bytes())?.ok_or_else(|| missing(directory))?;
     let mut matches = vec![start];
     for component in pattern.split('/') {
         let pattern = Pattern::for_paths(component)?;
-        for parent in std::mem::take(&mut matches).into_iter().filter(|entry| entry.kind == EntryKind::Directory) {
+        for parent in std::mem::take(&mut matches)
+            .into_iter()
+            .filter(|entry| entry.kind == EntryKind::Directory)
+        {
             let names = tree.names(&parent.path).map_err(unreadable(&parent.path))?;
-            for name in names.iter().filter(|name| pattern.matches(&String::from_utf8_lossy(name))) {
+            for name in names
+                .iter()
+                .filter(|name| pattern.matches(&String::from_utf8_lossy(name)))
+            {
                 let path = join(&parent.path, name);
                 matches.extend(lookup(tree, &path)?.map(|entry| Entry { path, ..entry }));
             }
@@ -191,10 +236,14 @@ fn walk(tree: &dyn Tree, top: &[u8], excludes: &Matcher, include: Option<&Patter
     // Directories that are listed only if something inside them is.
     let mut unconfirmed = HashSet::new();
     while let Some(path) = pending.pop() {
-        let Some(entry) = lookup(tree, &join(top, &path))? else { continue };
+        let Some(entry) = lookup(tree, &join(top, &path))? else {
+            continue;
+        };
         let text = String::from_utf8_lossy(&path);
-        let (is_included, is_excluded) =
-            (include.is_none_or(|pattern| pattern.matches_path_or_parent(&text)), excludes.excludes(&text));
+        let (is_included, is_excluded) = (
+            include.is_none_or(|pattern| pattern.matches_path_or_parent(&text)),
+            excludes.excludes(&text),
+        );
         let descends = entry.kind == EntryKind::Directory
             && (is_included || include.is_some_and(|pattern| pattern.may_match_below(&text)))
             && (!is_excluded || excludes.has_exceptions_below(&text));
@@ -228,7 +277,11 @@ impl Tree for Root {
     }
 
     fn names(&self, directory: &[u8]) -> io::Result<Vec<Vec<u8>>> {
-        Ok(self.list(&rooted(directory))?.into_iter().map(OsStringExt::into_vec).collect())
+        Ok(self
+            .list(&rooted(directory))?
+            .into_iter()
+            .map(OsStringExt::into_vec)
+            .collect())
     }
 
     fn open(&self, path: &[u8]) -> io::Result<Box<dyn Read + Send + '_>> {
@@ -256,18 +309,32 @@ mod tests {
     use super::*;
     use crate::spool::tests::context;
 
-    const FILES: [&str; 7] =
-        ["a.txt=a", "b.md=b", "src/x.rs=x", "src/sub/y.rs=y", "src/doc/z.md", "empty/", "link->src"];
+    const FILES: [&str; 7] = [
+        "a.txt=a",
+        "b.md=b",
+        "src/x.rs=x",
+        "src/sub/y.rs=y",
+        "src/doc/z.md",
+        "empty/",
+        "link->src",
+    ];
 
     /// Returns each selection as `name[contents]`.
     fn selected(path: &str, include: Option<&str>, excludes: &[&str]) -> Result<String, BuildError> {
         let excludes = excludes.iter().map(|text| (*text).to_owned()).collect();
-        let query = Query { path: path.to_owned(), include: include.map(str::to_owned), excludes };
+        let query = Query {
+            path: path.to_owned(),
+            include: include.map(str::to_owned),
+            excludes,
+        };
         let describe = |selection: &Selection| {
             let contents: Vec<String> = selection.contents.iter().map(Entry::display_path).collect();
             format!("{}[{}]", String::from_utf8_lossy(&selection.name), contents.join(" "))
         };
-        Ok(select(&context(&FILES).unwrap(), &query)?.iter().map(describe).collect())
+        Ok(select(&context(&FILES).unwrap(), &query)?
+            .iter()
+            .map(describe)
+            .collect())
     }
 
     #[test]
@@ -275,10 +342,16 @@ mod tests {
         assert_eq!(selected("*.*", None, &[]).unwrap(), "a.txt[]b.md[]");
         assert_eq!(selected("*/*.rs", None, &[]).unwrap(), "x.rs[]");
         assert_eq!(selected("link/*.rs", None, &[]).unwrap(), "x.rs[]");
-        assert_eq!(selected("link", None, &[]).unwrap(), "link[doc doc/z.md sub sub/y.rs x.rs]");
+        assert_eq!(
+            selected("link", None, &[]).unwrap(),
+            "link[doc doc/z.md sub sub/y.rs x.rs]"
+        );
         assert_eq!(selected("", None, &["src"]).unwrap(), "[a.txt b.md empty link]");
         assert_eq!(selected("*.none", None, &[]).unwrap(), "");
-        assert_eq!(selected("src/none", None, &[]).unwrap_err().message, "stat src/none: file does not exist");
+        assert_eq!(
+            selected("src/none", None, &[]).unwrap_err().message,
+            "stat src/none: file does not exist"
+        );
     }
 
     #[test]
@@ -286,39 +359,68 @@ mod tests {
         let files = context(&["[id]", "i", "a*?", "abc"]).unwrap();
         for name in ["[id]", "a*?"] {
             let found = select(&files, &Query::literal(name)).unwrap();
-            assert_eq!(found.iter().map(|one| one.name.as_slice()).collect::<Vec<_>>(), [name.as_bytes()]);
+            assert_eq!(
+                found.iter().map(|one| one.name.as_slice()).collect::<Vec<_>>(),
+                [name.as_bytes()]
+            );
         }
     }
 
     #[test]
     fn filters_keep_only_the_directories_that_lead_to_a_match() {
-        assert_eq!(selected("", Some("**/*.rs"), &[]).unwrap(), "[src src/sub src/sub/y.rs src/x.rs]");
+        assert_eq!(
+            selected("", Some("**/*.rs"), &[]).unwrap(),
+            "[src src/sub src/sub/y.rs src/x.rs]"
+        );
         assert_eq!(selected("src", Some("doc"), &[]).unwrap(), "src[doc doc/z.md]");
         assert_eq!(selected("src", None, &["*", "!*/*.md"]).unwrap(), "src[doc doc/z.md]");
         assert_eq!(selected("*.*", None, &["*.md"]).unwrap(), "a.txt[]");
-        assert_eq!(selected("src", Some("none"), &[]).unwrap_err().kind, ErrorKind::NotFound);
+        assert_eq!(
+            selected("src", Some("none"), &[]).unwrap_err().kind,
+            ErrorKind::NotFound
+        );
     }
 
     #[test]
     fn the_digest_covers_exactly_the_selected_names_and_content() {
         let digest_of = |files: &[&str]| {
-            let (context, query) = (context(files).unwrap(), Query { path: "d".to_owned(), ..Query::default() });
+            let (context, query) = (
+                context(files).unwrap(),
+                Query {
+                    path: "d".to_owned(),
+                    ..Query::default()
+                },
+            );
             digest(&context, &select(&context, &query).unwrap()).unwrap()
         };
         let original = digest_of(&["d/a=1", "d/b=2"]);
         assert_eq!(digest_of(&["other=3", "d/b=2", "d/a=1"]), original);
-        for changed in [&["d/a=2", "d/b=1"][..], &["d/a=1", "d/c=2"], &["d/a=1", "d/b->2"], &["d/a=1", "d/b=2", "d/e/"]]
-        {
+        for changed in [
+            &["d/a=2", "d/b=1"][..],
+            &["d/a=1", "d/c=2"],
+            &["d/a=1", "d/b->2"],
+            &["d/a=1", "d/b=2", "d/e/"],
+        ] {
             assert_ne!(digest_of(changed), original, "{changed:?}");
         }
     }
 
     #[test]
     fn a_wildcard_needs_its_directory_and_the_targets_of_its_matches() {
-        assert_eq!(selected("target/*.jar", None, &[]).unwrap_err().message, "stat target: file does not exist");
+        assert_eq!(
+            selected("target/*.jar", None, &[]).unwrap_err().message,
+            "stat target: file does not exist"
+        );
         assert_eq!(selected("empty/*.jar", None, &[]).unwrap(), "");
         let files = context(&["lib.so->lib.so.2", "lib.so.1"]).unwrap();
-        let error = select(&files, &Query { path: "lib.so*".to_owned(), ..Query::default() }).unwrap_err();
+        let error = select(
+            &files,
+            &Query {
+                path: "lib.so*".to_owned(),
+                ..Query::default()
+            },
+        )
+        .unwrap_err();
         assert_eq!(error.message, "stat lib.so: file does not exist");
     }
 }

@@ -17,7 +17,11 @@ use crate::limits::{BUFFER_BYTES, CONTEXT_BYTES_MAX, DOCKERFILE_BYTES_MAX};
 pub(crate) fn read(input: impl Read + Send, file: File) -> Result<Context, BuildError> {
     let mut input = BufReader::with_capacity(BUFFER_BYTES, decoder(input).map_err(unreadable)?);
     let mut head = Vec::new();
-    input.by_ref().take(TAR_BLOCK).read_to_end(&mut head).map_err(unreadable)?;
+    input
+        .by_ref()
+        .take(TAR_BLOCK)
+        .read_to_end(&mut head)
+        .map_err(unreadable)?;
     // Every tar header has NUL bytes, and no text does.
     let is_archive = head.contains(&0);
     let input = head.as_slice().chain(input);
@@ -30,7 +34,10 @@ pub(crate) fn read(input: impl Read + Send, file: File) -> Result<Context, Build
         // A compressed stream is verified at its end.
         archive.drain()?;
     } else {
-        spool.add(Entry::new(EntryKind::File, "Dockerfile"), input.take(DOCKERFILE_BYTES_MAX + 1))?;
+        spool.add(
+            Entry::new(EntryKind::File, "Dockerfile"),
+            input.take(DOCKERFILE_BYTES_MAX + 1),
+        )?;
     }
     let mut context = spool.finish()?;
     context.is_dockerfile = !is_archive;
@@ -48,7 +55,12 @@ pub(crate) struct Spool {
 impl Spool {
     pub(crate) fn new(file: File) -> Self {
         let output = BufWriter::with_capacity(BUFFER_BYTES, file);
-        Self { output, length: 0, entries: Vec::new(), buffer: vec![0; BUFFER_BYTES] }
+        Self {
+            output,
+            length: 0,
+            entries: Vec::new(),
+            buffer: vec![0; BUFFER_BYTES],
+        }
     }
 
     /// Adds an entry, whose size becomes that of `data`.
@@ -66,15 +78,27 @@ impl Spool {
                 return Err(BuildError::invalid(message));
             }
             hasher.update(&self.buffer[..count]);
-            self.output.write_all(&self.buffer[..count]).map_err(BuildError::io(STORE))?;
+            self.output
+                .write_all(&self.buffer[..count])
+                .map_err(BuildError::io(STORE))?;
         }
-        let entry = Entry { size: self.length - id, ..entry };
-        self.entries.push(ContextEntry { entry, id, digest: hasher.finalize().into() });
+        let entry = Entry {
+            size: self.length - id,
+            ..entry
+        };
+        self.entries.push(ContextEntry {
+            entry,
+            id,
+            digest: hasher.finalize().into(),
+        });
         check_entry_count(self.entries.len())
     }
 
     pub(crate) fn finish(self) -> Result<Context, BuildError> {
-        let file = self.output.into_inner().map_err(|error| BuildError::io(STORE)(error.into_error()))?;
+        let file = self
+            .output
+            .into_inner()
+            .map_err(|error| BuildError::io(STORE)(error.into_error()))?;
         Context::new(self.entries, Box::new(SpoolFile(file)))
     }
 }
@@ -84,7 +108,10 @@ pub(crate) struct SpoolFile(pub(crate) File);
 
 impl ContentSource for SpoolFile {
     fn open(&self, id: u64) -> io::Result<Box<dyn Read + Send + '_>> {
-        Ok(Box::new(ReadAt { file: &self.0, offset: id }))
+        Ok(Box::new(ReadAt {
+            file: &self.0,
+            offset: id,
+        }))
     }
 }
 
@@ -121,9 +148,16 @@ pub(crate) mod tests {
         for text in entries {
             let (path, content) = text.split_once('=').unwrap_or((text, ""));
             let entry = match path.split_once("->") {
-                Some((path, target)) => Entry { link: target.into(), ..Entry::new(EntryKind::Symlink, path) },
+                Some((path, target)) => Entry {
+                    link: target.into(),
+                    ..Entry::new(EntryKind::Symlink, path)
+                },
                 None if path.ends_with('/') => Entry::new(EntryKind::Directory, path.trim_end_matches('/')),
-                None => Entry { size: content.len() as u64, uid: 7, ..Entry::new(EntryKind::File, path) },
+                None => Entry {
+                    size: content.len() as u64,
+                    uid: 7,
+                    ..Entry::new(EntryKind::File, path)
+                },
             };
             archive.append(&entry, content.as_bytes()).unwrap();
         }
@@ -131,27 +165,52 @@ pub(crate) mod tests {
     }
 
     fn text(context: &Context, path: &str) -> Option<String> {
-        context.read(path, 100).unwrap().map(|bytes| String::from_utf8(bytes).unwrap())
+        context
+            .read(path, 100)
+            .unwrap()
+            .map(|bytes| String::from_utf8(bytes).unwrap())
     }
 
     #[test]
     fn files_are_read_by_offset_and_symlinks_stay_inside() {
-        let entries = ["a=old", "etc/passwd=mine", "a=new", "up->../../etc", "abs->/etc/passwd", "loop->loop"];
+        let entries = [
+            "a=old",
+            "etc/passwd=mine",
+            "a=new",
+            "up->../../etc",
+            "abs->/etc/passwd",
+            "loop->loop",
+        ];
         let context = context(&entries).unwrap();
         assert_eq!(text(&context, "a").unwrap(), "new");
         assert_eq!(text(&context, "up/passwd").unwrap(), "mine");
         assert_eq!(text(&context, "abs").unwrap(), "mine");
         assert_eq!(text(&context, "up/hostname"), None);
         assert_eq!(text(&context, "etc"), None);
-        assert!(context.read("loop", 100).unwrap_err().message.contains("too many levels of symbolic links"));
-        assert!(context.read("a", 2).unwrap_err().message.contains("larger than 2 bytes"));
+        assert!(
+            context
+                .read("loop", 100)
+                .unwrap_err()
+                .message
+                .contains("too many levels of symbolic links")
+        );
+        assert!(
+            context
+                .read("a", 2)
+                .unwrap_err()
+                .message
+                .contains("larger than 2 bytes")
+        );
     }
 
     #[test]
     fn entries_outside_the_context_or_below_a_symlink_are_refused() {
         for entries in [&["../a=1"][..], &["link->/etc", "link/passwd=1"], &["dir/a=1", "dir=1"]] {
             let error = context(entries).unwrap_err();
-            assert!(error.message.starts_with("invalid build context"), "{entries:?}: {error}");
+            assert!(
+                error.message.starts_with("invalid build context"),
+                "{entries:?}: {error}"
+            );
         }
     }
 
@@ -161,7 +220,10 @@ pub(crate) mod tests {
         assert_eq!(ignoring.take_dockerfile("").unwrap(), "FROM a");
         assert_eq!(text(&ignoring, "dockerfile"), None);
         assert!(text(&ignoring, ".dockerignore").is_some());
-        assert_eq!(ignoring.take_dockerfile("x/y").unwrap_err().message, "Cannot locate specified Dockerfile: x/y");
+        assert_eq!(
+            ignoring.take_dockerfile("x/y").unwrap_err().message,
+            "Cannot locate specified Dockerfile: x/y"
+        );
 
         let mut plain = read(&b"FROM b\n"[..], tempfile::tempfile().unwrap()).unwrap();
         assert_eq!(plain.take_dockerfile("").unwrap(), "FROM b\n");

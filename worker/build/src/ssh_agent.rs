@@ -37,7 +37,11 @@ impl AgentSocket {
         let handle = File::open(directory.path()).map_err(BuildError::io(CREATE))?;
         let listener = UnixListener::bind(short_path(&handle)).map_err(BuildError::io(CREATE))?;
         let forwarder = shoal_spawn::spawn(forward(listener, client, id.to_owned()));
-        Ok(Some(Self { directory, handle, _forwarder: AbortOnDropHandle::new(forwarder) }))
+        Ok(Some(Self {
+            directory,
+            handle,
+            _forwarder: AbortOnDropHandle::new(forwarder),
+        }))
     }
 
     pub(crate) fn path(&self) -> PathBuf {

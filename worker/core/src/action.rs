@@ -268,12 +268,18 @@ impl fmt::Display for Action {
             | Self::GrantImages(_)
             | Self::ReportImages(_) => self.fmt_image(out),
             Self::EnsureNetwork { network, assignment } => {
-                write!(out, "ensure network {network} {} vni {}", assignment.subnet, assignment.vni)
+                write!(
+                    out,
+                    "ensure network {network} {} vni {}",
+                    assignment.subnet, assignment.vni
+                )
             }
             Self::RemoveNetwork { network } => write!(out, "remove network {network}"),
             Self::SetPeers { network, peers } => {
                 write!(out, "set peers of {network}:")?;
-                peers.values().try_for_each(|peer| write!(out, " {}{:?}", peer.host, peer.addresses))
+                peers
+                    .values()
+                    .try_for_each(|peer| write!(out, " {}{:?}", peer.host, peer.addresses))
             }
             Self::SetServices(services) => {
                 write!(out, "set services:")?;
@@ -285,12 +291,16 @@ impl fmt::Display for Action {
                 services.discovery.values().try_for_each(|service| {
                     write!(out, " {}@", service.name)?;
                     service.vip.map_or(Ok(()), |vip| write!(out, "{vip}"))?;
-                    out.debug_list().entries(service.tasks.values().map(|task| task.address)).finish()
+                    out.debug_list()
+                        .entries(service.tasks.values().map(|task| task.address))
+                        .finish()
                 })
             }
             Self::Report { sequence, reports } => {
                 write!(out, "report {sequence}:")?;
-                reports.iter().try_for_each(|report| write!(out, " {}", ReportText(report)))
+                reports
+                    .iter()
+                    .try_for_each(|report| write!(out, " {}", ReportText(report)))
             }
             Self::Applied { revision } => write!(out, "applied {}", revision.0),
             Self::Probe { hosts, .. } => write!(out, "probe {}", Hosts(hosts.keys())),
@@ -303,7 +313,9 @@ impl fmt::Display for Action {
             Self::ReportPathFaults(faults) => write_faults(out, faults),
             Self::ReportAttachments(requests) => {
                 write!(out, "request attachments:")?;
-                requests.values().try_for_each(|request| write!(out, " {}@{}", request.container, request.network))
+                requests
+                    .values()
+                    .try_for_each(|request| write!(out, " {}@{}", request.container, request.network))
             }
             Self::RenewLease { number } => write!(out, "renew lease {number}"),
             Self::HoldLease { until } => write!(out, "hold lease until {} ms", until.0 / 1_000_000),
@@ -357,7 +369,11 @@ fn write_faults(out: &mut fmt::Formatter<'_>, faults: &PathFaults) -> fmt::Resul
 impl Action {
     fn fmt_image(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Pull { pull, image, credentials } => {
+            Self::Pull {
+                pull,
+                image,
+                credentials,
+            } => {
                 let with = if credentials.is_some() { " with credentials" } else { "" };
                 write!(out, "pull {pull} {image}{with}")
             }
@@ -366,7 +382,8 @@ impl Action {
             Self::GrantImages(grants) => write!(out, "grant images to {}", Hosts(grants.iter().map(|it| &it.node))),
             Self::ReportImages(ImageReport { held, requests }) => {
                 write!(out, "report images: {} requested", requests.len())?;
-                held.as_ref().map_or(Ok(()), |held| write!(out, ", {} held", held.len()))
+                held.as_ref()
+                    .map_or(Ok(()), |held| write!(out, ", {} held", held.len()))
             }
             _ => Ok(()),
         }
@@ -376,9 +393,16 @@ impl Action {
         match self {
             Self::CreateEndpoint(plan) => {
                 write!(out, "create endpoint of {}:", plan.task)?;
-                plan.attachments.iter().try_for_each(|attachment| write!(out, " {}", attachment.address))?;
-                plan.per_host.iter().try_for_each(|own| write!(out, " {} {}", own.config.driver.name(), own.name))?;
-                plan.options.values().flatten().try_for_each(|(key, value)| write!(out, " {key}={value}"))?;
+                plan.attachments
+                    .iter()
+                    .try_for_each(|attachment| write!(out, " {}", attachment.address))?;
+                plan.per_host
+                    .iter()
+                    .try_for_each(|own| write!(out, " {} {}", own.config.driver.name(), own.name))?;
+                plan.options
+                    .values()
+                    .flatten()
+                    .try_for_each(|(key, value)| write!(out, " {key}={value}"))?;
                 if plan.bridge {
                     write!(out, " bridge")?;
                 }
@@ -386,7 +410,13 @@ impl Action {
                     .iter()
                     .try_for_each(|port| write!(out, " {}->{}", port.published_port, port.target_port))
             }
-            Self::CreateContainer { task, image, namespace, joined, files } => {
+            Self::CreateContainer {
+                task,
+                image,
+                namespace,
+                joined,
+                files,
+            } => {
                 write!(out, "create container of {} from {image} in {namespace:?}", task.id)?;
                 joined.values().try_for_each(|owner| write!(out, " joining {owner}"))?;
                 files.iter().try_for_each(|file| write!(out, " with {}", file.path))
@@ -399,14 +429,26 @@ impl Action {
             Self::StartContainer { task, .. } => write!(out, "start {task}"),
             Self::AwaitPorts { task, ports, .. } => write!(out, "await ports of {task}: {ports:?}"),
             Self::RunPostStart { task, run, .. } => write!(out, "run {} commands in {task}", run.hooks.len()),
-            Self::StopContainer { task, signal, grace, pre_stop, .. } => {
+            Self::StopContainer {
+                task,
+                signal,
+                grace,
+                pre_stop,
+                ..
+            } => {
                 let signal = signal.as_deref().unwrap_or("the image's stop signal");
                 write!(out, "stop {task} with {signal} within {grace:?}")?;
-                pre_stop.iter().try_for_each(|run| write!(out, " after {} commands", run.hooks.len()))
+                pre_stop
+                    .iter()
+                    .try_for_each(|run| write!(out, " after {} commands", run.hooks.len()))
             }
             Self::RemoveEndpoint { task } => write!(out, "remove endpoint of {task}"),
             Self::RemoveContainer { task, last, .. } => {
-                write!(out, "remove container of {task}{}", if *last { "" } else { " to recreate it" })
+                write!(
+                    out,
+                    "remove container of {task}{}",
+                    if *last { "" } else { " to recreate it" }
+                )
             }
             _ => Ok(()),
         }

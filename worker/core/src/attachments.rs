@@ -32,7 +32,12 @@ impl Attachments {
 
     /// Returns the report to send if the leader's copy differs. `assigned` is the leader's initial copy.
     pub(crate) fn report(&mut self, assigned: &BTreeMap<AttachmentId, StandaloneAttachment>) -> Option<Action> {
-        let first = || assigned.iter().map(|(id, attachment)| (*id, attachment.spec.clone())).collect();
+        let first = || {
+            assigned
+                .iter()
+                .map(|(id, attachment)| (*id, attachment.spec.clone()))
+                .collect()
+        };
         let reported = self.reported.get_or_insert_with(first);
         if *reported == self.requested {
             return None;
@@ -50,9 +55,16 @@ impl Attachments {
 /// Returns the DNS names of the local and remote standalone containers on this host's networks.
 pub(crate) fn attachment_names(set: &AssignmentSet) -> BTreeMap<(NetworkId, IpAddr), Vec<String>> {
     let mut found = BTreeMap::new();
-    set.peers.iter().filter(|(_, peer)| !peer.standalone_names.is_empty()).for_each(|((network, _), peer)| {
-        found.extend(peer.standalone_names.iter().map(|(address, names)| ((network, *address), names.clone())));
-    });
+    set.peers
+        .iter()
+        .filter(|(_, peer)| !peer.standalone_names.is_empty())
+        .for_each(|((network, _), peer)| {
+            found.extend(
+                peer.standalone_names
+                    .iter()
+                    .map(|(address, names)| ((network, *address), names.clone())),
+            );
+        });
     let own = set.attachments.values();
     found.extend(own.filter_map(|it| Some(((it.spec.network, it.address()?.address), it.spec.names.clone()))));
     found

@@ -59,7 +59,10 @@ impl TaskMachine {
     /// Returns why a running container with Compose's life cycle is not ready. There is no reason until its
     /// `shoal.post-start` has succeeded, because only then does Compose count it as started.
     pub(crate) fn unready_reason(&self) -> Option<TaskReason> {
-        let has_failed_hook = self.fail_reason.as_ref().is_some_and(|reason| reason.starts_with(POST_START_FAILED));
+        let has_failed_hook = self
+            .fail_reason
+            .as_ref()
+            .is_some_and(|reason| reason.starts_with(POST_START_FAILED));
         if !self.is_running() || self.post_start != PostStart::Done || has_failed_hook {
             None
         } else if self.failed_check.is_some() {
@@ -74,7 +77,9 @@ impl TaskMachine {
     /// Returns the status for the managers.
     pub(crate) fn reported_status(&self) -> TaskStatus {
         let mut status = self.status.clone();
-        let Some(reason) = self.unready_reason() else { return status };
+        let Some(reason) = self.unready_reason() else {
+            return status;
+        };
         status.stored_reason = Some(reason);
         if let Some(output) = &self.failed_check {
             status.error = format!("unhealthy: {output}");

@@ -20,7 +20,11 @@ impl CoreConfig {
     /// Creates a configuration with the default limits.
     #[must_use]
     pub fn new(node: NodeId, description: NodeDescription) -> Self {
-        Self { node, description, limits: CoreLimits::default() }
+        Self {
+            node,
+            description,
+            limits: CoreLimits::default(),
+        }
     }
 }
 

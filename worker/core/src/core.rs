@@ -121,7 +121,10 @@ impl WorkerCore {
     /// Handles several inputs in order. Work that depends on the number of tasks, such as computing the backends or
     /// persisting the terminal states, is done once for all of them.
     pub fn handle_all(&mut self, now: Timestamp, inputs: impl IntoIterator<Item = Input>) -> Vec<Action> {
-        let mut out = Outputs { now, ..Outputs::default() };
+        let mut out = Outputs {
+            now,
+            ..Outputs::default()
+        };
         for input in inputs {
             self.step_tasks(&mut out);
             self.moves.observe_session(&input);
@@ -155,7 +158,10 @@ impl WorkerCore {
     /// Returns a task's status, or `None` if the task is not assigned to this worker.
     #[must_use]
     pub fn status(&self, task: TaskId) -> Option<&TaskStatus> {
-        self.tasks.get(&task).filter(|machine| machine.assigned.is_some()).map(|machine| &machine.status)
+        self.tasks
+            .get(&task)
+            .filter(|machine| machine.assigned.is_some())
+            .map(|machine| &machine.status)
     }
 
     /// Returns whether all tasks and networks have been unassigned and cleaned up.
@@ -175,7 +181,10 @@ impl WorkerCore {
                 self.reset_session(out);
                 self.peer_health.reset_session();
                 self.lease.reset_session();
-                let assigned = self.tasks.values().filter(|machine| machine.assigned.is_some() && !machine.withdrawn);
+                let assigned = self
+                    .tasks
+                    .values()
+                    .filter(|machine| machine.assigned.is_some() && !machine.withdrawn);
                 self.outbox.connect(assigned.map(|machine| machine.id));
                 self.announce_shutdown(out);
             }
@@ -207,7 +216,11 @@ impl WorkerCore {
                 out.touched.extend(self.tasks.keys());
             }
             Input::ServicesFailed { .. } => self.datapath.services_failed(out.now, &self.config.limits),
-            Input::Verified { number, outcome, traffic } => {
+            Input::Verified {
+                number,
+                outcome,
+                traffic,
+            } => {
                 if let Some(revision) = self.revision
                     && self.verifier.finish(number)
                 {
@@ -274,7 +287,9 @@ impl WorkerCore {
                 machine.container = ContainerPhase::Absent;
                 machine.container_id = None;
             }
-            Input::OperationFailed { operation, mut failure, .. } => {
+            Input::OperationFailed {
+                operation, mut failure, ..
+            } => {
                 if self.is_shutting_down {
                     // The engine refuses to start anything now, which is not the task's fault.
                     failure.kind = FailureKind::Early;
@@ -305,14 +320,19 @@ impl WorkerCore {
         if let Some(number) = diff.verify {
             self.verifier.request(number);
         }
-        self.secrets.apply(is_full, std::mem::take(&mut diff.secrets_and_configs));
-        self.moves.assign(self.config.node, is_full, std::mem::take(&mut diff.moves));
+        self.secrets
+            .apply(is_full, std::mem::take(&mut diff.secrets_and_configs));
+        self.moves
+            .assign(self.config.node, is_full, std::mem::take(&mut diff.moves));
         self.data_jobs.assign(is_full, std::mem::take(&mut diff.data_jobs));
-        self.floating.assign(is_full, std::mem::take(&mut diff.floating), self.leader_version);
+        self.floating
+            .assign(is_full, std::mem::take(&mut diff.floating), self.leader_version);
         if is_full {
             self.routes = None;
         }
-        self.routes.get_or_insert_default().apply(std::mem::take(&mut diff.routes));
+        self.routes
+            .get_or_insert_default()
+            .apply(std::mem::take(&mut diff.routes));
         let before = Arc::clone(&self.assignments);
         if !self.leader_distributes_images() {
             // The node is leaving the swarm, or its leader knows nothing of spare copies.
@@ -321,7 +341,8 @@ impl WorkerCore {
         self.images.assignments_changed();
         Arc::make_mut(&mut self.assignments).apply(diff);
         if before != self.assignments {
-            out.actions.push(Action::PersistAssignments(Arc::clone(&self.assignments)));
+            out.actions
+                .push(Action::PersistAssignments(Arc::clone(&self.assignments)));
         }
         if self.adopted {
             self.apply_assignments(out);
@@ -356,7 +377,11 @@ impl WorkerCore {
                 self.joiners.insert(*id);
             }
             machine.drained = self.assignments.drained.contains_key(id);
-            machine.had_open_requests |= self.assignments.tasks.get(id).is_some_and(|task| task.has_open_requests);
+            machine.had_open_requests |= self
+                .assignments
+                .tasks
+                .get(id)
+                .is_some_and(|task| task.has_open_requests);
         }
         self.datapath.assign(&self.assignments);
         out.services_changed = true;
@@ -372,7 +397,10 @@ impl WorkerCore {
         self.apply_assignments(out);
         for container in found {
             let id = container.task;
-            self.tasks.entry(id).or_insert_with(|| TaskMachine::stray(id, out.now)).adopt(container);
+            self.tasks
+                .entry(id)
+                .or_insert_with(|| TaskMachine::stray(id, out.now))
+                .adopt(container);
         }
         out.touched.extend(self.tasks.keys());
     }
@@ -386,7 +414,8 @@ impl WorkerCore {
         if out.services_changed {
             self.datapath.assign_services(self.desired_services());
         }
-        out.actions.extend(self.peer_health.probe(self.config.node, self.datapath.mesh()));
+        out.actions
+            .extend(self.peer_health.probe(self.config.node, self.datapath.mesh()));
         let in_use = |network| {
             self.attachments.uses_network(network)
                 || self.tasks.values().any(|machine| machine.has_endpoint_on(network))
@@ -408,9 +437,16 @@ impl WorkerCore {
 
     fn step_floating(&mut self, out: &mut Outputs) {
         let limits = &self.config.limits;
-        out.actions.extend(self.floating.step(out.now, self.datapath.has_tried_routes(out.now), limits));
+        out.actions.extend(
+            self.floating
+                .step(out.now, self.datapath.has_tried_routes(out.now), limits),
+        );
         if self.floating.needs_confirmation() {
-            out.actions.extend(self.lease.request_renewal(out.now, limits).map(|number| Action::RenewLease { number }));
+            out.actions.extend(
+                self.lease
+                    .request_renewal(out.now, limits)
+                    .map(|number| Action::RenewLease { number }),
+            );
         }
     }
 
@@ -423,25 +459,38 @@ impl WorkerCore {
             out.actions.extend(self.peer_health.report());
             // The leader's attachments are unknown until the full assignments arrive.
             if self.revision.is_some() {
-                out.actions.extend(self.attachments.report(&self.assignments.attachments));
+                out.actions
+                    .extend(self.attachments.report(&self.assignments.attachments));
             }
         }
         if let Some((sequence, tasks)) = self.outbox.take(out.now) {
             let statuses = tasks.iter().filter_map(|task| self.tasks.get(task));
-            let reports =
-                statuses.map(|machine| TaskReport { task: machine.id, status: machine.reported_status() }).collect();
+            let reports = statuses
+                .map(|machine| TaskReport {
+                    task: machine.id,
+                    status: machine.reported_status(),
+                })
+                .collect();
             out.actions.push(Action::Report { sequence, reports });
         }
     }
 
     fn arm_timer(&mut self, out: &mut Outputs) {
-        let waits = self.tasks.values().filter_map(|machine| machine.wake).chain(self.moves.wake(out.now));
+        let waits = self
+            .tasks
+            .values()
+            .filter_map(|machine| machine.wake)
+            .chain(self.moves.wake(out.now));
         let repeat = self.outbox.repeat_at(self.config.limits.report_repeat);
         let waits = waits
             .chain(self.images.wake())
             .chain(self.data_jobs.wake(out.now))
             .chain(self.floating.handover_deadline());
-        let next = waits.chain(self.datapath.wake(out.now)).chain(repeat).chain(self.lease_wake(out.now)).min();
+        let next = waits
+            .chain(self.datapath.wake(out.now))
+            .chain(repeat)
+            .chain(self.lease_wake(out.now))
+            .min();
         if next != self.armed {
             self.armed = next;
             out.actions.extend(next.map(|at| Action::ArmTimer { at }));

@@ -68,8 +68,10 @@ impl DataJobs {
             DataJobInput::Done(_) if job.state == State::Cancelled => job.state = State::Waiting,
             DataJobInput::Done(result) => {
                 // The leader handles the failure of an activity. The other jobs follow a decision, so they must succeed.
-                let must_succeed =
-                    job.assignment.as_ref().is_some_and(|assigned| assigned.job.work.activity().is_none());
+                let must_succeed = job
+                    .assignment
+                    .as_ref()
+                    .is_some_and(|assigned| assigned.job.work.activity().is_none());
                 job.state = State::Finished;
                 if result.is_err() && must_succeed {
                     job.state = State::Waiting;
@@ -86,7 +88,8 @@ impl DataJobs {
 
     /// Begins, cancels and reports jobs. The assignments must be those of a confirmed leader.
     pub(crate) fn step(&mut self, now: Timestamp) -> Vec<Action> {
-        self.jobs.retain(|_, job| job.assignment.is_some() || matches!(job.state, State::Running | State::Cancelled));
+        self.jobs
+            .retain(|_, job| job.assignment.is_some() || matches!(job.state, State::Running | State::Cancelled));
         let mut actions = Vec::new();
         for (id, job) in &mut self.jobs {
             match &job.assignment {

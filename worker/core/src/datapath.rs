@@ -102,7 +102,10 @@ impl DataPath {
 
     /// Returns whether the desired state is fully applied.
     pub(crate) fn is_settled(&self) -> bool {
-        let networks = self.networks.values().all(|machine| machine.in_progress.is_none() && machine.is_applied());
+        let networks = self
+            .networks
+            .values()
+            .all(|machine| machine.in_progress.is_none() && machine.is_applied());
         let services = &self.services;
         networks && services.in_progress.is_none() && services.applied.as_ref() == Some(&services.wanted)
     }
@@ -130,8 +133,11 @@ impl DataPath {
     /// Returns the next actions. `in_use` reports whether a network has endpoints attached.
     pub(crate) fn step(&mut self, now: Timestamp, in_use: impl Fn(NetworkId) -> bool) -> Vec<Action> {
         self.networks.retain(|_, machine| !machine.is_gone());
-        let mut actions: Vec<Action> =
-            self.networks.iter_mut().filter_map(|(id, machine)| machine.step(*id, now, &in_use)).collect();
+        let mut actions: Vec<Action> = self
+            .networks
+            .iter_mut()
+            .filter_map(|(id, machine)| machine.step(*id, now, &in_use))
+            .collect();
         actions.extend(self.services.step(now));
         actions
     }
@@ -144,7 +150,9 @@ impl DataPath {
 
     /// Records that a step on a network has completed.
     pub(crate) fn done(&mut self, network: NetworkId, outcome: NetworkOutcome) {
-        let Some(machine) = self.networks.get_mut(&network) else { return };
+        let Some(machine) = self.networks.get_mut(&network) else {
+            return;
+        };
         match (outcome, machine.in_progress.take()) {
             (NetworkOutcome::Ready, Some(NetworkStep::Ensure(applied))) => {
                 machine.applied = Some(applied);
@@ -219,12 +227,18 @@ impl NetworkMachine {
             None if in_use(id) => return None,
             None => (NetworkStep::Remove, Action::RemoveNetwork { network: id }),
             Some(wanted) if self.applied.as_ref() != Some(wanted) => {
-                let action = Action::EnsureNetwork { network: id, assignment: wanted.clone() };
+                let action = Action::EnsureNetwork {
+                    network: id,
+                    assignment: wanted.clone(),
+                };
                 (NetworkStep::Ensure(wanted.clone()), action)
             }
             Some(_) => {
                 let peers = Arc::clone(&self.wanted_peers);
-                (NetworkStep::SetPeers(Arc::clone(&peers)), Action::SetPeers { network: id, peers })
+                (
+                    NetworkStep::SetPeers(Arc::clone(&peers)),
+                    Action::SetPeers { network: id, peers },
+                )
             }
         };
         self.in_progress = Some(step);

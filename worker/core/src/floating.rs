@@ -31,7 +31,10 @@ pub(crate) struct Floating {
 
 impl Floating {
     pub(crate) fn adopt(&mut self, found: BTreeSet<IpAddr>) {
-        self.roles = found.iter().map(|address| (*address, FloatingRole::Hold { previous: None })).collect();
+        self.roles = found
+            .iter()
+            .map(|address| (*address, FloatingRole::Hold { previous: None }))
+            .collect();
         self.found = found;
     }
 
@@ -100,7 +103,11 @@ impl Floating {
         let announced: BTreeSet<IpAddr> = held.filter(may_announce).collect();
 
         let is_handing_over = roles.values().any(|role| *role == FloatingRole::HandOver);
-        let wait = if is_handing_over { limits.handover_max } else { limits.handover_start };
+        let wait = if is_handing_over {
+            limits.handover_max
+        } else {
+            limits.handover_start
+        };
         let deadline = self.shutdown_began.map(|began| began + wait);
         self.handover_deadline = deadline.filter(|deadline| now < *deadline && !roles.is_empty());
 

@@ -60,7 +60,11 @@ impl TaskMachine {
         let container = self.container_id.clone()?;
         let run = self.post_start_hooks()?;
         self.post_start = PostStart::InProgress;
-        Some(Action::RunPostStart { task: self.id, container, run })
+        Some(Action::RunPostStart {
+            task: self.id,
+            container,
+            run,
+        })
     }
 
     /// Records the result of `RunPostStart`, unless it comes too late.

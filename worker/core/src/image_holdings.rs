@@ -33,7 +33,10 @@ impl Holdings {
 
     pub(crate) fn has(&self, digest: ImageDigest, platform: &Platform) -> bool {
         self.unservable.contains(&digest)
-            || self.images.iter().any(|(held, image)| *held == digest && image.serves(platform))
+            || self
+                .images
+                .iter()
+                .any(|(held, image)| *held == digest && image.serves(platform))
     }
 
     pub(crate) fn reset_session(&mut self) {
@@ -51,8 +54,10 @@ impl Holdings {
             return None;
         }
         let of_tasks = assignments.tasks.values().flat_map(|assigned| assigned.images());
-        let used: BTreeSet<ImageDigest> =
-            of_tasks.chain(&assignments.kept_images).filter_map(|image| ImageDigest::of_reference(image)).collect();
+        let used: BTreeSet<ImageDigest> = of_tasks
+            .chain(&assignments.kept_images)
+            .filter_map(|image| ImageDigest::of_reference(image))
+            .collect();
         let mut ranked: Vec<_> = self.images.iter().collect();
         ranked.sort_by_key(|(digest, _)| !used.contains(digest));
         let selection: BTreeMap<_, _> = ranked.into_iter().take(REPORTED_IMAGES_MAX).cloned().collect();

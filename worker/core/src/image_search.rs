@@ -26,7 +26,15 @@ pub(crate) struct Search {
 impl Search {
     pub(crate) fn new(digest: ImageDigest, request: ImageRequest, since: Timestamp) -> Self {
         let progress = String::new();
-        Self { digest, request, since, is_wait_shown: false, progress, registry_failure: None, peer_failure: None }
+        Self {
+            digest,
+            request,
+            since,
+            is_wait_shown: false,
+            progress,
+            registry_failure: None,
+            peer_failure: None,
+        }
     }
 
     pub(crate) fn is_waiting(&self) -> bool {

@@ -67,13 +67,21 @@ impl Pull {
 
     /// Returns the action that takes the image from the image store, or else from its registry.
     fn action(&self, pull: PullId) -> Action {
-        Action::Pull { pull, image: self.image.clone(), credentials: self.credentials.clone() }
+        Action::Pull {
+            pull,
+            image: self.image.clone(),
+            credentials: self.credentials.clone(),
+        }
     }
 
     /// Returns the action that cancels the download, if one is running.
     fn cancel(&self, pull: PullId) -> Option<Action> {
         let awaits_source = self.search.as_ref().is_some_and(Search::is_waiting);
-        if awaits_source { None } else { Some(Action::CancelPull { pull }) }
+        if awaits_source {
+            None
+        } else {
+            Some(Action::CancelPull { pull })
+        }
     }
 }
 
@@ -88,8 +96,12 @@ impl Images {
             return *id;
         }
         let id = self.new_pull_id();
-        let mut pull =
-            Pull { image: image.clone(), credentials: credentials.clone(), waiting: [task].into(), search: None };
+        let mut pull = Pull {
+            image: image.clone(),
+            credentials: credentials.clone(),
+            waiting: [task].into(),
+            search: None,
+        };
         let is_missing = |digest| self.holdings.as_ref().is_some_and(|held| !held.has(digest, own));
         match ImageDigest::of_reference(image) {
             Some(digest) if is_missing(digest) => {
@@ -138,8 +150,13 @@ impl Images {
     pub(crate) fn arrived(&mut self, id: PullId, own: &Platform) {
         let search = self.pulls.get(&id).and_then(|pull| pull.search.as_ref());
         if let (Some(search), Some(holdings)) = (search, &mut self.holdings) {
-            holdings
-                .add(search.digest, HeldImage { platforms: vec![own.clone()], in_registry: search.uses_registry() });
+            holdings.add(
+                search.digest,
+                HeldImage {
+                    platforms: vec![own.clone()],
+                    in_registry: search.uses_registry(),
+                },
+            );
             self.are_spares_stale = true;
         }
     }
@@ -152,10 +169,15 @@ impl Images {
         has_leader: bool,
         now: Timestamp,
     ) -> Option<Failure> {
-        let Some(search) = &mut self.pulls.get_mut(&id)?.search else { return Some(failure) };
+        let Some(search) = &mut self.pulls.get_mut(&id)?.search else {
+            return Some(failure);
+        };
         if search.uses_registry() && !has_leader {
             // Another node may have the image, so the task must not fail before a leader has been asked.
-            return Some(Failure { kind: FailureKind::Early, ..failure });
+            return Some(Failure {
+                kind: FailureKind::Early,
+                ..failure
+            });
         }
         if !search.is_waiting() {
             self.last_attempt += 1;
@@ -205,16 +227,31 @@ impl Images {
         out: &mut Outputs,
     ) -> Option<(PullId, PullNews)> {
         let is_answered = |search: &Search| search.is_waiting() && search.request.attempt == answer.attempt;
-        let (&id, pull) = self.pulls.iter_mut().find(|(_, pull)| pull.search.as_ref().is_some_and(is_answered))?;
+        let (&id, pull) = self
+            .pulls
+            .iter_mut()
+            .find(|(_, pull)| pull.search.as_ref().is_some_and(is_answered))?;
         let (action, status) = match &answer.source {
             ImageSource::Peer(peer) => {
-                let action = Action::FetchImage { pull: id, image: pull.image.clone(), peer: peer.clone() };
+                let action = Action::FetchImage {
+                    pull: id,
+                    image: pull.image.clone(),
+                    peer: peer.clone(),
+                };
                 (action, Some(format!("fetching the image from node {}", peer.name)))
             }
             _ if pull.is_spare() => {
                 self.last_attempt += 1;
-                let request = ImageRequest { attempt: self.last_attempt, skips_registry: true, ..Default::default() };
-                pull.search = Some(Search::new(pull.search.as_ref()?.digest, request, out.now + limits.retry_max));
+                let request = ImageRequest {
+                    attempt: self.last_attempt,
+                    skips_registry: true,
+                    ..Default::default()
+                };
+                pull.search = Some(Search::new(
+                    pull.search.as_ref()?.digest,
+                    request,
+                    out.now + limits.retry_max,
+                ));
                 return None;
             }
             ImageSource::Registry => {
@@ -237,7 +274,9 @@ impl Images {
         let platform = &context.config.description.platform;
         let now = out.now;
         let has_leader = context.leader_version.is_some();
-        let is_leader_old = context.leader_version.is_some_and(|version| version < FormatVersion::V5);
+        let is_leader_old = context
+            .leader_version
+            .is_some_and(|version| version < FormatVersion::V5);
         let mut news = Vec::new();
         let mut wakes = Vec::new();
         for (id, pull) in &mut self.pulls {
@@ -250,7 +289,12 @@ impl Images {
                 wakes.extend(search.check_stall(now, limits));
             } else if is_spare {
                 wakes.push(search.since);
-            } else if is_leader_old || self.holdings.as_ref().is_some_and(|held| held.has(search.digest, platform)) {
+            } else if is_leader_old
+                || self
+                    .holdings
+                    .as_ref()
+                    .is_some_and(|held| held.has(search.digest, platform))
+            {
                 pull.search = None;
                 out.actions.push(pull.action(*id));
             } else if falls_back && now >= fallback_at {
@@ -308,7 +352,15 @@ impl Images {
         for (image, digest) in lacking {
             let id = self.new_pull_id();
             let search = Some(self.new_search(digest, true, out.now));
-            self.pulls.insert(id, Pull { image: image.clone(), credentials: None, waiting: BTreeSet::new(), search });
+            self.pulls.insert(
+                id,
+                Pull {
+                    image: image.clone(),
+                    credentials: None,
+                    waiting: BTreeSet::new(),
+                    search,
+                },
+            );
         }
     }
 
@@ -316,8 +368,13 @@ impl Images {
     /// time: the one that is downloading, or else a task's.
     fn report(&mut self, assignments: &AssignmentSet, now: Timestamp) -> Option<Action> {
         let held = self.holdings.as_mut()?.take_report(assignments);
-        let searches = self.pulls.values().filter_map(|pull| Some((pull.search.as_ref()?, pull.is_spare())));
-        let mut due: Vec<_> = searches.filter(|(search, is_spare)| !is_spare || search.since <= now).collect();
+        let searches = self
+            .pulls
+            .values()
+            .filter_map(|pull| Some((pull.search.as_ref()?, pull.is_spare())));
+        let mut due: Vec<_> = searches
+            .filter(|(search, is_spare)| !is_spare || search.since <= now)
+            .collect();
         due.sort_by_key(|(search, is_spare)| (search.is_waiting(), *is_spare));
         let mut requests = BTreeMap::new();
         for (search, _) in due.into_iter().take(REPORTED_IMAGES_MAX) {
@@ -337,7 +394,11 @@ impl Images {
 
     fn new_search(&mut self, digest: ImageDigest, skips_registry: bool, now: Timestamp) -> Search {
         self.last_attempt += 1;
-        let request = ImageRequest { attempt: self.last_attempt, skips_registry, ..Default::default() };
+        let request = ImageRequest {
+            attempt: self.last_attempt,
+            skips_registry,
+            ..Default::default()
+        };
         Search::new(digest, request, now)
     }
 }

@@ -33,7 +33,11 @@ impl Lease {
 
     /// Starts a renewal if one is due, and returns its number.
     pub(crate) fn request_renewal(&mut self, now: Timestamp, limits: &CoreLimits) -> Option<u64> {
-        if self.requests.back().is_some_and(|(_, at)| now < *at + limits.lease_renewal) {
+        if self
+            .requests
+            .back()
+            .is_some_and(|(_, at)| now < *at + limits.lease_renewal)
+        {
             return None;
         }
         self.number += 1;
@@ -64,7 +68,11 @@ impl Lease {
     /// Returns when the next renewal is due or leased tasks must stop.
     pub(crate) fn wake(&self, now: Timestamp, limits: &CoreLimits) -> Option<Timestamp> {
         let next = self.requests.back().map(|(_, at)| *at + limits.lease_renewal);
-        let end = Timestamp(self.until.0.saturating_sub(i64::try_from(limits.lease_stop.as_nanos()).unwrap_or(0)));
+        let end = Timestamp(
+            self.until
+                .0
+                .saturating_sub(i64::try_from(limits.lease_stop.as_nanos()).unwrap_or(0)),
+        );
         next.into_iter().chain([end]).filter(|at| *at > now).min()
     }
 }
@@ -80,7 +88,10 @@ mod tests {
         let (limits, second) = (CoreLimits::default(), Duration::from_secs(1));
         let at = |seconds: u32| Timestamp(1) + second * seconds;
         let mut lease = Lease::default();
-        assert!(!lease.is_valid(at(0), &limits) && !lease.is_expired(at(0), &limits), "no lease has been granted yet");
+        assert!(
+            !lease.is_valid(at(0), &limits) && !lease.is_expired(at(0), &limits),
+            "no lease has been granted yet"
+        );
         assert_eq!(lease.request_renewal(at(0), &limits), Some(1));
         assert_eq!(lease.request_renewal(at(1), &limits), None);
         assert_eq!(lease.request_renewal(at(2), &limits), Some(2));

@@ -54,7 +54,10 @@ impl Moves {
         }
         for (id, assignment) in moves {
             if let Some(assignment) = assignment {
-                self.machines.entry(id).or_insert_with(|| MoveMachine::new(&assignment, own)).assign(assignment);
+                self.machines
+                    .entry(id)
+                    .or_insert_with(|| MoveMachine::new(&assignment, own))
+                    .assign(assignment);
             } else if let Some(machine) = self.machines.get_mut(&id) {
                 machine.assignment = None;
             }
@@ -88,14 +91,18 @@ impl Moves {
 
     /// Starts the next step of each move. `may_run` tells whether any of the selected tasks may have a process here.
     pub(crate) fn step(&mut self, now: Timestamp, may_run: impl Fn(&dyn Fn(&Task) -> bool) -> bool) -> Vec<Action> {
-        self.machines.retain(|_, machine| machine.assignment.is_some() || !machine.is_finished());
+        self.machines
+            .retain(|_, machine| machine.assignment.is_some() || !machine.is_finished());
         let knows_all = self.is_leader_confirmed();
         let next = |(id, machine): (&MoveId, &mut MoveMachine)| {
             if knows_all && machine.assignment.is_none() {
                 machine.advance(MovePhase::Abandoned);
             }
             let is_stopped = machine.is_of_container() || !may_run(&|task| machine.affects(task));
-            Some(Action::Move { id: *id, step: machine.begin_step(is_stopped, now)? })
+            Some(Action::Move {
+                id: *id,
+                step: machine.begin_step(is_stopped, now)?,
+            })
         };
         self.machines.iter_mut().filter_map(next).collect()
     }
@@ -113,7 +120,9 @@ impl Moves {
 
     /// Returns whether the task must not use its volumes now, because they are fenced or have not arrived.
     pub(crate) fn holds(&self, task: &Task) -> bool {
-        self.machines.values().any(|machine| machine.holds_slot() && machine.affects(task))
+        self.machines
+            .values()
+            .any(|machine| machine.holds_slot() && machine.affects(task))
     }
 
     /// Returns the report for the leader if it has changed.
@@ -129,6 +138,9 @@ impl Moves {
 
     /// Returns when a failed step is next retried.
     pub(crate) fn wake(&self, now: Timestamp) -> Option<Timestamp> {
-        self.machines.values().filter_map(|machine| machine.retry.wait(now)).min()
+        self.machines
+            .values()
+            .filter_map(|machine| machine.retry.wait(now))
+            .min()
     }
 }

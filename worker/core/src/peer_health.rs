@@ -27,7 +27,10 @@ pub(crate) struct PeerHealth {
 impl PeerHealth {
     /// Returns a `Probe` action if the ingress network or its hosts have changed.
     pub(crate) fn probe(&mut self, own: NodeId, mesh: Option<(NetworkId, &Arc<Peers>)>) -> Option<Action> {
-        let before = std::mem::replace(&mut self.mesh, mesh.map(|(network, peers)| (network, Arc::clone(peers))));
+        let before = std::mem::replace(
+            &mut self.mesh,
+            mesh.map(|(network, peers)| (network, Arc::clone(peers))),
+        );
         // Listing a thousand hosts on every input would cost more than everything else.
         if let (Some((known, before)), Some((network, peers))) = (before, mesh)
             && known == network
@@ -40,15 +43,21 @@ impl PeerHealth {
             return None;
         }
         self.probed = wanted;
-        let (network, hosts) =
-            self.probed.clone().map_or_else(Default::default, |(network, hosts)| (Some(network), hosts));
+        let (network, hosts) = self
+            .probed
+            .clone()
+            .map_or_else(Default::default, |(network, hosts)| (Some(network), hosts));
         self.faults = retain_probed(std::mem::take(&mut self.faults), &hosts);
         Some(Action::Probe { network, hosts })
     }
 
     /// Records the probe results. Returns whether they changed.
     pub(crate) fn set_faults(&mut self, found: PathFaults) -> bool {
-        let found = self.probed.as_ref().map(|(_, probed)| retain_probed(found, probed)).unwrap_or_default();
+        let found = self
+            .probed
+            .as_ref()
+            .map(|(_, probed)| retain_probed(found, probed))
+            .unwrap_or_default();
         let has_changed = found != self.faults;
         self.faults = found;
         has_changed
@@ -82,7 +91,11 @@ impl PeerHealth {
         needs_daemon: impl Fn(NodeId) -> bool,
         node: impl Fn(&V) -> NodeId,
     ) {
-        let PathFaults { unreachable, daemon_away, .. } = &self.faults;
+        let PathFaults {
+            unreachable,
+            daemon_away,
+            ..
+        } = &self.faults;
         let is_lost = |host| unreachable.contains(&host) || (daemon_away.contains(&host) && needs_daemon(host));
         if self.any_unreachable() && backends.values().any(|backend| !is_lost(node(backend))) {
             backends.retain(|_, backend| !is_lost(node(backend)));
@@ -102,16 +115,31 @@ fn has_same_hosts(before: &Arc<Peers>, now: &Arc<Peers>) -> bool {
 
 /// Returns all other hosts as probe targets. The successors of `own` in the ring of node IDs are watched continuously.
 fn probe_targets(own: NodeId, peers: &Peers) -> BTreeMap<NodeId, ProbedHost> {
-    let after = peers.range((Bound::Excluded(own), Bound::Unbounded)).chain(peers.range(..own));
+    let after = peers
+        .range((Bound::Excluded(own), Bound::Unbounded))
+        .chain(peers.range(..own));
     let reached = after.filter_map(|(node, peer)| Some((*node, peer.node_address?, peer.host)));
-    let probed = |(index, (node, address, host))| (node, ProbedHost { address, host, watched: index < WATCHED_MAX });
+    let probed = |(index, (node, address, host))| {
+        (
+            node,
+            ProbedHost {
+                address,
+                host,
+                watched: index < WATCHED_MAX,
+            },
+        )
+    };
     reached.enumerate().map(probed).collect()
 }
 
 /// Drops the faults of hosts that are no longer probed.
 fn retain_probed(mut faults: PathFaults, probed: &BTreeMap<NodeId, ProbedHost>) -> PathFaults {
-    faults.unreachable.retain(|host| probed.get(host).is_some_and(|host| host.watched));
-    faults.daemon_away.retain(|host| probed.get(host).is_some_and(|host| host.watched));
+    faults
+        .unreachable
+        .retain(|host| probed.get(host).is_some_and(|host| host.watched));
+    faults
+        .daemon_away
+        .retain(|host| probed.get(host).is_some_and(|host| host.watched));
     faults.low_mtu.retain(|host| probed.contains_key(host));
     faults.on_fallback_port.retain(|host| probed.contains_key(host));
     faults.tcp_black_hole.retain(|host| probed.contains_key(host));
@@ -171,7 +199,10 @@ mod tests {
     fn a_host_without_its_daemon_is_avoided_only_if_the_traffic_needs_it() {
         let mut health = PeerHealth::default();
         health.probe(node(1), Some((NetworkId::from_random(1), &peers(2..4))));
-        assert!(health.set_faults(PathFaults { daemon_away: [node(2)].into(), ..PathFaults::default() }));
+        assert!(health.set_faults(PathFaults {
+            daemon_away: [node(2)].into(),
+            ..PathFaults::default()
+        }));
         for (needs_daemon, remaining) in [(false, 2), (true, 1)] {
             let mut backends: BTreeMap<u8, NodeId> = [(1, node(2)), (2, node(3))].into();
             health.remove_unreachable(&mut backends, |_| needs_daemon, |node| *node);

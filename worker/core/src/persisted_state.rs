@@ -25,6 +25,8 @@ pub struct PersistedState {
 impl PersistedState {
     /// Records that a task is stopped for a host shutdown while no core runs, so that the next core starts it again.
     pub fn interrupt(&mut self, task: TaskId, now: Timestamp) {
-        Arc::make_mut(&mut self.ended).entry(task).or_insert_with(|| TaskStatus::new(TaskState::Running, "", now));
+        Arc::make_mut(&mut self.ended)
+            .entry(task)
+            .or_insert_with(|| TaskStatus::new(TaskState::Running, "", now));
     }
 }

@@ -79,7 +79,9 @@ impl WriteQueue {
 
     /// Requeues a failed write and releases all waiting reports, because the tasks matter more than their record.
     pub fn failed(&mut self) -> Vec<Action> {
-        let Some(mut entry) = self.in_progress.take() else { return Vec::new() };
+        let Some(mut entry) = self.in_progress.take() else {
+            return Vec::new();
+        };
         entry.update.merge(std::mem::take(&mut self.next.update));
         self.next.update = entry.update;
         entry.reports.append(&mut self.next.reports);
@@ -140,7 +142,10 @@ mod tests {
     use super::*;
 
     fn report(sequence: u64) -> Action {
-        Action::Report { sequence, reports: Vec::new() }
+        Action::Report {
+            sequence,
+            reports: Vec::new(),
+        }
     }
 
     fn ended() -> Action {
@@ -150,19 +155,35 @@ mod tests {
     #[test]
     fn only_reports_wait_and_only_for_terminal_states() {
         let mut queue = WriteQueue::default();
-        let applied = Action::Applied { revision: shoal_proto::model::Revision(1) };
-        let (update, ready) =
-            queue.submit(vec![Action::PersistAssignments(Arc::default()), applied.clone(), report(1)]);
+        let applied = Action::Applied {
+            revision: shoal_proto::model::Revision(1),
+        };
+        let (update, ready) = queue.submit(vec![
+            Action::PersistAssignments(Arc::default()),
+            applied.clone(),
+            report(1),
+        ]);
         assert!(update.assignments.is_some());
         assert_eq!(ready, [applied.clone(), report(1)]);
         assert_eq!(queue.begin(), Some(update));
         let (_, ready) = queue.submit(vec![ended(), report(2), applied.clone()]);
-        assert_eq!((ready, queue.begin()), (vec![applied], None), "a write is already in progress");
+        assert_eq!(
+            (ready, queue.begin()),
+            (vec![applied], None),
+            "a write is already in progress"
+        );
         assert_eq!(queue.saved(), []);
         assert!(queue.begin().unwrap().assignments.is_none());
-        assert_eq!(queue.submit(vec![report(3)]).1, [], "it must not overtake the second report");
+        assert_eq!(
+            queue.submit(vec![report(3)]).1,
+            [],
+            "it must not overtake the second report"
+        );
         assert_eq!(queue.saved(), [report(2), report(3)]);
-        assert_eq!((queue.begin(), queue.submit(vec![report(4)]).1), (None, vec![report(4)]));
+        assert_eq!(
+            (queue.begin(), queue.submit(vec![report(4)]).1),
+            (None, vec![report(4)])
+        );
     }
 
     #[test]

@@ -36,7 +36,11 @@ pub(crate) fn decide_ready(machine: &TaskMachine, context: &StepContext<'_>) -> 
                 ports.push(format!("and {} more", closed.len() - NAMED_PORTS_MAX));
             }
             let waited = context.limits.listen_max.as_secs();
-            format!("started; nothing listened on TCP {} within {waited} s", ports.join(", ")).into()
+            format!(
+                "started; nothing listened on TCP {} within {waited} s",
+                ports.join(", ")
+            )
+            .into()
         }
         PortsCheck::Known { .. } if machine.status.ports.listening.only_family().is_some() => {
             let family = machine.status.ports.listening.only_family().unwrap_or_default();
@@ -60,7 +64,10 @@ fn await_routes(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
             waited.as_secs()
         ));
     }
-    report_closed_port(machine).unwrap_or(Step::AwaitPorts(watched_ports(machine, context), context.limits.listen_max))
+    report_closed_port(machine).unwrap_or(Step::AwaitPorts(
+        watched_ports(machine, context),
+        context.limits.listen_max,
+    ))
 }
 
 /// Checks the ports of a running task: once if that was skipped, after a daemon restart or with a health check, and again
@@ -80,7 +87,11 @@ pub(crate) fn decide_listeners(machine: &TaskMachine, context: &StepContext<'_>)
         PortsCheck::Known { .. } | PortsCheck::InProgress { .. } => return Step::Wait,
     };
     let watched = watched_ports(machine, context);
-    if watched.is_empty() { Step::Wait } else { Step::AwaitPorts(watched, limit) }
+    if watched.is_empty() {
+        Step::Wait
+    } else {
+        Step::AwaitPorts(watched, limit)
+    }
 }
 
 /// Makes the task's error name the closed port of a route, and clears it if there is none.
@@ -92,17 +103,32 @@ fn report_closed_port(machine: &TaskMachine) -> Option<Step> {
 
 /// Returns the task's TCP target ports that are published or routed.
 fn watched_ports(machine: &TaskMachine, context: &StepContext<'_>) -> BTreeSet<u16> {
-    let Some(task) = machine.task() else { return BTreeSet::new() };
-    let ingress_ports = context.assignments.services.get(&task.service).map(|service| &service.ports);
+    let Some(task) = machine.task() else {
+        return BTreeSet::new();
+    };
+    let ingress_ports = context
+        .assignments
+        .services
+        .get(&task.service)
+        .map(|service| &service.ports);
     let ports = ingress_ports.into_iter().flatten().chain(&task.host_ports);
-    let published = ports.filter(|port| port.protocol == PortProtocol::Tcp).map(|port| port.target_port);
-    published.chain(machine.original_route_ports()).chain(machine.route_ports()).collect()
+    let published = ports
+        .filter(|port| port.protocol == PortProtocol::Tcp)
+        .map(|port| port.target_port);
+    published
+        .chain(machine.original_route_ports())
+        .chain(machine.route_ports())
+        .collect()
 }
 
 impl TaskMachine {
     /// Returns `None` if the service has no route, or the leader is too old to ask for the check.
     pub(crate) fn route_check(&self) -> Option<&RouteCheck> {
-        if self.needs_endpoint() { self.assigned.as_ref()?.route_check.as_ref() } else { None }
+        if self.needs_endpoint() {
+            self.assigned.as_ref()?.route_check.as_ref()
+        } else {
+            None
+        }
     }
 
     /// Returns the ports whose state the managers want to know.
@@ -118,7 +144,10 @@ impl TaskMachine {
     }
 
     fn original_route_ports(&self) -> impl Iterator<Item = u16> {
-        self.task().into_iter().flat_map(|task| task.original_routes()).map(|route| route.port)
+        self.task()
+            .into_iter()
+            .flat_map(|task| task.original_routes())
+            .map(|route| route.port)
     }
 
     fn closed_route_port(&self) -> Option<u16> {

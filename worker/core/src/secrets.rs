@@ -55,7 +55,10 @@ impl SecretStore {
     pub(crate) fn availability(&self, task: &Task) -> Availability<'_> {
         let references = &task.spec.container.secrets_and_configs;
         let resolved = || references.iter().map(|reference| self.resolve(task.id, reference));
-        match resolved().flatten().find_map(|assignment| assignment.unavailable_reason.as_deref()) {
+        match resolved()
+            .flatten()
+            .find_map(|assignment| assignment.unavailable_reason.as_deref())
+        {
             Some(reason) => Availability::Unavailable(reason),
             None if resolved().any(|assignment| assignment.is_none()) => Availability::Pending,
             None => Availability::Ready,
@@ -79,7 +82,11 @@ impl SecretStore {
         let spec = Arc::make_mut(&mut task.spec);
         expand_spec(&mut spec.container, &context).map_err(|error| failure("the service's spec", &error))?;
         spec.container.env.extend(task.generic.iter().map(resource_env));
-        let source = TemplateSource { store: self, task: task.id, container: &spec.container };
+        let source = TemplateSource {
+            store: self,
+            task: task.id,
+            container: &spec.container,
+        };
         let mut files = Vec::new();
         for reference in &spec.container.secrets_and_configs {
             let (SecretOrConfigTarget::File(target), Some(path)) = (&reference.target, reference.path()) else {
@@ -87,7 +94,13 @@ impl SecretStore {
             };
             let data = source.content(reference, &context);
             let data = data.map_err(|error| failure(&format!("{} {}", reference.kind, reference.name), &error))?;
-            files.push(ContainerFile { path, uid: target.uid, gid: target.gid, mode: target.mode, data });
+            files.push(ContainerFile {
+                path,
+                uid: target.uid,
+                gid: target.gid,
+                mode: target.mode,
+                data,
+            });
         }
         Ok((Box::new(task), files))
     }
@@ -104,7 +117,10 @@ fn resource_env((kind, amount): (&String, &GenericAmount)) -> String {
 
 /// Converts a template error to a fatal failure, because a retry would fail in the same way.
 fn failure(what: &str, error: &TemplateError) -> Failure {
-    Failure { message: format!("failed to expand the templates of {what}: {error}"), kind: FailureKind::Fatal }
+    Failure {
+        message: format!("failed to expand the templates of {what}: {error}"),
+        kind: FailureKind::Fatal,
+    }
 }
 
 fn expand_spec(container: &mut ContainerSpec, task: &TaskContext) -> Result<(), TemplateError> {
@@ -121,7 +137,11 @@ fn expand_spec(container: &mut ContainerSpec, task: &TaskContext) -> Result<(), 
             MountKind::Bind { source, .. } => expand(source)?,
             MountKind::Volume { source, options } => {
                 expand(source)?;
-                options.labels.values_mut().chain(options.driver_options.values_mut()).try_for_each(&mut expand)?;
+                options
+                    .labels
+                    .values_mut()
+                    .chain(options.driver_options.values_mut())
+                    .try_for_each(&mut expand)?;
             }
             MountKind::Tmpfs { .. } | MountKind::Cluster { .. } | MountKind::Image { .. } => {}
         }
@@ -139,13 +159,17 @@ struct TemplateSource<'a> {
 impl TemplateSource<'_> {
     /// Returns a file's contents, expanded if it is a template.
     fn content(&self, reference: &SecretOrConfigRef, task: &TaskContext) -> Result<SensitiveBytes, TemplateError> {
-        let Some(assignment) = self.store.resolve(self.task, reference) else { return Err(not_found(reference)) };
+        let Some(assignment) = self.store.resolve(self.task, reference) else {
+            return Err(not_found(reference));
+        };
         if assignment.template.is_none() {
             return Ok(assignment.data.clone());
         }
         let template = Template::parse(text_of(assignment, reference)?, Scope::SecretOrConfig)?;
         Ok(SensitiveBytes::from(
-            template.expand_with_lookup(task, self, &mut Budget::for_secret_or_config())?.into_bytes(),
+            template
+                .expand_with_lookup(task, self, &mut Budget::for_secret_or_config())?
+                .into_bytes(),
         ))
     }
 
@@ -159,14 +183,22 @@ impl TemplateSource<'_> {
         let found = found.and_then(|reference| Some((reference, self.store.resolve(self.task, reference)?)));
         match found {
             Some((reference, assignment)) => text_of(assignment, reference).map(str::to_owned),
-            None => Err(TemplateError::TargetNotFound { kind: kind.as_str(), target: target.to_owned() }),
+            None => Err(TemplateError::TargetNotFound {
+                kind: kind.as_str(),
+                target: target.to_owned(),
+            }),
         }
     }
 }
 
 impl TaskLookup for TemplateSource<'_> {
     fn env(&self, name: &str) -> String {
-        let value = |entry: &String| entry.split_once('=').filter(|(key, _)| *key == name).map(|(_, it)| it.to_owned());
+        let value = |entry: &String| {
+            entry
+                .split_once('=')
+                .filter(|(key, _)| *key == name)
+                .map(|(_, it)| it.to_owned())
+        };
         self.container.env.iter().find_map(value).unwrap_or_default()
     }
 
@@ -188,7 +220,10 @@ fn text_of<'a>(
 }
 
 fn not_found(reference: &SecretOrConfigRef) -> TemplateError {
-    TemplateError::TargetNotFound { kind: reference.kind.as_str(), target: reference.name.clone() }
+    TemplateError::TargetNotFound {
+        kind: reference.kind.as_str(),
+        target: reference.name.clone(),
+    }
 }
 
 #[cfg(test)]

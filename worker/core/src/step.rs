@@ -79,19 +79,25 @@ pub(crate) struct StepContext<'a> {
 impl StepContext<'_> {
     /// Returns whether all of the task's networks exist.
     fn has_networks(&self, machine: &TaskMachine) -> bool {
-        machine
-            .task()
-            .is_none_or(|task| task.attachments.iter().all(|attached| self.datapath.is_ready(attached.network)))
+        machine.task().is_none_or(|task| {
+            task.attachments
+                .iter()
+                .all(|attached| self.datapath.is_ready(attached.network))
+        })
     }
 
     /// Returns the availability of the task's secrets and configs.
     fn secret_availability(&self, machine: &TaskMachine) -> Availability<'_> {
-        machine.task().map_or(Availability::Ready, |task| self.secrets.availability(task))
+        machine
+            .task()
+            .map_or(Availability::Ready, |task| self.secrets.availability(task))
     }
 
     /// Returns whether the kernel may still send the task new connections.
     fn may_serve(&self, machine: &TaskMachine) -> bool {
-        machine.task().is_some_and(|task| self.datapath.may_serve(task.service, task.id))
+        machine
+            .task()
+            .is_some_and(|task| self.datapath.may_serve(task.service, task.id))
     }
 
     /// Returns whether the task needs no lease or the lease is valid.
@@ -124,9 +130,10 @@ fn decide_host_shutdown(machine: &TaskMachine, context: &StepContext<'_>) -> Ste
         ContainerPhase::Exited(exit) if !machine.interrupted => Step::End(machine.ending_by_exit(exit.as_ref())),
         ContainerPhase::Exited(_) if machine.status.message != INTERRUPTED => Step::ReportInterrupted,
         // A created container has a waiting process and holds its volumes.
-        ContainerPhase::Created => {
-            machine.retry.wait(context.now).map_or(Step::Perform(Operation::RemoveContainer), Step::WaitUntil)
-        }
+        ContainerPhase::Created => machine
+            .retry
+            .wait(context.now)
+            .map_or(Step::Perform(Operation::RemoveContainer), Step::WaitUntil),
         ContainerPhase::Exited(_) | ContainerPhase::Absent | ContainerPhase::Unusable => Step::Wait,
     }
 }
@@ -146,7 +153,11 @@ fn decide_up(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
         ContainerPhase::Running { .. } => return decide_listeners(machine, context),
         ContainerPhase::Unusable if machine.was_cut_short && machine.task().is_some_and(must_not_repeat) => {
             let error = "its host went down, and a job with the restart condition none is not repeated".to_owned();
-            return Step::End(Ending { state: TaskState::Failed, message: "started", error });
+            return Step::End(Ending {
+                state: TaskState::Failed,
+                message: "started",
+                error,
+            });
         }
         ContainerPhase::Absent | ContainerPhase::Created | ContainerPhase::Unusable => {}
     }
@@ -234,7 +245,14 @@ fn decide_down(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
 /// the managers. A task that the managers have already deleted gets a fixed delay instead, in which the other hosts are
 /// updated. Open requests extend the wait to the stop grace period, unless the task has failed or is losing its lease.
 fn decide_stop(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
-    let Some(Stop { since, served, drained_at }) = machine.stop else { return Step::BeginStop };
+    let Some(Stop {
+        since,
+        served,
+        drained_at,
+    }) = machine.stop
+    else {
+        return Step::BeginStop;
+    };
     let mut latest = since + context.limits.drain_max;
     if machine.had_open_requests && machine.fail_reason.is_none() && context.may_start(machine) {
         latest = latest.max(since + machine.stop_grace(context.limits));
@@ -248,7 +266,9 @@ fn decide_stop(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
     } else if !machine.withdrawn {
         latest
     } else {
-        let Some(drained_at) = drained_at else { return Step::MarkLocallyDrained };
+        let Some(drained_at) = drained_at else {
+            return Step::MarkLocallyDrained;
+        };
         (drained_at + context.limits.drain).min(latest)
     };
     match machine.retry.wait(context.now) {
@@ -260,17 +280,27 @@ fn decide_stop(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
 
 fn ending_after_stop(machine: &TaskMachine) -> Ending {
     match &machine.fail_reason {
-        None => Ending { state: TaskState::Shutdown, message: "shutdown", error: String::new() },
-        Some(_) if machine.has_lost_owner => {
-            Ending { state: TaskState::Shutdown, message: OWNER_STOPPED, error: String::new() }
-        }
-        Some(error) if machine.status.state < TaskState::Starting => {
-            Ending { state: TaskState::Rejected, message: "preparing", error: error.clone() }
-        }
+        None => Ending {
+            state: TaskState::Shutdown,
+            message: "shutdown",
+            error: String::new(),
+        },
+        Some(_) if machine.has_lost_owner => Ending {
+            state: TaskState::Shutdown,
+            message: OWNER_STOPPED,
+            error: String::new(),
+        },
+        Some(error) if machine.status.state < TaskState::Starting => Ending {
+            state: TaskState::Rejected,
+            message: "preparing",
+            error: error.clone(),
+        },
         // As in Compose, the container's start has failed, which a release tells from a later exit.
-        Some(error) if error.starts_with(POST_START_FAILED) => {
-            Ending { state: TaskState::Rejected, message: "starting", error: error.clone() }
-        }
+        Some(error) if error.starts_with(POST_START_FAILED) => Ending {
+            state: TaskState::Rejected,
+            message: "starting",
+            error: error.clone(),
+        },
         Some(error) if error.starts_with(UNHEALTHY) => {
             let exit = match &machine.container {
                 ContainerPhase::Exited(Some(exit)) if exit.exit.code != 0 => {
@@ -278,9 +308,17 @@ fn ending_after_stop(machine: &TaskMachine) -> Ending {
                 }
                 _ => String::new(),
             };
-            Ending { state: TaskState::Failed, message: "started", error: format!("task: {exit}{error}") }
+            Ending {
+                state: TaskState::Failed,
+                message: "started",
+                error: format!("task: {exit}{error}"),
+            }
         }
-        Some(error) => Ending { state: TaskState::Failed, message: "started", error: error.clone() },
+        Some(error) => Ending {
+            state: TaskState::Failed,
+            message: "started",
+            error: error.clone(),
+        },
     }
 }
 
@@ -292,7 +330,9 @@ impl TaskMachine {
 
     /// Returns no namespaces if the label is malformed. The container's creation then fails.
     pub(crate) fn namespaces(&self) -> Namespaces<'_> {
-        self.task().and_then(|task| Namespaces::from_labels(&task.spec.container.labels).ok()).unwrap_or_default()
+        self.task()
+            .and_then(|task| Namespaces::from_labels(&task.spec.container.labels).ok())
+            .unwrap_or_default()
     }
 
     pub(crate) fn namespace(&self) -> NetworkNamespace {
@@ -306,23 +346,35 @@ impl TaskMachine {
     }
 
     fn local_network(&self) -> LocalNetwork {
-        self.assigned.as_ref().map(|assigned| assigned.local_network).unwrap_or_default()
+        self.assigned
+            .as_ref()
+            .map(|assigned| assigned.local_network)
+            .unwrap_or_default()
     }
 
     /// Returns the endpoint that the assignment calls for: swarm networks first and the gateway bridge last.
     pub(crate) fn endpoint_plan(&self) -> EndpointPlan {
         let task = self.task();
-        let specs = task.iter().flat_map(|task| &task.spec.networks).filter(|spec| !spec.driver_options.is_empty());
+        let specs = task
+            .iter()
+            .flat_map(|task| &task.spec.networks)
+            .filter(|spec| !spec.driver_options.is_empty());
         // The managers refer to swarm networks by ID.
         let options = specs.filter_map(|spec| Some((spec.target.parse().ok()?, spec.driver_options.clone())));
         EndpointPlan {
             task: self.id,
             attachments: task.map(|task| task.attachments.clone()).unwrap_or_default(),
-            per_host: self.assigned.as_ref().map(|assigned| assigned.per_host.clone()).unwrap_or_default(),
+            per_host: self
+                .assigned
+                .as_ref()
+                .map(|assigned| assigned.per_host.clone())
+                .unwrap_or_default(),
             options: options.collect(),
             bridge: self.local_network() == LocalNetwork::Bridge,
             host_ports: task.map(|task| task.host_ports.clone()).unwrap_or_default(),
-            nameservers: task.map(|task| task.spec.container.dns.nameservers.clone()).unwrap_or_default(),
+            nameservers: task
+                .map(|task| task.spec.container.dns.nameservers.clone())
+                .unwrap_or_default(),
         }
     }
 }

@@ -173,10 +173,22 @@ impl TaskMachine {
             AdoptedState::Exited(_) if self.interrupted => ContainerPhase::Unusable,
             AdoptedState::Exited(exit) => ContainerPhase::Exited(Some(exit)),
             AdoptedState::Lost => ContainerPhase::Unusable,
-            AdoptedState::Running { pid, started_at, healthy } => {
+            AdoptedState::Running {
+                pid,
+                started_at,
+                healthy,
+            } => {
                 self.status.pid = Some(pid);
                 let is_ready = healthy && self.route_check().is_none_or(|check| check.ready_pid == Some(pid));
-                self.advance(if is_ready { TaskState::Running } else { TaskState::Starting }, "started", started_at);
+                self.advance(
+                    if is_ready {
+                        TaskState::Running
+                    } else {
+                        TaskState::Starting
+                    },
+                    "started",
+                    started_at,
+                );
                 ContainerPhase::Running { healthy }
             }
         };
@@ -199,10 +211,19 @@ impl TaskMachine {
     pub(crate) fn next_image(&self, assignments: &AssignmentSet) -> Option<&String> {
         let container = &self.task()?.spec.container;
         let is_filled = |mount: &Mount| {
-            let MountKind::Volume { source, .. } = &mount.kind else { return false };
-            assignments.local_volumes.get(source).is_some_and(|volume| volume.identity.is_some())
+            let MountKind::Volume { source, .. } = &mount.kind else {
+                return false;
+            };
+            assignments
+                .local_volumes
+                .get(source)
+                .is_some_and(|volume| volume.identity.is_some())
         };
-        let mut needed = container.mounts.iter().filter(|mount| !is_filled(mount)).filter_map(Mount::image);
+        let mut needed = container
+            .mounts
+            .iter()
+            .filter(|mount| !is_filled(mount))
+            .filter_map(Mount::image);
         let missing = needed.find(|image| **image != container.image && !self.mount_images.contains(image));
         Some(missing.unwrap_or(&container.image))
     }
@@ -227,7 +248,11 @@ impl TaskMachine {
     /// status needs to be reported.
     pub(crate) fn begin_stop(&mut self, is_backend: bool, now: Timestamp) -> bool {
         let served = is_backend || self.was_announced();
-        self.stop = Some(Stop { since: now, served, drained_at: None });
+        self.stop = Some(Stop {
+            since: now,
+            served,
+            drained_at: None,
+        });
         // The managers do not know yet that the task is stopping.
         self.status.draining |= self.interrupted || (self.fail_reason.is_some() && served);
         self.status.draining
@@ -259,7 +284,11 @@ impl TaskMachine {
         if !self.interrupted {
             self.fail_reason = Some(text.to_owned());
         }
-        self.stop = Some(Stop { since: now, served: false, drained_at: None });
+        self.stop = Some(Stop {
+            since: now,
+            served: false,
+            drained_at: None,
+        });
     }
 
     pub(crate) fn lose_owner(&mut self) {
@@ -306,26 +335,37 @@ impl TaskMachine {
             ContainerPhase::Exited(Some(exit)) => Some(exit.clone()),
             _ => None,
         };
-        let at = exit.as_ref().map(|exit| exit.finished_at).filter(|at| *at > Timestamp::default());
+        let at = exit
+            .as_ref()
+            .map(|exit| exit.finished_at)
+            .filter(|at| *at > Timestamp::default());
         self.advance(ending.state, ending.message, at.unwrap_or(now));
         self.status.error = ending.error;
         self.status.exit = exit.map(|exit| exit.exit);
         self.status.pid = None;
         self.status.ports.routed.retain(|_, is_open| !*is_open);
-        self.status.ports = PortStatus { routed: self.status.ports.routed.clone(), ..PortStatus::default() };
+        self.status.ports = PortStatus {
+            routed: self.status.ports.routed.clone(),
+            ..PortStatus::default()
+        };
         self.status.draining = false;
     }
 
     pub(crate) fn set_endpoint(&mut self, endpoint: EndpointInfo) {
         if !self.status.state.is_terminal() {
-            self.status.ports = PortStatus { ports: endpoint.ports.clone(), ..PortStatus::default() };
+            self.status.ports = PortStatus {
+                ports: endpoint.ports.clone(),
+                ..PortStatus::default()
+            };
         }
         self.endpoint = Some(endpoint);
     }
 
     /// Records the result of the listener check, unless it comes too late.
     pub(crate) fn set_listeners(&mut self, closed: BTreeSet<u16>, listening: Listening) {
-        let PortsCheck::InProgress { reported } = &self.ports else { return };
+        let PortsCheck::InProgress { reported } = &self.ports else {
+            return;
+        };
         if self.status.state.is_terminal() {
             return;
         }
@@ -337,7 +377,12 @@ impl TaskMachine {
     /// Returns the status fields whose changes are reported even if the state stays the same.
     pub(crate) fn reported_details(&self) -> (String, Option<TaskReason>, Listening, BTreeMap<u16, bool>) {
         let ports = &self.status.ports;
-        (self.status.error.clone(), self.unready_reason(), ports.listening, ports.routed.clone())
+        (
+            self.status.error.clone(),
+            self.unready_reason(),
+            ports.listening,
+            ports.routed.clone(),
+        )
     }
 
     /// Records that the container was created.
@@ -351,12 +396,22 @@ impl TaskMachine {
     pub(crate) fn started(&mut self, pid: i32, awaits_health: bool) {
         if self.container == ContainerPhase::Created {
             self.status.pid = Some(pid);
-            self.container = ContainerPhase::Running { healthy: !awaits_health };
-            self.post_start = if self.post_start_hooks().is_some() { PostStart::Due } else { PostStart::Done };
+            self.container = ContainerPhase::Running {
+                healthy: !awaits_health,
+            };
+            self.post_start = if self.post_start_hooks().is_some() {
+                PostStart::Due
+            } else {
+                PostStart::Done
+            };
             self.failed_check = None;
             self.awaits_ports_since = None;
             // A health check is a better readiness signal than a listening socket.
-            self.ports = if awaits_health { PortsCheck::Skipped } else { PortsCheck::NotStarted };
+            self.ports = if awaits_health {
+                PortsCheck::Skipped
+            } else {
+                PortsCheck::NotStarted
+            };
         }
     }
 
@@ -431,10 +486,18 @@ impl TaskMachine {
         secrets: &SecretStore,
     ) -> Result<Option<Action>, Failure> {
         if operation == Operation::CreateContainer {
-            let (ImageStatus::Ready(image), Some(task)) = (self.image.clone(), self.task()) else { return Ok(None) };
+            let (ImageStatus::Ready(image), Some(task)) = (self.image.clone(), self.task()) else {
+                return Ok(None);
+            };
             let (task, files) = secrets.prepare(task, &config.description)?;
             let joined = self.joined.clone();
-            return Ok(Some(Action::CreateContainer { task, image, namespace: self.namespace(), joined, files }));
+            return Ok(Some(Action::CreateContainer {
+                task,
+                image,
+                namespace: self.namespace(),
+                joined,
+                files,
+            }));
         }
         Ok(self.plain_action(operation, &config.limits))
     }
@@ -447,7 +510,10 @@ impl TaskMachine {
             Operation::CreateEndpoint => Action::CreateEndpoint(self.endpoint_plan()),
             Operation::RemoveEndpoint => Action::RemoveEndpoint { task },
             Operation::CreateContainer => return None,
-            Operation::StartContainer => Action::StartContainer { task, container: container? },
+            Operation::StartContainer => Action::StartContainer {
+                task,
+                container: container?,
+            },
             Operation::StopContainer => Action::StopContainer {
                 task,
                 container: container?,
@@ -455,25 +521,41 @@ impl TaskMachine {
                 grace: self.stop_grace(limits),
                 pre_stop: self.pre_stop_hooks(limits),
             },
-            Operation::RemoveContainer => Action::RemoveContainer { task, container: container?, last: self.withdrawn },
+            Operation::RemoveContainer => Action::RemoveContainer {
+                task,
+                container: container?,
+                last: self.withdrawn,
+            },
         })
     }
 
     /// Returns the time between the stop signal and the kill.
     pub(crate) fn stop_grace(&self, limits: &CoreLimits) -> Duration {
-        self.task().and_then(|task| task.spec.container.stop_grace_period).unwrap_or(limits.stop_grace)
+        self.task()
+            .and_then(|task| task.spec.container.stop_grace_period)
+            .unwrap_or(limits.stop_grace)
     }
 
     /// Returns the terminal state of a task whose container exited on its own.
     pub(crate) fn ending_by_exit(&self, exit: Option<&ContainerExit>) -> Ending {
         match exit.map(|exit| exit.exit) {
-            Some(TaskExit { code: 0, .. }) => {
-                Ending { state: TaskState::Complete, message: "finished", error: String::new() }
-            }
-            Some(exit) => Ending { state: TaskState::Failed, message: "started", error: self.exit_text(exit) },
+            Some(TaskExit { code: 0, .. }) => Ending {
+                state: TaskState::Complete,
+                message: "finished",
+                error: String::new(),
+            },
+            Some(exit) => Ending {
+                state: TaskState::Failed,
+                message: "started",
+                error: self.exit_text(exit),
+            },
             None => {
                 let error = "task: the container exited with an unknown status".to_owned();
-                Ending { state: TaskState::Failed, message: "started", error }
+                Ending {
+                    state: TaskState::Failed,
+                    message: "started",
+                    error,
+                }
             }
         }
     }
@@ -485,7 +567,10 @@ impl TaskMachine {
         }
         let limit = self.task().map_or(0, |task| task.spec.resources.limits.memory_bytes);
         if limit > 0 {
-            format!("task: non-zero exit ({code}): out of memory, the limit is {}", byte_size(limit))
+            format!(
+                "task: non-zero exit ({code}): out of memory, the limit is {}",
+                byte_size(limit)
+            )
         } else {
             format!("task: non-zero exit ({code}): out of memory")
         }

@@ -32,8 +32,17 @@ impl Node {
     fn start(kernel: Kernel) -> Self {
         let config = CoreConfig::new(NodeId::from_random(1), NodeDescription::default());
         let core = WorkerCore::new(config, PersistedState::default());
-        let mut node = Self { core, now: Timestamp(1), revision: 0, kernel, renewal: 0, timer: Timestamp(1) };
-        node.handle(Input::FloatingFound((kernel != Absent).then_some(ADDRESS).into_iter().collect()));
+        let mut node = Self {
+            core,
+            now: Timestamp(1),
+            revision: 0,
+            kernel,
+            renewal: 0,
+            timer: Timestamp(1),
+        };
+        node.handle(Input::FloatingFound(
+            (kernel != Absent).then_some(ADDRESS).into_iter().collect(),
+        ));
         node.handle(Input::Adopted(Vec::new()));
         node
     }
@@ -41,7 +50,11 @@ impl Node {
     fn holder() -> Self {
         let mut node = Self::start(Absent);
         node.connect(FormatVersion::CURRENT);
-        assert_eq!(node.assign(Some(HOLD)), Absent, "its routes and ports do not answer yet");
+        assert_eq!(
+            node.assign(Some(HOLD)),
+            Absent,
+            "its routes and ports do not answer yet"
+        );
         assert_eq!(node.handle(Input::ServicesSet), Announcing);
         node
     }
@@ -69,7 +82,11 @@ impl Node {
     fn assign(&mut self, role: Option<FloatingRole>) -> Kernel {
         let base = Revision(self.revision);
         self.revision += 1;
-        let mut diff = AssignmentDiff { base, result: Revision(self.revision), ..AssignmentDiff::default() };
+        let mut diff = AssignmentDiff {
+            base,
+            result: Revision(self.revision),
+            ..AssignmentDiff::default()
+        };
         if role.is_some() || base != Revision(0) {
             diff.floating.insert(ADDRESS, role);
         }
@@ -89,7 +106,11 @@ impl Node {
 fn a_holder_without_a_session_keeps_the_address_until_another_announces_it() {
     let mut node = Node::holder();
     assert_eq!(node.handle(Input::SessionDown), Silent);
-    assert_eq!(node.connect(FormatVersion::CURRENT), Silent, "the new leader has not sent its assignments");
+    assert_eq!(
+        node.connect(FormatVersion::CURRENT),
+        Silent,
+        "the new leader has not sent its assignments"
+    );
     assert_eq!(node.handle(Input::FloatingHeard(ADDRESS)), Absent);
     assert_eq!(node.assign(Some(HOLD)), Announcing);
 }
@@ -125,7 +146,11 @@ fn a_contested_holder_is_silent_until_a_quorum_confirms_its_leader() {
     assert_eq!(node.renewal, 1, "a persistent rival must not cause a flood of requests");
     node.await_timer();
     assert_eq!(node.renewal, 2);
-    assert_eq!(node.handle(Input::SessionDown), Silent, "the rival may have released it since");
+    assert_eq!(
+        node.handle(Input::SessionDown),
+        Silent,
+        "the rival may have released it since"
+    );
 }
 
 #[test]
@@ -143,7 +168,10 @@ fn a_failed_update_of_the_services_does_not_leave_the_address_without_a_holder()
     let mut node = Node::start(Absent);
     node.connect(FormatVersion::CURRENT);
     node.assign(Some(HOLD));
-    let failure = Failure { message: "rejected".to_owned(), kind: FailureKind::Temporary };
+    let failure = Failure {
+        message: "rejected".to_owned(),
+        kind: FailureKind::Temporary,
+    };
     assert_eq!(node.handle(Input::ServicesFailed { failure }), Announcing);
     node.await_timer();
     assert_eq!(node.kernel, Announcing);

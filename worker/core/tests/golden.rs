@@ -4,7 +4,11 @@
 //! actions. `#` starts a comment, `at 250` sets the clock to 250 ms, and `restart` replaces the core with one built
 //! from the persisted state.
 
-#![expect(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test reads its scripts and fails loudly")]
+#![expect(
+    clippy::unwrap_used,
+    clippy::disallowed_methods,
+    reason = "a test reads its scripts and fails loudly"
+)]
 
 mod support;
 
@@ -82,7 +86,9 @@ fn play(script: &str) -> String {
 /// Replaces IDs with the script's short names.
 fn shorten(text: &str) -> String {
     let service = service_id().to_string();
-    let mut text = text.replace(" of ", " of\u{1}").replace(&format!("service {service}"), "s1");
+    let mut text = text
+        .replace(" of ", " of\u{1}")
+        .replace(&format!("service {service}"), "s1");
     for n in 1..10 {
         let id = task_id(n).to_string();
         text = text.replace(&format!("network {id}"), &format!("network n{n}"));
@@ -144,7 +150,11 @@ impl Harness {
     /// task join that service's network and PID namespaces. `compose=t1:a` puts a task in slot 1 with that value of
     /// `shoal.compose.container`, and `hooks=t1` gives it a command after its start and one before its stop.
     fn assign(&mut self, changes: &[&str]) -> Vec<Action> {
-        let before = if self.revision == Revision(0) { AssignmentSet::default() } else { self.set.clone() };
+        let before = if self.revision == Revision(0) {
+            AssignmentSet::default()
+        } else {
+            self.set.clone()
+        };
         for change in changes {
             self.change(change);
         }
@@ -165,20 +175,28 @@ impl Harness {
             }
         } else if let Some(backends) = change.strip_prefix("s=") {
             let backends = backends.split(',').filter(|text| !text.is_empty());
-            let backends: Vec<_> =
-                backends.map(|text| (number(text.trim_start_matches("other:")), !text.starts_with("other:"))).collect();
+            let backends: Vec<_> = backends
+                .map(|text| (number(text.trim_start_matches("other:")), !text.starts_with("other:")))
+                .collect();
             publish(set, &backends);
         } else if let Some(port) = change.strip_prefix("port=") {
             publish_port(set, port.parse().unwrap());
         } else if let Some(name) = change.strip_prefix("unavailable=") {
             let unavailable_reason = Some("the vault is sealed".to_owned());
-            let payload = SecretOrConfigAssignment { unavailable_reason, ..secret(number(name)) };
+            let payload = SecretOrConfigAssignment {
+                unavailable_reason,
+                ..secret(number(name))
+            };
             self.secrets.insert(secret_id(number(name)), Some(Arc::new(payload)));
         } else if let Some(text) = change.strip_prefix("route=") {
             let (name, settings) = text.split_once(':').unwrap();
             let (port, option) = settings.split_once(':').unwrap_or((settings, ""));
             let assigned = Arc::make_mut(set.tasks.get_mut(&task_id(number(name))).unwrap());
-            assigned.task.service_labels.entry(ROUTE.to_owned()).or_insert(format!("http://web:{port}"));
+            assigned
+                .task
+                .service_labels
+                .entry(ROUTE.to_owned())
+                .or_insert(format!("http://web:{port}"));
             assigned.route_check = Some(RouteCheck {
                 ports: [port.parse().unwrap()].into(),
                 limit: (option == "limited").then_some(Duration::from_secs(60)),
@@ -189,7 +207,10 @@ impl Harness {
             let assigned = Arc::make_mut(set.tasks.get_mut(&task_id(number(name))).unwrap());
             assigned.local_network = LocalNetwork::Bridge;
             "app".clone_into(&mut assigned.task.service_name);
-            assigned.task.service_labels.insert(DEPENDS_ON.to_owned(), format!("web:{condition}"));
+            assigned
+                .task
+                .service_labels
+                .insert(DEPENDS_ON.to_owned(), format!("web:{condition}"));
             let labels = &mut Arc::make_mut(&mut assigned.task.spec).container.labels;
             labels.insert(NAMESPACES.to_owned(), "network=service:web,pid=service:web".to_owned());
         } else if let Some(text) = change.strip_prefix("compose=") {
@@ -197,7 +218,10 @@ impl Harness {
             let task = &mut Arc::make_mut(set.tasks.get_mut(&task_id(number(name))).unwrap()).task;
             task.slot = 1;
             task.meta.created_at = at(number(name).into());
-            Arc::make_mut(&mut task.spec).container.labels.insert(COMPOSE_CONTAINER.to_owned(), value.to_owned());
+            Arc::make_mut(&mut task.spec)
+                .container
+                .labels
+                .insert(COMPOSE_CONTAINER.to_owned(), value.to_owned());
         } else if let Some(name) = change.strip_prefix("hooks=") {
             let task = &mut Arc::make_mut(set.tasks.get_mut(&task_id(number(name))).unwrap()).task;
             for key in [POST_START, PRE_STOP] {
@@ -209,13 +233,20 @@ impl Harness {
         } else if let Some(name) = change.strip_prefix("drained=") {
             set.drained.insert(task_id(number(name)), Drained { index: 1 });
         } else if let Some((name, spec)) = change.split_once('=') {
-            let (spec, payload) = spec.split_once('+').map_or((spec, None), |(spec, it)| (spec, Some(number(it))));
-            let (desired, at) = spec.split_once('@').map_or((spec, None), |(desired, at)| (desired, Some(number(at))));
+            let (spec, payload) = spec
+                .split_once('+')
+                .map_or((spec, None), |(spec, it)| (spec, Some(number(it))));
+            let (desired, at) = spec
+                .split_once('@')
+                .map_or((spec, None), |(desired, at)| (desired, Some(number(at))));
             let mut assigned = task(number(name), state(desired), at);
-            payload.into_iter().for_each(|payload| add_secret_reference(&mut assigned, payload));
+            payload
+                .into_iter()
+                .for_each(|payload| add_secret_reference(&mut assigned, payload));
             set.tasks.insert(task_id(number(name)), Arc::new(assigned));
         } else if change.starts_with('p') {
-            self.secrets.insert(secret_id(number(change)), Some(Arc::new(secret(number(change)))));
+            self.secrets
+                .insert(secret_id(number(change)), Some(Arc::new(secret(number(change)))));
         } else {
             set.networks.insert(network_id(number(change)), network(number(change)));
         }
@@ -223,7 +254,9 @@ impl Harness {
 }
 
 fn number(name: &str) -> u8 {
-    name.trim_start_matches(|letter: char| letter.is_alphabetic()).parse().unwrap()
+    name.trim_start_matches(|letter: char| letter.is_alphabetic())
+        .parse()
+        .unwrap()
 }
 
 fn state(name: &str) -> TaskState {
@@ -244,28 +277,56 @@ fn input(words: &[&str]) -> Input {
         ["session", "up"] => Input::SessionUp,
         ["session", "down"] => Input::SessionDown,
         ["host-shutdown"] => Input::HostShutdown,
-        ["acknowledged", sequence] => Input::ReportsAcknowledged { sequence: sequence.parse().unwrap() },
+        ["acknowledged", sequence] => Input::ReportsAcknowledged {
+            sequence: sequence.parse().unwrap(),
+        },
         ["found-network", name] => Input::NetworksFound(vec![network_id(number(name))]),
         ["found", containers @ ..] => Input::Adopted(containers.iter().map(|text| found(text)).collect()),
-        ["image", name] => Input::ImageReady { pull: pull(name), image: "sha256:1".to_owned() },
-        ["image", name, "progress", progress @ ..] => {
-            Input::ImageProgress { pull: pull(name), progress: progress.join(" ") }
-        }
-        ["image", name, "fails", kind, text @ ..] => {
-            Input::ImageFailed { pull: pull(name), failure: failure(kind, text) }
-        }
-        ["network", name] => Input::NetworkReady { network: network_id(number(name)) },
-        ["network", name, "fails", kind, text @ ..] => {
-            Input::NetworkFailed { network: network_id(number(name)), failure: failure(kind, text) }
-        }
-        ["network-removed", name] => Input::NetworkRemoved { network: network_id(number(name)) },
+        ["image", name] => Input::ImageReady {
+            pull: pull(name),
+            image: "sha256:1".to_owned(),
+        },
+        ["image", name, "progress", progress @ ..] => Input::ImageProgress {
+            pull: pull(name),
+            progress: progress.join(" "),
+        },
+        ["image", name, "fails", kind, text @ ..] => Input::ImageFailed {
+            pull: pull(name),
+            failure: failure(kind, text),
+        },
+        ["network", name] => Input::NetworkReady {
+            network: network_id(number(name)),
+        },
+        ["network", name, "fails", kind, text @ ..] => Input::NetworkFailed {
+            network: network_id(number(name)),
+            failure: failure(kind, text),
+        },
+        ["network-removed", name] => Input::NetworkRemoved {
+            network: network_id(number(name)),
+        },
         ["services"] => Input::ServicesSet,
-        ["services", "fails", kind, text @ ..] => Input::ServicesFailed { failure: failure(kind, text) },
-        ["endpoint", name] => Input::EndpointReady { task: id(name), endpoint: EndpointInfo::default() },
+        ["services", "fails", kind, text @ ..] => Input::ServicesFailed {
+            failure: failure(kind, text),
+        },
+        ["endpoint", name] => Input::EndpointReady {
+            task: id(name),
+            endpoint: EndpointInfo::default(),
+        },
         ["endpoint-removed", name] => Input::EndpointRemoved { task: id(name) },
-        ["created", name] => Input::ContainerCreated { task: id(name), container: format!("c-{name}") },
-        ["started", name] => Input::ContainerStarted { task: id(name), pid: 100, awaits_health: false },
-        ["started", name, "awaits-health"] => Input::ContainerStarted { task: id(name), pid: 100, awaits_health: true },
+        ["created", name] => Input::ContainerCreated {
+            task: id(name),
+            container: format!("c-{name}"),
+        },
+        ["started", name] => Input::ContainerStarted {
+            task: id(name),
+            pid: 100,
+            awaits_health: false,
+        },
+        ["started", name, "awaits-health"] => Input::ContainerStarted {
+            task: id(name),
+            pid: 100,
+            awaits_health: true,
+        },
         ["verified", number, differences @ ..] => Input::Verified {
             number: number.parse().unwrap(),
             outcome: Ok(differences.iter().map(|line| (*line).to_owned()).collect()),
@@ -273,21 +334,37 @@ fn input(words: &[&str]) -> Input {
         },
         ["ports", name, "ipv4"] => {
             let listening = Listening(Some(AddressFamilies::Ipv4));
-            Input::PortsAwaited { task: id(name), closed: BTreeSet::new(), listening }
+            Input::PortsAwaited {
+                task: id(name),
+                closed: BTreeSet::new(),
+                listening,
+            }
         }
         ["ports", name, closed @ ..] => {
             let closed = closed.iter().map(|port| port.parse().unwrap()).collect();
-            Input::PortsAwaited { task: id(name), closed, listening: Listening::default() }
+            Input::PortsAwaited {
+                task: id(name),
+                closed,
+                listening: Listening::default(),
+            }
         }
-        ["post-start", name] => Input::PostStartDone { task: id(name), failure: None },
-        ["post-start", name, "fails", text @ ..] => {
-            Input::PostStartDone { task: id(name), failure: Some(text.join(" ")) }
-        }
+        ["post-start", name] => Input::PostStartDone {
+            task: id(name),
+            failure: None,
+        },
+        ["post-start", name, "fails", text @ ..] => Input::PostStartDone {
+            task: id(name),
+            failure: Some(text.join(" ")),
+        },
         ["healthy", name] => Input::Healthy { task: id(name) },
-        ["unhealthy", name, reason @ ..] => Input::Unhealthy { task: id(name), reason: reason.join(" ") },
-        ["exited", name, code, rest @ ..] => {
-            Input::ContainerExited { task: id(name), exit: exit(code.parse().unwrap(), *rest == ["oom"], 5) }
-        }
+        ["unhealthy", name, reason @ ..] => Input::Unhealthy {
+            task: id(name),
+            reason: reason.join(" "),
+        },
+        ["exited", name, code, rest @ ..] => Input::ContainerExited {
+            task: id(name),
+            exit: exit(code.parse().unwrap(), *rest == ["oom"], 5),
+        },
         ["stopped", name] => Input::StopDone { task: id(name) },
         ["removed", name] => Input::ContainerRemoved { task: id(name) },
         ["fails", name, operation, kind, text @ ..] => Input::OperationFailed {
@@ -312,22 +389,44 @@ fn operation_named(name: &str) -> Operation {
 }
 
 fn failure(kind: &str, text: &[&str]) -> Failure {
-    let kind = if kind == "fatal" { FailureKind::Fatal } else { FailureKind::Temporary };
-    Failure { message: text.join(" "), kind }
+    let kind = if kind == "fatal" {
+        FailureKind::Fatal
+    } else {
+        FailureKind::Temporary
+    };
+    Failure {
+        message: text.join(" "),
+        kind,
+    }
 }
 
 /// `t1=running`, `t1=exited:137`, `t1=created`, `t1=lost`, and `t2=running>t1` for one that has joined `t1`.
 fn found(text: &str) -> AdoptedContainer {
-    let (text, owner) = text.split_once('>').map_or((text, None), |(text, owner)| (text, Some(owner)));
-    let joined = owner.map(|owner| ("web".to_owned(), task_id(number(owner)))).into_iter().collect();
+    let (text, owner) = text
+        .split_once('>')
+        .map_or((text, None), |(text, owner)| (text, Some(owner)));
+    let joined = owner
+        .map(|owner| ("web".to_owned(), task_id(number(owner))))
+        .into_iter()
+        .collect();
     let endpoint = text.ends_with("+endpoint").then(EndpointInfo::default);
     let (name, how) = text.trim_end_matches("+endpoint").split_once('=').unwrap();
     let state = match how.split_once(':').unwrap_or((how, "0")) {
-        ("running", _) => AdoptedState::Running { pid: 100, started_at: at(1), healthy: true },
+        ("running", _) => AdoptedState::Running {
+            pid: 100,
+            started_at: at(1),
+            healthy: true,
+        },
         ("exited", code) => AdoptedState::Exited(exit(code.parse().unwrap(), false, 5)),
         ("created", _) => AdoptedState::Created,
         ("lost", _) => AdoptedState::Lost,
         other => panic!("no state {other:?}"),
     };
-    AdoptedContainer { task: task_id(number(name)), container: format!("c-{name}"), state, endpoint, joined }
+    AdoptedContainer {
+        task: task_id(number(name)),
+        container: format!("c-{name}"),
+        state,
+        endpoint,
+        joined,
+    }
 }

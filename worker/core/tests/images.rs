@@ -23,14 +23,32 @@ struct Worker {
 
 impl Worker {
     fn new(leader: FormatVersion, held: Vec<(ImageDigest, HeldImage)>) -> Self {
-        let core = WorkerCore::new(CoreConfig::new(support::me(), support::description()), PersistedState::default());
-        let mut worker = Self { core, actions: Vec::new() };
+        let core = WorkerCore::new(
+            CoreConfig::new(support::me(), support::description()),
+            PersistedState::default(),
+        );
+        let mut worker = Self {
+            core,
+            actions: Vec::new(),
+        };
         let mut task = support::task(1, TaskState::Running, None);
         Arc::make_mut(&mut task.task.spec).container.image = format!("app@{IMAGE}");
-        let set = AssignmentSet { tasks: [(task.task.id, Arc::new(task))].into(), ..AssignmentSet::default() };
+        let set = AssignmentSet {
+            tasks: [(task.task.id, Arc::new(task))].into(),
+            ..AssignmentSet::default()
+        };
         let assignments = Input::Assignments(AssignmentSet::default().difference(&set, Revision(0)));
         let (held, adopted) = (Input::ImagesHeld(held), Input::Adopted(Vec::new()));
-        worker.feed(0, [held, adopted, Input::SessionUp, Input::LeaderVersion(leader), assignments]);
+        worker.feed(
+            0,
+            [
+                held,
+                adopted,
+                Input::SessionUp,
+                Input::LeaderVersion(leader),
+                assignments,
+            ],
+        );
         worker
     }
 
@@ -40,7 +58,13 @@ impl Worker {
 
     fn answer(&mut self, attempt: u64, source: ImageSource) {
         let answers = [(IMAGE, ImageAnswer { attempt, source })].into();
-        self.feed(0, [Input::ImagePlan(ImagePlan { answers, ..ImagePlan::default() })]);
+        self.feed(
+            0,
+            [Input::ImagePlan(ImagePlan {
+                answers,
+                ..ImagePlan::default()
+            })],
+        );
     }
 
     fn pulls(&self) -> bool {
@@ -55,24 +79,39 @@ impl Worker {
     }
 
     fn status(&self) -> TaskStatus {
-        self.core.status(support::task_id(1)).cloned().unwrap_or_else(|| unreachable!("the task is assigned"))
+        self.core
+            .status(support::task_id(1))
+            .cloned()
+            .unwrap_or_else(|| unreachable!("the task is assigned"))
     }
 }
 
 fn failure(message: &str) -> Failure {
-    Failure { message: message.to_owned(), kind: FailureKind::Fatal }
+    Failure {
+        message: message.to_owned(),
+        kind: FailureKind::Fatal,
+    }
 }
 
 #[test]
 fn an_old_leader_is_not_asked() {
     let worker = Worker::new(FormatVersion::V4, Vec::new());
-    assert!(worker.pulls() && !worker.actions.iter().any(|action| matches!(action, Action::ReportImages(_))));
+    assert!(
+        worker.pulls()
+            && !worker
+                .actions
+                .iter()
+                .any(|action| matches!(action, Action::ReportImages(_)))
+    );
 }
 
 #[test]
 fn a_held_image_is_used_at_once_and_reported_even_if_it_is_the_oldest_of_many() {
     let digest = |number: u16| ImageDigest(std::array::from_fn(|index| number.to_be_bytes()[index % 2]));
-    let held = (0..1000).map(digest).chain([IMAGE]).map(|digest| (digest, HeldImage::default()));
+    let held = (0..1000)
+        .map(digest)
+        .chain([IMAGE])
+        .map(|digest| (digest, HeldImage::default()));
     let worker = Worker::new(FormatVersion::V5, held.collect());
     assert!(worker.pulls() && worker.request().is_none());
     let reported = worker.actions.iter().find_map(|action| match action {
@@ -87,8 +126,19 @@ fn an_image_that_cannot_be_served_is_used_without_waiting_and_not_offered() {
     let mut worker = Worker::new(FormatVersion::V5, Vec::new());
     worker.feed(0, [Input::ImagesUnservable([IMAGE].into())]);
     assert!(worker.pulls());
-    worker.feed(0, [Input::ImageReady { pull: PULL, image: "id".to_owned() }]);
-    assert!(!worker.actions.iter().any(|action| matches!(action, Action::ReportImages(_))));
+    worker.feed(
+        0,
+        [Input::ImageReady {
+            pull: PULL,
+            image: "id".to_owned(),
+        }],
+    );
+    assert!(
+        !worker
+            .actions
+            .iter()
+            .any(|action| matches!(action, Action::ReportImages(_)))
+    );
 }
 
 #[test]
@@ -97,29 +147,66 @@ fn without_a_leader_the_registry_is_used_after_a_wait_and_its_failure_does_not_r
     worker.feed(0, [Input::SessionDown]);
     worker.feed(14, [Input::Tick]);
     assert!(!worker.pulls());
-    assert_eq!(worker.status().message, "preparing: waiting for a manager to find the image");
+    assert_eq!(
+        worker.status().message,
+        "preparing: waiting for a manager to find the image"
+    );
     worker.feed(15, [Input::Tick]);
     assert!(worker.pulls());
-    worker.feed(15, [Input::ImageFailed { pull: PULL, failure: failure("manifest unknown") }]);
-    assert_eq!((worker.status().state, worker.status().error.as_str()), (TaskState::Preparing, "manifest unknown"));
+    worker.feed(
+        15,
+        [Input::ImageFailed {
+            pull: PULL,
+            failure: failure("manifest unknown"),
+        }],
+    );
+    assert_eq!(
+        (worker.status().state, worker.status().error.as_str()),
+        (TaskState::Preparing, "manifest unknown")
+    );
 }
 
 #[test]
 fn failures_are_reported_to_the_next_leader_and_named_in_the_status() {
     let mut worker = Worker::new(FormatVersion::V5, Vec::new());
-    let peer = ImagePeer { node: NodeId::from_random(2), name: "two".to_owned(), address: "two:2377".to_owned() };
+    let peer = ImagePeer {
+        node: NodeId::from_random(2),
+        name: "two".to_owned(),
+        address: "two:2377".to_owned(),
+    };
     worker.answer(1, ImageSource::Peer(peer.clone()));
     assert_eq!(worker.status().message, "preparing: fetching the image from node two");
-    worker.feed(0, [Input::SessionDown, Input::PeerUnreachable { pull: PULL, failure: failure("timed out") }]);
+    worker.feed(
+        0,
+        [
+            Input::SessionDown,
+            Input::PeerUnreachable {
+                pull: PULL,
+                failure: failure("timed out"),
+            },
+        ],
+    );
     worker.feed(0, [Input::SessionUp, Input::LeaderVersion(FormatVersion::V5)]);
-    assert_eq!(worker.request().unwrap().failed_peers, [(peer.node, PeerFault::Unreachable)].into());
+    assert_eq!(
+        worker.request().unwrap().failed_peers,
+        [(peer.node, PeerFault::Unreachable)].into()
+    );
     worker.answer(1, ImageSource::Registry);
     assert!(!worker.pulls(), "that answer is outdated");
     worker.answer(2, ImageSource::Registry);
-    worker.feed(0, [Input::ImageFailed { pull: PULL, failure: failure("manifest unknown") }]);
+    worker.feed(
+        0,
+        [Input::ImageFailed {
+            pull: PULL,
+            failure: failure("manifest unknown"),
+        }],
+    );
     assert!(worker.request().unwrap().skips_registry);
     worker.answer(3, ImageSource::Nowhere);
-    assert_eq!(worker.status().error, "manifest unknown; fetching the image from node two also failed: timed out");
+    assert_eq!(
+        worker.status().error,
+        "manifest unknown; fetching the image from node two also failed: timed out"
+    );
     assert_eq!(worker.status().state, TaskState::Preparing);
 }
 
@@ -127,7 +214,10 @@ fn failures_are_reported_to_the_next_leader_and_named_in_the_status() {
 fn a_pull_without_progress_is_reported_as_stalled() {
     let mut worker = Worker::new(FormatVersion::V5, Vec::new());
     worker.answer(1, ImageSource::Registry);
-    let progress = |text: &str| Input::ImageProgress { pull: PULL, progress: text.to_owned() };
+    let progress = |text: &str| Input::ImageProgress {
+        pull: PULL,
+        progress: text.to_owned(),
+    };
     worker.feed(10, [progress("1 MB")]);
     worker.feed(39, [progress("1 MB")]);
     assert!(worker.request().is_none());
@@ -140,14 +230,33 @@ fn a_pull_without_progress_is_reported_as_stalled() {
 #[test]
 fn grants_end_with_the_session_but_kept_images_last_until_the_node_leaves() {
     let mut worker = Worker::new(FormatVersion::V5, vec![(IMAGE, HeldImage::default())]);
-    let grants = [ImageGrant { digest: IMAGE, node: NodeId::from_random(2) }].into();
+    let grants = [ImageGrant {
+        digest: IMAGE,
+        node: NodeId::from_random(2),
+    }]
+    .into();
     let keep = Some([format!("app@{IMAGE}")].into());
-    worker.feed(0, [Input::ImagePlan(ImagePlan { grants, keep, ..ImagePlan::default() })]);
+    worker.feed(
+        0,
+        [Input::ImagePlan(ImagePlan {
+            grants,
+            keep,
+            ..ImagePlan::default()
+        })],
+    );
     worker.feed(0, [Input::SessionDown]);
     assert!(worker.actions.contains(&Action::GrantImages([].into())));
     let empty = || Input::Assignments(AssignmentSet::default().difference(&AssignmentSet::default(), Revision(0)));
     let undecided = Input::ImagePlan(ImagePlan::default());
-    worker.feed(0, [Input::SessionUp, Input::LeaderVersion(FormatVersion::V5), empty(), undecided]);
+    worker.feed(
+        0,
+        [
+            Input::SessionUp,
+            Input::LeaderVersion(FormatVersion::V5),
+            empty(),
+            undecided,
+        ],
+    );
     assert_eq!(worker.core.assignments().kept_images.len(), 1);
     worker.feed(0, [Input::SessionDown, empty()]);
     assert!(worker.core.assignments().kept_images.is_empty());

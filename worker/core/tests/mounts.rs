@@ -23,10 +23,26 @@ struct Worker {
 
 impl Worker {
     fn new() -> Self {
-        let core = WorkerCore::new(CoreConfig::new(support::me(), support::description()), PersistedState::default());
-        let mut worker = Self { core, assignments: AssignmentSet::default(), is_stalled: false, log: Vec::new() };
+        let core = WorkerCore::new(
+            CoreConfig::new(support::me(), support::description()),
+            PersistedState::default(),
+        );
+        let mut worker = Self {
+            core,
+            assignments: AssignmentSet::default(),
+            is_stalled: false,
+            log: Vec::new(),
+        };
         let leader = Input::LeaderVersion(FormatVersion::CURRENT);
-        worker.feed(0, vec![Input::ImagesHeld(Vec::new()), Input::Adopted(Vec::new()), Input::SessionUp, leader]);
+        worker.feed(
+            0,
+            vec![
+                Input::ImagesHeld(Vec::new()),
+                Input::Adopted(Vec::new()),
+                Input::SessionUp,
+                leader,
+            ],
+        );
         worker
     }
 
@@ -38,18 +54,29 @@ impl Worker {
 
     fn feed(&mut self, seconds: i64, mut inputs: Vec<Input>) {
         while !inputs.is_empty() {
-            for action in self.core.handle_all(support::at(seconds * 1000), std::mem::take(&mut inputs)) {
+            for action in self
+                .core
+                .handle_all(support::at(seconds * 1000), std::mem::take(&mut inputs))
+            {
                 match action {
-                    Action::Pull { pull, image, credentials } if !self.is_stalled => {
+                    Action::Pull {
+                        pull,
+                        image,
+                        credentials,
+                    } if !self.is_stalled => {
                         self.log.push(format!("pull {image} {}", credentials.is_some()));
                         inputs.push(Input::ImageReady { pull, image });
                     }
                     Action::ReportImages(report) => {
-                        self.log.extend(report.requests.values().map(|it| format!("ask {}", it.skips_registry)));
+                        self.log
+                            .extend(report.requests.values().map(|it| format!("ask {}", it.skips_registry)));
                     }
                     Action::CreateContainer { task, image, .. } => {
                         self.log.push(format!("create {image}"));
-                        inputs.push(Input::ContainerCreated { task: task.id, container: task.id.to_string() });
+                        inputs.push(Input::ContainerCreated {
+                            task: task.id,
+                            container: task.id.to_string(),
+                        });
                     }
                     Action::RemoveContainer { .. } => self.log.push("remove".to_owned()),
                     _ => {}
@@ -64,29 +91,59 @@ fn task(number: u8, mounts: Vec<MountKind>) -> TaskAssignment {
     assigned.task.slot = 1;
     let container = &mut Arc::make_mut(&mut assigned.task.spec).container;
     container.mounts = mounts.into_iter().map(|kind| Mount::new(kind, "/app")).collect();
-    container.pull_credentials = Some(PullCredentials { registry_auth: Sensitive("secret".to_owned()) });
+    container.pull_credentials = Some(PullCredentials {
+        registry_auth: Sensitive("secret".to_owned()),
+    });
     assigned
 }
 
 fn image(source: &str) -> MountKind {
-    MountKind::Image { source: source.to_owned(), subpath: None }
+    MountKind::Image {
+        source: source.to_owned(),
+        subpath: None,
+    }
 }
 
 fn volume(key: &str, value: &str) -> MountKind {
-    let options = VolumeOptions { labels: [(key.to_owned(), value.to_owned())].into(), ..VolumeOptions::default() };
-    MountKind::Volume { source: "data".to_owned(), options }
+    let options = VolumeOptions {
+        labels: [(key.to_owned(), value.to_owned())].into(),
+        ..VolumeOptions::default()
+    };
+    MountKind::Volume {
+        source: "data".to_owned(),
+        options,
+    }
 }
 
 #[test]
 fn each_image_is_fetched_once_and_credentials_stay_with_their_registry() {
     let mut worker = Worker::new();
-    worker.assign(0, task(1, ["assets", "other.example/tools", "assets", "web:1"].map(image).into()));
-    assert_eq!(worker.log, ["pull assets true", "pull other.example/tools false", "pull web:1 true", "create web:1"]);
+    worker.assign(
+        0,
+        task(
+            1,
+            ["assets", "other.example/tools", "assets", "web:1"].map(image).into(),
+        ),
+    );
+    assert_eq!(
+        worker.log,
+        [
+            "pull assets true",
+            "pull other.example/tools false",
+            "pull web:1 true",
+            "create web:1"
+        ]
+    );
 }
 
 #[test]
 fn project_files_are_never_pulled_and_not_needed_for_a_volume_that_exists() {
-    let filled = || vec![volume("shoal.fill-from", &format!("{REPOSITORY}@{}", ImageDigest([1; 32])))];
+    let filled = || {
+        vec![volume(
+            "shoal.fill-from",
+            &format!("{REPOSITORY}@{}", ImageDigest([1; 32])),
+        )]
+    };
     let mut worker = Worker::new();
     worker.assign(0, task(1, filled()));
     worker.feed(1, vec![Input::SessionDown]);
@@ -94,7 +151,10 @@ fn project_files_are_never_pulled_and_not_needed_for_a_volume_that_exists() {
     assert_eq!(worker.log, ["ask true"]);
 
     let mut worker = Worker::new();
-    let recorded = RecordedVolume { identity: Some(DataIdentity(1)), is_in_use: true };
+    let recorded = RecordedVolume {
+        identity: Some(DataIdentity(1)),
+        is_in_use: true,
+    };
     worker.assignments.local_volumes.insert("data".to_owned(), recorded);
     worker.assign(0, task(1, filled()));
     assert_eq!(worker.log, ["pull web:1 true", "create web:1"]);

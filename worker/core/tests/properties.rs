@@ -120,7 +120,10 @@ impl World {
             Event::ChangeDesired(n, choice) => self.change_desired(n, choice),
             Event::SendAssignments => self.send_assignments(),
             Event::ContainerExits(n, code) => self.end_container(task_id(n), code),
-            Event::Unhealthy(n) => self.inputs.push(Input::Unhealthy { task: task_id(n), reason: String::new() }),
+            Event::Unhealthy(n) => self.inputs.push(Input::Unhealthy {
+                task: task_id(n),
+                reason: String::new(),
+            }),
             Event::Crash => self.crash(),
             Event::Reboot => {
                 self.todo.clear();
@@ -156,8 +159,11 @@ impl World {
     fn deliver(&mut self, n: usize) {
         let n = n % self.inputs.len();
         let subject = subject(&self.inputs[n]);
-        let first =
-            self.inputs.iter().position(|input| subject.is_some() && self::subject(input) == subject).unwrap_or(n);
+        let first = self
+            .inputs
+            .iter()
+            .position(|input| subject.is_some() && self::subject(input) == subject)
+            .unwrap_or(n);
         let input = self.inputs.remove(first);
         self.handle(input);
     }
@@ -188,12 +194,20 @@ impl World {
         }
         let running: Vec<_> = (0..TASKS)
             .filter(|n| {
-                self.desired.tasks.get(&task_id(*n)).is_some_and(|assigned| assigned.task.desired == TaskState::Running)
+                self.desired
+                    .tasks
+                    .get(&task_id(*n))
+                    .is_some_and(|assigned| assigned.task.desired == TaskState::Running)
             })
             .filter(|n| n.is_multiple_of(2))
             .collect();
         self.desired.networks.clear();
-        if self.desired.tasks.keys().any(|id| (0..TASKS).any(|n| n.is_multiple_of(2) && task_id(n) == *id)) {
+        if self
+            .desired
+            .tasks
+            .keys()
+            .any(|id| (0..TASKS).any(|n| n.is_multiple_of(2) && task_id(n) == *id))
+        {
             self.desired.networks.insert(network_id(1), network(1));
         }
         let backends: Vec<_> = running.into_iter().map(|n| (n, true)).collect();
@@ -215,7 +229,8 @@ impl World {
             self.knows_secret = false;
         } else if wants_secret != self.knows_secret {
             self.knows_secret = wants_secret;
-            diff.secrets_and_configs.insert(secret_id(1), wants_secret.then(|| Arc::new(secret(1))));
+            diff.secrets_and_configs
+                .insert(secret_id(1), wants_secret.then(|| Arc::new(secret(1))));
         }
         if !diff.is_empty() {
             self.revision = diff.result;
@@ -241,7 +256,10 @@ impl World {
     fn end_container(&mut self, id: TaskId, code: i32) {
         if let Some(life @ ContainerLife::Running) = self.containers.get_mut(&id) {
             *life = ContainerLife::Exited(code);
-            self.inputs.push(Input::ContainerExited { task: id, exit: exit(code, false, self.now) });
+            self.inputs.push(Input::ContainerExited {
+                task: id,
+                exit: exit(code, false, self.now),
+            });
         }
     }
 
@@ -261,7 +279,11 @@ impl World {
             container: format!("c-{id}"),
             state: match life {
                 ContainerLife::Created => AdoptedState::Created,
-                ContainerLife::Running => AdoptedState::Running { pid: 1, started_at: at(1), healthy: true },
+                ContainerLife::Running => AdoptedState::Running {
+                    pid: 1,
+                    started_at: at(1),
+                    healthy: true,
+                },
                 ContainerLife::Exited(code) => AdoptedState::Exited(exit(*code, false, 1)),
                 ContainerLife::Lost => AdoptedState::Lost,
             },
@@ -269,7 +291,8 @@ impl World {
             joined: Default::default(),
         });
         let found: Vec<AdoptedContainer> = found.collect();
-        self.endpoints.retain(|id| found.iter().any(|container| container.task == *id));
+        self.endpoints
+            .retain(|id| found.iter().any(|container| container.task == *id));
         self.handle(Input::NetworksFound(self.networks.iter().copied().collect()));
         self.handle(Input::Adopted(found));
     }
@@ -285,7 +308,11 @@ impl World {
                         let before = self.reported.entry(report.task).or_insert(TaskState::New);
                         // After a crash a non-terminal state may go backwards, which the managers ignore. A terminal
                         // state must never change.
-                        assert!(!before.is_terminal() || *before == report.status.state, "{} came back", report.task);
+                        assert!(
+                            !before.is_terminal() || *before == report.status.state,
+                            "{} came back",
+                            report.task
+                        );
                         *before = report.status.state;
                     }
                     self.inputs.push(Input::ReportsAcknowledged { sequence });
@@ -294,7 +321,8 @@ impl World {
                 Action::Resync => panic!("resync requested although no update was lost"),
                 Action::ArmTimer { at } => self.timer = Some(at),
                 Action::CancelPull { pull } => {
-                    self.todo.retain(|other| !matches!(other, Action::Pull { pull: id, .. } if *id == pull));
+                    self.todo
+                        .retain(|other| !matches!(other, Action::Pull { pull: id, .. } if *id == pull));
                 }
                 action => self.todo.push(action),
             }
@@ -308,7 +336,10 @@ impl World {
 
     fn succeed(&mut self, action: Action) -> Vec<Input> {
         match action {
-            Action::Pull { pull, .. } => vec![Input::ImageReady { pull, image: "sha256:1".to_owned() }],
+            Action::Pull { pull, .. } => vec![Input::ImageReady {
+                pull,
+                image: "sha256:1".to_owned(),
+            }],
             Action::EnsureNetwork { network, .. } => {
                 self.networks.insert(network);
                 vec![Input::NetworkReady { network }]
@@ -320,14 +351,24 @@ impl World {
             Action::SetPeers { network, .. } => vec![Input::PeersSet { network }],
             Action::SetServices(_) => vec![Input::ServicesSet],
             Action::Verify { number } => {
-                vec![Input::Verified { number, outcome: Ok(Vec::new()), traffic: BTreeMap::new() }]
+                vec![Input::Verified {
+                    number,
+                    outcome: Ok(Vec::new()),
+                    traffic: BTreeMap::new(),
+                }]
             }
             Action::Probe { .. } => vec![Input::PathFaults(PathFaults::default())],
             Action::CreateEndpoint(plan) => {
-                let networks = plan.attachments.iter().all(|attachment| self.networks.contains(&attachment.network));
+                let networks = plan
+                    .attachments
+                    .iter()
+                    .all(|attachment| self.networks.contains(&attachment.network));
                 assert!(networks, "an endpoint on a network that is not there");
                 self.endpoints.insert(plan.task);
-                vec![Input::EndpointReady { task: plan.task, endpoint: EndpointInfo::default() }]
+                vec![Input::EndpointReady {
+                    task: plan.task,
+                    endpoint: EndpointInfo::default(),
+                }]
             }
             Action::RemoveEndpoint { task } => {
                 assert!(
@@ -344,28 +385,45 @@ impl World {
                     "a container without its secret"
                 );
                 self.containers.entry(task.id).or_insert(ContainerLife::Created);
-                vec![Input::ContainerCreated { task: task.id, container: format!("c-{}", task.id) }]
+                vec![Input::ContainerCreated {
+                    task: task.id,
+                    container: format!("c-{}", task.id),
+                }]
             }
             Action::StartContainer { task, .. } => {
                 let life = self.containers.get_mut(&task).expect("there is a container to start");
                 assert_eq!(*life, ContainerLife::Created, "{task} is started twice");
                 *life = ContainerLife::Running;
-                vec![Input::ContainerStarted { task, pid: 1, awaits_health: false }]
+                vec![Input::ContainerStarted {
+                    task,
+                    pid: 1,
+                    awaits_health: false,
+                }]
             }
             Action::AwaitPorts { task, ports, .. } => {
-                vec![Input::PortsAwaited { task, closed: ports, listening: Listening::default() }]
+                vec![Input::PortsAwaited {
+                    task,
+                    closed: ports,
+                    listening: Listening::default(),
+                }]
             }
             Action::StopContainer { task, .. } => {
                 let mut results = Vec::new();
                 if let Some(life @ ContainerLife::Running) = self.containers.get_mut(&task) {
                     *life = ContainerLife::Exited(143);
-                    results.push(Input::ContainerExited { task, exit: exit(143, false, self.now) });
+                    results.push(Input::ContainerExited {
+                        task,
+                        exit: exit(143, false, self.now),
+                    });
                 }
                 results.push(Input::StopDone { task });
                 results
             }
             Action::RemoveContainer { task, .. } => {
-                assert!(self.containers.get(&task) != Some(&ContainerLife::Running), "{task} is removed while it runs");
+                assert!(
+                    self.containers.get(&task) != Some(&ContainerLife::Running),
+                    "{task} is removed while it runs"
+                );
                 self.containers.remove(&task);
                 vec![Input::ContainerRemoved { task }]
             }
@@ -402,19 +460,28 @@ impl World {
             let runs = self.containers.get(id) == Some(&ContainerLife::Running);
             match assigned.task.desired {
                 TaskState::Running => {
-                    assert!(runs == (state == TaskState::Running) && state >= TaskState::Running, "{id} is {state:?}")
+                    assert!(
+                        runs == (state == TaskState::Running) && state >= TaskState::Running,
+                        "{id} is {state:?}"
+                    )
                 }
                 TaskState::Ready => assert!(!runs && state >= TaskState::Ready, "{id} is {state:?}"),
                 _ => assert!(!runs && state.is_terminal(), "{id} is {state:?}"),
             }
-            assert_eq!(self.reported.get(id), Some(&state), "the leader knows the last state of {id}");
+            assert_eq!(
+                self.reported.get(id),
+                Some(&state),
+                "the leader knows the last state of {id}"
+            );
         }
         let stray = self.containers.keys().find(|id| !self.desired.tasks.contains_key(id));
         assert_eq!(stray, None, "a container has no task");
-        let used = self
-            .endpoints
-            .iter()
-            .find(|id| !matches!(self.containers.get(id), Some(ContainerLife::Running | ContainerLife::Created)));
+        let used = self.endpoints.iter().find(|id| {
+            !matches!(
+                self.containers.get(id),
+                Some(ContainerLife::Running | ContainerLife::Created)
+            )
+        });
         assert_eq!(used, None, "an endpoint has no container");
         assert_eq!(self.networks.is_empty(), self.desired.networks.is_empty());
         assert_eq!(self.applied, self.revision, "the latest revision must be applied");
@@ -441,17 +508,32 @@ fn uses_secret(assigned: &TaskAssignment) -> bool {
 }
 
 fn fail(action: &Action) -> Vec<Input> {
-    let failure = Failure { message: "not now".to_owned(), kind: FailureKind::Temporary };
-    let failed = |task: TaskId, operation| Input::OperationFailed { task, operation, failure: failure.clone() };
+    let failure = Failure {
+        message: "not now".to_owned(),
+        kind: FailureKind::Temporary,
+    };
+    let failed = |task: TaskId, operation| Input::OperationFailed {
+        task,
+        operation,
+        failure: failure.clone(),
+    };
     vec![match action {
-        Action::Pull { pull, .. } => Input::ImageFailed { pull: PullId(pull.0), failure },
+        Action::Pull { pull, .. } => Input::ImageFailed {
+            pull: PullId(pull.0),
+            failure,
+        },
         Action::EnsureNetwork { network, .. }
         | Action::RemoveNetwork { network }
-        | Action::SetPeers { network, .. } => Input::NetworkFailed { network: *network, failure },
+        | Action::SetPeers { network, .. } => Input::NetworkFailed {
+            network: *network,
+            failure,
+        },
         Action::SetServices(_) => Input::ServicesFailed { failure },
-        Action::Verify { number } => {
-            Input::Verified { number: *number, outcome: Err(failure), traffic: BTreeMap::new() }
-        }
+        Action::Verify { number } => Input::Verified {
+            number: *number,
+            outcome: Err(failure),
+            traffic: BTreeMap::new(),
+        },
         Action::Probe { hosts, .. } => {
             let all: BTreeSet<NodeId> = hosts.keys().copied().collect();
             Input::PathFaults(PathFaults {
@@ -465,9 +547,11 @@ fn fail(action: &Action) -> Vec<Input> {
         Action::CreateEndpoint(plan) => failed(plan.task, Operation::CreateEndpoint),
         Action::RemoveEndpoint { task } => failed(*task, Operation::RemoveEndpoint),
         Action::CreateContainer { task, .. } => failed(task.id, Operation::CreateContainer),
-        Action::AwaitPorts { task, ports, .. } => {
-            Input::PortsAwaited { task: *task, closed: ports.clone(), listening: Listening::default() }
-        }
+        Action::AwaitPorts { task, ports, .. } => Input::PortsAwaited {
+            task: *task,
+            closed: ports.clone(),
+            listening: Listening::default(),
+        },
         Action::StartContainer { task, .. } => failed(*task, Operation::StartContainer),
         Action::StopContainer { task, .. } => failed(*task, Operation::StopContainer),
         Action::RemoveContainer { task, .. } => failed(*task, Operation::RemoveContainer),

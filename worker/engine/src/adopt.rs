@@ -55,8 +55,12 @@ impl Adoption {
 
     /// Fills the container table from the container directories and the keeper's list.
     pub(crate) fn load(&self) -> Result<(), ContainerError> {
-        let mut live: HashMap<String, ContainerState> =
-            self.keeper.list()?.into_iter().map(|state| (state.id.as_str().to_owned(), state)).collect();
+        let mut live: HashMap<String, ContainerState> = self
+            .keeper
+            .list()?
+            .into_iter()
+            .map(|state| (state.id.as_str().to_owned(), state))
+            .collect();
         live.retain(|_, state| state.id.plugin().is_none());
         self.build_steps.remove_build_steps(&mut live)?;
         let mut ids = names_in(&self.roots.parents())?;
@@ -119,9 +123,9 @@ impl Adoption {
         let was_started = stored.as_ref().is_some_and(|stored| stored.should_run);
         let state = match (state_of(live, saved_exit), record.owner) {
             (RunState::Lost, Owner::User { prepared: false }) if !was_started => RunState::Created { pid: 0 },
-            (RunState::Lost, Owner::User { .. }) => {
-                RunState::Exited(ExitInfo::unobserved("the host restarted while the container was running"))
-            }
+            (RunState::Lost, Owner::User { .. }) => RunState::Exited(ExitInfo::unobserved(
+                "the host restarted while the container was running",
+            )),
             (state, _) => state,
         };
         if let (RunState::Exited(exit), None) = (&state, saved_exit) {
@@ -146,7 +150,11 @@ fn names_in(directories: &[PathBuf]) -> Result<BTreeSet<String>, ContainerError>
     let mut names = BTreeSet::new();
     for directory in directories {
         let entries = fs::read_dir(directory).map_err(|error| ContainerError::file("list", directory, error))?;
-        names.extend(entries.flatten().filter_map(|entry| entry.file_name().into_string().ok()));
+        names.extend(
+            entries
+                .flatten()
+                .filter_map(|entry| entry.file_name().into_string().ok()),
+        );
     }
     Ok(names)
 }

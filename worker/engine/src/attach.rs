@@ -48,7 +48,12 @@ impl Attachments {
         stream: bool,
         stdin: bool,
     ) -> Result<(bool, ExecStreams), ContainerError> {
-        let ContainerView { record, paused, restarting, .. } = self.containers.inspect(reference)?;
+        let ContainerView {
+            record,
+            paused,
+            restarting,
+            ..
+        } = self.containers.inspect(reference)?;
         let id = &record.id;
         if paused || restarting.is_some() {
             let reason = if paused {
@@ -73,7 +78,11 @@ impl Attachments {
         };
         if let Err(error) = prepared {
             self.volumes.release(id);
-            tracing::debug!(container = id, error = &error as &dyn std::error::Error, "nothing to attach to");
+            tracing::debug!(
+                container = id,
+                error = &error as &dyn std::error::Error,
+                "nothing to attach to"
+            );
             return Ok((record.tty, ExecStreams::empty()));
         }
         Ok((record.tty, self.open_streams(id, stdin).await?))
@@ -91,9 +100,14 @@ impl Attachments {
         // As in Docker, this succeeds for a container without a terminal.
         if record.tty {
             let id = runtime_id(&record.id)?;
-            self.threads.run(&self.keeper, move |keeper| Ok(keeper.resize(&id, rows, columns)?)).await?;
+            self.threads
+                .run(&self.keeper, move |keeper| Ok(keeper.resize(&id, rows, columns)?))
+                .await?;
         }
-        let size = [("height".to_owned(), rows.to_string()), ("width".to_owned(), columns.to_string())];
+        let size = [
+            ("height".to_owned(), rows.to_string()),
+            ("width".to_owned(), columns.to_string()),
+        ];
         self.containers.publish_for(&record, "resize", size.into());
         Ok(())
     }
@@ -125,7 +139,10 @@ impl Attachments {
         let stdout = reader(attached.stdout)?;
         let output = match attached.stderr {
             None if attached.terminal => ExecOutput::Terminal(stdout),
-            stderr => ExecOutput::Pipes { stdout: Some(stdout), stderr: stderr.map(reader).transpose()? },
+            stderr => ExecOutput::Pipes {
+                stdout: Some(stdout),
+                stderr: stderr.map(reader).transpose()?,
+            },
         };
         let threads = self.threads.clone();
         let source = attached.source;
@@ -133,13 +150,25 @@ impl Attachments {
         let finished = async move {
             threads.run_as(Work::Signal, &(), move |()| Ok(source.check()?)).await?;
             // The container may run again by the time a slow client is done. An error means that it has been removed.
-            drop(state.wait_for(|state| state.is_finished() || pid_of(state) != pid).await);
+            drop(
+                state
+                    .wait_for(|state| state.is_finished() || pid_of(state) != pid)
+                    .await,
+            );
             Ok(())
         };
-        Ok(ExecStreams { stdin, output, finished: finished.boxed() })
+        Ok(ExecStreams {
+            stdin,
+            output,
+            finished: finished.boxed(),
+        })
     }
 }
 
 fn pid_of(state: &RunState) -> Option<i32> {
-    if let RunState::Created { pid } | RunState::Running { pid, .. } = state { Some(*pid) } else { None }
+    if let RunState::Created { pid } | RunState::Running { pid, .. } = state {
+        Some(*pid)
+    } else {
+        None
+    }
 }

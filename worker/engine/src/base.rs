@@ -57,8 +57,21 @@ pub(crate) struct Base {
 impl Base {
     /// Blocks while it creates the engine's directories.
     pub(crate) fn open(parts: EngineParts) -> Result<Self, ContainerError> {
-        let EngineParts { data_root, exec_root, keeper, images, volumes, plugins, networks, events, defaults } = parts;
-        let roots = Roots { data: data_root, exec: exec_root };
+        let EngineParts {
+            data_root,
+            exec_root,
+            keeper,
+            images,
+            volumes,
+            plugins,
+            networks,
+            events,
+            defaults,
+        } = parts;
+        let roots = Roots {
+            data: data_root,
+            exec: exec_root,
+        };
         let rootfs = Arc::new(RootFilesystems::open(roots.clone(), images.clone())?);
         let threads = Threads::new();
         let containers = Arc::new(Containers::new(roots.clone(), events.clone(), threads.clone()));

@@ -86,12 +86,25 @@ impl BuildSteps {
         // Restoring removes all unknown endpoints.
         self.containers.await_restored().await;
         let id = container_id(ContainerKey::from_random(rand::random()));
-        let spec = ContainerSpec { name: format!("{PREFIX}{}", &id[..12]), ..spec.clone() };
+        let spec = ContainerSpec {
+            name: format!("{PREFIX}{}", &id[..12]),
+            ..spec.clone()
+        };
         let opened = async {
-            self.networks.allocate_addresses(ContainerRef { id: &id, name: &spec.name }, &spec.networks).await?;
+            self.networks
+                .allocate_addresses(
+                    ContainerRef {
+                        id: &id,
+                        name: &spec.name,
+                    },
+                    &spec.networks,
+                )
+                .await?;
             self.networking.open_sandbox(&id, &spec).await
         };
-        let sandbox = opened.await.inspect_err(|_| self.networks.release_addresses(&id, None))?;
+        let sandbox = opened
+            .await
+            .inspect_err(|_| self.networks.release_addresses(&id, None))?;
         Ok(StepNetwork { id, sandbox })
     }
 
@@ -129,7 +142,10 @@ impl BuildSteps {
             }
         };
         let exit = run.await;
-        self.threads.run(self, move |this| this.remove_step(&id)).await.and(exit)
+        self.threads
+            .run(self, move |this| this.remove_step(&id))
+            .await
+            .and(exit)
     }
 
     /// Forwards one stream until the step exits.
@@ -165,7 +181,9 @@ impl BuildSteps {
     /// Removes the steps that an earlier daemon left behind, and takes them out of the keeper's list.
     pub(crate) fn remove_build_steps(&self, live: &mut HashMap<String, ContainerState>) -> Result<(), ContainerError> {
         let directories = fs::read_dir(self.steps_directory()).into_iter().flatten().flatten();
-        let mut ids: Vec<String> = directories.filter_map(|entry| entry.file_name().into_string().ok()).collect();
+        let mut ids: Vec<String> = directories
+            .filter_map(|entry| entry.file_name().into_string().ok())
+            .collect();
         ids.extend(live.extract_if(|id, _| id.starts_with(PREFIX)).map(|(id, _)| id));
         ids.iter().try_for_each(|id| self.remove_step(id))
     }
@@ -179,7 +197,10 @@ impl BuildSteps {
         sandbox: Option<&Sandbox>,
     ) -> Result<Attachment, ContainerError> {
         // The output may show a secret, so it must not reach a log.
-        stored.spec.log_driver = Some(LogDriver { name: "none".to_owned(), options: Default::default() });
+        stored.spec.log_driver = Some(LogDriver {
+            name: "none".to_owned(),
+            options: Default::default(),
+        });
         let dir = &self.step_dir(id);
         let mut planned = plan(PlanInput {
             id,
@@ -195,10 +216,23 @@ impl BuildSteps {
             created_at: now(),
         })?;
         planned.spec.rootfs.volatile = true;
-        planned.spec.mounts.retain(|known| mounts.iter().all(|mount| mount.target != known.target));
+        planned
+            .spec
+            .mounts
+            .retain(|known| mounts.iter().all(|mount| mount.target != known.target));
         planned.spec.mounts.extend(mounts);
-        write_etc_files(&dir.exec, &stored.spec, sandbox, &planned.record.hostname, &self.defaults)?;
-        mount_files(&dir.memory_files(), &stored.spec.files, planned.record.options.id_mappings.as_ref())?;
+        write_etc_files(
+            &dir.exec,
+            &stored.spec,
+            sandbox,
+            &planned.record.hostname,
+            &self.defaults,
+        )?;
+        mount_files(
+            &dir.memory_files(),
+            &stored.spec.files,
+            planned.record.options.id_mappings.as_ref(),
+        )?;
         self.keeper.create(&planned.spec)?;
         let attachment = self.keeper.attach(&planned.spec.id, false)?;
         self.keeper.start(&planned.spec.id)?;
@@ -212,7 +246,13 @@ impl BuildSteps {
             Err(error @ KeeperError::Rejected(Failure::WrongStatus { .. })) => error,
             attachment => return Ok(Ok(attachment?)),
         };
-        match self.keeper.list()?.into_iter().find(|state| state.id == id).map(|state| state.status) {
+        match self
+            .keeper
+            .list()?
+            .into_iter()
+            .find(|state| state.id == id)
+            .map(|state| state.status)
+        {
             Some(ContainerStatus::Exited(exit)) => Ok(Err(exit)),
             _ => Err(refusal.into()),
         }
@@ -227,7 +267,10 @@ impl BuildSteps {
 
     fn step_dir(&self, id: &str) -> ContainerDir {
         let directory = self.steps_directory().join(id);
-        ContainerDir { data: directory.clone(), exec: directory }
+        ContainerDir {
+            data: directory.clone(),
+            exec: directory,
+        }
     }
 
     fn steps_directory(&self) -> PathBuf {

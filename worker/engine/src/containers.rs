@@ -85,9 +85,17 @@ impl Containers {
     }
 
     pub(crate) fn reserve_name<'a>(&'a self, name: &'a str, id: &str) -> Result<NameReservation<'a>, ContainerError> {
-        let holder = self.maps().names.entry(name.to_owned()).or_insert_with(|| id.to_owned()).clone();
+        let holder = self
+            .maps()
+            .names
+            .entry(name.to_owned())
+            .or_insert_with(|| id.to_owned())
+            .clone();
         if holder != id {
-            return Err(ContainerError::NameTaken { name: name.to_owned(), holder });
+            return Err(ContainerError::NameTaken {
+                name: name.to_owned(),
+                holder,
+            });
         }
         Ok(NameReservation { containers: self, name })
     }
@@ -110,8 +118,17 @@ impl Containers {
             let state = watch::Sender::new(state);
             let stored = stored.map(Arc::new);
             let lock = Arc::default();
-            let entry =
-                Entry { record, state, stored, paused: false, freezes: 0, removing: false, restart, lock, meter: None };
+            let entry = Entry {
+                record,
+                state,
+                stored,
+                paused: false,
+                freezes: 0,
+                removing: false,
+                restart,
+                lock,
+                meter: None,
+            };
             maps.entries.insert(id, entry);
         }
     }
@@ -190,7 +207,11 @@ impl Containers {
         self.with_entry(id, |entry| {
             self.publish_for(&entry.record, "die", attributes);
             if !entry.state.borrow().is_finished() {
-                let policy = if may_restart() { entry.restart_policy() } else { RestartPolicy::No };
+                let policy = if may_restart() {
+                    entry.restart_policy()
+                } else {
+                    RestartPolicy::No
+                };
                 entry.restart.on_exit(policy, &exit);
                 entry.set_state(RunState::Exited(exit));
             }
@@ -226,7 +247,11 @@ impl Containers {
     /// Sets the state if `is_allowed` accepts the current one.
     pub(crate) fn transition(&self, id: &str, is_allowed: impl FnOnce(&RunState) -> bool, next: RunState) {
         let mut maps = self.maps();
-        if let Some(entry) = maps.entries.get_mut(id).filter(|entry| is_allowed(&entry.state.borrow())) {
+        if let Some(entry) = maps
+            .entries
+            .get_mut(id)
+            .filter(|entry| is_allowed(&entry.state.borrow()))
+        {
             entry.set_state(next);
         }
     }
@@ -236,7 +261,11 @@ impl Containers {
         let mut maps = self.maps();
         let entry = maps.entries.remove(id)?;
         maps.names.remove(&entry.record.name);
-        entry.state.send_modify(|state| *state = RunState::Removed { exit_code: state.exit_code() });
+        entry.state.send_modify(|state| {
+            *state = RunState::Removed {
+                exit_code: state.exit_code(),
+            }
+        });
         Some(entry.record)
     }
 
@@ -251,12 +280,22 @@ impl Containers {
     /// The running containers with their meters, by ID.
     pub(crate) fn meters(&self) -> Vec<(ContainerView, SharedMeter)> {
         let mut maps = self.maps();
-        let running = maps.entries.values_mut().filter(|entry| entry.state.borrow().is_running());
-        running.map(|entry| (entry.view(), Arc::clone(entry.meter.get_or_insert_default()))).collect()
+        let running = maps
+            .entries
+            .values_mut()
+            .filter(|entry| entry.state.borrow().is_running());
+        running
+            .map(|entry| (entry.view(), Arc::clone(entry.meter.get_or_insert_default())))
+            .collect()
     }
 
     pub(crate) fn drop_meters(&self) {
-        let meters: Vec<_> = self.maps().entries.values_mut().filter_map(|entry| entry.meter.take()).collect();
+        let meters: Vec<_> = self
+            .maps()
+            .entries
+            .values_mut()
+            .filter_map(|entry| entry.meter.take())
+            .collect();
         // Closes their files after the lock is released.
         drop(meters);
     }
@@ -268,8 +307,9 @@ impl Containers {
         if let Some(entry) = entries.get(text).or_else(|| entries.get(names.get(text)?)) {
             return Ok(entry.view());
         }
-        let mut matches =
-            entries.range(text.to_owned()..).take_while(|(id, _)| id.starts_with(text) && !text.is_empty());
+        let mut matches = entries
+            .range(text.to_owned()..)
+            .take_while(|(id, _)| id.starts_with(text) && !text.is_empty());
         match (matches.next(), matches.next()) {
             (Some((_, entry)), None) => Ok(entry.view()),
             (Some(_), Some(_)) => Err(ContainerError::Ambiguous(text.to_owned())),
@@ -292,7 +332,11 @@ impl Containers {
     pub(crate) fn live_with_links(&self) -> Vec<(String, Arc<StoredSpec>)> {
         let linking = |(id, entry): (&String, &Entry)| {
             let stored = entry.stored.as_ref().filter(|stored| !stored.spec.links.is_empty())?;
-            entry.state.borrow().has_process().then(|| (id.clone(), Arc::clone(stored)))
+            entry
+                .state
+                .borrow()
+                .has_process()
+                .then(|| (id.clone(), Arc::clone(stored)))
         };
         self.maps().entries.iter().filter_map(linking).collect()
     }
@@ -301,7 +345,9 @@ impl Containers {
     pub(crate) fn process_in_network_of(&self, id: &str) -> Option<i32> {
         self.maps().entries.values().find_map(|entry| {
             let joined = entry.stored.as_ref()?.spec.network_container()?;
-            let RunState::Running { pid, .. } = *entry.state.borrow() else { return None };
+            let RunState::Running { pid, .. } = *entry.state.borrow() else {
+                return None;
+            };
             (joined == id).then_some(pid)
         })
     }
@@ -314,7 +360,11 @@ impl Containers {
 
     /// The container's lock. An unknown container gets a new one, because there is nothing left to protect.
     fn lock_of(&self, id: &str) -> Arc<tokio::sync::Mutex<()>> {
-        self.maps().entries.get(id).map(|entry| Arc::clone(&entry.lock)).unwrap_or_default()
+        self.maps()
+            .entries
+            .get(id)
+            .map(|entry| Arc::clone(&entry.lock))
+            .unwrap_or_default()
     }
 
     pub(crate) fn list(&self) -> Vec<ContainerView> {
@@ -356,7 +406,12 @@ impl Containers {
 
     pub(crate) fn uses_directory(&self, directory: &Path) -> bool {
         let mut unfinished = self.all().into_iter().filter(|view| !view.state.is_finished());
-        unfinished.any(|view| view.record.mounts.iter().any(|mount| mount.source.starts_with(directory)))
+        unfinished.any(|view| {
+            view.record
+                .mounts
+                .iter()
+                .any(|mount| mount.source.starts_with(directory))
+        })
     }
 
     /// Takes the container's lock. Waits until the endpoints are restored, because that removes all unknown endpoints.
@@ -379,7 +434,11 @@ impl Containers {
     pub(crate) async fn await_state(&self, id: &str, limit: Duration, reached: fn(&RunState) -> bool) {
         let Ok(mut state) = self.watch(id) else { return };
         if tokio::time::timeout(limit, state.wait_for(reached)).await.is_err() {
-            tracing::warn!(container = id, ?limit, "timed out waiting for the container's state to change");
+            tracing::warn!(
+                container = id,
+                ?limit,
+                "timed out waiting for the container's state to change"
+            );
         }
     }
 
@@ -399,7 +458,9 @@ impl Containers {
         id: &str,
         change: impl FnOnce(&mut ContainerRecord),
     ) -> Result<(), ContainerError> {
-        let view = self.change_record(id, change).ok_or_else(|| ContainerError::NotFound(id.to_owned()))?;
+        let view = self
+            .change_record(id, change)
+            .ok_or_else(|| ContainerError::NotFound(id.to_owned()))?;
         self.roots.dir(id).save(&view)
     }
 
@@ -415,7 +476,9 @@ impl Containers {
         id: &str,
         change: impl FnOnce(&mut StoredSpec),
     ) -> Result<(), ContainerError> {
-        let Some(mut stored) = self.stored(id).map(Arc::unwrap_or_clone) else { return Ok(()) };
+        let Some(mut stored) = self.stored(id).map(Arc::unwrap_or_clone) else {
+            return Ok(());
+        };
         change(&mut stored);
         let id = id.to_owned();
         self.threads
@@ -467,7 +530,9 @@ impl Entry {
 
     /// The policy for the next exit.
     fn restart_policy(&self) -> RestartPolicy {
-        self.stored.as_ref().map_or(RestartPolicy::No, |stored| stored.restart_policy())
+        self.stored
+            .as_ref()
+            .map_or(RestartPolicy::No, |stored| stored.restart_policy())
     }
 
     fn view(&self) -> ContainerView {
@@ -492,7 +557,11 @@ impl NameReservation<'_> {
 impl Drop for NameReservation<'_> {
     fn drop(&mut self) {
         let Maps { entries, names } = &mut *self.containers.maps();
-        if names.get(self.name).and_then(|id| entries.get(id)).is_none_or(|entry| entry.record.name != self.name) {
+        if names
+            .get(self.name)
+            .and_then(|id| entries.get(id))
+            .is_none_or(|entry| entry.record.name != self.name)
+        {
             names.remove(self.name);
         }
     }
@@ -509,7 +578,11 @@ fn find_by_hostname<'a>(entries: impl Iterator<Item = &'a Entry>, text: &str) ->
     };
     // A container that joins another's network has its host name too.
     let owns_network = |view: &ContainerView| !view.record.network.mode.starts_with("container:");
-    entries.map(Entry::view).filter(has_hostname).filter(owns_network).max_by_key(|view| view.record.created_at)
+    entries
+        .map(Entry::view)
+        .filter(has_hostname)
+        .filter(owns_network)
+        .max_by_key(|view| view.record.created_at)
 }
 
 #[cfg(test)]
@@ -517,7 +590,10 @@ mod tests {
     use super::*;
 
     fn empty() -> Containers {
-        let roots = Roots { data: "/data".into(), exec: "/exec".into() };
+        let roots = Roots {
+            data: "/data".into(),
+            exec: "/exec".into(),
+        };
         Containers::new(roots, LocalEvents::default(), Threads::new())
     }
 
@@ -544,7 +620,10 @@ mod tests {
     #[test]
     fn a_meter_is_kept_until_the_run_ends_or_sampling_stops() {
         let table = empty();
-        let running = RunState::Running { pid: 1, started_at: Default::default() };
+        let running = RunState::Running {
+            pid: 1,
+            started_at: Default::default(),
+        };
         let ends: [&dyn Fn(); 4] = [
             &|| table.transition("a", |_| true, RunState::Lost),
             &|| table.insert(ContainerRecord::example("a", "web"), RunState::Lost, None),

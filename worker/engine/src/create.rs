@@ -93,7 +93,9 @@ impl Creator {
         spec.check()?;
         self.mounts.inherit_mounts(&mut spec)?;
         self.planner.pin_namespaces(&mut spec)?;
-        spec.networks.iter().try_for_each(|attachment| self.networks.check(attachment))?;
+        spec.networks
+            .iter()
+            .try_for_each(|attachment| self.networks.check(attachment))?;
         let key = spec.owner.unwrap_or_else(|| ContainerKey::from_random(rand::random()));
         let id = container_id(key);
         self.containers.unreadable().check_id(&id)?;
@@ -109,7 +111,12 @@ impl Creator {
 
     async fn create_resolved(self: &Arc<Self>, id: String, stored: StoredSpec) -> Result<String, ContainerError> {
         if stored.spec.owner.is_none() {
-            return self.threads.run(self, move |this| this.register(&id, stored, Origin::Request).map(|()| id)).await;
+            return self
+                .threads
+                .run(self, move |this| {
+                    this.register(&id, stored, Origin::Request).map(|()| id)
+                })
+                .await;
         }
         self.gate.check_not_shutting_down()?;
         let stored = Arc::new(stored);
@@ -119,7 +126,9 @@ impl Creator {
         self.files.close_files(&id).await?;
         self.kept_layers.attach(&stored).await?;
         let _permit = self.gate.permit().await;
-        self.threads.run(self, move |this| this.create_owned(&id, &stored).map(|()| id)).await
+        self.threads
+            .run(self, move |this| this.create_owned(&id, &stored).map(|()| id))
+            .await
     }
 
     /// Acquires what a start needs from other hosts: overlay addresses and the file systems of volumes. This can take
@@ -128,8 +137,13 @@ impl Creator {
         let Some(stored) = self.containers.stored(id).filter(|_| !self.containers.has_process(id)) else {
             return Ok(());
         };
-        let container = ContainerRef { id, name: &stored.spec.name };
-        self.networks.allocate_addresses(container, &endpoints(&stored.spec)).await?;
+        let container = ContainerRef {
+            id,
+            name: &stored.spec.name,
+        };
+        self.networks
+            .allocate_addresses(container, &endpoints(&stored.spec))
+            .await?;
         self.mounts.mount_volumes(id, &stored).await
     }
 
@@ -140,7 +154,10 @@ impl Creator {
             return Ok(());
         }
         self.fences.check_unfenced(id)?;
-        let stored = self.containers.stored(id).ok_or_else(|| ContainerError::NotRunning(id.to_owned()))?;
+        let stored = self
+            .containers
+            .stored(id)
+            .ok_or_else(|| ContainerError::NotRunning(id.to_owned()))?;
         self.files.close_files(id).await?;
         // The supervisor may not have handled the previous exit yet.
         self.networking.release_endpoint(id).await?;
@@ -151,11 +168,12 @@ impl Creator {
             self.threads
                 .run(self, move |this| {
                     let id = &view.record.id;
-                    this.create_process(id, &stored, sandbox.as_ref(), &links).or_else(|error| {
-                        delete_process(&this.keeper, id)?;
-                        this.containers.dir(id).save(&view)?;
-                        Err(error)
-                    })
+                    this.create_process(id, &stored, sandbox.as_ref(), &links)
+                        .or_else(|error| {
+                            delete_process(&this.keeper, id)?;
+                            this.containers.dir(id).save(&view)?;
+                            Err(error)
+                        })
                 })
                 .await
         };
@@ -173,12 +191,17 @@ impl Creator {
         self.containers.unreadable().check_name(&name)?;
         let _reservation = self.containers.reserve_name(&name, id)?;
         let placeholder = stored.spec.has_endpoint().then(Sandbox::default);
-        let planned = self.planner.plan(id, &stored, placeholder.as_ref(), HostResources::default());
+        let planned = self
+            .planner
+            .plan(id, &stored, placeholder.as_ref(), HostResources::default());
         let saved = planned.and_then(|ContainerPlan { mut record, .. }| {
             record.owner = Owner::User { prepared: false };
             record.network.namespace = None;
             // Only the record says which anonymous volumes to remove with the container.
-            let has_anonymous_volume = record.mounts.iter().any(|mount| mount.is_anonymous_volume_of(record.key));
+            let has_anonymous_volume = record
+                .mounts
+                .iter()
+                .any(|mount| mount.is_anonymous_volume_of(record.key));
             if origin == Origin::Request && stored.spec.auto_remove && !has_anonymous_volume {
                 dir.mark_unsynced()?;
             }
@@ -188,21 +211,29 @@ impl Creator {
             Ok(record)
         });
         let record = saved.or_else(|error| self.rootfs.delete_files(id).and(Err(error)))?;
-        self.containers.insert(record, RunState::Created { pid: 0 }, Some(stored));
+        self.containers
+            .insert(record, RunState::Created { pid: 0 }, Some(stored));
         self.containers.publish(id, "create", BTreeMap::new());
         Ok(())
     }
 
     fn create_owned(&self, id: &str, stored: &StoredSpec) -> Result<(), ContainerError> {
-        if self.containers.get(id).is_some_and(|view| matches!(view.state, RunState::Created { .. })) {
+        if self
+            .containers
+            .get(id)
+            .is_some_and(|view| matches!(view.state, RunState::Created { .. }))
+        {
             return Ok(());
         }
         let new_volumes = self.mounts.new_anonymous_volumes(stored);
-        let created = self.containers.reserve_name(&stored.spec.name, id).and_then(|_reservation| {
-            self.create_process(id, stored, stored.spec.sandbox.as_ref(), &[])?;
-            self.containers.publish(id, "create", BTreeMap::new());
-            Ok(())
-        });
+        let created = self
+            .containers
+            .reserve_name(&stored.spec.name, id)
+            .and_then(|_reservation| {
+                self.create_process(id, stored, stored.spec.sandbox.as_ref(), &[])?;
+                self.containers.publish(id, "create", BTreeMap::new());
+                Ok(())
+            });
         if created.is_err()
             && let Err(error) = self.roll_back(id, &new_volumes)
         {
@@ -230,10 +261,18 @@ impl Creator {
         delete_process(&self.keeper, id)?;
         self.health.remove(id);
         let dir = self.containers.dir(id);
-        let mut planned = self.planner.plan(id, stored, sandbox, self.planner.host_resources(&stored.spec)?)?;
+        let mut planned = self
+            .planner
+            .plan(id, stored, sandbox, self.planner.host_resources(&stored.spec)?)?;
         planned.spec.mounts.iter().try_for_each(check_image_subpath)?;
         planned.spec.resources.block_devices = block_devices(&stored.spec, &planned.record);
-        write_etc_files(&dir.exec, &stored.spec, sandbox, &planned.record.hostname, &self.defaults)?;
+        write_etc_files(
+            &dir.exec,
+            &stored.spec,
+            sandbox,
+            &planned.record.hostname,
+            &self.defaults,
+        )?;
         for link in links {
             self.networking.edit_hosts(id, |_, _| false, &link.hosts_entry())?;
             apply_defaults(
@@ -242,18 +281,30 @@ impl Creator {
                 &planned.record.config.env,
             );
         }
-        mount_files(&dir.memory_files(), &stored.spec.files, planned.record.options.id_mappings.as_ref())?;
+        mount_files(
+            &dir.memory_files(),
+            &stored.spec.files,
+            planned.record.options.id_mappings.as_ref(),
+        )?;
         // If a power failure undoes this for the first run of a standalone container, the record from its creation is
         // still there, and the stored spec says whether it was started.
         let is_first_run = self
             .containers
             .get(id)
             .is_some_and(|view| view.record.owner != Owner::Client && view.state == RunState::Created { pid: 0 });
-        dir.save_record(&planned.record, if is_first_run { Durability::ContentSynced } else { Durability::Synced })?;
+        dir.save_record(
+            &planned.record,
+            if is_first_run {
+                Durability::ContentSynced
+            } else {
+                Durability::Synced
+            },
+        )?;
         planned.spec.rootfs.volatile =
             is_disposable(&stored.spec, &planned.record, &dir) && self.keeper.supports_volatile()?;
         let pid = i32::try_from(self.keeper.create(&planned.spec)?.pid).unwrap_or_default();
-        self.containers.insert(planned.record.clone(), RunState::Created { pid }, None);
+        self.containers
+            .insert(planned.record.clone(), RunState::Created { pid }, None);
         self.mounts.publish_volume_mounts(&planned.record);
         self.sockets.hold_new_sockets(&planned.record);
         self.networking.update_links_to(&planned.record);
@@ -268,6 +319,9 @@ impl Creator {
 /// Its overlay then need not sync, which at the unmount would flush the whole file system of the data root.
 fn is_disposable(spec: &ContainerSpec, record: &ContainerRecord, dir: &ContainerDir) -> bool {
     spec.auto_remove
-        && record.mounts.iter().all(|mount| !mount.writable || mount.kind == "tmpfs")
+        && record
+            .mounts
+            .iter()
+            .all(|mount| !mount.writable || mount.kind == "tmpfs")
         && std::fs::read_dir(dir.file("upper")).is_ok_and(|mut entries| entries.next().is_none())
 }

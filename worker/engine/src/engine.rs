@@ -67,9 +67,21 @@ impl Engine {
         let stopper = Arc::new(Stopper::new(&base, &subsystems));
         let lifecycle = Arc::new(Lifecycle::new(&base, &subsystems, creator.clone(), stopper.clone()));
         let attachments = Arc::new(Attachments::new(&base, creator.clone()));
-        let moves = Arc::new(Moves::new(&base, &subsystems, creator.clone(), stopper.clone(), lifecycle.clone()));
-        let supervisor =
-            Supervisor::new(&base, &subsystems, creator.clone(), stopper.clone(), lifecycle.clone(), exited);
+        let moves = Arc::new(Moves::new(
+            &base,
+            &subsystems,
+            creator.clone(),
+            stopper.clone(),
+            lifecycle.clone(),
+        ));
+        let supervisor = Supervisor::new(
+            &base,
+            &subsystems,
+            creator.clone(),
+            stopper.clone(),
+            lifecycle.clone(),
+            exited,
+        );
 
         Adoption::new(&base, &subsystems, moves.clone()).load()?;
         subsystems.mounts.publish_volume_changes();
@@ -82,11 +94,24 @@ impl Engine {
         for view in base.containers.list() {
             let id = &view.record.id;
             if view.state.is_running() {
-                subsystems.health.spawn_monitor(id, was_healthy(&base.containers.dir(id)));
+                subsystems
+                    .health
+                    .spawn_monitor(id, was_healthy(&base.containers.dir(id)));
             }
             subsystems.shippers.spawn_shipper(id);
         }
-        Ok((Self { base, subsystems, creator, stopper, lifecycle, attachments, moves }, supervisor))
+        Ok((
+            Self {
+                base,
+                subsystems,
+                creator,
+                stopper,
+                lifecycle,
+                attachments,
+                moves,
+            },
+            supervisor,
+        ))
     }
 
     #[must_use]

@@ -51,7 +51,10 @@ mod tests {
         let image = ["PATH=/bin", "A=image", "B=b", "EMPTY="].map(str::to_owned);
         let entries = configured(&image, &["A=spec", "B", "C=a=b", "NONE"].map(str::to_owned));
         assert_eq!(entries, ["A=spec", "B", "C=a=b", "NONE", "PATH=/bin", "EMPTY="]);
-        assert_eq!(environment(&entries, "web", false), ["PATH=/bin", "HOSTNAME=web", "A=spec", "C=a=b", "EMPTY="]);
+        assert_eq!(
+            environment(&entries, "web", false),
+            ["PATH=/bin", "HOSTNAME=web", "A=spec", "C=a=b", "EMPTY="]
+        );
         assert_eq!(environment(&["HOSTNAME".into()], "web", true)[1..], ["TERM=xterm"]);
     }
 }

@@ -45,7 +45,11 @@ pub enum ContainerError {
     #[error("configured logging driver does not support reading")]
     NoLog,
     #[error("invalid {field} '{value}': {remedy}")]
-    Invalid { field: String, value: String, remedy: String },
+    Invalid {
+        field: String,
+        value: String,
+        remedy: String,
+    },
     #[error("no command specified, and image {0} has no default command")]
     NoCommand(String),
     #[error("invalid mount config for type \"bind\": bind source path does not exist: {}", .0.display())]
@@ -66,7 +70,11 @@ pub enum ContainerError {
     #[error(transparent)]
     Keeper(#[from] KeeperError),
     #[error("failed to {action} {}", path.display())]
-    File { action: &'static str, path: PathBuf, source: io::Error },
+    File {
+        action: &'static str,
+        path: PathBuf,
+        source: io::Error,
+    },
     #[error("the container was stopped, but its restart policy may start it when shoald restarts")]
     StopNotSaved(#[source] Box<Self>),
     /// The daemon is shutting down.
@@ -78,11 +86,19 @@ pub enum ContainerError {
 
 impl ContainerError {
     pub(crate) fn invalid(field: impl Into<String>, value: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self::Invalid { field: field.into(), value: value.into(), remedy: remedy.into() }
+        Self::Invalid {
+            field: field.into(),
+            value: value.into(),
+            remedy: remedy.into(),
+        }
     }
 
     pub(crate) fn file(action: &'static str, path: impl Into<PathBuf>, source: io::Error) -> Self {
-        Self::File { action, path: path.into(), source }
+        Self::File {
+            action,
+            path: path.into(),
+            source,
+        }
     }
 
     /// Whether creating or starting the same container again would fail in the same way.

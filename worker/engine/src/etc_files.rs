@@ -42,8 +42,13 @@ pub(crate) fn own_names(hostname: &str, domain: Option<&str>) -> String {
 /// out unless it has no other, because programs advertise these addresses to their peers (`hostname -i`).
 pub(crate) fn own_addresses(interfaces: &[ContainerInterface], bridge_is_gateway: bool) -> Vec<IpAddr> {
     let hides_bridge = bridge_is_gateway && interfaces.len() > 1;
-    let shown = interfaces.iter().filter(|interface| !(hides_bridge && interface.network == "bridge"));
-    shown.flat_map(ContainerInterface::addresses).map(|own| own.address).collect()
+    let shown = interfaces
+        .iter()
+        .filter(|interface| !(hides_bridge && interface.network == "bridge"));
+    shown
+        .flat_map(ContainerInterface::addresses)
+        .map(|own| own.address)
+        .collect()
 }
 
 /// `/etc/hosts` for a container with its own network namespace: the standard entries, the extra hosts and its own name.
@@ -58,13 +63,19 @@ pub(crate) fn hosts(hostname: &str, addresses: &[IpAddr], extra: &[String]) -> S
 
 /// One line of `/etc/hosts` for each address.
 pub(crate) fn entries(names: &str, addresses: &[IpAddr]) -> String {
-    addresses.iter().map(|address| [&address.to_string(), "\t", names, "\n"].concat()).collect()
+    addresses
+        .iter()
+        .map(|address| [&address.to_string(), "\t", names, "\n"].concat())
+        .collect()
 }
 
 /// Removes the entries for whose address and names `is_old` is true, and appends the lines in `new`.
 pub(crate) fn replace_entries(text: &str, is_old: impl Fn(&str, &str) -> bool, new: &str) -> String {
-    let kept =
-        text.lines().filter(|line| !line.split_once('\t').is_some_and(|(address, names)| is_old(address, names)));
+    let kept = text.lines().filter(|line| {
+        !line
+            .split_once('\t')
+            .is_some_and(|(address, names)| is_old(address, names))
+    });
     kept.flat_map(|line| [line, "\n"]).chain([new]).collect()
 }
 
@@ -102,7 +113,11 @@ fn add_extra(text: &mut String, extra: &[String]) {
 /// `/etc/resolv.conf`: the host's settings, overridden by the daemon's and then by the spec's. A container with its own
 /// network namespace uses the embedded resolver, which forwards to the name servers.
 pub(crate) fn resolv_conf(host: &str, own: &DnsConfig, daemon: &DnsConfig, shares_host_network: bool) -> String {
-    let DnsConfig { mut nameservers, search, mut options } = effective_dns(host, own, daemon);
+    let DnsConfig {
+        mut nameservers,
+        search,
+        mut options,
+    } = effective_dns(host, own, daemon);
     if !shares_host_network {
         nameservers = vec![RESOLVER.to_owned()];
         if ndots(&options).is_none() {
@@ -112,13 +127,20 @@ pub(crate) fn resolv_conf(host: &str, own: &DnsConfig, daemon: &DnsConfig, share
     }
     let servers = nameservers.into_iter().map(|server| ("nameserver", server));
     let lines = servers.chain([("search", search.join(" ")), ("options", options.join(" "))]);
-    lines.filter(|(_, value)| !value.is_empty()).map(|(key, value)| [key, " ", &value, "\n"].concat()).collect()
+    lines
+        .filter(|(_, value)| !value.is_empty())
+        .map(|(key, value)| [key, " ", &value, "\n"].concat())
+        .collect()
 }
 
 /// The search domains that musl ignores because the container's resolv.conf says `ndots:0`.
 pub(crate) fn unsearched_domains(host: &str, own: &DnsConfig, daemon: &DnsConfig) -> Vec<String> {
     let DnsConfig { search, options, .. } = effective_dns(host, own, daemon);
-    if ndots(&options).is_none_or(|dots| dots == "0") { search } else { Vec::new() }
+    if ndots(&options).is_none_or(|dots| dots == "0") {
+        search
+    } else {
+        Vec::new()
+    }
 }
 
 fn ndots(options: &[String]) -> Option<&str> {
@@ -128,7 +150,12 @@ fn ndots(options: &[String]) -> Option<&str> {
 fn effective_dns(host: &str, own: &DnsConfig, daemon: &DnsConfig) -> DnsConfig {
     let mut dns = DnsConfig::default();
     for line in host.lines() {
-        let mut words = line.split(['#', ';']).next().unwrap_or_default().split_whitespace().map(str::to_owned);
+        let mut words = line
+            .split(['#', ';'])
+            .next()
+            .unwrap_or_default()
+            .split_whitespace()
+            .map(str::to_owned);
         match words.next().as_deref() {
             Some("nameserver") => dns.nameservers.extend(words.next()),
             Some("search" | "domain") => dns.search = words.collect(),
@@ -160,22 +187,36 @@ mod tests {
 
     #[test]
     fn hosts_lists_the_container_and_the_extra_hosts() {
-        let text = hosts("web", &["10.0.0.3".parse().unwrap()], &["10.1.1.1  db  db.local".into(), String::new()]);
+        let text = hosts(
+            "web",
+            &["10.0.0.3".parse().unwrap()],
+            &["10.1.1.1  db  db.local".into(), String::new()],
+        );
         assert!(text.ends_with("10.1.1.1\tdb db.local\n10.0.0.3\tweb\n"), "{text}");
-        assert_eq!(hosts_of_host("127.0.0.1 localhost", &["1.2.3.4 a".into()]), "127.0.0.1 localhost\n1.2.3.4\ta\n");
+        assert_eq!(
+            hosts_of_host("127.0.0.1 localhost", &["1.2.3.4 a".into()]),
+            "127.0.0.1 localhost\n1.2.3.4\ta\n"
+        );
     }
 
     #[test]
     fn host_gateway_stands_for_each_address() {
         let extra = ["host-gateway host".to_owned(), "10.0.0.9 db".to_owned()];
         let gateways = ["192.0.2.1".parse().unwrap(), "2001:db8::1".parse().unwrap()];
-        assert_eq!(with_gateway(&extra, &gateways), ["192.0.2.1 host", "2001:db8::1 host", "10.0.0.9 db"]);
+        assert_eq!(
+            with_gateway(&extra, &gateways),
+            ["192.0.2.1 host", "2001:db8::1 host", "10.0.0.9 db"]
+        );
         assert_eq!(with_gateway(&extra, &[]), ["10.0.0.9 db"]);
     }
 
     #[test]
     fn replacing_an_entry_keeps_the_other_lines() {
-        let text = replace_entries("10.0.0.2\tdb\n# mine\n10.0.0.9 db", |_, names| names == "db", "10.0.0.3\tdb\n");
+        let text = replace_entries(
+            "10.0.0.2\tdb\n# mine\n10.0.0.9 db",
+            |_, names| names == "db",
+            "10.0.0.3\tdb\n",
+        );
         assert_eq!(text, "# mine\n10.0.0.9 db\n10.0.0.3\tdb\n");
     }
 
@@ -185,9 +226,39 @@ mod tests {
         for (field, outcome) in [
             ("host name", check_values("a\nb", &[], &dns())),
             ("extra host", check_values("web", &bad, &dns())),
-            ("DNS server", check_values("web", &[], &DnsConfig { nameservers: bad.clone(), ..dns() })),
-            ("DNS search domain", check_values("web", &[], &DnsConfig { search: bad.clone(), ..dns() })),
-            ("DNS option", check_values("web", &[], &DnsConfig { options: bad.clone(), ..dns() })),
+            (
+                "DNS server",
+                check_values(
+                    "web",
+                    &[],
+                    &DnsConfig {
+                        nameservers: bad.clone(),
+                        ..dns()
+                    },
+                ),
+            ),
+            (
+                "DNS search domain",
+                check_values(
+                    "web",
+                    &[],
+                    &DnsConfig {
+                        search: bad.clone(),
+                        ..dns()
+                    },
+                ),
+            ),
+            (
+                "DNS option",
+                check_values(
+                    "web",
+                    &[],
+                    &DnsConfig {
+                        options: bad.clone(),
+                        ..dns()
+                    },
+                ),
+            ),
         ] {
             assert_eq!(
                 outcome.unwrap_err().to_string(),
@@ -209,8 +280,14 @@ mod tests {
             search: vec![".".into()],
             options: vec!["ndots:2".into()],
         };
-        assert_eq!(resolv_conf(host, &requested, &dns, false), "nameserver 127.0.0.11\noptions ndots:2\n");
-        assert_eq!(resolv_conf(host, &requested, &dns, true), "nameserver 1.1.1.1\noptions ndots:2\n");
+        assert_eq!(
+            resolv_conf(host, &requested, &dns, false),
+            "nameserver 127.0.0.11\noptions ndots:2\n"
+        );
+        assert_eq!(
+            resolv_conf(host, &requested, &dns, true),
+            "nameserver 1.1.1.1\noptions ndots:2\n"
+        );
     }
 
     #[test]
@@ -222,11 +299,31 @@ mod tests {
             resolv_conf(host, &none, &none, true),
             "nameserver 192.0.2.1\nsearch lan.test\noptions timeout:9 rotate\n"
         );
-        let daemon = DnsConfig { nameservers: list("192.0.2.2"), search: list("daemon.test"), options: list("edns0") };
-        let own = DnsConfig { search: list("own.test"), ..none.clone() };
-        assert_eq!(resolv_conf(host, &own, &daemon, true), "nameserver 192.0.2.2\nsearch own.test\noptions edns0\n");
+        let daemon = DnsConfig {
+            nameservers: list("192.0.2.2"),
+            search: list("daemon.test"),
+            options: list("edns0"),
+        };
+        let own = DnsConfig {
+            search: list("own.test"),
+            ..none.clone()
+        };
+        assert_eq!(
+            resolv_conf(host, &own, &daemon, true),
+            "nameserver 192.0.2.2\nsearch own.test\noptions edns0\n"
+        );
         assert_eq!(unsearched_domains(host, &none, &daemon), ["daemon.test"]);
-        assert!(unsearched_domains(host, &DnsConfig { options: list("ndots:1"), ..none }, &daemon).is_empty());
+        assert!(
+            unsearched_domains(
+                host,
+                &DnsConfig {
+                    options: list("ndots:1"),
+                    ..none
+                },
+                &daemon
+            )
+            .is_empty()
+        );
     }
 
     #[test]
@@ -239,8 +336,14 @@ mod tests {
             serde_json::from_value(serde_json::json!({ "network": network, "name": network, "address": address }))
                 .unwrap()
         };
-        let both = [interface("overlay", "10.0.1.3/24"), interface("bridge", "172.18.0.2/16")];
+        let both = [
+            interface("overlay", "10.0.1.3/24"),
+            interface("bridge", "172.18.0.2/16"),
+        ];
         assert_eq!(own_addresses(&both, true), [IpAddr::from([10, 0, 1, 3])]);
-        assert_eq!([own_addresses(&both, false).len(), own_addresses(&both[1..], true).len()], [2, 1]);
+        assert_eq!(
+            [own_addresses(&both, false).len(), own_addresses(&both[1..], true).len()],
+            [2, 1]
+        );
     }
 }

@@ -58,7 +58,12 @@ struct Shared {
 impl Default for LocalEvents {
     fn default() -> Self {
         let (live, _) = broadcast::channel(EVENT_HISTORY);
-        Self { shared: Arc::new(Mutex::new(Shared { history: VecDeque::new(), live })) }
+        Self {
+            shared: Arc::new(Mutex::new(Shared {
+                history: VecDeque::new(),
+                live,
+            })),
+        }
     }
 }
 
@@ -75,7 +80,10 @@ impl LocalEvents {
 
     pub fn subscribe(&self) -> LocalEventFeed {
         let shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
-        LocalEventFeed { past: shared.history.iter().cloned().collect(), live: shared.live.subscribe() }
+        LocalEventFeed {
+            past: shared.history.iter().cloned().collect(),
+            live: shared.live.subscribe(),
+        }
     }
 }
 

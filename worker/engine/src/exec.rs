@@ -82,7 +82,10 @@ pub enum ExecOutput {
     /// A terminal combines standard output and standard error.
     Terminal(Output),
     /// `None` for a stream that was not requested.
-    Pipes { stdout: Option<Output>, stderr: Option<Output> },
+    Pipes {
+        stdout: Option<Output>,
+        stderr: Option<Output>,
+    },
 }
 
 /// A process's standard streams.
@@ -97,8 +100,15 @@ pub struct ExecStreams {
 impl ExecStreams {
     /// Streams for a process that does not exist.
     pub(crate) fn empty() -> Self {
-        let output = ExecOutput::Pipes { stdout: None, stderr: None };
-        Self { stdin: None, output, finished: std::future::ready(Ok(())).boxed() }
+        let output = ExecOutput::Pipes {
+            stdout: None,
+            stderr: None,
+        };
+        Self {
+            stdin: None,
+            output,
+            finished: std::future::ready(Ok(())).boxed(),
+        }
     }
 }
 
@@ -130,7 +140,10 @@ pub struct Execs {
 impl Execs {
     pub(crate) fn new(base: &Base) -> Self {
         let execs = History::new(EXEC_HISTORY, |exec: &Exec| exec.view.running);
-        let table = ExecTable { execs, early: History::new(EXEC_HISTORY, |_| false) };
+        let table = ExecTable {
+            execs,
+            early: History::new(EXEC_HISTORY, |_| false),
+        };
         Self {
             table: Mutex::new(table),
             containers: base.containers.clone(),
@@ -156,7 +169,12 @@ impl Execs {
             pid: None,
             exit_code: None,
         };
-        let exec = Exec { view: exec, run: view.state.clone(), keeper_id: None, exited: watch::channel(false).0 };
+        let exec = Exec {
+            view: exec,
+            run: view.state.clone(),
+            keeper_id: None,
+            exited: watch::channel(false).0,
+        };
         self.lock().execs.insert(id.clone(), exec);
         self.containers.publish_for(&view.record, &action, exec_attributes(&id));
         Ok(id)
@@ -167,8 +185,11 @@ impl Execs {
     pub async fn start(self: &Arc<Self>, id: &str, detach: bool) -> Result<Option<ExecStreams>, ContainerError> {
         let container = self.inspect(id)?.container;
         // The keeper refuses an exec during the freeze of a snapshot, which holds the lock.
-        let _lock =
-            if self.containers.freezes(&container) > 0 { Some(self.containers.lock(&container).await) } else { None };
+        let _lock = if self.containers.freezes(&container) > 0 {
+            Some(self.containers.lock(&container).await)
+        } else {
+            None
+        };
         let view = self.containers.inspect(&container)?;
         // As in Docker, an exec belongs to one run of its container.
         if !self.with(id, |exec| Ok(exec.run == view.state))? {
@@ -177,8 +198,14 @@ impl Execs {
         check_can_exec(&view, &container)?;
         let (request, mut exited) = self.with(id, |exec| {
             if exec.view.running || exec.view.exit_code.is_some() {
-                let state = if exec.view.running { "is already running" } else { "has already run" };
-                return Err(ContainerError::Conflict(format!("exec command {id} {state}: create a new one")));
+                let state = if exec.view.running {
+                    "is already running"
+                } else {
+                    "has already run"
+                };
+                return Err(ContainerError::Conflict(format!(
+                    "exec command {id} {state}: create a new one"
+                )));
             }
             exec.view.running = true;
             Ok((exec.view.request.clone(), exec.exited.subscribe()))
@@ -186,7 +213,9 @@ impl Execs {
         let exec = id.to_owned();
         let handle = self
             .threads
-            .run_as(Work::Exec, self, move |this| this.start_process(&exec, &container, &request, detach))
+            .run_as(Work::Exec, self, move |this| {
+                this.start_process(&exec, &container, &request, detach)
+            })
             .await?;
         if detach {
             return Ok(None);
@@ -198,20 +227,27 @@ impl Execs {
             let _exited = exited.wait_for(|exited| *exited).await;
             Ok(())
         };
-        Ok(Some(ExecStreams { stdin, output, finished: finished.boxed() }))
+        Ok(Some(ExecStreams {
+            stdin,
+            output,
+            finished: finished.boxed(),
+        }))
     }
 
     /// Also works after the exec has exited, until its container is removed.
     pub fn inspect(&self, id: &str) -> Result<ExecView, ContainerError> {
         let view = self.with(id, |exec| Ok(exec.view.clone()))?;
-        self.containers.get(&view.container).ok_or_else(|| ContainerError::ExecNotFound(id.to_owned()))?;
+        self.containers
+            .get(&view.container)
+            .ok_or_else(|| ContainerError::ExecNotFound(id.to_owned()))?;
         Ok(view)
     }
 
     /// Publishes the event for a client that has typed its detach keys.
     pub fn report_detach(&self, id: &str) {
         if let Ok(exec) = self.inspect(id) {
-            self.containers.publish(&exec.container, "exec_detach", exec_attributes(id));
+            self.containers
+                .publish(&exec.container, "exec_detach", exec_attributes(id));
         }
     }
 
@@ -220,9 +256,11 @@ impl Execs {
         let keeper_id = self.with(id, |exec| Ok(exec.keeper_id.clone().filter(|_| exec.view.running)))?;
         let Some(keeper_id) = keeper_id else { return Ok(()) };
         self.threads
-            .run_as(Work::Signal, &self.keeper, move |keeper| match keeper.exec_signal(&keeper_id, Signal::KILL) {
-                Err(KeeperError::Rejected(Failure::ExecNotFound { .. })) => Ok(()),
-                outcome => Ok(outcome?),
+            .run_as(Work::Signal, &self.keeper, move |keeper| {
+                match keeper.exec_signal(&keeper_id, Signal::KILL) {
+                    Err(KeeperError::Rejected(Failure::ExecNotFound { .. })) => Ok(()),
+                    outcome => Ok(outcome?),
+                }
             })
             .await
     }
@@ -233,11 +271,17 @@ impl Execs {
         let Some(RunState::Running { pid, .. }) = self.containers.get(container).map(|view| view.state) else {
             return Ok(BTreeSet::new());
         };
-        let mut all = self.threads.run(&container.to_owned(), move |id| list_processes(id, pid)).await?;
+        let mut all = self
+            .threads
+            .run(&container.to_owned(), move |id| list_processes(id, pid))
+            .await?;
         all.retain(|process| process.state != 'Z');
         let is_member = |pid: &u32| getsid(Some(Pid::from_raw(pid.cast_signed()))) == Ok(Pid::from_raw(leader));
         let mut found: BTreeSet<u32> = all.iter().map(|process| process.pid).filter(is_member).collect();
-        while let Some(child) = all.iter().find(|it| found.contains(&it.parent) && !found.contains(&it.pid)) {
+        while let Some(child) = all
+            .iter()
+            .find(|it| found.contains(&it.parent) && !found.contains(&it.pid))
+        {
             found.insert(child.pid);
         }
         Ok(found)
@@ -247,7 +291,10 @@ impl Execs {
     #[must_use]
     pub fn running_in(&self, container: &str) -> Vec<String> {
         let table = self.lock();
-        let running = table.execs.iter().filter(|(_, exec)| exec.view.running && exec.view.container == container);
+        let running = table
+            .execs
+            .iter()
+            .filter(|(_, exec)| exec.view.running && exec.view.container == container);
         running.map(|(id, _)| id.clone()).collect()
     }
 
@@ -262,7 +309,11 @@ impl Execs {
         })?;
         match keeper_id {
             Some(keeper_id) => {
-                self.threads.run(&self.keeper, move |keeper| Ok(keeper.exec_resize(&keeper_id, rows, columns)?)).await
+                self.threads
+                    .run(&self.keeper, move |keeper| {
+                        Ok(keeper.exec_resize(&keeper_id, rows, columns)?)
+                    })
+                    .await
             }
             None => Ok(()),
         }
@@ -300,7 +351,8 @@ impl Execs {
                 return Err(error.into());
             }
         };
-        self.containers.publish(container, &event_action("exec_start", request), exec_attributes(id));
+        self.containers
+            .publish(container, &event_action("exec_start", request), exec_attributes(id));
         let early = {
             let mut table = self.lock();
             if let Some(exec) = table.execs.get_mut(id) {
@@ -346,7 +398,9 @@ impl Execs {
         for id in self.running_in(container) {
             self.finish_exec(&id, 137);
         }
-        self.lock().execs.forget(|exec| self.containers.get(&exec.view.container).is_none());
+        self.lock()
+            .execs
+            .forget(|exec| self.containers.get(&exec.view.container).is_none());
     }
 
     fn finish_exec(&self, id: &str, code: i32) {
@@ -364,7 +418,12 @@ impl Execs {
         work: impl FnOnce(&mut Exec) -> Result<T, ContainerError>,
     ) -> Result<T, ContainerError> {
         let mut table = self.lock();
-        work(table.execs.get_mut(id).ok_or_else(|| ContainerError::ExecNotFound(id.to_owned()))?)
+        work(
+            table
+                .execs
+                .get_mut(id)
+                .ok_or_else(|| ContainerError::ExecNotFound(id.to_owned()))?,
+        )
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, ExecTable> {
@@ -377,7 +436,9 @@ fn check_can_exec(view: &ContainerView, reference: &str) -> Result<(), Container
     if view.restarting.is_some() {
         Err(ContainerError::Restarting(view.record.id.clone()))
     } else if view.paused {
-        Err(ContainerError::Conflict(format!("Container {reference} is paused, unpause the container before exec")))
+        Err(ContainerError::Conflict(format!(
+            "Container {reference} is paused, unpause the container before exec"
+        )))
     } else if view.state.is_running() {
         Ok(())
     } else {
@@ -419,7 +480,13 @@ fn streams(stdio: Stdio, exited: &watch::Receiver<bool>) -> io::Result<(Option<E
         }
         Stdio::Pipes { stdin, stdout, stderr } => {
             let stdin = stdin.map(|fd| io::Result::Ok(Box::pin(pipe::Sender::from_owned_fd(fd)?) as ExecInput));
-            Ok((stdin.transpose()?, ExecOutput::Pipes { stdout: reader(stdout)?, stderr: reader(stderr)? }))
+            Ok((
+                stdin.transpose()?,
+                ExecOutput::Pipes {
+                    stdout: reader(stdout)?,
+                    stderr: reader(stderr)?,
+                },
+            ))
         }
     }
 }
@@ -485,12 +552,18 @@ impl AsyncWrite for Terminal {
 
 impl fmt::Debug for ExecStreams {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_struct("ExecStreams").field("output", &self.output).finish_non_exhaustive()
+        out.debug_struct("ExecStreams")
+            .field("output", &self.output)
+            .finish_non_exhaustive()
     }
 }
 
 impl fmt::Debug for ExecOutput {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(if matches!(self, Self::Terminal(_)) { "Terminal" } else { "Pipes" })
+        out.write_str(if matches!(self, Self::Terminal(_)) {
+            "Terminal"
+        } else {
+            "Pipes"
+        })
     }
 }

@@ -26,7 +26,11 @@ impl<R> UntilExit<R> {
             drop(exited.wait_for(|exited| *exited).await);
             tokio::time::sleep(EXEC_OUTPUT_WAIT).await;
         };
-        Self { stream, deadline: Some(deadline.boxed()), bytes_after_deadline: 0 }
+        Self {
+            stream,
+            deadline: Some(deadline.boxed()),
+            bytes_after_deadline: 0,
+        }
     }
 }
 
@@ -36,7 +40,11 @@ impl<R: AsyncRead + Unpin> AsyncRead for UntilExit<R> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.deadline.as_mut().is_some_and(|deadline| deadline.poll_unpin(context).is_pending()) {
+        if self
+            .deadline
+            .as_mut()
+            .is_some_and(|deadline| deadline.poll_unpin(context).is_pending())
+        {
             return Pin::new(&mut self.stream).poll_read(context, buffer);
         }
         self.deadline = None;

@@ -39,23 +39,36 @@ impl Entry {
 
 impl Fences {
     pub(crate) fn new(containers: Arc<Containers>) -> Self {
-        Self { entries: Mutex::default(), containers }
+        Self {
+            entries: Mutex::default(),
+            containers,
+        }
     }
 
     /// Fails if a move keeps the container from being started, changed or removed.
     pub(crate) fn check_unfenced(&self, container: &str) -> Result<(), ContainerError> {
         let fences = |entry: &Entry| entry.is_fenced && entry.container.as_deref() == Some(container);
-        if self.entries().values().any(fences) { Err(is_moving(container)) } else { Ok(()) }
+        if self.entries().values().any(fences) {
+            Err(is_moving(container))
+        } else {
+            Ok(())
+        }
     }
 
     /// Whether a move has stopped the container and has yet to start it.
     pub(crate) fn has_stopped(&self, container: &str) -> bool {
-        self.entries().values().any(|entry| entry.container.as_deref() == Some(container) && entry.awaits_start())
+        self.entries()
+            .values()
+            .any(|entry| entry.container.as_deref() == Some(container) && entry.awaits_start())
     }
 
     /// Ends the attempts of an aborted move to start the container again. It must not be fenced.
     pub(crate) fn cancel_restart(&self, container: &str) {
-        for entry in self.entries().values_mut().filter(|entry| entry.container.as_deref() == Some(container)) {
+        for entry in self
+            .entries()
+            .values_mut()
+            .filter(|entry| entry.container.as_deref() == Some(container))
+        {
             if let MoveStage::Fenced { was_running } = &mut Arc::make_mut(&mut entry.record).stage {
                 *was_running = false;
             }
@@ -71,23 +84,40 @@ impl Fences {
         let mut entries = self.entries();
         let container = record.manifest.container_id();
         if let Some(moved) = &container
-            && entries.iter().any(|(other, entry)| *other != id && entry.container == container)
+            && entries
+                .iter()
+                .any(|(other, entry)| *other != id && entry.container == container)
         {
             return Err(is_moving(moved));
         }
         let is_fenced = record.stage != MoveStage::Published { awaits_start: false };
-        entries.insert(id, Entry { record: Arc::new(record.clone()), container, is_fenced });
+        entries.insert(
+            id,
+            Entry {
+                record: Arc::new(record.clone()),
+                container,
+                is_fenced,
+            },
+        );
         Ok(())
     }
 
     /// The container that the move has stopped and has yet to start.
     pub(crate) fn stopped_by(&self, id: MoveId) -> Option<String> {
-        self.entries().get(&id).filter(|entry| entry.awaits_start())?.container.clone()
+        self.entries()
+            .get(&id)
+            .filter(|entry| entry.awaits_start())?
+            .container
+            .clone()
     }
 
     /// The container that the move has fenced.
     pub(crate) fn fenced_by(&self, id: MoveId) -> Option<String> {
-        self.entries().get(&id).filter(|entry| entry.is_fenced)?.container.clone()
+        self.entries()
+            .get(&id)
+            .filter(|entry| entry.is_fenced)?
+            .container
+            .clone()
     }
 
     pub(crate) fn remove(&self, id: MoveId) -> Option<Arc<MoveRecord>> {
@@ -96,7 +126,10 @@ impl Fences {
 
     pub(crate) fn list(&self) -> Vec<(MoveId, MoveSubject, MoveStage)> {
         let entries = self.entries();
-        entries.iter().map(|(id, entry)| (*id, entry.record.subject.clone(), entry.record.stage.clone())).collect()
+        entries
+            .iter()
+            .map(|(id, entry)| (*id, entry.record.subject.clone(), entry.record.stage.clone()))
+            .collect()
     }
 
     /// Takes the container's lock for a change that a move must not miss.
@@ -111,7 +144,8 @@ impl Fences {
             entry.container.clone()
         });
         if let Some(container) = container {
-            self.containers.with_restart(&container, |restart| restart.is_fenced = false);
+            self.containers
+                .with_restart(&container, |restart| restart.is_fenced = false);
         }
     }
 
@@ -121,5 +155,7 @@ impl Fences {
 }
 
 fn is_moving(container: &str) -> ContainerError {
-    ContainerError::Conflict(format!("container {container} is being moved to another node: wait for the move to end"))
+    ContainerError::Conflict(format!(
+        "container {container} is being moved to another node: wait for the move to end"
+    ))
 }

@@ -21,7 +21,10 @@ fn container_records() {
         found.insert(name, (matches!(record.owner, Owner::Client), exit_code));
     }
     assert_eq!([found["web"], found["once"]], [(true, None), (true, Some(0))]);
-    assert_eq!([found["standalone"], found["exited"]], [(false, None), (false, Some(3))]);
+    assert_eq!(
+        [found["standalone"], found["exited"]],
+        [(false, None), (false, Some(3))]
+    );
 }
 
 #[test]
@@ -31,11 +34,20 @@ fn move_records() {
 
 #[test]
 fn standalone_containers() {
-    Json.check_samples_from("standalone-container", |(key, image_id, spec)| StoredSpec::new(key, image_id, spec));
+    Json.check_samples_from("standalone-container", |(key, image_id, spec)| {
+        StoredSpec::new(key, image_id, spec)
+    });
     let files = Host::unpack("v1/manager.tar.gz").files("data/container/*/person.json");
     let records: Vec<StoredSpec> = files.iter().map(|file| Json.round_trip(file)).collect();
-    let spec = &records.iter().find(|record| record.spec.name == "standalone").unwrap().spec;
+    let spec = &records
+        .iter()
+        .find(|record| record.spec.name == "standalone")
+        .unwrap()
+        .spec;
     assert!(matches!(spec.restart_policy, RestartPolicy::Always));
     assert_eq!((spec.ports[0].first, spec.ports[0].target), (8081, 80));
-    assert_eq!((spec.env[0].as_str(), spec.log_driver.as_ref().unwrap().name.as_str()), ("TIER=front", "syslog"));
+    assert_eq!(
+        (spec.env[0].as_str(), spec.log_driver.as_ref().unwrap().name.as_str()),
+        ("TIER=front", "syslog")
+    );
 }

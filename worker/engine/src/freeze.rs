@@ -32,13 +32,20 @@ impl Frozen {
         for id in &writers {
             locks.push(base.containers.lock(id).await);
         }
-        let is_active =
-            |id: &&String| base.containers.get(id).is_some_and(|view| view.state.is_running() && !view.paused);
+        let is_active = |id: &&String| {
+            base.containers
+                .get(id)
+                .is_some_and(|view| view.state.is_running() && !view.paused)
+        };
         let active: Vec<String> = writers.iter().filter(is_active).cloned().collect();
         let began = Instant::now();
         if let Err(error) = set_frozen(&base, &active, Some(limit)).await {
             let _not_all_frozen = set_frozen(&base, &active, None).await;
-            return Err(if began.elapsed() >= limit { limit_error(limit) } else { error });
+            return Err(if began.elapsed() >= limit {
+                limit_error(limit)
+            } else {
+                error
+            });
         }
         let (release, released) = oneshot::channel();
         let outcome = shoal_spawn::spawn(async move {
@@ -54,9 +61,15 @@ impl Frozen {
                 return Err(limit_error(limit));
             }
             if has_new_writer || thawed.is_err() {
-                return Err(ContainerError::Failed("a container started or stopped during the snapshot".to_owned()));
+                return Err(ContainerError::Failed(
+                    "a container started or stopped during the snapshot".to_owned(),
+                ));
             }
-            Ok(if active.is_empty() { Duration::ZERO } else { began.elapsed() })
+            Ok(if active.is_empty() {
+                Duration::ZERO
+            } else {
+                began.elapsed()
+            })
         });
         Ok(Self { release, outcome })
     }
@@ -67,13 +80,19 @@ impl Frozen {
     /// Fails if a writer may have run since the freeze began.
     pub async fn thaw(self) -> Result<Duration, ContainerError> {
         let _has_reached_limit = self.release.send(());
-        self.outcome.await.map_err(|error| ContainerError::Failed(error.to_string()))?
+        self.outcome
+            .await
+            .map_err(|error| ContainerError::Failed(error.to_string()))?
     }
 }
 
 /// The IDs are sorted, so that two freezes take their locks in the same order.
 fn running(base: &Base, is_writer: &impl Fn(&ContainerRecord) -> bool) -> BTreeSet<String> {
-    let writers = base.containers.all().into_iter().filter(|view| view.state.is_running() && is_writer(&view.record));
+    let writers = base
+        .containers
+        .all()
+        .into_iter()
+        .filter(|view| view.state.is_running() && is_writer(&view.record));
     writers.map(|view| view.record.id.clone()).collect()
 }
 

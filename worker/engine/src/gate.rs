@@ -16,7 +16,10 @@ pub(crate) struct StartGate {
 
 impl StartGate {
     pub(crate) fn new() -> Self {
-        Self { permits: Semaphore::new(CONCURRENT_STARTS), shutting_down: AtomicBool::new(false) }
+        Self {
+            permits: Semaphore::new(CONCURRENT_STARTS),
+            shutting_down: AtomicBool::new(false),
+        }
     }
 
     /// Hold the result while a process is created or started.
@@ -29,6 +32,10 @@ impl StartGate {
     }
 
     pub(crate) fn check_not_shutting_down(&self) -> Result<(), ContainerError> {
-        if self.shutting_down.load(Ordering::SeqCst) { Err(ContainerError::ShuttingDown) } else { Ok(()) }
+        if self.shutting_down.load(Ordering::SeqCst) {
+            Err(ContainerError::ShuttingDown)
+        } else {
+            Ok(())
+        }
     }
 }

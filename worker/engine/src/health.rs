@@ -93,7 +93,10 @@ impl Check {
             timeout: or(requested.timeout, DEFAULT_INTERVAL),
             start_period: or(requested.start_period, Duration::ZERO),
             start_interval: or(requested.start_interval, DEFAULT_START_INTERVAL),
-            retries: u32::try_from(requested.retries).ok().filter(|retries| *retries > 0).unwrap_or(DEFAULT_RETRIES),
+            retries: u32::try_from(requested.retries)
+                .ok()
+                .filter(|retries| *retries > 0)
+                .unwrap_or(DEFAULT_RETRIES),
         })
     }
 }
@@ -119,7 +122,12 @@ pub(crate) struct HealthChecks {
 
 impl HealthChecks {
     pub(crate) fn new(base: &Base, execs: Arc<Execs>) -> Self {
-        Self { by_id: Mutex::default(), containers: base.containers.clone(), notifier: base.notifier.clone(), execs }
+        Self {
+            by_id: Mutex::default(),
+            containers: base.containers.clone(),
+            notifier: base.notifier.clone(),
+            execs,
+        }
     }
 
     pub(crate) fn health(&self, name: &str) -> Result<Health, ContainerError> {
@@ -130,13 +138,29 @@ impl HealthChecks {
     /// Starts to monitor a running container, if it has a health check.
     pub(crate) fn spawn_monitor(self: &Arc<Self>, id: &str, known_healthy: bool) {
         let Some(view) = self.containers.get(id) else { return };
-        let Some(check) = Check::of(&view.record.config) else { return };
+        let Some(check) = Check::of(&view.record.config) else {
+            return;
+        };
         let Ok(state) = self.containers.watch(id) else { return };
-        let status = if known_healthy { HealthStatus::Healthy } else { HealthStatus::Starting };
-        let health = Health { status, ..Health::default() };
+        let status = if known_healthy {
+            HealthStatus::Healthy
+        } else {
+            HealthStatus::Starting
+        };
+        let health = Health {
+            status,
+            ..Health::default()
+        };
         self.set(id, health.clone());
         let checks = Arc::downgrade(self);
-        let monitor = Monitor { checks, record: view.record, check, state, health, since: Instant::now() };
+        let monitor = Monitor {
+            checks,
+            record: view.record,
+            check,
+            state,
+            health,
+            since: Instant::now(),
+        };
         shoal_spawn::spawn(monitor.run());
     }
 
@@ -159,8 +183,11 @@ impl Monitor {
         loop {
             let in_start_period =
                 self.health.status == HealthStatus::Starting && self.since.elapsed() < self.check.start_period;
-            let pause =
-                if in_start_period { self.check.start_interval.min(self.check.interval) } else { self.check.interval };
+            let pause = if in_start_period {
+                self.check.start_interval.min(self.check.interval)
+            } else {
+                self.check.interval
+            };
             let mut state = self.state.clone();
             tokio::select! {
                 _finished = state.wait_for(RunState::is_finished) => return,
@@ -204,10 +231,18 @@ impl Monitor {
     /// Runs the check once.
     async fn probe(&self, execs: &Arc<Execs>) -> HealthResult {
         let start = now();
-        let command = ExecRequest { args: self.check.args.clone(), ..ExecRequest::default() };
+        let command = ExecRequest {
+            args: self.check.args.clone(),
+            ..ExecRequest::default()
+        };
         let outcome = run_command(execs, &self.record.id, command, self.check.timeout, "Health check").await;
         let (exit_code, output) = outcome.unwrap_or_else(|error| (-1, shoal_fs::chain(&error)));
-        HealthResult { start, end: now(), exit_code, output }
+        HealthResult {
+            start,
+            end: now(),
+            exit_code,
+            output,
+        }
     }
 
     /// Persists the new status, and publishes an event.
@@ -228,7 +263,9 @@ impl Monitor {
         if let Err(error) = marked {
             tracing::warn!(container = %self.record.id, %error, "failed to save the health status");
         }
-        checks.containers.publish_for(&self.record, &format!("health_status: {status}"), BTreeMap::new());
+        checks
+            .containers
+            .publish_for(&self.record, &format!("health_status: {status}"), BTreeMap::new());
     }
 
     async fn notify_owner(&self, checks: &HealthChecks) {
@@ -265,7 +302,9 @@ impl Health {
 
     /// The first line of the latest check's output, or its exit code.
     fn failure_reason(&self) -> String {
-        let Some(last) = self.log.last() else { return "no health check has completed".to_owned() };
+        let Some(last) = self.log.last() else {
+            return "no health check has completed".to_owned();
+        };
         let first_line = last.output.lines().map(str::trim).find(|line| !line.is_empty());
         first_line.map_or_else(
             || format!("the health check exited with code {} and no output", last.exit_code),
@@ -296,16 +335,31 @@ pub(crate) async fn run_command(
     timeout: Duration,
     noun: &str,
 ) -> Result<(i32, String), ContainerError> {
-    let id = &execs.create(container, ExecRequest { stdout: true, stderr: true, ..command })?;
-    let Some(streams) = execs.start(id, false).await? else { return Ok((-1, String::new())) };
-    let ExecOutput::Pipes { stdout, stderr } = streams.output else { return Ok((-1, String::new())) };
+    let id = &execs.create(
+        container,
+        ExecRequest {
+            stdout: true,
+            stderr: true,
+            ..command
+        },
+    )?;
+    let Some(streams) = execs.start(id, false).await? else {
+        return Ok((-1, String::new()));
+    };
+    let ExecOutput::Pipes { stdout, stderr } = streams.output else {
+        return Ok((-1, String::new()));
+    };
     let mut output = Vec::new();
     let mut errors = Vec::new();
     let completion = async {
         tokio::join!(read_prefix(stdout, &mut output), read_prefix(stderr, &mut errors));
         streams.finished.await
     };
-    let completed = tokio::time::timeout(timeout, completion).await.ok().transpose()?.is_some();
+    let completed = tokio::time::timeout(timeout, completion)
+        .await
+        .ok()
+        .transpose()?
+        .is_some();
     let output = String::from_utf8_lossy(&[output, errors].concat()).into_owned();
     if completed {
         return Ok((execs.inspect(id)?.exit_code.unwrap_or(-1), output));
@@ -330,19 +384,31 @@ mod tests {
     use crate::plan::check_command;
 
     fn result(exit_code: i32) -> HealthResult {
-        HealthResult { start: Timestamp(0), end: Timestamp(1), exit_code, output: String::new() }
+        HealthResult {
+            start: Timestamp(0),
+            end: Timestamp(1),
+            exit_code,
+            output: String::new(),
+        }
     }
 
     #[test]
     fn one_success_is_healthy_and_consecutive_failures_are_unhealthy() {
-        let mut health = Health { status: HealthStatus::Starting, ..Health::default() };
+        let mut health = Health {
+            status: HealthStatus::Starting,
+            ..Health::default()
+        };
         for _ in 0..5 {
             health.record(result(1), 3, true);
             assert_eq!((health.status, health.failing_streak), (HealthStatus::Starting, 0));
         }
         health.record(result(0), 3, true);
         assert_eq!(health.status, HealthStatus::Healthy);
-        for (streak, status) in [(1, HealthStatus::Healthy), (2, HealthStatus::Healthy), (3, HealthStatus::Unhealthy)] {
+        for (streak, status) in [
+            (1, HealthStatus::Healthy),
+            (2, HealthStatus::Healthy),
+            (3, HealthStatus::Unhealthy),
+        ] {
             health.record(result(-1), 3, true);
             assert_eq!((health.failing_streak, health.status), (streak, status));
         }
@@ -353,11 +419,21 @@ mod tests {
     fn the_failure_reason_comes_from_the_latest_check() {
         let mut health = Health::default();
         health.record(result(1), 1, false);
-        assert_eq!(health.failure_reason(), "the health check exited with code 1 and no output");
+        assert_eq!(
+            health.failure_reason(),
+            "the health check exited with code 1 and no output"
+        );
         let output = format!("\n  curl: (7) refused \n{}", "x".repeat(HEALTH_REASON_LENGTH));
         health.record(HealthResult { output, ..result(1) }, 1, false);
         assert_eq!(health.failure_reason(), "curl: (7) refused");
-        health.record(HealthResult { output: "é".repeat(2 * HEALTH_REASON_LENGTH), ..result(1) }, 1, false);
+        health.record(
+            HealthResult {
+                output: "é".repeat(2 * HEALTH_REASON_LENGTH),
+                ..result(1)
+            },
+            1,
+            false,
+        );
         assert_eq!(health.failure_reason().chars().count(), HEALTH_REASON_LENGTH);
     }
 
@@ -365,22 +441,41 @@ mod tests {
     fn checks_use_dockers_defaults() {
         let words = |list: &[&str]| list.iter().map(|text| (*text).to_owned()).collect::<Vec<_>>();
         let config = |test: &[&str]| {
-            let healthcheck = Some(Healthcheck { test: words(test), ..Healthcheck::default() });
-            ContainerConfig { healthcheck, ..ContainerConfig::default() }
+            let healthcheck = Some(Healthcheck {
+                test: words(test),
+                ..Healthcheck::default()
+            });
+            ContainerConfig {
+                healthcheck,
+                ..ContainerConfig::default()
+            }
         };
         let of = |test: &[&str]| Check::of(&config(test));
-        let with_bash = ContainerConfig { shell: Some(words(&["bash", "-c"])), ..config(&["CMD-SHELL", "true"]) };
+        let with_bash = ContainerConfig {
+            shell: Some(words(&["bash", "-c"])),
+            ..config(&["CMD-SHELL", "true"])
+        };
         assert_eq!(Check::of(&with_bash).unwrap().args, ["bash", "-c", "true"]);
         assert_eq!(of(&["NONE"]), None);
         assert_eq!(of(&[]), None);
         assert_eq!(of(&["CMD-SHELL", "exit 1"]).unwrap().args, ["/bin/sh", "-c", "exit 1"]);
-        assert_eq!(of(&["CMD-SHELL", "pg_isready", "-d"]).unwrap().args, ["/bin/sh", "-c", "pg_isready", "-d"]);
+        assert_eq!(
+            of(&["CMD-SHELL", "pg_isready", "-d"]).unwrap().args,
+            ["/bin/sh", "-c", "pg_isready", "-d"]
+        );
         let check = of(&["CMD", "/check"]).unwrap();
         assert_eq!((check.interval, check.retries), (Duration::from_secs(30), 3));
         for broken in [&["CMD"][..], &["CURL", "x"], &["CMD-SHELL"]] {
             assert_eq!(of(broken), None, "{broken:?}");
-            let health_check = Some(HealthCheck { test: words(broken), ..HealthCheck::default() });
-            check_command(&ContainerSpec { health_check, ..ContainerSpec::default() }).unwrap_err();
+            let health_check = Some(HealthCheck {
+                test: words(broken),
+                ..HealthCheck::default()
+            });
+            check_command(&ContainerSpec {
+                health_check,
+                ..ContainerSpec::default()
+            })
+            .unwrap_err();
         }
     }
 }

@@ -35,7 +35,11 @@ const DNS_TCP: &str = "dns-tcp";
 pub fn held_api_socket(exec_root: &Path, path: &Path) -> Option<OwnedFd> {
     let wanted = api_socket_name(path)?;
     let keeper = Keeper::connect(KeeperOptions::in_directory("", exec_root.join(KEEPER_DIRECTORY)).socket).ok()?;
-    let live = keeper.list().ok()?.into_iter().filter(|container| container.pid.is_some());
+    let live = keeper
+        .list()
+        .ok()?
+        .into_iter()
+        .filter(|container| container.pid.is_some());
     let mut held = live.flat_map(|container| keeper.held(&container.id).unwrap_or_default());
     held.find(|(name, _)| *name == wanted).map(|(_, socket)| socket)
 }
@@ -43,7 +47,9 @@ pub fn held_api_socket(exec_root: &Path, path: &Path) -> Option<OwnedFd> {
 /// The name under which the keeper holds the socket at `path`, whichever symbolic link leads to it. The socket keeps
 /// its inode from being reused.
 fn api_socket_name(path: &Path) -> Option<String> {
-    fs::metadata(path).ok().map(|file| format!("api-{}-{}", file.dev(), file.ino()))
+    fs::metadata(path)
+        .ok()
+        .map(|file| format!("api-{}-{}", file.dev(), file.ino()))
 }
 
 #[derive(Debug)]
@@ -70,7 +76,9 @@ impl HeldSockets {
     }
 
     pub(crate) async fn set_api_sockets(self: &Arc<Self>, sockets: Vec<(PathBuf, OwnedFd)>) {
-        let named = sockets.into_iter().filter_map(|(path, socket)| Some((api_socket_name(&path)?, socket)));
+        let named = sockets
+            .into_iter()
+            .filter_map(|(path, socket)| Some((api_socket_name(&path)?, socket)));
         if self.api_sockets.set(named.collect()).is_err() {
             return;
         }
@@ -89,7 +97,9 @@ impl HeldSockets {
     /// after an upgrade, get new ones.
     pub(crate) fn adopt_dns_sockets(&self) {
         self.for_each_live(|this, record| {
-            let Some(namespace) = &record.network.namespace else { return Ok(()) };
+            let Some(namespace) = &record.network.namespace else {
+                return Ok(());
+            };
             let mut held = this.keeper.held(&runtime_id(&record.id)?)?;
             let mut take = |wanted| Some(held.swap_remove(held.iter().position(|(name, _)| name == wanted)?).1);
             if let (Some(udp), Some(tcp)) = (take(DNS_UDP), take(DNS_TCP)) {
@@ -116,7 +126,9 @@ impl HeldSockets {
     }
 
     fn hold_dns_sockets(&self, record: &ContainerRecord) -> Result<(), ContainerError> {
-        let Some(namespace) = &record.network.namespace else { return Ok(()) };
+        let Some(namespace) = &record.network.namespace else {
+            return Ok(());
+        };
         let sockets = self.networks.dns_sockets().open(&record.id, namespace);
         let sockets = sockets.map_err(|error| ContainerError::file("open the DNS sockets in", namespace, error))?;
         sockets.set_search_domains(self.search_domains(record));
@@ -133,7 +145,9 @@ impl HeldSockets {
     }
 
     fn hold_api_sockets(&self, record: &ContainerRecord) -> Result<(), ContainerError> {
-        let Some(sockets) = self.api_sockets.get() else { return Ok(()) };
+        let Some(sockets) = self.api_sockets.get() else {
+            return Ok(());
+        };
         let binds = record.mounts.iter().filter(|mount| mount.kind == "bind");
         for name in binds.filter_map(|mount| api_socket_name(&mount.source)) {
             if let Some(socket) = sockets.get(&name) {
@@ -144,7 +158,12 @@ impl HeldSockets {
     }
 
     fn for_each_live(&self, work: impl Fn(&Self, &ContainerRecord) -> Result<(), ContainerError>) {
-        for view in self.containers.all().into_iter().filter(|view| view.state.has_process()) {
+        for view in self
+            .containers
+            .all()
+            .into_iter()
+            .filter(|view| view.state.has_process())
+        {
             warn_on_failure(&view.record, work(self, &view.record));
         }
     }
@@ -154,7 +173,11 @@ impl HeldSockets {
 fn warn_on_failure(record: &ContainerRecord, outcome: Result<(), ContainerError>) {
     if let Err(error) = outcome {
         let error = &error as &dyn std::error::Error;
-        tracing::warn!(container = record.name, error, "the container's sockets will not survive a restart of shoald");
+        tracing::warn!(
+            container = record.name,
+            error,
+            "the container's sockets will not survive a restart of shoald"
+        );
     }
 }
 

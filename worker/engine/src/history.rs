@@ -14,7 +14,12 @@ pub(crate) struct History<T> {
 
 impl<T> History<T> {
     pub(crate) fn new(capacity: usize, is_in_use: fn(&T) -> bool) -> Self {
-        Self { entries: BTreeMap::new(), order: VecDeque::new(), capacity, is_in_use }
+        Self {
+            entries: BTreeMap::new(),
+            order: VecDeque::new(),
+            capacity,
+            is_in_use,
+        }
     }
 
     pub(crate) fn insert(&mut self, key: String, value: T) {
@@ -43,7 +48,10 @@ impl<T> History<T> {
     /// Forgets the entries that are obsolete and not in use.
     pub(crate) fn forget(&mut self, is_obsolete: impl Fn(&T) -> bool) {
         self.order.retain(|key| {
-            let is_kept = self.entries.get(key).is_some_and(|entry| (self.is_in_use)(entry) || !is_obsolete(entry));
+            let is_kept = self
+                .entries
+                .get(key)
+                .is_some_and(|entry| (self.is_in_use)(entry) || !is_obsolete(entry));
             if !is_kept {
                 self.entries.remove(key);
             }

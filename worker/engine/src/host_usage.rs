@@ -26,7 +26,9 @@ impl HostCpu {
             match words.next() {
                 // user, nice, system, idle, iowait, irq, softirq and steal. Guest time is included in user.
                 Some("cpu") => {
-                    let times = words.take(8).map(|word| word.parse::<u64>().unwrap_or(0) * NANOS_PER_TICK);
+                    let times = words
+                        .take(8)
+                        .map(|word| word.parse::<u64>().unwrap_or(0) * NANOS_PER_TICK);
                     cpu.total = times.clone().sum();
                     cpu.busy = cpu.total - times.skip(3).take(2).sum::<u64>();
                 }
@@ -53,10 +55,15 @@ impl HostMemory {
 
     fn parse(text: &str) -> Self {
         let [total, available] = ["MemTotal:", "MemAvailable:"].map(|name| {
-            let value = text.lines().find_map(|line| line.strip_prefix(name)?.split_whitespace().next());
+            let value = text
+                .lines()
+                .find_map(|line| line.strip_prefix(name)?.split_whitespace().next());
             value.and_then(|kibibytes| kibibytes.parse::<u64>().ok()).unwrap_or(0) * 1024
         });
-        Self { total, used: total.saturating_sub(available) }
+        Self {
+            total,
+            used: total.saturating_sub(available),
+        }
     }
 }
 
@@ -80,7 +87,9 @@ pub struct TrafficCounters {
 pub fn host_interfaces() -> Result<BTreeMap<String, InterfaceCounters>, ContainerError> {
     let is_own = |name: &str| name != "lo" && !name.starts_with("veth") && shoal_network::tag_of_link(name).is_none();
     let text = read("/proc/net/dev")?;
-    Ok(interfaces(&text, is_own).map(|(name, counters)| (name.to_owned(), counters)).collect())
+    Ok(interfaces(&text, is_own)
+        .map(|(name, counters)| (name.to_owned(), counters))
+        .collect())
 }
 
 /// Parses `/proc/net/dev`, which has eight receive and eight transmit counters per interface.
@@ -89,13 +98,27 @@ pub(crate) fn interfaces(
     is_wanted: impl Fn(&str) -> bool,
 ) -> impl Iterator<Item = (&str, InterfaceCounters)> {
     text.lines().filter_map(move |line| {
-        let (name, numbers) = line.trim_ascii_start().split_once(':').filter(|(name, _)| is_wanted(name))?;
+        let (name, numbers) = line
+            .trim_ascii_start()
+            .split_once(':')
+            .filter(|(name, _)| is_wanted(name))?;
         let mut numbers = numbers.split_ascii_whitespace();
         let mut traffic = |skipped: usize| {
             let mut next = |skipped: usize| numbers.nth(skipped)?.parse().ok();
-            Some(TrafficCounters { bytes: next(skipped)?, packets: next(0)?, errors: next(0)?, dropped: next(0)? })
+            Some(TrafficCounters {
+                bytes: next(skipped)?,
+                packets: next(0)?,
+                errors: next(0)?,
+                dropped: next(0)?,
+            })
         };
-        Some((name, InterfaceCounters { received: traffic(0)?, sent: traffic(4)? }))
+        Some((
+            name,
+            InterfaceCounters {
+                received: traffic(0)?,
+                sent: traffic(4)?,
+            },
+        ))
     })
 }
 
@@ -114,21 +137,44 @@ mod tests {
     #[test]
     fn host_cpu_time_is_the_sum_of_the_ticks() {
         let text = "cpu  1 2 3 4 5 6 7 8 100 100\ncpu0 1 1 1\ncpu1 1 1 1\nintr 5\n";
-        assert_eq!(HostCpu::parse(text), HostCpu { total: 360_000_000, busy: 270_000_000, online_cpus: 2 });
+        assert_eq!(
+            HostCpu::parse(text),
+            HostCpu {
+                total: 360_000_000,
+                busy: 270_000_000,
+                online_cpus: 2
+            }
+        );
     }
 
     #[test]
     fn reclaimable_memory_is_not_used() {
         let text = "MemTotal:  10 kB\nMemFree:  1 kB\nMemAvailable:  7 kB\n";
-        assert_eq!(HostMemory::parse(text), HostMemory { total: 10_240, used: 3072 });
+        assert_eq!(
+            HostMemory::parse(text),
+            HostMemory {
+                total: 10_240,
+                used: 3072
+            }
+        );
     }
 
     #[test]
     fn interface_counters_are_parsed_by_name() {
         let text = "Inter-|   Receive  |  Transmit\n face |bytes packets errs\n    lo: 9 9 0 0 0 0 0 0 9 9 0 0 0 0 0 0\n  \
                     eth0: 10 2 3 4 0 0 0 0 50 6 7 8 0 0 0 0\n";
-        let received = TrafficCounters { bytes: 10, packets: 2, errors: 3, dropped: 4 };
-        let sent = TrafficCounters { bytes: 50, packets: 6, errors: 7, dropped: 8 };
+        let received = TrafficCounters {
+            bytes: 10,
+            packets: 2,
+            errors: 3,
+            dropped: 4,
+        };
+        let sent = TrafficCounters {
+            bytes: 50,
+            packets: 6,
+            errors: 7,
+            dropped: 8,
+        };
         let parsed: Vec<_> = interfaces(text, |name| name != "lo").collect();
         assert_eq!(parsed, [("eth0", InterfaceCounters { received, sent })]);
         assert_eq!(interfaces("eth0: 1 2", |_| true).count(), 0);

@@ -10,7 +10,14 @@ use crate::ContainerError;
 use crate::limits::SYMLINKS_MAX;
 
 pub(crate) fn check_image_subpath(mount: &Mount) -> Result<(), ContainerError> {
-    let MountKind::Overlay(OverlayMount { lower, subpath: Some(subpath), .. }) = &mount.kind else { return Ok(()) };
+    let MountKind::Overlay(OverlayMount {
+        lower,
+        subpath: Some(subpath),
+        ..
+    }) = &mount.kind
+    else {
+        return Ok(());
+    };
     let image = shoal_fs::overlay::mount(lower, None)
         .map_err(|error| ContainerError::file("mount the image for", &mount.target, error))?;
     if escapes(&shoal_fs::descriptor_path(&image), subpath) {

@@ -24,14 +24,17 @@ pub(crate) fn delete_process(keeper: &Keeper, id: &str) -> Result<(), ContainerE
 
 /// A container's state according to the keeper or, if the keeper does not know it, to its saved exit status.
 pub(crate) fn state_of(live: Option<ContainerState>, saved_exit: Option<&ExitInfo>) -> RunState {
-    let Some(live) = live else { return saved_exit.cloned().map_or(RunState::Lost, RunState::Exited) };
+    let Some(live) = live else {
+        return saved_exit.cloned().map_or(RunState::Lost, RunState::Exited);
+    };
     // A process that is just exiting has no PID.
     let pid = live.pid.and_then(|pid| i32::try_from(pid).ok()).unwrap_or_default();
     match live.status {
         ContainerStatus::Created => RunState::Created { pid },
-        ContainerStatus::Running { started_at } => {
-            RunState::Running { pid, started_at: Timestamp(started_at.as_nanos()) }
-        }
+        ContainerStatus::Running { started_at } => RunState::Running {
+            pid,
+            started_at: Timestamp(started_at.as_nanos()),
+        },
         // The saved status also says why a start failed.
         ContainerStatus::Exited(status) => RunState::Exited(saved_exit.cloned().unwrap_or_else(|| exit_info(&status))),
     }

@@ -78,20 +78,31 @@ impl KeptLayers {
 
     /// Links a container that is about to be created to its layer, if it asks for one. Can be repeated after a crash.
     pub(crate) async fn attach(self: &Arc<Self>, stored: &Arc<StoredSpec>) -> Result<(), ContainerError> {
-        let Some(wanted) = stored.spec.kept_layer.clone() else { return Ok(()) };
+        let Some(wanted) = stored.spec.kept_layer.clone() else {
+            return Ok(());
+        };
         let layer = self.directory.join(&wanted.name);
         let previous = self.threads.run(&layer, |layer| read_user(layer)).await?;
-        let other = previous.as_ref().filter(|user| user.key != stored.key).map(|user| container_id(user.key));
+        let other = previous
+            .as_ref()
+            .filter(|user| user.key != stored.key)
+            .map(|user| container_id(user.key));
         let mut _other_lock = None;
         if let Some(other) = &other {
             _other_lock = Some(self.containers.lock(other).await);
             if self.containers.has_process(other) || self.containers.unreadable().live().contains(other) {
-                return Err(ContainerError::Conflict(format!("container {other} still uses the files: stop it first")));
+                return Err(ContainerError::Conflict(format!(
+                    "container {other} still uses the files: stop it first"
+                )));
             }
             self.files.close_files(other).await?;
         }
         let stored = Arc::clone(stored);
-        self.threads.run(self, move |this| this.change_user(&layer, previous, &stored, wanted.earlier_files)).await
+        self.threads
+            .run(self, move |this| {
+                this.change_user(&layer, previous, &stored, wanted.earlier_files)
+            })
+            .await
     }
 
     fn change_user(
@@ -101,7 +112,10 @@ impl KeptLayers {
         stored: &StoredSpec,
         earlier_files: EarlierFiles,
     ) -> Result<(), ContainerError> {
-        let user = LayerUser { key: stored.key, image_id: stored.image_id.clone() };
+        let user = LayerUser {
+            key: stored.key,
+            image_id: stored.image_id.clone(),
+        };
         let changing = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
         let mut discarded = None;
         if let Some(previous) = previous.filter(|previous| *previous != user) {
@@ -131,7 +145,10 @@ impl KeptLayers {
                     Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
                     listed => listed.map_err(|error| ContainerError::file("list", &this.directory, error))?,
                 };
-                for name in entries.flatten().filter_map(|entry| entry.file_name().into_string().ok()) {
+                for name in entries
+                    .flatten()
+                    .filter_map(|entry| entry.file_name().into_string().ok())
+                {
                     match this.set_aside_if_unused(&name, &is_needed) {
                         Ok(unused) => unused.iter().for_each(|path| delete(path)),
                         Err(error) => tracing::warn!(error = shoal_fs::chain(&error), "keeping a writable layer"),
@@ -153,7 +170,11 @@ impl KeptLayers {
         }
         let _changing = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
         let is_linked = read_user(&layer)?.is_some_and(|user| self.link_of(user.key).is_symlink());
-        if is_linked || is_needed(name) { Ok(None) } else { set_aside(&layer) }
+        if is_linked || is_needed(name) {
+            Ok(None)
+        } else {
+            set_aside(&layer)
+        }
     }
 
     fn link_of(&self, key: ContainerKey) -> PathBuf {
@@ -169,7 +190,10 @@ fn read_user(layer: &Path) -> Result<Option<LayerUser>, ContainerError> {
     };
     let parse = || {
         let (key, image_id) = text.trim_end().split_once(' ')?;
-        Some(LayerUser { key: key.parse().ok()?, image_id: image_id.to_owned() })
+        Some(LayerUser {
+            key: key.parse().ok()?,
+            image_id: image_id.to_owned(),
+        })
     };
     match parse() {
         Some(user) => Ok(Some(user)),
@@ -183,7 +207,10 @@ fn read_user(layer: &Path) -> Result<Option<LayerUser>, ContainerError> {
 /// Also creates the layer if it is missing.
 fn save_user(layer: &Path, user: &LayerUser) -> io::Result<()> {
     let is_new = !layer.exists();
-    DirBuilder::new().recursive(true).mode(0o700).create(layer.join(UPPER))?;
+    DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(layer.join(UPPER))?;
     let line = format!("{} {}\n", user.key, user.image_id);
     state_file::replace(&layer.join(USER_FILE), line.as_bytes(), Durability::Synced)?;
     if is_new { shoal_fs::sync_parent(layer) } else { Ok(()) }
@@ -193,7 +220,10 @@ fn create_link(link: &Path, upper: &Path) -> io::Result<()> {
     if link.is_symlink() {
         return Ok(());
     }
-    DirBuilder::new().recursive(true).mode(0o700).create(link.parent().unwrap_or(link))?;
+    DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(link.parent().unwrap_or(link))?;
     // A view of the container's files has created an empty layer, if its link had been removed.
     shoal_fs::remove_tree(link)?;
     symlink(upper, link)

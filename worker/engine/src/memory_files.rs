@@ -102,21 +102,34 @@ mod tests {
     use super::*;
 
     fn file(path: &str, owner: u32, mode: u32, data: Vec<u8>) -> MemoryFile {
-        MemoryFile { path: path.to_owned(), uid: owner, gid: owner + 1, mode, data: SensitiveBytes::from(data) }
+        MemoryFile {
+            path: path.to_owned(),
+            uid: owner,
+            gid: owner + 1,
+            mode,
+            data: SensitiveBytes::from(data),
+        }
     }
 
     #[test]
     fn files_are_read_only_in_memory_and_removed_on_unmount() {
         let root = tempfile::tempdir().unwrap();
         let dir = root.path().join("payloads");
-        let files = [file("/run/secrets/a", 0, 0o444, b"one".to_vec()), file("/b", 1000, 0o400, vec![7; 1_023_999])];
+        let files = [
+            file("/run/secrets/a", 0, 0o444, b"one".to_vec()),
+            file("/b", 1000, 0o400, vec![7; 1_023_999]),
+        ];
         mount_files(&dir, &files, None).unwrap();
         let [first, second] = [0, 1].map(|number| host_path(&dir, number));
         assert_eq!(fs::read(&first).unwrap(), b"one");
         assert_eq!(fs::read(&second).unwrap().len(), 1_023_999);
         let seen = fs::metadata(&second).unwrap();
         assert_eq!((seen.uid(), seen.gid(), seen.mode() & 0o7777), (1000, 1001, 0o400));
-        assert_ne!(seen.dev(), fs::metadata(root.path()).unwrap().dev(), "on a file system of its own");
+        assert_ne!(
+            seen.dev(),
+            fs::metadata(root.path()).unwrap().dev(),
+            "on a file system of its own"
+        );
         let error = fs::write(&first, "two").unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::ReadOnlyFilesystem);
         mount_files(&dir, &files[..1], None).unwrap();
@@ -130,7 +143,9 @@ mod tests {
     fn each_file_is_bound_to_its_path() {
         let mounts = file_mounts(Path::new("/x"), &[file("/run/secrets/a", 0, 0o444, Vec::new())]);
         assert_eq!(mounts[0].target, Path::new("/run/secrets/a"));
-        let runtime::MountKind::Bind(bind) = &mounts[0].kind else { panic!("expected a bind mount") };
+        let runtime::MountKind::Bind(bind) = &mounts[0].kind else {
+            panic!("expected a bind mount")
+        };
         assert_eq!((bind.source.as_path(), bind.read_only), (Path::new("/x/0"), true));
     }
 }

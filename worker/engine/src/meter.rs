@@ -34,7 +34,10 @@ impl NetworkUsage {
     #[must_use]
     pub fn bytes(&self) -> (u64, u64) {
         let counters = || self.interfaces.iter().map(|(_, counters)| counters);
-        (counters().map(|link| link.received.bytes).sum(), counters().map(|link| link.sent.bytes).sum())
+        (
+            counters().map(|link| link.received.bytes).sum(),
+            counters().map(|link| link.sent.bytes).sum(),
+        )
     }
 }
 
@@ -63,7 +66,10 @@ impl ContainerMeter {
             packets: 0,
             accepted: 0,
         });
-        Some(Self { cgroup: cgroups.meter(&record.id, pid)?, network })
+        Some(Self {
+            cgroup: cgroups.meter(&record.id, pid)?,
+            network,
+        })
     }
 
     /// Fails if the container has exited.
@@ -80,7 +86,10 @@ impl ContainerMeter {
     }
 
     pub(crate) fn open_files(&self) -> usize {
-        let files = self.network.iter().flat_map(|network| network.protocols.iter().chain([&network.links]));
+        let files = self
+            .network
+            .iter()
+            .flat_map(|network| network.protocols.iter().chain([&network.links]));
         self.cgroup.open_files() + files.filter(|file| file.is_open()).count()
     }
 }
@@ -100,14 +109,23 @@ impl NetworkMeter {
             self.accepted = passive_opens(protocols.read(buffer)?).unwrap_or(self.accepted);
             self.packets = packets;
         }
-        Ok(NetworkUsage { interfaces: links, accepted: self.accepted })
+        Ok(NetworkUsage {
+            interfaces: links,
+            accepted: self.accepted,
+        })
     }
 }
 
 /// Parses `/proc/net/snmp`, which has a line of names and a line of values for each protocol.
 fn passive_opens(text: &str) -> Option<u64> {
-    let mut lines = text.lines().filter(|line| line.starts_with("Tcp:")).map(str::split_ascii_whitespace);
-    let (_, value) = lines.next()?.zip(lines.next()?).find(|(name, _)| *name == "PassiveOpens")?;
+    let mut lines = text
+        .lines()
+        .filter(|line| line.starts_with("Tcp:"))
+        .map(str::split_ascii_whitespace);
+    let (_, value) = lines
+        .next()?
+        .zip(lines.next()?)
+        .find(|(name, _)| *name == "PassiveOpens")?;
     value.parse().ok()
 }
 
@@ -129,9 +147,16 @@ mod tests {
         };
         let mut read = |loopback_packets: u64, accepted: u64| {
             let loopback = format!("lo: 9 {loopback_packets} 0 0 0 0 0 0 9 9 0 0");
-            fs::write(&links, format!("{loopback}\neth0: 10 1 0 0 0 0 0 0 20 1 0 0\neth1: 1 1 0 0 0 0 0 0 2 1 0 0\n"))
-                .unwrap();
-            fs::write(&protocols, format!("Ip: A\nIp: 1\nTcp: MaxConn PassiveOpens\nTcp: -1 {accepted}\n")).unwrap();
+            fs::write(
+                &links,
+                format!("{loopback}\neth0: 10 1 0 0 0 0 0 0 20 1 0 0\neth1: 1 1 0 0 0 0 0 0 2 1 0 0\n"),
+            )
+            .unwrap();
+            fs::write(
+                &protocols,
+                format!("Ip: A\nIp: 1\nTcp: MaxConn PassiveOpens\nTcp: -1 {accepted}\n"),
+            )
+            .unwrap();
             let usage = meter.read(&mut Vec::new()).unwrap();
             (usage.bytes(), usage.accepted)
         };

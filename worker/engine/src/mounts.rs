@@ -39,7 +39,8 @@ impl MountPoint {
     /// Returns whether this is a volume that was created for the container, and is removed with it.
     #[must_use]
     pub fn is_anonymous_volume_of(&self, key: ContainerKey) -> bool {
-        self.volume().is_some_and(|name| name == anonymous_name(key, &self.target))
+        self.volume()
+            .is_some_and(|name| name == anonymous_name(key, &self.target))
     }
 
     pub(crate) fn is_bind(&self) -> bool {
@@ -69,7 +70,10 @@ pub(crate) fn requested_mounts(spec: &ContainerSpec) -> Vec<Mount> {
     let is_replaced = |mount: &Mount| {
         matches!(&mount.kind, MountKind::Volume { source, .. } if source.is_empty())
             && spec.volumes.iter().any(|target| is_same_path(target, &mount.target))
-            && spec.inherited_mounts.iter().any(|inherited| is_same_path(&inherited.target, &mount.target))
+            && spec
+                .inherited_mounts
+                .iter()
+                .any(|inherited| is_same_path(&inherited.target, &mount.target))
     };
     // The container's volume driver applies to `Binds` and `Volumes`, which cannot name one.
     let with_driver = |(index, mount): (usize, &Mount)| {
@@ -94,7 +98,10 @@ pub(crate) fn requested_mounts(spec: &ContainerSpec) -> Vec<Mount> {
 }
 
 pub(crate) fn targets<'a>(mounts: &'a [Mount], spec: &'a ContainerSpec) -> impl Iterator<Item = &'a str> {
-    mounts.iter().map(|mount| mount.target.as_str()).chain(spec.image_mounts.iter().map(|image| image.target.as_str()))
+    mounts
+        .iter()
+        .map(|mount| mount.target.as_str())
+        .chain(spec.image_mounts.iter().map(|image| image.target.as_str()))
 }
 
 pub(crate) fn is_same_path(one: &str, other: &str) -> bool {
@@ -107,7 +114,10 @@ pub(crate) fn mounts(
     of_image: &[String],
     context: MountContext<'_>,
 ) -> Result<Vec<Mounted>, ContainerError> {
-    checked_mounts(spec, of_image)?.iter().map(|mount| mounted(mount, context)).collect()
+    checked_mounts(spec, of_image)?
+        .iter()
+        .map(|mount| mounted(mount, context))
+        .collect()
 }
 
 /// Validates the requested mounts, and adds an anonymous volume for each of the image's that they do not replace.
@@ -115,19 +125,40 @@ pub(crate) fn checked_mounts(spec: &ContainerSpec, of_image: &[String]) -> Resul
     let requested = requested_mounts(spec);
     check(&requested, spec)?;
     let named: BTreeSet<&Path> = targets(&requested, spec).map(Path::new).collect();
-    let own = image_volumes(of_image).into_iter().filter(|target| !named.contains(Path::new(target)));
+    let own = image_volumes(of_image)
+        .into_iter()
+        .filter(|target| !named.contains(Path::new(target)));
     let own = own.map(|target| {
-        let options = VolumeOptions { driver: spec.volume_driver.clone(), ..VolumeOptions::default() };
-        Mount::new(MountKind::Volume { source: String::new(), options }, target)
+        let options = VolumeOptions {
+            driver: spec.volume_driver.clone(),
+            ..VolumeOptions::default()
+        };
+        Mount::new(
+            MountKind::Volume {
+                source: String::new(),
+                options,
+            },
+            target,
+        )
     });
     Ok(requested.iter().cloned().chain(own).collect())
 }
 
 /// The targets of an image's `VOLUME`s. Images in use have relative paths and several spellings of one path.
 pub(crate) fn image_volumes(declared: &[String]) -> Vec<String> {
-    let absolute = |target: &String| if target.starts_with('/') { target.clone() } else { format!("/{target}") };
+    let absolute = |target: &String| {
+        if target.starts_with('/') {
+            target.clone()
+        } else {
+            format!("/{target}")
+        }
+    };
     let mut seen = BTreeSet::from([PathBuf::from("/")]);
-    declared.iter().map(absolute).filter(|target| seen.insert(PathBuf::from(target))).collect()
+    declared
+        .iter()
+        .map(absolute)
+        .filter(|target| seen.insert(PathBuf::from(target)))
+        .collect()
 }
 
 /// The name of a container's anonymous volume at `target`. It is the same for every run.
@@ -137,7 +168,11 @@ pub(crate) fn anonymous_name(key: ContainerKey, target: &str) -> String {
 
 /// An empty `source` means an anonymous volume.
 pub(crate) fn volume_name(key: ContainerKey, target: &str, source: &str) -> String {
-    if source.is_empty() { anonymous_name(key, target) } else { source.to_owned() }
+    if source.is_empty() {
+        anonymous_name(key, target)
+    } else {
+        source.to_owned()
+    }
 }
 
 /// Validates `mounts` together with the spec's image mounts.
@@ -156,8 +191,15 @@ pub(crate) fn check(mounts: &[Mount], spec: &ContainerSpec) -> Result<(), Contai
         return Err(ContainerError::InvalidRequest(problem));
     }
     for subpath in spec.image_mounts.iter().filter_map(|image| image.subpath.as_ref()) {
-        if Path::new(subpath).components().any(|part| matches!(part, Component::RootDir | Component::ParentDir)) {
-            return Err(ContainerError::invalid("image subpath", subpath, "use a relative path without '..'"));
+        if Path::new(subpath)
+            .components()
+            .any(|part| matches!(part, Component::RootDir | Component::ParentDir))
+        {
+            return Err(ContainerError::invalid(
+                "image subpath",
+                subpath,
+                "use a relative path without '..'",
+            ));
         }
     }
     for mount in mounts {
@@ -172,7 +214,11 @@ pub(crate) fn check(mounts: &[Mount], spec: &ContainerSpec) -> Result<(), Contai
 
 fn check_bind(source: &str, options: &BindOptions) -> Result<(), ContainerError> {
     if !source.starts_with('/') {
-        return Err(ContainerError::invalid("bind source", source, "use an absolute path on the host"));
+        return Err(ContainerError::invalid(
+            "bind source",
+            source,
+            "use an absolute path on the host",
+        ));
     }
     if !options.create_source && fs::symlink_metadata(host_path(source)).is_err() {
         return Err(ContainerError::BindSourceMissing(PathBuf::from(source)));
@@ -207,12 +253,16 @@ fn mounted(mount: &Mount, context: MountContext<'_>) -> Result<Mounted, Containe
         MountKind::Volume { source, options } => volume(mount, source, options, context),
         MountKind::Tmpfs { options } => Ok(tmpfs(mount, options)),
         // The owner must replace these with bind mounts.
-        MountKind::Cluster { source } => {
-            Err(ContainerError::invalid("cluster volume", source, "only services can mount cluster volumes"))
-        }
-        MountKind::Image { source, .. } => {
-            Err(ContainerError::invalid("image mount", source, "list it among the spec's image mounts"))
-        }
+        MountKind::Cluster { source } => Err(ContainerError::invalid(
+            "cluster volume",
+            source,
+            "only services can mount cluster volumes",
+        )),
+        MountKind::Image { source, .. } => Err(ContainerError::invalid(
+            "image mount",
+            source,
+            "list it among the spec's image mounts",
+        )),
     }
 }
 
@@ -237,14 +287,19 @@ fn bind(mount: &Mount, source: &str, options: &BindOptions) -> Result<Mounted, C
         propagation: name.to_owned(),
         driver: String::new(),
     };
-    Ok(Mounted { mount: at_target(mount, runtime::MountKind::Bind(bind)), point })
+    Ok(Mounted {
+        mount: at_target(mount, runtime::MountKind::Bind(bind)),
+        point,
+    })
 }
 
 /// Makes a bind mount that overlaps the data root a slave by default, as Docker does. A private copy would keep the
 /// mounts of other containers busy after the daemon has unmounted them.
 pub(crate) fn follow_data_root(mounts: &mut [Mounted], spec: &ContainerSpec, data_root: &Path) {
     for Mounted { mount, point } in mounts {
-        let runtime::MountKind::Bind(bind) = &mut mount.kind else { continue };
+        let runtime::MountKind::Bind(bind) = &mut mount.kind else {
+            continue;
+        };
         let is_default =
             bind.propagation == runtime::Propagation::Rprivate && !spec.private_binds.contains(&point.target);
         if point.is_bind() && is_default && (data_root.starts_with(&bind.source) || bind.source.starts_with(data_root))
@@ -267,20 +322,36 @@ fn volume(
         None if names_plugin(options) => return Err(VolumeError::NotFound(name).into()),
         _ => {}
     }
-    let content = ImageContent { layers: context.layers, target: &mount.target, subpath: options.subpath.as_deref() };
+    let content = ImageContent {
+        layers: context.layers,
+        target: &mount.target,
+        subpath: options.subpath.as_deref(),
+    };
     let labels: &Labels = &options.labels;
     let driver_options = &DriverOptions::new(options.driver_options.clone())?;
     let anonymous = source.is_empty();
     let content = (!options.no_copy).then_some(content);
-    let request = VolumeRequest { name: &name, labels, options: driver_options, anonymous, content };
+    let request = VolumeRequest {
+        name: &name,
+        labels,
+        options: driver_options,
+        anonymous,
+        content,
+    };
     let mut data = context.volumes.ensure(request)?;
     let mut beneath = None;
     if let Some(inner) = &options.subpath {
         // Another container can replace a part of the subpath with a symlink before the keeper mounts it.
-        beneath = Some(data.canonicalize().map_err(|error| ContainerError::file("resolve", &data, error))?);
+        beneath = Some(
+            data.canonicalize()
+                .map_err(|error| ContainerError::file("resolve", &data, error))?,
+        );
         data = context.volumes.subpath(&name, inner)?;
     }
-    let bind = runtime::BindMount { beneath, ..runtime::BindMount::new(&data, mount.read_only) };
+    let bind = runtime::BindMount {
+        beneath,
+        ..runtime::BindMount::new(&data, mount.read_only)
+    };
     let point = MountPoint {
         kind: "volume".to_owned(),
         name: Some(name),
@@ -290,7 +361,10 @@ fn volume(
         propagation: String::new(),
         driver: String::new(),
     };
-    Ok(Mounted { mount: at_target(mount, runtime::MountKind::Bind(bind)), point })
+    Ok(Mounted {
+        mount: at_target(mount, runtime::MountKind::Bind(bind)),
+        point,
+    })
 }
 
 /// The source is a link that leads nowhere unless the plugin has mounted the volume for this container.
@@ -301,10 +375,15 @@ fn plugin_volume(
     context: MountContext<'_>,
 ) -> Result<Mounted, ContainerError> {
     let link = context.volumes.plugin_link(&volume.name, &container_id(context.key));
-    let source = options.subpath.as_ref().map_or_else(|| link.clone(), |inner| link.join(inner));
+    let source = options
+        .subpath
+        .as_ref()
+        .map_or_else(|| link.clone(), |inner| link.join(inner));
     let mut bind = runtime::BindMount::new(&source, mount.read_only);
     if let Some(inner) = options.subpath.as_ref().filter(|_| link.is_symlink()) {
-        let data = link.canonicalize().map_err(|error| ContainerError::file("resolve", &link, error))?;
+        let data = link
+            .canonicalize()
+            .map_err(|error| ContainerError::file("resolve", &link, error))?;
         bind = runtime::BindMount::new(subpath(&data, inner)?, mount.read_only);
         bind.beneath = Some(data);
     }
@@ -317,16 +396,27 @@ fn plugin_volume(
         propagation: String::new(),
         driver: volume.driver,
     };
-    Ok(Mounted { mount: at_target(mount, runtime::MountKind::Bind(bind)), point })
+    Ok(Mounted {
+        mount: at_target(mount, runtime::MountKind::Bind(bind)),
+        point,
+    })
 }
 
 fn tmpfs(mount: &Mount, options: &TmpfsOptions) -> Mounted {
     let flags = [mount.read_only.then_some("ro"), options.exec.then_some("exec")];
-    let owner = [options.uid.map(|uid| format!("uid={uid}")), options.gid.map(|gid| format!("gid={gid}"))];
+    let owner = [
+        options.uid.map(|uid| format!("uid={uid}")),
+        options.gid.map(|gid| format!("gid={gid}")),
+    ];
     let tmpfs = runtime::TmpfsMount {
         size: (options.size_bytes > 0).then_some(options.size_bytes),
         mode: options.mode,
-        options: flags.into_iter().flatten().map(str::to_owned).chain(owner.into_iter().flatten()).collect(),
+        options: flags
+            .into_iter()
+            .flatten()
+            .map(str::to_owned)
+            .chain(owner.into_iter().flatten())
+            .collect(),
     };
     let point = MountPoint {
         kind: "tmpfs".to_owned(),
@@ -337,11 +427,17 @@ fn tmpfs(mount: &Mount, options: &TmpfsOptions) -> Mounted {
         propagation: String::new(),
         driver: String::new(),
     };
-    Mounted { mount: at_target(mount, runtime::MountKind::Tmpfs(tmpfs)), point }
+    Mounted {
+        mount: at_target(mount, runtime::MountKind::Tmpfs(tmpfs)),
+        point,
+    }
 }
 
 fn at_target(mount: &Mount, kind: runtime::MountKind) -> runtime::Mount {
-    runtime::Mount { target: Path::new(&mount.target).to_owned(), kind }
+    runtime::Mount {
+        target: Path::new(&mount.target).to_owned(),
+        kind,
+    }
 }
 
 pub(crate) const PROPAGATIONS: [MountPropagation; 6] = [
@@ -376,12 +472,21 @@ mod tests {
     use crate::ImageMount;
 
     fn spec(mounts: Vec<Mount>) -> ContainerSpec {
-        ContainerSpec { mounts, ..ContainerSpec::default() }
+        ContainerSpec {
+            mounts,
+            ..ContainerSpec::default()
+        }
     }
 
     fn bind_of(source: &str, target: &str) -> Mount {
-        let kind = MountKind::Bind { source: source.into(), options: BindOptions::default() };
-        Mount { read_only: true, ..Mount::new(kind, target) }
+        let kind = MountKind::Bind {
+            source: source.into(),
+            options: BindOptions::default(),
+        };
+        Mount {
+            read_only: true,
+            ..Mount::new(kind, target)
+        }
     }
 
     #[test]
@@ -389,19 +494,48 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let volumes = Volumes::open(root.path()).unwrap();
         let layers = [root.path().to_owned()];
-        let context = MountContext { key: ContainerKey::from_random(1), volumes: &volumes, layers: &layers };
-        let named = Mount::new(MountKind::Volume { source: "db".into(), options: VolumeOptions::default() }, "/db/");
+        let context = MountContext {
+            key: ContainerKey::from_random(1),
+            volumes: &volumes,
+            layers: &layers,
+        };
+        let named = Mount::new(
+            MountKind::Volume {
+                source: "db".into(),
+                options: VolumeOptions::default(),
+            },
+            "/db/",
+        );
         let tmpfs = Mount::new(
-            MountKind::Tmpfs { options: TmpfsOptions { size_bytes: 5, uid: Some(7), ..TmpfsOptions::default() } },
+            MountKind::Tmpfs {
+                options: TmpfsOptions {
+                    size_bytes: 5,
+                    uid: Some(7),
+                    ..TmpfsOptions::default()
+                },
+            },
             "/tmp",
         );
         let spec = spec(vec![named, tmpfs, bind_of("/etc", "/host")]);
         let mounted = mounts(&spec, &["/db".into(), "/cache".into()], context).unwrap();
-        let summary: Vec<_> =
-            mounted.iter().map(|mounted| (mounted.point.kind.as_str(), mounted.point.target.as_str())).collect();
-        assert_eq!(summary, [("volume", "/db/"), ("tmpfs", "/tmp"), ("bind", "/host"), ("volume", "/cache")]);
+        let summary: Vec<_> = mounted
+            .iter()
+            .map(|mounted| (mounted.point.kind.as_str(), mounted.point.target.as_str()))
+            .collect();
+        assert_eq!(
+            summary,
+            [
+                ("volume", "/db/"),
+                ("tmpfs", "/tmp"),
+                ("bind", "/host"),
+                ("volume", "/cache")
+            ]
+        );
         assert!(matches!(&mounted[1].mount.kind, runtime::MountKind::Tmpfs(tmpfs) if tmpfs.options == ["uid=7"]));
-        assert_eq!(mounted[3].point.name, Some(anonymous_name(ContainerKey::from_random(1), "/cache")));
+        assert_eq!(
+            mounted[3].point.name,
+            Some(anonymous_name(ContainerKey::from_random(1), "/cache"))
+        );
         assert_eq!(volumes.list().unwrap().len(), 2);
     }
 
@@ -412,7 +546,10 @@ mod tests {
         fs::write(path("file"), "text").unwrap();
         std::os::unix::fs::symlink(path("file"), path("link")).unwrap();
         let _listener = std::os::unix::net::UnixListener::bind(path("socket")).unwrap();
-        let options = BindOptions { create_source: true, ..BindOptions::default() };
+        let options = BindOptions {
+            create_source: true,
+            ..BindOptions::default()
+        };
         for name in ["file", "link", "socket", "missing/directory"] {
             let source = path(name).display().to_string();
             let mounted = bind(&bind_of(&source, "/target"), &source, &options).unwrap();
@@ -424,8 +561,16 @@ mod tests {
     fn invalid_mounts_are_rejected_before_anything_is_created() {
         let root = tempfile::tempdir().unwrap();
         let volumes = Volumes::open(root.path()).unwrap();
-        let context = MountContext { key: ContainerKey::from_random(1), volumes: &volumes, layers: &[] };
-        let error_for = |requested| mounts(&spec(requested), &["/cache".into()], context).unwrap_err().to_string();
+        let context = MountContext {
+            key: ContainerKey::from_random(1),
+            volumes: &volumes,
+            layers: &[],
+        };
+        let error_for = |requested| {
+            mounts(&spec(requested), &["/cache".into()], context)
+                .unwrap_err()
+                .to_string()
+        };
         assert_eq!(
             error_for(vec![bind_of("/no/such", "/x")]),
             "invalid mount config for type \"bind\": bind source path does not exist: /no/such"
@@ -435,36 +580,71 @@ mod tests {
         assert!(
             error_for(vec![bind_of("/etc", "/x"), bind_of("/etc", "/x/")]).starts_with("Duplicate mount point: /x")
         );
-        let options = VolumeOptions { driver: "nfs".into(), ..VolumeOptions::default() };
-        let foreign = Mount::new(MountKind::Volume { source: "a".into(), options }, "/a");
-        assert!(error_for(vec![foreign]).contains("no such volume"), "it must not become a local volume");
+        let options = VolumeOptions {
+            driver: "nfs".into(),
+            ..VolumeOptions::default()
+        };
+        let foreign = Mount::new(
+            MountKind::Volume {
+                source: "a".into(),
+                options,
+            },
+            "/a",
+        );
+        assert!(
+            error_for(vec![foreign]).contains("no such volume"),
+            "it must not become a local volume"
+        );
         assert_eq!(volumes.list().unwrap(), []);
     }
 
     #[test]
     fn the_volume_driver_applies_to_binds_and_declared_volumes() {
         let volume = |source: &str, target| {
-            Mount::new(MountKind::Volume { source: source.into(), options: VolumeOptions::default() }, target)
+            Mount::new(
+                MountKind::Volume {
+                    source: source.into(),
+                    options: VolumeOptions::default(),
+                },
+                target,
+            )
         };
         let spec = ContainerSpec {
             volume_driver: "nfs".into(),
             binds: vec!["a:/bind".into()],
             volumes: vec!["/declared".into()],
-            ..spec(vec![volume("a", "/bind"), volume("b", "/mount"), volume("", "/declared")])
+            ..spec(vec![
+                volume("a", "/bind"),
+                volume("b", "/mount"),
+                volume("", "/declared"),
+            ])
         };
         let mut mounts = checked_mounts(&spec, &["/image".into()]).unwrap();
         mounts.retain(|mount| matches!(&mount.kind, MountKind::Volume { options, .. } if options.driver == "nfs"));
-        assert_eq!(mounts.iter().map(|mount| &mount.target).collect::<Vec<_>>(), ["/bind", "/declared", "/image"]);
+        assert_eq!(
+            mounts.iter().map(|mount| &mount.target).collect::<Vec<_>>(),
+            ["/bind", "/declared", "/image"]
+        );
     }
 
     #[test]
     fn inherited_mounts_replace_only_declared_volumes() {
-        let anonymous =
-            |target| Mount::new(MountKind::Volume { source: String::new(), options: VolumeOptions::default() }, target);
+        let anonymous = |target| {
+            Mount::new(
+                MountKind::Volume {
+                    source: String::new(),
+                    options: VolumeOptions::default(),
+                },
+                target,
+            )
+        };
         let spec = ContainerSpec {
             mounts: vec![bind_of("/own", "/bind"), anonymous("/declared"), anonymous("/mounted")],
             volumes: vec!["/declared/".into()],
-            image_mounts: vec![ImageMount { target: "/image".into(), ..ImageMount::default() }],
+            image_mounts: vec![ImageMount {
+                target: "/image".into(),
+                ..ImageMount::default()
+            }],
             inherited_mounts: ["/bind", "/declared", "/mounted", "/image", "/new"]
                 .map(|at| bind_of("/donor", at))
                 .into(),
@@ -481,8 +661,13 @@ mod tests {
 
     #[test]
     fn volumes_from_accepts_only_access_modes() {
-        for (entry, read_only) in [("db", false), ("db:", false), ("db:rw", false), ("db:ro", true), ("db:z,ro", true)]
-        {
+        for (entry, read_only) in [
+            ("db", false),
+            ("db:", false),
+            ("db:rw", false),
+            ("db:ro", true),
+            ("db:z,ro", true),
+        ] {
             assert_eq!(parse_volumes_from(entry).unwrap(), ("db", read_only));
         }
         for entry in ["", ":ro", "db:ro,rw", "db:shared", "db:nocopy", "db:ro,"] {
@@ -493,8 +678,18 @@ mod tests {
     #[test]
     fn an_image_mount_needs_its_own_target_and_a_subpath_inside_the_image() {
         let checked = |target: &str, subpath: &str| {
-            let image = ImageMount { target: target.into(), subpath: Some(subpath.into()), ..ImageMount::default() };
-            check(&[bind_of("/etc", "/x")], &ContainerSpec { image_mounts: vec![image], ..ContainerSpec::default() })
+            let image = ImageMount {
+                target: target.into(),
+                subpath: Some(subpath.into()),
+                ..ImageMount::default()
+            };
+            check(
+                &[bind_of("/etc", "/x")],
+                &ContainerSpec {
+                    image_mounts: vec![image],
+                    ..ContainerSpec::default()
+                },
+            )
         };
         checked("/y", "./bin").unwrap();
         for (target, subpath) in [("/x", "bin"), ("y", "bin"), ("/y", "../bin"), ("/y", "/bin")] {

@@ -85,7 +85,9 @@ impl MoveManifest {
     /// The IDs of the images that the container uses.
     #[must_use]
     pub fn images(&self) -> Vec<String> {
-        let Some(container) = &self.container else { return Vec::new() };
+        let Some(container) = &self.container else {
+            return Vec::new();
+        };
         let mounted = container.spec.image_mounts.iter().map(|mount| mount.image_id.clone());
         [container.image_id.clone()].into_iter().chain(mounted).collect()
     }
@@ -107,7 +109,10 @@ impl MoveManifest {
 
     /// The names of the volumes whose data is copied.
     pub(crate) fn copied_volumes(&self) -> impl Iterator<Item = &str> {
-        self.volumes.iter().filter(|volume| volume.has_local_data()).map(|volume| volume.name.as_str())
+        self.volumes
+            .iter()
+            .filter(|volume| volume.has_local_data())
+            .map(|volume| volume.name.as_str())
     }
 }
 
@@ -129,10 +134,16 @@ mod tests {
         let manifest = |has_container: bool, volume: &str| MoveManifest {
             platform: Platform::host(),
             container: has_container.then(|| container.clone()),
-            volumes: vec![VolumeDefinition { name: volume.into(), ..VolumeDefinition::default() }],
+            volumes: vec![VolumeDefinition {
+                name: volume.into(),
+                ..VolumeDefinition::default()
+            }],
         };
         let container = |key| MoveContent::Container(container_id(ContainerKey::from_random(key)));
-        let volumes = MoveContent::Volumes { names: vec!["data".into()], users: Vec::new() };
+        let volumes = MoveContent::Volumes {
+            names: vec!["data".into()],
+            users: Vec::new(),
+        };
         assert!(manifest(true, "data").describes(&container(1)));
         assert!(!manifest(true, "data").describes(&container(2)));
         assert!(!manifest(false, "data").describes(&container(1)));

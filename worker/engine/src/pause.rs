@@ -27,7 +27,11 @@ pub(crate) struct Freezer {
 
 impl Freezer {
     pub(crate) fn new(base: &Base) -> Self {
-        Self { containers: base.containers.clone(), keeper: base.keeper.clone(), threads: base.threads.clone() }
+        Self {
+            containers: base.containers.clone(),
+            keeper: base.keeper.clone(),
+            threads: base.threads.clone(),
+        }
     }
 
     pub(crate) async fn pause(self: &Arc<Self>, reference: &str) -> Result<(), ContainerError> {
@@ -60,13 +64,18 @@ impl Freezer {
     ) -> Result<T, ContainerError> {
         let lock = self.containers.lock(id).await;
         let container = id.to_owned();
-        let has_paused = self.threads.run(self, move |this| this.begin_temporary_pause(&container)).await?;
+        let has_paused = self
+            .threads
+            .run(self, move |this| this.begin_temporary_pause(&container))
+            .await?;
         drop(lock);
         let outcome = work.await;
         if has_paused {
             let _lock = self.containers.lock(id).await;
             let container = id.to_owned();
-            self.threads.run(self, move |this| this.end_temporary_pause(&container)).await?;
+            self.threads
+                .run(self, move |this| this.end_temporary_pause(&container))
+                .await?;
         }
         Ok(outcome)
     }
@@ -78,13 +87,19 @@ impl Freezer {
 
     /// Returns false if the container is already paused or is not running.
     fn begin_temporary_pause(&self, id: &str) -> Result<bool, ContainerError> {
-        if !self.containers.get(id).is_some_and(|view| view.state.is_running() && !view.paused) {
+        if !self
+            .containers
+            .get(id)
+            .is_some_and(|view| view.state.is_running() && !view.paused)
+        {
             return Ok(false);
         }
         // It needs no sync, because no pause outlasts the host.
         let marker = self.containers.dir(id).exec.join(TEMPORARY_PAUSE_MARKER);
         fs::write(&marker, "").map_err(|error| ContainerError::file("create", &marker, error))?;
-        self.set_paused(id, true).map(|_| true).or_else(|error| self.end_temporary_pause(id).and(Err(error)))
+        self.set_paused(id, true)
+            .map(|_| true)
+            .or_else(|error| self.end_temporary_pause(id).and(Err(error)))
     }
 
     /// Does nothing unless the container has a temporary pause.
@@ -99,11 +114,19 @@ impl Freezer {
 
     /// Returns whether anything changed.
     pub(crate) fn set_paused(&self, id: &str, paused: bool) -> Result<bool, ContainerError> {
-        if !self.containers.get(id).is_some_and(|view| view.state.is_running() && view.paused != paused) {
+        if !self
+            .containers
+            .get(id)
+            .is_some_and(|view| view.state.is_running() && view.paused != paused)
+        {
             return Ok(false);
         }
         let container = runtime_id(id)?;
-        match if paused { self.keeper.pause(&container) } else { self.keeper.unpause(&container) } {
+        match if paused {
+            self.keeper.pause(&container)
+        } else {
+            self.keeper.unpause(&container)
+        } {
             // The container has just exited.
             Err(KeeperError::Rejected(Failure::WrongStatus { .. })) => return Ok(false),
             outcome => outcome?,

@@ -110,7 +110,9 @@ pub(crate) fn plan(input: PlanInput<'_>) -> Result<ContainerPlan, ContainerError
         key: input.stored.key,
         owner: match spec.owner {
             Some(_) => Owner::Client,
-            None => Owner::User { prepared: input.stored.should_run || input.sandbox.is_some() },
+            None => Owner::User {
+                prepared: input.stored.should_run || input.sandbox.is_some(),
+            },
         },
         image: spec.image.clone(),
         image_id: input.image.id.to_string(),
@@ -128,18 +130,28 @@ pub(crate) fn plan(input: PlanInput<'_>) -> Result<ContainerPlan, ContainerError
         mounts: input.mounts.into_iter().map(|mounted| mounted.point).collect(),
         network: network_settings(spec, input.sandbox),
         log: LogSettings::default(),
-        stop_timeout_s: spec.stop_timeout.map_or(STOP_TIMEOUT_SECONDS, |timeout| timeout.as_secs()),
+        stop_timeout_s: spec
+            .stop_timeout
+            .map_or(STOP_TIMEOUT_SECONDS, |timeout| timeout.as_secs()),
     };
     container.stop_timeout_s = Some(record.stop_timeout_s);
     (record.log, container.log) = plan_log(log_driver(spec, input.defaults), &record, input.dir)?;
-    Ok(ContainerPlan { spec: container, record, warnings })
+    Ok(ContainerPlan {
+        spec: container,
+        record,
+        warnings,
+    })
 }
 
 fn namespaces(input: &PlanInput<'_>, host: HostSupport) -> Result<runtime::Namespaces, ContainerError> {
     let (spec, shared) = (&input.stored.spec, input.stored.spec.host_namespaces);
     let namespace = |of_host, container: Option<&String>| match container {
         Some(id) => runtime_id(id).map(runtime::Namespace::Container),
-        None => Ok(if of_host { runtime::Namespace::Host } else { runtime::Namespace::New }),
+        None => Ok(if of_host {
+            runtime::Namespace::Host
+        } else {
+            runtime::Namespace::New
+        }),
     };
     let ipc_container = match &spec.ipc_mode {
         IpcMode::Container(id) => Some(id),
@@ -175,8 +187,10 @@ fn confine(
     };
     container.writable_sysfs = spec.privileged;
     container.writable_cgroups = spec.writable_cgroups.unwrap_or(spec.privileged);
-    let lists =
-        [(&mut container.masked_paths, &spec.masked_paths), (&mut container.readonly_paths, &spec.readonly_paths)];
+    let lists = [
+        (&mut container.masked_paths, &spec.masked_paths),
+        (&mut container.readonly_paths, &spec.readonly_paths),
+    ];
     for (paths, requested) in lists {
         if requested.is_some() || spec.privileged {
             *paths = requested.iter().flatten().map(PathBuf::from).collect();
@@ -194,12 +208,21 @@ fn add_devices(
 ) {
     (container.devices, container.resources.device_rules) = (edits.nodes, edits.rules);
     crate::environment::apply(&mut container.process.env, &edits.env);
-    container.process.additional_groups.extend(edits.groups.iter().map(u32::to_string));
-    edits.mounts.retain(|mount| !container.mounts.iter().any(|own| own.target == mount.target));
+    container
+        .process
+        .additional_groups
+        .extend(edits.groups.iter().map(u32::to_string));
+    edits
+        .mounts
+        .retain(|mount| !container.mounts.iter().any(|own| own.target == mount.target));
     container.mounts.extend(edits.mounts);
     if !edits.hooks.is_empty() {
         let (bundle, annotations) = (dir.exec.clone(), spec.annotations.clone());
-        container.hooks = Some(runtime::Hooks { bundle, annotations, hooks: edits.hooks });
+        container.hooks = Some(runtime::Hooks {
+            bundle,
+            annotations,
+            hooks: edits.hooks,
+        });
     }
 }
 
@@ -212,13 +235,23 @@ fn configure(container: &mut runtime::ContainerSpec, input: &PlanInput<'_>) -> R
     container.leased = spec.leased;
     container.sysctls.clone_from(&spec.sysctls);
     container.cgroup_parent = cgroup_parent(spec.cgroup_parent.as_deref(), defaults.cgroup_parent.as_deref())?;
-    container.shm_size = if spec.ipc_mode == IpcMode::None { 0 } else { shm_size(input) };
+    container.shm_size = if spec.ipc_mode == IpcMode::None {
+        0
+    } else {
+        shm_size(input)
+    };
     container.mounts = etc_mounts(input);
-    container.mounts.extend(input.mounts.iter().map(|mounted| mounted.mount.clone()));
-    container.mounts.extend(file_mounts(&input.dir.memory_files(), &spec.files));
+    container
+        .mounts
+        .extend(input.mounts.iter().map(|mounted| mounted.mount.clone()));
+    container
+        .mounts
+        .extend(file_mounts(&input.dir.memory_files(), &spec.files));
     for mount in &mut container.mounts {
         if let runtime::MountKind::Tmpfs(tmpfs) = &mut mount.kind {
-            tmpfs.options.extend(mount.target.to_str().and_then(|target| spec.tmpfs.get(target)).cloned());
+            tmpfs
+                .options
+                .extend(mount.target.to_str().and_then(|target| spec.tmpfs.get(target)).cloned());
         }
     }
     Ok(())
@@ -236,12 +269,23 @@ fn hostname(input: &PlanInput<'_>) -> Result<String, ContainerError> {
         }
         Some(name) => Ok(name.clone()),
         None if (shares_uts || is_on_host_network) && !host.is_empty() => Ok(host.to_owned()),
-        None => Ok(input.host.network.as_ref().map_or(&input.id[..SHORT_ID], |joined| &joined.hostname).to_owned()),
+        None => Ok(input
+            .host
+            .network
+            .as_ref()
+            .map_or(&input.id[..SHORT_ID], |joined| &joined.hostname)
+            .to_owned()),
     }
 }
 
 fn shm_size(input: &PlanInput<'_>) -> u64 {
-    input.stored.spec.shm_size.or(input.defaults.shm_size).filter(|size| *size > 0).unwrap_or(SHM_SIZE)
+    input
+        .stored
+        .spec
+        .shm_size
+        .or(input.defaults.shm_size)
+        .filter(|size| *size > 0)
+        .unwrap_or(SHM_SIZE)
 }
 
 fn rootfs(rootfs: &Rootfs, read_only: bool) -> runtime::RootFs {
@@ -250,7 +294,10 @@ fn rootfs(rootfs: &Rootfs, read_only: bool) -> runtime::RootFs {
         upper: rootfs.upper.clone(),
         work: rootfs.work.clone(),
     };
-    runtime::RootFs { read_only, ..runtime::RootFs::new(layers, rootfs.merged.clone()) }
+    runtime::RootFs {
+        read_only,
+        ..runtime::RootFs::new(layers, rootfs.merged.clone())
+    }
 }
 
 fn log_driver(spec: &ContainerSpec, defaults: &ContainerDefaults) -> Option<LogDriver> {
@@ -266,21 +313,46 @@ fn log_driver(spec: &ContainerSpec, defaults: &ContainerDefaults) -> Option<LogD
 /// Bind mounts for the generated `/etc` files, except those that the spec replaces with a mount or a file.
 fn etc_mounts(input: &PlanInput<'_>) -> Vec<runtime::Mount> {
     let mounts = input.mounts.iter().map(|mounted| &mounted.point.target);
-    let targets: Vec<&Path> =
-        mounts.chain(input.stored.spec.files.iter().map(|file| &file.path)).map(Path::new).collect();
+    let targets: Vec<&Path> = mounts
+        .chain(input.stored.spec.files.iter().map(|file| &file.path))
+        .map(Path::new)
+        .collect();
     let is_mounted = |target: &str| targets.contains(&Path::new(target));
-    let directory = input.host.network.as_ref().map_or(&input.dir.exec, |joined| &joined.etc_files);
+    let directory = input
+        .host
+        .network
+        .as_ref()
+        .map_or(&input.dir.exec, |joined| &joined.etc_files);
     let file = |name: &str| runtime::Mount {
         target: PathBuf::from(format!("/etc/{name}")),
-        kind: runtime::MountKind::Bind(runtime::BindMount::new(directory.join(name), input.stored.spec.read_only)),
+        kind: runtime::MountKind::Bind(runtime::BindMount::new(
+            directory.join(name),
+            input.stored.spec.read_only,
+        )),
     };
-    ETC_FILES.iter().filter(|name| !is_mounted(&format!("/etc/{name}"))).map(|name| file(name)).collect()
+    ETC_FILES
+        .iter()
+        .filter(|name| !is_mounted(&format!("/etc/{name}")))
+        .map(|name| file(name))
+        .collect()
 }
 
 fn network_settings(spec: &ContainerSpec, sandbox: Option<&Sandbox>) -> NetworkSettings {
-    let Sandbox { namespace, interfaces, ports, bindings, .. } = sandbox.cloned().unwrap_or_default();
+    let Sandbox {
+        namespace,
+        interfaces,
+        ports,
+        bindings,
+        ..
+    } = sandbox.cloned().unwrap_or_default();
     let namespace = sandbox.is_some().then_some(namespace);
-    NetworkSettings { mode: spec.network_mode.clone(), interfaces, ports, bindings, namespace }
+    NetworkSettings {
+        mode: spec.network_mode.clone(),
+        interfaces,
+        ports,
+        bindings,
+        namespace,
+    }
 }
 
 #[cfg(test)]
@@ -291,7 +363,11 @@ mod tests {
 
     fn container() -> runtime::ContainerSpec {
         let rootfs = runtime::RootFs::new(runtime::Layers::Directory("/r".into()), "/m".into());
-        runtime::ContainerSpec::new(runtime_id("c").unwrap(), rootfs, runtime::ProcessSpec::new(vec!["x".into()]))
+        runtime::ContainerSpec::new(
+            runtime_id("c").unwrap(),
+            rootfs,
+            runtime::ProcessSpec::new(vec!["x".into()]),
+        )
     }
 
     fn confined(spec: &ContainerSpec) -> runtime::ContainerSpec {
@@ -303,7 +379,10 @@ mod tests {
     #[test]
     fn privileged_mode_lifts_the_defaults_but_not_explicit_options() {
         assert_eq!(confined(&ContainerSpec::default()), container());
-        let mut spec = ContainerSpec { privileged: true, ..ContainerSpec::default() };
+        let mut spec = ContainerSpec {
+            privileged: true,
+            ..ContainerSpec::default()
+        };
         let lifted = confined(&spec);
         assert_eq!(
             (lifted.seccomp, lifted.apparmor),
@@ -315,8 +394,14 @@ mod tests {
         spec.apparmor_profile = Some("web".into());
         (spec.masked_paths, spec.writable_cgroups) = (Some(vec!["/a".into()]), Some(false));
         let kept = confined(&spec);
-        assert_eq!((kept.seccomp, kept.apparmor.name(true)), (SeccompProfile::Default, Some("web")));
-        assert_eq!((kept.masked_paths, kept.writable_cgroups), (vec![PathBuf::from("/a")], false));
+        assert_eq!(
+            (kept.seccomp, kept.apparmor.name(true)),
+            (SeccompProfile::Default, Some("web"))
+        );
+        assert_eq!(
+            (kept.masked_paths, kept.writable_cgroups),
+            (vec![PathBuf::from("/a")], false)
+        );
     }
 
     #[test]
@@ -328,10 +413,20 @@ mod tests {
         let mut container = container();
         (container.mounts, container.process.env) = (vec![bind("/own", "/a/")], vec!["A=own".into()]);
         let mounts = vec![bind("/device", "/a"), bind("/device", "/b")];
-        let edits = DeviceEdits { mounts, env: vec!["A=device".into()], ..DeviceEdits::default() };
-        let dir = ContainerDir { data: "/data".into(), exec: "/exec".into() };
+        let edits = DeviceEdits {
+            mounts,
+            env: vec!["A=device".into()],
+            ..DeviceEdits::default()
+        };
+        let dir = ContainerDir {
+            data: "/data".into(),
+            exec: "/exec".into(),
+        };
         add_devices(&mut container, edits, &ContainerSpec::default(), &dir);
         assert_eq!(container.mounts, [bind("/own", "/a"), bind("/device", "/b")]);
-        assert_eq!((container.process.env, container.hooks), (vec!["A=device".to_owned()], None));
+        assert_eq!(
+            (container.process.env, container.hooks),
+            (vec!["A=device".to_owned()], None)
+        );
     }
 }

@@ -50,7 +50,9 @@ impl Planner {
         }
         let images = &self.images;
         let name = &spec.image;
-        let named = Reference::parse(name).ok().and_then(|reference| images.resolve_local(&reference));
+        let named = Reference::parse(name)
+            .ok()
+            .and_then(|reference| images.resolve_local(&reference));
         Ok(named.map_or_else(|| images.inspect(name), Ok)?.id.to_string())
     }
 
@@ -64,7 +66,11 @@ impl Planner {
     ) -> Result<ContainerPlan, ContainerError> {
         let image = &self.images.inspect(&stored.image_id)?;
         let layers = self.images.layers(&image.id)?;
-        let context = MountContext { key: stored.key, volumes: &self.volumes, layers: &layers };
+        let context = MountContext {
+            key: stored.key,
+            volumes: &self.volumes,
+            layers: &layers,
+        };
         let mut mounts = mounts(&stored.spec, &image.config.volumes, context)?;
         self.map_volume_ids(&stored.spec, &mut mounts)?;
         follow_data_root(&mut mounts, &stored.spec, &self.data_root);
@@ -162,11 +168,21 @@ impl Planner {
             self.check_same_user_namespace("IPC", spec, &other)?;
         }
         // The host's root is privileged over every network namespace, so a container that is not remapped can join any.
-        if let Some(other) = spec.network_container().filter(|_| self.defaults.user_namespace_of(spec).is_some()) {
+        if let Some(other) = spec
+            .network_container()
+            .filter(|_| self.defaults.user_namespace_of(spec).is_some())
+        {
             self.check_same_user_namespace("network", spec, &self.running_to_join("network", other)?)?;
         }
-        let network = spec.network_container().map(|other| self.joined_network(other)).transpose()?;
-        Ok(HostResources { devices, block_devices: block_device_numbers(spec)?, network })
+        let network = spec
+            .network_container()
+            .map(|other| self.joined_network(other))
+            .transpose()?;
+        Ok(HostResources {
+            devices,
+            block_devices: block_device_numbers(spec)?,
+            network,
+        })
     }
 
     fn to_join(&self, namespace: &str, reference: &str) -> Result<ContainerView, ContainerError> {
@@ -217,7 +233,10 @@ impl Planner {
         }
         Ok(JoinedNetwork {
             hostname: owner.hostname.clone(),
-            domainname: self.containers.stored(&owner.id).and_then(|stored| stored.spec.domainname.clone()),
+            domainname: self
+                .containers
+                .stored(&owner.id)
+                .and_then(|stored| stored.spec.domainname.clone()),
             etc_files: self.containers.dir(&owner.id).exec,
         })
     }

@@ -45,7 +45,9 @@ pub(crate) fn list_processes(id: &str, pid: i32) -> Result<Vec<Process>, Contain
     let cgroup = cgroup.ok_or_else(|| ContainerError::NotRunning(id.to_owned()))?;
     let booted = booted_at(&fs::read_to_string(Path::new(PROC).join("stat")).map_err(failed)?);
     let entries = fs::read_dir(PROC).map_err(failed)?;
-    let pids = entries.flatten().filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
+    let pids = entries
+        .flatten()
+        .filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
     let mut processes: Vec<Process> = pids.filter_map(|pid| of_cgroup(pid, &cgroup, id, booted)).collect();
     processes.sort_by_key(|process| process.pid);
     Ok(processes)
@@ -79,7 +81,11 @@ fn parse(pid: u32, user: u32, stat: &str, cmdline: &str, booted: Timestamp) -> O
     let name = head.split_once('(')?.1.to_owned();
     let fields: Vec<&str> = tail.split_whitespace().collect();
     let field = |number: usize| fields.get(number - 3).copied();
-    let ticks = |number| Some(Duration::from_nanos(number_in::<u64>(field(number))?.saturating_mul(NANOS_PER_TICK)));
+    let ticks = |number| {
+        Some(Duration::from_nanos(
+            number_in::<u64>(field(number))?.saturating_mul(NANOS_PER_TICK),
+        ))
+    };
     let command = cmdline.trim_end_matches('\0').replace('\0', " ");
     let terminal: u32 = number_in(field(7))?;
     Some(Process {
@@ -87,14 +93,20 @@ fn parse(pid: u32, user: u32, stat: &str, cmdline: &str, booted: Timestamp) -> O
         parent: number_in(field(4))?,
         user,
         state: field(3)?.chars().next()?,
-        terminal: PSEUDO_TERMINALS.contains(&(terminal >> 8 & 0xfff)).then_some(terminal & 0xff),
+        terminal: PSEUDO_TERMINALS
+            .contains(&(terminal >> 8 & 0xfff))
+            .then_some(terminal & 0xff),
         cpu_time: ticks(14)?.checked_add(ticks(15)?)?,
         started_at: Timestamp(booted.0.checked_add(i64::try_from(ticks(22)?.as_nanos()).ok()?)?),
         threads: number_in(field(20))?,
         virtual_memory: number_in(field(23))?,
         resident_memory: number_in::<u64>(field(24))?
             .checked_mul(sysconf(SysconfVar::PAGE_SIZE).ok()??.unsigned_abs())?,
-        command: if command.is_empty() { format!("[{name}]") } else { command },
+        command: if command.is_empty() {
+            format!("[{name}]")
+        } else {
+            command
+        },
         name,
     })
 }
@@ -105,7 +117,9 @@ fn number_in<T: FromStr>(field: Option<&str>) -> Option<T> {
 
 /// Parses the boot time from `/proc/stat`.
 fn booted_at(text: &str) -> Timestamp {
-    let seconds = text.lines().find_map(|line| line.strip_prefix("btime ")?.trim().parse::<i64>().ok());
+    let seconds = text
+        .lines()
+        .find_map(|line| line.strip_prefix("btime ")?.trim().parse::<i64>().ok());
     Timestamp(seconds.unwrap_or_default() * 1_000_000_000)
 }
 

@@ -190,7 +190,14 @@ impl ExitInfo {
     /// An exit for which the keeper reported no status.
     pub(crate) fn unobserved(error: &str) -> Self {
         let (started_at, finished_at, error) = (Timestamp::default(), now(), error.to_owned());
-        Self { code: 255, signal: None, oom_killed: false, started_at, finished_at, error }
+        Self {
+            code: 255,
+            signal: None,
+            oom_killed: false,
+            started_at,
+            finished_at,
+            error,
+        }
     }
 }
 
@@ -333,7 +340,9 @@ impl ContainerDir {
 
     /// Atomically replaces the record, which also clears the exit status.
     pub(crate) fn save_record(&self, record: &ContainerRecord, durability: Durability) -> Result<(), ContainerError> {
-        self.write_line(record, |path, line| state_file::replace(path, line, self.unless_unsynced(durability)))
+        self.write_line(record, |path, line| {
+            state_file::replace(path, line, self.unless_unsynced(durability))
+        })
     }
 
     /// Atomically replaces the stored spec.
@@ -443,7 +452,10 @@ mod tests {
     #[test]
     fn only_a_torn_exit_status_is_ignored() {
         let root = tempfile::tempdir().unwrap();
-        let dir = ContainerDir { data: root.path().to_owned(), exec: root.path().to_owned() };
+        let dir = ContainerDir {
+            data: root.path().to_owned(),
+            exec: root.path().to_owned(),
+        };
         assert_eq!(dir.load().unwrap(), None);
         let record = ContainerRecord::example("c", "web.1.c");
         let exit = ExitInfo {
@@ -465,23 +477,41 @@ mod tests {
             let expected = (length >= record_length).then(|| Some((record.clone(), None)));
             assert_eq!(dir.load().ok(), expected, "{length}");
         }
-        fs::write(dir.file(RECORD_FILE), [&bytes[..=record_length], b"{\"code\":\"unknown\"}\n"].concat()).unwrap();
+        fs::write(
+            dir.file(RECORD_FILE),
+            [&bytes[..=record_length], b"{\"code\":\"unknown\"}\n"].concat(),
+        )
+        .unwrap();
         dir.load().unwrap_err();
     }
 
     #[test]
     fn only_incomplete_files_of_a_marked_container_are_torn() {
         let root = tempfile::tempdir().unwrap();
-        let dir = ContainerDir { data: root.path().to_owned(), exec: root.path().to_owned() };
+        let dir = ContainerDir {
+            data: root.path().to_owned(),
+            exec: root.path().to_owned(),
+        };
         assert!(!dir.is_torn());
         dir.mark_unsynced().unwrap();
-        dir.save_record(&ContainerRecord::example("c", "web"), Durability::Synced).unwrap();
+        dir.save_record(&ContainerRecord::example("c", "web"), Durability::Synced)
+            .unwrap();
         assert!(dir.is_torn(), "the spec is missing");
-        dir.save_spec(&StoredSpec::new(ContainerKey::from_random(1), "sha256:1".into(), Default::default())).unwrap();
+        dir.save_spec(&StoredSpec::new(
+            ContainerKey::from_random(1),
+            "sha256:1".into(),
+            Default::default(),
+        ))
+        .unwrap();
         for path in [RECORD_FILE, SPEC_FILE].map(|name| dir.file(name)) {
             let bytes = fs::read(&path).unwrap();
-            let cases: [(&[u8], bool); 5] =
-                [(b"", true), (&bytes[..bytes.len() / 2], true), (&[0; 512], true), (b"{}", false), (&bytes, false)];
+            let cases: [(&[u8], bool); 5] = [
+                (b"", true),
+                (&bytes[..bytes.len() / 2], true),
+                (&[0; 512], true),
+                (b"{}", false),
+                (&bytes, false),
+            ];
             for (content, is_torn) in cases {
                 fs::write(&path, content).unwrap();
                 assert_eq!(dir.is_torn(), is_torn, "{path:?} with {} bytes", content.len());
@@ -492,7 +522,10 @@ mod tests {
     #[test]
     fn syncs_are_skipped_only_shortly_after_the_mark() {
         let root = tempfile::tempdir().unwrap();
-        let dir = ContainerDir { data: root.path().to_owned(), exec: root.path().to_owned() };
+        let dir = ContainerDir {
+            data: root.path().to_owned(),
+            exec: root.path().to_owned(),
+        };
         assert_eq!(dir.unless_unsynced(Durability::Synced), Durability::Synced);
         dir.mark_unsynced().unwrap();
         let mark = fs::File::open(dir.file(UNSYNCED_FILE)).unwrap();
@@ -509,7 +542,10 @@ mod tests {
     #[test]
     fn a_directory_with_data_is_a_leftover_only_after_removal_began() {
         let root = tempfile::tempdir().unwrap();
-        let dir = ContainerDir { data: root.path().to_owned(), exec: root.path().to_owned() };
+        let dir = ContainerDir {
+            data: root.path().to_owned(),
+            exec: root.path().to_owned(),
+        };
         fs::create_dir(dir.file("upper")).unwrap();
         assert!(dir.is_leftover());
         fs::write(dir.file("upper/data"), "").unwrap();

@@ -40,14 +40,20 @@ impl Supervisor {
         lifecycle: Arc<Lifecycle>,
         exits: mpsc::Receiver<String>,
     ) -> Self {
-        Self { restarter: Arc::new(Restarter::new(base, subsystems, creator, stopper, lifecycle)), exits }
+        Self {
+            restarter: Arc::new(Restarter::new(base, subsystems, creator, stopper, lifecycle)),
+            exits,
+        }
     }
 
     /// Runs until the future is dropped, which leaves the containers running.
     pub async fn run(self) {
         let Self { restarter, mut exits } = self;
         let exited = restarter.restore().await.unwrap_or_else(|error| {
-            tracing::error!(error = &error as &dyn std::error::Error, "failed to restore the local networks");
+            tracing::error!(
+                error = &error as &dyn std::error::Error,
+                "failed to restore the local networks"
+            );
             Vec::new()
         });
         restarter.containers.set_restored();
@@ -59,7 +65,11 @@ impl Supervisor {
                 handlers.spawn(boxed(restarter.clone().restart_after(id, exit, delay)));
             }
         }
-        let live = restarter.containers.all().into_iter().filter(|view| view.state.has_process());
+        let live = restarter
+            .containers
+            .all()
+            .into_iter()
+            .filter(|view| view.state.has_process());
         active.extend(live.map(|view| view.record.id.clone()));
         // Releases the overlay addresses of all other containers.
         restarter.networks.finish_restore(&active);
@@ -111,7 +121,9 @@ impl Restarter {
         let mut exited = Vec::new();
         for view in self.containers.all() {
             let id = view.record.id.clone();
-            let Some(spec) = self.containers.spec(&id) else { continue };
+            let Some(spec) = self.containers.spec(&id) else {
+                continue;
+            };
             if view.state.has_process() && spec.has_endpoint() {
                 live.push((id, spec.name.clone(), endpoints(&spec)));
             } else if let RunState::Exited(exit) = view.state {
@@ -132,7 +144,8 @@ impl Restarter {
             if self.containers.pending_restart(id).is_some()
                 && let Some(spec) = self.containers.spec(id)
             {
-                self.networks.reserve_addresses(ContainerRef { id, name: &spec.name }, &endpoints(&spec));
+                self.networks
+                    .reserve_addresses(ContainerRef { id, name: &spec.name }, &endpoints(&spec));
             }
         }
         Ok(exited.into_iter().map(|(id, _)| id).collect())
@@ -153,7 +166,8 @@ impl Restarter {
             self.lifecycle.remove_locked(id, Removal::AfterExit).await
         } else if restart.pending.is_some() || awaits_reboot {
             let released = self.networking.release_endpoint(id).await;
-            self.networks.reserve_addresses(ContainerRef { id, name: &spec.name }, &endpoints(spec));
+            self.networks
+                .reserve_addresses(ContainerRef { id, name: &spec.name }, &endpoints(spec));
             released
         } else {
             self.networking.leave_networks(id).await
@@ -189,17 +203,24 @@ impl Restarter {
             None => self.stopper.release_unused_resources(id).await,
         };
         let error = outcome.err()?;
-        tracing::warn!(container = id, error = &error as &dyn std::error::Error, "failed to restart a container");
+        tracing::warn!(
+            container = id,
+            error = &error as &dyn std::error::Error,
+            "failed to restart a container"
+        );
         let restart = self.containers.with_restart(id, |restart| restart.clone())?;
         Some((restart.pending.filter(|failure| failure != exit)?, restart.delay))
     }
 
     async fn await_dependencies(&self, id: &str) {
-        let Some(stored) = self.containers.stored(id) else { return };
+        let Some(stored) = self.containers.stored(id) else {
+            return;
+        };
         let linked = stored.spec.links.iter().filter_map(|link| link.split(':').next());
         let references = stored.spec.joined_containers().chain(linked);
-        let dependencies: Vec<String> =
-            references.filter_map(|reference| self.containers.resolve(reference).ok()).collect();
+        let dependencies: Vec<String> = references
+            .filter_map(|reference| self.containers.resolve(reference).ok())
+            .collect();
         for dependency in dependencies {
             self.containers.await_restart(&dependency).await;
         }

@@ -23,7 +23,10 @@ pub(crate) struct RestartState {
 
 impl RestartState {
     pub(crate) fn with_count(count: u32) -> Self {
-        Self { count, ..Self::default() }
+        Self {
+            count,
+            ..Self::default()
+        }
     }
 
     /// The pending restart that clients see. The first start by a new daemon does not count as one.
@@ -77,7 +80,10 @@ mod tests {
     #[test]
     fn the_delay_doubles_until_the_retry_limit_and_a_long_run_resets_it() {
         let long = ExitInfo::unobserved("");
-        let short = ExitInfo { started_at: long.finished_at, ..long.clone() };
+        let short = ExitInfo {
+            started_at: long.finished_at,
+            ..long.clone()
+        };
         let mut state = RestartState::default();
         let delays = [&short, &short, &long, &short].map(|exit| {
             state.on_exit(RestartPolicy::OnFailure(3), exit);
@@ -102,7 +108,10 @@ mod tests {
 
     #[test]
     fn a_restart_request_suspends_the_policy() {
-        let mut state = RestartState { requests: 1, ..RestartState::default() };
+        let mut state = RestartState {
+            requests: 1,
+            ..RestartState::default()
+        };
         state.on_exit(RestartPolicy::Always, &ExitInfo::unobserved(""));
         assert_eq!((state.pending, state.count), (None, 0));
     }

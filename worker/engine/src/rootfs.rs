@@ -36,7 +36,11 @@ impl RootFilesystems {
             let created = DirBuilder::new().recursive(true).mode(0o700).create(&parent);
             created.map_err(|error| ContainerError::file("create", &parent, error))?;
         }
-        Ok(Self { mountpoints, roots, images })
+        Ok(Self {
+            mountpoints,
+            roots,
+            images,
+        })
     }
 
     /// The lowest layer of every container. It holds the mount points, so that they need not be created in each,
@@ -59,8 +63,18 @@ impl RootFilesystems {
                 driver: String::new(),
             };
             let subpath = image.subpath.as_ref().map(PathBuf::from);
-            let kind = runtime::MountKind::Overlay(runtime::OverlayMount { lower, subpath, writable: false });
-            Ok(Mounted { mount: runtime::Mount { target: PathBuf::from(&image.target), kind }, point })
+            let kind = runtime::MountKind::Overlay(runtime::OverlayMount {
+                lower,
+                subpath,
+                writable: false,
+            });
+            Ok(Mounted {
+                mount: runtime::Mount {
+                    target: PathBuf::from(&image.target),
+                    kind,
+                },
+                point,
+            })
         };
         spec.image_mounts.iter().map(mounted).collect()
     }
@@ -109,7 +123,11 @@ fn create_mountpoints(layer: &Path) -> io::Result<()> {
         DirBuilder::new().recursive(true).mode(0o755).create(layer.join(name))?;
     }
     // Many programs look for `/.dockerenv` to learn that they run in a container.
-    for file in ETC_FILES.map(|name| format!("etc/{name}")).into_iter().chain([".dockerenv".to_owned()]) {
+    for file in ETC_FILES
+        .map(|name| format!("etc/{name}"))
+        .into_iter()
+        .chain([".dockerenv".to_owned()])
+    {
         OpenOptions::new().create(true).append(true).open(layer.join(file))?;
     }
     match symlink("/proc/mounts", layer.join("etc/mtab")) {

@@ -110,7 +110,8 @@ impl KeeperEvents {
             Event::Started { id, pid, at } => {
                 let pid = i32::try_from(pid).unwrap_or_default();
                 let started_at = Timestamp(at.as_nanos());
-                self.containers.record_start(id.as_str(), RunState::Running { pid, started_at });
+                self.containers
+                    .record_start(id.as_str(), RunState::Running { pid, started_at });
             }
             Event::Exited { id, status } => self.on_exited(id.as_str(), exit_info(&status)),
             Event::ExecExited { id, exec, termination } => {
@@ -122,20 +123,30 @@ impl KeeperEvents {
     }
 
     fn on_exited(&self, id: &str, exit: ExitInfo) {
-        let Some(view) = self.containers.get(id).filter(|view| !view.state.is_finished()) else { return };
+        let Some(view) = self.containers.get(id).filter(|view| !view.state.is_finished()) else {
+            return;
+        };
         self.containers.save_exit(id, &exit);
         self.execs.finish_execs(id);
         // Before anyone learns of the exit and starts the container again.
         self.mounts.release_mounts(id);
         // Before the state changes, so that the owner knows the exit status when its stop request returns.
         if view.record.owner == Owner::Client {
-            self.notifier.notify(view.record.key, Notification::Exited(exit.clone()));
+            self.notifier
+                .notify(view.record.key, Notification::Exited(exit.clone()));
         } else if view.state.is_running() {
             self.release_endpoint(id);
         }
         let has_run = exit.started_at != Timestamp::default();
-        let duration = if has_run { exit.finished_at.since(exit.started_at).as_secs() } else { 0 };
-        let attributes = [("exitCode", exit.code.to_string()), ("execDuration", duration.to_string())];
+        let duration = if has_run {
+            exit.finished_at.since(exit.started_at).as_secs()
+        } else {
+            0
+        };
+        let attributes = [
+            ("exitCode", exit.code.to_string()),
+            ("execDuration", duration.to_string()),
+        ];
         let attributes = attributes.map(|(key, value)| (key.to_owned(), value)).into();
         let may_restart = || (has_run || view.state.is_running()) && self.gate.check_not_shutting_down().is_ok();
         self.containers.record_exit(id, exit, attributes, may_restart);
@@ -150,7 +161,9 @@ impl KeeperEvents {
         let (done, finished) = std::sync::mpsc::sync_channel(1);
         let networks = self.networks.clone();
         let id = id.to_owned();
-        let release = self.runtime.spawn(boxed(async move { drop(done.send(networks.close_endpoint(&id).await)) }));
+        let release = self.runtime.spawn(boxed(
+            async move { drop(done.send(networks.close_endpoint(&id).await)) },
+        ));
         if finished.recv_timeout(ENDPOINT_RELEASE_WAIT).is_err() {
             release.abort();
         }
@@ -158,9 +171,17 @@ impl KeeperEvents {
 
     fn catch_up(&self) {
         // Read before the keeper's list, which would otherwise lack the containers that are created in between.
-        let unfinished: Vec<_> = self.containers.all().into_iter().filter(|view| !view.state.is_finished()).collect();
+        let unfinished: Vec<_> = self
+            .containers
+            .all()
+            .into_iter()
+            .filter(|view| !view.state.is_finished())
+            .collect();
         let mut live: HashMap<_, _> = match self.keeper.list() {
-            Ok(live) => live.into_iter().map(|state| (state.id.as_str().to_owned(), state)).collect(),
+            Ok(live) => live
+                .into_iter()
+                .map(|state| (state.id.as_str().to_owned(), state))
+                .collect(),
             // The next connection begins with another `Lagged`.
             Err(error) => {
                 tracing::warn!(error = &error as &dyn std::error::Error, "the keeper does not respond");

@@ -65,12 +65,16 @@ impl Sampler {
                 self.cgroups.get_or_init(|| found)
             }
         };
-        let file_limit = getrlimit(Resource::Nofile).current.and_then(|limit| usize::try_from(limit).ok());
+        let file_limit = getrlimit(Resource::Nofile)
+            .current
+            .and_then(|limit| usize::try_from(limit).ok());
         let mut files_left = file_limit.unwrap_or(usize::MAX) / 100 * METER_FILES_PERCENT;
         let mut samples = Vec::new();
         let mut buffer = Vec::new();
         for (view, meter) in containers.meters() {
-            let RunState::Running { pid, started_at } = view.state else { continue };
+            let RunState::Running { pid, started_at } = view.state else {
+                continue;
+            };
             let mut meter = meter.lock().unwrap_or_else(PoisonError::into_inner);
             if is_selected(&view.record) {
                 if meter.is_none() {

@@ -347,7 +347,9 @@ impl ContainerSpec {
             IpcMode::Container(id) => Some(id.as_str()),
             _ => None,
         };
-        [self.network_container(), self.pid_container.as_deref(), ipc].into_iter().flatten()
+        [self.network_container(), self.pid_container.as_deref(), ipc]
+            .into_iter()
+            .flatten()
     }
 
     /// Checks the name, the number of ports, the restart policy and the CPU sets. Planning checks the rest.
@@ -355,7 +357,11 @@ impl ContainerSpec {
         check_name(&self.name)?;
         if self.ports.len() > PORTS_MAX {
             let remedy = format!("at most {PORTS_MAX} are possible");
-            return Err(ContainerError::invalid("published ports", self.ports.len().to_string(), remedy));
+            return Err(ContainerError::invalid(
+                "published ports",
+                self.ports.len().to_string(),
+                remedy,
+            ));
         }
         if self.auto_remove && self.restart_policy != RestartPolicy::No {
             let message = "can't create 'AutoRemove' container with restart policy: use only one of them";
@@ -368,7 +374,9 @@ impl ContainerSpec {
 pub(crate) fn check_name(name: &str) -> Result<(), ContainerError> {
     let is_valid = name.len() >= 2
         && name.starts_with(|letter: char| letter.is_ascii_alphanumeric())
-        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte));
+        && name
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte));
     if is_valid {
         return Ok(());
     }
@@ -382,8 +390,10 @@ pub(crate) fn check_cpusets(
     spec: &ContainerSpec,
     online: impl Fn(&str) -> Option<String>,
 ) -> Result<(), ContainerError> {
-    let sets =
-        [(&spec.cpu.cpuset_cpus, "cpus", "cpu", "CPUs"), (&spec.cpu.cpuset_mems, "mems", "node", "memory nodes")];
+    let sets = [
+        (&spec.cpu.cpuset_cpus, "cpus", "cpu", "CPUs"),
+        (&spec.cpu.cpuset_mems, "mems", "node", "memory nodes"),
+    ];
     for (list, field, kind, plural) in sets {
         let Some(list) = list else { continue };
         let Some(requested) = parse_list(list) else {
@@ -395,7 +405,10 @@ pub(crate) fn check_cpusets(
         let Some(available) = online(kind) else { continue };
         // The kernel lists maximal ranges.
         let ranges = parse_list(&available).unwrap_or_default();
-        if !requested.iter().all(|(first, last)| ranges.iter().any(|(low, high)| low <= first && last <= high)) {
+        if !requested
+            .iter()
+            .all(|(first, last)| ranges.iter().any(|(low, high)| low <= first && last <= high))
+        {
             return Err(ContainerError::InvalidRequest(format!(
                 "Requested {plural} are not available - requested {list}, available: {available}"
             )));
@@ -415,7 +428,12 @@ fn parse_list(list: &str) -> Option<Vec<(u16, u16)>> {
 
 /// Returns the kernel's list of the CPUs (`cpu`) or memory nodes (`node`) that are online, if it has one.
 pub(crate) fn online(kind: &str) -> Option<String> {
-    Some(fs::read_to_string(format!("/sys/devices/system/{kind}/online")).ok()?.trim().to_owned())
+    Some(
+        fs::read_to_string(format!("/sys/devices/system/{kind}/online"))
+            .ok()?
+            .trim()
+            .to_owned(),
+    )
 }
 
 #[cfg(test)]
@@ -430,7 +448,14 @@ mod tests {
             check_cpusets(&spec, |_| Some("0-3,8".to_owned())).map_err(|error| error.to_string())
         };
         check("0,2-3,8").unwrap();
-        assert_eq!(check("3-8").unwrap_err(), "Requested CPUs are not available - requested 3-8, available: 0-3,8");
-        assert!(check("3-1").unwrap_err().starts_with("Invalid value 3-1 for cpuset cpus"));
+        assert_eq!(
+            check("3-8").unwrap_err(),
+            "Requested CPUs are not available - requested 3-8, available: 0-3,8"
+        );
+        assert!(
+            check("3-1")
+                .unwrap_err()
+                .starts_with("Invalid value 3-1 for cpuset cpus")
+        );
     }
 }

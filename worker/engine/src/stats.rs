@@ -53,15 +53,27 @@ impl Statistics {
     pub(crate) async fn stats(&self, name: &str) -> Result<StatsSample, ContainerError> {
         let view = self.containers.find(name)?;
         let id = view.record.id.clone();
-        let RunState::Running { pid, .. } = view.state else { return Err(ContainerError::NotRunning(id)) };
+        let RunState::Running { pid, .. } = view.state else {
+            return Err(ContainerError::NotRunning(id));
+        };
         self.threads
             .run(&self.keeper, move |keeper| {
                 let stats = keeper.stats(&runtime_id(&id)?)?;
-                let HostCpu { total: system_cpu, online_cpus, .. } = HostCpu::read()?;
+                let HostCpu {
+                    total: system_cpu,
+                    online_cpus,
+                    ..
+                } = HostCpu::read()?;
                 // The file is missing if the container has just exited.
                 let links = std::fs::read_to_string(format!("/proc/{pid}/net/dev")).unwrap_or_default();
                 let links = interfaces(&links, |name| name != "lo").map(|(name, counters)| (name.to_owned(), counters));
-                Ok(StatsSample { read: now(), stats, system_cpu, online_cpus, interfaces: links.collect() })
+                Ok(StatsSample {
+                    read: now(),
+                    stats,
+                    system_cpu,
+                    online_cpus,
+                    interfaces: links.collect(),
+                })
             })
             .await
     }
@@ -78,7 +90,9 @@ impl Statistics {
             }
         });
         self.threads
-            .run_as(Work::Sample, self, move |this| this.sampler.sample(&this.containers, detail, is_selected))
+            .run_as(Work::Sample, self, move |this| {
+                this.sampler.sample(&this.containers, detail, is_selected)
+            })
             .await
     }
 
@@ -88,7 +102,9 @@ impl Statistics {
         if view.restarting.is_some() {
             return Err(ContainerError::Restarting(id));
         }
-        let RunState::Running { pid, .. } = view.state else { return Err(ContainerError::NotRunning(id)) };
+        let RunState::Running { pid, .. } = view.state else {
+            return Err(ContainerError::NotRunning(id));
+        };
         self.containers.publish_for(&view.record, "top", BTreeMap::new());
         self.threads.run(&id, move |id| list_processes(id, pid)).await
     }

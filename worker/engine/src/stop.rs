@@ -86,7 +86,9 @@ impl Stopper {
     /// must stop the container anyway: it may be what fills the disk. Requires the lock.
     async fn record_stop(&self, id: &str) -> Result<(), ContainerError> {
         self.fences.cancel_restart(id);
-        let Err(error) = self.containers.set_should_run(id, false).await else { return Ok(()) };
+        let Err(error) = self.containers.set_should_run(id, false).await else {
+            return Ok(());
+        };
         if let Some(mut stored) = self.containers.stored(id).map(Arc::unwrap_or_clone) {
             stored.should_run = false;
             self.containers.set_stored(id, stored);
@@ -128,7 +130,9 @@ impl Stopper {
             Err(ContainerError::Keeper(KeeperError::Rejected(
                 Failure::WrongStatus { .. } | Failure::NotFound { .. },
             ))) => {
-                self.containers.await_state(&id, KILL_WAIT, |state| !state.is_running()).await;
+                self.containers
+                    .await_state(&id, KILL_WAIT, |state| !state.is_running())
+                    .await;
                 self.kill_exited(id).await
             }
             Ok(()) if signal == Signal::KILL => {
@@ -185,7 +189,8 @@ impl Stopper {
         let has_ended = |state: &RunState| state.is_finished() || (run.is_running() && *state != run);
         let request = |signal, grace| {
             let id = id.to_owned();
-            self.threads.run_as(Work::Signal, self, move |this| this.request_stop(&id, signal, grace))
+            self.threads
+                .run_as(Work::Signal, self, move |this| this.request_stop(&id, signal, grace))
         };
         request(signal, timeout.saturating_add(KEEPER_KILL_DELAY)).await?;
         // An error from the watch means that the container has been removed.
@@ -207,7 +212,8 @@ impl Stopper {
         match self.keeper.stop(&runtime_id(id)?, signal, Some(grace)) {
             Err(KeeperError::Rejected(Failure::NotFound { .. })) => {
                 self.mounts.release_mounts(id);
-                self.containers.transition(id, |state| !state.is_finished(), RunState::Lost);
+                self.containers
+                    .transition(id, |state| !state.is_finished(), RunState::Lost);
                 Ok(())
             }
             outcome => Ok(outcome?),
@@ -215,7 +221,11 @@ impl Stopper {
     }
 
     fn publish_kill(&self, id: &str, signal: Signal) {
-        self.containers.publish(id, "kill", BTreeMap::from([("signal".to_owned(), signal.number().to_string())]));
+        self.containers.publish(
+            id,
+            "kill",
+            BTreeMap::from([("signal".to_owned(), signal.number().to_string())]),
+        );
     }
 
     /// Cancels a pending restart, and returns whether there was one. Requires the lock.
@@ -229,7 +239,10 @@ impl Stopper {
 
     /// Releases the volumes and addresses that were acquired for a restart that does not happen.
     pub(crate) async fn release_unused_resources(&self, id: &str) -> Result<(), ContainerError> {
-        let is_requested = self.containers.with_restart(id, |restart| restart.requests > 0).unwrap_or(false);
+        let is_requested = self
+            .containers
+            .with_restart(id, |restart| restart.requests > 0)
+            .unwrap_or(false);
         if is_requested || self.containers.has_process(id) {
             return Ok(());
         }
@@ -239,8 +252,13 @@ impl Stopper {
 
     pub(crate) async fn stop_standalone_containers(self: &Arc<Self>) {
         self.gate.begin_shutdown();
-        let standalone = self.containers.all().into_iter().filter(|view| view.record.owner != Owner::Client);
-        self.stop_for_shutdown(standalone.map(|view| view.record.id.clone()).collect()).await;
+        let standalone = self
+            .containers
+            .all()
+            .into_iter()
+            .filter(|view| view.record.owner != Owner::Client);
+        self.stop_for_shutdown(standalone.map(|view| view.record.id.clone()).collect())
+            .await;
     }
 
     pub(crate) async fn stop_all_containers(self: &Arc<Self>) {
@@ -262,7 +280,11 @@ impl Stopper {
         let stopped = match (self.containers.get(&id), self.containers.watch(&id)) {
             (Some(view), Ok(state)) if view.state.is_running() => {
                 let grace = Duration::from_secs(view.record.stop_timeout_s);
-                tokio::time::timeout(grace.saturating_add(KILL_WAIT), self.stop_process(&id, state, None, grace)).await
+                tokio::time::timeout(
+                    grace.saturating_add(KILL_WAIT),
+                    self.stop_process(&id, state, None, grace),
+                )
+                .await
             }
             _ if self.containers.unreadable().contains(&id) => Ok(self.stop(&id, None, None).await),
             _ => return,
@@ -270,7 +292,11 @@ impl Stopper {
         match stopped {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {
-                tracing::warn!(container = id, error = &error as &dyn std::error::Error, "failed to stop a container");
+                tracing::warn!(
+                    container = id,
+                    error = &error as &dyn std::error::Error,
+                    "failed to stop a container"
+                );
             }
             Err(_) => tracing::warn!(container = id, "a container is still running after SIGKILL"),
         }

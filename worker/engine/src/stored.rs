@@ -55,12 +55,23 @@ struct File {
 
 impl StoredSpec {
     pub(crate) fn new(key: ContainerKey, image_id: String, spec: ContainerSpec) -> Self {
-        Self { key, image_id, spec, should_run: false, restart_count: 0, sections: Value::Null }
+        Self {
+            key,
+            image_id,
+            spec,
+            should_run: false,
+            restart_count: 0,
+            sections: Value::Null,
+        }
     }
 
     /// The policy for the next exit.
     pub(crate) fn restart_policy(&self) -> RestartPolicy {
-        if self.should_run && !self.spec.auto_remove { self.spec.restart_policy } else { RestartPolicy::No }
+        if self.should_run && !self.spec.auto_remove {
+            self.spec.restart_policy
+        } else {
+            RestartPolicy::No
+        }
     }
 
     /// Returns `None` if the file does not exist.
@@ -77,7 +88,10 @@ impl TryFrom<File> for StoredSpec {
 
     fn try_from(file: File) -> Result<Self, String> {
         let mut sections = file.spec;
-        let options = sections.as_object_mut().and_then(|spec| spec.remove("options")).unwrap_or(json!({}));
+        let options = sections
+            .as_object_mut()
+            .and_then(|spec| spec.remove("options"))
+            .unwrap_or(json!({}));
         let mut fields: Map<_, _> = serde_json::from_value(options).map_err(|error| error.to_string())?;
         for (pointer, names) in SECTIONS {
             let section = sections.pointer_mut(pointer).and_then(Value::as_object_mut);
@@ -91,7 +105,14 @@ impl TryFrom<File> for StoredSpec {
         }
         let spec = serde_json::from_value(fields.into()).map_err(|error| error.to_string())?;
         let restart_count = file.restart_count.map_or(0, NonZeroU32::get);
-        Ok(Self { key: file.key, image_id: file.image, spec, should_run: file.wanted, restart_count, sections })
+        Ok(Self {
+            key: file.key,
+            image_id: file.image,
+            spec,
+            should_run: file.wanted,
+            restart_count,
+            sections,
+        })
     }
 }
 
@@ -100,14 +121,27 @@ impl Serialize for StoredSpec {
         let mut fields = serde_json::to_value(&self.spec).map_err(ser::Error::custom)?;
         let mut spec = self.sections.clone();
         for (pointer, names) in SECTIONS {
-            let section = pointer.split('/').skip(1).fold(&mut spec, |object, key| &mut object[key]);
+            let section = pointer
+                .split('/')
+                .skip(1)
+                .fold(&mut spec, |object, key| &mut object[key]);
             for name in names.split_whitespace() {
-                section[name] = fields.as_object_mut().and_then(|fields| fields.remove(name)).unwrap_or_default();
+                section[name] = fields
+                    .as_object_mut()
+                    .and_then(|fields| fields.remove(name))
+                    .unwrap_or_default();
             }
         }
         spec["options"] = fields;
         let (image, restart_count) = (self.image_id.clone(), NonZeroU32::new(self.restart_count));
-        File { key: self.key, image, spec, wanted: self.should_run, restart_count }.serialize(serializer)
+        File {
+            key: self.key,
+            image,
+            spec,
+            wanted: self.should_run,
+            restart_count,
+        }
+        .serialize(serializer)
     }
 }
 
@@ -119,15 +153,27 @@ mod tests {
 
     #[test]
     fn fields_are_stored_where_released_versions_read_them() {
-        let spec =
-            ContainerSpec { name: "web".into(), cmd: vec!["run".into()], shm_size: Some(7), ..Default::default() };
-        let file = json!(StoredSpec::new(ContainerKey::from_random(1), "sha256:1".into(), spec.clone()));
+        let spec = ContainerSpec {
+            name: "web".into(),
+            cmd: vec!["run".into()],
+            shm_size: Some(7),
+            ..Default::default()
+        };
+        let file = json!(StoredSpec::new(
+            ContainerKey::from_random(1),
+            "sha256:1".into(),
+            spec.clone()
+        ));
         assert_eq!(file["spec"]["name"], "web");
         assert_eq!(file["spec"]["task"]["container"]["args"], json!(["run"]));
         assert_eq!(file["spec"]["options"]["shm_size"], 7);
         assert_eq!(StoredSpec::deserialize(&file).unwrap().spec, spec);
 
-        for (key, damage) in [("task", json!(null)), ("options", json!(1)), ("restart", json!("Future"))] {
+        for (key, damage) in [
+            ("task", json!(null)),
+            ("options", json!(1)),
+            ("restart", json!("Future")),
+        ] {
             let mut damaged = file.clone();
             damaged["spec"][key] = damage;
             StoredSpec::deserialize(&damaged).unwrap_err();

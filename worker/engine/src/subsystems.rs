@@ -53,7 +53,13 @@ impl Subsystems {
         let files = Arc::new(Files::new(base, mounts.clone(), freezer.clone()));
         let kept_layers = Arc::new(KeptLayers::new(base, mounts.clone(), files.clone()));
         let build_steps = Arc::new(BuildSteps::new(base, networking.clone()));
-        let keeper_events = Arc::new(KeeperEvents::new(base, execs.clone(), mounts.clone(), sockets.clone(), exits));
+        let keeper_events = Arc::new(KeeperEvents::new(
+            base,
+            execs.clone(),
+            mounts.clone(),
+            sockets.clone(),
+            exits,
+        ));
         Self {
             mounts,
             networking,

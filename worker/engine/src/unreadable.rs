@@ -49,14 +49,23 @@ impl UnreadableContainers {
 
     /// Replaces "no such container" with the real cause if the reference names an unreadable container.
     pub(crate) fn explain(&self, error: ContainerError) -> ContainerError {
-        let ContainerError::NotFound(reference) = &error else { return error };
+        let ContainerError::NotFound(reference) = &error else {
+            return error;
+        };
         self.find(reference).map_or(error, |(_, cause)| cause)
     }
 
     /// Fails if an unreadable container has this name.
     pub(crate) fn check_name(&self, name: &str) -> Result<(), ContainerError> {
-        match self.lock().iter().find(|(_, entry)| entry.name.as_deref() == Some(name)) {
-            Some((id, _)) => Err(ContainerError::NameTaken { name: name.to_owned(), holder: id.clone() }),
+        match self
+            .lock()
+            .iter()
+            .find(|(_, entry)| entry.name.as_deref() == Some(name))
+        {
+            Some((id, _)) => Err(ContainerError::NameTaken {
+                name: name.to_owned(),
+                holder: id.clone(),
+            }),
             None => Ok(()),
         }
     }
@@ -84,7 +93,11 @@ impl UnreadableContainers {
 
     /// Returns the IDs of the unreadable containers that have not exited.
     pub(crate) fn live(&self) -> Vec<String> {
-        self.lock().iter().filter(|(_, entry)| !entry.state.borrow().is_finished()).map(|(id, _)| id.clone()).collect()
+        self.lock()
+            .iter()
+            .filter(|(_, entry)| !entry.state.borrow().is_finished())
+            .map(|(id, _)| id.clone())
+            .collect()
     }
 
     pub(crate) fn messages(&self) -> Vec<String> {
@@ -109,7 +122,12 @@ impl UnreadableContainers {
             dir.file(file).display()
         );
         tracing::error!("{message}");
-        let entry = Entry { message, name, owner: None, state: watch::Sender::new(state) };
+        let entry = Entry {
+            message,
+            name,
+            owner: None,
+            state: watch::Sender::new(state),
+        };
         self.lock().insert(id.to_owned(), entry);
     }
 
@@ -139,9 +157,11 @@ impl Entry {
 
 /// Takes the container's name from whichever of its files is still valid JSON.
 fn salvage_name(dir: &ContainerDir) -> Option<String> {
-    [(RECORD_FILE, "/name"), (SPEC_FILE, "/spec/name")].into_iter().find_map(|(file, pointer)| {
-        let bytes = fs::read(dir.file(file)).ok()?;
-        let value = Value::deserialize(&mut serde_json::Deserializer::from_slice(&bytes)).ok()?;
-        Some(value.pointer(pointer)?.as_str()?.to_owned())
-    })
+    [(RECORD_FILE, "/name"), (SPEC_FILE, "/spec/name")]
+        .into_iter()
+        .find_map(|(file, pointer)| {
+            let bytes = fs::read(dir.file(file)).ok()?;
+            let value = Value::deserialize(&mut serde_json::Deserializer::from_slice(&bytes)).ok()?;
+            Some(value.pointer(pointer)?.as_str()?.to_owned())
+        })
 }

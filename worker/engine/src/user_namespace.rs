@@ -32,7 +32,10 @@ pub fn open_user_namespace(
     created.map_err(|error| ContainerError::file("create", &directory, error))?;
     // Running containers may still use a namespace with other mappings.
     let name = shoal_syntax::hex::encode(&Sha256::digest(serde_json::json!(mappings).to_string())[..8]);
-    let user = UserNamespace { path: directory.join(name), mappings };
+    let user = UserNamespace {
+        path: directory.join(name),
+        mappings,
+    };
     keeper.create_network_namespace(&user)?;
     Ok(user)
 }
@@ -54,8 +57,11 @@ pub(crate) fn check_remapped(spec: &ContainerSpec, namespaces: &Namespaces) -> R
 
 /// The host's user and group for those of a container.
 pub(crate) fn host_owner(mappings: Option<&IdMappings>, uid: u32, gid: u32) -> Result<(u32, u32), ContainerError> {
-    mappings.map_or(Some((uid, gid)), |mappings| mappings.to_host(uid, gid)).ok_or_else(|| {
-        let remedy = "it is outside the container's user namespace; enlarge the ranges in /etc/subuid and /etc/subgid";
-        ContainerError::invalid("file owner", format!("{uid}:{gid}"), remedy)
-    })
+    mappings
+        .map_or(Some((uid, gid)), |mappings| mappings.to_host(uid, gid))
+        .ok_or_else(|| {
+            let remedy =
+                "it is outside the container's user namespace; enlarge the ranges in /etc/subuid and /etc/subgid";
+            ContainerError::invalid("file owner", format!("{uid}:{gid}"), remedy)
+        })
 }

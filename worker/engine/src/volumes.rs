@@ -88,7 +88,9 @@ impl Mounts {
     }
 
     async fn create_plugin_volume(&self, stored: &StoredSpec, mount: &Mount) -> Result<Option<String>, VolumeError> {
-        let MountKind::Volume { source, options } = &mount.kind else { return Ok(None) };
+        let MountKind::Volume { source, options } = &mount.kind else {
+            return Ok(None);
+        };
         let volumes = &self.volumes;
         let name = volume_name(stored.key, &mount.target, source);
         let is_known = volumes.plugin_volume(&name)?.is_some();
@@ -101,7 +103,9 @@ impl Mounts {
         if source.is_empty() {
             labels.entry(ANONYMOUS_LABEL.to_owned()).or_default();
         }
-        volumes.create_in_plugin(&name, &driver, &labels, &options.driver_options).await?;
+        volumes
+            .create_in_plugin(&name, &driver, &labels, &options.driver_options)
+            .await?;
         Ok((source.is_empty() && !is_known).then_some(name))
     }
 
@@ -119,7 +123,9 @@ impl Mounts {
     /// Call this after SIGKILL. If the container does not exit, a plugin's volume that hangs is cut off to let it.
     pub(crate) fn abort_hung_volumes(&self, id: &str) {
         let Some(view) = self.containers.get(id) else { return };
-        let Ok(mut state) = self.containers.watch(id) else { return };
+        let Ok(mut state) = self.containers.watch(id) else {
+            return;
+        };
         if view.state.is_running() && view.record.mounts.iter().any(|mount| !mount.driver.is_empty()) {
             let volumes = self.volumes.clone();
             shoal_spawn::spawn(async move {
@@ -146,14 +152,19 @@ impl Mounts {
         let own: Vec<String> = mounts.map(|mount| anonymous_name(stored.key, &mount.target)).collect();
         let id = id.to_owned();
         let stored = Arc::clone(stored);
-        let requests = self.threads.run(self, move |this| this.volumes_to_mount(&id, &stored)).await?;
+        let requests = self
+            .threads
+            .run(self, move |this| this.volumes_to_mount(&id, &stored))
+            .await?;
         let volumes = requests.iter().map(|request| request.volume.clone());
         let anonymous: Vec<String> = volumes.filter(|name| own.contains(name)).collect();
         for request in requests {
             if let Err(error) = self.volumes.mount(request).await {
                 // The local ones hold no data, and nothing else would remove them.
                 self.threads
-                    .run(self, move |this| anonymous.iter().try_for_each(|name| Ok(this.volumes.remove(name)?)))
+                    .run(self, move |this| {
+                        anonymous.iter().try_for_each(|name| Ok(this.volumes.remove(name)?))
+                    })
                     .await?;
                 return Err(error.into());
             }
@@ -168,7 +179,10 @@ impl Mounts {
     ) -> Result<VolumeHold, ContainerError> {
         let user = format!("{}/{:016x}", record.id, rand::random::<u64>());
         let has_process = self.containers.has_process(&record.id);
-        let hold = VolumeHold { volumes: self.volumes.clone(), user: user.clone() };
+        let hold = VolumeHold {
+            volumes: self.volumes.clone(),
+            user: user.clone(),
+        };
         let record = Arc::clone(record);
         let requests = self.threads.run(self, move |this| {
             let mut requests = Vec::new();
@@ -182,7 +196,10 @@ impl Mounts {
                 }
             }
             // The spec also says which volumes to populate. That must happen before a file is copied into them.
-            let stored = this.containers.stored(&record.id).filter(|_| !requests.is_empty() && !has_process);
+            let stored = this
+                .containers
+                .stored(&record.id)
+                .filter(|_| !requests.is_empty() && !has_process);
             stored.map_or(Ok(requests), |stored| this.volumes_to_mount(&user, &stored))
         });
         for request in requests.await? {
@@ -202,7 +219,9 @@ impl Mounts {
         let layers = self.images.layers(&self.images.inspect(&stored.image_id)?.id)?;
         let mut requests = Vec::new();
         for mount in &mounts {
-            let MountKind::Volume { source, options } = &mount.kind else { continue };
+            let MountKind::Volume { source, options } = &mount.kind else {
+                continue;
+            };
             let volume = volume_name(stored.key, &mount.target, source);
             if options.driver == "local" || self.volumes.plugin_volume(&volume)?.is_none() {
                 if names_plugin(options) {
@@ -221,7 +240,12 @@ impl Mounts {
                 })?;
             }
             let content = (!options.no_copy).then(|| (layers.clone(), mount.target.clone()));
-            requests.push(MountSpec { volume, container: id.to_owned(), content, subpath: options.subpath.clone() });
+            requests.push(MountSpec {
+                volume,
+                container: id.to_owned(),
+                content,
+                subpath: options.subpath.clone(),
+            });
         }
         Ok(requests)
     }
@@ -240,7 +264,10 @@ impl Mounts {
             None => self.volumes.inspect(name)?.mountpoint,
         };
         // A source with a subpath has had its symlinks resolved.
-        let subpath = source.strip_prefix(&data).ok().or_else(|| source.strip_prefix(data.canonicalize().ok()?).ok());
+        let subpath = source
+            .strip_prefix(&data)
+            .ok()
+            .or_else(|| source.strip_prefix(data.canonicalize().ok()?).ok());
         let subpath = subpath.ok_or_else(|| VolumeError::Subpath(source.display().to_string()))?;
         Ok((data, subpath.to_owned()))
     }
@@ -249,10 +276,19 @@ impl Mounts {
     pub(crate) fn remove_anonymous_volumes(&self, record: &ContainerRecord) -> Result<(), ContainerError> {
         let is_shared = |name: &str| {
             let mounts_it = |other: &ContainerView| other.record.mounts.iter().any(|it| it.volume() == Some(name));
-            self.containers.all().iter().any(|other| other.record.id != record.id && mounts_it(other))
+            self.containers
+                .all()
+                .iter()
+                .any(|other| other.record.id != record.id && mounts_it(other))
         };
-        for mount in record.mounts.iter().filter(|mount| mount.is_anonymous_volume_of(record.key)) {
-            let Some(name) = mount.volume().filter(|name| !is_shared(name)) else { continue };
+        for mount in record
+            .mounts
+            .iter()
+            .filter(|mount| mount.is_anonymous_volume_of(record.key))
+        {
+            let Some(name) = mount.volume().filter(|name| !is_shared(name)) else {
+                continue;
+            };
             self.volumes.discard_plugin_volume(name);
             match self.volumes.remove(name) {
                 Err(error @ (VolumeError::Unreadable { .. } | VolumeError::ContainsMount { .. })) => {
@@ -280,7 +316,8 @@ impl Mounts {
             };
             if volume.options.is_empty() {
                 let name = anonymous_name(stored.key, &mount.target);
-                self.volumes.create_with(&name, &volume.labels, FirstData::Volume(&volume.name))?;
+                self.volumes
+                    .create_with(&name, &volume.labels, FirstData::Volume(&volume.name))?;
             }
         }
         Ok(())
@@ -292,7 +329,8 @@ impl Mounts {
         if let Some(view) = self.containers.get(id).filter(|view| view.state.has_process()) {
             for mount in &view.record.mounts {
                 let Some(name) = mount.volume() else { continue };
-                self.events.publish(volume_event(name, &mount.driver, "unmount", [("container", id)]));
+                self.events
+                    .publish(volume_event(name, &mount.driver, "unmount", [("container", id)]));
             }
         }
         if let Err(error) = unmount_files(&self.containers.dir(id).memory_files()) {
@@ -303,7 +341,11 @@ impl Mounts {
 
     /// Tells the volume store which volumes the adopted containers use.
     pub(crate) fn adopt_volumes(&self) -> Result<(), ContainerError> {
-        let live = self.containers.all().into_iter().filter(|view| view.state.has_process());
+        let live = self
+            .containers
+            .all()
+            .into_iter()
+            .filter(|view| view.state.has_process());
         let used = live.flat_map(|view| {
             let volumes = view.record.mounts.iter().filter_map(MountPoint::volume);
             let volumes: Vec<String> = volumes.map(str::to_owned).collect();
@@ -315,7 +357,8 @@ impl Mounts {
     /// Publishes an event whenever a volume is created or removed from now on.
     pub(crate) fn publish_volume_changes(&self) {
         let events = self.events.clone();
-        self.volumes.set_listener(move |name, driver, action| events.publish(volume_event(name, driver, action, [])));
+        self.volumes
+            .set_listener(move |name, driver, action| events.publish(volume_event(name, driver, action, [])));
     }
 
     /// Publishes the events of the volumes of a new process.
@@ -328,18 +371,30 @@ impl Mounts {
                 ("read/write", if mount.writable { "true" } else { "false" }),
                 ("propagation", &mount.propagation),
             ];
-            self.events.publish(volume_event(name, &mount.driver, "mount", attributes));
+            self.events
+                .publish(volume_event(name, &mount.driver, "mount", attributes));
         }
     }
 
     /// The anonymous volumes that hold no data from an earlier run: those that do not exist yet, and those with driver
     /// options, whose data is stored elsewhere.
     pub(crate) fn new_anonymous_volumes(&self, stored: &StoredSpec) -> Vec<String> {
-        let of_image = self.images.inspect(&stored.image_id).map(|image| image.config.volumes).unwrap_or_default();
+        let of_image = self
+            .images
+            .inspect(&stored.image_id)
+            .map(|image| image.config.volumes)
+            .unwrap_or_default();
         let is_anonymous =
             |mount: &&Mount| matches!(&mount.kind, MountKind::Volume { source, .. } if source.is_empty());
-        let of_spec = stored.spec.mounts.iter().filter(is_anonymous).map(|mount| mount.target.clone());
-        let names = of_spec.chain(image_volumes(&of_image)).map(|target| anonymous_name(stored.key, &target));
+        let of_spec = stored
+            .spec
+            .mounts
+            .iter()
+            .filter(is_anonymous)
+            .map(|mount| mount.target.clone());
+        let names = of_spec
+            .chain(image_volumes(&of_image))
+            .map(|target| anonymous_name(stored.key, &target));
         let holds_no_data = |name: &String| match self.volumes.inspect(name) {
             Ok(volume) => !volume.options.is_empty(),
             Err(error) => matches!(error, VolumeError::NotFound(_)),
@@ -357,13 +412,30 @@ impl Mounts {
                 .containers
                 .inspect(reference)
                 .map_err(|error| ContainerError::InvalidRequest(error.to_string()))?;
-            images.retain(|known| !donor.record.mounts.iter().any(|point| is_same_path(&known.target, &point.target)));
-            images.extend(self.containers.spec(&donor.record.id).into_iter().flat_map(|donor| donor.image_mounts));
+            images.retain(|known| {
+                !donor
+                    .record
+                    .mounts
+                    .iter()
+                    .any(|point| is_same_path(&known.target, &point.target))
+            });
+            images.extend(
+                self.containers
+                    .spec(&donor.record.id)
+                    .into_iter()
+                    .flat_map(|donor| donor.image_mounts),
+            );
             for point in &donor.record.mounts {
-                let Some(kind) = self.inherited_kind(&donor.record, point)? else { continue };
+                let Some(kind) = self.inherited_kind(&donor.record, point)? else {
+                    continue;
+                };
                 let read_only = read_only || !point.writable;
-                spec.inherited_mounts.retain(|known| !is_same_path(&known.target, &point.target));
-                spec.inherited_mounts.push(Mount { read_only, ..Mount::new(kind, &point.target) });
+                spec.inherited_mounts
+                    .retain(|known| !is_same_path(&known.target, &point.target));
+                spec.inherited_mounts.push(Mount {
+                    read_only,
+                    ..Mount::new(kind, &point.target)
+                });
             }
         }
         images.retain(|image| !targets(&spec.mounts, spec).any(|target| is_same_path(target, &image.target)));
@@ -377,22 +449,44 @@ impl Mounts {
             let mut options = self.bind_options(donor, point);
             // The option has no effect on a writable mount, and must not gain one through `CONTAINER:ro`.
             options.read_only_non_recursive &= !point.writable;
-            return Ok(point.is_bind().then(|| MountKind::Bind { source: text(&point.source), options }));
+            return Ok(point.is_bind().then(|| MountKind::Bind {
+                source: text(&point.source),
+                options,
+            }));
         };
         let subpath = Some(text(&self.volume_source(name, &point.source)?.1)).filter(|subpath| !subpath.is_empty());
-        let options = VolumeOptions { no_copy: true, subpath, ..VolumeOptions::default() };
-        Ok(Some(MountKind::Volume { source: name.to_owned(), options }))
+        let options = VolumeOptions {
+            no_copy: true,
+            subpath,
+            ..VolumeOptions::default()
+        };
+        Ok(Some(MountKind::Volume {
+            source: name.to_owned(),
+            options,
+        }))
     }
 
     /// The options of a bind mount. The record of a container that has an owner keeps only the propagation.
     pub(crate) fn bind_options(&self, record: &ContainerRecord, point: &MountPoint) -> BindOptions {
-        let requested =
-            self.containers.stored(&record.id).map(|stored| requested_mounts(&stored.spec)).unwrap_or_default();
-        match requested.into_iter().find(|mount| mount.target == point.target).map(|mount| mount.kind) {
+        let requested = self
+            .containers
+            .stored(&record.id)
+            .map(|stored| requested_mounts(&stored.spec))
+            .unwrap_or_default();
+        match requested
+            .into_iter()
+            .find(|mount| mount.target == point.target)
+            .map(|mount| mount.kind)
+        {
             Some(MountKind::Bind { options, .. }) => options,
             _ => {
-                let known = PROPAGATIONS.into_iter().find(|known| propagation(*known).1 == point.propagation);
-                BindOptions { propagation: known.unwrap_or_default(), ..BindOptions::default() }
+                let known = PROPAGATIONS
+                    .into_iter()
+                    .find(|known| propagation(*known).1 == point.propagation);
+                BindOptions {
+                    propagation: known.unwrap_or_default(),
+                    ..BindOptions::default()
+                }
             }
         }
     }
@@ -406,16 +500,40 @@ fn has_volumes(spec: &ContainerSpec) -> bool {
 
 /// An empty `driver` means the local one.
 fn volume_event<const N: usize>(name: &str, driver: &str, action: &str, attributes: [(&str, &str); N]) -> LocalEvent {
-    let attributes = attributes.into_iter().chain([("driver", if driver.is_empty() { "local" } else { driver })]);
-    let attributes: BTreeMap<_, _> = attributes.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
-    LocalEvent { time: now(), kind: LocalEventKind::Volume, action: action.to_owned(), id: name.to_owned(), attributes }
+    let attributes = attributes
+        .into_iter()
+        .chain([("driver", if driver.is_empty() { "local" } else { driver })]);
+    let attributes: BTreeMap<_, _> = attributes
+        .map(|(key, value)| (key.to_owned(), value.to_owned()))
+        .collect();
+    LocalEvent {
+        time: now(),
+        kind: LocalEventKind::Volume,
+        action: action.to_owned(),
+        id: name.to_owned(),
+        attributes,
+    }
 }
 
 /// The block devices that the container may open. Any other device that it bind-mounts stays closed, as in Docker.
 pub(crate) fn block_devices(spec: &ContainerSpec, record: &ContainerRecord) -> Vec<BlockDevice> {
     let device = |mount: &MountPoint| {
-        let number = mount.source.metadata().ok().filter(|found| found.file_type().is_block_device())?.rdev();
-        Some(BlockDevice { major: major(number), minor: minor(number), writable: mount.writable })
+        let number = mount
+            .source
+            .metadata()
+            .ok()
+            .filter(|found| found.file_type().is_block_device())?
+            .rdev();
+        Some(BlockDevice {
+            major: major(number),
+            minor: minor(number),
+            writable: mount.writable,
+        })
     };
-    record.mounts.iter().filter(|mount| spec.block_devices.contains(&mount.source)).filter_map(device).collect()
+    record
+        .mounts
+        .iter()
+        .filter(|mount| spec.block_devices.contains(&mount.source))
+        .filter_map(device)
+        .collect()
 }

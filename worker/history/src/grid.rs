@@ -18,11 +18,18 @@ impl Grid {
         let kept = RESOLUTIONS.map(|(step, frames)| (step, now.saturating_sub(step * frames * OLD_FILES)));
         let (coarsest, oldest) = kept[kept.len() - 1];
         let since = since.max(oldest);
-        let finest = kept.into_iter().find(|(_, oldest)| *oldest <= since).map_or(coarsest, |(step, _)| step);
+        let finest = kept
+            .into_iter()
+            .find(|(_, oldest)| *oldest <= since)
+            .map_or(coarsest, |(step, _)| step);
         let until = until.min(now);
         let fits = |step: &u64| *step >= finest && until.saturating_sub(since) / step <= points.min(POINTS_MAX);
         let step = STEPS.into_iter().find(fits).unwrap_or(STEPS[STEPS.len() - 1]);
-        Self { since, step, count: until.div_ceil(step).saturating_sub(since / step) as usize }
+        Self {
+            since,
+            step,
+            count: until.div_ceil(step).saturating_sub(since / step) as usize,
+        }
     }
 
     /// Returns whether [`Self::covering`] can have chosen this grid.

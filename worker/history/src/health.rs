@@ -28,7 +28,10 @@ pub(crate) struct Health {
 
 impl Health {
     pub(crate) fn new(report: HealthReport) -> Self {
-        let routes = report.failing_routes.iter().map(|it| ((it.service.clone(), it.url.clone()), it.error_percent));
+        let routes = report
+            .failing_routes
+            .iter()
+            .map(|it| ((it.service.clone(), it.url.clone()), it.error_percent));
         Self {
             samples: 0,
             memory: Ratios::new(&MEMORY, report.near_memory_limit.clone()),
@@ -41,7 +44,13 @@ impl Health {
 
     pub(crate) fn add_kills(&mut self, workload: &Workload, count: u64, limit: u64, at: Timestamp) {
         let all = &mut self.report.out_of_memory;
-        let mut kills = MemoryKills { workload: workload.clone(), count, first_at: at, last_at: at, limit };
+        let mut kills = MemoryKills {
+            workload: workload.clone(),
+            count,
+            first_at: at,
+            last_at: at,
+            limit,
+        };
         if let Some(index) = all.iter().position(|earlier| earlier.workload == *workload) {
             let earlier = all.remove(index);
             kills.count += earlier.count;
@@ -59,19 +68,30 @@ impl Health {
     ) {
         let shares = |share: fn(&Sample) -> Share| workloads.iter().map(|(key, it)| (key.clone(), share(it))).collect();
         self.report.near_memory_limit = self.memory.observe(shares(|it| (it.memory_peak, it.memory_limit)));
-        self.report.throttled = self.throttling.observe(shares(|it| (it.throttled_periods, it.cpu_periods)));
+        self.report.throttled = self
+            .throttling
+            .observe(shares(|it| (it.throttled_periods, it.cpu_periods)));
         if let Some(routes) = routes {
             let key = |route: &RouteReading| (route.service_name.clone(), route.url.clone());
-            let shares = routes.into_iter().map(|(route, it)| (key(route), (it.errors, it.requests())));
+            let shares = routes
+                .into_iter()
+                .map(|(route, it)| (key(route), (it.errors, it.requests())));
             let failing = self.errors.observe(shares.collect()).into_iter();
-            self.report.failing_routes =
-                failing.map(|((service, url), error_percent)| FailingRoute { service, url, error_percent }).collect();
+            self.report.failing_routes = failing
+                .map(|((service, url), error_percent)| FailingRoute {
+                    service,
+                    url,
+                    error_percent,
+                })
+                .collect();
         }
         if let Some(outcome) = &reading.routes {
             self.report.proxy_error = outcome.as_ref().err().cloned();
         }
         let age = |at: Timestamp| reading.at.since(at).max(at.since(reading.at));
-        self.report.out_of_memory.retain(|kills| age(kills.last_at) < REPORT_AGE_MAX);
+        self.report
+            .out_of_memory
+            .retain(|kills| age(kills.last_at) < REPORT_AGE_MAX);
         self.report.certificate_expiry = reading.certificate_expiry;
         self.observe_disks(&reading.disks);
         self.samples += 1;
@@ -89,7 +109,9 @@ impl Health {
             if trend.len() > *TREND_POINTS.end() {
                 trend.pop_front();
             }
-            self.report.filling_disks.extend(filling(disk, &trend, reported.iter().find(|it| it.path == path)));
+            self.report
+                .filling_disks
+                .extend(filling(disk, &trend, reported.iter().find(|it| it.path == path)));
             self.trends.insert(path, trend);
         }
     }
@@ -117,7 +139,11 @@ fn filling(disk: &Disk, trend: &VecDeque<u64>, reported: Option<&FillingDisk>) -
         Some(it) if it.used_percent.abs_diff(used_percent) < 2 && is_soon(it.hours_left) == is_soon(hours_left) => {
             Some(it.clone())
         }
-        Some(_) | None => Some(FillingDisk { path: disk.path.display().to_string(), used_percent, hours_left }),
+        Some(_) | None => Some(FillingDisk {
+            path: disk.path.display().to_string(),
+            used_percent,
+            hours_left,
+        }),
     }
 }
 
@@ -149,12 +175,22 @@ struct Ratios<K> {
 
 impl<K: Ord + Clone> Ratios<K> {
     fn new(threshold: &'static Threshold, reported: Vec<(K, u8)>) -> Self {
-        Self { threshold, samples: 0, windows: BTreeMap::new(), reported: reported.into_iter().collect() }
+        Self {
+            threshold,
+            samples: 0,
+            windows: BTreeMap::new(),
+            reported: reported.into_iter().collect(),
+        }
     }
 
     /// Takes a sample of each subject, and returns the percentages to report.
     fn observe(&mut self, shares: Vec<(K, Share)>) -> Vec<(K, u8)> {
-        let Threshold { start, end, samples, part_min } = *self.threshold;
+        let Threshold {
+            start,
+            end,
+            samples,
+            part_min,
+        } = *self.threshold;
         self.samples += 1;
         let mut windows = take(&mut self.windows);
         let reported = take(&mut self.reported);
@@ -166,8 +202,14 @@ impl<K: Ord + Clone> Ratios<K> {
             let mut window = windows.remove(&key).unwrap_or_default();
             window.truncate(samples - 1);
             window.push_front(share);
-            let (part, whole) = window.iter().fold((0, 0), |sum, share| (sum.0 + share.0, sum.1 + share.1));
-            let exact = if whole == 0 { 0.0 } else { 100.0 * part as f64 / whole as f64 };
+            let (part, whole) = window
+                .iter()
+                .fold((0, 0), |sum, share| (sum.0 + share.0, sum.1 + share.1));
+            let exact = if whole == 0 {
+                0.0
+            } else {
+                100.0 * part as f64 / whole as f64
+            };
             let percent = exact.min(100.0).round() as u8;
             let figure = match reported.get(&key).copied() {
                 None => (exact > start.into() && part >= part_min).then_some(percent),
@@ -181,6 +223,10 @@ impl<K: Ord + Clone> Ratios<K> {
                 self.windows.insert(key, window);
             }
         }
-        self.reported.iter().take(REPORT_ENTRIES_MAX).map(|(key, percent)| (key.clone(), *percent)).collect()
+        self.reported
+            .iter()
+            .take(REPORT_ENTRIES_MAX)
+            .map(|(key, percent)| (key.clone(), *percent))
+            .collect()
     }
 }

@@ -11,7 +11,9 @@ pub(crate) const OLD_FILES: u64 = 7;
 /// A file that would exceed this ends early, so all files take at most 960 MB. It holds 1,500 busy series.
 pub(crate) const FILE_BYTES_MAX: u64 = 40_000_000;
 /// The steps of a grid, in seconds. Each is a multiple of the resolutions below it.
-pub(crate) const STEPS: [u64; 13] = [15, 30, 60, 120, 300, 600, 1200, 1800, 3600, 7200, 21_600, 43_200, 86_400];
+pub(crate) const STEPS: [u64; 13] = [
+    15, 30, 60, 120, 300, 600, 1200, 1800, 3600, 7200, 21_600, 43_200, 86_400,
+];
 /// The steps into which a range is divided: about as many as a chart can show.
 pub const POINTS_MAX: u64 = 360;
 
@@ -33,10 +35,25 @@ pub(crate) struct Threshold {
 }
 
 /// The starts of these three are those of deploy/monitoring/alerts.yml.
-pub(crate) const MEMORY: Threshold = Threshold { start: 90, end: 85, samples: 1, part_min: 0 };
-pub(crate) const THROTTLING: Threshold = Threshold { start: 25, end: 20, samples: 20, part_min: 50 };
+pub(crate) const MEMORY: Threshold = Threshold {
+    start: 90,
+    end: 85,
+    samples: 1,
+    part_min: 0,
+};
+pub(crate) const THROTTLING: Threshold = Threshold {
+    start: 25,
+    end: 20,
+    samples: 20,
+    part_min: 50,
+};
 /// The window is shorter than the leader's delay, so that one burst on a quiet route alerts nobody.
-pub(crate) const ROUTE_ERRORS: Threshold = Threshold { start: 5, end: 3, samples: 12, part_min: 3 };
+pub(crate) const ROUTE_ERRORS: Threshold = Threshold {
+    start: 5,
+    end: 3,
+    samples: 12,
+    part_min: 3,
+};
 
 /// A disk's trend has a point every five minutes. It covers six hours, and means nothing before half an hour.
 pub(crate) const SAMPLES_PER_TREND_POINT: u64 = 20;

@@ -74,17 +74,30 @@ impl Recorder {
     }
 
     pub fn count_restart(&mut self, service: ServiceId) {
-        let restart = Sample { restarts: 1, ..Sample::default() };
+        let restart = Sample {
+            restarts: 1,
+            ..Sample::default()
+        };
         self.next.add(NODE_SERIES, restart);
         self.next.add(&service_series(service), restart);
     }
 
     /// The kills show that the container has reached its `limit`, even if no reading does.
     pub fn count_kills(&mut self, workload: &Workload, count: u64, limit: u64, at: Timestamp) {
-        let kills = Sample { oom_kills: count, ..Sample::default() };
+        let kills = Sample {
+            oom_kills: count,
+            ..Sample::default()
+        };
         self.next.add(NODE_SERIES, kills);
         if let Workload::Service(service) = workload {
-            self.next.add(&service_series(*service), Sample { memory_peak: limit, memory_limit: limit, ..kills });
+            self.next.add(
+                &service_series(*service),
+                Sample {
+                    memory_peak: limit,
+                    memory_limit: limit,
+                    ..kills
+                },
+            );
         }
         self.health.add_kills(workload, count, limit, at);
     }
@@ -92,7 +105,11 @@ impl Recorder {
     /// Returns the frame since the previous reading, or `None` for the first.
     pub fn record(&mut self, reading: &Reading) -> Option<Frame> {
         let previous = self.previous.replace((reading.at, reading.host));
-        let seconds = if previous.is_some() { reading.elapsed.as_secs_f64().round() as u64 } else { 0 };
+        let seconds = if previous.is_some() {
+            reading.elapsed.as_secs_f64().round() as u64
+        } else {
+            0
+        };
         let workloads = self.add_containers(reading, seconds, previous.map_or(reading.at, |(at, _)| at));
         let routes = match &reading.routes {
             Some(Ok(routes)) => Some(self.add_routes(routes)),
@@ -108,14 +125,28 @@ impl Recorder {
         self.next.add(NODE_SERIES, host);
         self.health.observe(reading, &workloads, routes);
         // The middle of the interval is in the right frame even if a reading is a little early or late.
-        let middle = reading.at.since(Timestamp(0)).saturating_sub(reading.elapsed / 2).as_secs();
-        Some(Frame { start: middle - middle % SAMPLE_SECONDS, seconds, ..take(&mut self.next) })
+        let middle = reading
+            .at
+            .since(Timestamp(0))
+            .saturating_sub(reading.elapsed / 2)
+            .as_secs();
+        Some(Frame {
+            start: middle - middle % SAMPLE_SECONDS,
+            seconds,
+            ..take(&mut self.next)
+        })
     }
 
     fn add_containers(&mut self, reading: &Reading, seconds: u64, since: Timestamp) -> BTreeMap<Workload, Sample> {
         let known = take(&mut self.containers);
         let mut workloads: BTreeMap<Workload, Sample> = BTreeMap::new();
-        for ContainerReading { id, workload, started_at, totals } in &reading.containers {
+        for ContainerReading {
+            id,
+            workload,
+            started_at,
+            totals,
+        } in &reading.containers
+        {
             self.containers.insert(id.clone(), (*started_at, *totals));
             let before = match known.get(id) {
                 Some((run, before)) if run == started_at => *before,
@@ -142,10 +173,16 @@ impl Recorder {
         let mut samples = Vec::new();
         for route in routes {
             let series = route_series(route.service, &route.url);
-            let mut before =
-                known.as_ref().map_or(route.totals, |known| known.get(&series).copied().unwrap_or_default());
+            let mut before = known
+                .as_ref()
+                .map_or(route.totals, |known| known.get(&series).copied().unwrap_or_default());
             // A new proxy counts from zero.
-            if before.latencies.iter().zip(route.totals.latencies).any(|(before, now)| *before > now) {
+            if before
+                .latencies
+                .iter()
+                .zip(route.totals.latencies)
+                .any(|(before, now)| *before > now)
+            {
                 before = Sample::default();
             }
             let sample = route.totals.since(before);
@@ -160,5 +197,8 @@ impl Recorder {
 }
 
 fn with_memory(sample: Sample, seconds: u64) -> Sample {
-    Sample { memory_byte_seconds: sample.memory_peak.saturating_mul(seconds), ..sample }
+    Sample {
+        memory_byte_seconds: sample.memory_peak.saturating_mul(seconds),
+        ..sample
+    }
 }

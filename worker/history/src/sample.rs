@@ -69,7 +69,11 @@ impl Sample {
 
     pub fn add(&mut self, mut other: Self) {
         for (index, (own, other)) in self.fields().zip(other.fields()).enumerate() {
-            *own = if index < MAXIMA { *other.max(own) } else { own.saturating_add(*other) };
+            *own = if index < MAXIMA {
+                *other.max(own)
+            } else {
+                own.saturating_add(*other)
+            };
         }
     }
 
@@ -91,7 +95,12 @@ impl Sample {
     pub fn latency_p95(&self, bounds: [u32; 12]) -> f64 {
         let mut rank = self.requests() as f64 * 0.95;
         let mut lower = 0.0;
-        for (count, upper) in self.latencies.map(|count| count as f64).into_iter().zip(bounds.map(f64::from)) {
+        for (count, upper) in self
+            .latencies
+            .map(|count| count as f64)
+            .into_iter()
+            .zip(bounds.map(f64::from))
+        {
             if rank <= count {
                 return lower + (upper - lower) * rank / count.max(1.0);
             }
@@ -104,7 +113,9 @@ impl Sample {
     /// Joins the fields with commas. Zeros are left out.
     #[must_use]
     pub fn encode(mut self) -> String {
-        let fields = self.fields().map(|value| if *value == 0 { String::new() } else { value.to_string() });
+        let fields = self
+            .fields()
+            .map(|value| if *value == 0 { String::new() } else { value.to_string() });
         fields.collect::<Vec<_>>().join(",").trim_end_matches(',').to_owned()
     }
 

@@ -43,7 +43,13 @@ impl Store {
     pub fn open(directory: &Path) -> Self {
         let mut levels = RESOLUTIONS.map(|(resolution, frames_per_file)| {
             let prefix = directory.join(format!("{resolution}s"));
-            Level { prefix, resolution, frames_per_file, frames: 0, open: Frame::default() }
+            Level {
+                prefix,
+                resolution,
+                frames_per_file,
+                frames: 0,
+                open: Frame::default(),
+            }
         });
         for level in &mut levels {
             let mut frames = 0;
@@ -53,18 +59,25 @@ impl Store {
         let [finest, coarser @ ..] = &mut levels;
         let newest = [1, 0].map(|number| finest.path(number));
         let mut last_start = None;
-        newest.iter().for_each(|path| read_lines(path, 0, &mut |line| last_start = Some(line.start)));
+        newest
+            .iter()
+            .for_each(|path| read_lines(path, 0, &mut |line| last_start = Some(line.start)));
         for level in coarser {
             level.open.start = level.start_of(last_start.unwrap_or(0));
             let mut replay = |line: Line<'_>| {
                 if level.start_of(line.start) == level.open.start {
                     level.open.seconds += line.seconds;
-                    line.samples("").for_each(|(series, sample)| level.open.add(series, sample));
+                    line.samples("")
+                        .for_each(|(series, sample)| level.open.add(series, sample));
                 }
             };
             newest.iter().for_each(|path| read_lines(path, 0, &mut replay));
         }
-        Self { directory: directory.to_owned(), levels, last_start }
+        Self {
+            directory: directory.to_owned(),
+            levels,
+            last_start,
+        }
     }
 
     /// Adds the newest frame. After an error, the resolutions that could not be written have a gap.
@@ -74,13 +87,22 @@ impl Store {
         for level in coarser {
             let start = level.start_of(frame.start);
             if level.open.start != start {
-                let complete = std::mem::replace(&mut level.open, Frame { start, ..Frame::default() });
+                let complete = std::mem::replace(
+                    &mut level.open,
+                    Frame {
+                        start,
+                        ..Frame::default()
+                    },
+                );
                 if complete.seconds > 0 {
                     outcome = outcome.and(level.write(&complete));
                 }
             }
             level.open.seconds += frame.seconds;
-            frame.series.iter().for_each(|(series, sample)| level.open.add(series, *sample));
+            frame
+                .series
+                .iter()
+                .for_each(|(series, sample)| level.open.add(series, *sample));
         }
         outcome
     }
@@ -89,19 +111,30 @@ impl Store {
     /// has a sample gets the default.
     #[must_use]
     pub fn query(&self, prefix: &str, grid: Grid) -> Vec<Sample> {
-        let level = self.levels.iter().rfind(|level| level.resolution <= grid.step).unwrap_or(&self.levels[0]);
+        let level = self
+            .levels
+            .iter()
+            .rfind(|level| level.resolution <= grid.step)
+            .unwrap_or(&self.levels[0]);
         let mut intervals: Vec<(u64, Option<Sample>)> = vec![(0, None); grid.count];
         let mut add = |line: Line<'_>| {
-            let Some(index) = grid.index_of(line.start, level.resolution) else { return };
+            let Some(index) = grid.index_of(line.start, level.resolution) else {
+                return;
+            };
             let (seconds, sum) = &mut intervals[index];
             // This includes the frames without the series, so that a task that moves counts once over all nodes.
             *seconds += line.seconds;
-            line.samples(prefix).for_each(|(_, sample)| sum.get_or_insert_default().add(sample));
+            line.samples(prefix)
+                .for_each(|(_, sample)| sum.get_or_insert_default().add(sample));
         };
         for number in 0..=OLD_FILES {
             read_lines(&level.path(number), grid.since, &mut add);
         }
-        add(Line { start: level.open.start, seconds: level.open.seconds, records: &records(&level.open) });
+        add(Line {
+            start: level.open.start,
+            seconds: level.open.seconds,
+            records: &records(&level.open),
+        });
         intervals
             .into_iter()
             .map(|(seconds, sum)| sum.map_or_else(Sample::default, |sum| Sample { seconds, ..sum }))
@@ -147,7 +180,11 @@ impl Level {
             }
             self.frames = 0;
         }
-        OpenOptions::new().append(true).create(true).open(self.path(0))?.write_all(line.as_bytes())?;
+        OpenOptions::new()
+            .append(true)
+            .create(true)
+            .open(self.path(0))?
+            .write_all(line.as_bytes())?;
         self.frames += 1;
         Ok(())
     }
@@ -159,7 +196,11 @@ fn create(directory: &Path) -> io::Result<()> {
 
 /// Each record has a space before it, by which a query finds its series without parsing the others.
 fn records(frame: &Frame) -> String {
-    frame.series.iter().flat_map(|(series, sample)| [format!(" {series}:"), sample.encode()]).collect()
+    frame
+        .series
+        .iter()
+        .flat_map(|(series, sample)| [format!(" {series}:"), sample.encode()])
+        .collect()
 }
 
 /// A frame whose records have not been parsed.
@@ -176,14 +217,23 @@ impl<'a> Line<'a> {
             return None;
         }
         let mut words = text.splitn(3, ' ');
-        Some(Self { start: words.next()?.parse().ok()?, seconds: words.next()?.parse().ok()?, records: words.next()? })
+        Some(Self {
+            start: words.next()?.parse().ok()?,
+            seconds: words.next()?.parse().ok()?,
+            records: words.next()?,
+        })
     }
 
     /// The records are sorted, so those with one prefix are adjacent.
     fn samples(&self, prefix: &str) -> impl Iterator<Item = (&'a str, Sample)> {
-        let first = self.records.find(&format!(" {prefix}")).map_or("", |index| &self.records[index + 1..]);
+        let first = self
+            .records
+            .find(&format!(" {prefix}"))
+            .map_or("", |index| &self.records[index + 1..]);
         let records = first.split(' ').take_while(move |record| record.starts_with(prefix));
-        records.filter_map(|record| record.split_once(':')).map(|(series, text)| (series, Sample::decode(text)))
+        records
+            .filter_map(|record| record.split_once(':'))
+            .map(|(series, text)| (series, Sample::decode(text)))
     }
 }
 

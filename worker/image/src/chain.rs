@@ -43,7 +43,11 @@ impl TempDir {
 
 impl LayerChain {
     pub(super) fn new(inner: &Inner, layers: Vec<StoredLayer>, lease: Lease) -> Self {
-        Self { layers: layers.into(), paths: inner.paths.clone(), leases: [Arc::new(lease)].into() }
+        Self {
+            layers: layers.into(),
+            paths: inner.paths.clone(),
+            leases: [Arc::new(lease)].into(),
+        }
     }
 
     /// Returns the OCI chain ID, or `None` for the empty chain.
@@ -80,19 +84,29 @@ impl LayerChain {
         if self.is_empty() {
             return vec![self.paths.empty_layer()];
         }
-        self.layers.iter().rev().map(|layer| layers::diff(&self.paths, &layer.chain_id)).collect()
+        self.layers
+            .iter()
+            .rev()
+            .map(|layer| layers::diff(&self.paths, &layer.chain_id))
+            .collect()
     }
 
     /// Returns the chain of the bottom `layers` layers.
     #[must_use]
     pub fn prefix(&self, layers: usize) -> Self {
-        Self { layers: self.layers.iter().take(layers).cloned().collect(), ..self.clone() }
+        Self {
+            layers: self.layers.iter().take(layers).cloned().collect(),
+            ..self.clone()
+        }
     }
 
     /// Returns the chain IDs, bottom first, that this chain has with one more layer.
     pub(super) fn ids_with(&self, diff_id: &Digest) -> Result<Vec<Digest>, ImageError> {
         if self.len() >= limits::LAYERS_MAX {
-            return Err(ImageError::TooLarge { what: "image", limit: format!("{} layers", limits::LAYERS_MAX) });
+            return Err(ImageError::TooLarge {
+                what: "image",
+                limit: format!("{} layers", limits::LAYERS_MAX),
+            });
         }
         let below = self.layers.iter().map(|layer| layer.chain_id.clone());
         Ok(below.chain([layers::chain_id(self.id(), diff_id)]).collect())
@@ -142,7 +156,10 @@ impl ImageStore {
     /// Fails if the disk operation fails.
     pub fn temp_dir(&self) -> Result<TempDir, ImageError> {
         let path = self.inner.paths.temp_path("directory");
-        DirBuilder::new().mode(0o700).create(&path).map_err(|e| ImageError::storage("create", &path, e))?;
+        DirBuilder::new()
+            .mode(0o700)
+            .create(&path)
+            .map_err(|e| ImageError::storage("create", &path, e))?;
         Ok(TempDir(TempPath::new(path)))
     }
 

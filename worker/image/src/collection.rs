@@ -61,7 +61,9 @@ impl Inner {
     pub(super) fn claim(&self, id: &ImageId) -> bool {
         let mut state = self.claims.lock();
         let snapshot = self.index.snapshot();
-        let Some(image) = snapshot.images.get(id).filter(|_| state.deleting.as_ref() != Some(id)) else { return false };
+        let Some(image) = snapshot.images.get(id).filter(|_| state.deleting.as_ref() != Some(id)) else {
+            return false;
+        };
         if image.stored.collectible {
             state.claimed.insert(id.clone());
         }
@@ -97,7 +99,9 @@ impl Inner {
         }
         let keep = snapshot.find_all(keep);
         let images = snapshot.images.values().map(|image| &image.stored);
-        let mut candidates: Vec<_> = images.filter(|image| image.collectible && !keep.contains(&image.id)).collect();
+        let mut candidates: Vec<_> = images
+            .filter(|image| image.collectible && !keep.contains(&image.id))
+            .collect();
         candidates.sort_by_key(|image| image.last_tag_time);
         for candidate in candidates {
             if self.delete_if_unused(candidate, "the disk is filling up", &mut pruned)? && usage()? < target {
@@ -118,7 +122,11 @@ impl Inner {
         // Hold the lock so that no container starts using the image.
         let uses = self.uses.lock();
         // The record differs if the image was pulled again or claimed by a user meanwhile.
-        let is_unchanged = writer.snapshot().images.get(&candidate.id).is_some_and(|now| now.stored == *candidate);
+        let is_unchanged = writer
+            .snapshot()
+            .images
+            .get(&candidate.id)
+            .is_some_and(|now| now.stored == *candidate);
         if !is_unchanged
             || uses.values().any(|used| used.contains(&candidate.id))
             || !self.claims.begin_deletion(&candidate.id)
@@ -144,10 +152,20 @@ impl Inner {
     fn shrink_build_cache(&self, percent: u64) -> Result<bool, ImageError> {
         let disk = self.disk_space()?;
         let min_free_space = (disk.used.saturating_add(disk.free) / 100 * 101_u64.saturating_sub(percent)).max(1);
-        let pruned = self.prune_cache(CachePrune { min_free_space, ..CachePrune::default() }, |_| true)?;
+        let pruned = self.prune_cache(
+            CachePrune {
+                min_free_space,
+                ..CachePrune::default()
+            },
+            |_| true,
+        )?;
         if !pruned.is_empty() {
             let bytes: u64 = pruned.iter().map(|entry| entry.reclaimable()).sum();
-            tracing::info!(entries = pruned.len(), bytes, "pruned the build cache because the disk is filling up");
+            tracing::info!(
+                entries = pruned.len(),
+                bytes,
+                "pruned the build cache because the disk is filling up"
+            );
         }
         Ok(!pruned.is_empty())
     }
@@ -156,7 +174,10 @@ impl Inner {
         let root = &self.paths.root;
         let disk = rustix::fs::statvfs(root).map_err(|error| ImageError::storage("measure", root, error.into()))?;
         let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
-        Ok(DiskSpace { used: bytes(disk.f_blocks.saturating_sub(disk.f_bfree)), free: bytes(disk.f_bavail) })
+        Ok(DiskSpace {
+            used: bytes(disk.f_blocks.saturating_sub(disk.f_bfree)),
+            free: bytes(disk.f_bavail),
+        })
     }
 }
 
@@ -178,6 +199,9 @@ pub(super) struct DiskSpace {
 
 impl DiskSpace {
     fn percent(self) -> u64 {
-        self.used.saturating_mul(100).checked_div(self.used.saturating_add(self.free)).unwrap_or(0)
+        self.used
+            .saturating_mul(100)
+            .checked_div(self.used.saturating_add(self.free))
+            .unwrap_or(0)
     }
 }

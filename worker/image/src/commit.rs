@@ -48,7 +48,8 @@ impl ImageStore {
     /// Fails if the chain would be too long or a disk operation fails.
     pub async fn commit_upper(&self, base: &LayerChain, upper: PathBuf) -> Result<LayerChain, ImageError> {
         let base = base.clone();
-        self.run_job(move |installer| commit_upper(installer, base, upper)).await
+        self.run_job(move |installer| commit_upper(installer, base, upper))
+            .await
     }
 
     /// Adds a layer from the uncompressed tar that `write` produces on a blocking thread. Dropping the future cancels it.
@@ -74,7 +75,8 @@ impl ImageStore {
     /// # Errors
     /// Fails if a name has a digest, the configuration is too large or a disk operation fails.
     pub async fn create_image(&self, image: NewImage) -> Result<ImageId, ImageError> {
-        self.run_job(move |installer| async move { installer.create_image(image, "create").await }).await
+        self.run_job(move |installer| async move { installer.create_image(image, "create").await })
+            .await
     }
 }
 
@@ -105,14 +107,22 @@ impl Installer {
 
     /// `action` names the event for a new image.
     pub(super) async fn create_image(&self, image: NewImage, action: &'static str) -> Result<ImageId, ImageError> {
-        let NewImage { chain, config, parent, names } = image;
+        let NewImage {
+            chain,
+            config,
+            parent,
+            names,
+        } = image;
         if names.iter().any(|name| name.digest().is_some()) {
             return Err(ImageError::TagIsDigest);
         }
         let config = config.into_json(&chain.diff_ids());
         if config.len() as u64 > limits::CONFIG_BYTES_MAX {
             let limit = byte_size(limits::CONFIG_BYTES_MAX);
-            return Err(ImageError::TooLarge { what: "image configuration", limit });
+            return Err(ImageError::TooLarge {
+                what: "image configuration",
+                limit,
+            });
         }
         let before = self.store.snapshot();
         let staged = StagedImage {
@@ -147,14 +157,21 @@ async fn commit_upper(installer: Installer, base: LayerChain, upper: PathBuf) ->
     let layer = installer.blocking(move |inner| {
         let blob = LayerBlob::plain(&diff_id, tar.length);
         blob.commit(&inner.paths, tar.file.path())?;
-        let file = LayerFile { chain_id, diff_id, size };
+        let file = LayerFile {
+            chain_id,
+            diff_id,
+            size,
+        };
         if layers::find(&inner.paths, &file.chain_id)?.is_none() {
             let tree = TempPath::new(inner.paths.temp_path("layer"));
             let moved = fs::create_dir(tree.path()).and_then(|()| fs::rename(&upper, tree.path().join("diff")));
             moved.map_err(|e| ImageError::storage("move", &upper, e))?;
             layers::commit(&inner.paths, tree, &file)?;
         }
-        Ok(StoredLayer { blob: Some(blob), ..file.into() })
+        Ok(StoredLayer {
+            blob: Some(blob),
+            ..file.into()
+        })
     });
     Ok(base.with(inner, layer.await?))
 }
@@ -168,7 +185,14 @@ fn write_tar<T>(
     let temp = TempPath::new(inner.paths.temp_path("tar"));
     let failed = |error| ImageError::storage("write", temp.path(), error);
     let file = files::create_private(temp.path()).map_err(failed)?;
-    let mut out = BufWriter::with_capacity(limits::WRITE_BUFFER_BYTES, TarFile { file, length: 0, cancel });
+    let mut out = BufWriter::with_capacity(
+        limits::WRITE_BUFFER_BYTES,
+        TarFile {
+            file,
+            length: 0,
+            cancel,
+        },
+    );
     let value = write(&mut out).map_err(|error| match error {
         ArchiveError::Write(error) => failed(error),
         error => error.into(),
@@ -191,7 +215,10 @@ impl Write for TarFile {
             return Err(io::Error::other("cancelled"));
         }
         if self.length > limits::LAYER_BYTES_MAX {
-            return Err(io::Error::other(format!("layer exceeds the limit of {}", byte_size(limits::LAYER_BYTES_MAX))));
+            return Err(io::Error::other(format!(
+                "layer exceeds the limit of {}",
+                byte_size(limits::LAYER_BYTES_MAX)
+            )));
         }
         let count = self.file.write(bytes)?;
         self.length += count as u64;

@@ -103,7 +103,11 @@ impl RegistryAuth {
     /// Creates credentials from a username and password.
     #[must_use]
     pub fn basic(username: impl Into<String>, password: impl Into<String>) -> Self {
-        Self { username: username.into(), password: password.into(), ..Self::default() }
+        Self {
+            username: username.into(),
+            password: password.into(),
+            ..Self::default()
+        }
     }
 
     /// Decodes an `X-Registry-Auth` value (base64-encoded JSON), which service specs also carry. As in Docker, an empty
@@ -125,19 +129,39 @@ impl RegistryAuth {
             })
             .collect();
         let document: AuthDocument = serde_json::from_slice(&BASE64.decode(portable).ok()?).ok()?;
-        let AuthDocument { mut username, mut password, auth: packed, identity_token, registry_token } = document;
+        let AuthDocument {
+            mut username,
+            mut password,
+            auth: packed,
+            identity_token,
+            registry_token,
+        } = document;
         if username.is_empty() && !packed.is_empty() {
             let pair = String::from_utf8(base64::engine::general_purpose::STANDARD.decode(&packed).ok()?).ok()?;
-            (username, password) = pair.split_once(':').map(|(name, word)| (name.to_owned(), word.to_owned()))?;
+            (username, password) = pair
+                .split_once(':')
+                .map(|(name, word)| (name.to_owned(), word.to_owned()))?;
         }
-        let auth = Self { username, password, identity_token, registry_token };
+        let auth = Self {
+            username,
+            password,
+            identity_token,
+            registry_token,
+        };
         (!auth.is_empty()).then_some(auth)
     }
 
     /// Returns whether all fields are empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        [&self.username, &self.password, &self.identity_token, &self.registry_token].iter().all(|part| part.is_empty())
+        [
+            &self.username,
+            &self.password,
+            &self.identity_token,
+            &self.registry_token,
+        ]
+        .iter()
+        .all(|part| part.is_empty())
     }
 }
 
@@ -150,7 +174,9 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 
 impl fmt::Debug for RegistryAuth {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RegistryAuth").field("username", &self.username).finish_non_exhaustive()
+        f.debug_struct("RegistryAuth")
+            .field("username", &self.username)
+            .finish_non_exhaustive()
     }
 }
 
@@ -191,19 +217,30 @@ impl RegistryPolicy {
             ..Self::default()
         };
         for value in &settings.insecure_registries {
-            let text = value.trim_start_matches("http://").trim_start_matches("https://").trim_end_matches('/');
+            let text = value
+                .trim_start_matches("http://")
+                .trim_start_matches("https://")
+                .trim_end_matches('/');
             if let Some(network) = Cidr::parse(text) {
                 policy.insecure_networks.push(network);
             } else if is_authority(text) {
                 policy.insecure_hosts.push(text.to_ascii_lowercase());
             } else {
                 let remedy = "use host, host:port or a CIDR such as 10.0.0.0/8";
-                return Err(ImageError::Configuration { field: "insecure registry", value: value.clone(), remedy });
+                return Err(ImageError::Configuration {
+                    field: "insecure registry",
+                    value: value.clone(),
+                    remedy,
+                });
             }
         }
         for value in &settings.mirrors {
             let remedy = "use a URL such as https://mirror.example, without user, query or fragment";
-            let invalid = || ImageError::Configuration { field: "registry mirror", value: value.clone(), remedy };
+            let invalid = || ImageError::Configuration {
+                field: "registry mirror",
+                value: value.clone(),
+                remedy,
+            };
             policy.mirrors.push(Mirror::parse(value).ok_or_else(invalid)?);
         }
         Ok(policy)
@@ -214,7 +251,9 @@ impl RegistryPolicy {
         let host = host_of(registry);
         let literal = host.parse::<IpAddr>().ok();
         let is_local = |ip: &IpAddr| ip.is_loopback();
-        self.insecure_hosts.iter().any(|known| known.eq_ignore_ascii_case(registry))
+        self.insecure_hosts
+            .iter()
+            .any(|known| known.eq_ignore_ascii_case(registry))
             || host == "localhost"
             || literal
                 .iter()
@@ -240,7 +279,11 @@ impl Mirror {
         if !is_authority(authority) || uri.query().is_some() || value.contains('#') {
             return None;
         }
-        Some(Self { https, authority: authority.to_ascii_lowercase(), prefix: uri.path().trim_end_matches('/').into() })
+        Some(Self {
+            https,
+            authority: authority.to_ascii_lowercase(),
+            prefix: uri.path().trim_end_matches('/').into(),
+        })
     }
 }
 
@@ -295,7 +338,11 @@ mod tests {
 
     #[test]
     fn loopback_and_configured_registries_are_insecure() {
-        let policy = policy(&["reg.example:5000", "10.1.0.0/16", "fd00::/8", "http://other.example"], &[]).unwrap();
+        let policy = policy(
+            &["reg.example:5000", "10.1.0.0/16", "fd00::/8", "http://other.example"],
+            &[],
+        )
+        .unwrap();
         for registry in [
             "localhost",
             "localhost:5000",
@@ -321,11 +368,25 @@ mod tests {
             let error = policy(&[bad], &[]).unwrap_err().to_string();
             assert!(error.starts_with("invalid insecure registry"), "{bad}: {error}");
         }
-        for bad in ["", "mirror.example", "ftp://m", "https://u@m", "https://m/?q", "https://m/#f"] {
+        for bad in [
+            "",
+            "mirror.example",
+            "ftp://m",
+            "https://u@m",
+            "https://m/?q",
+            "https://m/#f",
+        ] {
             assert!(policy(&[], &[bad]).is_err(), "{bad}");
         }
         let mirrors = policy(&[], &["https://M.example:1/proxy/"]).unwrap().mirrors;
-        assert_eq!(mirrors, [Mirror { https: true, authority: "m.example:1".into(), prefix: "/proxy".into() }]);
+        assert_eq!(
+            mirrors,
+            [Mirror {
+                https: true,
+                authority: "m.example:1".into(),
+                prefix: "/proxy".into()
+            }]
+        );
     }
 
     #[test]

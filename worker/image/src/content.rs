@@ -41,7 +41,11 @@ pub(super) struct Referenced {
 impl LayerBlob {
     /// Describes the uncompressed tar of a layer.
     pub(super) fn plain(diff_id: &Digest, size: u64) -> Self {
-        Self { digest: diff_id.clone(), size, compress: true }
+        Self {
+            digest: diff_id.clone(),
+            size,
+            compress: true,
+        }
     }
 
     pub(super) fn is_present(&self, paths: &Paths) -> bool {
@@ -66,7 +70,9 @@ impl LayerBlob {
     /// Detects the compression from the content, because builders mislabel layers.
     pub(super) fn compression(&self, paths: &Paths) -> Result<Compression, ImageError> {
         let path = paths.blob(&self.digest);
-        File::open(&path).and_then(compression_of).map_err(|e| ImageError::storage("read", path, e))
+        File::open(&path)
+            .and_then(compression_of)
+            .map_err(|e| ImageError::storage("read", path, e))
     }
 }
 
@@ -90,7 +96,11 @@ pub(super) fn check_diff_id(expected: &Digest, actual: &Digest) -> Result<(), Im
         return Ok(());
     }
     let (expected, actual) = (expected.to_string(), actual.to_string());
-    Err(ImageError::DigestMismatch { what: "unpacked layer", expected, actual })
+    Err(ImageError::DigestMismatch {
+        what: "unpacked layer",
+        expected,
+        actual,
+    })
 }
 
 /// A writer that hashes and counts what passes through it.
@@ -103,7 +113,11 @@ pub(super) struct HashingWriter<W> {
 
 impl<W> HashingWriter<W> {
     pub(super) fn new(out: W, algorithm: Algorithm) -> Self {
-        Self { out, hasher: Hasher::new(algorithm), length: 0 }
+        Self {
+            out,
+            hasher: Hasher::new(algorithm),
+            length: 0,
+        }
     }
 
     /// Returns the digest and the length of what was written.

@@ -41,7 +41,11 @@ impl Digest {
     }
 
     pub(super) fn algorithm(&self) -> Algorithm {
-        if self.0.starts_with("sha512") { Algorithm::Sha512 } else { Algorithm::Sha256 }
+        if self.0.starts_with("sha512") {
+            Algorithm::Sha512
+        } else {
+            Algorithm::Sha256
+        }
     }
 
     /// Returns whether `bytes` hash to this digest.
@@ -62,7 +66,11 @@ impl FromStr for Digest {
     type Err = DigestError;
 
     fn from_str(text: &str) -> Result<Self, DigestError> {
-        if is_digest(text) { Ok(Self(text.into())) } else { Err(DigestError(text.chars().take(160).collect())) }
+        if is_digest(text) {
+            Ok(Self(text.into()))
+        } else {
+            Err(DigestError(text.chars().take(160).collect()))
+        }
     }
 }
 
@@ -135,8 +143,14 @@ pub(super) struct Hasher {
 impl Hasher {
     pub(super) fn new(algorithm: Algorithm) -> Self {
         match algorithm {
-            Algorithm::Sha256 => Self { context: Context::new(&SHA256), name: "sha256" },
-            Algorithm::Sha512 => Self { context: Context::new(&SHA512), name: "sha512" },
+            Algorithm::Sha256 => Self {
+                context: Context::new(&SHA256),
+                name: "sha256",
+            },
+            Algorithm::Sha512 => Self {
+                context: Context::new(&SHA512),
+                name: "sha512",
+            },
         }
     }
 
@@ -166,7 +180,10 @@ mod tests {
     #[test]
     fn the_empty_content_has_its_known_digest() {
         let digest = Digest::sha256(b"");
-        assert_eq!(digest.as_str(), "sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855");
+        assert_eq!(
+            digest.as_str(),
+            "sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855"
+        );
         assert!(digest.verifies(b""));
         assert!(!digest.verifies(b"x"));
         assert_eq!(digest.short(), "e3b0c44298fc");
@@ -186,9 +203,15 @@ mod tests {
         let good = format!("sha256:{}", "a".repeat(64));
         assert_eq!(good.parse::<Digest>().unwrap().as_str(), good);
         assert!(format!("sha512:{}", "0".repeat(128)).parse::<Digest>().is_ok());
-        for bad in
-            ["", "sha256:", "sha256:abc", "md5:0123", &good.to_uppercase(), &format!("{good}a"), "sha256:../../x"]
-        {
+        for bad in [
+            "",
+            "sha256:",
+            "sha256:abc",
+            "md5:0123",
+            &good.to_uppercase(),
+            &format!("{good}a"),
+            "sha256:../../x",
+        ] {
             assert!(bad.parse::<Digest>().is_err(), "{bad}");
         }
     }

@@ -43,7 +43,12 @@ impl DistributionCache {
 
     fn insert(&self, reference: &Reference, found: &Distribution) {
         let size = |platform: &Platform| size_of::<Platform>() + platform.to_string().len();
-        let volumes: usize = found.volumes.iter().flatten().map(|path| size_of::<String>() + path.len()).sum();
+        let volumes: usize = found
+            .volumes
+            .iter()
+            .flatten()
+            .map(|path| size_of::<String>() + path.len())
+            .sum();
         if found.platforms.iter().map(size).sum::<usize>() + found.descriptor.media_type.len() + volumes
             > limits::LOOKUP_BYTES_MAX
         {
@@ -68,13 +73,23 @@ impl ImageStore {
         let image = self.snapshot().sendable(digest).pop()?;
         let bytes = tokio::fs::read(self.inner.paths.blob(digest)).await.ok()?;
         let manifest = image.stored.manifests().find(|manifest| manifest.digest == *digest);
-        let media_type = manifest.map_or(CONFIG_TYPE, |manifest| manifest.media_type.as_str()).to_owned();
+        let media_type = manifest
+            .map_or(CONFIG_TYPE, |manifest| manifest.media_type.as_str())
+            .to_owned();
         let platforms = match Document::parse(&bytes, &media_type) {
             Ok(Document::Index(entries)) => entries.into_iter().filter_map(|entry| entry.platform).collect(),
             _ => vec![image.document.platform.clone()],
         };
-        let descriptor = Descriptor { media_type, digest: digest.clone(), size: bytes.len() as u64 };
-        Some(Distribution { descriptor, platforms, volumes: None })
+        let descriptor = Descriptor {
+            media_type,
+            digest: digest.clone(),
+            size: bytes.len() as u64,
+        };
+        Some(Distribution {
+            descriptor,
+            platforms,
+            volumes: None,
+        })
     }
 
     /// Fetches a reference's descriptor and platforms from the registry without pulling the image.
@@ -100,8 +115,16 @@ impl ImageStore {
                 vec![document.platform]
             }
         };
-        let descriptor = Descriptor { media_type: content.media_type, digest: content.digest, size };
-        let found = Distribution { descriptor, platforms, volumes };
+        let descriptor = Descriptor {
+            media_type: content.media_type,
+            digest: content.digest,
+            size,
+        };
+        let found = Distribution {
+            descriptor,
+            platforms,
+            volumes,
+        };
         self.inner.lookups.insert(reference, &found);
         Ok(found)
     }
@@ -120,7 +143,11 @@ impl ImageStore {
         if let Some(id) = self.find_by_digest(digest) {
             return Ok(self.inspect(id.as_str())?.config.volumes);
         }
-        let known = self.inner.lookups.get(reference).filter(|known| known.descriptor.digest == *digest);
+        let known = self
+            .inner
+            .lookups
+            .get(reference)
+            .filter(|known| known.descriptor.digest == *digest);
         if let Some(volumes) = known.as_ref().and_then(|known| known.volumes.clone()) {
             return Ok(volumes);
         }
@@ -132,21 +159,38 @@ impl ImageStore {
             match Document::parse(&content.bytes, &content.media_type)? {
                 Document::Index(entries) => {
                     let first = |error| entries.iter().find(|entry| entry.is_image()).ok_or(error);
-                    digest = manifest::choose(&entries, &host).or_else(first)?.descriptor.digest.clone();
+                    digest = manifest::choose(&entries, &host)
+                        .or_else(first)?
+                        .descriptor
+                        .digest
+                        .clone();
                 }
                 Document::Manifest(manifest) => {
                     let volumes = read_config(&session, &manifest.config).await?.config.volumes;
                     if let Some(known) = known {
-                        self.inner.lookups.insert(reference, &Distribution { volumes: Some(volumes.clone()), ..known });
+                        self.inner.lookups.insert(
+                            reference,
+                            &Distribution {
+                                volumes: Some(volumes.clone()),
+                                ..known
+                            },
+                        );
                     }
                     return Ok(volumes);
                 }
             }
         }
-        Err(ImageError::TooLarge { what: "manifest list", limit: format!("{} levels", limits::INDEX_DEPTH_MAX) })
+        Err(ImageError::TooLarge {
+            what: "manifest list",
+            limit: format!("{} levels", limits::INDEX_DEPTH_MAX),
+        })
     }
 }
 
 async fn read_config(session: &Session, config: &Descriptor) -> Result<ConfigDocument, ImageError> {
-    ConfigDocument::parse(&session.small_blob("image configuration", &config.digest, config.size).await?)
+    ConfigDocument::parse(
+        &session
+            .small_blob("image configuration", &config.digest, config.size)
+            .await?,
+    )
 }

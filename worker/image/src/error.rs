@@ -343,7 +343,9 @@ impl ImageError {
     /// Returns whether the registry's name did not resolve.
     #[must_use]
     pub fn is_unresolvable(&self) -> bool {
-        let Self::Unreachable { source, .. } = self else { return false };
+        let Self::Unreachable { source, .. } = self else {
+            return false;
+        };
         let first: &(dyn std::error::Error + 'static) = &**source;
         std::iter::successors(Some(first), |&error| error.source()).any(is_dns_failure)
     }
@@ -352,15 +354,23 @@ impl ImageError {
     pub fn storage(action: &'static str, path: impl Into<PathBuf>, source: io::Error) -> Self {
         let path = path.into();
         match source.kind() {
-            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
-                Self::DiskFull { path, source: Arc::new(source) }
-            }
-            _ => Self::Storage { action, path, source: Arc::new(source) },
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Self::DiskFull {
+                path,
+                source: Arc::new(source),
+            },
+            _ => Self::Storage {
+                action,
+                path,
+                source: Arc::new(source),
+            },
         }
     }
 
     pub(super) fn malformed(what: &'static str, reason: impl Into<String>) -> Self {
-        Self::Malformed { what, reason: reason.into() }
+        Self::Malformed {
+            what,
+            reason: reason.into(),
+        }
     }
 }
 

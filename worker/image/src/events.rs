@@ -53,14 +53,24 @@ impl Inner {
 
     pub(super) fn emit_removed(&self, image: &ImageId, removed: &[Removed]) {
         for effect in removed {
-            self.emit(if matches!(effect, Removed::Untagged(_)) { "untag" } else { "delete" }, image);
+            self.emit(
+                if matches!(effect, Removed::Untagged(_)) {
+                    "untag"
+                } else {
+                    "delete"
+                },
+                image,
+            );
         }
     }
 
     fn send_event(&self, action: &'static str, image: &ImageId, id: String, name: String) {
         let Some(listener) = self.events.0.get() else { return };
         let snapshot = self.index.snapshot();
-        let labels = snapshot.images.get(image).map(|image| image.document.config.labels.clone());
+        let labels = snapshot
+            .images
+            .get(image)
+            .map(|image| image.document.config.labels.clone());
         let mut attributes = labels.unwrap_or_default();
         attributes.insert("name".to_owned(), name);
         listener(ImageEvent { action, id, attributes });

@@ -71,7 +71,11 @@ pub(super) type Credentials = (String, RegistryAuth);
 
 impl ExportLayer {
     pub(super) fn as_stored(&self) -> SentLayer {
-        SentLayer { digest: self.blob.digest.clone(), size: self.blob.size, compression: self.compression }
+        SentLayer {
+            digest: self.blob.digest.clone(),
+            size: self.blob.size,
+            compression: self.compression,
+        }
     }
 }
 
@@ -79,10 +83,18 @@ impl Export {
     /// Returns the image's own manifest if that lists these layers, and otherwise a new one. `prefers_docker` selects
     /// Docker's media types, which every registry accepts, if they can describe the layers.
     pub(super) fn manifest(&self, layers: &[SentLayer], prefers_docker: bool) -> (Descriptor, Vec<u8>) {
-        if let Some(StoredManifest { descriptor, bytes, parsed }) = &self.manifest
+        if let Some(StoredManifest {
+            descriptor,
+            bytes,
+            parsed,
+        }) = &self.manifest
             && [OCI_MANIFEST, DOCKER_MANIFEST].contains(&descriptor.media_type.as_str())
             && parsed.config.digest == self.id.0
-            && parsed.layers.iter().map(|layer| &layer.digest).eq(layers.iter().map(|layer| &layer.digest))
+            && parsed
+                .layers
+                .iter()
+                .map(|layer| &layer.digest)
+                .eq(layers.iter().map(|layer| &layer.digest))
         {
             return (descriptor.clone(), bytes.clone());
         }
@@ -99,13 +111,28 @@ impl Export {
                 Compression::Zstd => "application/vnd.oci.image.layer.v1.tar+zstd",
                 _ => "application/vnd.oci.image.layer.v1.tar",
             };
-            Descriptor { media_type: media_type.into(), digest: layer.digest.clone(), size: layer.size }
+            Descriptor {
+                media_type: media_type.into(),
+                digest: layer.digest.clone(),
+                size: layer.size,
+            }
         });
-        let config = Descriptor { media_type: config_type.into(), digest: self.id.0.clone(), size: self.config_size };
+        let config = Descriptor {
+            media_type: config_type.into(),
+            digest: self.id.0.clone(),
+            size: self.config_size,
+        };
         let layers: Vec<Descriptor> = layers.collect();
         let bytes = json!({"schemaVersion": 2, "mediaType": media_type, "config": config, "layers": layers});
         let bytes = bytes.to_string().into_bytes();
-        (Descriptor { media_type: media_type.into(), digest: Digest::sha256(&bytes), size: bytes.len() as u64 }, bytes)
+        (
+            Descriptor {
+                media_type: media_type.into(),
+                digest: Digest::sha256(&bytes),
+                size: bytes.len() as u64,
+            },
+            bytes,
+        )
     }
 }
 
@@ -114,11 +141,19 @@ pub(super) const DOCKER_LAYER: &str = "application/vnd.docker.image.rootfs.diff.
 impl ImageStore {
     /// Fails if a platform is given and the image is for another. `name` is used in the error.
     pub fn check_platform(&self, name: &str, id: &ImageId, wanted: Option<&Platform>) -> Result<(), ImageError> {
-        let actual = self.snapshot().images.get(id).map(|image| image.document.platform.clone());
+        let actual = self
+            .snapshot()
+            .images
+            .get(id)
+            .map(|image| image.document.platform.clone());
         match wanted.zip(actual) {
             Some((wanted, actual)) if wanted.rank(&actual).is_none() => {
                 let (wanted, actual) = (Box::new(wanted.clone()), Box::new(actual));
-                Err(ImageError::PlatformMismatch { reference: name.into(), wanted, actual })
+                Err(ImageError::PlatformMismatch {
+                    reference: name.into(),
+                    wanted,
+                    actual,
+                })
             }
             _ => Ok(()),
         }
@@ -130,7 +165,9 @@ impl ImageStore {
             return Ok(export);
         }
         let wanted = id.clone();
-        let fetched = self.run_job(move |installer| restore_archives(installer, wanted, credentials)).await;
+        let fetched = self
+            .run_job(move |installer| restore_archives(installer, wanted, credentials))
+            .await;
         let cause = match fetched {
             Err(error) if matches!(error.kind(), ErrorKind::Storage | ErrorKind::Cancelled) => return Err(error),
             Err(error) => format!("fetching them again failed: {}", shoal_fs::chain(&error)),
@@ -141,9 +178,15 @@ impl ImageStore {
             Err(position) => position,
         };
         let copy = self.repack(id, first_missing).await?;
-        let export = self.gather(&copy).await?.map_err(|_| ImageError::NoSuchImage(copy.to_string()))?;
+        let export = self
+            .gather(&copy)
+            .await?
+            .map_err(|_| ImageError::NoSuchImage(copy.to_string()))?;
         let reason = format!("it was stored without its layer archives, and {cause}");
-        Ok(Export { copy_reason: (copy != *id).then_some(reason), ..export })
+        Ok(Export {
+            copy_reason: (copy != *id).then_some(reason),
+            ..export
+        })
     }
 
     /// Returns the image, or the position of its first layer that has no archive.
@@ -157,12 +200,26 @@ impl ImageStore {
                     return Ok(Err(layers.len()));
                 };
                 let (chain_id, diff_id) = (layer.chain_id.clone(), layer.diff_id.clone());
-                layers.push(ExportLayer { chain_id, diff_id, compression: blob.compression(&inner.paths)?, blob });
+                layers.push(ExportLayer {
+                    chain_id,
+                    diff_id,
+                    compression: blob.compression(&inner.paths)?,
+                    blob,
+                });
             }
             let path = inner.paths.blob(&id.0);
-            let config_size = fs::metadata(&path).map_err(|e| ImageError::storage("read", path, e))?.len();
+            let config_size = fs::metadata(&path)
+                .map_err(|e| ImageError::storage("read", path, e))?
+                .len();
             let manifest = read_manifest(inner, &image.stored);
-            Ok(Ok(Export { id, config_size, layers, manifest, copy_reason: None, _chain: chain }))
+            Ok(Ok(Export {
+                id,
+                config_size,
+                layers,
+                manifest,
+                copy_reason: None,
+                _chain: chain,
+            }))
         })
         .await
     }
@@ -173,19 +230,37 @@ impl ImageStore {
         let mut chain = original.prefix(kept);
         for layer in original.layers.iter().skip(kept) {
             let directory = layers::diff(&self.inner.paths, &layer.chain_id);
-            chain = self.commit_tar(&chain, move |out| archive::write_layer(&directory, None, out).map(drop)).await?;
+            chain = self
+                .commit_tar(&chain, move |out| archive::write_layer(&directory, None, out).map(drop))
+                .await?;
         }
-        self.create_image(NewImage { chain, config, parent: None, names: Vec::new() }).await
+        self.create_image(NewImage {
+            chain,
+            config,
+            parent: None,
+            names: Vec::new(),
+        })
+        .await
     }
 }
 
 /// Returns `None` if the image has no usable manifest. A new one is then made.
 fn read_manifest(inner: &Inner, image: &StoredImage) -> Option<StoredManifest> {
     let descriptor = image.manifest.clone()?;
-    let bytes =
-        fs::read(inner.paths.blob(&descriptor.digest)).ok().filter(|bytes| descriptor.digest.verifies(bytes))?;
-    let Ok(Document::Manifest(parsed)) = Document::parse(&bytes, &descriptor.media_type) else { return None };
-    Some(StoredManifest { descriptor: Descriptor { size: bytes.len() as u64, ..descriptor }, bytes, parsed })
+    let bytes = fs::read(inner.paths.blob(&descriptor.digest))
+        .ok()
+        .filter(|bytes| descriptor.digest.verifies(bytes))?;
+    let Ok(Document::Manifest(parsed)) = Document::parse(&bytes, &descriptor.media_type) else {
+        return None;
+    };
+    Some(StoredManifest {
+        descriptor: Descriptor {
+            size: bytes.len() as u64,
+            ..descriptor
+        },
+        bytes,
+        parsed,
+    })
 }
 
 /// Adds the missing archives that can be found to an image's record. Stops at the first that fails to download.
@@ -220,8 +295,13 @@ pub(super) async fn restore_archives(
         let _leases = leases;
         files::sync_filesystem(&inner.paths.layers())?;
         let mut writer = inner.index.write();
-        let Some(image) = writer.snapshot().images.get(&id).cloned() else { return Ok(()) };
-        let stored = StoredImage { layers: chain.layers.to_vec(), ..image.stored.clone() };
+        let Some(image) = writer.snapshot().images.get(&id).cloned() else {
+            return Ok(());
+        };
+        let stored = StoredImage {
+            layers: chain.layers.to_vec(),
+            ..image.stored.clone()
+        };
         writer.add(Image::new(stored, image.document.clone()), &[])
     });
     record.await.and(outcome)
@@ -239,16 +319,30 @@ async fn find_archive(
     }
     let mut outcome = Ok(None);
     for (name, descriptor) in installer.blocking(move |inner| Ok(sources(inner, &wanted))).await? {
-        let auth = credentials.filter(|(registry, _)| registry == name.registry()).map(|(_, auth)| auth.clone());
+        let auth = credentials
+            .filter(|(registry, _)| registry == name.registry())
+            .map(|(_, auth)| auth.clone());
         let (temp, file) = installer.create("blob").await?;
-        if let Err(error) = store.session(&name, auth).await.fetch(&descriptor, file, temp.path(), &|_| ()).await {
+        if let Err(error) = store
+            .session(&name, auth)
+            .await
+            .fetch(&descriptor, file, temp.path(), &|_| ())
+            .await
+        {
             outcome = Err(error);
             continue;
         }
         installer.verify(temp.path().into(), diff_id).await?;
         let lease = store.inner.leases.take([descriptor.digest.clone()]);
-        let blob = LayerBlob { digest: descriptor.digest, size: descriptor.size, compress: false };
-        return Ok(Some((installer.commit_blob(blob, Blob::whole(temp, descriptor.size)).await?, lease)));
+        let blob = LayerBlob {
+            digest: descriptor.digest,
+            size: descriptor.size,
+            compress: false,
+        };
+        return Ok(Some((
+            installer.commit_blob(blob, Blob::whole(temp, descriptor.size)).await?,
+            lease,
+        )));
     }
     outcome
 }

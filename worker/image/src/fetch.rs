@@ -80,21 +80,35 @@ impl Fetch<'_> {
             manifests.push(content);
             match parsed {
                 Document::Index(entries) => {
-                    content = self.source.manifest(&manifest::choose(&entries, wanted)?.descriptor.digest).await?;
+                    content = self
+                        .source
+                        .manifest(&manifest::choose(&entries, wanted)?.descriptor.digest)
+                        .await?;
                 }
                 Document::Manifest(Manifest { config, layers }) => {
                     if config.media_type == "application/vnd.docker.plugin.v1+json" {
                         return Err(ImageError::IsPlugin);
                     }
                     let config = self.source.config(&config).await?;
-                    let blob =
-                        |layer: Descriptor| LayerBlob { digest: layer.digest, size: layer.size, compress: false };
+                    let blob = |layer: Descriptor| LayerBlob {
+                        digest: layer.digest,
+                        size: layer.size,
+                        compress: false,
+                    };
                     let layers = layers.into_iter().map(blob).collect();
-                    return Ok(ResolvedImage { manifests, layers, document: ConfigDocument::parse(&config)?, config });
+                    return Ok(ResolvedImage {
+                        manifests,
+                        layers,
+                        document: ConfigDocument::parse(&config)?,
+                        config,
+                    });
                 }
             }
         }
-        Err(ImageError::TooLarge { what: "manifest list", limit: format!("{} levels", limits::INDEX_DEPTH_MAX) })
+        Err(ImageError::TooLarge {
+            what: "manifest list",
+            limit: format!("{} levels", limits::INDEX_DEPTH_MAX),
+        })
     }
 
     pub(super) async fn install(
@@ -105,15 +119,35 @@ impl Fetch<'_> {
     ) -> Result<ImageId, ImageError> {
         let chain = layers::chain_ids(&resolved.document.rootfs.diff_ids);
         if chain.len() != resolved.layers.len() {
-            let reason = format!("it has {} layers but its configuration lists {}", resolved.layers.len(), chain.len());
+            let reason = format!(
+                "it has {} layers but its configuration lists {}",
+                resolved.layers.len(),
+                chain.len()
+            );
             return Err(ImageError::malformed("manifest", reason));
         }
         let archives: Vec<Digest> = resolved.layers.iter().map(|layer| layer.digest.clone()).collect();
         // Take the lease before any lookup so that none of this content can be garbage-collected.
-        let _lease = self.installer.store.inner.leases.take([chain.clone(), archives].concat());
+        let _lease = self
+            .installer
+            .store
+            .inner
+            .leases
+            .take([chain.clone(), archives].concat());
         let (layers, _leases): (Vec<_>, Vec<_>) = self.layers(&resolved, &chain).await?.into_iter().unzip();
-        let described = |ManifestContent { media_type, digest, bytes }| {
-            (Descriptor { media_type, digest, size: bytes.len() as u64 }, bytes.to_vec())
+        let described = |ManifestContent {
+                             media_type,
+                             digest,
+                             bytes,
+                         }| {
+            (
+                Descriptor {
+                    media_type,
+                    digest,
+                    size: bytes.len() as u64,
+                },
+                bytes.to_vec(),
+            )
         };
         let staged = StagedImage {
             config: resolved.config.to_vec(),
@@ -139,8 +173,14 @@ impl Fetch<'_> {
         for (at, blob) in resolved.layers.iter().enumerate() {
             let (done, next) = oneshot::channel();
             let diff_id = &resolved.document.rootfs.diff_ids[at];
-            let job =
-                Layer { fetch: *self, blob, diff_id, chain: &chain[..=at], downloads: &downloads, unpacks: &unpacks };
+            let job = Layer {
+                fetch: *self,
+                blob,
+                diff_id,
+                chain: &chain[..=at],
+                downloads: &downloads,
+                unpacks: &unpacks,
+            };
             self.progress.layer(blob.digest.short(), Status::PullingFsLayer);
             jobs.push(job.install(below.replace(next), done));
         }
@@ -167,7 +207,9 @@ impl Layer<'_> {
         done: oneshot::Sender<()>,
     ) -> Result<(StoredLayer, Option<Lease>), ImageError> {
         let installer = self.fetch.installer;
-        let Some(chain_id) = self.chain.last() else { return Err(ImageError::Cancelled) };
+        let Some(chain_id) = self.chain.last() else {
+            return Err(ImageError::Cancelled);
+        };
         let _layer_lock = installer.store.inner.layer_locks.acquire(chain_id).await;
         let found = installer.find(chain_id).await?;
         let (blob, lease, staged) = match (&found, self.stored_blob(chain_id)) {
@@ -186,7 +228,13 @@ impl Layer<'_> {
         self.report_status(status);
         // The top layer has no receiver.
         let _ = done.send(());
-        Ok((StoredLayer { blob: Some(blob), ..stored }, lease))
+        Ok((
+            StoredLayer {
+                blob: Some(blob),
+                ..stored
+            },
+            lease,
+        ))
     }
 
     /// Returns the archive if an image already has it for this layer, or has the tar that a push compressed to it.
@@ -196,9 +244,9 @@ impl Layer<'_> {
             return inner.known_blob(self.diff_id, |_| true);
         }
         let wanted = self.blob.clone();
-        if let Some((_, lease)) =
-            inner.known_blob(self.diff_id, |blob| (&blob.digest, blob.size) == (&wanted.digest, wanted.size))
-        {
+        if let Some((_, lease)) = inner.known_blob(self.diff_id, |blob| {
+            (&blob.digest, blob.size) == (&wanted.digest, wanted.size)
+        }) {
             return Some((wanted, lease));
         }
         layers::compressed(&inner.paths, chain_id).filter(|compressed| compressed.digest == wanted.digest)?;
@@ -210,7 +258,10 @@ impl Layer<'_> {
         let (installer, blob) = (self.fetch.installer, self.blob.clone());
         let paths = &installer.store.inner.paths;
         if blob.is_present(paths) {
-            return installer.verify(paths.blob(&blob.digest), self.diff_id).await.map(|()| blob);
+            return installer
+                .verify(paths.blob(&blob.digest), self.diff_id)
+                .await
+                .map(|()| blob);
         }
         let file = self.download().await?;
         let _slot = self.unpacks.acquire().await.map_err(|_| ImageError::Cancelled)?;
@@ -232,13 +283,17 @@ impl Layer<'_> {
             writeback::start(&File::open(&path).map_err(|e| ImageError::storage("open", &path, e))?);
             Ok(())
         });
-        let (staged, ()) =
-            tokio::try_join!(installer.unpack(file.clone(), Some(self.diff_id.clone()), report), write_back)?;
+        let (staged, ()) = tokio::try_join!(
+            installer.unpack(file.clone(), Some(self.diff_id.clone()), report),
+            write_back
+        )?;
         installer.commit_blob(self.blob.clone(), file).await?;
         drop(slot);
         if staged.entries() >= limits::EARLY_SYNC_ENTRIES_MIN && self.others_are_running() {
             // Small files, and other programs' data, would otherwise wait for the final sync, while the cores are idle.
-            installer.blocking(|inner| files::sync_filesystem(&inner.paths.layers())).await?;
+            installer
+                .blocking(|inner| files::sync_filesystem(&inner.paths.layers()))
+                .await?;
         }
         Ok(staged)
     }
@@ -267,7 +322,17 @@ impl Layer<'_> {
                 DownloadEvent::Verifying => Status::VerifyingChecksum,
             });
         };
-        self.fetch.source.layer(self.blob, Target { file, path: temp.path(), report: &report }).await?;
+        self.fetch
+            .source
+            .layer(
+                self.blob,
+                Target {
+                    file,
+                    path: temp.path(),
+                    report: &report,
+                },
+            )
+            .await?;
         self.report_status(Status::DownloadComplete);
         Ok(Blob::whole(temp, total))
     }

@@ -28,7 +28,10 @@ pub(super) struct Paths {
 impl Paths {
     /// Creates any missing directories with mode 0700.
     pub(super) fn create(data_root: &Path) -> Result<Self, ImageError> {
-        let paths = Self { root: data_root.join("image"), containers: data_root.join("container") };
+        let paths = Self {
+            root: data_root.join("image"),
+            containers: data_root.join("container"),
+        };
         create_private_directory(data_root, false)?;
         for directory in [&paths.root, &paths.containers] {
             create_private_directory(directory, true)?;
@@ -141,7 +144,12 @@ pub(super) fn replace(path: &Path, bytes: &[u8], temp_path: PathBuf) -> Result<(
 }
 
 pub(super) fn create_private(path: &Path) -> io::Result<File> {
-    OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(path)
+    OpenOptions::new()
+        .read(true)
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(path)
 }
 
 pub(super) fn sync_parent_directory(path: &Path) -> Result<(), ImageError> {
@@ -165,16 +173,28 @@ pub(super) fn remove_file(path: &Path) -> Result<(), ImageError> {
 
 /// Returns the names of a directory's entries.
 pub(super) fn list_directory(directory: &Path) -> Result<Vec<String>, ImageError> {
-    let read = || fs::read_dir(directory)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>();
+    let read = || {
+        fs::read_dir(directory)?
+            .map(|entry| Ok(entry?.file_name()))
+            .collect::<io::Result<Vec<_>>>()
+    };
     let names = read().map_err(|e| ImageError::storage("list", directory, e))?;
     Ok(names.into_iter().filter_map(|name| name.into_string().ok()).collect())
 }
 
 fn create_private_directory(directory: &Path, force_mode: bool) -> Result<(), ImageError> {
     let failed = |e| ImageError::storage("create", directory, e);
-    DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(failed)?;
+    DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(directory)
+        .map_err(failed)?;
     // An existing data root keeps its mode, but the store's own subdirectories are reset to 0700.
-    if force_mode { fs::set_permissions(directory, fs::Permissions::from_mode(0o700)).map_err(failed) } else { Ok(()) }
+    if force_mode {
+        fs::set_permissions(directory, fs::Permissions::from_mode(0o700)).map_err(failed)
+    } else {
+        Ok(())
+    }
 }
 
 #[cfg(test)]
@@ -185,8 +205,18 @@ mod tests {
     fn directories_are_private_and_files_are_replaced_atomically() {
         let scratch = tempfile::tempdir().unwrap();
         let paths = Paths::create(&scratch.path().join("data")).unwrap();
-        for directory in [&paths.root, &paths.containers, &paths.layers(), &scratch.path().join("data")] {
-            assert_eq!(fs::metadata(directory).unwrap().permissions().mode() & 0o777, 0o700, "{}", directory.display());
+        for directory in [
+            &paths.root,
+            &paths.containers,
+            &paths.layers(),
+            &scratch.path().join("data"),
+        ] {
+            assert_eq!(
+                fs::metadata(directory).unwrap().permissions().mode() & 0o777,
+                0o700,
+                "{}",
+                directory.display()
+            );
         }
         let file = paths.repositories();
         for text in ["one", "two"] {

@@ -25,13 +25,23 @@ pub(super) struct Meta {
 
 impl Default for Meta {
     fn default() -> Self {
-        Self { mode: 0o644, uid: 0, gid: 0, mtime: 1_000_000_000, device: (0, 0), xattrs: Vec::new() }
+        Self {
+            mode: 0o644,
+            uid: 0,
+            gid: 0,
+            mtime: 1_000_000_000,
+            device: (0, 0),
+            xattrs: Vec::new(),
+        }
     }
 }
 
 impl Meta {
     pub(super) fn mode(mode: u32) -> Self {
-        Self { mode, ..Self::default() }
+        Self {
+            mode,
+            ..Self::default()
+        }
     }
 }
 
@@ -53,8 +63,11 @@ impl LayerBuilder {
     }
 
     pub(super) fn entry(mut self, kind: u8, path: &str, link: &str, data: &[u8], meta: &Meta) -> Self {
-        let mut records: Vec<(String, &[u8])> =
-            meta.xattrs.iter().map(|(key, value)| (format!("SCHILY.xattr.{key}"), value.as_slice())).collect();
+        let mut records: Vec<(String, &[u8])> = meta
+            .xattrs
+            .iter()
+            .map(|(key, value)| (format!("SCHILY.xattr.{key}"), value.as_slice()))
+            .collect();
         if path.len() > 100 {
             records.push(("path".into(), path.as_bytes()));
         }
@@ -62,7 +75,13 @@ impl LayerBuilder {
             let body: Vec<u8> = records.iter().flat_map(|(key, value)| pax_record(key, value)).collect();
             self.block(b'x', b"pax", b"", &body, &Meta::default());
         }
-        self.block(kind, &path.as_bytes()[..path.len().min(100)], link.as_bytes(), data, meta);
+        self.block(
+            kind,
+            &path.as_bytes()[..path.len().min(100)],
+            link.as_bytes(),
+            data,
+            meta,
+        );
         self
     }
 
@@ -143,7 +162,11 @@ impl TestImage {
             "config": descriptor("application/vnd.oci.image.config.v1+json", &config),
             "layers": layers.iter().map(|(_, stored)| descriptor("application/vnd.oci.image.layer.v1.tar+gzip", stored)).collect::<Vec<_>>(),
         });
-        Self { config, layers, manifest: manifest.to_string().into_bytes() }
+        Self {
+            config,
+            layers,
+            manifest: manifest.to_string().into_bytes(),
+        }
     }
 
     pub(super) fn id(&self) -> Digest {
@@ -155,6 +178,10 @@ impl TestImage {
     }
 
     pub(super) fn blobs(&self) -> Vec<&[u8]> {
-        self.layers.iter().map(|(_, stored)| stored.as_slice()).chain([self.config.as_slice()]).collect()
+        self.layers
+            .iter()
+            .map(|(_, stored)| stored.as_slice())
+            .chain([self.config.as_slice()])
+            .collect()
     }
 }

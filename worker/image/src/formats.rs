@@ -23,5 +23,8 @@ fn image_records() {
     assert_eq!(image.layers[0].chain_id, layer.chain_id);
     let repositories = host.file("data/image/repositories.json");
     Json.round_trip::<RepositoriesFile>(&repositories);
-    assert_eq!(Json.tree(&repositories)["names"]["localhost:5000/app:1"], image.id.to_string());
+    assert_eq!(
+        Json.tree(&repositories)["names"]["localhost:5000/app:1"],
+        image.id.to_string()
+    );
 }

@@ -23,7 +23,11 @@ use super::limits::{UPLOAD_BLOCK_BYTES, UPLOAD_BLOCKS_MAX};
 /// bounded number of blocks is read ahead.
 pub(super) fn blocks(path: PathBuf, size: u64, compress: bool) -> impl Stream<Item = io::Result<(Bytes, u64)>> + Send {
     let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
-    let ahead = if compress { (cores + 2).min(UPLOAD_BLOCKS_MAX) } else { 2 };
+    let ahead = if compress {
+        (cores + 2).min(UPLOAD_BLOCKS_MAX)
+    } else {
+        2
+    };
     let path = Arc::new(path);
     let jobs = stream::iter(0..size.div_ceil(UPLOAD_BLOCK_BYTES).max(1)).map(move |index| {
         let path = Arc::clone(&path);
@@ -35,7 +39,8 @@ pub(super) fn blocks(path: PathBuf, size: u64, compress: bool) -> impl Stream<It
             Ok((Bytes::from(if compress { member(&block)? } else { block }), end))
         })
     });
-    jobs.buffered(ahead).map(|joined| joined.unwrap_or_else(|error| Err(io::Error::other(error))))
+    jobs.buffered(ahead)
+        .map(|joined| joined.unwrap_or_else(|error| Err(io::Error::other(error))))
 }
 
 /// Compresses a block. Deflate is slowest on data that is already compressed, so such a block is only stored.
@@ -81,7 +86,9 @@ mod tests {
                 stream.map_ok(|(bytes, _)| bytes.to_vec()).try_concat().await.unwrap()
             };
             let (compressed, mut plain) = (read(true).await, Vec::new());
-            flate2::read::MultiGzDecoder::new(compressed.as_slice()).read_to_end(&mut plain).unwrap();
+            flate2::read::MultiGzDecoder::new(compressed.as_slice())
+                .read_to_end(&mut plain)
+                .unwrap();
             assert!(plain == content && read(false).await == content && read(true).await == compressed);
             assert!(compressed.len() < 800_000, "{}", compressed.len());
         }

@@ -37,7 +37,11 @@ impl ImageStore {
         for image in images {
             for digest in image.stored.documents() {
                 let platform = image.is_in_index(&digest).then(|| image.document.platform.clone());
-                held.push(HeldImage { platform, in_registry: in_registry.contains(&digest), digest });
+                held.push(HeldImage {
+                    platform,
+                    in_registry: in_registry.contains(&digest),
+                    digest,
+                });
             }
         }
         held
@@ -50,7 +54,10 @@ impl ImageStore {
         let (complete, incomplete): (Vec<_>, Vec<_>) = snapshot.images.values().partition(|image| image.has_archives());
         let sendable: BTreeSet<Digest> = complete.iter().flat_map(|image| image.stored.documents()).collect();
         let named = snapshot.names.keys().filter_map(|name| name.digest().cloned());
-        let all = incomplete.iter().flat_map(|image| image.stored.documents()).chain(named);
+        let all = incomplete
+            .iter()
+            .flat_map(|image| image.stored.documents())
+            .chain(named);
         all.filter(|digest| !sendable.contains(digest)).collect()
     }
 
@@ -79,20 +86,39 @@ impl Snapshot {
         let named = self.names.iter().filter(|(name, _)| name.digest() == Some(digest));
         let named = named.filter_map(|(_, id)| self.images.get(id));
         let host = Platform::host();
-        let rank =
-            |image: &Image| if image.is_in_index(digest) { host.rank(&image.document.platform) } else { Some(0) };
-        let found = self.images.values().filter(|image| image.has_document(digest)).chain(named);
-        found.filter_map(|image| Some((rank(image)?, image.stored.id.clone()))).min().map(|(_, id)| id)
+        let rank = |image: &Image| {
+            if image.is_in_index(digest) {
+                host.rank(&image.document.platform)
+            } else {
+                Some(0)
+            }
+        };
+        let found = self
+            .images
+            .values()
+            .filter(|image| image.has_document(digest))
+            .chain(named);
+        found
+            .filter_map(|image| Some((rank(image)?, image.stored.id.clone())))
+            .min()
+            .map(|(_, id)| id)
     }
 
     /// Returns the digests that images were pulled or pushed with.
     pub(super) fn registry_digests(&self) -> BTreeSet<&Digest> {
-        self.names.iter().filter_map(|(name, id)| name.digest().filter(|digest| **digest != id.0)).collect()
+        self.names
+            .iter()
+            .filter_map(|(name, id)| name.digest().filter(|digest| **digest != id.0))
+            .collect()
     }
 
     /// Returns the images that can be sent under a digest. An index may have several.
     pub(super) fn sendable(&self, digest: &Digest) -> Vec<Arc<Image>> {
-        self.images.values().filter(|image| image.has_document(digest) && image.has_archives()).cloned().collect()
+        self.images
+            .values()
+            .filter(|image| image.has_document(digest) && image.has_archives())
+            .cloned()
+            .collect()
     }
 }
 
@@ -106,7 +132,10 @@ impl Image {
         let stored = &self.stored;
         let others = stored.other_manifests.iter();
         let others = others.filter(|other| [OCI_MANIFEST, DOCKER_MANIFEST].contains(&other.media_type.as_str()));
-        stored.id.0 != *digest && !others.chain(&stored.manifest).any(|manifest| manifest.digest == *digest)
+        stored.id.0 != *digest
+            && !others
+                .chain(&stored.manifest)
+                .any(|manifest| manifest.digest == *digest)
     }
 
     fn has_archives(&self) -> bool {

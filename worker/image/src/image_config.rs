@@ -54,14 +54,30 @@ impl ImageConfig {
 
     pub(super) fn parse(bytes: &[u8]) -> Result<Self, ImageError> {
         let json = record::normalized_json(bytes)?;
-        let ConfigDocument { created, author, comment, platform, config, rootfs, history } =
-            ConfigDocument::from_json(json.clone())?;
+        let ConfigDocument {
+            created,
+            author,
+            comment,
+            platform,
+            config,
+            rootfs,
+            history,
+        } = ConfigDocument::from_json(json.clone())?;
         let mut extra = object(&json);
         let mut config_extra = extra.get("config").map(object).unwrap_or_default();
         let typed = object(&config);
         config_extra.retain(|key, _| !typed.contains_key(key));
         extra.retain(|key, _| !TYPED_FIELDS.contains(&key.as_str()) && !describes_the_build(key));
-        let mut parsed = Self { created, author, comment, platform, config, history, extra, config_extra };
+        let mut parsed = Self {
+            created,
+            author,
+            comment,
+            platform,
+            config,
+            history,
+            extra,
+            config_extra,
+        };
         parsed.align_history(rootfs.diff_ids.len());
         Ok(parsed)
     }
@@ -94,8 +110,10 @@ impl ImageConfig {
 
 /// Returns whether a field records how this very image was built, which is not true of an image derived from it.
 fn describes_the_build(key: &str) -> bool {
-    matches!(key, "container" | "container_config" | "docker_version" | "id" | "parent")
-        || key.starts_with("moby.buildkit.")
+    matches!(
+        key,
+        "container" | "container_config" | "docker_version" | "id" | "parent"
+    ) || key.starts_with("moby.buildkit.")
 }
 
 fn object(value: &impl Serialize) -> Map<String, Value> {
@@ -118,8 +136,17 @@ fn without_defaults(value: &impl Serialize) -> Map<String, Value> {
     fields
 }
 
-const TYPED_FIELDS: [&str; 9] =
-    ["created", "author", "comment", "architecture", "os", "variant", "config", "rootfs", "history"];
+const TYPED_FIELDS: [&str; 9] = [
+    "created",
+    "author",
+    "comment",
+    "architecture",
+    "os",
+    "variant",
+    "config",
+    "rootfs",
+    "history",
+];
 
 #[cfg(test)]
 mod tests {

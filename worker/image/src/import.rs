@@ -43,9 +43,19 @@ impl ImageStore {
                     Blob::whole(temp, size)
                 }
             };
-            let chain = installer.add_tar(&store.empty_chain(), installer.decompress(file).await?).await?;
+            let chain = installer
+                .add_tar(&store.empty_chain(), installer.decompress(file).await?)
+                .await?;
             installer
-                .create_image(NewImage { chain, config, parent: None, names: Vec::from_iter(name) }, "import")
+                .create_image(
+                    NewImage {
+                        chain,
+                        config,
+                        parent: None,
+                        names: Vec::from_iter(name),
+                    },
+                    "import",
+                )
                 .await
         })
         .await

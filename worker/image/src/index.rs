@@ -61,7 +61,9 @@ pub(super) struct StoredLayer {
 impl StoredImage {
     /// Returns the digests of the configuration, the manifests and the indexes.
     pub(super) fn documents(&self) -> impl Iterator<Item = Digest> {
-        self.manifests().map(|manifest| manifest.digest.clone()).chain([self.id.0.clone()])
+        self.manifests()
+            .map(|manifest| manifest.digest.clone())
+            .chain([self.id.0.clone()])
     }
 
     pub(super) fn manifests(&self) -> impl Iterator<Item = &Descriptor> {
@@ -71,7 +73,8 @@ impl StoredImage {
     pub(super) fn add_manifest(&mut self, manifest: &Descriptor) {
         if !self.manifests().any(|known| known.digest == manifest.digest) {
             self.other_manifests.push(manifest.clone());
-            self.other_manifests.drain(..self.other_manifests.len().saturating_sub(limits::OTHER_MANIFESTS_MAX));
+            self.other_manifests
+                .drain(..self.other_manifests.len().saturating_sub(limits::OTHER_MANIFESTS_MAX));
         }
     }
 }
@@ -79,18 +82,28 @@ impl StoredImage {
 impl StoredLayer {
     /// Returns the digests that a lease on the layer covers.
     pub(super) fn digests(&self) -> impl Iterator<Item = Digest> {
-        self.blob.iter().map(|blob| blob.digest.clone()).chain([self.chain_id.clone()])
+        self.blob
+            .iter()
+            .map(|blob| blob.digest.clone())
+            .chain([self.chain_id.clone()])
     }
 
     pub(super) fn add_references(&self, referenced: &mut Referenced) {
         referenced.layers.insert(self.chain_id.clone());
-        referenced.blobs.extend(self.blob.iter().map(|blob| blob.digest.clone()));
+        referenced
+            .blobs
+            .extend(self.blob.iter().map(|blob| blob.digest.clone()));
     }
 }
 
 impl From<LayerFile> for StoredLayer {
     fn from(file: LayerFile) -> Self {
-        Self { chain_id: file.chain_id, diff_id: file.diff_id, size: file.size, blob: None }
+        Self {
+            chain_id: file.chain_id,
+            diff_id: file.diff_id,
+            size: file.size,
+            blob: None,
+        }
     }
 }
 
@@ -141,7 +154,9 @@ impl Snapshot {
     }
 
     pub(super) fn check_readable(&self, id: &ImageId) -> Result<(), ImageError> {
-        self.unreadable.get(id).map_or(Ok(()), |message| Err(ImageError::Unreadable(message.clone())))
+        self.unreadable
+            .get(id)
+            .map_or(Ok(()), |message| Err(ImageError::Unreadable(message.clone())))
     }
 
     /// Like [`Self::resolve`], but also finds unreadable images.
@@ -150,7 +165,11 @@ impl Snapshot {
             || ImageError::NoSuchImage(Reference::parse(text).map_or_else(|_| text.into(), |name| name.familiar()));
         let hex = text.strip_prefix("sha256:").unwrap_or(text);
         if let Ok(id) = format!("sha256:{hex}").parse::<ImageId>() {
-            return if self.contains(&id) { Ok((id, None)) } else { Err(ImageError::NoSuchImage(id.to_string())) };
+            return if self.contains(&id) {
+                Ok((id, None))
+            } else {
+                Err(ImageError::NoSuchImage(id.to_string()))
+            };
         }
         if let Ok(reference) = Reference::parse(text)
             && let Some(id) = self.lookup(&reference)
@@ -162,7 +181,11 @@ impl Snapshot {
             // Distinguish a malformed name from one that does not exist.
             return Err(Reference::parse(text).err().map_or_else(missing, ImageError::from));
         }
-        let mut found = self.images.keys().chain(self.unreadable.keys()).filter(|id| id.0.hex().starts_with(hex));
+        let mut found = self
+            .images
+            .keys()
+            .chain(self.unreadable.keys())
+            .filter(|id| id.0.hex().starts_with(hex));
         match (found.next(), found.next()) {
             (Some(id), None) => Ok((id.clone(), None)),
             (Some(_), Some(_)) => Err(ImageError::AmbiguousId(text.into())),
@@ -175,12 +198,18 @@ impl Snapshot {
     }
 
     pub(super) fn names_of<'a>(&'a self, id: &'a ImageId) -> impl Iterator<Item = &'a Reference> {
-        self.names.iter().filter(move |(_, named)| *named == id).map(|(reference, _)| reference)
+        self.names
+            .iter()
+            .filter(move |(_, named)| *named == id)
+            .map(|(reference, _)| reference)
     }
 
     /// Returns the tags of a reference's repository, with their images.
     pub(super) fn tags_of(&self, repository: &Reference) -> Vec<(Reference, ImageId)> {
-        let tags = self.names.iter().filter(|(name, _)| name.digest().is_none() && name.name() == repository.name());
+        let tags = self
+            .names
+            .iter()
+            .filter(|(name, _)| name.digest().is_none() && name.name() == repository.name());
         tags.map(|(name, id)| (name.clone(), id.clone())).collect()
     }
 
@@ -203,14 +232,22 @@ impl Snapshot {
     /// Returns the total size of all layers in bytes. Shared layers count once.
     pub(super) fn layers_size(&self) -> u64 {
         let layers = self.images.values().flat_map(|image| &image.stored.layers);
-        layers.map(|layer| (&layer.chain_id, layer.size)).collect::<BTreeMap<_, _>>().values().sum()
+        layers
+            .map(|layer| (&layer.chain_id, layer.size))
+            .collect::<BTreeMap<_, _>>()
+            .values()
+            .sum()
     }
 
     pub(super) fn referenced(&self) -> Referenced {
         let mut referenced = Referenced::default();
         for image in self.images.values() {
             referenced.blobs.extend(image.stored.documents());
-            image.stored.layers.iter().for_each(|layer| layer.add_references(&mut referenced));
+            image
+                .stored
+                .layers
+                .iter()
+                .for_each(|layer| layer.add_references(&mut referenced));
         }
         referenced
     }
@@ -221,8 +258,13 @@ impl Snapshot {
         diff_id: &'a Digest,
     ) -> impl Iterator<Item = (&'a StoredImage, usize, &'a StoredLayer)> {
         let images = self.images.values().map(|image| &image.stored);
-        let layers =
-            images.flat_map(|image| image.layers.iter().enumerate().map(move |(at, layer)| (image, at, layer)));
+        let layers = images.flat_map(|image| {
+            image
+                .layers
+                .iter()
+                .enumerate()
+                .map(move |(at, layer)| (image, at, layer))
+        });
         layers.filter(move |(_, _, layer)| layer.diff_id == *diff_id)
     }
 }
@@ -269,7 +311,9 @@ impl Index {
     pub(super) fn open(paths: &Paths) -> Result<Self, ImageError> {
         let mut snapshot = Snapshot::default();
         for name in files::list_directory(&paths.images())? {
-            let id = name.strip_suffix(".json").and_then(|hex| format!("sha256:{hex}").parse::<ImageId>().ok());
+            let id = name
+                .strip_suffix(".json")
+                .and_then(|hex| format!("sha256:{hex}").parse::<ImageId>().ok());
             let Some(id) = id else { continue };
             let path = paths.images().join(&name);
             match read_image(paths, &path, &id) {
@@ -296,7 +340,12 @@ impl Index {
             }
         }
         let snapshot = RwLock::new(Arc::new(snapshot));
-        Ok(Self { paths: paths.clone(), snapshot, writer: Mutex::new(()), changes: watch::Sender::new(()) })
+        Ok(Self {
+            paths: paths.clone(),
+            snapshot,
+            writer: Mutex::new(()),
+            changes: watch::Sender::new(()),
+        })
     }
 
     pub(super) fn changes(&self) -> watch::Receiver<()> {
@@ -310,7 +359,11 @@ impl Index {
     /// Acquires the write lock. This blocks, so call it only on a blocking thread.
     pub(super) fn write(&self) -> Writer<'_> {
         let guard = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
-        Writer { index: self, next: Snapshot::clone(&self.snapshot()), _guard: guard }
+        Writer {
+            index: self,
+            next: Snapshot::clone(&self.snapshot()),
+            _guard: guard,
+        }
     }
 }
 
@@ -369,8 +422,16 @@ impl Writer<'_> {
 
     /// Records that a user wants the image, if it exists.
     pub(super) fn exempt_from_collection(&mut self, id: &ImageId) -> Result<(), ImageError> {
-        let Some(image) = self.next.images.get(id).filter(|image| image.stored.collectible) else { return Ok(()) };
-        let image = Image::new(StoredImage { collectible: false, ..image.stored.clone() }, image.document.clone());
+        let Some(image) = self.next.images.get(id).filter(|image| image.stored.collectible) else {
+            return Ok(());
+        };
+        let image = Image::new(
+            StoredImage {
+                collectible: false,
+                ..image.stored.clone()
+            },
+            image.document.clone(),
+        );
         self.add(image, &[])
     }
 
@@ -404,13 +465,29 @@ impl Writer<'_> {
 
     fn write_image(&self, stored: &StoredImage) -> Result<(), ImageError> {
         let bytes = to_json(stored)?;
-        files::replace(&self.image_path(&stored.id), &bytes, self.index.paths.temp_path("index"))
+        files::replace(
+            &self.image_path(&stored.id),
+            &bytes,
+            self.index.paths.temp_path("index"),
+        )
     }
 
     pub(super) fn write_names(&self) -> Result<(), ImageError> {
-        let names = self.next.names.iter().map(|(name, id)| (name.to_string(), id.clone())).collect();
-        let bytes = to_json(&RepositoriesFile { version: VERSION, names })?;
-        files::replace(&self.index.paths.repositories(), &bytes, self.index.paths.temp_path("index"))
+        let names = self
+            .next
+            .names
+            .iter()
+            .map(|(name, id)| (name.to_string(), id.clone()))
+            .collect();
+        let bytes = to_json(&RepositoriesFile {
+            version: VERSION,
+            names,
+        })?;
+        files::replace(
+            &self.index.paths.repositories(),
+            &bytes,
+            self.index.paths.temp_path("index"),
+        )
     }
 }
 
@@ -436,18 +513,28 @@ pub(super) fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     struct Header {
         version: u32,
     }
-    match serde_json::from_slice::<Header>(bytes).map_err(|error| error.to_string())?.version {
+    match serde_json::from_slice::<Header>(bytes)
+        .map_err(|error| error.to_string())?
+        .version
+    {
         VERSION => serde_json::from_slice(bytes).map_err(|error| error.to_string()),
-        version => Err(format!("it has version {version}, but this shoald reads version {VERSION}: upgrade Shoal")),
+        version => Err(format!(
+            "it has version {version}, but this shoald reads version {VERSION}: upgrade Shoal"
+        )),
     }
 }
 
 fn read_image(paths: &Paths, path: &Path, id: &ImageId) -> Result<Image, ImageError> {
-    let damaged = |reason: String| ImageError::Damaged { path: path.into(), reason };
+    let damaged = |reason: String| ImageError::Damaged {
+        path: path.into(),
+        reason,
+    };
     let bytes = fs::read(path).map_err(|e| ImageError::storage("read", path, e))?;
     let mut stored: StoredImage = parse(&bytes).map_err(damaged)?;
     // An earlier release deletes these blobs as garbage.
-    stored.other_manifests.retain(|manifest| paths.blob(&manifest.digest).exists());
+    stored
+        .other_manifests
+        .retain(|manifest| paths.blob(&manifest.digest).exists());
     if stored.id != *id {
         return Err(damaged(format!("it describes image {}", stored.id)));
     }
@@ -458,10 +545,18 @@ fn read_image(paths: &Paths, path: &Path, id: &ImageId) -> Result<Image, ImageEr
     let config_path = paths.blob(&stored.id.0);
     let config = fs::read(&config_path).map_err(|e| ImageError::storage("read", &config_path, e))?;
     if !stored.id.0.verifies(&config) {
-        return Err(ImageError::Damaged { path: config_path, reason: "its content does not match its digest".into() });
+        return Err(ImageError::Damaged {
+            path: config_path,
+            reason: "its content does not match its digest".into(),
+        });
     }
     let document = ConfigDocument::parse(&config)?;
-    if !document.rootfs.diff_ids.iter().eq(stored.layers.iter().map(|layer| &layer.diff_id)) {
+    if !document
+        .rootfs
+        .diff_ids
+        .iter()
+        .eq(stored.layers.iter().map(|layer| &layer.diff_id))
+    {
         return Err(damaged("its layers do not match its configuration".into()));
     }
     for layer in &stored.layers {
@@ -476,5 +571,12 @@ fn read_names(path: &Path) -> Result<Vec<(Reference, ImageId)>, String> {
         bytes => bytes.map_err(|error| error.to_string())?,
     };
     let names = parse::<RepositoriesFile>(&bytes)?.names.into_iter();
-    names.map(|(name, id)| Ok((Reference::parse(&name).map_err(|error| format!("{name:?}: {error}"))?, id))).collect()
+    names
+        .map(|(name, id)| {
+            Ok((
+                Reference::parse(&name).map_err(|error| format!("{name:?}: {error}"))?,
+                id,
+            ))
+        })
+        .collect()
 }

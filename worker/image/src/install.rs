@@ -90,7 +90,12 @@ impl ImageStore {
     ) -> Result<T, ImageError> {
         let cancel = self.inner.stop.child_token();
         let _guard = cancel.clone().drop_guard();
-        match self.inner.jobs.spawn(boxed(Installer::run(self.clone(), cancel, job))).await {
+        match self
+            .inner
+            .jobs
+            .spawn(boxed(Installer::run(self.clone(), cancel, job)))
+            .await
+        {
             Ok(outcome) => outcome,
             Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
             Err(_) => Err(ImageError::Cancelled),
@@ -116,7 +121,11 @@ impl Installer {
         job: impl FnOnce(Self) -> F,
     ) -> Result<T, ImageError> {
         let threads = TaskTracker::new();
-        let installer = Self { store: store.clone(), threads: threads.clone(), cancel: cancel.clone() };
+        let installer = Self {
+            store: store.clone(),
+            threads: threads.clone(),
+            cancel: cancel.clone(),
+        };
         let outcome = tokio::select! {
             biased;
             () = cancel.cancelled() => Err(ImageError::Cancelled),
@@ -217,14 +226,24 @@ impl Installer {
         let (cancel, diff_id) = (self.cancel.clone(), diff_id.clone());
         self.blocking(move |_| {
             let stream = File::open(&path).map_err(|e| ImageError::storage("open", &path, e))?;
-            content::verify(ProgressReader { stream, read: 0, reported: 0, report: Arc::new(|_| ()), cancel }, &diff_id)
+            content::verify(
+                ProgressReader {
+                    stream,
+                    read: 0,
+                    reported: 0,
+                    report: Arc::new(|_| ()),
+                    cancel,
+                },
+                &diff_id,
+            )
         })
         .await
     }
 
     /// Keeps a whole, verified file as a layer's archive. The caller holds a lease on its digest.
     pub(super) async fn commit_blob(&self, blob: LayerBlob, file: Blob) -> Result<LayerBlob, ImageError> {
-        self.blocking(move |inner| blob.commit(&inner.paths, file.file.path()).map(|()| blob)).await
+        self.blocking(move |inner| blob.commit(&inner.paths, file.file.path()).map(|()| blob))
+            .await
     }
 
     /// Unpacks a layer and verifies it against its diff ID, if that is known.
@@ -239,13 +258,28 @@ impl Installer {
             let directory = TempPath::new(inner.paths.temp_path("layer"));
             let target = directory.path().join("diff");
             fs::create_dir_all(&target).map_err(|e| ImageError::storage("create", &target, e))?;
-            let source = ProgressReader { stream: open(&blob)?, read: 0, reported: 0, report, cancel: cancel.clone() };
+            let source = ProgressReader {
+                stream: open(&blob)?,
+                read: 0,
+                reported: 0,
+                report,
+                cancel: cancel.clone(),
+            };
             let unpack = || -> Result<Unpacked, ImageError> {
                 let stream = archive::decoder(source).map_err(malformed_layer)?;
-                unpack::unpack(stream, &target, diff_id.as_ref().map_or(Algorithm::Sha256, Digest::algorithm))
+                unpack::unpack(
+                    stream,
+                    &target,
+                    diff_id.as_ref().map_or(Algorithm::Sha256, Digest::algorithm),
+                )
             };
-            let unpacked =
-                unpack().map_err(|error| if cancel.is_cancelled() { ImageError::Cancelled } else { error })?;
+            let unpacked = unpack().map_err(|error| {
+                if cancel.is_cancelled() {
+                    ImageError::Cancelled
+                } else {
+                    error
+                }
+            })?;
             diff_id.map_or(Ok(()), |expected| content::check_diff_id(&expected, &unpacked.diff_id))?;
             Ok(StagedLayer { directory, unpacked })
         })
@@ -257,7 +291,9 @@ impl Installer {
     pub(super) async fn commit_layer(&self, staged: StagedLayer, chain: &[Digest]) -> Result<StoredLayer, ImageError> {
         let chain = chain.to_vec();
         self.blocking(move |inner| {
-            let Some((chain_id, below)) = chain.split_last() else { return Err(ImageError::Cancelled) };
+            let Some((chain_id, below)) = chain.split_last() else {
+                return Err(ImageError::Cancelled);
+            };
             let below: Vec<PathBuf> = below.iter().rev().map(|id| layers::diff(&inner.paths, id)).collect();
             unpack::inherit_metadata(
                 &staged.directory.path().join("diff"),
@@ -265,7 +301,11 @@ impl Installer {
                 &below,
             )?;
             let Unpacked { diff_id, size, .. } = staged.unpacked;
-            let file = LayerFile { chain_id: chain_id.clone(), diff_id, size };
+            let file = LayerFile {
+                chain_id: chain_id.clone(),
+                diff_id,
+                size,
+            };
             layers::commit(&inner.paths, staged.directory, &file)?;
             Ok(file.into())
         })
@@ -275,22 +315,35 @@ impl Installer {
     /// Returns the layer if it is in the store.
     pub(super) async fn find(&self, chain_id: &Digest) -> Result<Option<StoredLayer>, ImageError> {
         let chain_id = chain_id.clone();
-        self.blocking(move |inner| Ok(layers::find(&inner.paths, &chain_id)?.map(StoredLayer::from))).await
+        self.blocking(move |inner| Ok(layers::find(&inner.paths, &chain_id)?.map(StoredLayer::from)))
+            .await
     }
 
     /// Adds an image to the index under its names. Its layers and their archives must already be committed.
     pub(super) async fn finish(&self, image: StagedImage) -> Result<ImageId, ImageError> {
         self.blocking(move |inner| {
             let id = ImageId(Digest::sha256(&image.config));
-            let manifests = image.manifests.iter().map(|(descriptor, bytes)| (&descriptor.digest, bytes));
+            let manifests = image
+                .manifests
+                .iter()
+                .map(|(descriptor, bytes)| (&descriptor.digest, bytes));
             let documents: Vec<_> = manifests.chain([(&id.0, &image.config)]).collect();
             // The caller's lease ends if the job is cancelled, but this thread runs to its end.
             let layers = image.layers.iter().flat_map(StoredLayer::digests);
-            let _lease = inner.leases.take(documents.iter().map(|(digest, _)| Digest::clone(digest)).chain(layers));
-            image.layers.iter().try_for_each(|layer| layers::check(&inner.paths, &layer.chain_id))?;
+            let _lease = inner
+                .leases
+                .take(documents.iter().map(|(digest, _)| Digest::clone(digest)).chain(layers));
+            image
+                .layers
+                .iter()
+                .try_for_each(|layer| layers::check(&inner.paths, &layer.chain_id))?;
             let is_synced = inner.is_synced(&image.layers);
             // Another job may find a file and refer to it at once, so its content is always synced.
-            let durability = if is_synced { Durability::Synced } else { Durability::ContentSynced };
+            let durability = if is_synced {
+                Durability::Synced
+            } else {
+                Durability::ContentSynced
+            };
             for (digest, bytes) in documents {
                 inner.write_document(digest, bytes, durability)?;
             }
@@ -300,7 +353,12 @@ impl Installer {
             }
             let mut writer = inner.index.write();
             let mut stored = inner.record_of(writer.snapshot(), &id, &image);
-            let known = writer.snapshot().images.get(&id).into_iter().flat_map(|known| known.stored.manifests());
+            let known = writer
+                .snapshot()
+                .images
+                .get(&id)
+                .into_iter()
+                .flat_map(|known| known.stored.manifests());
             for manifest in known.chain(image.manifests.iter().map(|(descriptor, _)| descriptor)) {
                 stored.add_manifest(manifest);
             }
@@ -343,12 +401,18 @@ impl Inner {
                 && known.map_or(!snapshot.contains(id), |known| known.collectible),
             parent: known.and_then(|known| known.parent.clone()),
         };
-        let ImageSource::Local { parent } = &image.source else { return stored };
+        let ImageSource::Local { parent } = &image.source else {
+            return stored;
+        };
         stored.parent = stored.parent.or(parent.clone()).filter(|parent| parent != id);
         let Some(known) = known else { return stored };
         stored.manifest = known.manifest.clone().or(stored.manifest);
         for (layer, known) in stored.layers.iter_mut().zip(&known.layers) {
-            layer.blob = known.blob.clone().filter(|blob| blob.is_present(&self.paths)).or(layer.blob.take());
+            layer.blob = known
+                .blob
+                .clone()
+                .filter(|blob| blob.is_present(&self.paths))
+                .or(layer.blob.take());
         }
         if image.names.iter().all(|name| snapshot.names.get(name) == Some(id)) {
             // An unchanged record is not written, so a fully cached build syncs nothing.
@@ -365,7 +429,11 @@ impl Blob {
 
     /// Creates a blob that spans a whole file.
     pub(super) fn whole(file: TempPath, length: u64) -> Self {
-        Self { file: Arc::new(file), offset: 0, length }
+        Self {
+            file: Arc::new(file),
+            offset: 0,
+            length,
+        }
     }
 }
 
@@ -376,7 +444,10 @@ pub(super) fn open(blob: &Blob) -> Result<io::Take<File>, ImageError> {
         file.seek(SeekFrom::Start(blob.offset))?;
         Ok(file)
     };
-    Ok(Read::take(open().map_err(|e| ImageError::storage("open", path, e))?, blob.length))
+    Ok(Read::take(
+        open().map_err(|e| ImageError::storage("open", path, e))?,
+        blob.length,
+    ))
 }
 
 fn malformed_layer(error: io::Error) -> ImageError {

@@ -64,19 +64,32 @@ pub(super) fn find(paths: &Paths, chain_id: &Digest) -> Result<Option<LayerFile>
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(ImageError::storage("read", path, error)),
     };
-    let damaged = |reason: String| ImageError::Damaged { path: path.clone(), reason };
+    let damaged = |reason: String| ImageError::Damaged {
+        path: path.clone(),
+        reason,
+    };
     let file: LayerFile = serde_json::from_slice(&bytes).map_err(|error| damaged(error.to_string()))?;
     if file.chain_id != *chain_id {
-        return Err(damaged(format!("it describes layer {}, expected {chain_id}", file.chain_id)));
+        return Err(damaged(format!(
+            "it describes layer {}, expected {chain_id}",
+            file.chain_id
+        )));
     }
     Ok(Some(file))
 }
 
 /// Fails if the layer is missing.
 pub(super) fn check(paths: &Paths, chain_id: &Digest) -> Result<(), ImageError> {
-    let missing = || ImageError::Damaged { path: directory(paths, chain_id), reason: "the layer is missing".into() };
+    let missing = || ImageError::Damaged {
+        path: directory(paths, chain_id),
+        reason: "the layer is missing".into(),
+    };
     let file = find(paths, chain_id)?;
-    if file.is_some() && diff(paths, chain_id).is_dir() { Ok(()) } else { Err(missing()) }
+    if file.is_some() && diff(paths, chain_id).is_dir() {
+        Ok(())
+    } else {
+        Err(missing())
+    }
 }
 
 /// Returns what the last push compressed the layer's tar to. It only saves work, so an unreadable file is ignored.
@@ -85,7 +98,10 @@ pub(super) fn compressed(paths: &Paths, chain_id: &Digest) -> Option<Descriptor>
 }
 
 pub(super) fn remember_compressed(paths: &Paths, chain_id: &Digest, descriptor: &Descriptor) {
-    let (temp, path) = (TempPath::new(paths.temp_path("layer")), directory(paths, chain_id).join(COMPRESSED));
+    let (temp, path) = (
+        TempPath::new(paths.temp_path("layer")),
+        directory(paths, chain_id).join(COMPRESSED),
+    );
     let bytes = serde_json::to_vec(descriptor).unwrap_or_default();
     if let Err(error) = state_file::replace_via(temp.path(), &path, &bytes, Durability::Unsynced) {
         tracing::warn!(path = %path.display(), %error, "failed to record a pushed layer; the next push uploads it again");
@@ -135,7 +151,10 @@ pub(super) fn commit(paths: &Paths, tree: TempPath, file: &LayerFile) -> Result<
 pub(super) fn short_name(chain_id: &Digest) -> String {
     const LETTERS: &[u8; 32] = b"abcdefghijklmnopqrstuvwxyz234567";
     let digits = u128::from_str_radix(chain_id.hex().get(..20).unwrap_or_default(), 16).unwrap_or_default();
-    (0..16).rev().map(|position| char::from(LETTERS[((digits >> (position * 5)) & 31) as usize])).collect()
+    (0..16)
+        .rev()
+        .map(|position| char::from(LETTERS[((digits >> (position * 5)) & 31) as usize]))
+        .collect()
 }
 
 #[cfg(test)]
@@ -151,8 +170,9 @@ mod tests {
 
     #[test]
     fn short_names_are_short_and_differ() {
-        let names: std::collections::BTreeSet<_> =
-            (0..1000u32).map(|n| short_name(&Digest::sha256(&n.to_le_bytes()))).collect();
+        let names: std::collections::BTreeSet<_> = (0..1000u32)
+            .map(|n| short_name(&Digest::sha256(&n.to_le_bytes())))
+            .collect();
         assert_eq!(names.len(), 1000);
         assert!(names.iter().all(|name| name.len() == 16));
     }

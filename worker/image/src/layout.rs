@@ -88,10 +88,18 @@ pub(super) fn read_images(file: &Blob, platform: Option<&Platform>) -> Result<Ve
 /// Gives the images of a `docker save` archive the manifests from its OCI layout. They only preserve the manifest digest,
 /// so a missing or incomplete layout is no error.
 fn add_manifests(archive: &Archive, images: &mut [ArchiveImage], platform: &Platform) {
-    let index = archive.read("index.json", limits::MANIFEST_BYTES_MAX).and_then(|bytes| Document::parse(&bytes, ""));
+    let index = archive
+        .read("index.json", limits::MANIFEST_BYTES_MAX)
+        .and_then(|bytes| Document::parse(&bytes, ""));
     let Ok(Document::Index(entries)) = index else { return };
-    for found in entries.iter().filter_map(|entry| oci_image(archive, entry, platform).ok()) {
-        for image in images.iter_mut().filter(|image| image.manifest.is_none() && image.config == found.config) {
+    for found in entries
+        .iter()
+        .filter_map(|entry| oci_image(archive, entry, platform).ok())
+    {
+        for image in images
+            .iter_mut()
+            .filter(|image| image.manifest.is_none() && image.config == found.config)
+        {
             image.manifest.clone_from(&found.manifest);
         }
     }
@@ -108,7 +116,10 @@ fn docker_images(archive: &Archive) -> Result<Vec<ArchiveImage>, ImageError> {
             config: archive.read(&entry.config, limits::CONFIG_BYTES_MAX)?,
             layers: layers.iter().map(|path| archive.blob(path)).collect::<Result<_, _>>()?,
             manifest: None,
-            names: names.iter().map(|name| parse_tagged_name(name)).collect::<Result<_, ImageError>>()?,
+            names: names
+                .iter()
+                .map(|name| parse_tagged_name(name))
+                .collect::<Result<_, ImageError>>()?,
         })
     };
     entries.into_iter().map(image).collect()
@@ -122,8 +133,9 @@ fn oci_images(archive: &Archive, platform: &Platform) -> Result<Vec<ArchiveImage
     let mut found: Vec<ArchiveImage> = Vec::new();
     let images: Vec<&IndexEntry> = entries.iter().filter(|entry| entry.is_image()).collect();
     // Unnamed entries are treated as platform variants of one image.
-    let (named, nameless): (Vec<_>, Vec<_>) =
-        images.into_iter().partition(|entry| !names_from_annotations(&entry.annotations).is_empty());
+    let (named, nameless): (Vec<_>, Vec<_>) = images
+        .into_iter()
+        .partition(|entry| !names_from_annotations(&entry.annotations).is_empty());
     let mut chosen: Vec<&IndexEntry> = named;
     if chosen.is_empty() {
         let nameless: Vec<IndexEntry> = nameless.into_iter().cloned().collect();
@@ -152,7 +164,10 @@ fn oci_image(archive: &Archive, entry: &IndexEntry, platform: &Platform) -> Resu
     let Document::Manifest(manifest) = document else {
         return Err(ImageError::Archive("its image indexes are nested too deeply".into()));
     };
-    let layers = manifest.layers.iter().map(|layer| archive.blob(&blob_path(&layer.digest)));
+    let layers = manifest
+        .layers
+        .iter()
+        .map(|layer| archive.blob(&blob_path(&layer.digest)));
     Ok(ArchiveImage {
         config: archive.read_verified(&manifest.config, "image configuration", limits::CONFIG_BYTES_MAX)?,
         // Layer blobs are not hashed here. Their unpacked content is verified against the configuration.
@@ -167,7 +182,9 @@ fn oci_image(archive: &Archive, entry: &IndexEntry, platform: &Platform) -> Resu
 fn parse_tagged_name(name: &str) -> Result<Reference, ImageError> {
     let reference = Reference::parse(name)?;
     if reference.digest().is_some() {
-        return Err(ImageError::Archive(format!("image name {name:?} has a digest instead of a tag")));
+        return Err(ImageError::Archive(format!(
+            "image name {name:?} has a digest instead of a tag"
+        )));
     }
     Ok(reference)
 }
@@ -175,7 +192,9 @@ fn parse_tagged_name(name: &str) -> Result<Reference, ImageError> {
 /// Returns the image name from containerd's annotation, or else from the OCI annotation if that is more than a bare
 /// tag.
 fn names_from_annotations(annotations: &BTreeMap<String, String>) -> Vec<Reference> {
-    let full_name = annotations.get(NAME_ANNOTATION).and_then(|name| parse_tagged_name(name).ok());
+    let full_name = annotations
+        .get(NAME_ANNOTATION)
+        .and_then(|name| parse_tagged_name(name).ok());
     let oci_name = || {
         let name = annotations.get(TAG_ANNOTATION).filter(|name| name.contains([':', '/']));
         name.and_then(|name| parse_tagged_name(name).ok())
@@ -190,19 +209,28 @@ pub(super) fn blob_path(digest: &Digest) -> String {
 impl Archive {
     fn scan(whole: &Blob) -> Result<Self, ImageError> {
         let file = Arc::clone(&whole.file);
-        let mut reader =
-            TarReader::new(io::BufReader::with_capacity(limits::WRITE_BUFFER_BYTES, install::open(whole)?));
+        let mut reader = TarReader::new(io::BufReader::with_capacity(
+            limits::WRITE_BUFFER_BYTES,
+            install::open(whole)?,
+        ));
         let mut members = HashMap::new();
         let broken = |error: TarError| {
             let source = std::error::Error::source(&error).map_or_else(String::new, |source| format!(": {source}"));
             ImageError::Archive(format!("{error}{source}"))
         };
         while let Some(entry) = reader.next_entry().map_err(broken)? {
-            let Ok(path) = std::str::from_utf8(&entry.path) else { continue };
+            let Ok(path) = std::str::from_utf8(&entry.path) else {
+                continue;
+            };
             let member = match entry.kind {
-                EntryKind::File => Member::File { offset: reader.position(), length: entry.size },
+                EntryKind::File => Member::File {
+                    offset: reader.position(),
+                    length: entry.size,
+                },
                 EntryKind::Symlink | EntryKind::HardLink => {
-                    let Ok(target) = std::str::from_utf8(&entry.link) else { continue };
+                    let Ok(target) = std::str::from_utf8(&entry.link) else {
+                        continue;
+                    };
                     let base = if entry.kind == EntryKind::Symlink { path } else { "" };
                     Member::Link(normalize_path(base, target))
                 }
@@ -224,7 +252,11 @@ impl Archive {
         for _ in 0..LINKS_MAX {
             match self.members.get(&path) {
                 Some(&Member::File { offset, length }) => {
-                    return Ok(Blob { file: Arc::clone(&self.file), offset, length });
+                    return Ok(Blob {
+                        file: Arc::clone(&self.file),
+                        offset,
+                        length,
+                    });
                 }
                 Some(Member::Link(target)) => path.clone_from(target),
                 None => break,
@@ -236,10 +268,15 @@ impl Archive {
     fn read(&self, path: &str, limit: u64) -> Result<Vec<u8>, ImageError> {
         let blob = self.blob(path)?;
         if blob.length > limit {
-            return Err(ImageError::TooLarge { what: "archive member", limit: byte_size(limit) });
+            return Err(ImageError::TooLarge {
+                what: "archive member",
+                limit: byte_size(limit),
+            });
         }
         let mut bytes = Vec::new();
-        install::open(&blob)?.read_to_end(&mut bytes).map_err(|e| ImageError::storage("read", self.file.path(), e))?;
+        install::open(&blob)?
+            .read_to_end(&mut bytes)
+            .map_err(|e| ImageError::storage("read", self.file.path(), e))?;
         Ok(bytes)
     }
 

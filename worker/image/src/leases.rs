@@ -25,7 +25,10 @@ impl Leases {
             *counts.entry(digest.clone()).or_insert(0) += 1;
         }
         drop(counts);
-        Lease { leases: self.clone(), digests }
+        Lease {
+            leases: self.clone(),
+            digests,
+        }
     }
 
     /// Looks something up and leases the digests that `find` returns with it, before any collection can remove them.
@@ -35,7 +38,13 @@ impl Leases {
         for digest in &digests {
             *counts.entry(digest.clone()).or_insert(0) += 1;
         }
-        Some((found, Lease { leases: self.clone(), digests }))
+        Some((
+            found,
+            Lease {
+                leases: self.clone(),
+                digests,
+            },
+        ))
     }
 
     /// Locks the lease table. No lease can start or end while the guard is held.

@@ -33,9 +33,16 @@ impl ImageStore {
     /// Fails if the image named by `before` or `since` does not exist.
     pub fn list(&self, filters: &ImageFilters) -> Result<Vec<ImageRecord>, ImageError> {
         let created = |names: &[String]| -> Result<Vec<Option<i128>>, ImageError> {
-            names.iter().map(|name| Ok(self.inspect(name)?.created_nanos())).collect()
+            names
+                .iter()
+                .map(|name| Ok(self.inspect(name)?.created_nanos()))
+                .collect()
         };
-        let before = created(&filters.before)?.into_iter().flatten().chain(filters.until).min();
+        let before = created(&filters.before)?
+            .into_iter()
+            .flatten()
+            .chain(filters.until)
+            .min();
         let since = created(&filters.since)?.into_iter().flatten().max();
         let snapshot = self.snapshot();
         let mut records: Vec<ImageRecord> = snapshot.records().collect();
@@ -44,7 +51,9 @@ impl ImageStore {
             let (has_tag, has_digest) = (!record.repo_tags.is_empty(), !record.repo_digests.is_empty());
             before.is_none_or(|limit| built < limit)
                 && since.is_none_or(|limit| built > limit)
-                && filters.dangling.is_none_or(|wanted| if wanted { !has_tag } else { has_tag || has_digest })
+                && filters
+                    .dangling
+                    .is_none_or(|wanted| if wanted { !has_tag } else { has_tag || has_digest })
                 && filters.label.iter().all(|label| has_label(record, label))
                 && retain_matching_names(record, &filters.reference)
         });
@@ -61,7 +70,11 @@ impl ImageStore {
             *users.entry(&layer.chain_id).or_insert(0) += 1;
         }
         let sizes = snapshot.images.iter().map(|(id, image)| {
-            let shared = image.stored.layers.iter().filter(|layer| users.get(&layer.chain_id) > Some(&1));
+            let shared = image
+                .stored
+                .layers
+                .iter()
+                .filter(|layer| users.get(&layer.chain_id) > Some(&1));
             (id.clone(), shared.map(|layer| layer.size).sum())
         });
         sizes.collect()
@@ -81,9 +94,13 @@ fn retain_matching_names(record: &mut ImageRecord, patterns: &[String]) -> bool 
         return true;
     }
     let matches = |familiar: &String| {
-        let Ok(name) = Reference::parse(familiar) else { return false };
+        let Ok(name) = Reference::parse(familiar) else {
+            return false;
+        };
         let forms = [familiar.clone(), name.familiar_name(), name.to_string(), name.name()];
-        patterns.iter().any(|pattern| forms.iter().any(|form| glob(pattern.as_bytes(), form.as_bytes())))
+        patterns
+            .iter()
+            .any(|pattern| forms.iter().any(|form| glob(pattern.as_bytes(), form.as_bytes())))
     };
     record.repo_tags.retain(matches);
     record.repo_digests.retain(matches);

@@ -53,7 +53,12 @@ impl ImageStore {
     ) -> Result<Vec<LoadedImage>, ImageError> {
         let sender = ProgressSender::default();
         let progress = sender.clone();
-        sender.forward(out, self.run_job(move |installer| Load { installer, progress }.run(archive, platform))).await
+        sender
+            .forward(
+                out,
+                self.run_job(move |installer| Load { installer, progress }.run(archive, platform)),
+            )
+            .await
     }
 }
 
@@ -68,8 +73,14 @@ impl Load {
         archive: impl AsyncRead + Unpin,
         platform: Option<Platform>,
     ) -> Result<Vec<LoadedImage>, ImageError> {
-        let file = self.installer.decompress(self.installer.receive(archive).await?).await?;
-        let found = self.installer.blocking(move |_| layout::read_images(&file, platform.as_ref())).await?;
+        let file = self
+            .installer
+            .decompress(self.installer.receive(archive).await?)
+            .await?;
+        let found = self
+            .installer
+            .blocking(move |_| layout::read_images(&file, platform.as_ref()))
+            .await?;
         let mut loaded = Vec::new();
         for image in found {
             loaded.push(self.install(image).await?);
@@ -78,12 +89,20 @@ impl Load {
     }
 
     async fn install(&self, image: ArchiveImage) -> Result<LoadedImage, ImageError> {
-        let ArchiveImage { config, layers: members, manifest, names } = image;
+        let ArchiveImage {
+            config,
+            layers: members,
+            manifest,
+            names,
+        } = image;
         let document = ConfigDocument::parse(&config)?;
         let diff_ids = document.rootfs.diff_ids.clone();
         if diff_ids.len() != members.len() {
-            let reason =
-                format!("an image has {} layers but its configuration lists {}", members.len(), diff_ids.len());
+            let reason = format!(
+                "an image has {} layers but its configuration lists {}",
+                members.len(),
+                diff_ids.len()
+            );
             return Err(ImageError::Archive(reason));
         }
         let chain = layers::chain_ids(&diff_ids);
@@ -96,7 +115,14 @@ impl Load {
         }
         let source = ImageSource::Local { parent: None };
         let manifests = Vec::from_iter(manifest);
-        let staged = StagedImage { config, document, layers, manifests, names: names.clone(), source };
+        let staged = StagedImage {
+            config,
+            document,
+            layers,
+            manifests,
+            names: names.clone(),
+            source,
+        };
         let id = self.installer.finish(staged).await?;
         self.installer.store.inner.emit("load", &id);
         Ok(LoadedImage { id, names })
@@ -105,11 +131,15 @@ impl Load {
     /// Returns the layer and a lease on its archive.
     async fn layer(&self, member: Blob, diff_id: Digest, chain: &[Digest]) -> Result<(StoredLayer, Lease), ImageError> {
         let (installer, inner) = (&self.installer, &self.installer.store.inner);
-        let Some(chain_id) = chain.last() else { return Err(ImageError::Cancelled) };
+        let Some(chain_id) = chain.last() else {
+            return Err(ImageError::Cancelled);
+        };
         let _layer_lock = inner.layer_locks.acquire(chain_id).await;
         let found = installer.find(chain_id).await?;
         let expected = diff_id.clone();
-        let (file, blob) = installer.blocking(move |inner| copy_member(&inner.paths, &member, &expected)).await?;
+        let (file, blob) = installer
+            .blocking(move |inner| copy_member(&inner.paths, &member, &expected))
+            .await?;
         let lease = inner.leases.take([blob.digest.clone()]);
         let layer = match found {
             Some(layer) => {
@@ -128,7 +158,13 @@ impl Load {
                 installer.commit_layer(staged, chain).await?
             }
         };
-        Ok((StoredLayer { blob: Some(installer.commit_blob(blob, file).await?), ..layer }, lease))
+        Ok((
+            StoredLayer {
+                blob: Some(installer.commit_blob(blob, file).await?),
+                ..layer
+            },
+            lease,
+        ))
     }
 }
 
@@ -136,14 +172,25 @@ impl Load {
 fn copy_member(paths: &Paths, member: &Blob, diff_id: &Digest) -> Result<(Blob, LayerBlob), ImageError> {
     let temp = TempPath::new(paths.temp_path("blob"));
     let failed = |e| ImageError::storage("write", temp.path(), e);
-    let (mut source, mut file) = (install::open(member)?, files::create_private(temp.path()).map_err(failed)?);
+    let (mut source, mut file) = (
+        install::open(member)?,
+        files::create_private(temp.path()).map_err(failed)?,
+    );
     let blob = if member.compression()? == Compression::Plain {
         LayerBlob::plain(diff_id, io::copy(&mut source, &mut file).map_err(failed)?)
     } else {
         let mut out = HashingWriter::new(file, Algorithm::Sha256);
-        io::copy(&mut io::BufReader::with_capacity(limits::WRITE_BUFFER_BYTES, source), &mut out).map_err(failed)?;
+        io::copy(
+            &mut io::BufReader::with_capacity(limits::WRITE_BUFFER_BYTES, source),
+            &mut out,
+        )
+        .map_err(failed)?;
         let (digest, size) = out.finish();
-        LayerBlob { digest, size, compress: false }
+        LayerBlob {
+            digest,
+            size,
+            compress: false,
+        }
     };
     Ok((Blob::whole(temp, blob.size), blob))
 }

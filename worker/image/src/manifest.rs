@@ -12,8 +12,12 @@ use shoal_syntax::go_json::decode_reply;
 use super::{digest::Digest, error::ImageError, json::string_map, limits, platform::Platform, record::Descriptor};
 
 /// Accepted media types, in order of preference.
-pub(super) const MEDIA_TYPES: [&str; 4] =
-    [OCI_INDEX, "application/vnd.docker.distribution.manifest.list.v2+json", OCI_MANIFEST, DOCKER_MANIFEST];
+pub(super) const MEDIA_TYPES: [&str; 4] = [
+    OCI_INDEX,
+    "application/vnd.docker.distribution.manifest.list.v2+json",
+    OCI_MANIFEST,
+    DOCKER_MANIFEST,
+];
 pub(super) const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
 pub(super) const OCI_MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 pub(super) const DOCKER_MANIFEST: &str = "application/vnd.docker.distribution.manifest.v2+json";
@@ -91,9 +95,14 @@ impl Document {
             (None, None, Some(entries)) => {
                 if entries.len() > limits::INDEX_ENTRIES_MAX {
                     let limit = format!("{} entries", limits::INDEX_ENTRIES_MAX);
-                    return Err(ImageError::TooLarge { what: "manifest list", limit });
+                    return Err(ImageError::TooLarge {
+                        what: "manifest list",
+                        limit,
+                    });
                 }
-                Ok(Self::Index(entries.into_iter().map(index_entry).collect::<Result<_, _>>()?))
+                Ok(Self::Index(
+                    entries.into_iter().map(index_entry).collect::<Result<_, _>>()?,
+                ))
             }
             (Some(config), layers, None) => {
                 let layers = layers.unwrap_or_default();
@@ -104,9 +113,14 @@ impl Document {
                     });
                 }
                 let layers = layers.iter().map(descriptor).collect::<Result<_, _>>()?;
-                Ok(Self::Manifest(Manifest { config: descriptor(&config)?, layers }))
+                Ok(Self::Manifest(Manifest {
+                    config: descriptor(&config)?,
+                    layers,
+                }))
             }
-            _ => Err(invalid("it is neither an image (config, layers) nor an index (manifests)".into())),
+            _ => Err(invalid(
+                "it is neither an image (config, layers) nor an index (manifests)".into(),
+            )),
         }
     }
 }
@@ -116,17 +130,28 @@ fn descriptor(wire: &RawDescriptor) -> Result<Descriptor, ImageError> {
     let digest = wire.digest.to_string().parse::<Digest>();
     let digest = digest.map_err(|error| ImageError::malformed("manifest", error.to_string()))?;
     let media_type = wire.media_type.as_ref().map(ToString::to_string).unwrap_or_default();
-    Ok(Descriptor { media_type, digest, size: wire.size })
+    Ok(Descriptor {
+        media_type,
+        digest,
+        size: wire.size,
+    })
 }
 
 fn index_entry(wire: RawDescriptor) -> Result<IndexEntry, ImageError> {
     let descriptor = descriptor(&wire)?;
     let platform = wire.platform.map(|platform| Platform {
         os: platform.os.map(|os| os.to_string()).unwrap_or_default(),
-        architecture: platform.architecture.map(|architecture| architecture.to_string()).unwrap_or_default(),
+        architecture: platform
+            .architecture
+            .map(|architecture| architecture.to_string())
+            .unwrap_or_default(),
         variant: platform.variant.unwrap_or_default(),
     });
-    Ok(IndexEntry { descriptor, platform, annotations: wire.annotations })
+    Ok(IndexEntry {
+        descriptor,
+        platform,
+        annotations: wire.annotations,
+    })
 }
 
 /// Returns the index entry that best matches a platform, or else the 32-bit platform that it can run.
@@ -171,9 +196,15 @@ mod tests {
             panic!("not an index")
         };
         let wanted: Platform = "linux/amd64".parse().unwrap();
-        assert_eq!(choose(&entries, &wanted).unwrap().descriptor.digest, Digest::sha256(b"b"));
+        assert_eq!(
+            choose(&entries, &wanted).unwrap().descriptor.digest,
+            Digest::sha256(b"b")
+        );
         let error = choose(&entries, &"linux/s390x".parse().unwrap()).unwrap_err();
-        assert_eq!(error.to_string(), "no matching manifest for linux/s390x in the manifest list entries");
+        assert_eq!(
+            error.to_string(),
+            "no matching manifest for linux/s390x in the manifest list entries"
+        );
     }
 
     #[test]
@@ -194,7 +225,11 @@ mod tests {
             });
             let entries: Vec<IndexEntry> = entries.collect();
             let chosen = choose(&entries, &format!("linux/{host}").parse().unwrap()).unwrap();
-            assert_eq!(chosen.descriptor.digest, Digest::sha256(expected.as_bytes()), "{host}: {offered}");
+            assert_eq!(
+                chosen.descriptor.digest,
+                Digest::sha256(expected.as_bytes()),
+                "{host}: {offered}"
+            );
         }
     }
 
@@ -208,7 +243,13 @@ mod tests {
         else {
             panic!("not an index")
         };
-        assert_eq!(choose(&entries, &"linux/amd64".parse().unwrap()).unwrap().descriptor.media_type, MEDIA_TYPES[3]);
+        assert_eq!(
+            choose(&entries, &"linux/amd64".parse().unwrap())
+                .unwrap()
+                .descriptor
+                .media_type,
+            MEDIA_TYPES[3]
+        );
         let mut config = json!({"mediaType": "c", "digest": Digest::sha256(b""), "size": 1});
         parse(json!({"schemaVersion": 2, "config": config, "layers": null})).unwrap();
         let sparse = json!({"digest": Digest::sha256(b""), "size": 1, "platform": {}});
@@ -236,13 +277,18 @@ mod tests {
     fn ambiguous_and_obsolete_documents_are_rejected() {
         let config = json!({"mediaType": "c", "digest": Digest::sha256(b""), "size": 1});
         for (document, reason) in [
-            (json!({"schemaVersion": 2, "config": config, "layers": [], "manifests": []}), "neither"),
+            (
+                json!({"schemaVersion": 2, "config": config, "layers": [], "manifests": []}),
+                "neither",
+            ),
             (json!({"schemaVersion": 2}), "neither"),
             (json!({"schemaVersion": 1, "fsLayers": []}), "schema 1"),
             (json!({"schemaVersion": 3, "config": config}), "schemaVersion is 3"),
             (json!([]), "invalid"),
         ] {
-            let error = Document::parse(document.to_string().as_bytes(), "").unwrap_err().to_string();
+            let error = Document::parse(document.to_string().as_bytes(), "")
+                .unwrap_err()
+                .to_string();
             assert!(error.contains(reason), "{document}: {error}");
         }
     }

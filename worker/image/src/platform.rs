@@ -18,7 +18,11 @@ pub struct Platform {
     #[serde(default, deserialize_with = "null_is_default")]
     pub architecture: String,
     /// `v7`, `v8`; empty when the architecture has no variants or any will do.
-    #[serde(default, deserialize_with = "null_is_default", skip_serializing_if = "String::is_empty")]
+    #[serde(
+        default,
+        deserialize_with = "null_is_default",
+        skip_serializing_if = "String::is_empty"
+    )]
     pub variant: String,
 }
 
@@ -27,7 +31,11 @@ impl Platform {
     #[must_use]
     pub fn host() -> Self {
         let (architecture, variant) = normalise(std::env::consts::ARCH, "");
-        Self { os: "linux".into(), architecture, variant }
+        Self {
+            os: "linux".into(),
+            architecture,
+            variant,
+        }
     }
 
     /// Ranks how well an image built for `offered` fits `self`. Lower is better, and `None` means incompatible.
@@ -66,7 +74,11 @@ impl Platform {
             "arm64" => ("arm", "v8"),
             _ => return None,
         };
-        Some(Self { os: self.os.clone(), architecture: architecture.into(), variant: variant.into() })
+        Some(Self {
+            os: self.os.clone(),
+            architecture: architecture.into(),
+            variant: variant.into(),
+        })
     }
 }
 
@@ -93,7 +105,10 @@ impl FromStr for Platform {
     fn from_str(text: &str) -> Result<Self, PlatformError> {
         let parts: Vec<&str> = text.split('/').collect();
         let is_valid = |part: &&str| {
-            !part.is_empty() && part.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'-' | b'.'))
+            !part.is_empty()
+                && part
+                    .bytes()
+                    .all(|b| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'-' | b'.'))
         };
         if parts.len() > 3 || !parts.iter().all(is_valid) {
             return Err(PlatformError(text.into()));
@@ -110,10 +125,18 @@ impl FromStr for Platform {
             if !ARCHITECTURES.split(' ').any(|known| known == architecture) {
                 return Err(PlatformError(text.into()));
             }
-            return Ok(Self { os: host.os, architecture, variant });
+            return Ok(Self {
+                os: host.os,
+                architecture,
+                variant,
+            });
         }
         let (architecture, variant) = normalise(&part(1), &part(2));
-        Ok(Self { os: part(0), architecture, variant })
+        Ok(Self {
+            os: part(0),
+            architecture,
+            variant,
+        })
     }
 }
 
@@ -124,7 +147,14 @@ fn normalise(architecture: &str, variant: &str) -> (String, String) {
     let (name, implied) = match architecture.as_str() {
         "x86_64" | "x86-64" | "amd64" => ("amd64", if variant == "v1" { "" } else { variant.as_str() }),
         "i386" | "i486" | "i586" | "i686" | "x86" | "386" => ("386", ""),
-        "aarch64" | "arm64" => ("arm64", if matches!(variant.as_str(), "8" | "v8") { "" } else { variant.as_str() }),
+        "aarch64" | "arm64" => (
+            "arm64",
+            if matches!(variant.as_str(), "8" | "v8") {
+                ""
+            } else {
+                variant.as_str()
+            },
+        ),
         "armhf" => ("arm", "v7"),
         "armel" => ("arm", "v6"),
         "arm" => ("arm", if variant.is_empty() { "v7" } else { variant.as_str() }),
@@ -158,7 +188,15 @@ mod tests {
         assert_eq!(platform("linux/arm64/v8").to_string(), "linux/arm64");
         assert_eq!(platform("arm").to_string(), "linux/arm/v7");
         assert_eq!(platform("linux/arm/v6").to_string(), "linux/arm/v6");
-        for bad in ["", "/", "unknownos", "linux/", "a/b/c/d", "linux/amd64 ", "linux/\u{e9}"] {
+        for bad in [
+            "",
+            "/",
+            "unknownos",
+            "linux/",
+            "a/b/c/d",
+            "linux/amd64 ",
+            "linux/\u{e9}",
+        ] {
             assert!(bad.parse::<Platform>().is_err(), "{bad:?}");
         }
     }

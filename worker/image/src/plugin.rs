@@ -88,8 +88,16 @@ impl ImageStore {
         }
         match Document::parse(&content.bytes, &content.media_type)? {
             Document::Manifest(Manifest { config, layers }) if config.media_type == CONFIG_TYPE => {
-                let config = session.small_blob("plugin configuration", &config.digest, config.size).await?;
-                Ok(Some(RemotePlugin { config, store: self.clone(), session, manifest: content, layers }))
+                let config = session
+                    .small_blob("plugin configuration", &config.digest, config.size)
+                    .await?;
+                Ok(Some(RemotePlugin {
+                    config,
+                    store: self.clone(),
+                    session,
+                    manifest: content,
+                    layers,
+                }))
             }
             _ => Ok(None),
         }
@@ -107,7 +115,11 @@ impl ImageStore {
                 let directory = create_directory(path)?;
                 let (config, layer) = split_upload(upload.file.path(), directory.path(), &cancel)?;
                 extract_layer(directory.path(), &layer, &cancel)?;
-                Ok(UploadedPlugin { config, layer, directory })
+                Ok(UploadedPlugin {
+                    config,
+                    layer,
+                    directory,
+                })
             });
             work.await
         })
@@ -122,13 +134,22 @@ impl ImageStore {
         directory: &Path,
         out: mpsc::Sender<Progress>,
     ) -> Result<(), ImageError> {
-        let session = self.session(reference, auth).await.for_push(None).for_plugin("pull,push");
+        let session = self
+            .session(reference, auth)
+            .await
+            .for_push(None)
+            .for_plugin("pull,push");
         let progress = ProgressSender::default();
         let push = async {
             let path = directory.join(MANIFEST);
-            let bytes = tokio::fs::read(&path).await.map_err(|e| ImageError::storage("read", &path, e))?;
+            let bytes = tokio::fs::read(&path)
+                .await
+                .map_err(|e| ImageError::storage("read", &path, e))?;
             let Document::Manifest(Manifest { config, layers }) = Document::parse(&bytes, "")? else {
-                return Err(ImageError::malformed("manifest", format!("{} is an index", path.display())));
+                return Err(ImageError::malformed(
+                    "manifest",
+                    format!("{} is an index", path.display()),
+                ));
             };
             progress.overall(Status::PushingTo(reference.name()));
             for layer in &layers {
@@ -156,7 +177,12 @@ impl RemotePlugin {
     pub async fn download(self, path: PathBuf, out: mpsc::Sender<Progress>) -> Result<StagedPlugin, ImageError> {
         let (store, progress) = (self.store.clone(), ProgressSender::default());
         let reporter = progress.clone();
-        progress.forward(Some(out), store.run_job(move |installer| self.fetch(installer, path, reporter))).await
+        progress
+            .forward(
+                Some(out),
+                store.run_job(move |installer| self.fetch(installer, path, reporter)),
+            )
+            .await
     }
 
     async fn fetch(
@@ -171,7 +197,12 @@ impl RemotePlugin {
             let (id, total) = (layer.digest.short(), layer.size);
             progress.layer(id, Status::PullingFsLayer);
             let path = directory.path().join(layer.digest.hex());
-            let file = File::options().read(true).write(true).create(true).truncate(true).open(&path);
+            let file = File::options()
+                .read(true)
+                .write(true)
+                .create(true)
+                .truncate(true)
+                .open(&path);
             let file = file.map_err(|e| ImageError::storage("create", &path, e))?;
             let report = |event: DownloadEvent| {
                 let status = match event {
@@ -191,15 +222,20 @@ impl RemotePlugin {
         }
         progress.overall(Status::Digest(self.manifest.digest.clone()));
         let (manifest, config) = (self.manifest.bytes, self.config);
-        installer.blocking(move |_| write_documents(directory, &manifest, &config)).await
+        installer
+            .blocking(move |_| write_documents(directory, &manifest, &config))
+            .await
     }
 }
 
 impl UploadedPlugin {
     /// Adds the configuration and a manifest like the one that dockerd writes. Blocks.
     pub fn finish(self, config: &[u8]) -> Result<StagedPlugin, ImageError> {
-        let descriptor =
-            Descriptor { media_type: CONFIG_TYPE.into(), digest: Digest::sha256(config), size: config.len() as u64 };
+        let descriptor = Descriptor {
+            media_type: CONFIG_TYPE.into(),
+            digest: Digest::sha256(config),
+            size: config.len() as u64,
+        };
         let manifest =
             json!({"schemaVersion": 2, "mediaType": DOCKER_MANIFEST, "config": descriptor, "layers": [self.layer]});
         write_documents(self.directory, manifest.to_string().as_bytes(), config)
@@ -216,11 +252,16 @@ impl StagedPlugin {
 }
 
 fn create_directory(path: PathBuf) -> Result<TempPath, ImageError> {
-    DirBuilder::new().mode(0o700).create(&path).map_err(|e| ImageError::storage("create", &path, e))?;
+    DirBuilder::new()
+        .mode(0o700)
+        .create(&path)
+        .map_err(|e| ImageError::storage("create", &path, e))?;
     let (rootfs, directory) = (path.join(PLUGIN_ROOTFS), TempPath::new(path));
     let created =
         fs::create_dir(&rootfs).and_then(|()| fs::set_permissions(&rootfs, fs::Permissions::from_mode(0o755)));
-    created.map(|()| directory).map_err(|e| ImageError::storage("create", rootfs, e))
+    created
+        .map(|()| directory)
+        .map_err(|e| ImageError::storage("create", rootfs, e))
 }
 
 fn write_documents(directory: TempPath, manifest: &[u8], config: &[u8]) -> Result<StagedPlugin, ImageError> {
@@ -237,7 +278,9 @@ fn read_entries(
     cancel: &CancellationToken,
     mut visit: impl FnMut(Entry, &mut dyn Read) -> Result<(), ImageError>,
 ) -> Result<(), ImageError> {
-    let stream = File::open(path).and_then(archive::decoder).map_err(|e| ImageError::storage("read", path, e))?;
+    let stream = File::open(path)
+        .and_then(archive::decoder)
+        .map_err(|e| ImageError::storage("read", path, e))?;
     let (mut reader, mut bytes) = (TarReader::new(stream), 0_u64);
     while let Some(mut entry) = reader.next_entry().map_err(ArchiveError::from)? {
         bytes = bytes.saturating_add(entry.size);
@@ -263,10 +306,20 @@ fn split_upload(
     let path = directory.join("layer");
     let failed = |e| ImageError::storage("write", &path, e);
     let file = BufWriter::new(files::create_private(&path).map_err(failed)?);
-    let hashing = HashingWriter { file, hasher: Hasher::new(Algorithm::Sha256), size: 0 };
+    let hashing = HashingWriter {
+        file,
+        hasher: Hasher::new(Algorithm::Sha256),
+        size: 0,
+    };
     let mut writer = TarWriter::new(GzEncoder::new(hashing, Compression::new(3)));
     let (mut config, mut has_rootfs) = (None, false);
-    let in_rootfs = |path: &[u8]| Some(path.strip_prefix(PLUGIN_ROOTFS.as_bytes())?.strip_prefix(b"/")?.to_vec());
+    let in_rootfs = |path: &[u8]| {
+        Some(
+            path.strip_prefix(PLUGIN_ROOTFS.as_bytes())?
+                .strip_prefix(b"/")?
+                .to_vec(),
+        )
+    };
     read_entries(upload, cancel, |mut entry, data| {
         if entry.path == PLUGIN_CONFIG.as_bytes() {
             config = Some(read_config(&entry, data)?);
@@ -281,15 +334,22 @@ fn split_upload(
         }
         Ok(())
     })?;
-    let missing =
-        |what| ImageError::Archive(format!("{what}: a plugin's directory needs config.json and files in rootfs"));
+    let missing = |what| {
+        ImageError::Archive(format!(
+            "{what}: a plugin's directory needs config.json and files in rootfs"
+        ))
+    };
     let config = config.ok_or_else(|| missing("config not found"))?;
     if !has_rootfs {
         return Err(missing("no rootfs found"));
     }
     let mut hashing = writer.finish()?.finish().map_err(failed)?;
     hashing.flush().map_err(failed)?;
-    let layer = Descriptor { media_type: DOCKER_LAYER.into(), digest: hashing.hasher.finish(), size: hashing.size };
+    let layer = Descriptor {
+        media_type: DOCKER_LAYER.into(),
+        digest: hashing.hasher.finish(),
+        size: hashing.size,
+    };
     fs::rename(&path, directory.join(layer.digest.hex())).map_err(failed)?;
     Ok((config, layer))
 }
@@ -297,7 +357,10 @@ fn split_upload(
 fn read_config(entry: &Entry, data: &mut dyn Read) -> Result<Vec<u8>, ImageError> {
     if entry.kind != EntryKind::File || entry.size > limits::PLUGIN_CONFIG_BYTES_MAX {
         let limit = limits::PLUGIN_CONFIG_BYTES_MAX;
-        return Err(ImageError::Archive(format!("config.json must be a regular file of at most {}", byte_size(limit))));
+        return Err(ImageError::Archive(format!(
+            "config.json must be a regular file of at most {}",
+            byte_size(limit)
+        )));
     }
     let mut bytes = Vec::new();
     data.read_to_end(&mut bytes).map_err(|e| ArchiveError::Tar(e.into()))?;
@@ -309,8 +372,16 @@ fn extract_layer(directory: &Path, layer: &Descriptor, cancel: &CancellationToke
     let root = Root::open(&rootfs).map_err(|e| ImageError::storage("open", &rootfs, e))?;
     let mut extractor = Extractor::new(&root, Path::new("/"), ExtractOptions::default());
     read_entries(&directory.join(layer.digest.hex()), cancel, |entry, data| {
-        if entry.path.rsplit(|byte| *byte == b'/').next().is_some_and(|name| name.starts_with(WHITEOUT)) {
-            return Err(invalid_entry(&entry, "a plugin's layers cannot delete files: flatten them into one"));
+        if entry
+            .path
+            .rsplit(|byte| *byte == b'/')
+            .next()
+            .is_some_and(|name| name.starts_with(WHITEOUT))
+        {
+            return Err(invalid_entry(
+                &entry,
+                "a plugin's layers cannot delete files: flatten them into one",
+            ));
         }
         Ok(extractor.add(&entry, data)?)
     })?;
@@ -318,7 +389,10 @@ fn extract_layer(directory: &Path, layer: &Descriptor, cancel: &CancellationToke
 }
 
 fn invalid_entry(entry: &Entry, reason: &str) -> ImageError {
-    ImageError::Layer { entry: entry.display_path(), reason: reason.to_owned() }
+    ImageError::Layer {
+        entry: entry.display_path(),
+        reason: reason.to_owned(),
+    }
 }
 
 async fn push_blob(
@@ -342,8 +416,14 @@ async fn push_blob(
         });
         counted.boxed()
     };
-    let source = BlobSource { path, digest: Some(blob.digest.clone()), open: Arc::new(open) };
-    session.upload(&source, &|seconds| progress.layer(id, Status::Retrying { seconds })).await?;
+    let source = BlobSource {
+        path,
+        digest: Some(blob.digest.clone()),
+        open: Arc::new(open),
+    };
+    session
+        .upload(&source, &|seconds| progress.layer(id, Status::Retrying { seconds }))
+        .await?;
     progress.layer(id, Status::Pushed);
     Ok(())
 }
@@ -381,8 +461,14 @@ mod tests {
         let mut writer = TarWriter::new(File::create(scratch.join("upload")).unwrap());
         for (path, content) in entries {
             let entry = match content.strip_prefix('=') {
-                Some(link) => Entry { link: link.into(), ..Entry::new(EntryKind::HardLink, *path) },
-                None => Entry { size: content.len() as u64, ..Entry::new(EntryKind::File, *path) },
+                Some(link) => Entry {
+                    link: link.into(),
+                    ..Entry::new(EntryKind::HardLink, *path)
+                },
+                None => Entry {
+                    size: content.len() as u64,
+                    ..Entry::new(EntryKind::File, *path)
+                },
             };
             writer.append(&entry, content.as_bytes()).unwrap();
         }
@@ -390,14 +476,20 @@ mod tests {
         let (directory, cancel) = (create_directory(scratch.join("staged"))?, CancellationToken::new());
         let (config, layer) = split_upload(&scratch.join("upload"), directory.path(), &cancel)?;
         extract_layer(directory.path(), &layer, &cancel)?;
-        directory.persist_unsynced(&scratch.join("plugin")).map(|()| (config, layer))
+        directory
+            .persist_unsynced(&scratch.join("plugin"))
+            .map(|()| (config, layer))
     }
 
     #[test]
     fn only_the_rootfs_of_an_upload_becomes_the_layer() {
         let scratch = tempfile::tempdir().unwrap();
-        let entries =
-            [("./config.json", "{}"), ("rootfs/bin/a", "text"), ("rootfs/b", "=rootfs/bin/a"), ("rootfs.old/c", "c")];
+        let entries = [
+            ("./config.json", "{}"),
+            ("rootfs/bin/a", "text"),
+            ("rootfs/b", "=rootfs/bin/a"),
+            ("rootfs.old/c", "c"),
+        ];
         let (config, layer) = receive(scratch.path(), &entries).unwrap();
         let plugin = scratch.path().join("plugin");
         assert_eq!(config, b"{}");

@@ -157,7 +157,10 @@ struct Inbox {
 
 impl ProgressSender {
     pub(super) fn layer(&self, id: &str, status: Status) {
-        self.send(Progress { id: Some(id.to_owned()), status });
+        self.send(Progress {
+            id: Some(id.to_owned()),
+            status,
+        });
     }
 
     pub(super) fn overall(&self, status: Status) {
@@ -166,7 +169,11 @@ impl ProgressSender {
 
     pub(super) fn send(&self, message: Progress) {
         let mut subscribers = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
-        match subscribers.latest.iter_mut().find(|known| message.id.is_some() && known.id == message.id) {
+        match subscribers
+            .latest
+            .iter_mut()
+            .find(|known| message.id.is_some() && known.id == message.id)
+        {
             Some(known) => *known = message.clone(),
             None => subscribers.latest.push(message.clone()),
         }
@@ -202,11 +209,16 @@ impl ProgressSender {
 
     fn listen(&self) -> Listener {
         let mut subscribers = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
-        let inbox =
-            Arc::new(Inbox { queue: Mutex::new(subscribers.latest.iter().cloned().collect()), ..Inbox::default() });
+        let inbox = Arc::new(Inbox {
+            queue: Mutex::new(subscribers.latest.iter().cloned().collect()),
+            ..Inbox::default()
+        });
         inbox.arrived.notify_one();
         subscribers.listeners.push(Arc::clone(&inbox));
-        Listener { sender: self.clone(), inbox }
+        Listener {
+            sender: self.clone(),
+            inbox,
+        }
     }
 }
 
@@ -247,7 +259,11 @@ impl Listener {
 
     /// Returns the next queued message without waiting.
     fn next_ready(&self) -> Option<Progress> {
-        self.inbox.queue.lock().unwrap_or_else(PoisonError::into_inner).pop_front()
+        self.inbox
+            .queue
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .pop_front()
     }
 }
 
@@ -276,7 +292,9 @@ mod tests {
             progress_sender.layer("b", downloading(current));
         }
         progress_sender.layer("a", Status::DownloadComplete);
-        let seen: Vec<_> = std::iter::from_fn(|| listener.next_ready()).map(|m| (m.id.unwrap(), m.status)).collect();
+        let seen: Vec<_> = std::iter::from_fn(|| listener.next_ready())
+            .map(|m| (m.id.unwrap(), m.status))
+            .collect();
         let expected = [
             ("a", Status::PullingFsLayer),
             ("a", downloading(4)),

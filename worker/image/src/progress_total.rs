@@ -50,11 +50,20 @@ impl PullTotals {
     /// Samples the progress. `since` is the time since the previous sample.
     pub fn sample(&mut self, since: Duration) -> PullState {
         let sum = |part: fn(&Counter) -> u64| self.layers.values().map(part).sum::<u64>();
-        let bytes = Counter { current: sum(|one| one.current), total: sum(|one| one.total.max(one.current)) };
+        let bytes = Counter {
+            current: sum(|one| one.current),
+            total: sum(|one| one.total.max(one.current)),
+        };
         // The count can decrease when a layer's download restarts.
-        let received = bytes.current.saturating_sub(std::mem::replace(&mut self.last_sampled, bytes.current));
+        let received = bytes
+            .current
+            .saturating_sub(std::mem::replace(&mut self.last_sampled, bytes.current));
         let extracted = std::mem::take(&mut self.is_extracting).then(|| self.extracted.values().sum());
-        PullState { bytes, extracted, rate: (received as f64 / since.as_secs_f64().max(0.001)) as u64 }
+        PullState {
+            bytes,
+            extracted,
+            rate: (received as f64 / since.as_secs_f64().max(0.001)) as u64,
+        }
     }
 }
 
@@ -78,15 +87,47 @@ mod tests {
     #[test]
     fn layers_are_summed_and_a_stall_is_reported() {
         let mut totals = PullTotals::default();
-        let mut record = |id: &str, status| totals.record(Progress { id: Some(id.to_owned()), status });
-        record("a", Status::Downloading(Counter { current: 1_000_000, total: 4_000_000 }));
-        record("b", Status::Downloading(Counter { current: 500_000, total: 2_000_000 }));
+        let mut record = |id: &str, status| {
+            totals.record(Progress {
+                id: Some(id.to_owned()),
+                status,
+            })
+        };
+        record(
+            "a",
+            Status::Downloading(Counter {
+                current: 1_000_000,
+                total: 4_000_000,
+            }),
+        );
+        record(
+            "b",
+            Status::Downloading(Counter {
+                current: 500_000,
+                total: 2_000_000,
+            }),
+        );
         record("b", Status::DownloadComplete);
         record("c", Status::AlreadyExists);
-        assert_eq!(totals.sample(Duration::from_secs(2)).to_string(), "3.0 of 6.0 MB fetched, 1.5 MB/s");
-        assert_eq!(totals.sample(Duration::from_secs(2)).to_string(), "3.0 of 6.0 MB fetched, currently stalled");
-        let status = Status::Extracting(Counter { current: 700_000, total: 2_000_000 });
-        totals.record(Progress { id: Some("b".to_owned()), status });
-        assert_eq!(totals.sample(Duration::from_secs(2)).to_string(), "3.0 of 6.0 MB fetched, 0.7 MB extracted");
+        assert_eq!(
+            totals.sample(Duration::from_secs(2)).to_string(),
+            "3.0 of 6.0 MB fetched, 1.5 MB/s"
+        );
+        assert_eq!(
+            totals.sample(Duration::from_secs(2)).to_string(),
+            "3.0 of 6.0 MB fetched, currently stalled"
+        );
+        let status = Status::Extracting(Counter {
+            current: 700_000,
+            total: 2_000_000,
+        });
+        totals.record(Progress {
+            id: Some("b".to_owned()),
+            status,
+        });
+        assert_eq!(
+            totals.sample(Duration::from_secs(2)).to_string(),
+            "3.0 of 6.0 MB fetched, 0.7 MB extracted"
+        );
     }
 }

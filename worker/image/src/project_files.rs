@@ -76,7 +76,12 @@ impl ImageStore {
     ) -> Result<(), ImageError> {
         self.run_job(move |installer| async move {
             // One upload of a stack at a time, so that together they cannot exceed its limit.
-            let _turn = installer.store.inner.layer_locks.acquire(&Digest::sha256(files.stack.as_bytes())).await;
+            let _turn = installer
+                .store
+                .inner
+                .layer_locks
+                .acquire(&Digest::sha256(files.stack.as_bytes()))
+                .await;
             check_unused_size(&installer.store.snapshot(), &files.stack, &keep)?;
             let tar = installer.receive(archive.take(BYTES_MAX + 1)).await?;
             install(&installer, &files, tar).await
@@ -112,7 +117,10 @@ fn unused<'a>(snapshot: &'a Snapshot, keep: &[String]) -> Vec<&'a Image> {
     let mut images: Vec<&Image> = snapshot.images.values().map(AsRef::as_ref).collect();
     images.retain(|image| {
         image.document.config.labels.contains_key(OWNER_LABEL)
-            && snapshot.names_of(&image.stored.id).map(Reference::name).eq([REPOSITORY])
+            && snapshot
+                .names_of(&image.stored.id)
+                .map(Reference::name)
+                .eq([REPOSITORY])
     });
     if !images.is_empty() {
         let keep = snapshot.find_all(keep);
@@ -123,24 +131,44 @@ fn unused<'a>(snapshot: &'a Snapshot, keep: &[String]) -> Vec<&'a Image> {
 
 fn check_unused_size(snapshot: &Snapshot, stack: &str, keep: &[String]) -> Result<(), ImageError> {
     let mut images = unused(snapshot, keep);
-    images.retain(|image| image.document.config.labels.get(OWNER_LABEL).is_some_and(|owner| owner == stack));
-    let archives = images.iter().flat_map(|image| &image.stored.layers).filter_map(|layer| layer.blob.as_ref());
-    let bytes: u64 = archives.map(|archive| archive.size.max(limits::PROJECT_UPLOAD_BYTES_MIN)).sum();
+    images.retain(|image| {
+        image
+            .document
+            .config
+            .labels
+            .get(OWNER_LABEL)
+            .is_some_and(|owner| owner == stack)
+    });
+    let archives = images
+        .iter()
+        .flat_map(|image| &image.stored.layers)
+        .filter_map(|layer| layer.blob.as_ref());
+    let bytes: u64 = archives
+        .map(|archive| archive.size.max(limits::PROJECT_UPLOAD_BYTES_MIN))
+        .sum();
     if bytes > limits::UNUSED_PROJECT_BYTES_MAX {
         let limit = byte_size(limits::UNUSED_PROJECT_BYTES_MAX);
-        return Err(ImageError::UnusedProjectFiles { stack: stack.to_owned(), limit });
+        return Err(ImageError::UnusedProjectFiles {
+            stack: stack.to_owned(),
+            limit,
+        });
     }
     Ok(())
 }
 
 async fn install(installer: &Installer, files: &ProjectFiles, tar: Blob) -> Result<(), ImageError> {
     if tar.length > BYTES_MAX {
-        return Err(ImageError::Archive(format!("it exceeds the limit of {}: mount less", byte_size(BYTES_MAX))));
+        return Err(ImageError::Archive(format!(
+            "it exceeds the limit of {}: mount less",
+            byte_size(BYTES_MAX)
+        )));
     }
     let unchecked = tar.clone();
     let checked = installer.blocking(move |_| {
         if unchecked.compression()? != Compression::Plain {
-            return Err(ImageError::Archive("it is compressed: send a plain tar archive".to_owned()));
+            return Err(ImageError::Archive(
+                "it is compressed: send a plain tar archive".to_owned(),
+            ));
         }
         check_entries(BufReader::new(install::open(&unchecked)?)).map_err(ImageError::Archive)
     });
@@ -148,7 +176,9 @@ async fn install(installer: &Installer, files: &ProjectFiles, tar: Blob) -> Resu
     let chain = installer.add_tar(&installer.store.empty_chain(), tar).await?;
     if chain.diff_ids() != [files.archive.clone()] {
         let expected = &files.archive;
-        return Err(ImageError::Archive(format!("its digest is not {expected}: send the files again if they changed")));
+        return Err(ImageError::Archive(format!(
+            "its digest is not {expected}: send the files again if they changed"
+        )));
     }
     let config = files.config().into_bytes();
     let staged = StagedImage {
@@ -169,11 +199,15 @@ fn check_entries(archive: impl Read) -> Result<(), String> {
     let mut kinds = BTreeMap::new();
     while let Some(entry) = reader.next_entry().map_err(|error| shoal_fs::chain(&error))? {
         let path = display_path(&entry.path);
-        let Ok(mut parts) = split(&entry.path) else { return Err(format!("the path {path:?} is not valid")) };
+        let Ok(mut parts) = split(&entry.path) else {
+            return Err(format!("the path {path:?} is not valid"));
+        };
         let key = parts.join(&b'/');
         let Some(name) = parts.pop() else { continue };
         if name.starts_with(WHITEOUT) {
-            return Err(format!("an image cannot have the file {path:?}, whose name starts with .wh.: rename it"));
+            return Err(format!(
+                "an image cannot have the file {path:?}, whose name starts with .wh.: rename it"
+            ));
         }
         if !parts.is_empty() && kinds.get(&parts.join(&b'/')) != Some(&EntryKind::Directory) {
             return Err(format!("{path:?} comes before the entry of its directory"));
@@ -221,28 +255,53 @@ mod tests {
             (&["a/", "a"], "twice"),
             (&[".wh.a"], "rename it"),
         ] {
-            assert!(check_entries(&*archive(paths)).unwrap_err().contains(reason), "{paths:?}");
+            assert!(
+                check_entries(&*archive(paths)).unwrap_err().contains(reason),
+                "{paths:?}"
+            );
         }
     }
 
     #[tokio::test]
     async fn files_have_the_announced_digest_and_expire_when_nothing_keeps_them() {
         let root = tempfile::tempdir().unwrap();
-        let store =
-            ImageStore::open(&StoreConfig { root: root.path().to_owned(), registries: Default::default() }).unwrap();
+        let store = ImageStore::open(&StoreConfig {
+            root: root.path().to_owned(),
+            registries: Default::default(),
+        })
+        .unwrap();
         let bytes = archive(&["a/", "a/b"]);
-        let files = ProjectFiles { stack: "shop".to_owned(), archive: Digest::sha256(&bytes) };
+        let files = ProjectFiles {
+            stack: "shop".to_owned(),
+            archive: Digest::sha256(&bytes),
+        };
         let reference = files.reference();
-        assert_ne!(reference, ProjectFiles { stack: "blog".to_owned(), ..files.clone() }.reference());
-        store.add_project_files(files.clone(), Cursor::new(archive(&["c"])), Vec::new()).await.unwrap_err();
+        assert_ne!(
+            reference,
+            ProjectFiles {
+                stack: "blog".to_owned(),
+                ..files.clone()
+            }
+            .reference()
+        );
+        store
+            .add_project_files(files.clone(), Cursor::new(archive(&["c"])), Vec::new())
+            .await
+            .unwrap_err();
         assert!(store.held().is_empty());
 
-        store.add_project_files(files, Cursor::new(bytes), Vec::new()).await.unwrap();
+        store
+            .add_project_files(files, Cursor::new(bytes), Vec::new())
+            .await
+            .unwrap();
         let image = store.inspect(&reference).unwrap();
         assert!(image.project_stack().unwrap() == "shop" && image.repo_tags.is_empty() && !store.held()[0].in_registry);
         let expiry = image.last_tag_time + limits::PROJECT_FILES_GRACE_SECONDS;
         store.inner.expire_project_files(&[], expiry - 1).unwrap();
-        store.inner.expire_project_files(std::slice::from_ref(&reference), expiry).unwrap();
+        store
+            .inner
+            .expire_project_files(std::slice::from_ref(&reference), expiry)
+            .unwrap();
         store.inspect(&reference).unwrap();
         store.inner.expire_project_files(&[], expiry).unwrap();
         store.inspect(&reference).unwrap_err();

@@ -30,7 +30,11 @@ impl Proxies {
     fn or_variables(self, variable: impl Fn(&str) -> Option<String>) -> Self {
         let fill = |value: String, name: &str| {
             let candidates = [Some(value), variable(name), variable(&name.to_ascii_lowercase())];
-            candidates.into_iter().flatten().find(|value| !value.is_empty()).unwrap_or_default()
+            candidates
+                .into_iter()
+                .flatten()
+                .find(|value| !value.is_empty())
+                .unwrap_or_default()
         };
         Self {
             http: fill(self.http, "HTTP_PROXY"),
@@ -42,14 +46,22 @@ impl Proxies {
     /// Returns the settings with credentials masked, for display.
     #[must_use]
     pub fn redacted(&self) -> Self {
-        Self { http: redact(&self.http), https: redact(&self.https), no_proxy: self.no_proxy.clone() }
+        Self {
+            http: redact(&self.http),
+            https: redact(&self.https),
+            no_proxy: self.no_proxy.clone(),
+        }
     }
 
     pub(super) fn validate(&self) -> Result<(), ImageError> {
         for (field, value) in [("HTTP proxy", &self.http), ("HTTPS proxy", &self.https)] {
             if !value.is_empty() && normalize(value).is_none() {
                 let remedy = "use an http:// or https:// URL such as http://USER:PASSWORD@proxy.example:3128";
-                return Err(ImageError::Configuration { field, value: redact(value), remedy });
+                return Err(ImageError::Configuration {
+                    field,
+                    value: redact(value),
+                    remedy,
+                });
             }
         }
         Ok(())
@@ -63,25 +75,39 @@ impl Proxies {
         if is_loopback || host.eq_ignore_ascii_case("localhost") || entries().any(|entry| entry == "*") {
             return None;
         }
-        let (proxy, default_port) =
-            if url.scheme_str() == Some("https") { (&self.https, 443) } else { (&self.http, 80) };
+        let (proxy, default_port) = if url.scheme_str() == Some("https") {
+            (&self.https, 443)
+        } else {
+            (&self.http, 80)
+        };
         let port = url.port_u16().unwrap_or(default_port);
         let direct: Vec<&str> = entries().filter_map(|entry| exempt_host(entry, port)).collect();
-        Matcher::builder().all(normalize(proxy)?).no(direct.join(",")).build().intercept(url)
+        Matcher::builder()
+            .all(normalize(proxy)?)
+            .no(direct.join(","))
+            .build()
+            .intercept(url)
     }
 }
 
 impl fmt::Debug for Proxies {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { http, https, no_proxy } = self.redacted();
-        f.debug_struct("Proxies").field("http", &http).field("https", &https).field("no_proxy", &no_proxy).finish()
+        f.debug_struct("Proxies")
+            .field("http", &http)
+            .field("https", &https)
+            .field("no_proxy", &no_proxy)
+            .finish()
     }
 }
 
 /// Rewrites a `NO_PROXY` entry for the matcher, which knows neither ports nor `*.domain`. Returns `None` if the entry is
 /// for another port.
 fn exempt_host(entry: &str, port: u16) -> Option<&str> {
-    let entry = entry.strip_prefix('*').filter(|rest| rest.starts_with('.')).unwrap_or(entry);
+    let entry = entry
+        .strip_prefix('*')
+        .filter(|rest| rest.starts_with('.'))
+        .unwrap_or(entry);
     let host = match entry.rsplit_once(':') {
         // Any other colon belongs to an IPv6 address.
         Some((host, only)) if host.ends_with(']') || !host.contains(':') => {
@@ -94,7 +120,9 @@ fn exempt_host(entry: &str, port: u16) -> Option<&str> {
 
 /// Splits a proxy URL into its scheme with `://` (possibly empty), its credentials and the rest.
 fn split(url: &str) -> (&str, Option<&str>, &str) {
-    let scheme_end = url.find("://").filter(|&end| url[..end].bytes().all(|byte| byte.is_ascii_alphanumeric()));
+    let scheme_end = url
+        .find("://")
+        .filter(|&end| url[..end].bytes().all(|byte| byte.is_ascii_alphanumeric()));
     let (scheme, rest) = url.split_at(scheme_end.map_or(0, |end| end + 3));
     match rest.rsplit_once('@') {
         Some((credentials, host)) => (scheme, Some(credentials), host),
@@ -112,14 +140,22 @@ fn redact(url: &str) -> String {
 /// Returns a proxy's URL with a scheme and percent-encoded credentials, or `None` if it is not an HTTP or HTTPS URL.
 fn normalize(url: &str) -> Option<String> {
     let (scheme, credentials, host) = split(url.trim());
-    let scheme = if scheme.is_empty() { "http://".to_owned() } else { scheme.to_ascii_lowercase() };
+    let scheme = if scheme.is_empty() {
+        "http://".to_owned()
+    } else {
+        scheme.to_ascii_lowercase()
+    };
     let authority: Authority = host.trim_end_matches('/').parse().ok()?;
     let has_valid_port = authority.port_u16().is_some() || authority.as_str() == authority.host();
     if !matches!(scheme.as_str(), "http://" | "https://") || authority.host().is_empty() || !has_valid_port {
         return None;
     }
     let encode = |byte: u8| {
-        if byte.is_ascii_alphanumeric() || byte == b'%' { char::from(byte).to_string() } else { format!("%{byte:02X}") }
+        if byte.is_ascii_alphanumeric() || byte == b'%' {
+            char::from(byte).to_string()
+        } else {
+            format!("%{byte:02X}")
+        }
     };
     let encode = |text: &str| text.bytes().map(encode).collect::<String>();
     let credentials = credentials.map(|text| text.splitn(2, ':').map(encode).collect::<Vec<_>>().join(":") + "@");
@@ -133,16 +169,32 @@ mod tests {
     use super::*;
 
     fn chosen(proxies: &Proxies, url: &str) -> Option<String> {
-        proxies.for_url(&url.parse().unwrap()).map(|proxy| proxy.uri().to_string())
+        proxies
+            .for_url(&url.parse().unwrap())
+            .map(|proxy| proxy.uri().to_string())
     }
 
     #[test]
     fn the_scheme_and_no_proxy_choose_the_proxy() {
         let no_proxy =
             "corp.test, *.lan.test,one.test:5000,two.test:443,10.0.0.0/8,fd00::/8,[fc00::1]:5000,fc00::2,".into();
-        let proxies = Proxies { http: "plain.test:3128".into(), https: "HTTPS://secure.test/".into(), no_proxy };
-        assert_eq!(chosen(&proxies, "http://r.test/").as_deref(), Some("http://plain.test:3128/"));
-        for host in ["r.test", "notcorp.test", "one.test", "two.test:5000", "11.0.0.1", "[fc00::1]"] {
+        let proxies = Proxies {
+            http: "plain.test:3128".into(),
+            https: "HTTPS://secure.test/".into(),
+            no_proxy,
+        };
+        assert_eq!(
+            chosen(&proxies, "http://r.test/").as_deref(),
+            Some("http://plain.test:3128/")
+        );
+        for host in [
+            "r.test",
+            "notcorp.test",
+            "one.test",
+            "two.test:5000",
+            "11.0.0.1",
+            "[fc00::1]",
+        ] {
             assert_eq!(
                 chosen(&proxies, &format!("https://{host}/")).as_deref(),
                 Some("https://secure.test/"),
@@ -154,19 +206,45 @@ mod tests {
         for host in direct.split(' ') {
             assert_eq!(chosen(&proxies, &format!("https://{host}/")), None, "{host}");
         }
-        assert_eq!(chosen(&Proxies { no_proxy: "*".into(), ..proxies.clone() }, "https://11.0.0.1/"), None);
-        assert_eq!(chosen(&Proxies { https: String::new(), ..proxies }, "https://r.test/"), None);
+        assert_eq!(
+            chosen(
+                &Proxies {
+                    no_proxy: "*".into(),
+                    ..proxies.clone()
+                },
+                "https://11.0.0.1/"
+            ),
+            None
+        );
+        assert_eq!(
+            chosen(
+                &Proxies {
+                    https: String::new(),
+                    ..proxies
+                },
+                "https://r.test/"
+            ),
+            None
+        );
     }
 
     #[test]
     fn credentials_reach_the_proxy_and_are_never_shown() {
-        for (given, meant) in
-            [("u:secret", "u:secret"), ("u:secret%40", "u:secret@"), (r"d\u:a@/# :secret", r"d\u:a@/# :secret")]
-        {
-            let proxies = Proxies { https: format!("http://{given}@p.test:1"), ..Proxies::default() };
+        for (given, meant) in [
+            ("u:secret", "u:secret"),
+            ("u:secret%40", "u:secret@"),
+            (r"d\u:a@/# :secret", r"d\u:a@/# :secret"),
+        ] {
+            let proxies = Proxies {
+                https: format!("http://{given}@p.test:1"),
+                ..Proxies::default()
+            };
             proxies.validate().unwrap();
             let proxy = proxies.for_url(&"https://r.test/".parse().unwrap()).unwrap();
-            assert_eq!(proxy.basic_auth().unwrap().to_str().unwrap(), format!("Basic {}", STANDARD.encode(meant)));
+            assert_eq!(
+                proxy.basic_auth().unwrap().to_str().unwrap(),
+                format!("Basic {}", STANDARD.encode(meant))
+            );
             assert_eq!(proxies.redacted().https, "http://xxxxx:xxxxx@p.test:1");
             assert!(!format!("{proxies:?} {proxy:?}").contains("secret"));
         }
@@ -174,19 +252,54 @@ mod tests {
 
     #[test]
     fn malformed_proxies_are_rejected_without_showing_credentials() {
-        for bad in ["socks5://u:secret@p.test", "u:secret@p.test:port", "http://u:secret@", "p .test", "p.test/path"] {
-            let error = Proxies { http: bad.into(), ..Proxies::default() }.validate().unwrap_err().to_string();
-            assert!(error.starts_with("invalid HTTP proxy") && !error.contains("secret"), "{error}");
+        for bad in [
+            "socks5://u:secret@p.test",
+            "u:secret@p.test:port",
+            "http://u:secret@",
+            "p .test",
+            "p.test/path",
+        ] {
+            let error = Proxies {
+                http: bad.into(),
+                ..Proxies::default()
+            }
+            .validate()
+            .unwrap_err()
+            .to_string();
+            assert!(
+                error.starts_with("invalid HTTP proxy") && !error.contains("secret"),
+                "{error}"
+            );
         }
     }
 
     #[test]
     fn settings_override_the_environment() {
-        let variables =
-            [("HTTP_PROXY", "a"), ("HTTPS_PROXY", ""), ("https_proxy", "b"), ("NO_PROXY", "c"), ("no_proxy", "d")];
-        let variable =
-            |name: &str| variables.iter().find(|(key, _)| *key == name).map(|(_, value)| (*value).to_owned());
-        let proxies = Proxies { http: "set".into(), ..Proxies::default() }.or_variables(variable);
-        assert_eq!(proxies, Proxies { http: "set".into(), https: "b".into(), no_proxy: "c".into() });
+        let variables = [
+            ("HTTP_PROXY", "a"),
+            ("HTTPS_PROXY", ""),
+            ("https_proxy", "b"),
+            ("NO_PROXY", "c"),
+            ("no_proxy", "d"),
+        ];
+        let variable = |name: &str| {
+            variables
+                .iter()
+                .find(|(key, _)| *key == name)
+                .map(|(_, value)| (*value).to_owned())
+        };
+        let proxies = Proxies {
+            http: "set".into(),
+            ..Proxies::default()
+        }
+        .or_variables(variable);
+        assert_eq!(
+            proxies,
+            Proxies {
+                http: "set".into(),
+                https: "b".into(),
+                no_proxy: "c".into()
+            }
+        );
     }
 }

@@ -53,7 +53,10 @@ pub(super) struct Pulls {
 
 impl Default for Pulls {
     fn default() -> Self {
-        Self { running: Mutex::default(), slots: Arc::new(Semaphore::new(limits::CONCURRENT_PULLS_MAX)) }
+        Self {
+            running: Mutex::default(),
+            slots: Arc::new(Semaphore::new(limits::CONCURRENT_PULLS_MAX)),
+        }
     }
 }
 
@@ -88,7 +91,10 @@ impl ImageStore {
         options: PullOptions,
         progress: Option<mpsc::Sender<Progress>>,
     ) -> Result<PulledImage, ImageError> {
-        let running = self.join(PullKey { reference: reference.clone(), options });
+        let running = self.join(PullKey {
+            reference: reference.clone(),
+            options,
+        });
         let mut outcome = running.outcome.clone();
         let finished = async { outcome.wait_for(Option::is_some).await.map(|outcome| outcome.clone()) };
         let outcome = running.progress.forward(progress, finished).await;
@@ -111,7 +117,8 @@ impl ImageStore {
             return Err(ImageError::ManifestUnknown(repository.familiar_name()));
         }
         for tag in tags {
-            self.pull(&repository.at_tag(&tag)?, options.clone(), progress.clone()).await?;
+            self.pull(&repository.at_tag(&tag)?, options.clone(), progress.clone())
+                .await?;
         }
         Ok(())
     }
@@ -142,12 +149,21 @@ impl ImageStore {
     fn spawn(&self, key: PullKey) -> Arc<RunningPull> {
         let (progress_sender, cancel) = (ProgressSender::default(), self.inner.stop.child_token());
         let (sender, outcome) = watch::channel(None);
-        let running =
-            Arc::new(RunningPull { progress: progress_sender.clone(), outcome, _cancel: cancel.clone().drop_guard() });
+        let running = Arc::new(RunningPull {
+            progress: progress_sender.clone(),
+            outcome,
+            _cancel: cancel.clone().drop_guard(),
+        });
         let store = self.clone();
         self.inner.jobs.spawn(boxed(async move {
-            let job =
-                Installer::run(store, cancel, |installer| Pull { installer, progress: progress_sender, key }.run());
+            let job = Installer::run(store, cancel, |installer| {
+                Pull {
+                    installer,
+                    progress: progress_sender,
+                    key,
+                }
+                .run()
+            });
             let result = job.await;
             sender.send_replace(Some(result));
         }));
@@ -180,7 +196,13 @@ impl Pull {
             }
             return Ok(self.done(id, digest.clone(), true));
         }
-        let _slot = store.inner.pulls.slots.acquire().await.map_err(|_| ImageError::Cancelled)?;
+        let _slot = store
+            .inner
+            .pulls
+            .slots
+            .acquire()
+            .await
+            .map_err(|_| ImageError::Cancelled)?;
         let session = store.session(reference, self.key.options.auth.clone()).await;
         // Docker Hub counts a manifest download as a pull, but not a HEAD request.
         if store.resolve_local(reference).is_some()
@@ -202,7 +224,12 @@ impl Pull {
     /// Fetches the layer archives that an earlier release did not keep. The image runs without them, so a failure is
     /// only a warning.
     async fn add_missing_archives(&self, id: &ImageId) {
-        let credentials = self.key.options.auth.clone().map(|auth| (self.key.reference.registry().to_owned(), auth));
+        let credentials = self
+            .key
+            .options
+            .auth
+            .clone()
+            .map(|auth| (self.key.reference.registry().to_owned(), auth));
         if let Err(error) = restore_archives(self.installer.clone(), id.clone(), credentials).await {
             let cause = shoal_fs::chain(&error);
             let note = format!("Warning: failed to fetch the layer archives that save and push need: {cause}");
@@ -212,8 +239,14 @@ impl Pull {
 
     fn report_start(&self) {
         let reference = &self.key.reference;
-        let id = reference.tag().or(reference.digest().map(Digest::as_str)).map(str::to_owned);
-        self.progress.send(Progress { id, status: Status::PullingFrom(reference.repository().into()) });
+        let id = reference
+            .tag()
+            .or(reference.digest().map(Digest::as_str))
+            .map(str::to_owned);
+        self.progress.send(Progress {
+            id,
+            status: Status::PullingFrom(reference.repository().into()),
+        });
     }
 
     /// Returns the local image if the reference already points to the same digest as in the registry.
@@ -251,7 +284,11 @@ impl Pull {
     }
 
     fn matches_platform(&self, platform: &Platform) -> bool {
-        self.key.options.platform.as_ref().is_none_or(|wanted| wanted.rank(platform).is_some())
+        self.key
+            .options
+            .platform
+            .as_ref()
+            .is_none_or(|wanted| wanted.rank(platform).is_some())
     }
 
     fn done(&self, id: ImageId, digest: Digest, up_to_date: bool) -> PulledImage {
@@ -263,26 +300,50 @@ impl Pull {
             Status::Downloaded(name.clone())
         });
         if !up_to_date || self.key.options.origin == PullOrigin::User {
-            self.installer.store.inner.emit_transfer("pull", &id, &self.key.reference);
+            self.installer
+                .store
+                .inner
+                .emit_transfer("pull", &id, &self.key.reference);
         }
-        PulledImage { id, digest, name, up_to_date }
+        PulledImage {
+            id,
+            digest,
+            name,
+            up_to_date,
+        }
     }
 
     async fn install(&self, session: &Session, content: ManifestContent) -> Result<PulledImage, ImageError> {
         let (reference, options) = (&self.key.reference, &self.key.options);
         let (source, top) = (RegistrySource { session, reference }, content.digest.clone());
-        let fetch = Fetch { installer: &self.installer, progress: &self.progress, source: &source };
-        let resolved = fetch.resolve(content, &options.platform.clone().unwrap_or_else(Platform::host)).await?;
-        if let Some(wanted) = options.platform.clone().filter(|_| !self.matches_platform(&resolved.document.platform)) {
+        let fetch = Fetch {
+            installer: &self.installer,
+            progress: &self.progress,
+            source: &source,
+        };
+        let resolved = fetch
+            .resolve(content, &options.platform.clone().unwrap_or_else(Platform::host))
+            .await?;
+        if let Some(wanted) = options
+            .platform
+            .clone()
+            .filter(|_| !self.matches_platform(&resolved.document.platform))
+        {
             let (wanted, actual) = (Box::new(wanted), Box::new(resolved.document.platform));
-            return Err(ImageError::PlatformMismatch { reference: reference.familiar(), wanted, actual });
+            return Err(ImageError::PlatformMismatch {
+                reference: reference.familiar(),
+                wanted,
+                actual,
+            });
         }
         let mut names = vec![reference.at_digest(top.clone())];
         if reference.digest().is_none() {
             names.push(reference.clone());
         }
         let id = resolved.id();
-        let up_to_date = names.iter().all(|name| self.installer.store.snapshot().names.get(name) == Some(&id));
+        let up_to_date = names
+            .iter()
+            .all(|name| self.installer.store.snapshot().names.get(name) == Some(&id));
         if options.is_unnamed {
             names.clear();
         }
@@ -303,12 +364,20 @@ impl Source for RegistrySource<'_> {
     }
 
     async fn config(&self, config: &Descriptor) -> Result<Bytes, ImageError> {
-        self.session.small_blob("image configuration", &config.digest, config.size).await
+        self.session
+            .small_blob("image configuration", &config.digest, config.size)
+            .await
     }
 
     async fn layer(&self, blob: &LayerBlob, target: Target<'_>) -> Result<(), ImageError> {
-        let descriptor = Descriptor { media_type: String::new(), digest: blob.digest.clone(), size: blob.size };
-        self.session.fetch(&descriptor, target.file, target.path, target.report).await
+        let descriptor = Descriptor {
+            media_type: String::new(),
+            digest: blob.digest.clone(),
+            size: blob.size,
+        };
+        self.session
+            .fetch(&descriptor, target.file, target.path, target.report)
+            .await
     }
 
     fn has_original_archives(&self) -> bool {

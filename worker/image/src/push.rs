@@ -53,13 +53,24 @@ impl ImageStore {
         }
         let session = self.session(reference, options.auth.clone()).await.for_push(None);
         let slots = Semaphore::new(limits::CONCURRENT_LAYERS_MAX);
-        let push = Push { store: self, reference, options, session, slots, progress: ProgressSender::default() };
-        push.progress.forward(out, push.run()).await.map_err(|error| match error {
-            ImageError::AccessDenied { detail, .. } => {
-                ImageError::PushDenied { name: reference.familiar_name(), detail }
-            }
-            error => error,
-        })
+        let push = Push {
+            store: self,
+            reference,
+            options,
+            session,
+            slots,
+            progress: ProgressSender::default(),
+        };
+        push.progress
+            .forward(out, push.run())
+            .await
+            .map_err(|error| match error {
+                ImageError::AccessDenied { detail, .. } => ImageError::PushDenied {
+                    name: reference.familiar_name(),
+                    detail,
+                },
+                error => error,
+            })
     }
 }
 
@@ -90,24 +101,33 @@ impl Push<'_> {
     }
 
     async fn push_tag(&self, name: Reference, id: &ImageId) -> Result<(), ImageError> {
-        self.store.check_platform(&name.familiar(), id, self.options.platform.as_ref())?;
+        self.store
+            .check_platform(&name.familiar(), id, self.options.platform.as_ref())?;
         let credentials = self.options.auth.clone().map(|auth| (name.registry().to_owned(), auth));
         let export = self.store.export(id, credentials).await?;
         if let Some(reason) = &export.copy_reason {
-            let note = format!("Warning: {} is pushed with the new ID {}: {reason}", name.familiar(), export.id);
+            let note = format!(
+                "Warning: {} is pushed with the new ID {}: {reason}",
+                name.familiar(),
+                export.id
+            );
             self.progress.overall(Status::Note(note));
         }
         let (layers, ()) = tokio::try_join!(self.push_layers(&export), self.push_config(&export))?;
         let (manifest, bytes) = export.manifest(&layers, true);
         let tag = name.tag().unwrap_or_default().to_owned();
-        self.session.put_manifest(&tag, &manifest.media_type, bytes.clone().into()).await?;
+        self.session
+            .put_manifest(&tag, &manifest.media_type, bytes.clone().into())
+            .await?;
         let (id, pinned) = (export.id.clone(), name.at_digest(manifest.digest.clone()));
         let pushed = manifest.clone();
         let named = self.store.blocking(move |inner| {
             // Garbage collection needs this lock too, so the manifest needs no lease.
             let mut writer = inner.index.write();
             // The image may have been removed during the push.
-            let Some(image) = writer.snapshot().images.get(&id).cloned() else { return Ok(()) };
+            let Some(image) = writer.snapshot().images.get(&id).cloned() else {
+                return Ok(());
+            };
             inner.write_document(&pushed.digest, &bytes, Durability::Synced)?;
             let mut stored = image.stored.clone();
             stored.add_manifest(&pushed);
@@ -115,7 +135,11 @@ impl Push<'_> {
         });
         named.await?;
         self.store.inner.emit_transfer("push", &export.id, &name);
-        self.progress.overall(Status::PushedTag { tag, digest: manifest.digest, size: manifest.size });
+        self.progress.overall(Status::PushedTag {
+            tag,
+            digest: manifest.digest,
+            size: manifest.size,
+        });
         Ok(())
     }
 
@@ -143,7 +167,11 @@ impl Push<'_> {
         let sent = try_join_all(jobs).await?;
         let key = |layer: &ExportLayer| (layer.blob.digest.clone(), layer.blob.compress);
         let sent: BTreeMap<_, _> = distinct.into_iter().map(key).zip(sent).collect();
-        Ok(export.layers.iter().filter_map(|layer| sent.get(&key(layer)).cloned()).collect())
+        Ok(export
+            .layers
+            .iter()
+            .filter_map(|layer| sent.get(&key(layer)).cloned())
+            .collect())
     }
 
     async fn push_layer(&self, layer: &ExportLayer) -> Result<SentLayer, ImageError> {
@@ -153,7 +181,11 @@ impl Push<'_> {
         }
         let _slot = self.slots.acquire().await.map_err(|_| ImageError::Cancelled)?;
         let paths = &self.store.inner.paths;
-        let gzipped = |digest, size| SentLayer { digest, size, compression: Compression::Gzip };
+        let gzipped = |digest, size| SentLayer {
+            digest,
+            size,
+            compression: Compression::Gzip,
+        };
         let expected = if layer.blob.compress {
             layers::compressed(paths, &layer.chain_id).map(|known| gzipped(known.digest, known.size))
         } else {
@@ -168,12 +200,19 @@ impl Push<'_> {
         let (progress, id, total) = (self.progress.clone(), layer.diff_id.short().to_owned(), layer.blob.size);
         let count = move |current| progress.layer(&id, Status::Pushing(Counter { current, total }));
         let source = self.source(&layer.blob.digest, total, layer.blob.compress, count);
-        let (digest, size) = self.session.upload(&source, &|seconds| report(Status::Retrying { seconds })).await?;
+        let (digest, size) = self
+            .session
+            .upload(&source, &|seconds| report(Status::Retrying { seconds }))
+            .await?;
         report(Status::Pushed);
         if !layer.blob.compress {
             return Ok(layer.as_stored());
         }
-        let descriptor = Descriptor { media_type: DOCKER_LAYER.into(), digest, size };
+        let descriptor = Descriptor {
+            media_type: DOCKER_LAYER.into(),
+            digest,
+            size,
+        };
         layers::remember_compressed(paths, &layer.chain_id, &descriptor);
         Ok(gzipped(descriptor.digest, size))
     }
@@ -185,7 +224,11 @@ impl Push<'_> {
         }
         for source in self.mount_sources(&layer.diff_id) {
             // Some token services refuse a whole request if one of its scopes is denied, so each mount has its own token.
-            let session = self.store.session(self.reference, self.options.auth.clone()).await.for_push(Some(&source));
+            let session = self
+                .store
+                .session(self.reference, self.options.auth.clone())
+                .await
+                .for_push(Some(&source));
             if session.mount(digest, &source).await {
                 return Ok(Some(Status::MountedFrom(source)));
             }
@@ -197,7 +240,10 @@ impl Push<'_> {
     fn mount_sources(&self, diff_id: &Digest) -> Vec<String> {
         let snapshot = self.store.snapshot();
         let mut sources: Vec<String> = Vec::new();
-        for name in snapshot.layers_with(diff_id).flat_map(|(image, ..)| snapshot.names_of(&image.id)) {
+        for name in snapshot
+            .layers_with(diff_id)
+            .flat_map(|(image, ..)| snapshot.names_of(&image.id))
+        {
             let is_sibling = name.registry() == self.reference.registry() && name.name() != self.reference.name();
             if is_sibling && name.digest().is_some() && !sources.iter().any(|known| known == name.repository()) {
                 sources.push(name.repository().to_owned());
@@ -225,6 +271,10 @@ impl Push<'_> {
             });
             counted.boxed()
         };
-        BlobSource { path, digest: (!compress).then(|| digest.clone()), open: Arc::new(open) }
+        BlobSource {
+            path,
+            digest: (!compress).then(|| digest.clone()),
+            open: Arc::new(open),
+        }
     }
 }

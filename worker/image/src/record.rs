@@ -245,10 +245,12 @@ fn words_or_null<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Ve
         Many(Vec<String>),
         One(String),
     }
-    Ok(Option::<StringOrList>::deserialize(deserializer)?.map(|words| match words {
-        StringOrList::Many(words) => words,
-        StringOrList::One(word) => vec![word],
-    }))
+    Ok(
+        Option::<StringOrList>::deserialize(deserializer)?.map(|words| match words {
+            StringOrList::Many(words) => words,
+            StringOrList::One(word) => vec![word],
+        }),
+    )
 }
 
 #[cfg(test)]
@@ -270,7 +272,13 @@ mod tests {
             br#"{"os": null, "architecture": null, "variant": null, "rootfs": {}, "history": [{"empty_layer": null}],
             "config": {"Labels": {"a": null}, "Healthcheck": {"Interval": null, "Timeout": null, "Retries": null}}}"#;
         let document = ConfigDocument::parse(json).unwrap();
-        assert_eq!((document.platform.to_string().as_str(), document.config.labels["a"].as_str()), ("linux", ""));
+        assert_eq!(
+            (
+                document.platform.to_string().as_str(),
+                document.config.labels["a"].as_str()
+            ),
+            ("linux", "")
+        );
         assert_eq!(document.config.healthcheck, Some(Healthcheck::default()));
     }
 
@@ -300,7 +308,13 @@ mod tests {
     #[test]
     fn configuration_without_rootfs_is_rejected() {
         for text in ["", "{}", "[]", r#"{"rootfs":{"diff_ids":["sha256:zz"]}}"#] {
-            assert!(matches!(ConfigDocument::parse(text.as_bytes()), Err(ImageError::Malformed { .. })), "{text}");
+            assert!(
+                matches!(
+                    ConfigDocument::parse(text.as_bytes()),
+                    Err(ImageError::Malformed { .. })
+                ),
+                "{text}"
+            );
         }
         assert!(ConfigDocument::parse(br#"{"rootfs":{}}"#).is_ok());
     }

@@ -37,7 +37,10 @@ impl Reference {
             return Err(ReferenceError::Identifier(text.into()));
         }
         let parts = Parts::split(text);
-        let registry = parts.registry.filter(|registry| *registry != LEGACY_REGISTRY).unwrap_or(DEFAULT_REGISTRY);
+        let registry = parts
+            .registry
+            .filter(|registry| *registry != LEGACY_REGISTRY)
+            .unwrap_or(DEFAULT_REGISTRY);
         let is_official = registry == DEFAULT_REGISTRY && !parts.path.contains('/');
         let repository = format!("{}{}", if is_official { OFFICIAL_PREFIX } else { "" }, parts.path);
         if repository.chars().any(char::is_uppercase) {
@@ -49,8 +52,17 @@ impl Reference {
         if repository.len() > NAME_BYTES_MAX {
             return Err(ReferenceError::TooLong);
         }
-        let digest = parts.digest.map(str::parse).transpose().map_err(|_| ReferenceError::Format)?;
-        Ok(Self { registry: registry.into(), repository, tag: parts.tag.map(str::to_owned), digest })
+        let digest = parts
+            .digest
+            .map(str::parse)
+            .transpose()
+            .map_err(|_| ReferenceError::Format)?;
+        Ok(Self {
+            registry: registry.into(),
+            repository,
+            tag: parts.tag.map(str::to_owned),
+            digest,
+        })
     }
 
     /// Returns whether the text names a whole repository, because it has neither a tag nor a digest.
@@ -109,7 +121,11 @@ impl Reference {
     /// The same repository at `digest`, without a tag.
     #[must_use]
     pub fn at_digest(&self, digest: Digest) -> Self {
-        Self { tag: None, digest: Some(digest), ..self.clone() }
+        Self {
+            tag: None,
+            digest: Some(digest),
+            ..self.clone()
+        }
     }
 
     /// Returns a reference to the same repository with `tag` and no digest. Fails if `tag` is malformed.
@@ -117,7 +133,11 @@ impl Reference {
         if !is_tag(tag) {
             return Err(ReferenceError::Tag(tag.into()));
         }
-        Ok(Self { tag: Some(tag.into()), digest: None, ..self.clone() })
+        Ok(Self {
+            tag: Some(tag.into()),
+            digest: None,
+            ..self.clone()
+        })
     }
 
     fn with_suffix(&self, mut text: String) -> String {
@@ -194,14 +214,26 @@ mod tests {
             ("index.docker.io/team/web:1", "docker.io/team/web:1", "team/web:1"),
             ("localhost/web", "localhost/web:latest", "localhost/web:latest"),
             ("localhost:5000/web:1", "localhost:5000/web:1", "localhost:5000/web:1"),
-            ("127.0.0.1:5000/a/b/c", "127.0.0.1:5000/a/b/c:latest", "127.0.0.1:5000/a/b/c:latest"),
-            ("[2001:db8::1]:5000/web", "[2001:db8::1]:5000/web:latest", "[2001:db8::1]:5000/web:latest"),
+            (
+                "127.0.0.1:5000/a/b/c",
+                "127.0.0.1:5000/a/b/c:latest",
+                "127.0.0.1:5000/a/b/c:latest",
+            ),
+            (
+                "[2001:db8::1]:5000/web",
+                "[2001:db8::1]:5000/web:latest",
+                "[2001:db8::1]:5000/web:latest",
+            ),
             ("Host/web", "Host/web:latest", "Host/web:latest"),
             ("a--b/c__d:x", "docker.io/a--b/c__d:x", "a--b/c__d:x"),
         ];
         for (text, whole, familiar) in cases {
             let reference = Reference::parse(text).unwrap_or_else(|error| panic!("{text}: {error}"));
-            assert_eq!((reference.to_string().as_str(), reference.familiar().as_str()), (whole, familiar), "{text}");
+            assert_eq!(
+                (reference.to_string().as_str(), reference.familiar().as_str()),
+                (whole, familiar),
+                "{text}"
+            );
         }
     }
 
@@ -236,7 +268,11 @@ mod tests {
             "a:.x",
             "é",
         ] {
-            assert_eq!(Reference::parse(text).unwrap_err().to_string(), "invalid reference format", "{text:?}");
+            assert_eq!(
+                Reference::parse(text).unwrap_err().to_string(),
+                "invalid reference format",
+                "{text:?}"
+            );
         }
         assert_eq!(
             Reference::parse("Web").unwrap_err().to_string(),
@@ -246,7 +282,10 @@ mod tests {
             Reference::parse(HEX).unwrap_err().to_string(),
             format!("invalid repository name ({HEX}), cannot specify 64-byte hexadecimal strings")
         );
-        assert_eq!(Reference::parse(&format!("a/{}", "b".repeat(256))).unwrap_err(), ReferenceError::TooLong);
+        assert_eq!(
+            Reference::parse(&format!("a/{}", "b".repeat(256))).unwrap_err(),
+            ReferenceError::TooLong
+        );
         assert!(Reference::parse(&format!("a:{}", "b".repeat(129))).is_err());
     }
 

@@ -79,7 +79,10 @@ impl ImageStore {
             for ImageRecord { id, .. } in records.into_iter().filter(|record| should_remove(record)) {
                 let names: Vec<Reference> = writer.snapshot().names_of(&id).cloned().collect();
                 let removal = if used.contains(&id) {
-                    RemovalPlan { names: surplus_names(&names), image: false }
+                    RemovalPlan {
+                        names: surplus_names(&names),
+                        image: false,
+                    }
                 } else {
                     RemovalPlan { names, image: true }
                 };
@@ -105,7 +108,11 @@ impl Inner {
         // Hold the lock throughout so that no container starts using the image.
         let uses = self.uses.lock();
         let (id, name) = writer.snapshot().resolve_any(text)?;
-        let user = uses.iter().filter(|(_, images)| images.contains(&id)).map(|(container, _)| container).min();
+        let user = uses
+            .iter()
+            .filter(|(_, images)| images.contains(&id))
+            .map(|(container, _)| container)
+            .min();
         let removal = plan(writer.snapshot(), &id, name.as_ref(), force, user.map(String::as_str))?;
         if removal.image && !force && spare_copies.contains(&id) {
             return Err(ImageError::SpareCopy(id.0.short().to_owned()));
@@ -120,7 +127,11 @@ impl Inner {
         id: &ImageId,
         removal: &RemovalPlan,
     ) -> Result<Vec<Removed>, ImageError> {
-        let mut removed: Vec<Removed> = removal.names.iter().map(|name| Removed::Untagged(name.familiar())).collect();
+        let mut removed: Vec<Removed> = removal
+            .names
+            .iter()
+            .map(|name| Removed::Untagged(name.familiar()))
+            .collect();
         if removal.image {
             writer.remove(id)?;
             removed.push(Removed::Deleted(id.clone()));
@@ -151,7 +162,9 @@ pub(super) struct RemovalPlan {
 /// Returns the names that pruning takes from an image in use. As in Docker, its last tag stays, with the digests of
 /// that repository.
 fn surplus_names(names: &[Reference]) -> Vec<Reference> {
-    let Some(kept) = names.iter().rfind(|name| name.digest().is_none()) else { return Vec::new() };
+    let Some(kept) = names.iter().rfind(|name| name.digest().is_none()) else {
+        return Vec::new();
+    };
     let is_kept = |name: &Reference| name == kept || (name.digest().is_some() && name.name() == kept.name());
     names.iter().filter(|name| !is_kept(name)).cloned().collect()
 }
@@ -169,23 +182,40 @@ fn plan(
     let image = id.0.short().to_owned();
     if let Some(name) = name {
         // A reference with both a tag and a digest is stored under its digest.
-        let name = name.digest().map_or_else(|| name.clone(), |digest| name.at_digest(digest.clone()));
+        let name = name
+            .digest()
+            .map_or_else(|| name.clone(), |digest| name.at_digest(digest.clone()));
         let rest: Vec<&Reference> = all.iter().filter(|other| **other != name).collect();
         // Digest references that a pull added alongside the tag do not count as other names.
-        let only_digests = rest.iter().all(|other| other.digest().is_some() && other.name() == name.name());
+        let only_digests = rest
+            .iter()
+            .all(|other| other.digest().is_some() && other.name() == name.name());
         if !only_digests {
             // A repository's digests go with its last tag.
-            let siblings =
-                || rest.iter().filter(|other| other.name() == name.name()).map(|other| Reference::clone(other));
+            let siblings = || {
+                rest.iter()
+                    .filter(|other| other.name() == name.name())
+                    .map(|other| Reference::clone(other))
+            };
             let is_last_tag = name.digest().is_none() && siblings().all(|other| other.digest().is_some());
             let digests = siblings().filter(|_| is_last_tag);
-            return Ok(RemovalPlan { names: [name.clone()].into_iter().chain(digests).collect(), image: false });
+            return Ok(RemovalPlan {
+                names: [name.clone()].into_iter().chain(digests).collect(),
+                image: false,
+            });
         }
         if let (Some(container), false) = (user, force) {
             let (reference, container) = (name.familiar(), short(container));
-            return Err(ImageError::NameInUse { reference, container, image });
+            return Err(ImageError::NameInUse {
+                reference,
+                container,
+                image,
+            });
         }
-        return Ok(RemovalPlan { names: all, image: user.is_none() });
+        return Ok(RemovalPlan {
+            names: all,
+            image: user.is_none(),
+        });
     }
     let repositories: BTreeSet<String> = all.iter().map(Reference::name).collect();
     let tags = all.iter().filter(|name| name.digest().is_none()).count();
@@ -193,9 +223,15 @@ fn plan(
         return Err(ImageError::MultipleReferences(image));
     }
     if let (Some(container), false) = (user, force) {
-        return Err(ImageError::InUse { image, container: short(container) });
+        return Err(ImageError::InUse {
+            image,
+            container: short(container),
+        });
     }
-    Ok(RemovalPlan { names: all, image: user.is_none() })
+    Ok(RemovalPlan {
+        names: all,
+        image: user.is_none(),
+    })
 }
 
 fn short(container: &str) -> String {

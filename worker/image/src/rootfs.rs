@@ -48,12 +48,17 @@ impl ImageUsers {
     pub(super) fn open(paths: &Paths) -> Result<Self, ImageError> {
         let mut by_container = HashMap::new();
         for name in files::list_directory(&paths.containers)? {
-            let entries = fs::read_dir(paths.containers.join(&name)).into_iter().flatten().flatten();
+            let entries = fs::read_dir(paths.containers.join(&name))
+                .into_iter()
+                .flatten()
+                .flatten();
             let links = entries.filter(|entry| entry.file_name().as_encoded_bytes().starts_with(IMAGE_LINK.as_bytes()));
             let images = links.filter_map(|link| fs::read_link(link.path()).ok()?.to_str()?.parse().ok());
             by_container.insert(name, images.collect());
         }
-        Ok(Self { by_container: Mutex::new(by_container) })
+        Ok(Self {
+            by_container: Mutex::new(by_container),
+        })
     }
 
     pub(super) fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<String, BTreeSet<ImageId>>> {
@@ -99,7 +104,11 @@ impl ImageStore {
     fn lower_dirs(&self, image: &ImageId) -> Result<Vec<PathBuf>, ImageError> {
         let lower = self.layers(image)?;
         // overlayfs requires at least one lower directory.
-        Ok(if lower.is_empty() { vec![self.inner.paths.empty_layer()] } else { lower })
+        Ok(if lower.is_empty() {
+            vec![self.inner.paths.empty_layer()]
+        } else {
+            lower
+        })
     }
 
     fn create_rootfs(
@@ -120,7 +129,12 @@ impl ImageStore {
         }
         let [upper, work, merged] = DIRECTORIES.map(|name| directory.join(name));
         let upper = fs::read_link(&upper).unwrap_or(upper);
-        Ok(Rootfs { lower, upper, work, merged })
+        Ok(Rootfs {
+            lower,
+            upper,
+            work,
+            merged,
+        })
     }
 
     /// Returns the size in bytes of a container's writable layer. Blocks while it walks every file.
@@ -141,7 +155,12 @@ impl ImageStore {
         let [upper, work, merged] = DIRECTORIES.map(|name| directory.join(name));
         // Remove this first, so that nothing is deleted while the file system is still mounted.
         match fs::remove_dir(&merged) {
-            Err(error) if matches!(error.kind(), io::ErrorKind::ResourceBusy | io::ErrorKind::DirectoryNotEmpty) => {
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    io::ErrorKind::ResourceBusy | io::ErrorKind::DirectoryNotEmpty
+                ) =>
+            {
                 return Err(ImageError::StillMounted(container.into()));
             }
             outcome => ignore_not_found(outcome).map_err(|e| ImageError::storage("remove", &merged, e))?,
@@ -151,7 +170,9 @@ impl ImageStore {
         }
         files::remove_file(&directory.join(IMAGE_LINK))?;
         let images = self.inner.uses.lock().get(container).cloned().unwrap_or_default();
-        images.iter().try_for_each(|image| files::remove_file(&directory.join(mount_link(image))))?;
+        images
+            .iter()
+            .try_for_each(|image| files::remove_file(&directory.join(mount_link(image))))?;
         self.inner.uses.lock().remove(container);
         match fs::remove_dir(&directory) {
             Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => Ok(()),

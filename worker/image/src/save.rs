@@ -54,7 +54,11 @@ impl ImageStore {
                 let export = self.export(&id, None).await?;
                 if let Some(reason) = export.copy_reason {
                     let name = tag.map_or_else(|| text.clone(), |tag| tag.familiar());
-                    return Err(ImageError::NotReproducible { name, reason, copy: export.id.0.short().to_owned() });
+                    return Err(ImageError::NotReproducible {
+                        name,
+                        reason,
+                        copy: export.id.0.short().to_owned(),
+                    });
                 }
                 images.push((export, BTreeSet::from_iter(tag)));
             }
@@ -62,7 +66,14 @@ impl ImageStore {
         let (chunks, mut receiver) = mpsc::channel(limits::SAVE_CHUNKS_MAX);
         let store = self.clone();
         spawn_blocking(move || {
-            match write_archive(&store.inner.paths, &images, ChunkWriter { chunk: Vec::new(), chunks: &chunks }) {
+            match write_archive(
+                &store.inner.paths,
+                &images,
+                ChunkWriter {
+                    chunk: Vec::new(),
+                    chunks: &chunks,
+                },
+            ) {
                 Ok(()) => images.iter().for_each(|(image, _)| store.inner.emit("save", &image.id)),
                 // This fails only if the client is gone.
                 Err(error) => drop(chunks.blocking_send(Err(error.into()))),
@@ -73,7 +84,11 @@ impl ImageStore {
 
     fn select(&self, text: &str) -> Result<Vec<(Option<Reference>, ImageId)>, ImageError> {
         let snapshot = self.snapshot();
-        let tags = if Reference::is_repository(text) { snapshot.tags_of(&Reference::parse(text)?) } else { Vec::new() };
+        let tags = if Reference::is_repository(text) {
+            snapshot.tags_of(&Reference::parse(text)?)
+        } else {
+            Vec::new()
+        };
         if !tags.is_empty() {
             return Ok(tags.into_iter().map(|(tag, id)| (Some(tag), id)).collect());
         }
@@ -113,20 +128,34 @@ fn write_archive(paths: &Paths, images: &[Selected], out: ChunkWriter<'_>) -> Re
     }
     for (digest, size) in blobs {
         let path = paths.blob(digest);
-        let file =
-            File::open(&path).map_err(|source| ArchiveError::File { path: path.display().to_string(), source })?;
-        let entry = Entry { size, ..Entry::new(EntryKind::File, blob_path(digest)) };
+        let file = File::open(&path).map_err(|source| ArchiveError::File {
+            path: path.display().to_string(),
+            source,
+        })?;
+        let entry = Entry {
+            size,
+            ..Entry::new(EntryKind::File, blob_path(digest))
+        };
         tar.append(&entry, BufReader::with_capacity(limits::WRITE_BUFFER_BYTES, file))?;
     }
     let lists: [(&str, Value); 4] = [
         ("oci-layout", json!({"imageLayoutVersion": "1.0.0"})),
         ("repositories", json!(repositories)),
-        ("index.json", json!({"schemaVersion": 2, "mediaType": OCI_INDEX, "manifests": index})),
+        (
+            "index.json",
+            json!({"schemaVersion": 2, "mediaType": OCI_INDEX, "manifests": index}),
+        ),
         ("manifest.json", json!(entries)),
     ];
     let lists = lists.map(|(path, value)| (path.to_owned(), value.to_string().into_bytes()));
     for (path, bytes) in manifests.into_iter().chain(lists) {
-        tar.append(&Entry { size: bytes.len() as u64, ..Entry::new(EntryKind::File, path) }, bytes.as_slice())?;
+        tar.append(
+            &Entry {
+                size: bytes.len() as u64,
+                ..Entry::new(EntryKind::File, path)
+            },
+            bytes.as_slice(),
+        )?;
     }
     tar.finish().map(drop)
 }
@@ -151,6 +180,8 @@ impl Write for ChunkWriter<'_> {
             return Ok(());
         }
         let chunk = std::mem::replace(&mut self.chunk, Vec::with_capacity(limits::WRITE_BUFFER_BYTES));
-        self.chunks.blocking_send(Ok(chunk.into())).map_err(|_| io::ErrorKind::BrokenPipe.into())
+        self.chunks
+            .blocking_send(Ok(chunk.into()))
+            .map_err(|_| io::ErrorKind::BrokenPipe.into())
     }
 }

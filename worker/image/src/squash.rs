@@ -27,7 +27,8 @@ impl ImageStore {
             Ok(tree)
         });
         let tree = merged.await?;
-        self.commit_tar(base, move |out| archive::write_layer(tree.path(), None, out).map(drop)).await
+        self.commit_tar(base, move |out| archive::write_layer(tree.path(), None, out).map(drop))
+            .await
     }
 }
 
@@ -55,7 +56,15 @@ fn merge(sources: &[PathBuf], below: &[PathBuf], target: &Path) -> io::Result<()
         }
         fs::create_dir(&target)?;
         let (sources, is_opaque) = visible_directories(&versions)?;
-        merge(&sources, &if is_opaque { Vec::new() } else { visible_directories(&below)?.0 }, &target)?;
+        merge(
+            &sources,
+            &if is_opaque {
+                Vec::new()
+            } else {
+                visible_directories(&below)?.0
+            },
+            &target,
+        )?;
         chown(&target, Some(metadata.uid()), Some(metadata.gid()))?;
         fs::set_permissions(&target, metadata.permissions())?;
         for name in xattr::list(top)? {

@@ -128,7 +128,10 @@ impl ImageStore {
         self.inner.jobs.close();
         self.inner.jobs.wait().await;
         if let Err(error) = self.blocking(Inner::save_cache_uses).await {
-            tracing::warn!(error = &error as &dyn std::error::Error, "failed to save the build cache's last uses");
+            tracing::warn!(
+                error = &error as &dyn std::error::Error,
+                "failed to save the build cache's last uses"
+            );
         }
     }
 
@@ -165,8 +168,17 @@ impl ImageStore {
     pub fn layers(&self, id: &ImageId) -> Result<Vec<PathBuf>, ImageError> {
         let snapshot = self.snapshot();
         snapshot.check_readable(id)?;
-        let image = snapshot.images.get(id).ok_or_else(|| ImageError::NoSuchImage(id.to_string()))?;
-        Ok(image.stored.layers.iter().rev().map(|layer| layers::diff(&self.inner.paths, &layer.chain_id)).collect())
+        let image = snapshot
+            .images
+            .get(id)
+            .ok_or_else(|| ImageError::NoSuchImage(id.to_string()))?;
+        Ok(image
+            .stored
+            .layers
+            .iter()
+            .rev()
+            .map(|layer| layers::diff(&self.inner.paths, &layer.chain_id))
+            .collect())
     }
 
     /// Adds a name to an image, which is identified by name, ID or ID prefix.
@@ -233,7 +245,9 @@ impl Inner {
     ) -> Option<(LayerBlob, Lease)> {
         self.leases.take_found(|| {
             let snapshot = self.index.snapshot();
-            let mut blobs = snapshot.layers_with(diff_id).filter_map(|(_, _, layer)| layer.blob.as_ref());
+            let mut blobs = snapshot
+                .layers_with(diff_id)
+                .filter_map(|(_, _, layer)| layer.blob.as_ref());
             let blob = blobs.find(|blob| accepts(blob) && blob.is_present(&self.paths))?;
             Some((blob.clone(), vec![blob.digest.clone()]))
         })
@@ -257,7 +271,12 @@ impl Inner {
         {
             // Hold the lease lock while moving content away so that no operation starts to depend on it.
             let leased = self.leases.lock();
-            let layers: BTreeSet<String> = needed.layers.iter().chain(leased.keys()).map(layers::short_name).collect();
+            let layers: BTreeSet<String> = needed
+                .layers
+                .iter()
+                .chain(leased.keys())
+                .map(layers::short_name)
+                .collect();
             let blobs: BTreeSet<&str> = needed.blobs.iter().chain(leased.keys()).map(Digest::as_str).collect();
             for name in files::list_directory(&self.paths.layers())? {
                 if !layers.contains(&name) {

@@ -44,9 +44,16 @@ impl Default for BridgeSettings {
 impl BridgeSettings {
     /// The configured pools of one address family, in order. Without any, IPv4 has dockerd's built-in pools and IPv6 has none.
     pub fn pools(&self, ipv4: bool) -> Vec<AddressPool> {
-        let configured = self.address_pools.iter().filter(|pool| pool.base.address.is_ipv4() == ipv4);
+        let configured = self
+            .address_pools
+            .iter()
+            .filter(|pool| pool.base.address.is_ipv4() == ipv4);
         let configured: Vec<AddressPool> = configured.copied().collect();
-        if ipv4 && configured.is_empty() { BUILT_IN_POOLS.to_vec() } else { configured }
+        if ipv4 && configured.is_empty() {
+            BUILT_IN_POOLS.to_vec()
+        } else {
+            configured
+        }
     }
 }
 
@@ -60,7 +67,13 @@ const BUILT_IN_POOLS: [AddressPool; 5] = [
 ];
 
 const fn pool(first: u8, second: u8, prefix: u8, size: u8) -> AddressPool {
-    AddressPool { base: Cidr { address: IpAddr::V4(Ipv4Addr::new(first, second, 0, 0)), prefix }, size }
+    AddressPool {
+        base: Cidr {
+            address: IpAddr::V4(Ipv4Addr::new(first, second, 0, 0)),
+            prefix,
+        },
+        size,
+    }
 }
 
 /// An address range that is divided into subnets of equal size.

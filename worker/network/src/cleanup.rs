@@ -32,7 +32,12 @@ pub struct CleanupReport {
 impl CleanupReport {
     /// Records the error, if there is one, of an attempt to do `what`.
     fn check<T>(&mut self, what: &str, result: Result<T, impl Error>) -> Option<T> {
-        result.map_err(|error| self.failed.push(format!("failed to {what}: {}", shoal_fs::chain(&error)))).ok()
+        result
+            .map_err(|error| {
+                self.failed
+                    .push(format!("failed to {what}: {}", shoal_fs::chain(&error)))
+            })
+            .ok()
     }
 
     fn record(&mut self, object: String, result: Result<(), impl Error>) {
@@ -49,7 +54,12 @@ pub fn clean_up(exec_root: &Path) -> CleanupReport {
     let config = NetworkConfig::new(exec_root.to_owned());
     let mut report = CleanupReport::default();
     let released = report.check("release the floating addresses", release_floating_addresses(exec_root));
-    report.removed.extend(released.into_iter().flatten().map(|address| format!("floating address {address}")));
+    report.removed.extend(
+        released
+            .into_iter()
+            .flatten()
+            .map(|address| format!("floating address {address}")),
+    );
     for scope in [NetworkScope::Swarm, NetworkScope::Local] {
         let (tag, directory) = (config.tag(scope), config.directory(scope));
         let files = StateFiles::new(directory.clone());
@@ -58,10 +68,19 @@ pub fn clean_up(exec_root: &Path) -> CleanupReport {
         remove_tables(tag, &mut report);
         let pins = directory.join("bpf");
         if pins.exists() {
-            report.record(format!("eBPF programs in {}", pins.display()), remove_programs(&directory));
+            report.record(
+                format!("eBPF programs in {}", pins.display()),
+                remove_programs(&directory),
+            );
         }
-        for path in report.check("list network namespaces", files.namespace_files()).unwrap_or_default() {
-            report.record(format!("network namespace {}", path.display()), unmount_namespace(&path));
+        for path in report
+            .check("list network namespaces", files.namespace_files())
+            .unwrap_or_default()
+        {
+            report.record(
+                format!("network namespace {}", path.display()),
+                unmount_namespace(&path),
+            );
         }
         // A later attempt needs the files to find what is left.
         if report.failed.len() == failures {
@@ -80,10 +99,15 @@ fn remove_links(tag: Tag, files: &StateFiles, report: &mut CleanupReport) {
     };
     let links = report.check("list interfaces", routes.links()).unwrap_or_default();
     let state = report.check("read the network state", files.load()).unwrap_or_default();
-    let locals = state.locals.values().filter(|local| !local_removal(local).steps.is_empty());
+    let locals = state
+        .locals
+        .values()
+        .filter(|local| !local_removal(local).steps.is_empty());
     let custom: BTreeSet<&String> = locals.map(|local| &local.bridge).collect();
-    let (own, others): (Vec<_>, Vec<_>) =
-        links.into_iter().map(|link| link.name).partition(|name| tag.owns_link(name) || custom.contains(name));
+    let (own, others): (Vec<_>, Vec<_>) = links
+        .into_iter()
+        .map(|link| link.name)
+        .partition(|name| tag.owns_link(name) || custom.contains(name));
     others.iter().for_each(|name| detach_from_link(name, tag));
     let mut perform = |step: Step| {
         let done = routes.queue(&step, 0, None).and_then(|()| routes.flush());
@@ -91,22 +115,44 @@ fn remove_links(tag: Tag, files: &StateFiles, report: &mut CleanupReport) {
     };
     // Deleting takes tens of milliseconds, whether for one interface or for a group.
     for name in own.iter().filter(|name| tag.endpoint_number(name).is_some()) {
-        report.check(&format!("disable interface {name}"), perform(Step::PortRetired { name: name.clone() }));
+        report.check(
+            &format!("disable interface {name}"),
+            perform(Step::PortRetired { name: name.clone() }),
+        );
     }
     report.check("delete the containers' interfaces", routes.delete_retired());
     for name in own {
-        let removed = routes.queue(&Step::LinkRemoved { name: name.clone() }, 0, None).and_then(|()| routes.flush());
+        let removed = routes
+            .queue(&Step::LinkRemoved { name: name.clone() }, 0, None)
+            .and_then(|()| routes.flush());
         report.record(format!("interface {name}"), removed.map_err(|failure| failure.error));
     }
 }
 
 fn remove_tables(tag: Tag, report: &mut CleanupReport) {
-    let Some(mut channel) = report.check("open a netlink socket", Channel::open(NETLINK_NETFILTER)) else { return };
-    for family in [Family::Inet, Family::Ip(IpFamily::V4), Family::Ip(IpFamily::V6), Family::Netdev, Family::Bridge] {
-        let found = report.check("list nftables tables", tables(&mut channel, family)).unwrap_or_default();
+    let Some(mut channel) = report.check("open a netlink socket", Channel::open(NETLINK_NETFILTER)) else {
+        return;
+    };
+    for family in [
+        Family::Inet,
+        Family::Ip(IpFamily::V4),
+        Family::Ip(IpFamily::V6),
+        Family::Netdev,
+        Family::Bridge,
+    ] {
+        let found = report
+            .check("list nftables tables", tables(&mut channel, family))
+            .unwrap_or_default();
         for table in found.into_iter().filter(|table| table.starts_with(&tag.table())) {
             let object = format!("nftables table {table}");
-            let removed = commit(&mut channel, &Transaction { family, table, changes: vec![Change::TableRemoved] });
+            let removed = commit(
+                &mut channel,
+                &Transaction {
+                    family,
+                    table,
+                    changes: vec![Change::TableRemoved],
+                },
+            );
             report.record(object, removed.map_err(|failure| failure.error));
         }
     }
@@ -117,21 +163,38 @@ fn remove_tables(tag: Tag, report: &mut CleanupReport) {
 /// daemon, and forwarding stays for Docker.
 fn restore_forwarding(exec_root: &Path, family: IpFamily, report: &mut CleanupReport) {
     let marker = report.check("find the forwarding marker", forwarding_marker(exec_root, family));
-    let Some(marker) = marker.filter(|marker| marker.exists()) else { return };
+    let Some(marker) = marker.filter(|marker| marker.exists()) else {
+        return;
+    };
     let links = RouteChannel::open(0).and_then(|mut routes| routes.links());
-    let Some(links) = report.check("list interfaces", links) else { return };
+    let Some(links) = report.check("list interfaces", links) else {
+        return;
+    };
     if links.iter().any(|link| tag_of_link(&link.name).is_some()) {
         return;
     }
-    let Some(mut channel) = report.check("open a netlink socket", Channel::open(NETLINK_NETFILTER)) else { return };
+    let Some(mut channel) = report.check("open a netlink socket", Channel::open(NETLINK_NETFILTER)) else {
+        return;
+    };
     let removal = forwarding_table_removal(family);
     let filter = find_chain(&mut channel, removal.family, &removal.table, FORWARD_CHAIN);
-    let Some(filter) = report.check("read the forwarding filter", filter) else { return };
+    let Some(filter) = report.check("read the forwarding filter", filter) else {
+        return;
+    };
     if filter.is_some() {
-        let setting = if family == IpFamily::V4 { "ipv4/ip_forward" } else { "ipv6/conf/all/forwarding" };
-        if !links.iter().any(|link| link.name.starts_with("docker") || is_docker_bridge(&link.name)) {
+        let setting = if family == IpFamily::V4 {
+            "ipv4/ip_forward"
+        } else {
+            "ipv6/conf/all/forwarding"
+        };
+        if !links
+            .iter()
+            .any(|link| link.name.starts_with("docker") || is_docker_bridge(&link.name))
+        {
             let disabled = fs::write(Path::new("/proc/sys/net").join(setting), "0");
-            let Some(()) = report.check("disable forwarding", disabled) else { return };
+            let Some(()) = report.check("disable forwarding", disabled) else {
+                return;
+            };
         }
         let removed = commit(&mut channel, &removal).map_err(|failure| failure.error);
         report.record(format!("nftables table {family} {}", removal.table), removed);

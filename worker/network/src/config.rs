@@ -179,7 +179,9 @@ pub(super) const POSITIONS: &[u8; super::limits::ATTACHMENTS_MAX] =
 #[must_use]
 pub fn tag_of_link(name: &str) -> Option<Tag> {
     let rest = LINK_KINDS.iter().find_map(|kind| name.strip_prefix(kind))?;
-    let digits = rest.get(..6).filter(|digits| digits.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f')))?;
+    let digits = rest
+        .get(..6)
+        .filter(|digits| digits.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f')))?;
     u32::from_str_radix(digits, 16).ok().map(Tag)
 }
 
@@ -272,7 +274,9 @@ impl fmt::Debug for Tag {
 
 /// FNV-1a. Kernel objects outlive the daemon, so their names must not depend on the standard library's hasher.
 pub(super) fn stable_hash(bytes: &[u8]) -> u64 {
-    bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
+    bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
+        (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
+    })
 }
 
 #[cfg(test)]
@@ -281,7 +285,10 @@ mod tests {
 
     #[test]
     fn names_fit_and_differ_between_daemons() {
-        let (one, other) = (Tag::of_path(Path::new("/run/shoal")), Tag::of_path(Path::new("/run/shoal2")));
+        let (one, other) = (
+            Tag::of_path(Path::new("/run/shoal")),
+            Tag::of_path(Path::new("/run/shoal2")),
+        );
         assert_ne!(one, other);
         for name in [
             one.local_bridge(),

@@ -51,7 +51,11 @@ impl NetworkPlanInput {
             vni: assignment.vni,
             subnet: assignment.subnet,
             extra_subnets: assignment.extra_subnets.clone(),
-            kind: if assignment.ingress { NetworkKind::Ingress } else { NetworkKind::Overlay },
+            kind: if assignment.ingress {
+                NetworkKind::Ingress
+            } else {
+                NetworkKind::Overlay
+            },
             mtu: assignment.mtu,
             data_path_port: assignment.data_path_port,
             encrypted: assignment.encrypted,
@@ -79,7 +83,11 @@ impl NetworkPlanInput {
     pub(super) fn address_of_mac(&self, mac: MacAddress) -> IpAddr {
         let address = mac.address();
         let with_same_tail = || self.subnets().find_map(|subnet| subnet.with_tail_of(address));
-        if self.subnet.address.is_ipv4() { address } else { with_same_tail().map_or(address, |cidr| cidr.address) }
+        if self.subnet.address.is_ipv4() {
+            address
+        } else {
+            with_same_tail().map_or(address, |cidr| cidr.address)
+        }
     }
 
     /// Returns whether the network has an IPv6 subnet.
@@ -144,14 +152,24 @@ impl Attachment {
     /// Returns an attachment to the gateway bridge, for a container whose networks provide no egress.
     #[must_use]
     pub fn gateway_bridge() -> Self {
-        let options = InterfaceOptions { isolated: true, ..InterfaceOptions::default() };
-        Self { options, ..Self::plain(AttachmentNetwork::Bridge, None) }
+        let options = InterfaceOptions {
+            isolated: true,
+            ..InterfaceOptions::default()
+        };
+        Self {
+            options,
+            ..Self::plain(AttachmentNetwork::Bridge, None)
+        }
     }
 
     /// Returns an attachment with default options.
     #[must_use]
     pub fn plain(network: AttachmentNetwork, address: Option<Cidr>) -> Self {
-        Self { network, address, options: InterfaceOptions::default() }
+        Self {
+            network,
+            address,
+            options: InterfaceOptions::default(),
+        }
     }
 }
 
@@ -282,7 +300,11 @@ pub enum LocalMedium {
 impl LocalNetwork {
     /// Returns all subnets, IPv4 first.
     pub fn subnets(&self) -> impl Iterator<Item = LocalSubnet> {
-        let first = LocalSubnet { subnet: self.subnet, range: self.range, gateway: self.gateway };
+        let first = LocalSubnet {
+            subnet: self.subnet,
+            range: self.range,
+            gateway: self.gateway,
+        };
         std::iter::once(first).chain(self.extra_subnets.iter().copied())
     }
 
@@ -359,7 +381,10 @@ impl TunnelEnd {
     /// Creates the identity of `node`. `keys` lists the active key first.
     #[must_use]
     pub fn for_node(node: NodeId, keys: Vec<TunnelKey>) -> Self {
-        Self { address: super::plan::TunnelDevice::address_of(node), keys }
+        Self {
+            address: super::plan::TunnelDevice::address_of(node),
+            keys,
+        }
     }
 }
 
@@ -446,7 +471,9 @@ impl FromStr for MacAddress {
         let bytes: Option<[u8; 6]> = bytes.and_then(|bytes| bytes.try_into().ok());
         // The lowest bit of the first byte marks a multicast address.
         let unicast = bytes.filter(|bytes| bytes[0] & 1 == 0 && *bytes != [0; 6]);
-        unicast.map(Self).ok_or_else(|| MacAddressError(text.chars().take(64).collect()))
+        unicast
+            .map(Self)
+            .ok_or_else(|| MacAddressError(text.chars().take(64).collect()))
     }
 }
 

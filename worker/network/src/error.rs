@@ -133,13 +133,23 @@ impl NetworkError {
     /// A container or service of this daemon publishes the port.
     pub(crate) fn port_allocated(port: &HostPort, holder: &str) -> Self {
         let summary = format!("Bind for {} failed: port is already allocated", socket_of(port));
-        Self::PortTaken { summary, port: port.published, protocol: port.protocol, holder: holder.to_owned() }
+        Self::PortTaken {
+            summary,
+            port: port.published,
+            protocol: port.protocol,
+            holder: holder.to_owned(),
+        }
     }
 
     /// Another process has bound the port.
     pub(crate) fn port_bound(port: &HostPort, holder: String) -> Self {
         let summary = format!("failed to bind host port {}: address already in use", binding_of(port));
-        Self::PortTaken { summary, port: port.published, protocol: port.protocol, holder }
+        Self::PortTaken {
+            summary,
+            port: port.published,
+            protocol: port.protocol,
+            holder,
+        }
     }
 
     pub(crate) fn unknown_host_address(port: &HostPort) -> Self {

@@ -69,8 +69,14 @@ impl Executor {
             if let Err(clash) = self.check_vxlan_ids(plan) {
                 return clash;
             }
-            let step = step.map_or_else(|| "communicate with the kernel".to_owned(), |(_, step)| step.to_string());
-            NetworkError::Kernel { step, source: failure.error }
+            let step = step.map_or_else(
+                || "communicate with the kernel".to_owned(),
+                |(_, step)| step.to_string(),
+            );
+            NetworkError::Kernel {
+                step,
+                source: failure.error,
+            }
         })
     }
 
@@ -102,9 +108,20 @@ impl Executor {
         }
         let mut scratch = self.spares.take()?;
         scratch.within(|| TunQueue::open(name).map(drop))?;
-        let addressed = scratch.routes.queue(&Step::Mac { name: name.to_owned(), mac }, 0, None);
-        addressed.and_then(|()| scratch.routes.flush()).map_err(|failure| failure.error)?;
-        scratch.routes.move_link(name, &fs::File::open("/proc/thread-self/ns/net")?.into())?;
+        let addressed = scratch.routes.queue(
+            &Step::Mac {
+                name: name.to_owned(),
+                mac,
+            },
+            0,
+            None,
+        );
+        addressed
+            .and_then(|()| scratch.routes.flush())
+            .map_err(|failure| failure.error)?;
+        scratch
+            .routes
+            .move_link(name, &fs::File::open("/proc/thread-self/ns/net")?.into())?;
         Ok(true)
     }
 
@@ -112,22 +129,35 @@ impl Executor {
     pub(super) fn test_parent(&mut self, parent: &str, sharing: LinkSharing, mtu: u32) -> io::Result<()> {
         let mut scratch = self.spares.take()?;
         let (inside, parent) = ("try".to_owned(), parent.to_owned());
-        let step = Step::Subinterface { parent, sharing, inside: inside.clone(), index: 2, mac: None, mtu };
-        let result = self.routes.queue(&step, 0, Some(&scratch.handle)).and_then(|()| self.routes.flush());
+        let step = Step::Subinterface {
+            parent,
+            sharing,
+            inside: inside.clone(),
+            index: 2,
+            mac: None,
+            mtu,
+        };
+        let result = self
+            .routes
+            .queue(&step, 0, Some(&scratch.handle))
+            .and_then(|()| self.routes.flush());
         result.map_err(|failure| {
             self.routes.reset();
             failure.error
         })?;
         // Delete it immediately, because an interface that uses the parent exclusively would block others.
         let removed = scratch.routes.queue(&Step::LinkRemoved { name: inside }, 0, None);
-        removed.and_then(|()| scratch.routes.flush()).map_err(|failure| failure.error)
+        removed
+            .and_then(|()| scratch.routes.flush())
+            .map_err(|failure| failure.error)
     }
 
     /// Waits until retired links are deleted.
     pub(super) fn wait_for_retired(&mut self) -> Result<(), NetworkError> {
-        self.reaper
-            .wait()
-            .map_err(|source| NetworkError::Kernel { step: "delete retired interfaces".to_owned(), source })
+        self.reaper.wait().map_err(|source| NetworkError::Kernel {
+            step: "delete retired interfaces".to_owned(),
+            source,
+        })
     }
 
     /// Commits a transaction in a container's namespace, which is bind-mounted at `namespace`.
@@ -148,7 +178,9 @@ impl Executor {
 
     /// Returns whether a container's namespace has a virtual IP table.
     pub(super) fn has_vip_table(&mut self, container: &str, namespace: &Path) -> io::Result<bool> {
-        Ok(chains(self.container_socket(container, namespace)?)?.iter().any(|chain| chain.table == VIP_TABLE))
+        Ok(chains(self.container_socket(container, namespace)?)?
+            .iter()
+            .any(|chain| chain.table == VIP_TABLE))
     }
 
     /// Returns the nftables ruleset generation of a container's namespace. It changes with every change to any table.
@@ -196,7 +228,10 @@ impl Executor {
         namespaces: Vec<PathBuf>,
         attached_namespaces: Vec<PathBuf>,
     ) {
-        if let Err(error) = self.reaper.flush_connections(addresses, namespaces, attached_namespaces) {
+        if let Err(error) = self
+            .reaper
+            .flush_connections(addresses, namespaces, attached_namespaces)
+        {
             tracing::warn!(%error, "failed to flush connections to removed addresses; they remain until they expire");
         }
     }
@@ -229,7 +264,10 @@ impl Executor {
 
     fn perform_steps(&mut self, plan: &NetworkPlan, inside: &mut Option<Namespace>) -> Result<(), Rejection> {
         for (position, (step_scope, step)) in plan.steps.iter().enumerate() {
-            let at_step = |error: io::Error| Rejection { position: Some(position), error };
+            let at_step = |error: io::Error| Rejection {
+                position: Some(position),
+                error,
+            };
             match (step, step_scope, &mut *inside) {
                 (Step::Setting { path, value }, ..) => {
                     self.routes.flush()?;
@@ -273,7 +311,12 @@ impl Executor {
                     delete_inside(namespace, inside).map_err(at_step)?
                 }
                 (
-                    Step::Veth { inside: name, index, .. } | Step::Subinterface { inside: name, index, .. },
+                    Step::Veth {
+                        inside: name, index, ..
+                    }
+                    | Step::Subinterface {
+                        inside: name, index, ..
+                    },
                     _,
                     Some(namespace),
                 ) => {
@@ -290,7 +333,11 @@ impl Executor {
             }
         }
         self.routes.flush()?;
-        if plan.steps.iter().any(|(_, step)| matches!(step, Step::PortRetired { .. })) {
+        if plan
+            .steps
+            .iter()
+            .any(|(_, step)| matches!(step, Step::PortRetired { .. }))
+        {
             self.reaper.wake()?;
         }
         inside.as_mut().map_or(Ok(()), |namespace| namespace.routes.flush())
@@ -340,8 +387,12 @@ fn remove_subinterfaces(namespace: &mut Namespace, plan: &NetworkPlan) {
 }
 
 fn remove_link(namespace: &mut Namespace, name: &str) -> io::Result<()> {
-    let removed = namespace.routes.queue(&Step::LinkRemoved { name: name.to_owned() }, 0, None);
-    removed.and_then(|()| namespace.routes.flush()).map_err(|failure| failure.error)
+    let removed = namespace
+        .routes
+        .queue(&Step::LinkRemoved { name: name.to_owned() }, 0, None);
+    removed
+        .and_then(|()| namespace.routes.flush())
+        .map_err(|failure| failure.error)
 }
 
 /// Deletes an interface in the namespace mounted at `namespace`. Does nothing if the namespace is gone, as after a

@@ -40,15 +40,24 @@ struct Shared {
 impl FloatingAddresses {
     #[must_use]
     pub fn new(exec_root: PathBuf) -> Self {
-        Self { exec_root, shared: Arc::default(), error: watch::Sender::default() }
+        Self {
+            exec_root,
+            shared: Arc::default(),
+            error: watch::Sender::default(),
+        }
     }
 
     /// Returns the addresses that an earlier run left in the kernel.
     pub fn existing(&self) -> Result<BTreeSet<IpAddr>, NetworkError> {
         let tag = Tag::of_path(&self.exec_root);
-        let found =
-            RouteChannel::open(0).and_then(|mut routes| routes.owned_addresses()).map_err(failed("list addresses"))?;
-        Ok(found.iter().filter(|found| found.is_of(tag)).map(|found| found.address).collect())
+        let found = RouteChannel::open(0)
+            .and_then(|mut routes| routes.owned_addresses())
+            .map_err(failed("list addresses"))?;
+        Ok(found
+            .iter()
+            .filter(|found| found.is_of(tag))
+            .map(|found| found.address)
+            .collect())
     }
 
     /// Watches why an address cannot be added, announced or removed. That is retried.
@@ -73,10 +82,15 @@ impl FloatingAddresses {
         let holder = Holder::new(self.exec_root.clone());
         let state = Arc::clone(&self.shared);
         let error = self.error.clone();
-        match std::thread::Builder::new().name("floating".to_owned()).spawn(move || run(holder, &state, &error, &heard))
+        match std::thread::Builder::new()
+            .name("floating".to_owned())
+            .spawn(move || run(holder, &state, &error, &heard))
         {
             Ok(thread) => shared.thread = Some(thread.thread().clone()),
-            Err(error) => report(&self.error, Err(failed("start the thread for floating addresses")(error))),
+            Err(error) => report(
+                &self.error,
+                Err(failed("start the thread for floating addresses")(error)),
+            ),
         }
     }
 }
@@ -121,8 +135,14 @@ pub fn release_floating_addresses(exec_root: &Path) -> Result<BTreeSet<IpAddr>, 
 /// Returns the floating addresses that any daemon has added to this host, which must not be taken for its own.
 #[must_use]
 pub fn floating_addresses() -> BTreeSet<IpAddr> {
-    let found = RouteChannel::open(0).and_then(|mut routes| routes.owned_addresses()).unwrap_or_default();
-    found.iter().filter(|found| found.is_floating()).map(|found| found.address).collect()
+    let found = RouteChannel::open(0)
+        .and_then(|mut routes| routes.owned_addresses())
+        .unwrap_or_default();
+    found
+        .iter()
+        .filter(|found| found.is_floating())
+        .map(|found| found.address)
+        .collect()
 }
 
 fn lock(shared: &Mutex<Shared>) -> MutexGuard<'_, Shared> {
@@ -130,5 +150,8 @@ fn lock(shared: &Mutex<Shared>) -> MutexGuard<'_, Shared> {
 }
 
 fn failed(step: &str) -> impl FnOnce(io::Error) -> NetworkError {
-    move |source| NetworkError::Kernel { step: step.to_owned(), source }
+    move |source| NetworkError::Kernel {
+        step: step.to_owned(),
+        source,
+    }
 }

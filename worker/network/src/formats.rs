@@ -15,8 +15,18 @@ fn networks_and_endpoints() {
     let swarm: NetworkState = Json.round_trip(&host.file("exec/network.json"));
     assert!(swarm.networks.values().any(|network| network.spec.encrypted));
     let local: NetworkState = Json.round_trip(&host.file("exec/local/network.json"));
-    assert!(local.locals.values().any(|network| network.spec.subnet.to_string() == "172.30.0.0/24"));
-    for file in [host.files("exec/endpoints/*.json"), host.files("exec/local/endpoints/*.json")].concat() {
+    assert!(
+        local
+            .locals
+            .values()
+            .any(|network| network.spec.subnet.to_string() == "172.30.0.0/24")
+    );
+    for file in [
+        host.files("exec/endpoints/*.json"),
+        host.files("exec/local/endpoints/*.json"),
+    ]
+    .concat()
+    {
         assert!(Json.round_trip::<EndpointRecord>(&file).complete);
     }
 }
@@ -24,6 +34,13 @@ fn networks_and_endpoints() {
 #[test]
 fn the_stored_tunnel_key_is_the_one_that_the_node_announced() {
     let host = Host::unpack("v1/manager.tar.gz");
-    let key = Keyring::open(&host.path("data/worker/tunnel.keys"), Duration::ZERO).unwrap().public()[0].to_string();
-    assert!(messages("v1/grpc.hex.gz").iter().any(|(_, bytes)| String::from_utf8_lossy(bytes).contains(&key)));
+    let key = Keyring::open(&host.path("data/worker/tunnel.keys"), Duration::ZERO)
+        .unwrap()
+        .public()[0]
+        .to_string();
+    assert!(
+        messages("v1/grpc.hex.gz")
+            .iter()
+            .any(|(_, bytes)| String::from_utf8_lossy(bytes).contains(&key))
+    );
 }

@@ -50,15 +50,27 @@ pub enum CheckSubject {
 impl HostCheck {
     fn required(name: &str, fix: &str, result: io::Result<()>) -> Self {
         let problem = result.err().map(|error| error.to_string());
-        Self { name: name.to_owned(), subject: CheckSubject::Other, required: true, problem, fix: fix.to_owned() }
+        Self {
+            name: name.to_owned(),
+            subject: CheckSubject::Other,
+            required: true,
+            problem,
+            fix: fix.to_owned(),
+        }
     }
 
     fn optional(name: &str, fix: &str, result: io::Result<()>) -> Self {
-        Self { required: false, ..Self::required(name, fix, result) }
+        Self {
+            required: false,
+            ..Self::required(name, fix, result)
+        }
     }
 
     fn for_encryption(name: &str, fix: &str, result: io::Result<()>) -> Self {
-        Self { subject: CheckSubject::Encryption, ..Self::optional(name, fix, result) }
+        Self {
+            subject: CheckSubject::Encryption,
+            ..Self::optional(name, fix, result)
+        }
     }
 }
 
@@ -85,19 +97,29 @@ pub fn check_host(ports: &[(PortProtocol, u16)]) -> Vec<HostCheck> {
 
 /// Fails if another program's interface keeps a swarm with this data path port from having its ingress network.
 pub fn check_vxlan_port(port: u16) -> Result<(), NetworkError> {
-    links().iter().try_for_each(|link| link.check_vxlan_clash(FIRST_VNI, port))
+    links()
+        .iter()
+        .try_for_each(|link| link.check_vxlan_clash(FIRST_VNI, port))
 }
 
 fn links() -> Vec<FoundLink> {
-    RouteChannel::open(0).and_then(|mut routes| routes.links()).unwrap_or_default()
+    RouteChannel::open(0)
+        .and_then(|mut routes| routes.links())
+        .unwrap_or_default()
 }
 
 /// A node that has a tunnel has no such clash. For any other host, the swarm's port is unknown.
 fn check_vxlan_ids() -> HostCheck {
     let links = links();
-    let has_tunnel = links.iter().any(|link| link.is_own_vxlan() && link.vni == Some(FIRST_VNI));
+    let has_tunnel = links
+        .iter()
+        .any(|link| link.is_own_vxlan() && link.vni == Some(FIRST_VNI));
     let check = |link: &FoundLink| link.check_vxlan_clash(FIRST_VNI, link.port.unwrap_or_default());
-    let result = if has_tunnel { Ok(()) } else { links.iter().try_for_each(check) };
+    let result = if has_tunnel {
+        Ok(())
+    } else {
+        links.iter().try_for_each(check)
+    };
     HostCheck::optional(
         "VXLAN IDs",
         "give each swarm on this host its own --data-path-port",
@@ -107,13 +129,19 @@ fn check_vxlan_ids() -> HostCheck {
 
 /// Names the traffic that eBPF cannot take past a firewall that drops forwarded packets by default.
 fn check_forwarding(chains: &[FoundChain]) -> Option<HostCheck> {
-    let chain = chains.iter().find(|chain| chain.drops_forwarded && !chain.table.starts_with("shoal"))?;
+    let chain = chains
+        .iter()
+        .find(|chain| chain.drops_forwarded && !chain.table.starts_with("shoal"))?;
     let mut affected = Vec::new();
     if !has_setting("bridge/bridge-nf-call-iptables", "0") {
         affected.push("between containers on one network, because br_netfilter is loaded");
     }
     let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
-    if release.split(['.', '-']).map_while(|number| number.parse::<u32>().ok()).lt([6, 7]) {
+    if release
+        .split(['.', '-'])
+        .map_while(|number| number.parse::<u32>().ok())
+        .lt([6, 7])
+    {
         affected.push(
             "from containers to other hosts, if this kernel has no backport of the eBPF route lookup of Linux 6.7",
         );
@@ -137,10 +165,29 @@ fn check_forwarding(chains: &[FoundChain]) -> Option<HostCheck> {
 
 fn check_kernel(scratch: &mut Namespace) -> Vec<HostCheck> {
     let (mac, mtu) = (MacAddress([2, 0, 0, 0, 0, 1]), DEFAULT_UNDERLAY_MTU);
-    let bridge = Step::Bridge { name: "bridge0".to_owned(), mac, mtu };
+    let bridge = Step::Bridge {
+        name: "bridge0".to_owned(),
+        mac,
+        mtu,
+    };
     let (name, inside) = ("veth0".to_owned(), "veth1".to_owned());
-    let veth = Step::Veth { name, bridge: "bridge0".to_owned(), port: Port::Learning, inside, index: 100, mac, mtu };
-    let vxlan = Step::Vxlan { name: "vxlan0".to_owned(), vni: 1, local: None, port: 4789, mtu, lower: None };
+    let veth = Step::Veth {
+        name,
+        bridge: "bridge0".to_owned(),
+        port: Port::Learning,
+        inside,
+        index: 100,
+        mac,
+        mtu,
+    };
+    let vxlan = Step::Vxlan {
+        name: "vxlan0".to_owned(),
+        vni: 1,
+        local: None,
+        port: 4789,
+        mtu,
+        lower: None,
+    };
     let return_path = test_reply_hooks(scratch, true).and_then(|hook| supported(hook != ReplyHook::Missing));
     vec![
         HostCheck::required("bridges", "run `modprobe bridge`", create(scratch, &bridge)),
@@ -189,12 +236,18 @@ fn check_kernel(scratch: &mut Namespace) -> Vec<HostCheck> {
 }
 
 fn supported(is_supported: bool) -> io::Result<()> {
-    if is_supported { Ok(()) } else { Err(io::Error::other("not supported by this kernel")) }
+    if is_supported {
+        Ok(())
+    } else {
+        Err(io::Error::other("not supported by this kernel"))
+    }
 }
 
 fn create(scratch: &mut Namespace, step: &Step) -> io::Result<()> {
     let created = scratch.routes.queue(step, 0, Some(&scratch.handle));
-    created.and_then(|()| scratch.routes.flush()).map_err(|failure| failure.error)
+    created
+        .and_then(|()| scratch.routes.flush())
+        .map_err(|failure| failure.error)
 }
 
 fn install(scratch: &mut Namespace, table: &Transaction) -> io::Result<()> {
@@ -218,17 +271,32 @@ fn check_port(chains: &[FoundChain], tables: &[FoundTable], key @ (protocol, por
     let found = verdicts(tables, (IpFamily::V4, key));
     let is_denied = !found.is_empty() && found.iter().all(|verdict| verdict.denied);
     let ends_with_deny = |table: &FoundTable| {
-        table.input.iter().filter_map(|base| table.chains.get(base)).flatten().any(FoundRule::denies_all)
+        table
+            .input
+            .iter()
+            .filter_map(|base| table.chains.get(base))
+            .flatten()
+            .any(FoundRule::denies_all)
     };
     let denies_by_default =
         chains.iter().any(|chain| chain.input && chain.drops_by_policy) || tables.iter().any(ends_with_deny);
     let accepts = |FoundRule { conditions, verdict }: &FoundRule| {
         let names_port = |ports: &Vec<RangeInclusive<u16>>| ports.iter().any(|range| range.contains(&port));
         *verdict == FoundVerdict::Accept
-            && conditions.protocols.as_ref().is_none_or(|protocols| protocols.contains(&protocol))
-            && conditions.ports.as_ref().map_or(conditions.path.sources.is_some(), names_port)
+            && conditions
+                .protocols
+                .as_ref()
+                .is_none_or(|protocols| protocols.contains(&protocol))
+            && conditions
+                .ports
+                .as_ref()
+                .map_or(conditions.path.sources.is_some(), names_port)
     };
-    let is_accepted = tables.iter().flat_map(|table| table.chains.values()).flatten().any(accepts);
+    let is_accepted = tables
+        .iter()
+        .flat_map(|table| table.chains.values())
+        .flatten()
+        .any(accepts);
     let problem = if is_denied {
         Some("a rule denies the port")
     } else {

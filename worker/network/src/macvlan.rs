@@ -105,7 +105,10 @@ mod tests {
     #[test]
     fn parses_the_vlan_from_the_parent_name() {
         let vlan = |parent: &str| {
-            let link = SharedLink { parent: parent.to_owned(), sharing: LinkSharing::Macvlan(MacvlanMode::Bridge) };
+            let link = SharedLink {
+                parent: parent.to_owned(),
+                sharing: LinkSharing::Macvlan(MacvlanMode::Bridge),
+            };
             link.vlan().map(|(base, number)| (base.to_owned(), number))
         };
         assert_eq!(vlan("eth0.50"), Some(("eth0".to_owned(), 50)));

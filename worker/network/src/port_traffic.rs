@@ -44,7 +44,9 @@ impl AddAssign for PortCounters {
 pub(crate) fn counted_ports(groups: &BTreeMap<PortKey, PortGroup>) -> BTreeSet<PortKey> {
     let mut groups: Vec<_> = groups.iter().collect();
     groups.sort_by_key(|(_, group)| group.ports.len());
-    let ports = groups.into_iter().flat_map(|(id, group)| group.ports.keys().map(|port| (id.0, *port)));
+    let ports = groups
+        .into_iter()
+        .flat_map(|(id, group)| group.ports.keys().map(|port| (id.0, *port)));
     ports.take(COUNTED_PORTS_MAX).collect()
 }
 
@@ -56,7 +58,13 @@ mod tests {
     fn a_large_range_is_cut_short_and_displaces_no_other_service() {
         let group = |protocol, first: u16, last: u16| {
             let ports = (first..=last).map(|port| (port, port)).collect();
-            ((protocol, first), PortGroup { ports, backends: Vec::new() })
+            (
+                (protocol, first),
+                PortGroup {
+                    ports,
+                    backends: Vec::new(),
+                },
+            )
         };
         let (tcp, udp) = (PortProtocol::Tcp, PortProtocol::Udp);
         let counted = counted_ports(&[group(tcp, 1000, 20_000), group(tcp, 30_000, 30_001), group(udp, 53, 53)].into());

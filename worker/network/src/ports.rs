@@ -32,11 +32,15 @@ pub(super) fn hold(port: &mut HostPort) -> Result<HeldPort, NetworkError> {
             port.published = chosen;
             Ok(HeldPort { _sockets: sockets })
         }
-        Err(Errno::EADDRINUSE) => Err(NetworkError::port_bound(port, describe_holder(port.protocol, port.published))),
+        Err(Errno::EADDRINUSE) => Err(NetworkError::port_bound(
+            port,
+            describe_holder(port.protocol, port.published),
+        )),
         Err(Errno::EADDRNOTAVAIL) => Err(NetworkError::unknown_host_address(port)),
-        Err(error) => {
-            Err(NetworkError::Kernel { step: format!("bind {address}:{}", port.published), source: error.into() })
-        }
+        Err(error) => Err(NetworkError::Kernel {
+            step: format!("bind {address}:{}", port.published),
+            source: error.into(),
+        }),
     }
 }
 
@@ -46,7 +50,10 @@ pub(super) fn is_free(protocol: PortProtocol, port: u16) -> bool {
 }
 
 fn try_hold_families(protocol: PortProtocol, address: Option<IpAddr>, port: u16) -> Result<(Vec<OwnedFd>, u16), Errno> {
-    let (held, chosen) = try_hold(protocol, SocketAddr::new(address.unwrap_or(Ipv4Addr::UNSPECIFIED.into()), port))?;
+    let (held, chosen) = try_hold(
+        protocol,
+        SocketAddr::new(address.unwrap_or(Ipv4Addr::UNSPECIFIED.into()), port),
+    )?;
     let mut sockets = vec![held];
     if address.is_none() {
         match try_hold(protocol, SocketAddr::from((Ipv6Addr::UNSPECIFIED, chosen))) {
@@ -59,7 +66,11 @@ fn try_hold_families(protocol: PortProtocol, address: Option<IpAddr>, port: u16)
 }
 
 fn try_hold(protocol: PortProtocol, address: SocketAddr) -> Result<(OwnedFd, u16), Errno> {
-    let family = if address.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
+    let family = if address.is_ipv4() {
+        AddressFamily::Inet
+    } else {
+        AddressFamily::Inet6
+    };
     let kind = match protocol {
         PortProtocol::Tcp | PortProtocol::Sctp => SockType::Stream,
         PortProtocol::Udp => SockType::Datagram,
@@ -115,8 +126,15 @@ fn find_holder(protocol: PortProtocol, port: u16) -> Option<(String, String)> {
     let wanted = format!("socket:[{}]", socket_with(protocol, port)?);
     for process in fs::read_dir("/proc").ok()?.flatten() {
         let name = process.file_name();
-        let Some(pid) = name.to_str().filter(|name| name.bytes().all(|byte| byte.is_ascii_digit())) else { continue };
-        let Ok(files) = fs::read_dir(process.path().join("fd")) else { continue };
+        let Some(pid) = name
+            .to_str()
+            .filter(|name| name.bytes().all(|byte| byte.is_ascii_digit()))
+        else {
+            continue;
+        };
+        let Ok(files) = fs::read_dir(process.path().join("fd")) else {
+            continue;
+        };
         let has =
             |path: std::path::PathBuf| fs::read_link(path).is_ok_and(|target| target.as_os_str() == wanted.as_str());
         if files.flatten().any(|file| has(file.path())) {
@@ -137,18 +155,33 @@ pub fn bound_addresses(binding: &HostBinding) -> Result<Vec<IpAddr>, NetworkErro
         HostBinding::Address(address) => return Ok(vec![*address]),
         HostBinding::Interface(name) => name,
     };
-    let failed = |error: Errno| NetworkError::Kernel { step: "list addresses".to_owned(), source: error.into() };
-    let own = nix::ifaddrs::getifaddrs().map_err(failed)?.filter(|found| found.interface_name == *name);
+    let failed = |error: Errno| NetworkError::Kernel {
+        step: "list addresses".to_owned(),
+        source: error.into(),
+    };
+    let own = nix::ifaddrs::getifaddrs()
+        .map_err(failed)?
+        .filter(|found| found.interface_name == *name);
     let to_ip = |address: SockaddrStorage| {
-        let ipv6 = address.as_sockaddr_in6().map(SockaddrIn6::ip).filter(|own| !own.is_unicast_link_local());
-        ipv6.map(IpAddr::V6).or_else(|| address.as_sockaddr_in().map(|own| own.ip().into()))
+        let ipv6 = address
+            .as_sockaddr_in6()
+            .map(SockaddrIn6::ip)
+            .filter(|own| !own.is_unicast_link_local());
+        ipv6.map(IpAddr::V6)
+            .or_else(|| address.as_sockaddr_in().map(|own| own.ip().into()))
     };
     let floating = crate::floating_addresses();
-    let addresses: Vec<IpAddr> =
-        own.filter_map(|found| to_ip(found.address?)).filter(|own| !floating.contains(own)).collect();
+    let addresses: Vec<IpAddr> = own
+        .filter_map(|found| to_ip(found.address?))
+        .filter(|own| !floating.contains(own))
+        .collect();
     if addresses.is_empty() {
         let remedy = "use an address of this host, or an interface that has one";
-        return Err(NetworkError::Invalid { field: "host ip of a published port", value: name.clone(), remedy });
+        return Err(NetworkError::Invalid {
+            field: "host ip of a published port",
+            value: name.clone(),
+            remedy,
+        });
     }
     Ok(addresses)
 }
@@ -168,20 +201,33 @@ pub(super) fn bound_at(protocol: PortProtocol, port: u16) -> BoundAt {
     let is_privileged = port < first_unprivileged_port();
     let sockets = sockets_with(protocol, port);
     let trusted = sockets.iter().filter(|socket| is_privileged || socket.user == "0");
-    let addresses: BTreeSet<IpAddr> = trusted.filter_map(|socket| parse_proc_address(&socket.address)).collect();
-    if addresses.iter().any(IpAddr::is_unspecified) { BoundAt::Everywhere } else { BoundAt::Addresses(addresses) }
+    let addresses: BTreeSet<IpAddr> = trusted
+        .filter_map(|socket| parse_proc_address(&socket.address))
+        .collect();
+    if addresses.iter().any(IpAddr::is_unspecified) {
+        BoundAt::Everywhere
+    } else {
+        BoundAt::Addresses(addresses)
+    }
 }
 
 /// Returns the lowest port that any process may bind.
 fn first_unprivileged_port() -> u16 {
     const DEFAULT: u16 = 1024;
     let setting = fs::read_to_string("/proc/sys/net/ipv4/ip_unprivileged_port_start");
-    setting.ok().and_then(|setting| setting.trim().parse().ok()).unwrap_or(DEFAULT)
+    setting
+        .ok()
+        .and_then(|setting| setting.trim().parse().ok())
+        .unwrap_or(DEFAULT)
 }
 
 /// Parses an address from a `/proc/net` socket table: 32-bit words in host byte order, in hexadecimal.
 fn parse_proc_address(listed: &str) -> Option<IpAddr> {
-    let word = |index: usize| u32::from_str_radix(listed.get(index * 8..index * 8 + 8)?, 16).ok().map(u32::to_ne_bytes);
+    let word = |index: usize| {
+        u32::from_str_radix(listed.get(index * 8..index * 8 + 8)?, 16)
+            .ok()
+            .map(u32::to_ne_bytes)
+    };
     match listed.len() {
         8 => Some(IpAddr::from(word(0)?)),
         32 => {
@@ -203,7 +249,10 @@ struct FoundSocket {
 
 /// Returns the inode of a socket that listens on, or is bound to, a port.
 fn socket_with(protocol: PortProtocol, port: u16) -> Option<String> {
-    sockets_with(protocol, port).into_iter().next().map(|socket| socket.inode)
+    sockets_with(protocol, port)
+        .into_iter()
+        .next()
+        .map(|socket| socket.inode)
 }
 
 /// Returns the ports that a socket listens on, or is bound to.
@@ -213,7 +262,10 @@ pub(super) fn ports_in_use(protocol: PortProtocol) -> BTreeSet<u16> {
 
 /// Returns the sockets that listen on, or are bound to, a port.
 fn sockets_with(protocol: PortProtocol, port: u16) -> Vec<FoundSocket> {
-    server_sockets(protocol).into_iter().filter(|socket| socket.port == port).collect()
+    server_sockets(protocol)
+        .into_iter()
+        .filter(|socket| socket.port == port)
+        .collect()
 }
 
 fn server_sockets(protocol: PortProtocol) -> Vec<FoundSocket> {
@@ -232,10 +284,21 @@ fn server_sockets(protocol: PortProtocol) -> Vec<FoundSocket> {
             let fields: Vec<&str> = line.split_whitespace().collect();
             let (address, port) = fields.get(1)?.split_once(':')?;
             let port = u16::from_str_radix(port, 16).ok()?;
-            let state = if protocol == PortProtocol::Udp { WITHOUT_PEER } else { LISTENING };
+            let state = if protocol == PortProtocol::Udp {
+                WITHOUT_PEER
+            } else {
+                LISTENING
+            };
             let holds = fields.get(3) == Some(&state);
             let field = |index: usize| fields.get(index).map(|field| (*field).to_owned());
-            let found = || Some(FoundSocket { address: address.to_owned(), port, user: field(7)?, inode: field(9)? });
+            let found = || {
+                Some(FoundSocket {
+                    address: address.to_owned(),
+                    port,
+                    user: field(7)?,
+                    inode: field(9)?,
+                })
+            };
             if holds { found() } else { None }
         }));
     }

@@ -124,7 +124,8 @@ impl Prober {
 
     /// Sets the hosts to probe and the network to use. Without a network, incoming probes are not answered either.
     pub fn set(&self, network: Option<NetworkId>, hosts: BTreeMap<NodeId, ProbedHost>) {
-        self.targets.send_modify(|targets| (targets.network, targets.hosts) = (network, hosts));
+        self.targets
+            .send_modify(|targets| (targets.network, targets.hosts) = (network, hosts));
     }
 
     /// Notifies the prober that this host's address has changed.
@@ -179,11 +180,20 @@ impl<I: From<PathFaults>> Actor<I> {
         let daemon_away = self.liveness.nodes_without_daemon();
         PathFaults {
             unreachable: self.liveness.unreachable_nodes(),
-            low_mtu: self.path_mtus.low_mtu_nodes().difference(&daemon_away).copied().collect(),
+            low_mtu: self
+                .path_mtus
+                .low_mtu_nodes()
+                .difference(&daemon_away)
+                .copied()
+                .collect(),
             bad_checksum: self.checksums.bad_checksum_nodes(),
             tcp_black_hole: tcp.map(TcpProbes::black_holed_nodes).unwrap_or_default(),
             // An older node's tunnel stops with its daemon, which is no fault of the path.
-            tunnel_unreachable: self.tunnel_unreachable_nodes().difference(&daemon_away).copied().collect(),
+            tunnel_unreachable: self
+                .tunnel_unreachable_nodes()
+                .difference(&daemon_away)
+                .copied()
+                .collect(),
             on_fallback_port: self.nodes_on_fallback_port(),
             software_checksums: self.fallbacks.software_checksums,
             tunnel_filtered: *self.tunnel_blocked.borrow(),
@@ -197,12 +207,22 @@ impl<I: From<PathFaults>> Actor<I> {
         let targets = self.targets.borrow();
         let active: BTreeSet<IpAddr> = self.fallback_ports.active().collect();
         let uses_fallback = |host: &ProbedHost| host.watched && active.contains(&host.host);
-        targets.hosts.iter().filter(|(_, host)| uses_fallback(host)).map(|(node, _)| *node).collect()
+        targets
+            .hosts
+            .iter()
+            .filter(|(_, host)| uses_fallback(host))
+            .map(|(node, _)| *node)
+            .collect()
     }
 
     fn tunnel_unreachable_nodes(&self) -> BTreeSet<NodeId> {
         let (targets, unreachable) = (self.targets.borrow(), self.tunnel_unreachable.borrow());
-        targets.hosts.iter().filter(|(_, host)| unreachable.contains(&host.host)).map(|(node, _)| *node).collect()
+        targets
+            .hosts
+            .iter()
+            .filter(|(_, host)| unreachable.contains(&host.host))
+            .map(|(node, _)| *node)
+            .collect()
     }
 
     /// Returns whether there are hosts to probe or sockets to open.
@@ -211,21 +231,48 @@ impl<I: From<PathFaults>> Actor<I> {
     }
 
     fn update_targets(&mut self) {
-        let ProbeTargets { network, hosts, address_changes } = self.targets.borrow_and_update().clone();
+        let ProbeTargets {
+            network,
+            hosts,
+            address_changes,
+        } = self.targets.borrow_and_update().clone();
         let has_moved = std::mem::replace(&mut self.address_changes, address_changes) != address_changes;
-        if has_moved || self.sockets.as_ref().is_some_and(|sockets| Some(sockets.network) != network) {
+        if has_moved
+            || self
+                .sockets
+                .as_ref()
+                .is_some_and(|sockets| Some(sockets.network) != network)
+        {
             self.sockets = None;
         }
-        self.liveness.set_hosts(watched(&hosts).map(|(node, address)| (node, MacAddress::from_ip(address))).collect());
+        self.liveness.set_hosts(
+            watched(&hosts)
+                .map(|(node, address)| (node, MacAddress::from_ip(address)))
+                .collect(),
+        );
         self.checksums.set_hosts(watched(&hosts));
-        self.fallback_ports.set_hosts(hosts.values().map(|host| host.host).collect());
-        let destination = |host: &ProbedHost| Destination { host: host.host, mac: MacAddress::from_ip(host.address) };
-        self.path_mtus.set_hosts(hosts.iter().map(|(node, host)| (*node, destination(host))));
+        self.fallback_ports
+            .set_hosts(hosts.values().map(|host| host.host).collect());
+        let destination = |host: &ProbedHost| Destination {
+            host: host.host,
+            mac: MacAddress::from_ip(host.address),
+        };
+        self.path_mtus
+            .set_hosts(hosts.iter().map(|(node, host)| (*node, destination(host))));
     }
 
     async fn tick(&mut self) {
         self.open().await;
-        let Some(Sockets { frames, path, checksum, tcp, .. }) = &mut self.sockets else { return };
+        let Some(Sockets {
+            frames,
+            path,
+            checksum,
+            tcp,
+            ..
+        }) = &mut self.sockets
+        else {
+            return;
+        };
         // A probe that could not be sent counts as unanswered.
         for (to, frame) in self.liveness.tick(Instant::now().into_std()) {
             if let Err(error) = frames.get_ref().send(to, &frame.encode()) {
@@ -238,10 +285,18 @@ impl<I: From<PathFaults>> Actor<I> {
         }
         for step in self.path_mtus.tick() {
             let done = match step {
-                PathStep::Probe { node, to, frame, length } => {
-                    path.send_to_node(node, (to.host, to.mac), &frame.encode(), length)
-                }
-                PathStep::SetMtu { node, host, mtu, is_new } => {
+                PathStep::Probe {
+                    node,
+                    to,
+                    frame,
+                    length,
+                } => path.send_to_node(node, (to.host, to.mac), &frame.encode(), length),
+                PathStep::SetMtu {
+                    node,
+                    host,
+                    mtu,
+                    is_new,
+                } => {
                     if is_new {
                         tracing::info!(%host, mtu, "the path MTU to a host is lower than the interface MTU");
                     }
@@ -253,16 +308,23 @@ impl<I: From<PathFaults>> Actor<I> {
             }
         }
         self.ticks += 1;
-        if let Some(tcp) = tcp.as_mut().filter(|_| self.ticks.is_multiple_of(TCP_PROBE_INTERVAL_TICKS)) {
+        if let Some(tcp) = tcp
+            .as_mut()
+            .filter(|_| self.ticks.is_multiple_of(TCP_PROBE_INTERVAL_TICKS))
+        {
             tcp.round(&watched(&self.targets.borrow().hosts).collect());
         }
-        let Some(checksum) = checksum.as_ref().filter(|_| self.ticks.is_multiple_of(CHECKSUM_PROBE_INTERVAL_TICKS))
+        let Some(checksum) = checksum
+            .as_ref()
+            .filter(|_| self.ticks.is_multiple_of(CHECKSUM_PROBE_INTERVAL_TICKS))
         else {
             return;
         };
         for (to, frame, with_checksum) in self.checksums.round() {
             if let Err(error) =
-                checksum.get_ref().send(checksum.get_ref().peer_addr(to), &frame.encode(), with_checksum)
+                checksum
+                    .get_ref()
+                    .send(checksum.get_ref().peer_addr(to), &frame.encode(), with_checksum)
             {
                 tracing::trace!(%to, with_checksum, %error, "failed to send a probe");
             }
@@ -270,7 +332,10 @@ impl<I: From<PathFaults>> Actor<I> {
     }
 
     async fn probe_fallback_ports(&mut self) {
-        let has_port = self.sockets.as_ref().is_some_and(|sockets| !sockets.path.is_in_tunnel());
+        let has_port = self
+            .sockets
+            .as_ref()
+            .is_some_and(|sockets| !sockets.path.is_in_tunnel());
         if !self.ticks.is_multiple_of(FALLBACK_PROBE_INTERVAL_TICKS) || !has_port {
             return;
         }
@@ -287,11 +352,18 @@ impl<I: From<PathFaults>> Actor<I> {
     /// Sends a port probe. On the standard port it goes to every node at that address, because it is not known which
     /// one is there.
     fn send_port_probe(&self, host: IpAddr, port: ProbePort, frame: Frame) {
-        let Some(Sockets { fallback: Some(socket), .. }) = &self.sockets else { return };
+        let Some(Sockets {
+            fallback: Some(socket), ..
+        }) = &self.sockets
+        else {
+            return;
+        };
         let targets = self.targets.borrow();
         let nodes = targets.hosts.values().filter(|node| node.host == host);
         for node in nodes.take(if port == ProbePort::Standard { usize::MAX } else { 1 }) {
-            if let Err(error) = socket.get_ref().send((host, MacAddress::from_ip(node.address)), port, &frame.encode())
+            if let Err(error) = socket
+                .get_ref()
+                .send((host, MacAddress::from_ip(node.address)), port, &frame.encode())
             {
                 tracing::trace!(%host, ?port, %error, "failed to send a probe");
             }
@@ -301,7 +373,13 @@ impl<I: From<PathFaults>> Actor<I> {
     /// Handles a port probe or its reply. Ignores unknown hosts, and this host's own probes to a node ID that it had
     /// before.
     fn handle_port_probe(&mut self, frame: Frame, port: ProbePort, is_sender: impl Fn(&ProbedHost) -> bool) {
-        let sender = self.targets.borrow().hosts.values().find(|host| is_sender(host)).map(|host| host.host);
+        let sender = self
+            .targets
+            .borrow()
+            .hosts
+            .values()
+            .find(|host| is_sender(host))
+            .map(|host| host.host);
         let Some(host) = sender else { return };
         if frame.kind == FrameKind::PortReply {
             return self.fallback_ports.on_reply(host, port, &frame);
@@ -312,7 +390,14 @@ impl<I: From<PathFaults>> Actor<I> {
         if port == ProbePort::Fallback {
             self.fallback_ports.suspect(host);
         }
-        self.send_port_probe(host, port, Frame { kind: FrameKind::PortReply, ..frame });
+        self.send_port_probe(
+            host,
+            port,
+            Frame {
+                kind: FrameKind::PortReply,
+                ..frame
+            },
+        );
     }
 
     /// Applies the workarounds for the detected faults. Checksum offload is never re-enabled once it has failed,
@@ -329,13 +414,18 @@ impl<I: From<PathFaults>> Actor<I> {
         tracing::info!(?desired, "applying workarounds for faulty paths to other hosts");
         match self.networks.set_fallbacks(desired.clone()).await {
             Ok(()) => self.fallbacks = desired,
-            Err(error) => tracing::warn!(error = &error as &dyn std::error::Error, "failed to apply a path workaround"),
+            Err(error) => tracing::warn!(
+                error = &error as &dyn std::error::Error,
+                "failed to apply a path workaround"
+            ),
         }
     }
 
     /// Opens the sockets if they are closed. The network may not exist yet or may have been recreated.
     async fn open(&mut self) {
-        let Some(network) = self.targets.borrow().network else { return };
+        let Some(network) = self.targets.borrow().network else {
+            return;
+        };
         if self.sockets.is_some() || Instant::now() < self.opens_at {
             return;
         }
@@ -385,7 +475,9 @@ impl<I: From<PathFaults>> Actor<I> {
                     continue;
                 }
             };
-            let Some(Sockets { frames: socket, .. }) = &self.sockets else { return };
+            let Some(Sockets { frames: socket, .. }) = &self.sockets else {
+                return;
+            };
             if let Err(error) = socket.get_ref().send(from, &Frame { kind, ..frame }.encode()) {
                 tracing::trace!(%from, %error, "failed to send a probe reply");
             }
@@ -394,14 +486,25 @@ impl<I: From<PathFaults>> Actor<I> {
 
     /// Handles a batch of checksum probes. Replies have no checksum, so each host tests only its own NIC.
     fn handle_checksum_probes(&mut self, received: io::Result<Vec<(Frame, SocketAddr)>>) {
-        let Some(Sockets { checksum: Some(socket), .. }) = &self.sockets else { return };
+        let Some(Sockets {
+            checksum: Some(socket), ..
+        }) = &self.sockets
+        else {
+            return;
+        };
         // An error belongs to an earlier datagram and is reported only once.
         for (frame, from) in received.unwrap_or_default() {
             if frame.kind == FrameKind::Pong {
                 self.checksums.on_reply(from.ip(), &frame);
-            } else if let Err(error) =
-                socket.get_ref().send(from, &Frame { kind: FrameKind::Pong, ..frame }.encode(), false)
-            {
+            } else if let Err(error) = socket.get_ref().send(
+                from,
+                &Frame {
+                    kind: FrameKind::Pong,
+                    ..frame
+                }
+                .encode(),
+                false,
+            ) {
                 tracing::trace!(%from, %error, "failed to send a probe reply");
             }
         }
@@ -410,7 +513,13 @@ impl<I: From<PathFaults>> Actor<I> {
 
 impl Sockets {
     fn watch(network: NetworkId, opened: ProbeSockets) -> io::Result<Self> {
-        let ProbeSockets { frames, path, checksum, tcp, fallback } = opened;
+        let ProbeSockets {
+            frames,
+            path,
+            checksum,
+            tcp,
+            fallback,
+        } = opened;
         let fallback = fallback.map(FallbackSocket::into_async).transpose()?;
         let tcp = tcp.map(TcpProbes::spawn).transpose()?;
         Ok(Self {
@@ -426,7 +535,10 @@ impl Sockets {
 
 /// Returns the hosts that are probed continuously, with their overlay addresses.
 fn watched(hosts: &BTreeMap<NodeId, ProbedHost>) -> impl Iterator<Item = (NodeId, IpAddr)> {
-    hosts.iter().filter(|(_, host)| host.watched).map(|(node, host)| (*node, host.address))
+    hosts
+        .iter()
+        .filter(|(_, host)| host.watched)
+        .map(|(node, host)| (*node, host.address))
 }
 
 /// Returns whether the error means that the socket's interface is gone. Only the first call afterwards gets this error.
@@ -440,7 +552,9 @@ async fn next_frames<S: AsRawFd, A>(
     socket: Option<&AsyncFd<S>>,
     receive: impl Fn(&S, &mut [u8]) -> io::Result<(usize, A)>,
 ) -> io::Result<Vec<(Frame, A)>> {
-    let Some(socket) = socket else { return std::future::pending().await };
+    let Some(socket) = socket else {
+        return std::future::pending().await;
+    };
     let mut ready = socket.readable().await?;
     let mut frames = Vec::new();
     let mut buffer = [0; frame::SIZE];

@@ -49,15 +49,21 @@ pub async fn await_listeners(namespace: &Path, ports: &BTreeSet<u16>, limit: Dur
 
 impl PortReadiness {
     fn from_listeners(ports: &BTreeSet<u16>, listened: &ListeningPorts) -> Self {
-        let (open, closed): (BTreeSet<u16>, BTreeSet<u16>) =
-            ports.iter().partition(|port| listened.iter().any(|ports| ports.contains(port)));
-        let [ipv4, ipv6] = listened.each_ref().map(|listened| !open.is_empty() && open.is_subset(listened));
+        let (open, closed): (BTreeSet<u16>, BTreeSet<u16>) = ports
+            .iter()
+            .partition(|port| listened.iter().any(|ports| ports.contains(port)));
+        let [ipv4, ipv6] = listened
+            .each_ref()
+            .map(|listened| !open.is_empty() && open.is_subset(listened));
         let listening = match (ipv4, ipv6) {
             (true, true) => Some(AddressFamilies::Both),
             (true, false) => Some(AddressFamilies::Ipv4),
             (false, true) => Some(AddressFamilies::Ipv6),
             (false, false) => None,
         };
-        Self { closed, listening: Listening(listening) }
+        Self {
+            closed,
+            listening: Listening(listening),
+        }
     }
 }

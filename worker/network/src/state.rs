@@ -63,7 +63,10 @@ pub(super) struct EndpointRecord {
 
 impl EndpointRecord {
     pub(super) fn is_on_overlay(&self) -> bool {
-        self.layout.interfaces.iter().any(|one| matches!(one.network, AttachmentNetwork::Overlay(_)))
+        self.layout
+            .interfaces
+            .iter()
+            .any(|one| matches!(one.network, AttachmentNetwork::Overlay(_)))
     }
 }
 
@@ -74,7 +77,10 @@ impl StateFiles {
 
     pub(super) fn create_directories(&self) -> Result<(), NetworkError> {
         for directory in [self.namespaces(), self.endpoints()] {
-            fs::create_dir_all(&directory).map_err(|source| NetworkError::File { path: directory, source })?;
+            fs::create_dir_all(&directory).map_err(|source| NetworkError::File {
+                path: directory,
+                source,
+            })?;
         }
         Ok(())
     }
@@ -127,7 +133,10 @@ impl StateFiles {
             if let Err(source) = fs::remove_dir(&directory)
                 && source.kind() != ErrorKind::NotFound
             {
-                return Err(NetworkError::File { path: directory, source });
+                return Err(NetworkError::File {
+                    path: directory,
+                    source,
+                });
             }
         }
         Ok(())
@@ -149,7 +158,10 @@ impl StateFiles {
 /// Returns the file that exists if this daemon has enabled forwarding for an IP family since the host booted.
 pub(super) fn forwarding_marker(exec_root: &Path, family: IpFamily) -> Result<PathBuf, NetworkError> {
     const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
-    let boot = fs::read_to_string(BOOT_ID).map_err(|source| NetworkError::File { path: BOOT_ID.into(), source })?;
+    let boot = fs::read_to_string(BOOT_ID).map_err(|source| NetworkError::File {
+        path: BOOT_ID.into(),
+        source,
+    })?;
     let version = if family == IpFamily::V4 { "ipv4" } else { "ipv6" };
     Ok(exec_root.join(format!("enabled-{version}-forwarding.{}", boot.trim())))
 }
@@ -158,28 +170,45 @@ fn read<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, NetworkError> {
     let bytes = match fs::read(path) {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        Err(source) => return Err(NetworkError::File { path: path.to_owned(), source }),
+        Err(source) => {
+            return Err(NetworkError::File {
+                path: path.to_owned(),
+                source,
+            });
+        }
     };
-    serde_json::from_slice(&bytes).map(Some).map_err(|source| NetworkError::State { path: path.to_owned(), source })
+    serde_json::from_slice(&bytes)
+        .map(Some)
+        .map_err(|source| NetworkError::State {
+            path: path.to_owned(),
+            source,
+        })
 }
 
 fn write(path: &Path, value: &impl Serialize) -> Result<(), NetworkError> {
-    let failed = |source: io::Error| NetworkError::File { path: path.to_owned(), source };
+    let failed = |source: io::Error| NetworkError::File {
+        path: path.to_owned(),
+        source,
+    };
     let bytes = serde_json::to_vec(value).map_err(|error| failed(error.into()))?;
     state_file::replace(path, &bytes, Durability::Unsynced).map_err(failed)
 }
 
 fn remove(path: &Path) -> Result<(), NetworkError> {
     match fs::remove_file(path) {
-        Err(error) if error.kind() != ErrorKind::NotFound => {
-            Err(NetworkError::File { path: path.to_owned(), source: error })
-        }
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(NetworkError::File {
+            path: path.to_owned(),
+            source: error,
+        }),
         _ => Ok(()),
     }
 }
 
 fn entries(directory: &Path) -> Result<Vec<PathBuf>, NetworkError> {
-    let failed = |source: io::Error| NetworkError::File { path: directory.to_owned(), source };
+    let failed = |source: io::Error| NetworkError::File {
+        path: directory.to_owned(),
+        source,
+    };
     match fs::read_dir(directory) {
         Ok(listing) => listing.map(|entry| Ok(entry.map_err(failed)?.path())).collect(),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
@@ -190,9 +219,14 @@ fn entries(directory: &Path) -> Result<Vec<PathBuf>, NetworkError> {
 /// Returns how many tasks fit on the gateway bridge: on its subnet, or on the one that it would get now.
 #[must_use]
 pub fn gateway_bridge_capacity(exec_root: &Path, settings: &BridgeSettings) -> u32 {
-    let stored = StateFiles::new(exec_root.to_owned()).load().ok().and_then(|state| state.bridge_subnet);
+    let stored = StateFiles::new(exec_root.to_owned())
+        .load()
+        .ok()
+        .and_then(|state| state.bridge_subnet);
     let routes: Vec<Cidr> = host_routes().iter().map(|route| route.subnet).collect();
-    let Some(subnet) = stored.or_else(|| free_subnet(&settings.pools(true), &routes)) else { return BRIDGE_CAPACITY };
+    let Some(subnet) = stored.or_else(|| free_subnet(&settings.pools(true), &routes)) else {
+        return BRIDGE_CAPACITY;
+    };
     // The network, gateway and broadcast addresses are not for tasks.
     let addresses = 2_u32.saturating_pow(32_u8.saturating_sub(subnet.prefix).into());
     addresses.saturating_sub(3).min(BRIDGE_CAPACITY)

@@ -11,12 +11,16 @@ use super::AddressPool;
 
 /// The IPv6 subnet of the gateway bridge on every host: a unique local prefix (RFC 4193), randomly generated once for
 /// Shoal. Its addresses never leave the host.
-pub(super) const BRIDGE_IPV6: Cidr =
-    Cidr { address: IpAddr::V6(Ipv6Addr::new(0xfd53, 0x9b1c, 0x74e3, 0, 0, 0, 0, 0)), prefix: 64 };
+pub(super) const BRIDGE_IPV6: Cidr = Cidr {
+    address: IpAddr::V6(Ipv6Addr::new(0xfd53, 0x9b1c, 0x74e3, 0, 0, 0, 0, 0)),
+    prefix: 64,
+};
 
 /// The IPv6 subnet of the default bridge for standalone containers.
-pub(super) const LOCAL_BRIDGE_IPV6: Cidr =
-    Cidr { address: IpAddr::V6(Ipv6Addr::new(0xfd53, 0x9b1c, 0x74e4, 0, 0, 0, 0, 0)), prefix: 64 };
+pub(super) const LOCAL_BRIDGE_IPV6: Cidr = Cidr {
+    address: IpAddr::V6(Ipv6Addr::new(0xfd53, 0x9b1c, 0x74e4, 0, 0, 0, 0, 0)),
+    prefix: 64,
+};
 
 /// Returns the first subnet of `pools` that overlaps none of `taken`.
 pub(super) fn free_subnet(pools: &[AddressPool], taken: &[Cidr]) -> Option<Cidr> {
@@ -24,8 +28,13 @@ pub(super) fn free_subnet(pools: &[AddressPool], taken: &[Cidr]) -> Option<Cidr>
         let mut start = pool.base.bounds().0;
         // An IPv6 pool can hold billions of subnets, so each step skips all that one taken range covers.
         loop {
-            let candidate = Cidr { address: pool.base.address_from_bits(start)?, prefix: pool.size };
-            let Some(other) = taken.iter().find(|other| candidate.overlaps(other)) else { return Some(candidate) };
+            let candidate = Cidr {
+                address: pool.base.address_from_bits(start)?,
+                prefix: pool.size,
+            };
+            let Some(other) = taken.iter().find(|other| candidate.overlaps(other)) else {
+                return Some(candidate);
+            };
             start = candidate.bounds().1.max(other.bounds().1).checked_add(1)?;
         }
     })
@@ -37,7 +46,10 @@ pub(super) fn gateway(subnet: Cidr) -> Option<Cidr> {
     let (lowest, highest) = subnet.bounds();
     let number = Cidr::host(subnet.address).bounds().0.max(lowest.checked_add(1)?);
     let is_usable = subnet.address.is_ipv4() && (1..=30).contains(&subnet.prefix) && number < highest;
-    Some(Cidr { address: subnet.address_from_bits(number).filter(|_| is_usable)?, prefix: subnet.prefix })
+    Some(Cidr {
+        address: subnet.address_from_bits(number).filter(|_| is_usable)?,
+        prefix: subnet.prefix,
+    })
 }
 
 /// Returns the next free address after `last` in a range of a subnet, wrapping around. Addresses are reused as late as
@@ -50,10 +62,17 @@ pub(super) fn next_in_range(
 ) -> Option<IpAddr> {
     let ((lowest, highest), (first, end)) = (subnet.bounds(), range.unwrap_or(subnet).bounds());
     // Exclude the network and broadcast addresses.
-    let (first, end) = (first.max(lowest.checked_add(1)?), end.min(highest.checked_sub(1)?).checked_add(1)?);
+    let (first, end) = (
+        first.max(lowest.checked_add(1)?),
+        end.min(highest.checked_sub(1)?).checked_add(1)?,
+    );
     let start = last.map_or(first, |last| Cidr::host(last).bounds().0.saturating_add(1));
     let start = if (first..end).contains(&start) { start } else { first };
-    let free = |number: u128| subnet.address_from_bits(number).filter(|address| !taken.contains(address));
+    let free = |number: u128| {
+        subnet
+            .address_from_bits(number)
+            .filter(|address| !taken.contains(address))
+    };
     (start..end).chain(first..start).find_map(free)
 }
 
@@ -67,9 +86,21 @@ mod tests {
     }
 
     fn first_free(pools: &[(&str, u8)], ipv4: bool, taken: &[&str]) -> Option<Cidr> {
-        let address_pools = pools.iter().map(|(base, size)| AddressPool { base: cidr(base), size: *size }).collect();
-        let settings = BridgeSettings { address_pools, ..BridgeSettings::default() };
-        free_subnet(&settings.pools(ipv4), &taken.iter().copied().map(cidr).collect::<Vec<_>>())
+        let address_pools = pools
+            .iter()
+            .map(|(base, size)| AddressPool {
+                base: cidr(base),
+                size: *size,
+            })
+            .collect();
+        let settings = BridgeSettings {
+            address_pools,
+            ..BridgeSettings::default()
+        };
+        free_subnet(
+            &settings.pools(ipv4),
+            &taken.iter().copied().map(cidr).collect::<Vec<_>>(),
+        )
     }
 
     #[test]
@@ -81,7 +112,10 @@ mod tests {
             free(&["172.16.0.0/13", "172.24.0.0/14", "172.28.0.0/15", "172.30.0.0/16"]),
             Some(cidr("172.31.0.0/16"))
         );
-        assert_eq!(free(&["172.16.0.0/12", "192.168.0.9/32"]), Some(cidr("192.168.16.0/20")));
+        assert_eq!(
+            free(&["172.16.0.0/12", "192.168.0.9/32"]),
+            Some(cidr("192.168.16.0/20"))
+        );
         assert_eq!(free(&["172.16.0.0/12", "192.168.0.0/16"]), None);
     }
 
@@ -134,7 +168,10 @@ mod tests {
             taken.insert(address(expected));
         }
         assert_eq!(next_in_range(subnet, range, &taken, last), None);
-        assert_eq!(next_in_range(subnet, Some(cidr("10.9.0.252/30")), &taken, Some(address(254))), Some(address(252)));
+        assert_eq!(
+            next_in_range(subnet, Some(cidr("10.9.0.252/30")), &taken, Some(address(254))),
+            Some(address(252))
+        );
         assert_eq!(next_in_range(cidr("10.9.0.0/31"), None, &taken, None), None);
         let [gateway, second, third] = ["fd00::1", "fd00::2", "fd00::3"].map(|text| text.parse::<IpAddr>().unwrap());
         let next =

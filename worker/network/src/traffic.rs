@@ -32,7 +32,9 @@ pub async fn count_traffic(namespaces: BTreeMap<TaskId, PathBuf>) -> BTreeMap<Ta
 /// Returns the bytes received by an interface in the calling thread's namespace.
 pub(super) fn bytes_received(link: &str) -> io::Result<u64> {
     let links = read_to_string(LINKS)?;
-    let (_, received, _) = link_bytes(&links).find(|(name, ..)| *name == link).ok_or(io::ErrorKind::NotFound)?;
+    let (_, received, _) = link_bytes(&links)
+        .find(|(name, ..)| *name == link)
+        .ok_or(io::ErrorKind::NotFound)?;
     Ok(received)
 }
 
@@ -59,7 +61,11 @@ fn traffic(protocols: &str, links: &str) -> TaskTraffic {
     // The file has a line of names followed by a line of values.
     let mut lines = protocols.lines().filter_map(|line| line.strip_prefix("Tcp:"));
     let names = lines.next().unwrap_or_default().split_whitespace();
-    let values = lines.next().unwrap_or_default().split_whitespace().map(|value| value.parse().unwrap_or(0));
+    let values = lines
+        .next()
+        .unwrap_or_default()
+        .split_whitespace()
+        .map(|value| value.parse().unwrap_or(0));
     let tcp: BTreeMap<&str, u64> = names.zip(values).collect();
     let count = |name: &str| tcp.get(name).copied().unwrap_or(0);
     let (mut bytes_received, mut bytes_sent) = (0, 0);
@@ -104,7 +110,13 @@ mod tests {
                      lo:     900       9    0    0    0     0          0         0      900       9    0\n  \
                      eth0:    1000      10    0    0    0     0          0         0     2000      20    0\n  \
                      eth1:       1       1    0    0    0     0          0         0        2       1    0\n";
-        let expected = TaskTraffic { accepted: 100, opened: 4, resets: 3, bytes_received: 1001, bytes_sent: 2002 };
+        let expected = TaskTraffic {
+            accepted: 100,
+            opened: 4,
+            resets: 3,
+            bytes_received: 1001,
+            bytes_sent: 2002,
+        };
         assert_eq!(traffic(protocols, links), expected);
         assert_eq!(traffic("", ""), TaskTraffic::default());
     }

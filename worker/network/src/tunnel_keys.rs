@@ -49,7 +49,10 @@ impl TunnelKeys {
 
 impl KeySender {
     pub(super) fn subscribe(&self) -> TunnelKeys {
-        TunnelKeys { current: self.current.subscribe(), acknowledged: Arc::clone(&self.acknowledged) }
+        TunnelKeys {
+            current: self.current.subscribe(),
+            acknowledged: Arc::clone(&self.acknowledged),
+        }
     }
 
     /// Publishes the keys to be sent to the managers.

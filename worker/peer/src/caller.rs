@@ -56,19 +56,31 @@ impl Caller {
             return Ok(());
         }
         tracing::warn!(node = %self.node(), "refused a request from a node that is not a current manager");
-        Err("it could not reach this manager at the advertised address of any current manager; check that this is \
-             still a manager, and that the node can connect to its TCP port 2377")
+        Err(
+            "it could not reach this manager at the advertised address of any current manager; check that this is \
+             still a manager, and that the node can connect to its TCP port 2377",
+        )
     }
 
     async fn is_at_one_of(&self, addresses: &[String]) -> bool {
-        if self.peers.state().found.in_list(addresses, Instant::now()).contains(&self.node()) {
+        if self
+            .peers
+            .state()
+            .found
+            .in_list(addresses, Instant::now())
+            .contains(&self.node())
+        {
             return true;
         }
         // Other managers log the failed handshake, so they are tried only for a caller with several addresses or NAT.
         let (likely, others) = split_by_ip(addresses, self.source);
         let is_listed = self.answers_at_any(&likely).await || self.answers_at_any(&others).await;
         if is_listed {
-            self.peers.state().found.in_list(addresses, Instant::now()).insert(self.node());
+            self.peers
+                .state()
+                .found
+                .in_list(addresses, Instant::now())
+                .insert(self.node());
         }
         is_listed
     }
@@ -84,7 +96,11 @@ impl Caller {
 
 /// Returns the addresses (host:port) that have this IP address, and the others.
 fn split_by_ip(addresses: &[String], ip: IpAddr) -> (Vec<&str>, Vec<&str>) {
-    let has_ip = |address: &&str| address.parse().is_ok_and(|address: SocketAddr| address.ip() == ip.to_canonical());
+    let has_ip = |address: &&str| {
+        address
+            .parse()
+            .is_ok_and(|address: SocketAddr| address.ip() == ip.to_canonical())
+    };
     addresses.iter().map(String::as_str).partition(has_ip)
 }
 
@@ -100,7 +116,11 @@ impl FoundManagers {
     /// Returns the nodes, after forgetting them if they were found for another list or too long ago.
     fn in_list(&mut self, list: &[String], now: Instant) -> &mut BTreeSet<NodeId> {
         if self.list != list || self.expires.is_none_or(|expires| expires <= now) {
-            *self = Self { list: list.to_vec(), expires: Some(now + MANAGER_CHECK_LIFETIME), nodes: BTreeSet::new() };
+            *self = Self {
+                list: list.to_vec(),
+                expires: Some(now + MANAGER_CHECK_LIFETIME),
+                nodes: BTreeSet::new(),
+            };
         }
         &mut self.nodes
     }

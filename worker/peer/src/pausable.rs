@@ -38,7 +38,10 @@ impl PausableStream {
     /// Fails if the connection is lost or file descriptors have run out.
     pub fn opened(stream: Stream) -> io::Result<Self> {
         let mut stream = Self::new(stream)?;
-        let (address, socket) = (stream.socket().peer_addr()?, stream.socket().as_fd().try_clone_to_owned()?);
+        let (address, socket) = (
+            stream.socket().peer_addr()?,
+            stream.socket().as_fd().try_clone_to_owned()?,
+        );
         stream.probes.spawn(boxed(async move {
             let (probe, mut last) = (Probe::shared(address), Instant::now());
             while let Ok(next) = timeout_at(last + PROBE_TIMEOUT, probe.response_after(last)).await {
@@ -61,7 +64,11 @@ impl PausableStream {
         let (moved, socket) = (duplicate(stream.socket())?, duplicate(stream.socket())?);
         *stream.tls.get_mut().0 = moved;
         let closed = async move {
-            while socket.ready(Interest::READABLE).await.is_ok_and(|ready| !ready.is_read_closed()) {
+            while socket
+                .ready(Interest::READABLE)
+                .await
+                .is_ok_and(|ready| !ready.is_read_closed())
+            {
                 // Clears the readiness, and leaves the data to the stream's reader.
                 let _cleared = socket.try_io(Interest::READABLE, || Err::<(), _>(io::ErrorKind::WouldBlock.into()));
             }
@@ -71,7 +78,10 @@ impl PausableStream {
     }
 
     fn new(stream: Stream) -> io::Result<Self> {
-        let stream = Self { tls: stream.0, probes: JoinSet::new() };
+        let stream = Self {
+            tls: stream.0,
+            probes: JoinSet::new(),
+        };
         sockopt::set_tcp_user_timeout(stream.socket(), 0)?;
         Ok(stream)
     }
@@ -97,7 +107,12 @@ impl Probe {
         static PROBES: std::sync::Mutex<BTreeMap<SocketAddr, Arc<Probe>>> = std::sync::Mutex::new(BTreeMap::new());
         let mut probes = PROBES.lock().unwrap_or_else(PoisonError::into_inner);
         probes.retain(|_, probe| Arc::strong_count(probe) > 1);
-        Arc::clone(probes.entry(address).or_insert_with(|| Arc::new(Self { address, last_response: Mutex::default() })))
+        Arc::clone(probes.entry(address).or_insert_with(|| {
+            Arc::new(Self {
+                address,
+                last_response: Mutex::default(),
+            })
+        }))
     }
 
     /// Returns a time after `previous` at which the host accepted or refused a connection. Its kernel does that even if
@@ -108,7 +123,10 @@ impl Probe {
         if let Some(time) = last_response.filter(|time| *time > previous) {
             return time;
         }
-        while TcpStream::connect(self.address).await.is_err_and(|it| it.kind() != io::ErrorKind::ConnectionRefused) {
+        while TcpStream::connect(self.address)
+            .await
+            .is_err_and(|it| it.kind() != io::ErrorKind::ConnectionRefused)
+        {
             sleep(PROBE_INTERVAL).await;
         }
         *last_response.insert(Instant::now())

@@ -85,7 +85,11 @@ type Refusal = Option<String>;
 impl Default for Peers {
     fn default() -> Self {
         let streams = Arc::new(Semaphore::new(STREAMS_MAX));
-        Self(Arc::new(Shared { state: Mutex::default(), address: watch::Sender::new(None), streams }))
+        Self(Arc::new(Shared {
+            state: Mutex::default(),
+            address: watch::Sender::new(None),
+            streams,
+        }))
     }
 }
 
@@ -124,7 +128,9 @@ impl Peers {
 
     /// Publishes a new value of [`Peers::address`].
     pub fn set_address(&self, address: Option<String>) {
-        self.0.address.send_if_modified(|current| std::mem::replace(current, address) != *current);
+        self.0
+            .address
+            .send_if_modified(|current| std::mem::replace(current, address) != *current);
     }
 
     /// Opens a stream to a service of `node`, at `address` (host:port).
@@ -136,7 +142,11 @@ impl Peers {
         match open(&*credentials, Some(node), address, service).await {
             Ok((stream, None)) => Ok(stream),
             Ok((_, Some(reason))) => Err(PeerError::Refused { node, reason }),
-            Err(source) => Err(PeerError::Unreachable { node, address: address.to_owned(), source }),
+            Err(source) => Err(PeerError::Unreachable {
+                node,
+                address: address.to_owned(),
+                source,
+            }),
         }
     }
 
@@ -145,29 +155,55 @@ impl Peers {
     /// # Errors
     /// Fails in the same cases.
     pub async fn connect_to_manager(&self, address: &str, service: &str) -> io::Result<Stream> {
-        let credentials = self.state().credentials.clone().ok_or_else(|| io::Error::other(PeerError::NotInSwarm))?;
+        let credentials = self
+            .state()
+            .credentials
+            .clone()
+            .ok_or_else(|| io::Error::other(PeerError::NotInSwarm))?;
         let (stream, refusal) = open(&*credentials, None, address, service).await?;
         refusal.map_or(Ok(stream), |reason| Err(io::Error::other(reason)))
     }
 
     /// Returns, within four seconds, whether `node` is listening at `address` (host:port).
     pub(crate) async fn is_at(&self, node: NodeId, address: &str) -> bool {
-        let Some(credentials) = self.state().credentials.clone() else { return false };
-        matches!(timeout(OPEN_TIMEOUT, dial(&*credentials, Some(node), address)).await, Ok(Ok(_)))
+        let Some(credentials) = self.state().credentials.clone() else {
+            return false;
+        };
+        matches!(
+            timeout(OPEN_TIMEOUT, dial(&*credentials, Some(node), address)).await,
+            Ok(Ok(_))
+        )
     }
 
     /// Serves, in a new task, a connection whose handshake selected [`PROTOCOL`]. A caller that is not a node of this
     /// swarm, or that exceeds the limit on streams, is disconnected.
     pub fn accept(&self, connection: TlsStream<TcpStream>) {
-        let Some(credentials) = self.state().credentials.clone() else { return };
-        let Ok(mut stream) = Stream::new(connection) else { return };
-        let Some(holder) = stream.certificate().and_then(|der| credentials.identify(der)) else { return };
+        let Some(credentials) = self.state().credentials.clone() else {
+            return;
+        };
+        let Ok(mut stream) = Stream::new(connection) else {
+            return;
+        };
+        let Some(holder) = stream.certificate().and_then(|der| credentials.identify(der)) else {
+            return;
+        };
         let Ok(source) = stream.peer_address() else { return };
-        let Ok(permit) = Arc::clone(&self.0.streams).try_acquire_owned() else { return };
+        let Ok(permit) = Arc::clone(&self.0.streams).try_acquire_owned() else {
+            return;
+        };
         let peers = self.clone();
         shoal_spawn::spawn(async move {
             if let Ok(Ok(Some(handler))) = timeout(OPEN_TIMEOUT, peers.select_service(&mut stream)).await {
-                handler.handle(Caller { holder, source: source.ip(), peers }, stream).await;
+                handler
+                    .handle(
+                        Caller {
+                            holder,
+                            source: source.ip(),
+                            peers,
+                        },
+                        stream,
+                    )
+                    .await;
             }
             drop(permit);
         });
@@ -176,7 +212,9 @@ impl Peers {
     async fn select_service(&self, stream: &mut Stream) -> io::Result<Option<Arc<dyn Handler>>> {
         let service: String = stream.receive().await?;
         let handler = self.state().services.get(service.as_str()).cloned();
-        let refusal: Refusal = handler.is_none().then(|| "its version of shoald lacks this feature".to_owned());
+        let refusal: Refusal = handler
+            .is_none()
+            .then(|| "its version of shoald lacks this feature".to_owned());
         stream.send(&refusal).await?;
         Ok(handler)
     }

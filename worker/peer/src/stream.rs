@@ -51,7 +51,8 @@ impl Stream {
     pub async fn send<T: Serialize + ?Sized>(&mut self, message: &T) -> io::Result<()> {
         let body = codec::encode(message).map_err(io::Error::other)?;
         check_length(body.len())?;
-        self.write_all(&[&(body.len() as u32).to_be_bytes()[..], &body].concat()).await?;
+        self.write_all(&[&(body.len() as u32).to_be_bytes()[..], &body].concat())
+            .await?;
         self.flush().await
     }
 

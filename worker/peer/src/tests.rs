@@ -34,7 +34,10 @@ impl Credentials for TestCredentials {
     fn identify(&self, certificate: &[u8]) -> Option<CertificateHolder> {
         let is_named = |node: &NodeId| certificate.windows(25).any(|name| name == node.to_string().as_bytes());
         let node = [A, B].into_iter().map(id).find(is_named)?;
-        Some(CertificateHolder { node, role: if node == id(A) { Role::Manager } else { Role::Worker } })
+        Some(CertificateHolder {
+            node,
+            role: if node == id(A) { Role::Manager } else { Role::Worker },
+        })
     }
 }
 
@@ -61,18 +64,32 @@ fn authority() -> CertifiedIssuer<'static, KeyPair> {
 
 async fn start(authority: &CertifiedIssuer<'_, KeyPair>, node: u128) -> (Peers, Listener) {
     let key = KeyPair::generate().unwrap();
-    let certificate = CertificateParams::new([id(node).to_string()]).unwrap().signed_by(&key, authority).unwrap();
-    let (chain, key) = (vec![certificate.der().clone()], PrivateKeyDer::try_from(key.serialize_der()).unwrap());
+    let certificate = CertificateParams::new([id(node).to_string()])
+        .unwrap()
+        .signed_by(&key, authority)
+        .unwrap();
+    let (chain, key) = (
+        vec![certificate.der().clone()],
+        PrivateKeyDer::try_from(key.serialize_der()).unwrap(),
+    );
     let mut roots = RootCertStore::empty();
     roots.add(authority.der().clone()).unwrap();
-    let verifier = WebPkiClientVerifier::builder(Arc::new(roots.clone())).allow_unauthenticated().build().unwrap();
+    let verifier = WebPkiClientVerifier::builder(Arc::new(roots.clone()))
+        .allow_unauthenticated()
+        .build()
+        .unwrap();
     let server = ServerConfig::builder().with_client_cert_verifier(verifier);
     let server = server.with_single_cert(chain.clone(), key.clone_key()).unwrap();
-    let client = ClientConfig::builder().with_root_certificates(roots).with_client_auth_cert(chain, key).unwrap();
+    let client = ClientConfig::builder()
+        .with_root_certificates(roots)
+        .with_client_auth_cert(chain, key)
+        .unwrap();
     let peers = Peers::default();
     peers.set_credentials(Some(Arc::new(TestCredentials(Arc::new(client)))));
     peers.serve("echo", Arc::new(Echo));
-    let listener = Listener::bind("127.0.0.1:0".parse().unwrap(), &server, peers.clone()).await.unwrap();
+    let listener = Listener::bind("127.0.0.1:0".parse().unwrap(), &server, peers.clone())
+        .await
+        .unwrap();
     (peers, listener)
 }
 
@@ -99,19 +116,31 @@ async fn both_ends_must_be_the_expected_nodes_of_one_swarm() {
     let (outsider, outsider_listener) = start(&authority, OUTSIDER).await;
     let (foreign, _) = start(&other_authority, A).await;
     let (address, outsider_address) = (listener.address().to_string(), outsider_listener.address().to_string());
-    for (caller, node, address) in
-        [(&a, A, &address), (&outsider, B, &address), (&foreign, B, &address), (&a, OUTSIDER, &outsider_address)]
-    {
+    for (caller, node, address) in [
+        (&a, A, &address),
+        (&outsider, B, &address),
+        (&foreign, B, &address),
+        (&a, OUTSIDER, &outsider_address),
+    ] {
         let result = caller.connect(id(node), address, "echo").await;
         assert!(matches!(result, Err(PeerError::Unreachable { .. })), "{result:?}");
     }
-    assert!(matches!(a.connect(id(B), &address, "unknown").await, Err(PeerError::Refused { .. })));
+    assert!(matches!(
+        a.connect(id(B), &address, "unknown").await,
+        Err(PeerError::Refused { .. })
+    ));
 
     assert!(a.is_at(id(B), &address).await && !a.is_at(id(A), &address).await);
 
     b.set_credentials(None);
-    assert!(matches!(a.connect(id(B), &address, "echo").await, Err(PeerError::Unreachable { .. })));
-    assert!(matches!(b.connect(id(A), &address, "echo").await, Err(PeerError::NotInSwarm)));
+    assert!(matches!(
+        a.connect(id(B), &address, "echo").await,
+        Err(PeerError::Unreachable { .. })
+    ));
+    assert!(matches!(
+        b.connect(id(A), &address, "echo").await,
+        Err(PeerError::NotInSwarm)
+    ));
 }
 
 /// Tells the caller whether it is a manager.
@@ -129,10 +158,20 @@ async fn a_manager_needs_both_its_certificate_and_its_current_membership() {
     let authority = authority();
     let (manager, manager_listener) = start(&authority, A).await;
     let (worker, worker_listener) = start(&authority, B).await;
-    let (manager_address, address) = (manager_listener.address().to_string(), worker_listener.address().to_string());
+    let (manager_address, address) = (
+        manager_listener.address().to_string(),
+        worker_listener.address().to_string(),
+    );
     worker.serve("check", Arc::new(CheckManager));
-    let is_accepted =
-        async |caller: &Peers| caller.connect(id(B), &address, "check").await.unwrap().receive::<bool>().await.unwrap();
+    let is_accepted = async |caller: &Peers| {
+        caller
+            .connect(id(B), &address, "check")
+            .await
+            .unwrap()
+            .receive::<bool>()
+            .await
+            .unwrap()
+    };
     assert!(!is_accepted(&manager).await, "no managers are known");
 
     for (managers, expected) in [
@@ -189,5 +228,8 @@ async fn a_pausable_stream_tells_a_half_close_from_a_dropped_end() {
 
     let (mut caller, server, _closed) = open().await;
     drop(server);
-    assert_eq!(caller.read(&mut [0]).await.unwrap_err().kind(), std::io::ErrorKind::UnexpectedEof);
+    assert_eq!(
+        caller.read(&mut [0]).await.unwrap_err().kind(),
+        std::io::ErrorKind::UnexpectedEof
+    );
 }

@@ -18,17 +18,25 @@ impl Capability {
     /// # Errors
     /// Fails for an interface that Shoal does not support, and names its kind.
     pub fn parse(name: &str) -> Result<Self, PluginError> {
-        let all = [Self::Volume, Self::Log, Self::Secret, Self::CsiNode, Self::CsiController];
-        all.into_iter().find(|known| known.interface().eq_ignore_ascii_case(name)).ok_or_else(|| {
-            let kind = match name.to_ascii_lowercase().as_str() {
-                "networkdriver" => "network plugins",
-                "ipamdriver" => "IPAM plugins",
-                "authz" => "authorization plugins",
-                "metricscollector" => "metrics plugins",
-                _ => "plugins of this type",
-            };
-            PluginError::Unsupported(format!("{kind} ({})", name.escape_debug()))
-        })
+        let all = [
+            Self::Volume,
+            Self::Log,
+            Self::Secret,
+            Self::CsiNode,
+            Self::CsiController,
+        ];
+        all.into_iter()
+            .find(|known| known.interface().eq_ignore_ascii_case(name))
+            .ok_or_else(|| {
+                let kind = match name.to_ascii_lowercase().as_str() {
+                    "networkdriver" => "network plugins",
+                    "ipamdriver" => "IPAM plugins",
+                    "authz" => "authorization plugins",
+                    "metricscollector" => "metrics plugins",
+                    _ => "plugins of this type",
+                };
+                PluginError::Unsupported(format!("{kind} ({})", name.escape_debug()))
+            })
     }
 
     pub(crate) fn interface(self) -> &'static str {

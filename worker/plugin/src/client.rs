@@ -47,12 +47,16 @@ impl Plugin {
     /// Translates a path in the plugin's file system to the host's.
     #[must_use]
     pub fn host_path(&self, path: &Path) -> PathBuf {
-        self.managed.as_ref().map_or_else(|| path.to_owned(), |managed| managed.host_path(path))
+        self.managed
+            .as_ref()
+            .map_or_else(|| path.to_owned(), |managed| managed.host_path(path))
     }
 
     /// Like [`Registration::check_confined`]. A socket plugin may use any path.
     pub fn check_confined(&self, host_path: &Path) -> io::Result<()> {
-        self.managed.as_ref().map_or(Ok(()), |managed| managed.check_confined(host_path))
+        self.managed
+            .as_ref()
+            .map_or(Ok(()), |managed| managed.check_confined(host_path))
     }
 
     /// Calls a method such as `VolumeDriver.Mount`. Use [`serde::de::IgnoredAny`] for a response without data.
@@ -66,13 +70,22 @@ impl Plugin {
         limit: Duration,
     ) -> Result<T, PluginError> {
         let name = || self.name.clone();
-        let failed = |source| PluginError::Http { name: name(), method, source };
+        let failed = |source| PluginError::Http {
+            name: name(),
+            method,
+            source,
+        };
         let body = serde_json::to_vec(request).map_err(|error| failed(error.into()))?;
         let deadline = Instant::now() + limit;
         let connection = self.connect(deadline).await?;
         let response = timeout_at(deadline, post(connection, self.address.authority(), method, body)).await;
-        let (status, body) =
-            response.map_err(|_| PluginError::TimedOut { name: name(), method, limit })?.map_err(failed)?;
+        let (status, body) = response
+            .map_err(|_| PluginError::TimedOut {
+                name: name(),
+                method,
+                limit,
+            })?
+            .map_err(failed)?;
         match rejection(status, &body) {
             Some(reason) => Err(PluginError::Rejected { method, reason }),
             // Some plugins send no body if they have nothing to say.
@@ -85,7 +98,9 @@ impl Plugin {
     pub(crate) async fn connect(&self, deadline: Instant) -> Result<Box<dyn Connection>, PluginError> {
         let last_attempt = deadline.min(Instant::now() + MANAGED_SOCKET_WAIT);
         loop {
-            let attempt = timeout_at(deadline, connect(&self.address)).await.unwrap_or_else(|late| Err(late.into()));
+            let attempt = timeout_at(deadline, connect(&self.address))
+                .await
+                .unwrap_or_else(|late| Err(late.into()));
             match attempt {
                 Ok(connection) => return Ok(connection),
                 Err(_) if self.managed.is_some() && Instant::now() + CONNECT_RETRY < last_attempt => {}
@@ -117,7 +132,10 @@ impl Registration {
     /// # Errors
     /// Fails if a symbolic link leads out of the plugin's directories, to a part of the host that it was not granted.
     pub fn check_confined(&self, host_path: &Path) -> io::Result<()> {
-        let resolved = host_path.ancestors().find_map(|path| path.canonicalize().ok()).unwrap_or_default();
+        let resolved = host_path
+            .ancestors()
+            .find_map(|path| path.canonicalize().ok())
+            .unwrap_or_default();
         let propagated = self.propagated_mount.iter().map(|(_, host)| host);
         if propagated.chain([&self.rootfs]).any(|own| resolved.starts_with(own)) {
             return Ok(());
@@ -164,7 +182,13 @@ async fn post(
     let exchange = async {
         let response = sender.send_request(request).await?;
         let status = response.status().as_u16();
-        Ok((status, Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await?.to_bytes()))
+        Ok((
+            status,
+            Limited::new(response.into_body(), RESPONSE_BYTES_MAX)
+                .collect()
+                .await?
+                .to_bytes(),
+        ))
     };
     tokio::pin!(exchange);
     // Drive the connection here, and drop it once the response has arrived.
@@ -192,6 +216,8 @@ fn rejection(status: u16, body: &[u8]) -> Option<String> {
         }
         _ => format!("status {status}, and no reason given: check the plugin's log"),
     };
-    let printable = reason.chars().map(|letter| if letter.is_control() { ' ' } else { letter });
+    let printable = reason
+        .chars()
+        .map(|letter| if letter.is_control() { ' ' } else { letter });
     Some(printable.take(ERROR_CHARS_MAX).collect())
 }

@@ -30,7 +30,10 @@ pub(crate) enum Address {
 impl Default for Directories {
     fn default() -> Self {
         let specs = ["/etc/docker/plugins", "/usr/lib/docker/plugins"];
-        Self { sockets: "/run/docker/plugins".into(), specs: specs.map(PathBuf::from).into() }
+        Self {
+            sockets: "/run/docker/plugins".into(),
+            specs: specs.map(PathBuf::from).into(),
+        }
     }
 }
 
@@ -38,14 +41,22 @@ impl Directories {
     /// Finds both sockets and spec files in this directory, and in no other.
     #[must_use]
     pub fn only(directory: &Path) -> Self {
-        Self { sockets: directory.to_owned(), specs: vec![directory.to_owned()] }
+        Self {
+            sockets: directory.to_owned(),
+            specs: vec![directory.to_owned()],
+        }
     }
 
     /// Finds a plugin by name. A name that would lead out of the directories is not found.
     pub(crate) fn find(&self, name: &str) -> Result<Address, PluginError> {
         let not_found = || {
-            let socket = self.sockets.join(format!("{}.sock", name.trim_start_matches('/').escape_debug()));
-            PluginError::NotFound { name: name.to_owned(), socket }
+            let socket = self
+                .sockets
+                .join(format!("{}.sock", name.trim_start_matches('/').escape_debug()));
+            PluginError::NotFound {
+                name: name.to_owned(),
+                socket,
+            }
         };
         if name.split('/').any(|segment| matches!(segment, "" | "." | "..")) || name.contains(char::is_control) {
             return Err(not_found());
@@ -54,9 +65,16 @@ impl Directories {
         if let Some(path) = candidate_paths(&self.sockets, name, "sock").into_iter().find(is_socket) {
             return Ok(Address::Socket(path));
         }
-        let absent = [io::ErrorKind::NotFound, io::ErrorKind::NotADirectory, io::ErrorKind::InvalidFilename];
+        let absent = [
+            io::ErrorKind::NotFound,
+            io::ErrorKind::NotADirectory,
+            io::ErrorKind::InvalidFilename,
+        ];
         for directory in &self.specs {
-            for path in ["spec", "json"].into_iter().flat_map(|extension| candidate_paths(directory, name, extension)) {
+            for path in ["spec", "json"]
+                .into_iter()
+                .flat_map(|extension| candidate_paths(directory, name, extension))
+            {
                 match read(&path) {
                     Ok(text) => return parse_address(&path, &text).ok_or(PluginError::Spec(path)),
                     Err(error) if absent.contains(&error.kind()) => {}
@@ -69,9 +87,17 @@ impl Directories {
 
     /// Returns the names of all plugins that have a socket or a valid spec file.
     pub(crate) fn names(&self) -> BTreeSet<String> {
-        let entries = self.specs.iter().chain([&self.sockets]).flat_map(std::fs::read_dir).flatten().flatten();
+        let entries = self
+            .specs
+            .iter()
+            .chain([&self.sockets])
+            .flat_map(std::fs::read_dir)
+            .flatten()
+            .flatten();
         let plugin = |file: String| {
-            let stem = [".sock", ".spec", ".json"].into_iter().find_map(|extension| file.strip_suffix(extension));
+            let stem = [".sock", ".spec", ".json"]
+                .into_iter()
+                .find_map(|extension| file.strip_suffix(extension));
             stem.unwrap_or(&file).to_owned()
         };
         let files = entries.filter_map(|entry| entry.file_name().into_string().ok());
@@ -97,7 +123,9 @@ fn candidate_paths(directory: &Path, name: &str, extension: &str) -> [PathBuf; 2
 
 fn read(path: &Path) -> io::Result<String> {
     let mut text = String::new();
-    std::fs::File::open(path)?.take(SPEC_BYTES_MAX).read_to_string(&mut text)?;
+    std::fs::File::open(path)?
+        .take(SPEC_BYTES_MAX)
+        .read_to_string(&mut text)?;
     Ok(text)
 }
 
@@ -140,7 +168,10 @@ mod tests {
     #[test]
     fn plugins_are_found_where_docker_finds_them() {
         let root = tempfile::tempdir().unwrap();
-        let directories = Directories { sockets: root.path().join("run"), specs: vec![root.path().join("etc")] };
+        let directories = Directories {
+            sockets: root.path().join("run"),
+            specs: vec![root.path().join("etc")],
+        };
         let write = |file: &str, text: &str| {
             let path = directories.specs[0].join(file);
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -149,9 +180,18 @@ mod tests {
         let missing = directories.find("vault").unwrap_err().to_string();
         assert!(missing.ends_with("/run/vault.sock"), "{missing}");
         write("vault.spec", "tcp://127.0.0.1:8080\n");
-        assert_eq!(directories.find("vault").unwrap(), Address::Host("127.0.0.1:8080".to_owned()));
-        write("other/other.json", r#"{"Name": "other", "Addr": "unix:///var/other.sock"}"#);
-        assert_eq!(directories.find("other").unwrap(), Address::Socket("/var/other.sock".into()));
+        assert_eq!(
+            directories.find("vault").unwrap(),
+            Address::Host("127.0.0.1:8080".to_owned())
+        );
+        write(
+            "other/other.json",
+            r#"{"Name": "other", "Addr": "unix:///var/other.sock"}"#,
+        );
+        assert_eq!(
+            directories.find("other").unwrap(),
+            Address::Socket("/var/other.sock".into())
+        );
         for bad in ["", "/var/a.sock", "tcp://host", "https://host:1", "unix://relative"] {
             write("bad.spec", bad);
             assert!(matches!(directories.find("bad"), Err(PluginError::Spec(_))), "{bad}");
@@ -164,7 +204,10 @@ mod tests {
         assert_eq!(directories.find("vault").unwrap(), Address::Socket(path));
         assert_eq!(directories.names(), ["other", "vault"].map(str::to_owned).into());
         for name in ["", "../run/vault/vault", "./vault/vault", "a\nb"] {
-            assert!(matches!(directories.find(name), Err(PluginError::NotFound { .. })), "{name}");
+            assert!(
+                matches!(directories.find(name), Err(PluginError::NotFound { .. })),
+                "{name}"
+            );
         }
     }
 }

@@ -24,13 +24,25 @@ pub enum PluginError {
     Unsupported(String),
     /// The request was not sent.
     #[error("cannot connect to plugin {name} at {address}: check that it is running")]
-    Unreachable { name: String, address: String, source: io::Error },
+    Unreachable {
+        name: String,
+        address: String,
+        source: io::Error,
+    },
     /// The request may still take effect.
     #[error("plugin {name} did not respond to {method} within {limit:?}: check its log, or restart it")]
-    TimedOut { name: String, method: &'static str, limit: Duration },
+    TimedOut {
+        name: String,
+        method: &'static str,
+        limit: Duration,
+    },
     /// The request may have taken effect.
     #[error("the {method} request to plugin {name} failed: check its log")]
-    Http { name: String, method: &'static str, source: Box<dyn std::error::Error + Send + Sync> },
+    Http {
+        name: String,
+        method: &'static str,
+        source: Box<dyn std::error::Error + Send + Sync>,
+    },
     // The parser's error is omitted, because it may contain part of a secret.
     #[error("the response of plugin {name} to {method} is invalid: check that it implements Docker's plugin protocol")]
     InvalidResponse { name: String, method: &'static str },
@@ -43,6 +55,9 @@ impl PluginError {
     /// Returns whether the plugin is not installed or not running, so that it received no request.
     #[must_use]
     pub fn is_absent(&self) -> bool {
-        matches!(self, Self::NotFound { .. } | Self::Disabled(_) | Self::Unreachable { .. })
+        matches!(
+            self,
+            Self::NotFound { .. } | Self::Disabled(_) | Self::Unreachable { .. }
+        )
     }
 }

@@ -79,13 +79,17 @@ struct Manifest {
 #[must_use]
 pub fn short_name(name: &str) -> &str {
     let name = name.strip_suffix(":latest").unwrap_or(name);
-    name.strip_prefix("docker.io/").map_or(name, |path| path.strip_prefix("library/").unwrap_or(path))
+    name.strip_prefix("docker.io/")
+        .map_or(name, |path| path.strip_prefix("library/").unwrap_or(path))
 }
 
 impl Plugins {
     #[must_use]
     pub fn new(directories: Directories) -> Self {
-        Self(Arc::new(Shared { directories, ..Shared::default() }))
+        Self(Arc::new(Shared {
+            directories,
+            ..Shared::default()
+        }))
     }
 
     /// Adds a managed plugin, or replaces the one with the same ID.
@@ -111,7 +115,10 @@ impl Plugins {
     /// Returns the number of volumes and log streams that use a plugin.
     #[must_use]
     pub fn references(&self, name: &str) -> usize {
-        self.state().references.get(short_name(name)).map_or(0, Weak::strong_count)
+        self.state()
+            .references
+            .get(short_name(name))
+            .map_or(0, Weak::strong_count)
     }
 
     /// Returns whether a socket or a spec file has this name.
@@ -134,7 +141,10 @@ impl Plugins {
             let lacks_it = |(_, interfaces): &(_, Vec<String>)| !capabilities(interfaces).contains(&capability);
             state.find(name).is_none() && !state.activated.get(name).is_some_and(lacks_it)
         });
-        let managed = state.managed.values().filter(|it| it.enabled && it.capabilities.contains(&capability));
+        let managed = state
+            .managed
+            .values()
+            .filter(|it| it.enabled && it.capabilities.contains(&capability));
         names.extend(managed.map(|it| it.name.clone()));
         names
     }
@@ -158,14 +168,23 @@ impl Plugins {
     pub async fn get(&self, name: &str, wanted: Capability) -> Result<Plugin, PluginError> {
         if let Some(managed) = self.managed(name, wanted)? {
             let (name, address) = (managed.name.clone(), Address::Socket(managed.socket.clone()));
-            return Ok(Plugin { name, address, managed: Some(managed) });
+            return Ok(Plugin {
+                name,
+                address,
+                managed: Some(managed),
+            });
         }
         let (plugin, interfaces) = self.activate(name).await?;
         if capabilities(&interfaces).contains(&wanted) {
             return Ok(plugin);
         }
-        interfaces.iter().try_for_each(|name| Capability::parse(name).map(drop))?;
-        Err(PluginError::WrongKind { name: plugin.name, wanted })
+        interfaces
+            .iter()
+            .try_for_each(|name| Capability::parse(name).map(drop))?;
+        Err(PluginError::WrongKind {
+            name: plugin.name,
+            wanted,
+        })
     }
 
     /// Like [`Self::get`], but waits for a socket plugin that is not running. After a boot it may start later than
@@ -191,9 +210,14 @@ impl Plugins {
 
     pub(crate) async fn scan(&self) {
         let names = self.0.directories.names();
-        let reached = join_all(names.iter().map(|name| self.activate(name))).await.into_iter().flatten();
+        let reached = join_all(names.iter().map(|name| self.activate(name)))
+            .await
+            .into_iter()
+            .flatten();
         let drivers = reached.flat_map(|(plugin, interfaces)| {
-            capabilities(&interfaces).into_iter().map(move |capability| (capability, plugin.name.clone()))
+            capabilities(&interfaces)
+                .into_iter()
+                .map(move |capability| (capability, plugin.name.clone()))
         });
         self.update(|state| {
             state.scanned = drivers.collect();
@@ -203,24 +227,41 @@ impl Plugins {
 
     /// Returns a socket plugin that accepts connections, and its interfaces.
     async fn activate(&self, name: &str) -> Result<(Plugin, Vec<String>), PluginError> {
-        let name = if self.0.directories.find(name).is_ok() { name } else { short_name(name) };
-        let plugin = Plugin { name: name.to_owned(), address: self.0.directories.find(name)?, managed: None };
+        let name = if self.0.directories.find(name).is_ok() {
+            name
+        } else {
+            short_name(name)
+        };
+        let plugin = Plugin {
+            name: name.to_owned(),
+            address: self.0.directories.find(name)?,
+            managed: None,
+        };
         let created = match &plugin.address {
             Address::Socket(path) => path.metadata().and_then(|socket| socket.modified()).ok(),
             Address::Host(_) => None,
         };
         let instance = (plugin.address.clone(), created);
-        let known = self.state().activated.get(name).filter(|(known, _)| *known == instance).cloned();
+        let known = self
+            .state()
+            .activated
+            .get(name)
+            .filter(|(known, _)| *known == instance)
+            .cloned();
         if let Some((_, interfaces)) = known {
             plugin.connect(Instant::now() + ACTIVATE_TIMEOUT).await?;
             return Ok((plugin, interfaces));
         }
-        let manifest: Manifest = plugin.call("Plugin.Activate", &serde_json::json!({}), ACTIVATE_TIMEOUT).await?;
+        let manifest: Manifest = plugin
+            .call("Plugin.Activate", &serde_json::json!({}), ACTIVATE_TIMEOUT)
+            .await?;
         let interfaces = manifest.implements.unwrap_or_default();
         for error in interfaces.iter().filter_map(|name| Capability::parse(name).err()) {
             tracing::warn!(plugin = name, "{error}");
         }
-        self.state().activated.insert(name.to_owned(), (instance, interfaces.clone()));
+        self.state()
+            .activated
+            .insert(name.to_owned(), (instance, interfaces.clone()));
         Ok((plugin, interfaces))
     }
 
@@ -231,7 +272,9 @@ impl Plugins {
         let managed = enabled.flat_map(|it| it.capabilities.iter().map(|capability| (*capability, it.name.clone())));
         let visible = state.scanned.iter().filter(|(_, name)| state.find(name).is_none());
         let drivers: Drivers = managed.chain(visible.cloned()).collect();
-        self.0.drivers.send_if_modified(|known| std::mem::replace(known, drivers.clone()) != drivers);
+        self.0
+            .drivers
+            .send_if_modified(|known| std::mem::replace(known, drivers.clone()) != drivers);
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -241,12 +284,17 @@ impl Plugins {
 
 impl State {
     fn find(&self, name: &str) -> Option<&Registration> {
-        self.managed.values().find(|it| it.id == name || short_name(&it.name) == short_name(name))
+        self.managed
+            .values()
+            .find(|it| it.id == name || short_name(&it.name) == short_name(name))
     }
 }
 
 fn capabilities(interfaces: &[String]) -> Vec<Capability> {
-    interfaces.iter().filter_map(|name| Capability::parse(name).ok()).collect()
+    interfaces
+        .iter()
+        .filter_map(|name| Capability::parse(name).ok())
+        .collect()
 }
 
 #[cfg(test)]

@@ -52,7 +52,19 @@ impl LogEntry {
         let task = failed_tasks.pop()?;
         let method = next()?.to_owned();
         let url = next()?.to_owned();
-        Some(Self { proxy, sequence, unix_micros, client, method, url, status, micros, service, task, failed_tasks })
+        Some(Self {
+            proxy,
+            sequence,
+            unix_micros,
+            client,
+            method,
+            url,
+            status,
+            micros,
+            service,
+            task,
+            failed_tasks,
+        })
     }
 }
 
@@ -74,12 +86,18 @@ struct Recent {
 
 impl Lines {
     pub(crate) fn new() -> Self {
-        Self { proxy: unix_micros(), recent: Mutex::default(), changed: Condvar::new() }
+        Self {
+            proxy: unix_micros(),
+            recent: Mutex::default(),
+            changed: Condvar::new(),
+        }
     }
 
     /// A client chooses only the method and the URL, in which hyper admits no space or newline.
     pub(crate) fn add(&self, record: &Record, status: u16, time: Duration) {
-        let Record { client, method, url, .. } = record;
+        let Record {
+            client, method, url, ..
+        } = record;
         let micros = micros(time);
         let start = unix_micros().saturating_sub(micros);
         let mut recent = lock(&self.recent);
@@ -94,7 +112,14 @@ impl Lines {
         let _infallible = write!(text, "{} {count} {start} {client} {status} {micros} ", self.proxy);
         text.extend([record.route.as_ref().map_or("-", |route| &route.service), " "]);
         text.extend(record.failed.iter().flat_map(|task| [&task.name, ","]));
-        text.extend([record.task.as_ref().map_or("-", |task| &task.name), " ", method.as_str(), " ", url, "\n"]);
+        text.extend([
+            record.task.as_ref().map_or("-", |task| &task.name),
+            " ",
+            method.as_str(),
+            " ",
+            url,
+            "\n",
+        ]);
     }
 
     /// Returns the requests in memory that follow the one with this sequence number.
@@ -134,7 +159,10 @@ impl Lines {
 impl Recent {
     fn drop_older_half(&mut self) {
         let half = &self.text.as_bytes()[..self.text.len() / 2];
-        let end = half.iter().rposition(|byte| *byte == b'\n').map_or(0, |newline| newline + 1);
+        let end = half
+            .iter()
+            .rposition(|byte| *byte == b'\n')
+            .map_or(0, |newline| newline + 1);
         self.text.drain(..end);
         self.copied = self.copied.saturating_sub(end);
     }
@@ -190,7 +218,10 @@ mod tests {
         let failed = vec![Counters::new("web", "web.1".to_owned())];
         lines.add(&Record { failed, ..record("") }, 400, Duration::ZERO);
         let entry = lines.read(0).pop().unwrap();
-        assert_eq!([entry.url, entry.service, entry.task, entry.failed_tasks.concat()], ["", "", "", "web.1"]);
+        assert_eq!(
+            [entry.url, entry.service, entry.task, entry.failed_tasks.concat()],
+            ["", "", "", "web.1"]
+        );
     }
 
     #[test]

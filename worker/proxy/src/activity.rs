@@ -79,7 +79,15 @@ pub(crate) struct Watched {
 impl Watched {
     pub(crate) fn new(stream: Box<dyn Stream>, activity: Arc<Activity>, permit: OwnedSemaphorePermit) -> Self {
         let scan = HeadScan::default();
-        Self { stream, activity, scan, unread: Bytes::new(), awaits_input: false, is_flushed: true, _permit: permit }
+        Self {
+            stream,
+            activity,
+            scan,
+            unread: Bytes::new(),
+            awaits_input: false,
+            is_flushed: true,
+            _permit: permit,
+        }
     }
 
     /// Returns whether the client begins with HTTP/2. What this reads is read again.

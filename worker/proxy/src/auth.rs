@@ -27,19 +27,34 @@ pub(crate) struct Users {
 impl Users {
     pub(crate) fn parse(file: &[u8]) -> Arc<Self> {
         let text = String::from_utf8_lossy(file);
-        let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim).filter(|line| !line.starts_with('#'));
+        let lines = text
+            .trim_start_matches('\u{feff}')
+            .lines()
+            .map(str::trim)
+            .filter(|line| !line.starts_with('#'));
         let hashes = lines
             .filter_map(|line| line.split_once(':'))
             .map(|(user, hash)| (user.to_owned(), hash.to_owned()))
             .collect();
-        Arc::new(Self { hashes, admitted: Mutex::default(), waiting: Semaphore::new(PASSWORD_CHECKS_MAX) })
+        Arc::new(Self {
+            hashes,
+            admitted: Mutex::default(),
+            waiting: Semaphore::new(PASSWORD_CHECKS_MAX),
+        })
     }
 
     pub(crate) async fn check(&self, authorization: Option<HeaderValue>) -> Result<(), StatusCode> {
-        let credentials = authorization.as_ref().and_then(decode).ok_or(StatusCode::UNAUTHORIZED)?;
+        let credentials = authorization
+            .as_ref()
+            .and_then(decode)
+            .ok_or(StatusCode::UNAUTHORIZED)?;
         let (user, password) = credentials.split_once(':').ok_or(StatusCode::UNAUTHORIZED)?;
         let digest = digest(&SHA256, credentials.as_bytes());
-        let is_known = || lock(&self.admitted).get(user).is_some_and(|known| known == digest.as_ref());
+        let is_known = || {
+            lock(&self.admitted)
+                .get(user)
+                .is_some_and(|known| known == digest.as_ref())
+        };
         if is_known() {
             return Ok(());
         }
@@ -49,7 +64,12 @@ impl Users {
             return Ok(());
         }
         // An unknown user takes as long as a known one.
-        let hash = self.hashes.get(user).or(self.hashes.values().next()).cloned().unwrap_or_default();
+        let hash = self
+            .hashes
+            .get(user)
+            .or(self.hashes.values().next())
+            .cloned()
+            .unwrap_or_default();
         let password = password.to_owned();
         match spawn_blocking(move || (bcrypt::verify(password, &hash), turn)).await {
             Ok((Ok(true), _turn)) if self.hashes.contains_key(user) => {
@@ -62,7 +82,10 @@ impl Users {
 }
 
 fn decode(header: &HeaderValue) -> Option<String> {
-    let (_, encoded) =
-        header.to_str().ok()?.split_once(' ').filter(|(scheme, _)| scheme.eq_ignore_ascii_case("basic"))?;
+    let (_, encoded) = header
+        .to_str()
+        .ok()?
+        .split_once(' ')
+        .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("basic"))?;
     String::from_utf8(base64::engine::general_purpose::STANDARD.decode(encoded.trim()).ok()?).ok()
 }

@@ -54,7 +54,12 @@ pub(crate) struct Body<G = ()> {
 
 impl<G: Guard + Default> Body<G> {
     fn new(source: Source, is_request: bool) -> Self {
-        Self { source, bytes_left: None, is_request, guard: G::default() }
+        Self {
+            source,
+            bytes_left: None,
+            is_request,
+            guard: G::default(),
+        }
     }
 
     pub(crate) fn request(stream: Incoming) -> Self {
@@ -105,8 +110,11 @@ impl<G> Drop for Body<G> {
 }
 
 async fn discard(mut stream: Incoming) {
-    while let Ok(Some(Ok(_))) =
-        timeout(DISCARD_PAUSE, poll_fn(|context| Pin::new(&mut stream).poll_frame(context))).await
+    while let Ok(Some(Ok(_))) = timeout(
+        DISCARD_PAUSE,
+        poll_fn(|context| Pin::new(&mut stream).poll_frame(context)),
+    )
+    .await
     {}
 }
 

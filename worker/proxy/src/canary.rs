@@ -32,7 +32,14 @@ pub(crate) struct Split {
 impl Split {
     pub(crate) fn new(service: &str, id: Version, share: Share, urgent: &Arc<Notify>) -> Arc<Self> {
         let cookie = format!("shoal_canary_{}", opaque(service));
-        Arc::new(Self { id, share, cookie, since: Instant::now(), state: Mutex::default(), urgent: Arc::clone(urgent) })
+        Arc::new(Self {
+            id,
+            share,
+            cookie,
+            since: Instant::now(),
+            state: Mutex::default(),
+            urgent: Arc::clone(urgent),
+        })
     }
 
     pub(crate) fn take_counts(&self) -> CanaryCounts {
@@ -78,7 +85,9 @@ impl Split {
 
 /// Returns the version that the client asks for. A misspelled value must not pass for a test of the canary.
 pub(crate) fn requested_side(headers: &HeaderMap) -> Result<Option<Side>, StatusCode> {
-    let Some(value) = headers.get("shoal-canary") else { return Ok(None) };
+    let Some(value) = headers.get("shoal-canary") else {
+        return Ok(None);
+    };
     match value.as_bytes().to_ascii_lowercase().as_slice() {
         b"true" | b"1" => Ok(Some(Side::Canary)),
         b"false" | b"0" => Ok(Some(Side::Stable)),
@@ -102,7 +111,10 @@ pub(crate) struct Observation {
 
 impl Observation {
     pub(crate) fn on_response(&mut self, status: StatusCode, headers: &HeaderMap) {
-        let kind = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
+        let kind = headers
+            .get(CONTENT_TYPE)
+            .and_then(|value| value.to_str().ok())
+            .unwrap_or_default();
         self.is_event_stream = kind.starts_with("text/event-stream") || kind.starts_with("application/grpc");
         self.wait = None;
         self.outcome = Some(if status.is_server_error() {
@@ -119,7 +131,9 @@ impl Observation {
         if self.is_event_stream {
             return;
         }
-        let (_, timer) = self.wait.get_or_insert_with(|| (Instant::now(), Box::pin(sleep(HANG_TIME))));
+        let (_, timer) = self
+            .wait
+            .get_or_insert_with(|| (Instant::now(), Box::pin(sleep(HANG_TIME))));
         if !self.has_stalled && timer.as_mut().poll(context).is_ready() {
             self.has_stalled = true;
             self.record(RequestOutcome::Failure(RequestFault::Stall));
@@ -152,8 +166,11 @@ impl Observation {
 
 impl Drop for Observation {
     fn drop(&mut self) {
-        let waiting_since =
-            if self.outcome.is_none() { Some(self.start) } else { self.wait.as_ref().map(|(since, _)| *since) };
+        let waiting_since = if self.outcome.is_none() {
+            Some(self.start)
+        } else {
+            self.wait.as_ref().map(|(since, _)| *since)
+        };
         if waiting_since.is_some_and(|since| since.elapsed() > PATIENCE) {
             self.outcome = Some(RequestOutcome::Failure(RequestFault::Error));
         }

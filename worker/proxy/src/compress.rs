@@ -39,7 +39,10 @@ impl Encoding {
             items(headers, ACCEPT_ENCODING).find_map(|item| {
                 let (coding, weight) = item.split_once(';').unwrap_or((item, "q=1"));
                 let weight: f32 = weight.split_once('=')?.1.parse().ok()?;
-                coding.trim().eq_ignore_ascii_case(name).then_some((weight * 1000.0) as u16)
+                coding
+                    .trim()
+                    .eq_ignore_ascii_case(name)
+                    .then_some((weight * 1000.0) as u16)
             })
         };
         let weighted = |encoding: Self| (stated(encoding.name()).unwrap_or(0), encoding);
@@ -60,7 +63,11 @@ impl Encoding {
 /// Compresses a task's response if that is useful and safe.
 pub(crate) fn apply(reply: &mut Reply, encoding: Option<Encoding>) {
     let status = reply.status();
-    let is_small = reply.body().size_hint().upper().is_some_and(|bytes| bytes < COMPRESS_BYTES_MIN);
+    let is_small = reply
+        .body()
+        .size_hint()
+        .upper()
+        .is_some_and(|bytes| bytes < COMPRESS_BYTES_MIN);
     let headers = reply.headers_mut();
     let is_final = headers.contains_key(CONTENT_ENCODING)
         || items(headers, CACHE_CONTROL).any(|item| item.eq_ignore_ascii_case("no-transform"));
@@ -86,11 +93,19 @@ pub(crate) fn apply(reply: &mut Reply, encoding: Option<Encoding>) {
     {
         *tag = weak;
     }
-    reply.body_mut().filter(|body| Compressed { body, encoder: Some(encoder), trailers: None, _permit: permit });
+    reply.body_mut().filter(|body| Compressed {
+        body,
+        encoder: Some(encoder),
+        trailers: None,
+        _permit: permit,
+    });
 }
 
 fn is_text(headers: &HeaderMap) -> bool {
-    let value = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let value = headers
+        .get(CONTENT_TYPE)
+        .and_then(|value| value.to_str().ok())
+        .unwrap_or_default();
     let media_type = value.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
     match media_type.split_once('/').unwrap_or_default() {
         ("text", subtype) => subtype != "event-stream",
@@ -111,9 +126,12 @@ impl Encoder {
     fn new(encoding: Encoding) -> io::Result<Self> {
         Ok(match encoding {
             Encoding::Gzip => Self::Gzip(GzEncoder::new(Vec::new(), Compression::new(4))),
-            Encoding::Brotli => {
-                Self::Brotli(Box::new(brotli::CompressorWriter::new(Vec::new(), 4096, 4, COMPRESS_WINDOW_BITS)))
-            }
+            Encoding::Brotli => Self::Brotli(Box::new(brotli::CompressorWriter::new(
+                Vec::new(),
+                4096,
+                4,
+                COMPRESS_WINDOW_BITS,
+            ))),
             Encoding::Zstd => {
                 let mut encoder = zstd::Encoder::new(Vec::new(), 2)?;
                 encoder.set_parameter(CParameter::WindowLog(COMPRESS_WINDOW_BITS))?;
@@ -170,7 +188,10 @@ impl hyper::body::Body for Compressed {
         let frame = ready!(Pin::new(&mut this.body).poll_frame(context)).transpose()?;
         let output = match frame.as_ref().and_then(Frame::data_ref) {
             Some(data) if !this.body.is_end_stream() => Some(encoder.encode(data)),
-            last => this.encoder.take().map(|encoder| encoder.finish(last.map_or(&[], |data| data))),
+            last => this
+                .encoder
+                .take()
+                .map(|encoder| encoder.finish(last.map_or(&[], |data| data))),
         };
         this.trailers = frame.and_then(|frame| frame.into_trailers().ok());
         Poll::Ready(output.map(|bytes| Ok(Frame::data(bytes.map_err(|_| BodyError::Broken)?.into()))))

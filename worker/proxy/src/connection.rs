@@ -36,20 +36,39 @@ pub(crate) struct Accepted {
 
 /// Completes the handshakes, and leaves the rest to tasks of its own. `None` means that the client did not get that far.
 pub(crate) async fn open(shared: Arc<Shared>, accepted: Accepted) -> Option<()> {
-    let Accepted { stream, mut address, tls, thread, permit } = accepted;
+    let Accepted {
+        stream,
+        mut address,
+        tls,
+        thread,
+        permit,
+    } = accepted;
     let deadline = Instant::now() + HEADER_TIME;
     let mut stream = TcpStream::from_std(stream).ok()?;
     let settings = Arc::clone(&shared.table.load().settings);
     if settings.proxy_protocol && settings.trusts(address.to_canonical()) {
-        address = timeout_at(deadline, proxy_protocol::read_client(&mut stream, address)).await.ok()??;
+        address = timeout_at(deadline, proxy_protocol::read_client(&mut stream, address))
+            .await
+            .ok()??;
     }
-    let peer = Arc::new(Peer { shared, thread, activity: Arc::default(), origin: Origin::new(address, tls.is_some()) });
+    let peer = Arc::new(Peer {
+        shared,
+        thread,
+        activity: Arc::default(),
+        origin: Origin::new(address, tls.is_some()),
+    });
     let (close, closing) = oneshot::channel();
     let stream: Box<dyn Stream> = match tls {
         Some(tls) => {
-            let tls = if settings.trusts(peer.origin.address) { tls.trusted } else { tls.public };
+            let tls = if settings.trusts(peer.origin.address) {
+                tls.trusted
+            } else {
+                tls.public
+            };
             let stream = timeout_at(deadline, tls.accept(stream)).await.ok()?.ok()?;
-            peer.activity.is_http2.store(stream.get_ref().1.alpn_protocol() == Some(b"h2"), Relaxed);
+            peer.activity
+                .is_http2
+                .store(stream.get_ref().1.alpn_protocol() == Some(b"h2"), Relaxed);
             Box::new(stream)
         }
         None => Box::new(stream),
@@ -77,7 +96,11 @@ async fn serve(mut stream: Box<Watched>, peer: Arc<Peer>, mut closing: oneshot::
         stream = Box::pin(serve_http1(stream, &peer, &mut closing, hold)).await?;
         let released = Instant::now();
         next_wake().await;
-        hold = if released.elapsed() < BUSY_TIME { BUSY_TIME } else { Duration::ZERO };
+        hold = if released.elapsed() < BUSY_TIME {
+            BUSY_TIME
+        } else {
+            Duration::ZERO
+        };
     }
 }
 
@@ -98,7 +121,14 @@ async fn serve_http1(
         if !hold.is_zero() {
             sleep(hold).await;
         }
-        poll_fn(|_| if peer.activity.is_idle.load(Relaxed) { Poll::Ready(()) } else { Poll::Pending }).await;
+        poll_fn(|_| {
+            if peer.activity.is_idle.load(Relaxed) {
+                Poll::Ready(())
+            } else {
+                Poll::Pending
+            }
+        })
+        .await;
     };
     tokio::select! {
         biased;
@@ -117,7 +147,13 @@ async fn serve_http1(
 /// Completes when the task is polled again, for whatever reason.
 fn next_wake() -> impl Future<Output = ()> {
     let mut has_waited = false;
-    poll_fn(move |_| if std::mem::replace(&mut has_waited, true) { Poll::Ready(()) } else { Poll::Pending })
+    poll_fn(move |_| {
+        if std::mem::replace(&mut has_waited, true) {
+            Poll::Ready(())
+        } else {
+            Poll::Pending
+        }
+    })
 }
 
 async fn serve_http2(stream: Box<Watched>, peer: &Arc<Peer>, closing: oneshot::Receiver<()>) -> hyper::Result<()> {
@@ -141,7 +177,13 @@ async fn serve_http2(stream: Box<Watched>, peer: &Arc<Peer>, closing: oneshot::R
 async fn watch(peer: &Peer, first_request: Instant, close: oneshot::Sender<()>, connection: AbortHandle) {
     let activity = &peer.activity;
     let stopping = async {
-        drop(peer.shared.is_stopping.subscribe().wait_for(|is_stopping| *is_stopping).await);
+        drop(
+            peer.shared
+                .is_stopping
+                .subscribe()
+                .wait_for(|is_stopping| *is_stopping)
+                .await,
+        );
         // An HTTP/1 client learns of it only with its next response.
         if !activity.is_http2.load(Relaxed) {
             sleep(LINGER_TIME).await;
@@ -173,7 +215,15 @@ async fn until_quiet(activity: &Activity) {
     while idle < IDLE_TIME && stalled < activity.stall_time() {
         let finished = activity.finished.load(Relaxed);
         sleep(WATCH_INTERVAL).await;
-        idle = if activity.started.load(Relaxed) == finished { idle + WATCH_INTERVAL } else { Duration::ZERO };
-        stalled = if activity.has_progressed.swap(false, Relaxed) { Duration::ZERO } else { stalled + WATCH_INTERVAL };
+        idle = if activity.started.load(Relaxed) == finished {
+            idle + WATCH_INTERVAL
+        } else {
+            Duration::ZERO
+        };
+        stalled = if activity.has_progressed.swap(false, Relaxed) {
+            Duration::ZERO
+        } else {
+            stalled + WATCH_INTERVAL
+        };
     }
 }

@@ -80,7 +80,10 @@ impl Channel {
             let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(DESCRIPTORS_MAX))];
             let mut rights = SendAncillaryBuffer::new(&mut space);
             if !rights.push(SendAncillaryMessage::ScmRights(descriptors)) {
-                return Err(io::Error::other(format!("{} descriptors are too many", descriptors.len())));
+                return Err(io::Error::other(format!(
+                    "{} descriptors are too many",
+                    descriptors.len()
+                )));
             }
             Ok(sendmsg(&self.0, &[IoSlice::new(&[0])], &mut rights, SendFlags::NOSIGNAL).map(drop)?)
         };
@@ -93,7 +96,10 @@ impl Channel {
         while self.next_tag().await? == URGENT {
             is_urgent = true;
         }
-        Ok(Reply { is_urgent, ..self.receive().await? })
+        Ok(Reply {
+            is_urgent,
+            ..self.receive().await?
+        })
     }
 
     /// Outside a call, the daemon can get only the request for a sample. It is safe to cancel.
@@ -109,7 +115,12 @@ impl Channel {
         let receive = || {
             let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(DESCRIPTORS_MAX))];
             let mut rights = RecvAncillaryBuffer::new(&mut space);
-            recvmsg(&self.0, &mut [IoSliceMut::new(&mut [0])], &mut rights, RecvFlags::CMSG_CLOEXEC)?;
+            recvmsg(
+                &self.0,
+                &mut [IoSliceMut::new(&mut [0])],
+                &mut rights,
+                RecvFlags::CMSG_CLOEXEC,
+            )?;
             match rights.drain().next() {
                 Some(RecvAncillaryMessage::ScmRights(descriptors)) => Ok(descriptors.collect()),
                 _ => Ok(Vec::new()),
@@ -121,7 +132,9 @@ impl Channel {
     pub async fn send(&mut self, message: &impl Serialize) -> io::Result<()> {
         let bytes = codec::encode(message).map_err(io::Error::other)?;
         let length = u32::try_from(bytes.len()).map_err(io::Error::other)?;
-        self.0.write_all(&[&[MESSAGE][..], &length.to_be_bytes(), &bytes].concat()).await
+        self.0
+            .write_all(&[&[MESSAGE][..], &length.to_be_bytes(), &bytes].concat())
+            .await
     }
 
     /// Reads a message after its tag.

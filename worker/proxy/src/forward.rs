@@ -40,7 +40,9 @@ pub(crate) struct Guards {
 
 impl Guard for Guards {
     fn on_wait(&mut self, context: &mut Context<'_>) {
-        self.observation.iter_mut().for_each(|observation| observation.on_wait(context));
+        self.observation
+            .iter_mut()
+            .for_each(|observation| observation.on_wait(context));
     }
 
     fn on_frame(&mut self) {
@@ -69,8 +71,15 @@ impl<'a> Forward<'a> {
         self.frame(&mut request)?;
         let rule = self.rule;
         let mut measured = rule.gauge.as_ref().map(|gauge| gauge.open(rule.can_sleep));
-        let requested = if rule.canary.is_some() { requested_side(request.headers())? } else { None };
-        let comparison = rule.canary.as_ref().filter(|(split, canary)| requested.is_none() && split.is_active(canary));
+        let requested = if rule.canary.is_some() {
+            requested_side(request.headers())?
+        } else {
+            None
+        };
+        let comparison = rule
+            .canary
+            .as_ref()
+            .filter(|(split, canary)| requested.is_none() && split.is_active(canary));
         let cookie = rule.cookie.as_ref().or(comparison.map(|(split, _)| &split.cookie));
         let session = cookie.and_then(|name| headers::cookie(request.headers(), name));
         let mut observation =
@@ -114,7 +123,9 @@ impl<'a> Forward<'a> {
             if session.as_ref() != Some(&value) {
                 let secure = if rule.route.is_tls { "; Secure" } else { "" };
                 let cookie = format!("{name}={value}; Path=/; HttpOnly; SameSite=Lax{secure}");
-                response.headers_mut().append(SET_COOKIE, cookie.try_into().map_err(|_| StatusCode::BAD_GATEWAY)?);
+                response
+                    .headers_mut()
+                    .append(SET_COOKIE, cookie.try_into().map_err(|_| StatusCode::BAD_GATEWAY)?);
             }
         }
         *response.version_mut() = Version::HTTP_11;
@@ -135,12 +146,18 @@ impl<'a> Forward<'a> {
         if self.rule.options.h2c && self.upgrade.is_none() {
             let host = request.headers_mut().remove(HOST).ok_or(StatusCode::BAD_REQUEST)?;
             let uri = hyper::http::uri::Builder::from(std::mem::take::<Uri>(request.uri_mut()))
-                .scheme(if self.rule.upstream.trust.is_some() { "https" } else { "http" })
+                .scheme(if self.rule.upstream.trust.is_some() {
+                    "https"
+                } else {
+                    "http"
+                })
                 .authority(host.as_bytes());
             *request.uri_mut() = uri.build().map_err(|_| StatusCode::BAD_REQUEST)?;
             *request.version_mut() = Version::HTTP_2;
         } else if request.body().size_hint().exact().is_none() {
-            request.headers_mut().insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
+            request
+                .headers_mut()
+                .insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
         }
         Ok(())
     }
@@ -158,7 +175,11 @@ impl<'a> Forward<'a> {
                 return Some(());
             }
             // The last task's open requests postpone its stop, and so its replacement.
-            let deadline = if permit.is_some() { latest } else { upstream.expects_task_until()?.min(latest) };
+            let deadline = if permit.is_some() {
+                latest
+            } else {
+                upstream.expects_task_until()?.min(latest)
+            };
             if deadline <= Instant::now() {
                 return None;
             }
@@ -176,10 +197,17 @@ impl<'a> Forward<'a> {
         session: Option<&str>,
         observation: &mut Option<Observation>,
     ) -> Result<(Response<Incoming>, Lease), StatusCode> {
-        let mut fallback = observation.as_ref().filter(|it| it.side == Side::Canary).map(|_| &*self.rule.upstream);
+        let mut fallback = observation
+            .as_ref()
+            .filter(|it| it.side == Side::Canary)
+            .map(|_| &*self.rule.upstream);
         let is_http2 = request.version() == Version::HTTP_2;
         let can_repeat = request.method().is_idempotent() && request.body().is_end_stream();
-        let fresh_since = if can_repeat { None } else { self.record.start.checked_sub(FRESH_TIME) };
+        let fresh_since = if can_repeat {
+            None
+        } else {
+            self.record.start.checked_sub(FRESH_TIME)
+        };
         let mut tried = Vec::new();
         // The session of the task that got the request and did not answer.
         let mut silent: Option<String> = None;
@@ -193,11 +221,14 @@ impl<'a> Forward<'a> {
                         Observation::abort(observation, false);
                         upstream = stable;
                     }
-                    None => Box::pin(self.wait_for_task(upstream)).await.ok_or(StatusCode::SERVICE_UNAVAILABLE)?,
+                    None => Box::pin(self.wait_for_task(upstream))
+                        .await
+                        .ok_or(StatusCode::SERVICE_UNAVAILABLE)?,
                 }
             };
-            let would_spread =
-                silent.as_ref().is_some_and(|it| *it != lease.backend.session && upstream.has_session(it));
+            let would_spread = silent
+                .as_ref()
+                .is_some_and(|it| *it != lease.backend.session && upstream.has_session(it));
             if would_spread || tried.contains(&lease.backend.task) {
                 break;
             }
@@ -207,7 +238,11 @@ impl<'a> Forward<'a> {
                 failed.add_recent(Instant::now(), true);
                 self.record.failed.push(failed);
             }
-            let mut connection = if attempt == 0 { lease.reuse(is_http2, fresh_since) } else { None };
+            let mut connection = if attempt == 0 {
+                lease.reuse(is_http2, fresh_since)
+            } else {
+                None
+            };
             let is_reused = connection.is_some();
             if !is_reused {
                 let is_last = fallback.is_none() && tried.len() + 1 >= upstream.backends.load().len().min(ATTEMPTS_MAX);
@@ -255,7 +290,9 @@ impl<'a> Forward<'a> {
 async fn observed<T>(response: impl Future<Output = T>, observation: &mut Option<Observation>) -> T {
     let mut response = pin!(response);
     poll_fn(|context| {
-        observation.iter_mut().for_each(|observation| observation.on_wait(context));
+        observation
+            .iter_mut()
+            .for_each(|observation| observation.on_wait(context));
         response.as_mut().poll(context)
     })
     .await
@@ -284,7 +321,9 @@ fn status_of(error: &hyper::Error) -> StatusCode {
 }
 
 async fn tunnel(client: OnUpgrade, task: OnUpgrade, backend: Arc<Backend>, _open: Option<Measured>) {
-    let Ok((client, task)) = tokio::try_join!(client, task) else { return };
+    let Ok((client, task)) = tokio::try_join!(client, task) else {
+        return;
+    };
     backend.tunnels.fetch_add(1, Relaxed);
     // Either side may end it with a reset.
     drop(tokio::io::copy_bidirectional(&mut TokioIo::new(client), &mut TokioIo::new(task)).await);

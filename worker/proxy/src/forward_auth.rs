@@ -37,17 +37,27 @@ impl AuthRequest {
     pub(crate) fn new(matched: &Matched<'_>, auth: &ForwardAuth, method: &Method) -> Result<Self, StatusCode> {
         let service = matched.rule.service.auth_services.get(&auth.service).ok_or(FAILED)?;
         let target: Uri = auth.target.parse().map_err(|_| FAILED)?;
-        let rule = matched.table.rule_of(*service, auth.port, target.path()).ok_or(FAILED)?;
+        let rule = matched
+            .table
+            .rule_of(*service, auth.port, target.path())
+            .ok_or(FAILED)?;
         let mut headers = HeaderMap::new();
         for (name, value) in [
             (HOST, format!("{}:{}", auth.service, auth.port)),
             (FORWARDED_HOST, [matched.name, matched.port()].concat()),
             (HeaderName::from_static("x-forwarded-method"), method.to_string()),
-            (HeaderName::from_static("x-forwarded-uri"), matched.with_query(matched.normal)),
+            (
+                HeaderName::from_static("x-forwarded-uri"),
+                matched.with_query(matched.normal),
+            ),
         ] {
             headers.insert(name, HeaderValue::try_from(value).map_err(|_| StatusCode::BAD_REQUEST)?);
         }
-        Ok(Self { rule: Arc::clone(rule), target, headers })
+        Ok(Self {
+            rule: Arc::clone(rule),
+            target,
+            headers,
+        })
     }
 
     /// Returns the identity headers, or the service's refusal. `headers` are those of the client's request.
@@ -63,7 +73,12 @@ impl AuthRequest {
         let mut request = Request::default();
         *request.uri_mut() = self.target;
         *request.headers_mut() = headers;
-        let forward = Forward { rule: &self.rule, thread, record, upgrade: None };
+        let forward = Forward {
+            rule: &self.rule,
+            thread,
+            record,
+            upgrade: None,
+        };
         let outcome = timeout(AUTH_TIME, async { read(forward.run(request).await.ok()?).await }).await;
         // The log names only the tasks of the route's own service.
         record.task = None;
@@ -74,7 +89,9 @@ impl AuthRequest {
             return Err(Answer::from(response.map(Body::text)));
         }
         let mut identity = std::mem::take(response.headers_mut());
-        remove_matching(&mut identity, &|name| !chain.options.identity_headers.iter().any(|listed| listed == name));
+        remove_matching(&mut identity, &|name| {
+            !chain.options.identity_headers.iter().any(|listed| listed == name)
+        });
         Ok(identity)
     }
 }

@@ -33,7 +33,11 @@ impl HeadScan {
             return None;
         }
         if request != self.request {
-            *self = Self { request, is_unaligned: !self.is_between_requests(activity), ..Self::default() };
+            *self = Self {
+                request,
+                is_unaligned: !self.is_between_requests(activity),
+                ..Self::default()
+            };
         }
         let mut escaped: Option<Vec<u8>> = None;
         let mut copied = 0;

@@ -72,7 +72,10 @@ impl HeaderEdits {
 
 /// Admission has refused the names and values that are not valid.
 fn parse(headers: &[(String, String)]) -> Vec<(HeaderName, HeaderValue)> {
-    headers.iter().filter_map(|(name, value)| Some((name.parse().ok()?, value.parse().ok()?))).collect()
+    headers
+        .iter()
+        .filter_map(|(name, value)| Some((name.parse().ok()?, value.parse().ok()?)))
+        .collect()
 }
 
 pub(crate) fn remove_matching(headers: &mut HeaderMap, matches: &dyn Fn(&str) -> bool) {

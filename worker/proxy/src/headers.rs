@@ -19,7 +19,12 @@ pub(crate) const FORWARDED_PREFIX: HeaderName = HeaderName::from_static("x-forwa
 /// Returns the request's authority, unless the request is ambiguous or too large.
 pub(crate) fn check(head: &Parts, has_length: bool) -> Result<HeaderValue, StatusCode> {
     let target = head.uri.path_and_query().map_or(0, |target| target.as_str().len());
-    if target + head.headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum::<usize>()
+    if target
+        + head
+            .headers
+            .iter()
+            .map(|(name, value)| name.as_str().len() + value.len())
+            .sum::<usize>()
         > HEADER_BYTES_MAX
     {
         return Err(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE);
@@ -43,7 +48,11 @@ pub(crate) fn check(head: &Parts, has_length: bool) -> Result<HeaderValue, Statu
 /// Returns the host, and the port with its colon.
 pub(crate) fn split_authority(authority: &HeaderValue) -> (&str, &str) {
     let text = authority.to_str().unwrap_or_default();
-    let end = if text.starts_with('[') { text.find(']').map(|bracket| bracket + 1) } else { text.find(':') };
+    let end = if text.starts_with('[') {
+        text.find(']').map(|bracket| bracket + 1)
+    } else {
+        text.find(':')
+    };
     text.split_at(end.unwrap_or(text.len()))
 }
 
@@ -51,10 +60,16 @@ pub(crate) fn split_authority(authority: &HeaderValue) -> (&str, &str) {
 pub(crate) fn host_name(authority: &HeaderValue) -> Result<String, StatusCode> {
     let (host, port) = split_authority(authority);
     let is_host = match host.strip_prefix('[') {
-        Some(rest) => rest.strip_suffix(']').is_some_and(|address| address.parse::<Ipv6Addr>().is_ok()),
-        None => host.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_')),
+        Some(rest) => rest
+            .strip_suffix(']')
+            .is_some_and(|address| address.parse::<Ipv6Addr>().is_ok()),
+        None => host
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_')),
     };
-    let is_port = port.strip_prefix(':').is_some_and(|digits| digits.bytes().all(|byte| byte.is_ascii_digit()));
+    let is_port = port
+        .strip_prefix(':')
+        .is_some_and(|digits| digits.bytes().all(|byte| byte.is_ascii_digit()));
     let is_valid = !host.is_empty() && is_host && (port.is_empty() || is_port);
     if is_valid {
         Ok(host.strip_suffix('.').unwrap_or(host).to_ascii_lowercase())
@@ -80,22 +95,38 @@ pub(crate) fn stated_origin(
             .map_err(|_| StatusCode::BAD_REQUEST)?;
     }
     let is_secure = |scheme: &str| scheme.eq_ignore_ascii_case("https") || scheme.eq_ignore_ascii_case("wss");
-    Ok(Origin::new(address, items(headers, FORWARDED_PROTO).next_back().map_or(peer.is_tls, is_secure)))
+    Ok(Origin::new(
+        address,
+        items(headers, FORWARDED_PROTO)
+            .next_back()
+            .map_or(peer.is_tls, is_secure),
+    ))
 }
 
 pub(crate) fn items(headers: &HeaderMap, name: HeaderName) -> impl DoubleEndedIterator<Item = &str> {
-    let values = headers.get_all(name).into_iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
+    let values = headers
+        .get_all(name)
+        .into_iter()
+        .flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
     values.map(|item| str::from_utf8(item).unwrap_or_default().trim())
 }
 
 /// Returns the protocols in `Upgrade`, without those that carry HTTP. Their requests would bypass the routes.
 pub(crate) fn upgrade(headers: &HeaderMap) -> Option<HeaderValue> {
     let is_allowed = |protocol: &&str| {
-        let name = protocol.split(['/', ' ', '\t', ';']).next().unwrap_or_default().to_ascii_lowercase();
+        let name = protocol
+            .split(['/', ' ', '\t', ';'])
+            .next()
+            .unwrap_or_default()
+            .to_ascii_lowercase();
         !matches!(name.as_str(), "" | "h2" | "http" | "tls") && !name.starts_with("h2c")
     };
     let protocols: Vec<&str> = items(headers, UPGRADE).filter(is_allowed).collect();
-    if protocols.is_empty() { None } else { protocols.join(", ").try_into().ok() }
+    if protocols.is_empty() {
+        None
+    } else {
+        protocols.join(", ").try_into().ok()
+    }
 }
 
 pub(crate) fn set_upgrade(headers: &mut HeaderMap, protocols: HeaderValue) {
@@ -118,11 +149,16 @@ pub(crate) fn remove(headers: &mut HeaderMap, matches: impl Fn(&str) -> bool) {
                 | "upgrade"
         )
     };
-    let mut names: Vec<HeaderName> =
-        headers.keys().filter(|name| is_hop(name.as_str()) || matches(name.as_str())).cloned().collect();
+    let mut names: Vec<HeaderName> = headers
+        .keys()
+        .filter(|name| is_hop(name.as_str()) || matches(name.as_str()))
+        .cloned()
+        .collect();
     if !names.is_empty() {
         names.extend(
-            items(headers, CONNECTION).filter(|name| *name != "keep-alive").filter_map(|name| name.parse().ok()),
+            items(headers, CONNECTION)
+                .filter(|name| *name != "keep-alive")
+                .filter_map(|name| name.parse().ok()),
         );
     }
     for name in names {
@@ -152,7 +188,9 @@ pub(crate) fn rewrite_request(head: &mut Parts, authority: HeaderValue, origin: 
     let takes_trailers = items(headers, TE).any(|item| item == "trailers");
     let is_kept = |name: &str| is_trusted && name.starts_with("x-forwarded-") && !name.contains(is_separator);
     // hyper has answered `Expect` by the time the task could.
-    remove(headers, |name| (is_forwarding(name) && !is_kept(name)) || name == "expect");
+    remove(headers, |name| {
+        (is_forwarding(name) && !is_kept(name)) || name == "expect"
+    });
     if takes_trailers {
         headers.insert(TE, HeaderValue::from_static("trailers"));
     }
@@ -172,5 +210,7 @@ pub(crate) fn rewrite_request(head: &mut Parts, authority: HeaderValue, origin: 
 
 pub(crate) fn cookie(headers: &HeaderMap, name: &str) -> Option<String> {
     let all = String::from_utf8_lossy(headers.get(COOKIE)?.as_bytes());
-    all.split(';').find_map(|pair| pair.trim().strip_prefix(name)?.strip_prefix('=')).map(str::to_owned)
+    all.split(';')
+        .find_map(|pair| pair.trim().strip_prefix(name)?.strip_prefix('='))
+        .map(str::to_owned)
 }

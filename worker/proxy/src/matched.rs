@@ -33,7 +33,10 @@ impl Matched<'_> {
             return Err(StatusCode::FORBIDDEN.into());
         }
         match self.other_site() {
-            Some(site) => Err(page::redirect(StatusCode::PERMANENT_REDIRECT, site + &self.with_query(self.uri.path()))),
+            Some(site) => Err(page::redirect(
+                StatusCode::PERMANENT_REDIRECT,
+                site + &self.with_query(self.uri.path()),
+            )),
             None => Ok(()),
         }
     }
@@ -43,19 +46,29 @@ impl Matched<'_> {
         let rule = self.rule;
         headers::rewrite_request(head, self.authority.clone(), self.origin, self.is_trusted);
         if rule.options.strip_prefix && !rule.route.path.is_empty() {
-            let prefix = rule.route.path.as_str().try_into().map_err(|_| StatusCode::BAD_REQUEST)?;
+            let prefix = rule
+                .route
+                .path
+                .as_str()
+                .try_into()
+                .map_err(|_| StatusCode::BAD_REQUEST)?;
             head.headers.insert(headers::FORWARDED_PREFIX, prefix);
         }
         let forwarded = path::for_task(self.host, rule, self.uri.path(), self.normal);
         head.uri = match self.uri.path_and_query() {
             Some(target) if forwarded == self.uri.path() => Uri::from(target.clone()),
-            _ => self.with_query(&forwarded).try_into().map_err(|_| StatusCode::BAD_REQUEST)?,
+            _ => self
+                .with_query(&forwarded)
+                .try_into()
+                .map_err(|_| StatusCode::BAD_REQUEST)?,
         };
         Ok(())
     }
 
     pub(crate) fn with_query(&self, path: &str) -> String {
-        self.uri.query().map_or_else(|| path.to_owned(), |query| format!("{path}?{query}"))
+        self.uri
+            .query()
+            .map_or_else(|| path.to_owned(), |query| format!("{path}?{query}"))
     }
 
     /// Returns the port that the client named, with its colon.
@@ -65,7 +78,9 @@ impl Matched<'_> {
 
     /// Returns the scheme and authority to redirect to. A client that named no port came through the default ones.
     fn other_site(&self) -> Option<String> {
-        let Self { rule, origin, table, .. } = self;
+        let Self {
+            rule, origin, table, ..
+        } = self;
         let target = rule.options.redirect.as_deref().unwrap_or(self.name);
         if target == self.name && (origin.is_tls || !rule.route.is_tls) {
             return None;

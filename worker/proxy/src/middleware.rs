@@ -38,9 +38,17 @@ impl Exchange {
         head: &mut Parts,
     ) -> Result<Box<Self>, Answer> {
         let is_tls = matched.origin.is_tls;
-        let pages = Pages { wants_html: page::wants_html(&head.headers), custom: rule.page(&matched.table.settings) };
+        let pages = Pages {
+            wants_html: page::wants_html(&head.headers),
+            custom: rule.page(&matched.table.settings),
+        };
         match admit(matched, chain, head, pages) {
-            Ok(auth) => Ok(Box::new(Self { rule: Arc::clone(rule), chain: Arc::clone(chain), is_tls, auth })),
+            Ok(auth) => Ok(Box::new(Self {
+                rule: Arc::clone(rule),
+                chain: Arc::clone(chain),
+                is_tls,
+                auth,
+            })),
             Err(answer) => {
                 let mut reply = pages.reply(answer);
                 chain.headers.edit_response(reply.headers_mut(), is_tls);
@@ -58,10 +66,21 @@ impl Exchange {
     ) -> Reply {
         let wants_html = page::wants_html(request.headers());
         let may_compress = self.chain.options.compress && request.method() != Method::HEAD;
-        let encoding = if may_compress { Encoding::accepted(request.headers()) } else { None };
-        let mut reply = self.forward(peer, request, upgrade, record).await.unwrap_or_else(|answer| {
-            Pages { wants_html, custom: self.rule.page(&peer.shared.table.load().settings) }.reply(answer)
-        });
+        let encoding = if may_compress {
+            Encoding::accepted(request.headers())
+        } else {
+            None
+        };
+        let mut reply = self
+            .forward(peer, request, upgrade, record)
+            .await
+            .unwrap_or_else(|answer| {
+                Pages {
+                    wants_html,
+                    custom: self.rule.page(&peer.shared.table.load().settings),
+                }
+                .reply(answer)
+            });
         self.chain.headers.edit_response(reply.headers_mut(), self.is_tls);
         if self.chain.options.compress && !reply.body().is_text() {
             compress::apply(&mut reply, encoding);
@@ -89,7 +108,12 @@ impl Exchange {
         };
         chain.headers.edit_request(request.headers_mut(), identity);
         request.body_mut().limit(rule.options.max_body)?;
-        let forward = Forward { rule, thread: peer.thread, record, upgrade };
+        let forward = Forward {
+            rule,
+            thread: peer.thread,
+            record,
+            upgrade,
+        };
         Ok(match chain.options.timeout {
             Some(limit) => {
                 peer.activity.allow_silence(limit);
@@ -112,7 +136,9 @@ fn admit(
         && let Err(wait) = limiter.take(matched.origin.address)
     {
         let mut reply = pages.error(StatusCode::TOO_MANY_REQUESTS, None);
-        reply.headers_mut().insert(RETRY_AFTER, (wait.as_secs_f64().ceil() as u64).into());
+        reply
+            .headers_mut()
+            .insert(RETRY_AFTER, (wait.as_secs_f64().ceil() as u64).into());
         return Err(reply.into());
     }
     if let Some(target) = &chain.options.redirect_to {
@@ -120,11 +146,15 @@ fn admit(
     }
     matched.rewrite(head)?;
     let auth = chain.options.forward_auth.as_ref();
-    Ok(auth.map(|auth| AuthRequest::new(matched, auth, &head.method)).transpose()?)
+    Ok(auth
+        .map(|auth| AuthRequest::new(matched, auth, &head.method))
+        .transpose()?)
 }
 
 fn redirect(matched: &Matched<'_>, target: &Redirect, method: &Method) -> Answer {
-    let (address, fragment) = target.location.split_at(target.location.find('#').unwrap_or(target.location.len()));
+    let (address, fragment) = target
+        .location
+        .split_at(target.location.find('#').unwrap_or(target.location.len()));
     let mut location = address.to_owned();
     if target.keeps_path {
         location.push_str(&matched.normal[matched.rule.route.path.len()..]);

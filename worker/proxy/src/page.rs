@@ -49,7 +49,9 @@ pub(crate) struct Pages<'a> {
 
 /// Browsers name HTML first when they load a page. `*/*` does not count.
 pub(crate) fn wants_html(headers: &HeaderMap) -> bool {
-    headers.get(ACCEPT).is_some_and(|types| types.as_bytes().windows(9).any(|part| part == b"text/html"))
+    headers
+        .get(ACCEPT)
+        .is_some_and(|types| types.as_bytes().windows(9).any(|part| part == b"text/html"))
 }
 
 impl Pages<'_> {
@@ -75,13 +77,26 @@ impl Pages<'_> {
 
     fn html(self, status: StatusCode, message: &str) -> Reply {
         let mut escaped = message.to_owned();
-        for (plain, entity) in [('&', "&amp;"), ('<', "&lt;"), ('>', "&gt;"), ('"', "&quot;"), ('\'', "&#39;")] {
+        for (plain, entity) in [
+            ('&', "&amp;"),
+            ('<', "&lt;"),
+            ('>', "&gt;"),
+            ('"', "&quot;"),
+            ('\'', "&#39;"),
+        ] {
             escaped = escaped.replace(plain, entity);
         }
-        let page = self.custom.unwrap_or(DEFAULT_PAGE).replace("{{status}}", status.as_str());
+        let page = self
+            .custom
+            .unwrap_or(DEFAULT_PAGE)
+            .replace("{{status}}", status.as_str());
         let mut reply = text(status, page.replacen("{{message}}", &escaped, PAGE_MESSAGES_MAX));
-        reply.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/html; charset=utf-8"));
-        reply.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+        reply
+            .headers_mut()
+            .insert(CONTENT_TYPE, HeaderValue::from_static("text/html; charset=utf-8"));
+        reply
+            .headers_mut()
+            .insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
         reply
     }
 }
@@ -100,7 +115,9 @@ fn explanation(status: StatusCode) -> &'static str {
 }
 
 pub(crate) fn redirect(status: StatusCode, location: String) -> Answer {
-    let Ok(location) = location.try_into() else { return StatusCode::BAD_REQUEST.into() };
+    let Ok(location) = location.try_into() else {
+        return StatusCode::BAD_REQUEST.into();
+    };
     let mut reply = plain(status);
     reply.headers_mut().insert(LOCATION, location);
     reply.into()
@@ -113,7 +130,11 @@ pub(crate) fn plain(status: StatusCode) -> Reply {
 pub(crate) fn text(status: StatusCode, text: String) -> Reply {
     let mut reply = Response::new(Body::text(text.into()));
     *reply.status_mut() = status;
-    reply.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
-    reply.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    reply
+        .headers_mut()
+        .insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
+    reply
+        .headers_mut()
+        .insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     reply
 }

@@ -34,9 +34,14 @@ pub(crate) fn find_rule<'a>(host: &'a Host, normal: &str) -> Result<&'a Arc<Rule
 /// ignore case, decode twice, cut a segment at an escaped control character, or drop its final dots.
 fn may_leave_route(rule: &Rule, normal: &str) -> bool {
     let loose = lenient_reading(&normal.replace("%25", "%"));
-    let segments: Vec<&str> = loose.split('/').filter_map(|segment| segment.split('%').next()).collect();
-    let is_alike =
-        |(one, other): (&str, &&str)| one.trim_end_matches('.').eq_ignore_ascii_case(other.trim_end_matches('.'));
+    let segments: Vec<&str> = loose
+        .split('/')
+        .filter_map(|segment| segment.split('%').next())
+        .collect();
+    let is_alike = |(one, other): (&str, &&str)| {
+        one.trim_end_matches('.')
+            .eq_ignore_ascii_case(other.trim_end_matches('.'))
+    };
     let covers =
         |path: &String| path.split('/').count() <= segments.len() && path.split('/').zip(&segments).all(is_alike);
     segments.contains(&"..") || rule.guarded_paths.iter().any(covers)
@@ -54,7 +59,14 @@ pub(crate) fn for_task<'a>(host: &Host, rule: &Rule, original: &'a str, normal: 
             normalize_path(&format!("/?{original}")).starts_with("/?/")
         }
     };
-    let rest = stripped(rule, if original == normal || keeps_route() { original } else { normal });
+    let rest = stripped(
+        rule,
+        if original == normal || keeps_route() {
+            original
+        } else {
+            normal
+        },
+    );
     match rule.new_prefix.as_deref() {
         None | Some("") if rest.is_empty() => "/".into(),
         None | Some("") => rest.into(),
@@ -63,16 +75,28 @@ pub(crate) fn for_task<'a>(host: &Host, rule: &Rule, original: &'a str, normal: 
 }
 
 fn stripped<'a>(rule: &Rule, path: &'a str) -> &'a str {
-    if rule.new_prefix.is_some() { &path[rule.route.path.len()..] } else { path }
+    if rule.new_prefix.is_some() {
+        &path[rule.route.path.len()..]
+    } else {
+        path
+    }
 }
 
 /// Some servers decode a path before they split it, also split at backslashes, or drop what follows a semicolon.
 fn lenient_reading(path: &str) -> String {
     let mut decoded = path.replace('\\', "/");
-    for (escape, plain) in
-        [("%2B", "+"), ("%2E", "."), ("%2F", "/"), ("%3B", ";"), ("%3D", "="), ("%40", "@"), ("%5C", "/")]
-    {
-        decoded = decoded.replace(escape, plain).replace(&escape.to_ascii_lowercase(), plain);
+    for (escape, plain) in [
+        ("%2B", "+"),
+        ("%2E", "."),
+        ("%2F", "/"),
+        ("%3B", ";"),
+        ("%3D", "="),
+        ("%40", "@"),
+        ("%5C", "/"),
+    ] {
+        decoded = decoded
+            .replace(escape, plain)
+            .replace(&escape.to_ascii_lowercase(), plain);
     }
     let segments = decoded.split('/').filter_map(|segment| segment.split(';').next());
     let kept: Vec<&str> = segments.filter(|segment| !matches!(*segment, "" | ".")).collect();

@@ -23,14 +23,20 @@ pub(crate) struct Hold {
 
 impl Pause {
     pub(crate) fn new(settings: HostPause) -> Self {
-        Self { settings, held: watch::Sender::new(()) }
+        Self {
+            settings,
+            held: watch::Sender::new(()),
+        }
     }
 
     /// Returns `None` if a request that arrived at `start` gets the maintenance page.
     pub(crate) fn hold(&self, start: Instant) -> Option<Hold> {
         let until = start + self.settings.hold;
         let can_wait = until > Instant::now() && self.held.receiver_count() < HELD_REQUESTS_MAX;
-        can_wait.then(|| Hold { pause: self.held.subscribe(), until })
+        can_wait.then(|| Hold {
+            pause: self.held.subscribe(),
+            until,
+        })
     }
 
     pub(crate) fn message(&self) -> &str {

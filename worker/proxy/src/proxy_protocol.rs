@@ -25,7 +25,12 @@ pub(crate) async fn read_client(stream: &mut (impl AsyncRead + Unpin), peer: IpA
     while header.starts_with(b"PROXY ") && !header.ends_with(b"\r\n") && header.len() < LINE_BYTES_MAX {
         header.push(stream.read_u8().await.ok()?);
     }
-    match str::from_utf8(&header).ok()?.strip_suffix("\r\n")?.split(' ').collect::<Vec<_>>()[..] {
+    match str::from_utf8(&header)
+        .ok()?
+        .strip_suffix("\r\n")?
+        .split(' ')
+        .collect::<Vec<_>>()[..]
+    {
         ["PROXY", "TCP4" | "TCP6", client, _, _, _] => client.parse().ok(),
         ["PROXY", "UNKNOWN", ..] => Some(peer),
         _ => None,

@@ -28,7 +28,11 @@ struct Buckets {
 
 impl Limiter {
     pub(crate) fn new(limit: RateLimit) -> Self {
-        Self { limit, start: Instant::now(), buckets: Mutex::default() }
+        Self {
+            limit,
+            start: Instant::now(),
+            buckets: Mutex::default(),
+        }
     }
 
     /// Takes a token, or returns the time until there is one.
@@ -79,7 +83,11 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     fn limiter(burst: u32) -> Limiter {
-        Limiter::new(RateLimit { requests: 6, period: 60 * SECOND, burst })
+        Limiter::new(RateLimit {
+            requests: 6,
+            period: 60 * SECOND,
+            burst,
+        })
     }
 
     fn client(number: usize) -> IpAddr {

@@ -38,9 +38,10 @@ struct Logged<'a> {
 
 impl Drop for Logged<'_> {
     fn drop(&mut self) {
-        if let (Some(record), Some(status)) =
-            (self.record.take(), self.status.or(StatusCode::from_u16(CLIENT_LEFT).ok()))
-        {
+        if let (Some(record), Some(status)) = (
+            self.record.take(),
+            self.status.or(StatusCode::from_u16(CLIENT_LEFT).ok()),
+        ) {
             self.log.add(record, status);
         }
     }
@@ -50,7 +51,11 @@ pub(crate) async fn handle(peer: Arc<Peer>, request: Request<Incoming>) -> Resul
     let open = OpenRequest::new(&peer.activity);
     let is_http2 = request.version() == Version::HTTP_2;
     peer.activity.is_http2.store(is_http2, Relaxed);
-    let body_bytes = if request.headers().contains_key(UPGRADE) { None } else { request.body().size_hint().exact() };
+    let body_bytes = if request.headers().contains_key(UPGRADE) {
+        None
+    } else {
+        request.body().size_hint().exact()
+    };
     peer.activity.body_bytes.store(body_bytes.unwrap_or(u64::MAX), Relaxed);
     if request.method().as_str().len() > LOG_TEXT_BYTES {
         return Ok(page::plain(StatusCode::NOT_IMPLEMENTED));
@@ -59,7 +64,11 @@ pub(crate) async fn handle(peer: Arc<Peer>, request: Request<Incoming>) -> Resul
         peer.activity.has_length.store(false, Relaxed);
         return Ok(page::plain(StatusCode::OK));
     }
-    let mut logged = Logged { log: &peer.shared.log, record: None, status: None };
+    let mut logged = Logged {
+        log: &peer.shared.log,
+        record: None,
+        status: None,
+    };
     let record = logged.record.insert(Record {
         start: Instant::now(),
         client: peer.origin.address,
@@ -77,13 +86,20 @@ pub(crate) async fn handle(peer: Arc<Peer>, request: Request<Incoming>) -> Resul
     let mut reply = outcome.unwrap_or_else(|answer| {
         let table = peer.shared.table.load();
         // A route that has the swarm's page has middleware, which has already made its reply.
-        let custom = if record.route.is_none() { table.settings.error_page.as_deref() } else { None };
+        let custom = if record.route.is_none() {
+            table.settings.error_page.as_deref()
+        } else {
+            None
+        };
         Pages { wants_html, custom }.reply(answer)
     });
     // The client may not send a body that was not asked for.
     let is_body_refused = has_body && reply.body().is_text();
     if !is_http2 && (is_malformed || is_body_refused || *peer.shared.is_stopping.borrow()) {
-        reply.headers_mut().entry(CONNECTION).or_insert(HeaderValue::from_static("close"));
+        reply
+            .headers_mut()
+            .entry(CONNECTION)
+            .or_insert(HeaderValue::from_static("close"));
     }
     // hyper omits the body only in HTTP/1.
     if is_http2 && is_head && reply.body().is_text() {
@@ -116,7 +132,14 @@ async fn respond(peer: &Peer, request: Request<Incoming>, record: &mut Record) -
     }
     body.limit(rule.options.max_body)?;
     let request = Request::from_parts(head, body);
-    Ok(Forward { rule: &rule, thread: peer.thread, record, upgrade }.run(request).await?)
+    Ok(Forward {
+        rule: &rule,
+        thread: peer.thread,
+        record,
+        upgrade,
+    }
+    .run(request)
+    .await?)
 }
 
 enum Routed {
@@ -152,7 +175,9 @@ fn route(peer: &Peer, head: &mut Parts, record: &mut Record) -> Result<Routed, A
             // These counters are never read, so that a pause raises no alert.
             record.route = rule.map(|rule| Counters::new(&rule.service.name, rule.route.to_string()));
             head.uri = uri.clone();
-            let hold = pause.hold(record.start).ok_or_else(|| maintenance(pause, rule, settings, head, &origin))?;
+            let hold = pause
+                .hold(record.start)
+                .ok_or_else(|| maintenance(pause, rule, settings, head, &origin))?;
             return Ok(Routed::Held(hold));
         }
     }
@@ -179,7 +204,10 @@ fn route(peer: &Peer, head: &mut Parts, record: &mut Record) -> Result<Routed, A
 
 fn maintenance(pause: &Pause, rule: Option<&Rule>, settings: &ProxySettings, head: &Parts, origin: &Origin) -> Reply {
     let custom = rule.map_or(settings.error_page.as_deref(), |rule| rule.page(settings));
-    let pages = Pages { wants_html: page::wants_html(&head.headers), custom };
+    let pages = Pages {
+        wants_html: page::wants_html(&head.headers),
+        custom,
+    };
     let mut reply = pages.error(StatusCode::SERVICE_UNAVAILABLE, Some(pause.message()));
     if let Some(chain) = rule.and_then(|rule| rule.chain.as_ref()) {
         chain.headers.edit_response(reply.headers_mut(), origin.is_tls);
@@ -195,6 +223,9 @@ fn challenge_answer(host: &Host, path: &str) -> Option<String> {
     let thumbprint = host.record.as_ref()?.thumbprint.as_ref()?;
     let token = path.strip_prefix("/.well-known/acme-challenge/")?;
     // A token has at least 128 bits, in base64url.
-    (token.len() >= 22 && token.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_')))
-        .then(|| format!("{token}.{thumbprint}"))
+    (token.len() >= 22
+        && token
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_')))
+    .then(|| format!("{token}.{thumbprint}"))
 }

@@ -30,8 +30,19 @@ pub fn run(socket: &Path, on_idle: fn()) -> io::Result<()> {
     // Other processes of this user must not read the keys.
     set_dumpable_behavior(DumpableBehavior::NotDumpable)?;
     let maximum = getrlimit(Resource::Nofile).maximum;
-    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum })?;
-    let runtime = || Builder::new_current_thread().enable_all().on_thread_park(on_idle).build();
+    setrlimit(
+        Resource::Nofile,
+        Rlimit {
+            current: maximum,
+            maximum,
+        },
+    )?;
+    let runtime = || {
+        Builder::new_current_thread()
+            .enable_all()
+            .on_thread_park(on_idle)
+            .build()
+    };
     let mut threads = Vec::new();
     for _ in 0..std::thread::available_parallelism()?.get().min(THREADS_MAX) {
         let runtime = runtime()?;
@@ -58,13 +69,27 @@ pub async fn serve(
     mut log: impl Write + Send + 'static,
     stop: impl Future,
 ) -> io::Result<()> {
-    let files = getrlimit(Resource::Nofile).current.map_or(usize::MAX, |files| files as usize);
+    let files = getrlimit(Resource::Nofile)
+        .current
+        .map_or(usize::MAX, |files| files as usize);
     let capacity = CONNECTIONS_MAX.min(files / 3 * 2);
-    let shared = Arc::new(Shared { table: Default::default(), log: AccessLog::new(), is_stopping: Default::default() });
+    let shared = Arc::new(Shared {
+        table: Default::default(),
+        log: AccessLog::new(),
+        is_stopping: Default::default(),
+    });
     let logged = Arc::clone(&shared);
     let logging = std::thread::Builder::new().spawn(move || logged.log.lines.copy_to(&mut log))?;
-    let acceptor = Acceptor { shared: Arc::clone(&shared), threads, connections: Arc::new(Semaphore::new(capacity)) };
-    let mut server = Server { acceptor, accepting: JoinSet::new(), draining: Vec::new() };
+    let acceptor = Acceptor {
+        shared: Arc::clone(&shared),
+        threads,
+        connections: Arc::new(Semaphore::new(capacity)),
+    };
+    let mut server = Server {
+        acceptor,
+        accepting: JoinSet::new(),
+        draining: Vec::new(),
+    };
     let answer = async {
         loop {
             match control.accept().await {
@@ -81,7 +106,11 @@ pub async fn serve(
         loop {
             sleep(POOL_TIME).await;
             for upstream in shared.table.load().upstreams() {
-                upstream.backends.load().iter().for_each(|backend| backend.close_idle(POOL_TIME));
+                upstream
+                    .backends
+                    .load()
+                    .iter()
+                    .for_each(|backend| backend.close_idle(POOL_TIME));
             }
         }
     };
@@ -130,15 +159,27 @@ impl Server {
                     self.listen(std::mem::take(&mut listeners))?;
                     Reply::default()
                 }
-                ProxyRequest::Sample => Reply { load: shared.table.load().sample(), ..Reply::default() },
+                ProxyRequest::Sample => Reply {
+                    load: shared.table.load().sample(),
+                    ..Reply::default()
+                },
                 ProxyRequest::Stats => shared.table.load().stats(),
                 ProxyRequest::RouteStats => shared.table.load().route_stats(),
-                ProxyRequest::Log(after) => Reply { log: shared.log.lines.read(after), ..Reply::default() },
+                ProxyRequest::Log(after) => Reply {
+                    log: shared.log.lines.read(after),
+                    ..Reply::default()
+                },
             };
             self.draining.retain(|(backend, _)| backend.requests.load(Relaxed) > 0);
             let is_draining = self.draining.iter().any(|(_, since)| since.elapsed() < DRAIN_TIME);
             let busy_tasks = self.draining.iter().map(|(backend, _)| backend.task).collect();
-            channel.send(&Reply { is_draining, busy_tasks, ..reply }).await?;
+            channel
+                .send(&Reply {
+                    is_draining,
+                    busy_tasks,
+                    ..reply
+                })
+                .await?;
         }
     }
 
@@ -158,7 +199,8 @@ impl Server {
             let tls = Acceptors::new(&self.acceptor.shared).map_err(io::Error::other)?;
             for (listener, tls) in listeners.into_iter().zip([None, Some(tls)]) {
                 tune(&listener)?;
-                self.accepting.spawn_on(self.acceptor.clone().run(listener, tls), &self.acceptor.threads[0]);
+                self.accepting
+                    .spawn_on(self.acceptor.clone().run(listener, tls), &self.acceptor.threads[0]);
             }
         }
         Ok(())
@@ -176,11 +218,24 @@ impl Acceptor {
     async fn run(self, listener: OwnedFd, tls: Option<Acceptors>) -> io::Result<()> {
         let listener = TcpListener::from_std(listener.into())?;
         for (thread, handle) in self.threads.iter().enumerate().cycle() {
-            let permit = Arc::clone(&self.connections).acquire_owned().await.map_err(io::Error::other)?;
-            match listener.accept().await.and_then(|(stream, address)| Ok((stream.into_std()?, address.ip()))) {
+            let permit = Arc::clone(&self.connections)
+                .acquire_owned()
+                .await
+                .map_err(io::Error::other)?;
+            match listener
+                .accept()
+                .await
+                .and_then(|(stream, address)| Ok((stream.into_std()?, address.ip())))
+            {
                 Ok((stream, address)) => drop(handle.spawn(boxed(connection::open(
                     Arc::clone(&self.shared),
-                    Accepted { stream, address, tls: tls.clone(), thread, permit },
+                    Accepted {
+                        stream,
+                        address,
+                        tls: tls.clone(),
+                        thread,
+                        permit,
+                    },
                 )))),
                 Err(_) => sleep(ACCEPT_PAUSE).await,
             }

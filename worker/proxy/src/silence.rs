@@ -33,14 +33,27 @@ pub(crate) async fn forward(
     mut request: Request<Body>,
     limit: Duration,
 ) -> Result<Reply, StatusCode> {
-    let silence = Silence { limit, progress: Arc::default() };
-    request.body_mut().filter(|body| Timed { body, silence: silence.clone(), is_response: false, timer: None });
+    let silence = Silence {
+        limit,
+        progress: Arc::default(),
+    };
+    request.body_mut().filter(|body| Timed {
+        body,
+        silence: silence.clone(),
+        is_response: false,
+        timer: None,
+    });
     let mut reply = tokio::select! {
         biased;
         reply = forward.run(request) => reply?,
         () = silence.clone().exceeded() => return Err(StatusCode::GATEWAY_TIMEOUT),
     };
-    reply.body_mut().filter(|body| Timed { body, silence, is_response: true, timer: None });
+    reply.body_mut().filter(|body| Timed {
+        body,
+        silence,
+        is_response: true,
+        timer: None,
+    });
     Ok(reply)
 }
 
@@ -64,7 +77,12 @@ impl hyper::body::Body for Timed {
             this.timer = None;
             this.silence.progress.notify_waiters();
         } else if this.is_response {
-            ready!(this.timer.get_or_insert_with(|| boxed(this.silence.clone().exceeded())).as_mut().poll(context));
+            ready!(
+                this.timer
+                    .get_or_insert_with(|| boxed(this.silence.clone().exceeded()))
+                    .as_mut()
+                    .poll(context)
+            );
             this.timer = None;
             return Poll::Ready(Some(Err(BodyError::Broken)));
         }

@@ -39,7 +39,10 @@ impl Origin {
         let address = address.to_canonical();
         Self {
             address,
-            address_text: address.to_string().try_into().unwrap_or(HeaderValue::from_static("unknown")),
+            address_text: address
+                .to_string()
+                .try_into()
+                .unwrap_or(HeaderValue::from_static("unknown")),
             is_tls,
         }
     }

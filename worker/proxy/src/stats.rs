@@ -30,7 +30,11 @@ pub(crate) struct Counters {
 
 impl Counters {
     pub(crate) fn new(service: &str, name: String) -> Arc<Self> {
-        Arc::new(Self { service: service.to_owned(), name, ..Self::default() })
+        Arc::new(Self {
+            service: service.to_owned(),
+            name,
+            ..Self::default()
+        })
     }
 
     pub(crate) fn add(&self, status: StatusCode, time: Duration) {
@@ -94,7 +98,11 @@ impl AccessLog {
 
     pub(crate) fn add(&self, record: Record, status: StatusCode) {
         let time = record.start.elapsed();
-        record.route.iter().chain(&record.task).for_each(|counters| counters.add(status, time));
+        record
+            .route
+            .iter()
+            .chain(&record.task)
+            .for_each(|counters| counters.add(status, time));
         // The proxy's own redirects and refusals, and cancelled requests, are no measure of the tasks' health.
         if status.is_server_error() || (record.task.is_some() && status != CLIENT_LEFT) {
             for counters in record.route.iter().chain(&record.task) {

@@ -97,7 +97,8 @@ impl Host {
     pub(crate) fn rule(&self, path: &str) -> Option<&Arc<Rule>> {
         let rules = &self.rules[self.rules.iter().position(|rule| rule.route.matches(path))?..];
         let mut same = rules.iter().take_while(|rule| rule.route.path == rules[0].route.path);
-        same.find(|rule| !rule.upstream.backends.load().is_empty()).or(rules.first())
+        same.find(|rule| !rule.upstream.backends.load().is_empty())
+            .or(rules.first())
     }
 
     /// Returns whether any route is for only a part of the host.
@@ -114,7 +115,11 @@ impl Rule {
     /// Returns the user's replacement for the proxy's pages: the service's own, or else the swarm's.
     pub(crate) fn page<'a>(&'a self, settings: &'a ProxySettings) -> Option<&'a str> {
         let name = self.chain.as_ref()?.options.error_page.as_ref()?;
-        self.service.configs.get(name).or(settings.error_page.as_ref()).map(String::as_str)
+        self.service
+            .configs
+            .get(name)
+            .or(settings.error_page.as_ref())
+            .map(String::as_str)
     }
 }
 
@@ -126,22 +131,36 @@ impl Chain {
         }
         let options = spec.middleware.as_deref().cloned().unwrap_or_default();
         let limiter = options.rate_limit.map(|limit| {
-            let known = last.and_then(|last| last.limiter.clone()).filter(|known| known.limit == limit);
+            let known = last
+                .and_then(|last| last.limiter.clone())
+                .filter(|known| known.limit == limit);
             known.unwrap_or_else(|| Arc::new(Limiter::new(limit)))
         });
-        Some(Arc::new(Self { headers: HeaderEdits::new(&options, identity), limiter, options }))
+        Some(Arc::new(Self {
+            headers: HeaderEdits::new(&options, identity),
+            limiter,
+            options,
+        }))
     }
 }
 
 impl Table {
     pub(crate) fn host(&self, name: &str) -> Option<&Host> {
         let wildcard = || self.hosts.get(&Route::wildcard_of(name)?);
-        self.hosts.get(name).or_else(wildcard).or_else(|| self.hosts.get(Route::CATCH_ALL))
+        self.hosts
+            .get(name)
+            .or_else(wildcard)
+            .or_else(|| self.hosts.get(Route::CATCH_ALL))
     }
 
     /// Returns one of a service's routes to a port, if possible the one for this path.
     pub(crate) fn rule_of(&self, service: ServiceId, port: u16, path: &str) -> Option<&Arc<Rule>> {
-        let rules = self.services.get(&service)?.rules.iter().filter(|rule| rule.route.port == port);
+        let rules = self
+            .services
+            .get(&service)?
+            .rules
+            .iter()
+            .filter(|rule| rule.route.port == port);
         rules.max_by_key(|rule| rule.route.matches(path).then_some(rule.route.path.len()))
     }
 
@@ -159,28 +178,44 @@ impl Table {
                     service = Arc::new(service.next(record, &self.urgent, removed));
                 }
                 for rule in &service.rules {
-                    next.hosts.entry(rule.route.host.clone()).or_default().rules.push(Arc::clone(rule));
+                    next.hosts
+                        .entry(rule.route.host.clone())
+                        .or_default()
+                        .rules
+                        .push(Arc::clone(rule));
                 }
                 next.services.insert(*id, service);
             } else if let (RouteKey::Host(name), RouteRecord::Host(record)) = entry {
                 let before = self.hosts.get(name);
                 let is_same = before.is_some_and(|before| before.record.as_ref() == Some(record));
-                let parsed = if is_same { None } else { certified_key(record.pem.reveal()) };
+                let parsed = if is_same {
+                    None
+                } else {
+                    certified_key(record.pem.reveal())
+                };
                 let host = next.hosts.entry(name.clone()).or_default();
                 // A missing or broken certificate does not replace one that works. `route ls` reports it.
                 host.key = parsed.or_else(|| before?.key.clone());
                 host.record = Some(Arc::clone(record));
                 host.pause = record.pause.as_ref().map(|pause| {
-                    let known = before.and_then(|before| before.pause.clone()).filter(|known| known.settings == *pause);
+                    let known = before
+                        .and_then(|before| before.pause.clone())
+                        .filter(|known| known.settings == *pause);
                     known.unwrap_or_else(|| Arc::new(Pause::new(pause.clone())))
                 });
                 next.default_key = next.default_key.or_else(|| host.key.clone());
             }
         }
-        next.hosts.values_mut().for_each(|host| host.rules.sort_by_key(|rule| Reverse(rule.route.path.len())));
+        next.hosts
+            .values_mut()
+            .for_each(|host| host.rules.sort_by_key(|rule| Reverse(rule.route.path.len())));
         for (id, service) in &self.services {
             for (key, upstream) in &service.upstreams {
-                if !next.services.get(id).is_some_and(|kept| kept.upstreams.contains_key(key)) {
+                if !next
+                    .services
+                    .get(id)
+                    .is_some_and(|kept| kept.upstreams.contains_key(key))
+                {
                     removed.extend(upstream.backends.load().iter().cloned());
                 }
             }
@@ -198,35 +233,68 @@ impl Table {
         for (id, service) in &self.services {
             if let Some(gauge) = &service.gauge {
                 // A WebSocket may be older than the gauge.
-                let older = || service.upstreams.values().any(|upstream| upstream.is_busy()).then_some(0);
+                let older = || {
+                    service
+                        .upstreams
+                        .values()
+                        .any(|upstream| upstream.is_busy())
+                        .then_some(0)
+                };
                 requests.extend(gauge.sample().or_else(older).map(|mean| (*id, mean)));
             }
-            report.canaries.extend(service.split.as_ref().map(|split| (*id, split.id, split.take_counts())));
+            report
+                .canaries
+                .extend(service.split.as_ref().map(|split| (*id, split.id, split.take_counts())));
         }
         report
     }
 
     pub(crate) fn route_stats(&self) -> Reply {
-        let rules = self.services.iter().flat_map(|(id, service)| service.rules.iter().map(move |rule| (*id, rule)));
-        let service_routes = rules.filter_map(|(id, rule)| Some((id, rule.counters.read()?))).collect();
-        Reply { service_routes, ..Reply::default() }
+        let rules = self
+            .services
+            .iter()
+            .flat_map(|(id, service)| service.rules.iter().map(move |rule| (*id, rule)));
+        let service_routes = rules
+            .filter_map(|(id, rule)| Some((id, rule.counters.read()?)))
+            .collect();
+        Reply {
+            service_routes,
+            ..Reply::default()
+        }
     }
 
     pub(crate) fn stats(&self) -> Reply {
-        let routes = self.services.values().flat_map(|service| &service.rules).filter_map(|rule| rule.counters.read());
-        let tasks =
-            self.services.values().flat_map(|service| service.tasks.values()).filter_map(|counters| counters.read());
-        Reply { routes: routes.collect(), tasks: tasks.collect(), ..Reply::default() }
+        let routes = self
+            .services
+            .values()
+            .flat_map(|service| &service.rules)
+            .filter_map(|rule| rule.counters.read());
+        let tasks = self
+            .services
+            .values()
+            .flat_map(|service| service.tasks.values())
+            .filter_map(|counters| counters.read());
+        Reply {
+            routes: routes.collect(),
+            tasks: tasks.collect(),
+            ..Reply::default()
+        }
     }
 }
 
 impl Service {
     fn next(&self, record: &Arc<ServiceRecord>, urgent: &Arc<Notify>, removed: &mut Vec<Arc<Backend>>) -> Self {
-        let mut next = Self { record: Arc::clone(record), ..Self::default() };
+        let mut next = Self {
+            record: Arc::clone(record),
+            ..Self::default()
+        };
         next.add_upstreams(self, Side::Stable, &record.backends, removed);
         if let Some(canary) = &record.canary {
             next.add_upstreams(self, Side::Canary, &canary.backends, removed);
-            let known = self.split.clone().filter(|split| split.id == canary.id && split.share == canary.share);
+            let known = self
+                .split
+                .clone()
+                .filter(|split| split.id == canary.id && split.share == canary.share);
             next.split = Some(known.unwrap_or_else(|| Split::new(&record.name, canary.id, canary.share, urgent)));
         }
         if record.is_measured {
@@ -245,14 +313,21 @@ impl Service {
         removed: &mut Vec<Arc<Backend>>,
     ) {
         for RouteBackend { name, .. } in backends.values() {
-            let counters =
-                last.tasks.get(name).cloned().unwrap_or_else(|| Counters::new(&self.record.name, name.clone()));
+            let counters = last
+                .tasks
+                .get(name)
+                .cloned()
+                .unwrap_or_else(|| Counters::new(&self.record.name, name.clone()));
             self.tasks.insert(name.clone(), counters);
         }
         let endpoints = routes(&self.record).map(|(route, spec)| (route.port, Trust::of(spec, &self.record)));
         for (port, trust) in endpoints.collect::<BTreeSet<Endpoint>>() {
             let key = ((port, trust.clone()), side);
-            let upstream = last.upstreams.get(&key).cloned().unwrap_or_else(|| Upstream::new(trust));
+            let upstream = last
+                .upstreams
+                .get(&key)
+                .cloned()
+                .unwrap_or_else(|| Upstream::new(trust));
             let known = upstream.backends.load_full();
             let all = backends.iter().map(|(id, task)| {
                 let address = SocketAddr::new(task.address, task.ports.get(&port).copied().unwrap_or(port));
@@ -291,7 +366,10 @@ impl Service {
         let rule = |(route, spec): (&Route, &Arc<RouteSpec>)| {
             let known = known.get(&route.to_string());
             let endpoint = (route.port, Trust::of(spec, record));
-            let new_prefix = spec.middleware.as_ref().and_then(|options| options.replace_prefix.clone());
+            let new_prefix = spec
+                .middleware
+                .as_ref()
+                .and_then(|options| options.replace_prefix.clone());
             let mut guarded_paths = guarded_paths(record, route, spec);
             let is_strict = !guarded_paths.is_empty() || new_prefix.is_some() || forward_auth(spec).is_some();
             guarded_paths.retain(|path| path.len() > route.path.len());
@@ -306,7 +384,10 @@ impl Service {
                 users: spec.basic_auth.as_ref().map(|name| Arc::clone(&self.users[name])),
                 cookie: spec.sticky.then(|| format!("shoal_{}", opaque(&record.name))),
                 upstream: Arc::clone(&self.upstreams[&(endpoint.clone(), Side::Stable)]),
-                canary: self.split.clone().zip(self.upstreams.get(&(endpoint, Side::Canary)).cloned()),
+                canary: self
+                    .split
+                    .clone()
+                    .zip(self.upstreams.get(&(endpoint, Side::Canary)).cloned()),
                 gauge: self.gauge.clone(),
                 can_sleep: record.can_sleep,
                 counters: known.map_or_else(
@@ -321,11 +402,17 @@ impl Service {
 
 /// If a record has overrides, they list all routes, and `spec` is only for older proxies.
 fn specs(record: &ServiceRecord) -> &[Arc<RouteSpec>] {
-    if record.overrides.is_empty() { std::slice::from_ref(&record.spec) } else { &record.overrides }
+    if record.overrides.is_empty() {
+        std::slice::from_ref(&record.spec)
+    } else {
+        &record.overrides
+    }
 }
 
 fn routes(record: &ServiceRecord) -> impl Iterator<Item = (&Route, &Arc<RouteSpec>)> {
-    specs(record).iter().flat_map(|spec| spec.routes.iter().map(move |route| (route, spec)))
+    specs(record)
+        .iter()
+        .flat_map(|spec| spec.routes.iter().map(move |route| (route, spec)))
 }
 
 /// A missing file is empty, and admits nobody.
@@ -350,13 +437,24 @@ fn guarded_paths(record: &ServiceRecord, route: &Route, spec: &RouteSpec) -> Vec
             || (forward_auth(other).is_some() && forward_auth(other) != forward_auth(spec))
             || (rate_limit(other).is_some() && rate_limit(other) != rate_limit(spec))
     };
-    let others = record.overrides.iter().filter(is_stricter).flat_map(|other| &other.routes);
-    others.filter(|other| other.host == route.host).map(|other| other.path.clone()).collect()
+    let others = record
+        .overrides
+        .iter()
+        .filter(is_stricter)
+        .flat_map(|other| &other.routes);
+    others
+        .filter(|other| other.host == route.host)
+        .map(|other| other.path.clone())
+        .collect()
 }
 
 fn certified_key(pem: &[u8]) -> Option<Arc<CertifiedKey>> {
     let chain = CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>().ok()?;
-    CertifiedKey::from_der(chain, PrivateKeyDer::from_pem_slice(pem).ok()?, &rustls::crypto::ring::default_provider())
-        .ok()
-        .map(Arc::new)
+    CertifiedKey::from_der(
+        chain,
+        PrivateKeyDer::from_pem_slice(pem).ok()?,
+        &rustls::crypto::ring::default_provider(),
+    )
+    .ok()
+    .map(Arc::new)
 }

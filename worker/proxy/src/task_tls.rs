@@ -33,9 +33,10 @@ impl Trust {
     pub(crate) fn of(spec: &RouteSpec, service: &ServiceRecord) -> Option<Arc<Self>> {
         Some(Arc::new(match spec.middleware.as_ref()?.task_tls.as_ref()? {
             TaskTls::Unverified => Self::Any,
-            TaskTls::Verified { name, ca } => {
-                Self::Named { name: name.clone(), roots: service.configs.get(ca).cloned().unwrap_or_default() }
-            }
+            TaskTls::Verified { name, ca } => Self::Named {
+                name: name.clone(),
+                roots: service.configs.get(ca).cloned().unwrap_or_default(),
+            },
         }))
     }
 
@@ -54,7 +55,10 @@ impl Trust {
             ),
         };
         let provider = default_provider();
-        let verifier = Verifier { roots, algorithms: provider.signature_verification_algorithms };
+        let verifier = Verifier {
+            roots,
+            algorithms: provider.signature_verification_algorithms,
+        };
         let mut config = ClientConfig::builder_with_provider(Arc::new(provider))
             .with_safe_default_protocol_versions()
             .map_err(io::Error::other)?
@@ -63,7 +67,10 @@ impl Trust {
             .with_no_client_auth();
         config.alpn_protocols = vec![if is_http2 { "h2" } else { "http/1.1" }.into()];
         config.resumption = rustls::client::Resumption::disabled();
-        TlsConnector::from(Arc::new(config)).connect(name, stream).await.map(Box::new)
+        TlsConnector::from(Arc::new(config))
+            .connect(name, stream)
+            .await
+            .map(Box::new)
     }
 }
 

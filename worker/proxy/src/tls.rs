@@ -19,9 +19,16 @@ pub(crate) struct Acceptors {
 
 impl Acceptors {
     pub(crate) fn new(shared: &Arc<Shared>) -> Result<Self, rustls::Error> {
-        let [public, trusted] =
-            [false, true].map(|has_default| acceptor(Resolver { shared: Arc::clone(shared), has_default }));
-        Ok(Self { public: public?, trusted: trusted? })
+        let [public, trusted] = [false, true].map(|has_default| {
+            acceptor(Resolver {
+                shared: Arc::clone(shared),
+                has_default,
+            })
+        });
+        Ok(Self {
+            public: public?,
+            trusted: trusted?,
+        })
     }
 }
 
@@ -49,6 +56,10 @@ impl ResolvesServerCert for Resolver {
         // Without a name, only the catch-all host matches.
         let name = hello.server_name().unwrap_or_default().trim_end_matches('.');
         let key = table.host(name).and_then(|host| host.key.clone());
-        if key.is_none() && self.has_default { table.default_key.clone() } else { key }
+        if key.is_none() && self.has_default {
+            table.default_key.clone()
+        } else {
+            key
+        }
     }
 }

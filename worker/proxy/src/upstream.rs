@@ -46,13 +46,20 @@ pub(crate) struct Upstream {
 
 impl Upstream {
     pub(crate) fn new(trust: Option<Arc<Trust>>) -> Arc<Self> {
-        Arc::new(Self { trust, ..Self::default() })
+        Arc::new(Self {
+            trust,
+            ..Self::default()
+        })
     }
 
     /// Replaces the backends, and returns those that were removed.
     pub(crate) fn set(&self, backends: Vec<Arc<Backend>>) -> Vec<Arc<Backend>> {
         let mut removed = Vec::clone(&self.backends.load());
-        removed.retain(|old| backends.binary_search_by_key(&old.task, |backend| backend.task).is_err());
+        removed.retain(|old| {
+            backends
+                .binary_search_by_key(&old.task, |backend| backend.task)
+                .is_err()
+        });
         for backend in &removed {
             *lock(&backend.left_at) = Some(Instant::now());
         }
@@ -68,9 +75,18 @@ impl Upstream {
 
     /// Returns until when a replacement for the last task may be about to start.
     pub(crate) fn expects_task_until(&self) -> Option<Instant> {
-        let left_at =
-            |it: &Arc<Backend>| if it.requests.load(Relaxed) > 0 { Some(Instant::now()) } else { *lock(&it.left_at) };
-        lock(&self.leaving).iter().filter_map(left_at).max().map(|at| at + HOLD_TIME)
+        let left_at = |it: &Arc<Backend>| {
+            if it.requests.load(Relaxed) > 0 {
+                Some(Instant::now())
+            } else {
+                *lock(&it.left_at)
+            }
+        };
+        lock(&self.leaving)
+            .iter()
+            .filter_map(left_at)
+            .max()
+            .map(|at| at + HOLD_TIME)
     }
 
     pub(crate) fn has_session(&self, session: &str) -> bool {
@@ -78,7 +94,10 @@ impl Upstream {
     }
 
     pub(crate) fn is_busy(&self) -> bool {
-        self.backends.load().iter().any(|backend| backend.requests.load(Relaxed) + backend.tunnels.load(Relaxed) > 0)
+        self.backends
+            .load()
+            .iter()
+            .any(|backend| backend.requests.load(Relaxed) + backend.tunnels.load(Relaxed) > 0)
     }
 
     /// Picks the task of the sticky session, or else the one with the fewest open requests. Ties go round.
@@ -95,7 +114,11 @@ impl Upstream {
         };
         let backend = Arc::clone(after.iter().chain(before).min_by_key(rank)?);
         backend.requests.fetch_add(1, Relaxed);
-        Some(Lease { backend, thread, sender: None })
+        Some(Lease {
+            backend,
+            thread,
+            sender: None,
+        })
     }
 }
 
@@ -126,7 +149,10 @@ enum Sender {
 
 /// Returns a short name that is the same on every node and reveals nothing.
 pub(crate) fn opaque(text: &str) -> String {
-    digest(&SHA256, text.as_bytes()).as_ref()[..6].iter().map(|byte| format!("{byte:02x}")).collect()
+    digest(&SHA256, text.as_bytes()).as_ref()[..6]
+        .iter()
+        .map(|byte| format!("{byte:02x}"))
+        .collect()
 }
 
 impl Backend {
@@ -163,9 +189,11 @@ impl Backend {
                 return;
             }
             let probe = timeout(PROBE_TIME, TcpStream::connect(self.address)).await;
-            if !probe
-                .is_ok_and(|outcome| outcome.err().is_none_or(|error| error.kind() == io::ErrorKind::ConnectionRefused))
-            {
+            if !probe.is_ok_and(|outcome| {
+                outcome
+                    .err()
+                    .is_none_or(|error| error.kind() == io::ErrorKind::ConnectionRefused)
+            }) {
                 lock(&self.drivers).iter().for_each(AbortHandle::abort);
             }
         });
@@ -233,9 +261,12 @@ impl Lease {
     ) -> io::Result<Connection> {
         let stream = timeout(limit, TcpStream::connect(self.backend.address)).await??;
         tune(&stream)?;
-        let Some(trust) = trust else { return self.handshake(stream, is_http2).await };
+        let Some(trust) = trust else {
+            return self.handshake(stream, is_http2).await;
+        };
         let secured = Box::pin(trust.connect(stream, self.backend.address, is_http2));
-        self.handshake(timeout(TASK_HANDSHAKE_TIME, secured).await??, is_http2).await
+        self.handshake(timeout(TASK_HANDSHAKE_TIME, secured).await??, is_http2)
+            .await
     }
 
     async fn handshake(

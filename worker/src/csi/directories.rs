@@ -37,7 +37,10 @@ pub(super) struct VolumeDirectory {
 impl VolumeDirectories {
     pub(super) fn new(data_root: &Path, exec_root: &Path) -> Self {
         // The names differ because both roots may be the same directory.
-        Self { mounts: exec_root.join("csi"), records: data_root.join("csi-records") }
+        Self {
+            mounts: exec_root.join("csi"),
+            records: data_root.join("csi-records"),
+        }
     }
 
     /// Lists the volumes that a plugin may have staged or published.
@@ -49,14 +52,22 @@ impl VolumeDirectories {
                 entries => entries?,
             };
             for entry in entries {
-                volumes.extend(entry?.file_name().to_str().and_then(|name| name.parse::<VolumeId>().ok()));
+                volumes.extend(
+                    entry?
+                        .file_name()
+                        .to_str()
+                        .and_then(|name| name.parse::<VolumeId>().ok()),
+                );
             }
         }
         Ok(volumes)
     }
 
     pub(super) fn of(&self, id: VolumeId) -> VolumeDirectory {
-        VolumeDirectory { path: self.mounts.join(id.to_string()), record: self.records.join(id.to_string()) }
+        VolumeDirectory {
+            path: self.mounts.join(id.to_string()),
+            record: self.records.join(id.to_string()),
+        }
     }
 }
 
@@ -72,17 +83,23 @@ impl VolumeDirectory {
         let managed = plugins.managed(&volume.0.spec.driver)?;
         let (at, on_host) = self.plugin_paths(managed.as_ref());
         check_confined(managed.as_ref(), &on_host).await?;
-        for directory in
-            [self.path.as_path(), on_host.staged.as_path(), on_host.published.parent().unwrap_or(&self.path)]
-        {
+        for directory in [
+            self.path.as_path(),
+            on_host.staged.as_path(),
+            on_host.published.parent().unwrap_or(&self.path),
+        ] {
             DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
         }
         let owner = format!("{}={}", volume.0.spec.driver, volume.0.info.handle);
-        spawn_blocking(move || write_record(&record, &owner)).await.map_err(io::Error::from)??;
+        spawn_blocking(move || write_record(&record, &owner))
+            .await
+            .map_err(io::Error::from)??;
         plugins.mount(volume, &at).await?;
         // This blocks for as long as the server of a network file system does not answer.
         let target = on_host.published.clone();
-        let is_visible = spawn_blocking(move || is_published(&target)).await.map_err(io::Error::from)??;
+        let is_visible = spawn_blocking(move || is_published(&target))
+            .await
+            .map_err(io::Error::from)??;
         if !is_visible {
             return Err(CsiError::Invisible(on_host.published));
         }
@@ -97,11 +114,15 @@ impl VolumeDirectory {
     pub(super) async fn unmount(&self, plugins: &CsiPlugins) -> Result<(), CsiError> {
         // Releases before format version 3 kept the record next to the mount points.
         let (own, old_record) = (self.mount_paths(), self.path.join("owner"));
-        let owner = read_record(&self.record)?.or(read_record(&old_record)?).unwrap_or_default();
+        let owner = read_record(&self.record)?
+            .or(read_record(&old_record)?)
+            .unwrap_or_default();
         if let Some((driver, handle)) = owner.to_string_lossy().split_once('=') {
             let (at, on_host) = self.plugin_paths(plugins.managed(driver)?.as_ref());
             plugins.unmount(driver, handle, &at).await?;
-            [&on_host.published, &on_host.staged].into_iter().try_for_each(|path| remove_entry(path))?;
+            [&on_host.published, &on_host.staged]
+                .into_iter()
+                .try_for_each(|path| remove_entry(path))?;
         }
         let rest = [&own.published, &own.staged, &old_record, &self.path, &self.record];
         Ok(rest.into_iter().try_for_each(|path| remove_entry(path))?)
@@ -109,15 +130,23 @@ impl VolumeDirectory {
 
     /// Returns the mount points as the plugin sees them, and as the host does.
     fn plugin_paths(&self, managed: Option<&Registration>) -> (MountPaths, MountPaths) {
-        let Some(managed) = managed else { return (self.mount_paths(), self.mount_paths()) };
+        let Some(managed) = managed else {
+            return (self.mount_paths(), self.mount_paths());
+        };
         let id = self.path.file_name().unwrap_or_default();
         let [staged, published] = ["/data/staged", "/data/published"].map(|parent| Path::new(parent).join(id));
-        let on_host = MountPaths { staged: managed.host_path(&staged), published: managed.host_path(&published) };
+        let on_host = MountPaths {
+            staged: managed.host_path(&staged),
+            published: managed.host_path(&published),
+        };
         (MountPaths { staged, published }, on_host)
     }
 
     fn mount_paths(&self) -> MountPaths {
-        MountPaths { staged: self.path.join("staged"), published: self.path.join("published") }
+        MountPaths {
+            staged: self.path.join("staged"),
+            published: self.path.join("published"),
+        }
     }
 }
 
@@ -131,7 +160,14 @@ async fn check_confined(managed: Option<&Registration>, on_host: &MountPaths) ->
 /// Never removes recursively: anything left in a mount point would be the volume's data.
 fn remove_entry(path: &Path) -> io::Result<()> {
     let is_directory = fs::symlink_metadata(path).is_ok_and(|found| found.is_dir());
-    ignore_kind(ErrorKind::NotFound, if is_directory { fs::remove_dir(path) } else { fs::remove_file(path) })
+    ignore_kind(
+        ErrorKind::NotFound,
+        if is_directory {
+            fs::remove_dir(path)
+        } else {
+            fs::remove_file(path)
+        },
+    )
 }
 
 /// A record that cannot be read is an error: without its plugin's calls, a volume would be released while it is attached.

@@ -72,8 +72,11 @@ impl ClusterVolumes {
         self.assigned.send_modify(|assigned| {
             let assigned = assigned.get_or_insert_default();
             assigned.retain(|id, _| !is_full && !diff.volumes.contains_key(id));
-            assigned
-                .extend(std::mem::take(&mut diff.volumes).into_iter().filter_map(|(id, volume)| Some((id, volume?))));
+            assigned.extend(
+                std::mem::take(&mut diff.volumes)
+                    .into_iter()
+                    .filter_map(|(id, volume)| Some((id, volume?))),
+            );
         });
     }
 
@@ -90,7 +93,10 @@ impl ClusterVolumes {
     pub(crate) async fn unpublish_all(&self) {
         let mut shutdown = self.shutdown.subscribe();
         self.shutdown.send_replace(Shutdown::Requested);
-        if timeout(CSI_SHUTDOWN_TIMEOUT, shutdown.wait_for(|now| *now == Shutdown::Done)).await.is_err() {
+        if timeout(CSI_SHUTDOWN_TIMEOUT, shutdown.wait_for(|now| *now == Shutdown::Done))
+            .await
+            .is_err()
+        {
             tracing::warn!("timed out waiting for the CSI plugins to unpublish the cluster volumes");
         }
     }
@@ -119,25 +125,34 @@ impl ClusterVolumes {
     pub(crate) async fn bind(&self, task: &mut Task) -> Result<Vec<Arc<MountedVolume>>, Failure> {
         let mut held = Vec::new();
         for mount in &mut Arc::make_mut(&mut task.spec).container.mounts {
-            let MountKind::Cluster { source } = &mount.kind else { continue };
+            let MountKind::Cluster { source } = &mount.kind else {
+                continue;
+            };
             let volume = self.await_mounted(source).await.map_err(|(kind, reason)| Failure {
                 message: format!("the volume for {} is not mounted: {reason}", mount.target),
                 kind,
             })?;
-            mount.kind = MountKind::Bind { source: volume.path.display().to_string(), options: BindOptions::default() };
+            mount.kind = MountKind::Bind {
+                source: volume.path.display().to_string(),
+                options: BindOptions::default(),
+            };
             held.push(volume);
         }
         Ok(held)
     }
 
     async fn await_mounted(&self, source: &str) -> Result<Arc<MountedVolume>, (FailureKind, String)> {
-        let id: VolumeId = source.parse().map_err(|_| (FailureKind::Fatal, format!("{source} was removed")))?;
+        let id: VolumeId = source
+            .parse()
+            .map_err(|_| (FailureKind::Fatal, format!("{source} was removed")))?;
         let mut mounted = self.mounted.subscribe();
         // The state after the wait decides the result, whether or not the wait timed out.
         drop(timeout(VOLUME_WAIT_TIMEOUT, mounted.wait_for(|all| all.contains_key(&id))).await);
         let found = mounted.borrow().get(&id).cloned();
-        let early =
-            (FailureKind::Early, "it is not attached to this node yet; run 'shoal explain' for the reason".to_owned());
+        let early = (
+            FailureKind::Early,
+            "it is not attached to this node yet; run 'shoal explain' for the reason".to_owned(),
+        );
         found.ok_or(early)?.map_err(|reason| (FailureKind::Temporary, reason))
     }
 }
@@ -169,7 +184,14 @@ impl Mounter {
     pub(crate) fn new(volumes: ClusterVolumes, containers: Engine, config: &WorkerConfig) -> Self {
         let directories = VolumeDirectories::new(&config.data_root, &config.exec_root);
         let present = BTreeMap::new();
-        Self { volumes, plugins: config.csi_plugins.clone(), containers, directories, present, calls: JoinSet::new() }
+        Self {
+            volumes,
+            plugins: config.csi_plugins.clone(),
+            containers,
+            directories,
+            present,
+            calls: JoinSet::new(),
+        }
     }
 
     /// Runs until the future is dropped. Mounted volumes stay mounted.
@@ -185,7 +207,11 @@ impl Mounter {
                 }
                 let is_settled = self.reconcile();
                 volumes.is_any_present.send_replace(!self.present.is_empty());
-                if self.present.values().all(|state| !state.is_busy && state.retry_at.is_some()) {
+                if self
+                    .present
+                    .values()
+                    .all(|state| !state.is_busy && state.retry_at.is_some())
+                {
                     self.advance_shutdown(Shutdown::InProgress, Shutdown::Done);
                 }
                 tokio::select! {
@@ -203,7 +229,11 @@ impl Mounter {
     async fn adopt(&mut self) {
         loop {
             match self.directories.list() {
-                Ok(left) => return self.present.extend(left.into_iter().map(|id| (id, MountState::default()))),
+                Ok(left) => {
+                    return self
+                        .present
+                        .extend(left.into_iter().map(|id| (id, MountState::default())));
+                }
                 Err(error) => tracing::error!(%error, "failed to list this node's cluster volumes; retrying"),
             }
             sleep(CSI_RETRY_MAX).await;
@@ -225,25 +255,38 @@ impl Mounter {
     fn reconcile(&mut self) -> bool {
         let is_shutting_down = *self.volumes.shutdown.borrow() != Shutdown::NotRequested;
         let assigned = self.volumes.assigned.borrow().clone();
-        let Some(assigned) = assigned.or_else(|| is_shutting_down.then(BTreeMap::new)) else { return true };
-        let (mut wanted, leaving): (BTreeMap<_, _>, BTreeMap<_, _>) =
-            assigned.into_iter().partition(|(_, volume)| volume.1.state == PublicationState::Published);
+        let Some(assigned) = assigned.or_else(|| is_shutting_down.then(BTreeMap::new)) else {
+            return true;
+        };
+        let (mut wanted, leaving): (BTreeMap<_, _>, BTreeMap<_, _>) = assigned
+            .into_iter()
+            .partition(|(_, volume)| volume.1.state == PublicationState::Published);
         if is_shutting_down {
             wanted.clear();
         }
         let mut up_to_date = BTreeSet::new();
         self.volumes.mounted.send_modify(|all| {
             all.retain(|id, it| {
-                wanted.get(id).is_some_and(|assigned| !it.as_ref().is_ok_and(|it| it.since != assigned.1.since))
+                wanted
+                    .get(id)
+                    .is_some_and(|assigned| !it.as_ref().is_ok_and(|it| it.since != assigned.1.since))
             });
             up_to_date.extend(all.iter().filter(|(_, it)| it.is_ok()).map(|(id, _)| *id));
         });
-        let pending: BTreeSet<VolumeId> =
-            wanted.keys().chain(self.present.keys()).copied().filter(|id| !up_to_date.contains(id)).collect();
-        pending.iter().for_each(|id| self.start_operation(*id, wanted.get(id).cloned()));
+        let pending: BTreeSet<VolumeId> = wanted
+            .keys()
+            .chain(self.present.keys())
+            .copied()
+            .filter(|id| !up_to_date.contains(id))
+            .collect();
+        pending
+            .iter()
+            .for_each(|id| self.start_operation(*id, wanted.get(id).cloned()));
         let gone = leaving.iter().filter(|(id, _)| !self.present.contains_key(id));
         let released: ReleasedVolumes = gone.map(|(id, volume)| (*id, volume.1.since)).collect();
-        self.volumes.released.send_if_modified(|known| std::mem::replace(known, released.clone()) != released);
+        self.volumes
+            .released
+            .send_if_modified(|known| std::mem::replace(known, released.clone()) != released);
         pending.is_empty()
     }
 
@@ -269,7 +312,16 @@ impl Mounter {
                 Some(volume) => {
                     let plugin = plugins.registry().acquire(&volume.0.spec.driver);
                     let mounted = directory.mount(&plugins, &volume).await;
-                    (id, mounted.map(|path| Some(MountedVolume { path, since: volume.1.since, _plugin: plugin })))
+                    (
+                        id,
+                        mounted.map(|path| {
+                            Some(MountedVolume {
+                                path,
+                                since: volume.1.since,
+                                _plugin: plugin,
+                            })
+                        }),
+                    )
                 }
                 None => (id, directory.unmount(&plugins).await.map(|()| None)),
             }
@@ -283,13 +335,22 @@ impl Mounter {
         };
         let outcome = outcome.map(Arc::new).map_err(|error| chain(&error));
         let state = match &outcome {
-            Ok(mounted) => MountState { held: Arc::downgrade(mounted), ..MountState::default() },
+            Ok(mounted) => MountState {
+                held: Arc::downgrade(mounted),
+                ..MountState::default()
+            },
             Err(error) => {
                 tracing::warn!(volume = %id, error, "failed to mount or unmount a cluster volume");
                 let failures = self.present.get(&id).map_or(0, |state| state.failures);
-                let delay = CSI_RETRY.saturating_mul(2_u32.saturating_pow(failures)).min(CSI_RETRY_MAX);
+                let delay = CSI_RETRY
+                    .saturating_mul(2_u32.saturating_pow(failures))
+                    .min(CSI_RETRY_MAX);
                 let retry_at = Some(Instant::now() + delay);
-                MountState { failures: failures.saturating_add(1), retry_at, ..MountState::default() }
+                MountState {
+                    failures: failures.saturating_add(1),
+                    retry_at,
+                    ..MountState::default()
+                }
             }
         };
         self.present.insert(id, state);

@@ -53,7 +53,10 @@ fn described(drivers: &Drivers) -> Vec<Plugin> {
             Capability::Log => "Log",
             Capability::Secret | Capability::CsiNode | Capability::CsiController => return None,
         };
-        Some(Plugin { kind: kind.to_owned(), name: name.clone() })
+        Some(Plugin {
+            kind: kind.to_owned(),
+            name: name.clone(),
+        })
     };
     drivers.iter().filter_map(describe).collect()
 }

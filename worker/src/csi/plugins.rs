@@ -81,16 +81,22 @@ pub(super) struct MountPaths {
 impl CsiPlugins {
     /// Creates the plugin set. The plugins do not have to be running yet.
     pub fn new(sockets: impl IntoIterator<Item = (String, PathBuf)>, registry: Plugins) -> Self {
-        Self { sockets: Arc::new(sockets.into_iter().collect()), registry, unimplemented: Arc::default() }
+        Self {
+            sockets: Arc::new(sockets.into_iter().collect()),
+            registry,
+            unimplemented: Arc::default(),
+        }
     }
 
     /// Calls the controller service of the volume's plugin.
     pub async fn control(&self, volume: &CsiVolume, operation: VolumeOperation) -> VolumeOutcome {
-        self.try_control(volume, operation.clone()).await.unwrap_or_else(|error| match error {
-            _ if self.needs_no_controller(volume, &error) => without_controller(volume, operation),
-            CsiError::Rpc(code, _) if INDETERMINATE_CODES.contains(&code) => VolumeOutcome::Failed(chain(&error)),
-            _ => VolumeOutcome::Rejected(chain(&error)),
-        })
+        self.try_control(volume, operation.clone())
+            .await
+            .unwrap_or_else(|error| match error {
+                _ if self.needs_no_controller(volume, &error) => without_controller(volume, operation),
+                CsiError::Rpc(code, _) if INDETERMINATE_CODES.contains(&code) => VolumeOutcome::Failed(chain(&error)),
+                _ => VolumeOutcome::Rejected(chain(&error)),
+            })
     }
 
     /// Whether the error says that the plugin has only a node service, and no controller has created the volume.
@@ -105,24 +111,36 @@ impl CsiPlugins {
         let plugin = self.plugin(&volume.spec.driver, Capability::CsiController)?;
         let mut client =
             ControllerClient::new(plugin.connect().await?).max_decoding_message_size(CSI_RESPONSE_BYTES_MAX);
-        let capabilities =
-            plugin.call("ControllerGetCapabilities", client.controller_get_capabilities(Nothing {})).await?;
+        let capabilities = plugin
+            .call(
+                "ControllerGetCapabilities",
+                client.controller_get_capabilities(Nothing {}),
+            )
+            .await?;
         let attaches = has_capability(&capabilities, PUBLISH_UNPUBLISH_VOLUME);
         let (volume_id, secrets) = (volume.info.handle.clone(), secrets(volume));
         Ok(match operation {
             VolumeOperation::Create => {
-                let created = plugin.call("CreateVolume", client.create_volume(request(volume))).await?.volume;
+                let created = plugin
+                    .call("CreateVolume", client.create_volume(request(volume)))
+                    .await?
+                    .volume;
                 let created = created.ok_or_else(|| Status::internal("the response contains no volume"))?;
                 VolumeOutcome::Created(VolumeInfo {
                     handle: created.volume_id,
                     capacity_bytes: created.capacity_bytes,
                     context: created.volume_context,
-                    topologies: created.accessible_topology.into_iter().map(|topology| topology.segments).collect(),
+                    topologies: created
+                        .accessible_topology
+                        .into_iter()
+                        .map(|topology| topology.segments)
+                        .collect(),
                 })
             }
-            VolumeOperation::Publish { node, .. } if !attaches => {
-                VolumeOutcome::Published { node, context: Labels::new() }
-            }
+            VolumeOperation::Publish { node, .. } if !attaches => VolumeOutcome::Published {
+                node,
+                context: Labels::new(),
+            },
             VolumeOperation::Publish { node, handle: node_id } => {
                 let request = csi::ControllerPublishVolumeRequest {
                     volume_id,
@@ -131,14 +149,24 @@ impl CsiPlugins {
                     secrets,
                     volume_context: volume.info.context.clone(),
                 };
-                let published =
-                    plugin.call("ControllerPublishVolume", client.controller_publish_volume(request)).await?;
-                VolumeOutcome::Published { node, context: published.publish_context }
+                let published = plugin
+                    .call("ControllerPublishVolume", client.controller_publish_volume(request))
+                    .await?;
+                VolumeOutcome::Published {
+                    node,
+                    context: published.publish_context,
+                }
             }
             VolumeOperation::Unpublish { node, handle: node_id } => {
                 if attaches {
-                    let request = csi::ControllerUnpublishVolumeRequest { volume_id, node_id, secrets };
-                    plugin.call("ControllerUnpublishVolume", client.controller_unpublish_volume(request)).await?;
+                    let request = csi::ControllerUnpublishVolumeRequest {
+                        volume_id,
+                        node_id,
+                        secrets,
+                    };
+                    plugin
+                        .call("ControllerUnpublishVolume", client.controller_unpublish_volume(request))
+                        .await?;
                 }
                 VolumeOutcome::Unpublished { node }
             }
@@ -156,8 +184,14 @@ impl CsiPlugins {
 
     /// Returns the names of the plugins that may have a node service.
     pub(super) fn node_names(&self, drivers: &Drivers) -> BTreeSet<String> {
-        let managed = drivers.iter().filter(|(capability, _)| *capability == Capability::CsiNode);
-        managed.map(|(_, name)| name).chain(self.sockets.keys()).cloned().collect()
+        let managed = drivers
+            .iter()
+            .filter(|(capability, _)| *capability == Capability::CsiNode);
+        managed
+            .map(|(_, name)| name)
+            .chain(self.sockets.keys())
+            .cloned()
+            .collect()
     }
 
     /// Returns the plugin's registration if it is a managed one, which has a file system of its own.
@@ -197,7 +231,9 @@ impl CsiPlugins {
             volume_context: volume.info.context.clone(),
         };
         if stages {
-            plugin.call("NodeStageVolume", client.node_stage_volume(staging.clone())).await?;
+            plugin
+                .call("NodeStageVolume", client.node_stage_volume(staging.clone()))
+                .await?;
         }
         let publishing = csi::NodePublishVolumeRequest {
             volume_id: staging.volume_id,
@@ -209,13 +245,19 @@ impl CsiPlugins {
             secrets: staging.secrets,
             volume_context: staging.volume_context,
         };
-        plugin.call("NodePublishVolume", client.node_publish_volume(publishing)).await.map(drop)
+        plugin
+            .call("NodePublishVolume", client.node_publish_volume(publishing))
+            .await
+            .map(drop)
     }
 
     pub(super) async fn unmount(&self, driver: &str, handle: &str, at: &MountPaths) -> Result<(), CsiError> {
         let plugin = self.plugin(driver, Capability::CsiNode)?;
         let (mut client, stages) = plugin.node_client().await?;
-        let volume_at = |path| csi::VolumeAtPath { volume_id: handle.to_owned(), path: path_string(path) };
+        let volume_at = |path| csi::VolumeAtPath {
+            volume_id: handle.to_owned(),
+            path: path_string(path),
+        };
         // Ignore NotFound. If anything is left of the volume, removing its directory will fail.
         let ignore_not_found = |outcome: Result<Nothing, CsiError>| match outcome {
             Ok(_) | Err(CsiError::Rpc(Code::NotFound, _)) => Ok(()),
@@ -233,10 +275,21 @@ impl CsiPlugins {
     fn plugin(&self, driver: &str, service: Capability) -> Result<Plugin<'_>, CsiError> {
         let unimplemented = &*self.unimplemented;
         if let Some(socket) = self.sockets.get(driver).cloned() {
-            return Ok(Plugin { socket, managed: None, unimplemented });
+            return Ok(Plugin {
+                socket,
+                managed: None,
+                unimplemented,
+            });
         }
-        let managed = self.registry.managed(driver, service)?.ok_or_else(|| CsiError::Unknown(driver.to_owned()))?;
-        Ok(Plugin { socket: managed.socket.clone(), managed: Some(managed), unimplemented })
+        let managed = self
+            .registry
+            .managed(driver, service)?
+            .ok_or_else(|| CsiError::Unknown(driver.to_owned()))?;
+        Ok(Plugin {
+            socket: managed.socket.clone(),
+            managed: Some(managed),
+            unimplemented,
+        })
     }
 }
 
@@ -268,24 +321,41 @@ impl Plugin<'_> {
     /// Returns a client for the plugin's node service and whether the plugin stages volumes.
     async fn node_client(&self) -> Result<(NodeClient<Channel>, bool), CsiError> {
         let mut client = NodeClient::new(self.connect().await?).max_decoding_message_size(CSI_RESPONSE_BYTES_MAX);
-        let capabilities = self.call("NodeGetCapabilities", client.node_get_capabilities(Nothing {})).await?;
+        let capabilities = self
+            .call("NodeGetCapabilities", client.node_get_capabilities(Nothing {}))
+            .await?;
         Ok((client, has_capability(&capabilities, STAGE_UNSTAGE_VOLUME)))
     }
 
     async fn connect(&self) -> Result<Channel, CsiError> {
         let unreachable = |error| CsiError::Unreachable(self.socket.clone(), error);
         let endpoint = Endpoint::from_shared(format!("unix://{}", self.socket.display())).map_err(unreachable)?;
-        endpoint.connect_timeout(CSI_CALL_TIMEOUT).timeout(CSI_CALL_TIMEOUT).connect().await.map_err(unreachable)
+        endpoint
+            .connect_timeout(CSI_CALL_TIMEOUT)
+            .timeout(CSI_CALL_TIMEOUT)
+            .connect()
+            .await
+            .map_err(unreachable)
     }
 }
 
 fn request(volume: &CsiVolume) -> csi::CreateVolumeRequest {
     let spec = &volume.spec;
-    let topologies =
-        |all: &[Topology]| all.iter().map(|topology| csi::Topology { segments: topology.clone() }).collect();
-    let requirement =
-        csi::TopologyRequirement { requisite: topologies(&spec.requisite), preferred: topologies(&spec.preferred) };
-    let range = csi::CapacityRange { required_bytes: spec.required_bytes, limit_bytes: spec.limit_bytes };
+    let topologies = |all: &[Topology]| {
+        all.iter()
+            .map(|topology| csi::Topology {
+                segments: topology.clone(),
+            })
+            .collect()
+    };
+    let requirement = csi::TopologyRequirement {
+        requisite: topologies(&spec.requisite),
+        preferred: topologies(&spec.preferred),
+    };
+    let range = csi::CapacityRange {
+        required_bytes: spec.required_bytes,
+        limit_bytes: spec.limit_bytes,
+    };
     csi::CreateVolumeRequest {
         name: spec.name.clone(),
         // The CSI specification does not allow either field to be present but empty.
@@ -306,9 +376,16 @@ fn capability(access: &VolumeAccess) -> csi::VolumeCapability {
         (VolumeScope::Multi, VolumeSharing::OneWriter) => Mode::MultiNodeSingleWriter,
         (VolumeScope::Multi, VolumeSharing::All) => Mode::MultiNodeMultiWriter,
     };
-    let mount = access.file_system.clone().map(|it| MountVolume { fs_type: it.kind, mount_flags: it.flags });
+    let mount = access.file_system.clone().map(|it| MountVolume {
+        fs_type: it.kind,
+        mount_flags: it.flags,
+    });
     let block = mount.is_none().then_some(Nothing {});
-    csi::VolumeCapability { block, mount, access_mode: Some(AccessMode { mode: mode.into() }) }
+    csi::VolumeCapability {
+        block,
+        mount,
+        access_mode: Some(AccessMode { mode: mode.into() }),
+    }
 }
 
 fn secrets(volume: &CsiVolume) -> BTreeMap<String, String> {
@@ -322,17 +399,24 @@ fn secrets(volume: &CsiVolume) -> BTreeMap<String, String> {
 /// As in swarmkit, the volume is taken to exist, with its name as its ID.
 fn without_controller(volume: &CsiVolume, operation: VolumeOperation) -> VolumeOutcome {
     match operation {
-        VolumeOperation::Create => {
-            VolumeOutcome::Created(VolumeInfo { handle: volume.spec.name.clone(), ..VolumeInfo::default() })
-        }
-        VolumeOperation::Publish { node, .. } => VolumeOutcome::Published { node, context: Labels::new() },
+        VolumeOperation::Create => VolumeOutcome::Created(VolumeInfo {
+            handle: volume.spec.name.clone(),
+            ..VolumeInfo::default()
+        }),
+        VolumeOperation::Publish { node, .. } => VolumeOutcome::Published {
+            node,
+            context: Labels::new(),
+        },
         VolumeOperation::Unpublish { node, .. } => VolumeOutcome::Unpublished { node },
         VolumeOperation::Delete => VolumeOutcome::Deleted,
     }
 }
 
 fn has_capability(response: &csi::Capabilities, rpc_type: i32) -> bool {
-    response.capabilities.iter().any(|one| one.rpc.is_some_and(|rpc| rpc.r#type == rpc_type))
+    response
+        .capabilities
+        .iter()
+        .any(|one| one.rpc.is_some_and(|rpc| rpc.r#type == rpc_type))
 }
 
 fn path_string(path: &Path) -> String {
@@ -340,8 +424,14 @@ fn path_string(path: &Path) -> String {
 }
 
 /// Status codes after which the call may have taken effect, or still may.
-const INDETERMINATE_CODES: [Code; 6] =
-    [Code::Aborted, Code::Cancelled, Code::DeadlineExceeded, Code::Internal, Code::Unavailable, Code::Unknown];
+const INDETERMINATE_CODES: [Code; 6] = [
+    Code::Aborted,
+    Code::Cancelled,
+    Code::DeadlineExceeded,
+    Code::Internal,
+    Code::Unavailable,
+    Code::Unknown,
+];
 /// CSI controller service capability.
 const PUBLISH_UNPUBLISH_VOLUME: i32 = 2;
 /// CSI node service capability.
@@ -363,13 +453,25 @@ mod tests {
             Err::<Response<()>, _>(Status::new(code, ""))
         };
         for _ in 0..2 {
-            let error = plugin.call("NodeStageVolume", request(Code::Unimplemented)).await.unwrap_err();
-            assert!(error.to_string().contains("does not implement NodeStageVolume"), "{error}");
-            plugin.call("NodePublishVolume", request(Code::Unavailable)).await.unwrap_err();
+            let error = plugin
+                .call("NodeStageVolume", request(Code::Unimplemented))
+                .await
+                .unwrap_err();
+            assert!(
+                error.to_string().contains("does not implement NodeStageVolume"),
+                "{error}"
+            );
+            plugin
+                .call("NodePublishVolume", request(Code::Unavailable))
+                .await
+                .unwrap_err();
         }
         assert_eq!(sent.get(), 3, "other errors are retried");
         socket.as_file().set_modified(SystemTime::UNIX_EPOCH).unwrap();
-        plugin.call("NodeStageVolume", request(Code::Unimplemented)).await.unwrap_err();
+        plugin
+            .call("NodeStageVolume", request(Code::Unimplemented))
+            .await
+            .unwrap_err();
         assert_eq!(sent.get(), 4);
     }
 
@@ -387,12 +489,26 @@ mod tests {
             propagated_mount: None,
         });
         let plugins = CsiPlugins::new([], registry);
-        let spec = VolumeSpec { name: "data".into(), driver: "san".into(), ..VolumeSpec::default() };
-        let mut volume =
-            CsiVolume { id: Id::from_random(1), spec, info: VolumeInfo::default(), secrets: Default::default() };
+        let spec = VolumeSpec {
+            name: "data".into(),
+            driver: "san".into(),
+            ..VolumeSpec::default()
+        };
+        let mut volume = CsiVolume {
+            id: Id::from_random(1),
+            spec,
+            info: VolumeInfo::default(),
+            secrets: Default::default(),
+        };
         let created = plugins.control(&volume, VolumeOperation::Create).await;
-        assert!(matches!(&created, VolumeOutcome::Created(info) if info.handle == "data"), "{created:?}");
+        assert!(
+            matches!(&created, VolumeOutcome::Created(info) if info.handle == "data"),
+            "{created:?}"
+        );
         volume.info.handle = "from-a-controller".into();
-        assert!(matches!(plugins.control(&volume, VolumeOperation::Delete).await, VolumeOutcome::Rejected(_)));
+        assert!(matches!(
+            plugins.control(&volume, VolumeOperation::Delete).await,
+            VolumeOutcome::Rejected(_)
+        ));
     }
 }

@@ -23,9 +23,15 @@ use crate::connection::StepError;
 use crate::limits::{MANIFEST_BYTES_MAX, RESTIC_STALL};
 
 fn restic(job: &Job) -> Result<Restic, StepError> {
-    let repository =
-        job.assignment.repository.clone().ok_or_else(|| StepError("the job has no repository".to_owned()))?;
-    Ok(Restic { repository, cache: job.host.copies.restic_cache() })
+    let repository = job
+        .assignment
+        .repository
+        .clone()
+        .ok_or_else(|| StepError("the job has no repository".to_owned()))?;
+    Ok(Restic {
+        repository,
+        cache: job.host.copies.restic_cache(),
+    })
 }
 
 fn list(job: &Job, restic: &Restic) -> Result<Vec<BackupEntry>, StepError> {
@@ -36,9 +42,16 @@ fn list(job: &Job, restic: &Restic) -> Result<Vec<BackupEntry>, StepError> {
 fn open(job: &Job, restic: &Restic) -> Result<Vec<BackupEntry>, StepError> {
     let is_missing = |reason: &str| {
         reason.contains("unable to open config file")
-            && ["not exist", "no such file", "NotFound", "Not Found", "404", "doesn't exist"]
-                .iter()
-                .any(|text| reason.contains(text))
+            && [
+                "not exist",
+                "no such file",
+                "NotFound",
+                "Not Found",
+                "404",
+                "doesn't exist",
+            ]
+            .iter()
+            .any(|text| reason.contains(text))
     };
     match list(job, restic) {
         Err(StepError(reason)) if is_missing(&reason) && restic.repository.has_backups => Err(StepError(format!(
@@ -58,10 +71,14 @@ pub(super) fn check(job: &Job) -> Result<(), StepError> {
 pub(super) fn verify(job: &Job) -> Result<(), StepError> {
     let restic = restic(job)?;
     if list(job, &restic)?.is_empty() {
-        return Err(StepError(format!("the repository has no backup of {}", job.assignment.subject)));
+        return Err(StepError(format!(
+            "the repository has no backup of {}",
+            job.assignment.subject
+        )));
     }
     // This fails for some damage, which the check then describes better.
-    job.progress.restart(stats(job, &restic, "--mode=raw-data").unwrap_or_default().bytes);
+    job.progress
+        .restart(stats(job, &restic, "--mode=raw-data").unwrap_or_default().bytes);
     // The managers run no backup meanwhile, and the lock of a dead host must not pass for damage.
     let check = restic.command(&["check", "--read-data", "--no-lock"]);
     job.wait(restic.run(check, RESTIC_STALL, |bytes| job.progress.add_done(bytes.read)))??;
@@ -75,15 +92,27 @@ fn stats(job: &Job, restic: &Restic, selection: &str) -> Result<Size, StepError>
         #[serde(default)]
         total_file_count: u64,
     }
-    let output =
-        job.wait(restic.run(restic.command(&["stats", "--json", "--no-lock", selection]), RESTIC_STALL, drop))??;
+    let output = job.wait(restic.run(
+        restic.command(&["stats", "--json", "--no-lock", selection]),
+        RESTIC_STALL,
+        drop,
+    ))??;
     let stats: Stats = serde_json::from_str(&output)?;
-    Ok(Size { bytes: stats.total_size, entries: stats.total_file_count })
+    Ok(Size {
+        bytes: stats.total_size,
+        entries: stats.total_file_count,
+    })
 }
 
 pub(super) fn create(job: &Job, may_begin_series: bool, is_scheduled: bool) -> Result<DataJobSuccess, StepError> {
     let restic = restic(job)?;
-    let backup = Backup { job, earlier: open(job, &restic)?, restic, may_begin_series, is_scheduled };
+    let backup = Backup {
+        job,
+        earlier: open(job, &restic)?,
+        restic,
+        may_begin_series,
+        is_scheduled,
+    };
     // This removes only the locks of processes that have died.
     job.wait(backup.restic.query(&["unlock"]))??;
     if job.assignment.subject == BackupRecord::SWARM {
@@ -124,8 +153,13 @@ impl Destination for Vec<Receiver> {
 
 impl Backup<'_> {
     fn of_swarm(&self) -> Result<DataJobSuccess, StepError> {
-        let export =
-            self.job.host.swarm_state.0.get().ok_or_else(|| StepError("the manager is starting".to_owned()))?;
+        let export = self
+            .job
+            .host
+            .swarm_state
+            .0
+            .get()
+            .ok_or_else(|| StepError("the manager is starting".to_owned()))?;
         let time = shoal_engine::events::now();
         let (cluster, state) = self.job.wait(export())?.map_err(StepError)?;
         let mut success = DataJobSuccess::default();
@@ -134,9 +168,19 @@ impl Backup<'_> {
         let mut file = File::from(memfd_create("swarm", MemfdFlags::CLOEXEC)?);
         file.write_all(&state)?;
         file.rewind()?;
-        let mut command = self.restic.command(&["backup", "--stdin", "--stdin-filename", "swarm.backup"]);
+        let mut command = self
+            .restic
+            .command(&["backup", "--stdin", "--stdin-filename", "swarm.backup"]);
         command.stdin(file);
-        self.store(Upload { command, series, time, bytes: state.len() as u64 }, success)
+        self.store(
+            Upload {
+                command,
+                series,
+                time,
+                bytes: state.len() as u64,
+            },
+            success,
+        )
     }
 
     fn of_slot(&self, workspace: &LockedDirectory) -> Result<DataJobSuccess, StepError> {
@@ -144,8 +188,10 @@ impl Backup<'_> {
         let source = Source::find(job)?;
         let origin = |tree: &Tree| format!("{:x}", source.manifest.identities[tree.name()].0);
         // A directory gets a new origin in a restore or a failover, so only volumes identify the data, if there are any.
-        let (identifying, others): (Vec<_>, Vec<_>) =
-            job.trees().iter().partition(|tree| matches!(tree, Tree::Volume(_)) || source.manifest.volumes.is_empty());
+        let (identifying, others): (Vec<_>, Vec<_>) = job
+            .trees()
+            .iter()
+            .partition(|tree| matches!(tree, Tree::Volume(_)) || source.manifest.volumes.is_empty());
         let mut success = DataJobSuccess::default();
         let mut series = self.series(identifying.into_iter().map(origin), &mut success)?;
         series.extend(others.into_iter().map(|tree| format!("directory-{}", origin(tree))));
@@ -155,7 +201,10 @@ impl Backup<'_> {
             success.warn(&format!("a restore would be refused: {reason}"));
         }
         let mut trees = source.snapshotters(&workspace.path)?;
-        check_space(&workspace.path, trees.iter().map(Snapshotter::local_size).sum::<Result<_, _>>()?)?;
+        check_space(
+            &workspace.path,
+            trees.iter().map(Snapshotter::local_size).sum::<Result<_, _>>()?,
+        )?;
         let directory = workspace.path.join("snapshot");
         let snapshot = Replica::open(directory.clone())?;
         let mut receivers = job
@@ -165,7 +214,10 @@ impl Backup<'_> {
             .collect::<Result<Vec<_>, _>>()?;
         let (taken, time) = source.take(job, &mut trees, &mut receivers)?;
         drop((trees, commands));
-        fs::write(directory.join(Replica::MANIFEST), serde_json::to_vec_pretty(&source.manifest)?)?;
+        fs::write(
+            directory.join(Replica::MANIFEST),
+            serde_json::to_vec_pretty(&source.manifest)?,
+        )?;
         let bytes = measure(&directory)?.bytes;
         job.progress.restart(bytes);
         // Every file of a snapshot is new, so restic has nothing to gain from comparing times.
@@ -175,7 +227,15 @@ impl Backup<'_> {
         success.warn(&taken.warning);
         success.frozen = taken.frozen;
         success.identities = taken.identities;
-        self.store(Upload { command, series, time, bytes }, success)
+        self.store(
+            Upload {
+                command,
+                series,
+                time,
+                bytes,
+            },
+            success,
+        )
     }
 
     /// Returns the series tags. Fails if they would begin a series without the user's request.
@@ -213,7 +273,10 @@ impl Backup<'_> {
         let has_retention = self.is_scheduled && !keep.is_empty();
         // This comes first, so that a crash cannot leave the smaller backup beside one that is not kept.
         if has_retention && let Some(last) = history::before_shrink(&self.earlier, &tags, upload.bytes) {
-            self.job.wait(self.restic.query(&["tag", "--remove", SCHEDULED, "--add", KEPT, &last.id]))??;
+            self.job.wait(
+                self.restic
+                    .query(&["tag", "--remove", SCHEDULED, "--add", KEPT, &last.id]),
+            )??;
             success.warn("the data has shrunk to half or less, so retention keeps the backup before this one for good");
         }
         let time = upload.time;
@@ -222,16 +285,41 @@ impl Backup<'_> {
         if has_retention && let Err(StepError(reason)) = self.apply_retention(&tags) {
             success.warn(&format!("old backups were not removed: {reason}"));
         }
-        let Summary { snapshot_id, data_added } = uploaded?;
-        Ok(DataJobSuccess { backup: Some((format!("{snapshot_id:.8}"), time)), sent: data_added, ..success })
+        let Summary {
+            snapshot_id,
+            data_added,
+        } = uploaded?;
+        Ok(DataJobSuccess {
+            backup: Some((format!("{snapshot_id:.8}"), time)),
+            sent: data_added,
+            ..success
+        })
     }
 
     fn upload(&self, upload: Upload, tags: &[String]) -> Result<Summary, StepError> {
         let Self { job, restic, .. } = self;
-        let Upload { mut command, time, bytes, .. } = upload;
+        let Upload {
+            mut command,
+            time,
+            bytes,
+            ..
+        } = upload;
         let utc = OffsetDateTime::from_unix_timestamp_nanos(time.0.into())?;
-        let text = format!("{} {:02}:{:02}:{:02}", utc.date(), utc.hour(), utc.minute(), utc.second());
-        command.args(["--json", "--cleanup-cache", "--host", &job.assignment.subject, "--time", &text]);
+        let text = format!(
+            "{} {:02}:{:02}:{:02}",
+            utc.date(),
+            utc.hour(),
+            utc.minute(),
+            utc.second()
+        );
+        command.args([
+            "--json",
+            "--cleanup-cache",
+            "--host",
+            &job.assignment.subject,
+            "--time",
+            &text,
+        ]);
         command.args(["--tag", &tags.join(","), "--tag", &history::bytes_tag(bytes)]);
         match job.wait(restic.run(command, RESTIC_STALL, |bytes| job.progress.add_done(bytes.read)))? {
             Ok(output) => Ok(serde_json::from_str(&output)?),
@@ -248,8 +336,14 @@ impl Backup<'_> {
     /// Removes the backups that have all of these tags, and that no rule keeps.
     fn apply_retention(&self, tags: &[String]) -> Result<(), StepError> {
         let Self { job, restic, .. } = self;
-        let mut forget =
-            restic.command(&["forget", "--prune", "--group-by", "host", "--host", &job.assignment.subject]);
+        let mut forget = restic.command(&[
+            "forget",
+            "--prune",
+            "--group-by",
+            "host",
+            "--host",
+            &job.assignment.subject,
+        ]);
         forget.arg(format!("--tag={}", tags.join(",")));
         forget.args(restic.repository.keep.iter().map(|rule| format!("--keep-{rule}")));
         job.wait(restic.run(forget, RESTIC_STALL, drop))??;
@@ -287,12 +381,16 @@ pub(super) fn restore(job: &Job, copy: DataJobId, at: Option<Timestamp>) -> Resu
     // Whoever has the password can put anything into a backup, such as symlinks in these two places.
     let [data, manifest] = [Replica::DATA, Replica::MANIFEST].map(|name| download.join(name));
     if !data.symlink_metadata().is_ok_and(|it| it.is_dir())
-        || !manifest.symlink_metadata().is_ok_and(|it| it.is_file() && it.len() <= MANIFEST_BYTES_MAX)
+        || !manifest
+            .symlink_metadata()
+            .is_ok_and(|it| it.is_file() && it.len() <= MANIFEST_BYTES_MAX)
     {
         return Err(StepError(format!("backup {} was not made by Shoal", backup.id)));
     }
     let mut described: Manifest = serde_json::from_slice(&fs::read(manifest)?)?;
-    described.trees.retain(|tree| job.trees().iter().any(|wanted| wanted.name() == tree.name()));
+    described
+        .trees
+        .retain(|tree| job.trees().iter().any(|wanted| wanted.name() == tree.name()));
     fs::rename(data, copy.path.join(Replica::DATA))?;
     rustix::fs::syncfs(&copy.lock)?;
     Replica::open(copy.path.clone())?.set_manifest(&serde_json::to_vec(&described)?)?;
@@ -301,5 +399,9 @@ pub(super) fn restore(job: &Job, copy: DataJobId, at: Option<Timestamp>) -> Resu
     let (missing, restored): (Vec<Tree>, Vec<Tree>) = job.trees().iter().cloned().partition(is_missing);
     publish::prepare(job, &copy, &restored)?;
     let missing = missing.iter().map(|tree| tree.name().to_owned()).collect();
-    Ok(DataJobSuccess { backup: Some((backup.id.clone(), backup.time)), missing, ..Default::default() })
+    Ok(DataJobSuccess {
+        backup: Some((backup.id.clone(), backup.time)),
+        missing,
+        ..Default::default()
+    })
 }

@@ -31,7 +31,10 @@ pub(super) struct Manifest {
 impl Manifest {
     /// Returns `None` if the copy is incomplete.
     pub(super) fn of(replica: &Replica) -> io::Result<Option<Self>> {
-        Ok(replica.manifest()?.map(|bytes| serde_json::from_slice(&bytes)).transpose()?)
+        Ok(replica
+            .manifest()?
+            .map(|bytes| serde_json::from_slice(&bytes))
+            .transpose()?)
     }
 
     pub(super) fn volume(&self, name: &str) -> Option<&VolumeDefinition> {
@@ -80,16 +83,28 @@ impl Copies {
     }
 
     fn names(&self) -> Vec<String> {
-        let entries = fs::read_dir(self.volumes.copies_directory()).into_iter().flatten().flatten();
-        entries.filter_map(|entry| entry.file_name().into_string().ok()).collect()
+        let entries = fs::read_dir(self.volumes.copies_directory())
+            .into_iter()
+            .flatten()
+            .flatten();
+        entries
+            .filter_map(|entry| entry.file_name().into_string().ok())
+            .collect()
     }
 
     /// Deletes the snapshots of an earlier daemon in the background.
     pub(super) fn remove_leftovers(&self) {
-        for name in self.names().into_iter().filter(|name| name.starts_with(Self::WORKSPACE)) {
+        for name in self
+            .names()
+            .into_iter()
+            .filter(|name| name.starts_with(Self::WORKSPACE))
+        {
             let copies = self.clone();
             std::thread::spawn(move || {
-                if let Err(error) = copies.lock(&name, &CancellationToken::new()).and_then(LockedDirectory::remove) {
+                if let Err(error) = copies
+                    .lock(&name, &CancellationToken::new())
+                    .and_then(LockedDirectory::remove)
+                {
                     tracing::warn!(name, %error, "failed to remove an old snapshot");
                 }
             });
@@ -109,9 +124,13 @@ impl Copies {
                 fs::read(self.volumes.copies_directory().join(name).join(Replica::MANIFEST)).unwrap_or_default();
             serde_json::from_slice::<Manifest>(&bytes).is_ok_and(|manifest| is_moved(&manifest.subject))
         };
-        let Some(name) = self.names().into_iter().find(is_wanted) else { return Ok(false) };
+        let Some(name) = self.names().into_iter().find(is_wanted) else {
+            return Ok(false);
+        };
         let directory = self.lock(&name, cancel)?;
-        let Ok(replica) = Replica::open(directory.path.clone()) else { return Ok(false) };
+        let Ok(replica) = Replica::open(directory.path.clone()) else {
+            return Ok(false);
+        };
         for (volume, path) in volumes.iter().filter(|(volume, _)| replica.tree(volume).exists()) {
             copy_tree(&replica.tree(volume), path, progress)?;
         }
@@ -120,17 +139,25 @@ impl Copies {
 
     /// For a node that has left its swarm: turns each complete copy into volumes, because it may be the only one left.
     pub(crate) fn release(&self) -> Result<(), StepError> {
-        let results: Vec<_> =
-            self.names().iter().map(|name| self.release_copy(name, &CancellationToken::new())).collect();
+        let results: Vec<_> = self
+            .names()
+            .iter()
+            .map(|name| self.release_copy(name, &CancellationToken::new()))
+            .collect();
         results.into_iter().collect()
     }
 
     pub(super) fn release_copy(&self, name: &str, cancel: &CancellationToken) -> Result<(), StepError> {
         let directory = self.lock(name, cancel)?;
         let replica = Replica::open(directory.path.clone())?;
-        let trees = Manifest::of(&replica)?.map(|manifest| manifest.trees).unwrap_or_default();
+        let trees = Manifest::of(&replica)?
+            .map(|manifest| manifest.trees)
+            .unwrap_or_default();
         for tree in trees.iter().map(Tree::name).filter(|tree| replica.tree(tree).exists()) {
-            let stem = tree.replace(|letter: char| !letter.is_ascii_alphanumeric() && !"_.".contains(letter), "-");
+            let stem = tree.replace(
+                |letter: char| !letter.is_ascii_alphanumeric() && !"_.".contains(letter),
+                "-",
+            );
             let volume = VolumeDefinition {
                 name: format!("{stem:.200}.standby-{name}"),
                 created_at: shoal_engine::events::now(),

@@ -36,7 +36,10 @@ impl BackupEntry {
     /// Returns `scheduled`, `manual` or `kept`, or nothing for a backup of an earlier release.
     #[must_use]
     pub fn kind(&self) -> &'static str {
-        [SCHEDULED, MANUAL, KEPT].into_iter().find(|kind| self.has(kind)).unwrap_or_default()
+        [SCHEDULED, MANUAL, KEPT]
+            .into_iter()
+            .find(|kind| self.has(kind))
+            .unwrap_or_default()
     }
 
     #[must_use]
@@ -69,7 +72,10 @@ pub(super) fn bytes_tag(bytes: u64) -> String {
 /// not replaced.
 pub(super) fn continues(series: &[String], earlier: &BackupEntry) -> bool {
     series.iter().all(|tag| earlier.has(tag))
-        || earlier.tags.iter().all(|tag| !tag.starts_with("series-") || series.contains(tag))
+        || earlier
+            .tags
+            .iter()
+            .all(|tag| !tag.starts_with("series-") || series.contains(tag))
 }
 
 /// Returns the latest backup that has all of these tags, if a new one of this size is suddenly much smaller.
@@ -120,8 +126,11 @@ mod tests {
 
     #[test]
     fn only_the_last_backup_of_a_series_can_precede_a_shrink() {
-        let all =
-            backups(&["scheduled series-a bytes-900", "scheduled series-a bytes-100", "manual series-a bytes-900"]);
+        let all = backups(&[
+            "scheduled series-a bytes-900",
+            "scheduled series-a bytes-100",
+            "manual series-a bytes-900",
+        ]);
         let tags = ["scheduled", "series-a"].map(str::to_owned);
         assert_eq!(before_shrink(&all, &tags, 51), None);
         assert_eq!(before_shrink(&all, &tags, 50), Some(&all[1]));

@@ -79,7 +79,11 @@ impl Job {
             };
             self.trees().iter().try_for_each(check).map_err(StepError)?;
         }
-        let mut names = self.trees().iter().map(Tree::name).chain([self.assignment.subject.as_str()]);
+        let mut names = self
+            .trees()
+            .iter()
+            .map(Tree::name)
+            .chain([self.assignment.subject.as_str()]);
         match names.find(|name| name.is_empty() || name.starts_with('.') || name.contains('/')) {
             Some(name) => Err(StepError(format!("invalid volume name {name:?}"))),
             None => Ok(()),
@@ -101,10 +105,10 @@ impl Job {
         purpose: &str,
         work: impl FnOnce(&LockedDirectory) -> Result<T, StepError>,
     ) -> Result<T, StepError> {
-        let directory = self
-            .host
-            .copies
-            .lock(&format!("{}{purpose}-{}", Copies::WORKSPACE, self.assignment.subject), &self.cancel)?;
+        let directory = self.host.copies.lock(
+            &format!("{}{purpose}-{}", Copies::WORKSPACE, self.assignment.subject),
+            &self.cancel,
+        )?;
         directory.clear()?;
         let result = work(&directory);
         let removed = directory.remove();

@@ -30,10 +30,13 @@ impl Handler for BackupLister {
             return;
         };
         let reply = match caller.require_manager().await {
-            Ok(()) => Restic { repository, cache: self.0.restic_cache() }
-                .list(&subjects)
-                .await
-                .map_err(|StepError(reason)| reason),
+            Ok(()) => Restic {
+                repository,
+                cache: self.0.restic_cache(),
+            }
+            .list(&subjects)
+            .await
+            .map_err(|StepError(reason)| reason),
             Err(reason) => Err(reason.to_owned()),
         };
         let _gone = stream.send(&reply).await;
@@ -48,8 +51,13 @@ pub async fn list_backups_on(
     subjects: Vec<String>,
 ) -> Result<Vec<BackupEntry>, String> {
     let ask = async {
-        let mut stream =
-            peers.connect(node.id, node.description.peer_address.as_deref().unwrap_or_default(), SERVICE).await?;
+        let mut stream = peers
+            .connect(
+                node.id,
+                node.description.peer_address.as_deref().unwrap_or_default(),
+                SERVICE,
+            )
+            .await?;
         stream.send(&Request { repository, subjects }).await?;
         stream.receive::<Reply<_>>().await?.map_err(StepError)
     };

@@ -18,11 +18,20 @@ use crate::connection::StepError;
 
 /// Fails for a directory that cannot be renamed, or that a symlink in the copy of another could redirect.
 pub(super) fn check_replaceable(trees: &[Tree]) -> Result<(), StepError> {
-    let paths =
-        || trees.iter().filter_map(|tree| if let Tree::Directory { path, .. } = tree { Some(path) } else { None });
+    let paths = || {
+        trees.iter().filter_map(|tree| {
+            if let Tree::Directory { path, .. } = tree {
+                Some(path)
+            } else {
+                None
+            }
+        })
+    };
     for path in paths() {
         let contains = |outer: &&String| {
-            Path::new(path).ancestors().any(|above| resolve(above).starts_with(resolve(Path::new(outer))))
+            Path::new(path)
+                .ancestors()
+                .any(|above| resolve(above).starts_with(resolve(Path::new(outer))))
         };
         if paths().filter(contains).count() > 1 {
             return Err(StepError(format!(
@@ -45,7 +54,9 @@ pub(super) fn prepare(job: &Job, copy: &LockedDirectory, trees: &[Tree]) -> Resu
     let manifest = Manifest::of(&replica)?.ok_or_else(|| StepError("the copy is missing or incomplete".to_owned()))?;
     check_replaceable(trees)?;
     // The managers stop the tasks.
-    check_unused(job, |view| view.record.owner != Owner::Client && view.state.is_running())?;
+    check_unused(job, |view| {
+        view.record.owner != Owner::Client && view.state.is_running()
+    })?;
     for tree in trees {
         let name = tree.name();
         let data = replica.tree(name);
@@ -59,9 +70,16 @@ pub(super) fn prepare(job: &Job, copy: &LockedDirectory, trees: &[Tree]) -> Resu
         match tree {
             Tree::Directory { path, .. } => stage(job, copy, &data, &resolve(Path::new(path)))?,
             Tree::Volume(_)
-                if job.host.copies.volumes.definition(name).is_ok_and(|volume| !volume.has_local_data()) =>
+                if job
+                    .host
+                    .copies
+                    .volumes
+                    .definition(name)
+                    .is_ok_and(|volume| !volume.has_local_data()) =>
             {
-                return Err(StepError(format!("this node's volume {name} has a driver or options: remove it")));
+                return Err(StepError(format!(
+                    "this node's volume {name} has a driver or options: remove it"
+                )));
             }
             Tree::Volume(_) => {}
         }
@@ -94,7 +112,11 @@ pub(super) fn publish(job: &Job, copy: &LockedDirectory, suffix: &str) -> Result
     let replica = Replica::open(copy.path.clone())?;
     let manifest = Manifest::of(&replica)?;
     for tree in job.trees() {
-        let data = copy.staged().join(tree.name()).read_link().unwrap_or_else(|_| replica.tree(tree.name()));
+        let data = copy
+            .staged()
+            .join(tree.name())
+            .read_link()
+            .unwrap_or_else(|_| replica.tree(tree.name()));
         let (Some(manifest), true) = (&manifest, data.try_exists()?) else {
             // An earlier attempt has published it.
             root_of(job, tree)
@@ -112,11 +134,15 @@ pub(super) fn publish(job: &Job, copy: &LockedDirectory, suffix: &str) -> Result
             Tree::Directory { path, .. } => {
                 let path = resolve(Path::new(path));
                 // After a crash between the two renames, a symlink to the directory dangles.
-                let path = path.read_link().map_or(path.clone(), |target| path.with_file_name("").join(target));
+                let path = path
+                    .read_link()
+                    .map_or(path.clone(), |target| path.with_file_name("").join(target));
                 if path.exists() {
                     rename_aside(&path, &path.with_added_extension(suffix)).map_err(at(&path))?;
                 }
-                fs::rename(&data, &path).and_then(|()| sync_parent(&path)).map_err(at(&path))?;
+                fs::rename(&data, &path)
+                    .and_then(|()| sync_parent(&path))
+                    .map_err(at(&path))?;
             }
         }
     }
@@ -125,7 +151,9 @@ pub(super) fn publish(job: &Job, copy: &LockedDirectory, suffix: &str) -> Result
 
 pub(super) fn set_aside(job: &Job, suffix: &str) -> Result<(), StepError> {
     check_unused(job, holds_mounts)?;
-    job.trees().iter().try_for_each(|tree| Ok(job.host.copies.volumes.set_aside(tree.name(), suffix)?))
+    job.trees()
+        .iter()
+        .try_for_each(|tree| Ok(job.host.copies.volumes.set_aside(tree.name(), suffix)?))
 }
 
 /// A task's container has its mounts from its creation.
@@ -138,10 +166,17 @@ fn check_unused(job: &Job, is_relevant: impl Fn(&ContainerView) -> bool) -> Resu
     for tree in job.trees() {
         let Some(root) = root_of(job, tree) else { continue };
         let uses = |view: &&ContainerView| {
-            view.record.mounts.iter().any(|mount| reaches(&job.host.copies.volumes, mount, &root, false))
+            view.record
+                .mounts
+                .iter()
+                .any(|mount| reaches(&job.host.copies.volumes, mount, &root, false))
         };
         if let Some(view) = containers.iter().filter(|view| is_relevant(view)).find(uses) {
-            return Err(StepError(format!("container {} uses {}, and must stop first", view.record.name, tree.name())));
+            return Err(StepError(format!(
+                "container {} uses {}, and must stop first",
+                view.record.name,
+                tree.name()
+            )));
         }
     }
     Ok(())

@@ -20,7 +20,14 @@ use crate::connection::StepError;
 use crate::limits::{DATA_JOB_PROGRESS_INTERVAL, RESTIC_ACTIVITY_BYTES, RESTIC_LINE_BYTES_MAX, RESTIC_OPEN_STALL};
 
 const PROGRAM: &str = "restic";
-const INHERITED: [&str; 6] = ["PATH", "SSL_CERT_FILE", "SSL_CERT_DIR", "HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY"];
+const INHERITED: [&str; 6] = [
+    "PATH",
+    "SSL_CERT_FILE",
+    "SSL_CERT_DIR",
+    "HTTP_PROXY",
+    "HTTPS_PROXY",
+    "NO_PROXY",
+];
 
 /// How many of the first lines of its output are kept, and how many of the last. A check names the damage first, and the
 /// repair last.
@@ -63,22 +70,46 @@ impl Restic {
         let is_inherited =
             |name: &std::ffi::OsStr| INHERITED.iter().any(|inherited| name.eq_ignore_ascii_case(inherited));
         let mut command = Command::new(PROGRAM);
-        command.args(args).env_clear().envs(std::env::vars_os().filter(|(name, _)| is_inherited(name)));
+        command
+            .args(args)
+            .env_clear()
+            .envs(std::env::vars_os().filter(|(name, _)| is_inherited(name)));
         command.envs(self.repository.environment.iter().map(|(name, value)| (name, &value.0)));
-        command.env("RESTIC_REPOSITORY", self.location()).env("RESTIC_CACHE_DIR", &self.cache).env("TZ", "UTC");
+        command
+            .env("RESTIC_REPOSITORY", self.location())
+            .env("RESTIC_CACHE_DIR", &self.cache)
+            .env("TZ", "UTC");
         // Its next status line then ends it with SIGPIPE if the daemon has died.
         command.env("RESTIC_PROGRESS_FPS", "0.2");
-        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
+        command
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .kill_on_drop(true);
         command
     }
 
     /// Before version 0.16.1, restic takes the user of a REST server only from the URL.
     fn location(&self) -> String {
-        let Repository { location, environment, .. } = &self.repository;
+        let Repository {
+            location, environment, ..
+        } = &self.repository;
         let encoded = |name: &str| {
-            Some(environment.get(name)?.0.bytes().map(|byte| format!("%{byte:02X}")).collect::<Vec<_>>().concat())
+            Some(
+                environment
+                    .get(name)?
+                    .0
+                    .bytes()
+                    .map(|byte| format!("%{byte:02X}"))
+                    .collect::<Vec<_>>()
+                    .concat(),
+            )
         };
-        match (location.starts_with("rest:"), encoded("RESTIC_REST_USERNAME"), encoded("RESTIC_REST_PASSWORD")) {
+        match (
+            location.starts_with("rest:"),
+            encoded("RESTIC_REST_USERNAME"),
+            encoded("RESTIC_REST_PASSWORD"),
+        ) {
             (true, Some(user), Some(password)) => location.replacen("://", &format!("://{user}:{password}@"), 1),
             _ => location.clone(),
         }
@@ -98,7 +129,10 @@ impl Restic {
             } else {
                 format!("failed to run restic: {error}")
             };
-            Failure { reason, output: String::new() }
+            Failure {
+                reason,
+                output: String::new(),
+            }
         })?;
         let mut output = VecDeque::new();
         let mut errors = VecDeque::new();
@@ -117,7 +151,10 @@ impl Restic {
         let output = output.pop_back().unwrap_or_default();
         match outcome {
             Ok(()) => Ok(output),
-            Err(summary) => Err(Failure { reason: self.describe(summary, errors), output }),
+            Err(summary) => Err(Failure {
+                reason: self.describe(summary, errors),
+                output,
+            }),
         }
     }
 
@@ -128,7 +165,12 @@ impl Restic {
                 .and_then(|it| Some(it["message"].as_str()?.to_owned()))
                 .unwrap_or(line)
         };
-        let text = errors.into_iter().map(message).collect::<Vec<_>>().join(" ").replace(char::is_control, " ");
+        let text = errors
+            .into_iter()
+            .map(message)
+            .collect::<Vec<_>>()
+            .join(" ")
+            .replace(char::is_control, " ");
         let mut text = match text.rsplit_once("Fatal: ") {
             Some(("", fatal)) => format!("restic: {fatal}"),
             Some((details, fatal)) => format!("restic: {fatal}: {}", details.trim_end()),
@@ -136,11 +178,17 @@ impl Restic {
             None => format!("{summary}: {text}"),
         };
         text = text.replace(&self.location(), &self.repository.location);
-        let is_secret =
-            |name: &str| ["PASSWORD", "KEY", "SECRET", "TOKEN", "SAS"].iter().any(|end| name.ends_with(end));
+        let is_secret = |name: &str| {
+            ["PASSWORD", "KEY", "SECRET", "TOKEN", "SAS"]
+                .iter()
+                .any(|end| name.ends_with(end))
+        };
         // Replacing a short value would garble the message, and reveal the value.
-        for (_, value) in
-            self.repository.environment.iter().filter(|(name, value)| is_secret(name) && value.0.len() > 11)
+        for (_, value) in self
+            .repository
+            .environment
+            .iter()
+            .filter(|(name, value)| is_secret(name) && value.0.len() > 11)
         {
             text = text.replace(&value.0, "***");
         }
@@ -184,13 +232,21 @@ impl Restic {
 
 /// Keeps the first and the last lines, without those of a Go stack trace.
 async fn read_lines(stream: Option<impl AsyncRead + Unpin>, lines: &mut VecDeque<String>) -> io::Result<()> {
-    let Some(mut stream) = stream.map(BufReader::new) else { return Ok(()) };
+    let Some(mut stream) = stream.map(BufReader::new) else {
+        return Ok(());
+    };
     loop {
         let mut line = Vec::new();
-        match (&mut stream).take(RESTIC_LINE_BYTES_MAX).read_until(b'\n', &mut line).await? as u64 {
+        match (&mut stream)
+            .take(RESTIC_LINE_BYTES_MAX)
+            .read_until(b'\n', &mut line)
+            .await? as u64
+        {
             0 => return Ok(()),
             RESTIC_LINE_BYTES_MAX => {
-                return Err(io::Error::other("it lists too many backups: remove some with restic forget"));
+                return Err(io::Error::other(
+                    "it lists too many backups: remove some with restic forget",
+                ));
             }
             _ if line.starts_with(b"\t") => drop(lines.pop_back()),
             _ if line.trim_ascii().is_empty() || line.starts_with(br#"{"message_type":"status""#) => {}
@@ -210,11 +266,17 @@ async fn watch_transfers(pid: u32, stall: Duration, report: impl Fn(Transferred)
     while active_at.elapsed() < stall {
         tokio::time::sleep(DATA_JOB_PROGRESS_INTERVAL).await;
         let text = std::fs::read_to_string(format!("/proc/{pid}/io")).unwrap_or_default();
-        let field = |name: &str| text.lines().find_map(|line| line.strip_prefix(name)?.parse::<u64>().ok());
+        let field = |name: &str| {
+            text.lines()
+                .find_map(|line| line.strip_prefix(name)?.parse::<u64>().ok())
+        };
         let (Some(read), Some(written)) = (field("rchar: "), field("wchar: ")) else {
             return std::future::pending().await;
         };
-        report(Transferred { read: read.saturating_sub(last.read), written: written.saturating_sub(last.written) });
+        report(Transferred {
+            read: read.saturating_sub(last.read),
+            written: written.saturating_sub(last.written),
+        });
         last = Transferred { read, written };
         if read + written >= active_bytes + RESTIC_ACTIVITY_BYTES {
             active_bytes = read + written;

@@ -98,7 +98,8 @@ impl Source {
         for _ in 0..LIVE_PASSES_MAX {
             let began = Instant::now();
             for (index, tree) in trees.iter_mut().enumerate() {
-                tree.live_pass(&mut to.sink(index), &job.progress).map_err(|error| to.explain(error))?;
+                tree.live_pass(&mut to.sink(index), &job.progress)
+                    .map_err(|error| to.explain(error))?;
             }
             // After a long pass, too much may have changed for the freeze.
             if began.elapsed() < limit {
@@ -112,8 +113,11 @@ impl Source {
             move |mount: &MountPoint| mount.writable && roots.iter().any(|root| reaches(&volumes, mount, root, true));
         // This is not cancelled, because the containers would then stay frozen until the limit.
         let runtime = tokio::runtime::Handle::current();
-        let frozen =
-            runtime.block_on(job.host.engine.freeze(move |record| record.mounts.iter().any(&writes), limit))?;
+        let frozen = runtime.block_on(
+            job.host
+                .engine
+                .freeze(move |record| record.mounts.iter().any(&writes), limit),
+        )?;
         let time = shoal_engine::events::now();
         let captured = trees.iter_mut().try_for_each(|tree| tree.capture(&job.progress));
         let frozen = job.wait(frozen.thaw())??;
@@ -122,23 +126,45 @@ impl Source {
             return Err(StepError("a volume was replaced during the snapshot".to_owned()));
         }
         for (index, tree) in trees.iter_mut().enumerate() {
-            tree.finish(&mut to.sink(index), &job.progress).map_err(|error| to.explain(error))?;
+            tree.finish(&mut to.sink(index), &job.progress)
+                .map_err(|error| to.explain(error))?;
         }
         let identities = self.manifest.identities.clone();
         let warning = self.left_out(job).unwrap_or_default();
-        Ok((DataJobSuccess { frozen, sent: job.progress.sent(), identities, warning, ..Default::default() }, time))
+        Ok((
+            DataJobSuccess {
+                frozen,
+                sent: job.progress.sent(),
+                identities,
+                warning,
+                ..Default::default()
+            },
+            time,
+        ))
     }
 
     /// Returns a warning if the slot's newest container writes to a directory that the snapshot does not hold.
     fn left_out(&self, job: &Job) -> Option<String> {
         let prefix = format!("{}.", job.assignment.subject);
-        let mut tasks = job.host.engine.list().into_iter().filter(|view| view.record.owner == Owner::Client);
+        let mut tasks = job
+            .host
+            .engine
+            .list()
+            .into_iter()
+            .filter(|view| view.record.owner == Owner::Client);
         let task = tasks.find(|view| view.record.name.starts_with(&prefix))?;
-        let is_held =
-            |mount: &MountPoint| self.roots.iter().any(|root| reaches(&job.host.copies.volumes, mount, root, false));
+        let is_held = |mount: &MountPoint| {
+            self.roots
+                .iter()
+                .any(|root| reaches(&job.host.copies.volumes, mount, root, false))
+        };
         // A tmpfs has no source, and a bind mount may be of a socket.
         let has_data = |mount: &MountPoint| mount.writable && (mount.name.is_some() || mount.source.is_dir());
-        let mounts = task.record.mounts.iter().filter(|mount| has_data(mount) && !is_held(mount));
+        let mounts = task
+            .record
+            .mounts
+            .iter()
+            .filter(|mount| has_data(mount) && !is_held(mount));
         let targets = mounts.map(|mount| mount.target.as_str()).collect();
         SnapshotOptions::left_out_warning(&job.assignment.snapshot.skipped, targets)
     }
@@ -191,7 +217,12 @@ pub(super) fn run_commands(job: &Job) -> Result<(String, Option<Arc<CommandLock>
     let prefix = format!("{}.", job.assignment.subject);
     for command in &job.assignment.snapshot.commands {
         // The oldest, because a one-off task has the same name.
-        let mut tasks = job.host.engine.list().into_iter().filter(|view| view.record.owner == Owner::Client);
+        let mut tasks = job
+            .host
+            .engine
+            .list()
+            .into_iter()
+            .filter(|view| view.record.owner == Owner::Client);
         let Some(task) = tasks.rfind(|view| view.state.is_running() && view.record.name.starts_with(&prefix)) else {
             return Ok((
                 "the command before the last snapshot was skipped, because no task was running".to_owned(),
@@ -207,7 +238,14 @@ pub(super) fn run_commands(job: &Job) -> Result<(String, Option<Arc<CommandLock>
         let running = shoal_spawn::spawn(async move {
             let _lock = lock;
             engine
-                .run_command(&id, shoal_engine::ExecRequest { args, ..Default::default() }, SNAPSHOT_COMMAND_TIMEOUT)
+                .run_command(
+                    &id,
+                    shoal_engine::ExecRequest {
+                        args,
+                        ..Default::default()
+                    },
+                    SNAPSHOT_COMMAND_TIMEOUT,
+                )
                 .await
         });
         let (code, output) = job.wait(running)???;
@@ -223,7 +261,12 @@ pub(super) fn run_commands(job: &Job) -> Result<(String, Option<Arc<CommandLock>
 
 /// Checks a deployer's command as one from `exec`. The task may have been replaced since the managers chose it.
 fn check_entry(job: &Job, container: &ContainerRecord) -> Result<(), StepError> {
-    if job.assignment.snapshot.allowed_tasks.as_ref().is_some_and(|allowed| !allowed.contains(&task_of(container.key)))
+    if job
+        .assignment
+        .snapshot
+        .allowed_tasks
+        .as_ref()
+        .is_some_and(|allowed| !allowed.contains(&task_of(container.key)))
     {
         return Err(StepError(format!(
             "a deployer's command was not run, because the managers have not admitted it to task {}: try again after the service's update",
@@ -243,9 +286,15 @@ pub(super) fn resolve(path: &Path) -> PathBuf {
 /// Returns whether a mount is inside the resolved directory `root`. With `from_above`, a mount that contains it counts too,
 /// except those of monitoring tools: `/`, and for a volume any that contains the data root.
 pub(super) fn reaches(volumes: &Volumes, mount: &MountPoint, root: &Path, from_above: bool) -> bool {
-    let options =
-        mount.name.as_ref().and_then(|name| volumes.inspect(name).ok()).map(|volume| volume.options.into_labels());
-    let source = options.as_ref().and_then(|options| options.get("device")).map_or(&*mount.source, Path::new);
+    let options = mount
+        .name
+        .as_ref()
+        .and_then(|name| volumes.inspect(name).ok())
+        .map(|volume| volume.options.into_labels());
+    let source = options
+        .as_ref()
+        .and_then(|options| options.get("device"))
+        .map_or(&*mount.source, Path::new);
     if !source.is_absolute() || !mount.driver.is_empty() {
         return false;
     }

@@ -81,22 +81,50 @@ fn upload(
             None => (None, source.snapshotters(workspace)?),
         };
     let size: Size = source.roots.iter().map(|root| measure(root)).sum::<Result<_, _>>()?;
-    let offer = Offer { manifest: source.manifest.clone(), base, bytes: size.bytes, entries: size.entries };
+    let offer = Offer {
+        manifest: source.manifest.clone(),
+        base,
+        bytes: size.bytes,
+        entries: size.entries,
+    };
     let (stream, has_index) = connect(job, to, &offer)?;
-    let mut upload = Upload { job, to, offer, stream: BufWriter::with_capacity(256 << 10, stream) };
+    let mut upload = Upload {
+        job,
+        to,
+        offer,
+        stream: BufWriter::with_capacity(256 << 10, stream),
+    };
     if has_index {
         let mut input = BufReader::new(upload.stream.get_mut());
-        trees.iter_mut().try_for_each(|tree| tree.read_index(&mut input)).map_err(|error| upload.explain(error))?;
+        trees
+            .iter_mut()
+            .try_for_each(|tree| tree.read_index(&mut input))
+            .map_err(|error| upload.explain(error))?;
     }
     let (success, _) = source.take(job, &mut trees, &mut upload)?;
-    let reply = upload.stream.flush().and_then(|()| upload.stream.get_mut().receive::<Reply<()>>());
-    reply.map_err(|error| upload.explain(TransferError::Connection(error)))?.map_err(refusal)?;
-    Ok((Sent { manifest: source.manifest, roots: source.roots, trees }, success))
+    let reply = upload
+        .stream
+        .flush()
+        .and_then(|()| upload.stream.get_mut().receive::<Reply<()>>());
+    reply
+        .map_err(|error| upload.explain(TransferError::Connection(error)))?
+        .map_err(refusal)?;
+    Ok((
+        Sent {
+            manifest: source.manifest,
+            roots: source.roots,
+            trees,
+        },
+        success,
+    ))
 }
 
 fn connect(job: &Job, to: StagedCopy, offer: &Offer) -> Result<(BlockingStream, bool), StepError> {
     let stream = job.wait(job.host.peers.connect(to.node, &job.assignment.address, SERVICE))??;
-    let mut stream = BlockingStream::new(Connection { stream, cancel: job.cancel.clone() });
+    let mut stream = BlockingStream::new(Connection {
+        stream,
+        cancel: job.cancel.clone(),
+    });
     stream.send(offer)?;
     let has_index = stream.receive::<Reply<bool>>()?.map_err(refusal)?;
     Ok((stream, has_index))
@@ -136,25 +164,41 @@ pub(super) struct Receiver(pub(super) watch::Receiver<BTreeMap<DataJobId, Arc<Jo
 #[boxed_async]
 impl Handler for Receiver {
     async fn handle(&self, caller: Caller, mut stream: Stream) {
-        let Ok(Ok(offer)) = timeout(MOVE_REQUEST_TIMEOUT, stream.receive::<Offer>()).await else { return };
-        let mut jobs = self.0.clone();
-        let _has_arrived =
-            timeout(DATA_JOB_ARRIVAL, jobs.wait_for(|jobs| jobs.contains_key(&offer.manifest.job))).await.is_ok();
-        let job = jobs.borrow().get(&offer.manifest.job).cloned();
-        let Some(job) = job.filter(|job| job.assignment.job.node == caller.node()) else {
-            let _gone =
-                stream.send(&Reply::<bool>::Err("the managers have not asked for this snapshot".to_owned())).await;
+        let Ok(Ok(offer)) = timeout(MOVE_REQUEST_TIMEOUT, stream.receive::<Offer>()).await else {
             return;
         };
-        let mut stream = BlockingStream::new(Connection { stream, cancel: job.cancel.clone() });
+        let mut jobs = self.0.clone();
+        let _has_arrived = timeout(
+            DATA_JOB_ARRIVAL,
+            jobs.wait_for(|jobs| jobs.contains_key(&offer.manifest.job)),
+        )
+        .await
+        .is_ok();
+        let job = jobs.borrow().get(&offer.manifest.job).cloned();
+        let Some(job) = job.filter(|job| job.assignment.job.node == caller.node()) else {
+            let _gone = stream
+                .send(&Reply::<bool>::Err(
+                    "the managers have not asked for this snapshot".to_owned(),
+                ))
+                .await;
+            return;
+        };
+        let mut stream = BlockingStream::new(Connection {
+            stream,
+            cancel: job.cancel.clone(),
+        });
         let _gone = spawn_blocking(move || {
             let mut received = job.received.lock().unwrap_or_else(PoisonError::into_inner);
             let result = match received.clone() {
                 Some(earlier) => Err(earlier),
                 None => receive(&job, &offer, &mut stream).map_err(|StepError(reason)| reason),
             };
-            *received =
-                Some(result.clone().err().unwrap_or_else(|| "the snapshot has been received before".to_owned()));
+            *received = Some(
+                result
+                    .clone()
+                    .err()
+                    .unwrap_or_else(|| "the snapshot has been received before".to_owned()),
+            );
             stream.send(&result)
         })
         .await;
@@ -171,14 +215,21 @@ fn receive(job: &Job, offer: &Offer, stream: &mut BlockingStream) -> Result<(), 
     let replica = Replica::open(directory.path.clone())?;
     let own = Manifest::of(&replica)?;
     for (name, identity) in &offer.manifest.identities {
-        if own.as_ref().and_then(|own| own.identities.get(name)).is_some_and(|own| own != identity) {
+        if own
+            .as_ref()
+            .and_then(|own| own.identities.get(name))
+            .is_some_and(|own| own != identity)
+        {
             return Err(StepError(format!(
                 "{name} was created again, and the standby copy keeps its earlier data: return to that with shoal service failover \
                  --force, or set it aside by removing and adding the label shoal.standby"
             )));
         }
     }
-    let growth = replica.growth(Size { bytes: offer.bytes, entries: offer.entries })?;
+    let growth = replica.growth(Size {
+        bytes: offer.bytes,
+        entries: offer.entries,
+    })?;
     check_space(&directory.path, growth)?;
     let names: Vec<String> = job.trees().iter().map(Tree::name).map(str::to_owned).collect();
     let has_index = own.is_none_or(|own| Some(own.job) != offer.base);

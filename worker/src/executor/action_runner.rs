@@ -83,19 +83,39 @@ impl ActionRunner {
         let floating = self.endpoints.existing_floating()?;
         let networks = self.endpoints.existing_networks().await?;
         let found = self.containers.existing().await?;
-        let alive =
-            found.iter().filter(|found| matches!(found.state, AdoptedState::Running { .. } | AdoptedState::Created));
-        let mut endpoints: HashMap<String, TaskEndpoint> =
-            self.endpoints.adopt(alive.map(|found| found.container.clone()).collect()).await?.into_iter().collect();
+        let alive = found
+            .iter()
+            .filter(|found| matches!(found.state, AdoptedState::Running { .. } | AdoptedState::Created));
+        let mut endpoints: HashMap<String, TaskEndpoint> = self
+            .endpoints
+            .adopt(alive.map(|found| found.container.clone()).collect())
+            .await?
+            .into_iter()
+            .collect();
         let mut known = self.task_endpoints.lock().unwrap_or_else(PoisonError::into_inner);
         let adopted = found.into_iter().map(|found| {
             let endpoint = endpoints.remove(&found.container);
             let info = endpoint.as_ref().map(|endpoint| endpoint.info.clone());
             known.extend(endpoint.map(|endpoint| (found.task, endpoint)));
-            let ExistingContainer { container, task, state, joined } = found;
-            AdoptedContainer { task, container, state, endpoint: info, joined }
+            let ExistingContainer {
+                container,
+                task,
+                state,
+                joined,
+            } = found;
+            AdoptedContainer {
+                task,
+                container,
+                state,
+                endpoint: info,
+                joined,
+            }
         });
-        Ok([Input::NetworksFound(networks), Input::FloatingFound(floating), Input::Adopted(adopted.collect())])
+        Ok([
+            Input::NetworksFound(networks),
+            Input::FloatingFound(floating),
+            Input::Adopted(adopted.collect()),
+        ])
     }
 
     /// Extends the lease in the keeper.
@@ -114,7 +134,11 @@ impl ActionRunner {
             // If the queue is full, the next report replaces this one.
             let _full = inputs.try_send(Input::ImageProgress { pull, progress });
         };
-        let permits = if matches!(source, PullSource::Peer(_)) { &self.permits.fetches } else { &self.permits.pulls };
+        let permits = if matches!(source, PullSource::Peer(_)) {
+            &self.permits.fetches
+        } else {
+            &self.permits.pulls
+        };
         let permit = match permits.try_acquire() {
             Ok(permit) => Ok(permit),
             Err(_) => {
@@ -123,9 +147,11 @@ impl ActionRunner {
             }
         };
         let outcome = match &source {
-            PullSource::Registry(credentials) => {
-                self.images.ensure(&image, credentials.as_ref(), &report).await.map_err(FetchError::Failed)
-            }
+            PullSource::Registry(credentials) => self
+                .images
+                .ensure(&image, credentials.as_ref(), &report)
+                .await
+                .map_err(FetchError::Failed),
             PullSource::Peer(peer) => self.images.fetch(&image, peer, &report).await,
         };
         drop(permit);
@@ -173,15 +199,26 @@ impl ActionRunner {
             }
             Action::AwaitPorts { task, ports, limit } => {
                 let PortReadiness { closed, listening } = self.await_ports(task, &ports, limit).await;
-                vec![Input::PortsAwaited { task, closed, listening }]
+                vec![Input::PortsAwaited {
+                    task,
+                    closed,
+                    listening,
+                }]
             }
             Action::RunPostStart { task, container, run } => {
-                vec![Input::PostStartDone { task, failure: self.containers.run_hooks(&container, run).await.err() }]
+                vec![Input::PostStartDone {
+                    task,
+                    failure: self.containers.run_hooks(&container, run).await.err(),
+                }]
             }
             Action::Verify { number } => {
                 let outcome = self.endpoints.verify().await;
                 let traffic = self.endpoints.traffic(self.namespaces()).await;
-                vec![Input::Verified { number, outcome, traffic }]
+                vec![Input::Verified {
+                    number,
+                    outcome,
+                    traffic,
+                }]
             }
             task_action => self.perform_on_task(task_action).await.into_iter().collect(),
         }
@@ -191,13 +228,26 @@ impl ActionRunner {
         let (task, operation, outcome) = match action {
             Action::CreateEndpoint(plan) => (plan.task, Operation::CreateEndpoint, self.create_endpoint(plan).await),
             Action::RemoveEndpoint { task } => (task, Operation::RemoveEndpoint, self.remove_endpoint(task).await),
-            Action::CreateContainer { task, image, namespace, joined, files } => {
+            Action::CreateContainer {
+                task,
+                image,
+                namespace,
+                joined,
+                files,
+            } => {
                 let id = task.id;
                 let endpoint = self.endpoint_for(id, namespace);
                 let outcome = match endpoint {
                     Ok(endpoint) => {
-                        self.create(CreateRequest { task, image, endpoint, joined, files, cluster_volumes: Vec::new() })
-                            .await
+                        self.create(CreateRequest {
+                            task,
+                            image,
+                            endpoint,
+                            joined,
+                            files,
+                            cluster_volumes: Vec::new(),
+                        })
+                        .await
                     }
                     Err(failure) => Err(failure),
                 };
@@ -212,19 +262,33 @@ impl ActionRunner {
                 });
                 (task, Operation::StartContainer, started)
             }
-            Action::StopContainer { task, container, signal, grace, pre_stop } => {
+            Action::StopContainer {
+                task,
+                container,
+                signal,
+                grace,
+                pre_stop,
+            } => {
                 if let Some(run) = pre_stop
                     && let Err(reason) = self.containers.run_hooks(&container, run).await
                 {
                     tracing::warn!(%task, reason, "pre_stop failed; stopping the task anyway");
                 }
                 let stopped = self.containers.stop(&container, signal, grace).await;
-                (task, Operation::StopContainer, stopped.map(|()| Input::StopDone { task }))
+                (
+                    task,
+                    Operation::StopContainer,
+                    stopped.map(|()| Input::StopDone { task }),
+                )
             }
             Action::RemoveContainer { task, container, last } => {
                 let _permit = self.permits.removals.acquire().await;
                 let removed = self.containers.remove(&container, last).await;
-                (task, Operation::RemoveContainer, removed.map(|()| Input::ContainerRemoved { task }))
+                (
+                    task,
+                    Operation::RemoveContainer,
+                    removed.map(|()| Input::ContainerRemoved { task }),
+                )
             }
             // The driver handles all other actions itself.
             _ => return None,
@@ -234,7 +298,11 @@ impl ActionRunner {
             if failure.kind != FailureKind::Early {
                 tracing::warn!(%task, reason = %failure.message, "failed to {}", describe(operation));
             }
-            Input::OperationFailed { task, operation, failure }
+            Input::OperationFailed {
+                task,
+                operation,
+                failure,
+            }
         }))
     }
 
@@ -244,40 +312,61 @@ impl ActionRunner {
         request.cluster_volumes = mounted.iter().map(|volume| volume.path.clone()).collect();
         let task = request.task.id;
         self.containers.create(request).await?;
-        Ok(Input::ContainerCreated { task, container: self.containers.id_of(task) })
+        Ok(Input::ContainerCreated {
+            task,
+            container: self.containers.id_of(task),
+        })
     }
 
     async fn create_endpoint(&self, plan: EndpointPlan) -> Result<Input, Failure> {
         let task = plan.task;
         let endpoint = self.endpoints.create(&self.containers.id_of(task), &plan).await?;
         let info = endpoint.info.clone();
-        self.task_endpoints.lock().unwrap_or_else(PoisonError::into_inner).insert(task, endpoint);
+        self.task_endpoints
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .insert(task, endpoint);
         Ok(Input::EndpointReady { task, endpoint: info })
     }
 
     async fn remove_endpoint(&self, task: TaskId) -> Result<Input, Failure> {
         self.endpoints.remove(&self.containers.id_of(task)).await?;
-        self.task_endpoints.lock().unwrap_or_else(PoisonError::into_inner).remove(&task);
+        self.task_endpoints
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .remove(&task);
         Ok(Input::EndpointRemoved { task })
     }
 
     /// Waits for listeners on a task's ports. If the check itself fails, the task is not delayed.
     async fn await_ports(&self, task: TaskId, ports: &BTreeSet<u16>, limit: Duration) -> PortReadiness {
         let namespace = self.endpoint_of(task).map(|endpoint| endpoint.namespace);
-        let Some(namespace) = namespace else { return PortReadiness::default() };
-        self.endpoints.await_ports(&namespace, ports, limit).await.unwrap_or_else(|failure| {
-            tracing::warn!(%task, reason = %failure.message, "failed to check for listeners on the task's ports");
-            PortReadiness::default()
-        })
+        let Some(namespace) = namespace else {
+            return PortReadiness::default();
+        };
+        self.endpoints
+            .await_ports(&namespace, ports, limit)
+            .await
+            .unwrap_or_else(|failure| {
+                tracing::warn!(%task, reason = %failure.message, "failed to check for listeners on the task's ports");
+                PortReadiness::default()
+            })
     }
 
     fn namespaces(&self) -> BTreeMap<TaskId, PathBuf> {
         let known = self.task_endpoints.lock().unwrap_or_else(PoisonError::into_inner);
-        known.iter().map(|(task, endpoint)| (*task, endpoint.namespace.clone())).collect()
+        known
+            .iter()
+            .map(|(task, endpoint)| (*task, endpoint.namespace.clone()))
+            .collect()
     }
 
     fn endpoint_of(&self, task: TaskId) -> Option<TaskEndpoint> {
-        self.task_endpoints.lock().unwrap_or_else(PoisonError::into_inner).get(&task).cloned()
+        self.task_endpoints
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .get(&task)
+            .cloned()
     }
 
     fn endpoint_for(&self, task: TaskId, namespace: NetworkNamespace) -> Result<Option<TaskEndpoint>, Failure> {

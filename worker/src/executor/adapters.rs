@@ -40,7 +40,12 @@ impl SwarmEndpoints {
         exec_root: &Path,
     ) -> Self {
         let floating = Arc::new(FloatingAddresses::new(exec_root.to_owned()));
-        Self { networks, assignments, prober: Arc::default(), floating }
+        Self {
+            networks,
+            assignments,
+            prober: Arc::default(),
+            floating,
+        }
     }
 
     pub(crate) fn floating_error(&self) -> watch::Receiver<Option<String>> {
@@ -83,7 +88,8 @@ impl Endpoints for SwarmEndpoints {
     }
 
     fn watch(&self, inputs: mpsc::Sender<Input>) {
-        self.prober.get_or_init(|| Prober::spawn(self.networks.actor().clone(), inputs));
+        self.prober
+            .get_or_init(|| Prober::spawn(self.networks.actor().clone(), inputs));
     }
 
     fn probe(&self, network: Option<NetworkId>, hosts: BTreeMap<NodeId, ProbedHost>) {
@@ -118,15 +124,27 @@ impl Endpoints for SwarmEndpoints {
         let mut attachments = Vec::new();
         for attachment in &plan.attachments {
             let (network, address) = (AttachmentNetwork::Overlay(attachment.network), Some(attachment.address));
-            attachments.push(Attachment { network, address, options: interface_options(plan, attachment.network)? });
+            attachments.push(Attachment {
+                network,
+                address,
+                options: interface_options(plan, attachment.network)?,
+            });
         }
         let (mut on_demand_networks, mut default_ip) = (Vec::new(), None);
         for attachment in &plan.per_host {
-            let (instance, host_ip) = self.networks.instantiate(attachment).await.map_err(|error| fatal(&error))?;
+            let (instance, host_ip) = self
+                .networks
+                .instantiate(attachment)
+                .await
+                .map_err(|error| fatal(&error))?;
             on_demand_networks.push(instance);
             default_ip = default_ip.or(host_ip);
             let (network, address) = (AttachmentNetwork::Local(attachment.network), None);
-            attachments.push(Attachment { network, address, options: interface_options(plan, attachment.network)? });
+            attachments.push(Attachment {
+                network,
+                address,
+                options: interface_options(plan, attachment.network)?,
+            });
         }
         if plan.bridge && !attachments.is_empty() {
             attachments.push(Attachment::gateway_bridge());
@@ -144,8 +162,15 @@ impl Endpoints for SwarmEndpoints {
         let assigned = self.assignments.borrow().tasks.get(&plan.task).cloned();
         let task = assigned.as_ref().map(|assigned| &assigned.task);
         let endpoint = self.networks.create_endpoint(request, task).await.map_err(failure)?;
-        let per_host = |id| plan.per_host.iter().find(|one| one.network == id).map(|one| one.name.clone());
-        Ok(task_endpoint(endpoint, |id| per_host(id).or_else(|| self.networks.name_of(id))))
+        let per_host = |id| {
+            plan.per_host
+                .iter()
+                .find(|one| one.network == id)
+                .map(|one| one.name.clone())
+        };
+        Ok(task_endpoint(endpoint, |id| {
+            per_host(id).or_else(|| self.networks.name_of(id))
+        }))
     }
 
     async fn remove(&self, container: &str) -> Result<(), Failure> {
@@ -158,15 +183,24 @@ impl Endpoints for SwarmEndpoints {
         ports: &BTreeSet<u16>,
         limit: Duration,
     ) -> Result<PortReadiness, Failure> {
-        await_listeners(namespace, ports, limit).await.map_err(|error| temporary(&error))
+        await_listeners(namespace, ports, limit)
+            .await
+            .map_err(|error| temporary(&error))
     }
 
     async fn adopt(&self, containers: Vec<String>) -> Result<Vec<(String, TaskEndpoint)>, Failure> {
         let assignments = Arc::clone(&self.assignments.borrow());
-        let tasks = assignments.tasks.iter().map(|(id, assigned)| (container_id(*id), &assigned.task)).collect();
+        let tasks = assignments
+            .tasks
+            .iter()
+            .map(|(id, assigned)| (container_id(*id), &assigned.task))
+            .collect();
         let kept = self.networks.adopt(containers, &tasks).await.map_err(failure)?;
         let name_of = |id| self.networks.name_of(id);
-        Ok(kept.into_iter().map(|(container, endpoint)| (container, task_endpoint(endpoint, name_of))).collect())
+        Ok(kept
+            .into_iter()
+            .map(|(container, endpoint)| (container, task_endpoint(endpoint, name_of)))
+            .collect())
     }
 
     async fn verify(&self) -> Result<Vec<String>, Failure> {
@@ -184,9 +218,18 @@ impl Endpoints for SwarmEndpoints {
 
 /// Returns the driver options that the service specifies for its interface on a network.
 fn interface_options(plan: &EndpointPlan, network: NetworkId) -> Result<InterfaceOptions, Failure> {
-    let Some(options) = plan.options.get(&network) else { return Ok(InterfaceOptions::default()) };
-    let EndpointOptions { name, sysctls: settings } = EndpointOptions::parse(options).map_err(|error| fatal(&error))?;
-    Ok(InterfaceOptions { name, settings, ..InterfaceOptions::default() })
+    let Some(options) = plan.options.get(&network) else {
+        return Ok(InterfaceOptions::default());
+    };
+    let EndpointOptions {
+        name,
+        sysctls: settings,
+    } = EndpointOptions::parse(options).map_err(|error| fatal(&error))?;
+    Ok(InterfaceOptions {
+        name,
+        settings,
+        ..InterfaceOptions::default()
+    })
 }
 
 /// Returns a task's host-mode ports, with one entry for each address that a port is bound to.
@@ -194,8 +237,19 @@ fn host_ports(plan: &EndpointPlan, default_ip: Option<IpAddr>) -> Result<Vec<Hos
     let mut ports = Vec::new();
     for port in &plan.host_ports {
         let (protocol, published, target) = (port.protocol, port.published_port, port.target_port);
-        let at = |host_ip| HostPort { protocol, host_ip, published, target };
-        match port.host_address.as_ref().map(bound_addresses).transpose().map_err(|error| fatal(&error))? {
+        let at = |host_ip| HostPort {
+            protocol,
+            host_ip,
+            published,
+            target,
+        };
+        match port
+            .host_address
+            .as_ref()
+            .map(bound_addresses)
+            .transpose()
+            .map_err(|error| fatal(&error))?
+        {
             None => ports.push(at(default_ip)),
             Some(addresses) => ports.extend(addresses.into_iter().map(Some).map(at)),
         }
@@ -214,11 +268,24 @@ fn task_endpoint(endpoint: Endpoint, name_of: impl Fn(NetworkId) -> Option<Strin
         host_address: port.host_ip.map(HostBinding::Address),
     });
     let interfaces = endpoint.addresses.iter().map(|(network, address)| {
-        let ipv6 = endpoint.ipv6_addresses.iter().find(|(one, _)| one == network).map(|(_, address)| *address);
+        let ipv6 = endpoint
+            .ipv6_addresses
+            .iter()
+            .find(|(one, _)| one == network)
+            .map(|(_, address)| *address);
         let id = network.id().map_or_else(|| "bridge".to_owned(), |id| id.to_string());
         let name = network.id().and_then(&name_of).unwrap_or_else(|| id.clone());
         let (gateway, ipv6_gateway, aliases, mac) = (None, None, Vec::new(), None);
-        ContainerInterface { network: id, name, address: *address, ipv6, gateway, ipv6_gateway, aliases, mac }
+        ContainerInterface {
+            network: id,
+            name,
+            address: *address,
+            ipv6,
+            gateway,
+            ipv6_gateway,
+            aliases,
+            mac,
+        }
     });
     TaskEndpoint {
         info: EndpointInfo { ports: ports.collect() },

@@ -15,7 +15,10 @@ pub(super) struct Clock {
 
 impl Clock {
     pub(super) fn start() -> Self {
-        Self { wall: shoal_engine::events::now(), since: boot_time() }
+        Self {
+            wall: shoal_engine::events::now(),
+            since: boot_time(),
+        }
     }
 
     pub(super) fn now(&self) -> Timestamp {

@@ -60,7 +60,11 @@ impl TaskContainers {
             let mut tasks = assignments.tasks.values();
             tasks.any(|assigned| assigned.task.compose_container_id().as_deref() == Some(name))
         };
-        self.engine.kept_layers().remove_unused(is_needed).await.map_err(failure)
+        self.engine
+            .kept_layers()
+            .remove_unused(is_needed)
+            .await
+            .map_err(failure)
     }
 }
 
@@ -75,7 +79,10 @@ impl Containers for TaskContainers {
             let task = task_of(key);
             // Sending fails only after the node has left the swarm.
             let _left = inputs.blocking_send(match notification {
-                Notification::Exited(exit) => Input::ContainerExited { task, exit: container_exit(&exit) },
+                Notification::Exited(exit) => Input::ContainerExited {
+                    task,
+                    exit: container_exit(&exit),
+                },
                 Notification::Healthy => Input::Healthy { task },
                 Notification::Unhealthy(reason) => Input::Unhealthy { task, reason },
             });
@@ -87,16 +94,30 @@ impl Containers for TaskContainers {
             let state = match state {
                 RunState::Created { .. } => AdoptedState::Created,
                 RunState::Running { pid, started_at } => {
-                    let healthy =
-                        matches!(health_of(&self.engine, &container), HealthStatus::None | HealthStatus::Healthy);
-                    AdoptedState::Running { pid, started_at, healthy }
+                    let healthy = matches!(
+                        health_of(&self.engine, &container),
+                        HealthStatus::None | HealthStatus::Healthy
+                    );
+                    AdoptedState::Running {
+                        pid,
+                        started_at,
+                        healthy,
+                    }
                 }
                 RunState::Exited(exit) => AdoptedState::Exited(container_exit(&exit)),
                 RunState::Lost => AdoptedState::Lost,
                 RunState::Removed { .. } => return None,
             };
-            let joined = self.engine.inspect(&container).map(|view| joined_tasks(&view.record.config.labels));
-            Some(ExistingContainer { container, task: task_of(key), state, joined: joined.unwrap_or_default() })
+            let joined = self
+                .engine
+                .inspect(&container)
+                .map(|view| joined_tasks(&view.record.config.labels));
+            Some(ExistingContainer {
+                container,
+                task: task_of(key),
+                state,
+                joined: joined.unwrap_or_default(),
+            })
         });
         Ok(found.collect())
     }
@@ -111,10 +132,20 @@ impl Containers for TaskContainers {
         spec.kept_layer = kept_layer;
         mount_socket(&mut spec, &self.exec_root);
         if let Some(confinement) = &confinement {
-            confine(&mut spec, &self.volumes, confinement, [&self.data_root, &self.exec_root])
-                .map_err(|reason| fatal(&ContainerError::InvalidRequest(reason)))?;
+            confine(
+                &mut spec,
+                &self.volumes,
+                confinement,
+                [&self.data_root, &self.exec_root],
+            )
+            .map_err(|reason| fatal(&ContainerError::InvalidRequest(reason)))?;
         }
-        let content = MountContent { engine: &self.engine, images: &self.images, volumes: &self.volumes, confinement };
+        let content = MountContent {
+            engine: &self.engine,
+            images: &self.images,
+            volumes: &self.volumes,
+            confinement,
+        };
         content.prepare(&mut spec).await?;
         self.engine.create(spec).await.map_err(failure)?;
         // This reports the identities of the volumes that the engine has just created.
@@ -130,9 +161,10 @@ impl Containers for TaskContainers {
             return Err(failure(ContainerError::NotRunning(container.to_owned())));
         };
         match self.engine.start(container).await {
-            Ok(()) | Err(ContainerError::Unchanged(_)) => {
-                Ok(Started { pid, awaits_health: health_of(&self.engine, container) != HealthStatus::None })
-            }
+            Ok(()) | Err(ContainerError::Unchanged(_)) => Ok(Started {
+                pid,
+                awaits_health: health_of(&self.engine, container) != HealthStatus::None,
+            }),
             Err(error) => Err(failure(error)),
         }
     }
@@ -175,8 +207,15 @@ impl Containers for TaskContainers {
 #[boxed_async]
 impl LogSource for TaskContainers {
     fn containers(&self, target: LogTarget) -> Vec<(String, TaskId)> {
-        let matching = self.engine.list().into_iter().rev().filter(|view| belongs_to(&view.record, target));
-        matching.map(|view| (view.record.id.clone(), task_of(view.record.key))).collect()
+        let matching = self
+            .engine
+            .list()
+            .into_iter()
+            .rev()
+            .filter(|view| belongs_to(&view.record, target));
+        matching
+            .map(|view| (view.record.id.clone(), task_of(view.record.key)))
+            .collect()
     }
 
     async fn all_tasks(&self) -> Vec<String> {
@@ -192,7 +231,9 @@ impl LogSource for TaskContainers {
     }
 
     fn stack(&self, name: &str) -> String {
-        self.engine.inspect(name).map_or_else(|_| self.archive.stack(name), |view| stack_of(&view.record))
+        self.engine
+            .inspect(name)
+            .map_or_else(|_| self.archive.stack(name), |view| stack_of(&view.record))
     }
 
     fn container_creations(&self) -> BoxStream<'static, ()> {
@@ -222,8 +263,15 @@ impl LogSource for TaskContainers {
 fn kept_layer(task: &Task, assignments: &AssignmentSet) -> Option<KeptLayer> {
     let name = task.compose_container_id()?;
     // A task that has just been withdrawn will not run, and must not discard the files that its successor inherits.
-    let inherits = assignments.tasks.get(&task.id).is_none_or(|assigned| assigned.inherits_files);
-    let earlier_files = if inherits { EarlierFiles::Inherit } else { EarlierFiles::Discard };
+    let inherits = assignments
+        .tasks
+        .get(&task.id)
+        .is_none_or(|assigned| assigned.inherits_files);
+    let earlier_files = if inherits {
+        EarlierFiles::Inherit
+    } else {
+        EarlierFiles::Discard
+    };
     Some(KeptLayer { name, earlier_files })
 }
 
@@ -243,10 +291,26 @@ fn health_of(engine: &Engine, container: &str) -> HealthStatus {
 }
 
 fn container_exit(exit: &ExitInfo) -> ContainerExit {
-    let ExitInfo { code, oom_killed, signal, started_at, finished_at, .. } = *exit;
-    ContainerExit { exit: TaskExit { code, oom_killed }, signal, started_at, finished_at }
+    let ExitInfo {
+        code,
+        oom_killed,
+        signal,
+        started_at,
+        finished_at,
+        ..
+    } = *exit;
+    ContainerExit {
+        exit: TaskExit { code, oom_killed },
+        signal,
+        started_at,
+        finished_at,
+    }
 }
 
 fn failure(error: ContainerError) -> Failure {
-    if error.is_permanent() { fatal(&error) } else { temporary(&error) }
+    if error.is_permanent() {
+        fatal(&error)
+    } else {
+        temporary(&error)
+    }
 }

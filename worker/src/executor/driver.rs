@@ -129,7 +129,9 @@ impl Driver {
     pub(crate) fn new(parts: DriverParts, saved: PersistedState) -> (Self, DriverHandle) {
         let (commands_in, commands) = mpsc::channel(REQUEST_QUEUE_CAPACITY);
         let (inputs, inbox) = mpsc::channel(INPUT_QUEUE_CAPACITY);
-        parts.assignments.send_replace(saved.assignments.clone().unwrap_or_default());
+        parts
+            .assignments
+            .send_replace(saved.assignments.clone().unwrap_or_default());
         let driver = Self {
             core: WorkerCore::new(parts.config, saved),
             clock: Clock::start(),
@@ -249,7 +251,13 @@ impl Driver {
     }
 
     fn requested_attachments(&mut self) -> Input {
-        Input::AttachmentRequests(self.attachment_requests.borrow_and_update().as_deref().cloned().unwrap_or_default())
+        Input::AttachmentRequests(
+            self.attachment_requests
+                .borrow_and_update()
+                .as_deref()
+                .cloned()
+                .unwrap_or_default(),
+        )
     }
 
     async fn handle_command(&mut self, command: Command) -> Vec<Input> {
@@ -258,10 +266,16 @@ impl Driver {
                 self.session.abort_all();
                 self.outgoing = Arc::default();
                 let (logs, requests) = mpsc::channel(LOG_REQUEST_QUEUE_CAPACITY);
-                let publisher =
-                    LogPublisher { source: Arc::clone(&self.logs), connect: Arc::clone(&session.connect), requests };
+                let publisher = LogPublisher {
+                    source: Arc::clone(&self.logs),
+                    connect: Arc::clone(&session.connect),
+                    requests,
+                };
                 let parts = SessionParts {
-                    description: NodeDescription { certificate: session.certificate, ..self.description.clone() },
+                    description: NodeDescription {
+                        certificate: session.certificate,
+                        ..self.description.clone()
+                    },
                     hostname: self.hostname.clone(),
                     peer_address: self.peer_address.clone(),
                     announcer: self.announcer.clone(),
@@ -290,7 +304,10 @@ impl Driver {
                 self.session.shutdown().await;
                 let deadline = tokio::time::Instant::now() + LEAVE_TIMEOUT;
                 self.leaving = Some(Leaving { reply, deadline });
-                let empty_set = AssignmentDiff { result: Revision(1), ..AssignmentDiff::default() };
+                let empty_set = AssignmentDiff {
+                    result: Revision(1),
+                    ..AssignmentDiff::default()
+                };
                 self.after_inbox(vec![
                     Input::SessionDown,
                     Input::AttachmentRequests(BTreeMap::new()),
@@ -300,7 +317,10 @@ impl Driver {
             Command::ShutDown(reply) => {
                 let limit = self.core.longest_stop_grace().saturating_add(SHUTDOWN_MARGIN);
                 // The caller may have stopped waiting.
-                let _gone = reply.send(TaskShutdown { is_done: self.is_shut_down.subscribe(), limit });
+                let _gone = reply.send(TaskShutdown {
+                    is_done: self.is_shut_down.subscribe(),
+                    limit,
+                });
                 vec![Input::HostShutdown]
             }
         }
@@ -322,7 +342,10 @@ impl Driver {
             inputs.retain(|input| !matches!(input, Input::ImagesHeld(_) | Input::ImagesUnservable(_)));
             inputs.splice(..0, self.held_images());
         }
-        if inputs.iter().any(|input| matches!(input, Input::SessionDown | Input::SessionUp)) {
+        if inputs
+            .iter()
+            .any(|input| matches!(input, Input::SessionDown | Input::SessionUp))
+        {
             self.applied = None;
         }
         let actions = self.core.handle_all(self.clock.now(), inputs);
@@ -376,7 +399,10 @@ impl Driver {
         let reports = match outcome {
             Ok(Ok(())) => self.write_queue.saved(),
             Ok(Err(error)) => {
-                tracing::error!(error = &error as &dyn std::error::Error, "failed to save the assignments; retrying");
+                tracing::error!(
+                    error = &error as &dyn std::error::Error,
+                    "failed to save the assignments; retrying"
+                );
                 self.save_retry = Some(tokio::time::Instant::now() + SAVE_RETRY);
                 self.write_queue.failed()
             }
@@ -406,23 +432,28 @@ impl Driver {
             Action::ReportAttachments(requests) => self.outgoing.attachments(requests),
             Action::ReportMoves(reports) => self.outgoing.moves(reports),
             Action::Move { id, step } => {
-                self.performing.spawn(boxed(self.moves.begin(id, step, self.inputs.clone())));
+                self.performing
+                    .spawn(boxed(self.moves.begin(id, step, self.inputs.clone())));
             }
             Action::BeginDataJob(job) => {
-                self.performing.spawn(boxed(self.data_jobs.begin(job, self.inputs.clone())));
+                self.performing
+                    .spawn(boxed(self.data_jobs.begin(job, self.inputs.clone())));
             }
             Action::CancelDataJob(id) => self.data_jobs.cancel(id),
             Action::ReportDataJobs(reports) => self.outgoing.data_jobs(reports),
             Action::ReportVerification(verification) => self.outgoing.verified(verification),
             Action::RenewLease { number } => self.outgoing.renew(number),
             Action::HoldLease { until } => {
-                self.performing.spawn(boxed(self.runner.clone().extend_lease(self.clock.boot_time(until))));
+                self.performing
+                    .spawn(boxed(self.runner.clone().extend_lease(self.clock.boot_time(until))));
             }
             Action::AnnounceShutdown => self.announcer.announce(Departure::Shutdown),
             Action::Resync => self.outgoing.resync(),
             Action::Probe { network, hosts } => self.runner.endpoints.probe(network, hosts),
             Action::SetFloating { roles, announced } => {
-                self.runner.endpoints.set_floating(roles, announced, self.inputs.clone())
+                self.runner
+                    .endpoints
+                    .set_floating(roles, announced, self.inputs.clone())
             }
             Action::ArmTimer { at } => self.timer = Some(at),
             Action::CancelPull { pull } => {
@@ -430,11 +461,23 @@ impl Driver {
                     running.abort();
                 }
             }
-            Action::Pull { pull, image, credentials } => {
-                self.start_pull(PullRequest { pull, image, source: PullSource::Registry(credentials) });
+            Action::Pull {
+                pull,
+                image,
+                credentials,
+            } => {
+                self.start_pull(PullRequest {
+                    pull,
+                    image,
+                    source: PullSource::Registry(credentials),
+                });
             }
             Action::FetchImage { pull, image, peer } => {
-                self.start_pull(PullRequest { pull, image, source: PullSource::Peer(peer) });
+                self.start_pull(PullRequest {
+                    pull,
+                    image,
+                    source: PullSource::Peer(peer),
+                });
             }
             Action::GrantImages(grants) => self.runner.images.set_grants(grants),
             Action::ReportImages(report) => self.outgoing.images(report),
@@ -448,7 +491,9 @@ impl Driver {
     fn start_pull(&mut self, request: PullRequest) {
         tracing::debug!(image = request.image, "pull");
         let pull = request.pull;
-        let running = self.performing.spawn(boxed(self.runner.clone().pull(request, self.inputs.clone())));
+        let running = self
+            .performing
+            .spawn(boxed(self.runner.clone().pull(request, self.inputs.clone())));
         self.pulls.retain(|_, running| !running.is_finished());
         self.pulls.insert(pull, running);
     }
@@ -466,7 +511,9 @@ impl Driver {
                 }
             }
         } else if tokio::time::Instant::now() >= leaving.deadline {
-            Err(WorkerError::LeaveTimeout { seconds: LEAVE_TIMEOUT.as_secs() })
+            Err(WorkerError::LeaveTimeout {
+                seconds: LEAVE_TIMEOUT.as_secs(),
+            })
         } else {
             return false;
         };
@@ -482,20 +529,29 @@ impl Driver {
 impl DriverHandle {
     /// Starts a session with these managers, replacing any earlier session.
     pub(crate) async fn serve(&self, session: SwarmSession) -> Result<(), WorkerError> {
-        self.commands.send(Command::Serve(session)).await.map_err(|_| WorkerError::Stopped)
+        self.commands
+            .send(Command::Serve(session))
+            .await
+            .map_err(|_| WorkerError::Stopped)
     }
 
     /// Stops all tasks, removes the swarm networks and deletes the assignments.
     pub(crate) async fn leave(&self) -> Result<(), WorkerError> {
         let (reply, response) = oneshot::channel();
-        self.commands.send(Command::Leave(reply)).await.map_err(|_| WorkerError::Stopped)?;
+        self.commands
+            .send(Command::Leave(reply))
+            .await
+            .map_err(|_| WorkerError::Stopped)?;
         response.await.map_err(|_| WorkerError::Stopped)?
     }
 
     /// Makes the core stop all tasks for a host shutdown.
     pub(crate) async fn shut_down(&self) -> Result<TaskShutdown, WorkerError> {
         let (reply, response) = oneshot::channel();
-        self.commands.send(Command::ShutDown(reply)).await.map_err(|_| WorkerError::Stopped)?;
+        self.commands
+            .send(Command::ShutDown(reply))
+            .await
+            .map_err(|_| WorkerError::Stopped)?;
         response.await.map_err(|_| WorkerError::Stopped)
     }
 }
@@ -503,7 +559,10 @@ impl DriverHandle {
 impl TaskShutdown {
     /// Waits until all tasks have stopped, or well past their grace periods.
     pub(crate) async fn wait(mut self) {
-        if tokio::time::timeout(self.limit, self.is_done.wait_for(|is_done| *is_done)).await.is_err() {
+        if tokio::time::timeout(self.limit, self.is_done.wait_for(|is_done| *is_done))
+            .await
+            .is_err()
+        {
             tracing::warn!(limit = ?self.limit, "timed out waiting for the tasks to stop");
         }
     }

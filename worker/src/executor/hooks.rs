@@ -11,7 +11,14 @@ const OUTPUT_CHARACTERS_MAX: usize = 200;
 /// The error names only the program, because arguments may be secret.
 pub(super) async fn run_hooks(engine: &Engine, container: &str, run: HookRun) -> Result<(), String> {
     let start = Instant::now();
-    for Hook { command, user, privileged, working_dir, environment } in run.hooks {
+    for Hook {
+        command,
+        user,
+        privileged,
+        working_dir,
+        environment,
+    } in run.hooks
+    {
         let program = command.first().cloned().unwrap_or_default();
         let request = ExecRequest {
             args: command,
@@ -28,7 +35,10 @@ pub(super) async fn run_hooks(engine: &Engine, container: &str, run: HookRun) ->
                 return Err(format!("{program} did not end within {} s", run.limit.as_secs()));
             }
             Ok((code, output)) => {
-                let last_line = output.lines().rfind(|line| !line.trim().is_empty()).unwrap_or("no output");
+                let last_line = output
+                    .lines()
+                    .rfind(|line| !line.trim().is_empty())
+                    .unwrap_or("no output");
                 let shown: String = last_line.chars().take(OUTPUT_CHARACTERS_MAX).collect();
                 return Err(format!("{program} exited with code {code}: {shown}"));
             }

@@ -52,7 +52,11 @@ impl Images for StoreImages {
         let (progress, updates) = mpsc::channel(PULL_PROGRESS_QUEUE_CAPACITY);
         let pull = self.store.pull(
             &reference,
-            PullOptions { auth, origin: PullOrigin::Task, ..PullOptions::default() },
+            PullOptions {
+                auth,
+                origin: PullOrigin::Task,
+                ..PullOptions::default()
+            },
             Some(progress),
         );
         let (pulled, ()) = tokio::join!(pull, report_progress(updates, report));
@@ -81,7 +85,10 @@ impl Images for StoreImages {
         report: &(dyn Fn(String) + Send + Sync),
     ) -> Result<String, FetchError> {
         let (progress, updates) = mpsc::channel(PULL_PROGRESS_QUEUE_CAPACITY);
-        let (fetched, ()) = tokio::join!(self.peers.fetch(image, peer, progress), report_progress(updates, report));
+        let (fetched, ()) = tokio::join!(
+            self.peers.fetch(image, peer, progress),
+            report_progress(updates, report)
+        );
         self.downloaded.notify_one();
         fetched.map(|id| id.to_string())
     }
@@ -91,8 +98,16 @@ impl Images for StoreImages {
     }
 
     fn held(&self) -> Vec<Input> {
-        let unservable = self.store.unsendable().iter().filter_map(|digest| digest.as_str().parse().ok()).collect();
-        vec![Input::ImagesHeld(by_digest(self.store.held())), Input::ImagesUnservable(unservable)]
+        let unservable = self
+            .store
+            .unsendable()
+            .iter()
+            .filter_map(|digest| digest.as_str().parse().ok())
+            .collect();
+        vec![
+            Input::ImagesHeld(by_digest(self.store.held())),
+            Input::ImagesUnservable(unservable),
+        ]
     }
 
     fn changes(&self) -> watch::Receiver<()> {
@@ -108,7 +123,11 @@ pub(super) fn find_local(store: &ImageStore, reference: &Reference) -> Option<Im
 
 /// A name that does not resolve is usually a mistake, and retrying would only delay the report.
 fn pull_failure(error: &ImageError) -> Failure {
-    if error.is_unreachable() && !error.is_unresolvable() { temporary(error) } else { fatal(error) }
+    if error.is_unreachable() && !error.is_unresolvable() {
+        temporary(error)
+    } else {
+        fatal(error)
+    }
 }
 
 /// Reports a pull's progress periodically until it ends.
@@ -130,12 +149,23 @@ async fn report_progress(mut updates: mpsc::Receiver<Progress>, report: &(dyn Fn
 fn by_digest(images: Vec<shoal_image::HeldImage>) -> Vec<(ImageDigest, HeldImage)> {
     let (mut merged, mut positions) = (Vec::new(), BTreeMap::new());
     for image in images {
-        let Ok(digest) = image.digest.as_str().parse::<ImageDigest>() else { continue };
+        let Ok(digest) = image.digest.as_str().parse::<ImageDigest>() else {
+            continue;
+        };
         let position = *positions.entry(digest).or_insert_with(|| {
-            merged.push((digest, HeldImage { platforms: Vec::new(), in_registry: image.in_registry }));
+            merged.push((
+                digest,
+                HeldImage {
+                    platforms: Vec::new(),
+                    in_registry: image.in_registry,
+                },
+            ));
             merged.len() - 1
         });
-        let platform = image.platform.map(|platform| Platform { architecture: platform.architecture, os: platform.os });
+        let platform = image.platform.map(|platform| Platform {
+            architecture: platform.architecture,
+            os: platform.os,
+        });
         merged[position].1.platforms.extend(platform);
     }
     merged
@@ -152,9 +182,18 @@ mod tests {
         let kind = |cause: &str| {
             let (registry, url) = ("registry.example".to_owned(), "https://registry.example/v2/".to_owned());
             let source = Arc::new(std::io::Error::other(cause));
-            pull_failure(&ImageError::Unreachable { registry, url, hint: "", source }).kind
+            pull_failure(&ImageError::Unreachable {
+                registry,
+                url,
+                hint: "",
+                source,
+            })
+            .kind
         };
-        assert_eq!(kind("dns error: failed to lookup address information"), FailureKind::Fatal);
+        assert_eq!(
+            kind("dns error: failed to lookup address information"),
+            FailureKind::Fatal
+        );
         assert_eq!(kind("tcp connect error: Connection refused"), FailureKind::Temporary);
     }
 }

@@ -12,7 +12,10 @@ pub(super) fn recorded_names(task: &Task, assignments: &AssignmentSet) -> Vec<St
         MountKind::Volume { source, .. } => Some(source),
         MountKind::Bind { .. } | MountKind::Tmpfs { .. } | MountKind::Cluster { .. } | MountKind::Image { .. } => None,
     });
-    names.filter(|name| assignments.local_volumes.contains_key(*name)).cloned().collect()
+    names
+        .filter(|name| assignments.local_volumes.contains_key(*name))
+        .cloned()
+        .collect()
 }
 
 /// Examines all of these volumes, so that the managers learn of each fault. The task waits until none has one. Blocks.
@@ -29,7 +32,10 @@ pub(super) fn check(volumes: &Volumes, names: &[String], assignments: &Assignmen
         };
         if let Some(fault) = recorded.fault(found) {
             let message = format!("volume {name} {fault}: the task waits for its data; see 'shoal explain'");
-            result = Err(Failure { message, kind: FailureKind::Early });
+            result = Err(Failure {
+                message,
+                kind: FailureKind::Early,
+            });
         }
     }
     result

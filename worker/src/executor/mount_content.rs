@@ -31,14 +31,20 @@ impl MountContent<'_> {
         for mount in &mut spec.image_mounts {
             mount.image_id = self.find_image(&mount.source)?.to_string();
         }
-        for mount in spec.mounts.iter().filter(|mount| mount.image().is_some() || mount.replaces_anonymous()) {
+        for mount in spec
+            .mounts
+            .iter()
+            .filter(|mount| mount.image().is_some() || mount.replaces_anonymous())
+        {
             self.create_volume(mount, &spec.name).await?;
             // A project may come to mount a new directory below one that has filled the volume.
             if let MountKind::Volume { source, options } = &mount.kind
                 && let Some(subpath) = options.subpath.as_ref().filter(|subpath| !subpath.is_empty())
                 && mount.image().is_some()
             {
-                self.volumes.create_subpath(source, subpath).map_err(|error| temporary(&error))?;
+                self.volumes
+                    .create_subpath(source, subpath)
+                    .map_err(|error| temporary(&error))?;
             }
         }
         Ok(())
@@ -54,7 +60,9 @@ impl MountContent<'_> {
 
     /// A deployer may use any image that the node has, except for the project files of another stack.
     fn check_owner(&self, id: &str) -> Result<(), Failure> {
-        let Some(Confinement { stack, .. }) = &self.confinement else { return Ok(()) };
+        let Some(Confinement { stack, .. }) = &self.confinement else {
+            return Ok(());
+        };
         let image = self.images.inspect(id).map_err(|error| temporary(&error))?;
         if image.project_stack().is_some_and(|owner| owner != stack) {
             let reason = format!("image {id} has the project files of another stack: send them for stack {stack}");
@@ -65,7 +73,9 @@ impl MountContent<'_> {
 
     /// Does nothing if the volume exists, or if there is nothing to take over.
     async fn create_volume(&self, mount: &Mount, task: &str) -> Result<(), Failure> {
-        let MountKind::Volume { source: name, options } = mount.kind.clone() else { return Ok(()) };
+        let MountKind::Volume { source: name, options } = mount.kind.clone() else {
+            return Ok(());
+        };
         if !matches!(self.volumes.inspect(&name), Err(VolumeError::NotFound(_))) {
             return Ok(());
         }
@@ -81,7 +91,9 @@ impl MountContent<'_> {
         } else {
             return Ok(());
         };
-        created.map_err(|error| temporary(&error))?.map_err(|error| temporary(&error))
+        created
+            .map_err(|error| temporary(&error))?
+            .map_err(|error| temporary(&error))
     }
 
     /// Returns the anonymous volume at `target` of the task that ran last in the slot of the task with this name.
@@ -91,9 +103,19 @@ impl MountContent<'_> {
             |view: &ContainerView| view.record.owner == Owner::Client && slot_of(&view.record.name) == slot;
         // A one-off task has the name of the first slot, but anonymous volumes of its own.
         let is_one_off = |view: &ContainerView| view.record.options.stdin_once;
-        let earlier = self.engine.list().into_iter().filter(|view| is_in_slot(view) && !is_one_off(view));
-        let (_, last) = earlier.filter_map(|view| Some((ran_until(&view)?, view))).max_by_key(|(until, _)| *until)?;
-        let mount = last.record.mounts.iter().find(|mount| Path::new(&mount.target) == Path::new(target))?;
+        let earlier = self
+            .engine
+            .list()
+            .into_iter()
+            .filter(|view| is_in_slot(view) && !is_one_off(view));
+        let (_, last) = earlier
+            .filter_map(|view| Some((ran_until(&view)?, view)))
+            .max_by_key(|(until, _)| *until)?;
+        let mount = last
+            .record
+            .mounts
+            .iter()
+            .find(|mount| Path::new(&mount.target) == Path::new(target))?;
         let volume = self.volumes.inspect(mount.volume()?).ok()?;
         (mount.is_anonymous_volume_of(last.record.key) && volume.options.is_empty()).then_some(volume.name)
     }

@@ -12,7 +12,11 @@ pub(super) fn join(spec: &mut ContainerSpec, joined: &JoinedTasks) -> Result<(),
     let container = |owner| match owner {
         Some(Owner::Service(name)) => match joined.get(name) {
             Some(task) => Ok(Some(container_id(*task))),
-            None => Err(LabelError::invalid(NAMESPACES, name, "this node has no task of that service")),
+            None => Err(LabelError::invalid(
+                NAMESPACES,
+                name,
+                "this node has no task of that service",
+            )),
         },
         Some(Owner::Host) | None => Ok(None),
     };
@@ -26,7 +30,10 @@ pub(super) fn join(spec: &mut ContainerSpec, joined: &JoinedTasks) -> Result<(),
     spec.host_namespaces.pid = pid == Some(Owner::Host);
     spec.host_namespaces.ipc = ipc == Some(Owner::Host);
     if !joined.is_empty() {
-        let entries: Vec<String> = joined.iter().map(|(service, task)| format!("{service}={task}")).collect();
+        let entries: Vec<String> = joined
+            .iter()
+            .map(|(service, task)| format!("{service}={task}"))
+            .collect();
         spec.labels.insert(JOINED_TASKS.to_owned(), entries.join(","));
     }
     Ok(())
@@ -38,7 +45,10 @@ pub(super) fn joined_tasks(labels: &Labels) -> JoinedTasks {
         let (service, task) = entry.split_once('=')?;
         Some((service.to_owned(), task.parse().ok()?))
     };
-    label::entries(labels, JOINED_TASKS).into_iter().filter_map(parse).collect()
+    label::entries(labels, JOINED_TASKS)
+        .into_iter()
+        .filter_map(parse)
+        .collect()
 }
 
 #[cfg(test)]
@@ -49,8 +59,15 @@ mod tests {
 
     #[test]
     fn a_container_joins_the_chosen_task_or_is_not_created() {
-        let labels = [(NAMESPACES.to_owned(), "network=service:vpn,pid=host,ipc=service:vpn".to_owned())].into();
-        let mut spec = ContainerSpec { labels, ..ContainerSpec::default() };
+        let labels = [(
+            NAMESPACES.to_owned(),
+            "network=service:vpn,pid=host,ipc=service:vpn".to_owned(),
+        )]
+        .into();
+        let mut spec = ContainerSpec {
+            labels,
+            ..ContainerSpec::default()
+        };
         assert!(join(&mut spec.clone(), &JoinedTasks::new()).is_err());
         let task = TaskId::from_random(7);
         let joined = JoinedTasks::from([("vpn".to_owned(), task)]);

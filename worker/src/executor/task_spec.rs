@@ -27,7 +27,14 @@ pub(crate) fn task_of(key: ContainerKey) -> TaskId {
 
 /// Fails if a container label is malformed, which an earlier release may have accepted.
 pub(super) fn container_spec(request: CreateRequest) -> Result<ContainerSpec, LabelError> {
-    let CreateRequest { task, image, endpoint, joined, files, cluster_volumes } = request;
+    let CreateRequest {
+        task,
+        image,
+        endpoint,
+        joined,
+        files,
+        cluster_volumes,
+    } = request;
     let network_mode = match endpoint {
         None => "host",
         Some(_) if task.spec.networks.iter().any(|network| network.target == "none") => "none",
@@ -35,10 +42,25 @@ pub(super) fn container_spec(request: CreateRequest) -> Result<ContainerSpec, La
     };
     // In a service, options without a driver name are for json-file, whatever the daemon's default is.
     let log_driver = task.spec.log_driver.clone().map(|driver| match driver.name.as_str() {
-        "" => LogDriver { name: "json-file".to_owned(), ..driver },
+        "" => LogDriver {
+            name: "json-file".to_owned(),
+            ..driver
+        },
         _ => driver,
     });
-    let file = |ContainerFile { path, uid, gid, mode, data }| MemoryFile { path, uid, gid, mode, data };
+    let file = |ContainerFile {
+                    path,
+                    uid,
+                    gid,
+                    mode,
+                    data,
+                }| MemoryFile {
+        path,
+        uid,
+        gid,
+        mode,
+        data,
+    };
     let mut spec = ContainerSpec {
         name: task.name(),
         owner: Some(key_of(task.id)),
@@ -77,24 +99,45 @@ fn add_compose_identity(spec: &mut ContainerSpec, task: &Task) {
         spec.hostname = task.compose_hostname();
     }
     if task.service_labels.contains_key(model::ONE_OFF_OF) {
-        spec.labels.insert("com.docker.compose.oneoff".to_owned(), "True".to_owned());
+        spec.labels
+            .insert("com.docker.compose.oneoff".to_owned(), "True".to_owned());
     } else {
-        spec.labels.insert("com.docker.compose.container-number".to_owned(), task.compose_number().to_string());
+        spec.labels.insert(
+            "com.docker.compose.container-number".to_owned(),
+            task.compose_number().to_string(),
+        );
     }
 }
 
 /// Applies the service's container labels. The engine adds the image's labels later, so those grant nothing.
 fn grant_host_access(spec: &mut ContainerSpec) -> Result<(), LabelError> {
-    let HostAccess { privileged, devices, shm_size, has_api: _ } = HostAccess::from_labels(&spec.labels)?;
+    let HostAccess {
+        privileged,
+        devices,
+        shm_size,
+        has_api: _,
+    } = HostAccess::from_labels(&spec.labels)?;
     (spec.privileged, spec.shm_size) = (privileged, shm_size);
     for device in devices {
         match device {
-            Device::Path { host, container, permissions } => {
-                spec.devices.push(DeviceMapping { host_path: host, container_path: container, permissions });
+            Device::Path {
+                host,
+                container,
+                permissions,
+            } => {
+                spec.devices.push(DeviceMapping {
+                    host_path: host,
+                    container_path: container,
+                    permissions,
+                });
             }
             Device::Cdi(name) => {
                 let (driver, device_ids) = ("cdi".to_owned(), vec![name]);
-                spec.device_requests.push(DeviceRequest { driver, device_ids, ..DeviceRequest::default() });
+                spec.device_requests.push(DeviceRequest {
+                    driver,
+                    device_ids,
+                    ..DeviceRequest::default()
+                });
             }
         }
     }
@@ -113,7 +156,10 @@ pub fn process_problems(spec: &model::ContainerSpec) -> Vec<ContainerError> {
 /// Returns a spec with the bind sources, devices and drivers that a task needs from its host. Templates have not been
 /// expanded, so mounts whose paths have one are left out.
 pub(crate) fn host_requirements(task: &model::TaskSpec) -> Result<ContainerSpec, LabelError> {
-    let mut spec = ContainerSpec { log_driver: task.log_driver.clone(), ..common_fields(task.container.clone()) };
+    let mut spec = ContainerSpec {
+        log_driver: task.log_driver.clone(),
+        ..common_fields(task.container.clone())
+    };
     spec.mounts.retain(|mount| match &mount.kind {
         model::MountKind::Bind { source, .. } => !source.contains("{{") && !mount.target.contains("{{"),
         _ => !mount.target.contains("{{"),
@@ -126,8 +172,15 @@ pub(crate) fn host_requirements(task: &model::TaskSpec) -> Result<ContainerSpec,
 pub(crate) fn common_fields(mut spec: model::ContainerSpec) -> ContainerSpec {
     let mut image_mounts = Vec::new();
     spec.mounts.retain(|mount| {
-        let model::MountKind::Image { source, subpath } = mount.kind.clone() else { return true };
-        image_mounts.push(ImageMount { source, image_id: String::new(), target: mount.target.clone(), subpath });
+        let model::MountKind::Image { source, subpath } = mount.kind.clone() else {
+            return true;
+        };
+        image_mounts.push(ImageMount {
+            source,
+            image_id: String::new(),
+            target: mount.target.clone(),
+            subpath,
+        });
         false
     });
     // A service cannot say `entrypoint: []` in any other way. As in Compose, the image's command then still applies.
@@ -192,7 +245,10 @@ mod tests {
         let spec = model::ContainerSpec {
             command: vec![String::new()],
             args: vec!["postgres".to_owned()],
-            health_check: Some(model::HealthCheck { test, ..model::HealthCheck::default() }),
+            health_check: Some(model::HealthCheck {
+                test,
+                ..model::HealthCheck::default()
+            }),
             ..model::ContainerSpec::default()
         };
         let problems = process_problems(&spec);
@@ -201,22 +257,37 @@ mod tests {
 
     #[test]
     fn an_empty_entrypoint_without_arguments_keeps_the_command_of_the_image() {
-        let spec = common_fields(model::ContainerSpec { command: vec![String::new()], ..Default::default() });
+        let spec = common_fields(model::ContainerSpec {
+            command: vec![String::new()],
+            ..Default::default()
+        });
         assert!(spec.clear_entrypoint && spec.entrypoint.is_empty());
     }
 
     #[test]
     fn labels_grant_privileges_devices_and_shared_memory() {
         let granted = |labels: &[(&str, &str)]| {
-            let labels = labels.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
-            let mut spec = ContainerSpec { labels, ..ContainerSpec::default() };
+            let labels = labels
+                .iter()
+                .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()))
+                .collect();
+            let mut spec = ContainerSpec {
+                labels,
+                ..ContainerSpec::default()
+            };
             grant_host_access(&mut spec).map(|()| spec)
         };
         let devices = ("shoal.devices", "/dev/a:/dev/b:r,example.com/gpu=0");
         let spec = granted(&[("shoal.privileged", "true"), ("shoal.shm-size", "1k"), devices]).unwrap();
-        let mapping =
-            DeviceMapping { host_path: "/dev/a".into(), container_path: "/dev/b".into(), permissions: "r".into() };
-        assert_eq!((spec.privileged, spec.shm_size, spec.devices), (true, Some(1024), vec![mapping]));
+        let mapping = DeviceMapping {
+            host_path: "/dev/a".into(),
+            container_path: "/dev/b".into(),
+            permissions: "r".into(),
+        };
+        assert_eq!(
+            (spec.privileged, spec.shm_size, spec.devices),
+            (true, Some(1024), vec![mapping])
+        );
         assert_eq!(spec.device_requests[0].device_ids, ["example.com/gpu=0"]);
         assert_eq!(granted(&[]), Ok(ContainerSpec::default()));
         assert!(granted(&[("shoal.privileged", "yes")]).is_err());

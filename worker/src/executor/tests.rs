@@ -95,7 +95,13 @@ impl Host {
             certificate: Default::default(),
         };
         handle.serve(session).await.unwrap();
-        Process { handle, events, running, announcer, hostname }
+        Process {
+            handle,
+            events,
+            running,
+            announcer,
+            hostname,
+        }
     }
 }
 
@@ -108,12 +114,20 @@ impl Process {
 }
 
 fn set(tasks: &[(u128, TaskState)]) -> AssignmentSet {
-    let tasks = tasks.iter().map(|(n, desired)| (task_id(*n), Arc::new(task(*n, *desired)))).collect();
-    AssignmentSet { tasks, ..AssignmentSet::default() }
+    let tasks = tasks
+        .iter()
+        .map(|(n, desired)| (task_id(*n), Arc::new(task(*n, *desired))))
+        .collect();
+    AssignmentSet {
+        tasks,
+        ..AssignmentSet::default()
+    }
 }
 
 async fn with_timeout<T>(work: impl Future<Output = T>) -> T {
-    tokio::time::timeout(Duration::from_secs(20), work).await.expect("timed out after 20 s")
+    tokio::time::timeout(Duration::from_secs(20), work)
+        .await
+        .expect("timed out after 20 s")
 }
 
 #[tokio::test]
@@ -122,12 +136,16 @@ async fn a_task_starts_and_stops_as_assigned() {
     let mut manager = FakeManager::start().await;
     let worker = host.start(&[&manager]).await;
     let mut leader = with_timeout(manager.session()).await;
-    leader.send_assignments(&set(&[(1, TaskState::Running), (2, TaskState::Running)])).await;
+    leader
+        .send_assignments(&set(&[(1, TaskState::Running), (2, TaskState::Running)]))
+        .await;
     with_timeout(leader.until(1, TaskState::Running)).await;
     with_timeout(leader.until(2, TaskState::Running)).await;
     assert_eq!(host.images.pulls(), 1, "two tasks of one image need one pull");
     with_timeout(leader.until_applied(1)).await;
-    leader.send_assignments(&set(&[(1, TaskState::Shutdown), (2, TaskState::Running)])).await;
+    leader
+        .send_assignments(&set(&[(1, TaskState::Shutdown), (2, TaskState::Running)]))
+        .await;
     let status = with_timeout(leader.until(1, TaskState::Shutdown)).await;
     assert_eq!(status.exit.unwrap().code, 143);
     leader.send_assignments(&set(&[(2, TaskState::Running)])).await;
@@ -159,7 +177,10 @@ async fn an_exit_is_reported_and_the_task_is_never_restarted() {
     with_timeout(leader.until(1, TaskState::Running)).await;
     host.containers.exit_container(task_id(1), 3).await;
     let status = with_timeout(leader.until(1, TaskState::Failed)).await;
-    assert_eq!((status.exit.unwrap().code, status.error.as_str()), (3, "task: non-zero exit (3)"));
+    assert_eq!(
+        (status.exit.unwrap().code, status.error.as_str()),
+        (3, "task: non-zero exit (3)")
+    );
     worker.kill().await;
     let worker = host.start(&[&manager]).await;
     let mut leader = with_timeout(manager.session()).await;
@@ -188,7 +209,10 @@ async fn containers_are_adopted_after_a_kill() {
     with_timeout(leader.until(2, TaskState::Complete)).await;
     leader.send_assignments(&assignments).await;
     with_timeout(leader.until_applied(1)).await;
-    assert_eq!((host.containers.starts(task_id(1)), host.containers.starts(task_id(2))), (1, 1));
+    assert_eq!(
+        (host.containers.starts(task_id(1)), host.containers.starts(task_id(2))),
+        (1, 1)
+    );
     worker.kill().await;
 }
 
@@ -222,7 +246,10 @@ async fn a_restart_is_announced_and_a_silent_leader_does_not_block_it() {
     assert!(worker.announcer.has_left());
     leader.stop_responding();
     with_timeout(worker.announcer.announce_exit()).await;
-    assert!(!worker.announcer.has_left(), "another session must repeat what was not acknowledged");
+    assert!(
+        !worker.announcer.has_left(),
+        "another session must repeat what was not acknowledged"
+    );
     assert_eq!(host.containers.state(task_id(1)), Some(FakeState::Running));
     worker.kill().await;
 }
@@ -238,7 +265,11 @@ async fn tasks_stop_for_a_host_shutdown_and_start_again_without_a_manager() {
     with_timeout(worker.handle.shut_down().await.unwrap().wait()).await;
     assert_eq!(host.containers.state(task_id(1)), Some(FakeState::Exited(143)));
     with_timeout(worker.announcer.announce_and_wait(Departure::Restart)).await;
-    assert_eq!(leader.departure(), Departure::Shutdown, "the SIGTERM that follows must not announce a restart");
+    assert_eq!(
+        leader.departure(),
+        Departure::Shutdown,
+        "the SIGTERM that follows must not announce a restart"
+    );
     worker.kill().await;
     drop(leader);
     manager.stop().await;
@@ -275,12 +306,23 @@ async fn the_session_follows_the_leader() {
     second.set_heartbeat_interval(300);
     let mut worker = host.start(&[&first]).await;
     let mut leader = with_timeout(second.session()).await;
-    leader.send_cluster(&[second.address(), first.address()], "manager", "root").await;
+    leader
+        .send_cluster(&[second.address(), first.address()], "manager", "root")
+        .await;
     let managers = WorkerEvent::Managers(vec![second.address(), first.address()]);
     assert_eq!(with_timeout(worker.events.recv()).await, Some(managers));
-    assert_eq!(with_timeout(worker.events.recv()).await, Some(WorkerEvent::RoleWanted(Role::Manager)));
-    let root = crate::Authority { root_pem: "root".into(), issuer: String::new() };
-    assert_eq!(with_timeout(worker.events.recv()).await, Some(WorkerEvent::Authority(root)));
+    assert_eq!(
+        with_timeout(worker.events.recv()).await,
+        Some(WorkerEvent::RoleWanted(Role::Manager))
+    );
+    let root = crate::Authority {
+        root_pem: "root".into(),
+        issuer: String::new(),
+    };
+    assert_eq!(
+        with_timeout(worker.events.recv()).await,
+        Some(WorkerEvent::Authority(root))
+    );
     leader.send_assignments(&set(&[(1, TaskState::Running)])).await;
     with_timeout(leader.until(1, TaskState::Running)).await;
     // The leader stops responding without closing the connection. The other manager takes over and gets a full report.
@@ -324,7 +366,9 @@ async fn leaving_removes_all_tasks_networks_and_state() {
     let mut manager = FakeManager::start().await;
     let worker = host.start(&[&manager]).await;
     let mut leader = with_timeout(manager.session()).await;
-    leader.send_assignments(&set(&[(1, TaskState::Running), (2, TaskState::Running)])).await;
+    leader
+        .send_assignments(&set(&[(1, TaskState::Running), (2, TaskState::Running)]))
+        .await;
     with_timeout(leader.until(1, TaskState::Running)).await;
     with_timeout(leader.until(2, TaskState::Running)).await;
     with_timeout(worker.handle.leave()).await.unwrap();
@@ -393,7 +437,10 @@ fn mesh() -> AssignmentSet {
         encrypted: false,
         ipam: Vec::new(),
     };
-    AssignmentSet { networks: BTreeMap::from([(NetworkId::from_random(1), network)]), ..AssignmentSet::default() }
+    AssignmentSet {
+        networks: BTreeMap::from([(NetworkId::from_random(1), network)]),
+        ..AssignmentSet::default()
+    }
 }
 
 #[tokio::test]

@@ -35,7 +35,9 @@ pub async fn find_container(
         stream.send(&Request::FindContainer(reference.to_owned())).await?;
         stream.receive::<Reply<_>>().await?.map_err(io::Error::other)
     };
-    timeout(MOVE_REQUEST_TIMEOUT, ask).await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
+    timeout(MOVE_REQUEST_TIMEOUT, ask)
+        .await
+        .map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
 }
 
 /// Like [`find_container`], for this node.
@@ -45,7 +47,10 @@ pub async fn find_container(
 pub fn find_local_container(engine: &Engine, reference: &str) -> Result<Option<FoundContainer>, ContainerError> {
     match engine.inspect(reference).map(|view| view.record) {
         Ok(record) if record.owner == Owner::Client => Ok(None),
-        Ok(record) => Ok(Some(FoundContainer { id: record.id.clone(), name: record.name.clone() })),
+        Ok(record) => Ok(Some(FoundContainer {
+            id: record.id.clone(),
+            name: record.name.clone(),
+        })),
         Err(ContainerError::NotFound(_)) => Ok(None),
         Err(error) => Err(error),
     }

@@ -27,7 +27,9 @@ fn offered_to(transfers: &Transfers, caller: NodeId, id: MoveId) -> Option<(Arc<
 #[boxed_async]
 impl Handler for Mover {
     async fn handle(&self, caller: Caller, mut stream: Stream) {
-        let Ok(Ok(request)) = timeout(MOVE_REQUEST_TIMEOUT, stream.receive::<Request>()).await else { return };
+        let Ok(Ok(request)) = timeout(MOVE_REQUEST_TIMEOUT, stream.receive::<Request>()).await else {
+            return;
+        };
         // A caller that has gone away needs no answer.
         let _gone = match request {
             Request::Move(id) => {
@@ -55,7 +57,11 @@ impl Mover {
                 check_volume(&self.parts.copies.volumes, confinement, name).map_err(StepError)?;
             }
         }
-        self.parts.engine.moves().describe_move(self.content(&assignment.subject)).await?;
+        self.parts
+            .engine
+            .moves()
+            .describe_move(self.content(&assignment.subject))
+            .await?;
         transfer.offer.get_or_init(|| assignment);
         Ok(())
     }
@@ -65,9 +71,17 @@ impl Mover {
         if let Some(Err(reason)) = transfer.served.borrow().clone() {
             return Err(StepError(reason));
         }
-        let assignment = transfer.offer.get().ok_or_else(|| StepError("the move has not been offered".to_owned()))?;
+        let assignment = transfer
+            .offer
+            .get()
+            .ok_or_else(|| StepError("the move has not been offered".to_owned()))?;
         let (subject, content) = (assignment.subject.clone(), self.content(&assignment.subject));
-        Ok(self.parts.engine.moves().fence_move(assignment.id, subject, content).await?)
+        Ok(self
+            .parts
+            .engine
+            .moves()
+            .fence_move(assignment.id, subject, content)
+            .await?)
     }
 
     async fn accept_target(
@@ -78,12 +92,26 @@ impl Mover {
     ) -> std::io::Result<()> {
         let _copying = transfer.download.lock().await;
         // The move may have been cleaned up during the wait for the lock.
-        let earlier = transfer.served.borrow().clone().or_else(|| transfer.cancel.is_cancelled().then_some(Ok(())));
+        let earlier = transfer
+            .served
+            .borrow()
+            .clone()
+            .or_else(|| transfer.cancel.is_cancelled().then_some(Ok(())));
         if let Some(earlier) = earlier {
-            return refuse(&mut stream, &earlier.err().unwrap_or_else(|| "the copy has ended".to_owned())).await;
+            return refuse(
+                &mut stream,
+                &earlier.err().unwrap_or_else(|| "the copy has ended".to_owned()),
+            )
+            .await;
         }
-        let connection = Connection { stream, cancel: transfer.cancel.clone() };
-        let served = self.upload(assignment, transfer, connection).await.map_err(|StepError(reason)| reason);
+        let connection = Connection {
+            stream,
+            cancel: transfer.cancel.clone(),
+        };
+        let served = self
+            .upload(assignment, transfer, connection)
+            .await
+            .map_err(|StepError(reason)| reason);
         if let Err(reason) = &served {
             tracing::warn!(id = %assignment.id, ?reason, "failed to send the data of a move");
         }
@@ -103,21 +131,34 @@ impl Mover {
         let trees = engine.moves().move_sources(id, &manifest).await?;
         let mut senders: Vec<Sender> = trees.iter().cloned().map(Sender::new).collect();
         let sizes = blocking(move || {
-            let size = |size: shoal_transfer::Size| TreeSize { bytes: size.bytes, files: size.entries };
-            trees.iter().map(|tree| measure(tree).map(size).map_err(StepError::from)).collect()
+            let size = |size: shoal_transfer::Size| TreeSize {
+                bytes: size.bytes,
+                files: size.entries,
+            };
+            trees
+                .iter()
+                .map(|tree| measure(tree).map(size).map_err(StepError::from))
+                .collect()
         });
-        let offer = Offer { manifest: manifest.clone(), sizes: sizes.await?, can_resume: true };
+        let offer = Offer {
+            manifest: manifest.clone(),
+            sizes: sizes.await?,
+            can_resume: true,
+        };
         connection.send(&Reply::Ok(offer)).await?;
         loop {
             let pass = match connection.receive::<Command>().await? {
                 Command::Image(digest) => {
-                    self.upload_image(assignment, &manifest, &digest.parse()?, &mut connection).await?;
+                    self.upload_image(assignment, &manifest, &digest.parse()?, &mut connection)
+                        .await?;
                     continue;
                 }
                 Command::Resume => {
                     let read = connection.copy(move |stream| {
                         let mut input = std::io::BufReader::new(stream);
-                        senders.iter_mut().try_for_each(|sender| sender.read_index(&mut input))?;
+                        senders
+                            .iter_mut()
+                            .try_for_each(|sender| sender.read_index(&mut input))?;
                         Ok(senders)
                     });
                     (connection, senders) = read.await?;
@@ -128,7 +169,10 @@ impl Mover {
                 Command::FinalPass => {
                     let mut is_stopped = transfer.is_stopped.subscribe();
                     unless_cancelled(&transfer.cancel, is_stopped.wait_for(|stopped| *stopped)).await??;
-                    engine.moves().wait_for_move_exits(&self.content(&assignment.subject)).await;
+                    engine
+                        .moves()
+                        .wait_for_move_exits(&self.content(&assignment.subject))
+                        .await;
                     self.final_state(assignment, &manifest)?;
                     Pass::Final
                 }
@@ -137,7 +181,9 @@ impl Mover {
             connection.send(&Reply::Ok(())).await?;
             let copy = connection.copy(move |stream| {
                 let progress = Progress::default();
-                senders.iter_mut().try_for_each(|sender| sender.send(stream, pass, &progress).map(drop))?;
+                senders
+                    .iter_mut()
+                    .try_for_each(|sender| sender.send(stream, pass, &progress).map(drop))?;
                 Ok(senders)
             });
             (connection, senders) = copy.await?;
@@ -150,7 +196,11 @@ impl Mover {
     }
 
     fn final_state(&self, assignment: &MoveAssignment, sent: &MoveManifest) -> Result<FinalState, StepError> {
-        Ok(self.parts.engine.moves().final_state(assignment.id, &self.content(&assignment.subject), sent)?)
+        Ok(self
+            .parts
+            .engine
+            .moves()
+            .final_state(assignment.id, &self.content(&assignment.subject), sent)?)
     }
 
     /// Sends an image if the subject uses it. A refusal leaves the connection usable.
@@ -170,7 +220,9 @@ impl Mover {
                 used.extend(digests.filter_map(|digest| Some(store.find_by_digest(&digest)?.to_string())));
             }
         }
-        let is_used = store.find_by_digest(digest).is_some_and(|image| used.contains(&image.to_string()));
+        let is_used = store
+            .find_by_digest(digest)
+            .is_some_and(|image| used.contains(&image.to_string()));
         if !is_used || !store.can_send(digest) {
             let reason = format!("image {digest} cannot be sent: pull or load it on the target first");
             return Ok(connection.send(&Reply::<()>::Err(reason)).await?);
@@ -185,7 +237,9 @@ impl Transfer {
     pub(super) async fn send_final(&self) -> Result<(), StepError> {
         self.is_stopped.send_replace(true);
         let mut served = self.served.subscribe();
-        let outcome = unless_cancelled(&self.cancel, served.wait_for(Option::is_some)).await??.clone();
+        let outcome = unless_cancelled(&self.cancel, served.wait_for(Option::is_some))
+            .await??
+            .clone();
         outcome.unwrap_or(Ok(())).map_err(StepError)
     }
 }
@@ -208,7 +262,10 @@ mod tests {
         let is_served = |node, id| offered_to(&transfers, node, id).is_some();
         assert!(!is_served(target, id), "it has not been offered yet");
 
-        let subject = MoveSubject::Container { id: "c".to_owned(), name: "db".to_owned() };
+        let subject = MoveSubject::Container {
+            id: "c".to_owned(),
+            name: "db".to_owned(),
+        };
         let (phase, source_address) = (MovePhase::Checking, String::new());
         let assignment = MoveAssignment {
             id,

@@ -50,7 +50,12 @@ impl Mover {
         inputs: &mpsc::Sender<Input>,
     ) -> Result<(), StepError> {
         let mut slot = transfer.download.lock().await;
-        let reporter = Reporter { assignment, inputs: inputs.clone(), expected: 0, progress: Arc::default() };
+        let reporter = Reporter {
+            assignment,
+            inputs: inputs.clone(),
+            expected: 0,
+            progress: Arc::default(),
+        };
         let mut download = self.begin_download(reporter, transfer).await?;
         // Each pass sends what changed during the one before, so they get shorter unless the container writes too fast.
         let mut previous = u64::MAX;
@@ -68,10 +73,24 @@ impl Mover {
 
     pub(super) async fn receive_final(&self, transfer: &Transfer) -> Result<(), StepError> {
         let mut slot = transfer.download.lock().await;
-        let download = slot.take().ok_or_else(|| StepError("the copy has not begun".to_owned()))?;
-        let (Download { mut connection, reporter, .. }, _) = self.download_pass(download, Command::FinalPass).await?;
+        let download = slot
+            .take()
+            .ok_or_else(|| StepError("the copy has not begun".to_owned()))?;
+        let (
+            Download {
+                mut connection,
+                reporter,
+                ..
+            },
+            _,
+        ) = self.download_pass(download, Command::FinalPass).await?;
         let state: FinalState = self.reply(&reporter.assignment, &mut connection).await?;
-        Ok(self.parts.engine.moves().verify_move(reporter.assignment.id, state).await?)
+        Ok(self
+            .parts
+            .engine
+            .moves()
+            .verify_move(reporter.assignment.id, state)
+            .await?)
     }
 
     /// Does everything that comes before the first pass, the cheap checks first.
@@ -81,13 +100,26 @@ impl Mover {
             self.check_task(task).await?;
         }
         let stream = unless_cancelled(&transfer.cancel, self.connect(assignment)).await??;
-        let mut connection = Connection { stream, cancel: transfer.cancel.clone() };
-        let Offer { manifest, sizes, can_resume } = self.reply(assignment, &mut connection).await?;
+        let mut connection = Connection {
+            stream,
+            cancel: transfer.cancel.clone(),
+        };
+        let Offer {
+            manifest,
+            sizes,
+            can_resume,
+        } = self.reply(assignment, &mut connection).await?;
         if !manifest.describes(&self.content(&assignment.subject)) {
-            return Err(StepError(format!("the source offered something other than {}", assignment.subject)));
+            return Err(StepError(format!(
+                "the source offered something other than {}",
+                assignment.subject
+            )));
         }
         let images = manifest.images();
-        let trees = engine.moves().stage_move(assignment.id, assignment.subject.clone(), manifest).await?;
+        let trees = engine
+            .moves()
+            .stage_move(assignment.id, assignment.subject.clone(), manifest)
+            .await?;
         reporter.expected = sizes.iter().fold(0, |sum, size| size.bytes.saturating_add(sum));
         let sized: Arc<[_]> = trees.iter().cloned().zip(sizes).collect();
         let check = || {
@@ -96,7 +128,11 @@ impl Mover {
         };
         check().await?;
         for image in images {
-            let wanted = WantedImage { digest: image.parse()?, repository: None, origin: PullOrigin::User };
+            let wanted = WantedImage {
+                digest: image.parse()?,
+                repository: None,
+                origin: PullOrigin::User,
+            };
             let refusal;
             (connection, refusal) = self.download_image(connection, wanted, &reporter).await?;
             refusal.map_err(StepError)?;
@@ -104,7 +140,10 @@ impl Mover {
         for task in assignment.tasks() {
             let spec = &task.task.spec.container;
             // The volumes arrive with their data, and are not filled again.
-            let mounted = spec.mounts.iter().filter(|mount| matches!(mount.kind, MountKind::Image { .. }));
+            let mounted = spec
+                .mounts
+                .iter()
+                .filter(|mount| matches!(mount.kind, MountKind::Image { .. }));
             let needed: Vec<&String> = mounted.filter_map(Mount::image).chain([&spec.image]).collect();
             for image in needed {
                 connection = self.download_task_image(connection, image, spec, &reporter).await?;
@@ -113,7 +152,13 @@ impl Mover {
         // The images have used some of it.
         check().await?;
         let is_seeded = can_resume && self.seed(&trees, &reporter, transfer).await?;
-        let open = move |tree: PathBuf| if is_seeded { Receiver::resume(&tree) } else { Receiver::create(tree) };
+        let open = move |tree: PathBuf| {
+            if is_seeded {
+                Receiver::resume(&tree)
+            } else {
+                Receiver::create(tree)
+            }
+        };
         let mut receivers: Vec<Receiver> =
             blocking(move || trees.into_iter().map(|tree| Ok(open(tree)?)).collect()).await?;
         if is_seeded {
@@ -126,7 +171,11 @@ impl Mover {
             self.reply::<()>(assignment, &mut connection).await?;
         }
         engine.moves().prepare_move(assignment.id).await?;
-        Ok(Download { connection, receivers, reporter })
+        Ok(Download {
+            connection,
+            receivers,
+            reporter,
+        })
     }
 
     /// Fills the staged volumes from this node's standby copy, if it has one. That stays intact, in case the source is lost.
@@ -149,7 +198,12 @@ impl Mover {
         for name in configurations.filter(|name| !name.is_empty()) {
             self.parts.networks.find(name)?;
         }
-        Ok(self.parts.engine.moves().check_requirements(host_requirements(&task.task.spec)?).await?)
+        Ok(self
+            .parts
+            .engine
+            .moves()
+            .check_requirements(host_requirements(&task.task.spec)?)
+            .await?)
     }
 
     /// Fetches the image from the source if it is pinned, and otherwise as the task itself would.
@@ -162,7 +216,11 @@ impl Mover {
     ) -> Result<Connection, StepError> {
         let reference = Reference::parse(image)?;
         if let Some(digest) = reference.digest().cloned() {
-            let wanted = WantedImage { digest, repository: Some(reference), origin: PullOrigin::Task };
+            let wanted = WantedImage {
+                digest,
+                repository: Some(reference),
+                origin: PullOrigin::Task,
+            };
             // If the source refuses, the registry may have it.
             (connection, _) = self.download_image(connection, wanted, reporter).await?;
         }
@@ -171,7 +229,9 @@ impl Mover {
             return Ok(connection);
         }
         let pull = self.parts.images.ensure(image, spec.credentials_for(image), &|_| ());
-        unless_cancelled(&connection.cancel, pull).await?.map_err(|failure| StepError(failure.message))?;
+        unless_cancelled(&connection.cancel, pull)
+            .await?
+            .map_err(|failure| StepError(failure.message))?;
         Ok(connection)
     }
 
@@ -199,12 +259,23 @@ impl Mover {
 
     /// Also returns how many bytes the pass transferred.
     async fn download_pass(&self, download: Download, command: Command) -> Result<(Download, u64), StepError> {
-        let Download { mut connection, mut receivers, reporter } = download;
+        let Download {
+            mut connection,
+            mut receivers,
+            reporter,
+        } = download;
         connection.send(&command).await?;
         self.reply::<()>(&reporter.assignment, &mut connection).await?;
-        let (progress, before, cancel) =
-            (Arc::clone(&reporter.progress), reporter.progress.sent(), connection.cancel.clone());
-        let pass = if matches!(command, Command::FinalPass) { Pass::Final } else { Pass::Live };
+        let (progress, before, cancel) = (
+            Arc::clone(&reporter.progress),
+            reporter.progress.sent(),
+            connection.cancel.clone(),
+        );
+        let pass = if matches!(command, Command::FinalPass) {
+            Pass::Final
+        } else {
+            Pass::Live
+        };
         let copy = connection.copy(move |stream| {
             for receiver in &mut receivers {
                 // Only a final pass is verified.
@@ -217,7 +288,14 @@ impl Mover {
         match reporter.follow_pass(copy).await {
             Ok((connection, receivers)) => {
                 let sent = reporter.progress.sent() - before;
-                Ok((Download { connection, receivers, reporter }, sent))
+                Ok((
+                    Download {
+                        connection,
+                        receivers,
+                        reporter,
+                    },
+                    sent,
+                ))
             }
             Err(error @ TransferError::Connection(_)) if !cancel.is_cancelled() => {
                 Err(self.explain(&reporter.assignment, error.into()).await)
@@ -227,7 +305,11 @@ impl Mover {
     }
 
     async fn connect(&self, assignment: &MoveAssignment) -> Result<shoal_peer::Stream, StepError> {
-        let mut stream = self.parts.peers.connect(assignment.source, &assignment.source_address, SERVICE).await?;
+        let mut stream = self
+            .parts
+            .peers
+            .connect(assignment.source, &assignment.source_address, SERVICE)
+            .await?;
         stream.send(&Request::Move(assignment.id)).await?;
         Ok(stream)
     }
@@ -246,8 +328,20 @@ impl Mover {
 
     /// A source that fails closes the connection. This asks it for the reason, and otherwise returns `error`.
     async fn explain(&self, assignment: &MoveAssignment, error: StepError) -> StepError {
-        let ask = async { self.connect(assignment).await.ok()?.receive::<Reply<()>>().await.ok()?.err() };
-        timeout(MOVE_REQUEST_TIMEOUT, ask).await.ok().flatten().map_or(error, source_failure)
+        let ask = async {
+            self.connect(assignment)
+                .await
+                .ok()?
+                .receive::<Reply<()>>()
+                .await
+                .ok()?
+                .err()
+        };
+        timeout(MOVE_REQUEST_TIMEOUT, ask)
+            .await
+            .ok()
+            .flatten()
+            .map_or(error, source_failure)
     }
 }
 
@@ -260,7 +354,11 @@ impl Reporter {
         let (mut pass, mut due) = (std::pin::pin!(pass), interval(MOVE_PROGRESS_INTERVAL));
         let report = || {
             let total = self.progress.total().max(self.expected);
-            self.report(MoveProgress { total, done: self.progress.done(), sent: self.progress.sent() });
+            self.report(MoveProgress {
+                total,
+                done: self.progress.done(),
+                sent: self.progress.sent(),
+            });
         };
         loop {
             tokio::select! {
@@ -295,6 +393,9 @@ impl Reporter {
 
     fn report(&self, progress: MoveProgress) {
         // If the queue is full, the next report replaces this one.
-        let _full = self.inputs.try_send(Input::Move(MoveInput::Progress { id: self.assignment.id, progress }));
+        let _full = self.inputs.try_send(Input::Move(MoveInput::Progress {
+            id: self.assignment.id,
+            progress,
+        }));
     }
 }

@@ -38,20 +38,37 @@ pub(crate) struct AccessLogFiles {
 
 impl AccessLogFiles {
     pub(crate) fn new(data_root: &Path, node_driver: Option<LogDriver>) -> Self {
-        Self { directory: data_root.join("route-logs"), node_driver }
+        Self {
+            directory: data_root.join("route-logs"),
+            node_driver,
+        }
     }
 
     /// The limits are those of a task's log, except that there always are some.
     pub(super) fn spec(&self, swarm_driver: Option<&LogDriver>) -> LogSpec {
-        let mut configs = swarm_driver.into_iter().chain(&self.node_driver).flat_map(LogConfig::parse).flatten();
+        let mut configs = swarm_driver
+            .into_iter()
+            .chain(&self.node_driver)
+            .flat_map(LogConfig::parse)
+            .flatten();
         let limits = configs.find_map(|config| Some((config.file_bytes?, config.files)));
         let (bytes, max_files) = limits.unwrap_or((ACCESS_LOG_FILE_BYTES, ACCESS_LOG_FILES));
-        LogSpec { path: self.directory.join(FILE), max_size: Some(bytes), max_files, attributes: BTreeMap::new() }
+        LogSpec {
+            path: self.directory.join(FILE),
+            max_size: Some(bytes),
+            max_files,
+            attributes: BTreeMap::new(),
+        }
     }
 
     pub(super) fn create(&self) -> io::Result<()> {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.directory)?;
-        OpenOptions::new().append(true).create(true).mode(0o640).open(self.directory.join(FILE)).map(drop)
+        OpenOptions::new()
+            .append(true)
+            .create(true)
+            .mode(0o640)
+            .open(self.directory.join(FILE))
+            .map(drop)
     }
 
     pub(super) fn delete(&self) -> io::Result<()> {
@@ -78,12 +95,17 @@ impl AccessLogFiles {
             wants_more
         };
         if recent.into_iter().rev().all(&mut step) {
-            read_log_backwards(&self.directory.join(FILE), &mut |record| request(&record).is_none_or(&mut step))
-                .await?;
+            read_log_backwards(&self.directory.join(FILE), &mut |record| {
+                request(&record).is_none_or(&mut step)
+            })
+            .await?;
         }
         let before = |(proxy, sequence): (&u64, &u64)| (sequence - 1).saturating_sub(after.max(*proxy));
         let dropped = if wants_more { oldest.iter().map(before).sum() } else { 0 };
-        Ok(LogWalk { cursor: cursor.unwrap_or(after), dropped })
+        Ok(LogWalk {
+            cursor: cursor.unwrap_or(after),
+            dropped,
+        })
     }
 }
 
@@ -99,12 +121,19 @@ mod tests {
     use super::*;
 
     fn line(sequence: u64) -> String {
-        format!("{} {} 1 192.0.2.7 200 1 web web.1 GET http://shop.test/\n", sequence / 100 * 100, sequence % 100)
+        format!(
+            "{} {} 1 192.0.2.7 200 1 web web.1 GET http://shop.test/\n",
+            sequence / 100 * 100,
+            sequence % 100
+        )
     }
 
     fn stored(sequences: &[u64]) -> String {
         let entry = |sequence: &u64| {
-            format!("{{\"log\":{:?},\"stream\":\"stdout\",\"time\":\"1970-01-01T00:00:00Z\"}}\n", line(*sequence))
+            format!(
+                "{{\"log\":{:?},\"stream\":\"stdout\",\"time\":\"1970-01-01T00:00:00Z\"}}\n",
+                line(*sequence)
+            )
         };
         sequences.iter().map(entry).collect()
     }
@@ -114,7 +143,11 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let files = AccessLogFiles::new(root.path(), None);
         files.create().unwrap();
-        std::fs::write(files.directory.join("access.log.1"), stored(&[103, 104, 201]) + "{\"log\":\"torn").unwrap();
+        std::fs::write(
+            files.directory.join("access.log.1"),
+            stored(&[103, 104, 201]) + "{\"log\":\"torn",
+        )
+        .unwrap();
         std::fs::write(files.directory.join("access.log"), stored(&[105, 202, 206, 208])).unwrap();
         let walk = async |after, tail| {
             let recent = [206, 207].map(|sequence| LogEntry::parse(&line(sequence)).unwrap());
@@ -138,14 +171,19 @@ mod tests {
 
     #[test]
     fn the_limits_are_the_swarms_or_else_the_nodes_and_never_absent() {
-        let limited =
-            |size: &str| LogDriver { name: String::new(), options: [("max-size".into(), size.into())].into() };
+        let limited = |size: &str| LogDriver {
+            name: String::new(),
+            options: [("max-size".into(), size.into())].into(),
+        };
         let limits = |swarm: Option<LogDriver>, node| {
             let spec = AccessLogFiles::new(Path::new("/"), node).spec(swarm.as_ref());
             (spec.max_size.unwrap(), spec.max_files)
         };
         assert_eq!(limits(Some(limited("100")), Some(limited("200"))), (100, 1));
         assert_eq!(limits(Some(LogDriver::default()), Some(limited("200"))), (200, 1));
-        assert_eq!(limits(None, Some(LogDriver::default())), (ACCESS_LOG_FILE_BYTES, ACCESS_LOG_FILES));
+        assert_eq!(
+            limits(None, Some(LogDriver::default())),
+            (ACCESS_LOG_FILE_BYTES, ACCESS_LOG_FILES)
+        );
     }
 }

@@ -56,7 +56,9 @@ impl Processes {
     /// Returns whether the current proxy was started with these ports and log limits.
     pub(super) fn is_current(&self, settings: &ProxySettings) -> bool {
         let log = self.log.spec(settings.log_driver.as_ref());
-        self.current.as_ref().is_some_and(|current| current.ports == settings.ports() && current.log == log)
+        self.current
+            .as_ref()
+            .is_some_and(|current| current.ports == settings.ports() && current.log == log)
     }
 
     /// Returns whether there may be containers besides the current one.
@@ -85,7 +87,9 @@ impl Processes {
         }
         self.listeners.extend(bound?);
         let bytes = log.max_size.unwrap_or_default();
-        let kind = self.helper.kind(&format!("{}-{}-{bytes:x}-{}", ports[0], ports[1], log.max_files))?;
+        let kind = self
+            .helper
+            .kind(&format!("{}-{}-{bytes:x}-{}", ports[0], ports[1], log.max_files))?;
         running.retain(|id| !self.retired.contains_key(id));
         let (id, channel) = match self.helper.adopt(&running, &kind).await {
             Some(found) => found,
@@ -99,9 +103,15 @@ impl Processes {
         };
         for port in ports {
             let listener = self.listeners[&port].try_clone()?;
-            self.helper.on_keeper(&id, move |keeper, id| keeper.hold(id, &port.to_string(), listener.as_fd())).await?;
+            self.helper
+                .on_keeper(&id, move |keeper, id| {
+                    keeper.hold(id, &port.to_string(), listener.as_fd())
+                })
+                .await?;
         }
-        channel.send_descriptors(&ports.map(|port| self.listeners[&port].as_fd())).await?;
+        channel
+            .send_descriptors(&ports.map(|port| self.listeners[&port].as_fd()))
+            .await?;
         self.current = Some(Current { id, ports, log });
         Ok(channel)
     }
@@ -116,7 +126,9 @@ impl Processes {
         self.retired.retain(|id, _| others.contains(id));
         for id in &others {
             if self.retired.get(id) != Some(&true) {
-                self.helper.on_keeper(id, |keeper, id| keeper.stop(id, None, Some(SHUTDOWN_TIME))).await?;
+                self.helper
+                    .on_keeper(id, |keeper, id| keeper.stop(id, None, Some(SHUTDOWN_TIME)))
+                    .await?;
                 self.retired.insert(id.clone(), true);
             }
         }
@@ -152,7 +164,9 @@ fn listen_on_all(ports: Vec<u16>) -> io::Result<Vec<(u16, OwnedFd)>> {
     }
     let mut listeners = Vec::new();
     for (port, socket) in sockets {
-        let listener = socket.listen(u16::MAX.into()).map_err(|error| name_holder(port, error))?;
+        let listener = socket
+            .listen(u16::MAX.into())
+            .map_err(|error| name_holder(port, error))?;
         listeners.push((port, listener.into_std()?.into()));
     }
     Ok(listeners)

@@ -64,7 +64,10 @@ pub(crate) struct SessionParts {
 impl Session {
     /// Creates the actor. It does nothing until [`Session::run`].
     pub(crate) fn new(parts: SessionParts, managers: Vec<String>) -> Self {
-        Self { parts, manager_picker: ManagerPicker::new(managers) }
+        Self {
+            parts,
+            manager_picker: ManagerPicker::new(managers),
+        }
     }
 
     /// Maintains a session until the future is dropped or the driver stops.
@@ -181,7 +184,15 @@ impl SessionParts {
     }
 
     pub(super) async fn update_authority(&self, authority: Authority) -> Result<(), SessionEnd> {
-        let before = self.authority.lock().unwrap_or_else(PoisonError::into_inner).replace(authority.clone());
-        if before.as_ref() == Some(&authority) { Ok(()) } else { self.event(WorkerEvent::Authority(authority)).await }
+        let before = self
+            .authority
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .replace(authority.clone());
+        if before.as_ref() == Some(&authority) {
+            Ok(())
+        } else {
+            self.event(WorkerEvent::Authority(authority)).await
+        }
     }
 }

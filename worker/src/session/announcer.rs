@@ -36,7 +36,10 @@ impl Announcer {
     /// Announces a departure without waiting. A restart never replaces a shutdown.
     pub(crate) fn announce(&self, departure: Departure) {
         self.latest.send_modify(|latest| {
-            *latest = Announcement { number: latest.number + 1, departure: latest.departure.max(departure) };
+            *latest = Announcement {
+                number: latest.number + 1,
+                departure: latest.departure.max(departure),
+            };
         });
     }
 
@@ -47,7 +50,10 @@ impl Announcer {
         let mut acknowledged = self.acknowledged.subscribe();
         let done = acknowledged.wait_for(|acknowledged| acknowledged.is_none_or(|last| last >= number));
         if timeout(ANNOUNCE_TIMEOUT, done).await.is_err() {
-            tracing::warn!(?departure, "the leader did not acknowledge this node's departure in time");
+            tracing::warn!(
+                ?departure,
+                "the leader did not acknowledge this node's departure in time"
+            );
         }
     }
 

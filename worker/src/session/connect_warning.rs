@@ -16,7 +16,10 @@ pub(super) struct NoSessionTimer {
 
 impl NoSessionTimer {
     pub(super) fn begin(now: Instant) -> Self {
-        Self { since: now, next: NO_LEADER_TIMEOUT }
+        Self {
+            since: now,
+            next: NO_LEADER_TIMEOUT,
+        }
     }
 
     /// Returns whether a report is due: after an initial timeout, then each time the elapsed time has doubled.
@@ -39,6 +42,9 @@ mod tests {
         let begin = Instant::now();
         let mut timer = NoSessionTimer::begin(begin);
         let mut is_long = |times| timer.should_report(begin + NO_LEADER_TIMEOUT * times);
-        assert_eq!([0, 1, 1, 2, 3, 4, 7, 8].map(&mut is_long), [false, true, false, true, false, true, false, true]);
+        assert_eq!(
+            [0, 1, 1, 2, 3, 4, 7, 8].map(&mut is_long),
+            [false, true, false, true, false, true, false, true]
+        );
     }
 }

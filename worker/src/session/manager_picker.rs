@@ -13,7 +13,11 @@ pub(super) struct ManagerPicker {
 
 impl ManagerPicker {
     pub(super) fn new(managers: Vec<String>) -> Self {
-        let mut picker = Self { managers: Vec::new(), hint: None, position: 0 };
+        let mut picker = Self {
+            managers: Vec::new(),
+            hint: None,
+            position: 0,
+        };
         picker.replace(managers);
         picker
     }

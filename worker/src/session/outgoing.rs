@@ -41,7 +41,9 @@ impl Outgoing {
     /// Queues task reports under the core's sequence number.
     pub(crate) fn report(&self, sequence: u64, reports: Vec<TaskReport>) {
         self.put(|pending| {
-            pending.reports.extend(reports.into_iter().map(|report| (report.task, report.status)));
+            pending
+                .reports
+                .extend(reports.into_iter().map(|report| (report.task, report.status)));
             pending.sequence = Some(sequence);
         });
     }
@@ -70,7 +72,10 @@ impl Outgoing {
     pub(crate) fn images(&self, report: ImageReport) {
         self.put(|pending| {
             let held = report.held.or_else(|| pending.images.take()?.held);
-            pending.images = Some(ImageReport { held, requests: report.requests });
+            pending.images = Some(ImageReport {
+                held,
+                requests: report.requests,
+            });
         });
     }
 
@@ -123,7 +128,10 @@ impl Outgoing {
 
 impl PendingReports {
     pub(crate) fn reports(self) -> Vec<TaskReport> {
-        self.reports.into_iter().map(|(task, status)| TaskReport { task, status }).collect()
+        self.reports
+            .into_iter()
+            .map(|(task, status)| TaskReport { task, status })
+            .collect()
     }
 
     pub(crate) fn has_reports(&self) -> bool {

@@ -16,7 +16,11 @@ const PRESSURE: &str = "/proc/pressure";
 /// Pressure thresholds: PSI file, averaging window, and the percentage of stalled time at which pressure starts. It
 /// clears below half of that. CPU stalls are normal during a busy minute, whereas memory stalls indicate a real
 /// shortage.
-const LIMITS: [(&str, &str, f64); 3] = [("cpu", "avg300=", 90.0), ("memory", "avg60=", 10.0), ("io", "avg60=", 60.0)];
+const LIMITS: [(&str, &str, f64); 3] = [
+    ("cpu", "avg300=", 90.0),
+    ("memory", "avg60=", 10.0),
+    ("io", "avg60=", 60.0),
+];
 
 /// Percentage of available memory below which memory pressure starts. It clears at twice this value.
 const MEMORY_AVAILABLE_PERCENT_MIN: u64 = 10;
@@ -30,7 +34,10 @@ pub(super) struct PressureGauge {
 
 impl PressureGauge {
     pub(super) fn new(is_disk_full: watch::Receiver<bool>) -> Self {
-        Self { last_reported: None, is_disk_full }
+        Self {
+            last_reported: None,
+            is_disk_full,
+        }
     }
 
     /// Returns the current pressure on the first call and whenever it has changed.
@@ -49,7 +56,11 @@ impl PressureGauge {
             stall_percent(&texts[index], span)
                 .is_some_and(|share| share >= if was_under_pressure { limit / 2.0 } else { limit })
         };
-        let least = if before.memory { 2 * MEMORY_AVAILABLE_PERCENT_MIN } else { MEMORY_AVAILABLE_PERCENT_MIN };
+        let least = if before.memory {
+            2 * MEMORY_AVAILABLE_PERCENT_MIN
+        } else {
+            MEMORY_AVAILABLE_PERCENT_MIN
+        };
         let now = NodePressure {
             cpu: under_pressure(0, before.cpu),
             memory: under_pressure(1, before.memory)
@@ -68,8 +79,11 @@ pub(crate) async fn watch_disks(data_root: PathBuf, is_full: watch::Sender<bool>
         let root = data_root.clone();
         if let Ok(Ok(disks)) = spawn_blocking(move || disks_of(&root)).await {
             is_full.send_modify(|is_full| {
-                *is_full =
-                    if *is_full { !disks.iter().all(Disk::has_recovered) } else { disks.iter().any(Disk::is_full) };
+                *is_full = if *is_full {
+                    !disks.iter().all(Disk::has_recovered)
+                } else {
+                    disks.iter().any(Disk::is_full)
+                };
             });
             latest.send_replace(disks);
         }
@@ -79,8 +93,10 @@ pub(crate) async fn watch_disks(data_root: PathBuf, is_full: watch::Sender<bool>
 
 /// Returns available memory as a percentage of the total. See proc_meminfo(5).
 fn available_memory_percent(text: &str) -> Option<u64> {
-    let amount =
-        |name| text.lines().find_map(|line| line.strip_prefix(name)?.split_whitespace().next()?.parse::<u64>().ok());
+    let amount = |name| {
+        text.lines()
+            .find_map(|line| line.strip_prefix(name)?.split_whitespace().next()?.parse::<u64>().ok())
+    };
     (amount("MemAvailable:")? * 100).checked_div(amount("MemTotal:")?)
 }
 
@@ -104,7 +120,10 @@ mod tests {
     fn pressure_is_reported_when_it_starts_and_clears() {
         let is_disk_full = watch::Sender::new(false);
         let mut gauge = PressureGauge::new(is_disk_full.subscribe());
-        let memory = NodePressure { memory: true, ..NodePressure::default() };
+        let memory = NodePressure {
+            memory: true,
+            ..NodePressure::default()
+        };
         assert_eq!(
             gauge.evaluate(texts("89.99", "9.99"), ""),
             Some(NodePressure::default()),
@@ -115,17 +134,31 @@ mod tests {
         assert_eq!(gauge.evaluate(texts("50.00", "5.00"), ""), None, "not over yet");
         assert_eq!(
             gauge.evaluate(texts("90.00", "4.99"), ""),
-            Some(NodePressure { cpu: true, ..NodePressure::default() })
+            Some(NodePressure {
+                cpu: true,
+                ..NodePressure::default()
+            })
         );
         assert_eq!(
             gauge.evaluate([String::new(), "garbage".to_owned(), "some avg60=x".to_owned()], ""),
             Some(NodePressure::default())
         );
-        let reports = [10, 9, 19, 20]
-            .map(|left| gauge.evaluate(Default::default(), &format!("MemTotal: 100 kB\nMemAvailable: {left} kB")));
-        assert_eq!(reports, [None, Some(memory), None, Some(NodePressure::default())], "based on available memory");
+        let reports = [10, 9, 19, 20].map(|left| {
+            gauge.evaluate(
+                Default::default(),
+                &format!("MemTotal: 100 kB\nMemAvailable: {left} kB"),
+            )
+        });
+        assert_eq!(
+            reports,
+            [None, Some(memory), None, Some(NodePressure::default())],
+            "based on available memory"
+        );
         is_disk_full.send_replace(true);
-        let full = NodePressure { disk_space: true, ..NodePressure::default() };
+        let full = NodePressure {
+            disk_space: true,
+            ..NodePressure::default()
+        };
         assert_eq!(gauge.evaluate(Default::default(), ""), Some(full));
     }
 }

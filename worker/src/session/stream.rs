@@ -129,7 +129,9 @@ impl Stream {
             let channel = parts.connect.connect(address).await.map_err(SessionEnd::Connect)?;
             Self::register(channel, parts).await
         };
-        timeout(REGISTER_TIMEOUT, opening).await.map_err(|_| SessionEnd::Timeout)?
+        timeout(REGISTER_TIMEOUT, opening)
+            .await
+            .map_err(|_| SessionEnd::Timeout)?
     }
 
     async fn register(channel: Channel, parts: &SessionParts) -> Result<Self, SessionEnd> {
@@ -155,7 +157,10 @@ impl Stream {
         };
         send(&frames, ToManager::Register(register)).await?;
         let mut client = DispatcherClient::new(channel).max_decoding_message_size(ASSIGNMENT_BYTES_MAX);
-        let response = client.session(ReceiverStream::new(outbound)).await.map_err(status_error)?;
+        let response = client
+            .session(ReceiverStream::new(outbound))
+            .await
+            .map_err(status_error)?;
         let mut stream = Self {
             frames,
             inbound: response.into_inner(),
@@ -209,7 +214,9 @@ impl Stream {
         health.mark_changed();
         let mut open_requests = parts.open_requests.clone();
         loop {
-            let deadline = self.reply_due.unwrap_or(last_received + self.period * HEARTBEATS_MISSED);
+            let deadline = self
+                .reply_due
+                .unwrap_or(last_received + self.period * HEARTBEATS_MISSED);
             let outcome = tokio::select! {
                 frame = self.next() => {
                     last_received = Instant::now();
@@ -268,12 +275,32 @@ impl Stream {
 
     /// Sends a heartbeat. A nonzero `lease` also requests that lease renewal.
     async fn send_heartbeat(&mut self, lease: u64) -> Result<(), SessionEnd> {
-        if let Some(model::NodePressure { cpu, memory, disk, disk_space }) = self.pressure.poll_change() {
-            send(&self.frames, ToManager::Pressure(Pressure { cpu, memory, disk, disk_space })).await?;
+        if let Some(model::NodePressure {
+            cpu,
+            memory,
+            disk,
+            disk_space,
+        }) = self.pressure.poll_change()
+        {
+            send(
+                &self.frames,
+                ToManager::Pressure(Pressure {
+                    cpu,
+                    memory,
+                    disk,
+                    disk_space,
+                }),
+            )
+            .await?;
         }
         self.heartbeats.push_back((self.last_report, self.announced.number));
         let departure = self.announced.departure.into();
-        let heartbeat = Heartbeat { lease, time_ns: wall_clock_ns(), ahead_ns_max: self.ahead_ns_max, departure };
+        let heartbeat = Heartbeat {
+            lease,
+            time_ns: wall_clock_ns(),
+            ahead_ns_max: self.ahead_ns_max,
+            departure,
+        };
         send(&self.frames, ToManager::Heartbeat(heartbeat)).await
     }
 
@@ -309,7 +336,9 @@ impl Stream {
                 if reply.time_ns > 0 {
                     self.ahead_ns_max = Some(wall_clock_ns().saturating_sub(reply.time_ns));
                 }
-                let Some((report, announcement)) = self.heartbeats.pop_front() else { return Ok(()) };
+                let Some((report, announcement)) = self.heartbeats.pop_front() else {
+                    return Ok(());
+                };
                 self.announcer.acknowledge(announcement);
                 match report {
                     Some(sequence) => parts.input(Input::ReportsAcknowledged { sequence }).await,
@@ -384,8 +413,14 @@ impl Stream {
                 &faults.tunnel_unreachable,
                 &faults.on_fallback_port,
             ];
-            let [silent_ids, narrow_ids, garbled_ids, stalled_ids, unsealed_ids, detoured_ids] =
-                kinds.map(|hosts| hosts.iter().map(ToString::to_string).collect());
+            let [
+                silent_ids,
+                narrow_ids,
+                garbled_ids,
+                stalled_ids,
+                unsealed_ids,
+                detoured_ids,
+            ] = kinds.map(|hosts| hosts.iter().map(ToString::to_string).collect());
             let taken_ports = faults.ports_in_use.iter().cloned().collect();
             let faults = PathFaults {
                 unreachable_ids: silent_ids,
@@ -417,15 +452,36 @@ impl Stream {
             send(&self.frames, ToManager::Attachments(Attachments { requests: specs })).await?;
         }
         // A report that the core made for the previous leader would make an older one end the session.
-        if let Some(report) = pending.images.as_ref().filter(|_| self.leader_version >= FormatVersion::V5) {
-            send(&self.frames, ToManager::Images(Images { report: codec::encode(report)?.into() })).await?;
+        if let Some(report) = pending
+            .images
+            .as_ref()
+            .filter(|_| self.leader_version >= FormatVersion::V5)
+        {
+            send(
+                &self.frames,
+                ToManager::Images(Images {
+                    report: codec::encode(report)?.into(),
+                }),
+            )
+            .await?;
         }
         if let Some(reports) = &pending.moves {
-            send(&self.frames, ToManager::Moves(MoveStatuses { reports: codec::encode(reports)?.into() })).await?;
+            send(
+                &self.frames,
+                ToManager::Moves(MoveStatuses {
+                    reports: codec::encode(reports)?.into(),
+                }),
+            )
+            .await?;
         }
         if let Some(reports) = &pending.data_jobs {
-            send(&self.frames, ToManager::DataJobs(DataJobStatuses { reports: codec::encode(reports)?.into() }))
-                .await?;
+            send(
+                &self.frames,
+                ToManager::DataJobs(DataJobStatuses {
+                    reports: codec::encode(reports)?.into(),
+                }),
+            )
+            .await?;
         }
         if pending.has_reports() {
             let reports = codec::encode(&pending.reports())?.into();
@@ -441,7 +497,14 @@ impl Stream {
     async fn send_applied(&mut self, revision: u64) -> Result<(), SessionEnd> {
         self.applied = revision;
         let busy_task_ids = self.open_requests.borrow().iter().map(ToString::to_string).collect();
-        send(&self.frames, ToManager::Applied(Applied { revision, busy_task_ids })).await
+        send(
+            &self.frames,
+            ToManager::Applied(Applied {
+                revision,
+                busy_task_ids,
+            }),
+        )
+        .await
     }
 
     fn set_period(&mut self, milliseconds: u64) {
@@ -466,13 +529,21 @@ async fn handle_cluster_update(
         _ => {}
     }
     if !cluster.root_pem.is_empty() {
-        parts.update_authority(Authority { root_pem: cluster.root_pem, issuer: cluster.issuer }).await?;
+        parts
+            .update_authority(Authority {
+                root_pem: cluster.root_pem,
+                issuer: cluster.issuer,
+            })
+            .await?;
     }
     Ok(())
 }
 
 async fn send(frames: &mpsc::Sender<WorkerFrame>, kind: ToManager) -> Result<(), SessionEnd> {
-    frames.send(WorkerFrame { kind: Some(kind) }).await.map_err(|_| SessionEnd::Closed)
+    frames
+        .send(WorkerFrame { kind: Some(kind) })
+        .await
+        .map_err(|_| SessionEnd::Closed)
 }
 
 /// Nanoseconds since the Unix epoch.

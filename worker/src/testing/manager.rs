@@ -110,7 +110,10 @@ impl Dispatcher for Service {
             departure,
             hostname: String::new(),
         };
-        self.sessions.send(session).await.map_err(|_| Status::unavailable("the test is over"))?;
+        self.sessions
+            .send(session)
+            .await
+            .map_err(|_| Status::unavailable("the test is over"))?;
         Ok(Response::new(ReceiverStream::new(outbound)))
     }
 }
@@ -132,9 +135,19 @@ impl FakeManager {
         };
         let server = Server::builder().add_service(DispatcherServer::new(service));
         let serving = shoal_spawn::spawn(async move {
-            server.serve_with_incoming(TcpListenerStream::new(listener)).await.unwrap();
+            server
+                .serve_with_incoming(TcpListenerStream::new(listener))
+                .await
+                .unwrap();
         });
-        Self { address, leader, rejects_all_nodes, heartbeat_ms, sessions, serving }
+        Self {
+            address,
+            leader,
+            rejects_all_nodes,
+            heartbeat_ms,
+            sessions,
+            serving,
+        }
     }
 
     pub(crate) fn address(&self) -> String {
@@ -163,10 +176,16 @@ impl FakeManager {
             panic!("the first frame is not a registration");
         };
         let heartbeat_ms = self.heartbeat_ms.load(Ordering::Relaxed);
-        session.hostname = codec::decode::<NodeDescription>(&register.description).unwrap().hostname;
+        session.hostname = codec::decode::<NodeDescription>(&register.description)
+            .unwrap()
+            .hostname;
         register.data_path_address.parse::<std::net::IpAddr>().unwrap();
         session
-            .send_frame(ToWorker::Welcome(Welcome { session_id: "s".into(), heartbeat_ms, ..Welcome::default() }))
+            .send_frame(ToWorker::Welcome(Welcome {
+                session_id: "s".into(),
+                heartbeat_ms,
+                ..Welcome::default()
+            }))
             .await;
         session
     }
@@ -183,12 +202,19 @@ impl LeaderSession {
         let diff = self.known.difference(set, self.revision);
         self.revision = diff.result;
         self.known = set.clone();
-        self.send_frame(ToWorker::Assignments(Assignments { diff: codec::encode(&diff).unwrap().into() })).await;
+        self.send_frame(ToWorker::Assignments(Assignments {
+            diff: codec::encode(&diff).unwrap().into(),
+        }))
+        .await;
     }
 
     pub(crate) async fn send_cluster(&mut self, managers: &[String], role: &str, root: &str) {
-        let cluster =
-            Cluster { managers: managers.to_vec(), role: role.into(), root_pem: root.into(), issuer: String::new() };
+        let cluster = Cluster {
+            managers: managers.to_vec(),
+            role: role.into(),
+            root_pem: root.into(),
+            issuer: String::new(),
+        };
         self.send_frame(ToWorker::Cluster(cluster)).await;
     }
 
@@ -285,9 +311,17 @@ impl FrameReceiver {
             };
             *self.departure.lock().unwrap() = heartbeat.departure();
             if !self.unresponsive.load(Ordering::Relaxed) {
-                let reply =
-                    HeartbeatReply { heartbeat_ms: self.heartbeat_ms, time_ns: 0, departure: heartbeat.departure };
-                let _gone = self.replies.send(Ok(ManagerFrame { kind: Some(ToWorker::Heartbeat(reply)) })).await;
+                let reply = HeartbeatReply {
+                    heartbeat_ms: self.heartbeat_ms,
+                    time_ns: 0,
+                    departure: heartbeat.departure,
+                };
+                let _gone = self
+                    .replies
+                    .send(Ok(ManagerFrame {
+                        kind: Some(ToWorker::Heartbeat(reply)),
+                    }))
+                    .await;
             }
         }
     }

@@ -13,13 +13,16 @@ use tokio::signal::unix::{SignalKind, signal};
 pub fn run_tunnel(socket: &Path) -> io::Result<()> {
     // Other processes of this user must not read the keys.
     set_dumpable_behavior(DumpableBehavior::NotDumpable)?;
-    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
-        let mut terminate = signal(SignalKind::terminate())?;
-        tokio::select! {
-            _ = terminate.recv() => Ok(()),
-            failed = serve(UnixListener::bind(socket)?) => failed,
-        }
-    })
+    tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?
+        .block_on(async {
+            let mut terminate = signal(SignalKind::terminate())?;
+            tokio::select! {
+                _ = terminate.recv() => Ok(()),
+                failed = serve(UnixListener::bind(socket)?) => failed,
+            }
+        })
 }
 
 async fn serve(listener: UnixListener) -> io::Result<()> {

@@ -52,7 +52,10 @@ impl Membership {
             return swarm.driver.shut_down().await.map(Some);
         }
         if let Err(error) = self.record_interruptions() {
-            tracing::warn!(error = chain(&error), "failed to record that the tasks stop for a host shutdown");
+            tracing::warn!(
+                error = chain(&error),
+                "failed to record that the tasks stop for a host shutdown"
+            );
         }
         Ok(None)
     }
@@ -66,8 +69,13 @@ impl Membership {
         }
         let state = StateFiles::open(&self.config.data_root, &self.config.exec_root)?;
         let mut saved = state.load()?;
-        owned.into_iter().for_each(|(_, key, _)| saved.interrupt(task_of(key), now()));
-        let update = StateUpdate { assignments: None, ended: Some(saved.ended) };
+        owned
+            .into_iter()
+            .for_each(|(_, key, _)| saved.interrupt(task_of(key), now()));
+        let update = StateUpdate {
+            assignments: None,
+            ended: Some(saved.ended),
+        };
         state.save_volatile(&update).and(state.save(&update))
     }
 }

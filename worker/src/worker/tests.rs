@@ -19,12 +19,23 @@ use self::test_host::{TestHost, in_namespace, task, with_timeout};
 use crate::testing::{FakeManager, LeaderSession, task_id};
 
 fn set(tasks: &[&TaskAssignment]) -> AssignmentSet {
-    let tasks = tasks.iter().map(|assigned| (assigned.task.id, Arc::new((*assigned).clone()))).collect();
-    AssignmentSet { tasks, ..AssignmentSet::default() }
+    let tasks = tasks
+        .iter()
+        .map(|assigned| (assigned.task.id, Arc::new((*assigned).clone())))
+        .collect();
+    AssignmentSet {
+        tasks,
+        ..AssignmentSet::default()
+    }
 }
 
 fn scratch() -> Mount {
-    Mount::new(MountKind::Tmpfs { options: TmpfsOptions::default() }, "/scratch")
+    Mount::new(
+        MountKind::Tmpfs {
+            options: TmpfsOptions::default(),
+        },
+        "/scratch",
+    )
 }
 
 async fn start_worker(host: &TestHost, assignments: &AssignmentSet) -> (test_host::RunningWorker, LeaderSession) {
@@ -48,14 +59,24 @@ fn a_container_runs_is_adopted_and_stops() {
         let status = with_timeout(leader.until(1, TaskState::Running)).await;
         let pid = status.pid.unwrap();
         let id = status.container_id.unwrap();
-        let expected = ["host probe", "greeting hello", "pid 1 user 7", "volume filled", "hosts there", "ready"];
+        let expected = [
+            "host probe",
+            "greeting hello",
+            "pid 1 user 7",
+            "volume filled",
+            "hosts there",
+            "ready",
+        ];
         let mut lines = with_timeout(first_lines(&worker, &id, expected.len())).await;
         lines.sort();
         let mut expected: Vec<String> = expected.iter().map(|line| (*line).to_owned()).collect();
         expected.sort();
         assert_eq!(lines, expected);
         assert!(worker.handle.containers().inspect("web.1").is_err());
-        assert_eq!(worker.handle.containers().inspect(&id[..12]).unwrap().record.name, serving.task.name());
+        assert_eq!(
+            worker.handle.containers().inspect(&id[..12]).unwrap().record.name,
+            serving.task.name()
+        );
 
         worker.kill().await;
         let leftover = host.container_directory(&"f".repeat(64));
@@ -92,15 +113,26 @@ fn start_failures_and_oom_kills_are_reported() {
         limited.resources.swap_bytes = Some(0);
         memory_hog.task.spec = limited.into();
         let mut missing_bind = task(3, &["serve"], None);
-        let kind = MountKind::Bind { source: "/no/such/folder".into(), options: Default::default() };
+        let kind = MountKind::Bind {
+            source: "/no/such/folder".into(),
+            options: Default::default(),
+        };
         spec(&mut missing_bind).mounts.push(Mount::new(kind, "/x"));
         let (worker, mut leader) = start_worker(&host, &set(&[&absent, &memory_hog, &missing_bind])).await;
         let status = with_timeout(leader.until(1, TaskState::Failed)).await;
         assert!(status.error.contains("/no/such/program"), "{status:?}");
         let status = with_timeout(leader.until(2, TaskState::Failed)).await;
-        assert!(status.error.starts_with("task: non-zero exit (137): out of memory"), "{status:?}");
+        assert!(
+            status.error.starts_with("task: non-zero exit (137): out of memory"),
+            "{status:?}"
+        );
         let status = with_timeout(leader.until(3, TaskState::Rejected)).await;
-        assert!(status.error.ends_with("bind source path does not exist: /no/such/folder"), "{status:?}");
+        assert!(
+            status
+                .error
+                .ends_with("bind source path does not exist: /no/such/folder"),
+            "{status:?}"
+        );
         leader.send_assignments(&set(&[])).await;
         with_timeout(host.until_no_containers(&worker)).await;
         host.shut_down(worker).await;
@@ -116,19 +148,44 @@ fn a_volume_with_options_is_mounted_while_containers_use_it() {
             options.map(|(name, value)| (name.to_owned(), value.to_owned())).into()
         };
         let with_options = |name: &str, driver_options| {
-            let options = VolumeOptions { driver_options, ..VolumeOptions::default() };
-            Mount::new(MountKind::Volume { source: name.into(), options }, "/data")
+            let options = VolumeOptions {
+                driver_options,
+                ..VolumeOptions::default()
+            };
+            Mount::new(
+                MountKind::Volume {
+                    source: name.into(),
+                    options,
+                },
+                "/data",
+            )
         };
         let (mut serving, mut bad_device) = (task(1, &["serve"], None), task(2, &["serve"], None));
         spec(&mut serving).mounts = vec![with_options("fast", options("tmpfs", "size=1m"))];
         spec(&mut bad_device).mounts = vec![with_options("", options("/no/such/path", "bind"))];
         let (worker, mut leader) = start_worker(&host, &set(&[&serving, &bad_device])).await;
         let _unmount_guard = host.unmount_guard("fast");
-        let id = with_timeout(leader.until(1, TaskState::Running)).await.container_id.unwrap();
-        assert!(with_timeout(first_lines(&worker, &id, 6)).await.contains(&"volume filled".to_owned()));
+        let id = with_timeout(leader.until(1, TaskState::Running))
+            .await
+            .container_id
+            .unwrap();
+        assert!(
+            with_timeout(first_lines(&worker, &id, 6))
+                .await
+                .contains(&"volume filled".to_owned())
+        );
         let status = with_timeout(leader.until(2, TaskState::Rejected)).await;
-        assert!(status.error.contains("(device=/no/such/path o=bind type=tmpfs): No such file"), "{status:?}");
-        assert_eq!(worker.handle.volumes().list().unwrap().len(), 1, "the rejected task's volume must be removed");
+        assert!(
+            status
+                .error
+                .contains("(device=/no/such/path o=bind type=tmpfs): No such file"),
+            "{status:?}"
+        );
+        assert_eq!(
+            worker.handle.volumes().list().unwrap().len(),
+            1,
+            "the rejected task's volume must be removed"
+        );
 
         worker.kill().await;
         let mut manager = FakeManager::start().await;
@@ -165,19 +222,38 @@ fn health_checks_execs_and_stats_work_on_the_bridge() {
         });
         serving.task.spec = task_spec.into();
         let (worker, mut leader) = start_worker(&host, &set(&[&serving])).await;
-        let id = with_timeout(leader.until(1, TaskState::Running)).await.container_id.unwrap();
+        let id = with_timeout(leader.until(1, TaskState::Running))
+            .await
+            .container_id
+            .unwrap();
         let containers = worker.handle.containers();
         let view = containers.inspect(&id).unwrap();
-        assert_eq!((view.record.network.mode.as_str(), view.record.network.interfaces.len()), ("default", 1));
-        assert_eq!(containers.health(&id).unwrap().status, shoal_engine::HealthStatus::Healthy);
+        assert_eq!(
+            (view.record.network.mode.as_str(), view.record.network.interfaces.len()),
+            ("default", 1)
+        );
+        assert_eq!(
+            containers.health(&id).unwrap().status,
+            shoal_engine::HealthStatus::Healthy
+        );
         for tty in [false, true] {
             let args = vec!["/probe".into(), "copy".into()];
-            let request = ExecRequest { args, stdin: true, stdout: true, stderr: true, tty, ..Default::default() };
+            let request = ExecRequest {
+                args,
+                stdin: true,
+                stdout: true,
+                stderr: true,
+                tty,
+                ..Default::default()
+            };
             let exec = containers.execs().create(&id, request).unwrap();
             let streams = containers.execs().start(&exec, false).await.unwrap().unwrap();
             let mut stdin = streams.stdin.unwrap();
             // A terminal signals the end of input with a control character, and a pipe by being closed.
-            stdin.write_all(if tty { b"to and fro\n\x04" } else { b"to and fro\n" }).await.unwrap();
+            stdin
+                .write_all(if tty { b"to and fro\n\x04" } else { b"to and fro\n" })
+                .await
+                .unwrap();
             if !tty {
                 drop(stdin);
             }
@@ -200,7 +276,10 @@ fn health_checks_execs_and_stats_work_on_the_bridge() {
         assert!(sample.stats.memory_usage.is_some());
         assert_eq!(sample.interfaces.keys().collect::<Vec<_>>(), ["eth0"]);
         let processes = containers.processes(&id).await.unwrap();
-        assert_eq!(processes.iter().map(|one| one.command.as_str()).collect::<Vec<_>>(), ["/probe serve"]);
+        assert_eq!(
+            processes.iter().map(|one| one.command.as_str()).collect::<Vec<_>>(),
+            ["/probe serve"]
+        );
         with_timeout(worker.handle.leave_swarm()).await.unwrap();
         assert!(containers.list().is_empty());
         host.shut_down(worker).await;
@@ -212,18 +291,30 @@ fn spec(assigned: &mut TaskAssignment) -> &mut shoal_proto::model::ContainerSpec
 }
 
 fn volume(name: &str, target: &str) -> Mount {
-    let kind = MountKind::Volume { source: name.into(), options: VolumeOptions::default() };
+    let kind = MountKind::Volume {
+        source: name.into(),
+        options: VolumeOptions::default(),
+    };
     Mount::new(kind, target)
 }
 
 async fn first_lines(worker: &test_host::RunningWorker, id: &str, count: usize) -> Vec<String> {
-    let query = LogQuery { follow: true, stdout: true, stderr: true, ..LogQuery::default() };
+    let query = LogQuery {
+        follow: true,
+        stdout: true,
+        stderr: true,
+        ..LogQuery::default()
+    };
     let (_, lines) = worker.handle.containers().logs(id, query).await.unwrap();
     lines.take(count).map(|line| text(&line.unwrap().line)).collect().await
 }
 
 async fn all_lines(worker: &test_host::RunningWorker, id: &str) -> Vec<String> {
-    let query = LogQuery { stdout: true, stderr: true, ..LogQuery::default() };
+    let query = LogQuery {
+        stdout: true,
+        stderr: true,
+        ..LogQuery::default()
+    };
     let (_, lines) = worker.handle.containers().logs(id, query).await.unwrap();
     lines.map(|line| text(&line.unwrap().line)).collect().await
 }
@@ -237,21 +328,28 @@ fn a_hundred_containers_start_and_are_removed() {
     in_namespace(async {
         let host = TestHost::new().await;
         let mut tasks: Vec<TaskAssignment> = (1..=100).map(|n| task(n, &["serve"], None)).collect();
-        tasks.iter_mut().for_each(|assigned| spec(assigned).mounts = vec![scratch()]);
+        tasks
+            .iter_mut()
+            .for_each(|assigned| spec(assigned).mounts = vec![scratch()]);
         let start = std::time::Instant::now();
         let (worker, mut leader) = start_worker(&host, &set(&tasks.iter().collect::<Vec<_>>())).await;
         for n in 1..=100 {
             with_timeout(leader.until(n, TaskState::Running)).await;
         }
         let started = start.elapsed();
-        tasks.iter_mut().for_each(|assigned| assigned.task.desired = TaskState::Shutdown);
+        tasks
+            .iter_mut()
+            .for_each(|assigned| assigned.task.desired = TaskState::Shutdown);
         leader.send_assignments(&set(&tasks.iter().collect::<Vec<_>>())).await;
         for n in 1..=100 {
             with_timeout(leader.until(n, TaskState::Shutdown)).await;
         }
         leader.send_assignments(&set(&[])).await;
         with_timeout(host.until_no_containers(&worker)).await;
-        eprintln!("100 started in {started:?}, all removed after {:?} in total", start.elapsed());
+        eprintln!(
+            "100 started in {started:?}, all removed after {:?} in total",
+            start.elapsed()
+        );
         assert!(worker.handle.containers().inspect(&task_id(1).to_string()).is_err());
         host.shut_down(worker).await;
     });

@@ -39,7 +39,9 @@ impl Block {
 
 /// Returns the block size for a tree of this size.
 pub(crate) fn block_size(tree_bytes: u64) -> u64 {
-    (tree_bytes / BLOCKS_WANTED).next_power_of_two().clamp(BLOCK_BYTES_MIN, BLOCK_BYTES_MAX)
+    (tree_bytes / BLOCKS_WANTED)
+        .next_power_of_two()
+        .clamp(BLOCK_BYTES_MIN, BLOCK_BYTES_MAX)
 }
 
 /// Returns the blocks in the first `size` bytes of a file, in order.
@@ -55,7 +57,11 @@ pub(crate) fn split(file: &File, size: u64, block_size: u64) -> io::Result<Vec<B
         let hole = find(SeekFrom::Hole(offset))?;
         while offset < hole {
             let end = hole.min((offset / block_size + 1) * block_size);
-            blocks.push(Block { offset, length: (end - offset) as u32, hash: None });
+            blocks.push(Block {
+                offset,
+                length: (end - offset) as u32,
+                hash: None,
+            });
             offset = end;
         }
         offset = find(SeekFrom::Data(offset))?;
@@ -68,7 +74,9 @@ pub(crate) fn mark_unchanged(file: &File, blocks: &mut [Block], before: &[Block]
     let compare = |part: &mut [Block]| {
         let mut buffer = Vec::new();
         for block in part {
-            let Ok(index) = before.binary_search_by_key(&block.offset, |old| old.offset) else { continue };
+            let Ok(index) = before.binary_search_by_key(&block.offset, |old| old.offset) else {
+                continue;
+            };
             block.read(file, &mut buffer)?;
             block.hash = before[index].hash.filter(|old| *old == hash(&buffer));
         }
@@ -77,10 +85,15 @@ pub(crate) fn mark_unchanged(file: &File, blocks: &mut [Block], before: &[Block]
     if blocks.len().min(before.len()) < 2 * BLOCKS_PER_THREAD_MIN {
         return compare(blocks);
     }
-    let threads = std::thread::available_parallelism().map_or(1, NonZero::get).min(HASH_THREADS_MAX);
+    let threads = std::thread::available_parallelism()
+        .map_or(1, NonZero::get)
+        .min(HASH_THREADS_MAX);
     let share = blocks.len().div_ceil(threads).max(BLOCKS_PER_THREAD_MIN);
     std::thread::scope(|scope| {
-        let threads: Vec<_> = blocks.chunks_mut(share).map(|part| scope.spawn(|| compare(part))).collect();
+        let threads: Vec<_> = blocks
+            .chunks_mut(share)
+            .map(|part| scope.spawn(|| compare(part)))
+            .collect();
         threads
             .into_iter()
             .try_for_each(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
@@ -92,9 +105,15 @@ pub(crate) fn new_holes(blocks: &[Block], size: u64, before: &[Block]) -> Vec<Ra
     let starts = [0].into_iter().chain(blocks.iter().map(Block::end));
     let ends = blocks.iter().map(|block| block.offset).chain([size]);
     let had_data = |hole: &Range<u64>| {
-        before.get(before.partition_point(|old| old.end() <= hole.start)).is_some_and(|old| old.offset < hole.end)
+        before
+            .get(before.partition_point(|old| old.end() <= hole.start))
+            .is_some_and(|old| old.offset < hole.end)
     };
-    starts.zip(ends).map(|(start, end)| start..end).filter(|hole| !hole.is_empty() && had_data(hole)).collect()
+    starts
+        .zip(ends)
+        .map(|(start, end)| start..end)
+        .filter(|hole| !hole.is_empty() && had_data(hole))
+        .collect()
 }
 
 /// Makes `file` share the data of `original`. btrfs requires that both have copy-on-write on or off, which can be set only

@@ -36,7 +36,10 @@ pub(crate) trait AtPath<T> {
 
 impl<T, E: Into<io::Error>> AtPath<T> for Result<T, E> {
     fn at(self, path: &Path) -> Result<T, TransferError> {
-        self.map_err(|error| TransferError::File { path: Path::new(".").join(path), source: error.into() })
+        self.map_err(|error| TransferError::File {
+            path: Path::new(".").join(path),
+            source: error.into(),
+        })
     }
 }
 

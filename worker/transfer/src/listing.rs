@@ -49,7 +49,10 @@ impl Entry {
         Self {
             path: Path::new(OsStr::from_bytes(path)).into(),
             kind,
-            attributes: Attributes { mode: u32::MAX, ..Attributes::default() },
+            attributes: Attributes {
+                mode: u32::MAX,
+                ..Attributes::default()
+            },
             inode: UNKNOWN_INODE,
             changed: Time::default(),
             size: 0,
@@ -85,7 +88,10 @@ pub fn measure(root: &Path) -> io::Result<Size> {
 }
 
 pub(crate) fn size(listing: &[Entry]) -> Size {
-    Size { bytes: listing.iter().map(|entry| entry.allocated).sum(), entries: listing.len() as u64 }
+    Size {
+        bytes: listing.iter().map(|entry| entry.allocated).sum(),
+        entries: listing.len() as u64,
+    }
 }
 
 pub(crate) fn position(listing: &[Entry], path: &Path) -> Option<usize> {
@@ -113,7 +119,10 @@ pub(crate) fn list(root: &Root, pass: Pass, expected: usize) -> Result<Listing, 
                 result => result.at(&path)?,
             };
             if listing.len() == ENTRIES_MAX {
-                return Err(io::Error::other(format!("more than {ENTRIES_MAX} files and directories"))).at(top);
+                return Err(io::Error::other(format!(
+                    "more than {ENTRIES_MAX} files and directories"
+                )))
+                .at(top);
             }
             if entry.kind == Kind::Directory {
                 directories.push(listing.len());
@@ -129,7 +138,9 @@ pub(crate) fn list(root: &Root, pass: Pass, expected: usize) -> Result<Listing, 
 /// Reads no more names than it takes to exceed the limit of a listing.
 fn read_names(directory: &OwnedFd) -> io::Result<Vec<OsString>> {
     let children = std::fs::read_dir(descriptor_path(directory))?.take(ENTRIES_MAX);
-    let mut names = children.map(|child| Ok(child?.file_name())).collect::<io::Result<Vec<_>>>()?;
+    let mut names = children
+        .map(|child| Ok(child?.file_name()))
+        .collect::<io::Result<Vec<_>>>()?;
     // A changing directory can return a name twice.
     names.sort_unstable();
     names.dedup();
@@ -137,7 +148,10 @@ fn read_names(directory: &OwnedFd) -> io::Result<Vec<OsString>> {
 }
 
 pub(crate) fn was_replaced(error: &io::Error) -> bool {
-    matches!(Errno::from_io_error(error), Some(Errno::NOENT | Errno::NOTDIR | Errno::LOOP | Errno::INVAL))
+    matches!(
+        Errno::from_io_error(error),
+        Some(Errno::NOENT | Errno::NOTDIR | Errno::LOOP | Errno::INVAL)
+    )
 }
 
 fn read_entry(directory: &OwnedFd, name: &OsStr, relative_path: &Path) -> io::Result<Entry> {
@@ -146,8 +160,13 @@ fn read_entry(directory: &OwnedFd, name: &OsStr, relative_path: &Path) -> io::Re
     let kind = match FileType::from_raw_mode(status.mode()) {
         FileType::Directory => Kind::Directory,
         FileType::RegularFile => Kind::File,
-        FileType::Symlink => Kind::Symlink { target: path.read_link()?.into_os_string().into_vec() },
-        other => Kind::Special { file_type: other.as_raw_mode(), device: status.rdev() },
+        FileType::Symlink => Kind::Symlink {
+            target: path.read_link()?.into_os_string().into_vec(),
+        },
+        other => Kind::Special {
+            file_type: other.as_raw_mode(),
+            device: status.rdev(),
+        },
     };
     let mut extended = Vec::new();
     for name in extended_names(xattr::list(&path))? {
@@ -177,7 +196,9 @@ fn read_entry(directory: &OwnedFd, name: &OsStr, relative_path: &Path) -> io::Re
 pub(crate) fn extended_names(names: io::Result<xattr::XAttrs>) -> io::Result<Vec<OsString>> {
     match names {
         Err(error) if error.kind() == io::ErrorKind::Unsupported => Ok(Vec::new()),
-        names => Ok(names?.filter(|name| !HOST_SPECIFIC.iter().any(|specific| name == specific)).collect()),
+        names => Ok(names?
+            .filter(|name| !HOST_SPECIFIC.iter().any(|specific| name == specific))
+            .collect()),
     }
 }
 
@@ -187,7 +208,9 @@ fn mark_hard_links(listing: &mut [Entry]) {
     for entry in listing.iter_mut().filter(|entry| entry.has_other_names) {
         let first = *first_names.entry(entry.inode).or_insert(&entry.path);
         if *first != entry.path {
-            entry.kind = Kind::HardLink { target: first.as_os_str().as_bytes().to_vec() };
+            entry.kind = Kind::HardLink {
+                target: first.as_os_str().as_bytes().to_vec(),
+            };
             (entry.size, entry.allocated) = (0, 0);
         }
     }
@@ -197,9 +220,32 @@ fn mark_hard_links(listing: &mut [Entry]) {
 /// precision of their times, so only whole seconds count.
 pub(crate) fn fingerprint(listing: &[Entry]) -> Hash {
     let mut hasher = blake3::Hasher::new();
-    for Entry { path, kind, attributes, size, .. } in listing {
-        let Attributes { uid, gid, mode, modified, extended, .. } = attributes;
-        let fields = (path.as_os_str().as_bytes(), kind, size, uid, gid, mode, modified.0, extended);
+    for Entry {
+        path,
+        kind,
+        attributes,
+        size,
+        ..
+    } in listing
+    {
+        let Attributes {
+            uid,
+            gid,
+            mode,
+            modified,
+            extended,
+            ..
+        } = attributes;
+        let fields = (
+            path.as_os_str().as_bytes(),
+            kind,
+            size,
+            uid,
+            gid,
+            mode,
+            modified.0,
+            extended,
+        );
         hasher.update(&rmp_serde::to_vec(&fields).unwrap_or_default());
     }
     hash(hasher.finalize().as_bytes())

@@ -28,16 +28,32 @@ impl LocalCopy {
             let receiver = &receiver;
             let indexing = scope.spawn(move || receiver.send_index(&mut output));
             let read = sender.read_index(&mut BufReader::new(input));
-            indexing.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)).and(read)
+            indexing
+                .join()
+                .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+                .and(read)
         })?;
-        Ok(Self { sender, receiver, _lock: lock })
+        Ok(Self {
+            sender,
+            receiver,
+            _lock: lock,
+        })
     }
 
     /// Runs one pass, and returns once it is on disk.
     pub fn pass(&mut self, pass: Pass) -> Result<(), TransferError> {
-        let reading = if pass == Pass::Live { Reading::Live } else { Reading::Stopped };
+        let reading = if pass == Pass::Live {
+            Reading::Live
+        } else {
+            Reading::Stopped
+        };
         let scan = self.sender.scan(pass)?;
-        self.sender.write_pass(scan, reading, &mut Sink::Local(&mut self.receiver), &Progress::default())?;
+        self.sender.write_pass(
+            scan,
+            reading,
+            &mut Sink::Local(&mut self.receiver),
+            &Progress::default(),
+        )?;
         Ok(self.receiver.sync_changes()?)
     }
 }

@@ -46,7 +46,11 @@ impl Progress {
     }
 
     pub(crate) fn check(&self) -> Result<(), TransferError> {
-        if self.is_cancelled.load(Relaxed) { Err(TransferError::Cancelled) } else { Ok(()) }
+        if self.is_cancelled.load(Relaxed) {
+            Err(TransferError::Cancelled)
+        } else {
+            Ok(())
+        }
     }
 
     /// Starts to count other work than passes, of this size.

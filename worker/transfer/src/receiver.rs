@@ -46,13 +46,22 @@ impl Receiver {
     /// Like [`Self::create`], but keeps an existing tree. A new sender then needs [`Self::send_index`].
     pub fn resume(root: &Path) -> io::Result<Self> {
         DirBuilder::new().recursive(true).mode(0o700).create(root)?;
-        Ok(Self { root: Root::open(root)?, open: None, unsynced: Vec::new(), entries: 0, margin: None })
+        Ok(Self {
+            root: Root::open(root)?,
+            open: None,
+            unsynced: Vec::new(),
+            entries: 0,
+            margin: None,
+        })
     }
 
     /// Like [`Self::resume`], but fails before it fills the disk.
     pub fn with_margin(root: PathBuf) -> io::Result<Self> {
         let receiver = Self::resume(&root)?;
-        Ok(Self { margin: Some(Margin::new(root)), ..receiver })
+        Ok(Self {
+            margin: Some(Margin::new(root)),
+            ..receiver
+        })
     }
 
     /// Reads the whole tree, and describes it for [`Sender::read_index`](crate::Sender::read_index).
@@ -63,15 +72,23 @@ impl Receiver {
         Message::Index { block_size }.write(&mut output)?;
         let mut data = Vec::new();
         for Entry { path, kind, size, .. } in listing {
-            Message::Create { path: wire::path_bytes(&path), kind }.write(&mut output)?;
+            Message::Create {
+                path: wire::path_bytes(&path),
+                kind,
+            }
+            .write(&mut output)?;
             if size == 0 {
                 continue;
             }
             let file = self.root.file(&path, OFlags::RDONLY | OFlags::NOATIME).at(&path)?;
             for block in blocks::split(&file, size, block_size).at(&path)? {
                 block.read(&file, &mut data).at(&path)?;
-                Message::Data { offset: block.offset, length: block.length.into(), hash: wire::hash(&data) }
-                    .write(&mut output)?;
+                Message::Data {
+                    offset: block.offset,
+                    length: block.length.into(),
+                    hash: wire::hash(&data),
+                }
+                .write(&mut output)?;
             }
         }
         Message::End { fingerprint: None }.write(&mut output)?;
@@ -91,8 +108,14 @@ impl Receiver {
         };
         self.sync_all()?;
         let mut reply = Vec::new();
-        Message::Synced { is_identical: received.is_some() }.write(&mut reply)?;
-        stream.write_all(&reply).and_then(|()| stream.flush()).map_err(TransferError::Connection)?;
+        Message::Synced {
+            is_identical: received.is_some(),
+        }
+        .write(&mut reply)?;
+        stream
+            .write_all(&reply)
+            .and_then(|()| stream.flush())
+            .map_err(TransferError::Connection)?;
         progress.end();
         received.ok_or(TransferError::Mismatch)
     }
@@ -121,7 +144,13 @@ impl Receiver {
             })?,
             (Message::Open { path, size }, _) => self.open = Some(with_path(path, |path| self.open(path, size))?),
             (Message::Hole { offset, length }, Some((path, file))) => {
-                fs::fallocate(file, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, offset, length).at(path)?;
+                fs::fallocate(
+                    file,
+                    FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE,
+                    offset,
+                    length,
+                )
+                .at(path)?;
             }
             (Message::Data { offset, .. }, Some((path, file))) => file.write_all_at(data, offset).at(path)?,
             (Message::End { fingerprint }, _) => {
@@ -141,12 +170,15 @@ impl Receiver {
 
     /// Makes the open file share the data of `original`. Returns false if the file system cannot do that.
     pub(crate) fn share_data(&self, original: &File) -> bool {
-        self.open.as_ref().is_some_and(|(_, file)| blocks::clone_file(file, original).is_ok())
+        self.open
+            .as_ref()
+            .is_some_and(|(_, file)| blocks::clone_file(file, original).is_ok())
     }
 
     /// Writes the changes since the last call to disk.
     pub(crate) fn sync_changes(&mut self) -> io::Result<()> {
-        self.root.sync_entries(std::mem::take(&mut self.unsynced).iter().map(PathBuf::as_path))
+        self.root
+            .sync_entries(std::mem::take(&mut self.unsynced).iter().map(PathBuf::as_path))
     }
 
     pub(crate) fn sync_all(&self) -> Result<(), TransferError> {
@@ -199,7 +231,10 @@ impl Receiver {
             xattr::set_deref(&entry, OsStr::from_bytes(name), value)?;
         }
         let time = |(tv_sec, tv_nsec)| Timespec { tv_sec, tv_nsec };
-        let times = Timestamps { last_access: time(attributes.accessed), last_modification: time(attributes.modified) };
+        let times = Timestamps {
+            last_access: time(attributes.accessed),
+            last_modification: time(attributes.modified),
+        };
         Ok(fs::utimensat(fs::CWD, &entry, &times, AtFlags::empty())?)
     }
 }

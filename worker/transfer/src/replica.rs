@@ -69,7 +69,10 @@ impl Replica {
     /// Returns how much the copy must grow to reach this size.
     pub fn growth(&self, size: Size) -> io::Result<Size> {
         let own = measure(&self.0.join(DATA))?;
-        Ok(Size { bytes: size.bytes.saturating_sub(own.bytes), entries: size.entries.saturating_sub(own.entries) })
+        Ok(Size {
+            bytes: size.bytes.saturating_sub(own.bytes),
+            entries: size.entries.saturating_sub(own.entries),
+        })
     }
 
     /// Receives a snapshot: rounds of one pass for each tree, of which the last is final. Returns once it is applied and
@@ -84,8 +87,9 @@ impl Replica {
         let mut input = BufReader::with_capacity(BUFFER_BYTES, stream);
         if self.manifest()?.is_some() {
             // Applying the journal must not run out of space.
-            let written =
-                self.write_journal(&mut input, trees, manifest).and_then(|()| Ok(check_space(&self.0, growth)?));
+            let written = self
+                .write_journal(&mut input, trees, manifest)
+                .and_then(|()| Ok(check_space(&self.0, growth)?));
             if written.is_err() {
                 remove_tree(&self.0.join(UNCOMMITTED))?;
                 return written;
@@ -93,7 +97,9 @@ impl Replica {
             self.commit()?;
             self.apply_journal()?;
         } else {
-            for_each_pass(trees, |_, tree| apply(&mut input, &mut Receiver::with_margin(self.tree(tree))?))?;
+            for_each_pass(trees, |_, tree| {
+                apply(&mut input, &mut Receiver::with_margin(self.tree(tree))?)
+            })?;
             Receiver::resume(&self.0)?.sync_all()?;
             self.set_manifest(manifest)?;
         }
@@ -127,10 +133,16 @@ impl Replica {
         })?;
         // Only now, because a connection that is not read for a long time is closed.
         for round in children(&journal)? {
-            children(&round)?.iter().try_for_each(|pass| File::open(pass)?.sync_all())?;
+            children(&round)?
+                .iter()
+                .try_for_each(|pass| File::open(pass)?.sync_all())?;
             sync_directory(&round)?;
         }
-        Ok(state_file::replace(&journal.join(MANIFEST), manifest, Durability::Synced)?)
+        Ok(state_file::replace(
+            &journal.join(MANIFEST),
+            manifest,
+            Durability::Synced,
+        )?)
     }
 
     pub(crate) fn commit(&self) -> io::Result<()> {
@@ -146,7 +158,10 @@ impl Replica {
         for round in children(&journal)?.iter().filter(|path| !path.ends_with(MANIFEST)) {
             for pass in children(round)? {
                 let mut receiver = Receiver::resume(&self.0.join(DATA).join(pass.file_name().unwrap_or_default()))?;
-                let applied = apply(&mut BufReader::with_capacity(BUFFER_BYTES, File::open(&pass)?), &mut receiver);
+                let applied = apply(
+                    &mut BufReader::with_capacity(BUFFER_BYTES, File::open(&pass)?),
+                    &mut receiver,
+                );
                 if matches!(applied, Err(TransferError::Mismatch))
                     || matches!(&applied, Err(TransferError::File { source, .. }) if was_replaced(source))
                 {
@@ -173,8 +188,10 @@ fn try_attributes(probe: &Path, attributes: &wire::Attributes) -> io::Result<()>
         return Ok(());
     }
     fs::create_dir_all(probe)?;
-    let tried =
-        attributes.extended.iter().try_for_each(|(name, value)| xattr::set(probe, OsStr::from_bytes(name), value));
+    let tried = attributes
+        .extended
+        .iter()
+        .try_for_each(|(name, value)| xattr::set(probe, OsStr::from_bytes(name), value));
     fs::remove_dir(probe).and(tried)
 }
 
@@ -207,7 +224,9 @@ fn for_each_pass(
 
 /// Returns a directory's entries, sorted by name.
 fn children(directory: &Path) -> io::Result<Vec<PathBuf>> {
-    let mut paths = fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
+    let mut paths = fs::read_dir(directory)?
+        .map(|entry| Ok(entry?.path()))
+        .collect::<io::Result<Vec<_>>>()?;
     paths.sort();
     Ok(paths)
 }

@@ -19,11 +19,19 @@ pub(crate) struct Root(OwnedFd);
 
 impl Root {
     pub(crate) fn open(path: &Path) -> io::Result<Self> {
-        Ok(Self(rustix::fs::open(path, OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?))
+        Ok(Self(rustix::fs::open(
+            path,
+            OFlags::DIRECTORY | OFlags::CLOEXEC,
+            Mode::empty(),
+        )?))
     }
 
     pub(crate) fn resolve(&self, path: &Path, flags: OFlags) -> io::Result<OwnedFd> {
-        let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
+        let path = if path.as_os_str().is_empty() {
+            Path::new(".")
+        } else {
+            path
+        };
         match Confinement::BeneathNoSymlinksOrMounts.open_once(&self.0, path, flags | OFlags::NOFOLLOW) {
             Err(Errno::XDEV) => Err(mount_point_error(&descriptor_path(&self.0).read_link()?.join(path))),
             opened => Ok(opened?),

@@ -74,7 +74,12 @@ struct Output<'a, 's> {
 impl Sender {
     #[must_use]
     pub fn new(root: PathBuf) -> Self {
-        Self { root, block_size: 0, sent: Listing::new(), contents: Vec::new() }
+        Self {
+            root,
+            block_size: 0,
+            sent: Listing::new(),
+            contents: Vec::new(),
+        }
     }
 
     /// Runs one pass, and returns once the receiver has it on disk.
@@ -88,7 +93,11 @@ impl Sender {
         progress: &Progress,
     ) -> Result<Summary, TransferError> {
         let mut output = BufWriter::with_capacity(BUFFER_BYTES, &mut *stream);
-        let reading = if pass == Pass::Live { Reading::Live } else { Reading::Stopped };
+        let reading = if pass == Pass::Live {
+            Reading::Live
+        } else {
+            Reading::Stopped
+        };
         let summary = self.write_pass(self.scan(pass)?, reading, &mut Sink::Stream(&mut output), progress)?;
         output.flush().map_err(TransferError::Connection)?;
         drop(output);
@@ -103,11 +112,16 @@ impl Sender {
     /// Learns what the receiver already has. The stream should be buffered.
     pub fn read_index(&mut self, stream: &mut impl Read) -> Result<(), TransferError> {
         let invalid = Err(TransferError::Protocol("expected the index of a tree"));
-        let Message::Index { block_size: block_size @ BLOCK_BYTES_MIN..=BLOCK_BYTES_MAX } = Message::read(stream)?
+        let Message::Index {
+            block_size: block_size @ BLOCK_BYTES_MIN..=BLOCK_BYTES_MAX,
+        } = Message::read(stream)?
         else {
             return invalid;
         };
-        *self = Self { block_size, ..Self::new(self.root.clone()) };
+        *self = Self {
+            block_size,
+            ..Self::new(self.root.clone())
+        };
         let mut blocks = Vec::new();
         let mut room = 4 * BLOCKS_WANTED;
         loop {
@@ -117,7 +131,11 @@ impl Sender {
                     return invalid;
                 }
                 room -= 1;
-                blocks.push(Block { offset, length: length as u32, hash: Some(hash) });
+                blocks.push(Block {
+                    offset,
+                    length: length as u32,
+                    hash: Some(hash),
+                });
                 continue;
             }
             if let Some(content) = self.contents.last_mut() {
@@ -144,12 +162,19 @@ impl Sender {
             now.saturating_sub(TIMESTAMP_MARGIN).as_secs() as i64
         };
         let listing = listing::list(&root, pass, self.sent.len())?;
-        Ok(Scan { root, listing, settled_before })
+        Ok(Scan {
+            root,
+            listing,
+            settled_before,
+        })
     }
 
     /// Returns the files that a pass would read, each with its index.
     pub(crate) fn outdated<'a>(&self, listing: &'a [Entry]) -> impl Iterator<Item = (usize, &'a Entry)> {
-        listing.iter().enumerate().filter(|(_, entry)| self.needs_data(entry, self.find_sent(entry)))
+        listing
+            .iter()
+            .enumerate()
+            .filter(|(_, entry)| self.needs_data(entry, self.find_sent(entry)))
     }
 
     pub(crate) fn write_pass(
@@ -159,23 +184,49 @@ impl Sender {
         sink: &mut Sink<'_>,
         progress: &Progress,
     ) -> Result<Summary, TransferError> {
-        let Scan { root, listing, settled_before } = scan;
+        let Scan {
+            root,
+            listing,
+            settled_before,
+        } = scan;
         let (pass, settled_before) = match reading {
             Reading::Live | Reading::Settled => (Pass::Live, settled_before),
             Reading::Stopped | Reading::Clones(_) => (Pass::Final, i64::MIN),
         };
-        let settled = self.outdated(&listing).filter(|(_, entry)| entry.changed.0 < settled_before);
-        root.sync_entries(settled.map(|(_, entry)| &*entry.path)).at(&self.root)?;
+        let settled = self
+            .outdated(&listing)
+            .filter(|(_, entry)| entry.changed.0 < settled_before);
+        root.sync_entries(settled.map(|(_, entry)| &*entry.path))
+            .at(&self.root)?;
         let size = listing::size(&listing);
         // A new size makes all blocks of a changed file differ, so it waits until the tree has grown a lot.
         if blocks::block_size(size.bytes) > 2 * self.block_size {
             self.block_size = blocks::block_size(size.bytes);
         }
-        let summary = Summary { pass, entries: size.entries, bytes_sent: 0 };
-        let mut output = Output { sink, root, reading, progress, summary, block_size: self.block_size, settled_before };
-        let bytes = self.outdated(&listing).map(|(_, entry)| entry.allocated.min(entry.size)).sum();
+        let summary = Summary {
+            pass,
+            entries: size.entries,
+            bytes_sent: 0,
+        };
+        let mut output = Output {
+            sink,
+            root,
+            reading,
+            progress,
+            summary,
+            block_size: self.block_size,
+            settled_before,
+        };
+        let bytes = self
+            .outdated(&listing)
+            .map(|(_, entry)| entry.allocated.min(entry.size))
+            .sum();
         progress.begin(bytes);
-        output.write(Message::Begin { pass, bytes, entries: size.entries })?;
+        output.write(Message::Begin {
+            pass,
+            bytes,
+            entries: size.entries,
+        })?;
         self.send_changes(&mut output, listing)?;
         let fingerprint = (pass == Pass::Final).then(|| listing::fingerprint(&self.sent));
         output.write(Message::End { fingerprint })?;
@@ -189,7 +240,9 @@ impl Sender {
         let parent_of = |entry: &Entry| position(&listing, entry.path.parent()?);
         for old in self.sent.iter().rev() {
             if !position(&listing, &old.path).is_some_and(|new| is_same_object(old, &listing[new])) {
-                output.write(Message::Remove { path: path_bytes(&old.path) })?;
+                output.write(Message::Remove {
+                    path: path_bytes(&old.path),
+                })?;
                 if let Some(parent) = parent_of(old) {
                     touched[parent] = true;
                 }
@@ -204,16 +257,28 @@ impl Sender {
             if old.is_none()
                 && let Some(parent) = parent_of(entry)
             {
-                output.write(Message::Create { path: path_bytes(&entry.path), kind: entry.kind.clone() })?;
+                output.write(Message::Create {
+                    path: path_bytes(&entry.path),
+                    kind: entry.kind.clone(),
+                })?;
                 touched[parent] = true;
             }
-            let before = old.map(|old| std::mem::take(&mut self.contents[old])).unwrap_or_default();
-            contents.push(if needs_data { output.send_file(index, entry, &before.blocks)? } else { before });
+            let before = old
+                .map(|old| std::mem::take(&mut self.contents[old]))
+                .unwrap_or_default();
+            contents.push(if needs_data {
+                output.send_file(index, entry, &before.blocks)?
+            } else {
+                before
+            });
         }
         for (entry, is_touched) in listing.iter().zip(touched) {
             if is_touched && !matches!(entry.kind, Kind::HardLink { .. }) {
                 let attributes = entry.attributes.clone();
-                output.write(Message::SetAttributes { path: path_bytes(&entry.path), attributes })?;
+                output.write(Message::SetAttributes {
+                    path: path_bytes(&entry.path),
+                    attributes,
+                })?;
             }
         }
         self.sent = listing;
@@ -246,25 +311,42 @@ impl Output<'_, '_> {
         let path = &*entry.path;
         let is_settled = entry.changed.0 < self.settled_before;
         let opened = match self.reading {
-            Reading::Settled if !is_settled => return Ok(Content { blocks: before.into(), is_settled }),
+            Reading::Settled if !is_settled => {
+                return Ok(Content {
+                    blocks: before.into(),
+                    is_settled,
+                });
+            }
             Reading::Clones(directory) => File::open(directory.join(index.to_string())),
             Reading::Live | Reading::Settled | Reading::Stopped => open_entry(&self.root, entry),
         };
         let file = match opened {
             // The file was probably removed or replaced. A lasting error will fail the final pass.
             Err(_) if self.summary.pass == Pass::Live => {
-                return Ok(Content { blocks: before.into(), is_settled: false });
+                return Ok(Content {
+                    blocks: before.into(),
+                    is_settled: false,
+                });
             }
             result => result.at(path)?,
         };
         let mut blocks = blocks::split(&file, entry.size, self.block_size).at(path)?;
-        self.write(Message::Open { path: path_bytes(path), size: entry.size })?;
+        self.write(Message::Open {
+            path: path_bytes(path),
+            size: entry.size,
+        })?;
         if self.sink.share_data(&file) {
-            return Ok(Content { blocks: blocks.into(), is_settled });
+            return Ok(Content {
+                blocks: blocks.into(),
+                is_settled,
+            });
         }
         blocks::mark_unchanged(&file, &mut blocks, before).at(path)?;
         for hole in blocks::new_holes(&blocks, entry.size, before) {
-            self.write(Message::Hole { offset: hole.start, length: hole.end - hole.start })?;
+            self.write(Message::Hole {
+                offset: hole.start,
+                length: hole.end - hole.start,
+            })?;
         }
         let mut data = Vec::new();
         for block in blocks.iter_mut().filter(|block| block.hash.is_none()) {
@@ -272,7 +354,14 @@ impl Output<'_, '_> {
             block.read(&file, &mut data).at(path)?;
             let length = u64::from(block.length);
             let hash = *block.hash.insert(hash(&data));
-            self.sink.write(Message::Data { offset: block.offset, length, hash }, &data)?;
+            self.sink.write(
+                Message::Data {
+                    offset: block.offset,
+                    length,
+                    hash,
+                },
+                &data,
+            )?;
             self.summary.bytes_sent += length;
             if matches!(self.sink, Sink::Local(_)) {
                 self.progress.add_done(length);
@@ -280,7 +369,10 @@ impl Output<'_, '_> {
                 self.progress.add_sent(length);
             }
         }
-        Ok(Content { blocks: blocks.into(), is_settled })
+        Ok(Content {
+            blocks: blocks.into(),
+            is_settled,
+        })
     }
 }
 

@@ -38,13 +38,23 @@ impl Snapshotter {
     pub fn new(root: PathBuf, scratch: PathBuf) -> io::Result<Self> {
         fs::create_dir_all(&scratch)?;
         let can_clone = can_clone(&root, &scratch)?;
-        Ok(Self { sender: Sender::new(root.clone()), root, scratch, can_clone, cloned: None })
+        Ok(Self {
+            sender: Sender::new(root.clone()),
+            root,
+            scratch,
+            can_clone,
+            cloned: None,
+        })
     }
 
     /// Returns the space that a local copy would take beside the scratch directory.
     pub fn local_size(&self) -> io::Result<Size> {
         let size = measure(&self.root)?;
-        Ok(if self.can_clone { Size { bytes: 0, ..size } } else { size })
+        Ok(if self.can_clone {
+            Size { bytes: 0, ..size }
+        } else {
+            size
+        })
     }
 
     /// See [`Sender::read_index`].
@@ -53,8 +63,13 @@ impl Snapshotter {
     }
 
     pub fn live_pass(&mut self, sink: &mut Sink<'_>, progress: &Progress) -> Result<(), TransferError> {
-        let reading = if self.can_clone { Reading::Settled } else { Reading::Live };
-        self.sender.write_pass(self.sender.scan(Pass::Live)?, reading, sink, progress)?;
+        let reading = if self.can_clone {
+            Reading::Settled
+        } else {
+            Reading::Live
+        };
+        self.sender
+            .write_pass(self.sender.scan(Pass::Live)?, reading, sink, progress)?;
         progress.end();
         Ok(())
     }
@@ -75,24 +90,33 @@ impl Snapshotter {
     /// Saves what has changed since the last live pass. The writer must be frozen.
     pub fn capture(&mut self, progress: &Progress) -> Result<(), TransferError> {
         let scan = self.sender.scan(Pass::Final)?;
-        let read: Vec<_> =
-            self.sender.outdated(&scan.listing).map(|(_, it)| (it.path.clone(), it.changed, it.size)).collect();
+        let read: Vec<_> = self
+            .sender
+            .outdated(&scan.listing)
+            .map(|(_, it)| (it.path.clone(), it.changed, it.size))
+            .collect();
 
         self.can_clone = self.can_clone && self.clone_files(&scan).is_ok();
         if self.can_clone {
             self.cloned = Some(scan);
         } else {
             let mut spool = SpoolFile::create(self.scratch.join(SPOOL))?;
-            self.sender.write_pass(scan, Reading::Stopped, &mut Sink::Spool(&mut spool), progress)?;
+            self.sender
+                .write_pass(scan, Reading::Stopped, &mut Sink::Spool(&mut spool), progress)?;
             spool.flush()?;
         }
         // A process of the host is not frozen.
         let root = Root::open(&self.root).at(&self.root)?;
         for (path, changed, size) in read {
-            let status = root.resolve(&path, OFlags::PATH).and_then(|file| File::from(file).metadata()).at(&path)?;
+            let status = root
+                .resolve(&path, OFlags::PATH)
+                .and_then(|file| File::from(file).metadata())
+                .at(&path)?;
             if (status.ctime(), status.ctime_nsec()) != changed || status.size() != size {
-                return Err(io::Error::other("it changed during the freeze: check that only containers write to it"))
-                    .at(&path);
+                return Err(io::Error::other(
+                    "it changed during the freeze: check that only containers write to it",
+                ))
+                .at(&path);
             }
         }
         Ok(())
@@ -100,7 +124,10 @@ impl Snapshotter {
 
     fn clone_files(&self, scan: &Scan) -> io::Result<()> {
         for (index, entry) in self.sender.outdated(&scan.listing) {
-            clone_file(&File::create(self.scratch.join(index.to_string()))?, &open_entry(&scan.root, entry)?)?;
+            clone_file(
+                &File::create(self.scratch.join(index.to_string()))?,
+                &open_entry(&scan.root, entry)?,
+            )?;
         }
         Ok(())
     }
@@ -108,10 +135,13 @@ impl Snapshotter {
     /// Sends what was captured as the final pass.
     pub fn finish(&mut self, sink: &mut Sink<'_>, progress: &Progress) -> Result<(), TransferError> {
         if let Some(scan) = self.cloned.take() {
-            self.sender.write_pass(scan, Reading::Clones(&self.scratch), sink, progress)?;
+            self.sender
+                .write_pass(scan, Reading::Clones(&self.scratch), sink, progress)?;
         } else {
             let mut spool = BufReader::with_capacity(BUFFER_BYTES, File::open(self.scratch.join(SPOOL))?);
-            wire::read_pass(&mut spool, &Progress::default(), |message, data| sink.write(message, data))?;
+            wire::read_pass(&mut spool, &Progress::default(), |message, data| {
+                sink.write(message, data)
+            })?;
         }
         progress.end();
         Ok(shoal_fs::remove_tree(&self.scratch)?)
@@ -126,7 +156,12 @@ pub fn copy_tree(from: &Path, to: &Path, progress: &Progress) -> Result<(), Tran
         check_space(to, measure(from)?)?;
     }
     let mut sender = Sender::new(from.to_owned());
-    sender.write_pass(sender.scan(Pass::Final)?, Reading::Stopped, &mut Sink::Local(&mut receiver), progress)?;
+    sender.write_pass(
+        sender.scan(Pass::Final)?,
+        Reading::Stopped,
+        &mut Sink::Local(&mut receiver),
+        progress,
+    )?;
     receiver.sync_all()
 }
 

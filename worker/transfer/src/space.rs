@@ -13,13 +13,20 @@ pub fn check_space(path: &Path, size: Size) -> io::Result<()> {
     let free = disk.f_bavail.saturating_mul(disk.f_frsize);
     let needed = size.bytes.saturating_add(SPACE_MARGIN);
     let shortage = if needed > free {
-        format!("{} MiB are needed, and {} MiB are free", needed.div_ceil(1 << 20), free >> 20)
+        format!(
+            "{} MiB are needed, and {} MiB are free",
+            needed.div_ceil(1 << 20),
+            free >> 20
+        )
     } else if disk.f_files > 0 && size.entries > disk.f_favail {
         format!("{} inodes are needed, and {} are free", size.entries, disk.f_favail)
     } else {
         return Ok(());
     };
-    Err(io::Error::new(io::ErrorKind::StorageFull, format!("not enough disk space: {shortage}")))
+    Err(io::Error::new(
+        io::ErrorKind::StorageFull,
+        format!("not enough disk space: {shortage}"),
+    ))
 }
 
 /// Checks the margin while data is written to a file system.
@@ -53,7 +60,13 @@ pub(crate) struct SpoolFile {
 
 impl SpoolFile {
     pub(crate) fn create(path: PathBuf) -> io::Result<BufWriter<Self>> {
-        Ok(BufWriter::with_capacity(BUFFER_BYTES, Self { file: File::create(&path)?, margin: Margin::new(path) }))
+        Ok(BufWriter::with_capacity(
+            BUFFER_BYTES,
+            Self {
+                file: File::create(&path)?,
+                margin: Margin::new(path),
+            },
+        ))
     }
 }
 

@@ -31,7 +31,13 @@ impl Trees {
         let (source, target) = (directory.path().join("source"), directory.path().join("target"));
         fs::create_dir(&source).unwrap();
         let (sender, receiver) = (Sender::new(source.clone()), Receiver::create(target.clone()).unwrap());
-        Self { _directory: directory, source, target, sender, receiver }
+        Self {
+            _directory: directory,
+            source,
+            target,
+            sender,
+            receiver,
+        }
     }
 
     fn pass(&mut self, pass: Pass) -> Result<Summary, TransferError> {
@@ -61,10 +67,21 @@ fn describe(root: &Path) -> BTreeMap<PathBuf, String> {
             pending.extend(fs::read_dir(&path).unwrap().map(|child| child.unwrap().path()));
         }
         let content = status.is_file().then(|| hash(&fs::read(&path).unwrap()));
-        let extended: BTreeMap<_, _> =
-            xattr::list(&path).unwrap().map(|name| (name.clone(), xattr::get(&path, name).unwrap())).collect();
+        let extended: BTreeMap<_, _> = xattr::list(&path)
+            .unwrap()
+            .map(|name| (name.clone(), xattr::get(&path, name).unwrap()))
+            .collect();
         let numbers = (status.mode(), status.uid(), status.gid(), status.nlink(), status.rdev());
-        let text = format!("{:?}", (numbers, status.modified().unwrap(), content, path.read_link().ok(), extended));
+        let text = format!(
+            "{:?}",
+            (
+                numbers,
+                status.modified().unwrap(),
+                content,
+                path.read_link().ok(),
+                extended
+            )
+        );
         entries.insert(path.strip_prefix(root).unwrap().to_owned(), text);
     }
     entries
@@ -93,7 +110,14 @@ fn keeps_every_kind_of_entry_and_attribute() {
 
     assert!(trees.pass(Pass::Live).unwrap().bytes_sent < 64 << 10);
     trees.assert_equal();
-    assert_eq!(trees.pass(Pass::Final).unwrap(), Summary { pass: Pass::Final, entries: 9, bytes_sent: 0 });
+    assert_eq!(
+        trees.pass(Pass::Final).unwrap(),
+        Summary {
+            pass: Pass::Final,
+            entries: 9,
+            bytes_sent: 0
+        }
+    );
     trees.assert_equal();
     assert!(trees.target.join("sparse").metadata().unwrap().blocks() < 128);
 }
@@ -107,7 +131,13 @@ fn a_later_pass_sends_only_changed_blocks() {
     for offset in [5, 15 << 20] {
         file.write_all_at(b"changed", offset).unwrap();
     }
-    fallocate(&file, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, 1 << 20, 8 << 20).unwrap();
+    fallocate(
+        &file,
+        FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE,
+        1 << 20,
+        8 << 20,
+    )
+    .unwrap();
     assert_eq!(trees.pass(Pass::Final).unwrap().bytes_sent, 16 << 10);
     trees.assert_equal();
     assert!(trees.target.join("data").metadata().unwrap().blocks() * 512 < 9 << 20);
@@ -128,7 +158,11 @@ fn the_final_pass_detects_a_damaged_copy() {
 
 #[test]
 fn a_mount_that_appears_after_the_first_pass_fails_the_copy() {
-    for (name, pass) in [("directory", Pass::Live), ("directory", Pass::Final), ("file", Pass::Final)] {
+    for (name, pass) in [
+        ("directory", Pass::Live),
+        ("directory", Pass::Final),
+        ("file", Pass::Final),
+    ] {
         let mut trees = Trees::new();
         let other = trees.source.with_file_name("other");
         for root in [&trees.source, &other] {
@@ -138,10 +172,15 @@ fn a_mount_that_appears_after_the_first_pass_fails_the_copy() {
         trees.pass(Pass::Live).unwrap();
         let point = trees.source.join(name);
         rustix::mount::mount_bind(other.join(name), &point).unwrap();
-        let sent = trees.sender.send(&mut Replay(Cursor::default()), pass, &Progress::default());
+        let sent = trees
+            .sender
+            .send(&mut Replay(Cursor::default()), pass, &Progress::default());
         rustix::mount::unmount(&point, rustix::mount::UnmountFlags::DETACH).unwrap();
         let error = shoal_fs::chain(&sent.unwrap_err());
-        assert!(error.contains(&format!("{} is a mount point", point.display())), "{error}");
+        assert!(
+            error.contains(&format!("{} is a mount point", point.display())),
+            "{error}"
+        );
     }
 }
 
@@ -158,7 +197,12 @@ fn change(root: &Path, random: &mut ChaCha8Rng) -> std::io::Result<()> {
         3 | 4 => fs::hard_link(&path, other),
         5 => symlink("missing/file", &path),
         6 => open()?.set_len(offset),
-        7 => Ok(fallocate(open()?, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, offset, length)?),
+        7 => Ok(fallocate(
+            open()?,
+            FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE,
+            offset,
+            length,
+        )?),
         8 => xattr::remove(&path, "user.a").or_else(|_| xattr::set(&path, "user.a", &length.to_le_bytes())),
         _ => open()?.write_all_at(&vec![random.random(); length as usize], offset),
     }
@@ -209,7 +253,9 @@ fn the_sender_keeps_to_its_memory_bound() {
     const PATH_BYTES: usize = 8;
     if std::env::var_os("SHOAL_TEST_IS_ALONE").is_none() {
         let mut command = std::process::Command::new(std::env::current_exe().unwrap());
-        command.args(["--exact", std::thread::current().name().unwrap()]).env("SHOAL_TEST_IS_ALONE", "1");
+        command
+            .args(["--exact", std::thread::current().name().unwrap()])
+            .env("SHOAL_TEST_IS_ALONE", "1");
         // A pass syncs the whole file system, which takes long on a disk that other tests write to.
         command.env("TMPDIR", "/dev/shm");
         let output = String::from_utf8(command.output().unwrap().stdout).unwrap();
@@ -223,31 +269,88 @@ fn the_sender_keeps_to_its_memory_bound() {
         for pass in [Pass::Live, Pass::Final] {
             let mut reply = Vec::new();
             Message::Synced { is_identical: true }.write(&mut reply).unwrap();
-            trees.sender.send(&mut Replay(Cursor::new(reply)), pass, &Progress::default()).unwrap();
+            trees
+                .sender
+                .send(&mut Replay(Cursor::new(reply)), pass, &Progress::default())
+                .unwrap();
         }
         let status = fs::read_to_string("/proc/self/status").unwrap();
-        let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB")).unwrap();
+        let peak = status
+            .lines()
+            .find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB"))
+            .unwrap();
         peak.trim().parse::<usize>().unwrap() * 1024
     };
     // The first copy loads the code and fills the buffers.
     let baseline = peak_after_copying(1000);
     let bytes_per_file = (peak_after_copying(1000 + FILES) - baseline) / FILES;
-    assert!(bytes_per_file <= 600 + 2 * PATH_BYTES, "{bytes_per_file} bytes per file");
+    assert!(
+        bytes_per_file <= 600 + 2 * PATH_BYTES,
+        "{bytes_per_file} bytes per file"
+    );
 }
 
 #[test]
 fn a_sender_cannot_reach_outside_the_target() {
     let path = |text: &str| text.as_bytes().to_vec();
-    let attributes = Attributes { uid: 5, gid: 5, mode: 0o777, accessed: (0, 0), modified: (0, 0), extended: vec![] };
-    let set = |name| Message::SetAttributes { path: path(name), attributes: attributes.clone() };
+    let attributes = Attributes {
+        uid: 5,
+        gid: 5,
+        mode: 0o777,
+        accessed: (0, 0),
+        modified: (0, 0),
+        extended: vec![],
+    };
+    let set = |name| Message::SetAttributes {
+        path: path(name),
+        attributes: attributes.clone(),
+    };
     let cases = [
-        (Message::Create { path: path("../source/new"), kind: Kind::File }, false),
-        (Message::Create { path: path("directory/new"), kind: Kind::File }, false),
-        (Message::Create { path: path("link"), kind: Kind::HardLink { target: path("directory/file") } }, false),
-        (Message::Remove { path: path("directory/file") }, false),
+        (
+            Message::Create {
+                path: path("../source/new"),
+                kind: Kind::File,
+            },
+            false,
+        ),
+        (
+            Message::Create {
+                path: path("directory/new"),
+                kind: Kind::File,
+            },
+            false,
+        ),
+        (
+            Message::Create {
+                path: path("link"),
+                kind: Kind::HardLink {
+                    target: path("directory/file"),
+                },
+            },
+            false,
+        ),
+        (
+            Message::Remove {
+                path: path("directory/file"),
+            },
+            false,
+        ),
         (Message::Remove { path: path("..") }, false),
-        (Message::Open { path: path("file"), size: 0 }, false),
-        (Message::Data { offset: 0, length: u64::MAX, hash: (0, 0) }, false),
+        (
+            Message::Open {
+                path: path("file"),
+                size: 0,
+            },
+            false,
+        ),
+        (
+            Message::Data {
+                offset: 0,
+                length: u64::MAX,
+                hash: (0, 0),
+            },
+            false,
+        ),
         (set(".."), false),
         (set("file"), true),
     ];
@@ -255,15 +358,26 @@ fn a_sender_cannot_reach_outside_the_target() {
         let mut trees = Trees::new();
         fs::write(trees.source.join("file"), "outside").unwrap();
         let before = describe(&trees.source);
-        let link = |name, to| Message::Create { path: path(name), kind: Kind::Symlink { target: path(to) } };
+        let link = |name, to| Message::Create {
+            path: path(name),
+            kind: Kind::Symlink { target: path(to) },
+        };
         let mut bytes = Vec::new();
-        let begin = Message::Begin { pass: Pass::Live, bytes: 0, entries: 0 };
-        let (links, end) =
-            ([link("directory", "../source"), link("file", "../source/file")], Message::End { fingerprint: None });
+        let begin = Message::Begin {
+            pass: Pass::Live,
+            bytes: 0,
+            entries: 0,
+        };
+        let (links, end) = (
+            [link("directory", "../source"), link("file", "../source/file")],
+            Message::End { fingerprint: None },
+        );
         for message in [&begin, &links[0], &links[1], &message, &end] {
             message.write(&mut bytes).unwrap();
         }
-        let result = trees.receiver.receive(&mut Replay(Cursor::new(bytes)), &Progress::default());
+        let result = trees
+            .receiver
+            .receive(&mut Replay(Cursor::new(bytes)), &Progress::default());
         assert_eq!(result.is_ok(), is_accepted, "{message:?}: {result:?}");
         assert_eq!(describe(&trees.source), before, "{message:?}");
     }
@@ -280,9 +394,17 @@ fn a_local_copy_continues_in_the_same_directory_and_can_be_reversed() {
     LocalCopy::open(source, target).unwrap().pass(Pass::Live).unwrap();
 
     let mut copy = LocalCopy::open(source, target).unwrap();
-    assert!(File::open(target).unwrap().try_lock().is_err(), "another copy must wait");
+    assert!(
+        File::open(target).unwrap().try_lock().is_err(),
+        "another copy must wait"
+    );
     copy.pass(Pass::Live).unwrap();
-    File::options().write(true).open(source.join("table")).unwrap().write_all_at(b"row", 50_000).unwrap();
+    File::options()
+        .write(true)
+        .open(source.join("table"))
+        .unwrap()
+        .write_all_at(b"row", 50_000)
+        .unwrap();
     fs::remove_file(source.join("old")).unwrap();
     copy.pass(Pass::Final).unwrap();
     trees.assert_equal();

@@ -114,7 +114,9 @@ impl Message {
     pub(crate) fn write(&self, stream: &mut impl Write) -> Result<(), TransferError> {
         let body =
             shoal_proto::codec::encode(self).map_err(|error| TransferError::Connection(io::Error::other(error)))?;
-        let written = stream.write_all(&(body.len() as u32).to_be_bytes()).and_then(|()| stream.write_all(&body));
+        let written = stream
+            .write_all(&(body.len() as u32).to_be_bytes())
+            .and_then(|()| stream.write_all(&body));
         written.map_err(TransferError::Connection)
     }
 
@@ -146,13 +148,19 @@ pub(crate) fn read_pass(
     };
     consume(begin, &[])?;
     progress.begin(bytes);
-    let mut summary = Summary { pass, entries, bytes_sent: 0 };
+    let mut summary = Summary {
+        pass,
+        entries,
+        bytes_sent: 0,
+    };
     let mut data = Vec::new();
     loop {
         progress.check()?;
         let message = Message::read(input)?;
         match message {
-            Message::Data { length, hash: expected, .. } if length <= BLOCK_BYTES_MAX => {
+            Message::Data {
+                length, hash: expected, ..
+            } if length <= BLOCK_BYTES_MAX => {
                 data.resize(length as usize, 0);
                 input.read_exact(&mut data).map_err(TransferError::Connection)?;
                 if hash(&data) != expected {

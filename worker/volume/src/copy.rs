@@ -22,7 +22,9 @@ use crate::limits::COPY_DEPTH_MAX;
 
 /// Copies the image's `target` directory into `data`. Does nothing if the image has no such directory.
 pub(super) fn populate(data: &Path, layers: &[PathBuf], target: &str) -> Result<(), VolumeError> {
-    let Some((_image, directory)) = open_source(data, layers, target)? else { return Ok(()) };
+    let Some((_image, directory)) = open_source(data, layers, target)? else {
+        return Ok(());
+    };
     // Use the descriptor's path, because the mount is not attached anywhere.
     let source = descriptor_path(&directory);
     copy_tree(&source, data)
@@ -31,14 +33,22 @@ pub(super) fn populate(data: &Path, layers: &[PathBuf], target: &str) -> Result<
 /// Like [`populate`], for a volume that containers on any node may write to concurrently. The copying thread chroots
 /// into `data`, so their symlinks cannot escape it.
 pub(super) fn populate_shared(data: &Path, layers: &[PathBuf], target: &str) -> Result<(), VolumeError> {
-    let Some((_image, directory)) = open_source(data, layers, target)? else { return Ok(()) };
-    let enter = || unshare(CloneFlags::CLONE_FS).and_then(|()| fchdir(&directory)).and_then(|()| chroot(data));
+    let Some((_image, directory)) = open_source(data, layers, target)? else {
+        return Ok(());
+    };
+    let enter = || {
+        unshare(CloneFlags::CLONE_FS)
+            .and_then(|()| fchdir(&directory))
+            .and_then(|()| chroot(data))
+    };
     let copy = || {
         enter().map_err(|error| VolumeError::file("enter", data, error.into()))?;
         copy_tree(Path::new("."), Path::new("/"))
     };
     thread::scope(|scope| {
-        let copying = thread::Builder::new().name("volume".to_owned()).spawn_scoped(scope, copy);
+        let copying = thread::Builder::new()
+            .name("volume".to_owned())
+            .spawn_scoped(scope, copy);
         let copying = copying.map_err(|error| VolumeError::file("start populating", data, error))?;
         copying.join().unwrap_or_else(|panic| resume_unwind(panic))
     })
@@ -62,7 +72,11 @@ fn copy_tree(source: &Path, data: &Path) -> Result<(), VolumeError> {
 }
 
 fn inside_or_root(path: &Path) -> &Path {
-    if path.as_os_str().is_empty() { Path::new(".") } else { path }
+    if path.as_os_str().is_empty() {
+        Path::new(".")
+    } else {
+        path
+    }
 }
 
 fn copy_directory(source: &Path, target: &Path, depth: usize) -> Result<(), VolumeError> {
@@ -73,7 +87,9 @@ fn copy_directory(source: &Path, target: &Path, depth: usize) -> Result<(), Volu
     for entry in entries {
         let entry = entry.map_err(|error| VolumeError::file("read", source, error))?;
         let (from, to) = (entry.path(), target.join(entry.file_name()));
-        let metadata = entry.metadata().map_err(|error| VolumeError::file("read", &from, error))?;
+        let metadata = entry
+            .metadata()
+            .map_err(|error| VolumeError::file("read", &from, error))?;
         if metadata.is_dir() {
             fs::create_dir(&to).map_err(|error| VolumeError::file("create", &to, error))?;
             copy_directory(&from, &to, depth + 1)?;
@@ -123,7 +139,9 @@ fn copy_metadata(from: &Path, to: &Path, metadata: &fs::Metadata) -> io::Result<
         }
     }
     if metadata.is_file() {
-        let times = fs::FileTimes::new().set_modified(metadata.modified()?).set_accessed(metadata.accessed()?);
+        let times = fs::FileTimes::new()
+            .set_modified(metadata.modified()?)
+            .set_accessed(metadata.accessed()?);
         fs::File::open(to)?.set_times(times)?;
     }
     Ok(())

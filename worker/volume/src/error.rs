@@ -24,12 +24,20 @@ pub enum VolumeError {
     Driver { name: String, source: Box<PluginError> },
     /// A call to a plugin failed.
     #[error("{action} {name}")]
-    Plugin { action: &'static str, name: String, source: Box<PluginError> },
+    Plugin {
+        action: &'static str,
+        name: String,
+        source: Box<PluginError>,
+    },
     /// The plugin has said neither yes nor no about a name that this host does not know.
     #[error(
         "cannot tell whether plugin {driver} has volume {name}: repair or remove the plugin, or name the volume's driver"
     )]
-    Undecided { name: String, driver: String, source: Box<VolumeError> },
+    Undecided {
+        name: String,
+        driver: String,
+        source: Box<VolumeError>,
+    },
     #[error(transparent)]
     TimedOut(Box<PluginError>),
     /// The plugin has mounted the volume, but reading or populating it hangs.
@@ -73,7 +81,11 @@ pub enum VolumeError {
     #[error("volume {0} already exists: remove it there first")]
     NameTaken(String),
     #[error("failed to mount volume {name} ({options})")]
-    Mount { name: String, options: DriverOptions, source: io::Error },
+    Mount {
+        name: String,
+        options: DriverOptions,
+        source: io::Error,
+    },
     /// The subpath does not exist or escapes the volume.
     #[error(
         "cannot access path '{0}': the volume subpath is not a directory inside the volume: create it first and do not use '..'"
@@ -113,19 +125,34 @@ pub enum VolumeError {
 
 impl VolumeError {
     pub(super) fn file(action: &'static str, path: impl Into<PathBuf>, source: io::Error) -> Self {
-        Self::File { action, path: path.into(), source }
+        Self::File {
+            action,
+            path: path.into(),
+            source,
+        }
     }
 
     pub(super) fn driver(name: &str, source: PluginError) -> Self {
-        Self::Driver { name: name.to_owned(), source: Box::new(source) }
+        Self::Driver {
+            name: name.to_owned(),
+            source: Box::new(source),
+        }
     }
 
     pub(super) fn plugin(action: &'static str, name: &str, source: PluginError) -> Self {
-        Self::Plugin { action, name: name.to_owned(), source: Box::new(source) }
+        Self::Plugin {
+            action,
+            name: name.to_owned(),
+            source: Box::new(source),
+        }
     }
 
     pub(super) fn option(option: &str, value: &str, remedy: &'static str) -> Self {
-        Self::Option { option: option.to_owned(), value: value.to_owned(), remedy }
+        Self::Option {
+            option: option.to_owned(),
+            value: value.to_owned(),
+            remedy,
+        }
     }
 
     /// Returns whether a retry may succeed.
@@ -140,7 +167,14 @@ impl VolumeError {
             Self::Populate { source, .. } => source.is_temporary(),
             // These errors are permanent: the source is missing or the kernel rejects the options.
             Self::Mount { source, .. } => {
-                let permanent = [libc::ENOENT, libc::ENOTDIR, libc::ENODEV, libc::EINVAL, libc::EACCES, libc::EPERM];
+                let permanent = [
+                    libc::ENOENT,
+                    libc::ENOTDIR,
+                    libc::ENODEV,
+                    libc::EINVAL,
+                    libc::EACCES,
+                    libc::EPERM,
+                ];
                 !source.raw_os_error().is_some_and(|code| permanent.contains(&code))
             }
             _ => false,

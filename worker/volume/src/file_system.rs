@@ -23,13 +23,25 @@ impl FileSystem {
             return self.bind(directory);
         }
         let (device, data) = self.resolved()?;
-        Ok(mount(Some(device.as_str()), directory, Some(self.kind.as_str()), self.flags, Some(data.as_str()))?)
+        Ok(mount(
+            Some(device.as_str()),
+            directory,
+            Some(self.kind.as_str()),
+            self.flags,
+            Some(data.as_str()),
+        )?)
     }
 
     /// Creates a bind mount. The kernel applies other flags only in a separate remount.
     fn bind(&self, directory: &Path) -> io::Result<()> {
         let bind_flags = MsFlags::MS_BIND | MsFlags::MS_REC;
-        mount(Some(self.device.as_str()), directory, None::<&str>, self.flags & bind_flags, None::<&str>)?;
+        mount(
+            Some(self.device.as_str()),
+            directory,
+            None::<&str>,
+            self.flags & bind_flags,
+            None::<&str>,
+        )?;
         let change = |flags| mount(None::<&str>, directory, None::<&str>, flags, None::<&str>);
         // Without slave propagation, unmounting the volume would also unmount the source's submounts.
         let mut result = change(MsFlags::MS_SLAVE | MsFlags::MS_REC);
@@ -47,16 +59,26 @@ impl FileSystem {
     /// lookups.
     fn resolved(&self) -> io::Result<(String, String)> {
         let host_of_device = match self.kind.as_str() {
-            "nfs" | "nfs4" => self.device.split_once(":/").map(|(host, _)| host.trim_matches(['[', ']'])),
+            "nfs" | "nfs4" => self
+                .device
+                .split_once(":/")
+                .map(|(host, _)| host.trim_matches(['[', ']'])),
             "cifs" | "smb3" => self.device.strip_prefix("//").and_then(|path| path.split('/').next()),
             _ => None,
         };
-        let Some(host_of_device) = host_of_device else { return Ok((self.device.clone(), self.data.clone())) };
+        let Some(host_of_device) = host_of_device else {
+            return Ok((self.device.clone(), self.data.clone()));
+        };
         let resolved = |word: &str| match word.split_once('=') {
             Some((name @ ("addr" | "ip"), host)) => Ok(format!("{name}={}", resolve_host(host)?)),
             _ => Ok(word.to_owned()),
         };
-        let data = self.data.split(',').map(resolved).collect::<io::Result<Vec<String>>>()?.join(",");
+        let data = self
+            .data
+            .split(',')
+            .map(resolved)
+            .collect::<io::Result<Vec<String>>>()?
+            .join(",");
         let is_address = |word: &str| word.starts_with("addr=") || word.starts_with("ip=");
         if host_of_device.is_empty() || self.data.split(',').any(is_address) {
             return Ok((self.device.clone(), data));
@@ -76,7 +98,10 @@ fn resolve_host(host: &str) -> io::Result<IpAddr> {
     }
     let mut addresses: Vec<IpAddr> = (host, 0).to_socket_addrs()?.map(|address| address.ip()).collect();
     addresses.sort_by_key(IpAddr::is_ipv6);
-    addresses.first().copied().ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "the server has no address"))
+    addresses
+        .first()
+        .copied()
+        .ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "the server has no address"))
 }
 
 /// Lazily unmounts a directory. Containers that use the mount keep it. Succeeds if nothing is mounted.
@@ -95,14 +120,24 @@ mod tests {
     fn server_names_are_resolved_to_addresses() {
         let resolved = |kind: &str, device: &str, data: &str| {
             let (kind, device, data) = (kind.to_owned(), device.to_owned(), data.to_owned());
-            let (device, data) = FileSystem { kind, device, flags: MsFlags::empty(), data }.resolved().unwrap();
+            let (device, data) = FileSystem {
+                kind,
+                device,
+                flags: MsFlags::empty(),
+                data,
+            }
+            .resolved()
+            .unwrap();
             format!("{device} {data}")
         };
         assert_eq!(resolved("nfs", ":/x", "soft,addr=localhost"), ":/x soft,addr=127.0.0.1");
         assert_eq!(resolved("nfs", "ignored:/x", "addr=::1"), "ignored:/x addr=::1");
         assert_eq!(resolved("nfs4", "[::1]:/x", "soft"), "[::1]:/x addr=::1,soft");
         assert_eq!(resolved("nfs", ":/x", "soft"), ":/x soft");
-        assert_eq!(resolved("cifs", "//localhost/share", "password=a,,b"), "//127.0.0.1/share password=a,,b");
+        assert_eq!(
+            resolved("cifs", "//localhost/share", "password=a,,b"),
+            "//127.0.0.1/share password=a,,b"
+        );
         assert_eq!(resolved("cifs", "//host/share", "ip=::1"), "//host/share ip=::1");
         assert_eq!(resolved("tmpfs", "tmpfs", "size=1m"), "tmpfs size=1m");
     }

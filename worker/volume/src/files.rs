@@ -43,7 +43,10 @@ impl Volumes {
             found => found?,
         };
         if volume.labels.get(STACK_LABEL).is_none_or(|owner| owner != stack) {
-            return Err(FilesError::OtherStack { name: name.to_owned(), stack: stack.to_owned() });
+            return Err(FilesError::OtherStack {
+                name: name.to_owned(),
+                stack: stack.to_owned(),
+            });
         }
         if !volume.options.is_empty() {
             return Err(FilesError::NotPlain(name.to_owned()));
@@ -52,9 +55,16 @@ impl Volumes {
         if let Some(fault) = recorded.fault(self.identify(name)?)
             && !self.was_removed(recorded)
         {
-            return Err(FilesError::Fault { name: name.to_owned(), fault });
+            return Err(FilesError::Fault {
+                name: name.to_owned(),
+                fault,
+            });
         }
-        Ok(VolumeFiles { volumes: self.clone(), volume, tree })
+        Ok(VolumeFiles {
+            volumes: self.clone(),
+            volume,
+            tree,
+        })
     }
 
     /// A client takes a missing volume for one that has yet to be filled, so lost data must not look the same.
@@ -63,14 +73,19 @@ impl Volumes {
             return FilesError::NotPlain(name.to_owned());
         }
         match recorded.fault(None) {
-            Some(fault) if !self.was_removed(recorded) => FilesError::Fault { name: name.to_owned(), fault },
+            Some(fault) if !self.was_removed(recorded) => FilesError::Fault {
+                name: name.to_owned(),
+                fault,
+            },
             Some(_) | None => VolumeError::NotFound(name.to_owned()).into(),
         }
     }
 
     /// Returns whether the recorded data was removed on purpose, which the managers have yet to learn.
     fn was_removed(&self, recorded: RecordedVolume) -> bool {
-        recorded.identity.is_some_and(|identity| self.shared.report.borrow().removed.contains(&identity))
+        recorded
+            .identity
+            .is_some_and(|identity| self.shared.report.borrow().removed.contains(&identity))
     }
 }
 
@@ -104,7 +119,9 @@ impl VolumeFiles {
         if self.tree.find(path)?.is_none() {
             return Err(FilesError::NoSuchPath(path.to_owned()));
         }
-        self.tree.parent(path).map_err(|error| FilesError::file("open", path, error))
+        self.tree
+            .parent(path)
+            .map_err(|error| FilesError::file("open", path, error))
     }
 }
 

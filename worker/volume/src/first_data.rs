@@ -34,8 +34,12 @@ impl Volumes {
             Err(VolumeError::NotFound(_)) => self.check_unclaimed(name)?,
             found => return found.map(drop),
         }
-        let volume =
-            VolumeDefinition { name: name.to_owned(), labels: labels.clone(), created_at: now(), ..Default::default() };
+        let volume = VolumeDefinition {
+            name: name.to_owned(),
+            labels: labels.clone(),
+            created_at: now(),
+            ..Default::default()
+        };
         match data {
             FirstData::Image(layers) => {
                 let staging = self.temporary_path();
@@ -61,7 +65,9 @@ impl Volumes {
         let mut path = String::from(".");
         for part in subpath.split('/').filter(|part| !part.is_empty()) {
             // Containers may be changing the volume, so each step starts from a descriptor inside it.
-            let Some(parent) = open_subdirectory(&data, &path) else { break };
+            let Some(parent) = open_subdirectory(&data, &path) else {
+                break;
+            };
             match rustix::fs::mkdirat(parent, part, Mode::from_raw_mode(0o755)) {
                 Ok(()) | Err(Errno::EXIST) => path.extend(["/", part]),
                 Err(error) => return Err(VolumeError::file("create", data.join(subpath), error.into())),
@@ -113,7 +119,10 @@ mod tests {
     fn a_missing_subpath_is_created_only_inside_the_volume() {
         let root = tempfile::tempdir().unwrap();
         let volumes = Volumes::open(root.path()).unwrap();
-        let data = volumes.create("site", &Labels::new(), DriverOptions::default()).unwrap().mountpoint;
+        let data = volumes
+            .create("site", &Labels::new(), DriverOptions::default())
+            .unwrap()
+            .mountpoint;
         std::os::unix::fs::symlink(root.path(), data.join("link")).unwrap();
         fs::write(data.join("file"), "").unwrap();
         for subpath in ["a/b", "file", "link/c", "../c"] {
@@ -132,7 +141,9 @@ mod tests {
         // An attempt that a crash interrupted before the rename.
         fs::create_dir(volumes.root().join("db")).unwrap();
         for _ in 0..2 {
-            volumes.create_with("db", &Labels::new(), FirstData::Volume(&old.name)).unwrap();
+            volumes
+                .create_with("db", &Labels::new(), FirstData::Volume(&old.name))
+                .unwrap();
             volumes.remove(&old.name).unwrap();
         }
         let [new] = volumes.list().unwrap().try_into().unwrap();

@@ -33,7 +33,11 @@ impl Directory {
     pub(super) fn examine(path: &Path) -> io::Result<Self> {
         let found = statx(CWD, path, AtFlags::empty(), StatxFlags::BTIME | StatxFlags::INO)?;
         let has_birth_time = found.stx_mask & StatxFlags::BTIME.bits() != 0 && found.stx_btime.tv_sec >= 0;
-        let born = found.stx_btime.tv_sec.wrapping_mul(1_000_000_000).wrapping_add(found.stx_btime.tv_nsec.into());
+        let born = found
+            .stx_btime
+            .tv_sec
+            .wrapping_mul(1_000_000_000)
+            .wrapping_add(found.stx_btime.tv_nsec.into());
         Ok(Self {
             born: DataIdentity(if has_birth_time { born } else { 0 }),
             inode: found.stx_ino,
@@ -82,7 +86,9 @@ impl Volumes {
 fn read(file: &Path) -> io::Result<Option<Directory>> {
     match fs::read(file) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        bytes => serde_json::from_slice(&bytes?).map(Some).map_err(|error| state_file::unreadable(error, "delete it")),
+        bytes => serde_json::from_slice(&bytes?)
+            .map(Some)
+            .map_err(|error| state_file::unreadable(error, "delete it")),
     }
 }
 
@@ -104,7 +110,14 @@ mod tests {
             fs::create_dir(&path).unwrap();
             path
         };
-        let born = |path: &Path| path.metadata().unwrap().created().unwrap().duration_since(UNIX_EPOCH).unwrap();
+        let born = |path: &Path| {
+            path.metadata()
+                .unwrap()
+                .created()
+                .unwrap()
+                .duration_since(UNIX_EPOCH)
+                .unwrap()
+        };
         let mut pairs = (0..1000).map(|attempt| (create(format!("disk{attempt}")), create(format!("point{attempt}"))));
         let (disk, point) = pairs.find(|(disk, point)| born(disk) == born(point)).unwrap();
         let identity = DataIdentity(born(&disk).as_nanos() as i64);
@@ -124,8 +137,14 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let (disk, point, born) = create_in_one_tick(root.path());
         let options = [("type", "none"), ("o", "bind"), ("device", point.to_str().unwrap())];
-        let options = options.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect();
-        Volumes::open(root.path()).unwrap().create("db", &Labels::new(), DriverOptions::new(options).unwrap()).unwrap();
+        let options = options
+            .iter()
+            .map(|(key, value)| (key.to_string(), value.to_string()))
+            .collect();
+        Volumes::open(root.path())
+            .unwrap()
+            .create("db", &Labels::new(), DriverOptions::new(options).unwrap())
+            .unwrap();
         let identify = || Volumes::open(root.path()).unwrap().identify("db").unwrap().unwrap();
 
         assert_eq!(while_mounted(&disk, &point, identify), born);
@@ -152,11 +171,19 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let volumes = Volumes::open(root.path()).unwrap();
         let identity = volumes.identify_directory(root.path()).unwrap();
-        let file = fs::read_dir(volumes.root().join(KNOWN_DIRECTORIES)).unwrap().next().unwrap().unwrap().path();
+        let file = fs::read_dir(volumes.root().join(KNOWN_DIRECTORIES))
+            .unwrap()
+            .next()
+            .unwrap()
+            .unwrap()
+            .path();
         fs::write(&file, "damage").unwrap();
 
         let message = shoal_fs::chain(&volumes.identify_directory(root.path()).unwrap_err());
-        assert!(message.contains(file.to_str().unwrap()) && message.contains("delete it"), "{message}");
+        assert!(
+            message.contains(file.to_str().unwrap()) && message.contains("delete it"),
+            "{message}"
+        );
         fs::remove_file(&file).unwrap();
         assert_eq!(volumes.identify_directory(root.path()).unwrap(), identity);
     }

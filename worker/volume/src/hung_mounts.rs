@@ -12,17 +12,25 @@ use shoal_fs::mount_table::{self, MountEntry};
 /// Aborts the mount's requests. That happens even if the unmount then fails because the mount is busy. May block.
 pub(super) fn force_unmount(mountpoint: &Path) -> io::Result<()> {
     // The mount point itself cannot be resolved, because it does not respond.
-    let (parent, name) = mountpoint.parent().zip(mountpoint.file_name()).ok_or(io::ErrorKind::InvalidInput)?;
+    let (parent, name) = mountpoint
+        .parent()
+        .zip(mountpoint.file_name())
+        .ok_or(io::ErrorKind::InvalidInput)?;
     let point = parent.canonicalize()?.join(name);
     if !is_original_fuse_mount(&mount_table::read()?, &point) {
-        return Err(io::Error::other(format!("{} is not a FUSE mount of the plugin's own", point.display())));
+        return Err(io::Error::other(format!(
+            "{} is not a FUSE mount of the plugin's own",
+            point.display()
+        )));
     }
     Ok(umount2(&point, MntFlags::MNT_FORCE | MntFlags::UMOUNT_NOFOLLOW)?)
 }
 
 /// `mounts` has the last mounted first.
 fn is_original_fuse_mount(mounts: &[MountEntry], point: &Path) -> bool {
-    let Some(index) = mounts.iter().position(|mount| mount.point == point) else { return false };
+    let Some(index) = mounts.iter().position(|mount| mount.point == point) else {
+        return false;
+    };
     let top = &mounts[index];
     let is_fuse = matches!(top.file_system.split('.').next(), Some("fuse" | "fuseblk"));
     let is_first = mounts[index + 1..].iter().all(|earlier| earlier.device != top.device);

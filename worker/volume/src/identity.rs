@@ -55,9 +55,16 @@ impl Volumes {
         for storage in [VolumeStorage::DataRoot, VolumeStorage::Host] {
             let mut volumes = self.shared.report.borrow().volumes.clone();
             volumes.retain(|_, its| *its == storage);
-            let read = |name: String| self.read_identity(&name).ok().flatten().map(|identity| (name, identity));
+            let read = |name: String| {
+                self.read_identity(&name)
+                    .ok()
+                    .flatten()
+                    .map(|identity| (name, identity))
+            };
             let found: DataIdentities = volumes.into_keys().filter_map(read).collect();
-            self.shared.report.send_if_modified(|report| add_unknown(report, &found));
+            self.shared
+                .report
+                .send_if_modified(|report| add_unknown(report, &found));
         }
     }
 
@@ -81,7 +88,9 @@ impl Volumes {
         if has_metadata && metadata.data_directory.is_none_or(|known| found.is_copy_of(known)) {
             return self.adopt_data_directory(name, &directory);
         }
-        let is_original = metadata.data_directory.is_some_and(|known| known.identity == found.identity);
+        let is_original = metadata
+            .data_directory
+            .is_some_and(|known| known.identity == found.identity);
         if is_original {
             Ok(DataIdentity(metadata.created_at.0))
         } else {
@@ -94,7 +103,10 @@ impl Volumes {
         // Populating a new volume replaces its directory.
         let _create_guard = self.lock_names();
         let data_directory = Some(self.describe_data(directory)?);
-        let metadata = VolumeMetadata { data_directory, ..read_metadata(name, directory)? };
+        let metadata = VolumeMetadata {
+            data_directory,
+            ..read_metadata(name, directory)?
+        };
         let saved = serde_json::to_vec(&metadata)
             .map_err(io::Error::from)
             .and_then(|bytes| state_file::replace(&directory.join(METADATA_FILE), &bytes, Durability::Synced));
@@ -143,7 +155,10 @@ mod tests {
     /// Creates the volume `db`, and returns when new directories get a later birth time than it has.
     fn create(root: &Path) -> (Volumes, DataIdentity) {
         let volumes = Volumes::open(root).unwrap();
-        let data = volumes.create("db", &Labels::new(), DriverOptions::default()).unwrap().mountpoint;
+        let data = volumes
+            .create("db", &Labels::new(), DriverOptions::default())
+            .unwrap()
+            .mountpoint;
         let identity = volumes.identify("db").unwrap().unwrap();
         let born = |path: &Path| Directory::examine(path).unwrap().born;
         while born(tempfile::tempdir().unwrap().path()) <= born(&data) {}
@@ -187,7 +202,14 @@ mod tests {
     fn a_copy_of_the_whole_data_root_keeps_its_identities() {
         let root = tempfile::tempdir().unwrap();
         let (_, identity) = create(&root.path().join("old"));
-        assert!(Command::new("cp").args(["-a", "old", "new"]).current_dir(&root).status().unwrap().success());
+        assert!(
+            Command::new("cp")
+                .args(["-a", "old", "new"])
+                .current_dir(&root)
+                .status()
+                .unwrap()
+                .success()
+        );
         let volumes = Volumes::open(&root.path().join("new")).unwrap();
         volumes.identify_all();
         assert_eq!(volumes.report().borrow().identities["db"], identity);

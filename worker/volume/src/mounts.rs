@@ -63,7 +63,9 @@ impl Volumes {
             usage.containers.insert(container.clone());
             Arc::clone(&usage.lock)
         };
-        let mounted = timeout(limit, async { self.mount_on_thread(spec, lock.lock_owned().await).await });
+        let mounted = timeout(limit, async {
+            self.mount_on_thread(spec, lock.lock_owned().await).await
+        });
         let timed_out = |_| {
             let reason = format!("timed out after {limit:?}; check that its server is responding");
             Err(self.failed_mount(&volume, io::Error::new(io::ErrorKind::TimedOut, reason)))
@@ -80,8 +82,9 @@ impl Volumes {
         self.release_plugin_mounts(container);
         let released: Vec<String> = {
             let mut users = self.mount_users();
-            let used =
-                users.iter_mut().filter_map(|(volume, usage)| usage.containers.remove(container).then_some(volume));
+            let used = users
+                .iter_mut()
+                .filter_map(|(volume, usage)| usage.containers.remove(container).then_some(volume));
             used.cloned().collect()
         };
         released.into_iter().for_each(|volume| self.unmount_on_thread(volume));
@@ -94,7 +97,11 @@ impl Volumes {
         self.keep_plugin_mounts(|mount| used.contains(mount));
         self.release_unused_plugin_mounts();
         for (volume, container) in used.into_iter().filter(|(volume, _)| mounted.contains(volume)) {
-            self.mount_users().entry(volume).or_default().containers.insert(container);
+            self.mount_users()
+                .entry(volume)
+                .or_default()
+                .containers
+                .insert(container);
         }
         // Unmount before any new use: a killed daemon may have bind-mounted a volume without making it read-only yet.
         mounted.iter().for_each(|volume| self.unmount_unneeded(volume));
@@ -105,7 +112,11 @@ impl Volumes {
     pub fn hold_all_mounted(&self, container: &str) -> Result<(), VolumeError> {
         self.keep_plugin_mounts(|(_, user)| user == container);
         for volume in self.mounted_by_daemon()? {
-            self.mount_users().entry(volume).or_default().containers.insert(container.to_owned());
+            self.mount_users()
+                .entry(volume)
+                .or_default()
+                .containers
+                .insert(container.to_owned());
         }
         Ok(())
     }
@@ -119,7 +130,9 @@ impl Volumes {
 
     /// Returns whether any container needs the volume mounted.
     pub(super) fn is_needed(&self, volume: &str) -> bool {
-        self.mount_users().get(volume).is_some_and(|usage| !usage.containers.is_empty())
+        self.mount_users()
+            .get(volume)
+            .is_some_and(|usage| !usage.containers.is_empty())
     }
 
     async fn mount_on_thread(&self, spec: MountSpec, lock: OwnedMutexGuard<()>) -> Result<(), VolumeError> {
@@ -133,14 +146,18 @@ impl Volumes {
         };
         let started = thread::Builder::new().name("volume".to_owned()).spawn(work);
         started.map_err(|error| self.failed_mount(&volume, error))?;
-        outcome.await.unwrap_or_else(|_| Err(self.failed_mount(&volume, io::ErrorKind::Interrupted.into())))
+        outcome
+            .await
+            .unwrap_or_else(|_| Err(self.failed_mount(&volume, io::ErrorKind::Interrupted.into())))
     }
 
     fn mount_now(&self, spec: &MountSpec) -> Result<(), VolumeError> {
         let volume = self.inspect(&spec.volume)?;
         let (data, file_system) = (&volume.mountpoint, volume.options.file_system());
         if !self.mounted()?.contains(&spec.volume) {
-            file_system.mount(data).map_err(|error| self.failed_mount(&spec.volume, error))?;
+            file_system
+                .mount(data)
+                .map_err(|error| self.failed_mount(&spec.volume, error))?;
         }
         populate_mounted(data, spec, file_system.flags.contains(MsFlags::MS_RDONLY))
     }
@@ -150,7 +167,9 @@ impl Volumes {
             return;
         }
         let volumes = self.clone();
-        let started = thread::Builder::new().name("volume".to_owned()).spawn(move || volumes.unmount_unneeded(&volume));
+        let started = thread::Builder::new()
+            .name("volume".to_owned())
+            .spawn(move || volumes.unmount_unneeded(&volume));
         if let Err(error) = started {
             tracing::warn!(%error, "failed to unmount an unused volume");
         }
@@ -164,7 +183,9 @@ impl Volumes {
                 return;
             }
             // If the lock is held, its holder unmounts the volume afterwards.
-            let Ok(lock) = Arc::clone(&usage.lock).try_lock_owned() else { return };
+            let Ok(lock) = Arc::clone(&usage.lock).try_lock_owned() else {
+                return;
+            };
             lock
         };
         let data = self.root().join(volume).join(DATA);
@@ -187,7 +208,11 @@ impl Volumes {
 
     fn failed_mount(&self, volume: &str, source: io::Error) -> VolumeError {
         let options = self.inspect(volume).map(|volume| volume.options).unwrap_or_default();
-        VolumeError::Mount { name: volume.to_owned(), options, source }
+        VolumeError::Mount {
+            name: volume.to_owned(),
+            options,
+            source,
+        }
     }
 
     fn mount_users(&self) -> MutexGuard<'_, BTreeMap<String, VolumeUsers>> {
@@ -200,12 +225,17 @@ pub(super) fn populate_mounted(data: &Path, spec: &MountSpec, read_only: bool) -
     // Always read the directory: if the server has gone since it was mounted, the container would hang on it.
     let is_empty = |path: &Path| is_empty(path).map_err(|error| VolumeError::file("read", data, error));
     is_empty(data)?;
-    let Some(directory) = open_subdirectory(data, spec.subpath.as_deref().unwrap_or(".")) else { return Ok(()) };
+    let Some(directory) = open_subdirectory(data, spec.subpath.as_deref().unwrap_or(".")) else {
+        return Ok(());
+    };
     let destination = descriptor_path(&directory);
     match &spec.content {
         Some((layers, target)) if !read_only && is_empty(&destination)? => {
             let populated = copy::populate_shared(&destination, layers, target);
-            populated.map_err(|error| VolumeError::Populate { name: spec.volume.clone(), source: Box::new(error) })
+            populated.map_err(|error| VolumeError::Populate {
+                name: spec.volume.clone(),
+                source: Box::new(error),
+            })
         }
         _ => Ok(()),
     }
@@ -243,7 +273,9 @@ mod tests {
             fs::create_dir(root.path().join("layer")).unwrap();
             let volumes = Volumes::open(root.path()).unwrap();
             for (name, options) in options {
-                let options = options.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+                let options = options
+                    .iter()
+                    .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
                 let options = DriverOptions::new(options.collect()).unwrap();
                 volumes.create(name, &Labels::new(), options).unwrap();
             }
@@ -257,7 +289,12 @@ mod tests {
         async fn mount(&self, volume: &str, container: &str) -> Result<(), VolumeError> {
             let content = Some((vec![self.root.path().join("layer")], "/srv".to_owned()));
             self.volumes
-                .mount(MountSpec { volume: volume.to_owned(), container: container.to_owned(), content, subpath: None })
+                .mount(MountSpec {
+                    volume: volume.to_owned(),
+                    container: container.to_owned(),
+                    content,
+                    subpath: None,
+                })
                 .await
         }
 
@@ -281,7 +318,10 @@ mod tests {
 
     #[tokio::test]
     async fn filesystem_stays_mounted_from_the_first_container_to_the_last() {
-        let host = Host::new(&[("scratch", &[("type", "tmpfs"), ("device", "tmpfs"), ("o", "size=1m,noexec")])]);
+        let host = Host::new(&[(
+            "scratch",
+            &[("type", "tmpfs"), ("device", "tmpfs"), ("o", "size=1m,noexec")],
+        )]);
         fs::create_dir_all(host.root.path().join("layer/srv")).unwrap();
         fs::write(host.root.path().join("layer/srv/seed"), "seed").unwrap();
         host.await_mounted(&[]);
@@ -289,14 +329,26 @@ mod tests {
         host.mount("scratch", "two").await.unwrap();
         let data = host.data("scratch");
         assert_eq!(fs::read_to_string(data.join("seed")).unwrap(), "seed");
-        assert_eq!(fs::write(data.join("much"), vec![1; 2 << 20]).unwrap_err().kind(), io::ErrorKind::StorageFull);
+        assert_eq!(
+            fs::write(data.join("much"), vec![1; 2 << 20]).unwrap_err().kind(),
+            io::ErrorKind::StorageFull
+        );
         assert!(matches!(host.volumes.remove("scratch"), Err(VolumeError::InUse(_))));
 
         // Simulate a daemon restart after a kill.
         let next = Volumes::open(host.root.path()).unwrap();
-        next.adopt([("scratch".to_owned(), "two".to_owned()), ("other".to_owned(), "one".to_owned())].into_iter())
-            .unwrap();
-        let host = Host { volumes: next, root: tempfile::tempdir().unwrap() };
+        next.adopt(
+            [
+                ("scratch".to_owned(), "two".to_owned()),
+                ("other".to_owned(), "one".to_owned()),
+            ]
+            .into_iter(),
+        )
+        .unwrap();
+        let host = Host {
+            volumes: next,
+            root: tempfile::tempdir().unwrap(),
+        };
         host.volumes.release("one");
         host.mount("scratch", "three").await.unwrap();
         assert!(data.join("seed").exists(), "neither unmounted nor remounted");
@@ -314,7 +366,11 @@ mod tests {
         let next = Volumes::open(host.root.path()).unwrap();
         next.hold_all_mounted("unreadable").unwrap();
         next.adopt(std::iter::empty()).unwrap();
-        assert_eq!(next.mounted().unwrap().len(), 1, "a container with an unreadable record may use it");
+        assert_eq!(
+            next.mounted().unwrap().len(),
+            1,
+            "a container with an unreadable record may use it"
+        );
         let next = Volumes::open(host.root.path()).unwrap();
         next.adopt(std::iter::empty()).unwrap();
         assert!(next.mounted().unwrap().is_empty());
@@ -358,10 +414,21 @@ mod tests {
             ("fast", &[("type", "tmpfs"), ("device", "tmpfs")]),
         ]);
         for container in ["one", "two"] {
-            let spec = MountSpec { volume: "away".to_owned(), container: container.to_owned(), ..MountSpec::default() };
-            let failure = host.volumes.mount_within(Duration::from_millis(100), spec).await.unwrap_err();
+            let spec = MountSpec {
+                volume: "away".to_owned(),
+                container: container.to_owned(),
+                ..MountSpec::default()
+            };
+            let failure = host
+                .volumes
+                .mount_within(Duration::from_millis(100), spec)
+                .await
+                .unwrap_err();
             assert!(failure.is_temporary());
-            assert!(shoal_fs::chain(&failure).contains("timed out after 100ms"), "{failure:?}");
+            assert!(
+                shoal_fs::chain(&failure).contains("timed out after 100ms"),
+                "{failure:?}"
+            );
         }
         host.mount("fast", "three").await.unwrap();
         assert_eq!(host.volumes.list().unwrap().len(), 2);
@@ -375,6 +442,9 @@ mod tests {
         let list = "36 35 98:0 / /a\\040b/volumes/db/_data rw,noatime shared:1 - ext3 /dev/root rw\n\
                     37 35 98:0 / /a\\040b/volumes/db/_data/deep/_data rw - ext3 /dev/root rw\n\
                     38 35 98:0 / /a\\040b/volumes rw - ext3 /dev/root rw\n";
-        assert_eq!(volumes_in(&mount_table::parse(list), Path::new("/a b/volumes")), BTreeSet::from(["db".to_owned()]));
+        assert_eq!(
+            volumes_in(&mount_table::parse(list), Path::new("/a b/volumes")),
+            BTreeSet::from(["db".to_owned()])
+        );
     }
 }

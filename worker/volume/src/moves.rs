@@ -86,13 +86,29 @@ impl Volumes {
                 ..Default::default()
             });
         }
-        let Volume { name, labels, options, mut created_at, recovered_at, anonymous, .. } = self.inspect(name)?;
+        let Volume {
+            name,
+            labels,
+            options,
+            mut created_at,
+            recovered_at,
+            anonymous,
+            ..
+        } = self.inspect(name)?;
         if options.is_empty()
             && let Some(identity) = self.read_identity(&name)?
         {
             created_at = Timestamp(identity.0);
         }
-        Ok(VolumeDefinition { name, plugin: None, options, labels, created_at, recovered_at, anonymous })
+        Ok(VolumeDefinition {
+            name,
+            plugin: None,
+            options,
+            labels,
+            created_at,
+            recovered_at,
+            anonymous,
+        })
     }
 
     /// Locks a name for a move, or changes its lock. Fails if another move has locked it.
@@ -140,10 +156,23 @@ impl Volumes {
         DirBuilder::new().mode(0o700).create(&staging).map_err(failed)?;
         for volume in volumes.iter().filter(|volume| volume.plugin.is_none()) {
             self.directory(&volume.name)?;
-            let VolumeDefinition { labels, options, created_at, recovered_at, anonymous, .. } = volume.clone();
+            let VolumeDefinition {
+                labels,
+                options,
+                created_at,
+                recovered_at,
+                anonymous,
+                ..
+            } = volume.clone();
             let directory = staging.join(&volume.name);
-            let metadata =
-                VolumeMetadata { labels, options, created_at, recovered_at, anonymous, data_directory: None };
+            let metadata = VolumeMetadata {
+                labels,
+                options,
+                created_at,
+                recovered_at,
+                anonymous,
+                data_directory: None,
+            };
             create_volume_directory(&directory, &metadata).map_err(failed)?;
             directories.extend(volume.has_local_data().then(|| directory.join(DATA)));
         }
@@ -199,7 +228,9 @@ mod tests {
         let (volumes, id) = (Volumes::open(root.path()).unwrap(), MoveId::from_random(1));
         create(&volumes, "db").unwrap();
         volumes.lock(id, "db", VolumeLock::Fenced).unwrap();
-        volumes.lock(MoveId::from_random(2), "db", VolumeLock::Fenced).unwrap_err();
+        volumes
+            .lock(MoveId::from_random(2), "db", VolumeLock::Fenced)
+            .unwrap_err();
         assert!(matches!(create(&volumes, "db"), Err(VolumeError::Moving(_))));
         assert!(matches!(volumes.remove("db"), Err(VolumeError::InUse(_))));
         volumes.lock(id, "db", VolumeLock::Moved).unwrap();
@@ -214,7 +245,12 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let (volumes, id) = (Volumes::open(root.path()).unwrap(), MoveId::from_random(1));
         let labels = Labels::from([("tier".to_owned(), "data".to_owned())]);
-        let moved = [VolumeDefinition { name: "db".into(), labels, created_at: Timestamp(7), ..Default::default() }];
+        let moved = [VolumeDefinition {
+            name: "db".into(),
+            labels,
+            created_at: Timestamp(7),
+            ..Default::default()
+        }];
         volumes.lock(id, "db", VolumeLock::Reserved).unwrap();
         volumes.check_arrival(&moved[0]).unwrap();
         fs::write(volumes.stage(id, &moved).unwrap()[0].join("rows"), "1").unwrap();
@@ -224,18 +260,30 @@ mod tests {
             volumes.publish_staged(id, &moved).unwrap();
             volumes.discard_staged(id).unwrap();
         }
-        assert_eq!(fs::read_to_string(create(&volumes, "db").unwrap().mountpoint.join("rows")).unwrap(), "1");
+        assert_eq!(
+            fs::read_to_string(create(&volumes, "db").unwrap().mountpoint.join("rows")).unwrap(),
+            "1"
+        );
         assert_eq!(volumes.definition("db").unwrap(), moved[0]);
-        assert!(matches!(volumes.check_arrival(&moved[0]), Err(VolumeError::NameTaken(_))));
+        assert!(matches!(
+            volumes.check_arrival(&moved[0]),
+            Err(VolumeError::NameTaken(_))
+        ));
     }
 
     #[test]
     fn a_name_from_another_host_cannot_leave_the_store() {
         let root = tempfile::tempdir().unwrap();
         let volumes = Volumes::open(root.path()).unwrap();
-        let moved = [VolumeDefinition { name: "../../outside".into(), ..Default::default() }];
+        let moved = [VolumeDefinition {
+            name: "../../outside".into(),
+            ..Default::default()
+        }];
         assert!(matches!(volumes.check_arrival(&moved[0]), Err(VolumeError::Name(_))));
-        assert!(matches!(volumes.stage(MoveId::from_random(1), &moved), Err(VolumeError::Name(_))));
+        assert!(matches!(
+            volumes.stage(MoveId::from_random(1), &moved),
+            Err(VolumeError::Name(_))
+        ));
         assert!(!root.path().join("outside").exists());
     }
 }

@@ -49,8 +49,16 @@ impl DriverOptions {
         if self.is_empty() {
             return Ok(());
         }
-        if let Some(unknown) = self.0.keys().find(|name| !["type", "device", "o", "size"].contains(&name.as_str())) {
-            return Err(VolumeError::option(unknown, REDACTED, "the local driver takes 'type', 'device' and 'o'"));
+        if let Some(unknown) = self
+            .0
+            .keys()
+            .find(|name| !["type", "device", "o", "size"].contains(&name.as_str()))
+        {
+            return Err(VolumeError::option(
+                unknown,
+                REDACTED,
+                "the local driver takes 'type', 'device' and 'o'",
+            ));
         }
         if let Some(size) = self.0.get("size") {
             return Err(VolumeError::option(
@@ -59,7 +67,12 @@ impl DriverOptions {
                 "only a tmpfs has a size: type=tmpfs device=tmpfs o=size=...",
             ));
         }
-        let FileSystem { kind, device, flags, data } = self.file_system();
+        let FileSystem {
+            kind,
+            device,
+            flags,
+            data,
+        } = self.file_system();
         if !self.0.contains_key("type") {
             return Err(VolumeError::option(
                 "type",
@@ -68,7 +81,11 @@ impl DriverOptions {
             ));
         }
         if device.is_empty() {
-            return Err(VolumeError::option("device", "", "specify what to mount, such as :/export, a path or tmpfs"));
+            return Err(VolumeError::option(
+                "device",
+                "",
+                "specify what to mount, such as :/export, a path or tmpfs",
+            ));
         }
         if flags.contains(MsFlags::MS_BIND) {
             if !device.starts_with('/') {
@@ -83,10 +100,18 @@ impl DriverOptions {
         }
         let host = device.trim_start_matches('/').split('/').next().unwrap_or_default();
         if kind == "cifs" && host.matches(':').count() == 1 {
-            return Err(VolumeError::option("device", &device, "specify the port in 'o': port=..."));
+            return Err(VolumeError::option(
+                "device",
+                &device,
+                "specify the port in 'o': port=...",
+            ));
         }
         if data.len() > DATA_BYTES_MAX {
-            return Err(VolumeError::option("o", REDACTED, "it exceeds the kernel's limit of 4095 bytes"));
+            return Err(VolumeError::option(
+                "o",
+                REDACTED,
+                "it exceeds the kernel's limit of 4095 bytes",
+            ));
         }
         Ok(())
     }
@@ -104,7 +129,12 @@ impl DriverOptions {
                 None => data.push(word),
             }
         }
-        FileSystem { kind: option("type"), device: option("device"), flags, data: data.join(",") }
+        FileSystem {
+            kind: option("type"),
+            device: option("device"),
+            flags,
+            data: data.join(","),
+        }
     }
 }
 
@@ -115,7 +145,11 @@ impl fmt::Display for DriverOptions {
         }
         for (number, (name, value)) in self.0.iter().enumerate() {
             let space = if number == 0 { "" } else { " " };
-            let value = if name == "o" { &value.split(',').map(redact).collect::<Vec<_>>().join(",") } else { value };
+            let value = if name == "o" {
+                &value.split(',').map(redact).collect::<Vec<_>>().join(",")
+            } else {
+                value
+            };
             write!(formatter, "{space}{name}={value}")?;
         }
         Ok(())
@@ -186,16 +220,26 @@ mod tests {
     use super::*;
 
     fn options(text: &str) -> Result<DriverOptions, VolumeError> {
-        let pair = |word: &str| word.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let pair = |word: &str| {
+            word.split_once('=')
+                .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        };
         DriverOptions::new(text.split_whitespace().filter_map(pair).collect())
     }
 
     #[test]
     fn options_become_a_file_system() {
-        let nfs = options("type=nfs device=:/x o=addr=1.1.1.1,ro,noexec,soft,exec").unwrap().file_system();
-        assert_eq!((nfs.kind.as_str(), nfs.device.as_str(), nfs.data.as_str()), ("nfs", ":/x", "addr=1.1.1.1,soft"));
+        let nfs = options("type=nfs device=:/x o=addr=1.1.1.1,ro,noexec,soft,exec")
+            .unwrap()
+            .file_system();
+        assert_eq!(
+            (nfs.kind.as_str(), nfs.device.as_str(), nfs.data.as_str()),
+            ("nfs", ":/x", "addr=1.1.1.1,soft")
+        );
         assert_eq!(nfs.flags, MsFlags::MS_RDONLY);
-        let bind = options("type=none device=/srv o=rbind,noatime,rshared").unwrap().file_system();
+        let bind = options("type=none device=/srv o=rbind,noatime,rshared")
+            .unwrap()
+            .file_system();
         assert_eq!(bind.flags, MsFlags::MS_BIND | MsFlags::MS_REC | MsFlags::MS_NOATIME);
         assert_eq!(bind.data, "");
         assert!(options("").unwrap().is_empty());
@@ -223,6 +267,9 @@ mod tests {
         let cifs = options("type=cifs device=//host/share o=addr=host,username=u,password=top,,secret,ro").unwrap();
         assert_eq!(cifs.file_system().data, "addr=host,username=u,password=top,,secret");
         let shown = "device=//host/share o=addr=host,***,***,***,***,ro type=cifs";
-        assert_eq!((cifs.to_string().as_str(), format!("{cifs:?}")), (shown, format!("DriverOptions({shown})")));
+        assert_eq!(
+            (cifs.to_string().as_str(), format!("{cifs:?}")),
+            (shown, format!("DriverOptions({shown})"))
+        );
     }
 }

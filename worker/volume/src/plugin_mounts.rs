@@ -75,12 +75,20 @@ impl Volumes {
         let container = spec.container.split('/').next().unwrap_or_default();
         let (key, driver) = ((volume.name.clone(), container.to_owned()), volume.driver.clone());
         let link = self.plugin_link(&key.0, &key.1);
-        self.plugin_mounts().entry(key.clone()).or_default().users.insert(spec.container.clone());
+        self.plugin_mounts()
+            .entry(key.clone())
+            .or_default()
+            .users
+            .insert(spec.container.clone());
         let mut attempt = Attempt(self, Some(spec.container.clone()));
         // A task of its own sees the call through, so that an `Unmount` does not overtake it.
         let volumes = self.clone();
         let mounting = shoal_spawn::spawn(async move { volumes.mount_once(&volume, &key).await });
-        let mounted = async { mounting.await.map_err(|error| VolumeError::file("mount", &link, error.into()))? };
+        let mounted = async {
+            mounting
+                .await
+                .map_err(|error| VolumeError::file("mount", &link, error.into()))?
+        };
         if within(PLUGIN_ATTACH_TIMEOUT, &driver, MOUNT, mounted).await? || spec.content.is_some() {
             self.read_and_populate(link, spec).await?;
         }
@@ -102,13 +110,21 @@ impl Volumes {
         }
         set_link(&link, None).await?;
         let failed = |source| VolumeError::plugin("error while mounting volume", &volume.name, source);
-        match plugin.call::<Mounted>(MOUNT, &json!({ "Name": key.0, "ID": key.1 }), PLUGIN_ATTACH_TIMEOUT).await {
+        match plugin
+            .call::<Mounted>(MOUNT, &json!({ "Name": key.0, "ID": key.1 }), PLUGIN_ATTACH_TIMEOUT)
+            .await
+        {
             Ok(Mounted { mountpoint }) if mountpoint.is_absolute() => {
                 set_link(&link, Some(checked_host_path(plugin, &mountpoint, &key.0).await?)).await?;
-                self.plugin_mounts().entry(key.clone()).and_modify(|usage| usage.is_mounted = true);
+                self.plugin_mounts()
+                    .entry(key.clone())
+                    .and_modify(|usage| usage.is_mounted = true);
                 Ok(true)
             }
-            Ok(_) => Err(failed(PluginError::InvalidResponse { name: volume.driver.clone(), method: MOUNT })),
+            Ok(_) => Err(failed(PluginError::InvalidResponse {
+                name: volume.driver.clone(),
+                method: MOUNT,
+            })),
             Err(error) => {
                 if error.is_absent() || matches!(error, PluginError::Rejected { .. }) {
                     remove_link(&link)?;
@@ -127,7 +143,9 @@ impl Volumes {
                 let _lock = lock;
                 populate_mounted(&data, &spec, false)
             };
-            on_thread(work).await.map_err(|error| VolumeError::file("read", &link, error))?
+            on_thread(work)
+                .await
+                .map_err(|error| VolumeError::file("read", &link, error))?
         };
         let outcome = timeout(VOLUME_MOUNT_TIMEOUT, read).await;
         outcome.unwrap_or_else(|_| Err(VolumeError::Unresponsive(name.clone())))
@@ -146,7 +164,13 @@ impl Volumes {
     /// Keeps the mounts that a previous daemon made for a container, if `is_used` accepts their volume and container.
     pub(super) fn keep_plugin_mounts(&self, is_used: impl Fn(&MountKey) -> bool) {
         for key in self.links().into_iter().filter(is_used) {
-            self.plugin_mounts().insert(key.clone(), Usage { users: [key.1].into(), is_mounted: true });
+            self.plugin_mounts().insert(
+                key.clone(),
+                Usage {
+                    users: [key.1].into(),
+                    is_mounted: true,
+                },
+            );
         }
     }
 
@@ -162,12 +186,20 @@ impl Volumes {
 
     /// Retries until the plugin has answered, or the volume is used again or removed.
     fn unmount_in_background(&self, key: MountKey) {
-        let (volumes, Some(runtime)) = (self.clone(), &self.shared.runtime) else { return };
+        let (volumes, Some(runtime)) = (self.clone(), &self.shared.runtime) else {
+            return;
+        };
         runtime.spawn(boxed(async move {
             for attempt in 0_u64.. {
-                let Err(error) = volumes.unmount_if_unused(&key).await else { return };
+                let Err(error) = volumes.unmount_if_unused(&key).await else {
+                    return;
+                };
                 if attempt == 0 {
-                    tracing::warn!(volume = key.0, error = chain(&error), "failed to unmount a volume; retrying");
+                    tracing::warn!(
+                        volume = key.0,
+                        error = chain(&error),
+                        "failed to unmount a volume; retrying"
+                    );
                 }
                 sleep(PLUGIN_UNMOUNT_RETRY).await;
             }
@@ -190,12 +222,26 @@ impl Volumes {
     /// Aborts the requests to those of a container's plugin volumes that do not respond. A killed process cannot exit
     /// until its open files on a FUSE file system are flushed, and the kernel waits for that without a time limit.
     pub async fn abort_hung_mounts(&self, container: &str) {
-        let keys: Vec<MountKey> = self.plugin_mounts().keys().filter(|key| key.1 == container).cloned().collect();
+        let keys: Vec<MountKey> = self
+            .plugin_mounts()
+            .keys()
+            .filter(|key| key.1 == container)
+            .cloned()
+            .collect();
         let abort = |key: MountKey| async move {
-            let Ok(mountpoint) = fs::read_link(self.plugin_link(&key.0, &key.1)) else { return };
+            let Ok(mountpoint) = fs::read_link(self.plugin_link(&key.0, &key.1)) else {
+                return;
+            };
             let probed = mountpoint.clone();
-            if timeout(STATFS_TIMEOUT, on_thread(move || rustix::fs::statfs(probed).is_ok())).await.is_err() {
-                tracing::warn!(volume = key.0, container, "a volume does not respond; forcing it to unmount");
+            if timeout(STATFS_TIMEOUT, on_thread(move || rustix::fs::statfs(probed).is_ok()))
+                .await
+                .is_err()
+            {
+                tracing::warn!(
+                    volume = key.0,
+                    container,
+                    "a volume does not respond; forcing it to unmount"
+                );
                 if let Ok(Ok(Err(error))) = timeout(STATFS_TIMEOUT, on_thread(move || force_unmount(&mountpoint))).await
                 {
                     tracing::warn!(volume = key.0, %error, "the volume stays mounted");
@@ -218,23 +264,33 @@ impl Volumes {
     }
 
     fn plugin_mounts(&self) -> MutexGuard<'_, BTreeMap<MountKey, Usage>> {
-        self.shared.plugin_mounts.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared
+            .plugin_mounts
+            .0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 async fn checked_host_path(plugin: Plugin, mountpoint: &Path, volume: &str) -> Result<PathBuf, VolumeError> {
     let path = plugin.host_path(mountpoint);
     let check = on_thread(move || plugin.check_confined(&path).map(|()| path));
-    let checked =
-        timeout(VOLUME_MOUNT_TIMEOUT, check).await.map_err(|_| VolumeError::Unresponsive(volume.to_owned()))?;
-    checked.and_then(|path| path).map_err(|error| VolumeError::file("mount", mountpoint, error))
+    let checked = timeout(VOLUME_MOUNT_TIMEOUT, check)
+        .await
+        .map_err(|_| VolumeError::Unresponsive(volume.to_owned()))?;
+    checked
+        .and_then(|path| path)
+        .map_err(|error| VolumeError::file("mount", mountpoint, error))
 }
 
 /// An error from the plugin is final. It usually means that the plugin has restarted and does not know the ID. Many
 /// plugins count the calls and ignore the ID, so a retry could unmount the volume under another container.
 async fn unmount(plugin: &Plugin, (volume, container): &MountKey, link: &Path) -> Result<(), VolumeError> {
     let request = json!({ "Name": volume, "ID": container });
-    match plugin.call::<IgnoredAny>("VolumeDriver.Unmount", &request, PLUGIN_DETACH_TIMEOUT).await {
+    match plugin
+        .call::<IgnoredAny>("VolumeDriver.Unmount", &request, PLUGIN_DETACH_TIMEOUT)
+        .await
+    {
         Ok(_) => {}
         Err(error @ PluginError::Rejected { .. }) => {
             tracing::warn!(volume, container, %error, "a plugin refused to unmount")
@@ -247,7 +303,9 @@ async fn unmount(plugin: &Plugin, (volume, container): &MountKey, link: &Path) -
 async fn set_link(link: &Path, target: Option<PathBuf>) -> Result<(), VolumeError> {
     let path = link.to_owned();
     let written = async { spawn_blocking(move || write_link(&path, target.as_deref())).await? };
-    written.await.map_err(|error: io::Error| VolumeError::file("write", link, error))
+    written
+        .await
+        .map_err(|error: io::Error| VolumeError::file("write", link, error))
 }
 
 fn remove_link(link: &Path) -> Result<(), VolumeError> {
@@ -257,7 +315,9 @@ fn remove_link(link: &Path) -> Result<(), VolumeError> {
 /// Runs work that may never return on a thread outside of any pool.
 async fn on_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
     let (reply, outcome) = oneshot::channel();
-    thread::Builder::new().name("volume".to_owned()).spawn(move || drop(reply.send(work())))?;
+    thread::Builder::new()
+        .name("volume".to_owned())
+        .spawn(move || drop(reply.send(work())))?;
     outcome.await.map_err(|_| io::ErrorKind::Interrupted.into())
 }
 

@@ -55,8 +55,17 @@ pub(super) struct PluginRecords {
 impl PluginRecords {
     pub(super) fn open(data_root: &Path, plugins: Plugins) -> Self {
         let root = data_root.join("plugin-volumes");
-        let records = Self { root, plugins, references: Mutex::default(), locks: Mutex::default() };
-        records.all().into_iter().flatten().for_each(|volume| records.count(&volume));
+        let records = Self {
+            root,
+            plugins,
+            references: Mutex::default(),
+            locks: Mutex::default(),
+        };
+        records
+            .all()
+            .into_iter()
+            .flatten()
+            .for_each(|volume| records.count(&volume));
         records
     }
 
@@ -73,8 +82,15 @@ impl PluginRecords {
     pub(super) fn save(&self, volume: &PluginVolume) -> Result<(), VolumeError> {
         let directory = self.directory(&volume.name);
         let write = || {
-            DirBuilder::new().recursive(true).mode(0o701).create(directory.join(MOUNTS))?;
-            state_file::replace(&directory.join(RECORD), &serde_json::to_vec(volume)?, Durability::Synced)?;
+            DirBuilder::new()
+                .recursive(true)
+                .mode(0o701)
+                .create(directory.join(MOUNTS))?;
+            state_file::replace(
+                &directory.join(RECORD),
+                &serde_json::to_vec(volume)?,
+                Durability::Synced,
+            )?;
             self.root.ancestors().take(2).try_for_each(sync_directory)
         };
         write().map_err(|error| VolumeError::file("create volume", &directory, error))?;
@@ -89,7 +105,10 @@ impl PluginRecords {
         let removed = remove_tree(&directory.join(MOUNTS)).and_then(|()| remove_tree(&directory));
         removed.map_err(|error| VolumeError::file("remove", directory, error))?;
         sync_directory(&self.root).map_err(|error| VolumeError::file("sync", &self.root, error))?;
-        self.references.lock().unwrap_or_else(PoisonError::into_inner).remove(name);
+        self.references
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .remove(name);
         Ok(())
     }
 
@@ -128,7 +147,10 @@ impl PluginRecords {
 
     fn count(&self, volume: &PluginVolume) {
         let reference = self.plugins.acquire(&volume.driver);
-        self.references.lock().unwrap_or_else(PoisonError::into_inner).insert(volume.name.clone(), reference);
+        self.references
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .insert(volume.name.clone(), reference);
     }
 }
 
@@ -142,14 +164,22 @@ pub(super) fn write_link(link: &Path, target: Option<&Path>) -> io::Result<()> {
 }
 
 pub(super) fn if_present(removed: io::Result<()>) -> io::Result<()> {
-    removed.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
+    removed.or_else(|error| {
+        if error.kind() == io::ErrorKind::NotFound {
+            Ok(())
+        } else {
+            Err(error)
+        }
+    })
 }
 
 fn read(directory: &Path) -> Result<Option<PluginVolume>, VolumeError> {
     let path = directory.join(RECORD);
     match fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        parsed => parsed.map(Some).map_err(|reason| VolumeError::UnreadableRecord { path, reason }),
+        parsed => parsed
+            .map(Some)
+            .map_err(|reason| VolumeError::UnreadableRecord { path, reason }),
     }
 }
 

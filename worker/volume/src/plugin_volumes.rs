@@ -91,7 +91,11 @@ impl Volumes {
             match within(PLUGIN_SEARCH_TIMEOUT, &driver, GET, asked).await {
                 Ok(found) => Ok(found.map(|_| driver)),
                 Err(error) if is_no_volume_plugin(&error) => Ok(None),
-                Err(error) => Err(VolumeError::Undecided { name: name.to_owned(), driver, source: Box::new(error) }),
+                Err(error) => Err(VolumeError::Undecided {
+                    name: name.to_owned(),
+                    driver,
+                    source: Box::new(error),
+                }),
             }
         };
         let drivers = self.shared.plugins.candidates(Capability::Volume);
@@ -118,8 +122,13 @@ impl Volumes {
         options: &Labels,
     ) -> Result<PluginVolumeView, VolumeError> {
         let (labels, options) = (labels.clone(), options.clone());
-        let mut wanted =
-            PluginVolume { name: name.to_owned(), driver: driver.to_owned(), labels, options, created_at: now() };
+        let mut wanted = PluginVolume {
+            name: name.to_owned(),
+            driver: driver.to_owned(),
+            labels,
+            options,
+            created_at: now(),
+        };
         if name.is_empty() {
             wanted.name = random_name();
             wanted.labels.entry(ANONYMOUS_LABEL.to_owned()).or_default();
@@ -169,15 +178,24 @@ impl Volumes {
             self.record(volume.clone()).await?;
             self.notify(name, "create");
         }
-        Ok(view(&plugin, volume, found.unwrap_or_default(), self.is_global(&plugin).await))
+        Ok(view(
+            &plugin,
+            volume,
+            found.unwrap_or_default(),
+            self.is_global(&plugin).await,
+        ))
     }
 
     /// Asks the plugin about a volume. Returns `None` if no plugin has it.
     pub async fn inspect_in_plugin(&self, name: &str) -> Result<Option<PluginVolumeView>, VolumeError> {
-        let Some(driver) = self.find_plugin(name).await? else { return Ok(None) };
+        let Some(driver) = self.find_plugin(name).await? else {
+            return Ok(None);
+        };
         let inspect = async {
             let plugin = self.lookup(&driver).await?;
-            let Some(found) = find(&plugin, name).await? else { return Ok(None) };
+            let Some(found) = find(&plugin, name).await? else {
+                return Ok(None);
+            };
             let volume = self.plugin_volume(name)?.unwrap_or_else(|| unrecorded(name, &driver));
             Ok(Some(view(&plugin, volume, found, self.is_global(&plugin).await)))
         };
@@ -192,10 +210,19 @@ impl Volumes {
             drivers.entry(short_name(&driver).to_owned()).or_default();
         }
         for volume in self.shared.records.all().into_iter().flatten() {
-            drivers.entry(short_name(&volume.driver).to_owned()).or_default().push(volume);
+            drivers
+                .entry(short_name(&volume.driver).to_owned())
+                .or_default()
+                .push(volume);
         }
         let ask = |(driver, recorded): (String, Vec<PluginVolume>)| async move {
-            let listed = within(PLUGIN_SURVEY_TIMEOUT, &driver, LIST, self.list_one(&driver, &recorded, used)).await;
+            let listed = within(
+                PLUGIN_SURVEY_TIMEOUT,
+                &driver,
+                LIST,
+                self.list_one(&driver, &recorded, used),
+            )
+            .await;
             match listed {
                 Ok(views) => (views, None),
                 Err(error) if recorded.is_empty() && is_no_volume_plugin(&error) => (Vec::new(), None),
@@ -206,7 +233,10 @@ impl Volumes {
             }
         };
         let (views, warnings): (Vec<_>, Vec<_>) = join_all(drivers.into_iter().map(ask)).await.into_iter().unzip();
-        (views.into_iter().flatten().collect(), warnings.into_iter().flatten().collect())
+        (
+            views.into_iter().flatten().collect(),
+            warnings.into_iter().flatten().collect(),
+        )
     }
 
     async fn list_one(
@@ -231,7 +261,10 @@ impl Volumes {
             if is_unused && get(&plugin, name).await?.is_none() {
                 self.forget(name).await?;
             } else {
-                views.push(PluginVolumeView { is_global, ..recorded_view(volume.clone()) });
+                views.push(PluginVolumeView {
+                    is_global,
+                    ..recorded_view(volume.clone())
+                });
             }
         }
         Ok(views)
@@ -264,7 +297,9 @@ impl Volumes {
             }
         }
         let plugin = self.lookup(driver).await?;
-        let Err(error) = plugin.call::<IgnoredAny>(REMOVE, &json!({ "Name": name }), PLUGIN_DETACH_TIMEOUT).await
+        let Err(error) = plugin
+            .call::<IgnoredAny>(REMOVE, &json!({ "Name": name }), PLUGIN_DETACH_TIMEOUT)
+            .await
         else {
             return Ok(());
         };
@@ -281,11 +316,17 @@ impl Volumes {
     /// Removes a volume from its plugin, if it has one, and logs a failure. Blocks only briefly: a slow removal continues
     /// in the background, so that a container's removal does not depend on a plugin.
     pub fn discard_plugin_volume(&self, name: &str) {
-        let (Ok(Some(volume)), Some(runtime)) = (self.plugin_volume(name), &self.shared.runtime) else { return };
+        let (Ok(Some(volume)), Some(runtime)) = (self.plugin_volume(name), &self.shared.runtime) else {
+            return;
+        };
         let (volumes, (done, finished)) = (self.clone(), mpsc::sync_channel::<()>(0));
         runtime.spawn(boxed(async move {
             if let Err(error) = volumes.remove_from_plugin(&volume.name, &volume.driver, false).await {
-                tracing::warn!(volume = volume.name, error = chain(&error), "keeping an anonymous volume");
+                tracing::warn!(
+                    volume = volume.name,
+                    error = chain(&error),
+                    "keeping an anonymous volume"
+                );
             }
             drop(done);
         }));
@@ -299,7 +340,9 @@ impl Volumes {
             volumes.check_not_local(&volume.name)?;
             volumes.shared.records.save(&volume)
         });
-        saved.await.map_err(|error| VolumeError::file("create volume", directory, io::Error::from(error)))?
+        saved
+            .await
+            .map_err(|error| VolumeError::file("create volume", directory, io::Error::from(error)))?
     }
 
     async fn forget(&self, name: &str) -> Result<(), VolumeError> {
@@ -312,12 +355,18 @@ impl Volumes {
     /// Asks each plugin once. The call is optional, and the default scope is local. If it hangs, the operation's own time
     /// limit comes first.
     async fn is_global(&self, plugin: &Plugin) -> bool {
-        let scopes = || self.shared.global_plugins.lock().unwrap_or_else(PoisonError::into_inner);
+        let scopes = || {
+            self.shared
+                .global_plugins
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+        };
         if let Some(known) = scopes().get(plugin.name()) {
             return *known;
         }
-        let Ok(response) =
-            plugin.call::<Response>("VolumeDriver.Capabilities", &json!({}), PLUGIN_ATTACH_TIMEOUT).await
+        let Ok(response) = plugin
+            .call::<Response>("VolumeDriver.Capabilities", &json!({}), PLUGIN_ATTACH_TIMEOUT)
+            .await
         else {
             return false;
         };
@@ -335,12 +384,19 @@ impl Volumes {
     }
 
     fn check_not_local(&self, name: &str) -> Result<(), VolumeError> {
-        let taken = || VolumeError::OtherDriver { name: name.to_owned(), driver: "local".to_owned() };
+        let taken = || VolumeError::OtherDriver {
+            name: name.to_owned(),
+            driver: "local".to_owned(),
+        };
         if self.is_local(name)? { Err(taken()) } else { Ok(()) }
     }
 
     pub(super) async fn lookup(&self, driver: &str) -> Result<Plugin, VolumeError> {
-        self.shared.plugins.get(driver, Capability::Volume).await.map_err(|error| VolumeError::driver(driver, error))
+        self.shared
+            .plugins
+            .get(driver, Capability::Volume)
+            .await
+            .map_err(|error| VolumeError::driver(driver, error))
     }
 
     /// Finds the plugin of a known volume. It may still be starting.
@@ -357,14 +413,23 @@ pub(super) async fn within<T>(
     method: &'static str,
     operation: impl Future<Output = Result<T, VolumeError>>,
 ) -> Result<T, VolumeError> {
-    let late = |_| VolumeError::TimedOut(Box::new(PluginError::TimedOut { name: driver.to_owned(), method, limit }));
+    let late = |_| {
+        VolumeError::TimedOut(Box::new(PluginError::TimedOut {
+            name: driver.to_owned(),
+            method,
+            limit,
+        }))
+    };
     timeout(limit, operation).await.map_err(late)?
 }
 
 /// Returns `None` only if the plugin has said that it lacks the volume. The protocol has no status for that, so an error
 /// from `Get` means it only if `List` succeeds and omits the volume.
 async fn find(plugin: &Plugin, name: &str) -> Result<Option<Reported>, VolumeError> {
-    let error = match plugin.call::<Response>(GET, &json!({ "Name": name }), PLUGIN_ATTACH_TIMEOUT).await {
+    let error = match plugin
+        .call::<Response>(GET, &json!({ "Name": name }), PLUGIN_ATTACH_TIMEOUT)
+        .await
+    {
         Ok(response) => return Ok(response.volume),
         Err(error) => error,
     };
@@ -383,7 +448,9 @@ async fn list(plugin: &Plugin) -> Result<Vec<Reported>, VolumeError> {
 
 /// Returns whether the error says that the plugin is of another kind, or has just been removed or disabled.
 fn is_no_volume_plugin(error: &VolumeError) -> bool {
-    let VolumeError::Driver { source, .. } = error else { return false };
+    let VolumeError::Driver { source, .. } = error else {
+        return false;
+    };
     matches!(
         **source,
         PluginError::NotFound { .. }
@@ -396,7 +463,10 @@ fn is_no_volume_plugin(error: &VolumeError) -> bool {
 /// Like [`find`], but takes any error from the plugin for a missing volume. That is safe before `Create`, which the plugin
 /// can refuse, and after a `List` that omitted the volume.
 async fn get(plugin: &Plugin, name: &str) -> Result<Option<Reported>, VolumeError> {
-    match plugin.call::<Response>(GET, &json!({ "Name": name }), PLUGIN_ATTACH_TIMEOUT).await {
+    match plugin
+        .call::<Response>(GET, &json!({ "Name": name }), PLUGIN_ATTACH_TIMEOUT)
+        .await
+    {
         Ok(response) => Ok(response.volume),
         Err(PluginError::Rejected { .. }) => Ok(None),
         Err(error) => Err(VolumeError::plugin("get", name, error)),
@@ -410,7 +480,10 @@ fn is_valid_name(name: &str) -> bool {
 /// A volume that was found in its plugin has no recorded options, so any are accepted.
 fn check_same(known: &PluginVolume, wanted: &PluginVolume) -> Result<(), VolumeError> {
     if short_name(&known.driver) != short_name(&wanted.driver) {
-        return Err(VolumeError::OtherDriver { name: known.name.clone(), driver: known.driver.clone() });
+        return Err(VolumeError::OtherDriver {
+            name: known.name.clone(),
+            driver: known.driver.clone(),
+        });
     }
     if !known.options.is_empty() && !wanted.options.is_empty() && known.options != wanted.options {
         return Err(VolumeError::OtherPluginOptions(known.name.clone()));
@@ -419,19 +492,31 @@ fn check_same(known: &PluginVolume, wanted: &PluginVolume) -> Result<(), VolumeE
 }
 
 fn unrecorded(name: &str, driver: &str) -> PluginVolume {
-    PluginVolume { name: name.to_owned(), driver: driver.to_owned(), ..PluginVolume::default() }
+    PluginVolume {
+        name: name.to_owned(),
+        driver: driver.to_owned(),
+        ..PluginVolume::default()
+    }
 }
 
 fn recorded_view(volume: PluginVolume) -> PluginVolumeView {
-    PluginVolumeView { volume, ..PluginVolumeView::default() }
+    PluginVolumeView {
+        volume,
+        ..PluginVolumeView::default()
+    }
 }
 
 fn view(plugin: &Plugin, volume: PluginVolume, found: Reported, is_global: bool) -> PluginVolumeView {
     PluginVolumeView {
         volume,
-        mountpoint: found.mountpoint.filter(|path| !path.is_empty()).map(|path| plugin.host_path(path.as_ref())),
+        mountpoint: found
+            .mountpoint
+            .filter(|path| !path.is_empty())
+            .map(|path| plugin.host_path(path.as_ref())),
         // Go writes an unset time as the year 1.
-        created_at: found.created_at.filter(|time| !time.is_empty() && !time.starts_with("0001-")),
+        created_at: found
+            .created_at
+            .filter(|time| !time.is_empty() && !time.starts_with("0001-")),
         status: found.status.unwrap_or_default(),
         is_global,
     }

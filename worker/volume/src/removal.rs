@@ -64,19 +64,27 @@ impl Volumes {
             points.retain(|point| !point.starts_with(&data));
         }
         match points.into_iter().find(|point| *point != data) {
-            Some(point) => Err(VolumeError::ContainsMount { name: name.to_owned(), point }),
+            Some(point) => Err(VolumeError::ContainsMount {
+                name: name.to_owned(),
+                point,
+            }),
             None => Ok(()),
         }
     }
 
     /// Returns an unused path, which the next daemon deletes.
     pub(super) fn temporary_path(&self) -> PathBuf {
-        self.root().join(format!("{REMOVED_PREFIX}{:016x}", rand::random::<u64>()))
+        self.root()
+            .join(format!("{REMOVED_PREFIX}{:016x}", rand::random::<u64>()))
     }
 
     /// Deletes what interrupted removals have left.
     pub(super) fn finish_removals(&self) -> Result<(), VolumeError> {
-        for name in self.names()?.into_iter().filter(|name| name.starts_with(REMOVED_PREFIX)) {
+        for name in self
+            .names()?
+            .into_iter()
+            .filter(|name| name.starts_with(REMOVED_PREFIX))
+        {
             let path = self.root().join(name);
             if let Err(error) = remove_tree(&path) {
                 tracing::warn!(path = %path.display(), %error, "failed to finish removing a volume");
@@ -110,26 +118,40 @@ mod tests {
         fn new() -> Self {
             let root = tempfile::Builder::new().prefix("with space").tempdir().unwrap();
             let volumes = Volumes::open(root.path()).unwrap();
-            let data = volumes.create("db", &Labels::new(), DriverOptions::default()).unwrap().mountpoint;
+            let data = volumes
+                .create("db", &Labels::new(), DriverOptions::default())
+                .unwrap()
+                .mountpoint;
             let disk = root.path().join("disk");
             for directory in [&data, &disk] {
                 fs::create_dir_all(directory.join("wal")).unwrap();
                 fs::write(directory.join("wal/log"), "").unwrap();
             }
-            Self { volumes, data, disk, root }
+            Self {
+                volumes,
+                data,
+                disk,
+                root,
+            }
         }
     }
 
     impl Drop for Host {
         fn drop(&mut self) {
-            mount_table::points_in(self.root.path()).unwrap().iter().for_each(|point| unmount(point).unwrap());
+            mount_table::points_in(self.root.path())
+                .unwrap()
+                .iter()
+                .for_each(|point| unmount(point).unwrap());
         }
     }
 
     #[track_caller]
     fn assert_names(error: &dyn std::error::Error, point: &Path) {
         let message = error.to_string();
-        assert!(message.contains(point.to_str().unwrap()) && message.ends_with("unmount it first"), "{message}");
+        assert!(
+            message.contains(point.to_str().unwrap()) && message.ends_with("unmount it first"),
+            "{message}"
+        );
     }
 
     #[test]

@@ -38,7 +38,13 @@ impl Volumes {
     pub fn replace(&self, volume: &VolumeDefinition, data: &Path, suffix: &str) -> Result<(), VolumeError> {
         let _create_guard = self.lock_names();
         self.rename_aside(&volume.name, suffix)?;
-        self.create_from(&VolumeDefinition { recovered_at: Some(now()), ..volume.clone() }, data)
+        self.create_from(
+            &VolumeDefinition {
+                recovered_at: Some(now()),
+                ..volume.clone()
+            },
+            data,
+        )
     }
 
     /// Makes the directory `data` a new volume, by one rename. The caller holds the lock of the names.
@@ -66,7 +72,10 @@ impl Volumes {
     pub(super) fn check_unclaimed(&self, name: &str) -> Result<(), VolumeError> {
         self.shared.locks.check_use(name, false)?;
         match self.shared.records.get(name)? {
-            Some(other) => Err(VolumeError::OtherDriver { name: other.name, driver: other.driver }),
+            Some(other) => Err(VolumeError::OtherDriver {
+                name: other.name,
+                driver: other.driver,
+            }),
             None => Ok(()),
         }
     }

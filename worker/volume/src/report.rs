@@ -48,7 +48,9 @@ impl Volumes {
         if self.shared.report.borrow().lacks(name) {
             self.report_present(name);
         }
-        self.shared.report.send_if_modified(|report| report.identify(name, identity));
+        self.shared
+            .report
+            .send_if_modified(|report| report.identify(name, identity));
     }
 
     /// Reports a volume that has vanished.

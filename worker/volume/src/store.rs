@@ -148,7 +148,10 @@ impl Volumes {
         };
         volumes.finish_removals()?;
         volumes.load_report(&volumes.names()?);
-        volumes.unreadable().iter().for_each(|message| tracing::error!("{message}"));
+        volumes
+            .unreadable()
+            .iter()
+            .for_each(|message| tracing::error!("{message}"));
         Ok(volumes)
     }
 
@@ -175,7 +178,11 @@ impl Volumes {
     /// # Errors
     /// Fails if the directory cannot be read.
     pub fn list(&self) -> Result<Vec<Volume>, VolumeError> {
-        let mut volumes: Vec<Volume> = self.names()?.iter().filter_map(|name| self.inspect(name).ok()).collect();
+        let mut volumes: Vec<Volume> = self
+            .names()?
+            .iter()
+            .filter_map(|name| self.inspect(name).ok())
+            .collect();
         volumes.sort_by(|one, other| one.name.cmp(&other.name));
         Ok(volumes)
     }
@@ -183,7 +190,11 @@ impl Volumes {
     /// Returns one message for each volume that cannot be read, with the file, the cause and the remedy.
     #[must_use]
     pub fn unreadable(&self) -> Vec<String> {
-        let errors = self.names().into_iter().flatten().filter_map(|name| self.inspect(&name).err());
+        let errors = self
+            .names()
+            .into_iter()
+            .flatten()
+            .filter_map(|name| self.inspect(&name).err());
         let errors = errors.filter(|error| !matches!(error, VolumeError::NotFound(_)));
         let of_plugins = self.shared.records.all().into_iter().filter_map(Result::err);
         errors.chain(of_plugins).map(|error| shoal_fs::chain(&error)).collect()
@@ -191,7 +202,10 @@ impl Volumes {
 
     pub(super) fn names(&self) -> Result<Vec<String>, VolumeError> {
         let entries = fs::read_dir(self.root()).map_err(|error| VolumeError::file("list", self.root(), error))?;
-        Ok(entries.flatten().filter_map(|entry| entry.file_name().into_string().ok()).collect())
+        Ok(entries
+            .flatten()
+            .filter_map(|entry| entry.file_name().into_string().ok())
+            .collect())
     }
 
     /// Returns one volume.
@@ -203,8 +217,14 @@ impl Volumes {
             Ok(directory) if volume_exists(&directory)? => directory,
             _ => return Err(VolumeError::NotFound(name.to_owned())),
         };
-        let VolumeMetadata { mut labels, options, created_at, recovered_at, anonymous, .. } =
-            read_metadata(name, &directory)?;
+        let VolumeMetadata {
+            mut labels,
+            options,
+            created_at,
+            recovered_at,
+            anonymous,
+            ..
+        } = read_metadata(name, &directory)?;
         if anonymous {
             labels.entry(ANONYMOUS_LABEL.to_owned()).or_default();
         }
@@ -228,7 +248,13 @@ impl Volumes {
         let generated = random_name();
         let anonymous = name.is_empty();
         let name = if anonymous { generated.as_str() } else { name };
-        self.ensure(VolumeRequest { name, labels, options: &options, anonymous, content: None })?;
+        self.ensure(VolumeRequest {
+            name,
+            labels,
+            options: &options,
+            anonymous,
+            content: None,
+        })?;
         if anonymous {
             let directory = self.directory(name)?;
             sync_volume_directory(&directory).map_err(|error| VolumeError::file("sync", directory, error))?;
@@ -245,7 +271,10 @@ impl Volumes {
         self.shared.locks.check_use(request.name, !is_new)?;
         if is_new {
             if let Some(other) = self.shared.records.get(request.name)? {
-                return Err(VolumeError::OtherDriver { name: other.name, driver: other.driver });
+                return Err(VolumeError::OtherDriver {
+                    name: other.name,
+                    driver: other.driver,
+                });
             }
             let metadata = VolumeMetadata {
                 labels: request.labels.clone(),
@@ -261,12 +290,20 @@ impl Volumes {
         }
         let options = self.inspect(request.name)?.options;
         if !request.options.is_empty() && *request.options != options {
-            return Err(VolumeError::OtherOptions { name: request.name.to_owned(), options });
+            return Err(VolumeError::OtherOptions {
+                name: request.name.to_owned(),
+                options,
+            });
         }
         // A volume with options is populated when it is mounted.
         let content = request.content.filter(|_| options.is_empty());
         populate(&directory, content.filter(|content| content.subpath.is_none()), is_new)?;
-        if let Some(content @ ImageContent { subpath: Some(subpath), .. }) = content {
+        if let Some(
+            content @ ImageContent {
+                subpath: Some(subpath), ..
+            },
+        ) = content
+        {
             populate_subpath(&directory, subpath, content)?;
         }
         Ok(data)
@@ -289,7 +326,10 @@ impl Volumes {
     /// filesystem.
     #[must_use]
     pub fn size(&self, volume: &Volume) -> Option<u64> {
-        volume.options.is_empty().then(|| directory_size(&volume.mountpoint).ok())?
+        volume
+            .options
+            .is_empty()
+            .then(|| directory_size(&volume.mountpoint).ok())?
     }
 
     /// The registry in which volume drivers are found.
@@ -318,7 +358,9 @@ impl Volumes {
 }
 
 fn escapes_volume(subpath: &str) -> bool {
-    Path::new(subpath).components().any(|part| !matches!(part, Component::Normal(_) | Component::CurDir))
+    Path::new(subpath)
+        .components()
+        .any(|part| !matches!(part, Component::Normal(_) | Component::CurDir))
 }
 
 pub(super) fn random_name() -> String {
@@ -338,7 +380,11 @@ pub fn subpath(volume: &Path, subpath: &str) -> Result<PathBuf, VolumeError> {
     // A container may have left a symlink that points anywhere.
     let inside = volume.join(subpath).canonicalize().map_err(|_| invalid())?;
     let root = volume.canonicalize().map_err(|_| invalid())?;
-    if inside.starts_with(root) { Ok(inside) } else { Err(invalid()) }
+    if inside.starts_with(root) {
+        Ok(inside)
+    } else {
+        Err(invalid())
+    }
 }
 
 /// Reads `volume.json`. A volume without that file is a plain local directory.
@@ -346,14 +392,22 @@ pub(super) fn read_metadata(name: &str, directory: &Path) -> Result<VolumeMetada
     let path = directory.join(METADATA_FILE);
     match fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(VolumeMetadata::default()),
-        parsed => parsed.map_err(|reason| VolumeError::Unreadable { name: name.to_owned(), path, reason }),
+        parsed => parsed.map_err(|reason| VolumeError::Unreadable {
+            name: name.to_owned(),
+            path,
+            reason,
+        }),
     }
 }
 
 /// Creates the data directory last, so that a volume that has one is complete.
 pub(super) fn create_volume_directory(directory: &Path, metadata: &VolumeMetadata) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o701).create(directory)?;
-    state_file::replace(&directory.join(METADATA_FILE), &serde_json::to_vec(metadata)?, Durability::Synced)?;
+    state_file::replace(
+        &directory.join(METADATA_FILE),
+        &serde_json::to_vec(metadata)?,
+        Durability::Synced,
+    )?;
     DirBuilder::new().mode(0o755).create(directory.join(DATA))?;
     // The start of a container does not wait for the plain anonymous volumes that it creates.
     if !metadata.anonymous || !metadata.options.is_empty() {
@@ -397,7 +451,9 @@ fn populate(directory: &Path, content: Option<ImageContent<'_>>, is_new: bool) -
 
 /// Like [`populate`], for an existing directory of the volume. Other containers may be changing the volume.
 fn populate_subpath(directory: &Path, subpath: &str, content: ImageContent<'_>) -> Result<(), VolumeError> {
-    let Some(opened) = open_subdirectory(&directory.join(DATA), subpath) else { return Ok(()) };
+    let Some(opened) = open_subdirectory(&directory.join(DATA), subpath) else {
+        return Ok(());
+    };
     let failed = |error| VolumeError::file("populate", directory.join(DATA).join(subpath), error);
     let destination = descriptor_path(&opened);
     let ready = directory.join(format!("{READY}-{}", fs::metadata(&destination).map_err(failed)?.ino()));
@@ -471,7 +527,13 @@ mod tests {
     static PLAIN: LazyLock<DriverOptions> = LazyLock::new(DriverOptions::default);
 
     fn volume_request<'a>(name: &'a str, labels: &'a Labels, content: Option<ImageContent<'a>>) -> VolumeRequest<'a> {
-        VolumeRequest { name, labels, options: &PLAIN, anonymous: false, content }
+        VolumeRequest {
+            name,
+            labels,
+            options: &PLAIN,
+            anonymous: false,
+            content,
+        }
     }
 
     #[test]
@@ -485,7 +547,11 @@ mod tests {
                 .ensure(volume_request(
                     "shared",
                     &labels,
-                    Some(ImageContent { layers: &layers, target, subpath: None }),
+                    Some(ImageContent {
+                        layers: &layers,
+                        target,
+                        subpath: None,
+                    }),
                 ))
                 .unwrap()
         };
@@ -503,14 +569,27 @@ mod tests {
         let (volumes, labels) = (Volumes::open(root.path()).unwrap(), Labels::new());
         let (layers, outside) = ([root.path().join("layer")], root.path().join("outside"));
         let data = volumes.ensure(volume_request("web", &labels, None)).unwrap();
-        for directory in [layers[0].join("srv/seed"), data.join("empty"), data.join("used/own"), outside.clone()] {
+        for directory in [
+            layers[0].join("srv/seed"),
+            data.join("empty"),
+            data.join("used/own"),
+            outside.clone(),
+        ] {
             fs::create_dir_all(directory).unwrap();
         }
         symlink(&outside, data.join("link")).unwrap();
         for subpath in ["empty", "used", "link", "missing"] {
-            let content = ImageContent { layers: &layers, target: "/srv", subpath: Some(subpath) };
+            let content = ImageContent {
+                layers: &layers,
+                target: "/srv",
+                subpath: Some(subpath),
+            };
             volumes.ensure(volume_request("web", &labels, Some(content))).unwrap();
-            assert_eq!(data.join(subpath).join("seed").exists(), subpath == "empty", "{subpath}");
+            assert_eq!(
+                data.join(subpath).join("seed").exists(),
+                subpath == "empty",
+                "{subpath}"
+            );
         }
         assert!(!data.join("seed").exists());
     }
@@ -526,7 +605,11 @@ mod tests {
         assert!(!create("web").anonymous && create("web").labels.is_empty());
         volumes.remove("web").unwrap();
         volumes.remove("web").unwrap();
-        let expected = [format!("create {}", unnamed.name), "create web".to_owned(), "destroy web".to_owned()];
+        let expected = [
+            format!("create {}", unnamed.name),
+            "create web".to_owned(),
+            "destroy web".to_owned(),
+        ];
         assert_eq!(received.try_iter().collect::<Vec<_>>(), expected);
     }
 
@@ -538,9 +621,15 @@ mod tests {
         let path = data.with_file_name(METADATA_FILE);
         for damaged in ["", r#"{"options":7}"#] {
             fs::write(&path, damaged).unwrap();
-            let errors =
-                [volumes.ensure(volume_request("nfs", &labels, None)).unwrap_err(), volumes.remove("nfs").unwrap_err()];
-            for message in [errors[0].to_string(), errors[1].to_string(), volumes.unreadable().concat()] {
+            let errors = [
+                volumes.ensure(volume_request("nfs", &labels, None)).unwrap_err(),
+                volumes.remove("nfs").unwrap_err(),
+            ];
+            for message in [
+                errors[0].to_string(),
+                errors[1].to_string(),
+                volumes.unreadable().concat(),
+            ] {
                 assert!(message.contains(path.to_str().unwrap()), "{message}");
             }
             assert!(data.exists() && fs::read_to_string(&path).unwrap() == damaged);
@@ -584,12 +673,19 @@ mod tests {
         symlink("/srv", layer.join("alias")).unwrap();
         let labels = Labels::from([("a".to_owned(), "b".to_owned())]);
         let layers = [layer];
-        let content = ImageContent { layers: &layers, target: "/alias/www", subpath: None };
+        let content = ImageContent {
+            layers: &layers,
+            target: "/alias/www",
+            subpath: None,
+        };
         let data = volumes.ensure(volume_request("web", &labels, Some(content))).unwrap();
         assert_eq!(fs::read_to_string(data.join("index")).unwrap(), "hello");
         assert_eq!(fs::metadata(data.join("index")).unwrap().mode() & 0o7777, 0o640);
         assert_eq!(fs::read_link(data.join("deep/link")).unwrap(), Path::new("index"));
-        assert_eq!((fs::metadata(&data).unwrap().uid(), fs::metadata(&data).unwrap().gid()), (7, 8));
+        assert_eq!(
+            (fs::metadata(&data).unwrap().uid(), fs::metadata(&data).unwrap().gid()),
+            (7, 8)
+        );
         fs::write(data.join("index"), "changed").unwrap();
         volumes.ensure(volume_request("web", &labels, Some(content))).unwrap();
         assert_eq!(fs::read_to_string(data.join("index")).unwrap(), "changed");
@@ -616,7 +712,15 @@ mod tests {
         let labels = Labels::new();
         let fill = |name, target| {
             volumes
-                .ensure(volume_request(name, &labels, Some(ImageContent { layers: &layers, target, subpath: None })))
+                .ensure(volume_request(
+                    name,
+                    &labels,
+                    Some(ImageContent {
+                        layers: &layers,
+                        target,
+                        subpath: None,
+                    }),
+                ))
                 .unwrap()
         };
         let data = fill("both", "/data");
@@ -652,7 +756,11 @@ mod tests {
             let options = options.map(|(name, value)| (name.to_owned(), value.to_owned()));
             DriverOptions::new(options.into()).unwrap()
         };
-        let create = |options| Volumes::open(root.path()).unwrap().create("fast", &Labels::new(), options);
+        let create = |options| {
+            Volumes::open(root.path())
+                .unwrap()
+                .create("fast", &Labels::new(), options)
+        };
         create(options("size=1m")).unwrap();
         for found in [create(options("size=1m")), create(DriverOptions::default())] {
             assert_eq!(found.unwrap().options, options("size=1m"));

@@ -14,11 +14,20 @@ pub(super) const STATIC: &str = "ipv4_address";
 
 /// Moves the static addresses to `keys`, before the schema reports them as ignored.
 pub(crate) fn take_static_addresses(document: &mut Value, keys: &mut Map<String, Value>) {
-    for (name, service) in document.get_mut("services").and_then(Value::as_object_mut).into_iter().flatten() {
+    for (name, service) in document
+        .get_mut("services")
+        .and_then(Value::as_object_mut)
+        .into_iter()
+        .flatten()
+    {
         let mut addresses = Vec::new();
         let networks = service.get_mut("networks").and_then(Value::as_object_mut);
         for attachment in networks.into_iter().flat_map(Map::values_mut) {
-            addresses.extend(texts(&take(attachment, STATIC)).into_iter().filter(|address| !address.is_empty()));
+            addresses.extend(
+                texts(&take(attachment, STATIC))
+                    .into_iter()
+                    .filter(|address| !address.is_empty()),
+            );
         }
         keys[name][STATIC] = addresses.into();
     }
@@ -35,15 +44,24 @@ pub(super) fn bind_ports(service: &mut Value, name: &str) -> Result<bool, StackE
             add(&mut ports, port.clone());
             continue;
         };
-        let address = if address.is_empty() { "::" } else { address.trim_matches(['[', ']']) };
-        let address: IpAddr =
-            address.parse().map_err(|_| StackError::at(&path, format!("{address:?} is not an IP address")))?;
+        let address = if address.is_empty() {
+            "::"
+        } else {
+            address.trim_matches(['[', ']'])
+        };
+        let address: IpAddr = address
+            .parse()
+            .map_err(|_| StackError::at(&path, format!("{address:?} is not an IP address")))?;
         if address.is_unspecified() {
             add(&mut ports, rest.into());
             continue;
         }
         is_bound = true;
-        for config in rest.parse::<PublishedPorts>().map_err(|source| StackError::at(&path, source))?.0 {
+        for config in rest
+            .parse::<PublishedPorts>()
+            .map_err(|source| StackError::at(&path, source))?
+            .0
+        {
             if config.published_port != 0 && has_replicas_at_home(service) {
                 let reason = format!(
                     "only one replica can bind {address} port {}: use one replica, or omit the address or the published port",
@@ -84,14 +102,21 @@ fn split_address(port: &Value) -> Option<(&str, String)> {
         return None;
     }
     let field = |key: &str, default| port[key].as_str().unwrap_or(default);
-    let rest = format!("{}:{}/{}", field("published", ""), field("target", ""), field("protocol", "tcp"));
+    let rest = format!(
+        "{}:{}/{}",
+        field("published", ""),
+        field("target", ""),
+        field("protocol", "tcp")
+    );
     Some((port["host_ip"].as_str()?, rest))
 }
 
 /// Without a home, each replica can have a node of its own.
 fn has_replicas_at_home(service: &Value) -> bool {
     let deploy = &service["deploy"];
-    let mut counts = [&service["scale"], &deploy["replicas"]].into_iter().filter_map(Value::as_str);
+    let mut counts = [&service["scale"], &deploy["replicas"]]
+        .into_iter()
+        .filter_map(Value::as_str);
     let labels = &deploy["labels"];
     let opts_out = labels[HOME] == "false" || texts(labels).contains(&format!("{HOME}=false"));
     counts.any(|count| count.parse::<u64>().is_ok_and(|count| count > 1)) && !opts_out

@@ -15,12 +15,18 @@ pub(super) fn owner(keys: &Map<String, Value>, name: &str, key: &str) -> Result<
         Some(("service", other)) => (keys.keys().find(|known| *known == other), "add it or its --profile"),
         Some(("container", other)) => {
             let named = keys.iter().find(|(_, known)| known["container_name"] == other);
-            (named.map(|(known, _)| known), "write service:NAME, or give a service this container_name")
+            (
+                named.map(|(known, _)| known),
+                "write service:NAME, or give a service this container_name",
+            )
         }
         _ => return Ok(None),
     };
     let missing = || {
-        StackError::at(format!("services.{name}.{key}"), format!("{value:?} is not among the active services: {fix}"))
+        StackError::at(
+            format!("services.{name}.{key}"),
+            format!("{value:?} is not among the active services: {fix}"),
+        )
     };
     found.cloned().map(Some).ok_or_else(missing)
 }

@@ -95,7 +95,9 @@ pub fn is_creation(action: &str) -> bool {
 
 /// Rewords a release's action for a dry run.
 pub fn as_planned(action: &str) -> String {
-    action.replacen("Creating ", "Would create ", 1).replacen("Updating ", "Would update ", 1)
+    action
+        .replacen("Creating ", "Would create ", 1)
+        .replacen("Updating ", "Would update ", 1)
 }
 
 /// Returns the shell's exit code for a command that could not be executed.
@@ -111,17 +113,35 @@ pub fn command_code(message: &str) -> Option<u8> {
 
 /// Phrases of Docker's swarm errors, and the hint for each.
 const SWARM_HINTS: &[(&str, &str)] = &[
-    ("already part of a swarm", "run `shoal swarm leave` first if this node should join another swarm"),
-    ("not part of a swarm", "create a swarm with `shoal swarm init`, or join one with `shoal swarm join`"),
+    (
+        "already part of a swarm",
+        "run `shoal swarm leave` first if this node should join another swarm",
+    ),
+    (
+        "not part of a swarm",
+        "create a swarm with `shoal swarm init`, or join one with `shoal swarm join`",
+    ),
     (
         "not a swarm manager",
         "run the command on a manager, or make this host one: `shoal swarm init` for a new swarm, `shoal node promote` from a manager",
     ),
-    ("is not down and can't be removed", "stop the daemon on that node first, or add --force"),
+    (
+        "is not down and can't be removed",
+        "stop the daemon on that node first, or add --force",
+    ),
     ("must be demoted", "run `shoal node demote NODE` first"),
-    ("attempting to demote the last manager", "promote another node first: `shoal node promote NODE`"),
-    ("loss of quorum", "bring the other managers back first: `shoal node ls` shows which are unreachable"),
-    ("is already in use by service", "choose another published port; `shoal service ls` shows the ports in use"),
+    (
+        "attempting to demote the last manager",
+        "promote another node first: `shoal node promote NODE`",
+    ),
+    (
+        "loss of quorum",
+        "bring the other managers back first: `shoal node ls` shows which are unreachable",
+    ),
+    (
+        "is already in use by service",
+        "choose another published port; `shoal service ls` shows the ports in use",
+    ),
     (
         "name conflicts with an existing object",
         "choose another --name, or change the existing service with `shoal service update`",
@@ -130,7 +150,10 @@ const SWARM_HINTS: &[(&str, &str)] = &[
         "does not have a previous spec",
         "there is nothing to roll back to: run `shoal service update` with the spec that you want",
     ),
-    ("invalid join token", "`shoal swarm join-token worker` (or manager) on a manager prints the right one"),
+    (
+        "invalid join token",
+        "`shoal swarm join-token worker` (or manager) on a manager prints the right one",
+    ),
     ("You are attempting to leave the swarm", "add --force if you are sure"),
     (
         "Swarm is encrypted",
@@ -140,7 +163,10 @@ const SWARM_HINTS: &[(&str, &str)] = &[
 
 /// Returns the hint for one of Docker's swarm errors.
 pub(super) fn swarm_hint(message: &str) -> Option<&'static str> {
-    SWARM_HINTS.iter().find(|(phrase, _)| message.contains(phrase)).map(|(_, hint)| *hint)
+    SWARM_HINTS
+        .iter()
+        .find(|(phrase, _)| message.contains(phrase))
+        .map(|(_, hint)| *hint)
 }
 
 /// Returns the hint for one of Docker's image errors. These also arrive in streams, which have no codes.
@@ -163,9 +189,17 @@ mod tests {
     #[test]
     fn the_errors_of_older_daemons_get_codes() {
         for (status, message, expected) in [
-            (400, "this change requires format version 7 on every manager", Some(ErrorCode::ReleasesUnsupported)),
+            (
+                400,
+                "this change requires format version 7 on every manager",
+                Some(ErrorCode::ReleasesUnsupported),
+            ),
             (400, "this change requires format version 8 on every manager", None),
-            (400, "the release is too large: its changes take 9 bytes", Some(ErrorCode::TooLarge)),
+            (
+                400,
+                "the release is too large: its changes take 9 bytes",
+                Some(ErrorCode::TooLarge),
+            ),
             (404, "No such image: web:1", Some(ErrorCode::NoSuchImage)),
             (400, "could not get container for db: No such container: db", None),
         ] {
@@ -175,13 +209,27 @@ mod tests {
 
     #[test]
     fn a_reason_overrides_the_text() {
-        let task = |reason, err: &str| TaskStatus { reason, err: err.to_owned(), ..TaskStatus::default() };
+        let task = |reason, err: &str| TaskStatus {
+            reason,
+            err: err.to_owned(),
+            ..TaskStatus::default()
+        };
         assert!(waits_for_volume(&task(Some(TaskReason::LocalVolume), "reworded")));
         assert!(waits_for_volume(&task(None, "its volume a is on b, which is drained")));
-        assert!(!waits_for_volume(&task(Some(TaskReason::Unknown), "its volume a is full")));
+        assert!(!waits_for_volume(&task(
+            Some(TaskReason::Unknown),
+            "its volume a is full"
+        )));
 
-        let update = |reason| UpdateStatus { reason, message: "a canary failed".to_owned(), ..UpdateStatus::default() };
+        let update = |reason| UpdateStatus {
+            reason,
+            message: "a canary failed".to_owned(),
+            ..UpdateStatus::default()
+        };
         assert_eq!(update_reason(&update(None)), Some(UpdateReason::CanaryFailed));
-        assert_eq!(update_reason(&update(Some(UpdateReason::Failed))), Some(UpdateReason::Failed));
+        assert_eq!(
+            update_reason(&update(Some(UpdateReason::Failed))),
+            Some(UpdateReason::Failed)
+        );
     }
 }

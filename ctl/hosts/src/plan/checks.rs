@@ -21,12 +21,14 @@ impl Plan {
             Some(LocalNodeState::Locked) => ("a locked manager of a swarm", "run `shoal swarm unlock` on it"),
             Some(LocalNodeState::Pending) => ("its daemon is still starting", "run the command again"),
             Some(LocalNodeState::Error) => ("in a swarm in which it cannot take part", "run `shoal doctor` on it"),
-            None if host.has_swarm_data => {
-                ("its daemon is stopped, and has the data of a swarm", "run `systemctl start shoald` on it")
-            }
-            Some(LocalNodeState::Inactive) | None if host.is_in_docker_swarm => {
-                ("already in a Docker swarm", "leave it out, or run `docker swarm leave` on it")
-            }
+            None if host.has_swarm_data => (
+                "its daemon is stopped, and has the data of a swarm",
+                "run `systemctl start shoald` on it",
+            ),
+            Some(LocalNodeState::Inactive) | None if host.is_in_docker_swarm => (
+                "already in a Docker swarm",
+                "leave it out, or run `docker swarm leave` on it",
+            ),
             Some(LocalNodeState::Inactive) | None => return,
         };
         self.findings.refuse(&host.name, message, fix);
@@ -34,20 +36,33 @@ impl Plan {
 
     pub(super) fn check_name(&mut self, host: &Facts, hosts: &[&Facts], other_nodes: &[Node]) {
         let rename = "give each host its own name with `hostnamectl set-hostname NAME`";
-        let namesakes: Vec<&str> = hosts.iter().filter(|it| it.name == host.name).map(|it| &*it.destination).collect();
+        let namesakes: Vec<&str> = hosts
+            .iter()
+            .filter(|it| it.name == host.name)
+            .map(|it| &*it.destination)
+            .collect();
         if namesakes.len() > 1 {
             let message = format!("{} have the same host name", namesakes.join(" and "));
-            self.findings.refuse(&host.name, message, format!("name a host only once, and {rename}"));
+            self.findings
+                .refuse(&host.name, message, format!("name a host only once, and {rename}"));
         } else if other_nodes.iter().any(|node| node.description.hostname == host.name) {
             let fix = format!("{rename}, or remove the old node with `shoal node rm`");
-            self.findings.refuse(&host.name, "another node of the swarm has this host name", &fix);
+            self.findings
+                .refuse(&host.name, "another node of the swarm has this host name", &fix);
         }
     }
 
     pub(super) fn check_routes(&mut self, host: &Facts, networks: &[NetworkResource]) {
         for network in networks.iter().filter(|network| network.driver == "overlay") {
-            for subnet in network.ipam.config.iter().filter_map(|config| subnets::parse(&config.subnet)) {
-                let Some(route) = host.routes.iter().find(|route| subnets::collide(**route, subnet)) else { continue };
+            for subnet in network
+                .ipam
+                .config
+                .iter()
+                .filter_map(|config| subnets::parse(&config.subnet))
+            {
+                let Some(route) = host.routes.iter().find(|route| subnets::collide(**route, subnet)) else {
+                    continue;
+                };
                 let message = format!("its route to {route} overlaps network {} ({subnet})", network.name);
                 let fix = "if tasks or clients use those addresses, create the network again with another --subnet";
                 self.findings.warn(&host.name, message, fix);
@@ -67,13 +82,20 @@ impl Plan {
             self.findings.refuse(&host.name, format!("{port} is in use"), fix);
         }
         if version_numbers(&host.installed_version) > version_numbers(&trial.version) {
-            let problem =
-                format!("has Shoal {}, which cannot be downgraded to {}", host.installed_version, trial.version);
-            self.findings.refuse(&host.name, problem, "name a newer package with --package");
+            let problem = format!(
+                "has Shoal {}, which cannot be downgraded to {}",
+                host.installed_version, trial.version
+            );
+            self.findings
+                .refuse(&host.name, problem, "name a newer package with --package");
         }
         if host.clock_skew > CLOCK_SKEW_WARNED_SECONDS {
             let problem = format!("its clock differs from this machine's by {} s", host.clock_skew);
-            self.findings.warn(&host.name, problem, "run an NTP client such as chrony or systemd-timesyncd");
+            self.findings.warn(
+                &host.name,
+                problem,
+                "run an NTP client such as chrony or systemd-timesyncd",
+            );
         }
     }
 

@@ -11,25 +11,50 @@ use crate::firewall::Port;
 impl Plan {
     pub(crate) fn describe(&self, request: &SetupRequest, hosts: &[&Facts]) -> String {
         let is_new_swarm = self.peers.is_empty();
-        let mut rows = vec![["DESTINATION", "NAME", "ADDRESS", "ROLE", "CHANGES"].map(str::to_owned).to_vec()];
+        let mut rows = vec![
+            ["DESTINATION", "NAME", "ADDRESS", "ROLE", "CHANGES"]
+                .map(str::to_owned)
+                .to_vec(),
+        ];
         for (index, (host, step)) in hosts.iter().zip(&self.steps).enumerate() {
             let entry = if is_new_swarm && index == 0 { "init" } else { "join" };
             let changes = self.changes(request, host, step, entry);
             let is_refused = host.trial.is_none() && step.node.is_none();
-            let changes = if changes.is_empty() || is_refused { "none".to_owned() } else { changes.join(", ") };
+            let changes = if changes.is_empty() || is_refused {
+                "none".to_owned()
+            } else {
+                changes.join(", ")
+            };
             let address = step.address.map(|address| address.to_string()).unwrap_or_default();
-            let role = if step.role == NodeRole::Manager { "manager" } else { "worker" };
-            rows.push(vec![host.destination.clone(), host.name.clone(), address, role.to_owned(), changes]);
+            let role = if step.role == NodeRole::Manager {
+                "manager"
+            } else {
+                "worker"
+            };
+            rows.push(vec![
+                host.destination.clone(),
+                host.name.clone(),
+                address,
+                role.to_owned(),
+                changes,
+            ]);
         }
         let mut text = aligned(&rows);
         if is_new_swarm {
-            text += &format!("Overlay networks use {}. Tasks wait for their volumes.\n", self.openings.pool);
+            text += &format!(
+                "Overlay networks use {}. Tasks wait for their volumes.\n",
+                self.openings.pool
+            );
             if self.limits_logs {
                 text += "A task's log is limited to three files of 10 MB.\n";
             }
             if self.openings.is_encrypted {
                 let is_kept = request.takeover.as_ref().is_some_and(|takeover| takeover.is_encrypted);
-                let reason = if is_kept { "Docker's ingress network is" } else { "the addresses are public" };
+                let reason = if is_kept {
+                    "Docker's ingress network is"
+                } else {
+                    "the addresses are public"
+                };
                 text += &format!("Networks are encrypted, because {reason}.\n");
             }
             if request.takeover.is_some() && hosts.len() > 1 {

@@ -61,21 +61,34 @@ impl Plan {
         // A single new host has no other to test it, so its doctor decides.
         let is_only_new_host = hosts.iter().filter(|host| host.trial.is_some()).count() == 1;
         let is_blocked = blockage.is_some() || (is_only_new_host && denies_node_port(trial));
-        let severity = if is_blocked { Severity::Obstacle } else { Severity::Warning };
+        let severity = if is_blocked {
+            Severity::Obstacle
+        } else {
+            Severity::Warning
+        };
         let problem = blockage.unwrap_or_else(|| "its firewall must admit the other nodes".to_owned());
-        let fix = format!("add --open-firewall, or run there:\n{}", firewall.rules(&self.openings, &sources));
+        let fix = format!(
+            "add --open-firewall, or run there:\n{}",
+            firewall.rules(&self.openings, &sources)
+        );
         self.findings.add(severity, &host.name, problem, fix);
     }
 
     /// The new hosts cannot join unless they reach the managers.
     fn check_node(&mut self, hosts: &[&Facts], node: &Node) {
         let name = &node.description.hostname;
-        let Some(problem) = self.blockage(hosts, name, node.status.addr.parse().ok()) else { return };
+        let Some(problem) = self.blockage(hosts, name, node.status.addr.parse().ok()) else {
+            return;
+        };
         let new_steps = self.steps.iter().filter(|step| step.node.is_none());
         let new_addresses: Vec<IpAddr> = new_steps.filter_map(|step| step.address).collect();
         let rules = Firewall::Ufw.rules(&self.openings, &new_addresses);
         let fix = format!("{ALLOW_BY_HAND}; --open-firewall does it for firewalld, and for ufw with:\n{rules}");
-        let severity = if node.manager_status.is_some() { Severity::Obstacle } else { Severity::Warning };
+        let severity = if node.manager_status.is_some() {
+            Severity::Obstacle
+        } else {
+            Severity::Warning
+        };
         self.findings.add(severity, name, problem, fix);
     }
 

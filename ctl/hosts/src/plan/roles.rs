@@ -20,7 +20,11 @@ impl Plan {
         let is_explicit = request.managers.is_some() || request.role.is_some();
         let may_be_promoted = |step: &&mut Step| step.role == NodeRole::Worker && (is_explicit || step.is_unfinished());
         let candidates: Vec<&mut Step> = self.steps.iter_mut().filter(may_be_promoted).collect();
-        let usual = if total < TOLERANT_MANAGERS { 1 } else { TOLERANT_MANAGERS };
+        let usual = if total < TOLERANT_MANAGERS {
+            1
+        } else {
+            TOLERANT_MANAGERS
+        };
         let can_reach_usual = nodes.is_empty() || managers + candidates.len() >= usual;
         let promotions = match (request.role, request.managers) {
             (Some(NodeRole::Manager), _) => candidates.len(),
@@ -37,11 +41,16 @@ impl Plan {
         let could_have_more = count == 1 && total >= TOLERANT_MANAGERS && !is_explicit;
         if count == 2 || could_have_more {
             let fix = "make three nodes managers with `shoal node promote`";
-            self.findings.warn("the swarm", "losing one manager would block all changes", fix);
+            self.findings
+                .warn("the swarm", "losing one manager would block all changes", fix);
         }
         for (host, step) in hosts.iter().zip(&self.steps) {
             if request.role == Some(NodeRole::Worker) && step.role == NodeRole::Manager {
-                self.findings.refuse(&host.name, "already a manager", "leave out --role, or use `shoal node demote`");
+                self.findings.refuse(
+                    &host.name,
+                    "already a manager",
+                    "leave out --role, or use `shoal node demote`",
+                );
             }
         }
     }
@@ -50,7 +59,9 @@ impl Plan {
     fn take_roles_from_docker(&mut self, request: &SetupRequest, hosts: &[&Facts]) {
         for (host, step) in hosts.iter().zip(&mut self.steps) {
             if step.is_unfinished() {
-                step.role = request.docker_node(host).map_or(NodeRole::Manager, |node| node.spec.role);
+                step.role = request
+                    .docker_node(host)
+                    .map_or(NodeRole::Manager, |node| node.spec.role);
             }
         }
     }

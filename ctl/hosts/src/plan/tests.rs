@@ -15,25 +15,44 @@ fn bare(name: &str, addresses: &[&str]) -> Facts {
         destination: format!("admin@{name}"),
         name: name.to_owned(),
         addresses: addresses.iter().map(|address| address.parse().unwrap()).collect(),
-        trial: Some(Trial { version: "1.0.0".to_owned(), ..Trial::default() }),
+        trial: Some(Trial {
+            version: "1.0.0".to_owned(),
+            ..Trial::default()
+        }),
         ..Facts::default()
     }
 }
 
 fn lan(count: usize) -> Vec<Facts> {
-    (1..=count).map(|number| bare(&format!("h{number}"), &[&format!("192.168.0.{number}")])).collect()
+    (1..=count)
+        .map(|number| bare(&format!("h{number}"), &[&format!("192.168.0.{number}")]))
+        .collect()
 }
 
 fn block(sender: &mut Facts, host: &str, address: &str, ports: &[Port]) {
-    let target = |&port| Target { host: host.to_owned(), address: address.parse().unwrap(), port, token: "t".into() };
-    sender.trial.as_mut().unwrap().unreachable.extend(ports.iter().map(target));
+    let target = |&port| Target {
+        host: host.to_owned(),
+        address: address.parse().unwrap(),
+        port,
+        token: "t".into(),
+    };
+    sender
+        .trial
+        .as_mut()
+        .unwrap()
+        .unreachable
+        .extend(ports.iter().map(target));
 }
 
 /// Makes the first hosts members with these roles. An upper-case role is that of a finished node.
 fn swarm(hosts: &mut [Facts], roles: &str) -> Existing {
     let mut nodes = Vec::new();
     for (host, role) in hosts.iter_mut().zip(roles.chars()) {
-        let labels = if role.is_uppercase() { json!({SSH: "x"}) } else { json!({}) };
+        let labels = if role.is_uppercase() {
+            json!({SSH: "x"})
+        } else {
+            json!({})
+        };
         let is_manager = "mM".contains(role);
         let spec =
             json!({"Role": if is_manager { "manager" } else { "worker" }, "Availability": "active", "Labels": labels});
@@ -43,7 +62,11 @@ fn swarm(hosts: &mut [Facts], roles: &str) -> Existing {
         host.swarm = Some(from_value(json!({"NodeID": host.name, "LocalNodeState": "active"})).unwrap());
         host.trial = None;
     }
-    Existing { cluster: ClusterInfo::default(), nodes, networks: Vec::new() }
+    Existing {
+        cluster: ClusterInfo::default(),
+        nodes,
+        networks: Vec::new(),
+    }
 }
 
 fn plan_of(request: &SetupRequest, existing: Option<&Existing>, hosts: &[Facts]) -> Plan {
@@ -55,22 +78,47 @@ fn create(hosts: &[Facts]) -> Plan {
 }
 
 fn roles(plan: &Plan) -> String {
-    plan.steps.iter().map(|step| if step.role == NodeRole::Manager { 'm' } else { 'w' }).collect()
+    plan.steps
+        .iter()
+        .map(|step| if step.role == NodeRole::Manager { 'm' } else { 'w' })
+        .collect()
 }
 
 fn chosen(plan: &Plan) -> Vec<String> {
-    plan.steps.iter().map(|step| step.address.unwrap().to_string()).collect()
+    plan.steps
+        .iter()
+        .map(|step| step.address.unwrap().to_string())
+        .collect()
 }
 
 fn errors(plan: &Plan) -> Vec<String> {
-    let errors = plan.findings.0.iter().filter(|finding| finding.severity == Severity::Obstacle);
-    errors.map(|finding| format!("{}: {}", finding.subjects.join(", "), finding.problem)).collect()
+    let errors = plan
+        .findings
+        .0
+        .iter()
+        .filter(|finding| finding.severity == Severity::Obstacle);
+    errors
+        .map(|finding| format!("{}: {}", finding.subjects.join(", "), finding.problem))
+        .collect()
 }
 
 #[test]
 fn managers_come_in_numbers_that_tolerate_a_failure() {
-    assert_eq!([1, 2, 3, 5].map(|count| roles(&create(&lan(count)))), ["m", "mw", "mmm", "mmmww"]);
-    assert_eq!(roles(&plan_of(&SetupRequest { managers: Some(1), ..SetupRequest::default() }, None, &lan(3))), "mww");
+    assert_eq!(
+        [1, 2, 3, 5].map(|count| roles(&create(&lan(count)))),
+        ["m", "mw", "mmm", "mmmww"]
+    );
+    assert_eq!(
+        roles(&plan_of(
+            &SetupRequest {
+                managers: Some(1),
+                ..SetupRequest::default()
+            },
+            None,
+            &lan(3)
+        )),
+        "mww"
+    );
     for (before, first_given, expected) in [
         ("m", 0, "mmmw"),
         ("Mww", 0, "mmmw"),
@@ -89,10 +137,16 @@ fn managers_come_in_numbers_that_tolerate_a_failure() {
 
 #[test]
 fn a_private_network_is_used_only_if_it_connects_the_hosts() {
-    let mut hosts = [bare("a", &["192.0.2.1", "10.0.0.1"]), bare("b", &["192.0.2.2", "10.0.0.2"])];
+    let mut hosts = [
+        bare("a", &["192.0.2.1", "10.0.0.1"]),
+        bare("b", &["192.0.2.2", "10.0.0.2"]),
+    ];
     let plan = create(&hosts);
     assert_eq!(chosen(&plan), ["10.0.0.1", "10.0.0.2"]);
-    assert_eq!((plan.openings.is_encrypted, plan.openings.pool.as_str()), (false, "10.128.0.0/9"));
+    assert_eq!(
+        (plan.openings.is_encrypted, plan.openings.pool.as_str()),
+        (false, "10.128.0.0/9")
+    );
     assert!(plan.limits_logs);
 
     let all = Port::between_nodes(NODE_PORT, DATA_PORT, false);
@@ -101,7 +155,10 @@ fn a_private_network_is_used_only_if_it_connects_the_hosts() {
     block(&mut hosts[1], "a", "192.0.2.1", &[Port::Udp(4789)]);
     let plan = create(&hosts);
     assert_eq!(chosen(&plan), ["192.0.2.1", "192.0.2.2"]);
-    assert!(plan.openings.is_encrypted && errors(&plan).is_empty(), "VXLAN is not needed: {plan:?}");
+    assert!(
+        plan.openings.is_encrypted && errors(&plan).is_empty(),
+        "VXLAN is not needed: {plan:?}"
+    );
 }
 
 #[test]
@@ -114,27 +171,44 @@ fn all_hosts_use_one_family() {
 
 #[test]
 fn a_firewall_is_a_problem_unless_it_may_be_opened() {
-    let mut hosts = [bare("a", &["10.0.2.15", "192.168.5.1"]), bare("b", &["10.0.2.15", "192.168.5.2"])];
+    let mut hosts = [
+        bare("a", &["10.0.2.15", "192.168.5.1"]),
+        bare("b", &["10.0.2.15", "192.168.5.2"]),
+    ];
     let all = Port::between_nodes(NODE_PORT, DATA_PORT, false);
     block(&mut hosts[0], "b", "10.0.2.15", &all);
     block(&mut hosts[0], "b", "192.168.5.2", &all);
     block(&mut hosts[1], "a", "10.0.2.15", &all);
-    let open = SetupRequest { open_firewall: true, ..SetupRequest::default() };
+    let open = SetupRequest {
+        open_firewall: true,
+        ..SetupRequest::default()
+    };
     let expected = ["b: a cannot reach it at 192.168.5.2 on TCP 2377, UDP 4786, UDP 4789, UDP 4790"];
-    assert_eq!(errors(&plan_of(&open, None, &hosts)), expected, "no known firewall is the cause");
+    assert_eq!(
+        errors(&plan_of(&open, None, &hosts)),
+        expected,
+        "no known firewall is the cause"
+    );
     hosts[1].firewall = Some(Firewall::Ufw);
     assert_eq!(errors(&plan_of(&open, None, &hosts)), [""; 0]);
     let plan = create(&hosts);
     assert_eq!(errors(&plan), expected);
     assert!(
-        plan.findings.0[0].fix.contains("\nufw allow from 192.168.5.1 to any port 2377,4790,4789,4786 proto udp\n")
+        plan.findings.0[0]
+            .fix
+            .contains("\nufw allow from 192.168.5.1 to any port 2377,4790,4789,4786 proto udp\n")
     );
 }
 
 #[test]
 fn all_problems_are_reported_together() {
     let mut hosts = lan(8);
-    let state = |local_node_state| Some(SwarmInfo { local_node_state, ..SwarmInfo::default() });
+    let state = |local_node_state| {
+        Some(SwarmInfo {
+            local_node_state,
+            ..SwarmInfo::default()
+        })
+    };
     hosts[0].swarm = state(LocalNodeState::Active);
     hosts[1].swarm = state(LocalNodeState::Locked);
     hosts[2].has_swarm_data = true;
@@ -179,9 +253,14 @@ fn a_route_of_a_new_host_into_an_overlay_network_gets_a_warning() {
     let mut existing = swarm(&mut hosts, "M");
     let network = json!({"Name": "web", "Driver": "overlay", "IPAM": {"Config": [{"Subnet": "10.0.1.0/24"}]}});
     existing.networks.push(from_value(network).unwrap());
-    hosts[1].routes.extend(["0.0.0.0/1", "10.0.0.0/16"].into_iter().filter_map(subnets::parse));
+    hosts[1]
+        .routes
+        .extend(["0.0.0.0/1", "10.0.0.0/16"].into_iter().filter_map(subnets::parse));
     let plan = plan_of(&SetupRequest::default(), Some(&existing), &hosts[1..]);
-    assert_eq!(plan.findings.0[0].problem, "its route to 10.0.0.0/16 overlaps network web (10.0.1.0/24)");
+    assert_eq!(
+        plan.findings.0[0].problem,
+        "its route to 10.0.0.0/16 overlaps network web (10.0.1.0/24)"
+    );
     assert!(errors(&plan).is_empty());
 }
 
@@ -200,8 +279,16 @@ fn beside_docker_the_roles_are_the_same_and_the_ports_and_the_pool_are_not() {
     let mut in_docker = swarm(&mut lan(3), "mwm").nodes;
     in_docker[2].manager_status.as_mut().unwrap().addr = "192.168.0.3:2378".to_owned();
     let subnets = vec![subnets::parse("10.200.1.0/24").unwrap()];
-    let takeover = Takeover { nodes: in_docker, data_port: Some(4797), subnets, ..Takeover::default() };
-    let request = SetupRequest { takeover: Some(takeover), ..SetupRequest::default() };
+    let takeover = Takeover {
+        nodes: in_docker,
+        data_port: Some(4797),
+        subnets,
+        ..Takeover::default()
+    };
+    let request = SetupRequest {
+        takeover: Some(takeover),
+        ..SetupRequest::default()
+    };
     let hosts = lan(3);
     let plan = plan(&request, None, &hosts.iter().collect::<Vec<_>>());
     let roles: Vec<NodeRole> = plan.steps.iter().map(|step| step.role).collect();

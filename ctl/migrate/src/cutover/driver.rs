@@ -75,7 +75,9 @@ impl<'a> Driver<'a> {
         }
         let Record { phase, failure, .. } = &self.record;
         if !matches!(phase, Phase::Docker | Phase::Shoal) {
-            note(&format!("WARNING: group {name} may be down. To continue, run the same command again."));
+            note(&format!(
+                "WARNING: group {name} may be down. To continue, run the same command again."
+            ));
         }
         if outcome.is_ok() && !failure.is_empty() {
             return Err(Error::Task {
@@ -114,7 +116,12 @@ impl<'a> Driver<'a> {
         let [docker, shoal] = [0, 1].map(|side| view.members[side].side(view.unready[side].is_none()));
         let is_changed = view.members[0].changed(&self.record).is_some();
         let is_removed = view.members[0].removed(&self.record.group).is_some();
-        let seen = Seen { docker, shoal, is_changed, is_removed };
+        let seen = Seen {
+            docker,
+            shoal,
+            is_changed,
+            is_removed,
+        };
         let step = step::next(self.record.phase, goal, self.last, &seen);
         if self.current.is_none_or(|(current, _)| current != step) {
             self.current = Some((step, Instant::now()));
@@ -131,8 +138,14 @@ impl<'a> Driver<'a> {
         let (docker, shoal) = try_join(read(System::Docker), read(System::Shoal)).await?;
         let ready_since = &mut self.ready_since;
         let mut is_stable = |id: String| ready_since.entry(id).or_insert_with(Instant::now).elapsed() >= STABLE_FOR;
-        let unready = [docker.unready(&self.record, &mut |_| true), shoal.unready(&self.record, &mut is_stable)];
-        Ok(View { members: [docker, shoal], unready })
+        let unready = [
+            docker.unready(&self.record, &mut |_| true),
+            shoal.unready(&self.record, &mut is_stable),
+        ];
+        Ok(View {
+            members: [docker, shoal],
+            unready,
+        })
     }
 
     async fn perform(&mut self, step: Step, view: &View) -> Result<(), Error> {
@@ -157,7 +170,12 @@ impl<'a> Driver<'a> {
             }
             Step::AwaitStop(system) => {
                 let name = members(system).busy().unwrap_or_default();
-                self.wait(CUTOVER_STOP_TIMEOUT, format!("{name} has not stopped in {system}"), "stop it by hand").await
+                self.wait(
+                    CUTOVER_STOP_TIMEOUT,
+                    format!("{name} has not stopped in {system}"),
+                    "stop it by hand",
+                )
+                .await
             }
             Step::Start(system) => {
                 match system {
@@ -172,7 +190,9 @@ impl<'a> Driver<'a> {
             Step::AwaitReady(system) => {
                 let problem = view.unready[system as usize].as_deref().unwrap_or_default();
                 let hint = "correct that, or allow more time with --timeout";
-                let outcome = self.wait(self.timeout, format!("not ready in {system}: {problem}"), hint).await;
+                let outcome = self
+                    .wait(self.timeout, format!("not ready in {system}: {problem}"), hint)
+                    .await;
                 if outcome.is_err() && system == System::Shoal {
                     for (service, task) in members(system).failed_tasks() {
                         print_task_tail(fleet.shoal()?, service, task).await;
@@ -190,7 +210,10 @@ impl<'a> Driver<'a> {
         if phase == Phase::Returning {
             volumes::check_unwritten(self.fleet, &self.record).await?;
         }
-        let mut record = Record { phase, ..self.record.clone() };
+        let mut record = Record {
+            phase,
+            ..self.record.clone()
+        };
         if self.record.phase == Phase::Stopping && phase == Phase::Starting {
             record.copied_at = self.copier.copied_at();
         }
@@ -224,7 +247,10 @@ impl<'a> Driver<'a> {
 
     async fn wait(&self, limit: Duration, message: String, hint: &str) -> Result<(), Error> {
         if self.current.is_some_and(|(_, since)| since.elapsed() > limit) {
-            return Err(Error::Task { message, hint: hint.to_owned() });
+            return Err(Error::Task {
+                message,
+                hint: hint.to_owned(),
+            });
         }
         runner::follow()?.pause_for(CUTOVER_POLL_INTERVAL).await
     }
@@ -243,20 +269,31 @@ impl<'a> Driver<'a> {
                 "keep it in Shoal",
             ),
             Conflict::NameTaken => (shoal.any(), "already exists in Shoal", "remove it there"),
-            Conflict::Stranger(System::Docker) => {
-                (docker.stranger.clone(), "mounts one of the group's volumes in Docker", "remove it there")
-            }
-            Conflict::Stranger(System::Shoal) => {
-                (shoal.stranger.clone(), "mounts one of the group's volumes in Shoal", "stop it there")
-            }
+            Conflict::Stranger(System::Docker) => (
+                docker.stranger.clone(),
+                "mounts one of the group's volumes in Docker",
+                "remove it there",
+            ),
+            Conflict::Stranger(System::Shoal) => (
+                shoal.stranger.clone(),
+                "mounts one of the group's volumes in Shoal",
+                "stop it there",
+            ),
             Conflict::RunsInDocker => (
                 docker.enabled().or_else(|| docker.busy()),
                 "was started in Docker, on data that is older than Shoal's",
                 "undo that with `docker service rollback`, or with `docker update --restart no` and `docker stop`",
             ),
         };
-        let message = format!("group {}: {} {problem}", self.record.group.name, name.unwrap_or_default());
-        Error::Task { message, hint: hint.to_owned() }
+        let message = format!(
+            "group {}: {} {problem}",
+            self.record.group.name,
+            name.unwrap_or_default()
+        );
+        Error::Task {
+            message,
+            hint: hint.to_owned(),
+        }
     }
 }
 

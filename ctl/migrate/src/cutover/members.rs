@@ -25,7 +25,10 @@ pub(super) fn daemon(host: &SurveyedHost, system: System) -> Result<&Client, Err
 }
 
 pub(super) fn filter<'a>(key: &str, values: impl IntoIterator<Item = &'a String>) -> Filters {
-    Filters::from([(key.to_owned(), values.into_iter().map(|value| (value.clone(), true)).collect())])
+    Filters::from([(
+        key.to_owned(),
+        values.into_iter().map(|value| (value.clone(), true)).collect(),
+    )])
 }
 
 /// Turns status 404 into `None`.
@@ -37,7 +40,10 @@ pub(super) fn optional<T>(outcome: Result<T, Error>) -> Result<Option<T>, Error>
 }
 
 pub(super) fn has_stop_constraint(spec: &TaskSpec) -> bool {
-    spec.placement.iter().flat_map(|placement| &placement.constraints).any(|it| it == STOP_CONSTRAINT)
+    spec.placement
+        .iter()
+        .flat_map(|placement| &placement.constraints)
+        .any(|it| it == STOP_CONSTRAINT)
 }
 
 pub(super) struct ServiceMember {
@@ -73,7 +79,10 @@ impl ContainerMember {
     /// Returns `None` if there is no container of that name.
     pub(super) async fn read(host: &SurveyedHost, system: System, name: &str) -> Result<Option<Self>, Error> {
         let call = daemon(host, system)?.get(format!("/containers/{name}/json"), "inspect a container");
-        let found = optional(call.fetch().await)?.map(|container| Self { host: host.name().to_owned(), container });
+        let found = optional(call.fetch().await)?.map(|container| Self {
+            host: host.name().to_owned(),
+            container,
+        });
         // A name can also be the start of another container's ID.
         Ok(found.filter(|found| found.name() == name))
     }
@@ -92,16 +101,29 @@ pub(super) struct Members {
 impl Members {
     pub(super) async fn read(fleet: &Fleet, system: System, group: &Group) -> Result<Self, Error> {
         let services = read_services(daemon(&fleet.hosts[0], system)?, system, group).await?;
-        let mut members = Self { system, services, containers: Vec::new(), stranger: None, user: None };
+        let mut members = Self {
+            system,
+            services,
+            containers: Vec::new(),
+            stranger: None,
+            user: None,
+        };
         let on_hosts = try_join_all(fleet.hosts.iter().map(|host| read_host(host, system, group))).await?;
         for (host, (containers, users)) in fleet.hosts.iter().zip(on_hosts) {
             members.containers.extend(containers);
             for user in users {
-                let name = user.names.iter().map(|name| name.trim_start_matches('/')).find(|name| !name.contains('/'));
+                let name = user
+                    .names
+                    .iter()
+                    .map(|name| name.trim_start_matches('/'))
+                    .find(|name| !name.contains('/'));
                 let name = name.unwrap_or(&user.id);
                 let service = user.labels.get(SERVICE_LABEL);
                 let is_member = group.services.iter().any(|member| Some(&member.name) == service)
-                    || group.containers.iter().any(|member| member.host == host.name() && member.name == name);
+                    || group
+                        .containers
+                        .iter()
+                        .any(|member| member.host == host.name() && member.name == name);
                 let is_running = matches!(user.state.as_str(), "running" | "paused" | "restarting");
                 let described = || Some(format!("container {name} on {}", host.name()));
                 // In Docker, a container that has ended would be a member unless it is new, and may have written.
@@ -132,8 +154,17 @@ impl Members {
 
     /// Names the first member that meets its condition.
     fn find(&self, service: fn(&ServiceMember) -> bool, container: fn(&ContainerMember) -> bool) -> Option<String> {
-        let service = self.services.iter().find(|it| service(it)).map(|it| format!("service {}", it.service.spec.name));
-        service.or_else(|| self.containers.iter().find(|it| container(it)).map(|it| format!("container {}", it.name())))
+        let service = self
+            .services
+            .iter()
+            .find(|it| service(it))
+            .map(|it| format!("service {}", it.service.spec.name));
+        service.or_else(|| {
+            self.containers
+                .iter()
+                .find(|it| container(it))
+                .map(|it| format!("container {}", it.name()))
+        })
     }
 
     pub(super) fn any(&self) -> Option<String> {
@@ -145,7 +176,8 @@ impl Members {
     }
 
     pub(super) fn busy(&self) -> Option<String> {
-        self.find(ServiceMember::is_busy, |it| it.container.state.running).or_else(|| self.user.clone())
+        self.find(ServiceMember::is_busy, |it| it.container.state.running)
+            .or_else(|| self.user.clone())
     }
 
     pub(super) fn service(&self, name: &str) -> Option<&ServiceMember> {
@@ -158,17 +190,27 @@ impl Members {
 
     /// Names a member that Docker no longer has.
     pub(super) fn removed(&self, group: &Group) -> Option<String> {
-        let service = group.services.iter().find(|member| self.services.iter().all(|it| it.service.id != member.id));
-        let container =
-            group.containers.iter().find(|member| self.containers.iter().all(|it| it.container.id != member.id));
-        service.map(|it| format!("service {}", it.name)).or(container.map(|it| format!("container {}", it.name)))
+        let service = group
+            .services
+            .iter()
+            .find(|member| self.services.iter().all(|it| it.service.id != member.id));
+        let container = group
+            .containers
+            .iter()
+            .find(|member| self.containers.iter().all(|it| it.container.id != member.id));
+        service
+            .map(|it| format!("service {}", it.name))
+            .or(container.map(|it| format!("container {}", it.name)))
     }
 
     /// Names a member of Docker's that someone else has changed or removed.
     pub(super) fn changed(&self, record: &Record) -> Option<String> {
         for member in &record.group.services {
             let is_same = self.service(&member.name).is_some_and(|ServiceMember { service, .. }| {
-                let was_stopped = service.previous_spec.as_ref().map(|spec| has_stop_constraint(&spec.task_template));
+                let was_stopped = service
+                    .previous_spec
+                    .as_ref()
+                    .map(|spec| has_stop_constraint(&spec.task_template));
                 let is_stop_last_update =
                     has_stop_constraint(&service.spec.task_template) && was_stopped == Some(false);
                 service.id == member.id && (service.version.index == member.version || is_stop_last_update)
@@ -179,11 +221,12 @@ impl Members {
         }
         for member in &record.group.containers {
             let is_same =
-                self.container(&member.host, &member.name).is_some_and(|ContainerMember { container, .. }| {
-                    let is_as_recorded = container.state.running == member.is_running
-                        && record.policies.get(&member.id) == Some(&container.host_config.restart_policy);
-                    container.id == member.id && (is_as_recorded || record.phase != Phase::Docker)
-                });
+                self.container(&member.host, &member.name)
+                    .is_some_and(|ContainerMember { container, .. }| {
+                        let is_as_recorded = container.state.running == member.is_running
+                            && record.policies.get(&member.id) == Some(&container.host_config.restart_policy);
+                        container.id == member.id && (is_as_recorded || record.phase != Phase::Docker)
+                    });
             if !is_same {
                 return Some(format!("container {}", member.name));
             }
@@ -203,17 +246,28 @@ impl Members {
             };
             let replicas = service.spec.mode.replicated.as_ref().and_then(|mode| mode.replicas);
             let wanted = was_ready(&member.id).min(replicas.map_or(usize::MAX, |count| count as usize));
-            let running =
-                tasks.iter().filter(|task| [task.status.state, task.desired_state] == [TaskState::Running; 2]);
+            let running = tasks
+                .iter()
+                .filter(|task| [task.status.state, task.desired_state] == [TaskState::Running; 2]);
             let ready = running.filter(|task| counts(task.id.clone())).count();
             if ready < wanted {
-                let failed = tasks.iter().filter(|task| !task.status.err.is_empty()).max_by_key(|task| task.created_at);
+                let failed = tasks
+                    .iter()
+                    .filter(|task| !task.status.err.is_empty())
+                    .max_by_key(|task| task.created_at);
                 let reason = failed.map(|task| format!(" ({})", task.status.err)).unwrap_or_default();
-                problems
-                    .push((failed.is_none(), format!("service {} has {ready} of {wanted} tasks{reason}", member.name)));
+                problems.push((
+                    failed.is_none(),
+                    format!("service {} has {ready} of {wanted} tasks{reason}", member.name),
+                ));
             }
         }
-        for member in record.group.containers.iter().filter(|member| was_ready(&member.id) > 0) {
+        for member in record
+            .group
+            .containers
+            .iter()
+            .filter(|member| was_ready(&member.id) > 0)
+        {
             let Some(ContainerMember { container, .. }) = self.container(&member.host, &member.name) else {
                 problems.extend(self.missing(&member.name));
                 continue;
@@ -221,7 +275,10 @@ impl Members {
             let state = &container.state;
             let health = state.health.as_ref().map_or("healthy", |health| &health.status);
             if !state.running || state.restarting {
-                problems.push((false, format!("container {} has exited with code {}", member.name, state.exit_code)));
+                problems.push((
+                    false,
+                    format!("container {} has exited with code {}", member.name, state.exit_code),
+                ));
             } else if health != "healthy" || !counts(format!("{} {}", container.id, state.started_at)) {
                 let status = if health == "healthy" { "starting" } else { health };
                 problems.push((true, format!("container {} is {status}", member.name)));
@@ -239,19 +296,34 @@ impl Members {
     /// Returns the name and the last failed task of each service that has one.
     pub(super) fn failed_tasks(&self) -> impl Iterator<Item = (&str, &str)> {
         self.services.iter().filter_map(|member| {
-            let failed = member.tasks.iter().filter(|task| task.status.state == TaskState::Failed);
-            Some((member.service.spec.name.as_str(), failed.max_by_key(|task| task.created_at)?.id.as_str()))
+            let failed = member
+                .tasks
+                .iter()
+                .filter(|task| task.status.state == TaskState::Failed);
+            Some((
+                member.service.spec.name.as_str(),
+                failed.max_by_key(|task| task.created_at)?.id.as_str(),
+            ))
         })
     }
 
     /// Removes Shoal's members, which frees their ports. Their volumes stay.
     pub(super) async fn remove(&self, fleet: &Fleet) -> Result<(), Error> {
         for ServiceMember { service, .. } in &self.services {
-            fleet.shoal()?.delete(format!("/services/{}", service.id), "remove a service from Shoal").done().await?;
+            fleet
+                .shoal()?
+                .delete(format!("/services/{}", service.id), "remove a service from Shoal")
+                .done()
+                .await?;
         }
         for ContainerMember { host, container } in &self.containers {
             let path = format!("/containers/{}", container.id);
-            fleet.host(host)?.shoal()?.delete(path, "remove a container from Shoal").done().await?;
+            fleet
+                .host(host)?
+                .shoal()?
+                .delete(path, "remove a container from Shoal")
+                .done()
+                .await?;
         }
         Ok(())
     }
@@ -263,18 +335,34 @@ async fn read_services(manager: &Client, system: System, group: &Group) -> Resul
     }
     let names = filter("name", group.services.iter().map(|member| &member.name));
     let mut members = Vec::new();
-    for service in manager.get("/services", "list the services").filters(&names).fetch::<Vec<Service>>().await? {
+    for service in manager
+        .get("/services", "list the services")
+        .filters(&names)
+        .fetch::<Vec<Service>>()
+        .await?
+    {
         // The filter matches prefixes.
-        let Some(member) = group.services.iter().find(|member| member.name == service.spec.name) else { continue };
+        let Some(member) = group.services.iter().find(|member| member.name == service.spec.name) else {
+            continue;
+        };
         let is_enabled = match system {
             System::Docker => !member.is_completed && !has_stop_constraint(&service.spec.task_template),
             System::Shoal => !is_stopped(&service.spec),
         };
-        members.push(ServiceMember { service, tasks: Vec::new(), is_enabled });
+        members.push(ServiceMember {
+            service,
+            tasks: Vec::new(),
+            is_enabled,
+        });
     }
     if !members.is_empty() {
         let ids = filter("service", members.iter().map(|member| &member.service.id));
-        for task in manager.get("/tasks", "list the tasks").filters(&ids).fetch::<Vec<Task>>().await? {
+        for task in manager
+            .get("/tasks", "list the tasks")
+            .filters(&ids)
+            .fetch::<Vec<Task>>()
+            .await?
+        {
             if let Some(member) = members.iter_mut().find(|member| member.service.id == task.service_id) {
                 member.tasks.push(task);
             }
@@ -293,11 +381,18 @@ async fn read_host(
     for member in group.containers.iter().filter(|member| member.host == host.name()) {
         containers.extend(ContainerMember::read(host, system, &member.name).await?);
     }
-    let volumes: Vec<&String> = group.volumes.iter().filter(|it| it.host == host.name()).map(|it| &it.name).collect();
+    let volumes: Vec<&String> = group
+        .volumes
+        .iter()
+        .filter(|it| it.host == host.name())
+        .map(|it| &it.name)
+        .collect();
     if volumes.is_empty() {
         return Ok((containers, Vec::new()));
     }
-    let list = daemon(host, system)?.get("/containers/json", "list the containers").query("all", "1");
+    let list = daemon(host, system)?
+        .get("/containers/json", "list the containers")
+        .query("all", "1");
     Ok((containers, list.filters(&filter("volume", volumes)).fetch().await?))
 }
 
@@ -309,9 +404,21 @@ mod tests {
     use crate::groups::GroupService;
 
     fn record() -> Record {
-        let db = GroupService { id: "1".to_owned(), version: 7, name: "db".to_owned(), ..GroupService::default() };
-        let group = Group { services: vec![db], ..Group::default() };
-        Record { group, ready: [("1".to_owned(), 1)].into(), ..Record::default() }
+        let db = GroupService {
+            id: "1".to_owned(),
+            version: 7,
+            name: "db".to_owned(),
+            ..GroupService::default()
+        };
+        let group = Group {
+            services: vec![db],
+            ..Group::default()
+        };
+        Record {
+            group,
+            ready: [("1".to_owned(), 1)].into(),
+            ..Record::default()
+        }
     }
 
     fn spec(is_stopped: bool) -> Value {
@@ -321,8 +428,18 @@ mod tests {
 
     fn members(service: Value, tasks: Value) -> Members {
         let service = serde_json::from_value(service).unwrap();
-        let member = ServiceMember { service, tasks: serde_json::from_value(tasks).unwrap(), is_enabled: false };
-        Members { system: System::Docker, services: vec![member], containers: Vec::new(), stranger: None, user: None }
+        let member = ServiceMember {
+            service,
+            tasks: serde_json::from_value(tasks).unwrap(),
+            is_enabled: false,
+        };
+        Members {
+            system: System::Docker,
+            services: vec![member],
+            containers: Vec::new(),
+            stranger: None,
+            user: None,
+        }
     }
 
     #[test]
@@ -347,12 +464,22 @@ mod tests {
         };
         assert!(with_task("running", "remove", false).side(false).is_stopping);
         assert!(with_task("pending", "running", false).busy().is_some());
-        assert!(with_task("pending", "running", true).busy().is_none(), "no node meets its constraint");
+        assert!(
+            with_task("pending", "running", true).busy().is_none(),
+            "no node meets its constraint"
+        );
         assert!(with_task("complete", "complete", false).busy().is_none());
 
         let running = with_task("running", "running", false);
         assert_eq!(running.unready(&record(), &mut |_| true), None);
-        assert_eq!(running.unready(&record(), &mut |_| false).unwrap(), "service db has 0 of 1 tasks");
-        assert!(with_task("running", "shutdown", false).unready(&record(), &mut |_| true).is_some());
+        assert_eq!(
+            running.unready(&record(), &mut |_| false).unwrap(),
+            "service db has 0 of 1 tasks"
+        );
+        assert!(
+            with_task("running", "shutdown", false)
+                .unready(&record(), &mut |_| true)
+                .is_some()
+        );
     }
 }

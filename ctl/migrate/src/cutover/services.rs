@@ -42,19 +42,30 @@ fn remove_label(spec: &mut Value, key: &str) {
 }
 
 fn replicas(service: &Service) -> Option<u64> {
-    service.spec.mode.replicated.as_ref().map(|mode| mode.replicas.unwrap_or(1))
+    service
+        .spec
+        .mode
+        .replicated
+        .as_ref()
+        .map(|mode| mode.replicas.unwrap_or(1))
 }
 
 /// Returns the replicas that a service had in Docker, unless someone has scaled it since the stop.
 fn original_replicas(service: &Service) -> Option<u64> {
     let current = replicas(service)?;
     let is_scaled = has_stop_constraint(&service.spec.task_template) && current > 0;
-    let stored = service.spec.labels.get(REPLICAS_LABEL).and_then(|text| text.parse().ok());
+    let stored = service
+        .spec
+        .labels
+        .get(REPLICAS_LABEL)
+        .and_then(|text| text.parse().ok());
     Some(if is_scaled { current } else { stored.unwrap_or(current) })
 }
 
 fn stop_in_docker(spec: &mut Value) {
-    let replicas = spec.pointer_mut("/Mode/Replicated/Replicas").map(|count| std::mem::replace(count, json!(0)));
+    let replicas = spec
+        .pointer_mut("/Mode/Replicated/Replicas")
+        .map(|count| std::mem::replace(count, json!(0)));
     spec["Labels"][REPLICAS_LABEL] = json!(replicas.map(|count| count.to_string()).unwrap_or_default());
     let constraints = &mut spec["TaskTemplate"]["Placement"]["Constraints"];
     let mut all = constraints.as_array().cloned().unwrap_or_default();
@@ -75,7 +86,12 @@ fn enable_in_docker(spec: &mut Value, replicas: Option<u64>) {
 fn original(stopped: &Service) -> Service {
     let mut service = stopped.clone();
     service.spec.labels.remove(REPLICAS_LABEL);
-    service.spec.mode.replicated.iter_mut().for_each(|mode| mode.replicas = original_replicas(stopped));
+    service
+        .spec
+        .mode
+        .replicated
+        .iter_mut()
+        .for_each(|mode| mode.replicas = original_replicas(stopped));
     for placement in service.spec.task_template.placement.iter_mut() {
         placement.constraints.retain(|constraint| constraint != STOP_CONSTRAINT);
     }
@@ -85,8 +101,19 @@ fn original(stopped: &Service) -> Service {
 /// Returns each slot's running task, or else its last one that had a container. The other system numbers its slots from 1
 /// without gaps, and so does this. The tasks of a global service have slot 0.
 fn last_tasks(tasks: &[Task]) -> Vec<(u64, &Task)> {
-    let container = |task: &Task| task.status.container_status.as_ref().is_some_and(|it| !it.container_id.is_empty());
-    let rank = |task: &Task| (container(task), task.status.state == TaskState::Running, task.created_at);
+    let container = |task: &Task| {
+        task.status
+            .container_status
+            .as_ref()
+            .is_some_and(|it| !it.container_id.is_empty())
+    };
+    let rank = |task: &Task| {
+        (
+            container(task),
+            task.status.state == TaskState::Running,
+            task.created_at,
+        )
+    };
     let mut last: BTreeMap<(u64, &str), &Task> = BTreeMap::new();
     for task in tasks.iter().filter(|task| task.desired_state != TaskState::Remove) {
         let key = (task.slot, if task.slot == 0 { task.node_id.as_str() } else { "" });
@@ -95,7 +122,9 @@ fn last_tasks(tasks: &[Task]) -> Vec<(u64, &Task)> {
         }
     }
     let numbered = (1..).zip(last.into_values()).filter(|(_, task)| container(task));
-    numbered.map(|(number, task)| (if task.slot == 0 { 0 } else { number }, task)).collect()
+    numbered
+        .map(|(number, task)| (if task.slot == 0 { 0 } else { number }, task))
+        .collect()
 }
 
 /// Updates the group's slots and volumes from the tasks of the services that have not been stopped. A slot that has a
@@ -106,25 +135,50 @@ pub(super) async fn locate(fleet: &Fleet, members: &Members, group: &mut Group) 
     }
     let nodes = list_nodes(daemon(&fleet.hosts[0], members.system)?).await?;
     for member in group.services.iter_mut().filter(|member| !member.is_completed) {
-        let Some(ServiceMember { service, tasks, is_enabled: true }) = members.service(&member.name) else { continue };
+        let Some(ServiceMember {
+            service,
+            tasks,
+            is_enabled: true,
+        }) = members.service(&member.name)
+        else {
+            continue;
+        };
         let mut ports = service.spec.endpoint_spec.iter().flat_map(|endpoint| &endpoint.ports);
-        let has_mounts = service.spec.task_template.container_spec.as_ref().is_some_and(|it| !it.mounts.is_empty());
+        let has_mounts = service
+            .spec
+            .task_template
+            .container_spec
+            .as_ref()
+            .is_some_and(|it| !it.mounts.is_empty());
         if !has_mounts && ports.all(|port| port.publish_mode != PublishMode::Host) {
             continue;
         }
         for (slot, task) in last_tasks(tasks) {
-            let Some(node) = nodes.iter().find(|node| node.id == task.node_id) else { continue };
+            let Some(node) = nodes.iter().find(|node| node.id == task.node_id) else {
+                continue;
+            };
             let host = fleet.host(&node.description.hostname)?;
             if slot > 0 {
                 member.slots.insert(slot, host.name().to_owned());
             }
-            let id = task.status.container_status.as_ref().map_or("", |status| &status.container_id);
+            let id = task
+                .status
+                .container_status
+                .as_ref()
+                .map_or("", |status| &status.container_id);
             let inspect = daemon(host, members.system)?.get(format!("/containers/{id}/json"), "inspect a task");
             let container: ContainerInspect = optional(inspect.fetch().await)?.unwrap_or_default();
             for name in volume_names(&container.mounts).filter(|name| !is_anonymous(name)) {
-                if !group.volumes.iter().any(|known| known.host == host.name() && known.name == name) {
-                    let volume =
-                        GroupVolume { host: host.name().to_owned(), name: name.to_owned(), ..Default::default() };
+                if !group
+                    .volumes
+                    .iter()
+                    .any(|known| known.host == host.name() && known.name == name)
+                {
+                    let volume = GroupVolume {
+                        host: host.name().to_owned(),
+                        name: name.to_owned(),
+                        ..Default::default()
+                    };
                     group.volumes.push(volume);
                 }
             }
@@ -135,7 +189,10 @@ pub(super) async fn locate(fleet: &Fleet, members: &Members, group: &mut Group) 
 
 pub(super) fn warn_of_updates(shoal: &Members) {
     for ServiceMember { service, .. } in shoal.services.iter().filter(|it| it.service.previous_spec.is_some()) {
-        note(&format!("WARNING: service {} was updated in Shoal, but Docker runs its earlier spec", service.spec.name));
+        note(&format!(
+            "WARNING: service {} was updated in Shoal, but Docker runs its earlier spec",
+            service.spec.name
+        ));
     }
 }
 
@@ -161,14 +218,24 @@ pub(super) async fn start_in_shoal(
     let shoal = fleet.shoal()?;
     let nodes = list_nodes(shoal).await?;
     for member in &group.services {
-        if let Some(ServiceMember { service, is_enabled, .. }) = members.service(&member.name) {
+        if let Some(ServiceMember {
+            service, is_enabled, ..
+        }) = members.service(&member.name)
+        {
             if !is_enabled && !member.is_completed {
-                edit(shoal, &format!("/services/{}", service.id), None, &|spec| remove_label(spec, STOPPED)).await?;
+                edit(shoal, &format!("/services/{}", service.id), None, &|spec| {
+                    remove_label(spec, STOPPED)
+                })
+                .await?;
             }
             continue;
         }
-        let Some(Originals { inventory, translator }) = originals else { continue };
-        let Some(docker) = inventory.services.iter().find(|docker| docker.service.id == member.id) else { continue };
+        let Some(Originals { inventory, translator }) = originals else {
+            continue;
+        };
+        let Some(docker) = inventory.services.iter().find(|docker| docker.service.id == member.id) else {
+            continue;
+        };
         let mut spec = translator.service(&original(&docker.service));
         if member.is_completed {
             translate::completed(&mut spec);
@@ -191,7 +258,10 @@ pub(super) async fn start_in_shoal(
 
 fn node_named<'a>(nodes: &'a [Node], host: &str) -> Result<&'a Node, Error> {
     let found = nodes.iter().find(|node| node.description.hostname == host);
-    found.ok_or_else(|| Error::NotFound { kind: "node", name: host.to_owned() })
+    found.ok_or_else(|| Error::NotFound {
+        kind: "node",
+        name: host.to_owned(),
+    })
 }
 
 pub(super) async fn start_in_docker(fleet: &Fleet, members: &Members, group: &Group) -> Result<(), Error> {
@@ -201,7 +271,9 @@ pub(super) async fn start_in_docker(fleet: &Fleet, members: &Members, group: &Gr
     let docker = fleet.docker()?;
     let mut stopped = Vec::new();
     for member in &group.services {
-        let found = members.service(&member.name).filter(|it| it.service.spec.labels.contains_key(REPLICAS_LABEL));
+        let found = members
+            .service(&member.name)
+            .filter(|it| it.service.spec.labels.contains_key(REPLICAS_LABEL));
         if let Some(ServiceMember { service, .. }) = found {
             place_slots(docker, service, member).await?;
             stopped.push(service);
@@ -221,9 +293,19 @@ pub(super) async fn start_in_docker(fleet: &Fleet, members: &Members, group: &Gr
 /// Docker places a task without regard to its data, and a constraint cannot name a slot. So the service grows by one
 /// slot at a time, while every node but that slot's is paused.
 async fn place_slots(docker: &Client, service: &Service, member: &GroupService) -> Result<(), Error> {
-    let Some(wanted) = original_replicas(service) else { return Ok(()) };
-    let placed = if has_stop_constraint(&service.spec.task_template) { 0 } else { replicas(service).unwrap_or(0) };
-    for (&slot, host) in member.slots.iter().filter(|(slot, _)| (placed..=wanted).contains(*slot)) {
+    let Some(wanted) = original_replicas(service) else {
+        return Ok(());
+    };
+    let placed = if has_stop_constraint(&service.spec.task_template) {
+        0
+    } else {
+        replicas(service).unwrap_or(0)
+    };
+    for (&slot, host) in member
+        .slots
+        .iter()
+        .filter(|(slot, _)| (placed..=wanted).contains(*slot))
+    {
         pause_others(docker, Some(host)).await?;
         let grow = |spec: &mut Value| {
             enable_in_docker(spec, Some(slot));
@@ -231,7 +313,9 @@ async fn place_slots(docker: &Client, service: &Service, member: &GroupService) 
         };
         edit(docker, &format!("/services/{}", service.id), None, &grow).await?;
         let is_placed = async || {
-            let tasks = docker.get("/tasks", "list the tasks").filters(&filter("service", [&service.id]));
+            let tasks = docker
+                .get("/tasks", "list the tasks")
+                .filters(&filter("service", [&service.id]));
             let mut tasks: Vec<Task> = tasks.fetch().await?;
             tasks.retain(|task| task.desired_state <= TaskState::Running && !task.node_id.is_empty());
             Ok(tasks.len() as u64 >= slot)
@@ -245,7 +329,10 @@ async fn place_slots(docker: &Client, service: &Service, member: &GroupService) 
             edit(docker, &format!("/services/{}", service.id), None, &stop_again).await?;
             pause_others(docker, None).await?;
             return Err(Error::Task {
-                message: format!("Docker does not place {}.{slot} on {host}, which has its data: {error}", member.name),
+                message: format!(
+                    "Docker does not place {}.{slot} on {host}, which has its data: {error}",
+                    member.name
+                ),
                 hint: format!("make {host} active in Docker and fit for that task, and run the command again"),
             });
         }
@@ -282,9 +369,11 @@ mod tests {
     #[test]
     fn a_stop_is_undone_from_the_service_alone() {
         let service = |spec: &Value| serde_json::from_value::<Service>(json!({"Spec": spec})).unwrap();
-        for mode in
-            [json!({"Replicated": {"Replicas": 3}}), json!({"Replicated": {"Replicas": 0}}), json!({"Global": {}})]
-        {
+        for mode in [
+            json!({"Replicated": {"Replicas": 3}}),
+            json!({"Replicated": {"Replicas": 0}}),
+            json!({"Global": {}}),
+        ] {
             let template = json!({"Placement": {"Constraints": ["node.role==worker"]}, "NewField": 1});
             let before = json!({"Labels": {"a": "b"}, "Mode": mode, "TaskTemplate": template});
             let mut spec = before.clone();
@@ -313,7 +402,10 @@ mod tests {
             task(5, "", "pending", 2021),
         ];
         let tasks: Vec<Task> = serde_json::from_value(json!(tasks)).unwrap();
-        let found: Vec<_> = last_tasks(&tasks).into_iter().map(|(slot, task)| (slot, task.node_id.as_str())).collect();
+        let found: Vec<_> = last_tasks(&tasks)
+            .into_iter()
+            .map(|(slot, task)| (slot, task.node_id.as_str()))
+            .collect();
         assert_eq!(found, [(1, "a"), (3, "c")]);
     }
 }

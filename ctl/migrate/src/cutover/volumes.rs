@@ -40,7 +40,10 @@ struct HostCopier {
 
 impl Copier {
     pub(super) fn copied_at(&self) -> BTreeMap<String, f64> {
-        self.hosts.iter().filter_map(|(host, copier)| Some((host.clone(), copier.copied_at?))).collect()
+        self.hosts
+            .iter()
+            .filter_map(|(host, copier)| Some((host.clone(), copier.copied_at?)))
+            .collect()
     }
 
     /// Returns once the copies are on disk. After an error, the next call starts anew.
@@ -58,12 +61,18 @@ impl Copier {
             copies.push(async move {
                 for volume in group.volumes.iter().filter(|volume| volume.host == host.name()) {
                     if !copier.trees.contains_key(&volume.name) {
-                        copier.trees.insert(volume.name.clone(), prepare(host, from, &group.name, &volume.name).await?);
+                        copier.trees.insert(
+                            volume.name.clone(),
+                            prepare(host, from, &group.name, &volume.name).await?,
+                        );
                     }
                 }
                 for _ in 0..LIVE_COPIES_MAX {
                     let started = Instant::now();
-                    copier.pass(host, is_final).await.map_err(host.connection.failure("copy the volumes"))?;
+                    copier
+                        .pass(host, is_final)
+                        .await
+                        .map_err(host.connection.failure("copy the volumes"))?;
                     if is_final || started.elapsed() < SHORT_COPY {
                         break;
                     }
@@ -86,22 +95,41 @@ impl HostCopier {
             Some(session) => session,
             none => none.insert(host.connection.start("exec shoald copy-volumes").await?),
         };
-        session.0.write_all(format!("{}\n", json!([is_final, trees])).as_bytes()).await?;
-        self.copied_at = Some(session.read_line().await?.trim().parse().map_err(std::io::Error::other)?);
+        session
+            .0
+            .write_all(format!("{}\n", json!([is_final, trees])).as_bytes())
+            .await?;
+        self.copied_at = Some(
+            session
+                .read_line()
+                .await?
+                .trim()
+                .parse()
+                .map_err(std::io::Error::other)?,
+        );
         Ok(())
     }
 }
 
 async fn inspect(host: &SurveyedHost, system: System, name: &str) -> Result<Option<Volume>, Error> {
-    optional(daemon(host, system)?.get(format!("/volumes/{name}"), "inspect a volume").fetch().await)
+    optional(
+        daemon(host, system)?
+            .get(format!("/volumes/{name}"), "inspect a volume")
+            .fetch()
+            .await,
+    )
 }
 
 /// Fails if something has written to Docker's copy of a volume since the move, as a cron job's `docker run --rm` may.
 pub(super) async fn check_unwritten(fleet: &Fleet, record: &Record) -> Result<(), Error> {
     for GroupVolume { host, name, .. } in &record.group.volumes {
-        let Some(time) = record.copied_at.get(host) else { continue };
+        let Some(time) = record.copied_at.get(host) else {
+            continue;
+        };
         let host = fleet.host(host)?;
-        let Some(volume) = inspect(host, System::Docker, name).await?.filter(has_data) else { continue };
+        let Some(volume) = inspect(host, System::Docker, name).await?.filter(has_data) else {
+            continue;
+        };
         let path = quote(&volume.mountpoint);
         let script = format!("find {path} -mindepth 1 -newerct @{time} -print -quit");
         let found = host.connection.run("examine Docker's volume", &script).await?;
@@ -112,7 +140,10 @@ pub(super) async fn check_unwritten(fleet: &Fleet, record: &Record) -> Result<()
                     found.trim_end(),
                     host.name()
                 ),
-                hint: format!("stop what writes there, and move everything out of {}", volume.mountpoint),
+                hint: format!(
+                    "stop what writes there, and move everything out of {}",
+                    volume.mountpoint
+                ),
             });
         }
     }
@@ -128,7 +159,10 @@ async fn prepare(
 ) -> Result<Option<(String, String)>, Error> {
     let to = from.other();
     let Some(source) = inspect(host, from, name).await? else {
-        note(&format!("WARNING: {from} no longer has the volume {name} on {}, so it is not copied", host.name()));
+        note(&format!(
+            "WARNING: {from} no longer has the volume {name} on {}, so it is not copied",
+            host.name()
+        ));
         return Ok(None);
     };
     let target = if let Some(target) = inspect(host, to, name).await? {
@@ -142,16 +176,25 @@ async fn prepare(
             cluster_volume_spec: None,
         };
         request.labels.insert(MIGRATED_WITH.to_owned(), group.to_owned());
-        daemon(host, to)?.post("/volumes/create", "create a volume").json(&request).fetch().await?
+        daemon(host, to)?
+            .post("/volumes/create", "create a volume")
+            .json(&request)
+            .fetch()
+            .await?
     };
 
     if !has_data(&source) && !has_data(&target) {
         return Ok(None);
     }
-    let is_ours = [&source, &target].iter().any(|it| it.labels.get(MIGRATED_WITH).is_some_and(|owner| owner == group));
+    let is_ours = [&source, &target]
+        .iter()
+        .any(|it| it.labels.get(MIGRATED_WITH).is_some_and(|owner| owner == group));
     if !is_ours || has_data(&source) != has_data(&target) {
         return Err(Error::Task {
-            message: format!("the volumes {name} of {from} and {to} on {} are not copies of each other", host.name()),
+            message: format!(
+                "the volumes {name} of {from} and {to} on {} are not copies of each other",
+                host.name()
+            ),
             hint: format!(
                 "compare {} and {}, and remove the volume that you do not need",
                 source.mountpoint, target.mountpoint

@@ -26,8 +26,16 @@ struct World {
 
 impl World {
     fn new() -> Self {
-        let docker = Model { exists: [true; 2], enabled: [true; 2], running: [true; 2], volume: Some(0) };
-        Self { systems: [docker, Model::default()], ..Self::default() }
+        let docker = Model {
+            exists: [true; 2],
+            enabled: [true; 2],
+            running: [true; 2],
+            volume: Some(0),
+        };
+        Self {
+            systems: [docker, Model::default()],
+            ..Self::default()
+        }
     }
 
     fn seen(&self) -> Seen {
@@ -39,7 +47,12 @@ impl World {
             is_ready: it.running == [true; 2],
             has_stranger: false,
         });
-        Seen { docker, shoal, is_changed: self.is_changed, is_removed: self.is_removed }
+        Seen {
+            docker,
+            shoal,
+            is_changed: self.is_changed,
+            is_removed: self.is_removed,
+        }
     }
 
     /// An enabled member may start at any time, as it does after a reboot.
@@ -87,7 +100,9 @@ impl World {
             let step = next(self.phase, goal, last, &self.seen());
             let fails = matches!(step, Step::Refuse(_)) || self.failing == Some(step);
             for member in 0..if fails { 1 } else { 2 } {
-                let Some(left) = halves.checked_sub(1) else { return false };
+                let Some(left) = halves.checked_sub(1) else {
+                    return false;
+                };
                 halves = left;
                 self.perform_half(step, member);
             }
@@ -105,7 +120,11 @@ impl World {
     }
 
     fn assert_serves_in(&self, system: System) {
-        assert_eq!(self.phase, if system == Docker { Phase::Docker } else { Phase::Shoal }, "{self:?}");
+        assert_eq!(
+            self.phase,
+            if system == Docker { Phase::Docker } else { Phase::Shoal },
+            "{self:?}"
+        );
         assert_eq!(self.systems[system as usize].enabled, [true; 2], "{self:?}");
         let other = &self.systems[system.other() as usize];
         assert_eq!([other.enabled, other.running], [[false; 2]; 2], "{self:?}");
@@ -135,7 +154,10 @@ fn any_command_completes_after_any_two_kills() {
     let moved = end(&World::new(), Shoal);
     let first = [interruptions(&World::new(), Shoal), interruptions(&moved, Docker)].concat();
     assert!(first.len() > 30);
-    for state in first.iter().flat_map(|state| [interruptions(state, Shoal), interruptions(state, Docker)].concat()) {
+    for state in first
+        .iter()
+        .flat_map(|state| [interruptions(state, Shoal), interruptions(state, Docker)].concat())
+    {
         for goal in [Docker, Shoal] {
             end(&state, goal).assert_serves_in(goal);
         }
@@ -151,14 +173,33 @@ fn a_group_goes_back_if_a_step_fails() {
         Step::Start(Shoal),
         Step::AwaitReady(Shoal),
     ] {
-        for state in interruptions(&World { failing: Some(step), ..World::new() }, Shoal) {
+        for state in interruptions(
+            &World {
+                failing: Some(step),
+                ..World::new()
+            },
+            Shoal,
+        ) {
             end(&state, Docker).assert_serves_in(Docker);
         }
-        end(&World { failing: Some(step), ..World::new() }, Shoal).assert_serves_in(Docker);
+        end(
+            &World {
+                failing: Some(step),
+                ..World::new()
+            },
+            Shoal,
+        )
+        .assert_serves_in(Docker);
     }
     let moved = end(&World::new(), Shoal);
     for step in [Step::CopyLive(Shoal), Step::CopyFinal(Shoal)] {
-        for state in interruptions(&World { failing: Some(step), ..moved.clone() }, Docker) {
+        for state in interruptions(
+            &World {
+                failing: Some(step),
+                ..moved.clone()
+            },
+            Docker,
+        ) {
             end(&state, Docker).assert_serves_in(Shoal);
         }
     }
@@ -166,37 +207,83 @@ fn a_group_goes_back_if_a_step_fails() {
 
 #[test]
 fn a_change_in_docker_stops_the_move() {
-    for state in interruptions(&World::new(), Shoal).into_iter().filter(|state| state.phase != Phase::Shoal) {
-        end(&World { is_changed: true, ..state }, Shoal).assert_serves_in(Docker);
+    for state in interruptions(&World::new(), Shoal)
+        .into_iter()
+        .filter(|state| state.phase != Phase::Shoal)
+    {
+        end(
+            &World {
+                is_changed: true,
+                ..state
+            },
+            Shoal,
+        )
+        .assert_serves_in(Docker);
     }
 }
 
 #[test]
 fn a_group_that_docker_no_longer_has_stays_in_shoal() {
     let states = interruptions(&end(&World::new(), Shoal), Docker);
-    for state in states.into_iter().filter(|state| matches!(state.phase, Phase::Shoal | Phase::Returning)) {
-        end(&World { is_changed: true, is_removed: true, ..state }, Docker).assert_serves_in(Shoal);
+    for state in states
+        .into_iter()
+        .filter(|state| matches!(state.phase, Phase::Shoal | Phase::Returning))
+    {
+        end(
+            &World {
+                is_changed: true,
+                is_removed: true,
+                ..state
+            },
+            Docker,
+        )
+        .assert_serves_in(Shoal);
     }
 }
 
 #[test]
 fn nothing_is_copied_while_something_else_may_write() {
-    let running = Side { is_enabled: true, is_busy: true, ..Side::default() };
-    let stranger = Side { has_stranger: true, ..Side::default() };
+    let running = Side {
+        is_enabled: true,
+        is_busy: true,
+        ..Side::default()
+    };
+    let stranger = Side {
+        has_stranger: true,
+        ..Side::default()
+    };
     for goal in [Docker, Shoal] {
         for phase in [Phase::Starting, Phase::Shoal, Phase::Returning] {
-            let seen = Seen { docker: running, ..Seen::default() };
+            let seen = Seen {
+                docker: running,
+                ..Seen::default()
+            };
             assert_eq!(next(phase, goal, None, &seen), Step::Refuse(Conflict::RunsInDocker));
         }
     }
-    for (phase, goal) in
-        [(Phase::Docker, Shoal), (Phase::Stopping, Shoal), (Phase::Shoal, Docker), (Phase::Returning, Docker)]
-    {
-        let seen = Seen { docker: stranger, ..Seen::default() };
+    for (phase, goal) in [
+        (Phase::Docker, Shoal),
+        (Phase::Stopping, Shoal),
+        (Phase::Shoal, Docker),
+        (Phase::Returning, Docker),
+    ] {
+        let seen = Seen {
+            docker: stranger,
+            ..Seen::default()
+        };
         assert_eq!(next(phase, goal, None, &seen), Step::Refuse(Conflict::Stranger(Docker)));
-        let seen = Seen { shoal: stranger, ..Seen::default() };
+        let seen = Seen {
+            shoal: stranger,
+            ..Seen::default()
+        };
         assert_eq!(next(phase, goal, None, &seen), Step::Refuse(Conflict::Stranger(Shoal)));
     }
-    let started_again = Seen { docker: running, ..Seen::default() };
-    assert_eq!(next(Phase::Stopping, Shoal, Some(Step::CopyFinal(Docker)), &started_again), Step::Stop(Docker));
+    let started_again = Seen {
+        docker: running,
+        ..Seen::default()
+    };
+    assert_eq!(
+        next(Phase::Stopping, Shoal, Some(Step::CopyFinal(Docker)), &started_again),
+        Step::Stop(Docker)
+    );
 }

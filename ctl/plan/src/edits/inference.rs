@@ -18,21 +18,39 @@ pub fn infer_record(
     created_at: Timestamp,
 ) -> SentRecord {
     // A volume that was restored may look newer than what its services wrote.
-    let filled_at = update.first_mounted_at.map_or(created_at, |mounted_at| mounted_at.min(created_at)).0;
+    let filled_at = update
+        .first_mounted_at
+        .map_or(created_at, |mounted_at| mounted_at.min(created_at))
+        .0;
     let mut record = SentRecord::default();
     for (path, file) in local {
         let is_unedited = file.changed_at <= filled_at.unix_timestamp_nanos();
         let sent = if is_unedited {
-            Version { state: file.state.clone(), ..Version::default() }
+            Version {
+                state: file.state.clone(),
+                ..Version::default()
+            }
         } else if file.state.kind != FileKind::Directory && !remote.contains_key(path) {
             // Either the user has added it, or a service has deleted it.
             Version::unknown()
         } else {
             continue;
         };
-        record.files.insert(path.clone(), FileRecord { sent: Some(sent), ..FileRecord::default() });
+        record.files.insert(
+            path.clone(),
+            FileRecord {
+                sent: Some(sent),
+                ..FileRecord::default()
+            },
+        );
     }
     let root = update.volume.key(&update.volume.root);
-    record.paths.insert(root, MountedPath { is_written: true, origins: Vec::new() });
+    record.paths.insert(
+        root,
+        MountedPath {
+            is_written: true,
+            origins: Vec::new(),
+        },
+    );
     record
 }

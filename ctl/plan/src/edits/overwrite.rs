@@ -34,8 +34,10 @@ pub fn parts_of(input: Input<'_>, volumes: &[CopyVolume], path: &Path) -> Vec<Co
             Some(record) => record.paths.keys().map(|inner| volume.local_path(inner)).collect(),
             None => vec![volume.root.clone()],
         };
-        let inner_roots =
-            volumes.iter().map(|it| &it.root).filter(|it| **it != volume.root && it.starts_with(&volume.root));
+        let inner_roots = volumes
+            .iter()
+            .map(|it| &it.root)
+            .filter(|it| **it != volume.root && it.starts_with(&volume.root));
         let left_out: Vec<PathBuf> = inner_roots.cloned().collect();
         let mut parts: Vec<PathBuf> = if mounted.iter().any(|it| path.starts_with(it)) {
             vec![path.to_owned()]
@@ -47,10 +49,19 @@ pub fn parts_of(input: Input<'_>, volumes: &[CopyVolume], path: &Path) -> Vec<Co
             let writable = || volume.deployed_mounts(input.swarm).filter(|mount| !mount.read_only);
             let describe = |part: PathBuf| {
                 let is_written = writable().any(|mount| overlap(&part, &volume.mounted_path(mount)));
-                (part, MountedPath { is_written, ..MountedPath::default() })
+                (
+                    part,
+                    MountedPath {
+                        is_written,
+                        ..MountedPath::default()
+                    },
+                )
             };
             let paths = parts.into_iter().map(describe).collect();
-            updates.push(CopyUpdate { left_out, ..CopyUpdate::new(input, volume, paths) });
+            updates.push(CopyUpdate {
+                left_out,
+                ..CopyUpdate::new(input, volume, paths)
+            });
         }
     }
     updates
@@ -60,10 +71,20 @@ impl Comparison<'_> {
     /// Makes the copy of the update's paths equal to the checkout. `remote` has all that is at and below them.
     #[must_use]
     pub fn replace(&self, remote: &RemoteFiles) -> Outcome {
-        let mut outcome = Outcome { record: self.record.clone(), ..Outcome::default() };
+        let mut outcome = Outcome {
+            record: self.record.clone(),
+            ..Outcome::default()
+        };
         let checkout = &self.update.checkout;
-        for (path, found) in remote.iter().filter(|(path, _)| self.covers(path) && !self.local.contains_key(*path)) {
-            outcome.edits.push(FileEdit { path: path.clone(), old: Some(found.clone()), ..FileEdit::default() });
+        for (path, found) in remote
+            .iter()
+            .filter(|(path, _)| self.covers(path) && !self.local.contains_key(*path))
+        {
+            outcome.edits.push(FileEdit {
+                path: path.clone(),
+                old: Some(found.clone()),
+                ..FileEdit::default()
+            });
         }
         for (path, known) in outcome.record.files.iter_mut() {
             if self.covers(path) && !self.local.contains_key(path) {
@@ -104,7 +125,9 @@ impl Comparison<'_> {
     /// Returns whether a replaced file may have a service's data, which another checkout's file must not overwrite. A file
     /// that the command names is taken for the user's own work, unless it was fetched.
     fn is_restored(&self, path: &str, file: &LocalFile) -> bool {
-        let is_as_sent = self.sent(path).is_some_and(|sent| sent.state.has_same_content(&file.state));
+        let is_as_sent = self
+            .sent(path)
+            .is_some_and(|sent| sent.state.has_same_content(&file.state));
         !is_as_sent && (self.has_own_version(path) || !self.is_named(path))
     }
 
@@ -126,13 +149,18 @@ impl Comparison<'_> {
             let found = remote.get(path);
             let change = self.change(path);
             let is_named = self.is_named(path);
-            let may_be_new = self.base(path).is_none_or(|base| *base == Version::unknown() && !is_named);
+            let may_be_new = self
+                .base(path)
+                .is_none_or(|base| *base == Version::unknown() && !is_named);
             let is_edited = matches!(change, Change::Edited(_) | Change::Deleted);
             let is_unsent = is_edited && !is_named && !self.is_conflict(path, change, found, &undone);
             // An edit has put a file or a symlink in place of the directory above it.
             let is_obstructed = fetch.unsent.iter().any(|edited| {
                 Path::new(path).starts_with(edited)
-                    && self.local.get(edited).is_none_or(|it| it.state.kind != FileKind::Directory)
+                    && self
+                        .local
+                        .get(edited)
+                        .is_none_or(|it| it.state.kind != FileKind::Directory)
             });
             let differs = |local: &FileState| found.is_none_or(|found| !found.has_same_content(local));
             if let Some(local) = local.filter(|local| differs(local))
@@ -141,7 +169,11 @@ impl Comparison<'_> {
                 if local.kind != FileKind::Directory {
                     fetch.set_aside.push(path.clone());
                 }
-                let list = if found.is_some() { &mut fetch.taken } else { &mut fetch.deleted };
+                let list = if found.is_some() {
+                    &mut fetch.taken
+                } else {
+                    &mut fetch.deleted
+                };
                 list.push(path.clone());
                 continue;
             }
@@ -164,11 +196,16 @@ impl Comparison<'_> {
         let mut record = self.record.clone();
         let checkout = &self.update.checkout;
         for (path, file) in now.iter().filter(|(path, _)| self.covers(path)) {
-            let Some(found) = remote.get(path).filter(|found| found.has_same_content(&file.state)) else { continue };
+            let Some(found) = remote.get(path).filter(|found| found.has_same_content(&file.state)) else {
+                continue;
+            };
             let known = record.files.entry(path.clone()).or_default();
             // Other checkouts of the same commit have the file that was here, and it is not their edit.
             if *known == FileRecord::default() {
-                let overwritten = self.local.get(path).filter(|before| !before.state.has_same_content(&file.state));
+                let overwritten = self
+                    .local
+                    .get(path)
+                    .filter(|before| !before.state.has_same_content(&file.state));
                 known.sent = overwritten.map(|before| self.version(before));
             }
             if let Some(sent) = known.sent.as_mut().filter(|sent| self.is_same(file, sent)) {

@@ -16,9 +16,14 @@ use crate::sent_record::{Reconciled, SentRecord};
 impl<'a> Comparison<'a> {
     /// Returns the paths whose change in this checkout a restore or a failover may have undone.
     pub(super) fn changes_before_recovery(&self, remote: &RemoteFiles) -> BTreeSet<&'a String> {
-        let Some(recovered_at) = self.update.recovered_at else { return BTreeSet::new() };
+        let Some(recovered_at) = self.update.recovered_at else {
+            return BTreeSet::new();
+        };
         let checkout = &self.update.checkout;
-        let fetched_files = self.local.iter().filter(|(path, file)| self.is_created_by_service(path, file, remote));
+        let fetched_files = self
+            .local
+            .iter()
+            .filter(|(path, file)| self.is_created_by_service(path, file, remote));
         let fetched_mounts: BTreeSet<&str> = fetched_files.filter_map(|(path, _)| self.written_mount(path)).collect();
         let mut undone = BTreeSet::new();
         for path in self.known_paths() {
@@ -27,7 +32,9 @@ impl<'a> Comparison<'a> {
                 Change::Deleted => true,
                 Change::None | Change::Missing => continue,
             };
-            let Some(mount) = self.written_mount(path) else { continue };
+            let Some(mount) = self.written_mount(path) else {
+                continue;
+            };
             // Many tools reset a file's modification time, so it decides only if nothing else shows an earlier use.
             let was_in_use = self.record.fetchers.contains(checkout)
                 || fetched_mounts.contains(mount)
@@ -55,22 +62,34 @@ impl<'a> Comparison<'a> {
     }
 
     fn is_reconciled(&self, path: &str, recovered_at: Timestamp) -> bool {
-        let of_recovery = self.record.reconciled.iter().filter(|it| it.recovered_at == recovered_at);
+        let of_recovery = self
+            .record
+            .reconciled
+            .iter()
+            .filter(|it| it.recovered_at == recovered_at);
         let mut of_checkout = of_recovery.filter(|it| it.checkout == self.update.checkout);
         of_checkout.any(|it| Path::new(path).starts_with(&it.path))
     }
 
     /// Records that the checkout's further changes of the update's paths are edits.
     pub(super) fn reconcile(&self, record: &mut SentRecord) {
-        let Some(recovered_at) = self.update.recovered_at else { return };
+        let Some(recovered_at) = self.update.recovered_at else {
+            return;
+        };
         record.reconciled.retain(|it| it.recovered_at == recovered_at);
         for path in self.update.outermost_paths() {
             let checkout = self.update.checkout.clone();
-            let entry = Reconciled { recovered_at, checkout, path: self.update.volume.key(path) };
+            let entry = Reconciled {
+                recovered_at,
+                checkout,
+                path: self.update.volume.key(path),
+            };
             if !record.reconciled.contains(&entry) {
                 record.reconciled.push(entry);
             }
         }
-        record.reconciled.drain(..record.reconciled.len().saturating_sub(RECONCILED_MAX));
+        record
+            .reconciled
+            .drain(..record.reconciled.len().saturating_sub(RECONCILED_MAX));
     }
 }

@@ -24,8 +24,13 @@ impl SocketGroup {
         let swarm = input.swarm;
         let specs = || input.stack.services.iter().map(|service| &service.spec);
         // A reader that says where it runs was written for a swarm, and asks for services instead of containers.
-        let Some(reader) = specs().find(|spec| reads_socket(spec) && can_follow(spec)) else { return Self::default() };
-        let mut members: Names = specs().filter(|spec| can_follow(spec)).map(|spec| spec.name.clone()).collect();
+        let Some(reader) = specs().find(|spec| reads_socket(spec) && can_follow(spec)) else {
+            return Self::default();
+        };
+        let mut members: Names = specs()
+            .filter(|spec| can_follow(spec))
+            .map(|spec| spec.name.clone())
+            .collect();
         let homes: BTreeSet<&str> = members.iter().filter_map(|name| swarm.home_of(name)).collect();
         let is_possible = input.intent.meaning == Meaning::Compose && swarm.is_current() && homes.len() <= 1;
         if !is_possible {
@@ -53,7 +58,11 @@ impl SocketGroup {
 }
 
 fn reads_socket(spec: &ServiceSpec) -> bool {
-    binds(spec).any(|mount| source_path(mount).file_name().is_some_and(|it| it == "docker.sock" || it == "shoal.sock"))
+    binds(spec).any(|mount| {
+        source_path(mount)
+            .file_name()
+            .is_some_and(|it| it == "docker.sock" || it == "shoal.sock")
+    })
 }
 
 fn can_follow(spec: &ServiceSpec) -> bool {

@@ -19,7 +19,11 @@ pub(super) enum Verdict {
 pub(super) fn judge_written(input: Input<'_>, path: &Path, holder: &Holder<'_>) -> Result<Verdict, Refusal> {
     if !is_on_client_node(input, holder) {
         let asks_for_this_node = input.intent.uses_checkout && input.swarm.client_node.is_some();
-        return if asks_for_this_node { Err(other_node(input, holder)) } else { Ok(Verdict::EarlierPlace) };
+        return if asks_for_this_node {
+            Err(other_node(input, holder))
+        } else {
+            Ok(Verdict::EarlierPlace)
+        };
     }
     if input.intent.uses_checkout {
         return Ok(Verdict::ThisCheckout);
@@ -28,7 +32,11 @@ pub(super) fn judge_written(input: Input<'_>, path: &Path, holder: &Holder<'_>) 
     if is_same_directory(input, path, holder) {
         // A new directory below one that has data may well be missing.
         let had_data = holder.bind.path.starts_with(&holder.place);
-        return if had_data && here == Found::Nothing { Err(refuse_vanished(path)) } else { Ok(Verdict::ThisCheckout) };
+        return if had_data && here == Found::Nothing {
+            Err(refuse_vanished(path))
+        } else {
+            Ok(Verdict::ThisCheckout)
+        };
     }
     // A fresh checkout for each deploy lacks the data, and `shoal up` has always left it where it is.
     if here.is_lacking() && input.intent.meaning == Meaning::Swarm {
@@ -57,7 +65,11 @@ pub(super) fn judge_read_only(input: Input<'_>, path: &Path, holder: &Holder<'_>
         let Holder { bind, .. } = holder;
         bind.is_writable || bind.is_left_on_node || is_lacking || input.disk.obstacle(path, &[]).is_some()
     };
-    if stays { Verdict::EarlierPlace } else { Verdict::ThisCheckout }
+    if stays {
+        Verdict::EarlierPlace
+    } else {
+        Verdict::ThisCheckout
+    }
 }
 
 fn is_on_client_node(input: Input<'_>, holder: &Holder<'_>) -> bool {
@@ -74,7 +86,10 @@ fn two_places(input: Input<'_>, path: &Path, holder: &Holder<'_>) -> Refusal {
     let stack = &input.stack.name;
     let earlier = holder.place.display();
     Refusal::new(
-        format!("stack {stack} keeps its data in {earlier}, but this checkout would mount {}", path.display()),
+        format!(
+            "stack {stack} keeps its data in {earlier}, but this checkout would mount {}",
+            path.display()
+        ),
         format!(
             "to go on with {earlier}, run the command in that checkout; to use this one's from now on, run `shoal compose down`, \
              copy the data if you need it, and add --use-checkout"
@@ -87,11 +102,17 @@ fn other_node(input: Input<'_>, holder: &Holder<'_>) -> Refusal {
     let Input { stack, swarm, .. } = input;
     let node = holder.bind.node.as_deref().unwrap_or_default();
     let hostname = swarm.hostname(node);
-    let homes = swarm.homes.iter().filter(|home| home.node_id == node && !home.paths.is_empty());
+    let homes = swarm
+        .homes
+        .iter()
+        .filter(|home| home.node_id == node && !home.paths.is_empty());
     let mut commands = vec!["`shoal compose down`".to_owned()];
     commands.extend(homes.map(|home| format!("`shoal volume forget --home {} --node {hostname}`", home.service)));
     let is_of_stack = |name: &str| swarm.homes.iter().any(|home| home.service == name);
-    let volume = swarm.volumes.iter().find(|it| it.node_id == node && it.current && is_of_stack(&it.service));
+    let volume = swarm
+        .volumes
+        .iter()
+        .find(|it| it.node_id == node && it.current && is_of_stack(&it.service));
     let fix = match volume {
         Some(volume) => format!(
             "the volume {} is there too; to change nodes with both, list the path in the label {SNAPSHOT_BINDS}, set \

@@ -37,7 +37,8 @@ impl<'a> Placement<'a> {
     /// Returns whether they can also run where a volume is, and with the services that use it.
     pub(super) fn can_join(mut self, volume: &CopyVolume, members: Vec<&'a ServiceSpec>) -> bool {
         let deployed = self.swarm.services.iter().map(|service| &service.spec);
-        self.specs.extend(deployed.filter(|spec| mounts(spec).any(|mount| mount.source == volume.name)));
+        self.specs
+            .extend(deployed.filter(|spec| mounts(spec).any(|mount| mount.source == volume.name)));
         self.specs.extend(members);
         let mut nodes = self.homes();
         nodes.extend(volume.nodes(self.swarm));
@@ -47,7 +48,10 @@ impl<'a> Placement<'a> {
     }
 
     fn homes(&self) -> BTreeSet<&'a str> {
-        self.specs.iter().filter_map(|spec| self.swarm.home_of(&spec.name)).collect()
+        self.specs
+            .iter()
+            .filter_map(|spec| self.swarm.home_of(&spec.name))
+            .collect()
     }
 
     fn constraints(&self) -> BTreeSet<Vec<&'a String>> {

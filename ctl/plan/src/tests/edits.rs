@@ -13,19 +13,46 @@ type Files = BTreeMap<String, String>;
 
 /// Reads a list such as `a=1 b=2`.
 fn files(text: &str) -> Files {
-    text.split(' ').filter_map(|it| it.split_once('=')).map(|(name, content)| (name.into(), content.into())).collect()
+    text.split(' ')
+        .filter_map(|it| it.split_once('='))
+        .map(|(name, content)| (name.into(), content.into()))
+        .collect()
 }
 
 fn states(files: &Files) -> RemoteFiles {
-    let file = |content: &String| FileState { content: content.clone(), mode: 0o644, ..FileState::default() };
-    let mut states: RemoteFiles = files.iter().map(|(name, it)| (format!("files/data/{name}"), file(it))).collect();
-    states
-        .insert("files/data".to_owned(), FileState { kind: FileKind::Directory, mode: 0o755, ..FileState::default() });
+    let file = |content: &String| FileState {
+        content: content.clone(),
+        mode: 0o644,
+        ..FileState::default()
+    };
+    let mut states: RemoteFiles = files
+        .iter()
+        .map(|(name, it)| (format!("files/data/{name}"), file(it)))
+        .collect();
+    states.insert(
+        "files/data".to_owned(),
+        FileState {
+            kind: FileKind::Directory,
+            mode: 0o755,
+            ..FileState::default()
+        },
+    );
     states
 }
 
 fn local(files: &Files) -> LocalFiles {
-    states(files).into_iter().map(|(path, state)| (path, LocalFile { state, ..LocalFile::default() })).collect()
+    states(files)
+        .into_iter()
+        .map(|(path, state)| {
+            (
+                path,
+                LocalFile {
+                    state,
+                    ..LocalFile::default()
+                },
+            )
+        })
+        .collect()
 }
 
 /// The swarm's copy of `./data`.
@@ -38,7 +65,10 @@ struct Copy {
 
 impl Copy {
     fn filled_with(text: &str) -> Self {
-        let directory = Directory { stack: "shop".into(), path: "/p/shop".into() };
+        let directory = Directory {
+            stack: "shop".into(),
+            path: "/p/shop".into(),
+        };
         let update = CopyUpdate {
             volume: CopyVolume::new(&directory, &directory.path),
             paths: BTreeMap::from([("/p/shop/data".into(), MountedPath::default())]),
@@ -49,19 +79,31 @@ impl Copy {
             first_mounted_at: None,
             recovered_at: None,
         };
-        let mut copy = Self { directory, update, record: SentRecord::default(), files: Files::new() };
+        let mut copy = Self {
+            directory,
+            update,
+            record: SentRecord::default(),
+            files: Files::new(),
+        };
         copy.up(&files(text)).unwrap();
         copy
     }
 
     fn compare<'a>(&'a self, local: &'a LocalFiles) -> Comparison<'a> {
-        Comparison { directory: &self.directory, update: &self.update, record: &self.record, local }
+        Comparison {
+            directory: &self.directory,
+            update: &self.update,
+            record: &self.record,
+            local,
+        }
     }
 
     fn apply(&mut self, edits: Vec<FileEdit>) {
         let before = states(&self.files);
         for FileEdit { path, old, new, .. } in edits {
-            let Some(name) = path.strip_prefix("files/data/") else { continue };
+            let Some(name) = path.strip_prefix("files/data/") else {
+                continue;
+            };
             assert_eq!(old.as_ref(), before.get(&path));
             self.files.remove(name);
             self.files.extend(new.map(|new| (name.to_owned(), new.content)));
@@ -116,12 +158,23 @@ fn an_edit_is_applied_unless_a_service_has_changed_the_same_file() {
         ("a=9 b=1", "a=2 b=2", Err(conflict)),
         ("a=9 b=1", "b=1", Err(conflict)),
         ("b=1", "a=2 b=1", Err(conflict)),
-        ("a=1 b=1 c=9", "a=1 b=1 c=1", Err("./data/c changed both here and in the swarm, so nothing was sent")),
+        (
+            "a=1 b=1 c=9",
+            "a=1 b=1 c=1",
+            Err("./data/c changed both here and in the swarm, so nothing was sent"),
+        ),
     ] {
         let mut copy = Copy::filled_with("a=1 b=1");
         copy.files = files(by_service);
-        let outcome = copy.up(&files(by_user)).map(|()| copy.files.clone()).map_err(|refusal| refusal.problem);
-        assert_eq!(outcome, expected.map(files).map_err(str::to_owned), "{by_service} and {by_user}");
+        let outcome = copy
+            .up(&files(by_user))
+            .map(|()| copy.files.clone())
+            .map_err(|refusal| refusal.problem);
+        assert_eq!(
+            outcome,
+            expected.map(files).map_err(str::to_owned),
+            "{by_service} and {by_user}"
+        );
     }
 }
 
@@ -137,7 +190,13 @@ fn a_fetched_file_outlives_its_deletion_in_the_checkout_with_a_warning() {
 
     copy.replace(&tidied);
     assert_eq!(copy.files, tidied);
-    assert!(copy.compare(&local(&tidied)).send(&states(&copy.files)).unwrap().kept.is_empty());
+    assert!(
+        copy.compare(&local(&tidied))
+            .send(&states(&copy.files))
+            .unwrap()
+            .kept
+            .is_empty()
+    );
 }
 
 #[test]
@@ -162,7 +221,9 @@ fn restored(text: &str) -> Copy {
 /// `seconds` is the files' time, relative to the restore.
 fn modified_at(checkout: &str, seconds: i64) -> LocalFiles {
     let mut local = local(&files(checkout));
-    local.values_mut().for_each(|file| file.state.modified = Timestamp::default().0.unix_timestamp() + seconds);
+    local
+        .values_mut()
+        .for_each(|file| file.state.modified = Timestamp::default().0.unix_timestamp() + seconds);
     local
 }
 
@@ -171,7 +232,10 @@ fn changes_from_before_a_restore_are_conflicts_until_a_fetch_sets_them_aside() {
     let mut copy = restored("table=1 photo=1");
     for seconds in [-1, 1] {
         let problem = copy.send(&modified_at("table=2 wal=2", seconds)).unwrap_err().problem;
-        assert!(problem.ends_with("which now differs in ./data/photo, ./data/table, ./data/wal"), "{problem}");
+        assert!(
+            problem.ends_with("which now differs in ./data/photo, ./data/table, ./data/wal"),
+            "{problem}"
+        );
     }
     let mut checkout = files("table=2 wal=2");
     let fetch = copy.compare(&local(&checkout)).fetch(&states(&copy.files));
@@ -227,7 +291,10 @@ fn a_file_that_another_checkout_has_replaced_is_named_if_it_differs() {
     copy.replace(&files("a=2"));
     copy.use_checkout("second");
     for (checkout, count) in [("a=1", 1), ("a=2", 0)] {
-        let outcome = copy.compare(&local(&files(checkout))).send(&states(&copy.files)).unwrap();
+        let outcome = copy
+            .compare(&local(&files(checkout)))
+            .send(&states(&copy.files))
+            .unwrap();
         assert_eq!((outcome.edits.len(), outcome.overridden.len()), (0, count));
     }
     copy.update.paths = BTreeMap::from([("/p/shop/data/a".into(), MountedPath::default())]);
@@ -235,7 +302,11 @@ fn a_file_that_another_checkout_has_replaced_is_named_if_it_differs() {
     for (checkout, text, count) in [("first", "a=2", 1), ("fresh", "a=2", 1), ("second", "a=3", 0)] {
         copy.use_checkout(checkout);
         let outcome = copy.compare(&local(&files(text))).send(&states(&copy.files)).unwrap();
-        assert_eq!((outcome.edits.len(), outcome.overridden.len()), (0, count), "{checkout}");
+        assert_eq!(
+            (outcome.edits.len(), outcome.overridden.len()),
+            (0, count),
+            "{checkout}"
+        );
     }
 }
 
@@ -332,7 +403,12 @@ fn deleting_a_file_that_another_checkout_has_brought_causes_a_warning() {
     copy.use_checkout("second");
     copy.replace(&files("a=1 site=1"));
     copy.use_checkout("first");
-    let kept = |copy: &Copy| copy.compare(&local(&files("a=1"))).send(&states(&copy.files)).unwrap().kept;
+    let kept = |copy: &Copy| {
+        copy.compare(&local(&files("a=1")))
+            .send(&states(&copy.files))
+            .unwrap()
+            .kept
+    };
     assert!(kept(&copy).is_empty());
     copy.up(&files("a=1 site=1")).unwrap();
     assert_eq!(kept(&copy), ["files/data/site"]);
@@ -355,7 +431,11 @@ fn a_changed_mode_is_sent_although_the_copy_has_another_umask() {
     copy.use_checkout("second");
     copy.send(&with_mode(0o664)).unwrap();
     for (local, expected) in [(0o775, 0o755), (0o600, 0o600)] {
-        let edits = copy.compare(&with_mode(local)).send(&states(&copy.files)).unwrap().edits;
+        let edits = copy
+            .compare(&with_mode(local))
+            .send(&states(&copy.files))
+            .unwrap()
+            .edits;
         assert_eq!(edits[0].new.as_ref().unwrap().mode, expected);
     }
     copy.update.paths = BTreeMap::from([("/p/shop/data/a".into(), MountedPath::default())]);
@@ -366,13 +446,24 @@ fn a_changed_mode_is_sent_although_the_copy_has_another_umask() {
 #[test]
 fn an_edit_keeps_the_owner_and_the_mode_that_a_service_has_set() {
     let mut copy = Copy::filled_with("a=1");
-    copy.update.paths.insert("/p/shop/data/a".into(), MountedPath::default());
+    copy.update
+        .paths
+        .insert("/p/shop/data/a".into(), MountedPath::default());
     let mut remote = states(&copy.files);
     let changed = remote.get_mut("files/data/a").unwrap();
     changed.uid = 999;
     changed.mode = 0o600;
     let edits = copy.compare(&local(&files("a=2"))).send(&remote).unwrap().edits;
-    let [FileEdit { new: Some(new), in_place: true, .. }] = &edits[..] else { panic!("{edits:?}") };
+    let [
+        FileEdit {
+            new: Some(new),
+            in_place: true,
+            ..
+        },
+    ] = &edits[..]
+    else {
+        panic!("{edits:?}")
+    };
     assert_eq!((new.content.as_str(), new.uid, new.mode), ("2", 999, 0o600));
 }
 
@@ -383,7 +474,9 @@ fn without_a_record_only_a_local_file_from_before_the_fill_is_known_to_be_unchan
         for (changed_here, is_conflict) in [(10, false), (90, true)] {
             let mut copy = Copy::filled_with(in_copy);
             let mut local = local(&files("a=local"));
-            local.values_mut().for_each(|file| file.changed_at = changed_here * 1_000_000_000);
+            local
+                .values_mut()
+                .for_each(|file| file.changed_at = changed_here * 1_000_000_000);
             copy.record = infer_record(&copy.update, &local, &states(&copy.files), filled_at);
             assert_eq!(copy.send(&local).is_err(), is_conflict);
             assert_eq!(copy.files, files(in_copy));
@@ -397,7 +490,9 @@ fn what_a_service_has_written_is_lost_only_to_an_edit_of_its_fetched_value() {
     for seed in 1..300_u64 {
         let mut state = seed;
         let mut draw = |count: u64| {
-            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            state = state
+                .wrapping_mul(6_364_136_223_846_793_005)
+                .wrapping_add(1_442_695_040_888_963_407);
             (state >> 33) % count
         };
         let mut copy = Copy::filled_with("f0=seed f1=seed");
@@ -424,7 +519,10 @@ fn what_a_service_has_written_is_lost_only_to_an_edit_of_its_fetched_value() {
                     let _conflict = copy.up(&checkouts[user]);
                     for (name, written) in &by_service {
                         let is_edited = fetched[user].contains(written) && checkouts[user].contains_key(name);
-                        assert!(copy.files.get(name) == Some(written) || is_edited, "seed {seed}, step {step}");
+                        assert!(
+                            copy.files.get(name) == Some(written) || is_edited,
+                            "seed {seed}, step {step}"
+                        );
                     }
                     by_service.retain(|name, written| copy.files.get(name) == Some(written));
                 }

@@ -29,7 +29,11 @@ impl Disk for FakeDisk {
     }
 
     fn file(&self, path: &Path) -> Option<FileInfo> {
-        self.find(path).is_file().then_some(FileInfo { size: 1, mode: 0o644, ..FileInfo::default() })
+        self.find(path).is_file().then_some(FileInfo {
+            size: 1,
+            mode: 0o644,
+            ..FileInfo::default()
+        })
     }
 
     fn resolve(&self, path: &Path) -> PathBuf {
@@ -38,8 +42,12 @@ impl Disk for FakeDisk {
     }
 
     fn obstacle(&self, path: &Path, left_out: &[PathBuf]) -> Option<String> {
-        let mut big = self.entries.keys().filter(|known| known.ends_with("big") && known.starts_with(path));
-        big.any(|big| !left_out.iter().any(|it| big.starts_with(it))).then(|| "too big".to_owned())
+        let mut big = self
+            .entries
+            .keys()
+            .filter(|known| known.ends_with("big") && known.starts_with(path));
+        big.any(|big| !left_out.iter().any(|it| big.starts_with(it)))
+            .then(|| "too big".to_owned())
     }
 
     fn identity(&self, directory: &Path) -> Option<String> {
@@ -78,8 +86,15 @@ impl World {
         let mut world = Self {
             name: "shop",
             directory: "/p/shop",
-            intent: Intent { meaning: Meaning::Compose, ..Intent::default() },
-            swarm: SwarmFacts { nodes, daemon_format: 17, ..SwarmFacts::default() },
+            intent: Intent {
+                meaning: Meaning::Compose,
+                ..Intent::default()
+            },
+            swarm: SwarmFacts {
+                nodes,
+                daemon_format: 17,
+                ..SwarmFacts::default()
+            },
             disk: FakeDisk::default(),
             unreachable: Vec::new(),
             notes: Vec::new(),
@@ -98,15 +113,32 @@ impl World {
 
     /// Reads services such as `db: {volumes: [./data:/d]}`, one on each line. All get an image.
     pub(super) fn read(&self, services: &str) -> Stack {
-        let lines = services.lines().map(|line| format!("  {}\n", line.trim().replacen('{', "{image: app, ", 1)));
+        let lines = services
+            .lines()
+            .map(|line| format!("  {}\n", line.trim().replacen('{', "{image: app, ", 1)));
         let text = format!("{DECLARATIONS}\nservices:\n{}", lines.collect::<String>());
         let mut document = shoal_compose::parse(&text).unwrap();
-        let base = Base { directory: Path::new(self.directory), home: None };
+        let base = Base {
+            directory: Path::new(self.directory),
+            home: None,
+        };
         let binds = shoal_compose::declared_binds(&document, self.name, base);
         let inactive = shoal_compose::select_profiles(&mut document, &[]);
-        let inactive_services = inactive.iter().map(|key| shoal_compose::service_name(self.name, key)).collect();
-        let context = StackContext { stack: self.name, base, dialect: Dialect::Project, builds: false };
-        Stack { binds, inactive_services, ..shoal_compose::read(document, context).unwrap() }
+        let inactive_services = inactive
+            .iter()
+            .map(|key| shoal_compose::service_name(self.name, key))
+            .collect();
+        let context = StackContext {
+            stack: self.name,
+            base,
+            dialect: Dialect::Project,
+            builds: false,
+        };
+        Stack {
+            binds,
+            inactive_services,
+            ..shoal_compose::read(document, context).unwrap()
+        }
     }
 
     /// Releases the services, and describes what each mounts. If the release is refused, returns the problems instead.
@@ -114,42 +146,76 @@ impl World {
         match self.plan(&self.read(services), &[]) {
             Ok(()) => {
                 self.deploy();
-                self.request.services.iter().map(|it| describe(&it.spec)).collect::<Vec<_>>().join("; ")
+                self.request
+                    .services
+                    .iter()
+                    .map(|it| describe(&it.spec))
+                    .collect::<Vec<_>>()
+                    .join("; ")
             }
-            Err(refusals) => refusals.iter().map(|it| it.problem.as_str()).collect::<Vec<_>>().join("; "),
+            Err(refusals) => refusals
+                .iter()
+                .map(|it| it.problem.as_str())
+                .collect::<Vec<_>>()
+                .join("; "),
         }
     }
 
     /// Makes the request, and creates the copies that it needs on the node `a`.
     pub(super) fn plan(&mut self, stack: &Stack, others: &[OtherCopy]) -> Result<(), Vec<Refusal>> {
-        let input = Input { stack, intent: &self.intent, swarm: &self.swarm, disk: &self.disk };
+        let input = Input {
+            stack,
+            intent: &self.intent,
+            swarm: &self.swarm,
+            disk: &self.disk,
+        };
         let deployment = Deployment::new(input);
         let plan = Plan::new(input, &deployment)?;
-        let others = OtherCopies { readable: others.to_vec(), unreachable: self.unreachable.clone() };
+        let others = OtherCopies {
+            readable: others.to_vec(),
+            unreachable: self.unreachable.clone(),
+        };
         self.notes = plan.check_other_stacks(&others)?;
         self.notes.extend(plan.describe(false));
         let mut images = Images::default();
         for tree in &plan.transfers.trees {
-            images.trees.insert(tree.root.clone(), format!("shoal.invalid/project-files@{}", self.disk.version));
+            images.trees.insert(
+                tree.root.clone(),
+                format!("shoal.invalid/project-files@{}", self.disk.version),
+            );
         }
         let copies = plan.transfers.copies.clone();
-        images
-            .fills
-            .extend(copies.iter().filter(|it| it.needs_fill).map(|it| (it.volume.name.clone(), "fill".to_owned())));
-        let selected = stack.services.iter().filter(|service| input.is_selected(&service.spec.name));
+        images.fills.extend(
+            copies
+                .iter()
+                .filter(|it| it.needs_fill)
+                .map(|it| (it.volume.name.clone(), "fill".to_owned())),
+        );
+        let selected = stack
+            .services
+            .iter()
+            .filter(|service| input.is_selected(&service.spec.name));
         let mut services = Vec::new();
         for written in selected {
             let mut spec = written.spec.clone();
             if let Some(deployed) = self.swarm.deployed(&spec.name) {
                 keep_mode(&mut spec, written, deployed, stack);
             }
-            services.push(ReleaseService { spec, ..ReleaseService::default() });
+            services.push(ReleaseService {
+                spec,
+                ..ReleaseService::default()
+            });
         }
-        self.request = ReleaseRequest { services, ..ReleaseRequest::default() };
+        self.request = ReleaseRequest {
+            services,
+            ..ReleaseRequest::default()
+        };
         one_off::check_dependency_settings(input, &self.request).map_err(|refusal| vec![refusal])?;
         self.notes.extend(plan.adapt(&mut self.request, &images));
         let directories = plan.transfers.directories.clone();
-        self.disk.entries.extend(directories.into_iter().map(|path| (path, Found::EmptyDirectory)));
+        self.disk
+            .entries
+            .extend(directories.into_iter().map(|path| (path, Found::EmptyDirectory)));
         copies.iter().for_each(|update| self.update_copy(stack, update));
         Ok(())
     }
@@ -157,13 +223,28 @@ impl World {
     fn update_copy(&mut self, stack: &Stack, update: &CopyUpdate) {
         let earlier = update.volume.record(&self.swarm).cloned().unwrap_or_default();
         let directory = Directory::of(stack);
-        let present = update.paths.keys().filter(|path| self.disk.find(path) != Found::Nothing);
-        let local: LocalFiles = present.map(|path| (update.volume.key(path), LocalFile::default())).collect();
-        let comparison = Comparison { directory: &directory, update, record: &earlier, local: &local };
+        let present = update
+            .paths
+            .keys()
+            .filter(|path| self.disk.find(path) != Found::Nothing);
+        let local: LocalFiles = present
+            .map(|path| (update.volume.key(path), LocalFile::default()))
+            .collect();
+        let comparison = Comparison {
+            directory: &directory,
+            update,
+            record: &earlier,
+            local: &local,
+        };
         let record = Some(comparison.send(&RemoteFiles::new()).unwrap().record);
         let volume = update.volume.name.clone();
         self.swarm.copies.retain(|copy| copy.volume != volume);
-        self.swarm.copies.push(CopyOnNode { volume, node_id: "a".to_owned(), record, ..CopyOnNode::default() });
+        self.swarm.copies.push(CopyOnNode {
+            volume,
+            node_id: "a".to_owned(),
+            record,
+            ..CopyOnNode::default()
+        });
     }
 
     /// Stores the request's services, and gives those that need a home the node `a` unless a label says otherwise.
@@ -177,7 +258,11 @@ impl World {
                 self.add_volume(&mount.source.replace("{{.Task.Slot}}", "1"));
             }
             self.swarm.services.retain(|service| service.spec.name != spec.name);
-            self.swarm.services.push(Service { id: spec.name.clone(), spec, ..Service::default() });
+            self.swarm.services.push(Service {
+                id: spec.name.clone(),
+                spec,
+                ..Service::default()
+            });
         }
     }
 
@@ -192,8 +277,15 @@ impl World {
     }
 
     pub(super) fn record_home(&mut self, spec: &ServiceSpec, node: &str) {
-        let mut paths: Vec<String> = binds(spec).filter(|it| !it.read_only).map(|it| it.source.clone()).collect();
-        let mut home = Home { service: spec.name.clone(), node_id: node.to_owned(), ..Home::default() };
+        let mut paths: Vec<String> = binds(spec)
+            .filter(|it| !it.read_only)
+            .map(|it| it.source.clone())
+            .collect();
+        let mut home = Home {
+            service: spec.name.clone(),
+            node_id: node.to_owned(),
+            ..Home::default()
+        };
         if let Some(earlier) = self.swarm.homes.extract_if(.., |it| it.service == spec.name).next() {
             paths.extend(earlier.paths);
             home.node_id = earlier.node_id;
@@ -208,7 +300,12 @@ impl World {
     /// Returns a service of the last request.
     pub(super) fn spec(&self, key: &str) -> &ServiceSpec {
         let name = format!("{}_{key}", self.name);
-        self.request.services.iter().map(|service| &service.spec).find(|spec| spec.name == name).unwrap()
+        self.request
+            .services
+            .iter()
+            .map(|service| &service.spec)
+            .find(|spec| spec.name == name)
+            .unwrap()
     }
 
     pub(super) fn says(&self, text: &str) -> bool {
@@ -218,7 +315,12 @@ impl World {
 
 /// Lists the sources of a service's mounts, without the digests in the names of volumes.
 fn describe(spec: &ServiceSpec) -> String {
-    let mut sources: Vec<String> = container(spec).unwrap().configs.iter().map(|_| "immutable".to_owned()).collect();
+    let mut sources: Vec<String> = container(spec)
+        .unwrap()
+        .configs
+        .iter()
+        .map(|_| "immutable".to_owned())
+        .collect();
     for mount in mounts(spec) {
         let subpath = mount.volume_options.as_ref().map_or("", |options| &options.subpath);
         sources.push(match (mount.kind, mount.source.rsplit_once('-')) {

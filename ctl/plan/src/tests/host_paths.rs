@@ -11,17 +11,28 @@ const DB: &str = "db: {volumes: [/srv/db:/d]}";
 /// Gives the answers of the nodes `a` and `b`: `-` for nothing, `empty`, `down`, or the identity of a directory with data.
 fn with_answers(mut world: World, answers: [&str; 2]) -> World {
     for (id, answer) in ["a", "b"].into_iter().zip(answers) {
-        let mut node =
-            NodeHostPaths { node_id: id.to_owned(), hostname: format!("host-{id}"), ..NodeHostPaths::default() };
+        let mut node = NodeHostPaths {
+            node_id: id.to_owned(),
+            hostname: format!("host-{id}"),
+            ..NodeHostPaths::default()
+        };
         match answer {
             "-" => {}
             "down" => node.error = "it is down".to_owned(),
-            "empty" => {
-                drop(node.paths.insert("/srv/db".to_owned(), HostPath { is_empty: true, identity: id.to_owned() }))
-            }
-            _ => {
-                drop(node.paths.insert("/srv/db".to_owned(), HostPath { is_empty: false, identity: answer.to_owned() }))
-            }
+            "empty" => drop(node.paths.insert(
+                "/srv/db".to_owned(),
+                HostPath {
+                    is_empty: true,
+                    identity: id.to_owned(),
+                },
+            )),
+            _ => drop(node.paths.insert(
+                "/srv/db".to_owned(),
+                HostPath {
+                    is_empty: false,
+                    identity: answer.to_owned(),
+                },
+            )),
         }
         world.swarm.host_paths.push(node);
     }
@@ -31,9 +42,12 @@ fn with_answers(mut world: World, answers: [&str; 2]) -> World {
 /// Returns the node that the service is sent to, `any`, or the refusal.
 fn place(mut world: World, services: &str) -> String {
     match world.up(services) {
-        mounts if mounts == "/srv/db" => {
-            world.spec("db").labels.get(HOME_PATHS_ON).map_or("any", String::as_str).to_owned()
-        }
+        mounts if mounts == "/srv/db" => world
+            .spec("db")
+            .labels
+            .get(HOME_PATHS_ON)
+            .map_or("any", String::as_str)
+            .to_owned(),
         refusal => refusal,
     }
 }
@@ -50,10 +64,22 @@ fn a_service_goes_to_the_one_node_that_has_its_path() {
         (["1", "1"], "any", "any"),
         (["1", "2"], two_places, "any"),
         (["1", "down"], "a", "a"),
-        (["-", "down"], "shop_db mounts /srv/db, which may be on host-b: it is down", "any"),
+        (
+            ["-", "down"],
+            "shop_db mounts /srv/db, which may be on host-b: it is down",
+            "any",
+        ),
     ] {
-        assert_eq!(place(with_answers(World::elsewhere(), answers), DB), elsewhere, "{answers:?}");
-        assert_eq!(place(with_answers(World::on_node(), answers), DB), on_node, "{answers:?}");
+        assert_eq!(
+            place(with_answers(World::elsewhere(), answers), DB),
+            elsewhere,
+            "{answers:?}"
+        );
+        assert_eq!(
+            place(with_answers(World::on_node(), answers), DB),
+            on_node,
+            "{answers:?}"
+        );
     }
 }
 
@@ -82,7 +108,10 @@ fn data_apart_from_the_home_is_refused() {
     let mut world = World::elsewhere();
     world.up("db: {volumes: [named:/n]}");
     let refusal = place(with_answers(world, ["-", "1"]), DB);
-    assert_eq!(refusal, "shop_db mounts /srv/db, which has data on host-b, but its other data is on host-a");
+    assert_eq!(
+        refusal,
+        "shop_db mounts /srv/db, which has data on host-b, but its other data is on host-a"
+    );
 }
 
 #[test]

@@ -18,11 +18,19 @@ fn app() -> Names {
 }
 
 fn identity(world: &World) -> Option<String> {
-    container(world.spec("app")).unwrap().labels.get(COMPOSE_CONTAINER).cloned()
+    container(world.spec("app"))
+        .unwrap()
+        .labels
+        .get(COMPOSE_CONTAINER)
+        .cloned()
 }
 
 fn exit(world: &mut World) {
-    let mut task = Task { service_id: "shop_app".to_owned(), slot: 1, ..Task::default() };
+    let mut task = Task {
+        service_id: "shop_app".to_owned(),
+        slot: 1,
+        ..Task::default()
+    };
     task.status.state = TaskState::Failed;
     world.swarm.tasks.push(task);
 }
@@ -33,7 +41,10 @@ fn a_container_is_kept_until_compose_would_recreate_it() {
     world.up(APP);
     let first = identity(&world);
     let spec = world.spec("app");
-    assert_eq!(spec.task_template.restart_policy.as_ref().unwrap().condition, RestartCondition::None);
+    assert_eq!(
+        spec.task_template.restart_policy.as_ref().unwrap().condition,
+        RestartCondition::None
+    );
     assert_eq!(spec.update_config.as_ref().unwrap().order, UpdateOrder::StopFirst);
     assert_eq!(container(spec).unwrap().labels["com.docker.compose.service"], "app");
 
@@ -77,7 +88,16 @@ fn up_leaves_a_container_of_compose_alone_until_it_changes() {
     assert_eq!(world.request, first);
     world.up("app: {command: other}");
     assert_eq!(identity(&world), None);
-    assert_eq!(world.spec("app").task_template.restart_policy.as_ref().unwrap().condition, RestartCondition::OnFailure);
+    assert_eq!(
+        world
+            .spec("app")
+            .task_template
+            .restart_policy
+            .as_ref()
+            .unwrap()
+            .condition,
+        RestartCondition::OnFailure
+    );
 }
 
 #[test]
@@ -135,9 +155,19 @@ fn edits_reach_a_service_whose_definition_is_not_released() {
     world.intent.selected = Some(Names::new());
     let changed = "app: {command: other}";
     let stack = world.read(changed);
-    let unsent =
-        Deployment::unsent(Input { stack: &stack, intent: &world.intent, swarm: &world.swarm, disk: &world.disk });
-    assert_eq!(unsent, [Unsent::Edited { service: "shop_app".to_owned(), path: "./conf".into() }]);
+    let unsent = Deployment::unsent(Input {
+        stack: &stack,
+        intent: &world.intent,
+        swarm: &world.swarm,
+        disk: &world.disk,
+    });
+    assert_eq!(
+        unsent,
+        [Unsent::Edited {
+            service: "shop_app".to_owned(),
+            path: "./conf".into()
+        }]
+    );
     world.up(changed);
     assert!(mounts(world.spec("app")).all(|mount| mount.source.ends_with("@1")) && identity(&world) == first);
 
@@ -150,7 +180,10 @@ fn a_mount_that_has_become_writable_moves_nothing_until_a_writer_is_released() {
     let mut world = World::elsewhere();
     world.up(APP);
     world.intent.selected = Some(Names::from_iter(["shop_other".to_owned()]));
-    for app in ["app: {volumes: [./conf:/c]}", "app: {volumes: [./conf:/c], profiles: [extra]}"] {
+    for app in [
+        "app: {volumes: [./conf:/c]}",
+        "app: {volumes: [./conf:/c], profiles: [extra]}",
+    ] {
         assert_eq!(world.up(&format!("{app}\nother: {{}}")), "; immutable");
         assert!(!world.says("WARNING"));
     }
@@ -167,7 +200,12 @@ fn an_edit_restarts_a_server_with_a_note_but_does_not_repeat_a_job() {
     world.disk.version += 1;
     world.intent.selected = Some(Names::new());
     let stack = world.read(services);
-    let input = Input { stack: &stack, intent: &world.intent, swarm: &world.swarm, disk: &world.disk };
+    let input = Input {
+        stack: &stack,
+        intent: &world.intent,
+        swarm: &world.swarm,
+        disk: &world.disk,
+    };
     let restarts = Plan::new(input, &Deployment::new(input)).unwrap().describe_restarts();
     assert_eq!(restarts, ["Restarting service shop_app for the edits of ./conf"]);
 }
@@ -177,8 +215,16 @@ fn the_file_of_a_secret_is_sent_once_after_an_edit_and_only_by_its_checkout() {
     let services = "app: {secrets: [token]}";
     let edited = |world: &World| {
         let stack = world.read(services);
-        let input = Input { stack: &stack, intent: &world.intent, swarm: &world.swarm, disk: &world.disk };
-        Deployment::new(input).edited_secrets(input).into_iter().collect::<Vec<_>>()
+        let input = Input {
+            stack: &stack,
+            intent: &world.intent,
+            swarm: &world.swarm,
+            disk: &world.disk,
+        };
+        Deployment::new(input)
+            .edited_secrets(input)
+            .into_iter()
+            .collect::<Vec<_>>()
     };
     let mut world = World::elsewhere();
     world.put("/q/shop/app.conf", Found::TextFile);
@@ -191,7 +237,10 @@ fn the_file_of_a_secret_is_sent_once_after_an_edit_and_only_by_its_checkout() {
     world.directory = "/q/shop";
     assert_eq!(edited(&world), []);
     world.directory = "/p/shop";
-    let token = EditedSecret { name: SecretName::Secret("shop_token".to_owned()), file: "/p/shop/app.conf".into() };
+    let token = EditedSecret {
+        name: SecretName::Secret("shop_token".to_owned()),
+        file: "/p/shop/app.conf".into(),
+    };
     assert_eq!(edited(&world), [token]);
     world.up(services);
     assert_eq!(identity(&world), first);
@@ -205,7 +254,12 @@ fn other_files_cannot_change_the_secret_of_a_service_that_they_leave_running() {
     let is_protected = |world: &World, services: &str, file: &str, prunes: bool| {
         let mut stack = world.read(services);
         stack.secrets[0].source = DataSource::File(Path::new("/p/shop").join(file));
-        let input = Input { stack: &stack, intent: &world.intent, swarm: &world.swarm, disk: &world.disk };
+        let input = Input {
+            stack: &stack,
+            intent: &world.intent,
+            swarm: &world.swarm,
+            disk: &world.disk,
+        };
         !protected_secrets(input, prunes).is_empty()
     };
     assert!(!is_protected(&world, "app: {secrets: [token]}", "test.txt", false));
@@ -236,7 +290,12 @@ fn a_one_off_task_takes_the_swarms_secret_until_its_file_is_edited() {
     let takes_from_swarm = |world: &World, file: &str| {
         let mut stack = world.read(services);
         stack.secrets[0].source = DataSource::File(Path::new("/p/shop").join(file));
-        let input = Input { stack: &stack, intent: &world.intent, swarm: &world.swarm, disk: &world.disk };
+        let input = Input {
+            stack: &stack,
+            intent: &world.intent,
+            swarm: &world.swarm,
+            disk: &world.disk,
+        };
         !unedited_secrets(input).is_empty()
     };
     let mut world = World::elsewhere();
@@ -311,7 +370,10 @@ fn a_run_uses_the_deployed_service_only_if_it_has_the_mounts_of_the_files() {
         (deployed.replace("named", "scratch"), "shop_app-run-0 false"),
         (deployed.replace("/cache", "/cache, /other"), "shop_app true"),
         (deployed.replace("/cache", "/cache, /n/uploads"), "shop_app-run-0 false"),
-        (deployed.replace("user: app", "user: app, init: true"), "shop_app-run-0 false"),
+        (
+            deployed.replace("user: app", "user: app, init: true"),
+            "shop_app-run-0 false",
+        ),
         (deployed.replace("./conf:/c:ro", "./data:/c"), "shop_app-run-0 false"),
     ] {
         let mut world = World::elsewhere();
@@ -342,7 +404,10 @@ fn a_run_does_not_reach_other_data_through_a_dependency() {
         ("scratch:/n", "/n"),
         ("", "/n"),
         ("named:/n:ro", "/n"),
-        ("{type: volume, source: named, target: /n, volume: {subpath: test}}", "/n"),
+        (
+            "{type: volume, source: named, target: /n, volume: {subpath: test}}",
+            "/n",
+        ),
         ("named:/n, /n/rows", "/n/rows"),
     ] {
         let refusal = format!("service db has other data at {target} than these files name");
@@ -365,11 +430,19 @@ fn only_shoal_up_restarts_a_service_for_an_edit_of_its_mounted_file() {
         world.intent.meaning = meaning;
         world.up(services);
         let stack = world.read(services);
-        let input = Input { stack: &stack, intent: &world.intent, swarm: &world.swarm, disk: &world.disk };
+        let input = Input {
+            stack: &stack,
+            intent: &world.intent,
+            swarm: &world.swarm,
+            disk: &world.disk,
+        };
         let deployment = Deployment::new(input);
         let plan = Plan::new(input, &deployment).unwrap();
-        let edit =
-            shoal_api::types::FileEdit { path: "files/app.conf".to_owned(), in_place: true, ..Default::default() };
+        let edit = shoal_api::types::FileEdit {
+            path: "files/app.conf".to_owned(),
+            in_place: true,
+            ..Default::default()
+        };
         plan.restart_for_edits(&mut world.request, &plan.transfers.copies[0].volume, &[edit]);
         assert_eq!(world.request.options.recreate, expected);
     }

@@ -15,27 +15,60 @@ const COPY: &str = "shop_files-project:files";
 fn a_first_release_depends_on_where_the_client_runs() {
     let missing = "bind source path does not exist: /p/shop/new";
     for (keys, on_node, elsewhere) in [
-        ("volumes: [./conf:/c:ro, ./app.conf:/a:ro, ./new:/n:ro]", "immutable immutable immutable", None),
+        (
+            "volumes: [./conf:/c:ro, ./app.conf:/a:ro, ./new:/n:ro]",
+            "immutable immutable immutable",
+            None,
+        ),
         ("volumes: [./data:/d]", "/p/shop/data", Some("COPY/data")),
         ("volumes: [./app.conf:/a]", "/p/shop/app.conf", Some("COPY/app.conf")),
-        ("volumes: [./data:/d, ./data/a:/a:ro]", "/p/shop/data /p/shop/data/a", Some("COPY/data COPY/data/a")),
-        ("volumes: ['.:/app:ro', ./data:/d]", "/p/shop /p/shop/data", Some("COPY COPY/data")),
-        ("volumes: [../shared:/s:ro]", "/p/shared", Some("shop_files-shared:files")),
-        ("volumes: [./data:/d], deploy: {mode: global}", "shop_files-data:files", None),
-        ("volumes: [./app.conf:/a, ../shared:/s:ro], deploy: {mode: global}", "immutable immutable", None),
-        ("volumes: [{type: bind, source: new, target: /n, bind: {create_host_path: false}}]", missing, None),
+        (
+            "volumes: [./data:/d, ./data/a:/a:ro]",
+            "/p/shop/data /p/shop/data/a",
+            Some("COPY/data COPY/data/a"),
+        ),
+        (
+            "volumes: ['.:/app:ro', ./data:/d]",
+            "/p/shop /p/shop/data",
+            Some("COPY COPY/data"),
+        ),
+        (
+            "volumes: [../shared:/s:ro]",
+            "/p/shared",
+            Some("shop_files-shared:files"),
+        ),
+        (
+            "volumes: [./data:/d], deploy: {mode: global}",
+            "shop_files-data:files",
+            None,
+        ),
+        (
+            "volumes: [./app.conf:/a, ../shared:/s:ro], deploy: {mode: global}",
+            "immutable immutable",
+            None,
+        ),
+        (
+            "volumes: [{type: bind, source: new, target: /n, bind: {create_host_path: false}}]",
+            missing,
+            None,
+        ),
     ] {
         let services = format!("app: {{{keys}}}");
         assert_eq!(World::on_node().up(&services), on_node, "{keys}");
-        assert_eq!(World::elsewhere().up(&services), elsewhere.unwrap_or(on_node).replace("COPY", COPY), "{keys}");
+        assert_eq!(
+            World::elsewhere().up(&services),
+            elsewhere.unwrap_or(on_node).replace("COPY", COPY),
+            "{keys}"
+        );
     }
 }
 
 #[test]
 fn a_path_that_is_too_large_is_mounted_on_a_node_and_refused_elsewhere() {
-    for (mut world, expected) in
-        [(World::on_node(), "/p/shop/big"), (World::elsewhere(), "./big cannot be sent to the swarm: too big")]
-    {
+    for (mut world, expected) in [
+        (World::on_node(), "/p/shop/big"),
+        (World::elsewhere(), "./big cannot be sent to the swarm: too big"),
+    ] {
         world.put("/p/shop/big", Found::Directory);
         assert_eq!(world.up("app: {volumes: [./big:/b:ro]}"), expected);
     }
@@ -43,14 +76,23 @@ fn a_path_that_is_too_large_is_mounted_on_a_node_and_refused_elsewhere() {
 
 #[test]
 fn every_spelling_names_the_same_directory() {
-    for spelling in ["./data/", "../shop/data", "/p/shop/conf/../data", "./link", "/elsewhere/link"] {
-        for (mut world, expected) in
-            [(World::on_node(), "/p/shop/data".into()), (World::elsewhere(), format!("{COPY}/data"))]
-        {
+    for spelling in [
+        "./data/",
+        "../shop/data",
+        "/p/shop/conf/../data",
+        "./link",
+        "/elsewhere/link",
+    ] {
+        for (mut world, expected) in [
+            (World::on_node(), "/p/shop/data".into()),
+            (World::elsewhere(), format!("{COPY}/data")),
+        ] {
             for link in ["/p/shop/link", "/elsewhere/link"] {
                 world.disk.symlinks.push((link.into(), "/p/shop/data".into()));
             }
-            let mounted = world.up(&format!("db: {{volumes: [{spelling}:/d]}}\nbackup: {{volumes: [./data:/d:ro]}}"));
+            let mounted = world.up(&format!(
+                "db: {{volumes: [{spelling}:/d]}}\nbackup: {{volumes: [./data:/d:ro]}}"
+            ));
             assert_eq!(mounted, format!("{expected}; {expected}"), "{spelling}");
         }
     }
@@ -68,7 +110,10 @@ fn on_a_node_other_stacks_and_host_paths_count_as_writers() {
     let mut world = World::on_node();
     world.swarm.written_by_others.push("/p/shop/conf".into());
     assert_eq!(world.up("web: {volumes: [./conf:/c:ro]}"), "/p/shop/conf");
-    assert_eq!(World::on_node().up("web: {volumes: [./conf:/c:ro, '/p:/all']}"), "/p/shop/conf /p");
+    assert_eq!(
+        World::on_node().up("web: {volumes: [./conf:/c:ro, '/p:/all']}"),
+        "/p/shop/conf /p"
+    );
 }
 
 #[test]
@@ -77,7 +122,10 @@ fn a_deployed_reader_follows_a_path_that_another_service_begins_to_write() {
     let web = "web: {volumes: [./conf:/c:ro]}";
     assert_eq!(world.up(web), "immutable");
     world.intent.selected = Some(Names::from_iter(["shop_tool".to_owned()]));
-    assert_eq!(world.up("tool: {volumes: [./conf:/c]}"), format!("{COPY}/conf; {COPY}/conf"));
+    assert_eq!(
+        world.up("tool: {volumes: [./conf:/c]}"),
+        format!("{COPY}/conf; {COPY}/conf")
+    );
     assert!(has_home(world.spec("web")));
 }
 
@@ -88,7 +136,10 @@ fn what_services_have_written_stays_the_data_of_the_path() {
         world.up(DB);
         world.down();
         world.swarm.client_node = client;
-        assert_eq!(world.up("db: {volumes: [./data:/d:ro, ./conf:/c:ro]}"), format!("{COPY}/data immutable"));
+        assert_eq!(
+            world.up("db: {volumes: [./data:/d:ro, ./conf:/c:ro]}"),
+            format!("{COPY}/data immutable")
+        );
         assert_eq!(world.up("db: {volumes: ['.:/all:ro']}"), COPY);
     }
 }
@@ -137,7 +188,10 @@ fn a_directory_that_was_moved_is_followed_and_one_that_vanished_is_refused() {
     let mut world = World::on_node();
     world.up("db: {volumes: [./data:/d]}");
     world.put("/p/shop/data", Found::Nothing);
-    assert_eq!(world.up(DB), "the stack keeps data in /p/shop/data, but this node does not have that path");
+    assert_eq!(
+        world.up(DB),
+        "the stack keeps data in /p/shop/data, but this node does not have that path"
+    );
     world.directory = "/q/shop";
     world.put("/q/shop/data", Found::Directory);
     assert_eq!(world.up(DB), "/q/shop/data");
@@ -147,25 +201,41 @@ fn a_directory_that_was_moved_is_followed_and_one_that_vanished_is_refused() {
 fn other_binds_are_not_taken_for_the_projects() {
     let mut world = World::elsewhere();
     world.up("db: {volumes: [/srv/data:/d]}");
-    assert_eq!(world.up("db: {volumes: [/srv/data:/d, ./data:/e]}"), format!("/srv/data {COPY}/data"));
+    assert_eq!(
+        world.up("db: {volumes: [/srv/data:/d, ./data:/e]}"),
+        format!("/srv/data {COPY}/data")
+    );
 }
 
 #[test]
 fn the_volumes_of_earlier_releases_stay_in_use() {
-    let directory = Directory { stack: "shop".into(), path: "/p/shop".into() };
+    let directory = Directory {
+        stack: "shop".into(),
+        path: "/p/shop".into(),
+    };
     let old_name = directory.name(Path::new("/p/shop/data/db"), "volume");
     assert_eq!(old_name, "shop_data-db-26c98b02cc");
     for mut world in [World::on_node(), World::elsewhere()] {
         world.add_volume(&old_name);
         let services = "db: {volumes: [./data/db:/d, ./data/db/log:/l]}\nbackup: {volumes: [./data:/data:ro]}";
-        assert_eq!(world.up(services), "shop_data-db: shop_data-db:log; immutable shop_data-db:");
+        assert_eq!(
+            world.up(services),
+            "shop_data-db: shop_data-db:log; immutable shop_data-db:"
+        );
     }
 }
 
 #[test]
 fn names_are_the_same_in_every_checkout_and_differ_for_similar_paths() {
     let name = |directory: &str, root: &str| {
-        CopyVolume::new(&Directory { stack: "shop".into(), path: directory.into() }, Path::new(root)).name
+        CopyVolume::new(
+            &Directory {
+                stack: "shop".into(),
+                path: directory.into(),
+            },
+            Path::new(root),
+        )
+        .name
     };
     assert_eq!(name("/p/shop", "/p/shop"), "shop_files-project-e0d5dd5cf9");
     assert_eq!(name("/p/shop", "/p/shop/data/db"), name("/home/x", "/home/x/data/db"));
@@ -190,9 +260,15 @@ fn a_copy_that_cannot_be_compared_stops_only_the_services_that_mount_it() {
     let mut world = World::elsewhere();
     let services = format!("{DB}\nweb: {{}}");
     world.up(&services);
-    world.swarm.copies[0] =
-        CopyOnNode { error: Some("it is down".to_owned()), record: None, ..world.swarm.copies[0].clone() };
-    assert_eq!(world.up(&services), "the copy of ./data on host-a cannot be compared: it is down");
+    world.swarm.copies[0] = CopyOnNode {
+        error: Some("it is down".to_owned()),
+        record: None,
+        ..world.swarm.copies[0].clone()
+    };
+    assert_eq!(
+        world.up(&services),
+        "the copy of ./data on host-a cannot be compared: it is down"
+    );
     world.intent.selected = Some(Names::from_iter(["shop_web".to_owned()]));
     assert_eq!(world.up(&services), "");
 }
@@ -201,7 +277,10 @@ fn a_copy_that_cannot_be_compared_stops_only_the_services_that_mount_it() {
 fn a_path_that_another_stack_has_written_is_not_copied_silently() {
     let mut shop = World::elsewhere();
     shop.up(DB);
-    let others = [OtherCopy { stack: "shop".to_owned(), record: shop.swarm.copies[0].record.clone().unwrap() }];
+    let others = [OtherCopy {
+        stack: "shop".to_owned(),
+        record: shop.swarm.copies[0].record.clone().unwrap(),
+    }];
     for (directory, mount, meaning, is_refused) in [
         ("/p/shop", "./data:/d", Meaning::Compose, true),
         ("/p/shop", "./conf:/d", Meaning::Compose, false),
@@ -209,7 +288,11 @@ fn a_path_that_another_stack_has_written_is_not_copied_silently() {
         ("/p/backup", "../shop/data:/d:ro", Meaning::Swarm, true),
         ("/p/blog", "./data:/d", Meaning::Compose, false),
     ] {
-        let mut world = World { name: "other", directory, ..World::elsewhere() };
+        let mut world = World {
+            name: "other",
+            directory,
+            ..World::elsewhere()
+        };
         world.intent.meaning = meaning;
         let stack = world.read(&format!("app: {{volumes: [{mount}]}}"));
         assert_eq!(world.plan(&stack, &others).is_err(), is_refused, "{directory} {mount}");
@@ -224,7 +307,10 @@ fn another_stacks_copy_also_counts_on_a_node_and_after_a_second_checkout() {
     shop.up(DB);
     shop.directory = "/q/shop";
     shop.up(DB);
-    let others = [OtherCopy { stack: "shop".to_owned(), record: shop.swarm.copies[0].record.clone().unwrap() }];
+    let others = [OtherCopy {
+        stack: "shop".to_owned(),
+        record: shop.swarm.copies[0].record.clone().unwrap(),
+    }];
     for world in [World::elsewhere(), World::on_node()] {
         let mut world = World { name: "other", ..world };
         world.plan(&world.read(DB), &others).unwrap_err();
@@ -235,7 +321,11 @@ fn another_stacks_copy_also_counts_on_a_node_and_after_a_second_checkout() {
 fn a_copy_on_a_node_that_is_down_may_be_of_this_project() {
     for (is_deployed, uses_checkout, is_refused) in [(false, false, true), (false, true, false), (true, false, false)] {
         let mut world = World::elsewhere();
-        world.unreachable.push(UnreachableCopy { stack: "old".to_owned(), hostname: "host-b".to_owned(), is_deployed });
+        world.unreachable.push(UnreachableCopy {
+            stack: "old".to_owned(),
+            hostname: "host-b".to_owned(),
+            is_deployed,
+        });
         world.intent.uses_checkout = uses_checkout;
         assert_eq!(world.up("web: {volumes: [./conf:/c:ro]}"), "immutable");
         assert_eq!(world.up(DB).contains("host-b is down"), is_refused);
@@ -251,7 +341,10 @@ fn use_checkout_on_another_node_names_the_home_to_give_up() {
     world.swarm.client_node = Some("b".to_owned());
     world.intent.uses_checkout = true;
     let refusals = world.plan(&world.read(DB), &[]).unwrap_err();
-    assert!(format!("{refusals:?}").contains("shoal volume forget --home shop_db --node host-a"), "{refusals:?}");
+    assert!(
+        format!("{refusals:?}").contains("shoal volume forget --home shop_db --node host-a"),
+        "{refusals:?}"
+    );
     world.swarm.homes.clear();
     assert_eq!(world.up(DB), "/p/shop/data");
 }
@@ -269,8 +362,17 @@ fn a_drain_does_not_turn_a_bind_into_a_copy() {
 fn another_checkout_sends_a_path_only_with_a_service_that_mounts_it() {
     let sends = |world: &World| {
         let stack = world.read(DB);
-        let input = Input { stack: &stack, intent: &world.intent, swarm: &world.swarm, disk: &world.disk };
-        !Plan::new(input, &Deployment::new(input)).unwrap().transfers.copies.is_empty()
+        let input = Input {
+            stack: &stack,
+            intent: &world.intent,
+            swarm: &world.swarm,
+            disk: &world.disk,
+        };
+        !Plan::new(input, &Deployment::new(input))
+            .unwrap()
+            .transfers
+            .copies
+            .is_empty()
     };
     let mut world = World::elsewhere();
     world.up(DB);
@@ -288,11 +390,15 @@ fn another_checkout_sends_a_path_only_with_a_service_that_mounts_it() {
 
 #[test]
 fn a_read_only_bind_that_a_failover_would_leave_behind_causes_a_warning() {
-    for (labels, warns) in
-        [("a=b", false), ("shoal.standby=1m", true), ("shoal.standby=1m, shoal.snapshot.skip=/s", false)]
-    {
+    for (labels, warns) in [
+        ("a=b", false),
+        ("shoal.standby=1m", true),
+        ("shoal.standby=1m, shoal.snapshot.skip=/s", false),
+    ] {
         let mut world = World::on_node();
-        world.up(&format!("app: {{volumes: [../shared:/s:ro], deploy: {{labels: [{labels}]}}}}"));
+        world.up(&format!(
+            "app: {{volumes: [../shared:/s:ro], deploy: {{labels: [{labels}]}}}}"
+        ));
         assert_eq!(world.says("would read that node's /p/shared"), warns, "{labels}");
     }
 }
@@ -304,7 +410,10 @@ fn a_path_that_a_restored_copy_lacks_is_filled_only_on_request() {
     world.up(DB);
     let backup = world.swarm.copies[0].clone();
     world.up(renamed);
-    world.swarm.copies[0] = CopyOnNode { recovered_at: Some(Default::default()), ..backup };
+    world.swarm.copies[0] = CopyOnNode {
+        recovered_at: Some(Default::default()),
+        ..backup
+    };
     assert!(world.up(renamed).ends_with("before ./conf was mounted"));
     world.down();
     assert!(world.up(renamed).ends_with("before ./conf was mounted"));
@@ -321,7 +430,10 @@ fn a_renamed_directory_does_not_start_without_its_data() {
     world.put("/p/shop/dbdata", Found::Directory);
     let refusal = "the swarm has data for ./data, which is no longer here, and ./dbdata would start without that data";
     assert_eq!(world.up(renamed), refusal);
-    world.disk.symlinks.extend([("/p/shop/data".into(), "/p/shop/dbdata".into())]);
+    world
+        .disk
+        .symlinks
+        .extend([("/p/shop/data".into(), "/p/shop/dbdata".into())]);
     assert_eq!(world.up(DB), refusal);
     world.intent.uses_checkout = true;
     assert_eq!(world.up(renamed), format!("{COPY}/dbdata"));
@@ -333,7 +445,10 @@ fn files_cover_a_copy_only_if_they_mount_all_of_its_written_paths() {
     world.up(DB);
     let CopyOnNode { volume, record, .. } = &world.swarm.copies[0];
     let directory = Directory::of(&world.read(DB));
-    let named = |path: &str| NamedPaths { directory: directory.clone(), paths: vec![path.into()] };
+    let named = |path: &str| NamedPaths {
+        directory: directory.clone(),
+        paths: vec![path.into()],
+    };
     assert!(named("/p/shop/data").cover(volume, record.as_ref()));
     assert!(!named("/p/shop/scratch").cover(volume, record.as_ref()));
     assert!(!named("/p/shop/data").cover(volume, None));
@@ -353,7 +468,10 @@ fn a_reader_of_the_socket_runs_with_the_whole_project() {
     let mut world = World::elsewhere();
     world.up(services);
     assert!(has_home(world.spec("web")) && !has_home(world.spec("agent")));
-    assert_eq!(world.spec("web").labels[HOME_GROUP], world.spec("proxy").labels[HOME_GROUP]);
+    assert_eq!(
+        world.spec("web").labels[HOME_GROUP],
+        world.spec("proxy").labels[HOME_GROUP]
+    );
     assert!(world.says("and shop_agent may run on others"));
 
     let mut world = World::elsewhere();

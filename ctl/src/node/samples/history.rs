@@ -25,12 +25,22 @@ impl SampleFlags {
         let mut call = client.get("/shoal/history", "read the history").query(kind, name);
         let now = OffsetDateTime::now_utc();
         for (flag, time) in [("since", &self.since), ("until", &self.until)] {
-            call = call.query_if(flag, time.as_ref().map(|time| unix_timestamp(flag, time, now)).transpose()?);
+            call = call.query_if(
+                flag,
+                time.as_ref().map(|time| unix_timestamp(flag, time, now)).transpose()?,
+            );
         }
-        let history: UsageHistory =
-            call.query("points", HISTORY_ROWS.to_string()).fetch().await.map_err(Error::or_unsupported)?;
-        let mut table =
-            vec![("Time", "TIME (UTC)"), ("CPUPerc", "CPU %"), ("MemUsage", "MEM"), ("MemPeak", "PEAK / LIMIT")];
+        let history: UsageHistory = call
+            .query("points", HISTORY_ROWS.to_string())
+            .fetch()
+            .await
+            .map_err(Error::or_unsupported)?;
+        let mut table = vec![
+            ("Time", "TIME (UTC)"),
+            ("CPUPerc", "CPU %"),
+            ("MemUsage", "MEM"),
+            ("MemPeak", "PEAK / LIMIT"),
+        ];
         let mut extra_columns = vec![("BlockIO", "BLOCK I/O"), ("LatencyMean", "MEAN")];
         if kind == "node" {
             table.push(("DiskUsage", "DISK USAGE / TOTAL"));
@@ -42,8 +52,12 @@ impl SampleFlags {
         } else {
             extra_columns.extend(traffic);
         }
-        let listing =
-            Listing { table, extra_columns, identifier: "Time", rows: history.points.iter().map(row).collect() };
+        let listing = Listing {
+            table,
+            extra_columns,
+            identifier: "Time",
+            rows: history.points.iter().map(row).collect(),
+        };
         print_formatted(&listing.render(&Style::new(self.format.as_deref(), false))?)?;
         for warning in &history.warnings {
             note(&escape::line(&format!("WARNING: samples are missing: {warning}")));
@@ -53,13 +67,28 @@ impl SampleFlags {
 }
 
 fn row(point: &UsagePoint) -> Row {
-    let size = |bytes: u64| if bytes == 0 { UNKNOWN.to_owned() } else { human::size_binary(bytes.cast_signed()) };
-    let latency = |millis: f64| if point.requests == 0 { UNKNOWN.to_owned() } else { format!("{millis:.1}ms") };
+    let size = |bytes: u64| {
+        if bytes == 0 {
+            UNKNOWN.to_owned()
+        } else {
+            human::size_binary(bytes.cast_signed())
+        }
+    };
+    let latency = |millis: f64| {
+        if point.requests == 0 {
+            UNKNOWN.to_owned()
+        } else {
+            format!("{millis:.1}ms")
+        }
+    };
     Row::default()
         .with("Time", human::timestamp(point.time.0).trim_end_matches(" +0000 UTC"))
         .with("CPUPerc", format!("{:.2}%", point.cpu * 100.0))
         .with("MemUsage", size(point.memory))
-        .with("MemPeak", format!("{} / {}", size(point.memory_peak), size(point.memory_limit)))
+        .with(
+            "MemPeak",
+            format!("{} / {}", size(point.memory_peak), size(point.memory_limit)),
+        )
         .with("DiskUsage", used_of(point.disk_used, point.disk_total))
         .with("BlockIO", in_and_out([point.block_read, point.block_written]))
         .with("Restarts", point.restarts.to_string())

@@ -25,7 +25,12 @@ pub(super) enum MissingFieldPolicy {
 }
 
 pub(super) fn render(template: &Template, value: &Value, missing: MissingFieldPolicy) -> Result<String, TemplateError> {
-    let mut renderer = Renderer { text: String::new(), root: value, missing, on_terminal: is_terminal() };
+    let mut renderer = Renderer {
+        text: String::new(),
+        root: value,
+        missing,
+        on_terminal: is_terminal(),
+    };
     template.execute(&mut renderer, value)?;
     Ok(renderer.text)
 }
@@ -58,12 +63,21 @@ impl Environment for Renderer<'_> {
 
     fn items(value: Value) -> Result<Self::Items, TemplateError> {
         let items: Vec<(Value, Value)> = match value {
-            Value::Array(items) => items.into_iter().enumerate().map(|(at, item)| (at.into(), item)).collect(),
-            Value::Object(map) => show::sorted(&map).map(|(key, item)| (key.clone().into(), item.clone())).collect(),
+            Value::Array(items) => items
+                .into_iter()
+                .enumerate()
+                .map(|(at, item)| (at.into(), item))
+                .collect(),
+            Value::Object(map) => show::sorted(&map)
+                .map(|(key, item)| (key.clone().into(), item.clone()))
+                .collect(),
             Value::Null => Vec::new(),
             other => {
                 let reason = format!("cannot iterate over {}", show::plain(&other));
-                return Err(TemplateError::Argument { function: "range", reason });
+                return Err(TemplateError::Argument {
+                    function: "range",
+                    reason,
+                });
             }
         };
         Ok(items.into_iter())
@@ -85,19 +99,27 @@ impl Environment for Renderer<'_> {
 
     fn write_value(&mut self, value: &Value) -> Result<(), TemplateError> {
         let text = show::plain(value);
-        self.text.push_str(&if self.on_terminal { escape::text(&text) } else { text });
+        self.text
+            .push_str(&if self.on_terminal { escape::text(&text) } else { text });
         Ok(())
     }
 
     /// Prints the times, durations and bytes of swarm objects as Go prints their types, not as they appear in JSON.
     fn convert_field(&self, value: Value, path: &[String], call: Option<(&str, &[Value])>) -> Value {
         let is_printed = call.is_none_or(|(function, before)| {
-            let wants_number = before.first().and_then(Value::as_str).is_some_and(|format| format.contains("%d"));
+            let wants_number = before
+                .first()
+                .and_then(Value::as_str)
+                .is_some_and(|format| format.contains("%d"));
             function.starts_with("print") && !wants_number
         });
         let is_swarm_object = self.root.get("Version").is_some_and(Value::is_object);
-        let field = path.last().filter(|_| is_printed && is_swarm_object && !path.iter().any(|name| name == "Labels"));
-        field.and_then(|field| printed(field, &value)).map_or(value, Value::from)
+        let field = path
+            .last()
+            .filter(|_| is_printed && is_swarm_object && !path.iter().any(|name| name == "Labels"));
+        field
+            .and_then(|field| printed(field, &value))
+            .map_or(value, Value::from)
     }
 }
 
@@ -126,9 +148,14 @@ impl Renderer<'_> {
 /// Returns the key for a field name, falling back to a case-insensitive match (`.ID` for `Id`).
 pub(super) fn key<'a>(map: &'a Map<String, Value>, name: &str) -> Option<&'a str> {
     let exact = map.get_key_value(name).map(|(key, _)| key);
-    exact.or_else(|| map.keys().find(|key| key.eq_ignore_ascii_case(name))).map(String::as_str)
+    exact
+        .or_else(|| map.keys().find(|key| key.eq_ignore_ascii_case(name)))
+        .map(String::as_str)
 }
 
 fn no_field(name: &str, known: &str) -> TemplateError {
-    TemplateError::Field { name: name.to_owned(), known: known.to_owned() }
+    TemplateError::Field {
+        name: name.to_owned(),
+        known: known.to_owned(),
+    }
 }

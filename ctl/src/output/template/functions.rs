@@ -32,7 +32,9 @@ pub(super) fn call(name: &str, arguments: &[Value]) -> Result<Value, TemplateErr
 
 fn one_argument(name: &str, arguments: &[Value]) -> Result<Value, TemplateError> {
     let function = named(name).unwrap_or("function");
-    let [value] = arguments else { return Err(argument_error(function, "expected one argument")) };
+    let [value] = arguments else {
+        return Err(argument_error(function, "expected one argument"));
+    };
     Ok(match (name, value) {
         ("not", value) => (!is_true(value)).into(),
         ("json", value) => json(value).into(),
@@ -43,18 +45,26 @@ fn one_argument(name: &str, arguments: &[Value]) -> Result<Value, TemplateError>
         ("len", _) => return Err(argument_error("len", "expected a string, a list or a map")),
         ("upper", value) => plain(value).to_uppercase().into(),
         ("lower", value) => plain(value).to_lowercase().into(),
-        (_, value) => plain(value).split(' ').map(capitalised).collect::<Vec<_>>().join(" ").into(),
+        (_, value) => plain(value)
+            .split(' ')
+            .map(capitalised)
+            .collect::<Vec<_>>()
+            .join(" ")
+            .into(),
     })
 }
 
 fn logic(all: bool, arguments: &[Value]) -> Result<Value, TemplateError> {
-    let (last, first) = arguments.split_last().ok_or_else(|| argument_error("and, or", "expected an argument"))?;
+    let (last, first) = arguments
+        .split_last()
+        .ok_or_else(|| argument_error("and, or", "expected an argument"))?;
     Ok(first.iter().find(|value| is_true(value) != all).unwrap_or(last).clone())
 }
 
 fn compare(name: &str, arguments: &[Value]) -> Result<Value, TemplateError> {
-    let (first, others) =
-        arguments.split_first().ok_or_else(|| argument_error("comparison", "expected two arguments"))?;
+    let (first, others) = arguments
+        .split_first()
+        .ok_or_else(|| argument_error("comparison", "expected two arguments"))?;
     if others.is_empty() {
         return Err(argument_error("comparison", "expected two arguments"));
     }
@@ -75,7 +85,9 @@ fn compare(name: &str, arguments: &[Value]) -> Result<Value, TemplateError> {
 }
 
 fn index(arguments: &[Value]) -> Result<Value, TemplateError> {
-    let (first, keys) = arguments.split_first().ok_or_else(|| argument_error("index", "expected a list or a map"))?;
+    let (first, keys) = arguments
+        .split_first()
+        .ok_or_else(|| argument_error("index", "expected a list or a map"))?;
     keys.iter().try_fold(first.clone(), |value, key| match (&value, key) {
         (Value::Array(items), Value::Number(at)) => at
             .as_u64()
@@ -83,7 +95,10 @@ fn index(arguments: &[Value]) -> Result<Value, TemplateError> {
             .ok_or_else(|| argument_error("index", &format!("{at} is out of range for a list of {}", items.len()))),
         (Value::Object(map), Value::String(key)) => Ok(map.get(key).cloned().unwrap_or_default()),
         (Value::Null, _) => Ok(Value::Null),
-        _ => Err(argument_error("index", &format!("cannot look up {} in {}", plain(key), plain(&value)))),
+        _ => Err(argument_error(
+            "index",
+            &format!("cannot look up {} in {}", plain(key), plain(&value)),
+        )),
     })
 }
 
@@ -96,12 +111,23 @@ fn slice(arguments: &[Value]) -> Result<Value, TemplateError> {
     };
     match value {
         Value::String(text) => {
-            let (start, end) = (bound(0, 0).ok_or_else(invalid)?, bound(1, text.len()).ok_or_else(invalid)?);
-            text.get(start..end).map(Value::from).ok_or_else(|| argument_error("slice", "out of range for the string"))
+            let (start, end) = (
+                bound(0, 0).ok_or_else(invalid)?,
+                bound(1, text.len()).ok_or_else(invalid)?,
+            );
+            text.get(start..end)
+                .map(Value::from)
+                .ok_or_else(|| argument_error("slice", "out of range for the string"))
         }
         Value::Array(items) => {
-            let (start, end) = (bound(0, 0).ok_or_else(invalid)?, bound(1, items.len()).ok_or_else(invalid)?);
-            items.get(start..end).map(Value::from).ok_or_else(|| argument_error("slice", "out of range for the list"))
+            let (start, end) = (
+                bound(0, 0).ok_or_else(invalid)?,
+                bound(1, items.len()).ok_or_else(invalid)?,
+            );
+            items
+                .get(start..end)
+                .map(Value::from)
+                .ok_or_else(|| argument_error("slice", "out of range for the list"))
         }
         _ => Err(invalid()),
     }
@@ -136,7 +162,11 @@ fn truncate(arguments: &[Value]) -> Result<Value, TemplateError> {
     let [Value::String(text), Value::Number(length)] = arguments else {
         return Err(argument_error("truncate", "expected a string and a length"));
     };
-    Ok(text.chars().take(length.as_u64().unwrap_or(0) as usize).collect::<String>().into())
+    Ok(text
+        .chars()
+        .take(length.as_u64().unwrap_or(0) as usize)
+        .collect::<String>()
+        .into())
 }
 
 /// Implements the `printf` verbs that apply to JSON: `%s %v %d %q %t %f %x %%`, with a width and the `-` and `0` flags.
@@ -155,13 +185,16 @@ fn printf(arguments: &[Value]) -> Result<Value, TemplateError> {
         while let Some(flag) = chars.next_if(|next| "-+0123456789.".contains(*next)) {
             flags.push(flag);
         }
-        let verb = chars.next().ok_or_else(|| argument_error("printf", "the format ends after %"))?;
+        let verb = chars
+            .next()
+            .ok_or_else(|| argument_error("printf", "the format ends after %"))?;
         if verb == '%' {
             text.push('%');
             continue;
         }
-        let (value, left) =
-            values.split_first().ok_or_else(|| argument_error("printf", "too few arguments for the format"))?;
+        let (value, left) = values
+            .split_first()
+            .ok_or_else(|| argument_error("printf", "too few arguments for the format"))?;
         values = left;
         text.push_str(&padded(&verb_text(verb, &flags, value)?, &flags));
     }
@@ -176,10 +209,18 @@ fn verb_text(verb: char, flags: &str, value: &Value) -> Result<String, TemplateE
         ('t', Value::Bool(value)) => value.to_string(),
         ('x', Value::Number(number)) if number.is_u64() => format!("{:x}", number.as_u64().unwrap_or(0)),
         ('f', Value::Number(number)) => {
-            let places = flags.split_once('.').and_then(|(_, places)| bounded(places)).unwrap_or(6);
+            let places = flags
+                .split_once('.')
+                .and_then(|(_, places)| bounded(places))
+                .unwrap_or(6);
             format!("{:.*}", places, number.as_f64().unwrap_or(0.0))
         }
-        (verb, value) => return Err(argument_error("printf", &format!("cannot print {} with %{verb}", plain(value)))),
+        (verb, value) => {
+            return Err(argument_error(
+                "printf",
+                &format!("cannot print {} with %{verb}", plain(value)),
+            ));
+        }
     })
 }
 
@@ -202,7 +243,10 @@ fn bounded(digits: &str) -> Option<usize> {
 }
 
 fn argument_error(function: &'static str, reason: &str) -> TemplateError {
-    TemplateError::Argument { function, reason: reason.to_owned() }
+    TemplateError::Argument {
+        function,
+        reason: reason.to_owned(),
+    }
 }
 
 const NAMES: [&str; 23] = [

@@ -14,9 +14,10 @@ pub(super) fn plain(value: &Value) -> String {
 pub(super) fn json(value: &Value) -> String {
     fn ordered(value: &Value) -> Value {
         match value {
-            Value::Object(map) => {
-                sorted(map).map(|(key, value)| (key.clone(), ordered(value))).collect::<Map<_, _>>().into()
-            }
+            Value::Object(map) => sorted(map)
+                .map(|(key, value)| (key.clone(), ordered(value)))
+                .collect::<Map<_, _>>()
+                .into(),
             Value::Array(items) => items.iter().map(ordered).collect(),
             other => other.clone(),
         }
@@ -48,7 +49,9 @@ fn inner(value: &Value) -> String {
         Value::String(text) => text.clone(),
         Value::Array(items) => format!("[{}]", items.iter().map(inner).collect::<Vec<_>>().join(" ")),
         Value::Object(map) => {
-            let pairs: Vec<_> = sorted(map).map(|(key, value)| format!("{key}:{}", inner(value))).collect();
+            let pairs: Vec<_> = sorted(map)
+                .map(|(key, value)| format!("{key}:{}", inner(value)))
+                .collect();
             format!("map[{}]", pairs.join(" "))
         }
         other => other.to_string(),

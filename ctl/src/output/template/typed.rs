@@ -23,7 +23,9 @@ pub(super) fn empty_field<T: DeserializeOwned>(object: &Value, path: &[String]) 
     };
     let exists = |path: &[String]| [json!(0.5), json!(true)].iter().any(|value| !accepts(path, value));
     let is_in_map = exists(&[path.split_last()?.1, &["-".to_owned()]].concat());
-    let zero = [json!(false), json!(0), json!("")].into_iter().find(|zero| !is_in_map && accepts(path, zero));
+    let zero = [json!(false), json!(0), json!("")]
+        .into_iter()
+        .find(|zero| !is_in_map && accepts(path, zero));
     exists(path).then(|| zero.unwrap_or_default())
 }
 
@@ -31,7 +33,9 @@ pub(super) fn empty_field<T: DeserializeOwned>(object: &Value, path: &[String]) 
 pub(super) fn printed(field: &str, value: &Value) -> Option<String> {
     match field {
         "CreatedAt" | "UpdatedAt" | "StartedAt" | "CompletedAt" | "Timestamp" | "LastExecution" => {
-            serde_json::from_value(value.clone()).ok().map(|Timestamp(at)| timestamp(at))
+            serde_json::from_value(value.clone())
+                .ok()
+                .map(|Timestamp(at)| timestamp(at))
         }
         "Delay" | "Monitor" | "Window" | "StopGracePeriod" | "Interval" | "Timeout" | "StartPeriod"
         | "StartInterval" => value.as_i64().map(|nanoseconds| Nanoseconds(nanoseconds).to_string()),
@@ -66,11 +70,23 @@ mod tests {
         let service = json!({"Version": {}, "CreatedAt": "2026-01-02T03:04:05Z", "Spec": spec});
         for (template, text) in [
             ("{{.CreatedAt}}", "2026-01-02 03:04:05 +0000 UTC"),
-            ("{{.Spec.UpdateConfig.Monitor}} {{json .Spec.UpdateConfig.Monitor}}", "5s 5000000000"),
-            ("{{.Spec.TaskTemplate.ContainerSpec.ReadOnly}} {{.Spec.UpdateConfig.Delay}}", "false 0s"),
+            (
+                "{{.Spec.UpdateConfig.Monitor}} {{json .Spec.UpdateConfig.Monitor}}",
+                "5s 5000000000",
+            ),
+            (
+                "{{.Spec.TaskTemplate.ContainerSpec.ReadOnly}} {{.Spec.UpdateConfig.Delay}}",
+                "false 0s",
+            ),
             (r#"{{printf "%s" .Spec.Data}}"#, "hi"),
         ] {
-            assert_eq!(Template::parse(template).unwrap().render_as::<Service>(&service).unwrap(), text);
+            assert_eq!(
+                Template::parse(template)
+                    .unwrap()
+                    .render_as::<Service>(&service)
+                    .unwrap(),
+                text
+            );
         }
     }
 
@@ -78,10 +94,21 @@ mod tests {
     fn rejects_fields_that_the_type_does_not_have() {
         let service = json!({"ID": "s1", "Spec": {"Name": "web", "Labels": {"a": "1"}, "Mode": {"Global": {}}}});
         let render = |template: &str| {
-            Template::parse(template).unwrap().render_as::<Service>(&service).map_err(|error| error.to_string())
+            Template::parse(template)
+                .unwrap()
+                .render_as::<Service>(&service)
+                .map_err(|error| error.to_string())
         };
-        for template in ["{{.Nope}}", "{{.Spec.Nope}}", "{{$.spec.Nope}}", "{{if .ID}}{{.Spec.Mode.Nope}}{{end}}"] {
-            assert!(render(template).unwrap_err().starts_with("unknown field .Nope; "), "{template}");
+        for template in [
+            "{{.Nope}}",
+            "{{.Spec.Nope}}",
+            "{{$.spec.Nope}}",
+            "{{if .ID}}{{.Spec.Mode.Nope}}{{end}}",
+        ] {
+            assert!(
+                render(template).unwrap_err().starts_with("unknown field .Nope; "),
+                "{template}"
+            );
         }
         let empty = [
             "{{.PreviousSpec}}",

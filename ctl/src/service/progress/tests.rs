@@ -9,19 +9,39 @@ use super::*;
 
 fn service(replicas: u64) -> Service {
     let mut service = Service::default();
-    service.spec.mode.replicated = Some(ReplicatedService { replicas: Some(replicas) });
+    service.spec.mode.replicated = Some(ReplicatedService {
+        replicas: Some(replicas),
+    });
     service
 }
 
 fn task(slot: u64, state: TaskState) -> Task {
     let id = format!("{slot}-{}", state.as_str());
-    let desired = if state > TaskState::Running { TaskState::Shutdown } else { TaskState::Running };
-    let status = TaskStatus { state, ..TaskStatus::default() };
-    Task { id, slot, node_id: "node1".into(), desired_state: desired, status, ..Task::default() }
+    let desired = if state > TaskState::Running {
+        TaskState::Shutdown
+    } else {
+        TaskState::Running
+    };
+    let status = TaskStatus {
+        state,
+        ..TaskStatus::default()
+    };
+    Task {
+        id,
+        slot,
+        node_id: "node1".into(),
+        desired_state: desired,
+        status,
+        ..Task::default()
+    }
 }
 
 fn poll_of(service: Service, tasks: Vec<Task>) -> ServicePoll {
-    ServicePoll { service, tasks, nodes: BTreeSet::from(["node1".to_owned()]) }
+    ServicePoll {
+        service,
+        tasks,
+        nodes: BTreeSet::from(["node1".to_owned()]),
+    }
 }
 
 fn seconds(seconds: u64) -> Duration {
@@ -29,7 +49,10 @@ fn seconds(seconds: u64) -> Duration {
 }
 
 fn render(lines: &[Line]) -> String {
-    lines.iter().map(|line| format!("{}: {} {:?}\n", line.id, line.text, line.bar)).collect()
+    lines
+        .iter()
+        .map(|line| format!("{}: {} {:?}\n", line.id, line.text, line.bar))
+        .collect()
 }
 
 #[test]
@@ -37,16 +60,30 @@ fn converges_when_stable_for_the_monitor_period() {
     let mut progress = Progress::new(Goal::Update);
     let (lines, verdict) = progress.observe(seconds(0), &poll_of(service(2), vec![task(1, TaskState::Preparing)]));
     assert_eq!(verdict, Verdict::Wait);
-    assert_eq!(render(&lines), "overall progress: 0 out of 2 tasks None\n1/2: preparing Some((6, 9))\n2/2:  None\n");
+    assert_eq!(
+        render(&lines),
+        "overall progress: 0 out of 2 tasks None\n1/2: preparing Some((6, 9))\n2/2:  None\n"
+    );
 
-    let running = || poll_of(service(2), vec![task(1, TaskState::Running), task(2, TaskState::Running)]);
+    let running = || {
+        poll_of(
+            service(2),
+            vec![task(1, TaskState::Running), task(2, TaskState::Running)],
+        )
+    };
     let (lines, verdict) = progress.observe(seconds(1), &running());
     assert_eq!(verdict, Verdict::Wait);
-    assert_eq!(lines.last().unwrap().text, "Waiting 5 seconds to verify that tasks are stable...");
+    assert_eq!(
+        lines.last().unwrap().text,
+        "Waiting 5 seconds to verify that tasks are stable..."
+    );
     assert!(progress.is_converged());
 
     let (lines, verdict) = progress.observe(seconds(3), &poll_of(service(2), vec![task(1, TaskState::Running)]));
-    assert_eq!((verdict, lines.last().unwrap().text.as_str()), (Verdict::Wait, "Detected task failure"));
+    assert_eq!(
+        (verdict, lines.last().unwrap().text.as_str()),
+        (Verdict::Wait, "Detected task failure")
+    );
     assert_eq!(progress.observe(seconds(4), &running()).1, Verdict::Wait);
     assert_eq!(progress.observe(seconds(9), &running()).1, Verdict::Converged);
 }
@@ -54,12 +91,17 @@ fn converges_when_stable_for_the_monitor_period() {
 #[test]
 fn completed_update_is_not_monitored_again() {
     let mut service = service(1);
-    service.update_status = Some(UpdateStatus { state: Some(UpdateState::Completed), ..UpdateStatus::default() });
+    service.update_status = Some(UpdateStatus {
+        state: Some(UpdateState::Completed),
+        ..UpdateStatus::default()
+    });
     let mut progress = Progress::new(Goal::Update);
     let waiting = poll_of(service.clone(), vec![task(1, TaskState::Starting)]);
     assert_eq!(progress.observe(seconds(0), &waiting).1, Verdict::Wait);
     assert_eq!(
-        progress.observe(seconds(1), &poll_of(service, vec![task(1, TaskState::Running)])).1,
+        progress
+            .observe(seconds(1), &poll_of(service, vec![task(1, TaskState::Running)]))
+            .1,
         Verdict::Converged
     );
 }
@@ -68,17 +110,33 @@ fn completed_update_is_not_monitored_again() {
 fn pause_and_unrequested_rollback_are_failures() {
     let with_status = |state| {
         let mut service = service(1);
-        let status = UpdateStatus { state: Some(state), message: "because".into(), ..UpdateStatus::default() };
+        let status = UpdateStatus {
+            state: Some(state),
+            message: "because".into(),
+            ..UpdateStatus::default()
+        };
         service.update_status = Some(status);
         poll_of(service, vec![task(1, TaskState::Running)])
     };
     let verdict = |goal, state| Progress::new(goal).observe(seconds(0), &with_status(state)).1;
-    let paused = |operation| Verdict::Paused { operation, message: "because".into() };
+    let paused = |operation| Verdict::Paused {
+        operation,
+        message: "because".into(),
+    };
     assert_eq!(verdict(Goal::Update, UpdateState::Paused), paused("update"));
     assert_eq!(verdict(Goal::Rollback, UpdateState::RollbackPaused), paused("rollback"));
-    assert_eq!(verdict(Goal::Rollback, UpdateState::RollbackCompleted), Verdict::Converged);
+    assert_eq!(
+        verdict(Goal::Rollback, UpdateState::RollbackCompleted),
+        Verdict::Converged
+    );
     let rolled_back = verdict(Goal::Update, UpdateState::RollbackCompleted);
-    assert_eq!(rolled_back, Verdict::RolledBack { message: "because".into(), had_canary: false });
+    assert_eq!(
+        rolled_back,
+        Verdict::RolledBack {
+            message: "because".into(),
+            had_canary: false
+        }
+    );
     let mut progress = Progress::new(Goal::Update);
     let (lines, verdict) = progress.observe(seconds(0), &with_status(UpdateState::RollbackStarted));
     assert_eq!(verdict, Verdict::Wait);
@@ -100,7 +158,10 @@ fn repeated_task_failures_end_the_watch_with_their_error() {
     let mut progress = Progress::new(Goal::Update);
     let mut tasks = vec![failed("before", 0)];
     for (index, id) in ["a", "b", "c"].into_iter().enumerate() {
-        assert_eq!(progress.observe(seconds(1), &poll_of(service(1), tasks.clone())).1, Verdict::Wait);
+        assert_eq!(
+            progress.observe(seconds(1), &poll_of(service(1), tasks.clone())).1,
+            Verdict::Wait
+        );
         tasks.push(failed(id, index as i128 + 1));
     }
     let (lines, verdict) = progress.observe(seconds(2), &poll_of(service(1), tasks.clone()));
@@ -110,7 +171,10 @@ fn repeated_task_failures_end_the_watch_with_their_error() {
 
     let mut progress = Progress::new(Goal::Update);
     tasks.push(task(1, TaskState::Running));
-    assert_eq!(progress.observe(seconds(0), &poll_of(service(1), tasks)).1, Verdict::Wait);
+    assert_eq!(
+        progress.observe(seconds(0), &poll_of(service(1), tasks)).1,
+        Verdict::Wait
+    );
 }
 
 #[test]
@@ -132,23 +196,38 @@ fn a_replacement_hides_the_task_that_it_replaces() {
 fn global_service_desires_as_many_tasks_as_it_has() {
     let service = || Service {
         spec: ServiceSpec {
-            mode: ServiceMode { global: Some(Empty {}), ..ServiceMode::default() },
+            mode: ServiceMode {
+                global: Some(Empty {}),
+                ..ServiceMode::default()
+            },
             ..Default::default()
         },
         ..Service::default()
     };
     let mut progress = Progress::new(Goal::Update);
     let (lines, verdict) = progress.observe(seconds(0), &poll_of(service(), Vec::new()));
-    assert_eq!((render(&lines), verdict), ("overall progress: waiting for new tasks None\n".into(), Verdict::Wait));
+    assert_eq!(
+        (render(&lines), verdict),
+        ("overall progress: waiting for new tasks None\n".into(), Verdict::Wait)
+    );
     let (lines, _) = progress.observe(seconds(0), &poll_of(service(), vec![task(0, TaskState::Running)]));
-    assert_eq!(render(&lines[..2]), "overall progress: 1 out of 1 tasks None\nnode1: running Some((9, 9))\n");
+    assert_eq!(
+        render(&lines[..2]),
+        "overall progress: 1 out of 1 tasks None\nnode1: running Some((9, 9))\n"
+    );
 }
 
 #[test]
 fn a_job_is_complete_when_all_its_tasks_of_this_run_are() {
     let mut service = Service::default();
-    service.spec.mode.replicated_job = Some(ReplicatedJob { max_concurrent: Some(2), total_completions: Some(2) });
-    service.job_status = Some(JobStatus { job_iteration: Version { index: 7 }, ..JobStatus::default() });
+    service.spec.mode.replicated_job = Some(ReplicatedJob {
+        max_concurrent: Some(2),
+        total_completions: Some(2),
+    });
+    service.job_status = Some(JobStatus {
+        job_iteration: Version { index: 7 },
+        ..JobStatus::default()
+    });
     let run = |slot, index| {
         let mut task = task(slot, TaskState::Complete);
         task.job_iteration = Some(Version { index });
@@ -156,7 +235,10 @@ fn a_job_is_complete_when_all_its_tasks_of_this_run_are() {
     };
     let mut progress = Progress::new(Goal::Update);
     let (lines, verdict) = progress.observe(seconds(0), &poll_of(service.clone(), vec![run(0, 7), run(1, 6)]));
-    assert_eq!((lines[0].text.as_str(), verdict), ("1 out of 2 complete", Verdict::Wait));
+    assert_eq!(
+        (lines[0].text.as_str(), verdict),
+        ("1 out of 2 complete", Verdict::Wait)
+    );
     let done = poll_of(service, vec![run(0, 7), run(1, 7)]);
     assert_eq!(progress.observe(seconds(0), &done).1, Verdict::JobComplete);
 }
@@ -164,13 +246,21 @@ fn a_job_is_complete_when_all_its_tasks_of_this_run_are() {
 #[test]
 fn rolled_back_job_is_complete_regardless_of_update_status() {
     let mut service = Service::default();
-    service.spec.mode.replicated_job = Some(ReplicatedJob { max_concurrent: Some(1), total_completions: Some(1) });
+    service.spec.mode.replicated_job = Some(ReplicatedJob {
+        max_concurrent: Some(1),
+        total_completions: Some(1),
+    });
     service.job_status = Some(JobStatus::default());
     let state = Some(UpdateState::RollbackStarted);
-    service.update_status = Some(UpdateStatus { state, ..UpdateStatus::default() });
+    service.update_status = Some(UpdateStatus {
+        state,
+        ..UpdateStatus::default()
+    });
     let mut done = task(0, TaskState::Complete);
     done.job_iteration = Some(Version::default());
-    let verdict = Progress::new(Goal::Rollback).observe(seconds(0), &poll_of(service, vec![done])).1;
+    let verdict = Progress::new(Goal::Rollback)
+        .observe(seconds(0), &poll_of(service, vec![done]))
+        .1;
     assert_eq!(verdict, Verdict::JobComplete);
 }
 
@@ -178,44 +268,83 @@ fn rolled_back_job_is_complete_regardless_of_update_status() {
 fn finds_ended_tasks_while_the_service_is_short_of_tasks() {
     let at = |id: &str, second: i128, state| {
         let created_at = Timestamp::from_unix_nanos(second).unwrap();
-        Task { id: id.into(), created_at, ..task(1, state) }
+        Task {
+            id: id.into(),
+            created_at,
+            ..task(1, state)
+        }
     };
     let found = |replicas, tasks: Vec<Task>| {
         ended_tasks(&poll_of(service(replicas), tasks)).map(|ended| (ended.task.id.clone(), ended.all_ended))
     };
     let both = || vec![at("first", 1, TaskState::Complete), at("second", 2, TaskState::Failed)];
     let with = |task| [both(), vec![task]].concat();
-    assert_eq!(found(1, both()), Some(("second".into(), true)), "the newest task in the slot");
-    assert_eq!(found(1, with(at("third", 3, TaskState::Starting))), None, "a replacement is starting");
+    assert_eq!(
+        found(1, both()),
+        Some(("second".into(), true)),
+        "the newest task in the slot"
+    );
+    assert_eq!(
+        found(1, with(at("third", 3, TaskState::Starting))),
+        None,
+        "a replacement is starting"
+    );
     assert_eq!(found(1, with(task(2, TaskState::Running))), None, "no task is missing");
-    assert_eq!(found(2, with(task(2, TaskState::Complete))), Some(("second".into(), true)), "failures come first");
+    assert_eq!(
+        found(2, with(task(2, TaskState::Complete))),
+        Some(("second".into(), true)),
+        "failures come first"
+    );
     assert_eq!(
         found(2, with(task(2, TaskState::Starting))),
         Some(("second".into(), false)),
         "another task is still starting"
     );
-    assert_eq!(found(1, vec![task(1, TaskState::Shutdown)]), None, "a stopped task did not exit on its own");
+    assert_eq!(
+        found(1, vec![task(1, TaskState::Shutdown)]),
+        None,
+        "a stopped task did not exit on its own"
+    );
 
     let mut updating = poll_of(service(1), both());
-    updating.service.update_status =
-        Some(UpdateStatus { state: Some(UpdateState::Updating), ..UpdateStatus::default() });
+    updating.service.update_status = Some(UpdateStatus {
+        state: Some(UpdateState::Updating),
+        ..UpdateStatus::default()
+    });
     assert!(ended_tasks(&updating).is_none(), "the update decides");
 }
 
 #[test]
 fn a_job_between_two_runs_is_not_waited_for() {
     let mut service = Service::default();
-    service.spec.mode.replicated_job = Some(ReplicatedJob { max_concurrent: Some(1), total_completions: Some(1) });
+    service.spec.mode.replicated_job = Some(ReplicatedJob {
+        max_concurrent: Some(1),
+        total_completions: Some(1),
+    });
     let next_execution = Some(Timestamp::default());
-    service.job_status = Some(JobStatus { next_execution, ..JobStatus::default() });
-    let status =
-        |state| UpdateStatus { state: Some(state), message: "next run soon".into(), ..UpdateStatus::default() };
+    service.job_status = Some(JobStatus {
+        next_execution,
+        ..JobStatus::default()
+    });
+    let status = |state| UpdateStatus {
+        state: Some(state),
+        message: "next run soon".into(),
+        ..UpdateStatus::default()
+    };
     service.update_status = Some(status(UpdateState::Updating));
     let mut progress = Progress::new(Goal::Update);
-    assert_eq!(progress.observe(seconds(0), &poll_of(service.clone(), Vec::new())).1, Verdict::Wait);
+    assert_eq!(
+        progress.observe(seconds(0), &poll_of(service.clone(), Vec::new())).1,
+        Verdict::Wait
+    );
     service.update_status = Some(status(UpdateState::Completed));
     let verdict = progress.observe(seconds(1), &poll_of(service, Vec::new())).1;
-    assert_eq!(verdict, Verdict::Scheduled { message: "next run soon".into() });
+    assert_eq!(
+        verdict,
+        Verdict::Scheduled {
+            message: "next run soon".into()
+        }
+    );
 }
 
 #[test]
@@ -229,8 +358,15 @@ fn global_job_that_loses_a_node_is_interrupted() {
     let mut service = Service::default();
     service.spec.mode.global_job = Some(Empty::default());
     service.job_status = Some(JobStatus::default());
-    let job_task = |state| Task { job_iteration: Some(Version::default()), ..task(0, state) };
-    let lost = Task { node_id: "node2".into(), desired_state: TaskState::Shutdown, ..job_task(TaskState::Running) };
+    let job_task = |state| Task {
+        job_iteration: Some(Version::default()),
+        ..task(0, state)
+    };
+    let lost = Task {
+        node_id: "node2".into(),
+        desired_state: TaskState::Shutdown,
+        ..job_task(TaskState::Running)
+    };
     let verdict = |state| {
         let poll = poll_of(service.clone(), vec![job_task(state), lost.clone()]);
         Progress::new(Goal::Update).observe(seconds(0), &poll).1

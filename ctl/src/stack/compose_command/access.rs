@@ -112,17 +112,33 @@ pub(super) async fn logs(args: LogsArgs, project: &ProjectFlags, client: &Client
     let mut services = deployed.selected();
     if let Some(index) = &args.index {
         let ([_], [service]) = (&args.services[..], &deployed.require()?.selected()[..]) else {
-            return Err(Error::usage("--index requires one service to be selected", "name one service"));
+            return Err(Error::usage(
+                "--index requires one service to be selected",
+                "name one service",
+            ));
         };
         return replica_logs(client, &project.name()?, service, index, &args).await;
     }
     if args.services.is_empty() {
-        services.retain(|service| service.spec.task_template.log_driver.as_ref().is_none_or(|it| it.name != "none"));
-        services.retain(|service| deployed.outline.as_ref().is_none_or(|it| it.is_attached(&service.spec.name)));
+        services.retain(|service| {
+            service
+                .spec
+                .task_template
+                .log_driver
+                .as_ref()
+                .is_none_or(|it| it.name != "none")
+        });
+        services.retain(|service| {
+            deployed
+                .outline
+                .as_ref()
+                .is_none_or(|it| it.is_attached(&service.spec.name))
+        });
     }
     let at_once = if args.log.follow { services.len().max(1) } else { 1 };
-    let streams =
-        services.iter().map(|service| print_logs(client, service, None, args.log.clone(), args.no_log_prefix));
+    let streams = services
+        .iter()
+        .map(|service| print_logs(client, service, None, args.log.clone(), args.no_log_prefix));
     let mut outcomes = stream::iter(streams).buffer_unordered(at_once);
     let mut code = EXIT_SUCCESS;
     while let Some(outcome) = outcomes.next().await {
@@ -145,7 +161,10 @@ async fn replica_logs(
     args: &LogsArgs,
 ) -> Result<u8, Error> {
     let snapshot = Snapshot::fetch(client, stack).await?;
-    let mut tasks: Vec<_> = snapshot.tasks_of(service).filter(|task| snapshot.index(service, task) == index).collect();
+    let mut tasks: Vec<_> = snapshot
+        .tasks_of(service)
+        .filter(|task| snapshot.index(service, task) == index)
+        .collect();
     tasks.retain(|task| !container_id(task).is_empty());
     tasks.sort_by_key(|left| left.created_at);
     let Some(newest) = tasks.last() else {
@@ -153,14 +172,23 @@ async fn replica_logs(
         return Err(Error::usage(message, "`shoal compose ps --all` lists the replicas"));
     };
     for task in &tasks {
-        let log = LogFlags { follow: args.log.follow && task.id == newest.id, ..args.log.clone() };
+        let log = LogFlags {
+            follow: args.log.follow && task.id == newest.id,
+            ..args.log.clone()
+        };
         print_logs(client, service, Some(&task.id), log, args.no_log_prefix).await?;
     }
     Ok(EXIT_SUCCESS)
 }
 
 pub(super) async fn exec(args: ExecArgs, project: &ProjectFlags, client: &Client) -> Result<u8, Error> {
-    let ExecArgs { process, detach, index, privileged, service_and_command: words } = args;
+    let ExecArgs {
+        process,
+        detach,
+        index,
+        privileged,
+        service_and_command: words,
+    } = args;
     edits::warn(client, project).await;
     let flags = ExecFlags {
         detach,
@@ -172,13 +200,27 @@ pub(super) async fn exec(args: ExecArgs, project: &ProjectFlags, client: &Client
         workdir: process.workdir,
         ..ExecFlags::default()
     };
-    exec_in_task(client, &reference(client, project, &words[0], index).await?, &flags, &words[1..]).await
+    exec_in_task(
+        client,
+        &reference(client, project, &words[0], index).await?,
+        &flags,
+        &words[1..],
+    )
+    .await
 }
 
 pub(super) async fn copy(args: CopyArgs, project: &ProjectFlags, client: &Client) -> Result<u8, Error> {
     let transfer = Transfer::parse(&args.source, &args.destination, "SERVICE")?;
     let reference = reference(client, project, transfer.container, args.index).await?;
-    copy_with_tasks(client, Transfer { container: &reference, ..transfer }, &args.flags).await
+    copy_with_tasks(
+        client,
+        Transfer {
+            container: &reference,
+            ..transfer
+        },
+        &args.flags,
+    )
+    .await
 }
 
 /// Returns the form in which the commands of services name a task.

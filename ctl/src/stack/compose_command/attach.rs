@@ -120,7 +120,11 @@ impl AttachFlags {
     ) -> Result<Services, Error> {
         let Selection { stack, named, selected } = selection;
         let among_selected = |keys: &[String]| select::resolve(&stack.name, keys, selected);
-        let mut attached = if self.attach_dependencies { selected.clone() } else { named.clone() };
+        let mut attached = if self.attach_dependencies {
+            selected.clone()
+        } else {
+            named.clone()
+        };
         if !self.attach.is_empty() {
             attached = among_selected(&self.attach)?;
         } else if let Some(outline) = project.outline(&[], &SELECTING_KEYS)? {
@@ -130,13 +134,22 @@ impl AttachFlags {
             let unwanted = select::named(stack, &self.no_attach)?;
             attached.retain(|name| !unwanted.contains(name));
         }
-        let mut watched = if has_names || attached.is_empty() { named.clone() } else { attached.clone() };
+        let mut watched = if has_names || attached.is_empty() {
+            named.clone()
+        } else {
+            attached.clone()
+        };
         let mut exit_code_from = None;
         if let Some(key) = &self.exit_code_from {
             exit_code_from = among_selected(std::slice::from_ref(key))?.into_iter().next();
             watched.extend(exit_code_from.clone());
         }
-        Ok(Services { attached, watched, named: named.clone(), exit_code_from })
+        Ok(Services {
+            attached,
+            watched,
+            named: named.clone(),
+            exit_code_from,
+        })
     }
 }
 
@@ -182,7 +195,12 @@ impl<'a> Session<'a> {
             has_prefix: !flags.no_log_prefix,
             has_timestamps: flags.timestamps,
         };
-        let earlier = Snapshot::fetch(client, stack).await?.tasks.into_iter().map(|task| task.id).collect();
+        let earlier = Snapshot::fetch(client, stack)
+            .await?
+            .tasks
+            .into_iter()
+            .map(|task| task.id)
+            .collect();
         Ok(Self {
             client,
             stack,
@@ -219,7 +237,11 @@ impl<'a> Session<'a> {
         }
         self.logs.drain_all().await?;
         let code = self.chosen_code.or(self.abort_code).unwrap_or(EXIT_SUCCESS);
-        Ok(if end == End::Interrupted && self.chosen_code.unwrap_or(0) == 0 { EXIT_INTERRUPTED } else { code })
+        Ok(if end == End::Interrupted && self.chosen_code.unwrap_or(0) == 0 {
+            EXIT_INTERRUPTED
+        } else {
+            code
+        })
     }
 
     async fn follow(&mut self) -> Result<End, Error> {
@@ -245,11 +267,18 @@ impl<'a> Session<'a> {
     fn begin(&mut self, services: &[Service], snapshot: &Snapshot) -> Result<(), Error> {
         // The release has replaced these, or they had ended before it.
         let is_over = |task: &&Task| has_ended(task) || task.desired_state >= TaskState::Shutdown;
-        let old = snapshot.tasks.iter().filter(|task| self.earlier.contains(&task.id)).filter(is_over);
+        let old = snapshot
+            .tasks
+            .iter()
+            .filter(|task| self.earlier.contains(&task.id))
+            .filter(is_over);
         self.settled.extend(old.map(|task| task.id.clone()));
         let mut containers = snapshot.containers(services);
         containers.retain(|container| self.services.attached.contains(&container.service.spec.name));
-        let names: Vec<String> = containers.iter().map(|it| self.name(it.service, snapshot, &it.task)).collect();
+        let names: Vec<String> = containers
+            .iter()
+            .map(|it| self.name(it.service, snapshot, &it.task))
+            .collect();
         self.logs.announce(&names)
     }
 
@@ -265,9 +294,16 @@ impl<'a> Session<'a> {
         let mut ended = Vec::new();
         for service in services {
             let is_attached = self.services.attached.contains(&service.spec.name);
-            for task in snapshot.tasks_of(service).filter(|task| !self.settled.contains(&task.id)) {
+            for task in snapshot
+                .tasks_of(service)
+                .filter(|task| !self.settled.contains(&task.id))
+            {
                 if is_attached && has_started(task) && self.seen.insert(task.id.clone()) {
-                    let start = if self.earlier.contains(&task.id) { Start::Now } else { Start::Beginning };
+                    let start = if self.earlier.contains(&task.id) {
+                        Start::Now
+                    } else {
+                        Start::Beginning
+                    };
                     self.logs.open(self.name(service, snapshot, task), task, start);
                 }
                 let has_run_or_failed = has_started(task) || exit_status(task) != 0;
@@ -329,20 +365,31 @@ impl<'a> Session<'a> {
         let (client, stack) = (self.client, self.stack);
         let mut services = stack_services(client, stack).await?;
         services.retain(|service| self.services.named.contains(&service.spec.name));
-        let stop = pin!(end_services(client, stack, services.clone(), Ending::Stop, self.stop_seconds));
+        let stop = pin!(end_services(
+            client,
+            stack,
+            services.clone(),
+            Ending::Stop,
+            self.stop_seconds
+        ));
         match self.logs.during(stop).await {
             Err(Error::Interrupted(_)) => kill_services(client, stack, &services, "SIGKILL").await?,
             outcome => outcome?,
         }
         let (services, snapshot) = poll(client, stack).await?;
         // If the release was interrupted, the session has followed nothing.
-        let unseen =
-            snapshot.tasks.iter().filter(|task| self.earlier.contains(&task.id) && !self.seen.contains(&task.id));
+        let unseen = snapshot
+            .tasks
+            .iter()
+            .filter(|task| self.earlier.contains(&task.id) && !self.seen.contains(&task.id));
         self.settled.extend(unseen.map(|task| task.id.clone()));
         self.observe(&services, &snapshot).await
     }
 }
 
 async fn poll(client: &Client, stack: &str) -> Result<(Vec<Service>, Snapshot), Error> {
-    Ok((stack_services(client, stack).await?, Snapshot::fetch(client, stack).await?))
+    Ok((
+        stack_services(client, stack).await?,
+        Snapshot::fetch(client, stack).await?,
+    ))
 }

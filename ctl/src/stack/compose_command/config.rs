@@ -17,7 +17,16 @@ use crate::stack::project::ProjectFlags;
 use crate::stack::select;
 
 /// Each of these flags selects what is printed.
-const RESULTS: [&str; 8] = ["environment", "format", "images", "networks", "profiles", "quiet", "services", "volumes"];
+const RESULTS: [&str; 8] = [
+    "environment",
+    "format",
+    "images",
+    "networks",
+    "profiles",
+    "quiet",
+    "services",
+    "volumes",
+];
 
 #[derive(Args, Debug)]
 #[command(group(clap::ArgGroup::new("result").args(RESULTS)))]
@@ -68,7 +77,12 @@ pub(super) struct ConfigArgs {
 
 pub(super) fn config(args: &ConfigArgs, project: &ProjectFlags) -> Result<u8, Error> {
     let text = if args.environment {
-        lines(project.variables()?.iter().map(|(name, value)| format!("{name}={value}")))
+        lines(
+            project
+                .variables()?
+                .iter()
+                .map(|(name, value)| format!("{name}={value}")),
+        )
     } else if args.profiles {
         profiles(project)?
     } else if args.no_interpolate {
@@ -88,9 +102,13 @@ pub(super) fn config(args: &ConfigArgs, project: &ProjectFlags) -> Result<u8, Er
 
 fn profiles(project: &ProjectFlags) -> Result<String, Error> {
     project.find()?;
-    let mut document = project.outline(&[], &["profiles"])?.map(|outline| outline.document).unwrap_or_default();
-    let names: BTreeSet<String> =
-        compose::services(&mut document).flat_map(|(_, service)| compose::texts(&service["profiles"])).collect();
+    let mut document = project
+        .outline(&[], &["profiles"])?
+        .map(|outline| outline.document)
+        .unwrap_or_default();
+    let names: BTreeSet<String> = compose::services(&mut document)
+        .flat_map(|(_, service)| compose::texts(&service["profiles"]))
+        .collect();
     Ok(lines(names.into_iter()))
 }
 
@@ -101,7 +119,10 @@ fn resolved(args: &ConfigArgs, project: &ProjectFlags) -> Result<String, Error> 
     let mut names = select::named(&stack, &args.names)?;
     select::add_dependencies(&stack, &mut names);
     if args.images {
-        let services = stack.services.iter().filter(|service| names.contains(&service.spec.name));
+        let services = stack
+            .services
+            .iter()
+            .filter(|service| names.contains(&service.spec.name));
         return Ok(lines(services.map(|service| image(&service.spec).to_owned())));
     }
     if let Some(services) = document["services"].as_object_mut() {
@@ -115,9 +136,18 @@ fn resolved(args: &ConfigArgs, project: &ProjectFlags) -> Result<String, Error> 
 }
 
 fn render(args: &ConfigArgs, name: String, mut document: Value) -> Result<String, Error> {
-    let sections = [(args.services, "services"), (args.volumes, "volumes"), (args.networks, "networks")];
+    let sections = [
+        (args.services, "services"),
+        (args.volumes, "volumes"),
+        (args.networks, "networks"),
+    ];
     if let Some((_, section)) = sections.into_iter().find(|(is_wanted, _)| *is_wanted) {
-        return Ok(lines(document[section].as_object().into_iter().flat_map(|it| it.keys().cloned())));
+        return Ok(lines(
+            document[section]
+                .as_object()
+                .into_iter()
+                .flat_map(|it| it.keys().cloned()),
+        ));
     }
     if let Some(sections) = document.as_object_mut() {
         sections.shift_insert(0, "name".to_owned(), Value::String(name));
@@ -125,7 +155,11 @@ fn render(args: &ConfigArgs, name: String, mut document: Value) -> Result<String
     if args.format.as_deref() == Some("json") {
         return Ok(format!("{document:#}\n"));
     }
-    serde_saphyr::to_string(&document).map_err(|source| Error::from(CommandError::Yaml { source: Box::new(source) }))
+    serde_saphyr::to_string(&document).map_err(|source| {
+        Error::from(CommandError::Yaml {
+            source: Box::new(source),
+        })
+    })
 }
 
 fn lines(items: impl Iterator<Item = String>) -> String {

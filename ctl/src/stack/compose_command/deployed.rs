@@ -33,17 +33,27 @@ impl Deployed {
         let Some(outline) = project.given_outline(&[], &SELECTING_KEYS)? else {
             return Self::fetch_stack(client, project, keys).await;
         };
-        let names =
-            if keys.is_empty() { outline.active() } else { select::resolve(&outline.stack, keys, &outline.names())? };
+        let names = if keys.is_empty() {
+            outline.active()
+        } else {
+            select::resolve(&outline.stack, keys, &outline.names())?
+        };
         let deployed = Self::unselected(client, outline.stack.clone()).await?;
-        Ok(Self { names, outline: Some(outline), ..deployed })
+        Ok(Self {
+            names,
+            outline: Some(outline),
+            ..deployed
+        })
     }
 
     /// Selects the named services, or else all of the stack. It reads the files only for names that are not deployed.
     pub(super) async fn fetch_stack(client: &Client, project: &ProjectFlags, keys: &[String]) -> Result<Self, Error> {
         let deployed = Self::unselected(client, project.name()?).await?;
         let mut known: Names = deployed.all.iter().map(|service| service.spec.name.clone()).collect();
-        if keys.iter().any(|key| !known.contains(&service_name(&deployed.stack, key))) {
+        if keys
+            .iter()
+            .any(|key| !known.contains(&service_name(&deployed.stack, key)))
+        {
             known.extend(project.outline(&[], &[])?.iter().flat_map(Outline::names));
         }
         let names = select::resolve(&deployed.stack, keys, &known)?;
@@ -55,18 +65,34 @@ impl Deployed {
         if all.is_empty() {
             check_visible(client, &stack).await?;
         }
-        let one_offs = all.extract_if(.., |service| service.spec.labels.contains_key(ONE_OFF_OF)).collect();
-        Ok(Self { stack, all, one_offs, names: Names::new(), outline: None })
+        let one_offs = all
+            .extract_if(.., |service| service.spec.labels.contains_key(ONE_OFF_OF))
+            .collect();
+        Ok(Self {
+            stack,
+            all,
+            one_offs,
+            names: Names::new(),
+            outline: None,
+        })
     }
 
     pub(super) fn selected(&self) -> Vec<Service> {
-        self.all.iter().filter(|service| self.names.contains(&service.spec.name)).cloned().collect()
+        self.all
+            .iter()
+            .filter(|service| self.names.contains(&service.spec.name))
+            .cloned()
+            .collect()
     }
 
     /// Like [`Self::selected`], with the services' one-off jobs.
     pub(super) fn selected_with_one_offs(&self) -> Vec<Service> {
-        let is_selected =
-            |job: &&Service| job.spec.labels.get(ONE_OFF_OF).is_some_and(|name| self.names.contains(name));
+        let is_selected = |job: &&Service| {
+            job.spec
+                .labels
+                .get(ONE_OFF_OF)
+                .is_some_and(|name| self.names.contains(name))
+        };
         let mut services = self.selected();
         services.extend(self.one_offs.iter().filter(is_selected).cloned());
         services
@@ -74,7 +100,9 @@ impl Deployed {
 
     /// Returns the selected services that are only in the files.
     pub(super) fn missing(&self) -> impl Iterator<Item = &String> {
-        self.names.iter().filter(|name| self.all.iter().all(|service| service.spec.name != **name))
+        self.names
+            .iter()
+            .filter(|name| self.all.iter().all(|service| service.spec.name != **name))
     }
 
     /// Fails unless there are selected services, and all of them are deployed.

@@ -94,7 +94,12 @@ async fn print_event(
     // A task that has no container, or is gone, is known by its own ID.
     let mut id = event.actor.id.clone();
     if let Ok(task) = client.get(format!("/tasks/{id}"), ACTION).fetch::<Task>().await {
-        attributes.extend(task.spec.container_spec.as_ref().map(|spec| ("image", spec.image.clone())));
+        attributes.extend(
+            task.spec
+                .container_spec
+                .as_ref()
+                .map(|spec| ("image", spec.image.clone())),
+        );
         if action == "die" {
             attributes.insert("exitCode", exit_code(&task).to_string());
         }
@@ -109,5 +114,9 @@ async fn print_event(
         return print_line(&object.to_string());
     }
     let pairs: Vec<String> = attributes.iter().map(|(key, value)| format!("{key}={value}")).collect();
-    print_line(&format!("{} container {action} {id} ({})", time.format(LAYOUT).unwrap_or_default(), pairs.join(", ")))
+    print_line(&format!(
+        "{} container {action} {id} ({})",
+        time.format(LAYOUT).unwrap_or_default(),
+        pairs.join(", ")
+    ))
 }

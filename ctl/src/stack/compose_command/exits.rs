@@ -32,7 +32,10 @@ pub(super) async fn wait(args: WaitArgs, project: &ProjectFlags, client: &Client
     awaited.retain(|container| !matches!(container.state, State::Created | State::Exited));
     if awaited.is_empty() {
         return Err(Error::Task {
-            message: format!("no containers for project {stack:?}: none of {} is running", args.services.join(", ")),
+            message: format!(
+                "no containers for project {stack:?}: none of {} is running",
+                args.services.join(", ")
+            ),
             hint: "`shoal compose ps --all` shows the exit codes of those that have ended".to_owned(),
         });
     }
@@ -45,20 +48,34 @@ pub(super) async fn wait(args: WaitArgs, project: &ProjectFlags, client: &Client
             let Some(task) = snapshot.tasks.iter().find(|task| task.id == container.task.id) else {
                 return Err(Error::Task {
                     message: format!("container {} was removed, so its exit code is unknown", container.name),
-                    hint: format!("`shoal service logs --since 1h {}` shows its output", container.service.spec.name),
+                    hint: format!(
+                        "`shoal service logs --since 1h {}` shows its output",
+                        container.service.spec.name
+                    ),
                 });
             };
             if has_ended(task) {
                 code = exit_status(task);
-                print_line(&format!("container {:?} exited with status code {code}", container_id(task)))?;
+                print_line(&format!(
+                    "container {:?} exited with status code {code}",
+                    container_id(task)
+                ))?;
             } else {
                 awaited.push(container);
             }
         }
     }
     if args.down_project {
-        let target = Target::Project { named: Names::new(), removes_orphans: true };
-        let down = Down { stack: stack.clone(), target, files: None, deletes: Deletes::default() };
+        let target = Target::Project {
+            named: Names::new(),
+            removes_orphans: true,
+        };
+        let down = Down {
+            stack: stack.clone(),
+            target,
+            files: None,
+            deletes: Deletes::default(),
+        };
         Removal::plan(client, down).await?.apply(client, None).await?;
     }
     Ok(code)

@@ -79,17 +79,30 @@ impl<'a> Copies<'a> {
         let source = stack.directory.join(path);
         let local = normalize(&source);
         // The files may no longer mount the path.
-        stack.binds.push(DeclaredBind { service: String::new(), source, target: String::new(), is_writable: false });
+        stack.binds.push(DeclaredBind {
+            service: String::new(),
+            source,
+            target: String::new(),
+            is_writable: false,
+        });
         let intent = edits::only_edits();
         let (mut swarm, asked) =
             facts::gather(client, &stack, &intent, stack_services(client, &stack.name).await?).await?;
         if !swarm.is_current() {
-            return Err(Error::usage("some nodes are too old to read or edit a copy", swarm.upgrade_advice()));
+            return Err(Error::usage(
+                "some nodes are too old to read or edit a copy",
+                swarm.upgrade_advice(),
+            ));
         }
         let mut copies = std::mem::take(&mut swarm.copies);
         copies.retain(|copy| node.is_none_or(|node| copy.node_id == node || swarm.hostname(&copy.node_id) == node));
         swarm.copies = copies;
-        let input = Input { stack: &stack, intent: &intent, swarm: &swarm, disk: &disk };
+        let input = Input {
+            stack: &stack,
+            intent: &intent,
+            swarm: &swarm,
+            disk: &disk,
+        };
         let mut updates = parts_of(input, &asked.copies, &local);
         if updates.is_empty() {
             updates = parts_of(input, &asked.copies, &disk.resolve(&local));
@@ -112,7 +125,12 @@ impl<'a> Copies<'a> {
             return Err(Error::usage(problem, "run the command again when that node is back"));
         }
         drop(chosen);
-        Ok(Self { client, disk, swarm, updates })
+        Ok(Self {
+            client,
+            disk,
+            swarm,
+            updates,
+        })
     }
 
     fn on_nodes<'c>(&'c self, update: &'c CopyUpdate) -> Vec<&'c CopyOnNode> {
@@ -120,14 +138,18 @@ impl<'a> Copies<'a> {
     }
 
     fn describe(&self, update: &CopyUpdate) -> String {
-        let paths = update.outermost_paths().map(|path| self.disk.directory.relative(path).display().to_string());
+        let paths = update
+            .outermost_paths()
+            .map(|path| self.disk.directory.relative(path).display().to_string());
         paths.collect::<Vec<_>>().join(", ")
     }
 
     async fn replace(&self, update: &CopyUpdate, copy: &CopyOnNode) -> Result<(), Error> {
         let directory = &self.disk.directory;
         let remote = RemoteCopy::new(self.client, &directory.stack, copy);
-        let local = self.disk.local_files(update, copy.record.as_ref().unwrap_or(&SentRecord::default()))?;
+        let local = self
+            .disk
+            .local_files(update, copy.record.as_ref().unwrap_or(&SentRecord::default()))?;
         let record = remote.record(copy, update, &local).await?;
         let found = remote.examine_all(update).await?;
         for path in update.outermost_paths().map(|path| update.volume.key(path)) {
@@ -135,15 +157,26 @@ impl<'a> Copies<'a> {
                 self.check_directory_can_be_replaced(update, local.contains_key(&path))?;
             } else if record.paths.contains_key(&path) && found.contains_key(&path) && !local.contains_key(&path) {
                 return Err(Error::usage(
-                    format!("this checkout lacks {}, so the swarm's file would be deleted", self.describe(update)),
+                    format!(
+                        "this checkout lacks {}, so the swarm's file would be deleted",
+                        self.describe(update)
+                    ),
                     "to empty it, create an empty file and run the command again",
                 ));
             }
         }
-        let outcome = Comparison { directory, update, record: &record, local: &local }.replace(&found);
+        let outcome = Comparison {
+            directory,
+            update,
+            record: &record,
+            local: &local,
+        }
+        .replace(&found);
         let deleted = outcome.edits.iter().filter(|edit| edit.new.is_none()).count();
         let sent = outcome.edits.len() - deleted;
-        remote.apply(copy, &update.volume, outcome.edits, &outcome.record).await?;
+        remote
+            .apply(copy, &update.volume, outcome.edits, &outcome.record)
+            .await?;
         let node = self.swarm.hostname(&copy.node_id);
         print_line(&format!(
             "Replaced {} on {node}: sent {}, deleted {deleted}",
@@ -165,7 +198,10 @@ impl<'a> Copies<'a> {
             return Ok(());
         }
         Err(Error::usage(
-            format!("{paths} cannot be replaced while {} can write to it", writers.join(", ")),
+            format!(
+                "{paths} cannot be replaced while {} can write to it",
+                writers.join(", ")
+            ),
             "run `shoal compose stop` first, or name single files",
         ))
     }
@@ -174,13 +210,18 @@ impl<'a> Copies<'a> {
     async fn fetch(&self, update: &CopyUpdate, copy: &CopyOnNode) -> Result<(), Error> {
         let directory = &self.disk.directory;
         let remote = RemoteCopy::new(self.client, &directory.stack, copy);
-        let local = self.disk.local_files(update, copy.record.as_ref().unwrap_or(&SentRecord::default()))?;
+        let local = self
+            .disk
+            .local_files(update, copy.record.as_ref().unwrap_or(&SentRecord::default()))?;
         let record = remote.record(copy, update, &local).await?;
         let mut downloads = Vec::new();
         let mut found = RemoteFiles::new();
         for root in update.outermost_paths() {
             let download = Download::new(root)?;
-            if remote.download(&update.volume.key(root), &download.staging, DOWNLOAD).await? {
+            if remote
+                .download(&update.volume.key(root), &download.staging, DOWNLOAD)
+                .await?
+            {
                 found.extend(download.describe(update)?);
             }
             downloads.push(download);
@@ -192,24 +233,40 @@ impl<'a> Copies<'a> {
                 state.gid = in_copy.gid;
             }
         }
-        let comparison = Comparison { directory, update, record: &record, local: &local };
+        let comparison = Comparison {
+            directory,
+            update,
+            record: &record,
+            local: &local,
+        };
         let fetch = comparison.fetch(&found);
         set_aside(&comparison, &fetch.set_aside)?;
         apply(&fetch, update, &downloads)?;
         drop(downloads);
         let now = self.disk.local_files(update, &record)?;
-        remote.apply(copy, &update.volume, Vec::new(), &comparison.after_fetch(&found, &now)).await?;
+        remote
+            .apply(copy, &update.volume, Vec::new(), &comparison.after_fetch(&found, &now))
+            .await?;
         if !fetch.unsent.is_empty() {
-            note(&format!("Keeping the edits of {}, which are not sent yet", comparison.list(&fetch.unsent)));
+            note(&format!(
+                "Keeping the edits of {}, which are not sent yet",
+                comparison.list(&fetch.unsent)
+            ));
         }
         let writers = update.running_writers(&self.swarm);
         if !writers.is_empty() && fetch.taken.len() > 1 {
-            note(&format!("WARNING: {} ran meanwhile, so a database's files may be inconsistent", writers.join(", ")));
+            note(&format!(
+                "WARNING: {} ran meanwhile, so a database's files may be inconsistent",
+                writers.join(", ")
+            ));
         }
         let node = self.swarm.hostname(&copy.node_id);
         let received = counted(fetch.taken.len(), "path");
         let deleted = fetch.deleted.len();
-        print_line(&format!("Fetched {} from {node}: received {received}, deleted {deleted}", self.describe(update)))
+        print_line(&format!(
+            "Fetched {} from {node}: received {received}, deleted {deleted}",
+            self.describe(update)
+        ))
     }
 }
 
@@ -221,10 +278,17 @@ struct Download {
 
 impl Download {
     fn new(root: &Path) -> Result<Self, Error> {
-        let parent = if root.is_dir() { root } else { root.parent().unwrap_or(root) };
+        let parent = if root.is_dir() {
+            root
+        } else {
+            root.parent().unwrap_or(root)
+        };
         let staging = parent.join(format!("{STAGING_PREFIX}{:016x}", RandomState::new().hash_one(0)));
         fs::create_dir_all(&staging).map_err(Error::file("create", &staging))?;
-        Ok(Self { root: root.to_owned(), staging })
+        Ok(Self {
+            root: root.to_owned(),
+            staging,
+        })
     }
 
     /// Returns the staged version of a local path, if that is at or below the root.
@@ -236,7 +300,10 @@ impl Download {
 
     fn describe(&self, update: &CopyUpdate) -> Result<RemoteFiles, Error> {
         let top = self.staging.join(DOWNLOAD);
-        let staging = Directory { stack: String::new(), path: self.staging.clone() };
+        let staging = Directory {
+            stack: String::new(),
+            path: self.staging.clone(),
+        };
         let unreadable = |obstacle| Error::file("fetch", &self.root)(io::Error::other(obstacle));
         let mut tree = Tree::scan(&staging, &top, &[]).map_err(unreadable)?;
         let inner = |path: &Path| path.strip_prefix(&top).unwrap_or(path).to_owned();
@@ -259,7 +326,10 @@ impl Download {
 impl Drop for Download {
     fn drop(&mut self) {
         if let Err(error) = fs::remove_dir_all(&self.staging) {
-            note(&format!("WARNING: failed to remove {}: {error}", self.staging.display()));
+            note(&format!(
+                "WARNING: failed to remove {}: {error}",
+                self.staging.display()
+            ));
         }
     }
 }
@@ -269,9 +339,15 @@ fn set_aside(comparison: &Comparison<'_>, paths: &[String]) -> Result<(), Error>
     if paths.is_empty() {
         return Ok(());
     }
-    let name = format!("{STAGING_PREFIX}set-aside-{:08x}", RandomState::new().hash_one(0) as u32);
+    let name = format!(
+        "{STAGING_PREFIX}set-aside-{:08x}",
+        RandomState::new().hash_one(0) as u32
+    );
     let directory = comparison.directory.path.join(&name);
-    note(&format!("Moving the local version of {} to ./{name}", comparison.list(paths)));
+    note(&format!(
+        "Moving the local version of {} to ./{name}",
+        comparison.list(paths)
+    ));
     for path in paths {
         let local = comparison.update.volume.local_path(path);
         // Only the paths in the volume are unique: `./a` and `../a` must not overwrite each other.
@@ -301,7 +377,11 @@ fn is_directory(path: &Path) -> bool {
 
 /// Leaves a directory that still has entries.
 fn remove_entry(path: &Path) -> io::Result<()> {
-    let removed = if is_directory(path) { fs::remove_dir(path) } else { fs::remove_file(path) };
+    let removed = if is_directory(path) {
+        fs::remove_dir(path)
+    } else {
+        fs::remove_file(path)
+    };
     match removed {
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::DirectoryNotEmpty) => Ok(()),
         removed => removed,

@@ -129,9 +129,19 @@ pub(super) async fn pull(args: PullArgs, project: &ProjectFlags, client: &Client
     let buildable = stack.services.iter().filter(|service| service.build.is_some());
     let built: BTreeSet<String> = buildable.map(|service| with_tag(image(&service.spec))).collect();
     let mut wanted = BTreeSet::new();
-    for service in stack.services.iter().filter(|service| names.contains(&service.spec.name)) {
+    for service in stack
+        .services
+        .iter()
+        .filter(|service| names.contains(&service.spec.name))
+    {
         wanted.insert(with_tag(image(&service.spec)));
-        wanted.extend(service.pre_start.iter().filter(|step| !step.image.is_empty()).map(|step| with_tag(&step.image)));
+        wanted.extend(
+            service
+                .pre_start
+                .iter()
+                .filter(|step| !step.image.is_empty())
+                .map(|step| with_tag(&step.image)),
+        );
     }
     let mut failures = Vec::new();
     for name in &wanted {
@@ -151,7 +161,11 @@ pub(super) async fn pull(args: PullArgs, project: &ProjectFlags, client: &Client
 }
 
 async fn is_present(client: &Client, name: &str) -> Result<bool, Error> {
-    match client.get(format!("/images/{name}/json"), "inspect the image").done().await {
+    match client
+        .get(format!("/images/{name}/json"), "inspect the image")
+        .done()
+        .await
+    {
         Err(Error::Api { status: 404, .. }) => Ok(false),
         outcome => outcome.map(|()| true),
     }
@@ -166,14 +180,20 @@ pub(super) async fn push(args: PushArgs, project: &ProjectFlags, client: &Client
     let mut failures = push_images(client, &stack, &names, args.quiet).await;
     let is_ignored =
         |error: &mut Error| args.ignore_push_failures && matches!(error, Error::Api { .. } | Error::Stream { .. });
-    failures.extract_if(.., is_ignored).for_each(|error| note(error.report().trim_end()));
+    failures
+        .extract_if(.., is_ignored)
+        .for_each(|error| note(error.report().trim_end()));
     Error::all(failures).map(|()| EXIT_SUCCESS)
 }
 
 /// Pushes the images that the services build and name, and returns the failures.
 async fn push_images(client: &Client, stack: &Stack, names: &Names, quiet: bool) -> Vec<Error> {
     let mut wanted = BTreeSet::new();
-    for service in stack.services.iter().filter(|service| names.contains(&service.spec.name)) {
+    for service in stack
+        .services
+        .iter()
+        .filter(|service| names.contains(&service.spec.name))
+    {
         let key = select::key(&stack.name, &service.spec.name);
         let name = image(&service.spec);
         // Such a name would lead to Docker Hub's official images.
@@ -184,7 +204,9 @@ async fn push_images(client: &Client, stack: &Stack, names: &Names, quiet: bool)
                 wanted.extend(build.tags.iter().map(|tag| with_tag(tag)));
             }
             _ if quiet => {}
-            _ => note(&format!("Skipping service {key}, which lacks a build key or an image key")),
+            _ => note(&format!(
+                "Skipping service {key}, which lacks a build key or an image key"
+            )),
         }
     }
     let mut failures = Vec::new();

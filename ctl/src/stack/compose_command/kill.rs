@@ -33,7 +33,13 @@ pub(super) async fn kill(args: KillArgs, project: &ProjectFlags, client: &Client
     } else {
         Deployed::fetch(client, project, &args.services).await?
     };
-    kill_services(client, &deployed.stack, &deployed.selected_with_one_offs(), &args.signal).await?;
+    kill_services(
+        client,
+        &deployed.stack,
+        &deployed.selected_with_one_offs(),
+        &args.signal,
+    )
+    .await?;
     Ok(EXIT_SUCCESS)
 }
 
@@ -65,7 +71,14 @@ pub(super) async fn kill_services(
         }
     }
     // The next command must find them exited.
-    wait::until_stopped(client, stack, &|task: &Task| ended.contains(&&task.id), None, Screen::Quiet).await?;
+    wait::until_stopped(
+        client,
+        stack,
+        &|task: &Task| ended.contains(&&task.id),
+        None,
+        Screen::Quiet,
+    )
+    .await?;
     Error::all(failures)
 }
 
@@ -76,7 +89,10 @@ async fn kill_service(
     containers: &[&Container<'_>],
     signal: &str,
 ) -> Result<bool, Error> {
-    if let Some(lost) = containers.iter().find(|container| container.state == State::Unreachable) {
+    if let Some(lost) = containers
+        .iter()
+        .find(|container| container.state == State::Unreachable)
+    {
         return Err(Error::Task {
             message: format!(
                 "container {} cannot be signalled, because its node {} is unreachable",
@@ -85,8 +101,11 @@ async fn kill_service(
             hint: "`shoal compose stop` stops it when the node is back".to_owned(),
         });
     }
-    let running: Vec<&str> =
-        containers.iter().filter(|it| it.state == State::Running).map(|it| container_id(&it.task)).collect();
+    let running: Vec<&str> = containers
+        .iter()
+        .filter(|it| it.state == State::Running)
+        .map(|it| container_id(&it.task))
+        .collect();
     let send = async |signal: &str| try_join_all(running.iter().map(|id| send_signal(client, id, signal))).await;
     let restarts = restart_condition(service) != RestartCondition::None;
     match signal.to_uppercase().trim_start_matches("SIG") {

@@ -75,7 +75,9 @@ pub(super) async fn start(args: StartArgs, project: &ProjectFlags, client: &Clie
     } else {
         select::extend(&mut deployed.names, &|name| {
             let found = deployed.all.iter().find(|service| service.spec.name == name);
-            found.map(|service| select::dependencies(&deployed.stack, &service.spec)).unwrap_or_default()
+            found
+                .map(|service| select::dependencies(&deployed.stack, &service.spec))
+                .unwrap_or_default()
         });
     }
     report_missing(&deployed);
@@ -83,28 +85,48 @@ pub(super) async fn start(args: StartArgs, project: &ProjectFlags, client: &Clie
     let start = async {
         edits::send(client, project, names).await?;
         start_in_order(client, stack, names, &|_, dependency| names.contains(dependency)).await?;
-        if args.wait { readiness::until_ready(client, stack, names, Goal::Healthy).await } else { Ok(()) }
+        if args.wait {
+            readiness::until_ready(client, stack, names, Goal::Healthy).await
+        } else {
+            Ok(())
+        }
     };
     wait::within(args.wait_timeout, stack, start).await?;
     Ok(EXIT_SUCCESS)
 }
 
 pub(super) async fn restart(args: RestartArgs, project: &ProjectFlags, client: &Client) -> Result<u8, Error> {
-    let StopArgs { timeout, services: keys } = args.stop;
+    let StopArgs {
+        timeout,
+        services: keys,
+    } = args.stop;
     let mut deployed = Deployed::fetch(client, project, &keys).await?;
     let passes_restart = |dependent: &str, dependency: &str| {
         let mut needs = deployed.outline.iter().flat_map(|outline| outline.needs(dependent));
         needs.any(|need| need.name == dependency && need.passes_restart)
     };
     if !args.no_deps {
-        let active = deployed.outline.as_ref().map(|outline| outline.active()).unwrap_or_default();
-        let dependents = |name: &str| active.iter().filter(|other| passes_restart(other, name)).cloned().collect();
+        let active = deployed
+            .outline
+            .as_ref()
+            .map(|outline| outline.active())
+            .unwrap_or_default();
+        let dependents = |name: &str| {
+            active
+                .iter()
+                .filter(|other| passes_restart(other, name))
+                .cloned()
+                .collect()
+        };
         select::extend(&mut deployed.names, &dependents);
     }
     report_missing(&deployed);
     let mut services = deployed.selected();
     // A cron job has nothing to restart. Naming it runs it outside its schedule.
-    for job in services.extract_if(.., |service| is_cron_job(service)).filter(|_| !keys.is_empty()) {
+    for job in services
+        .extract_if(.., |service| is_cron_job(service))
+        .filter(|_| !keys.is_empty())
+    {
         change(client, &job, &|spec| start_spec(spec, true)).await?;
     }
     let names = services.iter().map(|service| service.spec.name.clone()).collect();
@@ -119,14 +141,20 @@ pub(super) async fn restart(args: RestartArgs, project: &ProjectFlags, client: &
 fn report_missing(deployed: &Deployed) {
     for name in deployed.missing() {
         let key = select::key(&deployed.stack, name);
-        note(&format!("Skipping service {key}, which is not deployed; `shoal compose up --detach` creates it"));
+        note(&format!(
+            "Skipping service {key}, which is not deployed; `shoal compose up --detach` creates it"
+        ));
     }
 }
 
 /// Starts those of the named services that are stopped or have exited, each once its dependencies' conditions hold.
 async fn start_in_order(client: &Client, stack: &str, names: &Names, awaits: Awaits<'_>) -> Result<(), Error> {
     let all = stack_services(client, stack).await?;
-    let selected = all.iter().filter(|service| names.contains(&service.spec.name)).cloned().collect();
+    let selected = all
+        .iter()
+        .filter(|service| names.contains(&service.spec.name))
+        .cloned()
+        .collect();
     for stage in stages(stack, selected) {
         await_dependencies(client, stack, &all, &stage, awaits).await?;
         start_stage(client, stack, &all, stage).await?;
@@ -169,7 +197,9 @@ async fn start_stage(client: &Client, stack: &str, all: &[Service], stage: Vec<S
         if replaces_tasks {
             // The managers hold a forced update until the dependencies are ready, which may never happen.
             let dependencies = select::dependencies(stack, &service.spec);
-            dependencies.iter().try_for_each(|name| require_dependency(stack, all, &service, name))?;
+            dependencies
+                .iter()
+                .try_for_each(|name| require_dependency(stack, all, &service, name))?;
             await_dependencies(client, stack, all, std::slice::from_ref(&service), &|_, _| true).await?;
         }
         Screen::on_stderr(false).print_line(&format!("Starting service {}", service.spec.name))?;
@@ -189,7 +219,9 @@ async fn start_stage(client: &Client, stack: &str, all: &[Service], stage: Vec<S
 fn warn_of_other_nodes(before: &Snapshot, after: &Snapshot, started: &[Service]) {
     let earlier = before.containers(started);
     for container in after.containers(started) {
-        let Some(old) = earlier.iter().find(|old| old.name == container.name) else { continue };
+        let Some(old) = earlier.iter().find(|old| old.name == container.name) else {
+            continue;
+        };
         if has_started(&old.task) && old.task.node_id != container.task.node_id {
             note(&format!(
                 "WARNING: {} started on {}, without the files outside its volumes that it had on {}",
@@ -217,5 +249,8 @@ fn require_dependency(stack: &str, all: &[Service], dependent: &Service, name: &
         return Ok(());
     }
     let dependent = select::key(stack, &dependent.spec.name);
-    Err(not_deployed(&format!("service {}, on which {dependent} depends,", select::key(stack, name))))
+    Err(not_deployed(&format!(
+        "service {}, on which {dependent} depends,",
+        select::key(stack, name)
+    )))
 }

@@ -20,7 +20,16 @@ use crate::stack::edits;
 use crate::stack::project::ProjectFlags;
 
 /// Compose's states, of which a task never has the last three, and one of Shoal's own.
-const STATES: [&str; 8] = ["created", "restarting", "running", "exited", "unreachable", "paused", "removing", "dead"];
+const STATES: [&str; 8] = [
+    "created",
+    "restarting",
+    "running",
+    "exited",
+    "unreachable",
+    "paused",
+    "removing",
+    "dead",
+];
 
 #[derive(Args, Debug)]
 pub(super) struct ListArgs {
@@ -69,7 +78,11 @@ pub(super) async fn list(args: ListArgs, project: &ProjectFlags, client: &Client
     };
     edits::warn(client, project).await;
     let states: Vec<&str> = args.status.iter().chain(&args.filter).map(String::as_str).collect();
-    let services = if args.all || !states.is_empty() { deployed.selected_with_one_offs() } else { deployed.selected() };
+    let services = if args.all || !states.is_empty() {
+        deployed.selected_with_one_offs()
+    } else {
+        deployed.selected()
+    };
     let mut containers = Snapshot::fetch(client, &deployed.stack).await?.containers(&services);
     if !states.is_empty() {
         containers.retain(|container| states.contains(&container.state.name()));
@@ -77,7 +90,10 @@ pub(super) async fn list(args: ListArgs, project: &ProjectFlags, client: &Client
         containers.retain(|container| !matches!(container.state, State::Created | State::Exited));
     }
     if args.services {
-        let keys: BTreeSet<&str> = containers.iter().map(|it| service_key(&deployed.stack, it.service)).collect();
+        let keys: BTreeSet<&str> = containers
+            .iter()
+            .map(|it| service_key(&deployed.stack, it.service))
+            .collect();
         keys.iter().try_for_each(|key| print_line(key))?;
         return Ok(EXIT_SUCCESS);
     }
@@ -108,7 +124,10 @@ pub(super) async fn list(args: ListArgs, project: &ProjectFlags, client: &Client
             ("Publishers", "PUBLISHERS"),
         ],
         identifier: "ID",
-        rows: containers.iter().map(|container| row(container, &deployed.stack, no_trunc)).collect(),
+        rows: containers
+            .iter()
+            .map(|container| row(container, &deployed.stack, no_trunc))
+            .collect(),
     };
     print_formatted(&listing.render(&style)?)?;
     Ok(EXIT_SUCCESS)
@@ -118,8 +137,15 @@ fn row(container: &Container<'_>, stack: &str, no_trunc: bool) -> Row {
     let Container { service, task, .. } = container;
     let id = container_id(task);
     let spec = task.spec.container_spec.clone().unwrap_or_default();
-    let labels: Vec<String> = spec.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
-    let mut ports = vec![port::ingress(&service.endpoint.ports), port::host(&task.status.port_status.ports)];
+    let labels: Vec<String> = spec
+        .labels
+        .iter()
+        .map(|(key, value)| format!("{key}={value}"))
+        .collect();
+    let mut ports = vec![
+        port::ingress(&service.endpoint.ports),
+        port::host(&task.status.port_status.ports),
+    ];
     ports.retain(|text| !text.is_empty());
     let publishers = published(container).map(|it| {
         let protocol = port::protocol(it.protocol);

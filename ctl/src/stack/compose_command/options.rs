@@ -66,7 +66,11 @@ impl Options {
     }
 
     fn ansi(&self) -> Ansi {
-        if self.no_ansi { Ansi::Never } else { self.ansi.unwrap_or(Ansi::Auto) }
+        if self.no_ansi {
+            Ansi::Never
+        } else {
+            self.ansi.unwrap_or(Ansi::Auto)
+        }
     }
 
     pub(super) fn allows_color(&self) -> bool {
@@ -84,7 +88,12 @@ impl Progress {
             Self::Auto | Self::Tty => {}
             Self::Plain => restrict(Restriction::Plain),
             Self::Quiet => restrict(Restriction::Quiet),
-            Self::Json => return Err(Error::usage("progress is not available as JSON", "use --progress plain")),
+            Self::Json => {
+                return Err(Error::usage(
+                    "progress is not available as JSON",
+                    "use --progress plain",
+                ));
+            }
         }
         Ok(())
     }

@@ -34,7 +34,10 @@ pub(super) async fn port(args: PortArgs, project: &ProjectFlags, client: &Client
     let is_wanted =
         |it: &&Container<'_>| it.state == State::Running && args.index.as_ref().is_none_or(|index| index == it.index());
     let Some(container) = containers.iter().find(is_wanted) else {
-        let replica = args.index.map(|index| format!(" container #{index}")).unwrap_or_default();
+        let replica = args
+            .index
+            .map(|index| format!(" container #{index}"))
+            .unwrap_or_default();
         return Err(Error::Task {
             message: format!("service {:?} is not running{replica}", args.service),
             hint: "see `shoal compose ps --all`".to_owned(),
@@ -54,10 +57,19 @@ pub(super) async fn port(args: PortArgs, project: &ProjectFlags, client: &Client
 
 /// Returns the ports of the container's own node, and then those that every node serves.
 pub(super) fn published<'a>(container: &'a Container<'_>) -> impl Iterator<Item = &'a PortConfig> {
-    let on_all_nodes = container.service.endpoint.ports.iter().filter(|port| port.publish_mode == PublishMode::Ingress);
+    let on_all_nodes = container
+        .service
+        .endpoint
+        .ports
+        .iter()
+        .filter(|port| port.publish_mode == PublishMode::Ingress);
     container.task.status.port_status.ports.iter().chain(on_all_nodes)
 }
 
 pub(super) fn address(port: &PortConfig) -> &str {
-    if port.host_ip.is_empty() { "0.0.0.0" } else { &port.host_ip }
+    if port.host_ip.is_empty() {
+        "0.0.0.0"
+    } else {
+        &port.host_ip
+    }
 }

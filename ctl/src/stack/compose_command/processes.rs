@@ -43,7 +43,10 @@ pub(super) async fn top(args: TopArgs, project: &ProjectFlags, client: &Client) 
         if !matches!(container.state, State::Running | State::Unreachable) || !has_started(&container.task) {
             continue;
         }
-        let call = client.get(format!("/containers/{}/top", container_id(&container.task)), "list the processes");
+        let call = client.get(
+            format!("/containers/{}/top", container_id(&container.task)),
+            "list the processes",
+        );
         let list: ProcessList = match call.fetch().await {
             Ok(list) => list,
             // It has just ended.
@@ -56,8 +59,15 @@ pub(super) async fn top(args: TopArgs, project: &ProjectFlags, client: &Client) 
         if rows.is_empty() {
             rows.push([vec!["SERVICE".to_owned(), "#".to_owned()], list.titles].concat());
         }
-        let start = vec![service_key(&deployed.stack, container.service).to_owned(), container.index().to_owned()];
-        rows.extend(list.processes.into_iter().map(|process| [start.clone(), process].concat()));
+        let start = vec![
+            service_key(&deployed.stack, container.service).to_owned(),
+            container.index().to_owned(),
+        ];
+        rows.extend(
+            list.processes
+                .into_iter()
+                .map(|process| [start.clone(), process].concat()),
+        );
     }
     print_formatted(&aligned(&rows))?;
     Error::all(failures).map(|()| EXIT_SUCCESS)
@@ -70,6 +80,14 @@ pub(super) async fn stats(args: StatsArgs, project: &ProjectFlags, client: &Clie
             "omit --all, and see `shoal compose ps --all`",
         ));
     }
-    let deployed = Deployed::fetch_stack(client, project, &args.services).await?.require()?;
-    print_stats(client, args.samples, args.no_trunc, deployed.names.into_iter().collect()).await
+    let deployed = Deployed::fetch_stack(client, project, &args.services)
+        .await?
+        .require()?;
+    print_stats(
+        client,
+        args.samples,
+        args.no_trunc,
+        deployed.names.into_iter().collect(),
+    )
+    .await
 }

@@ -32,7 +32,10 @@ pub(super) struct ProjectsArgs {
 fn name_filter(text: &str) -> Result<String, &'static str> {
     let pattern = text.strip_prefix("name=").ok_or("the only filter is name=TEXT")?;
     let literal = pattern.trim_start_matches('^').trim_end_matches('$');
-    if literal.chars().all(|it| it.is_ascii_alphanumeric() || matches!(it, '-' | '_')) {
+    if literal
+        .chars()
+        .all(|it| it.is_ascii_alphanumeric() || matches!(it, '-' | '_'))
+    {
         Ok(pattern.to_owned())
     } else {
         Err("of regular expressions, only ^ and $ are supported")
@@ -57,7 +60,10 @@ pub(super) async fn list(args: ProjectsArgs, client: &Client) -> Result<u8, Erro
             }
         }
         if !counts.is_empty() {
-            let states: Vec<String> = counts.iter().map(|(state, count)| format!("{state}({count})")).collect();
+            let states: Vec<String> = counts
+                .iter()
+                .map(|(state, count)| format!("{state}({count})"))
+                .collect();
             projects.push((name, states.join(", ")));
         }
     }
@@ -65,7 +71,9 @@ pub(super) async fn list(args: ProjectsArgs, client: &Client) -> Result<u8, Erro
     if args.quiet {
         projects.iter().try_for_each(|(name, _)| print_line(name))?;
     } else if args.format == "json" {
-        let objects = projects.iter().map(|(name, status)| json!({"Name": name, "Status": status, "ConfigFiles": ""}));
+        let objects = projects
+            .iter()
+            .map(|(name, status)| json!({"Name": name, "Status": status, "ConfigFiles": ""}));
         print_line(&objects.collect::<Value>().to_string())?;
     } else {
         let mut rows = vec![vec!["NAME".to_owned(), "STATUS".to_owned()]];

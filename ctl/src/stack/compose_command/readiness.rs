@@ -51,12 +51,22 @@ impl From<Condition> for Goal {
 pub(super) async fn until_ready(client: &Client, stack: &str, names: &Names, goal: Goal) -> Result<(), Error> {
     let mut services = stack_services(client, stack).await?;
     services.retain(|service| names.contains(&service.spec.name));
-    let conditions: Vec<_> = services.iter().flat_map(|service| order::conditions(stack, service)).collect();
+    let conditions: Vec<_> = services
+        .iter()
+        .flat_map(|service| order::conditions(stack, service))
+        .collect();
     let goal_of = |service: &Service| {
         let is_awaited = conditions.contains(&(service.spec.name.clone(), Condition::Completed));
-        if is_awaited || service.job_status.is_some() { Goal::Completed } else { goal }
+        if is_awaited || service.job_status.is_some() {
+            Goal::Completed
+        } else {
+            goal
+        }
     };
-    let goals = services.iter().map(|service| (service.spec.name.clone(), goal_of(service))).collect();
+    let goals = services
+        .iter()
+        .map(|service| (service.spec.name.clone(), goal_of(service)))
+        .collect();
     until_reached(client, stack, goals).await
 }
 
@@ -64,8 +74,15 @@ pub(super) async fn until_ready(client: &Client, stack: &str, names: &Names, goa
 /// the dependent service, but Compose also checks it if that service is already running.
 pub(super) async fn await_conditions(client: &Client, stack: &Stack, selected: &Names) -> Result<(), Error> {
     let mut goals = BTreeMap::new();
-    for written in stack.services.iter().filter(|service| selected.contains(&service.spec.name)) {
-        let service = Service { spec: written.spec.clone(), ..Service::default() };
+    for written in stack
+        .services
+        .iter()
+        .filter(|service| selected.contains(&service.spec.name))
+    {
+        let service = Service {
+            spec: written.spec.clone(),
+            ..Service::default()
+        };
         for (name, condition) in order::conditions(&stack.name, &service) {
             if selected.contains(&name) && !written.optional_dependencies.contains(&name) {
                 goals.insert(name, Goal::from(condition));
@@ -80,7 +97,12 @@ pub(super) async fn await_conditions(client: &Client, stack: &Stack, selected: &
     let containers = Snapshot::fetch(client, &stack.name).await?.containers(&services);
     let can_answer =
         |container: &&Container<'_>| container.state != State::Unreachable && !is_asleep(container.service);
-    goals.retain(|name, _| containers.iter().filter(can_answer).any(|container| container.service.spec.name == *name));
+    goals.retain(|name, _| {
+        containers
+            .iter()
+            .filter(can_answer)
+            .any(|container| container.service.spec.name == *name)
+    });
     until_reached(client, &stack.name, goals).await
 }
 
@@ -100,7 +122,9 @@ pub(super) async fn until_reached(
         let snapshot = follow.fetch(|| Snapshot::fetch(client, stack)).await?;
         goals.retain(|name, _| services.iter().any(|service| service.spec.name == *name));
         for service in &services {
-            let Some(goal) = goals.get(&service.spec.name).copied() else { continue };
+            let Some(goal) = goals.get(&service.spec.name).copied() else {
+                continue;
+            };
             let containers = snapshot.containers(std::slice::from_ref(service));
             let mut is_reached = containers.len() as u64 >= expected_containers(service);
             for container in containers.iter().filter(|_| !is_cron_job(service)) {
@@ -154,8 +178,13 @@ async fn judge(client: &Client, container: &Container<'_>, goal: Goal) -> Result
 
 /// Only the container shows whether its image has a check. One that cannot be inspected is assumed to have one.
 async fn lacks_health_check(client: &Client, task: &Task) -> bool {
-    let call = client.get(format!("/containers/{}/json", container_id(task)), "inspect the container");
-    call.fetch::<ContainerInspect>().await.is_ok_and(|container| container.state.health.is_none())
+    let call = client.get(
+        format!("/containers/{}/json", container_id(task)),
+        "inspect the container",
+    );
+    call.fetch::<ContainerInspect>()
+        .await
+        .is_ok_and(|container| container.state.health.is_none())
 }
 
 /// Waits until each service's slots have a task that has started, and that is not among the `earlier` ones.
@@ -179,9 +208,14 @@ pub(super) async fn until_started(
                     started.insert(slot);
                 } else if matches!(task.status.state, TaskState::Failed | TaskState::Rejected) {
                     drop(follow);
-                    return Err(
-                        failure(client, service, task, &name, &format!("did not start: {}", task.status.err)).await
-                    );
+                    return Err(failure(
+                        client,
+                        service,
+                        task,
+                        &name,
+                        &format!("did not start: {}", task.status.err),
+                    )
+                    .await);
                 } else if task.desired_state < TaskState::Shutdown {
                     show_obstacle(&mut follow.screen, &name, task)?;
                     open.insert(slot);
@@ -199,8 +233,11 @@ pub(super) async fn until_started(
 
 /// As in Compose, a container's `post_start` commands are part of its start. Its node reports a reason only after them.
 fn has_completed_start(task: &Task) -> bool {
-    let has_hooks =
-        task.spec.container_spec.as_ref().is_some_and(|container| container.labels.contains_key(POST_START));
+    let has_hooks = task
+        .spec
+        .container_spec
+        .as_ref()
+        .is_some_and(|container| container.labels.contains_key(POST_START));
     let runs_hooks = has_hooks && task.status.state == TaskState::Starting && task.status.reason.is_none();
     has_started(task) && !runs_hooks && !daemon_text::is_post_start_failure(&task.status.err)
 }
@@ -208,7 +245,10 @@ fn has_completed_start(task: &Task) -> bool {
 /// The tasks of a job or a global service are not known in advance, so it counts as one.
 pub(super) fn expected_containers(service: &Service) -> u64 {
     let mode = &service.spec.mode;
-    let is_empty_job = mode.replicated_job.as_ref().is_some_and(|job| job.total_completions == Some(0));
+    let is_empty_job = mode
+        .replicated_job
+        .as_ref()
+        .is_some_and(|job| job.total_completions == Some(0));
     if is_cron_job(service) || is_empty_job {
         return 0;
     }
@@ -216,7 +256,11 @@ pub(super) fn expected_containers(service: &Service) -> u64 {
 }
 
 fn show_obstacle(screen: &mut Screen, name: &str, task: &Task) -> Result<(), Error> {
-    if task.status.err.is_empty() { Ok(()) } else { screen.show(&Line::new(name, &task.status.err)) }
+    if task.status.err.is_empty() {
+        Ok(())
+    } else {
+        screen.show(&Line::new(name, &task.status.err))
+    }
 }
 
 async fn failure(client: &Client, service: &Service, task: &Task, name: &str, reason: &str) -> Error {

@@ -69,7 +69,15 @@ pub(super) async fn images(args: ImagesArgs, project: &ProjectFlags, client: &Cl
     } else if args.format == "json" {
         print_line(&images.iter().map(Image::to_json).collect::<Value>().to_string())?;
     } else {
-        let headers = ["CONTAINER", "REPOSITORY", "TAG", "PLATFORM", "IMAGE ID", "SIZE", "CREATED"];
+        let headers = [
+            "CONTAINER",
+            "REPOSITORY",
+            "TAG",
+            "PLATFORM",
+            "IMAGE ID",
+            "SIZE",
+            "CREATED",
+        ];
         let mut rows = vec![headers.map(str::to_owned).to_vec()];
         rows.extend(images.iter().map(Image::cells));
         print_formatted(&aligned(&rows))?;
@@ -80,14 +88,30 @@ pub(super) async fn images(args: ImagesArgs, project: &ProjectFlags, client: &Cl
 impl Image {
     async fn fetch(client: &Client, container: String, reference: &str) -> Result<Self, Error> {
         let (name, digest) = reference.split_once('@').unwrap_or((reference, ""));
-        let (repository, tag) = name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).unwrap_or((name, ""));
-        let details = match client.get(format!("/images/{reference}/json"), "inspect the image").fetch().await {
+        let (repository, tag) = name
+            .rsplit_once(':')
+            .filter(|(_, tag)| !tag.contains('/'))
+            .unwrap_or((name, ""));
+        let details = match client
+            .get(format!("/images/{reference}/json"), "inspect the image")
+            .fetch()
+            .await
+        {
             // A user who may not build cannot read the manager's images.
             Err(Error::Api { status: 403 | 404, .. }) => None,
             found => Some(found?),
         };
-        let id = details.as_ref().map_or(digest, |found: &ImageInspect| &found.id).to_owned();
-        Ok(Self { container, repository: repository.to_owned(), tag: tag.to_owned(), id, details })
+        let id = details
+            .as_ref()
+            .map_or(digest, |found: &ImageInspect| &found.id)
+            .to_owned();
+        Ok(Self {
+            container,
+            repository: repository.to_owned(),
+            tag: tag.to_owned(),
+            id,
+            details,
+        })
     }
 
     fn hex_id(&self) -> &str {
@@ -95,7 +119,10 @@ impl Image {
     }
 
     fn platform(&self) -> String {
-        self.details.as_ref().map(|found| format!("{}/{}", found.os, found.architecture)).unwrap_or_default()
+        self.details
+            .as_ref()
+            .map(|found| format!("{}/{}", found.os, found.architecture))
+            .unwrap_or_default()
     }
 
     fn to_json(&self) -> Value {
@@ -116,10 +143,16 @@ impl Image {
         vec![
             self.container.clone(),
             self.repository.clone(),
-            if self.tag.is_empty() { "<none>".to_owned() } else { self.tag.clone() },
+            if self.tag.is_empty() {
+                "<none>".to_owned()
+            } else {
+                self.tag.clone()
+            },
             self.platform(),
             human::short_id(self.hex_id()).to_owned(),
-            self.details.as_ref().map_or_else(unknown, |found| human::size(found.size, 3)),
+            self.details
+                .as_ref()
+                .map_or_else(unknown, |found| human::size(found.size, 3)),
             created.map_or_else(unknown, |time| {
                 human::age_unix(time.0.unix_timestamp(), OffsetDateTime::now_utc()) + " ago"
             }),
@@ -137,7 +170,10 @@ pub(super) async fn volumes(args: VolumesArgs, project: &ProjectFlags, client: &
     let mut rows = Vec::new();
     for node in &list.nodes {
         if !node.error.is_empty() {
-            note(&format!("WARNING: the volumes of {} are unknown: {}", node.hostname, node.error));
+            note(&format!(
+                "WARNING: the volumes of {} are unknown: {}",
+                node.hostname, node.error
+            ));
         }
         for volume in &node.volumes {
             let is_named = !volume.labels.contains_key(ANONYMOUS) && !volume.labels.contains_key(FILL_FROM);
@@ -145,14 +181,23 @@ pub(super) async fn volumes(args: VolumesArgs, project: &ProjectFlags, client: &
             let is_asked_for = args.services.is_empty() || services.iter().any(|service| mounts(service, volume));
             let is_repeated = !names.insert(&volume.name) && style == Style::Quiet;
             if is_named && is_own && is_asked_for && !is_repeated {
-                let labels: Vec<String> = volume.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
+                let labels: Vec<String> = volume
+                    .labels
+                    .iter()
+                    .map(|(key, value)| format!("{key}={value}"))
+                    .collect();
                 let row = Row::default().with("Driver", &volume.driver).with("Name", &volume.name);
                 rows.push(row.with("Node", &node.hostname).with("Labels", labels.join(",")));
             }
         }
     }
     let table = vec![("Driver", "DRIVER"), ("Name", "VOLUME NAME"), ("Node", "NODE")];
-    let listing = Listing { table, extra_columns: vec![("Labels", "LABELS")], identifier: "Name", rows };
+    let listing = Listing {
+        table,
+        extra_columns: vec![("Labels", "LABELS")],
+        identifier: "Name",
+        rows,
+    };
     print_formatted(&listing.render(&style)?)?;
     Ok(EXIT_SUCCESS)
 }

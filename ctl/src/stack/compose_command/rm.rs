@@ -56,7 +56,10 @@ pub(super) async fn rm(args: RmArgs, project: &ProjectFlags, client: &Client) ->
             names.insert(service.spec.name.clone());
             removed.extend(stopped);
         } else if !stopped.is_empty() {
-            note(&format!("Keeping {}, because other replicas of the service run", stopped.join(", ")));
+            note(&format!(
+                "Keeping {}, because other replicas of the service run",
+                stopped.join(", ")
+            ));
         }
     }
     if names.is_empty() {
@@ -69,8 +72,16 @@ pub(super) async fn rm(args: RmArgs, project: &ProjectFlags, client: &Client) ->
     } else if !agrees(&announcement)? {
         return Ok(EXIT_SUCCESS);
     }
-    let deletes = Deletes { volumes: args.volumes, ..Deletes::default() };
-    let down = Down { stack: deployed.stack, target: Target::Services(names), files: None, deletes };
+    let deletes = Deletes {
+        volumes: args.volumes,
+        ..Deletes::default()
+    };
+    let down = Down {
+        stack: deployed.stack,
+        target: Target::Services(names),
+        files: None,
+        deletes,
+    };
     Removal::plan(client, down).await?.apply(client, None).await?;
     Ok(EXIT_SUCCESS)
 }

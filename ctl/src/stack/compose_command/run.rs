@@ -74,7 +74,11 @@ pub(super) async fn run(args: RunArgs, project: &ProjectFlags, client: &Client) 
     // Check the flags before anything is released.
     args.command.apply(words, &mut OneOffSpec::default())?;
     let (name, files) = project.find()?;
-    let files = FileFlags { services: keys.to_vec(), added_mounts: args.volume, ..files };
+    let files = FileFlags {
+        services: keys.to_vec(),
+        added_mounts: args.volume,
+        ..files
+    };
     let mut stack = files.load(&name, Dialect::Project, true)?;
     select::named(&stack, keys)?;
     let service = service_name(&stack.name, &keys[0]);
@@ -93,15 +97,25 @@ pub(super) async fn run(args: RunArgs, project: &ProjectFlags, client: &Client) 
         uses_checkout: args.use_checkout,
         ..Intent::default()
     };
-    let mut deploy = DeployFlags { images: args.images, prune: args.remove_orphans, intent, ..DeployFlags::default() };
+    let mut deploy = DeployFlags {
+        images: args.images,
+        prune: args.remove_orphans,
+        intent,
+        ..DeployFlags::default()
+    };
     // Standard output belongs to the command.
     deploy.release.wait.quiet = true;
     let mut prepared = deploy.preparation(client).run(&stack).await?;
-    let deployed = SwarmFacts { services: prepared.known.services.clone(), ..SwarmFacts::default() };
+    let deployed = SwarmFacts {
+        services: prepared.known.services.clone(),
+        ..SwarmFacts::default()
+    };
     let swarm = prepared.swarm.as_ref().unwrap_or(&deployed);
     let networks: Vec<NetworkResource> = client.get("/networks", "list the networks").fetch().await?;
-    let Parent { service: parent, differences: mut spec } =
-        one_off::choose_parent(&mut prepared.request, &template, &service, swarm, &networks);
+    let Parent {
+        service: parent,
+        differences: mut spec,
+    } = one_off::choose_parent(&mut prepared.request, &template, &service, swarm, &networks);
     args.command.apply(words, &mut spec)?;
     let uses_template = parent == template;
     if (uses_template || !spec.command.is_empty()) && !managers_are_current(client).await? {
@@ -118,7 +132,12 @@ pub(super) async fn run(args: RunArgs, project: &ProjectFlags, client: &Client) 
     let outcome = start.await;
     if uses_template {
         // If it stays, it has no tasks.
-        drop(client.delete(format!("/services/{template}"), "remove the service").done().await);
+        drop(
+            client
+                .delete(format!("/services/{template}"), "remove the service")
+                .done()
+                .await,
+        );
     }
     outcome
 }
@@ -130,7 +149,10 @@ impl CommandFlags {
                 spec.command = [entrypoint, words].concat();
                 spec.args.clear();
                 if spec.command.is_empty() {
-                    return Err(Error::usage("an empty --entrypoint needs a command", "add one after the service"));
+                    return Err(Error::usage(
+                        "an empty --entrypoint needs a command",
+                        "add one after the service",
+                    ));
                 }
             }
             None if !words.is_empty() => spec.args = words.to_vec(),

@@ -117,7 +117,10 @@ impl FromStr for Replicas {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         const FORMAT: &str = "write SERVICE=NUMBER, such as web=3";
         let (key, count) = text.split_once('=').ok_or(FORMAT)?;
-        Ok(Self { key: key.to_owned(), count: count.parse().map_err(|_| FORMAT)? })
+        Ok(Self {
+            key: key.to_owned(),
+            count: count.parse().map_err(|_| FORMAT)?,
+        })
     }
 }
 
@@ -132,7 +135,9 @@ impl FromStr for Timeout {
     type Err = <PositiveNanoseconds as FromStr>::Err;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        text.parse().map(Self::Stop).or_else(|_| text.parse().map(Self::Release))
+        text.parse()
+            .map(Self::Stop)
+            .or_else(|_| text.parse().map(Self::Release))
     }
 }
 
@@ -168,7 +173,14 @@ pub(super) async fn up(
     deploy.wait_timeout = args.wait_timeout;
     deploy.intent.leaves_stopped = args.no_start;
     deploy.prune |= project.removes_orphans(None)?;
-    let selection = prepare(&args.selection, &args.containers, args.no_deps, options, project, &mut deploy)?;
+    let selection = prepare(
+        &args.selection,
+        &args.containers,
+        args.no_deps,
+        options,
+        project,
+        &mut deploy,
+    )?;
     let mut forced = Names::new();
     if args.selection.force_recreate || args.renew_anon_volumes {
         forced.extend(selection.named.iter().cloned());
@@ -201,7 +213,9 @@ pub(super) async fn up(
             wait::within(health_seconds, stack, ready).await?;
         }
         Then::Attach => {
-            let services = args.attach.services(&selection, !args.selection.services.is_empty(), project)?;
+            let services = args
+                .attach
+                .services(&selection, !args.selection.services.is_empty(), project)?;
             let session = Session::new(client, stack, services, &args.attach, options, stop_seconds).await?;
             let start = async {
                 release(client, deploy, &selection, stop_seconds).await?;
@@ -268,7 +282,11 @@ pub(super) async fn create(
     if args.containers.no_recreate && args.selection.force_recreate {
         return Err(recreate_conflict());
     }
-    let mut deploy = DeployFlags { images: args.images, prune: args.remove_orphans, ..DeployFlags::default() };
+    let mut deploy = DeployFlags {
+        images: args.images,
+        prune: args.remove_orphans,
+        ..DeployFlags::default()
+    };
     deploy.intent.leaves_stopped = true;
     deploy.intent.builds = Builds::Missing;
     let selection = prepare(&args.selection, &args.containers, false, options, project, &mut deploy)?;
@@ -283,7 +301,10 @@ pub(super) async fn scale(
     client: &Client,
 ) -> Result<u8, Error> {
     let named = SelectionFlags::of_services(args.replicas.iter().map(|replicas| replicas.key.clone()).collect());
-    let containers = ContainerFlags { scale: args.replicas, ..ContainerFlags::default() };
+    let containers = ContainerFlags {
+        scale: args.replicas,
+        ..ContainerFlags::default()
+    };
     let mut deploy = DeployFlags::default();
     deploy.intent.builds = Builds::Missing;
     deploy.intent.keeps_images = true;
@@ -309,7 +330,10 @@ fn prepare(
     }
     for Replicas { key, count } in &containers.scale {
         select::resolve(&selection.stack.name, std::slice::from_ref(key), &selection.selected)?;
-        deploy.intent.scale.insert(service_name(&selection.stack.name, key), *count);
+        deploy
+            .intent
+            .scale
+            .insert(service_name(&selection.stack.name, key), *count);
     }
     Ok(selection)
 }

@@ -33,14 +33,26 @@ impl Images {
         };
         if let Some(outline) = outline {
             for service in &outline.selected(named) {
-                add(service, texts(&outline.service(service)["image"]).pop().unwrap_or_else(|| default_name(service)));
+                add(
+                    service,
+                    texts(&outline.service(service)["image"])
+                        .pop()
+                        .unwrap_or_else(|| default_name(service)),
+                );
             }
         } else {
             for spec in removal.removed.iter().map(|service| &service.spec) {
-                spec.labels.get(IMAGE_LABEL).into_iter().for_each(|image| add(&spec.name, image.clone()));
+                spec.labels
+                    .get(IMAGE_LABEL)
+                    .into_iter()
+                    .for_each(|image| add(&spec.name, image.clone()));
             }
         }
-        for image in removal.remaining.iter().filter_map(|service| service.spec.labels.get(IMAGE_LABEL)) {
+        for image in removal
+            .remaining
+            .iter()
+            .filter_map(|service| service.spec.labels.get(IMAGE_LABEL))
+        {
             images.remove(image);
         }
         images
@@ -50,10 +62,16 @@ impl Images {
 pub(super) async fn remove(client: &Client, images: &BTreeSet<String>) -> Result<(), Error> {
     let mut failures = Vec::new();
     for image in images {
-        match client.delete(format!("/images/{image}"), "remove the image").done().await {
+        match client
+            .delete(format!("/images/{image}"), "remove the image")
+            .done()
+            .await
+        {
             Ok(()) => Screen::new(false).print_line(&format!("Removed image {image}"))?,
             Err(Error::Api { status: 404, .. }) => {}
-            Err(Error::Api { status: 409, message, .. }) => note(&format!("Keeping image {image}: {message}")),
+            Err(Error::Api {
+                status: 409, message, ..
+            }) => note(&format!("Keeping image {image}: {message}")),
             Err(error) => failures.push(error),
         }
     }

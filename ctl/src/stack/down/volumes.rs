@@ -36,7 +36,9 @@ pub(super) struct Deletion<'a> {
 impl Facts {
     /// Fails unless every node has answered, because the next `up` would start on a copy that was left.
     async fn fetch(client: &Client, Deletion { down, removed, paths }: Deletion<'_>) -> Result<Self, Error> {
-        let call = client.get("/shoal/volumes", "list the swarm's volumes").query("records", "1");
+        let call = client
+            .get("/shoal/volumes", "list the swarm's volumes")
+            .query("records", "1");
         let list: SwarmVolumes = call.fetch().await.map_err(Error::or_unsupported)?;
         if let Some(node) = list.nodes.iter().find(|node| !node.error.is_empty()) {
             return Err(Error::Task {
@@ -53,14 +55,23 @@ impl Facts {
         for node in &list.nodes {
             for volume in node.volumes.iter().filter(|volume| down.is_own_copy(volume)) {
                 let Some(paths) = paths else { continue };
-                let copy = RemoteCopy { client, stack: &down.stack, volume: &volume.name, node: &node.node_id };
+                let copy = RemoteCopy {
+                    client,
+                    stack: &down.stack,
+                    volume: &volume.name,
+                    node: &node.node_id,
+                };
                 let record = copy.describe(&SwarmFacts::default()).await.and_then(|copy| copy.record);
                 if !paths.cover(&volume.name, record.as_ref()) {
                     shared_copies.insert(volume.name.clone());
                 }
             }
         }
-        Ok(Self { list, remaining, shared_copies })
+        Ok(Self {
+            list,
+            remaining,
+            shared_copies,
+        })
     }
 
     fn fate(&self, deletion: Deletion<'_>, volume: &NodeVolume) -> Fate {
@@ -78,7 +89,12 @@ pub(super) async fn print(client: &Client, deletion: Deletion<'_>) -> Result<(),
         return Ok(());
     }
     let mut facts = Facts::fetch(client, deletion).await?;
-    for record in facts.list.nodes.iter_mut().flat_map(|node| &mut node.volumes).flat_map(|volume| &mut volume.records)
+    for record in facts
+        .list
+        .nodes
+        .iter_mut()
+        .flat_map(|node| &mut node.volumes)
+        .flat_map(|volume| &mut volume.records)
     {
         record.in_use &= removed.iter().all(|service| service.spec.name != record.service);
     }
@@ -113,16 +129,23 @@ pub(super) async fn delete(client: &Client, deletion: Deletion<'_>) -> Result<()
                 Fate::Unrelated => {}
                 Fate::Keep(reason) => note(&format!("Keeping {copy}, {}", explain(reason))),
                 Fate::Forget => {
-                    follow.screen.print_line(&format!("Forgetting {copy}, whose data is gone"))?;
+                    follow
+                        .screen
+                        .print_line(&format!("Forgetting {copy}, whose data is gone"))?;
                     let call = client.delete(format!("/shoal/volume-records/{}", volume.name), "forget the volume");
                     let forgotten = call.query("node", &node.node_id).done().await;
-                    failures.extend(forgotten.err().filter(|error| !matches!(error, Error::Api { status: 404, .. })));
+                    failures.extend(
+                        forgotten
+                            .err()
+                            .filter(|error| !matches!(error, Error::Api { status: 404, .. })),
+                    );
                 }
                 Fate::Delete => {
                     follow.screen.print_line(&format!("Removing {copy}"))?;
                     let path = format!("/shoal/stacks/{}/volumes/{}", down.stack, volume.name);
-                    let outcome =
-                        follow.unless_interrupted(delete_copy(client, &path, &node.node_id, deadline)).await?;
+                    let outcome = follow
+                        .unless_interrupted(delete_copy(client, &path, &node.node_id, deadline))
+                        .await?;
                     failures.extend(outcome.err());
                     deleted.insert(volume.name.as_str());
                 }
@@ -132,7 +155,10 @@ pub(super) async fn delete(client: &Client, deletion: Deletion<'_>) -> Result<()
     Error::all(failures)?;
     // The records go with each node's next report. Until then, `up` would not fill a project path again.
     while !deleted.is_empty() && facts.list.has_records && Instant::now() < deadline + VOLUME_RELEASE_WAIT {
-        let records: Vec<VolumeRecord> = client.get("/shoal/volume-records", "list the volume records").fetch().await?;
+        let records: Vec<VolumeRecord> = client
+            .get("/shoal/volume-records", "list the volume records")
+            .fetch()
+            .await?;
         if records.iter().all(|record| !deleted.contains(record.name.as_str())) {
             break;
         }
@@ -163,7 +189,13 @@ fn explain(reason: KeepReason) -> &'static str {
 
 async fn delete_copy(client: &Client, path: &str, node: &str, deadline: Instant) -> Result<(), Error> {
     loop {
-        match client.delete(path, "remove the volume").query("node", node).done().await.map_err(Error::or_unsupported) {
+        match client
+            .delete(path, "remove the volume")
+            .query("node", node)
+            .done()
+            .await
+            .map_err(Error::or_unsupported)
+        {
             // A node removes a task's container some time after the task has ended.
             Err(Error::Api { status: 409, .. }) if Instant::now() < deadline => sleep(POLL_INTERVAL * 3).await,
             // Several nodes may list one volume of a plugin.

@@ -25,7 +25,10 @@ pub(super) fn of_service(service: &StackService, stack: &Stack, reader: &mut Rea
             reader.env_file(&file.path, &mut from_files, &outer)?;
         }
     }
-    let mut all: Vec<String> = from_files.iter().map(|(name, value)| format!("{name}={value}")).collect();
+    let mut all: Vec<String> = from_files
+        .iter()
+        .map(|(name, value)| format!("{name}={value}"))
+        .collect();
     all.extend(own);
     let mut all = environment(&[] as &[&str], &all)?;
     all.sort();
@@ -34,7 +37,9 @@ pub(super) fn of_service(service: &StackService, stack: &Stack, reader: &mut Rea
 }
 
 fn pair(entry: &str) -> Option<(String, String)> {
-    entry.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned()))
+    entry
+        .split_once('=')
+        .map(|(name, value)| (name.to_owned(), value.to_owned()))
 }
 
 /// To Compose, `{{` is text, and many programs read templates of their own from variables. In a project, a value stays
@@ -45,7 +50,10 @@ pub(super) fn escape_templates(entries: &mut [String], service: &str, stack: &St
     }
     for entry in entries.iter_mut().filter(|entry| entry.contains("{{")) {
         if is_for_swarm(entry) {
-            note(&format!("Expanding {} of service {service} as a template of the swarm", variable_name(entry)));
+            note(&format!(
+                "Expanding {} of service {service} as a template of the swarm",
+                variable_name(entry)
+            ));
         } else {
             *entry = entry.replace("{{", r#"{{"{{"}}"#);
         }
@@ -56,10 +64,17 @@ pub(super) fn escape_templates(entries: &mut [String], service: &str, stack: &St
 fn is_for_swarm(text: &str) -> bool {
     const FIELDS: &str = ".Service.ID .Service.Name .Service.Labels .Node.ID .Node.Hostname .Node.Platform .Task.ID \
                           .Task.Name .Task.Slot";
-    let mut actions = text.split("{{").skip(1).filter_map(|rest| Some(rest.split_once("}}")?.0));
+    let mut actions = text
+        .split("{{")
+        .skip(1)
+        .filter_map(|rest| Some(rest.split_once("}}")?.0));
     let uses_field = |action: &str| {
         let mut words = action.split(|it: char| it.is_whitespace() || "(|$".contains(it));
         words.any(|word| FIELDS.split(' ').any(|field| word.starts_with(field)))
     };
-    actions.any(uses_field) || text.split("{{").skip(1).any(|rest| matches!(rest.trim_start(), "\"" | "`"))
+    actions.any(uses_field)
+        || text
+            .split("{{")
+            .skip(1)
+            .any(|rest| matches!(rest.trim_start(), "\"" | "`"))
 }

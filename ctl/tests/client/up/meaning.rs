@@ -8,14 +8,20 @@ const DEPLOY: &str = "stack deploy -d -c ../compose.yaml shop";
 
 /// Runs a command for a project with one service that has these keys.
 fn with_keys(keys: &str, command: &str) -> Outcome {
-    run(&[("compose.yaml", &format!("services: {{web: {{image: web, {keys}}}}}"))], command)
+    run(
+        &[("compose.yaml", &format!("services: {{web: {{image: web, {keys}}}}}"))],
+        command,
+    )
 }
 
 #[test]
 fn commands_are_split_as_compose_splits_them() {
     for (command, words) in [
         (r#"a "b\nc" d\te #f"#, json!(["a", "b\nc", "d\te", "#f"])),
-        (r#"`a b` $$(c "d") "" "e && f""#, json!(["`a b`", "$(c \"d\")", "", "e && f"])),
+        (
+            r#"`a b` $$(c "d") "" "e && f""#,
+            json!(["`a b`", "$(c \"d\")", "", "e && f"]),
+        ),
         (r#"a ''b\n"''"#, json!(["a", "b\\n\""])),
     ] {
         let sent = with_keys(&format!("command: '{command}'"), "up");
@@ -24,8 +30,15 @@ fn commands_are_split_as_compose_splits_them() {
     }
     let cut = with_keys("command: a 2>b && c", "up");
     assert_eq!(cut.container(0)["Args"], json!(["a"]));
-    assert!(cut.stderr.contains("services.web.command ends at its first unquoted"), "{}", cut.stderr);
-    assert_eq!(with_keys("command: 'a && b #c'", DEPLOY).container(0)["Args"], json!(["a", "&&", "b"]));
+    assert!(
+        cut.stderr.contains("services.web.command ends at its first unquoted"),
+        "{}",
+        cut.stderr
+    );
+    assert_eq!(
+        with_keys("command: 'a && b #c'", DEPLOY).container(0)["Args"],
+        json!(["a", "&&", "b"])
+    );
     for empty in ["entrypoint: []", "entrypoint: ''"] {
         assert_eq!(with_keys(empty, "up").container(0)["Command"], json!([""]));
         assert!(with_keys(empty, DEPLOY).container(0)["Command"].is_null());
@@ -35,12 +48,18 @@ fn commands_are_split_as_compose_splits_them() {
 #[test]
 fn an_env_file_sees_the_caller_the_service_and_earlier_files() {
     let files = [
-        ("compose.yaml", "services: {web: {image: web, env_file: [a.env, b.env], environment: [OWN=1, GONE]}}"),
+        (
+            "compose.yaml",
+            "services: {web: {image: web, env_file: [a.env, b.env], environment: [OWN=1, GONE]}}",
+        ),
         (".env", "OUTER=2"),
         ("a.env", "OUTER\nABSENT\nA=$OWN\nGONE=3"),
         ("b.env", "B=$A$OUTER\nOWN=4"),
     ];
-    assert_eq!(run(&files, "up").container(0)["Env"], json!(["A=1", "B=12", "GONE", "OUTER=2", "OWN=1"]));
+    assert_eq!(
+        run(&files, "up").container(0)["Env"],
+        json!(["A=1", "B=12", "GONE", "OUTER=2", "OWN=1"])
+    );
 }
 
 #[test]
@@ -48,10 +67,24 @@ fn braces_are_text_unless_they_were_written_for_the_swarm() {
     let keys =
         r#"environment: {A: '{{range .Report}}{{end}}', B: 'n{{ .Task.Slot }}', C: '{{"{{"}}.Name}}', D: '{{{'}"#;
     let sent = with_keys(keys, "up");
-    let expected = [r#"A={{"{{"}}range .Report}}{{"{{"}}end}}"#, "B=n{{ .Task.Slot }}", r#"C={{"{{"}}.Name}}"#];
-    assert_eq!(sent.container(0)["Env"], json!([expected[0], expected[1], expected[2], r#"D={{"{{"}}{"#]));
-    assert!(sent.stderr.contains("Expanding B of service myshop_web"), "{}", sent.stderr);
-    assert_eq!(with_keys(keys, DEPLOY).container(0)["Env"][0], "A={{range .Report}}{{end}}");
+    let expected = [
+        r#"A={{"{{"}}range .Report}}{{"{{"}}end}}"#,
+        "B=n{{ .Task.Slot }}",
+        r#"C={{"{{"}}.Name}}"#,
+    ];
+    assert_eq!(
+        sent.container(0)["Env"],
+        json!([expected[0], expected[1], expected[2], r#"D={{"{{"}}{"#])
+    );
+    assert!(
+        sent.stderr.contains("Expanding B of service myshop_web"),
+        "{}",
+        sent.stderr
+    );
+    assert_eq!(
+        with_keys(keys, DEPLOY).container(0)["Env"][0],
+        "A={{range .Report}}{{end}}"
+    );
 }
 
 #[test]
@@ -62,7 +95,10 @@ services:
   web: {environment: [B=2], ports: !override ['81:80'], labels: {own: main}}";
     let files = [
         ("compose.yaml", main),
-        ("app/inner.yaml", "services: {web: {image: web, environment: {A: }, ports: ['80:80'], label_file: labels}}"),
+        (
+            "app/inner.yaml",
+            "services: {web: {image: web, environment: {A: }, ports: ['80:80'], label_file: labels}}",
+        ),
         ("app/.env", "A=inner"),
         ("app/labels", "own=file\nother='a b'"),
     ];
@@ -102,9 +138,20 @@ networks: {default: {ipam: {config: [{subnet: 10.9.0.0/24, ip_range: 10.9.0.128/
     assert_eq!(container["Hosts"], json!(["10.0.0.1 a", "10.0.0.2 a"]));
     assert_eq!(container["Labels"]["shoal.devices"], "/dev/b:/dev/x");
     let configs = container["Configs"].as_array().unwrap().iter();
-    let configs: Vec<_> = configs.map(|it| json!([it["ConfigName"], it["File"]["Name"], it["File"]["Mode"]])).collect();
-    assert_eq!(configs, [json!(["myshop_new", "/kept", 0o444]), json!(["myshop_new", "/site", 0o440])]);
-    assert_eq!(sent.spec(0)["TaskTemplate"]["Networks"][0]["Aliases"], json!(["one", "two", "web"]));
+    let configs: Vec<_> = configs
+        .map(|it| json!([it["ConfigName"], it["File"]["Name"], it["File"]["Mode"]]))
+        .collect();
+    assert_eq!(
+        configs,
+        [
+            json!(["myshop_new", "/kept", 0o444]),
+            json!(["myshop_new", "/site", 0o440])
+        ]
+    );
+    assert_eq!(
+        sent.spec(0)["TaskTemplate"]["Networks"][0]["Aliases"],
+        json!(["one", "two", "web"])
+    );
     let network = &sent.release["Networks"][0];
     assert_eq!(network["EnableIPv6"], true);
     let subnet = json!({"Subnet": "10.9.0.0/24", "IPRange": "10.9.0.128/25", "Gateway": "10.9.0.9"});
@@ -120,11 +167,20 @@ services:
 volumes: {data: , old: , own: }";
     let sent = run(&[("compose.yaml", main)], "up");
     let mounts = sent.container(0)["Mounts"].as_array().unwrap().iter();
-    let mounts: Vec<_> = mounts.map(|it| json!([it["Source"], it["Target"], it["ReadOnly"] == true])).collect();
-    assert_eq!(mounts, [json!(["myshop_data", "/a", true]), json!(["myshop_own", "/b/", false])]);
+    let mounts: Vec<_> = mounts
+        .map(|it| json!([it["Source"], it["Target"], it["ReadOnly"] == true]))
+        .collect();
+    assert_eq!(
+        mounts,
+        [json!(["myshop_data", "/a", true]), json!(["myshop_own", "/b/", false])]
+    );
     assert_eq!(sent.spec(0)["Labels"]["shoal.depends-on"], "app");
     let anonymous = run(&[("compose.yaml", &main.replace("data:/a", "/a"))], "up");
-    assert!(anonymous.stderr.contains("\"app:ro\" would share anonymous volumes"), "{}", anonymous.stderr);
+    assert!(
+        anonymous.stderr.contains("\"app:ro\" would share anonymous volumes"),
+        "{}",
+        anonymous.stderr
+    );
 }
 
 #[test]
@@ -133,13 +189,19 @@ fn the_directory_that_a_volume_binds_is_relative_to_the_project() {
 services: {web: {image: web, volumes: ['data:/a']}}
 volumes: {data: {driver: local, driver_opts: {type: none, o: bind, device: ./app}}}";
     let sent = run(&[("compose.yaml", main)], "up");
-    let device = sent.container(0)["Mounts"][0]["VolumeOptions"]["DriverConfig"]["Options"]["device"].as_str().unwrap();
+    let device = sent.container(0)["Mounts"][0]["VolumeOptions"]["DriverConfig"]["Options"]["device"]
+        .as_str()
+        .unwrap();
     assert!(device.starts_with('/') && device.ends_with("/app"), "{device}");
 }
 
 #[test]
 fn pull_policy_decides_whether_a_registry_is_asked_unless_the_flag_does() {
-    for (policy, command, lookups) in [("always", "up", 1), ("never", "up", 0), ("never", "up --pull always", 1)] {
+    for (policy, command, lookups) in [
+        ("always", "up", 1),
+        ("never", "up", 0),
+        ("never", "up --pull always", 1),
+    ] {
         let sent = with_keys(&format!("pull_policy: {policy}"), command);
         assert_eq!(sent.targets("/distribution").len(), lookups, "{policy}, {command}");
         assert_eq!(sent.stderr, "");
@@ -151,10 +213,21 @@ fn keys_that_tune_are_applied_or_reported_and_those_that_protect_are_refused() {
     let keys = "cpu_quota: 50000, mem_limit: 8m, memswap_limit: 12m, cpu_shares: 2, runtime: nvidia, gpus: all";
     let sent = with_keys(keys, "up");
     let resources = &sent.spec(0)["TaskTemplate"]["Resources"];
-    assert_eq!(json!([resources["Limits"]["NanoCPUs"], resources["SwapBytes"]]), json!([500_000_000, 4 << 20]));
-    assert!(sent.stderr.contains("do not support: services.web.cpu_shares\n"), "{}", sent.stderr);
+    assert_eq!(
+        json!([resources["Limits"]["NanoCPUs"], resources["SwapBytes"]]),
+        json!([500_000_000, 4 << 20])
+    );
+    assert!(
+        sent.stderr.contains("do not support: services.web.cpu_shares\n"),
+        "{}",
+        sent.stderr
+    );
     let misspelt = with_keys("volumes: ['/etc/localtime:/a:roz']", "up");
-    assert!(misspelt.stderr.contains("roz in services.web.volumes"), "{}", misspelt.stderr);
+    assert!(
+        misspelt.stderr.contains("roz in services.web.volumes"),
+        "{}",
+        misspelt.stderr
+    );
     assert!(with_keys("cpu_shares: 2", DEPLOY).release.is_null());
     for (keys, expected) in [
         ("runtime: runsc", "Shoal has no runtime \"runsc\""),
@@ -164,10 +237,23 @@ fn keys_that_tune_are_applied_or_reported_and_those_that_protect_are_refused() {
         ("security_opt: ['seccomp:absent.json']", "absent.json"),
     ] {
         let refused = with_keys(keys, "up");
-        assert!(refused.release.is_null() && refused.stderr.contains(expected), "{keys}: {}", refused.stderr);
+        assert!(
+            refused.release.is_null() && refused.stderr.contains(expected),
+            "{keys}: {}",
+            refused.stderr
+        );
     }
-    let files = [("compose.yaml", "services: {web: {image: web, security_opt: [seccomp=p]}}"), ("p", "{ }")];
-    assert_eq!(run(&files, "up").container(0)["Privileges"]["Seccomp"], json!({"Mode": "custom", "Profile": "e30="}));
+    let files = [
+        (
+            "compose.yaml",
+            "services: {web: {image: web, security_opt: [seccomp=p]}}",
+        ),
+        ("p", "{ }"),
+    ];
+    assert_eq!(
+        run(&files, "up").container(0)["Privileges"]["Seccomp"],
+        json!({"Mode": "custom", "Profile": "e30="})
+    );
 }
 
 #[test]
@@ -177,10 +263,19 @@ fn a_key_that_a_swarm_refuses_gets_a_valid_name_and_stays_the_host_name() {
     let sent = run(&[("compose.yaml", &main)], "up");
     let name = sent.spec(0)["Name"].as_str().unwrap();
     assert!(name.starts_with("myshop_app-test-"), "{name}");
-    assert_eq!(sent.spec(0)["TaskTemplate"]["Networks"][0]["Aliases"], json!(["app.test"]));
+    assert_eq!(
+        sent.spec(0)["TaskTemplate"]["Networks"][0]["Aliases"],
+        json!(["app.test"])
+    );
     assert_eq!(sent.spec(1)["Name"].as_str().unwrap().len(), 63);
     assert_eq!(sent.spec(1)["Labels"]["shoal.depends-on"], name["myshop_".len()..]);
-    assert_eq!(run(&[("compose.yaml", &main)], "up app.test").release["Services"].as_array().unwrap().len(), 1);
+    assert_eq!(
+        run(&[("compose.yaml", &main)], "up app.test").release["Services"]
+            .as_array()
+            .unwrap()
+            .len(),
+        1
+    );
 }
 
 #[test]
@@ -197,11 +292,17 @@ fn only_compose_up_lets_a_service_without_a_restart_policy_complete() {
 #[test]
 fn expansion_is_bounded_on_every_path() {
     let doubling = |lines: usize| -> String {
-        let rest: String = (1..lines).map(|line| format!("V{line}=$V{0}$V{0}\n", line - 1)).collect();
+        let rest: String = (1..lines)
+            .map(|line| format!("V{line}=$V{0}$V{0}\n", line - 1))
+            .collect();
         format!("V0=x\n{rest}")
     };
     // V20 has 1 MiB.
-    let many = |entry: &str| (0..70).map(|index| entry.replace('#', &index.to_string())).collect::<String>();
+    let many = |entry: &str| {
+        (0..70)
+            .map(|index| entry.replace('#', &index.to_string()))
+            .collect::<String>()
+    };
     let services = |entry: &str| format!("services: {{base: {{image: a, labels: [a=$V20]}}, {}}}", many(entry));
     for (main, lines) in [
         (services(""), 61),
@@ -213,8 +314,17 @@ fn expansion_is_bounded_on_every_path() {
         (format!("include: [{}]", many("empty.yaml,")), 21),
     ] {
         let variables = doubling(lines);
-        let files = [("compose.yaml", &*main), (".env", &variables), ("use.env", "V20"), ("empty.yaml", "")];
+        let files = [
+            ("compose.yaml", &*main),
+            (".env", &variables),
+            ("use.env", "V20"),
+            ("empty.yaml", ""),
+        ];
         let refused = run(&files, "up");
-        assert!(refused.stderr.contains("expand to more than 64 MiB"), "{main}: {}", refused.stderr);
+        assert!(
+            refused.stderr.contains("expand to more than 64 MiB"),
+            "{main}: {}",
+            refused.stderr
+        );
     }
 }

@@ -12,7 +12,13 @@ fn event(kind: &str, id: &str, attributes: Value) -> EventMessage {
 }
 
 fn task(id: &str, service: &str, state: TaskState, desired: TaskState) -> Task {
-    Task { id: id.into(), service: service.into(), state, desired, ..Task::default() }
+    Task {
+        id: id.into(),
+        service: service.into(),
+        state,
+        desired,
+        ..Task::default()
+    }
 }
 
 fn running(id: &str, service: &str) -> Task {
@@ -20,7 +26,9 @@ fn running(id: &str, service: &str) -> Task {
 }
 
 fn service(id: &str, mode: &str) -> Service {
-    serde_json::from_value::<types::Service>(json!({"ID": id, "Spec": {"Mode": {mode: {}}}})).unwrap().into()
+    serde_json::from_value::<types::Service>(json!({"ID": id, "Spec": {"Mode": {mode: {}}}}))
+        .unwrap()
+        .into()
 }
 
 fn node(id: &str, role: &str) -> Node {
@@ -34,7 +42,10 @@ fn ids(ids: &[&str]) -> Selection {
 
 fn loaded(tasks: Vec<Task>) -> Model {
     let mut model = Model::default();
-    model.set_services(&Selection::All, vec![service("web", "Replicated"), service("agent", "Global")]);
+    model.set_services(
+        &Selection::All,
+        vec![service("web", "Replicated"), service("agent", "Global")],
+    );
     model.set_tasks(&Stale::ALL.tasks, tasks, &mut Selection::All);
     model.take_delta();
     model
@@ -45,7 +56,12 @@ fn parse(line: &[u8]) -> Value {
 }
 
 fn listed(message: &Value, kind: &str) -> Vec<Value> {
-    message[kind].as_array().unwrap().iter().map(|object| object["id"].clone()).collect()
+    message[kind]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|object| object["id"].clone())
+        .collect()
 }
 
 #[test]
@@ -57,19 +73,36 @@ fn only_tasks_that_should_run_or_still_run_are_kept() {
         task("pending", "web", TaskState::Pending, TaskState::Running),
         task("stopping", "web", TaskState::Running, TaskState::Remove),
     ]);
-    assert_eq!(listed(&parse(&model.snapshot(&Session::default())), "tasks"), ["job", "pending", "stopping"]);
+    assert_eq!(
+        listed(&parse(&model.snapshot(&Session::default())), "tasks"),
+        ["job", "pending", "stopping"]
+    );
 }
 
 #[test]
 fn a_delta_has_only_what_differs_within_the_selection() {
     let mut model = loaded(["changed", "gone", "other", "same"].map(|id| running(id, "web")).into());
-    let selection = TaskSelection { ids: ids(&["changed", "gone", "same"]), services: ids(&["web"]) };
-    let tasks = || vec![Task { error: "unhealthy".into(), ..running("changed", "web") }, running("same", "web")];
+    let selection = TaskSelection {
+        ids: ids(&["changed", "gone", "same"]),
+        services: ids(&["web"]),
+    };
+    let tasks = || {
+        vec![
+            Task {
+                error: "unhealthy".into(),
+                ..running("changed", "web")
+            },
+            running("same", "web"),
+        ]
+    };
     let (mut services, revision) = (Selection::default(), model.revision());
     model.set_tasks(&selection, tasks(), &mut services);
     let delta = parse(&model.take_delta().unwrap());
     assert_eq!(listed(&delta, "tasks"), ["changed"]);
-    assert_eq!(delta["removed"], json!({"nodes": [], "services": [], "tasks": ["gone"]}));
+    assert_eq!(
+        delta["removed"],
+        json!({"nodes": [], "services": [], "tasks": ["gone"]})
+    );
     assert_eq!((services, model.revision()), (ids(&["web"]), revision + 1));
 
     model.set_tasks(&selection, tasks(), &mut Selection::All);
@@ -80,8 +113,18 @@ fn a_delta_has_only_what_differs_within_the_selection() {
 fn a_flood_of_task_events_becomes_one_list_of_their_services() {
     let mut model = loaded(vec![running("a", "agent"), running("w", "web")]);
     model.observe(event("task", "w", json!({"service.id": "web"})));
-    let tasks = TaskSelection { ids: ids(&["w"]), services: ids(&["web"]) };
-    assert_eq!(model.stale, Stale { nodes: ids(&[]), services: ids(&["web"]), tasks });
+    let tasks = TaskSelection {
+        ids: ids(&["w"]),
+        services: ids(&["web"]),
+    };
+    assert_eq!(
+        model.stale,
+        Stale {
+            nodes: ids(&[]),
+            services: ids(&["web"]),
+            tasks
+        }
+    );
 
     (0..REFETCH_IDS_MAX).for_each(|id| model.observe(event("task", &id.to_string(), json!({"service.id": "web"}))));
     let selection = model.stale.tasks.clone();
@@ -94,10 +137,26 @@ fn a_flood_of_task_events_becomes_one_list_of_their_services() {
 fn a_change_of_node_state_marks_all_counts_and_the_global_tasks() {
     let mut model = loaded(Vec::new());
     model.observe(event("node", "one", json!({})));
-    assert_eq!(model.stale, Stale { nodes: ids(&["one"]), ..Stale::default() });
+    assert_eq!(
+        model.stale,
+        Stale {
+            nodes: ids(&["one"]),
+            ..Stale::default()
+        }
+    );
     model.observe(event("node", "one", json!({"state.new": "down"})));
-    let tasks = TaskSelection { ids: Selection::All, services: ids(&["agent"]) };
-    assert_eq!(model.stale, Stale { nodes: ids(&["one"]), services: Selection::All, tasks });
+    let tasks = TaskSelection {
+        ids: Selection::All,
+        services: ids(&["agent"]),
+    };
+    assert_eq!(
+        model.stale,
+        Stale {
+            nodes: ids(&["one"]),
+            services: Selection::All,
+            tasks
+        }
+    );
 }
 
 #[test]
@@ -111,7 +170,10 @@ fn polls_cover_other_managers_and_waiting_tasks() {
     let pending = task("p", "web", TaskState::Pending, TaskState::Running);
     model.set_tasks(&TaskSelection::default(), vec![pending], &mut Selection::All);
     model.mark_polled();
-    assert_eq!((model.stale.nodes, model.stale.tasks.ids), (ids(&["one", "three"]), ids(&["p"])));
+    assert_eq!(
+        (model.stale.nodes, model.stale.tasks.ids),
+        (ids(&["one", "three"]), ids(&["p"]))
+    );
 }
 
 #[test]
@@ -120,7 +182,10 @@ fn an_event_is_in_the_snapshot_or_in_the_next_delta_but_not_in_both() {
     model.observe(event("secret", "first", json!({})));
     model.take_delta();
     model.observe(event("secret", "second", json!({})));
-    assert_eq!(listed(&parse(&model.snapshot(&Session::default())), "events"), ["first"]);
+    assert_eq!(
+        listed(&parse(&model.snapshot(&Session::default())), "events"),
+        ["first"]
+    );
     assert_eq!(listed(&parse(&model.take_delta().unwrap()), "events"), ["second"]);
 }
 

@@ -23,12 +23,29 @@ impl Host {
     /// Starts from a snapshot of this store.
     pub(crate) fn start(tables: Tables) -> Self {
         let bytes = Bytes::from(StoreSnapshot::new(&tables, vec![1], Vec::new()).encode().unwrap());
-        let snapshot = Some(SnapshotRecord { index: tables.index(), term: 1, bytes });
+        let snapshot = Some(SnapshotRecord {
+            index: tables.index(),
+            term: 1,
+            bytes,
+        });
         drop(tables);
         let config = PlaneConfig::new(1, NodeId::from_random(1), [1, 2, 3, 4]);
-        let plane = ControlPlane::new(config, Restored { snapshot, ..Restored::default() }).unwrap();
+        let plane = ControlPlane::new(
+            config,
+            Restored {
+                snapshot,
+                ..Restored::default()
+            },
+        )
+        .unwrap();
         let now = Timestamp(2_000_000_000);
-        Self { plane, now, inputs: Vec::new(), election_time: Duration::ZERO, longest: Duration::ZERO }
+        Self {
+            plane,
+            now,
+            inputs: Vec::new(),
+            election_time: Duration::ZERO,
+            longest: Duration::ZERO,
+        }
     }
 
     /// Runs until it is the leader.
@@ -61,7 +78,10 @@ impl Host {
                 Output::Persist(persist) => self.inputs.push(Input::Persisted { number: persist.number }),
                 // Snapshots are written off this thread, and are benchmarked separately.
                 Output::SaveSnapshot(snapshot) => {
-                    self.inputs.push(Input::SnapshotSaved { index: snapshot.index, bytes: 0 });
+                    self.inputs.push(Input::SnapshotSaved {
+                        index: snapshot.index,
+                        bytes: 0,
+                    });
                 }
                 _ => {}
             }
@@ -88,9 +108,19 @@ impl Host {
         let (node, session) = (task.node.unwrap(), SessionId(number as u64 + 1));
         let description = Box::new(self.plane.tables().node(node).unwrap().description.clone());
         let observed_address = [10, 0, 0, 1].into();
-        self.call(vec![Input::SessionOpened { node, session, description, observed_address, data_path_address: None }]);
+        self.call(vec![Input::SessionOpened {
+            node,
+            session,
+            description,
+            observed_address,
+            data_path_address: None,
+        }]);
         self.run_ticks(10);
-        let status = TaskStatus { state: TaskState::Failed, timestamp: self.now, ..task.status.clone() };
+        let status = TaskStatus {
+            state: TaskState::Failed,
+            timestamp: self.now,
+            ..task.status.clone()
+        };
         let reports = vec![TaskReport { task: task.id, status }];
         let took = self.call(vec![Input::Reports { node, session, reports }]);
         self.call(vec![Input::SessionClosed { node, session }]);
@@ -109,5 +139,9 @@ pub(crate) fn cpu_time() -> Duration {
 /// Returns the resident memory of this process.
 pub(crate) fn resident_bytes() -> f64 {
     let text = std::fs::read_to_string("/proc/self/statm").unwrap();
-    text.split(' ').nth(1).and_then(|pages| pages.parse::<f64>().ok()).unwrap() * 4096.0
+    text.split(' ')
+        .nth(1)
+        .and_then(|pages| pages.parse::<f64>().ok())
+        .unwrap()
+        * 4096.0
 }

@@ -15,7 +15,11 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() {
     let mut wanted: Vec<String> = std::env::args().skip(1).collect();
-    let short = wanted.iter().position(|word| word == "--short").map(|index| wanted.remove(index)).is_some();
+    let short = wanted
+        .iter()
+        .position(|word| word == "--short")
+        .map(|index| wanted.remove(index))
+        .is_some();
     let is_wanted = |name: &str| wanted.is_empty() || wanted.iter().any(|word| word == name);
     println!("| figure | unit | Shoal |\n|---|---|---|");
     if is_wanted("pass") {
@@ -26,8 +30,14 @@ fn main() {
     }
     if is_wanted("scheduler") {
         let max_tasks = if short { 100_000 } else { u64::MAX };
-        shapes::PENDING.iter().filter(|shape| shape.tasks() <= max_tasks).for_each(schedule);
+        shapes::PENDING
+            .iter()
+            .filter(|shape| shape.tasks() <= max_tasks)
+            .for_each(schedule);
     }
     // Run a single shape selected by its full name.
-    shapes::PENDING.iter().filter(|shape| wanted.contains(&shape.to_string())).for_each(schedule);
+    shapes::PENDING
+        .iter()
+        .filter(|shape| wanted.contains(&shape.to_string()))
+        .for_each(schedule);
 }

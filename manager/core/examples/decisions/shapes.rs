@@ -25,7 +25,13 @@ pub(crate) struct Shape {
 }
 
 const fn pending(nodes: u64, services: u64, needs_plugin: bool) -> Shape {
-    Shape { nodes, services, replicas: 1, needs_plugin, running: false }
+    Shape {
+        nodes,
+        services,
+        replicas: 1,
+        needs_plugin,
+        running: false,
+    }
 }
 
 /// The shapes of swarmkit's scheduler benchmark, with one service per task.
@@ -43,10 +49,20 @@ pub(crate) const PENDING: &[Shape] = &[
 ];
 
 /// Swarms with running services.
-pub(crate) const LARGE: Shape =
-    Shape { nodes: 10_000, services: 1_000, replicas: 1_000, needs_plugin: false, running: true };
-pub(crate) const SMALL: Shape =
-    Shape { nodes: 1_000, services: 1_000, replicas: 100, needs_plugin: false, running: true };
+pub(crate) const LARGE: Shape = Shape {
+    nodes: 10_000,
+    services: 1_000,
+    replicas: 1_000,
+    needs_plugin: false,
+    running: true,
+};
+pub(crate) const SMALL: Shape = Shape {
+    nodes: 1_000,
+    services: 1_000,
+    replicas: 100,
+    needs_plugin: false,
+    running: true,
+};
 
 impl fmt::Display for Shape {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -54,7 +70,11 @@ impl fmt::Display for Shape {
         if self.replicas > 1 {
             write!(out, " of {} services", self.services)?;
         }
-        if self.needs_plugin { write!(out, " that need a plugin") } else { Ok(()) }
+        if self.needs_plugin {
+            write!(out, " that need a plugin")
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -78,9 +98,20 @@ impl Shape {
     /// Adds the swarm's nodes, services and tasks.
     pub(crate) fn fill(&self, pending_state: &mut PendingState) {
         if self.needs_plugin && pending_state.tables().network_named(PLUGIN).is_none() {
-            let spec = NetworkSpec { name: PLUGIN.to_owned(), driver: NetworkDriver::Bridge, ..NetworkSpec::default() };
+            let spec = NetworkSpec {
+                name: PLUGIN.to_owned(),
+                driver: NetworkDriver::Bridge,
+                ..NetworkSpec::default()
+            };
             let (meta, subnet, extra_subnets, vni) = Default::default();
-            pending_state.put(Network { id: NetworkId::from_random(4), meta, spec, subnet, extra_subnets, vni });
+            pending_state.put(Network {
+                id: NetworkId::from_random(4),
+                meta,
+                spec,
+                subnet,
+                extra_subnets,
+                vni,
+            });
         }
         for number in 0..self.nodes {
             pending_state.put(node(number));
@@ -102,12 +133,21 @@ impl Shape {
     }
 
     fn service(&self, number: u64) -> Service {
-        let mut spec = ServiceSpec { name: format!("service{number}"), ..ServiceSpec::default() };
+        let mut spec = ServiceSpec {
+            name: format!("service{number}"),
+            ..ServiceSpec::default()
+        };
         spec.task.container.image = "registry.example/web:1".to_owned();
-        spec.mode = ServiceMode::Replicated { replicas: self.replicas };
+        spec.mode = ServiceMode::Replicated {
+            replicas: self.replicas,
+        };
         if self.needs_plugin {
             let (aliases, driver_options) = Default::default();
-            spec.task.networks.push(NetworkAttachmentSpec { target: PLUGIN.to_owned(), aliases, driver_options });
+            spec.task.networks.push(NetworkAttachmentSpec {
+                target: PLUGIN.to_owned(),
+                aliases,
+                driver_options,
+            });
         }
         Service {
             id: ServiceId::from_random(scattered(2, number)),
@@ -127,12 +167,21 @@ impl Shape {
     }
 
     fn task(&self, tables: &Tables, service: ServiceId, number: u64) -> Task {
-        let node = self.running.then(|| NodeId::from_random(scattered(1, number % self.nodes)));
-        let state = if self.running { TaskState::Running } else { TaskState::Pending };
+        let node = self
+            .running
+            .then(|| NodeId::from_random(scattered(1, number % self.nodes)));
+        let state = if self.running {
+            TaskState::Running
+        } else {
+            TaskState::Pending
+        };
         let stored = tables.service(service).unwrap();
         Task {
             id: TaskId::from_random(scattered(3, number)),
-            meta: Meta { created_at: NOW, ..Meta::default() },
+            meta: Meta {
+                created_at: NOW,
+                ..Meta::default()
+            },
             spec: tables.shared_spec(service, Version(10)).unwrap(),
             spec_version: Version(10),
             service,
@@ -143,7 +192,15 @@ impl Shape {
             status: TaskStatus {
                 container_id: self.running.then(|| format!("{number:064x}")),
                 pid: self.running.then_some(4711),
-                ..TaskStatus::new(state, if self.running { "started" } else { "pending task scheduling" }, NOW)
+                ..TaskStatus::new(
+                    state,
+                    if self.running {
+                        "started"
+                    } else {
+                        "pending task scheduling"
+                    },
+                    NOW,
+                )
             },
             desired: TaskState::Running,
             host_ports: Vec::new(),
@@ -161,7 +218,10 @@ fn cluster() -> Cluster {
         meta: Meta::default(),
         spec: ClusterSpec::default(),
         root_ca: RootCa::default(),
-        join_tokens: JoinTokens { worker: Sensitive::default(), manager: Sensitive::default() },
+        join_tokens: JoinTokens {
+            worker: Sensitive::default(),
+            manager: Sensitive::default(),
+        },
         default_address_pool: Vec::new(),
         subnet_size: 24,
         data_path_port: 4789,
@@ -178,13 +238,26 @@ fn node(number: u64) -> Node {
     let name = if number.is_multiple_of(3) { PLUGIN } else { "overlay" }.to_owned();
     Node {
         id: NodeId::from_random(scattered(1, number)),
-        meta: Meta { created_at: NOW, ..Meta::default() },
-        spec: NodeSpec { role: Role::Worker, availability: Availability::Active, ..NodeSpec::default() },
+        meta: Meta {
+            created_at: NOW,
+            ..Meta::default()
+        },
+        spec: NodeSpec {
+            role: Role::Worker,
+            availability: Availability::Active,
+            ..NodeSpec::default()
+        },
         role: Role::Worker,
         description: NodeDescription {
             hostname: format!("host{number}"),
-            resources: ResourceReservations { nano_cpus: 64_000_000_000, memory_bytes: 1 << 40 },
-            plugins: vec![Plugin { kind: "Network".to_owned(), name }],
+            resources: ResourceReservations {
+                nano_cpus: 64_000_000_000,
+                memory_bytes: 1 << 40,
+            },
+            plugins: vec![Plugin {
+                kind: "Network".to_owned(),
+                name,
+            }],
             ..NodeDescription::default()
         },
         status: NodeStatus {

@@ -23,7 +23,9 @@ pub fn may_see_named(tables: &Tables, rights: &Rights, right: Right, service: &s
     match tables.service_named(service) {
         Some(service) => rights.has(right, service.spec.stack()),
         None => {
-            let mut users = tables.service_volume_records(service).filter_map(|record| record.user.as_ref());
+            let mut users = tables
+                .service_volume_records(service)
+                .filter_map(|record| record.user.as_ref());
             rights.has(right, None) || users.any(|user| rights.has(right, stack_of_user(tables, user)))
         }
     }
@@ -36,11 +38,21 @@ fn may_see(tables: &Tables, rights: &Rights, kind: Allowance, name: &str, labels
 pub(super) fn may_see_network(tables: &Tables, rights: &Rights, network: &Network) -> bool {
     network.spec.ingress
         || !network.is_user_defined()
-        || may_see(tables, rights, Allowance::Network, &network.spec.name, &network.spec.labels)
+        || may_see(
+            tables,
+            rights,
+            Allowance::Network,
+            &network.spec.name,
+            &network.spec.labels,
+        )
 }
 
 pub(super) fn may_see_secret_or_config(tables: &Tables, rights: &Rights, object: &SecretOrConfig) -> bool {
-    let kind = if object.kind == SecretOrConfigKind::Secret { Allowance::Secret } else { Allowance::Config };
+    let kind = if object.kind == SecretOrConfigKind::Secret {
+        Allowance::Secret
+    } else {
+        Allowance::Config
+    };
     may_see(tables, rights, kind, &object.spec.name, &object.spec.labels)
 }
 
@@ -54,7 +66,9 @@ pub(crate) fn filter(tables: &Tables, rights: Option<&Rights>, mut reply: Contro
         ControlReply::Service(view) => redact_service(rights, &mut view.service),
         ControlReply::Services(views) => {
             views.retain(|view| sees(&view.service.spec.labels));
-            views.iter_mut().for_each(|view| redact_service(rights, &mut view.service));
+            views
+                .iter_mut()
+                .for_each(|view| redact_service(rights, &mut view.service));
         }
         ControlReply::Task(task) if is_redacted(rights, task) => redact_spec(Arc::make_mut(&mut task.spec)),
         ControlReply::Tasks(tasks) => {
@@ -72,13 +86,22 @@ pub(crate) fn filter(tables: &Tables, rights: Option<&Rights>, mut reply: Contro
         }
         ControlReply::Volumes(volumes) => {
             volumes.retain(|it| may_see(tables, rights, Allowance::Volume, &it.spec.name, &it.spec.labels));
-            volumes.iter_mut().for_each(|volume| hide_options(&mut volume.spec.options));
+            volumes
+                .iter_mut()
+                .for_each(|volume| hide_options(&mut volume.spec.options));
         }
         ControlReply::VolumeRecords(views) => views.retain(|view| {
-            rights.has(Right::View, view.record.user.as_ref().and_then(|user| stack_of_user(tables, user)))
+            rights.has(
+                Right::View,
+                view.record.user.as_ref().and_then(|user| stack_of_user(tables, user)),
+            )
         }),
         ControlReply::Moves(views) => views.retain(|view| {
-            view.object.subject.slot().and_then(|(id, _)| tables.service(id)).is_some_and(|it| sees(&it.spec.labels))
+            view.object
+                .subject
+                .slot()
+                .and_then(|(id, _)| tables.service(id))
+                .is_some_and(|it| sees(&it.spec.labels))
         }),
         ControlReply::BackupRecords(views) => views.retain(|view| sees_named(&view.object.service)),
         ControlReply::Alerts { channels, silences } => {
@@ -86,9 +109,11 @@ pub(crate) fn filter(tables: &Tables, rights: Option<&Rights>, mut reply: Contro
             silences.retain(|it| rights.has(Right::View, (!it.scope.stack.is_empty()).then_some(&it.scope.stack)));
         }
         // A service that does not exist is the one in the request.
-        ControlReply::Planned(forecast) => forecast
-            .services
-            .retain(|service| tables.service_named(&service.name).is_none_or(|it| sees(&it.spec.labels))),
+        ControlReply::Planned(forecast) => forecast.services.retain(|service| {
+            tables
+                .service_named(&service.name)
+                .is_none_or(|it| sees(&it.spec.labels))
+        }),
         // `problems` filters its list itself, before it folds it.
         ControlReply::Problems(_) => {}
         // The API shows no values from the specs in revisions. The others are public, or their request was checked.
@@ -139,7 +164,12 @@ fn redact_cluster(cluster: &mut Cluster) {
         has_volume_records: _,
         restored_at: _,
     } = cluster;
-    let RootCa { key_pem, next_root, certificate_pem: _, cross_signed_pem: _ } = root_ca;
+    let RootCa {
+        key_pem,
+        next_root,
+        certificate_pem: _,
+        cross_signed_pem: _,
+    } = root_ca;
     for secret in [key_pem, &mut join_tokens.worker, &mut join_tokens.manager] {
         secret.0.clear();
     }
@@ -151,13 +181,22 @@ fn redact_cluster(cluster: &mut Cluster) {
     if let Some(command) = spec.labels.get_mut(FLOATING_COMMAND) {
         HIDDEN.clone_into(command);
     }
-    spec.log_driver.iter_mut().for_each(|driver| hide_options(&mut driver.options));
+    spec.log_driver
+        .iter_mut()
+        .for_each(|driver| hide_options(&mut driver.options));
 }
 
 /// An operator needs the whole spec, because clients scale by sending it back.
 fn redact_service(rights: &Rights, service: &mut Service) {
-    service.previous_spec.take_if(|previous| !rights.has(Right::View, previous.stack()));
-    for spec in service.previous_spec.as_deref_mut().into_iter().chain([&mut service.spec]) {
+    service
+        .previous_spec
+        .take_if(|previous| !rights.has(Right::View, previous.stack()));
+    for spec in service
+        .previous_spec
+        .as_deref_mut()
+        .into_iter()
+        .chain([&mut service.spec])
+    {
         if !rights.has(Right::Logs, spec.stack()) {
             redact_spec(&mut spec.task);
         }
@@ -167,7 +206,9 @@ fn redact_service(rights: &Rights, service: &mut Service) {
 fn redact_spec(spec: &mut TaskSpec) {
     hide_values(&mut spec.container.env);
     spec.container.pull_credentials = None;
-    spec.log_driver.iter_mut().for_each(|driver| hide_options(&mut driver.options));
+    spec.log_driver
+        .iter_mut()
+        .for_each(|driver| hide_options(&mut driver.options));
     for mount in &mut spec.container.mounts {
         if let MountKind::Volume { options, .. } = &mut mount.kind {
             hide_options(&mut options.driver_options);
@@ -178,7 +219,11 @@ fn redact_spec(spec: &mut TaskSpec) {
 fn redact_content(rights: &Rights, object: &mut SecretOrConfig) {
     if !rights.has(Right::Logs, stack_of(&object.spec.labels)) {
         object.spec.data = Default::default();
-        object.spec.driver.iter_mut().for_each(|driver| hide_options(&mut driver.options));
+        object
+            .spec
+            .driver
+            .iter_mut()
+            .for_each(|driver| hide_options(&mut driver.options));
     }
 }
 

@@ -33,7 +33,9 @@ pub(crate) fn authorize<'a>(
     actor: Option<&Actor>,
     request: &mut ControlRequest,
 ) -> Result<Option<&'a Rights>, ControlError> {
-    let Some(Actor { name, kind }) = actor else { return Ok(None) };
+    let Some(Actor { name, kind }) = actor else {
+        return Ok(None);
+    };
     if let ControlRequest::Alert { request } = request
         && matches!(
             **request,
@@ -127,7 +129,10 @@ impl Check<'_> {
             | Request::ForgetVolume { .. }
             | Request::ForgetHome { .. }
             | Request::DrainWithVolumes { .. }
-            | Request::CreateMove { subject: MoveRequest::Container { .. }, .. }
+            | Request::CreateMove {
+                subject: MoveRequest::Container { .. },
+                ..
+            }
             | Request::PutCertificate { .. }
             | Request::RemoveCertificate { .. } => self.swarm(Right::Administer),
             Request::Survive { .. } => self.swarm(Right::View),
@@ -137,12 +142,19 @@ impl Check<'_> {
             Request::GetTask { reference } => self.task(Right::View, find_task(tables, reference)?),
             Request::ExplainTask { reference } => self.task(Right::View, find_task_in_slot(tables, reference)?),
             Request::CreateService { spec } | Request::CheckService { spec } => self.new_spec(spec),
-            Request::UpdateService { service, spec, rollback, version: _ } => {
-                self.update(find_service(tables, &service.to_string())?, spec, *rollback)
-            }
+            Request::UpdateService {
+                service,
+                spec,
+                rollback,
+                version: _,
+            } => self.update(find_service(tables, &service.to_string())?, spec, *rollback),
             Request::RemoveService { reference } => self.service(Right::Deploy, find_service(tables, reference)?),
             Request::StartTask { reference } => self.start(find_service(tables, reference)?),
-            Request::RunTask { reference, one_off, suffix: _ } => {
+            Request::RunTask {
+                reference,
+                one_off,
+                suffix: _,
+            } => {
                 let parent = find_service(tables, reference)?;
                 self.service(Right::Exec, parent)?;
                 self.spec(&job_spec(parent.stable_spec().0, parent.spec.name.clone(), one_off))
@@ -154,26 +166,37 @@ impl Check<'_> {
             Request::RemoveRevisions { stack } | Request::FindKeptImage { stack, .. } => {
                 self.stack(Right::Deploy, stack)
             }
-            Request::CreateNetwork { spec } => {
-                self.allowed(self.deployed_stack(&spec.name, &spec.labels)?, |list| list.network(spec))
-            }
+            Request::CreateNetwork { spec } => self.allowed(self.deployed_stack(&spec.name, &spec.labels)?, |list| {
+                list.network(spec)
+            }),
             Request::GetNetwork { reference } => self.unless(
                 may_see_network(tables, self.rights, find_network(tables, reference)?),
                 Right::View,
                 "network",
                 reference,
             ),
-            Request::RemoveNetwork { reference } => {
-                self.object(Right::Deploy, "network", reference, &find_network(tables, reference)?.spec.labels)
-            }
-            Request::CreateSecretOrConfig { kind, spec } => {
-                self.allowed(self.deployed_stack(&spec.name, &spec.labels)?, |list| list.secret_or_config(*kind, spec))
-            }
-            Request::UpdateSecretOrConfig { kind, reference, spec, version: _ } => {
+            Request::RemoveNetwork { reference } => self.object(
+                Right::Deploy,
+                "network",
+                reference,
+                &find_network(tables, reference)?.spec.labels,
+            ),
+            Request::CreateSecretOrConfig { kind, spec } => self
+                .allowed(self.deployed_stack(&spec.name, &spec.labels)?, |list| {
+                    list.secret_or_config(*kind, spec)
+                }),
+            Request::UpdateSecretOrConfig {
+                kind,
+                reference,
+                spec,
+                version: _,
+            } => {
                 let stored = &find_secret_or_config(tables, *kind, reference)?.spec;
                 self.object(Right::Deploy, kind.as_str(), reference, &stored.labels)?;
                 self.allowed(self.deployed_stack(reference, &stored.labels)?, |list| {
-                    [stored, spec].into_iter().for_each(|spec| list.secret_or_config(*kind, spec))
+                    [stored, spec]
+                        .into_iter()
+                        .for_each(|spec| list.secret_or_config(*kind, spec))
                 })
             }
             Request::RemoveSecretOrConfig { kind, reference } => self.object(
@@ -191,14 +214,15 @@ impl Check<'_> {
                     reference,
                 )
             }
-            Request::CreateMove { subject: MoveRequest::Task { reference }, target: _ } => {
-                self.data(Right::Deploy, Some(find_slot(tables, reference)?.0))
-            }
+            Request::CreateMove {
+                subject: MoveRequest::Task { reference },
+                target: _,
+            } => self.data(Right::Deploy, Some(find_slot(tables, reference)?.0)),
             Request::GetMove { reference } => self.data(Right::View, self.moved(reference)?),
             Request::CancelMove { reference, force: _ } => self.data(Right::Deploy, self.moved(reference)?),
-            Request::ListBackupRecords { reference: Some(reference) } => {
-                self.data(Right::View, self.backed_up_service(reference)?)
-            }
+            Request::ListBackupRecords {
+                reference: Some(reference),
+            } => self.data(Right::View, self.backed_up_service(reference)?),
             Request::RequestBackupAction { reference, request } => {
                 let right = match request {
                     BackupAction::Verify => Right::Operate,
@@ -220,7 +244,10 @@ impl Check<'_> {
         if is_allowed {
             Ok(())
         } else {
-            Err(forbidden(right.refusal(self.name, format!("{kind} {}", name.escape_debug()).trim_end())))
+            Err(forbidden(right.refusal(
+                self.name,
+                format!("{kind} {}", name.escape_debug()).trim_end(),
+            )))
         }
     }
 
@@ -235,8 +262,11 @@ impl Check<'_> {
     /// Only administrators can change objects outside a stack.
     fn object(&self, right: Right, kind: &str, name: &str, labels: &Labels) -> Checked {
         let stack = stack_of(labels);
-        let right =
-            if stack.is_none() && matches!(right, Right::Deploy | Right::Exec) { Right::Administer } else { right };
+        let right = if stack.is_none() && matches!(right, Right::Deploy | Right::Exec) {
+            Right::Administer
+        } else {
+            right
+        };
         self.unless(self.rights.has(right, stack), right, kind, name)
     }
 
@@ -246,7 +276,9 @@ impl Check<'_> {
 
     fn task(&self, right: Right, task: &Task) -> Checked {
         // A task keeps its labels when an administrator moves its service to another stack.
-        self.tables.service(task.service).map_or(Ok(()), |service| self.service(right, service))?;
+        self.tables
+            .service(task.service)
+            .map_or(Ok(()), |service| self.service(right, service))?;
         self.object(right, "service", &task.service_name, &task.service_labels)
     }
 
@@ -263,24 +295,36 @@ impl Check<'_> {
     }
 
     fn allowed<'s>(&'s self, stack: &'s str, visit: impl FnOnce(&mut AllowList<'s>)) -> Checked {
-        AllowList::check(self.tables, stack, visit)
-            .map_err(|problems| forbidden(format!("{DENIED}{} lacks the right 'administer' for {problems}", self.name)))
+        AllowList::check(self.tables, stack, visit).map_err(|problems| {
+            forbidden(format!(
+                "{DENIED}{} lacks the right 'administer' for {problems}",
+                self.name
+            ))
+        })
     }
 
     fn enter(&self, stack: &str, task: &Task) -> Checked {
-        check_entry(self.tables, stack, task)
-            .map_err(|problems| forbidden(format!("{DENIED}{} lacks the right 'administer' for {problems}", self.name)))
+        check_entry(self.tables, stack, task).map_err(|problems| {
+            forbidden(format!(
+                "{DENIED}{} lacks the right 'administer' for {problems}",
+                self.name
+            ))
+        })
     }
 
     /// An administrator's one-off job may be waiting for its client.
     fn start(&self, job: &Service) -> Checked {
         let ServiceSpec { name, labels, task, .. } = &job.spec;
         self.service(Right::Exec, job)?;
-        self.allowed(self.deployed_stack(name, labels)?, |list| list.task(labels.get(ONE_OFF_OF).unwrap_or(name), task))
+        self.allowed(self.deployed_stack(name, labels)?, |list| {
+            list.task(labels.get(ONE_OFF_OF).unwrap_or(name), task)
+        })
     }
 
     fn spec(&self, spec: &ServiceSpec) -> Checked {
-        self.allowed(self.deployed_stack(&spec.name, &spec.labels)?, |list| list.service(spec))
+        self.allowed(self.deployed_stack(&spec.name, &spec.labels)?, |list| {
+            list.service(spec)
+        })
     }
 
     fn new_spec(&self, spec: &mut ServiceSpec) -> Checked {
@@ -292,7 +336,12 @@ impl Check<'_> {
     fn update(&self, current: &Service, spec: &mut ServiceSpec, rollback: Rollback) -> Checked {
         // This comes first, so that the refusal does not tell a viewer whether it has guessed the spec.
         self.service(Right::Operate, current)?;
-        self.unless(!current.spec.is_one_off(), Right::Administer, "the one-off job", &current.spec.name)?;
+        self.unless(
+            !current.spec.is_one_off(),
+            Right::Administer,
+            "the one-off job",
+            &current.spec.name,
+        )?;
         if rollback == Rollback::No && only_scales_or_restarts(self.tables, &current.spec, spec) {
             // The allowed volumes may have changed.
             if spec.labels.contains_key(CONFINED) {
@@ -303,17 +352,26 @@ impl Check<'_> {
         self.service(Right::Deploy, current)?;
         match rollback {
             Rollback::No => self.new_spec(spec),
-            Rollback::Previous | Rollback::KeepSecrets => {
-                rollback_spec(self.tables, current, rollback)?.iter().try_for_each(|previous| self.spec(previous))
-            }
+            Rollback::Previous | Rollback::KeepSecrets => rollback_spec(self.tables, current, rollback)?
+                .iter()
+                .try_for_each(|previous| self.spec(previous)),
         }
     }
 
     /// A pause is like scaling to zero. It outlasts the host's routes, and so does the right to end it.
     fn host(&self, host: &str) -> Checked {
-        let mut stacks: Vec<_> = self.tables.host_services(host).map(|(service, ..)| service.spec.stack()).collect();
+        let mut stacks: Vec<_> = self
+            .tables
+            .host_services(host)
+            .map(|(service, ..)| service.spec.stack())
+            .collect();
         if stacks.is_empty() {
-            stacks.push(self.tables.paused_hosts().get(host).and_then(|paused| paused.stack.as_deref()));
+            stacks.push(
+                self.tables
+                    .paused_hosts()
+                    .get(host)
+                    .and_then(|paused| paused.stack.as_deref()),
+            );
         }
         self.unless(
             stacks.into_iter().all(|stack| self.rights.has(Right::Operate, stack)),
@@ -330,7 +388,12 @@ impl Check<'_> {
     }
 
     fn plan(&self, what_if: &mut WhatIf) -> Checked {
-        let WhatIf { spec, drain, lose, activate } = what_if;
+        let WhatIf {
+            spec,
+            drain,
+            lose,
+            activate,
+        } = what_if;
         if spec.is_none() || [drain, lose, activate].iter().any(|nodes| !nodes.is_empty()) {
             self.swarm(Right::View)?;
         }
@@ -342,7 +405,12 @@ impl Check<'_> {
     }
 
     fn release(&self, release: &mut Release) -> Checked {
-        let Release { stack, target, id: _, policy: _ } = release;
+        let Release {
+            stack,
+            target,
+            id: _,
+            policy: _,
+        } = release;
         self.stack(Right::Deploy, stack)?;
         if let ReleaseTarget::Specs(StackSpecs {
             networks,
@@ -357,7 +425,9 @@ impl Check<'_> {
         {
             self.allowed(stack, |list| {
                 networks.iter().for_each(|spec| list.network(spec));
-                secrets_and_configs.iter().for_each(|(kind, spec)| list.secret_or_config(*kind, spec));
+                secrets_and_configs
+                    .iter()
+                    .for_each(|(kind, spec)| list.secret_or_config(*kind, spec));
             })?;
             for (spec, _) in services {
                 spec.labels.insert(STACK_LABEL.to_owned(), stack.clone());
@@ -365,13 +435,18 @@ impl Check<'_> {
             }
         }
         let (tables, specs) = preview_release(self.tables, release)?;
-        Check { tables: &tables, ..*self }
-            .allowed(&release.stack, |list| specs.iter().for_each(|spec| list.service(spec)))
+        Check {
+            tables: &tables,
+            ..*self
+        }
+        .allowed(&release.stack, |list| specs.iter().for_each(|spec| list.service(spec)))
     }
 
     /// Checks access to a service's data. A request that changes the data affects the service's whole group.
     fn data(&self, right: Right, service: Option<&Service>) -> Checked {
-        let Some(service) = service else { return self.swarm(Right::Administer) };
+        let Some(service) = service else {
+            return self.swarm(Right::Administer);
+        };
         self.own_data(right, service)?;
         let name = service.spec.labels.get(ONE_OFF_OF).unwrap_or(&service.spec.name);
         match Group::of(self.tables, name) {
@@ -389,17 +464,28 @@ impl Check<'_> {
         }
         self.spec(&service.spec)?;
         let stack = self.deployed_stack(&service.spec.name, &service.spec.labels)?;
-        let active = self.tables.service_tasks(service.id).filter(|task| !task.status.state.is_terminal());
-        active.filter(|task| *task.spec != service.spec.task).try_for_each(|task| self.enter(stack, task))
+        let active = self
+            .tables
+            .service_tasks(service.id)
+            .filter(|task| !task.status.state.is_terminal());
+        active
+            .filter(|task| *task.spec != service.spec.task)
+            .try_for_each(|task| self.enter(stack, task))
     }
 
     fn moved(&self, reference: &str) -> Result<Option<&Service>, ControlError> {
         let slot = find_move(self.tables, reference)?.subject.slot();
-        Ok(slot.and_then(|(service, _)| self.tables.service(service)).map(AsRef::as_ref))
+        Ok(slot
+            .and_then(|(service, _)| self.tables.service(service))
+            .map(AsRef::as_ref))
     }
 
     fn backed_up_service(&self, reference: &str) -> Result<Option<&Service>, ControlError> {
-        if reference.is_empty() { Ok(None) } else { Ok(Some(find_service(self.tables, split_slot(reference).0)?)) }
+        if reference.is_empty() {
+            Ok(None)
+        } else {
+            Ok(Some(find_service(self.tables, split_slot(reference).0)?))
+        }
     }
 
     /// A silence of a service, or of one problem, is limited to the stack that it is in.
@@ -414,7 +500,9 @@ impl Check<'_> {
             }
             AlertRequest::AddSilence { scope, .. } => {
                 let record = self.tables.newest_problem_record(&scope.problem);
-                scope.stack = record.and_then(|it| it.problem.subject.stack.clone()).unwrap_or_default();
+                scope.stack = record
+                    .and_then(|it| it.problem.subject.stack.clone())
+                    .unwrap_or_default();
                 self.unless(operates(&scope.stack), Right::Operate, "the whole swarm", "")
                     .map_err(|error| forbidden(format!("{error}; limit the silence with --stack or --service")))
             }
@@ -432,12 +520,15 @@ impl Check<'_> {
 
     fn access(&self, request: &AccessRequest) -> Checked {
         match request {
-            AccessRequest::Grant { name: _, rights: Rights { roles, build: false } } => {
-                roles.keys().try_for_each(|scope| self.stack(Right::Grant, scope))
-            }
-            AccessRequest::Revoke { name: _, scopes, build: false } => {
-                scopes.iter().try_for_each(|scope| self.stack(Right::Grant, scope))
-            }
+            AccessRequest::Grant {
+                name: _,
+                rights: Rights { roles, build: false },
+            } => roles.keys().try_for_each(|scope| self.stack(Right::Grant, scope)),
+            AccessRequest::Revoke {
+                name: _,
+                scopes,
+                build: false,
+            } => scopes.iter().try_for_each(|scope| self.stack(Right::Grant, scope)),
             AccessRequest::Grant { .. }
             | AccessRequest::Revoke { .. }
             | AccessRequest::CreateCa(_)

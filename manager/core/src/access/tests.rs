@@ -21,7 +21,11 @@ fn in_stack(stack: &str) -> Labels {
 }
 
 fn web(edit: impl FnOnce(&mut ServiceSpec)) -> ServiceSpec {
-    let mut spec = ServiceSpec { name: "shop_web".to_owned(), labels: in_stack("shop"), ..Default::default() };
+    let mut spec = ServiceSpec {
+        name: "shop_web".to_owned(),
+        labels: in_stack("shop"),
+        ..Default::default()
+    };
     spec.task.container.image = "web".to_owned();
     edit(&mut spec);
     spec
@@ -42,7 +46,12 @@ impl Swarm {
     /// Has a user for each role in the stack `shop`, and objects of the stacks `bank` and `shop_eu`.
     fn new() -> Self {
         let mut pending = PendingState::new(Default::default(), 1, Timestamp::default());
-        for (id, role) in (1..).zip([UserRole::Viewer, UserRole::Operator, UserRole::Deployer, UserRole::Admin]) {
+        for (id, role) in (1..).zip([
+            UserRole::Viewer,
+            UserRole::Operator,
+            UserRole::Deployer,
+            UserRole::Admin,
+        ]) {
             pending.put(User {
                 id: UserId::from_random(id),
                 meta: Meta::default(),
@@ -53,8 +62,15 @@ impl Swarm {
                 oidc: None,
             });
         }
-        for (id, name, driver) in [(1, "host", NetworkDriver::Host), (2, "bank_net", NetworkDriver::Overlay)] {
-            let spec = NetworkSpec { name: name.to_owned(), driver, ..Default::default() };
+        for (id, name, driver) in [
+            (1, "host", NetworkDriver::Host),
+            (2, "bank_net", NetworkDriver::Overlay),
+        ] {
+            let spec = NetworkSpec {
+                name: name.to_owned(),
+                driver,
+                ..Default::default()
+            };
             pending.put(Network {
                 id: NetworkId::from_random(id),
                 meta: Meta::default(),
@@ -65,20 +81,40 @@ impl Swarm {
             });
         }
         for (id, kind) in [(1, SecretOrConfigKind::Secret), (2, SecretOrConfigKind::Config)] {
-            let spec =
-                SecretOrConfigSpec { name: "bank_key".to_owned(), labels: in_stack("bank"), ..Default::default() };
-            pending.put(SecretOrConfig { id: SecretOrConfigId::from_random(id), meta: Meta::default(), kind, spec });
+            let spec = SecretOrConfigSpec {
+                name: "bank_key".to_owned(),
+                labels: in_stack("bank"),
+                ..Default::default()
+            };
+            pending.put(SecretOrConfig {
+                id: SecretOrConfigId::from_random(id),
+                meta: Meta::default(),
+                kind,
+                spec,
+            });
         }
         let mut swarm = Self(pending, Random::new([1; 4]));
         for stack in ["shop", "bank", "shop_eu"] {
-            let spec = ServiceSpec { name: format!("{stack}_web"), labels: in_stack(stack), ..web(|_| ()) };
-            swarm.apply(ControlRequest::CreateService { spec: Box::new(spec) }).unwrap();
+            let spec = ServiceSpec {
+                name: format!("{stack}_web"),
+                labels: in_stack(stack),
+                ..web(|_| ())
+            };
+            swarm
+                .apply(ControlRequest::CreateService { spec: Box::new(spec) })
+                .unwrap();
         }
         swarm
     }
 
     fn apply(&mut self, request: ControlRequest) -> Result<ControlReply, ControlError> {
-        write(&mut self.0, &mut self.1, &Default::default(), &Default::default(), request)
+        write(
+            &mut self.0,
+            &mut self.1,
+            &Default::default(),
+            &Default::default(),
+            request,
+        )
     }
 
     fn allow(&mut self, text: &str) -> Result<ControlReply, ControlError> {
@@ -88,7 +124,10 @@ impl Swarm {
             .map(|(kind, value)| (kind.parse().unwrap(), [value.to_owned()].into()))
             .collect();
         self.apply(ControlRequest::Access {
-            request: Box::new(AccessRequest::Allow { stack: "shop".to_owned(), allowances }),
+            request: Box::new(AccessRequest::Allow {
+                stack: "shop".to_owned(),
+                allowances,
+            }),
         })
     }
 
@@ -98,17 +137,31 @@ impl Swarm {
 
     /// Returns the request as the leader would apply it, or `None` if it is refused.
     fn check(&self, user: &str, mut request: ControlRequest) -> Option<ControlRequest> {
-        let key = UserKey { id: self.0.tables().user_named(user).unwrap().id, serial: 0 };
+        let key = UserKey {
+            id: self.0.tables().user_named(user).unwrap().id,
+            serial: 0,
+        };
         let checked = authorize(
             self.0.tables(),
-            Some(&Actor { name: user.to_owned(), kind: ActorKind::User(key) }),
+            Some(&Actor {
+                name: user.to_owned(),
+                kind: ActorKind::User(key),
+            }),
             &mut request,
         );
-        checked.inspect_err(|error| assert!(error.message.starts_with(DENIED), "{error}")).ok().map(|_| request)
+        checked
+            .inspect_err(|error| assert!(error.message.starts_with(DENIED), "{error}"))
+            .ok()
+            .map(|_| request)
     }
 
     fn update(&self, spec: ServiceSpec, rollback: Rollback) -> ControlRequest {
-        ControlRequest::UpdateService { service: self.service(), version: Version(1), spec: Box::new(spec), rollback }
+        ControlRequest::UpdateService {
+            service: self.service(),
+            version: Version(1),
+            spec: Box::new(spec),
+            rollback,
+        }
     }
 
     /// Deploys the spec as an administrator, and returns its running task.
@@ -124,26 +177,45 @@ impl Swarm {
 
     /// Creates a service in a stack, records its volume, and removes the service again.
     fn leave_volume(&mut self, stack: &str, name: &str, source: &str) -> VolumeRecordId {
-        let spec =
-            ServiceSpec { name: name.to_owned(), labels: in_stack(stack), ..web(|it| volume(it, source, "", "")) };
-        self.apply(ControlRequest::CreateService { spec: Box::new(spec) }).unwrap();
+        let spec = ServiceSpec {
+            name: name.to_owned(),
+            labels: in_stack(stack),
+            ..web(|it| volume(it, source, "", ""))
+        };
+        self.apply(ControlRequest::CreateService { spec: Box::new(spec) })
+            .unwrap();
         let tables = self.0.tables();
         let task = next_task(tables, tables.service_named(name).unwrap().id, name, 1);
-        let record = new_record(tables, &task, local_mounts(&task.spec).next().unwrap(), NodeId::from_random(1));
+        let record = new_record(
+            tables,
+            &task,
+            local_mounts(&task.spec).next().unwrap(),
+            NodeId::from_random(1),
+        );
         let id = self.1.id();
         self.0.put(VolumeRecord { id, ..record });
-        self.apply(ControlRequest::RemoveService { reference: name.to_owned() }).unwrap();
+        self.apply(ControlRequest::RemoveService {
+            reference: name.to_owned(),
+        })
+        .unwrap();
         id
     }
 
     /// Returns on which paths the spec is accepted, for a deployer and for the stack's administrator.
     fn accepts(&mut self, spec: &ServiceSpec) -> Vec<bool> {
-        self.0.change(self.service(), |service| service.previous_spec = Some(Box::new(spec.clone())));
+        self.0.change(self.service(), |service| {
+            service.previous_spec = Some(Box::new(spec.clone()))
+        });
         let revision = self.0.tables().stack_revisions("shop")[0].id;
-        self.0.change(self.0.tables().entries_of(revision)[0].id, |entry| entry.after = Some(spec.clone().into()));
+        self.0.change(self.0.tables().entries_of(revision)[0].id, |entry| {
+            entry.after = Some(spec.clone().into())
+        });
         let requests = [
             ControlRequest::CreateService {
-                spec: Box::new(ServiceSpec { name: "shop_new".to_owned(), ..spec.clone() }),
+                spec: Box::new(ServiceSpec {
+                    name: "shop_new".to_owned(),
+                    ..spec.clone()
+                }),
             },
             self.update(spec.clone(), Rollback::No),
             self.update(web(|_| ()), Rollback::Previous),
@@ -153,7 +225,10 @@ impl Swarm {
             })),
             release(ReleaseTarget::Revision(Some(1))),
             ControlRequest::Plan {
-                what_if: Box::new(WhatIf { spec: Some(Box::new(spec.clone())), ..Default::default() }),
+                what_if: Box::new(WhatIf {
+                    spec: Some(Box::new(spec.clone())),
+                    ..Default::default()
+                }),
             },
         ];
         let both = |swarm: &Self, request: ControlRequest| {
@@ -173,17 +248,30 @@ impl Swarm {
         ));
         accepted.extend(both(
             self,
-            ControlRequest::CreateMove { subject: MoveRequest::Task { reference: reference() }, target: String::new() },
+            ControlRequest::CreateMove {
+                subject: MoveRequest::Task { reference: reference() },
+                target: String::new(),
+            },
         ));
         if spec.task != web(|_| ()).task {
             accepted.extend(both(
                 self,
-                ControlRequest::RunTask { reference: reference(), suffix: "run".to_owned(), one_off: Box::default() },
+                ControlRequest::RunTask {
+                    reference: reference(),
+                    suffix: "run".to_owned(),
+                    one_off: Box::default(),
+                },
             ));
             let task = next_task(self.0.tables(), self.service(), "shop_web", 1);
             accepted.push(
-                authorize_task(self.0.tables(), "ci", &Rights::of(UserRole::Deployer, "shop"), Right::Exec, &task)
-                    .is_ok(),
+                authorize_task(
+                    self.0.tables(),
+                    "ci",
+                    &Rights::of(UserRole::Deployer, "shop"),
+                    Right::Exec,
+                    &task,
+                )
+                .is_ok(),
             );
         }
         self.0.change(self.service(), |service| service.spec = web(|_| ()));
@@ -192,21 +280,44 @@ impl Swarm {
 }
 
 fn label(labels: &mut Labels, text: &str) {
-    labels.extend(text.split_once('=').map(|(key, value)| (key.to_owned(), value.to_owned())));
+    labels.extend(
+        text.split_once('=')
+            .map(|(key, value)| (key.to_owned(), value.to_owned())),
+    );
 }
 
 fn mount(spec: &mut ServiceSpec, kind: MountKind, read_only: bool) {
-    spec.task.container.mounts.push(Mount { read_only, ..Mount::new(kind, "/m") });
+    spec.task.container.mounts.push(Mount {
+        read_only,
+        ..Mount::new(kind, "/m")
+    });
 }
 
 fn bind(spec: &mut ServiceSpec, source: &str, read_only: bool) {
-    mount(spec, MountKind::Bind { source: source.to_owned(), options: Default::default() }, read_only);
+    mount(
+        spec,
+        MountKind::Bind {
+            source: source.to_owned(),
+            options: Default::default(),
+        },
+        read_only,
+    );
 }
 
 fn volume(spec: &mut ServiceSpec, source: &str, driver: &str, option: &str) {
-    let mut options = VolumeOptions { driver: driver.to_owned(), ..Default::default() };
+    let mut options = VolumeOptions {
+        driver: driver.to_owned(),
+        ..Default::default()
+    };
     label(&mut options.driver_options, option);
-    mount(spec, MountKind::Volume { source: source.to_owned(), options }, false);
+    mount(
+        spec,
+        MountKind::Volume {
+            source: source.to_owned(),
+            options,
+        },
+        false,
+    );
 }
 
 fn attach(spec: &mut ServiceSpec, target: impl ToString) {
@@ -329,10 +440,17 @@ fn a_new_service_cannot_become_the_sign_in_service_of_anothers_route() {
         let mut swarm = Swarm::new();
         put_routes(&mut swarm, user, |spec| {
             sign_in(spec, named);
-            spec.labels.extend(is_confined.then(|| (CONFINED.to_owned(), "true".to_owned())));
+            spec.labels
+                .extend(is_confined.then(|| (CONFINED.to_owned(), "true".to_owned())));
         });
-        let create = ControlRequest::CreateService { spec: Box::new(web(|it| it.name = "shop_gate".to_owned())) };
-        assert_eq!(swarm.check("deployer", create.clone()).is_none(), is_refused, "{user} {named}");
+        let create = ControlRequest::CreateService {
+            spec: Box::new(web(|it| it.name = "shop_gate".to_owned())),
+        };
+        assert_eq!(
+            swarm.check("deployer", create.clone()).is_none(),
+            is_refused,
+            "{user} {named}"
+        );
         swarm.allow("forward-auth=shop_gate").unwrap();
         assert!(swarm.check("deployer", create).is_some());
     }
@@ -341,8 +459,12 @@ fn a_new_service_cannot_become_the_sign_in_service_of_anothers_route() {
 #[test]
 fn an_operator_pauses_only_the_hosts_of_its_stack() {
     let mut swarm = Swarm::new();
-    put_routes(&mut swarm, "shop_web", |spec| label(&mut spec.labels, "shoal.route=shop.com:80"));
-    put_routes(&mut swarm, "bank_web", |spec| label(&mut spec.labels, "shoal.route=bank.com:80"));
+    put_routes(&mut swarm, "shop_web", |spec| {
+        label(&mut spec.labels, "shoal.route=shop.com:80")
+    });
+    put_routes(&mut swarm, "bank_web", |spec| {
+        label(&mut spec.labels, "shoal.route=bank.com:80")
+    });
     for (user, host, is_allowed) in [
         ("operator", "shop.com", true),
         ("viewer", "shop.com", false),
@@ -350,7 +472,10 @@ fn an_operator_pauses_only_the_hosts_of_its_stack() {
         ("admin", "unknown.com", false),
     ] {
         for pause in [None, Some(HostPause::default())] {
-            let request = ControlRequest::PauseHost { host: host.to_owned(), pause };
+            let request = ControlRequest::PauseHost {
+                host: host.to_owned(),
+                pause,
+            };
             assert_eq!(swarm.check(user, request).is_some(), is_allowed, "{user} {host}");
         }
     }
@@ -359,10 +484,21 @@ fn an_operator_pauses_only_the_hosts_of_its_stack() {
 #[test]
 fn a_stacks_own_volumes_need_no_allowance_and_the_leader_confines_them() {
     let mut swarm = Swarm::new();
-    for source in ["", "shop_db_data", "shop_data_{{.Task.Slot}}", "{{ .Service.Name }}-data"] {
-        assert!(!swarm.accepts(&web(|it| volume(it, source, "", ""))).contains(&false), "{source}");
+    for source in [
+        "",
+        "shop_db_data",
+        "shop_data_{{.Task.Slot}}",
+        "{{ .Service.Name }}-data",
+    ] {
+        assert!(
+            !swarm.accepts(&web(|it| volume(it, source, "", ""))).contains(&false),
+            "{source}"
+        );
     }
-    let forged = swarm.update(web(|it| label(&mut it.labels, "shoal.confined=true,shop_root")), Rollback::No);
+    let forged = swarm.update(
+        web(|it| label(&mut it.labels, "shoal.confined=true,shop_root")),
+        Rollback::No,
+    );
     assert_eq!(
         swarm.check("deployer", forged),
         Some(swarm.update(web(|it| label(&mut it.labels, "shoal.confined=true")), Rollback::No))
@@ -373,34 +509,78 @@ fn a_stacks_own_volumes_need_no_allowance_and_the_leader_confines_them() {
 fn nothing_leaves_its_stack_or_takes_anothers_name() {
     let swarm = Swarm::new();
     let network = |edit: fn(&mut NetworkSpec)| {
-        let mut spec = NetworkSpec { name: "shop_net".to_owned(), labels: in_stack("shop"), ..Default::default() };
+        let mut spec = NetworkSpec {
+            name: "shop_net".to_owned(),
+            labels: in_stack("shop"),
+            ..Default::default()
+        };
         edit(&mut spec);
         [
-            ControlRequest::CreateNetwork { spec: Box::new(spec.clone()) },
-            release(ReleaseTarget::Specs(StackSpecs { networks: vec![spec], ..Default::default() })),
+            ControlRequest::CreateNetwork {
+                spec: Box::new(spec.clone()),
+            },
+            release(ReleaseTarget::Specs(StackSpecs {
+                networks: vec![spec],
+                ..Default::default()
+            })),
         ]
     };
     let secret = |name: &str, driver| {
-        let spec = SecretOrConfigSpec { name: name.to_owned(), labels: in_stack("shop"), driver, ..Default::default() };
+        let spec = SecretOrConfigSpec {
+            name: name.to_owned(),
+            labels: in_stack("shop"),
+            driver,
+            ..Default::default()
+        };
         let kind = SecretOrConfigKind::Secret;
         [
-            ControlRequest::CreateSecretOrConfig { kind, spec: Box::new(spec.clone()) },
-            release(ReleaseTarget::Specs(StackSpecs { secrets_and_configs: vec![(kind, spec)], ..Default::default() })),
+            ControlRequest::CreateSecretOrConfig {
+                kind,
+                spec: Box::new(spec.clone()),
+            },
+            release(ReleaseTarget::Specs(StackSpecs {
+                secrets_and_configs: vec![(kind, spec)],
+                ..Default::default()
+            })),
         ]
     };
     let service = |edit: Edit| {
-        [ControlRequest::CreateService { spec: Box::new(web(edit)) }, swarm.update(web(edit), Rollback::No)]
+        [
+            ControlRequest::CreateService {
+                spec: Box::new(web(edit)),
+            },
+            swarm.update(web(edit), Rollback::No),
+        ]
     };
-    let step = OneOff { privileged: true, ..Default::default() };
+    let step = OneOff {
+        privileged: true,
+        ..Default::default()
+    };
     let requests = [
         network(|it| it.name = "bank_net".to_owned()),
         network(|it| it.ingress = true),
         network(|it| it.labels = in_stack("bank")),
-        network(|it| it.per_host = Some(PerHost { driver: LocalDriver::Macvlan, configuration: String::new() })),
-        network(|it| label(&mut it.driver_options, "com.docker.network.driver.overlay.vxlanid_list=4097")),
+        network(|it| {
+            it.per_host = Some(PerHost {
+                driver: LocalDriver::Macvlan,
+                configuration: String::new(),
+            })
+        }),
+        network(|it| {
+            label(
+                &mut it.driver_options,
+                "com.docker.network.driver.overlay.vxlanid_list=4097",
+            )
+        }),
         secret("bank_key", None),
         secret("shop_eu_key", None),
-        secret("shop_key", Some(SecretDriver { name: "vault".to_owned(), options: Labels::new() })),
+        secret(
+            "shop_key",
+            Some(SecretDriver {
+                name: "vault".to_owned(),
+                options: Labels::new(),
+            }),
+        ),
         service(|it| it.labels.clear()),
         service(|it| it.labels = in_stack("bank")),
         service(|it| it.name = "shop_EU_db".to_owned()),
@@ -430,17 +610,28 @@ fn an_operator_only_scales_and_restarts_even_a_privileged_service() {
             edit(it)
         })
     };
-    swarm.0.change(swarm.service(), |service| service.spec = privileged(|_| ()));
+    swarm
+        .0
+        .change(swarm.service(), |service| service.spec = privileged(|_| ()));
     let cases: [(Edit, bool); 5] = [
         (|it| it.mode = ServiceMode::Replicated { replicas: 9 }, true),
-        (|it| it.labels.extend([("shoal.stopped".to_owned(), "true".to_owned())]), true),
-        (|it| it.labels.extend([("shoal.rebalance".to_owned(), "true".to_owned())]), false),
+        (
+            |it| it.labels.extend([("shoal.stopped".to_owned(), "true".to_owned())]),
+            true,
+        ),
+        (
+            |it| it.labels.extend([("shoal.rebalance".to_owned(), "true".to_owned())]),
+            false,
+        ),
         (|it| it.task.force_update = 1, true),
         (|it| it.task.container.args.push("sh".to_owned()), false),
     ];
     for (edit, is_allowed) in cases {
-        let accepted = ["viewer", "operator", "deployer"]
-            .map(|user| swarm.check(user, swarm.update(privileged(edit), Rollback::No)).is_some());
+        let accepted = ["viewer", "operator", "deployer"].map(|user| {
+            swarm
+                .check(user, swarm.update(privileged(edit), Rollback::No))
+                .is_some()
+        });
         assert_eq!(accepted, [false, is_allowed, is_allowed]);
     }
 }
@@ -465,16 +656,31 @@ fn invalid_and_nested_allowances_are_refused() {
 
 #[test]
 fn an_operator_can_promote_only_a_restart() {
-    let edits: [(Edit, bool); 2] =
-        [(|spec| spec.task.force_update += 1, true), (|spec| spec.task.container.image.push('2'), false)];
+    let edits: [(Edit, bool); 2] = [
+        (|spec| spec.task.force_update += 1, true),
+        (|spec| spec.task.container.image.push('2'), false),
+    ];
     for (edit, is_allowed) in edits {
         let mut swarm = Swarm::new();
         swarm.apply(swarm.update(web(edit), Rollback::No)).unwrap();
-        let canary = Canary { id: Version(1), share: Share::NONE, stage: CanaryStage::Ready, slots: [2].into() };
-        swarm.0.change(swarm.service(), |service| service.canary = Some(Box::new(canary)));
+        let canary = Canary {
+            id: Version(1),
+            share: Share::NONE,
+            stage: CanaryStage::Ready,
+            slots: [2].into(),
+        };
+        swarm
+            .0
+            .change(swarm.service(), |service| service.canary = Some(Box::new(canary)));
         let may = |user| {
             swarm
-                .check(user, ControlRequest::PromoteService { reference: "shop_web".to_owned(), version: None })
+                .check(
+                    user,
+                    ControlRequest::PromoteService {
+                        reference: "shop_web".to_owned(),
+                        version: None,
+                    },
+                )
                 .is_some()
         };
         assert_eq!(["viewer", "operator", "deployer"].map(may), [false, is_allowed, true]);
@@ -484,8 +690,16 @@ fn an_operator_can_promote_only_a_restart() {
 #[test]
 fn a_new_oidc_rule_must_name_an_owner_and_an_existing_one_is_reported() {
     let user = |claims: &str| {
-        let claims = claims.split(' ').map(|name| (name.to_owned(), "1".to_owned())).collect();
-        let trust = OidcTrust { issuer: "https://ci".into(), audience: "shoal".into(), claims, roots: String::new() };
+        let claims = claims
+            .split(' ')
+            .map(|name| (name.to_owned(), "1".to_owned()))
+            .collect();
+        let trust = OidcTrust {
+            issuer: "https://ci".into(),
+            audience: "shoal".into(),
+            claims,
+            roots: String::new(),
+        };
         User {
             id: UserId::from_random(9),
             meta: Meta::default(),
@@ -496,7 +710,9 @@ fn a_new_oidc_rule_must_name_an_owner_and_an_existing_one_is_reported() {
             oidc: Some(trust),
         }
     };
-    let access = |request| ControlRequest::Access { request: Box::new(request) };
+    let access = |request| ControlRequest::Access {
+        request: Box::new(request),
+    };
     for (claims, is_accepted) in [
         ("ref environment", false),
         ("ref repository_visibility job_workflow_ref", false),
@@ -506,7 +722,9 @@ fn a_new_oidc_rule_must_name_an_owner_and_an_existing_one_is_reported() {
         ("sub", true),
     ] {
         assert_eq!(
-            Swarm::new().apply(access(AccessRequest::CreateUser(user(claims)))).is_ok(),
+            Swarm::new()
+                .apply(access(AccessRequest::CreateUser(user(claims))))
+                .is_ok(),
             is_accepted,
             "{claims}"
         );
@@ -517,17 +735,27 @@ fn a_new_oidc_rule_must_name_an_owner_and_an_existing_one_is_reported() {
     let mut swarm = Swarm::new();
     swarm.0.put(user("ref environment"));
     let rights = Rights::of(UserRole::Viewer, "shop");
-    swarm.apply(access(AccessRequest::Grant { name: "ci".to_owned(), rights })).unwrap();
+    swarm
+        .apply(access(AccessRequest::Grant {
+            name: "ci".to_owned(),
+            rights,
+        }))
+        .unwrap();
 }
 
 #[test]
 fn a_task_of_an_earlier_spec_keeps_its_data_from_a_deployer_until_it_ends() {
     let mut swarm = Swarm::new();
     let old = swarm.run(web(|it| bind(it, "/etc", false)));
-    swarm.apply(swarm.update(web(|it| label(&mut it.labels, "shoal.confined=true")), Rollback::No)).unwrap();
+    swarm
+        .apply(swarm.update(web(|it| label(&mut it.labels, "shoal.confined=true")), Rollback::No))
+        .unwrap();
     let reference = || "shop_web".to_owned();
     let requests = [
-        ControlRequest::RequestBackupAction { reference: reference(), request: BackupAction::Backup },
+        ControlRequest::RequestBackupAction {
+            reference: reference(),
+            request: BackupAction::Backup,
+        },
         ControlRequest::RequestBackupAction {
             reference: reference(),
             request: BackupAction::Restore { at: None, node: None },
@@ -536,9 +764,16 @@ fn a_task_of_an_earlier_spec_keeps_its_data_from_a_deployer_until_it_ends() {
             reference: reference(),
             request: BackupAction::Failover { is_forced: true },
         },
-        ControlRequest::CreateMove { subject: MoveRequest::Task { reference: reference() }, target: String::new() },
+        ControlRequest::CreateMove {
+            subject: MoveRequest::Task { reference: reference() },
+            target: String::new(),
+        },
     ];
-    let accepted = |swarm: &Swarm| requests.clone().map(|request| swarm.check("deployer", request).is_some());
+    let accepted = |swarm: &Swarm| {
+        requests
+            .clone()
+            .map(|request| swarm.check("deployer", request).is_some())
+    };
     assert_eq!(accepted(&swarm), [false; 4]);
     swarm.0.change(old, |task| task.status.state = TaskState::Shutdown);
     assert_eq!(accepted(&swarm), [true; 4]);
@@ -548,11 +783,20 @@ fn a_task_of_an_earlier_spec_keeps_its_data_from_a_deployer_until_it_ends() {
 fn a_deployer_cannot_start_an_administrators_privileged_job() {
     let mut swarm = Swarm::new();
     for (suffix, privileged) in [("plain", false), ("root", true)] {
-        let one_off = Box::new(OneOff { privileged, ..Default::default() });
+        let one_off = Box::new(OneOff {
+            privileged,
+            ..Default::default()
+        });
         swarm
-            .apply(ControlRequest::RunTask { reference: "shop_web".to_owned(), suffix: suffix.to_owned(), one_off })
+            .apply(ControlRequest::RunTask {
+                reference: "shop_web".to_owned(),
+                suffix: suffix.to_owned(),
+                one_off,
+            })
             .unwrap();
-        let start = ControlRequest::StartTask { reference: format!("shop_web-{suffix}") };
+        let start = ControlRequest::StartTask {
+            reference: format!("shop_web-{suffix}"),
+        };
         assert_eq!(swarm.check("deployer", start).is_some(), !privileged);
     }
 }
@@ -564,7 +808,12 @@ fn a_deployers_labels_reach_only_tasks_that_it_could_enter() {
         let task = swarm.run(web(earlier));
         swarm.apply(swarm.update(web(later), Rollback::No)).unwrap();
         let tables = swarm.0.tables();
-        check_labels_reach(tables, tables.service(swarm.service()).unwrap(), tables.task(task).unwrap()).is_ok()
+        check_labels_reach(
+            tables,
+            tables.service(swarm.service()).unwrap(),
+            tables.task(task).unwrap(),
+        )
+        .is_ok()
     };
     let confined: Edit = |it| label(&mut it.labels, "shoal.confined=true");
     assert!(!reaches(|it| bind(it, "/etc", false), confined));
@@ -585,16 +834,31 @@ fn a_volume_and_its_services_name_stay_with_the_stack_that_used_them() {
     // The stack shop_eu has a service, so shop could not take these names now.
     swarm.leave_volume("shop", "shop_eu_db", "shop_eu_data");
     let may_create = |swarm: &Swarm, name: &str, source: &str| {
-        let spec = ServiceSpec { name: name.to_owned(), ..web(|it| volume(it, source, "", "")) };
-        swarm.check("deployer", ControlRequest::CreateService { spec: Box::new(spec) }).is_some()
+        let spec = ServiceSpec {
+            name: name.to_owned(),
+            ..web(|it| volume(it, source, "", ""))
+        };
+        swarm
+            .check("deployer", ControlRequest::CreateService { spec: Box::new(spec) })
+            .is_some()
     };
     assert!(may_create(&swarm, "shop_eu_db", "shop_eu_data"));
     assert!(may_create(&swarm, "shop_us_new", "shop_us_unused"));
     assert!(!may_create(&swarm, "shop_us_db", ""));
     assert!(!may_create(&swarm, "shop_new", "shop_us_data_1"));
     assert!(!may_create(&swarm, "shop_new", "shop_us_data_{{.Task.Slot}}"));
-    let sees = |name| may_see_named(swarm.0.tables(), &Rights::of(UserRole::Viewer, "shop"), Right::View, name);
-    assert_eq!(["shop_eu_db", "shop_us_db", "shop_unknown"].map(sees), [true, false, false]);
+    let sees = |name| {
+        may_see_named(
+            swarm.0.tables(),
+            &Rights::of(UserRole::Viewer, "shop"),
+            Right::View,
+            name,
+        )
+    };
+    assert_eq!(
+        ["shop_eu_db", "shop_us_db", "shop_unknown"].map(sees),
+        [true, false, false]
+    );
 
     // An earlier release recorded no stack, so only the node can tell.
     let mut record = VolumeRecord::clone(swarm.0.tables().volume_record(foreign).unwrap());
@@ -607,24 +871,55 @@ fn a_volume_and_its_services_name_stay_with_the_stack_that_used_them() {
 fn a_deployer_can_roll_back_past_a_removed_secret_only_with_one_that_it_may_use() {
     let mut swarm = Swarm::new();
     let kind = SecretOrConfigKind::Secret;
-    let own = SecretOrConfigSpec { name: "shop_key".to_owned(), labels: in_stack("shop"), ..Default::default() };
-    swarm.0.put(SecretOrConfig { id: SecretOrConfigId::from_random(3), meta: Meta::default(), kind, spec: own });
-    let key = UserKey { id: swarm.0.tables().user_named("deployer").unwrap().id, serial: 0 };
-    let deployer = Actor { name: "deployer".to_owned(), kind: ActorKind::User(key) };
+    let own = SecretOrConfigSpec {
+        name: "shop_key".to_owned(),
+        labels: in_stack("shop"),
+        ..Default::default()
+    };
+    swarm.0.put(SecretOrConfig {
+        id: SecretOrConfigId::from_random(3),
+        meta: Meta::default(),
+        kind,
+        spec: own,
+    });
+    let key = UserKey {
+        id: swarm.0.tables().user_named("deployer").unwrap().id,
+        serial: 0,
+    };
+    let deployer = Actor {
+        name: "deployer".to_owned(),
+        kind: ActorKind::User(key),
+    };
     for (name, is_allowed) in [("shop_key", true), ("bank_key", false)] {
-        let target = SecretOrConfigTarget::File(FileTarget { name: "key".to_owned(), uid: 0, gid: 0, mode: 0o444 });
-        let removed = SecretOrConfigRef { kind, id: SecretOrConfigId::from_random(4), name: name.to_owned(), target };
+        let target = SecretOrConfigTarget::File(FileTarget {
+            name: "key".to_owned(),
+            uid: 0,
+            gid: 0,
+            mode: 0o444,
+        });
+        let removed = SecretOrConfigRef {
+            kind,
+            id: SecretOrConfigId::from_random(4),
+            name: name.to_owned(),
+            target,
+        };
         let earlier = web(|spec| spec.task.container.secrets_and_configs.push(removed));
-        swarm.0.change(swarm.service(), |service| service.previous_spec = Some(Box::new(earlier.clone())));
+        swarm.0.change(swarm.service(), |service| {
+            service.previous_spec = Some(Box::new(earlier.clone()))
+        });
         let revision = swarm.0.tables().stack_revisions("shop")[0].id;
-        swarm.0.change(swarm.0.tables().entries_of(revision)[0].id, |entry| entry.after = Some(earlier.into()));
+        swarm.0.change(swarm.0.tables().entries_of(revision)[0].id, |entry| {
+            entry.after = Some(earlier.into())
+        });
 
         let mut of_stack = release(ReleaseTarget::Revision(Some(1)));
         for mut request in [swarm.update(web(|_| ()), Rollback::Previous), of_stack.clone()] {
             let error = authorize(swarm.0.tables(), Some(&deployer), &mut request).unwrap_err();
             assert!(error.message.contains("--keep-secrets"), "{error}");
         }
-        let ControlRequest::Release { release } = &mut of_stack else { panic!("not a release") };
+        let ControlRequest::Release { release } = &mut of_stack else {
+            panic!("not a release")
+        };
         release.policy.keeps_secrets = true;
         for request in [swarm.update(web(|_| ()), Rollback::KeepSecrets), of_stack] {
             assert_eq!(swarm.check("deployer", request).is_some(), is_allowed, "{name}");
@@ -648,14 +943,22 @@ fn a_deployer_cannot_move_or_restore_a_group_with_a_service_of_another_stack() {
                 subject: MoveRequest::Task { reference: reference() },
                 target: "h".to_owned(),
             },
-            ControlRequest::RequestBackupAction { reference: reference(), request: restore },
+            ControlRequest::RequestBackupAction {
+                reference: reference(),
+                request: restore,
+            },
         ];
         requests.map(|request| swarm.check("deployer", request).is_some())
     };
     assert_eq!(allowed(&swarm), [true; 2]);
-    let mut other = ServiceSpec { name: "bank_db".to_owned(), ..member };
+    let mut other = ServiceSpec {
+        name: "bank_db".to_owned(),
+        ..member
+    };
     other.labels.extend(in_stack("bank"));
-    swarm.apply(ControlRequest::CreateService { spec: Box::new(other) }).unwrap();
+    swarm
+        .apply(ControlRequest::CreateService { spec: Box::new(other) })
+        .unwrap();
     assert_eq!(allowed(&swarm), [false; 2]);
 }
 
@@ -663,17 +966,32 @@ fn a_deployer_cannot_move_or_restore_a_group_with_a_service_of_another_stack() {
 fn a_deployer_joins_only_the_namespaces_of_what_it_could_deploy() {
     let mut swarm = Swarm::new();
     let may_join = |swarm: &Swarm, namespaces: &str| {
-        let mut spec = ServiceSpec { name: "shop_app".to_owned(), ..web(|_| ()) };
-        label(&mut spec.task.container.labels, &format!("shoal.namespaces={namespaces}"));
-        swarm.check("deployer", ControlRequest::CreateService { spec: Box::new(spec) }).is_some()
+        let mut spec = ServiceSpec {
+            name: "shop_app".to_owned(),
+            ..web(|_| ())
+        };
+        label(
+            &mut spec.task.container.labels,
+            &format!("shoal.namespaces={namespaces}"),
+        );
+        swarm
+            .check("deployer", ControlRequest::CreateService { spec: Box::new(spec) })
+            .is_some()
     };
     assert!(may_join(&swarm, "network=service:shop_web,ipc=service:shop_new"));
     assert!(!may_join(&swarm, "pid=service:shop_web"));
-    for namespaces in ["pid=host", "ipc=host", "network=service:bank_web", "ipc=service:shop_eu_web", "ipc=service:db"]
-    {
+    for namespaces in [
+        "pid=host",
+        "ipc=host",
+        "network=service:bank_web",
+        "ipc=service:shop_eu_web",
+        "ipc=service:db",
+    ] {
         assert!(!may_join(&swarm, namespaces), "{namespaces}");
     }
-    swarm.run(web(|it| label(&mut it.task.container.labels, "shoal.namespaces=pid=host")));
+    swarm.run(web(|it| {
+        label(&mut it.task.container.labels, "shoal.namespaces=pid=host")
+    }));
     assert!(!may_join(&swarm, "ipc=service:shop_web"));
     // The administrator's task still runs.
     swarm.0.change(swarm.service(), |service| service.spec = web(|_| ()));
@@ -684,19 +1002,40 @@ fn a_deployer_joins_only_the_namespaces_of_what_it_could_deploy() {
 fn a_service_that_a_deployer_has_joined_does_not_return_with_more_rights() {
     let mut swarm = Swarm::new();
     let create = |name: &str, namespaces: &str| {
-        let mut spec = ServiceSpec { name: name.to_owned(), ..web(|_| ()) };
+        let mut spec = ServiceSpec {
+            name: name.to_owned(),
+            ..web(|_| ())
+        };
         spec.labels.insert(HOME.to_owned(), "true".to_owned());
-        label(&mut spec.task.container.labels, &format!("shoal.namespaces={namespaces}"));
+        label(
+            &mut spec.task.container.labels,
+            &format!("shoal.namespaces={namespaces}"),
+        );
         ControlRequest::CreateService { spec: Box::new(spec) }
     };
-    swarm.apply(swarm.update(web(|it| label(&mut it.labels, "shoal.home=true")), Rollback::No)).unwrap();
+    swarm
+        .apply(swarm.update(web(|it| label(&mut it.labels, "shoal.home=true")), Rollback::No))
+        .unwrap();
     swarm.apply(create("shop_db", "ipc=service:shop_web")).unwrap();
-    let confined = swarm.check("deployer", create("shop_app", "ipc=service:shop_db")).unwrap();
+    let confined = swarm
+        .check("deployer", create("shop_app", "ipc=service:shop_db"))
+        .unwrap();
     swarm.apply(confined).unwrap();
-    swarm.apply(ControlRequest::RemoveService { reference: "shop_web".to_owned() }).unwrap();
+    swarm
+        .apply(ControlRequest::RemoveService {
+            reference: "shop_web".to_owned(),
+        })
+        .unwrap();
 
-    let error = swarm.apply(ControlRequest::CreateService { spec: Box::new(web(|_| ())) }).unwrap_err();
-    assert!(error.message.contains("shop_db cannot join the namespaces of shop_web"), "{error}");
+    let error = swarm
+        .apply(ControlRequest::CreateService {
+            spec: Box::new(web(|_| ())),
+        })
+        .unwrap_err();
+    assert!(
+        error.message.contains("shop_db cannot join the namespaces of shop_web"),
+        "{error}"
+    );
     let error = swarm.apply(create("shop_web", "pid=host")).unwrap_err();
     assert!(error.message.contains("a deployer's service shop_app"), "{error}");
 }

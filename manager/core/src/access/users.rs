@@ -18,27 +18,49 @@ pub(crate) fn apply(
     request: AccessRequest,
 ) -> Result<ControlReply, ControlError> {
     let tables = pending.tables();
-    let find =
-        |name: &str| tables.user_named(name).map(|user| User::clone(user)).ok_or_else(|| not_found("user", name));
+    let find = |name: &str| {
+        tables
+            .user_named(name)
+            .map(|user| User::clone(user))
+            .ok_or_else(|| not_found("user", name))
+    };
     match request {
         AccessRequest::CreateCa(ca) => pending.change_cluster(|cluster| {
             cluster.user_ca.get_or_insert(Box::new(ca));
         }),
         AccessRequest::CreateUser(user) => {
             if tables.user_named(&user.name).is_some_and(|other| other.id != user.id) {
-                let text = format!("user {} already exists: use shoal user grant or shoal user renew", user.name);
+                let text = format!(
+                    "user {} already exists: use shoal user grant or shoal user renew",
+                    user.name
+                );
                 return Err(ControlError::new(ControlErrorKind::Conflict, text));
             }
             if tables.users().count() >= USERS_MAX {
-                return Err(invalid(format!("a swarm can have at most {USERS_MAX} users: remove one")));
+                return Err(invalid(format!(
+                    "a swarm can have at most {USERS_MAX} users: remove one"
+                )));
             }
             user.oidc.iter().try_for_each(check_oidc)?;
-            put_user(pending, User { meta: Meta { created_at: pending.now(), ..Meta::default() }, ..user })?;
+            put_user(
+                pending,
+                User {
+                    meta: Meta {
+                        created_at: pending.now(),
+                        ..Meta::default()
+                    },
+                    ..user
+                },
+            )?;
         }
         AccessRequest::RemoveUser { name } => pending.remove(ObjectKey::User(find(&name)?.id)),
         AccessRequest::Renew { name, serial, expires } => {
             let user = find(&name)?;
-            pending.put(User { serial, expires: user.expires.and(Some(expires)), ..user });
+            pending.put(User {
+                serial,
+                expires: user.expires.and(Some(expires)),
+                ..user
+            });
         }
         AccessRequest::Grant { name, rights } => {
             let mut user = find(&name)?;
@@ -49,7 +71,9 @@ pub(crate) fn apply(
         AccessRequest::Revoke { name, scopes, build } => {
             let mut user = find(&name)?;
             if let Some(scope) = scopes.iter().find(|scope| user.rights.roles.remove(*scope).is_none()) {
-                return Err(invalid(format!("user {name} has no role for {scope:?}: see shoal user ls")));
+                return Err(invalid(format!(
+                    "user {name} has no role for {scope:?}: see shoal user ls"
+                )));
             }
             user.rights.build &= !build;
             pending.put(user);
@@ -72,9 +96,18 @@ fn put_user(pending: &mut PendingState, user: User) -> Result<(), ControlError> 
         .filter(|scope| *scope != WHOLE_SWARM)
         .try_for_each(|stack| check_name("stack", stack, "-_"))?;
     // DNS ignores case, so such stacks would own the same names.
-    let is_similar =
-        |known: &&str| user.rights.roles.keys().any(|stack| stack != known && stack.eq_ignore_ascii_case(known));
-    if let Some(known) = pending.tables().services().filter_map(|service| service.spec.stack()).find(is_similar) {
+    let is_similar = |known: &&str| {
+        user.rights
+            .roles
+            .keys()
+            .any(|stack| stack != known && stack.eq_ignore_ascii_case(known))
+    };
+    if let Some(known) = pending
+        .tables()
+        .services()
+        .filter_map(|service| service.spec.stack())
+        .find(is_similar)
+    {
         return Err(invalid(format!(
             "a role's stack differs from the stack {known} only in case: use that name, or another"
         )));
@@ -94,18 +127,28 @@ fn check_size(object: &impl serde::Serialize) -> Result<(), ControlError> {
 }
 
 fn check_oidc(trust: &OidcTrust) -> Result<(), ControlError> {
-    let OidcTrust { issuer, audience, claims, roots: _ } = trust;
-    let own_claims = claims.keys().filter(|name| !matches!(name.as_str(), "iss" | "aud")).count();
-    Err(invalid(if !issuer.starts_with("https://") || issuer.contains(['?', '#']) {
-        format!("invalid OIDC issuer {issuer:?}: give its https:// URL, without a query or a fragment")
-    } else if audience.is_empty() || claims.values().any(String::is_empty) {
-        "the OIDC audience or a claim is empty: give it a value".to_owned()
-    } else if !trust.names_owner() || (!claims.contains_key("sub") && own_claims < 2) {
-        "an issuer serves all of its customers: require the claim sub, or one for the repository, such as repository_id or project_id, and one for the branch"
+    let OidcTrust {
+        issuer,
+        audience,
+        claims,
+        roots: _,
+    } = trust;
+    let own_claims = claims
+        .keys()
+        .filter(|name| !matches!(name.as_str(), "iss" | "aud"))
+        .count();
+    Err(invalid(
+        if !issuer.starts_with("https://") || issuer.contains(['?', '#']) {
+            format!("invalid OIDC issuer {issuer:?}: give its https:// URL, without a query or a fragment")
+        } else if audience.is_empty() || claims.values().any(String::is_empty) {
+            "the OIDC audience or a claim is empty: give it a value".to_owned()
+        } else if !trust.names_owner() || (!claims.contains_key("sub") && own_claims < 2) {
+            "an issuer serves all of its customers: require the claim sub, or one for the repository, such as repository_id or project_id, and one for the branch"
             .to_owned()
-    } else {
-        return Ok(());
-    }))
+        } else {
+            return Ok(());
+        },
+    ))
 }
 
 fn change_policy(
@@ -120,7 +163,9 @@ fn change_policy(
     let mut policy = match tables.policy_of(&stack) {
         Some(policy) => StackPolicy::clone(policy),
         None if tables.stack_policies().count() >= USERS_MAX => {
-            return Err(invalid(format!("at most {USERS_MAX} stacks can have allowances: remove some")));
+            return Err(invalid(format!(
+                "at most {USERS_MAX} stacks can have allowances: remove some"
+            )));
         }
         None => StackPolicy {
             id: unused_id(random, |id| tables.stack_policy(*id).is_none()),

@@ -26,7 +26,9 @@ pub(super) fn check_backup_labels(
     problems: &mut Problems,
 ) {
     let stored_labels = existing.map(|service| &service.spec.labels);
-    let Some(settings) = check_labels(tables, stored_labels, &spec.labels, problems) else { return };
+    let Some(settings) = check_labels(tables, stored_labels, &spec.labels, problems) else {
+        return;
+    };
     if !is_requested(&spec.labels) {
         // Another member of its group may make the snapshots.
         if !settings.binds.is_empty() || !settings.skipped.is_empty() {
@@ -43,7 +45,10 @@ pub(super) fn check_backup_labels(
     let ServiceMode::Replicated { replicas } = spec.mode else {
         return problems.add(format!("label {label} applies only to replicated services: remove it"));
     };
-    let other_slots = tables.backup_records().filter(|record| record.service != spec.name).count() as u64;
+    let other_slots = tables
+        .backup_records()
+        .filter(|record| record.service != spec.name)
+        .count() as u64;
     let own_slots = if spec.has_home() { 1 } else { replicas };
     problems.add_if(other_slots.saturating_add(own_slots) > BACKED_UP_SLOTS_MAX, || {
         format!("label {label}: at most {BACKED_UP_SLOTS_MAX} replicas in a swarm can have backups or a standby copy")
@@ -54,7 +59,9 @@ pub(super) fn check_backup_labels(
         && let Some(node) = existing.and_then(|service| node_without_failover(tables, service))
     {
         let node = display_name(node);
-        problems.add(format!("label {FAILOVER_AFTER}: node {node} runs an older version of shoald: upgrade it"));
+        problems.add(format!(
+            "label {FAILOVER_AFTER}: node {node} runs an older version of shoald: upgrade it"
+        ));
     }
     let never_waits = WaitForVolumes::from_labels(&spec.labels) == Ok(Some(WaitForVolumes::No));
     problems.add_if(settings.standby.is_some() && never_waits, || {
@@ -84,9 +91,17 @@ fn check_mounts(spec: &ServiceSpec, settings: &Settings, label: &str, problems: 
         }
     }
     // Each source also begins with itself.
-    let is_nested = |inner: &str| sources.iter().filter(|outer| Path::new(inner).starts_with(outer)).count() > 1;
+    let is_nested = |inner: &str| {
+        sources
+            .iter()
+            .filter(|outer| Path::new(inner).starts_with(outer))
+            .count()
+            > 1
+    };
     for inner in sources.iter().filter(|source| is_nested(source)) {
-        problems.add(format!("label {SNAPSHOT_BINDS}: {inner:?} is part of another listed mount: list only that one"));
+        problems.add(format!(
+            "label {SNAPSHOT_BINDS}: {inner:?} is part of another listed mount: list only that one"
+        ));
     }
     for mount in mounts {
         if let MountKind::Volume { source, .. } = &mount.kind {
@@ -106,7 +121,11 @@ fn check_mounts(spec: &ServiceSpec, settings: &Settings, label: &str, problems: 
             "label {SNAPSHOT_SKIP}: a snapshot always holds the named volume at {path:?}: remove that path"
         ));
     }
-    for device in written.iter().filter_map(|mount| mount.device).filter(|device| device.starts_with("/dev/")) {
+    for device in written
+        .iter()
+        .filter_map(|mount| mount.device)
+        .filter(|device| device.starts_with("/dev/"))
+    {
         problems.add(format!(
             "label {label}: a snapshot cannot hold the block device {device}: mount it on the host, and bind a \
              directory in it"
@@ -153,7 +172,9 @@ pub(super) fn check_swarm_backups(tables: &Tables, labels: &Labels) -> Result<()
     let stored_labels = tables.cluster().map(|cluster| &cluster.spec.labels);
     let settings = check_labels(tables, stored_labels, labels, &mut problems);
     let wants_standby = settings.is_some_and(|settings| settings.standby.is_some());
-    problems.add_if(wants_standby, || format!("label {STANDBY} applies only to services: add managers instead"));
+    problems.add_if(wants_standby, || {
+        format!("label {STANDBY} applies only to services: add managers instead")
+    });
     problems.into_result()
 }
 
@@ -162,7 +183,9 @@ pub(super) fn backup_users<'a>(
     tables: &'a Tables,
     secret: &'a SecretOrConfig,
 ) -> impl Iterator<Item = (&'a str, &'a String)> {
-    let services = tables.services().map(|service| (service.spec.name.as_str(), &service.spec.labels));
+    let services = tables
+        .services()
+        .map(|service| (service.spec.name.as_str(), &service.spec.labels));
     let all = services.chain(tables.cluster().map(|cluster| ("the swarm", &cluster.spec.labels)));
     let names_secret = |labels: &Labels| credentials::secret(tables, labels).is_some_and(|named| named.id == secret.id);
     let users = all.filter(move |(_, labels)| names_secret(labels));

@@ -21,12 +21,21 @@ pub(crate) fn check_certificates<'a>(
     let mut problems = Problems::default();
     let mut parsed = BTreeMap::new();
     let groups = specs.into_iter().flat_map(|spec| {
-        let routes = ServiceRoutes::from_labels(&spec.labels).unwrap_or_default().unwrap_or_default();
+        let routes = ServiceRoutes::from_labels(&spec.labels)
+            .unwrap_or_default()
+            .unwrap_or_default();
         by_certificate(&routes).into_iter().map(move |group| (spec, group))
     });
     for (spec, routes) in groups {
-        let Some(new) = routes.certificate.as_ref().and_then(|name| secret(after, spec, name)) else { continue };
-        for host in routes.routes.iter().filter(|route| route.is_tls).map(|route| &route.host) {
+        let Some(new) = routes.certificate.as_ref().and_then(|name| secret(after, spec, name)) else {
+            continue;
+        };
+        for host in routes
+            .routes
+            .iter()
+            .filter(|route| route.is_tls)
+            .map(|route| &route.host)
+        {
             let old = supplied(before, host);
             if old.is_some_and(|old| old.spec.data == new.spec.data) {
                 continue;
@@ -69,7 +78,9 @@ pub(crate) fn check_all_certificates(before: &Tables, after: &Tables, now: Times
 pub(super) fn is_served(tables: &Tables, version: &SecretOrConfig) -> bool {
     tables.routed_hosts().any(|host| {
         let current = supplied(tables, host).filter(|it| version.spec.labels.get(VERSION_OF) == Some(&it.spec.name));
-        current.and_then(|current| fitting_version(tables, current, host)).is_some_and(|it| it.id == version.id)
+        current
+            .and_then(|current| fitting_version(tables, current, host))
+            .is_some_and(|it| it.id == version.id)
     })
 }
 
@@ -84,10 +95,16 @@ fn valid_leaf(secret: &SecretOrConfig, now: Timestamp) -> Result<Leaf, String> {
     let leaf = Leaf::parse(secret.spec.data.reveal())?;
     let date = |at: Timestamp| jiff::Timestamp::from_second(at.0 / 1_000_000_000).unwrap_or_default();
     if leaf.not_after <= now {
-        return Err(format!("the certificate expired at {}: supply a current one", date(leaf.not_after)));
+        return Err(format!(
+            "the certificate expired at {}: supply a current one",
+            date(leaf.not_after)
+        ));
     }
     if leaf.not_before > now + CERTIFICATE_CLOCK_SKEW {
-        return Err(format!("the certificate is not valid before {}: supply it then", date(leaf.not_before)));
+        return Err(format!(
+            "the certificate is not valid before {}: supply it then",
+            date(leaf.not_before)
+        ));
     }
     Ok(leaf)
 }

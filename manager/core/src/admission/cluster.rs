@@ -42,7 +42,10 @@ pub(crate) fn check_cluster_update(
     if [DNS_PREFIX, ACME_EAB].iter().any(is_changed) {
         check_dns_settings(tables, &spec.labels)?;
     }
-    if ["shoal.backup.", "shoal.snapshot.", "shoal.standby"].iter().any(is_changed) {
+    if ["shoal.backup.", "shoal.snapshot.", "shoal.standby"]
+        .iter()
+        .any(is_changed)
+    {
         check_swarm_backups(tables, &spec.labels)?;
     }
     if is_changed(&"shoal.users.") {
@@ -83,7 +86,9 @@ pub(crate) fn check_cluster(spec: &ClusterSpec) -> Result<(), ControlError> {
         problems.add(problem);
     }
     if let Some(Err(errors)) = spec.log_driver.as_ref().map(LogConfig::parse) {
-        errors.into_iter().for_each(|problem| problems.add(format!("TaskDefaults: {problem}")));
+        errors
+            .into_iter()
+            .for_each(|problem| problems.add(format!("TaskDefaults: {problem}")));
     }
     check_default_log_tag(spec.log_driver.as_ref(), &mut problems);
     problems.check_size("swarm", spec, "shorten its labels");

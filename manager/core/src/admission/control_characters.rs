@@ -41,16 +41,32 @@ fn values(spec: &ServiceSpec) -> BTreeSet<(&'static str, String)> {
     let fields: [(&str, Vec<String>); 9] = [
         ("ContainerSpec.Hostname", sample_hostname(spec).into_iter().collect()),
         // Like a line of /etc/hosts, an entry may separate its address and names with tabs.
-        ("ContainerSpec.Hosts", container.hosts.iter().map(|entry| entry.replace('\t', " ")).collect()),
+        (
+            "ContainerSpec.Hosts",
+            container.hosts.iter().map(|entry| entry.replace('\t', " ")).collect(),
+        ),
         ("ContainerSpec.DNSConfig.Nameservers", container.dns.nameservers.clone()),
         ("ContainerSpec.DNSConfig.Search", container.dns.search.clone()),
         ("ContainerSpec.DNSConfig.Options", container.dns.options.clone()),
         ("ContainerSpec.User", container.user.iter().cloned().collect()),
         ("ContainerSpec.Groups", container.groups.clone()),
-        ("LogDriver.Options.tag", log_tag(spec.task.log_driver.as_ref()).into_iter().cloned().collect()),
-        ("Networks.Aliases", spec.task.networks.iter().flat_map(|network| network.aliases.clone()).collect()),
+        (
+            "LogDriver.Options.tag",
+            log_tag(spec.task.log_driver.as_ref()).into_iter().cloned().collect(),
+        ),
+        (
+            "Networks.Aliases",
+            spec.task
+                .networks
+                .iter()
+                .flat_map(|network| network.aliases.clone())
+                .collect(),
+        ),
     ];
-    fields.into_iter().flat_map(|(field, values)| values.into_iter().map(move |value| (field, value))).collect()
+    fields
+        .into_iter()
+        .flat_map(|(field, values)| values.into_iter().map(move |value| (field, value)))
+        .collect()
 }
 
 fn log_tag(driver: Option<&LogDriver>) -> Option<&String> {
@@ -59,6 +75,8 @@ fn log_tag(driver: Option<&LogDriver>) -> Option<&String> {
 
 fn check_value(field: &str, value: &str, problems: &mut Problems) {
     if let Some(character) = value.chars().find(|character| character.is_control()) {
-        problems.add(format!("invalid {field} {value:?}: remove the control character {character:?}"));
+        problems.add(format!(
+            "invalid {field} {value:?}: remove the control character {character:?}"
+        ));
     }
 }

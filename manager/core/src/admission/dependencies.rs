@@ -8,7 +8,10 @@ use crate::store::{Tables, fold_case};
 
 /// Fails if the label is malformed, or if the service would wait for itself.
 pub(crate) fn check_dependencies(tables: &Tables, spec: &ServiceSpec) -> Result<(), String> {
-    let first = spec.dependencies()?.into_iter().map(|(name, _)| (name, spec.name.clone()));
+    let first = spec
+        .dependencies()?
+        .into_iter()
+        .map(|(name, _)| (name, spec.name.clone()));
     let mut open: Vec<(String, String)> = first.collect();
     let mut seen = BTreeSet::new();
     while let Some((name, path)) = open.pop() {
@@ -22,7 +25,12 @@ pub(crate) fn check_dependencies(tables: &Tables, spec: &ServiceSpec) -> Result<
             && let Some(service) = tables.service_named(&name)
         {
             open.extend(
-                service.spec.dependencies().unwrap_or_default().into_iter().map(|(next, _)| (next, path.clone())),
+                service
+                    .spec
+                    .dependencies()
+                    .unwrap_or_default()
+                    .into_iter()
+                    .map(|(next, _)| (next, path.clone())),
             );
         }
     }

@@ -15,7 +15,11 @@ pub(super) fn check_dns_settings(tables: &Tables, labels: &Labels) -> Result<(),
     let mut problems = Problems::default();
     problems.0.extend(check_lists(labels).err().map(String::from));
     for (name, credential) in Credential::all(labels) {
-        problems.0.extend(swarm_secret(tables, name).and_then(|secret| credential.check(&secret.spec)).err());
+        problems.0.extend(
+            swarm_secret(tables, name)
+                .and_then(|secret| credential.check(&secret.spec))
+                .err(),
+        );
     }
     problems.into_result()
 }
@@ -37,7 +41,11 @@ fn check_lists(labels: &Labels) -> Result<(), LabelError> {
                 (entry, entry.strip_prefix("*.").unwrap_or(entry))
             };
             if !is_host_name(domain) || name != name.to_ascii_lowercase() {
-                return Err(LabelError::invalid(key, name, "use a name in lower case, such as example.com"));
+                return Err(LabelError::invalid(
+                    key,
+                    name,
+                    "use a name in lower case, such as example.com",
+                ));
             }
             if !seen.insert(name) {
                 return Err(LabelError::invalid(key, name, "list each name once"));
@@ -53,5 +61,6 @@ fn check_lists(labels: &Labels) -> Result<(), LabelError> {
 /// Returns what the swarm's labels use the secret for.
 pub(super) fn swarm_use(tables: &Tables, object: &SecretOrConfig) -> Option<Credential> {
     let mut all = Credential::all(&tables.cluster()?.spec.labels);
-    all.find(|(name, _)| swarm_secret(tables, name).is_ok_and(|found| found.id == object.id)).map(|(_, used)| used)
+    all.find(|(name, _)| swarm_secret(tables, name).is_ok_and(|found| found.id == object.id))
+        .map(|(_, used)| used)
 }

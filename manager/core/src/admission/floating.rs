@@ -17,7 +17,9 @@ pub(super) fn check_new_addresses(tables: &Tables, stored: &Labels, labels: &Lab
     let mut problems = Problems::default();
     for address in listed(labels).into_iter().filter(|address| !known.contains(address)) {
         if let Some(usage) = usage(tables, address) {
-            problems.add(format!("floating address {address} is {usage}: choose an unused address"));
+            problems.add(format!(
+                "floating address {address} is {usage}: choose an unused address"
+            ));
         }
     }
     problems.into_result()
@@ -27,7 +29,9 @@ fn usage(tables: &Tables, address: IpAddr) -> Option<String> {
     if let Some(node) = tables.nodes().find(|node| has_address(node, address)) {
         return Some(format!("the address of node {}", display_name(node)));
     }
-    let mut overlays = tables.networks().filter(|network| network.spec.driver == NetworkDriver::Overlay);
+    let mut overlays = tables
+        .networks()
+        .filter(|network| network.spec.driver == NetworkDriver::Overlay);
     if let Some(network) = overlays.find(|network| network.subnets().any(|subnet| subnet.contains(address))) {
         return Some(format!("in a subnet of network {}", network.spec.name));
     }

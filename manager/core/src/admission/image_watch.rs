@@ -14,7 +14,9 @@ pub fn watch_interval(spec: &ServiceSpec) -> Result<Option<Duration>, LabelError
 /// Fails if the image is watched, and has a digest but no tag.
 pub(super) fn check_watched_tag(spec: &ServiceSpec) -> Result<(), LabelError> {
     let image = &spec.task.container.image;
-    let name = image.split_once('@').map(|(path, _)| path.rsplit('/').next().unwrap_or(path));
+    let name = image
+        .split_once('@')
+        .map(|(path, _)| path.rsplit('/').next().unwrap_or(path));
     if spec.labels.contains_key(WATCH_IMAGE) && name.is_some_and(|name| !name.contains(':')) {
         let problem = format!("image {image} has no tag to follow: specify a tag as well as the digest");
         return Err(LabelError::new(WATCH_IMAGE, &problem));
@@ -36,7 +38,10 @@ mod tests {
         };
         assert_eq!(watch_interval(&ServiceSpec::default()), Ok(None));
         assert_eq!(parse("5m", "host:5000/web"), Ok(Some(Duration::from_secs(300))));
-        assert_eq!(parse("10s", "host:5000/web:1@sha256:ab"), Ok(Some(Duration::from_secs(10))));
+        assert_eq!(
+            parse("10s", "host:5000/web:1@sha256:ab"),
+            Ok(Some(Duration::from_secs(10)))
+        );
         assert_eq!(parse("1h30m", "web"), Ok(Some(Duration::from_secs(5400))));
         assert_eq!(parse("2d", "web"), Ok(Some(Duration::from_hours(48))));
         assert!(parse("1s", "web").unwrap_err().contains("at least 10s"));

@@ -21,9 +21,13 @@ pub(super) fn check_content(mount: &Mount, problems: &mut Problems) {
 
 fn image_problem(source: &str, subpath: &str) -> Option<String> {
     if !is_reference(source) {
-        return Some(format!("{source:?} is not a valid repository/tag: write [host[:port]/]path[:tag]"));
+        return Some(format!(
+            "{source:?} is not a valid repository/tag: write [host[:port]/]path[:tag]"
+        ));
     }
-    let escapes = Path::new(subpath).components().any(|part| matches!(part, Component::RootDir | Component::ParentDir));
+    let escapes = Path::new(subpath)
+        .components()
+        .any(|part| matches!(part, Component::RootDir | Component::ParentDir));
     escapes.then(|| format!("invalid image subpath {subpath:?}: use a relative path without '..'"))
 }
 

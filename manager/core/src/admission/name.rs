@@ -19,7 +19,10 @@ pub(super) fn check_service_name(name: &str, problems: &mut Problems) {
         )
     });
     problems.add_if(name.len() > SERVICE_NAME_LENGTH, || {
-        format!("name must be {SERVICE_NAME_LENGTH} characters or fewer: '{name}' has {}", name.len())
+        format!(
+            "name must be {SERVICE_NAME_LENGTH} characters or fewer: '{name}' has {}",
+            name.len()
+        )
     });
 }
 
@@ -37,6 +40,10 @@ mod tests {
     fn validates_service_names() {
         assert!(["a", "web", "My-web_2", "a--b", "1"].into_iter().all(is_valid));
         let long = "a".repeat(64);
-        assert!(!["", "-a", "a-", "a.b", "a b", "ä", long.as_str()].into_iter().any(is_valid));
+        assert!(
+            !["", "-a", "a-", "a.b", "a b", "ä", long.as_str()]
+                .into_iter()
+                .any(is_valid)
+        );
     }
 }

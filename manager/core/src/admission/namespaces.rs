@@ -23,11 +23,16 @@ pub(crate) fn check_namespaces(tables: &Tables, spec: &ServiceSpec) -> Result<()
     for name in namespace_owners(&spec.task).collect::<BTreeSet<_>>() {
         match tables.service_named(name) {
             Some(owner) => check_pair(spec, &owner.spec, &mut problems),
-            None => problems.add(format!("container label {NAMESPACES}: service {name} not found: create it first")),
+            None => problems.add(format!(
+                "container label {NAMESPACES}: service {name} not found: create it first"
+            )),
         }
     }
     problems.add_if(joins_itself(tables, spec), || {
-        format!("container label {NAMESPACES}: {} would join its own namespaces in a cycle: remove an entry", spec.name)
+        format!(
+            "container label {NAMESPACES}: {} would join its own namespaces in a cycle: remove an entry",
+            spec.name
+        )
     });
     for joiner in tables.namespace_joiners(&spec.name) {
         check_pair(&joiner.spec, spec, &mut problems);
@@ -48,7 +53,10 @@ pub(crate) fn check_namespaces(tables: &Tables, spec: &ServiceSpec) -> Result<()
 fn check_no_own_network(spec: &ServiceSpec, problems: &mut Problems) {
     let container = &spec.task.container;
     for (setting, is_used) in [
-        ("networks", spec.task.networks.iter().any(|network| network.target != "none")),
+        (
+            "networks",
+            spec.task.networks.iter().any(|network| network.target != "none"),
+        ),
         ("published ports", !spec.endpoint.ports.is_empty()),
         ("a route", spec.labels.contains_key(ROUTE)),
         ("DNS settings", container.dns != DnsConfig::default()),
@@ -74,7 +82,10 @@ fn check_pair(joiner: &ServiceSpec, owner: &ServiceSpec, problems: &mut Problems
     } else {
         return;
     };
-    problems.add(format!("service {} cannot join the namespaces of {}: {fix}", joiner.name, owner.name));
+    problems.add(format!(
+        "service {} cannot join the namespaces of {}: {fix}",
+        joiner.name, owner.name
+    ));
 }
 
 /// A deployer's tasks would follow the owner into whatever an administrator gives it, such as the host's processes.

@@ -35,8 +35,10 @@ pub(crate) fn admit_network(
     sequence: u64,
 ) -> Result<(Vec<Cidr>, Option<u32>), ControlError> {
     if let Some(other) = tables.network_named(&spec.name) {
-        let text =
-            format!("network with name {} already exists: choose another name, or remove it first", other.spec.name);
+        let text = format!(
+            "network with name {} already exists: choose another name, or remove it first",
+            other.spec.name
+        );
         return Err(ControlError::new(ControlErrorKind::Conflict, text));
     }
     check_ingress_free(tables, spec)?;
@@ -87,7 +89,11 @@ pub(crate) fn check_network_removal(tables: &Tables, network: &Network) -> Resul
         return reject(format!("{name} is a pre-defined network and cannot be removed"));
     }
     let references_network = |spec: &ServiceSpec| {
-        let referenced = spec.task.networks.iter().filter_map(|attachment| tables.resolve_network(&attachment.target));
+        let referenced = spec
+            .task
+            .networks
+            .iter()
+            .filter_map(|attachment| tables.resolve_network(&attachment.target));
         referenced.into_iter().any(|referenced| referenced.id == network.id)
     };
     let users: Vec<&str> = tables
@@ -102,7 +108,9 @@ pub(crate) fn check_network_removal(tables: &Tables, network: &Network) -> Resul
         ));
     }
     if let Some(stack) = tables.release_that_needs(references_network) {
-        return reject(format!("network {name} is in use by a release of stack {stack}: wait for it to end"));
+        return reject(format!(
+            "network {name} is in use by a release of stack {stack}: wait for it to end"
+        ));
     }
     let containers: Vec<String> = attached_containers(tables, network).collect();
     if !containers.is_empty() {
@@ -111,7 +119,9 @@ pub(crate) fn check_network_removal(tables: &Tables, network: &Network) -> Resul
             containers.join(", ")
         ));
     }
-    let mut desired_tasks = tables.network_tasks(network.id).filter(|task| task.desired <= TaskState::Complete);
+    let mut desired_tasks = tables
+        .network_tasks(network.id)
+        .filter(|task| task.desired <= TaskState::Complete);
     match desired_tasks.find(|task| !task.status.state.is_terminal()) {
         Some(task) => reject(format!(
             "network {name} is in use by task {}, which has not been updated yet: wait for the service update to finish, or update the service again",
@@ -146,7 +156,11 @@ fn attached_containers(tables: &Tables, network: &Network) -> impl Iterator<Item
             .values()
             .filter(|attachment| attachment.spec.network == network.id && attachment.address().is_some());
         attached.map(|attachment| {
-            format!("{} on {}", attachment.spec.names.first().unwrap_or(&attachment.spec.container), display_name(node))
+            format!(
+                "{} on {}",
+                attachment.spec.names.first().unwrap_or(&attachment.spec.container),
+                display_name(node)
+            )
         })
     })
 }
@@ -211,8 +225,13 @@ fn check_options(tables: &Tables, spec: &NetworkSpec, problems: &mut Problems) -
         });
     }
     for (key, defaults) in BRIDGE_RESTRICTIONS {
-        let value = spec.driver_options.get(key).filter(|value| !defaults.contains(&value.as_str()));
-        problems.add_if(value.is_some(), || format!("option {key} applies only to bridge networks: remove it"));
+        let value = spec
+            .driver_options
+            .get(key)
+            .filter(|value| !defaults.contains(&value.as_str()));
+        problems.add_if(value.is_some(), || {
+            format!("option {key} applies only to bridge networks: remove it")
+        });
     }
     for address in spec.reserved.values() {
         problems.add_if(!spec.ipam.iter().any(|config| config.subnet.contains(*address)), || {
@@ -221,15 +240,22 @@ fn check_options(tables: &Tables, spec: &NetworkSpec, problems: &mut Problems) -
     }
     if let Some(text) = spec.driver_options.get(OPTION_MTU) {
         let fits = text.parse::<u32>().is_ok_and(|mtu| (576..=65_485).contains(&mtu));
-        problems.add_if(!fits, || format!("option {OPTION_MTU} '{text}' is invalid: use 576 to 65485 bytes"));
+        problems.add_if(!fits, || {
+            format!("option {OPTION_MTU} '{text}' is invalid: use 576 to 65485 bytes")
+        });
         let is_short = has_family(spec, false) && text.parse::<u32>().is_ok_and(|mtu| mtu < IPV6_MTU);
-        problems
-            .add_if(is_short, || format!("option {OPTION_MTU} '{text}' is too small for IPv6: use {IPV6_MTU} or more"));
+        problems.add_if(is_short, || {
+            format!("option {OPTION_MTU} '{text}' is too small for IPv6: use {IPV6_MTU} or more")
+        });
     }
     let text = spec.driver_options.get(OPTION_VNI)?;
     let vni = text.parse::<u32>().ok().filter(|vni| VNIS.contains(vni));
     problems.add_if(vni.is_none(), || {
-        format!("option {OPTION_VNI} '{text}' is invalid: use a single number from {} to {}", VNIS.start(), VNIS.end())
+        format!(
+            "option {OPTION_VNI} '{text}' is invalid: use a single number from {} to {}",
+            VNIS.start(),
+            VNIS.end()
+        )
     });
     problems.add_if(vni.is_some_and(|vni| is_vni_taken(tables, vni)), || {
         format!("option {OPTION_VNI} '{text}' is already used by another network: choose a different ID")

@@ -17,11 +17,16 @@ pub(crate) fn check_node_update(node: &Node, spec: &NodeSpec, members: &MembersV
     let mut problems = Problems::default();
     problems.check_size("node", spec, "shorten its labels");
     problems.add_if(spec.name.len() > NODE_NAME_LENGTH, || {
-        format!("name must be {NODE_NAME_LENGTH} characters or fewer: this one has {}", spec.name.len())
+        format!(
+            "name must be {NODE_NAME_LENGTH} characters or fewer: this one has {}",
+            spec.name.len()
+        )
     });
     // An earlier release stored any value.
     if spec.labels.get(PUBLIC_ADDRESS) != node.spec.labels.get(PUBLIC_ADDRESS) {
-        problems.0.extend(stated_addresses(&spec.labels).err().map(String::from));
+        problems
+            .0
+            .extend(stated_addresses(&spec.labels).err().map(String::from));
     }
     problems.into_result()?;
     let demoted = node.spec.role == Role::Manager && spec.role == Role::Worker;
@@ -46,7 +51,9 @@ pub(crate) fn check_node_removal(node: &Node, force: bool) -> Result<(), Control
         ));
     }
     if node.manager.is_some() {
-        return reject(format!("node {id} is still leaving the raft cluster; try again in a moment"));
+        return reject(format!(
+            "node {id} is still leaving the raft cluster; try again in a moment"
+        ));
     }
     if matches!(node.status.state, NodeState::Ready | NodeState::Disconnected) && !force {
         return reject(format!(
@@ -61,9 +68,14 @@ pub(crate) fn check_node_removal(node: &Node, force: bool) -> Result<(), Control
 pub(crate) fn check_at_most_one_tasks(tables: &Tables, node: &Node, now: Timestamp) -> Result<(), ControlError> {
     let at_most_one = tables.node_tasks(node.id).filter(|task| task.is_leased());
     let may_run = |task: &'_ Arc<Task>| Some((task.clone(), confirm_stopped(tables, task, now).err()?));
-    let Some((task, until)) = at_most_one.into_iter().find_map(may_run) else { return Ok(()) };
+    let Some((task, until)) = at_most_one.into_iter().find_map(may_run) else {
+        return Ok(());
+    };
     let remedy = match until {
-        Some(until) => format!("its lease expires in {} s; try again then", until.since(now).as_secs() + 1),
+        Some(until) => format!(
+            "its lease expires in {} s; try again then",
+            until.since(now).as_secs() + 1
+        ),
         None => "drain the node, or stop its host and wait until it is down".to_owned(),
     };
     let text = format!(

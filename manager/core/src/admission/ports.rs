@@ -41,8 +41,10 @@ const DEFAULT_MANAGER_PORT: u16 = 2377;
 
 /// Rejects ports that nodes use for cluster traffic. A service on such a port would cut the nodes off from each other.
 pub(super) fn check_reserved_ports(tables: &Tables, spec: &EndpointSpec, problems: &mut Problems) {
-    let manager_ports =
-        tables.members().into_iter().filter_map(|member| member.address.rsplit_once(':')?.1.parse().ok());
+    let manager_ports = tables
+        .members()
+        .into_iter()
+        .filter_map(|member| member.address.rsplit_once(':')?.1.parse().ok());
     let manager_ports: BTreeSet<u16> = manager_ports.chain([DEFAULT_MANAGER_PORT]).collect();
     let data_path_port = tables.cluster().map_or(0, |cluster| cluster.data_path_port);
     for port in spec.ports.iter().filter(|port| port.published_port != 0) {
@@ -55,7 +57,9 @@ pub(super) fn check_reserved_ports(tables: &Tables, spec: &EndpointSpec, problem
             PortProtocol::Udp if number == data_path_port.saturating_add(1) => "encrypted networks",
             _ => continue,
         };
-        problems.add(format!("port '{number}' can't be published: the swarm uses it for {used_by}; choose another"));
+        problems.add(format!(
+            "port '{number}' can't be published: the swarm uses it for {used_by}; choose another"
+        ));
     }
 }
 
@@ -63,7 +67,11 @@ pub(super) fn check_reserved_ports(tables: &Tables, spec: &EndpointSpec, problem
 /// then never placed on the same node.
 pub(super) fn check_conflicts(tables: &Tables, own: Option<ServiceId>, spec: &EndpointSpec, problems: &mut Problems) {
     let mut users: BTreeMap<(PortProtocol, u16), Vec<(&Service, PublishMode)>> = BTreeMap::new();
-    users.extend(spec.ports.iter().map(|port| ((port.protocol, port.published_port), Vec::new())));
+    users.extend(
+        spec.ports
+            .iter()
+            .map(|port| ((port.protocol, port.published_port), Vec::new())),
+    );
     for service in tables.services().filter(|service| Some(service.id) != own) {
         for port in service.spec.endpoint.ports.iter().chain(&service.endpoint.ports) {
             if let Some(users) = users.get_mut(&(port.protocol, port.published_port)) {
@@ -83,7 +91,9 @@ pub(super) fn check_conflicts(tables: &Tables, own: Option<ServiceId>, spec: &En
             PublishMode::Host => "a host-published port",
         };
         let (name, id) = (&service.spec.name, service.id);
-        problems.add(format!("port '{port}' is already in use by service '{name}' ({id}) as {port_kind}"));
+        problems.add(format!(
+            "port '{port}' is already in use by service '{name}' ({id}) as {port_kind}"
+        ));
     }
 }
 

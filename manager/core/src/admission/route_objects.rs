@@ -35,10 +35,15 @@ fn fix_for(data: &[u8], content: Content) -> Option<&'static str> {
     match content {
         Content::Users => {
             let text = text::decode_lossy(data);
-            let is_entry =
-                |line: &str| line.split_once(':').is_some_and(|(_, hash)| hash.starts_with("$2") && hash.len() == 60);
-            let mut lines =
-                text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')).peekable();
+            let is_entry = |line: &str| {
+                line.split_once(':')
+                    .is_some_and(|(_, hash)| hash.starts_with("$2") && hash.len() == 60)
+            };
+            let mut lines = text
+                .lines()
+                .map(str::trim)
+                .filter(|line| !line.is_empty() && !line.starts_with('#'))
+                .peekable();
             (lines.peek().is_none() || !lines.all(is_entry))
                 .then_some("each line must be USER:HASH with a bcrypt hash, as from `htpasswd -nB USER`")
         }
@@ -69,7 +74,10 @@ fn content_for(tables: &Tables, spec: &ServiceSpec, routes: &ServiceRoutes, obje
     let is_it =
         |kind: SecretOrConfigKind, name| named_object(tables, spec, kind, name).is_some_and(|it| it.id == object.id);
     let named = named_contents(routes).into_iter();
-    named.filter(|(content, name)| is_it(content.kind(), name)).map(|(content, _)| content).collect()
+    named
+        .filter(|(content, name)| is_it(content.kind(), name))
+        .map(|(content, _)| content)
+        .collect()
 }
 
 /// Describes the routes that use the secret or config, each with what it must hold.
@@ -90,11 +98,16 @@ pub(super) fn route_users(tables: &Tables, object: &SecretOrConfig) -> Vec<(Stri
 /// Without the object, its name could then mean another stack's.
 pub(super) fn is_awaited_by_routes(tables: &Tables, object: &SecretOrConfig) -> bool {
     let uses = |spec: &ServiceSpec| {
-        let routes = ServiceRoutes::from_labels(&spec.labels).unwrap_or_default().unwrap_or_default();
+        let routes = ServiceRoutes::from_labels(&spec.labels)
+            .unwrap_or_default()
+            .unwrap_or_default();
         !content_for(tables, spec, &routes, object).is_empty()
     };
-    let mut updating =
-        tables.services().filter(|it| it.update_status.as_ref().is_some_and(|it| it.state == UpdateState::Updating));
+    let mut updating = tables.services().filter(|it| {
+        it.update_status
+            .as_ref()
+            .is_some_and(|it| it.state == UpdateState::Updating)
+    });
     updating.any(|service| service.previous_spec.as_deref().is_some_and(uses))
         || tables.release_that_needs(uses).is_some()
 }
@@ -114,16 +127,23 @@ pub(super) fn check_new_content(
 /// A sign-in service may be missing or have no route yet, because Docker's client creates and updates a stack's services
 /// in any order. Until it has its route, the proxy admits nobody.
 pub(crate) fn check_sign_in_services(tables: &Tables, spec: &ServiceSpec) -> Result<(), String> {
-    let routes = ServiceRoutes::from_labels(&spec.labels).unwrap_or_default().unwrap_or_default();
+    let routes = ServiceRoutes::from_labels(&spec.labels)
+        .unwrap_or_default()
+        .unwrap_or_default();
     for auth in routes.forward_auths() {
         let name = &auth.service;
-        let Some(found) = named_service(tables, spec, name) else { continue };
+        let Some(found) = named_service(tables, spec, name) else {
+            continue;
+        };
         // A deployer's service would take over whenever the stack's own is missing.
         if tables
             .service_named(name)
             .is_some_and(|other| other.id != found.id && other.spec.labels.contains_key(CONFINED))
         {
-            return Err(format!("the sign-in service {name} is ambiguous: write the full name, {}", found.spec.name));
+            return Err(format!(
+                "the sign-in service {name} is ambiguous: write the full name, {}",
+                found.spec.name
+            ));
         }
         if found.spec.name != spec.name && tables.route_spec(found.id).is_some() {
             sign_in_service(tables, spec, auth)?;

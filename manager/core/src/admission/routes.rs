@@ -35,7 +35,10 @@ pub(super) fn check_routes(tables: &Tables, existing: Option<&Service>, spec: &S
         let other = tables
             .routed_services()
             .find(|(other, _)| is_other(other) && !gives_up(tables, other, spec, |next| !routes_of(next).is_empty()));
-        let user = routes.as_ref().map(|_| &spec.name).or(other.map(|(other, _)| &other.spec.name));
+        let user = routes
+            .as_ref()
+            .map(|_| &spec.name)
+            .or(other.map(|(other, _)| &other.spec.name));
         if let Some(user) = user {
             problems.add(format!(
                 "port '{port}' is in use by the routes of service {user}: publish another port, or {MOVE_PORTS}"
@@ -46,22 +49,29 @@ pub(super) fn check_routes(tables: &Tables, existing: Option<&Service>, spec: &S
     if tables.routed_services().next().is_none() {
         check_ports_free(tables, &settings(tables), Some(spec), problems);
     }
-    problems.add_if(spec.mode.is_job(), || "a job cannot have a route: remove the label shoal.route".to_owned());
+    problems.add_if(spec.mode.is_job(), || {
+        "a job cannot have a route: remove the label shoal.route".to_owned()
+    });
     problems.add_if(tables.ingress().is_none(), || {
         "a route needs the ingress network: create it with `network create --driver overlay --ingress ingress`"
             .to_owned()
     });
     let is_host = |target: &str| {
         target == "host"
-            || tables.resolve_network(target).is_some_and(|network| network.spec.driver == NetworkDriver::Host)
+            || tables
+                .resolve_network(target)
+                .is_some_and(|network| network.spec.driver == NetworkDriver::Host)
     };
-    problems.add_if(spec.task.networks.iter().any(|network| is_host(&network.target)), || {
-        "a service on the host's network cannot have a route: use an overlay network".to_owned()
-    });
+    problems.add_if(
+        spec.task.networks.iter().any(|network| is_host(&network.target)),
+        || "a service on the host's network cannot have a route: use an overlay network".to_owned(),
+    );
     check_named_objects(tables, spec, &routes, problems);
     check_wildcards(tables, existing, &routes, problems);
     if !routes.suits_older_nodes() {
-        problems.0.extend(check_serving_nodes(tables, "these route options").err());
+        problems
+            .0
+            .extend(check_serving_nodes(tables, "these route options").err());
     }
     check_hosts(tables, spec, &routes, problems);
 }
@@ -76,7 +86,10 @@ fn check_wildcards(tables: &Tables, existing: Option<&Service>, routes: &Service
         let fix = if host.matches('.').count() < 2 {
             "clients accept no wildcard for a top-level domain: add a domain, as in *.shop.internal".to_owned()
         } else if matches!(issuing_source(tables, host), CertificateSource::Acme(_)) && !has_provider(tables, host) {
-            format!("{}, or name your own certificate's secret in shoal.route.certificate", no_provider(host))
+            format!(
+                "{}, or name your own certificate's secret in shoal.route.certificate",
+                no_provider(host)
+            )
         } else {
             continue;
         };
@@ -91,10 +104,10 @@ fn check_hosts(tables: &Tables, spec: &ServiceSpec, routes: &ServiceRoutes, prob
             let name = &other.spec.name;
             let has_it = |routes: &[Route]| routes.iter().any(|it| it.host == route.host && it.path == route.path);
             if other.spec.stack() != spec.stack() {
-                let owner = other
-                    .spec
-                    .stack()
-                    .map_or_else(|| format!("service {name}"), |stack| format!("stack {stack} (service {name})"));
+                let owner = other.spec.stack().map_or_else(
+                    || format!("service {name}"),
+                    |stack| format!("stack {stack} (service {name})"),
+                );
                 problems.add(format!(
                     "host {} belongs to {owner}: choose another host, or remove its route first",
                     route.host
@@ -112,20 +125,36 @@ const MOVE_PORTS: &str =
     "move the routes to other ports with `shoal swarm update --proxy-http-port PORT --proxy-https-port PORT`";
 
 fn routes_of(spec: &ServiceSpec) -> Vec<Route> {
-    ServiceRoutes::from_labels(&spec.labels).unwrap_or_default().unwrap_or_default().routes
+    ServiceRoutes::from_labels(&spec.labels)
+        .unwrap_or_default()
+        .unwrap_or_default()
+        .routes
 }
 
 /// Returns whether a release of the claimant's stack is about to give `holder` a spec that no longer `has` something.
 fn gives_up(tables: &Tables, holder: &Service, claimant: &ServiceSpec, has: impl Fn(&ServiceSpec) -> bool) -> bool {
-    let Some(revision) = claimant.stack().and_then(|stack| tables.active_revision(stack)) else { return false };
-    let Some(entry) = tables.entry_named(revision.id, &holder.spec.name) else { return false };
-    let next = if revision.state == RevisionState::Reverting { &entry.before } else { &entry.after };
+    let Some(revision) = claimant.stack().and_then(|stack| tables.active_revision(stack)) else {
+        return false;
+    };
+    let Some(entry) = tables.entry_named(revision.id, &holder.spec.name) else {
+        return false;
+    };
+    let next = if revision.state == RevisionState::Reverting {
+        &entry.before
+    } else {
+        &entry.after
+    };
     !next.as_deref().is_some_and(has)
 }
 
 fn proxy_port_of(spec: &ServiceSpec, settings: &ProxySettings) -> Option<u16> {
-    let tcp = spec.endpoint.ports.iter().filter(|port| port.protocol == PortProtocol::Tcp);
-    tcp.map(|port| port.published_port).find(|port| settings.ports().contains(port))
+    let tcp = spec
+        .endpoint
+        .ports
+        .iter()
+        .filter(|port| port.protocol == PortProtocol::Tcp);
+    tcp.map(|port| port.published_port)
+        .find(|port| settings.ports().contains(port))
 }
 
 fn check_ports_free(
@@ -135,7 +164,9 @@ fn check_ports_free(
     problems: &mut Problems,
 ) {
     for holder in tables.services() {
-        let Some(port) = proxy_port_of(&holder.spec, settings) else { continue };
+        let Some(port) = proxy_port_of(&holder.spec, settings) else {
+            continue;
+        };
         let is_freed = claimant.is_some_and(|spec| {
             spec.name == holder.spec.name
                 || gives_up(tables, holder, spec, |next| proxy_port_of(next, settings).is_some())
@@ -176,7 +207,11 @@ pub(crate) fn admit_route_defaults(tables: &Tables, labels: &Labels) -> Result<L
                 problems.add(LabelError::invalid(label::ROUTE_ERROR_PAGE, name, fix));
             }
             Some(page) => check_content(&page.spec, Content::ErrorPage, &mut problems),
-            None => problems.add(LabelError::invalid(label::ROUTE_ERROR_PAGE, name, "create that config first")),
+            None => problems.add(LabelError::invalid(
+                label::ROUTE_ERROR_PAGE,
+                name,
+                "create that config first",
+            )),
         }
     }
     problems.into_result().map(|()| defaults)
@@ -195,7 +230,9 @@ pub(super) fn check_proxy_settings(tables: &Tables, labels: &Labels) -> Result<(
             }
         }
     }
-    problems.0.extend(label::check_known(labels, ACME_PREFIX).err().map(String::from));
+    problems
+        .0
+        .extend(label::check_known(labels, ACME_PREFIX).err().map(String::from));
     for (key, value) in labels {
         let is_word = value.bytes().all(|byte| byte.is_ascii_graphic() && byte != b',');
         let is_valid = match key.as_str() {
@@ -205,7 +242,9 @@ pub(super) fn check_proxy_settings(tables: &Tables, labels: &Labels) -> Result<(
             _ => continue,
         };
         // Only the first line, because the rest may be a private key.
-        problems.add_if(!is_valid, || LabelError::malformed(key, value.lines().next().unwrap_or_default()).into());
+        problems.add_if(!is_valid, || {
+            LabelError::malformed(key, value.lines().next().unwrap_or_default()).into()
+        });
     }
     problems.into_result()
 }

@@ -26,7 +26,10 @@ pub(crate) fn check_secret_or_config(
     spec: &SecretOrConfigSpec,
 ) -> Result<(), ControlError> {
     if let Some(other) = tables.secret_or_config_named(kind, &spec.name) {
-        let text = format!("{kind} {} already exists: choose another name, or remove it first", other.spec.name);
+        let text = format!(
+            "{kind} {} already exists: choose another name, or remove it first",
+            other.spec.name
+        );
         return Err(ControlError::new(ControlErrorKind::Conflict, text));
     }
     let mut problems = Problems::default();
@@ -67,13 +70,23 @@ pub(crate) fn check_secret_or_config_change(
     let (kind, stored) = (object.kind, &object.spec);
     let mut problems = Problems::default();
     if spec.name != stored.name {
-        let text = format!("only updates to Labels and Data are allowed: {kind} {} can't be renamed", stored.name);
+        let text = format!(
+            "only updates to Labels and Data are allowed: {kind} {} can't be renamed",
+            stored.name
+        );
         return Err(ControlError::new(ControlErrorKind::Invalid, text));
     }
     let has_other_data = !spec.data.is_empty() && spec.data != stored.data;
     if let Some(credential) = swarm_use(tables, object) {
         let data = if has_other_data { &spec.data } else { &stored.data };
-        problems.0.extend(credential.check(&SecretOrConfigSpec { data: data.clone(), ..spec.clone() }).err());
+        problems.0.extend(
+            credential
+                .check(&SecretOrConfigSpec {
+                    data: data.clone(),
+                    ..spec.clone()
+                })
+                .err(),
+        );
     }
     if has_other_data || spec.template != stored.template || spec.driver != stored.driver {
         check_new_content(tables, object, spec, &mut problems);
@@ -91,10 +104,17 @@ pub(crate) fn check_secret_or_config_change(
 
 /// Returns whether this is a superseded version that nothing uses and no service can roll back to.
 pub(crate) fn is_unused_old_version(tables: &Tables, object: &SecretOrConfig) -> bool {
-    let refers =
-        |spec: &ServiceSpec| spec.task.container.secrets_and_configs.iter().any(|reference| reference.id == object.id);
+    let refers = |spec: &ServiceSpec| {
+        spec.task
+            .container
+            .secrets_and_configs
+            .iter()
+            .any(|reference| reference.id == object.id)
+    };
     object.spec.labels.contains_key(VERSION_OF)
-        && !tables.services().any(|service| service.previous_spec.as_deref().is_some_and(refers))
+        && !tables
+            .services()
+            .any(|service| service.previous_spec.as_deref().is_some_and(refers))
         && !tables.revision_entries().any(|entry| entry.specs().any(refers))
         && !is_served(tables, object)
         && check_secret_or_config_removal(tables, object).is_ok()
@@ -104,10 +124,18 @@ pub(crate) fn is_unused_old_version(tables: &Tables, object: &SecretOrConfig) ->
 pub(crate) fn check_secret_or_config_removal(tables: &Tables, object: &SecretOrConfig) -> Result<(), ControlError> {
     let reject = |text| Err(ControlError::new(ControlErrorKind::Invalid, text));
     let (kind, name) = (object.kind, &object.spec.name);
-    let refers = |spec: &TaskSpec| spec.container.secrets_and_configs.iter().any(|reference| reference.id == object.id);
+    let refers = |spec: &TaskSpec| {
+        spec.container
+            .secrets_and_configs
+            .iter()
+            .any(|reference| reference.id == object.id)
+    };
     let uses = |service: &Service| refers(&service.spec.task) || rollback_target(service).is_some_and(refers);
-    let users: Vec<&str> =
-        tables.services().filter(|service| uses(service)).map(|service| service.spec.name.as_str()).collect();
+    let users: Vec<&str> = tables
+        .services()
+        .filter(|service| uses(service))
+        .map(|service| service.spec.name.as_str())
+        .collect();
     if !users.is_empty() {
         let services = if users.len() == 1 { "service" } else { "services" };
         return reject(format!(
@@ -116,26 +144,42 @@ pub(crate) fn check_secret_or_config_removal(tables: &Tables, object: &SecretOrC
         ));
     }
     if let Some(stack) = tables.release_that_needs(|spec| refers(&spec.task)) {
-        return reject(format!("{kind} '{name}' is in use by a release of stack {stack}: wait for it to end"));
+        return reject(format!(
+            "{kind} '{name}' is in use by a release of stack {stack}: wait for it to end"
+        ));
     }
     if let Some((user, _)) = route_users(tables, object).first() {
-        return reject(format!("{kind} '{name}' is in use by the routes of {user}: remove its label first"));
+        return reject(format!(
+            "{kind} '{name}' is in use by the routes of {user}: remove its label first"
+        ));
     }
     if is_awaited_by_routes(tables, object) {
-        return reject(format!("{kind} '{name}' is in use by the routes of an update in progress: wait for it to end"));
+        return reject(format!(
+            "{kind} '{name}' is in use by the routes of an update in progress: wait for it to end"
+        ));
     }
     if swarm_use(tables, object).is_some() {
         let fix = "first run `shoal swarm update` with --dns-provider-rm DOMAIN or --acme-eab ''";
         return reject(format!("secret '{name}' is in use by the swarm: {fix}"));
     }
     if let Some((user, _)) = backup_users(tables, object).next() {
-        return reject(format!("secret '{name}' is in use by the backups of {user}: turn them off first"));
+        return reject(format!(
+            "secret '{name}' is in use by the backups of {user}: turn them off first"
+        ));
     }
     let is_this_secret = |secret: &String| kind == SecretOrConfigKind::Secret && secret.eq_ignore_ascii_case(name);
-    if let Some(volume) = tables.volumes().find(|volume| volume.spec.secrets.values().any(is_this_secret)) {
-        return reject(format!("secret '{name}' is in use by volume {}: remove the volume first", volume.spec.name));
+    if let Some(volume) = tables
+        .volumes()
+        .find(|volume| volume.spec.secrets.values().any(is_this_secret))
+    {
+        return reject(format!(
+            "secret '{name}' is in use by volume {}: remove the volume first",
+            volume.spec.name
+        ));
     }
-    let mut active = tables.tasks().filter(|task| task.desired <= TaskState::Complete && refers(&task.spec));
+    let mut active = tables
+        .tasks()
+        .filter(|task| task.desired <= TaskState::Complete && refers(&task.spec));
     let active = active.find(|task| !task.status.state.is_terminal());
     match active {
         Some(task) => reject(format!(
@@ -178,7 +222,9 @@ pub(crate) fn check_secret_or_config_size(kind: SecretOrConfigKind, bytes: usize
     if (1..limit).contains(&bytes) {
         return Ok(());
     }
-    Err(format!("{kind} data must be larger than 0 and less than {limit} bytes: it has {bytes}"))
+    Err(format!(
+        "{kind} data must be larger than 0 and less than {limit} bytes: it has {bytes}"
+    ))
 }
 
 /// Validates a secret driver. The name is restricted because it becomes part of the paths of the plugin's socket and
@@ -186,7 +232,9 @@ pub(crate) fn check_secret_or_config_size(kind: SecretOrConfigKind, bytes: usize
 fn check_driver(kind: SecretOrConfigKind, spec: &SecretOrConfigSpec, driver: &SecretDriver, problems: &mut Problems) {
     let name = driver.name.as_str();
     if name.is_empty() {
-        problems.add(format!("{kind} driver must have a name: set Driver.Name to the plugin's name, or omit Driver"));
+        problems.add(format!(
+            "{kind} driver must have a name: set Driver.Name to the plugin's name, or omit Driver"
+        ));
         return;
     }
     let is_inner = |char: char| char.is_ascii_alphanumeric() || matches!(char, '-' | '_' | '.' | ':');
@@ -255,7 +303,10 @@ mod tests {
             assert_eq!(rejection(SecretOrConfigKind::Secret, name, b"x"), "", "{name}");
         }
         for name in ["-a", "a-", ".a", "a b", "ä", &"a".repeat(65)] {
-            assert!(rejection(SecretOrConfigKind::Config, name, b"x").contains(&format!("'{name}'")), "{name}");
+            assert!(
+                rejection(SecretOrConfigKind::Config, name, b"x").contains(&format!("'{name}'")),
+                "{name}"
+            );
         }
         assert_eq!(rejection(SecretOrConfigKind::Secret, "a", &vec![b'x'; 511_999]), "");
         assert!(rejection(SecretOrConfigKind::Secret, "a", &vec![b'x'; 512_000]).contains("less than 512000 bytes"));
@@ -284,10 +335,19 @@ mod tests {
             checked.err()
         });
         let rejected = rejected.unwrap().message;
-        for fragment in ["another 500 KiB in a secret", "total 255.86 MiB", "the limit is 256 MiB", "remove unused"] {
+        for fragment in [
+            "another 500 KiB in a secret",
+            "total 255.86 MiB",
+            "the limit is 256 MiB",
+            "remove unused",
+        ] {
             assert!(rejected.contains(fragment), "'{fragment}' is missing in: {rejected}");
         }
-        let before = pending_state.tables().secret_or_config(SecretOrConfigId::from_random(0)).unwrap().clone();
+        let before = pending_state
+            .tables()
+            .secret_or_config(SecretOrConfigId::from_random(0))
+            .unwrap()
+            .clone();
         pending_state.remove(ObjectKey::SecretOrConfig(before.id));
         pending_state.remove(ObjectKey::SecretOrConfig(SecretOrConfigId::from_random(1)));
         assert_eq!(
@@ -300,16 +360,33 @@ mod tests {
     #[test]
     fn a_secret_has_data_or_a_driver() {
         let rejection = |driver: &str, data: &[u8]| {
-            let driver = Some(SecretDriver { name: driver.to_owned(), ..SecretDriver::default() });
+            let driver = Some(SecretDriver {
+                name: driver.to_owned(),
+                ..SecretDriver::default()
+            });
             let data = SensitiveBytes::from(data.to_vec());
-            let spec = SecretOrConfigSpec { name: "a".to_owned(), data, driver, ..SecretOrConfigSpec::default() };
+            let spec = SecretOrConfigSpec {
+                name: "a".to_owned(),
+                data,
+                driver,
+                ..SecretOrConfigSpec::default()
+            };
             check_secret_or_config(&Tables::default(), SecretOrConfigKind::Secret, &spec)
                 .map_or_else(|it| it.message, |()| String::new())
         };
         for name in ["vault", "ghcr.io/some/vault:1.2", "a_b-c"] {
             assert_eq!(rejection(name, b""), "", "{name}");
         }
-        for name in ["../vault", "/vault", "a//b", "a/..", ".a", "a\0b", "a b", &"a".repeat(201)] {
+        for name in [
+            "../vault",
+            "/vault",
+            "a//b",
+            "a/..",
+            ".a",
+            "a\0b",
+            "a b",
+            &"a".repeat(201),
+        ] {
             assert!(
                 rejection(name, b"").contains(&format!("invalid secret driver '{}'", name.escape_debug())),
                 "{name}"

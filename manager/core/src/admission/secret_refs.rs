@@ -22,7 +22,9 @@ pub(super) fn check_secret_and_config_refs(tables: &Tables, container: &Containe
             references.len()
         )
     });
-    references.iter().for_each(|reference| check_target(reference, problems));
+    references
+        .iter()
+        .for_each(|reference| check_target(reference, problems));
     check_target_conflicts(container, problems);
 }
 
@@ -33,7 +35,9 @@ fn check_existence(
     problems: &mut Problems,
 ) {
     let exists = |reference: &&SecretOrConfigRef| {
-        let found = tables.secret_or_config(reference.id).filter(|object| object.kind == kind);
+        let found = tables
+            .secret_or_config(reference.id)
+            .filter(|object| object.kind == kind);
         // A reference to a superseded version uses the name that the version originally had.
         let is_named = |spec: &SecretOrConfigSpec| {
             spec.name == reference.name || spec.labels.get(VERSION_OF) == Some(&reference.name)
@@ -46,7 +50,11 @@ fn check_existence(
         .map(|reference| format!("{} ({})", reference.name, reference.id))
         .collect();
     if let [first, ..] = missing.as_slice() {
-        let kinds = if missing.len() == 1 { kind.to_string() } else { format!("{kind}s") };
+        let kinds = if missing.len() == 1 {
+            kind.to_string()
+        } else {
+            format!("{kind}s")
+        };
         let name = first.split(' ').next().unwrap_or_default();
         problems.add(format!(
             "{kinds} not found: {}; create it with `{kind} create {name}`, and refer to it by name and ID",
@@ -71,7 +79,10 @@ fn check_target(reference: &SecretOrConfigRef, problems: &mut Problems) {
         )
     });
     problems.add_if(file.mode > SECRET_OR_CONFIG_MODE_MAX, || {
-        format!("{kind} reference '{name}': File.Mode {:o} has bits beyond permissions: use up to 0777", file.mode)
+        format!(
+            "{kind} reference '{name}': File.Mode {:o} has bits beyond permissions: use up to 0777",
+            file.mode
+        )
     });
 }
 
@@ -84,13 +95,21 @@ fn check_target_conflicts(container: &ContainerSpec, problems: &mut Problems) {
         if let Some(other) = taken.get(&path) {
             problems.add(format!(
                 "{} references '{}' and '{name}' have a conflicting target: '{path}'; give each a target of its own",
-                if other.kind == kind { kind.to_string() } else { "secret and config".to_owned() },
+                if other.kind == kind {
+                    kind.to_string()
+                } else {
+                    "secret and config".to_owned()
+                },
                 other.name
             ));
         }
-        problems.add_if(container.mounts.iter().any(|mount| normalize_path(&mount.target) == path), || {
-            format!("{kind} reference '{name}' and a mount have a conflicting target: '{path}'; move one of them")
-        });
+        problems.add_if(
+            container
+                .mounts
+                .iter()
+                .any(|mount| normalize_path(&mount.target) == path),
+            || format!("{kind} reference '{name}' and a mount have a conflicting target: '{path}'; move one of them"),
+        );
         taken.insert(path, reference);
     }
 }

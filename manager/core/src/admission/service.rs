@@ -35,9 +35,10 @@ pub(crate) fn check_service(
     check_schedule(spec, &mut problems);
     check_at_most_one(spec, &mut problems);
     check_reschedule_after(spec, &mut problems);
-    problems.add_if(spec.mode.is_global() && spec.labels.get(HOME).is_some_and(|value| value == "true"), || {
-        format!("label {HOME}=true keeps a service on one node, but a global service runs on all: remove the label")
-    });
+    problems.add_if(
+        spec.mode.is_global() && spec.labels.get(HOME).is_some_and(|value| value == "true"),
+        || format!("label {HOME}=true keeps a service on one node, but a global service runs on all: remove the label"),
+    );
     problems.0.extend(check_watched_tag(spec).err().map(String::from));
     check_update("update", &spec.update, &mut problems);
     check_update("rollback", &spec.rollback, &mut problems);
@@ -48,10 +49,19 @@ pub(crate) fn check_service(
     check_templates(spec, &mut problems);
     check_control_characters(spec, existing.map(|existing| &existing.spec), &mut problems);
     if existing.is_none_or(|existing| existing.spec.endpoint != spec.endpoint) {
-        check_conflicts(tables, existing.map(|existing| existing.id), &spec.endpoint, &mut problems);
+        check_conflicts(
+            tables,
+            existing.map(|existing| existing.id),
+            &spec.endpoint,
+            &mut problems,
+        );
         check_reserved_ports(tables, &spec.endpoint, &mut problems);
     }
-    problems.check_size("service", &without_ingress_ports(spec), "shorten its environment and labels");
+    problems.check_size(
+        "service",
+        &without_ingress_ports(spec),
+        "shorten its environment and labels",
+    );
     problems.into_result()
 }
 
@@ -89,13 +99,19 @@ fn check_name_free(tables: &Tables, existing: Option<ServiceId>, name: &str) -> 
 fn check_mode(mode: &ServiceMode, problems: &mut Problems) {
     let counts: &[(&str, u64)] = match mode {
         ServiceMode::Replicated { replicas } => &[("Replicas", *replicas)],
-        ServiceMode::ReplicatedJob { max_concurrent, total_completions } => {
-            &[("MaxConcurrent", *max_concurrent), ("TotalCompletions", *total_completions)]
-        }
+        ServiceMode::ReplicatedJob {
+            max_concurrent,
+            total_completions,
+        } => &[
+            ("MaxConcurrent", *max_concurrent),
+            ("TotalCompletions", *total_completions),
+        ],
         ServiceMode::Global | ServiceMode::GlobalJob => &[],
     };
     for (field, count) in counts {
-        problems.add_if(*count > REPLICAS_MAX, || format!("{field} {count} is too large: use at most {REPLICAS_MAX}"));
+        problems.add_if(*count > REPLICAS_MAX, || {
+            format!("{field} {count} is too large: use at most {REPLICAS_MAX}")
+        });
     }
 }
 
@@ -165,9 +181,10 @@ fn check_networks(tables: &Tables, spec: &ServiceSpec, problems: &mut Problems) 
             problems.add(format!("network '{name}': {error}"));
         }
         let driver = network.map(|network| network.spec.driver);
-        problems.add_if((target == "host" || driver == Some(NetworkDriver::Host)) && ingress_ports, || {
-            format!("network '{name}' can't be combined with ports in ingress mode: publish them with mode=host")
-        });
+        problems.add_if(
+            (target == "host" || driver == Some(NetworkDriver::Host)) && ingress_ports,
+            || format!("network '{name}' can't be combined with ports in ingress mode: publish them with mode=host"),
+        );
         if !is_local && network.is_some_and(|network| network.is_user_defined()) {
             overlays += 1;
         } else {

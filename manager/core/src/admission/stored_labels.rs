@@ -23,7 +23,9 @@ pub(super) fn check_later_labels(
     if found.is_empty() {
         return;
     }
-    let mut stored = existing.map(|service| all_problems(tables, existing, &service.spec)).unwrap_or_default();
+    let mut stored = existing
+        .map(|service| all_problems(tables, existing, &service.spec))
+        .unwrap_or_default();
     // A secret or host that an earlier spec names may be gone by now, so only its own problems are excused.
     if is_earlier_spec(tables, spec) {
         stored.extend(own_problems(spec));
@@ -60,9 +62,16 @@ fn own_problems(spec: &ServiceSpec) -> Vec<String> {
 pub(crate) fn is_earlier_spec(tables: &Tables, spec: &ServiceSpec) -> bool {
     let is_same =
         |earlier: &ServiceSpec| are_same(&earlier.labels, &spec.labels, label::PREFIX) && earlier.task == spec.task;
-    let revisions = spec.stack().map(|stack| tables.stack_revisions(stack)).unwrap_or_default();
-    let mut entries = revisions.iter().filter_map(|revision| tables.entry_named(revision.id, &spec.name));
-    tables.service_named(&spec.name).is_some_and(|service| service.previous_spec.as_deref().is_some_and(is_same))
+    let revisions = spec
+        .stack()
+        .map(|stack| tables.stack_revisions(stack))
+        .unwrap_or_default();
+    let mut entries = revisions
+        .iter()
+        .filter_map(|revision| tables.entry_named(revision.id, &spec.name));
+    tables
+        .service_named(&spec.name)
+        .is_some_and(|service| service.previous_spec.as_deref().is_some_and(is_same))
         || entries.any(|entry| entry.before.as_deref().is_some_and(is_same))
 }
 

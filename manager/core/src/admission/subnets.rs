@@ -14,7 +14,14 @@ use crate::reconcile::subnet::{
 use crate::store::Tables;
 
 /// Loopback, link-local, multicast and other reserved ranges.
-const RESERVED: [&str; 6] = ["127.0.0.0/8", "169.254.0.0/16", "224.0.0.0/3", "::/8", "fe80::/10", "ff00::/8"];
+const RESERVED: [&str; 6] = [
+    "127.0.0.0/8",
+    "169.254.0.0/16",
+    "224.0.0.0/3",
+    "::/8",
+    "fe80::/10",
+    "ff00::/8",
+];
 
 /// Returns whether the spec enables the address family. The ingress network has both families, unless its MTU is below
 /// the IPv6 minimum.
@@ -31,14 +38,23 @@ pub(super) fn has_family(spec: &NetworkSpec, ipv4: bool) -> bool {
 /// Validates the subnets that the user specified.
 pub(super) fn check_subnets(tables: &Tables, spec: &NetworkSpec, problems: &mut Problems) {
     problems.add_if(spec.ipam.len() > SUBNETS_PER_NETWORK, || {
-        format!("{} subnets were specified: use at most {SUBNETS_PER_NETWORK}", spec.ipam.len())
+        format!(
+            "{} subnets were specified: use at most {SUBNETS_PER_NETWORK}",
+            spec.ipam.len()
+        )
     });
     for (position, config) in spec.ipam.iter().enumerate() {
         let subnet = config.subnet;
-        let overlapping = spec.ipam.iter().take(position).find(|other| other.subnet.overlaps(&subnet));
+        let overlapping = spec
+            .ipam
+            .iter()
+            .take(position)
+            .find(|other| other.subnet.overlaps(&subnet));
         if let Some(other) = overlapping {
-            problems
-                .add(format!("subnets {} and {subnet} of this network overlap: use disjoint subnets", other.subnet));
+            problems.add(format!(
+                "subnets {} and {subnet} of this network overlap: use disjoint subnets",
+                other.subnet
+            ));
         }
         check_subnet_size(&subnet, has_family(spec, true), problems);
         check_subnet_available(tables, &subnet, problems);
@@ -61,7 +77,11 @@ pub(super) fn choose_subnets(tables: &Tables, spec: &NetworkSpec) -> Result<Vec<
         has_family(spec, ipv4) && !subnets.iter().any(|subnet| subnet.address.is_ipv4() == ipv4)
     };
     if lacks(&subnets, true) {
-        let free = if spec.ingress { ingress_subnet(tables) } else { free_subnet(tables) };
+        let free = if spec.ingress {
+            ingress_subnet(tables)
+        } else {
+            free_subnet(tables)
+        };
         subnets.push(free.ok_or_else(|| exhausted("address pools"))?);
     }
     if lacks(&subnets, false) {
@@ -74,8 +94,9 @@ pub(super) fn choose_subnets(tables: &Tables, spec: &NetworkSpec) -> Result<Vec<
 fn check_subnet_size(subnet: &Cidr, has_ipv4: bool, problems: &mut Problems) {
     let (lowest, highest) = subnet.bounds();
     let smallest = if subnet.address.is_ipv4() { 30 } else { 126 };
-    problems
-        .add_if(highest - lowest < 3, || format!("subnet {subnet} has no room for tasks: use a /{smallest} or larger"));
+    problems.add_if(highest - lowest < 3, || {
+        format!("subnet {subnet} has no room for tasks: use a /{smallest} or larger")
+    });
     problems.add_if(has_ipv4 && subnet.address.is_ipv6() && subnet.prefix > DUAL_STACK_IPV6_PREFIX_MAX, || {
         format!(
             "subnet {subnet} is too small for IPv6 addresses that embed the paired IPv4 address: use a /{DUAL_STACK_IPV6_PREFIX_MAX} or larger, such as a /64"
@@ -84,8 +105,9 @@ fn check_subnet_size(subnet: &Cidr, has_ipv4: bool, problems: &mut Problems) {
 }
 
 fn check_subnet_available(tables: &Tables, subnet: &Cidr, problems: &mut Problems) {
-    problems
-        .add_if(subnet.network() != *subnet, || format!("subnet {subnet} has host bits set: use {}", subnet.network()));
+    problems.add_if(subnet.network() != *subnet, || {
+        format!("subnet {subnet} has host bits set: use {}", subnet.network())
+    });
     let mut reserved = RESERVED.iter().flat_map(|text| text.parse::<Cidr>());
     problems.add_if(reserved.any(|other| other.overlaps(subnet)), || {
         format!("subnet {subnet} can't be used: it overlaps a reserved range; use a private subnet")
@@ -97,7 +119,9 @@ fn check_subnet_available(tables: &Tables, subnet: &Cidr, problems: &mut Problem
         ));
     }
     if let Some(address) = floating_address_in(tables, subnet) {
-        problems.add(format!("subnet {subnet} contains the floating address {address}: use another subnet"));
+        problems.add(format!(
+            "subnet {subnet} contains the floating address {address}: use another subnet"
+        ));
     }
     if let Some((node, route)) = shadowed_route(tables, subnet) {
         problems.add(format!(
@@ -112,7 +136,9 @@ fn check_gateway_and_range(config: &IpamConfig, has_ipv4: bool, problems: &mut P
     let subnet = config.subnet;
     let inside = |address: IpAddr| subnet.contains(address);
     if let Some(gateway) = config.gateway.filter(|gateway| !inside(*gateway)) {
-        problems.add(format!("no matching subnet for gateway {gateway}: use an address in {subnet}"));
+        problems.add(format!(
+            "no matching subnet for gateway {gateway}: use an address in {subnet}"
+        ));
     }
     let Some(range) = config.range else { return };
     problems.add_if(!inside(range.address) || range.prefix < subnet.prefix, || {

@@ -41,7 +41,10 @@ fn check_container(container: &ContainerSpec, problems: &mut Problems) {
     let hostname = container.hostname.as_deref().unwrap_or_default();
     // Templates are expanded on the node, so their length is not known here.
     problems.add_if(hostname.len() > HOSTNAME_LENGTH && !hostname.contains("{{"), || {
-        format!("ContainerSpec: hostname is too long, {} characters: use at most {HOSTNAME_LENGTH}", hostname.len())
+        format!(
+            "ContainerSpec: hostname is too long, {} characters: use at most {HOSTNAME_LENGTH}",
+            hostname.len()
+        )
     });
     let mut targets = BTreeSet::new();
     for mount in &container.mounts {
@@ -71,11 +74,17 @@ fn check_container(container: &ContainerSpec, problems: &mut Problems) {
         let (soft, hard) = (ulimit.soft, ulimit.hard);
         let above = hard >= 0 && (soft > hard || soft < 0);
         problems.add_if(above, || {
-            format!("ulimit {}: soft limit {soft} must not be above the hard limit {hard}", ulimit.name)
+            format!(
+                "ulimit {}: soft limit {soft} must not be above the hard limit {hard}",
+                ulimit.name
+            )
         });
     }
     if !(-1000..=1000).contains(&container.oom_score_adj) {
-        problems.add(format!("OomScoreAdj {} is out of range: use -1000 to 1000", container.oom_score_adj));
+        problems.add(format!(
+            "OomScoreAdj {} is out of range: use -1000 to 1000",
+            container.oom_score_adj
+        ));
     }
     if let Some(check) = &container.health_check {
         check_health(check, problems);
@@ -112,13 +121,17 @@ fn check_resources(resources: &Resources, problems: &mut Problems) {
             format!("invalid cpu value {value}: Must be at least {minimum} (CPU {field}; leave it out for none)")
         });
     }
-    for (field, bytes) in [("limit", limits.memory_bytes), ("reservation", reservations.memory_bytes)] {
+    for (field, bytes) in [
+        ("limit", limits.memory_bytes),
+        ("reservation", reservations.memory_bytes),
+    ] {
         problems.add_if(bytes != 0 && bytes < MEMORY_MIN, || {
             format!("invalid memory value {bytes}: Must be at least 4MiB (memory {field}; leave it out for none)")
         });
     }
-    problems
-        .add_if(limits.pids < 0, || format!("invalid pids limit {}: 0 means none, it can't be negative", limits.pids));
+    problems.add_if(limits.pids < 0, || {
+        format!("invalid pids limit {}: 0 means none, it can't be negative", limits.pids)
+    });
     for (kind, _) in resources.generic_counts() {
         let is_word = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_');
         problems.add_if(kind.is_empty() || !kind.bytes().all(is_word), || {
@@ -135,7 +148,10 @@ fn check_resources(resources: &Resources, problems: &mut Problems) {
         "memory swap provided, but no memory-limit was set: set a memory limit as well".to_owned()
     });
     problems.add_if(swap.is_some_and(|bytes| bytes < -1), || {
-        format!("invalid memory swap {}: use bytes, or -1 for no limit", swap.unwrap_or_default())
+        format!(
+            "invalid memory swap {}: use bytes, or -1 for no limit",
+            swap.unwrap_or_default()
+        )
     });
     let swappiness = resources.memory_swappiness;
     problems.add_if(swappiness.is_some_and(|value| !(-1..=100).contains(&value)), || {

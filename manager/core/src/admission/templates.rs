@@ -23,8 +23,14 @@ pub(super) fn check_templates(spec: &ServiceSpec, problems: &mut Problems) {
             MountKind::Bind { source, .. } | MountKind::Cluster { source } => check("Mounts.Source", source),
             MountKind::Volume { source, options } => {
                 check("Mounts.Source", source);
-                options.labels.values().for_each(|text| check("Mounts.VolumeOptions.Labels", text));
-                options.driver_options.values().for_each(|text| check("Mounts.VolumeOptions.DriverConfig", text));
+                options
+                    .labels
+                    .values()
+                    .for_each(|text| check("Mounts.VolumeOptions.Labels", text));
+                options
+                    .driver_options
+                    .values()
+                    .for_each(|text| check("Mounts.VolumeOptions.DriverConfig", text));
             }
             MountKind::Tmpfs { .. } | MountKind::Image { .. } => {}
         }

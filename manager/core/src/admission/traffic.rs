@@ -38,9 +38,12 @@ fn deadline_problem(spec: &ServiceSpec) -> Option<String> {
         Ok(_) if Share::from_labels(&spec.labels) == Ok(Some(Share::NONE)) => Some(format!(
             "label {label}: with {CANARY}=0%, the decision is by hand: remove the label, or use a share above 0%"
         )),
-        Ok(CanaryDeadlines { promote_after: Some(promote), rollback_after: Some(rollback) }) if promote >= rollback => {
-            Some(format!("label {label}: the canary is rolled back first, after {rollback:?}: use a shorter time"))
-        }
+        Ok(CanaryDeadlines {
+            promote_after: Some(promote),
+            rollback_after: Some(rollback),
+        }) if promote >= rollback => Some(format!(
+            "label {label}: the canary is rolled back first, after {rollback:?}: use a shorter time"
+        )),
         Ok(_) => None,
     }
 }
@@ -66,37 +69,60 @@ fn runs_alone(spec: &ServiceSpec) -> Option<&'static str> {
 fn task_settings(options: &RouteSpec) -> (bool, bool, Option<&String>, Option<&TaskTls>) {
     let middleware = options.middleware.as_deref();
     let prefix = middleware.and_then(|it| it.replace_prefix.as_ref());
-    (options.h2c, options.strip_prefix, prefix, middleware.and_then(|it| it.task_tls.as_ref()))
+    (
+        options.h2c,
+        options.strip_prefix,
+        prefix,
+        middleware.and_then(|it| it.task_tls.as_ref()),
+    )
 }
 
 /// Checks that the stable version still works with the routes, ports and networks of a canary's spec.
 pub(crate) fn check_beside_stable(stable: &ServiceSpec, spec: &ServiceSpec) -> Result<(), ControlError> {
     let mut problems = Problems::default();
     let mut refuse = |reason: String| {
-        problems.add(format!("label {CANARY}: the running version {reason}: release this change without the label"))
+        problems.add(format!(
+            "label {CANARY}: the running version {reason}: release this change without the label"
+        ))
     };
     if let Some(reason) = runs_alone(stable) {
         refuse(reason.to_owned());
     }
-    let [old, new] =
-        [stable, spec].map(|spec| ServiceRoutes::from_labels(&spec.labels).unwrap_or_default().unwrap_or_default());
-    if let Some(route) = new.to_tasks().find(|route| old.to_tasks().all(|known| known.port != route.port)) {
+    let [old, new] = [stable, spec].map(|spec| {
+        ServiceRoutes::from_labels(&spec.labels)
+            .unwrap_or_default()
+            .unwrap_or_default()
+    });
+    if let Some(route) = new
+        .to_tasks()
+        .find(|route| old.to_tasks().all(|known| known.port != route.port))
+    {
         refuse(format!("has no route to port {}", route.port));
     }
     let is_changed = new.with_options().any(|(route, options)| {
-        let same = old.with_options().find(|(known, _)| known.host == route.host && known.path == route.path);
+        let same = old
+            .with_options()
+            .find(|(known, _)| known.host == route.host && known.path == route.path);
         let known = same.or_else(|| old.with_options().find(|(known, _)| known.port == route.port));
         known.is_some_and(|(_, known)| task_settings(known) != task_settings(options))
     });
     if is_changed {
-        refuse(format!("needs its values of {ROUTE}.h2c and {ROUTE}.strip-prefix, and of replace-prefix and task-tls"));
+        refuse(format!(
+            "needs its values of {ROUTE}.h2c and {ROUTE}.strip-prefix, and of replace-prefix and task-tls"
+        ));
     }
     let ports: BTreeSet<_> = spec.endpoint.ports.iter().collect();
     if let Some(port) = stable.endpoint.ports.iter().find(|port| !ports.contains(port)) {
-        refuse(format!("would no longer have its port {} published as before", port.target_port));
+        refuse(format!(
+            "would no longer have its port {} published as before",
+            port.target_port
+        ));
     }
-    if let Some(network) =
-        stable.task.networks.iter().find(|old| spec.task.networks.iter().all(|new| new.target != old.target))
+    if let Some(network) = stable
+        .task
+        .networks
+        .iter()
+        .find(|old| spec.task.networks.iter().all(|new| new.target != old.target))
     {
         refuse(format!("would lose its name on the network {}", network.target));
     }
@@ -114,11 +140,20 @@ mod tests {
     fn a_volume_that_stands_for_an_anonymous_one_allows_a_canary() {
         for value in ["true", "false"] {
             let labels = [(ANONYMOUS.to_owned(), value.to_owned())].into();
-            let options = VolumeOptions { labels, ..VolumeOptions::default() };
-            let volume = MountKind::Volume { source: "cache-{{.Task.Slot}}".to_owned(), options };
+            let options = VolumeOptions {
+                labels,
+                ..VolumeOptions::default()
+            };
+            let volume = MountKind::Volume {
+                source: "cache-{{.Task.Slot}}".to_owned(),
+                options,
+            };
             let mut stable = ServiceSpec::default();
             stable.task.container.mounts.push(Mount::new(volume, "/cache"));
-            assert_eq!(check_beside_stable(&stable, &ServiceSpec::default()).is_ok(), value == "true");
+            assert_eq!(
+                check_beside_stable(&stable, &ServiceSpec::default()).is_ok(),
+                value == "true"
+            );
         }
     }
 }

@@ -11,11 +11,17 @@ use crate::store::Tables;
 pub(crate) fn check_volume(tables: &Tables, spec: &VolumeSpec) -> Result<(), ControlError> {
     let mut problems = Problems::default();
     let is_name = |text: &str| {
-        let is_plain = text.chars().all(|char| char.is_ascii_alphanumeric() || "_.-".contains(char));
+        let is_plain = text
+            .chars()
+            .all(|char| char.is_ascii_alphanumeric() || "_.-".contains(char));
         is_plain && (1..=VOLUME_NAME_LENGTH).contains(&text.len())
     };
     let group = Some(("group", &spec.group)).filter(|_| !spec.group.is_empty());
-    for (field, text) in group.into_iter().chain([("name", &spec.name)]).filter(|(_, text)| !is_name(text)) {
+    for (field, text) in group
+        .into_iter()
+        .chain([("name", &spec.name)])
+        .filter(|(_, text)| !is_name(text))
+    {
         problems.add(format!(
             "{field} '{text}' is invalid: use 1 to {VOLUME_NAME_LENGTH} letters, digits, '_', '.' and '-'"
         ));
@@ -41,21 +47,35 @@ pub(crate) fn check_volume(tables: &Tables, spec: &VolumeSpec) -> Result<(), Con
     }
     problems.add_if(bytes > VOLUME_SECRET_BYTES, || {
         let limit = byte_size(VOLUME_SECRET_BYTES);
-        format!("the volume's secrets total {}: plugins accept at most {limit}", byte_size(bytes))
+        format!(
+            "the volume's secrets total {}: plugins accept at most {limit}",
+            byte_size(bytes)
+        )
     });
     problems.add_if(tables.volumes().count() >= VOLUMES_MAX, || {
         format!("the swarm has reached its limit of {VOLUMES_MAX} cluster volumes: remove some")
     });
     problems.check_size("volume", spec, "shorten its options and labels");
     problems.into_result()?;
-    let Some(other) = tables.volumes_by_source(&spec.name).next() else { return Ok(()) };
-    let remedy = if other.removed { "wait until its plugin has deleted it" } else { "choose another name" };
-    Err(ControlError::new(ControlErrorKind::Conflict, format!("volume {} already exists: {remedy}", spec.name)))
+    let Some(other) = tables.volumes_by_source(&spec.name).next() else {
+        return Ok(());
+    };
+    let remedy = if other.removed {
+        "wait until its plugin has deleted it"
+    } else {
+        "choose another name"
+    };
+    Err(ControlError::new(
+        ControlErrorKind::Conflict,
+        format!("volume {} already exists: {remedy}", spec.name),
+    ))
 }
 
 /// Checks that no task uses the volume, so that its plugin may delete it.
 pub(crate) fn check_volume_removal(tables: &Tables, volume: &Volume) -> Result<(), ControlError> {
-    let Some(task) = volume.users.keys().find_map(|task| tables.task(*task)) else { return Ok(()) };
+    let Some(task) = volume.users.keys().find_map(|task| tables.task(*task)) else {
+        return Ok(());
+    };
     let (name, task) = (&volume.spec.name, task.name());
     let text = format!(
         "volume {name} is still in use by task {task}: remove its service, or run volume update --availability drain {name}"

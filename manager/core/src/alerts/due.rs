@@ -12,21 +12,27 @@ use crate::store::Tables;
 /// Shortens a delay to the swarm's `shoal.alert-delay`.
 #[must_use]
 pub fn delay_cap(tables: &Tables, delay: Duration) -> Duration {
-    let cap = tables.cluster().and_then(|cluster| label::duration(&cluster.spec.labels, ALERT_DELAY).ok()?);
+    let cap = tables
+        .cluster()
+        .and_then(|cluster| label::duration(&cluster.spec.labels, ALERT_DELAY).ok()?);
     cap.map_or(delay, |cap| cap.min(delay))
 }
 
 /// Returns the end of the longest silence that covers the problem.
 #[must_use]
 pub fn silenced_until(tables: &Tables, problem: &Problem, now: Timestamp) -> Option<Timestamp> {
-    let covering = tables.silences().filter(|silence| silence.until > now && covers(tables, &silence.scope, problem));
+    let covering = tables
+        .silences()
+        .filter(|silence| silence.until > now && covers(tables, &silence.scope, problem));
     covering.map(|silence| silence.until).max()
 }
 
 /// Returns whether some channel still has to hear of the record.
 #[must_use]
 pub fn is_due(tables: &Tables, record: &ProblemRecord, now: Timestamp) -> bool {
-    tables.alert_channels().any(|channel| news(tables, channel, record, now).is_some())
+    tables
+        .alert_channels()
+        .any(|channel| news(tables, channel, record, now).is_some())
 }
 
 /// Must be called when a record ends. If it ends while it is silenced or folded, it is then never announced, even after
@@ -66,12 +72,21 @@ pub(super) fn is_wanted(tables: &Tables, channel: &AlertChannel, problem: &Probl
 
 pub(super) fn is_in_stacks(channel: &AlertChannel, problem: &Problem) -> bool {
     let stacks = &channel.spec.stacks;
-    stacks.is_empty() || problem.subject.stack.as_ref().is_some_and(|stack| stacks.contains(stack))
+    stacks.is_empty()
+        || problem
+            .subject
+            .stack
+            .as_ref()
+            .is_some_and(|stack| stacks.contains(stack))
 }
 
 /// Returns the record of the problem's cause, then that of its cause, and so on.
 pub(super) fn causes<'a>(tables: &'a Tables, problem: &Problem) -> impl Iterator<Item = &'a ProblemRecord> + use<'a> {
-    let cause = |problem: &Problem| tables.newest_problem_record(problem.caused_by.as_ref()?).map(AsRef::as_ref);
+    let cause = |problem: &Problem| {
+        tables
+            .newest_problem_record(problem.caused_by.as_ref()?)
+            .map(AsRef::as_ref)
+    };
     successors(cause(problem), move |record: &&ProblemRecord| cause(&record.problem)).take(CAUSE_DEPTH_MAX)
 }
 
@@ -90,7 +105,12 @@ fn is_folded(tables: &Tables, channel: &AlertChannel, problem: &Problem) -> bool
 }
 
 fn covers(tables: &Tables, scope: &SilenceScope, problem: &Problem) -> bool {
-    let SilenceScope { problem: name, stack, service, node } = scope;
+    let SilenceScope {
+        problem: name,
+        stack,
+        service,
+        node,
+    } = scope;
     // The ID of a subject that is on one node, such as a container, contains that node's ID.
     let names_node = |problem: &Problem| {
         problem.subject.id.contains(node) || problem.caused_by.as_ref().is_some_and(|key| key.contains(node))

@@ -53,7 +53,11 @@ impl Item {
             fix: one_line(&problem.fix),
             ..problem.clone()
         };
-        Self { problem, end, affected: one_line(&name_list(affected)) }
+        Self {
+            problem,
+            end,
+            affected: one_line(&name_list(affected)),
+        }
     }
 
     /// Returns the end of a problem. An event has none.
@@ -63,7 +67,9 @@ impl Item {
     }
 
     fn headline(&self) -> String {
-        let Problem { title, severity, since, .. } = &self.problem;
+        let Problem {
+            title, severity, since, ..
+        } = &self.problem;
         let state = match (self.resolution(), severity) {
             (Some(end), _) if end.is_removed => format!("Removed after {}", format_duration(end.at.since(*since))),
             (Some(end), _) => format!("Resolved after {}", format_duration(end.at.since(*since))),
@@ -83,12 +89,21 @@ impl Message {
         items: Vec<Item>,
         records: Vec<(ProblemId, Announced)>,
     ) -> Self {
-        let swarm = tables.cluster().map_or_else(String::new, |cluster| match cluster.restored_at {
-            Some(at) => format!("{:.12} (restored {})", cluster.id, utc(at)),
-            None => format!("{:.12}", cluster.id),
-        });
+        let swarm = tables
+            .cluster()
+            .map_or_else(String::new, |cluster| match cluster.restored_at {
+                Some(at) => format!("{:.12} (restored {})", cluster.id, utc(at)),
+                None => format!("{:.12}", cluster.id),
+            });
         let id = format!("msg_{:032x}", hash(&format!("{swarm} {} {records:?}", channel.id)));
-        Self { id, purpose, channel: channel.clone(), swarm, items, records }
+        Self {
+            id,
+            purpose,
+            channel: channel.clone(),
+            swarm,
+            items,
+            records,
+        }
     }
 
     /// Returns the message of `shoal alert test`.
@@ -96,7 +111,10 @@ impl Message {
     pub fn test(tables: &Tables, channel: &Arc<AlertChannel>, now: Timestamp) -> Self {
         let problem = Problem {
             rule: Rule::Unknown,
-            subject: ProblemSubject { id: format!("test-{}", now.0), ..ProblemSubject::default() },
+            subject: ProblemSubject {
+                id: format!("test-{}", now.0),
+                ..ProblemSubject::default()
+            },
             severity: Severity::Info,
             since: now,
             title: format!("Test of the channel {}", channel.spec.name),
@@ -104,9 +122,17 @@ impl Message {
             fix: "Nothing is wrong.".to_owned(),
             caused_by: None,
         };
-        let message =
-            Self::new(tables, channel, Purpose::Test, vec![Item::new(&problem, None, Vec::new())], Vec::new());
-        Self { id: format!("{}_{}", message.id, now.0), ..message }
+        let message = Self::new(
+            tables,
+            channel,
+            Purpose::Test,
+            vec![Item::new(&problem, None, Vec::new())],
+            Vec::new(),
+        );
+        Self {
+            id: format!("{}_{}", message.id, now.0),
+            ..message
+        }
     }
 
     /// Returns one line with the first item and the swarm.
@@ -134,7 +160,14 @@ impl Message {
             let Problem { since, cause, fix, .. } = &item.problem;
             let head = escape(&format!("{}\nBegan: {}", item.headline(), utc(*since)));
             let details = escape(&(line("Cause", cause) + &line("Affected", &item.affected)));
-            let fix = escape(&line(if item.resolution().is_some() { "Fix, if it returns" } else { "Fix" }, fix));
+            let fix = escape(&line(
+                if item.resolution().is_some() {
+                    "Fix, if it returns"
+                } else {
+                    "Fix"
+                },
+                fix,
+            ));
             let details_room = room.saturating_sub(text.len() + head.len() + fix.len());
             if shown > 0 && details.len() >= details_room {
                 break;
@@ -148,7 +181,11 @@ impl Message {
 }
 
 fn line(label: &str, text: &str) -> String {
-    if text.is_empty() { String::new() } else { format!("\n{label}: {text}") }
+    if text.is_empty() {
+        String::new()
+    } else {
+        format!("\n{label}: {text}")
+    }
 }
 
 fn shorten(text: String, bytes: usize) -> String {

@@ -40,13 +40,21 @@ pub(super) fn speaks_at(
     let rank = tables.managers().filter(|manager| manager.id < own).count();
     // Neither of two managers can reboot without an outage.
     let is_planned = tables.managers().count() == 2 && tables.managers().any(|manager| is_in_maintenance(manager));
-    let delay = if is_planned { PLANNED_ABSENCE } else { delay_cap(tables, OUTAGE_DELAY).max(OUTAGE_DELAY_MIN) };
+    let delay = if is_planned {
+        PLANNED_ABSENCE
+    } else {
+        delay_cap(tables, OUTAGE_DELAY).max(OUTAGE_DELAY_MIN)
+    };
     Some(since + delay + OUTAGE_STAGGER * rank as u32)
 }
 
 impl Outage {
     pub(super) fn new(own: NodeId, problem: Problem) -> Self {
-        Self { id: ProblemId::from_random(hash(&format!("{own} {}", problem.since.0))), problem, told: Vec::new() }
+        Self {
+            id: ProblemId::from_random(hash(&format!("{own} {}", problem.since.0))),
+            problem,
+            told: Vec::new(),
+        }
     }
 
     pub(super) fn message(&self, tables: &Tables, channel: &Arc<AlertChannel>, now: Timestamp) -> Option<Message> {
@@ -59,7 +67,11 @@ impl Outage {
     }
 
     pub(super) fn report(&self) -> AlertRequest {
-        AlertRequest::RecordOutage { id: self.id, problem: self.problem.clone(), channels: self.told.clone() }
+        AlertRequest::RecordOutage {
+            id: self.id,
+            problem: self.problem.clone(),
+            channels: self.told.clone(),
+        }
     }
 }
 
@@ -79,15 +91,29 @@ pub(super) fn record(pending: &mut PendingState, id: ProblemId, problem: Problem
     let start = Announced::Start(problem.severity);
     let can_share = |record: &&Arc<ProblemRecord>| {
         record.end.is_some_and(|end| end.at >= problem.since)
-            && told.iter().all(|channel| record.announced.get(channel) != Some(&Announced::End))
+            && told
+                .iter()
+                .all(|channel| record.announced.get(channel) != Some(&Announced::End))
     };
     let shared = tables.newest_problem_record(&problem.key()).filter(can_share);
     let mut record = match tables.problem_record(id).or(shared) {
         Some(record) => ProblemRecord::clone(record),
         None => {
-            let meta = Meta { created_at: now, ..Meta::default() };
-            let end = Some(ProblemEnd { at: now, is_removed: false });
-            ProblemRecord { id, meta, problem, end, announced: Default::default() }
+            let meta = Meta {
+                created_at: now,
+                ..Meta::default()
+            };
+            let end = Some(ProblemEnd {
+                at: now,
+                is_removed: false,
+            });
+            ProblemRecord {
+                id,
+                meta,
+                problem,
+                end,
+                announced: Default::default(),
+            }
         }
     };
     for channel in tables.alert_channels() {

@@ -71,7 +71,10 @@ pub struct SendError {
 
 impl From<String> for SendError {
     fn from(message: String) -> Self {
-        Self { message, retry_after: None }
+        Self {
+            message,
+            retry_after: None,
+        }
     }
 }
 
@@ -104,7 +107,9 @@ impl Planner {
     /// which `--force-new-cluster` replaces.
     #[must_use]
     pub fn new(own: NodeId, describe: DescribeOutage, previous: Option<Self>) -> Self {
-        let outage = previous.filter(|previous| previous.own == own).and_then(|previous| previous.outage);
+        let outage = previous
+            .filter(|previous| previous.own == own)
+            .and_then(|previous| previous.outage);
         Self {
             own,
             describe,
@@ -125,7 +130,9 @@ impl Planner {
         }
         let is_speaking = self.follow_outage(tables, standing, now, &mut due);
         if is_speaking || *standing == Standing::Leader {
-            tables.silences().for_each(|silence| _ = due.has_come(silence.until, now));
+            tables
+                .silences()
+                .for_each(|silence| _ = due.has_come(silence.until, now));
         }
         for channel in tables.alert_channels() {
             let pace = self.channels.entry(channel.id).or_default();
@@ -133,14 +140,16 @@ impl Planner {
                 Standing::Leader => pace.lead(tables, channel, now, &mut due),
                 Standing::Follower => {
                     // The new leader's results are more recent than this one's failure.
-                    pace.report.take_if(|report| matches!(report, AlertRequest::DeliveryFailed { .. }));
+                    pace.report
+                        .take_if(|report| matches!(report, AlertRequest::DeliveryFailed { .. }));
                     pace.due_since = None;
                     pace.is_reported(now, &mut due);
                     None
                 }
-                Standing::Leaderless(_) if is_speaking && pace.is_ready(now, &mut due) => {
-                    self.outage.as_ref().and_then(|outage| outage.message(tables, channel, now))
-                }
+                Standing::Leaderless(_) if is_speaking && pace.is_ready(now, &mut due) => self
+                    .outage
+                    .as_ref()
+                    .and_then(|outage| outage.message(tables, channel, now)),
                 Standing::Leaderless(_) => None,
             };
             if let Some(message) = message {
@@ -175,21 +184,36 @@ impl Planner {
     /// Notes the result of sending a message.
     pub fn sent(&mut self, message: Message, result: Result<(), SendError>, now: Timestamp) {
         let channel = message.channel.id;
-        let Some(pace) = self.channels.get_mut(&channel) else { return };
+        let Some(pace) = self.channels.get_mut(&channel) else {
+            return;
+        };
         pace.is_sending = false;
         let report = match result {
             Ok(()) => {
                 pace.failures = 0;
-                AlertRequest::Delivered { channel, records: message.records }
+                AlertRequest::Delivered {
+                    channel,
+                    records: message.records,
+                }
             }
-            Err(SendError { message: error, retry_after }) => {
+            Err(SendError {
+                message: error,
+                retry_after,
+            }) => {
                 // An outside service would take a long pause of the heartbeat for the loss of the swarm.
-                let doublings = if message.purpose == Purpose::Heartbeat { 0 } else { pace.failures.min(16) };
+                let doublings = if message.purpose == Purpose::Heartbeat {
+                    0
+                } else {
+                    pace.failures.min(16)
+                };
                 let backoff = (DELIVERY_RETRY_FIRST * (1 << doublings)).min(DELIVERY_RETRY_LAST);
                 let asked = retry_after.unwrap_or_default().min(DELIVERY_RETRY_AFTER_MAX);
                 pace.next_send = pace.next_send.max(now + backoff.max(asked));
                 pace.failures = pace.failures.saturating_add(1);
-                AlertRequest::DeliveryFailed { channel, message: error }
+                AlertRequest::DeliveryFailed {
+                    channel,
+                    message: error,
+                }
             }
         };
         if message.purpose != Purpose::Outage {
@@ -236,7 +260,8 @@ impl Pace {
             return None;
         }
         let since = *self.due_since.get_or_insert(now);
-        due.has_come(since + MESSAGE_GATHER, now).then(|| compose(tables, channel, all))
+        due.has_come(since + MESSAGE_GATHER, now)
+            .then(|| compose(tables, channel, all))
     }
 }
 
@@ -263,7 +288,11 @@ fn compose(tables: &Tables, channel: &Arc<AlertChannel>, mut all: Vec<(Arc<Probl
         all.truncate(MESSAGE_RECORDS_MAX);
     }
     let item = |record: &ProblemRecord| Item::new(&record.problem, record.end, affected(tables, channel, record));
-    let items = all.iter().take(MESSAGE_ITEMS_MAX).map(|(record, _)| item(record)).collect();
+    let items = all
+        .iter()
+        .take(MESSAGE_ITEMS_MAX)
+        .map(|(record, _)| item(record))
+        .collect();
     let records = all.iter().map(|(record, news)| (record.id, *news)).collect();
     Message::new(tables, channel, Purpose::News, items, records)
 }
@@ -277,5 +306,9 @@ fn affected(tables: &Tables, channel: &AlertChannel, cause: &ProblemRecord) -> V
             && is_in_stacks(channel, &record.problem)
             && causes(tables, &record.problem).any(|it| it.id == cause.id)
     });
-    caused.map(|record| record.problem.subject.name.clone()).collect::<BTreeSet<_>>().into_iter().collect()
+    caused
+        .map(|record| record.problem.subject.name.clone())
+        .collect::<BTreeSet<_>>()
+        .into_iter()
+        .collect()
 }

@@ -23,13 +23,21 @@ use crate::store::{PendingState, Tables};
 pub(crate) fn list(tables: &Tables, now: Timestamp) -> ControlReply {
     let mut channels: Vec<_> = tables.alert_channels().map(|channel| redacted(channel)).collect();
     channels.sort_by(|one, other| one.spec.name.cmp(&other.spec.name));
-    let mut silences: Vec<_> = tables.silences().filter(|it| it.until > now).map(|it| Silence::clone(it)).collect();
+    let mut silences: Vec<_> = tables
+        .silences()
+        .filter(|it| it.until > now)
+        .map(|it| Silence::clone(it))
+        .collect();
     silences.sort_by_key(|silence| silence.until);
     ControlReply::Alerts { channels, silences }
 }
 
 pub(crate) fn find_silence<'a>(tables: &'a Tables, reference: &str) -> Result<&'a Arc<Silence>, ControlError> {
-    by_prefix("silence", reference, tables.silences().map(|it| (it.id.to_string(), it)))
+    by_prefix(
+        "silence",
+        reference,
+        tables.silences().map(|it| (it.id.to_string(), it)),
+    )
 }
 
 pub(crate) fn apply(
@@ -38,13 +46,21 @@ pub(crate) fn apply(
     request: AlertRequest,
 ) -> Result<ControlReply, ControlError> {
     let now = pending.now();
-    let meta = Meta { created_at: now, ..Meta::default() };
+    let meta = Meta {
+        created_at: now,
+        ..Meta::default()
+    };
     let mut channels = Vec::new();
     let mut silences = Vec::new();
     match request {
         AlertRequest::AddChannel(spec) => {
             check_channel(pending.tables(), &spec)?;
-            let channel = AlertChannel { id: random.id(), meta, spec, failure: None };
+            let channel = AlertChannel {
+                id: random.id(),
+                meta,
+                spec,
+                failure: None,
+            };
             channels.push(redacted(&channel));
             pending.put(channel);
         }
@@ -53,13 +69,35 @@ pub(crate) fn apply(
             pending.remove(ObjectKey::AlertChannel(channel.id));
             channels.push(channel);
         }
-        AlertRequest::AddSilence { scope, duration, comment } => {
+        AlertRequest::AddSilence {
+            scope,
+            duration,
+            comment,
+        } => {
             let scope = resolve_scope(pending.tables(), scope)?;
             check_silence(pending, &scope, duration, &comment)?;
-            let expired: Vec<_> = pending.tables().silences().filter(|it| it.until <= now).map(|it| it.id).collect();
-            expired.into_iter().for_each(|id| pending.remove(ObjectKey::Silence(id)));
-            let author = pending.author.as_ref().map(|author| author.name.clone()).unwrap_or_default();
-            let silence = Silence { id: random.id(), meta, scope, until: now + duration, author, comment };
+            let expired: Vec<_> = pending
+                .tables()
+                .silences()
+                .filter(|it| it.until <= now)
+                .map(|it| it.id)
+                .collect();
+            expired
+                .into_iter()
+                .for_each(|id| pending.remove(ObjectKey::Silence(id)));
+            let author = pending
+                .author
+                .as_ref()
+                .map(|author| author.name.clone())
+                .unwrap_or_default();
+            let silence = Silence {
+                id: random.id(),
+                meta,
+                scope,
+                until: now + duration,
+                author,
+                comment,
+            };
             silences.push(silence.clone());
             pending.put(silence);
         }
@@ -81,7 +119,10 @@ pub(crate) fn apply(
         AlertRequest::DeliveryFailed { channel, message } => {
             pending.change(channel, |channel| {
                 let since = channel.failure.as_ref().map_or(now, |failure| failure.since);
-                channel.failure = Some(DeliveryFailure { since, message: one_line(&message) });
+                channel.failure = Some(DeliveryFailure {
+                    since,
+                    message: one_line(&message),
+                });
             });
             return Ok(ControlReply::Done);
         }
@@ -97,12 +138,18 @@ pub(crate) fn apply(
 /// channels fail until they are replaced, so that a real recovery is not left without a heartbeat unnoticed.
 pub(crate) fn stop_heartbeats(pending: &mut PendingState) {
     let since = pending.now();
-    let heartbeats = pending.tables().alert_channels().filter(|channel| channel.spec.kind == ChannelKind::Heartbeat);
+    let heartbeats = pending
+        .tables()
+        .alert_channels()
+        .filter(|channel| channel.spec.kind == ChannelKind::Heartbeat);
     for channel in heartbeats.map(|channel| redacted(channel)).collect::<Vec<_>>() {
         let message = "this swarm was restored from a backup, and does not send the original's heartbeat: if the \
                        original is gone, remove the channel and add it again"
             .to_owned();
-        pending.put(AlertChannel { failure: Some(DeliveryFailure { since, message }), ..channel });
+        pending.put(AlertChannel {
+            failure: Some(DeliveryFailure { since, message }),
+            ..channel
+        });
     }
 }
 
@@ -111,7 +158,10 @@ pub(crate) fn stop_heartbeats(pending: &mut PendingState) {
 pub fn find_channel<'a>(tables: &'a Tables, name: &str) -> Result<&'a Arc<AlertChannel>, ControlError> {
     check_channel_name(name)?;
     let unknown = || ControlError::new(ControlErrorKind::NotFound, format!("channel {name} not found"));
-    tables.alert_channels().find(|channel| channel.spec.name == name).ok_or_else(unknown)
+    tables
+        .alert_channels()
+        .find(|channel| channel.spec.name == name)
+        .ok_or_else(unknown)
 }
 
 fn redacted(channel: &AlertChannel) -> AlertChannel {
@@ -127,16 +177,23 @@ fn invalid(text: String) -> ControlError {
 
 fn check_channel_name(name: &str) -> Result<(), ControlError> {
     if name.contains("://") {
-        return Err(invalid("invalid channel name: it is a URL; give the name first".to_owned()));
+        return Err(invalid(
+            "invalid channel name: it is a URL; give the name first".to_owned(),
+        ));
     }
     check_name("channel", name, "-_.")
 }
 
 fn check_channel(tables: &Tables, spec: &AlertChannelSpec) -> Result<(), ControlError> {
     check_channel_name(&spec.name)?;
-    spec.stacks.iter().try_for_each(|stack| check_name("stack", stack, "-_."))?;
+    spec.stacks
+        .iter()
+        .try_for_each(|stack| check_name("stack", stack, "-_."))?;
     if find_channel(tables, &spec.name).is_ok() {
-        let text = format!("channel {} already exists: remove it first, or choose another name", spec.name);
+        let text = format!(
+            "channel {} already exists: remove it first, or choose another name",
+            spec.name
+        );
         return Err(ControlError::new(ControlErrorKind::Conflict, text));
     }
     let has_filters = spec.releases || !spec.stacks.is_empty() || spec.severity != Severity::default();
@@ -165,7 +222,10 @@ fn resolve_scope(tables: &Tables, mut scope: SilenceScope) -> Result<SilenceScop
         let spec = &find_service(tables, &scope.service)?.spec;
         let stack = spec.stack().unwrap_or_default();
         if !scope.stack.is_empty() && scope.stack != stack {
-            return Err(invalid(format!("service {} is not in stack {}: leave one out", spec.name, scope.stack)));
+            return Err(invalid(format!(
+                "service {} is not in stack {}: leave one out",
+                spec.name, scope.stack
+            )));
         }
         stack.clone_into(&mut scope.stack);
         scope.service.clone_from(&spec.name);
@@ -180,7 +240,12 @@ fn check_silence(
     comment: &str,
 ) -> Result<(), ControlError> {
     let rule = scope.problem.split(':').next().unwrap_or_default();
-    let active = || pending.tables().silences().filter(|silence| silence.until > pending.now());
+    let active = || {
+        pending
+            .tables()
+            .silences()
+            .filter(|silence| silence.until > pending.now())
+    };
     let is_line = |text: &str| text.len() <= SILENCE_TEXT_BYTES && one_line(text) == text;
     Err(invalid(if !is_line(comment) || !is_line(&scope.problem) {
         format!("a silence's comment or problem is invalid: use one line of at most {SILENCE_TEXT_BYTES} bytes")

@@ -29,7 +29,11 @@ fn node(number: u128) -> NodeId {
 
 fn problem(rule: Rule, id: &str, stack: Option<&str>) -> Problem {
     let subject = ProblemSubject {
-        kind: if id == "quorum" { SubjectKind::Swarm } else { SubjectKind::Service },
+        kind: if id == "quorum" {
+            SubjectKind::Swarm
+        } else {
+            SubjectKind::Service
+        },
         id: id.to_owned(),
         name: id.to_owned(),
         stack: stack.map(str::to_owned),
@@ -48,11 +52,17 @@ fn problem(rule: Rule, id: &str, stack: Option<&str>) -> Problem {
 }
 
 fn caused(id: &str, stack: &str, cause: &Problem) -> Problem {
-    Problem { caused_by: Some(cause.key()), ..problem(Rule::NoRunningTask, id, Some(stack)) }
+    Problem {
+        caused_by: Some(cause.key()),
+        ..problem(Rule::NoRunningTask, id, Some(stack))
+    }
 }
 
 fn without_leader(_: &Tables, _: NodeId, since: Timestamp) -> Problem {
-    Problem { since, ..problem(Rule::NoLeader, "quorum", None) }
+    Problem {
+        since,
+        ..problem(Rule::NoLeader, "quorum", None)
+    }
 }
 
 fn planner(number: u128) -> Planner {
@@ -61,15 +71,28 @@ fn planner(number: u128) -> Planner {
 
 fn spec(name: &str, kind: ChannelKind) -> AlertChannelSpec {
     let url = Sensitive("https://example.com/hidden".to_owned());
-    AlertChannelSpec { name: name.to_owned(), kind, secret: url.clone(), url, ..AlertChannelSpec::default() }
+    AlertChannelSpec {
+        name: name.to_owned(),
+        kind,
+        secret: url.clone(),
+        url,
+        ..AlertChannelSpec::default()
+    }
 }
 
 fn silence(scope: SilenceScope, seconds: u32) -> AlertRequest {
-    AlertRequest::AddSilence { scope, duration: SECOND * seconds, comment: String::new() }
+    AlertRequest::AddSilence {
+        scope,
+        duration: SECOND * seconds,
+        comment: String::new(),
+    }
 }
 
 fn in_stack(stack: &str) -> SilenceScope {
-    SilenceScope { stack: stack.to_owned(), ..SilenceScope::default() }
+    SilenceScope {
+        stack: stack.to_owned(),
+        ..SilenceScope::default()
+    }
 }
 
 fn leaderless(reachable: &[u128]) -> Standing {
@@ -85,7 +108,10 @@ impl Swarm {
             meta: Meta::default(),
             spec: ClusterSpec::default(),
             root_ca: RootCa::default(),
-            join_tokens: JoinTokens { worker: Sensitive::default(), manager: Sensitive::default() },
+            join_tokens: JoinTokens {
+                worker: Sensitive::default(),
+                manager: Sensitive::default(),
+            },
             unlock_key: None,
             default_address_pool: Vec::new(),
             subnet_size: 24,
@@ -97,8 +123,14 @@ impl Swarm {
             routes: Default::default(),
         });
         for number in 1..=3 {
-            let manager = Some(ManagerStatus { raft_id: number as u64, address: String::new() });
-            pending.put(Node { manager, ..new_node(node(number), Role::Manager, Availability::Active, Timestamp(0)) });
+            let manager = Some(ManagerStatus {
+                raft_id: number as u64,
+                address: String::new(),
+            });
+            pending.put(Node {
+                manager,
+                ..new_node(node(number), Role::Manager, Availability::Active, Timestamp(0))
+            });
         }
         let mut swarm = Self {
             pending,
@@ -123,15 +155,30 @@ impl Swarm {
 
     fn start(&mut self, problem: &Problem) -> ProblemId {
         let id = self.random.id();
-        let meta = Meta { created_at: self.pending.now(), ..Meta::default() };
-        let problem = Problem { since: meta.created_at, ..problem.clone() };
-        self.pending.put(ProblemRecord { id, meta, problem, end: None, announced: Default::default() });
+        let meta = Meta {
+            created_at: self.pending.now(),
+            ..Meta::default()
+        };
+        let problem = Problem {
+            since: meta.created_at,
+            ..problem.clone()
+        };
+        self.pending.put(ProblemRecord {
+            id,
+            meta,
+            problem,
+            end: None,
+            announced: Default::default(),
+        });
         id
     }
 
     fn end(&mut self, id: ProblemId) {
         let mut record = ProblemRecord::clone(self.pending.tables().problem_record(id).unwrap());
-        record.end = Some(ProblemEnd { at: self.pending.now(), is_removed: false });
+        record.end = Some(ProblemEnd {
+            at: self.pending.now(),
+            is_removed: false,
+        });
         skip_unheard(self.pending.tables(), &mut record, self.pending.now());
         self.pending.put(record);
     }
@@ -150,7 +197,8 @@ impl Swarm {
                     accepted.push(summary(&message));
                 }
                 self.attempts.push((now, message.clone()));
-                self.planner.sent(message, error.map_or(Ok(()), |(_, error)| Err(error.clone())), now);
+                self.planner
+                    .sent(message, error.map_or(Ok(()), |(_, error)| Err(error.clone())), now);
             }
             for report in due.reports {
                 if self.is_storing {
@@ -171,8 +219,15 @@ impl Swarm {
 
     /// Returns the seconds between the attempts.
     fn pauses(&self, name: &str) -> Vec<u64> {
-        let attempts: Vec<_> = self.attempts.iter().filter(|(_, it)| it.channel.spec.name == name).collect();
-        attempts.windows(2).map(|pair| pair[1].0.since(pair[0].0).as_secs()).collect()
+        let attempts: Vec<_> = self
+            .attempts
+            .iter()
+            .filter(|(_, it)| it.channel.spec.name == name)
+            .collect();
+        attempts
+            .windows(2)
+            .map(|pair| pair[1].0.since(pair[0].0).as_secs())
+            .collect()
     }
 
     fn user(&mut self, role: UserRole, scope: &str) -> Actor {
@@ -180,12 +235,25 @@ impl Swarm {
         let name = format!("{role}@{scope}");
         let rights = Rights::of(role, scope);
         let meta = Meta::default();
-        self.pending.put(User { id, meta, name: name.clone(), rights, serial: 0, expires: None, oidc: None });
-        Actor { name, kind: ActorKind::User(UserKey { id, serial: 0 }) }
+        self.pending.put(User {
+            id,
+            meta,
+            name: name.clone(),
+            rights,
+            serial: 0,
+            expires: None,
+            oidc: None,
+        });
+        Actor {
+            name,
+            kind: ActorKind::User(UserKey { id, serial: 0 }),
+        }
     }
 
     fn allows(&self, actor: &Actor, request: AlertRequest) -> bool {
-        let mut request = ControlRequest::Alert { request: Box::new(request) };
+        let mut request = ControlRequest::Alert {
+            request: Box::new(request),
+        };
         authorize(self.pending.tables(), Some(actor), &mut request).is_ok()
     }
 }
@@ -204,12 +272,24 @@ fn summary(message: &Message) -> String {
 #[test]
 fn a_cause_is_one_message_for_those_who_get_it() {
     let mut swarm = Swarm::new();
-    swarm.add(AlertChannelSpec { stacks: vec!["shop".to_owned()], ..spec("team", ChannelKind::Slack) });
+    swarm.add(AlertChannelSpec {
+        stacks: vec!["shop".to_owned()],
+        ..spec("team", ChannelKind::Slack)
+    });
     let host = problem(Rule::NodeDown, "host", None);
     let web = caused("web", "shop", &host);
-    let quorum = Problem { caused_by: Some(host.key()), ..problem(Rule::QuorumAtRisk, "quorum", None) };
-    let ids =
-        [&host, &web, &caused("route", "shop", &web), &caused("db", "bank", &host), &quorum].map(|it| swarm.start(it));
+    let quorum = Problem {
+        caused_by: Some(host.key()),
+        ..problem(Rule::QuorumAtRisk, "quorum", None)
+    };
+    let ids = [
+        &host,
+        &web,
+        &caused("route", "shop", &web),
+        &caused("db", "bank", &host),
+        &quorum,
+    ]
+    .map(|it| swarm.start(it));
     assert_eq!(swarm.run(1), ["ops +host(db, route, web)", "team +web(route)"]);
     swarm.planner = planner(2);
     assert_eq!(swarm.run(600), [""; 0]);
@@ -218,7 +298,13 @@ fn a_cause_is_one_message_for_those_who_get_it() {
     ids[1..].iter().for_each(|id| swarm.end(*id));
     swarm.pending.remove(crate::ObjectKey::ProblemRecord(ids[0]));
     assert_eq!(swarm.run(600), ["team -web(route)"]);
-    assert!(!swarm.pending.tables().problem_records().any(|it| is_due(swarm.pending.tables(), it, Timestamp(0))));
+    assert!(
+        !swarm
+            .pending
+            .tables()
+            .problem_records()
+            .any(|it| is_due(swarm.pending.tables(), it, Timestamp(0)))
+    );
 }
 
 #[test]
@@ -228,12 +314,22 @@ fn channels_filter_by_severity_and_releases_and_hear_no_history() {
     swarm.end(past);
     let disk = swarm.start(&problem(Rule::DiskFull, "disk", None));
     assert_eq!(swarm.run(5), ["ops +disk -past"]);
-    swarm.add(AlertChannelSpec { severity: Severity::Critical, ..spec("pager", ChannelKind::PagerDuty) });
-    swarm.add(AlertChannelSpec { releases: true, ..spec("new", ChannelKind::Slack) });
+    swarm.add(AlertChannelSpec {
+        severity: Severity::Critical,
+        ..spec("pager", ChannelKind::PagerDuty)
+    });
+    swarm.add(AlertChannelSpec {
+        releases: true,
+        ..spec("new", ChannelKind::Slack)
+    });
     assert_eq!(swarm.run(5), ["new +disk"]);
-    swarm.pending.change(disk, |record| record.problem.severity = Severity::Critical);
+    swarm
+        .pending
+        .change(disk, |record| record.problem.severity = Severity::Critical);
     assert_eq!(swarm.run(5), ["new +disk", "ops +disk", "pager +disk"]);
-    swarm.pending.change(disk, |record| record.problem.severity = Severity::Warning);
+    swarm
+        .pending
+        .change(disk, |record| record.problem.severity = Severity::Warning);
     let release = swarm.start(&problem(Rule::Release, "v2", None));
     swarm.end(release);
     assert_eq!(swarm.run(5), ["new -v2"]);
@@ -246,9 +342,16 @@ fn many_problems_are_one_capped_message_except_for_programs() {
     let mut swarm = Swarm::new();
     swarm.add(spec("hook", ChannelKind::Webhook));
     (0..30).for_each(|number| _ = swarm.start(&problem(Rule::CrashLoop, &number.to_string(), None)));
-    swarm.start(&Problem { severity: Severity::Critical, ..problem(Rule::DiskFull, "disk", None) });
+    swarm.start(&Problem {
+        severity: Severity::Critical,
+        ..problem(Rule::DiskFull, "disk", None)
+    });
     assert_eq!(swarm.run(60).len(), 31 + 1);
-    let (_, message) = swarm.attempts.iter().find(|(_, it)| it.channel.spec.name == "ops").unwrap();
+    let (_, message) = swarm
+        .attempts
+        .iter()
+        .find(|(_, it)| it.channel.spec.name == "ops")
+        .unwrap();
     assert!(message.subject().starts_with("Critical: disk (and 30 more)"));
     assert!(message.text(4000, str::to_owned).contains("\nand 21 more"));
 }
@@ -257,7 +360,13 @@ fn many_problems_are_one_capped_message_except_for_programs() {
 fn a_failing_receiver_gets_the_latest_state_once_and_delays_no_other() {
     let mut swarm = Swarm::new();
     swarm.add(spec("other", ChannelKind::Slack));
-    swarm.broken.push(("ops", SendError { message: "refused\n".to_owned(), retry_after: None }));
+    swarm.broken.push((
+        "ops",
+        SendError {
+            message: "refused\n".to_owned(),
+            retry_after: None,
+        },
+    ));
     let id = swarm.start(&problem(Rule::CrashLoop, "web", None));
     assert_eq!(swarm.run(1), ["other +web"]);
     swarm.run(900);
@@ -272,7 +381,13 @@ fn a_failing_receiver_gets_the_latest_state_once_and_delays_no_other() {
     assert_eq!(ids.len(), 2, "one for each channel");
     let failure = |swarm: &Swarm| find_channel(swarm.pending.tables(), "ops").unwrap().failure.clone();
     let since = Timestamp(0) + SECOND * 2;
-    assert_eq!(failure(&swarm), Some(DeliveryFailure { since, message: "refused ".to_owned() }));
+    assert_eq!(
+        failure(&swarm),
+        Some(DeliveryFailure {
+            since,
+            message: "refused ".to_owned()
+        })
+    );
     swarm.end(id);
     swarm.broken.clear();
     assert_eq!(swarm.run(600), ["ops -web", "other -web"]);
@@ -313,11 +428,27 @@ fn a_silence_holds_back_only_starts_and_only_until_it_expires() {
 #[test]
 fn a_silence_of_a_node_covers_what_it_causes() {
     let mut swarm = Swarm::new();
-    swarm.add(AlertChannelSpec { stacks: vec!["shop".to_owned()], ..spec("team", ChannelKind::Slack) });
-    swarm.apply(silence(SilenceScope { node: node(2).to_string(), ..SilenceScope::default() }, 100)).unwrap();
+    swarm.add(AlertChannelSpec {
+        stacks: vec!["shop".to_owned()],
+        ..spec("team", ChannelKind::Slack)
+    });
+    swarm
+        .apply(silence(
+            SilenceScope {
+                node: node(2).to_string(),
+                ..SilenceScope::default()
+            },
+            100,
+        ))
+        .unwrap();
     let host = problem(Rule::NodeDown, &node(2).to_string(), None);
     let db = caused("db", "bank", &host);
-    for problem in [&host, &db, &caused("web", "shop", &db), &problem(Rule::CrashLoop, "own", Some("shop"))] {
+    for problem in [
+        &host,
+        &db,
+        &caused("web", "shop", &db),
+        &problem(Rule::CrashLoop, "own", Some("shop")),
+    ] {
         swarm.start(problem);
     }
     assert_eq!(swarm.run(99), ["ops +own", "team +own"]);
@@ -334,19 +465,32 @@ fn only_a_leader_sends_the_heartbeat_and_no_restored_copy_does() {
         assert_eq!(swarm.run(600), [""; 0]);
     }
     swarm.standing = Standing::Leader;
-    let backup = StoreSnapshot::new(swarm.pending.tables(), vec![1], Vec::new()).encode().unwrap();
+    let backup = StoreSnapshot::new(swarm.pending.tables(), vec![1], Vec::new())
+        .encode()
+        .unwrap();
     let host = crate::RestoreNode {
-        manager: crate::RecoveryNode { raft_id: 9, node: node(9), address: String::new() },
+        manager: crate::RecoveryNode {
+            raft_id: 9,
+            node: node(9),
+            address: String::new(),
+        },
         description: NodeDescription::default(),
         availability: Availability::Active,
         data_path_address: String::new(),
     };
     let now = swarm.pending.now();
-    let snapshot = crate::restore_backup(&backup, &host, now).unwrap().persist.snapshot.unwrap();
+    let snapshot = crate::restore_backup(&backup, &host, now)
+        .unwrap()
+        .persist
+        .snapshot
+        .unwrap();
     swarm.pending = PendingState::new(StoreSnapshot::decode(&snapshot.bytes).unwrap().into_tables(), 9, now);
     swarm.start(&problem(Rule::CrashLoop, "web", None));
     assert_eq!(swarm.run(600), ["ops +web"]);
-    assert_eq!(swarm.attempts.last().unwrap().1.swarm, "000000000000 (restored 1970-01-01T00:22:31Z)");
+    assert_eq!(
+        swarm.attempts.last().unwrap().1.swarm,
+        "000000000000 (restored 1970-01-01T00:22:31Z)"
+    );
     assert!(find_channel(swarm.pending.tables(), "beat").unwrap().failure.is_some());
 }
 
@@ -414,29 +558,76 @@ fn invalid_requests_are_refused_and_no_reply_has_a_secret() {
         add(spec("ops", ChannelKind::Slack)),
         add(spec("a\nb", ChannelKind::Slack)),
         add(spec("https://example.com/hidden", ChannelKind::Slack)),
-        add(AlertChannelSpec { stacks: vec![String::new()], ..spec("a", ChannelKind::Slack) }),
-        add(AlertChannelSpec { ca_pem: "a".repeat(70_000), ..spec("a", ChannelKind::Slack) }),
-        add(AlertChannelSpec { releases: true, ..spec("a", ChannelKind::Heartbeat) }),
-        add(AlertChannelSpec { releases: true, ..spec("a", ChannelKind::PagerDuty) }),
-        AlertRequest::RemoveChannel { name: "none".to_owned() },
-        AlertRequest::RemoveSilence { reference: String::new() },
-        AlertRequest::AddSilence { scope: scope(), duration: SECOND, comment: "\x1b[2J".to_owned() },
+        add(AlertChannelSpec {
+            stacks: vec![String::new()],
+            ..spec("a", ChannelKind::Slack)
+        }),
+        add(AlertChannelSpec {
+            ca_pem: "a".repeat(70_000),
+            ..spec("a", ChannelKind::Slack)
+        }),
+        add(AlertChannelSpec {
+            releases: true,
+            ..spec("a", ChannelKind::Heartbeat)
+        }),
+        add(AlertChannelSpec {
+            releases: true,
+            ..spec("a", ChannelKind::PagerDuty)
+        }),
+        AlertRequest::RemoveChannel {
+            name: "none".to_owned(),
+        },
+        AlertRequest::RemoveSilence {
+            reference: String::new(),
+        },
+        AlertRequest::AddSilence {
+            scope: scope(),
+            duration: SECOND,
+            comment: "\x1b[2J".to_owned(),
+        },
         silence(scope(), 0),
         silence(scope(), 31 * 86_400),
-        silence(SilenceScope { problem: "node-down".to_owned(), ..scope() }, 1),
-        silence(SilenceScope { node: "none".to_owned(), ..scope() }, 1),
-        silence(SilenceScope { service: "none".to_owned(), ..scope() }, 1),
+        silence(
+            SilenceScope {
+                problem: "node-down".to_owned(),
+                ..scope()
+            },
+            1,
+        ),
+        silence(
+            SilenceScope {
+                node: "none".to_owned(),
+                ..scope()
+            },
+            1,
+        ),
+        silence(
+            SilenceScope {
+                service: "none".to_owned(),
+                ..scope()
+            },
+            1,
+        ),
     ] {
         let error = swarm.apply(request).unwrap_err();
         assert!(!error.message.contains("hidden"), "{error}");
     }
     let added = swarm.apply(add(spec("a", ChannelKind::Slack))).unwrap();
-    let removed = swarm.apply(AlertRequest::RemoveChannel { name: "a".to_owned() }).unwrap();
+    let removed = swarm
+        .apply(AlertRequest::RemoveChannel { name: "a".to_owned() })
+        .unwrap();
     for reply in [added, removed, requests::list(swarm.pending.tables(), Timestamp(0))] {
-        let ControlReply::Alerts { channels, .. } = reply else { panic!("unexpected reply") };
+        let ControlReply::Alerts { channels, .. } = reply else {
+            panic!("unexpected reply")
+        };
         assert_eq!(channels[0].spec.url.0.clone() + &channels[0].spec.secret.0, "");
     }
-    assert_eq!((0..200).filter(|_| swarm.apply(silence(in_stack("shop"), 1)).is_ok()).count(), 100);
+    assert_eq!(
+        (0..200)
+            .filter(|_| swarm.apply(silence(in_stack("shop"), 1)).is_ok())
+            .count(),
+        100
+    );
     swarm.apply(silence(in_stack("bank"), 1)).unwrap();
     let added = (0..60).filter(|number| swarm.apply(add(spec(&number.to_string(), ChannelKind::Slack))).is_ok());
     assert_eq!(added.count(), 49);
@@ -449,14 +640,33 @@ fn users_silence_and_see_only_their_stacks_and_no_client_reports() {
     let operator = swarm.user(UserRole::Operator, "shop");
     let deployer = swarm.user(UserRole::Deployer, WHOLE_SWARM);
     let admin = swarm.user(UserRole::Admin, WHOLE_SWARM);
-    let host = Actor { name: "root".to_owned(), kind: ActorKind::Host };
+    let host = Actor {
+        name: "root".to_owned(),
+        kind: ActorKind::Host,
+    };
     let [shop, bank] = ["shop", "bank"].map(|stack| {
         swarm.start(&problem(Rule::CrashLoop, stack, Some(stack)));
         swarm.apply(silence(in_stack(stack), 100)).unwrap();
-        let id = swarm.pending.tables().silences().find(|it| it.scope.stack == stack).unwrap().id;
-        AlertRequest::RemoveSilence { reference: id.to_string() }
+        let id = swarm
+            .pending
+            .tables()
+            .silences()
+            .find(|it| it.scope.stack == stack)
+            .unwrap()
+            .id;
+        AlertRequest::RemoveSilence {
+            reference: id.to_string(),
+        }
     });
-    let of = |key: &str| silence(SilenceScope { problem: key.to_owned(), ..SilenceScope::default() }, 1);
+    let of = |key: &str| {
+        silence(
+            SilenceScope {
+                problem: key.to_owned(),
+                ..SilenceScope::default()
+            },
+            1,
+        )
+    };
     let channel = AlertChannelId::from_random(1);
     let outage = problem(Rule::NoLeader, "quorum", None);
     for (request, allowed) in [
@@ -469,12 +679,36 @@ fn users_silence_and_see_only_their_stacks_and_no_client_reports() {
         (bank, 3),
         (AlertRequest::AddChannel(spec("a", ChannelKind::Slack)), 2),
         (AlertRequest::RemoveChannel { name: "ops".to_owned() }, 2),
-        (AlertRequest::Delivered { channel, records: Vec::new() }, 0),
-        (AlertRequest::DeliveryFailed { channel, message: String::new() }, 0),
-        (AlertRequest::RecordOutage { id: ProblemId::from_random(1), problem: outage, channels: Vec::new() }, 0),
+        (
+            AlertRequest::Delivered {
+                channel,
+                records: Vec::new(),
+            },
+            0,
+        ),
+        (
+            AlertRequest::DeliveryFailed {
+                channel,
+                message: String::new(),
+            },
+            0,
+        ),
+        (
+            AlertRequest::RecordOutage {
+                id: ProblemId::from_random(1),
+                problem: outage,
+                channels: Vec::new(),
+            },
+            0,
+        ),
     ] {
         for (rank, actor) in [&host, &admin, &deployer, &operator, &viewer].into_iter().enumerate() {
-            assert_eq!(swarm.allows(actor, request.clone()), rank < allowed, "{} {request:?}", actor.name);
+            assert_eq!(
+                swarm.allows(actor, request.clone()),
+                rank < allowed,
+                "{} {request:?}",
+                actor.name
+            );
         }
     }
     let tables = swarm.pending.tables();

@@ -40,7 +40,13 @@ pub(crate) struct AllowList<'a> {
 impl<'a> AllowList<'a> {
     /// Returns the problems that `visit` finds, as one message.
     pub(crate) fn check(tables: &'a Tables, stack: &'a str, visit: impl FnOnce(&mut Self)) -> Result<(), String> {
-        let mut list = Self { tables, stack, problems: Vec::new(), missing: Vec::new(), joined: Vec::new() };
+        let mut list = Self {
+            tables,
+            stack,
+            problems: Vec::new(),
+            missing: Vec::new(),
+            joined: Vec::new(),
+        };
         visit(&mut list);
         if !list.missing.is_empty() {
             list.problems.push(format!(
@@ -48,7 +54,11 @@ impl<'a> AllowList<'a> {
                 list.missing.join(" ")
             ));
         }
-        if list.problems.is_empty() { Ok(()) } else { Err(list.problems.join("; ")) }
+        if list.problems.is_empty() {
+            Ok(())
+        } else {
+            Err(list.problems.join("; "))
+        }
     }
 
     fn refuse_if(&mut self, is_used: bool, what: impl std::fmt::Display) {
@@ -60,9 +70,14 @@ impl<'a> AllowList<'a> {
     fn require(&mut self, kind: Allowance, value: &str) {
         if !is_allowed(self.tables, self.stack, kind, value) {
             // An administrator may paste it into a shell.
-            let is_plain = value.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.:/".contains(&byte));
+            let is_plain = value
+                .bytes()
+                .all(|byte| byte.is_ascii_alphanumeric() || b"-_.:/".contains(&byte));
             let quoted = || format!("'{}'", value.replace(|it: char| it == '\'' || it.is_control(), "?"));
-            add(&mut self.missing, format!("{kind}={}", if is_plain { value.to_owned() } else { quoted() }));
+            add(
+                &mut self.missing,
+                format!("{kind}={}", if is_plain { value.to_owned() } else { quoted() }),
+            );
         }
     }
 
@@ -72,7 +87,10 @@ impl<'a> AllowList<'a> {
 
     /// `stored` has the labels of the object that already has the name.
     fn identity(&mut self, name: &str, labels: &Labels, stored: Option<&Labels>) {
-        let is_own = stored.map_or_else(|| may_take_name(self.tables, self.stack, name), |labels| self.owns(labels));
+        let is_own = stored.map_or_else(
+            || may_take_name(self.tables, self.stack, name),
+            |labels| self.owns(labels),
+        );
         self.name(name, labels, is_own);
     }
 
@@ -90,11 +108,23 @@ impl<'a> AllowList<'a> {
             !is_own,
             format_args!("the name {name:?}, which must begin with {stack}_ and belong to no other stack"),
         );
-        self.refuse_if(!self.owns(labels), format_args!("{name:?} without the label {STACK_LABEL}={stack}"));
+        self.refuse_if(
+            !self.owns(labels),
+            format_args!("{name:?} without the label {STACK_LABEL}={stack}"),
+        );
     }
 
     pub(crate) fn service(&mut self, spec: &ServiceSpec) {
-        let ServiceSpec { name, labels, task, endpoint, mode: _, update: _, rollback: _, given_parts: _ } = spec;
+        let ServiceSpec {
+            name,
+            labels,
+            task,
+            endpoint,
+            mode: _,
+            update: _,
+            rollback: _,
+            given_parts: _,
+        } = spec;
         self.service_identity(name, labels);
         self.sign_in_name(name);
         self.refuse_if(
@@ -105,7 +135,15 @@ impl<'a> AllowList<'a> {
             self.service_label(spec, key, value.trim());
         }
         let EndpointSpec { ports, mode: _ } = endpoint;
-        for PortConfig { published_port, name: _, protocol: _, target_port: _, mode: _, host_address: _ } in ports {
+        for PortConfig {
+            published_port,
+            name: _,
+            protocol: _,
+            target_port: _,
+            mode: _,
+            host_address: _,
+        } in ports
+        {
             self.require(Allowance::Port, &published_port.to_string());
         }
         self.task(name, task);
@@ -146,12 +184,18 @@ impl<'a> AllowList<'a> {
     }
 
     fn routes(&mut self, spec: &ServiceSpec) {
-        let routes = ServiceRoutes::from_labels(&spec.labels).unwrap_or_default().unwrap_or_default();
+        let routes = ServiceRoutes::from_labels(&spec.labels)
+            .unwrap_or_default()
+            .unwrap_or_default();
         for route in &routes.routes {
             self.require(Allowance::Host, &route.host);
         }
         for auth in routes.forward_auths() {
-            if self.tables.service_named(&auth.service).is_some_and(|found| !self.owns(&found.spec.labels)) {
+            if self
+                .tables
+                .service_named(&auth.service)
+                .is_some_and(|found| !self.owns(&found.spec.labels))
+            {
                 self.require(Allowance::ForwardAuth, &auth.service);
             }
         }
@@ -162,9 +206,16 @@ impl<'a> AllowList<'a> {
         if self.tables.service_named(name).is_some() {
             return;
         }
-        let short = name.strip_prefix(self.stack).and_then(|rest| rest.strip_prefix('_')).unwrap_or(name);
+        let short = name
+            .strip_prefix(self.stack)
+            .and_then(|rest| rest.strip_prefix('_'))
+            .unwrap_or(name);
         let is_awaited = self.tables.routed_services().any(|(user, routes)| {
-            let asks = |name: &str| routes.forward_auths().any(|auth| auth.service.eq_ignore_ascii_case(name));
+            let asks = |name: &str| {
+                routes
+                    .forward_auths()
+                    .any(|auth| auth.service.eq_ignore_ascii_case(name))
+            };
             if self.owns(&user.spec.labels) {
                 !user.spec.labels.contains_key(CONFINED) && (asks(name) || asks(short))
             } else {
@@ -177,15 +228,40 @@ impl<'a> AllowList<'a> {
     }
 
     pub(crate) fn task(&mut self, service: &str, spec: &TaskSpec) {
-        let TaskSpec { container, resources, placement, networks, log_driver, restart: _, force_update: _ } = spec;
-        let Placement { constraints: _, preferences: _, max_replicas: _, platforms: _ } = placement;
-        let Resources { generic, named_generic, limits: _, reservations: _, swap_bytes: _, memory_swappiness: _ } =
-            resources;
-        generic.keys().chain(named_generic.keys()).for_each(|kind| self.require(Allowance::Resource, kind));
+        let TaskSpec {
+            container,
+            resources,
+            placement,
+            networks,
+            log_driver,
+            restart: _,
+            force_update: _,
+        } = spec;
+        let Placement {
+            constraints: _,
+            preferences: _,
+            max_replicas: _,
+            platforms: _,
+        } = placement;
+        let Resources {
+            generic,
+            named_generic,
+            limits: _,
+            reservations: _,
+            swap_bytes: _,
+            memory_swappiness: _,
+        } = resources;
+        generic
+            .keys()
+            .chain(named_generic.keys())
+            .for_each(|kind| self.require(Allowance::Resource, kind));
         // The other drivers connect from the host.
         if let Some(LogDriver { name, options }) = log_driver
             && !matches!(name.as_str(), "" | "json-file" | "local" | "none")
-            && self.tables.cluster().is_none_or(|cluster| cluster.spec.log_driver != *log_driver)
+            && self
+                .tables
+                .cluster()
+                .is_none_or(|cluster| cluster.spec.log_driver != *log_driver)
         {
             self.require(Allowance::LogDriver, name);
             options
@@ -193,10 +269,17 @@ impl<'a> AllowList<'a> {
                 .filter(|(key, _)| key.ends_with("-address"))
                 .for_each(|(_, address)| self.require(Allowance::LogDriver, address));
         }
-        for NetworkAttachmentSpec { target, aliases, driver_options } in networks {
+        for NetworkAttachmentSpec {
+            target,
+            aliases,
+            driver_options,
+        } in networks
+        {
             self.refuse_if(!driver_options.is_empty(), "driver options of a network attachment");
             let network = self.tables.resolve_network(target).map(|network| &network.spec);
-            if network.map_or(target == "none", |network| self.owns(&network.labels) && network.per_host.is_none()) {
+            if network.map_or(target == "none", |network| {
+                self.owns(&network.labels) && network.per_host.is_none()
+            }) {
                 continue;
             }
             self.require(Allowance::Network, network.map_or(target, |network| &network.name));
@@ -217,10 +300,20 @@ let ContainerSpec {
             image: _, command: _, args: _, hostname: _, env: _, dir: _, user: _, groups: _, init: _, stop_signal: _, tty: _,
             open_stdin: _, read_only: _, stop_grace_period: _, hosts: _, capability_drop: _, pull_credentials: _,
         } = spec;
-        let DnsConfig { nameservers: _, search: _, options: _ } = dns;
+        let DnsConfig {
+            nameservers: _,
+            search: _,
+            options: _,
+        } = dns;
         let (None
-        | Some(HealthCheck { test: _, interval: _, timeout: _, start_period: _, start_interval: _, retries: _ })) =
-            health_check;
+        | Some(HealthCheck {
+            test: _,
+            interval: _,
+            timeout: _,
+            start_period: _,
+            start_interval: _,
+            retries: _,
+        })) = health_check;
         for (key, value) in labels {
             match (key.as_str(), value.trim()) {
                 (PRIVILEGED, "false") => {}
@@ -228,26 +321,56 @@ let ContainerSpec {
                 (NAMESPACES, _) => self.namespaces(Namespaces::from_labels(labels).unwrap_or_default()),
                 (POST_START | PRE_STOP, _) => {
                     let is_privileged = |hook: &Hook| {
-                        let Hook { privileged, command: _, user: _, working_dir: _, environment: _ } = hook;
+                        let Hook {
+                            privileged,
+                            command: _,
+                            user: _,
+                            working_dir: _,
+                            environment: _,
+                        } = hook;
                         *privileged
                     };
                     // Admission refuses a malformed label.
                     let hooks = Hook::from_label(labels, key).unwrap_or_default();
-                    self.refuse_if(hooks.iter().any(is_privileged), format_args!("a privileged command in {key:?}"));
+                    self.refuse_if(
+                        hooks.iter().any(is_privileged),
+                        format_args!("a privileged command in {key:?}"),
+                    );
                 }
                 (STACK_LABEL, _) => self.refuse_if(value != self.stack, "another stack's label on its containers"),
-                _ => self.refuse_if(!is_free(Object::Container, key), format_args!("the container label {key:?}")),
+                _ => self.refuse_if(
+                    !is_free(Object::Container, key),
+                    format_args!("the container label {key:?}"),
+                ),
             }
         }
-        let Privileges { seccomp_unconfined, seccomp_profile, apparmor_unconfined, no_new_privileges: _ } = privileges;
-        self.refuse_if(*seccomp_unconfined || seccomp_profile.is_some(), "another seccomp profile");
+        let Privileges {
+            seccomp_unconfined,
+            seccomp_profile,
+            apparmor_unconfined,
+            no_new_privileges: _,
+        } = privileges;
+        self.refuse_if(
+            *seccomp_unconfined || seccomp_profile.is_some(),
+            "another seccomp profile",
+        );
         self.refuse_if(*apparmor_unconfined, "turning AppArmor off");
         self.refuse_if(*oom_score_adj < 0, "a negative OOM score adjustment");
         sysctls.keys().for_each(|name| self.require(Allowance::Sysctl, name));
-        ulimits.iter().for_each(|ulimit| self.require(Allowance::Ulimit, &ulimit.name));
-        capability_add.iter().for_each(|name| self.require(Allowance::Capability, &capability(name)));
+        ulimits
+            .iter()
+            .for_each(|ulimit| self.require(Allowance::Ulimit, &ulimit.name));
+        capability_add
+            .iter()
+            .for_each(|name| self.require(Allowance::Capability, &capability(name)));
         mounts.iter().for_each(|mount| self.mount(service, mount));
-        for SecretOrConfigRef { kind, id, name, target: _ } in secrets_and_configs {
+        for SecretOrConfigRef {
+            kind,
+            id,
+            name,
+            target: _,
+        } in secrets_and_configs
+        {
             match self.tables.secret_or_config(*id) {
                 Some(object) => self.reference(object),
                 None => self.refuse_if(true, format_args!("the {kind} {name:?}, which does not exist")),
@@ -271,10 +394,16 @@ let ContainerSpec {
                 Some(owner) => self.owns(&owner.spec.labels),
                 None => may_name_service(tables, self.stack, name),
             };
-            self.refuse_if(!is_own, format_args!("the namespaces of {name:?}, which is outside the stack"));
+            self.refuse_if(
+                !is_own,
+                format_args!("the namespaces of {name:?}, which is outside the stack"),
+            );
             if is_own && let Some(owner) = stored {
                 self.task(name, &owner.spec.task);
-                for task in tables.service_tasks(owner.id).filter(|task| !task.status.state.is_terminal()) {
+                for task in tables
+                    .service_tasks(owner.id)
+                    .filter(|task| !task.status.state.is_terminal())
+                {
                     self.task(name, &task.spec);
                 }
             }
@@ -292,16 +421,36 @@ let ContainerSpec {
     }
 
     fn mount(&mut self, service: &str, mount: &Mount) {
-        let Mount { kind, read_only, target: _, consistency: _ } = mount;
+        let Mount {
+            kind,
+            read_only,
+            target: _,
+            consistency: _,
+        } = mount;
         match kind {
-            MountKind::Tmpfs { options: TmpfsOptions { size_bytes: _, mode: _, exec: _, uid: _, gid: _ } } => {}
+            MountKind::Tmpfs {
+                options:
+                    TmpfsOptions {
+                        size_bytes: _,
+                        mode: _,
+                        exec: _,
+                        uid: _,
+                        gid: _,
+                    },
+            } => {}
             // The node refuses the project files of another stack, whatever the image is called.
             MountKind::Image { source: _, subpath: _ } => {}
             MountKind::Cluster { source } => self.require(Allowance::Volume, source),
             // Only the exact path, because a task can put symlinks below it.
             MountKind::Bind {
                 source,
-                options: BindOptions { propagation, read_only_non_recursive, non_recursive: _, create_source: _ },
+                options:
+                    BindOptions {
+                        propagation,
+                        read_only_non_recursive,
+                        non_recursive: _,
+                        create_source: _,
+                    },
             } => {
                 self.refuse_if(
                     matches!(propagation, MountPropagation::Shared | MountPropagation::RShared),
@@ -309,18 +458,35 @@ let ContainerSpec {
                 );
                 self.refuse_if(source.ends_with(":ro"), format_args!("the bind source {source:?}"));
                 if !is_allowed(self.tables, self.stack, Allowance::Bind, source) {
-                    let suffix = if *read_only && !read_only_non_recursive { ":ro" } else { "" };
+                    let suffix = if *read_only && !read_only_non_recursive {
+                        ":ro"
+                    } else {
+                        ""
+                    };
                     self.require(Allowance::Bind, &format!("{source}{suffix}"));
                 }
             }
             MountKind::Volume {
                 source,
-                options: VolumeOptions { driver, driver_options, no_copy: _, labels: _, subpath: _ },
+                options:
+                    VolumeOptions {
+                        driver,
+                        driver_options,
+                        no_copy: _,
+                        labels: _,
+                        subpath: _,
+                    },
             } => {
                 let is_plain = matches!(driver.as_str(), "" | "local") && driver_options.is_empty();
-                let mut stored = self.tables.stack_services(self.stack).flat_map(|it| &it.spec.task.container.mounts);
+                let mut stored = self
+                    .tables
+                    .stack_services(self.stack)
+                    .flat_map(|it| &it.spec.task.container.mounts);
                 if !is_plain && !stored.any(|known| known.kind == *kind) {
-                    self.refuse_if(true, format_args!("a new driver or driver options of volume {source:?}"));
+                    self.refuse_if(
+                        true,
+                        format_args!("a new driver or driver options of volume {source:?}"),
+                    );
                 } else if !is_plain || !(source.is_empty() || self.owns_volume(service, source)) {
                     self.require(Allowance::Volume, source);
                 }
@@ -362,7 +528,10 @@ let ContainerSpec {
         if stored.is_some() {
             return;
         }
-        self.refuse_if(*driver != NetworkDriver::Overlay || per_host.is_some(), "a network driver other than overlay");
+        self.refuse_if(
+            *driver != NetworkDriver::Overlay || per_host.is_some(),
+            "a network driver other than overlay",
+        );
         self.refuse_if(*ingress, "an ingress network");
         self.refuse_if(
             !ipam.is_empty() || !ipam_options.is_empty() || !reserved.is_empty(),
@@ -377,11 +546,23 @@ let ContainerSpec {
     }
 
     pub(crate) fn secret_or_config(&mut self, kind: SecretOrConfigKind, spec: &SecretOrConfigSpec) {
-        let SecretOrConfigSpec { name, labels, driver, data: _, template: _ } = spec;
-        let stored = self.tables.secret_or_config_named(kind, name).map(|stored| &stored.spec);
+        let SecretOrConfigSpec {
+            name,
+            labels,
+            driver,
+            data: _,
+            template: _,
+        } = spec;
+        let stored = self
+            .tables
+            .secret_or_config_named(kind, name)
+            .map(|stored| &stored.spec);
         self.identity(name, labels, stored.map(|stored| &stored.labels));
         // A driver chooses the value by the labels.
-        self.refuse_if(driver.is_some() || stored.is_some_and(|stored| stored.driver.is_some()), "a secret driver");
+        self.refuse_if(
+            driver.is_some() || stored.is_some_and(|stored| stored.driver.is_some()),
+            "a secret driver",
+        );
     }
 
     /// A restore or a failover replaces the bind mounts that snapshots hold, even if the task only reads them.

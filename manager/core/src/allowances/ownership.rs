@@ -23,8 +23,9 @@ pub(super) fn may_use_volume(tables: &Tables, stack: &str, name: &str) -> bool {
         return may_use(tables, stack, name, tables.named_volume_records(name));
     };
     let end = name.rsplit('*').next().unwrap_or_default();
-    let matching =
-        tables.volume_records().filter(|record| record.name.starts_with(start) && record.name.ends_with(end));
+    let matching = tables
+        .volume_records()
+        .filter(|record| record.name.starts_with(start) && record.name.ends_with(end));
     may_use(tables, stack, name, matching)
 }
 
@@ -55,7 +56,9 @@ fn without_prefix<'a>(stack: &str, name: &'a str) -> Option<&'a str> {
 /// Returns whether a name begins with `STACK_`, and not with the prefix of a stack that has a longer name. A `*` in it
 /// stands for unknown text.
 pub(super) fn may_take_name(tables: &Tables, stack: &str, name: &str) -> bool {
-    let Some(rest) = without_prefix(stack, name) else { return false };
+    let Some(rest) = without_prefix(stack, name) else {
+        return false;
+    };
     if !rest.contains('_') {
         return true;
     }
@@ -64,7 +67,13 @@ pub(super) fn may_take_name(tables: &Tables, stack: &str, name: &str) -> bool {
         let prefix = other.to_ascii_lowercase() + "_";
         name.starts_with(&prefix) || name.split_once('*').is_some_and(|(known, _)| prefix.starts_with(known))
     };
-    let granted = tables.users().flat_map(|user| user.rights.roles.keys()).map(String::as_str);
-    let mut stacks = tables.services().filter_map(|service| service.spec.stack()).chain(granted);
+    let granted = tables
+        .users()
+        .flat_map(|user| user.rights.roles.keys())
+        .map(String::as_str);
+    let mut stacks = tables
+        .services()
+        .filter_map(|service| service.spec.stack())
+        .chain(granted);
     !stacks.any(|other| other.len() > stack.len() && claims(other))
 }

@@ -19,7 +19,9 @@ use crate::volumes::identity::required_identity;
 /// Returns the issued jobs in which a node takes part, as performer or as receiver.
 pub(crate) fn node_jobs(tables: &Tables, node: NodeId) -> BTreeMap<DataJobId, Arc<DataJobAssignment>> {
     let issued = tables.node_data_jobs(node).filter(|(_, job)| job.issued_at.is_some());
-    issued.map(|(record, job)| (job.id, Arc::new(assignment(tables, record, job)))).collect()
+    issued
+        .map(|(record, job)| (job.id, Arc::new(assignment(tables, record, job))))
+        .collect()
 }
 
 fn assignment(tables: &Tables, record: &BackupRecord, job: &DataJob) -> DataJobAssignment {
@@ -36,9 +38,15 @@ fn assignment(tables: &Tables, record: &BackupRecord, job: &DataJob) -> DataJobA
     let interval = settings.standby.map(|standby| standby.interval).unwrap_or_default();
     let uses_repository = job.work.locks_repository() || matches!(job.work, DataWork::Restore { .. });
     let receiver = job.nodes().nth(1).and_then(|node| tables.node(node));
-    let mut repository = if uses_repository { repository(tables, record).ok() } else { None };
+    let mut repository = if uses_repository {
+        repository(tables, record).ok()
+    } else {
+        None
+    };
     // An older node would apply retention to manual backups, and to those of other swarms.
-    let is_old = tables.node(job.node).is_some_and(|node| node.description.format_version < FormatVersion::V12);
+    let is_old = tables
+        .node(job.node)
+        .is_some_and(|node| node.description.format_version < FormatVersion::V12);
     if is_old && let Some(repository) = &mut repository {
         repository.keep.clear();
     }
@@ -56,7 +64,9 @@ fn assignment(tables: &Tables, record: &BackupRecord, job: &DataJob) -> DataJobA
             skipped: settings.skipped,
         },
         repository,
-        address: receiver.and_then(|node| node.description.peer_address.clone()).unwrap_or_default(),
+        address: receiver
+            .and_then(|node| node.description.peer_address.clone())
+            .unwrap_or_default(),
     }
 }
 
@@ -69,7 +79,10 @@ fn expected_identities(tables: &Tables, record: &BackupRecord, job: &DataJob) ->
                 expected.clone_from(&standby.point.identities);
             }
         }
-        DataWork::Backup { may_begin_series: false, .. } => {
+        DataWork::Backup {
+            may_begin_series: false,
+            ..
+        } => {
             // A directory has no volume record.
             if let Some(point) = &record.backup {
                 expected.clone_from(&point.identities);
@@ -117,7 +130,9 @@ pub fn repository(tables: &Tables, record: &BackupRecord) -> Result<Repository, 
 }
 
 fn swarm_name(tables: &Tables) -> String {
-    let Some(cluster) = tables.cluster() else { return String::new() };
+    let Some(cluster) = tables.cluster() else {
+        return String::new();
+    };
     match cluster.restored_at {
         Some(at) => format!("{}-{:x}", cluster.id, at.0),
         None => cluster.id.to_string(),

@@ -54,9 +54,13 @@ impl Controller {
 
     /// Records a node's reports. Those on jobs that it does not perform are ignored.
     pub(crate) fn record(&mut self, tables: &Tables, node: NodeId, mut reports: DataJobReports) {
-        for (record, job) in tables.node_data_jobs(node).filter(|(_, job)| job.node == node && job.issued_at.is_some())
+        for (record, job) in tables
+            .node_data_jobs(node)
+            .filter(|(_, job)| job.node == node && job.issued_at.is_some())
         {
-            let Some(mut report) = reports.remove(&job.id) else { continue };
+            let Some(mut report) = reports.remove(&job.id) else {
+                continue;
+            };
             match &mut report.result {
                 Some(Err(error)) => shorten(error),
                 Some(Ok(details)) => {
@@ -83,9 +87,14 @@ impl Controller {
         }
         if pending.now() >= self.poll_at {
             self.poll_at = pending.now() + BACKUP_POLL;
-            self.due.extend(pending.tables().backup_records().map(|record| record.id));
-            let jobs: BTreeSet<DataJobId> =
-                pending.tables().backup_records().flat_map(|record| &record.jobs).map(|job| job.id).collect();
+            self.due
+                .extend(pending.tables().backup_records().map(|record| record.id));
+            let jobs: BTreeSet<DataJobId> = pending
+                .tables()
+                .backup_records()
+                .flat_map(|record| &record.jobs)
+                .map(|job| job.id)
+                .collect();
             self.reports.retain(|id, _| jobs.contains(id));
         }
         for id in std::mem::take(&mut self.due) {
@@ -93,7 +102,9 @@ impl Controller {
                 self.due.insert(id);
                 continue;
             }
-            let Some(mut draft) = Draft::new(pending, random, id) else { continue };
+            let Some(mut draft) = Draft::new(pending, random, id) else {
+                continue;
+            };
             schedule::follow_labels(&mut draft);
             end_jobs(&mut draft, &self.reports, wall);
             switch::decide(&mut draft);
@@ -105,7 +116,11 @@ impl Controller {
             if matches!(stage, Some(SwitchStage::LastSync | SwitchStage::Stopping)) {
                 self.due.insert(id);
             }
-            let steps = if is_obsolete(&draft) { vec![Step::DeleteBackupRecord { id }] } else { draft.finish() };
+            let steps = if is_obsolete(&draft) {
+                vec![Step::DeleteBackupRecord { id }]
+            } else {
+                draft.finish()
+            };
             execute_all(pending, random, steps);
         }
     }
@@ -119,10 +134,15 @@ fn shorten(text: &mut String) {
 fn create_records(pending: &mut PendingState, random: &mut Random) -> bool {
     let tables = pending.tables();
     let mut slots = BTreeSet::new();
-    if tables.cluster().is_some_and(|cluster| is_requested(&cluster.spec.labels)) {
+    if tables
+        .cluster()
+        .is_some_and(|cluster| is_requested(&cluster.spec.labels))
+    {
         slots.insert((String::new(), 0));
     }
-    let replicated = tables.services().filter(|service| matches!(service.spec.mode, ServiceMode::Replicated { .. }));
+    let replicated = tables
+        .services()
+        .filter(|service| matches!(service.spec.mode, ServiceMode::Replicated { .. }));
     for service in replicated.filter(|service| is_requested(&service.spec.labels)) {
         // The first slot can be restored before it has a task. In a group, its record is for all slots.
         slots.insert((service.spec.name.clone(), 1));
@@ -138,7 +158,10 @@ fn create_records(pending: &mut PendingState, random: &mut Random) -> bool {
         }
         let record = BackupRecord {
             id: random.id(),
-            meta: Meta { created_at: pending.now(), ..Meta::default() },
+            meta: Meta {
+                created_at: pending.now(),
+                ..Meta::default()
+            },
             service,
             slot,
             home: None,
@@ -162,7 +185,9 @@ fn create_records(pending: &mut PendingState, random: &mut Random) -> bool {
 fn is_obsolete(draft: &Draft<'_>) -> bool {
     let Draft { record, slot, .. } = draft;
     let exists = record.slot <= 1 || record.home.is_some() || slot.has_live_task();
-    let is_wanted = slot.is_needed_by_group(record).unwrap_or(exists && slot.labels.is_some_and(is_requested));
+    let is_wanted = slot
+        .is_needed_by_group(record)
+        .unwrap_or(exists && slot.labels.is_some_and(is_requested));
     // The record keeps the task waiting for a node that was lost while it had copies.
     let is_awaited = record.lost_at.is_some() && slot.service.is_some();
     let is_busy = !record.jobs.is_empty() || record.switch.is_some();
@@ -172,7 +197,9 @@ fn is_obsolete(draft: &Draft<'_>) -> bool {
 /// Removes the jobs that have ended or have lost a node, and acts on their results.
 fn end_jobs(draft: &mut Draft<'_>, reports: &DataJobReports, wall: Timestamp) {
     for job in draft.record.jobs.clone() {
-        let Some(result) = job_result(draft.tables, reports, &job) else { continue };
+        let Some(result) = job_result(draft.tables, reports, &job) else {
+            continue;
+        };
         // The result of an earlier job may have withdrawn this one.
         if let Some(index) = draft.record.jobs.iter().position(|listed| listed.id == job.id) {
             draft.record.jobs.remove(index);
@@ -203,9 +230,11 @@ fn on_result(draft: &mut Draft<'_>, job: DataJob, result: Result<DataJobSuccess,
         (result, &DataWork::Confirm { of }) => standby::on_confirmation(draft, of, result.is_ok()),
         (Err(reason), _) => draft.fail(activity, reason),
         (Ok(details), DataWork::Check) => draft.succeed(activity, String::new(), details),
-        (Ok(details), DataWork::Verify) => {
-            draft.succeed(activity, "read all data in the repository and found no error".to_owned(), details)
-        }
+        (Ok(details), DataWork::Verify) => draft.succeed(
+            activity,
+            "read all data in the repository and found no error".to_owned(),
+            details,
+        ),
         (Ok(details), DataWork::Backup { .. }) => schedule::on_backup(draft, job, details, wall),
         (Ok(details), &DataWork::Sync { to }) => standby::on_sync(draft, job, to, details),
         (Ok(details), DataWork::Restore { .. } | DataWork::Prepare { .. }) => switch::on_prepared(draft, &details),
@@ -241,7 +270,10 @@ fn must_wait(draft: &Draft<'_>, job: &DataJob, earlier: &[DataJob]) -> bool {
     let on_same_node = || earlier.iter().filter(|other| other.node == job.node);
     // Another record of the group may have switched before.
     let has_same_tree = |other: &DataJob| other.trees.iter().any(|tree| has_tree(&job.trees, tree.name()));
-    let mut of_others = draft.tables.node_data_jobs(job.node).filter(|(other, _)| other.id != draft.record.id);
+    let mut of_others = draft
+        .tables
+        .node_data_jobs(job.node)
+        .filter(|(other, _)| other.id != draft.record.id);
     let awaits_other =
         !follows_decision(job) && of_others.any(|(_, other)| other.work.renames_trees() && has_same_tree(other));
     if awaits_other || on_same_node().any(|other| other.work.renames_trees()) {
@@ -256,7 +288,9 @@ fn must_wait(draft: &Draft<'_>, job: &DataJob, earlier: &[DataJob]) -> bool {
 }
 
 fn is_repository_busy(draft: &Draft<'_>, work: &DataWork) -> bool {
-    let Some((location, _)) = &draft.record.repository else { return false };
+    let Some((location, _)) = &draft.record.repository else {
+        return false;
+    };
     let others = users_of(draft.tables, location).filter(|other| other.id != draft.record.id);
     let mut jobs = others.flat_map(|other| &other.jobs).chain(&draft.record.jobs);
     jobs.any(|job| job.issued_at.is_some() && job.work.conflicts_with(work))

@@ -32,7 +32,10 @@ const REQUIRED: [(&str, &[&str]); 5] = [
 pub(crate) fn secret<'a>(tables: &'a Tables, labels: &Labels) -> Option<&'a Arc<SecretOrConfig>> {
     let name = labels.get(BACKUP_SECRET)?.trim();
     let named = |name: &str| tables.secret_or_config_named(SecretOrConfigKind::Secret, name);
-    labels.get(STACK_LABEL).and_then(|stack| named(&format!("{stack}_{name}"))).or_else(|| named(name))
+    labels
+        .get(STACK_LABEL)
+        .and_then(|stack| named(&format!("{stack}_{name}")))
+        .or_else(|| named(name))
 }
 
 /// Returns restic's environment variables from the secret, if they are enough for the repository at `location`.
@@ -48,7 +51,10 @@ pub(crate) fn environment(secret: &SecretOrConfigSpec, location: &str) -> Result
 fn parse(data: &[u8], location: &str) -> Result<BTreeMap<String, Sensitive>, String> {
     let variables = variables::parse(data, ALLOWED, "keep only RESTIC_PASSWORD and the storage's credentials")?;
     for (_, names) in REQUIRED.iter().filter(|(prefix, _)| location.starts_with(prefix)) {
-        if !names.iter().any(|name| variables.get(*name).is_some_and(|value| !value.0.is_empty())) {
+        if !names
+            .iter()
+            .any(|name| variables.get(*name).is_some_and(|value| !value.0.is_empty()))
+        {
             return Err(format!("it must set {}", names.join(" or ")));
         }
     }
@@ -67,9 +73,17 @@ mod tests {
             "export RESTIC_PASSWORD='a b=#'\n",
             "  RESTIC_PASSWORD = \"a b=#\" \n",
         ] {
-            assert_eq!(parse(text.as_bytes(), "/backups").unwrap()["RESTIC_PASSWORD"].0, "a b=#", "{text:?}");
+            assert_eq!(
+                parse(text.as_bytes(), "/backups").unwrap()["RESTIC_PASSWORD"].0,
+                "a b=#",
+                "{text:?}"
+            );
             let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
-            assert_eq!(parse(&utf16, "/backups").unwrap()["RESTIC_PASSWORD"].0, "a b=#", "{text:?}");
+            assert_eq!(
+                parse(&utf16, "/backups").unwrap()["RESTIC_PASSWORD"].0,
+                "a b=#",
+                "{text:?}"
+            );
         }
     }
 
@@ -78,7 +92,10 @@ mod tests {
         for (text, expected) in [
             ("hunter2", "line 1 is not NAME=VALUE"),
             ("hunter2==", "line 1 is not NAME=VALUE"),
-            ("RESTIC_PASSWORD_COMMAND=hunter2", "RESTIC_PASSWORD_COMMAND on line 1 is not allowed"),
+            (
+                "RESTIC_PASSWORD_COMMAND=hunter2",
+                "RESTIC_PASSWORD_COMMAND on line 1 is not allowed",
+            ),
             ("RESTIC_PASSWORD_FILE=hunter2", "not allowed"),
             ("RESTIC_REPOSITORY=hunter2", "not allowed"),
             ("LD_PRELOAD=hunter2", "not allowed"),
@@ -90,7 +107,10 @@ mod tests {
             ("RE\0", "UTF-8"),
         ] {
             let error = parse(text.as_bytes(), "s3:host/bucket").unwrap_err();
-            assert!(error.contains(expected) && !error.contains("hunter2"), "{text:?}: {error}");
+            assert!(
+                error.contains(expected) && !error.contains("hunter2"),
+                "{text:?}: {error}"
+            );
         }
     }
 }

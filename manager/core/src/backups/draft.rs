@@ -44,7 +44,14 @@ impl<'a> Draft<'a> {
         let record = record.clone();
         let slot = BackedUpSlot::new(tables, &record);
         let home = slot.home(&record);
-        let mut draft = Self { tables, slot, now, record, steps: Vec::new(), random };
+        let mut draft = Self {
+            tables,
+            slot,
+            now,
+            record,
+            steps: Vec::new(),
+            random,
+        };
         if draft.record.home != home {
             draft.set_home(home);
         }
@@ -91,12 +98,21 @@ impl<'a> Draft<'a> {
 
     /// Chooses the ID of a new copy on a node.
     pub(super) fn new_copy(&mut self, node: NodeId) -> StagedCopy {
-        StagedCopy { id: self.random.id(), node }
+        StagedCopy {
+            id: self.random.id(),
+            node,
+        }
     }
 
     /// Queues a job. The controller issues it.
     pub(super) fn add_job(&mut self, node: NodeId, work: DataWork, trees: Vec<Tree>) {
-        self.record.jobs.push(DataJob { id: self.random.id(), node, work, trees, issued_at: None });
+        self.record.jobs.push(DataJob {
+            id: self.random.id(),
+            node,
+            work,
+            trees,
+            issued_at: None,
+        });
     }
 
     /// Removes an activity's jobs, so that their results no longer count.
@@ -120,7 +136,9 @@ impl<'a> Draft<'a> {
 
     /// Turns the standby copy into volumes that no task uses, because it may be the last copy of its data.
     pub(super) fn release_standby(&mut self) {
-        let Some(Standby { copy, .. }) = self.record.standby.take() else { return };
+        let Some(Standby { copy, .. }) = self.record.standby.take() else {
+            return;
+        };
         self.forget(Activity::Standby);
         self.add_job(copy.node, DataWork::Release { copy: copy.id }, Vec::new());
     }
@@ -132,19 +150,40 @@ impl<'a> Draft<'a> {
         if !can_store(self.tables, FormatVersion::V12) {
             identities.clear();
         }
-        RecoveryPoint { at: job.issued_at.unwrap_or_default(), trees: job.trees, identities }
+        RecoveryPoint {
+            at: job.issued_at.unwrap_or_default(),
+            trees: job.trees,
+            identities,
+        }
     }
 
     /// Records a success, which resets the activity's count of failures.
     pub(super) fn succeed(&mut self, activity: Activity, message: String, details: DataJobSuccess) {
-        self.record.outcomes.insert(activity, ActivityOutcome { at: self.now, failures: 0, message, details });
+        self.record.outcomes.insert(
+            activity,
+            ActivityOutcome {
+                at: self.now,
+                failures: 0,
+                message,
+                details,
+            },
+        );
     }
 
     /// Records a failure. That of a switch ends it, so it must not have been committed.
     pub(super) fn fail(&mut self, activity: Activity, reason: String) {
-        let failures = self.record.outcomes.get(&activity).map_or(0, |outcome| outcome.failures).saturating_add(1);
-        let outcome =
-            ActivityOutcome { at: self.now, failures, message: truncate_middle(reason), ..Default::default() };
+        let failures = self
+            .record
+            .outcomes
+            .get(&activity)
+            .map_or(0, |outcome| outcome.failures)
+            .saturating_add(1);
+        let outcome = ActivityOutcome {
+            at: self.now,
+            failures,
+            message: truncate_middle(reason),
+            ..Default::default()
+        };
         self.record.outcomes.insert(activity, outcome);
         if let Some(switch) = self.record.switch.take_if(|switch| switch.activity() == activity) {
             self.withdraw(activity);

@@ -24,7 +24,11 @@ impl<'a> BackedUpSlot<'a> {
     }
 
     pub(super) fn check_no_other_switch(&self, record: &BackupRecord) -> Result<(), String> {
-        match self.other_records(record).into_iter().find_map(|other| Some((other, other.switch.as_ref()?))) {
+        match self
+            .other_records(record)
+            .into_iter()
+            .find_map(|other| Some((other, other.switch.as_ref()?)))
+        {
             Some((other, switch)) => Err(format!("a {} of {} is in progress", switch.activity(), other.subject())),
             None => Ok(()),
         }
@@ -33,7 +37,9 @@ impl<'a> BackedUpSlot<'a> {
     /// Returns whether the group needs this record, or `None` without a group.
     pub(super) fn is_needed_by_group(&self, record: &BackupRecord) -> Option<bool> {
         let has_backups = self.settings.backup.is_some() && (record.slot == 1 || record.backup.is_some());
-        self.slots.is_group().then_some(has_backups || self.settings.standby.is_some())
+        self.slots
+            .is_group()
+            .then_some(has_backups || self.settings.standby.is_some())
     }
 
     /// Returns the limits of a deployer's jobs, with the volumes that any member may use.
@@ -54,9 +60,13 @@ impl<'a> BackedUpSlot<'a> {
             return Ok(());
         }
         match self.trees().len() {
-            0 => Err(format!("its group mounts no named local volume, and lists no bind mount in {SNAPSHOT_BINDS}")),
+            0 => Err(format!(
+                "its group mounts no named local volume, and lists no bind mount in {SNAPSHOT_BINDS}"
+            )),
             1..=GROUP_TREES_MAX => Ok(()),
-            _ => Err(format!("a snapshot can hold at most {GROUP_TREES_MAX} mounts of a group")),
+            _ => Err(format!(
+                "a snapshot can hold at most {GROUP_TREES_MAX} mounts of a group"
+            )),
         }
     }
 
@@ -101,7 +111,9 @@ impl<'a> BackedUpSlot<'a> {
         for spec in self.specs() {
             let listed = label::entries(&spec.labels, SNAPSHOT_BINDS);
             for mount in &spec.task.container.mounts {
-                let MountKind::Bind { source, .. } = &mount.kind else { continue };
+                let MountKind::Bind { source, .. } = &mount.kind else {
+                    continue;
+                };
                 // The trees have the expanded form of a template.
                 let is_template = source.contains("{{") && listed.iter().any(|path| bind_source(mount, path).is_some());
                 let is_settled = is_template || has_path(trees.iter(), source) || skipped.contains(&source);
@@ -116,16 +128,24 @@ impl<'a> BackedUpSlot<'a> {
     /// Checks that a switch to another node leaves no member and none of their data behind.
     pub(super) fn check_takes_group(&self, record: &BackupRecord, switch: &Switch) -> Result<(), String> {
         let tables = self.tables;
-        let Some(home) = record.home.filter(|home| self.slots.is_group() && *home != switch.to.node) else {
+        let Some(home) = record
+            .home
+            .filter(|home| self.slots.is_group() && *home != switch.to.node)
+        else {
             return Ok(());
         };
         if let Some(problem) = self.left_out_of_group() {
             return Err(problem);
         }
-        if let Some(other) =
-            Group::of(tables, &record.service).iter().flat_map(Group::homes).find(|other| other.node != home)
+        if let Some(other) = Group::of(tables, &record.service)
+            .iter()
+            .flat_map(Group::homes)
+            .find(|other| other.node != home)
         {
-            return Err(format!("the home of {} is another node: see shoal explain {0}", other.service));
+            return Err(format!(
+                "the home of {} is another node: see shoal explain {0}",
+                other.service
+            ));
         }
         // The last snapshot will have every tree.
         if switch.stage == SwitchStage::LastSync {
@@ -133,8 +153,13 @@ impl<'a> BackedUpSlot<'a> {
         }
         let trees = self.trees_on(home);
         let volumes = self.needed_volumes();
-        let mut names = trees.iter().map(Tree::name).chain(volumes.iter().map(|volume| volume.name.as_str()));
-        let Some(name) = names.find(|name| !has_tree(&switch.point.trees, name)) else { return Ok(()) };
+        let mut names = trees
+            .iter()
+            .map(Tree::name)
+            .chain(volumes.iter().map(|volume| volume.name.as_str()));
+        let Some(name) = names.find(|name| !has_tree(&switch.point.trees, name)) else {
+            return Ok(());
+        };
         let host = home_name(tables, home);
         let remedy = match tables.copy_records(home, name).next() {
             _ if switch.cause == SwitchCause::Restore && is_up(tables, home) => {
@@ -143,16 +168,26 @@ impl<'a> BackedUpSlot<'a> {
             Some(volume) => format!("to go on without that volume: {}", forget_command(tables, volume)),
             None => format!("to go on without it, move it from the label {SNAPSHOT_BINDS} to {SNAPSHOT_SKIP}"),
         };
-        Err(format!("the copy lacks {name}, which its group has on {host}; {remedy}"))
+        Err(format!(
+            "the copy lacks {name}, which its group has on {host}; {remedy}"
+        ))
     }
 
     /// Names the data of the group that a restore has not replaced.
     pub(super) fn not_restored(&self, switch: &Switch) -> Option<String> {
         let trees = self.trees_on(switch.to.node);
-        let kept: Vec<&str> =
-            trees.iter().map(Tree::name).filter(|name| !has_tree(&switch.point.trees, name)).collect();
+        let kept: Vec<&str> = trees
+            .iter()
+            .map(Tree::name)
+            .filter(|name| !has_tree(&switch.point.trees, name))
+            .collect();
         let is_partial = self.slots.is_group() && switch.cause == SwitchCause::Restore && !kept.is_empty();
-        is_partial.then(|| format!("the backup lacks these, which keep their present data: {}", kept.join(", ")))
+        is_partial.then(|| {
+            format!(
+                "the backup lacks these, which keep their present data: {}",
+                kept.join(", ")
+            )
+        })
     }
 }
 

@@ -31,7 +31,10 @@ pub(crate) fn list(
         None => tables.backup_records().collect(),
     };
     Ok(ControlReply::BackupRecords(
-        records.into_iter().map(|record| view::view(tables, reports, record, now)).collect(),
+        records
+            .into_iter()
+            .map(|record| view::view(tables, reports, record, now))
+            .collect(),
     ))
 }
 
@@ -41,14 +44,18 @@ fn find<'a>(tables: &'a Tables, reference: &str) -> Result<Vec<&'a Arc<BackupRec
     let missing = |text: String| ControlError::new(ControlErrorKind::NotFound, truncate_middle(text));
     if reference.is_empty() {
         let text = "the swarm's state has no backups: set them up with shoal swarm update --backup-to";
-        return Ok(vec![tables.backup_record_of("", 0).ok_or_else(|| missing(text.to_owned()))?]);
+        return Ok(vec![
+            tables.backup_record_of("", 0).ok_or_else(|| missing(text.to_owned()))?,
+        ]);
     }
     let (name, slot) = split_slot(reference);
     let spec = &find_service(tables, name)?.spec;
     let name = &spec.name;
     let mut all: Vec<_> = tables.service_backup_records(name).collect();
     if spec.has_home() {
-        let own = tables.backup_record_of(name, slot.unwrap_or(1)).or_else(|| tables.backup_record_of(name, 1));
+        let own = tables
+            .backup_record_of(name, slot.unwrap_or(1))
+            .or_else(|| tables.backup_record_of(name, 1));
         all = own.map_or_else(|| backup_records_of(tables, name, 1), |own| vec![own]);
         all.retain(|record| record.slot == 1 || own.is_some());
         if all.len() == 1 {
@@ -66,8 +73,9 @@ fn find<'a>(tables: &'a Tables, reference: &str) -> Result<Vec<&'a Arc<BackupRec
         )));
     }
     if let Some(slot) = slot {
-        let record =
-            tables.backup_record_of(name, slot).ok_or_else(|| missing(format!("service {name} has no slot {slot}")))?;
+        let record = tables
+            .backup_record_of(name, slot)
+            .ok_or_else(|| missing(format!("service {name} has no slot {slot}")))?;
         return Ok(vec![record]);
     }
     let mut active = all.clone();
@@ -95,13 +103,19 @@ pub(crate) fn apply(
         // The slots share one repository.
         records.truncate(1);
     } else if is_switch && let [first, _, ..] = &records[..] {
-        let text = format!("service {} has several replicas: name one, such as {}", first.service, first.subject());
+        let text = format!(
+            "service {} has several replicas: name one, such as {}",
+            first.service,
+            first.subject()
+        );
         return Err(ControlError::new(ControlErrorKind::Invalid, text));
     }
     let ids: Vec<_> = records.iter().map(|record| record.id).collect();
     let mut steps = Vec::new();
     for id in &ids {
-        let Some(mut draft) = Draft::new(pending, random, *id) else { continue };
+        let Some(mut draft) = Draft::new(pending, random, *id) else {
+            continue;
+        };
         schedule::follow_labels(&mut draft);
         if let Err(reason) = begin(&mut draft, request) {
             let text = truncate_middle(format!("cannot {verb} {}: {reason}", draft.record.subject()));
@@ -112,7 +126,9 @@ pub(crate) fn apply(
     execute_all(pending, random, steps);
     let records = ids.iter().filter_map(|id| pending.tables().backup_record(*id));
     Ok(ControlReply::BackupRecords(
-        records.map(|record| view::view(pending.tables(), &DataJobReports::new(), record, pending.now())).collect(),
+        records
+            .map(|record| view::view(pending.tables(), &DataJobReports::new(), record, pending.now()))
+            .collect(),
     ))
 }
 
@@ -120,7 +136,10 @@ fn begin(draft: &mut Draft<'_>, request: &BackupAction) -> Result<(), String> {
     if *request != BackupAction::Cancel
         && let Some(switch) = &draft.record.switch
     {
-        return Err(format!("a {} is in progress: wait for it, or use shoal backup cancel", switch.activity()));
+        return Err(format!(
+            "a {} is in progress: wait for it, or use shoal backup cancel",
+            switch.activity()
+        ));
     }
     let can_serve = |record: &BackupRecord| match request {
         BackupAction::Failover { .. } => record.standby.is_some(),
@@ -130,7 +149,11 @@ fn begin(draft: &mut Draft<'_>, request: &BackupAction) -> Result<(), String> {
         BackupAction::Backup | BackupAction::Verify | BackupAction::Restore { .. } => record.repository.is_some(),
     };
     if !can_serve(&draft.record)
-        && let Some(other) = draft.slot.other_records(&draft.record).into_iter().find(|other| can_serve(other))
+        && let Some(other) = draft
+            .slot
+            .other_records(&draft.record)
+            .into_iter()
+            .find(|other| can_serve(other))
     {
         return Err(format!("{} does that for its group: name that service", other.service));
     }
@@ -139,8 +162,14 @@ fn begin(draft: &mut Draft<'_>, request: &BackupAction) -> Result<(), String> {
             repository(draft.tables, &draft.record)?;
             let node = draft.snapshot_node()?;
             // A backup that is running lacks the latest writes, so this one follows it.
-            draft.record.jobs.retain(|job| job.issued_at.is_some() || job.work.activity() != Some(Activity::Backup));
-            let work = DataWork::Backup { may_begin_series: true, is_scheduled: false };
+            draft
+                .record
+                .jobs
+                .retain(|job| job.issued_at.is_some() || job.work.activity() != Some(Activity::Backup));
+            let work = DataWork::Backup {
+                may_begin_series: true,
+                is_scheduled: false,
+            };
             draft.add_job(node, work, draft.slot.trees_on(node));
         }
         BackupAction::Verify if draft.record.job(Activity::Verify).is_some() => {}
@@ -154,7 +183,12 @@ fn begin(draft: &mut Draft<'_>, request: &BackupAction) -> Result<(), String> {
             switch::begin(draft, planned);
         }
         BackupAction::Cancel => {
-            if let Some(switch) = draft.record.switch.as_ref().filter(|switch| switch.stage == SwitchStage::Committed) {
+            if let Some(switch) = draft
+                .record
+                .switch
+                .as_ref()
+                .filter(|switch| switch.stage == SwitchStage::Committed)
+            {
                 return Err(format!("its {} is committed", switch.activity()));
             }
             cancel(draft, "cancelled");
@@ -182,17 +216,32 @@ fn begin_restore(draft: &mut Draft<'_>, at: Option<Timestamp>, node: Option<&str
         stage: SwitchStage::Preparing,
         from: draft.record.home,
         to: draft.new_copy(node),
-        point: RecoveryPoint { trees: draft.slot.trees(), ..RecoveryPoint::default() },
+        point: RecoveryPoint {
+            trees: draft.slot.trees(),
+            ..RecoveryPoint::default()
+        },
         is_lossless: false,
     };
     switch::check_can_commit(&draft.slot, &draft.record, &planned)?;
-    draft.add_job(node, DataWork::Restore { copy: planned.to.id, at }, planned.point.trees.clone());
+    draft.add_job(
+        node,
+        DataWork::Restore {
+            copy: planned.to.id,
+            at,
+        },
+        planned.point.trees.clone(),
+    );
     switch::begin(draft, planned);
     Ok(())
 }
 
 fn cancel(draft: &mut Draft<'_>, reason: &str) {
-    if let Some(switch) = draft.record.switch.as_ref().filter(|switch| switch.stage < SwitchStage::Committed) {
+    if let Some(switch) = draft
+        .record
+        .switch
+        .as_ref()
+        .filter(|switch| switch.stage < SwitchStage::Committed)
+    {
         draft.fail(switch.activity(), reason.to_owned());
     }
     while let Some(activity) = draft.record.jobs.iter().find_map(|job| job.work.activity()) {
@@ -203,10 +252,21 @@ fn cancel(draft: &mut Draft<'_>, reason: &str) {
 
 /// Ends the work in progress in a recovered swarm, whose state may be older than the data.
 pub(crate) fn abandon(pending: &mut PendingState) {
-    for id in pending.tables().backup_records().map(|record| record.id).collect::<Vec<_>>() {
-        let mut random =
-            Random::new([id.bits() as u64, (id.bits() >> 64) as u64, pending.index(), pending.now().0 as u64]);
-        let Some(mut draft) = Draft::new(pending, &mut random, id) else { continue };
+    for id in pending
+        .tables()
+        .backup_records()
+        .map(|record| record.id)
+        .collect::<Vec<_>>()
+    {
+        let mut random = Random::new([
+            id.bits() as u64,
+            (id.bits() >> 64) as u64,
+            pending.index(),
+            pending.now().0 as u64,
+        ]);
+        let Some(mut draft) = Draft::new(pending, &mut random, id) else {
+            continue;
+        };
         if draft.record.service.is_empty() {
             // The state was saved by this job.
             draft.withdraw(Activity::Backup);

@@ -12,7 +12,9 @@ use crate::volumes::backed_up::{backup_records_of, has_tree, is_up};
 /// Returns the time of the newest copy that would survive these nodes, and a description of the writes that would not.
 pub(crate) fn recovery(tables: &Tables, volume: &VolumeRecord, lost: &BTreeSet<NodeId>) -> Option<(Timestamp, String)> {
     let covers = |point: &RecoveryPoint| has_tree(&point.trees, &volume.name);
-    let sharing = tables.copy_records(volume.node, &volume.name).filter(|other| other.is_current);
+    let sharing = tables
+        .copy_records(volume.node, &volume.name)
+        .filter(|other| other.is_current);
     let mut copies = Vec::new();
     let users = sharing.filter_map(|other| other.user.as_ref());
     for record in users.flat_map(|user| backup_records_of(tables, &user.service_name, user.slot)) {
@@ -21,7 +23,10 @@ pub(crate) fn recovery(tables: &Tables, volume: &VolumeRecord, lost: &BTreeSet<N
             && !lost.contains(&standby.copy.node)
             && is_up(tables, standby.copy.node)
         {
-            copies.push((standby.point.at, format!("standby on {}", node_name(tables, standby.copy.node))));
+            copies.push((
+                standby.point.at,
+                format!("standby on {}", node_name(tables, standby.copy.node)),
+            ));
         }
         if let (Some(point), Some((location, _))) = (&record.backup, &record.repository)
             && covers(point)
@@ -35,17 +40,27 @@ pub(crate) fn recovery(tables: &Tables, volume: &VolumeRecord, lost: &BTreeSet<N
             copies.push((point.at, place));
         }
     }
-    copies.into_iter().max().map(|(at, place)| (at, format!("writes since {} ({place})", utc(at))))
+    copies
+        .into_iter()
+        .max()
+        .map(|(at, place)| (at, format!("writes since {} ({place})", utc(at))))
 }
 
 /// Returns whether the slot's repository may be damaged. Any slot that shares it may have verified it.
 pub(super) fn has_failed_verification(tables: &Tables, record: &BackupRecord) -> bool {
-    let Some((location, _)) = &record.repository else { return false };
+    let Some((location, _)) = &record.repository else {
+        return false;
+    };
     let outcomes = users_of(tables, location).filter_map(|user| user.outcomes.get(&Activity::Verify));
-    outcomes.max_by_key(|outcome| outcome.at).is_some_and(|outcome| outcome.failures > 0)
+    outcomes
+        .max_by_key(|outcome| outcome.at)
+        .is_some_and(|outcome| outcome.failures > 0)
 }
 
 /// Formats the time between two instants, rounded up to a second.
 pub(super) fn age(now: Timestamp, earlier: Timestamp) -> String {
-    format!("{:#}", jiff::SignedDuration::from_secs(now.since(earlier).as_secs_f64().ceil() as i64))
+    format!(
+        "{:#}",
+        jiff::SignedDuration::from_secs(now.since(earlier).as_secs_f64().ceil() as i64)
+    )
 }

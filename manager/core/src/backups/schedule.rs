@@ -12,7 +12,10 @@ use crate::volumes::backed_up::ready_manager;
 
 /// Forgets what is known about a repository that the labels no longer name.
 pub(super) fn follow_labels(draft: &mut Draft<'_>) {
-    let secret = draft.slot.labels.and_then(|labels| credentials::secret(draft.tables, labels));
+    let secret = draft
+        .slot
+        .labels
+        .and_then(|labels| credentials::secret(draft.tables, labels));
     let location = draft.slot.settings.backup.as_ref().map(|backup| backup.to.clone());
     let wanted = location.zip(secret.map(|secret| secret.id));
     if wanted == draft.record.repository {
@@ -47,16 +50,26 @@ pub(super) fn decide(draft: &mut Draft<'_>, wall: Timestamp) {
 fn is_verification_due(draft: &Draft<'_>, wall: Timestamp) -> bool {
     let record = &draft.record;
     let settings = draft.slot.settings.backup.as_ref();
-    let Some(schedule) = settings.and_then(|backup| backup.verify_schedule.as_ref()) else { return false };
-    let last = record.outcomes.get(&Activity::Verify).map_or(record.meta.created_at, |outcome| outcome.at);
-    let is_due = schedule.after(wall_time(draft, last, wall)).is_some_and(|due| due <= wall);
+    let Some(schedule) = settings.and_then(|backup| backup.verify_schedule.as_ref()) else {
+        return false;
+    };
+    let last = record
+        .outcomes
+        .get(&Activity::Verify)
+        .map_or(record.meta.created_at, |outcome| outcome.at);
+    let is_due = schedule
+        .after(wall_time(draft, last, wall))
+        .is_some_and(|due| due <= wall);
     let is_running = record.job(Activity::Verify).is_some();
     is_due && !is_running && record.slot <= 1 && record.backup.is_some()
 }
 
 /// Queues a verification of the repository on the home, or else on a manager.
 pub(super) fn begin_verification(draft: &mut Draft<'_>) -> Result<(), String> {
-    let node = draft.usable_home().or_else(|| ready_manager(draft.tables, None)).ok_or("no node is ready")?;
+    let node = draft
+        .usable_home()
+        .or_else(|| ready_manager(draft.tables, None))
+        .ok_or("no node is ready")?;
     draft.add_job(node, DataWork::Verify, Vec::new());
     Ok(())
 }
@@ -67,30 +80,57 @@ fn wall_time(draft: &Draft<'_>, at: Timestamp, wall: Timestamp) -> Timestamp {
 }
 
 fn schedule_backup(draft: &mut Draft<'_>, wall: Timestamp) {
-    let schedule = draft.slot.settings.backup.as_ref().and_then(|backup| backup.schedule.as_ref());
+    let schedule = draft
+        .slot
+        .settings
+        .backup
+        .as_ref()
+        .and_then(|backup| backup.schedule.as_ref());
     let until = &mut draft.record.scheduled_until;
     if schedule.is_none() || draft.record.home.is_none() {
         *until = Timestamp::default();
     } else if *until == Timestamp::default() || *until > wall {
         *until = wall;
     }
-    let is_due = schedule.and_then(|schedule| schedule.after(*until)).is_some_and(|due| due <= wall);
-    let (Ok(node), Some(_)) = (draft.snapshot_node(), &draft.record.repository) else { return };
+    let is_due = schedule
+        .and_then(|schedule| schedule.after(*until))
+        .is_some_and(|due| due <= wall);
+    let (Ok(node), Some(_)) = (draft.snapshot_node(), &draft.record.repository) else {
+        return;
+    };
     // A missing restic or a wrong password shows at once, and not only when a backup is due.
-    let is_checked = draft.record.outcomes.get(&Activity::Check).is_some_and(|outcome| outcome.failures == 0);
+    let is_checked = draft
+        .record
+        .outcomes
+        .get(&Activity::Check)
+        .is_some_and(|outcome| outcome.failures == 0);
     if !is_checked && draft.may_begin(Activity::Check, DATA_JOB_RETRY_MAX) {
         draft.add_job(node, DataWork::Check, Vec::new());
     }
     // The pause lets a client see that the previous backup has ended.
-    let has_paused =
-        draft.record.outcomes.get(&Activity::Backup).is_none_or(|last| draft.now >= last.at + DATA_JOB_RETRY);
+    let has_paused = draft
+        .record
+        .outcomes
+        .get(&Activity::Backup)
+        .is_none_or(|last| draft.now >= last.at + DATA_JOB_RETRY);
     if is_due && has_paused && draft.may_begin(Activity::Backup, BACKUP_RETRY_MAX) {
         let trees = draft.slot.trees_on(node);
         // A directory, unlike a volume, gets a new identity in a restore or a failover, which drop the old one.
-        let may_begin_series = draft.record.backup.as_ref().is_some_and(|point| point.identities.is_empty())
+        let may_begin_series = draft
+            .record
+            .backup
+            .as_ref()
+            .is_some_and(|point| point.identities.is_empty())
             && !trees.iter().any(|tree| matches!(tree, Tree::Volume(_)));
         let is_scheduled = can_store(draft.tables, FormatVersion::V12);
-        draft.add_job(node, DataWork::Backup { may_begin_series, is_scheduled }, trees);
+        draft.add_job(
+            node,
+            DataWork::Backup {
+                may_begin_series,
+                is_scheduled,
+            },
+            trees,
+        );
     }
 }
 

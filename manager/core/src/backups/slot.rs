@@ -47,12 +47,17 @@ impl<'a> BackedUpSlot<'a> {
         let node = check_node(self.tables, id)?;
         let is_confined = self.labels.is_some_and(|labels| labels.contains_key(CONFINED));
         if is_confined && node.description.format_version < FormatVersion::V10 {
-            return Err(format!("node {} is too old for a deployer's service: upgrade it", display_name(node)));
+            return Err(format!(
+                "node {} is too old for a deployer's service: upgrade it",
+                display_name(node)
+            ));
         }
         if is_confined {
             // During a canary, the next task may have the earlier spec too.
             for task in self.active_tasks_on(id).chain(&self.slots.next) {
-                let Some(service) = self.tables.service(task.service) else { continue };
+                let Some(service) = self.tables.service(task.service) else {
+                    continue;
+                };
                 check_labels_reach(self.tables, service, task)?;
             }
         }
@@ -66,7 +71,9 @@ impl<'a> BackedUpSlot<'a> {
 
     /// Returns the tasks on a node in which a deployer's commands may run, or `None` if they are an administrator's.
     pub(super) fn tasks_for_commands(&self, node: NodeId) -> Option<Vec<TaskId>> {
-        let service = self.service.filter(|service| service.spec.labels.contains_key(CONFINED))?;
+        let service = self
+            .service
+            .filter(|service| service.spec.labels.contains_key(CONFINED))?;
         let own = self.active_tasks_on(node).filter(|task| task.service == service.id);
         let allowed = own.filter(|task| check_labels_reach(self.tables, service, task).is_ok());
         Some(allowed.map(|task| task.id).collect())
@@ -74,15 +81,28 @@ impl<'a> BackedUpSlot<'a> {
 
     /// Checks that the trees can be put on a node other than the home, without replacing the data of another slot.
     pub(super) fn check_names_free(&self, node: &Node, trees: &[Tree]) -> Result<(), String> {
-        let mut records = trees.iter().flat_map(|tree| self.tables.copy_records(node.id, tree.name()));
+        let mut records = trees
+            .iter()
+            .flat_map(|tree| self.tables.copy_records(node.id, tree.name()));
         if let Some(taken) = records.find(|volume| self.is_used_by_other(volume)) {
             let user = records::user_name(self.tables, taken);
-            return Err(format!("{user} has its own volume {} on {}", taken.name, display_name(node)));
+            return Err(format!(
+                "{user} has its own volume {} on {}",
+                taken.name,
+                display_name(node)
+            ));
         }
         let is_other = |task: &Task| self.service.is_some() && !self.slots.has_task(task);
-        let mut others = self.tables.node_tasks(node.id).filter(|task| is_live(task) && is_other(task));
+        let mut others = self
+            .tables
+            .node_tasks(node.id)
+            .filter(|task| is_live(task) && is_other(task));
         match others.find(|task| uses(self.tables, task, trees)) {
-            Some(task) => Err(format!("task {} uses the same directory on {}", task.name(), display_name(node))),
+            Some(task) => Err(format!(
+                "task {} uses the same directory on {}",
+                task.name(),
+                display_name(node)
+            )),
             None => Ok(()),
         }
     }
@@ -109,13 +129,20 @@ fn mounts(tables: &Tables, task: &Task, trees: &[Tree], access: Access) -> bool 
     let Some(node) = task.node else { return false };
     let counts = |is_writable: bool| is_writable || access == Access::Any;
     let binds_a_tree = |mount: &Mount| {
-        let MountKind::Bind { source, .. } = &mount.kind else { return false };
+        let MountKind::Bind { source, .. } = &mount.kind else {
+            return false;
+        };
         let source = volume_name(task, &NodeDescription::default(), source);
         has_path(trees.iter(), &source)
     };
     local_mounts(&task.spec)
         .any(|mount| counts(mount.is_writable) && has_tree(trees, &mount.name_on(tables, task, node)))
-        || task.spec.container.mounts.iter().any(|mount| counts(!mount.read_only) && binds_a_tree(mount))
+        || task
+            .spec
+            .container
+            .mounts
+            .iter()
+            .any(|mount| counts(!mount.read_only) && binds_a_tree(mount))
 }
 
 /// Returns whether a task must not be sent to its node yet, because the node has to rename its data first.
@@ -123,17 +150,23 @@ pub(crate) fn is_withheld(tables: &Tables, task: &Task) -> bool {
     let Some(node) = task.node else { return false };
     let is_unstarted = is_live(task) && task.status.state == TaskState::Assigned;
     is_unstarted
-        && tables.node_data_jobs(node).any(|(_, job)| job.work.renames_trees() && uses(tables, task, &job.trees))
+        && tables
+            .node_data_jobs(node)
+            .any(|(_, job)| job.work.renames_trees() && uses(tables, task, &job.trees))
 }
 
 /// Returns whether the task's slot or its group has a standby copy, complete or not.
 pub(crate) fn has_standby(tables: &Tables, task: &Task) -> bool {
-    backup_records_of(tables, &task.service_name, task.slot).iter().any(|record| record.copies().next().is_some())
+    backup_records_of(tables, &task.service_name, task.slot)
+        .iter()
+        .any(|record| record.copies().next().is_some())
 }
 
 /// Returns the records of the slots that use a repository.
 pub(super) fn users_of<'a>(tables: &'a Tables, location: &'a str) -> impl Iterator<Item = &'a Arc<BackupRecord>> {
-    tables.backup_records().filter(move |record| record.repository.as_ref().is_some_and(|(to, _)| to == location))
+    tables
+        .backup_records()
+        .filter(move |record| record.repository.as_ref().is_some_and(|(to, _)| to == location))
 }
 
 /// Returns the record's home if it is down, disconnected or removed.
@@ -144,5 +177,9 @@ pub(super) fn unreachable_home(tables: &Tables, record: &BackupRecord) -> Option
 /// Returns when the home became unreachable, if it is.
 pub(super) fn lost_at(tables: &Tables, record: &BackupRecord, now: Timestamp) -> Option<Timestamp> {
     let home = unreachable_home(tables, record)?;
-    Some(record.lost_at.unwrap_or_else(|| tables.node(home).map_or(now, |node| node.status.since)))
+    Some(
+        record
+            .lost_at
+            .unwrap_or_else(|| tables.node(home).map_or(now, |node| node.status.since)),
+    )
 }

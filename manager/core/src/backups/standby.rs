@@ -19,8 +19,12 @@ use crate::reconcile::scheduler::{check_room, label_value};
 use crate::volumes::backed_up::{BackedUpSlot, check_node, has_tree, is_up};
 
 /// The node labels that define failure domains, after those of the service's placement preferences. Widest first.
-const DOMAIN_LABELS: [&str; 4] =
-    ["node.labels.region", "node.labels.datacenter", "node.labels.zone", "node.labels.rack"];
+const DOMAIN_LABELS: [&str; 4] = [
+    "node.labels.region",
+    "node.labels.datacenter",
+    "node.labels.zone",
+    "node.labels.rack",
+];
 
 /// Retires the copies that are no longer wanted, and sends a snapshot if one is due.
 pub(super) fn decide(draft: &mut Draft<'_>) {
@@ -28,13 +32,21 @@ pub(super) fn decide(draft: &mut Draft<'_>) {
         return;
     }
     retire_unwanted(draft);
-    let (Some(settings), Ok(home)) = (draft.slot.settings.standby, draft.snapshot_node()) else { return };
+    let (Some(settings), Ok(home)) = (draft.slot.settings.standby, draft.snapshot_node()) else {
+        return;
+    };
     let is_starting = |task: &Task| is_live(task) && task.node == Some(home) && task.status.state < TaskState::Running;
     // The task may have yet to create its volumes.
     let has_started = !draft.slot.tasks.iter().any(|task| is_starting(task));
     let is_due = match &draft.record.standby {
         Some(Standby { point, .. }) => {
-            let lacks_tree = || draft.slot.trees_on(home).iter().any(|tree| !has_tree(&point.trees, tree.name()));
+            let lacks_tree = || {
+                draft
+                    .slot
+                    .trees_on(home)
+                    .iter()
+                    .any(|tree| !has_tree(&point.trees, tree.name()))
+            };
             draft.now >= point.at + settings.interval || (has_started && lacks_tree())
         }
         None => has_started,
@@ -43,11 +55,22 @@ pub(super) fn decide(draft: &mut Draft<'_>) {
         return;
     }
     choose_successor(draft, home);
-    let reachable: Vec<StagedCopy> =
-        draft.record.copies().filter(|copy| check_node(draft.tables, copy.node).is_ok()).collect();
+    let reachable: Vec<StagedCopy> = draft
+        .record
+        .copies()
+        .filter(|copy| check_node(draft.tables, copy.node).is_ok())
+        .collect();
     // A successor that keeps failing takes turns with the standby, which would otherwise grow old.
-    let is_standbys_turn = draft.record.outcomes.get(&Activity::Standby).is_some_and(|last| last.failures % 2 == 1);
-    let to = if is_standbys_turn { reachable.first() } else { reachable.last() };
+    let is_standbys_turn = draft
+        .record
+        .outcomes
+        .get(&Activity::Standby)
+        .is_some_and(|last| last.failures % 2 == 1);
+    let to = if is_standbys_turn {
+        reachable.first()
+    } else {
+        reachable.last()
+    };
     if let Some(&to) = to {
         draft.add_job(home, DataWork::Sync { to }, draft.slot.trees_on(home));
     }
@@ -64,7 +87,9 @@ fn retire_unwanted(draft: &mut Draft<'_>) {
     if draft.slot.settings.standby.is_none() {
         draft.record.outcomes.remove(&Activity::Standby);
     }
-    let Some(Standby { copy, point }) = draft.record.standby.clone() else { return };
+    let Some(Standby { copy, point }) = draft.record.standby.clone() else {
+        return;
+    };
     if is_unwanted(draft, copy) {
         confirm_or_release(draft, copy, point);
     } else if is_settled(draft) && is_of_other_data(draft, &point) {
@@ -103,7 +128,9 @@ fn is_of_other_data(draft: &Draft<'_>, point: &RecoveryPoint) -> bool {
     let Some(home) = draft.record.home else { return false };
     let mounted = draft.slot.trees();
     point.trees.iter().any(|tree| {
-        let Some(copied) = point.identities.get(tree.name()) else { return false };
+        let Some(copied) = point.identities.get(tree.name()) else {
+            return false;
+        };
         let records = || draft.tables.copy_records(home, tree.name());
         let is_replaced = records().any(|record| record.identity.is_some_and(|identity| identity != *copied));
         let is_present = match tree {
@@ -121,7 +148,11 @@ pub(super) fn on_confirmation(draft: &mut Draft<'_>, copy: StagedCopy, is_confir
     if !is_unwanted(draft, copy) {
         return;
     }
-    if is_confirmed { draft.discard(copy) } else { draft.release_standby() }
+    if is_confirmed {
+        draft.discard(copy)
+    } else {
+        draft.release_standby()
+    }
 }
 
 /// Begins a new copy if there is none, its node no longer suits, or another node is in a more distant failure domain.
@@ -141,10 +172,16 @@ fn choose_successor(draft: &mut Draft<'_>, home: NodeId) {
 /// Returns whether a copy's node still suits it, and is as far from the home as the best node.
 fn can_stay(draft: &Draft<'_>, copy: StagedCopy, home: NodeId, best: &Node) -> bool {
     let slot = &draft.slot;
-    let Some(node) = draft.tables.node(copy.node) else { return false };
+    let Some(node) = draft.tables.node(copy.node) else {
+        return false;
+    };
     let is_lost = !is_up(draft.tables, node.id) && draft.now >= node.status.since + STANDBY_PATIENCE;
     let is_drained = node.spec.availability == Availability::Drain;
-    let is_allowed = slot.slots.next.iter().all(|next| satisfies_all(&next.spec.placement.constraints, node));
+    let is_allowed = slot
+        .slots
+        .next
+        .iter()
+        .all(|next| satisfies_all(&next.spec.placement.constraints, node));
     let is_far_enough = shared_domains(slot, home, node) <= shared_domains(slot, home, best);
     !is_lost && !is_drained && is_allowed && is_far_enough && slot.check_names_free(node, &slot.trees()).is_ok()
 }
@@ -167,7 +204,13 @@ pub(super) fn best_node<'a>(slot: &BackedUpSlot<'a>, home: NodeId) -> Result<&'a
             *copies.entry(copy.node).or_default() += 1;
         }
     }
-    let rank = |node: &&Node| (shared_domains(slot, home, node), copies.get(&node.id), tables.node_task_count(node.id));
+    let rank = |node: &&Node| {
+        (
+            shared_domains(slot, home, node),
+            copies.get(&node.id),
+            tables.node_task_count(node.id),
+        )
+    };
     suitable.into_iter().min_by_key(rank).ok_or(obstacle)
 }
 
@@ -179,12 +222,20 @@ pub(super) fn check_fit(slot: &BackedUpSlot<'_>, node: &Node) -> Result<(), Stri
 
 /// Returns, for each kind of failure domain, whether the node may be in the same one as `home`.
 fn shared_domains(slot: &BackedUpSlot<'_>, home: NodeId, node: &Node) -> Vec<bool> {
-    let preferences = slot.next().into_iter().flat_map(|next| &next.spec.placement.preferences);
+    let preferences = slot
+        .next()
+        .into_iter()
+        .flat_map(|next| &next.spec.placement.preferences);
     let is_shared = |label: &str| {
         let own = slot.tables.node(home).and_then(|home| label_value(label, home));
-        own.zip(label_value(label, node)).is_none_or(|(own, other)| own == other)
+        own.zip(label_value(label, node))
+            .is_none_or(|(own, other)| own == other)
     };
-    preferences.map(|preference| preference.spread.as_str()).chain(DOMAIN_LABELS).map(is_shared).collect()
+    preferences
+        .map(|preference| preference.spread.as_str())
+        .chain(DOMAIN_LABELS)
+        .map(is_shared)
+        .collect()
 }
 
 /// Handles a snapshot that has arrived: its copy becomes the standby, and an earlier standby is retired.

@@ -36,19 +36,29 @@ pub(super) fn fence_reason(slot: &BackedUpSlot<'_>, record: &BackupRecord) -> Op
     let home = unreachable_home(slot.tables, record)?;
     let task = if slot.is_leased() {
         // The other writers stop when the lease expires.
-        let unleased = slot.writers_on(record, home).into_iter().find(|task| !task.is_leased())?;
+        let unleased = slot
+            .writers_on(record, home)
+            .into_iter()
+            .find(|task| !task.is_leased())?;
         format!("task {}", unleased.name())
     } else {
         "the task".to_owned()
     };
-    Some(format!("node {} is unreachable, but may still be running {task}", home_name(slot.tables, home)))
+    Some(format!(
+        "node {} is unreachable, but may still be running {task}",
+        home_name(slot.tables, home)
+    ))
 }
 
 /// Returns why a last snapshot from a reachable home would not have all data.
 fn check_last_sync(slot: &BackedUpSlot<'_>, record: &BackupRecord) -> Result<(), String> {
     slot.check_intact(record)?;
     let Some(home) = record.home else { return Ok(()) };
-    match slot.writers_on(record, home).iter().find(|task| !is_in_slot(task, record) && !slot.slots.has_task(task)) {
+    match slot
+        .writers_on(record, home)
+        .iter()
+        .find(|task| !is_in_slot(task, record) && !slot.slots.has_task(task))
+    {
         Some(other) => Err(format!("task {} also writes to its data", other.name())),
         None => Ok(()),
     }
@@ -74,9 +84,19 @@ pub(super) fn plan_failover(
         return Err(format!("the standby copy lacks volume {}; {remedies}", volume.name));
     }
     let can_send_last_writes = record.home.is_some_and(|home| is_up(tables, home)) && slot.check_intact(record).is_ok();
-    let stage = if can_send_last_writes { SwitchStage::LastSync } else { SwitchStage::Preparing };
-    let switch =
-        Switch { cause, stage, from: record.home, to: standby.copy, point: standby.point.clone(), is_lossless: false };
+    let stage = if can_send_last_writes {
+        SwitchStage::LastSync
+    } else {
+        SwitchStage::Preparing
+    };
+    let switch = Switch {
+        cause,
+        stage,
+        from: record.home,
+        to: standby.copy,
+        point: standby.point.clone(),
+        is_lossless: false,
+    };
     check_can_commit(slot, record, &switch)?;
     Ok(switch)
 }
@@ -88,10 +108,15 @@ pub(super) fn plan_automatic(
     lost_at: Timestamp,
 ) -> Result<Switch, String> {
     let switch = plan_failover(slot, record, SwitchCause::AutomaticFailover)?;
-    let is_too_old = slot.settings.standby.is_some_and(|settings| lost_at.since(switch.point.at) > settings.max_age);
+    let is_too_old = slot
+        .settings
+        .standby
+        .is_some_and(|settings| lost_at.since(switch.point.at) > settings.max_age);
     if is_too_old {
         let age = age(lost_at, switch.point.at);
-        return Err(format!("the copy was {age} old when the node was lost, which exceeds {STANDBY_MAX_AGE}"));
+        return Err(format!(
+            "the copy was {age} old when the node was lost, which exceeds {STANDBY_MAX_AGE}"
+        ));
     }
     Ok(switch)
 }
@@ -102,9 +127,16 @@ pub(super) fn failover_wanted_since(
     record: &BackupRecord,
     now: Timestamp,
 ) -> Option<Timestamp> {
-    let will_return = record.home.and_then(|home| slot.tables.node(home)).is_some_and(|home| is_in_maintenance(home));
+    let will_return = record
+        .home
+        .and_then(|home| slot.tables.node(home))
+        .is_some_and(|home| is_in_maintenance(home));
     let fails_over_automatically = slot.failover_delay().is_some() && slot.has_live_task() && !will_return;
-    if fails_over_automatically { lost_at(slot.tables, record, now) } else { None }
+    if fails_over_automatically {
+        lost_at(slot.tables, record, now)
+    } else {
+        None
+    }
 }
 
 /// Checks what must hold from the beginning of a switch until its commit.
@@ -118,7 +150,11 @@ pub(super) fn check_can_commit(slot: &BackedUpSlot<'_>, record: &BackupRecord, s
     let target = slot.check_node(switch.to.node)?;
     let is_unfinished = |other: &Move| !other.phase.is_outcome() || other.awaits(target.id);
     let moves_a_tree = |other: &Move| other.subject.volumes().iter().any(|name| has_tree(trees, name));
-    if slot.tables.moves().any(|other| is_unfinished(other) && moves_a_tree(other)) {
+    if slot
+        .tables
+        .moves()
+        .any(|other| is_unfinished(other) && moves_a_tree(other))
+    {
         return Err("a move of its volumes has not finished: see shoal move ls".to_owned());
     }
     if record.home != Some(target.id) {
@@ -127,8 +163,11 @@ pub(super) fn check_can_commit(slot: &BackedUpSlot<'_>, record: &BackupRecord, s
     }
     // A backup may lack trees of a group.
     let mounted = slot.trees();
-    let is_mounted =
-        if slot.slots.is_group() { trees.iter().all(|tree| mounted.contains(tree)) } else { *trees == mounted };
+    let is_mounted = if slot.slots.is_group() {
+        trees.iter().all(|tree| mounted.contains(tree))
+    } else {
+        *trees == mounted
+    };
     match switch.cause {
         SwitchCause::Restore if !is_mounted => Err("the service's mounts have changed".to_owned()),
         SwitchCause::Restore => Ok(()),
@@ -161,13 +200,21 @@ fn check_can_leave_home(slot: &BackedUpSlot<'_>, record: &BackupRecord, switch: 
     if needs_last_writes {
         return Err(format!("node {} has returned", node_name(tables, home)));
     }
-    let Some(reason) = fence_reason(slot, record) else { return Ok(()) };
-    let is_host_alive = tables.node(home).is_some_and(|node| node.status.state == NodeState::Disconnected);
+    let Some(reason) = fence_reason(slot, record) else {
+        return Ok(());
+    };
+    let is_host_alive = tables
+        .node(home)
+        .is_some_and(|node| node.status.state == NodeState::Disconnected);
     if is_host_alive {
-        return Err(format!("{reason}, because only its daemon is away: start shoald there, or power the host off"));
+        return Err(format!(
+            "{reason}, because only its daemon is away: start shoald there, or power the host off"
+        ));
     }
     if !is_forced(switch) {
-        return Err(format!("{reason}: make sure that the host is off, and then use --force"));
+        return Err(format!(
+            "{reason}: make sure that the host is off, and then use --force"
+        ));
     }
     Ok(())
 }
@@ -183,7 +230,9 @@ pub(super) fn decide(draft: &mut Draft<'_>) {
     if draft.record.switch.is_none() {
         begin_automatic(draft);
     }
-    let Some(switch) = draft.record.switch.clone() else { return };
+    let Some(switch) = draft.record.switch.clone() else {
+        return;
+    };
     if switch.stage == SwitchStage::Committed {
         return await_publication(draft, &switch);
     }
@@ -204,7 +253,11 @@ pub(super) fn decide(draft: &mut Draft<'_>) {
             }
         }
         SwitchStage::Preparing if draft.record.job(switch.activity()).is_none() => {
-            draft.add_job(switch.to.node, DataWork::Prepare { copy: switch.to.id }, switch.point.trees);
+            draft.add_job(
+                switch.to.node,
+                DataWork::Prepare { copy: switch.to.id },
+                switch.point.trees,
+            );
         }
         SwitchStage::Stopping if is_stopped(draft) => commit(draft, switch),
         SwitchStage::Preparing | SwitchStage::Stopping | SwitchStage::Committed => {}
@@ -212,9 +265,14 @@ pub(super) fn decide(draft: &mut Draft<'_>) {
 }
 
 fn begin_automatic(draft: &mut Draft<'_>) {
-    let Some(lost_at) = failover_wanted_since(&draft.slot, &draft.record, draft.now) else { return };
+    let Some(lost_at) = failover_wanted_since(&draft.slot, &draft.record, draft.now) else {
+        return;
+    };
     let is_home_removed = draft.record.home.is_some_and(|home| draft.tables.node(home).is_none());
-    let has_waited = draft.slot.failover_delay().is_some_and(|delay| draft.now >= lost_at + delay);
+    let has_waited = draft
+        .slot
+        .failover_delay()
+        .is_some_and(|delay| draft.now >= lost_at + delay);
     if (is_home_removed || has_waited)
         && draft.may_begin(Activity::Failover, DATA_JOB_RETRY_MAX)
         && let Ok(switch) = plan_automatic(&draft.slot, &draft.record, lost_at)
@@ -226,7 +284,9 @@ fn begin_automatic(draft: &mut Draft<'_>) {
 /// Handles the end of the snapshot that a failover from a reachable node sends first.
 pub(super) fn on_last_sync(draft: &mut Draft<'_>, error: Option<String>) {
     let error = error.or_else(|| check_last_sync(&draft.slot, &draft.record).err());
-    let (Some(switch), Some(standby)) = (&mut draft.record.switch, &draft.record.standby) else { return };
+    let (Some(switch), Some(standby)) = (&mut draft.record.switch, &draft.record.standby) else {
+        return;
+    };
     switch.stage = SwitchStage::Preparing;
     switch.point = standby.point.clone();
     switch.is_lossless = error.is_none();
@@ -242,7 +302,10 @@ pub(super) fn on_last_sync(draft: &mut Draft<'_>, error: Option<String>) {
 pub(super) fn on_prepared(draft: &mut Draft<'_>, details: &DataJobSuccess) {
     let Some(switch) = &mut draft.record.switch else { return };
     switch.stage = SwitchStage::Stopping;
-    switch.point.trees.retain(|tree| !details.missing.iter().any(|name| name == tree.name()));
+    switch
+        .point
+        .trees
+        .retain(|tree| !details.missing.iter().any(|name| name == tree.name()));
     if let Some((_, at)) = details.backup {
         switch.point.at = at;
     }
@@ -279,10 +342,15 @@ fn is_stopped(draft: &Draft<'_>) -> bool {
 fn stop_tasks(draft: &mut Draft<'_>, mut tasks: Vec<&Arc<Task>>) {
     tasks.retain(|task| is_wanted(task) && task.node.is_some());
     for task in &tasks {
-        draft.steps.push(Step::SetDesired { task: task.id, state: TaskState::Shutdown });
+        draft.steps.push(Step::SetDesired {
+            task: task.id,
+            state: TaskState::Shutdown,
+        });
         let slot = Slot::of(task);
         let in_slot = draft.tables.slot_tasks((task.service, slot));
-        let newest = in_slot.into_iter().rfind(|other| is_live(other) && other.job_iteration == task.job_iteration);
+        let newest = in_slot
+            .into_iter()
+            .rfind(|other| is_live(other) && other.job_iteration == task.job_iteration);
         if task.slot > 0 && newest.is_some_and(|newest| newest.id == task.id) {
             draft.steps.extend(successor(draft.tables, task));
         }
@@ -295,27 +363,51 @@ fn commit(draft: &mut Draft<'_>, switch: Switch) {
     let trees = &switch.point.trees;
     let target = switch.to.node;
     let source = draft.record.home.filter(|home| *home != target);
-    let on_both = source.into_iter().chain([target]).flat_map(|node| tables.node_tasks(node));
+    let on_both = source
+        .into_iter()
+        .chain([target])
+        .flat_map(|node| tables.node_tasks(node));
     let slots = &draft.slot.slots;
     let is_affected = |task: &Task| uses(tables, task, trees) || (slots.is_group() && slots.has_task(task));
     let affected = on_both.filter(|task| is_affected(task)).collect();
     stop_tasks(draft, affected);
     move_records(draft, trees, target);
     if draft.slot.slots.is_group() && draft.record.home != Some(target) {
-        draft.steps.extend(Group::of(tables, &draft.record.service).iter().flat_map(|group| group.set_home(target)));
+        draft.steps.extend(
+            Group::of(tables, &draft.record.service)
+                .iter()
+                .flat_map(|group| group.set_home(target)),
+        );
     }
     for failed in tables.moves().filter(|other| other.holds_slot) {
         if !draft.slot.slots.next.iter().any(|next| failed.subject.includes(next)) {
             continue;
         }
-        let object = Box::new(Move { holds_slot: false, ..Move::clone(failed) });
-        draft.steps.push(Step::SetMove { object, with: Vec::new() });
+        let object = Box::new(Move {
+            holds_slot: false,
+            ..Move::clone(failed)
+        });
+        draft.steps.push(Step::SetMove {
+            object,
+            with: Vec::new(),
+        });
     }
     let time = utc(draft.now).replace(['-', ':', 'Z'], "").replace('T', "-");
     let suffix = format!("set-aside-{time}");
-    draft.add_job(target, DataWork::Publish { copy: switch.to.id, suffix: suffix.clone() }, trees.clone());
+    draft.add_job(
+        target,
+        DataWork::Publish {
+            copy: switch.to.id,
+            suffix: suffix.clone(),
+        },
+        trees.clone(),
+    );
     if let Some(source) = source {
-        let volumes = trees.iter().filter(|tree| matches!(tree, Tree::Volume(_))).cloned().collect();
+        let volumes = trees
+            .iter()
+            .filter(|tree| matches!(tree, Tree::Volume(_)))
+            .cloned()
+            .collect();
         draft.add_job(source, DataWork::SetAside { suffix }, volumes);
     }
     // Publishing leaves only the manifest of the copy.
@@ -330,7 +422,10 @@ fn commit(draft: &mut Draft<'_>, switch: Switch) {
     if switch.cause == SwitchCause::Restore {
         draft.record.backup = Some(switch.point.clone());
     }
-    draft.record.switch = Some(Switch { stage: SwitchStage::Committed, ..switch });
+    draft.record.switch = Some(Switch {
+        stage: SwitchStage::Committed,
+        ..switch
+    });
 }
 
 /// Retires a record's copies and jobs, which are of data that is no longer current.
@@ -378,7 +473,9 @@ fn move_records(draft: &mut Draft<'_>, trees: &[Tree], target: NodeId) {
         for next in unrecorded {
             let mounts = local_mounts(&next.spec).filter(|mount| mount.name(next) == name);
             if let Some(mount) = mounts.max_by_key(|mount| mount.is_writable) {
-                draft.steps.push(Step::CreateVolumeRecord(Box::new(upgrade::new_record(tables, next, mount, target))));
+                draft.steps.push(Step::CreateVolumeRecord(Box::new(upgrade::new_record(
+                    tables, next, mount, target,
+                ))));
             }
         }
     }
@@ -395,7 +492,11 @@ fn await_publication(draft: &mut Draft<'_>, switch: &Switch) {
             format!("node {host} became unreachable after the commit; the task starts there when it returns"),
         );
     }
-    let is_publishing = draft.record.jobs.iter().any(|job| job.node == switch.to.node && job.work.renames_trees());
+    let is_publishing = draft
+        .record
+        .jobs
+        .iter()
+        .any(|job| job.node == switch.to.node && job.work.renames_trees());
     if is_publishing {
         return;
     }
@@ -413,7 +514,10 @@ fn await_publication(draft: &mut Draft<'_>, switch: &Switch) {
         draft.slot.not_restored(switch),
         draft.slot.read_from_new_node(switch),
     ]);
-    let details = DataJobSuccess { warning, ..Default::default() };
+    let details = DataJobSuccess {
+        warning,
+        ..Default::default()
+    };
     draft.succeed(switch.activity(), message, details);
 }
 
@@ -421,8 +525,14 @@ fn await_publication(draft: &mut Draft<'_>, switch: &Switch) {
 fn left_on_source(draft: &Draft<'_>, switch: &Switch) -> Option<String> {
     let tables = draft.tables;
     let source = switch.from.filter(|source| *source != switch.to.node)?;
-    let shared = switch.point.trees.iter().flat_map(|tree| tables.copy_records(switch.to.node, tree.name()));
-    let users = shared.filter_map(|volume| volume.user.as_ref()).filter(|user| user.slot > 0);
+    let shared = switch
+        .point
+        .trees
+        .iter()
+        .flat_map(|tree| tables.copy_records(switch.to.node, tree.name()));
+    let users = shared
+        .filter_map(|volume| volume.user.as_ref())
+        .filter(|user| user.slot > 0);
     let own = users.flat_map(|user| tables.slot_volume_records(&user.service_name, user.slot));
     let is_left =
         |volume: &VolumeRecord| volume.node == source && volume.is_written && records::is_in_use(tables, volume);
@@ -440,9 +550,13 @@ fn left_on_source(draft: &Draft<'_>, switch: &Switch) -> Option<String> {
 /// For a dry run: commits the automatic failovers from nodes that are down, without waiting.
 pub(crate) fn assume_failovers(pending: &mut PendingState, random: &mut Random) {
     let tables = pending.tables();
-    let lost = tables.backup_records().filter(|record| unreachable_home(tables, record).is_some());
+    let lost = tables
+        .backup_records()
+        .filter(|record| unreachable_home(tables, record).is_some());
     for id in lost.map(|record| record.id).collect::<Vec<_>>() {
-        let Some(mut draft) = Draft::new(pending, random, id) else { continue };
+        let Some(mut draft) = Draft::new(pending, random, id) else {
+            continue;
+        };
         if let Some(lost_at) = failover_wanted_since(&draft.slot, &draft.record, draft.now)
             && let Ok(switch) = plan_automatic(&draft.slot, &draft.record, lost_at)
         {

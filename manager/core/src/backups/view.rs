@@ -29,14 +29,18 @@ pub(super) fn view(tables: &Tables, reports: &DataJobReports, record: &BackupRec
     }
     let mut renaming = record.jobs.iter().filter(|job| job.work.renames_trees());
     let obstacle = renaming.find_map(|job| match &reports.get(&job.id)?.result {
-        Some(Err(error)) => {
-            Some(format!("node {} cannot set the old data aside yet: {error}", node_name(tables, job.node)))
-        }
+        Some(Err(error)) => Some(format!(
+            "node {} cannot set the old data aside yet: {error}",
+            node_name(tables, job.node)
+        )),
         Some(Ok(_)) | None => None,
     });
     if let Some(switch) = &record.switch {
         let status = obstacle.clone().unwrap_or_else(|| stage(tables, switch));
-        running.entry(switch.activity()).or_insert(ActivityView { status, progress: Default::default() });
+        running.entry(switch.activity()).or_insert(ActivityView {
+            status,
+            progress: Default::default(),
+        });
     }
     let slot = BackedUpSlot::new(tables, record);
     let mut problems = problems(tables, record, now);
@@ -46,7 +50,11 @@ pub(super) fn view(tables: &Tables, reports: &DataJobReports, record: &BackupRec
         now,
         home_name: record.home.map(|node| home_name(tables, node)).unwrap_or_default(),
         is_data_missing: slot.check_intact(record).is_err(),
-        standby_name: record.standby.as_ref().map(|standby| node_name(tables, standby.copy.node)).unwrap_or_default(),
+        standby_name: record
+            .standby
+            .as_ref()
+            .map(|standby| node_name(tables, standby.copy.node))
+            .unwrap_or_default(),
         is_home_up: record.home.is_some_and(|home| is_up(tables, home)),
         fence_reason: switch::fence_reason(&slot, record).unwrap_or_default(),
         running,
@@ -128,9 +136,16 @@ fn standby_problem(slot: &BackedUpSlot<'_>, record: &BackupRecord, now: Timestam
             return Some(text);
         }
     }
-    let failed = failure(record, Activity::Standby, "the last snapshot for the standby copy failed");
+    let failed = failure(
+        record,
+        Activity::Standby,
+        "the last snapshot for the standby copy failed",
+    );
     let Some(standby) = &record.standby else {
-        if let Err(reason) = slot.check_node(home).and(slot.check_trees()).and_then(|()| standby::best_node(slot, home))
+        if let Err(reason) = slot
+            .check_node(home)
+            .and(slot.check_trees())
+            .and_then(|()| standby::best_node(slot, home))
         {
             return Some(format!("there is no standby copy: {reason}"));
         }
@@ -141,14 +156,19 @@ fn standby_problem(slot: &BackedUpSlot<'_>, record: &BackupRecord, now: Timestam
         return failed;
     };
     let age = age(now, standby.point.at);
-    if let Err(reason) =
-        slot.check_node(home).and(check_node(slot.tables, standby.copy.node)).and(slot.check_intact(record))
+    if let Err(reason) = slot
+        .check_node(home)
+        .and(check_node(slot.tables, standby.copy.node))
+        .and(slot.check_intact(record))
     {
         return Some(format!("the standby copy is {age} old and gets no snapshots: {reason}"));
     }
     let is_late = now.since(standby.point.at) > late_after(settings.interval);
     let late = is_late.then(|| format!("the standby copy is late: it is {age} old"));
-    failed.or(late).or_else(|| warning(record, Activity::Standby)).or_else(|| slot.left_out_of_group())
+    failed
+        .or(late)
+        .or_else(|| warning(record, Activity::Standby))
+        .or_else(|| slot.left_out_of_group())
 }
 
 /// Returns the notes for the explanation of a service.
@@ -168,7 +188,11 @@ pub(crate) fn notes(tables: &Tables, service: &Service, now: Timestamp) -> Vec<S
         if let Some(switch) = &record.switch {
             notes.push(format!("{name}: a {} is {}", switch.activity(), stage(tables, switch)));
         }
-        notes.extend(problems(tables, record, now).into_iter().map(|(_, text)| format!("{name}: {text}")));
+        notes.extend(
+            problems(tables, record, now)
+                .into_iter()
+                .map(|(_, text)| format!("{name}: {text}")),
+        );
     }
     notes.truncate(LOSSES_MAX);
     notes

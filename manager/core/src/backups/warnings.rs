@@ -14,13 +14,18 @@ pub fn of_spec(spec: &ServiceSpec) -> Vec<String> {
     if let Some(backup) = &settings.backup {
         warnings.extend(no_schedule(backup));
         if backup.schedule.is_none() && !backup.keep.is_empty() {
-            warnings.push(format!("label {BACKUP_KEEP} has no effect, because it removes only scheduled backups"));
+            warnings.push(format!(
+                "label {BACKUP_KEEP} has no effect, because it removes only scheduled backups"
+            ));
         }
     }
     if settings.backup.is_some() || settings.standby.is_some() {
         warnings.extend(left_out(spec, &settings));
     }
-    warnings.iter().map(|warning| format!("service {}: {warning}", spec.name)).collect()
+    warnings
+        .iter()
+        .map(|warning| format!("service {}: {warning}", spec.name))
+        .collect()
 }
 
 /// Warns about the writable mounts that snapshots leave out. Only the node knows the volumes that the image declares,
@@ -31,7 +36,12 @@ fn left_out(spec: &ServiceSpec, settings: &Settings) -> Option<String> {
             || settings.binds.iter().any(|listed| bind_source(mount, listed).is_some())
     };
     let has_data = |mount: &Mount| !mount.read_only && !matches!(mount.kind, MountKind::Tmpfs { .. });
-    let mounts = spec.task.container.mounts.iter().filter(|mount| has_data(mount) && !is_held(mount));
+    let mounts = spec
+        .task
+        .container
+        .mounts
+        .iter()
+        .filter(|mount| has_data(mount) && !is_held(mount));
     SnapshotOptions::left_out_warning(&settings.skipped, mounts.map(|mount| mount.target.as_str()).collect())
 }
 
@@ -62,7 +72,9 @@ pub fn of_change(before: &ServiceSpec, after: &ServiceSpec) -> Option<String> {
         losses.extend(dropped.map(|path| format!("leaves {path} out of its snapshots")));
     }
     if has_written_volumes(after) && own_wait_setting(after, &new) < own_wait_setting(before, &old) {
-        losses.push(format!("may let its tasks start without their data (see the label {WAIT_FOR_VOLUMES})"));
+        losses.push(format!(
+            "may let its tasks start without their data (see the label {WAIT_FOR_VOLUMES})"
+        ));
     }
     (!losses.is_empty()).then(|| {
         format!(
@@ -75,7 +87,9 @@ pub fn of_change(before: &ServiceSpec, after: &ServiceSpec) -> Option<String> {
 }
 
 fn weaker_backups(old: &BackupSettings, new: Option<&BackupSettings>) -> Vec<String> {
-    let Some(new) = new else { return vec!["ends its backups".to_owned()] };
+    let Some(new) = new else {
+        return vec!["ends its backups".to_owned()];
+    };
     let mut losses = Vec::new();
     if new.to != old.to {
         losses.push(format!("leaves its earlier backups behind in {}", old.to));
@@ -100,13 +114,17 @@ fn keeps_fewer(old: &[String], new: &[String]) -> bool {
         Some((period.to_owned(), if value.ends_with('d') { count * 24 } else { count }))
     };
     let is_covered = |(period, count): (String, u32)| {
-        new.iter().filter_map(parse).any(|(new_period, new_count)| new_period == period && new_count >= count)
+        new.iter()
+            .filter_map(parse)
+            .any(|(new_period, new_count)| new_period == period && new_count >= count)
     };
     !new.is_empty() && (old.is_empty() || !old.iter().filter_map(parse).all(is_covered))
 }
 
 fn weaker_standby(old: StandbySettings, new: Option<StandbySettings>) -> Vec<String> {
-    let Some(new) = new else { return vec!["ends its standby copy".to_owned()] };
+    let Some(new) = new else {
+        return vec!["ends its standby copy".to_owned()];
+    };
     let mut losses = Vec::new();
     if new.interval > old.interval {
         losses.push("lets its standby copy grow older".to_owned());
@@ -140,13 +158,27 @@ mod tests {
 
     /// The labels are separated by spaces, and lack their prefix.
     fn spec(labels: &str) -> ServiceSpec {
-        let mut spec = ServiceSpec { name: "db".to_owned(), ..ServiceSpec::default() };
+        let mut spec = ServiceSpec {
+            name: "db".to_owned(),
+            ..ServiceSpec::default()
+        };
         let pairs = labels.split(' ').filter_map(|pair| pair.split_once('='));
-        spec.labels = pairs.map(|(key, value)| (format!("shoal.{key}"), value.to_owned())).collect();
-        let volume = |source: &str| MountKind::Volume { source: source.to_owned(), options: Default::default() };
-        let bind = MountKind::Bind { source: "/srv".to_owned(), options: Default::default() };
-        spec.task.container.mounts =
-            vec![Mount::new(volume("data"), "/data"), Mount::new(volume(""), "/cache"), Mount::new(bind, "/files")];
+        spec.labels = pairs
+            .map(|(key, value)| (format!("shoal.{key}"), value.to_owned()))
+            .collect();
+        let volume = |source: &str| MountKind::Volume {
+            source: source.to_owned(),
+            options: Default::default(),
+        };
+        let bind = MountKind::Bind {
+            source: "/srv".to_owned(),
+            options: Default::default(),
+        };
+        spec.task.container.mounts = vec![
+            Mount::new(volume("data"), "/data"),
+            Mount::new(volume(""), "/cache"),
+            Mount::new(bind, "/files"),
+        ];
         spec
     }
 
@@ -165,20 +197,48 @@ mod tests {
     #[test]
     fn each_weakening_is_named_and_its_opposite_is_not() {
         let cases = [
-            (BACKUPS.to_owned(), String::new(), "ends its backups, and may let its tasks start without their data"),
-            (BACKUPS.to_owned(), format!("{BACKUPS} backup.schedule=manual"), "ends its scheduled backups"),
+            (
+                BACKUPS.to_owned(),
+                String::new(),
+                "ends its backups, and may let its tasks start without their data",
+            ),
+            (
+                BACKUPS.to_owned(),
+                format!("{BACKUPS} backup.schedule=manual"),
+                "ends its scheduled backups",
+            ),
             (BACKUPS.to_owned(), format!("{BACKUPS} backup.keep=7"), "keeps fewer"),
-            (format!("{BACKUPS} backup.keep=2d"), format!("{BACKUPS} backup.keep=30h"), "keeps fewer"),
+            (
+                format!("{BACKUPS} backup.keep=2d"),
+                format!("{BACKUPS} backup.keep=30h"),
+                "keeps fewer",
+            ),
             (
                 format!("{BACKUPS} backup.verify-schedule=@weekly"),
                 BACKUPS.to_owned(),
                 "ends the scheduled verification",
             ),
-            (format!("{BACKUPS} standby=1m"), BACKUPS.to_owned(), "ends its standby copy"),
+            (
+                format!("{BACKUPS} standby=1m"),
+                BACKUPS.to_owned(),
+                "ends its standby copy",
+            ),
             ("standby=1m".to_owned(), "standby=1h".to_owned(), "grow older"),
-            ("standby=1m standby.failover-after=1m".to_owned(), "standby=1m".to_owned(), "automatic failover"),
-            ("standby=1m snapshot.binds=/files".to_owned(), "standby=1m".to_owned(), "leaves /files out"),
-            ("wait-for-volumes=always".to_owned(), "wait-for-volumes=true".to_owned(), "without their data"),
+            (
+                "standby=1m standby.failover-after=1m".to_owned(),
+                "standby=1m".to_owned(),
+                "automatic failover",
+            ),
+            (
+                "standby=1m snapshot.binds=/files".to_owned(),
+                "standby=1m".to_owned(),
+                "leaves /files out",
+            ),
+            (
+                "wait-for-volumes=always".to_owned(),
+                "wait-for-volumes=true".to_owned(),
+                "without their data",
+            ),
         ];
         for (strong, weak, expected) in cases {
             let warning = of_change(&spec(&strong), &spec(&weak)).unwrap_or_default();

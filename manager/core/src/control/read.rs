@@ -111,7 +111,9 @@ impl Reader<'_> {
         Ok(match request {
             ControlRequest::GetCluster => {
                 let text = "there is no swarm: this node must init or join one";
-                let cluster = tables.cluster().ok_or_else(|| ControlError::new(ControlErrorKind::NotFound, text))?;
+                let cluster = tables
+                    .cluster()
+                    .ok_or_else(|| ControlError::new(ControlErrorKind::NotFound, text))?;
                 ControlReply::Cluster(Box::new((**cluster).clone()))
             }
             ControlRequest::ListNodes => ControlReply::Nodes(tables.nodes().map(|node| self.node(node)).collect()),
@@ -140,7 +142,9 @@ impl Reader<'_> {
             ControlRequest::ExplainService { reference } => {
                 let service = find_service(tables, reference)?;
                 let mut explanation = explain::service(tables, &self.traffic.with_evidence(service), self.now);
-                explanation.notes.extend(self.traffic.scaling_notes(tables, service, self.now));
+                explanation
+                    .notes
+                    .extend(self.traffic.scaling_notes(tables, service, self.now));
                 ControlReply::ServiceExplained(Box::new(explanation))
             }
             ControlRequest::ListNetworks => {
@@ -187,21 +191,36 @@ impl Reader<'_> {
             Some(health) if health.reachable => Reachability::Reachable,
             Some(_) => Reachability::Unreachable,
         };
-        NodeView { node: node.clone(), leader: raft_id == Some(self.members.own), reachability }
+        NodeView {
+            node: node.clone(),
+            leader: raft_id == Some(self.members.own),
+            reachability,
+        }
     }
 
     fn service(&self, service: &Service) -> ServiceView {
         let (status, schedule) = (status(self.tables, service), schedule_status(service));
-        ServiceView { service: self.traffic.with_evidence(service), status, schedule }
+        ServiceView {
+            service: self.traffic.with_evidence(service),
+            status,
+            schedule,
+        }
     }
 
     fn tasks(&self, filter: &TaskFilter) -> Result<Vec<Arc<Task>>, ControlError> {
         let tables = self.tables;
-        let services = filter.services.iter().map(|it| find_service(tables, it).map(|service| service.id));
+        let services = filter
+            .services
+            .iter()
+            .map(|it| find_service(tables, it).map(|service| service.id));
         let services: BTreeSet<ServiceId> = services.collect::<Result<_, _>>()?;
         let nodes = filter.nodes.iter().map(|it| find_node(tables, it).map(|node| node.id));
         let nodes: BTreeSet<NodeId> = nodes.collect::<Result<_, _>>()?;
-        let up_to_date = |task: &Task| tables.service(task.service).map(|service| is_up_to_date(tables, service, task));
+        let up_to_date = |task: &Task| {
+            tables
+                .service(task.service)
+                .map(|service| is_up_to_date(tables, service, task))
+        };
         let matches_filter = |task: &Arc<Task>| {
             (services.is_empty() || services.contains(&task.service))
                 && (nodes.is_empty() || task.node.is_some_and(|node| nodes.contains(&node)))
@@ -222,8 +241,10 @@ impl Reader<'_> {
 /// Clients wait until as many tasks are up to date as there are replicas. They must wait for the verdict on a canary, but
 /// only for the start of a blue-green release, which their user decides.
 fn is_up_to_date(tables: &Tables, service: &Service, task: &Task) -> bool {
-    let counts =
-        service.canary.as_ref().is_none_or(|canary| canary.share == Share::NONE && canary.slots.contains(&task.slot));
+    let counts = service
+        .canary
+        .as_ref()
+        .is_none_or(|canary| canary.share == Share::NONE && canary.slots.contains(&task.slot));
     counts && is_current(tables, service, task)
 }
 
@@ -232,14 +253,20 @@ fn is_up_to_date(tables: &Tables, service: &Service, task: &Task) -> bool {
 fn as_shown(tables: &Tables, task: &Arc<Task>) -> Arc<Task> {
     let is_kept = task.slot == 0 && (task.desired, task.status.state) == (TaskState::Running, TaskState::Running);
     let node = task.node.filter(|_| is_kept).and_then(|node| tables.node(node));
-    let Some(node) = node.filter(|node| node.status.state == NodeState::Down) else { return Arc::clone(task) };
+    let Some(node) = node.filter(|node| node.status.state == NodeState::Down) else {
+        return Arc::clone(task);
+    };
     let status = TaskStatus {
         state: TaskState::Orphaned,
         message: "its node is down; the task is kept if the node returns".to_owned(),
         timestamp: node.status.since,
         ..task.status.clone()
     };
-    Arc::new(Task { desired: TaskState::Shutdown, status, ..Task::clone(task) })
+    Arc::new(Task {
+        desired: TaskState::Shutdown,
+        status,
+        ..Task::clone(task)
+    })
 }
 
 fn matches_any_prefix(prefixes: &[String], text: impl FnOnce() -> String) -> bool {

@@ -17,7 +17,10 @@ pub(super) fn set(
     let is_stored = tables.paused_hosts().contains_key(&host);
     match (pause, service) {
         (Some(pause), Some(service)) => {
-            let paused = PausedHost { stack: service.spec.stack().map(str::to_owned), pause };
+            let paused = PausedHost {
+                stack: service.spec.stack().map(str::to_owned),
+                pause,
+            };
             check(tables, &host, &paused).map_err(|text| ControlError::new(ControlErrorKind::Invalid, text))?;
             pending_state.change_cluster(|cluster| drop(cluster.routes.pauses.insert(host, paused)));
         }
@@ -35,14 +38,23 @@ pub(super) fn set(
 fn check(tables: &Tables, host: &str, paused: &PausedHost) -> Result<(), String> {
     let HostPause { hold, message } = &paused.pause;
     if *hold > PAUSE_HOLD_MAX {
-        return Err(format!("cannot hold requests for {hold:?}: use at most {PAUSE_HOLD_MAX:?}"));
+        return Err(format!(
+            "cannot hold requests for {hold:?}: use at most {PAUSE_HOLD_MAX:?}"
+        ));
     }
     if message.len() > PAUSE_MESSAGE_BYTES || message.contains(char::is_control) {
-        return Err(format!("invalid message: write one line of at most {PAUSE_MESSAGE_BYTES} bytes"));
+        return Err(format!(
+            "invalid message: write one line of at most {PAUSE_MESSAGE_BYTES} bytes"
+        ));
     }
-    let mut others = tables.paused_hosts().iter().filter(|(name, other)| *name != host && other.stack == paused.stack);
+    let mut others = tables
+        .paused_hosts()
+        .iter()
+        .filter(|(name, other)| *name != host && other.stack == paused.stack);
     if let Some((name, _)) = others.nth(PAUSED_HOSTS_MAX - 1) {
-        return Err(format!("a stack can have {PAUSED_HOSTS_MAX} paused hosts: resume one, such as {name}"));
+        return Err(format!(
+            "a stack can have {PAUSED_HOSTS_MAX} paused hosts: resume one, such as {name}"
+        ));
     }
     check_serving_nodes(tables, "a pause")
 }

@@ -24,12 +24,22 @@ use crate::volumes::{advice, changes, records};
 /// Returns all records, sorted by volume, node and user.
 pub(super) fn list(tables: &Tables) -> Vec<VolumeRecordView> {
     let mut views: Vec<VolumeRecordView> = records::all(tables).iter().map(|record| view(tables, record)).collect();
-    views.sort_by_cached_key(|view| (view.record.name.clone(), view.record.hostname.clone(), view.user_name.clone()));
+    views.sort_by_cached_key(|view| {
+        (
+            view.record.name.clone(),
+            view.record.hostname.clone(),
+            view.user_name.clone(),
+        )
+    });
     views
 }
 
 fn view(tables: &Tables, record: &VolumeRecord) -> VolumeRecordView {
-    let is_only_copy = || tables.named_volume_records(&record.name).all(|other| other.node == record.node);
+    let is_only_copy = || {
+        tables
+            .named_volume_records(&record.name)
+            .all(|other| other.node == record.node)
+    };
     let is_current = record.is_current && (record.user.is_some() || is_only_copy());
     let (safe_until, at_risk) = match risk::recovery(tables, record, &BTreeSet::from([record.node])) {
         _ if !record.is_current || !record.is_written => (None, String::new()),
@@ -39,7 +49,11 @@ fn view(tables: &Tables, record: &VolumeRecord) -> VolumeRecordView {
     VolumeRecordView {
         at_risk,
         safe_until,
-        record: VolumeRecord { hostname: records::host_name(tables, record), is_current, ..record.clone() },
+        record: VolumeRecord {
+            hostname: records::host_name(tables, record),
+            is_current,
+            ..record.clone()
+        },
         user_name: records::user_name(tables, record),
         is_in_use: records::is_in_use(tables, record),
         is_node_removed: tables.node(record.node).is_none(),
@@ -50,7 +64,10 @@ fn view(tables: &Tables, record: &VolumeRecord) -> VolumeRecordView {
 }
 
 fn always_waits(tables: &Tables, record: &VolumeRecord) -> bool {
-    let service = record.user.as_ref().and_then(|user| tables.service_named(&user.service_name));
+    let service = record
+        .user
+        .as_ref()
+        .and_then(|user| tables.service_named(&user.service_name));
     service.is_some_and(|service| wait_policy(tables, service, &service.spec.task) == WaitForVolumes::Always)
 }
 
@@ -84,8 +101,12 @@ pub(super) fn forget(
     }
     execute_all(pending_state, random, steps);
     let kept = refusal.map(|reason| format!("one record of volume {name} is kept: {reason}"));
-    let notes = dropped.iter().filter_map(|record| next_copy_note(pending_state.tables(), record));
-    Ok(ControlReply::VolumeForgotten { notes: notes.chain(kept).collect() })
+    let notes = dropped
+        .iter()
+        .filter_map(|record| next_copy_note(pending_state.tables(), record));
+    Ok(ControlReply::VolumeForgotten {
+        notes: notes.chain(kept).collect(),
+    })
 }
 
 /// Plans to drop one record, or says why it must stay. A task must not go on writing to a copy that has no record.
@@ -94,11 +115,17 @@ fn plan_forget(tables: &Tables, record: &VolumeRecord) -> Result<Vec<Step>, Stri
         return Err("a move of it has not finished: see shoal move ls".to_owned());
     }
     let mut steps = if is_replaced(tables, record) {
-        vec![Step::SetVolumeRecord(Box::new(VolumeRecord { identity: None, fault: None, ..record.clone() }))]
+        vec![Step::SetVolumeRecord(Box::new(VolumeRecord {
+            identity: None,
+            fault: None,
+            ..record.clone()
+        }))]
     } else {
         changes::for_removal(tables, record)
     };
-    let has_fault = tables.copy_records(record.node, &record.name).any(|other| other.fault.is_some());
+    let has_fault = tables
+        .copy_records(record.node, &record.name)
+        .any(|other| other.fault.is_some());
     let node = tables.node(record.node);
     let is_serving =
         node.is_some_and(|node| node.status.state == NodeState::Ready && node.spec.availability != Availability::Drain);
@@ -106,7 +133,10 @@ fn plan_forget(tables: &Tables, record: &VolumeRecord) -> Result<Vec<Step>, Stri
     for task in tasks {
         // The replacement could be assigned to the same node, which would record the copy again.
         if is_serving && !has_fault && changes::earlier_copy(tables, record).is_none() {
-            return Err(format!("task {} uses it: scale the service down, or drain the node", task.name()));
+            return Err(format!(
+                "task {} uses it: scale the service down, or drain the node",
+                task.name()
+            ));
         }
         steps.extend(changes::replace(tables, task));
     }
@@ -114,7 +144,9 @@ fn plan_forget(tables: &Tables, record: &VolumeRecord) -> Result<Vec<Step>, Stri
 }
 
 fn is_replaced(tables: &Tables, record: &VolumeRecord) -> bool {
-    let is_up = tables.node(record.node).is_some_and(|node| node.status.state == NodeState::Ready);
+    let is_up = tables
+        .node(record.node)
+        .is_some_and(|node| node.status.state == NodeState::Ready);
     is_up && record.is_current && record.fault == Some(VolumeFault::Replaced)
 }
 
@@ -138,8 +170,14 @@ fn next_copy_note(tables: &Tables, dropped: &VolumeRecord) -> Option<String> {
         return Some(format!("{user} gets the copy of volume {name} on {hosts}"));
     }
     let waits = advice::standby_remedy(tables, &task).is_some() && wants_standby(tables, &task);
-    let outcome = if waits { "waits, because its standby copy has" } else { "starts with an empty" };
-    let remedy = advice::remedy(tables, &task).map(|remedy| format!("; {remedy}")).unwrap_or_default();
+    let outcome = if waits {
+        "waits, because its standby copy has"
+    } else {
+        "starts with an empty"
+    };
+    let remedy = advice::remedy(tables, &task)
+        .map(|remedy| format!("; {remedy}"))
+        .unwrap_or_default();
     Some(format!("{user} {outcome} volume {name}{remedy}"))
 }
 
@@ -151,7 +189,11 @@ fn find_copy(tables: &Tables, name: &str, reference: &str) -> Result<NodeId, Con
             || record.node.to_string() == reference
             || records::host_name(tables, record) == reference
     };
-    let nodes: BTreeSet<NodeId> = tables.named_volume_records(name).filter(is_named).map(|it| it.node).collect();
+    let nodes: BTreeSet<NodeId> = tables
+        .named_volume_records(name)
+        .filter(is_named)
+        .map(|it| it.node)
+        .collect();
     let error = |kind, text: String| Err(ControlError::new(kind, truncate_middle(text)));
     match Vec::from_iter(nodes).as_slice() {
         [node] => Ok(*node),
@@ -161,10 +203,17 @@ fn find_copy(tables: &Tables, name: &str, reference: &str) -> Result<NodeId, Con
         ),
         several => {
             let describe = |node: &NodeId| {
-                if tables.node(*node).is_some() { node.to_string() } else { format!("{node} (removed)") }
+                if tables.node(*node).is_some() {
+                    node.to_string()
+                } else {
+                    format!("{node} (removed)")
+                }
             };
             let ids = several.iter().map(describe).collect::<Vec<_>>().join(" or ");
-            error(ControlErrorKind::Ambiguous, format!("several nodes named {reference} have volume {name}: use {ids}"))
+            error(
+                ControlErrorKind::Ambiguous,
+                format!("several nodes named {reference} have volume {name}: use {ids}"),
+            )
         }
     }
 }

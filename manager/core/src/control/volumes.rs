@@ -20,7 +20,10 @@ pub(super) fn create(
     check_volume(pending_state.tables(), &spec)?;
     let name = spec.name.clone();
     pending_state.put(Volume::new(random.id(), spec));
-    Ok(ControlReply::Volume(Box::new(Volume::clone(find_volume(pending_state.tables(), &name)?))))
+    Ok(ControlReply::Volume(Box::new(Volume::clone(find_volume(
+        pending_state.tables(),
+        &name,
+    )?))))
 }
 
 pub(super) fn update(
@@ -54,14 +57,18 @@ pub(super) fn remove(
 /// Records a plugin's result. A result that no longer matches the desired state is ignored; the next controller
 /// operation corrects it.
 pub(super) fn report(pending_state: &mut PendingState, id: VolumeId, outcome: VolumeOutcome) {
-    let Some(mut volume) = pending_state.tables().volume(id).map(|volume| Volume::clone(volume)) else { return };
+    let Some(mut volume) = pending_state.tables().volume(id).map(|volume| Volume::clone(volume)) else {
+        return;
+    };
     volume.error.clear();
     volume.may_exist |= !matches!(outcome, VolumeOutcome::Rejected(_));
     match outcome {
         VolumeOutcome::Created(info) => volume.info = Some(info),
         VolumeOutcome::Published { node, context } => {
-            if let Some(it) =
-                volume.publications.get_mut(&node).filter(|it| it.state == PublicationState::PendingPublish)
+            if let Some(it) = volume
+                .publications
+                .get_mut(&node)
+                .filter(|it| it.state == PublicationState::PendingPublish)
             {
                 (it.state, it.context) = (PublicationState::Published, context);
             }

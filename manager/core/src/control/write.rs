@@ -49,17 +49,22 @@ fn apply(
     request: ControlRequest,
 ) -> Result<ControlReply, ControlError> {
     match request {
-        ControlRequest::UpdateCluster { version, spec, rotation } => {
-            update_cluster(pending_state, version, *spec, rotation)
-        }
+        ControlRequest::UpdateCluster {
+            version,
+            spec,
+            rotation,
+        } => update_cluster(pending_state, version, *spec, rotation),
         ControlRequest::UpdateNode { node, version, spec } => {
             update_node(pending_state, members, (node, version), spec)
         }
         ControlRequest::RemoveNode { reference, force } => remove_node(pending_state, &reference, force),
         ControlRequest::CreateService { spec } => direct::create(pending_state, random, *spec),
-        ControlRequest::UpdateService { service, version, spec, rollback } => {
-            direct::update(pending_state, random, (service, version), *spec, rollback)
-        }
+        ControlRequest::UpdateService {
+            service,
+            version,
+            spec,
+            rollback,
+        } => direct::update(pending_state, random, (service, version), *spec, rollback),
         ControlRequest::RemoveService { reference } => direct::remove(pending_state, random, &reference),
         ControlRequest::PromoteService { reference, version } => {
             services::promote_service(pending_state, random, &reference, version)
@@ -67,14 +72,19 @@ fn apply(
         ControlRequest::CreateNetwork { spec } => create_network(pending_state, random, *spec),
         ControlRequest::RemoveNetwork { reference } => remove_network(pending_state, &reference),
         ControlRequest::CreateSecretOrConfig { kind, spec } => secrets::create(pending_state, random, kind, *spec),
-        ControlRequest::UpdateSecretOrConfig { kind, reference, version, spec } => {
-            secrets::update(pending_state, random, (kind, &reference), version, *spec)
-        }
+        ControlRequest::UpdateSecretOrConfig {
+            kind,
+            reference,
+            version,
+            spec,
+        } => secrets::update(pending_state, random, (kind, &reference), version, *spec),
         ControlRequest::RemoveSecretOrConfig { kind, reference } => secrets::remove(pending_state, kind, &reference),
         ControlRequest::CreateVolume { spec } => volumes::create(pending_state, random, *spec),
-        ControlRequest::UpdateVolume { reference, version, availability } => {
-            volumes::update(pending_state, &reference, version, availability)
-        }
+        ControlRequest::UpdateVolume {
+            reference,
+            version,
+            availability,
+        } => volumes::update(pending_state, &reference, version, availability),
         ControlRequest::RemoveVolume { reference, force } => volumes::remove(pending_state, &reference, force),
         ControlRequest::ReportVolume { volume, outcome } => {
             volumes::report(pending_state, volume, *outcome);
@@ -95,7 +105,11 @@ fn apply(
         ControlRequest::Access { request } => users::apply(pending_state, random, *request),
         ControlRequest::Alert { request } => alerts::requests::apply(pending_state, random, *request),
         ControlRequest::Release { release } => admit::release(pending_state, random, reports, &release),
-        ControlRequest::RunTask { reference, suffix, one_off } => {
+        ControlRequest::RunTask {
+            reference,
+            suffix,
+            one_off,
+        } => {
             let parent = find_service(pending_state.tables(), &reference)?.clone();
             one_off::create_waiting(pending_state, random, parent.stable_spec().0, &suffix, &one_off)
         }
@@ -145,7 +159,10 @@ fn update_cluster(
     spec: ClusterSpec,
     rotation: Rotation,
 ) -> Result<ControlReply, ControlError> {
-    let cluster = pending_state.tables().cluster().ok_or_else(|| not_found("cluster", "default"))?;
+    let cluster = pending_state
+        .tables()
+        .cluster()
+        .ok_or_else(|| not_found("cluster", "default"))?;
     let mut cluster = Cluster::clone(cluster);
     check_version(pending_state, ObjectKey::Cluster, version)?;
     check_cluster_update(pending_state.tables(), &cluster.spec, &spec)?;
@@ -211,10 +228,15 @@ fn put_certificate(
     let tables = pending_state.tables();
     let stored = tables.certificate_of(&certificate.subject);
     if stored.map(|stored| stored.meta.version).unwrap_or_default() != certificate.meta.version {
-        return Err(ControlError::new(ControlErrorKind::OutOfSequence, "the certificate has changed: read it again"));
+        return Err(ControlError::new(
+            ControlErrorKind::OutOfSequence,
+            "the certificate has changed: read it again",
+        ));
     }
-    certificate.id =
-        stored.map_or_else(|| unused_id(random, |id| tables.certificate(*id).is_none()), |stored| stored.id);
+    certificate.id = stored.map_or_else(
+        || unused_id(random, |id| tables.certificate(*id).is_none()),
+        |stored| stored.id,
+    );
     pending_state.rewrite(certificate);
     Ok(ControlReply::Done)
 }

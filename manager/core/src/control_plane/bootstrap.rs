@@ -25,7 +25,11 @@ impl ControlPlane {
     pub(super) fn bootstrap(&mut self, id: RequestId, swarm: NewSwarm) {
         let cluster = swarm.cluster;
         let outcome = self.create_swarm(swarm).map(|()| Answer::Bootstrapped { cluster });
-        self.outputs.push(Output::Reply { id, outcome, index: self.tables.index() });
+        self.outputs.push(Output::Reply {
+            id,
+            outcome,
+            index: self.tables.index(),
+        });
     }
 
     fn create_swarm(&mut self, swarm: NewSwarm) -> Result<(), ControlError> {
@@ -48,11 +52,20 @@ impl ControlPlane {
         pending_state.prepare();
         let tables = pending_state.tables().clone();
         let internal = |_| ControlError::new(ControlErrorKind::Internal, "failed to encode the swarm's initial state");
-        let bytes = StoreSnapshot::new(&tables, vec![self.config.raft_id], Vec::new()).encode().map_err(internal)?;
-        let record = SnapshotRecord { index: FIRST_INDEX, term: FIRST_TERM, bytes: Bytes::from(bytes) };
+        let bytes = StoreSnapshot::new(&tables, vec![self.config.raft_id], Vec::new())
+            .encode()
+            .map_err(internal)?;
+        let record = SnapshotRecord {
+            index: FIRST_INDEX,
+            term: FIRST_TERM,
+            bytes: Bytes::from(bytes),
+        };
         let started = RaftNode::bootstrap(&self.config, &record, self.random.fork());
         let (raft, persist) = started.map_err(|error| {
-            ControlError::new(ControlErrorKind::Internal, format!("failed to initialize the swarm: {error}"))
+            ControlError::new(
+                ControlErrorKind::Internal,
+                format!("failed to initialize the swarm: {error}"),
+            )
         })?;
         self.raft = raft;
         self.tables = tables;
@@ -62,7 +75,10 @@ impl ControlPlane {
     }
 
     fn write_initial_state(&mut self, pending_state: &mut PendingState, swarm: NewSwarm) {
-        let meta = Meta { created_at: self.now, ..Meta::default() };
+        let meta = Meta {
+            created_at: self.now,
+            ..Meta::default()
+        };
         pending_state.put(Cluster {
             id: swarm.cluster,
             meta,
@@ -83,10 +99,16 @@ impl ControlPlane {
         node.description = swarm.description;
         node.status.state = NodeState::Ready;
         node.data_path_address = swarm.data_path_address;
-        node.manager = Some(ManagerStatus { raft_id: self.config.raft_id, address: swarm.manager_address });
+        node.manager = Some(ManagerStatus {
+            raft_id: self.config.raft_id,
+            address: swarm.manager_address,
+        });
         pending_state.put(node);
         let (address, prefix) = INGRESS_SUBNET;
-        let mesh = ingress_subnet(pending_state.tables()).unwrap_or(Cidr { address: IpAddr::V4(address), prefix });
+        let mesh = ingress_subnet(pending_state.tables()).unwrap_or(Cidr {
+            address: IpAddr::V4(address),
+            prefix,
+        });
         let networks = [
             ("ingress", NetworkDriver::Overlay, Some(mesh)),
             ("host", NetworkDriver::Host, None),
@@ -94,12 +116,27 @@ impl ControlPlane {
         ];
         for (name, driver, subnet) in networks {
             let ingress = subnet.is_some();
-            let mut spec = NetworkSpec { name: name.to_owned(), driver, ingress, ..NetworkSpec::default() };
+            let mut spec = NetworkSpec {
+                name: name.to_owned(),
+                driver,
+                ingress,
+                ..NetworkSpec::default()
+            };
             apply_default_encryption(&mut spec, &swarm.spec);
             let vni = ingress.then_some(INGRESS_VNI);
             let id = self.random_id();
-            let extra_subnets = free_ipv6_subnet(pending_state.tables()).filter(|_| ingress).into_iter().collect();
-            pending_state.put(Network { id, meta, spec, subnet, extra_subnets, vni });
+            let extra_subnets = free_ipv6_subnet(pending_state.tables())
+                .filter(|_| ingress)
+                .into_iter()
+                .collect();
+            pending_state.put(Network {
+                id,
+                meta,
+                spec,
+                subnet,
+                extra_subnets,
+                vni,
+            });
         }
     }
 

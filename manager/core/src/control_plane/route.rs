@@ -95,13 +95,21 @@ impl ControlPlane {
             Input::ClientRequest { id, request, actor } => {
                 leader_state.request((id, request), Some(actor), &self.tables, &members)
             }
-            Input::AdmitNode { id, node, role, availability } => {
+            Input::AdmitNode {
+                id,
+                node,
+                role,
+                availability,
+            } => {
                 leader_state.admit_node(id, (node, role, availability), &self.tables);
                 None
             }
-            Input::JoinMember { id, node, address, format_version } => {
-                leader_state.join(id, node, address, format_version)
-            }
+            Input::JoinMember {
+                id,
+                node,
+                address,
+                format_version,
+            } => leader_state.join(id, node, address, format_version),
             Input::LeaveMember { id, node } => leader_state.leave(id, node),
             _ => None,
         };
@@ -110,31 +118,70 @@ impl ControlPlane {
 
     fn route_session_input(&mut self, input: Input) {
         let Some(leader_state) = &mut self.leader else {
-            let Some((node, session)) = session_of(&input) else { return };
+            let Some((node, session)) = session_of(&input) else {
+                return;
+            };
             if !matches!(input, Input::SessionClosed { .. }) {
-                self.outputs.push(Output::CloseSession { node, session, reason: CloseReason::NotLeader });
+                self.outputs.push(Output::CloseSession {
+                    node,
+                    session,
+                    reason: CloseReason::NotLeader,
+                });
             }
             return;
         };
         let output = match input {
-            Input::SessionOpened { node, session, description, observed_address, data_path_address } => {
-                leader_state.session_opened(Hello { node, session, description, observed_address, data_path_address })
-            }
+            Input::SessionOpened {
+                node,
+                session,
+                description,
+                observed_address,
+                data_path_address,
+            } => leader_state.session_opened(Hello {
+                node,
+                session,
+                description,
+                observed_address,
+                data_path_address,
+            }),
             Input::Heartbeat { node, session } => leader_state.heartbeat(node, session),
-            Input::Departure { node, session, departure } => leader_state.departure(node, session, departure),
+            Input::Departure {
+                node,
+                session,
+                departure,
+            } => leader_state.departure(node, session, departure),
             Input::Renew { node, session, number } => leader_state.renew(node, session, number),
             Input::Reports { node, session, reports } => leader_state.reports(node, session, reports),
-            Input::Applied { node, session, revision, open_requests } => {
-                leader_state.applied(node, session, revision, open_requests)
-            }
+            Input::Applied {
+                node,
+                session,
+                revision,
+                open_requests,
+            } => leader_state.applied(node, session, revision, open_requests),
             Input::PathFaults { node, session, faults } => leader_state.path_faults(node, session, faults),
-            Input::Shortage { node, session, shortage } => leader_state.shortage(node, session, shortage),
+            Input::Shortage {
+                node,
+                session,
+                shortage,
+            } => leader_state.shortage(node, session, shortage),
             Input::VolumesReleased { node, session, volumes } => leader_state.volumes_released(node, session, volumes),
             Input::DataJobReports { node, session, reports } => leader_state.data_job_reports(node, session, reports),
             Input::MoveReports { node, session, reports } => leader_state.move_reports(node, session, reports),
-            Input::Clock { node, session, ahead_ms } => leader_state.clock(node, session, ahead_ms),
-            Input::Attachments { node, session, requests } => leader_state.set_attachments(node, session, requests),
-            Input::Verified { node, session, verification } => leader_state.verified(node, session, verification),
+            Input::Clock {
+                node,
+                session,
+                ahead_ms,
+            } => leader_state.clock(node, session, ahead_ms),
+            Input::Attachments {
+                node,
+                session,
+                requests,
+            } => leader_state.set_attachments(node, session, requests),
+            Input::Verified {
+                node,
+                session,
+                verification,
+            } => leader_state.verified(node, session, verification),
             Input::Images { node, session, report } => leader_state.images(node, session, report),
             Input::Load { node, session, report } => leader_state.load(node, session, report),
             Input::Health { node, session, report } => leader_state.health(node, session, report),
@@ -149,7 +196,9 @@ impl ControlPlane {
     }
 
     fn transfer(&mut self) {
-        let Some(target) = self.members().transfer_target() else { return };
+        let Some(target) = self.members().transfer_target() else {
+            return;
+        };
         let Some(leader_state) = &mut self.leader else { return };
         // Raft refuses proposals during a transfer, and this node's own departure may be among the pending writes.
         if leader_state.propose(&mut self.raft).is_err() {
@@ -164,7 +213,11 @@ impl ControlPlane {
             Some(reason) => ControlError::new(ControlErrorKind::Unavailable, reason),
             None => ControlError::no_leader(),
         });
-        self.outputs.push(Output::Reply { id, outcome, index: self.tables.index() });
+        self.outputs.push(Output::Reply {
+            id,
+            outcome,
+            index: self.tables.index(),
+        });
     }
 }
 

@@ -22,7 +22,14 @@ pub(super) struct Expression {
 
 impl Expression {
     /// An expression that never matches.
-    pub(super) const NEVER: Self = Self { minutes: 0, hours: 0, days: 0, months: 0, weekdays: 0, either_day: false };
+    pub(super) const NEVER: Self = Self {
+        minutes: 0,
+        hours: 0,
+        days: 0,
+        months: 0,
+        weekdays: 0,
+        either_day: false,
+    };
 
     /// Parses an expression. An error is a phrase that is meant to follow the quoted expression.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
@@ -74,7 +81,11 @@ impl Expression {
     fn has_day(&self, date: Date) -> bool {
         let day = has(self.days, date.day());
         let weekday = has(self.weekdays, date.weekday().to_sunday_zero_offset());
-        let fits = if self.either_day { day || weekday } else { day && weekday };
+        let fits = if self.either_day {
+            day || weekday
+        } else {
+            day && weekday
+        };
         fits && has(self.months, date.month())
     }
 
@@ -102,7 +113,8 @@ impl CronField {
     }
 
     fn parse(&self, text: &str) -> Result<u64, String> {
-        text.split(',').try_fold(0, |set, part| Ok(set | self.parse_part(part)?))
+        text.split(',')
+            .try_fold(0, |set, part| Ok(set | self.parse_part(part)?))
     }
 
     fn parse_part(&self, text: &str) -> Result<u64, String> {
@@ -114,39 +126,62 @@ impl CronField {
             _ if span == "*" => (self.min, self.max),
             Some((from, to)) => (self.number(from)?, self.number(to)?),
             // A single value with a step runs from that value to the maximum.
-            None => (self.number(span)?, if step.is_some() { self.max } else { self.number(span)? }),
+            None => (
+                self.number(span)?,
+                if step.is_some() { self.max } else { self.number(span)? },
+            ),
         };
         // In a range such as `fri-sun`, Sunday is 7.
-        let to = if to == 0 && from > 0 && self.max == WEEKDAY.max { self.max } else { to };
+        let to = if to == 0 && from > 0 && self.max == WEEKDAY.max {
+            self.max
+        } else {
+            to
+        };
         if from > to {
             return Err(format!("has the {} '{span}', which ends before it begins", self.name));
         }
         let step = match step {
             None => 1,
-            Some(step) => step.parse().ok().filter(|step| (1..=self.max).contains(step)).ok_or_else(|| {
-                format!("has the {} '{text}', whose step is not a number from 1 to {}", self.name, self.max)
-            })?,
+            Some(step) => step
+                .parse()
+                .ok()
+                .filter(|step| (1..=self.max).contains(step))
+                .ok_or_else(|| {
+                    format!(
+                        "has the {} '{text}', whose step is not a number from 1 to {}",
+                        self.name, self.max
+                    )
+                })?,
         };
         Ok(range(from, to, step))
     }
 
     fn number(&self, text: &str) -> Result<u8, String> {
         let named = self.names.iter().position(|name| text.eq_ignore_ascii_case(name));
-        let named = named.and_then(|index| u8::try_from(index).ok()).map(|index| index + self.min);
+        let named = named
+            .and_then(|index| u8::try_from(index).ok())
+            .map(|index| index + self.min);
         let is_number = text.bytes().all(|byte| byte.is_ascii_digit());
         let number = named.or_else(|| text.parse().ok().filter(|_| is_number));
-        number.filter(|number| (self.min..=self.max).contains(number)).ok_or_else(|| {
-            let names = match self.names {
-                [first, .., last] => format!(" or {first} to {last}"),
-                _ => String::new(),
-            };
-            format!("has the {} '{text}', which is not {} to {}{names}", self.name, self.min, self.max)
-        })
+        number
+            .filter(|number| (self.min..=self.max).contains(number))
+            .ok_or_else(|| {
+                let names = match self.names {
+                    [first, .., last] => format!(" or {first} to {last}"),
+                    _ => String::new(),
+                };
+                format!(
+                    "has the {} '{text}', which is not {} to {}{names}",
+                    self.name, self.min, self.max
+                )
+            })
     }
 }
 
 fn range(from: u8, to: u8, step: u8) -> u64 {
-    (from..=to).step_by(usize::from(step)).fold(0, |set, number| set | 1 << number)
+    (from..=to)
+        .step_by(usize::from(step))
+        .fold(0, |set, number| set | 1 << number)
 }
 
 fn has(set: u64, number: i8) -> bool {
@@ -169,17 +204,38 @@ const ALIASES: [(&str, &str); 7] = [
     ("@annually", "0 0 1 1 *"),
 ];
 
-const MINUTE: CronField = CronField { name: "minute", min: 0, max: 59, names: &[] };
-const HOUR: CronField = CronField { name: "hour", min: 0, max: 23, names: &[] };
-const DAY: CronField = CronField { name: "day of the month", min: 1, max: 31, names: &[] };
+const MINUTE: CronField = CronField {
+    name: "minute",
+    min: 0,
+    max: 59,
+    names: &[],
+};
+const HOUR: CronField = CronField {
+    name: "hour",
+    min: 0,
+    max: 23,
+    names: &[],
+};
+const DAY: CronField = CronField {
+    name: "day of the month",
+    min: 1,
+    max: 31,
+    names: &[],
+};
 const MONTH: CronField = CronField {
     name: "month",
     min: 1,
     max: 12,
-    names: &["jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"],
+    names: &[
+        "jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec",
+    ],
 };
-const WEEKDAY: CronField =
-    CronField { name: "day of the week", min: 0, max: 7, names: &["sun", "mon", "tue", "wed", "thu", "fri", "sat"] };
+const WEEKDAY: CronField = CronField {
+    name: "day of the week",
+    min: 0,
+    max: 7,
+    names: &["sun", "mon", "tue", "wed", "thu", "fri", "sat"],
+};
 
 #[cfg(test)]
 mod tests {
@@ -222,12 +278,21 @@ mod tests {
             ("0 0 0 * *", "has the day of the month '0', which is not 1 to 31"),
             ("0 0 L * *", "has the day of the month 'L', which is not 1 to 31"),
             ("0 0 * foo *", "has the month 'foo', which is not 1 to 12 or jan to dec"),
-            ("0 0 * * 8", "has the day of the week '8', which is not 0 to 7 or sun to sat"),
+            (
+                "0 0 * * 8",
+                "has the day of the week '8', which is not 0 to 7 or sun to sat",
+            ),
             ("0 17-9 * * *", "has the hour '17-9', which ends before it begins"),
-            ("*/0 * * * *", "has the minute '*/0', whose step is not a number from 1 to 59"),
+            (
+                "*/0 * * * *",
+                "has the minute '*/0', whose step is not a number from 1 to 59",
+            ),
             ("+5 * * * *", "has the minute '+5', which is not 0 to 59"),
             ("1,,2 * * * *", "has the minute '', which is not 0 to 59"),
-            ("@reboot", "is none of @hourly, @daily, @midnight, @weekly, @monthly, @yearly, @annually"),
+            (
+                "@reboot",
+                "is none of @hourly, @daily, @midnight, @weekly, @monthly, @yearly, @annually",
+            ),
         ] {
             assert_eq!(Expression::parse(text), Err(error.to_owned()), "{text}");
         }

@@ -16,7 +16,11 @@ impl Schedule {
     /// Parses a job's schedule labels. Returns `None` if there are none, and an error for each invalid label.
     pub(crate) fn from_labels(labels: &Labels) -> Result<Option<Self>, Vec<LabelError>> {
         let mut problems = Vec::from_iter(label::check_known(labels, "shoal.schedule.").err());
-        problems.extend(label::SCHEDULE_LABELS.iter().find_map(|row| row.check_needs(labels).err()));
+        problems.extend(
+            label::SCHEDULE_LABELS
+                .iter()
+                .find_map(|row| row.check_needs(labels).err()),
+        );
         let Some(text) = labels.get(SCHEDULE) else {
             return if problems.is_empty() { Ok(None) } else { Err(problems) };
         };
@@ -28,7 +32,11 @@ impl Schedule {
         schedule.start_deadline = collect(label::trimmed(labels, SCHEDULE_MISSED, deadline), &mut problems).flatten();
         let count = |text: &str| text.parse().ok().filter(|count| (1..=RUNS_KEPT_MAX).contains(count));
         schedule.history = collect(label::trimmed(labels, SCHEDULE_HISTORY, count), &mut problems).unwrap_or(RUNS_KEPT);
-        if problems.is_empty() { Ok(Some(schedule)) } else { Err(problems) }
+        if problems.is_empty() {
+            Ok(Some(schedule))
+        } else {
+            Err(problems)
+        }
     }
 
     /// Parses the expression in the label `key`, for the time zone in the label `zone_key`.
@@ -66,7 +74,9 @@ impl Schedule {
     }
 
     fn read_zone(&mut self, labels: &Labels, key: &str) -> Result<(), LabelError> {
-        let Some(name) = labels.get(key).map(|name| name.trim()) else { return Ok(()) };
+        let Some(name) = labels.get(key).map(|name| name.trim()) else {
+            return Ok(());
+        };
         self.zone = TimeZone::get(name).map_err(|_| LabelError::malformed(key, name))?;
         self.zone_name = self.zone.iana_name().unwrap_or(name).to_owned();
         Ok(())
@@ -101,15 +111,25 @@ mod tests {
     use super::*;
 
     fn read(labels: &[(&str, &str)]) -> Result<Option<Schedule>, Vec<String>> {
-        let labels = labels.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
+        let labels = labels
+            .iter()
+            .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()))
+            .collect();
         Schedule::from_labels(&labels).map_err(|errors| errors.into_iter().map(String::from).collect())
     }
 
     #[test]
     fn parses_labels() {
-        assert!(read(&[("a", "b"), ("shoal.rebalance", "true"), ("shoal.scheduled", "x")]).unwrap().is_none());
+        assert!(
+            read(&[("a", "b"), ("shoal.rebalance", "true"), ("shoal.scheduled", "x")])
+                .unwrap()
+                .is_none()
+        );
         let plain = read(&[(SCHEDULE, "@daily")]).unwrap().unwrap();
-        assert_eq!((plain.concurrency, plain.start_deadline, plain.history), (Concurrency::Forbid, None, RUNS_KEPT));
+        assert_eq!(
+            (plain.concurrency, plain.start_deadline, plain.history),
+            (Concurrency::Forbid, None, RUNS_KEPT)
+        );
         let full = [
             (SCHEDULE, "0 1 * * *"),
             (SCHEDULE_TIMEZONE, "europe/berlin"),
@@ -118,7 +138,10 @@ mod tests {
             (SCHEDULE_HISTORY, "9"),
         ];
         let full = read(&full).unwrap().unwrap();
-        assert_eq!(full.format_local(Timestamp::default()), "1970-01-01 01:00 Europe/Berlin");
+        assert_eq!(
+            full.format_local(Timestamp::default()),
+            "1970-01-01 01:00 Europe/Berlin"
+        );
         assert_eq!((full.concurrency, full.history), (Concurrency::Replace, 9));
         assert_eq!(full.start_deadline, Some(Duration::from_secs(5400)));
     }
@@ -137,7 +160,9 @@ mod tests {
         assert_eq!(errors.len(), invalid.len(), "{errors:#?}");
         for (key, value) in invalid {
             assert!(
-                errors.iter().any(|text| text.contains(key) && (key.ends_with("tz") || text.contains(value))),
+                errors
+                    .iter()
+                    .any(|text| text.contains(key) && (key.ends_with("tz") || text.contains(value))),
                 "{key}"
             );
         }

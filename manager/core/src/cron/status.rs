@@ -12,24 +12,37 @@ pub(crate) fn schedule_status(service: &Service) -> Option<CronStatus> {
     let schedule = Schedule::from_labels(&service.spec.labels).ok().flatten()?;
     let is_known = state.processed_until > Timestamp::default();
     let next = schedule.after(state.processed_until).filter(|_| is_known);
-    let mut parts =
-        vec![next.map_or_else(|| "no next run".to_owned(), |at| format!("next run {}", schedule.format_local(at)))];
+    let mut parts = vec![next.map_or_else(
+        || "no next run".to_owned(),
+        |at| format!("next run {}", schedule.format_local(at)),
+    )];
     let last = state.runs.last();
     parts.extend(last.map(|run| describe_run(&schedule, run)));
-    let skipped = state.last_skipped.as_ref().filter(|it| last.is_none_or(|last| last.due < it.due));
+    let skipped = state
+        .last_skipped
+        .as_ref()
+        .filter(|it| last.is_none_or(|last| last.due < it.due));
     parts.extend(skipped.map(|it| format!("run of {} skipped: {}", schedule.format_local(it.due), it.reason)));
-    Some(CronStatus { next, message: parts.join("; ") })
+    Some(CronStatus {
+        next,
+        message: parts.join("; "),
+    })
 }
 
 fn describe_run(schedule: &Schedule, run: &JobRun) -> String {
     let due = schedule.format_local(run.due);
-    let Some(end) = run.end else { return format!("run of {due} in progress") };
+    let Some(end) = run.end else {
+        return format!("run of {due} in progress");
+    };
     let outcome = match end.outcome {
         RunOutcome::Complete => "complete",
         RunOutcome::Failed => "failed",
         RunOutcome::Replaced => "replaced by the next",
     };
-    format!("last run {due}: {outcome} after {}", format_duration(end.at.since(run.started_at)))
+    format!(
+        "last run {due}: {outcome} after {}",
+        format_duration(end.at.since(run.started_at))
+    )
 }
 
 pub(crate) fn format_duration(time: Duration) -> String {

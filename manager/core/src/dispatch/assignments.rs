@@ -23,7 +23,9 @@ use crate::store::{Slot, Tables};
 /// Returns the task if it belongs in the node's assignments, which it does from assignment until deletion. An orphaned
 /// task is never sent again.
 pub(super) fn task(tables: &Tables, node: NodeId, id: TaskId) -> Option<&Arc<Task>> {
-    tables.task(id).filter(|task| is_assigned(task, node) && !is_withheld(tables, task))
+    tables
+        .task(id)
+        .filter(|task| is_assigned(task, node) && !is_withheld(tables, task))
 }
 
 /// Builds the assignment for a task.
@@ -31,17 +33,25 @@ pub(super) fn assignment(tables: &Tables, task: &Task) -> TaskAssignment {
     let per_host: Vec<HostAttachment> = per_host(tables, task).collect();
     let mut sent = task.clone();
     if let Some(driver) = tables.cluster().and_then(|cluster| cluster.spec.log_driver.as_ref()) {
-        Arc::make_mut(&mut sent.spec).log_driver.get_or_insert_with(|| driver.clone());
+        Arc::make_mut(&mut sent.spec)
+            .log_driver
+            .get_or_insert_with(|| driver.clone());
     }
     for volume in tables.task_volumes(task) {
         let mounts = Arc::make_mut(&mut sent.spec).container.mounts.iter_mut().enumerate();
         for (_, mount) in mounts.filter(|(index, _)| volume.users[&task.id].mounts.contains(index)) {
-            mount.kind = MountKind::Cluster { source: volume.id.to_string() };
+            mount.kind = MountKind::Cluster {
+                source: volume.id.to_string(),
+            };
         }
     }
-    let previous_spec = tables.service(task.service).and_then(|service| service.previous_spec.as_ref());
+    let previous_spec = tables
+        .service(task.service)
+        .and_then(|service| service.previous_spec.as_ref());
     let rollback_image = previous_spec.map(|spec| spec.task.container.image.clone());
-    let rollback_mount_images = previous_spec.iter().flat_map(|spec| spec.task.container.images().skip(1).cloned());
+    let rollback_mount_images = previous_spec
+        .iter()
+        .flat_map(|spec| spec.task.container.images().skip(1).cloned());
     TaskAssignment {
         task: sent,
         local_network: local_network(tables, task, &per_host),
@@ -57,19 +67,25 @@ pub(super) fn assignment(tables: &Tables, task: &Task) -> TaskAssignment {
 }
 
 pub(super) fn reports_cpu(tables: &Tables, task: &Task) -> bool {
-    tables.service(task.service).is_some_and(|service| needs_task_samples(service))
+    tables
+        .service(task.service)
+        .is_some_and(|service| needs_task_samples(service))
 }
 
 pub(super) fn needs_task_samples(service: &Service) -> bool {
-    service.autoscale().is_some_and(|settings| settings.cpu.is_some() || settings.idle.is_some())
+    service
+        .autoscale()
+        .is_some_and(|settings| settings.cpu.is_some() || settings.idle.is_some())
 }
 
 /// Returns the cluster volumes that a node must mount or unmount.
 pub(super) fn volumes(tables: &Tables, node: NodeId) -> BTreeMap<VolumeId, Arc<VolumeAssignment>> {
     let entry = |volume: &Arc<Volume>| {
         let publication = volume.publications.get(&node)?;
-        let is_attached =
-            matches!(publication.state, PublicationState::Published | PublicationState::PendingNodeUnpublish);
+        let is_attached = matches!(
+            publication.state,
+            PublicationState::Published | PublicationState::PendingNodeUnpublish
+        );
         is_attached.then(|| (volume.id, Arc::new((plugin_view(tables, volume), publication.clone()))))
     };
     tables.node_volumes(node).filter_map(entry).collect()
@@ -77,7 +93,11 @@ pub(super) fn volumes(tables: &Tables, node: NodeId) -> BTreeMap<VolumeId, Arc<V
 
 /// Returns the task's node-local networks.
 fn per_host<'a>(tables: &'a Tables, task: &'a Task) -> impl Iterator<Item = HostAttachment> + 'a {
-    let requested = task.spec.networks.iter().filter_map(|attachment| tables.resolve_network(&attachment.target));
+    let requested = task
+        .spec
+        .networks
+        .iter()
+        .filter_map(|attachment| tables.resolve_network(&attachment.target));
     requested.filter_map(|network| {
         let (network, spec) = (network.id, &network.spec);
         Some(HostAttachment {
@@ -94,19 +114,34 @@ fn per_host<'a>(tables: &'a Tables, task: &'a Task) -> impl Iterator<Item = Host
 /// networks also gets the gateway bridge for egress, unless all of them are internal. Node-local networks provide their
 /// own egress.
 fn local_network(tables: &Tables, task: &Task, per_host: &[HostAttachment]) -> LocalNetwork {
-    let requested = task.spec.networks.iter().find_map(|attachment| match attachment.target.as_str() {
-        "none" => Some(LocalNetwork::None),
-        "host" => Some(LocalNetwork::Host),
-        target => match tables.resolve_network(target).filter(|network| network.spec.per_host.is_none())?.spec.driver {
-            NetworkDriver::Host => Some(LocalNetwork::Host),
-            NetworkDriver::Bridge => Some(LocalNetwork::Bridge),
-            NetworkDriver::Overlay => None,
-        },
-    });
-    let mut overlays = overlays(tables, &task.spec).map(|(network, _)| network.spec.internal).peekable();
+    let requested = task
+        .spec
+        .networks
+        .iter()
+        .find_map(|attachment| match attachment.target.as_str() {
+            "none" => Some(LocalNetwork::None),
+            "host" => Some(LocalNetwork::Host),
+            target => match tables
+                .resolve_network(target)
+                .filter(|network| network.spec.per_host.is_none())?
+                .spec
+                .driver
+            {
+                NetworkDriver::Host => Some(LocalNetwork::Host),
+                NetworkDriver::Bridge => Some(LocalNetwork::Bridge),
+                NetworkDriver::Overlay => None,
+            },
+        });
+    let mut overlays = overlays(tables, &task.spec)
+        .map(|(network, _)| network.spec.internal)
+        .peekable();
     let has_others = overlays.peek().is_some() || !per_host.is_empty();
     let needs_no_bridge = has_others && overlays.all(|internal| internal) && task.host_ports.is_empty();
-    requested.unwrap_or(if needs_no_bridge { LocalNetwork::None } else { LocalNetwork::Bridge })
+    requested.unwrap_or(if needs_no_bridge {
+        LocalNetwork::None
+    } else {
+        LocalNetwork::Bridge
+    })
 }
 
 pub(super) fn is_assigned(task: &Task, node: NodeId) -> bool {
@@ -134,7 +169,11 @@ fn yields_to_ready_task(tables: &Tables, task: &Task) -> bool {
 /// Returns whether the task's own names resolve although it is not a backend yet, so that replicas can find each other
 /// before they are healthy. A hostname from the spec may be known to its peers, so it resolves from assignment on.
 pub(super) fn is_starting(task: &Task) -> bool {
-    let first = if task.spec.container.hostname.is_some() { TaskState::Assigned } else { TaskState::Starting };
+    let first = if task.spec.container.hostname.is_some() {
+        TaskState::Assigned
+    } else {
+        TaskState::Starting
+    };
     task.desired == TaskState::Running && (first..TaskState::Running).contains(&task.status.effective_state())
 }
 
@@ -160,29 +199,53 @@ pub(super) fn can_serve(task: &Task) -> bool {
 pub(super) fn task_addresses(task: &Task) -> impl Iterator<Item = (NetworkId, NodeId, IpAddr)> {
     let is_active = task.status.state >= TaskState::Assigned && !task.status.state.is_terminal();
     let node = if is_active { task.node } else { None };
-    task.attachments.iter().filter_map(move |attachment| Some((attachment.network, node?, attachment.address.address)))
+    task.attachments
+        .iter()
+        .filter_map(move |attachment| Some((attachment.network, node?, attachment.address.address)))
 }
 
 /// Returns the networks that a node needs: ingress, and those of its tasks and standalone containers.
 pub(super) fn networks_needed(tables: &Tables, node: NodeId) -> BTreeSet<NetworkId> {
-    let of_tasks = tables.node_tasks(node).flat_map(|task| task_addresses(task)).map(|(network, ..)| network);
-    let standalone =
-        tables.node(node).into_iter().flat_map(|node| node.attachment_addresses()).map(|(network, _)| network);
-    of_tasks.chain(standalone).chain(tables.ingress().map(|network| network.id)).collect()
+    let of_tasks = tables
+        .node_tasks(node)
+        .flat_map(|task| task_addresses(task))
+        .map(|(network, ..)| network);
+    let standalone = tables
+        .node(node)
+        .into_iter()
+        .flat_map(|node| node.attachment_addresses())
+        .map(|(network, _)| network);
+    of_tasks
+        .chain(standalone)
+        .chain(tables.ingress().map(|network| network.id))
+        .collect()
 }
 
 /// Returns the nodes that have an address on a network.
 pub(super) fn nodes_on(tables: &Tables, network: NetworkId) -> BTreeSet<NodeId> {
-    let of_tasks = tables.network_tasks(network).flat_map(|task| task_addresses(task)).map(|(_, node, _)| node);
+    let of_tasks = tables
+        .network_tasks(network)
+        .flat_map(|task| task_addresses(task))
+        .map(|(_, node, _)| node);
     let is_ingress = tables.ingress().is_some_and(|ingress| ingress.id == network);
     let has_attachments = |node: &Node| node.attachment_addresses().any(|(attached, _)| attached == network);
-    of_tasks.chain(tables.nodes().filter(|node| is_ingress || has_attachments(node)).map(|node| node.id)).collect()
+    of_tasks
+        .chain(
+            tables
+                .nodes()
+                .filter(|node| is_ingress || has_attachments(node))
+                .map(|node| node.id),
+        )
+        .collect()
 }
 
 /// Returns the user-defined networks that a service is attached to.
 pub(super) fn networks_of(tables: &Tables, service: &Service) -> BTreeSet<NetworkId> {
     let with_vips = service.endpoint.virtual_ips.iter().map(|vip| vip.network);
-    overlays(tables, &service.spec.task).map(|(network, _)| network.id).chain(with_vips).collect()
+    overlays(tables, &service.spec.task)
+        .map(|(network, _)| network.id)
+        .chain(with_vips)
+        .collect()
 }
 
 pub(super) fn service_endpoints(
@@ -192,18 +255,33 @@ pub(super) fn service_endpoints(
 ) -> Option<ServiceEndpoints> {
     let service = tables.service(id)?;
     let ingress = tables.ingress()?.id;
-    let ports = service.endpoint.ports.iter().filter(|port| port.mode == PublishMode::Ingress);
+    let ports = service
+        .endpoint
+        .ports
+        .iter()
+        .filter(|port| port.mode == PublishMode::Ingress);
     let ports: Vec<_> = ports.filter(|port| port.published_port != 0).cloned().collect();
     if ports.is_empty() {
         return None;
     }
     let backend = |task: &Arc<Task>| {
         let (_, node, address) = task_addresses(task).find(|(network, ..)| *network == ingress)?;
-        Some((task.id, ServiceBackend { address, node, listening: task.status.ports.listening }))
+        Some((
+            task.id,
+            ServiceBackend {
+                address,
+                node,
+                listening: task.status.ports.listening,
+            },
+        ))
     };
     let mut backends: BTreeMap<_, _> = backends(tables, id, Side::Stable).filter_map(backend).collect();
     exclude_suspects(&mut backends, |backend| suspects.contains(&backend.node));
-    Some(ServiceEndpoints { name: service.spec.name.clone(), ports, backends })
+    Some(ServiceEndpoints {
+        name: service.spec.name.clone(),
+        ports,
+        backends,
+    })
 }
 
 pub(super) fn network_service(
@@ -218,18 +296,36 @@ pub(super) fn network_service(
         let hostname = tables.node(node).and_then(|node| hostname(task, node));
         let compose_name = task.compose_name();
         let listening = task.status.ports.listening;
-        Some((task.id, NetworkTask { name: task.name(), hostname, compose_name, address, node, listening }))
+        Some((
+            task.id,
+            NetworkTask {
+                name: task.name(),
+                hostname,
+                compose_name,
+                address,
+                node,
+                listening,
+            },
+        ))
     };
     let mut tasks: BTreeMap<_, _> = backends(tables, id, Side::Stable).filter_map(on_network).collect();
     exclude_suspects(&mut tasks, |task| suspects.contains(&task.node));
     let starting = tables
         .service_tasks(id)
         .filter(|task| is_starting(task) && !is_lost(tables, task) && !service.is_canary_slot(task.slot));
-    let starting = starting.filter(|task| !tasks.contains_key(&task.id)).filter_map(on_network).collect();
+    let starting = starting
+        .filter(|task| !tasks.contains_key(&task.id))
+        .filter_map(on_network)
+        .collect();
     Some(NetworkService {
         name: service.spec.name.clone(),
         aliases: attachment.aliases.clone(),
-        vip: service.endpoint.virtual_ips.iter().find(|held| held.network == network).map(|held| held.address.address),
+        vip: service
+            .endpoint
+            .virtual_ips
+            .iter()
+            .find(|held| held.network == network)
+            .map(|held| held.address.address),
         tasks,
         starting,
         resolves_to_tasks: service.spec.compose_container().is_some() && chosen_ip(&service.spec, stored).is_none(),
@@ -238,9 +334,13 @@ pub(super) fn network_service(
 
 /// Returns the task's expanded hostname, unless that is the short ID of its container.
 fn hostname(task: &Task, node: &Node) -> Option<String> {
-    let Some(hostname) = &task.spec.container.hostname else { return task.compose_hostname() };
+    let Some(hostname) = &task.spec.container.hostname else {
+        return task.compose_hostname();
+    };
     let template = Template::parse(hostname, Scope::Spec).ok()?;
-    template.expand(&TaskContext::new(task, &node.description), &mut Budget::for_name()).ok()
+    template
+        .expand(&TaskContext::new(task, &node.description), &mut Budget::for_name())
+        .ok()
 }
 
 /// Removes suspected backends, unless none would remain, because the suspicion may be wrong.
@@ -254,14 +354,26 @@ pub(super) fn peer_endpoints(tables: &Tables, (network, node): (NetworkId, NodeI
     let stored = tables.node(node)?;
     let host = stored.data_path_address.parse().ok()?;
     let is_ingress = tables.ingress().is_some_and(|ingress| ingress.id == network);
-    let own = stored.ingress_address.filter(|_| is_ingress).map(|address| address.address);
+    let own = stored
+        .ingress_address
+        .filter(|_| is_ingress)
+        .map(|address| address.address);
     let held = tables.node_tasks(node).flat_map(|task| task_addresses(task));
     let tasks = held.filter(|(held, ..)| *held == network).map(|(.., address)| address);
-    let standalone = stored.attachment_addresses().filter(|(held, _)| *held == network).map(|(_, held)| held.address);
+    let standalone = stored
+        .attachment_addresses()
+        .filter(|(held, _)| *held == network)
+        .map(|(_, held)| held.address);
     let mut addresses: Vec<IpAddr> = own.into_iter().chain(tasks).chain(standalone).collect();
     addresses.sort_unstable();
-    let tunnels = tables.network(network).is_some_and(|network| is_encrypted(&network.spec));
-    let tunnel_keys = if tunnels { stored.description.tunnel_keys.clone() } else { Vec::new() };
+    let tunnels = tables
+        .network(network)
+        .is_some_and(|network| is_encrypted(&network.spec));
+    let tunnel_keys = if tunnels {
+        stored.description.tunnel_keys.clone()
+    } else {
+        Vec::new()
+    };
     (!addresses.is_empty()).then_some(PeerEndpoints {
         host,
         addresses,
@@ -274,15 +386,24 @@ pub(super) fn peer_endpoints(tables: &Tables, (network, node): (NetworkId, NodeI
 
 /// Returns the DNS names of the node's standalone containers. A down node has none, so that they get no traffic.
 fn standalone_names(node: &Node, network: NetworkId) -> BTreeMap<IpAddr, Vec<String>> {
-    let attached = node.attachments.values().filter(|attachment| attachment.spec.network == network);
+    let attached = node
+        .attachments
+        .values()
+        .filter(|attachment| attachment.spec.network == network);
     let attached = attached.filter(|_| node.status.state != NodeState::Down);
-    attached.filter_map(|attachment| Some((attachment.address()?.address, attachment.spec.names.clone()))).collect()
+    attached
+        .filter_map(|attachment| Some((attachment.address()?.address, attachment.spec.names.clone())))
+        .collect()
 }
 
 /// Builds a node's view of a network. The ingress network is sent only once the node has an address on it.
 pub(super) fn network(tables: &Tables, id: NetworkId, node: &Node) -> Option<NetworkAssignment> {
     let network = tables.network(id)?;
-    let node_address = if network.spec.ingress { node.ingress_address } else { None };
+    let node_address = if network.spec.ingress {
+        node.ingress_address
+    } else {
+        None
+    };
     if network.spec.ingress && node_address.is_none() {
         return None;
     }

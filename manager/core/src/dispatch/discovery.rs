@@ -69,11 +69,19 @@ impl DiscoveryChanges {
         has: impl Fn(&NetworkId) -> bool,
         diff: &mut AssignmentDiff,
     ) {
-        diff.services.extend(self.services.iter().map(|(id, record)| (*id, record.clone())));
+        diff.services
+            .extend(self.services.iter().map(|(id, record)| (*id, record.clone())));
         if format_version >= FormatVersion::V3 && diff.base != Revision(0) {
-            diff.services.extend(self.without_ports.iter().map(|(id, record)| (*id, Some(Arc::clone(record)))));
+            diff.services.extend(
+                self.without_ports
+                    .iter()
+                    .map(|(id, record)| (*id, Some(Arc::clone(record)))),
+            );
         }
-        let peers = self.peers.iter().filter(|((network, peer), _)| *peer != node && has(network));
+        let peers = self
+            .peers
+            .iter()
+            .filter(|((network, peer), _)| *peer != node && has(network));
         diff.peers.extend(peers.map(|(key, record)| (*key, record.clone())));
         let names = self.names.iter().filter(|((network, _), _)| has(network));
         diff.discovery.extend(names.map(|(key, record)| (*key, record.clone())));
@@ -84,7 +92,10 @@ impl Discovery {
     /// Rebuilds the stale records and returns those that changed.
     pub(super) fn update(&mut self, tables: &Tables, suspects: &BTreeSet<NodeId>) -> DiscoveryChanges {
         let stale = std::mem::take(&mut self.stale);
-        let mut changes = DiscoveryChanges { networks: stale.networks, ..DiscoveryChanges::default() };
+        let mut changes = DiscoveryChanges {
+            networks: stale.networks,
+            ..DiscoveryChanges::default()
+        };
         if stale.networks {
             self.attachable = None;
         }
@@ -92,12 +103,21 @@ impl Discovery {
             for id in stale.services {
                 let record = assignments::service_endpoints(tables, suspects, id);
                 let before = services.get(&id).cloned();
-                let Some(record) = replace(services, id, record) else { continue };
+                let Some(record) = replace(services, id, record) else {
+                    continue;
+                };
                 if let Some(record) = &record
                     && before.is_some_and(|before| before.ports == record.ports)
                 {
                     let (name, backends) = (record.name.clone(), record.backends.clone());
-                    changes.without_ports.insert(id, Arc::new(ServiceEndpoints { name, ports: Vec::new(), backends }));
+                    changes.without_ports.insert(
+                        id,
+                        Arc::new(ServiceEndpoints {
+                            name,
+                            ports: Vec::new(),
+                            backends,
+                        }),
+                    );
                 }
                 changes.services.insert(id, record);
             }
@@ -105,13 +125,17 @@ impl Discovery {
         for key in stale.peers {
             if let Some(records) = self.networks.get_mut(&key.0) {
                 let record = assignments::peer_endpoints(tables, key);
-                changes.peers.extend(replace(&mut records.peers, key.1, record).map(|record| (key, record)));
+                changes
+                    .peers
+                    .extend(replace(&mut records.peers, key.1, record).map(|record| (key, record)));
             }
         }
         for key in stale.names {
             if let Some(records) = self.networks.get_mut(&key.0) {
                 let record = assignments::network_service(tables, suspects, key);
-                changes.names.extend(replace(&mut records.names, key.1, record).map(|record| (key, record)));
+                changes
+                    .names
+                    .extend(replace(&mut records.names, key.1, record).map(|record| (key, record)));
             }
         }
         changes
@@ -125,7 +149,9 @@ impl Discovery {
     /// Returns the names of the networks that standalone containers may attach to.
     pub(super) fn attachable(&mut self, tables: &Tables) -> Arc<BTreeMap<NetworkId, String>> {
         let build = || {
-            let open = tables.networks().filter(|network| network.spec.attachable && !network.spec.ingress);
+            let open = tables
+                .networks()
+                .filter(|network| network.spec.attachable && !network.spec.ingress);
             Arc::new(open.map(|network| (network.id, network.spec.name.clone())).collect())
         };
         Arc::clone(self.attachable.get_or_insert_with(build))
@@ -138,7 +164,10 @@ impl Discovery {
             tables.services().filter_map(|service| entry(service.id)).collect()
         };
         let services = self.services.get_or_insert_with(build);
-        diff.services = services.iter().map(|(id, record)| (*id, Some(Arc::clone(record)))).collect();
+        diff.services = services
+            .iter()
+            .map(|(id, record)| (*id, Some(Arc::clone(record))))
+            .collect();
     }
 
     /// Adds all records of a network that is new to the worker.
@@ -148,11 +177,19 @@ impl Discovery {
         (tables, suspects): (&Tables, &BTreeSet<NodeId>),
         diff: &mut AssignmentDiff,
     ) {
-        let records = self.networks.entry(network).or_insert_with(|| NetworkRecords::build(network, tables, suspects));
+        let records = self
+            .networks
+            .entry(network)
+            .or_insert_with(|| NetworkRecords::build(network, tables, suspects));
         let peers = records.peers.iter().filter(|(peer, _)| **peer != node);
-        diff.peers.extend(peers.map(|(peer, record)| ((network, *peer), Some(Arc::clone(record)))));
-        diff.discovery
-            .extend(records.names.iter().map(|(service, record)| ((network, *service), Some(Arc::clone(record)))));
+        diff.peers
+            .extend(peers.map(|(peer, record)| ((network, *peer), Some(Arc::clone(record)))));
+        diff.discovery.extend(
+            records
+                .names
+                .iter()
+                .map(|(service, record)| ((network, *service), Some(Arc::clone(record)))),
+        );
     }
 
     /// Removes all records of a network from the worker.
@@ -163,12 +200,17 @@ impl Discovery {
         diff: &mut AssignmentDiff,
     ) {
         let records = self.networks.get(&network);
-        let peers = records.into_iter().flat_map(|records| records.peers.keys().map(|peer| (network, *peer)));
-        let names = records.into_iter().flat_map(|records| records.names.keys().map(|service| (network, *service)));
+        let peers = records
+            .into_iter()
+            .flat_map(|records| records.peers.keys().map(|peer| (network, *peer)));
+        let names = records
+            .into_iter()
+            .flat_map(|records| records.names.keys().map(|service| (network, *service)));
         // The changes include the records that were just removed.
         let peers = peers.chain(changes.peers.keys().copied().filter(|(id, _)| *id == network));
         let names = names.chain(changes.names.keys().copied().filter(|(id, _)| *id == network));
-        diff.peers.extend(peers.filter(|(_, peer)| *peer != node).map(|key| (key, None)));
+        diff.peers
+            .extend(peers.filter(|(_, peer)| *peer != node).map(|key| (key, None)));
         diff.discovery.extend(names.map(|key| (key, None)));
     }
 
@@ -176,10 +218,16 @@ impl Discovery {
     pub(super) fn digest<'a>(&'a self, node: NodeId, networks: impl Iterator<Item = &'a NetworkId> + Clone) -> u64 {
         let records = networks.filter_map(|id| Some((*id, self.networks.get(id)?)));
         let names = records.clone().flat_map(|(network, records)| {
-            records.names.iter().map(move |(service, record)| ((network, *service), &**record))
+            records
+                .names
+                .iter()
+                .map(move |(service, record)| ((network, *service), &**record))
         });
         let peers = records.flat_map(|(network, records)| {
-            records.peers.iter().map(move |(peer, record)| ((network, *peer), &**record))
+            records
+                .peers
+                .iter()
+                .map(move |(peer, record)| ((network, *peer), &**record))
         });
         let services = self.services.iter().flatten().map(|(id, record)| (*id, &**record));
         EndpointDigest::compute(services, names, peers.filter(|((_, peer), _)| *peer != node))
@@ -189,10 +237,17 @@ impl Discovery {
 impl NetworkRecords {
     fn build(network: NetworkId, tables: &Tables, suspects: &BTreeSet<NodeId>) -> Self {
         let peer = |node| Some((node, Arc::new(assignments::peer_endpoints(tables, (network, node))?)));
-        let name =
-            |service| Some((service, Arc::new(assignments::network_service(tables, suspects, (network, service))?)));
+        let name = |service| {
+            Some((
+                service,
+                Arc::new(assignments::network_service(tables, suspects, (network, service))?),
+            ))
+        };
         Self {
-            peers: assignments::nodes_on(tables, network).into_iter().filter_map(peer).collect(),
+            peers: assignments::nodes_on(tables, network)
+                .into_iter()
+                .filter_map(peer)
+                .collect(),
             names: tables.services().filter_map(|service| name(service.id)).collect(),
         }
     }

@@ -44,8 +44,15 @@ impl Drains {
     /// Loads the draining tasks from the store. Which nodes have acknowledged them is unknown.
     pub(super) fn from_tables(tables: &Tables) -> Self {
         let entry = |task: &Arc<Task>| Some((task.id, DrainingTask::new(task, tables.index(), Progress::Sent)?));
-        let tasks = tables.leaving_tasks().filter(|task| is_draining(task)).filter_map(entry).collect();
-        Self { tasks, open_requests: BTreeMap::new() }
+        let tasks = tables
+            .leaving_tasks()
+            .filter(|task| is_draining(task))
+            .filter_map(entry)
+            .collect();
+        Self {
+            tasks,
+            open_requests: BTreeMap::new(),
+        }
     }
 
     /// Handles a task change. Returns the task and its node if that worker's drain state is now stale.
@@ -55,7 +62,8 @@ impl Drains {
             && is_draining(after)
         {
             if before.is_some_and(is_backend) {
-                self.tasks.extend(DrainingTask::new(after, index, Progress::Decided).map(|drain| (after.id, drain)));
+                self.tasks
+                    .extend(DrainingTask::new(after, index, Progress::Decided).map(|drain| (after.id, drain)));
             }
             return None;
         }
@@ -81,7 +89,11 @@ impl Drains {
     /// Records that a node has applied this revision in its kernel.
     pub(super) fn acknowledged(&mut self, node: NodeId, revision: Revision) {
         for drain in self.in_progress() {
-            if drain.pending_acks.get(&node).is_some_and(|pending| *pending <= revision) {
+            if drain
+                .pending_acks
+                .get(&node)
+                .is_some_and(|pending| *pending <= revision)
+            {
                 drain.pending_acks.remove(&node);
             }
         }
@@ -89,7 +101,10 @@ impl Drains {
 
     /// Replaces a node's list of tasks with open requests. Returns those that are draining, with their nodes.
     pub(super) fn set_open_requests(&mut self, node: NodeId, tasks: BTreeSet<TaskId>) -> Vec<(TaskId, NodeId)> {
-        let draining = tasks.iter().filter_map(|id| Some((*id, self.tasks.get(id)?.node))).collect();
+        let draining = tasks
+            .iter()
+            .filter_map(|id| Some((*id, self.tasks.get(id)?.node)))
+            .collect();
         if tasks.is_empty() {
             self.open_requests.remove(&node);
         } else {
@@ -135,18 +150,29 @@ impl Drains {
 
     /// Returns the log index of the drain if no node sends the task new connections any more.
     pub(super) fn drained(&self, task: TaskId) -> Option<Drained> {
-        let drain = self.tasks.get(&task).filter(|drain| drain.progress == Progress::Drained)?;
+        let drain = self
+            .tasks
+            .get(&task)
+            .filter(|drain| drain.progress == Progress::Drained)?;
         Some(Drained { index: drain.index })
     }
 
     fn in_progress(&mut self) -> impl Iterator<Item = &mut DrainingTask> {
-        self.tasks.values_mut().filter(|drain| drain.progress != Progress::Drained)
+        self.tasks
+            .values_mut()
+            .filter(|drain| drain.progress != Progress::Drained)
     }
 }
 
 impl DrainingTask {
     fn new(task: &Task, index: u64, progress: Progress) -> Option<Self> {
-        Some(Self { service: task.service, node: task.node?, index, pending_acks: BTreeMap::new(), progress })
+        Some(Self {
+            service: task.service,
+            node: task.node?,
+            index,
+            pending_acks: BTreeMap::new(),
+            progress,
+        })
     }
 }
 

@@ -31,12 +31,20 @@ impl Dispatcher {
                 node,
                 hostname: node_name(tables, node),
                 state: self.endpoint_state(task, tables),
-                addresses: task.attachments.iter().map(|attachment| attachment.address.address).collect(),
+                addresses: task
+                    .attachments
+                    .iter()
+                    .map(|attachment| attachment.address.address)
+                    .collect(),
                 listening: task.status.ports.listening,
                 traffic: traffic.get(&task.id).copied(),
             })
         };
-        tables.service_tasks(service).filter(|task| is_placed(task)).filter_map(|task| endpoint(task)).collect()
+        tables
+            .service_tasks(service)
+            .filter(|task| is_placed(task))
+            .filter_map(|task| endpoint(task))
+            .collect()
     }
 
     fn endpoint_state(&self, task: &Task, tables: &Tables) -> EndpointState {

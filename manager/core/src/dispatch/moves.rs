@@ -12,17 +12,29 @@ use crate::volumes::slot_set::is_wanted;
 /// Returns the moves that wait for the node.
 pub(super) fn node_moves(tables: &Tables, node: NodeId) -> BTreeMap<MoveId, Arc<MoveAssignment>> {
     let awaiting = tables.moves().filter(|object| object.awaits(node));
-    awaiting.map(|object| (object.id, Arc::new(move_assignment(tables, object, node)))).collect()
+    awaiting
+        .map(|object| (object.id, Arc::new(move_assignment(tables, object, node))))
+        .collect()
 }
 
 fn move_assignment(tables: &Tables, object: &Move, node: NodeId) -> MoveAssignment {
-    let Move { id, source, target, phase, .. } = *object;
+    let Move {
+        id,
+        source,
+        target,
+        phase,
+        ..
+    } = *object;
     let is_receiving = node == target && phase == MovePhase::Copying;
     let slot = if is_receiving { object.subject.slot() } else { None };
     let task = slot.and_then(|(service, slot)| tables.slot_tasks((service, Slot::Number(slot))).pop());
     let mut other_tasks = Vec::new();
     if let Some((named, _)) = slot {
-        let members = object.subject.members().iter().filter_map(|name| tables.service_named(name));
+        let members = object
+            .subject
+            .members()
+            .iter()
+            .filter_map(|name| tables.service_named(name));
         for member in members.filter(|member| member.id != named) {
             let mut tasks = tables.service_tasks(member.id);
             other_tasks.extend(tasks.find(|task| is_wanted(task)).map(|task| assignment(tables, task)));
@@ -34,7 +46,10 @@ fn move_assignment(tables: &Tables, object: &Move, node: NodeId) -> MoveAssignme
         source,
         target,
         phase,
-        source_address: tables.node(source).and_then(|it| it.description.peer_address.clone()).unwrap_or_default(),
+        source_address: tables
+            .node(source)
+            .and_then(|it| it.description.peer_address.clone())
+            .unwrap_or_default(),
         task: task.map(|task| Box::new(assignment(tables, task))),
         other_tasks,
         confinement: object.confinement.clone(),

@@ -45,7 +45,10 @@ impl Routes {
             && !host.starts_with('*')
         {
             self.stale_hosts.insert(host);
-        } else if matches!(change, Change::Certificate(_) | Change::Cluster(_) | Change::SecretOrConfig(_)) {
+        } else if matches!(
+            change,
+            Change::Certificate(_) | Change::Cluster(_) | Change::SecretOrConfig(_)
+        ) {
             self.is_built = false;
         } else if let Change::Service(service) = change {
             let [before, after] = [&service.before, &service.after].map(|it| it.as_ref().map(|it| &it.spec.labels));
@@ -68,7 +71,10 @@ impl Routes {
         }
         let mut services = stale_services.clone();
         if !self.is_built || !has_routes || self.table.0.is_empty() {
-            self.set(RouteKey::Settings, has_routes.then(|| RouteRecord::Settings(Arc::new(settings_record(tables)))));
+            self.set(
+                RouteKey::Settings,
+                has_routes.then(|| RouteRecord::Settings(Arc::new(settings_record(tables)))),
+            );
             services.extend(tables.routed_services().map(|(service, _)| service.id));
             hosts.extend(tables.routed_hosts().cloned());
             self.is_built = true;
@@ -88,19 +94,28 @@ impl Routes {
                 let routes = versions.into_iter().flatten().flat_map(|record| &record.spec.routes);
                 hosts.extend(routes.map(|route| route.host.clone()));
             }
-            if tables.route_spec(id).is_some_and(|routes| routes.forward_auths().next().is_some()) {
+            if tables
+                .route_spec(id)
+                .is_some_and(|routes| routes.forward_auths().next().is_some())
+            {
                 self.protected.insert(id);
             } else {
                 self.protected.remove(&id);
             }
-            self.set(RouteKey::Service(id), after.map(|record| RouteRecord::Service(Arc::new(record))));
+            self.set(
+                RouteKey::Service(id),
+                after.map(|record| RouteRecord::Service(Arc::new(record))),
+            );
         }
         for host in hosts {
             let mut record = host_record(tables, &host);
             if let Some(pause) = tables.host_pause(&host) {
                 record.get_or_insert_default().pause = Some(pause.clone());
             }
-            self.set(RouteKey::Host(host), record.map(|record| RouteRecord::Host(Arc::new(record))));
+            self.set(
+                RouteKey::Host(host),
+                record.map(|record| RouteRecord::Host(Arc::new(record))),
+            );
         }
     }
 
@@ -120,7 +135,13 @@ impl Routes {
         match (std::mem::replace(has_table, serves), serves) {
             (true, true) => self.changes.clone(),
             (false, true) => RouteTable::default().difference(&self.table),
-            (true, false) => self.table.0.keys().chain(self.changes.keys()).map(|key| (key.clone(), None)).collect(),
+            (true, false) => self
+                .table
+                .0
+                .keys()
+                .chain(self.changes.keys())
+                .map(|key| (key.clone(), None))
+                .collect(),
             (false, false) => RouteDiff::new(),
         }
     }
@@ -132,37 +153,68 @@ pub fn route_backends(tables: &Tables, service: ServiceId, side: Side) -> BTreeM
     let ingress = tables.ingress().map(|network| network.id);
     let backend = |task: &Arc<Task>| {
         let (_, node, address) = task_addresses(task).find(|(network, ..)| Some(*network) == ingress)?;
-        Some((task.id, RouteBackend { name: task_name(task), address, node, ports: original_ports(tables, task) }))
+        Some((
+            task.id,
+            RouteBackend {
+                name: task_name(task),
+                address,
+                node,
+                ports: original_ports(tables, task),
+            },
+        ))
     };
-    backends(tables, service, side).filter(|task| !task.status.runs_unready()).filter_map(backend).collect()
+    backends(tables, service, side)
+        .filter(|task| !task.status.runs_unready())
+        .filter_map(backend)
+        .collect()
 }
 
 /// Keeps a task on its original port until it is known to listen on a route's new one.
 fn original_ports(tables: &Tables, task: &Task) -> BTreeMap<u16, u16> {
     let ports = &task.status.ports;
-    let routes = tables.route_spec(task.service).into_iter().flat_map(|spec| spec.to_tasks());
+    let routes = tables
+        .route_spec(task.service)
+        .into_iter()
+        .flat_map(|spec| spec.to_tasks());
     let original = |route: &Route| {
-        let known = task.original_routes().into_iter().find(|it| it.host == route.host && it.path == route.path)?;
+        let known = task
+            .original_routes()
+            .into_iter()
+            .find(|it| it.host == route.host && it.path == route.path)?;
         ports.is_open(known.port).then_some((route.port, known.port))
     };
-    routes.filter(|route| !ports.routed.is_empty() && !ports.is_open(route.port)).filter_map(original).collect()
+    routes
+        .filter(|route| !ports.routed.is_empty() && !ports.is_open(route.port))
+        .filter_map(original)
+        .collect()
 }
 
 fn settings_record(tables: &Tables) -> ProxySettings {
     let error_page = default_error_page(tables).map(|page| text::decode_lossy(page.spec.data.reveal()));
     let log_driver = tables.cluster().and_then(|cluster| cluster.spec.log_driver.clone());
-    ProxySettings { error_page, log_driver, ..settings(tables) }
+    ProxySettings {
+        error_page,
+        log_driver,
+        ..settings(tables)
+    }
 }
 
 /// Returns a record with the options and what they name. The proxy fails closed if any of that is missing.
 fn options_record(tables: &Tables, service: &ServiceSpec, routes: &ServiceRoutes) -> ServiceRecord {
-    let mut record = routes.record(routes.routes.iter().any(|route| tables.host_pause(&route.host).is_some()));
+    let mut record = routes.record(
+        routes
+            .routes
+            .iter()
+            .any(|route| tables.host_pause(&route.host).is_some()),
+    );
     if !record.overrides.is_empty() {
         // A trusted address can state the one client that an older proxy allows, so that also needs a user, and has none.
         Arc::make_mut(&mut record.spec).basic_auth = Some(String::new());
     }
     for (content, name) in named_contents(routes) {
-        let Some(object) = named_object(tables, service, content.kind(), name) else { continue };
+        let Some(object) = named_object(tables, service, content.kind(), name) else {
+            continue;
+        };
         let data = object.spec.data.reveal();
         match content {
             // The host's record has it.
@@ -170,9 +222,11 @@ fn options_record(tables: &Tables, service: &ServiceSpec, routes: &ServiceRoutes
             Content::Users if record.overrides.is_empty() => {
                 record.users = text::decode_lossy(data).into_bytes().into()
             }
-            Content::Users => {
-                drop(record.secrets.insert(name.to_owned(), text::decode_lossy(data).into_bytes().into()))
-            }
+            Content::Users => drop(
+                record
+                    .secrets
+                    .insert(name.to_owned(), text::decode_lossy(data).into_bytes().into()),
+            ),
             // Admission has not seen a config that took over the name later.
             Content::ErrorPage | Content::Roots if data.len() > ROUTE_SECRET_BYTES => {}
             Content::ErrorPage => drop(record.configs.insert(name.to_owned(), text::decode_lossy(data))),
@@ -195,8 +249,16 @@ fn service_record(tables: &Tables, suspects: &BTreeSet<NodeId>, id: ServiceId) -
     let canary = service.canary.as_ref().map(|canary| {
         let mut backends = route_backends(tables, id, Side::Canary);
         backends.retain(|_, backend| !suspects.contains(&backend.node));
-        let share = if canary.stage == CanaryStage::Starting { Share::NONE } else { canary.share };
-        CanaryRoute { id: canary.id, share, backends }
+        let share = if canary.stage == CanaryStage::Starting {
+            Share::NONE
+        } else {
+            canary.share
+        };
+        CanaryRoute {
+            id: canary.id,
+            share,
+            backends,
+        }
     });
     Some(ServiceRecord {
         name: service.spec.name.clone(),
@@ -223,7 +285,10 @@ fn host_record(tables: &Tables, host: &str) -> Option<HostRecord> {
         (None, Some(issued)) => format!("{}\n{}", issued.public, issued.private.0),
         (None, None) => String::new(),
     };
-    let mut record = HostRecord { pem: pem.into_bytes().into(), ..HostRecord::default() };
+    let mut record = HostRecord {
+        pem: pem.into_bytes().into(),
+        ..HostRecord::default()
+    };
     if let CertificateSource::Acme(Some(acme)) = source
         && !has_provider(tables, host)
         && stored.is_none_or(|stored| stored.issued.is_none() || stored.order.is_some() || stored.refusals > 0)

@@ -52,9 +52,20 @@ impl DriverRequests {
     pub(super) fn begin(&mut self, (node, task): (NodeId, TaskId), secret: &SecretOrConfig) {
         let Some(driver) = &secret.spec.driver else { return };
         let (id, due) = (secret.id.for_task(task), Timestamp::default());
-        let request = PendingRequest { node, task, secret: secret.id, due, failures: 0, last_error: String::new() };
+        let request = PendingRequest {
+            node,
+            task,
+            secret: secret.id,
+            due,
+            failures: 0,
+            last_error: String::new(),
+        };
         self.open.insert(id, request);
-        self.drivers.entry(driver.name.clone()).or_default().waiting.insert((due, id));
+        self.drivers
+            .entry(driver.name.clone())
+            .or_default()
+            .waiting
+            .insert((due, id));
     }
 
     /// Cancels a request.
@@ -107,13 +118,22 @@ impl DriverRequests {
                 self.open.remove(&id);
                 Some((
                     node,
-                    SecretOrConfigAssignment { kind, data, template: secret.spec.template, unavailable_reason: None },
+                    SecretOrConfigAssignment {
+                        kind,
+                        data,
+                        template: secret.spec.template,
+                        unavailable_reason: None,
+                    },
                 ))
             }
             Err(error) => {
                 request.failures += 1;
                 request.due = now + delay(request.failures);
-                self.drivers.entry(name.clone()).or_default().waiting.insert((request.due, id));
+                self.drivers
+                    .entry(name.clone())
+                    .or_default()
+                    .waiting
+                    .insert((request.due, id));
                 let message = truncate_middle(format!(
                     "failed to get {kind} {} from its driver {name} on {manager}: {error}",
                     secret.spec.name
@@ -121,7 +141,15 @@ impl DriverRequests {
                 let reason = Some(message.clone()).filter(|new| *new != request.last_error)?;
                 request.last_error = message;
                 let data = SensitiveBytes::default();
-                Some((node, SecretOrConfigAssignment { kind, data, template: None, unavailable_reason: Some(reason) }))
+                Some((
+                    node,
+                    SecretOrConfigAssignment {
+                        kind,
+                        data,
+                        template: None,
+                        unavailable_reason: Some(reason),
+                    },
+                ))
             }
         }
     }
@@ -143,7 +171,9 @@ impl PendingRequest {
 
 /// Returns the retry delay after this many consecutive failures.
 fn delay(failures: u32) -> Duration {
-    DRIVER_RETRY.saturating_mul(1 << failures.saturating_sub(1).min(DOUBLINGS_MAX)).min(DRIVER_RETRY_MAX)
+    DRIVER_RETRY
+        .saturating_mul(1 << failures.saturating_sub(1).min(DOUBLINGS_MAX))
+        .min(DRIVER_RETRY_MAX)
 }
 
 /// With this many doublings, any initial delay exceeds the maximum.

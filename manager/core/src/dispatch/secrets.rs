@@ -38,8 +38,14 @@ impl SessionSecrets {
         let previous = self.by_task.remove(&id).unwrap_or_default();
         let mut wanted = BTreeSet::new();
         for object in task.into_iter().flat_map(needed) {
-            let driver_backed = tables.secret_or_config(object).filter(|object| object.spec.driver.is_some());
-            let sent_as = if driver_backed.is_some() { object.for_task(id) } else { object };
+            let driver_backed = tables
+                .secret_or_config(object)
+                .filter(|object| object.spec.driver.is_some());
+            let sent_as = if driver_backed.is_some() {
+                object.for_task(id)
+            } else {
+                object
+            };
             let is_new = !previous.contains(&sent_as);
             if is_new && let Some(secret) = driver_backed {
                 driver_requests.begin((node, id), secret);
@@ -74,17 +80,26 @@ impl SessionSecrets {
     /// Adds all removals to the diff, and additions up to a size limit. Returns whether more remain.
     pub(super) fn add_to_diff(&mut self, tables: &Tables, diff: &mut AssignmentDiff) -> bool {
         let (added, removed): (BTreeSet<SecretOrConfigId>, BTreeSet<SecretOrConfigId>) =
-            std::mem::take(&mut self.stale).into_iter().partition(|id| self.users.contains_key(id));
+            std::mem::take(&mut self.stale)
+                .into_iter()
+                .partition(|id| self.users.contains_key(id));
         self.driver_responses.retain(|id, _| !removed.contains(id));
-        diff.secrets_and_configs.extend(removed.into_iter().filter(|id| self.sent.remove(id)).map(|id| (id, None)));
+        diff.secrets_and_configs.extend(
+            removed
+                .into_iter()
+                .filter(|id| self.sent.remove(id))
+                .map(|id| (id, None)),
+        );
         let mut bytes = 0;
         for id in added {
             if bytes >= SECRET_BYTES_PER_DIFF {
                 self.stale.insert(id);
                 continue;
             }
-            let stored =
-                tables.secret_or_config(id).filter(|_| !self.sent.contains(&id)).map(|object| assignment(object));
+            let stored = tables
+                .secret_or_config(id)
+                .filter(|_| !self.sent.contains(&id))
+                .map(|object| assignment(object));
             if let Some(object) = self.driver_responses.remove(&id).or(stored) {
                 self.sent.insert(id);
                 bytes += object.data.len();
@@ -97,12 +112,20 @@ impl SessionSecrets {
 
 /// Returns what the task refers to. A terminal task never starts again, so it needs nothing.
 fn needed(task: &Task) -> impl Iterator<Item = SecretOrConfigId> {
-    let references =
-        if task.status.state.is_terminal() { &[] } else { task.spec.container.secrets_and_configs.as_slice() };
+    let references = if task.status.state.is_terminal() {
+        &[]
+    } else {
+        task.spec.container.secrets_and_configs.as_slice()
+    };
     references.iter().map(|reference| reference.id)
 }
 
 fn assignment(object: &SecretOrConfig) -> Arc<SecretOrConfigAssignment> {
     let (kind, data, template) = (object.kind, object.spec.data.clone(), object.spec.template);
-    Arc::new(SecretOrConfigAssignment { kind, data, template, unavailable_reason: None })
+    Arc::new(SecretOrConfigAssignment {
+        kind,
+        data,
+        template,
+        unavailable_reason: None,
+    })
 }

@@ -161,7 +161,11 @@ impl Session {
     }
 
     pub(super) fn close(self, node: NodeId, reason: CloseReason) -> Output {
-        Output::CloseSession { node, session: self.id, reason }
+        Output::CloseSession {
+            node,
+            session: self.id,
+            reason,
+        }
     }
 
     /// Returns the worker's pending changes; the first flush sends everything. Only large secrets and configs need more
@@ -170,7 +174,10 @@ impl Session {
         let tables = flush.tables;
         let mut diff = self.next_diff(tables);
         if self.revision == Revision(0) {
-            self.stale = StaleAssignments { verify: self.stale.verify, ..all_stale(flush, node) };
+            self.stale = StaleAssignments {
+                verify: self.stale.verify,
+                ..all_stale(flush, node)
+            };
             flush.discovery.add_services((tables, flush.suspects), &mut diff);
         }
         self.add_stale(flush, node, &mut diff);
@@ -183,13 +190,27 @@ impl Session {
             withhold_unreadable(&mut diff, self.format_version);
             if !diff.is_empty() {
                 self.revision = diff.result;
-                let sent = diff.services.keys().copied().chain(diff.discovery.keys().map(|(_, service)| *service));
-                let routed =
-                    diff.routes.keys().map(|key| if let RouteKey::Service(id) = key { *id } else { hosts_key() });
-                self.unacknowledged.extend(sent.chain(routed).map(|service| (service, diff.result)));
+                let sent = diff
+                    .services
+                    .keys()
+                    .copied()
+                    .chain(diff.discovery.keys().map(|(_, service)| *service));
+                let routed = diff.routes.keys().map(|key| {
+                    if let RouteKey::Service(id) = key {
+                        *id
+                    } else {
+                        hosts_key()
+                    }
+                });
+                self.unacknowledged
+                    .extend(sent.chain(routed).map(|service| (service, diff.result)));
                 let next = self.next_diff(tables);
                 let diff = std::mem::replace(&mut diff, next);
-                outputs.push(Output::Assign { node, session: self.id, diff });
+                outputs.push(Output::Assign {
+                    node,
+                    session: self.id,
+                    diff,
+                });
             }
             if !is_more {
                 return outputs;
@@ -212,7 +233,11 @@ impl Session {
         if stale.networks || flush.changes.networks {
             self.add_networks(flush, node, diff);
         } else {
-            flush.changes.add_to_diff((node, self.format_version), |network| self.networks.contains_key(network), diff);
+            flush.changes.add_to_diff(
+                (node, self.format_version),
+                |network| self.networks.contains_key(network),
+                diff,
+            );
         }
         if stale.volumes {
             let before = std::mem::replace(&mut self.volumes, assignments::volumes(flush.tables, node));
@@ -238,7 +263,11 @@ impl Session {
             self.add_task(flush, (node, id), diff);
         }
         for id in stale.drained {
-            let now = if self.tasks.contains_key(&id) { flush.drains.drained(id) } else { None };
+            let now = if self.tasks.contains_key(&id) {
+                flush.drains.drained(id)
+            } else {
+                None
+            };
             if self.drained.get(&id) != now.as_ref() {
                 match now {
                     Some(drained) => self.drained.insert(id, drained),
@@ -252,7 +281,8 @@ impl Session {
     fn add_task(&mut self, flush: &mut FlushContext<'_>, (node, id): (NodeId, TaskId), diff: &mut AssignmentDiff) {
         let tables = flush.tables;
         let task = assignments::task(tables, node, id);
-        self.secrets.update_references((node, id), task.map(|task| &**task), (tables, flush.driver_requests));
+        self.secrets
+            .update_references((node, id), task.map(|task| &**task), (tables, flush.driver_requests));
         let Some(task) = task else {
             if self.tasks.remove(&id).is_some() {
                 diff.tasks.insert(id, None);
@@ -263,7 +293,10 @@ impl Session {
         let sent = SentTask::from_task(tables, task, has_open_requests);
         if self.tasks.get(&id) != Some(&sent) {
             self.tasks.insert(id, sent);
-            let assignment = TaskAssignment { has_open_requests, ..assignments::assignment(tables, task) };
+            let assignment = TaskAssignment {
+                has_open_requests,
+                ..assignments::assignment(tables, task)
+            };
             diff.tasks.insert(id, Some(Arc::new(assignment)));
         }
     }
@@ -273,8 +306,10 @@ impl Session {
         let tables = flush.tables;
         let needed = assignments::networks_needed(tables, node);
         let stored = tables.node(node);
-        let now: BTreeMap<NetworkId, NetworkAssignment> =
-            needed.into_iter().filter_map(|id| Some((id, assignments::network(tables, id, stored?)?))).collect();
+        let now: BTreeMap<NetworkId, NetworkAssignment> = needed
+            .into_iter()
+            .filter_map(|id| Some((id, assignments::network(tables, id, stored?)?)))
+            .collect();
         let before = std::mem::replace(&mut self.networks, now);
         let stays = |id: &NetworkId| before.contains_key(id) && self.networks.contains_key(id);
         flush.changes.add_to_diff((node, self.format_version), stays, diff);
@@ -297,15 +332,24 @@ impl Session {
 }
 
 fn changes<K: Ord + Clone, V: PartialEq + Clone>(was: &BTreeMap<K, V>, is: &BTreeMap<K, V>) -> BTreeMap<K, Option<V>> {
-    let removed = was.keys().filter(|key| !is.contains_key(key)).map(|key| (key.clone(), None));
+    let removed = was
+        .keys()
+        .filter(|key| !is.contains_key(key))
+        .map(|key| (key.clone(), None));
     let new = is.iter().filter(|(key, value)| was.get(key) != Some(value));
-    removed.chain(new.map(|(key, value)| (key.clone(), Some(value.clone())))).collect()
+    removed
+        .chain(new.map(|(key, value)| (key.clone(), Some(value.clone()))))
+        .collect()
 }
 
 fn all_stale(flush: &FlushContext<'_>, node: NodeId) -> StaleAssignments {
     let assigned = flush.tables.node_tasks(node).filter(|task| is_assigned(task, node));
     let tasks: BTreeSet<TaskId> = assigned.map(|task| task.id).collect();
-    let drained = tasks.iter().copied().filter(|task| flush.drains.drained(*task).is_some()).collect();
+    let drained = tasks
+        .iter()
+        .copied()
+        .filter(|task| flush.drains.drained(*task).is_some())
+        .collect();
     StaleAssignments {
         tasks,
         drained,

@@ -76,7 +76,13 @@ impl NodeImages {
         }
         let session = self.session?;
         let answer = |(digest, request): (&ImageDigest, &Request)| {
-            Some((*digest, ImageAnswer { attempt: request.reported.attempt, source: request.source.clone()? }))
+            Some((
+                *digest,
+                ImageAnswer {
+                    attempt: request.reported.attempt,
+                    source: request.source.clone()?,
+                },
+            ))
         };
         let plan = ImagePlan {
             answers: self.requests.iter().filter_map(answer).collect(),
@@ -215,10 +221,12 @@ impl Image {
 
     /// Makes the grants match the answered requests. Returns the sources whose grants have changed.
     pub(super) fn update_grants(&mut self, digest: ImageDigest, nodes: &mut Nodes) -> Vec<NodeId> {
-        let transfers = self.requests(digest, nodes).filter_map(|(id, _, request)| match &request.source {
-            Some(ImageSource::Peer(peer)) if self.holders.contains(&peer.node) => Some((peer.node, id)),
-            _ => None,
-        });
+        let transfers = self
+            .requests(digest, nodes)
+            .filter_map(|(id, _, request)| match &request.source {
+                Some(ImageSource::Peer(peer)) if self.holders.contains(&peer.node) => Some((peer.node, id)),
+                _ => None,
+            });
         let transfers: BTreeSet<(NodeId, NodeId)> = transfers.collect();
         let mut changed = Vec::new();
         for &(source, node) in transfers.symmetric_difference(&self.transfers) {

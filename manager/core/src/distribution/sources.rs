@@ -28,7 +28,9 @@ pub(super) struct SourceContext<'a> {
 /// Returns the new answers. The requests that get none keep waiting.
 pub(super) fn choose(context: &SourceContext<'_>) -> Vec<(NodeId, ImageSource)> {
     let requests = || context.image.requests(context.digest, context.nodes);
-    let mut waiting = requests().filter(|(_, node, request)| node.has_reported && request.source.is_none()).peekable();
+    let mut waiting = requests()
+        .filter(|(_, node, request)| node.has_reported && request.source.is_none())
+        .peekable();
     if waiting.peek().is_none() {
         return Vec::new();
     }
@@ -39,7 +41,9 @@ pub(super) fn choose(context: &SourceContext<'_>) -> Vec<(NodeId, ImageSource)> 
         downloads.all += 1;
         downloads.stalled += usize::from(request.reported.is_stalled);
     }
-    waiting.filter_map(|(id, node, request)| Some((id, chooser.choose(id, node, request)?))).collect()
+    waiting
+        .filter_map(|(id, node, request)| Some((id, chooser.choose(id, node, request)?)))
+        .collect()
 }
 
 /// The capacity that is left while answers are given.
@@ -63,10 +67,20 @@ struct RegistryDownloads {
 
 impl<'a> Chooser<'a> {
     fn new(context: &'a SourceContext<'a>) -> Self {
-        let SourceContext { digest, image, nodes, tables, reachability, .. } = *context;
+        let SourceContext {
+            digest,
+            image,
+            nodes,
+            tables,
+            reachability,
+            ..
+        } = *context;
         let mut online = BTreeSet::new();
         let mut away = Vec::new();
-        for (id, node, _) in image.copies(digest, nodes).filter(|(_, node, _)| node.address.is_some()) {
+        for (id, node, _) in image
+            .copies(digest, nodes)
+            .filter(|(_, node, _)| node.address.is_some())
+        {
             if node.has_reported {
                 online.insert((node.grants.len(), id));
             } else {
@@ -75,14 +89,30 @@ impl<'a> Chooser<'a> {
         }
         let is_in_registry = image.is_in_registry(digest, nodes);
         let is_blocked = reachability.is_blocked(|node| is_manager(tables, node));
-        Self { context, online, away, downloads: BTreeMap::new(), is_in_registry, is_blocked }
+        Self {
+            context,
+            online,
+            away,
+            downloads: BTreeMap::new(),
+            is_in_registry,
+            is_blocked,
+        }
     }
 
     fn choose(&mut self, id: NodeId, node: &'a NodeImages, request: &Request) -> Option<ImageSource> {
-        let SourceContext { digest, nodes, is_settled, .. } = *self.context;
+        let SourceContext {
+            digest,
+            nodes,
+            is_settled,
+            ..
+        } = *self.context;
         let failed = &request.reported.failed_peers;
         let may_use_registry = request.has_task && !request.reported.skips_registry;
-        let attempts_max = if may_use_registry { PEER_ATTEMPTS_BEFORE_REGISTRY } else { PEER_ATTEMPTS_MAX };
+        let attempts_max = if may_use_registry {
+            PEER_ATTEMPTS_BEFORE_REGISTRY
+        } else {
+            PEER_ATTEMPTS_MAX
+        };
         let has_tried_enough = failed.len() >= attempts_max;
         if !has_tried_enough {
             let needs_peer = !may_use_registry || !self.is_in_registry;
@@ -120,7 +150,11 @@ impl<'a> Chooser<'a> {
             return None;
         }
         let node = self.context.nodes.get(&holder)?;
-        let peer = ImagePeer { node: holder, name: node.name.clone(), address: node.address.clone()? };
+        let peer = ImagePeer {
+            node: holder,
+            name: node.name.clone(),
+            address: node.address.clone()?,
+        };
         self.online.remove(&(uploads, holder));
         self.online.insert((uploads + 1, holder));
         Some(ImageSource::Peer(peer))

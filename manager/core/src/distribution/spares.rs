@@ -36,12 +36,18 @@ pub(super) fn choose(digest: ImageDigest, image: &Image, nodes: &Nodes, tables: 
         // A failover must not wait for a download.
         let mut records: Vec<_> = tables.service_backup_records(&service.spec.name).collect();
         records.extend(backup_records_of(tables, &service.spec.name, 1));
-        let standbys = records.iter().filter_map(|record| Some(record.standby.as_ref()?.copy.node));
-        choice.keepers.extend(standbys.filter(|id| nodes.get(id).is_some_and(|node| node.has_reported)));
+        let standbys = records
+            .iter()
+            .filter_map(|record| Some(record.standby.as_ref()?.copy.node));
+        choice
+            .keepers
+            .extend(standbys.filter(|id| nodes.get(id).is_some_and(|node| node.has_reported)));
     }
     // Nor must the request that wakes a service.
     if can_sleep {
-        let holders = image.copies(digest, nodes).filter(|(id, node, _)| has_room(image, *id, node));
+        let holders = image
+            .copies(digest, nodes)
+            .filter(|(id, node, _)| has_room(image, *id, node));
         choice.keepers.extend(holders.map(|(id, ..)| id));
     }
     choice
@@ -59,23 +65,44 @@ fn choose_spares(digest: ImageDigest, image: &Image, nodes: &Nodes, tables: &Tab
     let rank = |(id, node): (NodeId, &NodeImages)| {
         let is_keeper = image.keepers.contains(&id);
         let is_fetching = image.requesters.contains(&id);
-        (image.failed_keepers.contains(&id), !is_keeper, !is_fetching, !is_manager(tables, id), node.keep.len(), id)
+        (
+            image.failed_keepers.contains(&id),
+            !is_keeper,
+            !is_fetching,
+            !is_manager(tables, id),
+            node.keep.len(),
+            id,
+        )
     };
-    let holders =
-        image.copies(digest, nodes).map(|(id, node, _)| (id, node)).filter(|(id, node)| has_room(image, *id, node));
+    let holders = image
+        .copies(digest, nodes)
+        .map(|(id, node, _)| (id, node))
+        .filter(|(id, node)| has_room(image, *id, node));
     let mut ranked: Vec<_> = holders.map(rank).collect();
     ranked.sort();
     let is_short = ranked.len() < IMAGE_COPIES;
     if is_short {
         let can_fetch = |node: &NodeImages| {
-            node.has_reported && image.copies(digest, nodes).any(|(.., copy)| copy.serves(&node.platform))
+            node.has_reported
+                && image
+                    .copies(digest, nodes)
+                    .any(|(.., copy)| copy.serves(&node.platform))
         };
-        let others = nodes.iter().map(|(id, node)| (*id, node)).filter(|(id, _)| !image.holders.contains(id));
-        let mut others: Vec<_> =
-            others.filter(|(id, node)| has_room(image, *id, node) && can_fetch(node)).map(rank).collect();
+        let others = nodes
+            .iter()
+            .map(|(id, node)| (*id, node))
+            .filter(|(id, _)| !image.holders.contains(id));
+        let mut others: Vec<_> = others
+            .filter(|(id, node)| has_room(image, *id, node) && can_fetch(node))
+            .map(rank)
+            .collect();
         others.sort();
         ranked.extend(others);
     }
     let keepers = ranked.into_iter().take(IMAGE_COPIES).map(|(.., id)| id).collect();
-    Choice { keepers, is_short, work: if is_short { nodes.len() } else { 0 } }
+    Choice {
+        keepers,
+        is_short,
+        work: if is_short { nodes.len() } else { 0 },
+    }
 }

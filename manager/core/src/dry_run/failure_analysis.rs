@@ -62,7 +62,9 @@ impl FailureAnalysis {
     /// node is its own domain.
     pub(crate) fn new(sandbox: Sandbox, by: &str) -> Result<Self, ControlError> {
         let is_label = ["node.labels.", "engine.labels."].iter().any(|prefix| {
-            by.get(..prefix.len()).is_some_and(|head| head.eq_ignore_ascii_case(prefix)) && by.len() > prefix.len()
+            by.get(..prefix.len())
+                .is_some_and(|head| head.eq_ignore_ascii_case(prefix))
+                && by.len() > prefix.len()
         });
         if !by.is_empty() && !is_label {
             let text = format!("invalid failure domain label '{by}': use node.labels.NAME or engine.labels.NAME");
@@ -70,13 +72,21 @@ impl FailureAnalysis {
         }
         let remaining = domains(sandbox.tables(), by);
         let cursor = sandbox.cursor().clone();
-        Ok(Self { by: by.to_owned(), sandbox, cursor, remaining, results: Vec::new() })
+        Ok(Self {
+            by: by.to_owned(),
+            sandbox,
+            cursor,
+            remaining,
+            results: Vec::new(),
+        })
     }
 
     /// Analyzes more domains. Returns true once none remain.
     pub(crate) fn advance(&mut self, cache: &LeaderCache, members: &MembersView, budget: &mut Budget) -> bool {
         while !budget.is_spent() {
-            let Some(domain) = self.remaining.pop_front() else { break };
+            let Some(domain) = self.remaining.pop_front() else {
+                break;
+            };
             let result = self.lose(domain, (cache, members), budget);
             self.results.push(result);
             self.sandbox.reset(&self.cursor);
@@ -88,7 +98,10 @@ impl FailureAnalysis {
     pub(crate) fn finish(self, members: &MembersView) -> Survival {
         let tables = self.sandbox.tables();
         let quorum = Quorum::without(tables, members, &BTreeSet::new());
-        let unanalyzed = self.remaining.into_iter().map(|domain| domain.unanalyzed(tables, members));
+        let unanalyzed = self
+            .remaining
+            .into_iter()
+            .map(|domain| domain.unanalyzed(tables, members));
         Survival {
             by: self.by,
             domains: self.results.into_iter().chain(unanalyzed).collect(),
@@ -108,16 +121,20 @@ impl FailureAnalysis {
         let tables = self.sandbox.tables();
         let quorum = Quorum::without(tables, members, &lost);
         let affected = lost.iter().flat_map(|node| tables.node_tasks(*node));
-        let affected: BTreeSet<ServiceId> =
-            affected.filter(|task| is_live(task) && occupies(task)).map(|task| task.service).collect();
+        let affected: BTreeSet<ServiceId> = affected
+            .filter(|task| is_live(task) && occupies(task))
+            .map(|task| task.service)
+            .collect();
         let before: BTreeMap<ServiceId, u64> = affected.iter().map(|id| (*id, expected(tables, *id, &lost))).collect();
         let volumes = local_volumes_on(tables, &lost);
         let recoverable = recoverable_volumes(tables, &lost);
         lost.iter().for_each(|node| self.sandbox.lose(*node));
         // Only placement matters, so there is no need to simulate until the tasks run.
         self.sandbox.replace_lost(cache, budget);
-        let mut losses: Vec<ServiceLoss> =
-            before.into_iter().filter_map(|(id, before)| self.loss(id, before)).collect();
+        let mut losses: Vec<ServiceLoss> = before
+            .into_iter()
+            .filter_map(|(id, before)| self.loss(id, before))
+            .collect();
         losses.sort_by(|left, right| (&left.name, left.service).cmp(&(&right.name, right.service)));
         let omitted = losses.len().saturating_sub(LOSSES_MAX) as u64;
         losses.truncate(LOSSES_MAX);
@@ -144,26 +161,42 @@ impl FailureAnalysis {
             return None;
         }
         let explanation = explain::service(tables, service, self.sandbox.pending_state.now());
-        let waiting = explanation.tasks.iter().find(|task| matches!(task.stage, Stage::Placement | Stage::Allocation));
+        let waiting = explanation
+            .tasks
+            .iter()
+            .find(|task| matches!(task.stage, Stage::Placement | Stage::Allocation));
         let (reason, remedy) = match waiting.or(explanation.tasks.first()) {
             Some(task) => (task.reason.clone(), task.remedy.clone()),
-            None => {
-                ("no remaining node is active and meets its constraints".to_owned(), "add one that does".to_owned())
-            }
+            None => (
+                "no remaining node is active and meets its constraints".to_owned(),
+                "add one that does".to_owned(),
+            ),
         };
-        Some(ServiceLoss { service: id, name: service.spec.name.clone(), before, after, reason, remedy })
+        Some(ServiceLoss {
+            service: id,
+            name: service.spec.name.clone(),
+            before,
+            after,
+            reason,
+            remedy,
+        })
     }
 }
 
 /// Returns how many of a service's tasks should still have a node after these nodes are lost. A global service has one
 /// per node, so it loses none unless that was its last node.
 fn expected(tables: &Tables, id: ServiceId, lost: &BTreeSet<NodeId>) -> u64 {
-    let Some(service) = tables.service(id).filter(|service| !service.spec.is_stopped()) else { return 0 };
+    let Some(service) = tables.service(id).filter(|service| !service.spec.is_stopped()) else {
+        return 0;
+    };
     let is_lost = |task: &Task| task.node.is_some_and(|node| lost.contains(&node));
     let elsewhere = assigned_tasks(tables, id).filter(|task| !is_lost(task)).count() as u64;
     // Include unreplaced tasks on nodes that are already down.
     let count = elsewhere
-        + tables.service_tasks(id).filter(|task| is_lost(task) && is_live(task) && occupies(task)).count() as u64;
+        + tables
+            .service_tasks(id)
+            .filter(|task| is_lost(task) && is_live(task) && occupies(task))
+            .count() as u64;
     match service.mode() {
         ServiceMode::Replicated { replicas } => {
             count.min(replicas + service.canary.as_ref().map_or(0, |canary| canary.slots.len() as u64))
@@ -175,7 +208,10 @@ fn expected(tables: &Tables, id: ServiceId, lost: &BTreeSet<NodeId>) -> u64 {
 
 /// Returns the service's live tasks that are assigned to a node that is not down.
 fn assigned_tasks(tables: &Tables, id: ServiceId) -> impl Iterator<Item = &Task> {
-    tables.service_tasks(id).map(AsRef::as_ref).filter(move |task| is_live(task) && host(tables, task).is_some())
+    tables
+        .service_tasks(id)
+        .map(AsRef::as_ref)
+        .filter(move |task| is_live(task) && host(tables, task).is_some())
 }
 
 /// Lists the data that services have only on these nodes, as `VOLUME of TASK` and `PATH of SERVICE`.
@@ -190,7 +226,11 @@ fn recoverable_volumes(tables: &Tables, lost: &BTreeSet<NodeId>) -> Vec<String> 
     let mut lines = Vec::new();
     for record in records::service_data_on(tables, lost) {
         if let Some((_, writes)) = risk::recovery(tables, &record, lost) {
-            lines.push(format!("{} of {} loses the {writes}", record.name, records::user_name(tables, &record)));
+            lines.push(format!(
+                "{} of {} loses the {writes}",
+                record.name,
+                records::user_name(tables, &record)
+            ));
         }
     }
     lines
@@ -199,7 +239,10 @@ fn recoverable_volumes(tables: &Tables, lost: &BTreeSet<NodeId>) -> Vec<String> 
 fn domains(tables: &Tables, by: &str) -> VecDeque<FailureDomain> {
     let mut domains: BTreeMap<(String, Option<NodeId>), Vec<HostName>> = BTreeMap::new();
     for node in tables.nodes() {
-        let host = HostName { node: node.id, hostname: display_name(node) };
+        let host = HostName {
+            node: node.id,
+            hostname: display_name(node),
+        };
         // A node without the label is its own domain.
         let key = match label_value(by, node) {
             Some(value) => (value.to_owned(), None),
@@ -207,12 +250,20 @@ fn domains(tables: &Tables, by: &str) -> VecDeque<FailureDomain> {
         };
         domains.entry(key).or_default().push(host);
     }
-    domains.into_iter().map(|((name, _), hosts)| FailureDomain { name, hosts }).collect()
+    domains
+        .into_iter()
+        .map(|((name, _), hosts)| FailureDomain { name, hosts })
+        .collect()
 }
 
 /// Returns the task's node if the task is assigned, not terminal, and the node is not down.
 pub(super) fn host(tables: &Tables, task: &Task) -> Option<HostName> {
     let state = task.status.state;
-    let node: NodeId = task.node.filter(|_| state >= TaskState::Assigned && !state.is_terminal())?;
-    (!is_down_or_removed(tables, node)).then(|| HostName { node, hostname: node_name(tables, node) })
+    let node: NodeId = task
+        .node
+        .filter(|_| state >= TaskState::Assigned && !state.is_terminal())?;
+    (!is_down_or_removed(tables, node)).then(|| HostName {
+        node,
+        hostname: node_name(tables, node),
+    })
 }

@@ -50,9 +50,20 @@ impl PlanRun {
         let notes = apply(&mut sandbox, what_if, members)?;
         let nodes = find_nodes(sandbox.tables(), what_if.drain.iter().chain(&what_if.lose))?;
         let evacuated = records::service_data_on(sandbox.tables(), &nodes);
-        let service = what_if.spec.as_ref().and_then(|spec| sandbox.tables().service_named(&spec.name));
-        let canary = service.filter(|service| service.canary.is_some()).map(|service| service.id);
-        Ok(Self { sandbox, notes, evacuated, canary, is_complete: false })
+        let service = what_if
+            .spec
+            .as_ref()
+            .and_then(|spec| sandbox.tables().service_named(&spec.name));
+        let canary = service
+            .filter(|service| service.canary.is_some())
+            .map(|service| service.id);
+        Ok(Self {
+            sandbox,
+            notes,
+            evacuated,
+            canary,
+            is_complete: false,
+        })
     }
 
     /// Continues the simulation. Returns true once it has finished.
@@ -77,12 +88,16 @@ impl PlanRun {
     pub(crate) fn finish(mut self) -> Forecast {
         let (duration, now) = (self.sandbox.elapsed(), self.sandbox.now());
         let touched = self.sandbox.touched().clone();
-        let after: Vec<ServiceSnapshot> =
-            touched.keys().map(|id| ServiceSnapshot::capture(self.sandbox.tables(), *id, Some(now))).collect();
+        let after: Vec<ServiceSnapshot> = touched
+            .keys()
+            .map(|id| ServiceSnapshot::capture(self.sandbox.tables(), *id, Some(now)))
+            .collect();
         let mut left = self.left_behind();
         // One copy of the store serves for both ends: read the final state, then revert it to read the initial one.
         self.sandbox.undo();
-        let before = touched.keys().map(|id| ServiceSnapshot::capture(self.sandbox.tables(), *id, None));
+        let before = touched
+            .keys()
+            .map(|id| ServiceSnapshot::capture(self.sandbox.tables(), *id, None));
         let pairs = before.zip(after).zip(&touched);
         let forecasts =
             pairs.filter_map(|((before, after), (id, counts))| service_forecast(*id, *counts, (before, after)));
@@ -99,7 +114,13 @@ impl PlanRun {
         }
         left.append(&mut self.evacuated);
         let volumes = volume_list(tables, &left);
-        Forecast { services, notes: self.notes, volumes, duration, is_complete: self.is_complete }
+        Forecast {
+            services,
+            notes: self.notes,
+            volumes,
+            duration,
+            is_complete: self.is_complete,
+        }
     }
 
     /// Returns the copies that the affected services have left behind.
@@ -134,9 +155,19 @@ impl ServiceSnapshot {
         let service = tables.service(id).cloned();
         let slot_task = |(slot, tasks): (Slot, Vec<&Arc<Task>>)| {
             let task = live_task(&tasks)?;
-            Some((slot, SlotTask { task: task.id, name: task_name(task), host: host(tables, task) }))
+            Some((
+                slot,
+                SlotTask {
+                    task: task.id,
+                    name: task_name(task),
+                    host: host(tables, task),
+                },
+            ))
         };
-        let explained = service.as_deref().zip(at).map(|(service, at)| explain::service(tables, service, at));
+        let explained = service
+            .as_deref()
+            .zip(at)
+            .map(|(service, at)| explain::service(tables, service, at));
         Self {
             desired: service.as_ref().map_or(0, |service| status(tables, service).desired),
             slots: tables.service_slots(id).filter_map(slot_task).collect(),
@@ -155,7 +186,9 @@ fn find_nodes<'a>(
     tables: &Tables,
     references: impl Iterator<Item = &'a String>,
 ) -> Result<BTreeSet<NodeId>, ControlError> {
-    references.map(|reference| Ok(find_node(tables, reference)?.id)).collect()
+    references
+        .map(|reference| Ok(find_node(tables, reference)?.id))
+        .collect()
 }
 
 /// Warns about what tasks lose by leaving the nodes: local volume data, or a working version during a paused update.
@@ -172,10 +205,15 @@ fn evacuation_warnings(tables: &Tables, what_if: &WhatIf) -> Result<Vec<String>,
     let paths =
         (!paths.is_empty()).then(|| format!("these host paths stay on their host, and no move copies them: {paths}"));
     let runs_on_nodes = |service: &Service| nodes.iter().any(|node| tables.active_on(service.id, *node) > 0);
-    let paused = tables.services().filter(|service| is_paused(service) && runs_on_nodes(service)).map(|service| {
-        let name = &service.spec.name;
-        format!("the update of {name} is paused, and tasks that move get the version that failed: roll it back first")
-    });
+    let paused = tables
+        .services()
+        .filter(|service| is_paused(service) && runs_on_nodes(service))
+        .map(|service| {
+            let name = &service.spec.name;
+            format!(
+                "the update of {name} is paused, and tasks that move get the version that failed: roll it back first"
+            )
+        });
     Ok(data.into_iter().chain(paths).chain(paused).collect())
 }
 
@@ -203,17 +241,37 @@ fn apply(sandbox: &mut Sandbox, what_if: &WhatIf, members: &MembersView) -> Resu
     }
     notes.extend(evacuation_warnings(sandbox.tables(), what_if)?);
     let drained = what_if.drain.iter().map(|reference| (reference, Availability::Drain));
-    let activated = what_if.activate.iter().map(|reference| (reference, Availability::Active));
+    let activated = what_if
+        .activate
+        .iter()
+        .map(|reference| (reference, Availability::Active));
     for (reference, availability) in drained.chain(activated) {
         let node = find_node(sandbox.tables(), reference)?;
-        let spec = NodeSpec { availability, ..node.spec.clone() };
-        let request = ControlRequest::UpdateNode { node: node.id, version: node.meta.version, spec };
-        write(&mut sandbox.pending_state, &mut sandbox.random, members, &Default::default(), request)?;
+        let spec = NodeSpec {
+            availability,
+            ..node.spec.clone()
+        };
+        let request = ControlRequest::UpdateNode {
+            node: node.id,
+            version: node.meta.version,
+            spec,
+        };
+        write(
+            &mut sandbox.pending_state,
+            &mut sandbox.random,
+            members,
+            &Default::default(),
+            request,
+        )?;
     }
     let lost = find_nodes(sandbox.tables(), what_if.lose.iter())?;
     let quorum = Quorum::without(sandbox.tables(), members, &lost);
     if quorum.is_lost() {
-        let Quorum { voters, reachable, lost: lost_voters } = quorum;
+        let Quorum {
+            voters,
+            reachable,
+            lost: lost_voters,
+        } = quorum;
         notes.push(format!(
             "the managers lose their quorum: {lost_voters} of {} lost, {reachable} still reachable; none of the following happens until enough return", counted(voters, "voter")
         ));
@@ -227,18 +285,32 @@ fn apply_spec(sandbox: &mut Sandbox, spec: &ServiceSpec, members: &MembersView) 
     let mut spec = Box::new(spec.clone());
     let name = spec.name.clone();
     let (request, note) = match sandbox.tables().service_named(&name) {
-        None => (ControlRequest::CreateService { spec }, format!("service {name} is created")),
+        None => (
+            ControlRequest::CreateService { spec },
+            format!("service {name} is created"),
+        ),
         Some(existing) => {
             let credentials = &mut spec.task.container.pull_credentials;
             if credentials.is_none() {
                 credentials.clone_from(&existing.spec.task.container.pull_credentials);
             }
             let (service, version, rollback) = (existing.id, existing.meta.version, Rollback::No);
-            let request = ControlRequest::UpdateService { service, version, spec, rollback };
+            let request = ControlRequest::UpdateService {
+                service,
+                version,
+                spec,
+                rollback,
+            };
             (request, format!("service {name} is updated"))
         }
     };
-    write(&mut sandbox.pending_state, &mut sandbox.random, members, &Default::default(), request)?;
+    write(
+        &mut sandbox.pending_state,
+        &mut sandbox.random,
+        members,
+        &Default::default(),
+        request,
+    )?;
     Ok(note)
 }
 
@@ -290,7 +362,12 @@ fn changes(before: &ServiceSnapshot, after: &ServiceSnapshot) -> (Vec<TaskForeca
             (_, Some(_), Some(_), Some(_)) => TaskChange::Moves,
         };
         if let Some(slot_task) = is.or(was) {
-            changed.push(TaskForecast { name: slot_task.name.clone(), change, from, to });
+            changed.push(TaskForecast {
+                name: slot_task.name.clone(),
+                change,
+                from,
+                to,
+            });
         }
     }
     (changed, unchanged)
@@ -299,7 +376,9 @@ fn changes(before: &ServiceSnapshot, after: &ServiceSnapshot) -> (Vec<TaskForeca
 /// Returns the slot's live task, preferring a running one.
 fn live_task<'a>(tasks: &[&'a Arc<Task>]) -> Option<&'a Arc<Task>> {
     let live = || tasks.iter().rev().copied().filter(|task| is_live(task));
-    live().find(|task| task.status.state == TaskState::Running).or_else(|| live().next())
+    live()
+        .find(|task| task.status.state == TaskState::Running)
+        .or_else(|| live().next())
 }
 
 fn is_unplaced(task: &Task) -> bool {

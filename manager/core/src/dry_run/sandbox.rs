@@ -129,7 +129,10 @@ impl Budget {
 impl Sandbox {
     /// Creates a sandbox from the current state.
     pub(crate) fn new(init: SandboxInit<'_>) -> Self {
-        let unsettled = init.tables.tasks().filter(|task| next_worker_state(init.tables, task).is_some());
+        let unsettled = init
+            .tables
+            .tasks()
+            .filter(|task| next_worker_state(init.tables, task).is_some());
         let unsettled: BTreeSet<TaskId> = unsettled.map(|task| task.id).collect();
         Self {
             pending_state: PendingState::new(init.tables.clone(), init.next, init.now),
@@ -162,19 +165,31 @@ impl Sandbox {
 
     /// Simulates the loss of a node by marking it down.
     pub(super) fn lose(&mut self, node: NodeId) {
-        let running: Vec<ServiceId> =
-            self.tables().node_tasks(node).filter(|task| runs(self.tables(), task)).map(|task| task.service).collect();
+        let running: Vec<ServiceId> = self
+            .tables()
+            .node_tasks(node)
+            .filter(|task| runs(self.tables(), task))
+            .map(|task| task.service)
+            .collect();
         for service in running {
             let counts = self.count(service);
             counts.now = counts.now.saturating_sub(1);
             counts.fewest = counts.fewest.min(counts.now);
         }
         // If the node is already down, no change would mark its services dirty.
-        self.dirty.services.extend(self.pending_state.tables().node_tasks(node).map(|task| task.service));
-        let is_really_down =
-            self.tables().node(node).is_some_and(|it| it.status.state == NodeState::Down && !is_assumed_lost(it));
+        self.dirty
+            .services
+            .extend(self.pending_state.tables().node_tasks(node).map(|task| task.service));
+        let is_really_down = self
+            .tables()
+            .node(node)
+            .is_some_and(|it| it.status.state == NodeState::Down && !is_assumed_lost(it));
         let message = if is_really_down { "lost" } else { ASSUMED_LOST };
-        let step = Step::SetNodeState { node, state: NodeState::Down, message };
+        let step = Step::SetNodeState {
+            node,
+            state: NodeState::Down,
+            message,
+        };
         execute(&mut self.pending_state, &mut self.random, step);
     }
 
@@ -189,7 +204,9 @@ impl Sandbox {
                 self.pending_state.set_now(next);
                 continue;
             }
-            let Some(due) = self.timers.values().min().copied() else { return true };
+            let Some(due) = self.timers.values().min().copied() else {
+                return true;
+            };
             let now = next.max(due);
             self.pending_state.set_now(now);
             let expired = self.timers.iter().filter(|(_, at)| **at <= now).map(|(id, _)| *id);
@@ -257,7 +274,11 @@ impl Sandbox {
         let tables = self.tables();
         let orchestrated: usize = self.dirty.services.iter().map(|id| slots_to_examine(tables, *id)).sum();
         let waiting: BTreeSet<ServiceId> = tables.unplaced_tasks().map(|task| task.service).collect();
-        let scheduling = if self.dirty.schedule { tables.nodes().count() * (1 + waiting.len()) } else { 0 };
+        let scheduling = if self.dirty.schedule {
+            tables.nodes().count() * (1 + waiting.len())
+        } else {
+            0
+        };
         (orchestrated * SLOT_RECONCILERS + scheduling + self.dirty.slots.len() + 1) as u64
     }
 
@@ -269,8 +290,10 @@ impl Sandbox {
                     let (before, after) = (task.before.as_deref(), task.after.as_deref());
                     let Some(changed_task) = after.or(before) else { continue };
                     let tables = self.pending_state.tables();
-                    let (was, is) =
-                        (before.is_some_and(|it| runs(tables, it)), after.is_some_and(|it| runs(tables, it)));
+                    let (was, is) = (
+                        before.is_some_and(|it| runs(tables, it)),
+                        after.is_some_and(|it| runs(tables, it)),
+                    );
                     let (id, service) = (changed_task.id, changed_task.service);
                     let counts = self.count(service);
                     counts.now = (counts.now + u64::from(is)).saturating_sub(u64::from(was));
@@ -296,14 +319,22 @@ impl Sandbox {
     /// Returns a service's counts, and marks the service as changed.
     fn count(&mut self, service: ServiceId) -> &mut RunningCounts {
         let before = self.initially_running.get(&service).copied().unwrap_or(0);
-        self.touched.entry(service).or_insert(RunningCounts { before, now: before, fewest: before })
+        self.touched.entry(service).or_insert(RunningCounts {
+            before,
+            now: before,
+            fewest: before,
+        })
     }
 
     /// Moves every task on a ready node to its desired state. Returns false if there was nothing to do.
     fn simulate_workers(&mut self) -> bool {
         let mut any = false;
         for id in std::mem::take(&mut self.unsettled) {
-            let Some(state) = self.tables().task(id).and_then(|task| next_worker_state(self.tables(), task)) else {
+            let Some(state) = self
+                .tables()
+                .task(id)
+                .and_then(|task| next_worker_state(self.tables(), task))
+            else {
                 continue;
             };
             let now = self.pending_state.now();

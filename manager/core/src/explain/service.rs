@@ -59,8 +59,12 @@ pub fn service(tables: &Tables, service: &Service, now: Timestamp) -> ServiceExp
 
 /// Returns the per-node filter results for a global service that has no task to explain.
 fn filter_results_without_task(tables: &Tables, service: &Service, now: Timestamp) -> Vec<NodeFilterResult> {
-    let sample_task =
-        new_task((tables, now), TaskId::from_random(0), (service.id, Slot::FIRST, None), TaskState::Running);
+    let sample_task = new_task(
+        (tables, now),
+        TaskId::from_random(0),
+        (service.id, Slot::FIRST, None),
+        TaskState::Running,
+    );
     sample_task
         .filter(|_| has_no_node(tables, service))
         .map(|task| evaluate_filters(tables, &task).nodes)
@@ -70,7 +74,9 @@ fn filter_results_without_task(tables: &Tables, service: &Service, now: Timestam
 fn has_no_node(tables: &Tables, service: &Service) -> bool {
     matches!(service.spec.mode, ServiceMode::Global | ServiceMode::GlobalJob)
         && !tables.service_tasks(service.id).any(|task| is_live(task))
-        && !tables.nodes().any(|node| accepts_tasks(node) && is_eligible(service, node))
+        && !tables
+            .nodes()
+            .any(|node| accepts_tasks(node) && is_eligible(service, node))
 }
 
 /// Groups tasks with the same explanation, so that a large service needs only one explanation per group.
@@ -171,7 +177,10 @@ fn notes(tables: &Tables, service: &Service, completed: u64, now: Timestamp) -> 
             Readiness::Ready => "the deploy is waiting for the service's pre_start steps".to_owned(),
             Readiness::Pending(detail) => format!("the deploy is {detail}"),
             Readiness::Failed(failure) => {
-                format!("the deploy is waiting for {}, which failed: {}", failure.service, failure.reason)
+                format!(
+                    "the deploy is waiting for {}, which failed: {}",
+                    failure.service, failure.reason
+                )
             }
         });
     }
@@ -186,20 +195,29 @@ fn notes(tables: &Tables, service: &Service, completed: u64, now: Timestamp) -> 
         let (current, all) = live.fold((0u64, 0u64), |(current, all), task| {
             (current + u64::from(is_current(tables, service, task)), all + 1)
         });
-        notes.push(format!("{}: {current} of {} up to date", update.text(), counted(all, "task")));
+        notes.push(format!(
+            "{}: {current} of {} up to date",
+            update.text(),
+            counted(all, "task")
+        ));
     } else if let Some(update) = &service.update_status
         && update.cause().is_some_and(|cause| cause.reason.is_rollback())
     {
         notes.push(update.text());
     }
     if is_stuck(tables, service) {
-        notes.push(format!("no more tasks are created while {BLOCKED_TASKS_MAX} are waiting for a node or an address"));
+        notes.push(format!(
+            "no more tasks are created while {BLOCKED_TASKS_MAX} are waiting for a node or an address"
+        ));
     }
     notes.extend(recent_failure_note(tables, service, now));
     notes.extend(schedule_status(service).map(|cron_status| cron_status.message));
     match service.spec.mode {
         ServiceMode::ReplicatedJob { .. } if service.active_iterations().next().is_none() => {}
-        ServiceMode::ReplicatedJob { max_concurrent, total_completions } if completed < total_completions => {
+        ServiceMode::ReplicatedJob {
+            max_concurrent,
+            total_completions,
+        } if completed < total_completions => {
             notes.push(format!(
                 "{completed} of {total_completions} completed; at most {max_concurrent} run at once, and the others are queued"
             ));
@@ -232,8 +250,11 @@ pub(crate) fn status(tables: &Tables, service: &Service) -> ServiceStatus {
     };
     // If both a task on an unreachable node and its replacement completed, the slot counts once.
     let is_done = |task: &&Arc<Task>| current(task) && task.status.state == TaskState::Complete;
-    let done: BTreeSet<Slot> =
-        tasks().filter(|_| service.spec.mode.is_job()).filter(is_done).map(|task| Slot::of(task)).collect();
+    let done: BTreeSet<Slot> = tasks()
+        .filter(|_| service.spec.mode.is_job())
+        .filter(is_done)
+        .map(|task| Slot::of(task))
+        .collect();
     ServiceStatus {
         running: count(&|task| task.status.effective_state() == TaskState::Running && !is_lost(task)),
         desired,

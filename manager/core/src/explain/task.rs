@@ -57,11 +57,21 @@ struct Diagnosis {
 impl Diagnosis {
     fn new(stage: Stage, reason: impl Into<String>) -> Self {
         let (is_final, remedy, until, filter_results) = (false, String::new(), None, Vec::new());
-        Self { stage, reason: reason.into(), is_final, remedy, until, filter_results }
+        Self {
+            stage,
+            reason: reason.into(),
+            is_final,
+            remedy,
+            until,
+            filter_results,
+        }
     }
 
     fn with_remedy(self, remedy: impl Into<String>) -> Self {
-        Self { remedy: remedy.into(), ..self }
+        Self {
+            remedy: remedy.into(),
+            ..self
+        }
     }
 }
 
@@ -70,7 +80,10 @@ fn diagnose(tables: &Tables, task: &Task, now: Timestamp) -> Diagnosis {
     if state.is_terminal() {
         return ended(tables, task, now);
     }
-    if let Some(node) = task.node.filter(|_| state >= TaskState::Assigned && is_lost(tables, task)) {
+    if let Some(node) = task
+        .node
+        .filter(|_| state >= TaskState::Assigned && is_lost(tables, task))
+    {
         return lost(tables, task, node);
     }
     if let Some(diagnosis) = in_grace_period(tables, task) {
@@ -92,7 +105,9 @@ fn diagnose(tables: &Tables, task: &Task, now: Timestamp) -> Diagnosis {
 
 /// Explains a task that its node keeps while the daemon is away.
 fn in_grace_period(tables: &Tables, task: &Task) -> Option<Diagnosis> {
-    let node = task.node.filter(|node| task.status.state >= TaskState::Assigned && is_disconnected(tables, *node))?;
+    let node = task
+        .node
+        .filter(|node| task.status.state >= TaskState::Assigned && is_disconnected(tables, *node))?;
     let name = node_name(tables, node);
     let (stage, outlook) = match (is_live(task), task.status.state) {
         (false, _) => (Stage::Stopping, "is stopped when the daemon returns"),
@@ -111,8 +126,11 @@ fn withheld(tables: &Tables, task: &Task) -> Option<Diagnosis> {
     let required = required::for_task(&task.spec);
     (node.description.format_version < required).then(|| {
         let name = node_name(tables, node.id);
-        Diagnosis::new(Stage::Start, format!("requires format version {required}, which {name} does not support"))
-            .with_remedy(format!("upgrade {name}"))
+        Diagnosis::new(
+            Stage::Start,
+            format!("requires format version {required}, which {name} does not support"),
+        )
+        .with_remedy(format!("upgrade {name}"))
     })
 }
 
@@ -136,14 +154,20 @@ fn awaiting_placement(tables: &Tables, task: &Task) -> Diagnosis {
         && let Some((conflict, remedy)) = blocked_by_old_task(tables, task)
     {
         let diagnosis = Diagnosis::new(Stage::Placement, format!("{reason}; {conflict}")).with_remedy(remedy);
-        return Diagnosis { filter_results: found.nodes, ..diagnosis };
+        return Diagnosis {
+            filter_results: found.nodes,
+            ..diagnosis
+        };
     }
     let reason = match found.rejection {
         None => "a node fits; the task will be placed in the next reconcile pass".to_owned(),
         Some(reason) if tables.nodes().next().is_some() => reason,
         Some(_) => "there is no node".to_owned(),
     };
-    Diagnosis { filter_results: found.nodes, ..Diagnosis::new(Stage::Placement, reason).with_remedy(found.remedy) }
+    Diagnosis {
+        filter_results: found.nodes,
+        ..Diagnosis::new(Stage::Placement, reason).with_remedy(found.remedy)
+    }
 }
 
 /// Detects a start-first replacement that lacks resources held by the task it replaces. Returns the reason and a
@@ -153,8 +177,10 @@ fn blocked_by_old_task(tables: &Tables, task: &Task) -> Option<(String, String)>
     let mut others = slot_tasks.iter().filter(|other| other.id != task.id && is_live(other));
     let (holder, lacking) = others.find_map(|other| Some((other, capacity_conflict(tables, task, other)?)))?;
     let (node, name) = (node_name(tables, holder.node?), &task.service_name);
-    let conflict =
-        format!("task {} on {node} holds enough resources, but keeps running until this one runs", holder.id);
+    let conflict = format!(
+        "task {} on {node} holds enough resources, but keeps running until this one runs",
+        holder.id
+    );
     let remedy = format!(
         "free another {lacking} on {node}, or stop the old task first: service update --update-order stop-first {name}"
     );
@@ -168,7 +194,11 @@ fn held(tables: &Tables, task: &Task, now: Timestamp) -> Option<Diagnosis> {
     let service = tables.service(task.service)?;
     let hold = start_hold(tables, service, task, now)?;
     let is_backing_off = hold.stopping.is_empty() && task.spec.restart.delay.is_none() && task.failures > 1;
-    let before = tables.slot_tasks((service.id, Slot::of(task))).into_iter().rev().find(|other| other.id != task.id);
+    let before = tables
+        .slot_tasks((service.id, Slot::of(task)))
+        .into_iter()
+        .rev()
+        .find(|other| other.id != task.id);
     let has_not_run = before.is_some_and(|before| before.status.state == TaskState::Rejected);
     let mut reason = if is_backing_off && has_not_run {
         format!("backing off after {} failed attempts", task.failures)
@@ -180,7 +210,9 @@ fn held(tables: &Tables, task: &Task, now: Timestamp) -> Option<Diagnosis> {
         let names: Vec<String> = hold.stopping.iter().map(|id| format!("task {id}")).collect();
         format!("waiting for earlier tasks in its slot to stop: {}", names.join(", "))
     };
-    let failed = before.filter(|_| hold.stopping.is_empty()).and_then(|before| failure(before, ""));
+    let failed = before
+        .filter(|_| hold.stopping.is_empty())
+        .and_then(|before| failure(before, ""));
     if let Some(failure) = &failed {
         reason = format!("{reason}; the previous task {failure}");
     }
@@ -190,26 +222,43 @@ fn held(tables: &Tables, task: &Task, now: Timestamp) -> Option<Diagnosis> {
         reason = format!("{reason}; meanwhile its preparation failed: {}", task.status.error);
     }
     let name = &service.spec.name;
-    let check = if has_not_run { FIX_START.to_owned() } else { format!("check why they exited (service logs {name})") };
+    let check = if has_not_run {
+        FIX_START.to_owned()
+    } else {
+        format!("check why they exited (service logs {name})")
+    };
     let remedy = format!("{check}; to start at once: service update --force {name}");
     let diagnosis = Diagnosis::new(Stage::Held, reason).with_remedy(if is_backing_off || failed.is_some() {
         remedy
     } else {
         String::new()
     });
-    Some(Diagnosis { until: Some(hold.until), ..diagnosis })
+    Some(Diagnosis {
+        until: Some(hold.until),
+        ..diagnosis
+    })
 }
 
 fn starting(tables: &Tables, task: &Task) -> Diagnosis {
     let node = task.node.map_or_else(String::new, |node| node_name(tables, node));
-    let is_ready = task.node.and_then(|node| tables.node(node)).is_some_and(|it| it.status.state == NodeState::Ready);
-    if let Some(missing) =
-        task.spec.container.secrets_and_configs.iter().find(|reference| tables.secret_or_config(reference.id).is_none())
+    let is_ready = task
+        .node
+        .and_then(|node| tables.node(node))
+        .is_some_and(|it| it.status.state == NodeState::Ready);
+    if let Some(missing) = task
+        .spec
+        .container
+        .secrets_and_configs
+        .iter()
+        .find(|reference| tables.secret_or_config(reference.id).is_none())
     {
         let (kind, name) = (missing.kind, &missing.name);
         let remedy = format!("update the service to use an existing {kind}: service update --{kind}-rm {name} ...");
-        return Diagnosis::new(Stage::Start, format!("{kind} {name}, which it refers to, does not exist"))
-            .with_remedy(remedy);
+        return Diagnosis::new(
+            Stage::Start,
+            format!("{kind} {name}, which it refers to, does not exist"),
+        )
+        .with_remedy(remedy);
     }
     if let Some((reason, remedy)) = volumes::publish_delay(tables, task) {
         return Diagnosis::new(Stage::Start, reason).with_remedy(remedy);
@@ -253,13 +302,17 @@ pub(super) fn crash_loop(task: &Task, slot: &[&Arc<Task>], now: Timestamp) -> Op
         return None;
     }
     let earlier = || slot.iter().rev().skip_while(|other| other.id != task.id).skip(1);
-    let previous = earlier().next().filter(|it| matches!(it.status.state, TaskState::Failed | TaskState::Complete))?;
+    let previous = earlier()
+        .next()
+        .filter(|it| matches!(it.status.state, TaskState::Failed | TaskState::Complete))?;
     let has_crashed = |other: &&&Arc<Task>| {
         let status = &other.status;
         status.state == TaskState::Failed
             && other.spec_version == task.spec_version
             && other.job_iteration == task.job_iteration
-            && status.ran_from.is_none_or(|from| status.timestamp.since(from) < BACKOFF_RESET_AFTER)
+            && status
+                .ran_from
+                .is_none_or(|from| status.timestamp.since(from) < BACKOFF_RESET_AFTER)
     };
     // The history is short, and `failures` omits the tasks that became healthy before they crashed.
     let exits = earlier().take_while(has_crashed).count().max(task.failures as usize);
@@ -275,7 +328,9 @@ fn running(tables: &Tables, task: &Task, now: Timestamp) -> Diagnosis {
             let reason = format!("running on {node}, but {}", task.status.error);
             return Diagnosis::new(Stage::Running, reason).with_remedy(OPEN_PORT);
         }
-        let left = records::of_slot(tables, task).into_iter().filter(|record| record.is_left_behind());
+        let left = records::of_slot(tables, task)
+            .into_iter()
+            .filter(|record| record.is_left_behind());
         let problems = left.map(|record| format!("; {}", advice::left_behind(tables, &record)));
         let problems: String = problems.collect();
         return match crash_loop(task, &tables.slot_tasks((task.service, Slot::of(task))), now) {
@@ -290,8 +345,9 @@ fn running(tables: &Tables, task: &Task, now: Timestamp) -> Diagnosis {
         Some(UpdateState::Paused | UpdateState::RollbackPaused) => {
             let message = update.map_or("", |update| update.message.as_str());
             let name = &service.spec.name;
-            Diagnosis::new(Stage::Running, format!("{text}: {message}"))
-                .with_remedy(format!("to resume: service update {name}; to roll back: service rollback {name}"))
+            Diagnosis::new(Stage::Running, format!("{text}: {message}")).with_remedy(format!(
+                "to resume: service update {name}; to roll back: service rollback {name}"
+            ))
         }
         _ => Diagnosis::new(Stage::Running, format!("{text}: the update has not reached it yet")),
     }
@@ -299,8 +355,10 @@ fn running(tables: &Tables, task: &Task, now: Timestamp) -> Diagnosis {
 
 fn lost(tables: &Tables, task: &Task, node: NodeId) -> Diagnosis {
     let name = node_name(tables, node);
-    let status_message =
-        tables.node(node).map(|node| node.status.message.clone()).filter(|message| !message.is_empty());
+    let status_message = tables
+        .node(node)
+        .map(|node| node.status.message.clone())
+        .filter(|message| !message.is_empty());
     let why = status_message.map_or_else(String::new, |message| format!(" ({message})"));
     let next = replacement(tables, task).map_or_else(String::new, |id| format!("; task {id} replaces it"));
     let is_assumed = tables.node(node).is_some_and(|node| is_assumed_lost(node));
@@ -326,14 +384,23 @@ fn stopping(tables: &Tables, task: &Task) -> Diagnosis {
         return Diagnosis::new(Stage::Stopping, "shut down before it was assigned to a node");
     }
     let node = task.node.map_or_else(String::new, |node| node_name(tables, node));
-    let drains = if task.status.draining { "; its connections are being drained first" } else { "" };
+    let drains = if task.status.draining {
+        "; its connections are being drained first"
+    } else {
+        ""
+    };
     let next = replacement(tables, task).map_or_else(String::new, |id| format!("; task {id} replaces it"));
-    Diagnosis::new(Stage::Stopping, format!("no longer needed: {node} is stopping it{drains}{next}"))
+    Diagnosis::new(
+        Stage::Stopping,
+        format!("no longer needed: {node} is stopping it{drains}{next}"),
+    )
 }
 
 fn ended(tables: &Tables, task: &Task, now: Timestamp) -> Diagnosis {
     let status = &task.status;
-    let node = task.node.map_or_else(String::new, |node| format!(" on {}", node_name(tables, node)));
+    let node = task
+        .node
+        .map_or_else(String::new, |node| format!(" on {}", node_name(tables, node)));
     let how = match status.state {
         TaskState::Complete => format!("completed{node}"),
         TaskState::Orphaned => format!("was orphaned: {}", status.message),
@@ -352,9 +419,16 @@ fn ended(tables: &Tables, task: &Task, now: Timestamp) -> Diagnosis {
     }
     if !is_finished(service, &tasks) {
         let waits = start_hold(tables, service, task, now).filter(|_| task.desired == TaskState::Ready);
-        let when = if waits.is_some() { "after the restart delay" } else { "in the next reconcile pass" };
+        let when = if waits.is_some() {
+            "after the restart delay"
+        } else {
+            "in the next reconcile pass"
+        };
         let diagnosis = Diagnosis::new(Stage::Ended, format!("{how}; a replacement will be created {when}"));
-        return Diagnosis { until: waits.map(|hold| hold.until), ..diagnosis };
+        return Diagnosis {
+            until: waits.map(|hold| hold.until),
+            ..diagnosis
+        };
     }
     let policy = &task.spec.restart;
     let why = match policy.condition {
@@ -362,14 +436,24 @@ fn ended(tables: &Tables, task: &Task, now: Timestamp) -> Diagnosis {
         RestartCondition::OnFailure if status.state == TaskState::Complete => {
             "its restart condition is on-failure".to_owned()
         }
-        _ => format!("its restart policy allows only {}", counted(policy.max_attempts, "restart")),
+        _ => format!(
+            "its restart policy allows only {}",
+            counted(policy.max_attempts, "restart")
+        ),
     };
     let name = &service.spec.name;
     let has_not_run = status.state == TaskState::Rejected;
-    let check = if has_not_run { FIX_START.to_owned() } else { format!("check why it exited (service logs {name})") };
+    let check = if has_not_run {
+        FIX_START.to_owned()
+    } else {
+        format!("check why it exited (service logs {name})")
+    };
     let remedy = format!("{check}, then: service update --force {name}");
     let diagnosis = Diagnosis::new(Stage::Ended, format!("{how}; it will not be replaced: {why}")).with_remedy(remedy);
-    Diagnosis { is_final: true, ..diagnosis }
+    Diagnosis {
+        is_final: true,
+        ..diagnosis
+    }
 }
 
 const OPEN_PORT: &str =

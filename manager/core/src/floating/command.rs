@@ -9,7 +9,10 @@ pub(super) fn wanted(command: &str, status: &FloatingStatus) -> Option<FloatingC
     if status.is_paused || status.serving.is_empty() {
         return None;
     }
-    Some(FloatingCommand { command: Sensitive(command.to_owned()), environment: environment(status) })
+    Some(FloatingCommand {
+        command: Sensitive(command.to_owned()),
+        environment: environment(status),
+    })
 }
 
 fn environment(status: &FloatingStatus) -> Vec<(&'static str, String)> {
@@ -30,5 +33,7 @@ fn environment(status: &FloatingStatus) -> Vec<(&'static str, String)> {
 /// A node chooses its own name, which a script must not take for several words, a pattern or an option.
 fn word(name: &str) -> String {
     let is_safe = |index: usize, it: char| it.is_ascii_alphanumeric() || (index > 0 && ".-".contains(it));
-    name.char_indices().map(|(index, it)| if is_safe(index, it) { it } else { '_' }).collect()
+    name.char_indices()
+        .map(|(index, it)| if is_safe(index, it) { it } else { '_' })
+        .collect()
 }

@@ -69,7 +69,10 @@ impl Controller {
     }
 
     pub(crate) fn on_change(&mut self, change: &Change) {
-        self.is_due |= matches!(change, Change::Node(_) | Change::Cluster(_) | Change::FloatingAddress(_));
+        self.is_due |= matches!(
+            change,
+            Change::Node(_) | Change::Cluster(_) | Change::FloatingAddress(_)
+        );
         // It may have a DNS provider's credentials.
         self.is_due |= matches!(change, Change::SecretOrConfig(_));
         if let Change::Node(node) = change
@@ -104,13 +107,18 @@ impl Controller {
         let is_valid =
             |it: &FloatingAddress| settings.addresses.contains(&it.address) && tables.node(it.holder).is_some();
         let obsolete = tables.floating_addresses().filter(|record| !is_valid(record));
-        let mut steps: Vec<Step> = obsolete.map(|record| Step::DeleteFloatingAddress { id: record.id }).collect();
+        let mut steps: Vec<Step> = obsolete
+            .map(|record| Step::DeleteFloatingAddress { id: record.id })
+            .collect();
         if settings.addresses.is_empty() {
             return steps;
         }
         let serving = self.serving(tables, contact);
-        let mut holders: BTreeMap<IpAddr, NodeId> =
-            tables.floating_addresses().filter(|it| is_valid(it)).map(|it| (it.address, it.holder)).collect();
+        let mut holders: BTreeMap<IpAddr, NodeId> = tables
+            .floating_addresses()
+            .filter(|it| is_valid(it))
+            .map(|it| (it.address, it.holder))
+            .collect();
         for &address in &settings.addresses {
             let holder = holders.get(&address).copied();
             let mut candidates = serving.clone();
@@ -127,10 +135,17 @@ impl Controller {
             // The loss of the leader takes longest to notice.
             let rank = |node: &NodeId| (*node == self.leader, holders.values().filter(|it| *it == node).count());
             let id = floating_id(address);
-            if let Some(next) = successors.into_iter().filter(|node| contact.is_current(*node)).min_by_key(rank) {
+            if let Some(next) = successors
+                .into_iter()
+                .filter(|node| contact.is_current(*node))
+                .min_by_key(rank)
+            {
                 holders.insert(address, next);
                 let previous = holder.filter(|node| is_running(tables, contact, *node));
-                let meta = Meta { created_at: now, ..Meta::default() };
+                let meta = Meta {
+                    created_at: now,
+                    ..Meta::default()
+                };
                 steps.push(Step::SetFloatingAddress(Box::new(FloatingAddress {
                     id,
                     meta,
@@ -184,7 +199,10 @@ impl Controller {
         let previous = record.previous?;
         let moved_at = self.command.idle_since().map(|since| since.max(record.meta.updated_at));
         if moved_at.is_some_and(|at| now.since(at) >= HANDOVER) || !is_running(tables, contact, previous) {
-            return Some(Step::SetFloatingAddress(Box::new(FloatingAddress { previous: None, ..record.clone() })));
+            return Some(Step::SetFloatingAddress(Box::new(FloatingAddress {
+                previous: None,
+                ..record.clone()
+            })));
         }
         self.leaving.insert(previous);
         self.is_waiting = true;
@@ -203,14 +221,29 @@ impl Controller {
         let settings = settings(tables);
         let hosts = published_hosts(tables);
         let is_used = settings.is_used() || !hosts.is_empty();
-        let mut status = if is_used { self.status(tables, contact) } else { FloatingStatus::default() };
-        self.command.set_wanted(settings.command.and_then(|text| command::wanted(text, &status)), index, now);
+        let mut status = if is_used {
+            self.status(tables, contact)
+        } else {
+            FloatingStatus::default()
+        };
+        self.command.set_wanted(
+            settings.command.and_then(|text| command::wanted(text, &status)),
+            index,
+            now,
+        );
         let publishes = !hosts.is_empty() && !status.is_paused;
-        let records = if publishes { records::wanted(tables, &hosts, &status.serving) } else { None };
+        let records = if publishes {
+            records::wanted(tables, &hosts, &status.serving)
+        } else {
+            None
+        };
         self.records.set_wanted(records, index, now);
         status.command = settings.command.map(|_| self.command.status());
         status.records = self.records_status(tables);
-        FloatingStatus { serving: Vec::new(), ..status }
+        FloatingStatus {
+            serving: Vec::new(),
+            ..status
+        }
     }
 
     pub(crate) fn status(&self, tables: &Tables, contact: &dyn Contact) -> FloatingStatus {
@@ -219,14 +252,20 @@ impl Controller {
             let record = tables.floating_address(floating_id(*address));
             let fault = match record.map(|record| record.holder) {
                 None => Some("no node holds it".to_owned()),
-                Some(holder) if is_running(tables, contact, holder) => {
-                    self.errors.get(&holder).map(|error| format!("{}: {error}", node_name(tables, holder)))
-                }
+                Some(holder) if is_running(tables, contact, holder) => self
+                    .errors
+                    .get(&holder)
+                    .map(|error| format!("{}: {error}", node_name(tables, holder))),
                 Some(holder) => Some(format!("its holder {} is unreachable", node_name(tables, holder))),
             };
             let holder = record.and_then(|record| describe(tables.node(record.holder)?));
             let previous = record.and_then(|record| describe(tables.node(record.previous?)?));
-            FloatingAddressView { address: *address, holder, previous, fault }
+            FloatingAddressView {
+                address: *address,
+                holder,
+                previous,
+                fault,
+            }
         };
         FloatingStatus {
             addresses: settings.addresses.iter().map(view).collect(),
@@ -251,12 +290,18 @@ impl Controller {
 }
 
 fn describe(node: &Node) -> Option<FloatingNode> {
-    Some(FloatingNode { id: node.id, name: display_name(node), address: advertised_address(node)? })
+    Some(FloatingNode {
+        id: node.id,
+        name: display_name(node),
+        address: advertised_address(node)?,
+    })
 }
 
 /// Returns whether the host still answers, as far as the leader knows.
 fn is_running(tables: &Tables, contact: &dyn Contact, id: NodeId) -> bool {
-    let is_up = tables.node(id).is_some_and(|it| it.status.state != NodeState::Down || it.status.is_shutting_down());
+    let is_up = tables
+        .node(id)
+        .is_some_and(|it| it.status.state != NodeState::Down || it.status.is_shutting_down());
     is_up && !contact.is_suspect(id)
 }
 

@@ -17,25 +17,41 @@ use crate::store::Tables;
 /// Returns `None` if no serving node has a public address.
 pub(super) fn wanted(tables: &Tables, hosts: &[&str], serving: &[FloatingNode]) -> Option<AddressRecords> {
     let all: BTreeSet<IpAddr> = serving.iter().flat_map(|node| public_addresses(tables, node)).collect();
-    let ipv4 = all.iter().filter(|address| address.is_ipv4()).take(PUBLISHED_ADDRESSES_MAX);
-    let ipv6 = all.iter().filter(|address| address.is_ipv6()).take(PUBLISHED_ADDRESSES_MAX);
+    let ipv4 = all
+        .iter()
+        .filter(|address| address.is_ipv4())
+        .take(PUBLISHED_ADDRESSES_MAX);
+    let ipv6 = all
+        .iter()
+        .filter(|address| address.is_ipv6())
+        .take(PUBLISHED_ADDRESSES_MAX);
     let addresses: Vec<IpAddr> = ipv4.chain(ipv6).copied().collect();
     if addresses.is_empty() {
         return None;
     }
-    let hosts = hosts.iter().map(|host| ((*host).to_owned(), provider(tables, host))).collect();
+    let hosts = hosts
+        .iter()
+        .map(|host| ((*host).to_owned(), provider(tables, host)))
+        .collect();
     Some(AddressRecords { hosts, addresses })
 }
 
 /// In a cloud, nodes advertise private addresses, which would take a working site off the internet.
 fn public_addresses(tables: &Tables, node: &FloatingNode) -> Vec<IpAddr> {
-    let stated = tables.node(node.id).and_then(|stored| stated_addresses(&stored.spec.labels).ok()).unwrap_or_default();
+    let stated = tables
+        .node(node.id)
+        .and_then(|stored| stated_addresses(&stored.spec.labels).ok())
+        .unwrap_or_default();
     let is_private = match node.address {
         // The second range is 100.64.0.0/10, for carrier-grade NAT.
         IpAddr::V4(address) => address.is_private() || matches!(address.octets(), [100, 64..128, ..]),
         IpAddr::V6(address) => address.is_unique_local(),
     };
-    if stated.is_empty() && !is_private && is_unicast(node.address) { vec![node.address] } else { stated }
+    if stated.is_empty() && !is_private && is_unicast(node.address) {
+        vec![node.address]
+    } else {
+        stated
+    }
 }
 
 /// Reads the public addresses in a node's labels.

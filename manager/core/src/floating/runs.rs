@@ -25,7 +25,15 @@ pub(crate) struct Runs<Work> {
 impl<Work: Clone + PartialEq> Runs<Work> {
     pub(super) fn new(now: Timestamp) -> Self {
         let not_before = now + FLOATING_COMMAND_SETTLE;
-        Self { wanted: None, index: 0, succeeded_at: None, running: None, failures: 0, error: None, not_before }
+        Self {
+            wanted: None,
+            index: 0,
+            succeeded_at: None,
+            running: None,
+            failures: 0,
+            error: None,
+            not_before,
+        }
     }
 
     /// Ends the current pause, because clients may be waiting.
@@ -60,7 +68,9 @@ impl<Work: Clone + PartialEq> Runs<Work> {
     }
 
     pub(crate) fn on_end(&mut self, started: Timestamp, result: Result<(), String>, now: Timestamp) {
-        let Some((_, ran)) = self.running.take_if(|(at, _)| *at == started) else { return };
+        let Some((_, ran)) = self.running.take_if(|(at, _)| *at == started) else {
+            return;
+        };
         let Some(wanted) = &self.wanted else { return };
         self.error = result.err();
         if ran != *wanted {
@@ -82,10 +92,17 @@ impl<Work: Clone + PartialEq> Runs<Work> {
 
     /// Returns since when no run has been needed, or `None` if one is.
     pub(super) fn idle_since(&self) -> Option<Timestamp> {
-        if self.wanted.is_some() { self.succeeded_at } else { Some(Timestamp::default()) }
+        if self.wanted.is_some() {
+            self.succeeded_at
+        } else {
+            Some(Timestamp::default())
+        }
     }
 
     pub(super) fn status(&self) -> FloatingCommandStatus {
-        FloatingCommandStatus { is_current: self.succeeded_at.is_some(), error: self.error.clone() }
+        FloatingCommandStatus {
+            is_current: self.succeeded_at.is_some(),
+            error: self.error.clone(),
+        }
     }
 }

@@ -83,7 +83,9 @@ impl Settings {
 }
 
 fn standby(labels: &Labels) -> Result<Option<StandbySettings>, LabelError> {
-    let Some(interval) = label::duration(labels, STANDBY)? else { return Ok(None) };
+    let Some(interval) = label::duration(labels, STANDBY)? else {
+        return Ok(None);
+    };
     let failover_after = match labels.get(FAILOVER_AFTER).map(|text| text.trim()) {
         // Managers of earlier releases read no other spelling of zero.
         Some("0" | "0s") => Some(Duration::ZERO),
@@ -91,18 +93,31 @@ fn standby(labels: &Labels) -> Result<Option<StandbySettings>, LabelError> {
     };
     let max_age = label::duration(labels, STANDBY_MAX_AGE)?.unwrap_or(late_after(interval));
     if max_age < interval {
-        return Err(LabelError::new(STANDBY_MAX_AGE, &format!("{max_age:?} is too short: use at least {interval:?}")));
+        return Err(LabelError::new(
+            STANDBY_MAX_AGE,
+            &format!("{max_age:?} is too short: use at least {interval:?}"),
+        ));
     }
-    Ok(Some(StandbySettings { interval, failover_after, max_age }))
+    Ok(Some(StandbySettings {
+        interval,
+        failover_after,
+        max_age,
+    }))
 }
 
 fn backup(labels: &Labels) -> Result<Option<BackupSettings>, LabelError> {
-    let (Some(to), Some(secret)) = (labels.get(BACKUP_TO), labels.get(BACKUP_SECRET)) else { return Ok(None) };
+    let (Some(to), Some(secret)) = (labels.get(BACKUP_TO), labels.get(BACKUP_SECRET)) else {
+        return Ok(None);
+    };
     let schedule = |key| Schedule::from_label(labels, key, BACKUP_TIMEZONE);
     Ok(Some(BackupSettings {
         to: location(to.trim())?,
         secret: secret.trim().to_owned(),
-        schedule: if is_manual(labels) { None } else { schedule(BACKUP_SCHEDULE)? },
+        schedule: if is_manual(labels) {
+            None
+        } else {
+            schedule(BACKUP_SCHEDULE)?
+        },
         is_manual: is_manual(labels),
         verify_schedule: schedule(VERIFY_SCHEDULE)?,
         keep: retention(labels)?,
@@ -114,7 +129,10 @@ fn backup(labels: &Labels) -> Result<Option<BackupSettings>, LabelError> {
 fn location(text: &str) -> Result<String, LabelError> {
     let text = text.strip_prefix("local:").unwrap_or(text);
     if !text.starts_with('/') && !text.starts_with("sftp:") && text.contains('@') {
-        return Err(LabelError::new(BACKUP_TO, "it must not contain a user or a password: put them in the secret"));
+        return Err(LabelError::new(
+            BACKUP_TO,
+            "it must not contain a user or a password: put them in the secret",
+        ));
     }
     let has_safe_type = text
         .split_once(':')
@@ -147,13 +165,21 @@ fn retention(labels: &Labels) -> Result<Vec<String>, LabelError> {
             return Err(LabelError::invalid(BACKUP_KEEP, part, fix));
         }
     }
-    Ok(rules.into_iter().map(|(period, value)| format!("{period}={value}")).collect())
+    Ok(rules
+        .into_iter()
+        .map(|(period, value)| format!("{period}={value}"))
+        .collect())
 }
 
 /// Returns the source of a bind mount, if `listed` is that or its target.
 pub(crate) fn bind_source<'a>(mount: &'a Mount, listed: &str) -> Option<&'a String> {
-    let MountKind::Bind { source, .. } = &mount.kind else { return None };
-    [source, &mount.target].iter().any(|path| Path::new(path) == Path::new(listed)).then_some(source)
+    let MountKind::Bind { source, .. } = &mount.kind else {
+        return None;
+    };
+    [source, &mount.target]
+        .iter()
+        .any(|path| Path::new(path) == Path::new(listed))
+        .then_some(source)
 }
 
 #[cfg(test)]
@@ -161,16 +187,31 @@ mod tests {
     use super::*;
 
     fn parse(key: &str, value: &str) -> Result<Settings, LabelError> {
-        let pairs = [(BACKUP_TO, "/backups"), (BACKUP_SECRET, "keys"), (STANDBY, "1m"), (key, value)];
-        Settings::from_labels(&pairs.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect())
+        let pairs = [
+            (BACKUP_TO, "/backups"),
+            (BACKUP_SECRET, "keys"),
+            (STANDBY, "1m"),
+            (key, value),
+        ];
+        Settings::from_labels(
+            &pairs
+                .into_iter()
+                .map(|(key, value)| (key.to_owned(), value.to_owned()))
+                .collect(),
+        )
     }
 
     #[test]
     fn retention_becomes_options_of_restic() {
-        for (text, expected) in
-            [("7", "last=7"), ("30d", "within=30d"), ("weekly=4, daily=7,12h", "daily=7 weekly=4 within=12h")]
-        {
-            assert_eq!(parse(BACKUP_KEEP, text).unwrap().backup.unwrap().keep.join(" "), expected);
+        for (text, expected) in [
+            ("7", "last=7"),
+            ("30d", "within=30d"),
+            ("weekly=4, daily=7,12h", "daily=7 weekly=4 within=12h"),
+        ] {
+            assert_eq!(
+                parse(BACKUP_KEEP, text).unwrap().backup.unwrap().keep.join(" "),
+                expected
+            );
         }
     }
 
@@ -190,7 +231,10 @@ mod tests {
                     "rest:https://a:hunter2@host/",
                 ],
             ),
-            (BACKUP_KEEP, &["0", "", "-1", "daily=0", "tag=1", "5m", "7,8", "7 --prune"]),
+            (
+                BACKUP_KEEP,
+                &["0", "", "-1", "daily=0", "tag=1", "5m", "7,8", "7 --prune"],
+            ),
             (BACKUP_SCHEDULE, &["daily", "0 3 * *"]),
             (VERIFY_SCHEDULE, &["true", "manual"]),
             (BACKUP_TIMEZONE, &["UTC"]),
@@ -202,7 +246,10 @@ mod tests {
         for (key, values) in cases {
             for value in values {
                 let error = parse(key, value).unwrap_err().to_string();
-                assert!(error.starts_with(&format!("label {key}")) && !error.contains("hunter2"), "{value:?}: {error}");
+                assert!(
+                    error.starts_with(&format!("label {key}")) && !error.contains("hunter2"),
+                    "{value:?}: {error}"
+                );
             }
         }
     }

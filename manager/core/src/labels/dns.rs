@@ -54,18 +54,23 @@ pub struct HttpApi {
 
 /// Returns whether the host is the domain or a name in it.
 pub(crate) fn is_in_domain(host: &str, domain: &str) -> bool {
-    host.strip_suffix(domain).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
+    host.strip_suffix(domain)
+        .is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
 }
 
 /// Returns each domain that has a provider, with the name of that provider's secret.
 pub(crate) fn providers(labels: &Labels) -> impl Iterator<Item = (&str, &str)> {
-    label::entries(labels, DNS_PROVIDERS).into_iter().filter_map(|entry| entry.split_once('='))
+    label::entries(labels, DNS_PROVIDERS)
+        .into_iter()
+        .filter_map(|entry| entry.split_once('='))
 }
 
 /// Returns the name of the secret for the longest domain that contains the host.
 pub(crate) fn provider_secret<'a>(labels: &'a Labels, host: &str) -> Option<&'a str> {
     let matching = providers(labels).filter(|(domain, _)| is_in_domain(host, domain));
-    matching.max_by_key(|(domain, _)| domain.len()).map(|(_, secret)| secret)
+    matching
+        .max_by_key(|(domain, _)| domain.len())
+        .map(|(_, secret)| secret)
 }
 
 /// Returns the hosts whose address records follow the serving nodes.
@@ -82,8 +87,13 @@ impl Provider {
             if !is_word(&token) {
                 return Err("CF_DNS_API_TOKEN must be one word: give only the token".to_owned());
             }
-            let url = rest.url("CF_BASE_URL")?.unwrap_or_else(|| Sensitive(CLOUDFLARE.to_owned()));
-            ProviderApi::Cloudflare(HttpApi { url, authorization: Some(Sensitive(format!("Bearer {token}"))) })
+            let url = rest
+                .url("CF_BASE_URL")?
+                .unwrap_or_else(|| Sensitive(CLOUDFLARE.to_owned()));
+            ProviderApi::Cloudflare(HttpApi {
+                url,
+                authorization: Some(Sensitive(format!("Bearer {token}"))),
+            })
         } else if let Some(url) = rest.url("HTTPREQ_ENDPOINT")? {
             let mut authorization = None;
             if let Some(user) = rest.take("HTTPREQ_USERNAME") {
@@ -94,7 +104,10 @@ impl Provider {
         } else {
             return Err(format!("it names no provider: {CHOICE}"));
         };
-        let resolver = rest.take("DNS_RESOLVER").map(|text| with_port(&text).parse()).transpose();
+        let resolver = rest
+            .take("DNS_RESOLVER")
+            .map(|text| with_port(&text).parse())
+            .transpose();
         let resolver = resolver.map_err(|_| "DNS_RESOLVER must be an IP address, optionally with a port")?;
         match rest.0.keys().next() {
             Some(name) => Err(format!("{name} would have no effect: {CHOICE}")),
@@ -108,7 +121,10 @@ struct Variables(BTreeMap<String, Sensitive>);
 
 impl Variables {
     fn take(&mut self, name: &str) -> Option<String> {
-        self.0.remove(name).map(|value| value.0).filter(|value| !value.is_empty())
+        self.0
+            .remove(name)
+            .map(|value| value.0)
+            .filter(|value| !value.is_empty())
     }
 
     fn require(&mut self, name: &str) -> Result<String, String> {
@@ -117,9 +133,14 @@ impl Variables {
 
     fn url(&mut self, name: &str) -> Result<Option<Sensitive>, String> {
         let Some(url) = self.take(name) else { return Ok(None) };
-        let rest = url.strip_prefix("https://").or(url.strip_prefix("http://")).unwrap_or_default();
+        let rest = url
+            .strip_prefix("https://")
+            .or(url.strip_prefix("http://"))
+            .unwrap_or_default();
         if !is_word(rest) || rest.contains(['@', '?', '#']) {
-            return Err(format!("{name} must be an http:// or https:// URL without a user or a query"));
+            return Err(format!(
+                "{name} must be an http:// or https:// URL without a user or a query"
+            ));
         }
         Ok(Some(Sensitive(url.trim_end_matches('/').to_owned())))
     }
@@ -127,22 +148,36 @@ impl Variables {
 
 fn update_server(server: &str, rest: &mut Variables) -> Result<UpdateServer, String> {
     let address = with_port(server);
-    let has_port = address.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+    let has_port = address
+        .rsplit_once(':')
+        .is_some_and(|(_, port)| port.parse::<u16>().is_ok());
     if !is_word(&address) || !has_port {
         return Err("RFC2136_NAMESERVER must be HOST or HOST:PORT".to_owned());
     }
     let key_name = rest.require("RFC2136_TSIG_KEY")?;
-    if !key_name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte)) {
+    if !key_name
+        .bytes()
+        .all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
+    {
         return Err("RFC2136_TSIG_KEY must be the key's name".to_owned());
     }
     let key = STANDARD.decode(rest.require("RFC2136_TSIG_SECRET")?);
     let key = key.map_err(|_| "RFC2136_TSIG_SECRET must be in Base64")?.into();
     let algorithm = rest.take("RFC2136_TSIG_ALGORITHM");
-    let algorithm = algorithm.as_deref().unwrap_or("hmac-sha256").trim_end_matches('.').to_ascii_lowercase();
+    let algorithm = algorithm
+        .as_deref()
+        .unwrap_or("hmac-sha256")
+        .trim_end_matches('.')
+        .to_ascii_lowercase();
     if !["hmac-sha256", "hmac-sha384", "hmac-sha512"].contains(&algorithm.as_str()) {
         return Err("RFC2136_TSIG_ALGORITHM must be hmac-sha256, hmac-sha384 or hmac-sha512".to_owned());
     }
-    Ok(UpdateServer { address, key_name, algorithm, key })
+    Ok(UpdateServer {
+        address,
+        key_name,
+        algorithm,
+        key,
+    })
 }
 
 fn with_port(server: &str) -> String {
@@ -169,13 +204,22 @@ mod tests {
     fn the_longest_domain_chooses_the_provider() {
         let labels = Labels::from([(DNS_PROVIDERS.to_owned(), "eu.a.com=inner, a.com=outer".to_owned())]);
         let found = ["a.com", "*.a.com", "*.eu.a.com", "neu.a.com", "ba.com"].map(|it| provider_secret(&labels, it));
-        assert_eq!(found, [Some("outer"), Some("outer"), Some("inner"), Some("outer"), None]);
+        assert_eq!(
+            found,
+            [Some("outer"), Some("outer"), Some("inner"), Some("outer"), None]
+        );
     }
 
     #[test]
     fn servers_get_the_default_port() {
-        for (server, expected) in [("ns.a.com", "ns.a.com:53"), ("fd00::1", "[fd00::1]:53"), ("[::1]:54", "[::1]:54")] {
-            let provider = parse(&format!("RFC2136_NAMESERVER={server} RFC2136_TSIG_KEY=k. RFC2136_TSIG_SECRET=YQ=="));
+        for (server, expected) in [
+            ("ns.a.com", "ns.a.com:53"),
+            ("fd00::1", "[fd00::1]:53"),
+            ("[::1]:54", "[::1]:54"),
+        ] {
+            let provider = parse(&format!(
+                "RFC2136_NAMESERVER={server} RFC2136_TSIG_KEY=k. RFC2136_TSIG_SECRET=YQ=="
+            ));
             assert!(matches!(provider.unwrap().api, ProviderApi::Rfc2136(server) if server.address == expected));
         }
     }
@@ -186,17 +230,35 @@ mod tests {
             ("hunter2", "line 1 is not NAME=VALUE"),
             ("CF_API_KEY=hunter2", "CF_API_KEY on line 1 is not allowed"),
             ("CF_DNS_API_TOKEN=", "names no provider"),
-            ("CF_DNS_API_TOKEN=hunter2 HTTPREQ_ENDPOINT=http://a", "HTTPREQ_ENDPOINT would have no effect"),
+            (
+                "CF_DNS_API_TOKEN=hunter2 HTTPREQ_ENDPOINT=http://a",
+                "HTTPREQ_ENDPOINT would have no effect",
+            ),
             ("CF_DNS_API_TOKEN=a DNS_RESOLVER=hunter2", "must be an IP address"),
             ("HTTPREQ_ENDPOINT=https://a:hunter2@b", "without a user"),
-            ("HTTPREQ_ENDPOINT=http://a HTTPREQ_USERNAME=hunter2", "must set HTTPREQ_PASSWORD"),
+            (
+                "HTTPREQ_ENDPOINT=http://a HTTPREQ_USERNAME=hunter2",
+                "must set HTTPREQ_PASSWORD",
+            ),
             ("RFC2136_NAMESERVER=a:hunter2", "HOST:PORT"),
-            ("RFC2136_NAMESERVER=a RFC2136_TSIG_SECRET=hunter2", "must set RFC2136_TSIG_KEY"),
-            ("RFC2136_NAMESERVER=a RFC2136_TSIG_KEY=k RFC2136_TSIG_SECRET=hunter2", "Base64"),
-            ("RFC2136_NAMESERVER=a RFC2136_TSIG_KEY=k RFC2136_TSIG_SECRET=YQ== RFC2136_TSIG_ALGORITHM=md5", "sha256"),
+            (
+                "RFC2136_NAMESERVER=a RFC2136_TSIG_SECRET=hunter2",
+                "must set RFC2136_TSIG_KEY",
+            ),
+            (
+                "RFC2136_NAMESERVER=a RFC2136_TSIG_KEY=k RFC2136_TSIG_SECRET=hunter2",
+                "Base64",
+            ),
+            (
+                "RFC2136_NAMESERVER=a RFC2136_TSIG_KEY=k RFC2136_TSIG_SECRET=YQ== RFC2136_TSIG_ALGORITHM=md5",
+                "sha256",
+            ),
         ] {
             let error = parse(lines).unwrap_err();
-            assert!(error.contains(expected) && !error.contains("hunter2"), "{lines}: {error}");
+            assert!(
+                error.contains(expected) && !error.contains("hunter2"),
+                "{lines}: {error}"
+            );
         }
     }
 }

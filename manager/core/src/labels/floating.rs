@@ -21,15 +21,22 @@ impl<'a> FloatingSettings<'a> {
         label::check_known(labels, FLOATING_PREFIX)?;
         let entries = label::list(labels, FLOATING_ADDRESSES)?;
         if entries.len() > FLOATING_ADDRESSES_MAX {
-            let problem = format!("it has {} addresses: list at most {FLOATING_ADDRESSES_MAX}", entries.len());
+            let problem = format!(
+                "it has {} addresses: list at most {FLOATING_ADDRESSES_MAX}",
+                entries.len()
+            );
             return Err(LabelError::new(FLOATING_ADDRESSES, &problem));
         }
         let mut addresses = Vec::new();
         for entry in entries {
             let invalid = |fix| LabelError::invalid(FLOATING_ADDRESSES, entry, fix);
-            let address = entry.parse().map_err(|_| invalid("use an IP address without a prefix length"))?;
+            let address = entry
+                .parse()
+                .map_err(|_| invalid("use an IP address without a prefix length"))?;
             if !is_unicast(address) {
-                return Err(invalid("use a unicast address that is not loopback, link-local or IPv4-mapped"));
+                return Err(invalid(
+                    "use a unicast address that is not loopback, link-local or IPv4-mapped",
+                ));
             }
             if addresses.contains(&address) {
                 return Err(invalid("list each address once"));
@@ -42,7 +49,11 @@ impl<'a> FloatingSettings<'a> {
             return Err(LabelError::new(FLOATING_COMMAND, &fix));
         }
         let is_paused = label::boolean(labels, FLOATING_PAUSED)?.unwrap_or(false);
-        Ok(Self { addresses, command, is_paused })
+        Ok(Self {
+            addresses,
+            command,
+            is_paused,
+        })
     }
 
     pub(crate) fn is_used(&self) -> bool {

@@ -15,7 +15,10 @@ pub(crate) fn requested_mtu(spec: &NetworkSpec) -> Option<u32> {
 
 /// Returns whether the network's traffic between hosts is encrypted.
 pub(crate) fn is_encrypted(spec: &NetworkSpec) -> bool {
-    spec.driver_options.get(OPTION_ENCRYPTED).and_then(|text| parse_encrypted_option(text)).unwrap_or(false)
+    spec.driver_options
+        .get(OPTION_ENCRYPTED)
+        .and_then(|text| parse_encrypted_option(text))
+        .unwrap_or(false)
 }
 
 pub(crate) fn encrypts_by_default(swarm: &ClusterSpec) -> bool {
@@ -31,7 +34,9 @@ pub(crate) fn apply_default_encryption(spec: &mut NetworkSpec, swarm: &ClusterSp
 
 /// Returns whether the `encrypted` option is true in a spelling that only YAML has, such as `yes`.
 pub(crate) fn is_encrypted_by_yaml_boolean(spec: &NetworkSpec) -> bool {
-    spec.driver_options.get(OPTION_ENCRYPTED).is_some_and(|text| parse_yaml_boolean(text) == Some(true))
+    spec.driver_options
+        .get(OPTION_ENCRYPTED)
+        .is_some_and(|text| parse_yaml_boolean(text) == Some(true))
 }
 
 fn parse_yaml_boolean(text: &str) -> Option<bool> {
@@ -44,5 +49,9 @@ fn parse_yaml_boolean(text: &str) -> Option<bool> {
 
 /// Parses the `encrypted` option with the boolean spellings of Docker and of stack files. An empty value means true.
 pub(crate) fn parse_encrypted_option(text: &str) -> Option<bool> {
-    if text.is_empty() { Some(true) } else { boolean::parse(text).or_else(|| parse_yaml_boolean(text)) }
+    if text.is_empty() {
+        Some(true)
+    } else {
+        boolean::parse(text).or_else(|| parse_yaml_boolean(text))
+    }
 }

@@ -17,10 +17,16 @@ pub(crate) fn parse(data: &[u8], allowed: &str, fix: &str) -> Result<BTreeMap<St
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
-        let (name, value) = line.strip_prefix("export ").unwrap_or(line).split_once('=').unwrap_or_default();
+        let (name, value) = line
+            .strip_prefix("export ")
+            .unwrap_or(line)
+            .split_once('=')
+            .unwrap_or_default();
         let name = name.trim();
-        let is_valid_name =
-            !name.is_empty() && name.bytes().all(|byte| matches!(byte, b'A'..=b'Z' | b'0'..=b'9' | b'_'));
+        let is_valid_name = !name.is_empty()
+            && name
+                .bytes()
+                .all(|byte| matches!(byte, b'A'..=b'Z' | b'0'..=b'9' | b'_'));
         if !is_valid_name || line.contains('\r') {
             let example = allowed.split(' ').next().unwrap_or_default();
             return Err(format!("line {number} is not NAME=VALUE, such as {example}=..."));
@@ -29,14 +35,19 @@ pub(crate) fn parse(data: &[u8], allowed: &str, fix: &str) -> Result<BTreeMap<St
             return Err(format!("{name} on line {number} is not allowed: {fix}"));
         }
         let value = value.trim();
-        let unquoted = ['"', '\''].into_iter().find_map(|quote| value.strip_prefix(quote)?.strip_suffix(quote));
+        let unquoted = ['"', '\'']
+            .into_iter()
+            .find_map(|quote| value.strip_prefix(quote)?.strip_suffix(quote));
         // The user must know exactly which password is used.
         if unquoted.is_none() && (value.contains(" #") || value.starts_with(['"', '\''])) {
             return Err(format!(
                 "the value on line {number} is ambiguous: quote all of it, and put comments on their own lines"
             ));
         }
-        if variables.insert(name.to_owned(), Sensitive(unquoted.unwrap_or(value).to_owned())).is_some() {
+        if variables
+            .insert(name.to_owned(), Sensitive(unquoted.unwrap_or(value).to_owned()))
+            .is_some()
+        {
             return Err(format!("it sets {name} twice: remove one line"));
         }
     }

@@ -39,9 +39,18 @@ impl AwaitedChange {
             ControlRequest::RemoveService { reference } => {
                 Some((find_service(tables, reference).ok()?.id, Self::Removal))
             }
-            ControlRequest::UpdateService { service, spec, rollback, .. } => {
+            ControlRequest::UpdateService {
+                service,
+                spec,
+                rollback,
+                ..
+            } => {
                 let existing = tables.service(*service)?;
-                let next = if *rollback == Rollback::No { spec } else { existing.previous_spec.as_ref()? };
+                let next = if *rollback == Rollback::No {
+                    spec
+                } else {
+                    existing.previous_spec.as_ref()?
+                };
                 if existing.spec.endpoint != next.endpoint {
                     return Some((*service, Self::Ports));
                 }
@@ -60,18 +69,27 @@ impl AwaitedChange {
 
 impl Barrier {
     pub(super) fn new(id: RequestId, service: ServiceId, change: AwaitedChange, now: Timestamp) -> Self {
-        Self { id, service, change, deadline: now + BARRIER_MAX }
+        Self {
+            id,
+            service,
+            change,
+            deadline: now + BARRIER_MAX,
+        }
     }
 
     /// Builds the reply. `lagging` names the nodes that did not acknowledge.
     pub(super) fn into_reply(self, index: u64, lagging: Option<String>) -> Output {
         let warning = |done, risk| {
-            lagging.as_ref().map(|names| format!("the service is {done}, but {names} did not confirm it yet: {risk}"))
+            lagging
+                .as_ref()
+                .map(|names| format!("the service is {done}, but {names} did not confirm it yet: {risk}"))
         };
         let reply = match self.change {
             AwaitedChange::Removal => {
                 let warning = warning("removed", "connections there may still be routed to its tasks");
-                ControlReply::ServiceRemoved { warnings: Vec::from_iter(warning) }
+                ControlReply::ServiceRemoved {
+                    warnings: Vec::from_iter(warning),
+                }
             }
             AwaitedChange::Pause => lagging.map_or(ControlReply::Done, |names| ControlReply::Lagging {
                 warning: format!("{names} did not confirm the change yet, and may serve the host as before"),
@@ -81,7 +99,11 @@ impl Barrier {
             AwaitedChange::Ports => warning("updated", "the old ports may still be in effect there")
                 .map_or(ControlReply::Done, |warning| ControlReply::Lagging { warning }),
         };
-        Output::Reply { id: self.id, outcome: Ok(Answer::Control(reply)), index }
+        Output::Reply {
+            id: self.id,
+            outcome: Ok(Answer::Control(reply)),
+            index,
+        }
     }
 }
 

@@ -21,7 +21,10 @@ pub(super) struct SwarmClock {
 impl SwarmClock {
     /// Creates a clock. `written` is the time of the last write to the store.
     pub(super) fn new(own: Timestamp, written: Timestamp) -> Self {
-        Self { now: own.max(written), own }
+        Self {
+            now: own.max(written),
+            own,
+        }
     }
 
     /// Takes a reading of the leader's clock, which must not go backwards. Returns the swarm time.
@@ -50,8 +53,15 @@ mod tests {
     fn continues_from_last_write_until_own_clock_catches_up() {
         let mut clock = SwarmClock::new(Timestamp(1_000), Timestamp(1_100));
         assert_eq!((clock.now(), clock.ahead()), (Timestamp(1_100), 100));
-        assert_eq!(clock.set(Timestamp(1_800)), Timestamp(1_850), "swarm time runs slightly slow");
+        assert_eq!(
+            clock.set(Timestamp(1_800)),
+            Timestamp(1_850),
+            "swarm time runs slightly slow"
+        );
         assert_eq!(clock.set(Timestamp(3_400)), Timestamp(3_400));
-        assert_eq!(SwarmClock::new(Timestamp(1_000), Timestamp(900)).set(Timestamp(1_010)), Timestamp(1_010));
+        assert_eq!(
+            SwarmClock::new(Timestamp(1_000), Timestamp(900)).set(Timestamp(1_010)),
+            Timestamp(1_010)
+        );
     }
 }

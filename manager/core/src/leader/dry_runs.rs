@@ -54,9 +54,10 @@ impl LeaderState {
         members: &MembersView,
     ) -> Option<Result<(), ControlError>> {
         let started = match request {
-            ControlRequest::Plan { what_if } => {
-                self.new_sandbox().and_then(|sandbox| PlanRun::new(sandbox, what_if, members)).map(DryRunKind::Plan)
-            }
+            ControlRequest::Plan { what_if } => self
+                .new_sandbox()
+                .and_then(|sandbox| PlanRun::new(sandbox, what_if, members))
+                .map(DryRunKind::Plan),
             ControlRequest::Survive { by } => self
                 .new_sandbox()
                 .and_then(|sandbox| FailureAnalysis::new(sandbox, by))
@@ -90,7 +91,13 @@ impl LeaderState {
     pub(super) fn sandbox(&self) -> Sandbox {
         let tables = self.pending_state.tables();
         let (random, cursor) = (self.random.clone(), self.cursor.clone());
-        Sandbox::new(SandboxInit { tables, next: self.pending_state.index(), now: self.now, random, cursor })
+        Sandbox::new(SandboxInit {
+            tables,
+            next: self.pending_state.index(),
+            now: self.now,
+            random,
+            cursor,
+        })
     }
 
     /// Returns whether dry runs should advance now. It is true at most once per tick or new request.
@@ -120,7 +127,11 @@ impl LeaderState {
                 }
             };
             let outcome = Ok(Answer::Control(access::filter(tables, run.rights.as_ref(), reply)));
-            outputs.push(Output::Reply { id: run.id, outcome, index: tables.index() });
+            outputs.push(Output::Reply {
+                id: run.id,
+                outcome,
+                index: tables.index(),
+            });
         }
         outputs
     }

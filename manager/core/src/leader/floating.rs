@@ -24,21 +24,31 @@ impl LeaderState {
         if !std::mem::take(&mut self.floating.is_due) {
             return;
         }
-        let steps = self.floating.plan(self.pending_state.tables(), &self.dispatcher, self.now);
+        let steps = self
+            .floating
+            .plan(self.pending_state.tables(), &self.dispatcher, self.now);
         execute_all(&mut self.pending_state, &mut self.random, steps);
         let index = self.pending_state.index() - u64::from(self.pending_state.is_clean());
-        let status = self.floating.review(self.pending_state.tables(), &self.dispatcher, index, self.now);
+        let status = self
+            .floating
+            .review(self.pending_state.tables(), &self.dispatcher, index, self.now);
         self.problems.on_floating(status);
     }
 
     pub(crate) fn poll_floating_command(&mut self, tables: &Tables) -> Option<Output> {
         let command = self.floating.command.poll(tables.index(), self.now)?;
-        Some(Output::RunFloatingCommand { started: self.now, command })
+        Some(Output::RunFloatingCommand {
+            started: self.now,
+            command,
+        })
     }
 
     pub(crate) fn poll_address_records(&mut self, tables: &Tables) -> Option<Output> {
         let records = self.floating.records.poll(tables.index(), self.now)?;
-        Some(Output::PublishAddresses { started: self.now, records })
+        Some(Output::PublishAddresses {
+            started: self.now,
+            records,
+        })
     }
 
     pub(crate) fn on_publishing_end(&mut self, started: Timestamp, result: Result<(), String>) {

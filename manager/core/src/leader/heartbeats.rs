@@ -40,7 +40,10 @@ struct Deadline {
 
 impl Heartbeats {
     pub(super) fn new(leader: NodeId) -> Self {
-        Self { unconnected_leader: Some(leader), ..Self::default() }
+        Self {
+            unconnected_leader: Some(leader),
+            ..Self::default()
+        }
     }
 
     /// Advances the listening time by the time since the last call, up to a cap.
@@ -50,7 +53,13 @@ impl Heartbeats {
 
     /// Starts waiting for a node to connect. `grace` is the heartbeat timeout.
     pub(super) fn expect(&mut self, node: NodeId, grace: Duration) {
-        self.deadlines.insert(node, Deadline { at: self.listened + grace * NEW_LEADER_GRACE, grace });
+        self.deadlines.insert(
+            node,
+            Deadline {
+                at: self.listened + grace * NEW_LEADER_GRACE,
+                grace,
+            },
+        );
         self.awaited.insert(node);
     }
 
@@ -67,7 +76,13 @@ impl Heartbeats {
     /// next heartbeat before it learns the new period.
     pub(super) fn on_heartbeat(&mut self, node: NodeId, grace: Duration) {
         let before = self.deadlines.get(&node).map_or(grace, |deadline| deadline.grace);
-        self.deadlines.insert(node, Deadline { at: self.listened + grace.max(before), grace });
+        self.deadlines.insert(
+            node,
+            Deadline {
+                at: self.listened + grace.max(before),
+                grace,
+            },
+        );
         self.daemon_away.remove(&node);
         if self.awaited.remove(&node) {
             self.wait_for_others(grace);
@@ -114,7 +129,9 @@ impl Heartbeats {
 
     /// Returns whether the node has missed its deadline.
     pub(super) fn is_overdue(&self, node: NodeId) -> bool {
-        let Some(deadline) = self.deadlines.get(&node) else { return false };
+        let Some(deadline) = self.deadlines.get(&node) else {
+            return false;
+        };
         let arriving_until = match self.unconnected_leader {
             Some(_) => deadline.grace * NEW_LEADER_GRACE_MAX,
             None => self.arriving_until,
@@ -154,7 +171,10 @@ mod tests {
             heartbeats.on_heartbeat(node(number), GRACE);
             assert!(!heartbeats.is_overdue(node(19)), "after {number} others");
         }
-        assert!(heartbeats.is_overdue(node(0)), "a node that connected and then stopped gets no extension");
+        assert!(
+            heartbeats.is_overdue(node(0)),
+            "a node that connected and then stopped gets no extension"
+        );
         pass(&mut heartbeats, GRACE);
         assert!(heartbeats.is_overdue(node(19)));
     }

@@ -22,7 +22,10 @@ pub(super) struct Leases {
 
 impl Leases {
     pub(super) fn new(now: Timestamp) -> Self {
-        Self { until: BTreeMap::new(), inherited: now + LEASE_EXPIRY }
+        Self {
+            until: BTreeMap::new(),
+            inherited: now + LEASE_EXPIRY,
+        }
     }
 
     /// Returns until when a task may run on the node under its lease.
@@ -35,7 +38,11 @@ impl LeaderState {
     /// Extends the stored leases that had not expired at the previous leader's last write by a full lease period. That
     /// leader's clock may have been behind this one's.
     pub(super) fn take_over_leases(&mut self, written: Timestamp) {
-        let lost = self.pending_state.tables().nodes().filter(|node| node.status.leased_until > written);
+        let lost = self
+            .pending_state
+            .tables()
+            .nodes()
+            .filter(|node| node.status.leased_until > written);
         let lost = lost.filter(|node| matches!(node.status.state, NodeState::Down | NodeState::Disconnected));
         let lost: Vec<NodeId> = lost.map(|node| node.id).collect();
         for node in lost {
@@ -60,7 +67,12 @@ impl LeaderState {
             let until = self.now + LEASE_EXPIRY;
             self.leases.until.insert(node, until);
             // A leader of an older release would see only that this node is down, and rely on the stored time.
-            if self.pending_state.tables().node(node).is_some_and(|node| node.status.is_shutting_down()) {
+            if self
+                .pending_state
+                .tables()
+                .node(node)
+                .is_some_and(|node| node.status.is_shutting_down())
+            {
                 self.pending_state.change(node, |node| node.status.leased_until = until);
             }
             Output::Renewed { node, session, number }

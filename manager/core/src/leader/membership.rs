@@ -21,7 +21,10 @@ pub(super) struct PendingConfChange {
 
 #[derive(Debug)]
 enum ConfChangeKind {
-    Join { address: String, format_version: FormatVersion },
+    Join {
+        address: String,
+        format_version: FormatVersion,
+    },
     Leave,
 }
 
@@ -34,21 +37,37 @@ impl LeaderState {
         address: String,
         format_version: FormatVersion,
     ) -> Option<Output> {
-        self.queue_conf_change(PendingConfChange { id, node, kind: ConfChangeKind::Join { address, format_version } })
+        self.queue_conf_change(PendingConfChange {
+            id,
+            node,
+            kind: ConfChangeKind::Join {
+                address,
+                format_version,
+            },
+        })
     }
 
     /// Queues a request to remove a manager from Raft.
     pub(crate) fn leave(&mut self, id: RequestId, node: NodeId) -> Option<Output> {
-        self.queue_conf_change(PendingConfChange { id, node, kind: ConfChangeKind::Leave })
+        self.queue_conf_change(PendingConfChange {
+            id,
+            node,
+            kind: ConfChangeKind::Leave,
+        })
     }
 
     /// Updates a manager's address. It is ignored if the node is no longer a member, or has rejoined with a different
     /// Raft ID.
     pub(crate) fn member_address(&mut self, member: Member) {
         let Member { raft_id, node, address } = member;
-        let known = self.pending_state.tables().node(node).and_then(|node| node.manager.as_ref());
+        let known = self
+            .pending_state
+            .tables()
+            .node(node)
+            .and_then(|node| node.manager.as_ref());
         if known.is_some_and(|known| known.raft_id == raft_id && known.address != address) {
-            self.pending_state.change(node, |node| node.manager = Some(ManagerStatus { raft_id, address }));
+            self.pending_state
+                .change(node, |node| node.manager = Some(ManagerStatus { raft_id, address }));
         }
     }
 
@@ -74,13 +93,18 @@ impl LeaderState {
             };
             let (id, node) = (change.id, change.node);
             let granted = match change.kind {
-                ConfChangeKind::Join { address, format_version } => {
-                    self.grant_join(raft_node, (id, node), address, format_version)?
-                }
+                ConfChangeKind::Join {
+                    address,
+                    format_version,
+                } => self.grant_join(raft_node, (id, node), address, format_version)?,
                 ConfChangeKind::Leave => self.grant_leave(raft_node, (id, node), members)?,
             };
             if let Err(error) = granted {
-                outputs.push(Output::Reply { id, outcome: Err(error), index: self.pending_state.tables().index() });
+                outputs.push(Output::Reply {
+                    id,
+                    outcome: Err(error),
+                    index: self.pending_state.tables().index(),
+                });
             }
         }
         Ok(outputs)
@@ -94,7 +118,10 @@ impl LeaderState {
         format_version: FormatVersion,
     ) -> Result<Result<(), ControlError>, LeadershipLost> {
         let Some(stored) = self.pending_state.tables().node(node) else {
-            return Ok(Err(ControlError::new(ControlErrorKind::NotFound, format!("node {node} not found"))));
+            return Ok(Err(ControlError::new(
+                ControlErrorKind::NotFound,
+                format!("node {node} not found"),
+            )));
         };
         if stored.spec.role != Role::Manager {
             let text = format!("node {node} is a worker: promote it before it joins the managers");
@@ -105,7 +132,8 @@ impl LeaderState {
         }
         if let Some(manager) = stored.manager.clone() {
             let raft_id = manager.raft_id;
-            self.pending_state.change(node, |node| node.manager = Some(ManagerStatus { address, ..manager }));
+            self.pending_state
+                .change(node, |node| node.manager = Some(ManagerStatus { address, ..manager }));
             self.reply_when_committed(id, PendingReply::Joined { raft_id });
             // If the address is unchanged there is nothing to propose, so reply once the previous entry is applied.
             if self.pending_state.is_clean() {
@@ -118,7 +146,8 @@ impl LeaderState {
         }
         let raft_id = self.fresh_raft_id();
         self.propose(raft_node)?;
-        self.pending_state.change(node, |node| node.manager = Some(ManagerStatus { raft_id, address }));
+        self.pending_state
+            .change(node, |node| node.manager = Some(ManagerStatus { raft_id, address }));
         let index = self.propose_membership(raft_node, MembershipChange::AddLearner(raft_id))?;
         self.reply_at(index, id, PendingReply::Joined { raft_id });
         Ok(Ok(()))
@@ -130,7 +159,11 @@ impl LeaderState {
         (id, node): (RequestId, NodeId),
         members: &MembersView,
     ) -> Result<Result<(), ControlError>, LeadershipLost> {
-        let manager = self.pending_state.tables().node(node).and_then(|node| node.manager.clone());
+        let manager = self
+            .pending_state
+            .tables()
+            .node(node)
+            .and_then(|node| node.manager.clone());
         let Some(manager) = manager else {
             let last = self.pending_state.index() - 1;
             self.reply_at(last, id, PendingReply::Ready(Answer::Left));
@@ -142,7 +175,11 @@ impl LeaderState {
         }
         if manager.raft_id == members.own {
             // The leader cannot remove itself. Transfer leadership, and let the caller retry at the next leader.
-            self.conf_changes.push_front(PendingConfChange { id, node, kind: ConfChangeKind::Leave });
+            self.conf_changes.push_front(PendingConfChange {
+                id,
+                node,
+                kind: ConfChangeKind::Leave,
+            });
             if let Some(target) = members.transfer_target() {
                 raft_node.transfer_to(target);
             }
@@ -158,7 +195,8 @@ impl LeaderState {
             None => Ok(()),
             Some(MembershipStep::Promote(raft_id)) => {
                 self.propose(raft_node)?;
-                self.propose_membership(raft_node, MembershipChange::AddVoter(raft_id)).map(drop)
+                self.propose_membership(raft_node, MembershipChange::AddVoter(raft_id))
+                    .map(drop)
             }
             Some(MembershipStep::Remove { raft_id, node }) => self.remove_member(raft_node, raft_id, node).map(drop),
             // Send the pending replies, including the one for this demotion, before leadership moves.
@@ -185,7 +223,13 @@ impl LeaderState {
 
     /// Returns a random Raft ID, so that none is reused even after its node has been removed.
     fn fresh_raft_id(&mut self) -> u64 {
-        let taken: VecDeque<u64> = self.pending_state.tables().members().iter().map(|member| member.raft_id).collect();
+        let taken: VecDeque<u64> = self
+            .pending_state
+            .tables()
+            .members()
+            .iter()
+            .map(|member| member.raft_id)
+            .collect();
         loop {
             let id = self.random.next() >> 1;
             if id != 0 && !taken.contains(&id) {

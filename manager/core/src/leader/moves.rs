@@ -23,7 +23,9 @@ impl LeaderState {
     pub(crate) fn move_reports(&mut self, node: NodeId, session: SessionId, reports: MoveReports) -> Option<Output> {
         let rejection = self.heartbeat(node, session);
         if rejection.is_none() {
-            self.cache.moves.record(self.pending_state.tables(), node, reports, self.now);
+            self.cache
+                .moves
+                .record(self.pending_state.tables(), node, reports, self.now);
             self.dirty.moves = true;
         }
         rejection

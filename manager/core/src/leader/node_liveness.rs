@@ -19,7 +19,11 @@ impl LeaderState {
     /// session open so that its tasks can drain and be reported as stopped.
     pub(crate) fn departure(&mut self, id: NodeId, session: SessionId, departure: Departure) -> Option<Output> {
         let rejection = self.heartbeat(id, session);
-        let announced = self.pending_state.tables().node(id).and_then(|node| node.status.departure);
+        let announced = self
+            .pending_state
+            .tables()
+            .node(id)
+            .and_then(|node| node.status.departure);
         if rejection.is_some() || announced == Some(departure) || announced == Some(Departure::Shutdown) {
             return rejection;
         }
@@ -38,7 +42,9 @@ impl LeaderState {
     /// Handles a new session, before the node's status changes. A daemon that has just started is often too busy to send
     /// its first heartbeats in time, and so keeps its claim to the grace period for a while.
     pub(super) fn note_return(&mut self, id: NodeId) {
-        let Some(status) = self.pending_state.tables().node(id).map(|node| &node.status) else { return };
+        let Some(status) = self.pending_state.tables().node(id).map(|node| &node.status) else {
+            return;
+        };
         let was_away = status.state == NodeState::Disconnected || self.heartbeats.was_daemon_away(id);
         if was_away || is_about_to_restart(status) {
             self.heartbeats.on_return(id, NODE_GRACE_DEFAULT);
@@ -66,7 +72,11 @@ impl LeaderState {
 
     fn contact(&self, node: NodeId) -> Contact {
         if !self.heartbeats.is_overdue(node) {
-            return if self.is_lost_manager(node) { Contact::HostGone } else { Contact::Alive };
+            return if self.is_lost_manager(node) {
+                Contact::HostGone
+            } else {
+                Contact::Alive
+            };
         }
         if self.is_host_silent(node, HOST_SILENCE) {
             Contact::HostGone
@@ -83,13 +93,20 @@ impl LeaderState {
     fn is_lost_manager(&self, node: NodeId) -> bool {
         let tables = self.pending_state.tables();
         self.is_host_silent(node, Duration::ZERO)
-            && tables.node(node).is_some_and(|it| it.manager.is_some() && !is_about_to_restart(&it.status))
-            && self.heartbeats.is_unheard_for(node, heartbeat_timeout(tables.cluster().map(AsRef::as_ref)))
+            && tables
+                .node(node)
+                .is_some_and(|it| it.manager.is_some() && !is_about_to_restart(&it.status))
+            && self
+                .heartbeats
+                .is_unheard_for(node, heartbeat_timeout(tables.cluster().map(AsRef::as_ref)))
     }
 
     /// Returns whether the node's peers agree that its kernel does not answer, and one has found so for `duration`.
     fn is_host_silent(&self, node: NodeId, duration: Duration) -> bool {
-        let since = || self.fault_reports.kernel_silent_since(self.pending_state.tables(), node);
+        let since = || {
+            self.fault_reports
+                .kernel_silent_since(self.pending_state.tables(), node)
+        };
         self.dispatcher.is_suspect(node) && since().is_some_and(|since| self.now.since(since) >= duration)
     }
 }

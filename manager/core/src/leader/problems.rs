@@ -28,10 +28,15 @@ impl LeaderState {
         raft: &mut RaftNode,
         members: &MembersView,
     ) -> Result<(), LeadershipLost> {
-        let mut steps = self.problems.take_events(self.pending_state.tables(), &mut self.random, self.now);
+        let mut steps = self
+            .problems
+            .take_events(self.pending_state.tables(), &mut self.random, self.now);
         if std::mem::take(&mut self.problems_due) {
             self.analyze_survival(members);
-            steps.extend(self.problems.advance(self.pending_state.tables(), members, &mut self.random, self.now));
+            steps.extend(
+                self.problems
+                    .advance(self.pending_state.tables(), members, &mut self.random, self.now),
+            );
         }
         self.perform(raft, Plan { steps, wake: None })
     }

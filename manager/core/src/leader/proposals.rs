@@ -13,7 +13,12 @@ use crate::{Answer, ChangeSet, Output, RequestId, RestoreError};
 /// Describes a proposal that has not been committed yet.
 fn inflight(index: u64, prepared: Option<PreparedCommand>) -> ChangeSet {
     let (changes, authors) = prepared.map(|it| (it.changes, it.command.authors)).unwrap_or_default();
-    ChangeSet { index, resynced: false, changes, authors }
+    ChangeSet {
+        index,
+        resynced: false,
+        changes,
+        authors,
+    }
 }
 
 /// Applies a log entry that is not yet applied to a copy of the store.
@@ -35,7 +40,8 @@ impl LeaderState {
 
     pub(super) fn prepare_command(&mut self) {
         let index = self.pending_state.index();
-        self.prepared.extend(self.pending_state.prepare().map(|prepared| (index, prepared)));
+        self.prepared
+            .extend(self.pending_state.prepare().map(|prepared| (index, prepared)));
     }
 
     /// Proposes all pending writes.
@@ -80,13 +86,20 @@ impl LeaderState {
     /// fails only if a reconciler writes something new without checking first. The leader then discards its pending writes.
     fn encode(&self, prepared: &PreparedCommand) -> Result<Vec<u8>, LeadershipLost> {
         for change in &prepared.changes {
-            if let Change::Cluster(Difference { before: Some(before), after: Some(after) }) = change {
+            if let Change::Cluster(Difference {
+                before: Some(before),
+                after: Some(after),
+            }) = change
+            {
                 check_managers(self.pending_state.tables(), before.format_version, after.format_version)
                     .map_err(|_| LeadershipLost)?;
             }
         }
         // The entry stays in memory until the next snapshot. The copy has none of the encoder's spare capacity.
-        Ok(codec::encode(&prepared.command).map_err(|_| LeadershipLost)?.as_slice().to_vec())
+        Ok(codec::encode(&prepared.command)
+            .map_err(|_| LeadershipLost)?
+            .as_slice()
+            .to_vec())
     }
 
     /// Returns the changes of a committed entry if this leader proposed it in this term.
@@ -123,13 +136,20 @@ impl LeaderState {
         for (id, answer) in due.into_values().flatten() {
             let answer = match answer {
                 PendingReply::Ready(answer) => answer,
-                PendingReply::Joined { raft_id } => Answer::Joined { raft_id, members: tables.members() },
+                PendingReply::Joined { raft_id } => Answer::Joined {
+                    raft_id,
+                    members: tables.members(),
+                },
                 PendingReply::AfterBarrier { service, change } => {
                     self.barriers.push(Barrier::new(id, service, change, self.now));
                     continue;
                 }
             };
-            outputs.push(Output::Reply { id, outcome: Ok(answer), index });
+            outputs.push(Output::Reply {
+                id,
+                outcome: Ok(answer),
+                index,
+            });
         }
         outputs
     }

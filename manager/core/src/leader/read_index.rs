@@ -84,7 +84,11 @@ impl ReadIndex {
         if self.in_flight.is_none() && !(self.waiting.replies.is_empty() && self.waiting.renewals.is_empty()) {
             self.last_number += 1;
             let waiting = std::mem::take(&mut self.waiting);
-            self.in_flight = Some(QuorumCheck { number: self.last_number, ticks: 0, waiting });
+            self.in_flight = Some(QuorumCheck {
+                number: self.last_number,
+                ticks: 0,
+                waiting,
+            });
             raft_node.read_index(self.last_number);
         }
     }
@@ -99,7 +103,11 @@ impl LeaderState {
         tables: &Tables,
         members: &MembersView,
     ) -> Vec<Output> {
-        let Some(confirmed) = self.read_index.in_flight.take_if(|pending_check| pending_check.number == check) else {
+        let Some(confirmed) = self
+            .read_index
+            .in_flight
+            .take_if(|pending_check| pending_check.number == check)
+        else {
             return Vec::new();
         };
         let Waiting { replies, renewals } = confirmed.waiting;
@@ -114,9 +122,10 @@ impl LeaderState {
         };
         let answer = |(id, pending)| {
             let outcome = match pending {
-                PendingRead::Read(ControlRequest::ListProblems { since }, actor) => {
-                    self.problems.list(tables, actor.as_ref(), since, self.now).map(Answer::Control)
-                }
+                PendingRead::Read(ControlRequest::ListProblems { since }, actor) => self
+                    .problems
+                    .list(tables, actor.as_ref(), since, self.now)
+                    .map(Answer::Control),
                 PendingRead::Read(mut request @ ControlRequest::GetFloating, actor) => {
                     let status = Box::new(self.floating.status(tables, &self.dispatcher));
                     access::authorize(tables, actor.as_ref(), &mut request)
@@ -126,7 +135,11 @@ impl LeaderState {
                     .and_then(|rights| Ok(Answer::Control(access::filter(tables, rights, reader.read(&request)?)))),
                 PendingRead::Ready(answer) => Ok(answer),
             };
-            Output::Reply { id, outcome, index: tables.index() }
+            Output::Reply {
+                id,
+                outcome,
+                index: tables.index(),
+            }
         };
         let mut outputs: Vec<Output> = replies.into_iter().map(answer).collect();
         outputs.extend(renewals.into_iter().filter_map(|renewal| self.grant_renewal(renewal)));

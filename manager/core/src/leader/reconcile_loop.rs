@@ -80,7 +80,9 @@ impl ReconcileTarget for ReconcileCtx<'_> {
         let slots = slots_to_examine(self.tables(), service);
         let is_complete = reconcile(self, service, self.leader.throttle.step_limit(service, slots, now))?;
         self.leader.effort += slots;
-        self.leader.throttle.record_work(service, self.leader.effort - before, now);
+        self.leader
+            .throttle
+            .record_work(service, self.leader.effort - before, now);
         Ok(is_complete)
     }
 
@@ -105,7 +107,8 @@ impl LeaderState {
         self.absorb_changes();
         self.traffic.advance(&mut self.pending_state, &mut self.random);
         let wall = self.wall_clock();
-        self.backup_record.advance(&mut self.pending_state, &mut self.random, wall);
+        self.backup_record
+            .advance(&mut self.pending_state, &mut self.random, wall);
         for _ in 0..PASS_ROUNDS {
             self.absorb_changes();
             self.advance_woken_releases();
@@ -131,7 +134,13 @@ impl LeaderState {
                 let plan = ca_rotation::decide(self.pending_state.tables());
                 self.perform(raft_node, plan)?;
             }
-            run_round(&mut ReconcileCtx { leader: self, raft: raft_node }, &mut dirty)?;
+            run_round(
+                &mut ReconcileCtx {
+                    leader: self,
+                    raft: raft_node,
+                },
+                &mut dirty,
+            )?;
             self.dirty = dirty;
             // Propose only between rounds, so that a round's successive changes to one object enter the log together.
             if self.pending_state.weight() >= PLAN_STEPS {
@@ -145,7 +154,12 @@ impl LeaderState {
         if self.now < self.releases_due {
             return;
         }
-        let active: Vec<_> = self.pending_state.tables().active_revisions().map(|revision| revision.id).collect();
+        let active: Vec<_> = self
+            .pending_state
+            .tables()
+            .active_revisions()
+            .map(|revision| revision.id)
+            .collect();
         let pauses = active.into_iter().map(|revision| {
             // Each step gets its own log entry, as the request for a release does.
             self.prepare_command();
@@ -172,7 +186,12 @@ impl LeaderState {
             self.sweep.advance(&mut self.dirty, self.pending_state.tables());
         }
         let now = self.now;
-        let due: Vec<ServiceId> = self.timers.iter().filter(|(_, at)| **at <= now).map(|(id, _)| *id).collect();
+        let due: Vec<ServiceId> = self
+            .timers
+            .iter()
+            .filter(|(_, at)| **at <= now)
+            .map(|(id, _)| *id)
+            .collect();
         for id in due {
             self.timers.remove(&id);
             self.dirty.services.insert(id);
@@ -205,7 +224,8 @@ impl LeaderState {
                 }
                 _ => {}
             }
-            self.woken_releases.extend(release_to_wake(self.pending_state.tables(), &change));
+            self.woken_releases
+                .extend(release_to_wake(self.pending_state.tables(), &change));
             self.backup_record.on_change(&change);
             self.floating.on_change(&change);
             self.traffic.on_change(&change, self.pending_state.tables(), self.now);
@@ -218,10 +238,15 @@ impl LeaderState {
     pub(super) fn perform(&mut self, raft_node: &mut RaftNode, plan: Plan) -> Result<(), LeadershipLost> {
         self.effort += plan.steps.len() * STEP_WORK;
         for step in plan.steps {
-            let timed_out = if let Step::SetNodeState { node, .. } = &step { Some(*node) } else { None };
+            let timed_out = if let Step::SetNodeState { node, .. } = &step {
+                Some(*node)
+            } else {
+                None
+            };
             execute(&mut self.pending_state, &mut self.random, step);
             if let Some(node) = timed_out {
-                self.closed_sessions.extend(self.dispatcher.close(node, CloseReason::HeartbeatTimeout));
+                self.closed_sessions
+                    .extend(self.dispatcher.close(node, CloseReason::HeartbeatTimeout));
                 self.fault_reports.remove(node);
                 self.clock_offsets.remove(node);
                 self.problems.on_report(node, None);

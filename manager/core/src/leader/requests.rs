@@ -33,16 +33,30 @@ impl LeaderState {
         }
         let rights = match access::authorize(self.pending_state.tables(), actor.as_ref(), &mut request) {
             Ok(rights) => rights.cloned(),
-            Err(error) => return Some(Output::Reply { id, outcome: Err(error), index }),
+            Err(error) => {
+                return Some(Output::Reply {
+                    id,
+                    outcome: Err(error),
+                    index,
+                });
+            }
         };
         if let Some(started) = self.start_dry_run(id, &request, rights.as_ref(), members) {
-            return started.err().map(|rejection| Output::Reply { id, outcome: Err(rejection), index });
+            return started.err().map(|rejection| Output::Reply {
+                id,
+                outcome: Err(rejection),
+                index,
+            });
         }
         match &request {
             // A service's spec must not change twice in one log entry, because its version is the entry's index.
             ControlRequest::Release { .. } => self.prepare_command(),
             ControlRequest::FindKeptImage { digest, .. } => {
-                return Some(Output::Reply { id, outcome: self.distribution.find_kept(*digest), index });
+                return Some(Output::Reply {
+                    id,
+                    outcome: self.distribution.find_kept(*digest),
+                    index,
+                });
             }
             ControlRequest::VerifyNetworks => {
                 self.verify(id, None);
@@ -53,13 +67,28 @@ impl LeaderState {
                     self.verify(id, Some(service.id));
                     return None;
                 }
-                Err(error) => return Some(Output::Reply { id, outcome: Err(error), index }),
+                Err(error) => {
+                    return Some(Output::Reply {
+                        id,
+                        outcome: Err(error),
+                        index,
+                    });
+                }
             },
             _ => {}
         }
         let awaited = AwaitedChange::for_request(&request, self.pending_state.tables());
-        self.pending_state.author = actor.map(|actor| Author { name: actor.name, is_admin: rights.is_none() });
-        let written = control::write(&mut self.pending_state, &mut self.random, members, &self.cache.volumes, request);
+        self.pending_state.author = actor.map(|actor| Author {
+            name: actor.name,
+            is_admin: rights.is_none(),
+        });
+        let written = control::write(
+            &mut self.pending_state,
+            &mut self.random,
+            members,
+            &self.cache.volumes,
+            request,
+        );
         self.pending_state.author = None;
         match written {
             Ok(reply) => {
@@ -71,7 +100,11 @@ impl LeaderState {
                 self.reply(id, Answer::Control(reply), index);
                 None
             }
-            Err(error) => Some(Output::Reply { id, outcome: Err(error), index }),
+            Err(error) => Some(Output::Reply {
+                id,
+                outcome: Err(error),
+                index,
+            }),
         }
     }
 
@@ -84,10 +117,14 @@ impl LeaderState {
     ) {
         let index = tables.index();
         if let Some(known) = self.pending_state.tables().node(node) {
-            let answer = Answer::Admitted { node, role: known.spec.role };
+            let answer = Answer::Admitted {
+                node,
+                role: known.spec.role,
+            };
             return self.reply(id, answer, index);
         }
-        self.heartbeats.expect(node, heartbeat_timeout(tables.cluster().map(AsRef::as_ref)));
+        self.heartbeats
+            .expect(node, heartbeat_timeout(tables.cluster().map(AsRef::as_ref)));
         self.pending_state.put(new_node(node, role, availability, self.now));
         self.reply(id, Answer::Admitted { node, role }, index);
     }
@@ -100,8 +137,11 @@ impl LeaderState {
     /// Replies once the pending writes are committed. If there are none, waits for a quorum to confirm leadership: see
     /// [`super::read_index`].
     fn reply(&mut self, id: RequestId, answer: Answer, index: u64) {
-        let at =
-            if self.pending_state.is_clean() { self.pending_state.index() - 1 } else { self.pending_state.index() };
+        let at = if self.pending_state.is_clean() {
+            self.pending_state.index() - 1
+        } else {
+            self.pending_state.index()
+        };
         // The pending state may also contain uncommitted entries from previous leaders.
         if at <= index {
             self.read_index.queue_reply(id, PendingRead::Ready(answer));
@@ -114,7 +154,11 @@ impl LeaderState {
         let overloaded = self.pending_count() >= REQUESTS_PENDING;
         overloaded.then(|| {
             let text = "the leader has too many requests in progress: try again in a moment";
-            Output::Reply { id, outcome: Err(ControlError::new(ControlErrorKind::Unavailable, text)), index }
+            Output::Reply {
+                id,
+                outcome: Err(ControlError::new(ControlErrorKind::Unavailable, text)),
+                index,
+            }
         })
     }
 }

@@ -24,15 +24,31 @@ pub(super) fn description(reported: NodeDescription) -> NodeDescription {
     };
     let mut routes = reported.routes;
     routes.truncate(ROUTES_PER_NODE);
-    NodeDescription { resources, routes, ..reported }
+    NodeDescription {
+        resources,
+        routes,
+        ..reported
+    }
 }
 
 /// Truncates a task status so that it fits in a log entry with others.
 pub(super) fn bound_status(reported: &mut TaskStatus, task: &Task) {
-    reported.ports.ports.truncate(task.host_ports.len() * ADDRESSES_PER_PORT);
-    reported.ports.routed = reported.ports.routed.clone().into_iter().take(ROUTED_PORTS_MAX).collect();
+    reported
+        .ports
+        .ports
+        .truncate(task.host_ports.len() * ADDRESSES_PER_PORT);
+    reported.ports.routed = reported
+        .ports
+        .routed
+        .clone()
+        .into_iter()
+        .take(ROUTED_PORTS_MAX)
+        .collect();
     let names = reported.ports.ports.iter_mut().map(|port| &mut port.name);
-    let texts = [&mut reported.message, &mut reported.error].into_iter().chain(&mut reported.container_id).chain(names);
+    let texts = [&mut reported.message, &mut reported.error]
+        .into_iter()
+        .chain(&mut reported.container_id)
+        .chain(names);
     texts.for_each(|text| text.truncate(text.floor_char_boundary(STATUS_TEXT_BYTES)));
 }
 
@@ -51,10 +67,27 @@ pub(super) fn faults(reported: PathFaults, tables: &Tables) -> PathFaults {
         tunnel_filtered,
         ports_in_use,
     } = reported;
-    let ports_in_use =
-        ports_in_use.into_iter().filter(|port| port.len() <= STATUS_TEXT_BYTES).take(TAKEN_PORTS_PER_NODE).collect();
-    let [unreachable, low_mtu, bad_checksum, tcp_black_hole, tunnel_unreachable, on_fallback_port] =
-        [unreachable, low_mtu, bad_checksum, tcp_black_hole, tunnel_unreachable, on_fallback_port].map(known);
+    let ports_in_use = ports_in_use
+        .into_iter()
+        .filter(|port| port.len() <= STATUS_TEXT_BYTES)
+        .take(TAKEN_PORTS_PER_NODE)
+        .collect();
+    let [
+        unreachable,
+        low_mtu,
+        bad_checksum,
+        tcp_black_hole,
+        tunnel_unreachable,
+        on_fallback_port,
+    ] = [
+        unreachable,
+        low_mtu,
+        bad_checksum,
+        tcp_black_hole,
+        tunnel_unreachable,
+        on_fallback_port,
+    ]
+    .map(known);
     PathFaults {
         unreachable,
         daemon_away: known(daemon_away),
@@ -76,14 +109,38 @@ pub(super) fn health(mut report: HealthReport, now: Timestamp) -> HealthReport {
     report.near_memory_limit.truncate(HEALTH_ENTRIES_MAX);
     report.throttled.truncate(HEALTH_ENTRIES_MAX);
     report.failing_routes.truncate(HEALTH_ENTRIES_MAX);
-    report.out_of_memory.iter_mut().for_each(|kills| kills.last_at = kills.last_at.min(now));
-    let limited = report.near_memory_limit.iter_mut().chain(&mut report.throttled).map(|(workload, _)| workload);
-    let workloads = report.out_of_memory.iter_mut().map(|kills| &mut kills.workload).chain(limited);
-    let names =
-        workloads.filter_map(|workload| if let Workload::Container(name) = workload { Some(name) } else { None });
+    report
+        .out_of_memory
+        .iter_mut()
+        .for_each(|kills| kills.last_at = kills.last_at.min(now));
+    let limited = report
+        .near_memory_limit
+        .iter_mut()
+        .chain(&mut report.throttled)
+        .map(|(workload, _)| workload);
+    let workloads = report
+        .out_of_memory
+        .iter_mut()
+        .map(|kills| &mut kills.workload)
+        .chain(limited);
+    let names = workloads.filter_map(|workload| {
+        if let Workload::Container(name) = workload {
+            Some(name)
+        } else {
+            None
+        }
+    });
     let paths = report.filling_disks.iter_mut().map(|disk| &mut disk.path);
-    let routes = report.failing_routes.iter_mut().flat_map(|route| [&mut route.service, &mut route.url]);
-    for text in names.chain(paths).chain(routes).chain(&mut report.proxy_error).chain(&mut report.floating_error) {
+    let routes = report
+        .failing_routes
+        .iter_mut()
+        .flat_map(|route| [&mut route.service, &mut route.url]);
+    for text in names
+        .chain(paths)
+        .chain(routes)
+        .chain(&mut report.proxy_error)
+        .chain(&mut report.floating_error)
+    {
         text.truncate(text.floor_char_boundary(STATUS_TEXT_BYTES));
     }
     report

@@ -26,12 +26,25 @@ pub(crate) struct Hello {
 impl LeaderState {
     /// Handles a new worker session.
     pub(crate) fn session_opened(&mut self, hello: Hello) -> Option<Output> {
-        let Hello { node, session, description, observed_address, data_path_address } = hello;
+        let Hello {
+            node,
+            session,
+            description,
+            observed_address,
+            data_path_address,
+        } = hello;
         if self.pending_state.tables().node(node).is_none() {
-            return Some(Output::CloseSession { node, session, reason: CloseReason::UnknownNode });
+            return Some(Output::CloseSession {
+                node,
+                session,
+                reason: CloseReason::UnknownNode,
+            });
         }
         self.note_return(node);
-        self.heartbeats.on_connect(node, heartbeat_timeout(self.pending_state.tables().cluster().map(AsRef::as_ref)));
+        self.heartbeats.on_connect(
+            node,
+            heartbeat_timeout(self.pending_state.tables().cluster().map(AsRef::as_ref)),
+        );
         // The worker reports its faults and clock offset again in the new session, and sends nothing if there are none.
         self.fault_reports.remove(node);
         self.fault_reports.on_connect(node, self.now);
@@ -59,7 +72,11 @@ impl LeaderState {
     /// Handles a heartbeat. Returns an output that closes the session if it is not the node's current one.
     pub(crate) fn heartbeat(&mut self, node: NodeId, session: SessionId) -> Option<Output> {
         if !self.dispatcher.is_open(node, session) {
-            return Some(Output::CloseSession { node, session, reason: CloseReason::UnknownSession });
+            return Some(Output::CloseSession {
+                node,
+                session,
+                reason: CloseReason::UnknownSession,
+            });
         }
         self.record_heartbeat(node);
         None
@@ -130,8 +147,12 @@ impl LeaderState {
     pub(crate) fn load(&mut self, node: NodeId, session: SessionId, report: LoadReport) -> Option<Output> {
         let rejection = self.heartbeat(node, session);
         if rejection.is_none() {
-            for id in self.traffic.on_report(self.pending_state.tables(), node, report, self.now) {
-                self.pending_state.change(id, |service| scale::set(service, 1, "a request arrived"));
+            for id in self
+                .traffic
+                .on_report(self.pending_state.tables(), node, report, self.now)
+            {
+                self.pending_state
+                    .change(id, |service| scale::set(service, 1, "a request arrived"));
                 self.prepare_if_large();
             }
         }
@@ -190,8 +211,9 @@ impl LeaderState {
             self.pending_state.change(node, |node| {
                 let mut known = std::mem::take(&mut node.attachments);
                 let requests = sanitize::attachments(requests);
-                node.attachments =
-                    requests.map(|(id, request)| (id, updated_attachment(known.remove(&id), request))).collect();
+                node.attachments = requests
+                    .map(|(id, request)| (id, updated_attachment(known.remove(&id), request)))
+                    .collect();
             });
         }
         rejection
@@ -211,7 +233,9 @@ impl LeaderState {
     }
 
     fn report(&mut self, node: NodeId, mut report: TaskReport) {
-        let Some(task) = self.pending_state.tables().task(report.task) else { return };
+        let Some(task) = self.pending_state.tables().task(report.task) else {
+            return;
+        };
         sanitize::bound_status(&mut report.status, task);
         if task.status.state == TaskState::Running && is_starting(report.status.state) {
             report.status = restarting(report.status);
@@ -229,10 +253,18 @@ impl LeaderState {
             return;
         }
         let timestamp = timestamp(task, &report.status, self.now);
-        let ran_from = task.status.running_since().filter(|_| report.status.state.is_terminal());
+        let ran_from = task
+            .status
+            .running_since()
+            .filter(|_| report.status.state.is_terminal());
         // A restarted worker does not know that the task was healthy before.
         let was_healthy = task.status.was_healthy || report.status.was_healthy;
-        let status = TaskStatus { timestamp, ran_from, was_healthy, ..report.status };
+        let status = TaskStatus {
+            timestamp,
+            ran_from,
+            was_healthy,
+            ..report.status
+        };
         self.pending_state.change(report.task, |task| task.status = status);
     }
 
@@ -249,8 +281,13 @@ fn updated_attachment(known: Option<StandaloneAttachment>, request: AttachmentSp
         let address = known.address().map(|address| address.address);
         known.spec.network == request.network && (request.address.is_none() || request.address == address)
     };
-    let allocation = known.filter(stays).map_or(AttachmentAllocation::Pending, |known| known.allocation);
-    StandaloneAttachment { spec: request, allocation }
+    let allocation = known
+        .filter(stays)
+        .map_or(AttachmentAllocation::Pending, |known| known.allocation);
+    StandaloneAttachment {
+        spec: request,
+        allocation,
+    }
 }
 
 fn is_status_update(task: &Task, status: &TaskStatus) -> bool {
@@ -258,7 +295,10 @@ fn is_status_update(task: &Task, status: &TaskStatus) -> bool {
     if known.state.is_terminal() || status.state <= TaskState::Assigned {
         return false;
     }
-    let same = TaskStatus { timestamp: known.timestamp, ..status.clone() } == *known;
+    let same = TaskStatus {
+        timestamp: known.timestamp,
+        ..status.clone()
+    } == *known;
     status.state > known.state || (status.state == known.state && !same)
 }
 
@@ -271,8 +311,19 @@ fn is_starting(state: TaskState) -> bool {
 fn restarting(reported: TaskStatus) -> TaskStatus {
     let message = "starting again: its host has restarted".to_owned();
     // The mark hides that the worker is about to stop the container, and the reason would bring it connections.
-    let stored_reason = if reported.draining { None } else { reported.stored_reason };
-    TaskStatus { state: TaskState::Running, draining: true, pid: None, message, stored_reason, ..reported }
+    let stored_reason = if reported.draining {
+        None
+    } else {
+        reported.stored_reason
+    };
+    TaskStatus {
+        state: TaskState::Running,
+        draining: true,
+        pid: None,
+        message,
+        stored_reason,
+        ..reported
+    }
 }
 
 /// Returns when the task entered its state: the worker's timestamp if it is plausible, otherwise `now`. Workers' clocks
@@ -282,5 +333,9 @@ fn timestamp(task: &Task, status: &TaskStatus, now: Timestamp) -> Timestamp {
     if status.state == known.state && status.is_restarting() == known.is_restarting() {
         return known.timestamp;
     }
-    if status.timestamp < known.timestamp || status.timestamp > now { now } else { status.timestamp }
+    if status.timestamp < known.timestamp || status.timestamp > now {
+        now
+    } else {
+        status.timestamp
+    }
 }

@@ -29,8 +29,9 @@ impl Throttle {
     /// Records the work that reconciling a service took.
     pub(super) fn record_work(&mut self, service: ServiceId, work: usize, now: Timestamp) {
         if work >= HEAVY_WORK {
-            let pause =
-                THROTTLE_PAUSE_PER_WORK.saturating_mul(u32::try_from(work).unwrap_or(u32::MAX)).min(THROTTLE_PAUSE_MAX);
+            let pause = THROTTLE_PAUSE_PER_WORK
+                .saturating_mul(u32::try_from(work).unwrap_or(u32::MAX))
+                .min(THROTTLE_PAUSE_MAX);
             self.heavy.entry(service).or_default().paused_until = now + pause;
         }
     }
@@ -38,7 +39,9 @@ impl Throttle {
     /// Records that an API request has arrived.
     pub(super) fn on_request(&mut self, now: Timestamp) {
         self.heavy.retain(|_, heavy| now < heavy.paused_until + THROTTLE_WINDOW);
-        self.heavy.values_mut().for_each(|heavy| heavy.throttled_until = now + THROTTLE_WINDOW);
+        self.heavy
+            .values_mut()
+            .for_each(|heavy| heavy.throttled_until = now + THROTTLE_WINDOW);
     }
 
     /// Returns until when the service must not be reconciled.
@@ -50,7 +53,14 @@ impl Throttle {
     /// Returns how many tasks one reconcile may create or remove. The limit grows with `slots`, because a step much
     /// cheaper than scanning the slots would save little.
     pub(super) fn step_limit(&self, service: ServiceId, slots: usize, now: Timestamp) -> usize {
-        let is_throttled = self.heavy.get(&service).is_some_and(|heavy| now < heavy.throttled_until);
-        if is_throttled { (slots / STEP_WORK).clamp(PLAN_STEPS_THROTTLED, PLAN_STEPS) } else { PLAN_STEPS }
+        let is_throttled = self
+            .heavy
+            .get(&service)
+            .is_some_and(|heavy| now < heavy.throttled_until);
+        if is_throttled {
+            (slots / STEP_WORK).clamp(PLAN_STEPS_THROTTLED, PLAN_STEPS)
+        } else {
+            PLAN_STEPS
+        }
     }
 }

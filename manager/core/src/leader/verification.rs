@@ -34,9 +34,18 @@ impl LeaderState {
     /// Starts a verification of all nodes, or a query for a service's endpoints.
     pub(super) fn verify(&mut self, id: RequestId, service: Option<ServiceId>) {
         let hosts = service.map(|service| hosts_of(self.pending_state.tables(), service));
-        let number = self.dispatcher.verify(|node| hosts.as_ref().is_none_or(|hosts| hosts.contains(&node)));
+        let number = self
+            .dispatcher
+            .verify(|node| hosts.as_ref().is_none_or(|hosts| hosts.contains(&node)));
         let (deadline, found, traffic) = (self.now + VERIFICATION_MAX, BTreeMap::new(), BTreeMap::new());
-        self.verifications.push(PendingVerification { id, number, deadline, service, found, traffic });
+        self.verifications.push(PendingVerification {
+            id,
+            number,
+            deadline,
+            service,
+            found,
+            traffic,
+        });
     }
 
     /// Handles a worker's verification result.
@@ -46,7 +55,11 @@ impl LeaderState {
             let state = self.host_state(node, &verification);
             // A later result also satisfies earlier requests.
             let tables = self.pending_state.tables();
-            for waiting in self.verifications.iter_mut().filter(|waiting| waiting.number <= verification.number) {
+            for waiting in self
+                .verifications
+                .iter_mut()
+                .filter(|waiting| waiting.number <= verification.number)
+            {
                 waiting.found.insert(node, state.clone());
                 // A worker may report only its own tasks.
                 let is_requested = |task: &TaskId| {
@@ -61,10 +74,23 @@ impl LeaderState {
     }
 
     fn host_state(&self, node: NodeId, verification: &Verification) -> HostState {
-        let Verification { revision, digest, outcome, .. } = verification;
+        let Verification {
+            revision,
+            digest,
+            outcome,
+            ..
+        } = verification;
         let mut differences: Vec<String> = match outcome {
-            Ok(differences) => differences.iter().take(DIFFERENCES_MAX).map(|line| printable(line)).collect(),
-            Err(reason) => return HostState::Failed { reason: printable(reason) },
+            Ok(differences) => differences
+                .iter()
+                .take(DIFFERENCES_MAX)
+                .map(|line| printable(line))
+                .collect(),
+            Err(reason) => {
+                return HostState::Failed {
+                    reason: printable(reason),
+                };
+            }
         };
         // Compare digests only at the same revision; a newer one may still be in transit.
         if let Some((sent, expected)) = self.dispatcher.sent_digest(node)
@@ -106,23 +132,40 @@ impl PendingVerification {
         let hosts = self.service.map(|service| hosts_of(tables, service));
         let is_selected = |node: &NodeId| hosts.as_ref().is_none_or(|hosts| hosts.contains(node));
         let may_answer = |state| matches!(state, NodeState::Ready | NodeState::Unknown);
-        let mut expected = tables.nodes().filter(|node| may_answer(node.status.state) && is_selected(&node.id));
+        let mut expected = tables
+            .nodes()
+            .filter(|node| may_answer(node.status.state) && is_selected(&node.id));
         expected.all(|node| self.found.contains_key(&node.id))
     }
 
     fn host(&self, node: NodeId, state: NodeState, hostname: &str) -> HostVerification {
-        let no_result = if state == NodeState::Down { HostState::Down } else { HostState::TimedOut };
+        let no_result = if state == NodeState::Down {
+            HostState::Down
+        } else {
+            HostState::TimedOut
+        };
         let state = self.found.get(&node).cloned().unwrap_or(no_result);
-        HostVerification { node, hostname: hostname.to_owned(), state }
+        HostVerification {
+            node,
+            hostname: hostname.to_owned(),
+            state,
+        }
     }
 }
 
 /// Returns the nodes that have tasks of a service.
 fn hosts_of(tables: &Tables, service: ServiceId) -> BTreeSet<NodeId> {
-    tables.service_tasks(service).filter(|task| is_placed(task)).filter_map(|task| task.node).collect()
+    tables
+        .service_tasks(service)
+        .filter(|task| is_placed(task))
+        .filter_map(|task| task.node)
+        .collect()
 }
 
 /// Removes control characters from a worker's text and truncates it, so that it is safe to store and to print.
 fn printable(line: &str) -> String {
-    line.chars().filter(|char| !char.is_control()).take(DIFFERENCE_CHARS_MAX).collect()
+    line.chars()
+        .filter(|char| !char.is_control())
+        .take(DIFFERENCE_CHARS_MAX)
+        .collect()
 }

@@ -48,7 +48,11 @@ pub(crate) fn admit_container_move(
     let subject = MoveSubject::Container { id, name };
     check_nodes(tables, &subject, source, target).map_err(|reason| refusal(&subject, &reason))?;
     check_count(tables, 1)?;
-    Ok(AdmittedMove { subject, source: source.id, target: target.id })
+    Ok(AdmittedMove {
+        subject,
+        source: source.id,
+        target: target.id,
+    })
 }
 
 /// Validates the move of a slot with its volumes, or of its group.
@@ -59,8 +63,14 @@ pub(crate) fn admit_task_move(
     target: &Node,
 ) -> Result<AdmittedMove, ControlError> {
     // Moving a one-off job moves the group of its service.
-    let parent = service.spec.labels.get(ONE_OFF_OF).and_then(|name| tables.service_named(name));
-    let service = parent.filter(|parent| parent.spec.has_home()).map_or(service, AsRef::as_ref);
+    let parent = service
+        .spec
+        .labels
+        .get(ONE_OFF_OF)
+        .and_then(|name| tables.service_named(name));
+    let service = parent
+        .filter(|parent| parent.spec.has_home())
+        .map_or(service, AsRef::as_ref);
     let name = &service.spec.name;
     let slots = SlotSet::around(tables, next_task(tables, service.id, name, slot));
     if !slots.is_group() && !matches!(service.spec.mode, ServiceMode::Replicated { .. }) {
@@ -68,13 +78,21 @@ pub(crate) fn admit_task_move(
         return Err(refusal(format_args!("service {}", service.spec.name), reason));
     }
     let refuse = |reason: String| refusal(describe(&slots), &reason);
-    let source = if slots.is_group() { home(tables, name) } else { locate(tables, &slots.next[0], target.id) };
+    let source = if slots.is_group() {
+        home(tables, name)
+    } else {
+        locate(tables, &slots.next[0], target.id)
+    };
     let source = source.map_err(refuse)?;
     let subject = subject(tables, &slots, source).map_err(refuse)?;
     check_nodes(tables, &subject, source, target).map_err(refuse)?;
     check_target(tables, &slots, subject.volumes(), target).map_err(refuse)?;
     check_count(tables, 1)?;
-    Ok(AdmittedMove { subject, source: source.id, target: target.id })
+    Ok(AdmittedMove {
+        subject,
+        source: source.id,
+        target: target.id,
+    })
 }
 
 /// Chooses a move for each group and each replicated slot whose data is on the node and is not already leaving it, whether
@@ -82,17 +100,30 @@ pub(crate) fn admit_task_move(
 pub(crate) fn admit_drain_moves(tables: &Tables, source: &Node) -> Result<Vec<AdmittedMove>, ControlError> {
     let mut targets = MoveTargets::new(tables);
     let mut admitted = admit_drained_groups(tables, source, &mut targets)?;
-    let mut leaving: BTreeSet<String> = admitted.iter().flat_map(|group| group.subject.volumes()).cloned().collect();
+    let mut leaving: BTreeSet<String> = admitted
+        .iter()
+        .flat_map(|group| group.subject.volumes())
+        .cloned()
+        .collect();
     let mut data = records::on_node(tables, source.id);
     data.retain(|record| record.is_current && record.is_written);
     // A copy that a service shares with a removed one moves for the former.
     data.sort_by_cached_key(|record| !records::is_in_use(tables, record));
     for record in data {
-        let Some(user) = record.user.as_ref().filter(|user| user.slot > 0) else { continue };
+        let Some(user) = record.user.as_ref().filter(|user| user.slot > 0) else {
+            continue;
+        };
         let service = tables.service_named(&user.service_name);
-        let next = next_task(tables, service.map_or(user.service, |service| service.id), &user.service_name, user.slot);
+        let next = next_task(
+            tables,
+            service.map_or(user.service, |service| service.id),
+            &user.service_name,
+            user.slot,
+        );
         let is_replicated = service.is_none_or(|service| matches!(service.spec.mode, ServiceMode::Replicated { .. }));
-        let is_admitted = admitted.iter().any(|other| other.subject.slot() == Some((next.service, next.slot)));
+        let is_admitted = admitted
+            .iter()
+            .any(|other| other.subject.slot() == Some((next.service, next.slot)));
         if !is_replicated || is_admitted || leaving.contains(&record.name) || is_leaving(tables, &record) {
             continue;
         }
@@ -131,18 +162,24 @@ fn admit_drained_groups(
     names.sort_by_cached_key(|name| (tables.service_named(name).is_none(), *name));
     let mut seen = BTreeSet::new();
     for name in names {
-        let mut moves = tables.moves().filter(|other| other.source == source.id && other.phase < MovePhase::Committed);
+        let mut moves = tables
+            .moves()
+            .filter(|other| other.source == source.id && other.phase < MovePhase::Committed);
         if seen.contains(name) || moves.any(|other| other.subject.has_member(name)) {
             continue;
         }
-        let service = tables.service_named(name).map_or(ServiceId::from_random(0), |service| service.id);
+        let service = tables
+            .service_named(name)
+            .map_or(ServiceId::from_random(0), |service| service.id);
         let slots = SlotSet::around(tables, next_task(tables, service, name, 1));
         seen.extend(slots.members.iter().cloned());
         if !slots.is_group() {
             continue;
         }
         let chosen = choose_target(tables, &slots, source, targets).and_then(|chosen| {
-            admitted.iter().try_for_each(|other| check_separate(&chosen.subject, &other.subject))?;
+            admitted
+                .iter()
+                .try_for_each(|other| check_separate(&chosen.subject, &other.subject))?;
             Ok(chosen)
         });
         match chosen {
@@ -167,18 +204,27 @@ fn choose_target(
         check_target(tables, slots, subject.volumes(), target)
     };
     let target = targets.choose(&slots.next, source.id, check)?;
-    Ok(AdmittedMove { subject, source: source.id, target })
+    Ok(AdmittedMove {
+        subject,
+        source: source.id,
+        target,
+    })
 }
 
 /// Returns whether a move that has not been committed yet takes the volume off its node.
 fn is_leaving(tables: &Tables, record: &VolumeRecord) -> bool {
-    let mut moves = tables.moves().filter(|other| other.source == record.node && other.phase < MovePhase::Committed);
+    let mut moves = tables
+        .moves()
+        .filter(|other| other.source == record.node && other.phase < MovePhase::Committed);
     moves.any(|other| other.subject.volumes().contains(&record.name))
 }
 
 /// Without volume records, only a task on the target shows that the data is there.
 fn check_has_task(tables: &Tables, next: &Task) -> Result<(), String> {
-    let has_task = tables.slot_tasks((next.service, Slot::of(next))).iter().any(|task| is_live(task));
+    let has_task = tables
+        .slot_tasks((next.service, Slot::of(next)))
+        .iter()
+        .any(|task| is_live(task));
     if has_task || tables.has_volume_records() {
         return Ok(());
     }
@@ -192,27 +238,43 @@ fn locate<'a>(tables: &'a Tables, next: &Task, target: NodeId) -> Result<&'a Arc
     if copies.is_empty() {
         copies = records::slot_data(tables, next);
     }
-    let copy = copies.iter().min_by_key(|copy| (copy.node == target, tables.node(copy.node).is_none())).ok_or(
-        "it has not written to a named local volume on any node; use a constraint or a drain to place it elsewhere",
-    )?;
-    tables.node(copy.node).ok_or_else(|| format!("its volume {} is on the removed node {}", copy.name, copy.hostname))
+    let copy = copies
+        .iter()
+        .min_by_key(|copy| (copy.node == target, tables.node(copy.node).is_none()))
+        .ok_or(
+            "it has not written to a named local volume on any node; use a constraint or a drain to place it elsewhere",
+        )?;
+    tables
+        .node(copy.node)
+        .ok_or_else(|| format!("its volume {} is on the removed node {}", copy.name, copy.hostname))
 }
 
 fn home<'a>(tables: &'a Tables, service: &str) -> Result<&'a Arc<Node>, String> {
-    let home = tables.home_of(service).ok_or("it has no home yet; use a constraint to choose one")?;
-    tables.node(home.node).ok_or_else(|| format!("its home is the removed node {}", host_name(tables, home.node)))
+    let home = tables
+        .home_of(service)
+        .ok_or("it has no home yet; use a constraint to choose one")?;
+    tables
+        .node(home.node)
+        .ok_or_else(|| format!("its home is the removed node {}", host_name(tables, home.node)))
 }
 
 fn describe(slots: &SlotSet) -> String {
     let Task { service_name, slot, .. } = &slots.next[0];
-    if slots.is_group() { name_list(slots.members.clone()) } else { format!("task {service_name}.{slot}") }
+    if slots.is_group() {
+        name_list(slots.members.clone())
+    } else {
+        format!("task {service_name}.{slot}")
+    }
 }
 
 fn check_nodes(tables: &Tables, subject: &MoveSubject, source: &Node, target: &Node) -> Result<(), String> {
     for earlier in tables.moves().filter(|other| is_same_subject(&other.subject, subject)) {
         check_earlier_move(tables, earlier, [source.id, target.id])?;
     }
-    for other in tables.moves().filter(|other| other.source == source.id && other.phase < MovePhase::Committed) {
+    for other in tables
+        .moves()
+        .filter(|other| other.source == source.id && other.phase < MovePhase::Committed)
+    {
         check_separate(subject, &other.subject)?;
     }
     if source.id == target.id {
@@ -227,12 +289,17 @@ fn check_nodes(tables: &Tables, subject: &MoveSubject, source: &Node, target: &N
             return Err(format!("node {name} runs a release that cannot move data: upgrade it"));
         }
         if !subject.members().is_empty() && node.description.format_version < FormatVersion::V13 {
-            return Err(format!("node {name} runs a release that cannot move a group: upgrade it"));
+            return Err(format!(
+                "node {name} runs a release that cannot move a group: upgrade it"
+            ));
         }
     }
     match source.description.peer_address {
         Some(_) => Ok(()),
-        None => Err(format!("node {} accepts no connections from other nodes: check its log", display_name(source))),
+        None => Err(format!(
+            "node {} accepts no connections from other nodes: check its log",
+            display_name(source)
+        )),
     }
 }
 
@@ -240,7 +307,9 @@ fn check_nodes(tables: &Tables, subject: &MoveSubject, source: &Node, target: &N
 fn check_separate(subject: &MoveSubject, other: &MoveSubject) -> Result<(), String> {
     let has_group = !subject.members().is_empty() || !other.members().is_empty();
     match subject.volumes().iter().find(|name| other.volumes().contains(name)) {
-        Some(name) if has_group => Err(format!("volume {name} also moves with {other}: let that move finish first")),
+        Some(name) if has_group => Err(format!(
+            "volume {name} also moves with {other}: let that move finish first"
+        )),
         Some(_) | None => Ok(()),
     }
 }
@@ -250,10 +319,15 @@ fn check_earlier_move(tables: &Tables, earlier: &Move, nodes: [NodeId; 2]) -> Re
     let id = earlier.id;
     if !earlier.phase.is_outcome() {
         let target = node_name(tables, earlier.target);
-        return Err(format!("it is already being moved to {target}: wait, or run shoal move cancel {id}"));
+        return Err(format!(
+            "it is already being moved to {target}: wait, or run shoal move cancel {id}"
+        ));
     }
     match nodes.into_iter().find(|node| earlier.awaits(*node)) {
-        Some(node) => Err(format!("node {} has not cleaned up after move {id}: try again", node_name(tables, node))),
+        Some(node) => Err(format!(
+            "node {} has not cleaned up after move {id}: try again",
+            node_name(tables, node)
+        )),
         None => Ok(()),
     }
 }
@@ -262,7 +336,15 @@ fn check_earlier_move(tables: &Tables, earlier: &Move, nodes: [NodeId; 2]) -> Re
 pub(super) fn is_same_subject(one: &MoveSubject, other: &MoveSubject) -> bool {
     match (one, other) {
         (MoveSubject::Container { id, .. }, MoveSubject::Container { id: other, .. }) => id == other,
-        (MoveSubject::Task { service_name, members, .. }, MoveSubject::Task { service_name: other_name, .. }) => {
+        (
+            MoveSubject::Task {
+                service_name, members, ..
+            },
+            MoveSubject::Task {
+                service_name: other_name,
+                ..
+            },
+        ) => {
             (one.slot() == other.slot() && service_name == other_name)
                 || one.has_member(other_name)
                 || members.iter().chain([service_name]).any(|name| other.has_member(name))
@@ -281,5 +363,8 @@ fn check_count(tables: &Tables, new: usize) -> Result<(), ControlError> {
 }
 
 fn refusal(subject: impl std::fmt::Display, reason: &str) -> ControlError {
-    ControlError::new(ControlErrorKind::FailedPrecondition, truncate_middle(format!("cannot move {subject}: {reason}")))
+    ControlError::new(
+        ControlErrorKind::FailedPrecondition,
+        truncate_middle(format!("cannot move {subject}: {reason}")),
+    )
 }

@@ -34,8 +34,19 @@ pub(crate) fn is_open(record: &Move) -> bool {
 
 /// Plans the next change of one move.
 pub(crate) fn decide(tables: &Tables, reports: &ReportedMoves, record: &Move, now: Timestamp) -> Plan {
-    let slots = if record.holds_slot { slot::moved_slots(tables, record) } else { Vec::new() };
-    let mut change = MoveChange { tables, reports, now, slots, next: record.clone(), steps: Vec::new() };
+    let slots = if record.holds_slot {
+        slot::moved_slots(tables, record)
+    } else {
+        Vec::new()
+    };
+    let mut change = MoveChange {
+        tables,
+        reports,
+        now,
+        slots,
+        next: record.clone(),
+        steps: Vec::new(),
+    };
     change.label_stopped_tasks();
     match record.phase {
         MovePhase::Checking | MovePhase::Copying | MovePhase::Stopping => {
@@ -49,7 +60,14 @@ pub(crate) fn decide(tables: &Tables, reports: &ReportedMoves, record: &Move, no
     }
     change.stop_misplaced_tasks();
     let MoveChange { next, steps, .. } = change;
-    let steps = if next == *record { steps } else { vec![Step::SetMove { object: Box::new(next), with: steps }] };
+    let steps = if next == *record {
+        steps
+    } else {
+        vec![Step::SetMove {
+            object: Box::new(next),
+            with: steps,
+        }]
+    };
     Plan { steps, wake: None }
 }
 
@@ -58,7 +76,10 @@ pub(crate) fn decide_history(tables: &Tables) -> Plan {
     let mut closed: Vec<&Arc<Move>> = tables.moves().filter(|record| !is_open(record)).collect();
     closed.sort_by_key(|record| record.meta.updated_at);
     closed.truncate(closed.len().saturating_sub(FINISHED_MOVES_KEPT));
-    Plan { steps: closed.iter().map(|record| Step::DeleteMove { id: record.id }).collect(), wake: None }
+    Plan {
+        steps: closed.iter().map(|record| Step::DeleteMove { id: record.id }).collect(),
+        wake: None,
+    }
 }
 
 /// The change of one move that is being planned.
@@ -79,7 +100,9 @@ impl<'a> MoveChange<'a> {
     }
 
     fn has_completed(&self, node: NodeId, phase: MovePhase) -> bool {
-        self.reports.get(self.next.id, node).is_some_and(|report| report.completed == Some(phase))
+        self.reports
+            .get(self.next.id, node)
+            .is_some_and(|report| report.completed == Some(phase))
     }
 
     fn has_live_task(&self) -> bool {
@@ -93,7 +116,9 @@ impl<'a> MoveChange<'a> {
 
     /// Enters the next phase, up to the commit, if the current one is complete. An error is a reason to abort.
     fn advance(&mut self) -> Result<(), String> {
-        let Move { source, target, phase, .. } = self.next;
+        let Move {
+            source, target, phase, ..
+        } = self.next;
         self.check_node("target", target)?;
         slot::check_group(self.tables, &self.next)?;
         if self.next.holds_slot && !self.has_live_task() && !self.is_recorded() {
@@ -110,14 +135,21 @@ impl<'a> MoveChange<'a> {
             slot::recheck(self.tables, &self.next)?;
             self.next.phase = MovePhase::Stopping;
         } else if self.is_stalled() {
-            return Err(format!("the move made no progress for {} minutes", MOVE_STALL.as_secs() / 60));
+            return Err(format!(
+                "the move made no progress for {} minutes",
+                MOVE_STALL.as_secs() / 60
+            ));
         }
         Ok(())
     }
 
     fn check_node(&self, role: &str, node: NodeId) -> Result<(), String> {
         let name = || node_name(self.tables, node);
-        if let Some(error) = self.reports.get(self.next.id, node).and_then(|report| report.error.as_ref()) {
+        if let Some(error) = self
+            .reports
+            .get(self.next.id, node)
+            .and_then(|report| report.error.as_ref())
+        {
             return Err(format!("{role} node {}: {error}", name()));
         }
         match self.tables.node(node).map(|node| node.status.state) {
@@ -130,7 +162,10 @@ impl<'a> MoveChange<'a> {
     /// Returns whether the reports have not changed for too long. A node that has not reported to this leader yet
     /// either will at once, or is marked down.
     fn is_stalled(&self) -> bool {
-        let grace = self.tasks().filter_map(|task| task.spec.container.stop_grace_period).max();
+        let grace = self
+            .tasks()
+            .filter_map(|task| task.spec.container.stop_grace_period)
+            .max();
         let limit = MOVE_STALL.saturating_add(grace.unwrap_or(Duration::ZERO));
         let last = self.reports.last_change(&self.next);
         last.is_some_and(|at| self.now.since(at.max(self.next.meta.updated_at)) >= limit)
@@ -186,8 +221,14 @@ impl<'a> MoveChange<'a> {
     fn must_hold_slot(&self) -> bool {
         let tables = self.tables;
         let home = self.next.home;
-        let service = self.next.subject.slot().and_then(|(service, _)| tables.service(service));
-        let (Some(service), Some(node)) = (service, tables.node(home)) else { return false };
+        let service = self
+            .next
+            .subject
+            .slot()
+            .and_then(|(service, _)| tables.service(service));
+        let (Some(service), Some(node)) = (service, tables.node(home)) else {
+            return false;
+        };
         let is_settled = !self.next.awaits(home) && !self.tasks().any(|task| is_stopping(tables, task));
         let moved = self.next.subject.members();
         let may_leave = match Group::of(tables, &service.spec.name) {
@@ -222,14 +263,22 @@ impl<'a> MoveChange<'a> {
             return;
         }
         let allowed = (self.next.phase != MovePhase::Stopping).then_some(self.next.home);
-        let live =
-            self.tasks().filter(|task| if task.job_iteration.is_some() { is_wanted(task) } else { is_live(task) });
+        let live = self.tasks().filter(|task| {
+            if task.job_iteration.is_some() {
+                is_wanted(task)
+            } else {
+                is_live(task)
+            }
+        });
         let (misplaced, others): (Vec<&Arc<Task>>, Vec<&Arc<Task>>) =
             live.partition(|task| task.node.is_some() && task.node != allowed);
         let run = |task: &Task| (task.service, task.slot, task.job_iteration);
         let mut served: BTreeSet<_> = others.into_iter().map(|task| run(task)).collect();
         for task in misplaced {
-            self.steps.push(Step::SetDesired { task: task.id, state: TaskState::Shutdown });
+            self.steps.push(Step::SetDesired {
+                task: task.id,
+                state: TaskState::Shutdown,
+            });
             self.next.stopped.push(task.id);
             if served.insert(run(task)) {
                 self.steps.extend(successor(self.tables, task));
@@ -241,7 +290,10 @@ impl<'a> MoveChange<'a> {
         let stopped = self.next.stopped.iter().filter_map(|id| self.tables.task(*id));
         for task in stopped {
             if task.status.state == TaskState::Shutdown && task.status.reason() != Some(TaskReason::Moved) {
-                self.steps.push(Step::SetMoved { task: task.id, message: MOVED });
+                self.steps.push(Step::SetMoved {
+                    task: task.id,
+                    message: MOVED,
+                });
             }
         }
     }

@@ -46,7 +46,11 @@ pub(crate) fn create(
         }
     };
     let record = insert(pending_state, random, admitted, confinement);
-    Ok(ControlReply::Move(Box::new(view(pending_state.tables(), &ReportedMoves::default(), &record))))
+    Ok(ControlReply::Move(Box::new(view(
+        pending_state.tables(),
+        &ReportedMoves::default(),
+        &record,
+    ))))
 }
 
 /// Returns the limits that the source node enforces on a deployer's move. They are needed because the slot may have
@@ -63,7 +67,10 @@ fn confine(tables: &Tables, service: &Service, admitted: &AdmittedMove) -> Resul
     let stack = service.spec.stack().unwrap_or_default();
     let mut allowed_volumes = admitted.subject.volumes().to_vec();
     allowed_volumes.retain(|name| is_allowed(tables, stack, Allowance::Volume, name));
-    Ok(Confinement { stack: stack.to_owned(), allowed_volumes })
+    Ok(Confinement {
+        stack: stack.to_owned(),
+        allowed_volumes,
+    })
 }
 
 /// Drains a node and starts its moves. The reply also lists the moves that were already leaving it.
@@ -97,7 +104,10 @@ pub(crate) fn cancel(
     let source = node_name(tables, record.source);
     let target = node_name(tables, record.target);
     let refuse = |reason: String| {
-        Err(ControlError::new(ControlErrorKind::FailedPrecondition, format!("cannot cancel move {id}: {reason}")))
+        Err(ControlError::new(
+            ControlErrorKind::FailedPrecondition,
+            format!("cannot cancel move {id}: {reason}"),
+        ))
     };
     match record.phase {
         MovePhase::Checking | MovePhase::Copying | MovePhase::Stopping => {
@@ -120,7 +130,14 @@ pub(crate) fn cancel(
         MovePhase::Started | MovePhase::Aborted | MovePhase::Abandoned => return refuse("it has ended".to_owned()),
     }
     let view = view(tables, &ReportedMoves::default(), &record);
-    execute(pending_state, random, Step::SetMove { object: Box::new(record), with: Vec::new() });
+    execute(
+        pending_state,
+        random,
+        Step::SetMove {
+            object: Box::new(record),
+            with: Vec::new(),
+        },
+    );
     Ok(ControlReply::Move(Box::new(view)))
 }
 
@@ -133,11 +150,21 @@ pub(crate) fn list(tables: &Tables, reports: &ReportedMoves) -> Vec<MoveView> {
 
 /// Describes one move.
 pub(crate) fn get(tables: &Tables, reports: &ReportedMoves, reference: &str) -> Result<ControlReply, ControlError> {
-    Ok(ControlReply::Move(Box::new(view(tables, reports, find_move(tables, reference)?))))
+    Ok(ControlReply::Move(Box::new(view(
+        tables,
+        reports,
+        find_move(tables, reference)?,
+    ))))
 }
 
 fn view(tables: &Tables, reports: &ReportedMoves, record: &Move) -> MoveView {
-    let reported = |node| if record.awaits(node) { reports.get(record.id, node)?.error.clone() } else { None };
+    let reported = |node| {
+        if record.awaits(node) {
+            reports.get(record.id, node)?.error.clone()
+        } else {
+            None
+        }
+    };
     let obstacle = match record.phase {
         MovePhase::Checking | MovePhase::Copying | MovePhase::Stopping => None,
         MovePhase::Committed => reported(record.target).or_else(|| start_obstacle(tables, record)),
@@ -147,7 +174,10 @@ fn view(tables: &Tables, reports: &ReportedMoves, record: &Move) -> MoveView {
         object: record.clone(),
         source_name: node_name(tables, record.source),
         target_name: node_name(tables, record.target),
-        progress: reports.get(record.id, record.target).map(|report| report.progress).unwrap_or_default(),
+        progress: reports
+            .get(record.id, record.target)
+            .map(|report| report.progress)
+            .unwrap_or_default(),
         obstacle: obstacle.unwrap_or_default(),
     }
 }
@@ -160,14 +190,24 @@ fn start_obstacle(tables: &Tables, record: &Move) -> Option<String> {
         return slot_obstacle(tables, record, slots.first().map_or(&[], Vec::as_slice));
     }
     let mut awaited = slots.iter().filter(|tasks| is_awaited(record, tasks));
-    awaited.find_map(|tasks| Some(format!("{}: {}", tasks[0].service_name, slot_obstacle(tables, record, tasks)?)))
+    awaited.find_map(|tasks| {
+        Some(format!(
+            "{}: {}",
+            tasks[0].service_name,
+            slot_obstacle(tables, record, tasks)?
+        ))
+    })
 }
 
 fn slot_obstacle(tables: &Tables, record: &Move, tasks: &[&Arc<Task>]) -> Option<String> {
     let mut attempts = tasks.iter().rev().take_while(|task| task.node != Some(record.source));
     let failed = attempts.find(|task| exited_on_its_own(task) && task.meta.updated_at >= record.meta.updated_at);
     if let Some(task) = failed {
-        let reason = if task.status.error.is_empty() { "it exited" } else { &task.status.error };
+        let reason = if task.status.error.is_empty() {
+            "it exited"
+        } else {
+            &task.status.error
+        };
         return Some(format!("task {} failed: {reason}", task.id));
     }
     match tasks.iter().rfind(|task| is_live(task)) {
@@ -185,17 +225,30 @@ fn insert(
     admitted: AdmittedMove,
     confinement: Option<Confinement>,
 ) -> Move {
-    let AdmittedMove { subject, source, target } = admitted;
+    let AdmittedMove {
+        subject,
+        source,
+        target,
+    } = admitted;
     let id = unused_id(random, |id: &MoveId| pending_state.tables().move_by_id(*id).is_none());
-    let holders =
-        pending_state.tables().moves().filter(|other| other.holds_slot && is_same_subject(&other.subject, &subject));
+    let holders = pending_state
+        .tables()
+        .moves()
+        .filter(|other| other.holds_slot && is_same_subject(&other.subject, &subject));
     for earlier in holders.map(|earlier| Move::clone(earlier)).collect::<Vec<_>>() {
-        pending_state.put(Move { holds_slot: false, ..earlier });
+        pending_state.put(Move {
+            holds_slot: false,
+            ..earlier
+        });
     }
     let now = pending_state.now();
     let record = Move {
         id,
-        meta: Meta { version: pending_state.version(), created_at: now, updated_at: now },
+        meta: Meta {
+            version: pending_state.version(),
+            created_at: now,
+            updated_at: now,
+        },
         holds_slot: subject.slot().is_some(),
         subject,
         source,

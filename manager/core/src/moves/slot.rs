@@ -23,32 +23,58 @@ use crate::volumes::{advice, records};
 
 /// Returns whether the task waits for the node that has its data, instead of starting without it.
 pub(crate) fn waits_for_data(tables: &Tables, task: &Task) -> bool {
-    tables.service(task.service).is_some_and(|service| wait_policy(tables, service, &task.spec) != WaitForVolumes::No)
+    tables
+        .service(task.service)
+        .is_some_and(|service| wait_policy(tables, service, &task.spec) != WaitForVolumes::No)
 }
 
 /// Describes the move of the slots from the source.
 pub(super) fn subject(tables: &Tables, slots: &SlotSet, source: &Node) -> Result<MoveSubject, String> {
-    let Task { service, ref service_name, slot, .. } = slots.next[0];
+    let Task {
+        service,
+        ref service_name,
+        slot,
+        ..
+    } = slots.next[0];
     if let Some(switch) = switch_of(tables, service_name, slot) {
         return Err(format!("a {} of it is in progress", switch.activity()));
     }
-    let volumes =
-        if slots.is_group() { group_volumes(tables, slots, source)? } else { slot_volumes(tables, slots, source)? };
-    Ok(MoveSubject::Task { service, service_name: service_name.clone(), slot, volumes, members: slots.members.clone() })
+    let volumes = if slots.is_group() {
+        group_volumes(tables, slots, source)?
+    } else {
+        slot_volumes(tables, slots, source)?
+    };
+    Ok(MoveSubject::Task {
+        service,
+        service_name: service_name.clone(),
+        slot,
+        volumes,
+        members: slots.members.clone(),
+    })
 }
 
 /// Returns the volumes that the members mount or have written on the source. None that they mount may stay behind.
 fn group_volumes(tables: &Tables, slots: &SlotSet, source: &Node) -> Result<Vec<String>, String> {
     for next in &slots.next {
         let name = &next.service_name;
-        let of_removed = if tables.service_named(name).is_none() { tables.home_of(name) } else { None };
-        if let Some(path) = data_paths(&next.spec).next().or_else(|| Some(of_removed?.paths.first()?.as_str())) {
+        let of_removed = if tables.service_named(name).is_none() {
+            tables.home_of(name)
+        } else {
+            None
+        };
+        if let Some(path) = data_paths(&next.spec)
+            .next()
+            .or_else(|| Some(of_removed?.paths.first()?.as_str()))
+        {
             return Err(format!(
                 "a move does not copy the host path {path} of {name}: list it in that service's label {SNAPSHOT_BINDS}, \
                  give it the label {STANDBY}=1m, wait for the copy, and run shoal service failover {name}"
             ));
         }
-        if let Some(path) = tables.service_named(name).and_then(|service| paths_read_at_home(&service.spec).next()) {
+        if let Some(path) = tables
+            .service_named(name)
+            .and_then(|service| paths_read_at_home(&service.spec).next())
+        {
             return Err(format!(
                 "a move does not copy the host path {path} of {name}: copy the paths that it reads to the other node, and \
                  run shoal service update --label-rm {HOME_PATHS_ON} {name}"
@@ -56,10 +82,17 @@ fn group_volumes(tables: &Tables, slots: &SlotSet, source: &Node) -> Result<Vec<
         }
     }
     let mut volumes = BTreeSet::new();
-    for record in records::on_node(tables, source.id).iter().filter(|record| record.is_current) {
+    for record in records::on_node(tables, source.id)
+        .iter()
+        .filter(|record| record.is_current)
+    {
         let is_mounted = slots.next.iter().any(|next| is_mounted(tables, next, record));
         // A volume that the members no longer mount stays with a service that does.
-        let is_kept = || tables.copy_records(source.id, &record.name).any(|other| records::is_in_use(tables, other));
+        let is_kept = || {
+            tables
+                .copy_records(source.id, &record.name)
+                .any(|other| records::is_in_use(tables, other))
+        };
         // A removed service has no spec, so it may need any of its volumes when it is deployed again.
         let may_be_needed = record.is_written || tables.service(slots.next[0].service).is_none();
         if !is_mounted && (!may_be_needed || !slots.has_user(record) || is_kept()) {
@@ -75,7 +108,9 @@ fn group_volumes(tables: &Tables, slots: &SlotSet, source: &Node) -> Result<Vec<
         }
     }
     if volumes.len() > GROUP_TREES_MAX {
-        return Err(format!("it has more than {GROUP_TREES_MAX} volumes: remove those that it no longer needs"));
+        return Err(format!(
+            "it has more than {GROUP_TREES_MAX} volumes: remove those that it no longer needs"
+        ));
     }
     Ok(volumes.into_iter().collect())
 }
@@ -85,12 +120,15 @@ fn slot_volumes(tables: &Tables, slots: &SlotSet, source: &Node) -> Result<Vec<S
     let next = &slots.next[0];
     if home_of_binds(tables, next).is_some() {
         return Err(
-            "a move does not copy its bind mounts: give it a standby copy, and use shoal service failover".to_owned()
+            "a move does not copy its bind mounts: give it a standby copy, and use shoal service failover".to_owned(),
         );
     }
     let mut volumes = BTreeSet::new();
     let mut obstacle = format!("it has no volume on {}", display_name(source));
-    for record in records::of_slot(tables, next).iter().filter(|record| record.is_current && record.node == source.id) {
+    for record in records::of_slot(tables, next)
+        .iter()
+        .filter(|record| record.is_current && record.node == source.id)
+    {
         let name = &record.name;
         let is_mounted = is_mounted(tables, next, record);
         let is_needed = is_mounted && record.is_written;
@@ -105,7 +143,11 @@ fn slot_volumes(tables: &Tables, slots: &SlotSet, source: &Node) -> Result<Vec<S
             volumes.insert(name.clone());
         }
     }
-    if volumes.is_empty() { Err(obstacle) } else { Ok(volumes.into_iter().collect()) }
+    if volumes.is_empty() {
+        Err(obstacle)
+    } else {
+        Ok(volumes.into_iter().collect())
+    }
 }
 
 /// Returns why a move cannot take the record's copy along.
@@ -134,26 +176,37 @@ fn why_it_stays(tables: &Tables, slots: &SlotSet, record: &VolumeRecord) -> Opti
 pub(crate) fn check_target(tables: &Tables, slots: &SlotSet, volumes: &[String], target: &Node) -> Result<(), String> {
     let node = display_name(target);
     for next in &slots.next {
-        for record in records::of_slot(tables, next).iter().filter(|record| volumes.contains(&record.name)) {
+        for record in records::of_slot(tables, next)
+            .iter()
+            .filter(|record| volumes.contains(&record.name))
+        {
             let name = &record.name;
             let mut mounts = local_mounts(&next.spec).filter(|mount| mount.is_for(tables, next, record));
             if mounts.any(|mount| mount.name_on(tables, next, target.id) != *name) {
-                return Err(format!("volume {name} would have another name on {node}: remove .Node from its template"));
+                return Err(format!(
+                    "volume {name} would have another name on {node}: remove .Node from its template"
+                ));
             }
         }
     }
     if let Some(name) = volumes.iter().find(|name| is_being_renamed(tables, target.id, name)) {
-        return Err(format!("{node} has yet to set its old volume {name} aside: try again in a moment"));
+        return Err(format!(
+            "{node} has yet to set its old volume {name} aside: try again in a moment"
+        ));
     }
     let taken = records::on_node(tables, target.id);
     for record in taken.iter().filter(|record| volumes.contains(&record.name)) {
         let name = &record.name;
         if let Some(user) = other_user(tables, slots, record) {
-            return Err(format!("task {user} already uses a volume {name} on {node}: choose another node"));
+            return Err(format!(
+                "task {user} already uses a volume {name} on {node}: choose another node"
+            ));
         }
         // The target of an earlier release does not report that a volume was removed, and checks the name itself.
         if target.description.format_version >= FormatVersion::V6 && tables.has_volume_records() {
-            return Err(format!("{node} already has a volume {name}: remove it there, or choose another node"));
+            return Err(format!(
+                "{node} already has a volume {name}: remove it there, or choose another node"
+            ));
         }
     }
     check_room(tables, &slots.next, target)
@@ -161,7 +214,14 @@ pub(crate) fn check_target(tables: &Tables, slots: &SlotSet, volumes: &[String],
 
 /// Checks that the slot has the group and the home with which the move began.
 pub(super) fn check_group(tables: &Tables, object: &Move) -> Result<(), String> {
-    let MoveSubject::Task { service_name, members: moved, .. } = &object.subject else { return Ok(()) };
+    let MoveSubject::Task {
+        service_name,
+        members: moved,
+        ..
+    } = &object.subject
+    else {
+        return Ok(());
+    };
     let is_on_source = |name: &String| tables.home_of(name).is_some_and(|home| home.node == object.source);
     if members(tables, service_name) == *moved && moved.iter().all(is_on_source) {
         return Ok(());
@@ -171,7 +231,16 @@ pub(super) fn check_group(tables: &Tables, object: &Move) -> Result<(), String> 
 
 /// Checks that nothing has changed since admission that would make the move wrong.
 pub(super) fn recheck(tables: &Tables, object: &Move) -> Result<(), String> {
-    let MoveSubject::Task { service, service_name, slot, volumes, .. } = &object.subject else { return Ok(()) };
+    let MoveSubject::Task {
+        service,
+        service_name,
+        slot,
+        volumes,
+        ..
+    } = &object.subject
+    else {
+        return Ok(());
+    };
     let slots = SlotSet::around(tables, next_task(tables, *service, service_name, *slot));
     let target = tables.node(object.target).ok_or("the target node was removed")?;
     if let Some(source) = tables.node(object.source)
@@ -190,7 +259,10 @@ pub(super) fn moved_slots<'a>(tables: &'a Tables, object: &Move) -> Vec<Vec<&'a 
         (Some(_), members) => member_tasks(tables, members, &[object.source, object.target]),
     };
     tasks.retain(|task| tables.move_holding(task).is_some_and(|holder| holder.id == object.id));
-    tasks.chunk_by(|one, other| (one.service, one.slot) == (other.service, other.slot)).map(<[_]>::to_vec).collect()
+    tasks
+        .chunk_by(|one, other| (one.service, one.slot) == (other.service, other.slot))
+        .map(<[_]>::to_vec)
+        .collect()
 }
 
 /// Returns whether the slot needs a task, and none has run on the move's target yet. Nothing waits for a job.
@@ -209,8 +281,14 @@ fn other_user(tables: &Tables, slots: &SlotSet, record: &VolumeRecord) -> Option
     if let Some(task) = records::tasks_on_copy(tables, record).find(is_other) {
         return Some(task.name());
     }
-    let others = tables.copy_records(record.node, &record.name).filter(|other| records::has_data(other));
+    let others = tables
+        .copy_records(record.node, &record.name)
+        .filter(|other| records::has_data(other));
     let expected = others.filter_map(|other| records::next_task(tables, other.user.as_ref()?, other.node));
-    let mut tasks = expected.flat_map(|task| tables.slot_tasks((task.service, Slot::of(&task)))).filter(is_other);
-    tasks.find(|task| is_live(task) && is_mounted(tables, task, record)).map(|task| task.name())
+    let mut tasks = expected
+        .flat_map(|task| tables.slot_tasks((task.service, Slot::of(&task))))
+        .filter(is_other);
+    tasks
+        .find(|task| is_live(task) && is_mounted(tables, task, record))
+        .map(|task| task.name())
 }

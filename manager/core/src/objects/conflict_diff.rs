@@ -8,19 +8,29 @@ type FieldComparison<T> = (&'static str, fn(&T, &T) -> bool);
 const SERVICE_FIELDS: [FieldComparison<ServiceSpec>; 16] = [
     ("Labels", |one, other| one.labels == other.labels),
     ("Mode", |one, other| one.mode == other.mode),
-    ("ContainerSpec.Image", |one, other| one.task.container.image == other.task.container.image),
-    ("ContainerSpec.Env", |one, other| one.task.container.env == other.task.container.env),
-    ("ContainerSpec.Mounts", |one, other| one.task.container.mounts == other.task.container.mounts),
+    ("ContainerSpec.Image", |one, other| {
+        one.task.container.image == other.task.container.image
+    }),
+    ("ContainerSpec.Env", |one, other| {
+        one.task.container.env == other.task.container.env
+    }),
+    ("ContainerSpec.Mounts", |one, other| {
+        one.task.container.mounts == other.task.container.mounts
+    }),
     ("ContainerSpec.Secrets or Configs", |one, other| {
         one.task.container.secrets_and_configs == other.task.container.secrets_and_configs
     }),
-    ("ContainerSpec", |one, other| other_fields_equal(&one.task.container, &other.task.container)),
+    ("ContainerSpec", |one, other| {
+        other_fields_equal(&one.task.container, &other.task.container)
+    }),
     ("Resources", |one, other| one.task.resources == other.task.resources),
     ("RestartPolicy", |one, other| one.task.restart == other.task.restart),
     ("Placement", |one, other| one.task.placement == other.task.placement),
     ("Networks", |one, other| one.task.networks == other.task.networks),
     ("LogDriver", |one, other| one.task.log_driver == other.task.log_driver),
-    ("ForceUpdate", |one, other| one.task.force_update == other.task.force_update),
+    ("ForceUpdate", |one, other| {
+        one.task.force_update == other.task.force_update
+    }),
     ("UpdateConfig", |one, other| one.update == other.update),
     ("RollbackConfig", |one, other| one.rollback == other.rollback),
     ("EndpointSpec", |one, other| one.endpoint == other.endpoint),
@@ -50,12 +60,25 @@ pub(crate) fn service_conflict(service: &Service, sent: &ServiceSpec, seen: Vers
 
 /// Describes the conflict for a client that submitted `sent` for a node.
 pub(crate) fn node_conflict(current: &NodeSpec, sent: &NodeSpec) -> String {
-    describe_differences("the submitted spec differs from the current one in", &NODE_FIELDS, sent, current)
+    describe_differences(
+        "the submitted spec differs from the current one in",
+        &NODE_FIELDS,
+        sent,
+        current,
+    )
 }
 
 fn describe_differences<T>(what: &str, fields: &[FieldComparison<T>], one: &T, other: &T) -> String {
-    let names: Vec<&str> = fields.iter().filter(|(_, equal)| !equal(one, other)).map(|(name, _)| *name).collect();
-    if names.is_empty() { String::new() } else { format!("; {what} {}", names.join(", ")) }
+    let names: Vec<&str> = fields
+        .iter()
+        .filter(|(_, equal)| !equal(one, other))
+        .map(|(name, _)| *name)
+        .collect();
+    if names.is_empty() {
+        String::new()
+    } else {
+        format!("; {what} {}", names.join(", "))
+    }
 }
 
 /// Compares two container specs, ignoring the credentials and the fields that are reported separately.

@@ -19,14 +19,26 @@ pub(crate) fn create_network(
     let (subnets, vni) = admit_network(pending_state.tables(), &spec, pending_state.index())?;
     let mut subnets = subnets.into_iter();
     let id = unused_id(random, |id: &NetworkId| pending_state.tables().network(*id).is_none());
-    let meta = Meta { created_at: pending_state.now(), ..Meta::default() };
+    let meta = Meta {
+        created_at: pending_state.now(),
+        ..Meta::default()
+    };
     let (subnet, extra_subnets) = (subnets.next(), subnets.collect());
     if spec.ingress {
         // Addresses on the previous ingress network are invalid on the new one. Reconciliation releases them, but may
         // not have reached every node yet.
         let stale: Vec<NodeId> = pending_state.tables().addressed_nodes().collect();
-        stale.into_iter().for_each(|node| pending_state.change(node, |node| node.ingress_address = None));
+        stale
+            .into_iter()
+            .for_each(|node| pending_state.change(node, |node| node.ingress_address = None));
     }
-    pending_state.put(Network { id, meta, spec, subnet, extra_subnets, vni });
+    pending_state.put(Network {
+        id,
+        meta,
+        spec,
+        subnet,
+        extra_subnets,
+        vni,
+    });
     Ok(ControlReply::NetworkCreated { network: id })
 }

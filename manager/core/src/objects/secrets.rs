@@ -28,7 +28,11 @@ fn guarding_routes(
     random: &mut Random,
     change: impl Fn(&mut PendingState, &mut Random) -> Result<ControlReply, ControlError>,
 ) -> Result<ControlReply, ControlError> {
-    if pending_state.tables().routed_services().any(|(_, routes)| routes.has_certificates()) {
+    if pending_state
+        .tables()
+        .routed_services()
+        .any(|(_, routes)| routes.has_certificates())
+    {
         let mut copy = pending_state.fork();
         change(&mut copy, &mut random.clone())?;
         check_all_certificates(pending_state.tables(), copy.tables(), copy.now())?;
@@ -42,7 +46,9 @@ pub(crate) fn create(
     kind: SecretOrConfigKind,
     spec: SecretOrConfigSpec,
 ) -> Result<ControlReply, ControlError> {
-    guarding_routes(pending_state, random, |state, random| create_unguarded(state, random, kind, spec.clone()))
+    guarding_routes(pending_state, random, |state, random| {
+        create_unguarded(state, random, kind, spec.clone())
+    })
 }
 
 pub(crate) fn update(
@@ -65,7 +71,9 @@ pub(crate) fn create_unguarded(
 ) -> Result<ControlReply, ControlError> {
     spec.labels.remove(VERSION_OF);
     check_secret_or_config(pending_state.tables(), kind, &spec)?;
-    Ok(ControlReply::SecretOrConfigCreated { id: put(pending_state, random, kind, spec) })
+    Ok(ControlReply::SecretOrConfigCreated {
+        id: put(pending_state, random, kind, spec),
+    })
 }
 
 fn put(
@@ -74,8 +82,13 @@ fn put(
     kind: SecretOrConfigKind,
     spec: SecretOrConfigSpec,
 ) -> SecretOrConfigId {
-    let id = unused_id(random, |id: &SecretOrConfigId| pending_state.tables().secret_or_config(*id).is_none());
-    let meta = Meta { created_at: pending_state.now(), ..Meta::default() };
+    let id = unused_id(random, |id: &SecretOrConfigId| {
+        pending_state.tables().secret_or_config(*id).is_none()
+    });
+    let meta = Meta {
+        created_at: pending_state.now(),
+        ..Meta::default()
+    };
     pending_state.put(SecretOrConfig { id, meta, kind, spec });
     id
 }
@@ -90,7 +103,13 @@ pub(crate) fn update_unguarded(
     let mut object = SecretOrConfig::clone(find_secret_or_config(pending_state.tables(), kind, reference)?);
     // Only managers may set this label.
     spec.labels.remove(VERSION_OF);
-    spec.labels.extend(object.spec.labels.get(VERSION_OF).map(|name| (VERSION_OF.to_owned(), name.clone())));
+    spec.labels.extend(
+        object
+            .spec
+            .labels
+            .get(VERSION_OF)
+            .map(|name| (VERSION_OF.to_owned(), name.clone())),
+    );
     check_version(pending_state, ObjectKey::SecretOrConfig(object.id), version)?;
     match check_secret_or_config_change(pending_state.tables(), &object, &spec)? {
         SecretOrConfigChange::Labels => {
@@ -117,12 +136,18 @@ fn retire(pending_state: &mut PendingState, mut object: SecretOrConfig) {
 /// Gives their names back to the superseded versions that `spec` uses and that belong to its stack.
 pub(crate) fn reinstate(pending_state: &mut PendingState, spec: &ServiceSpec) {
     for reference in &spec.task.container.secrets_and_configs {
-        let Some(object) = pending_state.tables().secret_or_config(reference.id) else { continue };
+        let Some(object) = pending_state.tables().secret_or_config(reference.id) else {
+            continue;
+        };
         let mut object = SecretOrConfig::clone(object);
         if object.spec.labels.get(STACK_LABEL) == spec.labels.get(STACK_LABEL)
             && let Some(name) = object.spec.labels.remove(VERSION_OF)
         {
-            if let Some(newer) = pending_state.tables().secret_or_config_named(object.kind, &name).cloned() {
+            if let Some(newer) = pending_state
+                .tables()
+                .secret_or_config_named(object.kind, &name)
+                .cloned()
+            {
                 retire(pending_state, SecretOrConfig::clone(&newer));
             }
             object.spec.name = name;
@@ -136,19 +161,33 @@ pub(crate) fn reinstate(pending_state: &mut PendingState, spec: &ServiceSpec) {
 fn versioned_name(tables: &Tables, object: &SecretOrConfig) -> String {
     let free = |number: &u64| {
         let number = format!(".{number}");
-        let stem = object.spec.name.chars().take(SECRET_OR_CONFIG_NAME_LENGTH - number.len()).collect::<String>();
+        let stem = object
+            .spec
+            .name
+            .chars()
+            .take(SECRET_OR_CONFIG_NAME_LENGTH - number.len())
+            .collect::<String>();
         let name = stem + &number;
-        tables.secret_or_config_named(object.kind, &name).is_none().then_some(name)
+        tables
+            .secret_or_config_named(object.kind, &name)
+            .is_none()
+            .then_some(name)
     };
-    (object.meta.version.0..).find_map(|number| free(&number)).unwrap_or_default()
+    (object.meta.version.0..)
+        .find_map(|number| free(&number))
+        .unwrap_or_default()
 }
 
 /// Removes superseded versions that nothing refers to.
 pub(crate) fn remove_unused_versions(pending_state: &mut PendingState) {
     let tables = pending_state.tables();
-    let unused = tables.secrets_and_configs().filter(|object| is_unused_old_version(tables, object));
+    let unused = tables
+        .secrets_and_configs()
+        .filter(|object| is_unused_old_version(tables, object));
     let unused: Vec<SecretOrConfigId> = unused.map(|object| object.id).collect();
-    unused.into_iter().for_each(|id| pending_state.remove(ObjectKey::SecretOrConfig(id)));
+    unused
+        .into_iter()
+        .for_each(|id| pending_state.remove(ObjectKey::SecretOrConfig(id)));
 }
 
 pub(crate) fn remove(
@@ -171,5 +210,10 @@ pub(crate) fn redacted(object: &SecretOrConfig) -> SecretOrConfig {
         SecretOrConfigKind::Config => spec.data.clone(),
     };
     let spec = SecretOrConfigSpec { data, ..spec.clone() };
-    SecretOrConfig { id: *id, meta: *meta, kind: *kind, spec }
+    SecretOrConfig {
+        id: *id,
+        meta: *meta,
+        kind: *kind,
+        spec,
+    }
 }

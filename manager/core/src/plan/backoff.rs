@@ -40,7 +40,9 @@ pub(crate) fn failures(tables: &Tables, service: &Service, slot: Slot, run: Opti
 pub(crate) fn delay(task: &Task) -> Duration {
     let doublings = task.failures.saturating_sub(1).min(DOUBLINGS_MAX);
     let full = if task.has_compose_life_cycle() {
-        COMPOSE_RESTART_DELAY.saturating_mul(1 << doublings).min(COMPOSE_RESTART_DELAY_MAX)
+        COMPOSE_RESTART_DELAY
+            .saturating_mul(1 << doublings)
+            .min(COMPOSE_RESTART_DELAY_MAX)
     } else {
         RESTART_DELAY.saturating_mul(1 << doublings).min(RESTART_DELAY_MAX)
     };
@@ -56,7 +58,10 @@ pub(crate) fn retry_at(failed: &Task) -> Timestamp {
 /// Returns whether an exited task had been healthy or had run long enough to reset the backoff.
 pub(crate) fn was_stable(task: &Task) -> bool {
     task.status.was_healthy
-        || task.status.ran_from.is_some_and(|from| task.status.timestamp.since(from) >= BACKOFF_RESET_AFTER)
+        || task
+            .status
+            .ran_from
+            .is_some_and(|from| task.status.timestamp.since(from) >= BACKOFF_RESET_AFTER)
 }
 
 /// With this many doublings, any initial delay exceeds the maximum.

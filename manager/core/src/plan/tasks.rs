@@ -20,13 +20,19 @@ pub(crate) fn new_task(
 ) -> Option<Task> {
     let service = tables.service(service)?;
     // Creation times order the tasks of a slot, so they must differ even if one iteration creates two.
-    let last = tables.slot_tasks((service.id, slot)).last().map(|last| last.meta.created_at + Duration::from_nanos(1));
+    let last = tables
+        .slot_tasks((service.id, slot))
+        .last()
+        .map(|last| last.meta.created_at + Duration::from_nanos(1));
     let created_at = last.map_or(now, |next| next.max(now));
     let (spec, spec_version) = service.slot_spec(slot.number());
     let host_ports = spec.endpoint.ports.iter().filter(|port| port.mode == PublishMode::Host);
     Some(Task {
         id,
-        meta: Meta { created_at, ..Meta::default() },
+        meta: Meta {
+            created_at,
+            ..Meta::default()
+        },
         spec: tables.shared_spec(service.id, spec_version)?,
         spec_version,
         service: service.id,
@@ -51,7 +57,12 @@ pub(crate) fn new_task(
 /// Returns the task that the slot would get now. For a removed service, it has no mounts and fits on any active node.
 pub(crate) fn next_task(tables: &Tables, service: ServiceId, service_name: &str, slot: u64) -> Task {
     let id = TaskId::from_random(0);
-    let task = new_task((tables, Timestamp::default()), id, (service, Slot::Number(slot), None), TaskState::Running);
+    let task = new_task(
+        (tables, Timestamp::default()),
+        id,
+        (service, Slot::Number(slot), None),
+        TaskState::Running,
+    );
     task.unwrap_or_else(|| Task {
         id,
         meta: Meta::default(),

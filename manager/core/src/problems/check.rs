@@ -147,17 +147,30 @@ pub(super) struct Check<'a> {
 
 impl<'a> Check<'a> {
     pub(super) fn add(&mut self, rule: Rule, title: &str, cause: &str, fix: &str) -> &mut Finding {
-        let problem = problem(rule, self.subject.clone().unwrap_or_default(), self.now, [title, cause, fix]);
+        let problem = problem(
+            rule,
+            self.subject.clone().unwrap_or_default(),
+            self.now,
+            [title, cause, fix],
+        );
         let delay = Duration::from_mins(defaults(rule).1);
         let index = self.findings.len();
-        self.findings.push(Finding { problem, delay, expected_until: Timestamp::default(), cause: None });
+        self.findings.push(Finding {
+            problem,
+            delay,
+            expected_until: Timestamp::default(),
+            cause: None,
+        });
         &mut self.findings[index]
     }
 
     /// Returns a node's report. If that is missing although the node can send one, these rules are unknown.
     pub(super) fn report(&mut self, node: NodeId, rules: &[Rule]) -> Option<&'a HealthReport> {
         let report = self.observed.reports.get(&node);
-        let can_report = self.tables.node(node).is_some_and(|it| it.description.format_version >= FormatVersion::V14);
+        let can_report = self
+            .tables
+            .node(node)
+            .is_some_and(|it| it.description.format_version >= FormatVersion::V14);
         if report.is_none() && can_report {
             self.unknown.extend(rules);
         }
@@ -188,15 +201,27 @@ fn one_line(text: &str, bytes_max: usize) -> String {
 
 /// Describes a subject that belongs to no stack.
 pub(super) fn subject(kind: SubjectKind, id: &dyn ToString, name: &str) -> ProblemSubject {
-    ProblemSubject { kind, id: id.to_string(), name: one_line(name, PROBLEM_TITLE_BYTES), ..ProblemSubject::default() }
+    ProblemSubject {
+        kind,
+        id: id.to_string(),
+        name: one_line(name, PROBLEM_TITLE_BYTES),
+        ..ProblemSubject::default()
+    }
 }
 
 pub(super) fn service_subject(service: &Service) -> ProblemSubject {
     let name = &service.spec.name;
     let stack = service.spec.stack().map(str::to_owned);
-    ProblemSubject { stack, service: name.clone(), ..subject(SubjectKind::Service, &service.id, name) }
+    ProblemSubject {
+        stack,
+        service: name.clone(),
+        ..subject(SubjectKind::Service, &service.id, name)
+    }
 }
 
 pub(super) fn stack_subject(stack: &str) -> ProblemSubject {
-    ProblemSubject { stack: Some(stack.to_owned()), ..subject(SubjectKind::Stack, &stack, stack) }
+    ProblemSubject {
+        stack: Some(stack.to_owned()),
+        ..subject(SubjectKind::Stack, &stack, stack)
+    }
 }

@@ -40,7 +40,10 @@ pub(crate) struct Controller {
 
 impl Controller {
     pub(crate) fn new(tables: &Tables, now: Timestamp) -> Self {
-        let recording_since = tables.problem_records().map(|record| record.meta.created_at).fold(now, Ord::min);
+        let recording_since = tables
+            .problem_records()
+            .map(|record| record.meta.created_at)
+            .fold(now, Ord::min);
         let mut dirty: BTreeSet<Subject> = [Subject::Swarm].into();
         dirty.extend(tables.nodes().map(|node| Subject::Node(node.id)));
         dirty.extend(tables.services().map(|service| Subject::Service(service.id)));
@@ -52,7 +55,10 @@ impl Controller {
         let left = tables.volume_records().filter(|record| record.is_left_behind());
         dirty.extend(left.filter_map(|record| Some(data_of(&record.user.as_ref()?.service_name))));
         Self {
-            observed: Observations { recording_since, ..Observations::default() },
+            observed: Observations {
+                recording_since,
+                ..Observations::default()
+            },
             tracker: Tracker::new(tables, now),
             dirty,
             timed: BTreeSet::new(),
@@ -78,20 +84,35 @@ impl Controller {
                 }
                 self.survival_at.get_or_insert(now + SURVIVAL_DELAY);
                 let routes = it.id(|service| service.id).and_then(|id| tables.route_spec(id));
-                self.dirty
-                    .extend(routes.iter().flat_map(|it| &it.routes).map(|route| Subject::Route(route.host.clone())));
+                self.dirty.extend(
+                    routes
+                        .iter()
+                        .flat_map(|it| &it.routes)
+                        .map(|route| Subject::Route(route.host.clone())),
+                );
             }
             Change::StackRevision(it) => {
-                let Some(stack) = it.id(|revision| revision.stack.clone()) else { return };
+                let Some(stack) = it.id(|revision| revision.stack.clone()) else {
+                    return;
+                };
                 let revisions = tables.stack_revisions(&stack);
                 let failures = revisions.iter().filter_map(|revision| revision.failure.as_ref());
                 let failed = failures.filter_map(|failure| tables.service_named(&failure.service));
-                self.dirty.extend(failed.map(|service| Subject::Service(service.id)).chain([Subject::Stack(stack)]));
+                self.dirty.extend(
+                    failed
+                        .map(|service| Subject::Service(service.id))
+                        .chain([Subject::Stack(stack)]),
+                );
             }
             Change::BackupRecord(it) => self.dirty.extend(it.id(|record| data_of(&record.service))),
             Change::VolumeRecord(it) => {
-                let left = it.before.iter().chain(&it.after).filter(|record| record.is_left_behind());
-                self.dirty.extend(left.filter_map(|record| Some(data_of(&record.user.as_ref()?.service_name))));
+                let left = it
+                    .before
+                    .iter()
+                    .chain(&it.after)
+                    .filter(|record| record.is_left_behind());
+                self.dirty
+                    .extend(left.filter_map(|record| Some(data_of(&record.user.as_ref()?.service_name))));
             }
             Change::AlertChannel(it) => self.dirty.extend(it.id(|channel| Subject::Channel(channel.id))),
             Change::Cluster(_) | Change::Certificate(_) => {
@@ -109,7 +130,8 @@ impl Controller {
         }
         let role = |node: &Node| (node.status.state, node.spec.clone());
         if change.before.as_deref().map(role) != change.after.as_deref().map(role) {
-            self.dirty.extend(tables.node_tasks(id).map(|task| Subject::Service(task.service)));
+            self.dirty
+                .extend(tables.node_tasks(id).map(|task| Subject::Service(task.service)));
             self.slow_pass_at = now;
             self.survival_at.get_or_insert(now + SURVIVAL_DELAY);
         }
@@ -124,13 +146,22 @@ impl Controller {
         }
         self.dirty.insert(Subject::Node(node));
         for report in before.iter().chain(&report) {
-            let limited = report.near_memory_limit.iter().chain(&report.throttled).map(|(workload, _)| workload);
+            let limited = report
+                .near_memory_limit
+                .iter()
+                .chain(&report.throttled)
+                .map(|(workload, _)| workload);
             let workloads = report.out_of_memory.iter().map(|kills| &kills.workload).chain(limited);
             self.dirty.extend(workloads.map(|workload| match workload {
                 Workload::Service(id) => Subject::Service(*id),
                 Workload::Container(name) => Subject::Container(node, name.clone()),
             }));
-            self.dirty.extend(report.failing_routes.iter().map(|route| Subject::Route(route.url.clone())));
+            self.dirty.extend(
+                report
+                    .failing_routes
+                    .iter()
+                    .map(|route| Subject::Route(route.url.clone())),
+            );
         }
         self.observed.reports.extend(report.map(|report| (node, report)));
     }
@@ -158,11 +189,16 @@ impl Controller {
         if events.is_empty() || !can_store(tables, FormatVersion::V14) {
             return Vec::new();
         }
-        let end = Some(ProblemEnd { at: now, is_removed: false });
+        let end = Some(ProblemEnd {
+            at: now,
+            is_removed: false,
+        });
         let write = |event: events::Event| {
             let mut record = tracker::record(tables, random.id(), event.problem, end, now);
             if event.has_failed {
-                record.announced.extend(tables.alert_channels().map(|channel| (channel.id, Announced::End)));
+                record
+                    .announced
+                    .extend(tables.alert_channels().map(|channel| (channel.id, Announced::End)));
             }
             Step::SetProblemRecord(record)
         };
@@ -213,13 +249,23 @@ impl Controller {
     }
 
     fn observe_members(&mut self, tables: &Tables, members: &MembersView, now: Timestamp) {
-        let away =
-            members.voters.iter().filter(|(_, health)| !health.reachable).filter_map(|(id, _)| tables.manager(*id));
+        let away = members
+            .voters
+            .iter()
+            .filter(|(_, health)| !health.reachable)
+            .filter_map(|(id, _)| tables.manager(*id));
         let before = std::mem::take(&mut self.observed.unreachable);
-        self.observed.unreachable = away.map(|node| (node.id, before.get(&node.id).copied().unwrap_or(now))).collect();
+        self.observed.unreachable = away
+            .map(|node| (node.id, before.get(&node.id).copied().unwrap_or(now)))
+            .collect();
         if before != self.observed.unreachable || self.observed.voters != members.voters.len() {
             self.observed.voters = members.voters.len();
-            self.dirty.extend(before.keys().chain(self.observed.unreachable.keys()).map(|id| Subject::Node(*id)));
+            self.dirty.extend(
+                before
+                    .keys()
+                    .chain(self.observed.unreachable.keys())
+                    .map(|id| Subject::Node(*id)),
+            );
             self.dirty.insert(Subject::Swarm);
         }
     }
@@ -262,11 +308,19 @@ impl Controller {
     ) -> Result<ControlReply, ControlError> {
         let rights = access::authorize(tables, actor, &mut ControlRequest::ListProblems { since })?;
         let all = views::list(tables, self.tracker.current(now).collect(), since, now);
-        Ok(ControlReply::Problems(if actor.is_some() { views::fold(all, rights) } else { all }))
+        Ok(ControlReply::Problems(if actor.is_some() {
+            views::fold(all, rights)
+        } else {
+            all
+        }))
     }
 }
 
 /// The backups of the swarm's own state have no service.
 fn data_of(service: &str) -> Subject {
-    if service.is_empty() { Subject::Swarm } else { Subject::Data(service.to_owned()) }
+    if service.is_empty() {
+        Subject::Swarm
+    } else {
+        Subject::Data(service.to_owned())
+    }
 }

@@ -21,15 +21,23 @@ const SLOTS_NAMED: usize = 3;
 pub(super) fn data_subject(tables: &Tables, service: &str, name: &str) -> ProblemSubject {
     let stack = match tables.service_named(service) {
         Some(service) => service.spec.stack(),
-        None => tables.service_volume_records(service).find_map(|record| stack_of_user(tables, record.user.as_ref()?)),
+        None => tables
+            .service_volume_records(service)
+            .find_map(|record| stack_of_user(tables, record.user.as_ref()?)),
     };
     let stack = stack.filter(|stack| !stack.is_empty()).map(str::to_owned);
-    ProblemSubject { stack, service: service.to_owned(), ..subject(SubjectKind::Volume, &service, name) }
+    ProblemSubject {
+        stack,
+        service: service.to_owned(),
+        ..subject(SubjectKind::Volume, &service, name)
+    }
 }
 
 /// Returns whether the explanations of the service's placement and copies may name services of another stack.
 pub(super) fn shares_with_other_stack(tables: &Tables, service: &str) -> bool {
-    let Some(spec) = tables.service_named(service).map(|service| &service.spec) else { return false };
+    let Some(spec) = tables.service_named(service).map(|service| &service.spec) else {
+        return false;
+    };
     Group::of(tables, service).is_some_and(|group| group.members.iter().any(|other| other.stack() != spec.stack()))
 }
 
@@ -37,15 +45,29 @@ pub(super) fn shares_with_other_stack(tables: &Tables, service: &str) -> bool {
 pub(super) fn recovery_advice(tables: &Tables, slots: Vec<&Arc<BackupRecord>>) -> String {
     let describe = |record: &BackupRecord| {
         let (copy, point, command) = match &record.standby {
-            Some(it) => (format!("standby copy on {}", node_name(tables, it.copy.node)), &it.point, "service failover"),
+            Some(it) => (
+                format!("standby copy on {}", node_name(tables, it.copy.node)),
+                &it.point,
+                "service failover",
+            ),
             None => ("backup".to_owned(), record.backup.as_ref()?, "backup restore"),
         };
         let slot = record.subject();
-        Some(format!(" To recover {slot} from its {copy}, made at {}, run `shoal {command} {slot}`.", utc(point.at)))
+        Some(format!(
+            " To recover {slot} from its {copy}, made at {}, run `shoal {command} {slot}`.",
+            utc(point.at)
+        ))
     };
-    let mut lines = slots.into_iter().filter(|record| !record.service.is_empty()).filter_map(|record| describe(record));
+    let mut lines = slots
+        .into_iter()
+        .filter(|record| !record.service.is_empty())
+        .filter_map(|record| describe(record));
     let named: String = lines.by_ref().take(SLOTS_NAMED).collect();
-    if lines.next().is_some() { named + " `shoal backup status` lists the other copies." } else { named }
+    if lines.next().is_some() {
+        named + " `shoal backup status` lists the other copies."
+    } else {
+        named
+    }
 }
 
 pub(super) fn check(check: &mut Check<'_>, service: &str) {
@@ -55,10 +77,19 @@ pub(super) fn check(check: &mut Check<'_>, service: &str) {
         check.subject = Some(data_subject(tables, service, service));
     }
     check_copies(check, service);
-    let Some(record) = tables.service_volume_records(service).find(|record| record.is_left_behind()) else { return };
+    let Some(record) = tables
+        .service_volume_records(service)
+        .find(|record| record.is_left_behind())
+    else {
+        return;
+    };
     check.subject = Some(data_subject(tables, service, &record.name));
     let user = records::user_name(tables, record);
-    let title = format!("{user} left its volume {} behind on {}", record.name, advice::location(tables, record));
+    let title = format!(
+        "{user} left its volume {} behind on {}",
+        record.name,
+        advice::location(tables, record)
+    );
     let slot = record.user.as_ref().map_or(0, |user| user.slot);
     let mut copies = backup_records_of(tables, service, slot);
     copies.retain(|copy| copy.service == service || !shares_with_other_stack(tables, service));
@@ -90,10 +121,16 @@ pub(super) fn check_copies(check: &mut Check<'_>, service: &str) {
         }
     }
     // What no lost node explains comes first.
-    let Some((record, activity, text, lost)) = found.iter().min_by_key(|(.., lost)| lost.is_some()) else { return };
+    let Some((record, activity, text, lost)) = found.iter().min_by_key(|(.., lost)| lost.is_some()) else {
+        return;
+    };
     let slot = BackedUpSlot::new(tables, record);
     let name = record.subject();
-    let copy = if *activity == Activity::Backup { "backup" } else { "standby copy" };
+    let copy = if *activity == Activity::Backup {
+        "backup"
+    } else {
+        "standby copy"
+    };
     let is_shared = shares_with_other_stack(tables, service) || !slot.foreign.is_empty();
     let cause = if is_shared {
         "It is late or has failed."
@@ -111,12 +148,23 @@ pub(super) fn check_copies(check: &mut Check<'_>, service: &str) {
     }
     let owner = if service.is_empty() { "the swarm's state" } else { &name };
     let title = format!("The {copy} of {owner} is late or has failed");
-    check.add(Rule::DataCopyProblem, &title, cause, &fix).cause.clone_from(lost);
+    check
+        .add(Rule::DataCopyProblem, &title, cause, &fix)
+        .cause
+        .clone_from(lost);
 }
 
 /// The command before a snapshot runs in the task, so its output can contain log lines and environment values.
 fn may_quote_command(slot: &BackedUpSlot<'_>, record: &BackupRecord, activity: Activity) -> bool {
-    let has_backup_command = slot.settings.backup.as_ref().is_some_and(|backup| backup.command.is_some());
+    let has_backup_command = slot
+        .settings
+        .backup
+        .as_ref()
+        .is_some_and(|backup| backup.command.is_some());
     let has_command = slot.settings.command.is_some() || activity == Activity::Backup && has_backup_command;
-    has_command && record.outcomes.get(&activity).is_some_and(|outcome| outcome.failures > 0)
+    has_command
+        && record
+            .outcomes
+            .get(&activity)
+            .is_some_and(|outcome| outcome.failures > 0)
 }

@@ -22,13 +22,18 @@ pub(super) struct Event {
 
 pub(super) fn of_change(tables: &Tables, change: &Change, now: Timestamp) -> Option<Event> {
     match change {
-        Change::StackRevision(Difference { before, after: Some(after) })
-            if before.as_ref().is_none_or(|it| it.state.is_active()) =>
-        {
-            of_revision(tables, after)
-        }
-        Change::Service(Difference { before: Some(old), after: Some(new) }) => of_update(tables, old, new, now),
-        Change::BackupRecord(Difference { before: Some(old), after: Some(new) }) => of_failover(tables, old, new),
+        Change::StackRevision(Difference {
+            before,
+            after: Some(after),
+        }) if before.as_ref().is_none_or(|it| it.state.is_active()) => of_revision(tables, after),
+        Change::Service(Difference {
+            before: Some(old),
+            after: Some(new),
+        }) => of_update(tables, old, new, now),
+        Change::BackupRecord(Difference {
+            before: Some(old),
+            after: Some(new),
+        }) => of_failover(tables, old, new),
         _ => None,
     }
 }
@@ -45,18 +50,37 @@ fn of_revision(tables: &Tables, revision: &StackRevision) -> Option<Event> {
         (None, Some(after)) => format!("{}: created with image {}.", entry.name, short_image(after)),
         (_, None) => format!("{}: removed.", entry.name),
     };
-    let lines: Vec<String> = tables.entries_of(revision.id).iter().map(|entry| describe(entry)).collect();
-    let StackRevision { stack, number, author, .. } = revision;
-    let by = if author.is_empty() { String::new() } else { format!(" by {author}") };
+    let lines: Vec<String> = tables
+        .entries_of(revision.id)
+        .iter()
+        .map(|entry| describe(entry))
+        .collect();
+    let StackRevision {
+        stack, number, author, ..
+    } = revision;
+    let by = if author.is_empty() {
+        String::new()
+    } else {
+        format!(" by {author}")
+    };
     let title = format!("Revision {number} of stack {stack} was released{by}{outcome}");
-    let problem =
-        problem(Rule::Release, stack_subject(stack), revision.meta.created_at, [&title, &lines.join(" "), ""]);
-    (!lines.is_empty()).then_some(Event { problem, has_failed: !outcome.is_empty() })
+    let problem = problem(
+        Rule::Release,
+        stack_subject(stack),
+        revision.meta.created_at,
+        [&title, &lines.join(" "), ""],
+    );
+    (!lines.is_empty()).then_some(Event {
+        problem,
+        has_failed: !outcome.is_empty(),
+    })
 }
 
 fn of_update(tables: &Tables, before: &Service, after: &Service, now: Timestamp) -> Option<Event> {
     let status = after.update_status.as_ref();
-    let is_reverted = status.and_then(|status| status.cause()).is_some_and(|cause| cause.reason.is_rollback());
+    let is_reverted = status
+        .and_then(|status| status.cause())
+        .is_some_and(|cause| cause.reason.is_rollback());
     // The service with the spec that was released, and with the one before it.
     let (released, verb, has_failed) = match (update_state(before), update_state(after)) {
         // A job has no update status.
@@ -81,7 +105,10 @@ fn of_update(tables: &Tables, before: &Service, after: &Service, now: Timestamp)
     let title = format!("Service {} was {verb}", spec.name);
     let cause = format!("{}: {}.", spec.name, changes(released.previous_spec.as_ref()?, spec));
     let since = released.update_status.as_ref().map_or(now, |status| status.started_at);
-    Some(Event { problem: problem(Rule::Release, service_subject(after), since, [&title, &cause, ""]), has_failed })
+    Some(Event {
+        problem: problem(Rule::Release, service_subject(after), since, [&title, &cause, ""]),
+        has_failed,
+    })
 }
 
 fn of_failover(tables: &Tables, before: &BackupRecord, after: &BackupRecord) -> Option<Event> {
@@ -94,12 +121,19 @@ fn of_failover(tables: &Tables, before: &BackupRecord, after: &BackupRecord) -> 
     let title = format!("{name} now runs from its standby copy");
     let cause = format!("It {}.", outcome.message);
     let fix = "Run `shoal backup status` to check that it gets a new standby copy.";
-    let mut event =
-        problem(Rule::Failover, data_subject(tables, &after.service, &name), outcome.at, [&title, &cause, fix]);
+    let mut event = problem(
+        Rule::Failover,
+        data_subject(tables, &after.service, &name),
+        outcome.at,
+        [&title, &cause, fix],
+    );
     if switch.cause != SwitchCause::AutomaticFailover {
         event.severity = Severity::Info;
     }
-    Some(Event { problem: event, has_failed: false })
+    Some(Event {
+        problem: event,
+        has_failed: false,
+    })
 }
 
 fn short_image(spec: &ServiceSpec) -> &str {
@@ -112,8 +146,14 @@ pub(super) fn changes(before: &ServiceSpec, after: &ServiceSpec) -> String {
     type Value = fn(&ServiceSpec) -> String;
     let quoted: [(&str, Value); 4] = [
         ("image", |spec| short_image(spec).to_owned()),
-        ("memory limit", |spec| limit(spec.task.resources.limits.memory_bytes, byte_size)),
-        ("CPU limit", |spec| limit(spec.task.resources.limits.nano_cpus, |nanos| (nanos as f64 / 1e9).to_string())),
+        ("memory limit", |spec| {
+            limit(spec.task.resources.limits.memory_bytes, byte_size)
+        }),
+        ("CPU limit", |spec| {
+            limit(spec.task.resources.limits.nano_cpus, |nanos| {
+                (nanos as f64 / 1e9).to_string()
+            })
+        }),
         ("replicas", |spec| spec.mode.replicas().unwrap_or_default().to_string()),
     ];
     for (name, value) in quoted {
@@ -124,7 +164,10 @@ pub(super) fn changes(before: &ServiceSpec, after: &ServiceSpec) -> String {
     let old = &before.task.container;
     let new = &after.task.container;
     let named = [
-        ("image digest", old.image != new.image && short_image(before) == short_image(after)),
+        (
+            "image digest",
+            old.image != new.image && short_image(before) == short_image(after),
+        ),
         ("command", old.command != new.command || old.args != new.args),
         ("environment", old.env != new.env),
         ("mounts", old.mounts != new.mounts),
@@ -133,7 +176,12 @@ pub(super) fn changes(before: &ServiceSpec, after: &ServiceSpec) -> String {
         ("placement", before.task.placement != after.task.placement),
         ("ports", before.endpoint != after.endpoint),
     ];
-    list.extend(named.into_iter().filter(|(_, differs)| *differs).map(|(name, _)| name.to_owned()));
+    list.extend(
+        named
+            .into_iter()
+            .filter(|(_, differs)| *differs)
+            .map(|(name, _)| name.to_owned()),
+    );
     if !list.is_empty() {
         format!("changed {}", list.join(", "))
     } else if before.task.force_update == after.task.force_update {

@@ -43,7 +43,12 @@ pub(super) fn check(check: &mut Check<'_>, id: NodeId) {
     check.subject = Some(subject(SubjectKind::Node, &id, &name));
     let report = check.report(id, &REPORTED);
     if is_away(node) {
-        check.unknown.extend([Rule::ManagerUnreachable, Rule::NodeFault, Rule::NodePressure, Rule::DiskFull]);
+        check.unknown.extend([
+            Rule::ManagerUnreachable,
+            Rule::NodeFault,
+            Rule::NodePressure,
+            Rule::DiskFull,
+        ]);
         return add_loss(check, node, &name);
     }
     if let Some(since) = check.observed.unreachable.get(&id) {
@@ -63,14 +68,26 @@ pub(super) fn check(check: &mut Check<'_>, id: NodeId) {
 fn add_loss(check: &mut Check<'_>, node: &Node, name: &str) {
     let tables = check.tables;
     let status = &node.status;
-    let state = if status.state == NodeState::Down { "down" } else { "not connected" };
+    let state = if status.state == NodeState::Down {
+        "down"
+    } else {
+        "not connected"
+    };
     let cause = format!("The leader receives no heartbeats from it ({}).", status.message);
-    let recovery =
-        recovery_advice(tables, tables.backup_records().filter(|record| record.home == Some(node.id)).collect());
+    let recovery = recovery_advice(
+        tables,
+        tables
+            .backup_records()
+            .filter(|record| record.home == Some(node.id))
+            .collect(),
+    );
     let demote = if node.manager.is_some() { "demote it and " } else { "" };
     let mut fix = check_daemon(name);
     if is_in_maintenance(node) {
-        fix += &format!(" It is in maintenance, so its tasks with local data wait for it; {}.", end_maintenance(node));
+        fix += &format!(
+            " It is in maintenance, so its tasks with local data wait for it; {}.",
+            end_maintenance(node)
+        );
     }
     fix += &recovery;
     fix += &format!(" If it is gone for good, {demote}run `shoal node rm {}`.", node.id);
@@ -84,7 +101,9 @@ fn add_loss(check: &mut Check<'_>, node: &Node, name: &str) {
     let finding = check.add(Rule::NodeDown, &format!("Node {name} is {state}"), &cause, &fix);
     finding.problem.since = status.since;
     // The node had been silent for this long when it was marked.
-    finding.delay = finding.delay.saturating_sub(heartbeat_timeout(tables.cluster().map(AsRef::as_ref)));
+    finding.delay = finding
+        .delay
+        .saturating_sub(heartbeat_timeout(tables.cluster().map(AsRef::as_ref)));
     if status.departure.is_some() || is_in_maintenance(node) {
         finding.expected_until = status.since + PLANNED_ABSENCE;
     }
@@ -98,10 +117,23 @@ fn check_status(check: &mut Check<'_>, node: &Node, name: &str) {
     if pressure.disk_space {
         let cause =
             "A disk that holds the node's data is nearly out of space or inodes, so its tasks may fail to write.";
-        check.add(Rule::DiskFull, &format!("Node {name} has a full disk"), cause, FREE_SPACE);
+        check.add(
+            Rule::DiskFull,
+            &format!("Node {name} has a full disk"),
+            cause,
+            FREE_SPACE,
+        );
     }
-    let stalls = [(pressure.cpu, "CPU"), (pressure.memory, "memory"), (pressure.disk, "disk I/O")];
-    let lacking: Vec<&str> = stalls.into_iter().filter(|(is_short, _)| *is_short).map(|(_, name)| name).collect();
+    let stalls = [
+        (pressure.cpu, "CPU"),
+        (pressure.memory, "memory"),
+        (pressure.disk, "disk I/O"),
+    ];
+    let lacking: Vec<&str> = stalls
+        .into_iter()
+        .filter(|(is_short, _)| *is_short)
+        .map(|(_, name)| name)
+        .collect();
     if !lacking.is_empty() {
         let fix = if pressure.disk {
             "Find the tasks that read and write the most with `shoal service stats`, and move them or use a faster disk."
@@ -109,28 +141,60 @@ fn check_status(check: &mut Check<'_>, node: &Node, name: &str) {
             "Give the busiest services reservations and limits, or add a node."
         };
         let title = format!("Node {name} is short of {}", lacking.join(" and "));
-        check.add(Rule::NodePressure, &title, "Its processes are waiting, so the scheduler prefers other nodes.", fix);
+        check.add(
+            Rule::NodePressure,
+            &title,
+            "Its processes are waiting, so the scheduler prefers other nodes.",
+            fix,
+        );
     }
     // During a drain or maintenance, the message also has the progress.
     if !node.status.message.is_empty() && node.spec.availability != Availability::Drain && !is_in_maintenance(node) {
         let fix = "Run `shoal doctor` on that host for a full check.";
-        check.add(Rule::NodeFault, &format!("Node {name} reports a fault"), &node.status.message, fix);
+        check.add(
+            Rule::NodeFault,
+            &format!("Node {name} reports a fault"),
+            &node.status.message,
+            fix,
+        );
     }
 }
 
 fn check_report(check: &mut Check<'_>, report: &HealthReport, name: &str) {
     if let Some(disk) = report.filling_disks.first() {
-        let outlook = disk.hours_left.map(|hours| format!(", and will be full in about {} h", hours.max(1)));
-        let cause = format!("The disk of {} is {}% full{}.", disk.path, disk.used_percent, outlook.unwrap_or_default());
-        check.add(Rule::DiskFillingUp, &format!("A disk of node {name} is filling up"), &cause, FREE_SPACE);
+        let outlook = disk
+            .hours_left
+            .map(|hours| format!(", and will be full in about {} h", hours.max(1)));
+        let cause = format!(
+            "The disk of {} is {}% full{}.",
+            disk.path,
+            disk.used_percent,
+            outlook.unwrap_or_default()
+        );
+        check.add(
+            Rule::DiskFillingUp,
+            &format!("A disk of node {name} is filling up"),
+            &cause,
+            FREE_SPACE,
+        );
     }
     if let Some(expiry) = report.certificate_expiry {
         let title = format!("The certificate of node {name} has not been renewed");
         let fix = "Run `journalctl -u shoald` on that host to see why the renewal fails.";
-        check.add(Rule::NodeCertificateExpiring, &title, &format!("It is valid until {}.", utc(expiry)), fix);
+        check.add(
+            Rule::NodeCertificateExpiring,
+            &title,
+            &format!("It is valid until {}.", utc(expiry)),
+            fix,
+        );
     }
     if let Some(error) = &report.proxy_error {
         let fix = "Run `shoal route ls`. Until this is fixed, take the node out of DNS or the load balancer.";
-        check.add(Rule::ProxyDown, &format!("Node {name} does not serve routes"), error, fix);
+        check.add(
+            Rule::ProxyDown,
+            &format!("Node {name} does not serve routes"),
+            error,
+            fix,
+        );
     }
 }

@@ -18,18 +18,35 @@ pub(super) fn check(check: &mut Check<'_>, name: &str) {
 fn check_errors(check: &mut Check<'_>, host: &str, url: &str) {
     let tables = check.tables;
     let has_url = |routes: &[Route]| routes.iter().any(|route| route.to_string() == url);
-    let Some((service, ..)) = tables.host_services(host).find(|(_, spec, _)| has_url(&spec.routes)) else { return };
+    let Some((service, ..)) = tables.host_services(host).find(|(_, spec, _)| has_url(&spec.routes)) else {
+        return;
+    };
     let stack = service.spec.stack().map(str::to_owned);
     let name = service.spec.name.clone();
-    check.subject = Some(ProblemSubject { stack, service: name, ..subject(SubjectKind::Route, &url, url) });
+    check.subject = Some(ProblemSubject {
+        stack,
+        service: name,
+        ..subject(SubjectKind::Route, &url, url)
+    });
     let mut worst = None;
     for node in tables.nodes().filter(|node| node.status.state == NodeState::Ready) {
         check.work += 1;
-        let failing = check.report(node.id, &[Rule::RouteErrors]).into_iter().flat_map(|report| &report.failing_routes);
-        worst = worst.max(failing.filter(|route| route.url == url).map(|route| (route.error_percent, node.id)).max());
+        let failing = check
+            .report(node.id, &[Rule::RouteErrors])
+            .into_iter()
+            .flat_map(|report| &report.failing_routes);
+        worst = worst.max(
+            failing
+                .filter(|route| route.url == url)
+                .map(|route| (route.error_percent, node.id))
+                .max(),
+        );
     }
     let Some((percent, node)) = worst else { return };
-    let cause = format!("The proxy on {} answers {percent}% of them with a 5xx status.", node_name(tables, node));
+    let cause = format!(
+        "The proxy on {} answers {percent}% of them with a 5xx status.",
+        node_name(tables, node)
+    );
     let fix = format!("Run `shoal explain {url}` and `shoal route logs`.");
     let finding = check.add(Rule::RouteErrors, &format!("Requests to {url} fail"), &cause, &fix);
     finding.cause = Some((Subject::Service(service.id), AVAILABILITY));
@@ -37,29 +54,41 @@ fn check_errors(check: &mut Check<'_>, host: &str, url: &str) {
 
 fn check_certificate(check: &mut Check<'_>, host: &str) {
     let tables = check.tables;
-    let Some((service, ..)) = tables.host_services(host).next() else { return };
+    let Some((service, ..)) = tables.host_services(host).next() else {
+        return;
+    };
     let mut described = subject(SubjectKind::Route, &host, host);
     // The text may name the secret of any stack that has a route for the host.
-    if tables.host_services(host).all(|(other, ..)| other.spec.stack() == service.spec.stack()) {
+    if tables
+        .host_services(host)
+        .all(|(other, ..)| other.spec.stack() == service.spec.stack())
+    {
         described.stack = service.spec.stack().map(str::to_owned);
         described.service.clone_from(&service.spec.name);
     }
     check.subject = Some(described);
     check.work += 20;
-    let status =
-        certificate_status(tables, host, check.now, &mut |secret| Leaf::without_key(secret.spec.data.reveal()));
+    let status = certificate_status(tables, host, check.now, &mut |secret| {
+        Leaf::without_key(secret.spec.data.reveal())
+    });
     let Some(status) = status else { return };
     check.depends_on_time = true;
     if status.problem.is_empty() {
         return;
     }
     let (rule, state) = match status.not_after {
-        Some(at) if at < check.now + ROUTE_EXPIRY_CRITICAL => {
-            (Rule::RouteCertificateExpiring, format!("is valid only until {}", utc(at)))
-        }
+        Some(at) if at < check.now + ROUTE_EXPIRY_CRITICAL => (
+            Rule::RouteCertificateExpiring,
+            format!("is valid only until {}", utc(at)),
+        ),
         Some(_) => (Rule::RouteCertificateProblem, "is not being renewed".to_owned()),
         None => (Rule::RouteCertificateProblem, "cannot be obtained".to_owned()),
     };
     let fix = format!("Run `shoal explain https://{host}`.");
-    check.add(rule, &format!("The certificate of {host} {state}"), &status.problem, &fix);
+    check.add(
+        rule,
+        &format!("The certificate of {host} {state}"),
+        &status.problem,
+        &fix,
+    );
 }

@@ -22,7 +22,13 @@ use crate::reconcile::job;
 /// Returns the end of a scheduled job's last finished run, if its history has one.
 #[must_use]
 pub fn last_run(service: &Service) -> Option<RunEnd> {
-    service.cron_state.as_ref()?.runs.iter().filter_map(|run| run.end).max_by_key(|end| end.at)
+    service
+        .cron_state
+        .as_ref()?
+        .runs
+        .iter()
+        .filter_map(|run| run.end)
+        .max_by_key(|end| end.at)
 }
 
 pub(super) fn check(check: &mut Check<'_>, id: ServiceId) {
@@ -41,8 +47,16 @@ pub(super) fn check(check: &mut Check<'_>, id: ServiceId) {
         let rules: &[Rule] = if tables.active_on(id, node) > 0 { &REPORTED } else { &[] };
         reports.extend(check.report(node, rules));
     }
-    let target = Target { workload: Workload::Service(id), name, label: format!("Service {name}") };
-    let slots = if service.skips_tasks() { Slots::default() } else { Slots::of(tables, service, check.now) };
+    let target = Target {
+        workload: Workload::Service(id),
+        name,
+        label: format!("Service {name}"),
+    };
+    let slots = if service.skips_tasks() {
+        Slots::default()
+    } else {
+        Slots::of(tables, service, check.now)
+    };
     let rules = Availability { service, name, slots };
     let has_kills = rules.check_memory(check, &target, &reports);
     rules.check(check);
@@ -53,19 +67,30 @@ pub(super) fn check(check: &mut Check<'_>, id: ServiceId) {
             finding.add_texts(&cause, &fix);
         }
         // An atomic release accepts early exits, and fails if they go on.
-        if let Some(release) = tables.watching_release(&service.spec).filter(|it| it.state != RevisionState::Reverting)
+        if let Some(release) = tables
+            .watching_release(&service.spec)
+            .filter(|it| it.state != RevisionState::Reverting)
         {
             finding.expected_until = finding.expected_until.max(release.meta.created_at + STUCK_START);
         }
     }
-    target.check_limits(check, &reports, has_kills.then_some((Subject::Service(id), AVAILABILITY)));
+    target.check_limits(
+        check,
+        &reports,
+        has_kills.then_some((Subject::Service(id), AVAILABILITY)),
+    );
     match check.observed.fragile.as_ref().map(|fragile| fragile.get(&id)) {
         None => check.unknown.push(Rule::WouldNotSurviveNodeLoss),
         Some(None) => {}
         Some(Some(node)) => {
             let title = format!("Service {name} would not survive the loss of a node");
             let cause = format!("If {node} fails, some of its tasks have nowhere to run.");
-            check.add(Rule::WouldNotSurviveNodeLoss, &title, &cause, "Run `shoal survive` to see why.");
+            check.add(
+                Rule::WouldNotSurviveNodeLoss,
+                &title,
+                &cause,
+                "Run `shoal survive` to see why.",
+            );
         }
     }
 }
@@ -82,7 +107,11 @@ impl Availability<'_> {
             self.check_job(check);
         } else if self.is_looping(check) {
             let title = format!("The tasks of service {} keep exiting", self.name);
-            let cause = format!("There were {} in a short time. {}", counted(self.slots.exits, "exit"), self.failure());
+            let cause = format!(
+                "There were {} in a short time. {}",
+                counted(self.slots.exits, "exit"),
+                self.failure()
+            );
             let finding = check.add(Rule::CrashLoop, &title, &cause, &read_logs(self.name));
             finding.problem.since = self.slots.last_exit;
             finding.problem.severity = self.loop_severity();
@@ -101,7 +130,12 @@ impl Availability<'_> {
 
     /// Several tasks that each exit once, as when their database restarts, are not a loop.
     fn is_looping(&self, check: &Check<'_>) -> bool {
-        let Slots { exits, slot_exits, last_exit, .. } = self.slots;
+        let Slots {
+            exits,
+            slot_exits,
+            last_exit,
+            ..
+        } = self.slots;
         exits >= CRASH_LOOP_EXITS
             && slot_exits > 1
             && is_recent(check, last_exit)
@@ -109,7 +143,11 @@ impl Availability<'_> {
     }
 
     fn loop_severity(&self) -> Severity {
-        if self.slots.has_steady_task { Severity::Warning } else { Severity::Critical }
+        if self.slots.has_steady_task {
+            Severity::Warning
+        } else {
+            Severity::Critical
+        }
     }
 
     fn failure(&self) -> String {
@@ -120,10 +158,25 @@ impl Availability<'_> {
     fn check_memory(&self, check: &mut Check<'_>, target: &Target<'_>, reports: &[&HealthReport]) -> bool {
         let is_killed = |task: &Task| task.status.exit.is_some_and(|exit| exit.oom_killed);
         let killed = self.slots.failed.iter().filter(|task| is_killed(task));
-        let stored = killed.map(|task| (task.status.timestamp, task.spec.resources.limits.memory_bytes.unsigned_abs()));
-        let updated_at = self.service.update_status.as_ref().map(|status| status.started_at).unwrap_or_default();
-        let reported = reports.iter().filter_map(|report| target.kills(report)).filter(|(at, _)| *at >= updated_at);
-        let Some((at, limit)) = stored.chain(reported).max() else { return false };
+        let stored = killed.map(|task| {
+            (
+                task.status.timestamp,
+                task.spec.resources.limits.memory_bytes.unsigned_abs(),
+            )
+        });
+        let updated_at = self
+            .service
+            .update_status
+            .as_ref()
+            .map(|status| status.started_at)
+            .unwrap_or_default();
+        let reported = reports
+            .iter()
+            .filter_map(|report| target.kills(report))
+            .filter(|(at, _)| *at >= updated_at);
+        let Some((at, limit)) = stored.chain(reported).max() else {
+            return false;
+        };
         let keeps_dying = self.is_looping(check) && self.slots.last_failed().is_some_and(is_killed);
         let stays_dead = !self.service.spec.mode.is_job() && self.slots.blocked.iter().any(|(task, _)| is_killed(task));
         if !(is_recent(check, at) || keeps_dying || stays_dead) {
@@ -145,9 +198,10 @@ impl Availability<'_> {
         let mut tasks = check.tables.service_tasks(service.id);
         let (title, cause) = match outcome {
             Some(RunOutcome::Failed) => (format!("The last run of job {name} failed"), self.failure()),
-            Some(RunOutcome::Replaced) => {
-                (format!("The last run of job {name} did not finish"), "The next run replaced it.".to_owned())
-            }
+            Some(RunOutcome::Replaced) => (
+                format!("The last run of job {name} did not finish"),
+                "The next run replaced it.".to_owned(),
+            ),
             _ if tasks.any(|task| is_live(task) && !task.status.state.is_terminal() && task.failures > 1) => {
                 (format!("The tasks of job {name} keep failing"), self.failure())
             }
@@ -155,7 +209,10 @@ impl Availability<'_> {
             None if service.active_iterations().next().is_some() => return check.unknown.push(Rule::JobFailed),
             None | Some(RunOutcome::Complete) => return,
         };
-        let fix = format!("{} `shoal service update --force {name}` runs the job again.", read_logs(name));
+        let fix = format!(
+            "{} `shoal service update --force {name}` runs the job again.",
+            read_logs(name)
+        );
         let since = self.slots.last_failed().map_or(check.now, |task| task.status.timestamp);
         check.add(Rule::JobFailed, &title, &cause, &fix).problem.since = since;
     }
@@ -177,13 +234,28 @@ impl Availability<'_> {
         let (rule, title) = if is_down {
             (Rule::NoRunningTask, format!("Service {name} has no running task"))
         } else if is_unplaced(task) {
-            (Rule::TasksPending, format!("Service {name} has tasks that cannot be placed"))
+            (
+                Rule::TasksPending,
+                format!("Service {name} has tasks that cannot be placed"),
+            )
         } else {
-            let wanted = counted(explain::status(check.tables, service).desired.max(slots.running as u64 + 1), "task");
-            (Rule::ReplicasShort, format!("Service {name} has {} of {wanted} running", slots.running))
+            let wanted = counted(
+                explain::status(check.tables, service)
+                    .desired
+                    .max(slots.running as u64 + 1),
+                "task",
+            );
+            (
+                Rule::ReplicasShort,
+                format!("Service {name} has {} of {wanted} running", slots.running),
+            )
         };
         let (cause, fix) = self.explain(check, task);
-        let since = if is_lost(check.tables, task) { check.now } else { task.status.timestamp };
+        let since = if is_lost(check.tables, task) {
+            check.now
+        } else {
+            task.status.timestamp
+        };
         let finding = check.add(rule, &title, &cause, &fix);
         finding.problem.since = since;
         match worst {
@@ -208,8 +280,11 @@ impl Availability<'_> {
             Stage::Held | Stage::Running | Stage::Stopping | Stage::Ended => false,
         };
         if is_quotable {
-            let fix =
-                if found.remedy.is_empty() { details } else { format!("{details} It suggests: {}.", found.remedy) };
+            let fix = if found.remedy.is_empty() {
+                details
+            } else {
+                format!("{details} It suggests: {}.", found.remedy)
+            };
             (found.reason, fix)
         } else if found.stage != Stage::Placement && !self.slots.failed.is_empty() {
             (self.failure(), read_logs(self.name))
@@ -226,8 +301,16 @@ impl Availability<'_> {
             _ => return,
         };
         let cause = format!("New tasks failed. {}", self.failure());
-        let fix = format!("{} Then fix the service, or run `shoal service rollback {name}`.", read_logs(name));
-        check.add(Rule::UpdatePaused, &format!("The {kind} of service {name} is paused"), &cause, &fix);
+        let fix = format!(
+            "{} Then fix the service, or run `shoal service rollback {name}`.",
+            read_logs(name)
+        );
+        check.add(
+            Rule::UpdatePaused,
+            &format!("The {kind} of service {name} is paused"),
+            &cause,
+            &fix,
+        );
     }
 
     fn check_progress(&self, check: &mut Check<'_>) {
@@ -237,13 +320,22 @@ impl Availability<'_> {
             return;
         }
         check.depends_on_time = true;
-        let config = if status.state == UpdateState::Updating { &service.spec.update } else { &service.spec.rollback };
+        let config = if status.state == UpdateState::Updating {
+            &service.spec.update
+        } else {
+            &service.spec.rollback
+        };
         let created = check.tables.service_tasks(service.id).map(|task| task.meta.created_at);
         let progressed_at = created.fold(status.started_at, Ord::max);
         if check.now >= progressed_at + config.delay + config.monitor + STUCK_UPDATE {
             let title = format!("The update or rollback of service {name} is stuck");
             let cause = "It has created no task for 30 minutes.";
-            check.add(Rule::UpdateStuck, &title, cause, &format!("Run `shoal explain {name}`."));
+            check.add(
+                Rule::UpdateStuck,
+                &title,
+                cause,
+                &format!("Run `shoal explain {name}`."),
+            );
         }
     }
 }

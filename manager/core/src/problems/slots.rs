@@ -41,7 +41,9 @@ impl<'a> Slots<'a> {
         let mut slots = Self::default();
         for (slot, tasks) in tables.service_slots(service.id) {
             // A replacement is withdrawn if the task's node returns.
-            let Some(newest) = tasks.iter().rfind(|task| is_live(task)).or(tasks.last()).copied() else { continue };
+            let Some(newest) = tasks.iter().rfind(|task| is_live(task)).or(tasks.last()).copied() else {
+                continue;
+            };
             if newest.desired == TaskState::Remove || matches!(slot, Slot::Node(node) if must_evacuate(tables, node)) {
                 continue;
             }
@@ -75,7 +77,11 @@ impl<'a> Slots<'a> {
         }
         // The task history may be short. A replacement is created at the exit, and then waits for its restart delay.
         if let Some(next) = tasks.last().filter(|task| task.failures > 0 && is_live(task)) {
-            let exit = if next.desired == TaskState::Ready { now } else { next.meta.created_at };
+            let exit = if next.desired == TaskState::Ready {
+                now
+            } else {
+                next.meta.created_at
+            };
             if now.since(exit) < CRASH_LOOP_WINDOW && is_current(tables, service, next) {
                 exits = exits.max(next.failures as usize);
                 self.last_exit = self.last_exit.max(exit);
@@ -87,7 +93,9 @@ impl<'a> Slots<'a> {
     }
 
     fn add_missing(&mut self, tables: &Tables, service: &Service, task: &'a Task, tasks: &[&Arc<Task>]) {
-        let is_moving = tables.move_holding(task).is_some_and(|object| !object.phase.is_outcome());
+        let is_moving = tables
+            .move_holding(task)
+            .is_some_and(|object| !object.phase.is_outcome());
         let has_ended_for_good = has_failed(task) && is_current(tables, service, task);
         if !(is_live(task) || has_ended_for_good) || task.status.state == TaskState::Complete && !has_failed(task) {
             return;
@@ -100,7 +108,8 @@ impl<'a> Slots<'a> {
         let has_crashed = last_started.is_some_and(|it| has_failed(it) && it.spec_version == task.spec_version);
         let is_obstructed = !task.status.error.is_empty() && !tasks.iter().any(|other| is_stopping(tables, other));
         if has_crashed || has_ended_for_good || is_obstructed || task.failures > 0 || is_lost(tables, task) {
-            self.blocked.push((task, last_started.and_then(|it| loss(tables, it.node?))));
+            self.blocked
+                .push((task, last_started.and_then(|it| loss(tables, it.node?))));
         } else if !service.is_held {
             self.starting.push(task);
         }

@@ -13,7 +13,10 @@ use crate::routes::Leaf;
 use crate::store::Tables;
 
 fn swarm_subject(tables: &Tables) -> ProblemSubject {
-    let id = tables.cluster().map(|cluster| cluster.id.to_string()).unwrap_or_default();
+    let id = tables
+        .cluster()
+        .map(|cluster| cluster.id.to_string())
+        .unwrap_or_default();
     subject(SubjectKind::Swarm, &id, "swarm")
 }
 
@@ -44,16 +47,32 @@ pub(super) fn check(check: &mut Check<'_>) {
         && let Ok(root) = Leaf::without_key(cluster.root_ca.certificate_pem.as_bytes())
         && root.not_after < check.now + ROOT_EXPIRY_NOTICE
     {
-        let cause = format!("It is valid until {}. Nodes cannot connect after that.", utc(root.not_after));
+        let cause = format!(
+            "It is valid until {}. Nodes cannot connect after that.",
+            utc(root.not_after)
+        );
         let title = "The swarm's root certificate expires in less than 30 days";
-        check.add(Rule::RootCertificateExpiring, title, &cause, "Run `shoal swarm ca --rotate`.");
+        check.add(
+            Rule::RootCertificateExpiring,
+            title,
+            &cause,
+            "Run `shoal swarm ca --rotate`.",
+        );
     }
-    let mut versions: BTreeSet<String> = tables.nodes().map(|node| node.description.engine_version.clone()).collect();
+    let mut versions: BTreeSet<String> = tables
+        .nodes()
+        .map(|node| node.description.engine_version.clone())
+        .collect();
     versions.remove("");
     if versions.len() > 1 {
         let cause = format!("They run {}.", name_list(versions.into_iter().collect()));
         let fix = "Run `shoal node ls` to see the versions, and finish the upgrade.";
-        check.add(Rule::MixedVersions, "The nodes run different versions of Shoal", &cause, fix);
+        check.add(
+            Rule::MixedVersions,
+            "The nodes run different versions of Shoal",
+            &cause,
+            fix,
+        );
     }
     data::check_copies(check, "");
 }
@@ -65,20 +84,38 @@ fn check_floating(check: &mut Check<'_>) {
         let cause =
             "A restored swarm pauses them, their command and its updates of DNS, because the original may still run.";
         let fix = "If no other swarm uses them, run `shoal swarm update --label-rm shoal.floating.paused`.";
-        let finding = check.add(Rule::FloatingAddressDown, "The floating addresses are paused", cause, fix);
+        let finding = check.add(
+            Rule::FloatingAddressDown,
+            "The floating addresses are paused",
+            cause,
+            fix,
+        );
         finding.problem.severity = Severity::Warning;
         return;
     }
-    let faults = status.addresses.iter().filter_map(|it| Some(format!("{}: {}.", it.address, it.fault.as_ref()?)));
+    let faults = status
+        .addresses
+        .iter()
+        .filter_map(|it| Some(format!("{}: {}.", it.address, it.fault.as_ref()?)));
     let cause = faults.collect::<Vec<_>>().join(" ");
     if !cause.is_empty() {
         let fix = "Run `shoal swarm addresses`. A holder must be reachable, upgraded, not drained, and serve routes.";
-        check.add(Rule::FloatingAddressDown, "A floating address is not served", &cause, fix);
+        check.add(
+            Rule::FloatingAddressDown,
+            "A floating address is not served",
+            &cause,
+            fix,
+        );
     }
     if let Some(records) = &status.records {
         if let Some(error) = &records.error {
             let fix = "Run `shoal swarm addresses`. The leader keeps retrying.";
-            check.add(Rule::AddressRecordsStale, "The address records in DNS are not being updated", error, fix);
+            check.add(
+                Rule::AddressRecordsStale,
+                "The address records in DNS are not being updated",
+                error,
+                fix,
+            );
         } else if !records.is_current {
             check.unknown.push(Rule::AddressRecordsStale);
         }
@@ -87,7 +124,12 @@ fn check_floating(check: &mut Check<'_>) {
     if let Some(error) = &command.error {
         let cause = format!("Its last run {error}. The leader keeps retrying.");
         let fix = "Run `journalctl -u shoald` on the leader to see its output. It must work on every manager.";
-        check.add(Rule::FloatingCommandFailing, "The swarm's floating command fails", &cause, fix);
+        check.add(
+            Rule::FloatingCommandFailing,
+            "The swarm's floating command fails",
+            &cause,
+            fix,
+        );
     } else if !command.is_current {
         check.unknown.push(Rule::FloatingCommandFailing);
     }
@@ -103,19 +145,33 @@ fn check_quorum(check: &mut Check<'_>) {
     let away = check.observed.unreachable.keys().next();
     let explanation =
         away.map(|id| nodes::loss(check.tables, *id).unwrap_or((Subject::Node(*id), Rule::ManagerUnreachable)));
-    let cause = format!("The leader reaches {reachable} of {}, including itself.", counted(voters, "manager"));
+    let cause = format!(
+        "The leader reaches {reachable} of {}, including itself.",
+        counted(voters, "manager")
+    );
     let fix = "Run `shoal node ls`. Bring back the unreachable managers, or promote nodes until there are three.";
-    check.add(Rule::QuorumAtRisk, "The swarm loses its quorum if one more manager fails", &cause, fix).cause =
-        explanation;
+    check
+        .add(
+            Rule::QuorumAtRisk,
+            "The swarm loses its quorum if one more manager fails",
+            &cause,
+            fix,
+        )
+        .cause = explanation;
 }
 
 pub(super) fn check_channel(check: &mut Check<'_>, id: AlertChannelId) {
-    let Some(channel) = check.tables.alert_channel(id) else { return };
+    let Some(channel) = check.tables.alert_channel(id) else {
+        return;
+    };
     let name = &channel.spec.name;
     check.subject = Some(subject(SubjectKind::Channel, &id, name));
     if let Some(failure) = &channel.failure {
         let title = format!("Messages to channel {name} are not delivered");
         let fix = format!("Check the receiver and the channel's URL, then run `shoal alert test {name}`.");
-        check.add(Rule::ChannelFailing, &title, &failure.message, &fix).problem.since = failure.since;
+        check
+            .add(Rule::ChannelFailing, &title, &failure.message, &fix)
+            .problem
+            .since = failure.since;
     }
 }

@@ -53,13 +53,36 @@ impl Tracker {
         let mut entries = BTreeMap::new();
         for (key, record) in &keyed {
             let problem = record.problem.clone();
-            let cause = problem.caused_by.as_ref().and_then(|cause| Some(Key::clone(keys.get(cause)?)));
-            let written = Some(Written { id: record.id, problem: problem.clone(), at: record.meta.updated_at });
+            let cause = problem
+                .caused_by
+                .as_ref()
+                .and_then(|cause| Some(Key::clone(keys.get(cause)?)));
+            let written = Some(Written {
+                id: record.id,
+                problem: problem.clone(),
+                at: record.meta.updated_at,
+            });
             let counts_from = problem.since;
-            let finding = Finding { problem, delay: Duration::ZERO, expected_until: Timestamp::default(), cause };
-            entries.insert(key.clone(), Entry { finding, counts_from, cleared: None, written });
+            let finding = Finding {
+                problem,
+                delay: Duration::ZERO,
+                expected_until: Timestamp::default(),
+                cause,
+            };
+            entries.insert(
+                key.clone(),
+                Entry {
+                    finding,
+                    counts_from,
+                    cleared: None,
+                    written,
+                },
+            );
         }
-        Self { entries, elected_at: now }
+        Self {
+            entries,
+            elected_at: now,
+        }
     }
 
     pub(super) fn subjects(&self) -> impl Iterator<Item = &Subject> {
@@ -77,10 +100,18 @@ impl Tracker {
                 self.on_finding((subject.clone(), rule), finding, now);
             }
         }
-        let known = self.entries.range((subject.clone(), Rule::NoLeader)..=(subject.clone(), Rule::Unknown));
-        let gone: Vec<Key> = known.map(|(key, _)| key).filter(|key| !found.contains(&key.1)).cloned().collect();
+        let known = self
+            .entries
+            .range((subject.clone(), Rule::NoLeader)..=(subject.clone(), Rule::Unknown));
+        let gone: Vec<Key> = known
+            .map(|(key, _)| key)
+            .filter(|key| !found.contains(&key.1))
+            .cloned()
+            .collect();
         for key in gone {
-            let Some(entry) = self.entries.get_mut(&key) else { continue };
+            let Some(entry) = self.entries.get_mut(&key) else {
+                continue;
+            };
             let is_removed = check.subject.is_none();
             let was_excused = now < entry.finding.expected_until || entry.finding.cause.is_some();
             if entry.written.is_none() && (is_removed || was_excused) {
@@ -91,20 +122,33 @@ impl Tracker {
                     (Subject::Node(id), Rule::NodeDown) => check.tables.node(id).map_or(now, |it| it.status.since),
                     _ => now,
                 };
-                entry.cleared.get_or_insert(ProblemEnd { at: at.min(now), is_removed });
+                entry.cleared.get_or_insert(ProblemEnd {
+                    at: at.min(now),
+                    is_removed,
+                });
             }
         }
     }
 
     fn on_finding(&mut self, key: Key, mut finding: Finding, now: Timestamp) {
-        finding.cause.take_if(|cause| self.entries.get(cause).is_none_or(|cause| cause.cleared.is_some()));
+        finding
+            .cause
+            .take_if(|cause| self.entries.get(cause).is_none_or(|cause| cause.cleared.is_some()));
         finding.problem.since = finding.problem.since.min(now);
         let Some(mut entry) = self.entries.remove(&key) else {
             // Only a new leader has missed the start. Otherwise, an old one is from a time that was excused.
             let since = finding.problem.since;
             let is_credible = now.since(since) <= PROBLEM_LISTED_AFTER || now.since(self.elected_at) < PROBLEM_TAKEOVER;
             let counts_from = if is_credible { since } else { now };
-            self.entries.insert(key, Entry { finding, counts_from, cleared: None, written: None });
+            self.entries.insert(
+                key,
+                Entry {
+                    finding,
+                    counts_from,
+                    cleared: None,
+                    written: None,
+                },
+            );
             return;
         };
         if let Some(cleared) = entry.cleared.take() {
@@ -112,7 +156,11 @@ impl Tracker {
         }
         if let (Some(earlier), None) = (entry.finding.cause.take(), &finding.cause) {
             // An effect outlasts its cause for a moment. It gets until the cause has ended, or else its own delay.
-            if self.entries.get(&earlier).is_some_and(|cause| cause.written.is_some() && cause.cleared.is_some()) {
+            if self
+                .entries
+                .get(&earlier)
+                .is_some_and(|cause| cause.written.is_some() && cause.cleared.is_some())
+            {
                 finding.cause = Some(earlier);
             } else {
                 entry.counts_from = now;
@@ -134,10 +182,15 @@ impl Tracker {
         for (key, mut entry) in std::mem::take(&mut self.entries) {
             let cause = entry.finding.cause.as_ref().and_then(|cause| self.entries.get(cause));
             if let Some(end) = entry.cleared {
-                let quiet = if explaining.contains(&key) { PROBLEM_QUIET } else { delay_cap(tables, PROBLEM_QUIET) };
+                let quiet = if explaining.contains(&key) {
+                    PROBLEM_QUIET
+                } else {
+                    delay_cap(tables, PROBLEM_QUIET)
+                };
                 if has_taken_over && (now.since(end.at) >= quiet || entry.ends_early(tables, cause, now)) {
-                    let ended =
-                        entry.written.map(|written| record(tables, written.id, written.problem, Some(end), now));
+                    let ended = entry
+                        .written
+                        .map(|written| record(tables, written.id, written.problem, Some(end), now));
                     steps.extend(ended.map(Step::SetProblemRecord));
                     continue;
                 }
@@ -166,7 +219,13 @@ impl Tracker {
             };
             let cause = entry.finding.cause.as_ref().and_then(|cause| self.entries.get(cause));
             let caused_by = cause.map(|cause| cause.finding.problem.key());
-            Some((Problem { caused_by, ..entry.finding.problem.clone() }, state))
+            Some((
+                Problem {
+                    caused_by,
+                    ..entry.finding.problem.clone()
+                },
+                state,
+            ))
         })
     }
 }
@@ -174,10 +233,14 @@ impl Tracker {
 impl Entry {
     /// Returns whether a recovering problem ends before its quiet period does.
     fn ends_early(&self, tables: &Tables, cause: Option<&Entry>, now: Timestamp) -> bool {
-        let Some(Written { id, problem, .. }) = &self.written else { return false };
+        let Some(Written { id, problem, .. }) = &self.written else {
+            return false;
+        };
         let has_cause_ended = problem.caused_by.is_some() && cause.is_none();
         // The end of the silence would announce what has already healed.
-        let is_unheard = tables.problem_record(*id).is_some_and(|record| record.announced.is_empty());
+        let is_unheard = tables
+            .problem_record(*id)
+            .is_some_and(|record| record.announced.is_empty());
         self.cleared.is_some_and(|end| end.is_removed)
             || has_cause_ended
             || is_unheard && silenced_until(tables, problem, now).is_some()
@@ -197,7 +260,10 @@ impl Entry {
             return None;
         }
         let Some(Written { id, problem: old, at }) = &self.written else {
-            return Some(Problem { caused_by, ..found.clone() });
+            return Some(Problem {
+                caused_by,
+                ..found.clone()
+            });
         };
         // Titles and causes have counters, and fixes have none.
         let has_new_meaning = found.rule != old.rule || found.fix != old.fix;
@@ -205,7 +271,11 @@ impl Entry {
             || caused_by != old.caused_by
             || has_new_meaning && (found.rule < old.rule || now.since(*at) >= PROBLEM_REWRITE_AFTER)
             || tables.problem_record(*id).is_none();
-        is_due.then(|| Problem { caused_by, severity: found.severity.max(old.severity), ..found.clone() })
+        is_due.then(|| Problem {
+            caused_by,
+            severity: found.severity.max(old.severity),
+            ..found.clone()
+        })
     }
 }
 
@@ -229,9 +299,21 @@ pub(super) fn record(
     now: Timestamp,
 ) -> Box<ProblemRecord> {
     let stored = tables.problem_record(id);
-    let meta = stored.map_or(Meta { created_at: now, ..Meta::default() }, |stored| stored.meta);
+    let meta = stored.map_or(
+        Meta {
+            created_at: now,
+            ..Meta::default()
+        },
+        |stored| stored.meta,
+    );
     let announced = stored.map(|stored| stored.announced.clone()).unwrap_or_default();
-    let mut record = ProblemRecord { id, meta, problem, end, announced };
+    let mut record = ProblemRecord {
+        id,
+        meta,
+        problem,
+        end,
+        announced,
+    };
     if end.is_some() {
         skip_unheard(tables, &mut record, now);
     }
@@ -240,13 +322,20 @@ pub(super) fn record(
 
 /// Deletes the ended records that are too old or too many. The limit is doubled for undelivered ones.
 pub(super) fn trim(tables: &Tables, now: Timestamp) -> Vec<Step> {
-    let mut ended: Vec<_> = tables.problem_records().filter_map(|record| Some((record.end?.at, record))).collect();
+    let mut ended: Vec<_> = tables
+        .problem_records()
+        .filter_map(|record| Some((record.end?.at, record)))
+        .collect();
     ended.sort_by_key(|(at, _)| Reverse(*at));
     let mut releases = 0;
     let mut others = 0;
     let mut steps = Vec::new();
     for (ended_at, record) in ended {
-        let count = if record.problem.rule == Rule::Release { &mut releases } else { &mut others };
+        let count = if record.problem.rule == Rule::Release {
+            &mut releases
+        } else {
+            &mut others
+        };
         *count += 1;
         let is_expired = *count > PROBLEM_RECORDS_MAX || now.since(ended_at) > PROBLEM_HISTORY;
         if is_expired && (*count > 2 * PROBLEM_RECORDS_MAX || !is_due(tables, record, now)) {

@@ -18,7 +18,9 @@ pub fn stored_views(
     now: Timestamp,
 ) -> Vec<ProblemView> {
     let open = tables.problem_records().filter(|record| record.end.is_none());
-    let current = open.map(|record| (record.problem.clone(), ProblemState::Firing)).collect();
+    let current = open
+        .map(|record| (record.problem.clone(), ProblemState::Firing))
+        .collect();
     fold(list(tables, current, since, now), rights)
 }
 
@@ -32,18 +34,39 @@ pub(super) fn list(
     let mut views = Vec::new();
     for (problem, state) in current {
         let silenced_until = silenced_until(tables, &problem, now);
-        views.push(ProblemView { problem, state, end: None, affected: Vec::new(), silenced_until });
+        views.push(ProblemView {
+            problem,
+            state,
+            end: None,
+            affected: Vec::new(),
+            silenced_until,
+        });
     }
     for record in tables.problem_records() {
         if record.end.zip(since).is_some_and(|(end, since)| end.at >= since) {
             let problem = record.problem.clone();
             let state = ProblemState::Ended;
-            views.push(ProblemView { problem, state, end: record.end, affected: Vec::new(), silenced_until: None });
+            views.push(ProblemView {
+                problem,
+                state,
+                end: record.end,
+                affected: Vec::new(),
+                silenced_until: None,
+            });
         }
     }
-    views.sort_by_key(|ProblemView { problem, state, end, .. }| {
-        (end.map(|end| Reverse(end.at)), *state == ProblemState::Recovering, Reverse(problem.severity), problem.since)
-    });
+    views.sort_by_key(
+        |ProblemView {
+             problem, state, end, ..
+         }| {
+            (
+                end.map(|end| Reverse(end.at)),
+                *state == ProblemState::Recovering,
+                Reverse(problem.severity),
+                problem.since,
+            )
+        },
+    );
     views
 }
 
@@ -61,7 +84,11 @@ pub(super) fn fold(mut views: Vec<ProblemView>, rights: Option<&Rights>) -> Vec<
             Some(end) => cause.problem.since <= end.at,
             None => cause.end.is_none(),
         };
-        by_key.get(effect.problem.caused_by.as_ref()?)?.iter().copied().find(|cause| began_before(&views[*cause]))
+        by_key
+            .get(effect.problem.caused_by.as_ref()?)?
+            .iter()
+            .copied()
+            .find(|cause| began_before(&views[*cause]))
     };
     // The longest chain leads from a route through its service to a node.
     let root_of = |index: usize| std::iter::successors(cause_of(&index), cause_of).take(2).last();
@@ -72,12 +99,18 @@ pub(super) fn fold(mut views: Vec<ProblemView>, rights: Option<&Rights>) -> Vec<
             views[*root].affected.push(subject);
         }
     }
-    let mut folded: Vec<_> =
-        views.into_iter().zip(roots).filter(|(_, root)| root.is_none()).map(|(view, _)| view).collect();
+    let mut folded: Vec<_> = views
+        .into_iter()
+        .zip(roots)
+        .filter(|(_, root)| root.is_none())
+        .map(|(view, _)| view)
+        .collect();
     for view in &mut folded {
-        view.affected.sort_by(|left, right| (&left.name, left).cmp(&(&right.name, right)));
+        view.affected
+            .sort_by(|left, right| (&left.name, left).cmp(&(&right.name, right)));
         view.affected.dedup();
-        view.affected.retain(|subject| *subject != view.problem.subject && subject.kind != SubjectKind::Swarm);
+        view.affected
+            .retain(|subject| *subject != view.problem.subject && subject.kind != SubjectKind::Swarm);
     }
     folded
 }

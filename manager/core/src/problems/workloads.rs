@@ -29,20 +29,33 @@ impl Target<'_> {
 
     /// Returns the time of the last kill, and the memory limit then.
     pub(super) fn kills(&self, report: &HealthReport) -> Option<(Timestamp, u64)> {
-        report.out_of_memory.iter().find(|kills| kills.workload == self.workload).map(|it| (it.last_at, it.limit))
+        report
+            .out_of_memory
+            .iter()
+            .find(|kills| kills.workload == self.workload)
+            .map(|it| (it.last_at, it.limit))
     }
 
     pub(super) fn add_kills<'c>(&self, check: &'c mut Check<'_>, at: Timestamp, limit: u64) -> &'c mut Finding {
         let command = self.command("memory", "memory", "SIZE");
         let (limit, fix) = match limit {
-            0 => ("its host ran out of memory".to_owned(), format!("add memory, or set a limit with {command}")),
-            limit => {
-                (format!("it reached its limit of {}", byte_size(limit)), format!("raise the limit with {command}"))
-            }
+            0 => (
+                "its host ran out of memory".to_owned(),
+                format!("add memory, or set a limit with {command}"),
+            ),
+            limit => (
+                format!("it reached its limit of {}", byte_size(limit)),
+                format!("raise the limit with {command}"),
+            ),
         };
         let cause = format!("The kernel killed a process at {}, because {limit}.", utc(at));
         let title = format!("{} ran out of memory", self.label);
-        let finding = check.add(Rule::OutOfMemory, &title, &cause, &format!("Look for a leak, or {fix}."));
+        let finding = check.add(
+            Rule::OutOfMemory,
+            &title,
+            &cause,
+            &format!("Look for a leak, or {fix}."),
+        );
         finding.problem.since = at;
         finding
     }
@@ -51,18 +64,34 @@ impl Target<'_> {
     pub(super) fn check_limits(&self, check: &mut Check<'_>, reports: &[&HealthReport], kills: Option<Key>) {
         let highest = |list: fn(&HealthReport) -> &[(Workload, u8)]| {
             let all = reports.iter().flat_map(|report| list(report));
-            all.filter(|(workload, _)| *workload == self.workload).map(|(_, percent)| *percent).max()
+            all.filter(|(workload, _)| *workload == self.workload)
+                .map(|(_, percent)| *percent)
+                .max()
         };
         if let Some(percent) = highest(|report| &report.near_memory_limit) {
             let title = format!("{} is near its memory limit", self.label);
-            let fix = format!("Look for a leak, or raise the limit with {}.", self.command("memory", "memory", "SIZE"));
-            check.add(Rule::MemoryNearLimit, &title, &format!("A container uses {percent}% of it."), &fix).cause =
-                kills;
+            let fix = format!(
+                "Look for a leak, or raise the limit with {}.",
+                self.command("memory", "memory", "SIZE")
+            );
+            check
+                .add(
+                    Rule::MemoryNearLimit,
+                    &title,
+                    &format!("A container uses {percent}% of it."),
+                    &fix,
+                )
+                .cause = kills;
         }
         if let Some(percent) = highest(|report| &report.throttled) {
             let cause = format!("A container reaches its CPU limit in {percent}% of the scheduler's periods.");
             let fix = format!("Raise the limit with {}.", self.command("cpu", "cpus", "CPUS"));
-            check.add(Rule::CpuThrottled, &format!("{} is throttled", self.label), &cause, &fix);
+            check.add(
+                Rule::CpuThrottled,
+                &format!("{} is throttled", self.label),
+                &cause,
+                &fix,
+            );
         }
     }
 }
@@ -77,9 +106,15 @@ pub(super) fn check_container(check: &mut Check<'_>, node: NodeId, name: &str) {
         return;
     }
     check.subject = Some(subject(SubjectKind::Container, &format!("{node}/{name}"), name));
-    let Some(report) = check.report(node, &REPORTED) else { return };
+    let Some(report) = check.report(node, &REPORTED) else {
+        return;
+    };
     let label = format!("Container {name} on {}", node_name(check.tables, node));
-    let target = Target { workload: Workload::Container(name.to_owned()), name, label };
+    let target = Target {
+        workload: Workload::Container(name.to_owned()),
+        name,
+        label,
+    };
     if let Some((at, limit)) = target.kills(report).filter(|(at, _)| is_recent(check, *at)) {
         target.add_kills(check, at, limit);
     }

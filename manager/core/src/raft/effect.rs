@@ -34,9 +34,15 @@ impl Effect {
     /// Wraps an outgoing message, attaching the offered snapshot if the message refers to one. Returns `None` if
     /// encoding fails, which does not happen.
     pub(super) fn send(message: Message, offered: Option<&StoreSnapshot>) -> Option<Self> {
-        let snapshot = offered.filter(|_| message.get_msg_type() == MessageType::MsgSnapshot).cloned();
+        let snapshot = offered
+            .filter(|_| message.get_msg_type() == MessageType::MsgSnapshot)
+            .cloned();
         let bytes = message.write_to_bytes().ok()?;
-        Some(Self::Output(Output::Send { to: message.to, message: bytes.into(), snapshot }))
+        Some(Self::Output(Output::Send {
+            to: message.to,
+            message: bytes.into(),
+            snapshot,
+        }))
     }
 }
 
@@ -56,12 +62,19 @@ impl Committed {
             EntryType::EntryNormal => entry.data,
             EntryType::EntryConfChange | EntryType::EntryConfChangeV2 => entry.context,
         };
-        Self { index: entry.index, term: entry.term, command: (!command.is_empty()).then_some(command) }
+        Self {
+            index: entry.index,
+            term: entry.term,
+            command: (!command.is_empty()).then_some(command),
+        }
     }
 
     /// Decodes the command, if the entry has one. An entry that fails to decode must never be skipped.
     pub(crate) fn decode(&self) -> Result<Option<Command>, RestoreError> {
         let decoded = self.command.as_ref().map(|bytes| shoal_proto::codec::decode(bytes));
-        decoded.transpose().map_err(|source| RestoreError::Entry { index: self.index, source })
+        decoded.transpose().map_err(|source| RestoreError::Entry {
+            index: self.index,
+            source,
+        })
     }
 }

@@ -29,7 +29,11 @@ pub(super) struct MemoryLog {
 impl MemoryLog {
     /// Creates a log whose entries up to `truncated` are covered by a snapshot.
     pub(super) fn new(conf_state: ConfState, truncated: (u64, u64)) -> Self {
-        Self { conf_state, truncated, ..Self::default() }
+        Self {
+            conf_state,
+            truncated,
+            ..Self::default()
+        }
     }
 
     pub(super) fn set_hard_state(&mut self, hard_state: HardState) {
@@ -97,7 +101,9 @@ impl MemoryLog {
     /// Discards the entries up to and including `through`.
     pub(super) fn compact(&mut self, through: u64) {
         while self.truncated.0 < through {
-            let Some(removed) = self.entries.pop_front() else { return };
+            let Some(removed) = self.entries.pop_front() else {
+                return;
+            };
             self.bytes -= size(&removed);
             self.truncated = (removed.index, removed.term);
         }
@@ -121,7 +127,10 @@ fn size(entry: &Entry) -> usize {
 
 impl Storage for MemoryLog {
     fn initial_state(&self) -> raft::Result<RaftState> {
-        Ok(RaftState { hard_state: self.hard_state.clone(), conf_state: self.conf_state.clone() })
+        Ok(RaftState {
+            hard_state: self.hard_state.clone(),
+            conf_state: self.conf_state.clone(),
+        })
     }
 
     fn entries(
@@ -151,7 +160,11 @@ impl Storage for MemoryLog {
     }
 
     fn term(&self, index: u64) -> raft::Result<u64> {
-        let missing = if index < self.truncated.0 { StorageError::Compacted } else { StorageError::Unavailable };
+        let missing = if index < self.truncated.0 {
+            StorageError::Compacted
+        } else {
+            StorageError::Unavailable
+        };
         self.term_of(index).ok_or(raft::Error::Store(missing))
     }
 
@@ -179,7 +192,11 @@ impl Storage for MemoryLog {
 /// Encodes an entry for the write-ahead log.
 pub(super) fn log_entry(entry: &Entry) -> LogEntry {
     let bytes = entry.write_to_bytes().unwrap_or_default();
-    LogEntry { index: entry.index, term: entry.term, bytes: bytes.into() }
+    LogEntry {
+        index: entry.index,
+        term: entry.term,
+        bytes: bytes.into(),
+    }
 }
 
 /// Decodes a persisted record. `what` names it in the error.
@@ -192,7 +209,12 @@ mod tests {
     use super::*;
 
     fn entry(index: u64, term: u64) -> Entry {
-        Entry { index, term, data: vec![0; 10].into(), ..Entry::default() }
+        Entry {
+            index,
+            term,
+            data: vec![0; 10].into(),
+            ..Entry::default()
+        }
     }
 
     #[test]

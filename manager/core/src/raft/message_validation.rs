@@ -10,9 +10,15 @@ struct Shape {
 }
 
 static FLAT: Shape = Shape { submessages: &[] };
-static SNAPSHOT_METADATA: Shape = Shape { submessages: &[(1, &FLAT)] };
-static SNAPSHOT: Shape = Shape { submessages: &[(2, &SNAPSHOT_METADATA)] };
-static MESSAGE: Shape = Shape { submessages: &[(7, &FLAT), (9, &SNAPSHOT)] };
+static SNAPSHOT_METADATA: Shape = Shape {
+    submessages: &[(1, &FLAT)],
+};
+static SNAPSHOT: Shape = Shape {
+    submessages: &[(2, &SNAPSHOT_METADATA)],
+};
+static MESSAGE: Shape = Shape {
+    submessages: &[(7, &FLAT), (9, &SNAPSHOT)],
+};
 
 /// Returns whether an encoded `eraftpb.Message` has no groups at any level that the decoder would parse.
 pub(super) fn is_decodable(message: &[u8]) -> bool {
@@ -78,9 +84,18 @@ mod tests {
     #[test]
     fn accepts_valid_raft_messages() {
         let mut message = Message::new();
-        message.set_entries(vec![Entry { data: vec![0x0b; 9].into(), index: 7, ..Entry::default() }].into());
+        message.set_entries(
+            vec![Entry {
+                data: vec![0x0b; 9].into(),
+                index: 7,
+                ..Entry::default()
+            }]
+            .into(),
+        );
         let mut snapshot = Snapshot::new();
-        snapshot.mut_metadata().set_conf_state(ConfState::from((vec![1, 2], vec![3])));
+        snapshot
+            .mut_metadata()
+            .set_conf_state(ConfState::from((vec![1, 2], vec![3])));
         message.set_snapshot(snapshot);
         assert!(is_decodable(&message.write_to_bytes().unwrap()));
     }

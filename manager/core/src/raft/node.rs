@@ -68,16 +68,24 @@ impl RaftNode {
         random: Random,
     ) -> Result<RestoredNode, RestoreError> {
         let store_snapshot = match &restored.snapshot {
-            Some(record) => StoreSnapshot::decode(&record.bytes)
-                .map_err(|source| RestoreError::Snapshot { index: record.index, source })?,
+            Some(record) => StoreSnapshot::decode(&record.bytes).map_err(|source| RestoreError::Snapshot {
+                index: record.index,
+                source,
+            })?,
             None => StoreSnapshot::default(),
         };
-        let covered = restored.snapshot.as_ref().map_or((0, 0), |record| (record.index, record.term));
+        let covered = restored
+            .snapshot
+            .as_ref()
+            .map_or((0, 0), |record| (record.index, record.term));
         let conf_state = ConfState::from((store_snapshot.voters.clone(), store_snapshot.learners.clone()));
         let mut log = MemoryLog::new(conf_state, covered);
         for record in restored.entries.into_iter().filter(|record| record.index > covered.0) {
             if record.index != log.last() + 1 {
-                return Err(RestoreError::Gap { expected: log.last() + 1, found: record.index });
+                return Err(RestoreError::Gap {
+                    expected: log.last() + 1,
+                    found: record.index,
+                });
             }
             log.append(&[decode::<Entry>("log entry", &record.bytes)?]);
         }
@@ -90,7 +98,10 @@ impl RaftNode {
         hard_state.commit = hard_state.commit.clamp(log.first() - 1, log.last());
         hard_state.term = hard_state.term.max(covered.1);
         log.set_hard_state(hard_state);
-        Ok(RestoredNode { raft_node: Self::with_log(config, log, covered.0, random)?, snapshot: store_snapshot })
+        Ok(RestoredNode {
+            raft_node: Self::with_log(config, log, covered.0, random)?,
+            snapshot: store_snapshot,
+        })
     }
 
     /// Creates the first member of a new swarm, whose log starts with this snapshot.
@@ -101,7 +112,11 @@ impl RaftNode {
     ) -> Result<(Self, Persist), RestoreError> {
         let conf_state = ConfState::from((vec![config.raft_id], Vec::new()));
         let mut log = MemoryLog::new(conf_state, (snapshot.index, snapshot.term));
-        let hard_state = HardState { term: snapshot.term, commit: snapshot.index, ..HardState::default() };
+        let hard_state = HardState {
+            term: snapshot.term,
+            commit: snapshot.index,
+            ..HardState::default()
+        };
         let bytes = hard_state.write_to_bytes().unwrap_or_default();
         log.set_hard_state(hard_state);
         let mut raft_node = Self::with_log(config, log, snapshot.index, random)?;
@@ -118,7 +133,10 @@ impl RaftNode {
     }
 
     fn with_log(config: &PlaneConfig, log: MemoryLog, covered: u64, mut random: Random) -> Result<Self, RestoreError> {
-        let bounds = (config.election_ticks, config.election_ticks + config.election_ticks / 2 + 1);
+        let bounds = (
+            config.election_ticks,
+            config.election_ticks + config.election_ticks / 2 + 1,
+        );
         let raft_config = settings(config, covered);
         raft_config.validate()?;
         let logger = slog::Logger::root(slog::Discard, slog::o!());
@@ -255,7 +273,8 @@ impl RaftNode {
         if range.0 >= range.1 {
             return Vec::new();
         }
-        log.slice(range.0, range.1, None, raft::GetEntriesContext::empty(false)).unwrap_or_default()
+        log.slice(range.0, range.1, None, raft::GetEntriesContext::empty(false))
+            .unwrap_or_default()
     }
 
     /// Returns whether proposals are accepted.
@@ -287,7 +306,11 @@ impl RaftNode {
             MembershipChange::AddVoter(id) => (ConfChangeType::AddNode, id),
             MembershipChange::Remove(id) => (ConfChangeType::RemoveNode, id),
         };
-        let change = ConfChange { change_type: kind, node_id: id, ..ConfChange::default() };
+        let change = ConfChange {
+            change_type: kind,
+            node_id: id,
+            ..ConfChange::default()
+        };
         self.node.propose_conf_change(command, change).ok()?;
         Some(self.node.raft.raft_log.last_index())
     }
@@ -326,7 +349,11 @@ impl RaftNode {
     pub(crate) fn save(&mut self, store_snapshot: StoreSnapshot) -> Output {
         self.is_saving = true;
         let term = self.node.raft.raft_log.term(self.applied).unwrap_or_default();
-        Output::SaveSnapshot(crate::Snapshot { index: self.applied, term, state: store_snapshot })
+        Output::SaveSnapshot(crate::Snapshot {
+            index: self.applied,
+            term,
+            state: store_snapshot,
+        })
     }
 
     /// Records that a snapshot is saved, and compacts the log up to it except for `keep` entries.
@@ -358,7 +385,10 @@ impl RaftNode {
         let first = self.node.store().first();
         for id in self.learners().into_iter().chain(self.voters()) {
             let raft = &mut self.node.raft;
-            let waits = raft.prs().get(id).is_some_and(|it| it.next_idx < first && it.pending_request_snapshot == 0);
+            let waits = raft
+                .prs()
+                .get(id)
+                .is_some_and(|it| it.next_idx < first && it.pending_request_snapshot == 0);
             if waits && id != raft.id && raft.state == StateRole::Leader {
                 raft.send_append(id);
             }
@@ -406,7 +436,10 @@ impl RaftNode {
 
     /// Converts one `Ready` into effects. Returns true if it is already durable because nothing needs to be written.
     fn process_ready(&mut self, ready: &mut Ready, effects: &mut Vec<Effect>) -> bool {
-        let sent = ready.take_messages().into_iter().filter_map(|message| Effect::send(message, self.offered.as_ref()));
+        let sent = ready
+            .take_messages()
+            .into_iter()
+            .filter_map(|message| Effect::send(message, self.offered.as_ref()));
         let mut sent: Vec<Effect> = sent.collect();
         let is_change = |entry: &Entry| entry.get_entry_type() != EntryType::EntryNormal;
         let changes_members = ready.committed_entries().iter().any(is_change);
@@ -416,19 +449,36 @@ impl RaftNode {
         if !changes_members {
             effects.append(&mut sent);
         }
-        let confirmed = ready.take_read_states().into_iter().filter_map(|state| state.request_ctx.try_into().ok());
-        effects.extend(confirmed.map(|check| Effect::LeadershipConfirmed { check: u64::from_be_bytes(check) }));
-        let mut persist =
-            Persist { number: ready.number(), must_sync: ready.must_sync() || changes_members, ..Persist::default() };
+        let confirmed = ready
+            .take_read_states()
+            .into_iter()
+            .filter_map(|state| state.request_ctx.try_into().ok());
+        effects.extend(confirmed.map(|check| Effect::LeadershipConfirmed {
+            check: u64::from_be_bytes(check),
+        }));
+        let mut persist = Persist {
+            number: ready.number(),
+            must_sync: ready.must_sync() || changes_members,
+            ..Persist::default()
+        };
         if !ready.snapshot().is_empty() {
             let snapshot = ready.snapshot();
             let metadata = snapshot.get_metadata();
-            let record = SnapshotRecord { index: metadata.index, term: metadata.term, bytes: snapshot.data.clone() };
+            let record = SnapshotRecord {
+                index: metadata.index,
+                term: metadata.term,
+                bytes: snapshot.data.clone(),
+            };
             (self.applied, self.snapshot_index) = (record.index, record.index);
-            let received = self.received.take().filter(|store_snapshot| store_snapshot.index() == record.index);
+            let received = self
+                .received
+                .take()
+                .filter(|store_snapshot| store_snapshot.index() == record.index);
             let store_snapshot = received.or_else(|| StoreSnapshot::decode(&record.bytes).ok());
-            effects
-                .extend(store_snapshot.map(|store_snapshot| Effect::Install { index: record.index, store_snapshot }));
+            effects.extend(store_snapshot.map(|store_snapshot| Effect::Install {
+                index: record.index,
+                store_snapshot,
+            }));
             self.node.mut_store().install(snapshot);
             persist.snapshot = Some(record);
         }
@@ -451,7 +501,12 @@ impl RaftNode {
             effects.push(Effect::Output(Output::Persist(persist)));
         }
         effects.append(&mut sent);
-        effects.extend(ready.take_persisted_messages().into_iter().filter_map(|message| Effect::send(message, None)));
+        effects.extend(
+            ready
+                .take_persisted_messages()
+                .into_iter()
+                .filter_map(|message| Effect::send(message, None)),
+        );
         is_durable
     }
 

@@ -28,19 +28,29 @@ impl Replay {
     pub(crate) fn read(restored: &Restored) -> Result<Self, RestoreError> {
         let (store_snapshot, index, term) = match &restored.snapshot {
             Some(record) => {
-                let store_snapshot = StoreSnapshot::decode(&record.bytes)
-                    .map_err(|source| RestoreError::Snapshot { index: record.index, source })?;
+                let store_snapshot = StoreSnapshot::decode(&record.bytes).map_err(|source| RestoreError::Snapshot {
+                    index: record.index,
+                    source,
+                })?;
                 (store_snapshot, record.index, record.term)
             }
             None => (StoreSnapshot::default(), 0, 0),
         };
-        let mut replay = Self { snapshot: store_snapshot, entries: Vec::new(), term, last: index };
+        let mut replay = Self {
+            snapshot: store_snapshot,
+            entries: Vec::new(),
+            term,
+            last: index,
+        };
         if let Some(bytes) = &restored.hard_state {
             replay.term = replay.term.max(decode::<HardState>("hard state", bytes)?.term);
         }
         for record in restored.entries.iter().filter(|record| record.index > index) {
             if record.index != replay.last + 1 {
-                return Err(RestoreError::Gap { expected: replay.last + 1, found: record.index });
+                return Err(RestoreError::Gap {
+                    expected: replay.last + 1,
+                    found: record.index,
+                });
             }
             let entry = decode::<Entry>("log entry", &record.bytes)?;
             (replay.last, replay.term) = (record.index, replay.term.max(record.term));

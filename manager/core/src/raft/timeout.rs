@@ -37,8 +37,15 @@ pub(super) struct ElectionTimeout {
 impl ElectionTimeout {
     /// Creates timeouts in the range `bounds.0..bounds.1`, in ticks.
     pub(super) fn new(random: Random, bounds: (usize, usize)) -> Self {
-        let mut timeout =
-            Self { random, bounds, current: bounds.0, elapsed: 0, term: 0, yields_until: 0, is_ahead: false };
+        let mut timeout = Self {
+            random,
+            bounds,
+            current: bounds.0,
+            elapsed: 0,
+            term: 0,
+            yields_until: 0,
+            is_ahead: false,
+        };
         timeout.randomize();
         timeout
     }
@@ -81,7 +88,10 @@ impl ElectionTimeout {
             self.randomize();
         }
         self.term = raft.term;
-        let timeout = self.staggered_timeout(raft).unwrap_or(self.current).max(self.yields_until);
+        let timeout = self
+            .staggered_timeout(raft)
+            .unwrap_or(self.current)
+            .max(self.yields_until);
         raft.set_randomized_election_timeout(timeout.min(self.bounds.0 * ELECTION_TIMEOUT_SPREAD - 1));
         // The value after this tick. A lower value before the next tick reveals a reset.
         self.elapsed = raft.election_elapsed + 1;
@@ -92,7 +102,10 @@ impl ElectionTimeout {
     fn staggered_timeout<T: Storage>(&self, raft: &Raft<T>) -> Option<usize> {
         let voters = raft.prs().conf().voters().ids();
         let follows = raft.leader_id != INVALID_ID && raft.leader_id != raft.id;
-        let before = voters.iter().filter(|id| *id < raft.id && *id != raft.leader_id).count();
+        let before = voters
+            .iter()
+            .filter(|id| *id < raft.id && *id != raft.leader_id)
+            .count();
         follows.then_some(self.bounds.0 + 1 + before * ELECTION_STAGGER_TICKS)
     }
 

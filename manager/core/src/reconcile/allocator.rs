@@ -34,8 +34,10 @@ pub fn overlays<'a>(
     tables: &'a Tables,
     spec: &'a TaskSpec,
 ) -> impl Iterator<Item = (&'a Arc<Network>, &'a NetworkAttachmentSpec)> {
-    let found =
-        spec.networks.iter().filter_map(|requested| Some((tables.resolve_network(&requested.target)?, requested)));
+    let found = spec
+        .networks
+        .iter()
+        .filter_map(|requested| Some((tables.resolve_network(&requested.target)?, requested)));
     found.filter(|(network, _)| network.spec.driver == NetworkDriver::Overlay && !network.spec.ingress)
 }
 
@@ -53,18 +55,36 @@ pub fn decide_service(tables: &Tables, service: &Service, cursor: &mut Allocator
         cursor.starved.insert(service.id);
         return plan;
     };
-    let endpoint = Endpoint { spec: service.spec.endpoint.clone(), ports, virtual_ips };
-    plan.push(Step::Publish { service: service.id, endpoint: Box::new(endpoint) });
+    let endpoint = Endpoint {
+        spec: service.spec.endpoint.clone(),
+        ports,
+        virtual_ips,
+    };
+    plan.push(Step::Publish {
+        service: service.id,
+        endpoint: Box::new(endpoint),
+    });
     plan
 }
 
 /// Returns the requested ports with dynamic ones allocated, or `None` if any is unavailable.
 fn allocate_ports(tables: &Tables, service: &Service, cursor: &mut AllocatorCursor) -> Option<Vec<PortConfig>> {
     let mut taken: BTreeSet<(PortProtocol, u16)> = BTreeSet::new();
-    let explicit = service.spec.endpoint.ports.iter().filter(|port| port.published_port != 0);
+    let explicit = service
+        .spec
+        .endpoint
+        .ports
+        .iter()
+        .filter(|port| port.published_port != 0);
     taken.extend(explicit.map(|port| (port.protocol, port.published_port)));
     // A rollback may request a port that another service has taken in the meantime.
-    if service.spec.endpoint.ports.iter().any(|port| is_taken_by_other_service(tables, service.id, port)) {
+    if service
+        .spec
+        .endpoint
+        .ports
+        .iter()
+        .any(|port| is_taken_by_other_service(tables, service.id, port))
+    {
         return None;
     }
     let mut ports = Vec::new();
@@ -102,20 +122,26 @@ fn virtual_ips(tables: &Tables, service: &Service, cursor: &mut AllocatorCursor)
 
 /// Returns whether the service has chosen another address on that network.
 fn is_superseded(tables: &Tables, service: &Service, vip: &VirtualIp) -> bool {
-    let chosen = tables.network(vip.network).and_then(|network| chosen_ip(&service.spec, network));
+    let chosen = tables
+        .network(vip.network)
+        .and_then(|network| chosen_ip(&service.spec, network));
     chosen.is_some_and(|chosen| chosen != vip.address.address)
 }
 
 /// Returns the networks on which the service needs a virtual IP.
 fn vip_networks<'a>(tables: &'a Tables, service: &'a Service) -> impl Iterator<Item = NetworkId> + 'a {
     let has_vip = service.spec.endpoint.mode == EndpointMode::Vip;
-    overlays(tables, &service.spec.task).filter(move |_| has_vip).map(|(network, _)| network.id)
+    overlays(tables, &service.spec.task)
+        .filter(move |_| has_vip)
+        .map(|(network, _)| network.id)
 }
 
 fn is_taken_by_other_service(tables: &Tables, own: ServiceId, port: &PortConfig) -> bool {
     port.mode == PublishMode::Ingress
         && port.published_port != 0
-        && tables.publisher(port.protocol, port.published_port).is_some_and(|owner| owner != own)
+        && tables
+            .publisher(port.protocol, port.published_port)
+            .is_some_and(|owner| owner != own)
 }
 
 /// Returns whether the service has all the ports and virtual IPs that its current spec requires.
@@ -147,7 +173,10 @@ fn previously_allocated_port(service: &Service, requested: &PortConfig) -> Optio
     let before = || service.endpoint.spec.ports.iter().zip(&service.endpoint.ports);
     let was_named = |config: &PortConfig| {
         DYNAMIC_PORTS.contains(&config.published_port)
-            && PortConfig { published_port: 0, ..config.clone() } == *requested
+            && PortConfig {
+                published_port: 0,
+                ..config.clone()
+            } == *requested
             && !service.spec.endpoint.ports.contains(config)
     };
     let same = before().find(|(config, _)| *config == requested);
@@ -162,7 +191,10 @@ fn free_port(
     (protocol, taken): (PortProtocol, &BTreeSet<(PortProtocol, u16)>),
     cursor: &mut AllocatorCursor,
 ) -> Option<u16> {
-    let after = cursor.ports.get(&protocol).map_or(*DYNAMIC_PORTS.start(), |last| last + 1);
+    let after = cursor
+        .ports
+        .get(&protocol)
+        .map_or(*DYNAMIC_PORTS.start(), |last| last + 1);
     let candidates = (after..=*DYNAMIC_PORTS.end()).chain(DYNAMIC_PORTS);
     let is_free = |port: &u16| {
         !taken.contains(&(protocol, *port)) && tables.publisher(protocol, *port).is_none_or(|owner| owner == service)
@@ -178,13 +210,22 @@ fn free_port(
 pub fn decide_nodes(tables: &Tables, cursor: &mut AllocatorCursor) -> Plan {
     let mut plan = Plan::default();
     let Some(ingress) = tables.ingress().map(|network| network.id) else {
-        plan.steps.extend(tables.addressed_nodes().map(|node| Step::SetIngressAddress { node, address: None }));
+        plan.steps.extend(
+            tables
+                .addressed_nodes()
+                .map(|node| Step::SetIngressAddress { node, address: None }),
+        );
         return plan;
     };
     let mut pools = Pools::new(tables);
     for node in tables.unaddressed_nodes() {
-        let Some(address) = pools.take(ingress, cursor) else { break };
-        plan.push(Step::SetIngressAddress { node, address: Some(address) });
+        let Some(address) = pools.take(ingress, cursor) else {
+            break;
+        };
+        plan.push(Step::SetIngressAddress {
+            node,
+            address: Some(address),
+        });
     }
     plan
 }
@@ -205,21 +246,31 @@ pub fn decide_tasks(tables: &Tables, cursor: &mut AllocatorCursor) -> Plan {
             continue;
         }
         let Some(service) = tables.service(task.service) else {
-            plan.push(Step::Admit { task: task.id, attachments: Vec::new() });
+            plan.push(Step::Admit {
+                task: task.id,
+                attachments: Vec::new(),
+            });
             continue;
         };
         let error = match errors.entry((task.service, task.spec_version)) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(unknown) => match attachments(tables, (service, task), &mut pools, cursor) {
                 Ok(attachments) => {
-                    plan.push(Step::Admit { task: task.id, attachments });
+                    plan.push(Step::Admit {
+                        task: task.id,
+                        attachments,
+                    });
                     continue;
                 }
                 Err(error) => unknown.insert(error),
             },
         };
         if *error != task.status.error {
-            plan.push(Step::SetError { task: task.id, reason: TaskReason::Address, error: error.clone() });
+            plan.push(Step::SetError {
+                task: task.id,
+                reason: TaskReason::Address,
+                error: error.clone(),
+            });
         }
     }
     plan
@@ -235,14 +286,18 @@ fn attachments(
     let published = needs_ingress(service);
     let mut networks: Vec<(&Network, &[String])> = Vec::new();
     if published {
-        let ingress = tables.ingress().ok_or("service needs ingress network, but no ingress network is present")?;
+        let ingress = tables
+            .ingress()
+            .ok_or("service needs ingress network, but no ingress network is present")?;
         networks.push((ingress, &[]));
     }
     for requested in &task.spec.networks {
         let is_local = matches!(requested.target.as_str(), "host" | "bridge" | "none");
         if !is_local && tables.resolve_network(&requested.target).is_none() {
             let target = &requested.target;
-            return Err(format!("network {target} was removed: update the service to use existing networks"));
+            return Err(format!(
+                "network {target} was removed: update the service to use existing networks"
+            ));
         }
     }
     networks
@@ -260,16 +315,28 @@ fn attachments(
             pools.release(&allocated);
             return Err(pools.exhaustion_message(network));
         };
-        allocated.push(NetworkAttachment { network: network.id, address, aliases: aliases.to_vec() });
+        allocated.push(NetworkAttachment {
+            network: network.id,
+            address,
+            aliases: aliases.to_vec(),
+        });
     }
     Ok(allocated)
 }
 
 /// Explains which allocation the service lacks and how to fix it.
 fn service_allocation_error(tables: &Tables, service: &Service) -> String {
-    let taken = service.spec.endpoint.ports.iter().find(|port| is_taken_by_other_service(tables, service.id, port));
+    let taken = service
+        .spec
+        .endpoint
+        .ports
+        .iter()
+        .find(|port| is_taken_by_other_service(tables, service.id, port));
     if let Some(port) = taken {
-        return format!("port {} is published by another service: choose another one", port.published_port);
+        return format!(
+            "port {} is published by another service: choose another one",
+            port.published_port
+        );
     }
     if !has_ports(service) {
         let (first, last) = DYNAMIC_PORTS.into_inner();
@@ -279,7 +346,9 @@ fn service_allocation_error(tables: &Tables, service: &Service) -> String {
         return error.to_string();
     }
     let lacks = |network: &NetworkId| !service.endpoint.virtual_ips.iter().any(|vip| vip.network == *network);
-    let network = vip_networks(tables, service).find(lacks).and_then(|network| tables.network(network));
+    let network = vip_networks(tables, service)
+        .find(lacks)
+        .and_then(|network| tables.network(network));
     network.map_or_else(
         || "the service's addresses are being allocated".to_owned(),
         |network| Pools::new(tables).exhaustion_message(network),

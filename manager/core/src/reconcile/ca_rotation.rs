@@ -16,7 +16,9 @@ pub fn decide(tables: &Tables) -> Plan {
     if let Some(next_root) = next_root
         && !tables.nodes().any(|node| blocks_rotation(node, &next_root.fingerprint))
     {
-        plan.push(Step::CompleteCaRotation { root: next_root.fingerprint.clone() });
+        plan.push(Step::CompleteCaRotation {
+            root: next_root.fingerprint.clone(),
+        });
     }
     plan
 }
@@ -40,7 +42,10 @@ mod tests {
     };
 
     fn tokens(text: &str) -> JoinTokens {
-        JoinTokens { worker: Sensitive(format!("{text}-w")), manager: Sensitive(format!("{text}-m")) }
+        JoinTokens {
+            worker: Sensitive(format!("{text}-w")),
+            manager: Sensitive(format!("{text}-m")),
+        }
     }
 
     #[test]
@@ -74,22 +79,42 @@ mod tests {
             routes: Default::default(),
         });
         for (number, issuer) in [(1, "f2"), (2, "f1")] {
-            let mut node = new_node(NodeId::from_random(number), Role::Worker, Availability::Active, Timestamp(1));
+            let mut node = new_node(
+                NodeId::from_random(number),
+                Role::Worker,
+                Availability::Active,
+                Timestamp(1),
+            );
             node.description.certificate.issuer = issuer.to_owned();
             pending_state.put(node);
         }
-        let mut failed = new_node(NodeId::from_random(3), Role::Manager, Availability::Active, Timestamp(1));
+        let mut failed = new_node(
+            NodeId::from_random(3),
+            Role::Manager,
+            Availability::Active,
+            Timestamp(1),
+        );
         failed.status.state = NodeState::Down;
         pending_state.put(failed);
         assert!(decide(pending_state.tables()).is_empty());
-        pending_state.change(NodeId::from_random(2), |node| node.description.certificate.issuer = "f2".to_owned());
+        pending_state.change(NodeId::from_random(2), |node| {
+            node.description.certificate.issuer = "f2".to_owned()
+        });
         let plan = decide(pending_state.tables());
         assert_eq!(plan.to_string(), "complete-ca-rotation f2\n");
         let mut random = Random::new([1, 2, 3, 4]);
-        plan.steps.into_iter().for_each(|step| execute(&mut pending_state, &mut random, step));
+        plan.steps
+            .into_iter()
+            .for_each(|step| execute(&mut pending_state, &mut random, step));
         let cluster = pending_state.tables().cluster().unwrap();
-        assert_eq!((&*cluster.root_ca.certificate_pem, &*cluster.root_ca.cross_signed_pem), ("new", "new by old"));
-        assert_eq!((&cluster.join_tokens, &cluster.root_ca.next_root), (&tokens("new"), &None));
+        assert_eq!(
+            (&*cluster.root_ca.certificate_pem, &*cluster.root_ca.cross_signed_pem),
+            ("new", "new by old")
+        );
+        assert_eq!(
+            (&cluster.join_tokens, &cluster.root_ca.next_root),
+            (&tokens("new"), &None)
+        );
         assert!(decide(pending_state.tables()).is_empty());
     }
 }

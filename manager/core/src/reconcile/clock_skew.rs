@@ -37,9 +37,13 @@ impl ClockOffsets {
         if self.ahead_ms.is_empty() {
             return BTreeMap::new();
         }
-        let ready = tables.nodes().filter(|node| node.status.state == NodeState::Ready).map(|node| node.id);
-        let clocks: Vec<(NodeId, i64)> =
-            ready.map(|node| (node, self.ahead_ms.get(&node).copied().unwrap_or_default())).collect();
+        let ready = tables
+            .nodes()
+            .filter(|node| node.status.state == NodeState::Ready)
+            .map(|node| node.id);
+        let clocks: Vec<(NodeId, i64)> = ready
+            .map(|node| (node, self.ahead_ms.get(&node).copied().unwrap_or_default()))
+            .collect();
         let median_ms = median(clocks.iter().map(|(_, ahead)| *ahead).collect());
         let message = |(node, ahead): (NodeId, i64)| Some((node, skew_message(ahead.saturating_sub(median_ms))?));
         clocks.into_iter().filter_map(message).collect()
@@ -50,7 +54,9 @@ impl ClockOffsets {
 fn median(mut clocks: Vec<i64>) -> i64 {
     clocks.sort_unstable();
     let (lower, upper) = (clocks.len().saturating_sub(1) / 2, clocks.len() / 2);
-    let both = [lower, upper].into_iter().filter_map(|index| clocks.get(index).copied());
+    let both = [lower, upper]
+        .into_iter()
+        .filter_map(|index| clocks.get(index).copied());
     both.min_by_key(|ahead| ahead.unsigned_abs()).unwrap_or_default()
 }
 
@@ -90,8 +96,15 @@ mod tests {
             clocks.set(NodeId::from_random(*node), *ahead_ms);
         }
         let messages = clocks.status_messages(pending_state.tables());
-        let amount = |text: &String| text.split(" the other").next().unwrap().replace("this host's clock is ", "");
-        (0..ready).filter_map(|n| Some((n, amount(messages.get(&NodeId::from_random(n))?)))).collect()
+        let amount = |text: &String| {
+            text.split(" the other")
+                .next()
+                .unwrap()
+                .replace("this host's clock is ", "")
+        };
+        (0..ready)
+            .filter_map(|n| Some((n, amount(messages.get(&NodeId::from_random(n))?))))
+            .collect()
     }
 
     fn one(ahead_ms: i64) -> Option<String> {
@@ -122,10 +135,16 @@ mod tests {
     #[test]
     fn skewed_leader_is_reported_instead_of_its_peers() {
         // Node 0 is the leader and sees all other clocks as behind.
-        assert_eq!(reported(3, &[(1, -9_000), (2, -9_300)]), [(0, "9 seconds ahead of".to_owned())]);
+        assert_eq!(
+            reported(3, &[(1, -9_000), (2, -9_300)]),
+            [(0, "9 seconds ahead of".to_owned())]
+        );
         // With two nodes, the leader's clock is trusted.
         assert_eq!(reported(2, &[(1, -9_000)]), [(1, "9 seconds behind".to_owned())]);
         // Nodes that are not ready do not count.
-        assert_eq!(reported(2, &[(1, 9_000), (2, 9_000), (3, 9_000)]), [(1, "9 seconds ahead of".to_owned())]);
+        assert_eq!(
+            reported(2, &[(1, 9_000), (2, 9_000), (3, 9_000)]),
+            [(1, "9 seconds ahead of".to_owned())]
+        );
     }
 }

@@ -14,7 +14,11 @@ use crate::store::{Slot, Tables};
 /// Returns the last of a slot's tasks that has had a container, if that has Compose's life cycle.
 pub(super) fn last_container<'a>(tasks: &[&'a Arc<Task>]) -> Option<&'a Arc<Task>> {
     let had_container = |task: &Task| task.status.container_id.is_some() || task.status.running_since().is_some();
-    tasks.iter().copied().rfind(|task| had_container(task)).filter(|task| task.compose_container().is_some())
+    tasks
+        .iter()
+        .copied()
+        .rfind(|task| had_container(task))
+        .filter(|task| task.compose_container().is_some())
 }
 
 /// Returns the task that had the slot's container before this one. Both have Compose's life cycle.
@@ -40,12 +44,18 @@ pub(super) fn is_continued(service: &Service, task: &Task) -> bool {
 /// Returns whether a new task gets neither addresses nor a node yet, because an earlier one is about to release
 /// its own. The wait ends at the latest when the task is told to run.
 pub(super) fn awaits_predecessor(tables: &Tables, task: &Task) -> bool {
-    let stays_on_node = |last: &Task| last.node.and_then(|node| tables.node(node)).is_some_and(|it| accepts_tasks(it));
+    let stays_on_node = |last: &Task| {
+        last.node
+            .and_then(|node| tables.node(node))
+            .is_some_and(|it| accepts_tasks(it))
+    };
     if task.desired != TaskState::Ready || task.compose_container().is_none() {
         return false;
     }
     let tasks = tables.slot_tasks((task.service, Slot::of(task)));
-    tasks.iter().any(|earlier| is_stopping(tables, earlier) && stays_on_node(earlier))
+    tasks
+        .iter()
+        .any(|earlier| is_stopping(tables, earlier) && stays_on_node(earlier))
 }
 
 /// Returns the task of a slot that must not be deleted yet, because its node would delete the container's files.

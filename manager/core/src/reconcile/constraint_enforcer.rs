@@ -30,13 +30,17 @@ pub fn decide(tables: &Tables, node: &Node) -> Plan {
     let mut free_generic = node.description.generic.clone();
     for task in tasks {
         let service = tables.service(task.service);
-        let constraints = service.map_or(&task.spec.placement.constraints, |it| &it.spec.task.placement.constraints);
+        let constraints = service.map_or(&task.spec.placement.constraints, |it| {
+            &it.spec.task.placement.constraints
+        });
         // If only the service's constraints changed, the rolling update replaces the task at its own pace.
         let satisfies_constraints =
             satisfies_all(constraints, node) || satisfies_all(&task.spec.placement.constraints, node);
         let reserved = task.spec.resources.reservations;
         let has_generic = |free: &mut GenericResources| {
-            task.generic.iter().all(|(kind, amount)| free.get_mut(kind).is_some_and(|free| free.take(amount)))
+            task.generic
+                .iter()
+                .all(|(kind, amount)| free.get_mut(kind).is_some_and(|free| free.take(amount)))
         };
         let is_replaced =
             || !task.is_at_most_one() && service.is_some_and(|service| needs_replacement(tables, service, task));
@@ -45,14 +49,33 @@ pub fn decide(tables: &Tables, node: &Node) -> Plan {
             free.memory_bytes -= reserved.memory_bytes;
         } else if is_live(task) && task.is_leased() && !is_replaced() {
             // Only the worker's report or the expiry of the lease proves that such a task has stopped.
-            plan.push(Step::SetDesired { task: task.id, state: TaskState::Shutdown });
+            plan.push(Step::SetDesired {
+                task: task.id,
+                state: TaskState::Shutdown,
+            });
         } else if is_replaced() {
-            plan.push(Step::SetError { task: task.id, reason: TaskReason::Evicted, error: EVICTED.to_owned() });
-            plan.push(Step::SetDesired { task: task.id, state: TaskState::Shutdown });
+            plan.push(Step::SetError {
+                task: task.id,
+                reason: TaskReason::Evicted,
+                error: EVICTED.to_owned(),
+            });
+            plan.push(Step::SetDesired {
+                task: task.id,
+                state: TaskState::Shutdown,
+            });
             let (slot, run) = (Slot::of(task), task.job_iteration);
-            plan.push(Step::Create { service: task.service, slot, run, desired: TaskState::Ready });
+            plan.push(Step::Create {
+                service: task.service,
+                slot,
+                run,
+                desired: TaskState::Ready,
+            });
         } else if is_live(task) {
-            plan.push(Step::SetObserved { task: task.id, state: TaskState::Rejected, message: EVICTED });
+            plan.push(Step::SetObserved {
+                task: task.id,
+                state: TaskState::Rejected,
+                message: EVICTED,
+            });
         }
     }
     plan
@@ -62,7 +85,11 @@ pub fn decide(tables: &Tables, node: &Node) -> Plan {
 fn needs_replacement(tables: &Tables, service: &Service, task: &Task) -> bool {
     let mut tasks = tables.slot_tasks((service.id, Slot::of(task)));
     tasks.retain(|other| other.job_iteration == task.job_iteration);
-    let is_alone = tasks.iter().filter(|other| is_live(other)).map(|other| other.id).eq([task.id]);
+    let is_alone = tasks
+        .iter()
+        .filter(|other| is_live(other))
+        .map(|other| other.id)
+        .eq([task.id]);
     is_alone
         && task.status.state >= TaskState::Starting
         && !service.spec.mode.is_global()

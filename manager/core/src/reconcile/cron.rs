@@ -27,10 +27,17 @@ pub fn decide(tables: &Tables, service: &Service, now: Timestamp) -> Plan {
     if state.processed_until == Timestamp::default() {
         state.processed_until = now;
     }
-    let mut context = CronContext { schedule: &schedule, state, now };
+    let mut context = CronContext {
+        schedule: &schedule,
+        state,
+        now,
+    };
     context.evaluate(&mut plan);
     if context.state != *stored {
-        plan.push(Step::Schedule { service: service.id, cron_state: Box::new(context.state) });
+        plan.push(Step::Schedule {
+            service: service.id,
+            cron_state: Box::new(context.state),
+        });
     }
     plan
 }
@@ -48,7 +55,9 @@ impl CronContext<'_> {
             self.state.run_requested = false;
             self.start_run(self.now);
         }
-        let Some(first) = self.schedule.after(self.state.processed_until) else { return };
+        let Some(first) = self.schedule.after(self.state.processed_until) else {
+            return;
+        };
         let (due, next) = self.last_due(first);
         plan.wake = next;
         if due > self.now {
@@ -57,9 +66,15 @@ impl CronContext<'_> {
         }
         let late = self.now.since(due);
         if self.schedule.start_deadline.is_some_and(|deadline| late > deadline) {
-            let reason =
-                if self.is_busy() { "the previous run was still running" } else { "no manager could start it in time" };
-            self.state.last_skipped = Some(SkippedRun { due, reason: reason.to_owned() });
+            let reason = if self.is_busy() {
+                "the previous run was still running"
+            } else {
+                "no manager could start it in time"
+            };
+            self.state.last_skipped = Some(SkippedRun {
+                due,
+                reason: reason.to_owned(),
+            });
             self.state.processed_until = due;
         } else if !self.is_busy() {
             self.state.processed_until = due;
@@ -95,7 +110,12 @@ impl CronContext<'_> {
         let (now, runs) = (self.now, &mut self.state.runs);
         if self.schedule.concurrency == Concurrency::Replace {
             let running = runs.iter_mut().filter(|run| run.end.is_none());
-            running.for_each(|run| run.end = Some(RunEnd { at: now, outcome: RunOutcome::Replaced }));
+            running.for_each(|run| {
+                run.end = Some(RunEnd {
+                    at: now,
+                    outcome: RunOutcome::Replaced,
+                })
+            });
         }
         let mut excess =
             (runs.iter().filter(|run| run.end.is_some()).count() + 1).saturating_sub(self.schedule.history);
@@ -104,6 +124,11 @@ impl CronContext<'_> {
             excess -= usize::from(expired);
             !expired
         });
-        runs.push(JobRun { iteration: Version::default(), due, started_at: now, end: None });
+        runs.push(JobRun {
+            iteration: Version::default(),
+            due,
+            started_at: now,
+            end: None,
+        });
     }
 }

@@ -20,7 +20,9 @@ use crate::versions::can_store;
 /// Returns the entry by which an atomic release in progress has given the service its spec.
 pub(crate) fn applied_entry<'a>(tables: &'a Tables, service: &Service) -> Option<&'a Arc<RevisionEntry>> {
     let release = tables.watching_release(&service.spec)?;
-    tables.entry_named(release.id, &service.spec.name).filter(|entry| entry.is_applied())
+    tables
+        .entry_named(release.id, &service.spec.name)
+        .filter(|entry| entry.is_applied())
 }
 
 /// Returns whether the service's own settings decide when it has failed.
@@ -64,7 +66,9 @@ pub(crate) fn is_fatal(
     let is_late = |start: Timestamp| task.status.timestamp >= start + release.policy.monitor;
     // A task from before the other's start may have been unable to reach it.
     let had_time = |other: &Arc<Task>| started_at(other).is_some_and(|at| task.meta.created_at >= at && is_late(at));
-    let others = tables.stack_services(&release.stack).filter(|other| may_be_awaited(tables, service, other));
+    let others = tables
+        .stack_services(&release.stack)
+        .filter(|other| may_be_awaited(tables, service, other));
     // The program may also have been waiting for a migration that has just completed.
     let is_relevant = |other: &&Arc<Task>| is_live(other) || other.status.state == TaskState::Complete;
     let is_placed = |other: &&Arc<Task>| other.status.state >= TaskState::Assigned && !is_lost(tables, other);
@@ -78,9 +82,18 @@ fn may_be_awaited(tables: &Tables, service: &Service, other: &Service) -> bool {
     if other.id == service.id || other.cron_state.is_some() || joins(tables, other, service) {
         return false;
     }
-    let own = tables.service_tasks(other.id).filter(|task| task.spec_version == other.spec_version);
+    let own = tables
+        .service_tasks(other.id)
+        .filter(|task| task.spec_version == other.spec_version);
     let keeps_exiting = own.filter(|task| has_failed(task)).nth(1).is_some();
-    let is_dependency = || service.spec.dependencies().unwrap_or_default().iter().any(|it| it.0 == other.spec.name);
+    let is_dependency = || {
+        service
+            .spec
+            .dependencies()
+            .unwrap_or_default()
+            .iter()
+            .any(|it| it.0 == other.spec.name)
+    };
     !keeps_exiting || (may_exit_early(tables, other) && is_dependency())
 }
 
@@ -90,7 +103,12 @@ fn joins(tables: &Tables, joiner: &Service, owner: &Service) -> bool {
     let mut seen = BTreeSet::new();
     while let Some(name) = open.pop() {
         if seen.insert(name) {
-            open.extend(tables.service_named(name).into_iter().flat_map(|next| namespace_owners(&next.spec.task)));
+            open.extend(
+                tables
+                    .service_named(name)
+                    .into_iter()
+                    .flat_map(|next| namespace_owners(&next.spec.task)),
+            );
         }
     }
     seen.contains(owner.spec.name.as_str())

@@ -26,9 +26,17 @@ pub(crate) fn execute_all(pending: &mut PendingState, random: &mut Random, steps
 /// Applies one step. New tasks get their IDs here.
 pub(crate) fn execute(pending: &mut PendingState, random: &mut Random, step: Step) {
     let now = pending.now();
-    let created = Meta { created_at: now, ..Meta::default() };
+    let created = Meta {
+        created_at: now,
+        ..Meta::default()
+    };
     match step {
-        Step::Create { service, slot, run, desired } => {
+        Step::Create {
+            service,
+            slot,
+            run,
+            desired,
+        } => {
             let id = fresh_id(pending, random);
             if let Some(task) = new_task((pending.tables(), now), id, (service, slot, run), desired) {
                 pending.put(task);
@@ -52,7 +60,11 @@ pub(crate) fn execute(pending: &mut PendingState, random: &mut Random, step: Ste
         Step::DeleteMove { id } => pending.remove(ObjectKey::Move(id)),
         Step::SetHome(home) => put_home(pending, random, *home),
         Step::DeleteHome { id } => pending.remove(ObjectKey::Home(id)),
-        Step::CreateVolumeRecord(record) => pending.put(VolumeRecord { id: random.id(), meta: created, ..*record }),
+        Step::CreateVolumeRecord(record) => pending.put(VolumeRecord {
+            id: random.id(),
+            meta: created,
+            ..*record
+        }),
         Step::SetVolumeRecord(record) => pending.put(*record),
         Step::DeleteVolumeRecord { id } => pending.remove(ObjectKey::VolumeRecord(id)),
         Step::EndHold { service } => pending.change(service, |service| service.is_held = false),
@@ -74,7 +86,11 @@ pub(crate) fn execute(pending: &mut PendingState, random: &mut Random, step: Ste
         Step::EnableVolumeRecords => pending.change_cluster(|cluster| cluster.has_volume_records = true),
         Step::SetVolumesRecorded { node } => pending.change(node, |node| node.has_recorded_volumes = true),
         Step::Release { volume, task } => pending.change(volume, |volume| drop(volume.users.remove(&task))),
-        Step::Attach { volume, node, publication } => {
+        Step::Attach {
+            volume,
+            node,
+            publication,
+        } => {
             pending.change(volume, |volume| drop(volume.publications.insert(node, *publication)));
         }
         Step::DeleteTask { task } => pending.remove(ObjectKey::Task(task)),
@@ -83,7 +99,11 @@ pub(crate) fn execute(pending: &mut PendingState, random: &mut Random, step: Ste
         Step::RollBack { service, status } => roll_back(pending, service, status),
         Step::Schedule { service, cron_state } => store_cron_state(pending, service, *cron_state),
         Step::SetIngressAddress { node, address } => pending.change(node, |node| node.ingress_address = address),
-        Step::AllocateAttachment { node, attachment, allocation } => pending.change(node, |node| {
+        Step::AllocateAttachment {
+            node,
+            attachment,
+            allocation,
+        } => pending.change(node, |node| {
             if let Some(entry) = node.attachments.get_mut(&attachment) {
                 entry.allocation = allocation;
             }
@@ -146,19 +166,41 @@ fn restore_previous_spec(service: &mut Service, status: UpdateStatus, new_versio
         let mut spec = (*previous).clone();
         returning::keep_data(&service.spec, &mut spec);
         // Tasks that have a version are taken to have its spec.
-        service.spec_version = if spec.task == previous.task { version } else { new_version };
+        service.spec_version = if spec.task == previous.task {
+            version
+        } else {
+            new_version
+        };
         let abandoned_image = std::mem::replace(&mut service.spec, spec).task.container.image;
-        let reason = if service.canary.is_some() { UpdateReason::CanaryFailed } else { UpdateReason::Failed };
+        let reason = if service.canary.is_some() {
+            UpdateReason::CanaryFailed
+        } else {
+            UpdateReason::Failed
+        };
         service.canary = None;
         scale::follow_spec(service, 0);
-        service.update_status = Some(UpdateStatus { abandoned_image, ..status.caused_by(reason) });
+        service.update_status = Some(UpdateStatus {
+            abandoned_image,
+            ..status.caused_by(reason)
+        });
     }
 }
 
 fn put_home(pending: &mut PendingState, random: &mut Random, home: Home) {
     let home = match pending.tables().home_of(&home.service) {
-        Some(known) => Home { id: known.id, meta: known.meta, ..home },
-        None => Home { id: random.id(), meta: Meta { created_at: pending.now(), ..Meta::default() }, ..home },
+        Some(known) => Home {
+            id: known.id,
+            meta: known.meta,
+            ..home
+        },
+        None => Home {
+            id: random.id(),
+            meta: Meta {
+                created_at: pending.now(),
+                ..Meta::default()
+            },
+            ..home
+        },
     };
     pending.put(home);
 }
@@ -166,7 +208,9 @@ fn put_home(pending: &mut PendingState, random: &mut Random, home: Home) {
 /// Replaces a move, and makes the volume records follow it in the same log entry.
 fn put_move(pending: &mut PendingState, random: &mut Random, object: Move) {
     let tables = pending.tables();
-    let steps = tables.move_by_id(object.id).map(|before| changes::for_move(tables, before, &object));
+    let steps = tables
+        .move_by_id(object.id)
+        .map(|before| changes::for_move(tables, before, &object));
     pending.put(object);
     execute_all(pending, random, steps.unwrap_or_default());
 }
@@ -174,7 +218,9 @@ fn put_move(pending: &mut PendingState, random: &mut Random, object: Move) {
 /// Assigns a task, and records its volumes in the same log entry.
 fn assign(pending: &mut PendingState, random: &mut Random, id: TaskId, node: NodeId, message: &str) {
     let tables = pending.tables();
-    let Some(mut task) = tables.task(id).map(|task| Task::clone(task)) else { return };
+    let Some(mut task) = tables.task(id).map(|task| Task::clone(task)) else {
+        return;
+    };
     let records = changes::for_assignment(tables, &task, node);
     execute_all(pending, random, records);
     for (volume, volume_user) in scheduler::chosen_volumes(pending.tables(), &task, node) {
@@ -199,7 +245,11 @@ fn generic_share(tables: &Tables, wanted: &Resources, node: NodeId) -> Option<Ge
 fn store_cron_state(pending: &mut PendingState, service: ServiceId, mut cron_state: CronState) {
     let version = pending.version();
     pending.change(service, |service| {
-        if let Some(run) = cron_state.runs.iter_mut().find(|run| run.iteration == Version::default()) {
+        if let Some(run) = cron_state
+            .runs
+            .iter_mut()
+            .find(|run| run.iteration == Version::default())
+        {
             run.iteration = version;
             service.job_iteration = Some(version);
         }
@@ -209,9 +259,24 @@ fn store_cron_state(pending: &mut PendingState, service: ServiceId, mut cron_sta
 
 /// Completes a root CA rotation: the new root and its join tokens replace the old ones.
 fn complete_ca_rotation(cluster: &mut Cluster, fingerprint: &str) {
-    if let Some(next) = cluster.root_ca.next_root.take_if(|next| next.fingerprint == fingerprint) {
-        let NextRootCa { certificate_pem, key_pem, cross_signed_pem, join_tokens, .. } = *next;
-        cluster.root_ca = RootCa { certificate_pem, key_pem, cross_signed_pem, next_root: None };
+    if let Some(next) = cluster
+        .root_ca
+        .next_root
+        .take_if(|next| next.fingerprint == fingerprint)
+    {
+        let NextRootCa {
+            certificate_pem,
+            key_pem,
+            cross_signed_pem,
+            join_tokens,
+            ..
+        } = *next;
+        cluster.root_ca = RootCa {
+            certificate_pem,
+            key_pem,
+            cross_signed_pem,
+            next_root: None,
+        };
         cluster.join_tokens = join_tokens;
     }
 }

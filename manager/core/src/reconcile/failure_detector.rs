@@ -15,20 +15,30 @@ use crate::store::Tables;
 /// Returns the suspected nodes. `reports` lists the peers that each worker cannot reach.
 #[must_use]
 pub fn decide(tables: &Tables, reports: &BTreeMap<NodeId, BTreeSet<NodeId>>) -> BTreeSet<NodeId> {
-    let ready: BTreeSet<NodeId> =
-        tables.nodes().filter(|node| node.status.state == NodeState::Ready).map(|node| node.id).collect();
+    let ready: BTreeSet<NodeId> = tables
+        .nodes()
+        .filter(|node| node.status.state == NodeState::Ready)
+        .map(|node| node.id)
+        .collect();
     let others = ready.len().saturating_sub(1);
     // Every worker reports the nodes that are down, which says nothing about its own connectivity.
     let is_credible = |peers: &BTreeSet<NodeId>| peers.intersection(&ready).count() * 2 <= others || others < 2;
     let mut counts: BTreeMap<NodeId, usize> = BTreeMap::new();
-    for (_, peers) in reports.iter().filter(|(reporter, peers)| ready.contains(reporter) && is_credible(peers)) {
+    for (_, peers) in reports
+        .iter()
+        .filter(|(reporter, peers)| ready.contains(reporter) && is_credible(peers))
+    {
         for node in peers {
             *counts.entry(*node).or_default() += 1;
         }
     }
     // The threshold cannot exceed the number of peers.
     let needed = REPORTS_TO_SUSPECT.min(others).max(1);
-    counts.into_iter().filter(|(_, count)| *count >= needed).map(|(node, _)| node).collect()
+    counts
+        .into_iter()
+        .filter(|(_, count)| *count >= needed)
+        .map(|(node, _)| node)
+        .collect()
 }
 
 #[cfg(test)]
@@ -52,7 +62,11 @@ mod tests {
         }
         tables.clone_from(pending_state.tables());
         let to_nodes = |list: &&[u128]| list.iter().map(|n| node(*n)).collect();
-        let reports = reports.iter().enumerate().map(|(by, list)| (node(by as u128), to_nodes(list))).collect();
+        let reports = reports
+            .iter()
+            .enumerate()
+            .map(|(by, list)| (node(by as u128), to_nodes(list)))
+            .collect();
         let found = decide(&tables, &reports);
         (0..count).filter(|n| found.contains(&node(*n))).collect()
     }
@@ -60,7 +74,11 @@ mod tests {
     #[test]
     fn two_reports_make_a_node_suspect() {
         assert_eq!(suspects(5, &[&[4], &[4]]), [4]);
-        assert_eq!(suspects(5, &[&[4]]), [] as [u128; 0], "the path between the two may be at fault");
+        assert_eq!(
+            suspects(5, &[&[4]]),
+            [] as [u128; 0],
+            "the path between the two may be at fault"
+        );
         assert_eq!(suspects(3, &[&[2], &[2]]), [2]);
         assert_eq!(suspects(2, &[&[1]]), [1], "no other node could report it");
     }

@@ -24,7 +24,9 @@ pub(crate) fn unassigned(tables: &Tables) -> BTreeMap<String, Vec<TaskId>> {
         return waiting;
     }
     for task in tables.unassigned_tasks() {
-        let has_home = tables.service(task.service).is_some_and(|service| service.spec.has_home());
+        let has_home = tables
+            .service(task.service)
+            .is_some_and(|service| service.spec.has_home());
         if has_home {
             waiting.entry(task.service_name.clone()).or_default().push(task.id);
         }
@@ -39,17 +41,32 @@ pub(crate) fn decide(tables: &Tables, reports: &ReportedVolumes, name: &str, wai
     // A release creates a service late if it takes over another's port.
     let awaited = || Some(Group::around(tables, awaited_spec(tables, Some(&home?.stack), name)?));
     let Some(group) = Group::of(tables, name).or_else(awaited) else {
-        plan.steps.extend(home.filter(|home| is_obsolete(tables, home)).map(|home| Step::DeleteHome { id: home.id }));
+        plan.steps.extend(
+            home.filter(|home| is_obsolete(tables, home))
+                .map(|home| Step::DeleteHome { id: home.id }),
+        );
         return plan;
     };
-    let has_tasks = group.services().any(|service| tables.nodes_with(service.id).next().is_some());
+    let has_tasks = group
+        .services()
+        .any(|service| tables.nodes_with(service.id).next().is_some());
     if waiting.is_empty() && !has_tasks && home.is_none() {
         return plan;
     }
-    let is_switching =
-        group.members.iter().any(|spec| tables.service_backup_records(&spec.name).any(|slot| slot.switch.is_some()));
-    let is_moving = waiting.iter().filter_map(|id| tables.task(*id)).any(|task| tables.move_holding(task).is_some());
-    let occasion = if waiting.is_empty() || is_switching || is_moving { Occasion::Change } else { Occasion::Task };
+    let is_switching = group.members.iter().any(|spec| {
+        tables
+            .service_backup_records(&spec.name)
+            .any(|slot| slot.switch.is_some())
+    });
+    let is_moving = waiting
+        .iter()
+        .filter_map(|id| tables.task(*id))
+        .any(|task| tables.move_holding(task).is_some());
+    let occasion = if waiting.is_empty() || is_switching || is_moving {
+        Occasion::Change
+    } else {
+        Occasion::Task
+    };
     let mut error = String::new();
     match choose_home(&group, reports, occasion) {
         Ok(steps) if steps.is_empty() => plan.steps = evict(tables, name),
@@ -60,9 +77,17 @@ pub(crate) fn decide(tables: &Tables, reports: &ReportedVolumes, name: &str, wai
     for task in waiting.iter().filter_map(|id| tables.task(*id)) {
         let was_undecided = task.status.reason() == Some(TaskReason::NoHome);
         if !error.is_empty() && task.status.error != error {
-            plan.push(Step::SetError { task: task.id, reason: TaskReason::NoHome, error: error.clone() });
+            plan.push(Step::SetError {
+                task: task.id,
+                reason: TaskReason::NoHome,
+                error: error.clone(),
+            });
         } else if error.is_empty() && was_undecided {
-            plan.push(Step::SetError { task: task.id, reason: TaskReason::Home, error: String::new() });
+            plan.push(Step::SetError {
+                task: task.id,
+                reason: TaskReason::Home,
+                error: String::new(),
+            });
         }
     }
     plan
@@ -83,13 +108,19 @@ fn is_obsolete(tables: &Tables, home: &Arc<Home>) -> bool {
 /// Replaces the service's tasks on other nodes than its home, and those that the group's labels give or take a lease. Those
 /// of a job may finish.
 fn evict(tables: &Tables, name: &str) -> Vec<Step> {
-    let Some(service) = tables.service_named(name) else { return Vec::new() };
-    let Some(home) = required_home(tables, service) else { return Vec::new() };
+    let Some(service) = tables.service_named(name) else {
+        return Vec::new();
+    };
+    let Some(home) = required_home(tables, service) else {
+        return Vec::new();
+    };
     // The home was chosen for the spec that a release has yet to apply.
     if service.spec.mode.is_job() || release_stage(tables, service.spec.stack(), name).is_some() {
         return Vec::new();
     }
-    let placed = tables.service_tasks(service.id).filter(|task| is_live(task) && occupies(task));
+    let placed = tables
+        .service_tasks(service.id)
+        .filter(|task| is_live(task) && occupies(task));
     let has_wrong_lease = |task: &Task| {
         let needs_lease = service.spec.is_leased() || task_lease(tables, task, home.node).is_some();
         let can_restart = tables.node(home.node).is_some_and(|node| accepts_tasks(node));

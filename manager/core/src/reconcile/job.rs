@@ -26,7 +26,9 @@ pub fn decide_replicated(tables: &Tables, service: &Service, max_concurrent: u64
     }
     for run in service.active_iterations() {
         let progress = Progress::compute(tables, service, run);
-        let to_start = max_concurrent.saturating_sub(progress.running).min(progress.missing(total));
+        let to_start = max_concurrent
+            .saturating_sub(progress.running)
+            .min(progress.missing(total));
         let free = (1..=total).filter(|number| !progress.taken.contains(number));
         for number in free.take(usize::try_from(to_start).unwrap_or(usize::MAX).min(PLAN_STEPS)) {
             let (slot, run) = (Slot::Number(number), Some(run));
@@ -51,8 +53,15 @@ pub fn decide_global(tables: &Tables, service: &Service) -> Plan {
             let slot = Slot::Node(node.id);
             let current = tasks_of_run(&tables.slot_tasks((service.id, slot)), run);
             if !is_eligible(service, node) {
-                let live = current.iter().filter(|task| is_live(task) && !task.status.state.is_terminal());
-                live.for_each(|task| plan.push(Step::SetDesired { task: task.id, state: TaskState::Shutdown }));
+                let live = current
+                    .iter()
+                    .filter(|task| is_live(task) && !task.status.state.is_terminal());
+                live.for_each(|task| {
+                    plan.push(Step::SetDesired {
+                        task: task.id,
+                        state: TaskState::Shutdown,
+                    })
+                });
                 continue;
             }
             if may_create
@@ -60,7 +69,12 @@ pub fn decide_global(tables: &Tables, service: &Service) -> Plan {
                 && node.status.state == NodeState::Ready
                 && current.is_empty()
             {
-                plan.push(Step::Create { service: service.id, slot, run: Some(run), desired: TaskState::Complete });
+                plan.push(Step::Create {
+                    service: service.id,
+                    slot,
+                    run: Some(run),
+                    desired: TaskState::Complete,
+                });
             }
         }
     }
@@ -75,9 +89,15 @@ pub(crate) fn outcome(tables: &Tables, service: &Service, run: Version) -> Optio
         && match service.spec.mode {
             ServiceMode::ReplicatedJob { total_completions, .. } => progress.missing(total_completions) == 0,
             // A node that becomes eligible later gets its task in the next run.
-            _ => !tables.nodes().any(|node| needs_job_task(service, node) && !progress.nodes.contains(&node.id)),
+            _ => !tables
+                .nodes()
+                .any(|node| needs_job_task(service, node) && !progress.nodes.contains(&node.id)),
         };
-    let outcome = if progress.exhausted == 0 { RunOutcome::Complete } else { RunOutcome::Failed };
+    let outcome = if progress.exhausted == 0 {
+        RunOutcome::Complete
+    } else {
+        RunOutcome::Failed
+    };
     is_over.then_some(outcome)
 }
 
@@ -148,7 +168,9 @@ fn clean_up_old_runs(tables: &Tables, service: &Service) -> Plan {
 /// Returns whether a task that belongs to no active execution may still be running.
 fn awaits_old_run(tables: &Tables, service: &Service) -> bool {
     let is_active = |task: &Task| service.active_iterations().any(|run| task.job_iteration == Some(run));
-    tables.service_tasks(service.id).any(|task| !is_stopped(tables, task) && !is_active(task))
+    tables
+        .service_tasks(service.id)
+        .any(|task| !is_stopped(tables, task) && !is_active(task))
 }
 
 /// Returns whether the node gets a task of a global job once it is ready.
@@ -157,5 +179,9 @@ fn needs_job_task(service: &Service, node: &Node) -> bool {
 }
 
 fn tasks_of_run<'a>(tasks: &[&'a Arc<Task>], run: Version) -> Vec<&'a Arc<Task>> {
-    tasks.iter().copied().filter(|task| task.job_iteration == Some(run)).collect()
+    tasks
+        .iter()
+        .copied()
+        .filter(|task| task.job_iteration == Some(run))
+        .collect()
 }

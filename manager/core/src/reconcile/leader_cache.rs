@@ -32,9 +32,15 @@ impl LeaderCache {
         let has_just_failed = failed(after) && !before.is_some_and(failed);
         if has_just_failed && let Some(node) = after.node {
             let failures = self.failures.entry(after.service).or_default();
-            failures.push_back(Failure { version: after.spec_version, node, at: now });
+            failures.push_back(Failure {
+                version: after.spec_version,
+                node,
+                at: now,
+            });
             while failures.len() > FAILURES_REMEMBERED
-                || failures.front().is_some_and(|oldest| now.since(oldest.at) >= FAILURE_WINDOW)
+                || failures
+                    .front()
+                    .is_some_and(|oldest| now.since(oldest.at) >= FAILURE_WINDOW)
             {
                 failures.pop_front();
             }

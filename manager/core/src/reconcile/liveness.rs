@@ -52,7 +52,11 @@ pub fn decide(tables: &Tables, contact: impl Fn(NodeId) -> Contact, now: Timesta
     let grace = grace_period(tables);
     for node in tables.nodes() {
         if let Some((state, message)) = next_state(&node.status, contact(node.id), grace, now) {
-            plan.push(Step::SetNodeState { node: node.id, state, message });
+            plan.push(Step::SetNodeState {
+                node: node.id,
+                state,
+                message,
+            });
         }
         if node.status.state == NodeState::Down && now.since(node.status.since) >= ORPHAN_AFTER {
             if !node.attachments.is_empty() {
@@ -85,12 +89,15 @@ fn next_state(
         Contact::HostGone => false,
     };
     match status.state {
-        NodeState::Ready if only_daemon_is_away && !grace.is_zero() => {
-            Some((NodeState::Disconnected, "daemon is away; its tasks are kept for the node grace period"))
-        }
+        NodeState::Ready if only_daemon_is_away && !grace.is_zero() => Some((
+            NodeState::Disconnected,
+            "daemon is away; its tasks are kept for the node grace period",
+        )),
         NodeState::Disconnected if contact != Contact::HostGone => (now.since(status.since) >= grace)
             .then_some((NodeState::Down, "daemon did not return within the node grace period")),
-        NodeState::Down => status.is_shutting_down().then_some((NodeState::Down, "host was shut down")),
+        NodeState::Down => status
+            .is_shutting_down()
+            .then_some((NodeState::Down, "host was shut down")),
         NodeState::Ready | NodeState::Unknown | NodeState::Disconnected => Some((NodeState::Down, "heartbeat failure")),
     }
 }

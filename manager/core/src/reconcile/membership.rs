@@ -82,7 +82,10 @@ impl MembersView {
     /// lag.
     #[must_use]
     pub fn transfer_target(&self) -> Option<u64> {
-        let others = self.voters.iter().filter(|(id, health)| **id != self.own && health.reachable);
+        let others = self
+            .voters
+            .iter()
+            .filter(|(id, health)| **id != self.own && health.reachable);
         others.min_by_key(|(id, health)| (health.lag, **id)).map(|(id, _)| *id)
     }
 }
@@ -90,9 +93,15 @@ impl MembersView {
 /// Returns the next change, or `None` if membership matches the desired roles or no change is possible now.
 #[must_use]
 pub fn decide(tables: &Tables, members: &MembersView) -> Option<MembershipStep> {
-    let is_wanted = |raft_id: &u64| tables.manager(*raft_id).is_some_and(|node| node.spec.role == Role::Manager);
-    let ready =
-        members.learners.iter().find(|(id, health)| is_wanted(id) && health.reachable && health.lag <= LEARNER_LAG);
+    let is_wanted = |raft_id: &u64| {
+        tables
+            .manager(*raft_id)
+            .is_some_and(|node| node.spec.role == Role::Manager)
+    };
+    let ready = members
+        .learners
+        .iter()
+        .find(|(id, health)| is_wanted(id) && health.reachable && health.lag <= LEARNER_LAG);
     if let Some((raft_id, _)) = ready {
         return Some(MembershipStep::Promote(*raft_id));
     }
@@ -105,14 +114,20 @@ pub fn decide(tables: &Tables, members: &MembersView) -> Option<MembershipStep> 
     if *next == members.own {
         return members.transfer_target().map(MembershipStep::Transfer);
     }
-    Some(MembershipStep::Remove { raft_id: *next, node: tables.manager(*next).map(|node| node.id) })
+    Some(MembershipStep::Remove {
+        raft_id: *next,
+        node: tables.manager(*next).map(|node| node.id),
+    })
 }
 
 impl fmt::Display for MembershipStep {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Promote(raft_id) => write!(out, "promote {raft_id}"),
-            Self::Remove { raft_id, node: Some(node) } => write!(out, "remove {raft_id} ({node})"),
+            Self::Remove {
+                raft_id,
+                node: Some(node),
+            } => write!(out, "remove {raft_id} ({node})"),
             Self::Remove { raft_id, node: None } => write!(out, "remove {raft_id}"),
             Self::Transfer(raft_id) => write!(out, "transfer to {raft_id}"),
         }

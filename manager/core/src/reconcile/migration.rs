@@ -40,7 +40,13 @@ pub(super) struct Migrations<'a> {
 
 impl<'a> Migrations<'a> {
     pub(super) fn new(tables: &'a Tables, service: &'a Service, now: Timestamp) -> Self {
-        Self { tables, service, now, in_progress: 0, waiting: Vec::new() }
+        Self {
+            tables,
+            service,
+            now,
+            in_progress: 0,
+            waiting: Vec::new(),
+        }
     }
 
     /// Reconciles one slot, given its tasks oldest first. Completes a migration whose replacement is running, cancels
@@ -51,10 +57,15 @@ impl<'a> Migrations<'a> {
         let Some(newest) = live.next() else { return };
         let mut earlier = live.peekable();
         if earlier.peek().is_none() {
-            let failed = tasks.last().filter(|last| last.id != newest.id && exited_on_its_own(last));
+            let failed = tasks
+                .last()
+                .filter(|last| last.id != newest.id && exited_on_its_own(last));
             if should_migrate(tables, service, newest) {
                 // A failed migration is retried according to the restart policy.
-                match failed.filter(|last| is_current(tables, service, last)).map(|last| backoff::retry_at(last)) {
+                match failed
+                    .filter(|last| is_current(tables, service, last))
+                    .map(|last| backoff::retry_at(last))
+                {
                     Some(_) if is_finished(service, tasks) => {}
                     Some(due) if self.now < due => plan.wake_at(due),
                     _ => self.waiting.push(slot),
@@ -72,7 +83,10 @@ impl<'a> Migrations<'a> {
         for task in earlier {
             if newest.node == task.node && newest.shares_container_with(task) {
                 // Its node starts the newest task only after this one has stopped.
-                plan.push(Step::SetDesired { task: task.id, state: TaskState::Shutdown });
+                plan.push(Step::SetDesired {
+                    task: task.id,
+                    state: TaskState::Shutdown,
+                });
                 continue;
             }
             let is_leaving = should_migrate(tables, service, task);
@@ -82,11 +96,17 @@ impl<'a> Migrations<'a> {
                 continue;
             }
             if newest.status.state == TaskState::Running {
-                plan.push(Step::SetDesired { task: task.id, state: TaskState::Shutdown });
+                plan.push(Step::SetDesired {
+                    task: task.id,
+                    state: TaskState::Shutdown,
+                });
             } else if is_leaving || (is_progressing(newest) && !unreachable) {
                 self.in_progress += 1;
             } else if !unreachable {
-                plan.push(Step::SetDesired { task: newest.id, state: TaskState::Shutdown });
+                plan.push(Step::SetDesired {
+                    task: newest.id,
+                    state: TaskState::Shutdown,
+                });
             }
         }
     }
@@ -96,7 +116,12 @@ impl<'a> Migrations<'a> {
         if self.now < due {
             plan.wake_at(due);
         } else {
-            plan.push(Step::Create { service: self.service.id, slot, run: None, desired: TaskState::Running });
+            plan.push(Step::Create {
+                service: self.service.id,
+                slot,
+                run: None,
+                desired: TaskState::Running,
+            });
         }
     }
 
@@ -108,7 +133,12 @@ impl<'a> Migrations<'a> {
         };
         let desired = initial_desired_state(self.service, TaskState::Running);
         for slot in self.waiting.into_iter().take(limit) {
-            plan.push(Step::Create { service: self.service.id, slot, run: None, desired });
+            plan.push(Step::Create {
+                service: self.service.id,
+                slot,
+                run: None,
+                desired,
+            });
         }
     }
 }
@@ -117,7 +147,9 @@ impl<'a> Migrations<'a> {
 /// replacement waits for the data on that node. Other tasks leave a drained node at once: those that are not running yet,
 /// and those that must not run twice. On a node in maintenance, they stay until its host shuts down.
 pub(super) fn should_migrate(tables: &Tables, service: &Service, task: &Task) -> bool {
-    let Some(node) = task.node.and_then(|node| tables.node(node)) else { return false };
+    let Some(node) = task.node.and_then(|node| tables.node(node)) else {
+        return false;
+    };
     let is_running = task.status.state == TaskState::Running;
     let leaves = if node.spec.availability == Availability::Drain {
         (is_running && may_start_first(service, &task.spec)) || is_pinned_by_data(tables, service, task)
@@ -145,9 +177,15 @@ fn retain_leaving(tables: &Tables, tasks: &mut Vec<&Arc<Task>>) {
         slot_tasks.last().is_some_and(|next| is_unplaceable(next))
     };
     // The service's other slots are queued behind that one.
-    let stuck: BTreeSet<ServiceId> = tasks.iter().filter(|task| has_no_room(task)).map(|task| task.service).collect();
+    let stuck: BTreeSet<ServiceId> = tasks
+        .iter()
+        .filter(|task| has_no_room(task))
+        .map(|task| task.service)
+        .collect();
     tasks.retain(|task| {
-        let leaves = tables.service(task.service).is_some_and(|service| leaves_before_reboot(tables, service, task));
+        let leaves = tables
+            .service(task.service)
+            .is_some_and(|service| leaves_before_reboot(tables, service, task));
         !is_live(task) || (leaves && !stuck.contains(&task.service))
     });
 }
@@ -163,7 +201,10 @@ fn is_replaceable_unreachable(tables: &Tables, service: &Service, task: &Task) -
 
 /// Returns whether an update or rollback is paused until the user acts.
 pub(crate) fn is_paused(service: &Service) -> bool {
-    matches!(update_state(service), Some(UpdateState::Paused | UpdateState::RollbackPaused))
+    matches!(
+        update_state(service),
+        Some(UpdateState::Paused | UpdateState::RollbackPaused)
+    )
 }
 
 /// Describes the progress of a drain or of the preparation for a reboot, or returns `None` if there is neither.
@@ -183,14 +224,27 @@ pub(super) fn drain_status(tables: &Tables, node: &Node, is_handing_over: bool) 
         1 => "draining: 1 task left".to_owned(),
         count => format!("draining: {count} tasks left"),
     };
-    let stuck: Vec<(&Task, String)> =
-        remaining.iter().filter_map(|task| Some((task.as_ref(), migration_blocker(tables, task)?))).collect();
-    let Some((_, reason)) = stuck.first() else { return Some(count) };
-    let named = stuck.iter().take(DRAIN_BLOCKED_NAMES).map(|(task, _)| format!("{}.{}", task.service_name, task.slot));
+    let stuck: Vec<(&Task, String)> = remaining
+        .iter()
+        .filter_map(|task| Some((task.as_ref(), migration_blocker(tables, task)?)))
+        .collect();
+    let Some((_, reason)) = stuck.first() else {
+        return Some(count);
+    };
+    let named = stuck
+        .iter()
+        .take(DRAIN_BLOCKED_NAMES)
+        .map(|(task, _)| format!("{}.{}", task.service_name, task.slot));
     let names = named.collect::<Vec<_>>().join(", ");
     let more = stuck.len().saturating_sub(DRAIN_BLOCKED_NAMES);
-    let more = if more > 0 { format!(" and {more} more") } else { String::new() };
-    Some(format!("{count}; no other node can run {names}{more}, left running until this node stops: {reason}"))
+    let more = if more > 0 {
+        format!(" and {more} more")
+    } else {
+        String::new()
+    };
+    Some(format!(
+        "{count}; no other node can run {names}{more}, left running until this node stops: {reason}"
+    ))
 }
 
 /// Explains why a migrating task has no replacement. Returns `None` if it has or will have one.
@@ -204,9 +258,18 @@ fn migration_blocker(tables: &Tables, task: &Task) -> Option<String> {
         return Some(next.status.error.clone());
     }
     // A task whose desired state is `Ready` is waiting out the restart delay, so also look at the attempt before it.
-    let tried = tasks.iter().rev().take(if next.desired == TaskState::Ready { 2 } else { 1 });
-    let failed = tried.take_while(|tried| tried.id != task.id).find(|tried| exited_on_its_own(tried))?;
-    let why = if failed.status.error.is_empty() { "it exited" } else { &failed.status.error };
+    let tried = tasks
+        .iter()
+        .rev()
+        .take(if next.desired == TaskState::Ready { 2 } else { 1 });
+    let failed = tried
+        .take_while(|tried| tried.id != task.id)
+        .find(|tried| exited_on_its_own(tried))?;
+    let why = if failed.status.error.is_empty() {
+        "it exited"
+    } else {
+        &failed.status.error
+    };
     Some(format!("replacement task {} failed: {why}", failed.id))
 }
 

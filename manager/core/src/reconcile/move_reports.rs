@@ -31,7 +31,9 @@ impl ReportedMoves {
 
     /// Returns when either node last reported something new.
     pub(crate) fn last_change(&self, object: &Move) -> Option<Timestamp> {
-        let reports = [object.source, object.target].into_iter().filter_map(|node| self.0.get(&(object.id, node)));
+        let reports = [object.source, object.target]
+            .into_iter()
+            .filter_map(|node| self.0.get(&(object.id, node)));
         reports.map(|(_, at)| *at).max()
     }
 }

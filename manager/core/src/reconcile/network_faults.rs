@@ -38,11 +38,21 @@ impl FaultReports {
             return;
         }
         let since = |hosts: &BTreeSet<NodeId>, known: BTreeMap<NodeId, Timestamp>| -> BTreeMap<NodeId, Timestamp> {
-            hosts.iter().map(|host| (*host, known.get(host).copied().unwrap_or(now))).collect()
+            hosts
+                .iter()
+                .map(|host| (*host, known.get(host).copied().unwrap_or(now)))
+                .collect()
         };
         let unreachable_since = since(&faults.unreachable, known.unreachable_since);
         let tunnel_unreachable_since = since(&faults.tunnel_unreachable, known.tunnel_unreachable_since);
-        self.by_node.insert(reporter, FaultReport { unreachable_since, tunnel_unreachable_since, faults });
+        self.by_node.insert(
+            reporter,
+            FaultReport {
+                unreachable_since,
+                tunnel_unreachable_since,
+                faults,
+            },
+        );
     }
 
     /// Records that the leader has heard from a node.
@@ -53,7 +63,10 @@ impl FaultReports {
     /// Restarts the reports about a node that has opened a session, because it may still be creating its networks.
     pub fn on_connect(&mut self, node: NodeId, now: Timestamp) {
         for report in self.by_node.values_mut() {
-            let times = [report.unreachable_since.get_mut(&node), report.tunnel_unreachable_since.get_mut(&node)];
+            let times = [
+                report.unreachable_since.get_mut(&node),
+                report.tunnel_unreachable_since.get_mut(&node),
+            ];
             times.into_iter().flatten().for_each(|since| *since = now);
         }
     }
@@ -75,7 +88,11 @@ impl FaultReports {
     /// Returns the nodes whose kernel answers some worker while their daemon does not.
     #[must_use]
     pub fn daemons_away(&self) -> BTreeSet<NodeId> {
-        self.by_node.values().flat_map(|report| &report.faults.daemon_away).copied().collect()
+        self.by_node
+            .values()
+            .flat_map(|report| &report.faults.daemon_away)
+            .copied()
+            .collect()
     }
 
     /// Returns the earliest time since which a worker has found the node's kernel silent. Workers before format version
@@ -83,10 +100,14 @@ impl FaultReports {
     #[must_use]
     pub fn kernel_silent_since(&self, tables: &Tables, node: NodeId) -> Option<Timestamp> {
         let probes_kernel = |reporter: NodeId| {
-            tables.node(reporter).is_some_and(|reporter| reporter.description.format_version >= FormatVersion::V3)
+            tables
+                .node(reporter)
+                .is_some_and(|reporter| reporter.description.format_version >= FormatVersion::V3)
         };
         let reports = self.by_node.iter().filter(|(reporter, _)| probes_kernel(**reporter));
-        reports.filter_map(|(_, report)| report.unreachable_since.get(&node).copied()).min()
+        reports
+            .filter_map(|(_, report)| report.unreachable_since.get(&node).copied())
+            .min()
     }
 
     /// Returns a status message for each node that reports faults involving itself or ready peers.
@@ -96,9 +117,16 @@ impl FaultReports {
         let min_duration = (grace + Duration::from_secs(1)).min(PATH_FAULT_DELAY_MAX);
         let port = tables.cluster().map_or(0, |cluster| cluster.data_path_port);
         let message = |(reporter, report): (&NodeId, &FaultReport)| {
-            (*reporter, report.message(tables, &self.last_heard, (now, min_duration), port))
+            (
+                *reporter,
+                report.message(tables, &self.last_heard, (now, min_duration), port),
+            )
         };
-        self.by_node.iter().map(message).filter(|(_, text)| !text.is_empty()).collect()
+        self.by_node
+            .iter()
+            .map(message)
+            .filter(|(_, text)| !text.is_empty())
+            .collect()
     }
 }
 
@@ -111,7 +139,10 @@ impl FaultReport {
         port: u16,
     ) -> String {
         let is_ready = |host: &NodeId| {
-            tables.node(*host).map(AsRef::as_ref).filter(|node: &&Node| node.status.state == NodeState::Ready)
+            tables
+                .node(*host)
+                .map(AsRef::as_ref)
+                .filter(|node: &&Node| node.status.state == NodeState::Ready)
         };
         let names_of_live = |hosts: &BTreeMap<NodeId, Timestamp>, min_duration: Duration| {
             let lasting = hosts.iter().filter(|(_, since)| now.since(**since) >= min_duration);
@@ -132,9 +163,12 @@ impl FaultReport {
                 "no reply to overlay packets from {hosts}, which the managers can reach: allow UDP port {port} between the hosts"
             ));
         }
-        if let Some(hosts) =
-            names(self.faults.on_fallback_port.difference(&self.faults.unreachable).filter_map(is_ready))
-        {
+        if let Some(hosts) = names(
+            self.faults
+                .on_fallback_port
+                .difference(&self.faults.unreachable)
+                .filter_map(is_ready),
+        ) {
             let fallback_port = port.saturating_sub(3);
             parts.push(format!(
                 "overlay packets to {hosts} use the slower fallback UDP port {fallback_port} because {port} is blocked: allow it between the hosts"
@@ -172,7 +206,13 @@ impl FaultReport {
             ));
         }
         if !self.faults.ports_in_use.is_empty() {
-            let ports = self.faults.ports_in_use.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
+            let ports = self
+                .faults
+                .ports_in_use
+                .iter()
+                .map(String::as_str)
+                .collect::<Vec<_>>()
+                .join(", ");
             parts.push(format!(
                 "published ports {ports} are already in use on this node, so it does not forward them; free the ports or publish different ones"
             ));
@@ -206,7 +246,11 @@ mod tests {
 
     fn faults(unreachable: &[u128], low_mtu: &[u128]) -> PathFaults {
         let hosts = |numbers: &[u128]| numbers.iter().map(|n| node(*n)).collect();
-        PathFaults { unreachable: hosts(unreachable), low_mtu: hosts(low_mtu), ..PathFaults::default() }
+        PathFaults {
+            unreachable: hosts(unreachable),
+            low_mtu: hosts(low_mtu),
+            ..PathFaults::default()
+        }
     }
 
     /// Creates nodes named `h0`, `h1` and so on. The last one is down.
@@ -215,14 +259,21 @@ mod tests {
         for n in 0..count {
             let mut node_record = new_node(node(n), Role::Worker, Availability::Active, Timestamp(1));
             node_record.description.hostname = format!("h{n}");
-            node_record.status.state = if n + 1 == count { NodeState::Down } else { NodeState::Ready };
+            node_record.status.state = if n + 1 == count {
+                NodeState::Down
+            } else {
+                NodeState::Ready
+            };
             pending_state.put(node_record);
         }
         pending_state.tables().clone()
     }
 
     fn messages(tables: &Tables, reports: &FaultReports, seconds: u64) -> Vec<(NodeId, String)> {
-        reports.status_messages(tables, Timestamp(1) + Duration::from_secs(seconds)).into_iter().collect()
+        reports
+            .status_messages(tables, Timestamp(1) + Duration::from_secs(seconds))
+            .into_iter()
+            .collect()
     }
 
     #[test]
@@ -239,24 +290,50 @@ mod tests {
             panic!("expected a message for exactly one node")
         };
         assert_eq!(*reporter, node(0));
-        assert!(message.starts_with("no reply to overlay packets from h1, which"), "{message}");
+        assert!(
+            message.starts_with("no reply to overlay packets from h1, which"),
+            "{message}"
+        );
         assert!(message.contains("; the path MTU to h2 is too low"), "{message}");
-        reports.set(node(0), PathFaults { bad_checksum: [node(1)].into(), ..PathFaults::default() }, Timestamp(1));
+        reports.set(
+            node(0),
+            PathFaults {
+                bad_checksum: [node(1)].into(),
+                ..PathFaults::default()
+            },
+            Timestamp(1),
+        );
         let [(_, message)] = &messages(&tables, &reports, 1)[..] else {
             panic!("expected a message for exactly one node")
         };
-        assert!(message.starts_with("overlay packets to h1 have bad checksums"), "{message}");
+        assert!(
+            message.starts_with("overlay packets to h1 have bad checksums"),
+            "{message}"
+        );
         reports.set(
             node(0),
-            PathFaults { tunnel_unreachable: [node(2)].into(), ..PathFaults::default() },
+            PathFaults {
+                tunnel_unreachable: [node(2)].into(),
+                ..PathFaults::default()
+            },
             Timestamp(1),
         );
         let [(_, message)] = &messages(&tables, &reports, 2)[..] else {
             panic!("expected a message for exactly one node")
         };
-        assert!(message.starts_with("no reply to encrypted overlay packets from h2: allow UDP port"), "{message}");
+        assert!(
+            message.starts_with("no reply to encrypted overlay packets from h2: allow UDP port"),
+            "{message}"
+        );
         let taken = ["80/tcp (process 7, nginx)".to_owned()].into();
-        reports.set(node(0), PathFaults { ports_in_use: taken, ..PathFaults::default() }, Timestamp(1));
+        reports.set(
+            node(0),
+            PathFaults {
+                ports_in_use: taken,
+                ..PathFaults::default()
+            },
+            Timestamp(1),
+        );
         let [(_, message)] = &messages(&tables, &reports, 1)[..] else {
             panic!("expected a message for exactly one node")
         };
@@ -283,6 +360,11 @@ mod tests {
         let mut reports = FaultReports::default();
         reports.set(node(0), faults(&[], &[1, 2, 3, 4, 5, 6, 7]), Timestamp(1));
         let reported = messages(&tables, &reports, 1);
-        assert!(reported[0].1.starts_with("the path MTU to h1, h2, h3 and 4 more is too low"), "{reported:?}");
+        assert!(
+            reported[0]
+                .1
+                .starts_with("the path MTU to h1, h2, h3 and 4 more is too low"),
+            "{reported:?}"
+        );
     }
 }

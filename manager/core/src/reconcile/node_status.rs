@@ -25,8 +25,10 @@ pub fn decide(
 ) -> Plan {
     let mut plan = Plan::default();
     let (mut faults, mut clocks) = (reports.status_messages(tables, now), clocks.status_messages(tables));
-    let subnets: Vec<(&Arc<Network>, Cidr)> =
-        tables.networks().flat_map(|network| network.subnets().map(move |subnet| (network, subnet))).collect();
+    let subnets: Vec<(&Arc<Network>, Cidr)> = tables
+        .networks()
+        .flat_map(|network| network.subnets().map(move |subnet| (network, subnet)))
+        .collect();
     for node in tables.nodes().filter(|node| node.status.state == NodeState::Ready) {
         let routes = shadowed_route(&subnets, &node.description.routes);
         let maintenance = is_in_maintenance(node).then(|| format!("in maintenance; {}", end_maintenance(node)));
@@ -73,7 +75,10 @@ mod tests {
             pending_state.put(node_record);
         }
         let (mut reports, mut clocks) = (FaultReports::default(), ClockOffsets::default());
-        let faults = PathFaults { bad_checksum: [NodeId::from_random(1)].into(), ..PathFaults::default() };
+        let faults = PathFaults {
+            bad_checksum: [NodeId::from_random(1)].into(),
+            ..PathFaults::default()
+        };
         reports.set(node, faults, Timestamp(1));
         clocks.set(node, 9_000);
         let decided = |pending_state: &PendingState, reports: &FaultReports, clocks: &ClockOffsets| {
@@ -88,6 +93,9 @@ mod tests {
         assert_eq!(decided(&pending_state, &reports, &clocks), Vec::<String>::new());
         reports.remove(node);
         clocks.remove(node);
-        assert_eq!(decided(&pending_state, &reports, &clocks), [format!("set-node-message {node}: ")]);
+        assert_eq!(
+            decided(&pending_state, &reports, &clocks),
+            [format!("set-node-message {node}: ")]
+        );
     }
 }

@@ -82,9 +82,16 @@ pub(crate) fn readiness(tables: &Tables, service: &Service, condition: Condition
     }
     let wanted = match service.mode() {
         ServiceMode::Replicated { replicas } => replicas,
-        _ => tables.nodes().filter(|node| takes_tasks(tables, service, node.id)).count() as u64,
+        _ => tables
+            .nodes()
+            .filter(|node| takes_tasks(tables, service, node.id))
+            .count() as u64,
     };
-    if ready >= wanted { Readiness::Ready } else { Readiness::Pending(format!("{ready}/{wanted} ready{obstacle}")) }
+    if ready >= wanted {
+        Readiness::Ready
+    } else {
+        Readiness::Pending(format!("{ready}/{wanted} ready{obstacle}"))
+    }
 }
 
 /// Returns why the service's update or rollback is paused, if it is.
@@ -98,7 +105,9 @@ fn paused_update(tables: &Tables, service: &Service) -> Option<ReleaseFailure> {
 
 /// Returns whether a global service should have a task on the node now.
 fn takes_tasks(tables: &Tables, service: &Service, node: NodeId) -> bool {
-    tables.node(node).is_some_and(|node| accepts_tasks(node) && is_eligible(service, node))
+    tables
+        .node(node)
+        .is_some_and(|node| accepts_tasks(node) && is_eligible(service, node))
 }
 
 /// Returns what the task's worker must check, if its service has routes.
@@ -107,7 +116,12 @@ pub(crate) fn route_check(tables: &Tables, task: &Task) -> Option<RouteCheck> {
         return None;
     }
     let spec = tables.route_spec(task.service)?;
-    let start_period = task.spec.container.health_check.as_ref().map(|check| check.start_period);
+    let start_period = task
+        .spec
+        .container
+        .health_check
+        .as_ref()
+        .map(|check| check.start_period);
     let limit = start_period.filter(|period| !period.is_zero()).unwrap_or(LISTEN_LIMIT);
     let is_running = task.status.state == TaskState::Running;
     Some(RouteCheck {
@@ -120,25 +134,40 @@ pub(crate) fn route_check(tables: &Tables, task: &Task) -> Option<RouteCheck> {
 /// Returns whether an update, a canary or an atomic release depends on the task. Any other task may start as slowly as it
 /// likes, because its replacement would be no faster.
 fn is_on_trial(tables: &Tables, task: &Task) -> bool {
-    let Some(service) = tables.service(task.service) else { return false };
-    let is_updating = service.update_status.as_ref().is_some_and(|status| status.state == UpdateState::Updating);
-    let is_released = tables.watching_release(&service.spec).is_some_and(|it| it.state != RevisionState::Reverting);
+    let Some(service) = tables.service(task.service) else {
+        return false;
+    };
+    let is_updating = service
+        .update_status
+        .as_ref()
+        .is_some_and(|status| status.state == UpdateState::Updating);
+    let is_released = tables
+        .watching_release(&service.spec)
+        .is_some_and(|it| it.state != RevisionState::Reverting);
     let is_stable = service.canary.is_some() && !service.is_canary_slot(task.slot);
     (is_updating || is_released) && !is_stable && is_current(tables, service, task)
 }
 
 /// Returns whether the task's worker has found the port of one of its service's routes closed.
 pub(crate) fn has_closed_route(tables: &Tables, task: &Task) -> bool {
-    let mut routes = tables.route_spec(task.service).into_iter().flat_map(|spec| spec.to_tasks());
+    let mut routes = tables
+        .route_spec(task.service)
+        .into_iter()
+        .flat_map(|spec| spec.to_tasks());
     routes.any(|route| task.status.ports.is_closed(route.port))
 }
 
 /// Returns whether a route has got a port that the task's worker is about to check.
 pub(crate) fn has_unchecked_route(tables: &Tables, task: &Task) -> bool {
     let checked = &task.status.ports.routed;
-    let mut routes = tables.route_spec(task.service).into_iter().flat_map(|spec| spec.to_tasks());
-    let is_connected =
-        task.node.and_then(|node| tables.node(node)).is_some_and(|it| it.status.state == NodeState::Ready);
+    let mut routes = tables
+        .route_spec(task.service)
+        .into_iter()
+        .flat_map(|spec| spec.to_tasks());
+    let is_connected = task
+        .node
+        .and_then(|node| tables.node(node))
+        .is_some_and(|it| it.status.state == NodeState::Ready);
     is_connected && !checked.is_empty() && routes.any(|route| !checked.contains_key(&route.port))
 }
 
@@ -153,8 +182,14 @@ fn meets(task: &Task, condition: Condition) -> bool {
 
 fn job_readiness(tables: &Tables, service: &Service, condition: Condition) -> Readiness {
     // Nothing waits for the runs of a scheduled job.
-    let (Some(run), None) = (service.job_iteration, &service.cron_state) else { return Readiness::Ready };
-    let tasks = || tables.service_tasks(service.id).filter(|task| task.job_iteration == Some(run));
+    let (Some(run), None) = (service.job_iteration, &service.cron_state) else {
+        return Readiness::Ready;
+    };
+    let tasks = || {
+        tables
+            .service_tasks(service.id)
+            .filter(|task| task.job_iteration == Some(run))
+    };
     match job::outcome(tables, service, run) {
         Some(RunOutcome::Complete) => Readiness::Ready,
         Some(_) => {
@@ -178,12 +213,16 @@ pub(crate) fn last_failure(tables: &Tables, service: &Service, since: Timestamp)
 
 /// Returns the task of [`last_failure`].
 pub(crate) fn last_failed_task<'a>(tables: &'a Tables, service: &Service, since: Timestamp) -> Option<&'a Task> {
-    let failed = tables.service_tasks(service.id).filter(|task| task.meta.created_at >= since && has_failed(task));
+    let failed = tables
+        .service_tasks(service.id)
+        .filter(|task| task.meta.created_at >= since && has_failed(task));
     failed.max_by_key(|task| task.status.timestamp).map(AsRef::as_ref)
 }
 
 fn newest_failure<'a>(tasks: impl Iterator<Item = &'a Arc<Task>>) -> Option<ReleaseFailure> {
-    tasks.max_by_key(|task| task.status.timestamp).map(|task| task_failure(task))
+    tasks
+        .max_by_key(|task| task.status.timestamp)
+        .map(|task| task_failure(task))
 }
 
 pub(crate) fn task_failure(task: &Task) -> ReleaseFailure {
@@ -194,11 +233,19 @@ pub(crate) fn task_failure(task: &Task) -> ReleaseFailure {
         TaskState::Failed | TaskState::Rejected => &task.status.error,
         _ => "a task was stopped or its node was lost, so its result is unknown",
     };
-    ReleaseFailure { service: task.service_name.clone(), task: Some(task.id), reason: reason.to_owned() }
+    ReleaseFailure {
+        service: task.service_name.clone(),
+        task: Some(task.id),
+        reason: reason.to_owned(),
+    }
 }
 
 pub(crate) fn failure(service: &str, reason: &str) -> ReleaseFailure {
-    ReleaseFailure { service: service.to_owned(), task: None, reason: reason.to_owned() }
+    ReleaseFailure {
+        service: service.to_owned(),
+        task: None,
+        reason: reason.to_owned(),
+    }
 }
 
 /// Returns the stage of the service `name` in a release of `stack` that has yet to give it its new spec.
@@ -219,8 +266,12 @@ fn last_compose_release(tables: &Tables, spec: &ServiceSpec) -> Option<Arc<Stack
 pub(crate) fn dependencies(tables: &Tables, spec: &ServiceSpec) -> Readiness {
     let compose_release = last_compose_release(tables, spec);
     // Under Compose, only the next command starts what a failed one has left.
-    if let Some(release) = compose_release.as_ref().filter(|release| release.state == RevisionState::Failed)
-        && tables.entry_named(release.id, &spec.name).is_some_and(|entry| !entry.is_applied())
+    if let Some(release) = compose_release
+        .as_ref()
+        .filter(|release| release.state == RevisionState::Failed)
+        && tables
+            .entry_named(release.id, &spec.name)
+            .is_some_and(|entry| !entry.is_applied())
     {
         let not_released = || failure(&spec.name, "it was not released");
         return Readiness::Failed(release.failure.clone().unwrap_or_else(not_released));

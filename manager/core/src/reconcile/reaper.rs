@@ -29,7 +29,9 @@ pub fn decide(tables: &Tables, slot: SlotKey) -> Plan {
             .map(|task| task.id)
     };
     let waits = |task: &Task| service.is_some_and(|it| wait_policy(tables, it, &task.spec) != WaitForVolumes::No);
-    let file_holder = service.and_then(|service| holder_of_files(service, &tasks)).map(|task| task.id);
+    let file_holder = service
+        .and_then(|service| holder_of_files(service, &tasks))
+        .map(|task| task.id);
     let pins_slot = |task: &Task| (Some(task.id) == data_holder && waits(task)) || Some(task.id) == file_holder;
     for task in &tasks {
         let state = task.status.state;
@@ -43,7 +45,11 @@ pub fn decide(tables: &Tables, slot: SlotKey) -> Plan {
         }
         let node_is_gone = task.node.is_some_and(|node| tables.node(node).is_none());
         if node_is_gone && state >= TaskState::Assigned && !state.is_terminal() {
-            plan.push(Step::SetObserved { task: task.id, state: TaskState::Orphaned, message: "its node was removed" });
+            plan.push(Step::SetObserved {
+                task: task.id,
+                state: TaskState::Orphaned,
+                message: "its node was removed",
+            });
         }
         let is_over = state.is_terminal() && !pins_slot(task);
         if task.desired == TaskState::Remove && (is_over || state < TaskState::Assigned || node_is_gone) {
@@ -51,7 +57,9 @@ pub fn decide(tables: &Tables, slot: SlotKey) -> Plan {
         }
     }
     let Some(service) = service else { return plan };
-    let retention = tables.cluster().map_or(-1, |cluster| cluster.spec.task_history_retention_limit);
+    let retention = tables
+        .cluster()
+        .map_or(-1, |cluster| cluster.spec.task_history_retention_limit);
     let attempts = service.slot_spec(slot.1.number()).0.task.restart.max_attempts;
     let limit = if attempts > 0 {
         usize::try_from(attempts.saturating_add(1)).unwrap_or(usize::MAX)
@@ -62,11 +70,17 @@ pub fn decide(tables: &Tables, slot: SlotKey) -> Plan {
     };
     // A release must see a task that failed.
     let release = tables.watching_release(&service.spec);
-    let limit = if release.is_some() { limit.max(WATCHED_HISTORY) } else { limit };
+    let limit = if release.is_some() {
+        limit.max(WATCHED_HISTORY)
+    } else {
+        limit
+    };
     // For a job, only the attempts of the latest run count. Earlier runs are removed as a whole.
     let run = tasks.last().and_then(|task| task.job_iteration);
-    let kept: Vec<_> =
-        tasks.iter().filter(|task| task.desired != TaskState::Remove && task.job_iteration == run).collect();
+    let kept: Vec<_> = tasks
+        .iter()
+        .filter(|task| task.desired != TaskState::Remove && task.job_iteration == run)
+        .collect();
     let excess = kept.len().saturating_sub(limit);
     // Always keep the newest task, because it shows that the slot was filled.
     let older = &kept[..kept.len().saturating_sub(1)];
@@ -74,18 +88,39 @@ pub fn decide(tables: &Tables, slot: SlotKey) -> Plan {
     counted.extend(file_holder);
     if let Some(release) = release {
         // It shows whether the release has broken the slot.
-        counted.extend(tasks.iter().rfind(|task| task.meta.created_at < release.meta.created_at).map(|task| task.id));
+        counted.extend(
+            tasks
+                .iter()
+                .rfind(|task| task.meta.created_at < release.meta.created_at)
+                .map(|task| task.id),
+        );
         // It shows a revert that the new image has written data.
         counted.extend(tasks.iter().rfind(|task| backoff::was_stable(task)).map(|task| task.id));
     }
     if release.is_some() || service.skips_tasks() {
         // It shows a revert that the command must not run again.
-        counted.extend(tasks.iter().rfind(|task| task.status.state == TaskState::Complete).map(|task| task.id));
+        counted.extend(
+            tasks
+                .iter()
+                .rfind(|task| task.status.state == TaskState::Complete)
+                .map(|task| task.id),
+        );
     }
     // It ties the slot to its host paths on a node in maintenance.
-    let has_awaited_node = |task: &Task| task.node.and_then(|id| tables.node(id)).is_some_and(|node| is_awaited(node));
-    counted.extend(last_started(tables, slot).filter(|task| has_awaited_node(task)).map(|task| task.id));
-    let oldest = older.iter().filter(|task| is_history(task) && Some(task.id) != data_holder).take(excess);
+    let has_awaited_node = |task: &Task| {
+        task.node
+            .and_then(|id| tables.node(id))
+            .is_some_and(|node| is_awaited(node))
+    };
+    counted.extend(
+        last_started(tables, slot)
+            .filter(|task| has_awaited_node(task))
+            .map(|task| task.id),
+    );
+    let oldest = older
+        .iter()
+        .filter(|task| is_history(task) && Some(task.id) != data_holder)
+        .take(excess);
     for task in oldest.filter(|task| !counted.contains(&task.id)) {
         plan.push(Step::DeleteTask { task: task.id });
     }
@@ -97,11 +132,20 @@ pub fn decide(tables: &Tables, slot: SlotKey) -> Plan {
 pub fn decide_removed(tables: &Tables, service: ServiceId, steps_max: usize) -> Plan {
     let steps = tables.service_tasks(service).filter_map(|task| {
         if task.desired < TaskState::Remove {
-            return Some(Step::SetDesired { task: task.id, state: TaskState::Remove });
+            return Some(Step::SetDesired {
+                task: task.id,
+                state: TaskState::Remove,
+            });
         }
-        task.status.state.is_terminal().then_some(Step::DeleteTask { task: task.id })
+        task.status
+            .state
+            .is_terminal()
+            .then_some(Step::DeleteTask { task: task.id })
     });
-    Plan { steps: steps.take(steps_max).collect(), wake: None }
+    Plan {
+        steps: steps.take(steps_max).collect(),
+        wake: None,
+    }
 }
 
 /// Returns whether the task is only history. Completed job tasks are not, because they count toward the job's total.

@@ -41,7 +41,12 @@ pub fn decide(tables: &Tables, service: &Service, replicas: u64, max_created: us
             if is_kept(&tables.slot_tasks((service.id, slot))) {
                 kept -= 1;
             } else if !service.is_held {
-                plan.push(Step::Create { service: service.id, slot, run: None, desired: TaskState::Running });
+                plan.push(Step::Create {
+                    service: service.id,
+                    slot,
+                    run: None,
+                    desired: TaskState::Running,
+                });
             }
         }
     }
@@ -54,11 +59,17 @@ pub fn decide(tables: &Tables, service: &Service, replicas: u64, max_created: us
     }
     if kept > wanted {
         let staying = wanted.max(kept.saturating_sub(SLOTS_REMOVED_AT_ONCE));
-        let kept = tables.service_slots(service.id).filter(|(slot, _)| !dead.contains(slot) && is_replica(slot));
+        let kept = tables
+            .service_slots(service.id)
+            .filter(|(slot, _)| !dead.contains(slot) && is_replica(slot));
         let by_number: Vec<_> = kept.collect();
         // As in Compose, the containers with the lowest numbers stay, because others may use their names.
         let has_numbered_names = service.spec.compose_container().is_some();
-        let by_preference = if has_numbered_names { by_number } else { scale_down_order(tables, by_number) };
+        let by_preference = if has_numbered_names {
+            by_number
+        } else {
+            scale_down_order(tables, by_number)
+        };
         for (_, tasks) in by_preference.into_iter().skip(staying) {
             remove_all(&tasks, &mut plan);
         }
@@ -70,10 +81,17 @@ pub fn decide(tables: &Tables, service: &Service, replicas: u64, max_created: us
     }
     let desired = initial_desired_state(service, TaskState::Running);
     let taken_from = |number| {
-        tables.slots_from((service.id, Slot::Number(number))).map(|(_, slot)| slot).filter(|slot| !dead.contains(slot))
+        tables
+            .slots_from((service.id, Slot::Number(number)))
+            .map(|(_, slot)| slot)
+            .filter(|slot| !dead.contains(slot))
     };
     // If no slot number exceeds the slot count, there are no gaps to search for.
-    let first = if taken_from(kept as u64 + 1).next().is_none() { kept as u64 + 1 } else { 1 };
+    let first = if taken_from(kept as u64 + 1).next().is_none() {
+        kept as u64 + 1
+    } else {
+        1
+    };
     let mut taken = taken_from(first).peekable();
     let free = (first..).map(Slot::Number).filter(|slot| {
         while taken.next_if(|taken| taken < slot).is_some() {}
@@ -83,8 +101,17 @@ pub fn decide(tables: &Tables, service: &Service, replicas: u64, max_created: us
     resumed.extend(resumable);
     let others = free.filter(|slot| !resumed.contains(slot));
     for slot in resumed.iter().copied().chain(others).filter(is_replica).take(missing) {
-        let desired = if must_wait(tables, service, slot) { TaskState::Ready } else { desired };
-        plan.push(Step::Create { service: service.id, slot, run: None, desired });
+        let desired = if must_wait(tables, service, slot) {
+            TaskState::Ready
+        } else {
+            desired
+        };
+        plan.push(Step::Create {
+            service: service.id,
+            slot,
+            run: None,
+            desired,
+        });
     }
     plan
 }
@@ -94,13 +121,23 @@ fn slots_with_data(tables: &Tables, service: &Service, dead: &BTreeSet<Slot>, ke
     let mut slots = BTreeSet::new();
     if !service.spec.task.container.mounts.is_empty() {
         for slot in dead.iter().copied() {
-            if tables.slot_tasks((service.id, slot)).iter().any(|task| task.desired == TaskState::Shutdown) {
+            if tables
+                .slot_tasks((service.id, slot))
+                .iter()
+                .any(|task| task.desired == TaskState::Shutdown)
+            {
                 slots.insert(slot);
             }
         }
     }
     if kept == 0 && slots.is_empty() {
-        slots.extend(service.scale.as_ref().and_then(|scale| scale.last_slot).map(Slot::Number));
+        slots.extend(
+            service
+                .scale
+                .as_ref()
+                .and_then(|scale| scale.last_slot)
+                .map(Slot::Number),
+        );
     }
     slots
 }
@@ -132,11 +169,14 @@ fn scale_down_order<'a>(tables: &Tables, mut slots: Vec<SlotTasks<'a>>) -> Vec<S
     for slot in slots {
         let live: Vec<_> = slot.1.iter().filter(|task| is_live(task)).collect();
         let rank = match live.as_slice() {
-            [task] => task.node.filter(|node| !is_down_or_removed(tables, *node)).map_or(u64::MAX, |node| {
-                let copy = copies.entry(node).or_default();
-                *copy += 1;
-                *copy
-            }),
+            [task] => task
+                .node
+                .filter(|node| !is_down_or_removed(tables, *node))
+                .map_or(u64::MAX, |node| {
+                    let copy = copies.entry(node).or_default();
+                    *copy += 1;
+                    *copy
+                }),
             _ => u64::MAX,
         };
         ranked.push((rank, slot));
@@ -155,6 +195,9 @@ fn is_running(tables: &Tables, tasks: &[&Arc<Task>]) -> bool {
 
 pub(super) fn remove_all(tasks: &[&Arc<Task>], plan: &mut Plan) {
     for task in tasks.iter().filter(|task| task.desired < TaskState::Remove) {
-        plan.push(Step::SetDesired { task: task.id, state: TaskState::Remove });
+        plan.push(Step::SetDesired {
+            task: task.id,
+            state: TaskState::Remove,
+        });
     }
 }

@@ -34,7 +34,12 @@ pub fn decide(tables: &Tables, service: &Service, now: Timestamp) -> Plan {
         let tasks = tables.slot_tasks((service.id, slot));
         migrations.reconcile_slot(slot, &tasks, &mut plan);
         for tasks in by_run(service, tasks) {
-            let slot = SlotView { tables, service, slot, tasks };
+            let slot = SlotView {
+                tables,
+                service,
+                slot,
+                tasks,
+            };
             slot.replace(now, &mut plan);
             slot.promote(now, &mut plan);
         }
@@ -51,8 +56,13 @@ fn slots_to_reconcile(tables: &Tables, service: &Service) -> BTreeSet<Slot> {
         will_reboot || must_evacuate(tables, id) || is_disconnected(tables, id)
     };
     let evacuated = tables.nodes_with(service.id).filter(|(node, _)| may_lose_tasks(*node));
-    let displaced = evacuated.flat_map(|(node, _)| tables.node_tasks(node)).filter(|task| task.service == service.id);
-    tables.open_slots(service.id).chain(displaced.map(|task| Slot::of(task))).collect()
+    let displaced = evacuated
+        .flat_map(|(node, _)| tables.node_tasks(node))
+        .filter(|task| task.service == service.id);
+    tables
+        .open_slots(service.id)
+        .chain(displaced.map(|task| Slot::of(task)))
+        .collect()
 }
 
 /// Groups the tasks of a slot by job execution.
@@ -61,7 +71,9 @@ fn by_run<'a>(service: &Service, tasks: Vec<&'a Arc<Task>>) -> Vec<Vec<&'a Arc<T
         return vec![tasks];
     }
     let mut runs: BTreeMap<Option<Version>, Vec<&Arc<Task>>> = BTreeMap::new();
-    tasks.into_iter().for_each(|task| runs.entry(task.job_iteration).or_default().push(task));
+    tasks
+        .into_iter()
+        .for_each(|task| runs.entry(task.job_iteration).or_default().push(task));
     runs.into_values().collect()
 }
 
@@ -69,7 +81,12 @@ fn by_run<'a>(service: &Service, tasks: Vec<&'a Arc<Task>>) -> Vec<Vec<&'a Arc<T
 fn must_not_repeat(tables: &Tables, task: &Task) -> bool {
     task.job_iteration.is_some()
         && task.spec.restart.condition == RestartCondition::None
-        && task.status.state >= if is_lost(tables, task) { TaskState::Assigned } else { TaskState::Starting }
+        && task.status.state
+            >= if is_lost(tables, task) {
+                TaskState::Assigned
+            } else {
+                TaskState::Starting
+            }
 }
 
 /// The reason why a task with desired state `Ready` has not been started yet.
@@ -87,7 +104,13 @@ pub(crate) fn start_hold(tables: &Tables, service: &Service, task: &Task, now: T
     let mut tasks = tables.slot_tasks((service.id, slot));
     tasks.retain(|other| other.job_iteration == task.job_iteration || service.cron_state.is_none());
     let index = tasks.iter().position(|other| other.id == task.id)?;
-    SlotView { tables, service, slot, tasks }.hold(index, now)
+    SlotView {
+        tables,
+        service,
+        slot,
+        tasks,
+    }
+    .hold(index, now)
 }
 
 /// A slot and its tasks, oldest first.
@@ -114,7 +137,10 @@ impl SlotView<'_> {
                 plan.wake_at(due);
                 continue;
             }
-            plan.push(Step::SetDesired { task: task.id, state: TaskState::Shutdown });
+            plan.push(Step::SetDesired {
+                task: task.id,
+                state: TaskState::Shutdown,
+            });
             let is_replaced = self.tasks[index + 1..].iter().any(|newer| is_live(newer));
             // A global service gets no replacement on a node that tasks must leave.
             let is_global_evacuation = displaced && matches!(self.slot, Slot::Node(_));
@@ -144,12 +170,23 @@ impl SlotView<'_> {
 
     fn create_replacement(&self, task: &Task, plan: &mut Plan) {
         let stopped = is_stopped(self.tables, task);
-        let others =
-            || self.tasks.iter().all(|other| other.id == task.id || is_live(other) || is_stopped(self.tables, other));
+        let others = || {
+            self.tasks
+                .iter()
+                .all(|other| other.id == task.id || is_live(other) || is_stopped(self.tables, other))
+        };
         let at_once = stopped && self.restarts_immediately(task) && others();
-        let desired = initial_desired_state(self.service, if at_once { self.final_state() } else { TaskState::Ready });
+        let desired = initial_desired_state(
+            self.service,
+            if at_once { self.final_state() } else { TaskState::Ready },
+        );
         let run = task.job_iteration;
-        plan.push(Step::Create { service: self.service.id, slot: self.slot, run, desired });
+        plan.push(Step::Create {
+            service: self.service.id,
+            slot: self.slot,
+            run,
+            desired,
+        });
     }
 
     fn promote(&self, now: Timestamp, plan: &mut Plan) {
@@ -163,12 +200,18 @@ impl SlotView<'_> {
                 continue;
             }
             // A stop-first update stops the old task once this one can be placed. A drain needs no update for that.
-            if let Some(old) = self.tasks[..index].iter().find(|earlier| self.awaits_stop_first(earlier)) {
+            if let Some(old) = self.tasks[..index]
+                .iter()
+                .find(|earlier| self.awaits_stop_first(earlier))
+            {
                 if !is_paused(self.service) {
                     continue;
                 }
                 if !is_kept_by_drain(old) {
-                    plan.push(Step::SetDesired { task: task.id, state: TaskState::Shutdown });
+                    plan.push(Step::SetDesired {
+                        task: task.id,
+                        state: TaskState::Shutdown,
+                    });
                     continue;
                 }
             }
@@ -177,7 +220,10 @@ impl SlotView<'_> {
                     plan.wake_at(hold.until);
                     self.explain(task, &hold, plan);
                 }
-                None => plan.push(Step::SetDesired { task: task.id, state: self.final_state() }),
+                None => plan.push(Step::SetDesired {
+                    task: task.id,
+                    state: self.final_state(),
+                }),
             }
         }
     }
@@ -201,7 +247,11 @@ impl SlotView<'_> {
         let node = node.map_or_else(String::new, |node| format!(" on {}", node_name(self.tables, node)));
         let error = format!("at-most-one service: waiting until task {other}{node} is known to have stopped");
         if task.status.state >= TaskState::Assigned && task.status.error != error {
-            plan.push(Step::SetError { task: task.id, reason: TaskReason::AtMostOne, error });
+            plan.push(Step::SetError {
+                task: task.id,
+                reason: TaskReason::AtMostOne,
+                error,
+            });
         }
     }
 
@@ -210,17 +260,31 @@ impl SlotView<'_> {
         let task = self.tasks[index];
         let due = self.start_time(index);
         if now < due {
-            return Some(StartHold { until: due, stopping: Vec::new() });
+            return Some(StartHold {
+                until: due,
+                stopping: Vec::new(),
+            });
         }
         if self.service.spec.is_at_most_one() {
             return self.hold_at_most_one(task, now);
         }
-        let before = self.tasks[..index].iter().filter(|other| is_stopping(self.tables, other));
-        let grace = before.clone().filter_map(|other| other.spec.container.stop_grace_period);
+        let before = self.tasks[..index]
+            .iter()
+            .filter(|other| is_stopping(self.tables, other));
+        let grace = before
+            .clone()
+            .filter_map(|other| other.spec.container.stop_grace_period);
         // The earlier task may have been told to stop long after this one was created.
-        let since = before.clone().map(|other| other.meta.updated_at).fold(task.meta.created_at, Timestamp::max);
+        let since = before
+            .clone()
+            .map(|other| other.meta.updated_at)
+            .fold(task.meta.created_at, Timestamp::max);
         // The open requests of a routed task may take as long as its exit.
-        let periods = if self.tables.route_spec(self.service.id).is_some() { 2 } else { 1 };
+        let periods = if self.tables.route_spec(self.service.id).is_some() {
+            2
+        } else {
+            1
+        };
         let until = since + grace.fold(STOP_GRACE, Duration::max).saturating_mul(periods) + STOP_WAIT_MARGIN;
         let stopping: Vec<TaskId> = before.map(|other| other.id).collect();
         (now < until && !stopping.is_empty()).then_some(StartHold { until, stopping })
@@ -232,13 +296,27 @@ impl SlotView<'_> {
         let mut until = now + AT_MOST_ONE_POLL;
         let mut may_run = |other: &&Arc<Task>| {
             // A task that was never told to run is itself being held.
-            let ends = if other.desired > TaskState::Ready { confirm_stopped(self.tables, other, now) } else { Ok(()) };
+            let ends = if other.desired > TaskState::Ready {
+                confirm_stopped(self.tables, other, now)
+            } else {
+                Ok(())
+            };
             until = ends.err().flatten().map_or(until, |end| until.min(end));
             ends.is_err()
         };
-        let others = self.tables.service_tasks(self.service.id).filter(|other| other.id != task.id);
-        let former = self.tables.leased_tasks(&self.service.spec.name).filter(|other| other.service != task.service);
-        let stopping: Vec<TaskId> = others.chain(former).filter(|other| may_run(other)).map(|other| other.id).collect();
+        let others = self
+            .tables
+            .service_tasks(self.service.id)
+            .filter(|other| other.id != task.id);
+        let former = self
+            .tables
+            .leased_tasks(&self.service.spec.name)
+            .filter(|other| other.service != task.service);
+        let stopping: Vec<TaskId> = others
+            .chain(former)
+            .filter(|other| may_run(other))
+            .map(|other| other.id)
+            .collect();
         (!stopping.is_empty()).then_some(StartHold { until, stopping })
     }
 
@@ -254,7 +332,11 @@ impl SlotView<'_> {
             let was_moved = tables.move_holding(task).is_some() && !exited_on_its_own(before);
             let at_once =
                 updated || was_moved || before.desired == TaskState::Remove || self.restarts_immediately(before);
-            if at_once { Duration::ZERO } else { before.spec.restart.delay.unwrap_or_else(|| backoff::delay(task)) }
+            if at_once {
+                Duration::ZERO
+            } else {
+                before.spec.restart.delay.unwrap_or_else(|| backoff::delay(task))
+            }
         });
         task.meta.created_at + delay
     }
@@ -268,6 +350,10 @@ impl SlotView<'_> {
     }
 
     fn final_state(&self) -> TaskState {
-        if self.service.spec.mode.is_job() { TaskState::Complete } else { TaskState::Running }
+        if self.service.spec.mode.is_job() {
+            TaskState::Complete
+        } else {
+            TaskState::Running
+        }
     }
 }

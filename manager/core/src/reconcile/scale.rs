@@ -26,7 +26,11 @@ pub(crate) fn follow_spec(service: &mut Service, running: u64) {
         }
     };
     let replicas = service.spec.mode.replicas().unwrap_or_default().max(running);
-    let first = || Scale { replicas, reason: "autoscaling was turned on".to_owned(), ..Scale::default() };
+    let first = || Scale {
+        replicas,
+        reason: "autoscaling was turned on".to_owned(),
+        ..Scale::default()
+    };
     let current = service.scale.get_or_insert_with(|| Box::new(first())).replicas;
     let AutoscaleSettings { min, max, .. } = settings;
     if !(min..=max).contains(&current) {
@@ -72,5 +76,8 @@ pub(crate) fn autoscale_problem(spec: &ServiceSpec) -> Option<String> {
     } else {
         return None;
     };
-    Some(format!("label {AUTOSCALE}={}-{}: {problem}", settings.min, settings.max))
+    Some(format!(
+        "label {AUTOSCALE}={}-{}: {problem}",
+        settings.min, settings.max
+    ))
 }

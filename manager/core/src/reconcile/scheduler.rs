@@ -99,7 +99,15 @@ pub fn decide(tables: &Tables, cache: &LeaderCache, now: Timestamp) -> Plan {
         tasks.retain(|task| {
             let better =
                 rebalance::rebalance_source(tables, task).and_then(|from| node_set.place_better(from, task, now));
-            better.inspect(|node| plan.push(Step::Assign { task: task.id, node: *node, message: ASSIGNED })).is_none()
+            better
+                .inspect(|node| {
+                    plan.push(Step::Assign {
+                        task: task.id,
+                        node: *node,
+                        message: ASSIGNED,
+                    })
+                })
+                .is_none()
         });
         place(&tasks, &mut node_set, &mut plan);
     }
@@ -108,8 +116,13 @@ pub fn decide(tables: &Tables, cache: &LeaderCache, now: Timestamp) -> Plan {
 
 /// Makes a task wait while one of a service that it replaces still writes to its data. Returns whether it waits.
 fn awaits_handover(former_writers: &FormerWriters<'_>, task: &Task, plan: &mut Plan) -> bool {
-    let Some(earlier) = former_writers.before(task) else { return false };
-    let error = format!("waiting for task {} to stop, because it writes to the same data", earlier.id);
+    let Some(earlier) = former_writers.before(task) else {
+        return false;
+    };
+    let error = format!(
+        "waiting for task {} to stop, because it writes to the same data",
+        earlier.id
+    );
     set_error(task, TaskReason::LocalVolume, &error, plan);
     true
 }
@@ -120,7 +133,11 @@ fn confirm<'a>(task: &'a Arc<Task>, node_set: &mut NodeSet<'a>, plan: &mut Plan)
         None => {}
         Some(Ok(node)) => {
             let message = "scheduler confirmed task can run on preassigned node";
-            plan.push(Step::Assign { task: task.id, node, message });
+            plan.push(Step::Assign {
+                task: task.id,
+                node,
+                message,
+            });
         }
         Some(Err(why)) => set_error(task, why.reason, &why.error, plan),
     }
@@ -143,7 +160,10 @@ fn place_with_data<'a>(
     let wait = |error: &str, plan: &mut Plan| {
         let reason = if has_local_volumes(&task.spec) {
             TaskReason::LocalVolume
-        } else if tables.service(task.service).is_some_and(|service| service.spec.has_home()) {
+        } else if tables
+            .service(task.service)
+            .is_some_and(|service| service.spec.has_home())
+        {
             TaskReason::Home
         } else {
             // Its bind mounts tie it to a node.
@@ -155,7 +175,11 @@ fn place_with_data<'a>(
         VolumeAffinity::Anywhere => return false,
         VolumeAffinity::Node(data) => data,
         VolumeAffinity::Blocked { reason, remedy } => {
-            let error = if remedy.is_empty() { reason } else { with_pointer(&reason, task) };
+            let error = if remedy.is_empty() {
+                reason
+            } else {
+                with_pointer(&reason, task)
+            };
             wait(&error, plan);
             return true;
         }
@@ -167,7 +191,11 @@ fn place_with_data<'a>(
         if data.is_takeover {
             taken_over.extend(data.copies.iter().map(|copy| copy.name.clone()));
         }
-        plan.push(Step::Assign { task: task.id, node: data.node.id, message: AT_VOLUMES });
+        plan.push(Step::Assign {
+            task: task.id,
+            node: data.node.id,
+            message: AT_VOLUMES,
+        });
         return true;
     }
     if data.is_required {
@@ -180,10 +208,16 @@ fn place_with_data<'a>(
 /// Places a task that continues a container on the node that has its files. Returns whether it fits there.
 fn place_with_files<'a>(tables: &Tables, task: &'a Task, node_set: &mut NodeSet<'a>, plan: &mut Plan) -> bool {
     let last = predecessor(tables, task).filter(|last| task.shares_container_with(last));
-    let Some(node) = last.and_then(|last| last.node) else { return false };
+    let Some(node) = last.and_then(|last| last.node) else {
+        return false;
+    };
     let is_placed = node_set.place_at(node, task);
     if is_placed {
-        plan.push(Step::Assign { task: task.id, node, message: AT_FILES });
+        plan.push(Step::Assign {
+            task: task.id,
+            node,
+            message: AT_FILES,
+        });
     }
     is_placed
 }
@@ -191,12 +225,21 @@ fn place_with_files<'a>(tables: &Tables, task: &'a Task, node_set: &mut NodeSet<
 /// Places the only task of a service that has slept on its last node, so that no request waits for a download.
 fn place_woken<'a>(tables: &Tables, task: &'a Task, node_set: &mut NodeSet<'a>, plan: &mut Plan) -> bool {
     let scale = tables.service(task.service).and_then(|service| service.scale.as_ref());
-    let Some(node) = scale.filter(|scale| scale.replicas == 1).and_then(|scale| scale.last_node) else { return false };
+    let Some(node) = scale
+        .filter(|scale| scale.replicas == 1)
+        .and_then(|scale| scale.last_node)
+    else {
+        return false;
+    };
     let is_placed = tables.nodes_with(task.service).next().is_none()
         && !node_set.fails_often(node)
         && node_set.place_at(node, task);
     if is_placed {
-        plan.push(Step::Assign { task: task.id, node, message: ASSIGNED });
+        plan.push(Step::Assign {
+            task: task.id,
+            node,
+            message: ASSIGNED,
+        });
     }
     is_placed
 }
@@ -215,7 +258,11 @@ fn place_with_cluster_volumes<'a>(
 ) {
     let accepts = |node: &NodeId| !node_set.fails_often(*node) && node_set.place_at(*node, task);
     match volumes::nodes_with_idle_volumes(tables, task).into_iter().find(accepts) {
-        Some(node) => plan.push(Step::Assign { task: task.id, node, message: AT_VOLUMES }),
+        Some(node) => plan.push(Step::Assign {
+            task: task.id,
+            node,
+            message: AT_VOLUMES,
+        }),
         None => place(&[task], node_set, plan),
     }
 }
@@ -225,20 +272,30 @@ fn place<'a>(tasks: &[&'a Arc<Task>], node_set: &mut NodeSet<'a>, plan: &mut Pla
     let nodes = node_set.place(tasks.len(), first);
     let unplaced = &tasks[nodes.len()..];
     for (node, task) in nodes.into_iter().zip(tasks) {
-        plan.push(Step::Assign { task: task.id, node, message: ASSIGNED });
+        plan.push(Step::Assign {
+            task: task.id,
+            node,
+            message: ASSIGNED,
+        });
     }
     if unplaced.is_empty() {
         return;
     }
     // Compute the reasons now, after the placements above have taken up capacity.
     let why = node_set.reasons(first);
-    unplaced.iter().for_each(|task| set_error(task, why.reason, &why.error, plan));
+    unplaced
+        .iter()
+        .for_each(|task| set_error(task, why.reason, &why.error, plan));
 }
 
 /// Compares only the error, which implies the reason, so that the statuses of an older leader are not all rewritten.
 fn set_error(task: &Task, reason: TaskReason, error: &str, plan: &mut Plan) {
     if task.status.error != error {
-        plan.push(Step::SetError { task: task.id, reason, error: error.to_owned() });
+        plan.push(Step::SetError {
+            task: task.id,
+            reason,
+            error: error.to_owned(),
+        });
     }
 }
 

@@ -17,7 +17,9 @@ pub(crate) fn decide(tables: &Tables, service: &Service, now: Timestamp) -> Plan
         if plan.is_full() {
             break;
         }
-        let has_failed = tasks.last().is_some_and(|task| task.status.state != TaskState::Complete);
+        let has_failed = tasks
+            .last()
+            .is_some_and(|task| task.status.state != TaskState::Complete);
         if !is_job && has_failed && is_finished(service, &tasks) {
             // Otherwise the slot would stay empty after the start.
             remove_all(&tasks, &mut plan);
@@ -25,15 +27,24 @@ pub(crate) fn decide(tables: &Tables, service: &Service, now: Timestamp) -> Plan
         }
         for task in tasks.iter().filter(|task| is_live(task)) {
             if task.status.state < TaskState::Assigned {
-                plan.push(Step::SetDesired { task: task.id, state: TaskState::Remove });
+                plan.push(Step::SetDesired {
+                    task: task.id,
+                    state: TaskState::Remove,
+                });
             } else if !is_job || task.status.state != TaskState::Complete {
-                plan.push(Step::SetDesired { task: task.id, state: TaskState::Shutdown });
+                plan.push(Step::SetDesired {
+                    task: task.id,
+                    state: TaskState::Shutdown,
+                });
             }
         }
     }
     if service.is_updating() {
         let status = UpdateStatus::new(UpdateState::Completed, "update completed: the service is stopped", now);
-        plan.push(Step::SetUpdateStatus { service: service.id, status });
+        plan.push(Step::SetUpdateStatus {
+            service: service.id,
+            status,
+        });
     }
     plan
 }

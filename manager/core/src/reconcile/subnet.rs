@@ -16,13 +16,20 @@ pub(crate) fn overlapping_network<'a>(tables: &'a Tables, subnet: &Cidr) -> Opti
 }
 
 pub(crate) fn floating_address_in(tables: &Tables, subnet: &Cidr) -> Option<IpAddr> {
-    tables.floating_addresses().map(|record| record.address).find(|address| subnet.contains(*address))
+    tables
+        .floating_addresses()
+        .map(|record| record.address)
+        .find(|address| subnet.contains(*address))
 }
 
 /// Returns a node and one of its routes that containers could not use on a network with this subnet.
 pub(crate) fn shadowed_route(tables: &Tables, subnet: &Cidr) -> Option<(Arc<Node>, Cidr)> {
     tables.nodes().find_map(|node| {
-        let route = node.description.routes.iter().find(|route| route.is_shadowed_by(subnet))?;
+        let route = node
+            .description
+            .routes
+            .iter()
+            .find(|route| route.is_shadowed_by(subnet))?;
         Some((Arc::clone(node), route.subnet))
     })
 }
@@ -36,7 +43,13 @@ pub(crate) fn shadowed_route(tables: &Tables, subnet: &Cidr) -> Option<(Arc<Node
 #[must_use]
 pub fn free_subnet(tables: &Tables) -> Option<Cidr> {
     let configured_size = tables.cluster()?.subnet_size;
-    let size = |_: &Cidr| if configured_size == 0 { SUBNET_SIZE } else { configured_size };
+    let size = |_: &Cidr| {
+        if configured_size == 0 {
+            SUBNET_SIZE
+        } else {
+            configured_size
+        }
+    };
     free_avoiding_routes(tables, &size).or_else(|| free_in_pools(tables, &size, &|_| None))
 }
 
@@ -46,10 +59,15 @@ pub fn free_subnet(tables: &Tables) -> Option<Cidr> {
 #[must_use]
 pub fn ingress_subnet(tables: &Tables) -> Option<Cidr> {
     let (address, prefix) = INGRESS_SUBNET;
-    let default = Cidr { address: IpAddr::V4(address), prefix };
+    let default = Cidr {
+        address: IpAddr::V4(address),
+        prefix,
+    };
     let pools = &tables.cluster()?.default_address_pool;
-    let is_in_pools =
-        pools.is_empty() || pools.iter().any(|pool| pool.prefix <= prefix && pool.contains(default.address));
+    let is_in_pools = pools.is_empty()
+        || pools
+            .iter()
+            .any(|pool| pool.prefix <= prefix && pool.contains(default.address));
     let default = Some(default).filter(|default| is_in_pools && overlapping_network(tables, default).is_none());
     let shadows_route = |subnet: &Cidr| shadowed_route(tables, subnet).is_some();
     let unshadowed = default.filter(|default| !shadows_route(default));
@@ -61,10 +79,22 @@ pub fn ingress_subnet(tables: &Tables) -> Option<Cidr> {
 type PrefixLength<'a> = &'a dyn Fn(&Cidr) -> u8;
 
 fn free_avoiding_routes(tables: &Tables, size: PrefixLength<'_>) -> Option<Cidr> {
-    let routes: BTreeSet<HostRoute> = tables.nodes().flat_map(|node| node.description.routes.iter().copied()).collect();
-    let overlapping =
-        |subnet: &Cidr| routes.iter().find(|route| route.subnet.overlaps(subnet)).map(|route| route.subnet);
-    let shadowed = |subnet: &Cidr| routes.iter().find(|route| route.is_shadowed_by(subnet)).map(|route| route.subnet);
+    let routes: BTreeSet<HostRoute> = tables
+        .nodes()
+        .flat_map(|node| node.description.routes.iter().copied())
+        .collect();
+    let overlapping = |subnet: &Cidr| {
+        routes
+            .iter()
+            .find(|route| route.subnet.overlaps(subnet))
+            .map(|route| route.subnet)
+    };
+    let shadowed = |subnet: &Cidr| {
+        routes
+            .iter()
+            .find(|route| route.is_shadowed_by(subnet))
+            .map(|route| route.subnet)
+    };
     free_in_pools(tables, size, &overlapping).or_else(|| free_in_pools(tables, size, &shadowed))
 }
 
@@ -74,9 +104,19 @@ type ConflictCheck<'a> = &'a dyn Fn(&Cidr) -> Option<Cidr>;
 fn free_in_pools(tables: &Tables, size: PrefixLength<'_>, taken: ConflictCheck<'_>) -> Option<Cidr> {
     let cluster = tables.cluster()?;
     let (address, prefix) = DEFAULT_POOL;
-    let default = [Cidr { address: IpAddr::V4(address), prefix }];
-    let pools: &[Cidr] = if cluster.default_address_pool.is_empty() { &default } else { &cluster.default_address_pool };
-    pools.iter().filter(|pool| pool.address.is_ipv4()).find_map(|pool| free_in(tables, pool, size(pool), taken))
+    let default = [Cidr {
+        address: IpAddr::V4(address),
+        prefix,
+    }];
+    let pools: &[Cidr] = if cluster.default_address_pool.is_empty() {
+        &default
+    } else {
+        &cluster.default_address_pool
+    };
+    pools
+        .iter()
+        .filter(|pool| pool.address.is_ipv4())
+        .find_map(|pool| free_in(tables, pool, size(pool), taken))
 }
 
 /// Returns the lowest unused IPv6 subnet in the swarm's pool.
@@ -90,18 +130,30 @@ pub fn free_ipv6_subnet(tables: &Tables) -> Option<Cidr> {
 fn ipv6_pool(swarm: ClusterId) -> Cidr {
     const SITE: u128 = (1 << 40) - 1;
     let address = 0xfd << 120 | (swarm.bits() & SITE) << 80;
-    Cidr { address: IpAddr::V6(Ipv6Addr::from(address)), prefix: 48 }
+    Cidr {
+        address: IpAddr::V6(Ipv6Addr::from(address)),
+        prefix: 48,
+    }
 }
 
 fn free_in(tables: &Tables, pool: &Cidr, prefix: u8, taken: ConflictCheck<'_>) -> Option<Cidr> {
     let prefix = prefix.max(pool.prefix);
     let (lowest, highest) = pool.bounds();
-    let (first, last) = Cidr { address: pool.address, prefix }.bounds();
+    let (first, last) = Cidr {
+        address: pool.address,
+        prefix,
+    }
+    .bounds();
     let step = (last - first).checked_add(1)?;
     let mut start = lowest;
     while start + (step - 1) <= highest {
-        let candidate = Cidr { address: pool.address_from_bits(start)?, prefix };
-        let other = overlapping_network(tables, &candidate).map(|(_, other)| other).or_else(|| taken(&candidate));
+        let candidate = Cidr {
+            address: pool.address_from_bits(start)?,
+            prefix,
+        };
+        let other = overlapping_network(tables, &candidate)
+            .map(|(_, other)| other)
+            .or_else(|| taken(&candidate));
         let other = other.or_else(|| floating_address_in(tables, &candidate).map(Cidr::host));
         let Some(other) = other else { return Some(candidate) };
         start = (other.bounds().1 + 1).max(start + step).next_multiple_of(step);
@@ -116,7 +168,9 @@ pub fn free_vni(tables: &Tables, sequence: u64) -> Option<u32> {
     let (first, last) = VNIS.into_inner();
     let count = last - first + 1;
     let start = first + u32::try_from(sequence % u64::from(count)).unwrap_or(0);
-    (start..=last).chain(first..start).find(|vni| !is_vni_taken(tables, *vni))
+    (start..=last)
+        .chain(first..start)
+        .find(|vni| !is_vni_taken(tables, *vni))
 }
 
 /// Returns whether a network uses this VXLAN ID.
@@ -148,7 +202,10 @@ mod tests {
             meta: Meta::default(),
             spec: ClusterSpec::default(),
             root_ca: RootCa::default(),
-            join_tokens: JoinTokens { worker: Sensitive::default(), manager: Sensitive::default() },
+            join_tokens: JoinTokens {
+                worker: Sensitive::default(),
+                manager: Sensitive::default(),
+            },
             unlock_key: None,
             default_address_pool: pools.iter().map(|pool| cidr(pool)).collect(),
             subnet_size,
@@ -163,7 +220,10 @@ mod tests {
             pending_state.put(Network {
                 id: NetworkId::from_random(number),
                 meta: Meta::default(),
-                spec: NetworkSpec { name: subnet.to_string(), ..NetworkSpec::default() },
+                spec: NetworkSpec {
+                    name: subnet.to_string(),
+                    ..NetworkSpec::default()
+                },
                 subnet: Some(cidr(subnet)),
                 extra_subnets: Vec::new(),
                 vni: Some(4096 + u32::try_from(number).unwrap()),
@@ -176,11 +236,20 @@ mod tests {
     fn the_lowest_free_subnet_is_taken() {
         let free = |pools: &[&str], size, taken: &[&str]| free_subnet(&tables(pools, size, taken));
         assert_eq!(free(&[], 0, &[]), Some(cidr("10.0.0.0/24")));
-        assert_eq!(free(&[], 24, &["10.0.0.0/24", "10.0.1.7/32", "10.0.2.0/23"]), Some(cidr("10.0.4.0/24")));
-        assert_eq!(free(&["10.9.0.0/29", "10.8.0.0/28"], 29, &["10.9.0.0/29"]), Some(cidr("10.8.0.0/29")));
+        assert_eq!(
+            free(&[], 24, &["10.0.0.0/24", "10.0.1.7/32", "10.0.2.0/23"]),
+            Some(cidr("10.0.4.0/24"))
+        );
+        assert_eq!(
+            free(&["10.9.0.0/29", "10.8.0.0/28"], 29, &["10.9.0.0/29"]),
+            Some(cidr("10.8.0.0/29"))
+        );
         assert_eq!(free(&["10.9.0.0/29"], 24, &[]), Some(cidr("10.9.0.0/29")));
         assert_eq!(free(&["10.9.0.0/29"], 29, &["10.0.0.0/8"]), None);
-        assert_eq!(free(&["255.255.255.0/24"], 25, &["255.255.255.0/25"]), Some(cidr("255.255.255.128/25")));
+        assert_eq!(
+            free(&["255.255.255.0/24"], 25, &["255.255.255.0/25"]),
+            Some(cidr("255.255.255.128/25"))
+        );
     }
 
     #[test]
@@ -189,7 +258,10 @@ mod tests {
         assert_eq!(mesh(&[], &[]), Some(cidr("10.255.0.0/16")));
         assert_eq!(mesh(&["10.0.0.0/8"], &[]), Some(cidr("10.255.0.0/16")));
         assert_eq!(mesh(&[], &["10.255.1.0/24"]), Some(cidr("10.0.0.0/16")));
-        assert_eq!(mesh(&["172.30.0.0/16"], &["172.30.0.0/24"]), Some(cidr("172.30.64.0/18")));
+        assert_eq!(
+            mesh(&["172.30.0.0/16"], &["172.30.0.0/24"]),
+            Some(cidr("172.30.64.0/18"))
+        );
     }
 
     #[test]
@@ -197,22 +269,34 @@ mod tests {
         let with_routes = |routes: &[(&str, bool)]| {
             let mut pending_state = PendingState::new(tables(&[], 24, &["10.0.0.0/24"]), 2, Timestamp(0));
             let mut node = new_node(NodeId::from_random(1), Role::Worker, Availability::Active, Timestamp(0));
-            let route = |(subnet, is_direct): &(&str, bool)| HostRoute { subnet: cidr(subnet), is_direct: *is_direct };
+            let route = |(subnet, is_direct): &(&str, bool)| HostRoute {
+                subnet: cidr(subnet),
+                is_direct: *is_direct,
+            };
             node.description.routes = routes.iter().map(route).collect();
             pending_state.put(node);
             pending_state.tables().clone()
         };
         let free = |routes: &[(&str, bool)]| free_subnet(&with_routes(routes));
-        assert_eq!(free(&[("10.0.1.0/24", true), ("10.0.2.0/23", false)]), Some(cidr("10.0.4.0/24")));
+        assert_eq!(
+            free(&[("10.0.1.0/24", true), ("10.0.2.0/23", false)]),
+            Some(cidr("10.0.4.0/24"))
+        );
         // A gateway route covers the whole pool, so fall back to a subnet that shadows no route completely.
-        assert_eq!(free(&[("10.0.0.0/8", false), ("10.0.1.128/25", false)]), Some(cidr("10.0.2.0/24")));
+        assert_eq!(
+            free(&[("10.0.0.0/8", false), ("10.0.1.128/25", false)]),
+            Some(cidr("10.0.2.0/24"))
+        );
         assert_eq!(
             free(&[("10.0.0.0/8", true)]),
             Some(cidr("10.0.1.0/24")),
             "one host must not block network creation"
         );
         assert_eq!(free(&[("0.0.0.0/0", true)]), Some(cidr("10.0.1.0/24")));
-        assert_eq!(ingress_subnet(&with_routes(&[("10.0.0.0/8", true)])), Some(cidr("10.255.0.0/16")));
+        assert_eq!(
+            ingress_subnet(&with_routes(&[("10.0.0.0/8", true)])),
+            Some(cidr("10.255.0.0/16"))
+        );
         let shadowed = |subnet: &str| shadowed_route(&with_routes(&[("10.0.0.0/8", false)]), &cidr(subnet)).is_some();
         assert!(shadowed("10.0.0.0/8") && !shadowed("10.1.0.0/16"));
     }
@@ -221,7 +305,10 @@ mod tests {
     fn ipv6_subnets_come_from_the_swarm_pool() {
         let free = |taken: &[&str]| free_ipv6_subnet(&tables(&[], 0, taken));
         assert_eq!(free(&["10.0.0.0/24"]), Some(cidr("fd00:0:1::/64")));
-        assert_eq!(free(&["fd00:0:1::/63", "fd00:0:1:2::/96"]), Some(cidr("fd00:0:1:3::/64")));
+        assert_eq!(
+            free(&["fd00:0:1::/63", "fd00:0:1:2::/96"]),
+            Some(cidr("fd00:0:1:3::/64"))
+        );
         assert_eq!(free(&["fd00::/8"]), None);
     }
 

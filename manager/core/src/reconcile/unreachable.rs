@@ -15,10 +15,16 @@ use crate::store::Tables;
 /// returns.
 pub(super) fn is_presumed_running(tables: &Tables, service: &Service, task: &Task) -> bool {
     let is_global = task.slot == 0 && task.job_iteration.is_none() && !service.spec.is_at_most_one();
-    let Some(node) = task.node.and_then(|node| tables.node(node)) else { return false };
+    let Some(node) = task.node.and_then(|node| tables.node(node)) else {
+        return false;
+    };
     let is_unreachable = is_lost(tables, task) && node.spec.availability != Availability::Drain;
     // A host that is shutting down can still stop the task first.
-    let may_overlap = if node.status.is_shutting_down() { may_start_first } else { may_overlap };
+    let may_overlap = if node.status.is_shutting_down() {
+        may_start_first
+    } else {
+        may_overlap
+    };
     let has_group_lease = service.spec.has_home() && task.is_leased();
     task.status.state == TaskState::Running
         && is_unreachable
@@ -28,7 +34,10 @@ pub(super) fn is_presumed_running(tables: &Tables, service: &Service, task: &Tas
 
 /// Returns when a replacement for a task on an unreachable node should start.
 pub(super) fn replacement_due(tables: &Tables, service: &Service, task: &Task) -> Timestamp {
-    let mut delay = label::duration(&service.spec.labels, RESCHEDULE_AFTER).ok().flatten().unwrap_or_default();
+    let mut delay = label::duration(&service.spec.labels, RESCHEDULE_AFTER)
+        .ok()
+        .flatten()
+        .unwrap_or_default();
     if task.node.is_some_and(|node| is_disconnected(tables, node)) {
         // The task needs the daemon and gets no connections now, but an upgrade must not replace it.
         delay = delay.max(grace_period(tables) / 2);
@@ -38,5 +47,8 @@ pub(super) fn replacement_due(tables: &Tables, service: &Service, task: &Task) -
 
 /// Returns when the task's node became unreachable.
 pub(super) fn unreachable_since(tables: &Tables, task: &Task) -> Timestamp {
-    task.node.and_then(|node| tables.node(node)).map(|node| node.status.since).unwrap_or_default()
+    task.node
+        .and_then(|node| tables.node(node))
+        .map(|node| node.status.since)
+        .unwrap_or_default()
 }

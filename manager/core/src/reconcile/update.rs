@@ -55,7 +55,9 @@ pub fn decide(tables: &Tables, service: &Service, lagging: Lagging<'_>, now: Tim
         return Plan::default();
     }
     let config = config(service, rolling_back);
-    let slots = tables.service_slots(service.id).filter_map(|slot_tasks| SlotView::new(tables, service, slot_tasks));
+    let slots = tables
+        .service_slots(service.id)
+        .filter_map(|slot_tasks| SlotView::new(tables, service, slot_tasks));
     let slots: Vec<_> = slots.collect();
     let mut update = Update {
         tables,
@@ -80,7 +82,11 @@ pub fn decide(tables: &Tables, service: &Service, lagging: Lagging<'_>, now: Tim
         update.roll(&mut plan);
         return plan;
     }
-    update.started = service.update_status.as_ref().map(|status| status.started_at).unwrap_or_default();
+    update.started = service
+        .update_status
+        .as_ref()
+        .map(|status| status.started_at)
+        .unwrap_or_default();
     if let Some(plan) = update.handle_failures(rolling_back) {
         return plan;
     }
@@ -91,7 +97,9 @@ pub fn decide(tables: &Tables, service: &Service, lagging: Lagging<'_>, now: Tim
         update.complete(rolling_back, &mut plan);
     }
     if plan.steps.is_empty() {
-        update.status().record_obstacle(if is_done { "" } else { update.obstacle() }, &mut plan);
+        update
+            .status()
+            .record_obstacle(if is_done { "" } else { update.obstacle() }, &mut plan);
     }
     plan
 }
@@ -104,7 +112,9 @@ pub(super) fn tasks_to_retain(service: &Service, tasks: &[&Arc<Task>]) -> Vec<Ta
         Some(_) | None => return Vec::new(),
     };
     let config = config(service, status.state == UpdateState::RollbackStarted);
-    let mut created = tasks.iter().filter(|task| is_created_by_update(service, status.started_at, task));
+    let mut created = tasks
+        .iter()
+        .filter(|task| is_created_by_update(service, status.started_at, task));
     let failure = created.find(|task| is_failure(config, task)).map(|task| task.id);
     // It shows an update that supersedes this one that the slot is still in progress.
     let replaced = match tasks {
@@ -115,7 +125,11 @@ pub(super) fn tasks_to_retain(service: &Service, tasks: &[&Arc<Task>]) -> Vec<Ta
         }
         _ => None,
     };
-    failure.into_iter().chain(unplaced_before(service, status.started_at, tasks)).chain(replaced).collect()
+    failure
+        .into_iter()
+        .chain(unplaced_before(service, status.started_at, tasks))
+        .chain(replaced)
+        .collect()
 }
 
 /// Returns the slot's last task from before the update, if it was never assigned.
@@ -125,7 +139,11 @@ fn unplaced_before(service: &Service, started: Timestamp, tasks: &[&Arc<Task>]) 
 }
 
 fn config(service: &Service, rolling_back: bool) -> &UpdateConfig {
-    if rolling_back { &service.spec.rollback } else { &service.spec.update }
+    if rolling_back {
+        &service.spec.rollback
+    } else {
+        &service.spec.update
+    }
 }
 
 /// Returns whether the service's latest update or rollback stops this old task before it starts the new one.
@@ -138,7 +156,11 @@ pub(super) fn stops_first(service: &Service, old: &Task) -> bool {
 
 /// Returns when a new task got as far as an update waits for.
 fn up_since(task: &Task) -> Option<Timestamp> {
-    if task.status.is_unhealthy() { Some(task.status.timestamp) } else { task.status.running_since() }
+    if task.status.is_unhealthy() {
+        Some(task.status.timestamp)
+    } else {
+        task.status.running_since()
+    }
 }
 
 fn is_created_by_update(service: &Service, started: Timestamp, task: &Task) -> bool {
@@ -148,7 +170,10 @@ fn is_created_by_update(service: &Service, started: Timestamp, task: &Task) -> b
 /// Returns whether a task exited within the monitor period or without ever running.
 fn is_failure(config: &UpdateConfig, task: &Task) -> bool {
     exited_on_its_own(task)
-        && task.status.ran_from.is_none_or(|from| task.status.timestamp.since(from) < config.monitor)
+        && task
+            .status
+            .ran_from
+            .is_none_or(|from| task.status.timestamp.since(from) < config.monitor)
 }
 
 /// Returns whether any task may have an outdated spec. This is faster than examining every slot.
@@ -158,9 +183,17 @@ fn may_be_outdated(tables: &Tables, service: &Service) -> bool {
     let matches_spec = |spec: &Arc<TaskSpec>| shared.as_ref().is_some_and(|shared| same_spec(shared, spec));
     let is_outdated = |task: &&Arc<Task>| !is_current_by(matches_spec, (tables, service), task);
     // Steady slots need no reconciling and are counted by spec version. The other, open slots are examined one by one.
-    let has_others = tables.steady_slots(service.id).any(|(version, _)| version != service.spec_version);
-    let mut in_open_slots = tables.open_slots(service.id).flat_map(|slot| tables.slot_tasks((service.id, slot)));
-    (has_others && tables.service_tasks(service.id).filter(|task| is_live(task)).any(|task| is_outdated(&task)))
+    let has_others = tables
+        .steady_slots(service.id)
+        .any(|(version, _)| version != service.spec_version);
+    let mut in_open_slots = tables
+        .open_slots(service.id)
+        .flat_map(|slot| tables.slot_tasks((service.id, slot)));
+    (has_others
+        && tables
+            .service_tasks(service.id)
+            .filter(|task| is_live(task))
+            .any(|task| is_outdated(&task)))
         || in_open_slots.any(|task| is_outdated(&task))
 }
 
@@ -211,7 +244,14 @@ impl<'a> SlotView<'a> {
             Slot::Node(node) => !tables.node(node).is_some_and(|node| accepts_tasks(node)),
             Slot::Number(_) => false,
         };
-        Some(Self { slot, tasks, current, old, ended_old, frozen })
+        Some(Self {
+            slot,
+            tasks,
+            current,
+            old,
+            ended_old,
+            frozen,
+        })
     }
 
     /// Returns whether the update has work to do in this slot.
@@ -233,7 +273,10 @@ impl<'a> SlotView<'a> {
 
     /// Returns the tasks that this update created in the slot.
     fn new_tasks<'b>(&'b self, update: &'b Update<'_>) -> impl Iterator<Item = &'b Arc<Task>> {
-        self.tasks.iter().filter(|task| is_created_by_update(update.service, update.started, task)).copied()
+        self.tasks
+            .iter()
+            .filter(|task| is_created_by_update(update.service, update.started, task))
+            .copied()
     }
 
     /// Returns when a new task first ran or exited on its own. A task that was shut down before that, for example by a
@@ -285,7 +328,8 @@ impl<'a> SlotView<'a> {
             let has_started = update.is_unmonitored && early_exits::was_started(task);
             is_retried || has_started || (update.is_released && !has_failed(task))
         };
-        self.new_tasks(update).find(|task| is_failure(update.config, task) && !is_accepted(task))
+        self.new_tasks(update)
+            .find(|task| is_failure(update.config, task) && !is_accepted(task))
     }
 
     /// Returns whether an earlier update already started the task that this one wants, for example if only a label has
@@ -297,7 +341,9 @@ impl<'a> SlotView<'a> {
 
     /// Returns whether a task with the new spec is running.
     fn has_running_new_task(&self) -> bool {
-        self.current.iter().any(|task| task.status.state == TaskState::Running || task.status.is_unhealthy())
+        self.current
+            .iter()
+            .any(|task| task.status.state == TaskState::Running || task.status.is_unhealthy())
     }
 
     /// Returns whether a task with the new spec fits on no node.
@@ -321,7 +367,11 @@ impl<'a> SlotView<'a> {
 impl Update<'_> {
     /// Stops old tasks that have been replaced, and starts updating as many slots as the parallelism allows.
     fn roll(&self, plan: &mut Plan) {
-        let conflicts: Vec<String> = self.slots.iter().filter_map(|slot| self.stop_old_tasks(slot, plan)).collect();
+        let conflicts: Vec<String> = self
+            .slots
+            .iter()
+            .filter_map(|slot| self.stop_old_tasks(slot, plan))
+            .collect();
         if let Some(conflict) = conflicts.first() {
             self.status().record_conflict(conflict, plan);
         }
@@ -332,8 +382,11 @@ impl Update<'_> {
         };
         let mut waiting: Vec<_> = self.slots.iter().filter(|slot| slot.is_untouched()).collect();
         // Update slots without a running task first, because that costs no availability.
-        let runs =
-            |slot: &&SlotView<'_>| slot.old.iter().any(|task| task.status.effective_state() == TaskState::Running);
+        let runs = |slot: &&SlotView<'_>| {
+            slot.old
+                .iter()
+                .any(|task| task.status.effective_state() == TaskState::Running)
+        };
         waiting.sort_by_key(runs);
         // One old task keeps serving until a new one runs. Any others come from superseded updates or from a node that
         // has returned.
@@ -341,7 +394,10 @@ impl Update<'_> {
         for slot in self.slots.iter().filter(keeps_old_task) {
             let kept = slot.serving().map(|task| task.id);
             for old in slot.old.iter().filter(|old| Some(old.id) != kept) {
-                plan.push(Step::SetDesired { task: old.id, state: TaskState::Shutdown });
+                plan.push(Step::SetDesired {
+                    task: old.id,
+                    state: TaskState::Shutdown,
+                });
             }
         }
         let monitor_ends = self.monitor_ends();
@@ -352,13 +408,25 @@ impl Update<'_> {
                 _ => self.start_slot(slot, plan),
             }
         }
-        let ends = self.slots.iter().filter_map(|slot| slot.ran_or_exited_at(self)).map(|at| at + self.config.delay);
+        let ends = self
+            .slots
+            .iter()
+            .filter_map(|slot| slot.ran_or_exited_at(self))
+            .map(|at| at + self.config.delay);
         if let Some(next) = ends.filter(|end| *end > self.now).min() {
             plan.wake_at(next);
         }
         if self.may_exit_early {
-            let running = self.slots.iter().flat_map(|slot| &slot.current).filter_map(|it| it.status.running_since());
-            if let Some(next) = running.map(|since| since + self.config.monitor).filter(|end| *end > self.now).min() {
+            let running = self
+                .slots
+                .iter()
+                .flat_map(|slot| &slot.current)
+                .filter_map(|it| it.status.running_since());
+            if let Some(next) = running
+                .map(|since| since + self.config.monitor)
+                .filter(|end| *end > self.now)
+                .min()
+            {
                 plan.wake_at(next);
             }
         }
@@ -373,22 +441,35 @@ impl Update<'_> {
                 (&old.spec.placement, &old.spec.resources) == (&desired_spec.placement, &desired_spec.resources);
             old.status.state == TaskState::Running && needs_as_much
         };
-        let unschedulable =
-            self.slots.iter().filter(|slot| slot.is_in_progress(self) && slot.is_unschedulable()).count();
+        let unschedulable = self
+            .slots
+            .iter()
+            .filter(|slot| slot.is_in_progress(self) && slot.is_unschedulable())
+            .count();
         let is_excess = unschedulable > 0 && self.slots.iter().flat_map(|slot| &slot.old).any(frees_capacity);
-        if is_excess { unschedulable.min(self.unplaced_slots()) } else { 0 }
+        if is_excess {
+            unschedulable.min(self.unplaced_slots())
+        } else {
+            0
+        }
     }
 
     /// Counts the slots that had no node before the update.
     fn unplaced_slots(&self) -> usize {
-        self.slots.iter().filter(|slot| unplaced_before(self.service, self.started, &slot.tasks).is_some()).count()
+        self.slots
+            .iter()
+            .filter(|slot| unplaced_before(self.service, self.started, &slot.tasks).is_some())
+            .count()
     }
 
     /// Returns when the monitor period of each task of the first batch ends, unless a new task has passed that period. A failed
     /// task makes way for the next. A rollback does not wait, because it returns to a spec that has run before.
     fn monitor_ends(&self) -> Vec<Timestamp> {
         let end = |slot: &SlotView<'_>| {
-            let running = slot.current.iter().find(|task| task.status.state == TaskState::Running)?;
+            let running = slot
+                .current
+                .iter()
+                .find(|task| task.status.state == TaskState::Running)?;
             Some(running.status.timestamp + self.config.monitor)
         };
         let is_rollback = update_state(self.service) == Some(UpdateState::RollbackStarted);
@@ -408,7 +489,11 @@ impl Update<'_> {
                 && !is_stopped(self.tables, old)
                 && !is_current(self.tables, self.service, old)
         };
-        if slot.tasks.iter().any(must_hand_over) { UpdateOrder::StopFirst } else { self.config.order }
+        if slot.tasks.iter().any(must_hand_over) {
+            UpdateOrder::StopFirst
+        } else {
+            self.config.order
+        }
     }
 
     fn start_slot(&self, slot: &SlotView<'_>, plan: &mut Plan) {
@@ -420,7 +505,10 @@ impl Update<'_> {
             && let Some(old) = slot.serving()
             && is_finished(self.service, &slot.tasks)
         {
-            return plan.push(Step::SetDesired { task: old.id, state: TaskState::Shutdown });
+            return plan.push(Step::SetDesired {
+                task: old.id,
+                state: TaskState::Shutdown,
+            });
         }
         let order = self.order(slot);
         let starts_first = order == UpdateOrder::StartFirst || slot.old.is_empty();
@@ -428,17 +516,34 @@ impl Update<'_> {
         let must_wait = order == UpdateOrder::StopFirst && slot.tasks.iter().any(|task| is_stopping(self.tables, task));
         let desired = initial_desired_state(
             self.service,
-            if starts_first && !must_wait { TaskState::Running } else { TaskState::Ready },
+            if starts_first && !must_wait {
+                TaskState::Running
+            } else {
+                TaskState::Ready
+            },
         );
-        plan.push(Step::Create { service, slot: slot_id, run: None, desired });
+        plan.push(Step::Create {
+            service,
+            slot: slot_id,
+            run: None,
+            desired,
+        });
         if starts_first {
             return;
         }
-        let new = new_task((self.tables, self.now), TaskId::from_random(0), (service, slot_id, None), desired);
+        let new = new_task(
+            (self.tables, self.now),
+            TaskId::from_random(0),
+            (service, slot_id, None),
+            desired,
+        );
         if let Some(old) = slot.serving()
             && !new.is_some_and(|new| self.would_be_stranded(slot, &new))
         {
-            plan.push(Step::SetDesired { task: old.id, state: TaskState::Shutdown });
+            plan.push(Step::SetDesired {
+                task: old.id,
+                state: TaskState::Shutdown,
+            });
         }
     }
 
@@ -448,17 +553,32 @@ impl Update<'_> {
         let new = slot.current.last()?;
         let waits = self.waits_for_new_task(slot);
         let starts_first = self.order(slot) == UpdateOrder::StartFirst;
-        let conflict = if waits && starts_first { self.find_conflict(slot, new) } else { None };
+        let conflict = if waits && starts_first {
+            self.find_conflict(slot, new)
+        } else {
+            None
+        };
         if !waits || conflict.is_some() {
             for old in &slot.old {
-                plan.push(Step::SetDesired { task: old.id, state: TaskState::Shutdown });
+                plan.push(Step::SetDesired {
+                    task: old.id,
+                    state: TaskState::Shutdown,
+                });
             }
         }
         // A task stops counting against the per-node replica limit as soon as it is told to stop. Replace the new task
         // with one that waits for the old one to exit.
         if conflict.is_some() && new.spec.placement.max_replicas > 0 {
-            plan.push(Step::SetDesired { task: new.id, state: TaskState::Remove });
-            plan.push(Step::Create { service: self.service.id, slot: slot.slot, run: None, desired: TaskState::Ready });
+            plan.push(Step::SetDesired {
+                task: new.id,
+                state: TaskState::Remove,
+            });
+            plan.push(Step::Create {
+                service: self.service.id,
+                slot: slot.slot,
+                run: None,
+                desired: TaskState::Ready,
+            });
         }
         conflict
     }
@@ -485,7 +605,10 @@ impl Update<'_> {
         let runs = |old: &&Arc<Task>| old.status.state == TaskState::Running && !is_lost(self.tables, old);
         new.status.state < TaskState::Assigned
             && !slot.has_running_new_task()
-            && slot.serving().filter(runs).is_some_and(|old| !fits_after(self.tables, new, old))
+            && slot
+                .serving()
+                .filter(runs)
+                .is_some_and(|old| !fits_after(self.tables, new, old))
     }
 
     /// Describes the exclusive resource that an old task of the slot holds and that an unschedulable new task needs.
@@ -493,7 +616,9 @@ impl Update<'_> {
         if !fits_nowhere(new) {
             return None;
         }
-        slot.old.iter().find_map(|old| exclusive_conflict(self.tables, new, old))
+        slot.old
+            .iter()
+            .find_map(|old| exclusive_conflict(self.tables, new, old))
     }
 
     /// Returns whether nothing is left to do. Replicas that had no node before the update are not waited for, provided that
@@ -508,14 +633,23 @@ impl Update<'_> {
 
     /// Returns why a new task cannot be scheduled or cannot serve its routes, or an empty string if all can.
     fn obstacle(&self) -> &str {
-        let mut new = self.slots.iter().filter(|slot| !slot.is_done(self)).flat_map(|slot| &slot.current);
+        let mut new = self
+            .slots
+            .iter()
+            .filter(|slot| !slot.is_done(self))
+            .flat_map(|slot| &slot.current);
         let is_stuck = |task: &Task| task.status.state < TaskState::Assigned || has_closed_route(self.tables, task);
         let blocked = new.find(|task| is_stuck(task) && !task.status.error.is_empty());
         blocked.map_or("", |task| task.status.error.as_str())
     }
 
     fn status(&self) -> StatusWriter<'_> {
-        StatusWriter { tables: self.tables, service: self.service, started: self.started, now: self.now }
+        StatusWriter {
+            tables: self.tables,
+            service: self.service,
+            started: self.started,
+            now: self.now,
+        }
     }
 
     /// Applies the failure action. Returns `None` if the failure ratio is within the limit.
@@ -552,16 +686,27 @@ impl Update<'_> {
             (false, FailureAction::Rollback) => return None,
             (false, _) => plan.push(self.status().set(UpdateState::Paused, format!("update paused {cause}"))),
             (true, FailureAction::Rollback) => {
-                plan.push(self.status().set(UpdateState::RollbackPaused, format!("rollback paused {cause}")));
+                plan.push(
+                    self.status()
+                        .set(UpdateState::RollbackPaused, format!("rollback paused {cause}")),
+                );
             }
-            (true, _) => plan.push(self.status().set(UpdateState::RollbackPaused, format!("update paused {cause}"))),
+            (true, _) => plan.push(
+                self.status()
+                    .set(UpdateState::RollbackPaused, format!("update paused {cause}")),
+            ),
         }
         Some(plan)
     }
 
     /// Completes the update once the monitor period has passed.
     fn complete(&self, rolling_back: bool, plan: &mut Plan) {
-        let last = self.slots.iter().filter_map(|slot| slot.ran_or_exited_at(self)).max().unwrap_or(self.started);
+        let last = self
+            .slots
+            .iter()
+            .filter_map(|slot| slot.ran_or_exited_at(self))
+            .max()
+            .unwrap_or(self.started);
         let monitor_period = if self.is_unmonitored {
             Duration::ZERO
         } else if self.config.delay >= self.config.monitor {
@@ -573,7 +718,8 @@ impl Update<'_> {
             plan.wake_at(last + monitor_period);
             return;
         }
-        self.status().complete(rolling_back, &(self.lagging)(), last + monitor_period, plan);
+        self.status()
+            .complete(rolling_back, &(self.lagging)(), last + monitor_period, plan);
     }
 }
 

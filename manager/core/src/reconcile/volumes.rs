@@ -20,9 +20,16 @@ pub fn decide_users(tables: &Tables, volume: &Volume) -> Plan {
     let mut plan = Plan::default();
     for task in volume.users.keys().copied() {
         if !tables.task(task).is_some_and(|task| occupies(task)) {
-            plan.push(Step::Release { volume: volume.id, task });
+            plan.push(Step::Release {
+                volume: volume.id,
+                task,
+            });
         } else if volume.spec.availability == Availability::Drain {
-            plan.push(Step::SetObserved { task, state: TaskState::Rejected, message: "its volume is drained" });
+            plan.push(Step::SetObserved {
+                task,
+                state: TaskState::Rejected,
+                message: "its volume is drained",
+            });
         }
     }
     plan
@@ -33,8 +40,13 @@ pub fn decide_users(tables: &Tables, volume: &Volume) -> Plan {
 pub fn decide_publications(tables: &Tables, volume: &Volume) -> Plan {
     use PublicationState::{PendingNodeUnpublish, PendingPublish, PendingUnpublish, Published};
     let mut plan = Plan::default();
-    let mut set_publication =
-        |node, publication| plan.push(Step::Attach { volume: volume.id, node, publication: Box::new(publication) });
+    let mut set_publication = |node, publication| {
+        plan.push(Step::Attach {
+            volume: volume.id,
+            node,
+            publication: Box::new(publication),
+        })
+    };
     let wanted: BTreeSet<NodeId> = volume.users.values().map(|user| user.node).collect();
     for (node, publication) in &volume.publications {
         let state = match publication.state {
@@ -44,13 +56,30 @@ pub fn decide_publications(tables: &Tables, volume: &Volume) -> Plan {
             PendingNodeUnpublish if tables.node(*node).is_none() => PendingUnpublish,
             _ => continue,
         };
-        set_publication(*node, Publication { state, ..publication.clone() });
+        set_publication(
+            *node,
+            Publication {
+                state,
+                ..publication.clone()
+            },
+        );
     }
     let may_publish = |node: &NodeId| !volume.publications.contains_key(node) && holder(volume, *node).is_none();
     for node in wanted.into_iter().filter(may_publish) {
-        if let Some(plugin) = tables.node(node).and_then(|node| node.description.csi_node(&volume.spec.driver)) {
+        if let Some(plugin) = tables
+            .node(node)
+            .and_then(|node| node.description.csi_node(&volume.spec.driver))
+        {
             let (since, node_handle) = (volume.meta.version, plugin.handle.clone());
-            set_publication(node, Publication { state: PendingPublish, since, node_handle, context: Labels::new() });
+            set_publication(
+                node,
+                Publication {
+                    state: PendingPublish,
+                    since,
+                    node_handle,
+                    context: Labels::new(),
+                },
+            );
         }
     }
     plan
@@ -60,7 +89,11 @@ pub fn decide_publications(tables: &Tables, volume: &Volume) -> Plan {
 fn holder(volume: &Volume, node: NodeId) -> Option<NodeId> {
     let access = &volume.spec.access;
     let is_exclusive = access.scope == VolumeScope::Single || access.sharing == VolumeSharing::None;
-    volume.publications.keys().copied().find(|other| is_exclusive && *other != node)
+    volume
+        .publications
+        .keys()
+        .copied()
+        .find(|other| is_exclusive && *other != node)
 }
 
 /// Returns the pending CSI controller operations. The operations for one volume may run in any order.
@@ -82,22 +115,47 @@ pub fn controller_operations(tables: &Tables) -> Vec<(CsiVolume, VolumeOperation
     };
     tables
         .volumes()
-        .flat_map(|it| for_volume(it).into_iter().map(|operation| (plugin_view(tables, it), operation)))
+        .flat_map(|it| {
+            for_volume(it)
+                .into_iter()
+                .map(|operation| (plugin_view(tables, it), operation))
+        })
         .collect()
 }
 
 /// Returns the volume data that is passed to its plugin, including the secrets.
 pub(crate) fn plugin_view(tables: &Tables, volume: &Volume) -> CsiVolume {
-    let data = |name: &str| Some(tables.secret_or_config_named(SecretOrConfigKind::Secret, name)?.spec.data.clone());
-    let secrets = volume.spec.secrets.iter().filter_map(|(key, name)| Some((key.clone(), data(name)?))).collect();
-    CsiVolume { id: volume.id, spec: volume.spec.clone(), info: volume.info.clone().unwrap_or_default(), secrets }
+    let data = |name: &str| {
+        Some(
+            tables
+                .secret_or_config_named(SecretOrConfigKind::Secret, name)?
+                .spec
+                .data
+                .clone(),
+        )
+    };
+    let secrets = volume
+        .spec
+        .secrets
+        .iter()
+        .filter_map(|(key, name)| Some((key.clone(), data(name)?)))
+        .collect();
+    CsiVolume {
+        id: volume.id,
+        spec: volume.spec.clone(),
+        info: volume.info.clone().unwrap_or_default(),
+        secrets,
+    }
 }
 
 /// Explains why an assigned task's volume is not published on its node yet. Returns the reason and a suggested fix.
 pub(crate) fn publish_delay(tables: &Tables, task: &Task) -> Option<(String, String)> {
     let node = task.node?;
-    let is_published =
-        |it: &Volume| it.publications.get(&node).is_some_and(|it| it.state == PublicationState::Published);
+    let is_published = |it: &Volume| {
+        it.publications
+            .get(&node)
+            .is_some_and(|it| it.state == PublicationState::Published)
+    };
     let volume = tables.task_volumes(task).find(|volume| !is_published(volume))?;
     let (name, driver) = (&volume.spec.name, &volume.spec.driver);
     Some(match holder(volume, node).map(|other| node_name(tables, other)) {
@@ -109,6 +167,9 @@ pub(crate) fn publish_delay(tables: &Tables, task: &Task) -> Option<(String, Str
             format!("waiting for {other} to release volume {name}"),
             format!("if {other} is permanently down: node rm --force {other}"),
         ),
-        None => (format!("waiting for plugin {driver} to attach volume {name}"), String::new()),
+        None => (
+            format!("waiting for plugin {driver} to attach volume {name}"),
+            String::new(),
+        ),
     })
 }

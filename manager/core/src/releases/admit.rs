@@ -52,7 +52,12 @@ pub(crate) fn check(
     release: &Release,
 ) -> Result<ControlReply, ControlError> {
     let copy = PendingState::new(tables.clone(), tables.index() + 1, now);
-    Ok(ControlReply::Revisions(vec![try_out(copy, Random::new(Default::default()), reports, release)?]))
+    Ok(ControlReply::Revisions(vec![try_out(
+        copy,
+        Random::new(Default::default()),
+        reports,
+        release,
+    )?]))
 }
 
 /// Returns the store with the release's networks, secrets and configs, and the resolved spec of each service and step.
@@ -89,10 +94,21 @@ fn try_out(
     for (entry, _) in admitted.entries.iter().filter(|(entry, _)| entry.after.is_none()) {
         apply::remove(&mut copy, &entry.name);
     }
-    let changed = || admitted.entries.iter().filter_map(|(entry, _)| Some((entry, entry.after.as_deref()?)));
+    let changed = || {
+        admitted
+            .entries
+            .iter()
+            .filter_map(|(entry, _)| Some((entry, entry.after.as_deref()?)))
+    };
     for (entry, spec) in changed() {
-        apply::write(&mut copy, &mut random, entry.revision, spec, Direction::of(&admitted.revision))
-            .map_err(|error| in_service(&entry.name, error))?;
+        apply::write(
+            &mut copy,
+            &mut random,
+            entry.revision,
+            spec,
+            Direction::of(&admitted.revision),
+        )
+        .map_err(|error| in_service(&entry.name, error))?;
     }
     for (entry, spec) in changed() {
         direct::check_labels(copy.tables(), entry.before.as_deref(), spec)
@@ -120,7 +136,9 @@ fn try_out(
 
 fn check_dependencies_exist(tables: &Tables, service: &str, spec: &ServiceSpec) -> Result<(), ControlError> {
     let mut needed = spec.dependencies().unwrap_or_default().into_iter();
-    let Some((missing, _)) = needed.find(|(name, _)| tables.service_named(name).is_none()) else { return Ok(()) };
+    let Some((missing, _)) = needed.find(|(name, _)| tables.service_named(name).is_none()) else {
+        return Ok(());
+    };
     let text = format!("service {service} depends on {missing}, which does not exist: correct the name");
     Err(ControlError::new(ControlErrorKind::Invalid, text))
 }
@@ -129,7 +147,9 @@ fn check_dependencies_exist(tables: &Tables, service: &str, spec: &ServiceSpec) 
 fn store(pending: &mut PendingState, random: &mut Random, release: &Release) -> Result<RevisionView, ControlError> {
     let target = target::resolve(pending, random, release)?;
     let active = pending.tables().active_revision(&release.stack).cloned();
-    let unfinished = active.as_deref().filter(|active| active.state != RevisionState::Reverting);
+    let unfinished = active
+        .as_deref()
+        .filter(|active| active.state != RevisionState::Reverting);
     let entries = entries(pending, random, release, &target, unfinished)?;
     let mut revision = StackRevision {
         origin: target.origin,
@@ -162,10 +182,16 @@ fn store(pending: &mut PendingState, random: &mut Random, release: &Release) -> 
 /// release that did not succeed.
 fn is_first(tables: &Tables, stack: &str, entries: &[RevisionEntry]) -> bool {
     let revisions = tables.stack_revisions(stack);
-    let unsuccessful = revisions.iter().rev().take_while(|revision| revision.state != RevisionState::Succeeded);
+    let unsuccessful = revisions
+        .iter()
+        .rev()
+        .take_while(|revision| revision.state != RevisionState::Succeeded);
     let first: Vec<_> = unsuccessful.filter(|revision| revision.policy.keeps_failed).collect();
     entries.iter().all(|entry| {
-        entry.before.is_none() || first.iter().any(|revision| tables.entry_named(revision.id, &entry.name).is_some())
+        entry.before.is_none()
+            || first
+                .iter()
+                .any(|revision| tables.entry_named(revision.id, &entry.name).is_some())
     })
 }
 
@@ -182,11 +208,16 @@ fn reply(tables: &Tables, revision: &StackRevision, actions: Vec<String>) -> Rev
             && !revision.policy.keeps_secrets
             && let Some(secrets) = advance::reverted_secrets(tables, entries())
         {
-            warnings
-                .push(format!("If this release fails, its revert restores {secrets}; --keep-secrets prevents that."));
+            warnings.push(format!(
+                "If this release fails, its revert restores {secrets}; --keep-secrets prevents that."
+            ));
         }
     } else {
-        warnings.extend(changes().filter_map(|(before, after)| Some(rollback_warnings(before?, after))).flatten());
+        warnings.extend(
+            changes()
+                .filter_map(|(before, after)| Some(rollback_warnings(before?, after)))
+                .flatten(),
+        );
         if !revision.policy.keeps_secrets
             && let Some(secrets) = returning_secrets(tables, changes())
         {
@@ -195,14 +226,21 @@ fn reply(tables: &Tables, revision: &StackRevision, actions: Vec<String>) -> Rev
             ));
         }
     }
-    RevisionView { actions, warnings, ..view }
+    RevisionView {
+        actions,
+        warnings,
+        ..view
+    }
 }
 
 /// Returns whether a newer revision has to take the entry over. What a release has applied may yet be reverted if it is
 /// atomic or has a canary.
 fn is_open(tables: &Tables, revision: &StackRevision, entry: &RevisionEntry) -> bool {
-    let has_canary =
-        |entry: &Arc<RevisionEntry>| tables.service_named(&entry.name).is_some_and(|service| service.canary.is_some());
+    let has_canary = |entry: &Arc<RevisionEntry>| {
+        tables
+            .service_named(&entry.name)
+            .is_some_and(|service| service.canary.is_some())
+    };
     revision.policy.is_atomic || !entry.is_applied() || tables.entries_of(revision.id).iter().any(has_canary)
 }
 
@@ -214,7 +252,12 @@ fn is_same(tables: &Tables, active: &StackRevision, entries: &[RevisionEntry]) -
             .is_some_and(|known| known.after == entry.after && known.stage == entry.stage)
     };
     entries.iter().all(is_known)
-        && tables.entries_of(active.id).iter().filter(|known| is_open(tables, active, known)).count() == entries.len()
+        && tables
+            .entries_of(active.id)
+            .iter()
+            .filter(|known| is_open(tables, active, known))
+            .count()
+            == entries.len()
 }
 
 /// Returns an entry for each service that the release changes, or takes over from the unfinished revision.
@@ -248,7 +291,13 @@ fn entries(
         if is_unchanged && !is_paused && !is_awaited {
             // This acknowledges a rollback, as a request for the service alone does.
             if let (Some(service), Some(spec)) = (&service, after) {
-                update_service(pending, random, (service.id, service.meta.version), spec.clone(), UpdateKind::Forward)?;
+                update_service(
+                    pending,
+                    random,
+                    (service.id, service.meta.version),
+                    spec.clone(),
+                    UpdateKind::Forward,
+                )?;
             }
             continue;
         }
@@ -259,7 +308,9 @@ fn entries(
             // With an older manager, every service fails fast.
             entry.fails_fast = specs.fail_fast.contains(name) && can_store(pending.tables(), FormatVersion::V13);
         }
-        let skips_hooks = before.zip(after.as_ref()).is_some_and(|(before, after)| !needs_hooks(before, after));
+        let skips_hooks = before
+            .zip(after.as_ref())
+            .is_some_and(|(before, after)| !needs_hooks(before, after));
         if let Some(inherited) = inherited
             && inherited.after == entry.after
             && inherited.stage != EntryStage::Blocked
@@ -282,7 +333,9 @@ fn needs_hooks(before: &ServiceSpec, after: &ServiceSpec) -> bool {
 /// Creates a new service without tasks, so that its name resolves from the start. Returns the warnings. If it needs
 /// another service's port, it is created at its turn instead.
 fn create_held(pending: &mut PendingState, random: &mut Random, entry: &RevisionEntry) -> Vec<String> {
-    let Some(spec) = entry.after.as_deref() else { return Vec::new() };
+    let Some(spec) = entry.after.as_deref() else {
+        return Vec::new();
+    };
     let Ok(ControlReply::ServiceCreated { service, warnings }) = create_service(pending, random, spec.clone()) else {
         return Vec::new();
     };

@@ -24,11 +24,19 @@ use crate::store::{Change, PendingState, Tables};
 /// Takes the steps that are possible now. Returns how long to wait before the next call.
 pub(crate) fn advance_release(pending: &mut PendingState, random: &mut Random, id: RevisionId) -> Duration {
     let tables = pending.tables();
-    let Some(revision) = tables.revision(id).cloned() else { return RELEASE_POLL };
+    let Some(revision) = tables.revision(id).cloned() else {
+        return RELEASE_POLL;
+    };
     let entries = tables.entries_of(id);
     let tasks = task_count(tables, &entries);
     let elapsed = pending.now().since(revision.since);
-    let mut step = ReleaseStep { pending, random, revision: &revision, entries: &entries, elapsed };
+    let mut step = ReleaseStep {
+        pending,
+        random,
+        revision: &revision,
+        entries: &entries,
+        elapsed,
+    };
     if revision.state == RevisionState::Reverting {
         step.watch_revert();
     } else if revision.policy.keeps_failed && revision.failure.is_some() {
@@ -74,7 +82,10 @@ pub(super) fn reverted_secrets<'a>(
     tables: &Tables,
     entries: impl Iterator<Item = &'a RevisionEntry>,
 ) -> Option<String> {
-    returning_secrets(tables, entries.filter_map(|entry| Some((entry.after.as_deref(), entry.before.as_deref()?))))
+    returning_secrets(
+        tables,
+        entries.filter_map(|entry| Some((entry.after.as_deref(), entry.before.as_deref()?))),
+    )
 }
 
 struct ReleaseStep<'a> {
@@ -117,13 +128,18 @@ impl ReleaseStep<'_> {
         if policy.is_compose {
             let tables = self.pending.tables();
             let now = self.pending.now();
-            if let Some(cause) = unready.iter().find_map(|(entry, _)| progress::unplaceable(tables, entry, now)) {
+            if let Some(cause) = unready
+                .iter()
+                .find_map(|(entry, _)| progress::unplaceable(tables, entry, now))
+            {
                 self.fail(None, cause);
                 return self.give_up();
             }
         }
         // Those that only wait for others are not the cause.
-        let slowest = unready.iter().min_by_key(|(entry, _)| entry.stage == EntryStage::Waiting);
+        let slowest = unready
+            .iter()
+            .min_by_key(|(entry, _)| entry.stage == EntryStage::Waiting);
         let is_applying = state == RevisionState::Applying;
         if is_applying && let Some((entry, detail)) = slowest {
             return self.check_timeout(&entry.name, detail);
@@ -150,11 +166,16 @@ impl ReleaseStep<'_> {
             && self.pending.now().since(start) >= timeout
         {
             let tables = self.pending.tables();
-            let failed = tables.service_named(name).and_then(|service| last_failed_task(tables, service, start));
+            let failed = tables
+                .service_named(name)
+                .and_then(|service| last_failed_task(tables, service, start));
             let task = failed.map(|task| task.id);
             self.fail(
                 None,
-                ReleaseFailure { task, ..failure(name, &format!("timed out after {timeout:?}: {detail}")) },
+                ReleaseFailure {
+                    task,
+                    ..failure(name, &format!("timed out after {timeout:?}: {detail}"))
+                },
             );
             if !policy.is_atomic {
                 self.give_up();
@@ -165,11 +186,24 @@ impl ReleaseStep<'_> {
     /// Starts the entry's next `pre_start` step, or gives the service its spec.
     fn next_stage(&mut self, entry: &RevisionEntry) -> Result<(), ControlError> {
         let Some(spec) = &entry.after else { return Ok(()) };
-        let index = if let EntryStage::Hook { index, .. } = entry.stage { index + 1 } else { 0 };
-        let stage = if let Some(hook) = entry.hooks.get(index) {
-            EntryStage::Hook { index, job: one_off::run_hook(self.pending, self.random, spec, hook)? }
+        let index = if let EntryStage::Hook { index, .. } = entry.stage {
+            index + 1
         } else {
-            apply::write(self.pending, self.random, entry.revision, spec, Direction::of(self.revision))?;
+            0
+        };
+        let stage = if let Some(hook) = entry.hooks.get(index) {
+            EntryStage::Hook {
+                index,
+                job: one_off::run_hook(self.pending, self.random, spec, hook)?,
+            }
+        } else {
+            apply::write(
+                self.pending,
+                self.random,
+                entry.revision,
+                spec,
+                Direction::of(self.revision),
+            )?;
             one_off::remove_hook(self.pending, &entry.name);
             EntryStage::Applied(self.pending.now())
         };
@@ -195,7 +229,10 @@ impl ReleaseStep<'_> {
         }
         // An update may still roll itself back in its own monitor period.
         let is_updating = |entry: &Arc<RevisionEntry>| {
-            entry.after.is_some() && tables.service_named(&entry.name).is_some_and(|service| service.is_updating())
+            entry.after.is_some()
+                && tables
+                    .service_named(&entry.name)
+                    .is_some_and(|service| service.is_updating())
         };
         if self.elapsed >= policy.monitor && !self.entries.iter().any(is_updating) {
             self.prune();
@@ -205,7 +242,11 @@ impl ReleaseStep<'_> {
 
     fn prune(&mut self) {
         let stage = EntryStage::Applied(self.pending.now());
-        for entry in self.entries.iter().filter(|entry| entry.after.is_none() && !entry.is_applied()) {
+        for entry in self
+            .entries
+            .iter()
+            .filter(|entry| entry.after.is_none() && !entry.is_applied())
+        {
             apply::remove(self.pending, &entry.name);
             self.pending.change(entry.id, |entry| entry.stage = stage);
         }
@@ -258,7 +299,12 @@ impl ReleaseStep<'_> {
             if keeps_secrets {
                 keep_secrets(self.pending.tables(), entry.after.as_deref(), &mut before);
             }
-            if self.pending.tables().service_named(&entry.name).is_some_and(|service| service.spec == before) {
+            if self
+                .pending
+                .tables()
+                .service_named(&entry.name)
+                .is_some_and(|service| service.spec == before)
+            {
                 reinstate(self.pending, &before);
             } else if let Err(error) = apply::write(self.pending, self.random, id, &before, Direction::Revert) {
                 self.add_to_reason(&format!("{} could not go back: {}", entry.name, error.message));
@@ -274,9 +320,9 @@ impl ReleaseStep<'_> {
             match progress::of_entry(self.pending.tables(), self.revision, entry) {
                 Readiness::Ready => {}
                 Readiness::Pending(_) if may_wait => return,
-                Readiness::Pending(reason) | Readiness::Failed(ReleaseFailure { reason, .. }) => {
-                    problems.push(format!("{} has its earlier spec but is not ready: {reason}", entry.name))
-                }
+                Readiness::Pending(reason) | Readiness::Failed(ReleaseFailure { reason, .. }) => problems.push(
+                    format!("{} has its earlier spec but is not ready: {reason}", entry.name),
+                ),
             }
         }
         if let Some(problem) = problems.first() {

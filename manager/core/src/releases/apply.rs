@@ -34,7 +34,11 @@ pub(super) enum Direction {
 impl Direction {
     /// Returns the direction in which a revision applies its entries.
     pub(super) fn of(revision: &StackRevision) -> Self {
-        if revision.origin == RevisionOrigin::Deploy { Self::Forward } else { Self::Rollback }
+        if revision.origin == RevisionOrigin::Deploy {
+            Self::Forward
+        } else {
+            Self::Rollback
+        }
     }
 }
 
@@ -46,8 +50,16 @@ pub(super) fn write(
     spec: &ServiceSpec,
     direction: Direction,
 ) -> Result<(), ControlError> {
-    let name = pending.tables().revision(revision).map(|revision| revision.author.clone()).unwrap_or_default();
-    let author = if name.is_empty() { None } else { Some(Author { name, is_admin: false }) };
+    let name = pending
+        .tables()
+        .revision(revision)
+        .map(|revision| revision.author.clone())
+        .unwrap_or_default();
+    let author = if name.is_empty() {
+        None
+    } else {
+        Some(Author { name, is_admin: false })
+    };
     let outer = std::mem::replace(&mut pending.author, author);
     let written = write_spec(pending, random, revision, spec, direction);
     pending.author = outer;
@@ -63,7 +75,11 @@ fn write_spec(
 ) -> Result<(), ControlError> {
     take_ports(pending, revision, spec, direction);
     let current = pending.tables().service_named(&spec.name).cloned();
-    let kind = if direction == Direction::Forward { UpdateKind::Forward } else { UpdateKind::Back };
+    let kind = if direction == Direction::Forward {
+        UpdateKind::Forward
+    } else {
+        UpdateKind::Back
+    };
     match &current {
         Some(current) => update_service(pending, random, (current.id, current.meta.version), spec.clone(), kind)?,
         None => create_service(pending, random, spec.clone())?,
@@ -71,7 +87,9 @@ fn write_spec(
     if direction != Direction::Forward {
         reinstate(pending, spec);
     }
-    let Some(id) = pending.tables().service_named(&spec.name).map(|service| service.id) else { return Ok(()) };
+    let Some(id) = pending.tables().service_named(&spec.name).map(|service| service.id) else {
+        return Ok(());
+    };
     let now = pending.now();
     let mut message = "update rolled back because the stack's release failed".to_owned();
     if direction == Direction::Revert
@@ -79,10 +97,14 @@ fn write_spec(
     {
         note_returning_secrets(pending.tables(), &current.spec, spec, &mut message);
     }
-    let is_changed = current.as_ref().is_none_or(|current| current.is_held || current.spec != *spec);
+    let is_changed = current
+        .as_ref()
+        .is_none_or(|current| current.is_held || current.spec != *spec);
     let skips_tasks = direction != Direction::Forward
         && is_changed
-        && current.as_ref().is_some_and(|current| has_completed(pending.tables(), current, spec))
+        && current
+            .as_ref()
+            .is_some_and(|current| has_completed(pending.tables(), current, spec))
         && can_store(pending.tables(), FormatVersion::V13);
     pending.change(id, |service| {
         service.is_held = false;
@@ -96,8 +118,10 @@ fn write_spec(
             && service.canary.is_none()
         {
             let status = UpdateStatus::new(UpdateState::RollbackStarted, message, now).caused_by(UpdateReason::Failed);
-            service.update_status =
-                Some(UpdateStatus { abandoned_image: current.spec.task.container.image.clone(), ..status });
+            service.update_status = Some(UpdateStatus {
+                abandoned_image: current.spec.task.container.image.clone(),
+                ..status
+            });
         }
     });
     if skips_tasks {
@@ -120,18 +144,34 @@ fn has_completed(tables: &Tables, service: &Service, earlier: &ServiceSpec) -> b
     let tasks = || tables.service_tasks(service.id);
     let evidence = tasks().filter(ran_it).max_by_key(|task| task.meta.created_at);
     // If the history has lost those tasks, a later version shows what kind of program it is.
-    let evidence =
-        evidence.or_else(|| tasks().filter(|task| !has_failed(task)).max_by_key(|task| task.meta.created_at));
+    let evidence = evidence.or_else(|| {
+        tasks()
+            .filter(|task| !has_failed(task))
+            .max_by_key(|task| task.meta.created_at)
+    });
     evidence.is_some_and(|task| task.status.state == TaskState::Complete && !has_failed(task))
 }
 
 /// Stops the service's tasks, and starts none until its next update.
 fn skip_tasks(pending: &mut PendingState, random: &mut Random, id: ServiceId) {
     let now = pending.now();
-    let status = UpdateStatus::new(UpdateState::Completed, "returned to an earlier spec without running it again", now);
-    let status = UpdateStatus { completed_at: Some(now), skips_tasks: true, ..status };
+    let status = UpdateStatus::new(
+        UpdateState::Completed,
+        "returned to an earlier spec without running it again",
+        now,
+    );
+    let status = UpdateStatus {
+        completed_at: Some(now),
+        skips_tasks: true,
+        ..status
+    };
     let live = pending.tables().service_tasks(id).filter(|task| is_live(task));
-    let mut steps: Vec<_> = live.map(|task| Step::SetDesired { task: task.id, state: TaskState::Shutdown }).collect();
+    let mut steps: Vec<_> = live
+        .map(|task| Step::SetDesired {
+            task: task.id,
+            state: TaskState::Shutdown,
+        })
+        .collect();
     steps.push(Step::SetUpdateStatus { service: id, status });
     execute_all(pending, random, steps);
 }
@@ -146,20 +186,42 @@ pub(super) fn remove(pending: &mut PendingState, name: &str) {
 /// Takes the ports of `spec` from the services that give them up in the same revision, but whose turn comes later.
 fn take_ports(pending: &mut PendingState, revision: RevisionId, spec: &ServiceSpec, direction: Direction) {
     let key = |port: &PortConfig| (port.protocol, port.published_port);
-    let wanted: BTreeSet<_> = spec.endpoint.ports.iter().filter(|port| port.published_port != 0).map(key).collect();
+    let wanted: BTreeSet<_> = spec
+        .endpoint
+        .ports
+        .iter()
+        .filter(|port| port.published_port != 0)
+        .map(key)
+        .collect();
     if wanted.is_empty() {
         return;
     }
     let uses_ingress = spec.endpoint.ports.iter().any(|port| port.mode == PublishMode::Ingress);
     for entry in pending.tables().entries_of(revision) {
-        let Some(holder) = pending.tables().service_named(&entry.name) else { continue };
-        let target = if direction == Direction::Revert { &entry.before } else { &entry.after };
+        let Some(holder) = pending.tables().service_named(&entry.name) else {
+            continue;
+        };
+        let target = if direction == Direction::Revert {
+            &entry.before
+        } else {
+            &entry.after
+        };
         let is_given_up = |port: &PortConfig| {
             wanted.contains(&key(port))
                 && (uses_ingress || port.mode == PublishMode::Ingress)
-                && !target.iter().flat_map(|spec| &spec.endpoint.ports).any(|kept| key(kept) == key(port))
+                && !target
+                    .iter()
+                    .flat_map(|spec| &spec.endpoint.ports)
+                    .any(|kept| key(kept) == key(port))
         };
-        if holder.spec.endpoint.ports.iter().chain(&holder.endpoint.ports).any(is_given_up) {
+        if holder
+            .spec
+            .endpoint
+            .ports
+            .iter()
+            .chain(&holder.endpoint.ports)
+            .any(is_given_up)
+        {
             pending.change(holder.id, |holder| {
                 holder.spec.endpoint.ports.retain(|port| !is_given_up(port));
                 holder.endpoint.ports.retain(|port| !is_given_up(port));

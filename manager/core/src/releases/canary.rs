@@ -42,7 +42,11 @@ pub(crate) fn put_updated(
     kind: UpdateKind,
 ) -> Result<(), ControlError> {
     let can_have_canary = canary_problem(&service.spec).is_none();
-    let share = if can_have_canary { Share::from_labels(&service.spec.labels).unwrap_or_default() } else { None };
+    let share = if can_have_canary {
+        Share::from_labels(&service.spec.labels).unwrap_or_default()
+    } else {
+        None
+    };
     let running = service.canary.take();
     if share.is_none() && running.is_none() {
         pending.put(service);
@@ -104,8 +108,17 @@ fn has_served(tables: &Tables, service: &Service, stable: &ServiceSpec) -> bool 
 fn begin(pending: &PendingState, service: &mut Service, share: Share) {
     if service.canary.as_ref().is_none_or(|canary| canary.share != share) {
         let slots = service.canary.take().map(|canary| canary.slots).unwrap_or_default();
-        service.canary = Some(Box::new(Canary { id: pending.version(), share, stage: CanaryStage::Starting, slots }));
-        service.update_status = Some(UpdateStatus::new(UpdateState::Updating, message(service, None), pending.now()));
+        service.canary = Some(Box::new(Canary {
+            id: pending.version(),
+            share,
+            stage: CanaryStage::Starting,
+            slots,
+        }));
+        service.update_status = Some(UpdateStatus::new(
+            UpdateState::Updating,
+            message(service, None),
+            pending.now(),
+        ));
     }
     add_slots(pending.tables(), service);
 }
@@ -114,8 +127,14 @@ fn begin(pending: &PendingState, service: &mut Service, share: Share) {
 pub(crate) fn add_slots(tables: &Tables, service: &mut Service) {
     let replicas = service.mode().replicas().unwrap_or_default();
     let Some(canary) = &mut service.canary else { return };
-    let share = if canary.share == Share::NONE { Share::ALL } else { canary.share };
-    let wanted = (replicas * u64::from(share.0)).div_ceil(Share::ALL.0.into()).clamp(1, CANARY_TASKS_MAX);
+    let share = if canary.share == Share::NONE {
+        Share::ALL
+    } else {
+        canary.share
+    };
+    let wanted = (replicas * u64::from(share.0))
+        .div_ceil(Share::ALL.0.into())
+        .clamp(1, CANARY_TASKS_MAX);
     let mut empty = (1..).filter(|slot| tables.slot_tasks((service.id, Slot::Number(*slot))).is_empty());
     while (canary.slots.len() as u64) < wanted {
         canary.slots.extend(empty.next());
@@ -124,7 +143,9 @@ pub(crate) fn add_slots(tables: &Tables, service: &mut Service) {
 
 /// Describes the canary's stage. Only the leader has the evidence.
 pub(crate) fn message(service: &Service, evidence: Option<&str>) -> String {
-    let Some(canary) = &service.canary else { return String::new() };
+    let Some(canary) = &service.canary else {
+        return String::new();
+    };
     let name = &service.spec.name;
     let share = canary.share;
     let evidence = evidence.map(|text| format!(": {text}")).unwrap_or_default();
@@ -156,9 +177,14 @@ pub(crate) fn is_running(tables: &Tables, service: ServiceId, slot: u64) -> bool
 
 /// Lets the running canary tasks take the place of old ones. The rolling update replaces the rest.
 pub(crate) fn promote(tables: &Tables, id: ServiceId, detail: &str) -> Vec<Step> {
-    let Some(service) = tables.service(id) else { return Vec::new() };
-    let kept: BTreeSet<u64> =
-        tables.service_tasks(id).filter(|task| task.desired != TaskState::Remove).map(|task| task.slot).collect();
+    let Some(service) = tables.service(id) else {
+        return Vec::new();
+    };
+    let kept: BTreeSet<u64> = tables
+        .service_tasks(id)
+        .filter(|task| task.desired != TaskState::Remove)
+        .map(|task| task.slot)
+        .collect();
     let (new, mut old): (Vec<u64>, Vec<u64>) = kept.into_iter().partition(|slot| service.is_canary_slot(*slot));
     let (ready, mut removed): (Vec<u64>, Vec<u64>) = new.into_iter().partition(|slot| is_running(tables, id, *slot));
     old.sort_by_cached_key(|slot| Reverse(is_running(tables, id, *slot)));
@@ -169,8 +195,12 @@ pub(crate) fn promote(tables: &Tables, id: ServiceId, detail: &str) -> Vec<Step>
     let mut promoted = Service::clone(service);
     promoted.canary = None;
     if let Some(status) = &mut promoted.update_status {
-        *status = UpdateStatus::new(UpdateState::Updating, format!("canary promoted{detail}"), status.started_at)
-            .caused_by(UpdateReason::CanaryPromoted);
+        *status = UpdateStatus::new(
+            UpdateState::Updating,
+            format!("canary promoted{detail}"),
+            status.started_at,
+        )
+        .caused_by(UpdateReason::CanaryPromoted);
     }
     let mut steps = remove_slots(tables, id, removed);
     steps.push(Step::SetService(Box::new(promoted)));
@@ -185,42 +215,77 @@ pub(crate) fn roll_back(
     task: Option<TaskId>,
     now: Timestamp,
 ) -> Vec<Step> {
-    let failure = ReleaseFailure { task, ..failure(&service.spec.name, reason) };
-    let status = UpdateStatus::new(UpdateState::RollbackStarted, format!("{ROLLED_BACK} because {reason}"), now);
+    let failure = ReleaseFailure {
+        task,
+        ..failure(&service.spec.name, reason)
+    };
+    let status = UpdateStatus::new(
+        UpdateState::RollbackStarted,
+        format!("{ROLLED_BACK} because {reason}"),
+        now,
+    );
     let mut steps = Vec::from_iter(fail_release(tables, service, failure));
     steps.extend(discard(tables, service, reason));
-    steps.push(Step::RollBack { service: service.id, status });
+    steps.push(Step::RollBack {
+        service: service.id,
+        status,
+    });
     steps
 }
 
 /// Removes the canary's tasks, and marks its revisions as failed, so that `stack rollback` does not choose them.
 fn discard(tables: &Tables, service: &Service, reason: &str) -> Vec<Step> {
-    let mut steps = remove_slots(tables, service.id, service.canary.iter().flat_map(|canary| canary.slots.clone()));
+    let mut steps = remove_slots(
+        tables,
+        service.id,
+        service.canary.iter().flat_map(|canary| canary.slots.clone()),
+    );
     let spec = &service.spec;
-    let revisions = spec.stack().map(|stack| tables.stack_revisions(stack)).unwrap_or_default();
+    let revisions = spec
+        .stack()
+        .map(|stack| tables.stack_revisions(stack))
+        .unwrap_or_default();
     for revision in revisions.iter().rev() {
-        let Some(entry) = tables.entry_named(revision.id, &spec.name).filter(|entry| entry.is_applied()) else {
+        let Some(entry) = tables
+            .entry_named(revision.id, &spec.name)
+            .filter(|entry| entry.is_applied())
+        else {
             continue;
         };
         if entry.after.as_ref().is_none_or(|after| after.task != spec.task) {
             break;
         }
-        steps.push(Step::FailRevision { revision: revision.id, failure: Box::new(failure(&spec.name, reason)) });
+        steps.push(Step::FailRevision {
+            revision: revision.id,
+            failure: Box::new(failure(&spec.name, reason)),
+        });
     }
     steps
 }
 
 fn remove_slots(tables: &Tables, service: ServiceId, slots: impl IntoIterator<Item = u64>) -> Vec<Step> {
-    let tasks = slots.into_iter().flat_map(|slot| tables.slot_tasks((service, Slot::Number(slot))));
-    tasks.map(|task| Step::SetDesired { task: task.id, state: TaskState::Remove }).collect()
+    let tasks = slots
+        .into_iter()
+        .flat_map(|slot| tables.slot_tasks((service, Slot::Number(slot))));
+    tasks
+        .map(|task| Step::SetDesired {
+            task: task.id,
+            state: TaskState::Remove,
+        })
+        .collect()
 }
 
 /// Returns the step that reverts the release that gave the service its canary, if that release is in progress.
 pub(super) fn fail_release(tables: &Tables, service: &Service, failure: ReleaseFailure) -> Option<Step> {
     let revision = tables.active_revision(service.spec.stack()?)?;
-    let is_applied = tables.entry_named(revision.id, &service.spec.name).is_some_and(|entry| entry.is_applied());
+    let is_applied = tables
+        .entry_named(revision.id, &service.spec.name)
+        .is_some_and(|entry| entry.is_applied());
     if !is_applied || revision.state == RevisionState::Reverting {
         return None;
     }
-    Some(Step::RevertRelease { revision: revision.id, failure: Box::new(failure) })
+    Some(Step::RevertRelease {
+        revision: revision.id,
+        failure: Box::new(failure),
+    })
 }

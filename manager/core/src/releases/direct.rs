@@ -50,7 +50,13 @@ pub(crate) fn update(
     spec: ServiceSpec,
     rollback: Rollback,
 ) -> Result<ControlReply, ControlError> {
-    let stored = |pending: &PendingState| pending.tables().service(id).cloned().ok_or_else(|| not_found("service", id));
+    let stored = |pending: &PendingState| {
+        pending
+            .tables()
+            .service(id)
+            .cloned()
+            .ok_or_else(|| not_found("service", id))
+    };
     let before = stored(pending)?;
     check_labels(pending.tables(), Some(&before.spec), &spec)?;
     check_manual_scaling(&before, version, &spec)?;
@@ -64,7 +70,11 @@ pub(crate) fn update(
     if rollback == Rollback::No {
         check_certificates(pending.tables(), pending.tables(), [&spec], pending.now())?;
     }
-    let kind = if rollback == Rollback::No { UpdateKind::Forward } else { UpdateKind::Rollback(rollback) };
+    let kind = if rollback == Rollback::No {
+        UpdateKind::Forward
+    } else {
+        UpdateKind::Rollback(rollback)
+    };
     let reply = update_service(pending, random, (id, version), spec, kind)?;
     let after = stored(pending)?;
     if rollback != Rollback::No {
@@ -78,7 +88,10 @@ pub(crate) fn update(
         {
             execute(pending, random, step);
             if rollback == Rollback::KeepSecrets
-                && let Some(release) = before.spec.stack().and_then(|stack| pending.tables().active_revision(stack))
+                && let Some(release) = before
+                    .spec
+                    .stack()
+                    .and_then(|stack| pending.tables().active_revision(stack))
             {
                 pending.change(release.id, |release| release.policy.keeps_secrets = true);
             }
@@ -92,7 +105,11 @@ pub(crate) fn update(
         }
     }
     // The history must not lead back to a canary that this update has discarded.
-    let earlier = if before.spec.task == after.spec.task { &before.spec } else { before.stable_spec().0 };
+    let earlier = if before.spec.task == after.spec.task {
+        &before.spec
+    } else {
+        before.stable_spec().0
+    };
     record(pending, random, Some(earlier), Some(&after.spec));
     Ok(reply)
 }
@@ -119,7 +136,9 @@ pub(super) fn check_labels(
     let is_changed = |label| before.and_then(|before| before.labels.get(label)) != spec.labels.get(label);
     let invalid = |problem| ControlError::new(ControlErrorKind::Invalid, problem);
     if is_changed(ONE_OFF_OF) {
-        return Err(invalid(format!("only Shoal sets the label {ONE_OFF_OF}: use `shoal service run`")));
+        return Err(invalid(format!(
+            "only Shoal sets the label {ONE_OFF_OF}: use `shoal service run`"
+        )));
     }
     let is_stored_as_is = spec.dependencies().is_err() && is_earlier_spec(tables, spec);
     if is_changed(DEPENDS_ON) && !is_stored_as_is {
@@ -135,7 +154,9 @@ pub(super) fn check_labels(
 /// Refuses a request that only sets the replicas of an autoscaled service. In a stack, that cannot be told from a redeploy,
 /// and with an older version, the client may have sent back an earlier count.
 fn check_manual_scaling(service: &Service, seen: Version, spec: &ServiceSpec) -> Result<(), ControlError> {
-    let Some(settings) = service.autoscale() else { return Ok(()) };
+    let Some(settings) = service.autoscale() else {
+        return Ok(());
+    };
     let is_deliberate = seen == service.meta.version && spec.stack().is_none() && spec.mode != service.mode();
     if !is_deliberate || !changes_only_mode(&service.spec, spec) {
         return Ok(());
@@ -148,7 +169,12 @@ fn check_manual_scaling(service: &Service, seen: Version, spec: &ServiceSpec) ->
 }
 
 fn changes_only_mode(before: &ServiceSpec, after: &ServiceSpec) -> bool {
-    before.mode != after.mode && *after == ServiceSpec { mode: after.mode.clone(), ..before.clone() }
+    before.mode != after.mode
+        && *after
+            == ServiceSpec {
+                mode: after.mode.clone(),
+                ..before.clone()
+            }
 }
 
 /// Holds the service's tasks back if its dependencies are not ready, and releases them otherwise.
@@ -162,11 +188,16 @@ fn hold(pending: &mut PendingState, service: &Service) {
 /// Adds a change of one service to its stack's history. Changes by one author in quick succession share a revision.
 fn record(pending: &mut PendingState, random: &mut Random, before: Option<&ServiceSpec>, after: Option<&ServiceSpec>) {
     // A service whose stack label changes leaves one stack and joins another.
-    if before.zip(after).is_some_and(|(before, after)| before.stack() != after.stack()) {
+    if before
+        .zip(after)
+        .is_some_and(|(before, after)| before.stack() != after.stack())
+    {
         record(pending, random, before, None);
         return record(pending, random, None, after);
     }
-    let Some(spec) = after.or(before).filter(|spec| !spec.is_one_off()) else { return };
+    let Some(spec) = after.or(before).filter(|spec| !spec.is_one_off()) else {
+        return;
+    };
     let Some(stack) = spec.stack() else { return };
     if check_managers(pending.tables(), in_use(pending.tables()), FormatVersion::V7).is_err() {
         return;
@@ -176,7 +207,11 @@ fn record(pending: &mut PendingState, random: &mut Random, before: Option<&Servi
     {
         override_release(pending, &active, &entry, before, after);
     }
-    if before == after || before.zip(after).is_some_and(|(before, after)| only_stops_or_starts(before, after)) {
+    if before == after
+        || before
+            .zip(after)
+            .is_some_and(|(before, after)| only_stops_or_starts(before, after))
+    {
         return;
     }
     let tables = pending.tables();
@@ -188,11 +223,17 @@ fn record(pending: &mut PendingState, random: &mut Random, before: Option<&Servi
             && tables.entries_of(last.id).len() < DIRECT_CHANGES_MAX
     };
     let revision = match tables.stack_revisions(stack).pop().filter(is_open) {
-        Some(last) => StackRevision { since: pending.now(), ..StackRevision::clone(&last) },
+        Some(last) => StackRevision {
+            since: pending.now(),
+            ..StackRevision::clone(&last)
+        },
         None => history::next_revision(pending, unused_id(random, |id| tables.revision(*id).is_none()), stack),
     };
     let entry = history::new_entry(pending, random, revision.id, before, after);
-    pending.put(RevisionEntry { stage: EntryStage::Applied(pending.now()), ..entry });
+    pending.put(RevisionEntry {
+        stage: EntryStage::Applied(pending.now()),
+        ..entry
+    });
     pending.put(revision);
     history::trim(pending, stack);
 }

@@ -17,10 +17,17 @@ use crate::store::PendingState;
 
 /// Returns the stack's next revision, without storing it.
 pub(super) fn next_revision(pending: &PendingState, id: RevisionId, stack: &str) -> StackRevision {
-    let number = pending.tables().stack_revisions(stack).last().map_or(1, |last| last.number + 1);
+    let number = pending
+        .tables()
+        .stack_revisions(stack)
+        .last()
+        .map_or(1, |last| last.number + 1);
     StackRevision {
         id,
-        meta: Meta { created_at: pending.now(), ..Meta::default() },
+        meta: Meta {
+            created_at: pending.now(),
+            ..Meta::default()
+        },
         stack: stack.to_owned(),
         number,
         origin: RevisionOrigin::Direct,
@@ -47,7 +54,10 @@ pub(super) fn new_entry(
 ) -> RevisionEntry {
     RevisionEntry {
         id: unused_id(random, |id| pending.tables().revision_entry(*id).is_none()),
-        meta: Meta { created_at: pending.now(), ..Meta::default() },
+        meta: Meta {
+            created_at: pending.now(),
+            ..Meta::default()
+        },
         revision,
         name: after.or(before).map(|spec| spec.name.clone()).unwrap_or_default(),
         before: before.cloned().map(Arc::new),
@@ -71,7 +81,15 @@ pub(super) fn set_state(pending: &mut PendingState, revision: RevisionId, state:
 /// Ends a revert. If it has kept a service, some of the revision's changes remain.
 pub(super) fn end_revert(pending: &mut PendingState, revision: RevisionId) {
     let is_partial = pending.tables().entries_of(revision).iter().any(|entry| entry.is_kept);
-    set_state(pending, revision, if is_partial { RevisionState::Failed } else { RevisionState::Reverted });
+    set_state(
+        pending,
+        revision,
+        if is_partial {
+            RevisionState::Failed
+        } else {
+            RevisionState::Reverted
+        },
+    );
 }
 
 /// Ends a release in favour of a newer revision with the entries `next`.
@@ -87,7 +105,15 @@ pub(super) fn supersede(pending: &mut PendingState, revision: &StackRevision, ne
         }
     }
     let is_done = revision.state == RevisionState::Monitoring && !revision.policy.is_atomic;
-    set_state(pending, revision.id, if is_done { RevisionState::Succeeded } else { RevisionState::Superseded });
+    set_state(
+        pending,
+        revision.id,
+        if is_done {
+            RevisionState::Succeeded
+        } else {
+            RevisionState::Superseded
+        },
+    );
 }
 
 /// Cleans up after an entry that will not be applied. A new service must not start without its `pre_start` steps.
@@ -96,7 +122,12 @@ pub(super) fn abandon(pending: &mut PendingState, entry: &RevisionEntry) {
         return;
     }
     one_off::remove_hook(pending, &entry.name);
-    if entry.before.is_none() && pending.tables().service_named(&entry.name).is_some_and(|service| service.is_held) {
+    if entry.before.is_none()
+        && pending
+            .tables()
+            .service_named(&entry.name)
+            .is_some_and(|service| service.is_held)
+    {
         apply::remove(pending, &entry.name);
     }
 }
@@ -107,7 +138,11 @@ pub(crate) fn trim(pending: &mut PendingState, stack: &str) {
     let revisions = tables.stack_revisions(stack);
     let exists = tables.active_revision(stack).is_some() || tables.stack_services(stack).next().is_some();
     let excess = revisions.len().saturating_sub(if exists { REVISIONS_KEPT } else { 0 });
-    for revision in revisions.iter().filter(|revision| !revision.state.is_active()).take(excess) {
+    for revision in revisions
+        .iter()
+        .filter(|revision| !revision.state.is_active())
+        .take(excess)
+    {
         for entry in pending.tables().entries_of(revision.id) {
             pending.remove(ObjectKey::RevisionEntry(entry.id));
         }

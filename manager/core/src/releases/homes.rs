@@ -50,8 +50,13 @@ pub(super) fn settle(
     for old in entries().filter(|old| old.after.is_none() && !old.is_applied()) {
         let tables = pending.tables();
         // The entry lacks the spec if the release that created the service is still being watched.
-        let Some(service) = tables.service_named(&old.name) else { continue };
-        if !entries().filter_map(|new| new.after.as_deref()).any(|new| replaces(tables, new, service)) {
+        let Some(service) = tables.service_named(&old.name) else {
+            continue;
+        };
+        if !entries()
+            .filter_map(|new| new.after.as_deref())
+            .any(|new| replaces(tables, new, service))
+        {
             continue;
         }
         apply::remove(pending, &old.name);
@@ -73,9 +78,14 @@ fn replaces(tables: &Tables, new: &ServiceSpec, old: &Service) -> bool {
     let started = tables.service_named(&new.name).filter(|service| !service.is_held);
     let takes_data = writes_old_data(new) && !started.is_some_and(|service| writes_old_data(&service.spec));
     let host_ports = |spec: &ServiceSpec| {
-        let ports =
-            spec.endpoint.ports.iter().filter(|port| port.mode == PublishMode::Host && port.published_port != 0);
-        ports.map(|port| (port.protocol, port.published_port)).collect::<Vec<_>>()
+        let ports = spec
+            .endpoint
+            .ports
+            .iter()
+            .filter(|port| port.mode == PublishMode::Host && port.published_port != 0);
+        ports
+            .map(|port| (port.protocol, port.published_port))
+            .collect::<Vec<_>>()
     };
     let shares_port = host_ports(new).iter().any(|port| host_ports(&old.spec).contains(port));
     takes_data || (started.is_none() && new.has_home() && shares_port)
@@ -84,12 +94,17 @@ fn replaces(tables: &Tables, new: &ServiceSpec, old: &Service) -> bool {
 /// Only the volumes that the release mounts are checked, so a deployer learns nothing about others.
 fn check_external_volumes(tables: &Tables, reports: &ReportedVolumes, specs: &StackSpecs) -> Result<(), ControlError> {
     for mount in specs.services.iter().flat_map(|(spec, _)| &spec.task.container.mounts) {
-        let MountKind::Volume { source, .. } = &mount.kind else { continue };
+        let MountKind::Volume { source, .. } = &mount.kind else {
+            continue;
+        };
         if !specs.external_volumes.contains(source) || may_exist(tables, reports, source) {
             continue;
         }
         return Err(match reports.missing(tables) {
-            Some(node) => unavailable(&format!("node {} has yet to report its volumes", node_name(tables, node))),
+            Some(node) => unavailable(&format!(
+                "node {} has yet to report its volumes",
+                node_name(tables, node)
+            )),
             None => refusal(format!(
                 "external volume {source:?} not found on any node that is up: correct its name, or create it with \
                  `shoal volume create`"
@@ -112,5 +127,8 @@ fn refusal(text: String) -> ControlError {
 }
 
 fn unavailable(problem: &str) -> ControlError {
-    ControlError::new(ControlErrorKind::Unavailable, format!("{problem}: try again in a moment"))
+    ControlError::new(
+        ControlErrorKind::Unavailable,
+        format!("{problem}: try again in a moment"),
+    )
 }

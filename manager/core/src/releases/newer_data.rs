@@ -32,8 +32,10 @@ pub(super) fn find(tables: &Tables, revision: &StackRevision, entries: &[Arc<Rev
     if revision.origin != RevisionOrigin::Deploy || !can_store(tables, FormatVersion::V13) {
         return kept;
     }
-    let writers: Vec<_> =
-        entries.iter().filter_map(|entry| Some((entry, healthy_task(tables, revision, entry, now)?))).collect();
+    let writers: Vec<_> = entries
+        .iter()
+        .filter_map(|entry| Some((entry, healthy_task(tables, revision, entry, now)?)))
+        .collect();
     let mut needed = Vec::new();
     for entry in entries {
         let Some(before) = &entry.before else { continue };
@@ -55,11 +57,15 @@ pub(super) fn find(tables: &Tables, revision: &StackRevision, entries: &[Arc<Rev
         if let Some(current) = current {
             anonymous::keep_volumes(current, &mut restored);
         }
-        let mut newer = writers.iter().filter(|(writer, task)| is_newer(writer, &task.spec.container));
+        let mut newer = writers
+            .iter()
+            .filter(|(writer, task)| is_newer(writer, &task.spec.container));
         let written = newer.find_map(|(writer, task)| Some((&writer.name, shared_data(&restored.task, &task.spec)?)));
         let Some((writer, data)) = written else { continue };
         let name = &entry.name;
-        kept.reasons.push(format!("{name} was not reverted, because the new image of {writer} has written to {data}"));
+        kept.reasons.push(format!(
+            "{name} was not reverted, because the new image of {writer} has written to {data}"
+        ));
         kept.services.insert(name.clone());
         needed.push((writer.clone(), Condition::Started));
         needed.extend(current.and_then(|spec| spec.dependencies().ok()).unwrap_or_default());
@@ -83,19 +89,35 @@ fn healthy_task<'a>(
     entry: &RevisionEntry,
     now: Timestamp,
 ) -> Option<&'a Arc<Task>> {
-    let service = tables.service_named(&entry.name).filter(|service| !service.spec.mode.is_job())?;
+    let service = tables
+        .service_named(&entry.name)
+        .filter(|service| !service.spec.mode.is_job())?;
     let is_old = |task: &&Arc<Task>| {
-        entry.before.as_ref().is_some_and(|before| is_same_image(&before.task.container, &task.spec.container))
+        entry
+            .before
+            .as_ref()
+            .is_some_and(|before| is_same_image(&before.task.container, &task.spec.container))
     };
-    let last_old = tables.service_tasks(service.id).filter(is_old).map(|task| task.meta.created_at).max();
-    let is_cause = revision.failure.as_ref().is_some_and(|it| it.service == entry.name && it.task.is_some());
+    let last_old = tables
+        .service_tasks(service.id)
+        .filter(is_old)
+        .map(|task| task.meta.created_at)
+        .max();
+    let is_cause = revision
+        .failure
+        .as_ref()
+        .is_some_and(|it| it.service == entry.name && it.task.is_some());
     // Without a health check, a task is taken for healthy while it runs, unless its service keeps exiting.
     let is_running = |task: &Task| {
         let is_first_attempt = task.failures == 0 && task.status.state == TaskState::Running;
         !is_cause && (is_first_attempt || has_run_for(task, service.spec.update.monitor, now))
     };
-    let newer = tables.service_tasks(service.id).filter(|task| Some(task.meta.created_at) > last_old);
-    newer.filter(|task| was_stable(task) || is_running(task)).max_by_key(|task| task.meta.created_at)
+    let newer = tables
+        .service_tasks(service.id)
+        .filter(|task| Some(task.meta.created_at) > last_old);
+    newer
+        .filter(|task| was_stable(task) || is_running(task))
+        .max_by_key(|task| task.meta.created_at)
 }
 
 /// Compares the digests if both are pinned, and otherwise the names.

@@ -30,7 +30,10 @@ pub(crate) fn create_waiting(
 ) -> Result<ControlReply, ControlError> {
     let mut spec = job_spec(parent, job_name(&parent.name, suffix), one_off);
     // The output goes only to the client. It may be a dump of a database.
-    spec.task.log_driver = Some(LogDriver { name: "none".to_owned(), ..LogDriver::default() });
+    spec.task.log_driver = Some(LogDriver {
+        name: "none".to_owned(),
+        ..LogDriver::default()
+    });
     confine_for_author(pending, &mut spec);
     let name = spec.name.clone();
     // The request may be a repetition.
@@ -39,7 +42,10 @@ pub(crate) fn create_waiting(
     }
     let service = find_service(pending.tables(), &name)?.id;
     pending.change(service, |job| job.is_held = true);
-    Ok(ControlReply::ServiceCreated { service, warnings: Vec::new() })
+    Ok(ControlReply::ServiceCreated {
+        service,
+        warnings: Vec::new(),
+    })
 }
 
 /// Runs a `pre_start` step. A service's steps share one job, so each starts only after the one before it has stopped.
@@ -84,17 +90,34 @@ fn hook_name(parent: &str) -> String {
 fn job_name(parent: &str, suffix: &str) -> String {
     let name = format!("{parent}-{suffix}");
     let excess = name.len().saturating_sub(SERVICE_NAME_LENGTH);
-    name.chars().skip(excess).skip_while(|first| !first.is_ascii_alphanumeric()).collect()
+    name.chars()
+        .skip(excess)
+        .skip_while(|first| !first.is_ascii_alphanumeric())
+        .collect()
 }
 
 /// Returns the spec of a job that runs the command once, with the settings of `parent`.
 pub(crate) fn job_spec(parent: &ServiceSpec, name: String, one_off: &OneOff) -> ServiceSpec {
     let mut task = parent.task.clone();
-    task.restart = RestartPolicy { condition: RestartCondition::None, ..RestartPolicy::default() };
+    task.restart = RestartPolicy {
+        condition: RestartCondition::None,
+        ..RestartPolicy::default()
+    };
     // It must fit beside the service's task on the node that has their volumes.
     task.resources.reservations = ResourceReservations::default();
     task.networks.iter_mut().for_each(|network| network.aliases.clear());
-    let OneOff { image, command, args, user, dir, env, privileged, tty, open_stdin, fresh_volumes } = one_off;
+    let OneOff {
+        image,
+        command,
+        args,
+        user,
+        dir,
+        env,
+        privileged,
+        tty,
+        open_stdin,
+        fresh_volumes,
+    } = one_off;
     let container = &mut task.container;
     if !image.is_empty() {
         task.placement.platforms.clear();
@@ -119,17 +142,26 @@ pub(crate) fn job_spec(parent: &ServiceSpec, name: String, one_off: &OneOff) -> 
     if !args.is_empty() {
         container.args.clone_from(args);
     }
-    container.env.retain(|own| !env.iter().any(|given| given.split('=').next() == own.split('=').next()));
+    container
+        .env
+        .retain(|own| !env.iter().any(|given| given.split('=').next() == own.split('=').next()));
     container.env.extend_from_slice(env);
     if *privileged {
         container.labels.insert(PRIVILEGED.to_owned(), "true".to_owned());
     }
     if *fresh_volumes {
-        container.mounts.iter_mut().filter(|mount| mount.replaces_anonymous()).for_each(make_anonymous);
+        container
+            .mounts
+            .iter_mut()
+            .filter(|mount| mount.replaces_anonymous())
+            .for_each(make_anonymous);
     }
     container.tty = *tty;
     container.open_stdin = *open_stdin;
-    container.health_check = Some(HealthCheck { test: vec!["NONE".to_owned()], ..HealthCheck::default() });
+    container.health_check = Some(HealthCheck {
+        test: vec!["NONE".to_owned()],
+        ..HealthCheck::default()
+    });
     // The service's other labels would make proxies send requests to the job.
     let mut labels = Labels::from([
         (ONE_OFF_OF.to_owned(), parent.name.clone()),
@@ -143,8 +175,14 @@ pub(crate) fn job_spec(parent: &ServiceSpec, name: String, one_off: &OneOff) -> 
         name,
         labels,
         task,
-        mode: ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 },
-        endpoint: EndpointSpec { mode: EndpointMode::DnsRoundRobin, ports: Vec::new() },
+        mode: ServiceMode::ReplicatedJob {
+            max_concurrent: 1,
+            total_completions: 1,
+        },
+        endpoint: EndpointSpec {
+            mode: EndpointMode::DnsRoundRobin,
+            ports: Vec::new(),
+        },
         ..ServiceSpec::default()
     }
 }

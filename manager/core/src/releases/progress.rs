@@ -25,12 +25,17 @@ pub(super) fn of_entry(tables: &Tables, revision: &StackRevision, entry: &Revisi
             _ => Readiness::Ready,
         };
     }
-    let Some(after) = &entry.after else { return Readiness::Ready };
+    let Some(after) = &entry.after else {
+        return Readiness::Ready;
+    };
     match (entry.stage, service) {
         (EntryStage::Waiting, _) => dependencies(tables, after),
         (EntryStage::Hook { index, job }, _) => {
             let step = format!("pre_start step {}/{}", index + 1, entry.hooks.len());
-            match tables.service(job).map(|job| readiness(tables, job, Condition::Completed)) {
+            match tables
+                .service(job)
+                .map(|job| readiness(tables, job, Condition::Completed))
+            {
                 Some(Readiness::Ready) => Readiness::Ready,
                 Some(Readiness::Pending(detail)) => Readiness::Pending(format!("{step}: {detail}")),
                 Some(Readiness::Failed(cause)) => Readiness::Failed(ReleaseFailure {
@@ -49,7 +54,10 @@ pub(super) fn of_entry(tables: &Tables, revision: &StackRevision, entry: &Revisi
 fn of_service(tables: &Tables, revision: &StackRevision, service: &Service, since: Timestamp) -> Readiness {
     if let Some(status) = &service.update_status
         && status.started_at >= since
-        && matches!(status.state, UpdateState::RollbackStarted | UpdateState::RollbackCompleted)
+        && matches!(
+            status.state,
+            UpdateState::RollbackStarted | UpdateState::RollbackCompleted
+        )
     {
         return Readiness::Failed(
             last_failure(tables, service, since).unwrap_or_else(|| failure(&service.spec.name, &status.message)),
@@ -121,14 +129,18 @@ pub(super) fn unplaceable(tables: &Tables, entry: &RevisionEntry, now: Timestamp
     if tables.tasks().any(makes_room) {
         return None;
     }
-    Some(ReleaseFailure { task: Some(task.id), ..failure(&entry.name, &task.status.error) })
+    Some(ReleaseFailure {
+        task: Some(task.id),
+        ..failure(&entry.name, &task.status.error)
+    })
 }
 
 /// Finds a service that the release has broken without changing it: a task that was stable before the release has
 /// failed, and its replacements still fail some time after the changed services were ready.
 pub(super) fn broken_bystander(tables: &Tables, revision: &StackRevision) -> Option<ReleaseFailure> {
-    let mut disturbed =
-        tables.stack_services(&revision.stack).filter(|service| is_disturbed(tables, revision, service));
+    let mut disturbed = tables
+        .stack_services(&revision.stack)
+        .filter(|service| is_disturbed(tables, revision, service));
     disturbed.find_map(|service| {
         let task = last_failed_task(tables, service, revision.since)?;
         is_fatal(tables, revision, service, task, revision.since).then(|| task_failure(task))
@@ -152,7 +164,10 @@ pub(super) fn recovering<'a>(
     now: Timestamp,
 ) -> Option<&'a Arc<Service>> {
     tables.stack_services(&revision.stack).find(|service| {
-        let since = match tables.entry_named(revision.id, &service.spec.name).map(|entry| entry.stage) {
+        let since = match tables
+            .entry_named(revision.id, &service.spec.name)
+            .map(|entry| entry.stage)
+        {
             Some(EntryStage::Applied(since)) => since,
             Some(EntryStage::Waiting | EntryStage::Hook { .. } | EntryStage::Blocked) | None => {
                 revision.meta.created_at

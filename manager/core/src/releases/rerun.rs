@@ -21,7 +21,9 @@ pub(super) fn set_counters(
     services: &mut BTreeMap<String, Option<ServiceSpec>>,
 ) -> BTreeSet<String> {
     let stack = &release.stack;
-    let unfinished = tables.active_revision(stack).filter(|active| active.state != RevisionState::Reverting);
+    let unfinished = tables
+        .active_revision(stack)
+        .filter(|active| active.state != RevisionState::Reverting);
     let retries = (specs.reruns || release.policy.is_compose) && is_left_failed(tables, stack);
     let mut awaited = BTreeSet::new();
     let mut unchanged = BTreeSet::new();

@@ -45,7 +45,10 @@ pub(super) fn create_service(
     let version = pending_state.version();
     let mut service = Service {
         id,
-        meta: Meta { created_at: pending_state.now(), ..Meta::default() },
+        meta: Meta {
+            created_at: pending_state.now(),
+            ..Meta::default()
+        },
         job_iteration: spec.mode.is_job().then_some(version),
         cron_state: spec.labels.contains_key(SCHEDULE).then(CronState::default),
         spec,
@@ -61,8 +64,13 @@ pub(super) fn create_service(
     scale::follow_spec(&mut service, 0);
     pending_state.put(service);
     let tables = pending_state.tables();
-    let warning = tables.service(id).and_then(|service| advice::creation_warning(tables, service));
-    Ok(ControlReply::ServiceCreated { service: id, warnings: Vec::from_iter(warning) })
+    let warning = tables
+        .service(id)
+        .and_then(|service| advice::creation_warning(tables, service));
+    Ok(ControlReply::ServiceCreated {
+        service: id,
+        warnings: Vec::from_iter(warning),
+    })
 }
 
 /// Validates and stores a service's new spec or its rollback, without recording it in its stack's history.
@@ -73,8 +81,16 @@ pub(super) fn update_service(
     spec: ServiceSpec,
     kind: UpdateKind,
 ) -> Result<ControlReply, ControlError> {
-    let rollback = if let UpdateKind::Rollback(rollback) = kind { rollback } else { Rollback::No };
-    let stored = pending_state.tables().service(id).cloned().ok_or_else(|| not_found("service", id))?;
+    let rollback = if let UpdateKind::Rollback(rollback) = kind {
+        rollback
+    } else {
+        Rollback::No
+    };
+    let stored = pending_state
+        .tables()
+        .service(id)
+        .cloned()
+        .ok_or_else(|| not_found("service", id))?;
     let mut service = Service::clone(&stored);
     let mut resolved = spec.clone();
     scale::keep_replicas(&stored, &mut resolved);
@@ -143,18 +159,30 @@ pub(super) fn update_service(
         }
     } else if endpoint_changed || (rollback == Rollback::No && (wakes || adds_route_port(before, &service.spec))) {
         // Docker replaces the tasks for a port change, so clients wait for the update to complete.
-        service.update_status = Some(UpdateStatus::new(UpdateState::Updating, IN_PROGRESS, pending_state.now()));
+        service.update_status = Some(UpdateStatus::new(
+            UpdateState::Updating,
+            IN_PROGRESS,
+            pending_state.now(),
+        ));
     }
-    let kind = if skips_canary(baseline(&stored).0, &service.spec) { UpdateKind::Back } else { kind };
+    let kind = if skips_canary(baseline(&stored).0, &service.spec) {
+        UpdateKind::Back
+    } else {
+        kind
+    };
     canary::put_updated(pending_state, random, &stored, service, kind)?;
     Ok(ControlReply::Done)
 }
 
 /// Such a change is an update even if it replaces no task, so that it fails if the port is closed.
 fn adds_route_port(before: &ServiceSpec, after: &ServiceSpec) -> bool {
-    let [old, new] =
-        [before, after].map(|spec| ServiceRoutes::from_labels(&spec.labels).unwrap_or_default().unwrap_or_default());
-    new.to_tasks().any(|route| old.to_tasks().all(|known| known.port != route.port))
+    let [old, new] = [before, after].map(|spec| {
+        ServiceRoutes::from_labels(&spec.labels)
+            .unwrap_or_default()
+            .unwrap_or_default()
+    });
+    new.to_tasks()
+        .any(|route| old.to_tasks().all(|known| known.port != route.port))
 }
 
 /// Promotes a service's canary at the user's request.
@@ -172,7 +200,11 @@ pub(crate) fn promote_service(
         );
         return Err(ControlError::new(ControlErrorKind::FailedPrecondition, text));
     }
-    check_version(pending_state, ObjectKey::Service(service.id), version.unwrap_or(service.meta.version))?;
+    check_version(
+        pending_state,
+        ObjectKey::Service(service.id),
+        version.unwrap_or(service.meta.version),
+    )?;
     let steps = canary::promote(pending_state.tables(), service.id, " by hand");
     execute_all(pending_state, random, steps);
     Ok(ControlReply::Done)
@@ -189,7 +221,9 @@ pub(super) fn preserve_list_order(requested: &mut ContainerSpec, current: &Conta
             current.clone_into(requested);
         }
     }
-    keep(&mut requested.env, &current.env, |entry| entry.split_once('=').map_or(entry, |(name, _)| name));
+    keep(&mut requested.env, &current.env, |entry| {
+        entry.split_once('=').map_or(entry, |(name, _)| name)
+    });
     keep(&mut requested.mounts, &current.mounts, |mount| &mount.target);
     keep(&mut requested.ulimits, &current.ulimits, |ulimit| &ulimit.name);
 }
@@ -202,7 +236,9 @@ fn keep_completed(current: &ServiceSpec, requested: &mut ServiceSpec) {
     }
     let mut task = requested.task.clone();
     task.placement.clone_from(&current.task.placement);
-    task.container.pull_credentials.clone_from(&current.task.container.pull_credentials);
+    task.container
+        .pull_credentials
+        .clone_from(&current.task.container.pull_credentials);
     let is_started = requested.labels.contains_key(COMPLETED) && !requested.is_stopped();
     let stays = task == current.task && requested.mode == current.mode && !is_started;
     for label in [COMPLETED, STOPPED] {
@@ -226,7 +262,11 @@ pub(super) fn only_stops_or_starts(before: &ServiceSpec, after: &ServiceSpec) ->
 
 fn copy_stopped(from: &ServiceSpec, to: &mut ServiceSpec) {
     to.labels.remove(STOPPED);
-    to.labels.extend(from.labels.get(STOPPED).map(|value| (STOPPED.to_owned(), value.clone())));
+    to.labels.extend(
+        from.labels
+            .get(STOPPED)
+            .map(|value| (STOPPED.to_owned(), value.clone())),
+    );
 }
 
 /// Returns whether an update changes at most the number of replicas, the counter that restarts the tasks, and the label
@@ -247,7 +287,12 @@ fn is_scaling_during_update(service: &Service, spec: &ServiceSpec) -> bool {
     let current = &service.spec;
     update_state(service) == Some(UpdateState::Updating)
         && spec.mode != current.mode
-        && *current == ServiceSpec { mode: current.mode.clone(), labels: current.labels.clone(), ..spec.clone() }
+        && *current
+            == ServiceSpec {
+                mode: current.mode.clone(),
+                labels: current.labels.clone(),
+                ..spec.clone()
+            }
 }
 
 /// Reruns an updated job. A scheduled job waits for its next run, unless the update is forced.
@@ -260,7 +305,9 @@ fn rerun_job(service: &mut Service, before: &ServiceSpec, version: Version) {
     let cron_state = service.cron_state.get_or_insert_default();
     let schedule_labels = |spec: &ServiceSpec| {
         let labels = spec.labels.iter().filter(|(key, _)| key.starts_with(SCHEDULE));
-        labels.map(|(key, value)| (key.clone(), value.clone())).collect::<Vec<_>>()
+        labels
+            .map(|(key, value)| (key.clone(), value.clone()))
+            .collect::<Vec<_>>()
     };
     if before.is_stopped() || schedule_labels(before) != schedule_labels(&service.spec) {
         // Compute the next run from now rather than from the last run.
@@ -271,7 +318,10 @@ fn rerun_job(service: &mut Service, before: &ServiceSpec, version: Version) {
 
 fn needs_acknowledgement(service: &Service) -> bool {
     let state = update_state(service);
-    matches!(state, Some(UpdateState::Paused | UpdateState::RollbackPaused | UpdateState::RollbackCompleted))
+    matches!(
+        state,
+        Some(UpdateState::Paused | UpdateState::RollbackPaused | UpdateState::RollbackCompleted)
+    )
 }
 
 fn roll_back(service: &mut Service, pending_state: &PendingState, rollback: Rollback) -> Result<(), ControlError> {
@@ -289,7 +339,11 @@ fn roll_back(service: &mut Service, pending_state: &PendingState, rollback: Roll
         copy_stopped(&service.spec, &mut spec);
     }
     // Tasks that have a version are taken to have its spec.
-    if service.previous_spec.take().is_some_and(|previous| previous.task != spec.task) {
+    if service
+        .previous_spec
+        .take()
+        .is_some_and(|previous| previous.task != spec.task)
+    {
         version = pending_state.version();
     }
     confine_for_author(pending_state, &mut spec);
@@ -301,7 +355,11 @@ fn roll_back(service: &mut Service, pending_state: &PendingState, rollback: Roll
     // A job is rerun rather than updated in place, so it has no update status.
     service.update_status = (!service.spec.mode.is_job()).then(|| UpdateStatus {
         abandoned_image,
-        ..UpdateStatus::new(UpdateState::RollbackStarted, "manually requested rollback", pending_state.now())
+        ..UpdateStatus::new(
+            UpdateState::RollbackStarted,
+            "manually requested rollback",
+            pending_state.now(),
+        )
     });
     Ok(())
 }

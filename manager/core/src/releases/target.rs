@@ -41,14 +41,21 @@ pub(super) fn resolve(
     let mut target = match &release.target {
         ReleaseTarget::Specs(specs) => {
             let actions = write_objects(pending, random, stack, specs)?;
-            Target { actions, ..of_specs(pending.tables(), stack, specs)? }
+            Target {
+                actions,
+                ..of_specs(pending.tables(), stack, specs)?
+            }
         }
         ReleaseTarget::Revision(number) => {
             let tables = pending.tables();
             let mut target = of_revision(tables, stack, *number)?;
             for spec in target.services.values_mut().flatten() {
                 if release.policy.keeps_secrets {
-                    keep_secrets(tables, tables.service_named(&spec.name).map(|service| &service.spec), spec);
+                    keep_secrets(
+                        tables,
+                        tables.service_named(&spec.name).map(|service| &service.spec),
+                        spec,
+                    );
                 }
                 check_not_removed(tables, spec)?;
             }
@@ -59,7 +66,9 @@ pub(super) fn resolve(
         if let Some(spec) = spec {
             confine_for_author(pending, spec);
         }
-        let Some(current) = pending.tables().service_named(name) else { continue };
+        let Some(current) = pending.tables().service_named(name) else {
+            continue;
+        };
         if current.spec.stack() != Some(stack) || current.spec.is_one_off() {
             let text = format!(
                 "name conflicts with an existing object: service {name} already exists outside stack {stack}; rename or remove one of them"
@@ -86,8 +95,10 @@ fn write_objects(
 ) -> Result<Vec<String>, ControlError> {
     let mut actions = Vec::new();
     for spec in &specs.networks {
-        let owner =
-            pending.tables().resolve_network(&spec.name).and_then(|network| network.spec.labels.get(STACK_LABEL));
+        let owner = pending
+            .tables()
+            .resolve_network(&spec.name)
+            .and_then(|network| network.spec.labels.get(STACK_LABEL));
         if owner.is_none_or(|owner| owner != stack) {
             create_network(pending, random, spec.clone())?;
             actions.push(format!("Creating network {}", spec.name));
@@ -100,7 +111,13 @@ fn write_objects(
             actions.push(format!("Creating {kind} {}", spec.name));
             continue;
         };
-        secrets::update_unguarded(pending, random, (*kind, &known.id.to_string()), known.meta.version, spec.clone())?;
+        secrets::update_unguarded(
+            pending,
+            random,
+            (*kind, &known.id.to_string()),
+            known.meta.version,
+            spec.clone(),
+        )?;
         if stored(pending).is_some_and(|object| object.id != known.id) {
             actions.push(format!("Updating {kind} {}", spec.name));
         }
@@ -118,9 +135,16 @@ fn of_specs(tables: &Tables, stack: &str, specs: &StackSpecs) -> Result<Target, 
         spec.labels.insert(STACK_LABEL.to_owned(), stack.to_owned());
         resolve_network_names(tables, &mut spec);
         for reference in &mut spec.task.container.secrets_and_configs {
-            let missing =
-                || invalid(format!("service {name}: {} {} not found: create it first", reference.kind, reference.name));
-            reference.id = tables.secret_or_config_named(reference.kind, &reference.name).ok_or_else(missing)?.id;
+            let missing = || {
+                invalid(format!(
+                    "service {name}: {} {} not found: create it first",
+                    reference.kind, reference.name
+                ))
+            };
+            reference.id = tables
+                .secret_or_config_named(reference.kind, &reference.name)
+                .ok_or_else(missing)?
+                .id;
         }
         if services.insert(name.clone(), Some(spec)).is_some() {
             return Err(invalid(format!("service {name} is listed twice: remove one of them")));
@@ -128,19 +152,33 @@ fn of_specs(tables: &Tables, stack: &str, specs: &StackSpecs) -> Result<Target, 
         hooks.insert(name.clone(), steps.clone());
     }
     if let Some(name) = specs.recreate.iter().find(|name| !services.contains_key(*name)) {
-        return Err(invalid(format!("service {name} is not in the release: add it, or remove it from Recreate")));
+        return Err(invalid(format!(
+            "service {name} is not in the release: add it, or remove it from Recreate"
+        )));
     }
     if let Some(spared) = &specs.prune {
-        for service in tables.stack_services(stack).filter(|service| !spared.contains(&service.spec.name)) {
+        for service in tables
+            .stack_services(stack)
+            .filter(|service| !spared.contains(&service.spec.name))
+        {
             services.entry(service.spec.name.clone()).or_default();
         }
     }
-    Ok(Target { origin: RevisionOrigin::Deploy, services, hooks, actions: Vec::new(), awaited: BTreeSet::new() })
+    Ok(Target {
+        origin: RevisionOrigin::Deploy,
+        services,
+        hooks,
+        actions: Vec::new(),
+        awaited: BTreeSet::new(),
+    })
 }
 
 fn of_revision(tables: &Tables, stack: &str, number: Option<u64>) -> Result<Target, ControlError> {
     let refuse = |problem: String| {
-        ControlError::new(ControlErrorKind::FailedPrecondition, format!("{problem}: see `shoal stack history {stack}`"))
+        ControlError::new(
+            ControlErrorKind::FailedPrecondition,
+            format!("{problem}: see `shoal stack history {stack}`"),
+        )
     };
     let revisions = tables.stack_revisions(stack);
     let is_whole = |revision: &StackRevision| tables.entries_of(revision.id).iter().all(|entry| entry.is_applied());
@@ -161,14 +199,23 @@ fn of_revision(tables: &Tables, stack: &str, number: Option<u64>) -> Result<Targ
         }
     };
     if !is_whole(&chosen) {
-        return Err(refuse(format!("revision {} was never applied in full, so choose another", chosen.number)));
+        return Err(refuse(format!(
+            "revision {} was never applied in full, so choose another",
+            chosen.number
+        )));
     }
     // A service's spec at that revision is the `before` of the next revision that changed it.
     let mut services = BTreeMap::new();
     for revision in revisions.iter().filter(|revision| revision.number >= chosen.number) {
         for entry in tables.entries_of(revision.id) {
-            let spec = if revision.id == chosen.id { &entry.after } else { &entry.before };
-            let spec = services.entry(entry.name.clone()).or_insert_with(|| spec.as_deref().cloned());
+            let spec = if revision.id == chosen.id {
+                &entry.after
+            } else {
+                &entry.before
+            };
+            let spec = services
+                .entry(entry.name.clone())
+                .or_insert_with(|| spec.as_deref().cloned());
             // The service may have been stopped between the two revisions.
             if let Some(spec) = spec
                 && revision.id != chosen.id

@@ -26,7 +26,9 @@ pub(crate) fn list(
     let active = views.iter_mut().filter(|view| view.revision.state.is_active());
     for (entry, status) in active.flat_map(|view| &mut view.entries) {
         if entry.is_applied()
-            && let Some(service) = tables.service_named(&entry.name).filter(|service| service.canary.is_some())
+            && let Some(service) = tables
+                .service_named(&entry.name)
+                .filter(|service| service.canary.is_some())
             && let Some(update) = with_evidence(service).update_status
         {
             *status = update.text();
@@ -41,16 +43,25 @@ pub(super) fn find(tables: &Tables, stack: &str, number: u64) -> Result<Arc<Stac
         let text = format!("stack {stack} has no revision {number}: see `shoal stack history {stack}`");
         ControlError::new(ControlErrorKind::NotFound, text)
     };
-    tables.stack_revisions(stack).into_iter().find(|revision| revision.number == number).ok_or_else(missing)
+    tables
+        .stack_revisions(stack)
+        .into_iter()
+        .find(|revision| revision.number == number)
+        .ok_or_else(missing)
 }
 
 /// Describes a revision, with its entries in the order of their dependencies.
 pub(super) fn of(tables: &Tables, revision: &StackRevision) -> RevisionView {
     let with_status = |entry: Arc<RevisionEntry>| (RevisionEntry::clone(&entry), status(tables, revision, &entry));
     let entries: Vec<_> = in_order(tables, revision).into_iter().map(with_status).collect();
-    let attachments = entries.iter().flat_map(|(entry, _)| entry.specs()).flat_map(|spec| &spec.task.networks);
+    let attachments = entries
+        .iter()
+        .flat_map(|(entry, _)| entry.specs())
+        .flat_map(|spec| &spec.task.networks);
     let with_name = |target: &String| Some((target.clone(), tables.resolve_network(target)?.spec.name.clone()));
-    let networks = attachments.filter_map(|attachment| with_name(&attachment.target)).collect();
+    let networks = attachments
+        .filter_map(|attachment| with_name(&attachment.target))
+        .collect();
     RevisionView {
         revision: revision.clone(),
         entries,
@@ -86,16 +97,28 @@ fn status(tables: &Tables, revision: &StackRevision, entry: &RevisionEntry) -> S
 
 /// Sorts the entries topologically, by a depth-first search.
 fn in_order(tables: &Tables, revision: &StackRevision) -> Vec<Arc<RevisionEntry>> {
-    let mut open: Vec<_> = tables.entries_of(revision.id).into_iter().rev().map(|entry| (entry, false)).collect();
+    let mut open: Vec<_> = tables
+        .entries_of(revision.id)
+        .into_iter()
+        .rev()
+        .map(|entry| (entry, false))
+        .collect();
     let mut seen = BTreeSet::new();
     let mut sorted = Vec::new();
     while let Some((entry, is_expanded)) = open.pop() {
         if is_expanded {
             sorted.push(entry);
         } else if seen.insert(entry.id) {
-            let needed = entry.after.as_ref().and_then(|spec| spec.dependencies().ok()).unwrap_or_default();
+            let needed = entry
+                .after
+                .as_ref()
+                .and_then(|spec| spec.dependencies().ok())
+                .unwrap_or_default();
             open.push((entry, true));
-            let needed = needed.iter().rev().filter_map(|(name, _)| tables.entry_named(revision.id, name));
+            let needed = needed
+                .iter()
+                .rev()
+                .filter_map(|(name, _)| tables.entry_named(revision.id, name));
             open.extend(needed.map(|entry| (Arc::clone(entry), false)));
         }
     }

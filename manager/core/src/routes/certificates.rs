@@ -53,7 +53,10 @@ impl Agenda {
     }
 
     fn is_cleanup_due(&mut self, certificate: &Certificate, now: Timestamp) -> bool {
-        certificate.challenge_record.as_ref().is_some_and(|record| self.is_due(record.remove_at, now))
+        certificate
+            .challenge_record
+            .as_ref()
+            .is_some_and(|record| self.is_due(record.remove_at, now))
     }
 }
 
@@ -89,8 +92,15 @@ pub fn decide(tables: &Tables, now: Timestamp) -> Agenda {
             agenda.due.push((Action::CheckRenewal, certificate));
         }
     }
-    for certificate in tables.certificates().filter(|certificate| !wanted.contains_key(&certificate.subject)) {
-        let expiry = certificate.issued.as_ref().map(|issued| issued.not_after).unwrap_or_default();
+    for certificate in tables
+        .certificates()
+        .filter(|certificate| !wanted.contains_key(&certificate.subject))
+    {
+        let expiry = certificate
+            .issued
+            .as_ref()
+            .map(|issued| issued.not_after)
+            .unwrap_or_default();
         let is_needed = match &certificate.subject {
             CertificateSubject::Host(_) => !agenda.is_due(expiry.max(certificate.meta.updated_at + ORDER_WINDOW), now),
             CertificateSubject::SwarmCa => true,
@@ -109,9 +119,13 @@ pub fn decide(tables: &Tables, now: Timestamp) -> Agenda {
 
 /// Returns the last change of the swarm's settings, or of a secret that they name.
 fn settings_version(tables: &Tables) -> Version {
-    let Some(cluster) = tables.cluster() else { return Version::default() };
+    let Some(cluster) = tables.cluster() else {
+        return Version::default();
+    };
     let secrets = Credential::all(&cluster.spec.labels).filter_map(|(name, _)| swarm_secret(tables, name).ok());
-    secrets.map(|secret| secret.meta.version).fold(cluster.meta.version, Ord::max)
+    secrets
+        .map(|secret| secret.meta.version)
+        .fold(cluster.meta.version, Ord::max)
 }
 
 /// Returns whether new settings may be the fix for the last failure: for a server that could not be used, for a refused
@@ -135,7 +149,11 @@ fn wanted(tables: &Tables) -> BTreeMap<CertificateSubject, &str> {
             Some(CertificateSource::Secret(_) | CertificateSource::Acme(None)) | None => continue,
         };
         let is_ready = |stored: &Certificate| stored.issuer == issuer && stored.issued.is_some();
-        let name = if issuer.is_empty() { host.clone() } else { certified_name(tables, host) };
+        let name = if issuer.is_empty() {
+            host.clone()
+        } else {
+            certified_name(tables, host)
+        };
         let has_challenge = issuer.is_empty() || !name.starts_with('*') || has_provider(tables, &name);
         if has_challenge && tables.certificate_of(&needed).is_some_and(|stored| is_ready(stored)) {
             wanted.insert(CertificateSubject::Host(name), issuer);
@@ -154,9 +172,17 @@ pub fn starting_point(tables: &Tables, subject: &CertificateSubject, issuer: &st
         (Some(stored), _) if stored.issuer == issuer => Certificate::clone(stored),
         (Some(stored), CertificateSubject::Host(_)) => {
             let challenge_record = stored.challenge_record.clone();
-            Certificate { meta: stored.meta, issued: stored.issued.clone(), challenge_record, ..fresh }
+            Certificate {
+                meta: stored.meta,
+                issued: stored.issued.clone(),
+                challenge_record,
+                ..fresh
+            }
         }
-        (Some(stored), _) => Certificate { meta: stored.meta, ..fresh },
+        (Some(stored), _) => Certificate {
+            meta: stored.meta,
+            ..fresh
+        },
         (None, _) => fresh,
     }
 }
@@ -185,7 +211,9 @@ fn has_failed_test(certificate: &Certificate) -> bool {
 pub fn record_test(tables: &Tables, certificate: &mut Certificate, result: SelfTest) -> bool {
     let has_failed_before = has_failed_test(certificate);
     certificate.self_test = Some(result);
-    let can_pass = tables.certificates().any(|other| other.self_test == Some(SelfTest::Passed));
+    let can_pass = tables
+        .certificates()
+        .any(|other| other.self_test == Some(SelfTest::Passed));
     result != SelfTest::Passed && can_pass && !has_failed_before
 }
 
@@ -237,7 +265,11 @@ fn within_rate_limit(certificate: &Certificate, at: Timestamp) -> Timestamp {
 /// another.
 pub fn record_success(certificate: &mut Certificate, issued: Issued, now: Timestamp) {
     let is_host = matches!(certificate.subject, CertificateSubject::Host(_));
-    certificate.renew_at = if is_host { now + issued.not_after.since(now) * 2 / 3 } else { issued.not_after };
+    certificate.renew_at = if is_host {
+        now + issued.not_after.since(now) * 2 / 3
+    } else {
+        issued.not_after
+    };
     certificate.check_at = (is_host && !certificate.issuer.is_empty()).then_some(now);
     certificate.issued = Some(issued);
     certificate.order = None;

@@ -30,7 +30,10 @@ impl ExternalAccount {
         if id.is_empty() || id.contains(char::is_whitespace) || key.is_empty() {
             return Err("it must be one line, KEY_ID:HMAC_KEY, with the key in Base64".to_owned());
         }
-        Ok(Self { id: id.to_owned(), key: key.into() })
+        Ok(Self {
+            id: id.to_owned(),
+            key: key.into(),
+        })
     }
 }
 
@@ -58,7 +61,9 @@ impl Credential {
 
 pub(crate) fn swarm_secret<'a>(tables: &'a Tables, name: &str) -> Result<&'a SecretOrConfig, String> {
     let found = tables.secret_or_config_named(SecretOrConfigKind::Secret, name);
-    found.map(AsRef::as_ref).ok_or_else(|| format!("secret {name:?} was not found: create it first"))
+    found
+        .map(AsRef::as_ref)
+        .ok_or_else(|| format!("secret {name:?} was not found: create it first"))
 }
 
 fn read<T>(secret: &SecretOrConfigSpec, parse: fn(&[u8]) -> Result<T, String>) -> Result<T, String> {
@@ -78,13 +83,16 @@ fn read<T>(secret: &SecretOrConfigSpec, parse: fn(&[u8]) -> Result<T, String>) -
 /// Fails with a message for the user if its secret is unusable.
 pub fn external_account(tables: &Tables) -> Result<Option<ExternalAccount>, String> {
     let name = tables.cluster().and_then(|cluster| cluster.spec.labels.get(ACME_EAB));
-    name.map(|name| read(&swarm_secret(tables, name)?.spec, ExternalAccount::parse)).transpose()
+    name.map(|name| read(&swarm_secret(tables, name)?.spec, ExternalAccount::parse))
+        .transpose()
 }
 
 /// Returns whether the host's certificate is obtained by DNS-01.
 #[must_use]
 pub fn has_provider(tables: &Tables, host: &str) -> bool {
-    tables.cluster().is_some_and(|cluster| provider_secret(&cluster.spec.labels, host).is_some())
+    tables
+        .cluster()
+        .is_some_and(|cluster| provider_secret(&cluster.spec.labels, host).is_some())
 }
 
 /// Returns the provider of the host's domain. It also writes the records that the host's CNAMEs lead to.
@@ -92,8 +100,13 @@ pub fn has_provider(tables: &Tables, host: &str) -> bool {
 /// # Errors
 /// Fails with a message for the user if there is none, or if its secret is unusable.
 pub fn provider(tables: &Tables, host: &str) -> Result<Provider, String> {
-    let name = tables.cluster().and_then(|cluster| provider_secret(&cluster.spec.labels, host));
-    read(&swarm_secret(tables, name.ok_or_else(|| no_provider(host))?)?.spec, Provider::parse)
+    let name = tables
+        .cluster()
+        .and_then(|cluster| provider_secret(&cluster.spec.labels, host));
+    read(
+        &swarm_secret(tables, name.ok_or_else(|| no_provider(host))?)?.spec,
+        Provider::parse,
+    )
 }
 
 pub(crate) fn no_provider(host: &str) -> String {

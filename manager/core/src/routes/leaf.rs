@@ -38,11 +38,19 @@ impl Leaf {
     pub(crate) fn without_key(pem: &[u8]) -> Result<Self, String> {
         // The parser's errors can quote the file.
         let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text::pem(pem).as_bytes()).collect();
-        let der = chain.ok().and_then(|chain| chain.into_iter().next()).ok_or("it has no valid chain in PEM")?;
+        let der = chain
+            .ok()
+            .and_then(|chain| chain.into_iter().next())
+            .ok_or("it has no valid chain in PEM")?;
         let (_, parsed) =
             x509_parser::parse_x509_certificate(&der).map_err(|error| format!("invalid certificate: {error}"))?;
         let mut names = Vec::new();
-        for name in parsed.subject_alternative_name().iter().flatten().flat_map(|list| &list.value.general_names) {
+        for name in parsed
+            .subject_alternative_name()
+            .iter()
+            .flatten()
+            .flat_map(|list| &list.value.general_names)
+        {
             if let GeneralName::DNSName(name) = name {
                 names.push(name.escape_debug().to_string());
             }
@@ -50,7 +58,12 @@ impl Leaf {
         let timestamp = |time: ASN1Time| Timestamp(time.timestamp().saturating_mul(1_000_000_000));
         let not_before = timestamp(parsed.validity().not_before);
         let not_after = timestamp(parsed.validity().not_after);
-        Ok(Self { der, names, not_before, not_after })
+        Ok(Self {
+            der,
+            names,
+            not_before,
+            not_after,
+        })
     }
 
     /// Returns whether a client would accept the certificate for the host, which may be a wildcard. Any certificate
@@ -59,7 +72,9 @@ impl Leaf {
         if host == Route::CATCH_ALL {
             return true;
         }
-        let Ok(name) = ServerName::try_from(host.replace('*', "any")) else { return false };
+        let Ok(name) = ServerName::try_from(host.replace('*', "any")) else {
+            return false;
+        };
         ParsedCertificate::try_from(&self.der)
             .is_ok_and(|leaf| rustls::client::verify_server_name(&leaf, &name).is_ok())
     }
@@ -76,7 +91,10 @@ impl Leaf {
                 "the certificate has no subject alternative name for {host}, and clients ignore its common name"
             ))
         } else {
-            Err(format!("the certificate is for {}, and not for {host}", self.names.join(", ")))
+            Err(format!(
+                "the certificate is for {}, and not for {host}",
+                self.names.join(", ")
+            ))
         }
     }
 }

@@ -57,20 +57,30 @@ pub(crate) fn named_object<'a>(
 ) -> Option<&'a Arc<SecretOrConfig>> {
     let own = service.stack().and_then(|stack| {
         let found = tables.secret_or_config_named(kind, &format!("{stack}_{name}"))?;
-        found.spec.labels.get(STACK_LABEL).is_none_or(|owner| owner == stack).then_some(found)
+        found
+            .spec
+            .labels
+            .get(STACK_LABEL)
+            .is_none_or(|owner| owner == stack)
+            .then_some(found)
     });
     own.or_else(|| tables.secret_or_config_named(kind, name))
 }
 
 pub(crate) fn default_error_page(tables: &Tables) -> Option<&Arc<SecretOrConfig>> {
-    let name = tables.route_defaults().get(ROUTE_ERROR_PAGE).filter(|name| *name != "off")?;
+    let name = tables
+        .route_defaults()
+        .get(ROUTE_ERROR_PAGE)
+        .filter(|name| *name != "off")?;
     tables.secret_or_config_named(SecretOrConfigKind::Config, name)
 }
 
 /// Finds the service that `forward-auth` names. Services come and go while routes name them, so the allowance of a
 /// deployer's route is checked here too.
 pub(crate) fn named_service<'a>(tables: &'a Tables, user: &ServiceSpec, name: &str) -> Option<&'a Arc<Service>> {
-    let Some(stack) = user.stack() else { return tables.service_named(name) };
+    let Some(stack) = user.stack() else {
+        return tables.service_named(name);
+    };
     let is_own = |service: &&Arc<Service>| service.spec.stack() == Some(stack);
     let may_use = |service: &&Arc<Service>| {
         is_own(service)
@@ -90,7 +100,9 @@ pub fn sign_in_service<'a>(
     user: &ServiceSpec,
     auth: &ForwardAuth,
 ) -> Result<&'a Arc<Service>, String> {
-    let ForwardAuth { service: name, port, .. } = auth;
+    let ForwardAuth {
+        service: name, port, ..
+    } = auth;
     let Some(service) = named_service(tables, user, name) else {
         let mut problem = format!("the sign-in service {name} was not found: deploy it, or correct the name");
         if let Some(stack) = user.stack()
@@ -100,9 +112,14 @@ pub fn sign_in_service<'a>(
         }
         return Err(problem);
     };
-    if tables.route_spec(service.id).is_some_and(|its| its.to_tasks().any(|route| route.port == *port)) {
+    if tables
+        .route_spec(service.id)
+        .is_some_and(|its| its.to_tasks().any(|route| route.port == *port))
+    {
         Ok(service)
     } else {
-        Err(format!("the sign-in service {name} has no route to port {port}: give it one, or correct the port"))
+        Err(format!(
+            "the sign-in service {name} has no route to port {port}: give it one, or correct the port"
+        ))
     }
 }

@@ -28,7 +28,11 @@ pub fn certificate_status(
 ) -> Option<CertificateStatus> {
     let source = certificate_source(tables, host)?;
     let uses_acme = matches!(source, CertificateSource::Acme(_));
-    let name = if uses_acme { certified_name(tables, host) } else { host.to_owned() };
+    let name = if uses_acme {
+        certified_name(tables, host)
+    } else {
+        host.to_owned()
+    };
     let stored = tables.certificate_of(&CertificateSubject::Host(name.clone()));
     let mut not_after = served_certificate(tables, host).map(|issued| issued.not_after);
     let mut next_attempt = stored.map(|stored| stored.renew_at.max(stored.retry_at).max(now));
@@ -49,7 +53,10 @@ pub fn certificate_status(
             "acme"
         }
         CertificateSource::Acme(Some(acme)) => {
-            if let Some(account) = tables.certificate_of(&acme.subject()).filter(|account| !account.error.is_empty()) {
+            if let Some(account) = tables
+                .certificate_of(&acme.subject())
+                .filter(|account| !account.error.is_empty())
+            {
                 problem = format!("failed to create an account at {}: {}", account.issuer, account.error);
                 next_attempt = Some(account.retry_at);
             }
@@ -78,5 +85,11 @@ pub fn certificate_status(
         Some(at) if at < now + CERTIFICATE_EXPIRY_NOTICE && !problem.is_empty() => "expiring",
         Some(_) => "valid",
     };
-    Some(CertificateStatus { source, state, not_after, next_attempt, problem })
+    Some(CertificateStatus {
+        source,
+        state,
+        not_after,
+        next_attempt,
+        problem,
+    })
 }

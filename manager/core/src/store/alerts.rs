@@ -62,8 +62,13 @@ impl Tables {
         id: ProblemId,
         record: Option<Arc<ProblemRecord>>,
     ) -> Option<Arc<ProblemRecord>> {
-        let entry =
-            |record: &ProblemRecord| (record.problem.key(), Reverse(record.end.map_or(NEVER, |end| end.at)), id);
+        let entry = |record: &ProblemRecord| {
+            (
+                record.problem.key(),
+                Reverse(record.end.map_or(NEVER, |end| end.at)),
+                id,
+            )
+        };
         if let Some(before) = self.alerts.records.get(&id) {
             self.alerts.records_by_key.remove(&entry(before));
         }

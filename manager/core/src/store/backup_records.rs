@@ -45,8 +45,13 @@ impl Tables {
 
     /// Returns the jobs in which the node takes part, queued ones too.
     pub(crate) fn node_data_jobs(&self, node: NodeId) -> impl Iterator<Item = (&BackupRecord, &DataJob)> {
-        let from = self.backup_records.by_node.iter_from((node, BackupRecordId::from_random(0)));
-        let objects = from.take_while(move |(key, _)| key.0 == node).map(|(_, object)| &**object);
+        let from = self
+            .backup_records
+            .by_node
+            .iter_from((node, BackupRecordId::from_random(0)));
+        let objects = from
+            .take_while(move |(key, _)| key.0 == node)
+            .map(|(_, object)| &**object);
         let jobs = objects.flat_map(|object| object.jobs.iter().map(move |job| (object, job)));
         jobs.filter(move |(_, job)| job.nodes().any(|its| its == node))
     }
@@ -57,7 +62,11 @@ impl Tables {
         id: BackupRecordId,
         object: Option<Arc<BackupRecord>>,
     ) -> Option<Arc<BackupRecord>> {
-        let BackupRecords { by_id, by_slot, by_node } = &mut self.backup_records;
+        let BackupRecords {
+            by_id,
+            by_slot,
+            by_node,
+        } = &mut self.backup_records;
         let before = by_id.remove(&id);
         if let Some(before) = &before {
             by_slot.remove(&(fold_case(&before.service), before.slot));

@@ -55,7 +55,10 @@ impl Change {
     }
 
     pub(super) fn creation<T: Object>(object: &Arc<T>) -> Self {
-        T::change(Difference { before: None, after: Some(object.clone()) })
+        T::change(Difference {
+            before: None,
+            after: Some(object.clone()),
+        })
     }
 
     /// Orders the changes of a log entry: removals first, to free names, and then each object after those that it
@@ -110,14 +113,22 @@ impl<T: Object> AnyDifference for Difference<T> {
     fn until(&self, tables: &Tables) -> Option<Change> {
         let after = T::get(tables, self.id(T::id)?).cloned();
         let has_object = self.before.is_some() || after.is_some();
-        has_object.then(|| T::change(Difference { before: self.before.clone(), after }))
+        has_object.then(|| {
+            T::change(Difference {
+                before: self.before.clone(),
+                after,
+            })
+        })
     }
 
     fn write(&self, tables: &Tables) -> Write {
         let before = self.before.as_deref();
         match &self.after {
             Some(after) => T::write(tables, before, after),
-            None => Write::Remove { key: self.key(), expected: before.map(|object| object.meta().version) },
+            None => Write::Remove {
+                key: self.key(),
+                expected: before.map(|object| object.meta().version),
+            },
         }
     }
 }
@@ -129,13 +140,19 @@ impl Tables {
         meta.version = stamp.version;
         meta.updated_at = stamp.at;
         let before = T::set(self, object.id(), Some(object.clone()));
-        T::change(Difference { before, after: Some(object) })
+        T::change(Difference {
+            before,
+            after: Some(object),
+        })
     }
 
     /// Removes an object. Returns `None` if it does not exist.
     pub(super) fn take<T: Object>(&mut self, id: T::Id) -> Option<Change> {
         let before = T::set(self, id, None)?;
-        Some(T::change(Difference { before: Some(before), after: None }))
+        Some(T::change(Difference {
+            before: Some(before),
+            after: None,
+        }))
     }
 }
 

@@ -115,8 +115,13 @@ impl TaskRecord {
     /// Creates a record, omitting the spec if the service in `tables` has it.
     #[must_use]
     pub fn new(task: &Task, tables: &Tables) -> Self {
-        let shared = tables.service(task.service).is_some_and(|service| is_spec_of(service, task));
-        Self { spec: (!shared).then(|| task.spec.clone()), ..Self::without_spec(task) }
+        let shared = tables
+            .service(task.service)
+            .is_some_and(|service| is_spec_of(service, task));
+        Self {
+            spec: (!shared).then(|| task.spec.clone()),
+            ..Self::without_spec(task)
+        }
     }
 
     /// Creates a record without the spec, which is stored elsewhere.
@@ -174,7 +179,10 @@ fn is_spec_of(service: &Service, task: &Task) -> bool {
     let current = service.spec_version == task.spec_version && service.spec.task == *task.spec;
     let previous = || {
         service.previous_spec_version == Some(task.spec_version)
-            && service.previous_spec.as_ref().is_some_and(|spec| spec.task == *task.spec)
+            && service
+                .previous_spec
+                .as_ref()
+                .is_some_and(|spec| spec.task == *task.spec)
     };
     current || previous()
 }
@@ -203,9 +211,22 @@ impl TaskPatch {
             generic,
         } = before;
         let same = (id, spec_version, service, slot, job_iteration, failures)
-            == (&after.id, &after.spec_version, &after.service, &after.slot, &after.job_iteration, &after.failures)
+            == (
+                &after.id,
+                &after.spec_version,
+                &after.service,
+                &after.slot,
+                &after.job_iteration,
+                &after.failures,
+            )
             && (spec, service_name, service_labels, host_ports, generic)
-                == (&after.spec, &after.service_name, &after.service_labels, &after.host_ports, &after.generic);
+                == (
+                    &after.spec,
+                    &after.service_name,
+                    &after.service_labels,
+                    &after.host_ports,
+                    &after.generic,
+                );
         if !same || (node.is_some() && after.node.is_none()) {
             return None;
         }
@@ -242,8 +263,15 @@ impl Tables {
         if command.writes.iter().any(|write| write.is_stale(self)) {
             return Vec::new();
         }
-        let stamp = Stamp { version: Version(index), at: command.at };
-        command.writes.into_iter().filter_map(|write| write.apply(self, stamp)).collect()
+        let stamp = Stamp {
+            version: Version(index),
+            at: command.at,
+        };
+        command
+            .writes
+            .into_iter()
+            .filter_map(|write| write.apply(self, stamp))
+            .collect()
     }
 
     /// Applies the changes that the leader precomputed for the command at `index`. The result equals that of `apply`.

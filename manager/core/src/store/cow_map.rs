@@ -42,7 +42,11 @@ type Position = (usize, usize);
 
 impl<K, V> Default for CowMap<K, V> {
     fn default() -> Self {
-        Self { chunks: VecDeque::new(), len: 0, recent: RecentChunk::default() }
+        Self {
+            chunks: VecDeque::new(),
+            len: 0,
+            recent: RecentChunk::default(),
+        }
     }
 }
 
@@ -115,7 +119,10 @@ impl<K: Ord + Clone, V: Clone> CowMap<K, V> {
 
     /// Iterates over all entries in order.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
-        self.chunks.iter().flat_map(|chunk| chunk.entries.iter()).map(|(key, value)| (key, value))
+        self.chunks
+            .iter()
+            .flat_map(|chunk| chunk.entries.iter())
+            .map(|(key, value)| (key, value))
     }
 
     pub(super) fn keys(&self) -> impl Iterator<Item = &K> {
@@ -129,9 +136,15 @@ impl<K: Ord + Clone, V: Clone> CowMap<K, V> {
     /// Iterates in order over the entries from `key` onward.
     pub(super) fn iter_from(&self, key: K) -> impl Iterator<Item = (&K, &V)> {
         let (chunk, offset) = self.find(&key).unwrap_or_else(|missed| missed);
-        let first_chunk = self.chunks.get(chunk).into_iter().flat_map(move |chunk| &chunk.entries[offset..]);
+        let first_chunk = self
+            .chunks
+            .get(chunk)
+            .into_iter()
+            .flat_map(move |chunk| &chunk.entries[offset..]);
         let rest = self.chunks.range((chunk + 1).min(self.chunks.len())..);
-        first_chunk.chain(rest.flat_map(|chunk| chunk.entries.iter())).map(|(key, value)| (key, value))
+        first_chunk
+            .chain(rest.flat_map(|chunk| chunk.entries.iter()))
+            .map(|(key, value)| (key, value))
     }
 
     /// Returns the position of a key, or `Err` with the position where it belongs.
@@ -142,13 +155,28 @@ impl<K: Ord + Clone, V: Clone> CowMap<K, V> {
             chunk = self.chunks.partition_point(has_begun).saturating_sub(1);
             self.recent.0.store(chunk, Ordering::Relaxed);
         }
-        let Some(found) = self.chunks.get(chunk) else { return Err((0, 0)) };
+        let Some(found) = self.chunks.get(chunk) else {
+            return Err((0, 0));
+        };
         // A jump search has no dependent memory loads, so it takes half the time of a binary search.
         const JUMP: usize = CHUNK_ENTRIES.isqrt();
-        let passed = found.entries.chunks_exact(JUMP).take_while(|part| part[JUMP - 1].0 < *key).count() * JUMP;
-        let offset = passed + found.entries[passed..].iter().take_while(|(other, _)| other < key).count();
+        let passed = found
+            .entries
+            .chunks_exact(JUMP)
+            .take_while(|part| part[JUMP - 1].0 < *key)
+            .count()
+            * JUMP;
+        let offset = passed
+            + found.entries[passed..]
+                .iter()
+                .take_while(|(other, _)| other < key)
+                .count();
         let is_there = found.entries.get(offset).is_some_and(|(other, _)| other == key);
-        if is_there { Ok((chunk, offset)) } else { Err((chunk, offset)) }
+        if is_there {
+            Ok((chunk, offset))
+        } else {
+            Err((chunk, offset))
+        }
     }
 
     fn at(&mut self, (chunk, offset): Position) -> &mut V {
@@ -158,15 +186,27 @@ impl<K: Ord + Clone, V: Clone> CowMap<K, V> {
     /// Inserts an entry at the position that [`CowMap::find`] returned, and returns its final position.
     fn add(&mut self, (mut chunk, mut offset): Position, key: K, value: V) -> Position {
         self.len += 1;
-        let is_full = self.chunks.get(chunk).is_none_or(|found| found.entries.len() >= CHUNK_ENTRIES);
+        let is_full = self
+            .chunks
+            .get(chunk)
+            .is_none_or(|found| found.entries.len() >= CHUNK_ENTRIES);
         if is_full && chunk + 1 >= self.chunks.len() && (offset == CHUNK_ENTRIES || self.chunks.is_empty()) {
             // Start a new chunk instead of splitting, so that sequential keys fill their chunks completely.
-            self.chunks.push_back(Chunk { from: key.clone(), entries: Arc::new(vec![(key, value)]) });
+            self.chunks.push_back(Chunk {
+                from: key.clone(),
+                entries: Arc::new(vec![(key, value)]),
+            });
             return (self.chunks.len() - 1, 0);
         }
         if is_full {
             let upper = Arc::make_mut(&mut self.chunks[chunk].entries).split_off(CHUNK_ENTRIES / 2);
-            self.chunks.insert(chunk + 1, Chunk { from: upper[0].0.clone(), entries: Arc::new(upper) });
+            self.chunks.insert(
+                chunk + 1,
+                Chunk {
+                    from: upper[0].0.clone(),
+                    entries: Arc::new(upper),
+                },
+            );
             if offset > CHUNK_ENTRIES / 2 {
                 (chunk, offset) = (chunk + 1, offset - CHUNK_ENTRIES / 2);
             }
@@ -196,9 +236,16 @@ impl<K: Ord + Clone, V: Clone> FromIterator<(K, V)> for CowMap<K, V> {
         let chunks = std::iter::from_fn(|| {
             let entries: Vec<(K, V)> = rest.by_ref().take(CHUNK_ENTRIES).collect();
             let from = entries.first()?.0.clone();
-            Some(Chunk { from, entries: Arc::new(entries) })
+            Some(Chunk {
+                from,
+                entries: Arc::new(entries),
+            })
         });
-        Self { chunks: chunks.collect(), len, recent: RecentChunk::default() }
+        Self {
+            chunks: chunks.collect(),
+            len,
+            recent: RecentChunk::default(),
+        }
     }
 }
 

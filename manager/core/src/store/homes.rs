@@ -37,7 +37,10 @@ fn links(spec: &ServiceSpec) -> Vec<Link> {
         links.push(Link::PathsOfStack(spec.stack().unwrap_or_default().to_owned()));
     }
     if let Some(group) = named_group(spec) {
-        links.push(Link::Named { stack: spec.stack().unwrap_or_default().to_owned(), group: group.to_owned() });
+        links.push(Link::Named {
+            stack: spec.stack().unwrap_or_default().to_owned(),
+            group: group.to_owned(),
+        });
     }
     links
 }
@@ -79,13 +82,18 @@ impl Tables {
     }
 
     pub(crate) fn stack_homes<'a>(&'a self, stack: &'a str) -> impl Iterator<Item = &'a Arc<Home>> {
-        let from = self.homes.by_stack.iter_from((stack.to_owned(), HomeId::from_random(0)));
-        from.take_while(move |(key, ())| key.0 == stack).filter_map(|(key, ())| self.home(key.1))
+        let from = self
+            .homes
+            .by_stack
+            .iter_from((stack.to_owned(), HomeId::from_random(0)));
+        from.take_while(move |(key, ())| key.0 == stack)
+            .filter_map(|(key, ())| self.home(key.1))
     }
 
     pub(crate) fn node_homes(&self, node: NodeId) -> impl Iterator<Item = &Arc<Home>> {
         let from = self.homes.by_node.iter_from((node, HomeId::from_random(0)));
-        from.take_while(move |(key, ())| key.0 == node).filter_map(|(key, ())| self.home(key.1))
+        from.take_while(move |(key, ())| key.0 == node)
+            .filter_map(|(key, ())| self.home(key.1))
     }
 
     /// Returns whether any service has the label `shoal.home=true`.
@@ -97,8 +105,14 @@ impl Tables {
     pub(crate) fn linked_services(&self, spec: &ServiceSpec) -> Vec<&Arc<Service>> {
         let mut services = Vec::new();
         for link in links(spec) {
-            let from = self.homes.services_by_link.iter_from((link.clone(), ServiceId::from_random(0)));
-            services.extend(from.take_while(|(key, ())| key.0 == link).filter_map(|(key, ())| self.service(key.1)));
+            let from = self
+                .homes
+                .services_by_link
+                .iter_from((link.clone(), ServiceId::from_random(0)));
+            services.extend(
+                from.take_while(|(key, ())| key.0 == link)
+                    .filter_map(|(key, ())| self.service(key.1)),
+            );
         }
         services
     }
@@ -106,14 +120,27 @@ impl Tables {
     /// Returns the services that join namespaces of the service with this name, which may not exist.
     pub(crate) fn namespace_joiners(&self, owner: &str) -> Vec<&Arc<Service>> {
         let link = Link::NamespacesOf(fold_case(owner));
-        let from = self.homes.services_by_link.iter_from((link.clone(), ServiceId::from_random(0)));
-        let linked = from.take_while(|(key, ())| key.0 == link).filter_map(|(key, ())| self.service(key.1));
-        linked.filter(|service| !service.spec.name.eq_ignore_ascii_case(owner)).collect()
+        let from = self
+            .homes
+            .services_by_link
+            .iter_from((link.clone(), ServiceId::from_random(0)));
+        let linked = from
+            .take_while(|(key, ())| key.0 == link)
+            .filter_map(|(key, ())| self.service(key.1));
+        linked
+            .filter(|service| !service.spec.name.eq_ignore_ascii_case(owner))
+            .collect()
     }
 
     /// Sets or removes a home and returns the previous value.
     pub(super) fn set_home(&mut self, id: HomeId, home: Option<Arc<Home>>) -> Option<Arc<Home>> {
-        let Homes { by_id, by_service, by_stack, by_node, .. } = &mut self.homes;
+        let Homes {
+            by_id,
+            by_service,
+            by_stack,
+            by_node,
+            ..
+        } = &mut self.homes;
         let before = by_id.remove(&id);
         if let Some(before) = &before {
             by_service.release(&fold_case(&before.service), &id);

@@ -54,7 +54,10 @@ impl TaskIndex {
     /// Builds empty indexes in bulk. It is equivalent to calling `update` for each task, but faster.
     pub(super) fn fill(&mut self, tasks: &[Arc<Task>]) {
         fn index_by<K: Ord + Clone>(tasks: &[Arc<Task>], key: Key<K>) -> CowMap<K, Arc<Task>> {
-            tasks.iter().filter_map(|task| Some((key(task)?, Arc::clone(task)))).collect()
+            tasks
+                .iter()
+                .filter_map(|task| Some((key(task)?, Arc::clone(task))))
+                .collect()
         }
         self.slots = index_by(tasks, |task| Some(((task.service, Slot::of(task)), task.id)));
         self.slot_status = SlotStatusIndex::build(&self.slots);
@@ -63,15 +66,32 @@ impl TaskIndex {
         self.unplaced = index_by(tasks, if_unplaced);
         self.leaving = index_by(tasks, if_leaving);
         self.leased = index_by(tasks, if_leased);
-        self.by_node = tasks.iter().filter_map(|task| Some(((task.node?, task.id), ()))).collect();
-        for (task, node) in tasks.iter().filter(|task| occupies(task)).filter_map(|task| Some((task, task.node?))) {
+        self.by_node = tasks
+            .iter()
+            .filter_map(|task| Some(((task.node?, task.id), ())))
+            .collect();
+        for (task, node) in tasks
+            .iter()
+            .filter(|task| occupies(task))
+            .filter_map(|task| Some((task, task.node?)))
+        {
             self.loads.entry(node).add(task);
         }
-        self.by_load = self.by_load.keys().map(|(_, node)| (self.load_key(*node), ())).collect();
-        let active = tasks.iter().filter(|task| is_active(task)).filter_map(|task| Some((task.service, task.node?)));
+        self.by_load = self
+            .by_load
+            .keys()
+            .map(|(_, node)| (self.load_key(*node), ()))
+            .collect();
+        let active = tasks
+            .iter()
+            .filter(|task| is_active(task))
+            .filter_map(|task| Some((task.service, task.node?)));
         let mut active: Vec<(ServiceId, NodeId)> = active.collect();
         active.sort_unstable();
-        self.active = active.chunk_by(|one, next| one == next).map(|same| (same[0], same.len() as u64)).collect();
+        self.active = active
+            .chunk_by(|one, next| one == next)
+            .map(|same| (same[0], same.len() as u64))
+            .collect();
         for task in tasks {
             self.update_addresses([None, Some(task)]);
             self.update_specs([None, Some(task)]);
@@ -165,11 +185,17 @@ impl TaskIndex {
         if was.map(|task| &task.attachments) == is.map(|task| &task.attachments) {
             return;
         }
-        for (task, held) in was.iter().flat_map(|task| task.attachments.iter().map(move |held| (task, held))) {
+        for (task, held) in was
+            .iter()
+            .flat_map(|task| task.attachments.iter().map(move |held| (task, held)))
+        {
             self.addresses.release(held.network, held.address.address);
             self.by_network.remove(&(held.network, task.id));
         }
-        for (task, held) in is.iter().flat_map(|task| task.attachments.iter().map(move |held| (task, held))) {
+        for (task, held) in is
+            .iter()
+            .flat_map(|task| task.attachments.iter().map(move |held| (task, held)))
+        {
             self.addresses.hold(held.network, held.address.address);
             self.by_network.insert((held.network, task.id), ());
         }
@@ -261,7 +287,9 @@ impl Addresses {
     }
 
     pub(super) fn release(&mut self, network: NetworkId, address: IpAddr) {
-        let Some(count) = self.0.get_mut(&(network, address)) else { return };
+        let Some(count) = self.0.get_mut(&(network, address)) else {
+            return;
+        };
         *count -= 1;
         if *count == 0 {
             self.0.remove(&(network, address));
@@ -319,8 +347,15 @@ mod tests {
         index.set_node(NodeId::from_random(3), true);
         let (removed, kept) = tasks.split_at(400);
         removed.iter().for_each(|task| index.update([Some(task), None]));
-        let count = |node| kept.iter().filter(|task| task.node == Some(node) && is_active(task)).count() as u64;
-        let mut expected: Vec<_> = (1..4).map(NodeId::from_random).map(|node| (count(node), node)).collect();
+        let count = |node| {
+            kept.iter()
+                .filter(|task| task.node == Some(node) && is_active(task))
+                .count() as u64
+        };
+        let mut expected: Vec<_> = (1..4)
+            .map(NodeId::from_random)
+            .map(|node| (count(node), node))
+            .collect();
         expected.sort_unstable();
         assert_eq!(Vec::from_iter(index.by_load.keys().copied()), expected);
     }

@@ -247,7 +247,10 @@ impl Object for Cluster {
     }
 
     fn write(_: &Tables, before: Option<&Self>, after: &Arc<Self>) -> Write {
-        Write::Cluster { expected: before.map(|object| object.meta.version), object: after.clone() }
+        Write::Cluster {
+            expected: before.map(|object| object.meta.version),
+            object: after.clone(),
+        }
     }
 }
 
@@ -279,6 +282,9 @@ impl Object for Task {
             return Write::TaskPatch(Box::new(patch));
         }
         let expected = before.map(|task| task.meta.version);
-        Write::Task { expected, record: Box::new(TaskRecord::new(after, tables)) }
+        Write::Task {
+            expected,
+            record: Box::new(TaskRecord::new(after, tables)),
+        }
     }
 }

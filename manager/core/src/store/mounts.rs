@@ -24,7 +24,9 @@ pub(crate) struct LocalMount<'a> {
 
 impl<'a> LocalMount<'a> {
     fn new(mount: &'a Mount) -> Option<Self> {
-        let MountKind::Volume { source, options } = &mount.kind else { return None };
+        let MountKind::Volume { source, options } = &mount.kind else {
+            return None;
+        };
         let is_per_task = source.is_empty() || source.contains(".Task.ID") || source.contains(".Task.Name");
         if is_per_task || !matches!(options.driver.as_str(), "" | "local") {
             return None;
@@ -34,7 +36,12 @@ impl<'a> LocalMount<'a> {
             VolumeStorage::Host => options.driver_options.get("device"),
             VolumeStorage::Anywhere => return None,
         };
-        Some(Self { source, target: &mount.target, is_writable: !mount.read_only, device })
+        Some(Self {
+            source,
+            target: &mount.target,
+            is_writable: !mount.read_only,
+            device,
+        })
     }
 
     /// Returns the name that the volume has if the task runs on the node.
@@ -55,7 +62,10 @@ impl<'a> LocalMount<'a> {
         if tables.node(record.node).is_some() {
             return self.name_on(tables, task, record.node) == record.name;
         }
-        let removed = NodeDescription { hostname: record.hostname.clone(), ..NodeDescription::default() };
+        let removed = NodeDescription {
+            hostname: record.hostname.clone(),
+            ..NodeDescription::default()
+        };
         self.expand(task, Some(record.node), &removed) == record.name
     }
 
@@ -86,7 +96,9 @@ pub(crate) fn is_mounted(tables: &Tables, task: &Task, record: &VolumeRecord) ->
 /// volume.
 pub(crate) fn volume_name(task: &Task, node: &NodeDescription, source: &str) -> String {
     let expand = |template: Template| template.expand(&TaskContext::new(task, node), &mut Budget::for_spec());
-    Template::parse(source, Scope::Spec).and_then(expand).unwrap_or_else(|_| source.to_owned())
+    Template::parse(source, Scope::Spec)
+        .and_then(expand)
+        .unwrap_or_else(|_| source.to_owned())
 }
 
 /// Returns the mounts of local volumes that have the same name for every task.
@@ -96,11 +108,17 @@ pub(crate) fn shared_volumes(spec: &TaskSpec) -> impl Iterator<Item = LocalMount
 
 /// Returns the writable volumes of any driver that outlive the task.
 pub(crate) fn written_volumes(spec: &TaskSpec) -> impl Iterator<Item = &str> {
-    spec.container.mounts.iter().filter(|mount| !mount.read_only).filter_map(|mount| {
-        let (MountKind::Volume { source, .. } | MountKind::Cluster { source }) = &mount.kind else { return None };
-        let is_per_task = source.is_empty() || source.contains(".Task.ID") || source.contains(".Task.Name");
-        (!is_per_task).then_some(source.as_str())
-    })
+    spec.container
+        .mounts
+        .iter()
+        .filter(|mount| !mount.read_only)
+        .filter_map(|mount| {
+            let (MountKind::Volume { source, .. } | MountKind::Cluster { source }) = &mount.kind else {
+                return None;
+            };
+            let is_per_task = source.is_empty() || source.contains(".Task.ID") || source.contains(".Task.Name");
+            (!is_per_task).then_some(source.as_str())
+        })
 }
 
 /// Returns whether the spec mounts a named volume that takes over an anonymous one.
@@ -110,16 +128,28 @@ pub(crate) fn has_anonymous_volume(spec: &TaskSpec) -> bool {
 
 /// Returns the names of the services whose namespaces the tasks join.
 pub(crate) fn namespace_owners(spec: &TaskSpec) -> impl Iterator<Item = &str> {
-    Namespaces::from_labels(&spec.container.labels).unwrap_or_default().services()
+    Namespaces::from_labels(&spec.container.labels)
+        .unwrap_or_default()
+        .services()
 }
 
 /// Returns the value of `shoal.home.group`, by which services of one stack share a home without sharing data.
 pub(crate) fn named_group(spec: &ServiceSpec) -> Option<&str> {
-    spec.labels.get(HOME_GROUP).map(|name| name.trim()).filter(|name| !name.is_empty())
+    spec.labels
+        .get(HOME_GROUP)
+        .map(|name| name.trim())
+        .filter(|name| !name.is_empty())
 }
 
 /// Each host has its own of these, so they tie a service to no node and to no other service.
-const SYSTEM_PATHS: [&str; 6] = ["/etc/localtime", "/etc/timezone", "/etc/machine-id", "/lib/modules", "/proc", "/sys"];
+const SYSTEM_PATHS: [&str; 6] = [
+    "/etc/localtime",
+    "/etc/timezone",
+    "/etc/machine-id",
+    "/lib/modules",
+    "/proc",
+    "/sys",
+];
 
 /// These hold devices and sockets.
 const RUNTIME_PATHS: [&str; 4] = ["/dev", "/run", "/var/run", "/tmp/.X11-unix"];
@@ -134,9 +164,14 @@ pub(crate) struct HostPath<'a> {
 /// Returns the spec's bind mounts, except for those of the host's root and its system files.
 pub(crate) fn host_paths(spec: &TaskSpec) -> impl Iterator<Item = HostPath<'_>> {
     spec.container.mounts.iter().filter_map(|mount| {
-        let MountKind::Bind { source, .. } = &mount.kind else { return None };
+        let MountKind::Bind { source, .. } = &mount.kind else {
+            return None;
+        };
         let is_system = source == "/" || SYSTEM_PATHS.iter().any(|path| Path::new(source).starts_with(path));
-        (!is_system).then_some(HostPath { source, is_writable: !mount.read_only })
+        (!is_system).then_some(HostPath {
+            source,
+            is_writable: !mount.read_only,
+        })
     })
 }
 
@@ -159,7 +194,9 @@ pub(crate) fn data_paths(spec: &TaskSpec) -> impl Iterator<Item = &str> {
 /// other files under the same names.
 pub(crate) fn paths_read_at_home(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
     let is_tied = spec.labels.contains_key(HOME_PATHS_ON);
-    file_paths(&spec.task).filter(move |path| is_tied && !path.is_writable).map(|path| path.source)
+    file_paths(&spec.task)
+        .filter(move |path| is_tied && !path.is_writable)
+        .map(|path| path.source)
 }
 
 /// Returns whether the spec writes to a named local volume, or to a host path that may hold data.

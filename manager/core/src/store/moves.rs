@@ -32,35 +32,59 @@ impl Tables {
     pub fn move_holding(&self, task: &Task) -> Option<&Arc<Move>> {
         let first = MoveId::from_random(0);
         let slot = (task.service, task.slot);
-        let has_same_home =
-            |object: &Move| self.home_of(&task.service_name).is_some_and(|home| home.node == object.home);
+        let has_same_home = |object: &Move| {
+            self.home_of(&task.service_name)
+                .is_some_and(|home| home.node == object.home)
+        };
         if let Some(((held, id), ())) = self.moves.by_held_slot.iter_from((slot, first)).next()
             && *held == slot
         {
-            let has_home = self.service(task.service).is_some_and(|service| service.spec.has_home());
+            let has_home = self
+                .service(task.service)
+                .is_some_and(|service| service.spec.has_home());
             return self.move_by_id(*id).filter(|object| !has_home || has_same_home(object));
         }
         // This is called for every task, and a move of a group is rare.
         if self.moves.by_held_member.len() == 0 {
             return None;
         }
-        let ((_, id), ()) = self.moves.by_held_member.iter_from((fold_case(&task.service_name), first)).next()?;
-        self.move_by_id(*id).filter(|object| object.subject.includes(task) && has_same_home(object))
+        let ((_, id), ()) = self
+            .moves
+            .by_held_member
+            .iter_from((fold_case(&task.service_name), first))
+            .next()?;
+        self.move_by_id(*id)
+            .filter(|object| object.subject.includes(task) && has_same_home(object))
     }
 
     /// Returns the tasks of the slots whose volumes are being copied to the node.
     pub fn tasks_moving_to(&self, node: NodeId) -> impl Iterator<Item = &Arc<Task>> {
-        let incoming = self.moves().filter(move |it| it.target == node && it.phase < MovePhase::Committed);
+        let incoming = self
+            .moves()
+            .filter(move |it| it.target == node && it.phase < MovePhase::Committed);
         incoming.flat_map(|object| {
-            let slot = object.subject.slot().map(|(service, slot)| self.slot_tasks((service, Slot::Number(slot))));
-            let members = object.subject.members().iter().filter_map(|name| self.service_named(name));
-            members.flat_map(|member| self.service_tasks(member.id)).chain(slot.unwrap_or_default())
+            let slot = object
+                .subject
+                .slot()
+                .map(|(service, slot)| self.slot_tasks((service, Slot::Number(slot))));
+            let members = object
+                .subject
+                .members()
+                .iter()
+                .filter_map(|name| self.service_named(name));
+            members
+                .flat_map(|member| self.service_tasks(member.id))
+                .chain(slot.unwrap_or_default())
         })
     }
 
     /// Sets or removes a move and returns the previous value.
     pub(super) fn set_move(&mut self, id: MoveId, object: Option<Arc<Move>>) -> Option<Arc<Move>> {
-        let Moves { by_id, by_held_slot, by_held_member } = &mut self.moves;
+        let Moves {
+            by_id,
+            by_held_slot,
+            by_held_member,
+        } = &mut self.moves;
         if let Some(before) = by_id.get(&id)
             && let Some(slot) = before.subject.slot()
         {

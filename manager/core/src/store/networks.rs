@@ -37,8 +37,16 @@ impl Networks {
         if let Some(network) = &network {
             self.by_name.insert(fold_case(&network.spec.name), id);
         }
-        if [&before, &network].into_iter().flatten().any(|network| network.spec.ingress) {
-            self.ingress = self.by_id.values().find(|network| network.spec.ingress).map(|network| network.id);
+        if [&before, &network]
+            .into_iter()
+            .flatten()
+            .any(|network| network.spec.ingress)
+        {
+            self.ingress = self
+                .by_id
+                .values()
+                .find(|network| network.spec.ingress)
+                .map(|network| network.id);
         }
         before
     }

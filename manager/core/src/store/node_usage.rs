@@ -83,7 +83,9 @@ impl NodeLoad {
     pub(crate) fn has_host_port(&self, port: &PortConfig) -> bool {
         let (protocol, number, address) = bound_port(port);
         let from_port = self.host_ports.range((protocol, number, None)..).map(|(held, _)| *held);
-        let mut addresses = from_port.take_while(|held| (held.0, held.1) == (protocol, number)).map(|held| held.2);
+        let mut addresses = from_port
+            .take_while(|held| (held.0, held.1) == (protocol, number))
+            .map(|held| held.2);
         addresses.any(|held| held.is_none() || address.is_none() || held == address)
     }
 
@@ -93,7 +95,9 @@ impl NodeLoad {
             let usage = self.generic.entry(kind.clone()).or_default();
             usage.count += amount.count();
             if let GenericAmount::Names(names) = amount {
-                names.iter().for_each(|name| *usage.names.entry(name.clone()).or_default() += 1);
+                names
+                    .iter()
+                    .for_each(|name| *usage.names.entry(name.clone()).or_default() += 1);
             }
         }
     }
@@ -106,7 +110,9 @@ impl NodeLoad {
         self.reserved.nano_cpus -= reservations.nano_cpus;
         self.reserved.memory_bytes -= reservations.memory_bytes;
         for (kind, amount) in &task.generic {
-            let Some(usage) = self.generic.get_mut(kind) else { continue };
+            let Some(usage) = self.generic.get_mut(kind) else {
+                continue;
+            };
             usage.count = usage.count.saturating_sub(amount.count());
             if let GenericAmount::Names(names) = amount {
                 usage.names.retain(|name, holders| {
@@ -138,21 +144,31 @@ impl NodeLoad {
             let usage = self.generic.get(kind).unwrap_or(&nothing);
             let free = match node.description.generic.get(kind)? {
                 GenericAmount::Count(all) => GenericAmount::Count(all.saturating_sub(usage.count)),
-                GenericAmount::Names(all) => {
-                    GenericAmount::Names(all.iter().filter(|name| !usage.names.contains_key(*name)).cloned().collect())
-                }
+                GenericAmount::Names(all) => GenericAmount::Names(
+                    all.iter()
+                        .filter(|name| !usage.names.contains_key(*name))
+                        .cloned()
+                        .collect(),
+                ),
             };
             let picked = match (wanted.named_generic.get(kind), &free) {
                 (None, _) => free.first_n(count)?,
                 (Some(named), GenericAmount::Names(free)) if named.is_subset(free) => {
-                    let units = named.iter().chain(free.difference(named)).take(usize::try_from(count).ok()?);
+                    let units = named
+                        .iter()
+                        .chain(free.difference(named))
+                        .take(usize::try_from(count).ok()?);
                     Some(GenericAmount::Names(units.cloned().collect())).filter(|picked| picked.count() == count)?
                 }
                 (Some(_), _) => return None,
             };
             Some((kind.clone(), picked))
         };
-        wanted.generic_counts().filter(|(_, count)| *count > 0).map(pick).collect()
+        wanted
+            .generic_counts()
+            .filter(|(_, count)| *count > 0)
+            .map(pick)
+            .collect()
     }
 
     /// Returns whether no resources are in use.
@@ -173,16 +189,24 @@ mod tests {
     #[test]
     fn resource_handed_over_within_one_entry_stays_allocated() {
         let gpus = |names: &[&str]| GenericAmount::Names(names.iter().map(|name| (*name).to_owned()).collect());
-        let task = || Task { generic: [("gpu".to_owned(), gpus(&["a"]))].into(), ..sample_task(1) };
+        let task = || Task {
+            generic: [("gpu".to_owned(), gpus(&["a"]))].into(),
+            ..sample_task(1)
+        };
         let mut load = NodeLoad::default();
         load.add(&task());
         // The new holder comes first in the entry.
         load.add(&task());
         load.subtract(&task());
         let mut node = new_node(NodeId::from_random(1), Role::Worker, Default::default(), Timestamp(0));
-        node.description =
-            NodeDescription { generic: [("gpu".to_owned(), gpus(&["a", "b"]))].into(), ..node.description };
-        let one = Resources { generic: [("gpu".to_owned(), 1)].into(), ..Resources::default() };
+        node.description = NodeDescription {
+            generic: [("gpu".to_owned(), gpus(&["a", "b"]))].into(),
+            ..node.description
+        };
+        let one = Resources {
+            generic: [("gpu".to_owned(), 1)].into(),
+            ..Resources::default()
+        };
         let share = |load: &NodeLoad| load.pick_generic(&node, &one);
         assert_eq!(share(&load), Some([("gpu".to_owned(), gpus(&["b"]))].into()));
         load.subtract(&task());
@@ -196,11 +220,23 @@ mod tests {
         let mut node = new_node(NodeId::from_random(1), Role::Worker, Default::default(), Timestamp(0));
         node.description.generic = gpus(&["a", "b", "c"]);
         let pick = |count: u64, named: &str| {
-            let (generic, named_generic) =
-                ([("gpu".to_owned(), count)].into(), [("gpu".to_owned(), names(&[named]))].into());
-            NodeLoad::default().pick_generic(&node, &Resources { generic, named_generic, ..Resources::default() })
+            let (generic, named_generic) = (
+                [("gpu".to_owned(), count)].into(),
+                [("gpu".to_owned(), names(&[named]))].into(),
+            );
+            NodeLoad::default().pick_generic(
+                &node,
+                &Resources {
+                    generic,
+                    named_generic,
+                    ..Resources::default()
+                },
+            )
         };
-        assert_eq!((pick(0, "c"), pick(1, "c")), (Some(gpus(&["c"])), Some(gpus(&["a", "c"]))));
+        assert_eq!(
+            (pick(0, "c"), pick(1, "c")),
+            (Some(gpus(&["c"])), Some(gpus(&["a", "c"])))
+        );
         assert_eq!((pick(3, "c"), pick(0, "d")), (None, None));
     }
 }

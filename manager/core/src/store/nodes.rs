@@ -38,11 +38,27 @@ impl Nodes {
         if let Some(new) = raft_id_of(&node) {
             self.managers.insert(new, id);
         }
-        let lacks_address =
-            |node: &Arc<Node>| node.attachments.values().any(|attachment| attachment.address().is_none());
-        mark(&mut self.with_pending_attachments, id, node.as_ref().is_some_and(lacks_address));
-        mark(&mut self.rebooted, id, node.as_ref().is_some_and(|node| node.spec.labels.contains_key(REBOOT_FROM)));
-        mark(&mut self.unaddressed, id, node.is_some_and(|node| node.ingress_address.is_none()));
+        let lacks_address = |node: &Arc<Node>| {
+            node.attachments
+                .values()
+                .any(|attachment| attachment.address().is_none())
+        };
+        mark(
+            &mut self.with_pending_attachments,
+            id,
+            node.as_ref().is_some_and(lacks_address),
+        );
+        mark(
+            &mut self.rebooted,
+            id,
+            node.as_ref()
+                .is_some_and(|node| node.spec.labels.contains_key(REBOOT_FROM)),
+        );
+        mark(
+            &mut self.unaddressed,
+            id,
+            node.is_some_and(|node| node.ingress_address.is_none()),
+        );
         before
     }
 }
@@ -59,8 +75,15 @@ fn mark(nodes: &mut BTreeSet<NodeId>, id: NodeId, is_member: bool) {
 pub(crate) fn new_node(id: NodeId, role: Role, availability: Availability, now: Timestamp) -> Node {
     Node {
         id,
-        meta: Meta { created_at: now, ..Meta::default() },
-        spec: NodeSpec { role, availability, ..NodeSpec::default() },
+        meta: Meta {
+            created_at: now,
+            ..Meta::default()
+        },
+        spec: NodeSpec {
+            role,
+            availability,
+            ..NodeSpec::default()
+        },
         role,
         description: NodeDescription::default(),
         status: NodeStatus {

@@ -131,7 +131,10 @@ impl PendingState {
 
     /// Writes an object even if it is unchanged, which raises its version.
     pub(crate) fn rewrite<T: Object>(&mut self, object: T) {
-        let stamp = Stamp { version: self.version(), at: self.now };
+        let stamp = Stamp {
+            version: self.version(),
+            at: self.now,
+        };
         let change = self.tables.put(Arc::new(object), stamp);
         if let Change::Service(service) = &change {
             self.weight += service.after.as_deref().map_or(0, most_ports) / PORTS_PER_WEIGHT;
@@ -170,10 +173,22 @@ impl PendingState {
             return None;
         }
         // Tasks stay in the order in which they were written, which makes them neighbours in most indexes.
-        changes.sort_by_key(|change| (change.rank(), (!matches!(change, Change::Task(_))).then(|| change.key())));
-        let writes: Vec<Write> = changes.iter().map(|change| change.difference().write(&self.tables)).collect();
+        changes.sort_by_key(|change| {
+            (
+                change.rank(),
+                (!matches!(change, Change::Task(_))).then(|| change.key()),
+            )
+        });
+        let writes: Vec<Write> = changes
+            .iter()
+            .map(|change| change.difference().write(&self.tables))
+            .collect();
         let required = writes.iter().map(required::for_write).max().unwrap_or_default();
-        if self.tables.cluster().is_some_and(|cluster| cluster.format_version < required) {
+        if self
+            .tables
+            .cluster()
+            .is_some_and(|cluster| cluster.format_version < required)
+        {
             self.change_cluster(|cluster| cluster.format_version = required);
             return self.prepare();
         }
@@ -181,12 +196,23 @@ impl PendingState {
         self.index += 1;
         let authors = std::mem::take(&mut self.authors).into_iter().collect();
         self.clear_command();
-        Some(PreparedCommand { command: Command { at: self.now, writes, authors }, changes })
+        Some(PreparedCommand {
+            command: Command {
+                at: self.now,
+                writes,
+                authors,
+            },
+            changes,
+        })
     }
 
     /// Discards the open command and restores the state from before it.
     pub fn revert(&mut self) {
-        for change in self.touched.values().filter_map(|position| self.changes[*position].as_ref()) {
+        for change in self
+            .touched
+            .values()
+            .filter_map(|position| self.changes[*position].as_ref())
+        {
             change.difference().undo(&mut self.tables);
         }
         self.new_changes.clear();
@@ -202,7 +228,10 @@ impl PendingState {
 
     /// Skips log indexes that are taken by entries without a command. The open command must be empty.
     pub fn skip_to(&mut self, next: u64) {
-        assert!(self.is_clean(), "the open command's objects are already stamped with its index");
+        assert!(
+            self.is_clean(),
+            "the open command's objects are already stamped with its index"
+        );
         self.index = next;
     }
 

@@ -41,23 +41,38 @@ const V17: FormatVersion = FormatVersion::V17;
 
 /// Returns the newest version in one column of the table of labels, among the labels that apply to the object.
 fn for_rows(labels: &Labels, object: Object, column: fn(&Label) -> u32) -> FormatVersion {
-    let rows = labels.keys().filter_map(|key| label::find(key)).filter(|row| row.objects.contains(&object));
+    let rows = labels
+        .keys()
+        .filter_map(|key| label::find(key))
+        .filter(|row| row.objects.contains(&object));
     rows.map(column).max().map_or(V1, FormatVersion)
 }
 
 /// Returns the newest of the versions whose condition holds.
 fn newest(cases: &[(bool, FormatVersion)]) -> FormatVersion {
-    cases.iter().filter(|(holds, _)| *holds).map(|(_, version)| *version).fold(V1, Ord::max)
+    cases
+        .iter()
+        .filter(|(holds, _)| *holds)
+        .map(|(_, version)| *version)
+        .fold(V1, Ord::max)
 }
 
 /// The version that the managers need for a service's labels.
 fn for_service_labels(spec: &ServiceSpec) -> FormatVersion {
     // An older leader would refuse `manual`, or take `always` for `false`.
     let always_waits = WaitForVolumes::from_labels(&spec.labels) == Ok(Some(WaitForVolumes::Always));
-    let routes = ServiceRoutes::from_labels(&spec.labels).unwrap_or_default().unwrap_or_default();
-    let for_values = newest(&[(routes.has_new_syntax, V16), (is_manual(&spec.labels), V12), (always_waits, V6)]);
+    let routes = ServiceRoutes::from_labels(&spec.labels)
+        .unwrap_or_default()
+        .unwrap_or_default();
+    let for_values = newest(&[
+        (routes.has_new_syntax, V16),
+        (is_manual(&spec.labels), V12),
+        (always_waits, V6),
+    ]);
     let for_container = for_rows(&spec.task.container.labels, Object::Container, |row| row.manager_format);
-    for_rows(&spec.labels, Object::Service, |row| row.manager_format).max(for_container).max(for_values)
+    for_rows(&spec.labels, Object::Service, |row| row.manager_format)
+        .max(for_container)
+        .max(for_values)
 }
 
 /// The version that the managers need for the swarm's labels.
@@ -68,10 +83,17 @@ fn for_swarm_labels(tables: &Tables, labels: &Labels) -> FormatVersion {
     labels.retain(|key, value| !key.starts_with(label::ROUTE_OPTION_PREFIX) || stored(key) != Some(value));
     // An older leader would ignore the default for waiting, and store a misplaced or misspelled label unchecked.
     let waits = matches!(WaitForVolumes::from_labels(labels), Ok(Some(_)));
-    let routes = labels.keys().any(|key| key.starts_with(ProxySettings::PREFIX) || key.starts_with(ACME_PREFIX));
+    let routes = labels
+        .keys()
+        .any(|key| key.starts_with(ProxySettings::PREFIX) || key.starts_with(ACME_PREFIX));
     let defaults = labels.keys().any(|key| key.starts_with(label::ROUTE_OPTION_PREFIX));
-    let for_values =
-        newest(&[(defaults, V16), (is_manual(labels), V12), (is_requested(labels), V9), (routes, V8), (waits, V6)]);
+    let for_values = newest(&[
+        (defaults, V16),
+        (is_manual(labels), V12),
+        (is_requested(labels), V9),
+        (routes, V8),
+        (waits, V6),
+    ]);
     for_rows(labels, Object::Swarm, |row| row.manager_format).max(for_values)
 }
 
@@ -88,7 +110,10 @@ pub(crate) fn for_request(tables: &Tables, request: &ControlRequest) -> FormatVe
         Request::RunTask { one_off, .. } if !one_off.command.is_empty() => V13,
         Request::ListHomes { .. } | Request::ForgetHome { .. } => V13,
         // An older leader would restore the old secrets.
-        Request::UpdateService { rollback: Rollback::KeepSecrets, .. } => V12,
+        Request::UpdateService {
+            rollback: Rollback::KeepSecrets,
+            ..
+        } => V12,
         Request::Release { release } | Request::CheckRelease { release } => for_release(release),
         Request::PromoteService { .. } => V11,
         Request::Access { request } => match &**request {
@@ -106,7 +131,9 @@ pub(crate) fn for_request(tables: &Tables, request: &ControlRequest) -> FormatVe
         Request::UpdateNode { spec, .. } => for_node(spec),
         Request::CreateService { spec } | Request::UpdateService { spec, .. } => {
             // An older leader would schedule the tasks on nodes that ignore the labels.
-            for_service(spec).max(for_labels(&spec.task.container)).max(for_service_labels(spec))
+            for_service(spec)
+                .max(for_labels(&spec.task.container))
+                .max(for_service_labels(spec))
         }
         Request::CreateNetwork { spec } => for_network(spec),
         Request::CreateSecretOrConfig { spec, .. } | Request::UpdateSecretOrConfig { spec, .. } => {
@@ -158,19 +185,30 @@ pub(crate) fn for_request(tables: &Tables, request: &ControlRequest) -> FormatVe
 
 /// An older leader would take the catch-all for every host.
 fn for_allowances(allowances: &Allowances) -> FormatVersion {
-    let has_catch_all = allowances.get(&Allowance::Host).is_some_and(|hosts| hosts.contains(Route::CATCH_ALL));
-    if has_catch_all || allowances.contains_key(&Allowance::ForwardAuth) { V16 } else { V10 }
+    let has_catch_all = allowances
+        .get(&Allowance::Host)
+        .is_some_and(|hosts| hosts.contains(Route::CATCH_ALL));
+    if has_catch_all || allowances.contains_key(&Allowance::ForwardAuth) {
+        V16
+    } else {
+        V10
+    }
 }
 
 fn for_release(release: &Release) -> FormatVersion {
     let for_policy = for_policy(&release.policy);
-    let ReleaseTarget::Specs(specs) = &release.target else { return for_policy };
+    let ReleaseTarget::Specs(specs) = &release.target else {
+        return for_policy;
+    };
     let steps = || specs.services.iter().flat_map(|(_, steps)| steps);
     let has_command = steps().any(|step| !step.command.is_empty());
     let has_fresh_volumes = steps().any(|step| step.fresh_volumes);
     let is_plain = specs.external_volumes.is_empty() && specs.recreate.is_empty() && !has_command;
     let for_lists = newest(&[(has_fresh_volumes, V17), (!is_plain, V13)]);
-    let for_services = specs.services.iter().map(|(spec, _)| for_service(spec).max(for_service_labels(spec)));
+    let for_services = specs
+        .services
+        .iter()
+        .map(|(spec, _)| for_service(spec).max(for_service_labels(spec)));
     for_services.fold(for_policy.max(for_lists), Ord::max)
 }
 
@@ -240,14 +278,23 @@ pub(crate) fn for_write(write: &Write) -> FormatVersion {
 }
 
 fn for_policy(policy: &ReleasePolicy) -> FormatVersion {
-    newest(&[(policy.is_compose, V17), (policy.keeps_failed, V13), (policy.keeps_secrets, V12)]).max(V7)
+    newest(&[
+        (policy.is_compose, V17),
+        (policy.keeps_failed, V13),
+        (policy.keeps_secrets, V12),
+    ])
+    .max(V7)
 }
 
 fn for_backup_record(object: &BackupRecord) -> FormatVersion {
     let standby = object.standby.iter().map(|standby| &standby.point);
     let has_identities = standby.chain(&object.backup).any(|point| !point.identities.is_empty());
     let is_scheduled = |work: &DataWork| matches!(work, DataWork::Backup { is_scheduled: true, .. });
-    if has_identities || object.jobs.iter().any(|job| is_scheduled(&job.work)) { V12 } else { V9 }
+    if has_identities || object.jobs.iter().any(|job| is_scheduled(&job.work)) {
+        V12
+    } else {
+        V9
+    }
 }
 
 /// Removes the assignments that a worker of version `supported` cannot read.
@@ -270,17 +317,39 @@ pub(crate) fn for_placement(tables: &Tables, task: &Task) -> FormatVersion {
     let spec = &task.spec;
     let for_service = for_rows(&task.service_labels, Object::Service, |row| row.worker_format);
     let for_container = for_rows(&spec.container.labels, Object::Container, |row| row.worker_format);
-    let mut networks = spec.networks.iter().filter_map(|attachment| tables.resolve_network(&attachment.target));
-    let for_networks = if networks.any(|network| network.spec.configures_each_host()) { V4 } else { V1 };
+    let mut networks = spec
+        .networks
+        .iter()
+        .filter_map(|attachment| tables.resolve_network(&attachment.target));
+    let for_networks = if networks.any(|network| network.spec.configures_each_host()) {
+        V4
+    } else {
+        V1
+    };
     for_task(spec).max(for_service).max(for_container).max(for_networks)
 }
 
 fn for_task_fields(spec: &TaskSpec) -> FormatVersion {
-    let TaskSpec { container, resources, restart: _, placement: _, networks, log_driver, force_update: _ } = spec;
+    let TaskSpec {
+        container,
+        resources,
+        restart: _,
+        placement: _,
+        networks,
+        log_driver,
+        force_update: _,
+    } = spec;
     // An older worker would reject the task.
     let mut options = networks.iter().flat_map(|attachment| attachment.driver_options.keys());
-    let for_options = if options.any(|key| EndpointOptions::is_foreign(key)) { V4 } else { V1 };
-    for_container(container).max(for_resources(resources)).max(for_options).max(for_log_driver(log_driver.as_ref()))
+    let for_options = if options.any(|key| EndpointOptions::is_foreign(key)) {
+        V4
+    } else {
+        V1
+    };
+    for_container(container)
+        .max(for_resources(resources))
+        .max(for_options)
+        .max(for_log_driver(log_driver.as_ref()))
 }
 
 /// Labels are not part of [`for_write`]: an older release may have stored them, and the leader must be able to write such
@@ -291,12 +360,22 @@ fn for_labels(spec: &ContainerSpec) -> FormatVersion {
 
 /// An older node has no log plugins, and would refuse the driver.
 fn for_log_driver(driver: Option<&shoal_proto::model::LogDriver>) -> FormatVersion {
-    if driver.is_some_and(|driver| driver.is_plugin()) { FormatVersion::V5 } else { V1 }
+    if driver.is_some_and(|driver| driver.is_plugin()) {
+        FormatVersion::V5
+    } else {
+        V1
+    }
 }
 
 fn for_resources(resources: &Resources) -> FormatVersion {
-    let Resources { named_generic, limits: _, reservations: _, generic: _, swap_bytes: _, memory_swappiness: _ } =
-        resources;
+    let Resources {
+        named_generic,
+        limits: _,
+        reservations: _,
+        generic: _,
+        swap_bytes: _,
+        memory_swappiness: _,
+    } = resources;
     if named_generic.is_empty() { V1 } else { V4 }
 }
 
@@ -321,8 +400,12 @@ fn for_container(spec: &ContainerSpec) -> FormatVersion {
 }
 
 fn for_privileges(privileges: &Privileges) -> FormatVersion {
-    let Privileges { apparmor_unconfined, no_new_privileges: _, seccomp_unconfined: _, seccomp_profile: _ } =
-        privileges;
+    let Privileges {
+        apparmor_unconfined,
+        no_new_privileges: _,
+        seccomp_unconfined: _,
+        seccomp_profile: _,
+    } = privileges;
     if *apparmor_unconfined { V3 } else { V1 }
 }
 
@@ -332,15 +415,37 @@ fn for_mount(kind: &MountKind) -> FormatVersion {
         MountKind::Image { .. } => V13,
         // An older manager would not keep the image that fills it, and an older worker would create it empty.
         MountKind::Volume { options, .. } => for_rows(&options.labels, Object::Volume, |row| row.worker_format),
-        MountKind::Tmpfs { options: TmpfsOptions { uid, gid, size_bytes: _, mode: _, exec: _ } } => {
-            if uid.is_some() || gid.is_some() { V3 } else { V1 }
+        MountKind::Tmpfs {
+            options:
+                TmpfsOptions {
+                    uid,
+                    gid,
+                    size_bytes: _,
+                    mode: _,
+                    exec: _,
+                },
+        } => {
+            if uid.is_some() || gid.is_some() {
+                V3
+            } else {
+                V1
+            }
         }
     }
 }
 
 fn for_service(spec: &ServiceSpec) -> FormatVersion {
     // An older manager drops `given_parts`, which changes only how the API shows the spec.
-    let ServiceSpec { task, mode, name: _, labels: _, update: _, rollback: _, endpoint: _, given_parts: _ } = spec;
+    let ServiceSpec {
+        task,
+        mode,
+        name: _,
+        labels: _,
+        update: _,
+        rollback: _,
+        endpoint: _,
+        given_parts: _,
+    } = spec;
     let for_mode = match mode {
         ServiceMode::Replicated { .. }
         | ServiceMode::Global
@@ -360,7 +465,12 @@ fn for_cluster(spec: &ClusterSpec) -> FormatVersion {
 }
 
 fn for_node(spec: &NodeSpec) -> FormatVersion {
-    let NodeSpec { name: _, labels: _, role: _, availability: _ } = spec;
+    let NodeSpec {
+        name: _,
+        labels: _,
+        role: _,
+        availability: _,
+    } = spec;
     V1
 }
 
@@ -378,7 +488,13 @@ fn for_network(spec: &NetworkSpec) -> FormatVersion {
 }
 
 fn for_secret_or_config(spec: &SecretOrConfigSpec) -> FormatVersion {
-    let SecretOrConfigSpec { name: _, labels: _, data: _, template: _, driver: _ } = spec;
+    let SecretOrConfigSpec {
+        name: _,
+        labels: _,
+        data: _,
+        template: _,
+        driver: _,
+    } = spec;
     V1
 }
 

@@ -30,7 +30,11 @@ impl Tables {
     /// Returns the revisions of a stack, oldest first.
     #[must_use]
     pub fn stack_revisions(&self, stack: &str) -> Vec<Arc<StackRevision>> {
-        let ids = self.revisions.by_stack.iter_from((stack.to_owned(), 0)).take_while(|((name, _), _)| name == stack);
+        let ids = self
+            .revisions
+            .by_stack
+            .iter_from((stack.to_owned(), 0))
+            .take_while(|((name, _), _)| name == stack);
         ids.filter_map(|(_, id)| self.revision(*id).cloned()).collect()
     }
 
@@ -45,7 +49,8 @@ impl Tables {
 
     /// Returns the atomic release in progress of the service's stack, which watches all of its services.
     pub(crate) fn watching_release(&self, spec: &ServiceSpec) -> Option<&Arc<StackRevision>> {
-        self.active_revision(spec.stack()?).filter(|revision| revision.policy.is_atomic)
+        self.active_revision(spec.stack()?)
+            .filter(|revision| revision.policy.is_atomic)
     }
 
     #[must_use]
@@ -80,12 +85,15 @@ impl Tables {
                 .iter()
                 .any(|entry| (revision.policy.is_atomic || !entry.is_applied()) && entry.specs().any(&matches))
         };
-        self.active_revisions().find(needs).map(|revision| revision.stack.as_str())
+        self.active_revisions()
+            .find(needs)
+            .map(|revision| revision.stack.as_str())
     }
 
     /// Returns the services of a stack, without its one-off jobs.
     pub(crate) fn stack_services<'a>(&'a self, stack: &'a str) -> impl Iterator<Item = &'a Arc<Service>> {
-        self.services().filter(move |service| service.spec.stack() == Some(stack) && !service.spec.is_one_off())
+        self.services()
+            .filter(move |service| service.spec.stack() == Some(stack) && !service.spec.is_one_off())
     }
 
     pub(super) fn set_revision(
@@ -93,7 +101,12 @@ impl Tables {
         id: RevisionId,
         object: Option<Arc<StackRevision>>,
     ) -> Option<Arc<StackRevision>> {
-        let Revisions { by_id, by_stack, active, .. } = &mut self.revisions;
+        let Revisions {
+            by_id,
+            by_stack,
+            active,
+            ..
+        } = &mut self.revisions;
         let before = by_id.remove(&id);
         if let Some(before) = &before {
             by_stack.release(&(before.stack.clone(), before.number), &id);
@@ -114,7 +127,11 @@ impl Tables {
         id: RevisionEntryId,
         object: Option<Arc<RevisionEntry>>,
     ) -> Option<Arc<RevisionEntry>> {
-        let Revisions { entries, entries_by_name, .. } = &mut self.revisions;
+        let Revisions {
+            entries,
+            entries_by_name,
+            ..
+        } = &mut self.revisions;
         let before = entries.remove(&id);
         if let Some(before) = &before {
             entries_by_name.release(&(before.revision, fold_case(&before.name)), &id);

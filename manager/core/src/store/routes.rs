@@ -24,7 +24,9 @@ impl Routes {
     /// Invalid labels, which an earlier release may have stored, give no routes.
     pub(super) fn set_service(&mut self, id: ServiceId, service: Option<&Service>, cluster: Option<&Cluster>) {
         let defaults = defaults_of(cluster);
-        let spec = service.and_then(|it| ServiceRoutes::with_defaults(&it.spec.labels, defaults).ok()?).map(Arc::new);
+        let spec = service
+            .and_then(|it| ServiceRoutes::with_defaults(&it.spec.labels, defaults).ok()?)
+            .map(Arc::new);
         if self.by_service.get(&id) == spec.as_ref() {
             return;
         }
@@ -73,7 +75,9 @@ impl Tables {
     #[must_use]
     pub fn host_pause(&self, host: &str) -> Option<&HostPause> {
         let PausedHost { stack, pause } = self.paused_hosts().get(host)?;
-        self.host_services(host).any(|(service, ..)| service.spec.stack() == stack.as_deref()).then_some(pause)
+        self.host_services(host)
+            .any(|(service, ..)| service.spec.stack() == stack.as_deref())
+            .then_some(pause)
     }
 
     #[must_use]
@@ -82,7 +86,10 @@ impl Tables {
     }
 
     pub fn routed_services(&self) -> impl Iterator<Item = (&Arc<Service>, &Arc<ServiceRoutes>)> {
-        self.routes.by_service.iter().filter_map(|(id, spec)| Some((self.service(*id)?, spec)))
+        self.routes
+            .by_service
+            .iter()
+            .filter_map(|(id, spec)| Some((self.service(*id)?, spec)))
     }
 
     /// Returns the services that have a route for the host, each with whether it uses TLS there.
@@ -119,7 +126,11 @@ impl Tables {
         id: CertificateId,
         object: Option<Arc<Certificate>>,
     ) -> Option<Arc<Certificate>> {
-        let Routes { certificates, by_subject, .. } = &mut self.routes;
+        let Routes {
+            certificates,
+            by_subject,
+            ..
+        } = &mut self.routes;
         let before = certificates.remove(&id);
         if let Some(before) = &before {
             by_subject.release(&before.subject, &id);

@@ -26,7 +26,9 @@ impl SecretsAndConfigs {
     }
 
     pub(super) fn named(&self, kind: SecretOrConfigKind, name: &str) -> Option<&Arc<SecretOrConfig>> {
-        self.by_name.get(&(kind, fold_case(name))).and_then(|id| self.by_id.get(id))
+        self.by_name
+            .get(&(kind, fold_case(name)))
+            .and_then(|id| self.by_id.get(id))
     }
 
     /// Sets or removes a secret or config and returns the previous value.

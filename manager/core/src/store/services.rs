@@ -55,13 +55,25 @@ impl Services {
 /// Returns the length of the service's longest port list. Port ranges can make a service far larger than its other
 /// fields do.
 pub(super) fn most_ports(service: &Service) -> usize {
-    let previous = service.previous_spec.as_ref().map_or(0, |spec| spec.endpoint.ports.len());
-    service.spec.endpoint.ports.len().max(service.endpoint.ports.len()).max(previous)
+    let previous = service
+        .previous_spec
+        .as_ref()
+        .map_or(0, |spec| spec.endpoint.ports.len());
+    service
+        .spec
+        .endpoint
+        .ports
+        .len()
+        .max(service.endpoint.ports.len())
+        .max(previous)
 }
 
 fn ingress_ports(service: &Service) -> impl Iterator<Item = (PortProtocol, u16)> {
-    let ports =
-        service.endpoint.ports.iter().filter(|port| port.mode == PublishMode::Ingress && port.published_port != 0);
+    let ports = service
+        .endpoint
+        .ports
+        .iter()
+        .filter(|port| port.mode == PublishMode::Ingress && port.published_port != 0);
     ports.map(|port| (port.protocol, port.published_port))
 }
 
@@ -74,19 +86,31 @@ mod tests {
     /// Creates a service named web that publishes port 80.
     fn web(number: u128) -> Arc<Service> {
         let (protocol, mode) = (PortProtocol::Tcp, PublishMode::Ingress);
-        let port =
-            PortConfig { name: String::new(), protocol, target_port: 80, published_port: 80, mode, host_address: None };
+        let port = PortConfig {
+            name: String::new(),
+            protocol,
+            target_port: 80,
+            published_port: 80,
+            mode,
+            host_address: None,
+        };
         Arc::new(Service {
             id: ServiceId::from_random(number),
             meta: Meta::default(),
-            spec: ServiceSpec { name: "web".to_owned(), ..ServiceSpec::default() },
+            spec: ServiceSpec {
+                name: "web".to_owned(),
+                ..ServiceSpec::default()
+            },
             spec_version: Version(0),
             previous_spec: None,
             is_held: false,
             canary: None,
             scale: None,
             previous_spec_version: None,
-            endpoint: Endpoint { ports: vec![port], ..Endpoint::default() },
+            endpoint: Endpoint {
+                ports: vec![port],
+                ..Endpoint::default()
+            },
             update_status: None,
             job_iteration: None,
             cron_state: None,

@@ -77,7 +77,10 @@ impl SlotStatusIndex {
                 _ => open.push((slot, ())),
             }
         }
-        Self { open: open.into_iter().collect(), steady }
+        Self {
+            open: open.into_iter().collect(),
+            steady,
+        }
     }
 
     fn set(&mut self, slot: SlotKey, [was, is]: [SlotStatus; 2]) {
@@ -107,7 +110,9 @@ impl TaskIndex {
     /// Replaces, inserts or removes a task in its slot, and updates the slot's status.
     pub(super) fn update_slot(&mut self, [was, is]: [Option<&Arc<Task>>; 2]) {
         let Some(task) = is.or(was) else { return };
-        let (slot, key) = ((task.service, Slot::of(task)), |task: &Task| ((task.service, Slot::of(task)), task.id));
+        let (slot, key) = ((task.service, Slot::of(task)), |task: &Task| {
+            ((task.service, Slot::of(task)), task.id)
+        });
         let relevant_state = |task: &Arc<Task>| (task.desired, is_on_track(task));
         let matters = was.map(relevant_state) != is.map(relevant_state);
         let before = matters.then(|| self.compute_slot_status(slot));
@@ -124,7 +129,8 @@ impl TaskIndex {
     fn compute_slot_status(&self, slot: SlotKey) -> SlotStatus {
         let mut summary = SlotSummary::default();
         let from = self.slots.iter_from((slot, TaskId::from_random(0)));
-        from.take_while(|((owner, _), _)| *owner == slot).for_each(|(_, task)| summary.add(task));
+        from.take_while(|((owner, _), _)| *owner == slot)
+            .for_each(|(_, task)| summary.add(task));
         summary.status()
     }
 }
@@ -133,12 +139,15 @@ impl Tables {
     /// Returns the slots of a service that may need reconciling, in order.
     pub fn open_slots(&self, service: ServiceId) -> impl Iterator<Item = Slot> {
         let from = self.task_index.slot_status.open.iter_from((service, Slot::FIRST));
-        from.map(|(slot, ())| *slot).take_while(move |(owner, _)| *owner == service).map(|(_, slot)| slot)
+        from.map(|(slot, ())| *slot)
+            .take_while(move |(owner, _)| *owner == service)
+            .map(|(_, slot)| slot)
     }
 
     /// Returns the number of a service's steady slots for each spec version.
     pub fn steady_slots(&self, service: ServiceId) -> impl Iterator<Item = (Version, usize)> {
         let from = self.task_index.slot_status.steady.iter_from((service, Version(0)));
-        from.take_while(move |((owner, _), _)| *owner == service).map(|((_, version), count)| (*version, *count))
+        from.take_while(move |((owner, _), _)| *owner == service)
+            .map(|((_, version), count)| (*version, *count))
     }
 }

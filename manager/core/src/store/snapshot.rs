@@ -29,7 +29,11 @@ pub struct StoreSnapshot {
 impl StoreSnapshot {
     #[must_use]
     pub fn new(tables: &Tables, voters: Vec<u64>, learners: Vec<u64>) -> Self {
-        Self { voters, learners, tables: Box::new(tables.clone()) }
+        Self {
+            voters,
+            learners,
+            tables: Box::new(tables.clone()),
+        }
     }
 
     /// Returns the last log index that the snapshot covers.
@@ -133,10 +137,15 @@ fn with_specs(
     blocks: Vec<Block>,
     specs: Vec<(ServiceId, Version, Arc<TaskSpec>)>,
 ) -> Result<Vec<Arc<Task>>, &'static str> {
-    let specs: BTreeMap<_, _> = specs.into_iter().map(|(id, version, spec)| ((id, version), spec)).collect();
+    let specs: BTreeMap<_, _> = specs
+        .into_iter()
+        .map(|(id, version, spec)| ((id, version), spec))
+        .collect();
     let mut tasks: Vec<Arc<Task>> = blocks.into_iter().flat_map(|Block(tasks)| tasks).collect();
     for task in &mut tasks {
-        let spec = specs.get(&(task.service, task.spec_version)).ok_or("a task's spec is missing")?;
+        let spec = specs
+            .get(&(task.service, task.spec_version))
+            .ok_or("a task's spec is missing")?;
         Arc::make_mut(task).spec = Arc::clone(spec);
     }
     Ok(tasks)
@@ -166,7 +175,11 @@ impl Tables {
     /// Returns a hash of the contents, for comparing stores (FNV-1a over the encoded snapshot).
     #[must_use]
     pub fn digest(&self) -> u64 {
-        let bytes = StoreSnapshot::new(self, Vec::new(), Vec::new()).encode().unwrap_or_default();
-        bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3))
+        let bytes = StoreSnapshot::new(self, Vec::new(), Vec::new())
+            .encode()
+            .unwrap_or_default();
+        bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
+            (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3)
+        })
     }
 }

@@ -85,7 +85,11 @@ impl Tables {
         let mut loads = self.task_index.loads.iter().peekable();
         self.nodes.by_id.iter().map(move |(id, node)| {
             while loads.next_if(|(owner, _)| *owner < id).is_some() {}
-            (*id, node, loads.next_if(|(owner, _)| *owner == id).map(|(_, load)| load))
+            (
+                *id,
+                node,
+                loads.next_if(|(owner, _)| *owner == id).map(|(_, load)| load),
+            )
         })
     }
 
@@ -96,7 +100,10 @@ impl Tables {
 
     /// Returns the node that follows `last` in the order of their numbers of active tasks, and then of their IDs.
     pub(crate) fn node_by_load_after(&self, last: Option<(u64, NodeId)>) -> Option<(u64, NodeId)> {
-        let from = self.task_index.by_load.iter_from(last.unwrap_or((0, NodeId::from_random(0))));
+        let from = self
+            .task_index
+            .by_load
+            .iter_from(last.unwrap_or((0, NodeId::from_random(0))));
         from.map(|(key, ())| *key).find(|key| Some(*key) != last)
     }
 
@@ -120,13 +127,18 @@ impl Tables {
     /// Returns the nodes with an address on the current or a removed ingress network, in ID order.
     pub fn addressed_nodes(&self) -> impl Iterator<Item = NodeId> {
         let is_any = self.nodes.unaddressed.len() < self.nodes.by_id.len();
-        let nodes = self.nodes().filter(move |node| is_any && node.ingress_address.is_some());
+        let nodes = self
+            .nodes()
+            .filter(move |node| is_any && node.ingress_address.is_some());
         nodes.map(|node| node.id)
     }
 
     /// Returns the nodes with standalone attachments that have no address, in ID order.
     pub fn nodes_with_pending_attachments(&self) -> impl Iterator<Item = &Arc<Node>> {
-        self.nodes.with_pending_attachments.iter().filter_map(|id| self.node(*id))
+        self.nodes
+            .with_pending_attachments
+            .iter()
+            .filter_map(|id| self.node(*id))
     }
 
     /// Returns the managers in Raft ID order.
@@ -188,9 +200,21 @@ impl Tables {
     #[must_use]
     pub fn service_after(&self, last: Option<ServiceId>) -> Option<ServiceId> {
         let first = last.unwrap_or(ServiceId::from_random(0));
-        let stored = self.services.by_id.iter_from(first).map(|(id, _)| *id).find(|id| Some(*id) != last);
-        let begin = if last.is_some() { Slot::Node(NodeId::from_random(u128::MAX)) } else { Slot::FIRST };
-        let with_tasks = self.slot_entries((first, begin)).map(|((id, _), _)| id).find(|id| Some(*id) != last);
+        let stored = self
+            .services
+            .by_id
+            .iter_from(first)
+            .map(|(id, _)| *id)
+            .find(|id| Some(*id) != last);
+        let begin = if last.is_some() {
+            Slot::Node(NodeId::from_random(u128::MAX))
+        } else {
+            Slot::FIRST
+        };
+        let with_tasks = self
+            .slot_entries((first, begin))
+            .map(|((id, _), _)| id)
+            .find(|id| Some(*id) != last);
         stored.into_iter().chain(with_tasks).min()
     }
 
@@ -218,13 +242,17 @@ impl Tables {
 
     /// Returns the tasks of a service in slot order.
     pub fn service_tasks(&self, service: ServiceId) -> impl Iterator<Item = &Arc<Task>> {
-        self.slot_entries((service, Slot::FIRST)).take_while(move |(key, _)| key.0 == service).map(|(_, task)| task)
+        self.slot_entries((service, Slot::FIRST))
+            .take_while(move |(key, _)| key.0 == service)
+            .map(|(_, task)| task)
     }
 
     /// Returns a service's non-empty slots in order, each with its tasks, oldest first.
     pub fn service_slots(&self, service: ServiceId) -> impl Iterator<Item = (Slot, Vec<&Arc<Task>>)> {
-        let mut rest =
-            self.slot_entries((service, Slot::FIRST)).take_while(move |(key, _)| key.0 == service).peekable();
+        let mut rest = self
+            .slot_entries((service, Slot::FIRST))
+            .take_while(move |(key, _)| key.0 == service)
+            .peekable();
         std::iter::from_fn(move || {
             let ((_, slot), first) = rest.next()?;
             let mut tasks = vec![first];
@@ -237,7 +265,9 @@ impl Tables {
 
     #[must_use]
     pub fn service_task_count(&self, service: ServiceId) -> usize {
-        self.slot_entries((service, Slot::FIRST)).take_while(|(key, _)| key.0 == service).count()
+        self.slot_entries((service, Slot::FIRST))
+            .take_while(|(key, _)| key.0 == service)
+            .count()
     }
 
     #[must_use]
@@ -248,7 +278,12 @@ impl Tables {
     /// Returns the tasks of a slot, oldest first.
     #[must_use]
     pub fn slot_tasks(&self, key: SlotKey) -> Vec<&Arc<Task>> {
-        by_age(self.slot_entries(key).take_while(|(owner, _)| *owner == key).map(|(_, task)| task).collect())
+        by_age(
+            self.slot_entries(key)
+                .take_while(|(owner, _)| *owner == key)
+                .map(|(_, task)| task)
+                .collect(),
+        )
     }
 
     /// Returns the non-empty slots of a service.
@@ -260,18 +295,28 @@ impl Tables {
     pub fn slots_from(&self, first: SlotKey) -> impl Iterator<Item = SlotKey> {
         let mut last = None;
         let of_service = self.slot_entries(first).map(|(key, _)| key);
-        of_service.take_while(move |key| key.0 == first.0).filter(move |key| last.replace(*key) != Some(*key))
+        of_service
+            .take_while(move |key| key.0 == first.0)
+            .filter(move |key| last.replace(*key) != Some(*key))
     }
 
     fn slot_entries(&self, from: SlotKey) -> impl Iterator<Item = (SlotKey, &Arc<Task>)> {
         let first = (from, TaskId::from_random(0));
-        self.task_index.slots.iter_from(first).map(|((key, _), task)| (*key, task))
+        self.task_index
+            .slots
+            .iter_from(first)
+            .map(|((key, _), task)| (*key, task))
     }
 
     /// Returns the tasks assigned to a node, including terminal ones.
     pub fn node_tasks(&self, node: NodeId) -> impl Iterator<Item = &Arc<Task>> {
-        let from = self.task_index.by_node.iter_from((node, TaskId::from_random(0))).map(|(key, ())| *key);
-        from.take_while(move |(owner, _)| *owner == node).filter_map(|(_, id)| self.task(id))
+        let from = self
+            .task_index
+            .by_node
+            .iter_from((node, TaskId::from_random(0)))
+            .map(|(key, ())| *key);
+        from.take_while(move |(owner, _)| *owner == node)
+            .filter_map(|(_, id)| self.task(id))
     }
 
     /// Counts the tasks assigned to a node, including terminal ones.
@@ -283,8 +328,13 @@ impl Tables {
 
     /// Returns the tasks that hold an address on a network.
     pub fn network_tasks(&self, network: NetworkId) -> impl Iterator<Item = &Arc<Task>> {
-        let from = self.task_index.by_network.iter_from((network, TaskId::from_random(0))).map(|(key, ())| *key);
-        from.take_while(move |(owner, _)| *owner == network).filter_map(|(_, id)| self.task(id))
+        let from = self
+            .task_index
+            .by_network
+            .iter_from((network, TaskId::from_random(0)))
+            .map(|(key, ())| *key);
+        from.take_while(move |(owner, _)| *owner == network)
+            .filter_map(|(_, id)| self.task(id))
     }
 
     /// Returns the tasks in state `New`.
@@ -310,8 +360,12 @@ impl Tables {
 
     /// Returns the non-terminal at-most-one tasks of all current and removed services with this name.
     pub fn leased_tasks(&self, name: &str) -> impl Iterator<Item = &Arc<Task>> {
-        let from = self.task_index.leased.iter_from((name.to_owned(), TaskId::from_random(0)));
-        from.take_while(move |((owner, _), _)| owner == name).map(|(_, task)| task)
+        let from = self
+            .task_index
+            .leased
+            .iter_from((name.to_owned(), TaskId::from_random(0)));
+        from.take_while(move |((owner, _), _)| owner == name)
+            .map(|(_, task)| task)
     }
 
     /// Returns the running tasks that are about to be stopped.
@@ -334,7 +388,8 @@ impl Tables {
     /// Returns the nodes that have active tasks of a service, with their counts.
     pub fn nodes_with(&self, service: ServiceId) -> impl Iterator<Item = (NodeId, u64)> {
         let from = self.task_index.active.iter_from((service, NodeId::from_random(0)));
-        from.take_while(move |((owner, _), _)| *owner == service).map(|((_, node), count)| (*node, *count))
+        from.take_while(move |((owner, _), _)| *owner == service)
+            .map(|((_, node), count)| (*node, *count))
     }
 
     /// Returns the addresses in use.
@@ -348,7 +403,11 @@ impl Tables {
     pub fn members(&self) -> Vec<Member> {
         let member = |node: &Arc<Node>| {
             let manager = node.manager.as_ref()?;
-            Some(Member { raft_id: manager.raft_id, node: node.id, address: manager.address.clone() })
+            Some(Member {
+                raft_id: manager.raft_id,
+                node: node.id,
+                address: manager.address.clone(),
+            })
         };
         self.managers().filter_map(member).collect()
     }
@@ -377,7 +436,10 @@ impl Tables {
 
     /// Returns the spec of each service version that has a task. The service may have been removed.
     pub(crate) fn task_specs(&self) -> impl Iterator<Item = (ServiceId, Version, &TaskSpec)> {
-        self.task_index.specs.iter().map(|((service, version), (spec, _))| (*service, *version, &**spec))
+        self.task_index
+            .specs
+            .iter()
+            .map(|((service, version), (spec, _))| (*service, *version, &**spec))
     }
 
     /// Returns the task spec of one service version, shared with the tasks created from it.
@@ -395,8 +457,11 @@ impl Tables {
             return None;
         };
         // A service that was only scaled has the same spec under another version.
-        let shared =
-            self.task_index.specs.iter_from((service, Version(0))).take_while(|((owner, _), _)| *owner == service);
+        let shared = self
+            .task_index
+            .specs
+            .iter_from((service, Version(0)))
+            .take_while(|((owner, _), _)| *owner == service);
         let equal = shared.into_iter().find(|(_, (shared, _))| **shared == *spec);
         Some(equal.map_or_else(|| Arc::new(spec.clone()), |(_, (shared, _))| shared.clone()))
     }
@@ -411,7 +476,10 @@ impl Tables {
 
     pub(super) fn set_cluster(&mut self, cluster: Option<Arc<Cluster>>) -> Option<Arc<Cluster>> {
         let before = std::mem::replace(&mut self.cluster, cluster);
-        let specs = (before.as_ref().map(|object| &object.spec), self.cluster.as_ref().map(|object| &object.spec));
+        let specs = (
+            before.as_ref().map(|object| &object.spec),
+            self.cluster.as_ref().map(|object| &object.spec),
+        );
         if specs.0 != specs.1 {
             self.record_spec_write(ObjectKey::Cluster);
         }
@@ -435,7 +503,9 @@ impl Tables {
             .iter()
             .flat_map(|node| node.attachment_addresses())
             .for_each(|(on, at)| addresses.release(on, at.address));
-        node.iter().flat_map(|node| node.attachment_addresses()).for_each(|(on, at)| addresses.hold(on, at.address));
+        node.iter()
+            .flat_map(|node| node.attachment_addresses())
+            .for_each(|(on, at)| addresses.hold(on, at.address));
         if before.as_ref().map(|node| &node.spec) != node.as_ref().map(|node| &node.spec) {
             self.record_spec_write(ObjectKey::Node(id));
         }
@@ -450,7 +520,8 @@ impl Tables {
             // Move the nodes' ingress addresses to the current ingress network.
             let addresses = &mut self.task_index.addresses;
             for address in self.nodes.by_id.values().filter_map(|node| node.ingress_address) {
-                was.iter().for_each(|network| addresses.release(*network, address.address));
+                was.iter()
+                    .for_each(|network| addresses.release(*network, address.address));
                 is.iter().for_each(|network| addresses.hold(*network, address.address));
             }
         }

@@ -96,7 +96,11 @@ impl Columns {
         // Destructure fully so that a new field causes a compile error here.
         let Task {
             id,
-            meta: Meta { version, created_at, updated_at },
+            meta: Meta {
+                version,
+                created_at,
+                updated_at,
+            },
             spec: _,
             spec_version,
             service,
@@ -222,15 +226,26 @@ impl Columns {
 pub(super) fn sample_task(number: u64) -> Task {
     use shoal_proto::model::Id as _;
 
-    let states = [TaskState::New, TaskState::Pending, TaskState::Running, TaskState::Failed];
+    let states = [
+        TaskState::New,
+        TaskState::Pending,
+        TaskState::Running,
+        TaskState::Failed,
+    ];
     let attachment = |network: u64| NetworkAttachment {
         network: shoal_proto::model::NetworkId::from_random(u128::from(network)),
-        address: format!("10.0.{network}.{}/24", number % 200 + 2).parse().unwrap_or_else(|error| panic!("{error}")),
+        address: format!("10.0.{network}.{}/24", number % 200 + 2)
+            .parse()
+            .unwrap_or_else(|error| panic!("{error}")),
         aliases: Vec::new(),
     };
     Task {
         id: TaskId::from_random(u128::from(number).wrapping_mul(0x9e37_79b9_7f4a_7c15)),
-        meta: Meta { version: Version(number), created_at: Timestamp(7), updated_at: Timestamp(number as i64) },
+        meta: Meta {
+            version: Version(number),
+            created_at: Timestamp(7),
+            updated_at: Timestamp(number as i64),
+        },
         spec: Arc::default(),
         spec_version: Version(number / 50),
         service: ServiceId::from_random(u128::from(number / 30)),
@@ -239,7 +254,11 @@ pub(super) fn sample_task(number: u64) -> Task {
         slot: number % 30 + 1,
         node: (!number.is_multiple_of(3)).then(|| NodeId::from_random(u128::from(number % 5))),
         status: TaskStatus::new(states[number as usize / 7 % 4], "made", Timestamp(number as i64)),
-        desired: if number.is_multiple_of(11) { TaskState::Shutdown } else { TaskState::Running },
+        desired: if number.is_multiple_of(11) {
+            TaskState::Shutdown
+        } else {
+            TaskState::Running
+        },
         host_ports: Vec::new(),
         attachments: (0..number % 3).map(attachment).collect(),
         job_iteration: None,
@@ -266,8 +285,16 @@ mod tests {
 
     #[test]
     fn rejects_columns_that_are_too_short() {
-        let columns = Columns { ids: vec![TaskId::from_random(1)], ..Columns::default() };
+        let columns = Columns {
+            ids: vec![TaskId::from_random(1)],
+            ..Columns::default()
+        };
         let bytes = codec::encode(&columns).unwrap();
-        assert!(codec::decode::<Block>(&bytes).unwrap_err().to_string().contains("Block"));
+        assert!(
+            codec::decode::<Block>(&bytes)
+                .unwrap_err()
+                .to_string()
+                .contains("Block")
+        );
     }
 }

@@ -52,7 +52,9 @@ impl Tables {
     }
 
     pub(super) fn set_user(&mut self, id: UserId, user: Option<Arc<User>>) -> Option<Arc<User>> {
-        set(&mut self.users.by_id, &mut self.users.by_name, id, user, |user| &user.name)
+        set(&mut self.users.by_id, &mut self.users.by_name, id, user, |user| {
+            &user.name
+        })
     }
 
     pub(super) fn set_stack_policy(
@@ -60,7 +62,13 @@ impl Tables {
         id: StackPolicyId,
         policy: Option<Arc<StackPolicy>>,
     ) -> Option<Arc<StackPolicy>> {
-        set(&mut self.users.policies, &mut self.users.by_stack, id, policy, |policy| &policy.stack)
+        set(
+            &mut self.users.policies,
+            &mut self.users.by_stack,
+            id,
+            policy,
+            |policy| &policy.stack,
+        )
     }
 }
 
@@ -74,7 +82,9 @@ fn set<I: Ord + Clone, T>(
 ) -> Option<Arc<T>> {
     let before = by_id.remove(&id);
     if let Some(before) = &before
-        && by_name.get(name(before)).is_some_and(|named| Arc::ptr_eq(named, before))
+        && by_name
+            .get(name(before))
+            .is_some_and(|named| Arc::ptr_eq(named, before))
     {
         by_name.remove(name(before));
     }

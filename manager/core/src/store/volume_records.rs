@@ -29,7 +29,8 @@ fn scan<A: Ord + Clone, B: Ord + Clone>(
     is_exact: bool,
 ) -> impl Iterator<Item = &Arc<VolumeRecord>> {
     let from = index.iter_from((first.clone(), second.clone(), VolumeRecordId::from_random(0)));
-    from.take_while(move |(key, _)| key.0 == first && (!is_exact || key.1 == second)).map(|(_, record)| record)
+    from.take_while(move |(key, _)| key.0 == first && (!is_exact || key.1 == second))
+        .map(|(_, record)| record)
 }
 
 impl Tables {
@@ -104,9 +105,18 @@ impl Tables {
         id: VolumeRecordId,
         record: Option<Arc<VolumeRecord>>,
     ) -> Option<Arc<VolumeRecord>> {
-        let VolumeRecords { by_id, by_slot, by_node, by_name } = &mut self.volume_records;
+        let VolumeRecords {
+            by_id,
+            by_slot,
+            by_node,
+            by_name,
+        } = &mut self.volume_records;
         let user = |record: &VolumeRecord| {
-            record.user.as_ref().map(|user| (fold_case(&user.service_name), user.slot)).unwrap_or_default()
+            record
+                .user
+                .as_ref()
+                .map(|user| (fold_case(&user.service_name), user.slot))
+                .unwrap_or_default()
         };
         let before = by_id.remove(&id);
         if let Some(before) = &before {

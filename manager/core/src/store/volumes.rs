@@ -31,31 +31,50 @@ impl Tables {
     /// Returns the volume with this name, or the volumes of `group:NAME`, ignoring case.
     pub fn volumes_by_source<'a>(&'a self, source: &str) -> impl Iterator<Item = &'a Arc<Volume>> + use<'a> {
         let source = fold_case(source);
-        let from = self.volumes.by_source.iter_from((source.clone(), VolumeId::from_random(0)));
-        from.take_while(move |((owner, _), ())| *owner == source).filter_map(|((_, id), ())| self.volume(*id))
+        let from = self
+            .volumes
+            .by_source
+            .iter_from((source.clone(), VolumeId::from_random(0)));
+        from.take_while(move |((owner, _), ())| *owner == source)
+            .filter_map(|((_, id), ())| self.volume(*id))
     }
 
     /// Returns the volumes that are published on a node or used by a task there.
     pub fn node_volumes(&self, node: NodeId) -> impl Iterator<Item = &Arc<Volume>> {
         let from = self.volumes.by_node.iter_from((node, VolumeId::from_random(0)));
-        from.take_while(move |((owner, _), ())| *owner == node).filter_map(|((_, id), ())| self.volume(*id))
+        from.take_while(move |((owner, _), ())| *owner == node)
+            .filter_map(|((_, id), ())| self.volume(*id))
     }
 
     /// Returns the volumes that a task uses.
     pub fn task_volumes(&self, task: &Task) -> impl Iterator<Item = &Arc<Volume>> {
         let node = task.node.filter(|_| task.has_cluster_volumes());
-        node.into_iter().flat_map(|node| self.node_volumes(node)).filter(|volume| volume.users.contains_key(&task.id))
+        node.into_iter()
+            .flat_map(|node| self.node_volumes(node))
+            .filter(|volume| volume.users.contains_key(&task.id))
     }
 
     /// Sets or removes a volume and returns the previous value.
     pub(super) fn set_volume(&mut self, id: VolumeId, volume: Option<Arc<Volume>>) -> Option<Arc<Volume>> {
-        let Volumes { by_id, by_source, by_node } = &mut self.volumes;
+        let Volumes {
+            by_id,
+            by_source,
+            by_node,
+        } = &mut self.volumes;
         let before = match volume.clone() {
             Some(volume) => by_id.insert(id, volume),
             None => by_id.remove(&id),
         };
-        update_index(by_source, id, [&before, &volume].map(|it| it.as_deref().map(sources).unwrap_or_default()));
-        update_index(by_node, id, [&before, &volume].map(|it| it.as_deref().map(nodes).unwrap_or_default()));
+        update_index(
+            by_source,
+            id,
+            [&before, &volume].map(|it| it.as_deref().map(sources).unwrap_or_default()),
+        );
+        update_index(
+            by_node,
+            id,
+            [&before, &volume].map(|it| it.as_deref().map(nodes).unwrap_or_default()),
+        );
         if before.as_ref().map(|it| &it.spec) != volume.as_ref().map(|it| &it.spec) {
             self.record_spec_write(ObjectKey::Volume(id));
         }
@@ -73,9 +92,18 @@ fn update_index<K: Ord + Clone>(index: &mut CowMap<(K, VolumeId), ()>, id: Volum
 }
 
 fn sources(volume: &Volume) -> BTreeSet<String> {
-    [fold_case(&volume.spec.name), format!("group:{}", fold_case(&volume.spec.group))].into()
+    [
+        fold_case(&volume.spec.name),
+        format!("group:{}", fold_case(&volume.spec.group)),
+    ]
+    .into()
 }
 
 fn nodes(volume: &Volume) -> BTreeSet<NodeId> {
-    volume.users.values().map(|user| user.node).chain(volume.publications.keys().copied()).collect()
+    volume
+        .users
+        .values()
+        .map(|user| user.node)
+        .chain(volume.publications.keys().copied())
+        .collect()
 }

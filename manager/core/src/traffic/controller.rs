@@ -43,8 +43,12 @@ struct Comparison {
 impl Comparison {
     /// Acts on the judge's verdict, or on a deadline that has passed without one.
     fn decide(&mut self, tables: &Tables, id: ServiceId, now: Timestamp) -> Vec<Step> {
-        let Some(service) = tables.service(id) else { return Vec::new() };
-        let Some(canary) = service.canary.as_ref().filter(|canary| canary.id == self.id) else { return Vec::new() };
+        let Some(service) = tables.service(id) else {
+            return Vec::new();
+        };
+        let Some(canary) = service.canary.as_ref().filter(|canary| canary.id == self.id) else {
+            return Vec::new();
+        };
         let judge = &mut self.judge;
         let elapsed = now.since(self.since);
         let deadlines = CanaryDeadlines::from_labels(&service.spec.labels).unwrap_or_default();
@@ -54,9 +58,10 @@ impl Comparison {
             Verdict::Wait | Verdict::TooLittleTraffic if has_passed(deadlines.promote_after) && !judge.is_suspect() => {
                 canary::promote(tables, id, &format!(" by {PROMOTE_AFTER}: {}", judge.evidence()))
             }
-            Verdict::Wait | Verdict::TooLittleTraffic if has_passed(deadlines.rollback_after) => {
-                roll_back(format!("the canary had no verdict within {ROLLBACK_AFTER}: {}", judge.evidence()))
-            }
+            Verdict::Wait | Verdict::TooLittleTraffic if has_passed(deadlines.rollback_after) => roll_back(format!(
+                "the canary had no verdict within {ROLLBACK_AFTER}: {}",
+                judge.evidence()
+            )),
             Verdict::TooLittleTraffic if canary.stage != CanaryStage::Inconclusive => {
                 let mut service = Service::clone(service);
                 set_stage(&mut service, CanaryStage::Inconclusive);
@@ -73,7 +78,9 @@ impl Controller {
     /// Starts a term without evidence or samples.
     pub(crate) fn new(tables: &Tables, now: Timestamp) -> Self {
         let mut controller = Self::default();
-        tables.services().for_each(|service| controller.track(service.id, Some(service), now));
+        tables
+            .services()
+            .for_each(|service| controller.track(service.id, Some(service), now));
         controller
     }
 
@@ -85,26 +92,40 @@ impl Controller {
             self.track(id, service.after.as_deref(), now);
         } else if let Change::Task(task) = change
             && let Some(task) = &task.after
-            && tables.service(task.service).is_some_and(|service| service.is_canary_slot(task.slot))
+            && tables
+                .service(task.service)
+                .is_some_and(|service| service.is_canary_slot(task.slot))
         {
             self.changed.insert(task.service);
         }
     }
 
     fn track(&mut self, id: ServiceId, service: Option<&Service>, now: Timestamp) {
-        match service.filter(|service| !service.spec.is_stopped()).and_then(|service| service.scale.as_ref()) {
+        match service
+            .filter(|service| !service.spec.is_stopped())
+            .and_then(|service| service.scale.as_ref())
+        {
             Some(scale) if scale.replicas > 0 => {
-                self.scalers.entry(id).or_insert_with(|| Scaler::new(scale.replicas, now));
+                self.scalers
+                    .entry(id)
+                    .or_insert_with(|| Scaler::new(scale.replicas, now));
             }
             _ => drop(self.scalers.remove(&id)),
         }
         let known = self.comparisons.remove(&id);
-        let Some(canary) = service.and_then(|service| service.canary.as_ref()) else { return };
+        let Some(canary) = service.and_then(|service| service.canary.as_ref()) else {
+            return;
+        };
         self.changed.insert(id);
         let gets_traffic = canary.stage != CanaryStage::Starting && canary.share != Share::NONE;
         if gets_traffic {
-            let fresh = || Comparison { id: canary.id, since: now, judge: Judge::new(canary.share) };
-            self.comparisons.insert(id, known.filter(|known| known.id == canary.id).unwrap_or_else(fresh));
+            let fresh = || Comparison {
+                id: canary.id,
+                since: now,
+                judge: Judge::new(canary.share),
+            };
+            self.comparisons
+                .insert(id, known.filter(|known| known.id == canary.id).unwrap_or_else(fresh));
         }
     }
 
@@ -163,14 +184,20 @@ impl Controller {
         for (id, scaler) in &mut self.scalers {
             let tables = pending.tables();
             let Some(service) = tables.service(*id) else { continue };
-            let (Some(settings), Some(current)) = (service.autoscale(), &service.scale) else { continue };
+            let (Some(settings), Some(current)) = (service.autoscale(), &service.scale) else {
+                continue;
+            };
             let load = self.samples.load(tables, service, &settings, now);
-            let Some((replicas, reason)) = scaler.decide(&settings, current.replicas, &load, now) else { continue };
+            let Some((replicas, reason)) = scaler.decide(&settings, current.replicas, &load, now) else {
+                continue;
+            };
             if pending.weight() >= BATCH_WEIGHT {
                 self.scale_at = now;
                 return;
             }
-            let first = tables.service_tasks(*id).find(|task| is_live(task) && !service.is_canary_slot(task.slot));
+            let first = tables
+                .service_tasks(*id)
+                .find(|task| is_live(task) && !service.is_canary_slot(task.slot));
             let mut scaled = Service::clone(service);
             scale::set(&mut scaled, replicas, &reason);
             let falls_asleep = replicas == 0;
@@ -196,7 +223,9 @@ impl Controller {
 
     /// Explains the number of replicas of an autoscaled service.
     pub(crate) fn scaling_notes(&self, tables: &Tables, service: &Service, now: Timestamp) -> Vec<String> {
-        let (Some(settings), Some(scale)) = (service.autoscale(), &service.scale) else { return Vec::new() };
+        let (Some(settings), Some(scale)) = (service.autoscale(), &service.scale) else {
+            return Vec::new();
+        };
         if service.is_asleep() {
             return vec![format!("asleep until the next request to its route: {}", scale.reason)];
         }
@@ -207,8 +236,14 @@ impl Controller {
         if settings.min < settings.max {
             let load = self.samples.load(tables, service, &settings, now);
             notes.push(format!("the load is {}", load.describe(&settings)));
-            notes.extend(load.obstacle.map(|obstacle| format!("it does not scale down while {obstacle}")));
-            notes.extend(load.sleep_obstacle.map(|obstacle| format!("it does not sleep while {obstacle}")));
+            notes.extend(
+                load.obstacle
+                    .map(|obstacle| format!("it does not scale down while {obstacle}")),
+            );
+            notes.extend(
+                load.sleep_obstacle
+                    .map(|obstacle| format!("it does not sleep while {obstacle}")),
+            );
         }
         notes
     }
@@ -216,13 +251,23 @@ impl Controller {
 
 /// Rolls a canary back if one of its tasks has exited, and gives it traffic once all of them run.
 fn check_tasks(tables: &Tables, id: ServiceId, now: Timestamp) -> Vec<Step> {
-    let Some(mut service) = tables.service(id).map(|service| Service::clone(service)) else { return Vec::new() };
+    let Some(mut service) = tables.service(id).map(|service| Service::clone(service)) else {
+        return Vec::new();
+    };
     canary::add_slots(tables, &mut service);
-    let Some(Canary { slots, stage, .. }) = service.canary.as_deref() else { return Vec::new() };
-    let all = slots.iter().flat_map(|slot| tables.slot_tasks((id, Slot::Number(*slot))));
+    let Some(Canary { slots, stage, .. }) = service.canary.as_deref() else {
+        return Vec::new();
+    };
+    let all = slots
+        .iter()
+        .flat_map(|slot| tables.slot_tasks((id, Slot::Number(*slot))));
     let tasks: Vec<_> = all.filter(|task| task.desired != TaskState::Remove).collect();
     if let Some(task) = tasks.iter().find(|task| exited_on_its_own(task)) {
-        let cause = if task.status.error.is_empty() { "it exited" } else { &task.status.error };
+        let cause = if task.status.error.is_empty() {
+            "it exited"
+        } else {
+            &task.status.error
+        };
         let reason = format!("a canary task failed: {cause}");
         return canary::roll_back(tables, &service, &reason, Some(task.id), now);
     }
@@ -230,7 +275,9 @@ fn check_tasks(tables: &Tables, id: ServiceId, now: Timestamp) -> Vec<Step> {
         set_stage(&mut service, CanaryStage::Ready);
     }
     if let Some(status) = &mut service.update_status {
-        let unplaced = tasks.iter().find(|task| is_live(task) && task.status.state < TaskState::Assigned);
+        let unplaced = tasks
+            .iter()
+            .find(|task| is_live(task) && task.status.state < TaskState::Assigned);
         status.pending_reason = unplaced.map(|task| task.status.error.clone()).unwrap_or_default();
     }
     vec![Step::SetService(Box::new(service))]

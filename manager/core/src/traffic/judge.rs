@@ -67,7 +67,12 @@ struct FaultTest {
 
 impl FaultTest {
     fn new(fault: RequestFault) -> Self {
-        Self { fault, test: SequentialTest([1.0; ODDS.len()]), batch: None, since_burst: None }
+        Self {
+            fault,
+            test: SequentialTest([1.0; ODDS.len()]),
+            batch: None,
+            since_burst: None,
+        }
     }
 
     fn add(&mut self, counts: &CanaryCounts, now: Duration) {
@@ -77,7 +82,10 @@ impl FaultTest {
         let canary = counts.canary.faults(self.fault).bursts;
         let stable = counts.stable.faults(self.fault).bursts;
         if canary > 0 || stable > 0 {
-            let batch = self.batch.get_or_insert(ErrorBatch { since: now, ..ErrorBatch::default() });
+            let batch = self.batch.get_or_insert(ErrorBatch {
+                since: now,
+                ..ErrorBatch::default()
+            });
             batch.canary += canary as f64;
             batch.stable += stable as f64;
             batch.distinct = batch.distinct.max(canary as f64);
@@ -85,7 +93,9 @@ impl FaultTest {
     }
 
     fn close_batch(&mut self, share: f64, now: Duration) {
-        let Some(batch) = self.batch.take_if(|batch| now >= batch.since + ERROR_BATCH_TIME) else { return };
+        let Some(batch) = self.batch.take_if(|batch| now >= batch.since + ERROR_BATCH_TIME) else {
+            return;
+        };
         let is_same_burst = self.since_burst.is_some_and(|since| {
             since.requests.saturating_sub(since.faults(self.fault).count) < BURST_SUCCESSES
                 && since.requests < BURST_REQUESTS_MAX
@@ -94,12 +104,17 @@ impl FaultTest {
             return self.test.add(0.0, batch.stable, share);
         }
         self.since_burst = Some(RequestCounts::default());
-        self.test.add(batch.distinct, batch.stable * batch.distinct / batch.canary, share);
+        self.test
+            .add(batch.distinct, batch.stable * batch.distinct / batch.canary, share);
     }
 
     /// Returns whether the difference is large enough to matter.
     fn is_worse(&self, total: &CanaryCounts) -> bool {
-        let margin = if self.fault == RequestFault::ClientError { CLIENT_ERROR_MARGIN } else { 0.0 };
+        let margin = if self.fault == RequestFault::ClientError {
+            CLIENT_ERROR_MARGIN
+        } else {
+            0.0
+        };
         total.has_more(self.fault, WORSE_FACTOR, margin)
     }
 
@@ -174,7 +189,8 @@ impl Judge {
         }
         let is_slower = canary.mean_millis() > WORSE_FACTOR * stable.mean_millis() + LATENCY_MARGIN_MS;
         // Rare slow requests mostly fall on the version with the larger share.
-        self.latency.add(is_slower.into(), (!is_slower).into(), self.actual_share().max(0.5));
+        self.latency
+            .add(is_slower.into(), (!is_slower).into(), self.actual_share().max(0.5));
         self.latency_batch = CanaryCounts::default();
         self.latency_due = now + Duration::from_secs(1);
     }
@@ -195,7 +211,11 @@ impl Judge {
         if self.latency.ratio() > ALARM_RATIO {
             return Verdict::RollBack("was slower");
         }
-        let (requests, time) = if self.is_suspect() { PROMOTE_SUSPECT_AFTER } else { PROMOTE_AFTER };
+        let (requests, time) = if self.is_suspect() {
+            PROMOTE_SUSPECT_AFTER
+        } else {
+            PROMOTE_AFTER
+        };
         let has_enough_requests = self.total.canary.successes() >= requests;
         match has_enough_requests {
             true if now >= time => Verdict::Promote,
@@ -220,14 +240,21 @@ impl Judge {
             grouped(stable.errors),
             grouped(stable.requests)
         );
-        for (fault, noun) in [(RequestFault::ClientError, "4xx response"), (RequestFault::Stall, "hung request")] {
+        for (fault, noun) in [
+            (RequestFault::ClientError, "4xx response"),
+            (RequestFault::Stall, "hung request"),
+        ] {
             if self.faults[fault as usize].is_worse(&self.total) {
                 let [canary, stable] = [canary, stable].map(|counts| grouped(counts.faults(fault).count));
                 text += &format!(", and {} against {stable}", counted(canary, noun));
             }
         }
         if self.latency.ratio() > 1.0 {
-            text += &format!(", and a mean of {:.0} ms against {:.0} ms", canary.mean_millis(), stable.mean_millis());
+            text += &format!(
+                ", and a mean of {:.0} ms against {:.0} ms",
+                canary.mean_millis(),
+                stable.mean_millis()
+            );
         }
         text
     }
@@ -235,5 +262,9 @@ impl Judge {
 
 /// Formats a number with commas between the thousands.
 fn grouped(number: u64) -> String {
-    if number < 1000 { number.to_string() } else { format!("{},{:03}", grouped(number / 1000), number % 1000) }
+    if number < 1000 {
+        number.to_string()
+    } else {
+        format!("{},{:03}", grouped(number / 1000), number % 1000)
+    }
 }

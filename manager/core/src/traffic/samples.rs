@@ -45,7 +45,14 @@ impl Samples {
         for (id, millicores) in report.cpu {
             if tables.task(id).is_some_and(|task| task.node == Some(node)) {
                 let anonymous_volume = report.anonymous_volumes.remove(&id).map(truncate_middle);
-                self.tasks.insert(id, TaskSample { at: now, millicores, anonymous_volume });
+                self.tasks.insert(
+                    id,
+                    TaskSample {
+                        at: now,
+                        millicores,
+                        anonymous_volume,
+                    },
+                );
             }
         }
     }
@@ -59,9 +66,12 @@ impl Samples {
             *self.requests.entry(*service).or_default() += *thousandths as f64 / 1000.0;
         }
         let settings = settings(tables);
-        let expected =
-            tables.nodes().filter(|node| node.status.state != NodeState::Down && is_selected(&settings, node));
-        self.silent_proxy = expected.map(|node| node.id).find(|node| !self.proxies.contains_key(node));
+        let expected = tables
+            .nodes()
+            .filter(|node| node.status.state != NodeState::Down && is_selected(&settings, node));
+        self.silent_proxy = expected
+            .map(|node| node.id)
+            .find(|node| !self.proxies.contains_key(node));
         self.oldest_report = self.proxies.values().map(|(at, _)| *at).min().unwrap_or_default();
     }
 
@@ -74,8 +84,9 @@ impl Samples {
         now: Timestamp,
     ) -> Load {
         let tasks = tables.service_tasks(service.id).map(AsRef::as_ref);
-        let running: Vec<&Task> =
-            tasks.filter(|task| is_live(task) && task.status.state == TaskState::Running).collect();
+        let running: Vec<&Task> = tasks
+            .filter(|task| is_live(task) && task.status.state == TaskState::Running)
+            .collect();
         Load {
             requests: self.requests.get(&service.id).copied().unwrap_or_default(),
             cores: settings.cpu.map_or(0.0, |target| self.cores(&running, target, now)),
@@ -90,7 +101,11 @@ impl Samples {
         let mut warm = Vec::new();
         let mut new = Vec::new();
         for task in running {
-            let list = if now.since(task.status.timestamp) < CPU_WARM_UP { &mut new } else { &mut warm };
+            let list = if now.since(task.status.timestamp) < CPU_WARM_UP {
+                &mut new
+            } else {
+                &mut warm
+            };
             list.extend(self.tasks.get(&task.id).map(|sample| sample.millicores as f64 / 1000.0));
         }
         let ceiling = warm.iter().copied().reduce(f64::max).unwrap_or(target);
@@ -130,7 +145,10 @@ impl Samples {
         if let Some(node) = nodes.find(|node| node.spec.availability != Availability::Active)
             && has_local_volumes(&service.spec.task)
         {
-            return Some(format!("its data is on {}, which takes no new tasks", node_name(tables, node.id)));
+            return Some(format!(
+                "its data is on {}, which takes no new tasks",
+                node_name(tables, node.id)
+            ));
         }
         if settings.needs_proxy() {
             if let Some(node) = self.silent_proxy {

@@ -30,10 +30,15 @@ impl Load {
 
     /// Describes the load that the settings have a target for.
     pub(super) fn describe(&self, settings: &AutoscaleSettings) -> String {
-        let requests = settings
-            .requests
-            .map(|target| format!("{:.1} concurrent requests at a target of {target} per task", self.requests));
-        let cores = settings.cpu.map(|target| format!("{:.2} cores at a target of {target} per task", self.cores));
+        let requests = settings.requests.map(|target| {
+            format!(
+                "{:.1} concurrent requests at a target of {target} per task",
+                self.requests
+            )
+        });
+        let cores = settings
+            .cpu
+            .map(|target| format!("{:.2} cores at a target of {target} per task", self.cores));
         requests.into_iter().chain(cores).collect::<Vec<_>>().join(", and ")
     }
 }
@@ -51,7 +56,11 @@ impl Scaler {
     /// Starts without a history, so all replicas count as needed until `now`.
     #[must_use]
     pub fn new(replicas: u64, now: Timestamp) -> Self {
-        Self { needed: [(now, replicas)].into(), high_since: None, active_at: now }
+        Self {
+            needed: [(now, replicas)].into(),
+            high_since: None,
+            active_at: now,
+        }
     }
 
     /// Restarts the idle time after which the service sleeps.
@@ -83,7 +92,11 @@ impl Scaler {
         }
 
         let relative = tasks / replicas as f64;
-        self.high_since = if relative > HIGH_LOAD { self.high_since.or(Some(now)) } else { None };
+        self.high_since = if relative > HIGH_LOAD {
+            self.high_since.or(Some(now))
+        } else {
+            None
+        };
         let has_stayed_high = self.high_since.is_some_and(|since| now.since(since) >= SCALE_UP_DELAY);
         if (relative >= SURGE_LOAD || has_stayed_high) && replicas < settings.max {
             self.high_since = None;
@@ -92,13 +105,20 @@ impl Scaler {
         let enough = peak.max(settings.min);
         let minutes = SCALE_DOWN_WINDOW.as_secs() / 60;
         (enough < replicas).then(|| {
-            (enough, format!("the load was lower for {minutes} minutes, and is now {}", load.describe(settings)))
+            (
+                enough,
+                format!(
+                    "the load was lower for {minutes} minutes, and is now {}",
+                    load.describe(settings)
+                ),
+            )
         })
     }
 
     /// Returns the most replicas that were needed within the window.
     fn record(&mut self, needed: u64, now: Timestamp) -> u64 {
-        self.needed.retain(|(at, earlier)| *earlier > needed && now.since(*at) < SCALE_DOWN_WINDOW);
+        self.needed
+            .retain(|(at, earlier)| *earlier > needed && now.since(*at) < SCALE_DOWN_WINDOW);
         self.needed.push_back((now, needed));
         self.needed[0].1
     }

@@ -36,7 +36,11 @@ pub(crate) fn forget_command(tables: &Tables, record: &VolumeRecord) -> String {
 /// Names a copy's node, and says if it has been removed.
 pub(crate) fn location(tables: &Tables, record: &VolumeRecord) -> String {
     let host = host_name(tables, record);
-    if tables.node(record.node).is_some() { host } else { format!("the removed node {host}") }
+    if tables.node(record.node).is_some() {
+        host
+    } else {
+        format!("the removed node {host}")
+    }
 }
 
 /// Says how to let a waiting task start without these copies.
@@ -45,7 +49,10 @@ pub(crate) fn give_up(tables: &Tables, records: &[Arc<VolumeRecord>]) -> String 
         return format!("to start without the data: set the label {WAIT_FOR_VOLUMES}=false");
     }
     let commands: Vec<String> = records.iter().map(|record| forget_command(tables, record)).collect();
-    format!("to lose the data and start with an empty volume: {}", commands.join(", and "))
+    format!(
+        "to lose the data and start with an empty volume: {}",
+        commands.join(", and ")
+    )
 }
 
 /// Says how to let a group start without its home.
@@ -74,7 +81,12 @@ pub(crate) fn problem(tables: &Tables, record: &VolumeRecord) -> Option<String> 
 
 /// Says that a node no longer finds a copy's data.
 pub(crate) fn describe_fault(tables: &Tables, record: &VolumeRecord, fault: VolumeFault) -> String {
-    format!("volume {} of {} on {} {fault}", record.name, user_name(tables, record), location(tables, record))
+    format!(
+        "volume {} of {} on {} {fault}",
+        record.name,
+        user_name(tables, record),
+        location(tables, record)
+    )
 }
 
 /// Describes a copy that was left behind, and how to return to it or give it up.
@@ -102,11 +114,16 @@ pub(crate) fn left_behind(tables: &Tables, record: &VolumeRecord) -> String {
 
 /// Describes the copies that a service has left behind, or that its nodes no longer find.
 pub(crate) fn problems_of(tables: &Tables, service: &Service) -> Vec<String> {
-    let mut problems = tables.service_volume_records(&service.spec.name).filter_map(|record| problem(tables, record));
+    let mut problems = tables
+        .service_volume_records(&service.spec.name)
+        .filter_map(|record| problem(tables, record));
     let mut notes: Vec<String> = problems.by_ref().take(LOSSES_MAX).collect();
     let omitted = problems.count();
     if omitted > 0 {
-        notes.push(format!("{} left behind or missing: see shoal volume ls --swarm", counted(omitted, "more volume")));
+        notes.push(format!(
+            "{} left behind or missing: see shoal volume ls --swarm",
+            counted(omitted, "more volume")
+        ));
     }
     notes
 }
@@ -139,11 +156,15 @@ pub(crate) fn creation_warning(tables: &Tables, service: &Service) -> Option<Str
 
 /// Warns about a service whose updates run two tasks on the same data.
 pub(crate) fn overlap_warning(spec: &ServiceSpec) -> Option<String> {
-    let starts_first = [&spec.update, &spec.rollback].iter().any(|config| config.order == UpdateOrder::StartFirst);
+    let starts_first = [&spec.update, &spec.rollback]
+        .iter()
+        .any(|config| config.order == UpdateOrder::StartFirst);
     if !starts_first || spec.mode != (ServiceMode::Replicated { replicas: 1 }) {
         return None;
     }
-    let mut data = local_mounts(&spec.task).find(|mount| mount.is_writable).map(|mount| mount.source);
+    let mut data = local_mounts(&spec.task)
+        .find(|mount| mount.is_writable)
+        .map(|mount| mount.source);
     if spec.has_home() {
         data = data.or_else(|| data_paths(&spec.task).next());
     }
@@ -157,32 +178,52 @@ pub(crate) fn overlap_warning(spec: &ServiceSpec) -> Option<String> {
 /// Names a service's home, and the others that share it.
 pub(crate) fn home_note(tables: &Tables, service: &Service) -> Option<String> {
     let home = groups::required_home(tables, service)?;
-    Some(format!("its home is {}{}", groups::host_name(tables, home.node), sharers(tables, &home.service)))
+    Some(format!(
+        "its home is {}{}",
+        groups::host_name(tables, home.node),
+        sharers(tables, &home.service)
+    ))
 }
 
 /// Ends a sentence about a service's home with the other members of its group, if it has any.
 pub(crate) fn sharers(tables: &Tables, service: &str) -> String {
-    let Some(mut group) = Group::of(tables, service) else { return String::new() };
+    let Some(mut group) = Group::of(tables, service) else {
+        return String::new();
+    };
     group.members.retain(|spec| spec.name != service);
-    if group.members.is_empty() { String::new() } else { format!("; it shares that node with {}", group.names()) }
+    if group.members.is_empty() {
+        String::new()
+    } else {
+        format!("; it shares that node with {}", group.names())
+    }
 }
 
 /// Lists the host paths that services have only on these nodes, each as `PATH of SERVICE`.
 pub(crate) fn path_list(tables: &Tables, nodes: &BTreeSet<NodeId>) -> Vec<String> {
     let mut all = BTreeSet::new();
     for home in nodes.iter().flat_map(|node| tables.node_homes(*node)) {
-        let Some(spec) = tables.service_named(&home.service).map(|service| &service.spec) else { continue };
+        let Some(spec) = tables.service_named(&home.service).map(|service| &service.spec) else {
+            continue;
+        };
         if !spec.has_home() {
             continue;
         }
         let mut copies = Vec::new();
         for record in backup_records_of(tables, &spec.name, 1) {
-            copies.extend(record.standby.iter().filter(|it| !nodes.contains(&it.copy.node)).map(|it| &it.point));
+            copies.extend(
+                record
+                    .standby
+                    .iter()
+                    .filter(|it| !nodes.contains(&it.copy.node))
+                    .map(|it| &it.point),
+            );
             copies.extend(&record.backup);
         }
         let has_copy = |path: &str| copies.iter().any(|point| has_path(point.trees.iter(), path));
         all.extend(
-            data_paths(&spec.task).filter(|path| !has_copy(path)).map(|path| format!("{path} of {}", spec.name)),
+            data_paths(&spec.task)
+                .filter(|path| !has_copy(path))
+                .map(|path| format!("{path} of {}", spec.name)),
         );
     }
     all.into_iter().take(LOSSES_MAX).collect()
@@ -190,8 +231,9 @@ pub(crate) fn path_list(tables: &Tables, nodes: &BTreeSet<NodeId>) -> Vec<String
 
 /// Says how a task whose node is lost can start with a copy of its data.
 pub(crate) fn remedy(tables: &Tables, task: &Task) -> Option<String> {
-    let restore =
-        backup_records_of(tables, &task.service_name, task.slot).iter().find_map(|record| restore_remedy(record));
+    let restore = backup_records_of(tables, &task.service_name, task.slot)
+        .iter()
+        .find_map(|record| restore_remedy(record));
     let remedies = join([standby_remedy(tables, task), restore]);
     if remedies.is_empty() { None } else { Some(remedies) }
 }
@@ -203,10 +245,14 @@ pub(crate) fn record_remedy(tables: &Tables, record: &VolumeRecord) -> Option<St
 
 /// Like [`remedy`], but only for a standby copy that has a volume or a directory of the task.
 pub(crate) fn standby_remedy(tables: &Tables, task: &Task) -> Option<String> {
-    let backup_record =
-        backup_records_of(tables, &task.service_name, task.slot).into_iter().find(|record| record.standby.is_some())?;
+    let backup_record = backup_records_of(tables, &task.service_name, task.slot)
+        .into_iter()
+        .find(|record| record.standby.is_some())?;
     let point = &backup_record.standby.as_ref()?.point;
-    let is_relevant = BackedUpSlot::new(tables, backup_record).trees().iter().any(|tree| point.trees.contains(tree));
+    let is_relevant = BackedUpSlot::new(tables, backup_record)
+        .trees()
+        .iter()
+        .any(|tree| point.trees.contains(tree));
     is_relevant.then(|| {
         format!(
             "to start it without the writes since {}: shoal service failover {}",
@@ -219,6 +265,10 @@ pub(crate) fn standby_remedy(tables: &Tables, task: &Task) -> Option<String> {
 /// Says how to start a slot from a backup, if it has a repository.
 pub(crate) fn restore_remedy(backup_record: &BackupRecord) -> Option<String> {
     let has_repository = backup_record.repository.is_some();
-    has_repository
-        .then(|| format!("to start it from its last backup: shoal backup restore {}", backup_record.subject()))
+    has_repository.then(|| {
+        format!(
+            "to start it from its last backup: shoal backup restore {}",
+            backup_record.subject()
+        )
+    })
 }

@@ -17,8 +17,17 @@ pub(crate) fn keep_volumes(current: &ServiceSpec, earlier: &mut ServiceSpec) {
     // Only the nodes know an image's `VOLUME`s. The versions of one image rarely differ in them.
     let is_same_image = repository(current) == repository(earlier);
     let mounts = &mut earlier.task.container.mounts;
-    for mount in current.task.container.mounts.iter().filter(|mount| mount.replaces_anonymous()) {
-        match mounts.iter_mut().find(|own| Path::new(&own.target) == Path::new(&mount.target)) {
+    for mount in current
+        .task
+        .container
+        .mounts
+        .iter()
+        .filter(|mount| mount.replaces_anonymous())
+    {
+        match mounts
+            .iter_mut()
+            .find(|own| Path::new(&own.target) == Path::new(&mount.target))
+        {
             Some(own) if is_anonymous(own) => own.kind = mount.kind.clone(),
             None if is_same_image => mounts.push(mount.clone()),
             Some(_) | None => {}
@@ -32,7 +41,9 @@ pub(crate) fn keep_volumes(current: &ServiceSpec, earlier: &mut ServiceSpec) {
 }
 
 fn is_anonymous(mount: &Mount) -> bool {
-    let MountKind::Volume { source, options } = &mount.kind else { return false };
+    let MountKind::Volume { source, options } = &mount.kind else {
+        return false;
+    };
     source.is_empty() && options.driver_options.is_empty() && matches!(options.driver.as_str(), "" | "local")
 }
 
@@ -54,9 +65,22 @@ mod tests {
         image.clone_into(&mut spec.task.container.image);
         for (name, target) in volumes.split_whitespace().filter_map(|volume| volume.split_once(':')) {
             let labels = [(ANONYMOUS.to_owned(), "true".to_owned())].into_iter();
-            let labels = if name.starts_with("auto") { labels.collect() } else { Default::default() };
-            let options = VolumeOptions { labels, ..VolumeOptions::default() };
-            spec.task.container.mounts.push(Mount::new(MountKind::Volume { source: name.to_owned(), options }, target));
+            let labels = if name.starts_with("auto") {
+                labels.collect()
+            } else {
+                Default::default()
+            };
+            let options = VolumeOptions {
+                labels,
+                ..VolumeOptions::default()
+            };
+            spec.task.container.mounts.push(Mount::new(
+                MountKind::Volume {
+                    source: name.to_owned(),
+                    options,
+                },
+                target,
+            ));
         }
         spec
     }
@@ -75,7 +99,11 @@ mod tests {
             earlier.rollback.order = UpdateOrder::StartFirst;
             keep_volumes(&current, &mut earlier);
             assert_eq!(earlier.task, spec(image, after).task);
-            assert_eq!(earlier.rollback.order == UpdateOrder::StopFirst, before != after, "{before}");
+            assert_eq!(
+                earlier.rollback.order == UpdateOrder::StopFirst,
+                before != after,
+                "{before}"
+            );
         }
     }
 }

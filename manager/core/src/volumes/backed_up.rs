@@ -52,7 +52,9 @@ impl<'a> BackedUpSlot<'a> {
         } else {
             service.map(|service| &service.spec.labels)
         };
-        let settings = labels.and_then(|labels| Settings::from_labels(labels).ok()).unwrap_or_default();
+        let settings = labels
+            .and_then(|labels| Settings::from_labels(labels).ok())
+            .unwrap_or_default();
         let mut slot = Self {
             tables,
             service,
@@ -76,9 +78,14 @@ impl<'a> BackedUpSlot<'a> {
     fn join_group(&mut self, own: &ServiceSpec, number: u64) {
         let tables = self.tables;
         let members = std::mem::take(&mut self.slots.members).into_iter();
-        (self.slots.members, self.foreign) =
-            members.partition(|name| tables.service_named(name).is_some_and(|member| may_back_up(own, &member.spec)));
-        self.slots.next.retain(|next| !self.foreign.contains(&next.service_name));
+        (self.slots.members, self.foreign) = members.partition(|name| {
+            tables
+                .service_named(name)
+                .is_some_and(|member| may_back_up(own, &member.spec))
+        });
+        self.slots
+            .next
+            .retain(|next| !self.foreign.contains(&next.service_name));
         self.tasks = member_tasks(tables, &self.slots.members, &[]);
         let makes_same_copy = |other: &ServiceSpec| {
             let keys = [STANDBY, FAILOVER_AFTER, STANDBY_MAX_AGE, SNAPSHOT_MAX_FREEZE];
@@ -106,7 +113,11 @@ impl<'a> BackedUpSlot<'a> {
 
     /// Returns the specs of the group's members, or nothing without a group.
     pub(crate) fn specs(&self) -> impl Iterator<Item = &'a ServiceSpec> {
-        self.slots.members.iter().filter_map(|name| self.tables.service_named(name)).map(|service| &service.spec)
+        self.slots
+            .members
+            .iter()
+            .filter_map(|name| self.tables.service_named(name))
+            .map(|service| &service.spec)
     }
 
     /// Returns whether the slot has a task that should run.
@@ -127,7 +138,11 @@ impl<'a> BackedUpSlot<'a> {
 
     /// Returns the records of the volumes that the slot has written and that its next task mounts.
     pub(crate) fn needed_volumes(&self) -> records::Records {
-        self.slots.next.iter().flat_map(|next| records::needed_by(self.tables, next)).collect()
+        self.slots
+            .next
+            .iter()
+            .flat_map(|next| records::needed_by(self.tables, next))
+            .collect()
     }
 
     /// Returns the node that has the slot's data now. For the swarm's own state, that is a manager.
@@ -147,16 +162,24 @@ impl<'a> BackedUpSlot<'a> {
             all.filter(|volume| volume.is_current).cloned().collect()
         };
         // The switch of another slot may have taken a shared volume away, so the last home comes before the newest record.
-        let preferred = volumes.iter().max_by_key(|volume| (Some(volume.node) == record.home, volume.meta.version));
+        let preferred = volumes
+            .iter()
+            .max_by_key(|volume| (Some(volume.node) == record.home, volume.meta.version));
         if let Some(volume) = preferred {
             return Some(volume.node);
         }
         // Bind mounts have no volume records.
-        let has_copied_binds = record.standby.as_ref().is_some_and(|standby| standby.point.trees.iter().any(is_bind));
+        let has_copied_binds = record
+            .standby
+            .as_ref()
+            .is_some_and(|standby| standby.point.trees.iter().any(is_bind));
         if self.settings.binds.is_empty() && !has_copied_binds {
             return None;
         }
-        let started = self.tasks.iter().rfind(|task| is_live(task) && task.status.state == TaskState::Running);
+        let started = self
+            .tasks
+            .iter()
+            .rfind(|task| is_live(task) && task.status.state == TaskState::Running);
         started.and_then(|task| task.node).or(record.home)
     }
 
@@ -166,7 +189,11 @@ impl<'a> BackedUpSlot<'a> {
         for (index, next) in self.slots.next.iter().enumerate() {
             self.add_volumes(next, &mut trees);
             // The binds of the record's own slot have the same names with and without a group.
-            let owner = if index == 0 { String::new() } else { format!("{}.{}:", next.service_name, next.slot) };
+            let owner = if index == 0 {
+                String::new()
+            } else {
+                format!("{}.{}:", next.service_name, next.slot)
+            };
             self.add_binds(next, &owner, &mut trees);
         }
         trees.into_iter().collect()
@@ -175,9 +202,16 @@ impl<'a> BackedUpSlot<'a> {
     fn add_volumes(&self, next: &Task, trees: &mut BTreeSet<Tree>) {
         for mount in local_mounts(&next.spec) {
             let name = mount.name(next);
-            let is_shared = || self.tables.named_volume_records(&name).any(|volume| self.is_used_by_other(volume));
+            let is_shared = || {
+                self.tables
+                    .named_volume_records(&name)
+                    .any(|volume| self.is_used_by_other(volume))
+            };
             match mount.device {
-                Some(path) if mount.is_writable => trees.insert(Tree::Directory { name, path: path.clone() }),
+                Some(path) if mount.is_writable => trees.insert(Tree::Directory {
+                    name,
+                    path: path.clone(),
+                }),
                 None if mount.is_writable || !is_shared() => trees.insert(Tree::Volume(name)),
                 Some(_) | None => false,
             };
@@ -185,18 +219,30 @@ impl<'a> BackedUpSlot<'a> {
     }
 
     fn add_binds(&self, next: &Task, owner: &str, trees: &mut BTreeSet<Tree>) {
-        let Some(labels) = self.tables.service(next.service).map(|service| &service.spec.labels) else { return };
+        let Some(labels) = self.tables.service(next.service).map(|service| &service.spec.labels) else {
+            return;
+        };
         // Only for a deployer's job does the node check that a deployer's path is no symlink.
         if labels.contains_key(CONFINED) && !self.labels.is_some_and(|own| own.contains_key(CONFINED)) {
             return;
         }
         let binds = label::entries(labels, SNAPSHOT_BINDS);
         for mount in &next.spec.container.mounts {
-            let Some(source) = binds.iter().find_map(|listed| bind_source(mount, listed)) else { continue };
-            let name = mount.target.trim_matches('/').replace('%', "%25").replace('-', "%2D").replace('/', "-");
+            let Some(source) = binds.iter().find_map(|listed| bind_source(mount, listed)) else {
+                continue;
+            };
+            let name = mount
+                .target
+                .trim_matches('/')
+                .replace('%', "%25")
+                .replace('-', "%2D")
+                .replace('/', "-");
             let path = volume_name(next, &NodeDescription::default(), source);
             if owner.is_empty() || !has_path(trees.iter(), &path) {
-                trees.insert(Tree::Directory { name: format!("{BIND_PREFIX}{owner}{name}"), path });
+                trees.insert(Tree::Directory {
+                    name: format!("{BIND_PREFIX}{owner}{name}"),
+                    path,
+                });
             }
         }
     }
@@ -210,10 +256,20 @@ impl<'a> BackedUpSlot<'a> {
 
     /// Fails if the home lacks a volume that the standby copy has, which the next snapshot would delete.
     pub(crate) fn check_complete(&self, record: &BackupRecord) -> Result<(), String> {
-        let (Some(standby), Some(home)) = (&record.standby, self.home(record)) else { return Ok(()) };
+        let (Some(standby), Some(home)) = (&record.standby, self.home(record)) else {
+            return Ok(());
+        };
         let present = self.trees_on(home);
-        match self.trees().iter().find(|tree| standby.point.trees.contains(tree) && !present.contains(tree)) {
-            Some(tree) => Err(format!("node {} no longer has volume {}", node_name(self.tables, home), tree.name())),
+        match self
+            .trees()
+            .iter()
+            .find(|tree| standby.point.trees.contains(tree) && !present.contains(tree))
+        {
+            Some(tree) => Err(format!(
+                "node {} no longer has volume {}",
+                node_name(self.tables, home),
+                tree.name()
+            )),
             None => Ok(()),
         }
     }
@@ -235,8 +291,15 @@ pub(crate) fn may_back_up(labelled: &ServiceSpec, member: &ServiceSpec) -> bool 
 /// group then need a lease.
 pub(crate) fn group_lease<'a>(tables: &'a Tables, service: &str) -> Option<&'a String> {
     let group = Group::of(tables, service)?;
-    let own = group.members.iter().find(|spec| spec.name.eq_ignore_ascii_case(service))?;
-    group.members.iter().filter(|spec| may_back_up(spec, own)).find_map(|spec| spec.labels.get(FAILOVER_AFTER))
+    let own = group
+        .members
+        .iter()
+        .find(|spec| spec.name.eq_ignore_ascii_case(service))?;
+    group
+        .members
+        .iter()
+        .filter(|spec| may_back_up(spec, own))
+        .find_map(|spec| spec.labels.get(FAILOVER_AFTER))
 }
 
 /// Like [`group_lease`], for a task on a node. One that is too old would ignore the lease.
@@ -256,13 +319,18 @@ pub(crate) fn backup_records_of<'a>(tables: &'a Tables, service: &str, slot: u64
     }
     match &members(tables, service)[..] {
         [] => tables.backup_record_of(service, slot).into_iter().collect(),
-        members => members.iter().flat_map(|name| tables.service_backup_records(name)).collect(),
+        members => members
+            .iter()
+            .flat_map(|name| tables.service_backup_records(name))
+            .collect(),
     }
 }
 
 /// Returns the restore or failover of a slot or its group.
 pub(crate) fn switch_of<'a>(tables: &'a Tables, service: &str, slot: u64) -> Option<&'a Switch> {
-    backup_records_of(tables, service, slot).into_iter().find_map(|record| record.switch.as_ref())
+    backup_records_of(tables, service, slot)
+        .into_iter()
+        .find_map(|record| record.switch.as_ref())
 }
 
 /// Returns whether a directory among the trees is or contains this path of the host.
@@ -284,14 +352,17 @@ pub(crate) fn has_tree(trees: &[Tree], name: &str) -> bool {
 
 /// Returns whether the node has yet to publish or set aside a volume of this name.
 pub(crate) fn is_being_renamed(tables: &Tables, node: NodeId, name: &str) -> bool {
-    tables.node_data_jobs(node).any(|(_, job)| job.work.renames_trees() && has_tree(&job.trees, name))
+    tables
+        .node_data_jobs(node)
+        .any(|(_, job)| job.work.renames_trees() && has_tree(&job.trees, name))
 }
 
 /// Returns the node that has the slot's listed bind mounts, if the task waits for it.
 pub(crate) fn home_of_binds(tables: &Tables, task: &Task) -> Option<NodeId> {
     let record = tables.backup_record_of(&task.service_name, task.slot)?;
-    let service =
-        tables.service_named(&record.service).filter(|service| service.spec.labels.contains_key(SNAPSHOT_BINDS))?;
+    let service = tables
+        .service_named(&record.service)
+        .filter(|service| service.spec.labels.contains_key(SNAPSHOT_BINDS))?;
     let waits = record.switch.is_some() || wait_policy(tables, service, &task.spec) != WaitForVolumes::No;
     if waits { record.home } else { None }
 }
@@ -299,28 +370,39 @@ pub(crate) fn home_of_binds(tables: &Tables, task: &Task) -> Option<NodeId> {
 /// Returns whether the standby copy has a volume that the slot's other volumes have outlived.
 pub(crate) fn lacks_volume(tables: &Tables, task: &Task) -> bool {
     let records = backup_records_of(tables, &task.service_name, task.slot);
-    records.iter().any(|record| BackedUpSlot::new(tables, record).check_complete(record).is_err())
+    records
+        .iter()
+        .any(|record| BackedUpSlot::new(tables, record).check_complete(record).is_err())
 }
 
 /// Returns whether the labels ask for a standby copy of the task's slot or its group.
 pub(crate) fn wants_standby(tables: &Tables, task: &Task) -> bool {
     let records = backup_records_of(tables, &task.service_name, task.slot);
-    let mut services = records.iter().filter_map(|record| tables.service_named(&record.service));
+    let mut services = records
+        .iter()
+        .filter_map(|record| tables.service_named(&record.service));
     services.any(|service| service.spec.labels.contains_key(STANDBY))
 }
 
 /// Returns whether the node is ready, or has yet to report to a new leader.
 pub(crate) fn is_up(tables: &Tables, node: NodeId) -> bool {
-    tables.node(node).is_some_and(|node| matches!(node.status.state, NodeState::Ready | NodeState::Unknown))
+    tables
+        .node(node)
+        .is_some_and(|node| matches!(node.status.state, NodeState::Ready | NodeState::Unknown))
 }
 
 /// Checks that a node can be given jobs.
 pub(crate) fn check_node(tables: &Tables, id: NodeId) -> Result<&Arc<Node>, String> {
-    let node = tables.node(id).ok_or_else(|| format!("node {} has been removed", home_name(tables, id)))?;
+    let node = tables
+        .node(id)
+        .ok_or_else(|| format!("node {} has been removed", home_name(tables, id)))?;
     if !is_up(tables, id) {
         Err(format!("node {} is unreachable", display_name(node)))
     } else if node.description.format_version < FormatVersion::V9 {
-        Err(format!("node {} runs an older version of shoald: upgrade it", display_name(node)))
+        Err(format!(
+            "node {} runs an older version of shoald: upgrade it",
+            display_name(node)
+        ))
     } else {
         Ok(node)
     }
@@ -329,5 +411,8 @@ pub(crate) fn check_node(tables: &Tables, id: NodeId) -> Result<&Arc<Node>, Stri
 /// Returns a manager that can be given jobs: the preferred one if it can.
 pub(crate) fn ready_manager(tables: &Tables, preferred: Option<NodeId>) -> Option<NodeId> {
     let is_ready = |id: &NodeId| check_node(tables, *id).is_ok_and(|node| node.manager.is_some());
-    preferred.into_iter().chain(tables.nodes().map(|node| node.id)).find(is_ready)
+    preferred
+        .into_iter()
+        .chain(tables.nodes().map(|node| node.id))
+        .find(is_ready)
 }

@@ -24,7 +24,10 @@ pub(crate) fn for_assignment(tables: &Tables, task: &Task, node: NodeId) -> Vec<
     // A task can mount one volume several times.
     let mut volumes: BTreeMap<String, LocalMount<'_>> = BTreeMap::new();
     for mount in local_mounts(&task.spec) {
-        volumes.entry(mount.name_on(tables, task, node)).or_insert(mount).is_writable |= mount.is_writable;
+        volumes
+            .entry(mount.name_on(tables, task, node))
+            .or_insert(mount)
+            .is_writable |= mount.is_writable;
     }
     let mut steps = Vec::new();
     for mount in volumes.into_values() {
@@ -42,7 +45,9 @@ pub(crate) fn for_assignment(tables: &Tables, task: &Task, node: NodeId) -> Vec<
 pub(crate) fn for_slot(tables: &Tables, slot: SlotKey) -> Vec<Step> {
     let tasks = tables.slot_tasks(slot);
     let mut live = tasks.iter().filter(|task| is_live(task));
-    let (Some(task), None) = (live.next(), live.next()) else { return Vec::new() };
+    let (Some(task), None) = (live.next(), live.next()) else {
+        return Vec::new();
+    };
     let Some(node) = task.node else { return Vec::new() };
     if task.status.state != TaskState::Running || !has_local_volumes(&task.spec) {
         return Vec::new();
@@ -51,7 +56,11 @@ pub(crate) fn for_slot(tables: &Tables, slot: SlotKey) -> Vec<Step> {
     let is_outdated = task.slot > 0
         && tables.move_holding(task).is_none()
         && records.any(|record| record.node == node && !record.is_current && is_mounted(tables, task, record));
-    if is_outdated { for_assignment(tables, task, node) } else { Vec::new() }
+    if is_outdated {
+        for_assignment(tables, task, node)
+    } else {
+        Vec::new()
+    }
 }
 
 /// Updates the slot's record of the copy, takes over the record that has no user, or creates one.
@@ -62,8 +71,21 @@ fn use_copy(tables: &Tables, task: &Task, record: VolumeRecord) -> Step {
     match own.or_else(without_user) {
         Some(known) => {
             let is_written = known.is_written || record.is_written;
-            let VolumeRecord { id, meta, identity, fault, .. } = **known;
-            set(VolumeRecord { id, meta, is_written, identity, fault, ..record.clone() })
+            let VolumeRecord {
+                id,
+                meta,
+                identity,
+                fault,
+                ..
+            } = **known;
+            set(VolumeRecord {
+                id,
+                meta,
+                is_written,
+                identity,
+                fault,
+                ..record.clone()
+            })
         }
         None => Step::CreateVolumeRecord(Box::new(record.clone())),
     }
@@ -74,16 +96,33 @@ fn leave_other_copies(tables: &Tables, task: &Task, mount: LocalMount<'_>, new: 
     let own = tables.slot_volume_records(&task.service_name, task.slot);
     let own: Vec<_> = own.filter(|record| mount.is_for(tables, task, record)).collect();
     if !own.is_empty() {
-        let left = own.into_iter().filter(|record| record.is_current && record.node != new.node);
-        return left.map(|record| set(VolumeRecord { is_current: false, ..VolumeRecord::clone(record) })).collect();
+        let left = own
+            .into_iter()
+            .filter(|record| record.is_current && record.node != new.node);
+        return left
+            .map(|record| {
+                set(VolumeRecord {
+                    is_current: false,
+                    ..VolumeRecord::clone(record)
+                })
+            })
+            .collect();
     }
     if !mount.is_writable || tables.copy_records(new.node, &new.name).any(|record| record.is_written) {
         return Vec::new();
     }
     let leave = |copy: Arc<VolumeRecord>| {
-        let left = VolumeRecord { user: new.user.clone(), is_current: false, ..VolumeRecord::clone(&copy) };
+        let left = VolumeRecord {
+            user: new.user.clone(),
+            is_current: false,
+            ..VolumeRecord::clone(&copy)
+        };
         // The record of another service stays, because that service may be created again.
-        if copy.user.is_none() { set(left) } else { Step::CreateVolumeRecord(Box::new(left)) }
+        if copy.user.is_none() {
+            set(left)
+        } else {
+            Step::CreateVolumeRecord(Box::new(left))
+        }
     };
     unused_copies(tables, task, &new.name).into_iter().map(leave).collect()
 }
@@ -92,7 +131,11 @@ fn leave_other_copies(tables: &Tables, task: &Task, mount: LocalMount<'_>, new: 
 pub(crate) fn for_move(tables: &Tables, before: &Move, after: &Move) -> Vec<Step> {
     let volumes = after.subject.volumes();
     let records_on = |node| volumes.iter().flat_map(move |name| tables.copy_records(node, name));
-    let on = |record: &VolumeRecord, node| VolumeRecord { node, hostname: node_name(tables, node), ..record.clone() };
+    let on = |record: &VolumeRecord, node| VolumeRecord {
+        node,
+        hostname: node_name(tables, node),
+        ..record.clone()
+    };
     let was_committed = before.phase == MovePhase::Committed;
     let mut steps = Vec::new();
     if !was_committed && after.phase == MovePhase::Committed {
@@ -101,10 +144,20 @@ pub(crate) fn for_move(tables: &Tables, before: &Move, after: &Move) -> Vec<Step
         // Both nodes keep what they have, which may be nothing.
         for record in records_on(after.target).filter(|record| record.is_current) {
             let is_back = after.home == after.source;
-            let record = VolumeRecord { identity: None, fault: None, ..VolumeRecord::clone(record) };
-            let on_source = VolumeRecord { is_current: is_back, ..on(&record, after.source) };
+            let record = VolumeRecord {
+                identity: None,
+                fault: None,
+                ..VolumeRecord::clone(record)
+            };
+            let on_source = VolumeRecord {
+                is_current: is_back,
+                ..on(&record, after.source)
+            };
             steps.push(Step::CreateVolumeRecord(Box::new(on_source)));
-            steps.push(set(VolumeRecord { is_current: !is_back, ..record }));
+            steps.push(set(VolumeRecord {
+                is_current: !is_back,
+                ..record
+            }));
         }
     }
     if before.home != after.home {
@@ -119,7 +172,10 @@ pub(crate) fn for_move(tables: &Tables, before: &Move, after: &Move) -> Vec<Step
 pub(crate) fn for_removal(tables: &Tables, record: &VolumeRecord) -> Vec<Step> {
     let mut steps = vec![Step::DeleteVolumeRecord { id: record.id }];
     if let Some(earlier) = earlier_copy(tables, record) {
-        steps.push(set(VolumeRecord { is_current: true, ..VolumeRecord::clone(earlier) }));
+        steps.push(set(VolumeRecord {
+            is_current: true,
+            ..VolumeRecord::clone(earlier)
+        }));
     }
     steps
 }
@@ -131,17 +187,29 @@ pub(crate) fn earlier_copy<'a>(tables: &'a Tables, record: &VolumeRecord) -> Opt
     }
     let user = record.user.as_ref()?;
     let of_slot = tables.slot_volume_records(&user.service_name, user.slot);
-    of_slot.filter(|other| other.name == record.name && other.is_left_behind()).max_by_key(|other| other.meta.version)
+    of_slot
+        .filter(|other| other.name == record.name && other.is_left_behind())
+        .max_by_key(|other| other.meta.version)
 }
 
 /// Stops a task, and creates the next one unless its slot has that already.
 pub(crate) fn replace(tables: &Tables, task: &Task) -> Vec<Step> {
     let slot = Slot::of(task);
-    let mut steps = vec![Step::SetDesired { task: task.id, state: TaskState::Shutdown }];
-    let has_successor =
-        tables.slot_tasks((task.service, slot)).iter().any(|other| other.id != task.id && is_live(other));
+    let mut steps = vec![Step::SetDesired {
+        task: task.id,
+        state: TaskState::Shutdown,
+    }];
+    let has_successor = tables
+        .slot_tasks((task.service, slot))
+        .iter()
+        .any(|other| other.id != task.id && is_live(other));
     if task.slot > 0 && !has_successor {
-        steps.push(Step::Create { service: task.service, slot, run: task.job_iteration, desired: TaskState::Ready });
+        steps.push(Step::Create {
+            service: task.service,
+            slot,
+            run: task.job_iteration,
+            desired: TaskState::Ready,
+        });
     }
     steps
 }
@@ -156,8 +224,20 @@ pub(crate) fn successor(tables: &Tables, task: &Task) -> Option<Step> {
     {
         return None;
     }
-    let desired = initial_desired_state(service, if run.is_some() { TaskState::Complete } else { TaskState::Running });
-    Some(Step::Create { service: service.id, slot: Slot::of(task), run, desired })
+    let desired = initial_desired_state(
+        service,
+        if run.is_some() {
+            TaskState::Complete
+        } else {
+            TaskState::Running
+        },
+    );
+    Some(Step::Create {
+        service: service.id,
+        slot: Slot::of(task),
+        run,
+        desired,
+    })
 }
 
 fn set(record: VolumeRecord) -> Step {

@@ -11,10 +11,13 @@ use crate::store::Tables;
 /// # Errors
 /// Fails with the reason if another copy is taking its place, or has taken it.
 pub fn check_editable(tables: &Tables, node: NodeId, volume: &str) -> Result<(), String> {
-    let is_moving =
-        tables.moves().any(|moving| moving.awaits(node) && moving.subject.volumes().iter().any(|name| name == volume));
+    let is_moving = tables
+        .moves()
+        .any(|moving| moving.awaits(node) && moving.subject.volumes().iter().any(|name| name == volume));
     if is_moving {
-        return Err(format!("volume {volume} is being moved between nodes: wait until `shoal move ls` shows the end"));
+        return Err(format!(
+            "volume {volume} is being moved between nodes: wait until `shoal move ls` shows the end"
+        ));
     }
     let records: Vec<&VolumeRecord> = tables.copy_records(node, volume).map(AsRef::as_ref).collect();
     let mut users = records.iter().flat_map(|record| &record.user);

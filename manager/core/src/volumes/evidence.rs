@@ -44,7 +44,10 @@ enum Kind {
 impl<'a> Evidence<'a> {
     /// Fails with a node whose report may have a copy, and has yet to arrive. Without `reports`, only records count.
     pub(crate) fn gather(group: &Group<'a>, reports: Option<&ReportedVolumes>) -> Result<Self, NodeId> {
-        let mut evidence = Self { tables: group.tables, parts: BTreeMap::new() };
+        let mut evidence = Self {
+            tables: group.tables,
+            parts: BTreeMap::new(),
+        };
         for name in group.volumes() {
             evidence.add_volume(group, reports, &name)?;
         }
@@ -55,7 +58,10 @@ impl<'a> Evidence<'a> {
     }
 
     fn add(&mut self, part: String, kind: Kind, node: NodeId, commands: impl IntoIterator<Item = String>) {
-        let part = self.parts.entry(part).or_insert(Part { kind, copies: BTreeMap::new() });
+        let part = self.parts.entry(part).or_insert(Part {
+            kind,
+            copies: BTreeMap::new(),
+        });
         if kind != Kind::Share {
             part.kind = kind;
         }
@@ -66,14 +72,27 @@ impl<'a> Evidence<'a> {
     fn add_volume(&mut self, group: &Group<'a>, reports: Option<&ReportedVolumes>, name: &str) -> Result<(), NodeId> {
         let tables = self.tables;
         let part = format!("volume {name}");
-        let current: Vec<_> = tables.named_volume_records(name).filter(|record| record.is_current).collect();
+        let current: Vec<_> = tables
+            .named_volume_records(name)
+            .filter(|record| record.is_current)
+            .collect();
         let written = || current.iter().filter(|record| record.is_written);
         for record in written().filter(|record| group.uses(record)) {
-            let user = record.user.as_ref().and_then(|user| tables.service_named(&user.service_name));
+            let user = record
+                .user
+                .as_ref()
+                .and_then(|user| tables.service_named(&user.service_name));
             let commands = user.map(|user| stop_command(user)).into_iter();
-            self.add(part.clone(), Kind::Used, record.node, commands.chain([advice::forget_command(tables, record)]));
+            self.add(
+                part.clone(),
+                Kind::Used,
+                record.node,
+                commands.chain([advice::forget_command(tables, record)]),
+            );
         }
-        let has_left = tables.named_volume_records(name).any(|record| group.uses(record) && !record.is_current);
+        let has_left = tables
+            .named_volume_records(name)
+            .any(|record| group.uses(record) && !record.is_current);
         if self.parts.contains_key(&part) || (has_left && !current.iter().any(|record| group.uses(record))) {
             return Ok(());
         }
@@ -81,7 +100,10 @@ impl<'a> Evidence<'a> {
         // A copy that the group reads is not given up for one that appears later.
         let is_at_home = |record: &VolumeRecord| group.home().is_some_and(|home| home.node == record.node);
         let is_read = |record: &VolumeRecord| group.uses(record) && is_at_home(record);
-        for record in current.iter().filter(|it| (it.is_written && has_numbered_slot(it)) || is_read(it)) {
+        for record in current
+            .iter()
+            .filter(|it| (it.is_written && has_numbered_slot(it)) || is_read(it))
+        {
             self.add(part.clone(), Kind::Unused, record.node, forget(record));
         }
         if self.parts.contains_key(&part) {
@@ -92,17 +114,29 @@ impl<'a> Evidence<'a> {
         }
         let remove = |node| [format!("shoal volume rm {name} (on {})", host_name(tables, node))];
         for record in written() {
-            let commands = if tables.node(record.node).is_some() { remove(record.node) } else { forget(record) };
+            let commands = if tables.node(record.node).is_some() {
+                remove(record.node)
+            } else {
+                forget(record)
+            };
             self.add(part.clone(), Kind::Unused, record.node, commands);
         }
         let reported = reports.into_iter().flat_map(|reports| reports.copies(name));
         for (node, storage) in reported.filter(|(node, _)| tables.copy_records(*node, name).next().is_none()) {
-            let kind = if storage == VolumeStorage::Anywhere { Kind::Share } else { Kind::Unused };
+            let kind = if storage == VolumeStorage::Anywhere {
+                Kind::Share
+            } else {
+                Kind::Unused
+            };
             self.add(part.clone(), kind, node, remove(node));
         }
         if !self.parts.contains_key(&part) {
             for record in current.iter().filter(|record| has_numbered_slot(record)) {
-                let commands = if tables.node(record.node).is_some() { remove(record.node) } else { forget(record) };
+                let commands = if tables.node(record.node).is_some() {
+                    remove(record.node)
+                } else {
+                    forget(record)
+                };
                 self.add(part.clone(), Kind::Unused, record.node, commands);
             }
         }
@@ -138,7 +172,12 @@ impl<'a> Evidence<'a> {
             && let Some(node) = node
         {
             let part = format!("the project directory of {}", spec.name);
-            self.add(part, Kind::Used, node.id, ["run `shoal up` on the other node".to_owned()]);
+            self.add(
+                part,
+                Kind::Used,
+                node.id,
+                ["run `shoal up` on the other node".to_owned()],
+            );
         }
     }
 
@@ -147,7 +186,9 @@ impl<'a> Evidence<'a> {
         let tables = self.tables;
         let paths: Vec<_> = home.all_paths().filter(|(_, path)| mounts_path(spec, path)).collect();
         for (node, path) in &paths {
-            let user = tables.service_named(&home.service).filter(|user| mounts_path(&user.spec, path));
+            let user = tables
+                .service_named(&home.service)
+                .filter(|user| mounts_path(&user.spec, path));
             let commands = user.map(|user| stop_command(user)).into_iter();
             let commands = commands.chain([groups::forget_command(tables, &home.service, *node)]);
             self.add(format!("host path {path}"), Kind::Used, *node, commands);
@@ -166,12 +207,22 @@ impl<'a> Evidence<'a> {
             && !service.spec.has_home()
         {
             for path in data_paths(&service.spec.task).filter(|path| mounts_path(spec, path)) {
-                self.add(format!("host path {path}"), Kind::Used, node.id, [stop_command(service)]);
+                self.add(
+                    format!("host path {path}"),
+                    Kind::Used,
+                    node.id,
+                    [stop_command(service)],
+                );
                 has_paths = true;
             }
         }
-        for task in tables.slots_of(service.id).filter_map(|slot| last_started(tables, slot)) {
-            let Some(node) = task.node.and_then(|node| tables.node(node)) else { continue };
+        for task in tables
+            .slots_of(service.id)
+            .filter_map(|slot| last_started(tables, slot))
+        {
+            let Some(node) = task.node.and_then(|node| tables.node(node)) else {
+                continue;
+            };
             // A service that has the label and no record may have been told to give this node up.
             let is_usable =
                 (accepts_tasks(node) || is_awaited(node)) && satisfies_all(&spec.task.placement.constraints, node);
@@ -179,11 +230,21 @@ impl<'a> Evidence<'a> {
                 continue;
             }
             for path in data_paths(&task.spec).filter(|path| mounts_path(spec, path)) {
-                self.add(format!("host path {path}"), Kind::Used, node.id, [stop_command(service)]);
+                self.add(
+                    format!("host path {path}"),
+                    Kind::Used,
+                    node.id,
+                    [stop_command(service)],
+                );
                 has_paths = true;
             }
             if service.spec.name == spec.name && has_anonymous_volume(&spec.task) {
-                self.add(format!("an anonymous volume of {}", spec.name), Kind::Used, node.id, [stop_command(service)]);
+                self.add(
+                    format!("an anonymous volume of {}", spec.name),
+                    Kind::Used,
+                    node.id,
+                    [stop_command(service)],
+                );
             }
         }
         has_paths
@@ -203,7 +264,10 @@ impl<'a> Evidence<'a> {
     /// Returns the nodes that have all of the data.
     pub(crate) fn nodes(&self) -> Vec<NodeId> {
         let first = self.parts.values().next().into_iter();
-        first.flat_map(|part| part.copies.keys().copied()).filter(|node| self.allows(*node)).collect()
+        first
+            .flat_map(|part| part.copies.keys().copied())
+            .filter(|node| self.allows(*node))
+            .collect()
     }
 
     /// Says where the data is.
@@ -213,7 +277,10 @@ impl<'a> Evidence<'a> {
             None => format!("the removed node {}", host_name(self.tables, *node)),
         };
         let describe = |(name, part): (&String, &Part)| {
-            format!("{name} is on {}", name_list(part.copies.keys().map(location).collect()).replace(", ", " and on "))
+            format!(
+                "{name} is on {}",
+                name_list(part.copies.keys().map(location).collect()).replace(", ", " and on ")
+            )
         };
         name_list(self.parts.iter().map(describe).collect())
     }
@@ -222,7 +289,11 @@ impl<'a> Evidence<'a> {
     pub(crate) fn remedy(&self) -> String {
         let is_split = |part: &&Part| part.kind == Kind::Used && part.copies.len() > 1;
         let split: Vec<&Part> = self.parts.values().filter(is_split).collect();
-        let give_up = if split.is_empty() { self.give_up() } else { self.give_up_parts(split.iter().copied()) };
+        let give_up = if split.is_empty() {
+            self.give_up()
+        } else {
+            self.give_up_parts(split.iter().copied())
+        };
         let shared = format!("if every node has the same files, set the label {HOME}=false");
         let moved = "to move a service with its volumes: shoal service move SERVICE NODE".to_owned();
         format!("{}; {give_up}", if split.is_empty() { moved } else { shared })
@@ -236,12 +307,18 @@ impl<'a> Evidence<'a> {
     fn give_up_parts<'p>(&self, parts: impl Iterator<Item = &'p Part>) -> String {
         let mut by_node: BTreeMap<NodeId, BTreeSet<&str>> = BTreeMap::new();
         for (node, commands) in parts.flat_map(|part| &part.copies) {
-            by_node.entry(*node).or_default().extend(commands.iter().map(String::as_str));
+            by_node
+                .entry(*node)
+                .or_default()
+                .extend(commands.iter().map(String::as_str));
         }
         // `shoal service` sorts before `shoal volume`, which is the order in which they work.
         advice::join(by_node.into_iter().map(|(node, commands)| {
             let commands = Vec::from_iter(commands).join(", then ");
-            Some(format!("to give up the data on {}: {commands}", host_name(self.tables, node)))
+            Some(format!(
+                "to give up the data on {}: {commands}",
+                host_name(self.tables, node)
+            ))
         }))
     }
 }

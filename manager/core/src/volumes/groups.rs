@@ -44,9 +44,16 @@ impl<'a> Group<'a> {
         let awaited = awaited_specs(tables, spec.stack());
         let mut members = BTreeMap::from([(spec.name.as_str(), spec)]);
         // A service that is about to be removed must not tie the others together.
-        let mut open = if is_pruned(tables, spec) { Vec::new() } else { vec![spec] };
+        let mut open = if is_pruned(tables, spec) {
+            Vec::new()
+        } else {
+            vec![spec]
+        };
         while let Some(member) = open.pop() {
-            let linked = tables.linked_services(member).into_iter().filter(|service| !is_pruned(tables, &service.spec));
+            let linked = tables
+                .linked_services(member)
+                .into_iter()
+                .filter(|service| !is_pruned(tables, &service.spec));
             let stored = linked.map(|service| planned_spec(tables, service));
             for other in stored.chain(awaited.iter().copied()) {
                 if !members.contains_key(other.name.as_str()) && are_joined(member, other) {
@@ -55,7 +62,10 @@ impl<'a> Group<'a> {
                 }
             }
         }
-        Self { tables, members: members.into_values().collect() }
+        Self {
+            tables,
+            members: members.into_values().collect(),
+        }
     }
 
     pub(crate) fn contains(&self, service: &str) -> bool {
@@ -69,12 +79,15 @@ impl<'a> Group<'a> {
 
     /// Returns the members that exist.
     pub(crate) fn services(&self) -> impl Iterator<Item = &'a Arc<Service>> {
-        self.members.iter().filter_map(|spec| self.tables.service_named(&spec.name))
+        self.members
+            .iter()
+            .filter_map(|spec| self.tables.service_named(&spec.name))
     }
 
     /// Returns the records of the members that have the label already. They agree, except while groups merge.
     pub(crate) fn homes(&self) -> impl Iterator<Item = &'a Arc<Home>> {
-        self.services().filter_map(|service| required_home(self.tables, service))
+        self.services()
+            .filter_map(|service| required_home(self.tables, service))
     }
 
     pub(crate) fn home(&self) -> Option<&'a Arc<Home>> {
@@ -88,8 +101,13 @@ impl<'a> Group<'a> {
 
     /// Returns when the group may start without its data, which takes the consent of every member.
     pub(crate) fn policy(&self) -> WaitForVolumes {
-        let chosen = self.members.iter().map(|spec| setting(&spec.labels).unwrap_or(WaitForVolumes::Always));
-        let stored = self.services().map(|service| wait_policy(self.tables, service, &service.spec.task));
+        let chosen = self
+            .members
+            .iter()
+            .map(|spec| setting(&spec.labels).unwrap_or(WaitForVolumes::Always));
+        let stored = self
+            .services()
+            .map(|service| wait_policy(self.tables, service, &service.spec.task));
         chosen.chain(stored).fold(WaitForVolumes::No, Ord::max)
     }
 
@@ -117,13 +135,20 @@ impl<'a> Group<'a> {
 
     /// Returns whether the record's user is a member.
     pub(crate) fn uses(&self, record: &VolumeRecord) -> bool {
-        record.user.as_ref().is_some_and(|user| user.slot > 0 && self.contains(&user.service_name))
+        record
+            .user
+            .as_ref()
+            .is_some_and(|user| user.slot > 0 && self.contains(&user.service_name))
     }
 
     /// Returns the current records of the group's volumes on a node, except for those that other services need.
     pub(crate) fn records_on(&self, node: NodeId) -> Vec<&'a Arc<VolumeRecord>> {
         let tables = self.tables;
-        let mut records: Vec<_> = self.volumes().iter().flat_map(|name| tables.copy_records(node, name)).collect();
+        let mut records: Vec<_> = self
+            .volumes()
+            .iter()
+            .flat_map(|name| tables.copy_records(node, name))
+            .collect();
         records.retain(|record| record.is_current && record.user.is_some());
         records.retain(|record| self.uses(record) || !is_in_use(tables, record));
         records
@@ -131,8 +156,14 @@ impl<'a> Group<'a> {
 
     /// Marks the group's volumes on a node as left behind.
     pub(crate) fn leave(&self, node: NodeId) -> Vec<Step> {
-        let left = |record: &Arc<VolumeRecord>| VolumeRecord { is_current: false, ..VolumeRecord::clone(record) };
-        self.records_on(node).into_iter().map(|record| Step::SetVolumeRecord(Box::new(left(record)))).collect()
+        let left = |record: &Arc<VolumeRecord>| VolumeRecord {
+            is_current: false,
+            ..VolumeRecord::clone(record)
+        };
+        self.records_on(node)
+            .into_iter()
+            .map(|record| Step::SetVolumeRecord(Box::new(left(record))))
+            .collect()
     }
 
     /// Makes the node the home of every member, and of their host paths. Returns no step if it is that already.
@@ -149,7 +180,10 @@ impl<'a> Group<'a> {
             }
             homes.push(new_home(tables, spec, node, earlier.as_ref()));
         }
-        let with_paths = self.members.iter().filter(|spec| data_paths(&spec.task).next().is_some());
+        let with_paths = self
+            .members
+            .iter()
+            .filter(|spec| data_paths(&spec.task).next().is_some());
         let stacks: BTreeSet<&str> = with_paths.map(|spec| spec.stack().unwrap_or_default()).collect();
         for home in stacks.into_iter().flat_map(|stack| tables.stack_homes(stack)) {
             if self.contains(&home.service) {
@@ -165,7 +199,14 @@ impl<'a> Group<'a> {
         }
         homes.retain(|home| {
             let known = tables.home_of(&home.service);
-            known.is_none_or(|known| **known != Home { id: known.id, meta: known.meta, ..home.clone() })
+            known.is_none_or(|known| {
+                **known
+                    != Home {
+                        id: known.id,
+                        meta: known.meta,
+                        ..home.clone()
+                    }
+            })
         });
         homes.into_iter().map(|home| Step::SetHome(Box::new(home))).collect()
     }
@@ -185,7 +226,10 @@ fn new_home(tables: &Tables, spec: &ServiceSpec, node: NodeId, earlier: Option<&
         paths: own.iter().map(|path| (*path).to_owned()).collect(),
         paths_elsewhere: Vec::new(),
     };
-    let others = earlier.into_iter().flat_map(Home::all_paths).filter(|(_, path)| !own.contains(path));
+    let others = earlier
+        .into_iter()
+        .flat_map(Home::all_paths)
+        .filter(|(_, path)| !own.contains(path));
     for (place, path) in others.take(EARLIER_PATHS_MAX) {
         if place == node {
             home.paths.push(path.to_owned());
@@ -220,22 +264,32 @@ pub(crate) fn write_same_data(one: &TaskSpec, other: &TaskSpec) -> bool {
 
 /// Returns the spec with a home that a running release has yet to give the service.
 pub(crate) fn awaited_spec<'a>(tables: &'a Tables, stack: Option<&str>, service: &str) -> Option<&'a ServiceSpec> {
-    let revision = tables.active_revision(stack?).filter(|revision| revision.state == RevisionState::Applying)?;
+    let revision = tables
+        .active_revision(stack?)
+        .filter(|revision| revision.state == RevisionState::Applying)?;
     let entry = tables.entry_named(revision.id, service)?;
     let is_due = matches!(entry.stage, EntryStage::Waiting | EntryStage::Hook { .. });
     entry.after.as_deref().filter(|spec| is_due && spec.has_home())
 }
 
 fn awaited_specs<'a>(tables: &'a Tables, stack: Option<&str>) -> Vec<&'a ServiceSpec> {
-    let Some(revision) = stack.and_then(|stack| tables.active_revision(stack)) else { return Vec::new() };
-    tables.entries_of(revision.id).iter().filter_map(|entry| awaited_spec(tables, stack, &entry.name)).collect()
+    let Some(revision) = stack.and_then(|stack| tables.active_revision(stack)) else {
+        return Vec::new();
+    };
+    tables
+        .entries_of(revision.id)
+        .iter()
+        .filter_map(|entry| awaited_spec(tables, stack, &entry.name))
+        .collect()
 }
 
 /// Returns whether a running release removes the service once it has succeeded.
 pub(crate) fn is_pruned(tables: &Tables, spec: &ServiceSpec) -> bool {
     let revision = spec.stack().and_then(|stack| tables.active_revision(stack));
     let revision = revision.filter(|revision| revision.state != RevisionState::Reverting);
-    revision.and_then(|revision| tables.entry_named(revision.id, &spec.name)).is_some_and(|entry| entry.after.is_none())
+    revision
+        .and_then(|revision| tables.entry_named(revision.id, &spec.name))
+        .is_some_and(|entry| entry.after.is_none())
 }
 
 fn planned_spec<'a>(tables: &'a Tables, service: &'a Service) -> &'a ServiceSpec {
@@ -244,7 +298,11 @@ fn planned_spec<'a>(tables: &'a Tables, service: &'a Service) -> &'a ServiceSpec
 
 /// Returns the record of the only node on which the service may run.
 pub(crate) fn required_home<'a>(tables: &'a Tables, service: &Service) -> Option<&'a Arc<Home>> {
-    if service.spec.has_home() { tables.home_of(&service.spec.name) } else { None }
+    if service.spec.has_home() {
+        tables.home_of(&service.spec.name)
+    } else {
+        None
+    }
 }
 
 /// Returns the node that has the task's host paths, if its service has lost the label, as in a rollback.
@@ -252,16 +310,30 @@ pub(crate) fn earlier_home(tables: &Tables, task: &Task) -> Option<NodeId> {
     let home = tables.home_of(&task.service_name)?;
     let is_mounted = |known: &str| data_paths(&task.spec).any(|path| overlap(known, path));
     let (node, _) = home.all_paths().find(|(_, path)| is_mounted(path))?;
-    if task.service_labels.contains_key(HOME) { None } else { Some(node) }
+    if task.service_labels.contains_key(HOME) {
+        None
+    } else {
+        Some(node)
+    }
 }
 
 /// Sets the homes of these services, which may have been removed, to the node that has got their volumes.
 pub(crate) fn move_homes(tables: &Tables, services: &[String], node: NodeId) -> Vec<Step> {
     let mut steps = Vec::new();
-    for home in services.iter().filter_map(|name| tables.home_of(name)).filter(|home| home.node != node) {
+    for home in services
+        .iter()
+        .filter_map(|name| tables.home_of(name))
+        .filter(|home| home.node != node)
+    {
         // A move copies no host path.
-        let without_paths = ServiceSpec { name: home.service.clone(), ..ServiceSpec::default() };
-        let moved = Home { stack: home.stack.clone(), ..new_home(tables, &without_paths, node, Some(home)) };
+        let without_paths = ServiceSpec {
+            name: home.service.clone(),
+            ..ServiceSpec::default()
+        };
+        let moved = Home {
+            stack: home.stack.clone(),
+            ..new_home(tables, &without_paths, node, Some(home))
+        };
         steps.push(Step::SetHome(Box::new(moved)));
     }
     steps
@@ -278,15 +350,24 @@ pub(crate) fn host_name(tables: &Tables, node: NodeId) -> String {
 
 /// Returns the command that gives up a service's home, or its host paths on an earlier one.
 pub(crate) fn forget_command(tables: &Tables, service: &str, node: NodeId) -> String {
-    format!("shoal volume forget --home {service} --node {}", host_name(tables, node))
+    format!(
+        "shoal volume forget --home {service} --node {}",
+        host_name(tables, node)
+    )
 }
 
 /// Returns the homes of a stack, sorted by service.
 pub(crate) fn list(tables: &Tables, stack: &str) -> Vec<HomeView> {
     let view = |home: &Arc<Home>| HomeView {
-        home: Home { hostname: host_name(tables, home.node), ..Home::clone(home) },
+        home: Home {
+            hostname: host_name(tables, home.node),
+            ..Home::clone(home)
+        },
         is_node_removed: tables.node(home.node).is_none(),
     };
-    let views: BTreeMap<_, _> = tables.stack_homes(stack).map(|home| (fold_case(&home.service), view(home))).collect();
+    let views: BTreeMap<_, _> = tables
+        .stack_homes(stack)
+        .map(|home| (fold_case(&home.service), view(home)))
+        .collect();
     views.into_values().collect()
 }

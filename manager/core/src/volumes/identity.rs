@@ -31,11 +31,18 @@ pub(super) fn compare(tables: &Tables, node: &Node, report: &VolumeReport, recor
             None => record.fault,
         };
         if fault.is_none() || is_required(tables, record) {
-            return VolumeRecord { fault, ..record.clone() };
+            return VolumeRecord {
+                fault,
+                ..record.clone()
+            };
         }
     }
     let identity = if can_learn(tables, record) { found } else { None };
-    VolumeRecord { identity, fault: None, ..record.clone() }
+    VolumeRecord {
+        identity,
+        fault: None,
+        ..record.clone()
+    }
 }
 
 fn can_learn(tables: &Tables, record: &VolumeRecord) -> bool {
@@ -52,8 +59,12 @@ fn is_required(tables: &Tables, record: &VolumeRecord) -> bool {
         let has_consented = record.device.is_some() || chosen_setting(tables, &service.spec.labels).is_some();
         has_consented && wait_policy(tables, service, &service.spec.task) == WaitForVolumes::No
     };
-    let users = tables.copy_records(record.node, &record.name).filter_map(|other| other.user.as_ref());
-    let services: Vec<_> = users.filter_map(|user| tables.service_named(&user.service_name)).collect();
+    let users = tables
+        .copy_records(record.node, &record.name)
+        .filter_map(|other| other.user.as_ref());
+    let services: Vec<_> = users
+        .filter_map(|user| tables.service_named(&user.service_name))
+        .collect();
     services.is_empty() || services.iter().any(|service| !accepts_other_data(service))
 }
 
@@ -63,13 +74,21 @@ pub(crate) fn recorded_on(tables: &Tables, node: NodeId) -> BTreeMap<String, Rec
     for record in tables.node_volume_records(node).filter(|record| record.user.is_some()) {
         let volume = volumes.entry(record.name.clone()).or_default();
         volume.is_in_use = volume.is_in_use || is_in_use(tables, record);
-        volume.identity = volume.identity.or_else(|| required_identity(tables, node, &record.name));
+        volume.identity = volume
+            .identity
+            .or_else(|| required_identity(tables, node, &record.name));
     }
     volumes
 }
 
 /// Returns the identity that a node's volume must have, if any.
 pub(crate) fn required_identity(tables: &Tables, node: NodeId, name: &str) -> Option<DataIdentity> {
-    let record = tables.copy_records(node, name).find(|record| record.identity.is_some())?;
-    if is_required(tables, record) { record.identity } else { None }
+    let record = tables
+        .copy_records(node, name)
+        .find(|record| record.identity.is_some())?;
+    if is_required(tables, record) {
+        record.identity
+    } else {
+        None
+    }
 }

@@ -17,7 +17,10 @@ pub(crate) type Records = Vec<Arc<VolumeRecord>>;
 /// Returns the records of the slot that the task fills. For a global service, those of all nodes.
 pub(crate) fn of_slot(tables: &Tables, task: &Task) -> Records {
     if tables.has_volume_records() {
-        tables.slot_volume_records(&task.service_name, task.slot).cloned().collect()
+        tables
+            .slot_volume_records(&task.service_name, task.slot)
+            .cloned()
+            .collect()
     } else {
         upgrade::records_from_tasks(tables, (task.service, Slot::of(task)))
     }
@@ -67,9 +70,13 @@ pub(crate) fn unused_copies(tables: &Tables, task: &Task, name: &str) -> Records
         return Vec::new();
     }
     let mut nodes = BTreeSet::new();
-    let copies = tables.named_volume_records(name).filter(|record| has_data(record) && nodes.insert(record.node));
+    let copies = tables
+        .named_volume_records(name)
+        .filter(|record| has_data(record) && nodes.insert(record.node));
     let is_used = |copy: &VolumeRecord| {
-        tables.copy_records(copy.node, name).any(|record| has_data(record) && is_in_use(tables, record))
+        tables
+            .copy_records(copy.node, name)
+            .any(|record| has_data(record) && is_in_use(tables, record))
     };
     copies.filter(|copy| !is_used(copy)).cloned().collect()
 }
@@ -77,21 +84,35 @@ pub(crate) fn unused_copies(tables: &Tables, task: &Task, name: &str) -> Records
 /// Returns the task that the slot would get now, or `None` if no service has the user's name.
 pub(crate) fn next_task(tables: &Tables, user: &VolumeUser, node: NodeId) -> Option<Task> {
     let service = tables.service_named(&user.service_name)?;
-    let slot = if user.slot == 0 { Slot::Node(node) } else { Slot::Number(user.slot) };
+    let slot = if user.slot == 0 {
+        Slot::Node(node)
+    } else {
+        Slot::Number(user.slot)
+    };
     let place = (service.id, slot, service.job_iteration);
-    new_task((tables, Timestamp::default()), TaskId::from_random(0), place, TaskState::Running)
+    new_task(
+        (tables, Timestamp::default()),
+        TaskId::from_random(0),
+        place,
+        TaskState::Running,
+    )
 }
 
 /// Returns whether the record's service exists and mounts the volume, even if it is scaled to zero.
 pub(crate) fn is_in_use(tables: &Tables, record: &VolumeRecord) -> bool {
-    let next = record.user.as_ref().and_then(|user| next_task(tables, user, record.node));
+    let next = record
+        .user
+        .as_ref()
+        .and_then(|user| next_task(tables, user, record.node));
     next.is_some_and(|task| is_mounted(tables, &task, record))
 }
 
 /// Returns the tasks that may be writing to the record's copy or are about to, of any slot.
 pub(crate) fn tasks_on_copy<'a>(tables: &'a Tables, record: &'a VolumeRecord) -> impl Iterator<Item = &'a Arc<Task>> {
     let is_open = |task: &Task| (TaskState::Assigned..=TaskState::Running).contains(&task.status.state);
-    tables.node_tasks(record.node).filter(move |task| is_open(task) && is_mounted(tables, task, record))
+    tables
+        .node_tasks(record.node)
+        .filter(move |task| is_open(task) && is_mounted(tables, task, record))
 }
 
 /// Returns the slot's last task that has started or is starting.
@@ -132,7 +153,9 @@ pub(crate) fn is_service_data(tables: &Tables, record: &VolumeRecord) -> bool {
 
 /// Returns the display name of the record's node, also if that has been removed.
 pub(crate) fn host_name(tables: &Tables, record: &VolumeRecord) -> String {
-    tables.node(record.node).map_or_else(|| record.hostname.clone(), |node| display_name(node))
+    tables
+        .node(record.node)
+        .map_or_else(|| record.hostname.clone(), |node| display_name(node))
 }
 
 /// Names a node that has data, also if it has been removed.
@@ -143,10 +166,14 @@ pub(crate) fn home_name(tables: &Tables, node: NodeId) -> String {
 
 /// Returns the record's user as task lists name it, or the name of a global service.
 pub(crate) fn user_name(tables: &Tables, record: &VolumeRecord) -> String {
-    let Some(VolumeUser { service_name, slot, .. }) = &record.user else { return String::new() };
+    let Some(VolumeUser { service_name, slot, .. }) = &record.user else {
+        return String::new();
+    };
     if *slot == 0 {
         return service_name.clone();
     }
-    let is_job = tables.service_named(service_name).is_some_and(|service| service.spec.mode.is_job());
+    let is_job = tables
+        .service_named(service_name)
+        .is_some_and(|service| service.spec.mode.is_job());
     format!("{service_name}.{}", slot - u64::from(is_job))
 }

@@ -47,12 +47,17 @@ impl ReportedVolumes {
     pub(crate) fn missing(&self, tables: &Tables) -> Option<NodeId> {
         let is_due =
             |node: &Node| node.status.state != NodeState::Down && node.description.format_version >= FormatVersion::V6;
-        tables.nodes().find(|node| is_due(node) && !self.reports.contains_key(&node.id)).map(|node| node.id)
+        tables
+            .nodes()
+            .find(|node| is_due(node) && !self.reports.contains_key(&node.id))
+            .map(|node| node.id)
     }
 
     /// Returns the nodes that have reported a volume of this name.
     pub(crate) fn copies<'a>(&'a self, name: &'a str) -> impl Iterator<Item = (NodeId, VolumeStorage)> {
-        self.reports.iter().filter_map(move |(node, report)| Some((*node, *report.volumes.get(name)?)))
+        self.reports
+            .iter()
+            .filter_map(move |(node, report)| Some((*node, *report.volumes.get(name)?)))
     }
 
     /// Returns false if every report proves that its node has no such volume.
@@ -79,7 +84,9 @@ pub(crate) fn is_upgrade_due(tables: &Tables, reported: &ReportedVolumes) -> boo
 /// Updates the records of a node's volumes, and records those that it had from the start.
 pub(crate) fn decide(tables: &Tables, reported: &ReportedVolumes, node: NodeId) -> Plan {
     let mut plan = Plan::default();
-    let (Some(node), Some(report)) = (tables.node(node), reported.reports.get(&node)) else { return plan };
+    let (Some(node), Some(report)) = (tables.node(node), reported.reports.get(&node)) else {
+        return plan;
+    };
     if !tables.has_volume_records() || node.status.state != NodeState::Ready {
         return plan;
     }
@@ -123,8 +130,13 @@ fn follow_report(tables: &Tables, node: &Node, report: &VolumeReport, record: &V
 
 /// Returns the names of the volumes whose data is in the node's data root.
 fn stored_volumes(report: &VolumeReport) -> impl Iterator<Item = &String> {
-    let stored = report.volumes.iter().filter(|(_, storage)| **storage == VolumeStorage::DataRoot);
-    stored.map(|(name, _)| name).filter(|name| name.len() <= LOCAL_VOLUME_NAME_LENGTH)
+    let stored = report
+        .volumes
+        .iter()
+        .filter(|(_, storage)| **storage == VolumeStorage::DataRoot);
+    stored
+        .map(|(name, _)| name)
+        .filter(|name| name.len() <= LOCAL_VOLUME_NAME_LENGTH)
 }
 
 fn has_stored_volumes(report: &VolumeReport) -> bool {
@@ -133,7 +145,9 @@ fn has_stored_volumes(report: &VolumeReport) -> bool {
 
 /// Returns whether the record's node has yet to finish its part in a move of the volume.
 pub(crate) fn is_being_moved(tables: &Tables, record: &VolumeRecord) -> bool {
-    tables.moves().any(|moving| moving.awaits(record.node) && moving.subject.volumes().contains(&record.name))
+    tables
+        .moves()
+        .any(|moving| moving.awaits(record.node) && moving.subject.volumes().contains(&record.name))
 }
 
 fn record_without_user(node: &Node, name: &str) -> Step {

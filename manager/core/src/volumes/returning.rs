@@ -21,7 +21,10 @@ struct Switch<'a> {
 /// Adapts the `earlier` spec, to which a service returns.
 pub(crate) fn keep_data(current: &ServiceSpec, earlier: &mut ServiceSpec) {
     anonymous::keep_volumes(current, earlier);
-    let had_data: BTreeSet<String> = switches(current, earlier).iter().map(|it| it.earlier.to_owned()).collect();
+    let had_data: BTreeSet<String> = switches(current, earlier)
+        .iter()
+        .map(|it| it.earlier.to_owned())
+        .collect();
     for mount in &mut earlier.task.container.mounts {
         if let MountKind::Bind { source, options } = &mut mount.kind
             && had_data.contains(source)
@@ -53,7 +56,10 @@ fn switches<'a>(current: &'a ServiceSpec, earlier: &'a ServiceSpec) -> Vec<Switc
     for (target, written) in data_mounts(current) {
         for (earlier_target, source) in data_mounts(earlier) {
             if earlier_target == target && Path::new(source) != Path::new(written) {
-                switches.push(Switch { current: written, earlier: source });
+                switches.push(Switch {
+                    current: written,
+                    earlier: source,
+                });
             }
         }
     }
@@ -62,9 +68,15 @@ fn switches<'a>(current: &'a ServiceSpec, earlier: &'a ServiceSpec) -> Vec<Switc
 
 /// Returns the target and the source of each bind mount in which the tasks may keep data.
 fn data_mounts(spec: &ServiceSpec) -> impl Iterator<Item = (&Path, &str)> {
-    spec.task.container.mounts.iter().filter_map(|Mount { kind, target, .. }| {
-        let MountKind::Bind { source, .. } = kind else { return None };
-        let has_data = data_paths(&spec.task).any(|path| path == source);
-        has_data.then_some((Path::new(target), source.as_str()))
-    })
+    spec.task
+        .container
+        .mounts
+        .iter()
+        .filter_map(|Mount { kind, target, .. }| {
+            let MountKind::Bind { source, .. } = kind else {
+                return None;
+            };
+            let has_data = data_paths(&spec.task).any(|path| path == source);
+            has_data.then_some((Path::new(target), source.as_str()))
+        })
 }

@@ -23,14 +23,27 @@ impl SlotSet {
     /// Returns the slot of the task, with those of the members that have the same home.
     pub(crate) fn around(tables: &Tables, next: Task) -> Self {
         let members = members(tables, &next.service_name);
-        let mut set = Self { members, next: Vec::new() };
+        let mut set = Self {
+            members,
+            next: Vec::new(),
+        };
         for name in &set.members {
-            let service = tables.service_named(name).map_or(ServiceId::from_random(0), |service| service.id);
-            let users = tables.service_volume_records(name).filter_map(|record| record.user.as_ref());
+            let service = tables
+                .service_named(name)
+                .map_or(ServiceId::from_random(0), |service| service.id);
+            let users = tables
+                .service_volume_records(name)
+                .filter_map(|record| record.user.as_ref());
             let mut slots: BTreeSet<u64> = users.map(|user| user.slot).chain([1]).collect();
-            slots.extend(tables.service_tasks(service).filter(|task| is_live(task)).map(|task| task.slot));
+            slots.extend(
+                tables
+                    .service_tasks(service)
+                    .filter(|task| is_live(task))
+                    .map(|task| task.slot),
+            );
             slots.retain(|slot| *slot > 0 && (*name != next.service_name || *slot != next.slot));
-            set.next.extend(slots.into_iter().map(|slot| next_task(tables, service, name, slot)));
+            set.next
+                .extend(slots.into_iter().map(|slot| next_task(tables, service, name, slot)));
         }
         set.next.insert(0, next);
         set
@@ -47,12 +60,18 @@ impl SlotSet {
     /// Returns whether the task fills one of the slots, or is a one-off task of a member.
     pub(crate) fn has_task(&self, task: &Task) -> bool {
         self.has_member(&task.service_name, task.slot)
-            || self.next.first().is_some_and(|next| (next.service, next.slot) == (task.service, task.slot))
+            || self
+                .next
+                .first()
+                .is_some_and(|next| (next.service, next.slot) == (task.service, task.slot))
     }
 
     /// Returns whether the record's user is one of the slots.
     pub(crate) fn has_user(&self, record: &VolumeRecord) -> bool {
-        record.user.as_ref().is_some_and(|user| self.has_member(&user.service_name, user.slot))
+        record
+            .user
+            .as_ref()
+            .is_some_and(|user| self.has_member(&user.service_name, user.slot))
             || self.next.first().is_some_and(|next| records::is_user(record, next))
     }
 }
@@ -65,17 +84,24 @@ pub(crate) fn members(tables: &Tables, service: &str) -> Vec<String> {
     match (tables.service_named(service), home) {
         (Some(own), _) if own.spec.has_home() => {
             let group = Group::of(tables, service);
-            let labelled = group.iter().flat_map(Group::services).filter(|member| member.spec.has_home());
+            let labelled = group
+                .iter()
+                .flat_map(Group::services)
+                .filter(|member| member.spec.has_home());
             names.extend(labelled.map(|member| member.spec.name.clone()));
         }
         (None, Some(home)) => {
-            let removed =
-                tables.stack_homes(&home.stack).filter(|other| tables.service_named(&other.service).is_none());
+            let removed = tables
+                .stack_homes(&home.stack)
+                .filter(|other| tables.service_named(&other.service).is_none());
             names.extend(removed.map(|other| other.service.clone()));
         }
         (Some(_), _) | (None, None) => {}
     }
-    names.retain(|name| home.zip(tables.home_of(name)).is_none_or(|(own, other)| own.node == other.node));
+    names.retain(|name| {
+        home.zip(tables.home_of(name))
+            .is_none_or(|(own, other)| own.node == other.node)
+    });
     names.into_iter().collect()
 }
 
@@ -91,7 +117,12 @@ pub(crate) fn member_tasks<'a>(tables: &'a Tables, members: &[String], nodes: &[
         let service = tables.service_named(name).map(|service| service.id);
         let on_nodes = nodes.iter().flat_map(|node| tables.node_tasks(*node));
         tasks.extend(on_nodes.filter(|task| task.service_name == *name && Some(task.service) != service));
-        tasks.extend(service.into_iter().flat_map(|id| tables.service_slots(id)).flat_map(|(_, tasks)| tasks));
+        tasks.extend(
+            service
+                .into_iter()
+                .flat_map(|id| tables.service_slots(id))
+                .flat_map(|(_, tasks)| tasks),
+        );
     }
     tasks.retain(|task| task.slot > 0);
     tasks

@@ -22,10 +22,15 @@ pub(crate) fn can_store_records(tables: &Tables) -> bool {
 
 /// Stores the first records. The last step makes them count, so the next leader starts over if this one is interrupted.
 pub(crate) fn decide(tables: &Tables) -> Plan {
-    let incomplete = tables.volume_records().map(|record| Step::DeleteVolumeRecord { id: record.id });
+    let incomplete = tables
+        .volume_records()
+        .map(|record| Step::DeleteVolumeRecord { id: record.id });
     let records = records_from_slots_of(tables, tables.tasks()).into_iter();
     let created = records.map(|record| Step::CreateVolumeRecord(Box::new(Arc::unwrap_or_clone(record))));
-    Plan { steps: incomplete.chain(created).chain([Step::EnableVolumeRecords]).collect(), wake: None }
+    Plan {
+        steps: incomplete.chain(created).chain([Step::EnableVolumeRecords]).collect(),
+        wake: None,
+    }
 }
 
 /// Returns the records of the slots that these tasks fill.
@@ -35,18 +40,27 @@ pub(super) fn records_from_slots_of<'a>(
 ) -> Vec<Arc<VolumeRecord>> {
     let with_volumes = tasks.filter(|task| has_local_volumes(&task.spec));
     let slots: BTreeSet<SlotKey> = with_volumes.map(|task| (task.service, Slot::of(task))).collect();
-    slots.into_iter().flat_map(|slot| records_from_tasks(tables, slot)).collect()
+    slots
+        .into_iter()
+        .flat_map(|slot| records_from_tasks(tables, slot))
+        .collect()
 }
 
 /// Returns a record for each volume of a slot, on the node of the last task that had it.
 pub(super) fn records_from_tasks(tables: &Tables, slot: SlotKey) -> Vec<Arc<VolumeRecord>> {
     let mut records: BTreeMap<String, VolumeRecord> = BTreeMap::new();
-    for task in tables.slot_tasks(slot).into_iter().filter(|task| may_have_written(task)) {
+    for task in tables
+        .slot_tasks(slot)
+        .into_iter()
+        .filter(|task| may_have_written(task))
+    {
         let Some(node) = task.node else { continue };
         for mount in local_mounts(&task.spec) {
             let node = moved_to(tables, task, &mount.name_on(tables, task, node)).unwrap_or(node);
             let mut record = new_record(tables, task, mount, node);
-            record.is_written |= records.get(&record.name).is_some_and(|last| last.node == node && last.is_written);
+            record.is_written |= records
+                .get(&record.name)
+                .is_some_and(|last| last.node == node && last.is_written);
             records.insert(record.name.clone(), record);
         }
     }
@@ -56,7 +70,12 @@ pub(super) fn records_from_tasks(tables: &Tables, slot: SlotKey) -> Vec<Arc<Volu
 /// Returns the node to which a move has taken the volume, if the slot's tasks do not show that yet.
 fn moved_to(tables: &Tables, task: &Task, name: &str) -> Option<NodeId> {
     let holder = tables.move_holding(task)?;
-    holder.subject.volumes().iter().any(|volume| volume == name).then_some(holder.home)
+    holder
+        .subject
+        .volumes()
+        .iter()
+        .any(|volume| volume == name)
+        .then_some(holder.home)
 }
 
 /// Returns whether the task has local volumes, and has started or may still start.

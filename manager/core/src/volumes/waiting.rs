@@ -32,7 +32,11 @@ pub(crate) fn wait_policy(tables: &Tables, service: &Service, spec: &TaskSpec) -
     let is_per_slot = local_mounts(spec).any(|mount| mount.device.is_none() && mount.source.contains(".Task.Slot"));
     // Sleep frees its room on the node, which must not cost it its data.
     let sleeps = service.can_sleep() && local_mounts(spec).any(|mount| mount.is_writable);
-    let implied = if is_per_slot || sleeps { WaitForVolumes::UntilNodeRemoved } else { WaitForVolumes::No };
+    let implied = if is_per_slot || sleeps {
+        WaitForVolumes::UntilNodeRemoved
+    } else {
+        WaitForVolumes::No
+    };
     chosen_setting(tables, &service.spec.labels).map_or(implied, |default| default.max(implied))
 }
 

@@ -63,7 +63,10 @@ impl Fixture {
             meta: Meta::default(),
             spec: ClusterSpec::default(),
             root_ca: RootCa::default(),
-            join_tokens: JoinTokens { worker: Sensitive::default(), manager: Sensitive::default() },
+            join_tokens: JoinTokens {
+                worker: Sensitive::default(),
+                manager: Sensitive::default(),
+            },
             unlock_key: None,
             default_address_pool: Vec::new(),
             subnet_size: 24,
@@ -74,7 +77,13 @@ impl Fixture {
             restored_at: None,
             routes: Default::default(),
         });
-        Self { pending_state, leader: LeaderView::default(), now, names: BTreeMap::new(), count: 0 }
+        Self {
+            pending_state,
+            leader: LeaderView::default(),
+            now,
+            names: BTreeMap::new(),
+            count: 0,
+        }
     }
 
     /// Executes one line and returns its output.
@@ -87,7 +96,12 @@ impl Fixture {
                 Ok(String::new())
             }
             "history" => {
-                let mut cluster = self.pending_state.tables().cluster().map(|it| (**it).clone()).ok_or("no cluster")?;
+                let mut cluster = self
+                    .pending_state
+                    .tables()
+                    .cluster()
+                    .map(|it| (**it).clone())
+                    .ok_or("no cluster")?;
                 cluster.spec.task_history_retention_limit = words.name.parse().map_err(|_| "no number")?;
                 self.pending_state.put(cluster);
                 Ok(String::new())
@@ -100,8 +114,11 @@ impl Fixture {
             "task" => self.put_task(&words).map(|()| String::new()),
             "update-status" => self.put_status(&words).map(|()| String::new()),
             "lagging" => {
-                self.leader.lagging =
-                    words.all("node").iter().map(|node| self.id_of(node)).collect::<Result<_, _>>()?;
+                self.leader.lagging = words
+                    .all("node")
+                    .iter()
+                    .map(|node| self.id_of(node))
+                    .collect::<Result<_, _>>()?;
                 Ok(String::new())
             }
             "allocate-endpoint" => self.allocate_ports(&words).map(|()| String::new()),
@@ -126,20 +143,35 @@ impl Fixture {
 
     /// `plan SERVICE WORDS drain=NODE lose=NODE`, or `plan -` without a service.
     fn plan(&mut self, words: &Words<'_>) -> Result<String, String> {
-        let spec = if words.name == "-" { None } else { Some(Box::new(service_spec(words)?)) };
+        let spec = if words.name == "-" {
+            None
+        } else {
+            Some(Box::new(service_spec(words)?))
+        };
         let nodes = |key: &str| words.all(key).iter().map(|node| (*node).to_owned()).collect();
-        let what_if = WhatIf { spec, drain: nodes("drain"), lose: nodes("lose"), ..WhatIf::default() };
+        let what_if = WhatIf {
+            spec,
+            drain: nodes("drain"),
+            lose: nodes("lose"),
+            ..WhatIf::default()
+        };
         self.pending_state.prepare();
         let tables = self.pending_state.tables();
         let result = dry_run::plan(tables, &dry_run_output::members(tables), self.now, &what_if);
-        Ok(result.map_or_else(|error| format!("rejected: {error}"), |result| dry_run_output::forecast(&result)))
+        Ok(result.map_or_else(
+            |error| format!("rejected: {error}"),
+            |result| dry_run_output::forecast(&result),
+        ))
     }
 
     /// `survive LABEL`, or `survive -` for one domain per node.
     fn survive(&self, by: &str) -> Result<String, String> {
         let tables = self.pending_state.tables();
         let result = dry_run::survive(tables, &dry_run_output::members(tables), self.now, by.trim_matches('-'));
-        Ok(result.map_or_else(|error| format!("rejected: {error}"), |result| dry_run_output::survival(&result)))
+        Ok(result.map_or_else(
+            |error| format!("rejected: {error}"),
+            |result| dry_run_output::survival(&result),
+        ))
     }
 
     fn register_name(&mut self, name: &str, id: impl FnOnce(u128) -> String) -> u128 {
@@ -149,12 +181,16 @@ impl Fixture {
     }
 
     fn replace_ids(&self, text: &str) -> String {
-        self.names.iter().fold(text.to_owned(), |text, (id, name)| text.replace(id, name))
+        self.names
+            .iter()
+            .fold(text.to_owned(), |text, (id, name)| text.replace(id, name))
     }
 
     fn id_of<T: shoal_proto::model::Id>(&self, name: &str) -> Result<T, String> {
         let found = self.names.iter().find(|(_, nickname)| *nickname == name);
-        found.and_then(|(id, _)| id.parse().ok()).ok_or_else(|| format!("unknown name {name}"))
+        found
+            .and_then(|(id, _)| id.parse().ok())
+            .ok_or_else(|| format!("unknown name {name}"))
     }
 
     fn put_node(&mut self, words: &Words<'_>) -> Result<(), String> {
@@ -172,7 +208,11 @@ impl Fixture {
             (_, true) => Availability::Pause,
             _ => Availability::Active,
         };
-        let role = if words.has("manager") { Role::Manager } else { Role::Worker };
+        let role = if words.has("manager") {
+            Role::Manager
+        } else {
+            Role::Worker
+        };
         let resources = ResourceReservations {
             nano_cpus: i64::try_from(words.number("cpus")?.unwrap_or(4)).unwrap_or(0) * 1_000_000_000,
             memory_bytes: i64::try_from(words.number("mib")?.unwrap_or(4096)).unwrap_or(0) << 20,
@@ -181,30 +221,51 @@ impl Fixture {
         self.pending_state.put(Node {
             id,
             meta: Meta::default(),
-            spec: NodeSpec { labels: pairs("label").map(owned).collect(), role, availability, name: String::new() },
+            spec: NodeSpec {
+                labels: pairs("label").map(owned).collect(),
+                role,
+                availability,
+                name: String::new(),
+            },
             role,
             description: NodeDescription {
                 hostname: words.get("hostname").unwrap_or(words.name).to_owned(),
-                platform: Platform { architecture, os: "linux".to_owned() },
+                platform: Platform {
+                    architecture,
+                    os: "linux".to_owned(),
+                },
                 resources,
                 generic: generic(words),
                 engine_labels: pairs("engine-label").map(owned).collect(),
-                plugins: pairs("plugin").map(owned).map(|(kind, name)| Plugin { kind, name }).collect(),
-                format_version: if words.has("upgraded") { FormatVersion::CURRENT } else { FormatVersion::default() },
+                plugins: pairs("plugin")
+                    .map(owned)
+                    .map(|(kind, name)| Plugin { kind, name })
+                    .collect(),
+                format_version: if words.has("upgraded") {
+                    FormatVersion::CURRENT
+                } else {
+                    FormatVersion::default()
+                },
                 ..NodeDescription::default()
             },
             status: NodeStatus {
                 state,
                 message: String::new(),
                 address: words.get("address").unwrap_or_default().to_owned(),
-                leased_until: words.seconds("leased")?.map_or(Timestamp(0), |time| Timestamp(0) + time),
+                leased_until: words
+                    .seconds("leased")?
+                    .map_or(Timestamp(0), |time| Timestamp(0) + time),
                 departure: None,
                 since: words.seconds("since")?.map_or(self.now, |time| Timestamp(0) + time),
-                pressure: NodePressure { memory: words.has("pressure"), ..NodePressure::default() },
+                pressure: NodePressure {
+                    memory: words.has("pressure"),
+                    ..NodePressure::default()
+                },
             },
-            manager: words
-                .has("manager")
-                .then(|| ManagerStatus { raft_id: u64::try_from(self.count).unwrap_or(0), address: String::new() }),
+            manager: words.has("manager").then(|| ManagerStatus {
+                raft_id: u64::try_from(self.count).unwrap_or(0),
+                address: String::new(),
+            }),
             data_path_address: String::new(),
             ingress_address: words.get("ingress").and_then(|text| text.parse().ok()),
             attachments: BTreeMap::new(),
@@ -214,11 +275,18 @@ impl Fixture {
     }
 
     fn put_ingress(&mut self, words: &Words<'_>) -> Result<(), String> {
-        let subnet = words.name.parse().map_err(|_| format!("{} is not a subnet", words.name))?;
+        let subnet = words
+            .name
+            .parse()
+            .map_err(|_| format!("{} is not a subnet", words.name))?;
         self.pending_state.put(Network {
             id: NetworkId::from_random(1),
             meta: Meta::default(),
-            spec: NetworkSpec { name: "ingress".to_owned(), ingress: true, ..NetworkSpec::default() },
+            spec: NetworkSpec {
+                name: "ingress".to_owned(),
+                ingress: true,
+                ..NetworkSpec::default()
+            },
             subnet: Some(subnet),
             extra_subnets: Vec::new(),
             vni: Some(4096),
@@ -237,7 +305,12 @@ impl Fixture {
             gateway: words.get("gateway").and_then(|text| text.parse().ok()),
         };
         let attachable = words.has("attachable");
-        let spec = NetworkSpec { name: words.name.to_owned(), attachable, ipam: vec![ipam], ..NetworkSpec::default() };
+        let spec = NetworkSpec {
+            name: words.name.to_owned(),
+            attachable,
+            ipam: vec![ipam],
+            ..NetworkSpec::default()
+        };
         self.pending_state.put(Network {
             id,
             meta: Meta::default(),
@@ -253,7 +326,10 @@ impl Fixture {
     fn put_attachment(&mut self, words: &Words<'_>) -> Result<(), String> {
         let id =
             AttachmentId::from_random(self.register_name(words.name, |n| AttachmentId::from_random(n).to_string()));
-        let (node, network) = (words.get("at").ok_or("at= is missing")?, words.get("on").ok_or("on= is missing")?);
+        let (node, network) = (
+            words.get("at").ok_or("at= is missing")?,
+            words.get("on").ok_or("on= is missing")?,
+        );
         let request = AttachmentSpec {
             network: self.id_of(network)?,
             container: words.name.to_owned(),
@@ -263,17 +339,30 @@ impl Fixture {
         let allocated = words.get("has").and_then(|text| text.parse().ok());
         let allocation = allocated.map_or(AttachmentAllocation::Pending, AttachmentAllocation::Allocated);
         let node: NodeId = self.id_of(node)?;
-        self.pending_state
-            .change(node, |node| drop(node.attachments.insert(id, StandaloneAttachment { spec: request, allocation })));
+        self.pending_state.change(node, |node| {
+            drop(node.attachments.insert(
+                id,
+                StandaloneAttachment {
+                    spec: request,
+                    allocation,
+                },
+            ))
+        });
         Ok(())
     }
 
     fn put_service(&mut self, words: &Words<'_>) -> Result<(), String> {
-        let before = self.id_of(words.name).ok().and_then(|id| self.pending_state.tables().service(id).cloned());
+        let before = self
+            .id_of(words.name)
+            .ok()
+            .and_then(|id| self.pending_state.tables().service(id).cloned());
         let mut spec = service_spec(words)?;
         for (slot, node) in words.all("slot-on").iter().filter_map(|text| text.split_once(':')) {
             let entry = format!("{slot}={},", self.id_of::<NodeId>(node)?);
-            spec.labels.entry(shoal_syntax::label::SLOTS_ON.to_owned()).or_default().push_str(&entry);
+            spec.labels
+                .entry(shoal_syntax::label::SLOTS_ON.to_owned())
+                .or_default()
+                .push_str(&entry);
         }
         let (version, old_version) = match &before {
             Some(before) => (Version(before.spec_version.0 + 1), Some(before.spec_version)),
@@ -294,10 +383,18 @@ impl Fixture {
             canary: None,
             scale: None,
             previous_spec_version: old_version,
-            endpoint: before.as_ref().map_or_else(Endpoint::default, |before| before.endpoint.clone()),
+            endpoint: before
+                .as_ref()
+                .map_or_else(Endpoint::default, |before| before.endpoint.clone()),
             update_status: None,
             cron_state: before.as_ref().map_or_else(
-                || words.all("label").iter().any(|text| text.starts_with("shoal.schedule:")).then(CronState::default),
+                || {
+                    words
+                        .all("label")
+                        .iter()
+                        .any(|text| text.starts_with("shoal.schedule:"))
+                        .then(CronState::default)
+                },
                 |before| before.cron_state.clone(),
             ),
         });
@@ -308,7 +405,10 @@ impl Fixture {
     /// failures=N container unhealthy`
     fn put_task(&mut self, words: &Words<'_>) -> Result<(), String> {
         let known: Result<TaskId, String> = self.id_of(words.name);
-        let before = known.clone().ok().and_then(|id| self.pending_state.tables().task(id).cloned());
+        let before = known
+            .clone()
+            .ok()
+            .and_then(|id| self.pending_state.tables().task(id).cloned());
         let service: ServiceId = match (&before, words.get("of")) {
             (_, Some(name)) => self.id_of(name)?,
             (Some(before), None) => before.service,
@@ -320,11 +420,21 @@ impl Fixture {
             Err(_) => TaskId::from_random(self.register_name(words.name, |n| TaskId::from_random(n).to_string())),
         };
         let stored = self.pending_state.tables().service(service).cloned();
-        let version = words.number("version")?.map(Version).or(stored.as_ref().map(|it| it.spec_version));
+        let version = words
+            .number("version")?
+            .map(Version)
+            .or(stored.as_ref().map(|it| it.spec_version));
         let version = version.unwrap_or_default();
-        let spec = self.pending_state.tables().shared_spec(service, version).unwrap_or_default();
-        let states: Vec<TaskState> =
-            STATES.iter().filter(|(word, _)| words.has(word)).map(|(_, state)| *state).collect();
+        let spec = self
+            .pending_state
+            .tables()
+            .shared_spec(service, version)
+            .unwrap_or_default();
+        let states: Vec<TaskState> = STATES
+            .iter()
+            .filter(|(word, _)| words.has(word))
+            .map(|(_, state)| *state)
+            .collect();
         let kept = before.as_ref().map_or(TaskState::Running, |it| it.desired);
         let desired = words.get("desired").and_then(state_named).unwrap_or(kept);
         let created_at = words.seconds("created")?.map(|time| Timestamp(0) + time);
@@ -336,11 +446,16 @@ impl Fixture {
             })
         };
         let state = states.first().copied().unwrap_or(TaskState::Running);
-        let ran_from = before.as_ref().filter(|_| state.is_terminal()).and_then(|it| it.status.running_since());
+        let ran_from = before
+            .as_ref()
+            .filter(|_| state.is_terminal())
+            .and_then(|it| it.status.running_since());
         let task = Task {
             id,
             meta: Meta {
-                created_at: created_at.or(before.as_ref().map(|it| it.meta.created_at)).unwrap_or(self.now),
+                created_at: created_at
+                    .or(before.as_ref().map(|it| it.meta.created_at))
+                    .unwrap_or(self.now),
                 ..Meta::default()
             },
             spec,
@@ -355,7 +470,9 @@ impl Fixture {
                 state,
                 message: String::new(),
                 error: words.get("error").unwrap_or_default().replace('_', " "),
-                stored_reason: words.has("unhealthy").then_some(shoal_proto::model::TaskReason::Unhealthy),
+                stored_reason: words
+                    .has("unhealthy")
+                    .then_some(shoal_proto::model::TaskReason::Unhealthy),
                 container_id: words.has("container").then(String::new),
                 pid: None,
                 exit: None,
@@ -367,9 +484,10 @@ impl Fixture {
             desired,
             host_ports: host_ports(stored.as_ref()),
             attachments: words.all("address").iter().filter_map(attachment).collect(),
-            job_iteration: before
-                .as_ref()
-                .map_or_else(|| stored.as_ref().and_then(|it| it.job_iteration), |before| before.job_iteration),
+            job_iteration: before.as_ref().map_or_else(
+                || stored.as_ref().and_then(|it| it.job_iteration),
+                |before| before.job_iteration,
+            ),
             failures: u32::try_from(words.number("failures")?.unwrap_or(0)).unwrap_or(u32::MAX),
             generic: generic(words),
         };
@@ -386,29 +504,48 @@ impl Fixture {
             ("completed", UpdateState::Completed),
             ("rollback-started", UpdateState::RollbackStarted),
         ];
-        let state = states.iter().find(|(word, _)| words.has(word)).map(|(_, state)| *state).ok_or("no state")?;
+        let state = states
+            .iter()
+            .find(|(word, _)| words.has(word))
+            .map(|(_, state)| *state)
+            .ok_or("no state")?;
         let started_at = words.seconds("since")?.map_or(self.now, |time| Timestamp(0) + time);
         let lagging_since = words.seconds("lagging")?.map(|time| Timestamp(0) + time);
         self.pending_state.change(id, |service| {
-            service.update_status =
-                Some(UpdateStatus { lagging_since, ..UpdateStatus::new(state, state_text(state), started_at) });
+            service.update_status = Some(UpdateStatus {
+                lagging_since,
+                ..UpdateStatus::new(state, state_text(state), started_at)
+            });
         });
         Ok(())
     }
 
     /// Runs the cron reconciler for a job and applies its plan.
     fn run_cron(&mut self, name: &str) -> Result<String, String> {
-        let service = self.pending_state.tables().service(self.id_of(name)?).cloned().ok_or("no such service")?;
+        let service = self
+            .pending_state
+            .tables()
+            .service(self.id_of(name)?)
+            .cloned()
+            .ok_or("no such service")?;
         let plan = cron::decide(self.pending_state.tables(), &service, self.now);
         let result = plan.to_string();
         self.pending_state.prepare();
         let version = self.pending_state.version();
         for step in plan.steps {
-            let Step::Schedule { service, mut cron_state } = step else {
+            let Step::Schedule {
+                service,
+                mut cron_state,
+            } = step
+            else {
                 return Err("unexpected step in a cron plan".into());
             };
             self.pending_state.change(service, |service| {
-                if let Some(run) = cron_state.runs.last_mut().filter(|run| run.iteration == Version::default()) {
+                if let Some(run) = cron_state
+                    .runs
+                    .last_mut()
+                    .filter(|run| run.iteration == Version::default())
+                {
                     (run.iteration, service.job_iteration) = (version, Some(version));
                 }
                 service.cron_state = Some(*cron_state);
@@ -419,11 +556,17 @@ impl Fixture {
 
     /// Allocates a service's ports.
     fn allocate_ports(&mut self, words: &Words<'_>) -> Result<(), String> {
-        let service = self.pending_state.tables().service(self.id_of(words.name)?).cloned().ok_or("no such service")?;
+        let service = self
+            .pending_state
+            .tables()
+            .service(self.id_of(words.name)?)
+            .cloned()
+            .ok_or("no such service")?;
         let plan = allocator::decide_service(self.pending_state.tables(), &service, &mut AllocatorCursor::default());
         for step in plan.steps {
             if let Step::Publish { service, endpoint } = step {
-                self.pending_state.change(service, |service| service.endpoint = *endpoint);
+                self.pending_state
+                    .change(service, |service| service.endpoint = *endpoint);
             }
         }
         Ok(())
@@ -434,21 +577,27 @@ impl Fixture {
         let subject = words.plain_subject();
         let service = || -> Result<Arc<Service>, String> {
             let id = self.id_of(subject)?;
-            tables.service(id).cloned().ok_or_else(|| format!("{subject} is not a service"))
+            tables
+                .service(id)
+                .cloned()
+                .ok_or_else(|| format!("{subject} is not a service"))
         };
         Ok(match words.name {
             "replicated" => {
                 let service = service()?;
-                let ServiceMode::Replicated { replicas } = service.spec.mode else { return Err("no replicas".into()) };
+                let ServiceMode::Replicated { replicas } = service.spec.mode else {
+                    return Err("no replicas".into());
+                };
                 replicated::decide(tables, &service, replicas, PLAN_STEPS)
             }
             "global" => global::decide(tables, &*service()?),
             "job" => {
                 let service = service()?;
                 match service.spec.mode {
-                    ServiceMode::ReplicatedJob { max_concurrent, total_completions } => {
-                        job::decide_replicated(tables, &service, max_concurrent, total_completions)
-                    }
+                    ServiceMode::ReplicatedJob {
+                        max_concurrent,
+                        total_completions,
+                    } => job::decide_replicated(tables, &service, max_concurrent, total_completions),
                     _ => job::decide_global(tables, &service),
                 }
             }
@@ -467,7 +616,13 @@ impl Fixture {
                 let deadline = words.seconds("deadline")?.map_or(self.now, |time| Timestamp(0) + time);
                 liveness::decide(
                     tables,
-                    |_| if self.now >= deadline { Contact::Silent } else { Contact::Alive },
+                    |_| {
+                        if self.now >= deadline {
+                            Contact::Silent
+                        } else {
+                            Contact::Alive
+                        }
+                    },
                     self.now,
                 )
             }
@@ -477,9 +632,13 @@ impl Fixture {
             "task-addresses" => allocator::decide_tasks(tables, &mut AllocatorCursor::default()),
             "placement" => scheduler::decide(tables, &self.leader.cache, self.now),
             "rebalance" => scheduler::rebalance(tables, &self.leader.cache, self.now),
-            "node-status" => {
-                node_status::decide(tables, &FaultReports::default(), &ClockOffsets::default(), &[].into(), self.now)
-            }
+            "node-status" => node_status::decide(
+                tables,
+                &FaultReports::default(),
+                &ClockOffsets::default(),
+                &[].into(),
+                self.now,
+            ),
             other => return Err(format!("unknown reconciler {other}")),
         })
     }

@@ -11,8 +11,13 @@ pub(crate) fn task(explanation: &TaskExplanation) -> String {
     } else {
         String::new()
     };
-    let until = explanation.until.map_or_else(String::new, |at| format!(" until {}", at.0 / 1_000_000_000));
-    let mut text = format!("{}{similar} {:?}{until}: {}\n", explanation.name, explanation.stage, explanation.reason);
+    let until = explanation
+        .until
+        .map_or_else(String::new, |at| format!(" until {}", at.0 / 1_000_000_000));
+    let mut text = format!(
+        "{}{similar} {:?}{until}: {}\n",
+        explanation.name, explanation.stage, explanation.reason
+    );
     if explanation.is_final {
         text.push_str("  permanent\n");
     }
@@ -44,7 +49,10 @@ fn nodes(results: &[NodeFilterResult]) -> String {
 /// Formats a service explanation.
 pub(crate) fn service(explanation: &ServiceExplanation) -> String {
     let mut text = format!("{} {}/{}\n", explanation.name, explanation.running, explanation.desired);
-    explanation.notes.iter().for_each(|note| writeln!(text, "note: {note}").unwrap());
+    explanation
+        .notes
+        .iter()
+        .for_each(|note| writeln!(text, "note: {note}").unwrap());
     text.push_str(&nodes(&explanation.filter_results));
     text.extend(explanation.tasks.iter().map(task));
     if explanation.omitted > 0 {

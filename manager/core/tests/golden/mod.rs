@@ -30,7 +30,9 @@ pub(crate) fn run_script(name: &str) {
         if command.is_empty() {
             continue;
         }
-        let output = fixture.execute(command).unwrap_or_else(|error| panic!("{name}:{}: {error}", number + 1));
+        let output = fixture
+            .execute(command)
+            .unwrap_or_else(|error| panic!("{name}:{}: {error}", number + 1));
         for line in output.lines() {
             actual.push_str("> ");
             actual.push_str(line);
@@ -40,6 +42,9 @@ pub(crate) fn run_script(name: &str) {
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         fs::write(&path, actual).unwrap();
     } else {
-        assert_eq!(actual, script, "the output of {name} differs; run with UPDATE_GOLDEN=1 to update it");
+        assert_eq!(
+            actual, script,
+            "the output of {name} differs; run with UPDATE_GOLDEN=1 to update it"
+        );
     }
 }

@@ -11,13 +11,19 @@ use shoal_proto::model::{
 use super::words::Words;
 
 pub(crate) fn service_spec(words: &Words<'_>) -> Result<ServiceSpec, String> {
-    let mut spec = ServiceSpec { name: words.name.to_owned(), ..ServiceSpec::default() };
+    let mut spec = ServiceSpec {
+        name: words.name.to_owned(),
+        ..ServiceSpec::default()
+    };
     spec.mode = match (words.has("global"), words.number("completions")?) {
         (true, _) => ServiceMode::Global,
-        (false, Some(total_completions)) => {
-            ServiceMode::ReplicatedJob { max_concurrent: words.number("concurrent")?.unwrap_or(1), total_completions }
-        }
-        (false, None) => ServiceMode::Replicated { replicas: words.number("replicas")?.unwrap_or(1) },
+        (false, Some(total_completions)) => ServiceMode::ReplicatedJob {
+            max_concurrent: words.number("concurrent")?.unwrap_or(1),
+            total_completions,
+        },
+        (false, None) => ServiceMode::Replicated {
+            replicas: words.number("replicas")?.unwrap_or(1),
+        },
     };
     if words.has("global-job") {
         spec.mode = ServiceMode::GlobalJob;
@@ -25,7 +31,10 @@ pub(crate) fn service_spec(words: &Words<'_>) -> Result<ServiceSpec, String> {
     spec.task.container.image = words.get("image").unwrap_or("web:1").to_owned();
     spec.task.container.stop_grace_period = words.seconds("grace")?;
     if let Some(value) = words.get("compose") {
-        spec.task.container.labels.insert(shoal_syntax::label::COMPOSE_CONTAINER.to_owned(), value.to_owned());
+        spec.task
+            .container
+            .labels
+            .insert(shoal_syntax::label::COMPOSE_CONTAINER.to_owned(), value.to_owned());
     }
     spec.task.force_update = words.number("force")?.unwrap_or(0);
     let with_driver = words.all("volume-driver");
@@ -41,11 +50,23 @@ pub(crate) fn service_spec(words: &Words<'_>) -> Result<ServiceSpec, String> {
     spec.task.restart.delay = words.seconds("restart-delay")?;
     spec.task.restart.window = words.seconds("window")?.unwrap_or_default();
     let placement = &mut spec.task.placement;
-    placement.constraints =
-        words.all("where").iter().map(|text| (*text).replace("!:", "!=").replace(':', "==")).collect();
-    placement.preferences = words.all("spread").iter().map(|text| Preference { spread: (*text).to_owned() }).collect();
+    placement.constraints = words
+        .all("where")
+        .iter()
+        .map(|text| (*text).replace("!:", "!=").replace(':', "=="))
+        .collect();
+    placement.preferences = words
+        .all("spread")
+        .iter()
+        .map(|text| Preference {
+            spread: (*text).to_owned(),
+        })
+        .collect();
     placement.max_replicas = words.number("max-per-node")?.unwrap_or(0);
-    let platform = |text: &&str| Platform { architecture: (*text).to_owned(), os: "linux".to_owned() };
+    let platform = |text: &&str| Platform {
+        architecture: (*text).to_owned(),
+        os: "linux".to_owned(),
+    };
     placement.platforms = words.all("platform").iter().map(platform).collect();
     let reservations = &mut spec.task.resources.reservations;
     reservations.memory_bytes = i64::try_from(words.number("reserve-mib")?.unwrap_or(0)).unwrap_or(0) << 20;
@@ -78,7 +99,12 @@ pub(crate) fn service_spec(words: &Words<'_>) -> Result<ServiceSpec, String> {
     if words.has("dnsrr") {
         spec.endpoint.mode = EndpointMode::DnsRoundRobin;
     }
-    spec.labels = words.all("label").iter().filter_map(|text| text.split_once(':')).map(owned).collect();
+    spec.labels = words
+        .all("label")
+        .iter()
+        .filter_map(|text| text.split_once(':'))
+        .map(owned)
+        .collect();
     spec.update = update_config(words)?;
     Ok(spec)
 }
@@ -88,8 +114,14 @@ fn owned((key, value): (&str, &str)) -> (String, String) {
 }
 
 fn volume(name: &str, driver: &str) -> Mount {
-    let options = VolumeOptions { driver: driver.to_owned(), ..VolumeOptions::default() };
-    let kind = MountKind::Volume { source: name.to_owned(), options };
+    let options = VolumeOptions {
+        driver: driver.to_owned(),
+        ..VolumeOptions::default()
+    };
+    let kind = MountKind::Volume {
+        source: name.to_owned(),
+        options,
+    };
     Mount::new(kind, "/data")
 }
 
@@ -104,7 +136,11 @@ fn update_config(words: &Words<'_>) -> Result<UpdateConfig, String> {
         },
         monitor: words.seconds("monitor")?.unwrap_or(Duration::from_secs(5)),
         max_failure_ratio: words.get("ratio").and_then(|text| text.parse().ok()).unwrap_or(0.0),
-        order: if words.has("start-first") { UpdateOrder::StartFirst } else { UpdateOrder::StopFirst },
+        order: if words.has("start-first") {
+            UpdateOrder::StartFirst
+        } else {
+            UpdateOrder::StopFirst
+        },
     })
 }
 
@@ -115,5 +151,8 @@ pub(crate) fn generic(words: &Words<'_>) -> GenericResources {
         text.parse().map_or_else(|_| names(), GenericAmount::Count)
     };
     let all = words.all("has");
-    all.iter().filter_map(|text| text.split_once(':')).map(|(kind, text)| (kind.to_owned(), amount(text))).collect()
+    all.iter()
+        .filter_map(|text| text.split_once(':'))
+        .map(|(kind, text)| (kind.to_owned(), amount(text)))
+        .collect()
 }

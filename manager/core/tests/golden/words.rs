@@ -23,7 +23,12 @@ impl<'a> Words<'a> {
                 None => plain.push(word),
             }
         }
-        Self { verb, name, plain, values }
+        Self {
+            verb,
+            name,
+            plain,
+            values,
+        }
     }
 
     pub(crate) fn has(&self, word: &str) -> bool {
@@ -51,7 +56,9 @@ impl<'a> Words<'a> {
     /// Parses a value as fractional seconds.
     pub(crate) fn seconds(&self, key: &str) -> Result<Option<Duration>, String> {
         let parse = |text: &str| {
-            text.parse().map(Duration::from_secs_f64).map_err(|_| format!("{key}={text} is not a duration"))
+            text.parse()
+                .map(Duration::from_secs_f64)
+                .map_err(|_| format!("{key}={text} is not a duration"))
         };
         self.get(key).map(parse).transpose()
     }

@@ -37,7 +37,8 @@ fn orders(host: &mut Host, time: Duration, failure: Option<Failure>) -> Vec<Dura
             }
             match (step, failure) {
                 (Action::Remove, _) => {
-                    host.request(ControlRequest::RemoveCertificate { id: certificate.id }).unwrap();
+                    host.request(ControlRequest::RemoveCertificate { id: certificate.id })
+                        .unwrap();
                     continue;
                 }
                 (Action::CleanUp, _) => panic!("HTTP-01 leaves no record"),
@@ -45,11 +46,19 @@ fn orders(host: &mut Host, time: Duration, failure: Option<Failure>) -> Vec<Dura
                 (Action::Obtain, Some(failure)) if is_host => {
                     record_failure(&mut certificate, failure, "refused".to_owned(), now)
                 }
-                (Action::Obtain, _) => {
-                    record_success(&mut certificate, Issued { not_after: now + 90 * DAY, ..Issued::default() }, now)
-                }
+                (Action::Obtain, _) => record_success(
+                    &mut certificate,
+                    Issued {
+                        not_after: now + 90 * DAY,
+                        ..Issued::default()
+                    },
+                    now,
+                ),
             }
-            host.request(ControlRequest::PutCertificate { certificate: Box::new(certificate) }).unwrap();
+            host.request(ControlRequest::PutCertificate {
+                certificate: Box::new(certificate),
+            })
+            .unwrap();
         }
     }
     orders
@@ -80,7 +89,10 @@ fn no_ca_is_contacted_until_acme_is_turned_on() {
 fn failures_stay_below_the_rate_limit_also_across_a_restart() {
     let mut host = with_acme("a.com:80");
     let times = orders(&mut host, DAY, Some(Failure::Refusal));
-    assert!(times.len() > 5 && times.windows(5).all(|five| five[4] > five[0] + HOUR), "{times:?}");
+    assert!(
+        times.len() > 5 && times.windows(5).all(|five| five[4] > five[0] + HOUR),
+        "{times:?}"
+    );
     assert_eq!(orders(&mut host.restart_with(|_| {}), DAY, None).len(), 0);
     assert_eq!(
         orders(&mut with_acme("a.com:80"), 3 * DAY, Some(Failure::Throttled(2 * DAY))),
@@ -101,7 +113,10 @@ fn a_certificate_outlasts_its_route_until_it_expires() {
     let mut host = with_acme("a.com:80");
     for (absence, expected) in [(DAY, 1), (91 * DAY, 0), (DAY, 1)] {
         assert_eq!(orders(&mut host, DAY, None).len(), expected);
-        host.request(ControlRequest::RemoveService { reference: "web".to_owned() }).unwrap();
+        host.request(ControlRequest::RemoveService {
+            reference: "web".to_owned(),
+        })
+        .unwrap();
         assert_eq!(orders(&mut host, absence, None).len(), 0);
         create(&mut host, "web", "a.com:80").unwrap();
     }
@@ -113,20 +128,34 @@ fn a_former_leader_cannot_overwrite_a_certificate() {
     let (_, stale) = decide(host.plane.tables(), host.now).due.remove(0);
     orders(&mut host, DAY, None);
     assert_eq!(
-        host.request(ControlRequest::PutCertificate { certificate: Box::new(stale) }).unwrap_err().kind,
+        host.request(ControlRequest::PutCertificate {
+            certificate: Box::new(stale)
+        })
+        .unwrap_err()
+        .kind,
         ControlErrorKind::OutOfSequence
     );
 }
 
 fn store(host: &mut Host, certificate: Certificate) {
-    host.request(ControlRequest::PutCertificate { certificate: Box::new(certificate) }).unwrap();
+    host.request(ControlRequest::PutCertificate {
+        certificate: Box::new(certificate),
+    })
+    .unwrap();
 }
 
 /// Returns a swarm with an account, in which the first attempt for a.com is due.
 fn with_account() -> Host {
     let mut host = with_acme("a.com:80");
     let (_, mut account) = decide(host.plane.tables(), host.now).due.remove(0);
-    record_success(&mut account, Issued { not_after: host.now + DAY, ..Issued::default() }, host.now);
+    record_success(
+        &mut account,
+        Issued {
+            not_after: host.now + DAY,
+            ..Issued::default()
+        },
+        host.now,
+    );
     store(&mut host, account);
     host
 }
@@ -136,7 +165,12 @@ fn attempt(host: &mut Host, test: SelfTest, failure: Failure) -> bool {
     let (_, mut certificate) = decide(host.plane.tables(), host.now).due.remove(0);
     record_order(&mut certificate, host.now);
     let is_put_off = record_test(host.plane.tables(), &mut certificate, test);
-    record_failure(&mut certificate, if is_put_off { Failure::SelfTest } else { failure }, "no".to_owned(), host.now);
+    record_failure(
+        &mut certificate,
+        if is_put_off { Failure::SelfTest } else { failure },
+        "no".to_owned(),
+        host.now,
+    );
     store(host, certificate);
     !is_put_off
 }
@@ -144,7 +178,10 @@ fn attempt(host: &mut Host, test: SelfTest, failure: Failure) -> bool {
 #[test]
 fn wrong_dns_costs_one_attempt_and_its_repair_ends_the_wait() {
     let mut host = with_account();
-    assert!(attempt(&mut host, SelfTest::Failed, Failure::Refusal), "the leader may be behind NAT");
+    assert!(
+        attempt(&mut host, SelfTest::Failed, Failure::Refusal),
+        "the leader may be behind NAT"
+    );
     let mut plan = decide(host.plane.tables(), host.now + Duration::from_secs(180));
     assert!(plan.due.is_empty());
     let mut waiting = plan.to_test.remove(0);

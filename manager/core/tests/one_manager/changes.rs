@@ -17,7 +17,8 @@ use super::routes;
 
 fn host_with_running(spec: ServiceSpec) -> Host {
     let mut host = Host::swarm();
-    host.request(ControlRequest::CreateService { spec: Box::new(spec) }).unwrap();
+    host.request(ControlRequest::CreateService { spec: Box::new(spec) })
+        .unwrap();
     host.report(TaskState::Running);
     host
 }
@@ -26,7 +27,11 @@ fn host_with_running(spec: ServiceSpec) -> Host {
 fn host_with_route() -> Host {
     let mut host = routes::swarm();
     routes::create(&mut host, "web", "http://shop:80").unwrap();
-    assert_eq!(route_checks(&host), [(vec![80], None)], "outside an update, a task may take as long as it needs");
+    assert_eq!(
+        route_checks(&host),
+        [(vec![80], None)],
+        "outside an update, a task may take as long as it needs"
+    );
     report_ports(&mut host, TaskState::Running, &[(80, true)]);
     change(&mut host, |spec| {
         spec.update.order = UpdateOrder::StartFirst;
@@ -37,17 +42,37 @@ fn host_with_route() -> Host {
 
 /// Reports the newest task's state and which ports are open.
 fn report_ports(host: &mut Host, state: TaskState, routed: &[(u16, bool)]) {
-    let task = host.plane.tables().tasks().max_by_key(|task| task.meta.created_at).unwrap().id;
+    let task = host
+        .plane
+        .tables()
+        .tasks()
+        .max_by_key(|task| task.meta.created_at)
+        .unwrap()
+        .id;
     let mut status = TaskStatus::new(state, "", host.now);
     status.ports.routed = routed.iter().copied().collect();
-    status.error = routed.iter().filter(|(_, is_open)| !is_open).map(|(port, _)| format!("{port} is closed")).collect();
-    host.input(Input::Reports { node: node(), session: SESSION, reports: vec![TaskReport { task, status }] });
+    status.error = routed
+        .iter()
+        .filter(|(_, is_open)| !is_open)
+        .map(|(port, _)| format!("{port} is closed"))
+        .collect();
+    host.input(Input::Reports {
+        node: node(),
+        session: SESSION,
+        reports: vec![TaskReport { task, status }],
+    });
     host.advance(Duration::from_millis(200));
 }
 
 fn route_checks(host: &Host) -> Vec<(Vec<u16>, Option<u64>)> {
-    let checks = host.assignments.tasks.values().filter_map(|assigned| assigned.route_check.clone());
-    let mut all: Vec<_> = checks.map(|it| (Vec::from_iter(it.ports), it.limit.map(|limit| limit.as_secs()))).collect();
+    let checks = host
+        .assignments
+        .tasks
+        .values()
+        .filter_map(|assigned| assigned.route_check.clone());
+    let mut all: Vec<_> = checks
+        .map(|it| (Vec::from_iter(it.ports), it.limit.map(|limit| limit.as_secs())))
+        .collect();
     all.sort();
     all
 }
@@ -56,7 +81,11 @@ fn route_checks(host: &Host) -> Vec<(Vec<u16>, Option<u64>)> {
 fn proxied_ports(host: &Host) -> Vec<u16> {
     let record = host.routes.services().next().unwrap();
     let port = record.spec.routes[0].port;
-    record.backends.values().map(|backend| *backend.ports.get(&port).unwrap_or(&port)).collect()
+    record
+        .backends
+        .values()
+        .map(|backend| *backend.ports.get(&port).unwrap_or(&port))
+        .collect()
 }
 
 fn set_route(spec: &mut ServiceSpec, port: u16) {
@@ -78,16 +107,35 @@ fn update_with_a_closed_port_is_rolled_back_while_the_old_task_serves() {
     assert_eq!(route_checks(&host), [(vec![81], None), (vec![81], Some(60))]);
     report_ports(&mut host, TaskState::Starting, &[(81, false)]);
     host.advance(Duration::from_secs(50));
-    assert_eq!(update_text(&mut host), "update in progress; a new task is pending: 81 is closed");
+    assert_eq!(
+        update_text(&mut host),
+        "update in progress; a new task is pending: 81 is closed"
+    );
     assert_eq!(proxied_ports(&host), [80]);
     report_ports(&mut host, TaskState::Failed, &[(81, false)]);
     host.report_status(&TaskStatus::new(TaskState::Running, "", host.now));
     host.advance(Duration::from_secs(6));
     let text = update_text(&mut host);
-    assert!(text.starts_with("rollback completed: update rolled back") && text.ends_with(": 81 is closed"), "{text}");
-    assert_eq!(get(&mut host).service.update_status.unwrap().stored_cause.unwrap().reason, UpdateReason::Failed);
+    assert!(
+        text.starts_with("rollback completed: update rolled back") && text.ends_with(": 81 is closed"),
+        "{text}"
+    );
+    assert_eq!(
+        get(&mut host)
+            .service
+            .update_status
+            .unwrap()
+            .stored_cause
+            .unwrap()
+            .reason,
+        UpdateReason::Failed
+    );
     assert_eq!(proxied_ports(&host), [80]);
-    let reply = host.request(ControlRequest::ExplainService { reference: "web".to_owned() }).unwrap();
+    let reply = host
+        .request(ControlRequest::ExplainService {
+            reference: "web".to_owned(),
+        })
+        .unwrap();
     assert!(format!("{reply:?}").contains("81 is closed"), "{reply:?}");
 }
 
@@ -97,11 +145,21 @@ fn route_moves_to_another_port_only_if_the_task_listens_there() {
         let mut host = host_with_route();
         change(&mut host, |spec| set_route(spec, 81));
         host.advance(Duration::from_secs(10));
-        assert_eq!((update_text(&mut host).as_str(), proxied_ports(&host)), ("update in progress", vec![80]));
+        assert_eq!(
+            (update_text(&mut host).as_str(), proxied_ports(&host)),
+            ("update in progress", vec![80])
+        );
         report_ports(&mut host, TaskState::Running, &[(80, true), (81, is_open)]);
         host.advance(Duration::from_secs(6));
-        assert!(update_text(&mut host).starts_with(outcome), "{}", update_text(&mut host));
-        assert_eq!((proxied_ports(&host), host.plane.tables().tasks().count()), (vec![port], 1));
+        assert!(
+            update_text(&mut host).starts_with(outcome),
+            "{}",
+            update_text(&mut host)
+        );
+        assert_eq!(
+            (proxied_ports(&host), host.plane.tables().tasks().count()),
+            (vec![port], 1)
+        );
     }
 }
 
@@ -112,7 +170,12 @@ fn task_is_not_drained_while_a_proxy_has_requests_open_to_it() {
     host.is_slow = true;
     change(&mut host, |spec| spec.mode = web(0).mode);
     let revision = host.last_revision;
-    host.input(Input::Applied { node: node(), session: SESSION, revision, open_requests: [task].into() });
+    host.input(Input::Applied {
+        node: node(),
+        session: SESSION,
+        revision,
+        open_requests: [task].into(),
+    });
     host.advance(Duration::from_secs(5));
     assert!(host.assignments.tasks[&task].has_open_requests && host.assignments.drained.is_empty());
     host.acknowledge();
@@ -121,7 +184,12 @@ fn task_is_not_drained_while_a_proxy_has_requests_open_to_it() {
 
 fn update(host: &mut Host, spec: ServiceSpec, version: shoal_proto::model::Version) -> ControlRequest {
     let service = get(host).service.id;
-    ControlRequest::UpdateService { service, version, spec: Box::new(spec), rollback: Rollback::No }
+    ControlRequest::UpdateService {
+        service,
+        version,
+        spec: Box::new(spec),
+        rollback: Rollback::No,
+    }
 }
 
 pub(super) fn change(host: &mut Host, edit: impl FnOnce(&mut ServiceSpec)) {
@@ -138,7 +206,10 @@ fn scaling_during_an_update_keeps_the_rollback_target() {
     let before = get(&mut host).service;
     change(&mut host, |spec| spec.mode = web(3).mode);
     let after = get(&mut host).service;
-    assert_eq!((after.previous_spec, after.update_status), (Some(Box::new(web(3))), before.update_status));
+    assert_eq!(
+        (after.previous_spec, after.update_status),
+        (Some(Box::new(web(3))), before.update_status)
+    );
     assert!(host.plane.tables().tasks().any(|task| task.slot == 3));
     let late = update(&mut host, web(5), before.meta.version);
     assert_eq!(host.request(late).unwrap_err().kind, ControlErrorKind::OutOfSequence);
@@ -147,10 +218,17 @@ fn scaling_during_an_update_keeps_the_rollback_target() {
 #[test]
 fn update_is_rejected_when_no_dynamic_port_is_free() {
     let mut host = host_with_running(web(1));
-    let port = |published_port| PortConfig { published_port, ..web(0).endpoint.ports.remove(0) };
-    let mut all = ServiceSpec { name: "all".to_owned(), ..web(0) };
+    let port = |published_port| PortConfig {
+        published_port,
+        ..web(0).endpoint.ports.remove(0)
+    };
+    let mut all = ServiceSpec {
+        name: "all".to_owned(),
+        ..web(0)
+    };
     all.endpoint.ports = (30_000..=32_767).map(port).collect();
-    host.request(ControlRequest::CreateService { spec: Box::new(all) }).unwrap();
+    host.request(ControlRequest::CreateService { spec: Box::new(all) })
+        .unwrap();
     let mut service = get(&mut host).service;
     service.spec.endpoint.ports.push(port(0));
     let request = update(&mut host, service.spec, service.meta.version);
@@ -160,9 +238,13 @@ fn update_is_rejected_when_no_dynamic_port_is_free() {
 #[test]
 fn without_volume_records_a_slot_keeps_its_last_task_until_the_service_is_removed() {
     let (mut host, mut spec) = (Host::swarm(), web(1));
-    let volume = MountKind::Volume { source: "data{{.Task.Slot}}".to_owned(), options: VolumeOptions::default() };
+    let volume = MountKind::Volume {
+        source: "data{{.Task.Slot}}".to_owned(),
+        options: VolumeOptions::default(),
+    };
     spec.task.container.mounts.push(Mount::new(volume, "/data"));
-    host.request(ControlRequest::CreateService { spec: Box::new(spec) }).unwrap();
+    host.request(ControlRequest::CreateService { spec: Box::new(spec) })
+        .unwrap();
     host.report(TaskState::Running);
     for replicas in [0, 1, 0] {
         change(&mut host, |spec| spec.mode = web(replicas).mode);
@@ -170,7 +252,10 @@ fn without_volume_records_a_slot_keeps_its_last_task_until_the_service_is_remove
         host.advance(Duration::from_secs(60));
         assert_eq!((host.plane.tables().task_count(), host.running() as u64), (1, replicas));
     }
-    host.request(ControlRequest::RemoveService { reference: "web".to_owned() }).unwrap();
+    host.request(ControlRequest::RemoveService {
+        reference: "web".to_owned(),
+    })
+    .unwrap();
     assert_eq!(host.plane.tables().task_count(), 0);
 }
 
@@ -178,13 +263,20 @@ fn without_volume_records_a_slot_keeps_its_last_task_until_the_service_is_remove
 fn at_most_one_task_waits_for_task_of_removed_service_with_same_name() {
     let (mut host, mut spec) = (Host::swarm(), Box::new(web(1)));
     spec.labels.insert(AT_MOST_ONE.to_owned(), "true".to_owned());
-    host.request(ControlRequest::CreateService { spec: spec.clone() }).unwrap();
+    host.request(ControlRequest::CreateService { spec: spec.clone() })
+        .unwrap();
     host.report(TaskState::Running);
-    host.request(ControlRequest::RemoveService { reference: "web".to_owned() }).unwrap();
+    host.request(ControlRequest::RemoveService {
+        reference: "web".to_owned(),
+    })
+    .unwrap();
     host.request(ControlRequest::CreateService { spec }).unwrap();
     let starts = |host: &mut Host| {
         host.advance(Duration::from_secs(2));
-        host.plane.tables().tasks().any(|task| task.desired == TaskState::Running)
+        host.plane
+            .tables()
+            .tasks()
+            .any(|task| task.desired == TaskState::Running)
     };
     assert!(!starts(&mut host));
     host.report(TaskState::Ready);
@@ -196,7 +288,14 @@ fn unchanged_spec_only_raises_the_version_and_stale_update_lists_changed_fields(
     let mut host = host_with_running(web(2));
     let seen = get(&mut host).service.meta.version;
     let given = GivenParts(Some(["UpdateConfig".to_owned()].into()));
-    let same = update(&mut host, ServiceSpec { given_parts: given.clone(), ..web(2) }, seen);
+    let same = update(
+        &mut host,
+        ServiceSpec {
+            given_parts: given.clone(),
+            ..web(2)
+        },
+        seen,
+    );
     host.request(same).unwrap();
     let service = get(&mut host).service;
     assert!(service.meta.version > seen);
@@ -212,7 +311,10 @@ fn unchanged_spec_only_raises_the_version_and_stale_update_lists_changed_fields(
     let error = host.request(late).unwrap_err();
     assert_eq!(error.kind, ControlErrorKind::OutOfSequence);
     let fields = "; another client changed ContainerSpec.Image, ForceUpdate";
-    assert!(error.message.starts_with("update out of sequence") && error.message.ends_with(fields), "{error:?}");
+    assert!(
+        error.message.starts_with("update out of sequence") && error.message.ends_with(fields),
+        "{error:?}"
+    );
     let again = update(&mut host, other, seen);
     host.request(again).unwrap();
 }
@@ -230,7 +332,10 @@ fn unchanged_node_spec_raises_the_version() {
 #[test]
 fn adding_a_port_completes_an_update_without_replacing_tasks() {
     let mut host = host_with_running(web(2));
-    let port = PortConfig { published_port: 9090, ..web(0).endpoint.ports.remove(0) };
+    let port = PortConfig {
+        published_port: 9090,
+        ..web(0).endpoint.ports.remove(0)
+    };
     change(&mut host, |spec| spec.endpoint.ports.push(port));
     let state = |host: &mut Host| get(host).service.update_status.map(|status| status.state);
     assert_eq!(state(&mut host), Some(UpdateState::Updating));
@@ -244,15 +349,30 @@ fn evicted_task_keeps_the_reason_after_it_stops() {
     let (mut host, mut spec) = (Host::swarm(), web(1));
     host.label("room", "yes");
     spec.task.placement.constraints.push("node.labels.room==yes".to_owned());
-    host.request(ControlRequest::CreateService { spec: Box::new(spec) }).unwrap();
+    host.request(ControlRequest::CreateService { spec: Box::new(spec) })
+        .unwrap();
     host.report(TaskState::Running);
     host.label("room", "no");
-    assert_eq!((host.plane.tables().task_count(), host.running()), (2, 1), "it runs until its worker stops it");
+    assert_eq!(
+        (host.plane.tables().task_count(), host.running()),
+        (2, 1),
+        "it runs until its worker stops it"
+    );
     host.report(TaskState::Running);
-    let evicted = host.plane.tables().tasks().find(|task| task.status.state == TaskState::Shutdown).unwrap();
+    let evicted = host
+        .plane
+        .tables()
+        .tasks()
+        .find(|task| task.status.state == TaskState::Shutdown)
+        .unwrap();
     assert_eq!(evicted.status.error, "assigned node no longer meets constraints");
     assert_eq!(evicted.status.stored_reason, Some(TaskReason::Evicted));
-    let pending = host.plane.tables().tasks().find(|task| task.status.state == TaskState::Pending).unwrap();
+    let pending = host
+        .plane
+        .tables()
+        .tasks()
+        .find(|task| task.status.state == TaskState::Pending)
+        .unwrap();
     assert_eq!(pending.status.stored_reason, Some(TaskReason::Constraint));
 }
 
@@ -261,7 +381,8 @@ fn pending_task_of_an_older_leader_is_not_rewritten_for_its_reason() {
     let mut host = Host::swarm();
     let mut spec = web(1);
     spec.task.placement.constraints.push("node.labels.room==yes".to_owned());
-    host.request(ControlRequest::CreateService { spec: Box::new(spec) }).unwrap();
+    host.request(ControlRequest::CreateService { spec: Box::new(spec) })
+        .unwrap();
     let mut task = Task::clone(host.plane.tables().tasks().next().unwrap());
     task.status.stored_reason = None;
     let id = task.id;
@@ -269,25 +390,42 @@ fn pending_task_of_an_older_leader_is_not_rewritten_for_its_reason() {
     host.open();
     host.advance(Duration::from_secs(1));
     let status = &host.plane.tables().task(id).unwrap().status;
-    assert_eq!((status.stored_reason, status.reason()), (None, Some(TaskReason::Constraint)));
+    assert_eq!(
+        (status.stored_reason, status.reason()),
+        (None, Some(TaskReason::Constraint))
+    );
 }
 
 #[test]
 fn worker_cannot_set_a_reason() {
     let mut host = host_with_running(web(1));
     let failed = TaskStatus::new(TaskState::Failed, "", host.now);
-    host.report_status(&TaskStatus { stored_reason: Some(TaskReason::Moved), ..failed });
-    let ended = host.plane.tables().tasks().find(|task| task.status.state == TaskState::Failed).unwrap();
+    host.report_status(&TaskStatus {
+        stored_reason: Some(TaskReason::Moved),
+        ..failed
+    });
+    let ended = host
+        .plane
+        .tables()
+        .tasks()
+        .find(|task| task.status.state == TaskState::Failed)
+        .unwrap();
     assert_eq!(ended.status.reason(), None);
 }
 
 #[test]
 fn global_task_of_a_down_node_is_not_shown_as_running() {
-    let host = host_with_running(ServiceSpec { mode: ServiceMode::Global, ..web(1) });
+    let host = host_with_running(ServiceSpec {
+        mode: ServiceMode::Global,
+        ..web(1)
+    });
     let mut host =
         host.restart_with(|pending_state| pending_state.change(node(), |node| node.status.state = NodeState::Down));
     let shown = |host: &mut Host, desired: TaskState| {
-        let filter = TaskFilter { desired: vec![desired], ..TaskFilter::default() };
+        let filter = TaskFilter {
+            desired: vec![desired],
+            ..TaskFilter::default()
+        };
         let Ok(ControlReply::Tasks(tasks)) = host.request(ControlRequest::ListTasks { filter }) else {
             panic!("expected a task list")
         };
@@ -302,12 +440,20 @@ fn global_task_of_a_down_node_is_not_shown_as_running() {
 #[test]
 fn service_name_and_mode_cannot_change() {
     let mut host = Host::swarm();
-    host.request(ControlRequest::CreateService { spec: Box::new(web(1)) }).unwrap();
-    let renamed = ServiceSpec { name: "other".to_owned(), ..web(1) };
-    let global = ServiceSpec { mode: ServiceMode::Global, ..web(1) };
-    for (spec, expected) in
-        [(renamed, "renaming services is not supported"), (global, "service mode change is not allowed")]
-    {
+    host.request(ControlRequest::CreateService { spec: Box::new(web(1)) })
+        .unwrap();
+    let renamed = ServiceSpec {
+        name: "other".to_owned(),
+        ..web(1)
+    };
+    let global = ServiceSpec {
+        mode: ServiceMode::Global,
+        ..web(1)
+    };
+    for (spec, expected) in [
+        (renamed, "renaming services is not supported"),
+        (global, "service mode change is not allowed"),
+    ] {
         let seen = get(&mut host).service.meta.version;
         let change = update(&mut host, spec, seen);
         let error = host.request(change).unwrap_err();
@@ -330,7 +476,10 @@ fn time_to_update(host: &mut Host, spec: ServiceSpec, replicas: usize) -> Durati
             host.advance(Duration::from_millis(50));
             host.report(reached);
         }
-        assert!(host.now.since(began) < Duration::from_secs(60), "the update never finished");
+        assert!(
+            host.now.since(began) < Duration::from_secs(60),
+            "the update never finished"
+        );
     }
     host.now.since(began)
 }
@@ -341,11 +490,17 @@ fn publishing_the_first_port_skips_the_restart_delay() {
     let ports = web(1).endpoint.ports;
     let mut spec = web(1);
     spec.endpoint.ports.clear();
-    host.request(ControlRequest::CreateService { spec: Box::new(spec.clone()) }).unwrap();
+    host.request(ControlRequest::CreateService {
+        spec: Box::new(spec.clone()),
+    })
+    .unwrap();
     host.report(TaskState::Running);
     spec.endpoint.ports = ports;
     let took = time_to_update(&mut host, spec, 1);
-    assert!(took < Duration::from_secs(1), "the restart delay applies only to failed tasks: {took:?}");
+    assert!(
+        took < Duration::from_secs(1),
+        "the restart delay applies only to failed tasks: {took:?}"
+    );
 }
 
 #[test]
@@ -355,13 +510,19 @@ fn start_first_update_stops_old_task_promptly_on_a_full_node() {
     spec.task.placement.max_replicas = 3;
     spec.update.parallelism = 1;
     spec.update.order = UpdateOrder::StartFirst;
-    host.request(ControlRequest::CreateService { spec: Box::new(spec.clone()) }).unwrap();
+    host.request(ControlRequest::CreateService {
+        spec: Box::new(spec.clone()),
+    })
+    .unwrap();
     host.report(TaskState::Running);
     // Let the periodic full resync pass first, so that it cannot hide a missed change.
     host.advance(Duration::from_secs(31));
     spec.task.force_update = 1;
     let took = time_to_update(&mut host, spec, 3);
-    assert!(took < Duration::from_secs(3), "the old tasks were stopped only after {took:?}");
+    assert!(
+        took < Duration::from_secs(3),
+        "the old tasks were stopped only after {took:?}"
+    );
 }
 
 #[test]
@@ -369,15 +530,27 @@ fn job_rollback_reruns_it_without_an_update_status() {
     let mut host = Host::swarm();
     let mut spec = web(1);
     spec.endpoint.ports.clear();
-    spec.mode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
-    host.request(ControlRequest::CreateService { spec: Box::new(spec.clone()) }).unwrap();
+    spec.mode = ServiceMode::ReplicatedJob {
+        max_concurrent: 1,
+        total_completions: 1,
+    };
+    host.request(ControlRequest::CreateService {
+        spec: Box::new(spec.clone()),
+    })
+    .unwrap();
     spec.task.force_update = 1;
     let seen = get(&mut host).service.meta.version;
     let newer = update(&mut host, spec.clone(), seen);
     host.request(newer).unwrap();
     let service = get(&mut host).service;
     let (id, version, spec) = (service.id, service.meta.version, Box::new(spec));
-    host.request(ControlRequest::UpdateService { service: id, version, spec, rollback: Rollback::Previous }).unwrap();
+    host.request(ControlRequest::UpdateService {
+        service: id,
+        version,
+        spec,
+        rollback: Rollback::Previous,
+    })
+    .unwrap();
     let after = get(&mut host).service;
     assert_eq!((after.update_status, after.spec.task.force_update), (None, 0));
     assert!(after.job_iteration > service.job_iteration, "the job is run again");
@@ -386,7 +559,8 @@ fn job_rollback_reruns_it_without_an_update_status() {
 #[test]
 fn restart_backoff_grows_and_resets() {
     let mut host = Host::swarm();
-    host.request(ControlRequest::CreateService { spec: Box::new(web(1)) }).unwrap();
+    host.request(ControlRequest::CreateService { spec: Box::new(web(1)) })
+        .unwrap();
     let mut fails = |expected_ms: RangeInclusive<u64>| {
         host.report(TaskState::Failed);
         let failed = host.now;
@@ -394,10 +568,16 @@ fn restart_backoff_grows_and_resets() {
         let is_up = |task: &Task| task.desired == TaskState::Running && !task.status.state.is_terminal();
         while !tables(&host).tasks().any(|task| is_up(task)) {
             host.advance(Duration::from_millis(50));
-            assert!(host.now.since(failed) < Duration::from_secs(400), "the task was never restarted");
+            assert!(
+                host.now.since(failed) < Duration::from_secs(400),
+                "the task was never restarted"
+            );
         }
         let waited = host.now.since(failed).as_millis();
-        assert!(expected_ms.contains(&u64::try_from(waited).unwrap()), "{waited} ms instead of {expected_ms:?}");
+        assert!(
+            expected_ms.contains(&u64::try_from(waited).unwrap()),
+            "{waited} ms instead of {expected_ms:?}"
+        );
         // The task runs too briefly to reset the backoff.
         host.report(TaskState::Running);
         host.now
@@ -407,13 +587,28 @@ fn restart_backoff_grows_and_resets() {
     fails(15_000..=20_100);
     host.advance(Duration::from_secs(61));
     host.report(TaskState::Failed);
-    let failures = host.plane.tables().tasks().max_by_key(|task| task.meta.created_at).unwrap().failures;
+    let failures = host
+        .plane
+        .tables()
+        .tasks()
+        .max_by_key(|task| task.meta.created_at)
+        .unwrap()
+        .failures;
     assert_eq!(failures, 0, "it ran for a while");
 
     host.advance(Duration::from_secs(6));
-    host.report_status(&TaskStatus { was_healthy: true, ..TaskStatus::new(TaskState::Running, "", host.now) });
+    host.report_status(&TaskStatus {
+        was_healthy: true,
+        ..TaskStatus::new(TaskState::Running, "", host.now)
+    });
     host.report(TaskState::Failed);
-    let failures = host.plane.tables().tasks().max_by_key(|task| task.meta.created_at).unwrap().failures;
+    let failures = host
+        .plane
+        .tables()
+        .tasks()
+        .max_by_key(|task| task.meta.created_at)
+        .unwrap()
+        .failures;
     assert_eq!(failures, 0, "it passed its image's health check");
 }
 
@@ -423,7 +618,10 @@ fn update_completes_only_after_nodes_apply_the_removal() {
     let mut spec = web(1);
     spec.update.order = UpdateOrder::StartFirst;
     spec.update.monitor = Duration::from_millis(1);
-    host.request(ControlRequest::CreateService { spec: Box::new(spec.clone()) }).unwrap();
+    host.request(ControlRequest::CreateService {
+        spec: Box::new(spec.clone()),
+    })
+    .unwrap();
     host.report(TaskState::Running);
     spec.task.force_update = 1;
     let seen = get(&mut host).service.meta.version;
@@ -436,7 +634,11 @@ fn update_completes_only_after_nodes_apply_the_removal() {
     host.advance(Duration::from_millis(500));
     host.resume_disk();
     let state = |host: &mut Host| get(host).service.update_status.map(|status| status.state);
-    assert_eq!(state(&mut host), Some(UpdateState::Updating), "the worker has not acknowledged the change");
+    assert_eq!(
+        state(&mut host),
+        Some(UpdateState::Updating),
+        "the worker has not acknowledged the change"
+    );
     host.is_slow = false;
     host.acknowledge();
     host.advance(Duration::from_millis(500));
@@ -446,18 +648,28 @@ fn update_completes_only_after_nodes_apply_the_removal() {
 #[test]
 fn update_status_reports_what_blocks_it() {
     let mut host = host_with_running(web(2));
-    change(&mut host, |spec| spec.task.placement.constraints.push("node.labels.room==yes".to_owned()));
+    change(&mut host, |spec| {
+        spec.task.placement.constraints.push("node.labels.room==yes".to_owned())
+    });
     let status = get(&mut host).service.update_status.unwrap().text();
-    assert!(status.starts_with("update in progress; a new task is pending: no suitable node (scheduling"), "{status}");
+    assert!(
+        status.starts_with("update in progress; a new task is pending: no suitable node (scheduling"),
+        "{status}"
+    );
     host.label("room", "yes");
-    assert_eq!(get(&mut host).service.update_status.unwrap().text(), "update in progress");
+    assert_eq!(
+        get(&mut host).service.update_status.unwrap().text(),
+        "update in progress"
+    );
 }
 
 #[test]
 fn reordering_env_is_a_no_op_unless_it_changes_a_value() {
     let mut host = host_with_running(web(1));
     for (env, is_same) in [(["A=1", "B=2"], true), (["A=1", "A=2"], false)] {
-        change(&mut host, |spec| spec.task.container.env = env.map(str::to_owned).into());
+        change(&mut host, |spec| {
+            spec.task.container.env = env.map(str::to_owned).into()
+        });
         let before = get(&mut host).service.spec_version;
         change(&mut host, |spec| spec.task.container.env.reverse());
         assert_eq!(get(&mut host).service.spec_version == before, is_same, "{env:?}");
@@ -468,10 +680,15 @@ fn reordering_env_is_a_no_op_unless_it_changes_a_value() {
 fn new_constraint_replaces_tasks_at_the_update_pace() {
     for (constraint, running, up_to_date) in [("node.role==manager", 3, 3), ("node.labels.mistyped==yes", 3, 1)] {
         let mut host = host_with_running(web(3));
-        change(&mut host, |spec| spec.task.placement.constraints.push(constraint.to_owned()));
+        change(&mut host, |spec| {
+            spec.task.placement.constraints.push(constraint.to_owned())
+        });
         host.advance(Duration::from_secs(40));
         host.report(TaskState::Running);
-        let filter = TaskFilter { up_to_date: Some(true), ..TaskFilter::default() };
+        let filter = TaskFilter {
+            up_to_date: Some(true),
+            ..TaskFilter::default()
+        };
         let Ok(ControlReply::Tasks(tasks)) = host.request(ControlRequest::ListTasks { filter }) else {
             panic!("expected a task list")
         };
@@ -486,11 +703,22 @@ fn port_change_warns_about_a_lagging_node() {
     let (version, mut spec) = (service.meta.version, Box::new(web(1)));
     spec.endpoint.ports[0].published_port = 9090;
     host.is_slow = true;
-    let request = ControlRequest::UpdateService { service: service.id, version, spec, rollback: Rollback::No };
-    host.input(Input::Request { id: RequestId(77), request });
+    let request = ControlRequest::UpdateService {
+        service: service.id,
+        version,
+        spec,
+        rollback: Rollback::No,
+    };
+    host.input(Input::Request {
+        id: RequestId(77),
+        request,
+    });
     host.advance(Duration::from_secs(3));
     let reply = format!("{:?}", host.replies.last());
-    assert!(reply.contains("did not confirm it yet: the old ports may still be in effect"), "{reply}");
+    assert!(
+        reply.contains("did not confirm it yet: the old ports may still be in effect"),
+        "{reply}"
+    );
 }
 
 #[test]
@@ -523,23 +751,40 @@ fn deploy(host: &mut Host, spec: ServiceSpec) {
     let service = get(host).service;
     let spec = Box::new(spec);
     let version = service.meta.version;
-    host.request(ControlRequest::UpdateService { service: service.id, version, spec, rollback: Rollback::No }).unwrap();
+    host.request(ControlRequest::UpdateService {
+        service: service.id,
+        version,
+        spec,
+        rollback: Rollback::No,
+    })
+    .unwrap();
     host.advance(Duration::from_secs(1));
 }
 
 #[test]
 fn a_migrated_job_runs_again_only_when_it_is_changed_or_started() {
-    let in_file = ServiceSpec { mode: ServiceMode::GlobalJob, ..web(1) };
+    let in_file = ServiceSpec {
+        mode: ServiceMode::GlobalJob,
+        ..web(1)
+    };
     let mut migrated = in_file.clone();
-    migrated.labels.extend([COMPLETED, STOPPED].map(|label| (label.to_owned(), "true".to_owned())));
+    migrated
+        .labels
+        .extend([COMPLETED, STOPPED].map(|label| (label.to_owned(), "true".to_owned())));
     let mut forced = migrated.clone();
     forced.task.force_update += 1;
     let mut started = migrated.clone();
     started.labels.remove(STOPPED);
     for change in [forced, started] {
         let mut host = Host::swarm();
-        host.open_with(NodeDescription { format_version: FormatVersion::CURRENT, ..description() });
-        host.request(ControlRequest::CreateService { spec: Box::new(migrated.clone()) }).unwrap();
+        host.open_with(NodeDescription {
+            format_version: FormatVersion::CURRENT,
+            ..description()
+        });
+        host.request(ControlRequest::CreateService {
+            spec: Box::new(migrated.clone()),
+        })
+        .unwrap();
         deploy(&mut host, in_file.clone());
         assert_eq!(host.assignments.tasks.len(), 0);
         deploy(&mut host, change);
@@ -558,6 +803,9 @@ fn a_port_that_docker_had_allocated_keeps_its_number() {
     for (named, is_kept) in [(30_123, true), (8080, false)] {
         let mut host = host_with_running(with_port(named));
         deploy(&mut host, with_port(0));
-        assert_eq!(get(&mut host).service.endpoint.ports[0].published_port == named, is_kept);
+        assert_eq!(
+            get(&mut host).service.endpoint.ports[0].published_port == named,
+            is_kept
+        );
     }
 }

@@ -24,18 +24,35 @@ const SETTINGS: &str = "shoal.acme.email=ops@a.com shoal.dns.providers=a.com=dns
 
 fn advertising(address: &str) -> NodeDescription {
     let peer_address = Some(format!("{address}:2377"));
-    NodeDescription { format_version: FormatVersion::CURRENT, peer_address, ..description() }
+    NodeDescription {
+        format_version: FormatVersion::CURRENT,
+        peer_address,
+        ..description()
+    }
 }
 
 /// Creates or updates a secret.
 fn put_secret(host: &mut Host, name: &str, data: &str, label: &str) -> Outcome {
     let kind = SecretOrConfigKind::Secret;
     let data = data.as_bytes().to_vec().into();
-    let spec =
-        Box::new(SecretOrConfigSpec { name: name.to_owned(), data, labels: labels(label), ..Default::default() });
-    let version = host.plane.tables().secret_or_config_named(kind, name).map(|stored| stored.meta.version);
+    let spec = Box::new(SecretOrConfigSpec {
+        name: name.to_owned(),
+        data,
+        labels: labels(label),
+        ..Default::default()
+    });
+    let version = host
+        .plane
+        .tables()
+        .secret_or_config_named(kind, name)
+        .map(|stored| stored.meta.version);
     host.request(match version {
-        Some(version) => ControlRequest::UpdateSecretOrConfig { kind, reference: name.to_owned(), version, spec },
+        Some(version) => ControlRequest::UpdateSecretOrConfig {
+            kind,
+            reference: name.to_owned(),
+            version,
+            spec,
+        },
         None => ControlRequest::CreateSecretOrConfig { kind, spec },
     })
 }
@@ -49,11 +66,19 @@ fn swarm() -> Host {
 }
 
 fn store(host: &mut Host, certificate: Certificate) {
-    host.request(ControlRequest::PutCertificate { certificate: Box::new(certificate) }).unwrap();
+    host.request(ControlRequest::PutCertificate {
+        certificate: Box::new(certificate),
+    })
+    .unwrap();
 }
 
 fn stored(host: &Host, name: &str) -> Certificate {
-    Certificate::clone(host.plane.tables().certificate_of(&CertificateSubject::Host(name.to_owned())).unwrap())
+    Certificate::clone(
+        host.plane
+            .tables()
+            .certificate_of(&CertificateSubject::Host(name.to_owned()))
+            .unwrap(),
+    )
 }
 
 /// Makes the attempts that are due after `time`, and returns their hosts. A certificate's content is its name.
@@ -73,7 +98,11 @@ fn obtain(host: &mut Host, time: Duration, failure: Option<Failure>) -> Vec<Stri
                 Some(failure) if name.is_some() => record_failure(&mut certificate, failure, "no".to_owned(), now),
                 _ => record_success(
                     &mut certificate,
-                    Issued { public, not_after: now + 90 * DAY, ..Issued::default() },
+                    Issued {
+                        public,
+                        not_after: now + 90 * DAY,
+                        ..Issued::default()
+                    },
                     now,
                 ),
             }
@@ -86,13 +115,20 @@ fn obtain(host: &mut Host, time: Duration, failure: Option<Failure>) -> Vec<Stri
 
 /// Returns the certificate that the proxy has for a host, and whether it answers HTTP-01 challenges.
 fn served(host: &Host, name: &str) -> (String, bool) {
-    let RouteRecord::Host(record) = &host.routes.0[&RouteKey::Host(name.to_owned())] else { panic!("not a host") };
-    (String::from_utf8_lossy(record.pem.reveal()).trim().to_owned(), record.thumbprint.is_some())
+    let RouteRecord::Host(record) = &host.routes.0[&RouteKey::Host(name.to_owned())] else {
+        panic!("not a host")
+    };
+    (
+        String::from_utf8_lossy(record.pem.reveal()).trim().to_owned(),
+        record.thumbprint.is_some(),
+    )
 }
 
 fn problem(host: &Host, name: &str) -> String {
     let mut parse = |_: &_| Leaf::parse(b"");
-    certificate_status(host.plane.tables(), name, host.now, &mut parse).unwrap().problem
+    certificate_status(host.plane.tables(), name, host.now, &mut parse)
+        .unwrap()
+        .problem
 }
 
 #[test]
@@ -111,26 +147,45 @@ fn invalid_settings_are_refused() {
         ("dns.providers=a.com=shop_dns", "outside any stack"),
         (&format!("dns.providers={many}"), "at most 32"),
         ("dns.provider=a.com=dns", "unknown option"),
-        ("dns.providers=a.com=dns shoal.dns.publish=b.com", "b.com needs a DNS provider"),
+        (
+            "dns.providers=a.com=dns shoal.dns.publish=b.com",
+            "b.com needs a DNS provider",
+        ),
         ("dns.providers=a.com=dns shoal.dns.publish=*", "such as example.com"),
         ("acme.eab=bare", "KEY_ID:HMAC_KEY"),
     ] {
         let message = configure(&mut host, &format!("shoal.{label}")).unwrap_err().message;
-        assert!(message.contains(fix) && !message.contains("hunter2"), "{label}: {message}");
+        assert!(
+            message.contains(fix) && !message.contains("hunter2"),
+            "{label}: {message}"
+        );
     }
     let mut own = (**host.plane.tables().node(node()).unwrap()).clone();
     own.spec.labels = labels("shoal.public-address=127.0.0.1");
-    let update = ControlRequest::UpdateNode { node: node(), version: own.meta.version, spec: own.spec };
+    let update = ControlRequest::UpdateNode {
+        node: node(),
+        version: own.meta.version,
+        spec: own.spec,
+    };
     assert_refused(host.request(update), "clients can reach");
 }
 
 #[test]
 fn a_secret_in_use_stays_usable() {
     let mut host = swarm();
-    let remove = || ControlRequest::RemoveSecretOrConfig { kind: SecretOrConfigKind::Secret, reference: "dns".into() };
+    let remove = || ControlRequest::RemoveSecretOrConfig {
+        kind: SecretOrConfigKind::Secret,
+        reference: "dns".into(),
+    };
     assert_refused(host.request(remove()), "in use by the swarm");
-    assert_refused(put_secret(&mut host, "dns", "CF_DNS_API_TOKEN=", ""), "names no provider");
-    assert_refused(put_secret(&mut host, "dns", "", "com.docker.stack.namespace=shop"), "outside any stack");
+    assert_refused(
+        put_secret(&mut host, "dns", "CF_DNS_API_TOKEN=", ""),
+        "names no provider",
+    );
+    assert_refused(
+        put_secret(&mut host, "dns", "", "com.docker.stack.namespace=shop"),
+        "outside any stack",
+    );
     put_secret(&mut host, "dns", "", "team=ops").unwrap();
     put_secret(&mut host, "dns", "HTTPREQ_ENDPOINT=http://hook", "").unwrap();
     configure(&mut host, "").unwrap();
@@ -157,7 +212,10 @@ fn a_provider_or_its_new_secret_ends_a_wait() {
     let mut host = swarm();
     create(&mut host, "web", "a.com:80,b.com:80").unwrap();
     obtain(&mut host, Duration::ZERO, Some(Failure::Outage));
-    let mut unreachable = Certificate { self_test: Some(SelfTest::Failed), ..stored(&host, "b.com") };
+    let mut unreachable = Certificate {
+        self_test: Some(SelfTest::Failed),
+        ..stored(&host, "b.com")
+    };
     record_failure(&mut unreachable, Failure::Refusal, "no".to_owned(), host.now);
     store(&mut host, unreachable);
     put_secret(&mut host, "dns", "CF_DNS_API_TOKEN=new", "").unwrap();
@@ -181,11 +239,25 @@ fn a_wildcard_needs_a_provider_or_a_private_name() {
 fn hosts_share_a_wildcard_also_after_its_route_is_removed() {
     let mut host = swarm();
     create(&mut host, "a_web", "*.a.com:80 com.docker.stack.namespace=a").unwrap();
-    create(&mut host, "b_web", "b.a.com:80,a.com:80,x.b.a.com:80 com.docker.stack.namespace=b").unwrap();
-    assert_eq!(obtain(&mut host, Duration::ZERO, None), ["*.a.com", "a.com", "x.b.a.com"]);
+    create(
+        &mut host,
+        "b_web",
+        "b.a.com:80,a.com:80,x.b.a.com:80 com.docker.stack.namespace=b",
+    )
+    .unwrap();
+    assert_eq!(
+        obtain(&mut host, Duration::ZERO, None),
+        ["*.a.com", "a.com", "x.b.a.com"]
+    );
     assert_eq!(served(&host, "b.a.com"), ("*.a.com".to_owned(), false));
-    host.request(ControlRequest::RemoveService { reference: "a_web".to_owned() }).unwrap();
-    assert_eq!(obtain(&mut host, 61 * DAY, Some(Failure::Outage)), ["*.a.com", "a.com", "x.b.a.com"]);
+    host.request(ControlRequest::RemoveService {
+        reference: "a_web".to_owned(),
+    })
+    .unwrap();
+    assert_eq!(
+        obtain(&mut host, 61 * DAY, Some(Failure::Outage)),
+        ["*.a.com", "a.com", "x.b.a.com"]
+    );
     assert_eq!(problem(&host, "b.a.com"), "it uses the certificate of *.a.com: no");
     let waiting = retry(host.plane.tables(), &["b.a.com"].into(), host.now);
     assert_eq!(waiting[0].subject, CertificateSubject::Host("*.a.com".to_owned()));
@@ -198,9 +270,11 @@ fn hosts_share_a_wildcard_also_after_its_route_is_removed() {
 
 #[test]
 fn a_failing_wildcard_does_not_hold_up_another_stack_for_long() {
-    for (was_issued, failure, attempts) in
-        [(false, Failure::Refusal, 1), (false, Failure::Outage, 8), (true, Failure::Refusal, 6)]
-    {
+    for (was_issued, failure, attempts) in [
+        (false, Failure::Refusal, 1),
+        (false, Failure::Outage, 8),
+        (true, Failure::Refusal, 6),
+    ] {
         let mut host = swarm();
         create(&mut host, "a_web", "*.a.com:80 com.docker.stack.namespace=a").unwrap();
         if was_issued {
@@ -219,9 +293,21 @@ fn a_new_leader_finishes_a_challenge_or_removes_its_record() {
     let mut host = swarm();
     create(&mut host, "web", "a.com:80").unwrap();
     obtain(&mut host, Duration::ZERO, None);
-    let order = Some(AcmeOrder { url: "https://ca/1".to_owned(), key: Sensitive::default() });
-    let challenge_record = Some(ChallengeRecord { name: "_c.a.com".into(), value: "v".into(), remove_at: host.now });
-    let open = Certificate { order, challenge_record, check_at: None, ..stored(&host, "a.com") };
+    let order = Some(AcmeOrder {
+        url: "https://ca/1".to_owned(),
+        key: Sensitive::default(),
+    });
+    let challenge_record = Some(ChallengeRecord {
+        name: "_c.a.com".into(),
+        value: "v".into(),
+        remove_at: host.now,
+    });
+    let open = Certificate {
+        order,
+        challenge_record,
+        check_at: None,
+        ..stored(&host, "a.com")
+    };
     store(&mut host, open.clone());
     let mut host = host.restart_with(|_| {});
     host.open_with(advertising("10.0.0.1"));
@@ -233,10 +319,16 @@ fn a_new_leader_finishes_a_challenge_or_removes_its_record() {
     store(&mut host, ended);
     assert_eq!(due(&host, Duration::ZERO), [Action::CleanUp]);
 
-    let mut abandoned = Certificate { order: open.order, ..stored(&host, "a.com") };
+    let mut abandoned = Certificate {
+        order: open.order,
+        ..stored(&host, "a.com")
+    };
     record_cleanup(host.plane.tables(), &mut abandoned, false, host.now);
     store(&mut host, abandoned);
-    host.request(ControlRequest::RemoveService { reference: "web".to_owned() }).unwrap();
+    host.request(ControlRequest::RemoveService {
+        reference: "web".to_owned(),
+    })
+    .unwrap();
     assert_eq!(due(&host, Duration::ZERO), []);
     assert_eq!(due(&host, DAY), [Action::CleanUp]);
     let mut cleaned = stored(&host, "a.com");
@@ -255,7 +347,9 @@ fn published(host: &mut Host, result: Result<(), String>) -> Option<String> {
 }
 
 fn records_error(host: &mut Host) -> Option<String> {
-    let Ok(ControlReply::Floating(status)) = host.request(ControlRequest::GetFloating) else { panic!("no status") };
+    let Ok(ControlReply::Floating(status)) = host.request(ControlRequest::GetFloating) else {
+        panic!("no status")
+    };
     status.records.unwrap().error
 }
 
@@ -275,7 +369,11 @@ fn records_have_the_public_addresses_of_serving_nodes_and_are_never_empty() {
     assert_eq!(published(&mut host, Ok(())).unwrap(), "[192.168.1.2, fd00::1]");
     put_secret(&mut host, "dns", "CF_DNS_API_TOKEN=new", "").unwrap();
     assert!(published(&mut host, Ok(())).is_some());
-    configure(&mut host, &format!("{settings} shoal.proxy.nodes=node.labels.edge==true")).unwrap();
+    configure(
+        &mut host,
+        &format!("{settings} shoal.proxy.nodes=node.labels.edge==true"),
+    )
+    .unwrap();
     assert_eq!(published(&mut host, Ok(())), None);
 }
 

@@ -12,9 +12,17 @@ use shoal_syntax::label::{FLOATING_ADDRESSES, FLOATING_COMMAND, FLOATING_PAUSED}
 use super::host::{Host, description, node};
 
 fn current() -> NodeDescription {
-    let routes = vec![HostRoute { subnet: "192.168.1.0/24".parse().unwrap(), is_direct: true }];
+    let routes = vec![HostRoute {
+        subnet: "192.168.1.0/24".parse().unwrap(),
+        is_direct: true,
+    }];
     let peer_address = Some("192.168.1.2:2377".to_owned());
-    NodeDescription { format_version: FormatVersion::CURRENT, routes, peer_address, ..description() }
+    NodeDescription {
+        format_version: FormatVersion::CURRENT,
+        routes,
+        peer_address,
+        ..description()
+    }
 }
 
 fn swarm() -> Host {
@@ -28,20 +36,36 @@ fn try_label(host: &mut Host, key: &str, value: &str) -> Result<ControlReply, Co
     let mut spec = Box::new(cluster.spec.clone());
     spec.labels.insert(key.to_owned(), value.to_owned());
     let version = cluster.meta.version;
-    host.request(ControlRequest::UpdateCluster { version, spec, rotation: Rotation::default() })
+    host.request(ControlRequest::UpdateCluster {
+        version,
+        spec,
+        rotation: Rotation::default(),
+    })
 }
 
 #[test]
 fn unusable_addresses_and_commands_are_refused() {
     let mut host = swarm();
-    let ingress = host.plane.tables().ingress().unwrap().subnet.unwrap().address.to_string();
+    let ingress = host
+        .plane
+        .tables()
+        .ingress()
+        .unwrap()
+        .subnet
+        .unwrap()
+        .address
+        .to_string();
     let many: Vec<String> = (10..27).map(|last| format!("192.168.1.{last}")).collect();
     let mut cases = vec![
         (FLOATING_ADDRESSES, "192.168.1.9/24", "without a prefix length"),
         (FLOATING_ADDRESSES, " ", "at least one entry"),
         (FLOATING_ADDRESSES, "fd00::9,fd00:0::9", "list each address once"),
         (FLOATING_ADDRESSES, "192.168.1.2", "is the address of node"),
-        (FLOATING_ADDRESSES, "192.168.1.255", "broadcast address of 192.168.1.0/24"),
+        (
+            FLOATING_ADDRESSES,
+            "192.168.1.255",
+            "broadcast address of 192.168.1.0/24",
+        ),
         (FLOATING_ADDRESSES, &ingress, "in a subnet of network ingress"),
         (FLOATING_COMMAND, "a\0b", "use a shell command"),
         (FLOATING_PAUSED, "yes", "invalid value"),
@@ -49,7 +73,15 @@ fn unusable_addresses_and_commands_are_refused() {
     ];
     let many = many.join(",");
     cases.push((FLOATING_ADDRESSES, &many, "at most 16"));
-    for special in ["0.0.0.0", "127.0.0.1", "224.0.0.1", "255.255.255.255", "::", "fe80::1", "::ffff:1.2.3.4"] {
+    for special in [
+        "0.0.0.0",
+        "127.0.0.1",
+        "224.0.0.1",
+        "255.255.255.255",
+        "::",
+        "fe80::1",
+        "::ffff:1.2.3.4",
+    ] {
         cases.push((FLOATING_ADDRESSES, special, "use a unicast address"));
     }
     for (key, value, expected) in cases {
@@ -62,16 +94,36 @@ fn unusable_addresses_and_commands_are_refused() {
 fn networks_avoid_floating_addresses() {
     let mut host = swarm();
     let create = |host: &mut Host, name: &str, ipam| {
-        let spec = Box::new(NetworkSpec { name: name.to_owned(), ipam, ..NetworkSpec::default() });
+        let spec = Box::new(NetworkSpec {
+            name: name.to_owned(),
+            ipam,
+            ..NetworkSpec::default()
+        });
         host.request(ControlRequest::CreateNetwork { spec })?;
         Ok::<_, ControlError>(host.plane.tables().network_named(name).unwrap().subnet.unwrap())
     };
     let subnet = create(&mut host, "a", Vec::new()).unwrap();
-    host.request(ControlRequest::RemoveNetwork { reference: "a".to_owned() }).unwrap();
-    try_label(&mut host, FLOATING_ADDRESSES, &subnet.address_from_bits(subnet.bounds().0 + 9).unwrap().to_string())
-        .unwrap();
+    host.request(ControlRequest::RemoveNetwork {
+        reference: "a".to_owned(),
+    })
+    .unwrap();
+    try_label(
+        &mut host,
+        FLOATING_ADDRESSES,
+        &subnet.address_from_bits(subnet.bounds().0 + 9).unwrap().to_string(),
+    )
+    .unwrap();
     assert_ne!(create(&mut host, "b", Vec::new()).unwrap(), subnet);
-    let error = create(&mut host, "c", vec![IpamConfig { subnet, range: None, gateway: None }]).unwrap_err();
+    let error = create(
+        &mut host,
+        "c",
+        vec![IpamConfig {
+            subnet,
+            range: None,
+            gateway: None,
+        }],
+    )
+    .unwrap_err();
     assert!(error.message.contains("contains the floating address"), "{error}");
 }
 
@@ -81,22 +133,44 @@ fn a_viewer_can_neither_read_nor_set_the_command() {
     try_label(&mut host, FLOATING_COMMAND, "TOKEN=hunter2 assign").unwrap();
     let cluster = host.plane.tables().cluster().unwrap().clone();
     let spec = Box::new(cluster.spec.clone());
-    let update = ControlRequest::UpdateCluster { version: cluster.meta.version, spec, rotation: Rotation::default() };
-    for (request, is_allowed) in
-        [(ControlRequest::GetCluster, true), (ControlRequest::GetFloating, true), (update, false)]
-    {
-        let actor = Actor { name: "task".to_owned(), kind: ActorKind::Task };
-        host.input(Input::ClientRequest { id: RequestId(900), request, actor });
+    let update = ControlRequest::UpdateCluster {
+        version: cluster.meta.version,
+        spec,
+        rotation: Rotation::default(),
+    };
+    for (request, is_allowed) in [
+        (ControlRequest::GetCluster, true),
+        (ControlRequest::GetFloating, true),
+        (update, false),
+    ] {
+        let actor = Actor {
+            name: "task".to_owned(),
+            kind: ActorKind::Task,
+        };
+        host.input(Input::ClientRequest {
+            id: RequestId(900),
+            request,
+            actor,
+        });
         let (_, reply) = host.replies.pop().unwrap();
-        assert!(reply.is_ok() == is_allowed && !format!("{reply:?}").contains("hunter2"), "{reply:?}");
+        assert!(
+            reply.is_ok() == is_allowed && !format!("{reply:?}").contains("hunter2"),
+            "{reply:?}"
+        );
     }
 }
 
 /// Replaces the swarm with one that is restored from its backup.
 pub(crate) fn restore(host: &mut Host) {
-    let backup = StoreSnapshot::new(host.plane.tables(), Vec::new(), Vec::new()).encode().unwrap();
+    let backup = StoreSnapshot::new(host.plane.tables(), Vec::new(), Vec::new())
+        .encode()
+        .unwrap();
     let restore_node = RestoreNode {
-        manager: RecoveryNode { raft_id: 77, node: node(), address: "192.168.1.2:2377".to_owned() },
+        manager: RecoveryNode {
+            raft_id: 77,
+            node: node(),
+            address: "192.168.1.2:2377".to_owned(),
+        },
         description: current(),
         availability: Availability::Active,
         data_path_address: "192.168.1.2".to_owned(),

@@ -54,7 +54,10 @@ pub(crate) fn node() -> NodeId {
 pub(crate) fn description() -> NodeDescription {
     NodeDescription {
         hostname: "one".to_owned(),
-        resources: ResourceReservations { nano_cpus: 2_000_000_000, memory_bytes: 1 << 30 },
+        resources: ResourceReservations {
+            nano_cpus: 2_000_000_000,
+            memory_bytes: 1 << 30,
+        },
         ..NodeDescription::default()
     }
 }
@@ -93,7 +96,10 @@ impl Host {
             cluster: ClusterId::from_random(1),
             spec,
             root_ca: RootCa::default(),
-            join_tokens: JoinTokens { worker: Sensitive::default(), manager: Sensitive::default() },
+            join_tokens: JoinTokens {
+                worker: Sensitive::default(),
+                manager: Sensitive::default(),
+            },
             unlock_key: None,
             default_address_pool: Vec::new(),
             subnet_size: 24,
@@ -103,7 +109,10 @@ impl Host {
             manager_address: "10.0.0.1:2377".to_owned(),
             data_path_address: "10.0.0.1".to_owned(),
         };
-        host.input(Input::Bootstrap { id: RequestId(0), swarm: Box::new(swarm) });
+        host.input(Input::Bootstrap {
+            id: RequestId(0),
+            swarm: Box::new(swarm),
+        });
         host.open_with(description);
         host
     }
@@ -113,10 +122,18 @@ impl Host {
         let index = self.plane.tables().index();
         let mut pending_state = PendingState::new(self.plane.tables().clone(), index, self.now);
         edit(&mut pending_state);
-        let bytes =
-            StoreSnapshot::new(pending_state.tables(), self.plane.voters(), Vec::new()).encode().unwrap().into();
+        let bytes = StoreSnapshot::new(pending_state.tables(), self.plane.voters(), Vec::new())
+            .encode()
+            .unwrap()
+            .into();
         let snapshot = Some(SnapshotRecord { index, term: 1, bytes });
-        let mut host = Self::start(Restored { snapshot, ..Restored::default() }, 2);
+        let mut host = Self::start(
+            Restored {
+                snapshot,
+                ..Restored::default()
+            },
+            2,
+        );
         host.now = self.now;
         host.advance(Duration::from_secs(1));
         host
@@ -164,7 +181,10 @@ impl Host {
                     }
                     Output::SaveSnapshot(snapshot) => {
                         let record = snapshot.record().unwrap();
-                        inputs.push(Input::SnapshotSaved { index: record.index, bytes: record.bytes.len() });
+                        inputs.push(Input::SnapshotSaved {
+                            index: record.index,
+                            bytes: record.bytes.len(),
+                        });
                         self.disk.snapshot = Some(record);
                     }
                     Output::Compact { through } => self.disk.entries.retain(|entry| entry.index > through),
@@ -172,7 +192,11 @@ impl Host {
                     Output::PublishAddresses { started, records } => self.address_records = Some((started, records)),
                     Output::ImagePlan { node, plan, .. } => self.image_plans.extend([(node, plan)]),
                     Output::Reply { id, outcome, .. } => self.replies.push((id, outcome)),
-                    Output::Assign { node: to, session, mut diff } if to == node() => {
+                    Output::Assign {
+                        node: to,
+                        session,
+                        mut diff,
+                    } if to == node() => {
                         for (id, assignment) in std::mem::take(&mut diff.secrets_and_configs) {
                             match assignment {
                                 Some(assignment) => self.secrets.insert(id, assignment),
@@ -185,7 +209,12 @@ impl Host {
                         self.assignments.apply(diff);
                         self.last_revision = revision;
                         if !self.is_slow {
-                            inputs.push(Input::Applied { node: to, session, revision, open_requests: BTreeSet::new() });
+                            inputs.push(Input::Applied {
+                                node: to,
+                                session,
+                                revision,
+                                open_requests: BTreeSet::new(),
+                            });
                         }
                     }
                     _ => {}
@@ -196,7 +225,11 @@ impl Host {
 
     /// Delivers the queued disk completions.
     pub(crate) fn resume_disk(&mut self) {
-        self.stalled_disk.take().into_iter().flatten().for_each(|completion| self.input(completion));
+        self.stalled_disk
+            .take()
+            .into_iter()
+            .flatten()
+            .for_each(|completion| self.input(completion));
     }
 
     /// Acknowledges the last revision as applied.
@@ -213,7 +246,11 @@ impl Host {
         self.next_request += 1;
         let id = RequestId(self.next_request);
         self.input(Input::Request { id, request });
-        let position = self.replies.iter().position(|(request_id, _)| *request_id == id).unwrap();
+        let position = self
+            .replies
+            .iter()
+            .position(|(request_id, _)| *request_id == id)
+            .unwrap();
         self.replies.swap_remove(position).1.map(|answer| match answer {
             Answer::Control(reply) => reply,
             other => panic!("unexpected reply {other:?}"),
@@ -223,8 +260,12 @@ impl Host {
     pub(crate) fn label(&mut self, key: &str, value: &str) {
         let mut known = (**self.plane.tables().node(node()).unwrap()).clone();
         known.spec.labels.insert(key.to_owned(), value.to_owned());
-        self.request(ControlRequest::UpdateNode { node: node(), version: known.meta.version, spec: known.spec })
-            .unwrap();
+        self.request(ControlRequest::UpdateNode {
+            node: node(),
+            version: known.meta.version,
+            spec: known.spec,
+        })
+        .unwrap();
     }
 
     pub(crate) fn report(&mut self, state: TaskState) {
@@ -234,25 +275,45 @@ impl Host {
     /// Reports this status for all tasks, except that those told to stop are reported as shut down.
     pub(crate) fn report_status(&mut self, status: &TaskStatus) {
         let status = |task: &shoal_proto::model::Task| TaskStatus {
-            state: if task.desired > TaskState::Running { TaskState::Shutdown } else { status.state },
+            state: if task.desired > TaskState::Running {
+                TaskState::Shutdown
+            } else {
+                status.state
+            },
             ..status.clone()
         };
         let tasks = self.assignments.tasks.values();
-        let reports = tasks.map(|it| TaskReport { task: it.task.id, status: status(&it.task) }).collect();
-        self.input(Input::Reports { node: node(), session: SESSION, reports });
+        let reports = tasks
+            .map(|it| TaskReport {
+                task: it.task.id,
+                status: status(&it.task),
+            })
+            .collect();
+        self.input(Input::Reports {
+            node: node(),
+            session: SESSION,
+            reports,
+        });
     }
 
     pub(crate) fn advance(&mut self, time: Duration) {
         let end = self.now + time;
         while self.now < end {
             self.now = self.now + Duration::from_millis(50);
-            self.input(Input::Heartbeat { node: node(), session: SESSION });
+            self.input(Input::Heartbeat {
+                node: node(),
+                session: SESSION,
+            });
             self.input(Input::Tick);
         }
     }
 
     pub(crate) fn running(&self) -> usize {
-        self.plane.tables().tasks().filter(|task| task.status.state == TaskState::Running).count()
+        self.plane
+            .tables()
+            .tasks()
+            .filter(|task| task.status.state == TaskState::Running)
+            .count()
     }
 }
 
@@ -265,7 +326,10 @@ pub(crate) fn web(replicas: u64) -> ServiceSpec {
         mode: PublishMode::Ingress,
         host_address: None,
     };
-    let mut spec = ServiceSpec { name: "web".to_owned(), ..ServiceSpec::default() };
+    let mut spec = ServiceSpec {
+        name: "web".to_owned(),
+        ..ServiceSpec::default()
+    };
     spec.task.container.image = "reg.example/web:1".to_owned();
     spec.mode = ServiceMode::Replicated { replicas };
     spec.endpoint.ports.push(port);
@@ -273,7 +337,12 @@ pub(crate) fn web(replicas: u64) -> ServiceSpec {
 }
 
 pub(crate) fn get(host: &mut Host) -> shoal_proto::model::ServiceView {
-    match host.request(ControlRequest::GetService { reference: "web".to_owned() }).unwrap() {
+    match host
+        .request(ControlRequest::GetService {
+            reference: "web".to_owned(),
+        })
+        .unwrap()
+    {
         ControlReply::Service(view) => *view,
         other => panic!("unexpected reply {other:?}"),
     }

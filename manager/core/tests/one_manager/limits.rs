@@ -30,17 +30,42 @@ fn names_of_64_kib_are_rejected_with_short_messages() {
     let name = "n".repeat(64 << 10);
     let mut service = web(1);
     service.name.clone_from(&name);
-    let network = NetworkSpec { name: name.clone(), ..NetworkSpec::default() };
+    let network = NetworkSpec {
+        name: name.clone(),
+        ..NetworkSpec::default()
+    };
     let data = SensitiveBytes::from(b"x".to_vec());
-    let secret = SecretOrConfigSpec { name: name.clone(), data, ..SecretOrConfigSpec::default() };
+    let secret = SecretOrConfigSpec {
+        name: name.clone(),
+        data,
+        ..SecretOrConfigSpec::default()
+    };
     let mut host_named = web(1);
     host_named.task.container.hostname = Some(name.clone());
     let requests = [
-        (ControlRequest::CreateService { spec: Box::new(host_named) }, "hostname is too long, 65536 characters"),
-        (ControlRequest::CreateService { spec: Box::new(service) }, "name must be 63 characters or fewer: 'nnn"),
-        (ControlRequest::CreateNetwork { spec: Box::new(network) }, "use 1 to 63 letters"),
         (
-            ControlRequest::CreateSecretOrConfig { kind: SecretOrConfigKind::Secret, spec: Box::new(secret) },
+            ControlRequest::CreateService {
+                spec: Box::new(host_named),
+            },
+            "hostname is too long, 65536 characters",
+        ),
+        (
+            ControlRequest::CreateService {
+                spec: Box::new(service),
+            },
+            "name must be 63 characters or fewer: 'nnn",
+        ),
+        (
+            ControlRequest::CreateNetwork {
+                spec: Box::new(network),
+            },
+            "use 1 to 63 letters",
+        ),
+        (
+            ControlRequest::CreateSecretOrConfig {
+                kind: SecretOrConfigKind::Secret,
+                spec: Box::new(secret),
+            },
             "invalid name, only 64",
         ),
         (ControlRequest::RemoveService { reference: name }, "not found"),
@@ -58,33 +83,70 @@ fn names_of_64_kib_are_rejected_with_short_messages() {
 fn specs_too_large_for_a_log_entry_are_rejected() {
     let mut host = Host::swarm();
     let labels = Labels::from([("a".to_owned(), "x".repeat(1 << 20))]);
-    let network = NetworkSpec { name: "net".to_owned(), labels: labels.clone(), ..NetworkSpec::default() };
+    let network = NetworkSpec {
+        name: "net".to_owned(),
+        labels: labels.clone(),
+        ..NetworkSpec::default()
+    };
     let data = SensitiveBytes::from(b"x".to_vec());
-    let config =
-        SecretOrConfigSpec { name: "conf".to_owned(), labels: labels.clone(), data, ..SecretOrConfigSpec::default() };
+    let config = SecretOrConfigSpec {
+        name: "conf".to_owned(),
+        labels: labels.clone(),
+        data,
+        ..SecretOrConfigSpec::default()
+    };
     let known = host.plane.tables().node(node()).unwrap().clone();
     let mut labelled = known.spec.clone();
     labelled.labels.clone_from(&labels);
     let mut service = web(1);
     service.labels = labels;
     let requests = [
-        (ControlRequest::CreateService { spec: Box::new(service) }, "service's spec is too large"),
-        (ControlRequest::CreateNetwork { spec: Box::new(network) }, "network's spec is too large"),
         (
-            ControlRequest::CreateSecretOrConfig { kind: SecretOrConfigKind::Config, spec: Box::new(config) },
+            ControlRequest::CreateService {
+                spec: Box::new(service),
+            },
+            "service's spec is too large",
+        ),
+        (
+            ControlRequest::CreateNetwork {
+                spec: Box::new(network),
+            },
+            "network's spec is too large",
+        ),
+        (
+            ControlRequest::CreateSecretOrConfig {
+                kind: SecretOrConfigKind::Config,
+                spec: Box::new(config),
+            },
             "config's spec is too large",
         ),
         (
-            ControlRequest::UpdateNode { node: node(), version: known.meta.version, spec: labelled },
+            ControlRequest::UpdateNode {
+                node: node(),
+                version: known.meta.version,
+                spec: labelled,
+            },
             "node's spec is too large",
         ),
     ];
     for (request, expected) in requests {
         let error = host.request(request).unwrap_err().message;
-        assert!(error.contains(expected) && error.contains("at most 512 KiB; shorten its"), "{error}");
+        assert!(
+            error.contains(expected) && error.contains("at most 512 KiB; shorten its"),
+            "{error}"
+        );
     }
-    let error = host.request(ControlRequest::CreateService { spec: Box::new(web(REPLICAS_MAX + 1)) }).unwrap_err();
-    assert!(error.message.contains("Replicas 100001 is too large: use at most 100000"), "{error}");
+    let error = host
+        .request(ControlRequest::CreateService {
+            spec: Box::new(web(REPLICAS_MAX + 1)),
+        })
+        .unwrap_err();
+    assert!(
+        error
+            .message
+            .contains("Replicas 100001 is too large: use at most 100000"),
+        "{error}"
+    );
 }
 
 #[test]
@@ -92,26 +154,68 @@ fn large_batch_is_split_into_several_entries() {
     let mut host = Host::swarm();
     let create = |number: u64| {
         let data = SensitiveBytes::from(vec![b'x'; 1_000_000]);
-        let spec = SecretOrConfigSpec { name: format!("c{number}"), data, ..SecretOrConfigSpec::default() };
-        let request = ControlRequest::CreateSecretOrConfig { kind: SecretOrConfigKind::Config, spec: Box::new(spec) };
-        Input::Request { id: RequestId(1000 + number), request }
+        let spec = SecretOrConfigSpec {
+            name: format!("c{number}"),
+            data,
+            ..SecretOrConfigSpec::default()
+        };
+        let request = ControlRequest::CreateSecretOrConfig {
+            kind: SecretOrConfigKind::Config,
+            spec: Box::new(spec),
+        };
+        Input::Request {
+            id: RequestId(1000 + number),
+            request,
+        }
     };
     let longest = longest_entry(&mut host, (0..60).map(create).collect());
-    assert!(longest < MESSAGE_BYTES / 10, "an entry of {longest} bytes would hold up the others");
+    assert!(
+        longest < MESSAGE_BYTES / 10,
+        "an entry of {longest} bytes would hold up the others"
+    );
 }
 
 #[test]
 fn large_service_is_removed_in_bounded_steps() {
     let mut host = Host::swarm();
-    host.request(ControlRequest::CreateService { spec: Box::new(unpublished(40_000)) }).unwrap();
-    assert_eq!(host.plane.tables().task_count(), 40_000, "without other requests the service is not throttled");
+    host.request(ControlRequest::CreateService {
+        spec: Box::new(unpublished(40_000)),
+    })
+    .unwrap();
+    assert_eq!(
+        host.plane.tables().task_count(),
+        40_000,
+        "without other requests the service is not throttled"
+    );
     let service = get(&mut host).service;
     let (version, spec) = (service.meta.version, Box::new(unpublished(20_000)));
-    let fewer = ControlRequest::UpdateService { service: service.id, version, spec, rollback: Rollback::No };
-    let wanted = |host: &Host| host.plane.tables().tasks().filter(|task| task.desired < TaskState::Remove).count();
+    let fewer = ControlRequest::UpdateService {
+        service: service.id,
+        version,
+        spec,
+        rollback: Rollback::No,
+    };
+    let wanted = |host: &Host| {
+        host.plane
+            .tables()
+            .tasks()
+            .filter(|task| task.desired < TaskState::Remove)
+            .count()
+    };
     let mut inputs = Vec::new();
-    for (request, left) in [(fewer, 20_000), (ControlRequest::RemoveService { reference: "web".to_owned() }, 0)] {
-        inputs.push(Input::Request { id: RequestId(1), request });
+    for (request, left) in [
+        (fewer, 20_000),
+        (
+            ControlRequest::RemoveService {
+                reference: "web".to_owned(),
+            },
+            0,
+        ),
+    ] {
+        inputs.push(Input::Request {
+            id: RequestId(1),
+            request,
+        });
         while wanted(&host) > left {
             let before = wanted(&host);
             inputs = step(&mut host, inputs);
@@ -126,17 +230,32 @@ fn large_service_is_removed_in_bounded_steps() {
 #[test]
 fn large_service_is_throttled_but_not_starved() {
     let mut host = Host::swarm();
-    let request = ControlRequest::CreateService { spec: Box::new(unpublished(100_000)) };
-    let mut inputs = vec![Input::Request { id: RequestId(1), request }];
+    let request = ControlRequest::CreateService {
+        spec: Box::new(unpublished(100_000)),
+    };
+    let mut inputs = vec![Input::Request {
+        id: RequestId(1),
+        request,
+    }];
     for number in 2..22 {
         inputs = step(&mut host, inputs);
-        inputs.push(Input::Request { id: RequestId(number), request: ControlRequest::GetCluster });
+        inputs.push(Input::Request {
+            id: RequestId(number),
+            request: ControlRequest::GetCluster,
+        });
     }
-    assert_eq!(host.plane.tables().task_count(), 2_500, "one large step, a pause, then one small step per iteration");
+    assert_eq!(
+        host.plane.tables().task_count(),
+        2_500,
+        "one large step, a pause, then one small step per iteration"
+    );
     host.stalled_disk = Some(inputs);
     host.resume_disk();
     host.advance(Duration::from_secs(1));
-    assert!(host.plane.tables().task_count() > 10_000, "throttling ends when requests stop");
+    assert!(
+        host.plane.tables().task_count() > 10_000,
+        "throttling ends when requests stop"
+    );
 }
 
 #[test]
@@ -144,10 +263,13 @@ fn unschedulable_tasks_are_created_only_up_to_a_limit() {
     let mut host = Host::swarm();
     let mut spec = unpublished(5_000);
     spec.task.placement.constraints.push("node.labels.room==yes".to_owned());
-    host.request(ControlRequest::CreateService { spec: Box::new(spec) }).unwrap();
+    host.request(ControlRequest::CreateService { spec: Box::new(spec) })
+        .unwrap();
     host.advance(Duration::from_secs(1));
     assert_eq!(host.plane.tables().task_count(), BLOCKED_TASKS_MAX);
-    let explained = host.request(ControlRequest::ExplainService { reference: "web".to_owned() });
+    let explained = host.request(ControlRequest::ExplainService {
+        reference: "web".to_owned(),
+    });
     assert!(format!("{explained:?}").contains("no more tasks are created"));
     host.label("room", "yes");
     host.report(TaskState::Running);
@@ -155,49 +277,94 @@ fn unschedulable_tasks_are_created_only_up_to_a_limit() {
 }
 
 fn unpublished(replicas: u64) -> ServiceSpec {
-    ServiceSpec { endpoint: Default::default(), ..web(replicas) }
+    ServiceSpec {
+        endpoint: Default::default(),
+        ..web(replicas)
+    }
 }
 
 /// Makes one call, a tick later, and returns the resulting disk completions.
 fn step(host: &mut Host, mut inputs: Vec<Input>) -> Vec<Input> {
     host.now = host.now + Duration::from_millis(50);
-    inputs.extend([Input::Heartbeat { node: node(), session: SESSION }, Input::Tick]);
+    inputs.extend([
+        Input::Heartbeat {
+            node: node(),
+            session: SESSION,
+        },
+        Input::Tick,
+    ]);
     let completion = |output| match output {
         Output::Persist(persist) => Some(Input::Persisted { number: persist.number }),
         _ => None,
     };
-    host.plane.handle_all(host.now, inputs).into_iter().filter_map(completion).collect()
+    host.plane
+        .handle_all(host.now, inputs)
+        .into_iter()
+        .filter_map(completion)
+        .collect()
 }
 
 #[test]
 fn worker_reports_are_truncated_and_limited_to_its_own_tasks() {
     let mut host = Host::swarm();
-    host.request(ControlRequest::CreateService { spec: Box::new(web(3)) }).unwrap();
+    host.request(ControlRequest::CreateService { spec: Box::new(web(3)) })
+        .unwrap();
     host.report(TaskState::Running);
     let task = host.plane.tables().tasks().next().unwrap().id;
     let status = TaskStatus {
         error: "\u{e9}".repeat(3 << 20),
         container_id: Some("c".repeat(1 << 20)),
-        ports: PortStatus { ports: vec![web(1).endpoint.ports[0].clone(); 10_000], ..PortStatus::default() },
+        ports: PortStatus {
+            ports: vec![web(1).endpoint.ports[0].clone(); 10_000],
+            ..PortStatus::default()
+        },
         ..TaskStatus::new(TaskState::Failed, "x".repeat(3 << 20), host.now)
     };
     let reports = vec![TaskReport { task, status }];
     let (other_node, session) = (NodeId::from_random(99), SessionId(77));
     admit(&mut host, other_node, session);
-    host.input(Input::Reports { node: other_node, session, reports: reports.clone() });
+    host.input(Input::Reports {
+        node: other_node,
+        session,
+        reports: reports.clone(),
+    });
     assert_eq!(host.running(), 3, "reports from another node are ignored");
-    let longest = longest_entry(&mut host, vec![Input::Reports { node: node(), session: SESSION, reports }]);
+    let longest = longest_entry(
+        &mut host,
+        vec![Input::Reports {
+            node: node(),
+            session: SESSION,
+            reports,
+        }],
+    );
     assert!(longest < 10 * STATUS_TEXT_BYTES, "{longest} bytes were written");
 }
 
 /// Admits a worker that reports impossible resources, and checks that they are clamped.
 fn admit(host: &mut Host, node: NodeId, session: SessionId) {
     let (role, availability) = (Role::Worker, Availability::Drain);
-    host.input(Input::AdmitNode { id: RequestId(5000), node, role, availability });
-    let resources = ResourceReservations { nano_cpus: i64::MIN, memory_bytes: i64::MAX };
-    let description = Box::new(NodeDescription { resources, ..NodeDescription::default() });
+    host.input(Input::AdmitNode {
+        id: RequestId(5000),
+        node,
+        role,
+        availability,
+    });
+    let resources = ResourceReservations {
+        nano_cpus: i64::MIN,
+        memory_bytes: i64::MAX,
+    };
+    let description = Box::new(NodeDescription {
+        resources,
+        ..NodeDescription::default()
+    });
     let observed_address = [10, 0, 0, 2].into();
-    host.input(Input::SessionOpened { node, session, description, observed_address, data_path_address: None });
+    host.input(Input::SessionOpened {
+        node,
+        session,
+        description,
+        observed_address,
+        data_path_address: None,
+    });
     let stored = host.plane.tables().node(node).unwrap().description.resources;
     assert_eq!((stored.nano_cpus, stored.memory_bytes), (0, NODE_MEMORY_MAX));
 }

@@ -32,7 +32,11 @@ fn connect_worker_of(host: &mut Host, format_version: FormatVersion) {
     host.input(Input::SessionOpened {
         node: worker(),
         session: WORKER_SESSION,
-        description: Box::new(NodeDescription { hostname: "two".to_owned(), format_version, ..description() }),
+        description: Box::new(NodeDescription {
+            hostname: "two".to_owned(),
+            format_version,
+            ..description()
+        }),
         observed_address: IpAddr::from([10, 0, 0, 2]),
         data_path_address: None,
     });
@@ -41,16 +45,25 @@ fn connect_worker_of(host: &mut Host, format_version: FormatVersion) {
 /// Creates a swarm of a manager and a worker.
 fn swarm() -> Host {
     let mut host = Host::swarm();
-    host.open_with(NodeDescription { format_version: FormatVersion::CURRENT, ..description() });
+    host.open_with(NodeDescription {
+        format_version: FormatVersion::CURRENT,
+        ..description()
+    });
     let (role, availability) = (Role::Worker, Availability::Active);
-    host.input(Input::AdmitNode { id: RequestId(900), node: worker(), role, availability });
+    host.input(Input::AdmitNode {
+        id: RequestId(900),
+        node: worker(),
+        role,
+        availability,
+    });
     connect_worker(&mut host);
     host
 }
 
 /// Creates a service and reports its tasks as running. Returns the worker's task.
 fn deploy(host: &mut Host, spec: ServiceSpec) -> Arc<Task> {
-    host.request(ControlRequest::CreateService { spec: Box::new(spec) }).unwrap();
+    host.request(ControlRequest::CreateService { spec: Box::new(spec) })
+        .unwrap();
     host.advance(Duration::from_secs(1));
     host.report(TaskState::Running);
     let task = host.plane.tables().node_tasks(worker()).next().unwrap().clone();
@@ -59,24 +72,45 @@ fn deploy(host: &mut Host, spec: ServiceSpec) -> Arc<Task> {
 }
 
 fn report(host: &mut Host, task: &Task, state: TaskState) {
-    let reports = vec![TaskReport { task: task.id, status: TaskStatus::new(state, "", host.now) }];
-    host.input(Input::Reports { node: worker(), session: WORKER_SESSION, reports });
+    let reports = vec![TaskReport {
+        task: task.id,
+        status: TaskStatus::new(state, "", host.now),
+    }];
+    host.input(Input::Reports {
+        node: worker(),
+        session: WORKER_SESSION,
+        reports,
+    });
 }
 
 fn announce(host: &mut Host, departure: Departure) {
-    host.input(Input::Departure { node: worker(), session: WORKER_SESSION, departure });
+    host.input(Input::Departure {
+        node: worker(),
+        session: WORKER_SESSION,
+        departure,
+    });
 }
 
 fn probes_find(host: &mut Host, faults: PathFaults) {
-    host.input(Input::PathFaults { node: node(), session: SESSION, faults });
+    host.input(Input::PathFaults {
+        node: node(),
+        session: SESSION,
+        faults,
+    });
 }
 
 fn daemon_away() -> PathFaults {
-    PathFaults { daemon_away: [worker()].into(), ..PathFaults::default() }
+    PathFaults {
+        daemon_away: [worker()].into(),
+        ..PathFaults::default()
+    }
 }
 
 fn unreachable() -> PathFaults {
-    PathFaults { unreachable: [worker()].into(), ..PathFaults::default() }
+    PathFaults {
+        unreachable: [worker()].into(),
+        ..PathFaults::default()
+    }
 }
 
 fn set_grace_period(host: &mut Host, value: &str) -> Result<ControlReply, ControlError> {
@@ -93,8 +127,17 @@ fn set_grace_period(host: &mut Host, value: &str) -> Result<ControlReply, Contro
 /// Returns the worker's state, the number of tasks, and the number of backends that the manager's node has.
 fn outcome(host: &Host) -> (NodeState, usize, usize) {
     let tables = host.plane.tables();
-    let backends = host.assignments.services.values().map(|service| service.backends.len()).sum();
-    (tables.node(worker()).unwrap().status.state, tables.tasks().count(), backends)
+    let backends = host
+        .assignments
+        .services
+        .values()
+        .map(|service| service.backends.len())
+        .sum();
+    (
+        tables.node(worker()).unwrap().status.state,
+        tables.tasks().count(),
+        backends,
+    )
 }
 
 #[test]
@@ -102,15 +145,25 @@ fn announced_restart_keeps_the_tasks_for_a_minute() {
     let mut host = swarm();
     let task = deploy(&mut host, web(2));
     announce(&mut host, Departure::Restart);
-    assert_eq!(outcome(&host), (NodeState::Ready, 2, 2), "a quick restart changes nothing");
+    assert_eq!(
+        outcome(&host),
+        (NodeState::Ready, 2, 2),
+        "a quick restart changes nothing"
+    );
     host.advance(Duration::from_secs(62));
     assert_eq!(outcome(&host), (NodeState::Disconnected, 2, 2));
-    let ControlReply::TaskExplained(explanation) =
-        host.request(ControlRequest::ExplainTask { reference: task.id.to_string() }).unwrap()
+    let ControlReply::TaskExplained(explanation) = host
+        .request(ControlRequest::ExplainTask {
+            reference: task.id.to_string(),
+        })
+        .unwrap()
     else {
         panic!("unexpected reply")
     };
-    assert!(explanation.reason.starts_with("the daemon on two is away"), "{explanation:?}");
+    assert!(
+        explanation.reason.starts_with("the daemon on two is away"),
+        "{explanation:?}"
+    );
     host.advance(Duration::from_secs(2));
     assert_eq!(outcome(&host), (NodeState::Down, 3, 1));
 }
@@ -127,10 +180,17 @@ fn announcement_survives_a_leader_change_and_ends_a_minute_after_the_return() {
     connect_worker(&mut host);
     assert_eq!(outcome(&host), (NodeState::Ready, 2, 2));
     host.advance(Duration::from_secs(10));
-    assert_eq!(outcome(&host), (NodeState::Disconnected, 2, 2), "the new daemon is too busy to send heartbeats");
+    assert_eq!(
+        outcome(&host),
+        (NodeState::Disconnected, 2, 2),
+        "the new daemon is too busy to send heartbeats"
+    );
     connect_worker(&mut host);
     for _ in 0..60 {
-        host.input(Input::Heartbeat { node: worker(), session: WORKER_SESSION });
+        host.input(Input::Heartbeat {
+            node: worker(),
+            session: WORKER_SESSION,
+        });
         host.advance(Duration::from_secs(1));
     }
     host.advance(TIMEOUT);
@@ -145,10 +205,16 @@ fn manager_that_starts_slowly_after_a_crash_keeps_all_tasks() {
     host.advance(Duration::from_secs(25));
     connect_worker(&mut host);
     for _ in 0..20 {
-        host.input(Input::Heartbeat { node: worker(), session: WORKER_SESSION });
+        host.input(Input::Heartbeat {
+            node: worker(),
+            session: WORKER_SESSION,
+        });
         host.advance(Duration::from_secs(1));
     }
-    assert_eq!(host.plane.tables().node(node()).unwrap().status.state, NodeState::Disconnected);
+    assert_eq!(
+        host.plane.tables().node(node()).unwrap().status.state,
+        NodeState::Disconnected
+    );
     host.open();
     assert_eq!(outcome(&host), (NodeState::Ready, 2, 2));
 }
@@ -183,7 +249,10 @@ fn grace_period_is_validated_and_can_be_disabled() {
     let mut host = swarm();
     for value in ["soon", "60", "-1s", "25h"] {
         let message = set_grace_period(&mut host, value).unwrap_err().message;
-        assert!(message.contains(&format!("{NODE_GRACE_PERIOD}: invalid value {value:?}")), "{message}");
+        assert!(
+            message.contains(&format!("{NODE_GRACE_PERIOD}: invalid value {value:?}")),
+            "{message}"
+        );
     }
     set_grace_period(&mut host, "0s").unwrap();
     deploy(&mut host, web(2));
@@ -206,7 +275,11 @@ fn disconnected_node_gets_no_tasks_and_delays_no_update() {
         host.advance(Duration::from_secs(1));
         host.report(TaskState::Running);
     }
-    let wanted = host.plane.tables().tasks().filter(|task| task.desired == TaskState::Running);
+    let wanted = host
+        .plane
+        .tables()
+        .tasks()
+        .filter(|task| task.desired == TaskState::Running);
     assert_eq!(wanted.map(|task| task.node).collect::<Vec<_>>(), [Some(node()); 3]);
     assert_eq!(outcome(&host).0, NodeState::Disconnected);
 }
@@ -215,11 +288,22 @@ fn disconnected_node_gets_no_tasks_and_delays_no_update() {
 fn encrypted_swarm() -> Host {
     let mut host = swarm();
     let driver_options = Labels::from([("encrypted".to_owned(), String::new())]);
-    let network = NetworkSpec { name: "private".to_owned(), driver_options, ..NetworkSpec::default() };
-    host.request(ControlRequest::CreateNetwork { spec: Box::new(network) }).unwrap();
+    let network = NetworkSpec {
+        name: "private".to_owned(),
+        driver_options,
+        ..NetworkSpec::default()
+    };
+    host.request(ControlRequest::CreateNetwork {
+        spec: Box::new(network),
+    })
+    .unwrap();
     let mut spec = web(2);
     let target = "private".to_owned();
-    spec.task.networks.push(NetworkAttachmentSpec { target, aliases: Vec::new(), driver_options: Labels::new() });
+    spec.task.networks.push(NetworkAttachmentSpec {
+        target,
+        aliases: Vec::new(),
+        driver_options: Labels::new(),
+    });
     deploy(&mut host, spec);
     host
 }
@@ -257,7 +341,10 @@ fn encrypted_task_of_an_older_node_leaves_load_balancing_but_outlasts_a_slow_res
 fn deploy_at_most_one(host: &mut Host) -> Arc<Task> {
     let mut spec = web(1);
     spec.labels.insert(AT_MOST_ONE.to_owned(), "true".to_owned());
-    spec.task.placement.constraints.push("node.labels.avoid!=yes".to_owned());
+    spec.task
+        .placement
+        .constraints
+        .push("node.labels.avoid!=yes".to_owned());
     host.label("avoid", "yes");
     let task = deploy(host, spec);
     host.label("avoid", "no");
@@ -265,14 +352,21 @@ fn deploy_at_most_one(host: &mut Host) -> Arc<Task> {
 }
 
 fn starts_on_manager(host: &Host) -> bool {
-    host.plane.tables().node_tasks(node()).any(|task| task.desired == TaskState::Running)
+    host.plane
+        .tables()
+        .node_tasks(node())
+        .any(|task| task.desired == TaskState::Running)
 }
 
 #[test]
 fn at_most_one_task_is_replaced_when_its_lease_expires() {
     let mut host = swarm();
     deploy_at_most_one(&mut host);
-    host.input(Input::Renew { node: worker(), session: WORKER_SESSION, number: 1 });
+    host.input(Input::Renew {
+        node: worker(),
+        session: WORKER_SESSION,
+        number: 1,
+    });
     announce(&mut host, Departure::Restart);
     host.advance(Duration::from_secs(12));
     assert!(!starts_on_manager(&host));
@@ -301,7 +395,11 @@ fn shutdown_waits_for_an_at_most_one_task_to_stop() {
     let task = deploy_at_most_one(&mut host);
     announce(&mut host, Departure::Shutdown);
     for number in 1..20 {
-        host.input(Input::Renew { node: worker(), session: WORKER_SESSION, number });
+        host.input(Input::Renew {
+            node: worker(),
+            session: WORKER_SESSION,
+            number,
+        });
         host.advance(Duration::from_secs(1));
     }
     assert!(!starts_on_manager(&host));

@@ -37,21 +37,35 @@ impl Swarm {
     fn new() -> Self {
         let mut host = Host::swarm();
         let (role, availability) = (Role::Worker, Availability::Active);
-        host.input(Input::AdmitNode { id: RequestId(900), node: worker(), role, availability });
-        let mut swarm = Self { host, is_worker_up: true };
+        host.input(Input::AdmitNode {
+            id: RequestId(900),
+            node: worker(),
+            role,
+            availability,
+        });
+        let mut swarm = Self {
+            host,
+            is_worker_up: true,
+        };
         swarm.connect();
         swarm.wait(20);
         swarm
     }
 
     fn connect(&mut self) {
-        let current = NodeDescription { format_version: FormatVersion::CURRENT, ..description() };
+        let current = NodeDescription {
+            format_version: FormatVersion::CURRENT,
+            ..description()
+        };
         self.host.open_with(current.clone());
         if self.is_worker_up {
             self.host.input(Input::SessionOpened {
                 node: worker(),
                 session: WORKER_SESSION,
-                description: Box::new(NodeDescription { hostname: "two".to_owned(), ..current }),
+                description: Box::new(NodeDescription {
+                    hostname: "two".to_owned(),
+                    ..current
+                }),
                 observed_address: IpAddr::from([10, 0, 0, 2]),
                 data_path_address: None,
             });
@@ -81,13 +95,23 @@ impl Swarm {
 
     fn work(&mut self, node: NodeId, session: SessionId) {
         let tasks = self.host.plane.tables().node_tasks(node);
-        let reports =
-            tasks.filter_map(|task| Some(TaskReport { task: task.id, status: next_status(task, self.host.now)? }));
-        self.host.input(Input::Reports { node, session, reports: reports.collect() });
+        let reports = tasks.filter_map(|task| {
+            Some(TaskReport {
+                task: task.id,
+                status: next_status(task, self.host.now)?,
+            })
+        });
+        self.host.input(Input::Reports {
+            node,
+            session,
+            reports: reports.collect(),
+        });
     }
 
     fn create(&mut self, spec: ServiceSpec) {
-        self.host.request(ControlRequest::CreateService { spec: Box::new(spec) }).unwrap();
+        self.host
+            .request(ControlRequest::CreateService { spec: Box::new(spec) })
+            .unwrap();
         self.wait(2);
     }
 
@@ -95,14 +119,25 @@ impl Swarm {
         let release = Box::new(Release {
             id: RevisionId::from_random(self.host.plane.tables().index().into()),
             stack: "shop".to_owned(),
-            policy: ReleasePolicy { is_atomic, monitor: Duration::from_secs(2), ..ReleasePolicy::default() },
-            target: ReleaseTarget::Specs(StackSpecs { services: vec![(spec, Vec::new())], ..StackSpecs::default() }),
+            policy: ReleasePolicy {
+                is_atomic,
+                monitor: Duration::from_secs(2),
+                ..ReleasePolicy::default()
+            },
+            target: ReleaseTarget::Specs(StackSpecs {
+                services: vec![(spec, Vec::new())],
+                ..StackSpecs::default()
+            }),
         });
         self.host.request(ControlRequest::Release { release }).unwrap();
     }
 
     fn report(&mut self, report: HealthReport) {
-        self.host.input(Input::Health { node: worker(), session: WORKER_SESSION, report });
+        self.host.input(Input::Health {
+            node: worker(),
+            session: WORKER_SESSION,
+            report,
+        });
     }
 
     fn set_label(&mut self, key: &str, value: &str) -> Result<ControlReply, ControlError> {
@@ -118,7 +153,10 @@ impl Swarm {
     }
 
     fn list(&mut self, kind: ActorKind, since: Option<Timestamp>) -> Vec<ProblemView> {
-        let actor = Actor { name: "reader".to_owned(), kind };
+        let actor = Actor {
+            name: "reader".to_owned(),
+            kind,
+        };
         self.host.input(Input::ClientRequest {
             id: RequestId(0),
             request: ControlRequest::ListProblems { since },
@@ -132,7 +170,10 @@ impl Swarm {
 
     /// Returns the current problems that a channel gets by default.
     fn listed(&mut self) -> Vec<(Rule, ProblemState)> {
-        let views = self.list(ActorKind::Host, None).into_iter().filter(|view| view.problem.severity > Severity::Info);
+        let views = self
+            .list(ActorKind::Host, None)
+            .into_iter()
+            .filter(|view| view.problem.severity > Severity::Info);
         views.map(|view| (view.problem.rule, view.state)).collect()
     }
 
@@ -146,7 +187,10 @@ impl Swarm {
 
     /// Returns each problem's rule, and whether its record is open.
     fn recorded(&self) -> Vec<(Rule, bool)> {
-        self.records(false).iter().map(|record| (record.problem.rule, record.end.is_none())).collect()
+        self.records(false)
+            .iter()
+            .map(|record| (record.problem.rule, record.end.is_none()))
+            .collect()
     }
 }
 
@@ -158,9 +202,16 @@ fn next_status(task: &Task, now: Timestamp) -> Option<TaskStatus> {
         _ if task.desired > TaskState::Complete => TaskState::Shutdown,
         _ if image.contains("hang") => TaskState::Preparing,
         TaskState::Running if image.contains("crash") || image.contains("leak") => {
-            let exit = Some(TaskExit { code: 137, oom_killed: image.contains("leak") });
+            let exit = Some(TaskExit {
+                code: 137,
+                oom_killed: image.contains("leak"),
+            });
             let error = format!("dockerexec: unhealthy container: {HEALTH_OUTPUT}");
-            return Some(TaskStatus { exit, error, ..TaskStatus::new(TaskState::Failed, "", now) });
+            return Some(TaskStatus {
+                exit,
+                error,
+                ..TaskStatus::new(TaskState::Failed, "", now)
+            });
         }
         TaskState::Running if task.job_iteration.is_some() => TaskState::Complete,
         _ => TaskState::Running,
@@ -169,7 +220,10 @@ fn next_status(task: &Task, now: Timestamp) -> Option<TaskStatus> {
 }
 
 fn service(image: &str, replicas: u64) -> ServiceSpec {
-    let mut spec = ServiceSpec { endpoint: Default::default(), ..web(replicas) };
+    let mut spec = ServiceSpec {
+        endpoint: Default::default(),
+        ..web(replicas)
+    };
     spec.task.container.image = image.to_owned();
     spec
 }
@@ -202,12 +256,30 @@ fn a_lost_host_is_one_problem_from_its_start_to_its_end() {
     assert_eq!(swarm.recorded(), []);
     swarm.wait(6);
     let records = swarm.records(false);
-    assert_eq!(swarm.recorded(), [(Rule::NodeDown, true), (Rule::NoRunningTask, true), (Rule::NoRunningTask, true)]);
-    assert!(records[1..].iter().all(|record| record.problem.caused_by == Some(records[0].problem.key())));
+    assert_eq!(
+        swarm.recorded(),
+        [
+            (Rule::NodeDown, true),
+            (Rule::NoRunningTask, true),
+            (Rule::NoRunningTask, true)
+        ]
+    );
+    assert!(
+        records[1..]
+            .iter()
+            .all(|record| record.problem.caused_by == Some(records[0].problem.key()))
+    );
     let views = swarm.list(ActorKind::Host, None);
     assert_eq!(views.len(), 1);
-    assert_eq!(Vec::from_iter(views[0].affected.iter().map(|subject| &subject.name)), ["bank_db", "shop_db"]);
-    let ControlReply::Problems(all) = swarm.host.request(ControlRequest::ListProblems { since: None }).unwrap() else {
+    assert_eq!(
+        Vec::from_iter(views[0].affected.iter().map(|subject| &subject.name)),
+        ["bank_db", "shop_db"]
+    );
+    let ControlReply::Problems(all) = swarm
+        .host
+        .request(ControlRequest::ListProblems { since: None })
+        .unwrap()
+    else {
         panic!("expected problems")
     };
     assert_eq!(all.len(), 3, "the metrics get the effects too");
@@ -221,7 +293,11 @@ fn a_lost_host_is_one_problem_from_its_start_to_its_end() {
     assert_eq!(swarm.listed(), [(Rule::NodeDown, ProblemState::Recovering)]);
     swarm.wait(300);
     assert_eq!(swarm.listed(), []);
-    assert!(swarm.records(false)[1..].iter().all(|record| record.end.is_some() && record.problem.caused_by.is_some()));
+    assert!(
+        swarm.records(false)[1..]
+            .iter()
+            .all(|record| record.end.is_some() && record.problem.caused_by.is_some())
+    );
     let mut history = swarm.list(ActorKind::Host, Some(Timestamp(0)));
     history.retain(|view| view.problem.rule != Rule::WouldNotSurviveNodeLoss);
     assert_eq!(
@@ -250,7 +326,10 @@ fn a_stack_s_user_sees_only_its_own_effect() {
     swarm.is_worker_up = false;
     swarm.wait(70);
     let live = swarm.list(ActorKind::User(UserKey { id, serial: 0 }), Some(Timestamp(0)));
-    for views in [live, stored_views(swarm.host.plane.tables(), Some(&rights), None, swarm.host.now)] {
+    for views in [
+        live,
+        stored_views(swarm.host.plane.tables(), Some(&rights), None, swarm.host.now),
+    ] {
         assert_eq!(
             Vec::from_iter(views.iter().map(|view| &view.problem.title)),
             ["Service shop_db has no running task"]
@@ -265,11 +344,20 @@ fn an_effect_that_outlasts_its_cause_stands_alone() {
     swarm.create(on_worker(service("db", 1)));
     swarm.is_worker_up = false;
     swarm.wait(70);
-    swarm.host.request(ControlRequest::RemoveNode { reference: "two".to_owned(), force: true }).unwrap();
+    swarm
+        .host
+        .request(ControlRequest::RemoveNode {
+            reference: "two".to_owned(),
+            force: true,
+        })
+        .unwrap();
     swarm.wait(65);
     let records = swarm.records(false);
     assert!(records[0].end.unwrap().is_removed);
-    assert_eq!((records.len(), records[1].end, &records[1].problem.caused_by), (2, None, &None));
+    assert_eq!(
+        (records.len(), records[1].end, &records[1].problem.caused_by),
+        (2, None, &None)
+    );
 }
 
 #[test]
@@ -279,20 +367,32 @@ fn an_announced_absence_is_reported_only_if_the_host_stays_away() {
         swarm.set_label("shoal.alert-delay", "5s").unwrap();
         swarm.create(on_worker(service("db", 1)));
         let leave = |swarm: &mut Swarm| {
-            swarm.host.input(Input::Departure { node: worker(), session: WORKER_SESSION, departure });
+            swarm.host.input(Input::Departure {
+                node: worker(),
+                session: WORKER_SESSION,
+                departure,
+            });
             swarm.is_worker_up = false;
             swarm.wait(100);
             swarm.change_leader();
             swarm.wait(700);
         };
         leave(&mut swarm);
-        assert_eq!(swarm.listed(), [(Rule::NodeDown, ProblemState::Pending)], "{departure:?}");
+        assert_eq!(
+            swarm.listed(),
+            [(Rule::NodeDown, ProblemState::Pending)],
+            "{departure:?}"
+        );
         swarm.revive_worker();
         swarm.wait(30);
         leave(&mut swarm);
         assert_eq!(swarm.records(false), [], "{departure:?}");
         swarm.wait(180);
-        assert_eq!(swarm.listed(), [(Rule::NodeDown, ProblemState::Firing)], "{departure:?}");
+        assert_eq!(
+            swarm.listed(),
+            [(Rule::NodeDown, ProblemState::Firing)],
+            "{departure:?}"
+        );
     }
 }
 
@@ -316,7 +416,10 @@ fn a_crash_loop_is_one_write_and_survives_the_leader() {
     let records = swarm.records(false);
     assert_eq!(swarm.recorded(), [(Rule::CrashLoop, true)]);
     assert_eq!(records[0].problem.severity, Severity::Critical);
-    assert!(records[0].problem.cause.ends_with("A task failed with exit code 137."), "{records:?}");
+    assert!(
+        records[0].problem.cause.ends_with("A task failed with exit code 137."),
+        "{records:?}"
+    );
     swarm.wait(400);
     swarm.change_leader();
     swarm.wait(700);
@@ -342,9 +445,15 @@ fn a_lack_of_memory_names_the_release_before_it() {
     let problem = &swarm.records(false)[0].problem;
     assert!(problem.cause.contains("its limit of 64 MiB"), "{problem:?}");
     let changes = "(changed image from web:1 to leak:2, memory limit from none to 64 MiB, environment)";
-    assert!(problem.cause.contains("revision 2 of stack shop") && problem.cause.contains(changes), "{problem:?}");
+    assert!(
+        problem.cause.contains("revision 2 of stack shop") && problem.cause.contains(changes),
+        "{problem:?}"
+    );
     assert!(problem.fix.contains("`shoal stack rollback shop`"), "{problem:?}");
-    assert_eq!(swarm.records(true)[1].problem.title, "Revision 2 of stack shop was released, and failed");
+    assert_eq!(
+        swarm.records(true)[1].problem.title,
+        "Revision 2 of stack shop was released, and failed"
+    );
     assert_no_output(&swarm);
 }
 
@@ -365,7 +474,11 @@ fn planned_work_records_only_its_releases() {
     let mut swarm = Swarm::new();
     swarm.set_label("shoal.alert-delay", "1s").unwrap();
     swarm.create(service("web:1", 4));
-    swarm.create(ServiceSpec { name: "job".to_owned(), mode: ServiceMode::GlobalJob, ..service("job", 1) });
+    swarm.create(ServiceSpec {
+        name: "job".to_owned(),
+        mode: ServiceMode::GlobalJob,
+        ..service("job", 1)
+    });
     change(&mut swarm.host, |spec| spec.task.container.image = "web:2".to_owned());
     swarm.release(in_stack("shop", "web", service("web:1", 2)), true);
     swarm.wait(60);
@@ -374,16 +487,31 @@ fn planned_work_records_only_its_releases() {
     let mut drained = (**swarm.host.plane.tables().node(worker()).unwrap()).clone();
     drained.spec.availability = Availability::Drain;
     let version = drained.meta.version;
-    swarm.host.request(ControlRequest::UpdateNode { node: worker(), version, spec: drained.spec }).unwrap();
+    swarm
+        .host
+        .request(ControlRequest::UpdateNode {
+            node: worker(),
+            version,
+            spec: drained.spec,
+        })
+        .unwrap();
     swarm.wait(60);
-    change(&mut swarm.host, |spec| drop(spec.labels.insert("shoal.stopped".to_owned(), "true".to_owned())));
+    change(&mut swarm.host, |spec| {
+        drop(spec.labels.insert("shoal.stopped".to_owned(), "true".to_owned()))
+    });
     swarm.change_leader();
     swarm.wait(30);
     let index = swarm.host.plane.tables().index();
     swarm.wait(120);
-    assert_eq!((swarm.recorded(), swarm.host.plane.tables().index()), (Vec::new(), index));
-    let mut events: Vec<_> =
-        swarm.records(true).iter().map(|it| format!("{}: {}", it.problem.title, it.problem.cause)).collect();
+    assert_eq!(
+        (swarm.recorded(), swarm.host.plane.tables().index()),
+        (Vec::new(), index)
+    );
+    let mut events: Vec<_> = swarm
+        .records(true)
+        .iter()
+        .map(|it| format!("{}: {}", it.problem.title, it.problem.cause))
+        .collect();
     events.sort();
     let expected = [
         "Revision 1 of stack shop was released: shop_web: created with image web:1.",
@@ -415,10 +543,19 @@ fn a_failed_release_is_one_problem_for_an_hour() {
     swarm.release(in_stack("shop", "other", service("crash", 1)), true);
     swarm.wait(120);
     expected.push("Revision 4 of stack shop failed and was reverted");
-    assert_eq!(titles(&swarm), expected, "the revert has removed the service that failed");
+    assert_eq!(
+        titles(&swarm),
+        expected,
+        "the revert has removed the service that failed"
+    );
     assert_no_output(&swarm);
     let marks = swarm.records(true);
-    assert!(marks.iter().any(|mark| mark.problem.cause == "web: changed image from web:1 to crash."), "{marks:?}");
+    assert!(
+        marks
+            .iter()
+            .any(|mark| mark.problem.cause == "web: changed image from web:1 to crash."),
+        "{marks:?}"
+    );
     for seconds in [3600, 400] {
         swarm.host.now = swarm.host.now + Duration::from_secs(seconds);
         swarm.change_leader();
@@ -430,7 +567,10 @@ fn a_failed_release_is_one_problem_for_an_hour() {
 #[test]
 fn nothing_is_written_until_every_manager_is_upgraded() {
     let mut swarm = Swarm::new();
-    swarm.host.open_with(NodeDescription { format_version: FormatVersion::V13, ..description() });
+    swarm.host.open_with(NodeDescription {
+        format_version: FormatVersion::V13,
+        ..description()
+    });
     let mut spec = service("web:1", 1);
     spec.update.failure_action = FailureAction::Rollback;
     swarm.create(spec);
@@ -443,7 +583,10 @@ fn nothing_is_written_until_every_manager_is_upgraded() {
     assert_eq!(swarm.host.plane.tables().problem_records().count(), 0);
     swarm.connect();
     swarm.wait(40);
-    assert_eq!((swarm.recorded(), swarm.records(true).len()), (vec![(Rule::NodeDown, true)], 0));
+    assert_eq!(
+        (swarm.recorded(), swarm.records(true).len()),
+        (vec![(Rule::NodeDown, true)], 0)
+    );
 }
 
 #[test]
@@ -451,12 +594,17 @@ fn a_missing_report_resolves_nothing() {
     let mut swarm = Swarm::new();
     swarm.set_label("shoal.alert-delay", "2s").unwrap();
     let mut spec = on_worker(service("web", 1));
-    spec.labels.insert("shoal.route".to_owned(), "http://a.example:80".to_owned());
+    spec.labels
+        .insert("shoal.route".to_owned(), "http://a.example:80".to_owned());
     swarm.create(spec);
     let web = Workload::Service(swarm.host.plane.tables().service_named("web").unwrap().id);
     let now = swarm.host.now;
     swarm.report(HealthReport {
-        filling_disks: vec![FillingDisk { path: "/var".to_owned(), used_percent: 80, hours_left: Some(5) }],
+        filling_disks: vec![FillingDisk {
+            path: "/var".to_owned(),
+            used_percent: 80,
+            hours_left: Some(5),
+        }],
         certificate_expiry: Some(now),
         proxy_error: Some("port 80\nis taken".repeat(1000)),
         out_of_memory: vec![MemoryKills {
@@ -492,7 +640,11 @@ fn a_missing_report_resolves_nothing() {
     swarm.wait(120);
     assert_eq!(swarm.recorded(), rules.map(|rule| (rule, true)));
     swarm.report(HealthReport::default());
-    swarm.host.input(Input::Health { node: node(), session: SESSION, report: HealthReport::default() });
+    swarm.host.input(Input::Health {
+        node: node(),
+        session: SESSION,
+        report: HealthReport::default(),
+    });
     swarm.wait(5);
     assert_eq!(swarm.recorded(), rules.map(|rule| (rule, false)));
 }
@@ -502,13 +654,22 @@ fn lesser_problems_leave_room_for_worse_ones() {
     let mut swarm = Swarm::new();
     swarm.set_label("shoal.alert-delay", "2s").unwrap();
     let containers = |prefix: &str| -> Vec<(Workload, u8)> {
-        (0..1000).map(|number| (Workload::Container(format!("{prefix}{number}")), 95)).collect()
+        (0..1000)
+            .map(|number| (Workload::Container(format!("{prefix}{number}")), 95))
+            .collect()
     };
-    swarm.report(HealthReport { throttled: containers("a"), ..HealthReport::default() });
+    swarm.report(HealthReport {
+        throttled: containers("a"),
+        ..HealthReport::default()
+    });
     swarm.wait(15);
     assert_eq!(swarm.records(false).len(), 500);
     let near_memory_limit = containers("b");
-    swarm.report(HealthReport { throttled: containers("a"), near_memory_limit, ..HealthReport::default() });
+    swarm.report(HealthReport {
+        throttled: containers("a"),
+        near_memory_limit,
+        ..HealthReport::default()
+    });
     swarm.wait(15);
     assert_eq!(swarm.records(false).len(), 1500);
 }
@@ -517,29 +678,58 @@ fn lesser_problems_leave_room_for_worse_ones() {
 fn a_disk_that_fills_up_stays_one_record() {
     let mut swarm = Swarm::new();
     swarm.set_label("shoal.alert-delay", "2s").unwrap();
-    let disk = FillingDisk { path: "/var".to_owned(), used_percent: 80, hours_left: None };
-    swarm.report(HealthReport { filling_disks: vec![disk], ..HealthReport::default() });
+    let disk = FillingDisk {
+        path: "/var".to_owned(),
+        used_percent: 80,
+        hours_left: None,
+    };
+    swarm.report(HealthReport {
+        filling_disks: vec![disk],
+        ..HealthReport::default()
+    });
     swarm.wait(5);
     let id = swarm.records(false)[0].id;
-    let shortage = NodePressure { disk_space: true, ..NodePressure::default() };
-    swarm.host.input(Input::Shortage { node: worker(), session: WORKER_SESSION, shortage });
+    let shortage = NodePressure {
+        disk_space: true,
+        ..NodePressure::default()
+    };
+    swarm.host.input(Input::Shortage {
+        node: worker(),
+        session: WORKER_SESSION,
+        shortage,
+    });
     swarm.wait(5);
-    let found: Vec<_> = swarm.records(false).iter().map(|it| (it.id, it.problem.rule, it.problem.severity)).collect();
+    let found: Vec<_> = swarm
+        .records(false)
+        .iter()
+        .map(|it| (it.id, it.problem.rule, it.problem.severity))
+        .collect();
     assert_eq!(found, [(id, Rule::DiskFull, Severity::Critical)]);
 }
 
 #[test]
 fn each_lasting_fault_has_its_rule() {
     let mut swarm = Swarm::new();
-    let named = |name: &str, spec| ServiceSpec { name: name.to_owned(), ..spec };
-    let mut job = ServiceSpec { mode: ServiceMode::GlobalJob, ..named("job", service("crash", 1)) };
+    let named = |name: &str, spec| ServiceSpec {
+        name: name.to_owned(),
+        ..spec
+    };
+    let mut job = ServiceSpec {
+        mode: ServiceMode::GlobalJob,
+        ..named("job", service("crash", 1))
+    };
     job.task.restart.condition = RestartCondition::None;
     let mut crowded = named("crowded", service("web", 3));
     crowded.task.placement.max_replicas = 1;
     let mut routed = named("routed", service("web", 1));
     routed.labels.insert("shoal.route".to_owned(), "a.com:80".to_owned());
-    for spec in [job, crowded, routed, named("slow", service("hang", 1)), on_worker(named("pinned", service("db", 1)))]
-    {
+    for spec in [
+        job,
+        crowded,
+        routed,
+        named("slow", service("hang", 1)),
+        on_worker(named("pinned", service("db", 1))),
+    ] {
         swarm.create(spec);
     }
     let spec = AlertChannelSpec {
@@ -547,18 +737,32 @@ fn each_lasting_fault_has_its_rule() {
         url: Sensitive("http://127.0.0.1:1/".to_owned()),
         ..Default::default()
     };
-    swarm.host.request(ControlRequest::Alert { request: Box::new(AlertRequest::AddChannel(spec)) }).unwrap();
+    swarm
+        .host
+        .request(ControlRequest::Alert {
+            request: Box::new(AlertRequest::AddChannel(spec)),
+        })
+        .unwrap();
     let channel = swarm.host.plane.tables().alert_channels().next().unwrap().id;
-    let request = Box::new(AlertRequest::DeliveryFailed { channel, message: "refused".to_owned() });
+    let request = Box::new(AlertRequest::DeliveryFailed {
+        channel,
+        message: "refused".to_owned(),
+    });
     swarm.host.request(ControlRequest::Alert { request }).unwrap();
     swarm.wait(200);
     assert_eq!(swarm.recorded(), [(Rule::JobFailed, true)]);
     swarm.set_label("shoal.alert-delay", "1s").unwrap();
     swarm.wait(200);
-    assert!(!swarm.recorded().contains(&(Rule::NoRunningTask, true)), "a slow start is not a failure");
+    assert!(
+        !swarm.recorded().contains(&(Rule::NoRunningTask, true)),
+        "a slow start is not a failure"
+    );
     swarm.wait(240);
-    let found: Vec<_> =
-        swarm.records(false).iter().map(|it| format!("{} {}", it.problem.rule, it.problem.subject.name)).collect();
+    let found: Vec<_> = swarm
+        .records(false)
+        .iter()
+        .map(|it| format!("{} {}", it.problem.rule, it.problem.subject.name))
+        .collect();
     let expected = [
         "no_running_task slow",
         "tasks_pending crowded",
@@ -568,7 +772,10 @@ fn each_lasting_fault_has_its_rule() {
         "route_certificate_problem a.com",
         "channel_failing ops",
     ];
-    assert_eq!(std::collections::BTreeSet::from_iter(found), expected.map(str::to_owned).into());
+    assert_eq!(
+        std::collections::BTreeSet::from_iter(found),
+        expected.map(str::to_owned).into()
+    );
 }
 
 #[test]
@@ -583,7 +790,12 @@ fn history_is_trimmed_by_age_and_releases_displace_no_problem() {
     release.problem.rule = Rule::Release;
     release.end.as_mut().unwrap().at = swarm.host.now;
     swarm.host = swarm.host.restart_with(|pending| {
-        (1..2100).for_each(|id| pending.put(ProblemRecord { id: ProblemId::from_random(id), ..release.clone() }));
+        (1..2100).for_each(|id| {
+            pending.put(ProblemRecord {
+                id: ProblemId::from_random(id),
+                ..release.clone()
+            })
+        });
     });
     swarm.connect();
     swarm.wait(35);
@@ -599,7 +811,10 @@ fn the_alert_delay_is_validated() {
     let mut swarm = Swarm::new();
     for value in ["soon", "0s", "2h"] {
         let message = swarm.set_label("shoal.alert-delay", value).unwrap_err().message;
-        assert!(message.contains("shoal.alert-delay") && message.contains(value), "{message}");
+        assert!(
+            message.contains("shoal.alert-delay") && message.contains(value),
+            "{message}"
+        );
     }
 }
 
@@ -608,7 +823,10 @@ fn a_missing_standby_copy_is_a_problem_of_its_stack() {
     let mut swarm = Swarm::new();
     let mut spec = on_worker(in_stack("shop", "db", service("db", 1)));
     spec.labels.insert("shoal.standby".to_owned(), "1m".to_owned());
-    let kind = MountKind::Volume { source: "data".to_owned(), options: Default::default() };
+    let kind = MountKind::Volume {
+        source: "data".to_owned(),
+        options: Default::default(),
+    };
     spec.task.container.mounts.push(Mount::new(kind, "/data"));
     swarm.create(spec);
     swarm.wait(130);

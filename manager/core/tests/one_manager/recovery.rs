@@ -15,7 +15,11 @@ use super::host::{Host, description, node, web};
 const OTHER: u128 = 8;
 
 fn recovery_node() -> RecoveryNode {
-    RecoveryNode { raft_id: 77, node: node(), address: "10.0.0.9:2377".to_owned() }
+    RecoveryNode {
+        raft_id: 77,
+        node: node(),
+        address: "10.0.0.9:2377".to_owned(),
+    }
 }
 
 /// Creates a swarm with a running service and a second manager that never responds.
@@ -26,10 +30,23 @@ fn swarm_with_second_manager() -> Host {
     host.report(TaskState::Running);
     let other = NodeId::from_random(OTHER);
     let availability = Availability::Active;
-    host.input(Input::AdmitNode { id: RequestId(900), node: other, role: Role::Manager, availability });
-    host.input(Input::CertificateRole { node: other, role: Role::Manager });
+    host.input(Input::AdmitNode {
+        id: RequestId(900),
+        node: other,
+        role: Role::Manager,
+        availability,
+    });
+    host.input(Input::CertificateRole {
+        node: other,
+        role: Role::Manager,
+    });
     let address = "10.0.0.2:2377".to_owned();
-    host.input(Input::JoinMember { id: RequestId(901), node: other, address, format_version: FormatVersion::CURRENT });
+    host.input(Input::JoinMember {
+        id: RequestId(901),
+        node: other,
+        address,
+        format_version: FormatVersion::CURRENT,
+    });
     assert_eq!(host.plane.tables().members().len(), 2);
     host
 }
@@ -50,7 +67,10 @@ fn recovery_applies_the_whole_log_and_demotes_other_managers() {
     let tables = plane.tables();
     assert_eq!(tables.index(), before.index() + 1);
     assert_eq!(plane.voters(), [77]);
-    assert_eq!(tables.services().collect::<Vec<_>>(), before.services().collect::<Vec<_>>());
+    assert_eq!(
+        tables.services().collect::<Vec<_>>(),
+        before.services().collect::<Vec<_>>()
+    );
     assert_eq!(tables.tasks().collect::<Vec<_>>(), before.tasks().collect::<Vec<_>>());
     let other = tables.node(NodeId::from_random(OTHER)).unwrap();
     assert_eq!((other.manager.as_ref(), other.spec.role), (None, Role::Worker));
@@ -74,7 +94,10 @@ fn recovered_manager_leads_alone_and_tasks_keep_running() {
     let tables = after.plane.tables();
     assert_eq!(tables.tasks().map(|task| task.id).collect::<Vec<_>>(), tasks);
     assert_eq!(after.running(), 2);
-    assert_eq!(tables.node(NodeId::from_random(OTHER)).unwrap().status.state, NodeState::Down);
+    assert_eq!(
+        tables.node(NodeId::from_random(OTHER)).unwrap().status.state,
+        NodeState::Down
+    );
 }
 
 #[test]
@@ -84,7 +107,10 @@ fn interrupted_recovery_can_be_repeated() {
     let again = recover(&first.restored(), &recovery_node(), host.now).unwrap();
     let (first, again) = (plane(&first), plane(&again));
     assert_eq!(first.tables().index() + 1, again.tables().index());
-    assert_eq!(first.tables().nodes().collect::<Vec<_>>(), again.tables().nodes().collect::<Vec<_>>());
+    assert_eq!(
+        first.tables().nodes().collect::<Vec<_>>(),
+        again.tables().nodes().collect::<Vec<_>>()
+    );
     assert_eq!(again.voters(), [77]);
 }
 
@@ -92,29 +118,58 @@ fn interrupted_recovery_can_be_repeated() {
 fn log_without_the_swarm_or_the_node_is_rejected() {
     let host = swarm_with_second_manager();
     let now = host.now;
-    assert!(matches!(recover(&Restored::default(), &recovery_node(), now), Err(RecoveryError::NoSwarm)));
-    let unknown_node = RecoveryNode { node: NodeId::from_random(99), ..recovery_node() };
-    assert!(matches!(recover(&host.disk, &unknown_node, now), Err(RecoveryError::NotMember(_))));
+    assert!(matches!(
+        recover(&Restored::default(), &recovery_node(), now),
+        Err(RecoveryError::NoSwarm)
+    ));
+    let unknown_node = RecoveryNode {
+        node: NodeId::from_random(99),
+        ..recovery_node()
+    };
+    assert!(matches!(
+        recover(&host.disk, &unknown_node, now),
+        Err(RecoveryError::NotMember(_))
+    ));
     let mut gap = host.disk.clone();
     gap.entries.remove(0);
-    assert!(matches!(recover(&gap, &recovery_node(), now), Err(RecoveryError::Restore(_))));
+    assert!(matches!(
+        recover(&gap, &recovery_node(), now),
+        Err(RecoveryError::Restore(_))
+    ));
 }
 
 #[test]
 fn backup_is_restored_on_a_new_node() {
     let host = swarm_with_second_manager();
-    let snapshot = StoreSnapshot::new(host.plane.tables(), Vec::new(), Vec::new()).encode().unwrap();
+    let snapshot = StoreSnapshot::new(host.plane.tables(), Vec::new(), Vec::new())
+        .encode()
+        .unwrap();
     let fresh = NodeId::from_random(55);
     let restore_node = RestoreNode {
-        manager: RecoveryNode { node: fresh, ..recovery_node() },
-        description: NodeDescription { hostname: "fresh".to_owned(), ..description() },
+        manager: RecoveryNode {
+            node: fresh,
+            ..recovery_node()
+        },
+        description: NodeDescription {
+            hostname: "fresh".to_owned(),
+            ..description()
+        },
         availability: Availability::Active,
         data_path_address: "10.0.0.9".to_owned(),
     };
     let recovery = restore_backup(&snapshot, &restore_node, host.now).unwrap();
     let tables = plane(&recovery).tables().clone();
-    let states: Vec<_> = tables.nodes().map(|node| (node.id == fresh, node.status.state, node.spec.role)).collect();
-    assert_eq!(states.iter().filter(|state| **state == (false, NodeState::Down, Role::Worker)).count(), 2);
+    let states: Vec<_> = tables
+        .nodes()
+        .map(|node| (node.id == fresh, node.status.state, node.spec.role))
+        .collect();
+    assert_eq!(
+        states
+            .iter()
+            .filter(|state| **state == (false, NodeState::Down, Role::Worker))
+            .count(),
+        2
+    );
     assert!(states.contains(&(true, NodeState::Ready, Role::Manager)));
     assert_eq!(tables.members().len(), 1);
     assert!(matches!(

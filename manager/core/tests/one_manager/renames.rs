@@ -12,11 +12,20 @@ use super::stack::{Swarm, atomic, compose, labelled, service, specs};
 fn databases() -> Vec<ServiceSpec> {
     let share = [("type", "nfs"), ("device", ":/rows")].map(|(key, value)| (key.to_owned(), value.to_owned()));
     let kinds = [
-        MountKind::Volume { source: "rows".to_owned(), options: VolumeOptions::default() },
-        MountKind::Bind { source: "/srv/rows".to_owned(), options: BindOptions::default() },
         MountKind::Volume {
             source: "rows".to_owned(),
-            options: VolumeOptions { driver_options: share.into(), ..Default::default() },
+            options: VolumeOptions::default(),
+        },
+        MountKind::Bind {
+            source: "/srv/rows".to_owned(),
+            options: BindOptions::default(),
+        },
+        MountKind::Volume {
+            source: "rows".to_owned(),
+            options: VolumeOptions {
+                driver_options: share.into(),
+                ..Default::default()
+            },
         },
     ];
     let mut databases = Vec::new();
@@ -24,18 +33,26 @@ fn databases() -> Vec<ServiceSpec> {
         let mut db = service("db", "run");
         db.task.container.mounts.push(Mount::new(kind, "/rows"));
         databases.push(labelled(db.clone(), HOME, "true"));
-        databases.push(ServiceSpec { mode: ServiceMode::Global, ..db.clone() });
+        databases.push(ServiceSpec {
+            mode: ServiceMode::Global,
+            ..db.clone()
+        });
         databases.push(db);
     }
     databases
 }
 
 fn renamed(spec: &ServiceSpec, name: &str) -> ServiceSpec {
-    ServiceSpec { name: name.to_owned(), ..spec.clone() }
+    ServiceSpec {
+        name: name.to_owned(),
+        ..spec.clone()
+    }
 }
 
 fn release(swarm: &mut Swarm, stack: &str, policy: ReleasePolicy, services: &[&ServiceSpec]) {
-    swarm.release(stack, policy, ReleaseTarget::Specs(specs(services))).unwrap();
+    swarm
+        .release(stack, policy, ReleaseTarget::Specs(specs(services)))
+        .unwrap();
 }
 
 /// Checks that `new` starts only when `old`, which is slow to stop, has stopped.
@@ -51,13 +68,21 @@ fn assert_handover(swarm: &mut Swarm, old: &ServiceSpec, new: &str) {
 }
 
 fn slow_swarm() -> Swarm {
-    Swarm { stops_slowly: true, ..Swarm::new() }
+    Swarm {
+        stops_slowly: true,
+        ..Swarm::new()
+    }
 }
 
 #[test]
 fn a_rename_stops_the_old_service_first_even_while_its_release_is_monitored() {
     for db in databases() {
-        for (policy, age) in [(atomic(), 1), (atomic(), 31), (ReleasePolicy::default(), 1), (compose(), 1)] {
+        for (policy, age) in [
+            (atomic(), 1),
+            (atomic(), 31),
+            (ReleasePolicy::default(), 1),
+            (compose(), 1),
+        ] {
             let mut swarm = slow_swarm();
             release(&mut swarm, "s", atomic(), &[&db]);
             swarm.wait(age);
@@ -75,7 +100,12 @@ fn another_stack_waits_for_the_tasks_of_a_removed_one() {
     for db in databases() {
         let mut swarm = slow_swarm();
         release(&mut swarm, "s", compose(), &[&db]);
-        swarm.host.request(ControlRequest::RemoveService { reference: db.name.clone() }).unwrap();
+        swarm
+            .host
+            .request(ControlRequest::RemoveService {
+                reference: db.name.clone(),
+            })
+            .unwrap();
         release(&mut swarm, "t", compose(), &[&renamed(&db, "t_db")]);
         assert_handover(&mut swarm, &db, "t_db");
     }
@@ -92,7 +122,12 @@ fn an_existing_service_takes_over_the_data_of_a_removed_one_and_a_revert_hands_i
         swarm.stops_slowly = true;
         let new = renamed(&db, "s_new");
         let timeout = Some(std::time::Duration::from_secs(6));
-        release(&mut swarm, "s", ReleasePolicy { timeout, ..atomic() }, &[&new, &service("slow", "pull")]);
+        release(
+            &mut swarm,
+            "s",
+            ReleasePolicy { timeout, ..atomic() },
+            &[&new, &service("slow", "pull")],
+        );
         assert_handover(&mut swarm, &db, "s_new");
         swarm.wait(3);
         assert_eq!(swarm.revision().state, RevisionState::Reverting);

@@ -18,14 +18,21 @@ const KIND: SecretOrConfigKind = SecretOrConfigKind::Secret;
 /// The service runs the code `v1` with the secret `old`.
 fn deployed(extra_labels: &str) -> Host {
     let mut host = Host::swarm();
-    host.open_with(NodeDescription { format_version: FormatVersion::CURRENT, ..description() });
+    host.open_with(NodeDescription {
+        format_version: FormatVersion::CURRENT,
+        ..description()
+    });
     send(&mut host, files("v1", "old", extra_labels), false).unwrap();
     settle(&mut host, TaskState::Running);
     host
 }
 
 fn files(code: &str, secret: &str, extra_labels: &str) -> ReleaseTarget {
-    let mut service = ServiceSpec { labels: labels(extra_labels), endpoint: Default::default(), ..web(1) };
+    let mut service = ServiceSpec {
+        labels: labels(extra_labels),
+        endpoint: Default::default(),
+        ..web(1)
+    };
     service.task.container.args = vec![code.to_owned()];
     service.task.container.secrets_and_configs = vec![reference(KIND, SecretOrConfigId::from_random(0), "key", "key")];
     service.update.failure_action = FailureAction::Rollback;
@@ -43,7 +50,11 @@ fn send(host: &mut Host, target: ReleaseTarget, keeps_secrets: bool) -> Result<S
     let release = Box::new(Release {
         id: RevisionId::from_random(host.plane.tables().index().into()),
         stack: "s".to_owned(),
-        policy: ReleasePolicy { is_atomic: true, keeps_secrets, ..ReleasePolicy::default() },
+        policy: ReleasePolicy {
+            is_atomic: true,
+            keeps_secrets,
+            ..ReleasePolicy::default()
+        },
         target,
     });
     let ControlReply::Revisions(views) = host.request(ControlRequest::Release { release })? else {
@@ -66,8 +77,16 @@ fn running(host: &Host) -> String {
     let mut all = Vec::new();
     for task in tables.tasks().filter(|task| task.desired == TaskState::Running) {
         let container = &task.spec.container;
-        let secret = &tables.secret_or_config(container.secrets_and_configs[0].id).unwrap().spec.data;
-        all.push(format!("{} {}", container.args[0], String::from_utf8_lossy(secret.reveal())));
+        let secret = &tables
+            .secret_or_config(container.secrets_and_configs[0].id)
+            .unwrap()
+            .spec
+            .data;
+        all.push(format!(
+            "{} {}",
+            container.args[0],
+            String::from_utf8_lossy(secret.reveal())
+        ));
     }
     all.sort();
     all.join(", ")
@@ -83,7 +102,12 @@ fn rotated() -> Host {
 fn roll_back(host: &mut Host, rollback: Rollback) -> Outcome {
     let stored = get(host).service;
     let spec = Box::new(stored.spec);
-    host.request(ControlRequest::UpdateService { service: stored.id, version: stored.meta.version, spec, rollback })
+    host.request(ControlRequest::UpdateService {
+        service: stored.id,
+        version: stored.meta.version,
+        spec,
+        rollback,
+    })
 }
 
 #[test]
@@ -91,10 +115,18 @@ fn a_stack_rollback_names_the_old_secret_or_keeps_the_new_one() {
     for (keeps_secrets, expected) in [(false, "v1 old"), (true, "v1 new")] {
         let mut host = rotated();
         let warnings = send(&mut host, ReleaseTarget::Revision(None), keeps_secrets).unwrap();
-        assert_eq!(warnings.contains("restores the old secret key"), !keeps_secrets, "{warnings}");
+        assert_eq!(
+            warnings.contains("restores the old secret key"),
+            !keeps_secrets,
+            "{warnings}"
+        );
         settle(&mut host, TaskState::Running);
         assert_eq!(running(&host), expected);
-        assert_eq!(send(&mut host, ReleaseTarget::Revision(Some(2)), false).unwrap(), "", "it is the newer secret");
+        assert_eq!(
+            send(&mut host, ReleaseTarget::Revision(Some(2)), false).unwrap(),
+            "",
+            "it is the newer secret"
+        );
     }
 }
 
@@ -106,7 +138,11 @@ fn a_service_rollback_names_the_old_secret_or_keeps_the_new_one() {
         roll_back(&mut host, rollback).unwrap();
         let spec = get(&mut host).service.spec;
         let warning = update_warning(host.plane.tables(), &service, &spec, rollback).unwrap_or_default();
-        assert_eq!(warning.contains("restores the old secret key"), rollback == Rollback::Previous, "{warning}");
+        assert_eq!(
+            warning.contains("restores the old secret key"),
+            rollback == Rollback::Previous,
+            "{warning}"
+        );
         settle(&mut host, TaskState::Running);
         assert_eq!(running(&host), expected);
     }
@@ -115,10 +151,26 @@ fn a_service_rollback_names_the_old_secret_or_keeps_the_new_one() {
 #[test]
 fn a_rollback_past_a_removed_version_needs_the_current_one() {
     let mut host = rotated();
-    let old = get(&mut host).service.previous_spec.unwrap().task.container.secrets_and_configs[0].id;
-    host.request(ControlRequest::RemoveSecretOrConfig { kind: KIND, reference: old.to_string() }).unwrap();
+    let old = get(&mut host)
+        .service
+        .previous_spec
+        .unwrap()
+        .task
+        .container
+        .secrets_and_configs[0]
+        .id;
+    host.request(ControlRequest::RemoveSecretOrConfig {
+        kind: KIND,
+        reference: old.to_string(),
+    })
+    .unwrap();
     assert_refused(roll_back(&mut host, Rollback::Previous), "--keep-secrets");
-    assert!(send(&mut host, ReleaseTarget::Revision(None), false).unwrap_err().message.contains("--keep-secrets"));
+    assert!(
+        send(&mut host, ReleaseTarget::Revision(None), false)
+            .unwrap_err()
+            .message
+            .contains("--keep-secrets")
+    );
     send(&mut host, ReleaseTarget::Revision(None), true).unwrap();
     settle(&mut host, TaskState::Running);
     assert_eq!(running(&host), "v1 new");
@@ -129,31 +181,55 @@ fn a_revert_names_the_old_secret_or_keeps_the_new_one() {
     for (keeps_secrets, expected, verb) in [(false, "v1 old", "restored"), (true, "v1 new", "did not restore")] {
         let mut host = deployed("");
         let warnings = send(&mut host, files("v2", "new", ""), keeps_secrets).unwrap();
-        assert_eq!(warnings.contains("its revert restores the old secret key"), !keeps_secrets, "{warnings}");
+        assert_eq!(
+            warnings.contains("its revert restores the old secret key"),
+            !keeps_secrets,
+            "{warnings}"
+        );
         host.report(TaskState::Running);
         settle(&mut host, TaskState::Failed);
         assert_eq!(running(&host), expected);
-        let reason = host.plane.tables().stack_revisions("s")[1].failure.clone().unwrap().reason;
-        assert!(reason.contains(&format!("the revert {verb} the old secret key")), "{reason}");
+        let reason = host.plane.tables().stack_revisions("s")[1]
+            .failure
+            .clone()
+            .unwrap()
+            .reason;
+        assert!(
+            reason.contains(&format!("the revert {verb} the old secret key")),
+            "{reason}"
+        );
     }
 }
 
 #[test]
 fn an_automatic_rollback_names_the_old_secret_also_if_it_had_another_name() {
     let mut host = deployed("");
-    let created =
-        host.request(ControlRequest::CreateSecretOrConfig { kind: KIND, spec: Box::new(spec("key-2", b"new")) });
-    let Ok(ControlReply::SecretOrConfigCreated { id }) = created else { panic!("{created:?}") };
+    let created = host.request(ControlRequest::CreateSecretOrConfig {
+        kind: KIND,
+        spec: Box::new(spec("key-2", b"new")),
+    });
+    let Ok(ControlReply::SecretOrConfigCreated { id }) = created else {
+        panic!("{created:?}")
+    };
     let stored = get(&mut host).service;
     let mut spec = Box::new(stored.spec);
     spec.task.container.secrets_and_configs = vec![reference(KIND, id, "key-2", "/run/secrets/key")];
     let version = stored.meta.version;
-    host.request(ControlRequest::UpdateService { service: stored.id, version, spec, rollback: Rollback::No }).unwrap();
+    host.request(ControlRequest::UpdateService {
+        service: stored.id,
+        version,
+        spec,
+        rollback: Rollback::No,
+    })
+    .unwrap();
     host.report(TaskState::Running);
     settle(&mut host, TaskState::Failed);
     assert_eq!(running(&host), "v1 old");
     let message = get(&mut host).service.update_status.unwrap().message;
-    assert!(message.starts_with("rollback completed") && message.contains("restores the old secret key"), "{message}");
+    assert!(
+        message.starts_with("rollback completed") && message.contains("restores the old secret key"),
+        "{message}"
+    );
 }
 
 #[test]

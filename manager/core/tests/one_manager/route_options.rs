@@ -20,7 +20,10 @@ fn swarm() -> Host {
 }
 
 fn current() -> NodeDescription {
-    NodeDescription { format_version: FormatVersion::V16, ..description() }
+    NodeDescription {
+        format_version: FormatVersion::V16,
+        ..description()
+    }
 }
 
 fn record(host: &Host, name: &str) -> Arc<ServiceRecord> {
@@ -29,7 +32,12 @@ fn record(host: &Host, name: &str) -> Arc<ServiceRecord> {
 
 fn config(name: &str, data: &str, text: &str) -> Box<SecretOrConfigSpec> {
     let data = data.as_bytes().to_vec().into();
-    Box::new(SecretOrConfigSpec { name: name.to_owned(), data, labels: labels(text), ..Default::default() })
+    Box::new(SecretOrConfigSpec {
+        name: name.to_owned(),
+        data,
+        labels: labels(text),
+        ..Default::default()
+    })
 }
 
 fn put_config(host: &mut Host, name: &str, data: &str, text: &str) -> Outcome {
@@ -37,7 +45,12 @@ fn put_config(host: &mut Host, name: &str, data: &str, text: &str) -> Outcome {
     let request = match host.plane.tables().secret_or_config_named(CONFIG, name) {
         Some(stored) => {
             let version = stored.meta.version;
-            ControlRequest::UpdateSecretOrConfig { kind: CONFIG, reference: name.to_owned(), version, spec }
+            ControlRequest::UpdateSecretOrConfig {
+                kind: CONFIG,
+                reference: name.to_owned(),
+                version,
+                spec,
+            }
         }
         None => ControlRequest::CreateSecretOrConfig { kind: CONFIG, spec },
     };
@@ -45,11 +58,17 @@ fn put_config(host: &mut Host, name: &str, data: &str, text: &str) -> Outcome {
 }
 
 fn remove_config(host: &mut Host, name: &str) -> Outcome {
-    host.request(ControlRequest::RemoveSecretOrConfig { kind: CONFIG, reference: name.to_owned() })
+    host.request(ControlRequest::RemoveSecretOrConfig {
+        kind: CONFIG,
+        reference: name.to_owned(),
+    })
 }
 
 fn remove(host: &mut Host, name: &str) {
-    host.request(ControlRequest::RemoveService { reference: name.to_owned() }).unwrap();
+    host.request(ControlRequest::RemoveService {
+        reference: name.to_owned(),
+    })
+    .unwrap();
 }
 
 fn relabel(host: &mut Host, text: &str, image: &str) -> Outcome {
@@ -58,12 +77,23 @@ fn relabel(host: &mut Host, text: &str, image: &str) -> Outcome {
     service.spec.task.container.image.push_str(image);
     let version = service.meta.version;
     let spec = Box::new(service.spec);
-    host.request(ControlRequest::UpdateService { service: service.id, version, spec, rollback: Rollback::No })
+    host.request(ControlRequest::UpdateService {
+        service: service.id,
+        version,
+        spec,
+        rollback: Rollback::No,
+    })
 }
 
 fn pause(host: &mut Host, name: &str, seconds: u64, message: &str) -> Outcome {
-    let pause = Some(HostPause { hold: Duration::from_secs(seconds), message: message.to_owned() });
-    host.request(ControlRequest::PauseHost { host: name.to_owned(), pause })
+    let pause = Some(HostPause {
+        hold: Duration::from_secs(seconds),
+        message: message.to_owned(),
+    });
+    host.request(ControlRequest::PauseHost {
+        host: name.to_owned(),
+        pause,
+    })
 }
 
 fn is_paused(host: &Host, name: &str) -> bool {
@@ -80,7 +110,13 @@ fn the_config_of_a_route_is_treated_like_its_secrets() {
     assert_refused(remove_config(&mut host, "b_page"), "routes of service web");
     assert_refused(put_config(&mut host, "b_page", &"a".repeat(70_000), ""), "64 KiB");
     put_config(&mut host, "b_page", "two", "").unwrap();
-    put_config(&mut host, "shop_b_page", "of another stack", "com.docker.stack.namespace=shop_b").unwrap();
+    put_config(
+        &mut host,
+        "shop_b_page",
+        "of another stack",
+        "com.docker.stack.namespace=shop_b",
+    )
+    .unwrap();
     assert_eq!(record(&host, "web").configs["b_page"], "two");
     let with_roots = "c.com:80 shoal.route.task-tls=db.internal shoal.route.task-ca=b_page";
     assert_refused(create(&mut host, "db", with_roots), "only certificates");
@@ -95,12 +131,30 @@ fn a_route_follows_its_sign_in_service_and_never_gets_another_stacks_instead() {
         let id = *record(host, "web").auth_services.get("sso_gate")?;
         Some(host.plane.tables().service(id).unwrap().spec.name.clone())
     };
-    create(&mut host, "web", &format!("a.com:80 shoal.route.forward-auth=sso_gate:9 {IN_SHOP}")).unwrap();
-    create(&mut host, "shop_sso_gate", "b.com:9 com.docker.stack.namespace=shop_sso").unwrap();
+    create(
+        &mut host,
+        "web",
+        &format!("a.com:80 shoal.route.forward-auth=sso_gate:9 {IN_SHOP}"),
+    )
+    .unwrap();
+    create(
+        &mut host,
+        "shop_sso_gate",
+        "b.com:9 com.docker.stack.namespace=shop_sso",
+    )
+    .unwrap();
     assert_eq!(found(&host), None);
-    create(&mut host, "sso_gate", "c.com:9 com.docker.stack.namespace=sso shoal.confined=true").unwrap();
+    create(
+        &mut host,
+        "sso_gate",
+        "c.com:9 com.docker.stack.namespace=sso shoal.confined=true",
+    )
+    .unwrap();
     assert_eq!(found(&host).unwrap(), "sso_gate");
-    assert_refused(create(&mut host, "api", "d.com:80 shoal.route.forward-auth=sso_gate:8"), "no route to port 8");
+    assert_refused(
+        create(&mut host, "api", "d.com:80 shoal.route.forward-auth=sso_gate:8"),
+        "no route to port 8",
+    );
 
     let confined = format!("shoal.route=a.com:80 shoal.route.forward-auth=sso_gate:9 shoal.confined=true {IN_SHOP}");
     relabel(&mut host, &confined, "").unwrap();
@@ -117,8 +171,13 @@ fn a_route_follows_its_sign_in_service_and_never_gets_another_stacks_instead() {
 #[test]
 fn a_sign_in_service_can_get_its_first_route_after_the_route_that_names_it() {
     let mut host = swarm();
-    let gate = ServiceSpec { name: "gate".to_owned(), endpoint: Default::default(), ..web(1) };
-    host.request(ControlRequest::CreateService { spec: Box::new(gate) }).unwrap();
+    let gate = ServiceSpec {
+        name: "gate".to_owned(),
+        endpoint: Default::default(),
+        ..web(1)
+    };
+    host.request(ControlRequest::CreateService { spec: Box::new(gate) })
+        .unwrap();
     create(&mut host, "web", "a.com:80 shoal.route.forward-auth=gate:9").unwrap();
     assert!(record(&host, "web").auth_services.is_empty());
 }
@@ -129,16 +188,28 @@ fn defaults_reach_every_route_and_survive_a_restart() {
     create(&mut host, "web", "a.com:80").unwrap();
     create(&mut host, "own", "b.com:80 shoal.route.max-body=off").unwrap();
     assert_refused(configure(&mut host, "shoal.route.max-body=much"), "a size");
-    assert_refused(configure(&mut host, "shoal.route.basic-auth=staff"), "the swarm has defaults");
-    assert_refused(configure(&mut host, "shoal.route.error-page=page"), "create that config");
+    assert_refused(
+        configure(&mut host, "shoal.route.basic-auth=staff"),
+        "the swarm has defaults",
+    );
+    assert_refused(
+        configure(&mut host, "shoal.route.error-page=page"),
+        "create that config",
+    );
     put_config(&mut host, "shop_page", "sorry", IN_SHOP).unwrap();
-    assert_refused(configure(&mut host, "shoal.route.error-page=shop_page"), "outside any stack");
+    assert_refused(
+        configure(&mut host, "shoal.route.error-page=shop_page"),
+        "outside any stack",
+    );
     put_config(&mut host, "page", "sorry", "").unwrap();
     configure(&mut host, "shoal.route.max-body=9 shoal.route.error-page=page").unwrap();
     assert_refused(remove_config(&mut host, "page"), "routes of the swarm");
     let mut host = host.restart_with(|_| ());
     host.open_with(current());
-    assert_eq!(["web", "own"].map(|name| record(&host, name).spec.max_body), [Some(9), None]);
+    assert_eq!(
+        ["web", "own"].map(|name| record(&host, name).spec.max_body),
+        [Some(9), None]
+    );
     assert_eq!(host.routes.settings().unwrap().error_page.as_deref(), Some("sorry"));
     assert!(record(&host, "web").configs.is_empty());
     configure(&mut host, "").unwrap();
@@ -162,7 +233,10 @@ fn a_default_that_an_earlier_release_stored_has_no_effect_until_it_is_set_again(
 #[test]
 fn a_default_that_an_earlier_release_stored_does_not_block_updates_during_an_upgrade() {
     let stored = "shoal.route.allow=10.0.0.0/8 shoal.route.compress=true";
-    let older = NodeDescription { format_version: FormatVersion::V11, ..description() };
+    let older = NodeDescription {
+        format_version: FormatVersion::V11,
+        ..description()
+    };
     let host = Host::swarm_with(Default::default(), older.clone());
     let mut host = host.restart_with(|state| state.change_cluster(|cluster| cluster.spec.labels = labels(stored)));
     host.open_with(older);
@@ -180,7 +254,10 @@ fn a_pause_outlasts_a_deploy_but_not_a_change_of_the_hosts_stack() {
     assert_refused(pause(&mut host, "a.com", 0, "a\u{1b}"), "one line");
     pause(&mut host, "a.com", 30, "Back soon").unwrap();
     assert!(is_paused(&host, "a.com"));
-    assert!(!record(&host, "web").spec.allow.is_empty(), "an older proxy would serve it");
+    assert!(
+        !record(&host, "web").spec.allow.is_empty(),
+        "an older proxy would serve it"
+    );
     let closed = record(&host, "web");
     assert!(closed.spec.basic_auth.is_some() && closed.users.reveal().is_empty());
     remove(&mut host, "web");
@@ -189,7 +266,11 @@ fn a_pause_outlasts_a_deploy_but_not_a_change_of_the_hosts_stack() {
     remove(&mut host, "web");
     create(&mut host, "web", &route).unwrap();
     assert!(is_paused(&host, "a.com"));
-    host.request(ControlRequest::PauseHost { host: "a.com".to_owned(), pause: None }).unwrap();
+    host.request(ControlRequest::PauseHost {
+        host: "a.com".to_owned(),
+        pause: None,
+    })
+    .unwrap();
     assert_eq!(host.routes.0.len(), 2, "the host has no record");
     assert!(record(&host, "web").spec.allow.is_empty());
 }
@@ -203,15 +284,27 @@ fn the_port_of_a_route_that_only_redirects_is_not_checked() {
     };
     create(&mut host, "web", "a.com:80,b.com:81").unwrap();
     assert_eq!(checked(&host), [80, 81]);
-    relabel(&mut host, "shoal.route=a.com:80,b.com:81 shoal.route.redirect-to@b.com=https://a.com", "").unwrap();
+    relabel(
+        &mut host,
+        "shoal.route=a.com:80,b.com:81 shoal.route.redirect-to@b.com=https://a.com",
+        "",
+    )
+    .unwrap();
     assert_eq!(checked(&host), [80]);
 }
 
 #[test]
 fn new_forms_need_new_managers() {
-    let older = NodeDescription { format_version: FormatVersion::V15, ..description() };
+    let older = NodeDescription {
+        format_version: FormatVersion::V15,
+        ..description()
+    };
     let mut host = Host::swarm_with(Default::default(), older);
-    for route in ["http://*:80", "a.com:80 shoal.route.sticky@/=true", "a.com:80 shoal.route.allow=off"] {
+    for route in [
+        "http://*:80",
+        "a.com:80 shoal.route.sticky@/=true",
+        "a.com:80 shoal.route.allow=off",
+    ] {
         assert_refused(create(&mut host, "web", route), "format version 16");
     }
     create(&mut host, "web", "a.com:80 shoal.route.sticky=true").unwrap();
@@ -224,8 +317,14 @@ fn what_a_serving_node_is_too_old_for_is_refused() {
     let mut host = swarm();
     create(&mut host, "web", "a.com:80 shoal.route.compress=true").unwrap();
     // It stands for an older worker, because the managers are no longer checked.
-    host.open_with(NodeDescription { format_version: FormatVersion::V15, ..description() });
-    assert_refused(create(&mut host, "api", "b.com:80 shoal.route.rate-limit=1/1s"), "upgrade one");
+    host.open_with(NodeDescription {
+        format_version: FormatVersion::V15,
+        ..description()
+    });
+    assert_refused(
+        create(&mut host, "api", "b.com:80 shoal.route.rate-limit=1/1s"),
+        "upgrade one",
+    );
     assert_refused(configure(&mut host, "shoal.route.security-headers=true"), "upgrade one");
     assert_refused(pause(&mut host, "a.com", 0, ""), "upgrade one");
     configure(&mut host, "shoal.route.max-body=9 shoal.route.compress=true").unwrap();
@@ -239,10 +338,17 @@ fn the_proxies_get_the_swarms_log_limits() {
     create(&mut host, "web", "a.com:80").unwrap();
     let mut cluster = (**host.plane.tables().cluster().unwrap()).clone();
     let options = [("max-size".to_owned(), "1m".to_owned())].into();
-    let driver = Some(LogDriver { name: "json-file".to_owned(), options });
+    let driver = Some(LogDriver {
+        name: "json-file".to_owned(),
+        options,
+    });
     cluster.spec.log_driver.clone_from(&driver);
     let spec = Box::new(cluster.spec);
-    host.request(ControlRequest::UpdateCluster { version: cluster.meta.version, spec, rotation: Default::default() })
-        .unwrap();
+    host.request(ControlRequest::UpdateCluster {
+        version: cluster.meta.version,
+        spec,
+        rotation: Default::default(),
+    })
+    .unwrap();
     assert_eq!(host.routes.settings().unwrap().log_driver, driver);
 }

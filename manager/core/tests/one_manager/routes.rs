@@ -13,7 +13,10 @@ use super::host::{Host, description, get, web};
 pub(crate) type Outcome = Result<ControlReply, ControlError>;
 
 pub(crate) fn with_proxy() -> NodeDescription {
-    NodeDescription { format_version: FormatVersion::V8, ..description() }
+    NodeDescription {
+        format_version: FormatVersion::V8,
+        ..description()
+    }
 }
 
 pub(crate) fn swarm() -> Host {
@@ -50,7 +53,10 @@ pub(crate) fn configure(host: &mut Host, text: &str) -> Outcome {
 }
 
 fn publish(host: &mut Host, port: u16) -> Outcome {
-    let mut spec = ServiceSpec { name: format!("on{port}"), ..web(0) };
+    let mut spec = ServiceSpec {
+        name: format!("on{port}"),
+        ..web(0)
+    };
     spec.endpoint.ports[0].published_port = port;
     host.request(ControlRequest::CreateService { spec: Box::new(spec) })
 }
@@ -65,7 +71,13 @@ fn backends(host: &Host) -> usize {
     host.routes
         .0
         .values()
-        .map(|record| if let RouteRecord::Service(service) = record { service.backends.len() } else { 0 })
+        .map(|record| {
+            if let RouteRecord::Service(service) = record {
+                service.backends.len()
+            } else {
+                0
+            }
+        })
         .sum()
 }
 
@@ -78,7 +90,10 @@ fn a_host_belongs_to_one_stack() {
         create(&mut host, "a_old", "http://A.com/api/:81 com.docker.stack.namespace=a"),
         "belongs to service a_api",
     );
-    assert_refused(create(&mut host, "b_web", "a.com/b:80 com.docker.stack.namespace=b"), "belongs to stack a");
+    assert_refused(
+        create(&mut host, "b_web", "a.com/b:80 com.docker.stack.namespace=b"),
+        "belongs to stack a",
+    );
     assert_refused(create(&mut host, "alone", "a.com/c:80"), "belongs to stack a");
 }
 
@@ -86,7 +101,10 @@ fn a_host_belongs_to_one_stack() {
 fn routes_and_published_ports_exclude_each_other() {
     let mut host = swarm();
     publish(&mut host, 443).unwrap();
-    assert_refused(create(&mut host, "web", "a.com:80"), "port 443, which service on443 publishes");
+    assert_refused(
+        create(&mut host, "web", "a.com:80"),
+        "port 443, which service on443 publishes",
+    );
     configure(&mut host, "shoal.proxy.https-port=8443").unwrap();
     create(&mut host, "web", "a.com:80").unwrap();
     assert_refused(publish(&mut host, 80), "the routes of service web");
@@ -117,22 +135,40 @@ fn the_secret_of_a_route_stays_valid_and_its_changes_reach_the_nodes() {
         Box::new(SecretOrConfigSpec {
             name: "users".to_owned(),
             // As PowerShell saves it.
-            data: format!("\u{feff}{line}").encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>().into(),
+            data: format!("\u{feff}{line}")
+                .encode_utf16()
+                .flat_map(u16::to_le_bytes)
+                .collect::<Vec<_>>()
+                .into(),
             ..Default::default()
         })
     };
     let [ann, bob] = ["ann", "bob"].map(|user| format!("{user}:$2y$05${}", "a".repeat(53)));
     let route = "a.com:80 shoal.route.basic-auth=users";
     assert_refused(create(&mut host, "web", route), "not found");
-    host.request(ControlRequest::CreateSecretOrConfig { kind, spec: spec(&ann) }).unwrap();
+    host.request(ControlRequest::CreateSecretOrConfig { kind, spec: spec(&ann) })
+        .unwrap();
     create(&mut host, "web", route).unwrap();
     assert_refused(
-        host.request(ControlRequest::RemoveSecretOrConfig { kind, reference: "users".to_owned() }),
+        host.request(ControlRequest::RemoveSecretOrConfig {
+            kind,
+            reference: "users".to_owned(),
+        }),
         "routes of service web",
     );
-    let version = host.plane.tables().secret_or_config_named(kind, "users").unwrap().meta.version;
-    let update =
-        |line| ControlRequest::UpdateSecretOrConfig { kind, reference: "users".to_owned(), version, spec: spec(line) };
+    let version = host
+        .plane
+        .tables()
+        .secret_or_config_named(kind, "users")
+        .unwrap()
+        .meta
+        .version;
+    let update = |line| ControlRequest::UpdateSecretOrConfig {
+        kind,
+        reference: "users".to_owned(),
+        version,
+        spec: spec(line),
+    };
     assert_refused(host.request(update("bob:plain")), "htpasswd");
     host.request(update(&bob)).unwrap();
     assert!(
@@ -154,7 +190,10 @@ fn only_selected_nodes_have_the_table() {
     assert!(host.routes.0.is_empty());
     host.label("edge", "true");
     assert!(host.routes.0.keys().eq(table.0.keys()));
-    host.request(ControlRequest::RemoveService { reference: "web".to_owned() }).unwrap();
+    host.request(ControlRequest::RemoveService {
+        reference: "web".to_owned(),
+    })
+    .unwrap();
     assert!(host.routes.0.is_empty());
 }
 
@@ -162,7 +201,10 @@ fn only_selected_nodes_have_the_table() {
 fn a_route_that_is_added_later_gets_tasks_once_they_run() {
     let mut host = swarm();
     host.request(ControlRequest::CreateService {
-        spec: Box::new(ServiceSpec { endpoint: Default::default(), ..web(1) }),
+        spec: Box::new(ServiceSpec {
+            endpoint: Default::default(),
+            ..web(1)
+        }),
     })
     .unwrap();
     host.report(TaskState::Running);

@@ -26,26 +26,48 @@ fn create(
     kind: SecretOrConfigKind,
     spec: SecretOrConfigSpec,
 ) -> Result<SecretOrConfigId, ControlError> {
-    match host.request(ControlRequest::CreateSecretOrConfig { kind, spec: Box::new(spec) })? {
+    match host.request(ControlRequest::CreateSecretOrConfig {
+        kind,
+        spec: Box::new(spec),
+    })? {
         ControlReply::SecretOrConfigCreated { id } => Ok(id),
         other => panic!("unexpected reply {other:?}"),
     }
 }
 
 fn read(host: &mut Host, kind: SecretOrConfigKind, reference: &str) -> SecretOrConfig {
-    match host.request(ControlRequest::GetSecretOrConfig { kind, reference: reference.to_owned() }).unwrap() {
+    match host
+        .request(ControlRequest::GetSecretOrConfig {
+            kind,
+            reference: reference.to_owned(),
+        })
+        .unwrap()
+    {
         ControlReply::SecretOrConfig(object) => *object,
         other => panic!("unexpected reply {other:?}"),
     }
 }
 
 fn remove(host: &mut Host, kind: SecretOrConfigKind, reference: &str) -> Result<ControlReply, ControlError> {
-    host.request(ControlRequest::RemoveSecretOrConfig { kind, reference: reference.to_owned() })
+    host.request(ControlRequest::RemoveSecretOrConfig {
+        kind,
+        reference: reference.to_owned(),
+    })
 }
 
 pub(crate) fn reference(kind: SecretOrConfigKind, id: SecretOrConfigId, name: &str, target: &str) -> SecretOrConfigRef {
-    let target = SecretOrConfigTarget::File(FileTarget { name: target.to_owned(), uid: 0, gid: 0, mode: 0o444 });
-    SecretOrConfigRef { kind, id, name: name.to_owned(), target }
+    let target = SecretOrConfigTarget::File(FileTarget {
+        name: target.to_owned(),
+        uid: 0,
+        gid: 0,
+        mode: 0o444,
+    });
+    SecretOrConfigRef {
+        kind,
+        id,
+        name: name.to_owned(),
+        target,
+    }
 }
 
 fn service_with(references: &[SecretOrConfigRef]) -> ServiceSpec {
@@ -65,8 +87,15 @@ fn worker_receives_only_what_its_tasks_refer_to() {
         reference(SecretOrConfigKind::Secret, key, "key", "key"),
         reference(SecretOrConfigKind::Config, conf, "conf", "c"),
     ];
-    host.request(ControlRequest::CreateService { spec: Box::new(service_with(&requested)) }).unwrap();
-    let sent: Vec<_> = host.secrets.iter().map(|(id, sent)| (*id, sent.data.reveal().to_vec())).collect();
+    host.request(ControlRequest::CreateService {
+        spec: Box::new(service_with(&requested)),
+    })
+    .unwrap();
+    let sent: Vec<_> = host
+        .secrets
+        .iter()
+        .map(|(id, sent)| (*id, sent.data.reveal().to_vec()))
+        .collect();
     let mut wanted = vec![(key, b"one".to_vec()), (conf, b"two".to_vec())];
     wanted.sort();
     assert_eq!(sent, wanted);
@@ -85,7 +114,13 @@ fn worker_receives_only_what_its_tasks_refer_to() {
     };
     host.request(request).unwrap();
     let error = remove(&mut host, SecretOrConfigKind::Secret, "key").unwrap_err();
-    assert!(error.message.contains("secret 'key' is in use by the following service: web"), "{}", error.message);
+    assert!(
+        error
+            .message
+            .contains("secret 'key' is in use by the following service: web"),
+        "{}",
+        error.message
+    );
     for _ in 0..8 {
         assert!(host.secrets.contains_key(&conf));
         host.report(TaskState::Running);
@@ -100,9 +135,15 @@ fn worker_receives_only_what_its_tasks_refer_to() {
         spec: Box::new(service_with(&requested[1..])),
         rollback: Rollback::Previous,
     });
-    assert!(lost.unwrap_err().message.contains("secret not found: key"), "a rollback cannot restore a removed secret");
+    assert!(
+        lost.unwrap_err().message.contains("secret not found: key"),
+        "a rollback cannot restore a removed secret"
+    );
 
-    host.request(ControlRequest::RemoveService { reference: "web".to_owned() }).unwrap();
+    host.request(ControlRequest::RemoveService {
+        reference: "web".to_owned(),
+    })
+    .unwrap();
     host.report(TaskState::Shutdown);
     host.advance(Duration::from_millis(100));
     assert!(host.secrets.is_empty());
@@ -112,25 +153,46 @@ fn worker_receives_only_what_its_tasks_refer_to() {
 /// Creates a swarm with a service whose tasks use a secret from the driver named "vault".
 fn with_vault(replicas: u64) -> Host {
     let mut host = Host::swarm();
-    let driver = Some(SecretDriver { name: "vault".to_owned(), ..SecretDriver::default() });
-    let key = create(&mut host, SecretOrConfigKind::Secret, SecretOrConfigSpec { driver, ..spec("key", b"") }).unwrap();
+    let driver = Some(SecretDriver {
+        name: "vault".to_owned(),
+        ..SecretDriver::default()
+    });
+    let key = create(
+        &mut host,
+        SecretOrConfigKind::Secret,
+        SecretOrConfigSpec {
+            driver,
+            ..spec("key", b"")
+        },
+    )
+    .unwrap();
     let mut requested = service_with(&[reference(SecretOrConfigKind::Secret, key, "key", "key")]);
     requested.mode = ServiceMode::Replicated { replicas };
-    host.request(ControlRequest::CreateService { spec: Box::new(requested) }).unwrap();
+    host.request(ControlRequest::CreateService {
+        spec: Box::new(requested),
+    })
+    .unwrap();
     host
 }
 
 impl Host {
     /// Responds to the driver request with this index.
     fn respond(&mut self, number: usize, answer: Result<&[u8], &str>) {
-        let answer = answer.map(|data| SensitiveBytes::from(data.to_vec())).map_err(str::to_owned);
-        self.input(Input::DriverAnswered { id: self.driver_requests[number].id, answer });
+        let answer = answer
+            .map(|data| SensitiveBytes::from(data.to_vec()))
+            .map_err(str::to_owned);
+        self.input(Input::DriverAnswered {
+            id: self.driver_requests[number].id,
+            answer,
+        });
     }
 
     /// Returns the secret values, or errors, that the worker has received.
     fn driver_results(&self) -> Vec<Result<Vec<u8>, String>> {
-        let sent =
-            self.secrets.values().map(|it| it.unavailable_reason.clone().map_or(Ok(it.data.reveal().to_vec()), Err));
+        let sent = self
+            .secrets
+            .values()
+            .map(|it| it.unavailable_reason.clone().map_or(Ok(it.data.reveal().to_vec()), Err));
         let mut sent: Vec<_> = sent.collect();
         sent.sort();
         sent
@@ -152,7 +214,13 @@ fn driver_is_called_once_per_task() {
     host.respond(1, Ok(b"two"));
     assert_eq!(host.driver_results(), [Ok(b"one".to_vec()), Ok(b"two".to_vec())]);
     let id = host.driver_requests[0].id;
-    assert_eq!(id, host.driver_requests[0].secret.id.for_task(host.driver_requests[0].task.id));
+    assert_eq!(
+        id,
+        host.driver_requests[0]
+            .secret
+            .id
+            .for_task(host.driver_requests[0].task.id)
+    );
     assert_eq!(host.secrets[&id].data.reveal(), b"one");
 
     host.report(TaskState::Running);
@@ -165,7 +233,10 @@ fn driver_is_called_once_per_task() {
         "values are not cached across sessions"
     );
     host.respond(2, Ok(b"one"));
-    host.request(ControlRequest::RemoveService { reference: "web".to_owned() }).unwrap();
+    host.request(ControlRequest::RemoveService {
+        reference: "web".to_owned(),
+    })
+    .unwrap();
     host.report(TaskState::Shutdown);
     host.advance(Duration::from_millis(100));
     host.respond(3, Ok(b"late"));
@@ -185,7 +256,11 @@ fn failed_driver_calls_are_reported_and_retried_with_backoff() {
     );
     host.respond(1, Ok(&vec![b'x'; 512_000]));
     let sent = host.driver_results();
-    assert!(sent.iter().any(|it| it.as_ref().is_err_and(|why| why.contains("less than 512000 bytes"))), "{sent:?}");
+    assert!(
+        sent.iter()
+            .any(|it| it.as_ref().is_err_and(|why| why.contains("less than 512000 bytes"))),
+        "{sent:?}"
+    );
 
     for number in 2..20 {
         host.respond(number, Ok(b"pw"));
@@ -197,11 +272,20 @@ fn failed_driver_calls_are_reported_and_retried_with_backoff() {
         if let Some(request) = host.driver_requests.get(20 + calls.len()) {
             let (id, revision) = (request.id, host.last_revision);
             calls.push(host.now.since(started).as_secs());
-            host.input(Input::DriverAnswered { id, answer: Err("the vault is sealed".to_owned()) });
-            assert!(calls.len() <= 2 || host.last_revision == revision, "the same error is sent only once");
+            host.input(Input::DriverAnswered {
+                id,
+                answer: Err("the vault is sealed".to_owned()),
+            });
+            assert!(
+                calls.len() <= 2 || host.last_revision == revision,
+                "the same error is sent only once"
+            );
         }
     }
-    assert!(calls.windows(2).all(|pair| pair[0] <= pair[1]) && calls[7] >= 10, "{calls:?}");
+    assert!(
+        calls.windows(2).all(|pair| pair[0] <= pair[1]) && calls[7] >= 10,
+        "{calls:?}"
+    );
 }
 
 #[test]
@@ -210,11 +294,19 @@ fn large_configs_are_split_across_diffs() {
     let mut requested = Vec::new();
     for number in 0..9 {
         let name = format!("c{number}");
-        let id = create(&mut host, SecretOrConfigKind::Config, spec(&name, &vec![b'x'; 1_000_000])).unwrap();
+        let id = create(
+            &mut host,
+            SecretOrConfigKind::Config,
+            spec(&name, &vec![b'x'; 1_000_000]),
+        )
+        .unwrap();
         requested.push(reference(SecretOrConfigKind::Config, id, &name, &name));
     }
     let before = host.last_revision.0;
-    host.request(ControlRequest::CreateService { spec: Box::new(service_with(&requested)) }).unwrap();
+    host.request(ControlRequest::CreateService {
+        spec: Box::new(service_with(&requested)),
+    })
+    .unwrap();
     assert_eq!(host.secrets.len(), 9);
     assert!(host.last_revision.0 >= before + 2, "they do not fit in one diff");
     host.open();
@@ -228,9 +320,15 @@ fn secret_data_is_redacted_and_names_are_immutable() {
     create(&mut host, SecretOrConfigKind::Config, spec("key", b"two")).unwrap();
     let secret = read(&mut host, SecretOrConfigKind::Secret, "KEY");
     assert!(secret.spec.data.is_empty());
-    assert_eq!(read(&mut host, SecretOrConfigKind::Config, "key").spec.data.reveal(), b"two");
-    let ControlReply::SecretsOrConfigs(listed) =
-        host.request(ControlRequest::ListSecretsOrConfigs { kind: SecretOrConfigKind::Secret }).unwrap()
+    assert_eq!(
+        read(&mut host, SecretOrConfigKind::Config, "key").spec.data.reveal(),
+        b"two"
+    );
+    let ControlReply::SecretsOrConfigs(listed) = host
+        .request(ControlRequest::ListSecretsOrConfigs {
+            kind: SecretOrConfigKind::Secret,
+        })
+        .unwrap()
     else {
         panic!("expected a list")
     };
@@ -238,20 +336,39 @@ fn secret_data_is_redacted_and_names_are_immutable() {
 
     let mut update = |version, spec| {
         let (kind, reference) = (SecretOrConfigKind::Secret, secret.id.to_string());
-        host.request(ControlRequest::UpdateSecretOrConfig { kind, reference, version, spec: Box::new(spec) })
+        host.request(ControlRequest::UpdateSecretOrConfig {
+            kind,
+            reference,
+            version,
+            spec: Box::new(spec),
+        })
     };
     let labelled = |data: &[u8]| SecretOrConfigSpec {
         labels: Labels::from([("a".to_owned(), "b".to_owned())]),
         ..spec("key", data)
     };
-    let error =
-        update(secret.meta.version, SecretOrConfigSpec { name: "lock".to_owned(), ..labelled(b"") }).unwrap_err();
-    assert!(error.message.contains("only updates to Labels and Data are allowed"), "{}", error.message);
+    let error = update(
+        secret.meta.version,
+        SecretOrConfigSpec {
+            name: "lock".to_owned(),
+            ..labelled(b"")
+        },
+    )
+    .unwrap_err();
+    assert!(
+        error.message.contains("only updates to Labels and Data are allowed"),
+        "{}",
+        error.message
+    );
     let error = update(Version(secret.meta.version.0 - 1), labelled(b"")).unwrap_err();
     assert_eq!(error.kind, ControlErrorKind::OutOfSequence);
     update(secret.meta.version, labelled(b"")).unwrap();
     let again = update(secret.meta.version, labelled(b"one")).unwrap_err();
-    assert_eq!(again.kind, ControlErrorKind::OutOfSequence, "it was changed since it was read");
+    assert_eq!(
+        again.kind,
+        ControlErrorKind::OutOfSequence,
+        "it was changed since it was read"
+    );
     let error = create(&mut host, SecretOrConfigKind::Secret, spec("Key", b"x")).unwrap_err();
     assert_eq!(error.kind, ControlErrorKind::Conflict);
     assert_eq!(read(&mut host, SecretOrConfigKind::Secret, "key").spec.labels.len(), 1);
@@ -265,43 +382,79 @@ fn content_update_creates_a_new_version_with_the_same_name() {
     let kind = SecretOrConfigKind::Config;
     let first = create(&mut host, kind, spec("conf", b"one")).unwrap();
     let using = |id| service_with(&[reference(kind, id, "conf", "c")]);
-    host.request(ControlRequest::CreateService { spec: Box::new(using(first)) }).unwrap();
+    host.request(ControlRequest::CreateService {
+        spec: Box::new(using(first)),
+    })
+    .unwrap();
     let change = |host: &mut Host, data: &[u8]| {
         let version = read(host, kind, "conf").meta.version;
         let spec = Box::new(spec("conf", data));
-        host.request(ControlRequest::UpdateSecretOrConfig { kind, reference: "conf".to_owned(), version, spec })
-            .unwrap();
+        host.request(ControlRequest::UpdateSecretOrConfig {
+            kind,
+            reference: "conf".to_owned(),
+            version,
+            spec,
+        })
+        .unwrap();
         read(host, kind, "conf").id
     };
     let second = change(&mut host, b"two");
     assert_ne!(first, second);
-    assert_eq!(change(&mut host, b"two"), second, "identical content creates no new version");
+    assert_eq!(
+        change(&mut host, b"two"),
+        second,
+        "identical content creates no new version"
+    );
     let kept = host.plane.tables().secret_or_config(first).unwrap().clone();
-    assert_eq!((kept.spec.data.reveal(), kept.spec.name.starts_with("conf.")), (&b"one"[..], true));
+    assert_eq!(
+        (kept.spec.data.reveal(), kept.spec.name.starts_with("conf.")),
+        (&b"one"[..], true)
+    );
 
     // A service keeps its version, under the old name, until it is updated. After that it can roll back.
     let update = |host: &mut Host, spec| {
         let stored = get(host).service;
         let (service, version) = (stored.id, stored.meta.version);
-        host.request(ControlRequest::UpdateService { service, version, spec: Box::new(spec), rollback: Rollback::No })
+        host.request(ControlRequest::UpdateService {
+            service,
+            version,
+            spec: Box::new(spec),
+            rollback: Rollback::No,
+        })
     };
     let labels = Labels::from([("a".to_owned(), "b".to_owned())]);
     update(&mut host, ServiceSpec { labels, ..using(first) }).unwrap();
     update(&mut host, using(second)).unwrap();
     let third = change(&mut host, b"three");
-    assert!(host.plane.tables().secret_or_config(first).is_some(), "the service may roll back to it");
+    assert!(
+        host.plane.tables().secret_or_config(first).is_some(),
+        "the service may roll back to it"
+    );
     update(&mut host, using(third)).unwrap();
     change(&mut host, b"four");
-    assert!(host.plane.tables().secret_or_config(second).is_some(), "the service may roll back to it");
-    host.request(ControlRequest::RemoveService { reference: "web".to_owned() }).unwrap();
+    assert!(
+        host.plane.tables().secret_or_config(second).is_some(),
+        "the service may roll back to it"
+    );
+    host.request(ControlRequest::RemoveService {
+        reference: "web".to_owned(),
+    })
+    .unwrap();
     change(&mut host, b"five");
-    assert_eq!(host.plane.tables().secrets_and_configs().count(), 1, "unreferenced versions are removed");
+    assert_eq!(
+        host.plane.tables().secrets_and_configs().count(),
+        1,
+        "unreferenced versions are removed"
+    );
 }
 
 #[test]
 fn invalid_references_are_all_reported_together() {
     let mut host = Host::swarm();
-    host.open_with(NodeDescription { format_version: FormatVersion::CURRENT, ..description() });
+    host.open_with(NodeDescription {
+        format_version: FormatVersion::CURRENT,
+        ..description()
+    });
     let key = create(&mut host, SecretOrConfigKind::Secret, spec("key", b"one")).unwrap();
     let conf = create(&mut host, SecretOrConfigKind::Config, spec("conf", b"two")).unwrap();
     let mut requested = service_with(&[
@@ -314,19 +467,29 @@ fn invalid_references_are_all_reported_together() {
             ..reference(SecretOrConfigKind::Secret, key, "key", "")
         },
         SecretOrConfigRef {
-            target: SecretOrConfigTarget::File(FileTarget { name: "m".to_owned(), uid: 0, gid: 0, mode: 0o4755 }),
+            target: SecretOrConfigTarget::File(FileTarget {
+                name: "m".to_owned(),
+                uid: 0,
+                gid: 0,
+                mode: 0o4755,
+            }),
             ..reference(SecretOrConfigKind::Secret, key, "key", "m")
         },
     ]);
     requested.mode = ServiceMode::Global;
-    requested
-        .task
-        .container
-        .mounts
-        .push(Mount::new(MountKind::Tmpfs { options: TmpfsOptions::default() }, "/run/secrets/c/"));
+    requested.task.container.mounts.push(Mount::new(
+        MountKind::Tmpfs {
+            options: TmpfsOptions::default(),
+        },
+        "/run/secrets/c/",
+    ));
     requested.task.container.hostname = Some("{{.Task.Number}}".to_owned());
     requested.task.container.env = vec!["A={{.Service.Labels.none}}".to_owned(), "B={{env \"A\"}}".to_owned()];
-    let error = host.request(ControlRequest::CreateService { spec: Box::new(requested) }).unwrap_err();
+    let error = host
+        .request(ControlRequest::CreateService {
+            spec: Box::new(requested),
+        })
+        .unwrap_err();
     for expected in [
         "secret not found: conf",
         "config not found: renamed",
@@ -339,7 +502,11 @@ fn invalid_references_are_all_reported_together() {
         "ContainerSpec.Env 'A={{.Service.Labels.none}}': the service has no label 'none'",
         "unknown function 'env'",
     ] {
-        assert!(error.message.contains(expected), "'{expected}' is missing in: {}", error.message);
+        assert!(
+            error.message.contains(expected),
+            "'{expected}' is missing in: {}",
+            error.message
+        );
     }
     assert_eq!(error.kind, ControlErrorKind::Invalid);
 }

@@ -27,9 +27,23 @@ impl Swarm {
     }
 
     pub(crate) fn with_version(format_version: FormatVersion) -> Self {
-        let mut host = Host::swarm_with(ClusterSpec::default(), NodeDescription { format_version, ..description() });
-        host.input(Input::LocalVolumes { node: node(), session: SESSION, report: VolumeReport::default() });
-        Self { host, stops_slowly: false, is_repaired: false }
+        let mut host = Host::swarm_with(
+            ClusterSpec::default(),
+            NodeDescription {
+                format_version,
+                ..description()
+            },
+        );
+        host.input(Input::LocalVolumes {
+            node: node(),
+            session: SESSION,
+            report: VolumeReport::default(),
+        });
+        Self {
+            host,
+            stops_slowly: false,
+            is_repaired: false,
+        }
     }
 
     pub(crate) fn release(
@@ -40,7 +54,12 @@ impl Swarm {
     ) -> Result<(), ControlError> {
         self.host.now = self.host.now + Duration::from_millis(1);
         let id = RevisionId::from_random(u128::from(self.host.next_request) + 1);
-        let release = Box::new(Release { id, stack: stack.to_owned(), policy, target });
+        let release = Box::new(Release {
+            id,
+            stack: stack.to_owned(),
+            policy,
+            target,
+        });
         self.host.request(ControlRequest::Release { release })?;
         self.work();
         Ok(())
@@ -50,12 +69,21 @@ impl Swarm {
     pub(crate) fn work(&mut self) {
         loop {
             let tasks = self.host.plane.tables().node_tasks(node());
-            let report = |task: &Arc<Task>| Some(TaskReport { task: task.id, status: self.next_status(task)? });
+            let report = |task: &Arc<Task>| {
+                Some(TaskReport {
+                    task: task.id,
+                    status: self.next_status(task)?,
+                })
+            };
             let reports: Vec<_> = tasks.filter_map(report).collect();
             if reports.is_empty() {
                 return;
             }
-            self.host.input(Input::Reports { node: node(), session: SESSION, reports });
+            self.host.input(Input::Reports {
+                node: node(),
+                session: SESSION,
+                reports,
+            });
         }
     }
 
@@ -82,7 +110,12 @@ impl Swarm {
 
     /// Lists the services of the containers that run, removed services included.
     pub(crate) fn running(&self) -> String {
-        let running = self.host.plane.tables().tasks().filter(|task| task.status.pid.is_some());
+        let running = self
+            .host
+            .plane
+            .tables()
+            .tasks()
+            .filter(|task| task.status.pid.is_some());
         let mut names: Vec<&str> = running.map(|task| task.service_name.as_str()).collect();
         names.sort_unstable();
         names.join(" ")
@@ -90,7 +123,11 @@ impl Swarm {
 
     fn next_status(&self, task: &Task) -> Option<TaskStatus> {
         let now = self.host.now;
-        let behaviour = if self.is_repaired { "run" } else { &task.spec.container.args[0] };
+        let behaviour = if self.is_repaired {
+            "run"
+        } else {
+            &task.spec.container.args[0]
+        };
         let state = task.status.state;
         if state < TaskState::Assigned || state.is_terminal() || task.desired == TaskState::Ready {
             return None;
@@ -114,9 +151,10 @@ impl Swarm {
                 error: "task: post_start failed: exit 3".to_owned(),
                 ..exited(TaskState::Failed, 143, now)
             },
-            "lack program" => {
-                TaskStatus { error: "no such file".to_owned(), ..TaskStatus::new(TaskState::Failed, "", now) }
-            }
+            "lack program" => TaskStatus {
+                error: "no such file".to_owned(),
+                ..TaskStatus::new(TaskState::Failed, "", now)
+            },
             other => panic!("unknown behaviour {other}"),
         };
         (next.state > state).then_some(next)
@@ -124,13 +162,23 @@ impl Swarm {
 }
 
 fn exited(state: TaskState, code: i32, now: Timestamp) -> TaskStatus {
-    let exit = Some(TaskExit { code, oom_killed: false });
-    TaskStatus { exit, error: format!("task: exit {code}"), ..TaskStatus::new(state, "", now) }
+    let exit = Some(TaskExit {
+        code,
+        oom_killed: false,
+    });
+    TaskStatus {
+        exit,
+        error: format!("task: exit {code}"),
+        ..TaskStatus::new(state, "", now)
+    }
 }
 
 /// Returns a service of the stack `s` that is not restarted.
 pub(crate) fn service(name: &str, behaviour: &str) -> ServiceSpec {
-    let mut spec = ServiceSpec { name: format!("s_{name}"), ..ServiceSpec::default() };
+    let mut spec = ServiceSpec {
+        name: format!("s_{name}"),
+        ..ServiceSpec::default()
+    };
     spec.task.container.image = "reg.example/app:1".to_owned();
     spec.task.container.args = vec![behaviour.to_owned()];
     spec.task.restart.condition = RestartCondition::None;
@@ -144,14 +192,28 @@ pub(crate) fn labelled(mut spec: ServiceSpec, key: &str, value: &str) -> Service
 
 /// Returns a stack with only these services.
 pub(crate) fn specs(services: &[&ServiceSpec]) -> StackSpecs {
-    let services = services.iter().map(|spec| (ServiceSpec::clone(spec), Vec::new())).collect();
-    StackSpecs { services, prune: Some(Vec::new()), ..StackSpecs::default() }
+    let services = services
+        .iter()
+        .map(|spec| (ServiceSpec::clone(spec), Vec::new()))
+        .collect();
+    StackSpecs {
+        services,
+        prune: Some(Vec::new()),
+        ..StackSpecs::default()
+    }
 }
 
 pub(crate) fn compose() -> ReleasePolicy {
-    ReleasePolicy { is_compose: true, ..ReleasePolicy::default() }
+    ReleasePolicy {
+        is_compose: true,
+        ..ReleasePolicy::default()
+    }
 }
 
 pub(crate) fn atomic() -> ReleasePolicy {
-    ReleasePolicy { is_atomic: true, monitor: Duration::from_secs(30), ..ReleasePolicy::default() }
+    ReleasePolicy {
+        is_atomic: true,
+        monitor: Duration::from_secs(30),
+        ..ReleasePolicy::default()
+    }
 }

@@ -13,7 +13,10 @@ use super::host::{Host, description, get, web};
 type Outcome = Result<ControlReply, ControlError>;
 
 fn open(mut host: Host) -> Host {
-    host.open_with(NodeDescription { format_version: FormatVersion::CURRENT, ..description() });
+    host.open_with(NodeDescription {
+        format_version: FormatVersion::CURRENT,
+        ..description()
+    });
     host
 }
 
@@ -21,14 +24,18 @@ fn spec(label: Option<(&str, &str)>, image: &str) -> ServiceSpec {
     let mut spec = web(0);
     image.clone_into(&mut spec.task.container.image);
     let labels = label.into_iter().chain([(STACK_LABEL, "shop")]);
-    spec.labels.extend(labels.map(|(key, value)| (key.to_owned(), value.to_owned())));
+    spec.labels
+        .extend(labels.map(|(key, value)| (key.to_owned(), value.to_owned())));
     spec
 }
 
 /// Returns a swarm whose service has the label, after checking that no request can add it.
 fn with_stored(label: (&str, &str)) -> Host {
     let mut host = open(Host::swarm());
-    host.request(ControlRequest::CreateService { spec: Box::new(spec(None, "web:0")) }).unwrap();
+    host.request(ControlRequest::CreateService {
+        spec: Box::new(spec(None, "web:0")),
+    })
+    .unwrap();
     update(&mut host, spec(Some(label), "web:0"), Rollback::No).unwrap_err();
     let mut service = get(&mut host).service;
     service.spec = spec(Some(label), "web:1");
@@ -38,12 +45,22 @@ fn with_stored(label: (&str, &str)) -> Host {
 fn update(host: &mut Host, spec: ServiceSpec, rollback: Rollback) -> Outcome {
     let current = get(host).service;
     let spec = Box::new(spec);
-    host.request(ControlRequest::UpdateService { service: current.id, version: current.meta.version, spec, rollback })
+    host.request(ControlRequest::UpdateService {
+        service: current.id,
+        version: current.meta.version,
+        spec,
+        rollback,
+    })
 }
 
 fn release(host: &mut Host, number: u8, target: ReleaseTarget) {
     let id = RevisionId::from_random(number.into());
-    let release = Box::new(Release { id, stack: "shop".to_owned(), policy: ReleasePolicy::default(), target });
+    let release = Box::new(Release {
+        id,
+        stack: "shop".to_owned(),
+        policy: ReleasePolicy::default(),
+        target,
+    });
     host.request(ControlRequest::Release { release }).unwrap();
     host.advance(Duration::from_secs(1));
 }
@@ -52,7 +69,10 @@ fn deploy(host: &mut Host, number: u8, spec: ServiceSpec) {
     release(
         host,
         number,
-        ReleaseTarget::Specs(StackSpecs { services: vec![(spec, Vec::new())], ..StackSpecs::default() }),
+        ReleaseTarget::Specs(StackSpecs {
+            services: vec![(spec, Vec::new())],
+            ..StackSpecs::default()
+        }),
     );
 }
 
@@ -76,7 +96,10 @@ fn a_service_with_such_a_label_is_updated_scaled_and_deployed() {
         let mut host = with_stored(label);
         update(&mut host, spec(Some(label), "web:2"), Rollback::No).unwrap();
         deploy(&mut host, 1, spec(Some(label), "web:3"));
-        let scaled = ServiceSpec { mode: ServiceMode::Replicated { replicas: 2 }, ..spec(Some(label), "web:3") };
+        let scaled = ServiceSpec {
+            mode: ServiceMode::Replicated { replicas: 2 },
+            ..spec(Some(label), "web:3")
+        };
         update(&mut host, scaled.clone(), Rollback::No).unwrap();
         assert_eq!(get(&mut host).service.spec, scaled);
     }
@@ -102,7 +125,14 @@ fn a_rollback_returns_to_a_spec_with_such_a_label() {
 
 #[test]
 fn a_swarm_with_such_a_label_is_updated() {
-    for key in ["node-grace-period", "wait-for-volumes", "proxy.mode", "acme.email", "users.port", "standby"] {
+    for key in [
+        "node-grace-period",
+        "wait-for-volumes",
+        "proxy.mode",
+        "acme.email",
+        "users.port",
+        "standby",
+    ] {
         let key = format!("shoal.{key}");
         let mut host = open(Host::swarm().restart_with(|pending| {
             let mut cluster = (**pending.tables().cluster().unwrap()).clone();

@@ -27,19 +27,37 @@ fn valid(name: &str) -> String {
 }
 
 fn secret(name: &str, pem: &str) -> SecretOrConfigSpec {
-    SecretOrConfigSpec { name: name.to_owned(), data: pem.as_bytes().to_vec().into(), ..Default::default() }
+    SecretOrConfigSpec {
+        name: name.to_owned(),
+        data: pem.as_bytes().to_vec().into(),
+        ..Default::default()
+    }
 }
 
 fn put(host: &mut Host, name: &str, pem: &str) -> Outcome {
     let spec = Box::new(secret(name, pem));
-    host.request(match host.plane.tables().secret_or_config_named(KIND, name).map(|it| it.meta.version) {
-        Some(version) => ControlRequest::UpdateSecretOrConfig { kind: KIND, reference: name.to_owned(), version, spec },
-        None => ControlRequest::CreateSecretOrConfig { kind: KIND, spec },
-    })
+    host.request(
+        match host
+            .plane
+            .tables()
+            .secret_or_config_named(KIND, name)
+            .map(|it| it.meta.version)
+        {
+            Some(version) => ControlRequest::UpdateSecretOrConfig {
+                kind: KIND,
+                reference: name.to_owned(),
+                version,
+                spec,
+            },
+            None => ControlRequest::CreateSecretOrConfig { kind: KIND, spec },
+        },
+    )
 }
 
 fn served(host: &Host, name: &str) -> String {
-    let RouteRecord::Host(record) = &host.routes.0[&RouteKey::Host(name.to_owned())] else { panic!("not a host") };
+    let RouteRecord::Host(record) = &host.routes.0[&RouteKey::Host(name.to_owned())] else {
+        panic!("not a host")
+    };
     String::from_utf8(record.pem.reveal().to_vec()).unwrap()
 }
 
@@ -52,7 +70,10 @@ fn a_certificate_that_does_not_fit_is_refused_however_it_arrives() {
         (valid("b.com"), "is for b.com, and not for a.com"),
         (chain + &other_key, "the key does not suit"),
         (certificate_for("a.com", [2020, 2021]).concat(), "expired at 2021-01-01"),
-        (certificate_for("a.com", [2029, 2030]).concat(), "not valid before 2029-01-01"),
+        (
+            certificate_for("a.com", [2029, 2030]).concat(),
+            "not valid before 2029-01-01",
+        ),
     ] {
         let mut host = swarm();
         put(&mut host, "tls", &pem).unwrap();
@@ -74,7 +95,11 @@ fn a_release_can_change_a_host_with_its_certificate_and_go_back() {
     let mut host = swarm();
     let release = |host: &mut Host, name: &str, pem: &str, timeout| {
         let labels = labels(&format!("shoal.route={name}:80 shoal.route.certificate=tls"));
-        let spec = ServiceSpec { labels, endpoint: Default::default(), ..web(u64::from(name == "b.com")) };
+        let spec = ServiceSpec {
+            labels,
+            endpoint: Default::default(),
+            ..web(u64::from(name == "b.com"))
+        };
         let specs = StackSpecs {
             secrets_and_configs: vec![(KIND, secret("tls", pem))],
             services: vec![(spec, Vec::new())],
@@ -83,7 +108,11 @@ fn a_release_can_change_a_host_with_its_certificate_and_go_back() {
         let release = Box::new(Release {
             id: RevisionId::from_random(host.plane.tables().index().into()),
             stack: "s".to_owned(),
-            policy: ReleasePolicy { is_atomic: true, timeout, ..ReleasePolicy::default() },
+            policy: ReleasePolicy {
+                is_atomic: true,
+                timeout,
+                ..ReleasePolicy::default()
+            },
             target: ReleaseTarget::Specs(specs),
         });
         let outcome = host.request(ControlRequest::Release { release });
@@ -106,13 +135,26 @@ fn a_stored_certificate_for_other_hosts_does_not_displace_an_issued_one() {
     create(&mut host, "web", "a.com:80 shoal.route.certificate=tls").unwrap();
     let other = valid("b.com");
     let stored = host.plane.tables().secret_or_config_named(KIND, "tls").unwrap();
-    let as_stored_earlier = SecretOrConfig { spec: secret("tls", &other), ..SecretOrConfig::clone(stored) };
+    let as_stored_earlier = SecretOrConfig {
+        spec: secret("tls", &other),
+        ..SecretOrConfig::clone(stored)
+    };
     let mut host = host.restart_with(|pending| pending.put(as_stored_earlier));
     host.open_with(super::routes::with_proxy());
-    assert_eq!(served(&host, "a.com"), other, "a client that does not verify it keeps working");
+    assert_eq!(
+        served(&host, "a.com"),
+        other,
+        "a client that does not verify it keeps working"
+    );
 
     let mut certificate = starting_point(host.plane.tables(), &CertificateSubject::Host("a.com".to_owned()), "");
-    certificate.issued = Some(Issued { public: "issued".to_owned(), ..Issued::default() });
-    host.request(ControlRequest::PutCertificate { certificate: Box::new(certificate) }).unwrap();
+    certificate.issued = Some(Issued {
+        public: "issued".to_owned(),
+        ..Issued::default()
+    });
+    host.request(ControlRequest::PutCertificate {
+        certificate: Box::new(certificate),
+    })
+    .unwrap();
     assert_eq!(served(&host, "a.com"), "issued\n");
 }

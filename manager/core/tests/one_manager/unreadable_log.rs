@@ -25,15 +25,21 @@ fn rename_variant(disk: &mut Restored, from: &[u8], to: &[u8]) -> u64 {
 /// A log with a service, followed by a network. Its snapshot interval makes a snapshot due after every entry.
 fn log() -> Restored {
     let mut host = Host::swarm();
-    host.request(ControlRequest::CreateService { spec: Box::new(web(1)) }).unwrap();
-    let spec = Box::new(NetworkSpec { name: "later".to_owned(), ..NetworkSpec::default() });
+    host.request(ControlRequest::CreateService { spec: Box::new(web(1)) })
+        .unwrap();
+    let spec = Box::new(NetworkSpec {
+        name: "later".to_owned(),
+        ..NetworkSpec::default()
+    });
     host.request(ControlRequest::CreateNetwork { spec }).unwrap();
     let snapshot = host.disk.snapshot.as_mut().unwrap();
     let tables = StoreSnapshot::decode(&snapshot.bytes).unwrap().into_tables();
     let mut pending_state = PendingState::new(tables, snapshot.index, host.now);
     pending_state.change_cluster(|cluster| cluster.spec.raft.snapshot_interval = 1);
-    snapshot.bytes =
-        StoreSnapshot::new(pending_state.tables(), host.plane.voters(), Vec::new()).encode().unwrap().into();
+    snapshot.bytes = StoreSnapshot::new(pending_state.tables(), host.plane.voters(), Vec::new())
+        .encode()
+        .unwrap()
+        .into();
     host.disk
 }
 
@@ -72,7 +78,11 @@ fn the_manager_halts_at_the_entry_and_continues_once_it_can_read_it() {
 fn recovery_refuses_to_drop_the_entry() {
     let mut disk = log();
     let unreadable = rename_variant(&mut disk, b"Replicated", b"FromFuture");
-    let recovery_node = RecoveryNode { raft_id: 77, node: node(), address: "10.0.0.1:2377".to_owned() };
+    let recovery_node = RecoveryNode {
+        raft_id: 77,
+        node: node(),
+        address: "10.0.0.1:2377".to_owned(),
+    };
     let error = recover(&disk, &recovery_node, Default::default()).unwrap_err();
     assert!(matches!(error, RecoveryError::Restore(RestoreError::Entry { index, .. }) if index == unreadable));
 }

@@ -22,13 +22,22 @@ const OLD: FormatVersion = FormatVersion(0);
 const NEW: FormatVersion = FormatVersion::V1;
 
 fn described(hostname: &str, format_version: FormatVersion) -> NodeDescription {
-    NodeDescription { hostname: hostname.to_owned(), format_version, ..description() }
+    NodeDescription {
+        hostname: hostname.to_owned(),
+        format_version,
+        ..description()
+    }
 }
 
 /// Admits the node "two" if it is new, and opens its session.
 fn connect_second(host: &mut Host, role: Role, version: FormatVersion) -> NodeId {
     let node = NodeId::from_random(2);
-    host.input(Input::AdmitNode { id: RequestId(900), node, role, availability: Availability::Active });
+    host.input(Input::AdmitNode {
+        id: RequestId(900),
+        node,
+        role,
+        availability: Availability::Active,
+    });
     host.input(Input::SessionOpened {
         node,
         session: SessionId(2),
@@ -41,7 +50,12 @@ fn connect_second(host: &mut Host, role: Role, version: FormatVersion) -> NodeId
 
 /// Requests to join the managers, and returns the error message if that is rejected.
 fn join(host: &mut Host, node: NodeId, format_version: FormatVersion) -> Option<String> {
-    host.input(Input::JoinMember { id: RequestId(901), node, address: "10.0.0.2:2377".to_owned(), format_version });
+    host.input(Input::JoinMember {
+        id: RequestId(901),
+        node,
+        address: "10.0.0.2:2377".to_owned(),
+        format_version,
+    });
     host.replies.pop().unwrap().1.err().map(|error| error.message)
 }
 
@@ -69,17 +83,26 @@ fn nothing_newer_is_written_until_every_manager_is_upgraded() {
     let mut host = host.restart_with(|pending_state| {
         pending_state.change_cluster(|cluster| cluster.format_version = OLD);
         pending_state.change(node(), |node| node.description.format_version = OLD);
-        pending_state
-            .change(second, |node| (node.description.format_version, node.status.state) = (OLD, NodeState::Down));
+        pending_state.change(second, |node| {
+            (node.description.format_version, node.status.state) = (OLD, NodeState::Down)
+        });
     });
     let error = host.request(create_web()).unwrap_err();
     assert_eq!(error.kind, ControlErrorKind::FailedPrecondition);
-    assert_eq!(error.message, "this change requires format version 1 on every manager: upgrade or demote one, two");
+    assert_eq!(
+        error.message,
+        "this change requires format version 1 on every manager: upgrade or demote one, two"
+    );
 
     // A write that does not pass through admission is withheld too.
     let third = NodeId::from_random(3);
     let (role, availability) = (Role::Worker, Availability::Active);
-    host.input(Input::AdmitNode { id: RequestId(902), node: third, role, availability });
+    host.input(Input::AdmitNode {
+        id: RequestId(902),
+        node: third,
+        role,
+        availability,
+    });
     host.advance(Duration::from_secs(1));
     assert!(host.plane.tables().node(third).is_none());
     assert_eq!(version_in_use(&host), OLD);
@@ -89,20 +112,38 @@ fn nothing_newer_is_written_until_every_manager_is_upgraded() {
 fn fields_of_version_3_are_refused_until_the_managers_support_them() {
     let (mut unconfined, mut owned) = (web(1), web(1));
     unconfined.task.container.privileges.apparmor_unconfined = true;
-    let options = TmpfsOptions { uid: Some(1000), ..TmpfsOptions::default() };
-    owned.task.container.mounts.push(Mount::new(MountKind::Tmpfs { options }, "/tmp"));
+    let options = TmpfsOptions {
+        uid: Some(1000),
+        ..TmpfsOptions::default()
+    };
+    owned
+        .task
+        .container
+        .mounts
+        .push(Mount::new(MountKind::Tmpfs { options }, "/tmp"));
     let driver_options = [("encrypted".to_owned(), "yes".to_owned())].into();
-    let network = NetworkSpec { name: "private".to_owned(), driver_options, ..NetworkSpec::default() };
+    let network = NetworkSpec {
+        name: "private".to_owned(),
+        driver_options,
+        ..NetworkSpec::default()
+    };
     let requests = [
-        ControlRequest::CreateService { spec: Box::new(unconfined) },
+        ControlRequest::CreateService {
+            spec: Box::new(unconfined),
+        },
         ControlRequest::CreateService { spec: Box::new(owned) },
-        ControlRequest::CreateNetwork { spec: Box::new(network) },
+        ControlRequest::CreateNetwork {
+            spec: Box::new(network),
+        },
     ];
     for request in requests {
         let mut host = Host::swarm();
         host.open_with(described("one", FormatVersion(2)));
         let error = host.request(request.clone()).unwrap_err();
-        assert_eq!(error.message, "this change requires format version 3 on every manager: upgrade or demote one");
+        assert_eq!(
+            error.message,
+            "this change requires format version 3 on every manager: upgrade or demote one"
+        );
         host.open_with(described("one", FormatVersion::V3));
         host.request(request).unwrap();
         assert_eq!(version_in_use(&host), FormatVersion::V3);
@@ -116,26 +157,57 @@ fn with_container_label(key: &str, value: &str) -> ServiceSpec {
 }
 
 fn create_bridge() -> ControlRequest {
-    let per_host = Some(PerHost { driver: LocalDriver::Bridge, configuration: String::new() });
-    let spec =
-        NetworkSpec { name: "local".to_owned(), driver: NetworkDriver::Bridge, per_host, ..NetworkSpec::default() };
+    let per_host = Some(PerHost {
+        driver: LocalDriver::Bridge,
+        configuration: String::new(),
+    });
+    let spec = NetworkSpec {
+        name: "local".to_owned(),
+        driver: NetworkDriver::Bridge,
+        per_host,
+        ..NetworkSpec::default()
+    };
     ControlRequest::CreateNetwork { spec: Box::new(spec) }
 }
 
 #[test]
 fn features_of_version_4_are_refused_until_the_managers_support_them() {
     let mut named = web(1);
-    named.task.resources.named_generic.insert("gpu".to_owned(), ["a".to_owned()].into());
-    let labels = [("shoal.privileged", "true"), ("shoal.devices", "/dev/fuse"), ("shoal.shm-size", "1g")];
-    let specs = labels.map(|(key, value)| with_container_label(key, value)).into_iter().chain([named]);
-    for request in specs.map(|spec| ControlRequest::CreateService { spec: Box::new(spec) }).chain([create_bridge()]) {
+    named
+        .task
+        .resources
+        .named_generic
+        .insert("gpu".to_owned(), ["a".to_owned()].into());
+    let labels = [
+        ("shoal.privileged", "true"),
+        ("shoal.devices", "/dev/fuse"),
+        ("shoal.shm-size", "1g"),
+    ];
+    let specs = labels
+        .map(|(key, value)| with_container_label(key, value))
+        .into_iter()
+        .chain([named]);
+    for request in specs
+        .map(|spec| ControlRequest::CreateService { spec: Box::new(spec) })
+        .chain([create_bridge()])
+    {
         let mut host = Host::swarm();
         host.open_with(described("one", FormatVersion::V3));
         let error = host.request(request.clone()).unwrap_err();
-        assert_eq!(error.message, "this change requires format version 4 on every manager: upgrade or demote one");
-        let Ok(ControlReply::Nodes(nodes)) = host.request(ControlRequest::ListNodes) else { panic!("expected nodes") };
+        assert_eq!(
+            error.message,
+            "this change requires format version 4 on every manager: upgrade or demote one"
+        );
+        let Ok(ControlReply::Nodes(nodes)) = host.request(ControlRequest::ListNodes) else {
+            panic!("expected nodes")
+        };
         assert!(needs_version_check(&request) && !needs_version_check(&create_web()));
-        assert_eq!(check_request_version(host.plane.tables(), &nodes, &request).unwrap_err().message, error.message);
+        assert_eq!(
+            check_request_version(host.plane.tables(), &nodes, &request)
+                .unwrap_err()
+                .message,
+            error.message
+        );
         host.open_with(described("one", FormatVersion::V4));
         host.request(request).unwrap();
         assert_eq!(version_in_use(&host), FormatVersion::V4);
@@ -146,16 +218,25 @@ fn features_of_version_4_are_refused_until_the_managers_support_them() {
 fn tasks_of_version_4_are_not_placed_on_older_workers() {
     let mut on_bridge = web(1);
     let (target, aliases, driver_options) = ("local".to_owned(), Vec::new(), Default::default());
-    on_bridge.task.networks.push(NetworkAttachmentSpec { target, aliases, driver_options });
+    on_bridge.task.networks.push(NetworkAttachmentSpec {
+        target,
+        aliases,
+        driver_options,
+    });
     for mut spec in [with_container_label("shoal.privileged", "true"), on_bridge] {
         let mut host = Host::swarm();
         host.open_with(described("one", FormatVersion::V4));
         let worker = connect_second(&mut host, Role::Worker, FormatVersion::V3);
         host.request(create_bridge()).unwrap();
         spec.task.placement.constraints.push("node.role==worker".to_owned());
-        host.request(ControlRequest::CreateService { spec: Box::new(spec) }).unwrap();
+        host.request(ControlRequest::CreateService { spec: Box::new(spec) })
+            .unwrap();
         let task = |host: &Host| host.plane.tables().tasks().next().unwrap().clone();
-        assert!(task(&host).status.error.contains("format version 4 is not supported"), "{:?}", task(&host));
+        assert!(
+            task(&host).status.error.contains("format version 4 is not supported"),
+            "{:?}",
+            task(&host)
+        );
         connect_second(&mut host, Role::Worker, FormatVersion::V4);
         host.advance(Duration::from_millis(100));
         assert_eq!(task(&host).node, Some(worker));
@@ -168,9 +249,14 @@ fn labels_that_an_older_release_stored_do_not_block_the_leader() {
     host.request(create_web()).unwrap();
     let service = host.plane.tables().services().next().unwrap().id;
     let mut pending_state = PendingState::new(host.plane.tables().clone(), 100, host.now);
-    pending_state.change(service, |service| service.spec = with_container_label("shoal.privileged", "true"));
+    pending_state.change(service, |service| {
+        service.spec = with_container_label("shoal.privileged", "true")
+    });
     pending_state.prepare().unwrap();
-    assert_eq!(pending_state.tables().cluster().unwrap().format_version, FormatVersion::V1);
+    assert_eq!(
+        pending_state.tables().cluster().unwrap().format_version,
+        FormatVersion::V1
+    );
 }
 
 #[test]
@@ -180,15 +266,26 @@ fn the_first_newer_write_raises_the_version_that_managers_need() {
     let mut host =
         host.restart_with(|pending_state| pending_state.change_cluster(|cluster| cluster.format_version = OLD));
     host.request(create_web()).unwrap();
-    assert_eq!(version_in_use(&host), NEW, "an old worker does not hold the managers back");
+    assert_eq!(
+        version_in_use(&host),
+        NEW,
+        "an old worker does not hold the managers back"
+    );
     let mut replayed = Host::start(host.disk.clone(), 3);
     replayed.input(Input::Tick);
     assert_eq!(replayed.plane.tables().digest(), host.plane.tables().digest());
 
     let promote = |host: &mut Host| {
         let version = host.plane.tables().node(worker).unwrap().meta.version;
-        let spec = NodeSpec { role: Role::Manager, ..NodeSpec::default() };
-        host.request(ControlRequest::UpdateNode { node: worker, version, spec })
+        let spec = NodeSpec {
+            role: Role::Manager,
+            ..NodeSpec::default()
+        };
+        host.request(ControlRequest::UpdateNode {
+            node: worker,
+            version,
+            spec,
+        })
     };
     let too_old = "node two supports only format version 0, but the managers of this swarm need version 1: upgrade it \
                    before making it a manager";
@@ -234,20 +331,31 @@ fn skew_is_reported_until_every_node_has_registered_its_new_version() {
     };
     let mut host = Host::swarm();
     connect_second(&mut host, Role::Worker, FormatVersion::V1);
-    assert!(skew(&mut host).unwrap().contains("the leader one supports only format version 1"));
+    assert!(
+        skew(&mut host)
+            .unwrap()
+            .contains("the leader one supports only format version 1")
+    );
     host.open_with(described("one", FormatVersion::CURRENT));
     let expected = format!("version skew: not all nodes support format version {FORMAT_VERSION}: upgrade two");
     assert_eq!(skew(&mut host), Some(expected));
     connect_second(&mut host, Role::Worker, FormatVersion::CURRENT);
     assert_eq!(skew(&mut host), None);
-    assert_eq!(version_in_use(&host), FormatVersion::V1, "version 1 managers can still join");
+    assert_eq!(
+        version_in_use(&host),
+        FormatVersion::V1,
+        "version 1 managers can still join"
+    );
 }
 
 #[test]
 fn a_missing_version_means_version_1() {
     let bytes = codec::encode(&described("one", FormatVersion::V1)).unwrap();
     assert!(!String::from_utf8_lossy(&bytes).contains("format_version"));
-    assert_eq!(codec::decode::<NodeDescription>(&bytes).unwrap().format_version, FormatVersion::V1);
+    assert_eq!(
+        codec::decode::<NodeDescription>(&bytes).unwrap().format_version,
+        FormatVersion::V1
+    );
 }
 
 #[test]
@@ -256,9 +364,14 @@ fn state_of_a_newer_version_is_rejected_even_if_it_would_decode() {
     let mut pending_state = PendingState::new(host.plane.tables().clone(), 100, host.now);
     pending_state.change_cluster(|cluster| cluster.format_version = FormatVersion(FORMAT_VERSION + 1));
     let entry = codec::encode(&pending_state.prepare().unwrap().command).unwrap();
-    let snapshot = StoreSnapshot::new(pending_state.tables(), Vec::new(), Vec::new()).encode().unwrap();
+    let snapshot = StoreSnapshot::new(pending_state.tables(), Vec::new(), Vec::new())
+        .encode()
+        .unwrap();
     let expected = format!("the swarm uses format version {}", FORMAT_VERSION + 1);
-    for error in [codec::decode::<Command>(&entry).err(), StoreSnapshot::decode(&snapshot).err()] {
+    for error in [
+        codec::decode::<Command>(&entry).err(),
+        StoreSnapshot::decode(&snapshot).err(),
+    ] {
         assert!(format!("{error:?}").contains(&expected), "{error:?}");
     }
 }

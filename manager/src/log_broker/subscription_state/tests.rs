@@ -16,7 +16,10 @@ fn node(n: u128, state: NodeState) -> Node {
         meta: Default::default(),
         spec: NodeSpec::default(),
         role: Role::Worker,
-        description: NodeDescription { hostname: format!("host{n}"), ..NodeDescription::default() },
+        description: NodeDescription {
+            hostname: format!("host{n}"),
+            ..NodeDescription::default()
+        },
         status: NodeStatus {
             state,
             message: String::new(),
@@ -57,7 +60,10 @@ fn task(n: u128, on: u128, state: TaskState) -> Task {
 
 /// Creates a subscription in which nodes 1 and 2 are ready and run one task each.
 fn two_nodes(target: LogTarget, follow: bool, now: Instant) -> SubscriptionState {
-    let options = LogOptions { follow, ..LogOptions::default() };
+    let options = LogOptions {
+        follow,
+        ..LogOptions::default()
+    };
     let mut state = SubscriptionState::new(target, &options, Timestamp(100), now);
     state.set_nodes([node(1, NodeState::Ready), node(2, NodeState::Ready)].iter(), now);
     state.update_task(&task(1, 1, TaskState::Running), now);
@@ -74,13 +80,24 @@ fn id(n: u128) -> NodeId {
 }
 
 fn request(n: u128) -> SubscriptionAction {
-    SubscriptionAction::Request { node: id(n), resume: None }
+    SubscriptionAction::Request {
+        node: id(n),
+        resume: None,
+    }
 }
 
 fn text(actions: &[SubscriptionAction]) -> Vec<&str> {
     let text = |action: &'_ SubscriptionAction| matches!(action, SubscriptionAction::Warn { .. });
     let warnings = actions.iter().filter(|action| text(action));
-    warnings.map(|action| if let SubscriptionAction::Warn { text, .. } = action { text.as_str() } else { "" }).collect()
+    warnings
+        .map(|action| {
+            if let SubscriptionAction::Warn { text, .. } = action {
+                text.as_str()
+            } else {
+                ""
+            }
+        })
+        .collect()
 }
 
 #[test]
@@ -94,7 +111,11 @@ fn requests_logs_until_each_node_publishes_and_ends_when_all_are_done() {
         "a node may publish only once, and only if requested"
     );
     assert_eq!(state.next_wake(now), now + LOG_REQUEST_RETRY);
-    assert_eq!(state.step(now + LOG_REQUEST_RETRY), [request(2)], "the first request may have been lost");
+    assert_eq!(
+        state.step(now + LOG_REQUEST_RETRY),
+        [request(2)],
+        "the first request may have been lost"
+    );
     assert!(state.begin_publication(id(2)));
     state.end_publication(id(1), true, now);
     assert_eq!(state.step(now + SECOND), []);
@@ -122,13 +143,19 @@ fn warns_once_for_each_down_removed_or_unresponsive_node() {
         text(&actions),
         [
             format!("{INCOMPLETE} logs on node host2 ({}) are missing: it is down\n", id(2)),
-            format!("{INCOMPLETE} logs on node {} are missing: it is no longer in the swarm\n", id(3)),
+            format!(
+                "{INCOMPLETE} logs on node {} are missing: it is no longer in the swarm\n",
+                id(3)
+            ),
         ]
     );
     let actions = state.step(now + LOG_NODE_TIMEOUT);
     assert_eq!(
         text(&actions),
-        [format!("{INCOMPLETE} logs on node host1 ({}) are missing: it is not responding\n", id(1))]
+        [format!(
+            "{INCOMPLETE} logs on node host1 ({}) are missing: it is not responding\n",
+            id(1)
+        )]
     );
     assert_eq!(actions.last(), Some(&SubscriptionAction::End));
     assert!(state.is_incomplete());
@@ -153,20 +180,35 @@ fn interrupted_publication_resumes_after_its_last_line() {
     assert!(state.begin_publication(id(1)) && state.begin_publication(id(2)));
     state.record_line(id(1), TaskId::from_random(1), Timestamp(170), now);
     state.end_publication(id(1), false, now);
-    let resume =
-        LogResume { started_at: Timestamp(100), after: BTreeMap::from([(TaskId::from_random(1), Timestamp(169))]) };
-    assert_eq!(state.step(now), [SubscriptionAction::Request { node: id(1), resume: Some(resume) }]);
+    let resume = LogResume {
+        started_at: Timestamp(100),
+        after: BTreeMap::from([(TaskId::from_random(1), Timestamp(169))]),
+    };
+    assert_eq!(
+        state.step(now),
+        [SubscriptionAction::Request {
+            node: id(1),
+            resume: Some(resume)
+        }]
+    );
     for _ in 1..LOG_ATTEMPTS {
         assert!(state.begin_publication(id(1)));
         state.end_publication(id(1), false, now);
     }
-    assert!(text(&state.step(now))[0].contains("host1"), "repeated failures should produce a warning");
+    assert!(
+        text(&state.step(now))[0].contains("host1"),
+        "repeated failures should produce a warning"
+    );
     let later = now + LOG_NODE_RETRY;
     assert_eq!(text(&state.step(later)), [""; 0], "the warning is not repeated");
     assert!(state.begin_publication(id(1)), "the node is retried");
     assert!(!state.is_incomplete());
     let is_new = [170, 170, 171].map(|time| state.record_line(id(1), TaskId::from_random(1), Timestamp(time), later));
-    assert_eq!(is_new, [false, true, true], "lines that share a time are neither lost nor repeated");
+    assert_eq!(
+        is_new,
+        [false, true, true],
+        "lines that share a time are neither lost nor repeated"
+    );
     state.record_gap();
     assert!(state.is_incomplete());
 }
@@ -175,12 +217,23 @@ fn interrupted_publication_resumes_after_its_last_line() {
 fn following_requests_logs_from_new_and_returning_nodes() {
     let now = Instant::now();
     let mut state = two_nodes(service(), true, now);
-    state.set_nodes([node(1, NodeState::Ready), node(2, NodeState::Down), node(3, NodeState::Ready)].iter(), now);
+    state.set_nodes(
+        [
+            node(1, NodeState::Ready),
+            node(2, NodeState::Down),
+            node(3, NodeState::Ready),
+        ]
+        .iter(),
+        now,
+    );
     let actions = state.step(now);
     assert_eq!((&actions[0], text(&actions).len()), (&request(1), 1));
     let fresh = |n| SubscriptionAction::Request {
         node: id(n),
-        resume: Some(LogResume { started_at: Timestamp(100), after: BTreeMap::new() }),
+        resume: Some(LogResume {
+            started_at: Timestamp(100),
+            after: BTreeMap::new(),
+        }),
     };
     state.update_task(&task(3, 3, TaskState::Assigned), now);
     assert_eq!(state.step(now), [fresh(3)], "all lines of a new task are requested");
@@ -207,14 +260,21 @@ fn following_ends_with_the_service_after_its_last_lines() {
 #[test]
 fn following_a_task_ends_with_its_publication() {
     let now = Instant::now();
-    let options = LogOptions { follow: true, ..LogOptions::default() };
+    let options = LogOptions {
+        follow: true,
+        ..LogOptions::default()
+    };
     let mut state = SubscriptionState::new(LogTarget::Task(TaskId::from_random(1)), &options, Timestamp(0), now);
     state.set_nodes([node(1, NodeState::Ready)].iter(), now);
     state.update_task(&task(1, 1, TaskState::Running), now);
     assert_eq!(state.step(now), [request(1)]);
     assert!(state.begin_publication(id(1)));
     state.end_publication(id(1), true, now);
-    assert_eq!(state.step(now), [], "the managers do not know yet that the task has ended");
+    assert_eq!(
+        state.step(now),
+        [],
+        "the managers do not know yet that the task has ended"
+    );
     state.update_task(&task(1, 1, TaskState::Failed), now);
     assert_eq!(state.step(now), [SubscriptionAction::End]);
 }
@@ -222,7 +282,11 @@ fn following_a_task_ends_with_its_publication() {
 #[test]
 fn following_a_finished_task_waits_for_a_silent_search() {
     let now = Instant::now();
-    let options = LogOptions { follow: true, ordered: true, ..LogOptions::default() };
+    let options = LogOptions {
+        follow: true,
+        ordered: true,
+        ..LogOptions::default()
+    };
     let mut state = SubscriptionState::new(LogTarget::Task(TaskId::from_random(1)), &options, Timestamp(0), now);
     let mut host = node(1, NodeState::Ready);
     host.description.format_version = FormatVersion::V14;

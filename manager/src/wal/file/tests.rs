@@ -13,11 +13,18 @@ fn key() -> DataKey {
 }
 
 fn entry(index: u64, term: u64) -> LogEntry {
-    LogEntry { index, term, bytes: Bytes::from(format!("entry {index} of term {term}")) }
+    LogEntry {
+        index,
+        term,
+        bytes: Bytes::from(format!("entry {index} of term {term}")),
+    }
 }
 
 fn entries(indexes: std::ops::RangeInclusive<u64>, term: u64) -> Persist {
-    Persist { entries: indexes.map(|index| entry(index, term)).collect(), ..Persist::default() }
+    Persist {
+        entries: indexes.map(|index| entry(index, term)).collect(),
+        ..Persist::default()
+    }
 }
 
 fn save(log: &mut FileLog, snapshot: &SnapshotRecord) {
@@ -27,11 +34,19 @@ fn save(log: &mut FileLog, snapshot: &SnapshotRecord) {
 }
 
 fn snapshot(index: u64, term: u64) -> SnapshotRecord {
-    SnapshotRecord { index, term, bytes: Bytes::from(format!("state at {index}")) }
+    SnapshotRecord {
+        index,
+        term,
+        bytes: Bytes::from(format!("state at {index}")),
+    }
 }
 
 fn hard_state(text: &'static str, must_sync: bool) -> Persist {
-    Persist { hard_state: Some(Bytes::from(text)), must_sync, ..Persist::default() }
+    Persist {
+        hard_state: Some(Bytes::from(text)),
+        must_sync,
+        ..Persist::default()
+    }
 }
 
 /// Opens the log, retrying while it is locked. A child process of another test holds this process's locks between fork
@@ -68,7 +83,11 @@ fn reads_what_it_wrote() {
     let directory = TempDir::new().unwrap();
     let (mut log, contents) = open(directory.path());
     assert_eq!(contents, Restored::default());
-    log.append(Persist { hard_state: Some(Bytes::from_static(b"one")), ..entries(1..=3, 1) }).unwrap();
+    log.append(Persist {
+        hard_state: Some(Bytes::from_static(b"one")),
+        ..entries(1..=3, 1)
+    })
+    .unwrap();
     log.append(entries(4..=5, 1)).unwrap();
     log.append(entries(5..=6, 2)).unwrap();
     drop(log);
@@ -99,7 +118,10 @@ fn rejects_gaps() {
     let directory = TempDir::new().unwrap();
     let (mut log, _) = open(directory.path());
     log.append(entries(1..=2, 1)).unwrap();
-    assert!(matches!(log.append(entries(4..=4, 1)), Err(LogError::Order { expected: 3, found: 4 })));
+    assert!(matches!(
+        log.append(entries(4..=4, 1)),
+        Err(LogError::Order { expected: 3, found: 4 })
+    ));
     assert!(matches!(log.append(entries(3..=3, 1)), Err(LogError::Closed)));
 }
 
@@ -107,7 +129,10 @@ fn rejects_gaps() {
 fn is_locked_while_open() {
     let directory = TempDir::new().unwrap();
     let _log = open(directory.path());
-    assert!(matches!(FileLog::open(directory.path(), key()), Err(LogError::Locked { .. })));
+    assert!(matches!(
+        FileLog::open(directory.path(), key()),
+        Err(LogError::Locked { .. })
+    ));
 }
 
 #[test]
@@ -116,7 +141,10 @@ fn distinguishes_a_wrong_key_from_corruption() {
     let (mut log, _) = open(directory.path());
     log.append(entries(1..=2, 1)).unwrap();
     drop(log);
-    assert!(matches!(FileLog::open(directory.path(), DataKey([8; 32])), Err(LogError::Key { .. })));
+    assert!(matches!(
+        FileLog::open(directory.path(), DataKey([8; 32])),
+        Err(LogError::Key { .. })
+    ));
     assert_eq!(indexes(&open(directory.path()).1).len(), 2);
 }
 
@@ -127,7 +155,11 @@ fn rekey_survives_a_crash_after_any_file() {
     log.append(entries(1..=4, 1)).unwrap();
     save(&mut log, &snapshot(2, 1));
     log.start_segment(None).unwrap();
-    log.append(Persist { hard_state: Some(Bytes::from_static(b"one")), ..entries(5..=6, 1) }).unwrap();
+    log.append(Persist {
+        hard_state: Some(Bytes::from_static(b"one")),
+        ..entries(5..=6, 1)
+    })
+    .unwrap();
     let before = copy(directory.path());
     let new = DataKey([8; 32]);
     log.rekey(&new).unwrap();
@@ -138,10 +170,18 @@ fn rekey_survives_a_crash_after_any_file() {
     assert_eq!(indexes(&whole).len(), 7);
     assert!(matches!(FileLog::open(after.path(), key()), Err(LogError::Key { .. })));
     // A crash leaves some files unchanged. The two keys together open any mixture, and the rekey can be repeated.
-    let old: Vec<PathBuf> = fs::read_dir(before.path()).unwrap().map(|item| item.unwrap().path()).collect();
+    let old: Vec<PathBuf> = fs::read_dir(before.path())
+        .unwrap()
+        .map(|item| item.unwrap().path())
+        .collect();
     for mask in 0..1 << old.len() {
         let mixed = copy(after.path());
-        for path in old.iter().enumerate().filter(|(position, _)| mask >> position & 1 == 1).map(|(_, path)| path) {
+        for path in old
+            .iter()
+            .enumerate()
+            .filter(|(position, _)| mask >> position & 1 == 1)
+            .map(|(_, path)| path)
+        {
             fs::copy(path, mixed.path().join(path.file_name().unwrap())).unwrap();
         }
         let (mut log, contents) = FileLog::open(mixed.path(), DataKeys::from(key()).with_current(new.clone())).unwrap();
@@ -173,21 +213,36 @@ fn recovers_after_truncation_at_any_byte() {
     let (mut log, _) = open(directory.path());
     log.append(entries(1..=2, 1)).unwrap();
     let before = log.current.as_ref().unwrap().len();
-    log.append(Persist { hard_state: Some(Bytes::from_static(b"h")), ..entries(3..=4, 1) }).unwrap();
+    log.append(Persist {
+        hard_state: Some(Bytes::from_static(b"h")),
+        ..entries(3..=4, 1)
+    })
+    .unwrap();
     let after = log.current.as_ref().unwrap().len();
     let name = last_segment(directory.path());
     for end in before..=after {
         for padding in [0, 100] {
             let crashed = copy(directory.path());
-            let file = File::options().write(true).open(crashed.path().join(name.file_name().unwrap())).unwrap();
+            let file = File::options()
+                .write(true)
+                .open(crashed.path().join(name.file_name().unwrap()))
+                .unwrap();
             file.set_len(end).unwrap();
             file.set_len(end + padding).unwrap();
             let (mut log, contents) = open(crashed.path());
-            assert_eq!(contents.entries.len(), if end == after { 4 } else { 2 }, "truncated at byte {end}");
+            assert_eq!(
+                contents.entries.len(),
+                if end == after { 4 } else { 2 },
+                "truncated at byte {end}"
+            );
             let next = contents.entries.len() as u64 + 1;
             log.append(entries(next..=next + 1, 2)).unwrap();
             drop(log);
-            assert_eq!(open(crashed.path()).1.entries.len() as u64, next + 1, "truncated at byte {end}");
+            assert_eq!(
+                open(crashed.path()).1.entries.len() as u64,
+                next + 1,
+                "truncated at byte {end}"
+            );
         }
     }
 }
@@ -204,7 +259,10 @@ fn rejects_corruption_followed_by_valid_records() {
     let mut bytes = fs::read(&path).unwrap();
     bytes[usize::try_from(damaged).unwrap()] ^= 1;
     fs::write(&path, bytes).unwrap();
-    assert!(matches!(FileLog::open(directory.path(), key()), Err(LogError::Corrupt { .. })));
+    assert!(matches!(
+        FileLog::open(directory.path(), key()),
+        Err(LogError::Corrupt { .. })
+    ));
 }
 
 #[test]
@@ -219,7 +277,13 @@ fn keeps_a_copy_of_a_damaged_last_frame_but_not_of_preallocated_space() {
     let path = last_segment(directory.path());
     let intact = copy(directory.path());
     open(intact.path());
-    assert!(!intact.path().join(path.file_name().unwrap()).with_extension("dropped").exists());
+    assert!(
+        !intact
+            .path()
+            .join(path.file_name().unwrap())
+            .with_extension("dropped")
+            .exists()
+    );
 
     let mut bytes = fs::read(&path).unwrap();
     bytes[end - 1] = if bytes[end - 1] == 1 { 3 } else { bytes[end - 1] ^ 1 };
@@ -243,7 +307,10 @@ fn keeps_files_of_a_newer_version_and_asks_for_an_upgrade() {
         bytes[7] += 1;
         fs::write(&path, &bytes).unwrap();
         let message = FileLog::open(newer.path(), key()).unwrap_err().to_string();
-        assert!(message.contains(path.to_str().unwrap()) && message.contains("upgrade"), "{message}");
+        assert!(
+            message.contains(path.to_str().unwrap()) && message.contains("upgrade"),
+            "{message}"
+        );
         assert_eq!(fs::read(&path).unwrap(), bytes);
     }
 }
@@ -253,7 +320,11 @@ fn resets_after_a_snapshot_from_the_leader() {
     let directory = TempDir::new().unwrap();
     let (mut log, _) = open(directory.path());
     log.append(entries(1..=9, 1)).unwrap();
-    log.append(Persist { snapshot: Some(snapshot(5, 2)), ..Persist::default() }).unwrap();
+    log.append(Persist {
+        snapshot: Some(snapshot(5, 2)),
+        ..Persist::default()
+    })
+    .unwrap();
     log.append(entries(6..=7, 2)).unwrap();
     drop(log);
     let (_, contents) = open(directory.path());
@@ -301,11 +372,23 @@ fn compaction_deletes_whole_segments_covered_by_a_snapshot() {
     let (mut log, _) = open(directory.path());
     let large = Bytes::from(vec![1; 3 << 20]);
     for index in 1..=9 {
-        let entries = vec![LogEntry { index, term: 1, bytes: large.clone() }];
-        log.append(Persist { entries, hard_state: Some(Bytes::from_static(b"h")), ..Persist::default() }).unwrap();
+        let entries = vec![LogEntry {
+            index,
+            term: 1,
+            bytes: large.clone(),
+        }];
+        log.append(Persist {
+            entries,
+            hard_state: Some(Bytes::from_static(b"h")),
+            ..Persist::default()
+        })
+        .unwrap();
     }
     assert_eq!(list(directory.path()).unwrap().segments.len(), 4);
-    assert!(matches!(log.delete_segments(7), Err(LogError::Order { expected: 0, found: 7 })));
+    assert!(matches!(
+        log.delete_segments(7),
+        Err(LogError::Order { expected: 0, found: 7 })
+    ));
     save(&mut log, &snapshot(8, 1));
     log.compact(7).unwrap();
     assert_eq!(list(directory.path()).unwrap().segments.len(), 2);
@@ -324,7 +407,11 @@ fn appends_continue_while_a_snapshot_is_written() {
     log.append(entries(1..=5, 1)).unwrap();
     let mut slow = log.begin_snapshot(3).unwrap();
     // The leader's snapshot replaces the log before the local one finishes, and makes older ones obsolete.
-    log.append(Persist { snapshot: Some(snapshot(9, 2)), ..Persist::default() }).unwrap();
+    log.append(Persist {
+        snapshot: Some(snapshot(9, 2)),
+        ..Persist::default()
+    })
+    .unwrap();
     slow.write(snapshot(3, 1)).unwrap();
     log.append(entries(10..=11, 2)).unwrap();
     log.commit_snapshot(slow, 0).unwrap();
@@ -345,7 +432,11 @@ fn snapshot_reuses_the_retired_file() {
     log.append(entries(1..=9, 1)).unwrap();
     // Alternate long and short snapshots to check that no old data remains.
     for (index, bytes) in [(1, 3_000_000), (2, 10), (3, 2_000_000), (4, 1_000), (5, 2)] {
-        let next = SnapshotRecord { index, term: 1, bytes: vec![index as u8; bytes].into() };
+        let next = SnapshotRecord {
+            index,
+            term: 1,
+            bytes: vec![index as u8; bytes].into(),
+        };
         save(&mut log, &next);
         let file_size = fs::metadata(snapshot_path(directory.path(), index)).unwrap().len();
         assert!(file_size < bytes as u64 + 200, "{file_size} bytes for {bytes}");
@@ -354,17 +445,27 @@ fn snapshot_reuses_the_retired_file() {
     }
     assert!(directory.path().join("former-snapshot").exists());
     log.rekey(&DataKey([8; 32])).unwrap();
-    assert!(!directory.path().join("former-snapshot").exists(), "data encrypted with the previous key should be gone");
+    assert!(
+        !directory.path().join("former-snapshot").exists(),
+        "data encrypted with the previous key should be gone"
+    );
 }
 
 #[test]
 fn rejects_a_log_with_a_missing_snapshot() {
     let directory = TempDir::new().unwrap();
     let (mut log, _) = open(directory.path());
-    log.append(Persist { snapshot: Some(snapshot(5, 2)), ..entries(6..=6, 2) }).unwrap();
+    log.append(Persist {
+        snapshot: Some(snapshot(5, 2)),
+        ..entries(6..=6, 2)
+    })
+    .unwrap();
     drop(log);
     fs::remove_file(snapshot_path(directory.path(), 5)).unwrap();
-    assert!(matches!(FileLog::open(directory.path(), key()), Err(LogError::Corrupt { .. })));
+    assert!(matches!(
+        FileLog::open(directory.path(), key()),
+        Err(LogError::Corrupt { .. })
+    ));
 }
 
 /// A small tmpfs that is unmounted on drop.
@@ -373,8 +474,10 @@ struct SmallDisk(TempDir);
 impl SmallDisk {
     fn mount() -> Self {
         let directory = TempDir::new().unwrap();
-        let status =
-            Command::new("mount").args(["-t", "tmpfs", "-o", "size=1m", "tmpfs"]).arg(directory.path()).status();
+        let status = Command::new("mount")
+            .args(["-t", "tmpfs", "-o", "size=1m", "tmpfs"])
+            .arg(directory.path())
+            .status();
         assert!(status.unwrap().success());
         Self(directory)
     }
@@ -392,8 +495,15 @@ fn reports_a_full_disk_and_loses_nothing() {
     let (mut log, _) = open(disk.0.path());
     let mut written = 0;
     let error = loop {
-        let entries = vec![LogEntry { index: written + 1, term: 1, bytes: Bytes::from(vec![1; 50_000]) }];
-        match log.append(Persist { entries, ..Persist::default() }) {
+        let entries = vec![LogEntry {
+            index: written + 1,
+            term: 1,
+            bytes: Bytes::from(vec![1; 50_000]),
+        }];
+        match log.append(Persist {
+            entries,
+            ..Persist::default()
+        }) {
             Ok(()) => written += 1,
             Err(error) => break error,
         }

@@ -24,26 +24,50 @@ async fn measures_changes_until_a_hundred_hosts_show_them() {
     for number in 0..CHANGES {
         let spec = Box::new(published(&format!("web{number}")));
         let (created, _) = handle.call(ControlRequest::CreateService { spec }).await.unwrap();
-        let ControlReply::ServiceCreated { service, .. } = created else { panic!("{created:?}") };
-        fleet.until("every node to route to the service", |totals| totals.routing == HOSTS).await;
+        let ControlReply::ServiceCreated { service, .. } = created else {
+            panic!("{created:?}")
+        };
+        fleet
+            .until("every node to route to the service", |totals| totals.routing == HOSTS)
+            .await;
         let mut changes = handle.subscribe_changes();
         let committed = async {
             let is_removal = |change: &Change| matches!(change, Change::Service(service) if service.after.is_none());
-            while !with_deadline("the removal", changes.recv()).await.unwrap().changes.iter().any(is_removal) {}
+            while !with_deadline("the removal", changes.recv())
+                .await
+                .unwrap()
+                .changes
+                .iter()
+                .any(is_removal)
+            {}
             Instant::now()
         };
         let removal = async {
-            let removed = handle.call(ControlRequest::RemoveService { reference: service.to_string() }).await.unwrap();
+            let removed = handle
+                .call(ControlRequest::RemoveService {
+                    reference: service.to_string(),
+                })
+                .await
+                .unwrap();
             let has_no_warnings =
                 matches!(&removed.0, ControlReply::ServiceRemoved { warnings } if warnings.is_empty());
             assert!(has_no_warnings, "{removed:?}");
             Instant::now()
         };
         let (committed, acknowledged) = tokio::join!(committed, removal);
-        assert_eq!(fleet.totals().routing, 0, "the reply came before every node had acknowledged the change");
+        assert_eq!(
+            fleet.totals().routing,
+            0,
+            "the reply came before every node had acknowledged the change"
+        );
         times.push(acknowledged.duration_since(committed));
     }
-    row("change committed -> acknowledged by 100 hosts, median of 50", "ms", millis(percentile(&mut times, 50)), "");
+    row(
+        "change committed -> acknowledged by 100 hosts, median of 50",
+        "ms",
+        millis(percentile(&mut times, 50)),
+        "",
+    );
     row(
         "change committed -> acknowledged by 100 hosts, worst of 50",
         "ms",

@@ -23,18 +23,31 @@ async fn joins_fake_workers_until_input_ends() {
     let client = anonymous_tls(&setting("SHOAL_BENCH_ROOT_CA"));
     let size: usize = setting("SHOAL_BENCH_WORKERS").parse().unwrap();
 
-    let admitted = stream::iter(0..size).map(|_| admit(&client, &manager, &token)).buffer_unordered(ADMITTED_AT_ONCE);
-    let nodes: Vec<_> =
-        admitted.enumerate().map(|(index, admitted)| (description(index + 1), admitted.unwrap().1)).collect().await;
+    let admitted = stream::iter(0..size)
+        .map(|_| admit(&client, &manager, &token))
+        .buffer_unordered(ADMITTED_AT_ONCE);
+    let nodes: Vec<_> = admitted
+        .enumerate()
+        .map(|(index, admitted)| (description(index + 1), admitted.unwrap().1))
+        .collect()
+        .await;
     let fleet = FakeWorkers::connect(nodes, Arc::from([manager])).await;
     fleet.set_target_state(TaskState::Running);
     println!("{size} workers have joined");
 
-    let read_line = async || tokio::task::spawn_blocking(|| io::stdin().read_line(&mut String::new())).await.unwrap();
+    let read_line = async || {
+        tokio::task::spawn_blocking(|| io::stdin().read_line(&mut String::new()))
+            .await
+            .unwrap()
+    };
     read_line().await.unwrap();
     let sessions = fleet.totals().sessions;
     read_line().await.unwrap();
-    assert_eq!(fleet.totals().sessions, sessions, "a worker lost its session during the measurements");
+    assert_eq!(
+        fleet.totals().sessions,
+        sessions,
+        "a worker lost its session during the measurements"
+    );
 }
 
 /// Describes a machine with 4, 8 or 16 CPUs and 4 GiB of memory for each.
@@ -42,8 +55,14 @@ fn description(number: usize) -> NodeDescription {
     let cpus = 4 << (number % 3);
     NodeDescription {
         hostname: format!("worker-{number:04}"),
-        platform: Platform { architecture: env::consts::ARCH.to_owned(), os: env::consts::OS.to_owned() },
-        resources: ResourceReservations { nano_cpus: cpus * 1_000_000_000, memory_bytes: cpus * (4 << 30) },
+        platform: Platform {
+            architecture: env::consts::ARCH.to_owned(),
+            os: env::consts::OS.to_owned(),
+        },
+        resources: ResourceReservations {
+            nano_cpus: cpus * 1_000_000_000,
+            memory_bytes: cpus * (4 << 30),
+        },
         engine_version: env!("CARGO_PKG_VERSION").to_owned(),
         format_version: FormatVersion::CURRENT,
         ..NodeDescription::default()

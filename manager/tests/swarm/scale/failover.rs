@@ -21,9 +21,18 @@ async fn measures_leader_failover() {
     let mut hosts = swarm.three_managers().await;
     let mut fleet = FakeWorkers::start(&swarm, &hosts, WORKERS).await;
     fleet.set_target_state(TaskState::Running);
-    let spec = ServiceSpec { mode: ServiceMode::Replicated { replicas: TASKS }, ..service("many") };
-    hosts[0].handle().call(ControlRequest::CreateService { spec: Box::new(spec) }).await.unwrap();
-    let mut before = fleet.until("all tasks to be assigned", |totals| totals.started == TASKS).await;
+    let spec = ServiceSpec {
+        mode: ServiceMode::Replicated { replicas: TASKS },
+        ..service("many")
+    };
+    hosts[0]
+        .handle()
+        .call(ControlRequest::CreateService { spec: Box::new(spec) })
+        .await
+        .unwrap();
+    let mut before = fleet
+        .until("all tasks to be assigned", |totals| totals.started == TASKS)
+        .await;
     let (mut elections, mut reconnects) = (Vec::new(), Vec::new());
     for _ in 0..FAILOVERS {
         let (leader, followers) = leader_of(&hosts);
@@ -32,25 +41,44 @@ async fn measures_leader_failover() {
         let (elected, ()) = tokio::join!(next_leader(others), hosts[leader].kill());
         elections.push(elected.duration_since(killed_at));
         let all_back = |totals: &_| is_back(totals, before.sessions);
-        let now = fleet.until("every worker's session with the next leader", all_back).await;
+        let now = fleet
+            .until("every worker's session with the next leader", all_back)
+            .await;
         reconnects.push(killed_at.elapsed());
         assert_eq!((now.started, now.stopped), (TASKS, 0), "no worker restarts a task");
         before = now;
         hosts[leader].start(&swarm).await;
         for host in &hosts {
             let has_leader = |status: &LocalStatus| status.members.iter().any(|member| member.is_leader);
-            with_deadline("the managers to agree", host.handle().wait_for_status(has_leader)).await.unwrap();
+            with_deadline("the managers to agree", host.handle().wait_for_status(has_leader))
+                .await
+                .unwrap();
         }
     }
-    row("leader lost -> new leader elected, median of 50", "ms", millis(percentile(&mut elections, 50)), "");
+    row(
+        "leader lost -> new leader elected, median of 50",
+        "ms",
+        millis(percentile(&mut elections, 50)),
+        "",
+    );
     row(
         "leader lost -> new leader elected, 99th percentile of 50",
         "ms",
         millis(percentile(&mut elections, 99)),
         "at most 700",
     );
-    row("leader lost -> 1,000 workers reconnected, median of 50", "ms", millis(percentile(&mut reconnects, 50)), "");
-    row("leader lost -> 1,000 workers reconnected, worst of 50", "ms", millis(percentile(&mut reconnects, 100)), "");
+    row(
+        "leader lost -> 1,000 workers reconnected, median of 50",
+        "ms",
+        millis(percentile(&mut reconnects, 50)),
+        "",
+    );
+    row(
+        "leader lost -> 1,000 workers reconnected, worst of 50",
+        "ms",
+        millis(percentile(&mut reconnects, 100)),
+        "",
+    );
 }
 
 fn is_back(totals: &super::fake_workers::WorkerTotals, before: usize) -> bool {
@@ -61,8 +89,15 @@ fn is_back(totals: &super::fake_workers::WorkerTotals, before: usize) -> bool {
 async fn next_leader(others: Vec<ManagerHandle>) -> Instant {
     let elections = others.iter().map(|other| {
         let mut leadership = other.leadership();
-        Box::pin(async move { leadership.wait_for(|it| matches!(it, Leadership::Leader)).await.map(drop) })
+        Box::pin(async move {
+            leadership
+                .wait_for(|it| matches!(it, Leadership::Leader))
+                .await
+                .map(drop)
+        })
     });
-    with_deadline("another leader", futures_util::future::select_ok(elections)).await.unwrap();
+    with_deadline("another leader", futures_util::future::select_ok(elections))
+        .await
+        .unwrap();
     Instant::now()
 }

@@ -65,11 +65,21 @@ impl FakeWorkers {
     pub(super) async fn start(swarm: &Swarm, hosts: &[Host], size: usize) -> Self {
         let leader = &hosts[leader_of(hosts).0].address;
         let admitted = stream::iter(hosts.len()..size).map(|_| swarm.admit(leader, &swarm.tokens.worker));
-        let mut credentials: Vec<NodeTls> =
-            admitted.buffer_unordered(ADMITTED_AT_ONCE).map(|admitted| admitted.unwrap().1).collect().await;
+        let mut credentials: Vec<NodeTls> = admitted
+            .buffer_unordered(ADMITTED_AT_ONCE)
+            .map(|admitted| admitted.unwrap().1)
+            .collect()
+            .await;
         credentials.extend(hosts.iter().map(|host| host.tls.clone()));
         let managers: Arc<[String]> = hosts.iter().map(|host| host.address.clone()).collect();
-        Self::connect(credentials.into_iter().map(|tls| (Worker::description(), tls)).collect(), managers).await
+        Self::connect(
+            credentials
+                .into_iter()
+                .map(|tls| (Worker::description(), tls))
+                .collect(),
+            managers,
+        )
+        .await
     }
 
     /// Starts workers that already have certificates, and waits until each has a session.
@@ -78,7 +88,11 @@ impl FakeWorkers {
         let (totals, totals_receiver) = watch::channel(WorkerTotals::default());
         let (target_sender, target_receiver) = watch::channel(TaskState::Assigned);
         let totals = Arc::new(totals);
-        let runtime = Builder::new_multi_thread().thread_name("fleet").enable_all().build().unwrap();
+        let runtime = Builder::new_multi_thread()
+            .thread_name("fleet")
+            .enable_all()
+            .build()
+            .unwrap();
         for (description, tls) in nodes {
             let worker = FakeWorker {
                 description,
@@ -91,13 +105,21 @@ impl FakeWorkers {
             };
             runtime.spawn(worker.run());
         }
-        let mut fleet = Self { totals: totals_receiver, target_state: target_sender, runtime: Some(runtime) };
-        fleet.until("every worker's session", |totals| totals.open_sessions == size).await;
+        let mut fleet = Self {
+            totals: totals_receiver,
+            target_state: target_sender,
+            runtime: Some(runtime),
+        };
+        fleet
+            .until("every worker's session", |totals| totals.open_sessions == size)
+            .await;
         fleet
     }
 
     pub(super) async fn until(&mut self, what: &str, predicate: impl FnMut(&WorkerTotals) -> bool) -> WorkerTotals {
-        let waited = timeout(DEADLINE, self.totals.wait_for(predicate)).await.map(|totals| *totals.unwrap());
+        let waited = timeout(DEADLINE, self.totals.wait_for(predicate))
+            .await
+            .map(|totals| *totals.unwrap());
         waited.unwrap_or_else(|_| panic!("timed out waiting for {what}: {:?}", self.totals()))
     }
 
@@ -125,7 +147,9 @@ impl FakeWorker {
         let mut pause = PAUSES.0;
         let mut hint = None;
         loop {
-            let address = hint.take().unwrap_or_else(|| self.managers[next_manager % self.managers.len()].clone());
+            let address = hint
+                .take()
+                .unwrap_or_else(|| self.managers[next_manager % self.managers.len()].clone());
             let end = match Worker::open_as(&self.description, &self.tls, &address).await {
                 Ok(worker) => {
                     pause = PAUSES.0;
@@ -133,7 +157,10 @@ impl FakeWorker {
                 }
                 Err(error) => error,
             };
-            hint = end.metadata().get("shoal-leader").map(|leader| leader.to_str().unwrap().to_owned());
+            hint = end
+                .metadata()
+                .get("shoal-leader")
+                .map(|leader| leader.to_str().unwrap().to_owned());
             hint = hint.filter(|leader| !leader.is_empty());
             if hint.is_none() {
                 next_manager += 1;
@@ -194,14 +221,23 @@ impl FakeWorker {
             started += u64::from(known.is_none() && is_wanted);
             if !is_wanted && known != Some(TaskState::Shutdown) {
                 stopped += u64::from(known.is_some());
-                shutdown_reports
-                    .push(TaskReport { task: *id, status: TaskStatus { state: TaskState::Shutdown, ..running() } });
+                shutdown_reports.push(TaskReport {
+                    task: *id,
+                    status: TaskStatus {
+                        state: TaskState::Shutdown,
+                        ..running()
+                    },
+                });
                 self.tasks.insert(*id, TaskState::Shutdown);
             } else if is_wanted {
                 self.tasks.entry(*id).or_insert(TaskState::Assigned);
             }
         }
-        let is_routing = worker.assignments.services.values().any(|service| !service.backends.is_empty());
+        let is_routing = worker
+            .assignments
+            .services
+            .values()
+            .any(|service| !service.backends.is_empty());
         let was_routing = std::mem::replace(&mut self.is_routing, is_routing);
         if (started, stopped, is_routing) != (0, 0, was_routing) {
             self.count(|totals| {
@@ -224,10 +260,17 @@ impl FakeWorker {
         let reports: Vec<TaskReport> = changed
             .map(|(task, known)| {
                 *known = state;
-                TaskReport { task: *task, status: TaskStatus { state, ..running() } }
+                TaskReport {
+                    task: *task,
+                    status: TaskStatus { state, ..running() },
+                }
             })
             .collect();
-        if reports.is_empty() { Ok(()) } else { worker.report(&reports).await }
+        if reports.is_empty() {
+            Ok(())
+        } else {
+            worker.report(&reports).await
+        }
     }
 
     fn count(&self, change: impl FnOnce(&mut WorkerTotals)) {

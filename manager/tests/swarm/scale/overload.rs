@@ -28,23 +28,41 @@ async fn measures_writes_under_overload() {
 
     let name = |_| create(&"x".repeat(64 << 10), 1);
     assert_eq!(
-        measure_writes_during(&handle, "5,000 requests with 64 KiB names", count_accepted(&handle, name)).await,
+        measure_writes_during(
+            &handle,
+            "5,000 requests with 64 KiB names",
+            count_accepted(&handle, name)
+        )
+        .await,
         0
     );
 
     let many = async {
         handle.call(create("many", REPLICAS)).await.unwrap();
         for part in 1..=PARTS {
-            fleet.until("tasks to be assigned", |totals| totals.started >= REPLICAS * part / PARTS).await;
+            fleet
+                .until("tasks to be assigned", |totals| {
+                    totals.started >= REPLICAS * part / PARTS
+                })
+                .await;
         }
         fleet.totals()
     };
     let before = measure_writes_during(&handle, "a service of 100,000 replicas", many).await;
 
     let unschedulable = async {
-        let mut spec = ServiceSpec { mode: ServiceMode::Replicated { replicas: REPLICAS }, ..service("homeless") };
-        spec.task.placement.constraints.push("node.labels.nowhere==true".to_owned());
-        handle.call(ControlRequest::CreateService { spec: Box::new(spec) }).await.unwrap();
+        let mut spec = ServiceSpec {
+            mode: ServiceMode::Replicated { replicas: REPLICAS },
+            ..service("homeless")
+        };
+        spec.task
+            .placement
+            .constraints
+            .push("node.labels.nowhere==true".to_owned());
+        handle
+            .call(ControlRequest::CreateService { spec: Box::new(spec) })
+            .await
+            .unwrap();
         wait_five_seconds().await;
     };
     measure_writes_during(&handle, "100,000 unschedulable replicas", unschedulable).await;
@@ -57,9 +75,18 @@ async fn measures_writes_under_overload() {
     );
 
     let removal = async {
-        handle.call(ControlRequest::RemoveService { reference: "many".to_owned() }).await.unwrap();
+        handle
+            .call(ControlRequest::RemoveService {
+                reference: "many".to_owned(),
+            })
+            .await
+            .unwrap();
         for part in 1..=PARTS {
-            fleet.until("tasks to be stopped", |totals| totals.stopped >= REPLICAS * part / PARTS).await;
+            fleet
+                .until("tasks to be stopped", |totals| {
+                    totals.stopped >= REPLICAS * part / PARTS
+                })
+                .await;
         }
     };
     measure_writes_during(&handle, "the removal of 100,000 replicas", removal).await;
@@ -70,20 +97,31 @@ async fn measures_writes_under_overload() {
             data: vec![7; 500_000].into(),
             ..SecretOrConfigSpec::default()
         };
-        ControlRequest::CreateSecretOrConfig { kind: SecretOrConfigKind::Secret, spec: Box::new(spec) }
+        ControlRequest::CreateSecretOrConfig {
+            kind: SecretOrConfigKind::Secret,
+            spec: Box::new(spec),
+        }
     };
     let secrets = measure_writes_during(&handle, "5,000 secrets of 500 KB", count_accepted(&handle, secret)).await;
     row("5,000 secrets of 500 KB: number accepted", "", secrets as f64, "");
 
-    assert_eq!((leader_of(&hosts).0, fleet.totals().sessions), (leader, before.sessions));
+    assert_eq!(
+        (leader_of(&hosts).0, fleet.totals().sessions),
+        (leader, before.sessions)
+    );
 }
 
 async fn wait_five_seconds() {
-    tokio::time::timeout(Duration::from_secs(5), std::future::pending::<()>()).await.unwrap_err();
+    tokio::time::timeout(Duration::from_secs(5), std::future::pending::<()>())
+        .await
+        .unwrap_err();
 }
 
 fn create(name: &str, replicas: u64) -> ControlRequest {
-    let spec = ServiceSpec { mode: ServiceMode::Replicated { replicas }, ..service(name) };
+    let spec = ServiceSpec {
+        mode: ServiceMode::Replicated { replicas },
+        ..service(name)
+    };
     ControlRequest::CreateService { spec: Box::new(spec) }
 }
 
@@ -105,7 +143,10 @@ async fn measure_writes_during<T>(handle: &ManagerHandle, what: &str, other: imp
     let writes = async {
         while !is_over.get() {
             let started = Instant::now();
-            handle.call(create(&format!("write-{}", rand::random::<u64>()), 0)).await.unwrap();
+            handle
+                .call(create(&format!("write-{}", rand::random::<u64>()), 0))
+                .await
+                .unwrap();
             times.push(started.elapsed());
             ticks.tick().await;
         }
@@ -118,8 +159,18 @@ async fn measure_writes_during<T>(handle: &ManagerHandle, what: &str, other: imp
     let started = Instant::now();
     let ((), outcome) = tokio::join!(writes, other);
     row(&format!("{what}, total time"), "s", started.elapsed().as_secs_f64(), "");
-    for (which, percent) in [("median", 50), ("90th percentile", 90), ("99th percentile", 99), ("maximum", 100)] {
-        row(&format!("write latency with {what}, {which}"), "ms", millis(percentile(&mut times, percent)), "");
+    for (which, percent) in [
+        ("median", 50),
+        ("90th percentile", 90),
+        ("99th percentile", 99),
+        ("maximum", 100),
+    ] {
+        row(
+            &format!("write latency with {what}, {which}"),
+            "ms",
+            millis(percentile(&mut times, percent)),
+            "",
+        );
     }
     outcome
 }

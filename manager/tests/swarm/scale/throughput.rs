@@ -13,7 +13,12 @@ const WORKERS: usize = 1_000;
 const TASKS: u64 = 50_000;
 
 /// The states that a worker reports while it starts a task.
-const STATES: [TaskState; 4] = [TaskState::Accepted, TaskState::Preparing, TaskState::Starting, TaskState::Running];
+const STATES: [TaskState; 4] = [
+    TaskState::Accepted,
+    TaskState::Preparing,
+    TaskState::Starting,
+    TaskState::Running,
+];
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "benchmark: needs an optimized build on an idle machine"]
@@ -24,11 +29,24 @@ async fn measures_tasks_and_statuses() {
     let mut fleet = FakeWorkers::start(&swarm, &hosts, WORKERS).await;
     let mut changes = handle.subscribe_changes();
     let started = Instant::now();
-    let spec = ServiceSpec { mode: ServiceMode::Replicated { replicas: TASKS }, ..service("many") };
-    handle.call(ControlRequest::CreateService { spec: Box::new(spec) }).await.unwrap();
-    fleet.until("all tasks to be assigned", |totals| totals.started == TASKS).await;
+    let spec = ServiceSpec {
+        mode: ServiceMode::Replicated { replicas: TASKS },
+        ..service("many")
+    };
+    handle
+        .call(ControlRequest::CreateService { spec: Box::new(spec) })
+        .await
+        .unwrap();
+    fleet
+        .until("all tasks to be assigned", |totals| totals.started == TASKS)
+        .await;
     let rate = TASKS as f64 / started.elapsed().as_secs_f64();
-    row("tasks created -> dispatched to 1,000 workers", "1/s", rate, "at least 10000");
+    row(
+        "tasks created -> dispatched to 1,000 workers",
+        "1/s",
+        rate,
+        "at least 10000",
+    );
     while changes.try_recv().is_ok() {}
     let started = Instant::now();
     for state in STATES {
@@ -42,6 +60,11 @@ async fn measures_tasks_and_statuses() {
         assert_eq!(seen, TASKS, "each status is committed once");
     }
     let rate = (TASKS * STATES.len() as u64) as f64 / started.elapsed().as_secs_f64();
-    row("task statuses from 1,000 workers -> committed", "1/s", rate, "at least 30000");
+    row(
+        "task statuses from 1,000 workers -> committed",
+        "1/s",
+        rate,
+        "at least 30000",
+    );
     assert_eq!(fleet.totals().stopped, 0, "no task was stopped");
 }

@@ -10,8 +10,13 @@ pub enum BackupAction {
     Backup,
     Verify,
     Cancel,
-    Restore { at: Option<Timestamp>, node: Option<String> },
-    Failover { is_forced: bool },
+    Restore {
+        at: Option<Timestamp>,
+        node: Option<String>,
+    },
+    Failover {
+        is_forced: bool,
+    },
 }
 
 /// A subject is a service or `SERVICE.SLOT`. The empty one is the swarm's state.

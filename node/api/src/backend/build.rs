@@ -77,6 +77,8 @@ pub struct BuildQuery {
 /// Leaves out the arguments and secrets.
 impl fmt::Debug for BuildQuery {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_struct("BuildQuery").field("tags", &self.tags).finish_non_exhaustive()
+        out.debug_struct("BuildQuery")
+            .field("tags", &self.tags)
+            .finish_non_exhaustive()
     }
 }

@@ -46,7 +46,10 @@ pub enum ExecOutput {
     /// A terminal: one raw stream.
     Terminal(ByteReader),
     /// Two pipes, multiplexed in stdcopy frames. A stream that was not requested is `None`.
-    Pipes { stdout: Option<ByteReader>, stderr: Option<ByteReader> },
+    Pipes {
+        stdout: Option<ByteReader>,
+        stderr: Option<ByteReader>,
+    },
 }
 
 /// A source of bytes.
@@ -67,7 +70,9 @@ impl fmt::Debug for ExecStarted {
 
 impl fmt::Debug for ExecStreams {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ExecStreams").field("output", &self.output).finish_non_exhaustive()
+        f.debug_struct("ExecStreams")
+            .field("output", &self.output)
+            .finish_non_exhaustive()
     }
 }
 

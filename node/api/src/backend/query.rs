@@ -117,7 +117,9 @@ impl PullRequest {
 fn name_without_tag(reference: &str) -> &str {
     let name = reference.split_once('@').map_or(reference, |(name, _)| name);
     let last_part = name.rfind('/').map_or(0, |slash| slash + 1);
-    name[last_part..].find(':').map_or(name, |colon| &name[..last_part + colon])
+    name[last_part..]
+        .find(':')
+        .map_or(name, |colon| &name[..last_part + colon])
 }
 
 /// `GET /images/json`.
@@ -198,9 +200,17 @@ mod tests {
     #[test]
     fn builds_reference_from_name_and_tag() {
         let reference = |image: &str, tag: &str| {
-            PullRequest { image: image.into(), tag: tag.into(), ..PullRequest::default() }.reference()
+            PullRequest {
+                image: image.into(),
+                tag: tag.into(),
+                ..PullRequest::default()
+            }
+            .reference()
         };
-        assert_eq!(reference("docker.io/library/alpine", "latest"), "docker.io/library/alpine:latest");
+        assert_eq!(
+            reference("docker.io/library/alpine", "latest"),
+            "docker.io/library/alpine:latest"
+        );
         assert_eq!(reference("10.0.0.1:5000/web", "1"), "10.0.0.1:5000/web:1");
         assert_eq!(reference("10.0.0.1:5000/web:1", "2"), "10.0.0.1:5000/web:2");
         assert_eq!(reference("web:1@sha256:ab", "sha256:cd"), "web@sha256:cd");

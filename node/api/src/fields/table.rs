@@ -38,15 +38,22 @@ pub const CONTAINER_CREATE: Schema = &[
     ("AttachStderr", FOR_CLIENT),
     ("ArgsEscaped", NoEffect("it matters only on Windows")),
     ("HostConfig", Object(HOST_CONFIG)),
-    ("NetworkingConfig", Object(&[("EndpointsConfig", Map(ENDPOINT_SETTINGS))])),
+    (
+        "NetworkingConfig",
+        Object(&[("EndpointsConfig", Map(ENDPOINT_SETTINGS))]),
+    ),
 ];
 
 /// The body of `POST /networks/{id}/connect`.
 pub const NETWORK_CONNECT: Schema = &[("Container", Applied), ("EndpointConfig", Object(ENDPOINT_SETTINGS))];
 
 /// The body of `POST /containers/{id}/update`. The daemon warns about the other resources, which cannot be updated.
-pub const CONTAINER_UPDATE: Schema =
-    &[("CpuCount", Refused), ("CpuPercent", Refused), ("IOMaximumIOps", Refused), ("IOMaximumBandwidth", Refused)];
+pub const CONTAINER_UPDATE: Schema = &[
+    ("CpuCount", Refused),
+    ("CpuPercent", Refused),
+    ("IOMaximumIOps", Refused),
+    ("IOMaximumBandwidth", Refused),
+];
 
 const HOST_CONFIG: Schema = &[
     ("AutoRemove", Applied),
@@ -81,7 +88,10 @@ const HOST_CONFIG: Schema = &[
     ("Tmpfs", Applied),
     ("LogConfig", Object(&[("Type", Applied), ("Config", Applied)])),
     ("PortBindings", Map(&[("HostIp", Applied), ("HostPort", Applied)])),
-    ("RestartPolicy", Object(&[("Name", Applied), ("MaximumRetryCount", Applied)])),
+    (
+        "RestartPolicy",
+        Object(&[("Name", Applied), ("MaximumRetryCount", Applied)]),
+    ),
     ("Ulimits", Object(ULIMIT)),
     ("Annotations", Applied),
     ("BlkioWeight", Applied),
@@ -100,7 +110,14 @@ const HOST_CONFIG: Schema = &[
     ("StorageOpt", Applied),
     ("UTSMode", Applied),
     ("VolumesFrom", Applied),
-    ("Devices", Object(&[("PathOnHost", Applied), ("PathInContainer", Applied), ("CgroupPermissions", Applied)])),
+    (
+        "Devices",
+        Object(&[
+            ("PathOnHost", Applied),
+            ("PathInContainer", Applied),
+            ("CgroupPermissions", Applied),
+        ]),
+    ),
     ("DeviceRequests", Object(DEVICE_REQUEST)),
     ("BlkioWeightDevice", Object(&[("Path", Applied), ("Weight", Applied)])),
     ("BlkioDeviceReadBps", Object(THROTTLE_DEVICE)),
@@ -127,13 +144,25 @@ const HOST_CONFIG: Schema = &[
     ("Mounts", Object(CONTAINER_MOUNT)),
 ];
 
-const DEVICE_REQUEST: Schema =
-    &[("Driver", Applied), ("Count", Applied), ("DeviceIDs", Applied), ("Capabilities", Applied), ("Options", Applied)];
+const DEVICE_REQUEST: Schema = &[
+    ("Driver", Applied),
+    ("Count", Applied),
+    ("DeviceIDs", Applied),
+    ("Capabilities", Applied),
+    ("Options", Applied),
+];
 
 const THROTTLE_DEVICE: Schema = &[("Path", Applied), ("Rate", Applied)];
 
 const ENDPOINT_SETTINGS: Schema = &[
-    ("IPAMConfig", Object(&[("IPv4Address", Applied), ("IPv6Address", Applied), ("LinkLocalIPs", Applied)])),
+    (
+        "IPAMConfig",
+        Object(&[
+            ("IPv4Address", Applied),
+            ("IPv6Address", Applied),
+            ("LinkLocalIPs", Applied),
+        ]),
+    ),
     ("Aliases", Applied),
     ("MacAddress", Applied),
     ("DriverOpts", Applied),
@@ -196,11 +225,18 @@ const BIND_OPTIONS: Schema = &[
     ("NonRecursive", Applied),
     ("CreateMountpoint", Applied),
     ("ReadOnlyNonRecursive", Applied),
-    ("ReadOnlyForceRecursive", NoEffect("read-only binds are recursive by default")),
+    (
+        "ReadOnlyForceRecursive",
+        NoEffect("read-only binds are recursive by default"),
+    ),
 ];
 
-const VOLUME_OPTIONS: Schema =
-    &[("NoCopy", Applied), ("Labels", Applied), ("Subpath", Applied), ("DriverConfig", Object(DRIVER))];
+const VOLUME_OPTIONS: Schema = &[
+    ("NoCopy", Applied),
+    ("Labels", Applied),
+    ("Subpath", Applied),
+    ("DriverConfig", Object(DRIVER)),
+];
 
 /// A `ServiceSpec`: the body of service create and update.
 pub const SERVICE_SPEC: Schema = &[
@@ -217,7 +253,10 @@ pub const SERVICE_SPEC: Schema = &[
 const SERVICE_MODE: Schema = &[
     ("Replicated", Object(&[("Replicas", Applied)])),
     ("Global", Applied),
-    ("ReplicatedJob", Object(&[("MaxConcurrent", Applied), ("TotalCompletions", Applied)])),
+    (
+        "ReplicatedJob",
+        Object(&[("MaxConcurrent", Applied), ("TotalCompletions", Applied)]),
+    ),
     ("GlobalJob", Applied),
 ];
 
@@ -256,27 +295,40 @@ const TASK_SPEC: Schema = &[
 ];
 
 const RESOURCES: Schema = &[
-    ("Limits", Object(&[("NanoCPUs", Applied), ("MemoryBytes", Applied), ("Pids", Applied)])),
+    (
+        "Limits",
+        Object(&[("NanoCPUs", Applied), ("MemoryBytes", Applied), ("Pids", Applied)]),
+    ),
     ("Reservations", Object(RESERVATIONS)),
     ("SwapBytes", Applied),
     ("MemorySwappiness", Applied),
 ];
 
-const RESERVATIONS: Schema =
-    &[("NanoCPUs", Applied), ("MemoryBytes", Applied), ("GenericResources", Object(GENERIC_RESOURCE))];
+const RESERVATIONS: Schema = &[
+    ("NanoCPUs", Applied),
+    ("MemoryBytes", Applied),
+    ("GenericResources", Object(GENERIC_RESOURCE)),
+];
 
 const GENERIC_RESOURCE: Schema = &[
     ("DiscreteResourceSpec", Object(&[("Kind", Applied), ("Value", Applied)])),
     ("NamedResourceSpec", Object(&[("Kind", Applied), ("Value", Applied)])),
 ];
 
-const RESTART_POLICY: Schema =
-    &[("Condition", Applied), ("Delay", Applied), ("MaxAttempts", Applied), ("Window", Applied)];
+const RESTART_POLICY: Schema = &[
+    ("Condition", Applied),
+    ("Delay", Applied),
+    ("MaxAttempts", Applied),
+    ("Window", Applied),
+];
 
 const PLACEMENT: Schema = &[
     ("Constraints", Applied),
     ("MaxReplicas", Applied),
-    ("Preferences", Object(&[("Spread", Object(&[("SpreadDescriptor", Applied)]))])),
+    (
+        "Preferences",
+        Object(&[("Spread", Object(&[("SpreadDescriptor", Applied)]))]),
+    ),
     ("Platforms", Object(&[("Architecture", Applied), ("OS", Applied)])),
 ];
 
@@ -305,14 +357,24 @@ const CONTAINER_SPEC: Schema = &[
     ("Privileges", Object(PRIVILEGES)),
     ("Mounts", Object(SERVICE_MOUNT)),
     ("Healthcheck", Object(HEALTHCHECK)),
-    ("DNSConfig", Object(&[("Nameservers", Applied), ("Search", Applied), ("Options", Applied)])),
-    ("Secrets", Object(&[("File", Object(FILE)), ("SecretID", Applied), ("SecretName", Applied)])),
+    (
+        "DNSConfig",
+        Object(&[("Nameservers", Applied), ("Search", Applied), ("Options", Applied)]),
+    ),
+    (
+        "Secrets",
+        Object(&[("File", Object(FILE)), ("SecretID", Applied), ("SecretName", Applied)]),
+    ),
     ("Configs", Object(CONFIG_REFERENCE)),
     ("Ulimits", Object(ULIMIT)),
 ];
 
-const CONFIG_REFERENCE: Schema =
-    &[("File", Object(FILE)), ("Runtime", Applied), ("ConfigID", Applied), ("ConfigName", Applied)];
+const CONFIG_REFERENCE: Schema = &[
+    ("File", Object(FILE)),
+    ("Runtime", Applied),
+    ("ConfigID", Applied),
+    ("ConfigName", Applied),
+];
 
 const FILE: Schema = &[("Name", Applied), ("UID", Applied), ("GID", Applied), ("Mode", Applied)];
 

@@ -7,7 +7,12 @@ use super::call::Call;
 use super::response::{self, HandlerResult};
 
 pub(super) async fn problems(app: &App, call: &Call) -> HandlerResult {
-    response::json(&app.backend.alerts.problems(call.params.time("since")?, call.params.flag("summary")).await?)
+    response::json(
+        &app.backend
+            .alerts
+            .problems(call.params.time("since")?, call.params.flag("summary"))
+            .await?,
+    )
 }
 
 pub(super) async fn channels(app: &App, _: &Call) -> HandlerResult {
@@ -15,7 +20,10 @@ pub(super) async fn channels(app: &App, _: &Call) -> HandlerResult {
 }
 
 pub(super) async fn add_channel(app: &App, call: &Call) -> HandlerResult {
-    response::json_with(StatusCode::CREATED, &app.backend.alerts.add_channel(call.json()?).await?)
+    response::json_with(
+        StatusCode::CREATED,
+        &app.backend.alerts.add_channel(call.json()?).await?,
+    )
 }
 
 pub(super) async fn remove_channel(app: &App, call: &Call) -> HandlerResult {
@@ -33,7 +41,10 @@ pub(super) async fn silences(app: &App, _: &Call) -> HandlerResult {
 }
 
 pub(super) async fn add_silence(app: &App, call: &Call) -> HandlerResult {
-    response::json_with(StatusCode::CREATED, &app.backend.alerts.add_silence(call.json()?).await?)
+    response::json_with(
+        StatusCode::CREATED,
+        &app.backend.alerts.add_silence(call.json()?).await?,
+    )
 }
 
 pub(super) async fn remove_silence(app: &App, call: &Call) -> HandlerResult {

@@ -61,6 +61,7 @@ impl App {
     fn spawn_boxed<T: Send + 'static>(&self, work: BoxFuture<'static, T>) -> JoinHandle<Option<T>> {
         let abort = self.abort.clone();
         let work = Caller::current().scope(work);
-        self.tasks.spawn(boxed(async move { abort.run_until_cancelled(work).await }))
+        self.tasks
+            .spawn(boxed(async move { abort.run_until_cancelled(work).await }))
     }
 }

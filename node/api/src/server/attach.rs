@@ -44,7 +44,10 @@ pub(super) async fn websocket(app: &App, call: &Call) -> HandlerResult {
     let mut options = AttachOptions::parse(&call.params)?;
     if call.version.before(42) {
         options.query.stdin = true;
-        options.streams = LogStreams { stdout: true, stderr: true };
+        options.streams = LogStreams {
+            stdout: true,
+            stderr: true,
+        };
     }
     // A GET is cancelled when its client disconnects, but attaching can create the container's process.
     match app.spawn(attach(app.clone(), call.object().to_owned(), options)).await {
@@ -72,9 +75,20 @@ impl AttachOptions {
         })?;
         let sends_log = params.flag("logs");
         // Docker sends nothing if both parameters are absent. Clients of earlier Shoal releases expect the stream.
-        let query = AttachQuery { stdin: params.flag("stdin"), stream: params.flag_or("stream", !sends_log) };
-        let streams = LogStreams { stdout: params.flag("stdout"), stderr: params.flag("stderr") };
-        Ok(Self { query, streams, sends_log, detach_keys })
+        let query = AttachQuery {
+            stdin: params.flag("stdin"),
+            stream: params.flag_or("stream", !sends_log),
+        };
+        let streams = LogStreams {
+            stdout: params.flag("stdout"),
+            stderr: params.flag("stderr"),
+        };
+        Ok(Self {
+            query,
+            streams,
+            sends_log,
+            detach_keys,
+        })
     }
 }
 
@@ -88,31 +102,57 @@ async fn attach(app: App, reference: String, options: AttachOptions) -> Result<A
     // The log is opened first, so that a failure leaves nothing behind. It is read only after the attach.
     let mut history = stream::empty().boxed();
     if options.sends_log {
-        let query = LogsQuery { streams: options.streams, ..LogsQuery::default() };
+        let query = LogsQuery {
+            streams: options.streams,
+            ..LogsQuery::default()
+        };
         history = app.backend.containers.container_logs(&reference, query).await?.records;
     }
-    let AttachedContainer { id, tty, running, mut streams } =
-        app.backend.lifecycle.attach_container(&reference, options.query).await?;
+    let AttachedContainer {
+        id,
+        tty,
+        running,
+        mut streams,
+    } = app
+        .backend
+        .lifecycle
+        .attach_container(&reference, options.query)
+        .await?;
     streams.output = select_output(streams.output, options.streams);
     let mut delivery = None;
     if options.query.stream {
         // Later lines arrive on the attached streams.
         let attached_at = OffsetDateTime::now_utc();
         let is_later = move |record: &LogRecord| record.time.0 > attached_at;
-        history = history.take_while(move |record| ready(!record.as_ref().is_ok_and(is_later))).boxed();
+        history = history
+            .take_while(move |record| ready(!record.as_ref().is_ok_and(is_later)))
+            .boxed();
         delivery = Some(app.deliveries.begin(&id));
     }
     let target = Some(AttachTarget::Container(id));
     let detach_keys = tty.then_some(options.detach_keys);
-    let session = Session { target, streams, history, framed: !tty, detach_keys, delivery };
-    Ok(Attachment { session, is_running: running })
+    let session = Session {
+        target,
+        streams,
+        history,
+        framed: !tty,
+        detach_keys,
+        delivery,
+    };
+    Ok(Attachment {
+        session,
+        is_running: running,
+    })
 }
 
 /// Drops the streams that the client has not asked for. A terminal counts as stdout.
 fn select_output(output: ExecOutput, wanted: LogStreams) -> ExecOutput {
     match output {
         ExecOutput::Terminal(terminal) if wanted.stdout => ExecOutput::Terminal(terminal),
-        ExecOutput::Terminal(_) => ExecOutput::Pipes { stdout: None, stderr: None },
+        ExecOutput::Terminal(_) => ExecOutput::Pipes {
+            stdout: None,
+            stderr: None,
+        },
         ExecOutput::Pipes { stdout, stderr } => ExecOutput::Pipes {
             stdout: if wanted.stdout { stdout } else { None },
             stderr: if wanted.stderr { stderr } else { None },

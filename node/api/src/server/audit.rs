@@ -16,8 +16,9 @@ use crate::types::{AuditEntry, AuditResult, ExecCreateRequest, OneOffSpec, decod
 use crate::{ApiError, AuditQuery, Caller};
 
 /// The query parameters that say what a request does, and that hold no credentials.
-const RECORDED_PARAMETERS: [&str; 10] =
-    ["path", "port", "node", "at", "force", "rollback", "signal", "scope", "repo", "tag"];
+const RECORDED_PARAMETERS: [&str; 10] = [
+    "path", "port", "node", "at", "force", "rollback", "signal", "scope", "repo", "tag",
+];
 
 /// The query parameters that name the object of a request whose path does not.
 const OBJECT_PARAMETERS: [&str; 4] = ["name", "fromImage", "t", "container"];
@@ -31,12 +32,18 @@ pub(super) fn note_body(endpoint: &Endpoint, body: &[u8]) {
     match endpoint.path {
         "/containers/{id}/exec" => {
             let exec: ExecCreateRequest = decode(body);
-            note_command(&exec.cmd, &[("Privileged", exec.privileged), ("User", !exec.user.is_empty())]);
+            note_command(
+                &exec.cmd,
+                &[("Privileged", exec.privileged), ("User", !exec.user.is_empty())],
+            );
         }
         "/shoal/services/{id}/run" => {
             let run: OneOffSpec = decode(body);
-            let options =
-                [("Privileged", run.privileged), ("User", !run.user.is_empty()), ("Image", !run.image.is_empty())];
+            let options = [
+                ("Privileged", run.privileged),
+                ("User", !run.user.is_empty()),
+                ("Image", !run.image.is_empty()),
+            ];
             note_command(&run.args, &options);
         }
         // A container's name is in the query.
@@ -57,14 +64,20 @@ struct NamedObject {
 
 /// The handler reports a body that cannot be decoded.
 fn decode<T: DeserializeOwned + Default>(body: &[u8]) -> T {
-    decode_partial(body, UNREADABLE_FIELDS_MAX).map(|(value, _)| value).unwrap_or_default()
+    decode_partial(body, UNREADABLE_FIELDS_MAX)
+        .map(|(value, _)| value)
+        .unwrap_or_default()
 }
 
 /// Notes a command, and the names of those of its `options` that are set.
 fn note_command(command: &[String], options: &[(&str, bool)]) {
     Caller::note(|entry| {
         entry.detail = command.join(" ");
-        entry.fields = options.iter().filter(|(_, is_set)| *is_set).map(|(name, _)| (*name).to_owned()).collect();
+        entry.fields = options
+            .iter()
+            .filter(|(_, is_set)| *is_set)
+            .map(|(name, _)| (*name).to_owned())
+            .collect();
     });
 }
 
@@ -78,12 +91,19 @@ pub(super) struct Outcome<'a> {
 
 impl<'a> Outcome<'a> {
     /// An upload that has begun.
-    pub(super) const STARTED: Self = Self { status: StatusCode::CONTINUE, result: AuditResult::Started, refusal: "" };
+    pub(super) const STARTED: Self = Self {
+        status: StatusCode::CONTINUE,
+        result: AuditResult::Started,
+        refusal: "",
+    };
 
     /// Judges the response that `caller` gets. Status 403 is a refusal, except for an administrator, who lacks no right.
     pub(super) fn of(response: &'a Response, caller: &Caller) -> Self {
         let status = response.status();
-        let denial = response.extensions().get::<ApiError>().and_then(|error| error.message.strip_prefix(DENIED));
+        let denial = response
+            .extensions()
+            .get::<ApiError>()
+            .and_then(|error| error.message.strip_prefix(DENIED));
         let is_forbidden = status == StatusCode::FORBIDDEN && !caller.is_admin();
         let result = if denial.is_some() || is_forbidden {
             AuditResult::Refused
@@ -92,7 +112,11 @@ impl<'a> Outcome<'a> {
         } else {
             AuditResult::Ok
         };
-        Self { status, result, refusal: denial.unwrap_or_default() }
+        Self {
+            status,
+            result,
+            refusal: denial.unwrap_or_default(),
+        }
     }
 
     pub(super) fn is_refusal(&self) -> bool {
@@ -111,7 +135,11 @@ pub(super) fn entry(
     let params = Params::of(uri);
     let mut names = vec![notes.object.as_str(), object];
     names.extend(OBJECT_PARAMETERS.map(|name| params.text(name)));
-    let object = names.into_iter().find(|name| !name.is_empty()).unwrap_or_default().to_owned();
+    let object = names
+        .into_iter()
+        .find(|name| !name.is_empty())
+        .unwrap_or_default()
+        .to_owned();
 
     let mut details = vec![notes.detail];
     for name in RECORDED_PARAMETERS {
@@ -160,12 +188,18 @@ fn query(params: &Params) -> Result<AuditQuery, ApiError> {
 /// Returns the merged logs of all nodes.
 pub(super) async fn of_swarm(app: &App, call: &Call) -> HandlerResult {
     response::json(
-        &app.backend.audit.swarm_entries(query(&call.params)?, call.request.uri().query().unwrap_or_default()).await?,
+        &app.backend
+            .audit
+            .swarm_entries(query(&call.params)?, call.request.uri().query().unwrap_or_default())
+            .await?,
     )
 }
 
 /// Returns this node's log.
 pub(super) async fn of_node(app: &App, call: &Call) -> HandlerResult {
-    let query = AuditQuery { with_copies: call.params.flag("copies"), ..query(&call.params)? };
+    let query = AuditQuery {
+        with_copies: call.params.flag("copies"),
+        ..query(&call.params)?
+    };
     response::json(&app.backend.audit.node_entries(query).await?)
 }

@@ -42,7 +42,14 @@ pub(super) async fn restore(app: &App, call: &Call) -> HandlerResult {
 }
 
 pub(super) async fn failover(app: &App, call: &Call) -> HandlerResult {
-    act(app, call, BackupAction::Failover { is_forced: call.params.flag("force") }).await
+    act(
+        app,
+        call,
+        BackupAction::Failover {
+            is_forced: call.params.flag("force"),
+        },
+    )
+    .await
 }
 
 pub(super) async fn back_up(app: &App, call: &Call) -> HandlerResult {
@@ -58,5 +65,8 @@ pub(super) async fn cancel(app: &App, call: &Call) -> HandlerResult {
 }
 
 async fn act(app: &App, call: &Call, action: BackupAction) -> HandlerResult {
-    response::json_with(StatusCode::ACCEPTED, &app.backend.backups.request(subject(call)?, action).await?)
+    response::json_with(
+        StatusCode::ACCEPTED,
+        &app.backend.backups.request(subject(call)?, action).await?,
+    )
 }

@@ -20,7 +20,9 @@ use crate::{ApiError, BuildClient, BuildQuery};
 pub(super) async fn cancel(app: &App, call: &Call) -> HandlerResult {
     let id = call.params.text("id");
     if id.is_empty() {
-        return Err(ApiError::invalid_parameter("build ID not provided: add the parameter id"));
+        return Err(ApiError::invalid_parameter(
+            "build ID not provided: add the parameter id",
+        ));
     }
     app.backend.builds.cancel_build(id);
     response::empty(StatusCode::OK)
@@ -38,20 +40,27 @@ struct Output {
 /// begun is dropped when the client disconnects.
 pub(super) async fn build(app: &App, call: &Call) -> HandlerResult {
     let context = upload(app, call.take_body());
-    let messages = app.backend.builds.build_image(query(&call.params, call.request.headers())?, context).await?;
+    let messages = app
+        .backend
+        .builds
+        .build_image(query(&call.params, call.request.headers())?, context)
+        .await?;
     // Clients take a stream that ends without an error for a success.
     let shutdown = app.shutdown.clone();
     let stopped = stream::once(async move { shutdown.is_cancelled() }).filter_map(|is_stopping| async move {
         is_stopping.then(|| ProgressMessage::failure("the build was cancelled because the daemon is stopping"))
     });
     let is_buildkit = call.params.text("version") == "2";
-    let lines = messages.take_until(app.shutdown.clone().cancelled_owned()).chain(stopped).map(move |mut message| {
-        // Clients of BuildKit tell the image's ID from other `aux` messages by this name.
-        if is_buildkit && message.aux.is_some() && message.id.is_empty() {
-            "moby.image.id".clone_into(&mut message.id);
-        }
-        response::progress_line(&message)
-    });
+    let lines = messages
+        .take_until(app.shutdown.clone().cancelled_owned())
+        .chain(stopped)
+        .map(move |mut message| {
+            // Clients of BuildKit tell the image's ID from other `aux` messages by this name.
+            if is_buildkit && message.aux.is_some() && message.id.is_empty() {
+                "moby.image.id".clone_into(&mut message.id);
+            }
+            response::progress_line(&message)
+        });
     Ok(response::streaming("application/json", lines, &app.abort))
 }
 
@@ -77,7 +86,10 @@ fn query(params: &Params, headers: &HeaderMap) -> Result<BuildQuery, ApiError> {
         client,
         id: text("buildid"),
         session: text("session"),
-        outputs: outputs.into_iter().map(|output| (output.kind, output.options.unwrap_or_default())).collect(),
+        outputs: outputs
+            .into_iter()
+            .map(|output| (output.kind, output.options.unwrap_or_default()))
+            .collect(),
         contexts: json(params, "shoal.contexts")?,
         dockerfile_name: text("shoal.dockerfile-name"),
         tags: params.all("t").into_iter().filter(|tag| !tag.is_empty()).collect(),
@@ -85,7 +97,10 @@ fn query(params: &Params, headers: &HeaderMap) -> Result<BuildQuery, ApiError> {
         remote: text("remote"),
         target: text("target"),
         platform: text("platform"),
-        args: args.into_iter().filter_map(|(name, value)| Some((name, value?))).collect(),
+        args: args
+            .into_iter()
+            .filter_map(|(name, value)| Some((name, value?)))
+            .collect(),
         labels: json(params, "labels")?,
         cache_from: json(params, "cachefrom")?,
         no_cache: params.flag("nocache"),
@@ -108,22 +123,30 @@ fn query(params: &Params, headers: &HeaderMap) -> Result<BuildQuery, ApiError> {
             ..HostConfig::default()
         },
         // As in Docker, malformed credentials count as none.
-        credentials: header(headers, "x-registry-config").and_then(|json| decode(&json?).ok()).unwrap_or_default(),
+        credentials: header(headers, "x-registry-config")
+            .and_then(|json| decode(&json?).ok())
+            .unwrap_or_default(),
         secrets: secrets(headers)?,
     })
 }
 
 fn check_supported(params: &Params) -> Result<(), ApiError> {
     if !params.all("securityopt").is_empty() {
-        return Err(ApiError::invalid_parameter("security options are not supported on linux: leave out securityopt"));
+        return Err(ApiError::invalid_parameter(
+            "security options are not supported on linux: leave out securityopt",
+        ));
     }
     let isolation = params.text("isolation");
     if !matches!(isolation, "" | "default") {
-        return Err(ApiError::invalid_parameter(format!("unsupported isolation: {isolation:?}: use default")));
+        return Err(ApiError::invalid_parameter(format!(
+            "unsupported isolation: {isolation:?}: use default"
+        )));
     }
     match params.text("version") {
         "" | "1" | "2" => Ok(()),
-        version => Err(ApiError::invalid_parameter(format!("invalid version {version:?}: use 1 or 2"))),
+        version => Err(ApiError::invalid_parameter(format!(
+            "invalid version {version:?}: use 1 or 2"
+        ))),
     }
 }
 
@@ -138,15 +161,22 @@ fn json<T: DeserializeOwned + Default>(params: &Params, name: &str) -> Result<T,
 
 /// Decodes a header in base64url, with or without padding. The inner `None` means that it is malformed.
 fn header(headers: &HeaderMap, name: &str) -> Option<Option<Vec<u8>>> {
-    headers.get(name).map(|value| URL_SAFE_NO_PAD.decode(value.to_str().ok()?.trim_end_matches('=')).ok())
+    headers
+        .get(name)
+        .map(|value| URL_SAFE_NO_PAD.decode(value.to_str().ok()?.trim_end_matches('=')).ok())
 }
 
 /// The error does not quote the header, which holds secrets.
 fn secrets(headers: &HeaderMap) -> Result<BTreeMap<String, Vec<u8>>, ApiError> {
-    let Some(json) = header(headers, "x-shoal-build-secrets") else { return Ok(BTreeMap::new()) };
+    let Some(json) = header(headers, "x-shoal-build-secrets") else {
+        return Ok(BTreeMap::new());
+    };
     let encoded = json.and_then(|json| serde_json::from_slice::<BTreeMap<String, String>>(&json).ok());
     let decode_all = |encoded: BTreeMap<String, String>| {
-        encoded.into_iter().map(|(id, value)| Some((id, STANDARD.decode(value).ok()?))).collect()
+        encoded
+            .into_iter()
+            .map(|(id, value)| Some((id, STANDARD.decode(value).ok()?)))
+            .collect()
     };
     encoded.and_then(decode_all).ok_or_else(|| {
         ApiError::invalid_parameter(

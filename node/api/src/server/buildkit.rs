@@ -20,9 +20,14 @@ pub(super) async fn grpc(app: &App, call: &Call) -> HandlerResult {
 
 pub(super) async fn session(app: &App, call: &Call) -> HandlerResult {
     let upgrade = take_upgrade(call)?;
-    let session = BuildSession { id: header_text(call, SESSION_ID), shared_key: header_text(call, SESSION_SHARED_KEY) };
+    let session = BuildSession {
+        id: header_text(call, SESSION_ID),
+        shared_key: header_text(call, SESSION_SHARED_KEY),
+    };
     if session.id.is_empty() {
-        return Err(ApiError::invalid_parameter(format!("the session has no ID: send the header {SESSION_ID}")));
+        return Err(ApiError::invalid_parameter(format!(
+            "the session has no ID: send the header {SESSION_ID}"
+        )));
     }
     hand_over(app, upgrade, Some(session))
 }
@@ -37,10 +42,17 @@ fn header_text(call: &Call, name: &str) -> String {
 
 fn take_upgrade(call: &Call) -> Result<OnUpgrade, ApiError> {
     const FIX: &str = "send Connection: Upgrade and Upgrade: h2c";
-    match (header_text(call, "Upgrade").as_str(), call.request.extensions().get().cloned()) {
+    match (
+        header_text(call, "Upgrade").as_str(),
+        call.request.extensions().get().cloned(),
+    ) {
         ("h2c", Some(upgrade)) => Ok(upgrade),
-        ("" | "h2c", _) => Err(ApiError::invalid_parameter(format!("no upgrade proto in request: {FIX}"))),
-        (other, _) => Err(ApiError::invalid_parameter(format!("protocol {other} not supported: {FIX}"))),
+        ("" | "h2c", _) => Err(ApiError::invalid_parameter(format!(
+            "no upgrade proto in request: {FIX}"
+        ))),
+        (other, _) => Err(ApiError::invalid_parameter(format!(
+            "protocol {other} not supported: {FIX}"
+        ))),
     }
 }
 

@@ -69,13 +69,21 @@ impl Call {
     /// Reads the body of a streamed endpoint, so that it can be decoded.
     pub(super) async fn with_whole_body(&self) -> Result<Self, ApiError> {
         let document = read_whole(self.take_body(), JSON_BODY_BYTES_MAX).await?;
-        Ok(Self::new(self.request.clone().map(|()| Body::empty()), self.path.clone(), document))
+        Ok(Self::new(
+            self.request.clone().map(|()| Body::empty()),
+            self.path.clone(),
+            document,
+        ))
     }
 
     /// Decodes the JSON body. An empty body gives `T`'s default, and unknown fields are ignored.
     pub(super) fn json<T: DeserializeOwned + Default>(&self) -> Result<T, ApiError> {
         let (object, errors) = self.partial_json()?;
-        if errors.is_empty() { Ok(object) } else { Err(ApiError::invalid_parameter(errors.join("; "))) }
+        if errors.is_empty() {
+            Ok(object)
+        } else {
+            Err(ApiError::invalid_parameter(errors.join("; ")))
+        }
     }
 
     /// Like [`Self::json`], but fails if the body sets a field that `schema` refuses.

@@ -13,14 +13,23 @@ pub(super) async fn create(app: &App, call: &Call) -> HandlerResult {
     let request: ContainerCreateRequest = call.checked_json(fields::CONTAINER_CREATE)?;
     if request.config.image.is_empty() {
         let is_empty = request.config == ContainerConfig::default();
-        let problem =
-            if is_empty { "config cannot be empty in order to create a container" } else { "no image specified" };
+        let problem = if is_empty {
+            "config cannot be empty in order to create a container"
+        } else {
+            "no image specified"
+        };
         return Err(ApiError::invalid_parameter(format!("{problem}: set the Image field")));
     }
     let query = ContainerCreateQuery {
         name: call.params.text("name").trim_start_matches('/').to_owned(),
         platform: call.params.text("platform").to_owned(),
-        legacy: LegacyDefaults { shareable_ipc: call.version.before(40), host_cgroupns_on_v1: call.version.before(41) },
+        legacy: LegacyDefaults {
+            shareable_ipc: call.version.before(40),
+            host_cgroupns_on_v1: call.version.before(41),
+        },
     };
-    response::json_with(StatusCode::CREATED, &app.backend.lifecycle.create_container(query, request).await?)
+    response::json_with(
+        StatusCode::CREATED,
+        &app.backend.lifecycle.create_container(query, request).await?,
+    )
 }

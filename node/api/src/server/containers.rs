@@ -10,7 +10,10 @@ use crate::{Caller, ContainerListQuery};
 pub(super) async fn list(app: &App, call: &Call) -> HandlerResult {
     let params = &call.params;
     // docker-py sends -1 for "no limit".
-    let limit = params.number::<i64>("limit")?.and_then(|limit| u64::try_from(limit).ok()).filter(|limit| *limit > 0);
+    let limit = params
+        .number::<i64>("limit")?
+        .and_then(|limit| u64::try_from(limit).ok())
+        .filter(|limit| *limit > 0);
     let query = ContainerListQuery {
         all: params.flag("all"),
         limit,
@@ -18,7 +21,9 @@ pub(super) async fn list(app: &App, call: &Call) -> HandlerResult {
         filters: params.filters(FILTERS)?,
     };
     query.filters.allow_values("status", STATUSES)?;
-    query.filters.allow_values("health", &["starting", "healthy", "unhealthy", "none"])?;
+    query
+        .filters
+        .allow_values("health", &["starting", "healthy", "unhealthy", "none"])?;
     query.filters.allow_values("is-task", &["true", "false", "1", "0"])?;
     let caller = Caller::current();
     let query = ContainerListQuery {
@@ -35,7 +40,11 @@ pub(super) async fn list(app: &App, call: &Call) -> HandlerResult {
 pub(super) async fn inspect(app: &App, call: &Call) -> HandlerResult {
     // The name of a link has two parts.
     let name = call.path.join("/");
-    let mut container = app.backend.containers.inspect_container(&name, call.params.flag("size")).await?;
+    let mut container = app
+        .backend
+        .containers
+        .inspect_container(&name, call.params.flag("size"))
+        .await?;
     visible::container(&mut container);
     version_gates::container_inspect(call.version, &mut container);
     response::json(&container)
@@ -48,7 +57,15 @@ pub(super) async fn logs(app: &App, call: &Call) -> HandlerResult {
 }
 
 /// The valid values of the `status` filter.
-const STATUSES: &[&str] = &["created", "running", "paused", "restarting", "removing", "exited", "dead"];
+const STATUSES: &[&str] = &[
+    "created",
+    "running",
+    "paused",
+    "restarting",
+    "removing",
+    "exited",
+    "dead",
+];
 
 const FILTERS: &[&str] = &[
     "ancestor",

@@ -29,10 +29,17 @@ impl Deliveries {
     /// Returns the outcome of the container's latest attach, or success if it has none.
     pub(super) fn outcome(&self, container: &str) -> impl Future<Output = Result<(), ApiError>> + use<> {
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let open = all.get(container).filter(|receiver| receiver.has_changed().is_ok()).cloned();
+        let open = all
+            .get(container)
+            .filter(|receiver| receiver.has_changed().is_ok())
+            .cloned();
         async move {
             let Some(mut receiver) = open else { return Ok(()) };
-            let failure = receiver.wait_for(Option::is_some).await.ok().and_then(|failure| failure.clone());
+            let failure = receiver
+                .wait_for(Option::is_some)
+                .await
+                .ok()
+                .and_then(|failure| failure.clone());
             failure.map_or(Ok(()), Err)
         }
     }

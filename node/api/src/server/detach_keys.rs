@@ -19,7 +19,10 @@ impl DetachKeys {
             _ => None,
         };
         let names = if text.is_empty() { "ctrl-p,ctrl-q" } else { text };
-        Some(Self { sequence: names.split(',').map(key).collect::<Option<_>>()?, matched: 0 })
+        Some(Self {
+            sequence: names.split(',').map(key).collect::<Option<_>>()?,
+            matched: 0,
+        })
     }
 
     pub(super) fn sequence(&self) -> &[u8] {
@@ -57,7 +60,10 @@ mod tests {
     fn dockers_syntax_is_parsed() {
         let parse = |text| DetachKeys::parse(text).map(|keys| keys.sequence);
         assert_eq!(parse(""), Some(vec![16, 17]));
-        assert_eq!(parse("ctrl-@,ctrl-a,ctrl-z,ctrl-[,ctrl-_,DEL,Q"), Some(vec![0, 1, 26, 27, 31, 127, b'Q']));
+        assert_eq!(
+            parse("ctrl-@,ctrl-a,ctrl-z,ctrl-[,ctrl-_,DEL,Q"),
+            Some(vec![0, 1, 26, 27, 31, 127, b'Q'])
+        );
         for invalid in ["ctrl-A", "ctrl-1", "ctrl-", "shift-a", "ab", "a,", "a, b", "é"] {
             assert_eq!(parse(invalid), None, "{invalid}");
         }

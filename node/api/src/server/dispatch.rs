@@ -33,7 +33,11 @@ pub(super) struct Dispatcher {
 impl Dispatcher {
     pub(super) fn new(app: App) -> Self {
         let headers = common_headers(&app.backend.system.server_version());
-        Self { router: router(app.clone()), app, headers }
+        Self {
+            router: router(app.clone()),
+            app,
+            headers,
+        }
     }
 
     /// Handles one request. Errors become HTTP responses, so this never fails.
@@ -84,8 +88,10 @@ impl Dispatcher {
                 Ok(None) => response::stopping().into_response(),
                 Err(error) => {
                     tracing::error!(%error, %method, path, "request handler panicked");
-                    ApiError::system(format!("internal error in {method} {path}; see the daemon log for details"))
-                        .into_response()
+                    ApiError::system(format!(
+                        "internal error in {method} {path}; see the daemon log for details"
+                    ))
+                    .into_response()
                 }
             }
         };
@@ -103,7 +109,10 @@ fn router(app: App) -> Router {
             router = router.route(endpoint.path, on(method, guarded));
         }
     }
-    router.fallback(page_not_found).method_not_allowed_fallback(page_not_found).with_state(app)
+    router
+        .fallback(page_not_found)
+        .method_not_allowed_fallback(page_not_found)
+        .with_state(app)
 }
 
 async fn page_not_found(State(app): State<App>, body: Body) -> ApiError {
@@ -123,7 +132,10 @@ fn common_headers(server_version: &str) -> HeaderMap {
     }
     headers.insert(response::API_VERSION, response::header_value(version::MAX.to_string()));
     headers.insert(HeaderName::from_static("ostype"), HeaderValue::from_static("linux"));
-    headers.insert(HeaderName::from_static("docker-experimental"), HeaderValue::from_static("false"));
+    headers.insert(
+        HeaderName::from_static("docker-experimental"),
+        HeaderValue::from_static("false"),
+    );
     headers
 }
 
@@ -132,5 +144,7 @@ fn with_path(uri: &Uri, path: &str) -> Result<Uri, ApiError> {
         Some(query) => format!("{path}?{query}"),
         None => path.to_owned(),
     };
-    target.parse().map_err(|error| ApiError::invalid_parameter(format!("invalid path {path:?}: {error}")))
+    target
+        .parse()
+        .map_err(|error| ApiError::invalid_parameter(format!("invalid path {path:?}: {error}")))
 }

@@ -13,7 +13,10 @@ use crate::ApiError;
 
 pub(super) async fn inspect(app: &App, call: &Call) -> HandlerResult {
     let auth = call.registry_auth().unwrap_or_default();
-    let name = call.object().strip_suffix("/json").ok_or_else(|| ApiError::not_found("page not found"))?;
+    let name = call
+        .object()
+        .strip_suffix("/json")
+        .ok_or_else(|| ApiError::not_found("page not found"))?;
     let mut found = if call.params.flag_or("service", is_docker_cli(call.request.headers())) {
         app.backend.images.resolve_service_image(name, auth.clone()).await?
     } else {
@@ -21,11 +24,17 @@ pub(super) async fn inspect(app: &App, call: &Call) -> HandlerResult {
     };
     // For an index, this takes further requests to the registry.
     if call.params.flag_or("volumes", false) {
-        found.volumes = app.backend.images.image_volumes(name, &found.descriptor.digest, auth).await;
+        found.volumes = app
+            .backend
+            .images
+            .image_volumes(name, &found.descriptor.digest, auth)
+            .await;
     }
     response::json(&found)
 }
 
 pub(super) fn is_docker_cli(headers: &HeaderMap) -> bool {
-    headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"Docker-Client/"))
+    headers
+        .get(USER_AGENT)
+        .is_some_and(|agent| agent.as_bytes().starts_with(b"Docker-Client/"))
 }

@@ -252,5 +252,7 @@ endpoints! {
 
 /// Returns the method and the path of every endpoint.
 pub fn endpoint_table() -> impl Iterator<Item = (&'static str, &'static str)> {
-    ENDPOINTS.iter().map(|endpoint| (endpoint.method.as_str(), endpoint.path))
+    ENDPOINTS
+        .iter()
+        .map(|endpoint| (endpoint.method.as_str(), endpoint.path))
 }

@@ -34,35 +34,53 @@ pub(super) async fn stream(app: &App, call: &Call) -> HandlerResult {
     let since = since.or(until.map(|_| Timestamp::ZERO));
     let feed = app.backend.system.events(since).await?;
 
-    let past: Vec<_> = feed.past.into_iter().filter(|event| since.is_some() && within(event, since, until)).collect();
+    let past: Vec<_> = feed
+        .past
+        .into_iter()
+        .filter(|event| since.is_some() && within(event, since, until))
+        .collect();
     let live = match until {
         None => Either::Left(feed.live),
         Some(until) => Either::Right(live_until(feed.live, until)),
     };
     let caller = Caller::current();
     let needs_manager = caller.kind == CallerKind::Task && wants_swarm(&filters);
-    let manager = if needs_manager { app.backend.access.manager() } else { None };
+    let manager = if needs_manager {
+        app.backend.access.manager()
+    } else {
+        None
+    };
     let of_manager = match manager {
         Some(manager) => manager_lines(manager, call.request.uri(), until.is_none()).await?,
         None => futures_util::stream::empty().boxed(),
     };
     let origin = app.origin;
-    let lines = futures_util::stream::iter(past.into_iter().map(Ok)).chain(live).filter_map(move |event| {
-        let line = match event.map(|event| visible::event(&caller, event)) {
-            Ok(Some(event)) if matches(&filters, &event) && (origin == Origin::Client || event.scope == "swarm") => {
-                Some(response::json_line(&with_legacy_fields(event)))
-            }
-            Ok(_) => None,
-            Err(error) => Some(Err(error)),
-        };
-        std::future::ready(line)
-    });
-    Ok(response::streaming("application/json", futures_util::stream::select(lines, of_manager), &app.shutdown))
+    let lines = futures_util::stream::iter(past.into_iter().map(Ok))
+        .chain(live)
+        .filter_map(move |event| {
+            let line = match event.map(|event| visible::event(&caller, event)) {
+                Ok(Some(event))
+                    if matches(&filters, &event) && (origin == Origin::Client || event.scope == "swarm") =>
+                {
+                    Some(response::json_line(&with_legacy_fields(event)))
+                }
+                Ok(_) => None,
+                Err(error) => Some(Err(error)),
+            };
+            std::future::ready(line)
+        });
+    Ok(response::streaming(
+        "application/json",
+        futures_util::stream::select(lines, of_manager),
+        &app.shutdown,
+    ))
 }
 
 fn wants_swarm(filters: &Filters) -> bool {
     filters.matches_exact("scope", "swarm")
-        && ["service", "task", "node", "network"].iter().any(|kind| filters.matches_exact("type", kind))
+        && ["service", "task", "node", "network"]
+            .iter()
+            .any(|kind| filters.matches_exact("type", kind))
 }
 
 /// Returns the swarm's events, which a worker does not have. An endless stream that ends is an error, so the client reconnects.
@@ -71,15 +89,24 @@ async fn manager_lines(
     uri: &Uri,
     is_endless: bool,
 ) -> Result<BoxStream<'static, Result<Bytes, ApiError>>, ApiError> {
-    let request = Request::get(uri).body(Body::empty()).map_err(|error| ApiError::from_source(&error))?;
+    let request = Request::get(uri)
+        .body(Body::empty())
+        .map_err(|error| ApiError::from_source(&error))?;
     let response = node_client::send(&*manager, request).await?;
     let lost = node_client::connection_lost(&*manager);
     if !response.status().is_success() {
         return Err(lost);
     }
     let end = futures_util::stream::iter(is_endless.then(|| Err(lost.clone())));
-    let lines = FramedRead::new(body_reader(response), LinesCodec::new_with_max_length(NODE_RESPONSE_BYTES_MAX));
-    Ok(lines.map_ok(|line| Bytes::from(line + "\n")).map_err(move |_| lost.clone()).chain(end).boxed())
+    let lines = FramedRead::new(
+        body_reader(response),
+        LinesCodec::new_with_max_length(NODE_RESPONSE_BYTES_MAX),
+    );
+    Ok(lines
+        .map_ok(|line| Bytes::from(line + "\n"))
+        .map_err(move |_| lost.clone())
+        .chain(end)
+        .boxed())
 }
 
 fn within(event: &EventMessage, since: Option<Timestamp>, until: Option<Timestamp>) -> bool {
@@ -131,7 +158,9 @@ fn matches(filters: &Filters, event: &EventMessage) -> bool {
         && filters.matches("event", |pattern| matches_action(pattern, &event.action))
         && filters.matches_labels("label", &event.actor.attributes)
         && filters.matches("image", |pattern| matches_image(pattern, event))
-        && OBJECTS.iter().all(|kind| filters.matches(kind, |pattern| matches_object(kind, pattern, event)))
+        && OBJECTS
+            .iter()
+            .all(|kind| filters.matches(kind, |pattern| matches_object(kind, pattern, event)))
 }
 
 /// Actions with a suffix (`exec_start: sh`, `health_status: healthy`) also match the part before the colon.
@@ -144,7 +173,13 @@ fn matches_action(pattern: &str, action: &str) -> bool {
 /// Matches by ID, ID prefix or name. Task events, and those of volume records, also match by their service or
 /// node.
 fn matches_object(kind: &str, pattern: &str, event: &EventMessage) -> bool {
-    let begins = |key: &str| event.actor.attributes.get(key).is_some_and(|value| value.starts_with(pattern));
+    let begins = |key: &str| {
+        event
+            .actor
+            .attributes
+            .get(key)
+            .is_some_and(|value| value.starts_with(pattern))
+    };
     match (kind, event.kind.as_str()) {
         ("service", "task" | "volume") => begins("service") || begins("service.id"),
         ("node", "task" | "volume") => begins("node.id"),
@@ -160,14 +195,27 @@ fn matches_image(pattern: &str, event: &EventMessage) -> bool {
         _ => return false,
     };
     let without_digest = name.map(|name| name.split_once('@').map_or(name.as_str(), |(name, _)| name));
-    let without_tag = |name: &str| name.rsplit_once(':').is_some_and(|(repository, _)| repository == pattern);
+    let without_tag = |name: &str| {
+        name.rsplit_once(':')
+            .is_some_and(|(repository, _)| repository == pattern)
+    };
     event.kind == "image" && event.actor.id == pattern
         || name.is_some_and(|name| name == pattern)
         || without_digest.is_some_and(|name| name == pattern || without_tag(name))
 }
 
 /// The filter keys that select an object of the type with that name.
-const OBJECTS: &[&str] = &["config", "container", "daemon", "network", "node", "plugin", "secret", "service", "volume"];
+const OBJECTS: &[&str] = &[
+    "config",
+    "container",
+    "daemon",
+    "network",
+    "node",
+    "plugin",
+    "secret",
+    "service",
+    "volume",
+];
 
 const FILTERS: &[&str] = &[
     "config",
@@ -198,7 +246,10 @@ mod tests {
             scope: "local".into(),
             actor: EventActor {
                 id: "0123456789ab".into(),
-                attributes: attributes.iter().map(|(k, v)| ((*k).into(), (*v).into())).collect::<StringMap>(),
+                attributes: attributes
+                    .iter()
+                    .map(|(k, v)| ((*k).into(), (*v).into()))
+                    .collect::<StringMap>(),
             },
             ..EventMessage::default()
         }
@@ -206,7 +257,11 @@ mod tests {
 
     #[test]
     fn filters_select_matching_events() {
-        let start = event("container", "start", &[("image", "10.0.0.1:5000/web:1"), ("name", "web.1"), ("tier", "a")]);
+        let start = event(
+            "container",
+            "start",
+            &[("image", "10.0.0.1:5000/web:1"), ("name", "web.1"), ("tier", "a")],
+        );
         let exec = event("container", "exec_start: sh", &[]);
         let pull = event("image", "pull", &[("name", "alpine:3")]);
         let pass = |filters: &str, event: &EventMessage| matches(&Filters::parse(filters).unwrap(), event);
@@ -224,13 +279,21 @@ mod tests {
             (r#"{"service":["0123"]}"#, [false, false, false]),
             (r#"{"scope":["swarm"]}"#, [false, false, false]),
         ] {
-            assert_eq!([pass(filters, &start), pass(filters, &exec), pass(filters, &pull)], pattern, "{filters}");
+            assert_eq!(
+                [pass(filters, &start), pass(filters, &exec), pass(filters, &pull)],
+                pattern,
+                "{filters}"
+            );
         }
     }
 
     #[test]
     fn task_events_require_a_type_filter() {
-        let task = event("task", "update", &[("name", "web.1.ab"), ("service", "web"), ("node.id", "n1")]);
+        let task = event(
+            "task",
+            "update",
+            &[("name", "web.1.ab"), ("service", "web"), ("node.id", "n1")],
+        );
         let pass = |filters: &str| matches(&Filters::parse(filters).unwrap(), &task);
         assert!(!pass("{}") && !pass(r#"{"service":["web"]}"#));
         assert!(pass(r#"{"type":["task"]}"#) && pass(r#"{"type":["task","node"],"service":["web"],"node":["n1"]}"#));
@@ -239,15 +302,29 @@ mod tests {
 
     #[tokio::test]
     async fn queued_events_are_delivered_after_the_time_range_has_ended() {
-        let queued = [1, 3, 2].map(|time_nano| Ok(EventMessage { time_nano, ..EventMessage::default() }));
-        let live = futures_util::stream::iter(queued).chain(futures_util::stream::pending()).boxed();
+        let queued = [1, 3, 2].map(|time_nano| {
+            Ok(EventMessage {
+                time_nano,
+                ..EventMessage::default()
+            })
+        });
+        let live = futures_util::stream::iter(queued)
+            .chain(futures_util::stream::pending())
+            .boxed();
         let events = live_until(live, Timestamp::from_unix_nanos(2).unwrap());
-        assert_eq!(events.map(|event| event.unwrap().time_nano).collect::<Vec<_>>().await, [1, 2]);
+        assert_eq!(
+            events.map(|event| event.unwrap().time_nano).collect::<Vec<_>>().await,
+            [1, 2]
+        );
     }
 
     #[test]
     fn a_left_behind_volume_matches_its_service_and_node() {
-        let volume = event("volume", "left_behind", &[("name", "data"), ("service", "db"), ("node.id", "n1")]);
+        let volume = event(
+            "volume",
+            "left_behind",
+            &[("name", "data"), ("service", "db"), ("node.id", "n1")],
+        );
         let pass = |filters: &str| matches(&Filters::parse(filters).unwrap(), &volume);
         assert!(pass("{}") && pass(r#"{"service":["db"],"node":["n1"],"volume":["data"]}"#));
         assert!(!pass(r#"{"service":["web"]}"#));
@@ -256,7 +333,10 @@ mod tests {
     #[test]
     fn legacy_fields_are_filled() {
         let start = with_legacy_fields(event("container", "start", &[("image", "web:1")]));
-        assert_eq!((start.status.as_str(), start.id.as_str(), start.from.as_str()), ("start", "0123456789ab", "web:1"));
+        assert_eq!(
+            (start.status.as_str(), start.id.as_str(), start.from.as_str()),
+            ("start", "0123456789ab", "web:1")
+        );
         assert_eq!(with_legacy_fields(event("network", "create", &[])).status, "");
     }
 }

@@ -27,7 +27,9 @@ pub(super) async fn create(app: &App, call: &Call) -> HandlerResult {
     if DetachKeys::parse(&request.detach_keys).is_none() {
         let keys = request.detach_keys.escape_debug();
         // Docker has status 500 here, and 400 for an attach.
-        return Err(ApiError::system(format!("Invalid escape keys ({keys}) provided: {DETACH_KEYS_HINT}")));
+        return Err(ApiError::system(format!(
+            "Invalid escape keys ({keys}) provided: {DETACH_KEYS_HINT}"
+        )));
     }
     let id = app.backend.containers.create_exec(call.object(), request).await?;
     response::json_with(StatusCode::CREATED, &IdResponse { id })
@@ -57,13 +59,30 @@ pub(super) async fn start(app: &App, call: &Call) -> HandlerResult {
     let detach_keys = detach_keys.filter(|_| matches!(streams.output, ExecOutput::Terminal(_)));
     let target = Some(AttachTarget::Exec(id.to_owned()));
     let history = stream::empty().boxed();
-    Ok(hijack.respond(app, Session { target, streams, history, framed: !tty, detach_keys, delivery: None }))
+    Ok(hijack.respond(
+        app,
+        Session {
+            target,
+            streams,
+            history,
+            framed: !tty,
+            detach_keys,
+            delivery: None,
+        },
+    ))
 }
 
 fn failure_output(reason: &str) -> ExecStreams {
     let message = std::io::Cursor::new(format!("{reason}\r\n"));
-    let output = ExecOutput::Pipes { stdout: Some(Box::pin(message)), stderr: None };
-    ExecStreams { stdin: None, output, finished: Box::pin(async { Ok(()) }) }
+    let output = ExecOutput::Pipes {
+        stdout: Some(Box::pin(message)),
+        stderr: None,
+    };
+    ExecStreams {
+        stdin: None,
+        output,
+        finished: Box::pin(async { Ok(()) }),
+    }
 }
 
 pub(super) async fn resize(app: &App, call: &Call) -> HandlerResult {

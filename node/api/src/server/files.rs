@@ -16,11 +16,18 @@ use crate::types::{ContainerConfig, IdResponse, PathStat};
 use crate::{ApiError, CommitRequest, ExtractQuery};
 
 pub(super) async fn stat(app: &App, call: &Call) -> HandlerResult {
-    with_stat(&app.backend.files.stat_path(call.object(), path(&call.params)?).await?, StatusCode::OK.into_response())
+    with_stat(
+        &app.backend.files.stat_path(call.object(), path(&call.params)?).await?,
+        StatusCode::OK.into_response(),
+    )
 }
 
 pub(super) async fn read(app: &App, call: &Call) -> HandlerResult {
-    let (stat, archive) = app.backend.files.read_archive(call.object(), path(&call.params)?).await?;
+    let (stat, archive) = app
+        .backend
+        .files
+        .read_archive(call.object(), path(&call.params)?)
+        .await?;
     with_stat(&stat, tar(archive))
 }
 
@@ -58,7 +65,12 @@ pub(super) async fn commit(app: &App, call: &Call) -> HandlerResult {
         config: config.unwrap_or_default(),
         changes: params.all("changes"),
     };
-    response::json_with(StatusCode::CREATED, &IdResponse { id: app.backend.files.commit_container(request).await? })
+    response::json_with(
+        StatusCode::CREATED,
+        &IdResponse {
+            id: app.backend.files.commit_container(request).await?,
+        },
+    )
 }
 
 fn path(params: &Params) -> Result<&str, ApiError> {
@@ -74,5 +86,9 @@ fn with_stat(stat: &PathStat, response: Response) -> HandlerResult {
 /// An error or a shutdown breaks the connection, so that the client cannot mistake part of an archive for all of it.
 pub(super) fn tar(archive: BoxStream<'static, Result<Bytes, ApiError>>) -> Response {
     let archive = archive.inspect_err(|error| tracing::warn!(error = ?error.message, "failed to finish an archive"));
-    ([(header::CONTENT_TYPE, "application/x-tar")], Body::from_stream(archive)).into_response()
+    (
+        [(header::CONTENT_TYPE, "application/x-tar")],
+        Body::from_stream(archive),
+    )
+        .into_response()
 }

@@ -69,7 +69,11 @@ async fn serve(
     }
     let mut document = Bytes::new();
     if endpoint.mode != Mode::Streamed {
-        let limit = if caller.is_anonymous() { ANONYMOUS_BODY_BYTES_MAX } else { JSON_BODY_BYTES_MAX };
+        let limit = if caller.is_anonymous() {
+            ANONYMOUS_BODY_BYTES_MAX
+        } else {
+            JSON_BODY_BYTES_MAX
+        };
         document = read_whole(std::mem::take(request.body_mut()), limit).await?;
         audit::note_body(endpoint, &document);
         *request.body_mut() = Body::from(document.clone());
@@ -80,13 +84,23 @@ async fn serve(
     // An upload takes effect while it lasts, and may never end.
     let is_upload_of_user = endpoint.mode == Mode::Streamed && app.origin == Origin::Client && !caller.is_admin();
     if located.is_ok() && is_upload_of_user {
-        let entry = audit::entry(endpoint, object, request.uri(), AuditEntry::default(), &Outcome::STARTED);
+        let entry = audit::entry(
+            endpoint,
+            object,
+            request.uri(),
+            AuditEntry::default(),
+            &Outcome::STARTED,
+        );
         app.backend.audit.record(caller, entry);
     }
     match located {
         Ok((caller, Some(relay))) => caller.scope(Box::pin(relay.run(app, request))).await,
         Ok((caller, None)) => {
-            let call = Call::new(request, path.iter().map(|(_, value)| value.to_owned()).collect(), document);
+            let call = Call::new(
+                request,
+                path.iter().map(|(_, value)| value.to_owned()).collect(),
+                document,
+            );
             caller.scope((endpoint.handler)(app, &call)).await
         }
         Err(error) => Err(reject(app, request, error)),
@@ -97,12 +111,18 @@ fn check_endpoint(endpoint: &Endpoint, app: &App, caller: &Caller, object: &str)
     let is_served = match app.origin {
         Origin::Client => true,
         Origin::Manager => {
-            matches!(endpoint.target, Target::Node | Target::StackVolume | Target::Container(_) | Target::Exec(_))
+            matches!(
+                endpoint.target,
+                Target::Node | Target::StackVolume | Target::Container(_) | Target::Exec(_)
+            )
         }
         Origin::Worker => matches!(endpoint.target, Target::Stacks | Target::Events),
     };
     if !is_served {
-        return Err(ApiError::forbidden(format!("{} is not available to other nodes", endpoint.action())));
+        return Err(ApiError::forbidden(format!(
+            "{} is not available to other nodes",
+            endpoint.action()
+        )));
     }
     let is_allowed = match (endpoint.target, &caller.kind) {
         (Target::Public, CallerKind::Anonymous { .. }) => true,
@@ -151,7 +171,10 @@ fn hidden_object(endpoint: &Endpoint, caller: &Caller, object: &str) -> Option<A
         "GET /plugins/{*rest}" => "plugin",
         _ => return None,
     };
-    Some(ApiError::not_found(format!("No such {kind}: {name}: the roles of {} show no {kind}s", caller.name)))
+    Some(ApiError::not_found(format!(
+        "No such {kind}: {name}: the roles of {} show no {kind}s",
+        caller.name
+    )))
 }
 
 /// Checks the right for a container. Returns the caller with which the request goes on, and the other node that serves it.
@@ -166,7 +189,11 @@ async fn locate(
     let access = &app.backend.access;
     if caller.kind == CallerKind::Task {
         // A worker does not have the swarm's objects.
-        let manager = if may_relay && endpoint.target == Target::Stacks { access.manager() } else { None };
+        let manager = if may_relay && endpoint.target == Target::Stacks {
+            access.manager()
+        } else {
+            None
+        };
         return Ok((caller, manager.map(|node| Relay::to_node(node, Exchange::Plain))));
     }
     if !matches!(endpoint.target, Target::Container(_) | Target::Exec(_)) {
@@ -176,9 +203,19 @@ async fn locate(
     if app.origin == Origin::Client && !caller.is_admin() {
         caller = Arc::new(access.admit_to_container(&container, endpoint.right).await?);
     }
-    let relay = if may_relay { Relay::find(app, endpoint, object).await? } else { None };
+    let relay = if may_relay {
+        Relay::find(app, endpoint, object).await?
+    } else {
+        None
+    };
     let enters_local_container = relay.is_none() && endpoint.right == Right::Exec;
-    if enters_local_container && let CallerKind::Admitted { stack, volumes, user: _ } = &caller.kind {
+    if enters_local_container
+        && let CallerKind::Admitted {
+            stack,
+            volumes,
+            user: _,
+        } = &caller.kind
+    {
         access.check_volumes(&container, stack, volumes)?;
     }
     Ok((caller, relay))
@@ -187,14 +224,23 @@ async fn locate(
 /// A manager may name only a task's container, by its full ID, or an exec in one.
 async fn container_of(endpoint: &Endpoint, app: &App, caller: &Caller, object: &str) -> Result<String, ApiError> {
     let is_exec = matches!(endpoint.target, Target::Exec(_));
-    let missing =
-        || ApiError::not_found(format!("No such {}: {object}", if is_exec { "exec instance" } else { "container" }));
+    let missing = || {
+        ApiError::not_found(format!(
+            "No such {}: {object}",
+            if is_exec { "exec instance" } else { "container" }
+        ))
+    };
     let container = if !is_exec || (app.origin == Origin::Client && caller.is_admin()) {
         object.to_owned()
     } else if let Some(exec) = app.remote_execs.get(object) {
         exec.container.clone()
     } else {
-        let exec = app.backend.containers.inspect_exec(object).await.map_err(|_| missing())?;
+        let exec = app
+            .backend
+            .containers
+            .inspect_exec(object)
+            .await
+            .map_err(|_| missing())?;
         if exec.process_config.privileged {
             caller.require(Right::Administer, "a privileged exec")?;
         }

@@ -24,7 +24,9 @@ pub(super) enum HeaderWait {
 impl HeaderWait {
     /// Waits for a bounded time. Call it after the headers are flushed, while the connection is open.
     pub(super) async fn wait(self) {
-        let Self::Unix(socket) = self else { return sleep(HEADER_DELAY_TCP).await };
+        let Self::Unix(socket) = self else {
+            return sleep(HEADER_DELAY_TCP).await;
+        };
         let deadline = Instant::now() + HEADER_READ_TIMEOUT;
         while has_unread_bytes(socket) && Instant::now() < deadline {
             sleep(HEADER_READ_POLL).await;

@@ -67,7 +67,11 @@ impl Hijack {
 
     /// Returns the response headers, and runs `session` once they are sent.
     pub(super) fn respond(self, app: &App, session: Session) -> Response {
-        let content_type = if session.framed && !self.version.before(42) { MULTIPLEXED } else { RAW };
+        let content_type = if session.framed && !self.version.before(42) {
+            MULTIPLEXED
+        } else {
+            RAW
+        };
         let content_type = (header::CONTENT_TYPE, content_type);
         let framed = Extension(Framed(session.framed));
         let header_wait = self.header_wait;
@@ -94,7 +98,9 @@ impl Hijack {
                 Ok(upgraded) => split(TokioIo::new(upgraded)),
                 Err(error) => return tracing::debug!(%error, "the client disconnected before the upgrade"),
             };
-            session.run(shared, Box::pin(from_client), Box::pin(to_client), header_wait).await;
+            session
+                .run(shared, Box::pin(from_client), Box::pin(to_client), header_wait)
+                .await;
         });
         let headers = [content_type, (header::CONNECTION, "Upgrade"), (header::UPGRADE, "tcp")];
         (StatusCode::SWITCHING_PROTOCOLS, headers, framed).into_response()
@@ -111,10 +117,16 @@ impl Hijack {
                 copy_direction(from_client, to_server, &is_half_closed),
                 copy_direction(from_server, to_client, &is_half_closed),
             );
-            copied.inspect_err(|error| tracing::debug!(%error, "a forwarded connection was aborted")).ok()
+            copied
+                .inspect_err(|error| tracing::debug!(%error, "a forwarded connection was aborted"))
+                .ok()
         };
         app.spawn(app.shutdown.clone().run_until_cancelled_owned(copy));
-        let headers = [(header::CONTENT_TYPE, RAW), (header::CONNECTION, "Upgrade"), (header::UPGRADE, "tcp")];
+        let headers = [
+            (header::CONTENT_TYPE, RAW),
+            (header::CONNECTION, "Upgrade"),
+            (header::UPGRADE, "tcp"),
+        ];
         (StatusCode::SWITCHING_PROTOCOLS, headers).into_response()
     }
 }

@@ -10,18 +10,30 @@ pub(super) async fn list(app: &App, call: &Call) -> HandlerResult {
     response::json(
         &app.backend
             .http_routes
-            .routes(call.params.text("host"), call.params.text("path"), call.params.flag("nodes"))
+            .routes(
+                call.params.text("host"),
+                call.params.text("path"),
+                call.params.flag("nodes"),
+            )
             .await?,
     )
 }
 
 pub(super) async fn pause(app: &App, call: &Call) -> HandlerResult {
-    let warnings = app.backend.http_routes.set_pause(call.params.text("host"), Some(call.json()?)).await?;
+    let warnings = app
+        .backend
+        .http_routes
+        .set_pause(call.params.text("host"), Some(call.json()?))
+        .await?;
     response::json(&ServiceUpdateResponse { warnings })
 }
 
 pub(super) async fn resume(app: &App, call: &Call) -> HandlerResult {
-    let warnings = app.backend.http_routes.set_pause(call.params.text("host"), None).await?;
+    let warnings = app
+        .backend
+        .http_routes
+        .set_pause(call.params.text("host"), None)
+        .await?;
     response::json(&ServiceUpdateResponse { warnings })
 }
 
@@ -34,7 +46,12 @@ pub(super) async fn ca(app: &App, _: &Call) -> HandlerResult {
 }
 
 pub(super) async fn retry(app: &App, call: &Call) -> HandlerResult {
-    response::json(&app.backend.http_routes.retry_certificates(call.params.text("host")).await?)
+    response::json(
+        &app.backend
+            .http_routes
+            .retry_certificates(call.params.text("host"))
+            .await?,
+    )
 }
 
 pub(super) async fn logs(app: &App, call: &Call) -> HandlerResult {
@@ -54,6 +71,11 @@ pub(super) async fn node_log(app: &App, call: &Call) -> HandlerResult {
         text => serde_json::from_str(text)
             .map_err(|error| ApiError::invalid_parameter(format!("invalid selection {text:?}: {error}")))?,
     };
-    let request = NodeLogRequest { filter: call.params.text("filter").to_owned(), after, tail, selection };
+    let request = NodeLogRequest {
+        filter: call.params.text("filter").to_owned(),
+        after,
+        tail,
+        selection,
+    };
     response::json(&app.backend.http_routes.node_access_log(request).await?)
 }

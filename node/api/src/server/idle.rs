@@ -20,13 +20,20 @@ pub(super) struct ConnectionLimit {
 
 impl ConnectionLimit {
     pub(super) fn new() -> Self {
-        Self { permits: Arc::new(Semaphore::new(CONNECTIONS_MAX)), reached: watch::Sender::new(false), warned_at: None }
+        Self {
+            permits: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
+            reached: watch::Sender::new(false),
+            warned_at: None,
+        }
     }
 
     /// Waits until there is room for another connection.
     pub(super) async fn admit(&mut self) -> Option<Admission> {
         if self.permits.available_permits() == 0 {
-            if self.warned_at.is_none_or(|at| at.elapsed() >= CONNECTION_WARNING_INTERVAL) {
+            if self
+                .warned_at
+                .is_none_or(|at| at.elapsed() >= CONNECTION_WARNING_INTERVAL)
+            {
                 self.warned_at = Some(Instant::now());
                 tracing::warn!(
                     limit = CONNECTIONS_MAX,
@@ -38,7 +45,11 @@ impl ConnectionLimit {
         let permit = Arc::clone(&self.permits).acquire_owned().await.ok()?;
         self.reached.send_if_modified(std::mem::take);
         let activity = ActivityReporter(watch::Sender::new(Activity::Unused));
-        Some(Admission { activity, limit_reached: self.reached.subscribe(), _permit: permit })
+        Some(Admission {
+            activity,
+            limit_reached: self.reached.subscribe(),
+            _permit: permit,
+        })
     }
 }
 

@@ -25,17 +25,32 @@ pub(super) async fn push(
     params: &Params,
     auth: AuthConfig,
 ) -> HandlerResult {
-    let platform = if version.before(46) { String::new() } else { platform(params, "platform")? };
-    let request = PushRequest { image: name.to_owned(), tag: params.text("tag").to_owned(), platform, auth };
+    let platform = if version.before(46) {
+        String::new()
+    } else {
+        platform(params, "platform")?
+    };
+    let request = PushRequest {
+        image: name.to_owned(),
+        tag: params.text("tag").to_owned(),
+        platform,
+        auth,
+    };
     response::progress(app.backend.image_transfer.push_image(request).await?, &app.shutdown).await
 }
 
 /// A failure after the first bytes, or a shutdown, breaks the connection, so that the client keeps no partial archive.
 pub(super) async fn save(app: &App, version: ApiVersion, names: Vec<String>, params: &Params) -> HandlerResult {
     if names.is_empty() {
-        return Err(ApiError::invalid_parameter("names is empty: specify the images to save"));
+        return Err(ApiError::invalid_parameter(
+            "names is empty: specify the images to save",
+        ));
     }
-    let platform = if version.before(48) { String::new() } else { platform(params, "platform")? };
+    let platform = if version.before(48) {
+        String::new()
+    } else {
+        platform(params, "platform")?
+    };
     let chunks = app.backend.image_transfer.save_images(names, &platform).await?;
     let chunks = chunks.inspect_err(|error| tracing::error!(%error, "failed to save images"));
     Ok(response::streaming("application/x-tar", chunks, &app.shutdown))
@@ -44,20 +59,38 @@ pub(super) async fn save(app: &App, version: ApiVersion, names: Vec<String>, par
 /// As in Docker, even an error before the first message is sent in the stream.
 pub(super) async fn load(app: &App, call: &Call) -> HandlerResult {
     let archive = upload(app, call.take_body());
-    let platform = if call.version.before(48) { String::new() } else { platform(&call.params, "platform")? };
-    let messages = app.backend.image_transfer.load_image(archive, &platform, call.params.flag_or("quiet", true)).await;
+    let platform = if call.version.before(48) {
+        String::new()
+    } else {
+        platform(&call.params, "platform")?
+    };
+    let messages = app
+        .backend
+        .image_transfer
+        .load_image(archive, &platform, call.params.flag_or("quiet", true))
+        .await;
     let messages = stream::iter([messages]).try_flatten();
     let messages = messages.map(|message| Ok(message.unwrap_or_else(|error| ProgressMessage::failure(error.message))));
     response::progress(messages.boxed(), &app.shutdown).await
 }
 
 pub(super) async fn find_project_files(app: &App, call: &Call) -> HandlerResult {
-    response::json(&app.backend.images.project_files(call.object(), call.second_object(), None).await?)
+    response::json(
+        &app.backend
+            .images
+            .project_files(call.object(), call.second_object(), None)
+            .await?,
+    )
 }
 
 pub(super) async fn add_project_files(app: &App, call: &Call) -> HandlerResult {
     let archive = Some(upload(app, call.take_body()));
-    response::json(&app.backend.images.project_files(call.object(), call.second_object(), archive).await?)
+    response::json(
+        &app.backend
+            .images
+            .project_files(call.object(), call.second_object(), archive)
+            .await?,
+    )
 }
 
 pub(super) async fn import(app: &App, params: &Params, body: BoxStream<'static, io::Result<Bytes>>) -> HandlerResult {
@@ -70,12 +103,19 @@ pub(super) async fn import(app: &App, params: &Params, body: BoxStream<'static, 
         changes: params.all("changes"),
         platform: text("platform"),
     };
-    response::progress(app.backend.image_transfer.import_image(request, body).await?, &app.shutdown).await
+    response::progress(
+        app.backend.image_transfer.import_image(request, body).await?,
+        &app.shutdown,
+    )
+    .await
 }
 
 pub(super) async fn search(app: &App, params: &Params, auth: AuthConfig) -> HandlerResult {
     let filters = params.filters(&["is-automated", "is-official", "stars"])?;
-    let (is_automated, is_official) = (flag_filter(&filters, "is-automated")?, flag_filter(&filters, "is-official")?);
+    let (is_automated, is_official) = (
+        flag_filter(&filters, "is-automated")?,
+        flag_filter(&filters, "is-official")?,
+    );
     let mut stars = 0_i64;
     for value in filters.values("stars") {
         let invalid =
@@ -86,7 +126,9 @@ pub(super) async fn search(app: &App, params: &Params, auth: AuthConfig) -> Hand
         None | Some(0) => 25,
         Some(limit @ 1..=100) => limit,
         Some(limit) => {
-            return Err(ApiError::invalid_parameter(format!("limit {limit} is outside the range of [1, 100]")));
+            return Err(ApiError::invalid_parameter(format!(
+                "limit {limit} is outside the range of [1, 100]"
+            )));
         }
     };
     let term = params.text("term").to_owned();
@@ -94,7 +136,11 @@ pub(super) async fn search(app: &App, params: &Params, auth: AuthConfig) -> Hand
         let message = format!("invalid repository name: repository name ({term}) should not have a scheme");
         return Err(ApiError::invalid_parameter(message));
     }
-    let mut results = app.backend.image_transfer.search_images(SearchQuery { term, limit, auth }).await?;
+    let mut results = app
+        .backend
+        .image_transfer
+        .search_images(SearchQuery { term, limit, auth })
+        .await?;
     results.retain(|result| {
         result.star_count >= stars
             && is_official.is_none_or(|wanted| wanted == result.is_official)
@@ -114,12 +160,21 @@ pub(super) fn platform(params: &Params, name: &str) -> Result<String, ApiError> 
         [] => return Ok(String::new()),
         [text] if text.is_empty() => return Ok(String::new()),
         [text] => text.clone(),
-        _ => return Err(ApiError::invalid_parameter("multiple platform parameters are not supported: give one")),
+        _ => {
+            return Err(ApiError::invalid_parameter(
+                "multiple platform parameters are not supported: give one",
+            ));
+        }
     };
     match serde_json::from_str::<OciPlatform>(&text) {
-        Ok(OciPlatform { os, architecture, variant, .. }) if !os.is_empty() && !architecture.is_empty() => {
-            Ok(format!("{os}/{architecture}/{variant}").trim_end_matches('/').to_owned())
-        }
+        Ok(OciPlatform {
+            os,
+            architecture,
+            variant,
+            ..
+        }) if !os.is_empty() && !architecture.is_empty() => Ok(format!("{os}/{architecture}/{variant}")
+            .trim_end_matches('/')
+            .to_owned()),
         _ => Err(ApiError::invalid_parameter(format!(
             r#"failed to parse platform {text:?}: expected JSON such as {{"os":"linux","architecture":"amd64"}}"#
         ))),

@@ -18,7 +18,12 @@ pub(super) async fn list(app: &App, call: &Call) -> HandlerResult {
     }
     let times: Vec<Timestamp> = filters.values("until").map(parse_until).collect::<Result<_, _>>()?;
     let until = times.into_iter().min();
-    let query = ImageListQuery { all: params.flag("all"), filters, until, shared_size: params.flag("shared-size") };
+    let query = ImageListQuery {
+        all: params.flag("all"),
+        filters,
+        until,
+        shared_size: params.flag("shared-size"),
+    };
     let mut images = app.backend.images.list_images(query).await?;
     for image in &mut images {
         version_gates::image_summary(call.version, image);
@@ -47,7 +52,9 @@ pub(super) async fn create(app: &App, call: &Call) -> HandlerResult {
     }
     drop(body);
     if params.text("fromImage").is_empty() {
-        return Err(ApiError::invalid_parameter("fromImage is empty: specify the image to pull"));
+        return Err(ApiError::invalid_parameter(
+            "fromImage is empty: specify the image to pull",
+        ));
     }
     let request = PullRequest {
         image: params.text("fromImage").trim_end_matches(':').to_owned(),
@@ -97,7 +104,10 @@ pub(super) async fn tag_or_push(app: &App, call: &Call) -> HandlerResult {
             image_transfer::push(app, call.version, name, &call.params, auth.unwrap_or_default()).await
         }
         Some((name, "tag")) => {
-            app.backend.images.tag_image(name, call.params.text("repo"), call.params.text("tag")).await?;
+            app.backend
+                .images
+                .tag_image(name, call.params.text("repo"), call.params.text("tag"))
+                .await?;
             response::empty(StatusCode::CREATED)
         }
         _ => Err(ApiError::not_found("page not found")),
@@ -109,6 +119,9 @@ pub(super) async fn remove(app: &App, call: &Call) -> HandlerResult {
     if !call.version.before(50) {
         check_platform(app, name, &call.params, "platforms").await?;
     }
-    let query = ImageRemoveQuery { force: call.params.flag("force"), keep_parents: call.params.flag("noprune") };
+    let query = ImageRemoveQuery {
+        force: call.params.flag("force"),
+        keep_parents: call.params.flag("noprune"),
+    };
     response::json(&app.backend.images.remove_image(name, query).await?)
 }

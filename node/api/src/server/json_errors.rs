@@ -29,7 +29,9 @@ pub(super) fn describe(error: &DecodeError, document: &[u8]) -> String {
 }
 
 fn invalid_character(error: &serde_json::Error, document: &[u8]) -> Option<String> {
-    let line = document.split(|byte| *byte == b'\n').nth(error.line().checked_sub(1)?)?;
+    let line = document
+        .split(|byte| *byte == b'\n')
+        .nth(error.line().checked_sub(1)?)?;
     let character = *line.get(error.column().checked_sub(1)?)?;
     let context = match (error.to_string().split(" at line ").next()?, character) {
         ("key must be a string", _) | ("trailing comma", b'}') => " looking for beginning of object key string",
@@ -46,11 +48,16 @@ fn invalid_character(error: &serde_json::Error, document: &[u8]) -> Option<Strin
 /// The Docker CLI passes an enum's value on exactly as the user typed it, so this is an error that users see.
 fn invalid_enum(path: &str, problem: &str) -> Option<String> {
     let (value, expected) = problem.strip_prefix("unknown variant `")?.rsplit_once("`, expected ")?;
-    Some(format!("{}: field {path} takes {expected}", invalid_enum_message(path.rsplit('.').next()?, value)))
+    Some(format!(
+        "{}: field {path} takes {expected}",
+        invalid_enum_message(path.rsplit('.').next()?, value)
+    ))
 }
 
 fn wrong_type(path: &str, problem: &str) -> Option<String> {
-    let found = problem.strip_prefix("invalid type: ").or_else(|| problem.strip_prefix("invalid value: "))?;
+    let found = problem
+        .strip_prefix("invalid type: ")
+        .or_else(|| problem.strip_prefix("invalid value: "))?;
     let kind = match found.split([' ', ',']).next()? {
         "string" => "string",
         "integer" | "floating" => "number",
@@ -59,8 +66,14 @@ fn wrong_type(path: &str, problem: &str) -> Option<String> {
         "map" => "object",
         _ => return None,
     };
-    let target = if path == "." { "Go value".to_owned() } else { format!("Go struct field {path}") };
-    Some(format!("invalid JSON: json: cannot unmarshal {kind} into {target}: {problem}"))
+    let target = if path == "." {
+        "Go value".to_owned()
+    } else {
+        format!("Go struct field {path}")
+    };
+    Some(format!(
+        "invalid JSON: json: cannot unmarshal {kind} into {target}: {problem}"
+    ))
 }
 
 #[cfg(test)]
@@ -74,17 +87,35 @@ mod tests {
             (" \n", "got EOF while reading request body"),
             (r#"{"Image": "#, "unexpected EOF"),
             ("x", "invalid character 'x' looking for beginning of value"),
-            ("{\n Image", "invalid character 'I' looking for beginning of object key string"),
-            (r#"{"Tty": true,}"#, "invalid character '}' looking for beginning of object key string"),
+            (
+                "{\n Image",
+                "invalid character 'I' looking for beginning of object key string",
+            ),
+            (
+                r#"{"Tty": true,}"#,
+                "invalid character '}' looking for beginning of object key string",
+            ),
             (r#"{"Tty" true}"#, "invalid character 't' after object key"),
-            (r#"{"Tty": true "User": ""}"#, r#"invalid character '"' after object key:value pair"#),
-            (r#"{"Tty": "yes"}"#, "json: cannot unmarshal string into Go struct field Tty"),
-            (r#"{"Env": {}}"#, "json: cannot unmarshal object into Go struct field Env"),
+            (
+                r#"{"Tty": true "User": ""}"#,
+                r#"invalid character '"' after object key:value pair"#,
+            ),
+            (
+                r#"{"Tty": "yes"}"#,
+                "json: cannot unmarshal string into Go struct field Tty",
+            ),
+            (
+                r#"{"Env": {}}"#,
+                "json: cannot unmarshal object into Go struct field Env",
+            ),
             ("[]", "json: cannot unmarshal array into Go value"),
         ] {
             let error = decode::<ContainerCreateRequest>(document.as_bytes()).unwrap_err();
             let message = describe(&error, document.as_bytes());
-            assert!(message.starts_with(&format!("invalid JSON: {expected}")), "{document}: {message}");
+            assert!(
+                message.starts_with(&format!("invalid JSON: {expected}")),
+                "{document}: {message}"
+            );
         }
     }
 }

@@ -30,18 +30,27 @@ pub(super) async fn start(app: &App, call: &Call) -> HandlerResult {
 }
 
 pub(super) async fn stop(app: &App, call: &Call) -> HandlerResult {
-    app.backend.lifecycle.stop_container(call.object(), stop_query(&call.params)?).await?;
+    app.backend
+        .lifecycle
+        .stop_container(call.object(), stop_query(&call.params)?)
+        .await?;
     response::empty(StatusCode::NO_CONTENT)
 }
 
 pub(super) async fn restart(app: &App, call: &Call) -> HandlerResult {
-    app.backend.lifecycle.restart_container(call.object(), stop_query(&call.params)?).await?;
+    app.backend
+        .lifecycle
+        .restart_container(call.object(), stop_query(&call.params)?)
+        .await?;
     response::empty(StatusCode::NO_CONTENT)
 }
 
 pub(super) async fn kill(app: &App, call: &Call) -> HandlerResult {
     let signal = call.params.text("signal");
-    app.backend.lifecycle.kill_container(call.object(), if signal.is_empty() { "KILL" } else { signal }).await?;
+    app.backend
+        .lifecycle
+        .kill_container(call.object(), if signal.is_empty() { "KILL" } else { signal })
+        .await?;
     response::empty(StatusCode::NO_CONTENT)
 }
 
@@ -73,7 +82,10 @@ pub(super) async fn update(app: &App, call: &Call) -> HandlerResult {
 }
 
 pub(super) async fn rename(app: &App, call: &Call) -> HandlerResult {
-    app.backend.lifecycle.rename_container(call.object(), call.params.text("name").trim_start_matches('/')).await?;
+    app.backend
+        .lifecycle
+        .rename_container(call.object(), call.params.text("name").trim_start_matches('/'))
+        .await?;
     response::empty(StatusCode::NO_CONTENT)
 }
 
@@ -83,7 +95,10 @@ pub(super) async fn remove(app: &App, call: &Call) -> HandlerResult {
             "Conflict, cannot remove the default link name of the container: name the link as CONTAINER/ALIAS",
         ));
     }
-    let query = ContainerRemoveQuery { force: call.params.flag("force"), volumes: call.params.flag("v") };
+    let query = ContainerRemoveQuery {
+        force: call.params.flag("force"),
+        volumes: call.params.flag("v"),
+    };
     app.backend.lifecycle.remove_container(call.object(), query).await?;
     response::empty(StatusCode::NO_CONTENT)
 }
@@ -129,34 +144,56 @@ pub(super) async fn wait(app: &App, call: &Call) -> HandlerResult {
         let response = match tokio::try_join!(waiting.map(Ok), delivered) {
             Ok((status_code, ())) => {
                 // Only a failed start has an error, and these are its exit codes.
-                let error = if (126..=128).contains(&status_code) { start_error(&app, &id).await } else { None };
+                let error = if (126..=128).contains(&status_code) {
+                    start_error(&app, &id).await
+                } else {
+                    None
+                };
                 ContainerWaitResponse { status_code, error }
             }
-            Err(ApiError { message, .. }) => {
-                ContainerWaitResponse { status_code: EXIT_DAEMON_ERROR, error: Some(ContainerWaitError { message }) }
-            }
+            Err(ApiError { message, .. }) => ContainerWaitResponse {
+                status_code: EXIT_DAEMON_ERROR,
+                error: Some(ContainerWaitError { message }),
+            },
         };
         let document = serde_json::to_vec(&response);
         document.map(Bytes::from).map_err(|error| ApiError::from_source(&error))
     };
-    Ok(response::streaming("application/json", document.into_stream().boxed(), &shutdown))
+    Ok(response::streaming(
+        "application/json",
+        document.into_stream().boxed(),
+        &shutdown,
+    ))
 }
 
 /// The exit code of `docker run` for an error of the daemon.
 const EXIT_DAEMON_ERROR: i64 = 125;
 
 fn is_cli(headers: &HeaderMap) -> bool {
-    let agent = headers.get(header::USER_AGENT).and_then(|agent| agent.to_str().ok()).unwrap_or_default();
+    let agent = headers
+        .get(header::USER_AGENT)
+        .and_then(|agent| agent.to_str().ok())
+        .unwrap_or_default();
     agent.starts_with("Docker-Client/") || agent.starts_with("shoal/")
 }
 
 async fn start_error(app: &App, id: &str) -> Option<ContainerWaitError> {
-    let message = app.backend.containers.inspect_container(id, false).await.ok()?.state.error;
+    let message = app
+        .backend
+        .containers
+        .inspect_container(id, false)
+        .await
+        .ok()?
+        .state
+        .error;
     (!message.is_empty()).then_some(ContainerWaitError { message })
 }
 
 pub(super) async fn resize(app: &App, call: &Call) -> HandlerResult {
-    app.backend.lifecycle.resize_container(call.object(), call.params.terminal_size()?).await?;
+    app.backend
+        .lifecycle
+        .resize_container(call.object(), call.params.terminal_size()?)
+        .await?;
     response::empty(StatusCode::OK)
 }
 

@@ -83,9 +83,10 @@ impl ListenAddress {
                 let listener = TcpListener::bind(address).await.map_err(self.failed("bind"))?;
                 Ok(Listener::Tcp(listener, access.tls.clone()))
             }
-            Self::Activated(_) => {
-                Err(ListenError::Address { address: self.to_string(), reason: "only systemd can bind it" })
-            }
+            Self::Activated(_) => Err(ListenError::Address {
+                address: self.to_string(),
+                reason: "only systemd can bind it",
+            }),
         }
     }
 
@@ -101,7 +102,10 @@ impl ListenAddress {
             if let Ok(address) = std::os::unix::net::UnixListener::from(socket.try_clone().ok()?).local_addr() {
                 return address.as_pathname().map(|path| Self::Unix(path.to_owned()));
             }
-            std::net::TcpListener::from(socket.try_clone().ok()?).local_addr().ok().map(Self::Tcp)
+            std::net::TcpListener::from(socket.try_clone().ok()?)
+                .local_addr()
+                .ok()
+                .map(Self::Tcp)
         };
         address().filter(|_| listens).ok_or(ListenError::UnusableSocket)
     }
@@ -149,7 +153,11 @@ impl ListenAddress {
     }
 
     fn failed(&self, step: &'static str) -> impl FnOnce(io::Error) -> ListenError {
-        move |source| ListenError::Io { step, address: self.to_string(), source }
+        move |source| ListenError::Io {
+            step,
+            address: self.to_string(),
+            source,
+        }
     }
 
     /// Removes the socket file after the server has stopped, so that clients fail immediately.
@@ -174,7 +182,11 @@ impl Listener {
             Self::Unix(listener) | Self::Tasks(listener) => listener.as_fd(),
             Self::Tcp(listener, _) | Self::Users(listener, _) => listener.as_fd(),
         };
-        let failed = |source| ListenError::Io { step: "duplicate", address: "the API socket".to_owned(), source };
+        let failed = |source| ListenError::Io {
+            step: "duplicate",
+            address: "the API socket".to_owned(),
+            source,
+        };
         socket.try_clone_to_owned().map_err(failed)
     }
 }
@@ -183,7 +195,10 @@ impl FromStr for ListenAddress {
     type Err = ListenError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let invalid = |reason| ListenError::Address { address: text.to_owned(), reason };
+        let invalid = |reason| ListenError::Address {
+            address: text.to_owned(),
+            reason,
+        };
         if let Some(path) = text.strip_prefix("unix://") {
             return if path.starts_with('/') {
                 Ok(Self::Unix(path.into()))
@@ -199,10 +214,18 @@ impl FromStr for ListenAddress {
             return Err(invalid("unknown scheme"));
         }
         let host = host.trim_end_matches('/').replace("localhost", "127.0.0.1");
-        let with_port = if host.starts_with(':') { format!("0.0.0.0{host}") } else { host.clone() };
+        let with_port = if host.starts_with(':') {
+            format!("0.0.0.0{host}")
+        } else {
+            host.clone()
+        };
         with_port
             .parse()
-            .or_else(|_| host.trim_matches(['[', ']']).parse().map(|ip| SocketAddr::new(ip, DEFAULT_TCP_PORT)))
+            .or_else(|_| {
+                host.trim_matches(['[', ']'])
+                    .parse()
+                    .map(|ip| SocketAddr::new(ip, DEFAULT_TCP_PORT))
+            })
             .map(Self::Tcp)
             .map_err(|_| invalid("not an IP address with a port"))
     }
@@ -219,7 +242,13 @@ impl fmt::Display for ListenAddress {
 }
 
 async fn bind_unix(path: &Path) -> Result<UnixListener, ListenError> {
-    let failed = |step| move |source| ListenError::Io { step, address: path.display().to_string(), source };
+    let failed = |step| {
+        move |source| ListenError::Io {
+            step,
+            address: path.display().to_string(),
+            source,
+        }
+    };
     remove_stale(path).await?;
     if let Some(directory) = path.parent() {
         std::fs::create_dir_all(directory).map_err(failed("create the directory for"))?;
@@ -229,7 +258,13 @@ async fn bind_unix(path: &Path) -> Result<UnixListener, ListenError> {
 
 /// Removes the socket file if no process is listening on it.
 async fn remove_stale(path: &Path) -> Result<(), ListenError> {
-    let failed = |step| move |source| ListenError::Io { step, address: path.display().to_string(), source };
+    let failed = |step| {
+        move |source| ListenError::Io {
+            step,
+            address: path.display().to_string(),
+            source,
+        }
+    };
     match std::fs::symlink_metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         Err(error) => return Err(failed("stat")(error)),
@@ -268,7 +303,10 @@ mod tests {
         assert_eq!(read("fd://").unwrap(), "fd://");
         assert_eq!(read("fd://api").unwrap(), "fd://api");
         for broken in ["", "x", "unix://x", "tcp://a:b", "tcp://1.2.3.4:99999"] {
-            assert!(read(broken).unwrap_err().to_string().contains("expected unix:///PATH"), "{broken}");
+            assert!(
+                read(broken).unwrap_err().to_string().contains("expected unix:///PATH"),
+                "{broken}"
+            );
         }
     }
 
@@ -286,7 +324,10 @@ mod tests {
 
         let file = directory.path().join("file");
         std::fs::write(&file, "kept").unwrap();
-        assert!(matches!(ListenAddress::Unix(file.clone()).bind(&access).await, Err(ListenError::NotASocket(_))));
+        assert!(matches!(
+            ListenAddress::Unix(file.clone()).bind(&access).await,
+            Err(ListenError::NotASocket(_))
+        ));
         assert_eq!(std::fs::read_to_string(file).unwrap(), "kept");
     }
 }

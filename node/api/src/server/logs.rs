@@ -33,7 +33,10 @@ pub(super) struct LineFormat {
 
 /// Parses the parameters that the container, task and service log endpoints share.
 pub(super) fn parse_params(params: &Params) -> Result<(LogsQuery, LineFormat), ApiError> {
-    let streams = LogStreams { stdout: params.flag("stdout"), stderr: params.flag("stderr") };
+    let streams = LogStreams {
+        stdout: params.flag("stdout"),
+        stderr: params.flag("stderr"),
+    };
     if !streams.stdout && !streams.stderr {
         return Err(ApiError::invalid_parameter(
             "Bad parameters: you must choose at least one stream (stdout=1, stderr=1)",
@@ -72,10 +75,19 @@ pub(super) fn stream(
         let text = line(&record, line_format);
         if tty { text } else { frame(record.stream.into(), &text) }
     });
-    let chunks = if line_format.batched { batches(chunks).boxed() } else { chunks.boxed() };
+    let chunks = if line_format.batched {
+        batches(chunks).boxed()
+    } else {
+        chunks.boxed()
+    };
     let content_type = if tty || version.before(42) { RAW } else { MULTIPLEXED };
     let confirmation = line_format.is_filtered.then_some([(GREP_HEADER, "1")]);
-    ([(header::CONTENT_TYPE, content_type)], confirmation, Extension(Framed(!tty)), body(chunks, !tty, shutdown))
+    (
+        [(header::CONTENT_TYPE, content_type)],
+        confirmation,
+        Extension(Framed(!tty)),
+        body(chunks, !tty, shutdown),
+    )
         .into_response()
 }
 
@@ -97,8 +109,13 @@ pub(super) fn body(chunks: Chunks, is_framed: bool, shutdown: &CancellationToken
         response::until_shutdown(chunks, shutdown)
             .flat_map(move |chunk| {
                 let abort = chunk.as_ref().err().filter(|_| !is_framed).cloned();
-                let message =
-                    |error| notice(is_framed, FrameStream::SystemError, &format!("Error grabbing logs: {error}"));
+                let message = |error| {
+                    notice(
+                        is_framed,
+                        FrameStream::SystemError,
+                        &format!("Error grabbing logs: {error}"),
+                    )
+                };
                 futures_util::stream::iter([Ok(chunk.unwrap_or_else(message))].into_iter().chain(abort.map(Err)))
             })
             .boxed(),
@@ -125,7 +142,10 @@ fn line(record: &LogRecord, line_format: LineFormat) -> Bytes {
 /// Formats as RFC 3339 with exactly nine fractional digits, so that lines sort as text.
 fn fixed_width(time: Timestamp) -> String {
     let format = format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:9]Z");
-    time.0.to_offset(time::UtcOffset::UTC).format(format).unwrap_or_else(|_| time.to_string())
+    time.0
+        .to_offset(time::UtcOffset::UTC)
+        .format(format)
+        .unwrap_or_else(|_| time.to_string())
 }
 
 /// Formats details as `KEY=VALUE,KEY=VALUE`, sorted and URL-encoded.
@@ -163,7 +183,10 @@ mod tests {
     async fn a_batch_keeps_the_lines_before_an_error() {
         let error = ApiError::unavailable("gone");
         let lines = [Ok(Bytes::from("a\n")), Ok(Bytes::from("b\n")), Err(error)];
-        let sent: Vec<_> = batches(futures_util::stream::iter(lines)).map_err(|error| error.message).collect().await;
+        let sent: Vec<_> = batches(futures_util::stream::iter(lines))
+            .map_err(|error| error.message)
+            .collect()
+            .await;
         assert_eq!(sent, [Ok(Bytes::from("a\nb\n")), Err("gone".to_owned())]);
     }
 
@@ -175,9 +198,17 @@ mod tests {
             details: StringMap::from([("b".into(), "x y".into()), ("a.b".into(), "1,2=3".into())]),
             line: Bytes::from_static(b"hello\n"),
         };
-        let line_format = |timestamps, details| LineFormat { timestamps, details, batched: false, is_filtered: false };
+        let line_format = |timestamps, details| LineFormat {
+            timestamps,
+            details,
+            batched: false,
+            is_filtered: false,
+        };
         assert_eq!(line(&record, line_format(false, false)), "hello\n");
-        assert_eq!(line(&record, line_format(true, false)), "1970-01-01T00:00:01.500000000Z hello\n");
+        assert_eq!(
+            line(&record, line_format(true, false)),
+            "1970-01-01T00:00:01.500000000Z hello\n"
+        );
         assert_eq!(line(&record, line_format(false, true)), "a.b=1%2C2%3D3,b=x+y hello\n");
         assert_eq!(
             line(&record, line_format(true, true)),

@@ -11,12 +11,21 @@ use crate::ApiError;
 pub(super) async fn move_container(app: &App, call: &Call) -> HandlerResult {
     response::json_with(
         StatusCode::CREATED,
-        &app.backend.moves.move_container(call.object(), target(&call.params)?).await?,
+        &app.backend
+            .moves
+            .move_container(call.object(), target(&call.params)?)
+            .await?,
     )
 }
 
 pub(super) async fn move_task(app: &App, call: &Call) -> HandlerResult {
-    response::json_with(StatusCode::CREATED, &app.backend.moves.move_task(call.object(), target(&call.params)?).await?)
+    response::json_with(
+        StatusCode::CREATED,
+        &app.backend
+            .moves
+            .move_task(call.object(), target(&call.params)?)
+            .await?,
+    )
 }
 
 pub(super) async fn drain(app: &App, call: &Call) -> HandlerResult {
@@ -32,12 +41,19 @@ pub(super) async fn inspect(app: &App, call: &Call) -> HandlerResult {
 }
 
 pub(super) async fn cancel(app: &App, call: &Call) -> HandlerResult {
-    response::json(&app.backend.moves.cancel_move(call.object(), call.params.flag("force")).await?)
+    response::json(
+        &app.backend
+            .moves
+            .cancel_move(call.object(), call.params.flag("force"))
+            .await?,
+    )
 }
 
 fn target(params: &Params) -> Result<&str, ApiError> {
     match params.text("node") {
-        "" => Err(ApiError::invalid_parameter("the parameter node is required: give the target's name or ID")),
+        "" => Err(ApiError::invalid_parameter(
+            "the parameter node is required: give the target's name or ID",
+        )),
         node => Ok(node),
     }
 }

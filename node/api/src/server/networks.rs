@@ -11,7 +11,9 @@ use crate::types::{Filters, NetworkCreateRequest, Volume, VolumeCreateRequest, V
 use crate::{ApiError, Caller, NetworkInspectQuery};
 
 pub(super) async fn list(app: &App, call: &Call) -> HandlerResult {
-    let filters = call.params.filters(&["dangling", "driver", "id", "label", "name", "scope", "type"])?;
+    let filters = call
+        .params
+        .filters(&["dangling", "driver", "id", "label", "name", "scope", "type"])?;
     let caller = Caller::current();
     let mut networks = app.backend.networks.list_networks(filters).await?;
     networks.retain_mut(|network| visible::network(&caller, network));
@@ -19,8 +21,10 @@ pub(super) async fn list(app: &App, call: &Call) -> HandlerResult {
 }
 
 pub(super) async fn inspect(app: &App, call: &Call) -> HandlerResult {
-    let query =
-        NetworkInspectQuery { verbose: call.params.flag("verbose"), scope: call.params.text("scope").to_owned() };
+    let query = NetworkInspectQuery {
+        verbose: call.params.flag("verbose"),
+        scope: call.params.text("scope").to_owned(),
+    };
     let caller = Caller::current();
     let mut network = app.backend.networks.inspect_network(call.object(), query).await?;
     if !visible::network(&caller, &mut network) {
@@ -31,7 +35,10 @@ pub(super) async fn inspect(app: &App, call: &Call) -> HandlerResult {
 
 pub(super) async fn create(app: &App, call: &Call) -> HandlerResult {
     let request: NetworkCreateRequest = call.json()?;
-    response::json_with(StatusCode::CREATED, &app.backend.networks.create_network(request).await?)
+    response::json_with(
+        StatusCode::CREATED,
+        &app.backend.networks.create_network(request).await?,
+    )
 }
 
 pub(super) async fn remove(app: &App, call: &Call) -> HandlerResult {
@@ -44,12 +51,20 @@ pub(super) async fn verify(app: &App, _: &Call) -> HandlerResult {
 }
 
 pub(super) async fn prune(app: &App, call: &Call) -> HandlerResult {
-    response::json(&app.backend.networks.prune_networks(call.params.prune_query(&["label", "label!", "until"])?).await?)
+    response::json(
+        &app.backend
+            .networks
+            .prune_networks(call.params.prune_query(&["label", "label!", "until"])?)
+            .await?,
+    )
 }
 
 pub(super) async fn list_volumes(app: &App, call: &Call) -> HandlerResult {
     response::json(&visible::volumes(
-        app.backend.volumes.list_volumes(call.params.filters(&["dangling", "driver", "label", "name"])?).await?,
+        app.backend
+            .volumes
+            .list_volumes(call.params.filters(&["dangling", "driver", "label", "name"])?)
+            .await?,
     ))
 }
 
@@ -64,12 +79,18 @@ pub(super) async fn update_volume(app: &App, call: &Call) -> HandlerResult {
     let spec = request
         .spec
         .ok_or_else(|| ApiError::invalid_parameter("Spec is missing: include the volume's spec in the request"))?;
-    app.backend.volumes.update_volume(call.object(), version, spec.availability).await?;
+    app.backend
+        .volumes
+        .update_volume(call.object(), version, spec.availability)
+        .await?;
     response::empty(StatusCode::OK)
 }
 
 pub(super) async fn remove_volume(app: &App, call: &Call) -> HandlerResult {
-    app.backend.volumes.remove_volume(call.object(), call.params.flag("force")).await?;
+    app.backend
+        .volumes
+        .remove_volume(call.object(), call.params.flag("force"))
+        .await?;
     response::empty(StatusCode::NO_CONTENT)
 }
 

@@ -28,11 +28,16 @@ pub async fn get_from_node<T: DeserializeOwned>(node: &dyn RemoteNode, path_and_
 pub async fn remove_volume_from_node(node: &dyn RemoteNode, name: &str) -> Result<(), NodeError> {
     // A plugin's volume can have any name.
     let escaped: String = name.bytes().map(|byte| format!("%{byte:02X}")).collect();
-    exchange(node, Method::DELETE, &format!("/volumes/{escaped}")).await.map(drop)
+    exchange(node, Method::DELETE, &format!("/volumes/{escaped}"))
+        .await
+        .map(drop)
 }
 
 async fn exchange(node: &dyn RemoteNode, method: Method, path_and_query: &str) -> Result<Bytes, NodeError> {
-    let request = Request::builder().method(method).uri(path_and_query).body(Body::empty());
+    let request = Request::builder()
+        .method(method)
+        .uri(path_and_query)
+        .body(Body::empty());
     let request = request.map_err(|error| unavailable(ApiError::from_source(&error)))?;
     let (head, body) = send(node, request).await.map_err(unavailable)?.into_parts();
     let document = read_whole(node, body).await.map_err(unavailable)?;
@@ -40,7 +45,10 @@ async fn exchange(node: &dyn RemoteNode, method: Method, path_and_query: &str) -
         return Ok(document);
     }
     let response: ErrorResponse = decode(node, &document).map_err(unavailable)?;
-    Err(NodeError::Failed { node: node.name().to_owned(), message: response.message.escape_debug().to_string() })
+    Err(NodeError::Failed {
+        node: node.name().to_owned(),
+        message: response.message.escape_debug().to_string(),
+    })
 }
 
 fn unavailable(error: ApiError) -> NodeError {
@@ -51,20 +59,27 @@ const CALLER_HEADER: &str = "shoal-caller";
 
 pub(super) fn add_caller(headers: &mut HeaderMap) -> Result<(), ApiError> {
     let encoded = serde_json::to_vec(&*Caller::current()).map_err(|error| ApiError::from_source(&error))?;
-    headers.insert(CALLER_HEADER, HeaderValue::from_bytes(&encoded).map_err(|error| ApiError::from_source(&error))?);
+    headers.insert(
+        CALLER_HEADER,
+        HeaderValue::from_bytes(&encoded).map_err(|error| ApiError::from_source(&error))?,
+    );
     Ok(())
 }
 
 /// Returns the caller that a manager has named. Without one, the manager asks for itself, or has only administrators.
 pub(super) fn caller_in(headers: &HeaderMap) -> Caller {
-    let Some(encoded) = headers.get(CALLER_HEADER) else { return Caller::host("(manager)") };
+    let Some(encoded) = headers.get(CALLER_HEADER) else {
+        return Caller::host("(manager)");
+    };
     serde_json::from_slice(encoded.as_bytes())
         .unwrap_or_else(|_| Caller::anonymous("the container's node is too old: upgrade it"))
 }
 
 /// The connection closes when the response, or the stream that it was upgraded to, is dropped.
 pub(super) async fn send(node: &dyn RemoteNode, mut request: Request<Body>) -> Result<Response<Incoming>, ApiError> {
-    request.headers_mut().insert(header::HOST, HeaderValue::from_static("shoal"));
+    request
+        .headers_mut()
+        .insert(header::HOST, HeaderValue::from_static("shoal"));
     let socket = TokioIo::new(node.connect().await?);
     let (mut sender, connection) = http1::handshake(socket).await.map_err(|_| connection_lost(node))?;
     shoal_spawn::spawn(connection.with_upgrades());
@@ -75,7 +90,10 @@ pub(super) async fn read_whole(node: &dyn RemoteNode, body: Incoming) -> Result<
     match Limited::new(body, NODE_RESPONSE_BYTES_MAX).collect().await {
         Ok(whole) => Ok(whole.to_bytes()),
         Err(error) if error.is::<hyper::Error>() => Err(connection_lost(node)),
-        Err(_) => Err(invalid_response(node, &format!("it exceeds the limit of {NODE_RESPONSE_BYTES_MAX} bytes"))),
+        Err(_) => Err(invalid_response(
+            node,
+            &format!("it exceeds the limit of {NODE_RESPONSE_BYTES_MAX} bytes"),
+        )),
     }
 }
 
@@ -88,5 +106,8 @@ pub(super) fn invalid_response(node: &dyn RemoteNode, problem: &str) -> ApiError
 }
 
 pub(super) fn connection_lost(node: &dyn RemoteNode) -> ApiError {
-    ApiError::unavailable(format!("lost the connection to node {}: check its state with 'shoal node ls'", node.name()))
+    ApiError::unavailable(format!(
+        "lost the connection to node {}: check its state with 'shoal node ls'",
+        node.name()
+    ))
 }

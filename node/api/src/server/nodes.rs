@@ -8,7 +8,9 @@ use super::response::{self, HandlerResult};
 use crate::types::NodeSpec;
 
 pub(super) async fn list(app: &App, call: &Call) -> HandlerResult {
-    let filters = call.params.filters(&["id", "label", "membership", "name", "node.label", "role"])?;
+    let filters = call
+        .params
+        .filters(&["id", "label", "membership", "name", "node.label", "role"])?;
     filters.allow_values("membership", &["accepted", "pending"])?;
     filters.allow_values("role", &["manager", "worker"])?;
     response::json(&app.backend.swarm.list_nodes(filters).await?)
@@ -20,11 +22,17 @@ pub(super) async fn inspect(app: &App, call: &Call) -> HandlerResult {
 
 pub(super) async fn update(app: &App, call: &Call) -> HandlerResult {
     let spec: NodeSpec = call.json()?;
-    app.backend.swarm.update_node(call.object(), call.params.object_version("node")?, spec).await?;
+    app.backend
+        .swarm
+        .update_node(call.object(), call.params.object_version("node")?, spec)
+        .await?;
     response::empty(StatusCode::OK)
 }
 
 pub(super) async fn remove(app: &App, call: &Call) -> HandlerResult {
-    app.backend.swarm.remove_node(call.object(), call.params.flag("force")).await?;
+    app.backend
+        .swarm
+        .remove_node(call.object(), call.params.flag("force"))
+        .await?;
     response::empty(StatusCode::OK)
 }

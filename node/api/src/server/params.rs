@@ -14,7 +14,9 @@ pub(super) struct Params(Vec<(String, String)>);
 
 impl Params {
     pub(super) fn of(uri: &axum::http::Uri) -> Self {
-        Query::try_from_uri(uri).map(|Query(pairs)| Self(pairs)).unwrap_or_default()
+        Query::try_from_uri(uri)
+            .map(|Query(pairs)| Self(pairs))
+            .unwrap_or_default()
     }
 
     /// Returns the first value of a parameter, or an empty string if it is absent.
@@ -24,7 +26,11 @@ impl Params {
 
     /// Returns every value of a parameter that may be repeated.
     pub(super) fn all(&self, name: &str) -> Vec<String> {
-        self.0.iter().filter(|(key, _)| key == name).map(|(_, value)| value.clone()).collect()
+        self.0
+            .iter()
+            .filter(|(key, _)| key == name)
+            .map(|(_, value)| value.clone())
+            .collect()
     }
 
     /// Returns false if the parameter is absent, empty, `0`, `no`, `false` or `none`, and true otherwise.
@@ -35,7 +41,10 @@ impl Params {
     /// Like [`Self::flag`], but returns `absent` if the parameter is absent.
     pub(super) fn flag_or(&self, name: &str, absent: bool) -> bool {
         self.get(name).map_or(absent, |value| {
-            !matches!(value.trim().to_ascii_lowercase().as_str(), "" | "0" | "no" | "false" | "none")
+            !matches!(
+                value.trim().to_ascii_lowercase().as_str(),
+                "" | "0" | "no" | "false" | "none"
+            )
         })
     }
 
@@ -52,14 +61,21 @@ impl Params {
     pub(super) fn terminal_size(&self) -> Result<TerminalSize, ApiError> {
         let read = |name, what| {
             let value = self.text(name);
-            let reason = if value.parse::<i128>().is_ok() { "value out of range" } else { "invalid syntax" };
+            let reason = if value.parse::<i128>().is_ok() {
+                "value out of range"
+            } else {
+                "invalid syntax"
+            };
             value.parse().map_err(|_| {
                 ApiError::invalid_parameter(format!(
                     "invalid resize {what} {value:?}: {reason}: set {name} to a number from 0 to 65535"
                 ))
             })
         };
-        Ok(TerminalSize { rows: read("h", "height")?, columns: read("w", "width")? })
+        Ok(TerminalSize {
+            rows: read("h", "height")?,
+            columns: read("w", "width")?,
+        })
     }
 
     /// Parses the object version that an update is based on.
@@ -83,7 +99,10 @@ impl Params {
     pub(super) fn prune_query(&self, known: &[&str]) -> Result<PruneQuery, ApiError> {
         let filters = self.filters(known)?;
         let until = filters.values("until").next().map(parse_until);
-        Ok(PruneQuery { until: until.transpose()?, filters })
+        Ok(PruneQuery {
+            until: until.transpose()?,
+            filters,
+        })
     }
 
     /// Parses a Unix timestamp with an optional fraction. Returns `None` if the parameter is absent or empty.
@@ -99,7 +118,10 @@ impl Params {
     }
 
     fn get(&self, name: &str) -> Option<&str> {
-        self.0.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
+        self.0
+            .iter()
+            .find(|(key, _)| key == name)
+            .map(|(_, value)| value.as_str())
     }
 }
 
@@ -117,7 +139,11 @@ pub(super) fn parse_time(text: &str, now: Timestamp) -> Option<Timestamp> {
     if let Ok(time) = OffsetDateTime::parse(text, &Rfc3339) {
         return Some(Timestamp(time));
     }
-    unix_time(text).or_else(|| Some(Timestamp(now.0.checked_sub(duration::parse(text).ok()?.try_into().ok()?)?)))
+    unix_time(text).or_else(|| {
+        Some(Timestamp(
+            now.0.checked_sub(duration::parse(text).ok()?.try_into().ok()?)?,
+        ))
+    })
 }
 
 /// Parses `SECONDS[.FRACTION]`. The fraction has at most nine digits and is padded on the right.
@@ -159,13 +185,23 @@ mod tests {
 
     #[test]
     fn parses_docker_timestamps() {
-        let nanos = |query| params(query).time("since").map(|time| time.map(|time| time.unix_nanos()));
+        let nanos = |query| {
+            params(query)
+                .time("since")
+                .map(|time| time.map(|time| time.unix_nanos()))
+        };
         assert_eq!(nanos(""), Ok(None));
         assert_eq!(nanos("since=0"), Ok(Some(0)));
         assert_eq!(nanos("since=1136073600.000000001"), Ok(Some(1_136_073_600_000_000_001)));
         assert_eq!(nanos("since=1.5"), Ok(Some(1_500_000_000)));
         assert_eq!(nanos("since=-1.5"), Ok(Some(-1_500_000_000)));
-        for broken in ["since=x", "since=1.0000000001", "since=1.-5", "since=99999999999999", "since=2026-01-01"] {
+        for broken in [
+            "since=x",
+            "since=1.0000000001",
+            "since=1.-5",
+            "since=99999999999999",
+            "since=2026-01-01",
+        ] {
             assert!(nanos(broken).unwrap_err().message.contains("for since"), "{broken}");
         }
     }
@@ -178,7 +214,15 @@ mod tests {
         assert_eq!(seconds("77"), Some(77));
         assert_eq!(seconds("24h"), Some(13_600));
         assert_eq!(seconds("1h30m10s"), Some(94_590));
-        for broken in ["", "h", "1d", "1h30", "-1h", "99999999999999999999h", "9223372036854775807h"] {
+        for broken in [
+            "",
+            "h",
+            "1d",
+            "1h30",
+            "-1h",
+            "99999999999999999999h",
+            "9223372036854775807h",
+        ] {
             assert_eq!(seconds(broken), None, "{broken}");
         }
     }

@@ -42,20 +42,37 @@ impl PeerServer {
     }
 
     fn for_origin(origin: Origin, backend: Arc<Backend>, stop: CancellationToken) -> Self {
-        let app = App { origin, ..App::new(backend, CancellationToken::new(), stop.clone()) };
-        Self { dispatcher: Dispatcher::new(app), origin, stop }
+        let app = App {
+            origin,
+            ..App::new(backend, CancellationToken::new(), stop.clone())
+        };
+        Self {
+            dispatcher: Dispatcher::new(app),
+            origin,
+            stop,
+        }
     }
 
     /// Serves one request. A connection that is upgraded stays in use after the future completes.
     pub fn serve(self, connection: Box<dyn UpgradedConnection>) -> BoxFuture<'static, ()> {
-        let Self { dispatcher, origin, stop } = self;
+        let Self {
+            dispatcher,
+            origin,
+            stop,
+        } = self;
         let service = service_fn(move |request: hyper::Request<_>| {
-            let caller = if origin == Origin::Manager { caller_in(request.headers()) } else { Caller::task("remote") };
+            let caller = if origin == Origin::Manager {
+                caller_in(request.headers())
+            } else {
+                Caller::task("remote")
+            };
             let dispatcher = dispatcher.clone();
             async move {
                 let mut response = dispatcher.handle(Arc::new(caller), request).await;
                 if response.extensions().get() == Some(&Framed(true)) {
-                    response.headers_mut().insert(FRAMED_HEADER, HeaderValue::from_static("1"));
+                    response
+                        .headers_mut()
+                        .insert(FRAMED_HEADER, HeaderValue::from_static("1"));
                 }
                 Ok::<_, Infallible>(response)
             }

@@ -27,7 +27,10 @@ pub(super) async fn read(app: &App, call: &Call) -> HandlerResult {
     let auth = call.registry_auth();
     match rest.rsplit_once('/') {
         None if rest == "privileges" => response::json(
-            &app.backend.plugins.plugin_privileges(call.params.text("remote"), auth.unwrap_or_default()).await?,
+            &app.backend
+                .plugins
+                .plugin_privileges(call.params.text("remote"), auth.unwrap_or_default())
+                .await?,
         ),
         Some((name, "json")) => response::json(&app.backend.plugins.inspect_plugin(name).await?),
         _ => Err(ApiError::not_found("page not found")),
@@ -38,7 +41,10 @@ pub(super) async fn change(app: &App, call: &Call) -> HandlerResult {
     let rest = call.object();
     let params = &call.params;
     if rest == "create" {
-        app.backend.plugins.create_plugin(params.text("name"), upload(app, call.take_body())).await?;
+        app.backend
+            .plugins
+            .create_plugin(params.text("name"), upload(app, call.take_body()))
+            .await?;
         return response::empty(StatusCode::NO_CONTENT);
     }
     let call = &call.with_whole_body().await?;
@@ -46,17 +52,27 @@ pub(super) async fn change(app: &App, call: &Call) -> HandlerResult {
         None if rest == "pull" => pull(app, None, call).await,
         Some((name, "upgrade")) => pull(app, Some(name), call).await,
         Some((name, "push")) => {
-            let messages = app.backend.plugins.push_plugin(name, call.registry_auth().unwrap_or_default()).await?;
+            let messages = app
+                .backend
+                .plugins
+                .push_plugin(name, call.registry_auth().unwrap_or_default())
+                .await?;
             response::progress(messages, &app.shutdown).await
         }
         Some((name, "set")) => {
             let assignments: Option<Vec<String>> = call.json()?;
-            app.backend.plugins.set_plugin(name, assignments.unwrap_or_default()).await?;
+            app.backend
+                .plugins
+                .set_plugin(name, assignments.unwrap_or_default())
+                .await?;
             response::empty(StatusCode::NO_CONTENT)
         }
         Some((name, "enable")) => {
             let seconds = params.number::<u32>("timeout")?.filter(|seconds| *seconds > 0);
-            app.backend.plugins.enable_plugin(name, seconds.map(|seconds| Duration::from_secs(seconds.into()))).await?;
+            app.backend
+                .plugins
+                .enable_plugin(name, seconds.map(|seconds| Duration::from_secs(seconds.into())))
+                .await?;
             response::empty(StatusCode::OK)
         }
         Some((name, "disable")) => {
@@ -80,11 +96,17 @@ async fn pull(app: &App, upgraded: Option<&str>, call: &Call) -> HandlerResult {
     };
     let (name, messages) = app.backend.plugins.pull_plugin(request).await?;
     let mut response = response::progress(messages, &app.shutdown).await?;
-    response.headers_mut().insert(HeaderName::from_static("docker-plugin-name"), response::header_value(name));
+    response.headers_mut().insert(
+        HeaderName::from_static("docker-plugin-name"),
+        response::header_value(name),
+    );
     Ok(response)
 }
 
 pub(super) async fn remove(app: &App, call: &Call) -> HandlerResult {
-    app.backend.plugins.remove_plugin(call.object(), call.params.flag("force")).await?;
+    app.backend
+        .plugins
+        .remove_plugin(call.object(), call.params.flag("force"))
+        .await?;
     response::empty(StatusCode::OK)
 }

@@ -60,7 +60,14 @@ impl Relay {
                 let path = Some(endpoint.path.replace("{id}", &container.id));
                 let task = container.named_task.filter(|_| action == Exchange::Inspect);
                 let named_task = task.map(|task| (reference.to_owned(), task));
-                Self { node: container.node, path, action, exec: None, id: container.id, named_task }
+                Self {
+                    node: container.node,
+                    path,
+                    action,
+                    exec: None,
+                    id: container.id,
+                    named_task,
+                }
             }),
             Target::Exec(action) => app.remote_execs.get(reference).map(|exec| Self {
                 node: Arc::clone(&exec.node),
@@ -76,16 +83,29 @@ impl Relay {
 
     /// For a request that names no container.
     pub(super) fn to_node(node: Arc<dyn RemoteNode>, action: Exchange) -> Self {
-        Self { node, path: None, action, exec: None, id: String::new(), named_task: None }
+        Self {
+            node,
+            path: None,
+            action,
+            exec: None,
+            id: String::new(),
+            named_task: None,
+        }
     }
 
     pub(super) async fn run(self, app: &App, request: Request<Body>) -> HandlerResult {
-        if self.exec.as_ref().is_some_and(|exec| exec.is_lost.load(Ordering::Relaxed)) {
+        if self
+            .exec
+            .as_ref()
+            .is_some_and(|exec| exec.is_lost.load(Ordering::Relaxed))
+        {
             // The stream has reported the loss, and clients would print an error from here as well.
             return match self.action {
-                Exchange::InspectExec => {
-                    response::json(&ExecInspect { id: self.id, exit_code: Some(1), ..ExecInspect::default() })
-                }
+                Exchange::InspectExec => response::json(&ExecInspect {
+                    id: self.id,
+                    exit_code: Some(1),
+                    ..ExecInspect::default()
+                }),
                 _ => Err(connection_lost(&*self.node)),
             };
         }
@@ -93,14 +113,19 @@ impl Relay {
         if self.action == Exchange::Upload {
             return self.exchange(app, request).await;
         }
-        let (node, name) = (Arc::clone(&self.node), self.named_task.as_ref().map(|(name, _)| name.clone()));
-        let result = timeout(FORWARDED_RESPONSE_TIMEOUT, self.exchange(app, request)).await.unwrap_or_else(|_| {
-            Err(ApiError::unavailable(format!(
-                "node {} did not respond within {} seconds: check its daemon",
-                node.name(),
-                FORWARDED_RESPONSE_TIMEOUT.as_secs()
-            )))
-        });
+        let (node, name) = (
+            Arc::clone(&self.node),
+            self.named_task.as_ref().map(|(name, _)| name.clone()),
+        );
+        let result = timeout(FORWARDED_RESPONSE_TIMEOUT, self.exchange(app, request))
+            .await
+            .unwrap_or_else(|_| {
+                Err(ApiError::unavailable(format!(
+                    "node {} did not respond within {} seconds: check its daemon",
+                    node.name(),
+                    FORWARDED_RESPONSE_TIMEOUT.as_secs()
+                )))
+            });
         result.map_err(|error| match name {
             // The name is also the task's, and `docker inspect` falls back to tasks only after a 404.
             Some(name) => ApiError::no_such_container(&format!("{name}: {error}")),
@@ -140,9 +165,11 @@ impl Relay {
             }
             (Exchange::Inspect, _) if !is_error => respond(self.inspect(response).await?.into()),
             (Exchange::CreateExec, _) if !is_error => respond(self.record_exec(app, response).await?.into()),
-            (Exchange::Logs, StatusCode::OK) => {
-                respond(logs::body(self.output(body_reader(response), is_framed), is_framed, &app.shutdown))
-            }
+            (Exchange::Logs, StatusCode::OK) => respond(logs::body(
+                self.output(body_reader(response), is_framed),
+                is_framed,
+                &app.shutdown,
+            )),
             (Exchange::Stats, StatusCode::OK) => respond(response::body(response::until_shutdown(
                 self.output(body_reader(response), false),
                 &app.shutdown,
@@ -158,7 +185,11 @@ impl Relay {
         let hijack = Hijack::of(&request);
         let (parts, body) = request.into_parts();
         let version = parts.extensions.get::<ApiVersion>().copied().unwrap_or(version::MAX);
-        let body = if self.action == Exchange::Upload { Body::from_stream(upload(app, body)) } else { body };
+        let body = if self.action == Exchange::Upload {
+            Body::from_stream(upload(app, body))
+        } else {
+            body
+        };
         let uri = format!(
             "/v{version}{}?{}",
             self.path.as_deref().unwrap_or(parts.uri.path()),
@@ -169,14 +200,21 @@ impl Relay {
         copy_headers(&parts.headers, request.headers_mut(), &["content-type"]);
         node_client::add_caller(request.headers_mut())?;
         if hijack.is_upgrade() && matches!(self.action, Exchange::Attach | Exchange::PortForward) {
-            request.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
-            request.headers_mut().insert(header::UPGRADE, HeaderValue::from_static("tcp"));
+            request
+                .headers_mut()
+                .insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
+            request
+                .headers_mut()
+                .insert(header::UPGRADE, HeaderValue::from_static("tcp"));
         }
         Ok((request, hijack))
     }
 
     async fn upgrade(&self, response: Response<Incoming>) -> Result<TokioIo<Upgraded>, ApiError> {
-        hyper::upgrade::on(response).await.map(TokioIo::new).map_err(|_| connection_lost(&*self.node))
+        hyper::upgrade::on(response)
+            .await
+            .map(TokioIo::new)
+            .map_err(|_| connection_lost(&*self.node))
     }
 
     async fn record_exec(&self, app: &App, response: Response<Incoming>) -> Result<Bytes, ApiError> {
@@ -185,7 +223,8 @@ impl Relay {
         if id.len() != 64 || !id.bytes().all(|byte| byte.is_ascii_hexdigit()) {
             return Err(node_client::invalid_response(&*self.node, "the exec ID is malformed"));
         }
-        app.remote_execs.insert(id.clone(), self.id.clone(), Arc::clone(&self.node));
+        app.remote_execs
+            .insert(id.clone(), self.id.clone(), Arc::clone(&self.node));
         response::json_line(&IdResponse { id })
     }
 
@@ -213,8 +252,15 @@ impl Relay {
         let chunks =
             chunks.map(move |chunk| io::Result::Ok(chunk.unwrap_or_else(|error| self.report_loss(&error, is_framed))));
         let stdout: ByteReader = Box::pin(StreamReader::new(chunks));
-        let output = ExecOutput::Pipes { stdout: Some(stdout), stderr: None };
-        let streams = ExecStreams { stdin, output, finished: Box::pin(async { Ok(()) }) };
+        let output = ExecOutput::Pipes {
+            stdout: Some(stdout),
+            stderr: None,
+        };
+        let streams = ExecStreams {
+            stdin,
+            output,
+            finished: Box::pin(async { Ok(()) }),
+        };
         Session {
             target: None,
             streams,
@@ -235,7 +281,10 @@ impl Relay {
             FramedRead::with_capacity(reader, BytesCodec::new(), EXEC_CHUNK_BYTES).right_stream()
         };
         let node = Arc::clone(&self.node);
-        chunks.map_ok(BytesMut::freeze).map_err(move |_| connection_lost(&*node)).boxed()
+        chunks
+            .map_ok(BytesMut::freeze)
+            .map_err(move |_| connection_lost(&*node))
+            .boxed()
     }
 
     fn report_loss(&self, error: &ApiError, is_framed: bool) -> Bytes {
@@ -247,7 +296,9 @@ impl Relay {
 }
 
 pub(super) fn body_reader(response: Response<Incoming>) -> ByteReader {
-    Box::pin(StreamReader::new(response.into_body().into_data_stream().map_err(io::Error::other)))
+    Box::pin(StreamReader::new(
+        response.into_body().into_data_stream().map_err(io::Error::other),
+    ))
 }
 
 fn copy_headers(from: &HeaderMap, to: &mut HeaderMap, names: &[&str]) {

@@ -12,7 +12,10 @@ use crate::types::{OneOffSpec, ReleaseRequest, RollbackRequest, UpperIdResponse}
 
 pub(super) async fn release(app: &App, call: &Call) -> HandlerResult {
     let mut request: ReleaseRequest = call.json()?;
-    request.services.iter_mut().for_each(|service| version_gates::service_spec(&mut service.spec));
+    request
+        .services
+        .iter_mut()
+        .for_each(|service| version_gates::service_spec(&mut service.spec));
     response::json(&app.backend.releases.release(call.object(), request).await?)
 }
 
@@ -22,7 +25,12 @@ pub(super) async fn roll_back(app: &App, call: &Call) -> HandlerResult {
 }
 
 pub(super) async fn list(app: &App, call: &Call) -> HandlerResult {
-    response::json(&app.backend.releases.revisions(call.object(), None, call.params.flag_or("changes", true)).await?)
+    response::json(
+        &app.backend
+            .releases
+            .revisions(call.object(), None, call.params.flag_or("changes", true))
+            .await?,
+    )
 }
 
 pub(super) async fn inspect(app: &App, call: &Call) -> HandlerResult {
@@ -31,7 +39,11 @@ pub(super) async fn inspect(app: &App, call: &Call) -> HandlerResult {
         .parse()
         .map_err(|_| ApiError::invalid_parameter(format!("invalid revision {number:?}: give its number")))?;
     response::json(
-        &app.backend.releases.revisions(call.object(), Some(number), call.params.flag_or("changes", true)).await?.pop(),
+        &app.backend
+            .releases
+            .revisions(call.object(), Some(number), call.params.flag_or("changes", true))
+            .await?
+            .pop(),
     )
 }
 
@@ -46,7 +58,9 @@ pub(super) async fn homes(app: &App, call: &Call) -> HandlerResult {
 
 pub(super) async fn forget_home(app: &App, call: &Call) -> HandlerResult {
     match call.params.text("node") {
-        "" => Err(ApiError::invalid_parameter("the parameter node is required: give the name or ID of the home")),
+        "" => Err(ApiError::invalid_parameter(
+            "the parameter node is required: give the name or ID of the home",
+        )),
         node => response::json(&app.backend.releases.forget_home(call.object(), node).await?),
     }
 }
@@ -72,6 +86,9 @@ pub(super) async fn start(app: &App, call: &Call) -> HandlerResult {
 }
 
 pub(super) async fn promote(app: &App, call: &Call) -> HandlerResult {
-    app.backend.releases.promote(call.object(), call.params.number("version")?).await?;
+    app.backend
+        .releases
+        .promote(call.object(), call.params.number("version")?)
+        .await?;
     response::empty(StatusCode::NO_CONTENT)
 }

@@ -29,7 +29,12 @@ impl RemoteExecs {
             let unused = execs.iter().position(|exec| Arc::strong_count(exec) == 1);
             execs.remove(unused.unwrap_or_default());
         }
-        execs.push_back(Arc::new(RemoteExec { id, container, node, is_lost: AtomicBool::new(false) }));
+        execs.push_back(Arc::new(RemoteExec {
+            id,
+            container,
+            node,
+            is_lost: AtomicBool::new(false),
+        }));
     }
 
     pub(super) fn get(&self, id: &str) -> Option<Arc<RemoteExec>> {
@@ -67,6 +72,9 @@ mod tests {
         let _attached = execs.get("attached").unwrap();
         (0..REMOTE_EXECS_MAX).for_each(|number| execs.insert(number.to_string(), String::new(), Arc::new(Unreachable)));
         assert_eq!(execs.lock().len(), REMOTE_EXECS_MAX);
-        assert_eq!(["attached", "0", "1"].map(|id| execs.get(id).is_some()), [true, false, true]);
+        assert_eq!(
+            ["attached", "0", "1"].map(|id| execs.get(id).is_some()),
+            [true, false, true]
+        );
     }
 }

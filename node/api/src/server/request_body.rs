@@ -35,8 +35,11 @@ pub(super) async fn read_whole(mut body: Body, limit: usize) -> Result<Bytes, Ap
         }
     }
     if length > limit as u64 {
-        let text =
-            format!("the request body is {}, which exceeds the limit of {}", byte_size(length), byte_size(limit));
+        let text = format!(
+            "the request body is {}, which exceeds the limit of {}",
+            byte_size(length),
+            byte_size(limit)
+        );
         return Err(ApiError::invalid_parameter(text).with_code(ErrorCode::TooLarge));
     }
     Ok(read.freeze())
@@ -50,7 +53,12 @@ pub(super) fn decode_body(headers: &HeaderMap, document: &[u8], decode: Decoder<
     if document.is_empty() {
         return Ok(Vec::new());
     }
-    check_content_type(headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default())?;
+    check_content_type(
+        headers
+            .get(header::CONTENT_TYPE)
+            .and_then(|value| value.to_str().ok())
+            .unwrap_or_default(),
+    )?;
     match decode(document) {
         Ok(skipped) => Ok(skipped.iter().map(|error| describe(error, document)).collect()),
         Err(error) => Err(ApiError::invalid_parameter(describe(&error, document))),
@@ -60,8 +68,14 @@ pub(super) fn decode_body(headers: &HeaderMap, document: &[u8], decode: Decoder<
 /// Fails if a body sets a field that `schema` refuses. This needs the raw document, because the request types omit
 /// those fields. Malformed JSON passes, and is reported when it is decoded.
 pub(super) fn check_fields(schema: Schema, document: &[u8]) -> Result<(), ApiError> {
-    let refused = serde_json::from_slice(document).map(|value| refusals(schema, &value)).unwrap_or_default();
-    if refused.is_empty() { Ok(()) } else { Err(ApiError::invalid_parameter(refused.join("; "))) }
+    let refused = serde_json::from_slice(document)
+        .map(|value| refusals(schema, &value))
+        .unwrap_or_default();
+    if refused.is_empty() {
+        Ok(())
+    } else {
+        Err(ApiError::invalid_parameter(refused.join("; ")))
+    }
 }
 
 fn check_content_type(content_type: &str) -> Result<(), ApiError> {

@@ -69,7 +69,9 @@ impl Scanner {
             ScanState::Headers if line.is_empty() => ScanState::RequestLine,
             _ => ScanState::Headers,
         };
-        let has_body = line.strip_prefix(b"content-length:").is_some_and(|length| length.trim_ascii() != b"0");
+        let has_body = line
+            .strip_prefix(b"content-length:")
+            .is_some_and(|length| length.trim_ascii() != b"0");
         let others: [&[u8]; 2] = [b"transfer-encoding:", b"upgrade:"];
         self.has_body_or_upgrade |= has_body || others.iter().any(|other| line.starts_with(other));
     }
@@ -77,13 +79,21 @@ impl Scanner {
 
 impl<S> LenientRequestLine<S> {
     pub(super) fn new(socket: S) -> Self {
-        Self { socket, scanner: Scanner::default(), pending: Vec::new() }
+        Self {
+            socket,
+            scanner: Scanner::default(),
+            pending: Vec::new(),
+        }
     }
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for LenientRequestLine<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let Self { socket, scanner, pending } = &mut *self;
+        let Self {
+            socket,
+            scanner,
+            pending,
+        } = &mut *self;
         if pending.is_empty() {
             let before = buffer.filled().len();
             ready!(Pin::new(socket).poll_read(cx, buffer))?;
@@ -139,7 +149,9 @@ mod tests {
             "\r\nGET /x?filters={%22a%22:[%22%3Cb%3E%22]} HTTP/1.1\r\nHost: \"h\"\r\nContent-Length: 0\r\n\r\n";
         for size in [1, 7, sent.len()] {
             let (mut scanner, mut read) = (Scanner::default(), Vec::new());
-            sent.as_bytes().chunks(size).for_each(|piece| scanner.read(piece, &mut read));
+            sent.as_bytes()
+                .chunks(size)
+                .for_each(|piece| scanner.read(piece, &mut read));
             assert_eq!(String::from_utf8(read).unwrap(), expected.to_owned() + followed);
         }
     }

@@ -32,7 +32,12 @@ pub(super) fn json_with<T: Serialize>(status: StatusCode, value: &T) -> HandlerR
 }
 
 fn json_response(status: StatusCode, document: serde_json::Result<Vec<u8>>) -> HandlerResult {
-    Ok((status, [(header::CONTENT_TYPE, APPLICATION_JSON)], with_newline(document)?).into_response())
+    Ok((
+        status,
+        [(header::CONTENT_TYPE, APPLICATION_JSON)],
+        with_newline(document)?,
+    )
+        .into_response())
 }
 
 /// Serializes `value` as JSON followed by a newline.
@@ -57,7 +62,11 @@ pub(super) fn streaming(
     chunks: impl Stream<Item = Result<Bytes, ApiError>> + Send + 'static,
     shutdown: &CancellationToken,
 ) -> Response {
-    ([(header::CONTENT_TYPE, content_type)], body(until_shutdown(chunks.boxed(), shutdown))).into_response()
+    (
+        [(header::CONTENT_TYPE, content_type)],
+        body(until_shutdown(chunks.boxed(), shutdown)),
+    )
+        .into_response()
 }
 
 /// Ends a stream after its first error, and with an error when the daemon shuts down. Clients take any other end for
@@ -127,11 +136,18 @@ impl IntoResponse for ApiError {
         if self.kind == ErrorKind::System {
             tracing::error!(error = %self, "request failed");
         }
-        let Ok(mut response) = json_with(status, &ErrorResponse { message: self.message.clone() }) else {
+        let Ok(mut response) = json_with(
+            status,
+            &ErrorResponse {
+                message: self.message.clone(),
+            },
+        ) else {
             return status.into_response();
         };
         if let Some(code) = self.code {
-            response.headers_mut().insert(ErrorCode::HEADER, header_value(code.to_string()));
+            response
+                .headers_mut()
+                .insert(ErrorCode::HEADER, header_value(code.to_string()));
         }
         // For the audit log.
         response.extensions_mut().insert(self);
@@ -151,7 +167,12 @@ mod tests {
         assert_eq!(response.headers()["Shoal-Error-Code"], "no_such_container");
         let body = axum::body::to_bytes(response.into_body(), usize::MAX).await.unwrap();
         assert_eq!(body.trim_ascii_end(), br#"{"message":"No such container: web"}"#);
-        assert!(!ApiError::not_found("other").into_response().headers().contains_key(ErrorCode::HEADER));
+        assert!(
+            !ApiError::not_found("other")
+                .into_response()
+                .headers()
+                .contains_key(ErrorCode::HEADER)
+        );
     }
 
     #[tokio::test]
@@ -159,10 +180,17 @@ mod tests {
         let shutdown = CancellationToken::new();
         let messages = stream::iter([Ok(ProgressMessage::status("Pushing"))]).chain(stream::pending());
         let push = progress(messages.boxed(), &shutdown).await.unwrap();
-        let backup = streaming("application/octet-stream", stream::iter([Ok(Bytes::from("part"))]), &shutdown);
+        let backup = streaming(
+            "application/octet-stream",
+            stream::iter([Ok(Bytes::from("part"))]),
+            &shutdown,
+        );
         shutdown.cancel();
         let push = axum::body::to_bytes(push.into_body(), usize::MAX).await.unwrap();
-        assert!(String::from_utf8_lossy(&push).contains(r#""error":"the daemon is stopping""#), "{push:?}");
+        assert!(
+            String::from_utf8_lossy(&push).contains(r#""error":"the daemon is stopping""#),
+            "{push:?}"
+        );
         axum::body::to_bytes(backup.into_body(), usize::MAX).await.unwrap_err();
     }
 }

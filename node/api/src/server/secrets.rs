@@ -25,7 +25,10 @@ pub(super) async fn create_secret(app: &App, call: &Call) -> HandlerResult {
 
 pub(super) async fn update_secret(app: &App, call: &Call) -> HandlerResult {
     let spec: SecretSpec = call.json()?;
-    app.backend.secrets.update_secret(call.object(), call.params.object_version("secret")?, spec).await?;
+    app.backend
+        .secrets
+        .update_secret(call.object(), call.params.object_version("secret")?, spec)
+        .await?;
     response::empty(StatusCode::OK)
 }
 
@@ -51,7 +54,10 @@ pub(super) async fn create_config(app: &App, call: &Call) -> HandlerResult {
 
 pub(super) async fn update_config(app: &App, call: &Call) -> HandlerResult {
     let spec: ConfigSpec = call.json()?;
-    app.backend.secrets.update_config(call.object(), call.params.object_version("config")?, spec).await?;
+    app.backend
+        .secrets
+        .update_config(call.object(), call.params.object_version("config")?, spec)
+        .await?;
     response::empty(StatusCode::OK)
 }
 

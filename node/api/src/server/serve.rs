@@ -58,7 +58,10 @@ pub async fn serve_with_idle_timeout(
     app.shutdown.cancelled().await;
     app.tasks.close();
     if tokio::time::timeout(DRAIN_DEADLINE, app.tasks.wait()).await.is_err() {
-        tracing::warn!(open = app.tasks.len(), "aborting requests that did not finish before the shutdown deadline");
+        tracing::warn!(
+            open = app.tasks.len(),
+            "aborting requests that did not finish before the shutdown deadline"
+        );
         app.abort.cancel();
         app.tasks.wait().await;
     }
@@ -81,7 +84,9 @@ impl Acceptor {
     async fn accept_all(mut self) {
         let clients = ClientLimit::default();
         loop {
-            let Some(admission) = self.limit.admit().await else { return };
+            let Some(admission) = self.limit.admit().await else {
+                return;
+            };
             match self.listener.accept().await {
                 Ok((accepted, header_wait)) => {
                     let (dispatcher, shutdown) = (self.dispatcher.clone(), self.app.shutdown.clone());
@@ -94,10 +99,14 @@ impl Acceptor {
                     let clients = clients.clone();
                     self.app.spawn(async move {
                         let _of_address = of_address?;
-                        let (socket, caller) =
-                            shutdown.run_until_cancelled(accepted.handshake(&*backend.access)).await??;
-                        let _of_task =
-                            if caller.kind == CallerKind::Task { Some(clients.admit(&caller.name)?) } else { None };
+                        let (socket, caller) = shutdown
+                            .run_until_cancelled(accepted.handshake(&*backend.access))
+                            .await??;
+                        let _of_task = if caller.kind == CallerKind::Task {
+                            Some(clients.admit(&caller.name)?)
+                        } else {
+                            None
+                        };
                         Connection {
                             socket,
                             caller: Arc::new(caller),
@@ -185,7 +194,10 @@ impl Listener {
                 } else {
                     Credential::Task(peer.pid())
                 };
-                (Accepted::Plain(Box::new(stream), "local".to_owned(), credential), header_wait)
+                (
+                    Accepted::Plain(Box::new(stream), "local".to_owned(), credential),
+                    header_wait,
+                )
             }
             Self::Tcp(listener, _) | Self::Users(listener, _) => {
                 let (stream, peer) = listener.accept().await?;
@@ -217,14 +229,24 @@ impl Accepted {
     /// Returns `None` if the client was rejected.
     async fn handshake(self, access: &dyn AccessBackend) -> Option<(Socket, Caller)> {
         match self {
-            Self::Plain(socket, address, credential) => {
-                Some((socket, Caller { address, ..access.identify(credential).await.caller }))
-            }
+            Self::Plain(socket, address, credential) => Some((
+                socket,
+                Caller {
+                    address,
+                    ..access.identify(credential).await.caller
+                },
+            )),
             Self::Tls(stream, peer, tls, credential) => match tls.accept(stream).await {
                 Ok(mut stream) => {
                     let Identity { caller, revoked } = access.identify(credential(stream.certificate())).await;
                     revoked.map_or(Ok(()), |revoked| stream.close_when(revoked)).ok()?;
-                    Some((Box::new(stream), Caller { address: peer, ..caller }))
+                    Some((
+                        Box::new(stream),
+                        Caller {
+                            address: peer,
+                            ..caller
+                        },
+                    ))
                 }
                 // Anyone may be able to reach the port for users, and must not fill the log.
                 Err(error) if credential(None) == Credential::User(None) => {

@@ -16,7 +16,9 @@ pub(super) async fn list(app: &App, call: &Call) -> HandlerResult {
         status: call.params.flag("status") && !call.version.before(41),
     };
     let mut services = app.backend.services.list_services(query).await?;
-    services.iter_mut().for_each(|service| version_gates::service(call.version, service));
+    services
+        .iter_mut()
+        .for_each(|service| version_gates::service(call.version, service));
     response::json(&services)
 }
 
@@ -25,12 +27,22 @@ pub(super) async fn create(app: &App, call: &Call) -> HandlerResult {
     let registry_auth = call.registry_auth();
     version_gates::service_spec(&mut spec);
     reject_undecodable(app, &spec, errors).await?;
-    let query = ServiceCreateQuery { registry_auth, resolve_image: call.version.before(30) };
-    response::json_with(StatusCode::CREATED, &app.backend.services.create_service(spec, query).await?)
+    let query = ServiceCreateQuery {
+        registry_auth,
+        resolve_image: call.version.before(30),
+    };
+    response::json_with(
+        StatusCode::CREATED,
+        &app.backend.services.create_service(spec, query).await?,
+    )
 }
 
 pub(super) async fn inspect(app: &App, call: &Call) -> HandlerResult {
-    let mut service = app.backend.services.inspect_service(call.object(), call.params.flag("insertDefaults")).await?;
+    let mut service = app
+        .backend
+        .services
+        .inspect_service(call.object(), call.params.flag("insertDefaults"))
+        .await?;
     version_gates::service(call.version, &mut service);
     response::json(&service)
 }
@@ -98,8 +110,8 @@ fn rollback(value: &str) -> Result<bool, ApiError> {
     match value {
         "" | "none" => Ok(false),
         "previous" | "keep-secrets" => Ok(true),
-        other => {
-            Err(ApiError::invalid_parameter(format!("unrecognized rollback option {other}; expected previous or none")))
-        }
+        other => Err(ApiError::invalid_parameter(format!(
+            "unrecognized rollback option {other}; expected previous or none"
+        ))),
     }
 }

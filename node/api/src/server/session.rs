@@ -47,7 +47,11 @@ impl Session {
         to_client: ByteWriter,
         header_wait: Option<HeaderWait>,
     ) {
-        let ExecStreams { stdin, output, finished } = self.streams;
+        let ExecStreams {
+            stdin,
+            output,
+            finished,
+        } = self.streams;
         let (is_terminal, stdout, stderr) = match output {
             ExecOutput::Terminal(terminal) => (true, Some(terminal), None),
             ExecOutput::Pipes { stdout, stderr } => (false, stdout, stderr),
@@ -55,8 +59,18 @@ impl Session {
         let is_exec = matches!(self.target, Some(AttachTarget::Exec(_)));
         // Closing an exec's pipes early would kill it with SIGPIPE, so they stay open while it is silent.
         let input_ended = (is_terminal || !is_exec).then(CancellationToken::new);
-        let mut input = Input { from_client, stdin, detach_keys: self.detach_keys, ended: input_ended.clone() };
-        let mut output = Output { to_client, framed: self.framed, stdout, stderr };
+        let mut input = Input {
+            from_client,
+            stdin,
+            detach_keys: self.detach_keys,
+            ended: input_ended.clone(),
+        };
+        let mut output = Output {
+            to_client,
+            framed: self.framed,
+            stdout,
+            stderr,
+        };
         let deadline = async {
             // A relayed stream is not cut at frame boundaries, so no message can follow it.
             if self.target.is_none() {
@@ -71,14 +85,20 @@ impl Session {
                 header_wait.wait().await;
             }
             output.replay(self.history).await?;
-            let Err(error) = output.copy(finished, deadline, &input_ended.unwrap_or_default()).await? else {
+            let Err(error) = output
+                .copy(finished, deadline, &input_ended.unwrap_or_default())
+                .await?
+            else {
                 return Ok(());
             };
             let error = ApiError::new(error.kind, format!("the output is incomplete: {error}"));
             if let Some(delivery) = delivery {
                 delivery.fail(&error);
             }
-            output.to_client.write_all(&notice(output.framed, FrameStream::SystemError, &error.message)).await
+            output
+                .to_client
+                .write_all(&notice(output.framed, FrameStream::SystemError, &error.message))
+                .await
         };
         let ended = tokio::select! {
             ended = copy_output => ended,
@@ -99,7 +119,9 @@ impl Session {
             }
         }
         if let Some(mut terminal) = terminal {
-            app.shutdown.run_until_cancelled(tokio::io::copy(&mut terminal, &mut tokio::io::sink())).await;
+            app.shutdown
+                .run_until_cancelled(tokio::io::copy(&mut terminal, &mut tokio::io::sink()))
+                .await;
         }
     }
 }
@@ -177,7 +199,11 @@ impl Output {
             match record {
                 Ok(record) => self.send(record.stream.into(), &record.line).await?,
                 Err(error) => {
-                    self.send(FrameStream::SystemError, format!("Error attaching: {error}\n").as_bytes()).await?;
+                    self.send(
+                        FrameStream::SystemError,
+                        format!("Error attaching: {error}\n").as_bytes(),
+                    )
+                    .await?;
                 }
             }
         }
@@ -234,7 +260,9 @@ impl Output {
 /// Reads from a stream, or waits forever if it is already closed. An error is treated as EOF, because a terminal
 /// returns EIO once its process has exited.
 async fn read_some(reader: &mut Option<ByteReader>, chunk: &mut [u8]) -> usize {
-    let Some(reader) = reader else { return std::future::pending().await };
+    let Some(reader) = reader else {
+        return std::future::pending().await;
+    };
     reader.read(chunk).await.unwrap_or_else(|error| {
         tracing::debug!(%error, "the process's output ended with an error");
         0

@@ -23,7 +23,12 @@ pub(super) async fn stat(app: &App, call: &Call) -> HandlerResult {
     if let Some(node) = other_node(app, call).await? {
         return relay(app, call, node, Exchange::Plain, call.take_body()).await;
     }
-    response::json(&app.backend.stack_files.stat_files(call.object(), call.second_object(), call.json()?).await?)
+    response::json(
+        &app.backend
+            .stack_files
+            .stat_files(call.object(), call.second_object(), call.json()?)
+            .await?,
+    )
 }
 
 pub(super) async fn archive(app: &App, call: &Call) -> HandlerResult {
@@ -31,7 +36,11 @@ pub(super) async fn archive(app: &App, call: &Call) -> HandlerResult {
         return relay(app, call, node, Exchange::Plain, Body::empty()).await;
     }
     let path = call.params.text("path");
-    Ok(tar(app.backend.stack_files.archive_files(call.object(), call.second_object(), path).await?))
+    Ok(tar(app
+        .backend
+        .stack_files
+        .archive_files(call.object(), call.second_object(), path)
+        .await?))
 }
 
 pub(super) async fn edit(app: &App, call: &Call) -> HandlerResult {
@@ -60,7 +69,10 @@ async fn other_node(app: &App, call: &Call) -> Result<Option<Arc<dyn RemoteNode>
         return Ok(None);
     }
     Caller::note(|entry| entry.detail = format!("volume={}", call.second_object()));
-    app.backend.stack_files.locate_volume(call.object(), call.second_object(), node_of_copy(call)?).await
+    app.backend
+        .stack_files
+        .locate_volume(call.object(), call.second_object(), node_of_copy(call)?)
+        .await
 }
 
 /// Only the manager that the client has asked can check this.
@@ -68,11 +80,16 @@ async fn check_editable(app: &App, call: &Call) -> Result<(), ApiError> {
     if app.origin != Origin::Client {
         return Ok(());
     }
-    app.backend.stack_files.check_editable(call.second_object(), node_of_copy(call)?).await
+    app.backend
+        .stack_files
+        .check_editable(call.second_object(), node_of_copy(call)?)
+        .await
 }
 
 async fn relay(app: &App, call: &Call, node: Arc<dyn RemoteNode>, exchange: Exchange, body: Body) -> HandlerResult {
-    Relay::to_node(node, exchange).run(app, call.request.clone().map(|()| body)).await
+    Relay::to_node(node, exchange)
+        .run(app, call.request.clone().map(|()| body))
+        .await
 }
 
 pub(super) async fn swarm_host_paths(app: &App, call: &Call) -> HandlerResult {
@@ -108,7 +125,9 @@ fn host_paths(call: &Call) -> Result<Vec<String>, ApiError> {
         )));
     }
     match paths.iter().find(|path| !path.starts_with('/') || path.contains('\0')) {
-        Some(path) => Err(ApiError::invalid_parameter(format!("invalid path {path:?}: give an absolute path"))),
+        Some(path) => Err(ApiError::invalid_parameter(format!(
+            "invalid path {path:?}: give an absolute path"
+        ))),
         None => Ok(paths),
     }
 }
@@ -120,7 +139,9 @@ async fn check_allowed(app: &App, caller: &Caller, stack: &str, paths: &[String]
         let mut allowed = allowances.get(&Allowance::Bind).into_iter().flatten();
         allowed.any(|entry| entry.strip_suffix(":ro").unwrap_or(entry) == path)
     };
-    let Some(path) = paths.iter().find(|path| !is_allowed(path)) else { return Ok(()) };
+    let Some(path) = paths.iter().find(|path| !is_allowed(path)) else {
+        return Ok(());
+    };
     let object = format!("the host path {path:?}, which `shoal stack allow` has not allowed stack {stack} to mount");
     Err(ApiError::forbidden(Right::Administer.refusal(&caller.name, &object)))
 }

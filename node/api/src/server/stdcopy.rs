@@ -44,7 +44,11 @@ pub(super) fn frame(stream: FrameStream, payload: &[u8]) -> Bytes {
 
 /// Builds the daemon's last words on a stream: a frame, or a line of its own on a terminal.
 pub(super) fn notice(is_framed: bool, stream: FrameStream, text: &str) -> Bytes {
-    if is_framed { frame(stream, format!("{text}\n").as_bytes()) } else { format!("\r\n{text}\r\n").into() }
+    if is_framed {
+        frame(stream, format!("{text}\n").as_bytes())
+    } else {
+        format!("\r\n{text}\r\n").into()
+    }
 }
 
 /// Returns a decoder that splits a stream into whole frames, each with its header.

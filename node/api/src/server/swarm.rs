@@ -47,7 +47,9 @@ pub(super) async fn update(app: &App, call: &Call) -> HandlerResult {
 }
 
 pub(super) async fn unlock_key(app: &App, _: &Call) -> HandlerResult {
-    response::json(&UnlockRequest { unlock_key: app.backend.swarm.unlock_key().await? })
+    response::json(&UnlockRequest {
+        unlock_key: app.backend.swarm.unlock_key().await?,
+    })
 }
 
 pub(super) async fn unlock(app: &App, call: &Call) -> HandlerResult {

@@ -43,8 +43,13 @@ pub(super) async fn restore(app: &App, call: &Call) -> HandlerResult {
 }
 
 fn passphrase(headers: &HeaderMap) -> Result<String, ApiError> {
-    let Some(value) = headers.get(PASSPHRASE) else { return Ok(String::new()) };
-    let decoded = STANDARD.decode(value.as_bytes()).ok().and_then(|bytes| String::from_utf8(bytes).ok());
+    let Some(value) = headers.get(PASSPHRASE) else {
+        return Ok(String::new());
+    };
+    let decoded = STANDARD
+        .decode(value.as_bytes())
+        .ok()
+        .and_then(|bytes| String::from_utf8(bytes).ok());
     decoded.ok_or_else(|| ApiError::invalid_parameter("invalid X-Shoal-Passphrase: expected base64-encoded UTF-8 text"))
 }
 

@@ -8,7 +8,12 @@ use crate::types::Timestamp;
 use crate::{ApiError, HistoryQuery, HistorySubject, NodeHistoryQuery, TaskStatsQuery};
 
 pub(super) async fn swarm_stats(app: &App, call: &Call) -> HandlerResult {
-    response::json(&app.backend.swarm_usage.swarm_stats(references(&call.params, "node"), tasks(&call.params)).await?)
+    response::json(
+        &app.backend
+            .swarm_usage
+            .swarm_stats(references(&call.params, "node"), tasks(&call.params))
+            .await?,
+    )
 }
 
 pub(super) async fn node_stats(app: &App, call: &Call) -> HandlerResult {
@@ -21,7 +26,11 @@ pub(super) async fn swarm_history(app: &App, call: &Call) -> HandlerResult {
         [node, "", ""] if !node.is_empty() => HistorySubject::Node(node.to_owned()),
         ["", service, ""] if !service.is_empty() => HistorySubject::Service(service.to_owned()),
         ["", "", url] if !url.is_empty() => HistorySubject::Route(url.to_owned()),
-        _ => return Err(ApiError::invalid_parameter("set exactly one of the parameters node, service and route")),
+        _ => {
+            return Err(ApiError::invalid_parameter(
+                "set exactly one of the parameters node, service and route",
+            ));
+        }
     };
     let seconds = |time: Timestamp| time.0.unix_timestamp().try_into().unwrap_or(0);
     let since = params.time("since")?.map_or(0, seconds);
@@ -31,7 +40,12 @@ pub(super) async fn swarm_history(app: &App, call: &Call) -> HandlerResult {
             "`since` time ({since}) cannot be after `until` time ({until})"
         )));
     }
-    let query = HistoryQuery { subject, since, until, points: params.number("points")? };
+    let query = HistoryQuery {
+        subject,
+        since,
+        until,
+        points: params.number("points")?,
+    };
     response::json(&app.backend.swarm_usage.swarm_history(query).await?)
 }
 
@@ -46,10 +60,19 @@ pub(super) async fn node_history(app: &App, call: &Call) -> HandlerResult {
 }
 
 fn tasks(params: &Params) -> TaskStatsQuery {
-    TaskStatsQuery { services: references(params, "service"), listed: params.flag_or("tasks", true) }
+    TaskStatsQuery {
+        services: references(params, "service"),
+        listed: params.flag_or("tasks", true),
+    }
 }
 
 /// Returns the comma-separated values of a parameter that may also be repeated.
 pub(super) fn references(params: &Params, name: &str) -> Vec<String> {
-    params.all(name).join(",").split(',').filter(|value| !value.is_empty()).map(str::to_owned).collect()
+    params
+        .all(name)
+        .join(",")
+        .split(',')
+        .filter(|value| !value.is_empty())
+        .map(str::to_owned)
+        .collect()
 }

@@ -18,7 +18,11 @@ pub(super) async fn swarm_volumes(app: &App, call: &Call) -> HandlerResult {
     filters.allow_values("dangling", &["true", "1", "false", "0"])?;
     let nodes = references(params, "node");
     let has_all_nodes = nodes.is_empty();
-    let mut list = app.backend.swarm_usage.swarm_volumes(nodes, params.flag("size")).await?;
+    let mut list = app
+        .backend
+        .swarm_usage
+        .swarm_volumes(nodes, params.flag("size"))
+        .await?;
     let caller = Caller::current();
     if !caller.rights.has(Right::View, None) {
         for node in &mut list.nodes {
@@ -37,7 +41,8 @@ pub(super) async fn swarm_volumes(app: &App, call: &Call) -> HandlerResult {
             Err(error) => list.records_error = error.message,
         }
     }
-    list.nodes.retain(|node| filters.matches("node", |value| node.hostname == value || node.node_id == value));
+    list.nodes
+        .retain(|node| filters.matches("node", |value| node.hostname == value || node.node_id == value));
     for node in &mut list.nodes {
         node.volumes.retain(|volume| is_match(&filters, volume));
     }
@@ -53,7 +58,12 @@ pub(super) async fn list_records(app: &App, _: &Call) -> HandlerResult {
 }
 
 pub(super) async fn forget(app: &App, call: &Call) -> HandlerResult {
-    response::json(&app.backend.swarm_usage.forget_volume(call.object(), node_of_copy(call)?).await?)
+    response::json(
+        &app.backend
+            .swarm_usage
+            .forget_volume(call.object(), node_of_copy(call)?)
+            .await?,
+    )
 }
 
 /// Deletes one copy of a stack's volume. Only an administrator can delete one that is in no stack.
@@ -66,7 +76,11 @@ pub(super) async fn remove_of_stack(app: &App, call: &Call) -> HandlerResult {
         return Err(ApiError::forbidden(Right::Deploy.refusal(&caller.name, &object)));
     }
     let reference = node_of_copy(call)?;
-    let list = app.backend.swarm_usage.swarm_volumes(vec![reference.to_owned()], false).await?;
+    let list = app
+        .backend
+        .swarm_usage
+        .swarm_volumes(vec![reference.to_owned()], false)
+        .await?;
     let node = list.nodes.into_iter().next().unwrap_or_default();
     let Some(volume) = node.volumes.iter().find(|volume| volume.name == name) else {
         return Err(if node.error.is_empty() {
@@ -77,7 +91,11 @@ pub(super) async fn remove_of_stack(app: &App, call: &Call) -> HandlerResult {
     };
     match volume.labels.get("com.docker.stack.namespace") {
         Some(owner) if owner == stack => {}
-        Some(_) => return Err(ApiError::invalid_parameter(format!("volume {name:?} belongs to another stack"))),
+        Some(_) => {
+            return Err(ApiError::invalid_parameter(format!(
+                "volume {name:?} belongs to another stack"
+            )));
+        }
         None => caller.require(Right::Administer, &format!("volume {name:?}, which is in no stack"))?,
     }
     if let Some(container) = volume.containers.first() {
@@ -92,9 +110,9 @@ pub(super) async fn remove_of_stack(app: &App, call: &Call) -> HandlerResult {
 
 pub(super) fn node_of_copy(call: &Call) -> Result<&str, ApiError> {
     match call.params.text("node") {
-        "" => {
-            Err(ApiError::invalid_parameter("the parameter node is required: give the name or ID of the copy's node"))
-        }
+        "" => Err(ApiError::invalid_parameter(
+            "the parameter node is required: give the name or ID of the copy's node",
+        )),
         node => Ok(node),
     }
 }
@@ -114,8 +132,15 @@ fn add_records(nodes: &mut Vec<NodeVolumes>, records: Vec<VolumeRecord>, adds_no
         return;
     }
     for (node_id, records) in by_node {
-        let hostname = records.first().map(|record| record.hostname.clone()).unwrap_or_default();
-        let mut node = NodeVolumes { node_id, hostname, ..NodeVolumes::default() };
+        let hostname = records
+            .first()
+            .map(|record| record.hostname.clone())
+            .unwrap_or_default();
+        let mut node = NodeVolumes {
+            node_id,
+            hostname,
+            ..NodeVolumes::default()
+        };
         add_to_node(&mut node, records);
         nodes.push(node);
     }
@@ -132,7 +157,13 @@ fn add_to_node(node: &mut NodeVolumes, records: Vec<VolumeRecord>) {
     }
     for (name, records) in by_name {
         let driver = "local".to_owned();
-        node.volumes.push(NodeVolume { name, driver, records, unlisted: true, ..NodeVolume::default() });
+        node.volumes.push(NodeVolume {
+            name,
+            driver,
+            records,
+            unlisted: true,
+            ..NodeVolume::default()
+        });
     }
     node.volumes.sort_by(|left, right| left.name.cmp(&right.name));
 }

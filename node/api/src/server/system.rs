@@ -20,7 +20,9 @@ pub(super) async fn ping(app: &App, _: &Call) -> HandlerResult {
         (HeaderName::from_static("builder-version"), "1"),
         (HeaderName::from_static("swarm"), swarm),
     ];
-    let managers = managers_header(app).await.map(|value| [(UserCredentials::MANAGERS_HEADER, value)]);
+    let managers = managers_header(app)
+        .await
+        .map(|value| [(UserCredentials::MANAGERS_HEADER, value)]);
     Ok((headers, managers, "OK").into_response())
 }
 
@@ -36,7 +38,11 @@ async fn managers_header(app: &App) -> Option<String> {
 pub(super) async fn version(app: &App, _: &Call) -> HandlerResult {
     let mut found = app.backend.system.version().await?;
     let (max, min) = (version::MAX.to_string(), version::MIN.to_string());
-    for engine in found.components.iter_mut().filter(|component| component.name == "Engine") {
+    for engine in found
+        .components
+        .iter_mut()
+        .filter(|component| component.name == "Engine")
+    {
         engine.details.insert("ApiVersion".into(), max.clone());
         engine.details.insert("MinAPIVersion".into(), min.clone());
     }

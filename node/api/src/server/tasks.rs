@@ -11,7 +11,16 @@ use crate::ApiError;
 use crate::types::{Service, Task, TaskState, UpdateState};
 
 pub(super) async fn list(app: &App, call: &Call) -> HandlerResult {
-    let known = ["_up-to-date", "desired-state", "id", "label", "name", "node", "runtime", "service"];
+    let known = [
+        "_up-to-date",
+        "desired-state",
+        "id",
+        "label",
+        "name",
+        "node",
+        "runtime",
+        "service",
+    ];
     let filters = call.params.filters(&known)?;
     // The Docker CLI uses this filter only while it waits for a service that it has changed.
     let is_waiting = is_docker_cli(call.request.headers()) && filters.contains("_up-to-date");
@@ -26,11 +35,17 @@ pub(super) async fn list(app: &App, call: &Call) -> HandlerResult {
 /// The Docker CLI reports success once the tasks of a rollback run, and only a failed request prevents that. An update
 /// clears the status of an earlier rollback, so this one has undone the client's change.
 fn check_not_rolled_back(service: &Service, up_to_date: &[Task]) -> Result<(), ApiError> {
-    let Some(status) = &service.update_status else { return Ok(()) };
+    let Some(status) = &service.update_status else {
+        return Ok(());
+    };
     if !status.reason.is_some_and(UpdateReason::is_rollback) {
         return Ok(());
     }
-    let wanted = || up_to_date.iter().filter(|task| task.desired_state <= TaskState::Running);
+    let wanted = || {
+        up_to_date
+            .iter()
+            .filter(|task| task.desired_state <= TaskState::Running)
+    };
     let running = wanted().filter(|task| task.status.state == TaskState::Running).count() as u64;
     let replicas = service.spec.mode.replicated.as_ref().and_then(|mode| mode.replicas);
     if status.state == Some(UpdateState::RollbackCompleted) || running >= replicas.unwrap_or(wanted().count() as u64) {

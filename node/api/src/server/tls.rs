@@ -64,7 +64,12 @@ impl ServerTls {
     pub fn load(files: &TlsFiles) -> Result<Self, TlsError> {
         let failed = |flag, path: &Path, expected| {
             let path = path.to_owned();
-            move |source| TlsError { flag, path, expected, source }
+            move |source| TlsError {
+                flag,
+                path,
+                expected,
+                source,
+            }
         };
         let chain = certificates(&files.certificate);
         let chain = chain.map_err(failed("--tlscert", &files.certificate, "the daemon's certificate"))?;
@@ -77,7 +82,9 @@ impl ServerTls {
         let configure = || -> Result<ServerConfig, Cause> {
             let builder = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions()?;
             let key = PrivateKeyDer::from_pem_slice(&read_pem(&files.key)?)?;
-            Ok(builder.with_client_cert_verifier(verifier).with_single_cert(chain, key)?)
+            Ok(builder
+                .with_client_cert_verifier(verifier)
+                .with_single_cert(chain, key)?)
         };
         let config = configure().map_err(failed("--tlskey", &files.key, "the unencrypted key of --tlscert"))?;
         Ok(Self(Arc::new(config)))
@@ -86,7 +93,9 @@ impl ServerTls {
     /// Performs the handshake, including the check of the client's certificate.
     pub(super) async fn accept(&self, stream: TcpStream) -> io::Result<TlsSocket> {
         let handshake = TlsAcceptor::from(Arc::clone(&self.0)).accept(stream);
-        tokio::time::timeout(TLS_HANDSHAKE_TIMEOUT, handshake).await?.map(|stream| TlsSocket(stream, JoinSet::new()))
+        tokio::time::timeout(TLS_HANDSHAKE_TIMEOUT, handshake)
+            .await?
+            .map(|stream| TlsSocket(stream, JoinSet::new()))
     }
 }
 
@@ -151,5 +160,9 @@ fn read_pem(path: &Path) -> Result<Vec<u8>, pem::Error> {
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Cause> {
     let certificates = CertificateDer::pem_slice_iter(&read_pem(path)?).collect::<Result<Vec<_>, _>>()?;
-    if certificates.is_empty() { Err(pem::Error::NoItemsFound.into()) } else { Ok(certificates) }
+    if certificates.is_empty() {
+        Err(pem::Error::NoItemsFound.into())
+    } else {
+        Ok(certificates)
+    }
 }

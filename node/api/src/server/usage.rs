@@ -17,7 +17,11 @@ pub(super) async fn stats(app: &App, call: &Call) -> HandlerResult {
     let first = app.backend.usage.container_stats(call.object()).await?;
     let is_running = !first.read.is_zero();
     if !call.params.flag_or("stream", true) {
-        let sample = if is_running && !call.params.flag("one-shot") { next_stats(app, &first).await? } else { first };
+        let sample = if is_running && !call.params.flag("one-shot") {
+            next_stats(app, &first).await?
+        } else {
+            first
+        };
         return response::json(&sample);
     }
     let shutdown = app.shutdown.clone();
@@ -28,35 +32,73 @@ pub(super) async fn stats(app: &App, call: &Call) -> HandlerResult {
             next => next.and_then(|next| Ok(Some((response::json_line(&next)?, (app, next))))),
         }
     });
-    Ok(response::streaming("application/json", stream::iter([now]).chain(later), &shutdown))
+    Ok(response::streaming(
+        "application/json",
+        stream::iter([now]).chain(later),
+        &shutdown,
+    ))
 }
 
 async fn next_stats(app: &App, last: &ContainerStats) -> Result<ContainerStats, ApiError> {
     tokio::time::sleep(STATS_INTERVAL).await;
     let now = app.backend.usage.container_stats(&last.id).await?;
-    Ok(ContainerStats { preread: last.read, precpu_stats: last.cpu_stats.clone(), ..now })
+    Ok(ContainerStats {
+        preread: last.read,
+        precpu_stats: last.cpu_stats.clone(),
+        ..now
+    })
 }
 
 pub(super) async fn top(app: &App, call: &Call) -> HandlerResult {
-    response::json(&app.backend.usage.list_processes(call.object(), call.params.text("ps_args")).await?)
+    response::json(
+        &app.backend
+            .usage
+            .list_processes(call.object(), call.params.text("ps_args"))
+            .await?,
+    )
 }
 
 /// From API 1.42, `type` selects what to measure.
 pub(super) async fn disk_usage(app: &App, call: &Call) -> HandlerResult {
     const TYPES: [&str; 4] = ["image", "container", "volume", "build-cache"];
-    let wanted = if call.version.before(42) { Vec::new() } else { call.params.all("type") };
+    let wanted = if call.version.before(42) {
+        Vec::new()
+    } else {
+        call.params.all("type")
+    };
     if let Some(unknown) = wanted.iter().find(|name| !TYPES.contains(&name.as_str())) {
-        return Err(ApiError::invalid_parameter(format!("unknown object type: {unknown}: use {}", TYPES.join(", "))));
+        return Err(ApiError::invalid_parameter(format!(
+            "unknown object type: {unknown}: use {}",
+            TYPES.join(", ")
+        )));
     }
     let [images, containers, volumes, build_cache] =
         TYPES.map(|name| wanted.is_empty() || wanted.iter().any(|wanted| wanted == name));
-    let mut usage = app.backend.usage.disk_usage(DiskUsageQuery { images, containers, volumes, build_cache }).await?;
-    usage.images.iter_mut().flatten().for_each(|image| version_gates::image_summary(call.version, image));
+    let mut usage = app
+        .backend
+        .usage
+        .disk_usage(DiskUsageQuery {
+            images,
+            containers,
+            volumes,
+            build_cache,
+        })
+        .await?;
+    usage
+        .images
+        .iter_mut()
+        .flatten()
+        .for_each(|image| version_gates::image_summary(call.version, image));
     response::json(&usage)
 }
 
 pub(super) async fn prune_containers(app: &App, call: &Call) -> HandlerResult {
-    response::json(&app.backend.usage.prune_containers(call.params.prune_query(&["label", "label!", "until"])?).await?)
+    response::json(
+        &app.backend
+            .usage
+            .prune_containers(call.params.prune_query(&["label", "label!", "until"])?)
+            .await?,
+    )
 }
 
 pub(super) async fn prune_images(app: &App, call: &Call) -> HandlerResult {
@@ -76,26 +118,41 @@ pub(super) async fn prune_volumes(app: &App, call: &Call) -> HandlerResult {
 /// `unused-for` is an older name for the filter `until`, and `keep-storage` for `reserved-space`.
 pub(super) async fn prune_build_cache(app: &App, call: &Call) -> HandlerResult {
     const FIELDS: [&str; 7] = ["description", "id", "inuse", "parent", "private", "shared", "type"];
-    let filters = call.params.filters(&[FIELDS.as_slice(), &["label", "label!", "until", "unused-for"]].concat())?;
+    let filters = call
+        .params
+        .filters(&[FIELDS.as_slice(), &["label", "label!", "until", "unused-for"]].concat())?;
     if filters.contains("until") && filters.contains("unused-for") {
-        return Err(ApiError::invalid_parameter(r#"conflicting filters: "until" and "unused-for": use only until"#));
+        return Err(ApiError::invalid_parameter(
+            r#"conflicting filters: "until" and "unused-for": use only until"#,
+        ));
     }
-    if let Some(key) = filters.keys().find(|key| !key.starts_with("label") && filters.values(key).count() > 1) {
-        return Err(ApiError::invalid_parameter(format!("filters expect only one value, but {key} has several")));
+    if let Some(key) = filters
+        .keys()
+        .find(|key| !key.starts_with("label") && filters.values(key).count() > 1)
+    {
+        return Err(ApiError::invalid_parameter(format!(
+            "filters expect only one value, but {key} has several"
+        )));
     }
-    let until = filters.values("until").chain(filters.values("unused-for")).next().map(|text| {
-        parse_time(text, Timestamp(time::OffsetDateTime::now_utc())).ok_or_else(|| {
-            ApiError::invalid_parameter(format!(
-                r#""until" filter expects a duration (e.g., '24h') or a timestamp, but got {text:?}"#
-            ))
-        })
-    });
+    let until = filters
+        .values("until")
+        .chain(filters.values("unused-for"))
+        .next()
+        .map(|text| {
+            parse_time(text, Timestamp(time::OffsetDateTime::now_utc())).ok_or_else(|| {
+                ApiError::invalid_parameter(format!(
+                    r#""until" filter expects a duration (e.g., '24h') or a timestamp, but got {text:?}"#
+                ))
+            })
+        });
     let bytes = |name| call.params.number::<u64>(name).map(Option::unwrap_or_default);
     let fields = FIELDS.into_iter().filter(|key| filters.contains(key));
     let query = BuildCachePruneQuery {
         all: call.params.flag("all"),
         until: until.transpose()?,
-        filters: fields.map(|key| (key.to_owned(), filters.values(key).collect())).collect(),
+        filters: fields
+            .map(|key| (key.to_owned(), filters.values(key).collect()))
+            .collect(),
         reserved_space: bytes("reserved-space")?.max(bytes("keep-storage")?),
         max_used_space: bytes("max-used-space")?,
         min_free_space: bytes("min-free-space")?,

@@ -14,7 +14,11 @@ use crate::{ApiError, Caller, UserChange};
 
 pub(super) async fn whoami(_: &App, _: &Call) -> HandlerResult {
     let caller = Caller::current();
-    response::json(&User { name: caller.name.clone(), rights: caller.rights.clone(), ..User::default() })
+    response::json(&User {
+        name: caller.name.clone(),
+        rights: caller.rights.clone(),
+        ..User::default()
+    })
 }
 
 pub(super) async fn sign_in(app: &App, call: &Call) -> HandlerResult {
@@ -33,11 +37,19 @@ fn lifetime(params: &Params) -> Result<Option<Duration>, ApiError> {
 pub(super) async fn create(app: &App, call: &Call) -> HandlerResult {
     let user: User = call.json()?;
     note_rights(&user.rights);
-    response::json_with(StatusCode::CREATED, &app.backend.users.create_user(user, lifetime(&call.params)?).await?)
+    response::json_with(
+        StatusCode::CREATED,
+        &app.backend.users.create_user(user, lifetime(&call.params)?).await?,
+    )
 }
 
 pub(super) async fn renew(app: &App, call: &Call) -> HandlerResult {
-    response::json(&app.backend.users.renew_user(call.object().to_owned(), lifetime(&call.params)?).await?)
+    response::json(
+        &app.backend
+            .users
+            .renew_user(call.object().to_owned(), lifetime(&call.params)?)
+            .await?,
+    )
 }
 
 pub(super) async fn remove(app: &App, call: &Call) -> HandlerResult {
@@ -59,7 +71,10 @@ pub(super) async fn revoke(app: &App, call: &Call) -> HandlerResult {
     if scopes.is_empty() && !build {
         return Err(ApiError::invalid_parameter("nothing to revoke: set scope or build"));
     }
-    note_rights(&Rights { build, ..Rights::default() });
+    note_rights(&Rights {
+        build,
+        ..Rights::default()
+    });
     change(app, call.object(), UserChange::Revoke { scopes, build }).await
 }
 
@@ -89,9 +104,14 @@ pub(super) async fn disallow(app: &App, call: &Call) -> HandlerResult {
 
 async fn change_allowances(app: &App, stack: &str, given: Allowances, adds: bool) -> HandlerResult {
     Caller::note(|entry| {
-        entry.fields =
-            given.iter().flat_map(|(kind, values)| values.iter().map(move |value| format!("{kind}={value}"))).collect()
+        entry.fields = given
+            .iter()
+            .flat_map(|(kind, values)| values.iter().map(move |value| format!("{kind}={value}")))
+            .collect()
     });
-    app.backend.users.change_allowances(stack.to_owned(), given, adds).await?;
+    app.backend
+        .users
+        .change_allowances(stack.to_owned(), given, adds)
+        .await?;
     response::empty(StatusCode::NO_CONTENT)
 }

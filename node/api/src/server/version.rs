@@ -102,11 +102,17 @@ mod tests {
         let version = |minor| ApiVersion { major: 1, minor };
         assert_eq!(split_version("/info"), Ok((MAX, "/info".into())));
         assert_eq!(split_version("/v1.41/info"), Ok((version(41), "/info".into())));
-        assert_eq!(split_version("/v1.24//containers//web/json"), Ok((version(24), "/containers/web/json".into())));
+        assert_eq!(
+            split_version("/v1.24//containers//web/json"),
+            Ok((version(24), "/containers/web/json".into()))
+        );
         assert_eq!(split_version("/volumes"), Ok((MAX, "/volumes".into())));
         assert_eq!(split_version("/v1.x/info"), Ok((MAX, "/v1.x/info".into())));
         assert_eq!(split_version("/v1.9/info"), Err(UnsupportedVersion::TooOld(version(9))));
-        assert_eq!(split_version("/v1.99/info"), Err(UnsupportedVersion::TooNew(version(99))));
+        assert_eq!(
+            split_version("/v1.99/info"),
+            Err(UnsupportedVersion::TooNew(version(99)))
+        );
         assert!(version(9).before(40) && !version(40).before(40));
     }
 

@@ -51,7 +51,10 @@ pub(super) fn container_inspect(version: ApiVersion, container: &mut ContainerIn
         return;
     }
     // These versions list the short ID and the host name among the aliases on user-defined networks.
-    let names = [container.id.chars().take(12).collect(), container.config.hostname.clone()];
+    let names = [
+        container.id.chars().take(12).collect(),
+        container.config.hostname.clone(),
+    ];
     for (network, endpoint) in &mut container.network_settings.networks {
         if !matches!(network.as_str(), "bridge" | "host" | "none") {
             let aliases = endpoint.aliases.get_or_insert_default();
@@ -105,7 +108,10 @@ mod tests {
                 .map(|list| list.into_iter().map(|one| one.target).collect::<String>())
         };
         assert_eq!(targets(r#"{"Networks":[{"Target":"a"}]}"#), ["", "a"]);
-        assert_eq!(targets(r#"{"Networks":[{"Target":"a"}],"TaskTemplate":{"Networks":[{"Target":"a"}]}}"#), ["", "a"]);
+        assert_eq!(
+            targets(r#"{"Networks":[{"Target":"a"}],"TaskTemplate":{"Networks":[{"Target":"a"}]}}"#),
+            ["", "a"]
+        );
         assert_eq!(
             targets(r#"{"Networks":[{"Target":"a"}],"TaskTemplate":{"Networks":[{"Target":"b"}]}}"#),
             ["a", "b"]
@@ -119,7 +125,12 @@ mod tests {
                 "NetworkSettings":{"Networks":{"bridge":{},"net":{"Aliases":["db"]}}}}"#;
             let mut container: ContainerInspect = decode(json).unwrap();
             container_inspect(version(api), &mut container);
-            container.network_settings.networks.into_values().flat_map(|one| one.aliases).collect::<Vec<_>>()
+            container
+                .network_settings
+                .networks
+                .into_values()
+                .flat_map(|one| one.aliases)
+                .collect::<Vec<_>>()
         };
         assert_eq!(aliases("1.45"), [["db"]]);
         assert_eq!(aliases("1.44"), [["db", "0123456789ab"]]);
@@ -127,10 +138,16 @@ mod tests {
 
     #[test]
     fn old_clients_get_none_tags_and_virtual_size() {
-        let mut image = ImageSummary { size: 7, ..ImageSummary::default() };
+        let mut image = ImageSummary {
+            size: 7,
+            ..ImageSummary::default()
+        };
         image_summary(version("1.44"), &mut image);
         assert_eq!((image.virtual_size, image.repo_tags.len()), (None, 0));
         image_summary(version("1.42"), &mut image);
-        assert_eq!((image.virtual_size, image.repo_tags.as_slice()), (Some(7), &["<none>:<none>".to_owned()][..]));
+        assert_eq!(
+            (image.virtual_size, image.repo_tags.as_slice()),
+            (Some(7), &["<none>:<none>".to_owned()][..])
+        );
     }
 }

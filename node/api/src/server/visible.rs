@@ -18,7 +18,9 @@ pub(super) fn event(caller: &Caller, mut event: EventMessage) -> Option<EventMes
         _ => false,
     };
     if event.action.starts_with("exec_") {
-        event.action.truncate(event.action.find(':').unwrap_or(event.action.len()));
+        event
+            .action
+            .truncate(event.action.find(':').unwrap_or(event.action.len()));
         event.actor.attributes.remove("execID");
     }
     is_visible.then_some(event)
@@ -36,8 +38,18 @@ pub(super) fn container(container: &mut ContainerInspect) {
     hide_values(&mut container.config.env);
     container.state.health.iter_mut().for_each(|health| health.log.clear());
     // The options of log and volume drivers hold tokens and passwords.
-    let HostConfig { network_mode, port_bindings, restart_policy, .. } = std::mem::take(&mut container.host_config);
-    container.host_config = HostConfig { network_mode, port_bindings, restart_policy, ..HostConfig::default() };
+    let HostConfig {
+        network_mode,
+        port_bindings,
+        restart_policy,
+        ..
+    } = std::mem::take(&mut container.host_config);
+    container.host_config = HostConfig {
+        network_mode,
+        port_bindings,
+        restart_policy,
+        ..HostConfig::default()
+    };
 }
 
 /// Returns whether the network is visible at all.
@@ -54,7 +66,8 @@ pub(super) fn volumes(mut list: VolumeListResponse) -> VolumeListResponse {
     let caller = Caller::current();
     if !caller.is_admin() {
         list.warnings = None;
-        list.volumes.retain(|volume| volume.cluster_volume.is_some() || caller.has(Right::View, &volume.labels));
+        list.volumes
+            .retain(|volume| volume.cluster_volume.is_some() || caller.has(Right::View, &volume.labels));
         list.volumes
             .iter_mut()
             .flat_map(|volume| &mut volume.options)

@@ -32,7 +32,10 @@ impl WebSocket {
         check_origin(request.headers())?;
         let response = create_response_with_body(&request, Body::empty)
             .map_err(|error| ApiError::invalid_parameter(format!("invalid WebSocket handshake: {error}")))?;
-        Ok(Self { upgrade: hyper::upgrade::on(&mut request), response })
+        Ok(Self {
+            upgrade: hyper::upgrade::on(&mut request),
+            response,
+        })
     }
 
     /// Returns the response headers, and runs `session` once they are sent.
@@ -45,7 +48,10 @@ impl WebSocket {
             };
             let (near, far) = tokio::io::duplex(EXEC_CHUNK_BYTES);
             let (from_client, to_client) = tokio::io::split(far);
-            let session = Session { framed: false, ..session };
+            let session = Session {
+                framed: false,
+                ..session
+            };
             let run = session.run(shared, Box::pin(from_client), Box::pin(to_client), None);
             tokio::join!(run, relay(upgraded, near));
         });
@@ -87,8 +93,14 @@ async fn relay(connection: Upgraded, session: DuplexStream) {
 
 /// Browsers always send `Origin`, and a page cannot forge it. Other clients leave it out or name the daemon.
 fn check_origin(headers: &HeaderMap) -> Result<(), ApiError> {
-    let Some(origin) = headers.get(header::ORIGIN) else { return Ok(()) };
-    let authority = origin.to_str().ok().and_then(|origin| origin.split_once("://")).map(|(_, authority)| authority);
+    let Some(origin) = headers.get(header::ORIGIN) else {
+        return Ok(());
+    };
+    let authority = origin
+        .to_str()
+        .ok()
+        .and_then(|origin| origin.split_once("://"))
+        .map(|(_, authority)| authority);
     match authority.zip(headers.get(header::HOST)) {
         Some((authority, host)) if host.as_bytes().eq_ignore_ascii_case(authority.as_bytes()) => Ok(()),
         _ => Err(ApiError::forbidden(format!(

@@ -100,7 +100,9 @@ impl AuditResult {
     /// Returns the known result with this name.
     #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
-        [Self::Ok, Self::Started, Self::Failed, Self::Refused].into_iter().find(|result| result.as_str() == name)
+        [Self::Ok, Self::Started, Self::Failed, Self::Refused]
+            .into_iter()
+            .find(|result| result.as_str() == name)
     }
 }
 

@@ -73,6 +73,8 @@ impl std::fmt::Debug for ChannelRequest {
 
 impl std::fmt::Debug for Channel {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        out.debug_struct("Channel").field("name", &self.name).finish_non_exhaustive()
+        out.debug_struct("Channel")
+            .field("name", &self.name)
+            .finish_non_exhaustive()
     }
 }

@@ -30,13 +30,19 @@ impl AuthConfig {
     /// Parses the header value. As in Docker, an invalid value means no credentials.
     #[must_use]
     pub fn from_header(value: &str) -> Self {
-        URL_SAFE_LENIENT.decode(value).ok().and_then(|json| decode(&json).ok()).unwrap_or_default()
+        URL_SAFE_LENIENT
+            .decode(value)
+            .ok()
+            .and_then(|json| decode(&json).ok())
+            .unwrap_or_default()
     }
 
     /// Encodes the credentials as a header value.
     #[must_use]
     pub fn to_header(&self) -> String {
-        serde_json::to_vec(self).map(|json| URL_SAFE_LENIENT.encode(json)).unwrap_or_default()
+        serde_json::to_vec(self)
+            .map(|json| URL_SAFE_LENIENT.encode(json))
+            .unwrap_or_default()
     }
 }
 
@@ -72,7 +78,11 @@ mod tests {
 
     #[test]
     fn header_round_trip_and_garbage() {
-        let auth = AuthConfig { username: "ann".into(), password: "s3cret".into(), ..AuthConfig::default() };
+        let auth = AuthConfig {
+            username: "ann".into(),
+            password: "s3cret".into(),
+            ..AuthConfig::default()
+        };
         assert_eq!(AuthConfig::from_header(&auth.to_header()), auth);
         assert_eq!(AuthConfig::from_header(auth.to_header().trim_end_matches('=')), auth);
         assert_eq!(AuthConfig::from_header("e30="), AuthConfig::default());

@@ -52,7 +52,9 @@ pub struct BackupSummary {
 
 impl std::fmt::Debug for BackupRequest {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        out.debug_struct("BackupRequest").field("unencrypted", &self.unencrypted).finish_non_exhaustive()
+        out.debug_struct("BackupRequest")
+            .field("unencrypted", &self.unencrypted)
+            .finish_non_exhaustive()
     }
 }
 

@@ -32,8 +32,18 @@ struct CreateBody {
 }
 
 impl From<CreateBody> for ContainerCreateRequest {
-    fn from(CreateBody { config, host_config, networking_config }: CreateBody) -> Self {
-        Self { config, host_config, networking_config }
+    fn from(
+        CreateBody {
+            config,
+            host_config,
+            networking_config,
+        }: CreateBody,
+    ) -> Self {
+        Self {
+            config,
+            host_config,
+            networking_config,
+        }
     }
 }
 
@@ -107,7 +117,10 @@ mod tests {
             {"NetworkMode":"net","PortBindings":{"80/tcp":[{"HostIp":"127.0.0.1","HostPort":"8080"}]},"Binds":null},
             "NetworkingConfig":{"EndpointsConfig":{"net":{"Aliases":["db"],"IPAMConfig":{"IPv4Address":"10.9.0.5"}}}}}"#;
         let request: ContainerCreateRequest = decode(sent).unwrap();
-        assert_eq!((request.config.image.as_str(), request.config.cmd), ("web", Some(vec!["serve".to_owned()])));
+        assert_eq!(
+            (request.config.image.as_str(), request.config.cmd),
+            ("web", Some(vec!["serve".to_owned()]))
+        );
         assert_eq!(request.host_config.port_bindings["80/tcp"][0].host_ip, "127.0.0.1");
         let endpoint = &request.networking_config.endpoints_config["net"];
         assert_eq!(endpoint.aliases, Some(vec!["db".to_owned()]));
@@ -117,8 +130,16 @@ mod tests {
     #[test]
     fn a_string_is_one_word_and_a_short_console_size_is_padded() {
         let sent = br#"{"Cmd":"a b","Entrypoint":[],"HostConfig":{"CapAdd":"ALL","ConsoleSize":[24]}}"#;
-        let ContainerCreateRequest { config, host_config, .. } = decode(sent).unwrap();
-        assert_eq!((config.cmd, config.entrypoint), (Some(vec!["a b".to_owned()]), Some(Vec::new())));
-        assert_eq!((host_config.cap_add, host_config.console_size), (Some(vec!["ALL".to_owned()]), [24, 0]));
+        let ContainerCreateRequest {
+            config, host_config, ..
+        } = decode(sent).unwrap();
+        assert_eq!(
+            (config.cmd, config.entrypoint),
+            (Some(vec!["a b".to_owned()]), Some(Vec::new()))
+        );
+        assert_eq!(
+            (host_config.cap_add, host_config.console_size),
+            (Some(vec!["ALL".to_owned()]), [24, 0])
+        );
     }
 }

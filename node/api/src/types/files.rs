@@ -58,7 +58,10 @@ impl PathStat {
             _ => 0,
         };
         let special = [(0o4000, SETUID), (0o2000, SETGID), (0o1000, STICKY)];
-        special.into_iter().filter(|(bit, _)| unix & bit != 0).fold(kind | unix & 0o777, |mode, (_, bit)| mode | bit)
+        special
+            .into_iter()
+            .filter(|(bit, _)| unix & bit != 0)
+            .fold(kind | unix & 0o777, |mode, (_, bit)| mode | bit)
     }
 }
 

@@ -60,7 +60,11 @@ impl Filters {
                         other => Err(malformed(format!("value {other} of {key:?} is not a string"))),
                     })
                     .collect::<Result<_, _>>()?,
-                other => return Err(malformed(format!("{other} under {key:?} is neither an object nor a list"))),
+                other => {
+                    return Err(malformed(format!(
+                        "{other} under {key:?} is neither an object nor a list"
+                    )));
+                }
             };
             filters.0.insert(key, values);
         }
@@ -73,7 +77,12 @@ impl Filters {
         let object: BTreeMap<&str, BTreeMap<&str, bool>> = self
             .0
             .iter()
-            .map(|(key, values)| (key.as_str(), values.iter().map(|value| (value.as_str(), true)).collect()))
+            .map(|(key, values)| {
+                (
+                    key.as_str(),
+                    values.iter().map(|value| (value.as_str(), true)).collect(),
+                )
+            })
             .collect();
         serde_json::json!(object).to_string()
     }
@@ -109,7 +118,10 @@ impl Filters {
     /// Returns [`FilterError::UnknownKey`] for the first key that is not.
     pub fn allow_only(&self, known: &[&str]) -> Result<(), FilterError> {
         match self.keys().find(|key| !known.contains(key)) {
-            Some(key) => Err(FilterError::UnknownKey { key: key.to_owned(), known: known.join(", ") }),
+            Some(key) => Err(FilterError::UnknownKey {
+                key: key.to_owned(),
+                known: known.join(", "),
+            }),
             None => Ok(()),
         }
     }
@@ -120,7 +132,11 @@ impl Filters {
     /// Returns [`FilterError::UnknownValue`] for the first value that is not.
     pub fn allow_values(&self, key: &'static str, known: &[&str]) -> Result<(), FilterError> {
         match self.values(key).find(|value| !known.contains(value)) {
-            Some(value) => Err(FilterError::UnknownValue { key, value: value.to_owned(), known: known.join(", ") }),
+            Some(value) => Err(FilterError::UnknownValue {
+                key,
+                value: value.to_owned(),
+                known: known.join(", "),
+            }),
             None => Ok(()),
         }
     }
@@ -149,8 +165,9 @@ impl Filters {
     #[must_use]
     pub fn matches_name(&self, key: &str, name: &str) -> bool {
         self.matches(key, |pattern| {
-            let regex =
-                regex_lite::RegexBuilder::new(pattern).size_limit(crate::limits::NAME_PATTERN_BYTES_MAX).build();
+            let regex = regex_lite::RegexBuilder::new(pattern)
+                .size_limit(crate::limits::NAME_PATTERN_BYTES_MAX)
+                .build();
             // As in Docker, a malformed pattern matches nothing.
             regex.is_ok_and(|regex| regex.is_match(name) || regex.is_match(&format!("/{name}")))
         })
@@ -219,11 +236,17 @@ mod tests {
             let error = Filters::parse(broken).unwrap_err().to_string();
             assert!(error.starts_with("invalid filter: "), "{broken}: {error}");
         }
-        let error = Filters::parse(r#"{"nmae":["x"]}"#).unwrap().allow_only(&["id", "name"]).unwrap_err();
+        let error = Filters::parse(r#"{"nmae":["x"]}"#)
+            .unwrap()
+            .allow_only(&["id", "name"])
+            .unwrap_err();
         assert_eq!(error.to_string(), "invalid filter 'nmae'; supported filters: id, name");
         let role = Filters::parse(r#"{"role":["boss"]}"#).unwrap();
         let error = role.allow_values("role", &["manager", "worker"]).unwrap_err();
-        assert_eq!(error.to_string(), "invalid filter 'role=boss': use one of manager, worker");
+        assert_eq!(
+            error.to_string(),
+            "invalid filter 'role=boss': use one of manager, worker"
+        );
     }
 
     #[test]

@@ -75,14 +75,25 @@ impl Document {
     fn parse(text: &[u8], skipped_max: usize) -> Result<Self, DecodeError> {
         let mut value = serde_json::from_slice(text).map_err(DecodeError::Syntax)?;
         remove_nulls(&mut value);
-        Ok(Self { value, skipped: Vec::new(), skipped_max })
+        Ok(Self {
+            value,
+            skipped: Vec::new(),
+            skipped_max,
+        })
     }
 
     /// Removes the field that caused `error`. If it cannot, it fails with the document's first error.
     fn skip(&mut self, error: ValueError) -> Result<(), DecodeError> {
         let is_removed = self.skipped.len() < self.skipped_max && remove_field(&mut self.value, &error.path).is_some();
-        self.skipped.push(DecodeError::Field { path: display_path(&error.path), source: error.source });
-        if is_removed { Ok(()) } else { Err(self.skipped.swap_remove(0)) }
+        self.skipped.push(DecodeError::Field {
+            path: display_path(&error.path),
+            source: error.source,
+        });
+        if is_removed {
+            Ok(())
+        } else {
+            Err(self.skipped.swap_remove(0))
+        }
     }
 }
 
@@ -101,7 +112,9 @@ fn display_path(path: &[Segment]) -> String {
 }
 
 fn remove_field(document: &mut Value, path: &[Segment]) -> Option<Value> {
-    let [parents @ .., Segment::Key(key)] = path else { return None };
+    let [parents @ .., Segment::Key(key)] = path else {
+        return None;
+    };
     let object = parents.iter().try_fold(document, |value, segment| match segment {
         Segment::Key(key) => value.get_mut(key),
         Segment::Index(index) => value.get_mut(index),
@@ -146,12 +159,16 @@ mod tests {
     #[test]
     fn errors_name_the_position_or_field() {
         let truncated = decode::<ServiceSpec>(br#"{"Name":"web","#).unwrap_err();
-        let DecodeError::Syntax(source) = truncated else { panic!("{truncated}") };
+        let DecodeError::Syntax(source) = truncated else {
+            panic!("{truncated}")
+        };
         assert!(source.to_string().contains("line 1 column 14"), "{source}");
 
         let wrong =
             decode::<ServiceSpec>(br#"{"TaskTemplate":{"Resources":{"Limits":{"NanoCPUs":"two"}}}}"#).unwrap_err();
-        let DecodeError::Field { path, source } = wrong else { panic!("{wrong}") };
+        let DecodeError::Field { path, source } = wrong else {
+            panic!("{wrong}")
+        };
         assert_eq!(path, "TaskTemplate.Resources.Limits.NanoCPUs");
         assert!(source.to_string().contains("expected i64"), "{source}");
     }

@@ -65,7 +65,10 @@ fn an_exact_match_wins() {
 #[test]
 fn errors_use_the_spelling_of_the_api() {
     let sent = br#"{"name":"web","tasktemplate":{"containerspec":{"mounts":[{"readonly":"yes"}]}}}"#;
-    assert_eq!(error_path(decode::<ServiceSpec>(sent)), "TaskTemplate.ContainerSpec.Mounts[0].ReadOnly");
+    assert_eq!(
+        error_path(decode::<ServiceSpec>(sent)),
+        "TaskTemplate.ContainerSpec.Mounts[0].ReadOnly"
+    );
     let (spec, errors) = decode_partial::<ServiceSpec>(sent, 1).unwrap();
     assert_eq!((spec.name.as_str(), errors.len()), ("web", 1));
 
@@ -73,6 +76,12 @@ fn errors_use_the_spelling_of_the_api() {
     let (request, errors) = decode_partial::<ContainerCreateRequest>(br#"{"tty":1,"image":"web"}"#, 1).unwrap();
     assert_eq!((request.config.image.as_str(), errors.len()), ("web", 1));
 
-    assert_eq!(error_path(decode::<ServiceSpec>(br#"{"mode":[{"Replicas":5}]}"#)), "Mode");
-    assert_eq!(error_path(decode::<ServiceSpec>(br#"{"endpointspec":{"mode":"Both"}}"#)), "EndpointSpec.Mode");
+    assert_eq!(
+        error_path(decode::<ServiceSpec>(br#"{"mode":[{"Replicas":5}]}"#)),
+        "Mode"
+    );
+    assert_eq!(
+        error_path(decode::<ServiceSpec>(br#"{"endpointspec":{"mode":"Both"}}"#)),
+        "EndpointSpec.Mode"
+    );
 }

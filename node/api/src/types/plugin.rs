@@ -78,7 +78,9 @@ pub struct PluginInterface {
 impl PluginInterface {
     /// Returns the capability of each type, such as `volumedriver`.
     pub fn capabilities(&self) -> impl Iterator<Item = &str> {
-        self.types.iter().filter_map(|kind| kind.split('/').next()?.rsplit('.').next())
+        self.types
+            .iter()
+            .filter_map(|kind| kind.split('/').next()?.rsplit('.').next())
     }
 }
 

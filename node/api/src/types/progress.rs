@@ -59,7 +59,10 @@ impl ProgressMessage {
     /// Creates a status line for the whole operation.
     #[must_use]
     pub fn status(status: impl Into<String>) -> Self {
-        Self { status: status.into(), ..Self::default() }
+        Self {
+            status: status.into(),
+            ..Self::default()
+        }
     }
 
     /// Creates a status line for one layer, without a progress bar.
@@ -81,20 +84,30 @@ impl ProgressMessage {
             total: i64::try_from(total).unwrap_or(i64::MAX),
             ..ProgressDetail::default()
         };
-        Self { progress_detail: Some(detail), ..Self::layer(id, status) }
+        Self {
+            progress_detail: Some(detail),
+            ..Self::layer(id, status)
+        }
     }
 
     /// Creates a line that is printed verbatim. It should end in a newline.
     #[must_use]
     pub fn stream(line: impl Into<String>) -> Self {
-        Self { stream: line.into(), ..Self::default() }
+        Self {
+            stream: line.into(),
+            ..Self::default()
+        }
     }
 
     /// Creates the final message of a failed operation.
     #[must_use]
     pub fn failure(message: impl Into<String>) -> Self {
         let message = message.into();
-        Self { error: message.clone(), error_detail: Some(ErrorDetail { code: 0, message }), ..Self::default() }
+        Self {
+            error: message.clone(),
+            error_detail: Some(ErrorDetail { code: 0, message }),
+            ..Self::default()
+        }
     }
 }
 

@@ -85,10 +85,16 @@ mod tests {
 
     #[test]
     fn formats_like_go() {
-        assert_eq!(serde_json::to_string(&Timestamp::ZERO).unwrap(), "\"0001-01-01T00:00:00Z\"");
+        assert_eq!(
+            serde_json::to_string(&Timestamp::ZERO).unwrap(),
+            "\"0001-01-01T00:00:00Z\""
+        );
         let half = Timestamp::from_unix_nanos(1_500_000_000).unwrap();
         assert_eq!(half.to_string(), "1970-01-01T00:00:01.5Z");
-        assert_eq!(serde_json::from_str::<Timestamp>("\"1970-01-01T02:00:01.5+02:00\"").unwrap(), half);
+        assert_eq!(
+            serde_json::from_str::<Timestamp>("\"1970-01-01T02:00:01.5+02:00\"").unwrap(),
+            half
+        );
         assert!(serde_json::from_str::<Timestamp>("\"yesterday\"").is_err());
     }
 }

@@ -14,7 +14,10 @@ use crate::wire;
 async fn attach(server: &TestServer, container: &str, query: &str) -> UnixStream {
     let mut stream = UnixStream::connect(&server.socket).await.unwrap();
     let line = format!("POST /containers/{container}/attach?{query}");
-    stream.write_all(&wire::request(&line, &["Connection: Upgrade", "Upgrade: tcp"], b"")).await.unwrap();
+    stream
+        .write_all(&wire::request(&line, &["Connection: Upgrade", "Upgrade: tcp"], b""))
+        .await
+        .unwrap();
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
         head.push(stream.read_u8().await.unwrap());
@@ -24,7 +27,9 @@ async fn attach(server: &TestServer, container: &str, query: &str) -> UnixStream
 }
 
 async fn open_websocket(server: &TestServer, target: &str, origin: &str) -> Result<WebSocketStream<UnixStream>, Error> {
-    let mut request = format!("ws://daemon:2375/containers/{target}").into_client_request().unwrap();
+    let mut request = format!("ws://daemon:2375/containers/{target}")
+        .into_client_request()
+        .unwrap();
     request.headers_mut().insert("Origin", origin.parse().unwrap());
     let stream = UnixStream::connect(&server.socket).await.unwrap();
     client_async(request, stream).await.map(|(socket, _)| socket)
@@ -35,9 +40,17 @@ async fn the_log_precedes_the_stream_and_either_can_be_left_out() {
     let server = TestServer::start().await;
     let log = [(1, b"to stdout\n".to_vec()), (2, b"to stderr\n".to_vec())];
     let both = [&log[..], &[(1, b"said\n".to_vec())]].concat();
-    for (query, expected) in [("logs=1&stream=0", &log[..]), ("logs=1&stream=1", &both[..]), ("stream=0", &[])] {
+    for (query, expected) in [
+        ("logs=1&stream=0", &log[..]),
+        ("logs=1&stream=1", &both[..]),
+        ("stream=0", &[]),
+    ] {
         let mut output = Vec::new();
-        attach(&server, "web.1", &format!("stdout=1&{query}")).await.read_to_end(&mut output).await.unwrap();
+        attach(&server, "web.1", &format!("stdout=1&{query}"))
+            .await
+            .read_to_end(&mut output)
+            .await
+            .unwrap();
         assert_eq!(wire::frames(&output), expected, "{query}");
     }
 }
@@ -53,7 +66,10 @@ async fn detach_keys_end_the_session() {
         assert_eq!(echoed, typed);
         stream.write_all(keys).await.unwrap();
         assert_eq!(stream.read(&mut echoed).await.unwrap(), 0);
-        assert_eq!(server.fake.take_calls().last().unwrap(), r#"report_detach(Container("echo"))"#);
+        assert_eq!(
+            server.fake.take_calls().last().unwrap(),
+            r#"report_detach(Container("echo"))"#
+        );
     }
 }
 
@@ -61,14 +77,21 @@ async fn detach_keys_end_the_session() {
 async fn a_websocket_carries_both_directions_without_frames() {
     let server = TestServer::start().await;
     let origin = "http://daemon:2375";
-    let mut socket = open_websocket(&server, "echo/attach/ws?stream=1&stdin=1&stdout=1", origin).await.unwrap();
+    let mut socket = open_websocket(&server, "echo/attach/ws?stream=1&stdin=1&stdout=1", origin)
+        .await
+        .unwrap();
     for message in [Message::text("ls"), Message::binary(&b"ls"[..])] {
         socket.send(message).await.unwrap();
         assert_eq!(socket.next().await.unwrap().unwrap(), Message::binary(&b"ls"[..]));
     }
 
-    let mut socket = open_websocket(&server, "db/attach/ws?stream=1&stderr=1", origin).await.unwrap();
-    assert_eq!(socket.next().await.unwrap().unwrap(), Message::binary(&b"complained\n"[..]));
+    let mut socket = open_websocket(&server, "db/attach/ws?stream=1&stderr=1", origin)
+        .await
+        .unwrap();
+    assert_eq!(
+        socket.next().await.unwrap().unwrap(),
+        Message::binary(&b"complained\n"[..])
+    );
     assert!(socket.next().await.unwrap().unwrap().is_close());
 }
 
@@ -83,7 +106,13 @@ async fn a_websocket_from_another_origin_is_refused() {
     }
     assert!(server.fake.take_calls().is_empty());
     for (container, status) in [("web.1", 400), ("missing", 404)] {
-        let plain = wire::send(&server.socket, &format!("GET /containers/{container}/attach/ws"), &[], b"").await;
+        let plain = wire::send(
+            &server.socket,
+            &format!("GET /containers/{container}/attach/ws"),
+            &[],
+            b"",
+        )
+        .await;
         assert_eq!(plain.error().0, status);
     }
 }

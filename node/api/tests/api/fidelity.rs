@@ -23,7 +23,10 @@ async fn service_with_every_flag_round_trips() {
 
     for end in (1..sent.len()).step_by(61) {
         let truncated = decode::<ServiceSpec>(&sent[..end]).unwrap_err();
-        assert!(matches!(&truncated, DecodeError::Syntax(source) if source.is_eof()), "after {end} bytes: {truncated}");
+        assert!(
+            matches!(&truncated, DecodeError::Syntax(source) if source.is_eof()),
+            "after {end} bytes: {truncated}"
+        );
     }
 
     let container = spec.task_template.container_spec.unwrap();
@@ -100,7 +103,12 @@ fn stub_response(method: &Method, path: &str) -> Response {
         "secrets" => named("s1"),
         "configs" => named("c1"),
         "create" if method == Method::POST => {
-            return (StatusCode::CREATED, [("content-type", "application/json")], r#"{"ID":"x"}"#).into_response();
+            return (
+                StatusCode::CREATED,
+                [("content-type", "application/json")],
+                r#"{"ID":"x"}"#,
+            )
+                .into_response();
         }
         _ => return StatusCode::NOT_FOUND.into_response(),
     };

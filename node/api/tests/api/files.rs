@@ -23,7 +23,10 @@ async fn head_and_get_describe_the_path_in_a_header() {
         assert!(PathStat::from_header(header).unwrap().is_dir());
     }
     let response = wire::send(&server.socket, "GET /containers/web/archive", &[], b"").await;
-    assert_eq!(response.error(), (400, "bad parameter: path cannot be empty".to_owned()));
+    assert_eq!(
+        response.error(),
+        (400, "bad parameter: path cannot be empty".to_owned())
+    );
 }
 
 #[tokio::test]
@@ -31,7 +34,14 @@ async fn a_failed_archive_lacks_the_final_chunk() {
     let server = TestServer::start().await;
     for (path, is_complete) in [("/etc", true), ("/broken", false)] {
         let mut stream = UnixStream::connect(&server.socket).await.unwrap();
-        stream.write_all(&wire::request(&format!("GET /containers/web/archive?path={path}"), &[], b"")).await.unwrap();
+        stream
+            .write_all(&wire::request(
+                &format!("GET /containers/web/archive?path={path}"),
+                &[],
+                b"",
+            ))
+            .await
+            .unwrap();
         let mut response = Vec::new();
         stream.read_to_end(&mut response).await.unwrap();
         assert_eq!(response.ends_with(b"\r\n0\r\n\r\n"), is_complete, "{path}");
@@ -44,10 +54,20 @@ async fn an_upload_is_streamed_and_drained_if_it_is_refused() {
     let (archive, keep_alive) = (vec![7; 40 << 20], ["Connection: keep-alive"]);
     let line = "PUT /containers/web/archive?path=/tmp&noOverwriteDirNonDir=true&copyUIDGID=1";
     let mut stream = UnixStream::connect(&server.socket).await.unwrap();
-    stream.write_all(&wire::request("PUT /containers/web/archive?path=/missing", &keep_alive, &archive)).await.unwrap();
+    stream
+        .write_all(&wire::request(
+            "PUT /containers/web/archive?path=/missing",
+            &keep_alive,
+            &archive,
+        ))
+        .await
+        .unwrap();
     assert_eq!(wire::send(&server.socket, line, &[], &archive).await.status, "200 OK");
     let query = r#"ExtractQuery { path: "/tmp", no_overwrite_dir_non_dir: true, copy_uid_gid: true }"#;
-    assert_eq!(server.fake.take_calls(), [format!("extract_archive(web, {query}, {} bytes)", archive.len())]);
+    assert_eq!(
+        server.fake.take_calls(),
+        [format!("extract_archive(web, {query}, {} bytes)", archive.len())]
+    );
     let mut status = [0; 12];
     stream.read_exact(&mut status).await.unwrap();
     assert_eq!(&status, b"HTTP/1.1 404");
@@ -57,16 +77,40 @@ async fn an_upload_is_streamed_and_drained_if_it_is_refused() {
 async fn changes_export_and_commit_reach_the_backend() {
     let server = TestServer::start().await;
     let commit = "POST /commit?container=web&repo=app&tag=1&author=me&comment=why&pause=0&changes=A&changes=B";
-    let (default_commit, id) = ("commit_container(web, :, , , pause: true, user: , [])", r#"{"Id":"sha256:abc"}"#);
+    let (default_commit, id) = (
+        "commit_container(web, :, , , pause: true, user: , [])",
+        r#"{"Id":"sha256:abc"}"#,
+    );
     for (line, body, call, answer) in [
-        ("GET /containers/web/changes", "", "container_changes(web)", r#"[{"Path":"/new","Kind":1}]"#),
-        ("GET /containers/stopped/changes", "", "container_changes(stopped)", "null"),
+        (
+            "GET /containers/web/changes",
+            "",
+            "container_changes(web)",
+            r#"[{"Path":"/new","Kind":1}]"#,
+        ),
+        (
+            "GET /containers/stopped/changes",
+            "",
+            "container_changes(stopped)",
+            "null",
+        ),
         ("GET /containers/web/export", "", "export_container(web)", "root"),
         ("POST /commit?container=web", "", default_commit, id),
         ("POST /commit?container=web", "null\n", default_commit, id),
-        (commit, r#"{"User":"7"}"#, r#"commit_container(web, app:1, me, why, pause: false, user: 7, ["A", "B"])"#, id),
+        (
+            commit,
+            r#"{"User":"7"}"#,
+            r#"commit_container(web, app:1, me, why, pause: false, user: 7, ["A", "B"])"#,
+            id,
+        ),
     ] {
-        let response = wire::send(&server.socket, line, &["Content-Type: application/json"], body.as_bytes()).await;
+        let response = wire::send(
+            &server.socket,
+            line,
+            &["Content-Type: application/json"],
+            body.as_bytes(),
+        )
+        .await;
         assert_eq!(response.text().trim(), answer, "{line}");
         assert_eq!(server.fake.take_calls(), [call]);
     }

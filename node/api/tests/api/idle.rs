@@ -16,13 +16,19 @@ use crate::wire;
 /// Sends a request on a connection that stays open, and waits for the start of the response.
 async fn keep_alive(socket: &Path, request: &str) -> UnixStream {
     let mut stream = UnixStream::connect(socket).await.unwrap();
-    stream.write_all(&wire::request(request, &["Connection: keep-alive"], b"")).await.unwrap();
+    stream
+        .write_all(&wire::request(request, &["Connection: keep-alive"], b""))
+        .await
+        .unwrap();
     stream.read_u8().await.unwrap();
     stream
 }
 
 async fn assert_still_streaming(mut stream: UnixStream, fake: &Fake) {
-    fake.emit_event(EventMessage { action: "later".into(), ..EventMessage::default() });
+    fake.emit_event(EventMessage {
+        action: "later".into(),
+        ..EventMessage::default()
+    });
     let mut rest = Vec::new();
     while !String::from_utf8_lossy(&rest).contains("later") {
         assert_ne!(stream.read_buf(&mut rest).await.unwrap(), 0, "the stream was cut off");
@@ -33,7 +39,10 @@ async fn assert_still_streaming(mut stream: UnixStream, fake: &Fake) {
 async fn idle_connections_time_out_but_a_silent_stream_does_not() {
     let directory = tempfile::tempdir().unwrap();
     let socket = directory.path().join("api.sock");
-    let listener = ListenAddress::Unix(socket.clone()).bind(&ListenAccess::default()).await.unwrap();
+    let listener = ListenAddress::Unix(socket.clone())
+        .bind(&ListenAccess::default())
+        .await
+        .unwrap();
     let fake = Fake::new();
     tokio::spawn(serve_with_idle_timeout(
         vec![listener],
@@ -57,7 +66,14 @@ async fn idle_connections_time_out_but_a_silent_stream_does_not() {
 #[tokio::test]
 async fn ping_answers_behind_1100_idle_connections() {
     let maximum = getrlimit(Resource::Nofile).maximum;
-    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).unwrap();
+    setrlimit(
+        Resource::Nofile,
+        Rlimit {
+            current: maximum,
+            maximum,
+        },
+    )
+    .unwrap();
     for has_sent_a_request in [false, true] {
         let server = TestServer::start().await;
         let events = keep_alive(&server.socket, "GET /events").await;
@@ -73,7 +89,13 @@ async fn ping_answers_behind_1100_idle_connections() {
             wire::send(&server.socket, "GET /_ping", &[], b"").await
         };
         // Shorter than the ordinary idle timeout, which would also make room.
-        assert_eq!(tokio::time::timeout(Duration::from_secs(45), ping).await.unwrap().text(), "OK");
+        assert_eq!(
+            tokio::time::timeout(Duration::from_secs(45), ping)
+                .await
+                .unwrap()
+                .text(),
+            "OK"
+        );
 
         assert_still_streaming(events, &server.fake).await;
     }

@@ -1,7 +1,11 @@
 //! Tests the server over a real socket, with an in-memory backend: every route against its recorded response,
 //! long-lived connections, spec round trips, and the stock Docker CLI.
 
-#![expect(clippy::unwrap_used, clippy::expect_used, reason = "tests panic on the first unexpected result")]
+#![expect(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    reason = "tests panic on the first unexpected result"
+)]
 
 mod attach;
 mod buildkit;

@@ -51,12 +51,18 @@ async fn play(server: &TestServer, stanza: &str) -> String {
     write!(transcript, "\n< {}", response.status).unwrap();
     let ignored = ["connection", "content-length", "date", "transfer-encoding"];
     let is_common = |name: &str| COMMON_HEADERS.iter().any(|(is_common, _)| *is_common == name);
-    for (name, value) in
-        response.headers.iter().filter(|(name, _)| !ignored.contains(&name.as_str()) && !is_common(name))
+    for (name, value) in response
+        .headers
+        .iter()
+        .filter(|(name, _)| !ignored.contains(&name.as_str()) && !is_common(name))
     {
         write!(transcript, "\n< {name}: {value}").unwrap();
     }
-    for line in String::from_utf8_lossy(&response.body).replace('\r', "\\r").replace('\0', "\\0").lines() {
+    for line in String::from_utf8_lossy(&response.body)
+        .replace('\r', "\\r")
+        .replace('\0', "\\0")
+        .lines()
+    {
         write!(transcript, "\n| {line}").unwrap();
     }
     transcript
@@ -74,7 +80,11 @@ async fn label_filters_treat_the_build_cache_as_unlabelled() {
     let server = TestServer::start().await;
     for (key, prunes) in [("label", 0), ("label!", 1)] {
         let line = format!("POST /build/prune?filters=%7B%22{key}%22:[%22a%22,%22b=c%22]%7D");
-        assert_eq!(wire::send(&server.socket, &line, &[], b"").await.status, "200 OK", "{key}");
+        assert_eq!(
+            wire::send(&server.socket, &line, &[], b"").await.status,
+            "200 OK",
+            "{key}"
+        );
         assert_eq!(server.fake.take_calls().len(), prunes, "{key}");
     }
 }

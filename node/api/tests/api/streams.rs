@@ -63,7 +63,10 @@ async fn exec_streams_both_directions_and_sets_exit_code_before_eof() {
     let response = wire::parse(&raw);
     assert_eq!(response.status, "101 Switching Protocols");
     assert_eq!(response.header("upgrade"), Some("tcp"));
-    assert_eq!(response.header("content-type"), Some("application/vnd.docker.multiplexed-stream"));
+    assert_eq!(
+        response.header("content-type"),
+        Some("application/vnd.docker.multiplexed-stream")
+    );
     let collect_stream = |stream: u8| {
         wire::frames(&response.body)
             .into_iter()
@@ -109,7 +112,10 @@ async fn exec_without_stdin_ignores_input() {
 #[tokio::test]
 async fn exec_start_failure_is_reported_in_the_stream() {
     let server = TestServer::start().await;
-    let request = ExecCreateRequest { cmd: vec!["/no/such/command".into()], ..ExecCreateRequest::default() };
+    let request = ExecCreateRequest {
+        cmd: vec!["/no/such/command".into()],
+        ..ExecCreateRequest::default()
+    };
     let id = create_exec_with(&server.socket, &request).await;
     let mut stream = start_exec(&server.socket, &id, &ExecStartRequest::default(), b"").await;
     stream.shutdown().await.unwrap();
@@ -129,13 +135,22 @@ async fn exec_start_failure_is_reported_in_the_stream() {
 async fn output_waits_until_the_client_has_read_the_headers() {
     let server = TestServer::start().await;
     let upgrade = [JSON, "Connection: Upgrade", "Upgrade: tcp"];
-    for (headers, status) in [(&upgrade[..], "101 Switching Protocols"), (&[JSON, "Connection: keep-alive"], "200 OK")]
-    {
+    for (headers, status) in [
+        (&upgrade[..], "101 Switching Protocols"),
+        (&[JSON, "Connection: keep-alive"], "200 OK"),
+    ] {
         let cmd = vec!["echo".into(), "early".into()];
-        let request = ExecCreateRequest { attach_stdout: true, cmd, ..ExecCreateRequest::default() };
+        let request = ExecCreateRequest {
+            attach_stdout: true,
+            cmd,
+            ..ExecCreateRequest::default()
+        };
         let id = create_exec_with(&server.socket, &request).await;
         let exec = format!("POST /exec/{id}/start");
-        for (line, output) in [(exec.as_str(), "early\n"), ("POST /containers/db/attach?stdout=1", "said\n")] {
+        for (line, output) in [
+            (exec.as_str(), "early\n"),
+            ("POST /containers/db/attach?stdout=1", "said\n"),
+        ] {
             let mut stream = UnixStream::connect(&server.socket).await.unwrap();
             stream.write_all(&wire::request(line, headers, b"{}")).await.unwrap();
             // A slow client: the headers and the output are both ready some round trips before it reads.
@@ -170,7 +185,10 @@ fn event(kind: &str, action: &str, seconds: i64) -> EventMessage {
     EventMessage {
         kind: kind.into(),
         action: action.into(),
-        actor: EventActor { id: "abc".into(), ..EventActor::default() },
+        actor: EventActor {
+            id: "abc".into(),
+            ..EventActor::default()
+        },
         scope: "local".into(),
         time: seconds,
         time_nano: seconds * 1_000_000_000,
@@ -196,7 +214,10 @@ async fn events_stream_live_until_shutdown() {
     server.fake.emit_event(event("container", "before", 5));
     let mut stream = UnixStream::connect(&server.socket).await.unwrap();
     let filters = "%7B%22type%22:[%22container%22]%7D";
-    stream.write_all(&wire::request(&format!("GET /events?filters={filters}"), &[], b"")).await.unwrap();
+    stream
+        .write_all(&wire::request(&format!("GET /events?filters={filters}"), &[], b""))
+        .await
+        .unwrap();
     let mut read = Vec::new();
     read_until(&mut stream, &mut read, "\r\n\r\n").await;
     server.fake.emit_event(event("image", "pull", 6));
@@ -215,9 +236,16 @@ async fn events_stream_live_until_shutdown() {
     assert!(!read.ends_with(b"0\r\n\r\n"), "the stream must not look complete");
     let response = wire::parse(&read);
     assert_eq!(response.header("content-type"), Some("application/json"));
-    let lines: Vec<EventMessage> = response.text().lines().map(|line| decode(line.as_bytes()).unwrap()).collect();
+    let lines: Vec<EventMessage> = response
+        .text()
+        .lines()
+        .map(|line| decode(line.as_bytes()).unwrap())
+        .collect();
     assert_eq!(lines.len(), 1);
-    assert_eq!((lines[0].action.as_str(), lines[0].status.as_str(), lines[0].id.as_str()), ("start", "start", "abc"));
+    assert_eq!(
+        (lines[0].action.as_str(), lines[0].status.as_str(), lines[0].id.as_str()),
+        ("start", "start", "abc")
+    );
 }
 
 #[tokio::test]
@@ -227,11 +255,18 @@ async fn past_events_are_replayed_between_two_times() {
         server.fake.emit_event(event("container", action, seconds));
     }
     let response = wire::send(&server.socket, "GET /events?since=10&until=20.000000000", &[], b"").await;
-    let actions: Vec<String> =
-        response.text().lines().map(|line| decode::<EventMessage>(line.as_bytes()).unwrap().action).collect();
+    let actions: Vec<String> = response
+        .text()
+        .lines()
+        .map(|line| decode::<EventMessage>(line.as_bytes()).unwrap().action)
+        .collect();
     assert_eq!(actions, ["first", "last"]);
     let response = wire::send(&server.socket, "GET /events?until=20", &[], b"").await;
-    assert_eq!(response.text().lines().count(), 3, "`until` without `since` returns all earlier events");
+    assert_eq!(
+        response.text().lines().count(),
+        3,
+        "`until` without `since` returns all earlier events"
+    );
 }
 
 #[tokio::test]
@@ -271,14 +306,19 @@ async fn client_disconnect_cancels_a_log_stream() {
     assert_eq!(server.fake.log_lines.receiver_count(), 1);
     drop(stream);
     let all_gone = server.fake.log_lines.closed();
-    tokio::time::timeout(Duration::from_secs(5), all_gone).await.expect("the feed is dropped");
+    tokio::time::timeout(Duration::from_secs(5), all_gone)
+        .await
+        .expect("the feed is dropped");
 }
 
 #[tokio::test]
 async fn client_disconnect_does_not_cancel_a_mutation() {
     let server = TestServer::start().await;
     let mut stream = UnixStream::connect(&server.socket).await.unwrap();
-    stream.write_all(&wire::request("POST /swarm/leave", &[], b"")).await.unwrap();
+    stream
+        .write_all(&wire::request("POST /swarm/leave", &[], b""))
+        .await
+        .unwrap();
     assert_eq!(server.fake.next_calls().await, ["leave_swarm(false)"]);
     drop(stream);
     // After one more round trip, the server has noticed the disconnect.
@@ -293,25 +333,46 @@ async fn client_disconnect_does_not_cancel_a_mutation() {
 async fn uploads_stream_and_a_rejected_upload_gets_a_response() {
     let server = TestServer::start().await;
     let archive = vec![7; 9 << 20];
-    let response =
-        wire::send(&server.socket, "POST /images/load?quiet=1", &["Content-Type: application/x-tar"], &archive);
+    let response = wire::send(
+        &server.socket,
+        "POST /images/load?quiet=1",
+        &["Content-Type: application/x-tar"],
+        &archive,
+    );
     assert_eq!(response.await.text(), "{\"stream\":\"Loaded image: web:1\\n\"}\r\n");
     assert!(server.fake.loaded() == archive);
 
     let mut garbage = b"garbage".to_vec();
     garbage.resize(9 << 20, 0);
-    let response =
-        wire::send(&server.socket, "POST /images/load", &["Content-Type: application/x-tar"], &garbage).await;
+    let response = wire::send(
+        &server.socket,
+        "POST /images/load",
+        &["Content-Type: application/x-tar"],
+        &garbage,
+    )
+    .await;
     assert!(response.text().contains(r#""error":"the archive is not a tar file""#));
 
-    let response =
-        wire::send(&server.socket, "POST /plugins/create?name=a", &["Content-Type: application/x-tar"], &garbage).await;
+    let response = wire::send(
+        &server.socket,
+        "POST /plugins/create?name=a",
+        &["Content-Type: application/x-tar"],
+        &garbage,
+    )
+    .await;
     assert_eq!(response.status, "204 No Content");
-    assert_eq!(server.fake.take_calls().last().unwrap(), "create_plugin(a, 9437184 bytes)");
+    assert_eq!(
+        server.fake.take_calls().last().unwrap(),
+        "create_plugin(a, 9437184 bytes)"
+    );
 
-    let response =
-        wire::send(&server.socket, "POST /containers/a/checkpoints", &["Content-Type: application/x-tar"], &garbage)
-            .await;
+    let response = wire::send(
+        &server.socket,
+        "POST /containers/a/checkpoints",
+        &["Content-Type: application/x-tar"],
+        &garbage,
+    )
+    .await;
     assert_eq!(response.error().0, 501);
 }
 
@@ -328,7 +389,10 @@ async fn backups_stream_both_ways_and_the_passphrase_stays_out_of_the_url() {
     assert!(response.text().contains("\"Services\":3"), "{}", response.text());
     let calls = server.fake.take_calls();
     assert!(!calls[0].contains("sesame"), "{calls:?}");
-    assert!(calls[1].contains("9437184 bytes, \"open sesame\"") && calls[1].contains("10.0.0.9"), "{calls:?}");
+    assert!(
+        calls[1].contains("9437184 bytes, \"open sesame\"") && calls[1].contains("10.0.0.9"),
+        "{calls:?}"
+    );
     let response = wire::send(&server.socket, line, &["X-Shoal-Passphrase: !"], &file).await;
     assert_eq!(response.error().0, 400);
 }
@@ -352,8 +416,14 @@ async fn exec_is_aborted_at_the_shutdown_deadline() {
     let mut read = Vec::new();
     read_until(&mut stream, &mut read, "echo").await;
     server.shutdown.cancel();
-    tokio::time::timeout(Duration::from_secs(10), server.ended).await.expect("the drain has a deadline").unwrap();
+    tokio::time::timeout(Duration::from_secs(10), server.ended)
+        .await
+        .expect("the drain has a deadline")
+        .unwrap();
     let mut rest = Vec::new();
     stream.read_to_end(&mut rest).await.unwrap();
-    assert_eq!(wire::frames(&rest), [(3, b"the output is incomplete: the daemon is stopping\n".to_vec())]);
+    assert_eq!(
+        wire::frames(&rest),
+        [(3, b"the output is incomplete: the daemon is stopping\n".to_vec())]
+    );
 }

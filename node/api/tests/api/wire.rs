@@ -18,7 +18,10 @@ pub(crate) struct RawResponse {
 
 impl RawResponse {
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
-        self.headers.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
+        self.headers
+            .iter()
+            .find(|(key, _)| key == name)
+            .map(|(_, value)| value.as_str())
     }
 
     pub(crate) fn text(&self) -> &str {
@@ -28,7 +31,12 @@ impl RawResponse {
     /// Returns the status code and message of an error response.
     pub(crate) fn error(&self) -> (u16, String) {
         let code = self.status[..3].parse().unwrap();
-        (code, shoal_api::types::decode::<shoal_api::types::ErrorResponse>(&self.body).unwrap().message)
+        (
+            code,
+            shoal_api::types::decode::<shoal_api::types::ErrorResponse>(&self.body)
+                .unwrap()
+                .message,
+        )
     }
 }
 
@@ -60,7 +68,10 @@ pub(crate) fn request(line: &str, headers: &[&str], body: &[u8]) -> Vec<u8> {
 }
 
 pub(crate) fn parse(response: &[u8]) -> RawResponse {
-    let end = response.windows(4).position(|four| four == b"\r\n\r\n").expect("the response has no header terminator");
+    let end = response
+        .windows(4)
+        .position(|four| four == b"\r\n\r\n")
+        .expect("the response has no header terminator");
     let head = std::str::from_utf8(&response[..end]).unwrap();
     let mut lines = head.split("\r\n");
     let status = lines.next().unwrap().split_once(' ').unwrap().1.to_owned();
@@ -69,7 +80,9 @@ pub(crate) fn parse(response: &[u8]) -> RawResponse {
         .map(|(name, value)| (name.to_ascii_lowercase(), value.to_owned()))
         .collect();
     let rest = &response[end + 4..];
-    let chunked = headers.iter().any(|(name, value)| name == "transfer-encoding" && value == "chunked");
+    let chunked = headers
+        .iter()
+        .any(|(name, value)| name == "transfer-encoding" && value == "chunked");
     let body = if chunked { unchunk(rest) } else { rest.to_vec() };
     RawResponse { status, headers, body }
 }
@@ -79,7 +92,9 @@ fn unchunk(mut rest: &[u8]) -> Vec<u8> {
     let mut body = Vec::new();
     while let Some(end) = rest.windows(2).position(|two| two == b"\r\n") {
         let length = usize::from_str_radix(std::str::from_utf8(&rest[..end]).unwrap(), 16).unwrap();
-        let Some(chunk) = rest.get(end + 2..end + 2 + length) else { break };
+        let Some(chunk) = rest.get(end + 2..end + 2 + length) else {
+            break;
+        };
         body.extend_from_slice(chunk);
         rest = rest.get(end + 2 + length + 2..).unwrap_or_default();
     }

@@ -21,7 +21,11 @@ pub(super) struct Output {
 
 impl Output {
     pub(super) fn new(quiet: bool) -> Self {
-        Self { current: 0, withheld: quiet.then(VecDeque::new), withheld_bytes: 0 }
+        Self {
+            current: 0,
+            withheld: quiet.then(VecDeque::new),
+            withheld_bytes: 0,
+        }
     }
 
     pub(super) fn event(&mut self, event: Event) -> Vec<ProgressMessage> {
@@ -31,9 +35,11 @@ impl Output {
                 self.current = step.number;
                 vec![format!("Step {}/{} : {}\n", step.number, step.total, step.text)]
             }
-            Event::Output { step, stream: OutputStream::Stdout, data } => {
-                self.of_step(&step, String::from_utf8_lossy(&data).into_owned())
-            }
+            Event::Output {
+                step,
+                stream: OutputStream::Stdout,
+                data,
+            } => self.of_step(&step, String::from_utf8_lossy(&data).into_owned()),
             Event::Output { step, data, .. } => {
                 self.of_step(&step, format!("\x1b[91m{}\x1b[0m", String::from_utf8_lossy(&data)))
             }
@@ -59,20 +65,38 @@ impl Output {
             Ok(id) => id,
             Err(BuildError { kind, message, .. }) => {
                 // The CLI exits with this code.
-                let code = if let ErrorKind::Exit(code) = kind { code.into() } else { 0 };
-                let error_detail = Some(ErrorDetail { code, message: message.clone() });
+                let code = if let ErrorKind::Exit(code) = kind {
+                    code.into()
+                } else {
+                    0
+                };
+                let error_detail = Some(ErrorDetail {
+                    code,
+                    message: message.clone(),
+                });
                 let lines = self.withheld.into_iter().flatten().map(ProgressMessage::stream);
-                return lines.chain([ProgressMessage { error_detail, ..ProgressMessage::failure(message) }]).collect();
+                return lines
+                    .chain([ProgressMessage {
+                        error_detail,
+                        ..ProgressMessage::failure(message)
+                    }])
+                    .collect();
             }
         };
-        let mut messages =
-            vec![ProgressMessage { aux: Some(json!({"ID": id.as_str()})), ..ProgressMessage::default() }];
+        let mut messages = vec![ProgressMessage {
+            aux: Some(json!({"ID": id.as_str()})),
+            ..ProgressMessage::default()
+        }];
         if self.withheld.is_some() {
             messages.push(ProgressMessage::stream(format!("{id}\n")));
         } else {
-            messages.push(ProgressMessage::stream(format!("Successfully built {}\n", id.0.short())));
+            messages.push(ProgressMessage::stream(format!(
+                "Successfully built {}\n",
+                id.0.short()
+            )));
             messages.extend(
-                tags.iter().map(|tag| ProgressMessage::stream(format!("Successfully tagged {}\n", tag.familiar()))),
+                tags.iter()
+                    .map(|tag| ProgressMessage::stream(format!("Successfully tagged {}\n", tag.familiar()))),
             );
         }
         messages
@@ -97,18 +121,39 @@ mod tests {
 
     /// Renders two steps that overlap, and returns the text with the last message.
     fn render(quiet: bool, outcome: Result<ImageId, BuildError>) -> (String, ProgressMessage) {
-        let step = |number| Arc::new(Step { number, total: 2, text: format!("RUN {number}"), ..Step::default() });
+        let step = |number| {
+            Arc::new(Step {
+                number,
+                total: 2,
+                text: format!("RUN {number}"),
+                ..Step::default()
+            })
+        };
         let events = [
             Event::Started(step(1)),
             Event::Started(step(2)),
-            Event::Finished { step: step(2), cached: true },
-            Event::Output { step: step(1), stream: OutputStream::Stdout, data: "a\n".into() },
-            Event::Output { step: step(1), stream: OutputStream::Stderr, data: "b\n".into() },
+            Event::Finished {
+                step: step(2),
+                cached: true,
+            },
+            Event::Output {
+                step: step(1),
+                stream: OutputStream::Stdout,
+                data: "a\n".into(),
+            },
+            Event::Output {
+                step: step(1),
+                stream: OutputStream::Stderr,
+                data: "b\n".into(),
+            },
         ];
         let mut output = Output::new(quiet);
         let mut messages: Vec<_> = events.into_iter().flat_map(|event| output.event(event)).collect();
         messages.extend(output.finish(outcome, &[Reference::parse("web").unwrap()]));
-        (messages.iter().map(|message| message.stream.as_str()).collect(), messages.pop().unwrap())
+        (
+            messages.iter().map(|message| message.stream.as_str()).collect(),
+            messages.pop().unwrap(),
+        )
     }
 
     const STEPS: &str =
@@ -128,7 +173,13 @@ mod tests {
             let (text, last) = render(quiet, Err(BuildError::new(ErrorKind::Exit(3), "failed")));
             assert_eq!(
                 (text.as_str(), last.error_detail),
-                (STEPS, Some(ErrorDetail { code: 3, message: "failed".into() }))
+                (
+                    STEPS,
+                    Some(ErrorDetail {
+                        code: 3,
+                        message: "failed".into()
+                    })
+                )
             );
         }
     }

@@ -23,7 +23,9 @@ pub(super) struct RequestServices {
 
 impl RequestServices {
     fn session(&self) -> Result<&dyn ClientServices, BuildError> {
-        self.session.as_deref().ok_or_else(|| BuildError::new(ErrorKind::Invalid, "the build has no session"))
+        self.session
+            .as_deref()
+            .ok_or_else(|| BuildError::new(ErrorKind::Invalid, "the build has no session"))
     }
 }
 
@@ -60,7 +62,11 @@ pub(super) struct RequestSession {
 impl Session for RequestSession {
     async fn context(&self, name: Option<&str>, _paths: &[String]) -> Result<Arc<Context>, BuildError> {
         match name {
-            Some(url) => self.builder.fetch_context(url, false, self.services()).await.map(Arc::new),
+            Some(url) => self
+                .builder
+                .fetch_context(url, false, self.services())
+                .await
+                .map(Arc::new),
             None => Ok(Arc::clone(&self.context)),
         }
     }
@@ -75,8 +81,10 @@ impl Session for RequestSession {
     }
 
     async fn credentials(&self, registry: &str) -> Result<Option<RegistryAuth>, BuildError> {
-        let mut matching =
-            self.credentials.iter().filter(|(address, _)| registry_of(address).eq_ignore_ascii_case(registry));
+        let mut matching = self
+            .credentials
+            .iter()
+            .filter(|(address, _)| registry_of(address).eq_ignore_ascii_case(registry));
         Ok(matching.find_map(|(_, auth)| registry_auth(auth.clone())))
     }
 }

@@ -23,13 +23,22 @@ struct LocalDigests {
 impl LocalDigests {
     fn new(reference: &Reference, image: &ImageRecord) -> Self {
         let names = image.repo_digests.iter().filter_map(|name| Reference::parse(name).ok());
-        let digests = names.filter(|name| name.name() == reference.name()).filter_map(|name| name.digest().cloned());
-        Self { id: image.id.0.clone(), in_registry: digests.filter(|digest| *digest != image.id.0).collect() }
+        let digests = names
+            .filter(|name| name.name() == reference.name())
+            .filter_map(|name| name.digest().cloned());
+        Self {
+            id: image.id.0.clone(),
+            in_registry: digests.filter(|digest| *digest != image.id.0).collect(),
+        }
     }
 
     /// Returns the digest to use when the registry does not answer. `pinned` has those that services use for the tag.
     fn fallback(&self, pinned: &BTreeSet<Digest>) -> Option<&Digest> {
-        let in_use = self.in_registry.iter().chain([&self.id]).find(|digest| pinned.contains(*digest));
+        let in_use = self
+            .in_registry
+            .iter()
+            .chain([&self.id])
+            .find(|digest| pinned.contains(*digest));
         in_use.or_else(|| match self.in_registry.first() {
             None => Some(&self.id),
             // Tasks do not move local tags, so this copy may be older than the image that the services run.
@@ -65,17 +74,26 @@ impl Images {
         }
         let (control, local) = (self.swarm.control().ok()?, LocalDigests::new(reference, &image));
         // A node that is still joining has not reported its version.
-        let mut nodes = control.nodes().await.ok()?.into_iter().map(|view| view.node.description);
+        let mut nodes = control
+            .nodes()
+            .await
+            .ok()?
+            .into_iter()
+            .map(|view| view.node.description);
         if nodes.any(|node| node.format_version < FormatVersion::V5 && !node.hostname.is_empty()) {
             return None;
         }
         let services = control.services().await.ok()?;
-        let used = services.iter().flat_map(|view| view.service.spec.task.container.images());
+        let used = services
+            .iter()
+            .flat_map(|view| view.service.spec.task.container.images());
         let used = used.filter_map(|image| Reference::parse(image).ok());
         let same_tag = used.filter(|used| (used.name(), used.tag()) == (reference.name(), reference.tag()));
         let pinned: BTreeSet<Digest> = same_tag.filter_map(|used| used.digest().cloned()).collect();
         let digest = match (found, reference.digest()) {
-            (Some(found), _) => local.is_pinned_by_id(&found.descriptor.digest, &pinned).then_some(&local.id),
+            (Some(found), _) => local
+                .is_pinned_by_id(&found.descriptor.digest, &pinned)
+                .then_some(&local.id),
             (None, Some(digest)) => Some(digest),
             (None, None) => local.fallback(&pinned),
         };
@@ -92,9 +110,15 @@ impl Images {
         let mut warnings = Vec::new();
         let mut mounts = std::mem::take(&mut spec.mounts);
         for mount in &mut mounts {
-            let MountKind::Image { source, .. } = &mut mount.kind else { continue };
-            let Some(reference) = Reference::parse(source).ok().filter(|it| it.digest().is_none()) else { continue };
-            let auth = spec.credentials_for(source).and_then(|stored| RegistryAuth::decode(&stored.registry_auth.0));
+            let MountKind::Image { source, .. } = &mut mount.kind else {
+                continue;
+            };
+            let Some(reference) = Reference::parse(source).ok().filter(|it| it.digest().is_none()) else {
+                continue;
+            };
+            let auth = spec
+                .credentials_for(source)
+                .and_then(|stored| RegistryAuth::decode(&stored.registry_auth.0));
             let prefix = format!("{source}@");
             let earlier = current.and_then(|current| current.images().find(|image| image.starts_with(&prefix)));
             match (self.find_pin(&reference, auth).await, earlier) {
@@ -111,13 +135,20 @@ impl Images {
 
     /// Returns whether a service's image has a tag and is pinned to an image that is in no registry.
     pub(in crate::backend) async fn is_pinned_locally(&self, image: &str, auth: AuthConfig) -> bool {
-        let Ok(reference) = Reference::parse(image) else { return false };
-        let (Some(tag), Some(digest)) = (reference.tag(), reference.digest()) else { return false };
+        let Ok(reference) = Reference::parse(image) else {
+            return false;
+        };
+        let (Some(tag), Some(digest)) = (reference.tag(), reference.digest()) else {
+            return false;
+        };
         if let Some(id) = self.worker.images().find_by_digest(digest) {
             return id.0 == *digest;
         }
         // This manager lacks the pinned image. That matters only if it has built another one under the tag.
-        let tagged = reference.at_tag(tag).ok().and_then(|tagged| self.worker.images().resolve_local(&tagged));
+        let tagged = reference
+            .at_tag(tag)
+            .ok()
+            .and_then(|tagged| self.worker.images().resolve_local(&tagged));
         if tagged.is_none_or(|image| !LocalDigests::new(&reference, &image).in_registry.is_empty()) {
             return false;
         }
@@ -149,17 +180,30 @@ mod tests {
             ("index manifest", "manifest other", Some("manifest")),
             ("manifest", "newer", None),
         ] {
-            let local = LocalDigests { id: digest("id"), in_registry: digests(in_registry) };
-            assert_eq!(local.fallback(&digests(pinned)), expected.map(digest).as_ref(), "{in_registry}; {pinned}");
+            let local = LocalDigests {
+                id: digest("id"),
+                in_registry: digests(in_registry),
+            };
+            assert_eq!(
+                local.fallback(&digests(pinned)),
+                expected.map(digest).as_ref(),
+                "{in_registry}; {pinned}"
+            );
         }
     }
 
     #[test]
     fn a_push_does_not_change_the_digest_of_a_service() {
-        let local = LocalDigests { id: digest("id"), in_registry: digests("manifest") };
+        let local = LocalDigests {
+            id: digest("id"),
+            in_registry: digests("manifest"),
+        };
         assert!(local.is_pinned_by_id(&digest("manifest"), &digests("id")));
         for (found, pinned) in [("manifest", ""), ("manifest", "id manifest"), ("newer", "id")] {
-            assert!(!local.is_pinned_by_id(&digest(found), &digests(pinned)), "{found}; {pinned}");
+            assert!(
+                !local.is_pinned_by_id(&digest(found), &digests(pinned)),
+                "{found}; {pinned}"
+            );
         }
     }
 }

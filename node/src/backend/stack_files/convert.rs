@@ -7,30 +7,72 @@ use shoal_volume::{FileEdit, FileKind, FileState, FilesError, VolumeError};
 use crate::backend::volumes::volume_error;
 
 pub(super) fn edit(edit: types::FileEdit) -> FileEdit {
-    let types::FileEdit { path, old, new, in_place } = edit;
-    FileEdit { path, old: old.map(state), new: new.map(state), in_place }
+    let types::FileEdit {
+        path,
+        old,
+        new,
+        in_place,
+    } = edit;
+    FileEdit {
+        path,
+        old: old.map(state),
+        new: new.map(state),
+        in_place,
+    }
 }
 
 fn state(state: types::FileState) -> FileState {
-    let types::FileState { kind, content, size, mode, uid, gid, modified } = state;
+    let types::FileState {
+        kind,
+        content,
+        size,
+        mode,
+        uid,
+        gid,
+        modified,
+    } = state;
     let kind = match kind {
         types::FileKind::File => FileKind::File,
         types::FileKind::Directory => FileKind::Directory,
         types::FileKind::Symlink => FileKind::Symlink,
         types::FileKind::Other => FileKind::Other,
     };
-    FileState { kind, content, size, mode, uid, gid, modified }
+    FileState {
+        kind,
+        content,
+        size,
+        mode,
+        uid,
+        gid,
+        modified,
+    }
 }
 
 pub(super) fn api_state(state: FileState) -> types::FileState {
-    let FileState { kind, content, size, mode, uid, gid, modified } = state;
+    let FileState {
+        kind,
+        content,
+        size,
+        mode,
+        uid,
+        gid,
+        modified,
+    } = state;
     let kind = match kind {
         FileKind::File => types::FileKind::File,
         FileKind::Directory => types::FileKind::Directory,
         FileKind::Symlink => types::FileKind::Symlink,
         FileKind::Other => types::FileKind::Other,
     };
-    types::FileState { kind, content, size, mode, uid, gid, modified }
+    types::FileState {
+        kind,
+        content,
+        size,
+        mode,
+        uid,
+        gid,
+        modified,
+    }
 }
 
 pub(super) fn files_error(error: FilesError) -> ApiError {

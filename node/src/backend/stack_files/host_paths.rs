@@ -19,14 +19,29 @@ pub(super) async fn of_swarm<'a>(
     paths: &[String],
     local: &(dyn Fn() -> BoxFuture<'a, Result<NodeHostPaths, ApiError>> + Sync),
 ) -> Result<Vec<NodeHostPaths>, ApiError> {
-    let nodes = queries.swarm.control()?.nodes().await?.into_iter().map(|view| view.node).collect();
-    let parameters: Vec<String> =
-        paths.iter().map(|path| format!("path={}", utf8_percent_encode(path, NON_ALPHANUMERIC))).collect();
+    let nodes = queries
+        .swarm
+        .control()?
+        .nodes()
+        .await?
+        .into_iter()
+        .map(|view| view.node)
+        .collect();
+    let parameters: Vec<String> = paths
+        .iter()
+        .map(|path| format!("path={}", utf8_percent_encode(path, NON_ALPHANUMERIC)))
+        .collect();
     let url = format!("/shoal/node/host-paths?{}", parameters.join("&"));
     let mut entries = Vec::new();
-    for (node, result) in queries.ask(nodes, &|_| url.clone(), &|_| local(), HOST_PATHS_TIMEOUT).await {
+    for (node, result) in queries
+        .ask(nodes, &|_| url.clone(), &|_| local(), HOST_PATHS_TIMEOUT)
+        .await
+    {
         let hostname = node.description.hostname;
-        let mut entry = NodeHostPaths { node_id: node.id.to_string(), ..NodeHostPaths::default() };
+        let mut entry = NodeHostPaths {
+            node_id: node.id.to_string(),
+            ..NodeHostPaths::default()
+        };
         match result {
             Ok(found) => entry.paths = found.paths,
             Err(_) if node.description.format_version < FormatVersion::V17 => {
@@ -55,9 +70,16 @@ pub(super) fn of_node(paths: Vec<String>) -> Result<NodeHostPaths, ApiError> {
 fn examine(path: &str) -> io::Result<HostPath> {
     let metadata = fs::metadata(path)?;
     // Not every file system records a birth time.
-    let born = metadata.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok()).unwrap_or_default();
+    let born = metadata
+        .created()
+        .ok()
+        .and_then(|time| time.duration_since(UNIX_EPOCH).ok())
+        .unwrap_or_default();
     let is_empty = metadata.is_dir() && has_no_entries(path)?;
-    Ok(HostPath { is_empty, identity: format!("{}-{}", metadata.ino(), born.as_nanos()) })
+    Ok(HostPath {
+        is_empty,
+        identity: format!("{}-{}", metadata.ino(), born.as_nanos()),
+    })
 }
 
 /// A new file system has `lost+found`.

@@ -19,13 +19,19 @@ pub(super) fn send_to_client(
     write: impl FnOnce(&mut dyn Write) -> Result<(), ApiError> + Send + 'static,
 ) -> BoxStream<'static, Result<Bytes, ApiError>> {
     let (chunks, mut received) = mpsc::channel(ARCHIVE_CHUNKS);
-    let client = ToClient { runtime: Handle::current(), chunks };
+    let client = ToClient {
+        runtime: Handle::current(),
+        chunks,
+    };
     let work = spawn_blocking(move || write(&mut BufWriter::with_capacity(ARCHIVE_CHUNK_BYTES, client)));
     let failure = stream::once(work).filter_map(|outcome| {
         let outcome = outcome.unwrap_or_else(|error| Err(ApiError::from_source(&error)));
         future::ready(outcome.err().map(Err))
     });
-    stream::poll_fn(move |context| received.poll_recv(context)).map(Ok).chain(failure).boxed()
+    stream::poll_fn(move |context| received.poll_recv(context))
+        .map(Ok)
+        .chain(failure)
+        .boxed()
 }
 
 struct ToClient {
@@ -56,14 +62,20 @@ pub(super) struct FromClient {
 impl FromClient {
     /// Must be called inside the runtime.
     pub(super) fn new(chunks: BoxStream<'static, io::Result<Bytes>>) -> Self {
-        Self { runtime: Handle::current(), chunks: chunks.fuse(), rest: Bytes::new() }
+        Self {
+            runtime: Handle::current(),
+            chunks: chunks.fuse(),
+            rest: Bytes::new(),
+        }
     }
 }
 
 impl Read for FromClient {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.rest.is_empty() {
-            let Some(chunk) = wait(&self.runtime, self.chunks.next())? else { return Ok(0) };
+            let Some(chunk) = wait(&self.runtime, self.chunks.next())? else {
+                return Ok(0);
+            };
             self.rest = chunk?;
         }
         let count = self.rest.len().min(buffer.len());

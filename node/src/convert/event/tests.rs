@@ -13,25 +13,60 @@ use crate::convert::testing::{node, service, task, volume_record};
 const NOW: Timestamp = Timestamp(9_000_000_000);
 
 fn difference<T>(before: Option<T>, after: Option<T>) -> Difference<T> {
-    Difference { before: before.map(Arc::new), after: after.map(Arc::new) }
+    Difference {
+        before: before.map(Arc::new),
+        after: after.map(Arc::new),
+    }
 }
 
 fn lines(changes: Vec<Change>, resynced: bool) -> Vec<String> {
-    let events = swarm_events(&ChangeSet { index: 1, resynced, authors: Vec::new(), changes }, NOW);
+    let events = swarm_events(
+        &ChangeSet {
+            index: 1,
+            resynced,
+            authors: Vec::new(),
+            changes,
+        },
+        NOW,
+    );
     let line = |event: EventMessage| {
-        assert_eq!((event.scope.as_str(), event.time_nano), ("swarm", event.time * 1_000_000_000));
-        let attributes: Vec<String> =
-            event.actor.attributes.iter().map(|(key, value)| format!("{key}={value}")).collect();
+        assert_eq!(
+            (event.scope.as_str(), event.time_nano),
+            ("swarm", event.time * 1_000_000_000)
+        );
+        let attributes: Vec<String> = event
+            .actor
+            .attributes
+            .iter()
+            .map(|(key, value)| format!("{key}={value}"))
+            .collect();
         let short = event.actor.id.trim_start_matches('0');
-        format!("{} {} {} {short} ({})", event.time, event.kind, event.action, attributes.join(", "))
+        format!(
+            "{} {} {} {short} ({})",
+            event.time,
+            event.kind,
+            event.action,
+            attributes.join(", ")
+        )
     };
     events.into_iter().map(line).collect()
 }
 
 fn secret() -> SecretOrConfig {
-    let meta = Meta { created_at: Timestamp(3_000_000_000), ..Meta::default() };
-    let spec = SecretOrConfigSpec { name: "key".to_owned(), ..SecretOrConfigSpec::default() };
-    SecretOrConfig { id: SecretOrConfigId::from_random(7), meta, kind: SecretOrConfigKind::Secret, spec }
+    let meta = Meta {
+        created_at: Timestamp(3_000_000_000),
+        ..Meta::default()
+    };
+    let spec = SecretOrConfigSpec {
+        name: "key".to_owned(),
+        ..SecretOrConfigSpec::default()
+    };
+    SecretOrConfig {
+        id: SecretOrConfigId::from_random(7),
+        meta,
+        kind: SecretOrConfigKind::Secret,
+        spec,
+    }
 }
 
 #[test]
@@ -110,10 +145,19 @@ fn snapshot_restore_produces_no_events() {
 #[test]
 fn a_volume_record_has_events_only_when_its_copy_is_left_behind_or_that_ends() {
     let current = volume_record();
-    let left = VolumeRecord { is_current: false, ..volume_record() };
-    let unwritten = VolumeRecord { is_written: false, ..left.clone() };
+    let left = VolumeRecord {
+        is_current: false,
+        ..volume_record()
+    };
+    let unwritten = VolumeRecord {
+        is_written: false,
+        ..left.clone()
+    };
     let events = |before: Option<&VolumeRecord>, after: Option<&VolumeRecord>| {
-        lines(vec![Change::VolumeRecord(difference(before.cloned(), after.cloned()))], false)
+        lines(
+            vec![Change::VolumeRecord(difference(before.cloned(), after.cloned()))],
+            false,
+        )
     };
     let copy = format!("name=data, node=host1, node.id={}", node().id);
     let user = format!("service=web, service.id={}, slot=1", service().id);
@@ -122,10 +166,16 @@ fn a_volume_record_has_events_only_when_its_copy_is_left_behind_or_that_ends() {
     assert_eq!(events(None, Some(&left)), [started]);
     let returned = format!("0 volume resolved data ({copy}, outcome=current, {user})");
     assert_eq!(events(Some(&left), Some(&current)), [returned]);
-    assert_eq!(events(Some(&left), None), [format!("9 volume resolved data ({copy}, outcome=dropped, {user})")]);
-    for (before, after) in
-        [(None, Some(&current)), (Some(&current), None), (Some(&current), Some(&unwritten)), (Some(&left), Some(&left))]
-    {
+    assert_eq!(
+        events(Some(&left), None),
+        [format!("9 volume resolved data ({copy}, outcome=dropped, {user})")]
+    );
+    for (before, after) in [
+        (None, Some(&current)),
+        (Some(&current), None),
+        (Some(&current), Some(&unwritten)),
+        (Some(&left), Some(&left)),
+    ] {
         assert_eq!(events(before, after), [""; 0]);
     }
 }

@@ -19,11 +19,21 @@ fn view(spec: ServiceSpec) -> ServiceView {
         cron_state: None,
         job_iteration: None,
     };
-    ServiceView { service, status: ServiceStatus::default(), schedule: None }
+    ServiceView {
+        service,
+        status: ServiceStatus::default(),
+        schedule: None,
+    }
 }
 
 fn inspect(sent: &types::ServiceSpec, defaults: Defaults) -> types::ServiceSpec {
-    service(view(service_spec(sent.clone()).unwrap()), false, defaults, &BTreeMap::new()).spec
+    service(
+        view(service_spec(sent.clone()).unwrap()),
+        false,
+        defaults,
+        &BTreeMap::new(),
+    )
+    .spec
 }
 
 /// A spec that sets every field that Shoal supports.
@@ -107,10 +117,16 @@ fn defaults_are_shown_on_request_and_for_specs_of_earlier_releases() {
     let filled = inspect(&sent, Defaults::Insert);
     assert_eq!(filled.task_template.restart_policy.unwrap().delay, Some(5_000_000_000));
     assert_eq!(filled.rollback_config.unwrap().monitor, 5_000_000_000);
-    let earlier = ServiceSpec { given_parts: Default::default(), ..service_spec(sent).unwrap() };
+    let earlier = ServiceSpec {
+        given_parts: Default::default(),
+        ..service_spec(sent).unwrap()
+    };
     let earlier = api_service_spec(earlier, Defaults::Omit);
     assert_eq!(
-        (earlier.update_config, earlier.task_template.restart_policy.unwrap().delay),
+        (
+            earlier.update_config,
+            earlier.task_template.restart_policy.unwrap().delay
+        ),
         (filled.update_config, None)
     );
 }
@@ -122,12 +138,23 @@ fn errors_name_field_and_value() {
         (r#"{"UpdateConfig":{"Delay":-1}}"#, "UpdateConfig.Delay"),
         (r#"{"EndpointSpec":{"Ports":[{"TargetPort":70000}]}}"#, "70000"),
         (r#"{"TaskTemplate":{"PluginSpec":{"Name":"p"}}}"#, "PluginSpec"),
-        (r#"{"TaskTemplate":{"ContainerSpec":{"Secrets":[{"SecretName":"s"}]}}}"#, "Secrets"),
-        (r#"{"TaskTemplate":{"ContainerSpec":{"Mounts":[{"Type":"npipe","Target":"/x"}]}}}"#, "npipe"),
-        (r#"{"TaskTemplate":{"ContainerSpec":{"Mounts":[{"Target":"/x","Consistency":"odd"}]}}}"#, "odd"),
+        (
+            r#"{"TaskTemplate":{"ContainerSpec":{"Secrets":[{"SecretName":"s"}]}}}"#,
+            "Secrets",
+        ),
+        (
+            r#"{"TaskTemplate":{"ContainerSpec":{"Mounts":[{"Type":"npipe","Target":"/x"}]}}}"#,
+            "npipe",
+        ),
+        (
+            r#"{"TaskTemplate":{"ContainerSpec":{"Mounts":[{"Target":"/x","Consistency":"odd"}]}}}"#,
+            "odd",
+        ),
     ];
     for (body, expected) in cases {
-        let message = service_spec(types::decode(body.as_bytes()).unwrap()).unwrap_err().to_string();
+        let message = service_spec(types::decode(body.as_bytes()).unwrap())
+            .unwrap_err()
+            .to_string();
         assert!(message.contains(expected), "{body}: {message}");
     }
 }

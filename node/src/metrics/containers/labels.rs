@@ -17,7 +17,11 @@ pub(super) struct ContainerLabels<'a> {
 impl<'a> ContainerLabels<'a> {
     pub(super) fn new(record: &'a ContainerRecord) -> Self {
         // A container inherits its image's labels, which can be those of a committed task or of a Compose build.
-        let exported: &[&str] = if record.owner == Owner::Client { &TASK_LABELS } else { &STANDALONE_LABELS };
+        let exported: &[&str] = if record.owner == Owner::Client {
+            &TASK_LABELS
+        } else {
+            &STANDALONE_LABELS
+        };
         let mut rendered = String::new();
         for key in exported {
             if let Some(value) = record.config.labels.get(*key) {
@@ -29,7 +33,10 @@ impl<'a> ContainerLabels<'a> {
         push_label(&mut rendered, "id", &format!("/docker/{}", record.id));
         push_label(&mut rendered, "image", &record.image);
         rendered.push_str("name");
-        Self { rendered, name: &record.name }
+        Self {
+            rendered,
+            name: &record.name,
+        }
     }
 
     pub(super) fn as_one_label(&self) -> (&str, &str) {
@@ -43,6 +50,12 @@ fn push_label(rendered: &mut String, name: &str, value: &str) {
 }
 
 /// Other labels are not exported, because they can hold anything and every value creates a series.
-const TASK_LABELS: [&str; 6] =
-    [STACK_LABEL, "com.docker.swarm.node.id", SERVICE_ID_LABEL, SERVICE_NAME_LABEL, TASK_ID_LABEL, TASK_NAME_LABEL];
+const TASK_LABELS: [&str; 6] = [
+    STACK_LABEL,
+    "com.docker.swarm.node.id",
+    SERVICE_ID_LABEL,
+    SERVICE_NAME_LABEL,
+    TASK_ID_LABEL,
+    TASK_NAME_LABEL,
+];
 const STANDALONE_LABELS: [&str; 2] = ["com.docker.compose.project", "com.docker.compose.service"];

@@ -38,17 +38,30 @@ struct Seen {
 
 impl ServiceTraffic {
     pub(super) fn new(created_at: Timestamp) -> Self {
-        Self { created_at, tasks: HashMap::new(), services: BTreeMap::new() }
+        Self {
+            created_at,
+            tasks: HashMap::new(),
+            services: BTreeMap::new(),
+        }
     }
 
     pub(super) fn update(&mut self, samples: &[ContainerUsage], now: Timestamp) -> Vec<ServiceTotals> {
         for sample in samples.iter().filter(|sample| sample.record.owner == Owner::Client) {
-            let (record, Some(network)) = (&sample.record, &sample.network) else { continue };
+            let (record, Some(network)) = (&sample.record, &sample.network) else {
+                continue;
+            };
             let (received, sent) = network.bytes();
             let current = [network.accepted, received, sent];
-            let traffic = if sample.started_at < self.created_at { current } else { Traffic::default() };
+            let traffic = if sample.started_at < self.created_at {
+                current
+            } else {
+                Traffic::default()
+            };
             let task = self.tasks.entry(record.id.clone()).or_insert(Seen { traffic, at: now });
-            let key = (label(record, SERVICE_NAME_LABEL).to_owned(), label(record, STACK_LABEL).to_owned());
+            let key = (
+                label(record, SERVICE_NAME_LABEL).to_owned(),
+                label(record, STACK_LABEL).to_owned(),
+            );
             let service = self.services.entry(key).or_default();
             for ((total, last), current) in service.traffic.iter_mut().zip(&mut task.traffic).zip(current) {
                 // A task that is exiting can lack its interfaces.
@@ -62,7 +75,13 @@ impl ServiceTraffic {
         self.tasks.retain(|_, seen| is_recent(seen));
         self.services.retain(|_, seen| is_recent(seen));
         let services = self.services.iter().map(|(key, seen)| (key.clone(), seen.traffic));
-        services.map(|((service, stack), traffic)| ServiceTotals { service, stack, traffic }).collect()
+        services
+            .map(|((service, stack), traffic)| ServiceTotals {
+                service,
+                stack,
+                traffic,
+            })
+            .collect()
     }
 }
 
@@ -74,11 +93,21 @@ mod tests {
     use crate::convert::example_task_usage;
 
     fn task(id: &str, accepted: u64) -> ContainerUsage {
-        ContainerUsage { network: Some(NetworkUsage { interfaces: Vec::new(), accepted }), ..example_task_usage(id) }
+        ContainerUsage {
+            network: Some(NetworkUsage {
+                interfaces: Vec::new(),
+                accepted,
+            }),
+            ..example_task_usage(id)
+        }
     }
 
     fn connections(traffic: &mut ServiceTraffic, samples: &[ContainerUsage], minute: i64) -> Vec<u64> {
-        traffic.update(samples, Timestamp(minute * 60_000_000_000)).iter().map(|totals| totals.traffic[0]).collect()
+        traffic
+            .update(samples, Timestamp(minute * 60_000_000_000))
+            .iter()
+            .map(|totals| totals.traffic[0])
+            .collect()
     }
 
     #[test]
@@ -95,7 +124,17 @@ mod tests {
     #[test]
     fn traffic_from_before_the_daemon_started_and_on_the_hosts_network_is_not_counted() {
         let mut traffic = ServiceTraffic::new(Timestamp(task("a", 0).started_at.0 + 1));
-        assert!(connections(&mut traffic, &[ContainerUsage { network: None, ..task("host", 0) }], 1).is_empty());
+        assert!(
+            connections(
+                &mut traffic,
+                &[ContainerUsage {
+                    network: None,
+                    ..task("host", 0)
+                }],
+                1
+            )
+            .is_empty()
+        );
         assert_eq!(connections(&mut traffic, &[task("a", 100)], 2), [0]);
         assert_eq!(connections(&mut traffic, &[task("a", 103)], 3), [3]);
     }

@@ -12,7 +12,11 @@ fn discovery_datagrams() {
         message
     };
     let found: Vec<DiscoveryMessage> = messages("v1/discovery.hex.gz").into_iter().map(decode).collect();
-    let [DiscoveryMessage::Query(query), DiscoveryMessage::Reply { cluster, port }] = found[..] else {
+    let [
+        DiscoveryMessage::Query(query),
+        DiscoveryMessage::Reply { cluster, port },
+    ] = found[..]
+    else {
         panic!("{found:?}")
     };
     assert_eq!((cluster, port), (query.cluster, 2377));

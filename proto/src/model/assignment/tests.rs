@@ -25,9 +25,18 @@ fn set(members: &[(u8, u8)]) -> AssignmentSet {
 fn omitted_ports_are_inherited_when_a_diff_is_applied_or_merged() {
     let id = ServiceId::from_random(1);
     let diff = |base, name: &str, ports: &[PortConfig]| {
-        let service = ServiceEndpoints { name: name.to_owned(), ports: ports.to_vec(), backends: BTreeMap::new() };
+        let service = ServiceEndpoints {
+            name: name.to_owned(),
+            ports: ports.to_vec(),
+            backends: BTreeMap::new(),
+        };
         let services = [(id, Some(Arc::new(service)))].into();
-        AssignmentDiff { base: Revision(base), result: Revision(base + 1), services, ..AssignmentDiff::default() }
+        AssignmentDiff {
+            base: Revision(base),
+            result: Revision(base + 1),
+            services,
+            ..AssignmentDiff::default()
+        }
     };
     let ports = [PortConfig {
         name: String::new(),
@@ -40,7 +49,10 @@ fn omitted_ports_are_inherited_when_a_diff_is_applied_or_merged() {
     let mut set = AssignmentSet::default();
     set.apply(diff(0, "first", &ports));
     set.apply(diff(1, "second", &[]));
-    assert_eq!((set.services[&id].name.as_str(), &set.services[&id].ports[..]), ("second", &ports[..]));
+    assert_eq!(
+        (set.services[&id].name.as_str(), &set.services[&id].ports[..]),
+        ("second", &ports[..])
+    );
     let mut merged = diff(0, "first", &ports);
     merged.extend(diff(1, "second", &[]));
     assert_eq!(merged.services[&id].as_ref(), Some(&set.services[&id]));
@@ -70,14 +82,29 @@ proptest! {
 #[test]
 fn the_digest_of_a_peer_is_that_of_earlier_releases() {
     #[derive(Hash)]
-    struct Earlier(IpAddr, Vec<IpAddr>, Option<IpAddr>, Vec<TunnelKey>, BTreeMap<IpAddr, Vec<String>>);
+    struct Earlier(
+        IpAddr,
+        Vec<IpAddr>,
+        Option<IpAddr>,
+        Vec<TunnelKey>,
+        BTreeMap<IpAddr, Vec<String>>,
+    );
 
     let set = set(&[(1, 2)]);
     let (_, peer) = set.peers.iter().next().unwrap();
-    let peer = PeerEndpoints { keeps_tunnel: true, ..PeerEndpoints::clone(peer) };
+    let peer = PeerEndpoints {
+        keeps_tunnel: true,
+        ..PeerEndpoints::clone(peer)
+    };
     let mut digests = [EndpointDigest::default(); 2];
     peer.hash(&mut digests[0]);
-    Earlier(peer.host, peer.addresses, peer.node_address, peer.tunnel_keys, peer.standalone_names)
-        .hash(&mut digests[1]);
+    Earlier(
+        peer.host,
+        peer.addresses,
+        peer.node_address,
+        peer.tunnel_keys,
+        peer.standalone_names,
+    )
+    .hash(&mut digests[1]);
     assert_eq!(digests[0].finish(), digests[1].finish());
 }

@@ -6,7 +6,10 @@ use super::*;
 use crate::model::{RateLimit, Redirect, TaskTls};
 
 fn options(pairs: &[(&str, &str)]) -> Labels {
-    pairs.iter().map(|(key, value)| (format!("{ROUTE}.{key}"), (*value).to_owned())).collect()
+    pairs
+        .iter()
+        .map(|(key, value)| (format!("{ROUTE}.{key}"), (*value).to_owned()))
+        .collect()
 }
 
 fn labels(routes: &str, pairs: &[(&str, &str)]) -> Labels {
@@ -24,17 +27,26 @@ fn middleware(pairs: &[(&str, &str)]) -> Middleware {
 }
 
 fn spec_of<'a>(routes: &'a ServiceRoutes, url: &str) -> &'a RouteSpec {
-    routes.with_options().find(|(route, _)| route.to_string() == format!("https://{url}")).unwrap().1
+    routes
+        .with_options()
+        .find(|(route, _)| route.to_string() == format!("https://{url}"))
+        .unwrap()
+        .1
 }
 
 #[test]
 fn routes_are_normalized_and_match_whole_segments() {
-    let routes = parse("Shop.Example.com./api/:8080,\n http://*.lan:80,http://*:80,", &[]).unwrap().routes;
+    let routes = parse("Shop.Example.com./api/:8080,\n http://*.lan:80,http://*:80,", &[])
+        .unwrap()
+        .routes;
     assert_eq!(
         routes.iter().map(Route::to_string).collect::<Vec<_>>(),
         ["https://shop.example.com/api", "http://*.lan", "http://*"]
     );
-    assert_eq!(["/api", "/api/v1", "/apis", "/"].map(|path| routes[0].matches(path)), [true, true, false, false]);
+    assert_eq!(
+        ["/api", "/api/v1", "/apis", "/"].map(|path| routes[0].matches(path)),
+        [true, true, false, false]
+    );
 }
 
 #[test]
@@ -73,14 +85,30 @@ fn invalid_options_name_the_label_and_the_fix() {
         ("request-header.Content-Length", &["0", ""], "only the proxy"),
         ("request-header.transfer_encoding", &["chunked"], "only the proxy"),
         ("response-header.Connection", &["close"], "only the proxy"),
-        ("response-header.A", &["a\r\nb: c", "a\0", "a\u{7f}"], "control characters"),
+        (
+            "response-header.A",
+            &["a\r\nb: c", "a\0", "a\u{7f}"],
+            "control characters",
+        ),
         ("request-header.Host", &["", "a/b", "a:b"], "HOST:PORT"),
         ("identity-headers", &["Remote-User,Upgrade", "Host"], "remove it"),
-        ("forward-auth", &["sso", ":80", "sso:0", "http://sso:80", "sso:80/a b", "sso:80/#a"], "SERVICE:PORT"),
+        (
+            "forward-auth",
+            &["sso", ":80", "sso:0", "http://sso:80", "sso:80/a b", "sso:80/#a"],
+            "SERVICE:PORT",
+        ),
         ("rate-limit", &["100", "0/1s", "1/0s", "1/25h"], "REQUESTS/PERIOD"),
         ("rate-burst", &["0"], "a number"),
-        ("redirect-to", &["", "200 /a", "a.com", "//a.com", "//*", "/\\a.com", "/a?b/*", "/*/a"], "[STATUS]"),
-        ("redirect-to", &["https://", "https://a.com*", "https://a@b.com", "ftp://a.com"], "[STATUS]"),
+        (
+            "redirect-to",
+            &["", "200 /a", "a.com", "//a.com", "//*", "/\\a.com", "/a?b/*", "/*/a"],
+            "[STATUS]",
+        ),
+        (
+            "redirect-to",
+            &["https://", "https://a.com*", "https://a@b.com", "ftp://a.com"],
+            "[STATUS]",
+        ),
         ("replace-prefix", &["", "a", "/a/../b", "/a?b"], "a path"),
         ("error-page", &[""], "a config"),
         ("task-tls", &["db.internal"], "task-ca"),
@@ -89,14 +117,23 @@ fn invalid_options_name_the_label_and_the_fix() {
     ] {
         for value in values {
             let message = parse("a.com:80,a.com/api:80", &[(key, value)]).unwrap_err();
-            assert!(message.contains(key) && message.contains(fix), "{key}={value}: {message}");
+            assert!(
+                message.contains(key) && message.contains(fix),
+                "{key}={value}: {message}"
+            );
         }
     }
-    for pair in [["sticky@/api", "sticky@/api/"], ["request-header.A", "request-header.a"]] {
+    for pair in [
+        ["sticky@/api", "sticky@/api/"],
+        ["request-header.A", "request-header.a"],
+    ] {
         let message = parse("a.com/api:80", &pair.map(|key| (key, "true"))).unwrap_err();
         assert!(message.contains("the same option"), "{message}");
     }
-    assert!(parse("a.com:80", &[("max-body", "x"), ("max-body@/", "1")]).is_err(), "it is overridden, but invalid");
+    assert!(
+        parse("a.com:80", &[("max-body", "x"), ("max-body@/", "1")]).is_err(),
+        "it is overridden, but invalid"
+    );
 }
 
 #[test]
@@ -123,9 +160,16 @@ fn values_are_read() {
         identity_headers: vec!["remote-user".into(), "remote-groups".into()],
         request_headers: vec![pair("host", "my_app:8080")],
         response_headers: vec![pair("x-dns-prefetch-control", "off"), pair("x-powered-by", "")],
-        rate_limit: Some(RateLimit { requests: 100, period: Duration::from_secs(60), burst: 5 }),
+        rate_limit: Some(RateLimit {
+            requests: 100,
+            period: Duration::from_secs(60),
+            burst: 5,
+        }),
         replace_prefix: Some("/v2".into()),
-        task_tls: Some(TaskTls::Verified { name: "db.internal".into(), ca: "roots".into() }),
+        task_tls: Some(TaskTls::Verified {
+            name: "db.internal".into(),
+            ca: "roots".into(),
+        }),
         ..Middleware::default()
     };
     assert_eq!(found, expected);
@@ -134,35 +178,61 @@ fn values_are_read() {
         ("308 https://b.com:8443/*", 308, "https://b.com:8443", true),
         ("301 /*", 301, "", true),
     ] {
-        let expected = Redirect { status, location: location.to_owned(), keeps_path };
+        let expected = Redirect {
+            status,
+            location: location.to_owned(),
+            keeps_path,
+        };
         assert_eq!(middleware(&[("redirect-to", value)]).redirect_to, Some(expected));
     }
 }
 
 #[test]
 fn the_most_specific_value_wins() {
-    let own = [("max-body", "1"), ("max-body@B.com", "2"), ("max-body@/api", "3"), ("max-body@c.com/api/", "off")];
+    let own = [
+        ("max-body", "1"),
+        ("max-body@B.com", "2"),
+        ("max-body@/api", "3"),
+        ("max-body@c.com/api/", "off"),
+    ];
     let labels = labels("a.com:80,b.com:80,b.com/api:80,c.com/api:80", &own);
     let defaults = options(&[("max-body", "9"), ("allow", "10.0.0.0/8")]);
     let routes = ServiceRoutes::with_defaults(&labels, &defaults).unwrap().unwrap();
     let specs = ["a.com", "b.com", "b.com/api", "c.com/api"].map(|url| spec_of(&routes, url));
     assert_eq!(specs.map(|spec| spec.max_body), [Some(1), Some(2), Some(3), None]);
-    assert!(specs.iter().all(|spec| spec.allow.len() == 1 && spec.middleware.is_none()));
+    assert!(
+        specs
+            .iter()
+            .all(|spec| spec.allow.len() == 1 && spec.middleware.is_none())
+    );
     let shown = ServiceRoutes::values_for(&labels, &defaults, &routes.routes[2]);
-    assert_eq!(shown, [("allow".into(), "10.0.0.0/8".into()), ("max-body".into(), "3".into())].into());
+    assert_eq!(
+        shown,
+        [("allow".into(), "10.0.0.0/8".into()), ("max-body".into(), "3".into())].into()
+    );
 }
 
 #[test]
 fn off_is_a_name_where_it_was_one() {
-    let routes = parse("a.com:80,a.com/api:80", &[("basic-auth", "off"), ("basic-auth@/api", "off")]).unwrap();
-    assert_eq!(["a.com", "a.com/api"].map(|url| spec_of(&routes, url).basic_auth.as_deref()), [Some("off"), None]);
+    let routes = parse(
+        "a.com:80,a.com/api:80",
+        &[("basic-auth", "off"), ("basic-auth@/api", "off")],
+    )
+    .unwrap();
+    assert_eq!(
+        ["a.com", "a.com/api"].map(|url| spec_of(&routes, url).basic_auth.as_deref()),
+        [Some("off"), None]
+    );
     assert!(!parse("a.com:80", &[("redirect", "off")]).unwrap().has_new_syntax);
     assert!(parse("a.com:80", &[("allow", "off")]).unwrap().has_new_syntax);
 }
 
 #[test]
 fn redirects_do_not_reach_the_tasks() {
-    let routes = parse("a.com:1,www.a.com:2,a.com/old:3", &[("redirect", "a.com"), ("redirect-to@/old", "/new")]);
+    let routes = parse(
+        "a.com:1,www.a.com:2,a.com/old:3",
+        &[("redirect", "a.com"), ("redirect-to@/old", "/new")],
+    );
     assert_eq!(Vec::from_iter(routes.unwrap().to_tasks().map(|route| route.port)), [1]);
 }
 
@@ -187,17 +257,35 @@ fn an_older_proxy_admits_nobody_to_a_route_whose_options_it_would_ignore() {
 fn options_are_bounded() {
     let subnets = vec!["10.0.0.0/8"; 4000].join(",");
     parse("a.com:80", &[("allow", &subnets)]).unwrap();
-    assert!(parse("a.com:80", &[("allow", &subnets), ("sticky@/", "true")]).unwrap_err().contains("32768"));
+    assert!(
+        parse("a.com:80", &[("allow", &subnets), ("sticky@/", "true")])
+            .unwrap_err()
+            .contains("32768")
+    );
     let keys: Vec<String> = (0..=GROUPS_MAX).map(|number| format!("sticky@/{number}")).collect();
     let routes: Vec<String> = (0..=GROUPS_MAX).map(|number| format!("a.com/{number}:80")).collect();
     let pairs: Vec<_> = keys.iter().map(|key| (key.as_str(), "true")).collect();
-    assert!(parse(&routes.join(","), &pairs).unwrap_err().contains("fewer selectors"));
+    assert!(
+        parse(&routes.join(","), &pairs)
+            .unwrap_err()
+            .contains("fewer selectors")
+    );
 }
 
 #[test]
 fn only_some_options_have_defaults() {
     ServiceRoutes::check_defaults(&options(&[("compress", "true"), ("response-header.Server", "")])).unwrap();
-    for option in [("compress", "yes"), ("compress@a.com", "true"), ("basic-auth", "staff"), ("alow", "::1")] {
-        assert!(ServiceRoutes::check_defaults(&options(&[option])).unwrap_err().to_string().contains(option.0));
+    for option in [
+        ("compress", "yes"),
+        ("compress@a.com", "true"),
+        ("basic-auth", "staff"),
+        ("alow", "::1"),
+    ] {
+        assert!(
+            ServiceRoutes::check_defaults(&options(&[option]))
+                .unwrap_err()
+                .to_string()
+                .contains(option.0)
+        );
     }
 }

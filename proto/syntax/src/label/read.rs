@@ -49,7 +49,10 @@ impl From<LabelError> for String {
 
 /// Reads a value as it is. `parse` returns `None` if it is malformed.
 pub fn exact<T>(labels: &Labels, key: &str, parse: impl FnOnce(&str) -> Option<T>) -> Read<T> {
-    labels.get(key).map(|text| parse(text).ok_or_else(|| LabelError::malformed(key, text))).transpose()
+    labels
+        .get(key)
+        .map(|text| parse(text).ok_or_else(|| LabelError::malformed(key, text)))
+        .transpose()
 }
 
 /// Like [`exact`], but ignores white space around the value.
@@ -82,12 +85,17 @@ pub fn duration(labels: &Labels, key: &str) -> Read<Duration> {
 
 /// Parses a duration such as `90s`, `1h30m` or `2d`, if it is within the range.
 pub fn duration_in(range: &RangeInclusive<Duration>, text: &str) -> Option<Duration> {
-    crate::duration::parse_with_days(text).ok().filter(|duration| range.contains(duration))
+    crate::duration::parse_with_days(text)
+        .ok()
+        .filter(|duration| range.contains(duration))
 }
 
 /// Returns the trimmed entries of a comma-separated list, including empty ones.
 pub fn entries<'a>(labels: &'a Labels, key: &str) -> Vec<&'a str> {
-    labels.get(key).map(|list| list.split(',').map(str::trim).collect()).unwrap_or_default()
+    labels
+        .get(key)
+        .map(|list| list.split(',').map(str::trim).collect())
+        .unwrap_or_default()
 }
 
 /// Returns the entries that are not empty. Fails if the label is set and has none.
@@ -102,9 +110,14 @@ pub fn list<'a>(labels: &'a Labels, key: &str) -> Result<Vec<&'a str>, LabelErro
 
 /// Fails if a label has this prefix and is not in the table.
 pub fn check_known(labels: &Labels, prefix: &str) -> Result<(), LabelError> {
-    let Some(key) = labels.keys().find(|key| key.starts_with(prefix) && find(key).is_none()) else { return Ok(()) };
+    let Some(key) = labels.keys().find(|key| key.starts_with(prefix) && find(key).is_none()) else {
+        return Ok(());
+    };
     let known: Vec<&str> = all().filter_map(|row| row.key.strip_prefix(prefix)).collect();
-    Err(LabelError::new(key, &format!("unknown option: use one of {}", known.join(", "))))
+    Err(LabelError::new(
+        key,
+        &format!("unknown option: use one of {}", known.join(", ")),
+    ))
 }
 
 impl Label {
@@ -126,7 +139,10 @@ impl Label {
         if self.needs.is_empty() || !has(&self.key) || self.needs.iter().any(has) {
             return Ok(());
         }
-        let problem = format!("it needs another label: add {}, or remove this one", self.needs.join(" or "));
+        let problem = format!(
+            "it needs another label: add {}, or remove this one",
+            self.needs.join(" or ")
+        );
         Err(LabelError::new(self.key, &problem))
     }
 }

@@ -29,9 +29,19 @@ impl<'a> RouteOption<'a> {
             Some((name, selector)) => (name, Some(selector)),
             None => (key, None),
         };
-        ROUTE_LABELS.iter().find_map(|row| match row.key.strip_suffix(HEADER_SUFFIX) {
-            Some(prefix) => Some(Self { row, header: name.strip_prefix(prefix)?, selector }),
-            None => (row.key == name).then_some(Self { row, header: "", selector }),
-        })
+        ROUTE_LABELS
+            .iter()
+            .find_map(|row| match row.key.strip_suffix(HEADER_SUFFIX) {
+                Some(prefix) => Some(Self {
+                    row,
+                    header: name.strip_prefix(prefix)?,
+                    selector,
+                }),
+                None => (row.key == name).then_some(Self {
+                    row,
+                    header: "",
+                    selector,
+                }),
+            })
     }
 }

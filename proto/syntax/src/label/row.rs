@@ -80,7 +80,12 @@ impl fmt::Display for Value {
         match self {
             Self::Boolean => write!(out, "`true` or `false`"),
             Self::Duration(range) if range.end().as_secs() <= 86_400 => {
-                write!(out, "a duration from `{}s` to `{}h`", range.start().as_secs(), range.end().as_secs() / 3600)
+                write!(
+                    out,
+                    "a duration from `{}s` to `{}h`",
+                    range.start().as_secs(),
+                    range.end().as_secs() / 3600
+                )
             }
             Self::Duration(range) if range.start().as_millis() == 0 => write!(out, "a duration"),
             Self::Duration(range) => write!(out, "a duration of at least `{:?}`", range.start()),

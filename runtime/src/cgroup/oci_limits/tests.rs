@@ -8,23 +8,44 @@ use super::*;
 use crate::cgroup::{Controllers, limit_properties};
 
 fn v1() -> Hierarchy {
-    let tree = |name: &str| Controllers { mount: PathBuf::from("/").join(name), names: vec![name.to_owned()] };
-    Hierarchy::V1(["blkio", "cpu", "cpuset", "memory", "net_cls", "pids"].map(tree).to_vec())
+    let tree = |name: &str| Controllers {
+        mount: PathBuf::from("/").join(name),
+        names: vec![name.to_owned()],
+    };
+    Hierarchy::V1(
+        ["blkio", "cpu", "cpuset", "memory", "net_cls", "pids"]
+            .map(tree)
+            .to_vec(),
+    )
 }
 
 fn v2() -> Hierarchy {
-    let controllers = ["cpu", "cpuset", "hugetlb", "io", "memory", "pids", "rdma"].map(str::to_owned).into();
-    Hierarchy::V2 { mount: PathBuf::from("/v2"), controllers }
+    let controllers = ["cpu", "cpuset", "hugetlb", "io", "memory", "pids", "rdma"]
+        .map(str::to_owned)
+        .into();
+    Hierarchy::V2 {
+        mount: PathBuf::from("/v2"),
+        controllers,
+    }
 }
 
 fn plan(host: &Hierarchy, resources: Value, current: Option<CurrentLimits>) -> Result<Vec<Setting>, Failure> {
-    oci_limits(host, &CgroupLocation::new(host, "/c"), &serde_json::from_value(resources).unwrap(), current)
+    oci_limits(
+        host,
+        &CgroupLocation::new(host, "/c"),
+        &serde_json::from_value(resources).unwrap(),
+        current,
+    )
 }
 
 /// Returns the writes that must succeed, as `FILE=VALUE`.
 fn writes(settings: &[Setting]) -> String {
     let describe = |setting: &Setting| match &setting.step {
-        Step::Write { file, value, optional: false } => Some(format!("{}={value}", file.file_name()?.display())),
+        Step::Write {
+            file,
+            value,
+            optional: false,
+        } => Some(format!("{}={value}", file.file_name()?.display())),
         _ => None,
     };
     settings.iter().filter_map(describe).collect::<Vec<_>>().join(", ")
@@ -90,19 +111,35 @@ fn nothing_is_written_that_was_not_asked_for() {
 
 #[test]
 fn an_update_keeps_the_other_value_of_a_pair() {
-    let current = Some(CurrentLimits { memory: Some(4096), memory_usage: 2000, cpu_quota: 7000, cpu_period: 50_000 });
+    let current = Some(CurrentLimits {
+        memory: Some(4096),
+        memory_usage: 2000,
+        cpu_quota: 7000,
+        cpu_period: 50_000,
+    });
     let update = |resources| plan(&v2(), resources, current).map(|settings| writes(&settings));
     assert_eq!(update(json!({"cpu": {"quota": 9000}})).unwrap(), "cpu.max=9000 50000");
     assert_eq!(update(json!({"cpu": {"period": 9000}})).unwrap(), "cpu.max=7000 9000");
-    assert_eq!(update(json!({"memory": {"swap": 5000}})).unwrap(), "memory.swap.max=904");
+    assert_eq!(
+        update(json!({"memory": {"swap": 5000}})).unwrap(),
+        "memory.swap.max=904"
+    );
     assert!(update(json!({"memory": {"limit": 1000, "checkBeforeUpdate": true}})).is_err());
 }
 
 #[test]
 fn a_refused_field_is_named() {
     for (host, resources, field) in [
-        (v1(), json!({"unified": {"memory.high": "1"}}), "unified[\"memory.high\"]"),
-        (v1(), json!({"hugepageLimits": [{"pageSize": "2MB", "limit": 1}]}), "hugepageLimits"),
+        (
+            v1(),
+            json!({"unified": {"memory.high": "1"}}),
+            "unified[\"memory.high\"]",
+        ),
+        (
+            v1(),
+            json!({"hugepageLimits": [{"pageSize": "2MB", "limit": 1}]}),
+            "hugepageLimits",
+        ),
         (v1(), json!({"memory": {"kernel": 4096}}), "memory.kernel"),
         (v1(), json!({"memory": {"swap": 4096}}), "memory.swap"),
         (v1(), json!({"blockIO": {"leafWeight": 10}}), "blockIO.leafWeight"),
@@ -113,9 +150,16 @@ fn a_refused_field_is_named() {
         (v2(), json!({"unified": {"../memory.max": "1"}}), "unified"),
         (v2(), json!({"unified": {"cgroup.procs": "1"}}), "unified"),
         (v2(), json!({"unified": {"misc.max": "a 1"}}), "unified[\"misc.max\"]"),
-        (v2(), json!({"hugepageLimits": [{"pageSize": "/../x", "limit": 1}]}), "hugepageLimits.pageSize"),
+        (
+            v2(),
+            json!({"hugepageLimits": [{"pageSize": "/../x", "limit": 1}]}),
+            "hugepageLimits.pageSize",
+        ),
     ] {
         let error = plan(&host, resources, None).unwrap_err().to_string();
-        assert!(error.starts_with(&format!("invalid linux.resources.{field} ")), "{error}");
+        assert!(
+            error.starts_with(&format!("invalid linux.resources.{field} ")),
+            "{error}"
+        );
     }
 }

@@ -9,12 +9,19 @@ fn v1_host() -> Hierarchy {
         mount: PathBuf::from(format!("/sys/fs/cgroup/{names}")),
         names: names.split(',').map(str::to_owned).collect(),
     };
-    Hierarchy::V1(["cpu,cpuacct", "cpuset", "devices", "memory", "pids"].map(tree).to_vec())
+    Hierarchy::V1(
+        ["cpu,cpuacct", "cpuset", "devices", "memory", "pids"]
+            .map(tree)
+            .to_vec(),
+    )
 }
 
 fn v2_host() -> Hierarchy {
     let controllers = ["cpu", "cpuset", "memory", "pids", "hugetlb"].map(str::to_owned).into();
-    Hierarchy::V2 { mount: PathBuf::from("/sys/fs/cgroup"), controllers }
+    Hierarchy::V2 {
+        mount: PathBuf::from("/sys/fs/cgroup"),
+        controllers,
+    }
 }
 
 fn limited() -> Resources {
@@ -63,8 +70,14 @@ fn v1_limits_are_set_before_the_process_joins() {
         ]
     );
     assert_eq!(text.lines().count() - without_devices.len(), DEVICE_RULES.len());
-    assert_eq!(plan.location.directory("memory"), Some(Path::new("/sys/fs/cgroup/memory/shoal/c1")));
-    assert_eq!(plan.location.directory("cpuacct"), Some(Path::new("/sys/fs/cgroup/cpu,cpuacct/shoal/c1")));
+    assert_eq!(
+        plan.location.directory("memory"),
+        Some(Path::new("/sys/fs/cgroup/memory/shoal/c1"))
+    );
+    assert_eq!(
+        plan.location.directory("cpuacct"),
+        Some(Path::new("/sys/fs/cgroup/cpu,cpuacct/shoal/c1"))
+    );
 }
 
 #[test]
@@ -94,7 +107,10 @@ fn v2_controllers_are_enabled_first() {
         .map(str::to_owned),
     );
     assert_eq!(plan.to_string().lines().collect::<Vec<_>>(), expected);
-    assert_eq!(plan.location.directory("memory"), Some(Path::new("/sys/fs/cgroup/a/b/c1")));
+    assert_eq!(
+        plan.location.directory("memory"),
+        Some(Path::new("/sys/fs/cgroup/a/b/c1"))
+    );
 }
 
 #[test]
@@ -110,17 +126,36 @@ fn invalid_limits_are_rejected_with_the_field_name() {
         resources
     };
     let v1 = v1_host();
-    assert_eq!(rejected_field(&v1, "/shoal", with(|r| r.memory = Some(5 << 20))), "resources.memory");
-    assert_eq!(rejected_field(&v1, "/shoal", with(|r| r.memory_swap = Some(1))), "resources.memory_swap");
     assert_eq!(
-        rejected_field(&v1, "/shoal", with(|r| (r.memory, r.memory_swap) = (Some(8 << 20), Some(1 << 20)))),
+        rejected_field(&v1, "/shoal", with(|r| r.memory = Some(5 << 20))),
+        "resources.memory"
+    );
+    assert_eq!(
+        rejected_field(&v1, "/shoal", with(|r| r.memory_swap = Some(1))),
         "resources.memory_swap"
     );
-    assert_eq!(rejected_field(&v1, "/shoal", with(|r| r.cpu_shares = Some(1))), "resources.cpu_shares");
-    assert_eq!(rejected_field(&v1, "/shoal", with(|r| r.cpu_period = Some(10))), "resources.cpu_period");
+    assert_eq!(
+        rejected_field(
+            &v1,
+            "/shoal",
+            with(|r| (r.memory, r.memory_swap) = (Some(8 << 20), Some(1 << 20)))
+        ),
+        "resources.memory_swap"
+    );
+    assert_eq!(
+        rejected_field(&v1, "/shoal", with(|r| r.cpu_shares = Some(1))),
+        "resources.cpu_shares"
+    );
+    assert_eq!(
+        rejected_field(&v1, "/shoal", with(|r| r.cpu_period = Some(10))),
+        "resources.cpu_period"
+    );
     assert_eq!(rejected_field(&v1, "shoal", Resources::default()), "cgroup_parent");
     assert_eq!(rejected_field(&v1, "/a/../b", Resources::default()), "cgroup_parent");
-    let no_controllers = Hierarchy::V2 { mount: "/sys/fs/cgroup".into(), controllers: Default::default() };
+    let no_controllers = Hierarchy::V2 {
+        mount: "/sys/fs/cgroup".into(),
+        controllers: Default::default(),
+    };
     assert_eq!(rejected_field(&no_controllers, "/shoal", limited()), "resources.memory");
 }
 
@@ -134,8 +169,15 @@ fn default_resources_set_no_limits() {
 
 #[test]
 fn a_reservation_needs_no_controller() {
-    let resources = Resources { memory_reservation: Some(32 << 20), pids: Some(-1), ..Resources::default() };
-    let v2 = Hierarchy::V2 { mount: "/sys/fs/cgroup".into(), controllers: Default::default() };
+    let resources = Resources {
+        memory_reservation: Some(32 << 20),
+        pids: Some(-1),
+        ..Resources::default()
+    };
+    let v2 = Hierarchy::V2 {
+        mount: "/sys/fs/cgroup".into(),
+        controllers: Default::default(),
+    };
     for host in [Hierarchy::V1(Vec::new()), v2] {
         assert_eq!(CgroupPlan::new(&host, "/shoal", "c1", &resources).unwrap().limits, []);
     }
@@ -143,7 +185,13 @@ fn a_reservation_needs_no_controller() {
 
 #[test]
 fn cpu_limit_is_the_quota_over_the_period() {
-    let limit = |nano_cpus, cpu_quota| milli_cpus(&Resources { nano_cpus, cpu_quota, ..Resources::default() });
+    let limit = |nano_cpus, cpu_quota| {
+        milli_cpus(&Resources {
+            nano_cpus,
+            cpu_quota,
+            ..Resources::default()
+        })
+    };
     assert_eq!(limit(Some(50_000_000), None), Some(50));
     assert_eq!(limit(None, Some(150_000)), Some(1500));
     assert_eq!(limit(None, Some(-1)), None);
@@ -151,7 +199,13 @@ fn cpu_limit_is_the_quota_over_the_period() {
 }
 
 fn blkio() -> Blkio {
-    let disk = |value| vec![DeviceValue { major: 8, minor: 16, value }];
+    let disk = |value| {
+        vec![DeviceValue {
+            major: 8,
+            minor: 16,
+            value,
+        }]
+    };
     Blkio {
         weight: Some(1000),
         weight_devices: disk(10),
@@ -163,16 +217,27 @@ fn blkio() -> Blkio {
 
 /// Returns the steps with paths relative to the cgroup mounts.
 fn lines(steps: &[Step]) -> Vec<String> {
-    steps.iter().map(|step| step.to_string().replace("/sys/fs/cgroup/", "")).collect()
+    steps
+        .iter()
+        .map(|step| step.to_string().replace("/sys/fs/cgroup/", ""))
+        .collect()
 }
 
 #[test]
 fn v1_has_block_io_realtime_oom_and_device_settings() {
-    let tree = |name: &str| Controllers { mount: format!("/sys/fs/cgroup/{name}").into(), names: vec![name.into()] };
+    let tree = |name: &str| Controllers {
+        mount: format!("/sys/fs/cgroup/{name}").into(),
+        names: vec![name.into()],
+    };
     let host = Hierarchy::V1(["blkio", "cpu", "devices", "memory"].map(tree).to_vec());
     let resources = Resources {
         blkio: blkio(),
-        realtime: Realtime { period: Some(1000), runtime: Some(50), parent_period: None, parent_runtime: Some(90_000) },
+        realtime: Realtime {
+            period: Some(1000),
+            runtime: Some(50),
+            parent_period: None,
+            parent_runtime: Some(90_000),
+        },
         oom_kill_disable: true,
         device_rules: vec!["c 189:* rw".parse().unwrap()],
         ..Resources::default()
@@ -196,8 +261,14 @@ fn v1_has_block_io_realtime_oom_and_device_settings() {
 
 #[test]
 fn v2_has_block_io_limits_and_refuses_what_only_v1_has() {
-    let host = Hierarchy::V2 { mount: "/sys/fs/cgroup".into(), controllers: ["io".to_owned()].into() };
-    let resources = Resources { blkio: blkio(), ..Resources::default() };
+    let host = Hierarchy::V2 {
+        mount: "/sys/fs/cgroup".into(),
+        controllers: ["io".to_owned()].into(),
+    };
+    let resources = Resources {
+        blkio: blkio(),
+        ..Resources::default()
+    };
     assert_eq!(
         lines(&CgroupPlan::update(&host, "/c", &resources).unwrap()),
         [
@@ -208,20 +279,38 @@ fn v2_has_block_io_limits_and_refuses_what_only_v1_has() {
         ]
     );
     CgroupPlan::update(&v2_host(), "/c", &resources).unwrap_err();
-    CgroupPlan::update(&host, "/c", &Resources { oom_kill_disable: true, ..resources }).unwrap_err();
+    CgroupPlan::update(
+        &host,
+        "/c",
+        &Resources {
+            oom_kill_disable: true,
+            ..resources
+        },
+    )
+    .unwrap_err();
 }
 
 #[test]
 fn allowing_all_devices_lifts_the_filter() {
-    let resources = Resources { device_rules: vec![DeviceRule::ALL], ..Resources::default() };
+    let resources = Resources {
+        device_rules: vec![DeviceRule::ALL],
+        ..Resources::default()
+    };
     let plan = |host| CgroupPlan::new(&host, "/", "c", &resources).unwrap();
-    assert_eq!(lines(&plan(v1_host()).limits), [r#"write "a *:* rwm" devices/c/devices.allow"#]);
+    assert_eq!(
+        lines(&plan(v1_host()).limits),
+        [r#"write "a *:* rwm" devices/c/devices.allow"#]
+    );
     assert_eq!(lines(&plan(v2_host()).own), ["mkdir c"]);
 }
 
 #[test]
 fn a_v1_update_can_raise_or_lower_the_memory_limit() {
-    let resources = Resources { memory: Some(8 << 20), memory_swap: Some(-1), ..Resources::default() };
+    let resources = Resources {
+        memory: Some(8 << 20),
+        memory_swap: Some(-1),
+        ..Resources::default()
+    };
     assert_eq!(
         lines(&CgroupPlan::update(&v1_host(), "/c", &resources).unwrap()),
         [

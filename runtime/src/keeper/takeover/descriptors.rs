@@ -36,8 +36,10 @@ pub(super) enum Kind {
 }
 
 pub(super) fn list(pid: u32, epoll: RawFd) -> io::Result<Vec<Descriptor>> {
-    let process =
-        pidfd_open(Pid::from_raw(pid.cast_signed()).ok_or(io::ErrorKind::InvalidInput)?, PidfdFlags::empty())?;
+    let process = pidfd_open(
+        Pid::from_raw(pid.cast_signed()).ok_or(io::ErrorKind::InvalidInput)?,
+        PidfdFlags::empty(),
+    )?;
     let info = |number: RawFd| fs::read_to_string(format!("/proc/{pid}/fdinfo/{number}"));
     let tokens: HashMap<RawFd, u64> = info(epoll)?.lines().filter_map(epoll_registration).collect();
     let mut descriptors = Vec::new();
@@ -56,15 +58,20 @@ pub(super) fn list(pid: u32, epoll: RawFd) -> io::Result<Vec<Descriptor>> {
 }
 
 fn kind(file: &File, info: &str) -> Kind {
-    if let Some(pid) = info.lines().find_map(|line| line.strip_prefix("Pid:")?.trim().parse().ok()) {
+    if let Some(pid) = info
+        .lines()
+        .find_map(|line| line.strip_prefix("Pid:")?.trim().parse().ok())
+    {
         return Kind::Pidfd { pid };
     }
     match socket_acceptconn(file) {
         Ok(true) => Kind::Listener,
         Ok(false) => Kind::ConnectedSocket,
-        Err(_) if isatty(file) => {
-            Kind::Terminal { session_leader: tcgetsid(file).ok().map(|pid| pid.as_raw_nonzero().get().cast_unsigned()) }
-        }
+        Err(_) if isatty(file) => Kind::Terminal {
+            session_leader: tcgetsid(file)
+                .ok()
+                .map(|pid| pid.as_raw_nonzero().get().cast_unsigned()),
+        },
         Err(_) => Kind::Other,
     }
 }
@@ -72,5 +79,8 @@ fn kind(file: &File, info: &str) -> Kind {
 /// Parses `tfd: 5 events: 19 data: 1f ...` (see proc_pid_fdinfo(5)) into a descriptor and its token.
 fn epoll_registration(line: &str) -> Option<(RawFd, u64)> {
     let mut words = line.strip_prefix("tfd:")?.split_whitespace();
-    Some((words.next()?.parse().ok()?, u64::from_str_radix(words.nth(3)?, 16).ok()?))
+    Some((
+        words.next()?.parse().ok()?,
+        u64::from_str_radix(words.nth(3)?, 16).ok()?,
+    ))
 }

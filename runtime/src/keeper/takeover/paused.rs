@@ -23,8 +23,16 @@ impl PausedKeeper {
     /// Attaches to the keeper and lets it finish its current work.
     pub(super) fn attach(pid: u32) -> io::Result<Self> {
         let tracee = Tracee::attach(pid)?;
-        let memory = File::options().read(true).write(true).open(format!("/proc/{pid}/mem"))?;
-        let mut keeper = Self { pid, idle: tracee.registers()?, tracee, memory };
+        let memory = File::options()
+            .read(true)
+            .write(true)
+            .open(format!("/proc/{pid}/mem"))?;
+        let mut keeper = Self {
+            pid,
+            idle: tracee.registers()?,
+            tracee,
+            memory,
+        };
         keeper.run_until_idle(|_, _| None)?;
         Ok(keeper)
     }
@@ -37,9 +45,18 @@ impl PausedKeeper {
     /// Returns the part of the stack that is in use.
     pub(super) fn stack(&self) -> io::Result<Vec<u8>> {
         let maps = fs::read_to_string(format!("/proc/{}/maps", self.pid))?;
-        let end = maps.lines().find(|line| line.ends_with("[stack]")).and_then(|line| line.split(['-', ' ']).nth(1));
-        let end = end.and_then(|end| u64::from_str_radix(end, 16).ok()).ok_or(io::ErrorKind::NotFound)?;
-        read(&self.memory, self.idle.stack_pointer(), end.saturating_sub(self.idle.stack_pointer()))
+        let end = maps
+            .lines()
+            .find(|line| line.ends_with("[stack]"))
+            .and_then(|line| line.split(['-', ' ']).nth(1));
+        let end = end
+            .and_then(|end| u64::from_str_radix(end, 16).ok())
+            .ok_or(io::ErrorKind::NotFound)?;
+        read(
+            &self.memory,
+            self.idle.stack_pointer(),
+            end.saturating_sub(self.idle.stack_pointer()),
+        )
     }
 
     /// Makes the keeper process `bytes` as if it had read them from a descriptor, which it watches under `token`.
@@ -73,7 +90,8 @@ impl PausedKeeper {
 
     /// Clears the close-on-exec flag of one of the keeper's descriptors.
     pub(super) fn keep_on_exec(&mut self, descriptor: RawFd) -> io::Result<()> {
-        self.call(libc::SYS_fcntl, &[descriptor as u64, libc::F_SETFD as u64, 0]).map(drop)
+        self.call(libc::SYS_fcntl, &[descriptor as u64, libc::F_SETFD as u64, 0])
+            .map(drop)
     }
 
     /// Makes the keeper execute a program with an empty environment. After success, only dropping is allowed.

@@ -37,7 +37,10 @@ pub(super) fn take_over(
         descriptors::list(pid, keeper.epoll()).map_err(KeepError::host("list the keeper's descriptors"))?;
     let mut handover = reconstruct(&keeper, &descriptors, &Records::new(directory), terminals)
         .map_err(KeepError::host("reconstruct the keeper's state"))?;
-    let tokens: HashMap<RawFd, u64> = descriptors.iter().filter_map(|one| Some((one.number, one.token?))).collect();
+    let tokens: HashMap<RawFd, u64> = descriptors
+        .iter()
+        .filter_map(|one| Some((one.number, one.token?)))
+        .collect();
     let watched = |output: Option<RawFd>| tokens.get_key_value(&output?).map(|(number, token)| (*number, *token));
 
     let mut execute = || -> io::Result<()> {
@@ -49,8 +52,13 @@ pub(super) fn take_over(
             }
         }
         handover.save_and(directory, || {
-            handover.descriptors().try_for_each(|descriptor| keeper.keep_on_exec(descriptor))?;
-            keeper.execute(&format!("/proc/{}/fd/{}", std::process::id(), program.file.as_raw_fd()), &program.arguments)
+            handover
+                .descriptors()
+                .try_for_each(|descriptor| keeper.keep_on_exec(descriptor))?;
+            keeper.execute(
+                &format!("/proc/{}/fd/{}", std::process::id(), program.file.as_raw_fd()),
+                &program.arguments,
+            )
         })
     };
     let Err(error) = execute() else { return Ok(()) };
@@ -59,7 +67,9 @@ pub(super) fn take_over(
     for container in handover.containers.values() {
         for (output, line) in container.outputs.into_iter().zip(&container.partial_lines) {
             if let Some(output) = watched(output).filter(|_| !line.is_empty()) {
-                keeper.feed(output, line, |_| false).map_err(KeepError::host("restore a partial log line"))?;
+                keeper
+                    .feed(output, line, |_| false)
+                    .map_err(KeepError::host("restore a partial log line"))?;
             }
         }
     }
@@ -76,7 +86,9 @@ fn reconstruct(
     let index = Index::new(descriptors);
     let mut live = records.read_all()?.0;
     live.retain(|record| record.start_ticks.is_some() && record.exit.is_none());
-    let containers = live.iter().map(|record| Ok((record.id.clone(), index.container(record, records, terminals)?)));
+    let containers = live
+        .iter()
+        .map(|record| Ok((record.id.clone(), index.container(record, records, terminals)?)));
     let missing = |what: &str| io::Error::other(format!("cannot find the {what}"));
     let lease = match find_lease(&keeper.stack()?, boot_time()) {
         Some(lease) => lease,
@@ -84,7 +96,9 @@ fn reconstruct(
         None => Duration::ZERO,
     };
     let handover = Handover {
-        lock: index.by_path(&records.directory().join("lock"), false).ok_or_else(|| missing("lock"))?,
+        lock: index
+            .by_path(&records.directory().join("lock"), false)
+            .ok_or_else(|| missing("lock"))?,
         listener: descriptors
             .iter()
             .find(|descriptor| descriptor.kind == Kind::Listener)
@@ -123,12 +137,23 @@ struct Index {
 impl Index {
     fn new(descriptors: &[Descriptor]) -> Self {
         let mut index = Self::default();
-        for &Descriptor { number, file, kind, token } in descriptors {
+        for &Descriptor {
+            number,
+            file,
+            kind,
+            token,
+        } in descriptors
+        {
             index.files.insert((file, token.is_some()), number);
             match (kind, token) {
                 (Kind::Pidfd { pid }, _) => _ = index.pidfds.insert(pid, token),
                 (Kind::ConnectedSocket, Some(token)) => _ = index.sockets.insert(token, number),
-                (Kind::Terminal { session_leader: Some(pid) }, None) => _ = index.exec_terminals.insert(pid, number),
+                (
+                    Kind::Terminal {
+                        session_leader: Some(pid),
+                    },
+                    None,
+                ) => _ = index.exec_terminals.insert(pid, number),
                 _ => {}
             }
         }
@@ -164,7 +189,10 @@ impl Index {
     }
 
     fn child(&self, pid: u32) -> ChildHandover {
-        ChildHandover { pid, terminal: self.exec_terminals.get(&pid).copied() }
+        ChildHandover {
+            pid,
+            terminal: self.exec_terminals.get(&pid).copied(),
+        }
     }
 }
 
@@ -175,11 +203,18 @@ impl Index {
 /// of seconds could be any integer, so the earliest match is used, which can never extend the lease.
 fn find_lease(stack: &[u8], now: Duration) -> Option<Duration> {
     let candidates = stack.windows(12).step_by(8).filter_map(|bytes| {
-        let (seconds, nanos) = (u64::from_ne_bytes(*bytes.first_chunk()?), u32::from_ne_bytes(*bytes.last_chunk()?));
+        let (seconds, nanos) = (
+            u64::from_ne_bytes(*bytes.first_chunk()?),
+            u32::from_ne_bytes(*bytes.last_chunk()?),
+        );
         let deadline = (nanos < 1_000_000_000 && nanos % 1_000_000 == 0).then(|| Duration::new(seconds, nanos))?;
         (now < deadline && deadline - now <= RECOVERED_LEASE_MAX).then_some(deadline)
     });
-    candidates.clone().filter(|deadline| deadline.subsec_nanos() != 0).max().or_else(|| candidates.min())
+    candidates
+        .clone()
+        .filter(|deadline| deadline.subsec_nanos() != 0)
+        .max()
+        .or_else(|| candidates.min())
 }
 
 /// Removes the partial line that the keeper has buffered for an output, and returns it. The keeper is fed the end of the
@@ -192,7 +227,9 @@ fn take_partial_line(keeper: &mut PausedKeeper, output: (RawFd, u64)) -> io::Res
     let mut line = String::new();
     keeper.feed(output, LINE_END, |data| {
         let entries: Result<Vec<Entry>, _> = serde_json::Deserializer::from_slice(data).into_iter().collect();
-        entries.map(|entries| line.extend(entries.into_iter().map(|entry| entry.log))).is_ok()
+        entries
+            .map(|entries| line.extend(entries.into_iter().map(|entry| entry.log)))
+            .is_ok()
     })?;
     Ok(without_line_end(&line))
 }
@@ -220,7 +257,10 @@ mod tests {
     fn a_partial_line_is_recovered_wherever_it_was_cut() {
         let text = "a é € 🐟 \u{fffd}".as_bytes();
         for partial in (0..=text.len()).map(|end| &text[..end]) {
-            assert_eq!(without_line_end(&String::from_utf8_lossy(&[partial, LINE_END].concat())), partial);
+            assert_eq!(
+                without_line_end(&String::from_utf8_lossy(&[partial, LINE_END].concat())),
+                partial
+            );
         }
     }
 
@@ -231,7 +271,18 @@ mod tests {
             find_lease(&stack, Duration::from_secs(1000)).map(|lease| lease.as_millis())
         };
         // An earlier deadline, the deadline, an integer, an instant, and a pointer.
-        let stack = [1006, 250_000_000, 1008, 251_000_000, 1020, 0, 1009, 123_456_789, 0x7ffc_0000_0000, 1_000_000];
+        let stack = [
+            1006,
+            250_000_000,
+            1008,
+            251_000_000,
+            1020,
+            0,
+            1009,
+            123_456_789,
+            0x7ffc_0000_0000,
+            1_000_000,
+        ];
         assert_eq!(find(&stack), Some(1_008_251));
         assert_eq!(find(&[1020, 0, 1008, 0]), Some(1_008_000));
         assert_eq!(find(&[999, 250_000_000, 1_000_000, 0]), None);

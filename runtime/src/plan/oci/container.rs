@@ -61,7 +61,10 @@ pub(crate) fn start_plan(
     let is_own =
         |path: &Path| path == Path::new("/dev/ptmx") || (process.terminal && path == Path::new("/dev/console"));
     let devices = linux.into_iter().flat_map(|linux| linux.devices().iter().flatten());
-    let devices = devices.filter(|device| !is_own(device.path())).map(plan_device).collect::<Result<Vec<_>, _>>()?;
+    let devices = devices
+        .filter(|device| !is_own(device.path()))
+        .map(plan_device)
+        .collect::<Result<Vec<_>, _>>()?;
     let mut sysctls = Vec::new();
     for (name, value) in BTreeMap::from_iter(linux.into_iter().flat_map(|linux| linux.sysctl().iter().flatten())) {
         let (path, namespace) = check_sysctl(name, value, namespaces.entered())?;
@@ -83,8 +86,14 @@ pub(crate) fn start_plan(
         default_devices: !is_in_bind(Path::new("/dev"), &mounts),
         mounts,
         hooks: hook_plan(spec, options.id, options.bundle)?,
-        masked: paths("linux.maskedPaths", linux.and_then(|linux| linux.masked_paths().as_deref()))?,
-        readonly: paths("linux.readonlyPaths", linux.and_then(|linux| linux.readonly_paths().as_deref()))?,
+        masked: paths(
+            "linux.maskedPaths",
+            linux.and_then(|linux| linux.masked_paths().as_deref()),
+        )?,
+        readonly: paths(
+            "linux.readonlyPaths",
+            linux.and_then(|linux| linux.readonly_paths().as_deref()),
+        )?,
         sysctls,
         hostname,
         domainname,
@@ -110,7 +119,12 @@ pub(crate) fn exec_plan(
         let profile = process.apparmor_profile().clone().filter(|name| !name.is_empty());
         process.set_apparmor_profile(profile.or_else(|| main.apparmor_profile().clone()));
         process.set_capabilities(process.capabilities().clone().or_else(|| main.capabilities().clone()));
-        process.set_exec_cpu_affinity(process.exec_cpu_affinity().clone().or_else(|| main.exec_cpu_affinity().clone()));
+        process.set_exec_cpu_affinity(
+            process
+                .exec_cpu_affinity()
+                .clone()
+                .or_else(|| main.exec_cpu_affinity().clone()),
+        );
         process.set_oom_score_adj(process.oom_score_adj().or(main.oom_score_adj()));
         process.set_rlimits(process.rlimits().clone().or_else(|| main.rlimits().clone()));
     }
@@ -143,13 +157,25 @@ pub(crate) fn hook_plan(spec: &Spec, id: &str, bundle: &Path) -> Result<Option<H
         (HookStage::Poststop, listed.poststop()),
     ];
     let mut hooks = Vec::new();
-    for (stage, hook) in stages.iter().flat_map(|(stage, hooks)| hooks.iter().flatten().map(|hook| (*stage, hook))) {
+    for (stage, hook) in stages
+        .iter()
+        .flat_map(|(stage, hooks)| hooks.iter().flatten().map(|hook| (*stage, hook)))
+    {
         let timeout_s = match hook.timeout() {
             None => GRACE_MAX.as_secs(),
             Some(seconds @ 1..) => seconds.cast_unsigned(),
-            Some(other) => return Err(Failure::invalid("hooks.timeout", other, "use a positive number of seconds")),
+            Some(other) => {
+                return Err(Failure::invalid(
+                    "hooks.timeout",
+                    other,
+                    "use a positive number of seconds",
+                ));
+            }
         };
-        let (args, env) = (hook.args().clone().unwrap_or_default(), hook.env().clone().unwrap_or_default());
+        let (args, env) = (
+            hook.args().clone().unwrap_or_default(),
+            hook.env().clone().unwrap_or_default(),
+        );
         hooks.push(Hook {
             stage,
             path: require_absolute("hooks.path", hook.path())?,
@@ -158,9 +184,18 @@ pub(crate) fn hook_plan(spec: &Spec, id: &str, bundle: &Path) -> Result<Option<H
             timeout_s: Some(timeout_s),
         });
     }
-    let hooks = Hooks { bundle: bundle.to_owned(), annotations: annotations(spec), hooks };
+    let hooks = Hooks {
+        bundle: bundle.to_owned(),
+        annotations: annotations(spec),
+        hooks,
+    };
     let root = spec.root().as_ref().map(|root| bundle.join(root.path()));
-    Ok((!hooks.hooks.is_empty()).then(|| HookPlan { id: id.to_owned(), hooks, root, config: None }))
+    Ok((!hooks.hooks.is_empty()).then(|| HookPlan {
+        id: id.to_owned(),
+        hooks,
+        root,
+        config: None,
+    }))
 }
 
 fn check_supported(spec: &Spec) -> Result<(), Failure> {
@@ -179,15 +214,29 @@ fn check_supported(spec: &Spec) -> Result<(), Failure> {
         ("zos", spec.zos().is_some()),
         ("linux.intelRdt", has(|linux| linux.intel_rdt().is_some())),
         ("linux.memoryPolicy", has(|linux| linux.memory_policy().is_some())),
-        ("linux.netDevices", has(|linux| linux.net_devices().iter().any(|devices| !devices.is_empty()))),
-        ("linux.mountLabel", has(|linux| linux.mount_label().iter().any(|label| !label.is_empty()))),
+        (
+            "linux.netDevices",
+            has(|linux| linux.net_devices().iter().any(|devices| !devices.is_empty())),
+        ),
+        (
+            "linux.mountLabel",
+            has(|linux| linux.mount_label().iter().any(|label| !label.is_empty())),
+        ),
         (
             "linux.personality.flags",
-            has(|it| it.personality().iter().any(|it| it.flags().iter().flatten().count() > 0)),
+            has(|it| {
+                it.personality()
+                    .iter()
+                    .any(|it| it.flags().iter().flatten().count() > 0)
+            }),
         ),
     ];
     match unsupported.into_iter().find(|(_, is_set)| *is_set) {
-        Some((field, _)) => Err(Failure::invalid("field", field, "shoal-runtime does not support it; remove it")),
+        Some((field, _)) => Err(Failure::invalid(
+            "field",
+            field,
+            "shoal-runtime does not support it; remove it",
+        )),
         None => Ok(()),
     }
 }
@@ -196,14 +245,30 @@ fn plan_root(spec: &Spec, options: &Options<'_>) -> Result<(RootFs, RootOptions)
     let root = spec.root().as_ref().filter(|root| !root.path().as_os_str().is_empty());
     let root = root.ok_or_else(|| Failure::invalid("root.path", "", "specify the root file system's directory"))?;
     let path = require_absolute("root.path", &options.bundle.join(root.path()))?;
-    let named = spec.linux().as_ref().and_then(|linux| linux.rootfs_propagation().as_deref());
+    let named = spec
+        .linux()
+        .as_ref()
+        .and_then(|linux| linux.rootfs_propagation().as_deref());
     let name = named.filter(|name| !name.is_empty()).unwrap_or("rslave");
-    let propagation = propagation(name)
-        .ok_or_else(|| Failure::invalid("linux.rootfsPropagation", name, "use private, slave, shared or unbindable"))?;
+    let propagation = propagation(name).ok_or_else(|| {
+        Failure::invalid(
+            "linux.rootfsPropagation",
+            name,
+            "use private, slave, shared or unbindable",
+        )
+    })?;
     let read_only = root.readonly() == Some(true);
     Ok((
-        RootFs { read_only, ..RootFs::new(Layers::Directory(path.clone()), path) },
-        RootOptions { propagation, no_pivot: options.no_pivot, id_mapped: false, creates_link_targets: true },
+        RootFs {
+            read_only,
+            ..RootFs::new(Layers::Directory(path.clone()), path)
+        },
+        RootOptions {
+            propagation,
+            no_pivot: options.no_pivot,
+            id_mapped: false,
+            creates_link_targets: true,
+        },
     ))
 }
 
@@ -215,13 +280,24 @@ fn container_process(
     namespaces: &NamespacePlan,
     warnings: &mut Vec<String>,
 ) -> Result<ProcessPlan, Failure> {
-    let available = if namespaces.user.is_some() { CapabilitySet::ALL } else { options.capabilities };
+    let available = if namespaces.user.is_some() {
+        CapabilitySet::ALL
+    } else {
+        options.capabilities
+    };
     let mut plan = plan_process(process, available, warnings)?;
     if let (Some(user), PlannedUser::Ids { uid, gid, groups }) = (&namespaces.user, &plan.user)
         && namespaces.root_ids().is_some()
-        && let Some(gid) = groups.iter().chain([gid]).find(|gid| user.mappings.to_host(*uid, **gid).is_none())
+        && let Some(gid) = groups
+            .iter()
+            .chain([gid])
+            .find(|gid| user.mappings.to_host(*uid, **gid).is_none())
     {
-        return Err(Failure::invalid("process.user", format!("{uid}:{gid}"), "use IDs that the user namespace maps"));
+        return Err(Failure::invalid(
+            "process.user",
+            format!("{uid}:{gid}"),
+            "use IDs that the user namespace maps",
+        ));
     }
     let personality = spec.linux().as_ref().and_then(|linux| linux.personality().as_ref());
     plan.options.personality = personality.map(|personality| match personality.domain() {
@@ -234,7 +310,11 @@ fn container_process(
 }
 
 fn paths(field: &str, paths: Option<&[String]>) -> Result<Vec<PathBuf>, Failure> {
-    paths.unwrap_or_default().iter().map(|path| require_absolute(field, Path::new(path))).collect()
+    paths
+        .unwrap_or_default()
+        .iter()
+        .map(|path| require_absolute(field, Path::new(path)))
+        .collect()
 }
 
 fn annotations(spec: &Spec) -> BTreeMap<String, String> {

@@ -49,7 +49,9 @@ impl<'a> MountOptions<'a> {
 impl Flags {
     /// Returns whether `word` names a flag.
     fn apply(&mut self, word: &str) -> bool {
-        let Some((_, on, flag)) = FLAGS.iter().find(|(name, ..)| *name == word) else { return false };
+        let Some((_, on, flag)) = FLAGS.iter().find(|(name, ..)| *name == word) else {
+            return false;
+        };
         if *on {
             // The access time modes exclude each other.
             let replaced = if flag & ATIME_MODES == 0 { 0 } else { ATIME_MODES };
@@ -62,17 +64,33 @@ impl Flags {
 
     /// Returns the change to an existing mount, whose other flags stay, or `None` if there is nothing to change.
     pub(super) fn attributes(self, recursive: bool) -> Option<MountAttributes> {
-        let convert = |flags: u64| ATTRIBUTES.iter().filter(|it| flags & it.0 != 0).fold(0, |all, it| all | it.1);
-        let atime = if (self.set | self.clear) & ATIME_MODES == 0 { 0 } else { sys::ATTR_ATIME_MODE };
+        let convert = |flags: u64| {
+            ATTRIBUTES
+                .iter()
+                .filter(|it| flags & it.0 != 0)
+                .fold(0, |all, it| all | it.1)
+        };
+        let atime = if (self.set | self.clear) & ATIME_MODES == 0 {
+            0
+        } else {
+            sys::ATTR_ATIME_MODE
+        };
         let (set, clear) = (convert(self.set), convert(self.clear) | atime);
-        (set | clear != 0).then_some(MountAttributes { set, clear, propagation: None, recursive })
+        (set | clear != 0).then_some(MountAttributes {
+            set,
+            clear,
+            propagation: None,
+            recursive,
+        })
     }
 }
 
 /// Returns the names of all options that the runtime interprets.
 pub(crate) fn mount_options() -> impl Iterator<Item = &'static str> {
     let named = FLAGS.iter().map(|it| it.0).chain(PROPAGATIONS.iter().map(|it| it.0));
-    named.chain(RECURSIVE.iter().copied()).chain(["idmap", "ridmap", "tmpcopyup"])
+    named
+        .chain(RECURSIVE.iter().copied())
+        .chain(["idmap", "ridmap", "tmpcopyup"])
 }
 
 const ATIME_MODES: u64 = MS_NOATIME | MS_RELATIME | MS_STRICTATIME;

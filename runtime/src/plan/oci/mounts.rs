@@ -30,7 +30,11 @@ impl MountContext<'_> {
     pub(super) fn plan(&self, index: usize, mount: &Mount) -> Result<Vec<PlannedMount>, Failure> {
         let field = |name: &str| format!("mounts[{index}].{name}");
         let target = normalize_target(Path::new("/").join(mount.destination())).ok_or_else(|| {
-            Failure::invalid(field("destination"), mount.destination().display(), "use a path other than /")
+            Failure::invalid(
+                field("destination"),
+                mount.destination().display(),
+                "use a path other than /",
+            )
         })?;
         let options = MountOptions::parse(mount.options().as_deref().unwrap_or_default());
         let (kind, flags) = (mount.typ().as_deref().unwrap_or_default(), options.flags.set);
@@ -42,20 +46,38 @@ impl MountContext<'_> {
         }
         let id_map = self.id_map(&field("uidMappings"), mount, &options)?;
         if id_map.is_some() && !is_bind {
-            return Err(Failure::invalid(field("type"), kind, "only a bind mount can have ID mappings"));
+            return Err(Failure::invalid(
+                field("type"),
+                kind,
+                "only a bind mount can have ID mappings",
+            ));
         }
         if options.copy_up && (is_bind || is_remount || kind != "tmpfs") {
-            return Err(Failure::invalid(field("options"), "tmpcopyup", "use it only for a new tmpfs"));
+            return Err(Failure::invalid(
+                field("options"),
+                "tmpcopyup",
+                "use it only for a new tmpfs",
+            ));
         }
-        let source = mount.source().as_deref().filter(|source| !source.as_os_str().is_empty());
+        let source = mount
+            .source()
+            .as_deref()
+            .filter(|source| !source.as_os_str().is_empty());
         if is_bind {
             let source = source.ok_or_else(|| Failure::invalid(field("source"), "", "specify the path to bind"))?;
             let bind = PlannedKind::Bind(self.bind(source, &options, id_map));
-            return Ok(vec![PlannedMount { changes: options.propagation, ..PlannedMount::new(target, bind) }]);
+            return Ok(vec![PlannedMount {
+                changes: options.propagation,
+                ..PlannedMount::new(target, bind)
+            }]);
         }
         let mut planned = match kind {
             "" if !is_remount => {
-                return Err(Failure::invalid(field("type"), "", "specify a file system type, or the option bind"));
+                return Err(Failure::invalid(
+                    field("type"),
+                    "",
+                    "specify a file system type, or the option bind",
+                ));
             }
             "cgroup" | "cgroup2" if !is_remount && (kind == "cgroup" || self.cgroup.v2) => {
                 cgroup_mounts(&target, &self.visible_cgroup(), flags & libc::MS_RDONLY == 0)
@@ -65,9 +87,20 @@ impl MountContext<'_> {
                 let plain = PlannedFilesystem::new(kind, flags, options.data.join(","));
                 // The kernel truncates longer data without an error.
                 if plain.data.len() >= PAGE_BYTES {
-                    return Err(Failure::invalid(field("options"), plain.data, "use less than 4096 bytes"));
+                    return Err(Failure::invalid(
+                        field("options"),
+                        plain.data,
+                        "use less than 4096 bytes",
+                    ));
                 }
-                vec![PlannedMount::filesystem(target, PlannedFilesystem { source, copy_up: options.copy_up, ..plain })]
+                vec![PlannedMount::filesystem(
+                    target,
+                    PlannedFilesystem {
+                        source,
+                        copy_up: options.copy_up,
+                        ..plain
+                    },
+                )]
             }
         };
         if let Some(top) = planned.first_mut() {
@@ -80,15 +113,25 @@ impl MountContext<'_> {
     /// As with mount(8), the flags and data of a file system have no effect on a bind mount.
     fn bind(&self, source: &Path, options: &MountOptions<'_>, id_map: Option<IdMap>) -> PlannedBind {
         let source = self.bundle.join(source);
-        let inside = source.strip_prefix(self.root).ok().filter(|rest| id_map.is_none() && !rest.starts_with(".."));
+        let inside = source
+            .strip_prefix(self.root)
+            .ok()
+            .filter(|rest| id_map.is_none() && !rest.starts_with(".."));
         // The copy starts in the source's peer group, which it may stay in only if the root is shared.
-        let wants_slave = options.propagation.iter().any(|change| change.propagation == Some(Propagate::Slave));
+        let wants_slave = options
+            .propagation
+            .iter()
+            .any(|change| change.propagation == Some(Propagate::Slave));
         let isolation = match self.root_propagation {
             Propagate::Shared => None,
             Propagate::Private if !wants_slave => Some(Propagate::Private.change(true)),
             _ => Some(Propagate::Slave.change(true)),
         };
-        let changes = [isolation, options.flags.attributes(false), options.recursive.attributes(true)];
+        let changes = [
+            isolation,
+            options.flags.attributes(false),
+            options.recursive.attributes(true),
+        ];
         PlannedBind {
             in_root: inside.is_some(),
             source: inside.map_or_else(|| source.clone(), |rest| Path::new("/").join(rest)),
@@ -104,12 +147,22 @@ impl MountContext<'_> {
         let recursive = options.id_map == Some(true);
         if mappings != IdMappings::default() {
             check_mappings(field, &mappings)?;
-            return Ok(Some(IdMap { mappings: Some(mappings), recursive }));
+            return Ok(Some(IdMap {
+                mappings: Some(mappings),
+                recursive,
+            }));
         }
         if options.id_map.is_some() && self.namespaces.user.is_none() {
-            return Err(Failure::invalid(field, "[]", "idmap and ridmap need mappings or a user namespace"));
+            return Err(Failure::invalid(
+                field,
+                "[]",
+                "idmap and ridmap need mappings or a user namespace",
+            ));
         }
-        Ok(options.id_map.map(|recursive| IdMap { mappings: None, recursive }))
+        Ok(options.id_map.map(|recursive| IdMap {
+            mappings: None,
+            recursive,
+        }))
     }
 
     /// Without a cgroup namespace, programs look for their v2 cgroup by its path from the hierarchy's root.
@@ -133,9 +186,16 @@ pub(super) fn plan_device(device: &LinuxDevice) -> Result<PlannedDevice, Failure
         LinuxDeviceType::A => return Err(Failure::invalid("linux.devices.type", "a", "use c, b, u or p")),
     };
     let number = |name: &str, value: i64, bits: u32| {
-        u32::try_from(value).ok().filter(|number| number >> bits == 0).ok_or_else(|| {
-            Failure::invalid(format!("linux.devices.{name}"), value, format!("use 0 to {}", (1 << bits) - 1))
-        })
+        u32::try_from(value)
+            .ok()
+            .filter(|number| number >> bits == 0)
+            .ok_or_else(|| {
+                Failure::invalid(
+                    format!("linux.devices.{name}"),
+                    value,
+                    format!("use 0 to {}", (1 << bits) - 1),
+                )
+            })
     };
     Ok(PlannedDevice {
         path: device.path().clone(),

@@ -16,12 +16,24 @@ pub(super) fn plan_namespaces(linux: Option<&Linux>) -> Result<NamespacePlan, Fa
         // The variants have the values of the clone flags.
         let flag = namespace.typ() as i32;
         if seen & flag != 0 {
-            return Err(Failure::invalid("linux.namespaces", namespace.typ(), "list each type only once"));
+            return Err(Failure::invalid(
+                "linux.namespaces",
+                namespace.typ(),
+                "list each type only once",
+            ));
         }
         seen |= flag;
         let path = namespace.path().as_deref().filter(|path| !path.as_os_str().is_empty());
-        match path.map(|path| require_absolute("linux.namespaces.path", path)).transpose()? {
-            path if flag == libc::CLONE_NEWUSER => plan.user = Some(UserPlan { path, mappings: mappings.clone() }),
+        match path
+            .map(|path| require_absolute("linux.namespaces.path", path))
+            .transpose()?
+        {
+            path if flag == libc::CLONE_NEWUSER => {
+                plan.user = Some(UserPlan {
+                    path,
+                    mappings: mappings.clone(),
+                })
+            }
             Some(path) => plan.joins.push((flag, JoinSource::Path(path))),
             None => plan.new |= flag,
         }
@@ -50,11 +62,19 @@ pub(super) fn plan_namespaces(linux: Option<&Linux>) -> Result<NamespacePlan, Fa
 }
 
 pub(super) fn id_mappings(uids: Option<&[LinuxIdMapping]>, gids: Option<&[LinuxIdMapping]>) -> IdMappings {
-    let range = |it: &LinuxIdMapping| IdRange { container: it.container_id(), host: it.host_id(), size: it.size() };
+    let range = |it: &LinuxIdMapping| IdRange {
+        container: it.container_id(),
+        host: it.host_id(),
+        size: it.size(),
+    };
     let [uids, gids] = [uids, gids].map(|ranges| ranges.unwrap_or_default().iter().map(range).collect());
     IdMappings { uids, gids }
 }
 
 fn missing(dependent: &str, namespace: &str) -> Failure {
-    Failure::invalid("linux.namespaces", format!("no {namespace} namespace"), format!("add one for {dependent}"))
+    Failure::invalid(
+        "linux.namespaces",
+        format!("no {namespace} namespace"),
+        format!("add one for {dependent}"),
+    )
 }

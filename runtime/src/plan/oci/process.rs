@@ -18,14 +18,24 @@ pub(super) fn plan_process(
     warnings: &mut Vec<String>,
 ) -> Result<ProcessPlan, Failure> {
     if let Some(label) = process.selinux_label().as_deref().filter(|label| !label.is_empty()) {
-        return Err(Failure::invalid("process.selinuxLabel", label, "SELinux is not supported; remove the label"));
+        return Err(Failure::invalid(
+            "process.selinuxLabel",
+            label,
+            "SELinux is not supported; remove the label",
+        ));
     }
     let terminal = process.terminal() == Some(true);
     let size = process.console_size().filter(|_| terminal).map(|size| {
         let too_large = |_| Failure::invalid("process.consoleSize", format!("{size:?}"), "use at most 65535");
-        Ok::<_, Failure>((size.height().try_into().map_err(too_large)?, size.width().try_into().map_err(too_large)?))
+        Ok::<_, Failure>((
+            size.height().try_into().map_err(too_large)?,
+            size.width().try_into().map_err(too_large)?,
+        ))
     });
-    let profile = process.apparmor_profile().as_deref().filter(|name| !["", "unconfined"].contains(name));
+    let profile = process
+        .apparmor_profile()
+        .as_deref()
+        .filter(|name| !["", "unconfined"].contains(name));
     let plan = ProcessPlan {
         args: process.args().clone().unwrap_or_default(),
         env: process.env().clone().unwrap_or_default(),
@@ -57,7 +67,11 @@ pub(super) fn no_process() -> ProcessPlan {
         args: Vec::new(),
         env: Vec::new(),
         cwd: "/".to_owned(),
-        user: PlannedUser::Ids { uid: 0, gid: 0, groups: Vec::new() },
+        user: PlannedUser::Ids {
+            uid: 0,
+            gid: 0,
+            groups: Vec::new(),
+        },
         capabilities: Capabilities::same(CapabilitySet::EMPTY),
         no_new_privileges: true,
         rlimits: Vec::new(),
@@ -72,13 +86,21 @@ pub(super) fn no_process() -> ProcessPlan {
 }
 
 fn user(user: &User) -> Result<PlannedUser, Failure> {
-    let (uid, gid, groups) = (user.uid(), user.gid(), user.additional_gids().clone().unwrap_or_default());
+    let (uid, gid, groups) = (
+        user.uid(),
+        user.gid(),
+        user.additional_gids().clone().unwrap_or_default(),
+    );
     // The kernel would take it as "unchanged", which is root.
     if [uid, gid].iter().chain(&groups).any(|id| *id == u32::MAX) {
         return Err(Failure::invalid("process.user", u32::MAX, "use IDs below 4294967295"));
     }
     if let Some(umask) = user.umask().filter(|umask| *umask > 0o777) {
-        return Err(Failure::invalid("process.user.umask", umask, "use at most 511, which is octal 777"));
+        return Err(Failure::invalid(
+            "process.user.umask",
+            umask,
+            "use at most 511, which is octal 777",
+        ));
     }
     Ok(PlannedUser::Ids { uid, gid, groups })
 }
@@ -89,9 +111,14 @@ fn capabilities(
     available: CapabilitySet,
     warnings: &mut Vec<String>,
 ) -> Capabilities {
-    let Some(sets) = sets else { return Capabilities::same(CapabilitySet::EMPTY) };
+    let Some(sets) = sets else {
+        return Capabilities::same(CapabilitySet::EMPTY);
+    };
     let mut grant = |name: &str, listed: &Option<oci_spec::runtime::Capabilities>, limit: u64, reason: &str| {
-        let parsed = listed.iter().flatten().filter_map(|it| CapabilitySet::parse(&it.to_string()).ok());
+        let parsed = listed
+            .iter()
+            .flatten()
+            .filter_map(|it| CapabilitySet::parse(&it.to_string()).ok());
         let wanted = parsed.fold(CapabilitySet::EMPTY, CapabilitySet::union);
         let refused = wanted.without(CapabilitySet::from_bits(limit));
         if !refused.is_empty() {
@@ -100,13 +127,34 @@ fn capabilities(
         }
         wanted.without(refused)
     };
-    let bounding = grant("bounding", sets.bounding(), available.bits(), "not available to the runtime");
-    let permitted = grant("permitted", sets.permitted(), available.bits(), "not available to the runtime");
+    let bounding = grant(
+        "bounding",
+        sets.bounding(),
+        available.bits(),
+        "not available to the runtime",
+    );
+    let permitted = grant(
+        "permitted",
+        sets.permitted(),
+        available.bits(),
+        "not available to the runtime",
+    );
     let effective = grant("effective", sets.effective(), permitted.bits(), "not permitted");
-    let inheritable = grant("inheritable", sets.inheritable(), bounding.bits(), "not in the bounding set");
+    let inheritable = grant(
+        "inheritable",
+        sets.inheritable(),
+        bounding.bits(),
+        "not in the bounding set",
+    );
     let both = permitted.bits() & inheritable.bits();
     let ambient = grant("ambient", sets.ambient(), both, "not both permitted and inheritable");
-    Capabilities { bounding, effective, permitted, inheritable, ambient }
+    Capabilities {
+        bounding,
+        effective,
+        permitted,
+        inheritable,
+        ambient,
+    }
 }
 
 fn rlimits(process: &Process) -> Result<Vec<Rlimit>, Failure> {
@@ -115,7 +163,11 @@ fn rlimits(process: &Process) -> Result<Vec<Rlimit>, Failure> {
         let name = limit.typ().to_string();
         let kind = RlimitKind::parse(&name).filter(|kind| limits.iter().all(|known| known.kind != *kind));
         let kind = kind.ok_or_else(|| Failure::invalid("process.rlimits", name, "list each type only once"))?;
-        limits.push(Rlimit { kind, soft: limit.soft(), hard: limit.hard() });
+        limits.push(Rlimit {
+            kind,
+            soft: limit.soft(),
+            hard: limit.hard(),
+        });
     }
     Ok(limits)
 }
@@ -142,7 +194,11 @@ fn scheduler(scheduler: &Scheduler) -> Result<sys::Scheduler, Failure> {
     let (nice, priority) = (scheduler.nice().unwrap_or(0), scheduler.priority().unwrap_or(0));
     // The kernel would clamp it.
     if !(-20..=19).contains(&nice) {
-        return Err(Failure::invalid("process.scheduler.nice", nice, "use a value from -20 to 19"));
+        return Err(Failure::invalid(
+            "process.scheduler.nice",
+            nice,
+            "use a value from -20 to 19",
+        ));
     }
     let is_realtime = matches!(scheduler.policy(), Policy::SchedFifo | Policy::SchedRr);
     if !(if is_realtime { 1..=99 } else { 0..=0 }).contains(&priority) {
@@ -169,7 +225,11 @@ fn io_priority(priority: &LinuxIOPriority) -> Result<(u8, u8), Failure> {
     };
     match u8::try_from(priority.priority()) {
         Ok(level @ 0..=7) => Ok((class, level)),
-        _ => Err(Failure::invalid("process.ioPriority.priority", priority.priority(), "use a value from 0 to 7")),
+        _ => Err(Failure::invalid(
+            "process.ioPriority.priority",
+            priority.priority(),
+            "use a value from 0 to 7",
+        )),
     }
 }
 
@@ -182,7 +242,13 @@ pub(super) fn cpu_list(list: Option<&str>) -> Result<Vec<usize>, Failure> {
             (Ok(first), Ok(last)) if first <= last && last < rustix::thread::CpuSet::MAX_CPU => {
                 cpus.extend(first..=last)
             }
-            _ => return Err(Failure::invalid("process.execCPUAffinity", part, "use CPU numbers as in 0-3,7")),
+            _ => {
+                return Err(Failure::invalid(
+                    "process.execCPUAffinity",
+                    part,
+                    "use CPU numbers as in 0-3,7",
+                ));
+            }
         }
     }
     Ok(cpus.into_iter().collect())

@@ -19,15 +19,22 @@ use crate::sys::Instruction;
 /// Adds the filter to a process. `state` is the container's OCI state, for the listener.
 pub(super) fn add_filter(process: &mut ProcessPlan, seccomp: &LinuxSeccomp, state: Value) -> Result<(), Failure> {
     let arch = Arch::host().ok_or_else(|| {
-        Failure::invalid("linux.seccomp", std::env::consts::ARCH, "filters are not supported on this architecture")
+        Failure::invalid(
+            "linux.seccomp",
+            std::env::consts::ARCH,
+            "filters are not supported on this architecture",
+        )
     })?;
     let default_action = action("defaultErrnoRet", seccomp.default_action(), seccomp.default_errno_ret())?;
     let mut syscalls = Vec::new();
     for syscall in seccomp.syscalls().iter().flatten() {
         syscalls.extend(rules(syscall)?);
     }
-    let notified: Vec<&String> =
-        syscalls.iter().filter(|rule| rule.action == Action::Notify).flat_map(|rule| &rule.names).collect();
+    let notified: Vec<&String> = syscalls
+        .iter()
+        .filter(|rule| rule.action == Action::Notify)
+        .flat_map(|rule| &rule.names)
+        .collect();
     if default_action == Action::Notify || notified.iter().any(|name| *name == "sendmsg") {
         let remedy = "it cannot be the default or apply to sendmsg, which passes the descriptor to the listener";
         return Err(Failure::invalid("linux.seccomp", "SCMP_ACT_NOTIFY", remedy));
@@ -36,8 +43,10 @@ pub(super) fn add_filter(process: &mut ProcessPlan, seccomp: &LinuxSeccomp, stat
         let path = seccomp.listener_path().clone().unwrap_or_default();
         let metadata = seccomp.listener_metadata().as_deref().unwrap_or_default();
         let message = json!({"ociVersion": OCI_VERSION, "fds": ["seccompFd"], "metadata": metadata, "state": state});
-        process.options.seccomp_listener =
-            Some(SeccompListener { path: require_absolute("linux.seccomp.listenerPath", &path)?, message });
+        process.options.seccomp_listener = Some(SeccompListener {
+            path: require_absolute("linux.seccomp.listenerPath", &path)?,
+            message,
+        });
     }
     for flag in seccomp.flags().iter().flatten() {
         process.options.seccomp_flags |= match flag {
@@ -50,9 +59,17 @@ pub(super) fn add_filter(process: &mut ProcessPlan, seccomp: &LinuxSeccomp, stat
             Flag::SeccompFilterFlagWaitKillableRecv | Flag::SeccompFilterFlagTsync => 0,
         };
     }
-    let compat = if arch == Arch::X86_64 { OciArch::ScmpArchX86 } else { OciArch::ScmpArchArm };
+    let compat = if arch == Arch::X86_64 {
+        OciArch::ScmpArchX86
+    } else {
+        OciArch::ScmpArchArm
+    };
     let has_compat = seccomp.architectures().iter().flatten().any(|listed| *listed == compat);
-    let profile = Profile { default_action, default_errno_ret: seccomp.default_errno_ret(), syscalls };
+    let profile = Profile {
+        default_action,
+        default_errno_ret: seccomp.default_errno_ret(),
+        syscalls,
+    };
     let program = compile_oci(&profile, arch, has_compat)
         .map_err(|error| Failure::invalid("linux.seccomp", "syscalls", error.to_string()))?;
     process.seccomp = Some(program.into_iter().map(Instruction::to_word).collect());
@@ -73,8 +90,15 @@ fn rules(syscall: &LinuxSyscall) -> Result<Vec<Rule>, Failure> {
         excludes: Conditions::default(),
     };
     let all: Vec<ArgumentRule> = syscall.args().iter().flatten().map(condition).collect();
-    let repeats = all.iter().enumerate().any(|(at, one)| all[..at].iter().any(|other| other.index == one.index));
-    Ok(if repeats { all.into_iter().map(|one| rule(vec![one])).collect() } else { vec![rule(all)] })
+    let repeats = all
+        .iter()
+        .enumerate()
+        .any(|(at, one)| all[..at].iter().any(|other| other.index == one.index));
+    Ok(if repeats {
+        all.into_iter().map(|one| rule(vec![one])).collect()
+    } else {
+        vec![rule(all)]
+    })
 }
 
 fn condition(argument: &LinuxSeccompArg) -> ArgumentRule {

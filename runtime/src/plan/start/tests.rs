@@ -11,7 +11,10 @@ use crate::spec::{
 };
 
 fn host() -> HostFacts {
-    let tree = Controllers { mount: "/sys/fs/cgroup/pids".into(), names: vec!["pids".into()] };
+    let tree = Controllers {
+        mount: "/sys/fs/cgroup/pids".into(),
+        names: vec!["pids".into()],
+    };
     HostFacts {
         cgroups: Hierarchy::V1(vec![tree]),
         cgroup_parent: "/shoal".into(),
@@ -23,9 +26,20 @@ fn host() -> HostFacts {
 }
 
 fn spec() -> ContainerSpec {
-    let layers = Layers::Overlay { lower: vec!["/l2".into(), "/l1".into()], upper: "/u".into(), work: "/w".into() };
-    let rootfs = RootFs { read_only: true, ..RootFs::new(layers, "/m".into()) };
-    let mut spec = ContainerSpec::new(ContainerId::new("c1").unwrap(), rootfs, ProcessSpec::new(vec!["web".into()]));
+    let layers = Layers::Overlay {
+        lower: vec!["/l2".into(), "/l1".into()],
+        upper: "/u".into(),
+        work: "/w".into(),
+    };
+    let rootfs = RootFs {
+        read_only: true,
+        ..RootFs::new(layers, "/m".into())
+    };
+    let mut spec = ContainerSpec::new(
+        ContainerId::new("c1").unwrap(),
+        rootfs,
+        ProcessSpec::new(vec!["web".into()]),
+    );
     spec.masked_paths = vec!["/proc/kcore".into()];
     spec.readonly_paths = vec!["/proc/sys".into()];
     spec
@@ -33,7 +47,10 @@ fn spec() -> ContainerSpec {
 
 fn bind(target: &str) -> Mount {
     let bind = BindMount::new("/src", true);
-    Mount { target: target.into(), kind: MountKind::Bind(bind) }
+    Mount {
+        target: target.into(),
+        kind: MountKind::Bind(bind),
+    }
 }
 
 fn rejected_field(spec: &ContainerSpec) -> String {
@@ -46,9 +63,19 @@ fn rejected_field(spec: &ContainerSpec) -> String {
 #[test]
 fn plan_lists_every_step_in_order() {
     let mut spec = spec();
-    let tmpfs = TmpfsMount { size: Some(4096), mode: Some(0o755), options: vec!["exec,uid=5".into()] };
-    spec.mounts =
-        vec![bind("/data/deep"), bind("/data/"), Mount { target: "/dev/shm".into(), kind: MountKind::Tmpfs(tmpfs) }];
+    let tmpfs = TmpfsMount {
+        size: Some(4096),
+        mode: Some(0o755),
+        options: vec!["exec,uid=5".into()],
+    };
+    spec.mounts = vec![
+        bind("/data/deep"),
+        bind("/data/"),
+        Mount {
+            target: "/dev/shm".into(),
+            kind: MountKind::Tmpfs(tmpfs),
+        },
+    ];
     spec.sysctls = BTreeMap::from([("net.core.somaxconn".into(), "9".into())]);
     spec.namespaces.network = NetworkNamespace::Path("/run/netns/x".into());
     spec.hostname = Some("web-1".into());
@@ -94,7 +121,10 @@ fn mount_replaces_default_mounts_at_and_under_its_target() {
     spec.mounts = vec![bind("/dev")];
     let plan = StartPlan::new(&spec, &host(), None).unwrap();
     let targets: Vec<_> = plan.mounts.iter().map(|mount| mount.target.to_str().unwrap()).collect();
-    assert_eq!(targets, ["/proc", "/sys", "/sys/fs/cgroup", "/sys/fs/cgroup/pids", "/dev"]);
+    assert_eq!(
+        targets,
+        ["/proc", "/sys", "/sys/fs/cgroup", "/sys/fs/cgroup/pids", "/dev"]
+    );
     assert!(!plan.default_devices);
 }
 
@@ -112,7 +142,10 @@ fn the_last_device_at_a_path_is_created_unless_it_is_in_a_bind_mount() {
     let mut spec = spec();
     spec.mounts = vec![bind("/dev/bus")];
     spec.devices = vec![node("/dev/a", 3), node("/dev/bus/usb", 3), node("/dev//a/", 5)];
-    assert_eq!(StartPlan::new(&spec, &host(), None).unwrap().devices, [plan_device(&node("/dev/a", 5))]);
+    assert_eq!(
+        StartPlan::new(&spec, &host(), None).unwrap().devices,
+        [plan_device(&node("/dev/a", 5))]
+    );
     spec.devices.push(node("dev/b", 3));
     assert_eq!(rejected_field(&spec), "devices.path");
 }
@@ -121,16 +154,32 @@ fn the_last_device_at_a_path_is_created_unless_it_is_in_a_bind_mount() {
 fn shared_memory_follows_the_ipc_namespace() {
     let other = ContainerId::new("other").unwrap();
     let plan = |ipc, shm_size| {
-        let spec = ContainerSpec { namespaces: Namespaces { ipc, ..Namespaces::default() }, shm_size, ..spec() };
+        let spec = ContainerSpec {
+            namespaces: Namespaces {
+                ipc,
+                ..Namespaces::default()
+            },
+            shm_size,
+            ..spec()
+        };
         let plan = StartPlan::new(&spec, &host(), None).unwrap();
         (
             plan.namespaces.joins,
-            plan.mounts.into_iter().find(|mount| mount.target.ends_with("shm")).map(|mount| mount.kind),
+            plan.mounts
+                .into_iter()
+                .find(|mount| mount.target.ends_with("shm"))
+                .map(|mount| mount.kind),
         )
     };
     assert_eq!(plan(Namespace::New, 0), (vec![], None));
     let joined = plan(Namespace::Container(other.clone()), 1);
-    assert_eq!(joined, (vec![(libc::CLONE_NEWIPC, JoinSource::Container(other))], Some(PlannedKind::JoinedShm)));
+    assert_eq!(
+        joined,
+        (
+            vec![(libc::CLONE_NEWIPC, JoinSource::Container(other))],
+            Some(PlannedKind::JoinedShm)
+        )
+    );
 }
 
 #[test]
@@ -140,16 +189,25 @@ fn invalid_fields_are_rejected_by_name() {
         change(&mut spec);
         rejected_field(&spec)
     };
-    assert_eq!(rejected_with(|s| s.mounts = vec![bind("/a"), bind("/b/../a")]), "mounts.target");
+    assert_eq!(
+        rejected_with(|s| s.mounts = vec![bind("/a"), bind("/b/../a")]),
+        "mounts.target"
+    );
     assert_eq!(rejected_with(|s| s.mounts = vec![bind("/")]), "mounts.target");
     assert_eq!(rejected_with(|s| s.mounts = vec![bind("data")]), "mounts.target");
-    assert_eq!(rejected_with(|s| s.mounts = vec![bind("/proc/self/attr")]), "mounts.target");
+    assert_eq!(
+        rejected_with(|s| s.mounts = vec![bind("/proc/self/attr")]),
+        "mounts.target"
+    );
     assert_eq!(rejected_with(|s| s.mounts = vec![bind("/x/../proc")]), "mounts.target");
     assert_eq!(rejected_with(|s| s.process.args.clear()), "process.args");
     assert_eq!(rejected_with(|s| s.process.args = vec!["a\0b".into()]), "process.args");
     assert_eq!(rejected_with(|s| s.process.env = vec!["=x".into()]), "process.env");
     assert_eq!(rejected_with(|s| s.process.cwd = "srv".into()), "process.cwd");
-    assert_eq!(rejected_with(|s| s.process.oom_score_adj = Some(2000)), "process.oom_score_adj");
+    assert_eq!(
+        rejected_with(|s| s.process.oom_score_adj = Some(2000)),
+        "process.oom_score_adj"
+    );
     assert_eq!(rejected_with(|s| s.hostname = Some("x".repeat(65))), "hostname");
     assert_eq!(rejected_with(|s| s.rootfs.mountpoint = "m".into()), "rootfs.mountpoint");
 }
@@ -158,16 +216,25 @@ fn invalid_fields_are_rejected_by_name() {
 fn hostname_is_rejected_with_the_hosts_uts_namespace() {
     let mut spec = spec();
     spec.hostname = Some("x".into());
-    spec.namespaces = Namespaces { uts: Namespace::Host, ..Namespaces::default() };
+    spec.namespaces = Namespaces {
+        uts: Namespace::Host,
+        ..Namespaces::default()
+    };
     assert_eq!(rejected_field(&spec), "hostname");
 }
 
 #[test]
 fn apparmor_profile_applies_to_execs_and_fails_closed() {
     let profile = |name: &str, apparmor: bool| {
-        let spec = ContainerSpec { apparmor: AppArmorProfile::from_name(name), ..spec() };
+        let spec = ContainerSpec {
+            apparmor: AppArmorProfile::from_name(name),
+            ..spec()
+        };
         let process = StartPlan::new(&spec, &HostFacts { apparmor, ..host() }, None)?.process;
-        assert_eq!(process.clone().for_exec(&ExecSpec::new(vec!["id".into()]))?.apparmor, process.apparmor);
+        assert_eq!(
+            process.clone().for_exec(&ExecSpec::new(vec!["id".into()]))?.apparmor,
+            process.apparmor
+        );
         Ok::<_, Failure>(process.apparmor)
     };
     assert_eq!(profile("", true), Ok(Some("shoal-default".into())));
@@ -175,7 +242,12 @@ fn apparmor_profile_applies_to_execs_and_fails_closed() {
     assert_eq!(profile("web", true), Ok(Some("web".into())));
     assert_eq!(profile("unconfined", true), Ok(None));
     assert_eq!(profile("", false), Ok(None));
-    assert!(profile("web", false).unwrap_err().to_string().contains("AppArmor is not enabled"));
+    assert!(
+        profile("web", false)
+            .unwrap_err()
+            .to_string()
+            .contains("AppArmor is not enabled")
+    );
     assert!(profile("docker-default", false).is_err());
     assert!(profile("web\0x", true).is_err());
 }
@@ -184,5 +256,8 @@ fn apparmor_profile_applies_to_execs_and_fails_closed() {
 fn execs_in_a_container_from_an_older_release_stay_unconfined() {
     let mut stored = serde_json::to_value(spec()).unwrap();
     stored.as_object_mut().unwrap().remove("apparmor").unwrap();
-    assert_eq!(serde_json::from_value::<ContainerSpec>(stored).unwrap().apparmor, AppArmorProfile::Unconfined);
+    assert_eq!(
+        serde_json::from_value::<ContainerSpec>(stored).unwrap().apparmor,
+        AppArmorProfile::Unconfined
+    );
 }

@@ -83,7 +83,12 @@ struct Run {
 
 fn deploy(seed: u64) -> Harness {
     let mut it = Harness::new(seed);
-    it.deploy([pinned(PINNED, WORKER), service(CRASHING, 2), slow(RELEASED), service("shop_bystander", 5)]);
+    it.deploy([
+        pinned(PINNED, WORKER),
+        service(CRASHING, 2),
+        slow(RELEASED),
+        service("shop_bystander", 5),
+    ]);
     it
 }
 
@@ -119,7 +124,11 @@ impl Run {
                 self.heal(index);
             }
         }
-        let pause = if self.rng.chance(400) { LASTING + seconds(5) } else { self.rng.millis(10_000..70_000) };
+        let pause = if self.rng.chance(400) {
+            LASTING + seconds(5)
+        } else {
+            self.rng.millis(10_000..70_000)
+        };
         let end = self.it.now() + pause;
         let count = self.it.receiver.messages.len();
         // The worst time for a leader to fail is just after it has sent a message.
@@ -131,7 +140,9 @@ impl Run {
     }
 
     fn fail_leader(&mut self) {
-        let Some(leader) = self.it.swarm.world.leader() else { return };
+        let Some(leader) = self.it.swarm.world.leader() else {
+            return;
+        };
         self.log("the leader fails", leader);
         self.trouble(leader);
         self.it.interrupt(leader, self.rng.millis(100..8000));
@@ -195,8 +206,14 @@ impl Run {
                 Fault::PowerLoss(_) | Fault::DeadDaemon(_) => {}
                 Fault::Partition(host) => {
                     let alone = HostSet::default().with(host);
-                    it.swarm.world.network.cut(Cut { from: alone, to: HostSet::first(HOSTS) });
-                    it.swarm.world.network.cut(Cut { from: HostSet::first(HOSTS), to: alone });
+                    it.swarm.world.network.cut(Cut {
+                        from: alone,
+                        to: HostSet::first(HOSTS),
+                    });
+                    it.swarm.world.network.cut(Cut {
+                        from: HostSet::first(HOSTS),
+                        to: alone,
+                    });
                 }
                 Fault::BrokenProxy(host) => {
                     it.broken_proxies.insert(host);
@@ -242,7 +259,12 @@ impl Run {
     }
 
     fn expect(&mut self, channel: &'static str, subject: &str, rule: Option<Rule>) {
-        let expected = Expected { channel, subject: subject.to_owned(), rule, at: self.it.now() };
+        let expected = Expected {
+            channel,
+            subject: subject.to_owned(),
+            rule,
+            at: self.it.now(),
+        };
         let receiver = &self.it.receiver;
         if !receiver.is_down && expected.at >= self.prompt_from {
             let is_open = receiver.open(channel).iter().any(|message| expected.matches(message));
@@ -253,7 +275,11 @@ impl Run {
 
     /// The test harness shows this if the test fails.
     fn log(&self, what: &str, subject: impl std::fmt::Debug) {
-        println!("{:?}: {}: {subject:?} {what}", self.it.now().since(Timestamp(0)), self.it.swarm.case);
+        println!(
+            "{:?}: {}: {subject:?} {what}",
+            self.it.now().since(Timestamp(0)),
+            self.it.swarm.case
+        );
     }
 
     fn finish(mut self) {
@@ -263,7 +289,16 @@ impl Run {
         self.it.run_for(seconds(20));
         // A fault may have paused an update, which only its owner can continue.
         for name in [RELEASED, CRASHING] {
-            if self.it.swarm.tables().unwrap().service_named(name).unwrap().update_status.is_some() {
+            if self
+                .it
+                .swarm
+                .tables()
+                .unwrap()
+                .service_named(name)
+                .unwrap()
+                .update_status
+                .is_some()
+            {
                 self.it.release(name);
                 self.it.finish_release(name);
             }
@@ -272,18 +307,25 @@ impl Run {
         let case = &self.it.swarm.case;
         let messages = &self.it.receiver.messages;
         for expected in &self.expected {
-            let is_resolved =
-                messages.iter().any(|it| expected.matches(it) && it.is_resolution() && it.at > expected.at);
+            let is_resolved = messages
+                .iter()
+                .any(|it| expected.matches(it) && it.is_resolution() && it.at > expected.at);
             assert!(is_resolved, "{case}: not reported, or resolved too early: {expected:?}");
         }
         for message in messages {
             let subject = &message.problem.subject;
             let is_own = subject.kind == SubjectKind::Service && subject.stack.as_deref() == Some(SHOP);
-            assert!(message.channel == OPS || is_own, "{case}: not of this stack: {message:?}");
+            assert!(
+                message.channel == OPS || is_own,
+                "{case}: not of this stack: {message:?}"
+            );
             // The other channel hears of the host instead.
             let is_effect =
                 message.channel == SHOP && subject.name == PINNED && self.troubled.contains(&hostname(WORKER));
-            assert!(is_effect || self.troubled.contains(&subject.name), "{case}: false alarm: {message:?}");
+            assert!(
+                is_effect || self.troubled.contains(&subject.name),
+                "{case}: false alarm: {message:?}"
+            );
         }
     }
 }
@@ -311,10 +353,17 @@ fn a_healthy_swarm_sends_nothing_and_stops_writing() {
         let mut it = deploy(seed);
         let mut rng = SimRng::new(!seed);
         for _ in 0..STEPS / 2 {
-            let host = if rng.chance(300) { it.leader() } else { HostId(rng.index(HOSTS)) };
+            let host = if rng.chance(300) {
+                it.leader()
+            } else {
+                HostId(rng.index(HOSTS))
+            };
             let time = rng.millis(100..120_000);
             let kind = rng.index(6);
-            println!("{:?}: seed {seed}: step {kind} on {host:?} for {time:?}", it.now().since(Timestamp(0)));
+            println!(
+                "{:?}: seed {seed}: step {kind} on {host:?} for {time:?}",
+                it.now().since(Timestamp(0))
+            );
             match kind {
                 0 | 1 => it.reboot(host, time),
                 2 => it.restart(host, time),
@@ -328,6 +377,10 @@ fn a_healthy_swarm_sends_nothing_and_stops_writing() {
         }
         it.run_for(seconds(100));
         it.settle();
-        assert!(it.receiver.messages.is_empty(), "seed {seed}: {:#?}", it.receiver.messages);
+        assert!(
+            it.receiver.messages.is_empty(),
+            "seed {seed}: {:#?}",
+            it.receiver.messages
+        );
     }
 }

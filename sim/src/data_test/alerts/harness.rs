@@ -29,8 +29,13 @@ const PATIENCE: Duration = Duration::from_mins(30);
 /// Returns a service of the stack that its name starts with.
 pub(super) fn service(name: &str, replicas: u64) -> ServiceSpec {
     let mode = ServiceMode::Replicated { replicas };
-    let mut spec = ServiceSpec { name: name.to_owned(), mode, ..ServiceSpec::default() };
-    spec.labels.insert(STACK_LABEL.to_owned(), name.split('_').next().unwrap().to_owned());
+    let mut spec = ServiceSpec {
+        name: name.to_owned(),
+        mode,
+        ..ServiceSpec::default()
+    };
+    spec.labels
+        .insert(STACK_LABEL.to_owned(), name.split('_').next().unwrap().to_owned());
     spec.task.container.image = "registry.example/app:1".to_owned();
     spec
 }
@@ -46,7 +51,10 @@ pub(super) fn pinned(name: &str, host: HostId) -> ServiceSpec {
 pub(super) fn slow(name: &str) -> ServiceSpec {
     let mut spec = service(name, 1);
     let test = vec!["CMD".to_owned(), "true".to_owned()];
-    spec.task.container.health_check = Some(HealthCheck { test, ..HealthCheck::default() });
+    spec.task.container.health_check = Some(HealthCheck {
+        test,
+        ..HealthCheck::default()
+    });
     spec
 }
 
@@ -98,17 +106,31 @@ impl Harness {
     }
 
     pub(super) fn alert(&mut self, request: AlertRequest) {
-        self.swarm.request(ControlRequest::Alert { request: Box::new(request) }).unwrap();
+        self.swarm
+            .request(ControlRequest::Alert {
+                request: Box::new(request),
+            })
+            .unwrap();
     }
 
     /// Creates services, and waits until they run.
     pub(super) fn deploy(&mut self, specs: impl IntoIterator<Item = ServiceSpec>) {
         for spec in specs {
-            self.swarm.request(ControlRequest::CreateService { spec: Box::new(spec) }).unwrap();
+            self.swarm
+                .request(ControlRequest::CreateService { spec: Box::new(spec) })
+                .unwrap();
         }
         self.swarm.run_for(Duration::from_secs(1));
-        self.swarm.run_until("the tasks run", |tables| tables.tasks().all(|it| it.status.state == TaskState::Running));
-        self.services = self.swarm.tables().unwrap().services().map(|it| (it.spec.name.clone(), it.id)).collect();
+        self.swarm.run_until("the tasks run", |tables| {
+            tables.tasks().all(|it| it.status.state == TaskState::Running)
+        });
+        self.services = self
+            .swarm
+            .tables()
+            .unwrap()
+            .services()
+            .map(|it| (it.spec.name.clone(), it.id))
+            .collect();
         // From now on, this is the time until a health check passes.
         self.swarm.world.latencies.listen = 80_000_000..90_000_000;
     }
@@ -143,14 +165,28 @@ impl Harness {
     fn report_health(&mut self) {
         let world = &mut self.swarm.world;
         for host in (0..world.hosts.len()).map(HostId) {
-            let Some(session) = world.session_of(host) else { continue };
+            let Some(session) = world.session_of(host) else {
+                continue;
+            };
             let is_broken = self.broken_proxies.contains(&host);
-            let Some(manager) = world.streams.get(&session).map(|stream| stream.manager) else { continue };
+            let Some(manager) = world.streams.get(&session).map(|stream| stream.manager) else {
+                continue;
+            };
             if self.reported.get(&host) != Some(&(session, is_broken)) && world.network.connects(host, manager) {
                 self.reported.insert(host, (session, is_broken));
                 let proxy_error = is_broken.then(|| "port 80 is in use".to_owned());
-                let report = HealthReport { proxy_error, ..HealthReport::default() };
-                world.feed_manager(manager, Input::Health { node: world.hosts[host.0].node, session, report });
+                let report = HealthReport {
+                    proxy_error,
+                    ..HealthReport::default()
+                };
+                world.feed_manager(
+                    manager,
+                    Input::Health {
+                        node: world.hosts[host.0].node,
+                        session,
+                        report,
+                    },
+                );
                 if self.restarting == Some(host) {
                     world.announce(host, Departure::Restart);
                 }
@@ -176,7 +212,11 @@ impl Harness {
 
     pub(super) fn run_until(&mut self, what: &str, is_done: impl Fn(&Self) -> bool) {
         let is_reached = self.run_at_most(PATIENCE, is_done);
-        let records = self.swarm.tables().into_iter().flat_map(|tables| tables.problem_records());
+        let records = self
+            .swarm
+            .tables()
+            .into_iter()
+            .flat_map(|tables| tables.problem_records());
         let open: Vec<_> = records.filter(|record| record.end.is_none()).collect();
         assert!(is_reached, "{}: timed out until {what}: {open:#?}", self.swarm.case);
     }
@@ -191,7 +231,9 @@ impl Harness {
     pub(super) fn settle(&mut self) {
         self.run_until("all problems are resolved", |it| {
             let is_over = it.swarm.tables().is_some_and(|tables| {
-                let mut records = tables.problem_records().filter(|record| record.problem.severity > Severity::Info);
+                let mut records = tables
+                    .problem_records()
+                    .filter(|record| record.problem.severity > Severity::Info);
                 let mut channels = tables.alert_channels();
                 records.all(|record| record.end.is_some()) && channels.all(|channel| channel.failure.is_none())
             });
@@ -205,11 +247,24 @@ impl Harness {
         let Ok(ControlReply::Problems(views)) = self.swarm.request(ControlRequest::ListProblems { since: None }) else {
             panic!("expected the problems")
         };
-        assert!(views.iter().all(|view| view.problem.severity == Severity::Info), "{}: {views:#?}", self.swarm.case);
+        assert!(
+            views.iter().all(|view| view.problem.severity == Severity::Info),
+            "{}: {views:#?}",
+            self.swarm.case
+        );
         // A pinned service is recorded as fragile after some time.
-        let fragile = self.swarm.tables().unwrap().problem_records().filter(|record| record.end.is_none());
+        let fragile = self
+            .swarm
+            .tables()
+            .unwrap()
+            .problem_records()
+            .filter(|record| record.end.is_none());
         let is_recorded_now = fragile.map(|it| it.meta.version.0).any(|index| index > before.0);
-        assert!(activity(self) == before || is_recorded_now, "{}: the swarm is not idle", self.swarm.case);
+        assert!(
+            activity(self) == before || is_recorded_now,
+            "{}: the swarm is not idle",
+            self.swarm.case
+        );
     }
 
     /// Makes the running containers of a service fail.
@@ -226,17 +281,32 @@ impl Harness {
 
     /// Begins an update of a service's tasks, if there is a leader.
     pub(super) fn release(&mut self, name: &str) {
-        let Some(current) = self.swarm.tables().and_then(|tables| tables.service_named(name)).cloned() else { return };
+        let Some(current) = self
+            .swarm
+            .tables()
+            .and_then(|tables| tables.service_named(name))
+            .cloned()
+        else {
+            return;
+        };
         let mut spec = Box::new(current.spec.clone());
         spec.task.container.args = vec![self.now().0.to_string()];
         let version = current.meta.version;
-        self.swarm.submit(ControlRequest::UpdateService { service: current.id, version, spec, rollback: Rollback::No });
+        self.swarm.submit(ControlRequest::UpdateService {
+            service: current.id,
+            version,
+            spec,
+            rollback: Rollback::No,
+        });
         self.run_for(Duration::from_secs(1));
     }
 
     pub(super) fn finish_release(&mut self, name: &str) {
         self.run_until("the update completes", |it| {
-            let status = it.swarm.tables().and_then(|tables| tables.service_named(name)?.update_status.as_ref());
+            let status = it
+                .swarm
+                .tables()
+                .and_then(|tables| tables.service_named(name)?.update_status.as_ref());
             status.is_some_and(|status| status.state == UpdateState::Completed)
         });
     }
@@ -262,9 +332,14 @@ impl Harness {
 
     /// Shuts a host down in order, and starts it again after this time.
     pub(super) fn reboot(&mut self, host: HostId, absence: Duration) {
-        self.swarm.world.feed_agent(host, shoal_worker_core::Input::HostShutdown);
+        self.swarm
+            .world
+            .feed_agent(host, shoal_worker_core::Input::HostShutdown);
         self.run_until("the tasks have stopped", |it| {
-            it.swarm.world.hosts[host.0].agent.as_ref().is_some_and(|it| it.core.is_shut_down() && it.saving.is_none())
+            it.swarm.world.hosts[host.0]
+                .agent
+                .as_ref()
+                .is_some_and(|it| it.core.is_shut_down() && it.saving.is_none())
         });
         self.hand_over(host);
         self.power_off(host);

@@ -50,7 +50,9 @@ impl Notifier {
     /// `responses` may include those of other notifiers.
     pub(super) fn poll(&mut self, world: &mut World<Observer>, receiver: &mut Receiver, responses: &[(u64, bool)]) {
         let now = world.now();
-        let Some(standing) = standing_of(world, self.host) else { return };
+        let Some(standing) = standing_of(world, self.host) else {
+            return;
+        };
         if standing != self.standing {
             if standing == Standing::Leader || self.standing == Standing::Leader {
                 receiver.leader_changed_at = now;
@@ -99,14 +101,23 @@ impl Notifier {
             self.answers.push((now + ANSWER_TIME, message, result));
         }
         for report in due.reports {
-            let attempt = self.submit(world, ControlRequest::Alert { request: Box::new(report.clone()) });
+            let attempt = self.submit(
+                world,
+                ControlRequest::Alert {
+                    request: Box::new(report.clone()),
+                },
+            );
             self.reports.insert(attempt, report);
         }
     }
 
     fn submit(&self, world: &mut World<Observer>, request: ControlRequest) -> u64 {
         let attempt = world.rng.bits();
-        world.submit_request(Requester::Client { client: 1, attempt }, self.host, RequestBody::Control(request));
+        world.submit_request(
+            Requester::Client { client: 1, attempt },
+            self.host,
+            RequestBody::Control(request),
+        );
         attempt
     }
 }
@@ -118,7 +129,15 @@ fn standing_of(world: &World<Observer>, host: HostId) -> Option<Standing> {
     } else if process.leader_elsewhere().is_some() {
         Standing::Follower
     } else {
-        let others = world.hosts.iter().filter(|other| other.id != host && other.manager.is_some());
-        Standing::Leaderless(others.filter(|it| world.network.connects(host, it.id)).map(|it| it.node).collect())
+        let others = world
+            .hosts
+            .iter()
+            .filter(|other| other.id != host && other.manager.is_some());
+        Standing::Leaderless(
+            others
+                .filter(|it| world.network.connects(host, it.id))
+                .map(|it| it.node)
+                .collect(),
+        )
     })
 }

@@ -49,9 +49,18 @@ impl Receiver {
         };
         let channel = message.channel.spec.name.clone();
         // The test harness shows this if the test fails.
-        println!("{:?}: {channel} receives {} {}", now.since(Timestamp(0)), message.subject(), item.problem.cause);
+        println!(
+            "{:?}: {channel} receives {} {}",
+            now.since(Timestamp(0)),
+            message.subject(),
+            item.problem.cause
+        );
         assert!(!item.problem.fix.is_empty(), "no fix: {message:?}");
-        let earlier = || self.messages.iter().filter(|it| it.channel == channel && it.record == record);
+        let earlier = || {
+            self.messages
+                .iter()
+                .filter(|it| it.channel == channel && it.record == record)
+        };
         if let Some(first) = earlier().find(|it| it.news == news) {
             assert_eq!(first.id, message.id, "a repetition has another ID");
             let has_new_leader = self.leader_changed_at + Duration::from_secs(1) >= first.at;
@@ -59,11 +68,20 @@ impl Receiver {
             self.repetitions += 1;
             return Ok(());
         }
-        assert!(self.messages.iter().all(|it| it.id != message.id), "other news has the same ID: {message:?}");
-        assert!(earlier().all(|it| it.news < news), "older news follows newer news: {message:?}");
+        assert!(
+            self.messages.iter().all(|it| it.id != message.id),
+            "other news has the same ID: {message:?}"
+        );
+        assert!(
+            earlier().all(|it| it.news < news),
+            "older news follows newer news: {message:?}"
+        );
         if item.problem.rule != Rule::NoLeader {
             let is_twin = |open: &&Received| open.record != record && open.problem.key() == item.problem.key();
-            assert!(!self.open(&channel).iter().any(is_twin), "the problem is already open: {message:?}");
+            assert!(
+                !self.open(&channel).iter().any(is_twin),
+                "the problem is already open: {message:?}"
+            );
         }
         self.messages.push(Received {
             at: now,
@@ -95,6 +113,10 @@ impl Receiver {
             Announced::Start(_) => format!("{} {}", it.problem.rule, it.problem.subject.name),
             Announced::End => format!("resolved {}", it.problem.subject.name),
         };
-        self.messages.iter().filter(|it| it.channel == channel).map(line).collect()
+        self.messages
+            .iter()
+            .filter(|it| it.channel == channel)
+            .map(line)
+            .collect()
     }
 }

@@ -33,7 +33,9 @@ pub(in crate::data_test) struct Events {
 
 impl Events {
     pub(in crate::data_test) fn on_actions(&mut self, node: NodeId, actions: &[Action]) {
-        let own = actions.iter().filter(|action| matches!(action, Action::SetFloating { .. }));
+        let own = actions
+            .iter()
+            .filter(|action| matches!(action, Action::SetFloating { .. }));
         self.actions.extend(own.map(|action| (node, action.clone())));
     }
 
@@ -41,11 +43,15 @@ impl Events {
         if let Output::Changed(set) = output {
             for change in &set.changes {
                 if let Change::FloatingAddress(record) = change {
-                    self.granted.extend(record.after.as_ref().map(|record| (record.address, record.holder)));
+                    self.granted
+                        .extend(record.after.as_ref().map(|record| (record.address, record.holder)));
                 }
             }
         } else if let Output::RunFloatingCommand { started, command } = output {
-            assert!(self.running.insert(host, (*started, command.clone())).is_none(), "{host:?} runs two commands");
+            assert!(
+                self.running.insert(host, (*started, command.clone())).is_none(),
+                "{host:?} runs two commands"
+            );
         } else if let Output::Leadership(Leadership::Follower { .. }) = output {
             self.running.remove(&host);
         }
@@ -94,7 +100,11 @@ impl Lan {
         spec.labels.insert(key.to_owned(), value.to_owned());
         spec.labels.retain(|_, value| !value.is_empty());
         let version = cluster.meta.version;
-        self.swarm.request(ControlRequest::UpdateCluster { version, spec, rotation: Rotation::default() })
+        self.swarm.request(ControlRequest::UpdateCluster {
+            version,
+            spec,
+            rotation: Rotation::default(),
+        })
     }
 
     /// Sets the addresses, and returns their holders.
@@ -123,7 +133,10 @@ impl Lan {
     }
 
     pub(super) fn message(&self, host: HostId) -> String {
-        let node = self.swarm.tables().and_then(|tables| tables.node(self.swarm.world.hosts[host.0].node));
+        let node = self
+            .swarm
+            .tables()
+            .and_then(|tables| tables.node(self.swarm.world.hosts[host.0].node));
         node.map(|node| node.status.message.clone()).unwrap_or_default()
     }
 
@@ -140,13 +153,18 @@ impl Lan {
         let Ok(ControlReply::Problems(views)) = self.swarm.request(ControlRequest::ListProblems { since: None }) else {
             panic!("expected the problems")
         };
-        views.into_iter().find(|view| view.problem.rule == rule).map(|view| view.problem.cause)
+        views
+            .into_iter()
+            .find(|view| view.problem.rule == rule)
+            .map(|view| view.problem.cause)
     }
 
     pub(super) fn report(&mut self, host: HostId, report: HealthReport) {
         let node = self.swarm.world.hosts[host.0].node;
         let session = self.swarm.world.session_of(host).unwrap();
-        self.swarm.world.feed_manager(self.leader(), ManagerInput::Health { node, session, report });
+        self.swarm
+            .world
+            .feed_manager(self.leader(), ManagerInput::Health { node, session, report });
     }
 
     /// Makes a host register again with another description.
@@ -182,12 +200,32 @@ impl Lan {
         let mut holders = Vec::new();
         for address in &self.addresses {
             let tables = self.swarm.tables().unwrap();
-            let record = tables.floating_addresses().find(|record| record.address == *address).unwrap();
-            let holder = self.swarm.world.hosts.iter().find(|host| host.node == record.holder).unwrap().id;
+            let record = tables
+                .floating_addresses()
+                .find(|record| record.address == *address)
+                .unwrap();
+            let holder = self
+                .swarm
+                .world
+                .hosts
+                .iter()
+                .find(|host| host.node == record.holder)
+                .unwrap()
+                .id;
             let has_it = |host: &HostId| self.interfaces[host.0].roles.contains_key(address) && self.is_on_lan(*host);
             let found: Vec<HostId> = (0..HOSTS).map(HostId).filter(has_it).collect();
-            assert_eq!((found, record.previous), (vec![holder], None), "{}: {address}", self.swarm.case);
-            assert_eq!(self.neighbours.get(address), Some(&holder), "{}: {address}", self.swarm.case);
+            assert_eq!(
+                (found, record.previous),
+                (vec![holder], None),
+                "{}: {address}",
+                self.swarm.case
+            );
+            assert_eq!(
+                self.neighbours.get(address),
+                Some(&holder),
+                "{}: {address}",
+                self.swarm.case
+            );
             holders.push(holder);
         }
         holders
@@ -204,7 +242,12 @@ impl Lan {
     pub(super) fn run_until(&mut self, seconds: u64, is_done: impl Fn(&Self) -> bool) {
         let deadline = self.now() + Duration::from_secs(seconds);
         while !is_done(self) {
-            assert!(self.now() < deadline, "{}: timed out with {:?}", self.swarm.case, self.interfaces);
+            assert!(
+                self.now() < deadline,
+                "{}: timed out with {:?}",
+                self.swarm.case,
+                self.interfaces
+            );
             self.step();
         }
     }
@@ -214,30 +257,52 @@ impl Lan {
         self.apply_actions();
         for host in (0..HOSTS).map(HostId) {
             let is_silent = self.interfaces[host.0].announced.is_empty();
-            assert!(is_silent || self.swarm.world.session_of(host).is_some(), "{host:?} announces without a session");
+            assert!(
+                is_silent || self.swarm.world.session_of(host).is_some(),
+                "{host:?} announces without a session"
+            );
             if self.now() >= self.interfaces[host.0].announces_at {
                 self.announce(host);
             }
         }
-        assert!(!self.must_serve || self.server().is_some(), "{}: {:?}", self.swarm.case, self.interfaces);
+        assert!(
+            !self.must_serve || self.server().is_some(),
+            "{}: {:?}",
+            self.swarm.case,
+            self.interfaces
+        );
         let Some(result) = &self.command_result else { return };
         for (host, (started, command)) in std::mem::take(&mut self.swarm.world.scenario.floating.running) {
             self.runs.push((started, command.environment.into_iter().collect()));
-            self.swarm.world.feed_manager(host, ManagerInput::FloatingCommandEnded { started, result: result.clone() });
+            self.swarm.world.feed_manager(
+                host,
+                ManagerInput::FloatingCommandEnded {
+                    started,
+                    result: result.clone(),
+                },
+            );
         }
     }
 
     fn apply_actions(&mut self) {
         let world = &mut self.swarm.world;
         for (node, action) in std::mem::take(&mut world.scenario.floating.actions) {
-            let Action::SetFloating { roles, announced } = action else { continue };
+            let Action::SetFloating { roles, announced } = action else {
+                continue;
+            };
             for address in roles.keys() {
-                assert!(world.scenario.floating.granted.contains(&(*address, node)), "{node} took {address}");
+                assert!(
+                    world.scenario.floating.granted.contains(&(*address, node)),
+                    "{node} took {address}"
+                );
             }
             let host = world.hosts.iter().position(|host| host.node == node).unwrap();
             // The network takes a moment, in which the old holder may already have its next assignments.
-            self.interfaces[host] =
-                Interface { roles, announced, announces_at: world.now() + Duration::from_millis(1) };
+            self.interfaces[host] = Interface {
+                roles,
+                announced,
+                announces_at: world.now() + Duration::from_millis(1),
+            };
         }
     }
 
@@ -257,6 +322,8 @@ impl Lan {
     }
 
     fn is_on_lan(&self, host: HostId) -> bool {
-        (0..HOSTS).map(HostId).any(|other| other != host && self.swarm.world.network.connects(host, other))
+        (0..HOSTS)
+            .map(HostId)
+            .any(|other| other != host && self.swarm.world.network.connects(host, other))
     }
 }

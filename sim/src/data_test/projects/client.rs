@@ -52,14 +52,21 @@ pub(super) enum Failure {
 
 impl From<Vec<Refusal>> for Failure {
     fn from(refusals: Vec<Refusal>) -> Self {
-        let lines: Vec<String> = refusals.iter().map(|it| format!("{}: {}", it.problem, it.fix)).collect();
+        let lines: Vec<String> = refusals
+            .iter()
+            .map(|it| format!("{}: {}", it.problem, it.fix))
+            .collect();
         Self::Refused(lines.join("\n"))
     }
 }
 
 impl From<ControlError> for Failure {
     fn from(error: ControlError) -> Self {
-        assert_ne!(error.kind, ControlErrorKind::Invalid, "the planner has made an invalid release: {error}");
+        assert_ne!(
+            error.kind,
+            ControlErrorKind::Invalid,
+            "the planner has made an invalid release: {error}"
+        );
         if error.kind == ControlErrorKind::Unavailable {
             Self::Unavailable(error.message)
         } else {
@@ -117,14 +124,26 @@ impl Client {
         let mut facts = gather(&mut project.swarm, up.checkout.machine)?;
         self.note_fills(&project.swarm);
         let disk = machines.disk(up.checkout.machine);
-        let questions = Questions::new(Input { stack: &stack, intent: &intent, swarm: &facts, disk: &disk });
+        let questions = Questions::new(Input {
+            stack: &stack,
+            intent: &intent,
+            swarm: &facts,
+            disk: &disk,
+        });
         facts.copies = self.describe_copies(&project.swarm, &facts, &questions);
         if !questions.host_paths.is_empty() {
             let hosts = project.swarm.world.hosts.iter();
-            facts.host_paths = hosts.map(|host| find_host_paths(host, machines, &questions.host_paths)).collect();
+            facts.host_paths = hosts
+                .map(|host| find_host_paths(host, machines, &questions.host_paths))
+                .collect();
         }
 
-        let input = Input { stack: &stack, intent: &intent, swarm: &facts, disk: &disk };
+        let input = Input {
+            stack: &stack,
+            intent: &intent,
+            swarm: &facts,
+            disk: &disk,
+        };
         let deployment = Deployment::new(input);
         let plan = Plan::new(input, &deployment)?;
         for directory in &plan.transfers.directories {
@@ -134,7 +153,10 @@ impl Client {
         for image in images.trees.values().chain(images.fills.values()) {
             store_everywhere(&mut project.swarm, image);
         }
-        let services = part.services.iter().map(|it| ReleaseService { spec: it.spec.clone(), ..Default::default() });
+        let services = part.services.iter().map(|it| ReleaseService {
+            spec: it.spec.clone(),
+            ..Default::default()
+        });
         let mut request = ReleaseRequest {
             services: services.collect(),
             prune: up.prunes,
@@ -148,7 +170,10 @@ impl Client {
 
         let mut release = project.release(ReleaseTarget::Specs(convert::stack_specs(request)));
         if up.meaning == Meaning::Compose {
-            release.policy = ReleasePolicy { is_compose: true, ..ReleasePolicy::default() };
+            release.policy = ReleasePolicy {
+                is_compose: true,
+                ..ReleasePolicy::default()
+            };
         }
         Ok(release)
     }
@@ -157,12 +182,27 @@ impl Client {
         let mut copies = Vec::new();
         for volume in &questions.copies {
             for node in volume.nodes(facts) {
-                let host = swarm.world.hosts.iter().find(|host| host.node.to_string() == node).unwrap();
-                let copy = CopyOnNode { volume: volume.name.clone(), node_id: node.to_owned(), ..Default::default() };
+                let host = swarm
+                    .world
+                    .hosts
+                    .iter()
+                    .find(|host| host.node.to_string() == node)
+                    .unwrap();
+                let copy = CopyOnNode {
+                    volume: volume.name.clone(),
+                    node_id: node.to_owned(),
+                    ..Default::default()
+                };
                 if host.agent.is_none() {
-                    copies.push(CopyOnNode { error: Some(NO_ANSWER.to_owned()), ..copy });
+                    copies.push(CopyOnNode {
+                        error: Some(NO_ANSWER.to_owned()),
+                        ..copy
+                    });
                 } else if host.kernel.data.copies.contains_key(&volume.name) {
-                    copies.push(CopyOnNode { record: self.records.get(&volume.name).cloned(), ..copy });
+                    copies.push(CopyOnNode {
+                        record: self.records.get(&volume.name).cloned(),
+                        ..copy
+                    });
                 }
             }
         }
@@ -177,12 +217,20 @@ impl Client {
         }
         for update in &transfers.copies {
             let name = &update.volume.name;
-            if let Some(record) = update.volume.on_nodes(input.swarm).find_map(|copy| copy.record.as_ref()) {
-                self.records.insert(name.clone(), updated_record(input.stack, update, record));
+            if let Some(record) = update
+                .volume
+                .on_nodes(input.swarm)
+                .find_map(|copy| copy.record.as_ref())
+            {
+                self.records
+                    .insert(name.clone(), updated_record(input.stack, update, record));
             }
             if update.needs_fill {
                 let fill = image(CHECKOUTS.len() + self.fills.len());
-                self.fills.insert(fill.clone(), updated_record(input.stack, update, &SentRecord::default()));
+                self.fills.insert(
+                    fill.clone(),
+                    updated_record(input.stack, update, &SentRecord::default()),
+                );
                 images.fills.insert(name.clone(), fill);
             }
         }
@@ -205,13 +253,27 @@ pub(super) fn down(project: &mut Project, files: &Files, meaning: Meaning) -> Ve
     };
     let target = match meaning {
         Meaning::Swarm => Target::Stack,
-        Meaning::Compose => Target::Project { named: Names::new(), removes_orphans: false },
+        Meaning::Compose => Target::Project {
+            named: Names::new(),
+            removes_orphans: false,
+        },
     };
-    let command = Down { stack: STACK.to_owned(), target, files: Some(files), deletes: Deletes::default() };
-    let Ok(facts) = gather(&mut project.swarm, Machine::Laptop) else { return Vec::new() };
+    let command = Down {
+        stack: STACK.to_owned(),
+        target,
+        files: Some(files),
+        deletes: Deletes::default(),
+    };
+    let Ok(facts) = gather(&mut project.swarm, Machine::Laptop) else {
+        return Vec::new();
+    };
     let mut removed = Vec::new();
     for service in command.services(&facts.services, &BTreeMap::new()) {
-        if project.swarm.request(ControlRequest::RemoveService { reference: service.id }).is_ok() {
+        if project
+            .swarm
+            .request(ControlRequest::RemoveService { reference: service.id })
+            .is_ok()
+        {
             removed.push(service.spec.name);
         }
     }
@@ -220,24 +282,45 @@ pub(super) fn down(project: &mut Project, files: &Files, meaning: Meaning) -> Ve
 
 fn read(files: &Files, up: &Up) -> Stack {
     let mut document = shoal_compose::parse(&files.to_yaml()).unwrap();
-    let base = Base { directory: Path::new(up.checkout.directory), home: None };
+    let base = Base {
+        directory: Path::new(up.checkout.directory),
+        home: None,
+    };
     let binds = shoal_compose::declared_binds(&document, STACK, base);
-    let profiles = if up.has_profile { vec![PROFILE.to_owned()] } else { Vec::new() };
+    let profiles = if up.has_profile {
+        vec![PROFILE.to_owned()]
+    } else {
+        Vec::new()
+    };
     let inactive = shoal_compose::select_profiles(&mut document, &profiles);
     let inactive_services = inactive.iter().map(|key| service_name(STACK, key)).collect();
-    let context = StackContext { stack: STACK, base, dialect: Dialect::Project, builds: false };
-    Stack { binds, inactive_services, ..shoal_compose::read(document, context).unwrap() }
+    let context = StackContext {
+        stack: STACK,
+        base,
+        dialect: Dialect::Project,
+        builds: false,
+    };
+    Stack {
+        binds,
+        inactive_services,
+        ..shoal_compose::read(document, context).unwrap()
+    }
 }
 
 /// Reads the facts from the leader.
 fn gather(swarm: &mut Swarm, client: Machine) -> Result<SwarmFacts, Failure> {
-    let ControlReply::Homes(homes) = swarm.request(ControlRequest::ListHomes { stack: STACK.to_owned() })? else {
+    let ControlReply::Homes(homes) = swarm.request(ControlRequest::ListHomes {
+        stack: STACK.to_owned(),
+    })?
+    else {
         panic!("expected the homes")
     };
     let ControlReply::VolumeRecords(volumes) = swarm.request(ControlRequest::ListVolumeRecords)? else {
         panic!("expected the volume records")
     };
-    let tables = swarm.tables().ok_or_else(|| Failure::Unavailable("there is no leader".to_owned()))?;
+    let tables = swarm
+        .tables()
+        .ok_or_else(|| Failure::Unavailable("there is no leader".to_owned()))?;
     let client_node = match client {
         Machine::Laptop => None,
         Machine::Node(host) => Some(swarm.world.hosts[host.0].node.to_string()),
@@ -256,9 +339,16 @@ fn gather(swarm: &mut Swarm, client: Machine) -> Result<SwarmFacts, Failure> {
 
 fn find_host_paths(host: &Host, machines: &Machines, paths: &[PathBuf]) -> api::NodeHostPaths {
     let hostname = host.description.hostname.clone();
-    let mut answer = api::NodeHostPaths { node_id: host.node.to_string(), hostname, ..Default::default() };
+    let mut answer = api::NodeHostPaths {
+        node_id: host.node.to_string(),
+        hostname,
+        ..Default::default()
+    };
     if host.agent.is_none() {
-        return api::NodeHostPaths { error: NO_ANSWER.to_owned(), ..answer };
+        return api::NodeHostPaths {
+            error: NO_ANSWER.to_owned(),
+            ..answer
+        };
     }
     let disk = machines.disk(Machine::Node(host.id));
     for path in paths {
@@ -266,14 +356,21 @@ fn find_host_paths(host: &Host, machines: &Machines, paths: &[PathBuf]) -> api::
         if found != Found::Nothing {
             let identity = disk.identity(path).unwrap();
             let is_empty = found == Found::EmptyDirectory;
-            answer.paths.insert(path.display().to_string(), api::HostPath { is_empty, identity });
+            answer
+                .paths
+                .insert(path.display().to_string(), api::HostPath { is_empty, identity });
         }
     }
     answer
 }
 
 fn updated_record(stack: &Stack, update: &CopyUpdate, record: &SentRecord) -> SentRecord {
-    let comparison = Comparison { directory: &Directory::of(stack), update, record, local: &LocalFiles::new() };
+    let comparison = Comparison {
+        directory: &Directory::of(stack),
+        update,
+        record,
+        local: &LocalFiles::new(),
+    };
     comparison.send(&RemoteFiles::new()).unwrap().record
 }
 

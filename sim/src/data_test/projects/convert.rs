@@ -11,7 +11,11 @@ use shoal_proto::model::{
 
 pub(super) fn stack_specs(request: api::ReleaseRequest) -> StackSpecs {
     StackSpecs {
-        services: request.services.into_iter().map(|service| (model_spec(service.spec), Vec::new())).collect(),
+        services: request
+            .services
+            .into_iter()
+            .map(|service| (model_spec(service.spec), Vec::new()))
+            .collect(),
         prune: request.prune.then_some(request.keep),
         external_volumes: request.external_volumes,
         recreate: request.options.recreate,
@@ -22,7 +26,12 @@ pub(super) fn stack_specs(request: api::ReleaseRequest) -> StackSpecs {
 fn model_spec(given: api::ServiceSpec) -> ServiceSpec {
     let replicas = given.mode.replicated.and_then(|mode| mode.replicas).unwrap_or(1);
     let mode = ServiceMode::Replicated { replicas };
-    let mut spec = ServiceSpec { name: given.name, labels: given.labels, mode, ..ServiceSpec::default() };
+    let mut spec = ServiceSpec {
+        name: given.name,
+        labels: given.labels,
+        mode,
+        ..ServiceSpec::default()
+    };
     let container = given.task_template.container_spec.unwrap();
     spec.task.container.image = container.image;
     spec.task.container.labels = container.labels;
@@ -33,7 +42,10 @@ fn model_spec(given: api::ServiceSpec) -> ServiceSpec {
         Some(api::RestartCondition::OnFailure) => RestartCondition::OnFailure,
         Some(api::RestartCondition::Any) | None => RestartCondition::Any,
     };
-    if given.update_config.is_some_and(|update| update.order == api::UpdateOrder::StartFirst) {
+    if given
+        .update_config
+        .is_some_and(|update| update.order == api::UpdateOrder::StartFirst)
+    {
         spec.update.order = UpdateOrder::StartFirst;
     }
     // The defaults would make each run longer.
@@ -43,7 +55,9 @@ fn model_spec(given: api::ServiceSpec) -> ServiceSpec {
 }
 
 fn api_spec(spec: &ServiceSpec) -> api::ServiceSpec {
-    let ServiceMode::Replicated { replicas } = spec.mode else { panic!("unexpected mode {:?}", spec.mode) };
+    let ServiceMode::Replicated { replicas } = spec.mode else {
+        panic!("unexpected mode {:?}", spec.mode)
+    };
     let container = api::ContainerSpec {
         image: spec.task.container.image.clone(),
         labels: spec.task.container.labels.clone(),
@@ -64,15 +78,23 @@ fn api_spec(spec: &ServiceSpec) -> api::ServiceSpec {
         labels: spec.labels.clone(),
         task_template: api::TaskSpec {
             container_spec: Some(container),
-            restart_policy: Some(api::RestartPolicy { condition, ..Default::default() }),
+            restart_policy: Some(api::RestartPolicy {
+                condition,
+                ..Default::default()
+            }),
             force_update: spec.task.force_update,
             ..Default::default()
         },
         mode: api::ServiceMode {
-            replicated: Some(api::ReplicatedService { replicas: Some(replicas) }),
+            replicated: Some(api::ReplicatedService {
+                replicas: Some(replicas),
+            }),
             ..Default::default()
         },
-        update_config: Some(api::UpdateConfig { order, ..Default::default() }),
+        update_config: Some(api::UpdateConfig {
+            order,
+            ..Default::default()
+        }),
         ..Default::default()
     }
 }
@@ -82,34 +104,80 @@ fn model_mount(mount: api::Mount) -> Mount {
     let kind = match mount.kind {
         Some(api::MountType::Bind) => {
             let create_source = mount.bind_options.is_some_and(|options| options.create_mountpoint);
-            MountKind::Bind { source, options: BindOptions { create_source, ..Default::default() } }
+            MountKind::Bind {
+                source,
+                options: BindOptions {
+                    create_source,
+                    ..Default::default()
+                },
+            }
         }
         Some(api::MountType::Volume) => {
-            let api::VolumeOptions { no_copy, labels, subpath, .. } = mount.volume_options.unwrap_or_default();
+            let api::VolumeOptions {
+                no_copy,
+                labels,
+                subpath,
+                ..
+            } = mount.volume_options.unwrap_or_default();
             let subpath = (!subpath.is_empty()).then_some(subpath);
-            MountKind::Volume { source, options: VolumeOptions { no_copy, labels, subpath, ..Default::default() } }
+            MountKind::Volume {
+                source,
+                options: VolumeOptions {
+                    no_copy,
+                    labels,
+                    subpath,
+                    ..Default::default()
+                },
+            }
         }
-        Some(api::MountType::Image) => MountKind::Image { source, subpath: mount.image_options.map(|it| it.subpath) },
+        Some(api::MountType::Image) => MountKind::Image {
+            source,
+            subpath: mount.image_options.map(|it| it.subpath),
+        },
         other => panic!("unexpected mount type {other:?}"),
     };
-    Mount { read_only: mount.read_only, ..Mount::new(kind, mount.target) }
+    Mount {
+        read_only: mount.read_only,
+        ..Mount::new(kind, mount.target)
+    }
 }
 
 fn api_mount(mount: &Mount) -> api::Mount {
-    let mut converted = api::Mount { target: mount.target.clone(), read_only: mount.read_only, ..Default::default() };
+    let mut converted = api::Mount {
+        target: mount.target.clone(),
+        read_only: mount.read_only,
+        ..Default::default()
+    };
     match mount.kind.clone() {
         MountKind::Bind { source, options } => {
             converted.kind = Some(api::MountType::Bind);
             converted.source = source;
             if options.create_source {
-                converted.bind_options = Some(api::BindOptions { create_mountpoint: true, ..Default::default() });
+                converted.bind_options = Some(api::BindOptions {
+                    create_mountpoint: true,
+                    ..Default::default()
+                });
             }
         }
-        MountKind::Volume { source, options: VolumeOptions { no_copy, labels, subpath, .. } } => {
+        MountKind::Volume {
+            source,
+            options:
+                VolumeOptions {
+                    no_copy,
+                    labels,
+                    subpath,
+                    ..
+                },
+        } => {
             converted.kind = Some(api::MountType::Volume);
             converted.source = source;
             let subpath = subpath.unwrap_or_default();
-            converted.volume_options = Some(api::VolumeOptions { no_copy, labels, subpath, driver_config: None });
+            converted.volume_options = Some(api::VolumeOptions {
+                no_copy,
+                labels,
+                subpath,
+                driver_config: None,
+            });
         }
         MountKind::Image { source, subpath } => {
             converted.kind = Some(api::MountType::Image);
@@ -123,11 +191,19 @@ fn api_mount(mount: &Mount) -> api::Mount {
 
 pub(super) fn service(service: &Service) -> api::Service {
     let created_at = timestamp(service.meta.created_at);
-    api::Service { id: service.id.to_string(), created_at, spec: api_spec(&service.spec), ..Default::default() }
+    api::Service {
+        id: service.id.to_string(),
+        created_at,
+        spec: api_spec(&service.spec),
+        ..Default::default()
+    }
 }
 
 pub(super) fn task(task: &Task) -> api::Task {
-    let container = |container_id| api::ContainerStatus { container_id, ..Default::default() };
+    let container = |container_id| api::ContainerStatus {
+        container_id,
+        ..Default::default()
+    };
     let container_status = task.status.container_id.clone().map(container);
     api::Task {
         id: task.id.to_string(),
@@ -135,7 +211,11 @@ pub(super) fn task(task: &Task) -> api::Task {
         service_id: task.service.to_string(),
         slot: task.slot,
         node_id: task.node.map(|node| node.to_string()).unwrap_or_default(),
-        status: api::TaskStatus { state: task_state(task.status.state), container_status, ..Default::default() },
+        status: api::TaskStatus {
+            state: task_state(task.status.state),
+            container_status,
+            ..Default::default()
+        },
         desired_state: task_state(task.desired),
         ..Default::default()
     }
@@ -161,7 +241,10 @@ fn task_state(state: TaskState) -> api::TaskState {
 }
 
 pub(super) fn node(node: &Node) -> api::Node {
-    let mut converted = api::Node { id: node.id.to_string(), ..Default::default() };
+    let mut converted = api::Node {
+        id: node.id.to_string(),
+        ..Default::default()
+    };
     converted.description.hostname.clone_from(&node.description.hostname);
     converted.description.engine.format_version = node.description.format_version.0;
     converted.spec.availability = match node.spec.availability {

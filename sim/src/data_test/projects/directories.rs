@@ -71,7 +71,9 @@ impl Directories {
 
     /// Call it before the release is sent, because one that fails may still have been stored.
     pub(super) fn note_release(&mut self, swarm: &Swarm, files: &Files, release: &Release) {
-        let ReleaseTarget::Specs(specs) = &release.target else { return };
+        let ReleaseTarget::Specs(specs) = &release.target else {
+            return;
+        };
         self.releases += 1;
         let mut written: BTreeSet<&str> = DIRECTORIES.into_iter().filter(|it| files.has_writer(it)).collect();
         for service in swarm.tables().into_iter().flat_map(|tables| tables.services()) {
@@ -79,21 +81,29 @@ impl Directories {
             let is_replaced = specs.services.iter().any(|(spec, _)| spec.name == *name);
             let is_pruned = specs.prune.as_ref().is_some_and(|kept| !kept.contains(name));
             if !is_replaced && !is_pruned {
-                let writable = views(&service.spec.task.container.mounts).into_iter().filter(|view| view.is_writable);
+                let writable = views(&service.spec.task.container.mounts)
+                    .into_iter()
+                    .filter(|view| view.is_writable);
                 written.extend(writable.map(|view| view.directory));
             }
         }
         for (spec, _) in &specs.services {
             let views = views(&spec.task.container.mounts);
             let service = spec.name.clone();
-            self.definitions.push(Definition { service, views, release: self.releases, written: written.clone() });
+            self.definitions.push(Definition {
+                service,
+                views,
+                release: self.releases,
+                written: written.clone(),
+            });
         }
     }
 
     /// The user passes `--use-checkout` on this machine, and so gives up the data in its other directories.
     pub(super) fn give_up(&mut self, machine: Machine) {
         self.last_abandoned = self.releases;
-        self.data.retain(|_, data| !matches!(data.place, Place::Host(_)) || Machine::Node(data.host) != machine);
+        self.data
+            .retain(|_, data| !matches!(data.place, Place::Host(_)) || Machine::Node(data.host) != machine);
     }
 
     /// Checks all running tasks if one has started, and lets them write.
@@ -106,11 +116,18 @@ impl Directories {
         let mut running = Vec::new();
         for host in &swarm.world.hosts {
             for id in host.kernel.running() {
-                let Some((_, _, command)) = starts.iter().find(|(task, ..)| *task == id) else { continue };
+                let Some((_, _, command)) = starts.iter().find(|(task, ..)| *task == id) else {
+                    continue;
+                };
                 let service = command.split(' ').next().unwrap();
                 let mounts = &swarm.world.scenario.mounts[&id];
                 write_to_disk(machines, host.id, mounts);
-                running.push(Task { id, host: host.id, service, views: views(mounts) });
+                running.push(Task {
+                    id,
+                    host: host.id,
+                    service,
+                    views: views(mounts),
+                });
             }
         }
         for task in &running {
@@ -123,29 +140,50 @@ impl Directories {
 
     /// Returns `None` if the task comes from a release whose data the user has given up.
     fn definition(&self, task: &Task<'_>) -> Option<&Definition> {
-        let latest = self.definitions.iter().rfind(|it| it.service == task.service && it.views == task.views);
+        let latest = self
+            .definitions
+            .iter()
+            .rfind(|it| it.service == task.service && it.views == task.views);
         let latest = latest.unwrap_or_else(|| panic!("no release has sent {task:?}"));
         (latest.release > self.last_abandoned).then_some(latest)
     }
 
     fn record_writes(&mut self, swarm: &Swarm, task: &Task<'_>) {
-        let Some(release) = self.definition(task).map(|definition| definition.release) else { return };
+        let Some(release) = self.definition(task).map(|definition| definition.release) else {
+            return;
+        };
         for view in task.views.iter().filter(|view| view.is_writable) {
             if let Entry::Vacant(entry) = self.data.entry(view.directory) {
                 let place = view.place.clone();
-                let data = Data { place, host: task.host, first_writer: task.id, release, since: swarm.world.now() };
-                println!("{}: {} first writes to {}: {data:?}", swarm.case, task.service, view.directory);
+                let data = Data {
+                    place,
+                    host: task.host,
+                    first_writer: task.id,
+                    release,
+                    since: swarm.world.now(),
+                };
+                println!(
+                    "{}: {} first writes to {}: {data:?}",
+                    swarm.case, task.service, view.directory
+                );
                 entry.insert(data);
             }
         }
     }
 
     fn compare(&mut self, swarm: &Swarm, task: &Task<'_>) {
-        let Some(definition) = self.definition(task) else { return };
-        let created_at = swarm.tables().and_then(|tables| tables.task(task.id)).map(|it| it.meta.created_at);
+        let Some(definition) = self.definition(task) else {
+            return;
+        };
+        let created_at = swarm
+            .tables()
+            .and_then(|tables| tables.task(task.id))
+            .map(|it| it.meta.created_at);
         let mut is_compared = false;
         for view in &task.views {
-            let Some(data) = self.data.get(&view.directory) else { continue };
+            let Some(data) = self.data.get(&view.directory) else {
+                continue;
+            };
             let knew_of_writer = definition.release >= data.release && definition.written.contains(&view.directory);
             if !view.is_writable && !knew_of_writer {
                 continue;
@@ -198,24 +236,35 @@ fn write_to_disk(machines: &mut Machines, host: HostId, mounts: &[Mount]) {
 
 /// Finds each of the project's directories in a container, as the kernel would: the innermost mount wins.
 fn views(mounts: &[Mount]) -> Vec<View> {
-    let numbers = mounts.iter().filter_map(|mount| mount.target.strip_prefix("/mnt/")?.split('/').next());
+    let numbers = mounts
+        .iter()
+        .filter_map(|mount| mount.target.strip_prefix("/mnt/")?.split('/').next());
     let mut views = Vec::new();
     for number in numbers.collect::<BTreeSet<_>>() {
         for directory in DIRECTORIES {
             let path = Path::new("/mnt").join(number).join(directory);
             let above = mounts.iter().filter(|mount| path.starts_with(&mount.target));
-            let Some(mount) = above.max_by_key(|mount| Path::new(&mount.target).components().count()) else { continue };
+            let Some(mount) = above.max_by_key(|mount| Path::new(&mount.target).components().count()) else {
+                continue;
+            };
             let rest = path.strip_prefix(&mount.target).unwrap();
             let place = match &mount.kind {
                 MountKind::Bind { source, .. } => Place::Host(Path::new(source).join(rest)),
                 MountKind::Volume { source, options } => {
                     let subpath = options.subpath.as_deref().unwrap_or_default();
-                    Place::Volume { name: source.clone(), path: Path::new(subpath).join(rest) }
+                    Place::Volume {
+                        name: source.clone(),
+                        path: Path::new(subpath).join(rest),
+                    }
                 }
                 MountKind::Image { .. } => Place::Image,
                 other => panic!("unexpected mount {other:?}"),
             };
-            views.push(View { directory, place, is_writable: !mount.read_only });
+            views.push(View {
+                directory,
+                place,
+                is_writable: !mount.read_only,
+            });
         }
     }
     views

@@ -24,17 +24,38 @@ enum Source {
 }
 
 const COMMON_SOURCES: [Source; 7] = [
-    Source::Project { spelling: "./conf", directory: "app/conf" },
-    Source::Project { spelling: "./data", directory: "app/data" },
-    Source::Project { spelling: "./conf/../data/", directory: "app/data" },
-    Source::Project { spelling: "./data/db", directory: "app/data/db" },
-    Source::Project { spelling: "./data/files", directory: "app/data/files" },
+    Source::Project {
+        spelling: "./conf",
+        directory: "app/conf",
+    },
+    Source::Project {
+        spelling: "./data",
+        directory: "app/data",
+    },
+    Source::Project {
+        spelling: "./conf/../data/",
+        directory: "app/data",
+    },
+    Source::Project {
+        spelling: "./data/db",
+        directory: "app/data/db",
+    },
+    Source::Project {
+        spelling: "./data/files",
+        directory: "app/data/files",
+    },
     Source::Other("first"),
     Source::Other("second"),
 ];
 const RARE_SOURCES: [Source; 4] = [
-    Source::Project { spelling: ".", directory: "app" },
-    Source::Project { spelling: "../shared", directory: "shared" },
+    Source::Project {
+        spelling: ".",
+        directory: "app",
+    },
+    Source::Project {
+        spelling: "../shared",
+        directory: "shared",
+    },
     Source::Other("/srv/x"),
     Source::Other("/srv/x/y"),
 ];
@@ -47,8 +68,15 @@ struct Mount {
 
 impl Mount {
     fn generate(rng: &mut SimRng) -> Self {
-        let sources: &[Source] = if rng.chance(150) { &RARE_SOURCES } else { &COMMON_SOURCES };
-        Self { source: sources[rng.index(sources.len())], is_writable: rng.chance(550) }
+        let sources: &[Source] = if rng.chance(150) {
+            &RARE_SOURCES
+        } else {
+            &COMMON_SOURCES
+        };
+        Self {
+            source: sources[rng.index(sources.len())],
+            is_writable: rng.chance(550),
+        }
     }
 
     fn to_yaml(self, number: usize) -> String {
@@ -73,12 +101,26 @@ impl Service {
     fn generate(rng: &mut SimRng) -> Self {
         let mounts = (0..=rng.index(2)).map(|_| Mount::generate(rng)).collect();
         let replicas = if rng.chance(150) { 2 } else { 1 };
-        Self { version: 1, mounts, replicas, has_profile: false, restarts: rng.chance(700) }
+        Self {
+            version: 1,
+            mounts,
+            replicas,
+            has_profile: false,
+            restarts: rng.chance(700),
+        }
     }
 
     fn to_yaml(&self) -> String {
-        let mounts: Vec<String> = self.mounts.iter().enumerate().map(|(number, mount)| mount.to_yaml(number)).collect();
-        let mut keys = vec![format!("image: 'app:{}'", self.version), format!("volumes: [{}]", mounts.join(", "))];
+        let mounts: Vec<String> = self
+            .mounts
+            .iter()
+            .enumerate()
+            .map(|(number, mount)| mount.to_yaml(number))
+            .collect();
+        let mut keys = vec![
+            format!("image: 'app:{}'", self.version),
+            format!("volumes: [{}]", mounts.join(", ")),
+        ];
         if self.replicas != 1 {
             keys.push(format!("deploy: {{replicas: {}}}", self.replicas));
         }
@@ -101,7 +143,9 @@ pub(super) struct Files {
 impl Files {
     pub(super) fn generate(rng: &mut SimRng) -> Self {
         let names = &NAMES[..=rng.index(3)];
-        Self { services: names.iter().map(|name| (*name, Service::generate(rng))).collect() }
+        Self {
+            services: names.iter().map(|name| (*name, Service::generate(rng))).collect(),
+        }
     }
 
     pub(super) fn edit(&mut self, rng: &mut SimRng) {
@@ -116,7 +160,9 @@ impl Files {
             0 if is_dispensable => return,
             1 if is_dispensable => service.has_profile = !service.has_profile,
             2 => name = new_name.unwrap_or(name),
-            3 => self.services.extend(new_name.map(|name| (name, Service::generate(rng)))),
+            3 => self
+                .services
+                .extend(new_name.map(|name| (name, Service::generate(rng)))),
             4 | 5 => service.mounts[mount].is_writable = !service.mounts[mount].is_writable,
             6 => service.mounts[mount] = Mount::generate(rng),
             7 if service.mounts.len() < 3 => service.mounts.push(Mount::generate(rng)),
@@ -131,13 +177,21 @@ impl Files {
     }
 
     pub(super) fn names_without_profile(&self) -> Vec<&'static str> {
-        self.services.iter().filter(|(_, service)| !service.has_profile).map(|(name, _)| *name).collect()
+        self.services
+            .iter()
+            .filter(|(_, service)| !service.has_profile)
+            .map(|(name, _)| *name)
+            .collect()
     }
 
     /// Returns the services that a command names. Most commands name none.
     pub(super) fn choose_services(&self, rng: &mut SimRng) -> Vec<String> {
         let names = self.names_without_profile();
-        if rng.chance(250) { vec![names[rng.index(names.len())].to_owned()] } else { Vec::new() }
+        if rng.chance(250) {
+            vec![names[rng.index(names.len())].to_owned()]
+        } else {
+            Vec::new()
+        }
     }
 
     /// Returns whether a service of any profile can write to the directory.
@@ -151,7 +205,11 @@ impl Files {
 
     pub(super) fn to_yaml(&self) -> String {
         let mut lines = vec!["volumes: {first: {}, second: {}}".to_owned(), "services:".to_owned()];
-        lines.extend(self.services.iter().map(|(name, service)| format!("  {name}: {}", service.to_yaml())));
+        lines.extend(
+            self.services
+                .iter()
+                .map(|(name, service)| format!("  {name}: {}", service.to_yaml())),
+        );
         lines.join("\n")
     }
 }

@@ -20,11 +20,26 @@ pub(super) struct Checkout {
 }
 
 pub(super) const CHECKOUTS: [Checkout; 5] = [
-    Checkout { machine: Machine::Laptop, directory: "/home/a/app" },
-    Checkout { machine: Machine::Laptop, directory: "/home/b/app" },
-    Checkout { machine: Machine::Node(HostId(0)), directory: "/home/a/app" },
-    Checkout { machine: Machine::Node(HostId(0)), directory: "/home/b/app" },
-    Checkout { machine: Machine::Node(HostId(1)), directory: "/home/a/app" },
+    Checkout {
+        machine: Machine::Laptop,
+        directory: "/home/a/app",
+    },
+    Checkout {
+        machine: Machine::Laptop,
+        directory: "/home/b/app",
+    },
+    Checkout {
+        machine: Machine::Node(HostId(0)),
+        directory: "/home/a/app",
+    },
+    Checkout {
+        machine: Machine::Node(HostId(0)),
+        directory: "/home/b/app",
+    },
+    Checkout {
+        machine: Machine::Node(HostId(1)),
+        directory: "/home/a/app",
+    },
 ];
 
 /// The files and the empty directories. Their parents exist too.
@@ -60,7 +75,10 @@ impl Machines {
 
     pub(super) fn disk(&self, machine: Machine) -> MachineDisk {
         let entries = self.entries.iter().filter(|(owner, _)| *owner == machine);
-        MachineDisk { machine, entries: entries.map(|(_, path)| path.clone()).collect() }
+        MachineDisk {
+            machine,
+            entries: entries.map(|(_, path)| path.clone()).collect(),
+        }
     }
 }
 
@@ -72,7 +90,11 @@ pub(super) struct MachineDisk {
 
 impl Disk for MachineDisk {
     fn find(&self, path: &Path) -> Found {
-        if self.entries.iter().any(|entry| entry != path && entry.starts_with(path)) {
+        if self
+            .entries
+            .iter()
+            .any(|entry| entry != path && entry.starts_with(path))
+        {
             Found::Directory
         } else if self.entries.iter().any(|entry| entry == path) {
             Found::EmptyDirectory

@@ -11,7 +11,10 @@ use shoal_proto::model::{
 use super::{ATOMIC, Releases, service};
 use crate::data_test::swarm::{Fault, Swarm, mount};
 
-const JOB: ServiceMode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
+const JOB: ServiceMode = ServiceMode::ReplicatedJob {
+    max_concurrent: 1,
+    total_completions: 1,
+};
 
 fn seconds(count: u64) -> Duration {
     Duration::from_secs(count)
@@ -28,7 +31,10 @@ fn program(name: &str, version: u32, needs: &str) -> ServiceSpec {
 
 fn checked(mut spec: ServiceSpec) -> ServiceSpec {
     let test = vec!["CMD".to_owned(), "true".to_owned()];
-    spec.task.container.health_check = Some(HealthCheck { test, ..HealthCheck::default() });
+    spec.task.container.health_check = Some(HealthCheck {
+        test,
+        ..HealthCheck::default()
+    });
     spec
 }
 
@@ -45,7 +51,11 @@ fn once(mut spec: ServiceSpec) -> ServiceSpec {
 
 /// What `shoal up` sends.
 fn project<const N: usize>(services: [ServiceSpec; N]) -> StackSpecs {
-    StackSpecs { services: services.map(|spec| (spec, Vec::new())).into(), reruns: true, ..StackSpecs::default() }
+    StackSpecs {
+        services: services.map(|spec| (spec, Vec::new())).into(),
+        reruns: true,
+        ..StackSpecs::default()
+    }
 }
 
 impl Releases {
@@ -53,19 +63,45 @@ impl Releases {
         let mut swarm = Swarm::form(seed, version, "programs");
         swarm.world.latencies.job_failures = 0;
         swarm.allows_overlap = true;
-        Self { swarm, count: 0, policy: ATOMIC }
+        Self {
+            swarm,
+            count: 0,
+            policy: ATOMIC,
+        }
     }
 
     fn failure(&self) -> ReleaseFailure {
-        self.swarm.tables().unwrap().stack_revisions("s").pop().unwrap().failure.clone().unwrap()
+        self.swarm
+            .tables()
+            .unwrap()
+            .stack_revisions("s")
+            .pop()
+            .unwrap()
+            .failure
+            .clone()
+            .unwrap()
     }
 
     fn count_starts(&self, command: &str) -> usize {
-        self.swarm.world.scenario.starts.iter().filter(|start| start.2 == command).count()
+        self.swarm
+            .world
+            .scenario
+            .starts
+            .iter()
+            .filter(|start| start.2 == command)
+            .count()
     }
 
     fn update_state(&self, name: &str) -> UpdateState {
-        self.swarm.tables().unwrap().service_named(name).unwrap().update_status.as_ref().unwrap().state
+        self.swarm
+            .tables()
+            .unwrap()
+            .service_named(name)
+            .unwrap()
+            .update_status
+            .as_ref()
+            .unwrap()
+            .state
     }
 }
 
@@ -77,7 +113,8 @@ fn a_program_may_exit_until_a_database_without_a_health_check_listens() {
         let app = format!("s_app {version}");
         it.deploy(specs(version));
         it.wait_start(&app);
-        it.swarm.inject(it.swarm.world.leader().unwrap(), Fault::Kill, seconds(2));
+        it.swarm
+            .inject(it.swarm.world.leader().unwrap(), Fault::Kill, seconds(2));
         let state = it.finish_with(|command, time| (command == app && time < seconds(70)).then_some(1));
         assert_eq!(state, RevisionState::Succeeded);
         assert!(it.count_starts(&app) > 10);
@@ -91,7 +128,10 @@ fn a_program_and_a_job_may_exit_for_as_long_as_a_health_check_is_pending() {
     let mut it = Releases::empty(2, FormatVersion::CURRENT);
     it.swarm.world.latencies.listen = 150_000_000..150_000_001;
     it.swarm.world.latencies.job_millis = 2000..2001;
-    let job = ServiceSpec { mode: JOB, ..program("seed", 1, "db") };
+    let job = ServiceSpec {
+        mode: JOB,
+        ..program("seed", 1, "db")
+    };
     it.deploy(project([program("app", 1, "db"), job, checked(program("db", 1, ""))]));
     let state = it.finish_with(|command, time| (command != "s_db 1" && time < seconds(150)).then_some(1));
     assert_eq!(state, RevisionState::Succeeded);
@@ -123,18 +163,28 @@ fn old_tasks_serve_until_a_program_that_keeps_exiting_fails_the_release() {
         it.policy.monitor = seconds(20);
         it.deploy(specs(2));
         let begin = it.swarm.world.now();
-        assert_eq!(it.finish_with(|command, _| command.ends_with('2').then_some(1)), RevisionState::Reverted);
+        assert_eq!(
+            it.finish_with(|command, _| command.ends_with('2').then_some(1)),
+            RevisionState::Reverted
+        );
         assert!((seconds(20)..seconds(40)).contains(&it.swarm.world.now().since(begin)));
         assert_eq!(it.count_starts("s_app 1"), usize::from(order == UpdateOrder::StopFirst));
         let failure = it.failure();
-        assert!(failure.task.is_some() && failure.reason == "task: non-zero exit (1)", "{failure:?}");
+        assert!(
+            failure.task.is_some() && failure.reason == "task: non-zero exit (1)",
+            "{failure:?}"
+        );
     }
 }
 
 #[test]
 fn a_service_that_waits_for_the_namespace_of_a_failing_one_does_not_delay_the_failure() {
     let mut services = [program("app", 1, ""), program("vpn", 1, "")];
-    services[0].task.container.labels.insert("shoal.namespaces".to_owned(), "network=service:s_vpn".to_owned());
+    services[0]
+        .task
+        .container
+        .labels
+        .insert("shoal.namespaces".to_owned(), "network=service:s_vpn".to_owned());
     for spec in &mut services {
         spec.labels.insert("shoal.home".to_owned(), "true".to_owned());
     }
@@ -155,7 +205,11 @@ fn a_program_that_exits_late_in_each_watch_fails_the_release() {
 #[test]
 fn a_timeout_a_failure_action_a_restart_limit_and_an_older_manager_end_the_wait() {
     for case in ["timeout", "pause", "rollback", "limit", "older"] {
-        let version = if case == "older" { FormatVersion::V12 } else { FormatVersion::CURRENT };
+        let version = if case == "older" {
+            FormatVersion::V12
+        } else {
+            FormatVersion::CURRENT
+        };
         let mut it = Releases::empty(5, version);
         it.deploy(project([program("app", 1, "")]));
         it.finish();
@@ -178,7 +232,11 @@ fn a_timeout_a_failure_action_a_restart_limit_and_an_older_manager_end_the_wait(
         }
         it.deploy(specs);
         assert_eq!(it.finish_failing("s_app 2"), RevisionState::Reverted, "{case}");
-        assert!(expected.contains(&it.count_starts("s_app 2")), "{case}: {:?}", it.take_starts());
+        assert!(
+            expected.contains(&it.count_starts("s_app 2")),
+            "{case}: {:?}",
+            it.take_starts()
+        );
         assert!(it.failure().task.is_some(), "{case}");
     }
 }
@@ -206,8 +264,15 @@ fn an_unchanged_service_may_exit_while_its_database_is_replaced() {
 #[test]
 fn a_failed_first_release_can_stay_and_the_next_one_retries_only_what_failed() {
     let specs = |version| {
-        let job = ServiceSpec { mode: JOB, ..once(program("seed", 1, "db")) };
-        project([program("app", version, "seed:completed"), job, checked(program("db", 1, ""))])
+        let job = ServiceSpec {
+            mode: JOB,
+            ..once(program("seed", 1, "db"))
+        };
+        project([
+            program("app", version, "seed:completed"),
+            job,
+            checked(program("db", 1, "")),
+        ])
     };
     let mut it = Releases::empty(8, FormatVersion::CURRENT);
     it.policy.keeps_failed = true;
@@ -227,7 +292,13 @@ fn a_failed_first_release_can_stay_and_the_next_one_retries_only_what_failed() {
 
     let mut older = Releases::empty(8, FormatVersion::V12);
     older.policy.keeps_failed = true;
-    assert!(older.send(ReleaseTarget::Specs(specs(1))).unwrap_err().message.contains("format version 13"));
+    assert!(
+        older
+            .send(ReleaseTarget::Specs(specs(1)))
+            .unwrap_err()
+            .message
+            .contains("format version 13")
+    );
 }
 
 #[test]
@@ -238,7 +309,14 @@ fn a_command_that_ends_can_change_and_never_runs_for_a_revert_or_a_rollback() {
     for version in 1..10 {
         it.deploy(specs(version));
         let state = it.finish_with(|_, _| Some(i32::from(version > 2)));
-        assert_eq!(state, if version > 2 { RevisionState::Reverted } else { RevisionState::Succeeded });
+        assert_eq!(
+            state,
+            if version > 2 {
+                RevisionState::Reverted
+            } else {
+                RevisionState::Succeeded
+            }
+        );
         expected.push(format!("s_migrate {version}"));
     }
     assert_eq!(it.versions(), "migrate=2");
@@ -246,7 +324,8 @@ fn a_command_that_ends_can_change_and_never_runs_for_a_revert_or_a_rollback() {
     it.send(ReleaseTarget::Revision(Some(1))).unwrap();
     assert_eq!(it.finish(), RevisionState::Succeeded);
     assert_eq!(it.versions(), "migrate=1");
-    it.swarm.inject(it.swarm.world.leader().unwrap(), Fault::Kill, seconds(2));
+    it.swarm
+        .inject(it.swarm.world.leader().unwrap(), Fault::Kill, seconds(2));
     it.swarm.run_for(seconds(15));
     assert_eq!(it.take_starts(), expected);
     it.deploy(specs(2));
@@ -267,12 +346,20 @@ fn a_revert_leaves_a_healthy_newer_image_on_its_data_until_a_rollback() {
     let app = |version| once(program("app", version, "db:healthy"));
     let db = |version, needs| with_data(checked(program("db", version, needs)));
     let mut it = Releases::new(11, project([app(1), db(1, "")]));
-    it.deploy(project([app(2), db(2, "keys"), program("keys", 2, ""), program("extra", 2, "")]));
+    it.deploy(project([
+        app(2),
+        db(2, "keys"),
+        program("keys", 2, ""),
+        program("extra", 2, ""),
+    ]));
     assert_eq!(it.finish_failing("s_app 2"), RevisionState::Failed);
     assert_eq!(it.versions(), "app=1 db=2 keys=2");
     assert_eq!(it.count_starts("s_db 1"), 1);
     let reason = it.failure().reason;
-    assert!(reason.contains("s_db was not reverted") && reason.contains("`shoal stack rollback s`"), "{reason}");
+    assert!(
+        reason.contains("s_db was not reverted") && reason.contains("`shoal stack rollback s`"),
+        "{reason}"
+    );
     it.send(ReleaseTarget::Revision(None)).unwrap();
     assert_eq!(it.finish(), RevisionState::Succeeded);
     assert_eq!(it.versions(), "app=1 db=1");
@@ -280,19 +367,35 @@ fn a_revert_leaves_a_healthy_newer_image_on_its_data_until_a_rollback() {
 
 #[test]
 fn a_revert_keeps_a_volume_that_took_over_an_anonymous_one_and_puts_no_older_image_on_it() {
-    for (image, expected) in [("registry.example/db:1", "app=1 db=1"), ("registry.example/db:2", "app=1 db=2")] {
+    for (image, expected) in [
+        ("registry.example/db:1", "app=1 db=1"),
+        ("registry.example/db:2", "app=1 db=2"),
+    ] {
         let app = |version| once(program("app", version, "db:healthy"));
         let mut it = Releases::new(11, project([app(1), checked(program("db", 1, ""))]));
         let mut db = with_data(checked(program("db", 2, "")));
         image.clone_into(&mut db.task.container.image);
         db.task.placement.constraints.clear();
-        let MountKind::Volume { options, .. } = &mut db.task.container.mounts[0].kind else { unreachable!() };
+        let MountKind::Volume { options, .. } = &mut db.task.container.mounts[0].kind else {
+            unreachable!()
+        };
         options.labels.insert("shoal.anonymous".to_owned(), "true".to_owned());
         let mounts = db.task.container.mounts.clone();
         it.deploy(project([app(2), db]));
         it.finish_failing("s_app 2");
         assert_eq!(it.versions(), expected);
-        assert_eq!(it.swarm.tables().unwrap().service_named("s_db").unwrap().spec.task.container.mounts, mounts);
+        assert_eq!(
+            it.swarm
+                .tables()
+                .unwrap()
+                .service_named("s_db")
+                .unwrap()
+                .spec
+                .task
+                .container
+                .mounts,
+            mounts
+        );
     }
 }
 
@@ -330,7 +433,10 @@ fn only_a_newer_image_that_was_healthy_on_writable_data_stops_a_revert() {
 #[test]
 fn an_awaited_job_runs_again_when_its_dependant_changes() {
     let specs = |app, other| {
-        let job = |name, needs| ServiceSpec { mode: JOB, ..once(program(name, 1, needs)) };
+        let job = |name, needs| ServiceSpec {
+            mode: JOB,
+            ..once(program(name, 1, needs))
+        };
         project([
             program("app", app, "seed:completed"),
             job("seed", "init:completed"),
@@ -353,9 +459,15 @@ fn an_awaited_job_runs_again_when_its_dependant_changes() {
     it.deploy(specs(2, 2));
     assert_eq!(it.states(), [RevisionState::Succeeded; 3]);
     assert_eq!(it.take_starts(), ["s_init 1", "s_seed 1", "s_app 2"]);
-    it.deploy(StackSpecs { reruns: false, ..specs(3, 2) });
+    it.deploy(StackSpecs {
+        reruns: false,
+        ..specs(3, 2)
+    });
     it.finish();
-    it.deploy(StackSpecs { recreate: vec!["s_other".to_owned()], ..specs(3, 2) });
+    it.deploy(StackSpecs {
+        recreate: vec!["s_other".to_owned()],
+        ..specs(3, 2)
+    });
     it.finish();
     assert_eq!(it.take_starts(), ["s_app 3", "s_other 2"]);
 }
@@ -366,7 +478,10 @@ fn a_revert_does_not_bring_back_a_renamed_service_on_newer_data() {
         let mut db = with_data(checked(program(name, version, "")));
         db.labels.insert("shoal.home".to_owned(), "true".to_owned());
         let app = once(program("app", version, &format!("{name}:healthy")));
-        StackSpecs { prune: Some(Vec::new()), ..project([app, db]) }
+        StackSpecs {
+            prune: Some(Vec::new()),
+            ..project([app, db])
+        }
     };
     let mut it = Releases::new(14, specs("db", 1));
     it.swarm.allows_overlap = true;

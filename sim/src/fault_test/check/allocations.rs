@@ -67,19 +67,26 @@ fn check_generic_resources(before: &Task, after: &Task) -> Result<(), Violation>
         None => Ok(()),
         Some(lacking) => {
             let found = format!("task {} of {}: {lacking:?}", after.id, after.service_name);
-            Err(Violation { invariant: "a placed task has what it reserved", found })
+            Err(Violation {
+                invariant: "a placed task has what it reserved",
+                found,
+            })
         }
     }
 }
 
 /// Returns the named generic resources that a task holds.
 fn generic_claims(task: &Arc<Task>) -> Vec<((NodeId, String, String), TaskId)> {
-    let Some(node) = task.node.filter(|_| !task.status.state.is_terminal()) else { return Vec::new() };
+    let Some(node) = task.node.filter(|_| !task.status.state.is_terminal()) else {
+        return Vec::new();
+    };
     let named = task.generic.iter().filter_map(|(kind, amount)| match amount {
         GenericAmount::Names(names) => Some((kind, names)),
         GenericAmount::Count(_) => None,
     });
-    named.flat_map(|(kind, names)| names.iter().map(|name| ((node, kind.clone(), name.clone()), task.id))).collect()
+    named
+        .flat_map(|(kind, names)| names.iter().map(|name| ((node, kind.clone(), name.clone()), task.id)))
+        .collect()
 }
 
 /// The holder of an address on a network.
@@ -106,17 +113,24 @@ impl CommittedState {
     /// Returns whether a service was removed. A long-delayed earlier request may have recreated it since.
     pub(super) fn was_removed(&self, name: &str) -> bool {
         let removed = self.removed.get(name);
-        self.service_named(name).is_none_or(|service| removed.is_some_and(|at| service.meta.created_at >= *at))
+        self.service_named(name)
+            .is_none_or(|service| removed.is_some_and(|at| service.meta.created_at >= *at))
     }
 
     /// Returns the task's service, if it still exists.
     pub(super) fn service_of(&self, task: TaskId) -> Option<&Service> {
-        self.tasks.get(&task).and_then(|task| self.services.get(&task.service)).map(AsRef::as_ref)
+        self.tasks
+            .get(&task)
+            .and_then(|task| self.services.get(&task.service))
+            .map(AsRef::as_ref)
     }
 
     /// Returns whether the task was evicted because it no longer fits its node. It then counts as exited.
     pub(crate) fn is_evicted(&self, task: &Task) -> bool {
-        let service = self.services.get(&task.service).map_or(&*task.spec, |service| &service.spec.task);
+        let service = self
+            .services
+            .get(&task.service)
+            .map_or(&*task.spec, |service| &service.spec.task);
         let node = task.node.and_then(|node| self.nodes.get(&node));
         task.status.state == TaskState::Rejected
             || node.is_some_and(|node| !satisfies_all(&service.placement.constraints, node))
@@ -126,7 +140,9 @@ impl CommittedState {
     pub(super) fn may_overlap(&self, task: &Task) -> bool {
         let was_down = |node| self.last_down.get(&node).is_some_and(|at| task.meta.created_at <= *at);
         self.without_grace.contains(&task.id)
-            || task.node.is_some_and(|node| self.drained.contains(&node) || was_down(node))
+            || task
+                .node
+                .is_some_and(|node| self.drained.contains(&node) || was_down(node))
     }
 
     /// Returns whether the task's node is down, or is disconnected and need not keep the task.
@@ -202,13 +218,18 @@ impl CommittedState {
             | Change::Certificate(_)
             | Change::Move(_) => None,
         };
-        let Some(now) = meta.map(|meta| meta.updated_at) else { return Ok(()) };
+        let Some(now) = meta.map(|meta| meta.updated_at) else {
+            return Ok(());
+        };
         let before = std::mem::replace(&mut self.written, now);
         if before <= now {
             return Ok(());
         }
         let found = format!("it is {now:?} after {before:?}");
-        Err(Violation { invariant: "swarm time never goes backwards", found })
+        Err(Violation {
+            invariant: "swarm time never goes backwards",
+            found,
+        })
     }
 
     /// Runs the checks that apply once all changes of an entry have been applied.
@@ -233,9 +254,14 @@ impl CommittedState {
         for slot in std::mem::take(&mut self.touched) {
             // Lost tasks are in an unknown state, and stop once a replacement runs.
             let counts = |id: &&TaskId| self.tasks.get(*id).is_none_or(|task| !self.is_lost(task));
-            let wanted = self.slots.get(&slot).map_or(0, |tasks| tasks.iter().filter(counts).count());
+            let wanted = self
+                .slots
+                .get(&slot)
+                .map_or(0, |tasks| tasks.iter().filter(counts).count());
             let start_first = self.services.get(&slot.0).is_some_and(|service| {
-                [&service.spec.update, &service.spec.rollback].iter().any(|it| it.order == UpdateOrder::StartFirst)
+                [&service.spec.update, &service.spec.rollback]
+                    .iter()
+                    .any(|it| it.order == UpdateOrder::StartFirst)
                     || service.spec.labels.contains_key(REBALANCE)
             });
             let leaves = |id: &TaskId| self.tasks.get(id).is_some_and(|task| self.may_overlap(task));
@@ -264,31 +290,69 @@ impl CommittedState {
         let updates = matches!(state, Some(UpdateState::Updating | UpdateState::RollbackStarted));
         let is_replicated = matches!(service.spec.mode, ServiceMode::Replicated { .. }) && !task.is_at_most_one();
         let key = (task.service, Slot::of(task));
-        let others = self.slots.get(&key).into_iter().flatten().filter_map(|id| self.tasks.get(id));
+        let others = self
+            .slots
+            .get(&key)
+            .into_iter()
+            .flatten()
+            .filter_map(|id| self.tasks.get(id));
         let has_replacement = others.clone().any(|other| other.status.state == TaskState::Running);
         (is_replicated && !updates && !has_replacement).then(|| format!("task {id} of {}", task.service_name))
     }
 
     fn node(&mut self, difference: &Difference<Node>, request_log: &RequestLog) -> Result<(), Violation> {
-        self.task_invariants.node(difference.before.as_ref().or(difference.after.as_ref()).map(|node| node.id));
+        self.task_invariants.node(
+            difference
+                .before
+                .as_ref()
+                .or(difference.after.as_ref())
+                .map(|node| node.id),
+        );
         if let (Some(before), Some(after)) = (&difference.before, &difference.after) {
-            request_log.node(after.id, written_by(&before.spec.labels), written_by(&after.spec.labels))?;
+            request_log.node(
+                after.id,
+                written_by(&before.spec.labels),
+                written_by(&after.spec.labels),
+            )?;
         }
-        if difference.after.as_ref().is_some_and(|node| node.spec.availability == Availability::Drain) {
+        if difference
+            .after
+            .as_ref()
+            .is_some_and(|node| node.spec.availability == Availability::Drain)
+        {
             self.drained.extend(difference.after.as_ref().map(|node| node.id));
         }
-        if let Some(node) = difference.after.as_ref().filter(|node| node.status.state == NodeState::Down) {
+        if let Some(node) = difference
+            .after
+            .as_ref()
+            .filter(|node| node.status.state == NodeState::Down)
+        {
             self.last_down.insert(node.id, node.meta.updated_at);
         }
-        if let Some(node) = difference.after.as_ref().filter(|node| node.status.state == NodeState::Disconnected) {
-            let placed = self.tasks.values().filter(|task| task.node == Some(node.id) && occupies(task));
-            self.without_grace.extend(placed.filter(|task| !gets_grace(task)).map(|task| task.id));
+        if let Some(node) = difference
+            .after
+            .as_ref()
+            .filter(|node| node.status.state == NodeState::Disconnected)
+        {
+            let placed = self
+                .tasks
+                .values()
+                .filter(|task| task.node == Some(node.id) && occupies(task));
+            self.without_grace
+                .extend(placed.filter(|task| !gets_grace(task)).map(|task| task.id));
         }
-        let ingress = self.networks.values().find(|network| network.spec.ingress).map(|network| network.id);
+        let ingress = self
+            .networks
+            .values()
+            .find(|network| network.spec.ingress)
+            .map(|network| network.id);
         let claim = |node: &Arc<Node>| Some(((ingress?, node.ingress_address?.address), Holder::Node(node.id)));
         let attachments = |node: &Arc<Node>| {
             let allocated = |(id, attachment): (&AttachmentId, &StandaloneAttachment)| {
-                Some(((attachment.spec.network, attachment.address()?.address), Holder::Attachment(node.id, *id)))
+                Some((
+                    (attachment.spec.network, attachment.address()?.address),
+                    Holder::Attachment(node.id, *id),
+                ))
             };
             node.attachments.iter().filter_map(allocated).collect::<Vec<_>>()
         };
@@ -302,11 +366,14 @@ impl CommittedState {
         self.published.change(&difference.before, &difference.after, |service| {
             let ports = service.endpoint.ports.iter();
             let published = ports.filter(|port| port.mode == PublishMode::Ingress && port.published_port != 0);
-            published.map(|port| ((port.protocol, port.published_port), service.id)).collect()
+            published
+                .map(|port| ((port.protocol, port.published_port), service.id))
+                .collect()
         });
         self.addresses.change(&difference.before, &difference.after, |service| {
             let held = service.endpoint.virtual_ips.iter();
-            held.map(|held| ((held.network, held.address.address), Holder::Service(service.id))).collect()
+            held.map(|held| ((held.network, held.address.address), Holder::Service(service.id)))
+                .collect()
         });
         if let Some(before) = &difference.before {
             self.names.remove(&before.spec.name);
@@ -337,21 +404,34 @@ impl CommittedState {
             }
         }
         self.addresses.change(&difference.before, &difference.after, |task| {
-            let held: &[_] = if task.status.state.is_terminal() { &[] } else { &task.attachments };
-            held.iter().map(|at| ((at.network, at.address.address), Holder::Task(task.id))).collect()
+            let held: &[_] = if task.status.state.is_terminal() {
+                &[]
+            } else {
+                &task.attachments
+            };
+            held.iter()
+                .map(|at| ((at.network, at.address.address), Holder::Task(task.id)))
+                .collect()
         });
         self.host_ports.change(&difference.before, &difference.after, |task| {
             // A global service's task has its node before it is assigned.
             let is_assigned = task.status.state >= TaskState::Assigned && !task.status.state.is_terminal();
             let wanted = task.desired <= TaskState::Complete && is_assigned;
-            let Some(node) = task.node.filter(|_| wanted) else { return Vec::new() };
+            let Some(node) = task.node.filter(|_| wanted) else {
+                return Vec::new();
+            };
             let fixed = task.host_ports.iter().filter(|port| port.published_port != 0);
-            fixed.map(|port| ((node, port.protocol, port.published_port), task.id)).collect()
+            fixed
+                .map(|port| ((node, port.protocol, port.published_port), task.id))
+                .collect()
         });
-        self.generic.change(&difference.before, &difference.after, generic_claims);
+        self.generic
+            .change(&difference.before, &difference.after, generic_claims);
         for (task, present) in [(&difference.before, false), (&difference.after, true)] {
             let wanted = |task: &&Arc<Task>| task.desired == TaskState::Running && !task.status.state.is_terminal();
-            let Some(task) = task.as_ref().filter(wanted) else { continue };
+            let Some(task) = task.as_ref().filter(wanted) else {
+                continue;
+            };
             let key = (task.service, Slot::of(task));
             let slot = self.slots.entry(key).or_default();
             if present {
@@ -372,8 +452,14 @@ impl CommittedState {
 /// Checks that a due run starts exactly once: it is the latest due run, is later than all earlier ones, and starts in
 /// the same entry as its execution. Returns the number of new runs.
 fn check_runs(before: &Service, after: &Service) -> Result<u64, Violation> {
-    let (Some(was), Some(is)) = (&before.cron_state, &after.cron_state) else { return Ok(0) };
-    let known = |run: &&JobRun| was.runs.iter().any(|known| known.iteration == run.iteration && known.due == run.due);
+    let (Some(was), Some(is)) = (&before.cron_state, &after.cron_state) else {
+        return Ok(0);
+    };
+    let known = |run: &&JobRun| {
+        was.runs
+            .iter()
+            .any(|known| known.iteration == run.iteration && known.due == run.due)
+    };
     let fresh: Vec<&JobRun> = is.runs.iter().filter(|run| !known(run)).collect();
     // A forced update and the run that it triggers may be in the same entry.
     let forced = was.run_requested || before.spec.task.force_update != after.spec.task.force_update;
@@ -387,7 +473,10 @@ fn check_runs(before: &Service, after: &Service) -> Result<u64, Violation> {
         return Ok(fresh.len() as u64);
     }
     let found = format!("job {} went from {was:?} to {is:?}", after.spec.name);
-    Err(Violation { invariant: "a due run starts exactly once", found })
+    Err(Violation {
+        invariant: "a due run starts exactly once",
+        found,
+    })
 }
 
 /// Checks that a task's states only advance, and that it stays on its node.
@@ -399,7 +488,10 @@ fn check_monotonic(before: &Task, after: &Task) -> Result<(), Violation> {
     }
     let text = |task: &Task| format!("{:?}/{:?} on {:?}", task.status.state, task.desired, task.node);
     let found = format!("task {} went from {} to {}", after.id, text(before), text(after));
-    Err(Violation { invariant: "a task's states only advance, on one node", found })
+    Err(Violation {
+        invariant: "a task's states only advance, on one node",
+        found,
+    })
 }
 
 fn apply_difference<K: Ord, T>(table: &mut BTreeMap<K, Arc<T>>, difference: &Difference<T>, key: impl Fn(&T) -> K) {
@@ -430,14 +522,19 @@ impl<K: Ord + Clone + std::fmt::Debug, H: Ord + Copy + std::fmt::Debug> Holders<
 
     fn held_twice(&mut self) -> Option<String> {
         let touched = std::mem::take(&mut self.touched);
-        let twice = touched.iter().find(|key| self.held.get(key).is_some_and(|holders| holders.len() > 1))?;
+        let twice = touched
+            .iter()
+            .find(|key| self.held.get(key).is_some_and(|holders| holders.len() > 1))?;
         Some(format!("{twice:?} by {:?}", self.held.get(twice)))
     }
 }
 
 impl<K, H> Default for Holders<K, H> {
     fn default() -> Self {
-        Self { held: BTreeMap::new(), touched: BTreeSet::new() }
+        Self {
+            held: BTreeMap::new(),
+            touched: BTreeSet::new(),
+        }
     }
 }
 

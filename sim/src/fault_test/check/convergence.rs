@@ -38,7 +38,12 @@ impl Swarm<'_> {
 
     /// Describes what a forming swarm still lacks.
     pub(crate) fn check_formed(&self) -> Option<String> {
-        let managers = self.committed().nodes.values().filter(|node| node.manager.is_some()).count();
+        let managers = self
+            .committed()
+            .nodes
+            .values()
+            .filter(|node| node.manager.is_some())
+            .count();
         if managers != MANAGERS {
             return Some(format!("{managers} managers"));
         }
@@ -49,8 +54,18 @@ impl Swarm<'_> {
     pub(crate) fn check_converged(&self) -> Option<String> {
         self.check_nodes()
             .or_else(|| self.check_managers())
-            .or_else(|| self.committed().services.values().find_map(|service| self.check_tasks(service)))
-            .or_else(|| self.committed().tasks.values().find_map(|task| self.check_stray_task(task)))
+            .or_else(|| {
+                self.committed()
+                    .services
+                    .values()
+                    .find_map(|service| self.check_tasks(service))
+            })
+            .or_else(|| {
+                self.committed()
+                    .tasks
+                    .values()
+                    .find_map(|task| self.check_stray_task(task))
+            })
             .or_else(|| steady_state::check(self.committed()))
             .or_else(|| self.check_hosts())
     }
@@ -84,7 +99,11 @@ impl Swarm<'_> {
     }
 
     fn check_managers(&self) -> Option<String> {
-        let processes = || self.hosts.iter().filter_map(|host| host.manager.as_ref().map(|process| (host, process)));
+        let processes = || {
+            self.hosts
+                .iter()
+                .filter_map(|host| host.manager.as_ref().map(|process| (host, process)))
+        };
         let leaders = processes().filter(|(_, process)| process.is_leader()).count();
         if leaders != 1 {
             return Some(format!("{leaders} leaders"));
@@ -104,20 +123,39 @@ impl Swarm<'_> {
     }
 
     fn tasks_of(&self, service: ServiceId) -> impl Iterator<Item = &Task> {
-        self.committed().tasks.values().map(AsRef::as_ref).filter(move |task| task.service == service)
+        self.committed()
+            .tasks
+            .values()
+            .map(AsRef::as_ref)
+            .filter(move |task| task.service == service)
     }
 
     /// Returns whether another service's task holds a host port on the node that this service needs.
     fn is_port_taken(&self, service: &Service, node: NodeId) -> bool {
-        let requested = || service.spec.endpoint.ports.iter().filter(|port| port.mode == PublishMode::Host);
-        let mut others =
-            self.committed().tasks.values().filter(|task| task.node == Some(node) && task.service != service.id);
+        let requested = || {
+            service
+                .spec
+                .endpoint
+                .ports
+                .iter()
+                .filter(|port| port.mode == PublishMode::Host)
+        };
+        let mut others = self
+            .committed()
+            .tasks
+            .values()
+            .filter(|task| task.node == Some(node) && task.service != service.id);
         let same = |one: &PortConfig, other: &PortConfig| {
             one.published_port == other.published_port && one.protocol == other.protocol
         };
         requested().next().is_some()
-            && others
-                .any(|task| runs(task) && task.host_ports.iter().any(|held| requested().any(|port| same(held, port))))
+            && others.any(|task| {
+                runs(task)
+                    && task
+                        .host_ports
+                        .iter()
+                        .any(|held| requested().any(|port| same(held, port)))
+            })
     }
 
     /// A job has converged when every due run has started and every schedulable task has exited.
@@ -125,8 +163,14 @@ impl Swarm<'_> {
         let name = &service.spec.name;
         let cron_state = service.cron_state.as_ref()?;
         let open = |task: &&Task| !task.status.state.is_terminal();
-        let has_unassigned = self.tasks_of(service.id).filter(open).any(|task| task.status.state < TaskState::Assigned);
-        if let Some(task) = self.tasks_of(service.id).filter(open).find(|task| task.status.state >= TaskState::Assigned)
+        let has_unassigned = self
+            .tasks_of(service.id)
+            .filter(open)
+            .any(|task| task.status.state < TaskState::Assigned);
+        if let Some(task) = self
+            .tasks_of(service.id)
+            .filter(open)
+            .find(|task| task.status.state >= TaskState::Assigned)
         {
             return Some(format!("job {name}: task {} is still active", task.id));
         }
@@ -134,7 +178,11 @@ impl Swarm<'_> {
         if has_active_run && !has_unassigned {
             return Some(format!("job {name}: a run has no tasks but has not ended"));
         }
-        let leader = self.hosts.iter().filter_map(|host| host.manager.as_ref()).find(|process| process.is_leader());
+        let leader = self
+            .hosts
+            .iter()
+            .filter_map(|host| host.manager.as_ref())
+            .find(|process| process.is_leader());
         let since = leader.map_or(0, |leader| leader.wall_clock.0 - cron_state.processed_until.0);
         (!has_active_run && since >= HOUR)
             .then(|| format!("job {name}: no run has started since {:?}", cron_state.processed_until))
@@ -151,16 +199,32 @@ impl Swarm<'_> {
         let able = |node: &&Node| {
             node.spec.availability == Availability::Active && fits(node) && !self.is_port_taken(service, node.id)
         };
-        let eligible: Vec<&Node> = self.committed().nodes.values().map(AsRef::as_ref).filter(able).collect();
-        let slots: BTreeSet<_> =
-            running.iter().map(|task| (task.slot, (task.slot == 0).then_some(task.node))).collect();
+        let eligible: Vec<&Node> = self
+            .committed()
+            .nodes
+            .values()
+            .map(AsRef::as_ref)
+            .filter(able)
+            .collect();
+        let slots: BTreeSet<_> = running
+            .iter()
+            .map(|task| (task.slot, (task.slot == 0).then_some(task.node)))
+            .collect();
         if slots.len() != running.len() && !is_paused(service) {
-            return Some(format!("service {name}: {} tasks run in {} slots", running.len(), slots.len()));
+            return Some(format!(
+                "service {name}: {} tasks run in {} slots",
+                running.len(),
+                slots.len()
+            ));
         }
         let paused = |task: &&&Task| {
-            self.node_of(task).is_some_and(|node| node.spec.availability == Availability::Pause && fits(&node))
+            self.node_of(task)
+                .is_some_and(|node| node.spec.availability == Availability::Pause && fits(&node))
         };
-        let kept = running.iter().filter(|task| paused(task) || self.is_stranded(task)).count();
+        let kept = running
+            .iter()
+            .filter(|task| paused(task) || self.is_stranded(task))
+            .count();
         let expected = match &service.spec.mode {
             ServiceMode::Replicated { replicas } => {
                 let replicas = usize::try_from(*replicas).unwrap_or(usize::MAX);
@@ -181,9 +245,15 @@ impl Swarm<'_> {
             let waiting = self.tasks_of(service.id).find(|task| is_live(task) && !runs(task));
             let why = waiting.map(|task| format!("{} {:?} {}", task.id, task.status.state, task.status.error));
             let why = why.unwrap_or_default();
-            let hostname =
-                |task: &Task| self.node_of(task).map_or("no node", |node| &node.description.hostname).to_owned();
-            let up: Vec<String> = running.iter().map(|task| format!("{} on {}", task.slot, hostname(task))).collect();
+            let hostname = |task: &Task| {
+                self.node_of(task)
+                    .map_or("no node", |node| &node.description.hostname)
+                    .to_owned()
+            };
+            let up: Vec<String> = running
+                .iter()
+                .map(|task| format!("{} on {}", task.slot, hostname(task)))
+                .collect();
             let up = up.join(", ");
             return Some(format!(
                 "service {name}: {} slots run of {expected} ({up}), {waits} wait: {why}",
@@ -215,7 +285,10 @@ impl Swarm<'_> {
     /// Counts the slots whose restart attempts are exhausted.
     fn exhausted_slots(&self, service: &Service) -> usize {
         let mut newest: BTreeMap<Slot, &Task> = BTreeMap::new();
-        for task in self.tasks_of(service.id).filter(|task| task.desired != TaskState::Remove) {
+        for task in self
+            .tasks_of(service.id)
+            .filter(|task| task.desired != TaskState::Remove)
+        {
             let last = newest.entry(Slot::of(task)).or_insert(task);
             if (task.meta.created_at, task.id) > (last.meta.created_at, last.id) {
                 *last = task;
@@ -230,7 +303,12 @@ impl Swarm<'_> {
         let reserved = &service.spec.task.resources.generic;
         let count = |resources: &GenericResources, kind: &str| resources.get(kind).map_or(0, GenericAmount::count);
         let has_room = |node: &Node| {
-            let on_it = || self.committed().tasks.values().filter(|task| task.node == Some(node.id));
+            let on_it = || {
+                self.committed()
+                    .tasks
+                    .values()
+                    .filter(|task| task.node == Some(node.id))
+            };
             let own = on_it().filter(|task| task.service == service.id && runs(task)).count();
             let is_free = |(kind, needed): (&String, &u64)| {
                 let holders = on_it().filter(|task| !task.status.state.is_terminal());
@@ -251,13 +329,18 @@ impl Swarm<'_> {
     /// Returns whether the task legitimately keeps running on a drained node: its replacement cannot be scheduled, has
     /// exhausted its attempts, or is queued behind other migrations.
     fn is_stranded(&self, task: &Task) -> bool {
-        let drained = self.node_of(task).is_some_and(|node| node.spec.availability == Availability::Drain);
+        let drained = self
+            .node_of(task)
+            .is_some_and(|node| node.spec.availability == Availability::Drain);
         let waits = |other: &Task| is_live(other) && other.status.state < TaskState::Assigned;
         let failed = |other: &Task| other.spec.restart.max_attempts > 0 && exited_on_its_own(other);
         let follows = |other: &&Task| other.slot == task.slot && other.meta.created_at > task.meta.created_at;
         let mut later = self.tasks_of(task.service).filter(follows);
-        let parallelism =
-            self.committed().services.get(&task.service).map_or(0, |service| service.spec.update.parallelism);
+        let parallelism = self
+            .committed()
+            .services
+            .get(&task.service)
+            .map_or(0, |service| service.spec.update.parallelism);
         let is_queued = || {
             parallelism > 0 && self.tasks_of(task.service).filter(|other| waits(other)).count() as u64 >= parallelism
         };
@@ -311,7 +394,12 @@ fn is_paused(service: &Service) -> bool {
 
 /// Returns how many tasks of a service fit on this many nodes.
 fn capacity(service: &Service, nodes: usize) -> usize {
-    let host_port = service.spec.endpoint.ports.iter().any(|port| port.mode == PublishMode::Host);
+    let host_port = service
+        .spec
+        .endpoint
+        .ports
+        .iter()
+        .any(|port| port.mode == PublishMode::Host);
     let bound = usize::try_from(service.spec.task.placement.max_replicas).unwrap_or(usize::MAX);
     match (host_port, bound) {
         (true, _) => nodes,

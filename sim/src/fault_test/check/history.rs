@@ -62,7 +62,10 @@ impl History {
 
     /// Checks the store that a manager has started with.
     pub(crate) fn restarted(&mut self, host: HostId, tables: &Tables) -> Result<(), Violation> {
-        let mut replica = Replica { index: tables.index(), ..Replica::default() };
+        let mut replica = Replica {
+            index: tables.index(),
+            ..Replica::default()
+        };
         for change in tables.creations() {
             replica.put(change.key(), self.digest_of(&change));
         }
@@ -85,15 +88,23 @@ impl History {
             replica = Replica::default();
         }
         replica.index = set.index;
-        set.changes.iter().for_each(|change| replica.put(change.key(), self.digest_of(change)));
+        set.changes
+            .iter()
+            .for_each(|change| replica.put(change.key(), self.digest_of(change)));
         let outcome = if set.index < before || (set.index == before && !set.resynced) {
             let found = format!("{host:?} applied entry {} after {before}", set.index);
-            Err(Violation { invariant: "entries are applied once, in order", found })
+            Err(Violation {
+                invariant: "entries are applied once, in order",
+                found,
+            })
         } else if (set.resynced && newest > 0) || set.index <= newest {
             self.compare(host, &mut replica)
         } else if before != newest {
             let found = format!("{host:?} applied entry {} after {before}, and not {newest}", set.index);
-            Err(Violation { invariant: "entries are applied once, in order", found })
+            Err(Violation {
+                invariant: "entries are applied once, in order",
+                found,
+            })
         } else {
             self.digests.insert(set.index, replica.digest);
             set.changes
@@ -141,13 +152,20 @@ impl History {
 
     /// Checks that a manager's store equals the others' at the same index.
     fn compare(&self, host: HostId, replica: &mut Replica) -> Result<(), Violation> {
-        let (index, digest) = self.digests.range(..=replica.index).next_back().map_or((0, 0), |(at, it)| (*at, *it));
+        let (index, digest) = self
+            .digests
+            .range(..=replica.index)
+            .next_back()
+            .map_or((0, 0), |(at, it)| (*at, *it));
         let at = std::mem::replace(&mut replica.index, index);
         if replica.digest == digest {
             return Ok(());
         }
         let found = format!("{host:?} has a different state than the others had at entry {at}");
-        Err(Violation { invariant: "same state at the same index", found })
+        Err(Violation {
+            invariant: "same state at the same index",
+            found,
+        })
     }
 
     /// Checks that the latest state still reflects a write that was acknowledged at `index`.
@@ -158,15 +176,23 @@ impl History {
                 .service_named(name)
                 .is_some_and(|service| written_by(&service.spec.labels) >= *operation || is_rolled_back(service)),
             AcknowledgedWrite::ServiceRemoved { name } => self.committed.was_removed(name),
-            AcknowledgedWrite::Node { node, operation } => {
-                self.committed.nodes.get(node).is_some_and(|node| written_by(&node.spec.labels) >= *operation)
-            }
+            AcknowledgedWrite::Node { node, operation } => self
+                .committed
+                .nodes
+                .get(node)
+                .is_some_and(|node| written_by(&node.spec.labels) >= *operation),
         };
         if kept {
             return Ok(());
         }
-        let found = format!("{write:?} was acknowledged at entry {index}, but does not hold at entry {}", self.index());
-        Err(Violation { invariant: "every acknowledged write is committed", found })
+        let found = format!(
+            "{write:?} was acknowledged at entry {index}, but does not hold at entry {}",
+            self.index()
+        );
+        Err(Violation {
+            invariant: "every acknowledged write is committed",
+            found,
+        })
     }
 }
 
@@ -177,7 +203,10 @@ impl Replica {
             Some(digest) => self.objects.insert(key, digest),
             None => self.objects.remove(&key),
         };
-        self.digest = self.digest.wrapping_sub(before.unwrap_or(0)).wrapping_add(digest.unwrap_or(0));
+        self.digest = self
+            .digest
+            .wrapping_sub(before.unwrap_or(0))
+            .wrapping_add(digest.unwrap_or(0));
     }
 }
 

@@ -69,7 +69,9 @@ impl OpHistory {
 
     /// Checks all objects, because an abandoned write may have taken effect since.
     pub(crate) fn check(&self, newest: &CommittedState) -> Result<(), Violation> {
-        self.objects.iter().try_for_each(|(object, operations)| check(*object, operations, newest))
+        self.objects
+            .iter()
+            .try_for_each(|(object, operations)| check(*object, operations, newest))
     }
 }
 
@@ -92,7 +94,11 @@ fn check_object(operations: &[Operation], last: &str) -> Result<(), String> {
     for operation in operations {
         match &operation.op {
             Op::Read { tag, version } => {
-                let position = if tag.is_empty() { Some(0) } else { positions.get(tag.as_str()).copied() };
+                let position = if tag.is_empty() {
+                    Some(0)
+                } else {
+                    positions.get(tag.as_str()).copied()
+                };
                 let position = position.ok_or_else(|| format!("{operation:?} read a value that was never written"))?;
                 reads.entry(position).or_default().push((operation, *version));
             }
@@ -142,7 +148,9 @@ fn chain<'a>(operations: &'a [Operation], last: &'a str) -> Result<Vec<(&'a str,
 fn fit(operation: &Operation, after: Timestamp) -> Result<Timestamp, String> {
     let point = after.max(operation.started);
     if operation.ended.is_some_and(|ended| ended < point) {
-        return Err(format!("{operation:?} ended before {after:?}, when an earlier operation in the order started"));
+        return Err(format!(
+            "{operation:?} ended before {after:?}, when an earlier operation in the order started"
+        ));
     }
     Ok(point)
 }
@@ -152,13 +160,27 @@ mod tests {
     use super::*;
 
     fn write(tag: &str, replaces: &str, started: i64, ended: Option<i64>) -> Operation {
-        let op = Op::Write { tag: tag.to_owned(), replaces: replaces.to_owned() };
-        Operation { started: Timestamp(started), ended: ended.map(Timestamp), op }
+        let op = Op::Write {
+            tag: tag.to_owned(),
+            replaces: replaces.to_owned(),
+        };
+        Operation {
+            started: Timestamp(started),
+            ended: ended.map(Timestamp),
+            op,
+        }
     }
 
     fn read(tag: &str, version: u64, started: i64, ended: i64) -> Operation {
-        let op = Op::Read { tag: tag.to_owned(), version: Version(version) };
-        Operation { started: Timestamp(started), ended: Some(Timestamp(ended)), op }
+        let op = Op::Read {
+            tag: tag.to_owned(),
+            version: Version(version),
+        };
+        Operation {
+            started: Timestamp(started),
+            ended: Some(Timestamp(ended)),
+            op,
+        }
     }
 
     #[test]
@@ -187,8 +209,14 @@ mod tests {
             check_object(&operations, "b").unwrap_err()
         };
         assert!(wrong(read("a", 1, 5, 6)).contains("ended before"), "a stale read");
-        assert!(wrong(write("c", "a", 3, Some(6))).contains("is lost"), "two writes replace the same value");
-        assert!(wrong(read("x", 1, 5, 6)).contains("never written"), "a read of a value that was never written");
+        assert!(
+            wrong(write("c", "a", 3, Some(6))).contains("is lost"),
+            "two writes replace the same value"
+        );
+        assert!(
+            wrong(read("x", 1, 5, 6)).contains("never written"),
+            "a read of a value that was never written"
+        );
         let rejected = check_object(&written, "x").unwrap_err();
         assert!(rejected.contains("was rejected"), "a rejected write took effect");
         let history = [read("a", 9, 2, 3), read("b", 9, 4, 5)];

@@ -46,11 +46,17 @@ impl RequestLog {
                 if is <= requested && (is >= was || is_rolled_back(after)) {
                     return Ok(());
                 }
-                format!("service {} went from operation {was} to {is} of {requested}", after.spec.name)
+                format!(
+                    "service {} went from operation {was} to {is} of {requested}",
+                    after.spec.name
+                )
             }
             _ => return Ok(()),
         };
-        Err(Violation { invariant: "no committed change is lost", found })
+        Err(Violation {
+            invariant: "no committed change is lost",
+            found,
+        })
     }
 
     /// Checks a change of a node's labels.
@@ -60,7 +66,10 @@ impl RequestLog {
             return Ok(());
         }
         let found = format!("node {node} went from operation {was} to {is} of {requested}");
-        Err(Violation { invariant: "no committed change is lost", found })
+        Err(Violation {
+            invariant: "no committed change is lost",
+            found,
+        })
     }
 }
 

@@ -9,11 +9,20 @@ use super::Violation;
 pub(crate) fn check_held(core: &WorkerCore) -> Result<(), Violation> {
     // A value from a secret driver may be held only by the worker of the task that it is for.
     let refers = |task: &Task, held_id: SecretOrConfigId| {
-        let mut references = task.spec.container.secrets_and_configs.iter().map(|reference| reference.id);
+        let mut references = task
+            .spec
+            .container
+            .secrets_and_configs
+            .iter()
+            .map(|reference| reference.id);
         references.any(|id| id == held_id || id.for_task(task.id) == held_id)
     };
-    let is_needed =
-        |id: &SecretOrConfigId| core.assignments().tasks.values().any(|assigned| refers(&assigned.task, *id));
+    let is_needed = |id: &SecretOrConfigId| {
+        core.assignments()
+            .tasks
+            .values()
+            .any(|assigned| refers(&assigned.task, *id))
+    };
     match core.secret_config_ids().find(|id| !is_needed(id)) {
         Some(id) => Err(Violation {
             invariant: "secrets are never with a worker that has no task for them",
@@ -25,14 +34,21 @@ pub(crate) fn check_held(core: &WorkerCore) -> Result<(), Violation> {
 
 /// Checks that a container is created with all the files that its task refers to.
 pub(crate) fn check_action(action: &Action) -> Result<(), Violation> {
-    let Action::CreateContainer { task, files, .. } = action else { return Ok(()) };
+    let Action::CreateContainer { task, files, .. } = action else {
+        return Ok(());
+    };
     let references = &task.spec.container.secrets_and_configs;
-    let wanted =
-        references.iter().filter(|reference| matches!(reference.target, SecretOrConfigTarget::File(_))).count();
+    let wanted = references
+        .iter()
+        .filter(|reference| matches!(reference.target, SecretOrConfigTarget::File(_)))
+        .count();
     let is_empty = files.iter().any(|file| file.data.is_empty());
     if files.len() == wanted && !is_empty {
         return Ok(());
     }
     let found = format!("{} of {wanted} files for {}", files.len(), task.id);
-    Err(Violation { invariant: "a container has the secrets of its task", found })
+    Err(Violation {
+        invariant: "a container has the secrets of its task",
+        found,
+    })
 }

@@ -19,7 +19,10 @@ pub(super) fn check(committed: &CommittedState, before: &Service, after: &Servic
         .or_else(|| check_update_completion(committed, before, after))
         .or_else(|| check_runs(committed, before, after));
     let Some((invariant, found)) = found else { return Ok(()) };
-    Err(Violation { invariant, found: format!("service {}: {found}", after.spec.name) })
+    Err(Violation {
+        invariant,
+        found: format!("service {}: {found}", after.spec.name),
+    })
 }
 
 /// A violated invariant and what was found instead, if any.
@@ -28,7 +31,11 @@ type Fault = Option<(&'static str, String)>;
 /// Checks that a service's virtual IP on a network does not change while it is attached.
 fn check_stable_addresses(before: &Service, after: &Service) -> Fault {
     let changed = before.endpoint.virtual_ips.iter().find_map(|held| {
-        let now = after.endpoint.virtual_ips.iter().find(|now| now.network == held.network);
+        let now = after
+            .endpoint
+            .virtual_ips
+            .iter()
+            .find(|now| now.network == held.network);
         now.filter(|now| now.address != held.address).map(|now| (held, now))
     });
     changed.map(|(was, is)| ("a service keeps its address", format!("{was:?} became {is:?}")))
@@ -36,7 +43,10 @@ fn check_stable_addresses(before: &Service, after: &Service) -> Fault {
 
 /// Checks that an update completes only after the monitor period, and with no more failures than its ratio allows.
 fn check_update_completion(committed: &CommittedState, before: &Service, after: &Service) -> Fault {
-    let status = after.update_status.as_ref().filter(|status| before.update_status.as_ref() != Some(status))?;
+    let status = after
+        .update_status
+        .as_ref()
+        .filter(|status| before.update_status.as_ref() != Some(status))?;
     let config = match status.state {
         UpdateState::Completed => &after.spec.update,
         UpdateState::RollbackCompleted => &after.spec.rollback,
@@ -57,8 +67,14 @@ fn check_update_completion(committed: &CommittedState, before: &Service, after: 
     let end = status.completed_at?;
     // Only the first task in each slot counts. Later ones are restarts.
     let mut firsts: BTreeMap<Slot, Timestamp> = BTreeMap::new();
-    for (slot, at) in created.clone().filter_map(|task| Some((Slot::of(task), first_ran_at(task)?))) {
-        firsts.entry(slot).and_modify(|first| *first = at.min(*first)).or_insert(at);
+    for (slot, at) in created
+        .clone()
+        .filter_map(|task| Some((Slot::of(task), first_ran_at(task)?)))
+    {
+        firsts
+            .entry(slot)
+            .and_modify(|first| *first = at.min(*first))
+            .or_insert(at);
     }
     // The real first task may have been deleted after the decision.
     firsts.retain(|slot, _| !committed.task_invariants.trimmed.contains(&(after.id, *slot)));
@@ -69,17 +85,27 @@ fn check_update_completion(committed: &CommittedState, before: &Service, after: 
         return Some(("an update completes only after its monitor period", found));
     }
     let is_failure = |task: &&Arc<Task>| {
-        let is_early = task.status.ran_from.is_none_or(|from| task.status.timestamp.since(from) < config.monitor);
+        let is_early = task
+            .status
+            .ran_from
+            .is_none_or(|from| task.status.timestamp.since(from) < config.monitor);
         exited_on_its_own(task) && is_early
     };
     let may_fail = config.failure_action == FailureAction::Continue
         // There is no spec to roll back to.
         || (config.failure_action == FailureAction::Rollback && after.previous_spec.is_none());
-    let slots: BTreeSet<Slot> =
-        committed.tasks.values().filter(|task| task.service == after.id).map(|task| Slot::of(task)).collect();
+    let slots: BTreeSet<Slot> = committed
+        .tasks
+        .values()
+        .filter(|task| task.service == after.id)
+        .map(|task| Slot::of(task))
+        .collect();
     let tolerated = (f64::from(config.max_failure_ratio) * slots.len() as f64) as usize;
-    let failed: BTreeMap<_, _> =
-        created.filter(|_| !may_fail).filter(is_failure).map(|task| (Slot::of(task), task)).collect();
+    let failed: BTreeMap<_, _> = created
+        .filter(|_| !may_fail)
+        .filter(is_failure)
+        .map(|task| (Slot::of(task), task))
+        .collect();
     let failed = failed.into_values().nth(tolerated)?;
     Some((
         "an update with too many failures does not complete",
@@ -91,8 +117,11 @@ fn check_update_completion(committed: &CommittedState, before: &Service, after: 
 fn check_runs(committed: &CommittedState, before: &Service, after: &Service) -> Fault {
     let (was, is) = (before.cron_state.as_ref()?, after.cron_state.as_ref()?);
     let is_over = |run: &&JobRun| run.end.is_some_and(|end| end.outcome == RunOutcome::Complete);
-    let just_ended =
-        |run: &&JobRun| was.runs.iter().any(|known| known.iteration == run.iteration && known.end.is_none());
+    let just_ended = |run: &&JobRun| {
+        was.runs
+            .iter()
+            .any(|known| known.iteration == run.iteration && known.end.is_none())
+    };
     if let ServiceMode::ReplicatedJob { total_completions, .. } = after.spec.mode {
         for run in is.runs.iter().filter(is_over).filter(just_ended) {
             let is_done = |task: &&Arc<Task>| {
@@ -102,11 +131,18 @@ fn check_runs(committed: &CommittedState, before: &Service, after: &Service) -> 
             };
             let done = committed.tasks.values().filter(is_done).count() as u64;
             if done < total_completions {
-                return Some(("a run ends with all its completions", format!("{done} of {total_completions}")));
+                return Some((
+                    "a run ends with all its completions",
+                    format!("{done} of {total_completions}"),
+                ));
             }
         }
     }
-    let allows = after.spec.labels.get(SCHEDULE_CONCURRENCY).is_some_and(|value| value == "allow");
+    let allows = after
+        .spec
+        .labels
+        .get(SCHEDULE_CONCURRENCY)
+        .is_some_and(|value| value == "allow");
     let running = is.runs.iter().filter(|run| run.end.is_none()).count();
     (running > 1 && !allows).then(|| ("runs do not overlap", format!("{running} are running")))
 }

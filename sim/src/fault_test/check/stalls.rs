@@ -28,7 +28,10 @@ impl Stalls {
             self.0.insert(task.id, since);
             if now.since(since) > STALL_TIMEOUT {
                 let found = format!("task {} of {} {reason} since {since:?}", task.id, task.service_name);
-                return Err(Violation { invariant: "no task is stalled", found });
+                return Err(Violation {
+                    invariant: "no task is stalled",
+                    found,
+                });
             }
         }
         Ok(())
@@ -43,8 +46,13 @@ fn stall(committed: &CommittedState, task: &Task) -> Option<&'static str> {
     if task.status.state != TaskState::Pending || task.desired > TaskState::Complete {
         return None;
     }
-    let mut nodes = committed.nodes.values().filter(|node| task.node.is_none_or(|id| id == node.id));
-    nodes.any(|node| node_fits(committed, node, task)).then_some("is pending although a node fits")
+    let mut nodes = committed
+        .nodes
+        .values()
+        .filter(|node| task.node.is_none_or(|id| id == node.id));
+    nodes
+        .any(|node| node_fits(committed, node, task))
+        .then_some("is pending although a node fits")
 }
 
 fn node_fits(committed: &CommittedState, node: &Node, task: &Task) -> bool {
@@ -54,12 +62,23 @@ fn node_fits(committed: &CommittedState, node: &Node, task: &Task) -> bool {
     {
         return false;
     }
-    let on_it = || committed.tasks.values().filter(|other| other.node == Some(node.id) && occupies(other));
+    let on_it = || {
+        committed
+            .tasks
+            .values()
+            .filter(|other| other.node == Some(node.id) && occupies(other))
+    };
     let has_port = |other: &Task| {
         let mut held = other.host_ports.iter().map(|port| (port.protocol, port.published_port));
-        held.any(|held| task.host_ports.iter().any(|port| held == (port.protocol, port.published_port)))
+        held.any(|held| {
+            task.host_ports
+                .iter()
+                .any(|port| held == (port.protocol, port.published_port))
+        })
     };
-    let own = on_it().filter(|other| other.service == task.service && is_active(other)).count() as u64;
+    let own = on_it()
+        .filter(|other| other.service == task.service && is_active(other))
+        .count() as u64;
     let count = |resources: &GenericResources, kind: &str| resources.get(kind).map_or(0, GenericAmount::count);
     let has_generic = |(kind, needed): (&String, &u64)| {
         on_it().map(|other| count(&other.generic, kind)).sum::<u64>() + needed <= count(&node.description.generic, kind)

@@ -63,17 +63,26 @@ impl TaskInvariants {
             slot.remove(&(task.meta.created_at, task.id));
             self.trimmed.insert((task.service, Slot::of(task)));
         }
-        self.were_unschedulable.extend(before.filter(|task| is_unschedulable(task)).map(|task| task.id));
+        self.were_unschedulable
+            .extend(before.filter(|task| is_unschedulable(task)).map(|task| task.id));
         let Some(after) = after else { return };
         let is_started = |task: &Task| (TaskState::Running..=TaskState::Complete).contains(&task.desired);
         let is_placed = |task: &Task| task.status.state >= TaskState::Assigned;
         let steps = [
             (before.is_none(), Transition::Created),
             (is_started(after) && !before.is_some_and(is_started), Transition::Starts),
-            (after.desired == TaskState::Shutdown && before.is_some_and(is_started), Transition::Stops),
+            (
+                after.desired == TaskState::Shutdown && before.is_some_and(is_started),
+                Transition::Stops,
+            ),
             (occupies(after) && !before.is_some_and(is_placed), Transition::Placed),
         ];
-        self.steps.extend(steps.into_iter().filter(|(applies, _)| *applies).map(|(_, step)| (after.id, step)));
+        self.steps.extend(
+            steps
+                .into_iter()
+                .filter(|(applies, _)| *applies)
+                .map(|(_, step)| (after.id, step)),
+        );
         if matches!(after.status.state, TaskState::Failed | TaskState::Rejected) {
             self.failed.extend(after.node.map(|node| (after.service, node)));
         }
@@ -86,7 +95,13 @@ impl TaskInvariants {
             let (Some(task), Some(service)) = (committed.tasks.get(id), committed.service_of(*id)) else {
                 return Ok(());
             };
-            let view = TransitionCheck { invariants: self, committed, service, task, steps: &steps };
+            let view = TransitionCheck {
+                invariants: self,
+                committed,
+                service,
+                task,
+                steps: &steps,
+            };
             let found = match step {
                 Transition::Created => view.check_creation(),
                 Transition::Starts => view.check_start(),
@@ -94,7 +109,10 @@ impl TaskInvariants {
                 Transition::Placed => view.check_placement(),
             };
             let Some((invariant, found)) = found else { return Ok(()) };
-            Err(Violation { invariant, found: format!("task {id} of {}: {found}", task.service_name) })
+            Err(Violation {
+                invariant,
+                found: format!("task {id} of {}: {found}", task.service_name),
+            })
         });
         self.nodes.clear();
         self.trimmed.clear();
@@ -119,14 +137,26 @@ impl<'a> TransitionCheck<'a> {
     /// Returns the tasks of a slot, oldest first. For a job, only those of the same run.
     fn slot(&self, slot: Slot) -> impl DoubleEndedIterator<Item = &'a Arc<Task>> {
         let (committed, run) = (self.committed, self.task.job_iteration);
-        let entries = self.invariants.slots.get(&(self.service.id, slot)).into_iter().flatten();
-        entries.filter_map(|(_, id)| committed.tasks.get(id)).filter(move |task| task.job_iteration == run)
+        let entries = self
+            .invariants
+            .slots
+            .get(&(self.service.id, slot))
+            .into_iter()
+            .flatten();
+        entries
+            .filter_map(|(_, id)| committed.tasks.get(id))
+            .filter(move |task| task.job_iteration == run)
     }
 
     /// Returns the tasks of each slot of the service.
     fn slots(&self) -> impl Iterator<Item = Vec<&'a Arc<Task>>> {
         let from = (self.service.id, FIRST);
-        let keys = self.invariants.slots.range(from..).map(|(key, _)| *key).take_while(|key| key.0 == self.service.id);
+        let keys = self
+            .invariants
+            .slots
+            .range(from..)
+            .map(|(key, _)| *key)
+            .take_while(|key| key.0 == self.service.id);
         keys.map(|(_, slot)| self.slot(slot).collect())
     }
 
@@ -166,7 +196,9 @@ impl<'a> TransitionCheck<'a> {
     /// Returns whether a slot of the service may briefly have two tasks.
     fn may_overlap(&self) -> bool {
         let spec = &self.service.spec;
-        [&spec.update, &spec.rollback].iter().any(|it| it.order == UpdateOrder::StartFirst)
+        [&spec.update, &spec.rollback]
+            .iter()
+            .any(|it| it.order == UpdateOrder::StartFirst)
             || self.service.spec.labels.contains_key(REBALANCE)
             || self.earlier().any(|task| self.committed.may_overlap(task))
     }
@@ -185,10 +217,20 @@ impl<'a> TransitionCheck<'a> {
                 && self.committed.node_state(other) != Some(NodeState::Disconnected)
         };
         let is_awaited = |other: &&Arc<Task>| {
-            let grace = other.spec.container.stop_grace_period.unwrap_or_default().max(STOP_GRACE);
+            let grace = other
+                .spec
+                .container
+                .stop_grace_period
+                .unwrap_or_default()
+                .max(STOP_GRACE);
             now < self.task.meta.created_at + grace + STOP_WAIT_MARGIN
         };
-        if let Some(other) = self.earlier().filter(stops).find(is_awaited).filter(|_| !self.may_overlap()) {
+        if let Some(other) = self
+            .earlier()
+            .filter(stops)
+            .find(is_awaited)
+            .filter(|_| !self.may_overlap())
+        {
             return Some((
                 "a task starts only after its predecessors have stopped",
                 format!("{} is still stopping", other.id),
@@ -199,12 +241,17 @@ impl<'a> TransitionCheck<'a> {
         let is_updated = last.spec != self.task.spec
             || self.may_refill_exhausted_slots()
             || (last.spec_version != self.task.spec_version && update_of(self.service).is_some());
-        let delay = last.spec.restart.delay.filter(|_| exited_on_its_own(last) && !is_updated)?;
+        let delay = last
+            .spec
+            .restart
+            .delay
+            .filter(|_| exited_on_its_own(last) && !is_updated)?;
         // If the previous task exited long ago, the delay has already passed.
         let is_early = now < self.task.meta.created_at + delay && now < last.status.timestamp + delay;
         // The replacement of a task that has just lost its node skips the delay, whatever was tried in between.
-        let is_displaced =
-            self.earlier().any(|task| self.has_transition(task, Transition::Stops) && !self.has_stable_node(task));
+        let is_displaced = self
+            .earlier()
+            .any(|task| self.has_transition(task, Transition::Stops) && !self.has_stable_node(task));
         (is_early && !is_displaced && self.has_stable_node(last)).then(|| {
             let passed = now.since(self.task.meta.created_at);
             (
@@ -231,7 +278,10 @@ impl<'a> TransitionCheck<'a> {
                 && self.has_stable_node(task)
         };
         let duplicate = self.earlier().find(is_starting)?;
-        Some(("a slot's next task is created only once", format!("{} is already starting", duplicate.id)))
+        Some((
+            "a slot's next task is created only once",
+            format!("{} is already starting", duplicate.id),
+        ))
     }
 
     /// Returns whether a rollback may refill the exhausted slots of a global service.
@@ -243,8 +293,13 @@ impl<'a> TransitionCheck<'a> {
 
     fn check_restart_attempts(&self) -> Fault {
         let max_attempts = self.task.spec.restart.max_attempts;
-        let before: Vec<_> = self.earlier().filter(|task| task.desired != TaskState::Remove).collect();
-        let last = before.first().filter(|last| exited_on_its_own(last) && last.spec == self.task.spec)?;
+        let before: Vec<_> = self
+            .earlier()
+            .filter(|task| task.desired != TaskState::Remove)
+            .collect();
+        let last = before
+            .first()
+            .filter(|last| exited_on_its_own(last) && last.spec == self.task.spec)?;
         // The first task is not a restart.
         let attempts = before.iter().filter(|task| task.spec == last.spec).count() as u64;
         let found = || format!("after {attempts} earlier tasks, with {max_attempts} restarts allowed");
@@ -256,14 +311,23 @@ impl<'a> TransitionCheck<'a> {
     }
 
     fn check_job_concurrency(&self) -> Fault {
-        let ServiceMode::ReplicatedJob { max_concurrent, .. } = self.service.spec.mode else { return None };
+        let ServiceMode::ReplicatedJob { max_concurrent, .. } = self.service.spec.mode else {
+            return None;
+        };
         let is_open = |tasks: &Vec<&Arc<Task>>| {
             let is_done = tasks.iter().any(|task| task.status.state == TaskState::Complete);
-            !is_done && tasks.iter().any(|it| it.desired <= TaskState::Complete && !it.status.state.is_terminal())
+            !is_done
+                && tasks
+                    .iter()
+                    .any(|it| it.desired <= TaskState::Complete && !it.status.state.is_terminal())
         };
         let open = self.slots().filter(is_open).count() as u64;
-        (open > max_concurrent)
-            .then(|| ("a job stays within its concurrency limit", format!("{open} of {max_concurrent}")))
+        (open > max_concurrent).then(|| {
+            (
+                "a job stays within its concurrency limit",
+                format!("{open} of {max_concurrent}"),
+            )
+        })
     }
 
     fn check_parallelism(&self) -> Fault {
@@ -276,7 +340,9 @@ impl<'a> TransitionCheck<'a> {
             live.len() > 1
                 && same
                 && !is_lost
-                && live.last().is_some_and(|newest| newest.status.state < TaskState::Running)
+                && live
+                    .last()
+                    .is_some_and(|newest| newest.status.state < TaskState::Running)
         };
         let own = self.slot(Slot::of(self.task)).collect();
         // An update of ports or networks leaves the task spec unchanged.
@@ -289,8 +355,10 @@ impl<'a> TransitionCheck<'a> {
         let (config, started) = update_of(self.service)?;
         // The replacement of a new task that exited or lost its node is a restart, even though the old task keeps
         // running until one of them runs.
-        let is_restart =
-            self.earlier().next().is_some_and(|last| exited_on_its_own(last) || !self.has_stable_node(last));
+        let is_restart = self
+            .earlier()
+            .next()
+            .is_some_and(|last| exited_on_its_own(last) || !self.has_stable_node(last));
         let is_change = !is_restart && self.earlier().any(|it| self.is_replaced_by_update(it, self.task));
         if !is_change || self.is_trimmed(self.task) || config.parallelism == 0 || spec.mode.is_job() {
             return None;
@@ -301,8 +369,17 @@ impl<'a> TransitionCheck<'a> {
             .flatten()
             .map(describe)
             .collect();
-        let slots = self.slots().filter(|tasks| self.is_in_progress(tasks, started, config.delay)).count() as u64;
-        let found = || format!("{slots} of {} since {started:?}: {}", config.parallelism, in_progress.join(", "));
+        let slots = self
+            .slots()
+            .filter(|tasks| self.is_in_progress(tasks, started, config.delay))
+            .count() as u64;
+        let found = || {
+            format!(
+                "{slots} of {} since {started:?}: {}",
+                config.parallelism,
+                in_progress.join(", ")
+            )
+        };
         let allowed = config.parallelism + self.surplus(config, started);
         (slots > allowed).then(|| ("an update stays within its parallelism", found()))
     }
@@ -333,9 +410,16 @@ impl<'a> TransitionCheck<'a> {
             let is_new =
                 |task: &Task| task.meta.created_at >= started && task.spec_version == self.service.spec_version;
             let is_scaled_away = tasks.iter().all(|task| task.desired == TaskState::Remove);
-            !is_scaled_away && tasks.iter().rfind(|task| !is_new(task)).is_some_and(|task| task.node.is_none())
+            !is_scaled_away
+                && tasks
+                    .iter()
+                    .rfind(|task| !is_new(task))
+                    .is_some_and(|task| task.node.is_none())
         };
-        self.slots().filter(is_blocked).count().min(self.slots().filter(had_no_node).count()) as u64
+        self.slots()
+            .filter(is_blocked)
+            .count()
+            .min(self.slots().filter(had_no_node).count()) as u64
     }
 
     /// Returns whether an update replaced the task. Replacing one that exited, was evicted or lost its node is a
@@ -347,9 +431,12 @@ impl<'a> TransitionCheck<'a> {
     }
 
     fn is_in_progress(&self, tasks: &[&Arc<Task>], started: Timestamp, delay: std::time::Duration) -> bool {
-        let created =
-            tasks.iter().filter(|it| it.meta.created_at >= started && it.spec_version == self.service.spec_version);
-        let Some(newest) = tasks.last().filter(|_| created.clone().next().is_some()) else { return false };
+        let created = tasks
+            .iter()
+            .filter(|it| it.meta.created_at >= started && it.spec_version == self.service.spec_version);
+        let Some(newest) = tasks.last().filter(|_| created.clone().next().is_some()) else {
+            return false;
+        };
         if self.is_trimmed(newest) {
             return false;
         }
@@ -360,7 +447,9 @@ impl<'a> TransitionCheck<'a> {
         }
         // A rollback may find that a task with the previous spec is still running.
         let is_right = |task: &Arc<Task>| is_live(task) && *task.spec == self.service.spec.task;
-        let is_served = tasks.iter().any(|task| is_right(task) && task.status.state == TaskState::Running);
+        let is_served = tasks
+            .iter()
+            .any(|task| is_right(task) && task.status.state == TaskState::Running);
         match created.filter_map(|task| first_ran_at(task)).min() {
             Some(at) => self.task.meta.created_at < at + delay,
             None if is_served => false,
@@ -384,7 +473,10 @@ impl<'a> TransitionCheck<'a> {
         if !is_replaced || !is_ordered || self.service.spec.is_at_most_one() || self.service.spec.mode.is_job() {
             return None;
         }
-        let live: Vec<_> = self.slot(Slot::of(self.task)).filter(|task| task.desired <= TaskState::Complete).collect();
+        let live: Vec<_> = self
+            .slot(Slot::of(self.task))
+            .filter(|task| task.desired <= TaskState::Complete)
+            .collect();
         let is_served = live.iter().any(|task| task.status.state == TaskState::Running);
         let found = || format!("{} others, and none runs", live.len());
         (!live.is_empty() && !is_served).then(|| ("an old task stops only once a new one runs", found()))
@@ -397,7 +489,10 @@ impl<'a> TransitionCheck<'a> {
         let constraints = &self.task.spec.placement.constraints;
         let is_away = matches!(node.status.state, NodeState::Down | NodeState::Disconnected);
         if is_away || node.spec.availability != Availability::Active || !satisfies_all(constraints, node) {
-            return Some(("a task is placed on an eligible node", node.description.hostname.clone()));
+            return Some((
+                "a task is placed on an eligible node",
+                node.description.hostname.clone(),
+            ));
         }
         let max_replicas = self.task.spec.placement.max_replicas;
         let is_there = |task: &&Arc<Task>| is_active(task) && task.node == Some(id);
@@ -417,7 +512,9 @@ impl<'a> TransitionCheck<'a> {
         }
         let mut copies: BTreeMap<NodeId, u64> = BTreeMap::new();
         let active = self.slots().flatten().filter(|task| is_active(task));
-        active.filter_map(|task| task.node).for_each(|node| *copies.entry(node).or_default() += 1);
+        active
+            .filter_map(|task| task.node)
+            .for_each(|node| *copies.entry(node).or_default() += 1);
         let count = |id: &NodeId| copies.get(id).copied().unwrap_or(0);
         let now = self.task.meta.updated_at;
         let emptier = self.committed.nodes.values().find(|other| {
@@ -428,15 +525,22 @@ impl<'a> TransitionCheck<'a> {
                 && !self.invariants.failed.contains(&(self.service.id, other.id))
                 && count(&other.id) + 1 < count(&id)
         })?;
-        let found =
-            format!("{} on its node, but {} on {}", count(&id), count(&emptier.id), emptier.description.hostname);
+        let found = format!(
+            "{} on its node, but {} on {}",
+            count(&id),
+            count(&emptier.id),
+            emptier.description.hostname
+        );
         Some(("tasks of a service are spread", found))
     }
 }
 
 /// Returns whether a task completed, failed or was rejected, rather than being shut down.
 pub(super) fn exited_on_its_own(task: &Task) -> bool {
-    matches!(task.status.state, TaskState::Complete | TaskState::Failed | TaskState::Rejected)
+    matches!(
+        task.status.state,
+        TaskState::Complete | TaskState::Failed | TaskState::Rejected
+    )
 }
 
 /// Whether the scheduler has tried to place the task and found no node.
@@ -454,7 +558,9 @@ fn describe(task: &Arc<Task>) -> String {
 
 /// Returns when a task first ran or exited on its own, or `None` if it has done neither.
 pub(super) fn first_ran_at(task: &Task) -> Option<Timestamp> {
-    task.status.running_since().or_else(|| exited_on_its_own(task).then_some(task.status.timestamp))
+    task.status
+        .running_since()
+        .or_else(|| exited_on_its_own(task).then_some(task.status.timestamp))
 }
 
 /// Returns the configuration and start time of the service's update or rollback in progress, if any.

@@ -16,7 +16,10 @@ impl Terms {
     /// Checks a message that a manager sends.
     pub(crate) fn sent(&mut self, raft_id: u64, message: &[u8]) -> Result<(), Violation> {
         let Some(header) = MessageHeader::read(message) else {
-            return Err(Violation { invariant: "Raft messages are decodable", found: format!("{message:?}") });
+            return Err(Violation {
+                invariant: "Raft messages are decodable",
+                found: format!("{message:?}"),
+            });
         };
         if !header.is_leader_only() {
             return Ok(());
@@ -26,7 +29,10 @@ impl Terms {
             return Ok(());
         }
         let found = format!("term {}: {leader:x} and {raft_id:x}", header.term);
-        Err(Violation { invariant: "one leader per term", found })
+        Err(Violation {
+            invariant: "one leader per term",
+            found,
+        })
     }
 }
 

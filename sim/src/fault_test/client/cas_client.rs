@@ -58,7 +58,15 @@ struct InFlight {
 impl CasClient {
     /// Creates a client. `number` makes its tags unique.
     pub(crate) fn new(number: usize, rng: SimRng) -> Self {
-        Self { number, rng, attempt: 0, stopped: false, tags_written: 0, last_read: BTreeMap::new(), in_flight: None }
+        Self {
+            number,
+            rng,
+            attempt: 0,
+            stopped: false,
+            tags_written: 0,
+            last_read: BTreeMap::new(),
+            in_flight: None,
+        }
     }
 
     /// Returns whether it has no request in flight and will send none.
@@ -69,9 +77,17 @@ impl CasClient {
     /// Picks the next request: a read of one of the objects, or a write based on the last read.
     pub(crate) fn next_request(&mut self, objects: &[SharedObject], now: Timestamp) -> Option<ControlRequest> {
         let object = *self.rng.one_of(objects).filter(|_| !self.stopped)?;
-        let prepared = if self.rng.chance(600) { self.prepare_write(object) } else { None };
+        let prepared = if self.rng.chance(600) {
+            self.prepare_write(object)
+        } else {
+            None
+        };
         let (write, request) = prepared.map_or_else(|| (None, read(object)), |(write, request)| (Some(write), request));
-        self.in_flight = Some(InFlight { object, started: now, write });
+        self.in_flight = Some(InFlight {
+            object,
+            started: now,
+            write,
+        });
         Some(request)
     }
 
@@ -93,16 +109,30 @@ impl CasClient {
     pub(crate) fn pending_write(&self) -> Option<(SharedObject, Operation)> {
         let InFlight { object, started, write } = self.in_flight.as_ref()?;
         let (tag, replaces) = write.clone()?;
-        Some((*object, Operation { started: *started, ended: None, op: Op::Write { tag, replaces } }))
+        Some((
+            *object,
+            Operation {
+                started: *started,
+                ended: None,
+                op: Op::Write { tag, replaces },
+            },
+        ))
     }
 
     /// Handles a response and returns the operation's result. `None` means that the result is unknown.
     pub(crate) fn on_response(&mut self, outcome: Outcome, now: Timestamp) -> Option<(SharedObject, OpResult)> {
         let InFlight { object, started, write } = self.in_flight.take()?;
-        let operation = |op| Operation { started, ended: Some(now), op };
+        let operation = |op| Operation {
+            started,
+            ended: Some(now),
+            op,
+        };
         let Some((tag, replaces)) = write else {
             let seen = ReadResult::from_response(outcome)?;
-            let op = Op::Read { tag: seen.tag(), version: seen.version() };
+            let op = Op::Read {
+                tag: seen.tag(),
+                version: seen.version(),
+            };
             self.last_read.insert(object, seen);
             return Some((object, OpResult::Done(operation(op))));
         };
@@ -124,13 +154,17 @@ impl ReadResult {
     /// Extracts the object from a response. Returns `None` if the read failed.
     fn from_response(outcome: Outcome) -> Option<Self> {
         match outcome {
-            Ok(Reply::Plane { answer: Answer::Control(ControlReply::Service(view)), .. }) => {
+            Ok(Reply::Plane {
+                answer: Answer::Control(ControlReply::Service(view)),
+                ..
+            }) => {
                 let service = view.service;
                 Some(Self::Service(service.id, service.meta.version, Box::new(service.spec)))
             }
-            Ok(Reply::Plane { answer: Answer::Control(ControlReply::Node(view)), .. }) => {
-                Some(Self::Node(view.node.id, view.node.meta.version, view.node.spec))
-            }
+            Ok(Reply::Plane {
+                answer: Answer::Control(ControlReply::Node(view)),
+                ..
+            }) => Some(Self::Node(view.node.id, view.node.meta.version, view.node.spec)),
             Err(error) if error.kind == ControlErrorKind::NotFound => Some(Self::Nothing),
             _ => None,
         }
@@ -157,7 +191,11 @@ impl ReadResult {
         match (self, object) {
             (Self::Nothing, SharedObject::Service(name)) => {
                 let mode = ServiceMode::Replicated { replicas: 1 };
-                let mut spec = Box::new(ServiceSpec { name: name.to_owned(), mode, ..ServiceSpec::default() });
+                let mut spec = Box::new(ServiceSpec {
+                    name: name.to_owned(),
+                    mode,
+                    ..ServiceSpec::default()
+                });
                 workload::set_image(&mut spec.task, 0);
                 label(&mut spec.labels);
                 Some(ControlRequest::CreateService { spec })
@@ -165,7 +203,12 @@ impl ReadResult {
             (Self::Nothing, SharedObject::Node(_)) => None,
             (Self::Service(service, version, mut spec), _) => {
                 label(&mut spec.labels);
-                Some(ControlRequest::UpdateService { service, version, spec, rollback: Rollback::No })
+                Some(ControlRequest::UpdateService {
+                    service,
+                    version,
+                    spec,
+                    rollback: Rollback::No,
+                })
             }
             (Self::Node(node, version, mut spec), _) => {
                 label(&mut spec.labels);
@@ -177,8 +220,12 @@ impl ReadResult {
 
 fn read(object: SharedObject) -> ControlRequest {
     match object {
-        SharedObject::Service(name) => ControlRequest::GetService { reference: name.to_owned() },
-        SharedObject::Node(node) => ControlRequest::GetNode { reference: node.to_string() },
+        SharedObject::Service(name) => ControlRequest::GetService {
+            reference: name.to_owned(),
+        },
+        SharedObject::Node(node) => ControlRequest::GetNode {
+            reference: node.to_string(),
+        },
     }
 }
 

@@ -72,12 +72,30 @@ pub(crate) struct Work {
 /// The goal of an operation.
 #[derive(Debug, Clone)]
 pub(crate) enum Intent {
-    Create { name: String, spec: Box<ServiceSpec> },
-    Change { name: String, change: Change },
-    Remove { name: String },
-    Network { name: String, remove: bool },
-    SecretOrConfig { kind: SecretOrConfigKind, name: String, remove: bool },
-    Node { node: NodeId, change: NodeChange },
+    Create {
+        name: String,
+        spec: Box<ServiceSpec>,
+    },
+    Change {
+        name: String,
+        change: Change,
+    },
+    Remove {
+        name: String,
+    },
+    Network {
+        name: String,
+        remove: bool,
+    },
+    SecretOrConfig {
+        kind: SecretOrConfigKind,
+        name: String,
+        remove: bool,
+    },
+    Node {
+        node: NodeId,
+        change: NodeChange,
+    },
 }
 
 /// A change of a service.
@@ -143,7 +161,10 @@ impl Client {
             secrets: Vec::new(),
             names: 0,
             operations: 0,
-            nodes: Nodes { changes_roles, ..Nodes::default() },
+            nodes: Nodes {
+                changes_roles,
+                ..Nodes::default()
+            },
             theme,
             work: None,
         }
@@ -152,7 +173,11 @@ impl Client {
     /// Sets the nodes that the operator may modify.
     pub(crate) fn learn_nodes(&mut self, nodes: impl Iterator<Item = NodeId>) {
         self.nodes.all = nodes.collect();
-        let busy = if self.theme.crowded { RACK } else { 0..self.nodes.all.len() };
+        let busy = if self.theme.crowded {
+            RACK
+        } else {
+            0..self.nodes.all.len()
+        };
         self.nodes.busy = self.nodes.all[busy].to_vec();
     }
 
@@ -176,30 +201,49 @@ impl Client {
                     spec.labels.insert(OPERATION.to_owned(), self.operations.to_string());
                     Step::Write(Box::new(ControlRequest::CreateService { spec }))
                 }
-                Intent::Remove { name } => {
-                    Step::Write(Box::new(ControlRequest::RemoveService { reference: name.clone() }))
-                }
-                Intent::Network { name, remove: true } => {
-                    Step::Write(Box::new(ControlRequest::RemoveNetwork { reference: name.clone() }))
-                }
+                Intent::Remove { name } => Step::Write(Box::new(ControlRequest::RemoveService {
+                    reference: name.clone(),
+                })),
+                Intent::Network { name, remove: true } => Step::Write(Box::new(ControlRequest::RemoveNetwork {
+                    reference: name.clone(),
+                })),
                 Intent::Network { name, remove: false } => {
-                    let mut spec = NetworkSpec { name: name.clone(), attachable: true, ..NetworkSpec::default() };
+                    let mut spec = NetworkSpec {
+                        name: name.clone(),
+                        attachable: true,
+                        ..NetworkSpec::default()
+                    };
                     if self.operations.is_multiple_of(2) {
                         spec.driver_options.insert("encrypted".to_owned(), String::new());
                     }
                     Step::Write(Box::new(ControlRequest::CreateNetwork { spec: Box::new(spec) }))
                 }
-                Intent::SecretOrConfig { kind, name, remove: true } => {
-                    Step::Write(Box::new(ControlRequest::RemoveSecretOrConfig { kind: *kind, reference: name.clone() }))
-                }
-                Intent::SecretOrConfig { kind, name, remove: false } => {
+                Intent::SecretOrConfig {
+                    kind,
+                    name,
+                    remove: true,
+                } => Step::Write(Box::new(ControlRequest::RemoveSecretOrConfig {
+                    kind: *kind,
+                    reference: name.clone(),
+                })),
+                Intent::SecretOrConfig {
+                    kind,
+                    name,
+                    remove: false,
+                } => {
                     let spec = Box::new(workload::secret_or_config_spec(*kind, name.clone()));
                     Step::Write(Box::new(ControlRequest::CreateSecretOrConfig { kind: *kind, spec }))
                 }
                 Intent::Change { .. } | Intent::Node { .. } => Step::Read,
             };
             let first_attempt = self.attempt + 1;
-            self.work = Some(Work { operation: self.operations, intent, step, first_attempt, doubtful: false });
+            self.work = Some(Work {
+                operation: self.operations,
+                intent,
+                step,
+                first_attempt,
+                doubtful: false,
+            });
         }
         self.work.as_ref()
     }
@@ -209,15 +253,22 @@ impl Client {
         let work = self.work.as_ref()?;
         Some(match (&work.step, &work.intent) {
             (Step::Write(request), _) => (**request).clone(),
-            (Step::Read, Intent::Node { node, .. }) => ControlRequest::GetNode { reference: node.to_string() },
+            (Step::Read, Intent::Node { node, .. }) => ControlRequest::GetNode {
+                reference: node.to_string(),
+            },
             (Step::Read, Intent::Create { name, .. } | Intent::Change { name, .. } | Intent::Remove { name }) => {
-                ControlRequest::GetService { reference: name.clone() }
+                ControlRequest::GetService {
+                    reference: name.clone(),
+                }
             }
             // These operations write without reading first, so this is not reached.
-            (Step::Read, Intent::SecretOrConfig { kind, name, .. }) => {
-                ControlRequest::GetSecretOrConfig { kind: *kind, reference: name.clone() }
-            }
-            (Step::Read, Intent::Network { name, .. }) => ControlRequest::GetNetwork { reference: name.clone() },
+            (Step::Read, Intent::SecretOrConfig { kind, name, .. }) => ControlRequest::GetSecretOrConfig {
+                kind: *kind,
+                reference: name.clone(),
+            },
+            (Step::Read, Intent::Network { name, .. }) => ControlRequest::GetNetwork {
+                reference: name.clone(),
+            },
         })
     }
 
@@ -227,10 +278,19 @@ impl Client {
         let operation = work.operation;
         match (answer, &work.intent) {
             // The restored spec carries the label of an earlier operation.
-            (_, Intent::Change { change: Change::Rollback, .. }) => None,
+            (
+                _,
+                Intent::Change {
+                    change: Change::Rollback,
+                    ..
+                },
+            ) => None,
             (Answer::Control(ControlReply::ServiceCreated { .. }), Intent::Create { name, .. })
             | (Answer::Control(ControlReply::Done | ControlReply::Lagging { .. }), Intent::Change { name, .. }) => {
-                Some(AcknowledgedWrite::Service { name: name.clone(), operation })
+                Some(AcknowledgedWrite::Service {
+                    name: name.clone(),
+                    operation,
+                })
             }
             (Answer::Control(ControlReply::ServiceRemoved { .. }), Intent::Remove { name }) => {
                 Some(AcknowledgedWrite::ServiceRemoved { name: name.clone() })
@@ -251,7 +311,10 @@ impl Client {
     /// Handles a response.
     pub(crate) fn on_response(&mut self, outcome: Outcome) -> Next {
         let reply = match outcome {
-            Ok(Reply::Plane { answer: Answer::Control(reply), .. }) => reply,
+            Ok(Reply::Plane {
+                answer: Answer::Control(reply),
+                ..
+            }) => reply,
             Ok(_) => return self.finish(),
             Err(error) => return self.on_error(&error),
         };
@@ -279,7 +342,9 @@ impl Client {
     }
 
     fn on_error(&mut self, error: &ControlError) -> Next {
-        let Some(work) = &mut self.work else { return Next::Finished };
+        let Some(work) = &mut self.work else {
+            return Next::Finished;
+        };
         match (error.kind, &work.intent) {
             (ControlErrorKind::Unavailable, _) => {
                 self.in_doubt();
@@ -305,25 +370,42 @@ impl Client {
 
     /// Prepares the write that follows from reading a service.
     fn read(&mut self, service: ServiceId, version: Version, mut spec: ServiceSpec) -> Next {
-        let Some(work) = &mut self.work else { return Next::Finished };
+        let Some(work) = &mut self.work else {
+            return Next::Finished;
+        };
         let done = written_by(&spec.labels) >= work.operation;
-        let Intent::Change { change, .. } = &work.intent else { return self.finish() };
-        let rollback = if matches!(change, Change::Rollback) { Rollback::Previous } else { Rollback::No };
+        let Intent::Change { change, .. } = &work.intent else {
+            return self.finish();
+        };
+        let rollback = if matches!(change, Change::Rollback) {
+            Rollback::Previous
+        } else {
+            Rollback::No
+        };
         if done || (work.doubtful && rollback == Rollback::Previous) {
             return self.finish();
         }
         spec.labels.insert(OPERATION.to_owned(), work.operation.to_string());
         change.apply(&mut spec);
         let spec = Box::new(spec);
-        let request = ControlRequest::UpdateService { service, version, spec, rollback };
+        let request = ControlRequest::UpdateService {
+            service,
+            version,
+            spec,
+            rollback,
+        };
         work.step = Step::Write(Box::new(request));
         Next::Now
     }
 
     fn read_node(&mut self, node: NodeId, version: Version, mut spec: NodeSpec) -> Next {
-        let Some(work) = &mut self.work else { return Next::Finished };
+        let Some(work) = &mut self.work else {
+            return Next::Finished;
+        };
         let done = written_by(&spec.labels) >= work.operation;
-        let Intent::Node { change, .. } = &work.intent else { return self.finish() };
+        let Intent::Node { change, .. } = &work.intent else {
+            return self.finish();
+        };
         if done {
             self.record_success();
             return self.finish();
@@ -355,7 +437,10 @@ impl Client {
             Some(Intent::SecretOrConfig { kind, name, .. }) => {
                 self.secrets.retain(|held| held.kind != *kind || held.name != *name);
             }
-            Some(Intent::Node { node, change: NodeChange::Availability(availability) }) => {
+            Some(Intent::Node {
+                node,
+                change: NodeChange::Availability(availability),
+            }) => {
                 self.nodes.unavailable.retain(|other| other != node);
                 if *availability != Availability::Active {
                     self.nodes.unavailable.push(*node);
@@ -377,51 +462,94 @@ impl Client {
         }
         if self.rng.chance(if self.operations < 3 { 700 } else { 60 }) {
             let remove = self.operations > 3 && self.rng.chance(400);
-            return Intent::Network { name: workload::network(&mut self.rng), remove };
+            return Intent::Network {
+                name: workload::network(&mut self.rng),
+                remove,
+            };
         }
         if self.rng.chance(100) {
             let (kind, name) = workload::secret_or_config(&mut self.rng, self.number);
-            return Intent::SecretOrConfig { kind, name, remove: self.rng.chance(300) };
+            return Intent::SecretOrConfig {
+                kind,
+                name,
+                remove: self.rng.chance(300),
+            };
         }
         let held = self.rng.one_of(&self.services).cloned();
         match (held, self.rng.number(0..100)) {
             (None, _) => self.random_creation(),
             (Some(_), 0..25) if has_room => self.random_creation(),
             (Some(name), 25..33) => Intent::Remove { name },
-            (Some(name), 33..38) => Intent::Change { name, change: Change::Rollback },
-            (Some(name), 38..62) => Intent::Change { name, change: Change::Scale(workload::replicas(&mut self.rng)) },
-            (Some(name), 62..65) => Intent::Change { name, change: Change::Force },
-            (Some(name), 65..69) => Intent::Change { name, change: Change::Ports },
+            (Some(name), 33..38) => Intent::Change {
+                name,
+                change: Change::Rollback,
+            },
+            (Some(name), 38..62) => Intent::Change {
+                name,
+                change: Change::Scale(workload::replicas(&mut self.rng)),
+            },
+            (Some(name), 62..65) => Intent::Change {
+                name,
+                change: Change::Force,
+            },
+            (Some(name), 65..69) => Intent::Change {
+                name,
+                change: Change::Ports,
+            },
             (Some(name), 69..76) => {
                 let network = self.rng.chance(700).then(|| workload::network(&mut self.rng));
-                Intent::Change { name, change: Change::Network(network) }
+                Intent::Change {
+                    name,
+                    change: Change::Network(network),
+                }
             }
             (Some(name), 76..84) if !self.secrets.is_empty() => self.random_reference_change(name),
-            (Some(name), _) => Intent::Change { name, change: Change::Image(self.rng.number(0..8)) },
+            (Some(name), _) => Intent::Change {
+                name,
+                change: Change::Image(self.rng.number(0..8)),
+            },
         }
     }
 
     fn random_creation(&mut self) -> Intent {
         self.names += 1;
         // The name of a removed service may be reused.
-        let number = if self.rng.chance(200) { self.rng.number(1..self.names + 1) } else { self.names };
+        let number = if self.rng.chance(200) {
+            self.rng.number(1..self.names + 1)
+        } else {
+            self.names
+        };
         let name = format!("c{}-s{number}", self.number);
-        let mut spec = Box::new(workload::service(&mut self.rng, name.clone(), (self.number, self.theme)));
+        let mut spec = Box::new(workload::service(
+            &mut self.rng,
+            name.clone(),
+            (self.number, self.theme),
+        ));
         if self.rng.chance(300) {
-            spec.task.container.secrets_and_configs.extend(self.rng.one_of(&self.secrets).cloned());
+            spec.task
+                .container
+                .secrets_and_configs
+                .extend(self.rng.one_of(&self.secrets).cloned());
         }
         Intent::Create { name, spec }
     }
 
     fn random_reference_change(&mut self, name: String) -> Intent {
         match self.rng.one_of(&self.secrets).cloned() {
-            Some(reference) => Intent::Change { name, change: Change::SecretOrConfig(reference) },
+            Some(reference) => Intent::Change {
+                name,
+                change: Change::SecretOrConfig(reference),
+            },
             None => self.random_creation(),
         }
     }
 
     fn random_node_change(&mut self) -> Intent {
-        let choice = if self.rng.chance(700) { &self.nodes.busy } else { &self.nodes.all };
+        let choice = if self.rng.chance(700) {
+            &self.nodes.busy
+        } else {
+            &self.nodes.all
+        };
         let any = self.rng.one_of(choice).copied();
         let unavailable = self.rng.one_of(&self.nodes.unavailable).copied();
         // Most hosts stay available, so that services have room.
@@ -430,13 +558,27 @@ impl Client {
             (_, Some(node), 0..35) => (node, NodeChange::Availability(Availability::Active)),
             (Some(node), _, 0..60) if may_take_out => {
                 let pause = self.rng.chance(200);
-                (node, NodeChange::Availability(if pause { Availability::Pause } else { Availability::Drain }))
+                (
+                    node,
+                    NodeChange::Availability(if pause {
+                        Availability::Pause
+                    } else {
+                        Availability::Drain
+                    }),
+                )
             }
             (Some(node), _, 60..80) if self.nodes.changes_roles => {
-                let role = if self.rng.chance(400) { Role::Manager } else { Role::Worker };
+                let role = if self.rng.chance(400) {
+                    Role::Manager
+                } else {
+                    Role::Worker
+                };
                 // The managers are among the first hosts, so pick those more often than chance would.
                 let first_nodes = &self.nodes.all[..self.nodes.all.len().min(5)];
-                (self.rng.one_of(first_nodes).copied().unwrap_or(node), NodeChange::Role(role))
+                (
+                    self.rng.one_of(first_nodes).copied().unwrap_or(node),
+                    NodeChange::Role(role),
+                )
             }
             (Some(node), _, _) => (node, NodeChange::Zone(if self.rng.chance(500) { "a" } else { "b" })),
             (None, _, _) => return self.random_creation(),

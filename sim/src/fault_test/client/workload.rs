@@ -26,18 +26,33 @@ pub(super) fn replicas(rng: &mut SimRng) -> u64 {
 pub(super) fn set_image(task: &mut TaskSpec, version: u64) {
     let is_shaky = version >= 6 && task.restart.delay.is_some();
     let name = if is_shaky { SHAKY } else { "registry.example/web" };
-    let pin = if version.is_multiple_of(2) { String::new() } else { format!("@sha256:{version:064x}") };
+    let pin = if version.is_multiple_of(2) {
+        String::new()
+    } else {
+        format!("@sha256:{version:064x}")
+    };
     task.container.image = format!("{name}:{version}{pin}");
-    let check = || HealthCheck { test: vec!["CMD".to_owned(), "/healthy".to_owned()], ..HealthCheck::default() };
+    let check = || HealthCheck {
+        test: vec!["CMD".to_owned(), "/healthy".to_owned()],
+        ..HealthCheck::default()
+    };
     task.container.health_check = version.is_multiple_of(3).then(check);
     if version % 3 == 2 {
-        task.container.health_check = Some(HealthCheck { start_period: SLOW_START / 2, ..HealthCheck::default() });
+        task.container.health_check = Some(HealthCheck {
+            start_period: SLOW_START / 2,
+            ..HealthCheck::default()
+        });
     }
 }
 
 /// One routed task in four is too slow for an update, in the versions that have a start period.
 pub(crate) fn listen_delay(task: &Task) -> Duration {
-    let has_period = task.spec.container.health_check.as_ref().is_some_and(|check| !check.start_period.is_zero());
+    let has_period = task
+        .spec
+        .container
+        .health_check
+        .as_ref()
+        .is_some_and(|check| !check.start_period.is_zero());
     let is_slow = has_period && task.service_labels.contains_key(ROUTE) && task.id.bits().is_multiple_of(4);
     if is_slow { SLOW_START } else { Duration::ZERO }
 }
@@ -62,12 +77,20 @@ pub(super) fn network(rng: &mut SimRng) -> String {
 
 /// Returns an attachment spec for a network.
 pub(super) fn on_network(target: String) -> NetworkAttachmentSpec {
-    NetworkAttachmentSpec { target, aliases: vec!["alias".to_owned()], driver_options: Default::default() }
+    NetworkAttachmentSpec {
+        target,
+        aliases: vec!["alias".to_owned()],
+        driver_options: Default::default(),
+    }
 }
 
 /// Returns the kind and name of one of a client's secrets or configs, which may or may not exist.
 pub(super) fn secret_or_config(rng: &mut SimRng, client: usize) -> (SecretOrConfigKind, String) {
-    let kind = if rng.chance(500) { SecretOrConfigKind::Secret } else { SecretOrConfigKind::Config };
+    let kind = if rng.chance(500) {
+        SecretOrConfigKind::Secret
+    } else {
+        SecretOrConfigKind::Config
+    };
     (kind, format!("c{client}-p{}", rng.number(0..3)))
 }
 
@@ -79,16 +102,37 @@ pub(crate) fn is_driver_backed(kind: SecretOrConfigKind, name: &str) -> bool {
 /// Returns the spec of a secret or config.
 pub(super) fn secret_or_config_spec(kind: SecretOrConfigKind, name: String) -> SecretOrConfigSpec {
     if is_driver_backed(kind, &name) {
-        let driver = Some(SecretDriver { name: "vault".to_owned(), ..SecretDriver::default() });
-        return SecretOrConfigSpec { name, driver, ..SecretOrConfigSpec::default() };
+        let driver = Some(SecretDriver {
+            name: "vault".to_owned(),
+            ..SecretDriver::default()
+        });
+        return SecretOrConfigSpec {
+            name,
+            driver,
+            ..SecretOrConfigSpec::default()
+        };
     }
-    SecretOrConfigSpec { data: name.clone().into_bytes().into(), name, ..SecretOrConfigSpec::default() }
+    SecretOrConfigSpec {
+        data: name.clone().into_bytes().into(),
+        name,
+        ..SecretOrConfigSpec::default()
+    }
 }
 
 /// Returns a reference that mounts a secret or config as a file.
 pub(super) fn reference(kind: SecretOrConfigKind, id: SecretOrConfigId, name: String) -> SecretOrConfigRef {
-    let file = FileTarget { name: name.clone(), uid: 0, gid: 0, mode: 0o444 };
-    SecretOrConfigRef { kind, id, name, target: SecretOrConfigTarget::File(file) }
+    let file = FileTarget {
+        name: name.clone(),
+        uid: 0,
+        gid: 0,
+        mode: 0o444,
+    };
+    SecretOrConfigRef {
+        kind,
+        id,
+        name,
+        target: SecretOrConfigTarget::File(file),
+    }
 }
 
 /// Returns a random service spec for a client.
@@ -98,7 +142,9 @@ pub(super) fn service(rng: &mut SimRng, name: String, (client, theme): (usize, T
         0..16 => job(rng),
         16..30 => ServiceMode::Global,
         30..42 => ServiceMode::Replicated { replicas: 1 },
-        _ => ServiceMode::Replicated { replicas: replicas(rng) },
+        _ => ServiceMode::Replicated {
+            replicas: replicas(rng),
+        },
     };
     let is_at_most_one = mode == ServiceMode::Replicated { replicas: 1 };
     // In crowded runs, scarce resources are requested more often.
@@ -129,16 +175,32 @@ pub(super) fn service(rng: &mut SimRng, name: String, (client, theme): (usize, T
         }
     }
     let is_published = ports.iter().any(|port| port.mode == PublishMode::Ingress);
-    let endpoint_mode = if !is_published && rng.chance(200) { EndpointMode::DnsRoundRobin } else { EndpointMode::Vip };
+    let endpoint_mode = if !is_published && rng.chance(200) {
+        EndpointMode::DnsRoundRobin
+    } else {
+        EndpointMode::Vip
+    };
     // A service that fails forever would never converge.
-    let max_attempts = if !mode.is_job() && rng.chance(150) { rng.number(1..3) } else { 0 };
+    let max_attempts = if !mode.is_job() && rng.chance(150) {
+        rng.number(1..3)
+    } else {
+        0
+    };
     // Frequent runs on every host would dominate the simulation.
     let in_rack = mode == ServiceMode::GlobalJob || (theme.crowded && rng.chance(600));
     let is_flaky = max_attempts > 0 && rng.chance(600);
     let mut task = TaskSpec {
         resources: resources(rng, scarce_per_mille),
-        restart: RestartPolicy { delay: restart_delay(rng), max_attempts, ..RestartPolicy::default() },
-        placement: Placement { constraints: constraints(rng, in_rack), max_replicas, ..Placement::default() },
+        restart: RestartPolicy {
+            delay: restart_delay(rng),
+            max_attempts,
+            ..RestartPolicy::default()
+        },
+        placement: Placement {
+            constraints: constraints(rng, in_rack),
+            max_replicas,
+            ..Placement::default()
+        },
         networks,
         ..TaskSpec::default()
     };
@@ -161,7 +223,10 @@ pub(super) fn service(rng: &mut SimRng, name: String, (client, theme): (usize, T
         mode,
         update: update(rng, tight),
         rollback: update(rng, tight),
-        endpoint: EndpointSpec { ports, mode: endpoint_mode },
+        endpoint: EndpointSpec {
+            ports,
+            mode: endpoint_mode,
+        },
         ..ServiceSpec::default()
     }
 }
@@ -191,8 +256,19 @@ fn port(rng: &mut SimRng, mode: PublishMode, client: usize) -> PortConfig {
         PublishMode::Ingress => 8_000 + u16::try_from(rng.number(0..8)).unwrap_or(0),
         PublishMode::Host => 9_000 + u16::try_from(client as u64 * 3 + rng.number(0..3)).unwrap_or(0),
     };
-    let protocol = if rng.chance(100) { PortProtocol::Udp } else { PortProtocol::Tcp };
-    PortConfig { name: String::new(), protocol, target_port: 80, published_port, mode, host_address: None }
+    let protocol = if rng.chance(100) {
+        PortProtocol::Udp
+    } else {
+        PortProtocol::Tcp
+    };
+    PortConfig {
+        name: String::new(),
+        protocol,
+        target_port: 80,
+        published_port,
+        mode,
+        host_address: None,
+    }
 }
 
 /// Enables rebalancing for some services, and a reschedule delay for some.
@@ -216,7 +292,10 @@ fn restart_delay(rng: &mut SimRng) -> Option<Duration> {
 fn job(rng: &mut SimRng) -> ServiceMode {
     match rng.number(0..4) {
         0 => ServiceMode::GlobalJob,
-        total_completions => ServiceMode::ReplicatedJob { max_concurrent: rng.number(1..3), total_completions },
+        total_completions => ServiceMode::ReplicatedJob {
+            max_concurrent: rng.number(1..3),
+            total_completions,
+        },
     }
 }
 
@@ -224,19 +303,33 @@ fn job(rng: &mut SimRng) -> ServiceMode {
 fn schedule(rng: &mut SimRng) -> Labels {
     let concurrency = ["forbid", "allow", "replace"][rng.index(3)];
     let missed = if rng.chance(300) { "12h" } else { "run" };
-    let pairs = [(SCHEDULE, "@hourly"), (SCHEDULE_CONCURRENCY, concurrency), (SCHEDULE_MISSED, missed)];
+    let pairs = [
+        (SCHEDULE, "@hourly"),
+        (SCHEDULE_CONCURRENCY, concurrency),
+        (SCHEDULE_MISSED, missed),
+    ];
     pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).into()
 }
 
 fn resources(rng: &mut SimRng, scarce_per_mille: u32) -> Resources {
     let reservations = if rng.chance(300) {
-        ResourceReservations { nano_cpus: 50_000_000, memory_bytes: 64 << 20 }
+        ResourceReservations {
+            nano_cpus: 50_000_000,
+            memory_bytes: 64 << 20,
+        }
     } else {
         ResourceReservations::default()
     };
-    let generic =
-        if rng.chance(scarce_per_mille) { [("gpu".to_owned(), rng.number(1..3))].into() } else { BTreeMap::new() };
-    Resources { reservations, generic, ..Resources::default() }
+    let generic = if rng.chance(scarce_per_mille) {
+        [("gpu".to_owned(), rng.number(1..3))].into()
+    } else {
+        BTreeMap::new()
+    };
+    Resources {
+        reservations,
+        generic,
+        ..Resources::default()
+    }
 }
 
 fn constraints(rng: &mut SimRng, in_rack: bool) -> Vec<String> {
@@ -265,11 +358,19 @@ fn update(rng: &mut SimRng, tight: bool) -> UpdateConfig {
     let start_first = !tight && rng.chance(400);
     UpdateConfig {
         parallelism: rng.number(0..4),
-        delay: if rng.chance(500) { Duration::ZERO } else { rng.millis(10..400) },
+        delay: if rng.chance(500) {
+            Duration::ZERO
+        } else {
+            rng.millis(10..400)
+        },
         failure_action,
         monitor: rng.millis(100..2_000),
         max_failure_ratio: if rng.chance(300) { 0.3 } else { 0.0 },
-        order: if start_first { UpdateOrder::StartFirst } else { UpdateOrder::StopFirst },
+        order: if start_first {
+            UpdateOrder::StartFirst
+        } else {
+            UpdateOrder::StopFirst
+        },
     }
 }
 

@@ -26,16 +26,27 @@ struct Fixture {
 impl Fixture {
     /// Selects the leader, or else a worker that has tasks.
     fn new(on_leader: bool) -> Self {
-        (0..20).find_map(|seed| Self::from_seed(seed, on_leader)).expect("no seed has a suitable host")
+        (0..20)
+            .find_map(|seed| Self::from_seed(seed, on_leader))
+            .expect("no seed has a suitable host")
     }
 
     fn from_seed(seed: u64, on_leader: bool) -> Option<Self> {
-        let mut world = World::for_fault_test(WorldConfig { seed, fault_mode: FaultMode::Quiet, trace: false });
+        let mut world = World::for_fault_test(WorldConfig {
+            seed,
+            fault_mode: FaultMode::Quiet,
+            trace: false,
+        });
         world.run().unwrap();
         let committed = world.scenario.checks.history.committed();
         let is_alone_in_slot = |task: &Task| {
-            let live = committed.tasks.values().filter(|other| other.desired <= TaskState::Running);
-            live.filter(|other| (other.service, other.slot) == (task.service, task.slot)).count() == 1
+            let live = committed
+                .tasks
+                .values()
+                .filter(|other| other.desired <= TaskState::Running);
+            live.filter(|other| (other.service, other.slot) == (task.service, task.slot))
+                .count()
+                == 1
         };
         let tasks_on = |host: HostId| {
             let is_kept = |task: &&Arc<Task>| {
@@ -45,7 +56,10 @@ impl Fixture {
                     && !task.is_at_most_one()
                     && !exits_soon(task)
                     && is_alone_in_slot(task)
-                    && !committed.services[&task.service].spec.labels.contains_key(RESCHEDULE_AFTER)
+                    && !committed.services[&task.service]
+                        .spec
+                        .labels
+                        .contains_key(RESCHEDULE_AFTER)
             };
             committed.tasks.values().filter(is_kept).cloned().collect::<Vec<_>>()
         };
@@ -59,11 +73,18 @@ impl Fixture {
         let label = &committed.cluster.as_ref()?.spec.labels[NODE_GRACE_PERIOD];
         let grace = Duration::from_secs(label.trim_end_matches('s').parse().unwrap());
         let tasks = tasks_on(host);
-        Some(Self { world, host, tasks, grace })
+        Some(Self {
+            world,
+            host,
+            tasks,
+            grace,
+        })
     }
 
     fn state(&self) -> NodeState {
-        self.world.scenario.checks.history.committed().nodes[&self.world.hosts[self.host.0].node].status.state
+        self.world.scenario.checks.history.committed().nodes[&self.world.hosts[self.host.0].node]
+            .status
+            .state
     }
 
     /// Counts the tasks that have a successor in their slot.
@@ -74,13 +95,22 @@ impl Fixture {
                 && other.meta.created_at > task.meta.created_at
                 && other.desired <= TaskState::Running
         };
-        self.tasks.iter().filter(|task| all.values().any(|other| is_successor(task, other))).count()
+        self.tasks
+            .iter()
+            .filter(|task| all.values().any(|other| is_successor(task, other)))
+            .count()
     }
 
     /// Counts the pairs of a host and a task to which that host sends connections.
     fn routes(&self) -> usize {
         let sets = self.world.hosts.iter().filter_map(|host| host.kernel.services.as_ref());
-        sets.map(|set| self.tasks.iter().filter(|task| set.routes_to(task.service, task.id)).count()).sum()
+        sets.map(|set| {
+            self.tasks
+                .iter()
+                .filter(|task| set.routes_to(task.service, task.id))
+                .count()
+        })
+        .sum()
     }
 
     /// Runs until `is_done` or for `limit`, and returns whether `is_done` was reached.
@@ -101,7 +131,11 @@ impl Fixture {
     }
 
     fn expect_failover(&mut self, limit: Duration) {
-        assert!(self.run_until(limit, |it| it.state() == NodeState::Down), "{:?} after {limit:?}", self.state());
+        assert!(
+            self.run_until(limit, |it| it.state() == NodeState::Down),
+            "{:?} after {limit:?}",
+            self.state()
+        );
         assert!(self.run_until(Duration::from_secs(1), |it| it.replaced() == it.tasks.len()));
     }
 }

@@ -45,14 +45,20 @@ impl Scenario for Deployments {
         let Output::Changed(set) = output else { return };
         for change in &set.changes {
             if let Change::Task(task) = change {
-                let rejected = task.after.iter().filter(|task| task.status.state == TaskState::Rejected);
+                let rejected = task
+                    .after
+                    .iter()
+                    .filter(|task| task.status.state == TaskState::Rejected);
                 self.rejections.extend(rejected.map(|task| task.status.error.clone()));
             }
         }
     }
 
     fn on_agent_actions(&mut self, _: &WorkerCore, actions: &[Action]) {
-        self.fetches += actions.iter().filter(|action| matches!(action, Action::FetchImage { .. })).count();
+        self.fetches += actions
+            .iter()
+            .filter(|action| matches!(action, Action::FetchImage { .. }))
+            .count();
     }
 }
 
@@ -64,19 +70,43 @@ impl World<Deployments> {
             let is_new = number < HOSTS - old;
             let description = NodeDescription {
                 hostname: format!("h{number}"),
-                format_version: if is_new { FormatVersion::CURRENT } else { FormatVersion::V4 },
+                format_version: if is_new {
+                    FormatVersion::CURRENT
+                } else {
+                    FormatVersion::V4
+                },
                 peer_address: is_new.then(|| format!("h{number}:2377")),
                 ..NodeDescription::default()
             };
-            Host::new(HostId(number), NodeId::from_random(rng.wide_bits()), description, (0, 0))
+            Host::new(
+                HostId(number),
+                NodeId::from_random(rng.wide_bits()),
+                description,
+                (0, 0),
+            )
         };
         let hosts = (0..HOSTS).map(host).collect();
         let (scenario, latencies, trace) = (Deployments::default(), Latencies::FAST, Trace::new(false));
-        let parts = WorldParts { scenario, hosts, initial_managers: MANAGERS, latencies, eager: false, rng, trace };
+        let parts = WorldParts {
+            scenario,
+            hosts,
+            initial_managers: MANAGERS,
+            latencies,
+            eager: false,
+            rng,
+            trace,
+        };
         let mut world = Self::new(parts);
         world.run_until("the swarm forms", |world| {
-            let ready = |tables: &Tables| tables.nodes().filter(|node| node.status.state == NodeState::Ready).count();
-            world.leader_tables().is_some_and(|it| it.members().len() == MANAGERS && ready(it) == HOSTS)
+            let ready = |tables: &Tables| {
+                tables
+                    .nodes()
+                    .filter(|node| node.status.state == NodeState::Ready)
+                    .count()
+            };
+            world
+                .leader_tables()
+                .is_some_and(|it| it.members().len() == MANAGERS && ready(it) == HOSTS)
         });
         world.run_for(3);
         world
@@ -89,7 +119,11 @@ impl World<Deployments> {
     fn run_until(&mut self, what: &str, is_done: impl Fn(&Self) -> bool) {
         let end = self.now() + Duration::from_secs(90);
         while !is_done(self) {
-            assert!(self.now() < end, "timed out waiting until {what}; rejections: {:?}", self.scenario.rejections);
+            assert!(
+                self.now() < end,
+                "timed out waiting until {what}; rejections: {:?}",
+                self.scenario.rejections
+            );
             self.step();
         }
     }
@@ -104,13 +138,20 @@ impl World<Deployments> {
         self.submit_request(client, leader, RequestBody::Control(request));
         self.run_until("the leader responds", |world| world.scenario.response.is_some());
         match self.scenario.response.take() {
-            Some(Ok(Reply::Plane { answer: Answer::Control(reply), .. })) => reply,
+            Some(Ok(Reply::Plane {
+                answer: Answer::Control(reply),
+                ..
+            })) => reply,
             other => panic!("unexpected response {other:?}"),
         }
     }
 
     fn deploy(&mut self, digest: ImageDigest, mode: ServiceMode, constraint: Option<&str>) {
-        let mut spec = ServiceSpec { name: format!("web{}", digest.0[0]), mode, ..ServiceSpec::default() };
+        let mut spec = ServiceSpec {
+            name: format!("web{}", digest.0[0]),
+            mode,
+            ..ServiceSpec::default()
+        };
         spec.task.container.image = format!("app:1@{digest}");
         spec.task.placement.constraints.extend(constraint.map(str::to_owned));
         self.call(ControlRequest::CreateService { spec: Box::new(spec) });
@@ -124,13 +165,23 @@ impl World<Deployments> {
     }
 
     fn wait_for_tasks(&mut self, count: usize) {
-        let running = |world: &Self| world.hosts.iter().map(|host| host.kernel.running().count()).sum::<usize>();
+        let running = |world: &Self| {
+            world
+                .hosts
+                .iter()
+                .map(|host| host.kernel.running().count())
+                .sum::<usize>()
+        };
         self.run_until(&format!("{count} tasks run"), |world| running(world) == count);
     }
 
     /// Returns the hosts that are up and have the image.
     fn holders(&self) -> Vec<HostId> {
-        self.hosts.iter().filter(|host| host.up && host.images.contains_key(&IMAGE)).map(|host| host.id).collect()
+        self.hosts
+            .iter()
+            .filter(|host| host.up && host.images.contains_key(&IMAGE))
+            .map(|host| host.id)
+            .collect()
     }
 
     fn downloads(&self) -> u32 {
@@ -142,7 +193,11 @@ impl World<Deployments> {
         let ControlReply::FailuresAnalyzed(survival) = self.call(ControlRequest::Survive { by: String::new() }) else {
             panic!("expected an analysis");
         };
-        survival.domains.iter().flat_map(|it| it.images.iter().map(|image| format!("{}: {image}", it.name))).collect()
+        survival
+            .domains
+            .iter()
+            .flat_map(|it| it.images.iter().map(|image| format!("{}: {image}", it.name)))
+            .collect()
     }
 }
 
@@ -152,9 +207,20 @@ fn ten_nodes_download_an_image_from_the_registry_once() {
         let mut world = World::formed(seed, 0);
         world.deploy(IMAGE, ServiceMode::Global, None);
         world.wait_for_tasks(HOSTS);
-        assert_eq!((world.downloads(), world.scenario.fetches), (1, HOSTS - 1), "seed {seed}");
+        assert_eq!(
+            (world.downloads(), world.scenario.fetches),
+            (1, HOSTS - 1),
+            "seed {seed}"
+        );
         world.run_for(1);
-        assert!(world.hosts.iter().flat_map(|host| &host.agent).all(|agent| agent.grants.is_empty()), "seed {seed}");
+        assert!(
+            world
+                .hosts
+                .iter()
+                .flat_map(|host| &host.agent)
+                .all(|agent| agent.grants.is_empty()),
+            "seed {seed}"
+        );
     }
 }
 
@@ -181,7 +247,11 @@ fn failover_needs_no_registry() {
         world.kill_daemon(world.holders()[0], true);
         world.wait_for_tasks(2);
         assert_eq!((world.downloads(), world.holders().len()), (1, 2), "seed {seed}");
-        assert!(world.scenario.rejections.is_empty(), "seed {seed}: {:?}", world.scenario.rejections);
+        assert!(
+            world.scenario.rejections.is_empty(),
+            "seed {seed}: {:?}",
+            world.scenario.rejections
+        );
     }
 }
 
@@ -194,7 +264,11 @@ fn a_built_image_reaches_every_node_across_a_leader_change() {
         world.run_until("a fetch begins", |world| world.scenario.fetches > 0);
         world.kill_daemon(world.leader().unwrap(), true);
         world.wait_for_tasks(HOSTS - 1);
-        assert!(world.scenario.rejections.is_empty(), "seed {seed}: {:?}", world.scenario.rejections);
+        assert!(
+            world.scenario.rejections.is_empty(),
+            "seed {seed}: {:?}",
+            world.scenario.rejections
+        );
     }
 }
 
@@ -204,19 +278,37 @@ fn a_built_image_is_kept_on_two_nodes() {
         let (mut world, builder) = (World::formed(seed, 0), HostId(5));
         world.build_on(builder);
         world.hosts[builder.0].is_port_blocked = true;
-        world.deploy(IMAGE, ServiceMode::Replicated { replicas: 1 }, Some("node.hostname==h5"));
+        world.deploy(
+            IMAGE,
+            ServiceMode::Replicated { replicas: 1 },
+            Some("node.hostname==h5"),
+        );
         world.wait_for_tasks(1);
         assert_eq!(world.images_at_risk(), ["h5: app:1 of web1"], "seed {seed}");
         world.hosts[builder.0].is_port_blocked = false;
         world.run_until("a spare copy exists", |world| world.holders().len() == 2);
         world.run_for(5);
         let spare = world.holders()[0];
-        assert!(spare.0 < MANAGERS && world.holders() == [spare, builder], "seed {seed}: {:?}", world.holders());
+        assert!(
+            spare.0 < MANAGERS && world.holders() == [spare, builder],
+            "seed {seed}: {:?}",
+            world.holders()
+        );
         assert!(world.images_at_risk().is_empty(), "seed {seed}");
         world.kill_daemon(spare, true);
         world.run_until("the spare copy is replaced", |world| world.holders().len() == 2);
         for holder in world.holders() {
-            assert_eq!(world.hosts[holder.0].kernel.written.assignments.as_ref().unwrap().kept_images.len(), 1);
+            assert_eq!(
+                world.hosts[holder.0]
+                    .kernel
+                    .written
+                    .assignments
+                    .as_ref()
+                    .unwrap()
+                    .kept_images
+                    .len(),
+                1
+            );
         }
         assert_eq!(world.downloads(), 0, "seed {seed}");
     }
@@ -226,14 +318,22 @@ fn a_built_image_is_kept_on_two_nodes() {
 fn blocked_ports_delay_only_the_first_deployment() {
     for seed in SEEDS {
         let mut world = World::formed(seed, 0);
-        world.hosts.iter_mut().skip(MANAGERS).for_each(|host| host.is_port_blocked = true);
+        world
+            .hosts
+            .iter_mut()
+            .skip(MANAGERS)
+            .for_each(|host| host.is_port_blocked = true);
         world.deploy(IMAGE, ServiceMode::Global, Some("node.role==worker"));
         world.wait_for_tasks(HOSTS - MANAGERS);
         let fetches = world.scenario.fetches;
         world.deploy(ImageDigest([2; 32]), ServiceMode::Global, Some("node.role==worker"));
         world.wait_for_tasks(2 * (HOSTS - MANAGERS));
         assert_eq!(world.scenario.fetches, fetches, "seed {seed}");
-        assert!(world.scenario.rejections.is_empty(), "seed {seed}: {:?}", world.scenario.rejections);
+        assert!(
+            world.scenario.rejections.is_empty(),
+            "seed {seed}: {:?}",
+            world.scenario.rejections
+        );
     }
 }
 
@@ -252,5 +352,8 @@ fn a_task_is_rejected_with_a_remedy_if_its_image_is_nowhere() {
     world.deploy(IMAGE, ServiceMode::Replicated { replicas: 1 }, None);
     world.run_until("the task is rejected", |world| !world.scenario.rejections.is_empty());
     let error = &world.scenario.rejections[0];
-    assert!(error.starts_with("manifest unknown; no other node can provide the image: make it"), "{error}");
+    assert!(
+        error.starts_with("manifest unknown; no other node can provide the image: make it"),
+        "{error}"
+    );
 }

@@ -36,7 +36,12 @@ static RESERVE: Mutex<Option<Reserve>> = Mutex::new(None);
 /// Fails if the reserve is incomplete. [`refill`] then tries again.
 pub fn open(directory: &Path) -> io::Result<()> {
     let mut reserve = RESERVE.lock().unwrap_or_else(PoisonError::into_inner);
-    reserve.insert(Reserve { directory: directory.to_owned(), is_complete: false }).fill()
+    reserve
+        .insert(Reserve {
+            directory: directory.to_owned(),
+            is_complete: false,
+        })
+        .fill()
 }
 
 /// Replaces the spares that have been used, if there is space. Without any, it makes no system call.
@@ -102,7 +107,12 @@ impl Reserve {
         let mut builder = DirBuilder::new();
         builder.recursive(true).mode(0o700).create(&self.directory)?;
         for path in self.names("file", FILES) {
-            let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(path)?;
+            let file = OpenOptions::new()
+                .write(true)
+                .create(true)
+                .truncate(false)
+                .mode(0o600)
+                .open(path)?;
             if file.metadata()?.len() < FILE_BYTES {
                 rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, FILE_BYTES)?;
             }
@@ -120,8 +130,14 @@ impl Reserve {
         sync_directory(&self.directory)?;
         let length = bytes.len() as u64;
         // A copy-on-write file system can overwrite only the spares that have never been written.
-        let mut fitting = self.files().into_iter().filter(|(capacity, _)| *capacity >= length).map(|(_, spare)| spare);
-        let spare = fitting.find(|spare| overwrite(spare, bytes).is_ok()).ok_or(ErrorKind::StorageFull)?;
+        let mut fitting = self
+            .files()
+            .into_iter()
+            .filter(|(capacity, _)| *capacity >= length)
+            .map(|(_, spare)| spare);
+        let spare = fitting
+            .find(|spare| overwrite(spare, bytes).is_ok())
+            .ok_or(ErrorKind::StorageFull)?;
         if !path.try_exists()? {
             self.retry(|| fs::rename(&spare, path))?;
             return sync_parent(path);
@@ -139,7 +155,10 @@ impl Reserve {
 
     fn take_directory(&mut self, path: &Path) -> io::Result<()> {
         self.begin_use(path)?;
-        let spare = self.names("directory", DIRECTORIES).find(|spare| spare.exists()).ok_or(ErrorKind::StorageFull)?;
+        let spare = self
+            .names("directory", DIRECTORIES)
+            .find(|spare| spare.exists())
+            .ok_or(ErrorKind::StorageFull)?;
         self.retry(|| fs::rename(&spare, path))
     }
 
@@ -198,13 +217,20 @@ mod tests {
     use super::*;
 
     fn filled(root: &Path) -> Reserve {
-        let mut reserve = Reserve { directory: root.join("reserve"), is_complete: false };
+        let mut reserve = Reserve {
+            directory: root.join("reserve"),
+            is_complete: false,
+        };
         reserve.fill().unwrap();
         reserve
     }
 
     fn whole_files(reserve: &Reserve) -> usize {
-        reserve.files().iter().filter(|(capacity, _)| *capacity >= FILE_BYTES).count()
+        reserve
+            .files()
+            .iter()
+            .filter(|(capacity, _)| *capacity >= FILE_BYTES)
+            .count()
     }
 
     #[test]

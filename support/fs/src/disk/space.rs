@@ -99,14 +99,24 @@ mod tests {
     #[test]
     fn a_disk_is_full_below_a_share_of_its_bytes_or_inodes() {
         let states = |disk: Disk| (disk.is_full(), disk.has_recovered());
-        let gibibytes =
-            |size: u64, left: u64| Disk { bytes: size << 30, available_bytes: left << 30, ..Disk::default() };
+        let gibibytes = |size: u64, left: u64| Disk {
+            bytes: size << 30,
+            available_bytes: left << 30,
+            ..Disk::default()
+        };
         assert_eq!(states(gibibytes(100, 3)), (true, false));
         assert_eq!(states(gibibytes(100, 5)), (false, false));
         assert_eq!(states(gibibytes(100, 6)), (false, true));
         assert_eq!(states(gibibytes(4000, 9)), (true, false));
         assert_eq!(states(gibibytes(4000, 40)), (false, true));
-        assert_eq!(states(Disk { inodes: 1000, available_inodes: 49, ..gibibytes(100, 50) }), (true, false));
+        assert_eq!(
+            states(Disk {
+                inodes: 1000,
+                available_inodes: 49,
+                ..gibibytes(100, 50)
+            }),
+            (true, false)
+        );
         assert_eq!(states(Disk::default()), (false, true), "a file system without limits");
     }
 
@@ -118,6 +128,9 @@ mod tests {
              3 0 8:3 / /data/volumes/old/_data ro - ext4 /dev/sdc ro\n\
              4 0 0:4 / /data/volumes/share/_data rw - nfs4 files:/ rw\n",
         );
-        assert_eq!(local_disks(mounts, Path::new("/data")), BTreeSet::from(["/data/volumes/db/_data".into()]));
+        assert_eq!(
+            local_disks(mounts, Path::new("/data")),
+            BTreeSet::from(["/data/volumes/db/_data".into()])
+        );
     }
 }

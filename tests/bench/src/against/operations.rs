@@ -24,7 +24,12 @@ pub(super) struct Operation {
 }
 
 pub(super) const OPERATIONS: &[Operation] = &[
-    Operation { name: "run", figures: &["`run --rm IMAGE true`, ms"], prepare: |_| {}, run },
+    Operation {
+        name: "run",
+        figures: &["`run --rm IMAGE true`, ms"],
+        prepare: |_| {},
+        run,
+    },
     Operation {
         name: "first-answer",
         figures: &["`service create` until the first HTTP response, ms"],
@@ -92,7 +97,12 @@ impl Testbed {
         let swarm = Swarm::unjoined_release(programs, 1, &["--image-gc-threshold=0"]);
         swarm.cli_ok(&format!("swarm init --advertise-addr {}", swarm.hosts[0].address()));
         swarm.wait_ready(1);
-        let mut testbed = Self { registry: swarm.start_registry(), swarm, image: String::new(), runs: 0 };
+        let mut testbed = Self {
+            registry: swarm.start_registry(),
+            swarm,
+            image: String::new(),
+            runs: 0,
+        };
         testbed.pull(testbed.registry.push_shell("shell", "1"));
         testbed
     }
@@ -109,7 +119,10 @@ impl Testbed {
     }
 
     fn create_service(&self, flags: &str) {
-        self.shoal(&format!("service create -d --no-resolve-image --name app {flags} {}", self.image));
+        self.shoal(&format!(
+            "service create -d --no-resolve-image --name app {flags} {}",
+            self.image
+        ));
     }
 
     fn remove_service(&self) {
@@ -120,7 +133,12 @@ impl Testbed {
     fn wait_containers(&self, query: &str, count: usize) {
         let mut api = Api::unix(self.swarm.hosts[0].socket());
         let path = format!("/containers/json?{query}");
-        poll(|| api.get(&path).ok().as_array().is_some_and(|containers| containers.len() == count));
+        poll(|| {
+            api.get(&path)
+                .ok()
+                .as_array()
+                .is_some_and(|containers| containers.len() == count)
+        });
     }
 
     fn write_context(&self, name: &str, dockerfile: &str, files: usize) -> PathBuf {
@@ -174,7 +192,10 @@ fn restart(testbed: &mut Testbed) -> Vec<f64> {
     host.start_daemon();
     testbed.swarm.wait_ready(1);
     pause(Duration::from_millis(200));
-    vec![mib(engine_processes(Engine::Shoal, &testbed.swarm).iter().map(|pid| resident_kib(pid)).sum())]
+    vec![mib(engine_processes(Engine::Shoal, &testbed.swarm)
+        .iter()
+        .map(|pid| resident_kib(pid))
+        .sum())]
 }
 
 fn build(testbed: &mut Testbed) -> Vec<f64> {
@@ -201,13 +222,27 @@ fn transfer(testbed: &mut Testbed) -> Vec<f64> {
 fn run_bundle(testbed: &mut Testbed) -> Vec<f64> {
     let bundle = testbed.swarm.directory();
     let mut command = Command::new(testbed.swarm.hosts[0].program("shoal-runtime"));
-    vec![time(command.arg("--root").arg(bundle.join("state")).args(["run", "bench"]).current_dir(bundle))]
+    vec![time(
+        command
+            .arg("--root")
+            .arg(bundle.join("state"))
+            .args(["run", "bench"])
+            .current_dir(bundle),
+    )]
 }
 
 fn time(command: &mut Command) -> f64 {
     let started = Instant::now();
-    let output = command.stdin(Stdio::null()).stdout(Stdio::null()).output().expect("failed to start the program");
-    assert!(output.status.success(), "{command:?} failed:\n{}", String::from_utf8_lossy(&output.stderr));
+    let output = command
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .output()
+        .expect("failed to start the program");
+    assert!(
+        output.status.success(),
+        "{command:?} failed:\n{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
     milliseconds_since(started)
 }
 

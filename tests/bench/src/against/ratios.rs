@@ -38,18 +38,30 @@ pub(super) struct Ratios {
 
 impl Ratios {
     pub(super) fn new(error_rate: f64) -> Self {
-        Self { error_rate, other: Vec::new(), this: Vec::new(), ratios: Vec::new() }
+        Self {
+            error_rate,
+            other: Vec::new(),
+            this: Vec::new(),
+            ratios: Vec::new(),
+        }
     }
 
     /// Adds two values of each build. A figure that is decided takes no more, so its verdict stays.
     pub(super) fn add_round(&mut self, other: [f64; 2], this: [f64; 2]) {
-        assert!(other.iter().chain(&this).all(|value| *value > 0.0), "failed to measure: {other:?}, {this:?}");
+        assert!(
+            other.iter().chain(&this).all(|value| *value > 0.0),
+            "failed to measure: {other:?}, {this:?}"
+        );
         if self.verdict() != Verdict::Undecided {
             return;
         }
         let other = (other[0] * other[1]).sqrt();
         let this = (this[0] * this[1]).sqrt();
-        for (list, value) in [(&mut self.other, other), (&mut self.this, this), (&mut self.ratios, this / other)] {
+        for (list, value) in [
+            (&mut self.other, other),
+            (&mut self.this, this),
+            (&mut self.ratios, this / other),
+        ] {
             list.insert(list.partition_point(|known| *known < value), value);
         }
     }
@@ -90,7 +102,13 @@ impl fmt::Display for Ratios {
             Verdict::Undecided => "UNDECIDED",
             Verdict::Worse => "WORSE",
         };
-        write!(out, "{:.2} | {:.2} | {:.3} | ", median(&self.other), median(&self.this), median(&self.ratios))?;
+        write!(
+            out,
+            "{:.2} | {:.2} | {:.3} | ",
+            median(&self.other),
+            median(&self.this),
+            median(&self.ratios)
+        )?;
         write!(out, "{low:.3} to {high:.3} | {rounds} | {verdict}")
     }
 }
@@ -104,7 +122,9 @@ mod tests {
     fn verdicts(ratio: f64, noise: f64, error_rate: f64) -> [usize; 3] {
         let mut state = 1_u64;
         let mut random = || {
-            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            state = state
+                .wrapping_mul(6_364_136_223_846_793_005)
+                .wrapping_add(1_442_695_040_888_963_407);
             (state >> 11) as f64 / (1_u64 << 53) as f64
         };
         let mut counts = [0; 3];
@@ -137,7 +157,10 @@ mod tests {
     #[test]
     fn too_much_noise_is_undecided_and_never_hides_a_slowdown() {
         let [pass, undecided, _] = verdicts(1.2, 5.0, 0.004);
-        assert!(pass == 0 && undecided > 90, "{pass} passed, and {undecided} are undecided");
+        assert!(
+            pass == 0 && undecided > 90,
+            "{pass} passed, and {undecided} are undecided"
+        );
     }
 
     #[test]
@@ -149,7 +172,13 @@ mod tests {
 
     #[test]
     fn the_interval_has_the_ranks_of_the_formula() {
-        let interval = |n: u32| Ratios { ratios: (1..=n).map(f64::from).collect(), ..Ratios::new(0.004) }.interval();
+        let interval = |n: u32| {
+            Ratios {
+                ratios: (1..=n).map(f64::from).collect(),
+                ..Ratios::new(0.004)
+            }
+            .interval()
+        };
         // 12 / 2^11 is 0.0059, and 13 / 2^12 is 0.0032.
         assert_eq!(interval(11), None);
         assert_eq!(interval(12), Some((1.0, 12.0)));

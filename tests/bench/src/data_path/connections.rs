@@ -18,7 +18,11 @@ pub(super) fn measure(testbed: &Testbed, length: RunLength, figures: &mut Figure
     for route in Route::ALL {
         // Use fresh tasks, so that they have no TIME_WAIT sockets from earlier runs.
         let target = Target::new(testbed, "pair", TASKS, 8110);
-        let measurement = Measurement { testbed, target: &target, pairs };
+        let measurement = Measurement {
+            testbed,
+            target: &target,
+            pairs,
+        };
         let peak_rate = measurement.rate(route, figures);
         measurement.connect_latency(route, peak_rate / 2.0, figures);
         if !route.uses_vip() {
@@ -44,13 +48,23 @@ impl Measurement<'_> {
             baseline: Some(compared.baseline),
             shoal: compared.shoal,
             ratio: Some(compared.ratio),
-            target: if route.uses_vip() { "at least 0.9" } else { "at least 0.7" },
+            target: if route.uses_vip() {
+                "at least 0.9"
+            } else {
+                "at least 0.7"
+            },
         });
         compared.shoal
     }
 
     fn closed_loop(&self, route: Route, side: Side) -> f64 {
-        let args = ["connections", &CONCURRENCY.to_string(), "0", &RUN_SECONDS.to_string(), "0"];
+        let args = [
+            "connections",
+            &CONCURRENCY.to_string(),
+            "0",
+            &RUN_SECONDS.to_string(),
+            "0",
+        ];
         let output = run_client(&mut self.target.client(route, side, port(side), &args), RUN_SECONDS);
         assert_balanced(&output, &format!("{route:?} {side:?}"));
         output.rate("done_in_time")
@@ -73,12 +87,24 @@ impl Measurement<'_> {
     /// too short of CPU to approach the rate, because its result is meaningless.
     fn steady(&self, route: Route, rate: f64) -> (f64, f64) {
         let rate_text = format!("{rate:.0}");
-        let args = ["connections", &STEADY_CONCURRENCY.to_string(), &rate_text, &STEADY_SECONDS.to_string(), "0"];
+        let args = [
+            "connections",
+            &STEADY_CONCURRENCY.to_string(),
+            &rate_text,
+            &STEADY_SECONDS.to_string(),
+            "0",
+        ];
         for _ in 0..STEADY_TRIES {
             let mut client = self.target.client(route, Side::Shoal, Port::Byte, &args);
-            client.arg("beside").args(self.target.addresses(route, Side::Direct, Port::ByteDirect));
+            client
+                .arg("beside")
+                .args(self.target.addresses(route, Side::Direct, Port::ByteDirect));
             let output = run_client(&mut client, STEADY_SECONDS);
-            assert!(output.failed() < 1.0, "{route:?} at {rate:.0}/s: connections failed:\n{}", output.text());
+            assert!(
+                output.failed() < 1.0,
+                "{route:?} at {rate:.0}/s: connections failed:\n{}",
+                output.text()
+            );
             if output.rate("done_in_time") > rate * 0.9 {
                 return (output.value("connect_beside_p99_us"), output.value("connect_p99_us"));
             }
@@ -90,7 +116,14 @@ impl Measurement<'_> {
     fn compare_with_haproxy(&self, route: Route, figures: &mut Figures) {
         let proxy = Proxy::start(self.testbed, self.target, route);
         let through_proxy = || {
-            let args = ["connections", &CONCURRENCY.to_string(), "0", &RUN_SECONDS.to_string(), "0", &proxy.address];
+            let args = [
+                "connections",
+                &CONCURRENCY.to_string(),
+                "0",
+                &RUN_SECONDS.to_string(),
+                "0",
+                &proxy.address,
+            ];
             let output = run_client(&mut self.testbed.external_client(&args), RUN_SECONDS);
             assert_balanced(&output, "HAProxy");
             output.rate("done_in_time")
@@ -108,7 +141,11 @@ impl Measurement<'_> {
 }
 
 fn port(side: Side) -> Port {
-    if side == Side::Direct { Port::ByteDirect } else { Port::Byte }
+    if side == Side::Direct {
+        Port::ByteDirect
+    } else {
+        Port::Byte
+    }
 }
 
 /// Asserts that all connections succeeded and were spread over both tasks. Round-robin and random balancing both give
@@ -118,5 +155,8 @@ fn assert_balanced(output: &ClientOutput, label: &str) {
     let answers: Vec<(&str, f64)> = output.values_with_prefix("answers_").collect();
     let done = output.value("done");
     assert_eq!(answers.len(), TASKS, "{label}: not every task responded: {answers:?}");
-    assert!(answers.iter().all(|(_, count)| *count > done / 4.0), "{label}: uneven distribution: {answers:?}");
+    assert!(
+        answers.iter().all(|(_, count)| *count > done / 4.0),
+        "{label}: uneven distribution: {answers:?}"
+    );
 }

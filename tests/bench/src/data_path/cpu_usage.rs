@@ -31,13 +31,21 @@ impl CpuUsage {
     /// Returns the change in the counters since `before`.
     pub(super) fn since(before: Self) -> Self {
         let now = Self::now();
-        Self { idle: now.idle - before.idle, total: now.total - before.total, dropped: now.dropped - before.dropped }
+        Self {
+            idle: now.idle - before.idle,
+            total: now.total - before.total,
+            dropped: now.dropped - before.dropped,
+        }
     }
 }
 
 impl fmt::Display for CpuUsage {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let busy = 100.0 * (1.0 - self.idle / self.total.max(1.0));
-        write!(out, "CPU {busy:.0}% busy, {} packets dropped from full backlog queues", self.dropped)
+        write!(
+            out,
+            "CPU {busy:.0}% busy, {} packets dropped from full backlog queues",
+            self.dropped
+        )
     }
 }

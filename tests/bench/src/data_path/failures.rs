@@ -25,11 +25,19 @@ impl Failure {
     pub(super) fn parse(line: &str) -> Self {
         let words: Vec<&str> = line.split(' ').collect();
         let micros = |word: &str| word.parse().ok().map(Duration::from_micros);
-        let [started, elapsed, kind, connection, through] = words[..] else { panic!("malformed failure line: {line}") };
+        let [started, elapsed, kind, connection, through] = words[..] else {
+            panic!("malformed failure line: {line}")
+        };
         let (Some(started), Some(elapsed)) = (micros(started), micros(elapsed)) else {
             panic!("invalid times in failure line: {line}")
         };
-        Self { started, elapsed, kind: kind.into(), connection: connection.into(), through: through.into() }
+        Self {
+            started,
+            elapsed,
+            kind: kind.into(),
+            connection: connection.into(),
+            through: through.into(),
+        }
     }
 
     /// Returns whether the request had to open a connection.
@@ -64,7 +72,9 @@ impl fmt::Display for FailureReport<'_> {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut kinds: BTreeMap<(&str, &str, &str), usize> = BTreeMap::new();
         for failure in self.failures {
-            *kinds.entry((&failure.kind, &failure.connection, &failure.through)).or_default() += 1;
+            *kinds
+                .entry((&failure.kind, &failure.connection, &failure.through))
+                .or_default() += 1;
         }
         for ((kind, connection, through), count) in kinds {
             writeln!(out, "    {count} {kind}, {connection} connection, through {through}")?;
@@ -88,7 +98,11 @@ impl FailureReport<'_> {
             failure.through,
             failure.elapsed.as_secs_f64() * 1e3
         );
-        let Some((number, event)) = self.events.iter().enumerate().rfind(|(_, event)| event.started <= failure.started)
+        let Some((number, event)) = self
+            .events
+            .iter()
+            .enumerate()
+            .rfind(|(_, event)| event.started <= failure.started)
         else {
             return format!("before the first event: {what}");
         };

@@ -33,11 +33,20 @@ impl Proxy {
         command.args(["-db", "-f"]).arg(&config);
         let process = BackgroundProcess::start(&mut command, testbed.directory().join("haproxy.txt"));
         let address = format!("{}:{PORT}", testbed.swarm.hosts[host].address());
-        let proxy = Self { address, _process: process };
+        let proxy = Self {
+            address,
+            _process: process,
+        };
         wait_for("HAProxy responds", WAIT_TIMEOUT, || {
-            let output =
-                run_client(&mut testbed.external_client(&["connections", "1", "0", "1", "10", &proxy.address]), 1);
-            if output.value("done") > 9.0 { Ok(()) } else { Err(output.text().to_owned()) }
+            let output = run_client(
+                &mut testbed.external_client(&["connections", "1", "0", "1", "10", &proxy.address]),
+                1,
+            );
+            if output.value("done") > 9.0 {
+                Ok(())
+            } else {
+                Err(output.text().to_owned())
+            }
         });
         proxy
     }

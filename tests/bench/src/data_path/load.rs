@@ -19,10 +19,20 @@ pub(super) const IN_IMAGE: &str = "/program";
 /// Builds the program in `directory` and returns its path.
 pub(super) fn build(directory: &Path) -> PathBuf {
     let program = directory.join("load");
-    let sources = ["main.c", "sum.c", "serve.c", "stream.c", "connections.c", "requests.c", "resolve.c"];
+    let sources = [
+        "main.c",
+        "sum.c",
+        "serve.c",
+        "stream.c",
+        "connections.c",
+        "requests.c",
+        "resolve.c",
+    ];
     let source_directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("load");
     let mut command = Command::new("cc");
-    command.args(["-static", "-O2", "-Wall", "-Wextra", "-Werror", "-o"]).arg(&program);
+    command
+        .args(["-static", "-O2", "-Wall", "-Wextra", "-Werror", "-o"])
+        .arg(&program);
     command.args(sources.map(|name| source_directory.join(name)));
     run(&mut command, Duration::from_secs(60)).ok();
     program
@@ -39,9 +49,14 @@ pub(super) struct ClientOutput {
 
 impl ClientOutput {
     fn parse(text: &str) -> Self {
-        let mut output = Self { text: text.to_owned(), ..Self::default() };
+        let mut output = Self {
+            text: text.to_owned(),
+            ..Self::default()
+        };
         for line in text.lines() {
-            let Some((name, value)) = line.split_once(' ') else { continue };
+            let Some((name, value)) = line.split_once(' ') else {
+                continue;
+            };
             if name == "fail" {
                 output.failures.push(value.to_owned());
             } else if let Ok(value) = value.parse() {
@@ -63,7 +78,9 @@ impl ClientOutput {
 
     /// Returns the values whose names start with `prefix`, keyed by the rest of the name.
     pub(super) fn values_with_prefix<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a str, f64)> {
-        self.values.iter().filter_map(move |(name, value)| Some((name.strip_prefix(prefix)?, *value)))
+        self.values
+            .iter()
+            .filter_map(move |(name, value)| Some((name.strip_prefix(prefix)?, *value)))
     }
 
     /// Returns the total number of failures.
@@ -111,9 +128,16 @@ impl BackgroundProcess {
     pub(super) fn start(command: &mut Command, output: PathBuf) -> Self {
         #[expect(clippy::expect_used, reason = "a benchmark panics if its setup fails")]
         let file = File::create(&output).expect("failed to create the output file");
-        let child = command.stdin(Stdio::piped()).stdout(file).stderr(Stdio::inherit()).spawn();
+        let child = command
+            .stdin(Stdio::piped())
+            .stdout(file)
+            .stderr(Stdio::inherit())
+            .spawn();
         #[expect(clippy::expect_used, reason = "a benchmark panics if its setup fails")]
-        Self { child: child.expect("failed to start the program"), output }
+        Self {
+            child: child.expect("failed to start the program"),
+            output,
+        }
     }
 
     /// Stops a client by closing its stdin and returns its output.
@@ -124,7 +148,11 @@ impl BackgroundProcess {
     pub(super) fn finish(mut self) -> ClientOutput {
         drop(self.child.stdin.take());
         let status = wait_for("the client exits", CLIENT_SLACK, || {
-            self.child.try_wait().ok().flatten().ok_or_else(|| "still running".to_owned())
+            self.child
+                .try_wait()
+                .ok()
+                .flatten()
+                .ok_or_else(|| "still running".to_owned())
         });
         let text = std::fs::read_to_string(&self.output).unwrap_or_default();
         assert!(status.success(), "the client failed: {status}\n{text}");
@@ -135,7 +163,10 @@ impl BackgroundProcess {
     #[track_caller]
     pub(super) fn assert_running(&mut self) {
         let text = std::fs::read_to_string(&self.output).unwrap_or_default();
-        assert!(matches!(self.child.try_wait(), Ok(None)), "a program exited early:\n{text}");
+        assert!(
+            matches!(self.child.try_wait(), Ok(None)),
+            "a program exited early:\n{text}"
+        );
     }
 }
 

@@ -46,13 +46,34 @@ struct Benchmark {
 }
 
 const BENCHMARKS: &[Benchmark] = &[
-    Benchmark { name: "throughput", run: throughput::measure },
-    Benchmark { name: "connections", run: connections::measure },
-    Benchmark { name: "in-a-row", run: port_reuse::measure },
-    Benchmark { name: "resolver", run: resolver::measure },
-    Benchmark { name: "updates", run: updates::measure },
-    Benchmark { name: "cut", run: partition::measure },
-    Benchmark { name: "barrier", run: propagation::measure },
+    Benchmark {
+        name: "throughput",
+        run: throughput::measure,
+    },
+    Benchmark {
+        name: "connections",
+        run: connections::measure,
+    },
+    Benchmark {
+        name: "in-a-row",
+        run: port_reuse::measure,
+    },
+    Benchmark {
+        name: "resolver",
+        run: resolver::measure,
+    },
+    Benchmark {
+        name: "updates",
+        run: updates::measure,
+    },
+    Benchmark {
+        name: "cut",
+        run: partition::measure,
+    },
+    Benchmark {
+        name: "barrier",
+        run: propagation::measure,
+    },
 ];
 
 /// The command-line name that selects all data path benchmarks.
@@ -66,8 +87,10 @@ pub(crate) fn names() -> impl Iterator<Item = &'static str> {
 /// Runs the benchmarks named in `selected`, or all if it is empty, and prints the results.
 pub(crate) fn measure(selected: &[String], length: RunLength) {
     let all = selected.is_empty() || selected.iter().any(|name| name == ALL);
-    let benchmarks: Vec<&Benchmark> =
-        BENCHMARKS.iter().filter(|benchmark| all || selected.iter().any(|name| name == benchmark.name)).collect();
+    let benchmarks: Vec<&Benchmark> = BENCHMARKS
+        .iter()
+        .filter(|benchmark| all || selected.iter().any(|name| name == benchmark.name))
+        .collect();
     if benchmarks.is_empty() {
         return;
     }

@@ -19,7 +19,11 @@ const PUBLISHED: u16 = 8220;
 
 pub(super) fn measure(testbed: &Testbed, length: RunLength, figures: &mut Figures) {
     let (rounds, rate) = if length == RunLength::Full { (3, 2000) } else { (1, 500) };
-    let publish = format!("{}:{}", Port::Http.offset_from(PUBLISHED), Port::Http.offset_from(SERVER_PORT));
+    let publish = format!(
+        "{}:{}",
+        Port::Http.offset_from(PUBLISHED),
+        Port::Http.offset_from(SERVER_PORT)
+    );
     // Run a task on every host, so that each partition removes one backend and healing restores it.
     let vip = testbed.serve(SERVICE, &["--mode", "global", "--publish", &publish], HOSTS);
     let last: Vec<f64> = (0..rounds).map(|_| round(testbed, &vip, rate)).collect();
@@ -36,8 +40,15 @@ pub(super) fn measure(testbed: &Testbed, length: RunLength, figures: &mut Figure
 fn round(testbed: &Testbed, vip: &str, rate: u32) -> f64 {
     testbed.swarm.wait_running(0, SERVICE, HOSTS, &[]);
     wait_for("every task responds", WAIT_TIMEOUT, || {
-        let seen = testbed.swarm.wait_responses(0, Port::Http.offset_from(PUBLISHED), HOSTS).len();
-        if seen >= HOSTS { Ok(()) } else { Err(format!("only {seen} tasks respond")) }
+        let seen = testbed
+            .swarm
+            .wait_responses(0, Port::Http.offset_from(PUBLISHED), HOSTS)
+            .len();
+        if seen >= HOSTS {
+            Ok(())
+        } else {
+            Err(format!("only {seen} tasks respond"))
+        }
     });
     let workload = Workload {
         service: SERVICE,
@@ -53,7 +64,10 @@ fn round(testbed: &Testbed, vip: &str, rate: u32) -> f64 {
     pause(Duration::from_secs(1));
     let started = now();
     testbed.swarm.hosts[TASKS_HOST].partition();
-    let event = Event { started, finished: now() };
+    let event = Event {
+        started,
+        finished: now(),
+    };
     pause(PARTITION_DURATION);
     interrupt::check();
     traffic.assert_running();
@@ -61,15 +75,35 @@ fn round(testbed: &Testbed, vip: &str, rate: u32) -> f64 {
     testbed.swarm.hosts[TASKS_HOST].heal();
     outcome.check(rate);
     let (requests, kinds) = (outcome.sum("asked"), outcome.kinds());
-    eprintln!("  partition: {requests:.0} requests, failures: {kinds}; {}", CpuUsage::since(cpu_before));
-    eprint!("{}", FailureReport { failures: &outcome.failures, events: &[event] });
+    eprintln!(
+        "  partition: {requests:.0} requests, failures: {kinds}; {}",
+        CpuUsage::since(cpu_before)
+    );
+    eprint!(
+        "{}",
+        FailureReport {
+            failures: &outcome.failures,
+            events: &[event]
+        }
+    );
     testbed.swarm.wait_ready(HOSTS);
-    let (before, after): (Vec<_>, Vec<_>) =
-        outcome.failures.iter().filter(|failure| failure.is_new_connection()).partition(|one| one.started < started);
+    let (before, after): (Vec<_>, Vec<_>) = outcome
+        .failures
+        .iter()
+        .filter(|failure| failure.is_new_connection())
+        .partition(|one| one.started < started);
     // A request that starts just before the partition can fail because of it. Earlier failures have another cause.
-    let early =
-        before.iter().filter(|one| started - one.started > Duration::from_millis(PARTITION_TIMEOUT_MS.into())).count();
+    let early = before
+        .iter()
+        .filter(|one| started - one.started > Duration::from_millis(PARTITION_TIMEOUT_MS.into()))
+        .count();
     assert_eq!(early, 0, "connections failed before the host was partitioned");
-    assert!(!after.is_empty() || !before.is_empty(), "no connection reached the partitioned host");
-    after.iter().map(|failure| (failure.started - started).as_secs_f64()).fold(0.0, f64::max)
+    assert!(
+        !after.is_empty() || !before.is_empty(),
+        "no connection reached the partitioned host"
+    );
+    after
+        .iter()
+        .map(|failure| (failure.started - started).as_secs_f64())
+        .fold(0.0, f64::max)
 }

@@ -31,7 +31,12 @@ pub(super) enum Side {
 }
 
 impl Route {
-    pub(super) const ALL: [Self; 4] = [Self::VipSameHost, Self::VipAcross, Self::PortOnTaskHost, Self::PortAcross];
+    pub(super) const ALL: [Self; 4] = [
+        Self::VipSameHost,
+        Self::VipAcross,
+        Self::PortOnTaskHost,
+        Self::PortAcross,
+    ];
 
     /// Returns the label used in the report.
     pub(super) fn name(self) -> &'static str {
@@ -88,18 +93,39 @@ impl<'a> Target<'a> {
         let vip = testbed.serve(name, &flags, tasks);
         let address = |number| testbed.task_address(TASKS_HOST, &testbed.container(TASKS_HOST, name, number));
         let addresses: Vec<String> = (0..tasks).map(address).collect();
-        assert!(!addresses.contains(&vip), "VIP {vip} is also a task address: {addresses:?}");
+        assert!(
+            !addresses.contains(&vip),
+            "VIP {vip} is also a task address: {addresses:?}"
+        );
         let bases = (HOST_SERVER_PORT..).step_by(HOST_SERVER_PORT_STEP).take(tasks);
-        let host_servers: Vec<HostServer> =
-            bases.map(|base| HostServer { name: format!("{name}-{base}"), base }).collect();
-        host_servers.iter().zip(1..).for_each(|(one, number)| one.start(testbed, &constraint, number));
-        Self { testbed, name, vip, tasks: addresses, published, host_servers }
+        let host_servers: Vec<HostServer> = bases
+            .map(|base| HostServer {
+                name: format!("{name}-{base}"),
+                base,
+            })
+            .collect();
+        host_servers
+            .iter()
+            .zip(1..)
+            .for_each(|(one, number)| one.start(testbed, &constraint, number));
+        Self {
+            testbed,
+            name,
+            vip,
+            tasks: addresses,
+            published,
+            host_servers,
+        }
     }
 
     /// Returns a client command for `route`, with the addresses of `side` appended to `args`.
     pub(super) fn client(&self, route: Route, side: Side, port: Port, args: &[&str]) -> Command {
         let addresses = self.addresses(route, side, port);
-        let args: Vec<&str> = args.iter().copied().chain(addresses.iter().map(String::as_str)).collect();
+        let args: Vec<&str> = args
+            .iter()
+            .copied()
+            .chain(addresses.iter().map(String::as_str))
+            .collect();
         match route {
             Route::VipSameHost => self.testbed.internal_client(TASKS_HOST, &args),
             Route::VipAcross => self.testbed.internal_client(OTHER_HOST, &args),
@@ -110,13 +136,19 @@ impl<'a> Target<'a> {
     pub(super) fn addresses(&self, route: Route, side: Side, port: Port) -> Vec<String> {
         let host = |index: usize| self.testbed.swarm.hosts[index].address();
         match (route.uses_vip(), side) {
-            (true, Side::Direct) => {
-                self.tasks.iter().map(|task| format!("{task}:{}", port.offset_from(SERVER_PORT))).collect()
-            }
+            (true, Side::Direct) => self
+                .tasks
+                .iter()
+                .map(|task| format!("{task}:{}", port.offset_from(SERVER_PORT)))
+                .collect(),
             (true, Side::Shoal) => vec![format!("{}:{}", self.vip, port.offset_from(SERVER_PORT))],
             (false, Side::Direct) => self.host_server_addresses(&host(TASKS_HOST), port),
             (false, Side::Shoal) => {
-                let host = if route == Route::PortAcross { host(OTHER_HOST) } else { host(TASKS_HOST) };
+                let host = if route == Route::PortAcross {
+                    host(OTHER_HOST)
+                } else {
+                    host(TASKS_HOST)
+                };
                 vec![format!("{host}:{}", port.offset_from(self.published))]
             }
         }
@@ -125,12 +157,17 @@ impl<'a> Target<'a> {
     /// Returns the address of the published port on every host.
     pub(super) fn published_addresses(&self, port: Port) -> Vec<String> {
         let hosts = self.testbed.swarm.hosts.iter();
-        hosts.map(|host| format!("{}:{}", host.address(), port.offset_from(self.published))).collect()
+        hosts
+            .map(|host| format!("{}:{}", host.address(), port.offset_from(self.published)))
+            .collect()
     }
 
     /// Returns the addresses of the host-network servers, given an address of their host.
     pub(super) fn host_server_addresses(&self, host: &str, port: Port) -> Vec<String> {
-        self.host_servers.iter().map(|one| format!("{host}:{}", port.offset_from(one.base))).collect()
+        self.host_servers
+            .iter()
+            .map(|one| format!("{host}:{}", port.offset_from(one.base)))
+            .collect()
     }
 }
 

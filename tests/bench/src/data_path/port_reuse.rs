@@ -11,15 +11,31 @@ pub(super) fn measure(testbed: &Testbed, _length: RunLength, figures: &mut Figur
     for route in Route::ALL {
         // Use fresh tasks, so that they have no TIME_WAIT sockets from earlier runs.
         let target = Target::new(testbed, "row", 2, 8120);
-        let args = ["connections", &CONCURRENCY.to_string(), "0", "60", &CONSECUTIVE_CONNECTIONS.to_string()];
+        let args = [
+            "connections",
+            &CONCURRENCY.to_string(),
+            "0",
+            "60",
+            &CONSECUTIVE_CONNECTIONS.to_string(),
+        ];
         let output = run_client(&mut target.client(route, Side::Shoal, Port::Byte, &args), 60);
         report(&output, route.name(), figures);
     }
     let target = Target::new(testbed, "row", 2, 8120);
     let hosts = target.published_addresses(Port::Byte);
-    let args = ["connections", &CONCURRENCY.to_string(), "0", "60", &CONSECUTIVE_CONNECTIONS.to_string()];
+    let args = [
+        "connections",
+        &CONCURRENCY.to_string(),
+        "0",
+        "60",
+        &CONSECUTIVE_CONNECTIONS.to_string(),
+    ];
     let args: Vec<&str> = args.into_iter().chain(hosts.iter().map(String::as_str)).collect();
-    report(&run_client(&mut testbed.external_client(&args), 60), "mesh, round-robin over all hosts", figures);
+    report(
+        &run_client(&mut testbed.external_client(&args), 60),
+        "mesh, round-robin over all hosts",
+        figures,
+    );
 }
 
 fn report(output: &ClientOutput, route: &str, figures: &mut Figures) {
@@ -32,5 +48,10 @@ fn report(output: &ClientOutput, route: &str, figures: &mut Figures) {
     let name = |what| format!("{CONSECUTIVE_CONNECTIONS} consecutive connections, {route}: {what}");
     figures.add_without_baseline(name("SYN retransmissions"), "", output.value("openings_repeated"), "0");
     figures.add_without_baseline(name("failed"), "", output.failed(), "0");
-    figures.add_without_baseline(name("slowest connect"), "ms", output.value("connect_max_us") / 1e3, "below 1000");
+    figures.add_without_baseline(
+        name("slowest connect"),
+        "ms",
+        output.value("connect_max_us") / 1e3,
+        "below 1000",
+    );
 }

@@ -21,7 +21,9 @@ const PUBLISHED: u16 = 8300;
 
 pub(super) fn measure(testbed: &Testbed, length: RunLength, figures: &mut Figures) {
     let changes = if length == RunLength::Full { 100 } else { 25 };
-    let leader = Leader { socket: testbed.swarm.hosts[testbed.swarm.leader(0)].socket() };
+    let leader = Leader {
+        socket: testbed.swarm.hosts[testbed.swarm.leader(0)].socket(),
+    };
     let names: Vec<String> = (0..changes).map(|number| format!("passing{number}")).collect();
     for (name, port) in names.iter().zip(PUBLISHED..) {
         leader.request("POST", "/services/create", &service_spec(testbed, name, port));
@@ -32,7 +34,11 @@ pub(super) fn measure(testbed: &Testbed, length: RunLength, figures: &mut Figure
     let (mut config_writes, mut removals) = (Vec::new(), Vec::new());
     for name in &names {
         pause(CHANGE_PAUSE);
-        config_writes.push(leader.request("POST", "/configs/create", &format!(r#"{{"Name":"{name}","Data":"eA=="}}"#)));
+        config_writes.push(leader.request(
+            "POST",
+            "/configs/create",
+            &format!(r#"{{"Name":"{name}","Data":"eA=="}}"#),
+        ));
         pause(CHANGE_PAUSE);
         removals.push(leader.request("DELETE", &format!("/services/{name}"), ""));
     }
@@ -44,10 +50,24 @@ pub(super) fn measure(testbed: &Testbed, length: RunLength, figures: &mut Figure
     let after_commit: Vec<f64> = names.iter().zip(&removals).map(commit).collect();
     let mut add = |what: &str, statistic: fn(&[f64]) -> f64, target| {
         let name = format!("commit -> applied on all five hosts, {what} of {changes}");
-        figures.add(Figure { name, unit: "ms", baseline: None, shoal: statistic(&after_commit), ratio: None, target });
+        figures.add(Figure {
+            name,
+            unit: "ms",
+            baseline: None,
+            shoal: statistic(&after_commit),
+            ratio: None,
+            target,
+        });
         let (baseline, shoal) = (Some(statistic(&took(&config_writes))), statistic(&took(&removals)));
         let name = format!("request -> applied on all five hosts, {what} of {changes}; baseline: committed");
-        figures.add(Figure { name, unit: "ms", baseline, shoal, ratio: None, target: "" });
+        figures.add(Figure {
+            name,
+            unit: "ms",
+            baseline,
+            shoal,
+            ratio: None,
+            target: "",
+        });
     };
     add("median", |times| median(times.iter().copied()), "");
     add("99th percentile", percentile_99, "at most 50");
@@ -78,8 +98,10 @@ impl Leader {
     /// Panics if the request fails or a host does not acknowledge the change in time.
     #[track_caller]
     fn request(&self, method: &str, path: &str, body: &str) -> Call {
-        let head =
-            format!("{method} {path} HTTP/1.0\r\nContent-Type: application/json\r\nContent-Length: {}", body.len());
+        let head = format!(
+            "{method} {path} HTTP/1.0\r\nContent-Type: application/json\r\nContent-Length: {}",
+            body.len()
+        );
         let (started, mut response) = (now(), String::new());
         let result = UnixStream::connect(&self.socket).and_then(|mut stream| {
             stream.set_read_timeout(Some(WAIT_TIMEOUT))?;
@@ -88,15 +110,24 @@ impl Leader {
         });
         let is_success = response.split(' ').nth(1).is_some_and(|status| status.starts_with('2'));
         assert!(result.is_ok() && is_success, "{method} {path}: {result:?} {response}");
-        assert!(!response.contains("did not confirm it"), "a host did not acknowledge in time: {response}");
-        Call { started, ended: now(), response }
+        assert!(
+            !response.contains("did not confirm it"),
+            "a host did not acknowledge in time: {response}"
+        );
+        Call {
+            started,
+            ended: now(),
+            response,
+        }
     }
 
     /// Returns the time at which the removal of a service was committed.
     fn removed_at(&self, name: &str) -> Duration {
         let path = format!("/events?since=1&until={:.6}", now().as_secs_f64());
         let events = self.request("GET", &path, "").response;
-        let mut events = events.lines().filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok());
+        let mut events = events
+            .lines()
+            .filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok());
         let removal = events.find(|it| {
             it["Type"] == "service" && it["Action"] == "remove" && it["Actor"]["Attributes"]["name"] == name
         });

@@ -12,10 +12,16 @@ const NAME: &str = "client";
 
 pub(super) fn measure(testbed: &Testbed, length: RunLength, figures: &mut Figures) {
     let constraint = format!("node.hostname==host{}", TASKS_HOST + 1);
-    testbed.create("asker", NETWORK, &["--replicas", &DNS_CLIENTS.to_string(), "--constraint", &constraint], &["wait"]);
+    testbed.create(
+        "asker",
+        NETWORK,
+        &["--replicas", &DNS_CLIENTS.to_string(), "--constraint", &constraint],
+        &["wait"],
+    );
     testbed.swarm.wait_running(0, "asker", DNS_CLIENTS, &[]);
-    let containers: Vec<String> =
-        (0..DNS_CLIENTS).map(|number| testbed.container(TASKS_HOST, "asker", number)).collect();
+    let containers: Vec<String> = (0..DNS_CLIENTS)
+        .map(|number| testbed.container(TASKS_HOST, "asker", number))
+        .collect();
     let rounds = if length == RunLength::Full { PAIRS } else { PAIRS_SHORT };
     let peak_rates = (0..rounds).map(|_| query_from_all(testbed, &containers, 0).0);
     figures.add_without_baseline(
@@ -55,8 +61,18 @@ fn query_from_all(testbed: &Testbed, containers: &[String], query_rate: u32) -> 
     let running: Vec<BackgroundProcess> = containers.iter().enumerate().map(start).collect();
     let outputs: Vec<ClientOutput> = running.into_iter().map(BackgroundProcess::finish).collect();
     for one in &outputs {
-        assert!(one.value("wrong") + one.value("lost") < 1.0, "not every query was answered:\n{}", one.text());
+        assert!(
+            one.value("wrong") + one.value("lost") < 1.0,
+            "not every query was answered:\n{}",
+            one.text()
+        );
     }
     let rate = outputs.iter().map(|one| one.rate("done")).sum();
-    (rate, outputs.iter().map(|one| one.value("query_p99_us") / 1e3).fold(0.0, f64::max))
+    (
+        rate,
+        outputs
+            .iter()
+            .map(|one| one.value("query_p99_us") / 1e3)
+            .fold(0.0, f64::max),
+    )
 }

@@ -35,7 +35,14 @@ impl Figures {
         shoal: f64,
         target: &'static str,
     ) {
-        self.add(Figure { name: name.into(), unit, baseline: None, shoal, ratio: None, target });
+        self.add(Figure {
+            name: name.into(),
+            unit,
+            baseline: None,
+            shoal,
+            ratio: None,
+            target,
+        });
     }
 }
 
@@ -51,6 +58,10 @@ impl fmt::Display for Figure {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = |value: Option<f64>| value.map_or_else(|| "-".to_owned(), |value| format!("{value:.2}"));
         let (baseline, ratio) = (text(self.baseline), text(self.ratio));
-        write!(out, "| {} | {} | {baseline} | {:.2} | {ratio} | {} |", self.name, self.unit, self.shoal, self.target)
+        write!(
+            out,
+            "| {} | {} | {baseline} | {:.2} | {ratio} | {} |",
+            self.name, self.unit, self.shoal, self.target
+        )
     }
 }

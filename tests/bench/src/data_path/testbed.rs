@@ -67,13 +67,41 @@ impl Testbed {
         let registry = swarm.start_registry();
         let program = load::build(swarm.directory());
         let images = ["1", "2"].map(|version| push(&swarm, &program, version));
-        for (host, image) in swarm.hosts.iter().flat_map(|host| images.iter().map(move |image| (host, image))) {
+        for (host, image) in swarm
+            .hosts
+            .iter()
+            .flat_map(|host| images.iter().map(move |image| (host, image)))
+        {
             host.docker(&["pull", "-q", image]).ok();
         }
-        swarm.cli(0, &["network", "create", "--driver", "overlay", "--subnet", "10.7.0.0/16", NETWORK]).ok();
-        let mut testbed = Self { swarm, program, images, clients: Vec::new(), _registry: registry };
+        swarm
+            .cli(
+                0,
+                &[
+                    "network",
+                    "create",
+                    "--driver",
+                    "overlay",
+                    "--subnet",
+                    "10.7.0.0/16",
+                    NETWORK,
+                ],
+            )
+            .ok();
+        let mut testbed = Self {
+            swarm,
+            program,
+            images,
+            clients: Vec::new(),
+            _registry: registry,
+        };
         // NET_ADMIN lets the client select the TCP congestion control algorithm.
-        testbed.create("client", NETWORK, &["--mode", "global", "--cap-add", "NET_ADMIN"], &["wait"]);
+        testbed.create(
+            "client",
+            NETWORK,
+            &["--mode", "global", "--cap-add", "NET_ADMIN"],
+            &["wait"],
+        );
         testbed.swarm.wait_running(0, "client", HOSTS, &[]);
         testbed.clients = (0..HOSTS).map(|host| testbed.container(host, "client", 0)).collect();
         testbed
@@ -87,9 +115,20 @@ impl Testbed {
     /// Creates a service that runs the load program on a network, without waiting for its tasks.
     pub(super) fn create(&self, name: &str, network: &str, flags: &[&str], args: &[&str]) {
         let env = format!("NAME={name}");
-        let create = ["service", "create", "-d", "--no-resolve-image", "--name", name, "--network", network];
+        let create = [
+            "service",
+            "create",
+            "-d",
+            "--no-resolve-image",
+            "--name",
+            name,
+            "--network",
+            network,
+        ];
         let env = ["--env", &env, "--stop-grace-period", "5s"];
-        self.swarm.cli(0, &[&create[..], &env, flags, &[self.image(0)], args].concat()).ok();
+        self.swarm
+            .cli(0, &[&create[..], &env, flags, &[self.image(0)], args].concat())
+            .ok();
     }
 
     /// Creates a service of load servers, waits for its tasks and returns its VIP.
@@ -112,33 +151,53 @@ impl Testbed {
 
     /// Returns the VIP of a service on the overlay network.
     fn virtual_ip(&self, name: &str) -> String {
-        let network = self.swarm.cli(0, &["network", "inspect", "--format", "{{.ID}}", NETWORK]);
+        let network = self
+            .swarm
+            .cli(0, &["network", "inspect", "--format", "{{.ID}}", NETWORK]);
         let network = network.ok().to_owned();
         wait_for(&format!("{name} has a VIP"), WAIT_TIMEOUT, || {
             let format = "{{range .Endpoint.VirtualIPs}}{{.NetworkID}} {{.Addr}}\n{{end}}";
             let output = self.swarm.cli(0, &["service", "inspect", "--format", format, name]);
-            let line = output.out.lines().find_map(|line| line.strip_prefix(&network)).unwrap_or_default();
+            let line = output
+                .out
+                .lines()
+                .find_map(|line| line.strip_prefix(&network))
+                .unwrap_or_default();
             let address = line.trim().split('/').next().unwrap_or_default();
-            if address.is_empty() { Err(format!("{}{}", output.out, output.err)) } else { Ok(address.to_owned()) }
+            if address.is_empty() {
+                Err(format!("{}{}", output.out, output.err))
+            } else {
+                Ok(address.to_owned())
+            }
         })
     }
 
     /// Returns the ID of a service's `number`th container on a host, ordered by name.
     pub(super) fn container(&self, host: usize, service: &str, number: usize) -> String {
         let label = format!("label=com.docker.swarm.service.name={service}");
-        wait_for(&format!("container {number} of {service} is running"), WAIT_TIMEOUT, || {
-            let list = self.swarm.cli(host, &["ps", "--filter", &label, "--format", "{{.Names}} {{.ID}}"]);
-            let mut lines: Vec<&str> = list.out.lines().collect();
-            lines.sort_unstable();
-            let line = lines.get(number).and_then(|line| line.split(' ').nth(1));
-            line.map(str::to_owned).ok_or_else(|| format!("{}{}", list.out, list.err))
-        })
+        wait_for(
+            &format!("container {number} of {service} is running"),
+            WAIT_TIMEOUT,
+            || {
+                let list = self
+                    .swarm
+                    .cli(host, &["ps", "--filter", &label, "--format", "{{.Names}} {{.ID}}"]);
+                let mut lines: Vec<&str> = list.out.lines().collect();
+                lines.sort_unstable();
+                let line = lines.get(number).and_then(|line| line.split(' ').nth(1));
+                line.map(str::to_owned)
+                    .ok_or_else(|| format!("{}{}", list.out, list.err))
+            },
+        )
     }
 
     /// Returns a container's address on the overlay network.
     pub(super) fn task_address(&self, host: usize, container: &str) -> String {
         let format = format!("{{{{(index .NetworkSettings.Networks \"{NETWORK}\").IPAddress}}}}");
-        self.swarm.cli(host, &["inspect", "--format", &format, container]).ok().to_owned()
+        self.swarm
+            .cli(host, &["inspect", "--format", &format, container])
+            .ok()
+            .to_owned()
     }
 
     /// Returns a command that runs the load program in a host's client container.
@@ -162,12 +221,28 @@ impl Testbed {
 
     /// Returns the bytes received and sent on a host's uplink, which shows whether traffic passed through the host.
     pub(super) fn uplink_bytes(&self, host: usize) -> f64 {
-        let output = run(self.swarm.hosts[host].command("cat").arg("/proc/net/dev"), Duration::from_secs(5));
+        let output = run(
+            self.swarm.hosts[host].command("cat").arg("/proc/net/dev"),
+            Duration::from_secs(5),
+        );
         let count = |line: &str| {
-            let fields: Vec<f64> = line.split_whitespace().skip(1).filter_map(|field| field.parse().ok()).collect();
-            fields.first().zip(fields.get(8)).map_or(0.0, |(received, sent)| received + sent)
+            let fields: Vec<f64> = line
+                .split_whitespace()
+                .skip(1)
+                .filter_map(|field| field.parse().ok())
+                .collect();
+            fields
+                .first()
+                .zip(fields.get(8))
+                .map_or(0.0, |(received, sent)| received + sent)
         };
-        output.ok().lines().map(str::trim_start).filter(|line| line.starts_with("eth0:")).map(count).sum()
+        output
+            .ok()
+            .lines()
+            .map(str::trim_start)
+            .filter(|line| line.starts_with("eth0:"))
+            .map(count)
+            .sum()
     }
 
     /// Returns the directory for output files.
@@ -179,7 +254,11 @@ impl Testbed {
 fn push(swarm: &Swarm, program: &Path, version: &str) -> String {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/demo/image.sh");
     let mut command = swarm.lan.command(OUTSIDE, "bash");
-    command.arg(script).arg(program).arg(swarm.registry()).args(["load", version]);
+    command
+        .arg(script)
+        .arg(program)
+        .arg(swarm.registry())
+        .args(["load", version]);
     run(&mut command, Duration::from_secs(30)).ok();
     format!("{}/load:{version}", swarm.registry())
 }

@@ -23,7 +23,11 @@ pub(super) fn measure(testbed: &Testbed, length: RunLength, figures: &mut Figure
                 baseline: Some(compared.baseline),
                 shoal: compared.shoal,
                 ratio: Some(compared.ratio),
-                target: if route.uses_vip() { "at least 0.95" } else { "at least 0.85" },
+                target: if route.uses_vip() {
+                    "at least 0.95"
+                } else {
+                    "at least 0.85"
+                },
             });
         }
     };
@@ -45,9 +49,20 @@ fn stream(testbed: &Testbed, target: &Target<'_>, (route, side): (Route, Side), 
     let args = ["stream", &streams.to_string(), &RUN_SECONDS.to_string()];
     let output = run_client(&mut target.client(route, side, Port::Bulk, &args), RUN_SECONDS);
     let (bytes, crossed) = (output.value("bytes"), testbed.uplink_bytes(OTHER_HOST) - before);
-    assert!(bytes > 1e6, "{route:?} {side:?} transferred almost no data:\n{}", output.text());
+    assert!(
+        bytes > 1e6,
+        "{route:?} {side:?} transferred almost no data:\n{}",
+        output.text()
+    );
     // Control plane traffic is negligible.
-    let expected = if route.crosses_hosts(side) { crossed > bytes } else { crossed < bytes / 100.0 };
-    assert!(expected, "{route:?} {side:?}: {crossed} of {bytes} bytes went through the other host");
+    let expected = if route.crosses_hosts(side) {
+        crossed > bytes
+    } else {
+        crossed < bytes / 100.0
+    };
+    assert!(
+        expected,
+        "{route:?} {side:?}: {crossed} of {bytes} bytes went through the other host"
+    );
     output.rate("bytes") / 1e9
 }

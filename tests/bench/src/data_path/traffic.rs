@@ -43,8 +43,9 @@ impl Traffic {
     pub(super) fn start(testbed: &Testbed, workload: Workload<'_>) -> Self {
         let hosts = (0..HOSTS).filter(|host| Some(*host) != workload.excluded_host);
         let port = Port::Http.offset_from(workload.published);
-        let outside: Vec<String> =
-            hosts.map(|host| format!("{}:{port}", testbed.swarm.hosts[host].address())).collect();
+        let outside: Vec<String> = hosts
+            .map(|host| format!("{}:{port}", testbed.swarm.hosts[host].address()))
+            .collect();
         let vip = format!("{}:{}", workload.vip, Port::Http.offset_from(SERVER_PORT));
         let half = (workload.rate / 2).to_string();
         let (seconds, timeout) = (CLIENT_SECONDS_MAX.to_string(), workload.timeout_ms.to_string());
@@ -70,8 +71,11 @@ impl Traffic {
     /// Stops both clients and returns their results.
     pub(super) fn finish(self) -> Outcome {
         let outputs = [self.outside.finish(), self.inside.finish()];
-        let mut failures: Vec<Failure> =
-            outputs.iter().flat_map(|outputs| &outputs.failures).map(|line| Failure::parse(line)).collect();
+        let mut failures: Vec<Failure> = outputs
+            .iter()
+            .flat_map(|outputs| &outputs.failures)
+            .map(|line| Failure::parse(line))
+            .collect();
         failures.sort_by_key(|failure| failure.started);
         Outcome { outputs, failures }
     }
@@ -86,8 +90,16 @@ impl Outcome {
     /// Describes how many failures of each kind occurred.
     pub(super) fn kinds(&self) -> String {
         let count = |name: &str| (self.sum(name) > 0.0).then(|| format!("{} {name}", self.sum(name)));
-        let kinds: Vec<String> = FAILURES.iter().chain([&UNSERVED]).filter_map(|name| count(name)).collect();
-        if kinds.is_empty() { "none".to_owned() } else { kinds.join(", ") }
+        let kinds: Vec<String> = FAILURES
+            .iter()
+            .chain([&UNSERVED])
+            .filter_map(|name| count(name))
+            .collect();
+        if kinds.is_empty() {
+            "none".to_owned()
+        } else {
+            kinds.join(", ")
+        }
     }
 
     /// Returns the total number of failed and unsent requests.
@@ -97,8 +109,12 @@ impl Outcome {
 
     /// Returns the tasks that responded, as `HOST/VERSION`.
     pub(super) fn responders(&self) -> Vec<&str> {
-        let mut responders: Vec<&str> =
-            self.outputs.iter().flat_map(|output| output.values_with_prefix("answers_")).map(|(who, _)| who).collect();
+        let mut responders: Vec<&str> = self
+            .outputs
+            .iter()
+            .flat_map(|output| output.values_with_prefix("answers_"))
+            .map(|(who, _)| who)
+            .collect();
         responders.sort_unstable();
         responders.dedup();
         responders

@@ -21,22 +21,51 @@ struct UpdateCase {
 }
 
 const CASES: [UpdateCase; 2] = [
-    UpdateCase { service: "single", replicas: 1, order: "start-first", published: 8200 },
-    UpdateCase { service: "triple", replicas: 3, order: "stop-first", published: 8210 },
+    UpdateCase {
+        service: "single",
+        replicas: 1,
+        order: "start-first",
+        published: 8200,
+    },
+    UpdateCase {
+        service: "triple",
+        replicas: 3,
+        order: "stop-first",
+        published: 8210,
+    },
 ];
 
 pub(super) fn measure(testbed: &Testbed, length: RunLength, figures: &mut Figures) {
-    let (updates, rate) = if length == RunLength::Full { (20, 2000) } else { (3, 500) };
+    let (updates, rate) = if length == RunLength::Full {
+        (20, 2000)
+    } else {
+        (3, 500)
+    };
     for case in &CASES {
         run_updates(testbed, case, (updates, rate), figures);
     }
 }
 
 fn run_updates(testbed: &Testbed, case: &UpdateCase, (updates, rate): (usize, u32), figures: &mut Figures) {
-    let publish = format!("{}:{}", Port::Http.offset_from(case.published), Port::Http.offset_from(SERVER_PORT));
+    let publish = format!(
+        "{}:{}",
+        Port::Http.offset_from(case.published),
+        Port::Http.offset_from(SERVER_PORT)
+    );
     let replicas = case.replicas.to_string();
-    let flags = ["--publish", &publish, "--replicas", &replicas, "--update-order", case.order];
-    let vip = testbed.serve(case.service, &[&flags[..], &["--update-monitor", "100ms"]].concat(), case.replicas);
+    let flags = [
+        "--publish",
+        &publish,
+        "--replicas",
+        &replicas,
+        "--update-order",
+        case.order,
+    ];
+    let vip = testbed.serve(
+        case.service,
+        &[&flags[..], &["--update-monitor", "100ms"]].concat(),
+        case.replicas,
+    );
     for host in 0..super::testbed::HOSTS {
         wait_for("the port responds on every host", UPDATE_MAX, || {
             let address = testbed.swarm.hosts[host].address();
@@ -91,8 +120,16 @@ fn run_updates(testbed: &Testbed, case: &UpdateCase, (updates, rate): (usize, u3
     };
     figures.add_without_baseline(name("failed"), "", outcome.failed(), "0");
     figures.add_without_baseline(name("slower than 0.9 s"), "", outcome.sum("slow"), "0");
-    figures.add_without_baseline(name("queued at a task when it was signalled to stop"), "", outcome.sum("late"), "0");
-    let longest = events.iter().map(|event| (event.finished - event.started).as_secs_f64()).fold(0.0, f64::max);
+    figures.add_without_baseline(
+        name("queued at a task when it was signalled to stop"),
+        "",
+        outcome.sum("late"),
+        "0",
+    );
+    let longest = events
+        .iter()
+        .map(|event| (event.finished - event.started).as_secs_f64())
+        .fold(0.0, f64::max);
     eprintln!(
         "  {}: {:.0} requests, failures: {}; {:.0} SYN retransmissions; longest update {longest:.2} s; {}",
         case.service,
@@ -101,7 +138,13 @@ fn run_updates(testbed: &Testbed, case: &UpdateCase, (updates, rate): (usize, u3
         outcome.sum("openings_repeated"),
         CpuUsage::since(cpu_before)
     );
-    eprint!("{}", FailureReport { failures: &outcome.failures, events: &events });
+    eprint!(
+        "{}",
+        FailureReport {
+            failures: &outcome.failures,
+            events: &events
+        }
+    );
     testbed.remove(case.service);
 }
 
@@ -110,18 +153,45 @@ fn update(testbed: &Testbed, service: &str, version: usize) -> Event {
     let before = status(testbed, service).unwrap_or_default();
     let update_started = now();
     let image = testbed.image(version);
-    testbed.swarm.cli(0, &["service", "update", "-d", "--no-resolve-image", "--image", image, service]).ok();
+    testbed
+        .swarm
+        .cli(
+            0,
+            &[
+                "service",
+                "update",
+                "-d",
+                "--no-resolve-image",
+                "--image",
+                image,
+                service,
+            ],
+        )
+        .ok();
     wait_for("the update completes", UPDATE_MAX, || {
         interrupt::check();
         let output = status(testbed, service)?;
-        if output.starts_with("completed ") && output != before { Ok(()) } else { Err(output) }
+        if output.starts_with("completed ") && output != before {
+            Ok(())
+        } else {
+            Err(output)
+        }
     });
-    Event { started: update_started, finished: now() }
+    Event {
+        started: update_started,
+        finished: now(),
+    }
 }
 
 /// Returns the update status as `STATE STARTED`. The start time distinguishes one update from the next.
 fn status(testbed: &Testbed, service: &str) -> Result<String, String> {
     let format = "{{if .UpdateStatus}}{{.UpdateStatus.State}} {{.UpdateStatus.StartedAt}}{{end}}";
-    let output = testbed.swarm.cli(0, &["service", "inspect", "--format", format, service]);
-    if output.code == 0 { Ok(output.out.trim().to_owned()) } else { Err(output.err) }
+    let output = testbed
+        .swarm
+        .cli(0, &["service", "inspect", "--format", format, service]);
+    if output.code == 0 {
+        Ok(output.out.trim().to_owned())
+    } else {
+        Err(output.err)
+    }
 }

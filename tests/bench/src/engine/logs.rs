@@ -6,11 +6,24 @@ use super::testbed::{Samples, Testbed, time};
 use crate::footprint::children_cpu_ms;
 use crate::table::{Row, Table};
 
-const LOGS: Row = Row { name: "the client's CPU time for `logs` of 100,000 lines", unit: "ms", target: "1" };
+const LOGS: Row = Row {
+    name: "the client's CPU time for `logs` of 100,000 lines",
+    unit: "ms",
+    target: "1",
+};
 
 pub(super) fn measure(testbed: &Testbed, table: &mut Table) {
     let daemon = testbed.shoal();
-    daemon.time(&["run", "--name", "talker", &testbed.shell, "seq", "-w", "1000000", "1099999"]);
+    daemon.time(&[
+        "run",
+        "--name",
+        "talker",
+        &testbed.shell,
+        "seq",
+        "-w",
+        "1000000",
+        "1099999",
+    ]);
     let mut samples = Samples::default();
     for _ in testbed.rounds("logs", 9) {
         for (client, column) in [(Client::Docker, Engine::Docker), (Client::Shoal, Engine::Shoal)] {

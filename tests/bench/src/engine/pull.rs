@@ -10,7 +10,11 @@ use crate::table::{Row, Table};
 /// The command-line name of this benchmark.
 pub(crate) const NAME: &str = "pull";
 
-const PULL: Row = Row { name: "pull an image of 425 MiB of Debian's files", unit: "s", target: "4 times faster" };
+const PULL: Row = Row {
+    name: "pull an image of 425 MiB of Debian's files",
+    unit: "s",
+    target: "4 times faster",
+};
 
 /// Runs the benchmark on `engines` and prints the result.
 pub(crate) fn measure(engines: &[Engine], length: RunLength) {

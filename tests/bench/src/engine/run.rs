@@ -15,7 +15,11 @@ pub(crate) const NAME: &str = "run";
 
 /// These rounds are quick, and fewer would be too noisy to compare, even in a short run.
 const ROUNDS: usize = 21;
-const RUN: Row = Row { name: "`docker run --rm IMAGE true`", unit: "ms", target: "12 times faster" };
+const RUN: Row = Row {
+    name: "`docker run --rm IMAGE true`",
+    unit: "ms",
+    target: "12 times faster",
+};
 
 /// Runs the benchmark on `engines`, and on podman unless Shoal is measured alone. Prints the results.
 pub(crate) fn measure(engines: &[Engine], length: RunLength) {
@@ -25,7 +29,11 @@ pub(crate) fn measure(engines: &[Engine], length: RunLength) {
     eprintln!("measuring docker run");
     for _ in 0..ROUNDS {
         for daemon in &testbed.daemons {
-            samples.add(RUN, daemon.engine, daemon.time(&["run", "--rm", &testbed.shell, "true"]) * 1000.0);
+            samples.add(
+                RUN,
+                daemon.engine,
+                daemon.time(&["run", "--rm", &testbed.shell, "true"]) * 1000.0,
+            );
         }
     }
     let mut table = Table::new();
@@ -52,7 +60,10 @@ fn compare_with_podman(testbed: &Testbed) {
             seconds.sort_by(f64::total_cmp);
             seconds[ROUNDS / 2] * 1000.0
         });
-        println!("| `run --rm IMAGE true` {name} | ms | {peer:.3} | {shoal:.3} | {:.3} | - |", peer / shoal);
+        println!(
+            "| `run --rm IMAGE true` {name} | ms | {peer:.3} | {shoal:.3} | {:.3} | - |",
+            peer / shoal
+        );
     }
     println!();
 }
@@ -67,19 +78,35 @@ struct Podman {
 
 impl Podman {
     fn new(testbed: &Testbed) -> Self {
-        let directory = tempfile::Builder::new().prefix("shoal-podman-").tempdir().expect("no temporary directory");
+        let directory = tempfile::Builder::new()
+            .prefix("shoal-podman-")
+            .tempdir()
+            .expect("no temporary directory");
         // podman's default limits exceed what root may set without CAP_SYS_RESOURCE.
         let limits = "[containers]\ndefault_ulimits = [\"nofile=1024:1024\", \"nproc=1024:1024\"]\n";
         std::fs::write(directory.path().join("containers.conf"), limits).expect("failed to write containers.conf");
         let setup = "for path in /run /var/lib /dev/shm; do mount -t tmpfs tmpfs $path; done; echo ready; exec cat";
         let mut holder = Command::new("unshare");
-        holder.args(["--net", "--mount", "sh", "-ec", setup]).stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut podman = Self { holder: holder.spawn().expect("failed to start unshare"), directory };
+        holder
+            .args(["--net", "--mount", "sh", "-ec", setup])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped());
+        let mut podman = Self {
+            holder: holder.spawn().expect("failed to start unshare"),
+            directory,
+        };
         let output = podman.holder.stdout.take().expect("the output is a pipe");
-        assert!(BufReader::new(output).lines().next().is_some(), "failed to create podman's namespaces");
+        assert!(
+            BufReader::new(output).lines().next().is_some(),
+            "failed to create podman's namespaces"
+        );
 
         let archive = podman.directory.path().join("image.tar").display().to_string();
-        testbed.shoal().host.docker(&["save", "--output", &archive, &testbed.shell]).ok();
+        testbed
+            .shoal()
+            .host
+            .docker(&["save", "--output", &archive, &testbed.shell])
+            .ok();
         time(podman.command().arg("pull").arg(format!("docker-archive:{archive}")));
         podman
     }
@@ -87,7 +114,14 @@ impl Podman {
     fn command(&self) -> Command {
         let mut command = Command::new("nsenter");
         command.args(["--net", "--mount", "--target", &self.holder.id().to_string(), "podman"]);
-        command.args(["--runtime", "/usr/sbin/runc", "--storage-driver", "overlay", "--cgroup-manager", "cgroupfs"]);
+        command.args([
+            "--runtime",
+            "/usr/sbin/runc",
+            "--storage-driver",
+            "overlay",
+            "--cgroup-manager",
+            "cgroupfs",
+        ]);
         command.arg("--root").arg(self.directory.path().join("storage"));
         command.arg("--network-config-dir").arg(self.directory.path());
         command.env("CONTAINERS_CONF", self.directory.path().join("containers.conf"));

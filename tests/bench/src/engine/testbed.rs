@@ -33,7 +33,10 @@ impl Testbed {
         let directory = tempfile::tempdir().expect("failed to create a temporary directory");
         let lan = Rc::new(Lan::new(engines.len() + 1));
         let server = Registry::start(&lan, lan.hosts(), directory.path());
-        let (shell, registry) = (server.push_shell("shell", "1"), format!("{}:5000", lan.address(lan.hosts())));
+        let (shell, registry) = (
+            server.push_shell("shell", "1"),
+            format!("{}:5000", lan.address(lan.hosts())),
+        );
         let flag = format!("--insecure-registry={registry}");
         let start = |(&engine, number): (&Engine, usize)| {
             let host = Host::start_engine(engine, &lan, number, directory.path(), &[&flag]);
@@ -45,11 +48,21 @@ impl Testbed {
             Daemon { engine, host, config }
         };
         let daemons = engines.iter().zip(1..).map(start).collect();
-        Self { daemons, shell, registry, length, _server: server, directory }
+        Self {
+            daemons,
+            shell,
+            registry,
+            length,
+            _server: server,
+            directory,
+        }
     }
 
     pub(super) fn shoal(&self) -> &Daemon {
-        self.daemons.iter().find(|daemon| daemon.engine == Engine::Shoal).expect("Shoal is always measured")
+        self.daemons
+            .iter()
+            .find(|daemon| daemon.engine == Engine::Shoal)
+            .expect("Shoal is always measured")
     }
 
     /// Announces a benchmark and returns its rounds: `full` of them, or one in a short run.
@@ -104,9 +117,17 @@ pub(super) fn time(command: &mut Command) -> f64 {
     crate::interrupt::check();
     nix::unistd::sync();
     let started = Instant::now();
-    let output = command.stdin(Stdio::null()).stdout(Stdio::null()).output().expect("failed to start the client");
+    let output = command
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .output()
+        .expect("failed to start the client");
     let seconds = started.elapsed().as_secs_f64();
-    assert!(output.status.success(), "{command:?} failed:\n{}", String::from_utf8_lossy(&output.stderr));
+    assert!(
+        output.status.success(),
+        "{command:?} failed:\n{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
     seconds
 }
 

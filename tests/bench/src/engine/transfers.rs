@@ -8,10 +8,26 @@ use super::testbed::{Daemon, Samples, Testbed};
 use crate::footprint::{mib, peak_resident_kib};
 use crate::table::{Row, Table};
 
-const PUSH: Row = Row { name: "push a built image of 400 MB", unit: "s", target: "1.5 times faster" };
-const SAVE: Row = Row { name: "save it", unit: "s", target: "1.5 times faster" };
-const PULL: Row = Row { name: "pull it", unit: "s", target: "3 times faster" };
-const MEMORY: Row = Row { name: "the daemon's peak RSS in any push or save", unit: "MiB", target: "at most 100" };
+const PUSH: Row = Row {
+    name: "push a built image of 400 MB",
+    unit: "s",
+    target: "1.5 times faster",
+};
+const SAVE: Row = Row {
+    name: "save it",
+    unit: "s",
+    target: "1.5 times faster",
+};
+const PULL: Row = Row {
+    name: "pull it",
+    unit: "s",
+    target: "3 times faster",
+};
+const MEMORY: Row = Row {
+    name: "the daemon's peak RSS in any push or save",
+    unit: "MiB",
+    target: "at most 100",
+};
 
 /// Each layer has 1,000 files of 100 kB.
 const LAYERS: [&str; 4] = ["a", "b", "c", "d"];

@@ -13,7 +13,11 @@ pub(super) fn measure() {
     crate::interrupt::watch();
     let swarm = site::start(1);
     let proxies = peers::start(&swarm);
-    println!("| Work | {} | Shoal / nginx | Shoal / HAProxy |\n{}|", NAMES.join(" | "), "|---".repeat(7));
+    println!(
+        "| Work | {} | Shoal / nginx | Shoal / HAProxy |\n{}|",
+        NAMES.join(" | "),
+        "|---".repeat(7)
+    );
     let compare = |name: &str, rounds: usize, work: &dyn Fn(&Proxy) -> f64| {
         let mut results: Vec<[f64; 4]> = (0..rounds).map(|_| proxies.each_ref().map(work)).collect();
         let [shoal, nginx, haproxy, traefik] = [0, 1, 2, 3].map(|index| {
@@ -35,11 +39,15 @@ pub(super) fn measure() {
         number_before(&report, "requests in")
     };
     compare("Idle memory, MiB", 1, &memory);
-    compare("CPU time per HTTP/1.1 request, µs", 5, &|proxy| cpu_each(proxy, || wrk(proxy)));
+    compare("CPU time per HTTP/1.1 request, µs", 5, &|proxy| {
+        cpu_each(proxy, || wrk(proxy))
+    });
     compare("CPU time per HTTP/2 request, µs", 5, &|proxy| {
         cpu_each(proxy, || h2load(proxy, "-c16 -m8 -D2", "succeeded"))
     });
-    compare("New TLS connections per second", 5, &|proxy| h2load(proxy, "--h1 -c1000 -n1000", "req/s"));
+    compare("New TLS connections per second", 5, &|proxy| {
+        h2load(proxy, "--h1 -c1000 -n1000", "req/s")
+    });
     compare("1 GB download, MB/s", 3, &|proxy| {
         number_before(
             &shell(
@@ -53,11 +61,16 @@ pub(super) fn measure() {
             "B",
         ) / 1e6
     });
-    compare("Memory with 10,000 idle connections, MiB", 1, &|proxy| idle_connections(&swarm, proxy));
+    compare("Memory with 10,000 idle connections, MiB", 1, &|proxy| {
+        idle_connections(&swarm, proxy)
+    });
     let seconds = add_routes(&swarm);
     // The allocator returns the memory of the closed connections.
     pause(Duration::from_secs(35));
-    println!("\n10,000 routes: {:.1} MiB; {seconds:.0} s until each has a certificate\n", memory(&proxies[0]));
+    println!(
+        "\n10,000 routes: {:.1} MiB; {seconds:.0} s until each has a certificate\n",
+        memory(&proxies[0])
+    );
 }
 
 fn memory(proxy: &Proxy) -> f64 {
@@ -79,19 +92,29 @@ fn idle_connections(swarm: &Swarm, proxy: &Proxy) -> f64 {
     let mut clients = Follower::start(&mut command(swarm, 0, &line));
     clients.wait_line(&["100% of clients"], WAIT_TIMEOUT);
     pause(Duration::from_secs(3));
-    assert_eq!(shell(swarm, 0, &format!("ss -Htn state established sport = :{port} | wc -l")), "10000");
+    assert_eq!(
+        shell(swarm, 0, &format!("ss -Htn state established sport = :{port} | wc -l")),
+        "10000"
+    );
     memory(proxy)
 }
 
 fn add_routes(swarm: &Swarm) -> f64 {
     let start = Instant::now();
     for service in 0..100 {
-        let routes: String = (0..100).map(|host| format!("h{host}.s{service}.internal:80,")).collect();
-        swarm.cli_ok(&format!("service create -d --replicas 0 --no-resolve-image --label shoal.route={routes} unused"));
+        let routes: String = (0..100)
+            .map(|host| format!("h{host}.s{service}.internal:80,"))
+            .collect();
+        swarm.cli_ok(&format!(
+            "service create -d --replicas 0 --no-resolve-image --label shoal.route={routes} unused"
+        ));
     }
     wait_until_eq("valid certificates", WAIT_TIMEOUT, &10_000, || {
         pause(Duration::from_secs(2));
-        swarm.cli_ok("route ls --format {{.Source}}:{{.Certificate}}").matches("swarm:valid").count()
+        swarm
+            .cli_ok("route ls --format {{.Source}}:{{.Certificate}}")
+            .matches("swarm:valid")
+            .count()
     });
     start.elapsed().as_secs_f64()
 }

@@ -20,13 +20,18 @@ pub(super) fn measure() {
         let tasks = || swarm.cli_ok("service ps -q -f desired-state=running web");
         let before = tasks();
         swarm.cli_ok("service update --force --no-resolve-image web");
-        assert!(tasks().lines().all(|task| !before.contains(task)), "a task was not replaced");
+        assert!(
+            tasks().lines().all(|task| !before.contains(task)),
+            "a task was not replaced"
+        );
     }
     let old = swarm.hosts[HOST].proxies();
     swarm.hosts[HOST].restart_with_all([]);
     swarm.wait_ready(3);
     swarm.hosts[HOST].upgrade();
-    wait_until_eq("the old proxy runs", WAIT_TIMEOUT, &false, || swarm.hosts[HOST].proxies().contains(&old[0]));
+    wait_until_eq("the old proxy runs", WAIT_TIMEOUT, &false, || {
+        swarm.hosts[HOST].proxies().contains(&old[0])
+    });
     println!("20 updates, a daemon restart and a proxy upgrade: {}", finish(load));
 
     let load = start_load(&swarm, "GET");
@@ -43,12 +48,24 @@ pub(super) fn measure() {
         .filter(|(_, time)| time.parse().is_ok_and(|time: f64| time > 900.0));
     let (last, _) = slow.next_back().expect("no request went to the lost host");
     let last = number_before(&shell(&swarm, 0, &format!("date -d {last} +%s.%Ns")), "s");
-    println!("Host cut off: its last request after {:.2} s; {} delayed; {outcome}\n", last - cut, slow.count() + 1);
+    println!(
+        "Host cut off: its last request after {:.2} s; {} delayed; {outcome}\n",
+        last - cut,
+        slow.count() + 1
+    );
 }
 
 fn start_load(swarm: &Swarm, method: &str) -> Follower {
-    write(swarm, "load.lua", &format!("wrk.method = '{method}'\nfunction delay() return math.random(1, 90) end"));
-    Follower::start(&mut command(swarm, HOST, "exec wrk -t1 -c100 -d20m --timeout 10s -s load.lua https://localhost"))
+    write(
+        swarm,
+        "load.lua",
+        &format!("wrk.method = '{method}'\nfunction delay() return math.random(1, 90) end"),
+    );
+    Follower::start(&mut command(
+        swarm,
+        HOST,
+        "exec wrk -t1 -c100 -d20m --timeout 10s -s load.lua https://localhost",
+    ))
 }
 
 fn finish(mut load: Follower) -> String {

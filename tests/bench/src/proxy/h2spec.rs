@@ -15,13 +15,26 @@ pub(super) fn measure() {
     let proxies = peers::start(&swarm);
     // It exits with 1 if a case fails.
     let reports = proxies.each_ref().map(|proxy| {
-        shell(&swarm, 0, &format!("h2spec --tls --insecure --timeout 1 -h localhost -p {} || true", proxy.port))
+        shell(
+            &swarm,
+            0,
+            &format!(
+                "h2spec --tls --insecure --timeout 1 -h localhost -p {} || true",
+                proxy.port
+            ),
+        )
     });
     for (name, report) in NAMES.iter().zip(&reports) {
-        println!("{name}: {}", report.lines().rfind(|line| line.contains(" tests, ")).expect(report));
+        println!(
+            "{name}: {}",
+            report.lines().rfind(|line| line.contains(" tests, ")).expect(report)
+        );
     }
     let [shoal, nginx, ..] = reports.each_ref().map(|report| failures(report));
-    println!("Failures that nginx passes: {:#?}\n", shoal.difference(&nginx).collect::<Vec<_>>());
+    println!(
+        "Failures that nginx passes: {:#?}\n",
+        shoal.difference(&nginx).collect::<Vec<_>>()
+    );
 }
 
 /// Returns each failed case with the heading of its section.

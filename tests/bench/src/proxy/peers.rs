@@ -67,7 +67,11 @@ pub(super) fn start(swarm: &Swarm) -> [Proxy; 4] {
     let peer = |port, line| {
         let mut process = Follower::start(&mut command(swarm, 0, &format!("echo $$; exec {line}")));
         let pid = process.wait_line(&[], WAIT_TIMEOUT);
-        let mut proxy = Proxy { port, pids: Vec::new(), process: Some(process) };
+        let mut proxy = Proxy {
+            port,
+            pids: Vec::new(),
+            process: Some(process),
+        };
         wait_serving(swarm, 0, port);
         proxy.pids = shell(swarm, 0, &format!("ps -o pid= -p {pid} --ppid {pid}"))
             .split_whitespace()
@@ -80,7 +84,11 @@ pub(super) fn start(swarm: &Swarm) -> [Proxy; 4] {
     // The keeper writes the access log.
     let keeper = processes_with(&["shoal-runtime", &swarm.directory().display().to_string()]);
     [
-        Proxy { port: 443, pids: [swarm.hosts[0].proxies(), keeper].concat(), process: None },
+        Proxy {
+            port: 443,
+            pids: [swarm.hosts[0].proxies(), keeper].concat(),
+            process: None,
+        },
         peer(8001, "/usr/sbin/nginx -e stderr -p $PWD -c nginx.conf"),
         peer(8003, "/usr/sbin/haproxy -db -f haproxy.cfg"),
         peer(8002, traefik),

@@ -27,8 +27,12 @@ pub(super) fn start(hosts: usize) -> Swarm {
     );
     write(&swarm, "site/nginx.conf", &SERVER.replace("BODY", &"x".repeat(1000)));
     let directory = swarm.directory().display();
-    let paths = ["/usr", "/lib", "/lib64"].into_iter().filter(|path| Path::new(path).exists());
-    let binds: String = paths.map(|path| format!(" --mount type=bind,src={path},dst={path},ro")).collect();
+    let paths = ["/usr", "/lib", "/lib64"]
+        .into_iter()
+        .filter(|path| Path::new(path).exists());
+    let binds: String = paths
+        .map(|path| format!(" --mount type=bind,src={path},dst={path},ro"))
+        .collect();
     swarm.cli_ok(&format!("secret create tls {directory}/tls.pem"));
     swarm.cli_ok(&format!(
         "service create --name web --mode global --update-monitor 100ms --label shoal.route=localhost:80 \
@@ -40,7 +44,11 @@ pub(super) fn start(hosts: usize) -> Swarm {
 }
 
 pub(super) fn wait_serving(swarm: &Swarm, host: usize, port: u16) {
-    shell(swarm, host, &format!("curl -ksSf --retry 30 --retry-delay 1 --retry-all-errors https://localhost:{port}"));
+    shell(
+        swarm,
+        host,
+        &format!("curl -ksSf --retry 30 --retry-delay 1 --retry-all-errors https://localhost:{port}"),
+    );
 }
 
 pub(super) fn write(swarm: &Swarm, name: &str, text: &str) {
@@ -50,7 +58,9 @@ pub(super) fn write(swarm: &Swarm, name: &str, text: &str) {
 /// The line runs in the swarm's directory.
 pub(super) fn command(swarm: &Swarm, host: usize, line: &str) -> Command {
     let mut command = swarm.hosts[host].command("sh");
-    command.args(["-ec", &format!("cd \"$0\"; ulimit -n 16000; {line}")]).arg(swarm.directory());
+    command
+        .args(["-ec", &format!("cd \"$0\"; ulimit -n 16000; {line}")])
+        .arg(swarm.directory());
     command
 }
 
@@ -61,11 +71,19 @@ pub(super) fn shell(swarm: &Swarm, host: usize, line: &str) -> String {
 
 /// Returns the number that precedes `label` in a tool's report.
 pub(super) fn number_before(report: &str, label: &str) -> f64 {
-    report.split_once(label).and_then(|(before, _)| before.split_whitespace().next_back()?.parse().ok()).expect(report)
+    report
+        .split_once(label)
+        .and_then(|(before, _)| before.split_whitespace().next_back()?.parse().ok())
+        .expect(report)
 }
 
 /// Adds up the socket errors and the error responses in wrk's report.
 pub(super) fn wrk_failures(report: &str) -> u64 {
-    let lines = report.lines().filter(|line| line.contains("Socket errors") || line.contains("Non-2xx"));
-    lines.flat_map(|line| line.split([' ', ','])).filter_map(|word| word.parse::<u64>().ok()).sum()
+    let lines = report
+        .lines()
+        .filter(|line| line.contains("Socket errors") || line.contains("Non-2xx"));
+    lines
+        .flat_map(|line| line.split([' ', ',']))
+        .filter_map(|word| word.parse::<u64>().ok())
+        .sum()
 }

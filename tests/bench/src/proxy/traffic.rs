@@ -37,7 +37,8 @@ impl Testbed {
     fn create_web(&self, flags: &str) {
         interrupt::check();
         let common = "--name web --update-monitor 100ms --label shoal.route=http://test:80";
-        self.swarm.cli_ok(&format!("service create {common} {flags} {}", self.image));
+        self.swarm
+            .cli_ok(&format!("service create {common} {flags} {}", self.image));
         for address in self.swarm.hosts.iter().map(|host| host.port(80)) {
             wait_until_eq("the response", WAIT_TIMEOUT, &"v1", || {
                 in_netns(&self.swarm.external_namespace(), || http_get(address)).unwrap_or_default()
@@ -47,7 +48,9 @@ impl Testbed {
 
     fn remove_web(&self) {
         self.swarm.cli_ok("service rm web");
-        wait_until_eq("the number of containers", WAIT_TIMEOUT, &0, || self.containers("all=1"));
+        wait_until_eq("the number of containers", WAIT_TIMEOUT, &0, || {
+            self.containers("all=1")
+        });
     }
 
     /// Each service gets the route `sNUMBER.internal` after `scheme`. Once woken, it outlasts the benchmark.
@@ -66,12 +69,18 @@ impl Testbed {
     /// Each client sends one request at a time, to the nodes in turn.
     fn start_clients(&self, count: usize) -> Vec<HttpPoller> {
         let addresses: Vec<_> = self.swarm.hosts.iter().map(|host| host.port(80)).collect();
-        (0..count).map(|_| HttpPoller::start(self.swarm.external_namespace(), addresses.clone(), 250)).collect()
+        (0..count)
+            .map(|_| HttpPoller::start(self.swarm.external_namespace(), addresses.clone(), 250))
+            .collect()
     }
 
     fn containers(&self, query: &str) -> usize {
         let list = |host: &Host| Api::unix(host.socket()).get(&format!("/containers/json?{query}")).ok();
-        self.swarm.hosts.iter().map(|host| list(host).as_array().map_or(0, Vec::len)).sum()
+        self.swarm
+            .hosts
+            .iter()
+            .map(|host| list(host).as_array().map_or(0, Vec::len))
+            .sum()
     }
 }
 
@@ -82,29 +91,47 @@ pub(super) fn canary() {
         Err(error) => error.to_string().ends_with("v2\n"),
     };
     let rollbacks = (0..10).filter_map(|_| run_canary(&testbed, 0.1, 1.1));
-    let mut requests: Vec<usize> = rollbacks.map(|results| results.iter().filter(is_from_canary).count()).collect();
+    let mut requests: Vec<usize> = rollbacks
+        .map(|results| results.iter().filter(is_from_canary).count())
+        .collect();
     requests.sort_unstable();
-    println!("1% more errors: {} of 10 rolled back, after {requests:?} canary requests", requests.len());
+    println!(
+        "1% more errors: {} of 10 rolled back, after {requests:?} canary requests",
+        requests.len()
+    );
 
     let rollbacks = (0..3).filter_map(|_| run_canary(&testbed, 0.0, 100.0));
     let failed: Vec<usize> = rollbacks.map(|results| count_failed(&results)).collect();
-    println!("Every request fails: {} of 3 rolled back, after {failed:?} failed requests\n", failed.len());
+    println!(
+        "Every request fails: {} of 3 rolled back, after {failed:?} failed requests\n",
+        failed.len()
+    );
 }
 
 /// Takes each version's errors in percent. Returns all requests until the canary stopped, or `None` if it was promoted.
 fn run_canary(testbed: &Testbed, stable_errors: f64, canary_errors: f64) -> Option<Vec<PollResult>> {
     let swarm = &testbed.swarm;
-    testbed.create_web(&format!("--replicas 3 --label shoal.canary=10% -e ERROR_PERCENT={stable_errors}"));
+    testbed.create_web(&format!(
+        "--replicas 3 --label shoal.canary=10% -e ERROR_PERCENT={stable_errors}"
+    ));
     let started = Instant::now();
     let clients = testbed.start_clients(4);
-    swarm.cli_ok(&format!("service update -d --env-add VERSION=v2 --env-add ERROR_PERCENT={canary_errors} web"));
+    swarm.cli_ok(&format!(
+        "service update -d --env-add VERSION=v2 --env-add ERROR_PERCENT={canary_errors} web"
+    ));
     let mut api = Api::unix(swarm.hosts[0].socket());
     let verdict = wait_for("the canary has a verdict", WAIT_TIMEOUT, || {
         interrupt::check();
         let message = api.get("/services/web").ok()["UpdateStatus"]["Message"].to_string();
-        if message.contains("rolled back") || message.contains("canary promoted") { Ok(message) } else { Err(message) }
+        if message.contains("rolled back") || message.contains("canary promoted") {
+            Ok(message)
+        } else {
+            Err(message)
+        }
     });
-    wait_until_eq("the number of running containers", WAIT_TIMEOUT, &3, || testbed.containers("all=0"));
+    wait_until_eq("the number of running containers", WAIT_TIMEOUT, &3, || {
+        testbed.containers("all=0")
+    });
     let results: Vec<PollResult> = clients.into_iter().flat_map(HttpPoller::finish).collect();
     eprintln!("{} requests in {:.1?}: {verdict}", results.len(), started.elapsed());
     testbed.remove_web();
@@ -127,14 +154,19 @@ pub(super) fn autoscale() {
         assert_eq!(testbed.containers("all=0"), 1);
         let started = Instant::now();
         clients.extend(testbed.start_clients(36));
-        wait_until_eq("8 tasks are running", WAIT_TIMEOUT, &true, || testbed.containers("all=0") >= 8);
+        wait_until_eq("8 tasks are running", WAIT_TIMEOUT, &true, || {
+            testbed.containers("all=0") >= 8
+        });
         times.push(started.elapsed());
         results.extend(clients.into_iter().flat_map(HttpPoller::finish));
         testbed.remove_web();
     }
     times.sort_unstable();
     let failed = count_failed(&results);
-    println!("Ten times the load: 8 tasks after {times:.2?}; {failed} of {} requests failed\n", results.len());
+    println!(
+        "Ten times the load: 8 tasks after {times:.2?}; {failed} of {} requests failed\n",
+        results.len()
+    );
 }
 
 pub(super) fn wake() {
@@ -155,7 +187,11 @@ pub(super) fn sleeping() {
     testbed.create_sleeping(1..WAKES, "http://");
     testbed.create_sleeping(WAKES..1000, "");
     wait_until_eq("the number of certificates", WAIT_TIMEOUT, &(1000 - WAKES), || {
-        testbed.swarm.cli_ok("route ls --format {{.Source}}:{{.Certificate}}").matches("swarm:valid").count()
+        testbed
+            .swarm
+            .cli_ok("route ls --format {{.Source}}:{{.Certificate}}")
+            .matches("swarm:valid")
+            .count()
     });
     let after = memory();
     println!(
@@ -195,7 +231,10 @@ fn time_wakes(testbed: &Testbed) {
         wakes.push(in_netns(&testbed.swarm.external_namespace(), || time(request)));
         runs.push(time(run));
     }
-    for (name, mut times) in [("First request to a sleeping service", wakes), ("docker run --rm IMAGE true", runs)] {
+    for (name, mut times) in [
+        ("First request to a sleeping service", wakes),
+        ("docker run --rm IMAGE true", runs),
+    ] {
         times.sort_unstable();
         let [p50, p99, worst] = [50, 99, 100].map(|percent| times[WAKES * percent / 100 - 1]);
         println!("{name}: p50 {p50:.1?}, p99 {p99:.1?}, worst {worst:.1?}; none of {WAKES} failed");

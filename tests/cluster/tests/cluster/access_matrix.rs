@@ -41,7 +41,14 @@ impl Rule {
     fn parse(line: &'static str) -> Self {
         let mut words = line.split_whitespace();
         let [who, outcome, method, url, parameter, body] = std::array::from_fn(|_| words.next().unwrap_or_default());
-        Self { who, outcome, method, route: url.split('?').next().unwrap_or(url), url: fill(url, parameter), body }
+        Self {
+            who,
+            outcome,
+            method,
+            route: url.split('?').next().unwrap_or(url),
+            url: fill(url, parameter),
+            body,
+        }
     }
 
     fn allows(&self, caller: Caller, stack: &str) -> bool {
@@ -59,7 +66,9 @@ impl Rule {
 
     fn applies_to(&self, target: &Target) -> bool {
         let names_stack = self.url.contains('$') || self.body.contains('$');
-        let names_task = ["$TASK", "$CONTAINER", "$EXEC"].iter().any(|name| self.url.contains(name));
+        let names_task = ["$TASK", "$CONTAINER", "$EXEC"]
+            .iter()
+            .any(|name| self.url.contains(name));
         (names_stack || target.stack == OWN) && (names_task || target.node == target.via)
     }
 
@@ -81,14 +90,26 @@ fn fill(route: &str, parameter: &str) -> String {
 }
 
 fn rules() -> Vec<Rule> {
-    let lines = include_str!("access_matrix.txt").lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let lines = include_str!("access_matrix.txt")
+        .lines()
+        .filter(|line| !line.is_empty() && !line.starts_with('#'));
     let mut rules: Vec<Rule> = lines.map(Rule::parse).collect();
     let listed: Vec<_> = rules.iter().map(|rule| (rule.method, rule.route)).collect();
     let served: Vec<_> = shoal_api::endpoint_table().collect();
     let unknown: Vec<_> = listed.iter().filter(|route| !served.contains(route)).collect();
-    assert!(unknown.is_empty(), "these routes are listed but not served: {unknown:?}");
+    assert!(
+        unknown.is_empty(),
+        "these routes are listed but not served: {unknown:?}"
+    );
     for (method, route) in served.into_iter().filter(|route| !listed.contains(route)) {
-        rules.push(Rule { who: "unlisted", outcome: "any", method, route, url: fill(route, "missing"), body: "" });
+        rules.push(Rule {
+            who: "unlisted",
+            outcome: "any",
+            method,
+            route,
+            url: fill(route, "missing"),
+            body: "",
+        });
     }
     // The other rows need the revisions.
     rules.sort_by_key(|rule| rule.method == "DELETE");
@@ -106,12 +127,23 @@ struct Target {
 impl Target {
     fn new(swarm: &Swarm, admin: &Value, stack: &'static str, via: usize, node: usize) -> Self {
         let filter = format!("label=com.docker.swarm.service.name={stack}_web");
-        let id = swarm.hosts[node].docker(&["ps", "-q", "--filter", &filter]).ok().to_owned();
+        let id = swarm.hosts[node]
+            .docker(&["ps", "-q", "--filter", &filter])
+            .ok()
+            .to_owned();
         // The port for users knows only the relayed execs that were created through it.
-        let mut api = if via == WORKER { Api::unix(swarm.hosts[via].socket()) } else { swarm.connect_user(via, admin) };
+        let mut api = if via == WORKER {
+            Api::unix(swarm.hosts[via].socket())
+        } else {
+            swarm.connect_user(via, admin)
+        };
         let container = api.get(&format!("/containers/{id}/json")).ok();
-        let exec = api.post(&format!("/containers/{id}/exec"), &json!({"Cmd": ["true"]})).ok();
-        let service = Api::unix(swarm.hosts[0].socket()).get(&format!("/services/{stack}_web")).ok();
+        let exec = api
+            .post(&format!("/containers/{id}/exec"), &json!({"Cmd": ["true"]}))
+            .ok();
+        let service = Api::unix(swarm.hosts[0].socket())
+            .get(&format!("/services/{stack}_web"))
+            .ok();
         let spec = &service["Spec"]["TaskTemplate"]["ContainerSpec"];
         assert!(container.to_string().contains(ENV_VALUE), "{container}");
         let labels = json!({"com.docker.stack.namespace": stack});
@@ -126,14 +158,25 @@ impl Target {
             ("$STORED_SPEC", service["Spec"].clone()),
             ("$SECRET", spec["Secrets"][0]["SecretName"].clone()),
             ("$CONFIG", spec["Configs"][0]["ConfigName"].clone()),
-            ("$TASK", container["Config"]["Labels"]["com.docker.swarm.task.id"].clone()),
-            ("$CONTAINER_NAME", container["Config"]["Labels"]["com.docker.swarm.task.name"].clone()),
+            (
+                "$TASK",
+                container["Config"]["Labels"]["com.docker.swarm.task.id"].clone(),
+            ),
+            (
+                "$CONTAINER_NAME",
+                container["Config"]["Labels"]["com.docker.swarm.task.name"].clone(),
+            ),
             ("$CONTAINER", container["Id"].clone()),
             ("$EXEC", exec["Id"].clone()),
             ("@REGISTRY", json!(swarm.registry())),
             ("@NOW", json!(UNIX_EPOCH.elapsed().unwrap_or_default().as_secs())),
         ];
-        Self { stack, via, node, variables }
+        Self {
+            stack,
+            via,
+            node,
+            variables,
+        }
     }
 
     fn expand(&self, template: &str) -> String {
@@ -168,13 +211,16 @@ configs: {{settings: {{file: ./content}}}}
     let file = swarm.directory().join("stack.yml");
     std::fs::write(&file, text).expect("failed to write the stack file");
     std::fs::write(swarm.directory().join("content"), "text").expect("failed to write the secret");
-    swarm.cli_ok(&format!("stack allow {stack} port={port} api=read-only host={stack}.internal bind=/srv/{stack}"));
+    swarm.cli_ok(&format!(
+        "stack allow {stack} port={port} api=read-only host={stack}.internal bind=/srv/{stack}"
+    ));
     swarm.cli_ok(&format!("stack deploy -d -c {} {stack}", file.display()));
     swarm.wait_running(0, &format!("{stack}_web"), 3, &[]);
     let tasks = swarm.wait_running(0, &format!("{stack}_db"), 1, &[]);
     let node = if tasks[0].contains(" host1 ") { "host2" } else { "host1" };
     let mut root = Api::unix(swarm.hosts[0].socket());
-    root.send("POST", &format!("/shoal/services/{stack}_db/move?node={node}"), "").ok();
+    root.send("POST", &format!("/shoal/services/{stack}_db/move?node={node}"), "")
+        .ok();
     wait_until_eq("the move's field Finished", Duration::from_secs(60), &true, || {
         root.get(&format!("/shoal/moves/{stack}_db")).ok()["Finished"].clone()
     });
@@ -191,16 +237,29 @@ fn connect_callers(swarm: &Swarm, root: &mut Api) -> Vec<Vec<(Caller, Api)>> {
         (Caller::Builder, create("builder", json!({"Build": true}))),
     ];
     for role in ROLES {
-        users.push((Caller::Stack(role), create(&format!("stack-{role}"), json!({"Roles": {OWN: role}}))));
-        users.push((Caller::Swarm(role), create(&format!("swarm-{role}"), json!({"Roles": {"*": role}}))));
+        users.push((
+            Caller::Stack(role),
+            create(&format!("stack-{role}"), json!({"Roles": {OWN: role}})),
+        ));
+        users.push((
+            Caller::Swarm(role),
+            create(&format!("swarm-{role}"), json!({"Roles": {"*": role}})),
+        ));
     }
     swarm.cli_ok("user revoke nobody --build");
     // This read waits until the second manager has applied the revocation, which would end a connection.
     swarm.cli(1, &["user", "ls"]).ok();
     let connect = |host: usize| {
-        let mut callers = vec![(Caller::Socket, Api::unix(swarm.hosts[host].exec_root().join("api/ro.sock")))];
+        let mut callers = vec![(
+            Caller::Socket,
+            Api::unix(swarm.hosts[host].exec_root().join("api/ro.sock")),
+        )];
         if host != WORKER {
-            callers.extend(users.iter().map(|(caller, credentials)| (*caller, swarm.connect_user(host, credentials))));
+            callers.extend(
+                users
+                    .iter()
+                    .map(|(caller, credentials)| (*caller, swarm.connect_user(host, credentials))),
+            );
         }
         callers
     };
@@ -219,7 +278,10 @@ fn mismatch(rule: &Rule, caller: Caller, target: &Target, response: &Response) -
         let is_refused = matches!(response.status, 401 | 403) && (has_prefix || rule.method == "HEAD");
         return (!is_refused).then_some("expected a refusal");
     }
-    let is_viewer = matches!(caller, Caller::Socket | Caller::Stack("viewer") | Caller::Swarm("viewer"));
+    let is_viewer = matches!(
+        caller,
+        Caller::Socket | Caller::Stack("viewer") | Caller::Swarm("viewer")
+    );
     if has_prefix || matches!(response.status, 0 | 503) {
         Some("expected to be served")
     } else if matches!(rule.outcome, "ok" | "hidden") && !response.is_success() {
@@ -243,7 +305,12 @@ fn every_route_serves_exactly_the_listed_callers() {
     deploy(&swarm, OWN, &image, 8080);
     deploy(&swarm, OTHER, &image, 8081);
     let mut root = Api::unix(swarm.hosts[0].socket());
-    let admin = root.post("/shoal/users", &json!({"Name": "setup", "Rights": {"Roles": {"*": "admin"}}})).ok();
+    let admin = root
+        .post(
+            "/shoal/users",
+            &json!({"Name": "setup", "Rights": {"Roles": {"*": "admin"}}}),
+        )
+        .ok();
     let mut callers = connect_callers(&swarm, &mut root);
     let mut targets = Vec::new();
     for (via, node) in [(0, 0), (0, WORKER), (1, 1), (1, WORKER), (WORKER, WORKER)] {
@@ -252,7 +319,11 @@ fn every_route_serves_exactly_the_listed_callers() {
 
     let mut mismatches = BTreeMap::new();
     for rule in &rules {
-        let send = if rule.outcome == "stream" { Api::probe_stream } else { Api::send };
+        let send = if rule.outcome == "stream" {
+            Api::probe_stream
+        } else {
+            Api::send
+        };
         for target in targets.iter().filter(|target| rule.applies_to(target)) {
             for (caller, api) in &mut callers[target.via] {
                 match *caller {
@@ -263,9 +334,12 @@ fn every_route_serves_exactly_the_listed_callers() {
                 }
                 let response = send(api, rule.method, &target.expand(&rule.url), &target.expand(rule.body));
                 if rule.method == "DELETE" && rule.route == "/services/{id}" && response.is_success() {
-                    root.send("POST", "/services/create", &target.expand("$SPARE_SPEC")).ok();
+                    root.send("POST", "/services/create", &target.expand("$SPARE_SPEC"))
+                        .ok();
                 }
-                let Some(problem) = mismatch(rule, *caller, target, &response) else { continue };
+                let Some(problem) = mismatch(rule, *caller, target, &response) else {
+                    continue;
+                };
                 let title = format!("{} {}: {problem}, got {}", rule.method, rule.url, response.status);
                 let details = mismatches.entry(title).or_insert_with(|| excerpt(&response.body));
                 details.push_str(&format!(
@@ -277,12 +351,19 @@ fn every_route_serves_exactly_the_listed_callers() {
             }
         }
     }
-    let report: Vec<String> = mismatches.iter().map(|(title, details)| format!("{title}: {details}")).collect();
+    let report: Vec<String> = mismatches
+        .iter()
+        .map(|(title, details)| format!("{title}: {details}"))
+        .collect();
     assert!(report.is_empty(), "{}", report.join("\n"));
 }
 
 /// Returns the text around a possible leak, or else the beginning.
 fn excerpt(body: &str) -> String {
     let position = body.find(ENV_VALUE).or_else(|| body.find(OTHER)).unwrap_or(0);
-    body.trim().chars().skip(position.saturating_sub(150)).take(300).collect()
+    body.trim()
+        .chars()
+        .skip(position.saturating_sub(150))
+        .take(300)
+        .collect()
 }

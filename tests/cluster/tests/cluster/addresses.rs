@@ -18,7 +18,11 @@ fn wait_for_addresses(swarm: &Swarm, addresses: [&str; 4]) {
         wait_for("all nodes are listed at their new addresses", TIMEOUT, || {
             let output = swarm.cli(via, &[&["node", "inspect", "--format", format][..], &nodes].concat());
             let lines: Vec<&str> = output.out.lines().map(str::trim).collect();
-            if lines == expected { Ok(()) } else { Err(format!("{}{}", output.out, output.err)) }
+            if lines == expected {
+                Ok(())
+            } else {
+                Err(format!("{}{}", output.out, output.err))
+            }
         });
     }
 }
@@ -28,10 +32,28 @@ fn swarm_survives_sequential_and_simultaneous_address_changes() {
     let swarm = Swarm::new(Client::Docker, 3, 1);
     let registry = swarm.start_registry();
     let image = registry.push_web("web", "1");
-    swarm.cli(0, &["service", "create", "--name", "web", "--mode", "global", "--publish", "8080:80", &image]).ok();
+    swarm
+        .cli(
+            0,
+            &[
+                "service",
+                "create",
+                "--name",
+                "web",
+                "--mode",
+                "global",
+                "--publish",
+                "8080:80",
+                &image,
+            ],
+        )
+        .ok();
     let tasks = || {
         let running = swarm.wait_running(0, "web", 4, &[]);
-        running.iter().filter_map(|line| line.split(' ').next().map(str::to_owned)).collect::<BTreeSet<_>>()
+        running
+            .iter()
+            .filter_map(|line| line.split(' ').next().map(str::to_owned))
+            .collect::<BTreeSet<_>>()
     };
     let before = tasks();
 
@@ -51,7 +73,11 @@ fn swarm_survives_sequential_and_simultaneous_address_changes() {
     let mut seen = BTreeSet::new();
     wait_for("all tasks respond through one host", TIMEOUT, || {
         seen.insert(swarm.hosts[0].get("10.98.0.1", 8080)?);
-        if seen.len() == 4 { Ok(()) } else { Err(format!("{seen:?}")) }
+        if seen.len() == 4 {
+            Ok(())
+        } else {
+            Err(format!("{seen:?}"))
+        }
     });
 }
 
@@ -68,6 +94,11 @@ fn joining_node_advertises_the_address_that_routes_to_the_manager() {
     );
     swarm.cli_ok("swarm init");
     let token = swarm.cli_ok("swarm join-token -q worker");
-    swarm.cli(1, &["swarm", "join", "--token", &token, &swarm.hosts[0].address()]).ok();
-    assert_eq!(swarm.cli(1, &["info", "--format", "{{.Swarm.NodeAddr}}"]).ok(), swarm.hosts[1].address());
+    swarm
+        .cli(1, &["swarm", "join", "--token", &token, &swarm.hosts[0].address()])
+        .ok();
+    assert_eq!(
+        swarm.cli(1, &["info", "--format", "{{.Swarm.NodeAddr}}"]).ok(),
+        swarm.hosts[1].address()
+    );
 }

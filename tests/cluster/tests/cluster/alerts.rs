@@ -70,7 +70,10 @@ fn every_kind_of_channel_gets_a_crash_loop_and_its_end() {
     let host = &swarm.hosts[0];
     let channels = swarm.cli_ok("alert ls --format json");
     let audit = run_ok("grep", &["-rh", "", &host.data_root().join("audit").to_string_lossy()]);
-    assert!(channels.contains("hooks.slack.com") && audit.contains("telegram"), "{channels}\n{audit}");
+    assert!(
+        channels.contains("hooks.slack.com") && audit.contains("telegram"),
+        "{channels}\n{audit}"
+    );
     for text in [channels, audit, fs::read_to_string(host.log()).unwrap()] {
         assert!(!SECRETS.iter().any(|secret| text.contains(secret)), "{text}");
     }
@@ -86,7 +89,10 @@ fn four_failures_of_three_hosts_each_arrive_once() {
     let survivor = (leader + 1) % 3;
     let create = "service create -d --init --name";
     swarm.cli_ok(&format!("{create} web --replicas 3 {image} sleep 1000"));
-    swarm.cli_ok(&format!("{create} cache --constraint node.hostname==host{} {image} sleep 1000", leader + 1));
+    swarm.cli_ok(&format!(
+        "{create} cache --constraint node.hostname==host{} {image} sleep 1000",
+        leader + 1
+    ));
     swarm.wait_running(0, "web", 3, &[]);
     swarm.wait_running(0, "cache", 1, &[]);
 
@@ -137,7 +143,11 @@ fn fail_a_backup(swarm: &Swarm, receivers: &mut Receivers, image: &str) {
     swarm.cli_ok(&create);
     swarm.wait_running(0, "db", 1, &[]);
     // The error has a value from the environment, which no message may repeat.
-    assert!(host.shoal_line("backup create db").expect_failure().contains("/data/sesame"));
+    assert!(
+        host.shoal_line("backup create db")
+            .expect_failure()
+            .contains("/data/sesame")
+    );
     for kind in kinds() {
         receivers.wait_start(kind, FAILED_BACKUP, &["failed", "shoal backup status"]);
     }
@@ -159,7 +169,9 @@ fn lose_the_quorum(swarm: &mut Swarm, receivers: &mut Receivers) {
     let status = swarm.cli(0, &["status"]);
     assert!(status.code == 3 && status.out.contains(LOST_QUORUM), "{status:?}");
     let heartbeats = receivers.heartbeats();
-    hold_for(Duration::from_secs(12), || assert_eq!(receivers.heartbeats(), heartbeats));
+    hold_for(Duration::from_secs(12), || {
+        assert_eq!(receivers.heartbeats(), heartbeats)
+    });
     for host in [1, 2] {
         power_on(swarm, host);
     }

@@ -40,7 +40,11 @@ impl Site {
         swarm.hosts[0].create_secret("keys", "RESTIC_PASSWORD=password");
         run_ok("cp", &["-rT", SOURCE, &swarm.directory().to_string_lossy()]);
         let laptop = UserShell::import(&swarm, "create owner --role admin");
-        let site = Self { swarm, laptop, remote_projects };
+        let site = Self {
+            swarm,
+            laptop,
+            remote_projects,
+        };
         let script = format!(
             "docker import {fetched}/debian.tar debian-packages
              for image in {images}; do shoal build -q -f Dockerfile --target $image -t $image {fetched}/context; done"
@@ -51,9 +55,19 @@ impl Site {
 
     fn run_on(&self, host: usize, directory: &str, script: &str) -> CommandOutput {
         let mut command: Command = self.swarm.hosts[host].command("sh");
-        let path = format!("{}:{}", binary("shoal").parent().unwrap().display(), std::env::var("PATH").unwrap());
-        command.args(["-ec", script]).current_dir(self.swarm.directory().join(directory)).env("PATH", path);
-        command.env("DOCKER_HOST", format!("unix://{}", self.swarm.hosts[0].socket().display()));
+        let path = format!(
+            "{}:{}",
+            binary("shoal").parent().unwrap().display(),
+            std::env::var("PATH").unwrap()
+        );
+        command
+            .args(["-ec", script])
+            .current_dir(self.swarm.directory().join(directory))
+            .env("PATH", path);
+        command.env(
+            "DOCKER_HOST",
+            format!("unix://{}", self.swarm.hosts[0].socket().display()),
+        );
         run(command.env_remove("SHOAL_HOST"), TIMEOUT)
     }
 
@@ -61,7 +75,12 @@ impl Site {
         let output = if self.remote_projects.contains(&project) {
             // The client is of the same release as the daemons.
             let program = self.swarm.hosts[0].program("shoal");
-            run(&mut self.laptop.command(&format!("cd {project}; {} {arguments}", program.display())), TIMEOUT)
+            run(
+                &mut self
+                    .laptop
+                    .command(&format!("cd {project}; {} {arguments}", program.display())),
+                TIMEOUT,
+            )
         } else {
             self.run_on(0, project, &format!("shoal {arguments}"))
         };
@@ -71,12 +90,19 @@ impl Site {
 
     /// Stores a record unless `name` is empty, and waits until the project has exactly the expected ones.
     fn expect_records(&self, project: &str, name: &str, expected: &str) {
-        let script = format!("python3 ../records.py {project} {} {name}", self.swarm.hosts[0].address());
+        let script = format!(
+            "python3 ../records.py {project} {} {name}",
+            self.swarm.hosts[0].address()
+        );
         // WordPress answers only on its home's loopback address.
         let mut hosts = (0..self.swarm.hosts.len()).cycle();
         wait_for(&format!("{project} has the records {expected:?}"), TIMEOUT / 4, || {
             let output = self.run_on(hosts.next().unwrap(), project, &script);
-            if output.out.trim() == expected { Ok(()) } else { Err(output.out + &output.err) }
+            if output.out.trim() == expected {
+                Ok(())
+            } else {
+                Err(output.out + &output.err)
+            }
         });
     }
 
@@ -89,7 +115,14 @@ impl Site {
     fn join(&self) {
         let token = self.swarm.cli_ok("swarm join-token -q worker");
         for host in &self.swarm.hosts[1..] {
-            host.shoal(&["swarm", "join", "--token", &token, &format!("{}:2377", self.swarm.hosts[0].address())]).ok();
+            host.shoal(&[
+                "swarm",
+                "join",
+                "--token",
+                &token,
+                &format!("{}:2377", self.swarm.hosts[0].address()),
+            ])
+            .ok();
         }
         self.swarm.wait_ready(3);
     }
@@ -106,7 +139,11 @@ impl Site {
             overrides["services"][service]["deploy"] =
                 json!({"labels": {"shoal.backup.to": repository, "shoal.backup.secret": "keys"}});
         }
-        fs::write(directory.join(project).join("compose.override.yaml"), overrides.to_string()).unwrap();
+        fs::write(
+            directory.join(project).join("compose.override.yaml"),
+            overrides.to_string(),
+        )
+        .unwrap();
         let tasks = || self.shoal(project, &format!("stack ps -q -f desired-state=running {project}"));
         let before = tasks();
         self.shoal(project, "up --monitor 5s");
@@ -128,7 +165,10 @@ impl Site {
 
     /// Waits until a page that the second host serves has the text.
     fn expect_page(&self, port_and_path: &str, text: &str) {
-        let script = format!("curl -s --noproxy '*' http://{}:{port_and_path}", self.swarm.hosts[1].address());
+        let script = format!(
+            "curl -s --noproxy '*' http://{}:{port_and_path}",
+            self.swarm.hosts[1].address()
+        );
         wait_for(&format!("{port_and_path} has {text:?}"), TIMEOUT / 4, || {
             let page = self.run_on(1, ".", &script).out;
             if page.contains(text) { Ok(()) } else { Err(page) }
@@ -176,13 +216,19 @@ fn projects_of_the_last_release_keep_their_records_and_take_edits() {
     const BOTH: &[&str] = &["gitea", "prometheus"];
     let release = std::env::var_os("SHOAL_OLD_BINARIES").unwrap_or_default();
     assert!(!release.is_empty(), "run this test with tests/applications/run.sh");
-    let mut site =
-        Site::new(Swarm::unjoined_release(Path::new(&release), 3, &[]), "gitea prometheus pushgateway", BOTH);
+    let mut site = Site::new(
+        Swarm::unjoined_release(Path::new(&release), 3, &[]),
+        "gitea prometheus pushgateway",
+        BOTH,
+    );
     let expect_records =
         |site: &Site, name, expected| BOTH.iter().for_each(|it| site.expect_records(it, name, expected));
     // Without `:ro`, that release copied the directory once, and sent no edits.
-    site.edit("prometheus/compose.yaml", |text| text.replace("/etc/prometheus:ro", "/etc/prometheus"));
-    BOTH.iter().for_each(|project| drop(site.shoal(project, "compose up -d")));
+    site.edit("prometheus/compose.yaml", |text| {
+        text.replace("/etc/prometheus:ro", "/etc/prometheus")
+    });
+    BOTH.iter()
+        .for_each(|project| drop(site.shoal(project, "compose up -d")));
     site.join();
     expect_records(&site, "first", "first");
 
@@ -197,12 +243,16 @@ fn projects_of_the_last_release_keep_their_records_and_take_edits() {
     site.shoal("prometheus", "compose replace ./prometheus/prometheus.yml");
     site.shoal("gitea", "compose fetch ./gitea/gitea/app.ini");
     site.edit("gitea/gitea/gitea/app.ini", |text| format!("APP_NAME=Edited\n{text}"));
-    BOTH.iter().for_each(|project| drop(site.shoal(project, "compose up -d")));
+    BOTH.iter()
+        .for_each(|project| drop(site.shoal(project, "compose up -d")));
     site.expect_page("9090/api/v1/status/config", "site: edited");
     site.expect_page("3000/", "Edited");
     expect_records(&site, "second", "first second");
 
-    for (project, service, directory) in [("gitea", "server", "/data"), ("prometheus", "prometheus", "/prometheus")] {
+    for (project, service, directory) in [
+        ("gitea", "server", "/data"),
+        ("prometheus", "prometheus", "/prometheus"),
+    ] {
         let test =
             json!({"services": {service: {"volumes": [format!("scratch:{directory}")]}}, "volumes": {"scratch": {}}});
         site.edit(&format!("{project}/scratch.yaml"), |_| test.to_string());
@@ -218,7 +268,9 @@ fn projects_of_the_last_release_keep_their_records_and_take_edits() {
 
     site.drain_first_host();
     expect_records(&site, "", "first second");
-    site.edit("prometheus/prometheus/prometheus.yml", |text| text.replace("edited", "moved"));
+    site.edit("prometheus/prometheus/prometheus.yml", |text| {
+        text.replace("edited", "moved")
+    });
     site.shoal("prometheus", "compose restart");
     site.expect_page("9090/api/v1/status/config", "site: moved");
     expect_records(&site, "third", "first second third");

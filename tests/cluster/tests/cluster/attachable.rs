@@ -43,10 +43,28 @@ impl Fixture {
             )
             .ok();
         swarm.cli(0, &["network", "create", "-d", "overlay", "closed"]).ok();
-        let create = ["service", "create", "-d", "--name", "shop", "--network", "app", "-p", "8090:80", "--constraint"];
-        swarm.cli(0, &[&create[..], &["node.hostname==host1", &web]].concat()).ok();
+        let create = [
+            "service",
+            "create",
+            "-d",
+            "--name",
+            "shop",
+            "--network",
+            "app",
+            "-p",
+            "8090:80",
+            "--constraint",
+        ];
+        swarm
+            .cli(0, &[&create[..], &["node.hostname==host1", &web]].concat())
+            .ok();
         swarm.wait_running(0, "shop", 1, &[]);
-        Self { swarm, web, shell, _registry: registry }
+        Self {
+            swarm,
+            web,
+            shell,
+            _registry: registry,
+        }
     }
 
     #[track_caller]
@@ -56,20 +74,30 @@ impl Fixture {
 
     /// Waits until a container gets an HTTP response from `name`, and returns it.
     fn wait_response(&self, (host, from): (usize, &str), name: &str) -> String {
-        wait_for(&format!("{from} gets a response from {name}"), TIMEOUT, || self.http_get((host, from), name))
+        wait_for(&format!("{from} gets a response from {name}"), TIMEOUT, || {
+            self.http_get((host, from), name)
+        })
     }
 
     fn http_get(&self, (host, from): (usize, &str), name: &str) -> Result<String, String> {
         let url = format!("http://{name}/");
         let output = self.docker(host, &["exec", from, "timeout", "5", "wget", "-q", "-O", "-", &url]);
-        if output.code == 0 { Ok(output.out.trim().to_owned()) } else { Err(format!("{}{}", output.out, output.err)) }
+        if output.code == 0 {
+            Ok(output.out.trim().to_owned())
+        } else {
+            Err(format!("{}{}", output.out, output.err))
+        }
     }
 
     /// Waits until `name` no longer resolves in a container.
     fn wait_unresolvable(&self, (host, from): (usize, &str), name: &str) {
         wait_for(&format!("{from} no longer resolves {name}"), TIMEOUT, || {
             let output = self.docker(host, &["exec", from, "nslookup", name, "127.0.0.11"]);
-            if output.out.contains("Address: 10.") { Err(output.out) } else { Ok(()) }
+            if output.out.contains("Address: 10.") {
+                Err(output.out)
+            } else {
+                Ok(())
+            }
         });
     }
 }
@@ -86,13 +114,34 @@ fn standalone_containers_and_services_reach_each_other_by_name() {
 
 fn names_resolve_in_both_directions(fixture: &Fixture) {
     let run = ["run", "-d", "--network", "app", "--name"];
-    fixture.docker(1, &[&run[..], &["box", &fixture.shell, "sleep", "100000"]].concat()).ok();
-    let flags = ["front", "--network-alias", "face", "--hostname", "front", "-p", "8081:80"];
+    fixture
+        .docker(1, &[&run[..], &["box", &fixture.shell, "sleep", "100000"]].concat())
+        .ok();
+    let flags = [
+        "front",
+        "--network-alias",
+        "face",
+        "--hostname",
+        "front",
+        "-p",
+        "8081:80",
+    ];
     fixture.docker(2, &[&run[..], &flags, &[&fixture.web]].concat()).ok();
-    fixture.docker(0, &[&run[..], &["desk", &fixture.shell, "sleep", "100000"]].concat()).ok();
+    fixture
+        .docker(0, &[&run[..], &["desk", &fixture.shell, "sleep", "100000"]].concat())
+        .ok();
     let format = "{{range .IPAM.Config}}{{.Gateway}}{{end}}";
-    let gateways = |host| fixture.docker(host, &["network", "inspect", "-f", format, "app", "ingress"]).ok().to_owned();
-    assert_eq!(gateways(1), gateways(0), "a worker should show the same gateways as a manager");
+    let gateways = |host| {
+        fixture
+            .docker(host, &["network", "inspect", "-f", format, "app", "ingress"])
+            .ok()
+            .to_owned()
+    };
+    assert_eq!(
+        gateways(1),
+        gateways(0),
+        "a worker should show the same gateways as a manager"
+    );
     for from in [(0, "desk"), (1, "box")] {
         fixture.wait_response(from, "shop");
         fixture.wait_response(from, "tasks.shop");
@@ -116,34 +165,62 @@ fn names_resolve_in_both_directions(fixture: &Fixture) {
 
 fn invalid_attachments_are_rejected(fixture: &Fixture) {
     for host in [0, 1] {
-        let error =
-            fixture.docker(host, &["run", "--rm", "--network", "closed", &fixture.shell, "true"]).expect_failure();
-        assert!(host == 1 || error.contains("network closed not manually attachable"), "{error}");
-        let unknown =
-            fixture.docker(host, &["run", "--rm", "--network", "nowhere", &fixture.shell, "true"]).expect_failure();
+        let error = fixture
+            .docker(host, &["run", "--rm", "--network", "closed", &fixture.shell, "true"])
+            .expect_failure();
+        assert!(
+            host == 1 || error.contains("network closed not manually attachable"),
+            "{error}"
+        );
+        let unknown = fixture
+            .docker(host, &["run", "--rm", "--network", "nowhere", &fixture.shell, "true"])
+            .expect_failure();
         assert!(unknown.contains("network nowhere not found"), "{unknown}");
     }
     for host in 0..3 {
-        let taken = fixture.docker(host, &["run", "--rm", "-p", "8090:80", &fixture.web]).expect_failure();
+        let taken = fixture
+            .docker(host, &["run", "--rm", "-p", "8090:80", &fixture.web])
+            .expect_failure();
         assert!(taken.contains("8090") && taken.contains("service shop"), "{taken}");
     }
     let used = fixture.docker(0, &["network", "rm", "app"]).expect_failure();
     assert!(used.contains("in use by service shop"), "{used}");
-    let address = ["run", "--rm", "--network", "app", "--ip", "192.0.2.1", &fixture.shell, "true"];
+    let address = [
+        "run",
+        "--rm",
+        "--network",
+        "app",
+        "--ip",
+        "192.0.2.1",
+        &fixture.shell,
+        "true",
+    ];
     let outside_subnet = fixture.docker(1, &address).expect_failure();
-    assert!(outside_subnet.contains("192.0.2.1 is not in network app"), "{outside_subnet}");
+    assert!(
+        outside_subnet.contains("192.0.2.1 is not in network app"),
+        "{outside_subnet}"
+    );
 }
 
 fn disconnect_and_reconnect_take_effect(fixture: &Fixture) {
     fixture.docker(1, &["network", "disconnect", "app", "box"]).ok();
     let response = fixture.http_get((1, "box"), "front");
-    assert!(response.is_err(), "a disconnected container should have no connectivity: {response:?}");
+    assert!(
+        response.is_err(),
+        "a disconnected container should have no connectivity: {response:?}"
+    );
     fixture.wait_unresolvable((0, "desk"), "box");
-    fixture.docker(1, &["network", "connect", "--alias", "case", "app", "box"]).ok();
+    fixture
+        .docker(1, &["network", "connect", "--alias", "case", "app", "box"])
+        .ok();
     fixture.wait_response((1, "box"), "shop");
     wait_for("the alias resolves", TIMEOUT, || {
         let output = fixture.docker(0, &["exec", "desk", "nslookup", "case", "127.0.0.11"]);
-        if output.out.contains("Address: 10.") { Ok(()) } else { Err(output.out) }
+        if output.out.contains("Address: 10.") {
+            Ok(())
+        } else {
+            Err(output.out)
+        }
     });
 }
 
@@ -167,7 +244,11 @@ fn removing_a_lost_node_releases_its_attachments(fixture: &mut Fixture) {
     fixture.swarm.hosts[2].kill();
     wait_for("the node is down", TIMEOUT, || {
         let list = fixture.docker(0, &["node", "ls", "--format", "{{.Hostname}} {{.Status}}"]);
-        if list.out.contains("host3 Down") { Ok(()) } else { Err(list.out) }
+        if list.out.contains("host3 Down") {
+            Ok(())
+        } else {
+            Err(list.out)
+        }
     });
     fixture.wait_unresolvable((1, "box"), "front");
     fixture.docker(0, &["node", "rm", "--force", "host3"]).ok();
@@ -188,11 +269,19 @@ fn udp_from_a_standalone_container_follows_a_replaced_task() {
     let registry = swarm.start_registry();
     let image = registry.push_payload("payload", "1");
     swarm.cli_ok("network create -d overlay --attachable app");
-    assert!(swarm.cli(0, &["network", "create", "app"]).expect_failure().contains("already exists"));
+    assert!(
+        swarm
+            .cli(0, &["network", "create", "app"])
+            .expect_failure()
+            .contains("already exists")
+    );
     let flags = "--network app --stop-grace-period 1s --hostname echo-{{.Task.Slot}}";
     swarm.cli_ok(&format!("service create -d --name echo {flags} {image}"));
     swarm.cli_ok(&format!("run -d --name guest --network app {image}"));
-    let client_netns = PathBuf::from(format!("/proc/{}/ns/net", swarm.cli_ok("inspect --format {{.State.Pid}} guest")));
+    let client_netns = PathBuf::from(format!(
+        "/proc/{}/ns/net",
+        swarm.cli_ok("inspect --format {{.State.Pid}} guest")
+    ));
     let task = |other_than: &BTreeSet<IpAddr>| {
         wait_for("the hostname resolves to a new task", TIMEOUT, || {
             match in_netns(&client_netns, || resolve("echo-1")) {
@@ -202,14 +291,22 @@ fn udp_from_a_standalone_container_follows_a_replaced_task() {
         })
     };
     let first = task(&BTreeSet::new());
-    let (socket, service) =
-        (in_netns(&client_netns, || UdpSocket::bind("0.0.0.0:0")).unwrap(), resolve_server(&client_netns, "echo"));
+    let (socket, service) = (
+        in_netns(&client_netns, || UdpSocket::bind("0.0.0.0:0")).unwrap(),
+        resolve_server(&client_netns, "echo"),
+    );
     socket.set_read_timeout(Some(Duration::from_millis(200))).unwrap();
     let echoed = |byte: u8| {
         wait_for("an echo", TIMEOUT, || {
             let mut received = [0];
-            let outcome = socket.send_to(&[byte], service).and_then(|_| socket.recv(&mut received));
-            if received == [byte] { Ok(()) } else { Err(format!("{outcome:?}")) }
+            let outcome = socket
+                .send_to(&[byte], service)
+                .and_then(|_| socket.recv(&mut received));
+            if received == [byte] {
+                Ok(())
+            } else {
+                Err(format!("{outcome:?}"))
+            }
         });
     };
     echoed(1);

@@ -27,7 +27,12 @@ impl Project {
         let swarm = Swarm::unjoined(1);
         let registry = swarm.start_registry();
         let (base, context) = (registry.push_shell("shell", "1"), swarm.directory().join("context"));
-        Self { _registry: registry, swarm, base, context }
+        Self {
+            _registry: registry,
+            swarm,
+            base,
+            context,
+        }
     }
 
     /// Writes a file of the context. `BASE` stands for the busybox image.
@@ -39,7 +44,11 @@ impl Project {
 
     fn build_command(&self, flags: &str) -> Command {
         let mut command = self.swarm.hosts[0].client_command(Client::Docker);
-        command.env("DOCKER_BUILDKIT", "0").arg("build").args(flags.split_whitespace()).arg(&self.context);
+        command
+            .env("DOCKER_BUILDKIT", "0")
+            .arg("build")
+            .args(flags.split_whitespace())
+            .arg(&self.context);
         command
     }
 
@@ -53,9 +62,19 @@ impl Project {
         run_ok("tar", &["-C", self.context.to_str().unwrap(), "-cf", &archive, "."]);
         let secrets = URL_SAFE.encode(format!(r#"{{"key": "{}"}}"#, STANDARD.encode(secret)));
         let mut curl = Command::new("curl");
-        curl.args(["-sS", "--noproxy", "*", "--unix-socket"]).arg(self.swarm.hosts[0].socket());
-        curl.args(["-H", "Content-Type: application/x-tar", "-H", &format!("X-Shoal-Build-Secrets: {secrets}")]);
-        curl.args(["--data-binary", &format!("@{archive}"), &format!("http://localhost/build?t=app&{query}")]);
+        curl.args(["-sS", "--noproxy", "*", "--unix-socket"])
+            .arg(self.swarm.hosts[0].socket());
+        curl.args([
+            "-H",
+            "Content-Type: application/x-tar",
+            "-H",
+            &format!("X-Shoal-Build-Secrets: {secrets}"),
+        ]);
+        curl.args([
+            "--data-binary",
+            &format!("@{archive}"),
+            &format!("http://localhost/build?t=app&{query}"),
+        ]);
         let response = run(&mut curl, LIMIT).ok().to_owned();
         assert!(response.contains("Successfully tagged app:latest"), "{response}");
         response
@@ -66,7 +85,10 @@ impl Project {
         let output = self.build(&format!("--tag app {flags}"));
         let (mut ran, mut current) = (Vec::new(), 0);
         for line in output.ok().lines() {
-            let Some(step) = line.strip_prefix("Step ").or(line.strip_prefix(" ---> Continuing step ")) else {
+            let Some(step) = line
+                .strip_prefix("Step ")
+                .or(line.strip_prefix(" ---> Continuing step "))
+            else {
                 ran.retain(|number| *number != current || line != " ---> Using cache");
                 continue;
             };
@@ -78,19 +100,31 @@ impl Project {
     }
 
     fn inspect(&self, format: &str) -> String {
-        self.swarm.cli(0, &["image", "inspect", "--format", format, "app"]).ok().to_owned()
+        self.swarm
+            .cli(0, &["image", "inspect", "--format", format, "app"])
+            .ok()
+            .to_owned()
     }
 
     /// Runs a script in a container of `app`.
     fn shell(&self, script: &str) -> String {
-        self.swarm.cli(0, &["run", "--rm", "--user=0", "--entrypoint=sh", "app", "-ec", script]).ok().to_owned()
+        self.swarm
+            .cli(0, &["run", "--rm", "--user=0", "--entrypoint=sh", "app", "-ec", script])
+            .ok()
+            .to_owned()
     }
 
     /// Returns the steps and temporary files that the daemon has.
     fn leftovers(&self) -> Vec<PathBuf> {
         let host = &self.swarm.hosts[0];
         let directories = [host.exec_root().join("build"), host.data_root().join("image/ingest")];
-        directories.iter().flat_map(fs::read_dir).flatten().flatten().map(|entry| entry.path()).collect()
+        directories
+            .iter()
+            .flat_map(fs::read_dir)
+            .flatten()
+            .flatten()
+            .map(|entry| entry.path())
+            .collect()
     }
 }
 
@@ -137,7 +171,10 @@ fn instructions_make_the_files_and_the_configuration() {
     }
     symlink("a.txt", project.context.join("b.txt")).unwrap();
     let context = project.context.to_str().unwrap();
-    run_ok("tar", &["-C", context, "-czf", &format!("{context}/bundle.tar.gz"), "src/deep"]);
+    run_ok(
+        "tar",
+        &["-C", context, "-czf", &format!("{context}/bundle.tar.gz"), "src/deep"],
+    );
 
     let flags =
         "-t app --build-arg WORD=you --build-arg TYPO=1 --label k=v --add-host extra.test:192.0.2.1 --ulimit nofile=99";
@@ -148,7 +185,10 @@ fn instructions_make_the_files_and_the_configuration() {
     );
     let id = project.inspect("{{.Id}}");
     assert!(
-        output.ends_with(&format!("Successfully built {}\nSuccessfully tagged app:latest", &id[7..19])),
+        output.ends_with(&format!(
+            "Successfully built {}\nSuccessfully tagged app:latest",
+            &id[7..19]
+        )),
         "{output}"
     );
     assert_eq!(project.swarm.cli_ok("run --rm app"), "hello you");
@@ -156,7 +196,11 @@ fn instructions_make_the_files_and_the_configuration() {
         project.inspect("{{.Config.Labels.k}} {{.Config.User}} {{json .Config.ExposedPorts}}"),
         r#"v guest {"80/tcp":{}}"#
     );
-    assert_eq!(project.inspect("{{len .RootFS.Layers}}"), "12", "the base and each step that changes files");
+    assert_eq!(
+        project.inspect("{{len .RootFS.Layers}}"),
+        "12",
+        "the base and each step that changes files"
+    );
     assert_eq!(
         project.shell("cat /triggered /real/b.txt /open-files /host-line"),
         "triggered\na.txt99\n192.0.2.1\textra.test"
@@ -165,12 +209,21 @@ fn instructions_make_the_files_and_the_configuration() {
         project.shell("find /assets /bundle /code /real ! -type d | sort; test ! -e /bin/yes"),
         "/assets/deep/lib.rs\n/assets/logo.png\n/bundle/src/deep/lib.rs\n/code/deep/lib.rs\n/code/main.rs\n/real/a.txt\n/real/b.txt"
     );
-    assert_eq!(project.shell("stat -c '%a %u:%g' /real/a.txt; stat -c '%h %u' /tools/same"), "640 1000:1000\n2 1000");
+    assert_eq!(
+        project.shell("stat -c '%a %u:%g' /real/a.txt; stat -c '%h %u' /tools/same"),
+        "640 1000:1000\n2 1000"
+    );
     assert_eq!(project.shell("stat -c '%a %u' /real; readlink /link"), "1777 0\n/real");
-    assert_eq!(project.shell("stat -c %u /tools /tools/tool /home/guest /home/guest/mine"), "0\n1000\n1000\n1000");
+    assert_eq!(
+        project.shell("stat -c %u /tools /tools/tool /home/guest /home/guest/mine"),
+        "0\n1000\n1000\n1000"
+    );
 
     let response = project.post("version=2&squash=1&extrahosts=extra.test:192.0.2.1", "");
-    let aux = format!(r#"{{"id":"moby.image.id","aux":{{"ID":"{}"}}}}"#, project.inspect("{{.Id}}"));
+    let aux = format!(
+        r#"{{"id":"moby.image.id","aux":{{"ID":"{}"}}}}"#,
+        project.inspect("{{.Id}}")
+    );
     assert!(response.contains(&aux), "{response}");
     assert_eq!(project.inspect("{{len .RootFS.Layers}}"), "2");
     assert_eq!(project.shell("test ! -e /bin/yes; cat /tools/tool"), "tool");
@@ -191,11 +244,18 @@ fn a_rebuild_runs_only_the_steps_whose_inputs_changed() {
     project.swarm.hosts[0].start_daemon();
     project.write("source", "a1");
     project.write("unrelated", "x");
-    assert_eq!(project.rebuild("--build-arg HTTP_PROXY=http://proxy.test"), (Vec::new(), first.clone()));
+    assert_eq!(
+        project.rebuild("--build-arg HTTP_PROXY=http://proxy.test"),
+        (Vec::new(), first.clone())
+    );
     assert_eq!(project.build("--quiet").ok(), first);
 
     project.write("source", "a2");
-    assert_eq!(project.rebuild(""), (vec![2, 3], first.clone()), "the copied program is the same");
+    assert_eq!(
+        project.rebuild(""),
+        (vec![2, 3], first.clone()),
+        "the copied program is the same"
+    );
     assert_eq!(project.rebuild("--build-arg OPTION=1").0, [8]);
     project.write("Dockerfile", &dockerfile.replace("version=1", "version=2"));
     assert_eq!(project.rebuild("").0, [5]);
@@ -203,7 +263,11 @@ fn a_rebuild_runs_only_the_steps_whose_inputs_changed() {
     project.write("Dockerfile", dockerfile);
     assert_eq!(project.rebuild("").1, first);
     project.swarm.cli_ok("builder prune --all --force");
-    assert_eq!(project.rebuild("--cache-from app"), (vec![2, 3], first.clone()), "an image has only its last stage");
+    assert_eq!(
+        project.rebuild("--cache-from app"),
+        (vec![2, 3], first.clone()),
+        "an image has only its last stage"
+    );
     let (ran, uncached) = project.rebuild("--no-cache");
     assert!(ran == [2, 3, 5, 6, 7, 8] && uncached != first, "{ran:?}");
 }
@@ -234,16 +298,27 @@ RUN --mount=from=one,source=/one,target=/new/one --mount=from=two,target=/two --
     project.swarm.cli_ok(&format!("save --output {directory}/app.tar app"));
     let list_layer = format!("tar -xOf {directory}/app.tar blobs/{layer} | tar -t");
     assert_eq!(run_ok("sh", &["-c", &list_layer]), "result");
-    wait_until_eq("what the build left", LIMIT, &Vec::<PathBuf>::new(), || project.leftovers());
+    wait_until_eq("what the build left", LIMIT, &Vec::<PathBuf>::new(), || {
+        project.leftovers()
+    });
     let mut search = Command::new("grep");
-    search.args(["-rl", "--devices=skip", "hunter2"]).args([host.data_root(), host.exec_root(), host.log()]);
+    search
+        .args(["-rl", "--devices=skip", "hunter2"])
+        .args([host.data_root(), host.exec_root(), host.log()]);
     assert_eq!(run(&mut search, LIMIT).out, "");
 
     let id = project.inspect("{{.Id}}");
-    assert_eq!(project.post("", "second").matches("Using cache").count(), 3, "a secret is not part of a cache key");
+    assert_eq!(
+        project.post("", "second").matches("Using cache").count(),
+        3,
+        "a secret is not part of a cache key"
+    );
     assert_eq!(project.inspect("{{.Id}}"), id);
     let error = project.build("--no-cache").expect_failure();
-    assert!(error.contains("secret key: not found") && error.contains("(Dockerfile line 6)"), "{error}");
+    assert!(
+        error.contains("secret key: not found") && error.contains("(Dockerfile line 6)"),
+        "{error}"
+    );
 }
 
 #[test]
@@ -252,12 +327,28 @@ fn downloads_are_verified_and_errors_name_the_line() {
     project.write("Dockerfile", "FROM BASE\nCOPY file /\n");
     project.write("file", "");
     let context = project.context.to_str().unwrap();
-    run_ok("tar", &["-C", context, "-czf", &format!("{context}/remote.tar.gz"), "Dockerfile", "file"]);
+    run_ok(
+        "tar",
+        &[
+            "-C",
+            context,
+            "-czf",
+            &format!("{context}/remote.tar.gz"),
+            "Dockerfile",
+            "file",
+        ],
+    );
     let server = project.swarm.lan.address(2);
     let _httpd = Follower::start(
-        project.swarm.lan.command(2, "/bin/busybox").args(["httpd", "-f", "-p", "8080", "-h", context]),
+        project
+            .swarm
+            .lan
+            .command(2, "/bin/busybox")
+            .args(["httpd", "-f", "-p", "8080", "-h", context]),
     );
-    wait_for("the web server responds", LIMIT, || project.swarm.hosts[0].get(&server, 8080));
+    wait_for("the web server responds", LIMIT, || {
+        project.swarm.hosts[0].get(&server, 8080)
+    });
     project.write("Dockerfile", "the request's own context is not used");
     project.post(&format!("remote=http://{server}:8080/remote.tar.gz"), "");
 
@@ -268,10 +359,16 @@ fn downloads_are_verified_and_errors_name_the_line() {
     );
     project.write("Dockerfile", &format!("FROM BASE\n{steps}"));
     project.build("-t app").ok();
-    assert_eq!(project.shell("ls /in; stat -c %a /in/file"), "fetched\nfile\nremote.tar.gz\n600");
+    assert_eq!(
+        project.shell("ls /in; stat -c %a /in/file"),
+        "fetched\nfile\nremote.tar.gz\n600"
+    );
 
     for (instruction, reason) in [
-        (format!("ADD --checksum={empty} {url}/Dockerfile /").as_str(), "digest mismatch"),
+        (
+            format!("ADD --checksum={empty} {url}/Dockerfile /").as_str(),
+            "digest mismatch",
+        ),
         ("COPY missing /", "file not found in build context"),
         ("COPY --chown=nobody-here file /", "unable to find user nobody-here"),
         ("COPY file remote.tar.gz /new", "the destination must be a directory"),
@@ -280,15 +377,24 @@ fn downloads_are_verified_and_errors_name_the_line() {
     ] {
         project.write("Dockerfile", &format!("FROM BASE\n\n{instruction}"));
         let error = project.build("").expect_failure();
-        assert!(error.contains(reason) && error.contains("(Dockerfile line 3)"), "{instruction}: {error}");
+        assert!(
+            error.contains(reason) && error.contains("(Dockerfile line 3)"),
+            "{instruction}: {error}"
+        );
     }
     project.write("Dockerfile", "FROM BASE\nUSER added-later\nWORKDIR /work");
     project.build("-t app").ok();
     assert_eq!(project.shell("stat -c %u /work"), "0");
     project.write("Dockerfile", "FROM BASE\nRUN echo $((6 * 7)) problems; exit 3");
     let failed = project.build("--quiet");
-    assert!(failed.code == 3 && failed.expect_failure().contains("42 problems"), "{failed:?}");
-    assert!(failed.err.contains("returned a non-zero code: 3 (Dockerfile line 2)"), "{failed:?}");
+    assert!(
+        failed.code == 3 && failed.expect_failure().contains("42 problems"),
+        "{failed:?}"
+    );
+    assert!(
+        failed.err.contains("returned a non-zero code: 3 (Dockerfile line 2)"),
+        "{failed:?}"
+    );
 }
 
 #[test]
@@ -296,10 +402,15 @@ fn an_interrupted_build_leaves_nothing_running() {
     let mut project = Project::new();
     // The process ID tells this run's step from that of any other test.
     let seconds = 900_000_000 + std::process::id();
-    project.write("Dockerfile", &format!("FROM BASE\nRUN touch /done\nRUN sleep {seconds}"));
+    project.write(
+        "Dockerfile",
+        &format!("FROM BASE\nRUN touch /done\nRUN sleep {seconds}"),
+    );
     let is_running = || {
-        let mut commands =
-            fs::read_dir("/proc").unwrap().flatten().flat_map(|entry| fs::read_to_string(entry.path().join("cmdline")));
+        let mut commands = fs::read_dir("/proc")
+            .unwrap()
+            .flatten()
+            .flat_map(|entry| fs::read_to_string(entry.path().join("cmdline")));
         commands.any(|command| command.contains(&seconds.to_string()))
     };
     for flags in ["", "--quiet"] {
@@ -307,9 +418,15 @@ fn an_interrupted_build_leaves_nothing_running() {
         wait_until_eq("whether the step runs", LIMIT, &true, is_running);
         client.interrupt();
         wait_until_eq("whether the step runs", LIMIT, &false, is_running);
-        wait_until_eq("what the build left", LIMIT, &Vec::<PathBuf>::new(), || project.leftovers());
+        wait_until_eq("what the build left", LIMIT, &Vec::<PathBuf>::new(), || {
+            project.leftovers()
+        });
         wait_until_eq("the bridge's endpoints", LIMIT, &"0", || {
-            project.swarm.cli(0, &["network", "inspect", "--format", "{{len .Containers}}", "bridge"]).ok().to_owned()
+            project
+                .swarm
+                .cli(0, &["network", "inspect", "--format", "{{len .Containers}}", "bridge"])
+                .ok()
+                .to_owned()
         });
     }
 
@@ -339,5 +456,7 @@ fn the_mount_points_of_one_step_do_not_hide_the_changes_of_later_ones() {
     project.write("Dockerfile", &steps.join("\n"));
     project.rebuild("");
     assert_eq!(project.shell("cat /modes"), "711\n701");
-    wait_until_eq("the temporary files", LIMIT, &Vec::<PathBuf>::new(), || project.leftovers());
+    wait_until_eq("the temporary files", LIMIT, &Vec::<PathBuf>::new(), || {
+        project.leftovers()
+    });
 }

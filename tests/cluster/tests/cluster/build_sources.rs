@@ -30,17 +30,31 @@ fn a_git_repository_is_a_context_and_a_source() {
     let token = "--secret id=GIT_AUTH_TOKEN,src=token";
     for client in CLIENTS {
         project.ok(&format!("{client} build --no-cache {token} -t app {url}#v1:app"));
-        assert_eq!(project.ok("docker run --rm app cat /src/version /src/library/file"), "tagged\nlibrary", "{client}");
-        assert_contains(&project.run(&format!("{client} build {url}#v1:app")).expect_failure(), &["GIT_AUTH_TOKEN"]);
+        assert_eq!(
+            project.ok("docker run --rm app cat /src/version /src/library/file"),
+            "tagged\nlibrary",
+            "{client}"
+        );
+        assert_contains(
+            &project.run(&format!("{client} build {url}#v1:app")).expect_failure(),
+            &["GIT_AUTH_TOKEN"],
+        );
     }
-    project
-        .write("add/Dockerfile", &format!("FROM SHELL_IMAGE\nADD --keep-git-dir {url} /with\nADD {url}#:app /plain\n"));
+    project.write(
+        "add/Dockerfile",
+        &format!("FROM SHELL_IMAGE\nADD --keep-git-dir {url} /with\nADD {url}#:app /plain\n"),
+    );
     project.ok(&format!("docker build {token} -t added add"));
-    assert_eq!(project.ok("docker run --rm added sh -c 'cat /plain/version; ls -d /*/.git'"), "newest\n/with/.git");
+    assert_eq!(
+        project.ok("docker run --rm added sh -c 'cat /plain/version; ls -d /*/.git'"),
+        "newest\n/with/.git"
+    );
     // The second pattern is the start of the header's value.
     project.ok(&format!("docker export $(docker create added) >all; docker history --no-trunc added >>all; ! grep -e sesame -e eC1hY2Nlc3M all {}", project.swarm.hosts[0].log().display()));
     assert_contains(
-        &project.run(&format!("shoal build {url}#--upload-pack=true")).expect_failure(),
+        &project
+            .run(&format!("shoal build {url}#--upload-pack=true"))
+            .expect_failure(),
         &["--upload-pack"],
     );
 }
@@ -53,13 +67,19 @@ fn a_step_uses_the_ssh_agent_of_the_client() {
         "Dockerfile",
         "FROM SHELL_IMAGE\nCOPY root /\nRUN --mount=type=ssh /usr/bin/ssh-add -T /key.pub && touch /signed; true\n",
     );
-    project.write("required", "FROM SHELL_IMAGE\nRUN --mount=type=ssh,id=deploy,required true\n");
+    project.write(
+        "required",
+        "FROM SHELL_IMAGE\nRUN --mount=type=ssh,id=deploy,required true\n",
+    );
     project.ok("ssh-keygen -q -t ed25519 -N '' -f key; mkdir root; cp key.pub root; cp --parents /usr/bin/ssh-add $(ldd /usr/bin/ssh-add | grep -o '/[^ ]*') root");
     for client in CLIENTS {
         let build = format!("{client} build --no-cache -t app");
         for (script, expected) in [
             (format!("{build} --ssh default=key ."), "/signed"),
-            (format!("ssh-agent sh -ec 'ssh-add key; {build} --ssh default .'"), "/signed"),
+            (
+                format!("ssh-agent sh -ec 'ssh-add key; {build} --ssh default .'"),
+                "/signed",
+            ),
             (format!("{build} ."), ""),
         ] {
             project.ok(&script);
@@ -69,7 +89,10 @@ fn a_step_uses_the_ssh_agent_of_the_client() {
                 "{script}"
             );
         }
-        assert_contains(&project.run(&format!("{build} -f required .")).expect_failure(), &["deploy"]);
+        assert_contains(
+            &project.run(&format!("{build} -f required .")).expect_failure(),
+            &["deploy"],
+        );
     }
 }
 
@@ -82,12 +105,23 @@ fn debians_client_builds_with_buildkit() {
         "FROM SHELL_IMAGE AS work\nCOPY file /\nRUN echo step-$(cat /file)\nFROM scratch\nCOPY --from=work /file /\n",
     );
     project.write("file", "content");
-    assert_contains(&project.progress(&format!("{DEBIAN} build -t one .")), &["step-content"]);
-    project.ok(&format!("tar -c . | {DEBIAN} build -t two -; {DEBIAN} build -t three -f - . <Dockerfile"));
-    assert_eq!(project.ok("docker inspect -f '{{.Id}}' one two three | uniq | wc -l"), "1");
+    assert_contains(
+        &project.progress(&format!("{DEBIAN} build -t one .")),
+        &["step-content"],
+    );
+    project.ok(&format!(
+        "tar -c . | {DEBIAN} build -t two -; {DEBIAN} build -t three -f - . <Dockerfile"
+    ));
+    assert_eq!(
+        project.ok("docker inspect -f '{{.Id}}' one two three | uniq | wc -l"),
+        "1"
+    );
     assert_eq!(project.ok(&format!("{DEBIAN} build -o out .; cat out/file")), "content");
     project.write("failing", "FROM SHELL_IMAGE\nRUN exit 3\n");
-    assert_contains(&project.run(&format!("{DEBIAN} build - <failing")).expect_failure(), &["exit 3"]);
+    assert_contains(
+        &project.run(&format!("{DEBIAN} build - <failing")).expect_failure(),
+        &["exit 3"],
+    );
 }
 
 #[test]
@@ -117,9 +151,18 @@ fn every_client_follows_the_rules_of_buildkit() {
     echo $V $(ls -A /all) $(ls) $(stat -c %a /m) $(ls /c/sh) >/out\n");
     project.write("missing", "FROM scratch\nCOPY target/*.jar /app.jar\n");
     for client in CLIENTS {
-        project.ok(&format!("{client} build --no-cache --build-arg V=new -t app -f Dockerfile app"));
-        assert_eq!(project.ok("docker run --rm app cat /out"), "new empty empty 710 /c/sh", "{client}");
-        assert_contains(&project.run(&format!("{client} build -f missing app")).expect_failure(), &["target"]);
+        project.ok(&format!(
+            "{client} build --no-cache --build-arg V=new -t app -f Dockerfile app"
+        ));
+        assert_eq!(
+            project.ok("docker run --rm app cat /out"),
+            "new empty empty 710 /c/sh",
+            "{client}"
+        );
+        assert_contains(
+            &project.run(&format!("{client} build -f missing app")).expect_failure(),
+            &["target"],
+        );
     }
 }
 
@@ -132,5 +175,8 @@ fn shoal_build_takes_contexts_and_pushes() {
     project.ok("shoal build --build-context extra=extra --build-context base=docker-image://$SHELL_IMAGE --push -t $SHELL_IMAGE-app --metadata-file meta app");
     let pull = r#"docker rmi $SHELL_IMAGE-app >&2; docker run --rm $SHELL_IMAGE@$(jq -r '."containerimage.digest"' meta) cat /file"#;
     assert_eq!(project.ok(pull), "named");
-    assert_contains(&project.run("shoal build --cache-to x app").expect_failure(), &["buildx"]);
+    assert_contains(
+        &project.run("shoal build --cache-to x app").expect_failure(),
+        &["buildx"],
+    );
 }

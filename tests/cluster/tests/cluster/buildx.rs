@@ -34,7 +34,14 @@ fn rebuilds_transfer_only_what_changed(project: &Project) {
          RUN echo compiling && cat /src/main /alias > /out\nFROM SHELL_IMAGE\nCOPY --from=first /out /src/tool /\n",
     );
     project.write(".dockerignore", "src/*.log\n!src/keep.log\nsrc/é\n");
-    for name in ["src/main", "src/a.log", "src/keep.log", "src/é", "src/tool", "elsewhere/target"] {
+    for name in [
+        "src/main",
+        "src/a.log",
+        "src/keep.log",
+        "src/é",
+        "src/tool",
+        "elsewhere/target",
+    ] {
         project.write(name, &format!("{name}\n"));
     }
     project.write("unused", &"x".repeat(3_000_000));
@@ -55,24 +62,35 @@ fn rebuilds_transfer_only_what_changed(project: &Project) {
         "src/main\nelsewhere/target\n4750"
     );
     project.ok("docker build -t first --target first .");
-    assert_eq!(project.ok("docker run --rm first ls /src"), "keep.log\nmain\nmany\ntool\ntwin");
+    assert_eq!(
+        project.ok("docker run --rm first ls /src"),
+        "keep.log\nmain\nmany\ntool\ntwin"
+    );
 
     let cached = project.progress(build);
-    assert!(cached.contains("CACHED") && !cached.contains(" compiling\n") && !cached.contains("kB"), "{cached}");
+    assert!(
+        cached.contains("CACHED") && !cached.contains(" compiling\n") && !cached.contains("kB"),
+        "{cached}"
+    );
     assert_eq!(project.ok("docker build -q ."), id);
 
     // The size stays the same.
     project.write("src/main", "new text\n");
     assert_contains(&project.progress(build), &[" compiling\n", "transferring context: 9B"]);
     assert_eq!(project.ok("docker run --rm app head -n 1 /out"), "new text");
-    assert_contains(&project.progress("docker build --no-cache-filter first ."), &[" compiling\n"]);
+    assert_contains(
+        &project.progress("docker build --no-cache-filter first ."),
+        &[" compiling\n"],
+    );
 }
 
 fn no_cache_transfers_files_that_look_unchanged(project: &Project) {
     project.write("dated/Dockerfile", "FROM scratch\nCOPY version /\n");
     for (version, flags) in [("1", ""), ("2", "--no-cache")] {
         project.write("dated/version", version);
-        project.ok(&format!("touch -d @1000.5 dated/version; docker build {flags} --output ../dated dated"));
+        project.ok(&format!(
+            "touch -d @1000.5 dated/version; docker build {flags} --output ../dated dated"
+        ));
         assert_eq!(project.ok("cat ../dated/version"), version);
     }
 }
@@ -87,7 +105,10 @@ fn concurrent_targets_run_a_common_step_once(project: &Project) {
         r#"{"target": {"a": {"target": "a", "tags": ["baked:a"]}, "b": {"target": "b", "tags": ["baked:b"]}}}"#;
     project.write("baked/docker-bake.json", targets);
     project.ok("cd baked; docker buildx bake a b");
-    assert_eq!(project.ok("docker run --rm baked:a cat /id"), project.ok("docker run --rm baked:b cat /id"));
+    assert_eq!(
+        project.ok("docker run --rm baked:a cat /id"),
+        project.ok("docker run --rm baked:b cat /id")
+    );
 }
 
 fn options_reach_the_steps(project: &Project) {
@@ -107,7 +128,10 @@ fn options_reach_the_steps(project: &Project) {
          --secret id=token,env=TOKEN --build-context extra=extra --build-context base=docker-image://$SHELL_IMAGE \
          --add-host store=192.0.2.1 --add-host outside=host-gateway --ulimit nofile=77 --provenance=false --load options",
     );
-    assert_eq!(project.ok("docker run --rm options cat /out"), "word\nextra\nhidden\n77\nkept\n2");
+    assert_eq!(
+        project.ok("docker run --rm options cat /out"),
+        "word\nextra\nhidden\n77\nkept\n2"
+    );
     assert_eq!(project.ok("docker inspect -f {{.Config.Labels.a}} options"), "b");
 }
 
@@ -145,20 +169,38 @@ fn files_are_exported(project: &Project) {
 }
 
 fn errors_show_the_line_and_the_output(project: &Project) {
-    project.write("broken/Dockerfile", "FROM SHELL_IMAGE\n\nRUN echo $((6 * 7))nd && \\\n    exit 3\n");
+    project.write(
+        "broken/Dockerfile",
+        "FROM SHELL_IMAGE\n\nRUN echo $((6 * 7))nd && \\\n    exit 3\n",
+    );
     let failure = project.run("docker build broken").expect_failure();
     assert_contains(
         &failure,
-        &[" 42nd\n", "Dockerfile:3\n", "3 | >>> RUN echo", "4 | >>>     exit 3", "failed to solve"],
+        &[
+            " 42nd\n",
+            "Dockerfile:3\n",
+            "3 | >>> RUN echo",
+            "4 | >>>     exit 3",
+            "failed to solve",
+        ],
     );
 
-    project.write("linked.json", r#"{"target": {"a": {"context": "piped"}, "b": {"contexts": {"x": "target:a"}}}}"#);
+    project.write(
+        "linked.json",
+        r#"{"target": {"a": {"context": "piped"}, "b": {"contexts": {"x": "target:a"}}}}"#,
+    );
     for (script, expected) in [
         ("docker build -f Missing .", "failed to read dockerfile: open Missing"),
         ("docker build --check piped", "--check"),
         ("docker build --load --annotation a=b piped", "annotation"),
-        ("docker build --build-arg BUILDKIT_SYNTAX=registry.invalid/frontend piped", "registry.invalid/frontend"),
-        ("docker buildx bake -f linked.json b", "another target or service as a build context"),
+        (
+            "docker build --build-arg BUILDKIT_SYNTAX=registry.invalid/frontend piped",
+            "registry.invalid/frontend",
+        ),
+        (
+            "docker buildx bake -f linked.json b",
+            "another target or service as a build context",
+        ),
     ] {
         assert_contains(&project.run(script).expect_failure(), &[expected]);
     }
@@ -167,14 +209,25 @@ fn errors_show_the_line_and_the_output(project: &Project) {
 fn an_interrupt_stops_the_step(project: &Project) {
     // The process ID makes the command line unique on this machine.
     let seconds = format!("10{}", std::process::id());
-    project.write("slow/Dockerfile", &format!("FROM SHELL_IMAGE\nRUN echo $((6 * 7))nd; exec sleep {seconds}\n"));
+    project.write(
+        "slow/Dockerfile",
+        &format!("FROM SHELL_IMAGE\nRUN echo $((6 * 7))nd; exec sleep {seconds}\n"),
+    );
     let wait_until_running = |expected: bool| {
-        wait_for(&format!("the step is running: {expected}"), Duration::from_secs(30), || {
-            let processes = std::fs::read_dir("/proc").unwrap().flatten();
-            let mut commands = processes.filter_map(|process| std::fs::read(process.path().join("cmdline")).ok());
-            let is_running = commands.any(|command| command == format!("sleep\0{seconds}\0").as_bytes());
-            if is_running == expected { Ok(()) } else { Err(is_running.to_string()) }
-        });
+        wait_for(
+            &format!("the step is running: {expected}"),
+            Duration::from_secs(30),
+            || {
+                let processes = std::fs::read_dir("/proc").unwrap().flatten();
+                let mut commands = processes.filter_map(|process| std::fs::read(process.path().join("cmdline")).ok());
+                let is_running = commands.any(|command| command == format!("sleep\0{seconds}\0").as_bytes());
+                if is_running == expected {
+                    Ok(())
+                } else {
+                    Err(is_running.to_string())
+                }
+            },
+        );
     };
     let mut build = Follower::start(&mut project.command("exec docker build -t slow slow"));
     build.wait_line(&["42nd"], Duration::from_secs(60));
@@ -194,15 +247,30 @@ fn the_cache_is_listed_and_pruned(project: &Project) {
     assert_contains(&project.progress("docker build ."), &["CACHED", "kB"]);
     assert_contains(&project.ok("docker builder prune -af"), &["Total:"]);
     assert_eq!(kinds(), "");
-    assert_contains(&project.run("docker builder prune -f --filter colour=red").expect_failure(), &["colour"]);
+    assert_contains(
+        &project
+            .run("docker builder prune -f --filter colour=red")
+            .expect_failure(),
+        &["colour"],
+    );
 }
 
 fn credentials_come_from_the_client(project: &Project) {
     let registry = project.shell.split('/').next().unwrap();
-    assert_contains(&project.run("docker build --pull piped").expect_failure(), &["failed to solve"]);
-    project.ok(&format!("echo right | docker login -u user --password-stdin {registry}"));
-    project.ok(&format!("docker build --pull --push -t {registry}/pushed piped; docker rmi {registry}/pushed"));
-    assert_eq!(project.ok(&format!("docker run --rm {registry}/pushed cat /file")), "piped");
+    assert_contains(
+        &project.run("docker build --pull piped").expect_failure(),
+        &["failed to solve"],
+    );
+    project.ok(&format!(
+        "echo right | docker login -u user --password-stdin {registry}"
+    ));
+    project.ok(&format!(
+        "docker build --pull --push -t {registry}/pushed piped; docker rmi {registry}/pushed"
+    ));
+    assert_eq!(
+        project.ok(&format!("docker run --rm {registry}/pushed cat /file")),
+        "piped"
+    );
 }
 
 const COMPOSE_DOCKERFILE: &str = r#"# syntax=docker/dockerfile:1
@@ -253,8 +321,14 @@ fn compose_builds_and_runs_a_project() {
     let get = |address: &str| project.ok(&format!("docker compose exec -T sidecar wget -qO- http://{address}"));
 
     // The classic builder would not print this.
-    assert_contains(&project.ok("docker compose up --build --wait 2>&1"), &["load local bake definitions"]);
-    assert_eq!([get("127.0.0.1/"), get("127.0.0.1/web.conf"), get("db:5432/")], ["HELLO", "mounted", "rows"]);
+    assert_contains(
+        &project.ok("docker compose up --build --wait 2>&1"),
+        &["load local bake definitions"],
+    );
+    assert_eq!(
+        [get("127.0.0.1/"), get("127.0.0.1/web.conf"), get("db:5432/")],
+        ["HELLO", "mounted", "rows"]
+    );
 
     project.write("upload", "copied\n");
     project.ok("docker compose cp upload db:/data/upload; docker compose cp web:/www/index.html download");
@@ -271,7 +345,10 @@ fn compose_builds_and_runs_a_project() {
     assert_eq!(get("127.0.0.1/"), "AGAIN");
 
     project.ok("docker compose down -v");
-    assert_eq!(project.ok("docker ps -aq; docker volume ls -q; docker network ls -q --filter name=shop"), "");
+    assert_eq!(
+        project.ok("docker ps -aq; docker volume ls -q; docker network ls -q --filter name=shop"),
+        ""
+    );
 }
 
 #[test]
@@ -279,7 +356,12 @@ fn compose_builds_and_runs_a_project() {
 fn a_context_that_does_not_fit_leaves_the_disk_free() {
     let project = Project::on(Swarm::on_small_disk(64));
     project.write("Dockerfile", "FROM SHELL_IMAGE\nCOPY large /\n");
-    let error = project.run("truncate --size 80M large; docker buildx build .").expect_failure();
-    assert_contains(&error, &["failed to store the build context", "No space left on device"]);
+    let error = project
+        .run("truncate --size 80M large; docker buildx build .")
+        .expect_failure();
+    assert_contains(
+        &error,
+        &["failed to store the build context", "No space left on device"],
+    );
     project.ok("printf 'FROM %s\\nRUN head -c 4000000 /dev/zero > /file\\n' $SHELL_IMAGE | docker buildx build -");
 }

@@ -28,7 +28,10 @@ fn a_version_that_fails_every_request_reverts_its_release() {
     let swarm = Swarm::new(Client::Shoal, 1, 1);
     let registry = swarm.start_registry();
     let project = Project::new(&swarm);
-    project.write("compose.yaml", &STACK.replace("IMAGE", &registry.push_flaky("web", "v1")));
+    project.write(
+        "compose.yaml",
+        &STACK.replace("IMAGE", &registry.push_flaky("web", "v1")),
+    );
     project.shoal("up --monitor 0").ok();
     (0..2).for_each(|host| wait_has("v1", || curl(&swarm, host, "http://test")));
     let tasks = || swarm.cli_ok("service ps -q -f desired-state=running shop_web");
@@ -37,7 +40,14 @@ fn a_version_that_fails_every_request_reverts_its_release() {
     let addresses = swarm.hosts.iter().map(|host| host.port(80)).collect();
     let poller = HttpPoller::start(swarm.external_namespace(), addresses, 60);
     let output = project.shell("ERROR_PERCENT=100 shoal up --monitor 0").expect_failure();
-    assert_has(&output, &["was reverted: shop_web", "the canary failed every request", " errors in "]);
+    assert_has(
+        &output,
+        &[
+            "was reverted: shop_web",
+            "the canary failed every request",
+            " errors in ",
+        ],
+    );
     wait_until_eq("the list of tasks", TIMEOUT, &stable, tasks);
     let failed = poller.finish().iter().filter(|result| result.response.is_err()).count();
     assert!((1..=20).contains(&failed), "{failed} requests failed");
@@ -75,5 +85,10 @@ fn only_the_header_reaches_a_blue_green_version_until_it_is_promoted() {
     let promoted = swarm.wait_running(0, "web", 2, &[]);
     assert_has(&tasks, &[&promoted[0][..25], &promoted[1][..25]]);
     poller.finish_ok();
-    assert_eq!(Api::unix(swarm.hosts[0].socket()).send("POST", "/shoal/services/web/promote", "").status, 400);
+    assert_eq!(
+        Api::unix(swarm.hosts[0].socket())
+            .send("POST", "/shoal/services/web/promote", "")
+            .status,
+        400
+    );
 }

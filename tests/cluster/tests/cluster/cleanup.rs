@@ -11,10 +11,18 @@ pub(crate) fn cleanup(swarm: &Swarm, host: &Host) -> CommandOutput {
         format!("--data-root={}", host.data_root().display()),
         format!("--exec-root={}", host.exec_root().display()),
         format!("--host=unix://{}", host.socket().display()),
-        format!("--cgroup-parent=/{}", namespace.file_name().unwrap_or_default().display()),
+        format!(
+            "--cgroup-parent=/{}",
+            namespace.file_name().unwrap_or_default().display()
+        ),
         "--config-file=/dev/null".to_owned(),
     ];
-    run(host.command(&host.program("shoald").to_string_lossy()).arg("cleanup").args(flags), Duration::from_secs(60))
+    run(
+        host.command(&host.program("shoald").to_string_lossy())
+            .arg("cleanup")
+            .args(flags),
+        Duration::from_secs(60),
+    )
 }
 
 /// Lists the host's links, routing rules, nftables tables, mounts, cgroups and processes.
@@ -24,8 +32,14 @@ fn kernel_state(swarm: &Swarm, host: &Host) -> String {
         grep -slF -- "$ROOT/exec" /proc/[0-9]*/cmdline | xargs -r cat 2>/dev/null | tr '\0' ' ' | grep -o 'shoal-runtime keep'"#;
     let namespace = swarm.lan.namespace(host.number);
     let mut command = host.command("sh");
-    command.args(["-c", script]).env("ROOT", swarm.directory().join(host.number.to_string()));
-    run(command.env("CGROUP", namespace.file_name().unwrap_or_default()), Duration::from_secs(20)).out
+    command
+        .args(["-c", script])
+        .env("ROOT", swarm.directory().join(host.number.to_string()));
+    run(
+        command.env("CGROUP", namespace.file_name().unwrap_or_default()),
+        Duration::from_secs(20),
+    )
+    .out
 }
 
 #[test]
@@ -36,10 +50,21 @@ fn cleanup_leaves_only_the_data() {
     swarm.cli_ok("network create -d overlay --opt encrypted private");
     let flags = "--name app --network private -p 8080:80 --mount src=data,dst=/data --stop-signal USR1";
     let script = "trap 'echo stopped >>/data/log; exit' USR1; touch /ready; while :; do sleep 1 & wait; done";
-    let create: Vec<&str> = ["service", "create", "-d"].into_iter().chain(flags.split(' ')).collect();
-    swarm.cli(0, &[&create[..], &[&image, "sh", "-c", script]].concat()).ok();
-    swarm.exec_in_task("app", 0, "until [ -e /ready ]; do sleep 0.1; done").ok();
-    assert!(cleanup(&swarm, &swarm.hosts[0]).expect_failure().contains("stop it before the cleanup"));
+    let create: Vec<&str> = ["service", "create", "-d"]
+        .into_iter()
+        .chain(flags.split(' '))
+        .collect();
+    swarm
+        .cli(0, &[&create[..], &[&image, "sh", "-c", script]].concat())
+        .ok();
+    swarm
+        .exec_in_task("app", 0, "until [ -e /ready ]; do sleep 0.1; done")
+        .ok();
+    assert!(
+        cleanup(&swarm, &swarm.hosts[0])
+            .expect_failure()
+            .contains("stop it before the cleanup")
+    );
     assert!(kernel_state(&swarm, &swarm.hosts[0]).contains("shoal-runtime keep"));
 
     swarm.hosts[0].kill();
@@ -47,8 +72,15 @@ fn cleanup_leaves_only_the_data() {
         let host = &swarm.hosts[0];
         cleanup(&swarm, host).ok();
         let state = kernel_state(&swarm, host);
-        let is_initial = |line: &&str| ["lo:", "eth0@", "0:", "32766:", "32767:"].iter().any(|s| line.starts_with(s));
-        assert_eq!(state.lines().filter(|line| !is_initial(line)).collect::<Vec<_>>(), [""; 0]);
+        let is_initial = |line: &&str| {
+            ["lo:", "eth0@", "0:", "32766:", "32767:"]
+                .iter()
+                .any(|s| line.starts_with(s))
+        };
+        assert_eq!(
+            state.lines().filter(|line| !is_initial(line)).collect::<Vec<_>>(),
+            [""; 0]
+        );
         assert_eq!([host.exec_root().exists(), host.socket().exists()], [false; 2]);
     }
 
@@ -60,11 +92,18 @@ fn cleanup_leaves_only_the_data() {
 fn doctor_names_an_unreachable_manager() {
     let mut swarm = Swarm::new(Client::Shoal, 1, 1);
     let healthy = swarm.cli_ok("doctor");
-    assert!(healthy.contains("2 ready") && healthy.contains("reachable"), "{healthy}");
+    assert!(
+        healthy.contains("2 ready") && healthy.contains("reachable"),
+        "{healthy}"
+    );
 
     swarm.hosts[0].kill();
     let report = swarm.cli(1, &["doctor"]);
     assert_eq!(report.code, 1);
     let manager = format!("manager {}:2377", swarm.hosts[0].address());
-    assert!(report.out.contains(&manager) && report.out.contains("firewalls allow this TCP port"), "{}", report.out);
+    assert!(
+        report.out.contains(&manager) && report.out.contains("firewalls allow this TCP port"),
+        "{}",
+        report.out
+    );
 }

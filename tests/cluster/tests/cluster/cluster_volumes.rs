@@ -18,26 +18,38 @@ struct Fixture {
 impl Fixture {
     fn new(client: Client) -> Self {
         let mut swarm = Swarm::new(client, 1, 1);
-        let (storage, registry, key) =
-            (Storage::attach(&mut swarm), swarm.start_registry(), swarm.directory().join("key"));
+        let (storage, registry, key) = (
+            Storage::attach(&mut swarm),
+            swarm.start_registry(),
+            swarm.directory().join("key"),
+        );
         std::fs::write(&key, "open").unwrap();
         swarm.cli_ok(&format!("secret create san-key {}", key.display()));
-        Self { swarm, storage, image: registry.push_shell("shell", "1"), _registry: registry }
+        Self {
+            swarm,
+            storage,
+            image: registry.push_shell("shell", "1"),
+            _registry: registry,
+        }
     }
 
     fn create_volume(&self, arguments: &str) {
-        self.swarm.cli_ok(&format!("volume create -d san --secret key=san-key {arguments}"));
+        self.swarm
+            .cli_ok(&format!("volume create -d san --secret key=san-key {arguments}"));
     }
 
     fn create_service(&self, name: &str, source: &str, flags: &str) {
         let rest = format!("--stop-signal KILL --restart-delay 0s {flags} {} sleep 1d", self.image);
-        self.swarm
-            .cli_ok(&format!("service create -d --name {name} --mount type=cluster,dst=/data,src={source} {rest}"));
+        self.swarm.cli_ok(&format!(
+            "service create -d --name {name} --mount type=cluster,dst=/data,src={source} {rest}"
+        ));
     }
 
     #[track_caller]
     fn wait_attached(&self, expected: &str) {
-        wait_until_eq("the list of volume attachments", TIMEOUT, &expected, || self.storage.attachments());
+        wait_until_eq("the list of volume attachments", TIMEOUT, &expected, || {
+            self.storage.attachments()
+        });
     }
 
     #[track_caller]
@@ -60,8 +72,20 @@ fn volume_follows_its_task_after_it_is_released() {
     fixture.create_volume("--type mount data");
     fixture.swarm.exec_in_task("db", 1, "echo kept > /data/file").ok();
     assert!(fixture.swarm.cli_ok("volume ls --cluster").contains("in use (1 node)"));
-    assert!(fixture.swarm.cli(0, &["volume", "rm", "-f", "data"]).expect_failure().contains("in use"));
-    assert!(fixture.swarm.cli(0, &["secret", "rm", "san-key"]).expect_failure().contains("data"));
+    assert!(
+        fixture
+            .swarm
+            .cli(0, &["volume", "rm", "-f", "data"])
+            .expect_failure()
+            .contains("in use")
+    );
+    assert!(
+        fixture
+            .swarm
+            .cli(0, &["secret", "rm", "san-key"])
+            .expect_failure()
+            .contains("data")
+    );
 
     // The container keeps running, and may write, while its daemon is down.
     fixture.swarm.hosts[1].kill();
@@ -73,7 +97,9 @@ fn volume_follows_its_task_after_it_is_released() {
     assert_eq!(fixture.swarm.exec_in_task("db", 0, "cat /data/file").ok(), "kept");
 
     // Despite start-first, the new task cannot start until the old one releases the volume.
-    fixture.swarm.cli_ok("service update -d --update-order start-first --env-add NEW=yes db");
+    fixture
+        .swarm
+        .cli_ok("service update -d --update-order start-first --env-add NEW=yes db");
     wait_until_eq("the task's output", TIMEOUT, &"yes kept\n", || {
         fixture.swarm.exec_in_task("db", 0, "echo $NEW $(cat /data/file)").out
     });
@@ -85,7 +111,13 @@ fn volume_follows_its_task_after_it_is_released() {
     fixture.wait_attached("data");
     fixture.swarm.cli_ok("volume rm data");
     fixture.wait_attached("");
-    assert!(fixture.swarm.hosts.iter().all(|host| host.exec_root().join("csi").read_dir().unwrap().next().is_none()));
+    assert!(
+        fixture
+            .swarm
+            .hosts
+            .iter()
+            .all(|host| host.exec_root().join("csi").read_dir().unwrap().next().is_none())
+    );
 }
 
 #[test]
@@ -115,13 +147,25 @@ fn volumes_are_assigned_by_group_topology_and_sharing_mode() {
     fixture.create_service("raw", "group:disks", "--replicas 3");
     fixture.swarm.wait_running(0, "raw", 2, &[0]);
     fixture.wait_explained("raw", "is in use");
-    assert_eq!(fixture.swarm.exec_in_task("raw", 1, "test -b /data && echo hi > /data && head -c 2 /data").ok(), "hi");
+    assert_eq!(
+        fixture
+            .swarm
+            .exec_in_task("raw", 1, "test -b /data && echo hi > /data && head -c 2 /data")
+            .ok(),
+        "hi"
+    );
 
     fixture.create_volume("--type mount --scope multi --sharing onewriter c");
     fixture.create_service("readers", "c,readonly", "--mode global");
     fixture.create_service("writers", "c", "--replicas 2 --constraint node.role==manager");
     fixture.swarm.exec_in_task("writers", 0, "echo news > /data/file").ok();
-    assert_eq!(fixture.swarm.exec_in_task("readers", 1, "cat /data/file && ! touch /data/file").ok(), "news");
+    assert_eq!(
+        fixture
+            .swarm
+            .exec_in_task("readers", 1, "cat /data/file && ! touch /data/file")
+            .ok(),
+        "news"
+    );
     fixture.wait_explained("writers", "volume c is in use");
     fixture.wait_attached("a@2 b@2 c@1@2");
 

@@ -27,14 +27,33 @@ fn only_down_with_volumes_deletes_the_data() {
     let swarm = Swarm::new(Client::Shoal, 1, 1);
     let registry = swarm.start_registry();
     let project = Project::new(&swarm);
-    project.write("compose.yaml", &FILE.replace("IMAGE", &registry.push_shell("shell", "1")));
+    project.write(
+        "compose.yaml",
+        &FILE.replace("IMAGE", &registry.push_shell("shell", "1")),
+    );
     project.shoal("compose up -d").ok();
-    assert_eq!(project.shell("echo row | shoal compose exec -T db sh -c 'cat >/data/rows; exit 7'").code, 7);
-    assert_eq!(project.shoal("compose run --rm --entrypoint cat tool /data/rows").ok(), "row");
-    assert_has(&project.shoal("compose run --rm --entrypoint missing tool").err, &["executable file not found"]);
+    assert_eq!(
+        project
+            .shell("echo row | shoal compose exec -T db sh -c 'cat >/data/rows; exit 7'")
+            .code,
+        7
+    );
+    assert_eq!(
+        project.shoal("compose run --rm --entrypoint cat tool /data/rows").ok(),
+        "row"
+    );
+    assert_has(
+        &project.shoal("compose run --rm --entrypoint missing tool").err,
+        &["executable file not found"],
+    );
 
     project.shoal("compose stop").ok();
-    assert_eq!(project.shoal("compose ps -a --format {{.Service}}:{{.State}}:{{.Node}}").ok(), "db:exited:host2");
+    assert_eq!(
+        project
+            .shoal("compose ps -a --format {{.Service}}:{{.State}}:{{.Node}}")
+            .ok(),
+        "db:exited:host2"
+    );
     assert_has(project.shoal("compose logs").ok(), &["shop_db.1@host2", "started"]);
     project.shoal("compose start").ok();
     assert_eq!(project.shoal("compose exec db cat /data/rows").ok(), "row");
@@ -47,7 +66,10 @@ fn only_down_with_volumes_deletes_the_data() {
     assert_eq!(project.tasks(), recreated);
 
     project.shoal("compose down").ok();
-    assert_has(project.shoal("down --volumes").ok(), &["Removing volume shop_data on host2"]);
+    assert_has(
+        project.shoal("down --volumes").ok(),
+        &["Removing volume shop_data on host2"],
+    );
     project.shoal("compose up -d").ok();
     assert_eq!(project.shoal("compose exec db ls /data").ok(), "");
 }
@@ -76,24 +98,42 @@ fn an_unhealthy_container_can_be_repaired_and_its_dependent_started() {
     project.write("compose.yaml", &UNHEALTHY_FILE.replace("IMAGE", &image));
     for command in ["compose up -d", "compose restart app"] {
         let failed = project.shoal(command);
-        assert!(failed.code == 1 && failed.err.contains("unhealthy"), "{command}: {}", failed.err);
+        assert!(
+            failed.code == 1 && failed.err.contains("unhealthy"),
+            "{command}: {}",
+            failed.err
+        );
     }
     project.shoal("compose exec db touch /ready").ok();
-    project.shell("until shoal compose ps db | grep -q '(healthy)'; do sleep 0.1; done").ok();
+    project
+        .shell("until shoal compose ps db | grep -q '(healthy)'; do sleep 0.1; done")
+        .ok();
     project.shoal("compose start").ok();
     assert_eq!(project.shoal("compose exec app echo running").ok(), "running");
 
     let before = project.tasks();
-    project.write("compose.yaml", &UNHEALTHY_FILE.replace("IMAGE", &format!("{image}-mistyped")));
-    assert_has(&project.shoal("compose up -d").err, &["-mistyped of service", "was not found"]);
+    project.write(
+        "compose.yaml",
+        &UNHEALTHY_FILE.replace("IMAGE", &format!("{image}-mistyped")),
+    );
+    assert_has(
+        &project.shoal("compose up -d").err,
+        &["-mistyped of service", "was not found"],
+    );
     assert_eq!(project.tasks(), before);
 
     project.write("compose.yaml", &UNHEALTHY_FILE.replace("IMAGE", &image));
     project.shoal("compose exec db rm /ready").ok();
-    project.shell("until shoal compose ps db | grep -q '(unhealthy)'; do sleep 0.1; done").ok();
+    project
+        .shell("until shoal compose ps db | grep -q '(unhealthy)'; do sleep 0.1; done")
+        .ok();
     for command in ["compose up -d", "compose run --rm app true"] {
         let failed = project.shoal(command);
-        assert!(failed.code != 0 && failed.err.contains("is unhealthy"), "{command}: {}", failed.err);
+        assert!(
+            failed.code != 0 && failed.err.contains("is unhealthy"),
+            "{command}: {}",
+            failed.err
+        );
     }
     project.shoal("compose run --rm --no-deps app true").ok();
     let optional = UNHEALTHY_FILE.replace("service_healthy", "service_healthy, required: false");
@@ -124,10 +164,17 @@ fn up_fails_for_a_migration_beside_a_running_app_and_for_a_missing_program() {
     up(&MIGRATION_FILE.replace("COMMAND", "[sh, -c, 'exit 0']")).ok();
     for (file, reason) in [
         (MIGRATION_FILE.replace("COMMAND", "[sh, -c, 'sleep 1; exit 3']"), "(3)"),
-        ("services: {other: {image: IMAGE, command: [missing]}}".to_owned(), "executable file not found"),
+        (
+            "services: {other: {image: IMAGE, command: [missing]}}".to_owned(),
+            "executable file not found",
+        ),
     ] {
         let failed = up(&file);
-        assert!(failed.code == 1 && failed.err.contains(reason), "{file}: {}", failed.err);
+        assert!(
+            failed.code == 1 && failed.err.contains(reason),
+            "{file}: {}",
+            failed.err
+        );
     }
 }
 
@@ -153,12 +200,19 @@ fn a_dependency_that_exits_or_has_no_health_check_is_not_healthy() {
     let file = DEPENDENCY_FILE.replace("IMAGE", &registry.push_shell("shell", "1"));
     for (keys, reason) in [
         ("command: [sleep, 1d]", "has no healthcheck configured"),
-        ("command: [sleep, '1']\n    healthcheck: {test: 'false', interval: 1h}", "exited (0)"),
+        (
+            "command: [sleep, '1']\n    healthcheck: {test: 'false', interval: 1h}",
+            "exited (0)",
+        ),
     ] {
         project.write("compose.yaml", &file.replace("KEYS", keys));
         for command in ["compose up -d", "compose up --abort-on-container-exit", "compose start"] {
             let failed = project.shoal(command);
-            assert!(failed.code == 1 && failed.err.contains(reason), "{command}, {keys}: {}", failed.err);
+            assert!(
+                failed.code == 1 && failed.err.contains(reason),
+                "{command}, {keys}: {}",
+                failed.err
+            );
         }
     }
 }
@@ -175,15 +229,26 @@ fn a_built_image_stays_where_compose_would_keep_it() {
     let registry = swarm.start_registry();
     let project = Project::new(&swarm);
     let base = registry.push_shell("shell", "1");
-    project.write("compose.yaml", &BUILD_FILE.replace("NAME", &base.replace("shell", "app")));
+    project.write(
+        "compose.yaml",
+        &BUILD_FILE.replace("NAME", &base.replace("shell", "app")),
+    );
     let write_version = |version: &str| project.write("Dockerfile", &format!("FROM {base}\nARG A={version}\nENV A=$A"));
     let version_after = |command: &str| {
-        project.shell(&format!("{command} >/dev/null && shoal compose exec web sh -c 'echo $A'")).ok().to_owned()
+        project
+            .shell(&format!(
+                "{command} >/dev/null && shoal compose exec web sh -c 'echo $A'"
+            ))
+            .ok()
+            .to_owned()
     };
     write_version("pushed");
     project.shoal("compose build --push").ok();
     write_version("built");
-    assert_eq!(version_after("shoal compose build >/dev/null && shoal compose up -d --no-build"), "built");
+    assert_eq!(
+        version_after("shoal compose build >/dev/null && shoal compose up -d --no-build"),
+        "built"
+    );
 
     write_version("unfinished");
     assert_eq!(project.shoal("compose run tool sh -c 'echo $A'").ok(), "built");
@@ -210,11 +275,17 @@ fn a_failed_post_start_command_fails_every_command_that_starts_the_container() {
     let swarm = Swarm::new(Client::Shoal, 1, 0);
     let registry = swarm.start_registry();
     let project = Project::new(&swarm);
-    project.write("compose.yaml", &HOOK_FILE.replace("IMAGE", &registry.push_shell("shell", "1")));
+    project.write(
+        "compose.yaml",
+        &HOOK_FILE.replace("IMAGE", &registry.push_shell("shell", "1")),
+    );
     for command in ["compose up -d", "compose start", "compose restart"] {
         let failed = project.shoal(command);
         let output = format!("{}{}", failed.out, failed.err);
-        assert!(failed.code == 1 && output.contains("post_start failed"), "{command}: {output}");
+        assert!(
+            failed.code == 1 && output.contains("post_start failed"),
+            "{command}: {output}"
+        );
     }
 }
 
@@ -235,7 +306,10 @@ fn restart_sends_the_edited_files_of_secrets_and_configs() {
     let swarm = Swarm::new(Client::Shoal, 1, 0);
     let registry = swarm.start_registry();
     let project = Project::new(&swarm);
-    project.write("compose.yaml", &SECRETS_FILE.replace("IMAGE", &registry.push_shell("shell", "1")));
+    project.write(
+        "compose.yaml",
+        &SECRETS_FILE.replace("IMAGE", &registry.push_shell("shell", "1")),
+    );
     project.write("token", "old token,");
     project.write("settings", "old settings");
     project.shoal("compose up -d").ok();
@@ -257,8 +331,14 @@ fn restart_sends_the_edited_files_of_secrets_and_configs() {
     project.write("test.yaml", "secrets: {token: {file: ./test-token}}");
     project.write("token", "the third token");
     let refused = project.shoal("compose -f compose.yaml -f test.yaml run app true");
-    assert_has(&refused.err, &["would change the data of a secret or config", "shop_token"]);
-    assert_eq!(project.shoal("compose run app cat /run/secrets/token").ok(), "the third token");
+    assert_has(
+        &refused.err,
+        &["would change the data of a secret or config", "shop_token"],
+    );
+    assert_eq!(
+        project.shoal("compose run app cat /run/secrets/token").ok(),
+        "the third token"
+    );
 }
 
 const TEST_FILE: &str = "
@@ -290,7 +370,10 @@ fn the_files_of_a_test_leave_the_other_services_alone() {
 
     let attached = test("up --exit-code-from check");
     assert_eq!(attached.code, 3, "{}", attached.err);
-    assert_has(&attached.out, &["check-1  | checked", "slow-1   | ready", "check-1 exited with code 3"]);
+    assert_has(
+        &attached.out,
+        &["check-1  | checked", "slow-1   | ready", "check-1 exited with code 3"],
+    );
 
     test("start slow").ok();
     assert_eq!(test("port slow 80").ok(), "0.0.0.0:8080");
@@ -299,9 +382,15 @@ fn the_files_of_a_test_leave_the_other_services_alone() {
     assert_has(test("logs --index 1 slow").ok(), &["flushed"]);
     test("kill").ok();
     assert_eq!(test("ps --services").ok(), "db");
-    assert_has(test("events --since 1h --until 0s check").ok(), &["container die", "exitCode=3"]);
+    assert_has(
+        test("events --since 1h --until 0s check").ok(),
+        &["container die", "exitCode=3"],
+    );
 
-    assert_has(test("down --volumes").ok(), &["Removing service shop_slow", "Removing volume shop_slow-scratch"]);
+    assert_has(
+        test("down --volumes").ok(),
+        &["Removing service shop_slow", "Removing volume shop_slow-scratch"],
+    );
     assert_eq!(
         project.shoal("compose ls --format json").ok(),
         r#"[{"Name":"shop","Status":"running(1)","ConfigFiles":""}]"#

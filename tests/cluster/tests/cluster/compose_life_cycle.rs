@@ -34,7 +34,9 @@ fn wait_status(swarm: &Swarm, service: &str, expected: &str) {
 /// Waits until a script prints this in the service's container on `host`.
 #[track_caller]
 fn wait_prints(swarm: &Swarm, host: usize, service: &str, script: &str, expected: &str) {
-    wait_until_eq(script, TIMEOUT, &expected, || swarm.exec_in_task(service, host, script).out.trim().to_owned());
+    wait_until_eq(script, TIMEOUT, &expected, || {
+        swarm.exec_in_task(service, host, script).out.trim().to_owned()
+    });
 }
 
 #[test]
@@ -43,13 +45,33 @@ fn an_unhealthy_container_keeps_running_and_is_reachable() {
     let registry = swarm.start_registry();
     let image = registry.push_shell("shell", "1");
     swarm.cli_ok("network create -d overlay net");
-    let mut flags = vec!["--health-cmd", "cat /ready", "--health-interval", "100ms", "--health-retries", "1"];
-    flags.extend(["--constraint", "node.hostname==host2", "-p", "8080:80", "--label", "shoal.route=http://test:80"]);
+    let mut flags = vec![
+        "--health-cmd",
+        "cat /ready",
+        "--health-interval",
+        "100ms",
+        "--health-retries",
+        "1",
+    ];
+    flags.extend([
+        "--constraint",
+        "node.hostname==host2",
+        "-p",
+        "8080:80",
+        "--label",
+        "shoal.route=http://test:80",
+    ]);
     // This httpd takes only numeric addresses.
     let script = "echo run >> /index.html; httpd -h / -p 80; own=$(ping -c 1 db | head -1 | tr '()' : | cut -d: -f2); \
                   httpd -f -h / -p $own:81";
     create(&swarm, "db", &flags, &image, script);
-    create(&swarm, "app", &["--constraint", "node.hostname==host1"], &image, "sleep 600");
+    create(
+        &swarm,
+        "app",
+        &["--constraint", "node.hostname==host1"],
+        &image,
+        "sleep 600",
+    );
     let unhealthy = "unhealthy unhealthy: cat: can't open '/ready': No such file or directory";
     wait_status(&swarm, "db", &format!("starting {unhealthy}"));
 
@@ -81,7 +103,11 @@ fn an_unhealthy_container_keeps_running_and_is_reachable() {
     reaches_all(&swarm);
     swarm.cli_ok("service update -d --force db");
     wait_until_eq("the update ends", TIMEOUT, &"completed", || {
-        swarm.cli(0, &["service", "inspect", "-f", "{{.UpdateStatus.State}}", "db"]).out.trim().to_owned()
+        swarm
+            .cli(0, &["service", "inspect", "-f", "{{.UpdateStatus.State}}", "db"])
+            .out
+            .trim()
+            .to_owned()
     });
 }
 
@@ -125,7 +151,11 @@ fn a_container_keeps_its_files_until_the_label_changes() {
     swarm.cli_ok("service update -d --user nobody-at-all app");
     wait_for("a task is rejected", TIMEOUT, || {
         let tasks = swarm.cli_ok("service ps --no-trunc app");
-        if tasks.contains("nobody-at-all") { Ok(()) } else { Err(tasks) }
+        if tasks.contains("nobody-at-all") {
+            Ok(())
+        } else {
+            Err(tasks)
+        }
     });
     swarm.cli_ok("service update -d --user 0 app");
     has_run(&swarm, "5 +-+-++-+");
@@ -136,17 +166,27 @@ fn a_container_keeps_its_files_until_the_label_changes() {
     let changes = swarm.hosts[0].docker(&["diff", hostname]);
     assert!(changes.ok().lines().any(|line| line == "A /runs"), "{changes:?}");
 
-    let one_off = swarm.cli(0, &["service", "run", "app", "sh", "-c", "hostname; ls /runs /data/hooks"]);
-    assert!(!one_off.out.contains(hostname) && !one_off.out.contains('/') && one_off.code != 0, "{one_off:?}");
+    let one_off = swarm.cli(
+        0,
+        &["service", "run", "app", "sh", "-c", "hostname; ls /runs /data/hooks"],
+    );
+    assert!(
+        !one_off.out.contains(hostname) && !one_off.out.contains('/') && one_off.code != 0,
+        "{one_off:?}"
+    );
 
     // An earlier value of the label does not bring its files back.
     for value in ["second", "first"] {
-        swarm.cli_ok(&format!("service update --container-label-add shoal.compose.container={value} app"));
+        swarm.cli_ok(&format!(
+            "service update --container-label-add shoal.compose.container={value} app"
+        ));
         has_run(&swarm, "1 +");
     }
     swarm.cli_ok("service rm app once");
     let layers = swarm.hosts[0].data_root().join("worker/kept-layers");
-    wait_until_eq("the layers are deleted", TIMEOUT, &0, || std::fs::read_dir(&layers).unwrap().count());
+    wait_until_eq("the layers are deleted", TIMEOUT, &0, || {
+        std::fs::read_dir(&layers).unwrap().count()
+    });
 }
 
 #[test]
@@ -155,5 +195,8 @@ fn the_hosts_proc_can_be_mounted_below_its_root() {
     let registry = swarm.start_registry();
     let image = registry.push_shell("shell", "1");
     let mounts = "-v /:/host:ro -v /proc:/host/proc:ro";
-    assert_eq!(swarm.cli_ok(&format!("run --rm {mounts} {image} cat /host/proc/sys/kernel/ostype")), "Linux");
+    assert_eq!(
+        swarm.cli_ok(&format!("run --rm {mounts} {image} cat /host/proc/sys/kernel/ostype")),
+        "Linux"
+    );
 }

@@ -15,9 +15,17 @@ fn container_behaves_as_under_docker() {
                  --health-timeout 200ms --health-retries 1";
     let mut arguments: Vec<&str> = flags.split_whitespace().collect();
     // Only the first check hangs.
-    arguments.extend(["--health-cmd", "test -e /checked || { touch /checked; sleep 777 & sleep 777; }"]);
+    arguments.extend([
+        "--health-cmd",
+        "test -e /checked || { touch /checked; sleep 777 & sleep 777; }",
+    ]);
     // One line of 60,000 bytes, in characters of three bytes.
-    arguments.extend([image, "sh", "-c", "echo first; yes € | head -n 20000 | tr -d '\\n'; echo; exec sleep 1d"]);
+    arguments.extend([
+        image,
+        "sh",
+        "-c",
+        "echo first; yes € | head -n 20000 | tr -d '\\n'; echo; exec sleep 1d",
+    ]);
     host.docker(&arguments).ok();
 
     let inside = |script| host.docker(&["exec", "web", "sh", "-c", script]).ok().to_owned();
@@ -37,8 +45,13 @@ fn container_behaves_as_under_docker() {
     wait_until_eq("the check that timed out has left no process", TIMEOUT, &"0", leftovers);
 
     let line = "€".repeat(20_000);
-    wait_until_eq("the last line is whole", TIMEOUT, &true, || swarm.cli_ok("logs --tail 1 web") == line);
+    wait_until_eq("the last line is whole", TIMEOUT, &true, || {
+        swarm.cli_ok("logs --tail 1 web") == line
+    });
     let stamped = swarm.cli_ok("logs --timestamps web");
-    let lines: Vec<_> = stamped.lines().filter_map(|stamped| Some(stamped.split_once(' ')?.1)).collect();
+    let lines: Vec<_> = stamped
+        .lines()
+        .filter_map(|stamped| Some(stamped.split_once(' ')?.1))
+        .collect();
     assert_eq!(lines, ["first", line.as_str()]);
 }

@@ -36,7 +36,10 @@ fn container_fields_are_applied_or_rejected() {
     assert_eq!(shared("ip -o -4 address | awk '{ print $2 }'"), "lo");
     assert!(shared("cat /proc/self/cgroup").contains(&format!("/{parent}/custom/")));
     let pid_namespace = std::fs::read_link("/proc/self/ns/pid").expect("the test has a PID namespace");
-    assert_eq!(shared("readlink /proc/self/ns/pid"), pid_namespace.display().to_string());
+    assert_eq!(
+        shared("readlink /proc/self/ns/pid"),
+        pid_namespace.display().to_string()
+    );
     assert_eq!(shared("grep -c ' /sys/firmware ' /proc/mounts || true"), "0");
     swarm.cli_ok("rm -f isolated shared");
 
@@ -63,8 +66,19 @@ fn create_and_recreate(host: &Host, name: &str, request: &Value) {
 
 fn create(host: &Host, version: &str, name: &str, request: &Value) {
     let mut curl = host.command("curl");
-    curl.args(["-sS", "--fail-with-body", "-H", "Content-Type: application/json", "--unix-socket"]).arg(host.socket());
-    curl.args(["-d", &request.to_string(), &format!("http://localhost/v{version}/containers/create?name={name}")]);
+    curl.args([
+        "-sS",
+        "--fail-with-body",
+        "-H",
+        "Content-Type: application/json",
+        "--unix-socket",
+    ])
+    .arg(host.socket());
+    curl.args([
+        "-d",
+        &request.to_string(),
+        &format!("http://localhost/v{version}/containers/create?name={name}"),
+    ]);
     run(&mut curl, Duration::from_secs(60)).ok();
 }
 
@@ -87,7 +101,9 @@ fn inspect(host: &Host, name: &str) -> Value {
 fn assert_contains(path: &str, actual: &Value, expected: &Value) {
     match (actual, expected) {
         (Value::Object(_), Value::Object(members)) => {
-            members.iter().for_each(|(key, member)| assert_contains(&format!("{path}.{key}"), &actual[key], member));
+            members
+                .iter()
+                .for_each(|(key, member)| assert_contains(&format!("{path}.{key}"), &actual[key], member));
         }
         // The image's variables follow.
         (Value::Array(all), Value::Array(some)) if path == ".Env" => assert!(all.starts_with(some), "{all:?}"),
@@ -112,7 +128,11 @@ fn isolated_container_has_its_settings(host: &Host) {
         ("stat -c %u /scratch", "1000"),
         ("stat -c %t:%T /dev/blank", "1:5"),
     ] {
-        assert_eq!(host.docker(&["exec", "isolated", "sh", "-c", script]).ok(), expected, "{script}");
+        assert_eq!(
+            host.docker(&["exec", "isolated", "sh", "-c", script]).ok(),
+            expected,
+            "{script}"
+        );
     }
 }
 
@@ -120,7 +140,8 @@ fn created_container_is_shown_as_in_docker(swarm: &Swarm, image: &str) {
     let host = &swarm.hosts[0];
     let flags = "-w /tmp/ -v data:/data/ --tmpfs /scratch --expose 53/udp --mac-address 02:00:00:00:00:09";
     let arguments = ["create", "--name", "shown"].into_iter().chain(flags.split(' '));
-    host.docker(&arguments.chain([image, "sh", "-c", "sleep 1000"]).collect::<Vec<_>>()).ok();
+    host.docker(&arguments.chain([image, "sh", "-c", "sleep 1000"]).collect::<Vec<_>>())
+        .ok();
     swarm.cli_ok("network connect --ip 10.94.0.9 --alias early fields shown");
     let endpoint = json!({ "IPAMConfig": { "IPv4Address": "10.94.0.9" }, "Aliases": ["early"], "IPAddress": "" });
     let expected = json!({
@@ -130,15 +151,30 @@ fn created_container_is_shown_as_in_docker(swarm: &Swarm, image: &str) {
     });
     let shown = inspect(host, "shown");
     assert_contains("", &shown, &expected);
-    assert!(!shown["Config"]["Env"].to_string().contains("HOSTNAME="), "{}", shown["Config"]);
-    assert_contains("Mounts", &shown["Mounts"][0], &json!({ "Destination": "/data", "Mode": "z" }));
-    assert_contains("Mounts", &shown["Mounts"][1], &json!({ "Type": "tmpfs", "Destination": "/scratch" }));
+    assert!(
+        !shown["Config"]["Env"].to_string().contains("HOSTNAME="),
+        "{}",
+        shown["Config"]
+    );
+    assert_contains(
+        "Mounts",
+        &shown["Mounts"][0],
+        &json!({ "Destination": "/data", "Mode": "z" }),
+    );
+    assert_contains(
+        "Mounts",
+        &shown["Mounts"][1],
+        &json!({ "Type": "tmpfs", "Destination": "/scratch" }),
+    );
 
     swarm.cli_ok("start shown");
     let listed = swarm.cli_ok("ps --no-trunc --filter expose=50-60/udp --format {{.Command}},{{.Ports}}");
     assert_eq!(listed, r#""sh -c 'sleep 1000'",53/udp"#);
     assert_eq!(swarm.cli_ok("ps -q --filter expose=53"), "");
-    assert_eq!(inspect(host, "shown")["NetworkSettings"]["Networks"]["fields"]["DNSNames"][1], "early");
+    assert_eq!(
+        inspect(host, "shown")["NetworkSettings"]["Networks"]["fields"]["DNSNames"][1],
+        "early"
+    );
     swarm.cli_ok("network disconnect bridge shown");
     assert_eq!(inspect(host, "shown")["NetworkSettings"]["IPAddress"], "10.94.0.9");
     swarm.cli_ok("pause shown");
@@ -146,16 +182,31 @@ fn created_container_is_shown_as_in_docker(swarm: &Swarm, image: &str) {
     swarm.cli_ok("rm -f shown");
 
     assert_eq!(host.docker(&["run", "--name", "broken", image, "/missing"]).code, 127);
-    assert_contains("", &inspect(host, "broken"), &json!({ "State": { "Status": "created", "ExitCode": 127 } }));
+    assert_contains(
+        "",
+        &inspect(host, "broken"),
+        &json!({ "State": { "Status": "created", "ExitCode": 127 } }),
+    );
 }
 
 fn old_clients_get_old_defaults(swarm: &Swarm, image: &str) {
-    let old_cgroupns = if swarm.cli_ok("info --format {{.CgroupVersion}}") == "1" { "host" } else { "private" };
-    for (version, ipc, cgroupns) in
-        [("1.39", "shareable", old_cgroupns), ("1.40", "private", old_cgroupns), ("1.41", "private", "private")]
-    {
+    let old_cgroupns = if swarm.cli_ok("info --format {{.CgroupVersion}}") == "1" {
+        "host"
+    } else {
+        "private"
+    };
+    for (version, ipc, cgroupns) in [
+        ("1.39", "shareable", old_cgroupns),
+        ("1.40", "private", old_cgroupns),
+        ("1.41", "private", "private"),
+    ] {
         let name = format!("api-{version}");
-        create(&swarm.hosts[0], version, &name, &json!({ "Image": image, "Cmd": ["true"] }));
+        create(
+            &swarm.hosts[0],
+            version,
+            &name,
+            &json!({ "Image": image, "Cmd": ["true"] }),
+        );
         let expected = json!({ "HostConfig": { "IpcMode": ipc, "CgroupnsMode": cgroupns } });
         assert_contains(&name, &inspect(&swarm.hosts[0], &name), &expected);
     }
@@ -166,9 +217,12 @@ fn files_and_sockets_are_bound(swarm: &Swarm, image: &str) {
     std::fs::write(swarm.directory().join("note.txt"), "hello").expect("failed to write the file");
     std::os::unix::fs::symlink("note.txt", swarm.directory().join("link")).expect("failed to create the symlink");
     let _listener = UnixListener::bind(swarm.directory().join("socket")).expect("failed to bind the socket");
-    let binds =
-        ["note.txt", "link", "socket", "missing"].map(|name| format!("-v {directory}/{name}:/{name}")).join(" ");
-    let types = swarm.cli_ok(&format!("run --rm {binds} {image} stat -c %F /note.txt /link /socket /missing"));
+    let binds = ["note.txt", "link", "socket", "missing"]
+        .map(|name| format!("-v {directory}/{name}:/{name}"))
+        .join(" ");
+    let types = swarm.cli_ok(&format!(
+        "run --rm {binds} {image} stat -c %F /note.txt /link /socket /missing"
+    ));
     assert_eq!(types, "regular file\nregular file\nsocket\ndirectory");
 }
 
@@ -176,18 +230,41 @@ fn invalid_flags_are_rejected(host: &Host, image: &str) {
     for (flags, expected) in [
         ("--runtime=runsc", "unknown or invalid runtime name: runsc"),
         ("--security-opt=label=type:web_t", "SELinux"),
-        ("--volume-driver=nfs --volume=/data", "error looking up volume plugin nfs"),
-        ("--network=container:attached --dns=10.94.0.53", "conflicting options: dns and the network mode"),
+        (
+            "--volume-driver=nfs --volume=/data",
+            "error looking up volume plugin nfs",
+        ),
+        (
+            "--network=container:attached --dns=10.94.0.53",
+            "conflicting options: dns and the network mode",
+        ),
         ("--link=missing", "could not get container for missing"),
-        ("--health-cmd=true --health-interval=1us", "Interval in Healthcheck cannot be less than 1ms"),
+        (
+            "--health-cmd=true --health-interval=1us",
+            "Interval in Healthcheck cannot be less than 1ms",
+        ),
         ("--hostname=a\nb", "Hostname"),
         ("--uts=host --hostname=other", "UTS"),
         ("--platform=linux/s390x", "does not match the specified platform"),
     ] {
-        let arguments = ["create", "--pull=never"].into_iter().chain(flags.split(' ')).chain([image, "true"]);
+        let arguments = ["create", "--pull=never"]
+            .into_iter()
+            .chain(flags.split(' '))
+            .chain([image, "true"]);
         let error = host.docker(&arguments.collect::<Vec<_>>()).expect_failure();
         assert!(error.contains(expected), "{flags}: {error}");
     }
-    let created = host.docker(&["create", "--platform=linux", "--network=host", "-p", "80:80", image, "true"]);
-    assert!(created.code == 0 && created.err.contains("Published ports are discarded"), "{created:?}");
+    let created = host.docker(&[
+        "create",
+        "--platform=linux",
+        "--network=host",
+        "-p",
+        "80:80",
+        image,
+        "true",
+    ]);
+    assert!(
+        created.code == 0 && created.err.contains("Published ports are discarded"),
+        "{created:?}"
+    );
 }

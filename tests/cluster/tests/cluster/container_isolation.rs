@@ -18,13 +18,28 @@ fn a_request_gets_only_its_own_networks_and_writable_mounts() {
         request["Image"] = json!(image);
         request["Cmd"] = json!(["sh", "-c", script]);
         let mut curl = Command::new("curl");
-        curl.args(["-fsS", "--noproxy", "*", "-HContent-Type:application/json", "-d", &request.to_string()]);
+        curl.args([
+            "-fsS",
+            "--noproxy",
+            "*",
+            "-HContent-Type:application/json",
+            "-d",
+            &request.to_string(),
+        ]);
         curl.arg("--unix-socket").arg(swarm.hosts[0].socket());
-        run(curl.arg(format!("http://localhost/v1.43/containers/create?name={name}")), TIMEOUT).ok();
+        run(
+            curl.arg(format!("http://localhost/v1.43/containers/create?name={name}")),
+            TIMEOUT,
+        )
+        .ok();
     };
 
     swarm.cli_ok("network create --internal --subnet 10.99.0.0/24 inner");
-    create("inside", json!({"NetworkingConfig": {"EndpointsConfig": {"inner": {}}}}), "ip route | cut -d' ' -f1");
+    create(
+        "inside",
+        json!({"NetworkingConfig": {"EndpointsConfig": {"inner": {}}}}),
+        "ip route | cut -d' ' -f1",
+    );
     assert_eq!(swarm.cli_ok("start -a inside"), "10.99.0.0/24");
 
     let source = swarm.directory().join("source").display().to_string();
@@ -34,7 +49,11 @@ fn a_request_gets_only_its_own_networks_and_writable_mounts() {
         json!({"Type": "bind", "Source": source, "Target": target, "ReadOnly": read_only, "BindOptions": options})
     };
     run_ok("mkdir", &["-p", &below]);
-    create("donor", json!({"HostConfig": {"Mounts": [bind("/inherited", false, true)]}}), "true");
+    create(
+        "donor",
+        json!({"HostConfig": {"Mounts": [bind("/inherited", false, true)]}}),
+        "true",
+    );
     let mounts = [bind("/mount", true, false), bind("/shallow", true, true)];
     let host = json!({"Binds": [format!("{source}:/bind:ro")], "Mounts": mounts, "VolumesFrom": ["donor:ro"]});
     let script = "for top in bind mount shallow inherited; do touch /$top/below/file && echo $top; done";

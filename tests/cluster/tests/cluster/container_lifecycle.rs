@@ -24,7 +24,11 @@ impl Fixture {
     fn new(swarm: Swarm) -> Self {
         let registry = swarm.start_registry();
         let image = registry.push_shell("shell", "1");
-        Self { swarm, image, _registry: registry }
+        Self {
+            swarm,
+            image,
+            _registry: registry,
+        }
     }
 
     fn host(&self) -> &Host {
@@ -46,7 +50,16 @@ impl Fixture {
     /// Runs a script in a detached container, and waits for its first output.
     #[track_caller]
     fn run(&self, name: &str, flags: &[&str], script: &str) {
-        self.host().docker(&[&["run", "-d", "--name", name], flags, &[&self.image, "sh", "-c", script]].concat()).ok();
+        self.host()
+            .docker(
+                &[
+                    &["run", "-d", "--name", name],
+                    flags,
+                    &[&self.image, "sh", "-c", script],
+                ]
+                .concat(),
+            )
+            .ok();
         wait_until_eq("whether the log is empty", TIMEOUT, &false, || {
             self.docker(&format!("logs {name}")).out.is_empty()
         });
@@ -58,7 +71,9 @@ impl Fixture {
 
     #[track_caller]
     fn wait_inspect(&self, names: &str, format: &str, expected: &str) {
-        wait_until_eq(&format!("{format} of {names}"), TIMEOUT, &expected, || self.inspect(names, format));
+        wait_until_eq(&format!("{format} of {names}"), TIMEOUT, &expected, || {
+            self.inspect(names, format)
+        });
     }
 
     /// Waits until the container's events since the daemon started are `expected`, as `ACTION` or `ACTION=SIGNAL`.
@@ -67,17 +82,33 @@ impl Fixture {
         let format = r#"{{.Action}}{{with index .Actor.Attributes "signal"}}={{.}}{{end}}"#;
         let filter = format!("container={name}");
         let mut command = self.host().client_command(Client::Docker);
-        command.args(["events", "--since", "1", "-f", "type=container", "-f", &filter, "--format", format]);
+        command.args([
+            "events",
+            "--since",
+            "1",
+            "-f",
+            "type=container",
+            "-f",
+            &filter,
+            "--format",
+            format,
+        ]);
         Follower::start(&mut command).wait(expected, TIMEOUT, |lines| lines.join(" ") == expected);
     }
 
     /// Sends a request that hijacks its connection, and reads the response headers.
     fn hijack(&self, path: &str, body: &str) -> UnixStream {
         let mut stream = UnixStream::connect(self.host().socket()).expect("failed to connect");
-        stream.set_read_timeout(Some(TIMEOUT)).expect("failed to set the timeout");
+        stream
+            .set_read_timeout(Some(TIMEOUT))
+            .expect("failed to set the timeout");
         let headers = "Host: shoal\r\nConnection: Upgrade\r\nUpgrade: tcp\r\nContent-Type: application/json";
-        write!(stream, "POST {path} HTTP/1.1\r\n{headers}\r\nContent-Length: {}\r\n\r\n{body}", body.len())
-            .expect("failed to send the request");
+        write!(
+            stream,
+            "POST {path} HTTP/1.1\r\n{headers}\r\nContent-Length: {}\r\n\r\n{body}",
+            body.len()
+        )
+        .expect("failed to send the request");
         let head = read_until(&mut stream, "\r\n\r\n");
         assert!(head.starts_with("HTTP/1.1 101"), "{head}");
         stream
@@ -92,7 +123,9 @@ impl Fixture {
 fn read_until(stream: &mut UnixStream, end: &str) -> String {
     let (mut text, mut byte) = (String::new(), [0]);
     while !text.ends_with(end) {
-        stream.read_exact(&mut byte).unwrap_or_else(|error| panic!("no {end:?} in {text:?}: {error}"));
+        stream
+            .read_exact(&mut byte)
+            .unwrap_or_else(|error| panic!("no {end:?} in {text:?}: {error}"));
         text.push(char::from(byte[0]));
     }
     text
@@ -116,29 +149,59 @@ fn a_pause_and_an_update_outlast_the_daemon() {
     for (line, message) in [
         ("pause app", "is already paused"),
         ("start app", "paused container"),
-        ("exec app true", "Container app is paused, unpause the container before exec"),
-        ("rm app", r#"cannot remove container "app": container is paused and must be unpaused first"#),
-        ("update --memory 32m --memory-swap 16m app", "Minimum memoryswap limit should be larger than memory limit"),
+        (
+            "exec app true",
+            "Container app is paused, unpause the container before exec",
+        ),
+        (
+            "rm app",
+            r#"cannot remove container "app": container is paused and must be unpaused first"#,
+        ),
+        (
+            "update --memory 32m --memory-swap 16m app",
+            "Minimum memoryswap limit should be larger than memory limit",
+        ),
     ] {
         fixture.assert_refused(line, message);
     }
-    fixture.docker("update --memory 48m --memory-swap 48m --pids-limit 20 --restart on-failure:2 app").ok();
+    fixture
+        .docker("update --memory 48m --memory-swap 48m --pids-limit 20 --restart on-failure:2 app")
+        .ok();
     fixture.assert_events("app", "create start attach pause update");
     drop(attached);
-    fixture
-        .assert_refused(&format!("run -d --name failed --restart always --user unknown {}", fixture.image), "unknown");
+    fixture.assert_refused(
+        &format!("run -d --name failed --restart always --user unknown {}", fixture.image),
+        "unknown",
+    );
     let failure = "{{.State.Status}},{{.State.ExitCode}},{{.State.FinishedAt}},{{.State.Error}}";
     let before = fixture.inspect("failed", failure);
-    assert!(before.starts_with("created,128,") && before.contains("unknown"), "{before}");
+    assert!(
+        before.starts_with("created,128,") && before.contains("unknown"),
+        "{before}"
+    );
 
     fixture.restart_daemon();
-    assert_eq!(fixture.inspect("app", "{{.State.Status}},{{.State.Running}},{{.State.Paused}}"), "paused,true,true");
+    assert_eq!(
+        fixture.inspect("app", "{{.State.Status}},{{.State.Running}},{{.State.Paused}}"),
+        "paused,true,true"
+    );
     assert!(fixture.docker("ps --format {{.Status}}").ok().ends_with("(Paused)"));
-    assert_eq!(fixture.docker("info -f {{.ContainersPaused}},{{.ContainersRunning}}").ok(), "1,0");
+    assert_eq!(
+        fixture
+            .docker("info -f {{.ContainersPaused}},{{.ContainersRunning}}")
+            .ok(),
+        "1,0"
+    );
     assert_eq!(fixture.docker("logs app").ok(), "ready");
     fixture.docker("unpause app").ok();
-    wait_until_eq("the log", TIMEOUT, &"ready\ngot line\n", || fixture.docker("logs app").out);
-    assert_eq!(fixture.inspect("failed", failure), before, "a container that has never run must not be restarted");
+    wait_until_eq("the log", TIMEOUT, &"ready\ngot line\n", || {
+        fixture.docker("logs app").out
+    });
+    assert_eq!(
+        fixture.inspect("failed", failure),
+        before,
+        "a container that has never run must not be restarted"
+    );
     fixture.docker("rm failed").ok();
     let settings = "{{.HostConfig.Memory}},{{.HostConfig.PidsLimit}},{{.HostConfig.RestartPolicy.Name}}";
     assert_eq!(fixture.inspect("app", settings), "50331648,20,on-failure");
@@ -150,28 +213,45 @@ fn a_pause_and_an_update_outlast_the_daemon() {
 
     fixture.docker("pause app").ok();
     fixture.docker("stop -t 30 app").ok();
-    assert_eq!(fixture.inspect("app", "{{.State.Status}},{{.State.ExitCode}},{{.State.Paused}}"), "exited,0,false");
+    assert_eq!(
+        fixture.inspect("app", "{{.State.Status}},{{.State.ExitCode}},{{.State.Paused}}"),
+        "exited,0,false"
+    );
     fixture.assert_refused("pause app", "is not running");
     fixture.docker("update --memory 40m --memory-swap 40m app").ok();
     fixture.docker("start app").ok();
     assert_eq!(memory_limit(), "40MiB");
     fixture.docker("pause app").ok();
     fixture.docker("rm -f app").ok();
-    fixture
-        .assert_events("app", "unpause pause kill=15 unpause die stop update start pause kill=9 unpause die destroy");
+    fixture.assert_events(
+        "app",
+        "unpause pause kill=15 unpause die stop update start pause kill=9 unpause die destroy",
+    );
 }
 
 #[test]
 fn a_pause_suspends_the_health_check() {
     let fixture = Fixture::new(Swarm::unjoined(1));
-    let check = |command| ["--health-cmd", command, "--health-interval", "100ms", "--health-retries", "10"];
+    let check = |command| {
+        [
+            "--health-cmd",
+            command,
+            "--health-interval",
+            "100ms",
+            "--health-retries",
+            "10",
+        ]
+    };
     fixture.run("app", &check("test ! -e /sick"), IDLE);
     fixture.wait_inspect("app", "{{.State.Health.Status}}", "healthy");
     fixture.docker("pause app").ok();
     // By the time this container has failed 20 checks, the paused one would have failed some too.
     fixture.run("clock", &check("false"), IDLE);
     wait_until_eq("whether 20 checks have failed", TIMEOUT, &true, || {
-        fixture.inspect("clock", "{{.State.Health.FailingStreak}}").parse().is_ok_and(|count: u32| count >= 20)
+        fixture
+            .inspect("clock", "{{.State.Health.FailingStreak}}")
+            .parse()
+            .is_ok_and(|count: u32| count >= 20)
     });
     let health = "{{.State.Health.Status}},{{.State.Health.FailingStreak}}";
     assert_eq!(fixture.inspect("app", health), "unhealthy,0");
@@ -184,7 +264,11 @@ fn a_pause_suspends_the_health_check() {
 #[test]
 fn only_the_stop_signal_suspends_the_restart_policy() {
     let fixture = Fixture::new(Swarm::unjoined(1));
-    fixture.run("app", &["--restart", "always", "--stop-signal", "TERM"], &format!("trap 'exit 1' HUP; {IDLE}"));
+    fixture.run(
+        "app",
+        &["--restart", "always", "--stop-signal", "TERM"],
+        &format!("trap 'exit 1' HUP; {IDLE}"),
+    );
     fixture.docker("kill -s HUP app").ok();
     wait_until_eq("the log", TIMEOUT, &"ready\nready\n", || fixture.docker("logs app").out);
     fixture.docker("kill -s TERM app").ok();
@@ -194,14 +278,26 @@ fn only_the_stop_signal_suspends_the_restart_policy() {
 #[test]
 fn a_container_is_listed_while_it_is_being_removed() {
     let fixture = Fixture::new(Swarm::unjoined(1));
-    fixture.run("app", &[], "dd if=/dev/zero of=/large bs=1M count=16 2>/dev/null; echo done");
+    fixture.run(
+        "app",
+        &[],
+        "dd if=/dev/zero of=/large bs=1M count=16 2>/dev/null; echo done",
+    );
     // The removal waits for this export, which nobody reads.
     let mut export = UnixStream::connect(fixture.host().socket()).expect("failed to connect");
-    export.write_all(b"GET /containers/app/export HTTP/1.1\r\nHost: shoal\r\n\r\n").expect("failed to send");
+    export
+        .write_all(b"GET /containers/app/export HTTP/1.1\r\nHost: shoal\r\n\r\n")
+        .expect("failed to send");
     read_until(&mut export, "\r\n\r\n");
     let _removal = Follower::start(fixture.host().client_command(Client::Docker).args(["rm", "-f", "app"]));
-    let listed = |filter: &str| fixture.docker(&format!("ps -a --filter {filter} --format {{{{.Status}}}}")).out;
-    wait_until_eq("the status", TIMEOUT, &"Removal In Progress\n", || listed("status=removing"));
+    let listed = |filter: &str| {
+        fixture
+            .docker(&format!("ps -a --filter {filter} --format {{{{.Status}}}}"))
+            .out
+    };
+    wait_until_eq("the status", TIMEOUT, &"Removal In Progress\n", || {
+        listed("status=removing")
+    });
     drop(export);
     wait_until_eq("the status", TIMEOUT, &"", || listed("name=app"));
 }
@@ -211,10 +307,24 @@ fn a_wait_reports_why_the_start_failed() {
     let fixture = Fixture::new(Swarm::unjoined(1));
     fixture.assert_refused(&format!("run --name app {} /missing", fixture.image), "/missing");
     let socket = fixture.host().socket().display().to_string();
-    let body = run_ok("curl", &["-sS", "-XPOST", "--unix-socket", &socket, "http://localhost/containers/app/wait"]);
+    let body = run_ok(
+        "curl",
+        &[
+            "-sS",
+            "-XPOST",
+            "--unix-socket",
+            &socket,
+            "http://localhost/containers/app/wait",
+        ],
+    );
     let result: serde_json::Value = serde_json::from_str(&body).expect("the response should be JSON");
     assert_eq!(result["StatusCode"], 127, "{body}");
-    assert!(result["Error"]["Message"].as_str().is_some_and(|message| message.contains("/missing")), "{body}");
+    assert!(
+        result["Error"]["Message"]
+            .as_str()
+            .is_some_and(|message| message.contains("/missing")),
+        "{body}"
+    );
 }
 
 #[test]
@@ -224,21 +334,38 @@ fn restarts_are_counted_and_reported() {
     fixture.run("limited", &["--restart", "on-failure:2"], "echo run; exit 3");
     fixture.run("looping", &["--restart", "always"], "echo run; exit 3");
     fixture.wait_inspect("limited", status, "exited,2");
-    fixture.wait_inspect("looping", "{{.State.Status}},{{.State.Running}},{{.State.ExitCode}}", "restarting,true,3");
+    fixture.wait_inspect(
+        "looping",
+        "{{.State.Status}},{{.State.Running}},{{.State.ExitCode}}",
+        "restarting,true,3",
+    );
     fixture.assert_refused("rm looping", "stop the container before removing or force remove");
     fixture.docker("stop looping").ok();
     assert_eq!(fixture.inspect("looping", "{{.State.Status}}"), "exited");
     fixture.docker("rm looping").ok();
 
     fixture.restart_daemon();
-    fixture.run("temporary", &["--rm", "--stop-signal", "USR1"], "echo ready; exec sleep 1d");
+    fixture.run(
+        "temporary",
+        &["--rm", "--stop-signal", "USR1"],
+        "echo ready; exec sleep 1d",
+    );
     fixture.docker("restart -t 1 temporary").ok();
     assert_eq!(fixture.inspect("temporary", status), "running,0");
     for (line, message) in [
-        ("kill -s NOPE temporary", "cannot kill container: temporary: invalid signal: NOPE"),
+        (
+            "kill -s NOPE temporary",
+            "cannot kill container: temporary: invalid signal: NOPE",
+        ),
         ("stop -s NOPE temporary", "invalid signal: NOPE"),
-        ("rename temporary temporary", "Renaming a container with the same name as its current name"),
-        ("update --restart always temporary", "Restart policy cannot be updated because AutoRemove is enabled"),
+        (
+            "rename temporary temporary",
+            "Renaming a container with the same name as its current name",
+        ),
+        (
+            "update --restart always temporary",
+            "Restart policy cannot be updated because AutoRemove is enabled",
+        ),
         ("create --pull never absent", "No such image: absent:latest"),
     ] {
         fixture.assert_refused(line, message);
@@ -250,7 +377,10 @@ fn restarts_are_counted_and_reported() {
 
     let digits = fixture.inspect("limited", "{{.Image}}").replace("sha256:", "");
     fixture.docker(&format!("run --rm --pull never {digits} true")).ok();
-    fixture.assert_refused(&format!("create --log-driver nope {digits}"), "no log driver named 'nope' is registered");
+    fixture.assert_refused(
+        &format!("create --log-driver nope {digits}"),
+        "no log driver named 'nope' is registered",
+    );
 }
 
 #[test]
@@ -258,7 +388,11 @@ fn a_new_daemon_starts_dependencies_first_and_finishes_an_interrupted_restart() 
     let mut fixture = Fixture::new(Swarm::unjoined(1));
     let always = ["--restart", "unless-stopped"];
     fixture.run("first", &always, IDLE);
-    fixture.run("second", &[&always[..], &["--network", "container:first"]].concat(), IDLE);
+    fixture.run(
+        "second",
+        &[&always[..], &["--network", "container:first"]].concat(),
+        IDLE,
+    );
     fixture.run("third", &[&always[..], &["--pid", "container:second"]].concat(), IDLE);
     // It ignores SIGUSR1, so the restart waits until the shutdown sends SIGTERM.
     fixture.run("slow", &always, IDLE);
@@ -277,10 +411,16 @@ fn a_new_daemon_starts_dependencies_first_and_finishes_an_interrupted_restart() 
 fn clients_attach_detach_and_disconnect() {
     let fixture = Fixture::new(Swarm::unjoined(1));
     fixture.run("shell", &["-it"], "echo ready; exec cat");
-    assert_eq!(read_to_end(fixture.hijack("/containers/shell/attach?logs=1&stream=0&stdout=1", "")), "ready\r\n");
+    assert_eq!(
+        read_to_end(fixture.hijack("/containers/shell/attach?logs=1&stream=0&stdout=1", "")),
+        "ready\r\n"
+    );
     let mut attached = fixture.hijack("/containers/shell/attach?logs=1&stream=1&stdin=1&stdout=1", "");
     attached.write_all(b"typed\n").expect("failed to type");
-    assert_eq!(read_until(&mut attached, "typed\r\ntyped\r\n"), "ready\r\ntyped\r\ntyped\r\n");
+    assert_eq!(
+        read_until(&mut attached, "typed\r\ntyped\r\n"),
+        "ready\r\ntyped\r\ntyped\r\n"
+    );
     attached.write_all(b"\x10\x11").expect("failed to type");
     assert_eq!(read_to_end(attached), "");
     fixture.assert_events("shell", "create start attach attach detach");
@@ -288,9 +428,13 @@ fn clients_attach_detach_and_disconnect() {
     // The daemon has a pipe from the keeper for each attached client.
     let descriptors = format!("/proc/{}/fd", fixture.host().pid().expect("the daemon runs"));
     let pipes = || {
-        let entries = fs::read_dir(&descriptors).expect("failed to list the descriptors").flatten();
+        let entries = fs::read_dir(&descriptors)
+            .expect("failed to list the descriptors")
+            .flatten();
         let targets = entries.filter_map(|entry| fs::read_link(entry.path()).ok());
-        targets.filter(|target| target.to_string_lossy().starts_with("pipe:")).collect::<Vec<_>>()
+        targets
+            .filter(|target| target.to_string_lossy().starts_with("pipe:"))
+            .collect::<Vec<_>>()
     };
     let before = pipes();
     let has_new_pipe = || pipes().iter().any(|pipe| !before.contains(pipe));
@@ -301,17 +445,35 @@ fn clients_attach_detach_and_disconnect() {
 
     let capabilities = |flags: &str| fixture.docker(&format!("exec {flags} shell grep CapEff /proc/self/status"));
     let [plain, privileged] = ["", "--privileged"].map(|flags| {
-        let mask = capabilities(flags).ok().rsplit('\t').next().map(|mask| u64::from_str_radix(mask, 16));
+        let mask = capabilities(flags)
+            .ok()
+            .rsplit('\t')
+            .next()
+            .map(|mask| u64::from_str_radix(mask, 16));
         mask.expect("the line has a mask").expect("the mask is hexadecimal")
     });
     const SYS_ADMIN: u64 = 1 << 21;
     assert_eq!([plain & SYS_ADMIN, privileged & SYS_ADMIN], [0, SYS_ADMIN]);
 
-    let check = ["--health-cmd", "echo waiting; sleep 1d", "--health-interval", "100ms", "--health-timeout", "1s"];
+    let check = [
+        "--health-cmd",
+        "echo waiting; sleep 1d",
+        "--health-interval",
+        "100ms",
+        "--health-timeout",
+        "1s",
+    ];
     fixture.run("checked", &check, IDLE);
     wait_for("a health check times out with its output", TIMEOUT, || {
-        let log = fixture.host().docker(&["inspect", "-f", "{{json .State.Health.Log}}", "checked"]).out;
-        if log.contains("Health check exceeded timeout (1s): waiting") { Ok(()) } else { Err(log) }
+        let log = fixture
+            .host()
+            .docker(&["inspect", "-f", "{{json .State.Health.Log}}", "checked"])
+            .out;
+        if log.contains("Health check exceeded timeout (1s): waiting") {
+            Ok(())
+        } else {
+            Err(log)
+        }
     });
 }
 
@@ -319,11 +481,15 @@ fn clients_attach_detach_and_disconnect() {
 fn ending_a_tasks_container_replaces_the_task() {
     let fixture = Fixture::new(Swarm::new(Client::Docker, 1, 0));
     let flags = "--name web --restart-delay 0s --stop-signal KILL";
-    fixture.docker(&format!("service create -d {flags} {} sleep 1d", fixture.image)).ok();
+    fixture
+        .docker(&format!("service create -d {flags} {} sleep 1d", fixture.image))
+        .ok();
     let next_container = |previous: &str| {
-        wait_for("a new task runs", TIMEOUT, || match fixture.docker("ps -q --filter is-task=true").ok() {
-            id if id.is_empty() || id == previous => Err(id.to_owned()),
-            id => Ok(id.to_owned()),
+        wait_for("a new task runs", TIMEOUT, || {
+            match fixture.docker("ps -q --filter is-task=true").ok() {
+                id if id.is_empty() || id == previous => Err(id.to_owned()),
+                id => Ok(id.to_owned()),
+            }
         })
     };
     let mut container = next_container("");
@@ -340,7 +506,12 @@ fn ending_a_tasks_container_replaces_the_task() {
 #[test]
 fn only_a_container_that_keeps_nothing_has_a_volatile_root_and_it_can_restart() {
     let fixture = Fixture::new(Swarm::unjoined(1));
-    let is_volatile = |name: &str| fixture.docker(&format!("exec {name} cat /proc/mounts")).ok().contains("volatile");
+    let is_volatile = |name: &str| {
+        fixture
+            .docker(&format!("exec {name} cat /proc/mounts"))
+            .ok()
+            .contains("volatile")
+    };
     fixture.run("kept", &[], IDLE);
     fixture.run("writer", &["--rm", "-v", "data:/data"], IDLE);
     fixture.run("brief", &["--rm"], IDLE);
@@ -366,21 +537,40 @@ fn a_power_failure_that_tears_an_auto_removed_container_leaves_only_its_named_vo
     let removed = containers.join(fixture.docker(&format!("create --rm {}", fixture.image)).ok());
     fs::rename(&removed, removed.with_extension("removed")).unwrap();
     fixture.swarm.hosts[0].power_cycle();
-    wait_until_eq("the directories", TIMEOUT, &0, || fs::read_dir(&containers).unwrap().count());
+    wait_until_eq("the directories", TIMEOUT, &0, || {
+        fs::read_dir(&containers).unwrap().count()
+    });
     assert_eq!(fixture.docker("volume ls -q").ok(), "data");
-    let listed = fixture.docker(&format!("run --rm --name record.json -v data:/data {} ls /data", fixture.image));
+    let listed = fixture.docker(&format!(
+        "run --rm --name record.json -v data:/data {} ls /data",
+        fixture.image
+    ));
     assert_eq!(listed.ok(), "person.json\nrecord.json");
     fixture.docker("volume rm data").ok();
     fixture.docker(&format!("rmi {}", fixture.image)).ok();
-    wait_until_eq("the directories", TIMEOUT, &0, || fs::read_dir(&containers).unwrap().count());
+    wait_until_eq("the directories", TIMEOUT, &0, || {
+        fs::read_dir(&containers).unwrap().count()
+    });
 }
 
 #[test]
 fn a_first_run_is_restarted_or_removed_after_a_power_failure_that_undid_its_record() {
     let mut fixture = Fixture::new(Swarm::unjoined(1));
-    for (name, flag) in [("server", "--restart=always"), ("brief", "--rm"), ("unstarted", "--restart=always")] {
-        let created = fixture.docker(&format!("create --name {name} --network host {flag} {} sleep 1d", fixture.image));
-        let path = fixture.host().data_root().join("container").join(created.ok()).join("record.json");
+    for (name, flag) in [
+        ("server", "--restart=always"),
+        ("brief", "--rm"),
+        ("unstarted", "--restart=always"),
+    ] {
+        let created = fixture.docker(&format!(
+            "create --name {name} --network host {flag} {} sleep 1d",
+            fixture.image
+        ));
+        let path = fixture
+            .host()
+            .data_root()
+            .join("container")
+            .join(created.ok())
+            .join("record.json");
         let record = fs::read(&path).unwrap();
         if name != "unstarted" {
             fixture.docker(&format!("start {name}")).ok();

@@ -18,7 +18,8 @@ impl Setup<'_> {
     /// Runs a shell script in a new container with the whitespace-separated `flags`.
     fn run(&self, flags: &str, script: &str) -> CommandOutput {
         let arguments = ["run", "--rm"].into_iter().chain(flags.split_whitespace());
-        self.host.docker(&arguments.chain([self.image, "sh", "-c", script]).collect::<Vec<_>>())
+        self.host
+            .docker(&arguments.chain([self.image, "sh", "-c", script]).collect::<Vec<_>>())
     }
 
     #[track_caller]
@@ -45,7 +46,11 @@ impl LoopDevice {
 
 impl Drop for LoopDevice {
     fn drop(&mut self) {
-        drop(std::process::Command::new("losetup").args(["--detach", &self.0]).status());
+        drop(
+            std::process::Command::new("losetup")
+                .args(["--detach", &self.0])
+                .status(),
+        );
     }
 }
 
@@ -56,7 +61,10 @@ fn container_options_take_effect() {
     let mut swarm = Swarm::unjoined(1);
     swarm.hosts[0].restart_with(format!("--cdi-spec-dir={}", directory.path().display()));
     let registry = swarm.start_registry();
-    let setup = Setup { host: &swarm.hosts[0], image: &registry.push_shell("shell", "1") };
+    let setup = Setup {
+        host: &swarm.hosts[0],
+        image: &registry.push_shell("shell", "1"),
+    };
     swarm.cli_ok(&format!("pull {}", setup.image));
 
     devices_need_permission(&setup, &disk.0);
@@ -69,27 +77,48 @@ fn container_options_take_effect() {
     fs::write(&table, "own").expect("failed to write the file");
     setup.prints(&format!("-v {}:/etc/mtab", table.display()), "cat /etc/mtab", "own");
     swarm.cli_ok(&format!("create --name bare -e NOT_SET_ANYWHERE {} true", setup.image));
-    assert!(swarm.cli_ok("inspect -f {{.Config.Env}} bare").starts_with("[NOT_SET_ANYWHERE"));
+    assert!(
+        swarm
+            .cli_ok("inspect -f {{.Config.Env}} bare")
+            .starts_with("[NOT_SET_ANYWHERE")
+    );
     setup.fails("--storage-opt inodes=1", "true", "Unknown option inodes");
 }
 
 fn devices_need_permission(setup: &Setup<'_>, disk: &str) {
     let numbers = run_ok("stat", &["-c", "%Hr %Lr", disk]);
     let (read, write) = ("head -c 4 /dev/mine", "printf disk | dd of=/dev/mine conv=notrunc");
-    setup.prints(&format!("--device {disk}:/dev/mine"), &format!("{write} && {read}"), "disk");
+    setup.prints(
+        &format!("--device {disk}:/dev/mine"),
+        &format!("{write} && {read}"),
+        "disk",
+    );
     setup.prints(&format!("--device {disk}:/dev/mine:r"), read, "disk");
-    setup.fails(&format!("--device {disk}:/dev/mine:r"), write, "Operation not permitted");
+    setup.fails(
+        &format!("--device {disk}:/dev/mine:r"),
+        write,
+        "Operation not permitted",
+    );
     let create = format!("mknod /dev/mine b {numbers} && {read}");
     setup.fails("", &create, "Operation not permitted");
     let rule = format!("--device-cgroup-rule=b {} r", numbers.replace(' ', ":"));
-    assert_eq!(setup.host.docker(&["run", "--rm", &rule, setup.image, "sh", "-c", &create]).ok(), "disk");
+    assert_eq!(
+        setup
+            .host
+            .docker(&["run", "--rm", &rule, setup.image, "sh", "-c", &create])
+            .ok(),
+        "disk"
+    );
     let missing = "error gathering device information while adding custom device \"/dev/none\": no such file";
     setup.fails("--device /dev/none", "true", missing);
 }
 
 fn privileged_mode_lifts_the_confinement(setup: &Setup<'_>, disk: &str) {
     let status = fs::read_to_string("/proc/self/status").expect("failed to read the test's status");
-    let all = status.lines().find(|line| line.starts_with("CapEff:")).expect("the status has capabilities");
+    let all = status
+        .lines()
+        .find(|line| line.starts_with("CapEff:"))
+        .expect("the status has capabilities");
     let capabilities = "grep CapEff: /proc/self/status";
     let mode = |target: &str| format!("awk '$2 == \"{target}\" {{ print substr($4, 1, 2) }}' /proc/mounts");
     let (sys, cgroups, proc_sys) = (mode("/sys"), mode("/sys/fs/cgroup"), mode("/proc/sys"));
@@ -97,16 +126,36 @@ fn privileged_mode_lifts_the_confinement(setup: &Setup<'_>, disk: &str) {
         format!("{capabilities}; grep Seccomp: /proc/self/status; {sys}; {cgroups}; {proc_sys}; head -c 4 {disk}");
     setup.prints("--privileged", &script, &format!("{all}\nSeccomp:\t0\nrw\nrw\ndisk"));
     let modes = format!("{sys}; {cgroups}; {proc_sys}");
-    setup.prints("--security-opt writable-cgroups=true --security-opt label=disable", &modes, "ro\nrw\nro");
+    setup.prints(
+        "--security-opt writable-cgroups=true --security-opt label=disable",
+        &modes,
+        "ro\nrw\nro",
+    );
     setup.prints("--security-opt systempaths=unconfined", &modes, "ro\nro");
 
-    setup.host.docker(&["run", "-d", "--name", "plain", setup.image, "sleep", "1000"]).ok();
-    assert_eq!(setup.host.docker(&["exec", "--privileged", "plain", "sh", "-c", capabilities]).ok(), all);
-    assert_ne!(setup.host.docker(&["exec", "plain", "sh", "-c", capabilities]).ok(), all);
+    setup
+        .host
+        .docker(&["run", "-d", "--name", "plain", setup.image, "sleep", "1000"])
+        .ok();
+    assert_eq!(
+        setup
+            .host
+            .docker(&["exec", "--privileged", "plain", "sh", "-c", capabilities])
+            .ok(),
+        all
+    );
+    assert_ne!(
+        setup.host.docker(&["exec", "plain", "sh", "-c", capabilities]).ok(),
+        all
+    );
 }
 
 fn cdi_devices_are_injected(setup: &Setup<'_>, directory: &Path, disk: &str) {
-    setup.fails("--gpus all", "true", "could not select device driver \"\" with capabilities: [[gpu]]: no CDI");
+    setup.fails(
+        "--gpus all",
+        "true",
+        "could not select device driver \"\" with capabilities: [[gpu]]: no CDI",
+    );
     let library = directory.join("library");
     fs::write(&library, "library\n").expect("failed to write the library");
     // As NVIDIA's hooks do, this one finds the container's root through the state and the bundle.
@@ -134,7 +183,9 @@ fn cdi_devices_are_injected(setup: &Setup<'_>, directory: &Path, disk: &str) {
     setup.prints(flags, script, "yes 1000 77\nlibrary\n\"colour\":\"blue\"\ndisk");
     setup.prints("--gpus all", "stat -c %t:%T /dev/gpu0", "1:5");
     setup.fails("--gpus 2", "true", "unresolvable CDI devices nvidia.com/gpu=1");
-    let listed = setup.host.docker(&["info", "--format", "{{range .DiscoveredDevices}}{{.ID}} {{end}}"]);
+    let listed = setup
+        .host
+        .docker(&["info", "--format", "{{range .DiscoveredDevices}}{{.ID}} {{end}}"]);
     assert_eq!(listed.ok(), "example.com/disk=a nvidia.com/gpu=0");
 }
 
@@ -147,31 +198,63 @@ fn limits_reach_the_cgroup(setup: &Setup<'_>, disk: &str) {
             "cat /sys/fs/cgroup/io.max",
             &format!("{numbers} rbps=1048576 wbps=max riops=max wiops=50"),
         );
-        assert!(setup.run("--oom-kill-disable -m 64m", "true").err.contains("OomKillDisable discarded"));
+        assert!(
+            setup
+                .run("--oom-kill-disable -m 64m", "true")
+                .err
+                .contains("OomKillDisable discarded")
+        );
     } else {
         let script = "cd /sys/fs/cgroup/blkio; cat blkio.throttle.read_bps_device blkio.throttle.write_iops_device";
         setup.prints(&flags, script, &format!("{numbers} 1048576\n{numbers} 50"));
         let script = "head -n 1 /sys/fs/cgroup/memory/memory.oom_control";
         setup.prints("--oom-kill-disable -m 64m", script, "oom_kill_disable 1");
     }
-    setup.fails("--device-read-bps /dev/null:1mb", "true", "stat /dev/null: not a block device");
+    setup.fails(
+        "--device-read-bps /dev/null:1mb",
+        "true",
+        "stat /dev/null: not a block device",
+    );
     setup.fails("--memory 4m", "true", "Minimum memory limit allowed is 6MB");
     setup.fails("--cpuset-cpus 9999", "true", "Requested CPUs are not available");
     let cgroups = setup.run("--cgroup-parent team --cgroupns host", "cat /proc/self/cgroup");
     // The harness gives each daemon a parent directly below the root.
-    assert!(cgroups.ok().lines().any(|line| line.split('/').nth(2) == Some("team")), "{}", cgroups.out);
+    assert!(
+        cgroups.ok().lines().any(|line| line.split('/').nth(2) == Some("team")),
+        "{}",
+        cgroups.out
+    );
 }
 
 fn namespaces_are_shared(setup: &Setup<'_>) {
-    let docker = |line: &str| setup.host.docker(&line.split_whitespace().collect::<Vec<_>>()).ok().to_owned();
+    let docker = |line: &str| {
+        setup
+            .host
+            .docker(&line.split_whitespace().collect::<Vec<_>>())
+            .ok()
+            .to_owned()
+    };
     let image = setup.image;
-    docker(&format!("run -d --name owner --hostname web --add-host db:10.0.0.9 --ipc shareable {image} sleep 1000"));
+    docker(&format!(
+        "run -d --name owner --hostname web --add-host db:10.0.0.9 --ipc shareable {image} sleep 1000"
+    ));
     docker("exec owner touch /dev/shm/file");
     let script =
         "for kind in net pid ipc; do readlink /proc/self/ns/$kind; done; hostname; cat /etc/hosts; ls /dev/shm";
-    let expected = setup.host.docker(&["exec", "owner", "sh", "-c", script]).ok().to_owned();
-    assert!(expected.contains("10.0.0.9\tdb") && expected.ends_with("file"), "{expected}");
-    let joining = |name: &str| ["network", "pid", "ipc"].map(|kind| format!("--{kind} container:{name}")).join(" ");
+    let expected = setup
+        .host
+        .docker(&["exec", "owner", "sh", "-c", script])
+        .ok()
+        .to_owned();
+    assert!(
+        expected.contains("10.0.0.9\tdb") && expected.ends_with("file"),
+        "{expected}"
+    );
+    let joining = |name: &str| {
+        ["network", "pid", "ipc"]
+            .map(|kind| format!("--{kind} container:{name}"))
+            .join(" ")
+    };
     docker(&format!("create --name guest {} {image} sleep 1000", joining("owner")));
     docker("rename owner renamed");
     docker("start guest");
@@ -183,5 +266,9 @@ fn namespaces_are_shared(setup: &Setup<'_>) {
     setup.prints("--ipc none", "grep -c /dev/shm /proc/mounts || true", "0");
     docker("kill renamed");
     assert_eq!(docker("wait guest"), "137");
-    setup.fails("--network container:renamed", "true", "cannot join network namespace of a non running container");
+    setup.fails(
+        "--network container:renamed",
+        "true",
+        "cannot join network namespace of a non running container",
+    );
 }

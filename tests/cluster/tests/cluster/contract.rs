@@ -34,7 +34,9 @@ const CORRECTIONS: &[Correction] = &[
 fn results_of_earlier_releases_still_hold() {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../contract");
     let other_programs = env::var_os("SHOAL_CONTRACT_PROGRAMS").map(PathBuf::from);
-    let programs = other_programs.clone().unwrap_or_else(|| binary("shoald").with_file_name(""));
+    let programs = other_programs
+        .clone()
+        .unwrap_or_else(|| binary("shoald").with_file_name(""));
     let mut current = help::record(&programs);
     current.extend(steps::record(&directory, &programs));
 
@@ -43,7 +45,10 @@ fn results_of_earlier_releases_still_hold() {
         fs::write(releases.join(format!("{release}.txt")), recording::format(&current)).unwrap();
     }
     let mut differences = Vec::new();
-    let files: Vec<PathBuf> = fs::read_dir(releases).unwrap().map(|entry| entry.unwrap().path()).collect();
+    let files: Vec<PathBuf> = fs::read_dir(releases)
+        .unwrap()
+        .map(|entry| entry.unwrap().path())
+        .collect();
     assert!(!files.is_empty(), "no release is recorded");
     for file in files {
         let recorded = recording::parse(&fs::read_to_string(&file).unwrap());
@@ -55,5 +60,9 @@ fn results_of_earlier_releases_still_hold() {
     if other_programs.is_none() {
         failures.extend(compare::unused(&differences, CORRECTIONS));
     }
-    assert!(failures.is_empty(), "the contract is broken; see tests/contract/README.md\n\n{}\n", failures.join("\n"));
+    assert!(
+        failures.is_empty(),
+        "the contract is broken; see tests/contract/README.md\n\n{}\n",
+        failures.join("\n")
+    );
 }

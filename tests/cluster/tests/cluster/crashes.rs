@@ -34,7 +34,10 @@ impl Fixture {
         let (image, shell) = (registry.push_web("web", "1"), registry.push_shell("shell", "1"));
         swarm.cli_ok("network create -d overlay lasting");
         let create = "service create -d --network lasting --label shoal.reschedule-after=10m --constraint";
-        swarm.cli_ok(&format!("{create} node.role==worker --name echo -p 7000:80 {shell} {}", EchoConnection::SERVER));
+        swarm.cli_ok(&format!(
+            "{create} node.role==worker --name echo -p 7000:80 {shell} {}",
+            EchoConnection::SERVER
+        ));
         swarm.cli_ok(&format!("{create} node.role==manager --name near {image}"));
         let (client_netns, outside) = (swarm.namespace("near", 0), swarm.external_namespace());
         let connections = [
@@ -43,7 +46,14 @@ impl Fixture {
             EchoConnection::open(&outside, swarm.hosts[VICTIM].port(7000)),
         ];
         let before = swarm.hosts.iter().map(inventory).collect();
-        Self { swarm, image, connections, before, crashes: 0, _registry: registry }
+        Self {
+            swarm,
+            image,
+            connections,
+            before,
+            crashes: 0,
+            _registry: registry,
+        }
     }
 
     /// Waits for `condition`, restarting the worker's daemon whenever it has died.
@@ -60,7 +70,8 @@ impl Fixture {
         let deploy = "{placement: {constraints: [node.role==worker]}, restart_policy: {delay: 100ms}}";
         let service = format!("{{image: '{}', ports: ['8080:80'], deploy: {deploy}}}", self.image);
         fs::write(&file, format!("services: {{web: {service}}}")).unwrap();
-        self.swarm.cli_ok(&format!("stack deploy -d -c {} passing", file.display()));
+        self.swarm
+            .cli_ok(&format!("stack deploy -d -c {} passing", file.display()));
     }
 
     fn wait_served(&mut self) {
@@ -85,8 +96,14 @@ impl Fixture {
         self.wait("the kernel state equals the initial state", |fixture| {
             let now: Vec<_> = fixture.swarm.hosts.iter().map(inventory).collect();
             let pairs = now.iter().zip(&fixture.before);
-            let differences: Vec<_> = pairs.flat_map(|(now, before)| now.symmetric_difference(before)).collect();
-            if differences.is_empty() { Ok(()) } else { Err(format!("{differences:#?}")) }
+            let differences: Vec<_> = pairs
+                .flat_map(|(now, before)| now.symmetric_difference(before))
+                .collect();
+            if differences.is_empty() {
+                Ok(())
+            } else {
+                Err(format!("{differences:#?}"))
+            }
         });
     }
 
@@ -95,7 +112,11 @@ impl Fixture {
         self.wait("every host has verified its kernel state", |fixture| {
             let output = fixture.swarm.cli(0, &["network", "verify"]);
             assert!(!output.out.contains("differs"), "{}", output.out);
-            if output.code == 0 { Ok(()) } else { Err(output.out + &output.err) }
+            if output.code == 0 {
+                Ok(())
+            } else {
+                Err(output.out + &output.err)
+            }
         });
     }
 }
@@ -117,17 +138,29 @@ impl CrashInjector {
     /// Kills the daemon before its `batch`th batch from now, counting from 1.
     fn attach(host: &Host, batch: usize) -> Self {
         let thread = wait_for("the network thread is running", TIMEOUT, || {
-            let threads = fs::read_dir(format!("/proc/{}/task", host.pid().unwrap())).unwrap().flatten();
+            let threads = fs::read_dir(format!("/proc/{}/task", host.pid().unwrap()))
+                .unwrap()
+                .flatten();
             let is_network_thread =
                 |it: &fs::DirEntry| fs::read(it.path().join("comm")).is_ok_and(|name| name == b"network\n");
             threads.into_iter().find(is_network_thread).ok_or_else(String::new)
         });
         let mut strace = Command::new("strace");
-        strace.args(["-e", "trace=sendto", "-e", &format!("inject=sendto:signal=KILL:when={batch}"), "-p"]);
+        strace.args([
+            "-e",
+            "trace=sendto",
+            "-e",
+            &format!("inject=sendto:signal=KILL:when={batch}"),
+            "-p",
+        ]);
         let mut injector = Self(strace.arg(thread.file_name()).stderr(Stdio::null()).spawn().unwrap());
         wait_for("the thread is traced", TIMEOUT, || {
             let status = fs::read_to_string(thread.path().join("status")).unwrap_or_default();
-            if status.contains("TracerPid:\t0") { Err(format!("{:?}", injector.0.try_wait())) } else { Ok(()) }
+            if status.contains("TracerPid:\t0") {
+                Err(format!("{:?}", injector.0.try_wait()))
+            } else {
+                Ok(())
+            }
         });
         injector
     }
@@ -144,7 +177,10 @@ fn daemon_recovers_from_a_crash_between_any_two_netlink_batches() {
     let mut fixture = Fixture::new();
     for batch in (1..).step_by(sized(7, 1)) {
         println!("before batch {batch}");
-        let (crashes, injector) = (fixture.crashes, CrashInjector::attach(&fixture.swarm.hosts[VICTIM], batch));
+        let (crashes, injector) = (
+            fixture.crashes,
+            CrashInjector::attach(&fixture.swarm.hosts[VICTIM], batch),
+        );
         fixture.deploy();
         fixture.wait_served();
         fixture.remove();
@@ -155,7 +191,10 @@ fn daemon_recovers_from_a_crash_between_any_two_netlink_batches() {
             break;
         }
     }
-    assert!(fixture.crashes > 2, "too few crashes: a network and a task take more batches than that");
+    assert!(
+        fixture.crashes > 2,
+        "too few crashes: a network and a task take more batches than that"
+    );
 }
 
 #[test]

@@ -56,27 +56,43 @@ fn postgresql_never_starts_empty() {
         database.shoal(&format!("node update --availability pause {node}")).ok();
     }
     database.deploy();
-    wait_for("the table is created", TIMEOUT, || database.query("create table if not exists numbers (n int unique)"));
+    wait_for("the table is created", TIMEOUT, || {
+        database.query("create table if not exists numbers (n int unique)")
+    });
     database.check(1);
     for node in ["host1", "host3"] {
-        database.shoal(&format!("node update --availability active {node}")).ok();
+        database
+            .shoal(&format!("node update --availability active {node}"))
+            .ok();
     }
     // From now on the scheduler prefers any other node.
     let image = database.shoal("service inspect --format {{.Spec.TaskTemplate.ContainerSpec.Image}} shop_db");
-    let load = format!("--replicas 2 --constraint node.hostname==host2 --init {} sleep 600", image.ok());
+    let load = format!(
+        "--replicas 2 --constraint node.hostname==host2 --init {} sleep 600",
+        image.ok()
+    );
     database.shoal(&format!("service create -d --name load {load}")).ok();
 
     database.crash_loop();
     database.check(1);
-    database.shoal("service update -d --mount-add src=archive,dst=/archive shop_db").ok();
-    wait_until_eq("the new volume", TIMEOUT, &true, || swarm.hosts[1].data_root().join("volumes/archive").exists());
+    database
+        .shoal("service update -d --mount-add src=archive,dst=/archive shop_db")
+        .ok();
+    wait_until_eq("the new volume", TIMEOUT, &true, || {
+        swarm.hosts[1].data_root().join("volumes/archive").exists()
+    });
     database.check(1);
     database.shoal("stack rm shop").ok();
     database.deploy();
     database.check(1);
 
-    let error = database.shoal("node update --availability drain --wait host2").expect_failure();
-    assert!(error.contains("shop_db.1") && error.contains("--move-volumes"), "{error}");
+    let error = database
+        .shoal("node update --availability drain --wait host2")
+        .expect_failure();
+    assert!(
+        error.contains("shop_db.1") && error.contains("--move-volumes"),
+        "{error}"
+    );
     database.check(1);
     let mut fill = File::create(swarm.hosts[1].data_root().join("fill")).expect("failed to create a file");
     while fill.write_all(&[0; 4096]).is_ok() {}
@@ -84,7 +100,11 @@ fn postgresql_never_starts_empty() {
     database.check(0);
     wait_for("the move has ended", TIMEOUT, || {
         let output = database.shoal("node update --availability drain --move-volumes host1");
-        if output.err.contains("has not cleaned up") { Err(output.err) } else { Ok(output.ok().to_owned()) }
+        if output.err.contains("has not cleaned up") {
+            Err(output.err)
+        } else {
+            Ok(output.ok().to_owned())
+        }
     });
     database.check(2);
     database.shoal("node update --availability active host1").ok();
@@ -98,12 +118,17 @@ impl<'a> Database<'a> {
         let entry_point = ENTRY_POINT.replace("BIN", &postgresql_programs().to_string_lossy());
         fs::create_dir(&shared).expect("failed to create a directory");
         fs::write(shared.join("entry-point"), entry_point).expect("failed to write the entry point");
-        let binds = ["/usr", "/lib", "/lib64"].into_iter().filter(|path| Path::new(path).exists());
+        let binds = ["/usr", "/lib", "/lib64"]
+            .into_iter()
+            .filter(|path| Path::new(path).exists());
         let binds: Vec<String> = binds.map(|path| format!("'{path}:{path}:ro'")).collect();
         let stack = STACK.replace("IMAGE", image).replace("BINDS", &binds.join(", "));
         let stack = stack.replace("SHARED", &shared.to_string_lossy());
         fs::write(swarm.directory().join("shop.yml"), stack).expect("failed to write the stack file");
-        Self { swarm, rows: Cell::new(0) }
+        Self {
+            swarm,
+            rows: Cell::new(0),
+        }
     }
 
     fn shoal(&self, command: &str) -> CommandOutput {
@@ -112,7 +137,11 @@ impl<'a> Database<'a> {
     }
 
     fn deploy(&self) {
-        self.shoal(&format!("stack deploy --detach=true -c {}/shop.yml shop", self.swarm.directory().display())).ok();
+        self.shoal(&format!(
+            "stack deploy --detach=true -c {}/shop.yml shop",
+            self.swarm.directory().display()
+        ))
+        .ok();
     }
 
     fn query(&self, sql: &str) -> Result<String, String> {
@@ -120,12 +149,23 @@ impl<'a> Database<'a> {
         let server = format!("host={address} user=guest dbname=postgres connect_timeout=2 tcp_user_timeout=2000");
         let mut psql = Command::new("nsenter");
         psql.arg(format!("--net={}", self.swarm.external_namespace().display()));
-        let output = run(psql.arg(postgresql_programs().join("psql")).args(["-XAtqc", sql, &server]), TIMEOUT);
-        if output.code == 0 { Ok(output.out.trim().to_owned()) } else { Err(output.err) }
+        let output = run(
+            psql.arg(postgresql_programs().join("psql"))
+                .args(["-XAtqc", sql, &server]),
+            TIMEOUT,
+        );
+        if output.code == 0 {
+            Ok(output.out.trim().to_owned())
+        } else {
+            Err(output.err)
+        }
     }
 
     fn count_lines(&self, file: &str) -> usize {
-        fs::read_to_string(self.swarm.directory().join("shared").join(file)).unwrap_or_default().lines().count()
+        fs::read_to_string(self.swarm.directory().join("shared").join(file))
+            .unwrap_or_default()
+            .lines()
+            .count()
     }
 
     /// Adds a row, and checks that the database has all earlier ones and that its only copy is on this host.
@@ -134,10 +174,15 @@ impl<'a> Database<'a> {
         self.rows.set(self.rows.get() + 1);
         let rows = self.rows.get();
         let sql = format!("insert into numbers values ({rows}) on conflict do nothing; select count(*) from numbers");
-        assert_eq!(wait_for("a row is committed", TIMEOUT, || self.query(&sql)), rows.to_string());
+        assert_eq!(
+            wait_for("a row is committed", TIMEOUT, || self.query(&sql)),
+            rows.to_string()
+        );
         assert_eq!(self.count_lines("empty-starts"), 1);
         let has_copy = |index: &usize| self.swarm.hosts[*index].data_root().join("volumes/shop_rows").exists();
-        wait_until_eq("the hosts with a copy", TIMEOUT, &vec![host], || (0..3).filter(has_copy).collect::<Vec<_>>());
+        wait_until_eq("the hosts with a copy", TIMEOUT, &vec![host], || {
+            (0..3).filter(has_copy).collect::<Vec<_>>()
+        });
     }
 
     /// Makes more tasks fail in a row than the task history keeps.
@@ -147,7 +192,9 @@ impl<'a> Database<'a> {
         let before = self.count_lines("starts");
         let container = self.swarm.hosts[1].docker(&["ps", "-q", "--filter", "name=shop_db"]);
         self.swarm.hosts[1].docker(&["kill", container.ok()]).ok();
-        wait_until_eq("eight tasks have failed", TIMEOUT, &true, || self.count_lines("starts") >= before + 8);
+        wait_until_eq("eight tasks have failed", TIMEOUT, &true, || {
+            self.count_lines("starts") >= before + 8
+        });
         fs::remove_file(&marker).expect("failed to remove a file");
     }
 
@@ -160,13 +207,28 @@ impl<'a> Database<'a> {
         assert!(removal.contains("shop_rows"), "{removal}");
         wait_for("the task waits", TIMEOUT, || {
             let text = self.shoal("explain shop_db").out;
-            if text.contains("shoal volume forget shop_rows --node host3") { Ok(()) } else { Err(text) }
+            if text.contains("shoal volume forget shop_rows --node host3") {
+                Ok(())
+            } else {
+                Err(text)
+            }
         });
-        hold_for(Duration::from_secs(1), || assert_eq!(self.count_lines("empty-starts"), 1));
+        hold_for(Duration::from_secs(1), || {
+            assert_eq!(self.count_lines("empty-starts"), 1)
+        });
         let copies = self.shoal("volume ls --swarm");
-        assert!(copies.ok().lines().any(|row| row.contains("shop_rows") && row.contains("host3")), "{}", copies.out);
+        assert!(
+            copies
+                .ok()
+                .lines()
+                .any(|row| row.contains("shop_rows") && row.contains("host3")),
+            "{}",
+            copies.out
+        );
 
         self.shoal("volume forget shop_rows --node host3").ok();
-        wait_until_eq("the starts without data", TIMEOUT, &2, || self.count_lines("empty-starts"));
+        wait_until_eq("the starts without data", TIMEOUT, &2, || {
+            self.count_lines("empty-starts")
+        });
     }
 }

@@ -27,15 +27,26 @@ fn queries_wait_for_the_next_daemon() {
     swarm.cli_ok(&format!("{create} --name db {never_ready} {image} sleep 1d"));
     let standalone = ["first", "second"].map(|name| {
         swarm.cli_ok(&format!("run -d --name {name} --network local {image} sleep 1d"));
-        PathBuf::from(format!("/proc/{}/ns/net", swarm.cli_ok(&format!("inspect -f {{{{.State.Pid}}}} {name}"))))
+        PathBuf::from(format!(
+            "/proc/{}/ns/net",
+            swarm.cli_ok(&format!("inspect -f {{{{.State.Pid}}}} {name}"))
+        ))
     });
     let resolv_conf = swarm.cli_ok("exec first cat /etc/resolv.conf");
-    assert_eq!(resolv_conf, "nameserver 127.0.0.11\nsearch corp.test\noptions edns0 ndots:0");
+    assert_eq!(
+        resolv_conf,
+        "nameserver 127.0.0.11\nsearch corp.test\noptions edns0 ndots:0"
+    );
 
     // A starting task is found by its host name, and knows itself by the same address.
     let task = swarm.namespace("client", 0);
     let starting = resolve_server(&task, "db-1").ip();
-    assert_eq!(swarm.exec_in_task("db", 0, "awk '$2 == \"db-1\" { print $1 }' /etc/hosts").ok(), starting.to_string());
+    assert_eq!(
+        swarm
+            .exec_in_task("db", 0, "awk '$2 == \"db-1\" { print $1 }' /etc/hosts")
+            .ok(),
+        starting.to_string()
+    );
 
     for is_killed in [true, false] {
         if is_killed {
@@ -62,7 +73,13 @@ fn queries_wait_for_the_next_daemon() {
 fn send_queries(namespace: &Path, name: &str) -> (UdpSocket, TcpStream) {
     let length = |bytes: &[u8]| u8::try_from(bytes.len()).expect("the query is short");
     let header = [0, 7, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0];
-    let query = [&header[..], &[length(name.as_bytes())], name.as_bytes(), &[0, 0, 1, 0, 1]].concat();
+    let query = [
+        &header[..],
+        &[length(name.as_bytes())],
+        name.as_bytes(),
+        &[0, 0, 1, 0, 1],
+    ]
+    .concat();
     let send = || -> std::io::Result<_> {
         let (udp, mut tcp) = (UdpSocket::bind("127.0.0.1:0")?, TcpStream::connect(RESOLVER)?);
         udp.set_read_timeout(Some(TIMEOUT))?;

@@ -62,12 +62,20 @@ fn create_and_reach_from_every_host(swarm: &Swarm, image: &str) {
     assert_eq!(lines.first(), Some(&id.as_str()), "{}", created.out);
     // Older Docker CLIs omit the ID.
     let last_line = lines.last().map(|line| line.replace(&format!("{id} "), ""));
-    assert_eq!(last_line.as_deref(), Some("verify: Service converged"), "{}", created.out);
+    assert_eq!(
+        last_line.as_deref(),
+        Some("verify: Service converged"),
+        "{}",
+        created.out
+    );
     let list = swarm.cli(0, &["service", "ls", "--format", "{{.Name}} {{.Mode}} {{.Replicas}}"]);
     assert_eq!(list.ok(), "web replicated 3/3");
     swarm.wait_running(0, "web", 3, &[]);
     let all: Vec<BTreeSet<String>> = (0..5).map(|index| swarm.wait_responses(index, 8080, 3)).collect();
-    assert!(all.iter().all(|seen| *seen == all[0]), "every host should reach the same three tasks: {all:?}");
+    assert!(
+        all.iter().all(|seen| *seen == all[0]),
+        "every host should reach the same three tasks: {all:?}"
+    );
     assert!(all[0].iter().all(|response| response.ends_with(" x 1")), "{all:?}");
 }
 
@@ -75,18 +83,38 @@ fn scale_and_update(swarm: &Swarm, image: &str) {
     swarm.cli(1, &["service", "scale", "web=10"]).ok();
     swarm.wait_running(0, "web", 10, &[]);
     swarm
-        .cli(2, &["service", "update", "--image", image, "--update-parallelism", "2", "--update-delay", "1s", "web"])
+        .cli(
+            2,
+            &[
+                "service",
+                "update",
+                "--image",
+                image,
+                "--update-parallelism",
+                "2",
+                "--update-delay",
+                "1s",
+                "web",
+            ],
+        )
         .ok();
     let state = swarm.cli(0, &["service", "inspect", "--format", "{{.UpdateStatus.State}}", "web"]);
     assert_eq!(state.ok(), "completed");
     let responses = swarm.wait_responses(3, 8080, 10);
-    assert!(responses.iter().all(|response| response.ends_with(" x 2")), "{responses:?}");
+    assert!(
+        responses.iter().all(|response| response.ends_with(" x 2")),
+        "{responses:?}"
+    );
 }
 
 fn drain_and_reactivate(swarm: &Swarm) {
-    swarm.cli(0, &["node", "update", "--availability", "drain", "host4"]).ok();
+    swarm
+        .cli(0, &["node", "update", "--availability", "drain", "host4"])
+        .ok();
     swarm.wait_running(0, "web", 10, &[3]);
-    swarm.cli(0, &["node", "update", "--availability", "active", "host4"]).ok();
+    swarm
+        .cli(0, &["node", "update", "--availability", "active", "host4"])
+        .ok();
 }
 
 fn promote_and_demote(swarm: &Swarm) {
@@ -94,7 +122,11 @@ fn promote_and_demote(swarm: &Swarm) {
         wait_for("the node's manager status changes", TIMEOUT, || {
             let list = swarm.cli(0, &["node", "ls", "--format", "{{.Hostname}}:{{.ManagerStatus}}"]);
             let expected = format!("host4:{status}");
-            if list.out.lines().any(|line| line == expected) { Ok(()) } else { Err(list.out) }
+            if list.out.lines().any(|line| line == expected) {
+                Ok(())
+            } else {
+                Err(list.out)
+            }
         });
     };
     swarm.cli(0, &["node", "promote", "host4"]).ok();
@@ -107,12 +139,18 @@ fn promote_and_demote(swarm: &Swarm) {
     wait_manager_status("");
     wait_for("the demoted node rejects manager requests", TIMEOUT, || {
         let list = swarm.cli(3, &["node", "ls"]);
-        if list.code != 0 && list.err.contains("not a swarm manager") { Ok(()) } else { Err(list.out) }
+        if list.code != 0 && list.err.contains("not a swarm manager") {
+            Ok(())
+        } else {
+            Err(list.out)
+        }
     });
 }
 
 fn global_and_constrained_services(swarm: &Swarm, image: &str) {
-    swarm.cli(0, &["service", "create", "--name", "agent", "--mode", "global", image]).ok();
+    swarm
+        .cli(0, &["service", "create", "--name", "agent", "--mode", "global", image])
+        .ok();
     let running = swarm.wait_running(0, "agent", 5, &[]);
     let hosts: BTreeSet<&str> = running.iter().filter_map(|line| line.split(' ').nth(1)).collect();
     assert_eq!(hosts.len(), 5, "{running:?}");
@@ -125,15 +163,26 @@ fn global_and_constrained_services(swarm: &Swarm, image: &str) {
 }
 
 fn killed_container_is_replaced(swarm: &Swarm) {
-    let before: BTreeSet<String> =
-        swarm.wait_running(0, "web", 10, &[]).into_iter().map(|line| task_id(&line)).collect();
+    let before: BTreeSet<String> = swarm
+        .wait_running(0, "web", 10, &[])
+        .into_iter()
+        .map(|line| task_id(&line))
+        .collect();
     let (index, container) = swarm
         .hosts
         .iter()
         .enumerate()
         .find_map(|(index, _)| {
-            let list =
-                swarm.cli(index, &["ps", "-q", "--no-trunc", "--filter", "label=com.docker.swarm.service.name=web"]);
+            let list = swarm.cli(
+                index,
+                &[
+                    "ps",
+                    "-q",
+                    "--no-trunc",
+                    "--filter",
+                    "label=com.docker.swarm.service.name=web",
+                ],
+            );
             list.ok().lines().next().map(|line| (index, line.to_owned()))
         })
         .expect("some host should run a task");
@@ -155,9 +204,17 @@ fn killed_container_is_replaced(swarm: &Swarm) {
                 "{{.ID}} {{.Node}} {{.CurrentState}}",
             ],
         );
-        let running: BTreeSet<String> =
-            now.out.lines().filter(|line| line.contains(" Running ")).map(task_id).collect();
-        if running.len() == 10 && running != before { Ok(()) } else { Err(now.out) }
+        let running: BTreeSet<String> = now
+            .out
+            .lines()
+            .filter(|line| line.contains(" Running "))
+            .map(task_id)
+            .collect();
+        if running.len() == 10 && running != before {
+            Ok(())
+        } else {
+            Err(now.out)
+        }
     });
 }
 
@@ -186,13 +243,21 @@ fn survives_a_partitioned_leader(swarm: &Swarm, image: &str) {
     swarm.hosts[leader].partition();
     wait_for("another manager accepts writes", TIMEOUT, || {
         let created = swarm.cli(other, &["service", "create", "-d", "--name", "after", image]);
-        if created.code == 0 || created.err.contains("already exists") { Ok(()) } else { Err(created.err) }
+        if created.code == 0 || created.err.contains("already exists") {
+            Ok(())
+        } else {
+            Err(created.err)
+        }
     });
     swarm.hosts[leader].heal();
     swarm.wait_running(other, "after", 1, &[]);
     wait_for("the former leader catches up", TIMEOUT, || {
         let list = swarm.cli(leader, &["service", "ls", "--format", "{{.Name}}"]);
-        if list.out.contains("after") { Ok(()) } else { Err(format!("{}{}", list.out, list.err)) }
+        if list.out.contains("after") {
+            Ok(())
+        } else {
+            Err(format!("{}{}", list.out, list.err))
+        }
     });
     swarm.cli(0, &["service", "rm", "after"]).ok();
 }
@@ -200,14 +265,29 @@ fn survives_a_partitioned_leader(swarm: &Swarm, image: &str) {
 fn survives_killing_all_daemons(swarm: &mut Swarm) {
     swarm.wait_running(0, "web", 10, &[]);
     let containers = |swarm: &Swarm| -> BTreeSet<String> {
-        let all = (0..5).map(|host| swarm.cli(host, &["ps", "--no-trunc", "--format", "{{.ID}}"]).ok().to_owned());
-        all.collect::<Vec<_>>().join("\n").lines().filter(|line| !line.is_empty()).map(str::to_owned).collect()
+        let all = (0..5).map(|host| {
+            swarm
+                .cli(host, &["ps", "--no-trunc", "--format", "{{.ID}}"])
+                .ok()
+                .to_owned()
+        });
+        all.collect::<Vec<_>>()
+            .join("\n")
+            .lines()
+            .filter(|line| !line.is_empty())
+            .map(str::to_owned)
+            .collect()
     };
     let pids = |swarm: &Swarm| -> BTreeSet<String> {
         let pids_on = |host: usize| {
             let ids = swarm.cli(host, &["ps", "-q"]).ok().to_owned();
             ids.lines()
-                .map(|id| swarm.cli(host, &["inspect", "--format", "{{.State.Pid}}", id]).ok().to_owned())
+                .map(|id| {
+                    swarm
+                        .cli(host, &["inspect", "--format", "{{.State.Pid}}", id])
+                        .ok()
+                        .to_owned()
+                })
                 .collect::<Vec<_>>()
         };
         (0..5).flat_map(pids_on).collect()
@@ -222,7 +302,11 @@ fn survives_killing_all_daemons(swarm: &mut Swarm) {
     }
     swarm.wait_ready(5);
     swarm.wait_running(0, "web", 10, &[]);
-    assert_eq!((containers(swarm), pids(swarm)), before, "no container should be restarted");
+    assert_eq!(
+        (containers(swarm), pids(swarm)),
+        before,
+        "no container should be restarted"
+    );
     swarm.wait_responses(1, 8080, 10);
 }
 
@@ -230,15 +314,25 @@ fn leave_and_remove(swarm: &Swarm) {
     swarm.cli(4, &["swarm", "leave"]).ok();
     wait_for("the node is down", TIMEOUT, || {
         let list = swarm.cli(0, &["node", "ls", "--format", "{{.Hostname}} {{.Status}}"]);
-        if list.out.contains("host5 Down") { Ok(()) } else { Err(list.out) }
+        if list.out.contains("host5 Down") {
+            Ok(())
+        } else {
+            Err(list.out)
+        }
     });
     swarm.cli(0, &["node", "rm", "host5"]).ok();
     let list = swarm.cli(0, &["node", "ls", "--format", "{{.Hostname}}"]);
     assert!(!list.ok().contains("host5"), "{}", list.out);
     swarm.cli(0, &["service", "rm", "web"]).ok();
     wait_for("all containers are removed", TIMEOUT, || {
-        let left: usize = (0..5).map(|host| swarm.cli(host, &["ps", "-aq"]).out.lines().count()).sum();
-        if left == 0 { Ok(()) } else { Err(format!("{left} containers are left")) }
+        let left: usize = (0..5)
+            .map(|host| swarm.cli(host, &["ps", "-aq"]).out.lines().count())
+            .sum();
+        if left == 0 {
+            Ok(())
+        } else {
+            Err(format!("{left} containers are left"))
+        }
     });
 }
 

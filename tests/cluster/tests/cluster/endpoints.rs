@@ -15,8 +15,12 @@ fn service_networks_and_endpoint_mode_can_be_updated() {
     let registry = swarm.start_registry();
     let image = registry.push_web("web", "1");
     swarm.cli_ok("network create -d overlay --internal closed");
-    swarm.cli_ok(&format!("service create -d --name near --mode global --network closed {image}"));
-    swarm.cli_ok(&format!("service create -d --name web --replicas 2 {FAST_UPDATE} {image}"));
+    swarm.cli_ok(&format!(
+        "service create -d --name near --mode global --network closed {image}"
+    ));
+    swarm.cli_ok(&format!(
+        "service create -d --name web --replicas 2 {FAST_UPDATE} {image}"
+    ));
     let client_netns = swarm.namespace("near", 1);
     let wait_count = |name: &str, count: usize| {
         let found = || in_netns(&client_netns, || resolve(name)).unwrap_or_default().len();
@@ -24,7 +28,11 @@ fn service_networks_and_endpoint_mode_can_be_updated() {
     };
     let external: SocketAddr = swarm.registry().parse().unwrap();
     assert!(
-        in_netns(&client_netns, || TcpStream::connect_timeout(&external, Duration::from_secs(1))).is_err(),
+        in_netns(&client_netns, || TcpStream::connect_timeout(
+            &external,
+            Duration::from_secs(1)
+        ))
+        .is_err(),
         "an internal network should have no external access"
     );
 
@@ -44,7 +52,9 @@ fn service_networks_and_endpoint_mode_can_be_updated() {
     swarm.wait_responses(1, 8080, 2);
     swarm.cli_ok("service update -d --network-rm closed --publish-rm 80 web");
     wait_count("web", 0);
-    wait_until_eq("whether the port responds", TIMEOUT, &false, || swarm.hosts[1].get("127.0.0.1", 8080).is_ok());
+    wait_until_eq("whether the port responds", TIMEOUT, &false, || {
+        swarm.hosts[1].get("127.0.0.1", 8080).is_ok()
+    });
     wait_count("near", 1);
 }
 
@@ -55,34 +65,66 @@ fn port_bound_to_an_address_or_interface_is_never_exposed_elsewhere() {
     let image = registry.push_web("web", "1");
     let port = |number: u16, at: &str| format!("mode=host,target=80,published={number},host_ip={at}");
     let ports = [port(81, "127.0.0.1"), port(81, "::1"), port(82, "eth0")].join(" -p ");
-    swarm.cli_ok(&format!("service create -d --name web {FAST_UPDATE} -e SLOT=first -p {ports} {image}"));
-    let addresses =
-        ["127.0.0.1".to_owned(), "[::1]".to_owned(), host.address(), format!("[{}]", swarm.lan.ipv6_address(1))];
+    swarm.cli_ok(&format!(
+        "service create -d --name web {FAST_UPDATE} -e SLOT=first -p {ports} {image}"
+    ));
+    let addresses = [
+        "127.0.0.1".to_owned(),
+        "[::1]".to_owned(),
+        host.address(),
+        format!("[{}]", swarm.lan.ipv6_address(1)),
+    ];
     let responding = |word: &str| {
         [81, 82].map(|port| {
-            addresses.each_ref().map(|address| host.get(address, port).is_ok_and(|body| body.contains(word)))
+            addresses
+                .each_ref()
+                .map(|address| host.get(address, port).is_ok_and(|body| body.contains(word)))
         })
     };
     let bound = [[true, true, false, false], [false, false, true, true]];
-    wait_until_eq("the set of responding addresses", TIMEOUT, &bound, || responding("first"));
+    wait_until_eq("the set of responding addresses", TIMEOUT, &bound, || {
+        responding("first")
+    });
     // The Docker CLI does not know `host_ip` and omits it from the update.
-    host.docker(&["service", "update", "-d", "--env-add", "SLOT=second", "web"]).ok();
-    wait_until_eq("the set of responding addresses", TIMEOUT, &bound, || responding("second"));
+    host.docker(&["service", "update", "-d", "--env-add", "SLOT=second", "web"])
+        .ok();
+    wait_until_eq("the set of responding addresses", TIMEOUT, &bound, || {
+        responding("second")
+    });
     let ports = [host.port(81), host.port(82)];
-    assert_eq!(in_netns(&swarm.external_namespace(), || ports.map(|port| http_get(port).is_ok())), [false, true]);
+    assert_eq!(
+        in_netns(&swarm.external_namespace(), || ports.map(|port| http_get(port).is_ok())),
+        [false, true]
+    );
 
     assert!(
         host.command("sh")
-            .args(["-c", "nft flush map $(nft list tables inet | cut -d' ' -f2-) host_address_ports"])
+            .args([
+                "-c",
+                "nft flush map $(nft list tables inet | cut -d' ' -f2-) host_address_ports"
+            ])
             .status()
             .unwrap()
             .success()
     );
-    wait_until_eq("the set of responding addresses after the repair", TIMEOUT, &bound, || responding("second"));
+    wait_until_eq(
+        "the set of responding addresses after the repair",
+        TIMEOUT,
+        &bound,
+        || responding("second"),
+    );
 
-    swarm.cli_ok(&format!("service create -d --name lost -p {} {image}", port(83, "eth9")));
+    swarm.cli_ok(&format!(
+        "service create -d --name lost -p {} {image}",
+        port(83, "eth9")
+    ));
     let is_named = || swarm.cli_ok("service ps --no-trunc lost").contains("eth9");
-    wait_until_eq("whether the error names the missing interface", TIMEOUT, &true, is_named);
+    wait_until_eq(
+        "whether the error names the missing interface",
+        TIMEOUT,
+        &true,
+        is_named,
+    );
 }
 
 #[test]
@@ -97,11 +139,23 @@ fn exhausted_subnet_is_reported_and_freed_addresses_are_reused() {
     swarm.cli_ok(&format!("{create} many --replicas 30 {image}"));
     swarm.wait_running(0, "many", 11, &[]);
     let output = swarm.cli_ok("service ps --no-trunc many");
-    assert_eq!(output.matches("no free address on network small: 12 of 12 are in use").count(), 19, "{output}");
+    assert_eq!(
+        output
+            .matches("no free address on network small: 12 of 12 are in use")
+            .count(),
+        19,
+        "{output}"
+    );
     swarm.cli_ok("service rm first");
     swarm.wait_running(0, "many", 12, &[]);
-    assert!(!swarm.cli_ok("network inspect --format {{.Containers}} small").contains("10.7.0.5/"));
-    let typo = swarm.cli(0, &["network", "create", "-d", "overlay", "--opt", "encrypt", "open"]).expect_failure();
+    assert!(
+        !swarm
+            .cli_ok("network inspect --format {{.Containers}} small")
+            .contains("10.7.0.5/")
+    );
+    let typo = swarm
+        .cli(0, &["network", "create", "-d", "overlay", "--opt", "encrypt", "open"])
+        .expect_failure();
     assert!(typo.contains("use encrypted"), "{typo}");
 }
 
@@ -111,7 +165,9 @@ fn service_can_be_the_dns_server_of_another_service() {
     let registry = swarm.start_registry();
     let image = registry.push_idle("idle", "1");
     swarm.cli_ok("network create -d overlay --internal --subnet 10.7.0.0/24 net");
-    swarm.cli_ok(&format!("service create -d --name dns --network net --constraint node.role==worker {image}"));
+    swarm.cli_ok(&format!(
+        "service create -d --name dns --network net --constraint node.role==worker {image}"
+    ));
     let server = swarm.namespace("dns", 1);
     let socket = in_netns(&server, || std::net::UdpSocket::bind("0.0.0.0:53")).unwrap();
     // The first DNS server address is unreachable.
@@ -130,5 +186,8 @@ fn service_can_be_the_dns_server_of_another_service() {
     (message[2], message[7]) = (0x81, 1);
     message.extend([0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 9, 0, 4, 192, 0, 2, 7]);
     socket.send_to(&message, client).unwrap();
-    assert_eq!(lookup.join().unwrap(), Ok(BTreeSet::from([IpAddr::from([192, 0, 2, 7])])));
+    assert_eq!(
+        lookup.join().unwrap(),
+        Ok(BTreeSet::from([IpAddr::from([192, 0, 2, 7])]))
+    );
 }

@@ -22,7 +22,9 @@ fn swarm_with_web_service(managers: usize, workers: usize) -> (Swarm, Registry) 
     let (image, hosts) = (registry.push_web("web", "1"), managers + workers);
     swarm.cli_ok("network create -d overlay --subnet 10.7.0.0/20 net");
     let flags = format!("--replicas {hosts} --label shoal.reschedule-after=1h");
-    swarm.cli_ok(&format!("service create -d --name web {flags} --network net -p 8080:80 {image}"));
+    swarm.cli_ok(&format!(
+        "service create -d --name web {flags} --network net -p 8080:80 {image}"
+    ));
     for host in 0..hosts {
         swarm.wait_responses(host, 8080, hosts);
     }
@@ -34,11 +36,20 @@ fn idle_connections_stay_open() {
     let (swarm, registry) = swarm_with_web_service(1, 1);
     let shell = registry.push_shell("shell", "1");
     let flags = "--constraint node.role==worker --network net -p 7000:80";
-    swarm.cli_ok(&format!("service create -d --name echo {flags} {shell} {}", EchoConnection::SERVER));
+    swarm.cli_ok(&format!(
+        "service create -d --name echo {flags} {shell} {}",
+        EchoConnection::SERVER
+    ));
     let client_netns = swarm.namespace("web", 0);
-    let mut connections: Vec<EchoConnection> =
-        swarm.hosts.iter().map(|host| EchoConnection::open(&swarm.external_namespace(), host.port(7000))).collect();
-    connections.push(EchoConnection::open(&client_netns, resolve_server(&client_netns, "echo")));
+    let mut connections: Vec<EchoConnection> = swarm
+        .hosts
+        .iter()
+        .map(|host| EchoConnection::open(&swarm.external_namespace(), host.port(7000)))
+        .collect();
+    connections.push(EchoConnection::open(
+        &client_netns,
+        resolve_server(&client_netns, "echo"),
+    ));
     hold_for(Duration::from_secs(sized(11, 3600)), || {});
     connections.iter_mut().for_each(EchoConnection::assert_alive);
 }
@@ -46,10 +57,20 @@ fn idle_connections_stay_open() {
 #[test]
 fn daemon_upgrades_under_load_fail_no_request() {
     let (mut swarm, _registry) = swarm_with_web_service(3, sized(0, 2));
-    let tasks = |swarm: &Swarm| swarm.hosts.iter().map(|host| host.docker(&["ps", "-aq"]).out).collect::<Vec<_>>();
+    let tasks = |swarm: &Swarm| {
+        swarm
+            .hosts
+            .iter()
+            .map(|host| host.docker(&["ps", "-aq"]).out)
+            .collect::<Vec<_>>()
+    };
     let (before, client_netns, rate) = (tasks(&swarm), swarm.namespace("web", 0), sized(200, 1000));
     let pollers = [
-        HttpPoller::start(swarm.external_namespace(), swarm.hosts.iter().map(|host| host.port(8080)).collect(), rate),
+        HttpPoller::start(
+            swarm.external_namespace(),
+            swarm.hosts.iter().map(|host| host.port(8080)).collect(),
+            rate,
+        ),
         HttpPoller::start(client_netns.clone(), vec![resolve_server(&client_netns, "web")], rate),
     ];
     let hosts = swarm.hosts.len();
@@ -68,7 +89,10 @@ fn daemon_upgrades_under_load_fail_no_request() {
 
 /// Renames the pinned eBPF programs so that the next daemon takes them for another release's and replaces them.
 fn mark_programs_outdated(host: &Host) -> Vec<PathBuf> {
-    let pinned = fs::read_dir(host.exec_root().join("bpf")).into_iter().flatten().map(|entry| entry.unwrap().path());
+    let pinned = fs::read_dir(host.exec_root().join("bpf"))
+        .into_iter()
+        .flatten()
+        .map(|entry| entry.unwrap().path());
     let builds: Vec<PathBuf> = pinned.filter(|path| path.is_dir()).collect();
     let rename = |build: PathBuf| {
         let former = PathBuf::from(format!("{}-former", build.display()));
@@ -87,7 +111,9 @@ fn dns_keeps_working_while_a_host_is_partitioned() {
     }
     let namespaces = [0, 1, 2].map(|host| swarm.namespace("web", host));
     let answers = |host: usize, prefix: &str| -> Vec<Result<BTreeSet<IpAddr>, String>> {
-        in_netns(&namespaces[host], || names.iter().map(|name| resolve(&format!("{prefix}{name}"))).collect())
+        in_netns(&namespaces[host], || {
+            names.iter().map(|name| resolve(&format!("{prefix}{name}"))).collect()
+        })
     };
     let wait_consistent = |count: usize| {
         wait_for("all hosts resolve all tasks", TIMEOUT, || {
@@ -102,7 +128,10 @@ fn dns_keeps_working_while_a_host_is_partitioned() {
     };
     wait_consistent(names.len());
     let vips = answers(0, "");
-    assert!(vips.iter().all(|vip| vip.as_ref().is_ok_and(|vip| vip.len() == 1)), "{vips:?}");
+    assert!(
+        vips.iter().all(|vip| vip.as_ref().is_ok_and(|vip| vip.len() == 1)),
+        "{vips:?}"
+    );
     for (round, seconds) in sized(&[6][..], &[10, 30, 120, 10, 30, 120]).iter().enumerate() {
         let known = answers(2, "tasks.");
         swarm.hosts[2].partition();
@@ -110,7 +139,11 @@ fn dns_keeps_working_while_a_host_is_partitioned() {
         swarm.cli_ok(&format!("service scale -d idle0={}", round + 2));
         hold_for(Duration::from_secs(*seconds), || {
             assert!((0..3).all(|host| answers(host, "") == vips));
-            assert_eq!(answers(2, "tasks."), known, "the partitioned host should serve its last known records");
+            assert_eq!(
+                answers(2, "tasks."),
+                known,
+                "the partitioned host should serve its last known records"
+            );
         });
         let poller = HttpPoller::start(
             swarm.external_namespace(),
@@ -122,7 +155,10 @@ fn dns_keeps_working_while_a_host_is_partitioned() {
         swarm.hosts[2].heal();
         let healed = Instant::now();
         wait_consistent(names.len() + round + 1);
-        println!("partitioned for {seconds} s: DNS converged {:?} after healing", healed.elapsed());
+        println!(
+            "partitioned for {seconds} s: DNS converged {:?} after healing",
+            healed.elapsed()
+        );
         swarm.wait_responses(0, 8080, 3);
     }
 }

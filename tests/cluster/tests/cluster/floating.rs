@@ -7,11 +7,18 @@ use shoal_cluster_tests::{Client, HttpPoller, Swarm, run, wait_until_eq};
 use super::routes::{TIMEOUT, outside, wait_has};
 
 /// A route and a published port on each address.
-const TARGETS: [&str; 4] = ["10.99.0.200:80", "10.99.0.200:8080", "[fd99::200]:80", "[fd99::200]:8080"];
+const TARGETS: [&str; 4] = [
+    "10.99.0.200:80",
+    "10.99.0.200:8080",
+    "[fd99::200]:80",
+    "[fd99::200]:8080",
+];
 
 fn wait_served(swarm: &Swarm) {
     for target in TARGETS {
-        wait_has("v1", || outside(swarm, &format!("curl -gsSf -m 0.3 -H 'Host: test' http://{target}")));
+        wait_has("v1", || {
+            outside(swarm, &format!("curl -gsSf -m 0.3 -H 'Host: test' http://{target}"))
+        });
     }
 }
 
@@ -37,18 +44,35 @@ fn the_addresses_survive_a_drain_and_the_loss_of_their_holder() {
     let facts = swarm.directory().join("facts");
     let command = format!("echo $SHOAL_HOLDERS >{}", facts.display());
     swarm
-        .cli(0, &["swarm", "update", "--floating-address-add=10.99.0.200,fd99::200", "--floating-command", &command])
+        .cli(
+            0,
+            &[
+                "swarm",
+                "update",
+                "--floating-address-add=10.99.0.200,fd99::200",
+                "--floating-command",
+                &command,
+            ],
+        )
         .ok();
     wait_count(&swarm, first, 2);
     wait_served(&swarm);
 
-    let poller = HttpPoller::start(swarm.external_namespace(), TARGETS.map(|it| it.parse().unwrap()).into(), 40);
+    let poller = HttpPoller::start(
+        swarm.external_namespace(),
+        TARGETS.map(|it| it.parse().unwrap()).into(),
+        40,
+    );
     set(first, "drain --wait");
     assert_eq!(swarm.cli_ok("swarm addresses").matches(" held\n").count(), 2);
     wait_count(&swarm, first, 0);
     poller.finish_ok();
     wait_count(&swarm, leader, 2);
-    assert!(fs::read_to_string(&facts).unwrap().starts_with(&format!("10.99.0.200 host{} ", leader + 1)));
+    assert!(
+        fs::read_to_string(&facts)
+            .unwrap()
+            .starts_with(&format!("10.99.0.200 host{} ", leader + 1))
+    );
 
     set(first, "active");
     swarm.wait_running(0, "web", 2, &[spare]);
@@ -56,7 +80,11 @@ fn the_addresses_survive_a_drain_and_the_loss_of_their_holder() {
     wait_served(&swarm);
     wait_count(&swarm, first, 2);
     wait_has("Command: succeeded", || swarm.cli(first, &["swarm", "addresses"]));
-    assert!(fs::read_to_string(&facts).unwrap().starts_with(&format!("10.99.0.200 host{} ", first + 1)));
+    assert!(
+        fs::read_to_string(&facts)
+            .unwrap()
+            .starts_with(&format!("10.99.0.200 host{} ", first + 1))
+    );
     swarm.hosts[leader].heal();
     wait_count(&swarm, leader, 0);
     wait_served(&swarm);

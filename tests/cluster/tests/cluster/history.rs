@@ -7,7 +7,12 @@ use super::releases::assert_has;
 use super::routes::{TIMEOUT, curl, wait_has};
 
 fn sum(history: &Value, field: &str) -> u64 {
-    history["Points"].as_array().into_iter().flatten().filter_map(|point| point[field].as_u64()).sum()
+    history["Points"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(|point| point[field].as_u64())
+        .sum()
 }
 
 #[test]
@@ -20,7 +25,15 @@ fn kills_and_requests_on_a_worker_are_kept_through_a_restart_until_it_leaves() {
     let hog = format!("{create} --limit-memory 16m --restart-condition none");
     swarm.cli_ok(&format!("{hog} --name first {shell} tail /dev/zero"));
     let line = format!("{hog} --name child {shell} sh -c");
-    swarm.cli(0, &line.split(' ').chain(["tail /dev/zero; sleep 1000"]).collect::<Vec<_>>()).ok();
+    swarm
+        .cli(
+            0,
+            &line
+                .split(' ')
+                .chain(["tail /dev/zero; sleep 1000"])
+                .collect::<Vec<_>>(),
+        )
+        .ok();
     swarm.cli_ok(&format!("{create} --name web --label shoal.route=http://test:80 {web}"));
     wait_has("v1", || curl(&swarm, 1, "http://test"));
 
@@ -28,7 +41,11 @@ fn kills_and_requests_on_a_worker_are_kept_through_a_restart_until_it_leaves() {
     let mut wait = |query: &str, field: &str| {
         wait_for(&format!("{query} has {field}"), TIMEOUT, || {
             let history = api.get(&format!("/shoal/history?{query}")).ok();
-            if sum(&history, field) > 0 { Ok(history) } else { Err(history.to_string()) }
+            if sum(&history, field) > 0 {
+                Ok(history)
+            } else {
+                Err(history.to_string())
+            }
         })
     };
     let first = wait("service=first", "Restarts");
@@ -38,10 +55,16 @@ fn kills_and_requests_on_a_worker_are_kept_through_a_restart_until_it_leaves() {
     assert_eq!([sum(&child, "OOMKills"), sum(&child, "Restarts")], [1, 0], "{child}");
     wait("route=http://test", "Requests");
     wait("service=web", "Memory");
-    assert_has(&swarm.cli_ok("service stats --since 7d web"), &["PEAK / LIMIT", "REQUESTS"]);
+    assert_has(
+        &swarm.cli_ok("service stats --since 7d web"),
+        &["PEAK / LIMIT", "REQUESTS"],
+    );
 
     swarm.hosts[1].kill();
-    assert_has(&swarm.cli(0, &["service", "stats", "--since", "1h", "web"]).err, &["samples are missing", "host2"]);
+    assert_has(
+        &swarm.cli(0, &["service", "stats", "--since", "1h", "web"]).err,
+        &["samples are missing", "host2"],
+    );
     swarm.hosts[1].start_daemon();
     assert_eq!(sum(&wait("node=host2&points=1", "OOMKills"), "OOMKills"), 2);
     swarm.hosts[1].shoal(&["swarm", "leave"]).ok();

@@ -44,10 +44,32 @@ impl Fixture {
         }
         let registry = swarm.start_registry();
         let (web, shell) = (registry.push_web("web", "1"), registry.push_shell("shell", "1"));
-        swarm.cli(0, &["network", "create", "-d", "overlay", "--ipv6", "net"]).ok();
-        let create = ["service", "create", "-d", "--network", "net", "--mode", "global", "--name"];
-        swarm.cli(0, &[&create[..], &["web", "-p", "8080:80", &web]].concat()).ok();
-        swarm.cli(0, &[&create[..], &["cli", "--stop-grace-period", "1s", &shell, "sleep", "100000"]].concat()).ok();
+        swarm
+            .cli(0, &["network", "create", "-d", "overlay", "--ipv6", "net"])
+            .ok();
+        let create = [
+            "service",
+            "create",
+            "-d",
+            "--network",
+            "net",
+            "--mode",
+            "global",
+            "--name",
+        ];
+        swarm
+            .cli(0, &[&create[..], &["web", "-p", "8080:80", &web]].concat())
+            .ok();
+        swarm
+            .cli(
+                0,
+                &[
+                    &create[..],
+                    &["cli", "--stop-grace-period", "1s", &shell, "sleep", "100000"],
+                ]
+                .concat(),
+            )
+            .ok();
         swarm.wait_running(0, "web", HOSTS, &[]);
         swarm.wait_running(0, "cli", HOSTS, &[]);
         Self { swarm, registry }
@@ -58,12 +80,22 @@ impl Fixture {
         let format = "{{range .Endpoint.VirtualIPs}}{{.Addr}} {{end}}";
         let output = self.swarm.cli(0, &["service", "inspect", "--format", format, "web"]);
         let vips = output.ok().split_whitespace().filter_map(|vip| vip.split('/').next());
-        vips.map(|vip| if vip.contains(':') { format!("[{vip}]") } else { vip.to_owned() }).collect()
+        vips.map(|vip| {
+            if vip.contains(':') {
+                format!("[{vip}]")
+            } else {
+                vip.to_owned()
+            }
+        })
+        .collect()
     }
 
     /// Returns a host's IPv4 and IPv6 addresses.
     fn addresses(&self, host: usize) -> [String; 2] {
-        [self.swarm.hosts[host].address(), format!("[{}]", self.swarm.lan.ipv6_address(host + 1))]
+        [
+            self.swarm.hosts[host].address(),
+            format!("[{}]", self.swarm.lan.ipv6_address(host + 1)),
+        ]
     }
 }
 
@@ -77,7 +109,11 @@ fn common_firewalls_do_not_block_published_ports() {
             let mut seen = BTreeSet::new();
             wait_for(&format!("all tasks respond at {address}"), TIMEOUT, || {
                 seen.insert(hosts[EXTERNAL].get(&address, 8080)?);
-                if seen.len() == HOSTS { Ok(()) } else { Err(format!("{seen:?}")) }
+                if seen.len() == HOSTS {
+                    Ok(())
+                } else {
+                    Err(format!("{seen:?}"))
+                }
             });
         }
         for vip in &vips {
@@ -89,16 +125,26 @@ fn common_firewalls_do_not_block_published_ports() {
                     &format!("for i in 1 2 3 4 5 6; do timeout 3 wget -qO- http://{vip}/; done"),
                 );
                 seen.extend(output.out.lines().map(str::to_owned));
-                if seen.len() == HOSTS { Ok(()) } else { Err(format!("{seen:?} {}", output.err)) }
+                if seen.len() == HOSTS {
+                    Ok(())
+                } else {
+                    Err(format!("{seen:?} {}", output.err))
+                }
             });
         }
         // Check egress to the external network.
         for address in fixture.addresses(EXTERNAL) {
-            wait_for(&format!("a container on host {host} reaches {address}"), TIMEOUT, || {
-                let output =
-                    fixture.swarm.exec_in_task("cli", host, &format!("timeout 3 wget -qO- http://{address}:8080/"));
-                if output.out.is_empty() { Err(output.err) } else { Ok(()) }
-            });
+            wait_for(
+                &format!("a container on host {host} reaches {address}"),
+                TIMEOUT,
+                || {
+                    let output =
+                        fixture
+                            .swarm
+                            .exec_in_task("cli", host, &format!("timeout 3 wget -qO- http://{address}:8080/"));
+                    if output.out.is_empty() { Err(output.err) } else { Ok(()) }
+                },
+            );
         }
     }
     assert_eq!(vips.len(), 2, "{vips:?}");
@@ -110,8 +156,11 @@ fn common_firewalls_do_not_block_published_ports() {
 }
 
 fn firewall_reload_fails_no_request(swarm: &Swarm) {
-    let poller =
-        HttpPoller::start(swarm.external_namespace(), swarm.hosts.iter().map(|host| host.port(8080)).collect(), 200);
+    let poller = HttpPoller::start(
+        swarm.external_namespace(),
+        swarm.hosts.iter().map(|host| host.port(8080)).collect(),
+        200,
+    );
     for (host, program, arguments, name) in FIREWALLS {
         load(&swarm.hosts[host], program, arguments, name);
     }
@@ -121,8 +170,23 @@ fn firewall_reload_fails_no_request(swarm: &Swarm) {
 
 fn encrypted_networks_and_interface_bound_ports_work(Fixture { swarm, registry }: &Fixture) {
     swarm.cli_ok("network create -d overlay --opt encrypted sealed");
-    let (image, port) = (registry.push_web("web", "1"), "mode=host,target=80,published=81,host_ip=eth0");
-    let create = ["service", "create", "-d", "--name", "own", "--mode", "global", "--network", "sealed", "-p", port];
+    let (image, port) = (
+        registry.push_web("web", "1"),
+        "mode=host,target=80,published=81,host_ip=eth0",
+    );
+    let create = [
+        "service",
+        "create",
+        "-d",
+        "--name",
+        "own",
+        "--mode",
+        "global",
+        "--network",
+        "sealed",
+        "-p",
+        port,
+    ];
     swarm.hosts[0].shoal(&[&create[..], &[&image]].concat()).ok();
     let client_netns = swarm.namespace("own", EXTERNAL);
     let (vip, mut seen) = (resolve_server(&client_netns, "own"), BTreeSet::new());
@@ -131,7 +195,9 @@ fn encrypted_networks_and_interface_bound_ports_work(Fixture { swarm, registry }
         seen.len()
     });
     for host in &swarm.hosts {
-        wait_for("the interface-bound port responds", TIMEOUT, || swarm.hosts[EXTERNAL].get(&host.address(), 81));
+        wait_for("the interface-bound port responds", TIMEOUT, || {
+            swarm.hosts[EXTERNAL].get(&host.address(), 81)
+        });
     }
 }
 
@@ -147,6 +213,11 @@ fn deny_rule_for_a_published_port_is_honoured(Fixture { swarm, .. }: &Fixture) {
     }
     for (host, rule) in swarm.hosts.iter().zip(rules) {
         let responding = || [8080, 81].map(|port| swarm.hosts[EXTERNAL].get(&host.address(), port).is_ok());
-        wait_until_eq(&format!("the set of responding ports after {rule}"), TIMEOUT, &[false, true], responding);
+        wait_until_eq(
+            &format!("the set of responding ports after {rule}"),
+            TIMEOUT,
+            &[false, true],
+            responding,
+        );
     }
 }

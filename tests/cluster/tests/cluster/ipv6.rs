@@ -16,7 +16,10 @@ struct Fixture {
 
 /// Returns the load-balancing state of the tasks of the service `mixed`.
 fn mixed_service_endpoints(swarm: &Swarm) -> String {
-    swarm.hosts[0].client(Client::Shoal, &["service", "endpoints", "mixed"]).ok().to_owned()
+    swarm.hosts[0]
+        .client(Client::Shoal, &["service", "endpoints", "mixed"])
+        .ok()
+        .to_owned()
 }
 
 impl Fixture {
@@ -27,12 +30,30 @@ impl Fixture {
         let subnets = ["--subnet", "10.7.0.0/24", "--subnet", "fd07::/64", "net"];
         swarm.cli(0, &[&create[..], &subnets].concat()).ok();
         let create = ["service", "create", "-d", "--network", "net", "--name"];
-        swarm.cli(0, &[&create[..], &["web", "--replicas", "2", "-p", "8080:80", &web]].concat()).ok();
-        let cli = ["cli", "--mode", "global", "--stop-grace-period", "1s", &shell, "sleep", "100000"];
+        swarm
+            .cli(
+                0,
+                &[&create[..], &["web", "--replicas", "2", "-p", "8080:80", &web]].concat(),
+            )
+            .ok();
+        let cli = [
+            "cli",
+            "--mode",
+            "global",
+            "--stop-grace-period",
+            "1s",
+            &shell,
+            "sleep",
+            "100000",
+        ];
         swarm.cli(0, &[&create[..], &cli].concat()).ok();
         swarm.wait_running(0, "web", 2, &[]);
         swarm.wait_running(0, "cli", swarm.hosts.len(), &[]);
-        Self { swarm, shell, _registry: registry }
+        Self {
+            swarm,
+            shell,
+            _registry: registry,
+        }
     }
 
     /// Runs a script in the busybox container on `host`.
@@ -44,22 +65,38 @@ impl Fixture {
     fn vips_reach_all_tasks(&self) {
         let format = "{{range .Endpoint.VirtualIPs}}{{.Addr}} {{end}}";
         let inspected = self.swarm.cli(0, &["service", "inspect", "--format", format, "web"]);
-        let vips: Vec<&str> = inspected.ok().split_whitespace().filter_map(|vip| vip.split('/').next()).collect();
-        let [vip, vip6] = vips[..] else { panic!("expected one IPv4 and one IPv6 VIP: {vips:?}") };
+        let vips: Vec<&str> = inspected
+            .ok()
+            .split_whitespace()
+            .filter_map(|vip| vip.split('/').next())
+            .collect();
+        let [vip, vip6] = vips[..] else {
+            panic!("expected one IPv4 and one IPv6 VIP: {vips:?}")
+        };
         assert!(vip.starts_with("10.7.0.") && vip6.starts_with("fd07::"), "{vips:?}");
         for host in 0..self.swarm.hosts.len() {
             for address in [vip.to_owned(), format!("[{vip6}]")] {
                 let mut seen = std::collections::BTreeSet::new();
                 wait_for(&format!("{address} reaches both tasks"), TIMEOUT, || {
-                    let output =
-                        self.exec(host, &format!("for i in 1 2 3 4 5 6; do wget -qO- http://{address}/; done"));
+                    let output = self.exec(
+                        host,
+                        &format!("for i in 1 2 3 4 5 6; do wget -qO- http://{address}/; done"),
+                    );
                     seen.extend(output.out.lines().map(str::to_owned));
-                    if seen.len() == 2 { Ok(()) } else { Err(format!("{seen:?} {}", output.err)) }
+                    if seen.len() == 2 {
+                        Ok(())
+                    } else {
+                        Err(format!("{seen:?} {}", output.err))
+                    }
                 });
             }
             let lookup = self.exec(host, "nslookup web 127.0.0.11");
             assert!(lookup.ok().contains(vip) && lookup.out.contains(vip6), "{}", lookup.out);
-            assert!(self.exec(host, &format!("ping6 -c 1 -w 3 {vip6}")).ok().contains("1 packets received"));
+            assert!(
+                self.exec(host, &format!("ping6 -c 1 -w 3 {vip6}"))
+                    .ok()
+                    .contains("1 packets received")
+            );
         }
     }
 
@@ -73,18 +110,44 @@ impl Fixture {
     fn ipv6_clients_skip_ipv4_only_tasks(&self) {
         let script = "mkdir /www; echo $SLOT > /www/index.html; [ $SLOT = 1 ] && at=0.0.0.0:80 || at=[::]:80; \
                       exec httpd -f -h /www -p $at";
-        let create = ["service", "create", "-d", "--name", "mixed", "--network", "net", "--replicas", "2"];
-        let ports = ["-p", "8090:80", "--env", "SLOT={{.Task.Slot}}", &self.shell, "sh", "-c", script];
+        let create = [
+            "service",
+            "create",
+            "-d",
+            "--name",
+            "mixed",
+            "--network",
+            "net",
+            "--replicas",
+            "2",
+        ];
+        let ports = [
+            "-p",
+            "8090:80",
+            "--env",
+            "SLOT={{.Task.Slot}}",
+            &self.shell,
+            "sh",
+            "-c",
+            script,
+        ];
         self.swarm.cli(0, &[&create[..], &ports].concat()).ok();
         self.swarm.wait_running(0, "mixed", 2, &[]);
         let host = &self.swarm.hosts[1];
         let responses = |address: &str| -> std::collections::BTreeSet<String> {
-            (0..12).filter_map(|_| host.get(address, 8090).ok()).map(|output| output.trim().to_owned()).collect()
+            (0..12)
+                .filter_map(|_| host.get(address, 8090).ok())
+                .map(|output| output.trim().to_owned())
+                .collect()
         };
         wait_for("both tasks respond over IPv4, and one over IPv6", TIMEOUT, || {
             let (ipv4, ipv6) = (responses("127.0.0.1"), responses("[::1]"));
             let as_expected = ipv4.len() == 2 && ipv6.iter().eq(["2"]);
-            if as_expected { Ok(()) } else { Err(format!("{ipv4:?} {ipv6:?}")) }
+            if as_expected {
+                Ok(())
+            } else {
+                Err(format!("{ipv4:?} {ipv6:?}"))
+            }
         });
         let by_name =
             "for i in 1 2 3 4 5 6; do wget -qO- http://[$(nslookup mixed 127.0.0.11 | grep -o 'fd07::.*')]/; done";
@@ -103,17 +166,30 @@ impl Fixture {
             let mut seen = std::collections::BTreeSet::new();
             wait_for(&format!("two tasks respond at {address}"), TIMEOUT, || {
                 seen.insert(hosts[hosts.len() - 1].get(&address, 8080)?);
-                if seen.len() == 2 { Ok(()) } else { Err(format!("{seen:?}")) }
+                if seen.len() == 2 {
+                    Ok(())
+                } else {
+                    Err(format!("{seen:?}"))
+                }
             });
         }
         for host in hosts {
-            for address in ["127.0.0.1", "[::1]"].into_iter().filter(|address| self.supports_family_of(address)) {
-                wait_for(&format!("the host responds on {address}"), TIMEOUT, || host.get(address, 8080));
+            for address in ["127.0.0.1", "[::1]"]
+                .into_iter()
+                .filter(|address| self.supports_family_of(address))
+            {
+                wait_for(&format!("the host responds on {address}"), TIMEOUT, || {
+                    host.get(address, 8080)
+                });
             }
         }
         wait_for("the tasks logged the client's address", TIMEOUT, || {
             let logs = self.swarm.cli(0, &["service", "logs", "--raw", "web"]);
-            if logs.out.contains(&format!("request from {client}\n")) { Ok(()) } else { Err(logs.out) }
+            if logs.out.contains(&format!("request from {client}\n")) {
+                Ok(())
+            } else {
+                Err(logs.out)
+            }
         });
     }
 }
@@ -124,9 +200,21 @@ fn dual_stack_network_and_published_ports_work() {
     fixture.vips_reach_all_tasks();
     fixture.published_ports_respond();
     fixture.ipv6_clients_skip_ipv4_only_tasks();
-    let inspected =
-        fixture.swarm.cli(0, &["network", "inspect", "--format", "{{.EnableIPv6}} {{json .IPAM.Config}}", "net"]);
-    assert!(inspected.ok().starts_with("true ") && inspected.out.contains("fd07::/64"), "{}", inspected.out);
+    let inspected = fixture.swarm.cli(
+        0,
+        &[
+            "network",
+            "inspect",
+            "--format",
+            "{{.EnableIPv6}} {{json .IPAM.Config}}",
+            "net",
+        ],
+    );
+    assert!(
+        inspected.ok().starts_with("true ") && inspected.out.contains("fd07::/64"),
+        "{}",
+        inspected.out
+    );
 }
 
 #[test]

@@ -15,9 +15,14 @@ fn connect(from: &Path, to: SocketAddr) -> Result<TcpStream, String> {
 /// Returns port 80 of every global address in a namespace.
 fn http_addresses(namespace: &Path) -> Vec<SocketAddr> {
     let mut list = std::process::Command::new("nsenter");
-    list.arg(format!("--net={}", namespace.display())).args(["ip", "-o", "address", "show", "scope", "global"]);
-    let address =
-        |line: &str| Some(SocketAddr::new(line.split_whitespace().nth(3)?.split('/').next()?.parse().ok()?, 80));
+    list.arg(format!("--net={}", namespace.display()))
+        .args(["ip", "-o", "address", "show", "scope", "global"]);
+    let address = |line: &str| {
+        Some(SocketAddr::new(
+            line.split_whitespace().nth(3)?.split('/').next()?.parse().ok()?,
+            80,
+        ))
+    };
     run(&mut list, TIMEOUT).ok().lines().filter_map(address).collect()
 }
 
@@ -26,15 +31,28 @@ fn assert_vxlan_ports_unreachable(swarm: &Swarm, namespaces: &[(&str, PathBuf)])
     let sets = "set heard { type inet_service; flags dynamic; }";
     let chain = "chain on { type filter hook input priority -1; udp length 9 add @heard { udp dport }; }";
     for host in &swarm.hosts {
-        run(host.command("nft").arg(format!("table inet ears {{ {sets}; {chain}; }}")), TIMEOUT).ok();
+        run(
+            host.command("nft")
+                .arg(format!("table inet ears {{ {sets}; {chain}; }}")),
+            TIMEOUT,
+        )
+        .ok();
         wait_for("only the control port receives datagrams", TIMEOUT, || {
             run(host.command("nft").arg("flush set inet ears heard"), TIMEOUT).ok();
             for (_, namespace) in namespaces {
                 let socket = in_netns(namespace, || UdpSocket::bind("0.0.0.0:0")).map_err(|error| error.to_string())?;
-                assert!([4789, 4786, 4000].iter().all(|port| socket.send_to(b"x", host.port(*port)).is_ok()));
+                assert!(
+                    [4789, 4786, 4000]
+                        .iter()
+                        .all(|port| socket.send_to(b"x", host.port(*port)).is_ok())
+                );
             }
             let received_ports = run(host.command("nft").arg("list set inet ears heard"), TIMEOUT).out;
-            if received_ports.contains("{ 4000 }") { Ok(()) } else { Err(received_ports) }
+            if received_ports.contains("{ 4000 }") {
+                Ok(())
+            } else {
+                Err(received_ports)
+            }
         });
         run(host.command("nft").arg("delete table inet ears"), TIMEOUT).ok();
     }
@@ -60,7 +78,10 @@ fn assert_only_published_ports_reachable(flags: &[&str], policy: &str) {
     for (name, host, port) in services {
         swarm.cli_ok(&format!("network create -d overlay {name}"));
         let placement = format!("--network {name} --constraint node.hostname==host{} {port}", host + 1);
-        swarm.cli_ok(&format!("service create -d --name {name} {} {image} httpd -f", placement.trim()));
+        swarm.cli_ok(&format!(
+            "service create -d --name {name} {} {image} httpd -f",
+            placement.trim()
+        ));
         swarm.wait_running(0, name, 1, &[]);
         namespaces.push((name, swarm.namespace(name, host)));
     }
@@ -70,7 +91,9 @@ fn assert_only_published_ports_reachable(flags: &[&str], policy: &str) {
         let pid = swarm.cli_ok(&format!("inspect --format {{{{.State.Pid}}}} {container}"));
         namespaces.push((network, format!("/proc/{pid}/ns/net").into()));
     }
-    swarm.cli_ok(&format!("service create -d --name friend --network hidden --mode global {image} httpd -f"));
+    swarm.cli_ok(&format!(
+        "service create -d --name friend --network hidden --mode global {image} httpd -f"
+    ));
     swarm.wait_running(0, "friend", 2, &[]);
     for peer in [0, 1].map(|host| swarm.namespace("friend", host)) {
         wait_for("a container on the same network can connect", TIMEOUT, || {
@@ -78,25 +101,48 @@ fn assert_only_published_ports_reachable(flags: &[&str], policy: &str) {
         });
     }
     assert_vxlan_ports_unreachable(&swarm, &namespaces);
-    let servers: Vec<_> = namespaces.iter().map(|(name, namespace)| (*name, http_addresses(namespace))).collect();
+    let servers: Vec<_> = namespaces
+        .iter()
+        .map(|(name, namespace)| (*name, http_addresses(namespace)))
+        .collect();
     for subnet in ["10.0.0.0/8", "172.16.0.0/12"] {
-        run(swarm.lan.command(3, "ip").args(["route", "add", subnet, "via", &swarm.hosts[0].address()]), TIMEOUT).ok();
+        run(
+            swarm
+                .lan
+                .command(3, "ip")
+                .args(["route", "add", subnet, "via", &swarm.hosts[0].address()]),
+            TIMEOUT,
+        )
+        .ok();
     }
     namespaces.push(("outside", swarm.external_namespace()));
     for (client, namespace) in &namespaces {
-        let own = if *client == "outside" { Vec::new() } else { http_addresses(namespace) };
+        let own = if *client == "outside" {
+            Vec::new()
+        } else {
+            http_addresses(namespace)
+        };
         // Traffic from a container to a port of its own host is subject to that host's firewall.
         let is_filtered = policy == "drop" && !["outside", "far"].contains(client);
-        let (host, ports) = if is_filtered { (1, 8081..=8083) } else { (0, 8080..=8083) };
+        let (host, ports) = if is_filtered {
+            (1, 8081..=8083)
+        } else {
+            (0, 8080..=8083)
+        };
         for address in ports.map(|port| swarm.hosts[host].port(port)).chain(own.clone()) {
-            wait_for(&format!("{client} connects to {address}"), TIMEOUT, || connect(namespace, address));
+            wait_for(&format!("{client} connects to {address}"), TIMEOUT, || {
+                connect(namespace, address)
+            });
         }
         std::thread::scope(|scope| {
             for (server, addresses) in &servers {
                 // Each host allocates its own bridge addresses, so the same address can occur on both.
                 for address in addresses.iter().filter(|address| !own.contains(address)) {
                     scope.spawn(move || {
-                        assert!(connect(namespace, *address).is_err(), "{client} reached {server} at {address}")
+                        assert!(
+                            connect(namespace, *address).is_err(),
+                            "{client} reached {server} at {address}"
+                        )
                     });
                 }
             }
@@ -124,7 +170,9 @@ fn containers_are_isolated_on_a_single_node() {
         swarm.wait_responses(0, port, 1);
         swarm.namespace(&format!("web{port}"), 0)
     });
-    http_addresses(&other).into_iter().for_each(|address| assert!(connect(&one, address).is_err(), "{address}"));
+    http_addresses(&other)
+        .into_iter()
+        .for_each(|address| assert!(connect(&one, address).is_err(), "{address}"));
 }
 
 #[test]

@@ -14,18 +14,51 @@ fn clients_return_when_a_job_completes() {
     for (client, done) in [(Client::Docker, "job complete"), (Client::Shoal, "job: complete")] {
         let cli = |arguments: &[&str]| swarm.hosts[0].client(client, arguments);
         let replicas = |name: &str| {
-            let list =
-                cli(&["service", "ls", "--filter", &format!("name={name}"), "--format", "{{.Mode}} {{.Replicas}}"]);
+            let list = cli(&[
+                "service",
+                "ls",
+                "--filter",
+                &format!("name={name}"),
+                "--format",
+                "{{.Mode}} {{.Replicas}}",
+            ]);
             list.ok().to_owned()
         };
-        let create = ["service", "create", "--mode", "replicated-job", "--replicas", "5", "--max-concurrent", "2"];
+        let create = [
+            "service",
+            "create",
+            "--mode",
+            "replicated-job",
+            "--replicas",
+            "5",
+            "--max-concurrent",
+            "2",
+        ];
         let script = "test -n \"$SLOT\"";
-        let rest = ["--name", "many", "--env", "SLOT={{.Task.Slot}}", &shell, "sh", "-c", script];
+        let rest = [
+            "--name",
+            "many",
+            "--env",
+            "SLOT={{.Task.Slot}}",
+            &shell,
+            "sh",
+            "-c",
+            script,
+        ];
         let output = cli(&[&create[..], &rest].concat());
         assert!(output.ok().contains(done), "{client:?}: {}", output.out);
         assert_eq!(replicas("many"), "replicated job 0/2 (5/5 completed)");
 
-        let create = ["service", "create", "--mode", "global-job", "--name", "each", &shell, "true"];
+        let create = [
+            "service",
+            "create",
+            "--mode",
+            "global-job",
+            "--name",
+            "each",
+            &shell,
+            "true",
+        ];
         let output = cli(&create);
         assert!(output.ok().contains(done), "{client:?}: {}", output.out);
         assert_eq!(replicas("each"), "global job 0/0 (2/2 completed)");
@@ -34,9 +67,17 @@ fn clients_return_when_a_job_completes() {
         wait_for("the job completes again", TIMEOUT, || {
             let format = ["--format", "{{.DesiredState}} {{.CurrentState}}"];
             let tasks = cli(&[&["service", "ps", "many"], &format[..]].concat());
-            let done = tasks.out.lines().filter(|line| line.starts_with("Complete Complete ")).count();
+            let done = tasks
+                .out
+                .lines()
+                .filter(|line| line.starts_with("Complete Complete "))
+                .count();
             let replicas = replicas("many");
-            if done == 5 && replicas.contains("(5/5 completed)") { Ok(()) } else { Err(tasks.out + &replicas) }
+            if done == 5 && replicas.contains("(5/5 completed)") {
+                Ok(())
+            } else {
+                Err(tasks.out + &replicas)
+            }
         });
         cli(&["service", "rm", "many", "each"]).ok();
     }
@@ -47,16 +88,48 @@ fn failing_job_is_retried_up_to_max_attempts() {
     let swarm = Swarm::new(Client::Docker, 1, 0);
     let registry = swarm.start_registry();
     let shell = registry.push_shell("shell", "1");
-    let create = ["service", "create", "-d", "--mode", "replicated-job", "--name", "bad", "--restart-delay", "10ms"];
-    swarm.cli(0, &[&create[..], &["--restart-max-attempts", "2", &shell, "false"]].concat()).ok();
+    let create = [
+        "service",
+        "create",
+        "-d",
+        "--mode",
+        "replicated-job",
+        "--name",
+        "bad",
+        "--restart-delay",
+        "10ms",
+    ];
+    swarm
+        .cli(
+            0,
+            &[&create[..], &["--restart-max-attempts", "2", &shell, "false"]].concat(),
+        )
+        .ok();
     let states = || {
-        let tasks = swarm.cli(0, &["service", "ps", "bad", "--format", "{{.DesiredState}} {{.CurrentState}}"]);
-        tasks.out.lines().map(|line| line.split(' ').take(2).collect::<Vec<_>>().join(" ")).collect::<Vec<_>>()
+        let tasks = swarm.cli(
+            0,
+            &[
+                "service",
+                "ps",
+                "bad",
+                "--format",
+                "{{.DesiredState}} {{.CurrentState}}",
+            ],
+        );
+        tasks
+            .out
+            .lines()
+            .map(|line| line.split(' ').take(2).collect::<Vec<_>>().join(" "))
+            .collect::<Vec<_>>()
     };
     wait_for("three attempts have failed", TIMEOUT, || {
         let states = states();
         let failed = states.iter().filter(|state| state.ends_with(" Failed")).count();
-        if failed == 3 && states.len() == 3 { Ok(()) } else { Err(format!("{states:?}")) }
+        if failed == 3 && states.len() == 3 {
+            Ok(())
+        } else {
+            Err(format!("{states:?}"))
+        }
     });
 }
 
@@ -84,7 +157,12 @@ fn scheduled_job_runs_only_when_due_or_forced() {
     for runs in 1..=2 {
         swarm.cli(0, &["service", "update", "--force", "yearly"]).ok();
         let tasks = swarm.cli(0, &["service", "ps", "yearly", "--format", "{{.CurrentState}}"]);
-        assert_eq!(tasks.ok().lines().filter(|line| line.starts_with("Complete")).count(), runs, "{}", tasks.out);
+        assert_eq!(
+            tasks.ok().lines().filter(|line| line.starts_with("Complete")).count(),
+            runs,
+            "{}",
+            tasks.out
+        );
         let inspected = swarm.hosts[0].shoal(&["service", "inspect", "--pretty", "yearly"]);
         assert!(inspected.ok().contains(": complete after "), "{}", inspected.out);
     }

@@ -23,9 +23,17 @@ fn labels_without_effect_are_accepted_with_a_warning() {
     };
     let typo = "--label shoal.at-most-once=true";
     for (client, name) in [(Client::Docker, "one"), (Client::Shoal, "two")] {
-        assert_warns(client, &format!("service create -d --name {name} --replicas 0 {typo} {image}"), MISSPELLED);
+        assert_warns(
+            client,
+            &format!("service create -d --name {name} --replicas 0 {typo} {image}"),
+            MISSPELLED,
+        );
         let update = format!("service update -d {name} --label-rm shoal.at-most-once");
-        assert_warns(client, &format!("{update} --container-label-add shoal.at-most-one=true"), MISPLACED);
+        assert_warns(
+            client,
+            &format!("{update} --container-label-add shoal.at-most-one=true"),
+            MISPLACED,
+        );
         assert_warns(client, &format!("service rollback -d {name}"), MISSPELLED);
         assert!(!output(client, &update).contains("no effect"));
 
@@ -47,6 +55,10 @@ fn labels_without_effect_are_accepted_with_a_warning() {
     let socket = swarm.hosts[0].socket().display().to_string();
     shoal_cluster_tests::run_ok("curl", &["-sSf", "--unix-socket", &socket, "--json", spec, &url]);
     for client in [Client::Docker, Client::Shoal] {
-        assert_warns(client, "info", "has no effect on the swarm: did you mean shoal.rebalance?");
+        assert_warns(
+            client,
+            "info",
+            "has no effect on the swarm: did you mean shoal.rebalance?",
+        );
     }
 }

@@ -21,7 +21,11 @@ impl Fixture {
     fn new() -> Self {
         let swarm = Swarm::unjoined(1);
         let registry = swarm.start_registry();
-        let fixture = Self { image: registry.push_shell("shell", "1"), swarm, _registry: registry };
+        let fixture = Self {
+            image: registry.push_shell("shell", "1"),
+            swarm,
+            _registry: registry,
+        };
         fixture.ok(&format!("pull -q {}", fixture.image));
         fixture
     }
@@ -43,7 +47,11 @@ impl Fixture {
     /// Starts a container that runs [`SERVER`].
     #[track_caller]
     fn serve(&self, name: &str, flags: &str) {
-        self.docker(&format!("run -d --stop-signal KILL --name {name} {flags} {} sh -c", self.image), &[SERVER]).ok();
+        self.docker(
+            &format!("run -d --stop-signal KILL --name {name} {flags} {} sh -c", self.image),
+            &[SERVER],
+        )
+        .ok();
     }
 
     #[track_caller]
@@ -59,18 +67,31 @@ impl Fixture {
 
     /// Returns the host name of the server at `target`, as the container `from` fetches it.
     fn fetch(&self, from: &str, target: &str) -> Result<String, String> {
-        let output = self.docker(&format!("exec {from} timeout 2 wget -qO- http://{target}/hostname"), &[]);
-        if output.code == 0 { Ok(output.out.trim().to_owned()) } else { Err(output.err) }
+        let output = self.docker(
+            &format!("exec {from} timeout 2 wget -qO- http://{target}/hostname"),
+            &[],
+        );
+        if output.code == 0 {
+            Ok(output.out.trim().to_owned())
+        } else {
+            Err(output.err)
+        }
     }
 
     #[track_caller]
     fn assert_reaches(&self, from: &str, target: &str, hostname: &str) {
-        assert_eq!(wait_for(&format!("{from} reaches {target}"), TIMEOUT, || self.fetch(from, target)), hostname);
+        assert_eq!(
+            wait_for(&format!("{from} reaches {target}"), TIMEOUT, || self
+                .fetch(from, target)),
+            hostname
+        );
     }
 
     #[track_caller]
     fn address(&self, container: &str, network: &str) -> String {
-        self.ok(&format!("inspect -f {{{{.NetworkSettings.Networks.{network}.IPAddress}}}} {container}"))
+        self.ok(&format!(
+            "inspect -f {{{{.NetworkSettings.Networks.{network}.IPAddress}}}} {container}"
+        ))
     }
 }
 
@@ -78,18 +99,42 @@ impl Fixture {
 fn a_link_on_the_default_bridge_names_a_container_and_opens_its_exposed_ports() {
     let mut fixture = Fixture::new();
     let mut curl = fixture.swarm.hosts[0].command("curl");
-    curl.args(["-s", "--noproxy", "*", "--unix-socket"]).arg(fixture.swarm.hosts[0].socket());
-    let list = curl.arg("http://localhost/networks").output().expect("failed to run curl").stdout;
+    curl.args(["-s", "--noproxy", "*", "--unix-socket"])
+        .arg(fixture.swarm.hosts[0].socket());
+    let list = curl
+        .arg("http://localhost/networks")
+        .output()
+        .expect("failed to run curl")
+        .stdout;
     let list = String::from_utf8_lossy(&list);
     assert!(list.contains(r#""Subnet":"172.17.0.0/16""#), "{list}");
-    let bridge = fixture.docker("network inspect bridge -f", &["{{range .IPAM.Config}}{{.Gateway}}{{end}}"]);
-    assert_eq!(bridge.ok(), "172.17.0.1", "a fresh daemon should show the bridge's addresses");
+    let bridge = fixture.docker(
+        "network inspect bridge -f",
+        &["{{range .IPAM.Config}}{{.Gateway}}{{end}}"],
+    );
+    assert_eq!(
+        bridge.ok(),
+        "172.17.0.1",
+        "a fresh daemon should show the bridge's addresses"
+    );
     fixture.serve("db", "--hostname base --expose 80 -e USER=ann -e LEVEL=1");
     fixture.serve("web", "--link db:my-db -e MY_DB_ENV_LEVEL=2");
     let address = fixture.address("db", "bridge");
-    assert!(fixture.ok("exec web cat /etc/hosts").contains(&format!("{address}\tmy-db base db")));
-    let (env, port) = (fixture.ok("exec web env"), format!("MY_DB_PORT_80_TCP=tcp://{address}:80"));
-    for variable in ["MY_DB_NAME=/web/my-db", "MY_DB_ENV_USER=ann", "MY_DB_ENV_LEVEL=2", port.as_str()] {
+    assert!(
+        fixture
+            .ok("exec web cat /etc/hosts")
+            .contains(&format!("{address}\tmy-db base db"))
+    );
+    let (env, port) = (
+        fixture.ok("exec web env"),
+        format!("MY_DB_PORT_80_TCP=tcp://{address}:80"),
+    );
+    for variable in [
+        "MY_DB_NAME=/web/my-db",
+        "MY_DB_ENV_USER=ann",
+        "MY_DB_ENV_LEVEL=2",
+        port.as_str(),
+    ] {
         assert!(env.lines().any(|line| line == variable), "{variable}: {env}");
     }
     assert_eq!(fixture.ok("inspect -f {{.HostConfig.Links}} web"), "[/db:/web/my-db]");
@@ -103,13 +148,19 @@ fn a_link_on_the_default_bridge_names_a_container_and_opens_its_exposed_ports() 
     fixture.fetch("other", &address).expect_err("the container has no link");
 
     fixture.ok("stop db");
-    fixture.assert_run_fails("--name late --link db", "Cannot link to a non running container: /db AS /late/db");
+    fixture.assert_run_fails(
+        "--name late --link db",
+        "Cannot link to a non running container: /db AS /late/db",
+    );
     fixture.ok("start db");
     let moved = fixture.address("db", "bridge");
     assert_ne!(moved, address);
     fixture.assert_reaches("web", "my-db", "base");
     assert!(!fixture.ok("exec web cat /etc/hosts").contains(&format!("{address}\t")));
-    assert_eq!(fixture.run("--link db", "timeout 9 wget -qO- http://db/hostname").ok(), "base");
+    assert_eq!(
+        fixture.run("--link db", "timeout 9 wget -qO- http://db/hostname").ok(),
+        "base"
+    );
 
     fixture.ok("rm --link web/my-db");
     assert!(!fixture.ok("exec web cat /etc/hosts").contains("my-db"));
@@ -137,8 +188,13 @@ fn links_are_aliases(fixture: &Fixture) {
     fixture.serve("db", "--network front --hostname base --ip 10.95.1.9");
     fixture.assert_reaches("web", "store", "base");
     fixture.assert_reaches("web", "base", "base");
-    fixture.fetch("db", "store").expect_err("only the linking container has the alias");
-    assert_eq!(fixture.ok("inspect -f {{.NetworkSettings.Networks.front.Links}} web"), "[db:store]");
+    fixture
+        .fetch("db", "store")
+        .expect_err("only the linking container has the alias");
+    assert_eq!(
+        fixture.ok("inspect -f {{.NetworkSettings.Networks.front.Links}} web"),
+        "[db:store]"
+    );
 }
 
 fn the_highest_priority_has_the_default_route(fixture: &Fixture) {
@@ -146,7 +202,11 @@ fn the_highest_priority_has_the_default_route(fixture: &Fixture) {
     assert!(routes.ok().contains("default via 10.95.2.1"), "{}", routes.out);
     fixture.ok("network connect --gw-priority 1 back web");
     assert!(fixture.ok("exec web ip route").contains("default via 10.95.2.1"));
-    assert!(fixture.ok("exec web cat /etc/hosts").contains(&fixture.address("web", "back")));
+    assert!(
+        fixture
+            .ok("exec web cat /etc/hosts")
+            .contains(&fixture.address("web", "back"))
+    );
     let published = fixture.run("--network host", "timeout 9 wget -qO- http://127.0.0.1:8080/hostname");
     assert_eq!(published.ok(), fixture.ok("exec web hostname"));
     fixture.ok("network disconnect back web");
@@ -155,17 +215,36 @@ fn the_highest_priority_has_the_default_route(fixture: &Fixture) {
 }
 
 fn a_created_container_can_change_its_endpoint(fixture: &Fixture) {
-    fixture.ok(&format!("create --name later --network front {} ip address", fixture.image));
+    fixture.ok(&format!(
+        "create --name later --network front {} ip address",
+        fixture.image
+    ));
     let options = "--driver-opt com.docker.network.endpoint.ifname=lan0 --driver-opt com.example.kept=1";
-    fixture.ok(&format!("network connect --ip 10.95.1.77 --link-local-ip 169.254.7.7 {options} front later"));
+    fixture.ok(&format!(
+        "network connect --ip 10.95.1.77 --link-local-ip 169.254.7.7 {options} front later"
+    ));
     let addresses = fixture.ok("start -a later");
-    assert!(["lan0", "10.95.1.77/24", "169.254.7.7/16"].iter().all(|part| addresses.contains(part)), "{addresses}");
+    assert!(
+        ["lan0", "10.95.1.77/24", "169.254.7.7/16"]
+            .iter()
+            .all(|part| addresses.contains(part)),
+        "{addresses}"
+    );
 }
 
 fn a_shared_namespace_comes_with_its_etc_files(fixture: &Fixture) {
     let script = "cat /etc/hosts /etc/hostname /etc/resolv.conf";
-    assert_eq!(fixture.run("--network container:db", script).ok(), fixture.ok(&format!("exec db {script}")));
-    for flag in ["--hostname a", "--dns 192.0.2.1", "--add-host a:192.0.2.1", "-p 80", "--expose 80"] {
+    assert_eq!(
+        fixture.run("--network container:db", script).ok(),
+        fixture.ok(&format!("exec db {script}"))
+    );
+    for flag in [
+        "--hostname a",
+        "--dns 192.0.2.1",
+        "--add-host a:192.0.2.1",
+        "-p 80",
+        "--expose 80",
+    ] {
         fixture.assert_run_fails(&format!("--network container:db {flag}"), "conflicting options");
     }
 }
@@ -173,11 +252,23 @@ fn a_shared_namespace_comes_with_its_etc_files(fixture: &Fixture) {
 fn errors_have_dockers_text(fixture: &Fixture) {
     for (flags, expected) in [
         ("-p 8080:80", "Bind for 0.0.0.0:8080 failed: port is already allocated"),
-        ("-p 192.0.2.9:8081:80", "failed to bind host port 192.0.2.9:8081/tcp: cannot assign requested address"),
+        (
+            "-p 192.0.2.9:8081:80",
+            "failed to bind host port 192.0.2.9:8081/tcp: cannot assign requested address",
+        ),
         ("--network front --ip 10.95.1.9", "Address already in use"),
-        ("--network front --ip 10.95.9.9", "no configured subnet contains IP address 10.95.9.9"),
-        ("--ip 172.17.0.9", "user specified IP address is supported on user defined networks only"),
-        ("--link db", "Cannot link to /db, as it does not belong to the default network"),
+        (
+            "--network front --ip 10.95.9.9",
+            "no configured subnet contains IP address 10.95.9.9",
+        ),
+        (
+            "--ip 172.17.0.9",
+            "user specified IP address is supported on user defined networks only",
+        ),
+        (
+            "--link db",
+            "Cannot link to /db, as it does not belong to the default network",
+        ),
     ] {
         fixture.assert_run_fails(flags, expected);
     }
@@ -197,19 +288,39 @@ fn leaving_a_swarm_disconnects_overlay_networks(fixture: &Fixture) {
         ("wide?scope=local", "404"),
     ] {
         let mut curl = host.command("curl");
-        curl.args(["-s", "-o", "/dev/null", "-w", "%{http_code}", "--noproxy", "*", "--unix-socket"])
-            .arg(host.socket());
-        let output = curl.arg(format!("http://localhost/networks/{query}")).output().expect("failed to run curl");
+        curl.args([
+            "-s",
+            "-o",
+            "/dev/null",
+            "-w",
+            "%{http_code}",
+            "--noproxy",
+            "*",
+            "--unix-socket",
+        ])
+        .arg(host.socket());
+        let output = curl
+            .arg(format!("http://localhost/networks/{query}"))
+            .output()
+            .expect("failed to run curl");
         assert_eq!(String::from_utf8_lossy(&output.stdout), status, "{query}");
     }
-    fixture.assert_run_fails("-p 2377:80", "failed to bind host port 0.0.0.0:2377/tcp: address already in use");
+    fixture.assert_run_fails(
+        "-p 2377:80",
+        "failed to bind host port 0.0.0.0:2377/tcp: address already in use",
+    );
     fixture.ok("network connect wide web");
     fixture.serve("only", "--network wide --hostname far");
     fixture.assert_reaches("web", "far", "far");
     fixture.ok("swarm leave --force");
     assert_eq!(fixture.ok("exec only ls /sys/class/net"), "lo");
     assert_eq!(fixture.ok("exec web ls /sys/class/net"), "eth0\nlo");
-    assert!(!fixture.docker("inspect web -f", &["{{json .NetworkSettings.Networks}}"]).ok().contains("wide"));
+    assert!(
+        !fixture
+            .docker("inspect web -f", &["{{json .NetworkSettings.Networks}}"])
+            .ok()
+            .contains("wide")
+    );
     fixture.assert_reaches("web", "store", "base");
 }
 
@@ -220,12 +331,22 @@ fn daemon_settings_apply_to_networks() {
         "--bridge=none --default-network-opt=bridge=com.docker.network.driver.mtu=1400 --host-gateway-ip=192.0.2.7",
     );
     assert_eq!(fixture.ok("network ls --format {{.Name}}"), "host\nnone");
-    assert!(fixture.docker("network inspect bridge", &[]).expect_failure().contains("network bridge not found"));
+    assert!(
+        fixture
+            .docker("network inspect bridge", &[])
+            .expect_failure()
+            .contains("network bridge not found")
+    );
     assert_eq!(fixture.run("", "ls /sys/class/net").ok(), "lo");
     fixture.ok("network create small");
     fixture.ok("network create -o com.docker.network.driver.mtu=1300 smaller");
     for (network, mtu) in [("small", "1400"), ("smaller", "1300")] {
-        assert_eq!(fixture.run(&format!("--network {network}"), "cat /sys/class/net/eth0/mtu").ok(), mtu);
+        assert_eq!(
+            fixture
+                .run(&format!("--network {network}"), "cat /sys/class/net/eth0/mtu")
+                .ok(),
+            mtu
+        );
     }
     let hosts = fixture.run("--network small --add-host home:host-gateway", "grep home /etc/hosts");
     assert_eq!(hosts.ok(), "192.0.2.7\thome");

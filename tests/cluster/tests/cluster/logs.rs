@@ -16,7 +16,17 @@ fn swarm_with_logging_service() -> (Swarm, Registry) {
     let swarm = Swarm::new(Client::Docker, 2, 1);
     let registry = swarm.start_registry();
     let shell = registry.push_shell("shell", "1");
-    let create = ["service", "create", "-d", "--name", "say", "--mode", "global", "--stop-grace-period", "1s"];
+    let create = [
+        "service",
+        "create",
+        "-d",
+        "--name",
+        "say",
+        "--mode",
+        "global",
+        "--stop-grace-period",
+        "1s",
+    ];
     let create = [&create[..], &[&shell, "sh", "-c", SCRIPT]].concat();
     swarm.cli(0, &create).ok();
     swarm.wait_running(0, "say", 3, &[]);
@@ -26,10 +36,18 @@ fn swarm_with_logging_service() -> (Swarm, Registry) {
 /// Makes the task on `host` log a line.
 fn emit_line(swarm: &Swarm, host: usize, text: &str) {
     let container = wait_for("the task's container is running", TIMEOUT, || {
-        let list = swarm.cli(host, &["ps", "-q", "--filter", "label=com.docker.swarm.service.name=say"]);
+        let list = swarm.cli(
+            host,
+            &["ps", "-q", "--filter", "label=com.docker.swarm.service.name=say"],
+        );
         list.out.lines().next().map(str::to_owned).ok_or(list.err)
     });
-    swarm.cli(host, &["exec", &container, "sh", "-c", &format!("echo {text} >> /said")]).ok();
+    swarm
+        .cli(
+            host,
+            &["exec", &container, "sh", "-c", &format!("echo {text} >> /said")],
+        )
+        .ok();
 }
 
 #[test]
@@ -47,28 +65,57 @@ fn service_logs_are_collected_from_every_host() {
 
 fn both_clients_show_the_same_logs(swarm: &Swarm) {
     // Both the leader and a follower serve logs.
-    for (client, via) in [(Client::Docker, 0), (Client::Docker, 1), (Client::Shoal, 0), (Client::Shoal, 1)] {
+    for (client, via) in [
+        (Client::Docker, 0),
+        (Client::Docker, 1),
+        (Client::Shoal, 0),
+        (Client::Shoal, 1),
+    ] {
         let host = &swarm.hosts[via];
         let logs = |flags: &[&str]| host.client(client, &[&["service", "logs"], flags, &["say"]].concat());
         let plain = wait_for("all tasks have logged their lines", TIMEOUT, || {
             let plain = logs(&[]);
             let lines = plain.out.lines().count() + plain.err.lines().count();
-            if lines == 6 { Ok(plain) } else { Err(format!("{}{}", plain.out, plain.err)) }
+            if lines == 6 {
+                Ok(plain)
+            } else {
+                Err(format!("{}{}", plain.out, plain.err))
+            }
         });
         for number in 1..=3 {
-            let line =
-                |text: &str| text.lines().find(|line| line.contains(&format!("@host{number} "))).map(str::to_owned);
-            let (out, err) = (line(&plain.out).unwrap_or_default(), line(&plain.err).unwrap_or_default());
-            assert!(out.starts_with("say.") && out.contains("    | out"), "{client:?} {out:?}");
-            assert!(err.starts_with("say.") && err.contains("    | err"), "{client:?} {err:?}");
+            let line = |text: &str| {
+                text.lines()
+                    .find(|line| line.contains(&format!("@host{number} ")))
+                    .map(str::to_owned)
+            };
+            let (out, err) = (
+                line(&plain.out).unwrap_or_default(),
+                line(&plain.err).unwrap_or_default(),
+            );
+            assert!(
+                out.starts_with("say.") && out.contains("    | out"),
+                "{client:?} {out:?}"
+            );
+            assert!(
+                err.starts_with("say.") && err.contains("    | err"),
+                "{client:?} {err:?}"
+            );
         }
         let raw = logs(&["--raw", "--tail", "1"]);
         assert!(raw.ok().lines().all(|line| line == "out"), "{client:?} {}", raw.out);
-        assert_eq!(raw.err.lines().count() + raw.out.lines().count(), 3, "expected one line per task: {raw:?}");
+        assert_eq!(
+            raw.err.lines().count() + raw.out.lines().count(),
+            3,
+            "expected one line per task: {raw:?}"
+        );
         assert_eq!(logs(&["--tail", "0"]).ok(), "");
         let node = host.client(client, &["node", "inspect", "--format", "{{.ID}}", "host2"]);
         let unresolved = logs(&["--no-resolve", "--no-trunc", "--no-task-ids", "--timestamps"]);
-        let line = unresolved.ok().lines().find(|line| line.contains(node.ok())).unwrap_or_default();
+        let line = unresolved
+            .ok()
+            .lines()
+            .find(|line| line.contains(node.ok()))
+            .unwrap_or_default();
         assert!(line.starts_with("20") && line.contains("Z "), "{client:?} {line:?}");
         assert_eq!(logs(&["--since", "1h"]).ok().lines().count(), 3);
         assert_eq!(logs(&["--since", "2100-01-01T00:00:00Z"]).ok(), "");
@@ -76,7 +123,11 @@ fn both_clients_show_the_same_logs(swarm: &Swarm) {
         let tasks = host.client(client, &["service", "ps", "-q", "--no-trunc", "say"]);
         let task = tasks.ok().lines().next().unwrap_or_default();
         let one = host.client(client, &["service", "logs", task]);
-        assert_eq!((one.ok().lines().count(), one.err.lines().count()), (1, 1), "{client:?} {one:?}");
+        assert_eq!(
+            (one.ok().lines().count(), one.err.lines().count()),
+            (1, 1),
+            "{client:?} {one:?}"
+        );
     }
 }
 
@@ -84,13 +135,29 @@ fn both_clients_show_the_same_logs(swarm: &Swarm) {
 fn large_logs_lose_no_lines(swarm: &Swarm, registry: &Registry) {
     let shell = registry.push_shell("shell", "1");
     let script = format!("seq {LINE_COUNT}; exec sleep 100000");
-    let create = ["service", "create", "-d", "--name", "much", "--replicas", "2", "--stop-grace-period", "1s"];
-    swarm.cli(0, &[&create[..], &[&shell, "sh", "-c", &script]].concat()).ok();
+    let create = [
+        "service",
+        "create",
+        "-d",
+        "--name",
+        "much",
+        "--replicas",
+        "2",
+        "--stop-grace-period",
+        "1s",
+    ];
+    swarm
+        .cli(0, &[&create[..], &[&shell, "sh", "-c", &script]].concat())
+        .ok();
     swarm.wait_running(0, "much", 2, &[]);
     let last = LINE_COUNT.to_string();
     wait_for("all lines are written", TIMEOUT, || {
         let tail = swarm.cli(0, &["service", "logs", "--raw", "--tail", "1", "much"]);
-        if tail.ok().lines().all(|line| line == last) { Ok(()) } else { Err(tail.out) }
+        if tail.ok().lines().all(|line| line == last) {
+            Ok(())
+        } else {
+            Err(tail.out)
+        }
     });
     for (client, via) in [(Client::Docker, 1), (Client::Shoal, 0)] {
         let all = swarm.hosts[via].client(client, &["service", "logs", "much"]);
@@ -99,7 +166,10 @@ fn large_logs_lose_no_lines(swarm: &Swarm, registry: &Registry) {
         for task in tasks {
             let own = all.out.lines().filter(|line| line.starts_with(task));
             let numbers = own.filter_map(|line| line.rsplit(' ').next()?.parse::<usize>().ok());
-            assert!(numbers.eq(1..=LINE_COUNT), "{client:?}: expected every line of {task}, in order");
+            assert!(
+                numbers.eq(1..=LINE_COUNT),
+                "{client:?}: expected every line of {task}, in order"
+            );
         }
     }
     swarm.cli(0, &["service", "rm", "much"]).ok();
@@ -109,14 +179,34 @@ fn large_logs_lose_no_lines(swarm: &Swarm, registry: &Registry) {
 const LINE_COUNT: usize = 40_000;
 
 fn unreadable_logs_are_rejected(swarm: &Swarm) {
-    let create = ["service", "create", "-d", "--no-resolve-image", "--name", "mute", "--replicas", "0"];
-    swarm.cli(0, &[&create[..], &["--log-driver", "none", "nothing:1"]].concat()).ok();
+    let create = [
+        "service",
+        "create",
+        "-d",
+        "--no-resolve-image",
+        "--name",
+        "mute",
+        "--replicas",
+        "0",
+    ];
+    swarm
+        .cli(0, &[&create[..], &["--log-driver", "none", "nothing:1"]].concat())
+        .ok();
     for client in [Client::Docker, Client::Shoal] {
-        let error = swarm.hosts[0].client(client, &["service", "logs", "mute"]).expect_failure();
-        assert!(error.contains("does not support reading") && error.contains("'none'"), "{client:?} {error}");
-        let error = swarm.hosts[0].client(client, &["service", "logs", "nobody"]).expect_failure();
+        let error = swarm.hosts[0]
+            .client(client, &["service", "logs", "mute"])
+            .expect_failure();
+        assert!(
+            error.contains("does not support reading") && error.contains("'none'"),
+            "{client:?} {error}"
+        );
+        let error = swarm.hosts[0]
+            .client(client, &["service", "logs", "nobody"])
+            .expect_failure();
         assert!(error.contains("nobody"), "{client:?} {error}");
-        let error = swarm.hosts[2].client(client, &["service", "logs", "say"]).expect_failure();
+        let error = swarm.hosts[2]
+            .client(client, &["service", "logs", "say"])
+            .expect_failure();
         assert!(error.contains("not a swarm manager"), "{client:?} {error}");
     }
 }
@@ -132,7 +222,9 @@ fn follow_streams_all_hosts_until_interrupted(swarm: &Swarm, client: Client, via
             attempt += 1;
             let mark = format!("{client:?}-{host}-{attempt}");
             emit_line(swarm, host, &mark);
-            follow.try_line(&mark, Duration::from_secs(2)).ok_or_else(|| format!("{:?}", follow.seen()))
+            follow
+                .try_line(&mark, Duration::from_secs(2))
+                .ok_or_else(|| format!("{:?}", follow.seen()))
         });
     }
     assert!(
@@ -144,14 +236,21 @@ fn follow_streams_all_hosts_until_interrupted(swarm: &Swarm, client: Client, via
     assert!([130, 0].contains(&follow.interrupt()));
     wait_for("the connections close when the client exits", TIMEOUT, || {
         let left = connections(swarm, via);
-        if left == before { Ok(()) } else { Err(format!("{left} connections, {before} before")) }
+        if left == before {
+            Ok(())
+        } else {
+            Err(format!("{left} connections, {before} before"))
+        }
     });
 }
 
 /// Returns the number of established connections to a manager's port.
 fn connections(swarm: &Swarm, host: usize) -> usize {
     let list = ["-Htn", "state", "established", "sport = :2377"];
-    run(swarm.hosts[host].command("ss").args(list), TIMEOUT).ok().lines().count()
+    run(swarm.hosts[host].command("ss").args(list), TIMEOUT)
+        .ok()
+        .lines()
+        .count()
 }
 
 fn follow_survives_daemon_restarts_and_task_replacement(swarm: &mut Swarm) {
@@ -165,13 +264,27 @@ fn follow_survives_daemon_restarts_and_task_replacement(swarm: &mut Swarm) {
     swarm.hosts[2].start_daemon();
     emit_line(swarm, 2, "still-here");
     follow.wait_line(&["@host3 ", "still-here"], TIMEOUT);
-    let update = ["service", "update", "-d", "--force", "--update-parallelism", "0", "--update-monitor", "0s"];
+    let update = [
+        "service",
+        "update",
+        "-d",
+        "--force",
+        "--update-parallelism",
+        "0",
+        "--update-monitor",
+        "0s",
+    ];
     swarm.cli(0, &[&update[..], &["say"]].concat()).ok();
     follow.wait("line from each new task", TIMEOUT, |lines| {
         count_lines(lines, "| out") == 6 && count_lines(lines, "| err") == 6
     });
     let lines: BTreeSet<&String> = follow.seen().iter().collect();
-    assert_eq!(lines.len(), follow.seen().len(), "no line should be repeated: {:?}", follow.seen());
+    assert_eq!(
+        lines.len(),
+        follow.seen().len(),
+        "no line should be repeated: {:?}",
+        follow.seen()
+    );
     swarm.wait_running(0, "say", 3, &[]);
 }
 
@@ -179,14 +292,29 @@ fn down_host_is_reported_in_one_line(swarm: &mut Swarm) {
     swarm.hosts[2].partition();
     wait_for("the host is down", TIMEOUT, || {
         let list = swarm.cli(0, &["node", "ls", "--format", "{{.Hostname}} {{.Status}}"]);
-        if list.out.contains("host3 Down") { Ok(()) } else { Err(list.out) }
+        if list.out.contains("host3 Down") {
+            Ok(())
+        } else {
+            Err(list.out)
+        }
     });
     for client in [Client::Docker, Client::Shoal] {
         let logs = swarm.hosts[0].client(client, &["service", "logs", "say"]);
-        let lines_from =
-            |number: usize| logs.out.lines().filter(|line| line.contains(&format!("@host{number} "))).count();
-        assert!(lines_from(1) > 1 && lines_from(2) > 1, "the other hosts' logs should be complete: {logs:?}");
-        assert!(logs.expect_failure().contains("Error grabbing logs: incomplete log stream"), "{logs:?}");
+        let lines_from = |number: usize| {
+            logs.out
+                .lines()
+                .filter(|line| line.contains(&format!("@host{number} ")))
+                .count()
+        };
+        assert!(
+            lines_from(1) > 1 && lines_from(2) > 1,
+            "the other hosts' logs should be complete: {logs:?}"
+        );
+        assert!(
+            logs.expect_failure()
+                .contains("Error grabbing logs: incomplete log stream"),
+            "{logs:?}"
+        );
         let missing: Vec<&str> = logs.err.lines().filter(|line| line.contains("are missing")).collect();
         assert!(
             missing.len() == 1 && missing[0].contains("on node host3 (") && missing[0].contains("it is down"),
@@ -199,5 +327,10 @@ fn down_host_is_reported_in_one_line(swarm: &mut Swarm) {
     swarm.hosts[2].heal();
     follow.wait_line(&["@host3 ", "| out"], TIMEOUT);
     swarm.cli(0, &["service", "rm", "say"]).ok();
-    assert_eq!(follow.wait_exit(TIMEOUT), 0, "following should end when the service is removed: {:?}", follow.seen());
+    assert_eq!(
+        follow.wait_exit(TIMEOUT),
+        0,
+        "following should end when the service is removed: {:?}",
+        follow.seen()
+    );
 }

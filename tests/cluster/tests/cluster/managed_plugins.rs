@@ -33,22 +33,38 @@ fn answering(swarm: &Swarm, client: Client, line: &str, answer: &str) -> (bool, 
     let input = swarm.directory().join("answer");
     fs::write(&input, format!("{answer}\n")).unwrap();
     let mut command = swarm.hosts[0].client_command(client);
-    let output = command.args(words(line)).stdin(File::open(input).unwrap()).output().unwrap();
-    (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+    let output = command
+        .args(words(line))
+        .stdin(File::open(input).unwrap())
+        .output()
+        .unwrap();
+    (
+        output.status.success(),
+        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned(),
+    )
 }
 
 /// Returns the process that listens on a plugin's socket.
 fn plugin_pid(swarm: &Swarm, name: &str) -> Result<Pid, String> {
     let found: Value = serde_json::from_str(&swarm.cli_ok(&format!("plugin inspect {name}"))).unwrap();
-    let (id, socket) = (found[0]["Id"].as_str().unwrap(), found[0]["Config"]["Interface"]["Socket"].as_str().unwrap());
+    let (id, socket) = (
+        found[0]["Id"].as_str().unwrap(),
+        found[0]["Config"]["Interface"]["Socket"].as_str().unwrap(),
+    );
     let path = swarm.hosts[0].exec_root().join("plugin").join(&id[..12]).join(socket);
     let stream = UnixStream::connect(path).map_err(|error| error.to_string())?;
-    Ok(Pid::from_raw(getsockopt(&stream, sockopt::PeerCredentials).unwrap().pid()))
+    Ok(Pid::from_raw(
+        getsockopt(&stream, sockopt::PeerCredentials).unwrap().pid(),
+    ))
 }
 
 fn plugin_mounts(host: &Host) -> usize {
     let directory = host.data_root().join("plugins").display().to_string();
-    fs::read_to_string("/proc/self/mountinfo").unwrap().lines().filter(|line| line.contains(&directory)).count()
+    fs::read_to_string("/proc/self/mountinfo")
+        .unwrap()
+        .lines()
+        .filter(|line| line.contains(&directory))
+        .count()
 }
 
 /// Creates the plugin `name` from Debian's rclone, pushes it and removes it. It sees the directory `files` as `/data`.
@@ -78,7 +94,10 @@ fn publish_rclone(swarm: &Swarm, name: &str, files: &Path) {
 
 /// Removes the mounts from rclone's state, once only one is left. Version 1.60 deadlocks when it restores a mount.
 fn forget_rclone_mounts(swarm: &Swarm) {
-    let directory = swarm.hosts[0].data_root().join("plugins").join(swarm.cli_ok("plugin ls -q --no-trunc"));
+    let directory = swarm.hosts[0]
+        .data_root()
+        .join("plugins")
+        .join(swarm.cli_ok("plugin ls -q --no-trunc"));
     let path = directory.join("propagated-mount/.cache/docker-plugin.state");
     let mut volumes = wait_for("one volume is mounted", TIMEOUT, || {
         let text = fs::read_to_string(&path).unwrap_or_default();
@@ -100,18 +119,25 @@ fn rclone_serves_volumes_through_restarts_and_an_upgrade() {
     publish_rclone(&swarm, &first, &files);
     let install = format!("plugin install --alias rclone {first} RCLONE_VERBOSE=1");
     let (installed, prompt) = answering(&swarm, Client::Docker, &install, "n");
-    assert!(!installed && prompt.contains("device: [/dev/fuse]") && prompt.contains("[CAP_SYS_ADMIN]"), "{prompt}");
+    assert!(
+        !installed && prompt.contains("device: [/dev/fuse]") && prompt.contains("[CAP_SYS_ADMIN]"),
+        "{prompt}"
+    );
     let (installed, output) = answering(&swarm, Client::Docker, &install, "y");
     assert!(installed, "{output}");
 
     swarm.cli_ok("volume create -d rclone -o remote=/data files");
     let script = "n=$(ls /v | grep -c run); echo $n > /v/run$n; exec sleep 1d";
     let writer = words("run -d --name writer --restart always --stop-signal KILL -v files:/v");
-    swarm.cli(0, &[&writer[..], &[&image, "sh", "-c", script]].concat()).ok();
+    swarm
+        .cli(0, &[&writer[..], &[&image, "sh", "-c", script]].concat())
+        .ok();
     let read = |name: &str| fs::read_to_string(files.join(name)).unwrap_or_default();
     wait_until_eq("the container's file", TIMEOUT, &"0\n", || read("run0"));
     let mount = "type=volume,src=shared,dst=/v,volume-driver=rclone,volume-opt=remote=/data";
-    swarm.cli_ok(&format!("service create -d --name reader --stop-signal KILL --mount {mount} {image} sleep 1d"));
+    swarm.cli_ok(&format!(
+        "service create -d --name reader --stop-signal KILL --mount {mount} {image} sleep 1d"
+    ));
     assert_eq!(swarm.exec_in_task("reader", 0, "cat /v/run0").ok(), "0");
     swarm.cli_ok("service rm reader");
     refused(&swarm, "plugin disable rclone", "plugin rclone:latest is in use");
@@ -123,7 +149,9 @@ fn rclone_serves_volumes_through_restarts_and_an_upgrade() {
     swarm.hosts[0].start_daemon();
     assert_eq!(swarm.cli_ok("exec writer cat /v/run0"), "0");
     assert_eq!(plugin_pid(&swarm, "rclone"), Ok(pid));
-    wait_until_eq("the list of containers", TIMEOUT, &"writer", || swarm.cli_ok("ps -a --format {{.Names}}"));
+    wait_until_eq("the list of containers", TIMEOUT, &"writer", || {
+        swarm.cli_ok("ps -a --format {{.Names}}")
+    });
 
     // The plugin's dead FUSE mount must not keep it from mounting the volume again.
     forget_rclone_mounts(&swarm);
@@ -144,7 +172,9 @@ fn rclone_serves_volumes_through_restarts_and_an_upgrade() {
     publish_rclone(&swarm, &second, &files);
     swarm.cli_ok("rm -f writer");
     swarm.cli_ok("plugin disable -f rclone");
-    swarm.cli_ok(&format!("plugin upgrade --grant-all-permissions --skip-remote-check rclone {second}"));
+    swarm.cli_ok(&format!(
+        "plugin upgrade --grant-all-permissions --skip-remote-check rclone {second}"
+    ));
     swarm.cli_ok("plugin enable rclone");
     let described = swarm.cli_ok("plugin inspect -f {{.Config.Description}}{{.Settings.Env}} rclone");
     assert_eq!(described, format!("{second}[RCLONE_VERBOSE=1]"));
@@ -162,9 +192,19 @@ fn a_csi_plugin_provides_cluster_volumes() {
     let registry = swarm.start_registry();
     let image = registry.push_shell("shell", "1");
     let [directory, disks, key] = ["san", "disks", "key"].map(|name| swarm.directory().join(name));
-    fs::create_dir_all(directory.join("rootfs")).and_then(|()| fs::create_dir(&disks)).unwrap();
+    fs::create_dir_all(directory.join("rootfs"))
+        .and_then(|()| fs::create_dir(&disks))
+        .unwrap();
     fs::copy("/bin/busybox", directory.join("rootfs/busybox")).unwrap();
-    run_ok("cc", &["-static", "-o", &directory.join("rootfs/relay").to_string_lossy(), &format!("{SOURCES}/relay.c")]);
+    run_ok(
+        "cc",
+        &[
+            "-static",
+            "-o",
+            &directory.join("rootfs/relay").to_string_lossy(),
+            &format!("{SOURCES}/relay.c"),
+        ],
+    );
     let (storage, socket) = Storage::behind_relay(&disks);
     let config = json!({
         "entrypoint": ["/relay", socket],
@@ -172,14 +212,18 @@ fn a_csi_plugin_provides_cluster_volumes() {
         "mounts": [{"source": disks, "destination": disks, "type": "bind"}],
         "propagatedMount": "/data/published"
     });
-    fs::write(directory.join("config.json"), config.to_string()).and_then(|()| fs::write(&key, "open")).unwrap();
+    fs::write(directory.join("config.json"), config.to_string())
+        .and_then(|()| fs::write(&key, "open"))
+        .unwrap();
     swarm.cli_ok(&format!("plugin create san {}", directory.display()));
     swarm.cli_ok("plugin enable san");
 
     swarm.cli_ok(&format!("secret create san-key {}", key.display()));
     swarm.cli_ok("volume create -d san --secret key=san-key --type mount data");
     let mount = "type=cluster,src=data,dst=/data";
-    swarm.cli_ok(&format!("service create -d --name db --stop-signal KILL --mount {mount} {image} sleep 1d"));
+    swarm.cli_ok(&format!(
+        "service create -d --name db --stop-signal KILL --mount {mount} {image} sleep 1d"
+    ));
     swarm.exec_in_task("db", 0, "echo kept > /data/file").ok();
     assert_eq!(fs::read_to_string(disks.join("disk-data/file")).unwrap(), "kept\n");
     refused(&swarm, "plugin disable san", "is in use");
@@ -199,9 +243,19 @@ fn a_csi_plugin_provides_cluster_volumes() {
 fn log_plugin(swarm: &Swarm, kind: &str) -> PathBuf {
     let (directory, out) = (swarm.directory().join("logger"), swarm.directory().join("out"));
     if !directory.exists() {
-        fs::create_dir_all(directory.join("rootfs")).and_then(|()| fs::create_dir(&out)).unwrap();
+        fs::create_dir_all(directory.join("rootfs"))
+            .and_then(|()| fs::create_dir(&out))
+            .unwrap();
         let program = directory.join("rootfs/plugin");
-        run_ok("cc", &["-static", "-o", &program.to_string_lossy(), &format!("{SOURCES}/log_plugin.c")]);
+        run_ok(
+            "cc",
+            &[
+                "-static",
+                "-o",
+                &program.to_string_lossy(),
+                &format!("{SOURCES}/log_plugin.c"),
+            ],
+        );
     }
     let config = json!({
         "entrypoint": ["/plugin"],
@@ -218,12 +272,22 @@ fn log_plugin(swarm: &Swarm, kind: &str) -> PathBuf {
 fn shoal_manages_a_log_plugin() {
     let swarm = Swarm::new(Client::Shoal, 1, 0);
     let registry = swarm.start_registry();
-    let (image, remote) = (registry.push_shell("shell", "1"), format!("{}/logger:1", swarm.registry()));
+    let (image, remote) = (
+        registry.push_shell("shell", "1"),
+        format!("{}/logger:1", swarm.registry()),
+    );
     for kind in ["networkdriver", "ipamdriver", "authz"] {
-        refused(&swarm, &format!("plugin create other {}", log_plugin(&swarm, kind).display()), kind);
+        refused(
+            &swarm,
+            &format!("plugin create other {}", log_plugin(&swarm, kind).display()),
+            kind,
+        );
     }
     refused(&swarm, &format!("plugin install {image}"), "did not find plugin config");
-    swarm.cli_ok(&format!("plugin create --compress {remote} {}", log_plugin(&swarm, "logdriver").display()));
+    swarm.cli_ok(&format!(
+        "plugin create --compress {remote} {}",
+        log_plugin(&swarm, "logdriver").display()
+    ));
     swarm.cli_ok(&format!("plugin push {remote}"));
     swarm.cli_ok(&format!("plugin rm {remote}"));
     let install = format!("plugin install --alias logger --disable {remote} args=fail");
@@ -235,8 +299,15 @@ fn shoal_manages_a_log_plugin() {
     refused(&swarm, "plugin enable logger", "no licence key");
     swarm.cli_ok("plugin set logger args=deaf");
     refused(&swarm, "plugin enable --timeout 1 logger", "did not listen");
-    refused(&swarm, "plugin set logger args= COLOR=red", r#"setting "COLOR" not found"#);
-    assert_eq!(swarm.cli_ok("plugin inspect -f {{.Enabled}}{{.Settings.Args}} logger"), "false[deaf]");
+    refused(
+        &swarm,
+        "plugin set logger args= COLOR=red",
+        r#"setting "COLOR" not found"#,
+    );
+    assert_eq!(
+        swarm.cli_ok("plugin inspect -f {{.Enabled}}{{.Settings.Args}} logger"),
+        "false[deaf]"
+    );
     swarm.cli_ok("plugin set logger args= OUTPUT=/out/lines");
     swarm.cli_ok("plugin enable logger");
     refused(&swarm, "plugin set logger args=", "cannot set on an active plugin");
@@ -246,33 +317,62 @@ fn shoal_manages_a_log_plugin() {
         network(swarm.hosts[0].pid().unwrap().to_string())
     );
 
-    swarm.cli(0, &["run", "-d", "--log-driver", "logger", &image, "sh", "-c", "echo first-line; exec sleep 1d"]).ok();
+    swarm
+        .cli(
+            0,
+            &[
+                "run",
+                "-d",
+                "--log-driver",
+                "logger",
+                &image,
+                "sh",
+                "-c",
+                "echo first-line; exec sleep 1d",
+            ],
+        )
+        .ok();
     wait_for("the plugin gets the line", TIMEOUT, || {
         let text =
             String::from_utf8_lossy(&fs::read(swarm.directory().join("out/lines")).unwrap_or_default()).into_owned();
         if text.contains("first-line") { Ok(()) } else { Err(text) }
     });
     refused(&swarm, "plugin disable logger", "is in use");
-    assert_eq!(swarm.cli_ok("plugin ls -f capability=logdriver -f enabled=true --format {{.Name}}"), "logger:latest");
+    assert_eq!(
+        swarm.cli_ok("plugin ls -f capability=logdriver -f enabled=true --format {{.Name}}"),
+        "logger:latest"
+    );
     swarm.cli_ok("plugin rm -f logger");
     assert_eq!(swarm.cli_ok("plugin ls -q"), "");
     let events = swarm.cli_ok("events --since 1 --until 0s --filter type=plugin --format {{.Action}}");
     assert_eq!(words(&events), ["create", "remove", "pull", "enable", "remove"]);
-    assert_eq!(fs::read_dir(swarm.hosts[0].data_root().join("plugins")).unwrap().count(), 1, "only tmp remains");
+    assert_eq!(
+        fs::read_dir(swarm.hosts[0].data_root().join("plugins"))
+            .unwrap()
+            .count(),
+        1,
+        "only tmp remains"
+    );
 }
 
 #[test]
 fn plugins_are_interchangeable_with_dockerd_and_work_with_docker_py() {
     let swarm = Swarm::unjoined(1);
     let _registry = swarm.start_registry();
-    let flags = [&format!("--insecure-registry={}", swarm.registry()), "--bridge=none", "--iptables=false"];
+    let flags = [
+        &format!("--insecure-registry={}", swarm.registry()),
+        "--bridge=none",
+        "--iptables=false",
+    ];
     let mut dockerd = Host::start_engine(Engine::Docker, &swarm.lan, 2, swarm.directory(), &flags);
     let directory = log_plugin(&swarm, "logdriver").display().to_string();
     let [ours, theirs] = ["ours", "theirs"].map(|name| format!("{}/{name}:1", swarm.registry()));
     for (source, target, name) in [(&swarm.hosts[0], &dockerd, &ours), (&dockerd, &swarm.hosts[0], &theirs)] {
         source.docker(&["plugin", "create", name, &directory]).ok();
         source.docker(&["plugin", "push", name]).ok();
-        target.docker(&["plugin", "install", "--grant-all-permissions", "--disable", name]).ok();
+        target
+            .docker(&["plugin", "install", "--grant-all-permissions", "--disable", name])
+            .ok();
         let describe = |host: &Host| {
             let format =
                 "{{.Config.Entrypoint}} {{.Config.Interface.Types}} {{.Config.Rootfs.DiffIds}} {{.Settings.Env}}";
@@ -285,8 +385,13 @@ fn plugins_are_interchangeable_with_dockerd_and_work_with_docker_py() {
 
     // Only Debian's interpreter sees Debian's package.
     let mut command = Command::new("/usr/bin/python3");
-    command.arg(format!("{SOURCES}/docker_py.py")).args([&theirs, &directory]);
+    command
+        .arg(format!("{SOURCES}/docker_py.py"))
+        .args([&theirs, &directory]);
     command.env("DOCKER_HOST", format!("unix://{}", swarm.hosts[0].socket().display()));
-    command.env("DOCKER_CONFIG", swarm.directory()).env_remove("DOCKER_TLS_VERIFY").env_remove("DOCKER_CERT_PATH");
+    command
+        .env("DOCKER_CONFIG", swarm.directory())
+        .env_remove("DOCKER_TLS_VERIFY")
+        .env_remove("DOCKER_CERT_PATH");
     assert_eq!(run(&mut command, TIMEOUT * 2).ok(), "0");
 }

@@ -12,7 +12,10 @@ fn a_node_can_leave_right_after_init_or_join() {
     let swarm = Swarm::unjoined(2);
     let leave = |host: usize| {
         swarm.cli(host, &["swarm", "leave", "--force"]).ok();
-        assert_eq!(swarm.cli(host, &["info", "--format", "{{.Swarm.LocalNodeState}}"]).ok(), "inactive");
+        assert_eq!(
+            swarm.cli(host, &["info", "--format", "{{.Swarm.LocalNodeState}}"]).ok(),
+            "inactive"
+        );
     };
     for _ in 0..sized(3, 100) {
         swarm.cli_ok("swarm init");
@@ -22,7 +25,9 @@ fn a_node_can_leave_right_after_init_or_join() {
     for role in ["worker", "manager"] {
         let token = swarm.cli_ok(&format!("swarm join-token -q {role}"));
         for _ in 0..sized(2, 30) {
-            swarm.cli(1, &["swarm", "join", "--token", &token, &swarm.hosts[0].address()]).ok();
+            swarm
+                .cli(1, &["swarm", "join", "--token", &token, &swarm.hosts[0].address()])
+                .ok();
             leave(1);
         }
     }
@@ -39,17 +44,39 @@ fn a_manager_behind_nat_connects_to_itself_locally() {
         swarm.cli_ok(&format!("swarm init --advertise-addr {ip}:{port}"));
         let format = "{{.Status.State}} {{.Status.Addr}} {{.ManagerStatus.Addr}}";
         wait_until_eq("the node", TIMEOUT, &format!("ready {ip} {ip}:{port}"), || {
-            swarm.cli(0, &["node", "inspect", "--format", format, "self"]).ok().to_owned()
+            swarm
+                .cli(0, &["node", "inspect", "--format", format, "self"])
+                .ok()
+                .to_owned()
         });
 
-        swarm.cli(0, &["service", "create", "-d", "--name", "hello", &image, "sh", "-c", "echo hello; sleep 600"]).ok();
+        swarm
+            .cli(
+                0,
+                &[
+                    "service",
+                    "create",
+                    "-d",
+                    "--name",
+                    "hello",
+                    &image,
+                    "sh",
+                    "-c",
+                    "echo hello; sleep 600",
+                ],
+            )
+            .ok();
         swarm.wait_running(0, "hello", 1, &[]);
-        wait_until_eq("the service's log", TIMEOUT, &"hello", || swarm.cli_ok("service logs --raw hello"));
+        wait_until_eq("the service's log", TIMEOUT, &"hello", || {
+            swarm.cli_ok("service logs --raw hello")
+        });
 
         // A rotation completes only when the node has renewed its certificate.
         let old_root = swarm.cli_ok("swarm ca");
         swarm.cli_ok("swarm ca --rotate --detach");
-        wait_until_eq("whether the root CA was replaced", TIMEOUT, &true, || swarm.cli_ok("swarm ca") != old_root);
+        wait_until_eq("whether the root CA was replaced", TIMEOUT, &true, || {
+            swarm.cli_ok("swarm ca") != old_root
+        });
         swarm.cli_ok("swarm leave --force");
     }
 }

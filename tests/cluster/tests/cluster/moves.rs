@@ -41,25 +41,45 @@ fn a_container_arrives_with_its_files_and_settings() {
     let options = "-d --name app --restart unless-stopped --network backend -p 8080:80 -e TIER=front --label team=a";
     let script = "trap exit TERM; echo started; while :; do usleep 20000; done";
     let command = format!("run {options} -v data:/named -v /anonymous {image} sh -c");
-    let id = source.docker(&[&words(&command)[..], &[script]].concat()).ok().to_owned();
+    let id = source
+        .docker(&[&words(&command)[..], &[script]].concat())
+        .ok()
+        .to_owned();
     drop(registry);
     exec(source, WRITE_FILES);
     let attribute = |host: &Host, call: &str| {
         let file = host.data_root().join("volumes/data/_data/file");
-        run_ok("python3", &["-c", &format!("import os; print(os.{call})").replace("FILE", &format!("{file:?}"))])
+        run_ok(
+            "python3",
+            &[
+                "-c",
+                &format!("import os; print(os.{call})").replace("FILE", &format!("{file:?}")),
+            ],
+        )
     };
     attribute(source, "setxattr(FILE, 'user.color', b'blue')");
     let describe = |host| {
         let fields = "{{.Id}}{{.Name}}{{.Created}}{{.Image}}{{json .Config}}{{json .HostConfig}}";
         let settings = inspect(host, fields);
-        let volumes = host.docker(&["volume", "ls", "--format", "{{.Name}} {{.Label \"tier\"}}"]).ok().to_owned();
+        let volumes = host
+            .docker(&["volume", "ls", "--format", "{{.Name}} {{.Label \"tier\"}}"])
+            .ok()
+            .to_owned();
         (settings, volumes, exec(host, LIST_FILES))
     };
     let before = describe(source);
-    assert!(before.2.contains("/named/second") && !before.2.contains("no hole"), "{}", before.2);
+    assert!(
+        before.2.contains("/named/second") && !before.2.contains("no hole"),
+        "{}",
+        before.2
+    );
 
     check_refusals(&swarm, &image);
-    assert_eq!(docker(source, "logs app"), "started", "a refusal must not stop the container");
+    assert_eq!(
+        docker(source, "logs app"),
+        "started",
+        "a refusal must not stop the container"
+    );
 
     mover(&swarm, "container move app host1")().ok();
     assert_eq!(describe(target), before);
@@ -91,14 +111,20 @@ fn check_refusals(swarm: &Swarm, image: &str) {
     refused("app", "volume data is also used by container reader");
     docker(source, "rm reader");
 
-    docker(source, &format!("create --name sidecar --network container:app {image}"));
+    docker(
+        source,
+        &format!("create --name sidecar --network container:app {image}"),
+    );
     refused("app", "container sidecar links to app or shares its namespaces");
     refused("sidecar", "works only on one host");
     docker(source, "rm sidecar");
 
     let (disk, root) = (swarm.directory().join("disk"), source.data_root());
     fs::create_dir_all(disk.join("kept")).expect("failed to create the directory");
-    for point in [root.join("volumes/data/_data/sticky"), root.join(format!("container/{id}/upper/layer/sticky"))] {
+    for point in [
+        root.join("volumes/data/_data/sticky"),
+        root.join(format!("container/{id}/upper/layer/sticky")),
+    ] {
         let point = point.display().to_string();
         run_ok("mount", &["--bind", &disk.display().to_string(), &point]);
         refused("app", &point);
@@ -129,7 +155,10 @@ fn check_refusals(swarm: &Swarm, image: &str) {
     docker(source, &format!("create --name bound -v {missing}:/host {image}"));
     fs::remove_dir(&missing).expect("failed to remove the bind source");
     refused("bound", &format!("bind source path does not exist: {missing}"));
-    docker(source, &format!("create --name driver --device {missing}:/dev/x {image}"));
+    docker(
+        source,
+        &format!("create --name driver --device {missing}:/dev/x {image}"),
+    );
     refused("driver", &missing);
     docker(source, "rm bound driver");
 
@@ -154,14 +183,25 @@ fn one_copy_survives_crashes_and_a_partition() {
     let registry = swarm.start_registry();
     let (image, shared) = (registry.push_shell("shell", "1"), swarm.directory().join("shared"));
     let (script, hidden) = (shared.join("run"), shared.join("hidden"));
-    fs::create_dir(&shared).and_then(|()| fs::write(&script, HELD_SCRIPT)).expect("failed to write the script");
+    fs::create_dir(&shared)
+        .and_then(|()| fs::write(&script, HELD_SCRIPT))
+        .expect("failed to write the script");
     fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).expect("failed to make the script executable");
     let mounts = format!("-v /data -v {}:/shared", shared.display());
-    docker(&swarm.hosts[1], &format!("run -d --rm --name app --stop-timeout 120 {mounts} {image} /shared/run"));
+    docker(
+        &swarm.hosts[1],
+        &format!("run -d --rm --name app --stop-timeout 120 {mounts} {image} /shared/run"),
+    );
     assert_eq!(wait_settled(&swarm, 1), 1);
     let go = || fs::write(shared.join("go"), "").expect("failed to write the file");
     let check_fence = |host: &Host| {
-        for command in ["rm -f app", "restart app", "rename app other", "update --cpu-shares 2 app", "export app"] {
+        for command in [
+            "rm -f app",
+            "restart app",
+            "rename app other",
+            "update --cpu-shares 2 app",
+            "export app",
+        ] {
             let error = host.docker(&words(command)).expect_failure();
             assert!(error.contains("is being moved"), "{command}: {error}");
         }
@@ -181,9 +221,16 @@ fn one_copy_survives_crashes_and_a_partition() {
     let client = begin_move(&swarm, 2, &shared);
     swarm.hosts[1].partition();
     go();
-    wait_until_eq("the state", TIMEOUT, &"exited", || inspect(&swarm.hosts[1], "{{.State.Status}}"));
+    wait_until_eq("the state", TIMEOUT, &"exited", || {
+        inspect(&swarm.hosts[1], "{{.State.Status}}")
+    });
     hold_for(Duration::from_millis(500), || {
-        assert!(swarm.hosts[1].docker(&["start", "app"]).expect_failure().contains("is being moved"));
+        assert!(
+            swarm.hosts[1]
+                .docker(&["start", "app"])
+                .expect_failure()
+                .contains("is being moved")
+        );
     });
     swarm.hosts[1].heal();
     let has_moved = client.join().expect("the client timed out").code == 0;
@@ -219,7 +266,11 @@ fn check_failed_restart(swarm: &Swarm, source: usize, shared: &Path) {
         fs::rename(&script, &hidden).expect("failed to hide the script");
         mover(swarm, "move cancel app")().ok();
         fs::write(shared.join("go"), "").expect("failed to write the file");
-        let is_reported = || mover(swarm, "move ls")().ok().contains("failed to restart container app");
+        let is_reported = || {
+            mover(swarm, "move ls")()
+                .ok()
+                .contains("failed to restart container app")
+        };
         wait_until_eq("the failure is reported", TIMEOUT, &true, is_reported);
         client
     };
@@ -242,8 +293,12 @@ fn check_removal_before_the_start(swarm: &Swarm, source: usize, shared: &Path) {
     let client = begin_move(swarm, 3 - source, shared);
     fs::rename(&script, &hidden).expect("failed to hide the script");
     fs::write(shared.join("go"), "").expect("failed to write the file");
-    wait_until_eq("the removal's exit code", TIMEOUT, &0, || swarm.hosts[3 - source].docker(&words("rm -v app")).code);
-    wait_until_eq("the removal is reported", TIMEOUT, &true, || mover(swarm, "move ls")().ok().contains("was removed"));
+    wait_until_eq("the removal's exit code", TIMEOUT, &0, || {
+        swarm.hosts[3 - source].docker(&words("rm -v app")).code
+    });
+    wait_until_eq("the removal is reported", TIMEOUT, &true, || {
+        mover(swarm, "move ls")().ok().contains("was removed")
+    });
     mover(swarm, "move cancel --force app")().ok();
     assert_ne!(client.join().expect("the client timed out").code, 0);
     wait_no_move(swarm);
@@ -259,7 +314,9 @@ fn begin_move(swarm: &Swarm, target: usize, shared: &Path) -> JoinHandle<Command
     }
     let client = thread::spawn(mover(swarm, &format!("container move app host{}", target + 1)));
     let has_begun = || shared.join("stopping").exists();
-    wait_until_eq("the stop has begun", TIMEOUT, &true, || has_begun() || client.is_finished());
+    wait_until_eq("the stop has begun", TIMEOUT, &true, || {
+        has_begun() || client.is_finished()
+    });
     assert!(has_begun(), "{:?}", client.join());
     client
 }
@@ -269,7 +326,10 @@ fn wait_settled(swarm: &Swarm, runs: usize) -> usize {
     wait_no_move(swarm);
     let holder = wait_for("the container has started", TIMEOUT, || {
         let logs = [1, 2].map(|index| swarm.hosts[index].docker(&["exec", "app", "cat", "/data/runs"]).out);
-        logs.iter().position(|log| log.lines().count() == runs).map(|at| at + 1).ok_or_else(|| format!("{logs:?}"))
+        logs.iter()
+            .position(|log| log.lines().count() == runs)
+            .map(|at| at + 1)
+            .ok_or_else(|| format!("{logs:?}"))
     });
     wait_empty(&swarm.hosts[3 - holder]);
     holder
@@ -279,16 +339,33 @@ fn wait_settled(swarm: &Swarm, runs: usize) -> usize {
 fn postgresql_loses_no_committed_row() {
     let swarm = Swarm::new(Client::Docker, 1, 1);
     let registry = swarm.start_registry();
-    let (image, manager, programs) = (registry.push_shell("shell", "1"), &swarm.hosts[0], postgresql_programs());
+    let (image, manager, programs) = (
+        registry.push_shell("shell", "1"),
+        &swarm.hosts[0],
+        postgresql_programs(),
+    );
     // The containers use this machine's PostgreSQL and its libraries.
-    let binds = ["/usr", "/lib", "/lib64"].into_iter().filter(|path| Path::new(path).exists());
-    let binds: Vec<String> = binds.map(|path| format!("--mount type=bind,src={path},dst={path},readonly")).collect();
-    let (mounts, bin) = (format!("--mount src=rows,dst=/data {}", binds.join(" ")), programs.display());
+    let binds = ["/usr", "/lib", "/lib64"]
+        .into_iter()
+        .filter(|path| Path::new(path).exists());
+    let binds: Vec<String> = binds
+        .map(|path| format!("--mount type=bind,src={path},dst={path},readonly"))
+        .collect();
+    let (mounts, bin) = (
+        format!("--mount src=rows,dst=/data {}", binds.join(" ")),
+        programs.display(),
+    );
     docker(manager, &format!("run --rm {mounts} {image} chown guest /data"));
     let setup =
         format!("{bin}/initdb -D /data/db --no-sync -A trust && echo host all all all trust >> /data/db/pg_hba.conf");
     manager
-        .docker(&[&words(&format!("run --rm -u guest {mounts} {image} sh -c"))[..], &[setup.as_str()]].concat())
+        .docker(
+            &[
+                &words(&format!("run --rm -u guest {mounts} {image} sh -c"))[..],
+                &[setup.as_str()],
+            ]
+            .concat(),
+        )
         .ok();
     swarm.cli_ok("node update --availability pause host2");
     let server = format!("{bin}/postgres -D /data/db -h * -c unix_socket_directories= -c shared_buffers=16MB");
@@ -299,11 +376,21 @@ fn postgresql_loses_no_committed_row() {
     let query = move |sql: &str| {
         let server = format!("host={address} user=guest dbname=postgres connect_timeout=2 tcp_user_timeout=2000");
         let mut psql = Command::new("nsenter");
-        psql.arg(format!("--net={}", namespace.display())).arg(programs.join("psql"));
-        let output = run(psql.args(["-XAtc", sql, &format!("{server} keepalives_idle=1")]), TIMEOUT);
-        if output.code == 0 { Ok(output.out) } else { Err(output.err) }
+        psql.arg(format!("--net={}", namespace.display()))
+            .arg(programs.join("psql"));
+        let output = run(
+            psql.args(["-XAtc", sql, &format!("{server} keepalives_idle=1")]),
+            TIMEOUT,
+        );
+        if output.code == 0 {
+            Ok(output.out)
+        } else {
+            Err(output.err)
+        }
     };
-    wait_for("the table is created", TIMEOUT, || query("create table if not exists numbers (number int primary key)"));
+    wait_for("the table is created", TIMEOUT, || {
+        query("create table if not exists numbers (number int primary key)")
+    });
     swarm.cli_ok("node update --availability active host2");
     drop(registry);
 
@@ -319,20 +406,29 @@ fn postgresql_loses_no_committed_row() {
         committed.extend((0..5).map(|_| commits.recv_timeout(TIMEOUT).expect("no row was committed")));
     };
     wait_commits();
-    for (command, source) in
-        [("service move db.1 host2", 0), ("node update --availability drain --move-volumes host2", 1)]
-    {
+    for (command, source) in [
+        ("service move db.1 host2", 0),
+        ("node update --availability drain --move-volumes host2", 1),
+    ] {
         mover(&swarm, command)().ok();
         swarm.wait_running(0, "db", 1, &[source]);
-        wait_until_eq("the old volumes", TIMEOUT, &"", || docker(&swarm.hosts[source], "volume ls -q"));
+        wait_until_eq("the old volumes", TIMEOUT, &"", || {
+            docker(&swarm.hosts[source], "volume ls -q")
+        });
         wait_no_move(&swarm);
         wait_commits();
     }
     drop(stop);
-    writer.join().expect("the writer panicked").expect("the receiver is gone");
+    writer
+        .join()
+        .expect("the writer panicked")
+        .expect("the receiver is gone");
     committed.extend(commits.try_iter());
     let rows = wait_for("the rows are read", TIMEOUT, || query("select number from numbers"));
-    let rows: BTreeSet<u32> = rows.lines().map(|row| row.parse().expect("a row is a number")).collect();
+    let rows: BTreeSet<u32> = rows
+        .lines()
+        .map(|row| row.parse().expect("a row is a number"))
+        .collect();
     let lost: Vec<_> = committed.difference(&rows).collect();
     assert!(lost.is_empty(), "lost {lost:?} of {} committed rows", committed.len());
 }
@@ -343,9 +439,11 @@ fn mover(swarm: &Swarm, arguments: &str) -> impl FnOnce() -> CommandOutput + use
     let mut command = swarm.hosts[0].client_command(Client::Shoal);
     command.args(words(arguments));
     move || {
-        wait_for("the previous move has ended", TIMEOUT, || match run(&mut command, 2 * TIMEOUT) {
-            output if output.err.contains("has not cleaned up") => Err(output.err),
-            output => Ok(output),
+        wait_for("the previous move has ended", TIMEOUT, || {
+            match run(&mut command, 2 * TIMEOUT) {
+                output if output.err.contains("has not cleaned up") => Err(output.err),
+                output => Ok(output),
+            }
         })
     }
 }
@@ -388,5 +486,7 @@ fn exec(host: &Host, script: &str) -> String {
 
 #[track_caller]
 fn inspect(host: &Host, format: &str) -> String {
-    host.docker(&["container", "inspect", "--format", format, "app"]).ok().to_owned()
+    host.docker(&["container", "inspect", "--format", format, "app"])
+        .ok()
+        .to_owned()
 }

@@ -10,13 +10,21 @@ const TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Returns the first node's status message, using the Docker CLI.
 fn message(swarm: &Swarm) -> String {
-    swarm.cli(0, &["node", "inspect", "--format", "{{.Status.Message}}", "host1"]).ok().trim().to_owned()
+    swarm
+        .cli(0, &["node", "inspect", "--format", "{{.Status.Message}}", "host1"])
+        .ok()
+        .trim()
+        .to_owned()
 }
 
 fn wait_message(swarm: &Swarm, part: &str, limit: Duration) {
     wait_for(&format!("the node's message is {part:?}"), limit, || {
         let message = message(swarm);
-        let matches = if part.is_empty() { message.is_empty() } else { message.contains(part) };
+        let matches = if part.is_empty() {
+            message.is_empty()
+        } else {
+            message.contains(part)
+        };
         if matches { Ok(()) } else { Err(message) }
     });
 }
@@ -26,7 +34,14 @@ fn path_faults_are_reported_in_the_node_status() {
     let swarm = Swarm::new(Client::Docker, 1, 1);
     let registry = swarm.start_registry();
     let image = registry.push_web("web", "1");
-    swarm.cli(0, &["service", "create", "--detach", "--name", "web", "--mode", "global", "-p", "8080:80", &image]).ok();
+    swarm
+        .cli(
+            0,
+            &[
+                "service", "create", "--detach", "--name", "web", "--mode", "global", "-p", "8080:80", &image,
+            ],
+        )
+        .ok();
     swarm.wait_running(0, "web", 2, &[]);
     wait_message(&swarm, "", TIMEOUT);
 
@@ -51,11 +66,22 @@ fn path_faults_are_reported_in_the_node_status() {
 
     // Encrypted networks use a separate port.
     assert!(nft("table inet wall { chain in { type filter hook input priority 0; udp dport 4790 drop; }; }").success());
-    swarm.cli(0, &["network", "create", "-d", "overlay", "--opt", "encrypted", "sealed"]).ok();
+    swarm
+        .cli(
+            0,
+            &["network", "create", "-d", "overlay", "--opt", "encrypted", "sealed"],
+        )
+        .ok();
     let encrypted = ["--name", "sealed", "--mode", "global", "--network", "sealed", &image];
-    swarm.cli(0, &[&["service", "create", "--detach"][..], &encrypted].concat()).ok();
+    swarm
+        .cli(0, &[&["service", "create", "--detach"][..], &encrypted].concat())
+        .ok();
     swarm.wait_running(0, "sealed", 2, &[]);
-    wait_message(&swarm, "no reply to encrypted overlay packets from host2: allow UDP port 4790", TIMEOUT);
+    wait_message(
+        &swarm,
+        "no reply to encrypted overlay packets from host2: allow UDP port 4790",
+        TIMEOUT,
+    );
     assert!(nft("delete table inet wall").success());
     wait_message(&swarm, "", TIMEOUT);
 
@@ -80,7 +106,12 @@ fn path_faults_are_reported_in_the_node_status() {
 /// Makes the test links compute checksums as real links do, so that a wrong checksum has an effect.
 fn enable_real_checksums(swarm: &Swarm) {
     for host in &swarm.hosts {
-        run(host.command(&swarm.directory().join("checksums").to_string_lossy()).arg("eth0"), TIMEOUT).ok();
+        run(
+            host.command(&swarm.directory().join("checksums").to_string_lossy())
+                .arg("eth0"),
+            TIMEOUT,
+        )
+        .ok();
     }
 }
 
@@ -91,7 +122,11 @@ fn blocked_vxlan_port_falls_back(mut swarm: Swarm, is_published: bool) {
         .lan
         .switch_rules("table bridge wall { chain on { type filter hook forward priority 0; udp dport 4789 drop; }; }");
     let blocked = Instant::now();
-    wait_message(&swarm, "overlay packets to host2 use the slower fallback UDP port 4786", TIMEOUT);
+    wait_message(
+        &swarm,
+        "overlay packets to host2 use the slower fallback UDP port 4786",
+        TIMEOUT,
+    );
     payloads.wait_delivered(&swarm, is_published);
     println!("payloads passed {:?} after the port was blocked", blocked.elapsed());
     run(swarm.hosts[1].command("nft").arg("flush ruleset"), TIMEOUT).ok();
@@ -103,8 +138,17 @@ fn blocked_vxlan_port_falls_back(mut swarm: Swarm, is_published: bool) {
     swarm.lan.switch_rules("delete table bridge wall");
     wait_message(&swarm, "", TIMEOUT);
     payloads.wait_delivered(&swarm, is_published);
-    let has_fallback_table = || run(swarm.hosts[1].command("nft").arg("list tables"), TIMEOUT).ok().contains("detours");
-    wait_until_eq("whether the fallback port is still open", TIMEOUT, &false, has_fallback_table);
+    let has_fallback_table = || {
+        run(swarm.hosts[1].command("nft").arg("list tables"), TIMEOUT)
+            .ok()
+            .contains("detours")
+    };
+    wait_until_eq(
+        "whether the fallback port is still open",
+        TIMEOUT,
+        &false,
+        has_fallback_table,
+    );
 }
 
 #[test]
@@ -129,11 +173,15 @@ fn broken_checksum_offload_falls_back_to_software() {
     let offload_rules =
         format!("table netdev card {{ chain on {{ type filter hook egress device eth0 priority 0; {flip}; }}; }}");
     run(host.command("nft").arg(offload_rules), TIMEOUT).ok();
-    swarm
-        .lan
-        .switch_rules(&format!("table bridge card {{ chain on {{ type filter hook forward priority 0; {flip}; }}; }}"));
+    swarm.lan.switch_rules(&format!(
+        "table bridge card {{ chain on {{ type filter hook forward priority 0; {flip}; }}; }}"
+    ));
     let broken = Instant::now();
-    wait_message(&swarm, "had bad checksums, so checksums are now computed in software", TIMEOUT);
+    wait_message(
+        &swarm,
+        "had bad checksums, so checksums are now computed in software",
+        TIMEOUT,
+    );
     payloads.wait_delivered(&swarm, true);
     println!("payloads passed {:?} after checksum offload broke", broken.elapsed());
 }
@@ -151,7 +199,16 @@ impl PayloadTest {
         let image = registry.push_payload("payload", "1");
         swarm.cli(0, &["network", "create", "-d", "overlay", "net"]).ok();
         let create = ["service", "create", "-d", "--network", "net", "--name"];
-        let far = ["far", "--constraint", "node.hostname==host2", "-p", "8080:80", "-p", "8080:80/udp", &image];
+        let far = [
+            "far",
+            "--constraint",
+            "node.hostname==host2",
+            "-p",
+            "8080:80",
+            "-p",
+            "8080:80/udp",
+            &image,
+        ];
         swarm.cli(0, &[&create[..], &far].concat()).ok();
         let near = ["near", "--constraint", "node.hostname==host1", &image];
         swarm.cli(0, &[&create[..], &near].concat()).ok();
@@ -160,8 +217,15 @@ impl PayloadTest {
         let near = swarm.cli(0, &["ps", "-q", "--filter", "name=near"]).ok().to_owned();
         let list = swarm.cli(1, &["ps", "-q", "--filter", "name=far"]);
         let format = "{{(index .NetworkSettings.Networks \"net\").IPAddress}}";
-        let far = swarm.cli(1, &["inspect", "--format", format, list.ok()]).ok().to_owned();
-        Self { client_container: near, server_address: far, _registry: registry }
+        let far = swarm
+            .cli(1, &["inspect", "--format", format, list.ok()])
+            .ok()
+            .to_owned();
+        Self {
+            client_container: near,
+            server_address: far,
+            _registry: registry,
+        }
     }
 
     /// Waits until payloads pass from the container and, if `is_published`, from an external client through the first
@@ -172,7 +236,19 @@ impl PayloadTest {
             let passed = |output: String| if output.trim() == expected { Ok(()) } else { Err(output) };
             wait_for(&format!("{length} bytes pass from a container"), TIMEOUT, || {
                 passed(
-                    swarm.cli(0, &["exec", &self.client_container, "/program", &self.server_address, "80", length]).out,
+                    swarm
+                        .cli(
+                            0,
+                            &[
+                                "exec",
+                                &self.client_container,
+                                "/program",
+                                &self.server_address,
+                                "80",
+                                length,
+                            ],
+                        )
+                        .out,
                 )
             });
             if !is_published {
@@ -180,10 +256,14 @@ impl PayloadTest {
             }
             let program = swarm.directory().join("payload");
             let address = swarm.hosts[0].address().trim_matches(['[', ']']).to_owned();
-            wait_for(&format!("{length} bytes pass through a published port"), TIMEOUT, || {
-                let mut client = swarm.lan.command(swarm.lan.hosts(), &program);
-                passed(run(client.args([&address, "8080", length]), TIMEOUT).out)
-            });
+            wait_for(
+                &format!("{length} bytes pass through a published port"),
+                TIMEOUT,
+                || {
+                    let mut client = swarm.lan.command(swarm.lan.hosts(), &program);
+                    passed(run(client.args([&address, "8080", length]), TIMEOUT).out)
+                },
+            );
         }
     }
 }
@@ -214,5 +294,9 @@ fn payloads_pass_between_ipv6_only_hosts() {
 
 #[test]
 fn payloads_pass_with_nftables_forwarding() {
-    payloads_pass_at_mtus(&Swarm::with_flags(Client::Docker, 1, 1, &["--mesh-forwarding", "nftables"]), &[1400], true);
+    payloads_pass_at_mtus(
+        &Swarm::with_flags(Client::Docker, 1, 1, &["--mesh-forwarding", "nftables"]),
+        &[1400],
+        true,
+    );
 }

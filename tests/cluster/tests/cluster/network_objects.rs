@@ -13,9 +13,23 @@ fn setup() -> (Swarm, Registry) {
     let registry = swarm.start_registry();
     let image = registry.push_web("web", "1");
     for (name, label) in [("net", "tier=front"), ("spare", "tier=back"), ("kept", "keep")] {
-        swarm.cli(0, &["network", "create", "-d", "overlay", "--label", label, name]).ok();
+        swarm
+            .cli(0, &["network", "create", "-d", "overlay", "--label", label, name])
+            .ok();
     }
-    let create = ["service", "create", "-d", "--name", "web", "--mode", "global", "--network", "net", "-p", "8080:80"];
+    let create = [
+        "service",
+        "create",
+        "-d",
+        "--name",
+        "web",
+        "--mode",
+        "global",
+        "--network",
+        "net",
+        "-p",
+        "8080:80",
+    ];
     swarm.cli(0, &[&create[..], &[&image]].concat()).ok();
     swarm.wait_running(0, "web", 2, &[]);
     (swarm, registry)
@@ -52,7 +66,10 @@ fn subnet_allocation_avoids_host_routes() {
     swarm.wait_ready(1);
     let subnet = |name: &str| {
         let format = "{{range .IPAM.Config}}{{.Subnet}} {{end}}";
-        swarm.cli(0, &["network", "inspect", "--format", format, name]).ok().to_owned()
+        swarm
+            .cli(0, &["network", "inspect", "--format", format, name])
+            .ok()
+            .to_owned()
     };
     wait_for("the managers know the routes", TIMEOUT, || {
         swarm.cli(0, &["network", "create", "-d", "overlay", "net"]).ok();
@@ -61,12 +78,23 @@ fn subnet_allocation_avoids_host_routes() {
         if found == "10.0.2.0/24" { Ok(()) } else { Err(found) }
     });
     let error = swarm
-        .cli(0, &["network", "create", "-d", "overlay", "--subnet", "10.7.3.0/24", "near"])
+        .cli(
+            0,
+            &["network", "create", "-d", "overlay", "--subnet", "10.7.3.0/24", "near"],
+        )
         .expect_failure()
         .to_owned();
-    assert!(error.contains("10.7.0.0/16") && error.contains("has a route to"), "{error}");
+    assert!(
+        error.contains("10.7.0.0/16") && error.contains("has a route to"),
+        "{error}"
+    );
     // An explicit subnet that overlaps a route through a gateway may be intentional, so it is allowed.
-    swarm.cli(0, &["network", "create", "-d", "overlay", "--subnet", "10.0.1.0/24", "far"]).ok();
+    swarm
+        .cli(
+            0,
+            &["network", "create", "-d", "overlay", "--subnet", "10.0.1.0/24", "far"],
+        )
+        .ok();
 }
 
 fn names(swarm: &Swarm, client: Client, host: usize, filters: &[&str]) -> Vec<String> {
@@ -88,8 +116,13 @@ fn list_filters_select_networks(swarm: &Swarm) {
         assert_eq!(list(&["dangling=false", "type=custom"]), ["net"]);
         assert_eq!(list(&["label=tier=back"]), ["spare"]);
         assert_eq!(list(&["name=et", "driver=overlay"]), ["net"]);
-        let error = swarm.hosts[0].client(client, &["network", "ls", "--filter", "type=odd"]).expect_failure();
-        assert!(error.contains("type=odd") && error.contains("custom or builtin"), "{client:?} {error}");
+        let error = swarm.hosts[0]
+            .client(client, &["network", "ls", "--filter", "type=odd"])
+            .expect_failure();
+        assert!(
+            error.contains("type=odd") && error.contains("custom or builtin"),
+            "{client:?} {error}"
+        );
     }
 }
 
@@ -102,23 +135,44 @@ fn verbose_inspect_lists_services_and_tasks(swarm: &Swarm, client: Client) {
         let output = inspect(
             "{{range $name, $it := .Services}}{{range $it.Tasks}}{{.Name}} {{.EndpointIP}} {{.Info}}\n{{end}}{{end}}",
         );
-        if output.lines().count() == 2 { Ok(output) } else { Err(output) }
+        if output.lines().count() == 2 {
+            Ok(output)
+        } else {
+            Err(output)
+        }
     });
     for host in 0..2 {
         let address = swarm.hosts[host].address();
-        let on_host =
-            tasks.lines().filter(|line| line.starts_with("web.") && line.contains(&format!("Host IP:{address}")));
+        let on_host = tasks
+            .lines()
+            .filter(|line| line.starts_with("web.") && line.contains(&format!("Host IP:{address}")));
         assert_eq!(on_host.count(), 1, "{client:?} {tasks}");
     }
     let service = inspect("{{range $name, $it := .Services}}{{$name}} {{$it.VIP}} {{$it.Ports}}{{end}}");
-    assert!(service.starts_with("web 10.") && service.contains("Target: 80, Publish: 8080"), "{client:?} {service}");
+    assert!(
+        service.starts_with("web 10.") && service.contains("Target: 80, Publish: 8080"),
+        "{client:?} {service}"
+    );
     let peers = inspect("{{range .Peers}}{{.IP}} {{end}}");
-    assert!((0..2).all(|host| peers.contains(&swarm.hosts[host].address())), "{client:?} {peers}");
+    assert!(
+        (0..2).all(|host| peers.contains(&swarm.hosts[host].address())),
+        "{client:?} {peers}"
+    );
     let containers = inspect("{{range .Containers}}{{.Name}} {{.MacAddress}} {{.IPv4Address}}\n{{end}}");
-    assert!(containers.starts_with("web.") && containers.lines().count() == 1, "{client:?} {containers}");
-    assert!(containers.contains(" 02:42:0a:") && containers.ends_with("/24"), "{client:?} {containers}");
+    assert!(
+        containers.starts_with("web.") && containers.lines().count() == 1,
+        "{client:?} {containers}"
+    );
+    assert!(
+        containers.contains(" 02:42:0a:") && containers.ends_with("/24"),
+        "{client:?} {containers}"
+    );
     let plain = swarm.hosts[0].client(client, &["network", "inspect", "net"]);
-    assert!(!plain.ok().contains("\"Services\""), "services should be listed only with --verbose: {}", plain.out);
+    assert!(
+        !plain.ok().contains("\"Services\""),
+        "services should be listed only with --verbose: {}",
+        plain.out
+    );
 }
 
 fn worker_lists_only_the_networks_it_uses(swarm: &Swarm, client: Client) {
@@ -126,17 +180,36 @@ fn worker_lists_only_the_networks_it_uses(swarm: &Swarm, client: Client) {
     let format = "{{.Scope}} {{range .Containers}}{{.Name}} {{end}}{{range .Peers}}{{.IP}} {{end}}";
     let output = swarm.hosts[1].client(client, &["network", "inspect", "--format", format, "net"]);
     assert!(output.ok().starts_with("swarm web."), "{client:?} {}", output.out);
-    assert!((0..2).all(|host| output.out.contains(&swarm.hosts[host].address())), "{client:?} {}", output.out);
-    let error = swarm.hosts[1].client(client, &["network", "inspect", "spare"]).expect_failure();
-    assert!(error.contains("spare not found"), "no task on this worker uses the network: {error}");
+    assert!(
+        (0..2).all(|host| output.out.contains(&swarm.hosts[host].address())),
+        "{client:?} {}",
+        output.out
+    );
+    let error = swarm.hosts[1]
+        .client(client, &["network", "inspect", "spare"])
+        .expect_failure();
+    assert!(
+        error.contains("spare not found"),
+        "no task on this worker uses the network: {error}"
+    );
 }
 
 fn prune_removes_unused_networks(swarm: &Swarm) {
     let list = |filters: &[&str]| names(swarm, Client::Docker, 0, filters);
-    swarm.hosts[0].docker(&["network", "prune", "-f", "--filter", "until=24h"]).ok();
-    assert_eq!(list(&["type=custom"]), ["kept", "net", "spare"], "no network is 24 hours old");
+    swarm.hosts[0]
+        .docker(&["network", "prune", "-f", "--filter", "until=24h"])
+        .ok();
+    assert_eq!(
+        list(&["type=custom"]),
+        ["kept", "net", "spare"],
+        "no network is 24 hours old"
+    );
     swarm.hosts[0].shoal(&["network", "prune"]).ok();
-    assert_eq!(list(&["type=custom"]), ["kept", "net", "spare"], "the prompt was not confirmed");
+    assert_eq!(
+        list(&["type=custom"]),
+        ["kept", "net", "spare"],
+        "the prompt was not confirmed"
+    );
     let pruned = swarm.hosts[0].docker(&["network", "prune", "-f", "--filter", "label!=keep"]);
     assert!(pruned.ok().contains("Deleted Networks:\nspare"), "{}", pruned.out);
     assert_eq!(list(&["driver=overlay"]), ["ingress", "kept", "net"]);

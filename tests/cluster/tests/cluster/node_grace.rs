@@ -9,7 +9,11 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 fn wait_status(swarm: &Swarm, status: &str) {
     wait_for(&format!("host2 is {status}"), TIMEOUT, || {
         let list = swarm.cli(0, &["node", "ls", "--format", "{{.Hostname}} {{.Status}}"]);
-        if list.out.contains(&format!("host2 {status}")) { Ok(()) } else { Err(list.out) }
+        if list.out.contains(&format!("host2 {status}")) {
+            Ok(())
+        } else {
+            Err(list.out)
+        }
     });
 }
 
@@ -23,14 +27,23 @@ fn tasks_are_kept_while_the_kernel_answers() {
     let responses = swarm.wait_responses(0, 8080, 2);
     swarm.wait_responses(1, 8080, 2);
     let tasks = swarm.cli_ok("service ps -q web");
-    let poller =
-        HttpPoller::start(swarm.external_namespace(), swarm.hosts.iter().map(|it| it.port(8080)).collect(), 50);
+    let poller = HttpPoller::start(
+        swarm.external_namespace(),
+        swarm.hosts.iter().map(|it| it.port(8080)).collect(),
+        50,
+    );
 
     // SIGKILL announces nothing, so only the probes show that the host is up.
     swarm.hosts[1].kill();
     wait_status(&swarm, "Disconnected");
-    hold_for(Duration::from_secs(1), || assert_eq!(swarm.cli_ok("service ps -q web"), tasks));
-    assert_eq!(swarm.wait_responses(0, 8080, 2), responses, "both tasks should still be in load balancing");
+    hold_for(Duration::from_secs(1), || {
+        assert_eq!(swarm.cli_ok("service ps -q web"), tasks)
+    });
+    assert_eq!(
+        swarm.wait_responses(0, 8080, 2),
+        responses,
+        "both tasks should still be in load balancing"
+    );
     swarm.hosts[1].start_daemon();
     swarm.wait_ready(2);
     assert_eq!(swarm.cli_ok("service ps -q web"), tasks);

@@ -28,7 +28,9 @@ fn login(key: &str, changes: &Value) -> String {
         claims[name] = value.clone();
     }
     let parts = [json!({"alg": "RS256", "kid": "1"}), claims];
-    let message = parts.map(|part| BASE64_URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
+    let message = parts
+        .map(|part| BASE64_URL_SAFE_NO_PAD.encode(part.to_string()))
+        .join(".");
     format!(
         "signature=$(printf {message} | openssl dgst -sha256 -sign {key}.key | basenc -w0 --base64url | tr -d =)
         export SHOAL_OIDC_TOKEN={message}.$signature; shoal login --oidc -u ci"
@@ -39,12 +41,24 @@ fn login(key: &str, changes: &Value) -> String {
 fn a_matching_token_is_exchanged_for_a_short_lived_certificate() {
     let swarm = Swarm::new(Client::Shoal, 1, 0);
     swarm.enable_users();
-    let mut issuer =
-        Follower::start(swarm.lan.command(2, "sh").args(["-ec", SERVE]).arg(swarm.directory()).arg(ISSUER));
+    let mut issuer = Follower::start(
+        swarm
+            .lan
+            .command(2, "sh")
+            .args(["-ec", SERVE])
+            .arg(swarm.directory())
+            .arg(ISSUER),
+    );
     issuer.wait_line(&["ACCEPT"], Duration::from_secs(60));
-    let trust = format!("--oidc-issuer {ISSUER} --oidc-ca {}/ca.pem", swarm.directory().display());
+    let trust = format!(
+        "--oidc-issuer {ISSUER} --oidc-ca {}/ca.pem",
+        swarm.directory().display()
+    );
     let claims = "--oidc-claim repo=42 --oidc-claim ref=main";
-    let user = UserShell::import(&swarm, &format!("create ci --role deployer --stack shop {trust} {claims}"));
+    let user = UserShell::import(
+        &swarm,
+        &format!("create ci --role deployer --stack shop {trust} {claims}"),
+    );
     let files = "$DOCKER_CONFIG/contexts/tls/*/docker";
     assert_eq!(user.run(&format!("ls {files}")).ok(), "ca.pem");
     let mut anonymous = swarm.connect_user(0, &json!({"CA": user.run(&format!("cat {files}/ca.pem")).ok()}));
@@ -58,20 +72,36 @@ fn a_matching_token_is_exchanged_for_a_short_lived_certificate() {
 
     let certificates = ["first", "second"].map(|name| {
         assert_eq!(user.run(&login("issuer", &json!({}))).ok(), "Login Succeeded");
-        user.run(&format!("echo text | docker config create -l com.docker.stack.namespace=shop shop_{name} -")).ok();
+        user.run(&format!(
+            "echo text | docker config create -l com.docker.stack.namespace=shop shop_{name} -"
+        ))
+        .ok();
         user.run(&format!("cat {files}/cert.pem")).ok().to_owned()
     });
     assert_ne!(certificates[0], certificates[1]);
-    let lasts = |seconds: u32| user.run(&format!("openssl x509 -in {files}/cert.pem -checkend {seconds}")).code == 0;
+    let lasts = |seconds: u32| {
+        user.run(&format!("openssl x509 -in {files}/cert.pem -checkend {seconds}"))
+            .code
+            == 0
+    };
     assert_eq!([14 * 60, 15 * 60 + 1].map(lasts), [true, false]);
-    assert_eq!(swarm.cli_ok("audit --user ci --action login --result ok --format {{.Detail}}"), "job-7\njob-7");
+    assert_eq!(
+        swarm.cli_ok("audit --user ci --action login --result ok --format {{.Detail}}"),
+        "job-7\njob-7"
+    );
 
     // An address gets 30 attempts at once, and then one per second.
     let started = Instant::now();
     let attempt = json!({"User": "ci", "Token": "invalid"});
     anonymous.change_address();
-    let statuses: Vec<u16> = (0..33).map(|_| anonymous.post("/shoal/login", &attempt).status).collect();
+    let statuses: Vec<u16> = (0..33)
+        .map(|_| anonymous.post("/shoal/login", &attempt).status)
+        .collect();
     assert_eq!(statuses, [401; 33]);
-    assert!(started.elapsed() >= Duration::from_secs(3), "33 failed sign-ins took {:?}", started.elapsed());
+    assert!(
+        started.elapsed() >= Duration::from_secs(3),
+        "33 failed sign-ins took {:?}",
+        started.elapsed()
+    );
     user.run(&login("issuer", &json!({}))).ok();
 }

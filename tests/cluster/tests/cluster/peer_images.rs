@@ -23,28 +23,65 @@ fn build(swarm: &Swarm, name: &str, version: &str) -> String {
         .and_then(|_| fs::write(context.join("Dockerfile"), DOCKERFILE))
         .and_then(|()| fs::write(context.join("version"), version));
     assert!(written.is_ok(), "{written:?}");
-    swarm.hosts[0].shoal(&["build", "--tag", name, &context.to_string_lossy()]).ok();
+    swarm.hosts[0]
+        .shoal(&["build", "--tag", name, &context.to_string_lossy()])
+        .ok();
     swarm.cli_ok(&format!("image inspect --format {{{{.Id}}}} {name}"))
 }
 
 fn image_of(swarm: &Swarm, service: &str) -> String {
-    swarm.cli(0, &["service", "inspect", "--format", "{{.Spec.TaskTemplate.ContainerSpec.Image}}", service]).ok().into()
+    swarm
+        .cli(
+            0,
+            &[
+                "service",
+                "inspect",
+                "--format",
+                "{{.Spec.TaskTemplate.ContainerSpec.Image}}",
+                service,
+            ],
+        )
+        .ok()
+        .into()
 }
 
 /// Returns the indexes of the hosts that have an image.
 fn holders(swarm: &Swarm, image: &str) -> Vec<usize> {
-    (0..swarm.hosts.len()).filter(|&host| swarm.cli(host, &["image", "inspect", image]).code == 0).collect()
+    (0..swarm.hosts.len())
+        .filter(|&host| swarm.cli(host, &["image", "inspect", image]).code == 0)
+        .collect()
 }
 
 /// Waits until `count` tasks run the image with this ID, and returns the IDs of those tasks.
 fn wait_tasks(swarm: &Swarm, service: &str, id: &str, count: usize) -> BTreeSet<String> {
     wait_for(&format!("{count} tasks of {service} run {id}"), TIMEOUT, || {
         let format = "{{.ID}} {{.Image}} {{.CurrentState}} {{.Error}}";
-        let list =
-            swarm.cli(0, &["service", "ps", "--no-trunc", "-f", "desired-state=running", "--format", format, service]);
-        let running = list.out.lines().filter(|line| line.contains(&format!("@{id} Running ")));
-        let tasks: BTreeSet<String> = running.filter_map(|line| line.split(' ').next()).map(str::to_owned).collect();
-        if tasks.len() == count { Ok(tasks) } else { Err(format!("{}{}", list.out, list.err)) }
+        let list = swarm.cli(
+            0,
+            &[
+                "service",
+                "ps",
+                "--no-trunc",
+                "-f",
+                "desired-state=running",
+                "--format",
+                format,
+                service,
+            ],
+        );
+        let running = list
+            .out
+            .lines()
+            .filter(|line| line.contains(&format!("@{id} Running ")));
+        let tasks: BTreeSet<String> = running
+            .filter_map(|line| line.split(' ').next())
+            .map(str::to_owned)
+            .collect();
+        if tasks.len() == count {
+            Ok(tasks)
+        } else {
+            Err(format!("{}{}", list.out, list.err))
+        }
     })
 }
 
@@ -53,11 +90,25 @@ fn a_built_image_runs_on_every_node_without_a_registry() {
     let swarm = Swarm::unjoined(4);
     let manager = &swarm.hosts[0];
     // Makes each lookup of Docker Hub fail at once, even if the name server's address lies in an overlay subnet.
-    run(manager.command("ip").args(["rule", "add", "dport", "53", "unreachable"]), TIMEOUT).ok();
+    run(
+        manager
+            .command("ip")
+            .args(["rule", "add", "dport", "53", "unreachable"]),
+        TIMEOUT,
+    )
+    .ok();
     swarm.cli_ok(&format!("swarm init --advertise-addr {}", manager.address()));
     let first = build(&swarm, "app", "1");
-    let created =
-        manager.shoal(&["service", "create", "-d", "--name", "one", "--constraint", "node.role==manager", "app"]);
+    let created = manager.shoal(&[
+        "service",
+        "create",
+        "-d",
+        "--name",
+        "one",
+        "--constraint",
+        "node.role==manager",
+        "app",
+    ]);
     created.ok();
     assert!(!created.err.contains("could not be accessed"), "{}", created.err);
     assert_eq!(image_of(&swarm, "one"), format!("app:latest@{first}"));
@@ -68,14 +119,33 @@ fn a_built_image_runs_on_every_node_without_a_registry() {
     let token = swarm.cli_ok("swarm join-token -q worker");
     for host in &swarm.hosts[1..] {
         let remote = format!("{}:2377", manager.address());
-        host.docker(&["swarm", "join", "--advertise-addr", &host.address(), "--token", &token, &remote]).ok();
+        host.docker(&[
+            "swarm",
+            "join",
+            "--advertise-addr",
+            &host.address(),
+            "--token",
+            &token,
+            &remote,
+        ])
+        .ok();
     }
     swarm.wait_ready(4);
     wait_until_eq("the number of copies", TIMEOUT, &2, || holders(&swarm, &first).len());
     wait_until_eq("survive's report of the only copy", TIMEOUT, &false, reports_only_copy);
     let spare = holders(&swarm, &first)[1];
-    assert!(!swarm.cli(spare, &["image", "prune", "--all", "--force"]).ok().contains(&first));
-    assert!(swarm.cli(spare, &["rmi", &first]).expect_failure().contains("keeps a spare copy"));
+    assert!(
+        !swarm
+            .cli(spare, &["image", "prune", "--all", "--force"])
+            .ok()
+            .contains(&first)
+    );
+    assert!(
+        swarm
+            .cli(spare, &["rmi", &first])
+            .expect_failure()
+            .contains("keeps a spare copy")
+    );
     assert!(swarm.cli(spare, &["rmi", "--force", &first]).ok().contains("Deleted"));
     wait_until_eq("the number of copies", TIMEOUT, &2, || holders(&swarm, &first).len());
     let spare = holders(&swarm, &first)[1];
@@ -87,10 +157,16 @@ fn a_built_image_runs_on_every_node_without_a_registry() {
 
     let second = build(&swarm, "app", "2");
     swarm.cli_ok("service update -d --label-add tier=back one");
-    assert_eq!(image_of(&swarm, "one"), format!("app:latest@{first}"), "only a forced update follows the tag");
+    assert_eq!(
+        image_of(&swarm, "one"),
+        format!("app:latest@{first}"),
+        "only a forced update follows the tag"
+    );
     swarm.cli_ok("service update -d --force all");
     wait_tasks(&swarm, "all", &second, 10);
-    manager.shoal(&["service", "update", "-d", "--image", "app", "one"]).ok();
+    manager
+        .shoal(&["service", "update", "-d", "--image", "app", "one"])
+        .ok();
     assert_eq!(image_of(&swarm, "one"), format!("app:latest@{second}"));
     swarm.cli_ok("service create -d --name unpinned --replicas 0 --no-resolve-image app");
     assert_eq!(image_of(&swarm, "unpinned"), "app:latest");
@@ -99,10 +175,15 @@ fn a_built_image_runs_on_every_node_without_a_registry() {
 /// Checks that the first host does not serve an image to a node that has no task with it.
 fn assert_refused(swarm: &Swarm, caller: usize, digest: &str) {
     let mut python = swarm.hosts[caller].command("python3");
-    python.args(["-c", include_str!("peer_images.py")]).arg(swarm.hosts[caller].data_root().join("swarm/certificates"));
+    python
+        .args(["-c", include_str!("peer_images.py")])
+        .arg(swarm.hosts[caller].data_root().join("swarm/certificates"));
     let output = run(python.args([swarm.hosts[0].address().as_str(), digest]), TIMEOUT);
     let (reply, further_bytes) = output.ok().split_once('\n').unwrap_or_default();
-    assert!(reply.contains("the leader has not granted the caller this image"), "{reply}");
+    assert!(
+        reply.contains("the leader has not granted the caller this image"),
+        "{reply}"
+    );
     assert_eq!(further_bytes, "0");
 }
 
@@ -114,9 +195,18 @@ fn a_stack_is_updated_by_a_rebuild_and_not_by_a_push() {
         let (name, service) = (format!("{}/{stack}:1", swarm.registry()), format!("{stack}_app"));
         let file = swarm.directory().join("stack.yml");
         let placement = "deploy: {placement: {constraints: [node.role==worker]}}";
-        fs::write(&file, format!("version: '3.8'\nservices:\n  app:\n    image: {name}\n    {placement}\n")).unwrap();
+        fs::write(
+            &file,
+            format!("version: '3.8'\nservices:\n  app:\n    image: {name}\n    {placement}\n"),
+        )
+        .unwrap();
         let deploy = |id: &str| {
-            manager.client(client, &["stack", "deploy", "--detach=true", "-c", &file.to_string_lossy(), stack]).ok();
+            manager
+                .client(
+                    client,
+                    &["stack", "deploy", "--detach=true", "-c", &file.to_string_lossy(), stack],
+                )
+                .ok();
             assert_eq!(image_of(&swarm, &service), format!("{name}@{id}"));
             wait_tasks(&swarm, &service, id, 1)
         };
@@ -125,9 +215,21 @@ fn a_stack_is_updated_by_a_rebuild_and_not_by_a_push() {
 
         // Other clients use this route to learn whether an image was pushed.
         let mut curl = manager.command("curl");
-        curl.args(["-s", "--noproxy", "*", "-o", "/dev/null", "-w", "%{http_code}", "--unix-socket"])
-            .arg(manager.socket());
-        assert_eq!(run(curl.arg(format!("http://localhost/distribution/{name}/json")), TIMEOUT).ok(), "404");
+        curl.args([
+            "-s",
+            "--noproxy",
+            "*",
+            "-o",
+            "/dev/null",
+            "-w",
+            "%{http_code}",
+            "--unix-socket",
+        ])
+        .arg(manager.socket());
+        assert_eq!(
+            run(curl.arg(format!("http://localhost/distribution/{name}/json")), TIMEOUT).ok(),
+            "404"
+        );
 
         let second = build(&swarm, &name, &format!("{stack} 2"));
         let tasks = deploy(&second);
@@ -141,10 +243,15 @@ fn ten_nodes_share_a_download_and_fail_over_without_the_registry() {
     let mut swarm = Swarm::new(Client::Docker, 1, 9);
     let registry = swarm.start_registry();
     let (shared, web) = (registry.push_shell("shared", "1"), registry.push_web("web", "1"));
-    swarm.cli_ok(&format!("service create -d --name shared --mode global --network host {shared} sleep 1000"));
+    swarm.cli_ok(&format!(
+        "service create -d --name shared --mode global --network host {shared} sleep 1000"
+    ));
     swarm.wait_running(0, "shared", 10, &[]);
     // The configuration, whose digest is the ID, is also downloaded to pin the image.
-    let id = swarm.cli_ok(&format!("image inspect --format {{{{.Id}}}} {}", image_of(&swarm, "shared")));
+    let id = swarm.cli_ok(&format!(
+        "image inspect --format {{{{.Id}}}} {}",
+        image_of(&swarm, "shared")
+    ));
     let mut layers = registry.blob_downloads("shared");
     layers.retain(|digest| *digest != id);
     assert!(matches!(layers.len(), 1 | 2), "{layers:?}");

@@ -1,6 +1,10 @@
 //! A project directory in which tests run shell scripts against one daemon, with buildx and Compose.
 
-#![expect(clippy::unwrap_used, clippy::expect_used, reason = "a test panics if its setup fails")]
+#![expect(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    reason = "a test panics if its setup fails"
+)]
 
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
@@ -34,11 +38,20 @@ impl Project {
         let prefix = std::env::var("SHOAL_DOCKER_PLUGINS").expect("SHOAL_DOCKER_PLUGINS is not set");
         let registry = swarm.start_registry();
         let shell = registry.push_shell("shell", "1");
-        let project = Self { registry, swarm, shell, directory: tempfile::tempdir().unwrap() };
+        let project = Self {
+            registry,
+            swarm,
+            shell,
+            directory: tempfile::tempdir().unwrap(),
+        };
         let plugins = project.directory.path().join("config/cli-plugins");
         std::fs::create_dir_all(&plugins).unwrap();
         std::fs::create_dir(project.path("")).unwrap();
-        symlink(Path::new(&prefix).join("bin/docker-compose"), plugins.join("docker-compose")).unwrap();
+        symlink(
+            Path::new(&prefix).join("bin/docker-compose"),
+            plugins.join("docker-compose"),
+        )
+        .unwrap();
         std::fs::write(plugins.join("docker-buildx"), BUILDX_PLUGIN.replace("PREFIX", &prefix)).unwrap();
         std::fs::set_permissions(plugins.join("docker-buildx"), std::fs::Permissions::from_mode(0o755)).unwrap();
         project
@@ -60,7 +73,9 @@ impl Project {
         let docker = self.swarm.hosts[0].client_command(Client::Docker);
         let mut command = Command::new("sh");
         command.envs(docker.get_envs().filter_map(|(key, value)| Some((key, value?))));
-        command.env("DOCKER_CONFIG", self.directory.path().join("config")).env_remove("DOCKER_BUILDKIT");
+        command
+            .env("DOCKER_CONFIG", self.directory.path().join("config"))
+            .env_remove("DOCKER_BUILDKIT");
         command.env("SHELL_IMAGE", &self.shell);
         command.arg("-ec").arg(format!(
             "cd {}; PATH={}:$PATH; {script}",

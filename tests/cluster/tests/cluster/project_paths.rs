@@ -58,9 +58,15 @@ fn from_elsewhere_a_deployer_sends_edits_and_loses_nothing_that_services_wrote()
     }
 
     ok("echo second >data/seed; echo second >app.conf; echo second >site/index");
-    assert_has(&run(&laptop, "compose ps").err, &["./app.conf", "./data/seed", "./site"]);
+    assert_has(
+        &run(&laptop, "compose ps").err,
+        &["./app.conf", "./data/seed", "./site"],
+    );
     ok("compose up -d");
-    assert_eq!(ok("compose exec web cat /data/rows /data/seed /site/index"), "row\nsecond\nsecond");
+    assert_eq!(
+        ok("compose exec web cat /data/rows /data/seed /site/index"),
+        "row\nsecond\nsecond"
+    );
     assert_eq!(ok("compose exec db cat /app.conf /own"), "second\nkept");
     assert_eq!(run(&laptop, "compose ps").err, "");
 
@@ -68,8 +74,14 @@ fn from_elsewhere_a_deployer_sends_edits_and_loses_nothing_that_services_wrote()
     let refused = run(&laptop, "compose restart");
     assert_ne!(refused.code, 0);
     assert_has(&refused.err, &["./app.conf changed both here and in the swarm"]);
-    assert_eq!(ok("compose fetch ./app.conf ./data >/dev/null; cat app.conf data/rows"), "theirs\nrow");
-    assert_eq!(ok("echo third >site/index; compose run --rm web cat /site/index"), "third");
+    assert_eq!(
+        ok("compose fetch ./app.conf ./data >/dev/null; cat app.conf data/rows"),
+        "theirs\nrow"
+    );
+    assert_eq!(
+        ok("echo third >site/index; compose run --rm web cat /site/index"),
+        "third"
+    );
 
     ok("compose -f compose.yaml -f test.yaml run --rm db sh -c 'rm -rf /data/* /cache/*'");
     assert_eq!(ok("compose exec db cat /data/rows /cache/a"), "row\nkept");
@@ -78,7 +90,10 @@ fn from_elsewhere_a_deployer_sends_edits_and_loses_nothing_that_services_wrote()
     assert_eq!(ok("compose exec db sh -c 'cat /data/rows; ls /cache'"), "row\nmore");
 
     project.write("data/rows", "restored");
-    assert_has(&run(&laptop, "compose replace ./data").err, &["while shop_db can write to it"]);
+    assert_has(
+        &run(&laptop, "compose replace ./data").err,
+        &["while shop_db can write to it"],
+    );
     ok("compose stop; compose replace ./data; compose start");
     assert_eq!(ok("compose exec web cat /data/rows"), "restored");
 
@@ -95,8 +110,14 @@ fn data_that_was_fetched_after_a_backup_is_not_sent_into_the_restored_copy() {
     let registry = swarm.start_registry();
     let project = write_project(&swarm, &registry.push_shell("shell", "1"));
     let repository = swarm.directory().join("repository");
-    let labels = format!("{{shoal.backup.to: {}, shoal.backup.secret: keys}}", repository.display());
-    project.write("compose.override.yaml", &format!("services: {{db: {{deploy: {{labels: {labels}}}}}}}"));
+    let labels = format!(
+        "{{shoal.backup.to: {}, shoal.backup.secret: keys}}",
+        repository.display()
+    );
+    project.write(
+        "compose.override.yaml",
+        &format!("services: {{db: {{deploy: {{labels: {labels}}}}}}}"),
+    );
     swarm.hosts[0].create_secret("keys", "RESTIC_PASSWORD=password");
     swarm.enable_users();
     let laptop = UserShell::import(&swarm, "create ann --role admin");
@@ -108,7 +129,10 @@ fn data_that_was_fetched_after_a_backup_is_not_sent_into_the_restored_copy() {
     let refused = run(&laptop, "compose up -d");
     assert_ne!(refused.code, 0);
     assert_has(&refused.err, &["a restore or a failover", "./data/log, ./data/rows"]);
-    assert_eq!(ok("compose fetch data >/dev/null; cat data/rows .shoal-fetch-*/files/data/*"), "good\nbad\nbad");
+    assert_eq!(
+        ok("compose fetch data >/dev/null; cat data/rows .shoal-fetch-*/files/data/*"),
+        "good\nbad\nbad"
+    );
     ok("echo second >data/seed; compose up -d");
     assert_eq!(ok("compose exec web sh -c 'cat /data/*'"), "good\nsecond");
 }
@@ -121,7 +145,9 @@ fn on_a_node_a_copied_project_is_used_only_on_request() {
     project.shell("shoal compose up -d && echo live >data/seed").ok();
     assert_eq!(project.shoal("compose exec web cat /data/seed").ok(), "live");
 
-    project.shell("shoal compose down && mkdir ../disk && cp -a ../shop ../disk").ok();
+    project
+        .shell("shoal compose down && mkdir ../disk && cp -a ../shop ../disk")
+        .ok();
     let refused = project.shell("cd ../disk/shop && shoal compose up -d");
     assert_ne!(refused.code, 0);
     assert_has(&refused.err, &["keeps its data in", "--use-checkout"]);

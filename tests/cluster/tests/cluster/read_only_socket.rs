@@ -24,8 +24,12 @@ fn discovery_and_events_work_on_a_worker_before_and_after_a_daemon_restart() {
     swarm.cli_ok(&format!("config create prometheus.yml {}", config.display()));
     swarm.cli_ok("network create -d overlay back");
     // The programs are mounted instead of pulled, and need the host's C library and ELF loader.
-    let mounts = ["/usr/bin/prometheus", "/lib", "/lib64"].into_iter().filter(|path| Path::new(path).exists());
-    let mounts: String = mounts.map(|path| format!(" --mount type=bind,src={path},dst={path},ro")).collect();
+    let mounts = ["/usr/bin/prometheus", "/lib", "/lib64"]
+        .into_iter()
+        .filter(|path| Path::new(path).exists());
+    let mounts: String = mounts
+        .map(|path| format!(" --mount type=bind,src={path},dst={path},ro"))
+        .collect();
     let docker = run_ok("sh", &["-c", "realpath $(command -v docker)"]);
     swarm.cli_ok(&format!(
         "service create -d --name monitor --user guest --constraint node.role==worker --config prometheus.yml \
@@ -46,7 +50,11 @@ fn check_discovery(swarm: &Swarm, container: &str, image: &str, name: &str) {
     let wait_output = |script: &str, text: &str| {
         wait_for(&format!("{script} prints {text}"), TIMEOUT, || {
             let output = inside(script);
-            if output.out.contains(text) { Ok(()) } else { Err(output.out + &output.err) }
+            if output.out.contains(text) {
+                Ok(())
+            } else {
+                Err(output.out + &output.err)
+            }
         });
     };
     wait_output(&format!("{DOCKER} node ls"), "host1");
@@ -61,5 +69,8 @@ fn check_discovery(swarm: &Swarm, container: &str, image: &str, name: &str) {
     wait_output(&format!("{DOCKER} service inspect {name}"), "TOKEN=(hidden)");
     let refusal = inside(&format!("{DOCKER} service rm {name}")).expect_failure();
     assert!(refusal.contains("access denied: "), "{refusal}");
-    wait_output("wget -qO- http://127.0.0.1:9090/api/v1/targets", &format!(r#""service":"{name}""#));
+    wait_output(
+        "wget -qO- http://127.0.0.1:9090/api/v1/targets",
+        &format!(r#""service":"{name}""#),
+    );
 }

@@ -28,13 +28,21 @@ fn a_failed_start_at_boot_is_retried_and_keeps_its_fixed_address() {
             "inspect -f {{{{.State.Status}}}},{{{{.NetworkSettings.IPAddress}}}},{{{{.State.Error}}}} {name}"
         ))
     };
-    wait_until_eq("the other container runs", TIMEOUT, &"running,10.62.0.3,", || state("other"));
+    wait_until_eq("the other container runs", TIMEOUT, &"running,10.62.0.3,", || {
+        state("other")
+    });
     wait_for("the cause is recorded", TIMEOUT, || {
         let seen = state("fixed");
-        if seen.contains("bind source path does not exist") { Ok(()) } else { Err(seen) }
+        if seen.contains("bind source path does not exist") {
+            Ok(())
+        } else {
+            Err(seen)
+        }
     });
     std::fs::create_dir(&source).unwrap();
-    wait_until_eq("the start is retried", TIMEOUT, &"running,10.62.0.2,", || state("fixed"));
+    wait_until_eq("the start is retried", TIMEOUT, &"running,10.62.0.2,", || {
+        state("fixed")
+    });
 }
 
 #[test]
@@ -64,14 +72,31 @@ fn a_node_that_joined_again_is_found_by_its_name() {
     let image = registry.push_shell("shell", "1");
     let worker = &swarm.hosts[1];
     swarm.cli_ok("network create -d overlay --attachable net");
-    worker.docker(&["run", "-d", "--name", "box", "--network", "net", &image, "sleep", "600"]).ok();
+    worker
+        .docker(&["run", "-d", "--name", "box", "--network", "net", &image, "sleep", "600"])
+        .ok();
     let left = worker.shoal(&["swarm", "leave"]);
     assert!(left.err.contains("shoal network connect net box"), "{left:?}");
     worker
-        .docker(&["swarm", "join", "--token", &swarm.cli_ok("swarm join-token -q worker"), &swarm.hosts[0].address()])
+        .docker(&[
+            "swarm",
+            "join",
+            "--token",
+            &swarm.cli_ok("swarm join-token -q worker"),
+            &swarm.hosts[0].address(),
+        ])
         .ok();
     wait_until_eq("the name means the ready node", TIMEOUT, &"ready", || {
-        swarm.cli(0, &["node", "inspect", "-f", "{{.Status.State}}", "host2"]).out.trim().to_owned()
+        swarm
+            .cli(0, &["node", "inspect", "-f", "{{.Status.State}}", "host2"])
+            .out
+            .trim()
+            .to_owned()
     });
-    assert!(swarm.cli(0, &["node", "rm", "--force", "host2"]).expect_failure().contains("ambiguous"));
+    assert!(
+        swarm
+            .cli(0, &["node", "rm", "--force", "host2"])
+            .expect_failure()
+            .contains("ambiguous")
+    );
 }

@@ -19,9 +19,16 @@ fn containers(swarm: &Swarm, host: usize) -> String {
 
 fn wait_node(swarm: &Swarm, line: &str) {
     wait_for(&format!("node ls shows '{line}'"), TIMEOUT, || {
-        let list = swarm.cli(SURVIVOR, &["node", "ls", "--format", "{{.Hostname}} {{.Status}} {{.ManagerStatus}}"]);
+        let list = swarm.cli(
+            SURVIVOR,
+            &["node", "ls", "--format", "{{.Hostname}} {{.Status}} {{.ManagerStatus}}"],
+        );
         let found = list.out.lines().any(|found| found.trim_end() == line);
-        if found { Ok(()) } else { Err(format!("{}{}", list.out, list.err)) }
+        if found {
+            Ok(())
+        } else {
+            Err(format!("{}{}", list.out, list.err))
+        }
     });
 }
 
@@ -32,13 +39,22 @@ fn recover_from_lost_quorum(client: Client, arguments: &[&str], history: u32) {
     swarm.cli_ok("swarm update --snapshot-interval 5000 --task-history-limit 7");
     let premature = swarm.cli(SURVIVOR, arguments);
     assert!(premature.expect_failure().contains("has a leader"), "{}", premature.err);
-    swarm.cli(0, &["service", "create", "--name", "web", "--mode", "global", &image]).ok();
+    swarm
+        .cli(0, &["service", "create", "--name", "web", "--mode", "global", &image])
+        .ok();
     swarm.wait_running(0, "web", 5, &[]);
-    let before: Vec<String> = [SURVIVOR, WORKER, NEW_MANAGER].map(|host| containers(&swarm, host)).into();
+    let before: Vec<String> = [SURVIVOR, WORKER, NEW_MANAGER]
+        .map(|host| containers(&swarm, host))
+        .into();
     swarm.hosts[0].kill();
     swarm.hosts[1].kill();
     wait_for("events report the lost managers", TIMEOUT, || {
-        let events = swarm.cli(SURVIVOR, &["events", "--since", "1h", "--until", "0s", "--filter", "type=node"]).out;
+        let events = swarm
+            .cli(
+                SURVIVOR,
+                &["events", "--since", "1h", "--until", "0s", "--filter", "type=node"],
+            )
+            .out;
         let is_reported =
             events.contains("leader.new=false") && events.matches("reachability.new=unreachable").count() >= 2;
         if is_reported { Ok(()) } else { Err(events) }
@@ -48,19 +64,33 @@ fn recover_from_lost_quorum(client: Client, arguments: &[&str], history: u32) {
     swarm.cli(SURVIVOR, arguments).ok();
     let format =
         "{{with .Swarm.Cluster.Spec}}{{.Raft.SnapshotInterval}} {{.Orchestration.TaskHistoryRetentionLimit}}{{end}}";
-    assert_eq!(swarm.cli(SURVIVOR, &["info", "--format", format]).ok(), format!("5000 {history}"));
+    assert_eq!(
+        swarm.cli(SURVIVOR, &["info", "--format", format]).ok(),
+        format!("5000 {history}")
+    );
     wait_node(&swarm, &format!("host{} Ready Leader", SURVIVOR + 1));
     wait_node(&swarm, &format!("host{} Ready", WORKER + 1));
     wait_node(&swarm, &format!("host{} Ready", NEW_MANAGER + 1));
     // Only the daemons were killed, but they simulate lost hosts.
-    swarm.hosts[SURVIVOR].shoal(&["swarm", "update", "--node-grace-period", "0s"]).ok();
+    swarm.hosts[SURVIVOR]
+        .shoal(&["swarm", "update", "--node-grace-period", "0s"])
+        .ok();
     wait_node(&swarm, "host1 Down");
-    let after: Vec<String> = [SURVIVOR, WORKER, NEW_MANAGER].map(|host| containers(&swarm, host)).into();
+    let after: Vec<String> = [SURVIVOR, WORKER, NEW_MANAGER]
+        .map(|host| containers(&swarm, host))
+        .into();
     assert_eq!(after, before, "the same containers should be running");
     // The recovered swarm accepts a new service and a new manager.
-    swarm.cli(SURVIVOR, &["service", "create", "--name", "more", "--replicas", "3", &image]).ok();
+    swarm
+        .cli(
+            SURVIVOR,
+            &["service", "create", "--name", "more", "--replicas", "3", &image],
+        )
+        .ok();
     swarm.wait_running(SURVIVOR, "more", 3, &[0, 1]);
-    swarm.cli(SURVIVOR, &["node", "promote", &format!("host{}", NEW_MANAGER + 1)]).ok();
+    swarm
+        .cli(SURVIVOR, &["node", "promote", &format!("host{}", NEW_MANAGER + 1)])
+        .ok();
     wait_node(&swarm, &format!("host{} Ready Reachable", NEW_MANAGER + 1));
     let warnings = swarm.cli(SURVIVOR, &["info", "--format", "{{.Swarm.Warnings}}"]);
     assert!(warnings.ok().contains("has two managers"), "{}", warnings.out);
@@ -68,8 +98,19 @@ fn recover_from_lost_quorum(client: Client, arguments: &[&str], history: u32) {
     swarm.hosts[1].start_daemon();
     wait_node(&swarm, "host2 Ready");
     wait_for("the old manager is a worker", TIMEOUT, || {
-        let info = swarm.cli(1, &["info", "--format", "{{.Swarm.LocalNodeState}} {{.Swarm.ControlAvailable}}"]);
-        if info.out.trim() == "active false" { Ok(()) } else { Err(info.out) }
+        let info = swarm.cli(
+            1,
+            &[
+                "info",
+                "--format",
+                "{{.Swarm.LocalNodeState}} {{.Swarm.ControlAvailable}}",
+            ],
+        );
+        if info.out.trim() == "active false" {
+            Ok(())
+        } else {
+            Err(info.out)
+        }
     });
     swarm.cli(SURVIVOR, &["node", "promote", "host2"]).ok();
     wait_node(&swarm, "host2 Ready Reachable");
@@ -77,7 +118,9 @@ fn recover_from_lost_quorum(client: Client, arguments: &[&str], history: u32) {
     swarm.cli(SURVIVOR, &["node", "promote", "host1"]).ok();
     swarm.hosts[0].start_daemon();
     wait_node(&swarm, "host1 Ready Reachable");
-    let last: Vec<String> = [SURVIVOR, WORKER, NEW_MANAGER].map(|host| containers(&swarm, host)).into();
+    let last: Vec<String> = [SURVIVOR, WORKER, NEW_MANAGER]
+        .map(|host| containers(&swarm, host))
+        .into();
     for (first, last) in before.iter().zip(&last) {
         assert!(first.split(' ').all(|id| last.contains(id)), "{first} is not in {last}");
     }
@@ -85,7 +128,11 @@ fn recover_from_lost_quorum(client: Client, arguments: &[&str], history: u32) {
 
 #[test]
 fn docker_force_new_cluster_restores_quorum() {
-    recover_from_lost_quorum(Client::Docker, &["swarm", "init", "--force-new-cluster", "--task-history-limit", "2"], 2);
+    recover_from_lost_quorum(
+        Client::Docker,
+        &["swarm", "init", "--force-new-cluster", "--task-history-limit", "2"],
+        2,
+    );
 }
 
 #[test]

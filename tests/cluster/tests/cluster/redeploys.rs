@@ -20,18 +20,27 @@ fn no_request_reaches_a_task_after_its_removal_is_acknowledged() {
     let image = registry.push_web("web", "1");
     swarm.cli_ok("network create -d overlay net");
     for other in 0..others {
-        swarm.cli_ok(&format!("service create -d --name other{other} --network net -p 80 {image}"));
+        swarm.cli_ok(&format!(
+            "service create -d --name other{other} --network net -p 80 {image}"
+        ));
     }
     let update = "--update-parallelism 0 --update-order start-first --update-monitor 100ms";
-    swarm
-        .cli_ok(&format!("service create --name web --replicas 3 --network net -p 8080:80 -e SLOT=0 {update} {image}"));
-    let poller =
-        HttpPoller::start(swarm.external_namespace(), swarm.hosts.iter().map(|host| host.port(8080)).collect(), 200);
+    swarm.cli_ok(&format!(
+        "service create --name web --replicas 3 --network net -p 8080:80 -e SLOT=0 {update} {image}"
+    ));
+    let poller = HttpPoller::start(
+        swarm.external_namespace(),
+        swarm.hosts.iter().map(|host| host.port(8080)).collect(),
+        200,
+    );
     swarm.lan.set_packet_loss(2377, 10);
     let mut acknowledged = Vec::new();
     for round in 1..=redeploys {
         let before = status(&swarm);
-        cli_on_any_manager(&swarm, &["service", "update", "-d", "--env-add", &format!("SLOT={round}"), "web"]);
+        cli_on_any_manager(
+            &swarm,
+            &["service", "update", "-d", "--env-add", &format!("SLOT={round}"), "web"],
+        );
         if round % 3 == 0 {
             // The victim may or may not be the leader.
             let victim = &mut swarm.hosts[round / 3 % (MANAGERS + workers)];
@@ -40,7 +49,11 @@ fn no_request_reaches_a_task_after_its_removal_is_acknowledged() {
         }
         let done = wait_for(&format!("redeploy {round} completes"), TIMEOUT, || {
             let output = status(&swarm);
-            if output.starts_with("completed ") && output != before { Ok(output) } else { Err(output) }
+            if output.starts_with("completed ") && output != before {
+                Ok(output)
+            } else {
+                Err(output)
+            }
         });
         // A status message that names a host which did not apply the change is not an acknowledgement.
         if done.ends_with(" update completed") {
@@ -53,15 +66,26 @@ fn no_request_reaches_a_task_after_its_removal_is_acknowledged() {
     wait_for("every host has verified its kernel state", TIMEOUT, || {
         let output = swarm.hosts[0].shoal(&["network", "verify"]);
         assert!(!output.out.contains("differs"), "{}", output.out);
-        if output.code == 0 { Ok(()) } else { Err(output.out + &output.err) }
+        if output.code == 0 {
+            Ok(())
+        } else {
+            Err(output.out + &output.err)
+        }
     });
     let results = poller.finish();
     let round_of = |result: &PollResult| result.response.as_ref().ok()?.split(' ').nth(1)?.parse::<usize>().ok();
     let is_stale = |result: &&PollResult| {
-        round_of(result).is_some_and(|own| acknowledged.iter().any(|(round, at)| own < *round && *at < result.started))
+        round_of(result).is_some_and(|own| {
+            acknowledged
+                .iter()
+                .any(|(round, at)| own < *round && *at < result.started)
+        })
     };
     let stale: Vec<&PollResult> = results.iter().filter(is_stale).collect();
-    assert!(stale.is_empty(), "tasks responded after their removal was acknowledged: {stale:?}");
+    assert!(
+        stale.is_empty(),
+        "tasks responded after their removal was acknowledged: {stale:?}"
+    );
     let responses = results.iter().filter_map(round_of).count();
     println!(
         "{} of {redeploys} redeploys acknowledged, {responses} of {} requests succeeded",
@@ -99,7 +123,9 @@ fn status(swarm: &Swarm) -> String {
 fn cli_on_any_manager(swarm: &Swarm, arguments: &[&str]) -> String {
     wait_for("a manager responds", TIMEOUT, || {
         let mut output = (0..MANAGERS).map(|host| swarm.cli(host, arguments));
-        let stdout = output.find(|output| output.code == 0).map(|output| output.out.trim().to_owned());
+        let stdout = output
+            .find(|output| output.code == 0)
+            .map(|output| output.out.trim().to_owned());
         stdout.ok_or_else(|| format!("{arguments:?} failed on every manager"))
     })
 }

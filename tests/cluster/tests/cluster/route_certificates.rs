@@ -43,7 +43,9 @@ pub(super) fn start_ca(swarm: &Swarm, dns_server: &str, settings: &Value) -> Fol
         "listenAddress": ":14000", "managementListenAddress": ":15000", "certificate": both, "privateKey": both,
         "httpPort": 80, "tlsPort": 443, "certificateValidityPeriod": 30,
     });
-    all.as_object_mut().unwrap().extend(settings.as_object().unwrap().clone());
+    all.as_object_mut()
+        .unwrap()
+        .extend(settings.as_object().unwrap().clone());
     fs::write(&config, json!({"pebble": all}).to_string()).unwrap();
     let pebble = Follower::start(
         swarm
@@ -59,7 +61,10 @@ pub(super) fn start_ca(swarm: &Swarm, dns_server: &str, settings: &Value) -> Fol
         ca.display()
     ));
     wait_has("CERTIFICATE", || {
-        outside(swarm, &format!("curl -sS --cacert both.pem https://{address}:15000/roots/0 | tee ca.pem"))
+        outside(
+            swarm,
+            &format!("curl -sS --cacert both.pem https://{address}:15000/roots/0 | tee ca.pem"),
+        )
     });
     pebble
 }
@@ -82,14 +87,24 @@ fn a_new_leader_finishes_the_orders_and_renews_them() {
         "nft 'add table inet hold; add chain inet hold in { type filter hook input priority 0; tcp sport 80 drop; }'",
     )
     .ok();
-    swarm.cli_ok(&format!("service create -d --name web --label shoal.route=one.test:80,two.test:80 {image}"));
+    swarm.cli_ok(&format!(
+        "service create -d --name web --label shoal.route=one.test:80,two.test:80 {image}"
+    ));
     pebble.wait("both validations", TIMEOUT, |lines| {
-        ["http://one.test", "http://two.test"].iter().all(|url| count(lines, url) > 0)
+        ["http://one.test", "http://two.test"]
+            .iter()
+            .all(|url| count(lines, url) > 0)
     });
     swarm.hosts[leader].kill();
     outside(&swarm, "nft delete table inet hold").ok();
-    let lines = pebble.wait("two certificates", TIMEOUT, |lines| count(lines, "Issued certificate") >= 2);
-    assert_eq!([count(lines, "Added order"), count(lines, "accounts in memory")], [2, 1], "{lines:#?}");
+    let lines = pebble.wait("two certificates", TIMEOUT, |lines| {
+        count(lines, "Issued certificate") >= 2
+    });
+    assert_eq!(
+        [count(lines, "Added order"), count(lines, "accounts in memory")],
+        [2, 1],
+        "{lines:#?}"
+    );
 
     swarm.hosts[leader].start_daemon();
     for host in 0..3 {
@@ -98,7 +113,9 @@ fn a_new_leader_finishes_the_orders_and_renews_them() {
         }
     }
     let lines = pebble.wait("two renewals", TIMEOUT, |lines| count(lines, "Issued certificate") >= 4);
-    let serials = lines.iter().filter_map(|line| line.split_once("Issued certificate serial ")?.1.split(' ').next());
+    let serials = lines
+        .iter()
+        .filter_map(|line| line.split_once("Issued certificate serial ")?.1.split(' ').next());
     let served = format!(
         "for name in one two; do openssl s_client -connect {} -servername $name.test </dev/null | openssl x509 -noout -serial; done",
         swarm.hosts[leader].port(443)
@@ -131,17 +148,31 @@ fn a_failed_validation_is_explained_and_retried_and_a_secret_takes_its_place() {
     wait_has("/typo returned 404 Not Found", || project.shoal("route ls"));
     swarm.cli_ok(&format!("swarm update --acme-directory {directory}/dir"));
     for host in ["a", "b"] {
-        wait_has(&format!("{host}.shop.test: validation failed"), || project.shoal("route ls"));
+        wait_has(&format!("{host}.shop.test: validation failed"), || {
+            project.shoal("route ls")
+        });
     }
     assert_has(&project.shoal("route ls").err, &["every A and AAAA record"]);
     let address = swarm.hosts[0].address();
-    outside(&swarm, &format!(r#"curl -sSf -d '{{"ip": "{address}"}}' http://127.0.0.1:8055/set-default-ipv4"#)).ok();
+    outside(
+        &swarm,
+        &format!(r#"curl -sSf -d '{{"ip": "{address}"}}' http://127.0.0.1:8055/set-default-ipv4"#),
+    )
+    .ok();
     fs::write(&hosts_file, format!("{address} a.shop.test\n")).unwrap();
     wait_serves(&swarm, 0, "https://a.shop.test");
-    assert_has(&project.shoal("route retry c.shop.test").expect_failure(), &["no HTTPS route"]);
-    assert_eq!(project.shoal("route retry b.shop.test").ok(), "b.shop.test: trying again");
+    assert_has(
+        &project.shoal("route retry c.shop.test").expect_failure(),
+        &["no HTTPS route"],
+    );
+    assert_eq!(
+        project.shoal("route retry b.shop.test").ok(),
+        "b.shop.test: trying again"
+    );
     wait_serves(&swarm, 0, "https://b.shop.test");
-    let lines = pebble.wait("two certificates", TIMEOUT, |lines| count(lines, "Issued certificate") >= 2);
+    let lines = pebble.wait("two certificates", TIMEOUT, |lines| {
+        count(lines, "Issued certificate") >= 2
+    });
     assert_eq!(count(lines, "set INVALID by completed challenge"), 2, "{lines:#?}");
     // The second round replaces the secret's content.
     for _ in 0..2 {
@@ -150,16 +181,27 @@ fn a_failed_validation_is_explained_and_retried_and_a_secret_takes_its_place() {
         wait_serves(&swarm, 0, "https://a.shop.test");
     }
     self_sign(&swarm, "DNS:other.test");
-    assert_has(&project.shoal("secret update shop_tls ../both.pem").expect_failure(), &["not for *.shop.test"]);
+    assert_has(
+        &project.shoal("secret update shop_tls ../both.pem").expect_failure(),
+        &["not for *.shop.test"],
+    );
     self_sign(&swarm, "DNS:*.shop.test");
-    project.shell("iconv -t UTF-16 ../both.pem | shoal secret update shop_tls -").ok();
+    project
+        .shell("iconv -t UTF-16 ../both.pem | shoal secret update shop_tls -")
+        .ok();
     wait_serves(&swarm, 0, "https://a.shop.test");
-    assert_has(&project.shoal("doctor").out, &["certificate of *.shop.test", "expiring", "secret update shop_tls"]);
+    assert_has(
+        &project.shoal("doctor").out,
+        &["certificate of *.shop.test", "expiring", "secret update shop_tls"],
+    );
     let refused = release("'shoal.route=*.shop.test:80,other.test:80', shoal.route.certificate=tls");
     assert_has(
         &refused.expect_failure(),
         &["secret shop_tls: the certificate is for *.shop.test, and not for other.test"],
     );
-    assert_eq!(project.shoal("route ls --format {{.Source}}:{{.Certificate}}").ok(), "secret:expiring");
+    assert_eq!(
+        project.shoal("route ls --format {{.Source}}:{{.Certificate}}").ok(),
+        "secret:expiring"
+    );
     project.shoal("down").ok();
 }

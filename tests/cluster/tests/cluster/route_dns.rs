@@ -31,7 +31,12 @@ fn start_knot(swarm: &Swarm) -> Follower {
     );
     fs::write(swarm.directory().join("knot.conf"), config).unwrap();
     fs::write(swarm.directory().join("shop.test.zone"), zone).unwrap();
-    let knot = Follower::start(swarm.lan.command(number, "/usr/sbin/knotd").arg(format!("-c{directory}/knot.conf")));
+    let knot = Follower::start(
+        swarm
+            .lan
+            .command(number, "/usr/sbin/knotd")
+            .arg(format!("-c{directory}/knot.conf")),
+    );
     wait_has(&address, || outside(swarm, "kdig @127.0.0.1 +short ns.shop.test A"));
     knot
 }
@@ -43,7 +48,11 @@ fn records(swarm: &Swarm, questions: &str) -> Vec<String> {
 
 fn update_zone(swarm: &Swarm, update: &str) {
     let script = format!("server 127.0.0.1\\nzone shop.test.\\nupdate {update}\\nsend\\n");
-    outside(swarm, &format!("printf '{script}' | knsupdate -y hmac-sha256:shoal:{KEY}")).ok();
+    outside(
+        swarm,
+        &format!("printf '{script}' | knsupdate -y hmac-sha256:shoal:{KEY}"),
+    )
+    .ok();
 }
 
 #[test]
@@ -58,45 +67,76 @@ fn a_new_leader_finishes_the_renewal_of_a_wildcard_and_updates_the_addresses() {
     let server = swarm.lan.address(4);
     let set_key = |command: &str, key: &str| {
         let lines = format!("RFC2136_NAMESERVER={server} RFC2136_TSIG_KEY=shoal RFC2136_TSIG_SECRET={key}");
-        project.shell(&format!("printf '%s\\n' {lines} DNS_RESOLVER={server} | shoal secret {command} dns -")).ok();
+        project
+            .shell(&format!(
+                "printf '%s\\n' {lines} DNS_RESOLVER={server} | shoal secret {command} dns -"
+            ))
+            .ok();
     };
     let hosts = "*.shop.test:80,shop.test:80,www.shop.test:80,a.eu.shop.test:80";
     let create = format!("service create -d --name web --label 'shoal.route={hosts}' {image}");
-    assert_has(&project.shoal(&create).expect_failure(), &["*.shop.test needs a DNS provider"]);
+    assert_has(
+        &project.shoal(&create).expect_failure(),
+        &["*.shop.test needs a DNS provider"],
+    );
     set_key("create", "d3Jvbmcga2V5");
     swarm.cli_ok("swarm update --dns-provider-add shop.test=dns");
     project.shoal(&create).ok();
     wait_has("--acme-eab", || project.shoal("route ls"));
-    project.shell(&format!("echo ops:{KEY} | shoal secret create eab -")).ok();
+    project
+        .shell(&format!("echo ops:{KEY} | shoal secret create eab -"))
+        .ok();
     swarm.cli_ok("swarm update --acme-eab eab");
     wait_has("check the TSIG key", || project.shoal("route ls"));
     set_key("update", KEY);
     for host in ["any.shop.test", "shop.test", "www.shop.test", "a.eu.shop.test"] {
         wait_serves(&swarm, 0, &format!("https://{host}"));
     }
-    wait_until_eq("the removal of the challenges", TIMEOUT, &0, || records(&swarm, CHALLENGES).len());
+    wait_until_eq("the removal of the challenges", TIMEOUT, &0, || {
+        records(&swarm, CHALLENGES).len()
+    });
     // The renewals wait for a name server that never gets their records.
     update_zone(&swarm, "add shop.test. 60 NS absent.shop.test.");
 
     let mut addresses: Vec<String> = swarm.hosts.iter().map(|host| host.address()).collect();
     swarm.cli_ok("swarm update --dns-publish-add shop.test,www.shop.test");
-    wait_has("no serving node has a public address", || project.shoal("swarm addresses"));
+    wait_has("no serving node has a public address", || {
+        project.shoal("swarm addresses")
+    });
     for (address, number) in addresses.iter().zip(1..) {
-        swarm.cli_ok(&format!("node update --label-add shoal.public-address={address} host{number}"));
+        swarm.cli_ok(&format!(
+            "node update --label-add shoal.public-address={address} host{number}"
+        ));
     }
-    wait_has("www.shop.test: the name is a CNAME", || project.shoal("swarm addresses"));
+    wait_has("www.shop.test: the name is a CNAME", || {
+        project.shoal("swarm addresses")
+    });
     swarm.cli_ok("swarm update --dns-publish-rm www.shop.test");
-    wait_until_eq("the records of all nodes", TIMEOUT, &addresses, || records(&swarm, "shop.test A"));
+    wait_until_eq("the records of all nodes", TIMEOUT, &addresses, || {
+        records(&swarm, "shop.test A")
+    });
 
-    wait_until_eq("the challenges of three renewals", TIMEOUT, &3, || records(&swarm, CHALLENGES).len());
+    wait_until_eq("the challenges of three renewals", TIMEOUT, &3, || {
+        records(&swarm, CHALLENGES).len()
+    });
     let leader = swarm.leader(0);
     swarm.hosts[leader].power_off();
     update_zone(&swarm, "delete shop.test. NS absent.shop.test.");
-    let lines = pebble.wait("three renewals", TIMEOUT, |lines| count(lines, "Issued certificate") >= 6);
-    assert_eq!([count(lines, "Added order"), count(lines, "INVALID")], [6, 0], "{lines:#?}");
-    wait_until_eq("the removal of the challenges", TIMEOUT, &0, || records(&swarm, CHALLENGES).len());
+    let lines = pebble.wait("three renewals", TIMEOUT, |lines| {
+        count(lines, "Issued certificate") >= 6
+    });
+    assert_eq!(
+        [count(lines, "Added order"), count(lines, "INVALID")],
+        [6, 0],
+        "{lines:#?}"
+    );
+    wait_until_eq("the removal of the challenges", TIMEOUT, &0, || {
+        records(&swarm, CHALLENGES).len()
+    });
     wait_serves(&swarm, (leader + 1) % 3, "https://www.shop.test");
     addresses.remove(leader);
-    wait_until_eq("the records of two nodes", TIMEOUT, &addresses, || records(&swarm, "shop.test A"));
+    wait_until_eq("the records of two nodes", TIMEOUT, &addresses, || {
+        records(&swarm, "shop.test A")
+    });
     assert_eq!(records(&swarm, "shop.test AAAA"), ["2001:db8::1"]);
 }

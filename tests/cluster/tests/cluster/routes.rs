@@ -13,14 +13,24 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Runs a line in the swarm's directory, on the host outside the swarm.
 pub(super) fn outside(swarm: &Swarm, line: &str) -> CommandOutput {
-    run(swarm.lan.command(swarm.hosts.len() + 1, "sh").args(["-ec", line]).current_dir(swarm.directory()), TIMEOUT)
+    run(
+        swarm
+            .lan
+            .command(swarm.hosts.len() + 1, "sh")
+            .args(["-ec", line])
+            .current_dir(swarm.directory()),
+        TIMEOUT,
+    )
 }
 
 /// Sends any URL to one host, and trusts `ca.pem`.
 pub(super) fn curl(swarm: &Swarm, host: usize, arguments: &str) -> CommandOutput {
     outside(
         swarm,
-        &format!("curl -sSfL -m 20 --cacert ca.pem --connect-to ::{}: {arguments}", swarm.hosts[host].address()),
+        &format!(
+            "curl -sSfL -m 20 --cacert ca.pem --connect-to ::{}: {arguments}",
+            swarm.hosts[host].address()
+        ),
     )
 }
 
@@ -38,7 +48,11 @@ pub(super) fn wait_has(part: &str, command: impl Fn() -> CommandOutput) {
 pub(super) fn wait_serves(swarm: &Swarm, host: usize, url: &str) {
     wait_for(url, TIMEOUT, || {
         let output = curl(swarm, host, url);
-        if output.code == 0 && output.out.contains("v1") { Ok(()) } else { Err(output.out + &output.err) }
+        if output.code == 0 && output.out.contains("v1") {
+            Ok(())
+        } else {
+            Err(output.out + &output.err)
+        }
     });
 }
 
@@ -57,10 +71,18 @@ fn no_request_fails_through_updates_restarts_and_an_upgrade() {
     let proxies = swarm.hosts[1].proxies();
     assert_has(
         &fs::read_to_string(format!("/proc/{}/status", proxies[0])).unwrap(),
-        &["Uid:\t65533\t65533", "CapBnd:\t0000000000000000", "NoNewPrivs:\t1", "Seccomp:\t2"],
+        &[
+            "Uid:\t65533\t65533",
+            "CapBnd:\t0000000000000000",
+            "NoNewPrivs:\t1",
+            "Seccomp:\t2",
+        ],
     );
-    let poller =
-        HttpPoller::start(swarm.external_namespace(), swarm.hosts.iter().map(|host| host.port(80)).collect(), 40);
+    let poller = HttpPoller::start(
+        swarm.external_namespace(),
+        swarm.hosts.iter().map(|host| host.port(80)).collect(),
+        40,
+    );
 
     swarm.cli_ok(&format!("service update --image {second} web"));
     assert_has(curl(&swarm, 1, "http://test").ok(), &["v2"]);
@@ -78,21 +100,31 @@ fn no_request_fails_through_updates_restarts_and_an_upgrade() {
     swarm.wait_ready(2);
     swarm.cli_ok("service update -d --label-add shoal.route=http://test:80,http://more:80 web");
     wait_has("v1", || curl(&swarm, 1, "http://more"));
-    connection.write_all(b"GET / HTTP/1.1\r\nHost: more\r\nConnection: close\r\n\r\n").unwrap();
+    connection
+        .write_all(b"GET / HTTP/1.1\r\nHost: more\r\nConnection: close\r\n\r\n")
+        .unwrap();
     let mut responses = String::new();
     connection.read_to_string(&mut responses).unwrap();
     assert_eq!(responses.matches("200 OK").count(), 2, "{responses}");
     assert_eq!(swarm.hosts[1].proxies(), proxies);
-    assert_has(&swarm.wait_running(0, "web", 2, &[1]).concat(), &[&tasks[0][..25], &tasks[1][..25]]);
+    assert_has(
+        &swarm.wait_running(0, "web", 2, &[1]).concat(),
+        &[&tasks[0][..25], &tasks[1][..25]],
+    );
 
     swarm.hosts[1].upgrade();
-    wait_until_eq("the old proxy runs", TIMEOUT, &false, || swarm.hosts[1].proxies().contains(&proxies[0]));
+    wait_until_eq("the old proxy runs", TIMEOUT, &false, || {
+        swarm.hosts[1].proxies().contains(&proxies[0])
+    });
     poller.finish_ok();
 
     // The socket stays open, so the request waits for the next proxy.
     run_ok("kill", &["-KILL", &swarm.hosts[1].proxies()[0]]);
     assert_has(curl(&swarm, 1, "http://test").ok(), &["v1"]);
-    assert_has(&swarm.cli_ok("route logs --status 2xx --path / --since 1h more"), &["host2", "GET http://more/ 200"]);
+    assert_has(
+        &swarm.cli_ok("route logs --status 2xx --path / --since 1h more"),
+        &["host2", "GET http://more/ 200"],
+    );
     swarm.cli(1, &["swarm", "leave"]).ok();
     wait_until_eq("the proxies", TIMEOUT, &0, || swarm.hosts[1].proxies().len());
 }
@@ -116,7 +148,10 @@ fn the_commands_say_where_a_route_is_served_and_why_not() {
         &swarm.cli_ok("explain https://shop.example.com/cart"),
         &["web.1 on host", "1 of 2 serving", "--acme-email", "DNS has no address"],
     );
-    assert_has(&swarm.cli(0, &["explain", "https://other.internal"]).expect_failure(), &["no route matches"]);
+    assert_has(
+        &swarm.cli(0, &["explain", "https://other.internal"]).expect_failure(),
+        &["no route matches"],
+    );
     // A node that cannot serve leaves no client waiting on its other port.
     assert!(!listens(&swarm, 1, 80));
     drop(squatter);
@@ -143,16 +178,29 @@ fn the_commands_say_where_a_route_is_served_and_why_not() {
 
     swarm.cli_ok("route pause shop.internal");
     assert_has(&curl(&swarm, 1, "https://shop.internal").err, &["503"]);
-    assert_has(&swarm.cli_ok("explain https://shop.internal"), &["shoal route resume shop.internal"]);
+    assert_has(
+        &swarm.cli_ok("explain https://shop.internal"),
+        &["shoal route resume shop.internal"],
+    );
     swarm.cli_ok("route resume shop.internal");
     swarm.cli_ok("swarm update --label-add shoal.route.response-header.X-Team=all");
     swarm.cli_ok("service update -d --label-add shoal.route.response-header.X-Team@shop.internal=shop web");
-    assert_has(curl(&swarm, 1, "-i https://shop.internal").ok(), &["x-team: shop", "v1"]);
-    assert_has(&swarm.cli_ok("explain https://shop.example.com"), &["response-header.x-team=all"]);
+    assert_has(
+        curl(&swarm, 1, "-i https://shop.internal").ok(),
+        &["x-team: shop", "v1"],
+    );
+    assert_has(
+        &swarm.cli_ok("explain https://shop.example.com"),
+        &["response-header.x-team=all"],
+    );
 
     swarm.cli_ok("swarm update --proxy-https-port 8443 --proxy-nodes node.role==worker");
-    wait_has("v1https://shop.internal:8443/", || curl(&swarm, 1, "-w %{url_effective} shop.internal | tr -d '\n'"));
-    wait_until_eq("the old ports are open", TIMEOUT, &false, || listens(&swarm, 0, 80) || listens(&swarm, 1, 443));
+    wait_has("v1https://shop.internal:8443/", || {
+        curl(&swarm, 1, "-w %{url_effective} shop.internal | tr -d '\n'")
+    });
+    wait_until_eq("the old ports are open", TIMEOUT, &false, || {
+        listens(&swarm, 0, 80) || listens(&swarm, 1, 443)
+    });
     // Only a new route can lead to a closed port. An existing one would stay on the task's old port.
     swarm.cli_ok("service update -d --label-add shoal.route=shop.internal/new:81 web");
     wait_has("of its last 10 requests failed", || {
@@ -163,11 +211,18 @@ fn the_commands_say_where_a_route_is_served_and_why_not() {
         &swarm.cli_ok("explain https://shop.internal:8443/new"),
         &["task web.1: ", "listens on the route's port"],
     );
-    assert_has(&swarm.cli(0, &["doctor"]).out, &["route https://shop.internal", "requests failed"]);
+    assert_has(
+        &swarm.cli(0, &["doctor"]).out,
+        &["route https://shop.internal", "requests failed"],
+    );
     swarm.cli_ok("service scale -d web=0");
-    wait_has("no task is ready", || swarm.cli(0, &["explain", "https://shop.internal:8443/new"]));
+    wait_has("no task is ready", || {
+        swarm.cli(0, &["explain", "https://shop.internal:8443/new"])
+    });
     swarm.cli_ok("service rm web");
-    swarm.cli_ok(&format!("service create --name web --update-monitor 100ms -p 80:80 {image}"));
+    swarm.cli_ok(&format!(
+        "service create --name web --update-monitor 100ms -p 80:80 {image}"
+    ));
     swarm.wait_responses(1, 80, 1);
     wait_until_eq("the proxies", TIMEOUT, &0, || swarm.hosts[1].proxies().len());
 }

@@ -22,10 +22,17 @@ impl Fixture {
         let swarm = Swarm::new(client, 1, 1);
         let registry = swarm.start_registry();
         let shell = registry.push_shell("shell", "1");
-        let fixture = Self { swarm, _registry: registry };
+        let fixture = Self {
+            swarm,
+            _registry: registry,
+        };
         let label = ["--label", "tier=front"];
-        fixture.create(&[&["secret", "create"], &label[..], &["first"]].concat(), FIRST).ok();
-        fixture.create(&["config", "create", "--template-driver", "golang", "conf"], CONF).ok();
+        fixture
+            .create(&[&["secret", "create"], &label[..], &["first"]].concat(), FIRST)
+            .ok();
+        fixture
+            .create(&["config", "create", "--template-driver", "golang", "conf"], CONF)
+            .ok();
         let create = [
             "service",
             "create",
@@ -68,7 +75,9 @@ impl Fixture {
 
     /// Returns the service's containers on the worker.
     fn containers(&self) -> Vec<String> {
-        let list = self.swarm.cli(1, &["ps", "-q", "--filter", "label=com.docker.swarm.service.name=app"]);
+        let list = self
+            .swarm
+            .cli(1, &["ps", "-q", "--filter", "label=com.docker.swarm.service.name=app"]);
         list.ok().lines().map(str::to_owned).collect()
     }
 
@@ -80,7 +89,10 @@ impl Fixture {
     fn mounts(&self) -> usize {
         let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
         let own = self.swarm.hosts[1].exec_root().display().to_string();
-        mounts.lines().filter(|line| line.contains(&own) && line.contains("/payloads ")).count()
+        mounts
+            .lines()
+            .filter(|line| line.contains(&own) && line.contains("/payloads "))
+            .count()
     }
 }
 
@@ -93,11 +105,20 @@ fn secrets_are_visible_only_inside_their_containers() {
         assert_files(&fixture, container);
     }
     let inspected = fixture.swarm.cli(0, &["secret", "inspect", "first"]);
-    assert!(inspected.ok().contains("\"tier\": \"front\"") && !inspected.out.contains("Data"), "{}", inspected.out);
+    assert!(
+        inspected.ok().contains("\"tier\": \"front\"") && !inspected.out.contains("Data"),
+        "{}",
+        inspected.out
+    );
     for host in &fixture.swarm.hosts {
         let (root, log) = (host.data_root(), host.log());
-        let found =
-            run(std::process::Command::new("grep").args(["-r", "-l", "-a", FIRST]).arg(&root).arg(&log), TIMEOUT);
+        let found = run(
+            std::process::Command::new("grep")
+                .args(["-r", "-l", "-a", FIRST])
+                .arg(&root)
+                .arg(&log),
+            TIMEOUT,
+        );
         assert_eq!(
             (found.code, found.out.as_str()),
             (1, ""),
@@ -118,9 +139,11 @@ fn secrets_are_visible_only_inside_their_containers() {
         left => Err(format!("{left} mounts exist")),
     });
     fixture.swarm.cli(0, &["service", "rm", "app"]).ok();
-    wait_for("the files are removed with the tasks", TIMEOUT, || match fixture.mounts() {
-        0 => Ok(()),
-        left => Err(format!("{left} mounts remain")),
+    wait_for("the files are removed with the tasks", TIMEOUT, || {
+        match fixture.mounts() {
+            0 => Ok(()),
+            left => Err(format!("{left} mounts remain")),
+        }
     });
     fixture.swarm.cli(0, &["secret", "rm", "second"]).ok();
     fixture.swarm.cli(0, &["config", "rm", "conf"]).ok();
@@ -135,19 +158,35 @@ fn assert_files(fixture: &Fixture, container: &str) {
     assert_eq!(exec("stat -c '%u %g %a' /run/secrets/app/key").ok(), "1000 1001 440");
     assert_eq!(exec("stat -c '%u %g %a' /etc/app/app.conf").ok(), "0 0 444");
     let conf = exec("cat /etc/app/app.conf");
-    assert!(conf.ok().starts_with(&format!("slot={slot} mode=m{slot} key={FIRST} on=")), "{}", conf.out);
+    assert!(
+        conf.ok()
+            .starts_with(&format!("slot={slot} mode=m{slot} key={FIRST} on=")),
+        "{}",
+        conf.out
+    );
     assert!(conf.out.trim_end().ends_with(" tier:front"), "{}", conf.out);
     assert_eq!(exec("echo $MODE").ok(), format!("m{slot}"));
     let mounts = exec("mount");
-    assert!(mounts.ok().contains("\ntmpfs on /run/secrets/app/key type tmpfs (ro,"), "{}", mounts.out);
+    assert!(
+        mounts.ok().contains("\ntmpfs on /run/secrets/app/key type tmpfs (ro,"),
+        "{}",
+        mounts.out
+    );
     for path in ["/run/secrets/app/key", "/etc/app/app.conf"] {
         for attempt in ["echo x >", "rm -f", "chmod 777", "mount -o remount,rw"] {
             let error = exec(&format!("{attempt} {path}")).expect_failure();
             assert!(!error.is_empty(), "{attempt} {path}");
         }
     }
-    let volumes =
-        fixture.swarm.cli(1, &["inspect", "--format", "{{range .Mounts}}{{.Name}} {{.Destination}}{{end}}", container]);
+    let volumes = fixture.swarm.cli(
+        1,
+        &[
+            "inspect",
+            "--format",
+            "{{range .Mounts}}{{.Name}} {{.Destination}}{{end}}",
+            container,
+        ],
+    );
     assert_eq!(volumes.ok(), format!("data-{slot} /data/front"));
 }
 
@@ -155,8 +194,19 @@ fn secret_can_be_rotated(fixture: &Fixture) {
     let swarm = &fixture.swarm;
     fixture.create(&["secret", "create", "second"], SECOND).ok();
     let error = swarm.cli(0, &["secret", "rm", "first"]).expect_failure();
-    assert!(error.contains("secret 'first' is in use by the following service: app"), "{error}");
-    let update = ["service", "update", "--secret-rm", "first", "--secret-add", "source=second,target=app/key", "app"];
+    assert!(
+        error.contains("secret 'first' is in use by the following service: app"),
+        "{error}"
+    );
+    let update = [
+        "service",
+        "update",
+        "--secret-rm",
+        "first",
+        "--secret-add",
+        "source=second,target=app/key",
+        "app",
+    ];
     swarm.cli(0, &update).ok();
     wait_for("the tasks see the new secret", TIMEOUT, || {
         let containers = fixture.containers();
@@ -165,7 +215,11 @@ fn secret_can_be_rotated(fixture: &Fixture) {
             .map(|it| fixture.exec(it, "cat /run/secrets/app/key; cat /etc/app/app.conf").out)
             .collect();
         let is_new = |text: &String| text.starts_with(SECOND) && text.contains(&format!("key={SECOND} "));
-        if seen.len() == 2 && seen.iter().all(is_new) { Ok(()) } else { Err(format!("{seen:?}")) }
+        if seen.len() == 2 && seen.iter().all(is_new) {
+            Ok(())
+        } else {
+            Err(format!("{seen:?}"))
+        }
     });
     wait_for("the old secret is no longer in use", TIMEOUT, || {
         let removed = swarm.cli(0, &["secret", "rm", "first"]);
@@ -176,7 +230,9 @@ fn secret_can_be_rotated(fixture: &Fixture) {
 #[test]
 fn both_clients_create_list_and_validate_secrets_and_configs() {
     let swarm = Swarm::unjoined(1);
-    swarm.cli(0, &["swarm", "init", "--advertise-addr", &swarm.hosts[0].address()]).ok();
+    swarm
+        .cli(0, &["swarm", "init", "--advertise-addr", &swarm.hosts[0].address()])
+        .ok();
     let file = swarm.directory().join("content");
     let file = file.display().to_string();
     for client in [Client::Docker, Client::Shoal] {
@@ -184,11 +240,17 @@ fn both_clients_create_list_and_validate_secrets_and_configs() {
         std::fs::write(&file, "one").unwrap_or_default();
         for (kind, header) in [("secret", "DRIVER"), ("config", "NAME")] {
             let id = cli(&[kind, "create", "-l", "a=b", "one", &file]).ok().to_owned();
-            assert_eq!(cli(&[kind, "ls", "-q", "--filter", "name=on", "--filter", "label=a=b"]).ok(), id);
+            assert_eq!(
+                cli(&[kind, "ls", "-q", "--filter", "name=on", "--filter", "label=a=b"]).ok(),
+                id
+            );
             assert_eq!(cli(&[kind, "ls", "-q", "--filter", "label=none"]).ok(), "");
             let list = cli(&[kind, "ls"]);
             assert!(list.ok().contains(header) && list.out.contains(&id), "{}", list.out);
-            assert_eq!(cli(&[kind, "inspect", "--format", "{{.Spec.Name}}", &id[..8]]).ok(), "one");
+            assert_eq!(
+                cli(&[kind, "inspect", "--format", "{{.Spec.Name}}", &id[..8]]).ok(),
+                "one"
+            );
             let error = cli(&[kind, "create", "ONE", &file]).expect_failure();
             assert!(error.contains(&format!("{kind} one already exists")), "{error}");
             let error = cli(&[kind, "create", "a b", &file]).expect_failure();
@@ -198,11 +260,18 @@ fn both_clients_create_list_and_validate_secrets_and_configs() {
             let service = ["service", "create", "-d", &format!("--{kind}"), "none", "busybox"];
             assert!(cli(&service).expect_failure().contains("none"));
             assert_eq!(cli(&[kind, "rm", "one"]).ok(), "one");
-            assert!(cli(&[kind, "rm", "one"]).expect_failure().contains(&format!("{kind} one not found")));
+            assert!(
+                cli(&[kind, "rm", "one"])
+                    .expect_failure()
+                    .contains(&format!("{kind} one not found"))
+            );
         }
         std::fs::write(&file, "{{.Nope}}").unwrap_or_default();
         let error = cli(&["config", "create", "--template-driver", "golang", "two", &file]).expect_failure();
-        assert!(error.contains("unknown field .Nope; the available fields are .Service.ID"), "{error}");
+        assert!(
+            error.contains("unknown field .Nope; the available fields are .Service.ID"),
+            "{error}"
+        );
         let error = cli(&["service", "create", "-d", "--hostname", "{{.Task.Nope}}", "busybox"]).expect_failure();
         assert!(error.contains("ContainerSpec.Hostname '{{.Task.Nope}}'"), "{error}");
         std::fs::write(&file, vec![b'x'; 512_000]).unwrap_or_default();

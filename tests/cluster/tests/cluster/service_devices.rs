@@ -23,7 +23,12 @@ fn flags_give_tasks_devices_privileges_and_shared_memory() {
     let device = json!({"name": "full", "containerEdits": {"deviceNodes": [node]}});
     let spec = json!({"cdiVersion": "0.6.0", "kind": "example.com/test", "devices": [device]});
     std::fs::write(specs.path().join("test.json"), spec.to_string()).unwrap();
-    let swarm = Swarm::with_flags(Client::Shoal, 1, 0, &[&format!("--cdi-spec-dir={}", specs.path().display())]);
+    let swarm = Swarm::with_flags(
+        Client::Shoal,
+        1,
+        0,
+        &[&format!("--cdi-spec-dir={}", specs.path().display())],
+    );
     let registry = swarm.start_registry();
     let image = registry.push_shell("shell", "1");
 
@@ -33,10 +38,15 @@ fn flags_give_tasks_devices_privileges_and_shared_memory() {
     ));
     wait_for_probe(&swarm, "probe", "1 1:5 1:7 8192");
     let shown = swarm.cli_ok("service inspect --pretty probe");
-    assert!(shown.contains("Devices:\n /dev/zero:/dev/one:r\n example.com/test=full\n"), "{shown}");
+    assert!(
+        shown.contains("Devices:\n /dev/zero:/dev/one:r\n example.com/test=full\n"),
+        "{shown}"
+    );
 
     // Docker's client does not know these settings, and must not lose them.
-    swarm.hosts[0].docker(&["service", "update", "--detach", "--env-add", "ROUND=2", "probe"]).ok();
+    swarm.hosts[0]
+        .docker(&["service", "update", "--detach", "--env-add", "ROUND=2", "probe"])
+        .ok();
     wait_for_probe(&swarm, "probe", "2 1:5 1:7 8192");
 
     swarm.cli_ok("service update --detach --device-rm example.com/test=full --shm-size 0 probe");
@@ -63,17 +73,32 @@ fn stack_keys_apply_and_mistakes_are_reported() {
     wait_for_probe(&swarm, "lab_probe", "1 1:5 1:7 16384 privileged");
 
     let create = |flag, label| {
-        let common = ["service", "create", "--detach", "--name", "bad", "--restart-condition", "none"];
+        let common = [
+            "service",
+            "create",
+            "--detach",
+            "--name",
+            "bad",
+            "--restart-condition",
+            "none",
+        ];
         swarm.hosts[0].docker(&[&common[..], &[flag, label, image.as_str()]].concat())
     };
     let error = create("--container-label", "shoal.devices=fuse").expect_failure();
-    assert!(error.contains("container label shoal.devices: invalid device specification"), "{error}");
+    assert!(
+        error.contains("container label shoal.devices: invalid device specification"),
+        "{error}"
+    );
     let error = create("--label", "shoal.privileged=true").expect_failure();
     assert!(error.contains("set it with --container-label"), "{error}");
 
     create("--container-label", "shoal.devices=/dev/absent").ok();
     wait_for("the task's error names the device", LIMIT, || {
         let errors = swarm.cli_ok("service ps --no-trunc --format {{.Error}} bad");
-        if errors.contains("/dev/absent") { Ok(()) } else { Err(errors) }
+        if errors.contains("/dev/absent") {
+            Ok(())
+        } else {
+            Err(errors)
+        }
     });
 }

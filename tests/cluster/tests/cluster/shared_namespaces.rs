@@ -37,14 +37,30 @@ fn a_service_follows_the_owner_of_its_network_namespace() {
     let served = |swarm: &Swarm| {
         wait_for("app answers on the port of vpn", Duration::from_secs(30), || {
             let mut curl = swarm.hosts[0].command("curl");
-            curl.args(["-fsS", "--noproxy", "*", "--max-time", "2", "http://127.0.0.1:8080/hostname"]);
+            curl.args([
+                "-fsS",
+                "--noproxy",
+                "*",
+                "--max-time",
+                "2",
+                "http://127.0.0.1:8080/hostname",
+            ]);
             let output = shoal_cluster_tests::run(&mut curl, Duration::from_secs(5));
-            if output.code == 0 { Ok(output.ok().to_owned()) } else { Err(output.err) }
+            if output.code == 0 {
+                Ok(output.ok().to_owned())
+            } else {
+                Err(output.err)
+            }
         })
     };
     let first = served(&swarm);
     assert_eq!(swarm.exec_in_task("shop_vpn", 0, "hostname").ok(), first);
-    assert_eq!(swarm.exec_in_task("shop_web", 0, "wget -qO- http://10.77.0.2/hostname").ok(), first);
+    assert_eq!(
+        swarm
+            .exec_in_task("shop_web", 0, "wget -qO- http://10.77.0.2/hostname")
+            .ok(),
+        first
+    );
     swarm.exec_in_task("shop_app", 0, "wget -qO- http://web/hostname").ok();
     assert!(swarm.hosts[0].get(&swarm.hosts[0].address(), 8080).is_err());
 

@@ -31,8 +31,13 @@ fn a_single_node_stops_its_tasks_in_order_and_runs_them_again() {
          --restart-condition on-failure --restart-max-attempts 1 --mount type=bind,src={},dst=/out",
         directory.join("out").display()
     );
-    for (name, flags) in [("web", "--publish 5300:53/udp"), ("db", "--mount type=cluster,src=data,dst=/data")] {
-        swarm.cli_ok(&format!("service create -d --name {name} {shared} {flags} {image} /out/{name}"));
+    for (name, flags) in [
+        ("web", "--publish 5300:53/udp"),
+        ("db", "--mount type=cluster,src=data,dst=/data"),
+    ] {
+        swarm.cli_ok(&format!(
+            "service create -d --name {name} {shared} {flags} {image} /out/{name}"
+        ));
     }
     let logs = || ["web", "db"].map(|name| fs::read_to_string(directory.join("out").join(name)).unwrap_or_default());
     wait_until_eq("the tasks' logs", TIMEOUT, &["started\n"; 2], logs);
@@ -40,12 +45,23 @@ fn a_single_node_stops_its_tasks_in_order_and_runs_them_again() {
     swarm.cli_ok("system shutdown");
     assert_eq!(logs(), ["started\nstopped\n"; 2]);
     assert_eq!(swarm.cli_ok("ps -q"), "");
-    assert!(swarm.hosts[0].exec_root().join("csi").read_dir().unwrap().next().is_none(), "a volume is still mounted");
+    assert!(
+        swarm.hosts[0]
+            .exec_root()
+            .join("csi")
+            .read_dir()
+            .unwrap()
+            .next()
+            .is_none(),
+        "a volume is still mounted"
+    );
 
     swarm.hosts[0].stop();
     swarm.hosts[0].start_daemon();
     wait_until_eq("the tasks' logs", TIMEOUT, &["started\nstopped\nstarted\n"; 2], logs);
     assert_eq!(storage.attachments(), "data@1");
     swarm.cli_ok("service rm web db");
-    wait_until_eq("the list of volume attachments", TIMEOUT, &"data", || storage.attachments());
+    wait_until_eq("the list of volume attachments", TIMEOUT, &"data", || {
+        storage.attachments()
+    });
 }

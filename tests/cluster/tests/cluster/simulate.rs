@@ -22,17 +22,28 @@ fn directory() -> PathBuf {
 fn simulate(arguments: &[&str]) -> CommandOutput {
     // An unusable DOCKER_HOST proves that no daemon is contacted.
     let mut command = Command::new(binary("shoal"));
-    command.env_clear().env("DOCKER_HOST", "ssh://nowhere").current_dir(directory());
+    command
+        .env_clear()
+        .env("DOCKER_HOST", "ssh://nowhere")
+        .current_dir(directory());
     run(command.arg("simulate").args(arguments), TIMEOUT)
 }
 
 /// Simulates a stack file with the arguments in its first line and compares the output with its golden file.
 fn check_golden(name: &str) {
     let stack = fs::read_to_string(directory().join(name)).unwrap();
-    let line = stack.lines().next().and_then(|line| line.strip_prefix("# shoal simulate ")).unwrap();
+    let line = stack
+        .lines()
+        .next()
+        .and_then(|line| line.strip_prefix("# shoal simulate "))
+        .unwrap();
     let arguments: Vec<&str> = line.split(' ').collect();
     let (one, other) = (simulate(&arguments), simulate(&arguments));
-    assert_eq!((&one.out, one.code), (&other.out, other.code), "the same seed should give the same output");
+    assert_eq!(
+        (&one.out, one.code),
+        (&other.out, other.code),
+        "the same seed should give the same output"
+    );
     let actual = format!("{}{}exit code {}\n", one.err, one.out, one.code);
     let golden = directory().join(name).with_extension("txt");
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
@@ -72,19 +83,35 @@ fn invalid_values_name_the_flag_and_the_fix() {
         let output = simulate(&[arguments, &["shop.yml"]].concat());
         assert_eq!(output.code, code, "{arguments:?}: {}", output.err);
         let missing: Vec<_> = words.iter().filter(|word| !output.err.contains(**word)).collect();
-        assert!(missing.is_empty(), "{arguments:?}: the error is missing {missing:?}: {}", output.err);
+        assert!(
+            missing.is_empty(),
+            "{arguments:?}: the error is missing {missing:?}: {}",
+            output.err
+        );
     };
     assert_rejected(&["--nodes", "0"], 125, &["--nodes", "1..=1000"]);
-    assert_rejected(&["--nodes", "2", "--managers", "3"], 125, &["--managers 3", "increase --nodes"]);
+    assert_rejected(
+        &["--nodes", "2", "--managers", "3"],
+        125,
+        &["--managers 3", "increase --nodes"],
+    );
     assert_rejected(&["--nodes", "3", "--kill", "3"], 125, &["--kill 3", "increase --nodes"]);
     assert_rejected(&["--cpus", "many"], 125, &["--cpus", "0.5 or 2"]);
     assert_rejected(&["--memory", "8X"], 125, &["--memory", "64M"]);
     assert_rejected(&["--label", "rack"], 125, &["--label", "rack=a,b,c"]);
-    assert_rejected(&["--label", "disk=ssd:9"], 125, &["--label disk=ssd:9", "increase --nodes"]);
+    assert_rejected(
+        &["--label", "disk=ssd:9"],
+        125,
+        &["--label disk=ssd:9", "increase --nodes"],
+    );
     assert_rejected(&["--pull", "10"], 125, &["--pull", "5s"]);
     assert_rejected(&["--kill-by", "rack"], 1, &["'rack'", "node.labels.NAME"]);
     let absent = simulate(&["absent.yml"]);
-    assert!(absent.code == 1 && absent.err.contains("open absent.yml: no such file"), "{}", absent.err);
+    assert!(
+        absent.code == 1 && absent.err.contains("open absent.yml: no such file"),
+        "{}",
+        absent.err
+    );
 }
 
 #[test]

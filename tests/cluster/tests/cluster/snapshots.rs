@@ -26,7 +26,9 @@ fn backups_restore(file_system: &str) {
     let mut counts = vec![0];
     let mut note_count = || {
         let before = counts[counts.len() - 1];
-        wait_until_eq("pgbench is running", Duration::from_secs(60), &true, || database.check_balances() > before);
+        wait_until_eq("pgbench is running", Duration::from_secs(60), &true, || {
+            database.check_balances() > before
+        });
         counts.push(database.check_balances());
     };
     note_count();
@@ -45,7 +47,14 @@ fn backups_restore(file_system: &str) {
             "the backup of {time} has {count} transactions, not {bounds:?}"
         );
         let old = swarm.hosts[1].shoal_line("volume ls -q --filter name=set-aside");
-        assert_eq!(swarm.hosts[1].shoal_line(&format!("volume rm {}", old.ok())).ok().lines().count(), 2);
+        assert_eq!(
+            swarm.hosts[1]
+                .shoal_line(&format!("volume rm {}", old.ok()))
+                .ok()
+                .lines()
+                .count(),
+            2
+        );
     }
 }
 

@@ -36,7 +36,11 @@ impl Stack {
         let swarm = Swarm::new(client, 1, 1);
         let registry = swarm.start_registry();
         let (web, shell) = (registry.push_web("web", "1"), registry.push_shell("shell", "1"));
-        let stack = Self { file: swarm.directory().join("stack.yml"), swarm, _registry: registry };
+        let stack = Self {
+            file: swarm.directory().join("stack.yml"),
+            swarm,
+            _registry: registry,
+        };
         stack.write("stack.yml", &compose(&web, &shell));
         stack.write("password", "geheim");
         stack.write("settings", "level=1");
@@ -48,16 +52,25 @@ impl Stack {
     }
 
     fn deploy(&self) -> shoal_cluster_tests::CommandOutput {
-        self.swarm.cli(0, &["stack", "deploy", "-c", &self.file.display().to_string(), "app"])
+        self.swarm
+            .cli(0, &["stack", "deploy", "-c", &self.file.display().to_string(), "app"])
     }
 
     /// Runs a script in the database's container.
     fn exec_in_database(&self, script: &str) -> shoal_cluster_tests::CommandOutput {
         let label = "label=com.docker.swarm.service.name=app_database";
         let (host, container) = wait_for("the database is running", TIMEOUT, || {
-            let find =
-                |host| self.swarm.cli(host, &["ps", "-q", "--filter", label]).out.lines().next().map(str::to_owned);
-            (0..2).find_map(|host| Some((host, find(host)?))).ok_or_else(String::new)
+            let find = |host| {
+                self.swarm
+                    .cli(host, &["ps", "-q", "--filter", label])
+                    .out
+                    .lines()
+                    .next()
+                    .map(str::to_owned)
+            };
+            (0..2)
+                .find_map(|host| Some((host, find(host)?)))
+                .ok_or_else(String::new)
         });
         self.swarm.cli(host, &["exec", &container, "sh", "-c", script])
     }
@@ -114,15 +127,32 @@ fn run_stack_lifecycle(client: Client) {
     stack.deploy().ok();
     wait_for("the database has the new settings", TIMEOUT, || {
         let output = stack.exec_in_database("cat /settings");
-        if output.out.trim() == "level=2" { Ok(()) } else { Err(output.out + &output.err) }
+        if output.out.trim() == "level=2" {
+            Ok(())
+        } else {
+            Err(output.out + &output.err)
+        }
     });
 
     swarm.cli(0, &["stack", "rm", "app"]).ok();
     wait_for("the whole stack is removed", TIMEOUT, || {
-        let containers: usize = (0..2).map(|host| swarm.cli(host, &["ps", "-aq"]).out.lines().count()).sum();
+        let containers: usize = (0..2)
+            .map(|host| swarm.cli(host, &["ps", "-aq"]).out.lines().count())
+            .sum();
         let left: String = ["network", "secret", "config"]
-            .map(|kind| swarm.cli(0, &[kind, "ls", "-q", "--filter", "label=com.docker.stack.namespace=app"]).out)
+            .map(|kind| {
+                swarm
+                    .cli(
+                        0,
+                        &[kind, "ls", "-q", "--filter", "label=com.docker.stack.namespace=app"],
+                    )
+                    .out
+            })
             .concat();
-        if containers == 0 && left.is_empty() { Ok(()) } else { Err(format!("{containers} {left}")) }
+        if containers == 0 && left.is_empty() {
+            Ok(())
+        } else {
+            Err(format!("{containers} {left}"))
+        }
     });
 }

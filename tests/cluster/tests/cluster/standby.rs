@@ -24,15 +24,25 @@ fn start(swarm: &Swarm, options: &str) {
     let shared = swarm.directory().join("shared");
     fs::create_dir(&shared).unwrap();
     fs::write(shared.join("writer"), WRITER).unwrap();
-    let mounts = format!("--mount src=data,dst=/data --mount type=bind,src={},dst=/shared", shared.display());
+    let mounts = format!(
+        "--mount src=data,dst=/data --mount type=bind,src={},dst=/shared",
+        shared.display()
+    );
     let image = registry.push_shell("shell", "1");
     swarm.cli_ok(&format!("service create -d --name db --init --constraint node.role==worker -l shoal.standby=1s {options} {mounts} {image} sh /shared/writer"));
     let standby = index(&swarm.hosts[0].wait_fresh_standby("db.1")["StandbyNode"]);
-    wait_until_eq("the standby's images", TIMEOUT, &1, || swarm.cli(standby, &["images", "-q"]).ok().lines().count());
+    wait_until_eq("the standby's images", TIMEOUT, &1, || {
+        swarm.cli(standby, &["images", "-q"]).ok().lines().count()
+    });
 }
 
 fn index(node: &Value) -> usize {
-    node.as_str().unwrap().trim_start_matches("host").parse::<usize>().unwrap() - 1
+    node.as_str()
+        .unwrap()
+        .trim_start_matches("host")
+        .parse::<usize>()
+        .unwrap()
+        - 1
 }
 
 /// Checks that containers took turns, and that the slot has every acknowledged write except those in `lost` and those since
@@ -42,14 +52,22 @@ fn check_writes(swarm: &Swarm, host: usize, since: Option<&str>, lost: &mut BTre
     let log = fs::read_to_string(swarm.hosts[host].data_root().join("volumes/data/_data/log")).unwrap();
     let mut writers = Vec::new();
     for line in acknowledged.lines() {
-        let [id, time, writer] = line.split(' ').collect::<Vec<_>>()[..] else { panic!("invalid line {line:?}") };
+        let [id, time, writer] = line.split(' ').collect::<Vec<_>>()[..] else {
+            panic!("invalid line {line:?}")
+        };
         if !log.contains(id) && lost.insert(id.to_owned()) {
-            assert!(since.is_some_and(|since| time >= since), "lost the write of {time}, but reported {since:?}");
+            assert!(
+                since.is_some_and(|since| time >= since),
+                "lost the write of {time}, but reported {since:?}"
+            );
         }
         writers.push(writer);
     }
     writers.dedup();
-    assert!(!writers.is_empty() && writers.len() == BTreeSet::from_iter(&writers).len(), "{writers:?}");
+    assert!(
+        !writers.is_empty() && writers.len() == BTreeSet::from_iter(&writers).len(),
+        "{writers:?}"
+    );
 }
 
 #[test]
@@ -59,13 +77,17 @@ fn no_failover_loses_more_than_it_reports() {
     let mut lost = BTreeSet::new();
     let mut seed = 41_u64;
     let mut random = |bound: u64| {
-        seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        seed = seed
+            .wrapping_mul(6_364_136_223_846_793_005)
+            .wrapping_add(1_442_695_040_888_963_407);
         (seed >> 33) % bound
     };
     for round in 0..sized(1, 20) {
         let home = index(&swarm.hosts[0].wait_fresh_standby("db.1")["Node"]);
         let standby = 3 - home;
-        hold_for(Duration::from_millis(random(2000)), || check_writes(&swarm, home, None, &mut lost));
+        hold_for(Duration::from_millis(random(2000)), || {
+            check_writes(&swarm, home, None, &mut lost)
+        });
         let cuts_standby = round == 0 || random(2) == 0;
         let cuts_home = round == 0 || random(2) == 0;
         if cuts_standby {
@@ -82,8 +104,11 @@ fn no_failover_loses_more_than_it_reports() {
         let slot = swarm.hosts[0].wait_backup_status("db.1", |slot| {
             index(&slot["Node"]) == standby && slot["Running"]["failover"].is_null()
         });
-        let (_, since) =
-            slot["Last"]["failover"]["Message"].as_str().unwrap().split_once("without the writes since ").unwrap();
+        let (_, since) = slot["Last"]["failover"]["Message"]
+            .as_str()
+            .unwrap()
+            .split_once("without the writes since ")
+            .unwrap();
         swarm.wait_running(0, "db", 1, &[home]);
         check_writes(&swarm, standby, Some(since), &mut lost);
         if cuts_home {
@@ -94,9 +119,18 @@ fn no_failover_loses_more_than_it_reports() {
         swarm.hosts[0].wait_fresh_standby("db.1");
         check_writes(&swarm, standby, None, &mut lost);
     }
-    let kept =
-        run_ok("sh", &["-c", "cat $0/*/data/volumes/data.set-aside-*/_data/log", &swarm.directory().to_string_lossy()]);
-    assert!(lost.iter().all(|id| kept.contains(id)), "a copy that was set aside lacks writes");
+    let kept = run_ok(
+        "sh",
+        &[
+            "-c",
+            "cat $0/*/data/volumes/data.set-aside-*/_data/log",
+            &swarm.directory().to_string_lossy(),
+        ],
+    );
+    assert!(
+        lost.iter().all(|id| kept.contains(id)),
+        "a copy that was set aside lacks writes"
+    );
 }
 
 #[test]
@@ -109,19 +143,31 @@ fn a_failover_minds_other_writers_and_brings_back_a_removed_volume() {
     let image = swarm.cli_ok("service inspect -f {{.Spec.TaskTemplate.ContainerSpec.Image}} db");
     swarm.cli_ok(&format!("service create -d --name other --init --constraint node.hostname==host{} --mount src=data,dst=/data {image} tail -f /dev/null", home + 1));
     swarm.wait_running(0, "other", 1, &[]);
-    assert_has(&manager.shoal_line("service failover db").expect_failure(), "also writes to its data");
+    assert_has(
+        &manager.shoal_line("service failover db").expect_failure(),
+        "also writes to its data",
+    );
     swarm.cli_ok("service rm other");
 
     manager.wait_fresh_standby("db.1");
     swarm.cli_ok("service scale -d db=0");
-    wait_until_eq("the containers are gone", TIMEOUT, &0, || swarm.cli(home, &["ps", "-aq"]).ok().len());
+    wait_until_eq("the containers are gone", TIMEOUT, &0, || {
+        swarm.cli(home, &["ps", "-aq"]).ok().len()
+    });
     swarm.cli(home, &["volume", "rm", "extra"]).ok();
-    manager.wait_backup_status("db.1", |slot| slot["Problems"].to_string().contains("no longer has volume extra"));
+    manager.wait_backup_status("db.1", |slot| {
+        slot["Problems"].to_string().contains("no longer has volume extra")
+    });
     swarm.cli_ok("service scale -d db=1");
     wait_until_eq("the task waits", TIMEOUT, &true, || {
-        swarm.cli_ok("service ps --no-trunc db").contains("only its standby copy")
+        swarm
+            .cli_ok("service ps --no-trunc db")
+            .contains("only its standby copy")
     });
-    assert_has(&manager.shoal_line("service failover db").expect_failure(), "use --force");
+    assert_has(
+        &manager.shoal_line("service failover db").expect_failure(),
+        "use --force",
+    );
     manager.shoal_line("service failover --force db").ok();
     swarm.wait_running(0, "db", 1, &[home]);
     assert_eq!(swarm.exec_in_task("db", 3 - home, "cat /extra/file").ok(), "kept");
@@ -133,11 +179,16 @@ fn planned_switches_lose_nothing_and_an_unplanned_one_asks_first() {
     start(&swarm, "--health-cmd true --health-interval 200ms --health-retries 1");
     let home = index(&swarm.hosts[0].wait_fresh_standby("db.1")["Node"]);
     let standby = 3 - home;
-    swarm.exec_in_task("db", home, "head -c 8000000 /dev/urandom > /data/large").ok();
+    swarm
+        .exec_in_task("db", home, "head -c 8000000 /dev/urandom > /data/large")
+        .ok();
     swarm.hosts[0].wait_fresh_standby("db.1");
     let received = |swarm: &Swarm| {
         let counters = fs::read_to_string(format!("/proc/{}/net/dev", swarm.hosts[standby].pid().unwrap())).unwrap();
-        counters.lines().filter_map(|line| line.split_whitespace().nth(1)?.parse::<u64>().ok()).sum::<u64>()
+        counters
+            .lines()
+            .filter_map(|line| line.split_whitespace().nth(1)?.parse::<u64>().ok())
+            .sum::<u64>()
     };
     let before = received(&swarm);
     assert!(before > 8_000_000);
@@ -145,17 +196,32 @@ fn planned_switches_lose_nothing_and_an_unplanned_one_asks_first() {
     swarm.hosts[home].start_daemon();
     let manager = &swarm.hosts[0];
     manager.wait_fresh_standby("db.1");
-    assert_eq!(swarm.cli_ok("service ps -q db").lines().count(), 1, "snapshots must not fail the health check");
+    assert_eq!(
+        swarm.cli_ok("service ps -q db").lines().count(),
+        1,
+        "snapshots must not fail the health check"
+    );
     manager.shoal_line(&format!("service move db host{}", standby + 1)).ok();
-    assert!(received(&swarm) - before < 2_000_000, "the restart and the move must send only changes");
-    manager.wait_backup_status("db.1", |slot| slot["Standby"].is_object() && index(&slot["StandbyNode"]) == home);
+    assert!(
+        received(&swarm) - before < 2_000_000,
+        "the restart and the move must send only changes"
+    );
+    manager.wait_backup_status("db.1", |slot| {
+        slot["Standby"].is_object() && index(&slot["StandbyNode"]) == home
+    });
     assert_has(manager.shoal_line("service failover db").ok(), "with all writes");
     manager.wait_fresh_standby("db.1");
     check_writes(&swarm, home, None, &mut BTreeSet::new());
 
     // An empty volume must neither get a task nor replace the standby copy.
     swarm.hosts[home].power_off();
-    run_ok("rm", &["-r", &swarm.hosts[home].data_root().join("volumes/data").to_string_lossy()]);
+    run_ok(
+        "rm",
+        &[
+            "-r",
+            &swarm.hosts[home].data_root().join("volumes/data").to_string_lossy(),
+        ],
+    );
     fs::create_dir_all(swarm.hosts[home].data_root().join("volumes/data/_data")).unwrap();
     swarm.hosts[home].power_on();
     let manager = &swarm.hosts[0];
@@ -164,13 +230,18 @@ fn planned_switches_lose_nothing_and_an_unplanned_one_asks_first() {
     swarm.hosts[home].partition();
     swarm.hosts[home].power_off();
     let manager = &swarm.hosts[0];
-    wait_until_eq("the node is down", TIMEOUT, &true, || swarm.cli_ok("node ls").contains("Down"));
+    wait_until_eq("the node is down", TIMEOUT, &true, || {
+        swarm.cli_ok("node ls").contains("Down")
+    });
     let unconfirmed = manager.shoal_line("service failover db");
     assert_has(&unconfirmed.expect_failure(), "may still be running the task");
     assert_has(&unconfirmed.out, "s old, from 20");
     manager.shoal_line("service failover --force db").ok();
     swarm.wait_running(0, "db", 1, &[home]);
-    assert_eq!(swarm.exec_in_task("db", standby, "stat -c %s /data/large").ok(), "8000000");
+    assert_eq!(
+        swarm.exec_in_task("db", standby, "stat -c %s /data/large").ok(),
+        "8000000"
+    );
 
     swarm.hosts[home].heal();
     swarm.hosts[home].power_on();

@@ -32,7 +32,13 @@ fn start_host() -> Swarm {
 /// Starts a client whose output nobody reads yet.
 fn spawn(host: &Host, client: Client, command_line: &str, input: Stdio) -> Child {
     let mut command = host.client_command(client);
-    command.args(command_line.split(' ')).stdin(input).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
+    command
+        .args(command_line.split(' '))
+        .stdin(input)
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap()
 }
 
 /// Like `spawn`, but waits for the first byte of the output, and consumes it.
@@ -44,9 +50,14 @@ fn stall(host: &Host, client: Client, command_line: &str) -> Child {
 
 /// Returns a stalled client whose container has exited and is removed.
 fn outlive_container(host: &Host, client: Client) -> Child {
-    let child =
-        stall(host, client, &format!("run --rm --name brief --network none shell head -c {QUEUED_BYTES} /dev/zero"));
-    wait_until_eq("the container is removed", TIMEOUT, &"", || host.docker(&["ps", "-aqf", "name=brief"]).out);
+    let child = stall(
+        host,
+        client,
+        &format!("run --rm --name brief --network none shell head -c {QUEUED_BYTES} /dev/zero"),
+    );
+    wait_until_eq("the container is removed", TIMEOUT, &"", || {
+        host.docker(&["ps", "-aqf", "name=brief"]).out
+    });
     child
 }
 
@@ -76,15 +87,32 @@ fn a_slow_client_gets_every_byte() {
         hold_for(Duration::from_millis(300), || {});
         for (child, line) in children.into_iter().zip(&commands) {
             let output = child.wait_with_output().unwrap();
-            assert!(output.status.success(), "{client:?} {line}: {}", String::from_utf8_lossy(&output.stderr));
-            assert!(output.stdout == data[1..], "{client:?} {line}: {} of {} bytes", output.stdout.len(), data.len());
+            assert!(
+                output.status.success(),
+                "{client:?} {line}: {}",
+                String::from_utf8_lossy(&output.stderr)
+            );
+            assert!(
+                output.stdout == data[1..],
+                "{client:?} {line}: {} of {} bytes",
+                output.stdout.len(),
+                data.len()
+            );
         }
         let output = outlive_container(host, client).wait_with_output().unwrap();
-        assert_eq!((output.status.code(), 1 + output.stdout.len()), (Some(0), QUEUED_BYTES), "{client:?}");
+        assert_eq!(
+            (output.status.code(), 1 + output.stdout.len()),
+            (Some(0), QUEUED_BYTES),
+            "{client:?}"
+        );
     }
 
     for end in ["stop -t 0", "kill", "rm -f"] {
-        let child = stall(host, Client::Docker, &format!("run --rm --name endless {options} cat /dev/zero"));
+        let child = stall(
+            host,
+            Client::Docker,
+            &format!("run --rm --name endless {options} cat /dev/zero"),
+        );
         swarm.cli_ok("exec idle true");
         swarm.cli_ok(&format!("{end} endless"));
         assert_eq!(child.wait_with_output().unwrap().status.code(), Some(137), "{end}");
@@ -97,11 +125,30 @@ fn a_client_fails_if_the_daemon_or_the_keeper_ends_its_stream() {
     let assert_failed = |child: Child, message: &str| {
         let output = child.wait_with_output().unwrap();
         let error = String::from_utf8_lossy(&output.stderr);
-        assert!(!output.status.success() && error.contains(message), "{}: {error}", output.status);
+        assert!(
+            !output.status.success() && error.contains(message),
+            "{}: {error}",
+            output.status
+        );
     };
 
     for (flags, name) in [("-d", "plain"), ("-dt", "terminal")] {
-        swarm.cli(0, &["run", flags, "--name", name, "--network=none", "shell", "sh", "-c", "echo up; sleep 600"]).ok();
+        swarm
+            .cli(
+                0,
+                &[
+                    "run",
+                    flags,
+                    "--name",
+                    name,
+                    "--network=none",
+                    "shell",
+                    "sh",
+                    "-c",
+                    "echo up; sleep 600",
+                ],
+            )
+            .ok();
     }
     let mut followers = Vec::new();
     for client in CLIENTS {
@@ -129,7 +176,13 @@ fn a_client_fails_if_the_daemon_or_the_keeper_ends_its_stream() {
     let runs = CLIENTS.map(|client| stall(&swarm.hosts[0], client, &line));
     let pid = swarm.cli_ok("inspect --format {{.State.Pid}} plain");
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
-    let keeper = status.lines().find_map(|line| line.strip_prefix("PPid:")).unwrap().trim().parse().unwrap();
+    let keeper = status
+        .lines()
+        .find_map(|line| line.strip_prefix("PPid:"))
+        .unwrap()
+        .trim()
+        .parse()
+        .unwrap();
     kill(Pid::from_raw(keeper), Signal::SIGKILL).unwrap();
     for child in runs {
         assert_failed(child, "the output is incomplete");

@@ -11,7 +11,10 @@ use shoal_cluster_tests::{Client, HttpPoller, Swarm, run, wait_for};
 #[ignore = "needs the path of Traefik in SHOAL_TRAEFIK"]
 fn keeps_routing_through_a_daemon_restart_and_a_rolling_update() {
     let swarm = Swarm::new(Client::Docker, 1, 0);
-    let mount = format!("--mount type=bind,src={},dst=/var/run/docker.sock", swarm.hosts[0].socket().display());
+    let mount = format!(
+        "--mount type=bind,src={},dst=/var/run/docker.sock",
+        swarm.hosts[0].socket().display()
+    );
     check_routing(swarm, 0, &mount);
 }
 
@@ -26,8 +29,11 @@ fn needs_only_the_read_only_socket_on_a_worker() {
 fn check_routing(mut swarm: Swarm, host: usize, flags: &str) {
     let traefik = std::env::var("SHOAL_TRAEFIK").expect("SHOAL_TRAEFIK is not set");
     let registry = swarm.start_registry();
-    let [shell, first, second] =
-        [registry.push_shell("shell", "1"), registry.push_web("web", "first"), registry.push_web("web", "second")];
+    let [shell, first, second] = [
+        registry.push_shell("shell", "1"),
+        registry.push_web("web", "first"),
+        registry.push_web("web", "second"),
+    ];
     swarm.cli_ok("network create -d overlay front");
     swarm.cli_ok(&format!(
         "service create -d --name web --network front --replicas 2 --update-order start-first --update-monitor 0s \
@@ -35,8 +41,12 @@ fn check_routing(mut swarm: Swarm, host: usize, flags: &str) {
          --label traefik.http.services.web.loadbalancer.server.port=80 {first}"
     ));
     // The program is mounted instead of pulled, and needs the host's ELF loader.
-    let libraries = ["/lib", "/lib64"].into_iter().filter(|path| std::path::Path::new(path).exists());
-    let libraries: String = libraries.map(|path| format!(" --mount type=bind,src={path},dst={path},ro")).collect();
+    let libraries = ["/lib", "/lib64"]
+        .into_iter()
+        .filter(|path| std::path::Path::new(path).exists());
+    let libraries: String = libraries
+        .map(|path| format!(" --mount type=bind,src={path},dst={path},ro"))
+        .collect();
     swarm.cli_ok(&format!(
         "service create -d --name traefik --network front -p 8080:8000 --mount type=bind,src={traefik},dst=/traefik,ro \
          {flags} {libraries} {shell} /traefik --entrypoints.web.address=:8000 \
@@ -54,7 +64,11 @@ fn check_routing(mut swarm: Swarm, host: usize, flags: &str) {
             let count = answers.len();
             answers.sort_unstable();
             answers.dedup();
-            if (count, answers.len()) == (4, 2) { Ok(()) } else { Err(format!("{}{}", output.out, output.err)) }
+            if (count, answers.len()) == (4, 2) {
+                Ok(())
+            } else {
+                Err(format!("{}{}", output.out, output.err))
+            }
         });
     };
     wait_for_version(&swarm, "first");
@@ -64,7 +78,10 @@ fn check_routing(mut swarm: Swarm, host: usize, flags: &str) {
     swarm.hosts[host].restart_with_all([]);
     wait_for_version(&swarm, "first");
     for result in poller.finish() {
-        assert!(result.response.as_ref().is_ok_and(|body| body.ends_with("first")), "{result:?}");
+        assert!(
+            result.response.as_ref().is_ok_and(|body| body.ends_with("first")),
+            "{result:?}"
+        );
     }
 
     swarm.cli_ok(&format!("service update -d --image {second} web"));

@@ -26,16 +26,29 @@ struct Reader {
 
 impl Reader {
     fn new() -> Self {
-        let blocks = PAGE.split("```console\n").skip(1).filter_map(|rest| rest.split("```").next());
-        let commands = blocks.flat_map(str::lines).filter_map(|line| line.strip_prefix("$ ")).collect();
-        Self { commands, functions: String::new(), sandbox: format!("shoal-tutorial-{}", std::process::id()) }
+        let blocks = PAGE
+            .split("```console\n")
+            .skip(1)
+            .filter_map(|rest| rest.split("```").next());
+        let commands = blocks
+            .flat_map(str::lines)
+            .filter_map(|line| line.strip_prefix("$ "))
+            .collect();
+        Self {
+            commands,
+            functions: String::new(),
+            sandbox: format!("shoal-tutorial-{}", std::process::id()),
+        }
     }
 
     /// Takes the page's next command, which must contain `fragment`.
     #[track_caller]
     fn next_command(&mut self, fragment: &str) -> &'static str {
         let command = self.commands.pop_front().unwrap_or_default();
-        assert!(command.contains(fragment), "expected a command with {fragment:?}, but the page has {command:?}");
+        assert!(
+            command.contains(fragment),
+            "expected a command with {fragment:?}, but the page has {command:?}"
+        );
         command
     }
 
@@ -44,8 +57,14 @@ impl Reader {
         let binaries = binary("shoald").with_file_name("");
         let path = format!("{}:{}", binaries.display(), std::env::var("PATH").unwrap_or_default());
         let mut bash = Command::new("bash");
-        bash.args(["-c", &format!("{}\n{command}", self.functions)]).current_dir(ROOT);
-        run(bash.env("PATH", path).env("SHOAL_SANDBOX", &self.sandbox).env_remove("TAG"), TIMEOUT)
+        bash.args(["-c", &format!("{}\n{command}", self.functions)])
+            .current_dir(ROOT);
+        run(
+            bash.env("PATH", path)
+                .env("SHOAL_SANDBOX", &self.sandbox)
+                .env_remove("TAG"),
+            TIMEOUT,
+        )
     }
 
     /// Runs the next command once. It must succeed.
@@ -63,7 +82,11 @@ impl Reader {
         let command = self.next_command(fragment);
         let output = wait_for(command, TIMEOUT, || {
             let CommandOutput { code, out, err, .. } = self.shell(command);
-            if code == 0 && is_expected(&out) { Ok(out) } else { Err(out + &err) }
+            if code == 0 && is_expected(&out) {
+                Ok(out)
+            } else {
+                Err(out + &err)
+            }
         });
         print!("$ {command}\n{output}");
     }
@@ -77,7 +100,10 @@ impl Drop for Reader {
 
 /// Counts the lines that contain every one of `parts`.
 fn count(output: &str, parts: &[&str]) -> usize {
-    output.lines().filter(|line| parts.iter().all(|part| line.contains(part))).count()
+    output
+        .lines()
+        .filter(|line| parts.iter().all(|part| line.contains(part)))
+        .count()
 }
 
 /// Counts the lines in which one of the six replicas of `shop_web` reports `version` from one of `hosts`.
@@ -122,7 +148,9 @@ fn the_tutorial_works_as_written() {
     reader.step("service rm hello");
 
     reader.step("stack deploy");
-    reader.observe("stack services", |list| count(list, &["shop_web", "6/6"]) + count(list, &["client", "1/1"]) == 2);
+    reader.observe("stack services", |list| {
+        count(list, &["shop_web", "6/6"]) + count(list, &["client", "1/1"]) == 2
+    });
     reader.observe("service logs", |log| count_responses(log, &hosts, "1") >= 4);
 
     assert!(count(&reader.step("VERSION=2"), &["Using cache"]) >= 2);
@@ -140,7 +168,9 @@ fn the_tutorial_works_as_written() {
         count(nodes, &["host1", "Down", "Unreachable"]) == 1 && count(nodes, &["Ready", "Leader"]) == 1
     });
     // Each of the six tasks has both a desired and a current state of "Running".
-    reader.observe("service ps", |tasks| tasks.matches(" Running ").count() == 2 * 6 && !tasks.contains("host1"));
+    reader.observe("service ps", |tasks| {
+        tasks.matches(" Running ").count() == 2 * 6 && !tasks.contains("host1")
+    });
     reader.observe(":8080/", |output| count_responses(output, &hosts[1..], "2") == 2);
     reader.step("heal host1");
     reader.observe("node ls", has_three_managers);
@@ -150,7 +180,13 @@ fn the_tutorial_works_as_written() {
     });
 
     reader.step("sandbox.sh down");
-    assert!(reader.commands.is_empty(), "the test does not run {:?}", reader.commands);
-    let leftovers = reader.shell("ls /run/netns /tmp /sys/fs/cgroup /sys/fs/cgroup/*/; cat /proc/self/mountinfo").out;
+    assert!(
+        reader.commands.is_empty(),
+        "the test does not run {:?}",
+        reader.commands
+    );
+    let leftovers = reader
+        .shell("ls /run/netns /tmp /sys/fs/cgroup /sys/fs/cgroup/*/; cat /proc/self/mountinfo")
+        .out;
     assert_eq!(count(&leftovers, &[&reader.sandbox]), 0, "{leftovers}");
 }

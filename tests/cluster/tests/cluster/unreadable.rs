@@ -29,7 +29,11 @@ impl Damaged {
 
     #[track_caller]
     fn assert_kept_and_named_in(&self, text: &str) {
-        assert!(text.contains(self.path.to_str().unwrap()), "{} is not named in: {text}", self.path.display());
+        assert!(
+            text.contains(self.path.to_str().unwrap()),
+            "{} is not named in: {text}",
+            self.path.display()
+        );
         assert_eq!(fs::read(&self.path).unwrap(), self.damaged);
     }
 
@@ -43,7 +47,9 @@ fn container_file(host: &Host, id: &str, name: &str) -> PathBuf {
 }
 
 fn unknown_owner(record: &str) -> String {
-    record.replace(r#""owner":"Task""#, r#""owner":"Future""#).replace(r#"{"Person":"#, r#"{"Future":"#)
+    record
+        .replace(r#""owner":"Task""#, r#""owner":"Future""#)
+        .replace(r#"{"Person":"#, r#"{"Future":"#)
 }
 
 fn pid(swarm: &Swarm, container: &str) -> String {
@@ -60,7 +66,9 @@ fn info(host: &Host) -> String {
 }
 
 fn assert_serves(host: &Host, port: u16) {
-    let body = wait_for("the published port responds", TIMEOUT, || host.get(&host.address(), port));
+    let body = wait_for("the published port responds", TIMEOUT, || {
+        host.get(&host.address(), port)
+    });
     assert_eq!(body, "kept\n");
 }
 
@@ -72,7 +80,9 @@ fn standalone_containers_and_volumes_survive_unreadable_records() {
     let containers = [("enum", 8001), ("empty", 8002), ("options", 8003)];
     let ids = containers.map(|(name, port)| {
         let (publish, volume) = (format!("{port}:80"), format!("{name}:/data"));
-        let run = ["run", "-d", "--name", name, "-p", &publish, "-v", &volume, &image, "sh", "-c", SERVER];
+        let run = [
+            "run", "-d", "--name", name, "-p", &publish, "-v", &volume, &image, "sh", "-c", SERVER,
+        ];
         swarm.cli(0, &run).ok().to_owned()
     });
     let pids = ids.each_ref().map(|id| pid(&swarm, id));
@@ -94,24 +104,51 @@ fn standalone_containers_and_volumes_survive_unreadable_records() {
         file.assert_kept_and_named_in(&host.docker(&["container", "inspect", name]).expect_failure());
         file.assert_kept_and_named_in(&host.docker(&["rm", name]).expect_failure());
         file.assert_kept_and_named_in(&info(host));
-        assert!(host.docker(&["create", "--name", name, &image, "true"]).expect_failure().contains("already in use"));
-        assert!(host.docker(&["volume", "rm", name]).expect_failure().contains("cannot tell which volumes are in use"));
+        assert!(
+            host.docker(&["create", "--name", name, &image, "true"])
+                .expect_failure()
+                .contains("already in use")
+        );
+        assert!(
+            host.docker(&["volume", "rm", name])
+                .expect_failure()
+                .contains("cannot tell which volumes are in use")
+        );
         assert_serves(host, port);
     }
     assert!(
-        host.docker(&["volume", "prune", "--force"]).expect_failure().contains("cannot tell which volumes are in use")
+        host.docker(&["volume", "prune", "--force"])
+            .expect_failure()
+            .contains("cannot tell which volumes are in use")
     );
     volume.assert_kept_and_named_in(
-        &host.docker(&["run", "--rm", "-v", "remote:/data", &image, "true"]).expect_failure(),
+        &host
+            .docker(&["run", "--rm", "-v", "remote:/data", &image, "true"])
+            .expect_failure(),
     );
     volume.assert_kept_and_named_in(&info(host));
-    let list = run_ok("curl", &["-sS", "--unix-socket", host.socket().to_str().unwrap(), "http://localhost/volumes"]);
+    let list = run_ok(
+        "curl",
+        &[
+            "-sS",
+            "--unix-socket",
+            host.socket().to_str().unwrap(),
+            "http://localhost/volumes",
+        ],
+    );
     volume.assert_kept_and_named_in(&list);
 
     host.docker(&["rm", "--force", "empty"]).ok();
     assert!(!files[1].path.parent().unwrap().exists());
-    wait_for("the removed container exits", TIMEOUT, || if is_alive(&pids[1]) { Err(pids[1].clone()) } else { Ok(()) });
-    host.docker(&["run", "--rm", "--name", "empty", "-p", "8002:80", &image, "true"]).ok();
+    wait_for("the removed container exits", TIMEOUT, || {
+        if is_alive(&pids[1]) {
+            Err(pids[1].clone())
+        } else {
+            Ok(())
+        }
+    });
+    host.docker(&["run", "--rm", "--name", "empty", "-p", "8002:80", &image, "true"])
+        .ok();
 
     host.kill();
     [&files[0], &files[2], &volume].into_iter().for_each(Damaged::repair);
@@ -130,7 +167,14 @@ fn a_task_with_an_unreadable_record_keeps_running_and_can_be_stopped() {
     let mut swarm = Swarm::new(Client::Docker, 1, 0);
     let registry = swarm.start_registry();
     let image = registry.push_shell("shell", "1");
-    swarm.cli(0, &["service", "create", "-d", "--name", "web", "-p", "8000:80", &image, "sh", "-c", SERVER]).ok();
+    swarm
+        .cli(
+            0,
+            &[
+                "service", "create", "-d", "--name", "web", "-p", "8000:80", &image, "sh", "-c", SERVER,
+            ],
+        )
+        .ok();
     assert_serves(&swarm.hosts[0], 8000);
     let (id, task) = (swarm.cli_ok("ps -q --no-trunc"), swarm.cli_ok("service ps -q web"));
     let pid = pid(&swarm, &id);
@@ -144,12 +188,20 @@ fn a_task_with_an_unreadable_record_keeps_running_and_can_be_stopped() {
     swarm.wait_running(0, "other", 1, &[]);
     assert_serves(&swarm.hosts[0], 8000);
     assert!(is_alive(&pid));
-    assert_eq!(swarm.cli_ok("service ps -q web"), task, "no second copy should be started");
+    assert_eq!(
+        swarm.cli_ok("service ps -q web"),
+        task,
+        "no second copy should be started"
+    );
 
     swarm.cli_ok("service update -d --force web");
     wait_for("the task is replaced", TIMEOUT, || {
         let running = swarm.cli_ok("ps -q --filter name=web");
-        if running.is_empty() { Err(swarm.cli_ok("service ps --no-trunc web")) } else { Ok(()) }
+        if running.is_empty() {
+            Err(swarm.cli_ok("service ps --no-trunc web"))
+        } else {
+            Ok(())
+        }
     });
     assert!(!is_alive(&pid));
     swarm.cli_ok("service rm web");
@@ -167,26 +219,48 @@ fn damaged_swarm_state_is_reported_and_deleted_only_by_force() {
     let host = &mut swarm.hosts[0];
     let directory = host.data_root().join("swarm");
     host.kill();
-    let segments = fs::read_dir(directory.join("raft/raft")).unwrap().map(|entry| entry.unwrap().path());
-    let segment =
-        segments.filter(|path| path.file_name().unwrap().to_str().unwrap().starts_with("log-")).max().unwrap();
+    let segments = fs::read_dir(directory.join("raft/raft"))
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
+    let segment = segments
+        .filter(|path| path.file_name().unwrap().to_str().unwrap().starts_with("log-"))
+        .max()
+        .unwrap();
     let mut bytes = fs::read(&segment).unwrap();
     let last = bytes.iter().rposition(|byte| *byte != 0).unwrap();
     bytes[last - 1] ^= 1;
     fs::write(&segment, bytes).unwrap();
     host.start_daemon();
     let log = fs::read_to_string(host.log()).unwrap();
-    let warnings: Vec<&str> = log.lines().filter(|line| line.contains("end of the Raft log")).collect();
-    let dropped = format!("bytes={}", fs::metadata(segment.with_extension("dropped")).unwrap().len());
-    assert!(warnings[0].contains(segment.to_str().unwrap()) && warnings[0].contains(&dropped), "{warnings:?}");
+    let warnings: Vec<&str> = log
+        .lines()
+        .filter(|line| line.contains("end of the Raft log"))
+        .collect();
+    let dropped = format!(
+        "bytes={}",
+        fs::metadata(segment.with_extension("dropped")).unwrap().len()
+    );
+    assert!(
+        warnings[0].contains(segment.to_str().unwrap()) && warnings[0].contains(&dropped),
+        "{warnings:?}"
+    );
 
-    for name in ["state.json", "data.key", "certificates/swarm-node.crt", "raft/member.json"] {
+    for name in [
+        "state.json",
+        "data.key",
+        "certificates/swarm-node.crt",
+        "raft/member.json",
+    ] {
         host.kill();
         let file = Damaged::new(directory.join(name), |_| "damaged".to_owned());
         host.start_daemon();
         file.assert_kept_and_named_in(&info(host));
         file.assert_kept_and_named_in(&host.docker(&["swarm", "leave"]).expect_failure());
-        assert!(host.docker(&["swarm", "init"]).expect_failure().contains("already part of a swarm"));
+        assert!(
+            host.docker(&["swarm", "init"])
+                .expect_failure()
+                .contains("already part of a swarm")
+        );
         file.repair();
     }
     host.docker(&["swarm", "leave", "--force"]).ok();

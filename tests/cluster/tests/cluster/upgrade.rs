@@ -42,20 +42,29 @@ fn a_swarm_of_an_old_release_is_upgraded_without_interruption() {
         back_up_a_volume(&swarm, &shell);
     }
     let before = running(&swarm);
-    let published = swarm.hosts.iter().map(|host| host.port(8080)).chain([swarm.hosts[0].port(8081)]);
+    let published = swarm
+        .hosts
+        .iter()
+        .map(|host| host.port(8080))
+        .chain([swarm.hosts[0].port(8081)]);
     let traffic = HttpPoller::start(swarm.external_namespace(), published.collect(), 200);
     for index in 0..HOSTS {
         swarm.hosts[index].upgrade();
         swarm.wait_ready_from(index, HOSTS);
         assert_keeper_is_upgraded(&swarm.hosts[index]);
-        hold_for(SETTLE, || assert_eq!(running(&swarm), before, "after the upgrade of host {}", index + 1));
+        hold_for(SETTLE, || {
+            assert_eq!(running(&swarm), before, "after the upgrade of host {}", index + 1)
+        });
         check_mixed_swarm(&swarm, index, old_version);
     }
     println!("{} requests to published ports, none failed", traffic.finish_ok());
     assert_eq!(running(&swarm), before);
 
     for (index, host) in swarm.hosts.iter().enumerate() {
-        assert_eq!(swarm.exec_in_task("app", index, READ_ALL).ok(), "secret\nconfig\nvolume\nreached");
+        assert_eq!(
+            swarm.exec_in_task("app", index, READ_ALL).ok(),
+            "secret\nconfig\nvolume\nreached"
+        );
         assert_output_and_exit_code_are_complete(host);
     }
     if has_copies {
@@ -67,8 +76,17 @@ fn a_swarm_of_an_old_release_is_upgraded_without_interruption() {
         assert_left_volume_is_found(&swarm, &shell);
     }
     swarm.cli_ok("service update -d --env-add UPGRADED=1 web");
-    let state = || swarm.cli(0, &["service", "inspect", "web", "--format", "{{.UpdateStatus.State}}"]).out;
-    wait_until_eq("the state of an update after the upgrade", TIMEOUT, &"completed\n", state);
+    let state = || {
+        swarm
+            .cli(0, &["service", "inspect", "web", "--format", "{{.UpdateStatus.State}}"])
+            .out
+    };
+    wait_until_eq(
+        "the state of an update after the upgrade",
+        TIMEOUT,
+        &"completed\n",
+        state,
+    );
     restore(&mut swarm, &backup, &passphrase);
 }
 
@@ -80,29 +98,52 @@ fn write(swarm: &Swarm, name: &str, content: &str) -> String {
 
 fn deploy(swarm: &Swarm, web: &str, shell: &str) {
     swarm.cli_ok(&format!("secret create key {}", write(swarm, "secret", "secret\n")));
-    swarm.cli_ok(&format!("config create settings {}", write(swarm, "config", "config\n")));
+    swarm.cli_ok(&format!(
+        "config create settings {}",
+        write(swarm, "config", "config\n")
+    ));
     swarm.cli_ok("network create -d overlay --opt encrypted private");
-    swarm.cli_ok(&format!("service create -d --name web --replicas 3 -p 8080:80 --network private {web}"));
+    swarm.cli_ok(&format!(
+        "service create -d --name web --replicas 3 -p 8080:80 --network private {web}"
+    ));
     let idle = format!("--stop-signal KILL {shell} sleep 1d");
     let data = "--secret key --config settings --mount type=volume,source=data,target=/data --network private";
     swarm.cli_ok(&format!("service create -d --name app --mode global {data} {idle}"));
-    swarm.cli_ok(&format!("service create -d --name single --label shoal.at-most-one=true {idle}"));
+    swarm.cli_ok(&format!(
+        "service create -d --name single --label shoal.at-most-one=true {idle}"
+    ));
     for (service, tasks) in [("web", 3), ("app", HOSTS), ("single", 1)] {
         swarm.wait_running(0, service, tasks, &[]);
     }
-    swarm.hosts[0].docker(&["run", "-d", "--name", "standalone", "-p", "8081:80", web]).ok();
-    wait_for("the standalone container responds", TIMEOUT, || swarm.hosts[1].get(&swarm.hosts[0].address(), 8081));
+    swarm.hosts[0]
+        .docker(&["run", "-d", "--name", "standalone", "-p", "8081:80", web])
+        .ok();
+    wait_for("the standalone container responds", TIMEOUT, || {
+        swarm.hosts[1].get(&swarm.hosts[0].address(), 8081)
+    });
     for (index, host) in swarm.hosts.iter().enumerate() {
         swarm.wait_responses(index, 8080, 3);
         swarm.exec_in_task("app", index, "echo volume > /data/file").ok();
-        host.docker(&["run", "-d", "--name", "counter", shell, "sh", "-c", COUNTER]).ok();
+        host.docker(&["run", "-d", "--name", "counter", shell, "sh", "-c", COUNTER])
+            .ok();
         host.docker(&["run", "-dit", "--name", "terminal", shell, "sh"]).ok();
     }
 }
 
 /// Leaves data on the first host, where no task or service refers to it.
 fn leave_a_volume(swarm: &Swarm, shell: &str) {
-    swarm.hosts[0].docker(&["run", "--rm", "-v", "rows:/data", shell, "sh", "-c", "echo rows > /data/file"]).ok();
+    swarm.hosts[0]
+        .docker(&[
+            "run",
+            "--rm",
+            "-v",
+            "rows:/data",
+            shell,
+            "sh",
+            "-c",
+            "echo rows > /data/file",
+        ])
+        .ok();
 }
 
 fn back_up_a_volume(swarm: &Swarm, shell: &str) {
@@ -110,7 +151,9 @@ fn back_up_a_volume(swarm: &Swarm, shell: &str) {
     manager.create_secret("keys", "RESTIC_PASSWORD=password");
     let to = format!("shoal.backup.to={}/repository", swarm.directory().display());
     let options = format!("-l {to} -l shoal.backup.secret=keys -l shoal.standby=2s --mount src=protected,dst=/data");
-    swarm.cli_ok(&format!("service create -d --name protected {options} --stop-signal KILL {shell} sleep 1d"));
+    swarm.cli_ok(&format!(
+        "service create -d --name protected {options} --stop-signal KILL {shell} sleep 1d"
+    ));
     manager.wait_fresh_standby("protected.1");
     manager.shoal_line("backup create protected").ok();
 }
@@ -121,9 +164,21 @@ fn assert_copies_continue(swarm: &Swarm, old_version: u32) {
     manager.wait_fresh_standby("protected.1");
     let created = manager.shoal_line("backup create protected");
     assert_eq!((created.code, created.err.as_str()), (0, ""));
-    let old_kind = if old_version >= FIRST_VERSION_WITH_BACKUP_KINDS { "manual" } else { "" };
-    assert_eq!(manager.shoal_line("backup ls protected --format ={{.Kind}}").ok(), format!("={old_kind}\n=manual"));
-    assert!(manager.shoal_line("service failover protected").ok().contains("with all writes"));
+    let old_kind = if old_version >= FIRST_VERSION_WITH_BACKUP_KINDS {
+        "manual"
+    } else {
+        ""
+    };
+    assert_eq!(
+        manager.shoal_line("backup ls protected --format ={{.Kind}}").ok(),
+        format!("={old_kind}\n=manual")
+    );
+    assert!(
+        manager
+            .shoal_line("service failover protected")
+            .ok()
+            .contains("with all writes")
+    );
 }
 
 /// The records come from the tasks and from the nodes' reports.
@@ -149,8 +204,11 @@ fn running(swarm: &Swarm) -> BTreeSet<String> {
     let mut all: BTreeSet<String> = tasks.lines().map(str::to_owned).collect();
     for host in &swarm.hosts {
         let ids = host.docker(&["ps", "-aq"]);
-        let mut inspect =
-            vec!["inspect", "--format", "{{.Name}} {{.State.Status}} {{.State.Pid}} {{.State.StartedAt}}"];
+        let mut inspect = vec![
+            "inspect",
+            "--format",
+            "{{.Name}} {{.State.Status}} {{.State.Pid}} {{.State.StartedAt}}",
+        ];
         inspect.extend(ids.ok().lines());
         all.extend(host.docker(&inspect).ok().lines().map(str::to_owned));
     }
@@ -161,10 +219,16 @@ fn running(swarm: &Swarm) -> BTreeSet<String> {
 fn assert_keeper_is_upgraded(host: &Host) {
     let pid = host.docker(&["inspect", "--format", "{{.State.Pid}}", "counter"]);
     let status = fs::read_to_string(format!("/proc/{}/status", pid.ok())).expect("the container should be running");
-    let keeper =
-        status.lines().find_map(|line| line.strip_prefix("PPid:")).expect("the container should have a parent").trim();
+    let keeper = status
+        .lines()
+        .find_map(|line| line.strip_prefix("PPid:"))
+        .expect("the container should have a parent")
+        .trim();
     let inode = |path: PathBuf| fs::metadata(path).expect("the program should exist").ino();
-    assert_eq!(inode(format!("/proc/{keeper}/exe").into()), inode(host.program("shoal-runtime")));
+    assert_eq!(
+        inode(format!("/proc/{keeper}/exe").into()),
+        inode(host.program("shoal-runtime"))
+    );
 }
 
 /// Managers of both releases accept writes and read each other's, and the nodes that still need the upgrade are named.
@@ -173,16 +237,28 @@ fn check_mixed_swarm(swarm: &Swarm, upgraded: usize, old_version: u32) {
     for (index, host) in swarm.hosts.iter().enumerate() {
         let name = format!("step{upgraded}-host{index}");
         host.shoal(&["config", "create", &name, &file]).ok();
-        swarm.hosts[(index + 1) % HOSTS].shoal(&["config", "inspect", &name]).ok();
+        swarm.hosts[(index + 1) % HOSTS]
+            .shoal(&["config", "inspect", &name])
+            .ok();
     }
     let is_same_format = format_version(&swarm.hosts[upgraded]) == old_version;
-    let behind: Vec<usize> = if is_same_format { Vec::new() } else { (upgraded + 1..HOSTS).collect() };
+    let behind: Vec<usize> = if is_same_format {
+        Vec::new()
+    } else {
+        (upgraded + 1..HOSTS).collect()
+    };
     wait_for("`node ls` names the nodes to upgrade", TIMEOUT, || {
         let note = swarm.hosts[upgraded].shoal(&["node", "ls"]).err;
-        let named: Vec<usize> = (0..HOSTS).filter(|index| note.contains(&format!("host{}", index + 1))).collect();
+        let named: Vec<usize> = (0..HOSTS)
+            .filter(|index| note.contains(&format!("host{}", index + 1)))
+            .collect();
         // Under a leader of version 1, only that leader is named.
         let names_old_leader = old_version == 1 && matches!(named[..], [leader] if behind.contains(&leader));
-        let is_right = if behind.is_empty() { note.is_empty() } else { named == behind || names_old_leader };
+        let is_right = if behind.is_empty() {
+            note.is_empty()
+        } else {
+            named == behind || names_old_leader
+        };
         if is_right { Ok(()) } else { Err(note) }
     });
 }
@@ -190,7 +266,9 @@ fn check_mixed_swarm(swarm: &Swarm, upgraded: usize, old_version: u32) {
 /// Returns the format version of a host's data root. Version 1 wrote no file.
 fn format_version(host: &Host) -> u32 {
     let text = fs::read_to_string(host.data_root().join("format-version"));
-    text.map_or(1, |text| text.trim().parse().expect("the format version should be a number"))
+    text.map_or(1, |text| {
+        text.trim().parse().expect("the format version should be a number")
+    })
 }
 
 fn assert_output_and_exit_code_are_complete(host: &Host) {
@@ -209,10 +287,21 @@ fn restore(swarm: &mut Swarm, backup: &str, passphrase: &str) {
     let registry = format!("--insecure-registry={}", swarm.registry());
     let fresh = Host::start(&swarm.lan, HOSTS + 1, swarm.directory(), &[&registry]);
     fresh
-        .shoal(&["swarm", "restore", "--advertise-addr", &fresh.address(), "--passphrase-file", passphrase, backup])
+        .shoal(&[
+            "swarm",
+            "restore",
+            "--advertise-addr",
+            &fresh.address(),
+            "--passphrase-file",
+            passphrase,
+            backup,
+        ])
         .ok();
     swarm.hosts.push(fresh);
     swarm.wait_running(HOSTS, "web", 3, &[0, 1, 2]);
     swarm.wait_responses(HOSTS, 8080, 3);
-    assert_eq!(swarm.exec_in_task("app", HOSTS, "cat /run/secrets/key /settings").ok(), "secret\nconfig");
+    assert_eq!(
+        swarm.exec_in_task("app", HOSTS, "cat /run/secrets/key /settings").ok(),
+        "secret\nconfig"
+    );
 }

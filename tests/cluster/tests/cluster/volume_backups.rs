@@ -16,7 +16,10 @@ fn start(swarm: &Swarm, options: &str) -> String {
     let image = registry.push_shell("shell", "1");
     swarm.cli(1, &["pull", &image]).ok();
     swarm.hosts[0].create_secret("keys", "RESTIC_PASSWORD=password");
-    let labels = format!("-l shoal.backup.to={}/repository -l shoal.backup.secret=keys", swarm.directory().display());
+    let labels = format!(
+        "-l shoal.backup.to={}/repository -l shoal.backup.secret=keys",
+        swarm.directory().display()
+    );
     swarm.cli_ok("node update --availability pause host1");
     for (name, options) in [("app", format!("{labels} {options}")), ("worker", String::new())] {
         swarm.cli_ok(&format!(
@@ -39,11 +42,22 @@ fn a_restore_takes_a_shared_volume_and_a_bind_mount_to_another_node() {
     let manager = &swarm.hosts[0];
     // The bind mount is on another file system than the data roots.
     let disk = manager.log().with_file_name("disk").display().to_string();
-    run_ok("sh", &["-c", "mkdir $0 && mount -t tmpfs none $0 && mkdir $0/files", &disk]);
+    run_ok(
+        "sh",
+        &["-c", "mkdir $0 && mount -t tmpfs none $0 && mkdir $0/files", &disk],
+    );
     let labels =
         "-l shoal.snapshot.binds=/files -l shoal.backup.keep=1 -l shoal.backup.command=cat</data/rows>/files/dump";
-    start(&swarm, &format!("--mount type=bind,src={disk}/files,dst=/files {labels}"));
-    let risks = || manager.shoal_line("volume ls --swarm --format {{.Name}}@{{.Node}}={{.AtRisk}}").ok().to_owned();
+    start(
+        &swarm,
+        &format!("--mount type=bind,src={disk}/files,dst=/files {labels}"),
+    );
+    let risks = || {
+        manager
+            .shoal_line("volume ls --swarm --format {{.Name}}@{{.Node}}={{.AtRisk}}")
+            .ok()
+            .to_owned()
+    };
     assert_eq!(risks(), "data@host2=everything");
     assert_has(
         &manager.shoal_line("backup create app").expect_failure(),
@@ -59,25 +73,45 @@ fn a_restore_takes_a_shared_volume_and_a_bind_mount_to_another_node() {
             .ok();
         assert_has(manager.shoal_line("backup create app").ok(), "app.1: created backup");
     }
-    assert_eq!(manager.shoal_line("backup ls --format {{.Kind}} app").ok(), "manual\nmanual");
+    assert_eq!(
+        manager.shoal_line("backup ls --format {{.Kind}} app").ok(),
+        "manual\nmanual"
+    );
     assert_has(&risks(), "data@host2=writes since 20");
-    assert_has(&manager.shoal_line("survive").out, "volume data of worker.1 loses the writes since");
-    swarm.exec_in_task("app", 1, "echo three | tee /data/rows /files/dump").ok();
+    assert_has(
+        &manager.shoal_line("survive").out,
+        "volume data of worker.1 loses the writes since",
+    );
+    swarm
+        .exec_in_task("app", 1, "echo three | tee /data/rows /files/dump")
+        .ok();
 
-    assert_has(manager.shoal_line("backup restore app --node host1").ok(), "restored the backup of");
+    assert_has(
+        manager.shoal_line("backup restore app --node host1").ok(),
+        "restored the backup of",
+    );
     for service in ["app", "worker"] {
         swarm.wait_running(0, service, 1, &[1]);
         assert_eq!(
-            swarm.exec_in_task(service, 0, "cat /data/rows; stat -c %u:%g /data; readlink /data/link").ok(),
+            swarm
+                .exec_in_task(service, 0, "cat /data/rows; stat -c %u:%g /data; readlink /data/link")
+                .ok(),
             "two\n7:8\n/etc/passwd"
         );
     }
     assert_eq!(swarm.exec_in_task("app", 0, "cat /files/dump").ok(), "two");
-    wait_until_eq("the old volume is set aside", TIMEOUT, &true, || risks().contains("data.set-aside-"));
-    let old =
-        format!("cat {}/volumes/data.set-aside-*/_data/rows {disk}/files.*/dump", swarm.hosts[1].data_root().display());
+    wait_until_eq("the old volume is set aside", TIMEOUT, &true, || {
+        risks().contains("data.set-aside-")
+    });
+    let old = format!(
+        "cat {}/volumes/data.set-aside-*/_data/rows {disk}/files.*/dump",
+        swarm.hosts[1].data_root().display()
+    );
     assert_eq!(run_ok("sh", &["-c", &old]), "three\nthree");
-    assert_has(&manager.shoal_line("service move app host2").expect_failure(), "does not copy its bind mounts");
+    assert_has(
+        &manager.shoal_line("service move app host2").expect_failure(),
+        "does not copy its bind mounts",
+    );
 }
 
 /// Adds two old backups to the repository, with the tags of its last one: one of this swarm, and one of a restore drill.
@@ -87,9 +121,16 @@ fn add_old_backups(swarm: &Swarm) {
         run_ok("sh", &["-c", &script, &swarm.directory().to_string_lossy()])
     };
     let listed: Value = serde_json::from_str(&restic("snapshots --json --no-lock --tag scheduled")).unwrap();
-    let tags: Vec<&str> = listed[0]["tags"].as_array().unwrap().iter().map(|tag| tag.as_str().unwrap()).collect();
+    let tags: Vec<&str> = listed[0]["tags"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|tag| tag.as_str().unwrap())
+        .collect();
     for tags in [tags.join(","), tags.join(",").replace("swarm-", "swarm-drill")] {
-        restic(&format!("backup --stdin --host app.1 --time '2020-01-01 00:00:00' --tag {tags} < repository/config"));
+        restic(&format!(
+            "backup --stdin --host app.1 --time '2020-01-01 00:00:00' --tag {tags} < repository/config"
+        ));
     }
 }
 
@@ -97,43 +138,84 @@ fn add_old_backups(swarm: &Swarm) {
 fn no_good_backup_is_given_up() {
     let swarm = Swarm::new(Client::Docker, 1, 1);
     let manager = &swarm.hosts[0];
-    start(&swarm, "--mount dst=/data/inner -l shoal.backup.keep=1 --restart-delay 0s");
+    start(
+        &swarm,
+        "--mount dst=/data/inner -l shoal.backup.keep=1 --restart-delay 0s",
+    );
     swarm.cli_ok("service rm worker");
-    let update = |flags: &str| swarm.cli(0, &format!("service update -d {flags} app").split(' ').collect::<Vec<_>>());
+    let update = |flags: &str| {
+        swarm.cli(
+            0,
+            &format!("service update -d {flags} app").split(' ').collect::<Vec<_>>(),
+        )
+    };
     let schedule = |expression: &str| {
         swarm
-            .cli(0, &["service", "update", "-d", "--label-add", &format!("shoal.backup.schedule={expression}"), "app"])
+            .cli(
+                0,
+                &[
+                    "service",
+                    "update",
+                    "-d",
+                    "--label-add",
+                    &format!("shoal.backup.schedule={expression}"),
+                    "app",
+                ],
+            )
             .ok();
     };
-    swarm.exec_in_task("app", 1, "head -c 2000000 /dev/urandom > /data/rows").ok();
+    swarm
+        .exec_in_task("app", 1, "head -c 2000000 /dev/urandom > /data/rows")
+        .ok();
     assert_has(&manager.shoal_line("backup status").err, "no backup is scheduled");
     schedule("* * * * *");
-    manager
-        .wait_backup_status("app.1", |slot| slot["Problems"].to_string().contains("snapshots leave out /data/inner"));
+    manager.wait_backup_status("app.1", |slot| {
+        slot["Problems"].to_string().contains("snapshots leave out /data/inner")
+    });
     schedule("manual");
     manager.wait_backup_status("app.1", |slot| slot["Running"]["backup"].is_null());
     add_old_backups(&swarm);
-    assert_has(&manager.shoal_line("backup create app").err, "snapshots leave out /data/inner");
+    assert_has(
+        &manager.shoal_line("backup create app").err,
+        "snapshots leave out /data/inner",
+    );
     schedule("* * * * *");
     update("--label-add shoal.snapshot.skip=/data/inner").ok();
 
     swarm.cli_ok("service scale -d app=0");
-    wait_until_eq("the container is gone", TIMEOUT, &0, || swarm.cli(1, &["ps", "-aq"]).ok().len());
+    wait_until_eq("the container is gone", TIMEOUT, &0, || {
+        swarm.cli(1, &["ps", "-aq"]).ok().len()
+    });
     swarm.hosts[1].shoal_line("volume prune --all --force").ok();
-    let data = swarm.hosts[1].data_root().join("volumes/data/_data").display().to_string();
+    let data = swarm.hosts[1]
+        .data_root()
+        .join("volumes/data/_data")
+        .display()
+        .to_string();
     run_ok("mount", &["-t", "tmpfs", "none", &data]);
     swarm.cli_ok("service scale -d app=1");
     wait_until_eq("the task waits", TIMEOUT, &true, || {
         manager.shoal_line("explain app").out.contains("mount its disk")
     });
-    assert_has(&manager.shoal_line("backup create app").expect_failure(), "its disk is not mounted");
+    assert_has(
+        &manager.shoal_line("backup create app").expect_failure(),
+        "its disk is not mounted",
+    );
     assert_has(&manager.shoal_line("volume ls --swarm").out, "data missing");
     assert_eq!(swarm.cli(1, &["ps", "-q"]).ok(), "");
     run_ok("umount", &[&data]);
-    assert_eq!(swarm.exec_in_task("app", 1, "stat -c %s /data/rows; rm /data/rows").ok(), "2000000");
+    assert_eq!(
+        swarm
+            .exec_in_task("app", 1, "stat -c %s /data/rows; rm /data/rows")
+            .ok(),
+        "2000000"
+    );
 
     manager.wait_backup_status("app.1", |slot| slot["Problems"].to_string().contains("shrunk to half"));
-    assert_has(&update("--label-rm shoal.backup.schedule").err, "ends its scheduled backups");
+    assert_has(
+        &update("--label-rm shoal.backup.schedule").err,
+        "ends its scheduled backups",
+    );
     let kinds = manager.shoal_line("backup ls --format {{.Kind}} app");
     let mut kinds: Vec<&str> = kinds.ok().lines().collect();
     kinds.sort_unstable();
@@ -152,12 +234,32 @@ fn a_directory_that_has_lost_its_mount_begins_no_series() {
         rmdir $0 $0.source
     done; exit 1"#;
     run_ok("sh", &["-c", mount, &disk]);
-    start(&swarm, &format!("--mount type=bind,src={disk},dst=/files -l shoal.snapshot.binds=/files"));
+    start(
+        &swarm,
+        &format!("--mount type=bind,src={disk},dst=/files -l shoal.snapshot.binds=/files"),
+    );
     swarm.cli_ok("service update -d --mount-rm /data app");
-    assert_has(&manager.shoal_line("backup create app").err, "a restore would be refused");
+    assert_has(
+        &manager.shoal_line("backup create app").err,
+        "a restore would be refused",
+    );
     run_ok("umount", &["--lazy", &disk]);
-    swarm.cli(0, &["service", "update", "-d", "--label-add", "shoal.backup.schedule=* * * * *", "app"]).ok();
-    manager.wait_backup_status("app.1", |slot| slot["Problems"].to_string().contains("its disk is not mounted"));
+    swarm
+        .cli(
+            0,
+            &[
+                "service",
+                "update",
+                "-d",
+                "--label-add",
+                "shoal.backup.schedule=* * * * *",
+                "app",
+            ],
+        )
+        .ok();
+    manager.wait_backup_status("app.1", |slot| {
+        slot["Problems"].to_string().contains("its disk is not mounted")
+    });
     assert_eq!(manager.shoal_line("backup ls -q app").ok().lines().count(), 1);
 }
 
@@ -168,12 +270,20 @@ fn failures_are_explained_and_damage_nothing() {
     let manager = &swarm.hosts[0];
     let refused = |line: &str, reason: &str| assert_has(&manager.shoal_line(line).expect_failure(), reason);
     let label = |label: &str| swarm.cli_ok(&format!("service update -d --label-add {label} app"));
-    let container = swarm.exec_in_task("app", 1, "head -c 20000000 /dev/zero > /data/rows; hostname").ok().to_owned();
+    let container = swarm
+        .exec_in_task("app", 1, "head -c 20000000 /dev/zero > /data/rows; hostname")
+        .ok()
+        .to_owned();
     manager.shoal_line("backup create app").ok();
     manager.shoal_line("backup verify app").ok();
-    refused("backup restore app --at 2001-01-01", "no backup of app.1 from that time");
+    refused(
+        "backup restore app --at 2001-01-01",
+        "no backup of app.1 from that time",
+    );
     refused("backup create worker", "set the label shoal.backup.to");
-    swarm.hosts[1].shoal_line(&format!("run -d --name reader -v data:/data {image} sleep 1000")).ok();
+    swarm.hosts[1]
+        .shoal_line(&format!("run -d --name reader -v data:/data {image} sleep 1000"))
+        .ok();
     refused("backup restore app", "container reader uses data");
     swarm.hosts[1].shoal_line("rm -f reader").ok();
 
@@ -197,7 +307,10 @@ fn failures_are_explained_and_damage_nothing() {
     let damage = manager.shoal_line("backup verify app").expect_failure();
     assert_has(&damage, "repository contains errors");
     assert_has(&damage.to_lowercase(), "pack");
-    assert_has(&manager.shoal_line("volume ls --swarm --format {{.AtRisk}}").out, "everything");
+    assert_has(
+        &manager.shoal_line("volume ls --swarm --format {{.AtRisk}}").out,
+        "everything",
+    );
     let repository = swarm.directory().join("repository");
     let away = repository.with_extension("away");
     fs::rename(&repository, &away).unwrap();
@@ -213,6 +326,15 @@ fn failures_are_explained_and_damage_nothing() {
     label(&format!("shoal.backup.to=rest:http://{}:9/", manager.address()));
     refused("backup ls app", "connection refused");
 
-    assert_eq!(swarm.exec_in_task("app", 1, "stat -c %s /data/rows; hostname").ok(), format!("20000000\n{container}"));
-    assert_eq!(run_ok("ls", &[&swarm.hosts[1].data_root().join("volumes/.copies").to_string_lossy()]), "restic-cache");
+    assert_eq!(
+        swarm.exec_in_task("app", 1, "stat -c %s /data/rows; hostname").ok(),
+        format!("20000000\n{container}")
+    );
+    assert_eq!(
+        run_ok(
+            "ls",
+            &[&swarm.hosts[1].data_root().join("volumes/.copies").to_string_lossy()]
+        ),
+        "restic-cache"
+    );
 }

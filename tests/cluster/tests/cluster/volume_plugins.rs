@@ -30,25 +30,44 @@ impl Rclone {
         let directory = plugins.with_file_name("rclone");
         fs::create_dir_all(&directory).unwrap();
         let mut command = Command::new("rclone");
-        command.args(["serve", "docker", "--no-spec", "--socket-addr"]).arg(plugins.join("rclone.sock"));
-        for (flag, name) in [("--base-dir", "mounts"), ("--cache-dir", "cache"), ("--config", "rclone.conf")] {
+        command
+            .args(["serve", "docker", "--no-spec", "--socket-addr"])
+            .arg(plugins.join("rclone.sock"));
+        for (flag, name) in [
+            ("--base-dir", "mounts"),
+            ("--cache-dir", "cache"),
+            ("--config", "rclone.conf"),
+        ] {
             command.arg(flag).arg(directory.join(name));
         }
         let log = fs::File::create(directory.join("log")).unwrap();
-        Self { child: command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn().unwrap(), directory }
+        Self {
+            child: command
+                .stdin(Stdio::null())
+                .stdout(Stdio::null())
+                .stderr(log)
+                .spawn()
+                .unwrap(),
+            directory,
+        }
     }
 
     fn mounts(&self) -> Vec<String> {
         let table = fs::read_to_string("/proc/self/mountinfo").unwrap();
         let points = table.lines().filter_map(|line| line.split(' ').nth(4));
-        points.filter(|point| Path::new(point).starts_with(&self.directory)).map(str::to_owned).collect()
+        points
+            .filter(|point| Path::new(point).starts_with(&self.directory))
+            .map(str::to_owned)
+            .collect()
     }
 }
 
 impl Drop for Rclone {
     fn drop(&mut self) {
         drop(self.child.kill().and_then(|()| self.child.wait()));
-        self.mounts().iter().for_each(|point| umount2(point.as_str(), MntFlags::MNT_DETACH).unwrap_or_default());
+        self.mounts()
+            .iter()
+            .for_each(|point| umount2(point.as_str(), MntFlags::MNT_DETACH).unwrap_or_default());
     }
 }
 
@@ -70,8 +89,18 @@ impl Mock {
         let data = plugins.with_file_name("mock");
         fs::create_dir_all(&data).unwrap();
         let (calls, logs, failing, hangs, resumed) = Default::default();
-        let mock = Arc::new(Self { data, calls, logs, failing, hangs, resumed });
-        let (listener, shared) = (UnixListener::bind(plugins.join("mock.sock")).unwrap(), Arc::clone(&mock));
+        let mock = Arc::new(Self {
+            data,
+            calls,
+            logs,
+            failing,
+            hangs,
+            resumed,
+        });
+        let (listener, shared) = (
+            UnixListener::bind(plugins.join("mock.sock")).unwrap(),
+            Arc::clone(&mock),
+        );
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 let mock = Arc::clone(&shared);
@@ -85,17 +114,27 @@ impl Mock {
         let (mut reader, mut head) = (BufReader::new(stream), String::new());
         while !head.ends_with("\r\n\r\n") && reader.read_line(&mut head).is_ok_and(|read| read > 0) {}
         // The daemon also connects only to see whether the plugin is running.
-        let Some(method) = head.split([' ', '.']).nth(2) else { return };
-        let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+        let Some(method) = head.split([' ', '.']).nth(2) else {
+            return;
+        };
+        let length = head
+            .lines()
+            .find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
         let mut body = vec![0; length.unwrap()];
         reader.read_exact(&mut body).unwrap();
         let request: Value = serde_json::from_slice(&body).unwrap();
         if let Some(id) = request["ID"].as_str().or(request["File"].as_str()) {
-            self.calls.lock().unwrap().push(format!("{method} {}", id.rsplit('/').next().unwrap()));
+            self.calls
+                .lock()
+                .unwrap()
+                .push(format!("{method} {}", id.rsplit('/').next().unwrap()));
         }
         drop(self.resumed.wait_while(self.hangs.lock().unwrap(), |hangs| *hangs));
         let text = self.respond(method, &request).to_string();
-        let response = format!("HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{text}", text.len());
+        let response = format!(
+            "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{text}",
+            text.len()
+        );
         stream.write_all(response.as_bytes()).unwrap_or_default();
     }
 
@@ -127,7 +166,10 @@ impl Mock {
     }
 
     fn volumes(&self) -> BTreeSet<String> {
-        fs::read_dir(&self.data).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
+        fs::read_dir(&self.data)
+            .unwrap()
+            .map(|entry| entry.unwrap().file_name().into_string().unwrap())
+            .collect()
     }
 
     fn hang(&self, hangs: bool) {
@@ -136,7 +178,12 @@ impl Mock {
     }
 
     fn count(&self, method: &str, id: &str) -> usize {
-        self.calls.lock().unwrap().iter().filter(|call| **call == format!("{method} {id}")).count()
+        self.calls
+            .lock()
+            .unwrap()
+            .iter()
+            .filter(|call| **call == format!("{method} {id}"))
+            .count()
     }
 
     fn await_log(&self, text: &str) {
@@ -172,31 +219,53 @@ fn rclone_provides_volumes_to_services_and_containers() {
     let remote = swarm.directory().join("remote");
     fs::create_dir_all(remote.join("inner")).unwrap();
     fs::write(remote.join("inner/note"), "hello").unwrap();
-    let mount =
-        format!("type=volume,src=files,dst=/files,volume-driver=rclone:latest,volume-opt=remote={}", remote.display());
+    let mount = format!(
+        "type=volume,src=files,dst=/files,volume-driver=rclone:latest,volume-opt=remote={}",
+        remote.display()
+    );
     let flags = format!("--mount {mount} --log-driver mock --log-opt url=x --stop-grace-period 1s");
     let create = format!("service create -d --name reader {flags} {image} tail -f /files/inner/note /etc/hostname");
     assert_fails(&swarm.hosts[0], &create, "unsupported log driver 'mock'");
     let mock = Mock::start(&plugins);
-    wait_until_eq("whether the service is accepted", TIMEOUT, &0, || docker(&swarm.hosts[0], &create).code);
-    assert_fails(&swarm.hosts[0], "service update -d --log-driver mokc reader", "unsupported log driver 'mokc'");
+    wait_until_eq("whether the service is accepted", TIMEOUT, &0, || {
+        docker(&swarm.hosts[0], &create).code
+    });
+    assert_fails(
+        &swarm.hosts[0],
+        "service update -d --log-driver mokc reader",
+        "unsupported log driver 'mokc'",
+    );
     wait_for("the task lacks a node", TIMEOUT, || {
         let error = swarm.cli_ok("service ps --no-trunc --format {{.Error}} reader");
-        if error.contains("missing plugin") { Ok(()) } else { Err(error) }
+        if error.contains("missing plugin") {
+            Ok(())
+        } else {
+            Err(error)
+        }
     });
 
     let (rclone, host) = (Rclone::start(&plugins), &swarm.hosts[1]);
     swarm.wait_running(0, "reader", 1, &[0]);
     mock.await_log("hello");
-    assert_eq!(docker(host, "info --format {{.Plugins.Volume}}").ok(), "[local mock rclone]");
-    assert_eq!(docker(host, "volume inspect --format {{.Driver}},{{.Scope}} files").ok(), "rclone,local");
+    assert_eq!(
+        docker(host, "info --format {{.Plugins.Volume}}").ok(),
+        "[local mock rclone]"
+    );
+    assert_eq!(
+        docker(host, "volume inspect --format {{.Driver}},{{.Scope}} files").ok(),
+        "rclone,local"
+    );
     assert_fails(host, "volume rm files", "volume is in use");
     assert_fails(host, "volume create files", "volume name must be unique");
     swarm.cli_ok("service rm reader");
     wait_until_eq("the number of mounts", TIMEOUT, &0, || rclone.mounts().len());
 
     let inner = "--mount type=volume,src=files,dst=/inner,volume-subpath=inner";
-    docker(host, &format!("run --name copier {inner} {image} cp /inner/note /inner/copy")).ok();
+    docker(
+        host,
+        &format!("run --name copier {inner} {image} cp /inner/note /inner/copy"),
+    )
+    .ok();
     assert_eq!(fs::read_to_string(remote.join("inner/copy")).unwrap(), "hello");
     let copied = swarm.directory().join("copied");
     docker(host, &format!("cp copier:/inner/copy {}", copied.display())).ok();
@@ -204,8 +273,22 @@ fn rclone_provides_volumes_to_services_and_containers() {
 
     // An open file on a FUSE mount that hangs would keep the process from exiting.
     let script = "exec 3>/files/open; echo data >&3; echo opened; exec sleep 100000";
-    host.docker(&["run", "-d", "--name", "stuck", "-v", "files:/files", &image, "sh", "-c", script]).ok();
-    wait_until_eq("the log", TIMEOUT, &"opened", || docker(host, "logs stuck").ok().to_owned());
+    host.docker(&[
+        "run",
+        "-d",
+        "--name",
+        "stuck",
+        "-v",
+        "files:/files",
+        &image,
+        "sh",
+        "-c",
+        script,
+    ])
+    .ok();
+    wait_until_eq("the log", TIMEOUT, &"opened", || {
+        docker(host, "logs stuck").ok().to_owned()
+    });
     kill(Pid::from_raw(rclone.child.id().cast_signed()), Signal::SIGSTOP).unwrap();
     docker(host, "kill stuck").ok();
     wait_until_eq("the state", TIMEOUT, &"exited", || {
@@ -216,11 +299,19 @@ fn rclone_provides_volumes_to_services_and_containers() {
     drop(rclone);
     wait_for("the node no longer reports rclone", TIMEOUT, || {
         let plugins = swarm.cli_ok("node inspect --format {{.Description.Engine.Plugins}} host2");
-        if plugins.contains("mock") && !plugins.contains("rclone") { Ok(()) } else { Err(plugins) }
+        if plugins.contains("mock") && !plugins.contains("rclone") {
+            Ok(())
+        } else {
+            Err(plugins)
+        }
     });
     assert_fails(host, "volume inspect files", "cannot connect to plugin rclone");
     assert_fails(host, "volume rm files", "check that it is running");
-    assert_fails(host, &format!("create -v new:/data {image}"), "cannot tell whether plugin rclone has");
+    assert_fails(
+        host,
+        &format!("create -v new:/data {image}"),
+        "cannot tell whether plugin rclone has",
+    );
     docker(host, "volume rm --force files").ok();
     assert_eq!(docker(host, "volume ls -q").ok(), "");
     assert!(remote.join("inner/note").exists());
@@ -236,7 +327,11 @@ fn a_plugin_that_hangs_blocks_only_its_own_requests() {
     a_failure_is_not_a_missing_volume(host, &mock, &image);
 
     let logged = "--log-driver mock --log-opt url=x";
-    assert_fails(host, &format!("run --rm --log-driver mock {image} true"), "url is required");
+    assert_fails(
+        host,
+        &format!("run --rm --log-driver mock {image} true"),
+        "url is required",
+    );
     let start = |name: &str| {
         let line = format!("run -d --name {name} {logged} -v found:/data {image} tail -f /data/said");
         docker(host, &line).ok().to_owned()
@@ -246,13 +341,22 @@ fn a_plugin_that_hangs_blocks_only_its_own_requests() {
     let pid = docker(host, "inspect -f {{.State.Pid}} exits").ok().parse().unwrap();
     host.kill();
     kill(Pid::from_raw(pid), Signal::SIGKILL).unwrap();
-    fs::File::options().append(true).open(mock.data.join("found/said")).unwrap().write_all(b"late\n").unwrap();
+    fs::File::options()
+        .append(true)
+        .open(mock.data.join("found/said"))
+        .unwrap()
+        .write_all(b"late\n")
+        .unwrap();
     host.start_daemon();
     mock.await_log("late");
-    wait_until_eq("the unmounts after the exit", TIMEOUT, &1, || mock.count("Unmount", &exits));
+    wait_until_eq("the unmounts after the exit", TIMEOUT, &1, || {
+        mock.count("Unmount", &exits)
+    });
     assert_eq!((mock.count("Mount", &stays), mock.count("Unmount", &stays)), (1, 0));
 
-    let waits = docker(host, &format!("create -v found:/data {image} true")).ok().to_owned();
+    let waits = docker(host, &format!("create -v found:/data {image} true"))
+        .ok()
+        .to_owned();
     mock.hang(true);
     let mut starting = Follower::start(host.client_command(Client::Docker).args(["start", &waits]));
     wait_until_eq("the mounts that hang", TIMEOUT, &1, || mock.count("Mount", &waits));
@@ -260,7 +364,11 @@ fn a_plugin_that_hangs_blocks_only_its_own_requests() {
     let run = ["run", "--rm", "-v", "slow:/data", &image, "true"];
     let mut finding = Follower::start(host.client_command(Client::Docker).args(run));
     docker(host, &format!("rm -f stays exits {waits}")).ok();
-    docker(host, &format!("run --rm --mount type=volume,src=own,dst=/data,volume-driver=local {image} true")).ok();
+    docker(
+        host,
+        &format!("run --rm --mount type=volume,src=own,dst=/data,volume-driver=local {image} true"),
+    )
+    .ok();
     let listed = docker(host, "volume ls -q");
     assert_eq!(listed.ok(), "found\nown");
     mock.hang(false);
@@ -279,7 +387,11 @@ fn a_failure_is_not_a_missing_volume(host: &Host, mock: &Mock, image: &str) {
     fs::create_dir(mock.data.join("db")).unwrap();
     for methods in [&["Get"][..], &["Get", "List"]] {
         fail(methods);
-        assert_fails(host, &format!("run --rm -v db:/data {image} true"), "cannot tell whether plugin mock has");
+        assert_fails(
+            host,
+            &format!("run --rm -v db:/data {image} true"),
+            "cannot tell whether plugin mock has",
+        );
     }
     fail(&[]);
     docker(host, "volume create -d mock --label a=b db").ok();
@@ -302,20 +414,45 @@ fn a_failure_is_not_a_missing_volume(host: &Host, mock: &Mock, image: &str) {
 fn volumes_follow_dockers_rules(host: &Host, mock: &Mock, image: &str) {
     fs::create_dir(mock.data.join("found")).unwrap();
     fs::write(mock.data.join("found/said"), "early\n").unwrap();
-    assert_eq!(docker(host, "volume ls --format {{.Driver}},{{.Name}}").ok(), "mock,found");
-    assert_eq!(docker(host, "volume inspect --format {{.Scope}},{{.Status.replicas}} found").ok(), "global,3");
-    assert_eq!(docker(host, &format!("run --rm -v found:/data {image} cat /data/said")).ok(), "early");
+    assert_eq!(
+        docker(host, "volume ls --format {{.Driver}},{{.Name}}").ok(),
+        "mock,found"
+    );
+    assert_eq!(
+        docker(host, "volume inspect --format {{.Scope}},{{.Status.replicas}} found").ok(),
+        "global,3"
+    );
+    assert_eq!(
+        docker(host, &format!("run --rm -v found:/data {image} cat /data/said")).ok(),
+        "early"
+    );
 
-    docker(host, &format!("run --name filled --volume-driver mock -v /bin {image} true")).ok();
+    docker(
+        host,
+        &format!("run --name filled --volume-driver mock -v /bin {image} true"),
+    )
+    .ok();
     let mount = docker(host, "inspect -f {{range.Mounts}}{{.Driver}},{{.Name}}{{end}} filled");
     let name = mount.ok().strip_prefix("mock,").unwrap();
-    assert_ne!(fs::read_dir(mock.data.join(name)).unwrap().count(), 0, "the image's files are copied");
+    assert_ne!(
+        fs::read_dir(mock.data.join(name)).unwrap().count(),
+        0,
+        "the image's files are copied"
+    );
     docker(host, "rm -v filled").ok();
     docker(host, "volume prune --all --force").ok();
-    wait_until_eq("the plugin's volumes", TIMEOUT, &BTreeSet::from(["found".to_owned()]), || mock.volumes());
+    wait_until_eq(
+        "the plugin's volumes",
+        TIMEOUT,
+        &BTreeSet::from(["found".to_owned()]),
+        || mock.volumes(),
+    );
 
     docker(host, "volume create -d mock --label a=b -o size=1 gone").ok();
-    assert_eq!(docker(host, "volume inspect --format {{.Labels.a}},{{.Options.size}} gone").ok(), "b,1");
+    assert_eq!(
+        docker(host, "volume inspect --format {{.Labels.a}},{{.Options.size}} gone").ok(),
+        "b,1"
+    );
     assert_fails(host, "volume create -d mock -o size=2 gone", "different options");
     fs::remove_dir(mock.data.join("gone")).unwrap();
     docker(host, "volume create -d mock -o size=2 gone").ok();

@@ -44,10 +44,15 @@ services:
 pub(super) fn copy_example(project: &Project<'_>, image: &str) {
     let example = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/examples/web-app");
     run_ok("cp", &["-rT", example, project.directory.to_str().unwrap()]);
-    let binds = ["/usr", "/lib", "/lib64"].into_iter().filter(|path| Path::new(path).exists());
+    let binds = ["/usr", "/lib", "/lib64"]
+        .into_iter()
+        .filter(|path| Path::new(path).exists());
     let binds: Vec<String> = binds.map(|path| format!("'{path}:{path}:ro'")).collect();
     let text = OVERRIDE.replace("IMAGE", image).replace("BINDS", &binds.join(", "));
-    project.write("compose.override.yaml", &text.replace("PROGRAMS", &postgresql_programs().to_string_lossy()));
+    project.write(
+        "compose.override.yaml",
+        &text.replace("PROGRAMS", &postgresql_programs().to_string_lossy()),
+    );
     project.write(".env", "DB_PASSWORD='open sesame'\n");
 }
 
@@ -66,20 +71,37 @@ fn the_example_is_released_whole_or_not_at_all() {
     };
 
     let mut script = host.command(project.directory.join("ci.sh").to_str().unwrap());
-    script.env("PATH", format!("{}:/usr/bin:/bin", binary("shoal").parent().unwrap().display()));
+    script.env(
+        "PATH",
+        format!("{}:/usr/bin:/bin", binary("shoal").parent().unwrap().display()),
+    );
     script.env("SHOAL_HOST", format!("unix://{}", host.socket().display()));
     let first = run(script.arg("--monitor=1s"), TIMEOUT);
-    assert_has(first.ok(), &["3. create shop_api, after db:healthy, redis:healthy", "revision 1: succeeded"]);
+    assert_has(
+        first.ok(),
+        &[
+            "3. create shop_api, after db:healthy, redis:healthy",
+            "revision 1: succeeded",
+        ],
+    );
     assert!(!first.out.contains("sesame"));
     run(
-        host.command("curl").args(["-sf", "--noproxy", "*", "-XPOST", &format!("http://{}", host.port(8080))]),
+        host.command("curl").args([
+            "-sf",
+            "--noproxy",
+            "*",
+            "-XPOST",
+            &format!("http://{}", host.port(8080)),
+        ]),
         TIMEOUT,
     )
     .ok();
     expect_version(1);
     project.shoal("route ca > ca.pem").ok();
     let fetched = run(
-        host.command("curl").args(["-sSL", "www.shop.localhost", "--cacert"]).arg(project.directory.join("ca.pem")),
+        host.command("curl")
+            .args(["-sSL", "www.shop.localhost", "--cacert"])
+            .arg(project.directory.join("ca.pem")),
         TIMEOUT,
     );
     assert_has(fetched.ok(), &[r#""version": 1"#]);
@@ -88,21 +110,31 @@ fn the_example_is_released_whole_or_not_at_all() {
     assert_has(project.shoal("up").ok(), &["Stack shop is up to date"]);
 
     let poller = HttpPoller::start(swarm.external_namespace(), vec![host.port(8080)], 5);
-    let source =
-        fs::read_to_string(project.directory.join("app/shop.py")).unwrap().replace("VERSION = 1", "VERSION = 2");
+    let source = fs::read_to_string(project.directory.join("app/shop.py"))
+        .unwrap()
+        .replace("VERSION = 1", "VERSION = 2");
     project.write("app/shop.py", &source);
     project.write("app/migrations/002-note.sql", "ALTER TABLE odrers ADD note text;");
     assert_has(
         &project.shoal("up").expect_failure(),
-        &[r#"relation "odrers" does not exist"#, "shop_api: pre_start step 1/1", "data changes are not undone"],
+        &[
+            r#"relation "odrers" does not exist"#,
+            "shop_api: pre_start step 1/1",
+            "data changes are not undone",
+        ],
     );
     assert_eq!(project.tasks(), tasks);
 
     project.write("app/migrations/002-note.sql", "ALTER TABLE orders ADD note text;");
-    let crash = format!("queue.blpop('boxes', timeout={}); sys.exit('out of boxes')\n    while True:", sized(3, 10));
+    let crash = format!(
+        "queue.blpop('boxes', timeout={}); sys.exit('out of boxes')\n    while True:",
+        sized(3, 10)
+    );
     project.write("app/shop.py", &source.replace("while True:", &crash));
     // The release accepts exits for as long as it watches.
-    let failed = project.shoal(&format!("up --monitor {}s", sized(6, 30))).expect_failure();
+    let failed = project
+        .shoal(&format!("up --monitor {}s", sized(6, 30)))
+        .expect_failure();
     assert_has(&failed, &["out of boxes", "failed and was reverted: shop_worker"]);
     expect_version(1);
 
@@ -120,7 +152,22 @@ fn the_example_is_released_whole_or_not_at_all() {
 
     project.shoal("down").ok();
     let logs = project.shoal("service logs --since 1h shop_worker");
-    assert_has(&format!("{}{}", logs.ok(), logs.err), &["shop_worker.1.", "shipped order 1", "out of boxes"]);
-    assert_eq!(project.shoal("service logs --since 1h shop_api").ok().matches("applying 001").count(), 1);
-    assert!(swarm.hosts.iter().any(|host| host.data_root().join("volumes/shop_data").exists()));
+    assert_has(
+        &format!("{}{}", logs.ok(), logs.err),
+        &["shop_worker.1.", "shipped order 1", "out of boxes"],
+    );
+    assert_eq!(
+        project
+            .shoal("service logs --since 1h shop_api")
+            .ok()
+            .matches("applying 001")
+            .count(),
+        1
+    );
+    assert!(
+        swarm
+            .hosts
+            .iter()
+            .any(|host| host.data_root().join("volumes/shop_data").exists())
+    );
 }

@@ -49,10 +49,18 @@ fn resource_use_levels_off() {
     }
     let results: Vec<_> = pollers.into_iter().flat_map(HttpPoller::finish).collect();
     let failed: Vec<_> = results.iter().filter(|result| result.response.is_err()).collect();
-    println!("{usage}\n{} requests, of which {} failed: {:?}", results.len(), failed.len(), failed.first());
+    println!(
+        "{usage}\n{} requests, of which {} failed: {:?}",
+        results.len(),
+        failed.len(),
+        failed.first()
+    );
     workload.assert_done(round, minutes);
     // Other tests check that no request fails. This shows only that the load was real.
-    assert!(failed.len() * 1000 < results.len(), "more than one request in a thousand failed");
+    assert!(
+        failed.len() * 1000 < results.len(),
+        "more than one request in a thousand failed"
+    );
     let violations = usage.violations();
     assert!(violations.is_empty(), "{}", violations.join("\n"));
 }

@@ -46,14 +46,21 @@ impl Series {
 
 /// Checks the 240 rounds of an hour.
 fn check(rule: Rule, sample: fn(u64) -> u64) -> Result<(), String> {
-    Series { rule, samples: (0..240).map(sample).collect() }.check()
+    Series {
+        rule,
+        samples: (0..240).map(sample).collect(),
+    }
+    .check()
 }
 
 #[test]
 fn warm_up_spikes_and_rotation_level_off() {
     let exact = Rule::Level { rise_max: 0 };
     assert_eq!(check(exact, |round| round.min(80) * 1000), Ok(()));
-    assert_eq!(check(exact, |round| if round % 4 == 3 { round * 1000 } else { 50 }), Ok(()));
+    assert_eq!(
+        check(exact, |round| if round % 4 == 3 { round * 1000 } else { 50 }),
+        Ok(())
+    );
     assert_eq!(check(exact, |round| round % 8 * 1000), Ok(()));
     assert_eq!(check(exact, |round| 1000 - round), Ok(()));
 }
@@ -61,10 +68,22 @@ fn warm_up_spikes_and_rotation_level_off() {
 #[test]
 fn leaks_do_not_level_off() {
     let rule = Rule::Level { rise_max: 4 };
-    assert_eq!(check(rule, |round| 50 + round / 8), Err("rose by 15, which exceeds 4".to_owned()));
-    assert!(check(rule, |round| round % 8 * 1000 + round).is_err(), "a leak under a sawtooth");
-    assert!(check(rule, |round| round.saturating_sub(200)).is_err(), "a leak that begins late");
-    assert!(check(rule, |round| if round < 20 { 1000 } else { round }).is_err(), "a leak below an early peak");
+    assert_eq!(
+        check(rule, |round| 50 + round / 8),
+        Err("rose by 15, which exceeds 4".to_owned())
+    );
+    assert!(
+        check(rule, |round| round % 8 * 1000 + round).is_err(),
+        "a leak under a sawtooth"
+    );
+    assert!(
+        check(rule, |round| round.saturating_sub(200)).is_err(),
+        "a leak that begins late"
+    );
+    assert!(
+        check(rule, |round| if round < 20 { 1000 } else { round }).is_err(),
+        "a leak below an early peak"
+    );
     assert_eq!(check(rule, |round| round / 30), Ok(()));
     assert!(check(rule, |round| round / 24).is_err());
 }
@@ -77,5 +96,12 @@ fn one_sample_breaks_a_bound() {
 
 #[test]
 fn too_few_samples_do_not_pass() {
-    assert!(Series { rule: Rule::Level { rise_max: 0 }, samples: vec![1; 5] }.check().is_err());
+    assert!(
+        Series {
+            rule: Rule::Level { rise_max: 0 },
+            samples: vec![1; 5]
+        }
+        .check()
+        .is_err()
+    );
 }

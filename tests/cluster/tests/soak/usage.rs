@@ -56,21 +56,32 @@ impl Usage {
                 let process = format!("{name} {program}");
                 assert_eq!(pids.len(), 1, "the processes of {process}");
                 let first = self.pids.entry(process.clone()).or_insert_with(|| pids[0].clone());
-                assert!(*first == pids[0] || (index == RESTARTED && program == "daemon"), "{process} was restarted");
+                assert!(
+                    *first == pids[0] || (index == RESTARTED && program == "daemon"),
+                    "{process} was restarted"
+                );
                 self.sample_process(&process, &pids[0], memory);
             }
             let directory = host.data_root().with_file_name("");
             let mounts = fs::read_to_string(format!("/proc/{daemon}/mountinfo")).unwrap();
-            let mounts = mounts.lines().filter(|line| line.contains(directory.to_str().unwrap())).count();
+            let mounts = mounts
+                .lines()
+                .filter(|line| line.contains(directory.to_str().unwrap()))
+                .count();
             self.add(format!("{name} mounts"), KERNEL_OBJECTS, mounts as u64);
-            let links = fs::read_to_string(format!("/proc/{daemon}/net/dev")).unwrap().matches(':').count();
+            let links = fs::read_to_string(format!("/proc/{daemon}/net/dev"))
+                .unwrap()
+                .matches(':')
+                .count();
             self.add(format!("{name} network interfaces"), KERNEL_OBJECTS, links as u64);
             self.add(format!("{name} cgroups"), KERNEL_OBJECTS, cgroups(swarm, host));
             self.sample_disk(&name, &directory);
         }
         self.samples += 1;
         // A directory that has disappeared uses nothing.
-        self.series.values_mut().for_each(|series| series.samples.resize(self.samples, 0));
+        self.series
+            .values_mut()
+            .for_each(|series| series.samples.resize(self.samples, 0));
     }
 
     fn sample_process(&mut self, process: &str, pid: &str, memory: Rule) {
@@ -80,7 +91,11 @@ impl Usage {
             line.split_whitespace().next().unwrap().parse().unwrap()
         };
         // Pages of the program's file depend on the machine's page cache, and cannot exceed its size.
-        self.add(format!("{process} memory, KiB"), memory, field("RssAnon:") + field("RssShmem:") + field("VmSwap:"));
+        self.add(
+            format!("{process} memory, KiB"),
+            memory,
+            field("RssAnon:") + field("RssShmem:") + field("VmSwap:"),
+        );
         self.add(format!("{process} threads"), THREADS, field("Threads:"));
         let descriptors = fs::read_dir(format!("/proc/{pid}/fd")).unwrap().count();
         self.add(format!("{process} descriptors"), DESCRIPTORS, descriptors as u64);
@@ -92,13 +107,19 @@ impl Usage {
         let mut pending = Vec::new();
         for root in ["data", "exec"] {
             pending.extend(entries(&directory.join(root)));
-            self.add(format!("{host} {root}, entries"), FILES, entries(&directory.join(root)).count() as u64);
+            self.add(
+                format!("{host} {root}, entries"),
+                FILES,
+                entries(&directory.join(root)).count() as u64,
+            );
         }
         // The blocks of 512 bytes and the files of each part.
         let mut parts: BTreeMap<PathBuf, (u64, u64)> = BTreeMap::new();
         while let Some(path) = pending.pop() {
             // The daemon may have removed it meanwhile.
-            let Ok(metadata) = path.symlink_metadata() else { continue };
+            let Ok(metadata) = path.symlink_metadata() else {
+                continue;
+            };
             if metadata.dev() != device {
                 continue;
             }
@@ -128,13 +149,19 @@ impl Usage {
     }
 
     fn add(&mut self, name: String, rule: Rule, value: u64) {
-        let series = self.series.entry(name).or_insert_with(|| Series { rule, samples: vec![0; self.samples] });
+        let series = self.series.entry(name).or_insert_with(|| Series {
+            rule,
+            samples: vec![0; self.samples],
+        });
         series.samples.push(value);
     }
 
     pub(crate) fn violations(&self) -> Vec<String> {
         let violation = |(name, series): (&String, &Series)| {
-            series.check().err().map(|error| format!("{name} {error}: {:?}", series.samples))
+            series
+                .check()
+                .err()
+                .map(|error| format!("{name} {error}: {:?}", series.samples))
         };
         self.series.iter().filter_map(violation).collect()
     }
@@ -142,13 +169,21 @@ impl Usage {
 
 impl fmt::Display for Usage {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(out, "| resource | median of each sixth of the run | rule |\n|---|---|---|")?;
+        writeln!(
+            out,
+            "| resource | median of each sixth of the run | rule |\n|---|---|---|"
+        )?;
         let mut constant = 0;
         for (name, series) in &self.series {
             if series.samples.iter().all(|sample| *sample == series.samples[0]) {
                 constant += 1;
             } else {
-                writeln!(out, "| {name} | {:?} | {:?} |", series.medians().unwrap_or_default(), series.rule)?;
+                writeln!(
+                    out,
+                    "| {name} | {:?} | {:?} |",
+                    series.medians().unwrap_or_default(),
+                    series.rule
+                )?;
             }
         }
         writeln!(out, "\n{constant} more never changed")
@@ -156,7 +191,11 @@ impl fmt::Display for Usage {
 }
 
 fn entries(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
-    fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path())
+    fs::read_dir(directory)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| entry.path())
 }
 
 /// Leaves out the keeper's children, which have its command line until they execute their own.
@@ -172,13 +211,18 @@ fn keepers(host: &Host) -> Vec<String> {
         parent.is_none_or(|parent| is_keeper(&Path::new("/proc").join(parent)))
     };
     let found = entries(Path::new("/proc")).filter(|process| is_keeper(process) && !is_child(process));
-    found.map(|process| process.file_name().unwrap().display().to_string()).collect()
+    found
+        .map(|process| process.file_name().unwrap().display().to_string())
+        .collect()
 }
 
 /// Counts the host's cgroups in the memory hierarchy of cgroup v1, or in that of v2.
 fn cgroups(swarm: &Swarm, host: &Host) -> u64 {
     fn count(cgroup: &Path) -> u64 {
-        1 + entries(cgroup).filter(|path| path.is_dir()).map(|path| count(&path)).sum::<u64>()
+        1 + entries(cgroup)
+            .filter(|path| path.is_dir())
+            .map(|path| count(&path))
+            .sum::<u64>()
     }
     let namespace = swarm.lan.namespace(host.number);
     let candidates = ["/sys/fs/cgroup/memory", "/sys/fs/cgroup"];

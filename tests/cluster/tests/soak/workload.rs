@@ -76,7 +76,11 @@ pub(crate) struct Workload {
 
 impl Workload {
     pub(crate) fn start() -> Self {
-        let flags = ["--debug=false", "--task-log-max-age=2m", "--metrics-addr=127.0.0.1:9323"];
+        let flags = [
+            "--debug=false",
+            "--task-log-max-age=2m",
+            "--metrics-addr=127.0.0.1:9323",
+        ];
         let swarm = Swarm::with_flags(Client::Docker, 3, 0, &flags);
         let registry = swarm.start_registry();
         let workload = Self {
@@ -123,9 +127,19 @@ impl Workload {
             fs::write(directory.join(name), format!("{round} {program}")).unwrap();
         }
         let mut command = self.swarm.hosts[round % 3].client_command(Client::Shoal);
-        command.args(["up", "-p", "soak", "--monitor", "0", "--timeout", timeout]).current_dir(directory);
-        command.env("ROUND", round.to_string()).env("PROGRAM", program).env("WEB", &self.web[round % 2]);
-        run(command.env("BUSYBOX", &self.busybox).env("REPOSITORY", self.repository()), TIMEOUT)
+        command
+            .args(["up", "-p", "soak", "--monitor", "0", "--timeout", timeout])
+            .current_dir(directory);
+        command
+            .env("ROUND", round.to_string())
+            .env("PROGRAM", program)
+            .env("WEB", &self.web[round % 2]);
+        run(
+            command
+                .env("BUSYBOX", &self.busybox)
+                .env("REPOSITORY", self.repository()),
+            TIMEOUT,
+        )
     }
 
     pub(crate) fn run_round(&mut self, round: usize) {
@@ -141,7 +155,8 @@ impl Workload {
         self.kill_task(round % 3);
         let slot = self.swarm.hosts[0].wait_backup_status("soak_db.1", |_| true);
         self.backups.extend(slot["Backup"]["Time"].as_str().map(str::to_owned));
-        self.standby_copies.extend(slot["Standby"]["Time"].as_str().map(str::to_owned));
+        self.standby_copies
+            .extend(slot["Standby"]["Time"].as_str().map(str::to_owned));
         self.rounds_with_restarted_leader += usize::from(self.swarm.leader(0) == RESTARTED);
     }
 
@@ -159,10 +174,19 @@ impl Workload {
     fn use_commands(&self, round: usize) {
         let host = &self.swarm.hosts[round % 3];
         host.docker(&["run", "--rm", &self.busybox, "true"]).ok();
-        assert_eq!(host.shoal_line("service exec soak_api cat /run/secrets/key").ok(), format!("{round} sleep 1d"));
+        assert_eq!(
+            host.shoal_line("service exec soak_api cat /run/secrets/key").ok(),
+            format!("{round} sleep 1d")
+        );
         assert!(host.shoal_line("service logs soak_api").ok().contains("started"));
         let mut api = Api::unix(host.socket());
-        for path in ["/shoal/problems", "/shoal/stats", "/shoal/audit", "/shoal/node/access-log", "/tasks"] {
+        for path in [
+            "/shoal/problems",
+            "/shoal/stats",
+            "/shoal/audit",
+            "/shoal/node/access-log",
+            "/tasks",
+        ] {
             api.get(path).ok();
         }
         // These clients go away in the middle of their streams.
@@ -177,7 +201,11 @@ impl Workload {
     /// A daemon keeps files open for each container that it has measured. After this, it has measured them all.
     pub(crate) fn scrape_metrics(&self) {
         for host in &self.swarm.hosts {
-            run(host.command("curl").args(["-sSf", "http://127.0.0.1:9323/metrics"]), TIMEOUT).ok();
+            run(
+                host.command("curl").args(["-sSf", "http://127.0.0.1:9323/metrics"]),
+                TIMEOUT,
+            )
+            .ok();
         }
     }
 
@@ -185,8 +213,14 @@ impl Workload {
     fn kill_task(&self, host: usize) {
         let healthy_except = |other: &str| {
             wait_for("a task of api is healthy", TIMEOUT, || {
-                let list = self.swarm.cli(host, &["ps", "-q", "-f", "name=soak_api", "-f", "health=healthy"]);
-                list.out.lines().find(|id| *id != other).map(str::to_owned).ok_or(list.err)
+                let list = self
+                    .swarm
+                    .cli(host, &["ps", "-q", "-f", "name=soak_api", "-f", "health=healthy"]);
+                list.out
+                    .lines()
+                    .find(|id| *id != other)
+                    .map(str::to_owned)
+                    .ok_or(list.err)
             })
         };
         let victim = healthy_except("");

@@ -43,7 +43,10 @@ impl Settings {
         let (first, end) = seeds.split_once("..").expect("SHOAL_COMPOSE_SEEDS must be FIRST..END");
         Self {
             seeds: number(first)..number(end),
-            modes: variable("SHOAL_COMPOSE_MODES", "node,elsewhere").split(',').map(Mode::parse).collect(),
+            modes: variable("SHOAL_COMPOSE_MODES", "node,elsewhere")
+                .split(',')
+                .map(Mode::parse)
+                .collect(),
             jobs: number(&variable("SHOAL_COMPOSE_JOBS", "3")) as usize,
             shrink_time: Duration::from_secs(number(&variable("SHOAL_COMPOSE_SHRINK", "60"))),
         }
@@ -89,7 +92,10 @@ fn try_seed(engines: &Engines, settings: &Settings, seed: u64, summary: &Mutex<S
             scope.spawn(move || replay::replay(engine, recording))
         };
         let threads: Vec<_> = settings.modes.iter().map(start).collect();
-        threads.into_iter().map(|thread| thread.join().expect("the replay panicked")).collect()
+        threads
+            .into_iter()
+            .map(|thread| thread.join().expect("the replay panicked"))
+            .collect()
     });
     let mut shrink_time = settings.shrink_time;
     for (mode, outcome) in settings.modes.iter().zip(outcomes) {

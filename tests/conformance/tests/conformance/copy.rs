@@ -40,14 +40,21 @@ fn copy_and_add_give_the_files_of_buildkit() {
             }
             [Err(_), Err(_)] => continue,
             [Ok(docker), Ok(shoal)] => {
-                format!("only dockerd: {:?}\nonly Shoal: {:?}", &docker - &shoal, &shoal - &docker)
+                format!(
+                    "only dockerd: {:?}\nonly Shoal: {:?}",
+                    &docker - &shoal,
+                    &shoal - &docker
+                )
             }
             [Err(error), Ok(_)] => format!("only dockerd failed: {error}"),
             [Ok(_), Err(error)] => format!("only Shoal failed: {error}"),
         };
         let mut find = std::process::Command::new("find");
         find.arg(&context).args(["-mindepth", "2", "-printf", "%P:%y%m%l "]);
-        failures.push(format!("seed {seed}: {}\n{dockerfile}{difference}", run(&mut find, TIMEOUT).ok()));
+        failures.push(format!(
+            "seed {seed}: {}\n{dockerfile}{difference}",
+            run(&mut find, TIMEOUT).ok()
+        ));
     }
     assert!(failures.is_empty(), "{}", failures.join("\n\n"));
     assert!(images * 3 >= seeds.len(), "only {images} builds succeeded");
@@ -90,9 +97,13 @@ fn generate(random: &mut ChaCha8Rng, context: &Path) -> io::Result<String> {
             "new/a new/b",
         ],
     );
-    let mut target =
-        pick(random, &["/t", "/t/a", "/t/b/", "/t/c.txt", "/t/a/b", "/t/x", "/t/x/", "/t/x/y/z", ".", "b", "../t/x/"])
-            .to_owned();
+    let mut target = pick(
+        random,
+        &[
+            "/t", "/t/a", "/t/b/", "/t/c.txt", "/t/a/b", "/t/x", "/t/x/", "/t/x/y/z", ".", "b", "../t/x/",
+        ],
+    )
+    .to_owned();
     // BuildKit would keep the last of several files, and Shoal refuses that.
     if source.contains(['*', '[', ' ']) && !target.ends_with('/') {
         target.push('/');
@@ -101,7 +112,17 @@ fn generate(random: &mut ChaCha8Rng, context: &Path) -> io::Result<String> {
     let flags = if source == "new.tgz" {
         ""
     } else {
-        pick(random, &["", "", "--chown=5:6", "--chown=7", "--chmod=750", "--chown=root:8 --chmod=711"])
+        pick(
+            random,
+            &[
+                "",
+                "",
+                "--chown=5:6",
+                "--chown=7",
+                "--chmod=750",
+                "--chown=root:8 --chmod=711",
+            ],
+        )
     };
     // Only later releases apply the mode to a destination that they create, as Shoal does.
     if flags.contains("--chmod") {
@@ -124,7 +145,11 @@ fn tree(random: &mut ChaCha8Rng, directory: &Path, depth: u32) -> io::Result<()>
         let path = directory.join(name);
         // Most files of one name have the same type, or nearly every build would fail.
         let usual = if name == "a" { 0 } else { 1 };
-        match if random.random_bool(0.6) { usual } else { random.random_range(0..3) } {
+        match if random.random_bool(0.6) {
+            usual
+        } else {
+            random.random_range(0..3)
+        } {
             0 => tree(random, &path, depth - 1)?,
             1 => {
                 fs::write(&path, random.random::<u32>().to_string())?;
@@ -165,7 +190,10 @@ fn list(archive: &Path) -> io::Result<BTreeSet<String>> {
         let header = entry.header().clone();
         let path = entry.path()?.into_owned();
         // An engine adds these to every container.
-        if [".dockerenv", "dev", "etc", "proc", "sys"].iter().any(|own| path.starts_with(own)) {
+        if [".dockerenv", "dev", "etc", "proc", "sys"]
+            .iter()
+            .any(|own| path.starts_with(own))
+        {
             continue;
         }
         let content = match entry.link_name()?.map(|target| target.display().to_string()) {

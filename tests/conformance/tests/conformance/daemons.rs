@@ -23,7 +23,10 @@ pub(crate) struct Daemons {
 
 impl Daemons {
     pub(crate) fn start(file: &str) -> Self {
-        let (lan, directory) = (Rc::new(Lan::new(3)), tempfile::tempdir().expect("failed to create a directory"));
+        let (lan, directory) = (
+            Rc::new(Lan::new(3)),
+            tempfile::tempdir().expect("failed to create a directory"),
+        );
         let insecure = format!("--insecure-registry={}:5000", lan.address(3));
         let of_file = scenario::daemon_flags(file);
         let flags: Vec<&str> = of_file.split_whitespace().chain([insecure.as_str()]).collect();
@@ -34,7 +37,12 @@ impl Daemons {
         for host in &hosts {
             host.docker(&["pull", &image]).ok();
         }
-        Self { hosts, image, _registry: registry, directory }
+        Self {
+            hosts,
+            image,
+            _registry: registry,
+            directory,
+        }
     }
 
     /// Runs a scenario on both daemons at once, and returns dockerd's result and Shoal's.
@@ -46,9 +54,14 @@ impl Daemons {
 
     fn command(&self, host: &Host, file: &str, name: &str) -> Command {
         let mut command = host.command("bash");
-        command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("run-scenario.sh")).arg(host.socket());
+        command
+            .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("run-scenario.sh"))
+            .arg(host.socket());
         command.arg(scenario::directory().join(format!("{file}.sh"))).arg(name);
-        command.env("IMAGE", &self.image).env("ADDRESS", host.address()).env("TMPDIR", self.directory.path());
+        command
+            .env("IMAGE", &self.image)
+            .env("ADDRESS", host.address())
+            .env("TMPDIR", self.directory.path());
         command
     }
 }

@@ -26,7 +26,12 @@ fn compare(file: &str) {
             Some(format!("{name} {failure}"))
         })
         .collect();
-    assert!(failures.is_empty(), "{} scenarios of {file}.sh failed:\n\n{}", failures.len(), failures.join("\n\n"));
+    assert!(
+        failures.is_empty(),
+        "{} scenarios of {file}.sh failed:\n\n{}",
+        failures.len(),
+        failures.join("\n\n")
+    );
 }
 
 /// Declares a test for each scenario file.
@@ -47,7 +52,9 @@ files!(create, options, lifecycle, files, images, resources, swarm);
 #[test]
 fn every_scenario_file_has_a_test() {
     let entries = std::fs::read_dir(scenario::directory()).unwrap();
-    let found: BTreeSet<String> = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
+    let found: BTreeSet<String> = entries
+        .map(|entry| entry.unwrap().file_name().into_string().unwrap())
+        .collect();
     assert_eq!(found, FILES.iter().map(|file| format!("{file}.sh")).collect());
 }
 

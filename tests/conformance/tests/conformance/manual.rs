@@ -9,9 +9,16 @@ pub(crate) fn listed_scenarios() -> BTreeSet<&'static str> {
 
 /// Returns the code spans in the last column of the tables under "What differs".
 fn parse(page: &str) -> BTreeSet<&str> {
-    let section = page.split("\n## ").find(|section| section.starts_with("What differs\n"));
-    let rows = section.expect("the page has no section 'What differs'").lines().filter_map(|row| row.strip_suffix('|'));
-    rows.filter_map(|row| row.rsplit('|').next()).flat_map(|cell| cell.split('`').skip(1).step_by(2)).collect()
+    let section = page
+        .split("\n## ")
+        .find(|section| section.starts_with("What differs\n"));
+    let rows = section
+        .expect("the page has no section 'What differs'")
+        .lines()
+        .filter_map(|row| row.strip_suffix('|'));
+    rows.filter_map(|row| row.rsplit('|').next())
+        .flat_map(|cell| cell.split('`').skip(1).step_by(2))
+        .collect()
 }
 
 #[test]

@@ -10,7 +10,11 @@ const TIMEOUT: Duration = Duration::from_secs(180);
 
 fn check(engine: &str) {
     let mut command = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/runtime.sh"));
-    assert!(run(command.arg(engine).arg(binary("shoal-runtime")), TIMEOUT).ok().ends_with("passed"));
+    assert!(
+        run(command.arg(engine).arg(binary("shoal-runtime")), TIMEOUT)
+            .ok()
+            .ends_with("passed")
+    );
 }
 
 #[test]

@@ -9,15 +9,24 @@ pub(crate) fn directory() -> PathBuf {
 /// Returns the names of the functions in `scenarios/FILE.sh`, in order.
 pub(crate) fn names(file: &str) -> Vec<String> {
     let text = read(file);
-    let definitions = text.lines().filter_map(|line| line.split_once("() {")).map(|(name, _)| name);
-    let names: Vec<String> = definitions.filter(|name| !name.contains(' ')).map(str::to_owned).collect();
+    let definitions = text
+        .lines()
+        .filter_map(|line| line.split_once("() {"))
+        .map(|(name, _)| name);
+    let names: Vec<String> = definitions
+        .filter(|name| !name.contains(' '))
+        .map(str::to_owned)
+        .collect();
     assert!(!names.is_empty(), "{file}.sh has no scenarios");
     names
 }
 
 /// Returns the flags that the file's comment `# Daemon flags:` gives to both daemons.
 pub(crate) fn daemon_flags(file: &str) -> String {
-    read(file).lines().filter_map(|line| line.strip_prefix("# Daemon flags:")).collect()
+    read(file)
+        .lines()
+        .filter_map(|line| line.strip_prefix("# Daemon flags:"))
+        .collect()
 }
 
 fn read(file: &str) -> String {

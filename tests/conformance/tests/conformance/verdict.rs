@@ -8,7 +8,10 @@ use shoal_cluster_tests::CommandOutput;
 pub(crate) fn check(docker: &CommandOutput, shoal: &CommandOutput, is_listed: bool) -> Result<(), String> {
     for (daemon, run) in [("dockerd", docker), ("Shoal", shoal)] {
         if run.code != 0 || run.out.trim().is_empty() {
-            return Err(format!("has no result on {daemon} (exit status {}):\n{}{}", run.code, run.out, run.err));
+            return Err(format!(
+                "has no result on {daemon} (exit status {}):\n{}{}",
+                run.code, run.out, run.err
+            ));
         }
     }
     match (agrees(&docker.out, &shoal.out), is_listed) {
@@ -30,7 +33,10 @@ fn agrees(docker: &str, shoal: &str) -> bool {
 
 #[test]
 fn only_an_error_message_may_be_longer() {
-    assert!(agrees("404\nerror: No such image\n", "404\nerror: No such image; pull it\n"));
+    assert!(agrees(
+        "404\nerror: No such image\n",
+        "404\nerror: No such image; pull it\n"
+    ));
     assert!(!agrees("error: No such image; pull it\n", "error: No such image\n"));
     assert!(!agrees("1\n", "10\n"));
     assert!(!agrees("1\n", "1\n2\n"));
@@ -38,7 +44,12 @@ fn only_an_error_message_may_be_longer() {
 
 #[test]
 fn a_scenario_must_differ_exactly_if_it_is_listed() {
-    let run = |code, out: &str| CommandOutput { code, out: out.to_owned(), err: String::new(), command: String::new() };
+    let run = |code, out: &str| CommandOutput {
+        code,
+        out: out.to_owned(),
+        err: String::new(),
+        command: String::new(),
+    };
     for is_listed in [false, true] {
         assert_eq!(check(&run(0, "a"), &run(0, "a"), is_listed).is_ok(), !is_listed);
         assert_eq!(check(&run(0, "a"), &run(0, "b"), is_listed).is_ok(), is_listed);

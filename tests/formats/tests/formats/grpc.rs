@@ -21,7 +21,10 @@ type Attachments = BTreeMap<AttachmentId, AttachmentSpec>;
 #[track_caller]
 fn recorded<M: prost::Message + Default>(label: &str) -> Vec<M> {
     let mut decoded = Vec::new();
-    for (_, bytes) in messages("v1/grpc.hex.gz").iter().filter(|(found, _)| *found == format!("/shoal.v1.{label}")) {
+    for (_, bytes) in messages("v1/grpc.hex.gz")
+        .iter()
+        .filter(|(found, _)| *found == format!("/shoal.v1.{label}"))
+    {
         let message = M::decode(&bytes[..]).unwrap();
         assert_eq!(message.encode_to_vec(), *bytes, "{label}");
         decoded.push(message);
@@ -53,24 +56,50 @@ fn samples() {
 
 #[test]
 fn certificate_requests() {
-    assert!(recorded::<grpc::RootReply>("CertificateAuthority/Root response")[0].root_pem.contains("CERTIFICATE"));
-    assert!(recorded::<grpc::IssueRequest>("CertificateAuthority/Issue request")[0].token.starts_with("SWMTKN-1-"));
-    assert_eq!(recorded::<grpc::IssueReply>("CertificateAuthority/Issue response")[0].role, "worker");
+    assert!(
+        recorded::<grpc::RootReply>("CertificateAuthority/Root response")[0]
+            .root_pem
+            .contains("CERTIFICATE")
+    );
+    assert!(
+        recorded::<grpc::IssueRequest>("CertificateAuthority/Issue request")[0]
+            .token
+            .starts_with("SWMTKN-1-")
+    );
+    assert_eq!(
+        recorded::<grpc::IssueReply>("CertificateAuthority/Issue response")[0].role,
+        "worker"
+    );
 }
 
 #[test]
 fn raft_messages() {
-    assert_eq!(recorded::<grpc::JoinRequest>("Raft/Join request")[0].address, "10.99.0.2:2377");
+    assert_eq!(
+        recorded::<grpc::JoinRequest>("Raft/Join request")[0].address,
+        "10.99.0.2:2377"
+    );
     let members = recorded::<grpc::JoinReply>("Raft/Join response").remove(0).members;
     assert!(members.iter().any(|member| member.address == "10.99.0.1:2377"));
     let (mut types, mut commands) = (Vec::new(), Vec::<Command>::new());
-    for bytes in recorded::<grpc::RaftBatch>("Raft/Deliver request").iter().flat_map(|batch| &batch.messages) {
+    for bytes in recorded::<grpc::RaftBatch>("Raft/Deliver request")
+        .iter()
+        .flat_map(|batch| &batch.messages)
+    {
         let message = eraftpb::Message::parse_from_bytes(bytes).unwrap();
         types.push(message.get_msg_type());
-        commands
-            .extend(message.entries.iter().filter_map(command).map(|bytes| MessagePack.round_trip::<Command>(bytes)));
+        commands.extend(
+            message
+                .entries
+                .iter()
+                .filter_map(command)
+                .map(|bytes| MessagePack.round_trip::<Command>(bytes)),
+        );
     }
-    for expected in [MessageType::MsgAppend, MessageType::MsgHeartbeat, MessageType::MsgRequestVote] {
+    for expected in [
+        MessageType::MsgAppend,
+        MessageType::MsgHeartbeat,
+        MessageType::MsgRequestVote,
+    ] {
         assert!(types.contains(&expected), "{expected:?} is not in {types:?}");
     }
     assert!(!commands.is_empty());
@@ -94,7 +123,11 @@ fn control_calls() {
             Outcome::Refusal(bytes) => errors.push(MessagePack.round_trip(&bytes)),
         }
     }
-    assert!(replies.iter().any(|reply| matches!(reply, ControlReply::Services(services) if services.len() == 2)));
+    assert!(
+        replies
+            .iter()
+            .any(|reply| matches!(reply, ControlReply::Services(services) if services.len() == 2))
+    );
     assert!(errors.iter().any(|error| error.message.contains("missing")));
 }
 
@@ -135,8 +168,17 @@ fn manager_frames() {
 
 #[test]
 fn service_logs() {
-    let request = recorded::<grpc::LogsWantedOfNode>("Logs/Want request").remove(0).wanted.unwrap().request;
+    let request = recorded::<grpc::LogsWantedOfNode>("Logs/Want request")
+        .remove(0)
+        .wanted
+        .unwrap()
+        .request;
     assert_eq!(MessagePack.round_trip::<LogRequest>(&request).manager, "10.99.0.2:2377");
     let batches = recorded::<grpc::LogBatch>("Logs/Publish request");
-    assert!(batches.iter().flat_map(|batch| &batch.lines).any(|line| line.is_stderr && line.text[..] == *b"warning\n"));
+    assert!(
+        batches
+            .iter()
+            .flat_map(|batch| &batch.lines)
+            .any(|line| line.is_stderr && line.text[..] == *b"warning\n")
+    );
 }

@@ -14,12 +14,19 @@ use shoal_proto::model::{Sensitive, TaskState};
 
 /// Returns the encoded [`Command`] of a log entry, if it has one.
 pub(crate) fn command(entry: &Entry) -> Option<&[u8]> {
-    let bytes = if entry.get_entry_type() == EntryType::EntryNormal { &entry.data } else { &entry.context };
+    let bytes = if entry.get_entry_type() == EntryType::EntryNormal {
+        &entry.data
+    } else {
+        &entry.context
+    };
     (!bytes.is_empty()).then_some(&bytes[..])
 }
 
 fn open_log(host: &Host, unlock_key: Option<&UnlockKey>) -> Restored {
-    let keys = KeyFile::new(&host.path("data/swarm")).load(unlock_key).unwrap().unwrap();
+    let keys = KeyFile::new(&host.path("data/swarm"))
+        .load(unlock_key)
+        .unwrap()
+        .unwrap();
     FileLog::open(&host.path("data/swarm/raft/raft"), keys).unwrap().1
 }
 
@@ -48,7 +55,17 @@ fn samples() {
 #[test]
 fn the_log_holds_every_kind_of_write() {
     let log = open_log(&Host::unpack("v1/manager.tar.gz"), None);
-    let expected = ["Cluster", "Network", "Node", "Payload", "Remove", "Service", "Task", "TaskPatch", "Volume"];
+    let expected = [
+        "Cluster",
+        "Network",
+        "Node",
+        "Payload",
+        "Remove",
+        "Service",
+        "Task",
+        "TaskPatch",
+        "Volume",
+    ];
     assert_eq!(Vec::from_iter(kinds_of_write(&log)), expected);
     let hard_state = HardState::parse_from_bytes(log.hard_state.as_ref().unwrap()).unwrap();
     assert_eq!(hard_state.term, log.entries.last().unwrap().term);
@@ -60,12 +77,31 @@ fn the_snapshot_holds_every_kind_of_object() {
     let tables = MessagePack.round_trip::<StoreSnapshot>(&snapshot.bytes).into_tables();
     assert_eq!(tables.index(), snapshot.index);
     assert!(tables.cluster().unwrap().join_tokens.worker.0.starts_with("SWMTKN-1-"));
-    assert_eq!(sorted(tables.nodes().map(|node| &node.description.hostname)), ["host1", "host2"]);
-    assert_eq!(sorted(tables.networks().map(|network| &network.spec.name)), ["bridge", "encrypted", "host", "ingress"]);
-    assert_eq!(sorted(tables.secrets_and_configs().map(|object| &object.spec.name)), ["key", "settings"]);
+    assert_eq!(
+        sorted(tables.nodes().map(|node| &node.description.hostname)),
+        ["host1", "host2"]
+    );
+    assert_eq!(
+        sorted(tables.networks().map(|network| &network.spec.name)),
+        ["bridge", "encrypted", "host", "ingress"]
+    );
+    assert_eq!(
+        sorted(tables.secrets_and_configs().map(|object| &object.spec.name)),
+        ["key", "settings"]
+    );
     assert_eq!(sorted(tables.volumes().map(|volume| &volume.spec.name)), ["shared"]);
-    assert_eq!(sorted(tables.services().map(|service| &service.spec.name)), ["once", "web"]);
-    let in_state = |state| sorted(tables.tasks().filter(|task| task.status.state == state).map(|t| &t.service_name));
+    assert_eq!(
+        sorted(tables.services().map(|service| &service.spec.name)),
+        ["once", "web"]
+    );
+    let in_state = |state| {
+        sorted(
+            tables
+                .tasks()
+                .filter(|task| task.status.state == state)
+                .map(|t| &t.service_name),
+        )
+    };
     assert_eq!(in_state(TaskState::Running), ["web", "web"]);
     assert_eq!(in_state(TaskState::Complete), ["once"]);
 }
@@ -74,7 +110,10 @@ fn the_snapshot_holds_every_kind_of_object() {
 fn a_locked_log_opens_only_with_the_unlock_key() {
     let host = Host::unpack("v1/locked.tar.gz");
     assert!(KeyFile::new(&host.path("data/swarm")).load(None).is_err());
-    let key = std::fs::read_to_string(fixture("v1/unlock-key")).unwrap().parse().unwrap();
+    let key = std::fs::read_to_string(fixture("v1/unlock-key"))
+        .unwrap()
+        .parse()
+        .unwrap();
     assert!(kinds_of_write(&open_log(&host, Some(&key))).contains("Payload"));
 }
 
@@ -82,8 +121,16 @@ fn a_locked_log_opens_only_with_the_unlock_key() {
 fn backups_open() {
     let passphrase = Sensitive(std::fs::read_to_string(fixture("v1/backup-passphrase")).unwrap());
     for (path, passphrase) in [("v1/backup", None), ("v1/backup-encrypted", Some(&passphrase))] {
-        let counts = backup::read(&std::fs::read(fixture(path)).unwrap(), passphrase).unwrap().counts();
-        let found = [counts.nodes, counts.services, counts.networks, counts.secrets, counts.configs];
+        let counts = backup::read(&std::fs::read(fixture(path)).unwrap(), passphrase)
+            .unwrap()
+            .counts();
+        let found = [
+            counts.nodes,
+            counts.services,
+            counts.networks,
+            counts.secrets,
+            counts.configs,
+        ];
         assert_eq!(found, [2, 2, 4, 2, 1], "{path}");
     }
 }

@@ -7,13 +7,19 @@ use protox::prost_reflect::{DescriptorPool, Kind, MessageDescriptor};
 use shoal_format_tests::fixture;
 
 fn compile(directory: &str) -> DescriptorPool {
-    Compiler::new([fixture(directory)]).unwrap().open_file("shoal.proto").unwrap().descriptor_pool()
+    Compiler::new([fixture(directory)])
+        .unwrap()
+        .open_file("shoal.proto")
+        .unwrap()
+        .descriptor_pool()
 }
 
 fn assert_compatible(old: &MessageDescriptor, new: &MessageDescriptor) {
     for field in old.fields() {
         let name = field.full_name();
-        let current = new.get_field(field.number()).unwrap_or_else(|| panic!("{name} was removed or renumbered"));
+        let current = new
+            .get_field(field.number())
+            .unwrap_or_else(|| panic!("{name} was removed or renumbered"));
         if let Some(same_name) = new.get_field_by_name(field.name()) {
             assert_eq!(same_name.number(), field.number(), "{name} was renumbered");
         }
@@ -32,7 +38,9 @@ fn released_methods_and_fields_are_unchanged() {
     assert_eq!(released.services().len(), 5);
     for service in released.services() {
         let name = service.full_name();
-        let current = current.get_service_by_name(name).unwrap_or_else(|| panic!("{name} was removed"));
+        let current = current
+            .get_service_by_name(name)
+            .unwrap_or_else(|| panic!("{name} was removed"));
         for old in service.methods() {
             let name = old.full_name();
             let new = current.methods().find(|new| new.name() == old.name());

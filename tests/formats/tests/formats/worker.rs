@@ -19,7 +19,11 @@ fn assignments_open_from_both_roots() {
     for root in ["data", "exec"] {
         let set: AssignmentSet = MessagePack.round_trip(&host.file(&format!("{root}/worker/assignments")));
         assert!(set.tasks.values().any(|assigned| assigned.task.service_name == "web"));
-        assert!(set.networks.values().any(|network| network.name == "encrypted" && network.encrypted));
+        assert!(
+            set.networks
+                .values()
+                .any(|network| network.name == "encrypted" && network.encrypted)
+        );
         let statuses: FinalStatuses = MessagePack.round_trip(&host.file(&format!("{root}/worker/ended")));
         assert!(statuses.values().any(|status| status.state == TaskState::Complete));
     }

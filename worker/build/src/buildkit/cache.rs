@@ -8,8 +8,15 @@ use super::wire::now_unix_nanos;
 
 pub(super) async fn usage(images: &ImageStore, filters: &[String]) -> Result<Vec<UsageRecord>, Status> {
     let filter = Filter::parse(filters)?;
-    let entries = images.cache_entries().await.map_err(|error| Status::unknown(error.to_string()))?;
-    Ok(entries.into_iter().filter(|entry| filter.matches(entry)).map(record).collect())
+    let entries = images
+        .cache_entries()
+        .await
+        .map_err(|error| Status::unknown(error.to_string()))?;
+    Ok(entries
+        .into_iter()
+        .filter(|entry| filter.matches(entry))
+        .map(record)
+        .collect())
 }
 
 /// Returns the removed cache records.
@@ -27,7 +34,11 @@ pub(super) async fn prune(images: &ImageStore, request: PruneRequest) -> Result<
         min_free_space: bytes(request.min_free_space)?,
     };
     let removed = images.prune_cache(options, move |entry| filter.matches(entry)).await;
-    Ok(removed.map_err(|error| Status::unknown(error.to_string()))?.into_iter().map(record).collect())
+    Ok(removed
+        .map_err(|error| Status::unknown(error.to_string()))?
+        .into_iter()
+        .map(record)
+        .collect())
 }
 
 fn record(entry: CacheEntry) -> UsageRecord {
@@ -81,9 +92,15 @@ fn condition(text: &str) -> Result<Condition, Status> {
     };
     let (field, value, is_negated) = parsed.filter(|(field, ..)| FIELDS.contains(field)).ok_or_else(|| {
         let fields = FIELDS.join(", ");
-        Status::unknown(format!("invalid filter {text:?}: use FIELD=VALUE or FIELD!=VALUE with one of {fields}"))
+        Status::unknown(format!(
+            "invalid filter {text:?}: use FIELD=VALUE or FIELD!=VALUE with one of {fields}"
+        ))
     })?;
-    Ok(Condition { field: field.to_owned(), value: value.to_owned(), is_negated })
+    Ok(Condition {
+        field: field.to_owned(),
+        value: value.to_owned(),
+        is_negated,
+    })
 }
 
 #[cfg(test)]
@@ -111,7 +128,12 @@ mod tests {
         for filter in ["", "id~=bc1", "type==source.local", "type!=regular,id~=abc"] {
             assert!(matches(filter).unwrap(), "{filter}");
         }
-        for filter in ["id~=d", "type==regular", "type!=source.local", "type==source.local,id~=d"] {
+        for filter in [
+            "id~=d",
+            "type==regular",
+            "type!=source.local",
+            "type==source.local,id~=d",
+        ] {
             assert!(!matches(filter).unwrap(), "{filter}");
         }
     }

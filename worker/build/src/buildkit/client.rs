@@ -50,7 +50,10 @@ pub(super) async fn serve(
         Ok(parts) => parts,
         Err(error) => return tracing::debug!(%error, "a build session ended during its handshake"),
     };
-    let client = Client { shared_key: shared_key.into(), channel: Channel(sender) };
+    let client = Client {
+        shared_key: shared_key.into(),
+        channel: Channel(sender),
+    };
     let _registration = match sessions.register(id, client) {
         Ok(registration) => registration,
         Err(refusal) => return tracing::warn!(reason = refusal.message(), "refused a build session"),
@@ -77,7 +80,10 @@ impl Client {
         let mut grpc = tonic::client::Grpc::with_origin(self.channel.clone(), origin);
         let request = Request::from_parts(metadata, Extensions::new(), Requests(requests));
         let codec = ProstCodec::<Sent, Received>::default();
-        Ok(grpc.streaming(request, PathAndQuery::from_static(path), codec).await?.into_inner())
+        Ok(grpc
+            .streaming(request, PathAndQuery::from_static(path), codec)
+            .await?
+            .into_inner())
     }
 
     /// Makes a unary call. Returns `None` if the client lacks the service or the item.
@@ -90,7 +96,10 @@ impl Client {
         Sent: Message + 'static,
         Received: Message + Default + 'static,
     {
-        let response = match self.call(path, MetadataMap::new(), stream::iter([request]).boxed()).await {
+        let response = match self
+            .call(path, MetadataMap::new(), stream::iter([request]).boxed())
+            .await
+        {
             Ok(mut responses) => responses.message().await,
             Err(status) => Err(status),
         };
@@ -101,18 +110,34 @@ impl Client {
     }
 
     pub(super) async fn credentials(&self, registry: &str) -> Result<Option<RegistryAuth>, BuildError> {
-        let host = if registry == "docker.io" { "registry-1.docker.io" } else { registry };
+        let host = if registry == "docker.io" {
+            "registry-1.docker.io"
+        } else {
+            registry
+        };
         let found: Option<CredentialsResponse> = self
-            .look_up("/moby.filesync.v1.Auth/Credentials", CredentialsRequest { host: host.to_owned() })
+            .look_up(
+                "/moby.filesync.v1.Auth/Credentials",
+                CredentialsRequest { host: host.to_owned() },
+            )
             .await
             .map_err(|status| call_error(&format!("get the credentials for {registry}"), &status))?;
-        Ok(found.filter(|found| !found.secret.is_empty()).map(|CredentialsResponse { username, secret }| {
-            if username.is_empty() {
-                RegistryAuth { identity_token: secret, ..RegistryAuth::default() }
-            } else {
-                RegistryAuth { username, password: secret, ..RegistryAuth::default() }
-            }
-        }))
+        Ok(found
+            .filter(|found| !found.secret.is_empty())
+            .map(|CredentialsResponse { username, secret }| {
+                if username.is_empty() {
+                    RegistryAuth {
+                        identity_token: secret,
+                        ..RegistryAuth::default()
+                    }
+                } else {
+                    RegistryAuth {
+                        username,
+                        password: secret,
+                        ..RegistryAuth::default()
+                    }
+                }
+            }))
     }
 }
 
@@ -120,14 +145,20 @@ impl Client {
 impl ClientServices for Client {
     async fn secret(&self, id: &str) -> Result<Option<SensitiveBytes>, BuildError> {
         let found: Option<Secret> = self
-            .look_up("/moby.buildkit.secrets.v1.Secrets/GetSecret", SecretRequest { id: id.to_owned() })
+            .look_up(
+                "/moby.buildkit.secrets.v1.Secrets/GetSecret",
+                SecretRequest { id: id.to_owned() },
+            )
             .await
             .map_err(|status| call_error(&format!("get the secret {id:?}"), &status))?;
         Ok(found.map(|secret| Vec::from(secret.data).into()))
     }
 
     async fn has_ssh_agent(&self, id: &str) -> Result<bool, BuildError> {
-        match self.look_up::<String, ()>("/moby.sshforward.v1.SSH/CheckAgent", id.to_owned()).await {
+        match self
+            .look_up::<String, ()>("/moby.sshforward.v1.SSH/CheckAgent", id.to_owned())
+            .await
+        {
             Ok(found) => Ok(found.is_some()),
             // buildx has no code of its own for an unknown ID.
             Err(status) if status.message().contains("unset ssh forward key") => Ok(false),
@@ -141,14 +172,17 @@ impl ClientServices for Client {
         append_metadata(&mut metadata, ["buildkit.ssh.id", "buildkit.ssh.id-encoded"], &[id]);
         let requests = ReaderStream::new(reader).filter_map(|data| async { Some(Chunk { data: data.ok()? }) });
         let relay = async {
-            let mut replies: Streaming<Chunk> =
-                self.call("/moby.sshforward.v1.SSH/ForwardAgent", metadata, requests.boxed()).await?;
+            let mut replies: Streaming<Chunk> = self
+                .call("/moby.sshforward.v1.SSH/ForwardAgent", metadata, requests.boxed())
+                .await?;
             while let Some(reply) = replies.message().await? {
                 writer.write_all(&reply.data).await?;
             }
             Ok(())
         };
-        relay.await.map_err(|status| call_error("forward the SSH agent", &status))
+        relay
+            .await
+            .map_err(|status| call_error("forward the SSH agent", &status))
     }
 
     async fn upload(&self, id: &str) -> Result<BoxStream<'static, std::io::Result<Bytes>>, BuildError> {
@@ -158,7 +192,10 @@ impl ClientServices for Client {
             .call::<Chunk, Chunk>("/moby.upload.v1.Upload/Pull", metadata, stream::empty().boxed())
             .await
             .map_err(|status| call_error("read a context from the client", &status))?;
-        Ok(chunks.map_ok(|chunk| chunk.data).map_err(|status| std::io::Error::other(status.message())).boxed())
+        Ok(chunks
+            .map_ok(|chunk| chunk.data)
+            .map_err(|status| std::io::Error::other(status.message()))
+            .boxed())
     }
 }
 
@@ -174,11 +211,24 @@ pub(super) fn append_metadata(
     values: &[impl AsRef<str>],
 ) {
     // Docker 20.10's client does not decode, so spaces and UTF-8 are sent as they are.
-    let is_plain =
-        values.iter().map(AsRef::as_ref).all(|value| value.trim() == value && !value.contains(char::is_control));
-    let escape =
-        |byte: u8| if byte.is_ascii_alphanumeric() { char::from(byte).to_string() } else { format!("%{byte:02X}") };
-    let encode = |value: &str| if is_plain { value.to_owned() } else { value.bytes().map(escape).collect() };
+    let is_plain = values
+        .iter()
+        .map(AsRef::as_ref)
+        .all(|value| value.trim() == value && !value.contains(char::is_control));
+    let escape = |byte: u8| {
+        if byte.is_ascii_alphanumeric() {
+            char::from(byte).to_string()
+        } else {
+            format!("%{byte:02X}")
+        }
+    };
+    let encode = |value: &str| {
+        if is_plain {
+            value.to_owned()
+        } else {
+            value.bytes().map(escape).collect()
+        }
+    };
     let texts = values.iter().map(|value| (key, encode(value.as_ref())));
     for (key, text) in texts.chain((!is_plain).then(|| (encoded_key, "1".to_owned()))) {
         // Only control characters are refused.
@@ -233,6 +283,9 @@ mod tests {
                 .collect::<Vec<_>>()
         };
         assert_eq!(headers(&["a/*", "!é b+%"]), ["key: a/*", "key: !é b+%"]);
-        assert_eq!(headers(&["a+b", "é "]), ["key: a%2Bb", "key: %C3%A9%20", "key-encoded: 1"]);
+        assert_eq!(
+            headers(&["a+b", "é "]),
+            ["key: a%2Bb", "key: %C3%A9%20", "key-encoded: 1"]
+        );
     }
 }

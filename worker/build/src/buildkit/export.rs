@@ -30,7 +30,10 @@ pub(super) async fn send_tar(client: &Client, output: usize, chain: &LayerChain)
     let root = mount(chain).await?;
     let (chunks, queue) = mpsc::channel(QUEUE_LENGTH);
     let write = blocking(move || {
-        let sink = Sink { queue: &chunks, wrap: |data| Chunk { data } };
+        let sink = Sink {
+            queue: &chunks,
+            wrap: |data| Chunk { data },
+        };
         let mut archive = TarWriter::new(BufWriter::with_capacity(CHUNK_BYTES, sink));
         for_each_entry(&root, |found| archive.append_found(found).map_err(failed))?;
         archive.finish().map(drop).map_err(failed)
@@ -78,13 +81,22 @@ async fn start_call<M: Message + Default + 'static>(
 ) -> Result<Streaming<M>, BuildError> {
     let mut metadata = MetadataMap::new();
     metadata.insert("buildkit-attachable-exporter-id", output.into());
-    let call = client.call("/moby.filesync.v1.FileSend/DiffCopy", metadata, ReceiverStream::new(queue).boxed());
+    let call = client.call(
+        "/moby.filesync.v1.FileSend/DiffCopy",
+        metadata,
+        ReceiverStream::new(queue).boxed(),
+    );
     call.await.map_err(|status| failed(status.message()))
 }
 
 /// Waits until the client has written everything.
 async fn wait_for_end<M>(mut responses: Streaming<M>) -> Result<(), BuildError> {
-    while responses.message().await.map_err(|status| failed(status.message()))?.is_some() {}
+    while responses
+        .message()
+        .await
+        .map_err(|status| failed(status.message()))?
+        .is_some()
+    {}
     Ok(())
 }
 
@@ -101,8 +113,15 @@ fn for_each_entry(root: &Root, mut visit: impl FnMut(Found) -> Result<(), BuildE
 
 /// Returns the paths, by ID.
 fn send_listing(root: &Root, packets: &mpsc::Sender<Packet>) -> Result<Vec<PathBuf>, BuildError> {
-    let send =
-        |stat| packets.blocking_send(Packet { kind: Kind::Stat.into(), stat, ..Packet::default() }).map_err(failed);
+    let send = |stat| {
+        packets
+            .blocking_send(Packet {
+                kind: Kind::Stat.into(),
+                stat,
+                ..Packet::default()
+            })
+            .map_err(failed)
+    };
     let mut paths = Vec::new();
     for_each_entry(root, |found| {
         paths.push(OsStr::from_bytes(&found.entry.path).into());
@@ -113,12 +132,19 @@ fn send_listing(root: &Root, packets: &mpsc::Sender<Packet>) -> Result<Vec<PathB
 }
 
 fn send_file(root: &Root, path: &Path, id: u32, packets: &mpsc::Sender<Packet>) -> io::Result<()> {
-    let wrap = |data| Packet { kind: Kind::Data.into(), stat: None, id, data };
+    let wrap = |data| Packet {
+        kind: Kind::Data.into(),
+        stat: None,
+        id,
+        data,
+    };
     io::copy(
         &mut io::BufReader::with_capacity(CHUNK_BYTES, root.open_file(path)?),
         &mut Sink { queue: packets, wrap },
     )?;
-    packets.blocking_send(wrap(Bytes::new())).map_err(|_| io::ErrorKind::BrokenPipe.into())
+    packets
+        .blocking_send(wrap(Bytes::new()))
+        .map_err(|_| io::ErrorKind::BrokenPipe.into())
 }
 
 /// Queues each write as a message.
@@ -132,7 +158,9 @@ impl<M, F: Fn(Bytes) -> M> Write for Sink<'_, M, F> {
         let data = &data[..data.len().min(CHUNK_BYTES)];
         if !data.is_empty() {
             let message = (self.wrap)(Bytes::copy_from_slice(data));
-            self.queue.blocking_send(message).map_err(|_| io::ErrorKind::BrokenPipe)?;
+            self.queue
+                .blocking_send(message)
+                .map_err(|_| io::ErrorKind::BrokenPipe)?;
         }
         Ok(data.len())
     }

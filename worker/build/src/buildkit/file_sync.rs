@@ -46,7 +46,11 @@ impl Transfer {
         let mut metadata = MetadataMap::new();
         append_metadata(&mut metadata, ["dir-name", "dir-name-encoded"], &[name]);
         append_metadata(&mut metadata, ["followpaths", "followpaths-encoded"], paths);
-        append_metadata(&mut metadata, ["exclude-patterns", "exclude-patterns-encoded"], excludes);
+        append_metadata(
+            &mut metadata,
+            ["exclude-patterns", "exclude-patterns-encoded"],
+            excludes,
+        );
         // All requests are queued at once, and then the end. Sending must never hold up reading, because a client whose
         // data is not read stops reading requests.
         let (requests, batches) = mpsc::channel::<Vec<Packet>>(2);
@@ -59,7 +63,11 @@ impl Transfer {
         while let Some(stat) = expect(Kind::Stat, packets.next().await)?.stat {
             listing.push(&stat)?;
         }
-        Ok(Self { entries: listing.entries, requests, packets: packets.ready_chunks(PACKET_BATCH_MAX) })
+        Ok(Self {
+            entries: listing.entries,
+            requests,
+            packets: packets.ready_chunks(PACKET_BATCH_MAX),
+        })
     }
 
     /// Writes the files that have no digest yet to their places in `pack`. Reports the bytes under `label`.
@@ -67,12 +75,20 @@ impl Transfer {
         let mut writer = Writer::new(pack, self.entries);
         let mut ids: Vec<u32> = writer.pending.keys().copied().collect();
         ids.sort();
-        let request = |id| Packet { kind: Kind::Request.into(), id, ..Packet::default() };
+        let request = |id| Packet {
+            kind: Kind::Request.into(),
+            id,
+            ..Packet::default()
+        };
         // If the call has failed, reading reports why.
         drop(self.requests.try_send(ids.into_iter().map(request).collect()));
         let mut reported = Instant::now();
         while !writer.pending.is_empty() {
-            let batch = self.packets.next().await.ok_or_else(|| protocol_error("the transfer ended early"))?;
+            let batch = self
+                .packets
+                .next()
+                .await
+                .ok_or_else(|| protocol_error("the transfer ended early"))?;
             writer = blocking(move || {
                 for packet in batch {
                     writer.write(&expect(Kind::Data, Some(packet))?)?;
@@ -85,8 +101,14 @@ impl Transfer {
                 reported = Instant::now();
             }
         }
-        drop(self.requests.try_send(vec![Packet { kind: Kind::Finish.into(), ..Packet::default() }]));
-        expect(Kind::Finish, self.packets.next().await.and_then(|batch| batch.into_iter().next()))?;
+        drop(self.requests.try_send(vec![Packet {
+            kind: Kind::Finish.into(),
+            ..Packet::default()
+        }]));
+        expect(
+            Kind::Finish,
+            self.packets.next().await.and_then(|batch| batch.into_iter().next()),
+        )?;
         vertex.report(label, writer.bytes, 0, true).await;
         Ok(writer.received)
     }
@@ -97,9 +119,10 @@ fn expect(kind: Kind, next: Option<Result<Packet, Status>>) -> Result<Packet, Bu
     match next {
         Some(Ok(packet)) if packet.kind == i32::from(kind) => Ok(packet),
         Some(Ok(packet)) if packet.kind() == Kind::Error => Err(protocol_error(&String::from_utf8_lossy(&packet.data))),
-        Some(Ok(packet)) => {
-            Err(protocol_error(&format!("expected {kind:?}, but got a packet of type {}", packet.kind)))
-        }
+        Some(Ok(packet)) => Err(protocol_error(&format!(
+            "expected {kind:?}, but got a packet of type {}",
+            packet.kind
+        ))),
         Some(Err(status)) => Err(call_error(ACTION, &status)),
         None => Err(protocol_error("the transfer ended early")),
     }
@@ -117,9 +140,15 @@ pub(super) struct Received {
 
 impl Received {
     pub(super) fn into_context(self) -> Result<Context, BuildError> {
-        let entry =
-            |Listed { entry, offset, digest }| ContextEntry { entry, id: offset, digest: digest.unwrap_or_default() };
-        Context::new(self.entries.into_iter().map(entry).collect(), Box::new(SpoolFile(self.pack)))
+        let entry = |Listed { entry, offset, digest }| ContextEntry {
+            entry,
+            id: offset,
+            digest: digest.unwrap_or_default(),
+        };
+        Context::new(
+            self.entries.into_iter().map(entry).collect(),
+            Box::new(SpoolFile(self.pack)),
+        )
     }
 }
 
@@ -134,20 +163,28 @@ impl Writer {
     fn new(pack: File, entries: Vec<Listed>) -> Self {
         let needed = (0..).zip(&entries).filter(|(_, listed)| listed.needs_content());
         let pending = needed.map(|(id, _)| (id, (0, Sha256::new()))).collect();
-        Self { received: Received { entries, pack }, pending, bytes: 0 }
+        Self {
+            received: Received { entries, pack },
+            pending,
+            bytes: 0,
+        }
     }
 
     fn write(&mut self, packet: &Packet) -> Result<(), BuildError> {
-        let (Some((written, hash)), Some(listed)) =
-            (self.pending.get_mut(&packet.id), self.received.entries.get_mut(packet.id as usize))
-        else {
+        let (Some((written, hash)), Some(listed)) = (
+            self.pending.get_mut(&packet.id),
+            self.received.entries.get_mut(packet.id as usize),
+        ) else {
             return Err(protocol_error(&format!("entry {} was not requested", packet.id)));
         };
         let missing = listed.entry.size - *written;
         if !packet.data.is_empty() {
             // A file that has grown since it was listed, such as a log, is cut at its listed size.
             let data = &packet.data[..missing.min(packet.data.len() as u64) as usize];
-            self.received.pack.write_all_at(data, listed.offset + *written).map_err(BuildError::io(STORE))?;
+            self.received
+                .pack
+                .write_all_at(data, listed.offset + *written)
+                .map_err(BuildError::io(STORE))?;
             hash.update(data);
             *written += data.len() as u64;
             self.bytes += data.len() as u64;
@@ -176,12 +213,21 @@ mod tests {
     fn write(packets: &[(u32, &'static str)]) -> Result<Writer, BuildError> {
         let mut listing = Listing::default();
         for (path, mode) in [("d", 1 << 31), ("d/a", 0o644), ("d/b", 0o644)] {
-            listing.push(&Stat { path: path.into(), mode, size: 4, ..Stat::default() })?;
+            listing.push(&Stat {
+                path: path.into(),
+                mode,
+                size: 4,
+                ..Stat::default()
+            })?;
         }
         reserve(0, &mut listing.entries);
         let mut writer = Writer::new(tempfile::tempfile().unwrap(), listing.entries);
         for &(id, data) in packets {
-            writer.write(&Packet { id, data: data.into(), ..Packet::default() })?;
+            writer.write(&Packet {
+                id,
+                data: data.into(),
+                ..Packet::default()
+            })?;
         }
         Ok(writer)
     }

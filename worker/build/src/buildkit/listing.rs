@@ -66,7 +66,11 @@ impl Listing {
             )));
         }
         let digest = (entry.kind == EntryKind::File && entry.size == 0).then(|| Sha256::digest(b"").into());
-        self.entries.push(Listed { entry, offset: 0, digest });
+        self.entries.push(Listed {
+            entry,
+            offset: 0,
+            digest,
+        });
         Ok(())
     }
 }
@@ -80,7 +84,10 @@ fn to_entry(stat: &Stat) -> Result<Entry, &'static str> {
     let mut entry = Entry::new(found.ok_or("the file type is not supported")?.0, stat.path.to_vec());
     let special = SPECIAL_BITS.iter().filter(|(_, go)| stat.mode & go != 0);
     entry.mode = special.fold(stat.mode & 0o777, |mode, (unix, _)| mode | unix);
-    entry.mtime = (stat.mtime_nanos.div_euclid(NANOS_PER_SECOND), stat.mtime_nanos.rem_euclid(NANOS_PER_SECOND) as u32);
+    entry.mtime = (
+        stat.mtime_nanos.div_euclid(NANOS_PER_SECOND),
+        stat.mtime_nanos.rem_euclid(NANOS_PER_SECOND) as u32,
+    );
     match entry.kind {
         EntryKind::File => entry.size = u64::try_from(stat.size).map_err(|_| "the size is negative")?,
         EntryKind::Symlink if stat.link.is_empty() || stat.link.contains(&0) => return Err("the link is invalid"),
@@ -92,7 +99,10 @@ fn to_entry(stat: &Stat) -> Result<Entry, &'static str> {
         _ => {}
     }
     // Other attributes, such as SELinux labels, describe the client's machine.
-    let kept = stat.xattrs.iter().filter(|one| one.name.starts_with(b"user.") || one.name == "security.capability");
+    let kept = stat
+        .xattrs
+        .iter()
+        .filter(|one| one.name.starts_with(b"user.") || one.name == "security.capability");
     entry.xattrs = kept.map(|xattr| (xattr.name.to_vec(), xattr.value.to_vec())).collect();
     // They arrive in random order, and are part of cache keys.
     entry.xattrs.sort();
@@ -101,14 +111,24 @@ fn to_entry(stat: &Stat) -> Result<Entry, &'static str> {
 
 /// Describes an entry for a transfer to the client, which makes itself the owner.
 pub(super) fn to_stat(entry: Entry) -> Stat {
-    let type_bits = TYPE_BITS.iter().find(|(kind, _)| *kind == entry.kind).map_or(0, |(_, bits)| *bits);
+    let type_bits = TYPE_BITS
+        .iter()
+        .find(|(kind, _)| *kind == entry.kind)
+        .map_or(0, |(_, bits)| *bits);
     let special = SPECIAL_BITS.iter().filter(|(unix, _)| entry.mode & unix != 0);
-    let xattr = |(name, value): (Vec<u8>, Vec<u8>)| Xattr { name: name.into(), value: value.into() };
+    let xattr = |(name, value): (Vec<u8>, Vec<u8>)| Xattr {
+        name: name.into(),
+        value: value.into(),
+    };
     Stat {
         mode: special.fold(type_bits | entry.mode & 0o777, |mode, (_, go)| mode | go),
         path: entry.path.into(),
         size: entry.size.cast_signed(),
-        mtime_nanos: entry.mtime.0.saturating_mul(NANOS_PER_SECOND).saturating_add(entry.mtime.1.into()),
+        mtime_nanos: entry
+            .mtime
+            .0
+            .saturating_mul(NANOS_PER_SECOND)
+            .saturating_add(entry.mtime.1.into()),
         link: entry.link.into(),
         device_major: entry.device.0.into(),
         device_minor: entry.device.1.into(),
@@ -121,16 +141,43 @@ mod tests {
     use super::*;
 
     fn stat(path: &'static str, mode: u32) -> Stat {
-        Stat { path: path.into(), mode, ..Stat::default() }
+        Stat {
+            path: path.into(),
+            mode,
+            ..Stat::default()
+        }
     }
 
     #[test]
     fn modes_are_translated_in_both_directions() {
         for (stat, kind, mode) in [
-            (Stat { size: 3, mtime_nanos: -1, ..stat("file", 0x0080_01ed) }, EntryKind::File, 0o4755),
+            (
+                Stat {
+                    size: 3,
+                    mtime_nanos: -1,
+                    ..stat("file", 0x0080_01ed)
+                },
+                EntryKind::File,
+                0o4755,
+            ),
             (stat("a/tmp", 0x8010_01ff), EntryKind::Directory, 0o1777),
-            (Stat { link: "../b".into(), ..stat("link", 0x0800_01ff) }, EntryKind::Symlink, 0o777),
-            (Stat { device_major: 1, device_minor: 3, ..stat("null", 0x0420_01b6) }, EntryKind::CharDevice, 0o666),
+            (
+                Stat {
+                    link: "../b".into(),
+                    ..stat("link", 0x0800_01ff)
+                },
+                EntryKind::Symlink,
+                0o777,
+            ),
+            (
+                Stat {
+                    device_major: 1,
+                    device_minor: 3,
+                    ..stat("null", 0x0420_01b6)
+                },
+                EntryKind::CharDevice,
+                0o666,
+            ),
             (stat("pipe", 0x0240_0180), EntryKind::Fifo, 0o2600),
         ] {
             let entry = to_entry(&stat).unwrap();
@@ -141,12 +188,29 @@ mod tests {
 
     #[test]
     fn invalid_entries_are_refused() {
-        let paths = ["", ".", "..", "../a", "a/../../b", "/etc/passwd", "a//b", "a/", "./a", "a\0b"];
+        let paths = [
+            "",
+            ".",
+            "..",
+            "../a",
+            "a/../../b",
+            "/etc/passwd",
+            "a//b",
+            "a/",
+            "./a",
+            "a\0b",
+        ];
         let others = [
             stat("link", 1 << 27),
             stat("both", 1 << 31 | 1 << 27),
-            Stat { size: -1, ..stat("negative", 0) },
-            Stat { size: i64::MAX, ..stat("huge", 0) },
+            Stat {
+                size: -1,
+                ..stat("negative", 0)
+            },
+            Stat {
+                size: i64::MAX,
+                ..stat("huge", 0)
+            },
         ];
         for stat in paths.map(|path| stat(path, 0o644)).iter().chain(&others) {
             assert!(Listing::default().push(stat).is_err(), "{stat:?}");
@@ -155,9 +219,23 @@ mod tests {
 
     #[test]
     fn only_portable_attributes_are_kept() {
-        let names = ["user.b", "trusted.overlay.opaque", "security.selinux", "security.capability"];
-        let xattrs = names.map(|name| Xattr { name: name.into(), value: "y".into() }).to_vec();
-        let entry = to_entry(&Stat { xattrs, ..stat("file", 0) }).unwrap();
+        let names = [
+            "user.b",
+            "trusted.overlay.opaque",
+            "security.selinux",
+            "security.capability",
+        ];
+        let xattrs = names
+            .map(|name| Xattr {
+                name: name.into(),
+                value: "y".into(),
+            })
+            .to_vec();
+        let entry = to_entry(&Stat {
+            xattrs,
+            ..stat("file", 0)
+        })
+        .unwrap();
         let kept: Vec<&[u8]> = entry.xattrs.iter().map(|(name, _)| name.as_slice()).collect();
         assert_eq!(kept, [&b"security.capability"[..], b"user.b"]);
     }

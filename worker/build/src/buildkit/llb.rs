@@ -36,10 +36,19 @@ pub(super) fn unsupported() -> BuildError {
 pub(super) fn context_url(definition: &[u8]) -> Result<String, BuildError> {
     let operations = Definition::decode(definition).map_err(|_| unsupported())?.operations;
     match operations.as_slice() {
-        [Operation { source: Some(source), .. }, _] => git_url(source).ok_or_else(unsupported),
-        [Operation { source: Some(source), .. }, Operation { file: Some(_), .. }, _] if is_http(&source.identifier) => {
-            Ok(source.identifier.clone())
-        }
+        [
+            Operation {
+                source: Some(source), ..
+            },
+            _,
+        ] => git_url(source).ok_or_else(unsupported),
+        [
+            Operation {
+                source: Some(source), ..
+            },
+            Operation { file: Some(_), .. },
+            _,
+        ] if is_http(&source.identifier) => Ok(source.identifier.clone()),
         _ => Err(unsupported()),
     }
 }
@@ -62,7 +71,10 @@ fn git_url(source: &Source) -> Option<String> {
     }
     let remote = source.attributes.get("git.fullurl")?;
     // In this form, a context is a repository even without the suffix `.git`.
-    let remote = remote.strip_prefix("https://").filter(|rest| rest.starts_with("github.com/")).unwrap_or(remote);
+    let remote = remote
+        .strip_prefix("https://")
+        .filter(|rest| rest.starts_with("github.com/"))
+        .unwrap_or(remote);
     let fragment = source.identifier.split_once('#').map_or("", |(_, fragment)| fragment);
     Some(format!("{remote}?{}#{fragment}", query.join("&")))
 }

@@ -30,10 +30,19 @@ impl Mirrors {
     pub(super) fn get(&self, key: &str) -> Shared {
         let mut mirrors = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         // The position is past the end while there is room for another mirror.
-        let position = mirrors.iter().position(|(known, _)| known == key).unwrap_or(MIRRORS_MAX - 1);
+        let position = mirrors
+            .iter()
+            .position(|(known, _)| known == key)
+            .unwrap_or(MIRRORS_MAX - 1);
         let mirror = match mirrors.remove(position) {
             Some((_, mirror)) => mirror,
-            None => Arc::new(Mirror { number: mirrors.len(), ..Mirror::default() }.into()),
+            None => Arc::new(
+                Mirror {
+                    number: mirrors.len(),
+                    ..Mirror::default()
+                }
+                .into(),
+            ),
         };
         mirrors.push_front((key.to_owned(), Arc::clone(&mirror)));
         mirror
@@ -83,10 +92,16 @@ impl Mirror {
     fn reuse(&self, key: &str, entries: &mut [Listed]) -> bool {
         let find = |listed: &Listed| {
             let fingerprint = fingerprint(key, listed)?;
-            let index = self.files.binary_search_by_key(&fingerprint, |stored| stored.fingerprint).ok()?;
+            let index = self
+                .files
+                .binary_search_by_key(&fingerprint, |stored| stored.fingerprint)
+                .ok()?;
             self.files.get(index)
         };
-        let unchanged: Vec<_> = entries.iter_mut().filter_map(|listed| Some((find(listed)?, listed))).collect();
+        let unchanged: Vec<_> = entries
+            .iter_mut()
+            .filter_map(|listed| Some((find(listed)?, listed)))
+            .collect();
         if unchanged.iter().map(|(_, listed)| listed.entry.size).sum::<u64>() <= self.length / 2 {
             return false;
         }
@@ -105,14 +120,21 @@ impl Mirror {
     pub(super) fn discard(&mut self, directory: &Path) {
         self.forget();
         if let Err(error) = std::fs::remove_file(directory.join(PACK)) {
-            tracing::warn!(error = &error as &dyn std::error::Error, "failed to remove an incomplete build context");
+            tracing::warn!(
+                error = &error as &dyn std::error::Error,
+                "failed to remove an incomplete build context"
+            );
         }
     }
 
     /// Records the result of a complete transfer.
     pub(super) fn remember(&mut self, key: &str, entries: &[Listed]) {
         let stored = |listed: &Listed| {
-            Some(Stored { fingerprint: fingerprint(key, listed)?, offset: listed.offset, digest: listed.digest? })
+            Some(Stored {
+                fingerprint: fingerprint(key, listed)?,
+                offset: listed.offset,
+                digest: listed.digest?,
+            })
         };
         self.files = entries.iter().filter_map(stored).take(MIRROR_FILES_MAX).collect();
         self.files.sort_by_key(|stored| stored.fingerprint);
@@ -122,10 +144,13 @@ impl Mirror {
 
 /// Places the files that must be transferred one after another from `start`, and returns where they end.
 pub(super) fn reserve(start: u64, entries: &mut [Listed]) -> u64 {
-    entries.iter_mut().filter(|listed| listed.needs_content()).fold(start, |offset, listed| {
-        listed.offset = offset;
-        offset + listed.entry.size
-    })
+    entries
+        .iter_mut()
+        .filter(|listed| listed.needs_content())
+        .fold(start, |offset, listed| {
+            listed.offset = offset;
+            offset + listed.entry.size
+        })
 }
 
 /// Identifies one version of one file. Returns `None` if there is no content, or if a change could go unnoticed.
@@ -135,7 +160,10 @@ fn fingerprint(key: &str, Listed { entry, .. }: &Listed) -> Option<[u8; 16]> {
         return None;
     }
     let numbers = [entry.size, seconds.cast_unsigned(), nanos.into(), key.len() as u64].map(u64::to_le_bytes);
-    let hash = Sha256::new().chain_update(numbers.as_flattened()).chain_update(key).chain_update(&entry.path);
+    let hash = Sha256::new()
+        .chain_update(numbers.as_flattened())
+        .chain_update(key)
+        .chain_update(&entry.path);
     <[u8; 32]>::from(hash.finalize()).first_chunk().copied()
 }
 
@@ -151,7 +179,11 @@ mod tests {
     /// as `PATH@OFFSET`.
     fn sync(mirror: &mut Mirror, directory: &Path, key: &str, files: &[(&str, u64, u32)]) -> String {
         let listed = |&(path, size, nanos): &(&str, u64, u32)| Listed {
-            entry: Entry { size, mtime: (1, nanos), ..Entry::new(EntryKind::File, path) },
+            entry: Entry {
+                size,
+                mtime: (1, nanos),
+                ..Entry::new(EntryKind::File, path)
+            },
             offset: 0,
             digest: None,
         };
@@ -160,7 +192,11 @@ mod tests {
         let mut transferred = Vec::new();
         for listed in entries.iter_mut().filter(|listed| listed.needs_content()) {
             listed.digest = Some([0; 32]);
-            transferred.push(format!("{}@{}", String::from_utf8_lossy(&listed.entry.path), listed.offset));
+            transferred.push(format!(
+                "{}@{}",
+                String::from_utf8_lossy(&listed.entry.path),
+                listed.offset
+            ));
         }
         mirror.remember(key, &entries);
         transferred.join(" ")

@@ -48,7 +48,10 @@ impl BuildKit {
     #[must_use]
     pub fn new(builder: Builder) -> Self {
         let services = Arc::new(Services::new(builder));
-        Self { posted: PostedBuilds::new(services.shared.clone()), services }
+        Self {
+            posted: PostedBuilds::new(services.shared.clone()),
+            services,
+        }
     }
 
     #[must_use]

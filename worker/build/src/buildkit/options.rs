@@ -66,8 +66,17 @@ impl Options {
             return Err(llb::unsupported());
         }
         let mut options = Self::default();
-        options.sources.url = solve.llb_inputs.get("context").map(|input| llb::context_url(input)).transpose()?;
-        if options.sources.url.as_deref().is_some_and(|url| !matches!(GitSource::of_context(url), Ok(Some(_)))) {
+        options.sources.url = solve
+            .llb_inputs
+            .get("context")
+            .map(|input| llb::context_url(input))
+            .transpose()?;
+        if options
+            .sources
+            .url
+            .as_deref()
+            .is_some_and(|url| !matches!(GitSource::of_context(url), Ok(Some(_))))
+        {
             return Err(llb::unsupported());
         }
         options.request.dockerfile_name = "Dockerfile".to_owned();
@@ -90,12 +99,18 @@ impl Options {
             ));
         }
         if solve.session_exporter {
-            return Err(unsupported("an exporter that the session chooses", "name the output with --output"));
+            return Err(unsupported(
+                "an exporter that the session chooses",
+                "name the output with --output",
+            ));
         }
 
         let mut exporters = solve.exporters;
         if exporters.is_empty() && !solve.single_exporter.is_empty() {
-            exporters.push(Plugin { kind: solve.single_exporter, options: solve.single_exporter_options });
+            exporters.push(Plugin {
+                kind: solve.single_exporter,
+                options: solve.single_exporter_options,
+            });
         }
         options.outputs = exporters.iter().map(output).collect::<Result<_, _>>()?;
         options.set_caches(solve.caches.unwrap_or_default())?;
@@ -114,7 +129,9 @@ impl Options {
             }
             // buildx copies it from the environment, so refusing it would break builds that do not depend on it.
             ("build-arg", "SOURCE_DATE_EPOCH") => {
-                self.warnings.push(format!("{name} is only a build argument in Shoal: it changes no timestamps"));
+                self.warnings.push(format!(
+                    "{name} is only a build argument in Shoal: it changes no timestamps"
+                ));
                 &mut self.request.args
             }
             ("build-arg", _) => &mut self.request.args,
@@ -122,13 +139,20 @@ impl Options {
             ("local-sessionid", _) => &mut self.sources.session_ids,
             ("sharedkey", _) => &mut self.sources.shared_keys,
             ("context", _) => {
-                self.request.contexts.insert(name.to_owned(), named_context(name, &value)?);
+                self.request
+                    .contexts
+                    .insert(name.to_owned(), named_context(name, &value)?);
                 return Ok(());
             }
             // Repeats the URL of the LLB input.
             ("input", "context") => return Ok(()),
             ("vcs", _) => &mut self.sources.checkout,
-            ("attest", _) => return Err(unsupported(&format!("the attestation {name:?}"), "turn attestations off")),
+            ("attest", _) => {
+                return Err(unsupported(
+                    &format!("the attestation {name:?}"),
+                    "turn attestations off",
+                ));
+            }
             _ => return Err(unknown_option(&format!("{prefix}:{name}"))),
         };
         table.insert(name.to_owned(), value);
@@ -152,7 +176,10 @@ impl Options {
                 return Err(unsupported("a multi-platform build", "build one platform at a time"));
             }
             ("requestid", _) => {
-                return Err(unsupported(&format!("the request {value:?}"), "remove --check or --call"));
+                return Err(unsupported(
+                    &format!("the request {value:?}"),
+                    "remove --check or --call",
+                ));
             }
             _ => return set_container_option(&mut request.container, key, value),
         }
@@ -163,14 +190,20 @@ impl Options {
         for Plugin { kind, mut options } in caches.imports {
             match options.remove("ref") {
                 Some(image) if kind == "registry" => self.request.cache_from.push(image),
-                _ => self.warnings.push(format!("--cache-from type={kind} has no effect: Shoal reuses only images")),
+                _ => self.warnings.push(format!(
+                    "--cache-from type={kind} has no effect: Shoal reuses only images"
+                )),
             }
         }
         for Plugin { kind, .. } in caches.exports {
             if kind != "inline" {
-                return Err(unsupported(&format!("the cache exporter {kind:?}"), "remove --cache-to"));
+                return Err(unsupported(
+                    &format!("the cache exporter {kind:?}"),
+                    "remove --cache-to",
+                ));
             }
-            self.warnings.push("Shoal writes no inline cache: its own --cache-from needs none".to_owned());
+            self.warnings
+                .push("Shoal writes no inline cache: its own --cache-from needs none".to_owned());
         }
         Ok(())
     }
@@ -187,7 +220,10 @@ fn check_frontend(frontend: &str, options: &mut BTreeMap<String, String>) -> Res
     if Reference::parse(&name).is_ok_and(|image| image.familiar_name() == "docker/dockerfile") {
         return Ok(());
     }
-    Err(unsupported(&format!("the frontend {name:?}"), "Shoal builds Dockerfiles with the syntax docker/dockerfile:1"))
+    Err(unsupported(
+        &format!("the frontend {name:?}"),
+        "Shoal builds Dockerfiles with the syntax docker/dockerfile:1",
+    ))
 }
 
 /// Applies an option for the containers of `RUN` steps.
@@ -226,7 +262,11 @@ fn set_container_option(container: &mut ContainerSpec, key: &str, value: String)
 fn extra_host(text: &str) -> Option<String> {
     let (name, address) = text.split_once('=')?;
     let address: IpAddr = address.parse().ok()?;
-    let address = if address == HOST_GATEWAY { "host-gateway".to_owned() } else { address.to_string() };
+    let address = if address == HOST_GATEWAY {
+        "host-gateway".to_owned()
+    } else {
+        address.to_string()
+    };
     (!name.is_empty() && name.bytes().all(|byte| byte.is_ascii_graphic())).then(|| format!("{address} {name}"))
 }
 
@@ -234,7 +274,11 @@ fn extra_host(text: &str) -> Option<String> {
 fn ulimit(text: &str) -> Option<Ulimit> {
     let (name, limits) = text.split_once('=')?;
     let (soft, hard) = limits.split_once(':').unwrap_or((limits, limits));
-    Some(Ulimit { name: name.to_owned(), soft: soft.parse().ok()?, hard: hard.parse().ok()? })
+    Some(Ulimit {
+        name: name.to_owned(),
+        soft: soft.parse().ok()?,
+        hard: hard.parse().ok()?,
+    })
 }
 
 fn named_context(name: &str, source: &str) -> Result<NamedContext, BuildError> {
@@ -258,11 +302,21 @@ pub(super) fn output(Plugin { kind, options }: &Plugin) -> Result<Output, BuildE
         "moby" | "image" => {
             let names = options.get("name").filter(|names| !names.is_empty());
             let tag = |text: &str| Reference::parse(text).ok().filter(|tag| tag.digest().is_none());
-            Output::Image(names.map(|names| parse_list("tag", names, tag)).transpose()?.unwrap_or_default())
+            Output::Image(
+                names
+                    .map(|names| parse_list("tag", names, tag))
+                    .transpose()?
+                    .unwrap_or_default(),
+            )
         }
         "local" => Output::Local,
         "tar" => Output::Tar,
-        _ => return Err(unsupported(&format!("the output type {kind:?}"), "use image, local, tar or cacheonly")),
+        _ => {
+            return Err(unsupported(
+                &format!("the output type {kind:?}"),
+                "use image, local, tar or cacheonly",
+            ));
+        }
     };
     for (key, value) in options {
         match (kind.as_str(), key.as_str(), value.as_str()) {
@@ -272,7 +326,12 @@ pub(super) fn output(Plugin { kind, options }: &Plugin) -> Result<Output, BuildE
             | ("image", "push", "false")
             | ("local" | "tar", "platform-split", "false")
             | ("local", "mode", "copy") => {}
-            _ => return Err(unsupported(&format!("the output option {:?}", format!("{key}={value}")), "remove it")),
+            _ => {
+                return Err(unsupported(
+                    &format!("the output option {:?}", format!("{key}={value}")),
+                    "remove it",
+                ));
+            }
         }
     }
     Ok(output)
@@ -283,7 +342,9 @@ fn parse<T: FromStr>(key: &str, value: &str) -> Result<T, BuildError> {
 }
 
 fn parse_list<T>(key: &str, list: &str, parse_item: impl Fn(&str) -> Option<T>) -> Result<Vec<T>, BuildError> {
-    list.split(',').map(|item| parse_item(item).ok_or_else(|| invalid(key, item))).collect()
+    list.split(',')
+        .map(|item| parse_item(item).ok_or_else(|| invalid(key, item)))
+        .collect()
 }
 
 fn invalid(key: &str, value: &str) -> BuildError {
@@ -309,18 +370,28 @@ mod tests {
     }
 
     fn plugin(kind: &str, options: &str) -> Plugin {
-        Plugin { kind: kind.to_owned(), options: pairs(options) }
+        Plugin {
+            kind: kind.to_owned(),
+            options: pairs(options),
+        }
     }
 
     fn solve(options: &str) -> SolveRequest {
-        SolveRequest { frontend: "dockerfile.v0".into(), frontend_options: pairs(options), ..SolveRequest::default() }
+        SolveRequest {
+            frontend: "dockerfile.v0".into(),
+            frontend_options: pairs(options),
+            ..SolveRequest::default()
+        }
     }
 
     #[test]
     fn a_request_from_compose_is_accepted() {
         let options = Options::parse(SolveRequest {
             exporters: vec![plugin("moby", "name=app,registry.example/app:1 push=true unpack=false")],
-            caches: Some(Caches { imports: vec![plugin("registry", "ref=app:old")], exports: Vec::new() }),
+            caches: Some(Caches {
+                imports: vec![plugin("registry", "ref=app:old")],
+                exports: Vec::new(),
+            }),
             ..solve(
                 "filename=App.Dockerfile image-resolve-mode=local label:com.docker.compose.version= build-arg:A:B=c=d \
                  local-sessionid:context=shared vcs:localdir:context=. frontend.caps=x cache-imports=[] \
@@ -329,7 +400,10 @@ mod tests {
         })
         .unwrap();
         let request = &options.request;
-        assert_eq!((request.dockerfile_name.as_str(), request.pull), ("App.Dockerfile", false));
+        assert_eq!(
+            (request.dockerfile_name.as_str(), request.pull),
+            ("App.Dockerfile", false)
+        );
         assert_eq!(request.labels, pairs("com.docker.compose.version="));
         assert_eq!(request.args, pairs("A:B=c=d"));
         assert_eq!(request.cache_from, ["app:old"]);
@@ -349,16 +423,32 @@ mod tests {
         let request = Options::parse(solve(text)).unwrap().request;
         assert!(matches!(request.cache, CacheMode::Ignore));
         let container = request.container;
-        assert_eq!(container.extra_hosts, ["10.0.0.1 db", "fd00::1 v6", "host-gateway host"]);
-        let ulimits: Vec<_> = container.ulimits.iter().map(|limit| (&*limit.name, limit.soft, limit.hard)).collect();
+        assert_eq!(
+            container.extra_hosts,
+            ["10.0.0.1 db", "fd00::1 v6", "host-gateway host"]
+        );
+        let ulimits: Vec<_> = container
+            .ulimits
+            .iter()
+            .map(|limit| (&*limit.name, limit.soft, limit.hard))
+            .collect();
         assert_eq!(ulimits, [("nofile", 10, 20), ("core", -1, -1)]);
-        assert_eq!((container.resources.swap_bytes, container.shm_size), (Some(50), Some(4096)));
-        assert_eq!((container.network_mode.as_str(), container.hostname.as_deref()), ("none", Some("box")));
+        assert_eq!(
+            (container.resources.swap_bytes, container.shm_size),
+            (Some(50), Some(4096))
+        );
+        assert_eq!(
+            (container.network_mode.as_str(), container.hostname.as_deref()),
+            ("none", Some("box"))
+        );
     }
 
     #[test]
     fn what_is_not_supported_is_refused_by_name() {
-        let exporting = |kind, options| SolveRequest { exporters: vec![plugin(kind, options)], ..solve("") };
+        let exporting = |kind, options| SolveRequest {
+            exporters: vec![plugin(kind, options)],
+            ..solve("")
+        };
         for (request, expected) in [
             (solve("requestid=frontend.lint"), "--check"),
             (solve("platform=linux/amd64,linux/arm64"), "multi-platform"),
@@ -368,9 +458,27 @@ mod tests {
             (solve("future=1"), "future=1"),
             (solve("shm-size=big"), "invalid shm-size \"big\""),
             (solve("memswap=5"), "invalid memswap"),
-            (SolveRequest { frontend: "gateway.v0".into(), ..solve("source=example/frontend") }, "example/frontend"),
-            (SolveRequest { llb: "x".into(), ..solve("") }, "LLB"),
-            (SolveRequest { proxy_network: true, ..solve("") }, "policy"),
+            (
+                SolveRequest {
+                    frontend: "gateway.v0".into(),
+                    ..solve("source=example/frontend")
+                },
+                "example/frontend",
+            ),
+            (
+                SolveRequest {
+                    llb: "x".into(),
+                    ..solve("")
+                },
+                "LLB",
+            ),
+            (
+                SolveRequest {
+                    proxy_network: true,
+                    ..solve("")
+                },
+                "policy",
+            ),
             (exporting("oci", ""), "\"oci\""),
             (exporting("image", "push=true"), "push=true"),
             (exporting("moby", "annotation.a=b"), "annotation.a=b"),
@@ -381,6 +489,12 @@ mod tests {
             assert!(message.contains(expected), "{message}");
         }
         let official = solve("source=docker/dockerfile:1 cmdline=docker/dockerfile:1");
-        assert!(Options::parse(SolveRequest { frontend: "gateway.v0".into(), ..official }).is_ok());
+        assert!(
+            Options::parse(SolveRequest {
+                frontend: "gateway.v0".into(),
+                ..official
+            })
+            .is_ok()
+        );
     }
 }

@@ -64,7 +64,10 @@ struct Running {
 
 impl PostedBuilds {
     pub(super) fn new(shared: Shared) -> Self {
-        Self { shared, running: Rendezvous::new("build") }
+        Self {
+            shared,
+            running: Rendezvous::new("build"),
+        }
     }
 
     /// Checks the outputs and reads the body. The returned stream runs the build, and dropping it cancels the build.
@@ -85,7 +88,9 @@ impl PostedBuilds {
         });
         let traces = ReceiverStream::new(traces).map(|update| Report::Trace(update.encode_to_vec()));
         let last = async { Report::Finished(outcome.await.unwrap_or_else(|_| Err(BuildError::cancelled()))) };
-        Ok(stream::select(traces, work.filter_map(|()| async { None })).chain(stream::once(last)).boxed())
+        Ok(stream::select(traces, work.filter_map(|()| async { None }))
+            .chain(stream::once(last))
+            .boxed())
     }
 
     /// Reads the context of a build whose `remote` is `upload-request`. That build reports a malformed one.
@@ -93,7 +98,9 @@ impl PostedBuilds {
         let (sender, upload) = oneshot::channel();
         let announced = self.running.find(id).await.map_err(refused)?.uploads.try_send(upload);
         announced.map_err(|_| BuildError::invalid(format!("the build {id:?} expects no context")))?;
-        sender.send(self.shared.builder.read_context(archive).await).map_err(|_| BuildError::cancelled())
+        sender
+            .send(self.shared.builder.read_context(archive).await)
+            .map_err(|_| BuildError::cancelled())
     }
 
     /// Does nothing if the build has ended.
@@ -110,29 +117,52 @@ impl PostedBuilds {
         outputs: Vec<Output>,
         progress: Progress,
     ) -> Result<Option<String>, BuildError> {
-        let PostedBuild { id, session_id, mut request, remote, .. } = build;
+        let PostedBuild {
+            id,
+            session_id,
+            mut request,
+            remote,
+            ..
+        } = build;
         if matches!(request.dockerfile_name.as_str(), "" | ".") {
             "Dockerfile".clone_into(&mut request.dockerfile_name);
         }
         let cancel = CancellationToken::new();
         let (uploads, mut announced) = mpsc::channel(1);
-        let running = Running { cancel: cancel.clone(), uploads };
-        let _registration =
-            if id.is_empty() { None } else { Some(self.running.register(id, running).map_err(refused)?) };
+        let running = Running {
+            cancel: cancel.clone(),
+            uploads,
+        };
+        let _registration = if id.is_empty() {
+            None
+        } else {
+            Some(self.running.register(id, running).map_err(refused)?)
+        };
         let work = async {
             if remote == UPLOAD {
-                let upload = tokio::time::timeout(RENDEZVOUS_TIMEOUT, announced.recv()).await.ok().flatten();
+                let upload = tokio::time::timeout(RENDEZVOUS_TIMEOUT, announced.recv())
+                    .await
+                    .ok()
+                    .flatten();
                 let upload =
                     upload.ok_or_else(|| BuildError::invalid("the client did not upload the build context"))?;
                 sources.archive = Some(Arc::new(upload.await.map_err(|_| BuildError::cancelled())??));
             }
             drop(announced);
-            let options = Options { request, sources, outputs, warnings: Vec::new() };
+            let options = Options {
+                request,
+                sources,
+                outputs,
+                warnings: Vec::new(),
+            };
             let solved = solve(&self.shared, &session_id, options, progress).await;
             let mut metadata = solved.map_err(|status| BuildError::new(ErrorKind::System, status.message()))?;
             Ok(metadata.remove("containerimage.digest"))
         };
-        cancel.run_until_cancelled(work).await.unwrap_or_else(|| Err(BuildError::cancelled()))
+        cancel
+            .run_until_cancelled(work)
+            .await
+            .unwrap_or_else(|| Err(BuildError::cancelled()))
     }
 }
 
@@ -144,9 +174,16 @@ fn outputs(build: &PostedBuild) -> Result<Vec<Output>, BuildError> {
             let mut options = options.clone();
             // The client writes there itself.
             options.remove("dest");
-            output(&Plugin { kind: kind.clone(), options })?
+            output(&Plugin {
+                kind: kind.clone(),
+                options,
+            })?
         }
-        _ => return Err(BuildError::invalid("multiple outputs not supported: name one, or build with buildx")),
+        _ => {
+            return Err(BuildError::invalid(
+                "multiple outputs not supported: name one, or build with buildx",
+            ));
+        }
     };
     if let Output::Image(tags) = &mut parsed {
         tags.extend_from_slice(&build.tags);

@@ -33,16 +33,33 @@ pub(super) struct Vertex {
 
 impl Progress {
     pub(super) fn new(build_id: &str, updates: mpsc::Sender<StatusResponse>) -> Self {
-        Self { build_id: build_id.into(), vertices: Arc::default(), updates }
+        Self {
+            build_id: build_id.into(),
+            vertices: Arc::default(),
+            updates,
+        }
     }
 
     pub(super) async fn start(&self, name: String) -> Vertex {
         // Bake merges the vertices of its targets by digest, so it must be unique among builds.
         let identity = format!("{} {}", self.build_id, self.vertices.fetch_add(1, Ordering::Relaxed));
         let digest = Digest::sha256(identity.as_bytes()).to_string();
-        let message = control::Vertex { digest, name, started: now(), ..control::Vertex::default() };
-        let vertex = Vertex { message, updates: self.updates.clone() };
-        vertex.send(StatusResponse { vertices: vec![vertex.message.clone()], ..StatusResponse::default() }).await;
+        let message = control::Vertex {
+            digest,
+            name,
+            started: now(),
+            ..control::Vertex::default()
+        };
+        let vertex = Vertex {
+            message,
+            updates: self.updates.clone(),
+        };
+        vertex
+            .send(StatusResponse {
+                vertices: vec![vertex.message.clone()],
+                ..StatusResponse::default()
+            })
+            .await;
         vertex
     }
 
@@ -78,7 +95,9 @@ impl Progress {
                 Event::Failed { step, message } => {
                     if let Some(vertex) = steps.remove(&step.number) {
                         let is_cancelled = message.starts_with(&BuildError::cancelled().message);
-                        vertex.end(false, if is_cancelled { CANCELED.to_owned() } else { message }).await;
+                        vertex
+                            .end(false, if is_cancelled { CANCELED.to_owned() } else { message })
+                            .await;
                     }
                 }
                 Event::Warning(text) => definition.warn(text).await,
@@ -110,12 +129,24 @@ impl Vertex {
             started: self.message.started,
             completed: now().filter(|_| is_done),
         };
-        self.send(StatusResponse { statuses: vec![status], ..StatusResponse::default() }).await;
+        self.send(StatusResponse {
+            statuses: vec![status],
+            ..StatusResponse::default()
+        })
+        .await;
     }
 
     pub(super) async fn warn(&self, text: String) {
-        let warning = VertexWarning { vertex: self.message.digest.clone(), level: 1, text: text.into() };
-        self.send(StatusResponse { warnings: vec![warning], ..StatusResponse::default() }).await;
+        let warning = VertexWarning {
+            vertex: self.message.digest.clone(),
+            level: 1,
+            text: text.into(),
+        };
+        self.send(StatusResponse {
+            warnings: vec![warning],
+            ..StatusResponse::default()
+        })
+        .await;
     }
 
     /// Returns whether the pull continues.
@@ -138,13 +169,31 @@ impl Vertex {
             OutputStream::Stdout => 1,
             OutputStream::Stderr => 2,
         };
-        let log = VertexLog { vertex: self.message.digest.clone(), time: now(), stream, data };
-        self.send(StatusResponse { logs: vec![log], ..StatusResponse::default() }).await;
+        let log = VertexLog {
+            vertex: self.message.digest.clone(),
+            time: now(),
+            stream,
+            data,
+        };
+        self.send(StatusResponse {
+            logs: vec![log],
+            ..StatusResponse::default()
+        })
+        .await;
     }
 
     async fn end(&self, cached: bool, error: String) {
-        let message = control::Vertex { cached, error, completed: now(), ..self.message.clone() };
-        self.send(StatusResponse { vertices: vec![message], ..StatusResponse::default() }).await;
+        let message = control::Vertex {
+            cached,
+            error,
+            completed: now(),
+            ..self.message.clone()
+        };
+        self.send(StatusResponse {
+            vertices: vec![message],
+            ..StatusResponse::default()
+        })
+        .await;
     }
 
     /// A client that does not follow the progress still gets its build.
@@ -156,7 +205,11 @@ impl Vertex {
 /// Names a step as BuildKit does. Returns `None` for a step that only changes the image's configuration.
 fn step_name(step: &Step) -> Option<String> {
     let (number, total) = step.position?;
-    let stage = if step.stage == "stage-0" { String::new() } else { format!("{} ", step.stage) };
+    let stage = if step.stage == "stage-0" {
+        String::new()
+    } else {
+        format!("{} ", step.stage)
+    };
     Some(format!("[{stage}{number}/{total}] {}", step.text))
 }
 

@@ -23,7 +23,10 @@ pub(super) struct Registration<'a, T> {
 
 impl<T: Clone> Rendezvous<T> {
     pub(super) fn new(noun: &'static str) -> Self {
-        Self { noun, entries: watch::Sender::new(HashMap::new()) }
+        Self {
+            noun,
+            entries: watch::Sender::new(HashMap::new()),
+        }
     }
 
     /// Adds an entry. Fails if the ID is in use or the table is full.

@@ -64,8 +64,15 @@ enum GatewayCall {
 
 impl Services {
     pub(super) fn new(builder: Builder) -> Self {
-        let shared = Shared { builder, sessions: Rendezvous::new("session"), mirrors: Arc::default() };
-        Self { shared, builds: Rendezvous::new("build") }
+        let shared = Shared {
+            builder,
+            sessions: Rendezvous::new("session"),
+            mirrors: Arc::default(),
+        };
+        Self {
+            shared,
+            builds: Rendezvous::new("build"),
+        }
     }
 
     pub(super) fn sessions(&self) -> &Rendezvous<Client> {
@@ -98,10 +105,16 @@ impl Services {
             }
         }
         // Even an empty build waits, because a `Status` call that finds no build would keep the client waiting.
-        let updates = tokio::time::timeout(RENDEZVOUS_TIMEOUT, follower.recv()).await.ok().flatten();
+        let updates = tokio::time::timeout(RENDEZVOUS_TIMEOUT, follower.recv())
+            .await
+            .ok()
+            .flatten();
         match client_error {
             Some(error) => Err(Status::unknown(error.message)),
-            None => Ok(Progress::new(&request.build_id, updates.unwrap_or_else(|| mpsc::channel(1).0))),
+            None => Ok(Progress::new(
+                &request.build_id,
+                updates.unwrap_or_else(|| mpsc::channel(1).0),
+            )),
         }
     }
 
@@ -120,7 +133,11 @@ impl Services {
 
         let failed = |error: BuildError| Status::unknown(without_absence(&error.message));
         let (opened_url, _) = opened.await.map_err(failed)?;
-        if *opened_url == url { Ok(()) } else { Err(plain_status(llb::unsupported())) }
+        if *opened_url == url {
+            Ok(())
+        } else {
+            Err(plain_status(llb::unsupported()))
+        }
     }
 
     async fn remote(&self, request: &Request<FileRequest>) -> Result<Arc<Context>, Status> {
@@ -141,18 +158,29 @@ impl Services {
 impl Control for Services {
     /// The worker has no snapshotter label, so buildx itself refuses what needs containerd's image store.
     async fn list_workers(&self, _: Request<Empty>) -> Reply<Workers> {
-        let shoal_image::Platform { os, architecture, variant } = shoal_image::Platform::host();
+        let shoal_image::Platform {
+            os,
+            architecture,
+            variant,
+        } = shoal_image::Platform::host();
         let label = "org.mobyproject.buildkit.worker.moby.host-gateway-ip";
         let worker = Worker {
             id: "shoal".to_owned(),
             labels: [(label.to_owned(), HOST_GATEWAY.to_string())].into(),
-            platforms: vec![Platform { architecture, os, variant }],
+            platforms: vec![Platform {
+                architecture,
+                os,
+                variant,
+            }],
         };
         Ok(Response::new(Workers { workers: vec![worker] }))
     }
 
     async fn info(&self, _: Request<Empty>) -> Reply<InfoResponse> {
-        let version = Version { package: "shoal".to_owned(), version: format!("v{}", env!("CARGO_PKG_VERSION")) };
+        let version = Version {
+            package: "shoal".to_owned(),
+            version: format!("v{}", env!("CARGO_PKG_VERSION")),
+        };
         Ok(Response::new(InfoResponse { version: Some(version) }))
     }
 
@@ -184,7 +212,10 @@ impl Control for Services {
     async fn session(&self, request: Request<Streaming<Chunk>>) -> Reply<Self::SessionStream> {
         let id = metadata(&request, "x-docker-expose-session-uuid")?;
         let shared_key = metadata(&request, "x-docker-expose-session-sharedkey").unwrap_or_default();
-        let incoming = request.into_inner().map_ok(|chunk| chunk.data).map_err(std::io::Error::other);
+        let incoming = request
+            .into_inner()
+            .map_ok(|chunk| chunk.data)
+            .map_err(std::io::Error::other);
         let (writer, outgoing) = tokio::io::duplex(CHUNK_BYTES);
         let connection = tokio::io::join(StreamReader::new(incoming), writer);
         let sessions = self.shared.sessions.clone();
@@ -210,9 +241,22 @@ impl Control for Services {
 #[async_trait]
 impl LlbBridge for Services {
     async fn ping(&self, _: Request<gateway::Empty>) -> Reply<Capabilities> {
-        let enabled = |id: &str| Capability { id: id.to_owned(), enabled: true, disabled_reason: String::new() };
-        let mut gateway =
-            Vec::from(["solve.base", "return", "returnmap", "proto.refarray", "readfile", "statfile"].map(enabled));
+        let enabled = |id: &str| Capability {
+            id: id.to_owned(),
+            enabled: true,
+            disabled_reason: String::new(),
+        };
+        let mut gateway = Vec::from(
+            [
+                "solve.base",
+                "return",
+                "returnmap",
+                "proto.refarray",
+                "readfile",
+                "statfile",
+            ]
+            .map(enabled),
+        );
         gateway.push(Capability {
             id: "reference.output".to_owned(),
             enabled: false,
@@ -220,8 +264,11 @@ impl LlbBridge for Services {
                               first, and use docker-image://IMAGE"
                 .to_owned(),
         });
-        let solver =
-            ["exporter.multiple", "gc.freespacefilter"].into_iter().chain(llb::CAPABILITIES).map(enabled).collect();
+        let solver = ["exporter.multiple", "gc.freespacefilter"]
+            .into_iter()
+            .chain(llb::CAPABILITIES)
+            .map(enabled)
+            .collect();
         Ok(Response::new(Capabilities { gateway, solver }))
     }
 
@@ -232,7 +279,9 @@ impl LlbBridge for Services {
         } else {
             self.forward(&build_id, GatewayCall::Solve(request)).await?;
         }
-        let result = SolveResult { reference: Some(Reference { id: build_id }) };
+        let result = SolveResult {
+            reference: Some(Reference { id: build_id }),
+        };
         Ok(Response::new(gateway::SolveResponse { result: Some(result) }))
     }
 
@@ -242,13 +291,17 @@ impl LlbBridge for Services {
     }
 
     async fn read_file(&self, request: Request<FileRequest>) -> Reply<FileResponse> {
-        let content = self.remote(&request).await?.read(&request.get_ref().path, DOCKERFILE_BYTES_MAX);
+        let content = self
+            .remote(&request)
+            .await?
+            .read(&request.get_ref().path, DOCKERFILE_BYTES_MAX);
         file_response(&request, content.map_err(plain_status)?)
     }
 
     async fn r#return(&self, request: Request<ReturnRequest>) -> Reply<gateway::Empty> {
         let build_id = metadata(&request, BUILD_ID)?;
-        self.forward(&build_id, GatewayCall::Return(request.into_inner())).await?;
+        self.forward(&build_id, GatewayCall::Return(request.into_inner()))
+            .await?;
         Ok(Response::new(gateway::Empty {}))
     }
 }
@@ -262,7 +315,9 @@ const BUILD_ID: &str = "buildkit-controlapi-buildid";
 
 fn metadata<T>(request: &Request<T>, key: &str) -> Result<String, Status> {
     let value = request.metadata().get(key).and_then(|value| value.to_str().ok());
-    value.map(str::to_owned).ok_or_else(|| Status::invalid_argument(format!("the call lacks the metadata {key}")))
+    value
+        .map(str::to_owned)
+        .ok_or_else(|| Status::invalid_argument(format!("the call lacks the metadata {key}")))
 }
 
 /// Rewords the phrases that buildx would take for a context without a policy, so that a failed fetch skips none.

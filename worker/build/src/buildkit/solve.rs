@@ -30,7 +30,12 @@ pub(super) async fn solve(
     options: Options,
     progress: Progress,
 ) -> Result<Metadata, Status> {
-    let Options { mut request, mut sources, outputs, warnings } = options;
+    let Options {
+        mut request,
+        mut sources,
+        outputs,
+        warnings,
+    } = options;
     sources.ignores_mirrors = request.cache == CacheMode::Ignore;
     sources.keep_git_dir = request.keeps_git_dir();
     let client = shared.session(session_id).await.map_err(plain_status)?;
@@ -38,7 +43,9 @@ pub(super) async fn solve(
     let mut sources = opened.map_err(plain_status)?;
 
     let name = request.dockerfile_name.clone();
-    let definition = progress.start(format!("[internal] load build definition from {name}")).await;
+    let definition = progress
+        .start(format!("[internal] load build definition from {name}"))
+        .await;
     for warning in warnings {
         definition.warn(warning).await;
     }
@@ -51,7 +58,11 @@ pub(super) async fn solve(
     let (built, ()) = tokio::join!(build, progress.relay(queue, &definition));
     let built = built.map_err(|error| located_status(error, &name, &text))?;
 
-    let exporter = Exporter { builder: &shared.builder, client: &client, built: &built };
+    let exporter = Exporter {
+        builder: &shared.builder,
+        client: &client,
+        built: &built,
+    };
     exporter.export(outputs, &progress).await.map_err(plain_status)
 }
 
@@ -110,7 +121,9 @@ pub(super) fn plain_status(error: BuildError) -> Status {
 
 /// Attaches the Dockerfile and the failed instruction's lines, which buildx prints as an excerpt.
 fn located_status(error: BuildError, name: &str, text: &str) -> Status {
-    let Some(first) = error.line else { return plain_status(error) };
+    let Some(first) = error.line else {
+        return plain_status(error);
+    };
     let lines = text.lines().skip(first.saturating_sub(1));
     let last = first + lines.take_while(|line| line.trim_end().ends_with('\\')).count();
     let source = serde_json::json!({
@@ -121,6 +134,10 @@ fn located_status(error: BuildError, name: &str, text: &str) -> Status {
         type_url: "github.com/moby/buildkit/errdefs.Source+json".to_owned(),
         value: source.to_string().into(),
     };
-    let status = RpcStatus { code: Code::Unknown.into(), message: error.message.clone(), details: vec![detail] };
+    let status = RpcStatus {
+        code: Code::Unknown.into(),
+        message: error.message.clone(),
+        details: vec![detail],
+    };
     Status::with_details(Code::Unknown, error.message, status.encode_to_vec().into())
 }

@@ -38,7 +38,10 @@ pub(super) struct Shared {
 
 impl Shared {
     pub(super) async fn session(&self, id: &str) -> Result<Client, BuildError> {
-        self.sessions.find(id).await.map_err(|status| call_error("reach the client", &status))
+        self.sessions
+            .find(id)
+            .await
+            .map_err(|status| call_error("reach the client", &status))
     }
 }
 
@@ -66,7 +69,14 @@ impl Sources {
             "" => None,
             id => Some(shared.session(id).await?),
         };
-        let mut sources = Self { shared, client, options, progress, policy, excludes: None };
+        let mut sources = Self {
+            shared,
+            client,
+            options,
+            progress,
+            policy,
+            excludes: None,
+        };
         if let Some(url) = &sources.options.url {
             sources.options.archive = Some(sources.fetch_url(url, sources.options.keep_git_dir).await?);
         }
@@ -75,9 +85,17 @@ impl Sources {
 
     async fn fetch_url(&self, url: &str, keep_git_dir: bool) -> Result<Arc<Context>, BuildError> {
         let repository = GitSource::of_context(url)?;
-        self.check_policy(repository.as_ref().map_or(Source::Url(url), GitSource::for_policy)).await?;
-        let vertex = self.progress.start("[internal] load remote build context".to_owned()).await;
-        let fetched = self.shared.builder.fetch_context(url, keep_git_dir, self.services()).await;
+        self.check_policy(repository.as_ref().map_or(Source::Url(url), GitSource::for_policy))
+            .await?;
+        let vertex = self
+            .progress
+            .start("[internal] load remote build context".to_owned())
+            .await;
+        let fetched = self
+            .shared
+            .builder
+            .fetch_context(url, keep_git_dir, self.services())
+            .await;
         vertex.finish(fetched).await.map(Arc::new)
     }
 
@@ -118,11 +136,16 @@ impl Sources {
         let paths: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
         let mut transfer = self.list(directory, &paths, &[]).await?;
         if reserve(0, &mut transfer.entries) > DOCKERFILE_BYTES_MAX + DOCKERIGNORE_BYTES_MAX {
-            return Err(BuildError::invalid(format!("{name} is larger than {DOCKERFILE_BYTES_MAX} bytes")));
+            return Err(BuildError::invalid(format!(
+                "{name} is larger than {DOCKERFILE_BYTES_MAX} bytes"
+            )));
         }
         let pack = memfd_create("build-definition", MemfdFlags::CLOEXEC).map_err(std::io::Error::from);
         let pack = pack.map_err(BuildError::io(STORE))?;
-        transfer.receive(pack.into(), vertex, &format!("transferring {name}:")).await?.into_context()
+        transfer
+            .receive(pack.into(), vertex, &format!("transferring {name}:"))
+            .await?
+            .into_context()
     }
 
     /// The paths are part of the key, so that builds of different parts of a directory do not evict each other.
@@ -131,7 +154,11 @@ impl Sources {
     /// different files the same size and time, so the path in the checkout tells them apart.
     fn mirror_key(&self, directory: &str, paths: &[String]) -> String {
         let name = format!("localdir:{directory}");
-        let shared_key = self.options.shared_keys.get(&name).map_or(&*self.client.shared_key, String::as_str);
+        let shared_key = self
+            .options
+            .shared_keys
+            .get(&name)
+            .map_or(&*self.client.shared_key, String::as_str);
         let parts = (shared_key, self.options.checkout.get(&name), directory, paths);
         shoal_image::Digest::sha256(format!("{parts:?}").as_bytes()).to_string()
     }
@@ -147,14 +174,26 @@ impl Sources {
     ) -> Result<Vec<Listed>, BuildError> {
         let is_directory = |listed: &Listed| listed.entry.kind == EntryKind::Directory;
         let is_listed = |path: &str| {
-            path.is_empty() || listed.iter().any(|it| is_directory(it) && it.entry.path == path.as_bytes())
+            path.is_empty()
+                || listed
+                    .iter()
+                    .any(|it| is_directory(it) && it.entry.path == path.as_bytes())
         };
-        let parents = paths.iter().filter_map(|path| split_at_wildcard(path)).map(|(parent, _)| parent);
+        let parents = paths
+            .iter()
+            .filter_map(|path| split_at_wildcard(path))
+            .map(|(parent, _)| parent);
         let missing: Vec<String> = parents.filter(|parent| !is_listed(parent)).map(str::to_owned).collect();
         if missing.is_empty() {
             return Ok(Vec::new());
         }
-        Ok(self.list(directory, &missing, excludes).await?.entries.into_iter().filter(is_directory).collect())
+        Ok(self
+            .list(directory, &missing, excludes)
+            .await?
+            .entries
+            .into_iter()
+            .filter(is_directory)
+            .collect())
     }
 
     /// Fetches `paths` of a context, transferring only the files that its mirror lacks.
@@ -169,23 +208,32 @@ impl Sources {
         };
         let mut transfer = self.list(directory, paths, &excludes).await?;
 
-        let directories = self.unmatched_directories(directory, paths, &excludes, &transfer.entries).await?;
+        let directories = self
+            .unmatched_directories(directory, paths, &excludes, &transfer.entries)
+            .await?;
         let key = self.mirror_key(directory, paths);
         let mut mirror = self.shared.mirrors.get(&key).lock_owned().await;
         if self.options.ignores_mirrors {
             mirror.forget();
         }
         let images = self.shared.builder.images();
-        let cache = images.cache_directory(CacheKind::Context, &mirror.number.to_string(), "build context").await?;
+        let cache = images
+            .cache_directory(CacheKind::Context, &mirror.number.to_string(), "build context")
+            .await?;
         let (mut entries, path, open_key) = (transfer.entries, cache.path().to_owned(), key.clone());
         let pack;
         (mirror, pack, transfer.entries) = blocking(move || {
-            let pack = mirror.open(&path, &open_key, &mut entries).map_err(BuildError::io(STORE))?;
+            let pack = mirror
+                .open(&path, &open_key, &mut entries)
+                .map_err(BuildError::io(STORE))?;
             Ok((mirror, pack, entries))
         })
         .await?;
 
-        let (received, path) = (transfer.receive(pack, vertex, "transferring context:").await, cache.path().to_owned());
+        let (received, path) = (
+            transfer.receive(pack, vertex, "transferring context:").await,
+            cache.path().to_owned(),
+        );
         blocking(move || {
             let mut received = received.inspect_err(|_| mirror.discard(&path))?;
             mirror.remember(&key, &received.entries);

@@ -1,6 +1,12 @@
 //! The code generated from the crate's `.proto` files.
 
-#![allow(unreachable_pub, unused_qualifications, missing_debug_implementations, clippy::all, reason = "generated code")]
+#![allow(
+    unreachable_pub,
+    unused_qualifications,
+    missing_debug_implementations,
+    clippy::all,
+    reason = "generated code"
+)]
 #![allow(clippy::too_many_lines, clippy::unwrap_used, reason = "generated code")]
 
 pub(super) mod control {
@@ -8,7 +14,10 @@ pub(super) mod control {
 
     impl Timestamp {
         pub fn from_unix_nanos(nanos: i64) -> Self {
-            Self { seconds: nanos.div_euclid(1_000_000_000), nanos: nanos.rem_euclid(1_000_000_000) as i32 }
+            Self {
+                seconds: nanos.div_euclid(1_000_000_000),
+                nanos: nanos.rem_euclid(1_000_000_000) as i32,
+            }
         }
     }
 }

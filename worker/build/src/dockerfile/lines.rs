@@ -41,13 +41,21 @@ impl Heredoc {
     }
 
     fn strip<'a>(&self, line: &'a str) -> &'a str {
-        if self.strips_tabs { line.trim_start_matches('\t') } else { line }
+        if self.strips_tabs {
+            line.trim_start_matches('\t')
+        } else {
+            line
+        }
     }
 }
 
 /// Appends here-documents to an instruction or a command as they were written.
 pub(crate) fn with_heredocs(text: &str, heredocs: &[Heredoc]) -> String {
-    heredocs.iter().fold(text.to_owned(), |text, Heredoc { body, name, .. }| format!("{text}\n{body}{name}"))
+    heredocs
+        .iter()
+        .fold(text.to_owned(), |text, Heredoc { body, name, .. }| {
+            format!("{text}\n{body}{name}")
+        })
 }
 
 pub(super) fn split(text: &str, escape: char) -> Result<Vec<LogicalLine>, BuildError> {
@@ -81,18 +89,25 @@ pub(super) fn split(text: &str, escape: char) -> Result<Vec<LogicalLine>, BuildE
 }
 
 fn strip_continuation(line: &str, escape: char) -> Option<&str> {
-    line.trim_end_matches([' ', '\t']).strip_suffix(escape).filter(|rest| !rest.ends_with(escape))
+    line.trim_end_matches([' ', '\t'])
+        .strip_suffix(escape)
+        .filter(|rest| !rest.ends_with(escape))
 }
 
 /// Finds the unquoted words of the form `[FD]<<[-]NAME`. The bodies are still empty.
 fn find_heredocs(text: &str) -> Vec<Heredoc> {
     let words = word_ranges(text, '\\');
     let mut keywords = words.iter().map(|word| text[word.clone()].to_ascii_uppercase());
-    if !matches!(keywords.find(|word| word != "ONBUILD").as_deref(), Some("RUN" | "COPY" | "ADD")) {
+    if !matches!(
+        keywords.find(|word| word != "ONBUILD").as_deref(),
+        Some("RUN" | "COPY" | "ADD")
+    ) {
         return Vec::new();
     }
     let heredoc = |(index, word): (usize, &Range<usize>)| {
-        let rest = text[word.clone()].trim_start_matches(|char: char| char.is_ascii_digit()).strip_prefix("<<")?;
+        let rest = text[word.clone()]
+            .trim_start_matches(|char: char| char.is_ascii_digit())
+            .strip_prefix("<<")?;
         // In shell arithmetic, it is a shift.
         if text[..word.start].rfind("$((") > text[..word.start].rfind("))") {
             return None;
@@ -106,7 +121,13 @@ fn find_heredocs(text: &str) -> Vec<Heredoc> {
         let name = delimiter.replace(['"', '\'', '\\'], "");
         let is_valid = !name.is_empty() && !name.contains('<');
         let (marker, expands) = (word.start..end, name == delimiter);
-        is_valid.then_some(Heredoc { marker, name, expands, strips_tabs, body: String::new() })
+        is_valid.then_some(Heredoc {
+            marker,
+            name,
+            expands,
+            strips_tabs,
+            body: String::new(),
+        })
     };
     words.iter().enumerate().filter_map(heredoc).collect()
 }

@@ -101,12 +101,18 @@ impl Instruction {
     }
 
     pub(crate) fn flag(&self, name: &str) -> Option<&str> {
-        self.flags.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
+        self.flags
+            .iter()
+            .find(|(known, _)| known == name)
+            .map(|(_, value)| value.as_str())
     }
 
     /// Returns the values of a flag that may be repeated.
     pub(crate) fn flag_values<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
-        self.flags.iter().filter(move |(known, _)| known == name).map(|(_, value)| value.as_str())
+        self.flags
+            .iter()
+            .filter(move |(known, _)| known == name)
+            .map(|(_, value)| value.as_str())
     }
 }
 
@@ -116,13 +122,19 @@ pub(crate) fn parse(text: &str) -> Result<Dockerfile, BuildError> {
         return Err(BuildError::invalid("the Dockerfile cannot be empty"));
     }
     let escape = parse_directives(text)?;
-    let mut file = Dockerfile { escape, global_args: Vec::new(), stages: Vec::new() };
+    let mut file = Dockerfile {
+        escape,
+        global_args: Vec::new(),
+        stages: Vec::new(),
+    };
     for instruction in parse_instructions(text, escape)? {
         let line = instruction.line;
         file.push(instruction).map_err(|error| parse_error(error.at(line)))?;
     }
     if file.stages.is_empty() {
-        return Err(BuildError::invalid("the Dockerfile has no stage: begin with a FROM instruction"));
+        return Err(BuildError::invalid(
+            "the Dockerfile has no stage: begin with a FROM instruction",
+        ));
     }
     Ok(file)
 }
@@ -130,39 +142,61 @@ pub(crate) fn parse(text: &str) -> Result<Dockerfile, BuildError> {
 /// Parses instructions outside any stage, such as `ONBUILD` triggers.
 pub(crate) fn parse_instructions(text: &str, escape: char) -> Result<Vec<Instruction>, BuildError> {
     if text.len() as u64 > DOCKERFILE_BYTES_MAX {
-        return Err(BuildError::invalid(format!("the Dockerfile is larger than {DOCKERFILE_BYTES_MAX} bytes")));
+        return Err(BuildError::invalid(format!(
+            "the Dockerfile is larger than {DOCKERFILE_BYTES_MAX} bytes"
+        )));
     }
     if text.contains(MASK) {
-        return Err(BuildError::invalid("the Dockerfile contains a NUL character: save it as UTF-8"));
+        return Err(BuildError::invalid(
+            "the Dockerfile contains a NUL character: save it as UTF-8",
+        ));
     }
     let lines = lines::split(text, escape).map_err(parse_error)?;
     if lines.len() > INSTRUCTIONS_MAX {
-        return Err(BuildError::invalid(format!("the Dockerfile has more than {INSTRUCTIONS_MAX} instructions")));
+        return Err(BuildError::invalid(format!(
+            "the Dockerfile has more than {INSTRUCTIONS_MAX} instructions"
+        )));
     }
-    lines.iter().map(|line| parse_line(line, escape).map_err(|error| parse_error(error.at(line.number)))).collect()
+    lines
+        .iter()
+        .map(|line| parse_line(line, escape).map_err(|error| parse_error(error.at(line.number))))
+        .collect()
 }
 
 impl Dockerfile {
     fn push(&mut self, instruction: Instruction) -> Result<(), BuildError> {
         if let Kind::From { base, name } = &instruction.kind {
             let name = name.as_deref().map(Self::check_stage_name).transpose()?;
-            self.stages.push(StageSource { name, base: base.clone(), from: instruction, instructions: Vec::new() });
+            self.stages.push(StageSource {
+                name,
+                base: base.clone(),
+                from: instruction,
+                instructions: Vec::new(),
+            });
             return Ok(());
         }
         match self.stages.last_mut() {
             Some(stage) => stage.instructions.push(instruction),
             None if matches!(instruction.kind, Kind::Arg(_)) => self.global_args.push(instruction),
-            None => return Err(BuildError::invalid("no build stage in current context: only ARG may precede FROM")),
+            None => {
+                return Err(BuildError::invalid(
+                    "no build stage in current context: only ARG may precede FROM",
+                ));
+            }
         }
         Ok(())
     }
 
     fn check_stage_name(name: &str) -> Result<String, BuildError> {
         let is_valid = name.starts_with(|char: char| char.is_ascii_alphabetic())
-            && name.chars().all(|char| char.is_ascii_alphanumeric() || "-_.".contains(char));
+            && name
+                .chars()
+                .all(|char| char.is_ascii_alphanumeric() || "-_.".contains(char));
         if !is_valid {
             let rule = "name can't start with a number or contain symbols";
-            return Err(BuildError::invalid(format!("invalid name for build stage: {name:?}, {rule}")));
+            return Err(BuildError::invalid(format!(
+                "invalid name for build stage: {name:?}, {rule}"
+            )));
         }
 
         Ok(name.to_ascii_lowercase())
@@ -170,20 +204,29 @@ impl Dockerfile {
 
     /// Returns the last stage of this name among the first `count`.
     pub(crate) fn stage_named(&self, name: &str, count: usize) -> Option<usize> {
-        self.stages[..count]
-            .iter()
-            .rposition(|stage| stage.name.as_deref().is_some_and(|known| known.eq_ignore_ascii_case(name)))
+        self.stages[..count].iter().rposition(|stage| {
+            stage
+                .name
+                .as_deref()
+                .is_some_and(|known| known.eq_ignore_ascii_case(name))
+        })
     }
 }
 
 fn parse_error(error: BuildError) -> BuildError {
     let place = error.line.map(|line| format!(" on line {line}")).unwrap_or_default();
-    BuildError { message: format!("dockerfile parse error{place}: {}", error.message), ..error }
+    BuildError {
+        message: format!("dockerfile parse error{place}: {}", error.message),
+        ..error
+    }
 }
 
 /// Checks the `syntax` directive and returns the escape character.
 fn parse_directives(text: &str) -> Result<char, BuildError> {
-    let header: String = text.split_inclusive('\n').take_while(|line| line.starts_with('#')).collect();
+    let header: String = text
+        .split_inclusive('\n')
+        .take_while(|line| line.starts_with('#'))
+        .collect();
     let source = format!("{header}\nFROM scratch");
     let parsed = syntax::parse(&source).map_err(|error| parse_error(syntax_error(&error).at(error.line())))?;
     if let Some(directive) = parsed.parser_directives.syntax {
@@ -194,11 +237,15 @@ fn parse_directives(text: &str) -> Result<char, BuildError> {
             return Err(BuildError::unsupported(message).at(source[..directive.span().start].lines().count()));
         }
     }
-    Ok(parsed.parser_directives.escape.map_or('\\', |directive| directive.value.value))
+    Ok(parsed
+        .parser_directives
+        .escape
+        .map_or('\\', |directive| directive.value.value))
 }
 
 fn split_keyword(text: &str) -> (&str, &str) {
-    text.split_once(char::is_whitespace).map_or((text, ""), |(keyword, rest)| (keyword, rest.trim_start()))
+    text.split_once(char::is_whitespace)
+        .map_or((text, ""), |(keyword, rest)| (keyword, rest.trim_start()))
 }
 
 fn parse_line(line: &LogicalLine, escape: char) -> Result<Instruction, BuildError> {
@@ -206,7 +253,10 @@ fn parse_line(line: &LogicalLine, escape: char) -> Result<Instruction, BuildErro
     let keyword = keyword.to_ascii_uppercase();
     let text = format!("{keyword} {arguments}");
     let (kind, flags) = match keyword.as_str() {
-        "ONBUILD" => (parse_trigger(&with_heredocs(arguments, &line.heredocs), escape)?, Vec::new()),
+        "ONBUILD" => (
+            parse_trigger(&with_heredocs(arguments, &line.heredocs), escape)?,
+            Vec::new(),
+        ),
         _ => {
             let mut masked = line.text.clone();
             for (index, heredoc) in line.heredocs.iter().enumerate().rev() {
@@ -216,7 +266,13 @@ fn parse_line(line: &LogicalLine, escape: char) -> Result<Instruction, BuildErro
             (parse_arguments(split_keyword(&masked).0, rest, line, escape)?, flags)
         }
     };
-    Ok(Instruction { line: line.number, text, flags, heredocs: line.heredocs.clone(), kind })
+    Ok(Instruction {
+        line: line.number,
+        text,
+        flags,
+        heredocs: line.heredocs.clone(),
+        kind,
+    })
 }
 
 /// Parses what follows an instruction's flags.
@@ -250,10 +306,17 @@ fn parse_arguments(keyword: &str, arguments: &str, line: &LogicalLine, escape: c
 fn parse_trigger(trigger: &str, escape: char) -> Result<Kind, BuildError> {
     let keyword = split_keyword(trigger).0.to_ascii_uppercase();
     if matches!(keyword.as_str(), "ONBUILD" | "FROM" | "MAINTAINER") {
-        return Err(BuildError::invalid(format!("{keyword} isn't allowed as an ONBUILD trigger")));
+        return Err(BuildError::invalid(format!(
+            "{keyword} isn't allowed as an ONBUILD trigger"
+        )));
     }
     let lines = lines::split(trigger, escape)?;
-    parse_line(lines.first().ok_or_else(|| BuildError::invalid("ONBUILD requires an instruction"))?, escape)?;
+    parse_line(
+        lines
+            .first()
+            .ok_or_else(|| BuildError::invalid("ONBUILD requires an instruction"))?,
+        escape,
+    )?;
     Ok(Kind::Config(Setting::Onbuild(trigger.to_owned())))
 }
 
@@ -262,12 +325,25 @@ fn convert(parsed: &syntax::Instruction<'_>, line: &LogicalLine) -> Option<Kind>
     use syntax::Instruction as Parsed;
     let copy = |is_add, sources: &[syntax::Source<'_>], destination| {
         let source = |source: &syntax::Source<'_>| {
-            let syntax::Source::Path(path) = source else { return None };
-            let heredoc = line.heredocs.iter().enumerate().find(|(index, _)| mask(*index) == path.value);
-            Some(heredoc.map_or_else(|| Source::Word(string(path)), |(_, heredoc)| Source::Heredoc(heredoc.clone())))
+            let syntax::Source::Path(path) = source else {
+                return None;
+            };
+            let heredoc = line
+                .heredocs
+                .iter()
+                .enumerate()
+                .find(|(index, _)| mask(*index) == path.value);
+            Some(heredoc.map_or_else(
+                || Source::Word(string(path)),
+                |(_, heredoc)| Source::Heredoc(heredoc.clone()),
+            ))
         };
         let (sources, destination) = (sources.iter().map(source).collect::<Option<_>>()?, string(destination));
-        Some(Kind::Copy { is_add, sources, destination: unmask(&destination, line) })
+        Some(Kind::Copy {
+            is_add,
+            sources,
+            destination: unmask(&destination, line),
+        })
     };
     let command = |command: &syntax::Command<'_>| match command {
         syntax::Command::Exec(words) => Some(Command::Exec(strings(&words.value))),
@@ -322,7 +398,9 @@ fn split_flags<'a>(keyword: &str, arguments: &'a str, escape: char) -> Result<(F
         let Some(flag) = arguments[word.clone()].strip_prefix("--") else {
             return Ok((flags, &arguments[word.start..]));
         };
-        let (name, value) = flag.split_once('=').map_or((flag, None), |(name, value)| (name, Some(value)));
+        let (name, value) = flag
+            .split_once('=')
+            .map_or((flag, None), |(name, value)| (name, Some(value)));
         if !known.split(' ').any(|known| known == name) {
             return Err(BuildError::invalid(format!("unknown flag: --{name}")));
         }
@@ -339,7 +417,9 @@ fn split_flags<'a>(keyword: &str, arguments: &'a str, escape: char) -> Result<(F
     if flags.is_empty() {
         return Ok((flags, arguments));
     }
-    Err(BuildError::invalid(format!("{keyword} has no arguments after its flags: add them, or close an open quote")))
+    Err(BuildError::invalid(format!(
+        "{keyword} has no arguments after its flags: add them, or close an open quote"
+    )))
 }
 
 fn string(parsed: &syntax::UnescapedString<'_>) -> String {
@@ -357,8 +437,9 @@ fn mask(index: usize) -> String {
 
 fn unmask(text: &str, line: &LogicalLine) -> String {
     let markers = line.heredocs.iter().enumerate();
-    markers
-        .fold(text.to_owned(), |text, (index, heredoc)| text.replace(&mask(index), &line.text[heredoc.marker.clone()]))
+    markers.fold(text.to_owned(), |text, (index, heredoc)| {
+        text.replace(&mask(index), &line.text[heredoc.marker.clone()])
+    })
 }
 
 fn syntax_error(error: &syntax::Error) -> BuildError {

@@ -4,7 +4,11 @@ use super::*;
 use crate::error::ErrorKind;
 
 fn instructions(body: &str) -> Vec<Instruction> {
-    parse(&format!("FROM base\n{body}")).unwrap().stages.remove(0).instructions
+    parse(&format!("FROM base\n{body}"))
+        .unwrap()
+        .stages
+        .remove(0)
+        .instructions
 }
 
 fn shell(text: &str) -> Kind {
@@ -18,7 +22,10 @@ fn continued_lines_are_joined_without_comments_and_blank_lines() {
             instructions(&"# comment\n  run a \\  \n  # b\n\n  c # d\nRUN [\"e\", \\\n\"f\"]\n".replace('\n', newline));
         assert_eq!((parsed[0].line, parsed[0].text.as_str()), (3, "RUN a   c # d"));
         assert_eq!(parsed[0].kind, shell("a   c # d"));
-        assert_eq!((parsed[1].line, &parsed[1].kind), (7, &Kind::Run(Command::Exec(vec!["e".into(), "f".into()]))));
+        assert_eq!(
+            (parsed[1].line, &parsed[1].kind),
+            (7, &Kind::Run(Command::Exec(vec!["e".into(), "f".into()])))
+        );
     }
     assert_eq!(instructions("RUN [ -e a ] \\")[0].kind, shell("[ -e a ]"));
 }
@@ -26,7 +33,10 @@ fn continued_lines_are_joined_without_comments_and_blank_lines() {
 #[test]
 fn directives_choose_the_escape_character_and_only_the_standard_frontend() {
     let file = parse("\u{feff}# syntax = docker/dockerfile:1.7-labs\n#escape=`\nFROM a\nRUN b\\ `\n c").unwrap();
-    assert_eq!((file.escape, &file.stages[0].instructions[0].kind), ('`', &shell("b\\  c")));
+    assert_eq!(
+        (file.escape, &file.stages[0].instructions[0].kind),
+        ('`', &shell("b\\  c"))
+    );
     assert_eq!(parse("# comment\n# escape=`\nFROM a").unwrap().escape, '\\');
     parse("#syntax=docker.io/docker/dockerfile:1\nFROM a").unwrap();
     let error = parse("#escape=\\\n#syntax=example.com/docker/dockerfile:1\nFROM a").unwrap_err();
@@ -38,13 +48,31 @@ fn heredocs_are_found_anywhere_outside_quotes() {
     let parsed = instructions("RUN cat <<A >a && cat 3<< 'B'\n# kept \\\nA\n$b\nB\nCOPY <<-C d /e/\n\tc\n\tC\nUSER u");
     assert_eq!(parsed[0].kind, shell("cat <<A >a && cat 3<< 'B'"));
     assert_eq!(with_heredocs("", &parsed[0].heredocs), "\n# kept \\\nA\n$b\nB");
-    assert_eq!(parsed[0].heredocs.iter().map(|heredoc| heredoc.expands).collect::<Vec<_>>(), [true, false]);
-    let Kind::Copy { sources, .. } = &parsed[1].kind else { panic!("expected COPY") };
-    let [Source::Heredoc(heredoc), Source::Word(word)] = sources.as_slice() else { panic!("{sources:?}") };
-    assert_eq!((heredoc.name.as_str(), heredoc.content().as_str(), word.as_str()), ("C", "c\n", "d"));
+    assert_eq!(
+        parsed[0]
+            .heredocs
+            .iter()
+            .map(|heredoc| heredoc.expands)
+            .collect::<Vec<_>>(),
+        [true, false]
+    );
+    let Kind::Copy { sources, .. } = &parsed[1].kind else {
+        panic!("expected COPY")
+    };
+    let [Source::Heredoc(heredoc), Source::Word(word)] = sources.as_slice() else {
+        panic!("{sources:?}")
+    };
+    assert_eq!(
+        (heredoc.name.as_str(), heredoc.content().as_str(), word.as_str()),
+        ("C", "c\n", "d")
+    );
     assert_eq!(parsed[2].line, 10);
 
-    for command in ["echo '<<A' \"a <<B\"", "echo $((1 << 2)) $((1<<n)) $(( (a + 1) << n ))", "cat <<<a"] {
+    for command in [
+        "echo '<<A' \"a <<B\"",
+        "echo $((1 << 2)) $((1<<n)) $(( (a + 1) << n ))",
+        "cat <<<a",
+    ] {
         assert_eq!(instructions(&format!("RUN {command}"))[0].kind, shell(command));
     }
 }
@@ -53,15 +81,24 @@ fn heredocs_are_found_anywhere_outside_quotes() {
 fn flag_values_may_be_quoted() {
     let parsed =
         instructions("RUN --mount=target=\"/a b\"\t--network='none' c --d\nHEALTHCHECK --timeout=\"1s\" CMD e");
-    assert_eq!((parsed[0].flag("mount"), parsed[0].flag("network")), (Some("target=/a b"), Some("none")));
-    assert_eq!((&parsed[0].kind, parsed[1].flag("timeout")), (&shell("c --d"), Some("1s")));
+    assert_eq!(
+        (parsed[0].flag("mount"), parsed[0].flag("network")),
+        (Some("target=/a b"), Some("none"))
+    );
+    assert_eq!(
+        (&parsed[0].kind, parsed[1].flag("timeout")),
+        (&shell("c --d"), Some("1s"))
+    );
 }
 
 #[test]
 fn triggers_are_stored_as_written_and_an_entrypoint_can_be_removed() {
     let parsed = instructions("onbuild run <<A\nb\nA\nENTRYPOINT [ ]");
     assert_eq!(parsed[0].kind, Kind::Config(Setting::Onbuild("run <<A\nb\nA".into())));
-    assert_eq!(parsed[1].kind, Kind::Config(Setting::Entrypoint(Command::Exec(Vec::new()))));
+    assert_eq!(
+        parsed[1].kind,
+        Kind::Config(Setting::Entrypoint(Command::Exec(Vec::new())))
+    );
 }
 
 #[test]
@@ -75,10 +112,22 @@ fn errors_name_the_line() {
         ("FROM a\nCOPY --link --link b c", Some(2), "duplicate flag"),
         ("FROM a\nRUN --mount=target=\"/b c", Some(2), "close an open quote"),
         ("FROM a\nRUN <<A\nb", Some(2), "unterminated heredoc A"),
-        ("FROM a\nONBUILD FROM b", Some(2), "FROM isn't allowed as an ONBUILD trigger"),
+        (
+            "FROM a\nONBUILD FROM b",
+            Some(2),
+            "FROM isn't allowed as an ONBUILD trigger",
+        ),
         ("FROM a\nONBUILD WALK", Some(2), "unknown instruction: WALK"),
-        ("FROM a\nCMD [\"a\", 80]", Some(2), "dockerfile parse error on line 2: when using JSON array syntax"),
-        ("FROM a\nRUN --network=none [\"a\", null]", Some(2), "put null in quotes"),
+        (
+            "FROM a\nCMD [\"a\", 80]",
+            Some(2),
+            "dockerfile parse error on line 2: when using JSON array syntax",
+        ),
+        (
+            "FROM a\nRUN --network=none [\"a\", null]",
+            Some(2),
+            "put null in quotes",
+        ),
         ("FROM a\nHEALTHCHECK CMD [[\"a\"]]", Some(2), "strings only"),
         ("FROM a\nVOLUME [1]", Some(2), "strings only"),
         ("FROM a AS 1", Some(1), "invalid name for build stage"),
@@ -89,6 +138,9 @@ fn errors_name_the_line() {
         (" \n", None, "cannot be empty"),
     ] {
         let error = parse(text).unwrap_err();
-        assert!(error.message.contains(reason) && error.line == line, "{text:?}: {error:?}");
+        assert!(
+            error.message.contains(reason) && error.line == line,
+            "{text:?}: {error:?}"
+        );
     }
 }

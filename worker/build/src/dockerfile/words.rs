@@ -47,17 +47,35 @@ impl Scope {
         let pairs = env.iter().filter_map(|entry| entry.split_once('='));
         let mut variables: BTreeMap<_, _> = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
         variables.extend(args.clone());
-        Self { escape, variables, budget: budget.clone() }
+        Self {
+            escape,
+            variables,
+            budget: budget.clone(),
+        }
     }
 
     /// Expands variables and removes quotes and escapes. Whitespace is kept.
     pub(crate) fn expand(&self, text: &str) -> Result<String, BuildError> {
-        Expander { scope: self, chars: text.chars(), escape: self.escape, has_quotes: true, depth: 0 }.run()
+        Expander {
+            scope: self,
+            chars: text.chars(),
+            escape: self.escape,
+            has_quotes: true,
+            depth: 0,
+        }
+        .run()
     }
 
     /// Expands the body of a here-document, in which quotes are ordinary characters.
     pub(crate) fn expand_heredoc(&self, text: &str) -> Result<String, BuildError> {
-        Expander { scope: self, chars: text.chars(), escape: '\\', has_quotes: false, depth: 0 }.run()
+        Expander {
+            scope: self,
+            chars: text.chars(),
+            escape: '\\',
+            has_quotes: false,
+            depth: 0,
+        }
+        .run()
     }
 
     pub(crate) fn split<'a>(&self, text: &'a str) -> impl Iterator<Item = &'a str> + use<'a> {
@@ -188,7 +206,10 @@ impl Expander<'_> {
     /// Expands and compiles a pattern, up to and including `end`.
     fn pattern(&mut self, end: char) -> Result<Pattern, String> {
         let text = self.until(Some(end), Escapes::Keep)?;
-        self.scope.budget.charge(text.len() * PATTERN_BYTES_PER_BYTE).map_err(|error| error.message)?;
+        self.scope
+            .budget
+            .charge(text.len() * PATTERN_BYTES_PER_BYTE)
+            .map_err(|error| error.message)?;
         Ok(Pattern::for_text(&text))
     }
 
@@ -206,7 +227,11 @@ impl Expander<'_> {
     }
 
     fn eat(&mut self, prefix: &str) -> bool {
-        self.chars.as_str().strip_prefix(prefix).map(|rest| self.chars = rest.chars()).is_some()
+        self.chars
+            .as_str()
+            .strip_prefix(prefix)
+            .map(|rest| self.chars = rest.chars())
+            .is_some()
     }
 }
 
@@ -273,8 +298,14 @@ mod tests {
             ("${NONE:+d} ${EMPTY:+d} ${EMPTY+d} ${A:+d}", "  d d"),
             ("${NONE:-${A:+'a }'}}", "a }"),
             ("${A:?} ${EMPTY?}", "one "),
-            ("${FILE#*.} ${FILE##*.} ${FILE%.*} ${FILE%%.*} ${FILE#x}", "tar.gz gz src/lib.tar src/lib src/lib.tar.gz"),
-            (r"${FILE/./_} ${FILE//./_} ${FILE/*\//}", "src/lib_tar.gz src/lib_tar_gz lib.tar.gz"),
+            (
+                "${FILE#*.} ${FILE##*.} ${FILE%.*} ${FILE%%.*} ${FILE#x}",
+                "tar.gz gz src/lib.tar src/lib src/lib.tar.gz",
+            ),
+            (
+                r"${FILE/./_} ${FILE//./_} ${FILE/*\//}",
+                "src/lib_tar.gz src/lib_tar_gz lib.tar.gz",
+            ),
         ] {
             assert_eq!(scope('\\').expand(text).unwrap(), expected, "{text}");
         }

@@ -12,7 +12,9 @@ use crate::limits::ACCOUNT_FILE_BYTES_MAX;
 pub(super) fn owner(root: &Root, text: &str) -> Result<(u32, u32), BuildError> {
     resolve(text, |path| {
         let mut bytes = Vec::new();
-        match root.open_file(Path::new(path)).and_then(|file| file.take(ACCOUNT_FILE_BYTES_MAX).read_to_end(&mut bytes))
+        match root
+            .open_file(Path::new(path))
+            .and_then(|file| file.take(ACCOUNT_FILE_BYTES_MAX).read_to_end(&mut bytes))
         {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(BuildError::io(format!("read {path}"))(error)),
             _ => Ok(String::from_utf8_lossy(&bytes).into_owned()),
@@ -36,12 +38,16 @@ fn resolve(text: &str, read: impl Fn(&str) -> Result<String, BuildError>) -> Res
             )
         };
         let id = line.and_then(|line| number(line.split(':').nth(field)?));
-        id.or((name == "root").then_some(0)).ok_or_else(|| BuildError::invalid(missing()))
+        id.or((name == "root").then_some(0))
+            .ok_or_else(|| BuildError::invalid(missing()))
     };
     let (user, group) = text.split_once(':').unwrap_or((text, ""));
     let uid = find("user", user, "/etc/passwd", 2)?;
-    let gid =
-        if group.is_empty() { find("user", user, "/etc/passwd", 3)? } else { find("group", group, "/etc/group", 2)? };
+    let gid = if group.is_empty() {
+        find("user", user, "/etc/passwd", 3)?
+    } else {
+        find("group", group, "/etc/group", 2)?
+    };
     Ok((uid, gid))
 }
 
@@ -52,14 +58,33 @@ mod tests {
     #[test]
     fn names_come_from_the_stage_and_numbers_need_no_entry() {
         let read = |path: &str| {
-            Ok(if path == "/etc/passwd" { "apps:x:1:1::/:\napp:x:10:20::/:\n" } else { "staff:x:50:\n" }.to_owned())
+            Ok(if path == "/etc/passwd" {
+                "apps:x:1:1::/:\napp:x:10:20::/:\n"
+            } else {
+                "staff:x:50:\n"
+            }
+            .to_owned())
         };
-        for (text, ids) in
-            [("app", (10, 20)), ("app:staff", (10, 50)), ("10", (10, 10)), ("7:8", (7, 8)), (":8", (0, 8))]
-        {
+        for (text, ids) in [
+            ("app", (10, 20)),
+            ("app:staff", (10, 50)),
+            ("10", (10, 10)),
+            ("7:8", (7, 8)),
+            (":8", (0, 8)),
+        ] {
             assert_eq!(resolve(text, read), Ok(ids), "{text}");
         }
-        assert!(resolve("none", read).unwrap_err().message.starts_with("unable to find user none"));
-        assert!(resolve("app:app", read).unwrap_err().message.starts_with("unable to find group app"));
+        assert!(
+            resolve("none", read)
+                .unwrap_err()
+                .message
+                .starts_with("unable to find user none")
+        );
+        assert!(
+            resolve("app:app", read)
+                .unwrap_err()
+                .message
+                .starts_with("unable to find group app")
+        );
     }
 }

@@ -28,7 +28,9 @@ pub(super) async fn resolve(
             Planned::Needs(missing) => missing,
         };
         let opened = missing.into_iter().map(|(name, line)| async move {
-            let (base, config) = open(images, &name, request.pull, client).await.map_err(|error| error.at(line))?;
+            let (base, config) = open(images, &name, request.pull, client)
+                .await
+                .map_err(|error| error.at(line))?;
             Ok::<_, BuildError>((name, base, config))
         });
         for (name, base, config) in try_join_all(opened).await? {
@@ -58,10 +60,21 @@ async fn find(
     let platform = image.platform.clone().unwrap_or_else(Platform::host);
     let fits = |offered: &Platform| platform.rank(offered).is_some();
     let reference = Reference::parse(&image.name);
-    let full_name = reference.as_ref().map_or_else(|_| image.name.clone(), Reference::to_string);
-    client.session.check_policy(Source::Image { reference: &full_name, platform: &platform }).await?;
+    let full_name = reference
+        .as_ref()
+        .map_or_else(|_| image.name.clone(), Reference::to_string);
+    client
+        .session
+        .check_policy(Source::Image {
+            reference: &full_name,
+            platform: &platform,
+        })
+        .await?;
 
-    let local = reference.as_ref().ok().and_then(|reference| images.resolve_local(reference));
+    let local = reference
+        .as_ref()
+        .ok()
+        .and_then(|reference| images.resolve_local(reference));
     // An image that is given by its ID cannot be pulled.
     if local.is_none()
         && let Ok(record) = images.inspect(&image.name)
@@ -71,13 +84,20 @@ async fn find(
     }
     let reference = reference.map_err(|error| BuildError::invalid(error.to_string()))?;
     // Containers and later builds go by the name, so a build never points it at another platform.
-    let mut options = PullOptions { platform: image.platform.clone(), ..PullOptions::default() };
+    let mut options = PullOptions {
+        platform: image.platform.clone(),
+        ..PullOptions::default()
+    };
     let Some(local) = local else {
         options.is_unnamed = Platform::host().rank(&platform) != Some(0);
         return pull(images, &reference, options, client).await;
     };
     if fits(&local.platform) {
-        return if always_pull { pull(images, &reference, options, client).await } else { Ok(local.id) };
+        return if always_pull {
+            pull(images, &reference, options, client).await
+        } else {
+            Ok(local.id)
+        };
     }
     options.is_unnamed = true;
     match pull(images, &reference, options, client).await {
@@ -103,7 +123,12 @@ async fn pull(
     let (sender, mut receiver) = mpsc::channel(RELAY_QUEUE);
     let relay = async {
         while let Some(progress) = receiver.recv().await {
-            client.send(Event::Pull { image: reference.familiar(), progress }).await;
+            client
+                .send(Event::Pull {
+                    image: reference.familiar(),
+                    progress,
+                })
+                .await;
         }
     };
     let (pulled, ()) = join(images.pull(reference, options, Some(sender)), relay).await;

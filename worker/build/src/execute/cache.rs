@@ -56,7 +56,14 @@ impl Cache {
             }
         }
         let (private_steps, ran) = Default::default();
-        Ok(Self { host, cancel, uses_records: request.cache == CacheMode::Use, imported, private_steps, ran })
+        Ok(Self {
+            host,
+            cancel,
+            uses_records: request.cache == CacheMode::Use,
+            imported,
+            private_steps,
+            ran,
+        })
     }
 
     /// Returns the known result of a step on `base`, or awaits `work` and records its result under `description`.
@@ -67,14 +74,25 @@ impl Cache {
         ignores_cache: bool,
         work: impl Future<Output = Result<Outcome, BuildError>>,
     ) -> Result<Outcome, BuildError> {
-        let steps = if self.uses_records && !ignores_cache { &self.host.steps } else { &self.private_steps };
+        let steps = if self.uses_records && !ignores_cache {
+            &self.host.steps
+        } else {
+            &self.private_steps
+        };
         let lock = steps.get(key.as_str());
-        let mut result = self.cancel.run_until_cancelled(lock.lock()).await.ok_or_else(BuildError::cancelled)?;
+        let mut result = self
+            .cancel
+            .run_until_cancelled(lock.lock())
+            .await
+            .ok_or_else(BuildError::cancelled)?;
         if !ignores_cache && let Some(outcome) = self.find(key, base) {
             return Ok(outcome);
         }
         if let Some(outcome) = result.clone() {
-            return Ok(Outcome { cached: true, ..outcome });
+            return Ok(Outcome {
+                cached: true,
+                ..outcome
+            });
         }
         let outcome = result.insert(work.await?).clone();
         let record = NewCacheRecord {
@@ -84,25 +102,43 @@ impl Cache {
             base: base.clone(),
             chain: outcome.chain.clone(),
         };
-        self.ran.lock().unwrap_or_else(PoisonError::into_inner).push((record, Arc::clone(&lock)));
+        self.ran
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .push((record, Arc::clone(&lock)));
         Ok(outcome)
     }
 
     /// Returns the records of the steps that ran. Imported results have none, because only this build trusts them.
     pub(super) fn records(&self) -> Vec<NewCacheRecord> {
-        self.ran.lock().unwrap_or_else(PoisonError::into_inner).iter().map(|(record, _)| record.clone()).collect()
+        self.ran
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .iter()
+            .map(|(record, _)| record.clone())
+            .collect()
     }
 
     fn find(&self, key: &Digest, base: &LayerChain) -> Option<Outcome> {
         if self.uses_records
             && let Some(hit) = self.host.images.cached(key, base)
         {
-            return Some(Outcome { chain: hit.chain, created: hit.created, cached: true });
+            return Some(Outcome {
+                chain: hit.chain,
+                created: hit.created,
+                cached: true,
+            });
         }
-        let (entry, chain) =
-            self.imported.iter().find(|(entry, chain)| entry.comment == history_comment(key, chain))?;
+        let (entry, chain) = self
+            .imported
+            .iter()
+            .find(|(entry, chain)| entry.comment == history_comment(key, chain))?;
         let extends_base = chain.prefix(base.len()).id() == base.id() && chain.len() <= base.len() + 1;
-        extends_base.then_some(Outcome { chain: chain.clone(), created: entry.created.clone()?, cached: true })
+        extends_base.then_some(Outcome {
+            chain: chain.clone(),
+            created: entry.created.clone()?,
+            cached: true,
+        })
     }
 }
 

@@ -41,19 +41,24 @@ pub(super) async fn inputs(job: &Job, copy: &CopyFiles) -> Result<Vec<Input>, Bu
     for source in &copy.sources {
         match source {
             CopySource::Url { url, .. } => {
-                job.client.unless_cancelled(job.client.session.check_policy(Source::Url(url))).await?
+                job.client
+                    .unless_cancelled(job.client.session.check_policy(Source::Url(url)))
+                    .await?
             }
             CopySource::Git { source, .. } => {
-                job.client.unless_cancelled(job.client.session.check_policy(source.for_policy())).await?
+                job.client
+                    .unless_cancelled(job.client.session.check_policy(source.for_policy()))
+                    .await?
             }
             CopySource::Files { .. } | CopySource::Heredoc { .. } => {}
         }
         inputs.push(match source {
             CopySource::Files { query, .. } => files_input(job, &copy.from, query).await?,
             // The key already has the text or the checksum.
-            CopySource::Heredoc { .. } | CopySource::Url { checksum: Some(_), .. } => {
-                Input { digest: [0; 32], files: None }
-            }
+            CopySource::Heredoc { .. } | CopySource::Url { checksum: Some(_), .. } => Input {
+                digest: [0; 32],
+                files: None,
+            },
             CopySource::Url { .. } | CopySource::Git { .. } => hash(open(job, &copy.from, source).await?).await?,
         });
     }
@@ -88,7 +93,10 @@ pub(super) async fn execute(
 ) -> Result<LayerChain, BuildError> {
     let mut sources = Vec::new();
     for (source, input) in copy.sources.iter().zip(inputs) {
-        let unpack = matches!(source, CopySource::Files { unpack: true, .. } | CopySource::Url { unpack: true, .. });
+        let unpack = matches!(
+            source,
+            CopySource::Files { unpack: true, .. } | CopySource::Url { unpack: true, .. }
+        );
         match input.files {
             Some(files) => sources.push((files, unpack)),
             None => sources.push((open(job, &copy.from, source).await?, unpack)),
@@ -96,13 +104,25 @@ pub(super) async fn execute(
     }
     let _permit = job.permit().await?;
     let workspace = Workspace::new(job)?;
-    let (directories, lower, copy, cancel) =
-        (Arc::clone(&workspace), chain.clone(), copy.clone(), job.client.cancel.clone());
+    let (directories, lower, copy, cancel) = (
+        Arc::clone(&workspace),
+        chain.clone(),
+        copy.clone(),
+        job.client.cancel.clone(),
+    );
     let write = move || {
-        let owner = copy.chown.as_deref().map(|text| accounts::owner(&mount_read_only(&lower)?, text)).transpose()?;
+        let owner = copy
+            .chown
+            .as_deref()
+            .map(|text| accounts::owner(&mount_read_only(&lower)?, text))
+            .transpose()?;
         let (root, _) = directories.mount(&lower.lower_dirs(), UPPER)?;
-        let writer =
-            Writer { owner, chmod: copy.chmod.as_ref(), replaces: copy.replaces, ..Writer::new(&root, &cancel) };
+        let writer = Writer {
+            owner,
+            chmod: copy.chmod.as_ref(),
+            replaces: copy.replaces,
+            ..Writer::new(&root, &cancel)
+        };
         write_sources(&writer, &copy, &sources)
     };
     blocking(write).await?;
@@ -139,7 +159,10 @@ pub(super) async fn create_directory(
 /// Fails if a path of `VOLUME` is a file, because no container could mount a volume there.
 pub(super) async fn check_volumes(chain: &LayerChain, volumes: &[String]) -> Result<(), BuildError> {
     for path in volumes {
-        if stat(chain, path).await?.is_some_and(|entry| entry.kind != EntryKind::Directory) {
+        if stat(chain, path)
+            .await?
+            .is_some_and(|entry| entry.kind != EntryKind::Directory)
+        {
             return Err(BuildError::invalid(format!(
                 "cannot mount volume over existing file, file exists {path}: name a directory"
             )));
@@ -169,14 +192,25 @@ fn write_sources(writer: &Writer<'_>, copy: &CopyFiles, sources: &[(Files, bool)
                     "When using COPY or ADD with more than one source file, {rule}"
                 )));
             }
-            writer.copy(&*files.tree, selection, &copy.destination, copy.into_directory || count > 1)?;
+            writer.copy(
+                &*files.tree,
+                selection,
+                &copy.destination,
+                copy.into_directory || count > 1,
+            )?;
         }
     }
     Ok(())
 }
 
 async fn hash(files: Files) -> Result<Input, BuildError> {
-    blocking(move || Ok(Input { digest: digest(&*files.tree, &files.selections)?, files: Some(files) })).await
+    blocking(move || {
+        Ok(Input {
+            digest: digest(&*files.tree, &files.selections)?,
+            files: Some(files),
+        })
+    })
+    .await
 }
 
 async fn open(job: &Job, from: &Origin, source: &CopySource) -> Result<Files, BuildError> {
@@ -188,18 +222,37 @@ async fn open(job: &Job, from: &Origin, source: &CopySource) -> Result<Files, Bu
             spool.finish()?
         }
         CopySource::Git { source, excludes } => {
-            let context =
-                job.client.unless_cancelled(git::fetch(&job.host, source, job.client.session.services())).await?;
-            let query = Query { excludes: excludes.clone(), ..Query::default() };
+            let context = job
+                .client
+                .unless_cancelled(git::fetch(&job.host, source, job.client.session.services()))
+                .await?;
+            let query = Query {
+                excludes: excludes.clone(),
+                ..Query::default()
+            };
             return blocking(move || {
-                Ok(Files { selections: select(&context, &query)?, tree: Arc::new(context), _layers: None })
+                Ok(Files {
+                    selections: select(&context, &query)?,
+                    tree: Arc::new(context),
+                    _layers: None,
+                })
             })
             .await;
         }
         CopySource::Url { url, checksum, .. } => download(job, url, checksum.as_ref()).await?,
     };
-    let selections = select(&context, &Query { path: "*".to_owned(), ..Query::default() })?;
-    Ok(Files { tree: Arc::new(context), selections, _layers: None })
+    let selections = select(
+        &context,
+        &Query {
+            path: "*".to_owned(),
+            ..Query::default()
+        },
+    )?;
+    Ok(Files {
+        tree: Arc::new(context),
+        selections,
+        _layers: None,
+    })
 }
 
 pub(super) async fn open_files(job: &Job, from: &Origin, query: &Query) -> Result<Files, BuildError> {
@@ -209,14 +262,22 @@ pub(super) async fn open_files(job: &Job, from: &Origin, query: &Query) -> Resul
         let mount_and_select = move || {
             let root = mount_read_only(&chain)?;
             let selections = select(&root, &query).map_err(not_found("file not found in the source stage or image"))?;
-            Ok(Files { tree: Arc::new(root), selections, _layers: Some(chain) })
+            Ok(Files {
+                tree: Arc::new(root),
+                selections,
+                _layers: Some(chain),
+            })
         };
         return blocking(mount_and_select).await;
     };
     let context = job.context(name.as_deref()).await?;
     let missing = not_found("file not found in build context or excluded by .dockerignore");
     blocking(move || {
-        Ok(Files { selections: select(&*context, &query).map_err(missing)?, tree: context, _layers: None })
+        Ok(Files {
+            selections: select(&*context, &query).map_err(missing)?,
+            tree: context,
+            _layers: None,
+        })
     })
     .await
 }
@@ -224,7 +285,10 @@ pub(super) async fn open_files(job: &Job, from: &Origin, query: &Query) -> Resul
 /// For `map_err`: says where a file is missing.
 fn not_found(prefix: &'static str) -> impl FnOnce(BuildError) -> BuildError {
     move |error| match error.kind {
-        ErrorKind::NotFound => BuildError { message: format!("{prefix}: {}", error.message), ..error },
+        ErrorKind::NotFound => BuildError {
+            message: format!("{prefix}: {}", error.message),
+            ..error
+        },
         _ => error,
     }
 }
@@ -233,11 +297,22 @@ fn not_found(prefix: &'static str) -> impl FnOnce(BuildError) -> BuildError {
 async fn download(job: &Job, url: &str, checksum: Option<&Digest>) -> Result<Context, BuildError> {
     let (file, downloaded) = job.client.unless_cancelled(job.host.download(url)).await?;
     if let Some(expected) = checksum.filter(|expected| **expected != downloaded.digest) {
-        return Err(BuildError::invalid(format!("digest mismatch {}: expected {expected}", downloaded.digest)));
+        return Err(BuildError::invalid(format!(
+            "digest mismatch {}: expected {expected}",
+            downloaded.digest
+        )));
     }
-    let mut entry = Entry { mode: 0o600, size: downloaded.size, ..new_entry(EntryKind::File, file_name(url)) };
+    let mut entry = Entry {
+        mode: 0o600,
+        size: downloaded.size,
+        ..new_entry(EntryKind::File, file_name(url))
+    };
     entry.mtime.0 = downloaded.last_modified.unwrap_or(entry.mtime.0);
-    let item = ContextEntry { entry, id: 0, digest: digest_bytes(&downloaded.digest) };
+    let item = ContextEntry {
+        entry,
+        id: 0,
+        digest: digest_bytes(&downloaded.digest),
+    };
     Context::new(vec![item], Box::new(SpoolFile(file)))
 }
 

@@ -74,7 +74,11 @@ impl Client {
     }
 
     pub(super) fn check_cancelled(&self) -> Result<(), BuildError> {
-        if self.cancel.is_cancelled() { Err(BuildError::cancelled()) } else { Ok(()) }
+        if self.cancel.is_cancelled() {
+            Err(BuildError::cancelled())
+        } else {
+            Ok(())
+        }
     }
 
     /// Drops `work` if the build is cancelled.
@@ -82,7 +86,10 @@ impl Client {
         &self,
         work: impl Future<Output = Result<T, BuildError>>,
     ) -> Result<T, BuildError> {
-        self.cancel.run_until_cancelled(work).await.unwrap_or_else(|| Err(BuildError::cancelled()))
+        self.cancel
+            .run_until_cancelled(work)
+            .await
+            .unwrap_or_else(|| Err(BuildError::cancelled()))
     }
 }
 
@@ -109,11 +116,15 @@ impl Job {
     }
 
     pub(super) fn replace_mount_points(&self, new: Option<MountPoints>) -> Option<MountPoints> {
-        std::mem::replace(&mut self.mount_points.lock().unwrap_or_else(PoisonError::into_inner), new)
+        std::mem::replace(
+            &mut self.mount_points.lock().unwrap_or_else(PoisonError::into_inner),
+            new,
+        )
     }
 
     pub(super) fn finish_stage(&self, index: usize, snapshot: Snapshot) {
-        self.finished.send_modify(|finished| drop(finished.insert(index, snapshot)));
+        self.finished
+            .send_modify(|finished| drop(finished.insert(index, snapshot)));
     }
 
     /// Returns an image, or a stage when it is done. Any other origin has no layers.
@@ -123,17 +134,28 @@ impl Job {
                 let mut finished = self.finished.subscribe();
                 let wait = async {
                     let stages = finished.wait_for(|stages| stages.contains_key(index)).await.ok();
-                    stages.and_then(|stages| stages.get(index).cloned()).ok_or_else(BuildError::cancelled)
+                    stages
+                        .and_then(|stages| stages.get(index).cloned())
+                        .ok_or_else(BuildError::cancelled)
                 };
                 return self.client.unless_cancelled(wait).await;
             }
             Origin::Image(name) => self.bases.get(name).cloned(),
             Origin::Scratch | Origin::Context(_) => None,
         };
-        let base = base.unwrap_or_else(|| Base { id: None, chain: self.host.images.empty_chain() });
+        let base = base.unwrap_or_else(|| Base {
+            id: None,
+            chain: self.host.images.empty_chain(),
+        });
         let files_key = Digest::sha256(b"");
         let last_key = base.id.as_ref().map_or_else(|| files_key.clone(), |id| id.0.clone());
-        Ok(Snapshot { chain: base.chain.clone(), base, history: Vec::new(), last_key, files_key })
+        Ok(Snapshot {
+            chain: base.chain.clone(),
+            base,
+            history: Vec::new(),
+            last_key,
+            files_key,
+        })
     }
 
     /// Gets a context from the client, once.
@@ -143,13 +165,21 @@ impl Job {
             Arc::clone(contexts.entry(name.map(str::to_owned)).or_default())
         };
         let fetch = || async { self.client.session.context(name, &self.plan.context_paths(name)).await };
-        self.client.unless_cancelled(async { cell.get_or_init(fetch).await.clone() }).await
+        self.client
+            .unless_cancelled(async { cell.get_or_init(fetch).await.clone() })
+            .await
     }
 
     /// Waits until one more step may run.
     pub(super) async fn permit(&self) -> Result<SemaphorePermit<'_>, BuildError> {
         self.client
-            .unless_cancelled(async { self.host.step_permits.acquire().await.map_err(|_| BuildError::cancelled()) })
+            .unless_cancelled(async {
+                self.host
+                    .step_permits
+                    .acquire()
+                    .await
+                    .map_err(|_| BuildError::cancelled())
+            })
             .await
     }
 
@@ -182,23 +212,36 @@ impl Job {
     pub(super) async fn take_network(&self, network: Network) -> Result<StepNetwork, BuildError> {
         let idle = {
             let mut idle = self.idle_networks.lock().unwrap_or_else(PoisonError::into_inner);
-            idle.iter().position(|(known, _)| *known == network).map(|index| idle.swap_remove(index).1)
+            idle.iter()
+                .position(|(known, _)| *known == network)
+                .map(|index| idle.swap_remove(index).1)
         };
         match idle {
             Some(namespace) => Ok(namespace),
-            None => Ok(self.host.engine.build_steps().open_step_network(&self.container_spec(network)).await?),
+            None => Ok(self
+                .host
+                .engine
+                .build_steps()
+                .open_step_network(&self.container_spec(network))
+                .await?),
         }
     }
 
     pub(super) fn return_network(&self, network: Network, namespace: StepNetwork) {
-        self.idle_networks.lock().unwrap_or_else(PoisonError::into_inner).push((network, namespace));
+        self.idle_networks
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .push((network, namespace));
     }
 
     pub(super) async fn close_networks(&self) {
         let idle = std::mem::take(&mut *self.idle_networks.lock().unwrap_or_else(PoisonError::into_inner));
         for (_, namespace) in idle {
             if let Err(error) = self.host.engine.build_steps().close_step_network(namespace).await {
-                tracing::warn!(error = &error as &dyn std::error::Error, "failed to remove a build's network endpoint");
+                tracing::warn!(
+                    error = &error as &dyn std::error::Error,
+                    "failed to remove a build's network endpoint"
+                );
             }
         }
     }

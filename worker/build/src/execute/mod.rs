@@ -47,9 +47,15 @@ pub(crate) async fn build(
     events: mpsc::Sender<Event>,
     cancel: CancellationToken,
 ) -> Result<Built, BuildError> {
-    let client = Client { session, events, cancel };
+    let client = Client {
+        session,
+        events,
+        cancel,
+    };
     let file = dockerfile::parse(&request.dockerfile)?;
-    let (plan, bases) = client.unless_cancelled(bases::resolve(&host.images, &file, &request, &client)).await?;
+    let (plan, bases) = client
+        .unless_cancelled(bases::resolve(&host.images, &file, &request, &client))
+        .await?;
     let cache = Cache::open(Arc::clone(&host), &request, client.cancel.clone()).await?;
     let job = Job::new(host, request, client, (plan, bases), cache);
     let built = run_stages(&job).await;
@@ -74,39 +80,71 @@ pub(crate) async fn build(
 
 async fn run_stages(job: &Job) -> Result<Built, BuildError> {
     let stages = job.plan.stages.iter().map(|(index, stage)| async move {
-        let snapshot = run_stage(job, stage).await.inspect_err(|_| job.client.cancel.cancel())?;
+        let snapshot = run_stage(job, stage)
+            .await
+            .inspect_err(|_| job.client.cancel.cancel())?;
         job.finish_stage(*index, snapshot.clone());
         Ok::<_, BuildError>((stage, snapshot))
     });
     let mut outcomes = join_all(stages).await;
     // The last outcome is the target's, unless another stage failed by itself and cancelled it.
-    let failed =
-        outcomes.iter().position(|outcome| outcome.as_ref().is_err_and(|error| error.kind != ErrorKind::Cancelled));
+    let failed = outcomes
+        .iter()
+        .position(|outcome| outcome.as_ref().is_err_and(|error| error.kind != ErrorKind::Cancelled));
     let (target, snapshot) = outcomes.swap_remove(failed.unwrap_or(outcomes.len() - 1))?;
     if !job.plan.unused_args.is_empty() {
-        let names =
-            job.plan.unused_args.iter().map(|name| name.escape_debug().to_string()).collect::<Vec<_>>().join(" ");
-        job.client.send(Event::Warning(format!("One or more build-args [{names}] were not consumed"))).await;
+        let names = job
+            .plan
+            .unused_args
+            .iter()
+            .map(|name| name.escape_debug().to_string())
+            .collect::<Vec<_>>()
+            .join(" ");
+        job.client
+            .send(Event::Warning(format!(
+                "One or more build-args [{names}] were not consumed"
+            )))
+            .await;
     }
     assemble(job, target, snapshot).await
 }
 
 async fn assemble(job: &Job, target: &Stage, snapshot: Snapshot) -> Result<Built, BuildError> {
-    let Snapshot { mut chain, mut history, base, .. } = snapshot;
+    let Snapshot {
+        mut chain,
+        mut history,
+        base,
+        ..
+    } = snapshot;
     let mut config = target.config.clone();
     let Some(created) = history.last().map(|entry| entry.created.clone()) else {
-        return Ok(Built { chain, config, unchanged: base.id });
+        return Ok(Built {
+            chain,
+            config,
+            unchanged: base.id,
+        });
     };
     if job.request.squash && chain.len() > base.chain.len() + 1 {
-        chain = job.client.unless_cancelled(async { Ok(job.host.images.squash(&base.chain, &chain).await?) }).await?;
+        chain = job
+            .client
+            .unless_cancelled(async { Ok(job.host.images.squash(&base.chain, &chain).await?) })
+            .await?;
         history.iter_mut().for_each(|entry| entry.empty_layer = true);
         let comment = "merge the layers of the steps above".to_owned();
-        history.push(HistoryEntry { created: created.clone(), comment, ..HistoryEntry::default() });
+        history.push(HistoryEntry {
+            created: created.clone(),
+            comment,
+            ..HistoryEntry::default()
+        });
     }
     config.history.extend(history);
     config.created = created;
     config.comment.clear();
-    Ok(Built { chain, config, unchanged: None })
+    Ok(Built {
+        chain,
+        config,
+        unchanged: None,
+    })
 }
 
 async fn run_stage(job: &Job, stage: &Stage) -> Result<Snapshot, BuildError> {
@@ -116,7 +154,10 @@ async fn run_stage(job: &Job, stage: &Stage) -> Result<Snapshot, BuildError> {
     job.client.send(Event::Finished { step, cached: false }).await;
     for planned in &stage.steps {
         // A step is not reported as started while it waits for another stage.
-        for origin in origins(&planned.action).into_iter().filter(|origin| matches!(origin, Origin::Stage(_))) {
+        for origin in origins(&planned.action)
+            .into_iter()
+            .filter(|origin| matches!(origin, Origin::Stage(_)))
+        {
             job.snapshot(origin).await?;
         }
         job.client.check_cancelled()?;
@@ -129,7 +170,12 @@ async fn run_stage(job: &Job, stage: &Stage) -> Result<Snapshot, BuildError> {
                 job.client.send(Event::Finished { step, cached }).await;
             }
             Err(error) => {
-                job.client.send(Event::Failed { step, message: error.message.clone() }).await;
+                job.client
+                    .send(Event::Failed {
+                        step,
+                        message: error.message.clone(),
+                    })
+                    .await;
                 return Err(error.at(planned.step.line));
             }
         }
@@ -170,9 +216,16 @@ async fn run_step(
             Action::Copy(files) => copy::execute(job, chain, files, inputs).await?,
             Action::Run(command) => run::execute(job, chain, command, inputs, step).await?,
         };
-        Ok(Outcome { chain, created: timestamp_now(), cached: false })
+        Ok(Outcome {
+            chain,
+            created: timestamp_now(),
+            cached: false,
+        })
     };
-    let outcome = job.cache.get_or_run(&key, (chain, &step.text), stage.ignores_cache, work).await?;
+    let outcome = job
+        .cache
+        .get_or_run(&key, (chain, &step.text), stage.ignores_cache, work)
+        .await?;
     Ok((key, outcome))
 }
 

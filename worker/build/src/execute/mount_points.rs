@@ -47,22 +47,43 @@ impl MountPoints {
         layers: Vec<PathBuf>,
         mut targets: Vec<Target>,
     ) -> Result<Self, BuildError> {
-        targets.splice(..0, STANDARD_TARGETS.map(|(path, is_directory)| (path.to_owned(), is_directory)));
+        targets.splice(
+            ..0,
+            STANDARD_TARGETS.map(|(path, is_directory)| (path.to_owned(), is_directory)),
+        );
         if let Some(previous) = previous.filter(|previous| previous.targets == targets && previous.fits(&layers)) {
             return Ok(Self { layers, ..previous });
         }
         let (root, directory) = workspace.mount(&layers, "mount-points")?;
         let mut follows_symlinks = false;
         for (target, is_directory) in &targets {
-            let path = root.resolve(Path::new(target)).map_err(BuildError::io(format!("resolve {target}")))?;
+            let path = root
+                .resolve(Path::new(target))
+                .map_err(BuildError::io(format!("resolve {target}")))?;
             let path = path.as_os_str().as_bytes();
             follows_symlinks |= rooted(path) != Path::new(target);
-            if root.lstat(&rooted(path)).is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
-                let entry = Entry::new(if *is_directory { EntryKind::Directory } else { EntryKind::File }, path);
+            if root
+                .lstat(&rooted(path))
+                .is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+            {
+                let entry = Entry::new(
+                    if *is_directory {
+                        EntryKind::Directory
+                    } else {
+                        EntryKind::File
+                    },
+                    path,
+                );
                 Extractor::new(&root, Path::new("/"), ExtractOptions::default()).add(&entry, io::empty())?;
             }
         }
-        Ok(Self { directory, layers, targets, follows_symlinks, _workspace: workspace })
+        Ok(Self {
+            directory,
+            layers,
+            targets,
+            follows_symlinks,
+            _workspace: workspace,
+        })
     }
 
     /// Returns all lower directories of the step, top first.
@@ -72,7 +93,9 @@ impl MountPoints {
 
     /// Returns whether `layers` adds only layers that have nothing in the top-level directory of any target.
     fn fits(&self, layers: &[PathBuf]) -> bool {
-        let Some(added) = layers.strip_suffix(self.layers.as_slice()) else { return false };
+        let Some(added) = layers.strip_suffix(self.layers.as_slice()) else {
+            return false;
+        };
         let is_untouched = |(target, _): &Target| {
             let top = target.split('/').nth(1).unwrap_or_default();
             let mut entries = added.iter().map(|layer| layer.join(top).symlink_metadata());

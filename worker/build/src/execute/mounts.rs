@@ -31,7 +31,14 @@ pub(super) struct Mounts<'a> {
 
 impl<'a> Mounts<'a> {
     pub(super) fn new(job: &'a Job, workspace: &'a Workspace) -> Self {
-        Self { job, workspace, prepared: Vec::new(), targets: Vec::new(), caches: Vec::new(), agents: Vec::new() }
+        Self {
+            job,
+            workspace,
+            prepared: Vec::new(),
+            targets: Vec::new(),
+            caches: Vec::new(),
+            agents: Vec::new(),
+        }
     }
 
     /// `input` belongs to the mount's source, and `chain` has the layers of the step.
@@ -54,8 +61,16 @@ impl<'a> Mounts<'a> {
                     return Err(BuildError::new(ErrorKind::NotFound, message));
                 };
                 let subpath = (!entry.path.is_empty()).then(|| entry.as_path().to_owned());
-                let overlay = OverlayMount { lower: chain.lower_dirs(), subpath, writable: mount.writable };
-                self.push(&mount.target, runtime::MountKind::Overlay(overlay), entry.kind == EntryKind::Directory);
+                let overlay = OverlayMount {
+                    lower: chain.lower_dirs(),
+                    subpath,
+                    writable: mount.writable,
+                };
+                self.push(
+                    &mount.target,
+                    runtime::MountKind::Overlay(overlay),
+                    entry.kind == EntryKind::Directory,
+                );
             }
             (MountKind::Cache(cache), input) => {
                 let source = self.open_cache(cache, &mount.target, input).await?;
@@ -63,8 +78,18 @@ impl<'a> Mounts<'a> {
             }
             (MountKind::Tmpfs { size }, _) => {
                 let mode = stat(chain, &mount.target).await?.map(|covered| covered.mode);
-                let options = ["exec", if mount.writable { "rw" } else { "ro" }].map(str::to_owned).into();
-                self.push(&mount.target, runtime::MountKind::Tmpfs(TmpfsMount { size: *size, mode, options }), true);
+                let options = ["exec", if mount.writable { "rw" } else { "ro" }]
+                    .map(str::to_owned)
+                    .into();
+                self.push(
+                    &mount.target,
+                    runtime::MountKind::Tmpfs(TmpfsMount {
+                        size: *size,
+                        mode,
+                        options,
+                    }),
+                    true,
+                );
             }
         }
         Ok(())
@@ -72,14 +97,20 @@ impl<'a> Mounts<'a> {
 
     pub(super) async fn add_agent(&mut self, mount: &SshMount) -> Result<(), BuildError> {
         let client = &self.job.client;
-        match client.unless_cancelled(AgentSocket::open(&self.job.host, client.session.services(), &mount.id)).await? {
+        match client
+            .unless_cancelled(AgentSocket::open(&self.job.host, client.session.services(), &mount.id))
+            .await?
+        {
             Some(agent) => {
                 set_owner_and_mode(&agent.path(), mount.owner, mount.mode)?;
                 self.bind(&mount.target, &agent.path(), true);
                 self.agents.push(agent);
             }
             None if mount.is_required => {
-                let message = format!("no SSH key {0:?} forwarded from the client: pass it with --ssh {0}", mount.id);
+                let message = format!(
+                    "no SSH key {0:?} forwarded from the client: pass it with --ssh {0}",
+                    mount.id
+                );
                 return Err(BuildError::new(ErrorKind::NotFound, message));
             }
             None => {}
@@ -88,12 +119,18 @@ impl<'a> Mounts<'a> {
     }
 
     fn bind(&mut self, target: &str, source: &Path, writable: bool) {
-        let bind = BindMount { id_mapped: true, ..BindMount::new(source, !writable) };
+        let bind = BindMount {
+            id_mapped: true,
+            ..BindMount::new(source, !writable)
+        };
         self.push(target, runtime::MountKind::Bind(bind), source.is_dir());
     }
 
     fn push(&mut self, target: &str, kind: runtime::MountKind, is_directory: bool) {
-        self.prepared.push(runtime::Mount { target: target.into(), kind });
+        self.prepared.push(runtime::Mount {
+            target: target.into(),
+            kind,
+        });
         self.targets.push((target.to_owned(), is_directory));
     }
 
@@ -103,7 +140,10 @@ impl<'a> Mounts<'a> {
         let cancel = self.job.client.cancel.clone();
         let copy = move || {
             let [selection] = files.selections.as_slice() else {
-                return Err(BuildError::new(ErrorKind::NotFound, "the source of a mount does not exist"));
+                return Err(BuildError::new(
+                    ErrorKind::NotFound,
+                    "the source of a mount does not exist",
+                ));
             };
             let root = Root::open(&directory).map_err(BuildError::io("open a temporary directory"))?;
             Writer::new(&root, &cancel).copy(&*files.tree, selection, "/source", false)?;
@@ -123,13 +163,24 @@ impl<'a> Mounts<'a> {
         input: Option<Input>,
     ) -> Result<PathBuf, BuildError> {
         // A directory that was created for another owner, mode or first content would be of no use.
-        let CacheMount { id, owner: (uid, gid), mode, seed, .. } = cache;
+        let CacheMount {
+            id,
+            owner: (uid, gid),
+            mode,
+            seed,
+            ..
+        } = cache;
         let name = match seed.as_ref().zip(input) {
             Some(((_, source), input)) => format!("{}:{source:?}:{id}", Digest::sha256(&input.digest)),
             None => format!("{uid}:{gid}:{mode:o}:{id}"),
         };
         let description = format!("cached mount {target:?} with id {id:?}");
-        let directory = self.job.host.images.cache_directory(CacheKind::Mount, &name, &description).await?;
+        let directory = self
+            .job
+            .host
+            .images
+            .cache_directory(CacheKind::Mount, &name, &description)
+            .await?;
         let mut path = directory.path().to_owned();
         self.caches.push(directory);
         let Some((from, source)) = seed else {
@@ -139,7 +190,9 @@ impl<'a> Mounts<'a> {
         path.push("content");
         let _filling = self.job.host.cache_locks.get(&name).lock_owned().await;
         if !path.exists() {
-            let copy = self.copy(open_files(self.job, from, &Query::literal(source)).await?).await?;
+            let copy = self
+                .copy(open_files(self.job, from, &Query::literal(source)).await?)
+                .await?;
             fs::rename(copy, &path).map_err(BuildError::io(format!("fill the cache {id}")))?;
         }
         Ok(path)

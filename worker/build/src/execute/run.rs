@@ -28,7 +28,10 @@ pub(super) async fn inputs(job: &Job, run: &RunCommand) -> Result<Vec<Input>, Bu
     for (from, source) in run.sources() {
         inputs.push(match from {
             Origin::Context(_) => files_input(job, from, &Query::literal(source)).await?,
-            _ => Input { digest: digest_bytes(&cache::key(&job.snapshot(from).await?.chain.id())?), files: None },
+            _ => Input {
+                digest: digest_bytes(&cache::key(&job.snapshot(from).await?.chain.id())?),
+                files: None,
+            },
         });
     }
     Ok(inputs)
@@ -42,7 +45,10 @@ pub(super) async fn execute(
     step: &Arc<Step>,
 ) -> Result<LayerChain, BuildError> {
     // Before the permit, so that a step that waits for a cache does not keep others from running.
-    let _locks = job.client.unless_cancelled(async { Ok(lock_caches(job, run).await) }).await?;
+    let _locks = job
+        .client
+        .unless_cancelled(async { Ok(lock_caches(job, run).await) })
+        .await?;
     let _permit = job.permit().await?;
     let workspace = Workspace::new(job)?;
     let spec = job.client.unless_cancelled(container_spec(job, run)).await?;
@@ -68,12 +74,28 @@ pub(super) async fn execute(
     })
     .await?;
 
-    let exit = run_container(job, run, BuildStep { spec, rootfs, mounts: prepared }, step).await?;
+    let exit = run_container(
+        job,
+        run,
+        BuildStep {
+            spec,
+            rootfs,
+            mounts: prepared,
+        },
+        step,
+    )
+    .await?;
     let code = exit.code();
     if code != 0 {
         let command = run.args.join(" ");
-        let command = command.split_once('\n').map_or(command.clone(), |(first, _)| format!("{first} ..."));
-        let cause = if exit.oom_killed { ": it exceeded the memory limit" } else { "" };
+        let command = command
+            .split_once('\n')
+            .map_or(command.clone(), |(first, _)| format!("{first} ..."));
+        let cause = if exit.oom_killed {
+            ": it exceeded the memory limit"
+        } else {
+            ""
+        };
         let message = format!("The command '{command}' returned a non-zero code: {code}{cause}");
         return Err(BuildError::new(ErrorKind::Exit(code), message));
     }
@@ -94,7 +116,13 @@ async fn run_container(
     let (sender, mut receiver) = mpsc::channel(RELAY_QUEUE);
     let relay = async {
         while let Some((stream, data)) = receiver.recv().await {
-            job.client.send(Event::Output { step: Arc::clone(step), stream, data }).await;
+            job.client
+                .send(Event::Output {
+                    step: Arc::clone(step),
+                    stream,
+                    data,
+                })
+                .await;
         }
     };
     let steps = job.host.engine.build_steps();
@@ -127,7 +155,10 @@ async fn container_spec(job: &Job, run: &RunCommand) -> Result<ContainerSpec, Bu
     for secret in &run.secrets {
         let Some(data) = job.client.session.services().secret(&secret.id).await? else {
             if secret.is_required {
-                let message = format!("secret {0}: not found: pass it with --secret id={0},src=FILE", secret.id);
+                let message = format!(
+                    "secret {0}: not found: pass it with --secret id={0},src=FILE",
+                    secret.id
+                );
                 return Err(BuildError::new(ErrorKind::NotFound, message));
             }
             continue;
@@ -135,12 +166,20 @@ async fn container_spec(job: &Job, run: &RunCommand) -> Result<ContainerSpec, Bu
         if let Some(name) = &secret.variable {
             let not_text =
                 || BuildError::invalid(format!("secret {} is not text, so it cannot be a variable", secret.id));
-            let value =
-                str::from_utf8(data.reveal()).ok().filter(|value| !value.contains('\0')).ok_or_else(not_text)?;
+            let value = str::from_utf8(data.reveal())
+                .ok()
+                .filter(|value| !value.contains('\0'))
+                .ok_or_else(not_text)?;
             spec.env.push(format!("{name}={value}"));
         }
         if let Some(path) = secret.target.clone() {
-            spec.files.push(MemoryFile { path, uid: secret.owner.0, gid: secret.owner.1, mode: secret.mode, data });
+            spec.files.push(MemoryFile {
+                path,
+                uid: secret.owner.0,
+                gid: secret.owner.1,
+                mode: secret.mode,
+                data,
+            });
         }
     }
     Ok(spec)

@@ -45,17 +45,27 @@ impl Workspace {
     /// Mounts the layers under a new upper directory, and returns both. The mount ends when the root is dropped.
     pub(super) fn mount(&self, layers: &[PathBuf], name: &str) -> Result<(Root, PathBuf), BuildError> {
         let (directory, work) = (self.create(name)?, self.create(&format!("{name}.work"))?);
-        let upper = Upper { directory: &directory, work: &work, is_scratch: true };
+        let upper = Upper {
+            directory: &directory,
+            work: &work,
+            is_scratch: true,
+        };
         Ok((Root::overlay(layers, Some(upper)).map_err(mount_failed)?, directory))
     }
 
     /// Adds [`UPPER`], which must be unmounted, to the chain. An empty directory adds no layer.
     pub(super) async fn commit(&self, job: &Job, chain: &LayerChain) -> Result<LayerChain, BuildError> {
         let upper = self.path.join(UPPER);
-        if fs::read_dir(&upper).map_err(BuildError::io("read the step's layer"))?.next().is_none() {
+        if fs::read_dir(&upper)
+            .map_err(BuildError::io("read the step's layer"))?
+            .next()
+            .is_none()
+        {
             return Ok(chain.clone());
         }
-        job.client.unless_cancelled(async { Ok(job.host.images.commit_upper(chain, upper).await?) }).await
+        job.client
+            .unless_cancelled(async { Ok(job.host.images.commit_upper(chain, upper).await?) })
+            .await
     }
 }
 

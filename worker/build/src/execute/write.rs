@@ -29,7 +29,13 @@ pub(super) struct Writer<'a> {
 
 impl<'a> Writer<'a> {
     pub(super) fn new(root: &'a Root, cancel: &'a CancellationToken) -> Self {
-        Self { root, owner: None, chmod: None, replaces: false, cancel }
+        Self {
+            root,
+            owner: None,
+            chmod: None,
+            replaces: false,
+            cancel,
+        }
     }
 
     /// Copies a directory's contents into `destination`. A file is copied into it if it is a directory or
@@ -43,7 +49,10 @@ impl<'a> Writer<'a> {
     ) -> Result<(), BuildError> {
         let Selection { name, top, contents } = selection;
         let mut target = self.resolve(destination)?;
-        let options = ExtractOptions { no_overwrite_dir_non_dir: !self.replaces, ..self.options() };
+        let options = ExtractOptions {
+            no_overwrite_dir_non_dir: !self.replaces,
+            ..self.options()
+        };
         let mut extractor = Extractor::new(self.root, Path::new("/"), options);
         let mut links = HashMap::new();
         let mut add = |entry: &Entry, source: &[u8], path: Vec<u8>| {
@@ -57,9 +66,15 @@ impl<'a> Writer<'a> {
             }
             let inode = tree.inode(source).map_err(unreadable(source))?;
             if let Some(first) = inode.and_then(|inode| links.get(&inode)).cloned() {
-                return Ok(
-                    extractor.add(&Entry { kind: EntryKind::HardLink, link: first, size: 0, ..entry }, io::empty())?
-                );
+                return Ok(extractor.add(
+                    &Entry {
+                        kind: EntryKind::HardLink,
+                        link: first,
+                        size: 0,
+                        ..entry
+                    },
+                    io::empty(),
+                )?);
             }
             links.extend(inode.map(|inode| (inode, entry.path.clone())));
             Ok::<_, BuildError>(extractor.add(&entry, tree.open(source).map_err(unreadable(source))?)?)
@@ -73,7 +88,11 @@ impl<'a> Writer<'a> {
             // Only the contents are copied: the destination never gets the source's owner or mode.
             match self.root.stat(&rooted(&target)) {
                 Ok(existing) if existing.kind == EntryKind::Directory => {}
-                Ok(_) => return Err(BuildError::invalid(format!("cannot copy to non-directory: {destination}"))),
+                Ok(_) => {
+                    return Err(BuildError::invalid(format!(
+                        "cannot copy to non-directory: {destination}"
+                    )));
+                }
                 Err(_) if matches!(self.chmod, Some(Chmod::Octal(_))) => {
                     add(&new_entry(EntryKind::Directory, ""), &top.path, target.clone())?
                 }
@@ -95,7 +114,9 @@ impl<'a> Writer<'a> {
         if selection.top.kind != EntryKind::File {
             return Ok(false);
         }
-        let Ok(input) = decoder(tree.open(source).map_err(unreadable(source))?) else { return Ok(false) };
+        let Ok(input) = decoder(tree.open(source).map_err(unreadable(source))?) else {
+            return Ok(false);
+        };
         let mut archive = TarReader::new(BufReader::with_capacity(BUFFER_BYTES, input));
         let first = archive.next_entry();
         if !archive.is_tar() {
@@ -118,7 +139,9 @@ impl<'a> Writer<'a> {
             self.check_cancelled()?;
             // An empty entry without a name stands for the destination.
             if entry.size > 0 || !matches!(entry.path.as_slice(), b"" | b".") {
-                extractor.add(&entry, archive.by_ref()).map_err(|error| malformed(&error))?;
+                extractor
+                    .add(&entry, archive.by_ref())
+                    .map_err(|error| malformed(&error))?;
             }
             next = archive.next_entry().map_err(|error| malformed(&error))?;
         }
@@ -127,35 +150,56 @@ impl<'a> Writer<'a> {
     }
 
     pub(super) fn create_directories(&self, path: &str) -> Result<(), BuildError> {
-        let created = self.root.create_directories(Path::new(path), self.owner.unwrap_or_default(), 0o755);
+        let created = self
+            .root
+            .create_directories(Path::new(path), self.owner.unwrap_or_default(), 0o755);
         created.map_err(BuildError::io(format!("create the directory {path}")))
     }
 
     /// Takes an absolute or relative path, and follows symlinks.
     pub(super) fn is_directory(&self, path: &[u8]) -> bool {
-        self.root.stat(&rooted(path)).is_ok_and(|entry| entry.kind == EntryKind::Directory)
+        self.root
+            .stat(&rooted(path))
+            .is_ok_and(|entry| entry.kind == EntryKind::Directory)
     }
 
     /// Returns whether a directory would replace a symlink to one, such as `/lib`. Its contents then go through the link.
     fn is_link_to_directory(&self, entry: &Entry, path: &[u8]) -> bool {
         entry.kind == EntryKind::Directory
-            && self.root.lstat(&rooted(path)).is_ok_and(|existing| existing.kind == EntryKind::Symlink)
+            && self
+                .root
+                .lstat(&rooted(path))
+                .is_ok_and(|existing| existing.kind == EntryKind::Symlink)
             && self.is_directory(path)
     }
 
     /// Returns the relative path without symlinks.
     fn resolve(&self, path: &str) -> Result<Vec<u8>, BuildError> {
-        let resolved: PathBuf =
-            self.root.resolve(Path::new(path)).map_err(BuildError::io(format!("resolve {path}")))?;
-        Ok(resolved.strip_prefix("/").unwrap_or(&resolved).as_os_str().as_bytes().to_vec())
+        let resolved: PathBuf = self
+            .root
+            .resolve(Path::new(path))
+            .map_err(BuildError::io(format!("resolve {path}")))?;
+        Ok(resolved
+            .strip_prefix("/")
+            .unwrap_or(&resolved)
+            .as_os_str()
+            .as_bytes()
+            .to_vec())
     }
 
     fn options(&self) -> ExtractOptions {
-        ExtractOptions { owner: self.owner, ..ExtractOptions::default() }
+        ExtractOptions {
+            owner: self.owner,
+            ..ExtractOptions::default()
+        }
     }
 
     fn check_cancelled(&self) -> Result<(), BuildError> {
-        if self.cancel.is_cancelled() { Err(BuildError::cancelled()) } else { Ok(()) }
+        if self.cancel.is_cancelled() {
+            Err(BuildError::cancelled())
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -171,11 +215,22 @@ mod tests {
     use crate::spool::tests::context;
 
     fn selection(tree: &dyn Tree, path: &str) -> Selection {
-        select(tree, &Query { path: path.to_owned(), ..Query::default() }).unwrap().remove(0)
+        select(
+            tree,
+            &Query {
+                path: path.to_owned(),
+                ..Query::default()
+            },
+        )
+        .unwrap()
+        .remove(0)
     }
 
     fn with_writer<T>(directory: &Path, owner: Option<(u32, u32)>, work: impl FnOnce(&Writer<'_>) -> T) -> T {
-        work(&Writer { owner, ..Writer::new(&Root::open(directory).unwrap(), &CancellationToken::new()) })
+        work(&Writer {
+            owner,
+            ..Writer::new(&Root::open(directory).unwrap(), &CancellationToken::new())
+        })
     }
 
     #[test]
@@ -193,25 +248,45 @@ mod tests {
                 ("dir", "/", true),
                 ("dir", "/copy", false),
             ] {
-                writer.copy(&files, &selection(&files, source), destination, into_directory).unwrap();
+                writer
+                    .copy(&files, &selection(&files, source), destination, into_directory)
+                    .unwrap();
             }
-            let error = writer.copy(&files, &selection(&files, "dir"), "/new/file", false).unwrap_err();
+            let error = writer
+                .copy(&files, &selection(&files, "dir"), "/new/file", false)
+                .unwrap_err();
             assert_eq!(error.message, "cannot copy to non-directory: /new/file");
         });
-        for (path, content) in
-            [("new/file", "a"), ("usr/a", "a"), ("made/a", "a"), ("usr/lib/b", "b"), ("copy/lib/b", "b")]
-        {
+        for (path, content) in [
+            ("new/file", "a"),
+            ("usr/a", "a"),
+            ("made/a", "a"),
+            ("usr/lib/b", "b"),
+            ("copy/lib/b", "b"),
+        ] {
             assert_eq!(fs::read_to_string(root.join(path)).unwrap(), content, "{path}");
         }
         assert!(root.join("lib").is_symlink() && !outer.path().join("made").exists());
-        assert_eq!(["new", "new/file", "usr"].map(|path| fs::metadata(root.join(path)).unwrap().uid()), [5, 5, 0]);
+        assert_eq!(
+            ["new", "new/file", "usr"].map(|path| fs::metadata(root.join(path)).unwrap().uid()),
+            [5, 5, 0]
+        );
     }
 
     #[test]
     fn hard_links_and_owners_of_a_stage_are_kept_and_only_archives_are_unpacked() {
         let (source, root) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let mut archive = TarWriter::new(Vec::new());
-        archive.append(&Entry { size: 1, uid: 3, ..Entry::new(EntryKind::File, "inner") }, &b"x"[..]).unwrap();
+        archive
+            .append(
+                &Entry {
+                    size: 1,
+                    uid: 3,
+                    ..Entry::new(EntryKind::File, "inner")
+                },
+                &b"x"[..],
+            )
+            .unwrap();
         fs::write(source.path().join("a.tar"), archive.finish().unwrap()).unwrap();
         fs::write(source.path().join("plain"), "text ".repeat(200)).unwrap();
         fs::hard_link(source.path().join("plain"), source.path().join("same")).unwrap();
@@ -238,7 +313,9 @@ mod tests {
         (bytes[0], bytes[156]) = (b'c' - (b'S' - b'0'), b'S');
         fs::write(source.path().join("a.tar"), bytes).unwrap();
         let tree = Root::open(source.path()).unwrap();
-        let result = with_writer(root.path(), None, |writer| writer.unpack(&tree, &selection(&tree, "a.tar"), "/"));
+        let result = with_writer(root.path(), None, |writer| {
+            writer.unpack(&tree, &selection(&tree, "a.tar"), "/")
+        });
         assert!(result.unwrap_err().message.contains("sparse files are not supported"));
     }
 
@@ -247,14 +324,29 @@ mod tests {
         let source = tempfile::tempdir().unwrap();
         let root = tempfile::tempdir().unwrap();
         let mut archive = TarWriter::new(Vec::new());
-        let link = |name: &str, target: &str| Entry { link: target.into(), ..Entry::new(EntryKind::Symlink, name) };
+        let link = |name: &str, target: &str| Entry {
+            link: target.into(),
+            ..Entry::new(EntryKind::Symlink, name)
+        };
         let file = |name: &str| Entry::new(EntryKind::File, name);
-        for entry in [file(""), link("up", ".."), file("up/etc/a"), link("top", "/"), file("top/etc/b")] {
+        for entry in [
+            file(""),
+            link("up", ".."),
+            file("up/etc/a"),
+            link("top", "/"),
+            file("top/etc/b"),
+        ] {
             archive.append(&entry, io::empty()).unwrap();
         }
         fs::write(source.path().join("a.tar"), archive.finish().unwrap()).unwrap();
         let tree = Root::open(source.path()).unwrap();
-        with_writer(root.path(), None, |writer| writer.unpack(&tree, &selection(&tree, "a.tar"), "/dir")).unwrap();
-        assert_eq!(["dir/etc/a", "dir/etc/b", "etc"].map(|path| root.path().join(path).exists()), [true, true, false]);
+        with_writer(root.path(), None, |writer| {
+            writer.unpack(&tree, &selection(&tree, "a.tar"), "/dir")
+        })
+        .unwrap();
+        assert_eq!(
+            ["dir/etc/a", "dir/etc/b", "etc"].map(|path| root.path().join(path).exists()),
+            [true, true, false]
+        );
     }
 }

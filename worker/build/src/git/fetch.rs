@@ -37,17 +37,28 @@ pub(crate) async fn fetch(
 ) -> Result<Context, BuildError> {
     let directory = host.images.temp_dir()?;
     let mut git = Git::new(directory.path().join("checkout"))?;
-    git.environment.extend(host.images.proxy_variables().into_iter().map(|(name, value)| (name.into(), value.into())));
+    git.environment.extend(
+        host.images
+            .proxy_variables()
+            .into_iter()
+            .map(|(name, value)| (name.into(), value.into())),
+    );
     if let Some(header) = authorization(source, &*client).await? {
         let scheme = source.remote.split(':').next().unwrap_or_default();
         let section = format!("http.{scheme}://{}/", source.authority());
-        git.settings.push((format!("{section}.extraHeader"), format!("Authorization: {header}")));
+        git.settings
+            .push((format!("{section}.extraHeader"), format!("Authorization: {header}")));
         // After a redirect, git would send the header to the new server.
-        git.settings.push((format!("{section}.followRedirects"), "false".to_owned()));
+        git.settings
+            .push((format!("{section}.followRedirects"), "false".to_owned()));
     }
     // A submodule may need the agent even if the repository does not.
     let agent = AgentSocket::open(host, client, "default").await?;
-    git.environment.extend(agent.as_ref().map(|agent| ("SSH_AUTH_SOCK".into(), agent.short_path().into())));
+    git.environment.extend(
+        agent
+            .as_ref()
+            .map(|agent| ("SSH_AUTH_SOCK".into(), agent.short_path().into())),
+    );
     let in_repository = |error: BuildError| BuildError {
         message: format!("failed to fetch {}: {}", source.remote, error.message),
         ..error
@@ -73,12 +84,18 @@ async fn authorization(source: &GitSource, client: &dyn ClientServices) -> Resul
     for suffix in [format!(".{}", source.authority()), String::new()] {
         for kind in ["HEADER", "TOKEN"] {
             let id = format!("GIT_AUTH_{kind}{suffix}");
-            let Some(secret) = client.secret(&id).await? else { continue };
+            let Some(secret) = client.secret(&id).await? else {
+                continue;
+            };
             let text = str::from_utf8(secret.reveal()).ok().map(str::trim);
             let Some(text) = text.filter(|text| !text.contains(char::is_control)) else {
                 return Err(BuildError::invalid(format!("the secret {id} must be one line of text")));
             };
-            return Ok(Some(if kind == "HEADER" { text.to_owned() } else { basic(&format!("x-access-token:{text}")) }));
+            return Ok(Some(if kind == "HEADER" {
+                text.to_owned()
+            } else {
+                basic(&format!("x-access-token:{text}"))
+            }));
         }
     }
     Ok(None)
@@ -94,10 +111,15 @@ struct Git {
 impl Git {
     fn new(directory: PathBuf) -> Result<Self, BuildError> {
         fs::create_dir(&directory).map_err(BuildError::io("create a directory for the checkout"))?;
-        let mut environment: Vec<_> =
-            std::env::vars_os().filter(|(name, _)| INHERITED.iter().any(|known| name == known)).collect();
+        let mut environment: Vec<_> = std::env::vars_os()
+            .filter(|(name, _)| INHERITED.iter().any(|known| name == known))
+            .collect();
         environment.extend(ENVIRONMENT.map(|(name, value)| (name.into(), value.into())));
-        Ok(Self { directory, environment, settings: SETTINGS.map(|(name, value)| (name.into(), value.into())).into() })
+        Ok(Self {
+            directory,
+            environment,
+            settings: SETTINGS.map(|(name, value)| (name.into(), value.into())).into(),
+        })
     }
 
     async fn check_out(&self, source: &GitSource) -> Result<(), BuildError> {
@@ -105,15 +127,21 @@ impl Git {
         self.run(&["remote", "add", "--", "origin", &source.remote]).await?;
         let revision = self.fetch_revision(&source.reference).await?;
         // For an annotated tag, these are the IDs of the tag and of its commit.
-        let ids = self.run(&["rev-parse", revision, &format!("{revision}^{{commit}}")]).await?;
+        let ids = self
+            .run(&["rev-parse", revision, &format!("{revision}^{{commit}}")])
+            .await?;
         let commit = ids.lines().last().unwrap_or_default();
         if !ids.lines().any(|id| id.starts_with(&source.checksum)) {
-            return Err(BuildError::invalid(format!("expected checksum to match {}, got {commit}", source.checksum)));
+            return Err(BuildError::invalid(format!(
+                "expected checksum to match {}, got {commit}",
+                source.checksum
+            )));
         }
         self.run(&["checkout", "--quiet", "--detach", commit]).await?;
         if !source.skips_submodules && self.directory.join(".gitmodules").exists() {
             // Not shallow, because some servers give out only the tips of branches that way.
-            self.run(&["submodule", "--quiet", "update", "--init", "--recursive"]).await?;
+            self.run(&["submodule", "--quiet", "update", "--init", "--recursive"])
+                .await?;
         }
         if source.keep_git_dir {
             // Removes the files' times from the index, so that the same commit hits the cache.
@@ -125,16 +153,21 @@ impl Git {
     /// Returns a local name for the ref.
     async fn fetch_revision<'a>(&self, reference: &'a str) -> Result<&'a str, BuildError> {
         let refspec = format!("{}:{FETCHED}", if reference.is_empty() { "HEAD" } else { reference });
-        match self.run(&["fetch", "--quiet", "--depth=1", "--", "origin", &refspec]).await {
+        match self
+            .run(&["fetch", "--quiet", "--depth=1", "--", "origin", &refspec])
+            .await
+        {
             Ok(_) => Ok(FETCHED),
             // An abbreviated commit can be found only in the whole history.
-            Err(_) if is_hexadecimal(reference) => {
-                self.run(&["fetch", "--quiet", "--tags", "origin"]).await.map(|_| reference)
-            }
+            Err(_) if is_hexadecimal(reference) => self
+                .run(&["fetch", "--quiet", "--tags", "origin"])
+                .await
+                .map(|_| reference),
             // A server of static files cannot cut the history off.
-            Err(error) if error.message.contains("shallow") => {
-                self.run(&["fetch", "--quiet", "--", "origin", &refspec]).await.map(|_| FETCHED)
-            }
+            Err(error) if error.message.contains("shallow") => self
+                .run(&["fetch", "--quiet", "--", "origin", &refspec])
+                .await
+                .map(|_| FETCHED),
             Err(error) => Err(error),
         }
     }
@@ -143,10 +176,18 @@ impl Git {
     async fn run(&self, arguments: &[&str]) -> Result<String, BuildError> {
         let mut command = Command::new("git");
         command.args(arguments).current_dir(&self.directory).process_group(0);
-        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        command.env_clear().envs(self.environment.clone()).env("GIT_CONFIG_COUNT", self.settings.len().to_string());
+        command
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped());
+        command
+            .env_clear()
+            .envs(self.environment.clone())
+            .env("GIT_CONFIG_COUNT", self.settings.len().to_string());
         for (index, (key, value)) in self.settings.iter().enumerate() {
-            command.env(format!("GIT_CONFIG_KEY_{index}"), key).env(format!("GIT_CONFIG_VALUE_{index}"), value);
+            command
+                .env(format!("GIT_CONFIG_KEY_{index}"), key)
+                .env(format!("GIT_CONFIG_VALUE_{index}"), value);
         }
         let mut group = ProcessGroup(command.spawn().map_err(|error| match error.kind() {
             io::ErrorKind::NotFound => BuildError::unsupported("the daemon's host has no git: install it"),
@@ -156,14 +197,22 @@ impl Git {
             let texts = tokio::try_join!(read_start(group.0.stdout.take()), read_start(group.0.stderr.take()))?;
             Ok((group.0.wait().await?, texts))
         };
-        let finished = tokio::time::timeout(GIT_TIMEOUT, finished).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
+        let finished = tokio::time::timeout(GIT_TIMEOUT, finished)
+            .await
+            .unwrap_or_else(|elapsed| Err(elapsed.into()));
         let (status, (output, errors)) = finished.map_err(BuildError::io("run git"))?;
         if status.success() {
             return Ok(output);
         }
         let reason = redact(&errors).split_whitespace().collect::<Vec<_>>().join(" ");
-        let hint = HINTS.iter().find(|(symptom, _)| reason.contains(symptom)).map_or("", |(_, hint)| hint);
-        Err(BuildError::new(ErrorKind::System, format!("git {}: {reason}{hint}", arguments[0])))
+        let hint = HINTS
+            .iter()
+            .find(|(symptom, _)| reason.contains(symptom))
+            .map_or("", |(_, hint)| hint);
+        Err(BuildError::new(
+            ErrorKind::System,
+            format!("git {}: {reason}{hint}", arguments[0]),
+        ))
     }
 }
 
@@ -192,10 +241,24 @@ async fn read_start(pipe: Option<impl AsyncRead + Unpin>) -> io::Result<String> 
 /// Blocks. A symlink in the subdirectory's path is resolved inside the checkout.
 fn read_checkout(directory: &Path, source: &GitSource, file: File) -> Result<Context, BuildError> {
     let root = Root::open(directory).map_err(BuildError::io("open the checkout"))?;
-    let excludes = if source.keep_git_dir { Vec::new() } else { vec!["**/.git".to_owned()] };
-    let selection = select(&root, &Query { excludes, ..Query::literal(&source.subdirectory) })?.pop();
+    let excludes = if source.keep_git_dir {
+        Vec::new()
+    } else {
+        vec!["**/.git".to_owned()]
+    };
+    let selection = select(
+        &root,
+        &Query {
+            excludes,
+            ..Query::literal(&source.subdirectory)
+        },
+    )?
+    .pop();
     let Some(selection) = selection.filter(|selection| selection.top.kind == EntryKind::Directory) else {
-        return Err(BuildError::invalid(format!("{:?} is not a directory", source.subdirectory)));
+        return Err(BuildError::invalid(format!(
+            "{:?} is not a directory",
+            source.subdirectory
+        )));
     };
     let mut spool = Spool::new(file);
     for entry in selection.contents {
@@ -206,7 +269,11 @@ fn read_checkout(directory: &Path, source: &GitSource, file: File) -> Result<Con
             _ if entry.mode & 0o100 != 0 => 0o755,
             _ => 0o644,
         };
-        let entry = Entry { mode, xattrs: Vec::new(), ..entry };
+        let entry = Entry {
+            mode,
+            xattrs: Vec::new(),
+            ..entry
+        };
         if entry.kind == EntryKind::File {
             spool.add(entry, Tree::open(&root, &path).map_err(unreadable(&path))?)?;
         } else {
@@ -229,10 +296,22 @@ const ENVIRONMENT: [(&str, &str); 6] = [
 /// A server that /etc/ssh/ssh_known_hosts lists must have that key. As in BuildKit, any other server is accepted.
 const SSH: &str = "ssh -F /dev/null -o BatchMode=yes -o IdentityFile=none -o LogLevel=ERROR \
                    -o StrictHostKeyChecking=accept-new -o UserKnownHostsFile=/dev/null";
-const SETTINGS: [(&str, &str); 3] =
-    [("core.hooksPath", "/dev/null"), ("core.logAllRefUpdates", "false"), ("maintenance.auto", "false")];
+const SETTINGS: [(&str, &str); 3] = [
+    ("core.hooksPath", "/dev/null"),
+    ("core.logAllRefUpdates", "false"),
+    ("maintenance.auto", "false"),
+];
 const HINTS: [(&str, &str); 3] = [
-    ("could not read Username", " (pass a valid token with --secret id=GIT_AUTH_TOKEN)"),
-    ("Permission denied (publickey", " (pass an agent with the right key with --ssh default)"),
-    ("returned error: 30", " (a token does not follow redirects: use the repository's new URL)"),
+    (
+        "could not read Username",
+        " (pass a valid token with --secret id=GIT_AUTH_TOKEN)",
+    ),
+    (
+        "Permission denied (publickey",
+        " (pass an agent with the right key with --ssh default)",
+    ),
+    (
+        "returned error: 30",
+        " (a token does not follow redirects: use the repository's new URL)",
+    ),
 ];

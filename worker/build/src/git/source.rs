@@ -54,7 +54,10 @@ impl GitSource {
             source.remote = remote;
             source.login = Some(format!("{}:{}", decode(user), decode(password)));
         }
-        query.split('&').filter(|option| !option.is_empty()).try_for_each(|option| source.set_option(option))?;
+        query
+            .split('&')
+            .filter(|option| !option.is_empty())
+            .try_for_each(|option| source.set_option(option))?;
 
         let is_name = |name: &str| name.starts_with(|char: char| char.is_alphanumeric() || "_[".contains(char));
         if !is_url(remote) || remote.contains(char::is_control) || !source.authority().split('@').all(is_name) {
@@ -62,7 +65,10 @@ impl GitSource {
         }
         let is_forbidden = |char: char| char.is_control() || " :*^~?[\\".contains(char);
         if source.reference.starts_with(['-', '+']) || source.reference.contains(is_forbidden) {
-            return Err(format!("{:?} is not a ref: name a branch, a tag or a commit", source.reference));
+            return Err(format!(
+                "{:?} is not a ref: name a branch, a tag or a commit",
+                source.reference
+            ));
         }
         Ok(source)
     }
@@ -95,7 +101,9 @@ impl GitSource {
 
     pub(crate) fn set_checksum(&mut self, checksum: &str) -> Result<(), BuildError> {
         if !is_hexadecimal(checksum) {
-            return Err(BuildError::invalid(format!("invalid checksum {checksum:?}: use the ID of a commit")));
+            return Err(BuildError::invalid(format!(
+                "invalid checksum {checksum:?}: use the ID of a commit"
+            )));
         }
         set_once(&mut self.checksum, checksum.to_ascii_lowercase()).map_err(BuildError::invalid)
     }
@@ -103,11 +111,18 @@ impl GitSource {
     /// Returns `[USER@]HOST[:PORT]`.
     pub(super) fn authority(&self) -> &str {
         let scp_style = self.remote.split_once(':').filter(|(_, rest)| !rest.starts_with("//"));
-        scp_style.map_or_else(|| self.remote.split('/').nth(2).unwrap_or_default(), |(authority, _)| authority)
+        scp_style.map_or_else(
+            || self.remote.split('/').nth(2).unwrap_or_default(),
+            |(authority, _)| authority,
+        )
     }
 
     pub(crate) fn for_policy(&self) -> Source<'_> {
-        Source::Git { remote: &self.remote, reference: &self.reference, subdirectory: &self.subdirectory }
+        Source::Git {
+            remote: &self.remote,
+            reference: &self.reference,
+            subdirectory: &self.subdirectory,
+        }
     }
 }
 
@@ -136,8 +151,14 @@ mod tests {
         let source = GitSource::parse("https://me:p%40ss@host:8443/a.git#refs/tags/v1:/sub/../dir/").unwrap();
         assert_eq!(source.remote, "https://host:8443/a.git");
         assert_eq!(source.login.as_deref(), Some("me:p@ss"));
-        assert_eq!([source.authority(), &source.reference, &source.subdirectory], ["host:8443", "refs/tags/v1", "dir"]);
-        assert_eq!(GitSource::parse("https://me:p%40ss@host:8443/a.git?tag=v1&subdir=dir").unwrap(), source);
+        assert_eq!(
+            [source.authority(), &source.reference, &source.subdirectory],
+            ["host:8443", "refs/tags/v1", "dir"]
+        );
+        assert_eq!(
+            GitSource::parse("https://me:p%40ss@host:8443/a.git?tag=v1&subdir=dir").unwrap(),
+            source
+        );
         assert!(!serde_json::to_string(&source).unwrap().contains("p@ss"));
 
         let source = GitSource::parse("deploy@host:team/a?commit=AB12&keep-git-dir&submodules=false").unwrap();
@@ -172,7 +193,10 @@ mod tests {
             "git://host/a?depth=1",
         ] {
             let message = GitSource::parse(url).unwrap_err().message;
-            assert!(message.starts_with("invalid Git URL") && !message.contains("hidden"), "{url}: {message}");
+            assert!(
+                message.starts_with("invalid Git URL") && !message.contains("hidden"),
+                "{url}: {message}"
+            );
         }
     }
 }

@@ -22,7 +22,11 @@ impl Chmod {
     pub(super) fn parse(text: &str) -> Result<Self, BuildError> {
         let parsed = match u32::from_str_radix(text, 8) {
             Ok(mode) => (mode <= 0o7777).then_some(Self::Octal(mode)),
-            Err(_) => text.split(',').map(clauses).collect::<Option<Vec<_>>>().map(|all| Self::Symbolic(all.concat())),
+            Err(_) => text
+                .split(',')
+                .map(clauses)
+                .collect::<Option<Vec<_>>>()
+                .map(|all| Self::Symbolic(all.concat())),
         };
         let remedy = "use an octal mode up to 7777, or a symbolic one such as u=rwX,go=rX";
         parsed.ok_or_else(|| BuildError::invalid(format!("invalid chmod parameter: '{text}': {remedy}")))
@@ -67,12 +71,19 @@ fn clauses(text: &str) -> Option<Vec<Clause>> {
         'a' => Some(0o7777),
         _ => None,
     };
-    let mask =
-        users.chars().try_fold(if users.is_empty() { 0o7777 } else { 0 }, |mask, user| Some(mask | bits(user)?))?;
+    let mask = users
+        .chars()
+        .try_fold(if users.is_empty() { 0o7777 } else { 0 }, |mask, user| {
+            Some(mask | bits(user)?)
+        })?;
     let operators = actions.chars().filter(|char| OPERATORS.contains(char));
     let clause = |(operator, permissions): (char, &str)| {
         let is_valid = permissions.chars().all(|permission| "rwxXstugo".contains(permission));
-        is_valid.then(|| Clause { mask, operator, permissions: permissions.to_owned() })
+        is_valid.then(|| Clause {
+            mask,
+            operator,
+            permissions: permissions.to_owned(),
+        })
     };
     operators.zip(actions.split(OPERATORS).skip(1)).map(clause).collect()
 }
@@ -92,7 +103,11 @@ mod tests {
             ("g=u,o=", 0o645, 0o660, 0o660),
         ] {
             let chmod = Chmod::parse(text).unwrap();
-            assert_eq!((chmod.apply(before, false), chmod.apply(before, true)), (file, directory), "{text}");
+            assert_eq!(
+                (chmod.apply(before, false), chmod.apply(before, true)),
+                (file, directory),
+                "{text}"
+            );
         }
         for malformed in ["17777", "888", "rwx", "z+x", "u+y", "u+x,"] {
             assert!(Chmod::parse(malformed).is_err(), "{malformed}");

@@ -19,7 +19,10 @@ pub fn apply_changes(config: &mut ImageConfig, changes: &[String]) -> Result<(),
     let (mut editor, budget) = (Editor::default(), Budget::default());
     for instruction in parse_instructions(&changes.join("\n"), '\\')? {
         let Kind::Config(setting) = &instruction.kind else {
-            return Err(BuildError::invalid(format!("{} is not a valid change command", instruction.keyword())));
+            return Err(BuildError::invalid(format!(
+                "{} is not a valid change command",
+                instruction.keyword()
+            )));
         };
         editor.apply(
             config,
@@ -81,7 +84,10 @@ impl Editor {
                 format!("EXPOSE {text}")
             }
             Setting::Volume(words) => {
-                let paths = words.iter().map(|word| scope.expand(word.trim())).collect::<Result<Vec<_>, _>>()?;
+                let paths = words
+                    .iter()
+                    .map(|word| scope.expand(word.trim()))
+                    .collect::<Result<Vec<_>, _>>()?;
                 if paths.iter().any(String::is_empty) {
                     return Err(BuildError::invalid("VOLUME specified can not be an empty string"));
                 }
@@ -98,7 +104,10 @@ impl Editor {
             }
             Setting::Shell(words) => format!("SHELL {:?}", config.shell.insert(words.clone())),
             Setting::StopSignal(word) => {
-                format!("STOPSIGNAL {}", set(&mut config.stop_signal, signal(scope.expand(word)?)?))
+                format!(
+                    "STOPSIGNAL {}",
+                    set(&mut config.stop_signal, signal(scope.expand(word)?)?)
+                )
             }
             Setting::User(word) => format!("USER {}", set(&mut config.user, scope.expand(word)?)),
             Setting::Workdir(word) => {
@@ -116,7 +125,11 @@ pub(super) fn command_line(config: &ContainerConfig, command: &Command) -> Vec<S
         Command::Exec(words) => words.clone(),
         Command::Shell(text) => {
             let shell = config.shell.clone().filter(|shell| !shell.is_empty());
-            [shell.unwrap_or_else(|| vec!["/bin/sh".to_owned(), "-c".to_owned()]), vec![text.clone()]].concat()
+            [
+                shell.unwrap_or_else(|| vec!["/bin/sh".to_owned(), "-c".to_owned()]),
+                vec![text.clone()],
+            ]
+            .concat()
         }
     }
 }
@@ -126,9 +139,14 @@ fn assign(keyword: &str, text: &str, scope: &Scope, mut set: impl FnMut(&str, &s
     let words: Vec<&str> = scope.split(text).collect();
     let pairs = if words.first().is_some_and(|first| first.contains('=')) {
         let malformed = |word| format!("Syntax error - can't find = in {word:?}. Must be of the form: name=value");
-        words.iter().map(|word| word.split_once('=').ok_or_else(|| malformed(word))).collect()
+        words
+            .iter()
+            .map(|word| word.split_once('=').ok_or_else(|| malformed(word)))
+            .collect()
     } else {
-        let pair = text.split_once(char::is_whitespace).map(|(name, value)| vec![(name, value.trim_start())]);
+        let pair = text
+            .split_once(char::is_whitespace)
+            .map(|(name, value)| vec![(name, value.trim_start())]);
         pair.ok_or_else(|| format!("{keyword} must have two arguments"))
     };
     let mut history = keyword.to_owned();
@@ -159,23 +177,31 @@ fn add(set: &mut Vec<String>, new: Vec<String>) {
 fn ports(word: &str) -> Result<Vec<String>, BuildError> {
     let (range, protocol) = word.split_once('/').unwrap_or((word, ""));
     let range = range.rsplit(':').next().unwrap_or(range);
-    let protocol = if protocol.is_empty() { "tcp".to_owned() } else { protocol.to_ascii_lowercase() };
+    let protocol = if protocol.is_empty() {
+        "tcp".to_owned()
+    } else {
+        protocol.to_ascii_lowercase()
+    };
     if !matches!(protocol.as_str(), "tcp" | "udp" | "sctp") {
-        return Err(BuildError::invalid(format!("invalid proto: {protocol}: use tcp, udp or sctp")));
+        return Err(BuildError::invalid(format!(
+            "invalid proto: {protocol}: use tcp, udp or sctp"
+        )));
     }
     let (first, last) = range.split_once('-').unwrap_or((range, range));
     match (first.parse::<u16>(), last.parse::<u16>()) {
         (Ok(first), Ok(last)) if first <= last => Ok((first..=last).map(|port| format!("{port}/{protocol}")).collect()),
-        _ => Err(BuildError::invalid(format!("invalid containerPort: {range}: write for example 80 or 8000-8009/udp"))),
+        _ => Err(BuildError::invalid(format!(
+            "invalid containerPort: {range}: write for example 80 or 8000-8009/udp"
+        ))),
     }
 }
 
 fn signal(name: String) -> Result<String, BuildError> {
     match Signal::parse(&name) {
         Ok(_) => Ok(name),
-        Err(_) => {
-            Err(BuildError::invalid(format!("invalid signal: {name}: use a name or number such as SIGTERM or 15")))
-        }
+        Err(_) => Err(BuildError::invalid(format!(
+            "invalid signal: {name}: use a name or number such as SIGTERM or 15"
+        ))),
     }
 }
 
@@ -190,12 +216,17 @@ fn health_check(instruction: &Instruction, command: Option<&Command>) -> Result<
     };
     let nanos = |name: &str| match instruction.flag(name).map_or(Ok(0), duration::parse_nanos) {
         Ok(nanos @ (0 | 1_000_000..)) => Ok(nanos),
-        Ok(_) => Err(BuildError::invalid(format!("Interval \"{name}\" cannot be less than 1ms"))),
+        Ok(_) => Err(BuildError::invalid(format!(
+            "Interval \"{name}\" cannot be less than 1ms"
+        ))),
         Err(error) => Err(BuildError::invalid(error.to_string())),
     };
     let retries = instruction.flag("retries").unwrap_or("0");
-    let invalid_retries =
-        |_| BuildError::invalid(format!("invalid --retries {retries:?}: use a number that is not negative"));
+    let invalid_retries = |_| {
+        BuildError::invalid(format!(
+            "invalid --retries {retries:?}: use a number that is not negative"
+        ))
+    };
     Ok(Healthcheck {
         test,
         interval: nanos("interval")?,

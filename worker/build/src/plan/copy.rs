@@ -34,15 +34,31 @@ pub(crate) struct CopyFiles {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) enum CopySource {
-    Files { query: Query, unpack: bool },
-    Heredoc { name: String, text: String },
-    Url { url: String, checksum: Option<Digest>, unpack: bool },
-    Git { source: GitSource, excludes: Vec<String> },
+    Files {
+        query: Query,
+        unpack: bool,
+    },
+    Heredoc {
+        name: String,
+        text: String,
+    },
+    Url {
+        url: String,
+        checksum: Option<Digest>,
+        unpack: bool,
+    },
+    Git {
+        source: GitSource,
+        excludes: Vec<String>,
+    },
 }
 
 impl CopyFiles {
     pub(crate) fn everything(from: Origin) -> Self {
-        let sources = vec![CopySource::Files { query: Query::default(), unpack: false }];
+        let sources = vec![CopySource::Files {
+            query: Query::default(),
+            unpack: false,
+        }];
         Self {
             from,
             sources,
@@ -60,7 +76,12 @@ impl CopySource {
     pub(super) fn path_to_transfer(&self) -> Option<String> {
         let Self::Files { query, .. } = self else { return None };
         let path = query.full_path();
-        Some(path.split('/').take_while(|component| !component.contains("**")).collect::<Vec<_>>().join("/"))
+        Some(
+            path.split('/')
+                .take_while(|component| !component.contains("**"))
+                .collect::<Vec<_>>()
+                .join("/"),
+        )
     }
 }
 
@@ -90,12 +111,17 @@ pub(super) fn plan_copy(
         unpack: boolean("unpack")?,
         keep_git_dir: boolean("keep-git-dir")?,
         checksum: text("checksum")?,
-        excludes: instruction.flag_values("exclude").map(|value| scope.expand(value)).collect::<Result<_, _>>()?,
+        excludes: instruction
+            .flag_values("exclude")
+            .map(|value| scope.expand(value))
+            .collect::<Result<_, _>>()?,
     };
     // As with Docker's classic image store, `--link` writes into the stage. A layer made without the stage's files
     // would replace symlinks such as `/bin`, and reset the modes of directories such as `/tmp`.
     let is_linked = boolean("link")?.unwrap_or(false);
-    scope.budget.charge(options.excludes.iter().map(String::len).sum::<usize>() * PATTERN_BYTES_PER_BYTE)?;
+    scope
+        .budget
+        .charge(options.excludes.iter().map(String::len).sum::<usize>() * PATTERN_BYTES_PER_BYTE)?;
     Matcher::new(&options.excludes)?;
     let mut history = vec![if is_add { "ADD" } else { "COPY" }.to_owned()];
     for name in ["from", "chown", "chmod"] {
@@ -111,8 +137,15 @@ pub(super) fn plan_copy(
                 history.push(redact(&word));
             }
             Source::Heredoc(heredoc) => {
-                let text = if heredoc.expands { scope.expand_heredoc(&heredoc.content())? } else { heredoc.content() };
-                planned.push(CopySource::Heredoc { name: heredoc.name.clone(), text });
+                let text = if heredoc.expands {
+                    scope.expand_heredoc(&heredoc.content())?
+                } else {
+                    heredoc.content()
+                };
+                planned.push(CopySource::Heredoc {
+                    name: heredoc.name.clone(),
+                    text,
+                });
                 history.push(format!("<<{}", heredoc.name));
             }
         }
@@ -121,7 +154,10 @@ pub(super) fn plan_copy(
         return Err(BuildError::invalid("checksum requires a single HTTP(S) or Git source"));
     }
     if destination.starts_with("<<") {
-        return Err(BuildError::invalid(format!("{} cannot accept a heredoc as a destination", history[0])));
+        return Err(BuildError::invalid(format!(
+            "{} cannot accept a heredoc as a destination",
+            history[0]
+        )));
     }
     let destination = scope.expand(destination)?;
     instruction.flag("from").map(check_literal_source).transpose()?;
@@ -145,7 +181,10 @@ impl SourceOptions {
             if let Some(checksum) = &self.checksum {
                 source.set_checksum(checksum)?;
             }
-            return Ok(CopySource::Git { source, excludes: self.excludes.clone() });
+            return Ok(CopySource::Git {
+                source,
+                excludes: self.excludes.clone(),
+            });
         }
         if is_http(word) {
             if !self.is_add {
@@ -153,15 +192,26 @@ impl SourceOptions {
             }
             let checksum = self.checksum.as_deref().map(parse_checksum).transpose()?;
             let unpack = self.unpack.unwrap_or(false);
-            return Ok(CopySource::Url { url: word.to_owned(), checksum, unpack });
+            return Ok(CopySource::Url {
+                url: word.to_owned(),
+                checksum,
+                unpack,
+            });
         }
         // With --parents, the directories after `/./` are kept, or all of them.
         let (path, include) = match word.split_once("/./").unwrap_or(("", word)) {
             (path, kept) if self.parents => (path, Some(relative(kept)).filter(|kept| !kept.is_empty())),
             _ => (word, None),
         };
-        let query = Query { path: relative(path), include, excludes: self.excludes.clone() };
-        Ok(CopySource::Files { query, unpack: self.unpack.unwrap_or(self.is_add) })
+        let query = Query {
+            path: relative(path),
+            include,
+            excludes: self.excludes.clone(),
+        };
+        Ok(CopySource::Files {
+            query,
+            unpack: self.unpack.unwrap_or(self.is_add),
+        })
     }
 }
 

@@ -48,9 +48,13 @@ impl StagePlanner<'_> {
 
     /// Resolves the value of `--from`: a named context, a stage's name or number, or an image.
     pub(super) fn source(&mut self, name: Option<&str>) -> Result<Origin, BuildError> {
-        let Some(name) = name.filter(|name| !name.is_empty()) else { return Ok(Origin::Context(None)) };
+        let Some(name) = name.filter(|name| !name.is_empty()) else {
+            return Ok(Origin::Context(None));
+        };
         let file = self.inputs.file;
-        let named = file.stage_named(name, self.earlier.len()).or_else(|| file.stage_named(name, file.stages.len()));
+        let named = file
+            .stage_named(name, self.earlier.len())
+            .or_else(|| file.stage_named(name, file.stages.len()));
         let stage = name.parse().ok().or(named);
         let origin = match (self.named_context(name), stage) {
             (Some(origin), _) => origin,
@@ -71,17 +75,25 @@ impl StagePlanner<'_> {
     pub(super) fn named_context(&self, name: &str) -> Option<Origin> {
         let reference = Reference::parse(name).ok();
         let is_same = |known: &str| known == name || (reference.is_some() && Reference::parse(known).ok() == reference);
-        self.inputs.request.contexts.iter().find(|(known, _)| is_same(known)).map(|(_, context)| match context {
-            NamedContext::Image(reference) => self.image(reference),
-            NamedContext::Session(name) => Origin::Context(Some(name.clone())),
-        })
+        self.inputs
+            .request
+            .contexts
+            .iter()
+            .find(|(known, _)| is_same(known))
+            .map(|(_, context)| match context {
+                NamedContext::Image(reference) => self.image(reference),
+                NamedContext::Session(name) => Origin::Context(Some(name.clone())),
+            })
     }
 
     pub(super) fn image(&self, name: &str) -> Origin {
         if name == "scratch" {
             return Origin::Scratch;
         }
-        Origin::Image(ImageName { name: name.to_owned(), platform: self.platform.clone() })
+        Origin::Image(ImageName {
+            name: name.to_owned(),
+            platform: self.platform.clone(),
+        })
     }
 }
 
@@ -89,7 +101,9 @@ impl StagePlanner<'_> {
 pub(super) fn check_literal_source(name: &str) -> Result<(), BuildError> {
     if name.contains('$') {
         let remedy = "define a stage with FROM and an ARG from the global scope, and use that";
-        return Err(BuildError::invalid(format!("variable expansion is not supported for --from ({name}): {remedy}")));
+        return Err(BuildError::invalid(format!(
+            "variable expansion is not supported for --from ({name}): {remedy}"
+        )));
     }
     Ok(())
 }

@@ -114,12 +114,20 @@ pub(crate) fn plan(
     images: &HashMap<ImageName, ImageConfig>,
 ) -> Result<Planned, BuildError> {
     let target = match &request.target {
-        Some(name) => file.stage_named(name, file.stages.len()).ok_or_else(|| no_such_target(file, name))?,
+        Some(name) => file
+            .stage_named(name, file.stages.len())
+            .ok_or_else(|| no_such_target(file, name))?,
         None => file.stages.len() - 1,
     };
     let budget = Budget::default();
-    let inputs =
-        Inputs { file, request, images, globals: global_args(file, request, target, &budget)?, target, budget };
+    let inputs = Inputs {
+        file,
+        request,
+        images,
+        globals: global_args(file, request, target, &budget)?,
+        target,
+        budget,
+    };
     let mut drafts = Vec::new();
     for _ in 0..=target {
         let draft = Draft::plan(&inputs, &drafts)?;
@@ -127,7 +135,11 @@ pub(crate) fn plan(
     }
     let (mut needed, mut missing) = (BTreeSet::from([target]), HashMap::new());
     for (index, draft) in drafts.iter().enumerate().rev() {
-        let uses = if needed.contains(&index) { draft.uses.as_slice() } else { &[] };
+        let uses = if needed.contains(&index) {
+            draft.uses.as_slice()
+        } else {
+            &[]
+        };
         for (origin, line) in uses {
             match origin {
                 Origin::Stage(earlier) => drop(needed.insert(*earlier)),
@@ -140,11 +152,17 @@ pub(crate) fn plan(
     if !missing.is_empty() {
         return Ok(Planned::Needs(missing));
     }
-    let drafts = drafts.into_iter().enumerate().filter(|(index, _)| needed.contains(index));
+    let drafts = drafts
+        .into_iter()
+        .enumerate()
+        .filter(|(index, _)| needed.contains(index));
     let finish = |(index, draft): (usize, Draft)| draft.error.map_or(Ok((index, draft.stage)), Err);
     let mut stages = drafts.map(finish).collect::<Result<_, _>>()?;
     number_steps(&mut stages);
-    Ok(Planned::Ready(Plan { stages, unused_args: unused_args(&inputs) }))
+    Ok(Planned::Ready(Plan {
+        stages,
+        unused_args: unused_args(&inputs),
+    }))
 }
 
 impl Plan {
@@ -163,7 +181,11 @@ impl Plan {
                 _ => {}
             }
         }
-        if paths.contains("") { Vec::new() } else { paths.into_iter().collect() }
+        if paths.contains("") {
+            Vec::new()
+        } else {
+            paths.into_iter().collect()
+        }
     }
 }
 
@@ -173,12 +195,16 @@ fn check_platform(platform: &Platform) -> Result<(), BuildError> {
     if platform.os == "linux" && architectures.split(' ').any(|known| known == platform.architecture) {
         return Ok(());
     }
-    Err(BuildError::invalid(format!("invalid platform \"{platform}\": use a Linux platform such as linux/amd64")))
+    Err(BuildError::invalid(format!(
+        "invalid platform \"{platform}\": use a Linux platform such as linux/amd64"
+    )))
 }
 
 fn no_such_target(file: &Dockerfile, name: &str) -> BuildError {
     let names: Vec<&str> = file.stages.iter().filter_map(|stage| stage.name.as_deref()).collect();
-    BuildError::invalid(format!("target stage {name:?} could not be found: the named stages are {names:?}"))
+    BuildError::invalid(format!(
+        "target stage {name:?} could not be found: the named stages are {names:?}"
+    ))
 }
 
 fn global_args(
@@ -190,11 +216,23 @@ fn global_args(
     request.platform.iter().try_for_each(check_platform)?;
     let (host, mut globals) = (Platform::host(), BTreeMap::new());
     for (prefix, platform) in [("BUILD", &host), ("TARGET", request.platform.as_ref().unwrap_or(&host))] {
-        let Platform { os, architecture, variant } = platform;
-        let values = [("PLATFORM", &platform.to_string()), ("OS", os), ("ARCH", architecture), ("VARIANT", variant)];
+        let Platform {
+            os,
+            architecture,
+            variant,
+        } = platform;
+        let values = [
+            ("PLATFORM", &platform.to_string()),
+            ("OS", os),
+            ("ARCH", architecture),
+            ("VARIANT", variant),
+        ];
         globals.extend(values.map(|(name, value)| (format!("{prefix}{name}"), value.clone())));
     }
-    globals.insert("TARGETSTAGE".to_owned(), file.stages[target].name.clone().unwrap_or_else(|| "default".to_owned()));
+    globals.insert(
+        "TARGETSTAGE".to_owned(),
+        file.stages[target].name.clone().unwrap_or_else(|| "default".to_owned()),
+    );
     for (name, value) in &mut globals {
         request.args.get(name).inspect(|given| value.clone_from(given));
     }
@@ -208,20 +246,40 @@ fn global_args(
     Ok(globals)
 }
 
-fn unused_args(Inputs { file, request, globals, .. }: &Inputs<'_>) -> Vec<String> {
-    let instructions = file.stages.iter().flat_map(|stage| &stage.instructions).chain(&file.global_args);
+fn unused_args(
+    Inputs {
+        file, request, globals, ..
+    }: &Inputs<'_>,
+) -> Vec<String> {
+    let instructions = file
+        .stages
+        .iter()
+        .flat_map(|stage| &stage.instructions)
+        .chain(&file.global_args);
     let declarations = instructions.filter(|instruction| matches!(instruction.kind, Kind::Arg(_)));
     let words = declarations.flat_map(|instruction| instruction.text.split_whitespace().skip(1));
     let declared: BTreeSet<&str> = words.filter_map(|word| word.split('=').next()).collect();
     let is_predefined = |name: &str| run::is_proxy(name) || name.starts_with("BUILDKIT_") || globals.contains_key(name);
-    request.args.keys().filter(|name| !declared.contains(name.as_str()) && !is_predefined(name)).cloned().collect()
+    request
+        .args
+        .keys()
+        .filter(|name| !declared.contains(name.as_str()) && !is_predefined(name))
+        .cloned()
+        .collect()
 }
 
 fn number_steps(stages: &mut BTreeMap<usize, Stage>) {
     let (total, mut numbers) = (stages.values().map(|stage| 1 + stage.steps.len()).sum(), 1..);
     for stage in stages.values_mut() {
-        let shown = 1 + stage.steps.iter().filter(|planned| planned.action != Action::None).count();
-        let steps = stage.steps.iter_mut().map(|planned| (&mut planned.step, planned.action != Action::None));
+        let shown = 1 + stage
+            .steps
+            .iter()
+            .filter(|planned| planned.action != Action::None)
+            .count();
+        let steps = stage
+            .steps
+            .iter_mut()
+            .map(|planned| (&mut planned.step, planned.action != Action::None));
         let mut position = 0;
         for ((step, is_shown), number) in [(&mut stage.from, true)].into_iter().chain(steps).zip(&mut numbers) {
             position += usize::from(is_shown);

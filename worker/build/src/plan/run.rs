@@ -144,7 +144,11 @@ pub(super) fn plan_run(
         (Command::Shell(text), heredocs) => (Command::Shell(with_heredocs(text, heredocs)), None),
         (exec, _) => (exec.clone(), None),
     };
-    let args: Vec<String> = stage.args().iter().map(|(name, value)| format!("{name}={value}")).collect();
+    let args: Vec<String> = stage
+        .args()
+        .iter()
+        .map(|(name, value)| format!("{name}={value}"))
+        .collect();
     let mut env = config.env.clone();
     env.retain(|entry| !stage.args().contains_key(entry.split('=').next().unwrap_or(entry)));
     env.extend_from_slice(&args);
@@ -162,7 +166,9 @@ pub(super) fn plan_run(
         run.volumes = config.volumes.iter().map(|path| absolute("/", path)).collect();
     }
     if instruction.flag("device").is_some() {
-        return Err(BuildError::unsupported("RUN --device is not supported: build steps get no devices"));
+        return Err(BuildError::unsupported(
+            "RUN --device is not supported: build steps get no devices",
+        ));
     }
     if let Some(mode) = instruction.flag("security").filter(|mode| *mode != "sandbox") {
         return Err(BuildError::unsupported(format!(
@@ -170,7 +176,9 @@ pub(super) fn plan_run(
         )));
     }
     for text in instruction.flag_values("mount") {
-        text.split(',').filter_map(|field| field.strip_prefix("from=")).try_for_each(check_literal_source)?;
+        text.split(',')
+            .filter_map(|field| field.strip_prefix("from="))
+            .try_for_each(check_literal_source)?;
         // A relative target is joined to the working directory.
         scope.budget.charge(run.working_dir.len())?;
         add_mount(stage, &mut run, &scope.expand(text)?)?;
@@ -180,7 +188,11 @@ pub(super) fn plan_run(
     {
         run.env.push(format!("SSH_AUTH_SOCK={}", first.target));
     }
-    let args = if args.is_empty() { String::new() } else { format!("|{} {} ", args.len(), args.join(" ")) };
+    let args = if args.is_empty() {
+        String::new()
+    } else {
+        format!("|{} {} ", args.len(), args.join(" "))
+    };
     Ok((format!("RUN {args}{}", run.args.join(" ")), Action::Run(run)))
 }
 
@@ -202,10 +214,12 @@ fn network(stage: &StagePlanner<'_>, instruction: &Instruction) -> Result<Networ
         "default" => Ok(Network::Default),
         "none" => Ok(Network::None),
         "host" if request.allow_host_network || request.container.network_mode == "host" => Ok(Network::Host),
-        "host" => {
-            Err(BuildError::invalid("network.host is not allowed: build with --allow network.host or --network host"))
-        }
-        mode => Err(BuildError::invalid(format!("invalid network mode {mode:?}: use default, none or host"))),
+        "host" => Err(BuildError::invalid(
+            "network.host is not allowed: build with --allow network.host or --network host",
+        )),
+        mode => Err(BuildError::invalid(format!(
+            "invalid network mode {mode:?}: use default, none or host"
+        ))),
     }
 }
 
@@ -214,13 +228,19 @@ struct Fields(BTreeMap<String, String>);
 
 fn add_mount(stage: &mut StagePlanner<'_>, run: &mut RunCommand, text: &str) -> Result<(), BuildError> {
     let mut fields = Fields::parse(text)?;
-    let kind = fields.take("type").map_or_else(|| "bind".to_owned(), |kind| kind.to_ascii_lowercase());
+    let kind = fields
+        .take("type")
+        .map_or_else(|| "bind".to_owned(), |kind| kind.to_ascii_lowercase());
     let target = fields.take("target").map(|target| absolute(&run.working_dir, &target));
-    let writable = fields.boolean("readwrite")?.or(fields.boolean("readonly")?.map(|read_only| !read_only));
+    let writable = fields
+        .boolean("readwrite")?
+        .or(fields.boolean("readonly")?.map(|read_only| !read_only));
     let directory = target.clone().unwrap_or_else(|| run.working_dir.clone());
     let has_default_target = matches!(kind.as_str(), "secret" | "ssh");
     if directory == "/" && (target.is_some() || !has_default_target) {
-        return Err(BuildError::invalid("invalid mount target \"/\": give the mount another target"));
+        return Err(BuildError::invalid(
+            "invalid mount target \"/\": give the mount another target",
+        ));
     }
     if kind == "secret" {
         run.secrets.push(secret(&mut fields, target)?);
@@ -236,22 +256,33 @@ fn add_mount(stage: &mut StagePlanner<'_>, run: &mut RunCommand, text: &str) -> 
         let mount = match kind.as_str() {
             "bind" => {
                 let from = stage.source(fields.take("from").as_deref())?;
-                MountKind::Bind { from, source: relative(&fields.take("source").unwrap_or_default()) }
+                MountKind::Bind {
+                    from,
+                    source: relative(&fields.take("source").unwrap_or_default()),
+                }
             }
             "cache" => MountKind::Cache(cache(stage, &mut fields, &directory)?),
-            "tmpfs" => MountKind::Tmpfs { size: fields.take("size").as_deref().map(parse_size).transpose()? },
+            "tmpfs" => MountKind::Tmpfs {
+                size: fields.take("size").as_deref().map(parse_size).transpose()?,
+            },
             _ => {
                 return Err(BuildError::invalid(format!(
                     "unsupported mount type {kind:?}: use bind, cache, secret, ssh or tmpfs"
                 )));
             }
         };
-        run.mounts.push(Mount { target: directory, writable: writable.unwrap_or(kind != "bind"), kind: mount });
+        run.mounts.push(Mount {
+            target: directory,
+            writable: writable.unwrap_or(kind != "bind"),
+            kind: mount,
+        });
     }
     // BuildKit accepts these where they have no meaning, and published Dockerfiles have them.
     let is_meaningless = |key: &str| matches!((kind.as_str(), key), (_, "id" | "env") | ("tmpfs", "from" | "source"));
     match fields.0.keys().find(|key| !is_meaningless(key)) {
-        Some(key) => Err(BuildError::invalid(format!("unexpected key '{key}' for mount type '{kind}'"))),
+        Some(key) => Err(BuildError::invalid(format!(
+            "unexpected key '{key}' for mount type '{kind}'"
+        ))),
         None => Ok(()),
     }
 }
@@ -264,9 +295,17 @@ fn cache(stage: &mut StagePlanner<'_>, fields: &mut Fields, target: &str) -> Res
         Some(_) if source.is_empty() && has_owner_or_mode => None,
         Some(from) => Some((stage.source(Some(&from))?, source)),
         None if source.is_empty() => None,
-        None => return Err(BuildError::invalid(format!("the cache mount's source {source:?} needs from=STAGE"))),
+        None => {
+            return Err(BuildError::invalid(format!(
+                "the cache mount's source {source:?} needs from=STAGE"
+            )));
+        }
     };
-    let is_exclusive = match fields.take("sharing").map(|value| value.to_ascii_lowercase()).as_deref() {
+    let is_exclusive = match fields
+        .take("sharing")
+        .map(|value| value.to_ascii_lowercase())
+        .as_deref()
+    {
         None | Some("shared") => false,
         Some("locked" | "private") => true,
         Some(other) => {
@@ -276,12 +315,21 @@ fn cache(stage: &mut StagePlanner<'_>, fields: &mut Fields, target: &str) -> Res
         }
     };
     let id = fields.take("id").unwrap_or_else(|| target.to_owned());
-    Ok(CacheMount { id, is_exclusive, seed, owner: fields.owner()?, mode: fields.number("mode", 8)?.unwrap_or(0o755) })
+    Ok(CacheMount {
+        id,
+        is_exclusive,
+        seed,
+        owner: fields.owner()?,
+        mode: fields.number("mode", 8)?.unwrap_or(0o755),
+    })
 }
 
 fn secret(fields: &mut Fields, target: Option<String>) -> Result<Secret, BuildError> {
     let base_name = |path: &str| path.rsplit('/').next().unwrap_or(path).to_owned();
-    let id = fields.take("id").or_else(|| fields.take("source")).or_else(|| target.as_deref().map(base_name));
+    let id = fields
+        .take("id")
+        .or_else(|| fields.take("source"))
+        .or_else(|| target.as_deref().map(base_name));
     let id = id.ok_or_else(|| BuildError::invalid("invalid secret mount: give it an id or a target"))?;
     let variable = fields.take("env");
     Ok(Secret {
@@ -297,7 +345,9 @@ fn secret(fields: &mut Fields, target: Option<String>) -> Result<Secret, BuildEr
 impl Fields {
     fn parse(text: &str) -> Result<Self, BuildError> {
         let field = |field: &str| {
-            let (key, value) = field.split_once('=').map_or((field, None), |(key, value)| (key, Some(value)));
+            let (key, value) = field
+                .split_once('=')
+                .map_or((field, None), |(key, value)| (key, Some(value)));
             let key = key.to_ascii_lowercase();
             let key = match key.as_str() {
                 "src" => "source",
@@ -325,14 +375,19 @@ impl Fields {
     fn number(&mut self, key: &str, radix: u32) -> Result<Option<u32>, BuildError> {
         let parse = |value: String| {
             // chown(2) reads the largest ID as "unchanged".
-            let number = u32::from_str_radix(&value, radix).ok().filter(|number| *number < u32::MAX);
+            let number = u32::from_str_radix(&value, radix)
+                .ok()
+                .filter(|number| *number < u32::MAX);
             number.ok_or_else(|| BuildError::invalid(format!("invalid value {value} for {key}: use a number")))
         };
         self.take(key).map(parse).transpose()
     }
 
     fn owner(&mut self) -> Result<(u32, u32), BuildError> {
-        Ok((self.number("uid", 10)?.unwrap_or(0), self.number("gid", 10)?.unwrap_or(0)))
+        Ok((
+            self.number("uid", 10)?.unwrap_or(0),
+            self.number("gid", 10)?.unwrap_or(0),
+        ))
     }
 }
 

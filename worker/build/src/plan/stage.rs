@@ -21,19 +21,51 @@ impl Draft {
     /// Plans the stage that follows `earlier`. Fails only if the budget is used up: the draft holds any other error.
     pub(super) fn plan(inputs: &Inputs<'_>, earlier: &[Self]) -> Result<Self, BuildError> {
         let (source, request) = (&inputs.file.stages[earlier.len()], inputs.request);
-        let name = source.name.clone().unwrap_or_else(|| format!("stage-{}", earlier.len()));
+        let name = source
+            .name
+            .clone()
+            .unwrap_or_else(|| format!("stage-{}", earlier.len()));
         let ignores_cache = request.cache == CacheMode::Ignore
-            || request.no_cache_stages.iter().any(|stage| stage.eq_ignore_ascii_case(&name));
-        let from = Step { stage: name, text: printable(&source.from.text), line: source.from.line, ..Step::default() };
+            || request
+                .no_cache_stages
+                .iter()
+                .any(|stage| stage.eq_ignore_ascii_case(&name));
+        let from = Step {
+            stage: name,
+            text: printable(&source.from.text),
+            line: source.from.line,
+            ..Step::default()
+        };
         let config = ImageConfig::scratch(request.platform.clone().unwrap_or_else(Platform::host));
-        let stage = Stage { base: Origin::Scratch, from, steps: Vec::new(), config, ignores_cache };
-        let draft = Self { stage, uses: Vec::new(), error: None, args: BTreeMap::new(), history_bytes: 0 };
+        let stage = Stage {
+            base: Origin::Scratch,
+            from,
+            steps: Vec::new(),
+            config,
+            ignores_cache,
+        };
+        let draft = Self {
+            stage,
+            uses: Vec::new(),
+            error: None,
+            args: BTreeMap::new(),
+            history_bytes: 0,
+        };
         let (platform, line) = (request.platform.clone(), source.from.line);
-        let mut planner = StagePlanner { inputs, earlier, draft, editor: Editor::default(), platform, line };
+        let mut planner = StagePlanner {
+            inputs,
+            earlier,
+            draft,
+            editor: Editor::default(),
+            platform,
+            line,
+        };
         planner.draft.error = planner.plan().err().map(|error| error.at(planner.line));
         let (budget, draft) = (&inputs.budget, planner.draft);
         let charged = budget.charge_for(&(&draft.stage.config, &draft.args, &draft.error));
-        charged.and_then(|()| budget.charge(draft.history_bytes)).map_err(|error| error.at(planner.line))?;
+        charged
+            .and_then(|()| budget.charge(draft.history_bytes))
+            .map_err(|error| error.at(planner.line))?;
         Ok(draft)
     }
 }
@@ -76,7 +108,9 @@ impl StagePlanner<'_> {
         let labels = &inputs.request.labels;
         if self.earlier.len() == inputs.target && !labels.is_empty() {
             self.draft.stage.config.config.labels.extend(labels.clone());
-            let text = labels.iter().fold("LABEL".to_owned(), |text, (name, value)| format!("{text} {name}={value}"));
+            let text = labels.iter().fold("LABEL".to_owned(), |text, (name, value)| {
+                format!("{text} {name}={value}")
+            });
             self.line = 0;
             self.push(&text, text.clone(), Action::None)?;
         }
@@ -88,7 +122,10 @@ impl StagePlanner<'_> {
         let scope = Scope::new(inputs.file.escape, &inputs.globals, &[], &inputs.budget);
         let name = scope.expand(&source.base)?;
         if name.is_empty() {
-            return Err(BuildError::invalid(format!("base name ({}) should not be blank", source.base)));
+            return Err(BuildError::invalid(format!(
+                "base name ({}) should not be blank",
+                source.base
+            )));
         }
         if let Some(platform) = source.from.flag("platform") {
             let platform = scope.expand(platform)?.parse::<Platform>();
@@ -98,7 +135,10 @@ impl StagePlanner<'_> {
             self.platform = Some(platform);
         }
         let stage = inputs.file.stage_named(&name, self.earlier.len());
-        let base = self.named_context(&name).or(stage.map(Origin::Stage)).unwrap_or_else(|| self.image(&name));
+        let base = self
+            .named_context(&name)
+            .or(stage.map(Origin::Stage))
+            .unwrap_or_else(|| self.image(&name));
         self.start_from(&name, base)
     }
 
@@ -109,7 +149,10 @@ impl StagePlanner<'_> {
         match &base {
             Origin::Scratch => {}
             Origin::Image(name) => {
-                inputs.images.get(name).inspect(|config| self.draft.stage.config.clone_from(config));
+                inputs
+                    .images
+                    .get(name)
+                    .inspect(|config| self.draft.stage.config.clone_from(config));
             }
             Origin::Stage(index) => {
                 let parent = &self.earlier[*index];
@@ -132,25 +175,46 @@ impl StagePlanner<'_> {
             Kind::Arg(text) => (self.declare(text, &mut scope)?, Action::None),
             Kind::Run(Command::Exec(words)) if words.is_empty() => (instruction.text.clone(), Action::None),
             Kind::Run(command) => plan_run(self, instruction, command, &scope)?,
-            Kind::Copy { is_add, sources, destination } => {
-                plan_copy(self, instruction, (*is_add, sources, destination), &scope)?
-            }
+            Kind::Copy {
+                is_add,
+                sources,
+                destination,
+            } => plan_copy(self, instruction, (*is_add, sources, destination), &scope)?,
             Kind::Config(setting) => {
-                let created_by = self.editor.apply(&mut self.draft.stage.config, instruction, setting, &scope)?;
+                let created_by = self
+                    .editor
+                    .apply(&mut self.draft.stage.config, instruction, setting, &scope)?;
                 for name in self.editor.assigned.drain(..) {
                     self.draft.args.remove(&name);
                 }
                 let config = &self.config().config;
-                let workdir = || Action::Workdir { path: config.working_dir.clone(), user: config.user.clone() };
-                (created_by, if matches!(setting, Setting::Workdir(_)) { workdir() } else { Action::None })
+                let workdir = || Action::Workdir {
+                    path: config.working_dir.clone(),
+                    user: config.user.clone(),
+                };
+                (
+                    created_by,
+                    if matches!(setting, Setting::Workdir(_)) {
+                        workdir()
+                    } else {
+                        Action::None
+                    },
+                )
             }
         };
-        let text = if matches!(action, Action::Copy(_)) { redact(&instruction.text) } else { instruction.text.clone() };
+        let text = if matches!(action, Action::Copy(_)) {
+            redact(&instruction.text)
+        } else {
+            instruction.text.clone()
+        };
         self.push(&text, created_by, action)?;
         if let Kind::Config(Setting::Volume(words)) = &instruction.kind
             && let Some(step) = self.draft.stage.steps.last_mut()
         {
-            step.volumes = words.iter().map(|word| scope.expand(word.trim())).collect::<Result<_, _>>()?;
+            step.volumes = words
+                .iter()
+                .map(|word| scope.expand(word.trim()))
+                .collect::<Result<_, _>>()?;
         }
         Ok(())
     }
@@ -158,24 +222,48 @@ impl StagePlanner<'_> {
     /// Applies `ARG`, and returns the history's text.
     fn declare(&mut self, text: &str, scope: &mut Scope) -> Result<String, BuildError> {
         let request = self.inputs.request;
-        let inherited = self.draft.args.clone().into_iter().chain(self.inputs.globals.clone()).collect();
+        let inherited = self
+            .draft
+            .args
+            .clone()
+            .into_iter()
+            .chain(self.inputs.globals.clone())
+            .collect();
         let mut created_by = "ARG".to_owned();
         for (name, value) in arguments(text, scope, &request.args, &inherited)? {
             created_by.extend([" ", &name]);
             let Some(value) = value else { continue };
             created_by.extend(["=", &value]);
-            let is_in_env = self.config().config.env.iter().any(|entry| entry.split('=').next() == Some(&name));
+            let is_in_env = self
+                .config()
+                .config
+                .env
+                .iter()
+                .any(|entry| entry.split('=').next() == Some(&name));
             if !(request.is_classic && is_in_env) {
                 self.draft.args.insert(name, value);
             }
         }
-        Ok(if request.is_classic { format!("ARG {text}") } else { created_by })
+        Ok(if request.is_classic {
+            format!("ARG {text}")
+        } else {
+            created_by
+        })
     }
 
     fn push(&mut self, text: &str, created_by: String, action: Action) -> Result<(), BuildError> {
-        let step = Step { text: printable(text), line: self.line, ..self.draft.stage.from.clone() };
+        let step = Step {
+            text: printable(text),
+            line: self.line,
+            ..self.draft.stage.from.clone()
+        };
         self.draft.history_bytes += created_by.len() + HISTORY_ENTRY_OVERHEAD_BYTES;
-        let planned = PlannedStep { step, created_by, action, volumes: Vec::new() };
+        let planned = PlannedStep {
+            step,
+            created_by,
+            action,
+            volumes: Vec::new(),
+        };
         self.inputs.budget.charge_for(&planned)?;
         self.draft.stage.steps.push(planned);
         Ok(())
@@ -192,7 +280,9 @@ pub(super) fn arguments(
 ) -> Result<Vec<(String, Option<String>)>, BuildError> {
     let mut declared = Vec::new();
     for word in scope.split(text) {
-        let (name, default) = word.split_once('=').map_or((word, None), |(name, default)| (name, Some(default)));
+        let (name, default) = word
+            .split_once('=')
+            .map_or((word, None), |(name, default)| (name, Some(default)));
         // The words of a trailing comment count as names, and may have an unmatched quote.
         let name = scope.expand(name).unwrap_or_else(|_| name.to_owned());
         if name.is_empty() {

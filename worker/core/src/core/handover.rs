@@ -12,10 +12,15 @@ use crate::task::{ContainerPhase, TaskMachine};
 impl WorkerCore {
     /// Returns whether the step would take something that an earlier task still has.
     pub(super) fn awaits_handover(&self, machine: &TaskMachine, step: &Step) -> bool {
-        if !matches!(step, Step::Perform(Operation::CreateEndpoint | Operation::CreateContainer)) {
+        if !matches!(
+            step,
+            Step::Perform(Operation::CreateEndpoint | Operation::CreateContainer)
+        ) {
             return false;
         }
-        let Some(task) = machine.task().filter(|task| task.compose_container().is_some()) else { return false };
+        let Some(task) = machine.task().filter(|task| task.compose_container().is_some()) else {
+            return false;
+        };
         self.tasks.values().any(|other| holds_up(other, task))
     }
 }

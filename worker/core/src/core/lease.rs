@@ -10,13 +10,20 @@ impl WorkerCore {
     /// Requests renewals while a task needs the lease, and stops those tasks shortly before it expires.
     pub(super) fn maintain_lease(&mut self, out: &mut Outputs) {
         let limits = &self.config.limits;
-        let mut leased =
-            self.tasks.values_mut().filter(|machine| !machine.is_finished() && machine.is_leased()).peekable();
+        let mut leased = self
+            .tasks
+            .values_mut()
+            .filter(|machine| !machine.is_finished() && machine.is_leased())
+            .peekable();
         if leased.peek().is_none() {
             return;
         }
         if self.outbox.is_connected() {
-            out.actions.extend(self.lease.request_renewal(out.now, limits).map(|number| Action::RenewLease { number }));
+            out.actions.extend(
+                self.lease
+                    .request_renewal(out.now, limits)
+                    .map(|number| Action::RenewLease { number }),
+            );
         }
         if self.lease.is_expired(out.now, limits) {
             for machine in leased.filter(|machine| machine.is_running() && machine.is_wanted()) {
@@ -28,8 +35,12 @@ impl WorkerCore {
     }
 
     pub(super) fn lease_renewed(&mut self, number: u64, out: &mut Outputs) {
-        out.actions.extend(self.lease.renewed(number).map(|until| Action::HoldLease { until }));
-        let waiting = self.tasks.values().filter(|machine| machine.is_leased() || machine.has_standby());
+        out.actions
+            .extend(self.lease.renewed(number).map(|until| Action::HoldLease { until }));
+        let waiting = self
+            .tasks
+            .values()
+            .filter(|machine| machine.is_leased() || machine.has_standby());
         out.touched.extend(waiting.map(|machine| machine.id));
         self.floating.leader_confirmed();
     }
@@ -37,7 +48,10 @@ impl WorkerCore {
     /// Returns when the lease next needs attention, or `None` if nothing needs it.
     pub(super) fn lease_wake(&self, now: Timestamp) -> Option<Timestamp> {
         let wake = self.lease.wake(now, &self.config.limits)?;
-        let is_needed = self.tasks.values().any(|machine| machine.is_leased() && !machine.is_finished());
+        let is_needed = self
+            .tasks
+            .values()
+            .any(|machine| machine.is_leased() && !machine.is_finished());
         (is_needed || self.floating.needs_confirmation()).then_some(wake)
     }
 }

@@ -33,7 +33,10 @@ impl WorkerCore {
 
     /// Makes a task wait instead of mounting volumes that are fenced, have not arrived or may no longer be current.
     pub(super) fn unless_volumes_are_held(&self, machine: &TaskMachine, step: Step) -> Step {
-        let mounts = matches!(step, Step::Perform(Operation::CreateContainer | Operation::StartContainer));
+        let mounts = matches!(
+            step,
+            Step::Perform(Operation::CreateContainer | Operation::StartContainer)
+        );
         let is_held = || self.awaits_leader(machine) || machine.task().is_some_and(|task| self.moves.holds(task));
         if mounts && is_held() { Step::Wait } else { step }
     }
@@ -41,6 +44,9 @@ impl WorkerCore {
 
 /// Returns whether the machine may have a process in a slot that moves. An adopted container without a task may be in any.
 fn may_run_in(machine: &TaskMachine, is_moved: &dyn Fn(&Task) -> bool) -> bool {
-    let is_starting = matches!(machine.operation, Some(Operation::CreateContainer | Operation::StartContainer));
+    let is_starting = matches!(
+        machine.operation,
+        Some(Operation::CreateContainer | Operation::StartContainer)
+    );
     (machine.is_running() || is_starting) && machine.task().is_none_or(is_moved)
 }

@@ -25,7 +25,10 @@ impl WorkerCore {
         if !self.joiners.contains(&machine.id) || !machine.is_wanted() || self.is_shutting_down {
             return step;
         }
-        let has_lost_owner = !machine.joined.values().all(|owner| self.tasks.get(owner).is_some_and(keeps_running));
+        let has_lost_owner = !machine
+            .joined
+            .values()
+            .all(|owner| self.tasks.get(owner).is_some_and(keeps_running));
         match step {
             _ if machine.is_running() && has_lost_owner => Step::LoseOwner,
             Step::End(_) => match killed_in_joined_pid_namespace(machine) {
@@ -69,7 +72,12 @@ impl WorkerCore {
             task.service_name.eq_ignore_ascii_case(service)
                 && task.service_labels.get(STACK_LABEL) == joiner.service_labels.get(STACK_LABEL)
         };
-        let candidates = self.tasks.values().filter(is_up).filter_map(TaskMachine::task).filter(is_named);
+        let candidates = self
+            .tasks
+            .values()
+            .filter(is_up)
+            .filter_map(TaskMachine::task)
+            .filter(is_named);
         candidates.max_by_key(|task| task.meta.created_at).map(|task| task.id)
     }
 }
@@ -81,14 +89,21 @@ fn keeps_running(machine: &TaskMachine) -> bool {
 
 /// Returns when the task was killed, if the end of another task's PID namespace may have done that.
 fn killed_in_joined_pid_namespace(machine: &TaskMachine) -> Option<Timestamp> {
-    let ContainerPhase::Exited(Some(ended)) = &machine.container else { return None };
+    let ContainerPhase::Exited(Some(ended)) = &machine.container else {
+        return None;
+    };
     let is_joined = matches!(machine.namespaces().pid, Some(Owner::Service(_)));
     (is_joined && ended.exit.code == KILLED && !ended.exit.oom_killed).then_some(ended.finished_at)
 }
 
 /// A VPN is healthy once its tunnel is up, so this condition holds for every start and not only in a release.
 fn depends_on_health(task: &Task, service: &str) -> bool {
-    let spec = ServiceSpec { labels: task.service_labels.clone(), ..ServiceSpec::default() };
+    let spec = ServiceSpec {
+        labels: task.service_labels.clone(),
+        ..ServiceSpec::default()
+    };
     let dependencies = spec.dependencies().unwrap_or_default();
-    dependencies.iter().any(|(name, condition)| name.eq_ignore_ascii_case(service) && *condition == Condition::Healthy)
+    dependencies
+        .iter()
+        .any(|(name, condition)| name.eq_ignore_ascii_case(service) && *condition == Condition::Healthy)
 }

@@ -39,7 +39,8 @@ impl WorkerCore {
             self.images.assignments_changed();
             // An empty set on disk would mean that no container is wanted. The first assignments are saved anyway.
             if self.has_assignments {
-                out.actions.push(Action::PersistAssignments(Arc::clone(&self.assignments)));
+                out.actions
+                    .push(Action::PersistAssignments(Arc::clone(&self.assignments)));
             }
         }
         for answer in plan.answers.into_values() {
@@ -57,7 +58,9 @@ impl WorkerCore {
 
     pub(super) fn image_ready(&mut self, pull: PullId, image: &str, out: &mut Outputs) {
         self.images.arrived(pull, &self.config.description.platform);
-        let Some(reference) = self.images.reference(pull).cloned() else { return };
+        let Some(reference) = self.images.reference(pull).cloned() else {
+            return;
+        };
         for id in self.images.finish(pull) {
             if let Some(machine) = self.tasks.get_mut(&id) {
                 // Keep the failure count, because the step that failed before may be the next one.
@@ -68,7 +71,10 @@ impl WorkerCore {
     }
 
     pub(super) fn image_failed(&mut self, pull: PullId, failure: Failure, fault: PeerFault, out: &mut Outputs) {
-        if let Some(failure) = self.images.failed(pull, (failure, fault), self.leader_version.is_some(), out.now) {
+        if let Some(failure) = self
+            .images
+            .failed(pull, (failure, fault), self.leader_version.is_some(), out.now)
+        {
             self.tell_tasks(pull, PullNews::Failed(failure), out);
         }
     }

@@ -28,7 +28,9 @@ impl WorkerCore {
         }
         let mut routes = self.routes.clone();
         for record in routes.iter_mut().flat_map(|table| table.0.values_mut()) {
-            let RouteRecord::Service(service) = record else { continue };
+            let RouteRecord::Service(service) = record else {
+                continue;
+            };
             if let Some(canary) = &service.canary {
                 // Together with the stable tasks, an unreachable canary is not kept as the last resort.
                 let mut all = service.backends.clone();
@@ -44,7 +46,12 @@ impl WorkerCore {
                 Arc::make_mut(service).backends = remaining;
             }
         }
-        ServiceSet { published, routes, discovery, standalone_names: attachment_names(&self.assignments) }
+        ServiceSet {
+            published,
+            routes,
+            discovery,
+            standalone_names: attachment_names(&self.assignments),
+        }
     }
 
     /// Filters out local tasks that take no such traffic and tasks on unreachable hosts. Returns `None` if nothing is
@@ -63,7 +70,10 @@ impl WorkerCore {
         if !self.peer_health.any_unreachable() && tasks.iter().all(|entry| serves(&entry)) {
             return None;
         }
-        let serving = tasks.iter().filter(serves).map(|(task, backend)| (*task, backend.clone()));
+        let serving = tasks
+            .iter()
+            .filter(serves)
+            .map(|(task, backend)| (*task, backend.clone()));
         let mut remaining: BTreeMap<TaskId, V> = serving.collect();
         let needs_daemon = |host| network.is_some_and(|network| self.has_tunnel_in_daemon(network, host));
         self.peer_health.remove_unreachable(&mut remaining, needs_daemon, &node);
@@ -72,7 +82,16 @@ impl WorkerCore {
 
     /// Returns whether the network's traffic passes through the host's daemon, as it did before format version 15.
     fn has_tunnel_in_daemon(&self, network: NetworkId, host: NodeId) -> bool {
-        let is_encrypted = self.assignments.networks.get(&network).is_some_and(|network| network.encrypted);
-        is_encrypted && self.assignments.peers.get((network, host)).is_none_or(|peer| !peer.keeps_tunnel)
+        let is_encrypted = self
+            .assignments
+            .networks
+            .get(&network)
+            .is_some_and(|network| network.encrypted);
+        is_encrypted
+            && self
+                .assignments
+                .peers
+                .get((network, host))
+                .is_none_or(|peer| !peer.keeps_tunnel)
     }
 }

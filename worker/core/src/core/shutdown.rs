@@ -19,8 +19,10 @@ impl WorkerCore {
     #[must_use]
     pub fn is_shut_down(&self) -> bool {
         let has_process = |machine: &TaskMachine| {
-            matches!(machine.container, ContainerPhase::Running { .. } | ContainerPhase::Created)
-                || machine.operation == Some(Operation::CreateContainer)
+            matches!(
+                machine.container,
+                ContainerPhase::Running { .. } | ContainerPhase::Created
+            ) || machine.operation == Some(Operation::CreateContainer)
         };
         let awaits_handover = self.floating.handover_deadline().is_some();
         self.is_shutting_down && self.adopted && !awaits_handover && !self.tasks.values().any(has_process)
@@ -34,9 +36,16 @@ impl WorkerCore {
         let period = |machine: &TaskMachine| {
             let periods = if machine.route_check().is_some() { 2 } else { 1 };
             let pre_stop = machine.pre_stop_hooks(limits).map_or(Duration::ZERO, |run| run.limit);
-            machine.stop_grace(limits).saturating_mul(periods).saturating_add(pre_stop)
+            machine
+                .stop_grace(limits)
+                .saturating_mul(periods)
+                .saturating_add(pre_stop)
         };
-        self.tasks.values().filter(|machine| !machine.is_finished()).map(period).fold(limits.stop_grace, Duration::max)
+        self.tasks
+            .values()
+            .filter(|machine| !machine.is_finished())
+            .map(period)
+            .fold(limits.stop_grace, Duration::max)
     }
 
     pub(super) fn begin_shutdown(&mut self, out: &mut Outputs) {

@@ -26,7 +26,9 @@ impl WorkerCore {
 
     /// Performs one step of a task. Returns whether another may follow.
     fn step_task(&mut self, id: TaskId, out: &mut Outputs) -> bool {
-        let Some(machine) = self.tasks.get(&id) else { return false };
+        let Some(machine) = self.tasks.get(&id) else {
+            return false;
+        };
         if !self.has_assignments && machine.assigned.is_none() && !self.is_shutting_down {
             // The first assignments will show whether this container is still wanted.
             return false;
@@ -56,15 +58,22 @@ impl WorkerCore {
     /// has yet to take over. That happens when the first such task gets its container.
     fn awaits_takeover(&self, machine: &TaskMachine) -> bool {
         let takes_over = |task: &Task| task.spec.container.mounts.iter().any(Mount::replaces_anonymous);
-        let Some(old) = machine.task().filter(|task| machine.withdrawn && !takes_over(task)) else { return false };
+        let Some(old) = machine.task().filter(|task| machine.withdrawn && !takes_over(task)) else {
+            return false;
+        };
         let is_successor = |task: &Task| task.service == old.service && task.slot == old.slot && takes_over(task);
-        let successors = self.tasks.values().filter(|other| !other.withdrawn && other.task().is_some_and(is_successor));
+        let successors = self
+            .tasks
+            .values()
+            .filter(|other| !other.withdrawn && other.task().is_some_and(is_successor));
         let mut successors = successors.peekable();
         successors.peek().is_some() && successors.all(|other| other.container == ContainerPhase::Absent)
     }
 
     fn apply_step(&mut self, id: TaskId, step: Step, out: &mut Outputs) -> bool {
-        let Some(machine) = self.tasks.get_mut(&id) else { return false };
+        let Some(machine) = self.tasks.get_mut(&id) else {
+            return false;
+        };
         let traffic = machine.traffic();
         match step {
             Step::Wait => {
@@ -101,12 +110,16 @@ impl WorkerCore {
             }
             Step::RunPostStart => out.actions.extend(machine.begin_post_start()),
             Step::AwaitPorts(ports, limit) => {
-                machine.ports = PortsCheck::InProgress { reported: machine.reported_ports() };
+                machine.ports = PortsCheck::InProgress {
+                    reported: machine.reported_ports(),
+                };
                 machine.awaits_ports_since.get_or_insert(out.now);
                 out.actions.push(Action::AwaitPorts { task: id, ports, limit });
             }
             Step::BeginStop => {
-                let is_backend = machine.task().is_some_and(|task| self.datapath.may_serve(task.service, id));
+                let is_backend = machine
+                    .task()
+                    .is_some_and(|task| self.datapath.may_serve(task.service, id));
                 if machine.begin_stop(is_backend, out.now) {
                     self.outbox.changed(id);
                 }
@@ -153,7 +166,9 @@ impl WorkerCore {
 
     /// Starts an operation. Returns whether anything changed.
     fn begin_operation(&mut self, id: TaskId, operation: Operation, out: &mut Outputs) -> bool {
-        let Some(machine) = self.tasks.get_mut(&id) else { return false };
+        let Some(machine) = self.tasks.get_mut(&id) else {
+            return false;
+        };
         match machine.action_for(operation, &self.config, &self.secrets) {
             Ok(None) => return false,
             Ok(Some(action)) => {

@@ -66,7 +66,10 @@ impl MoveMachine {
             MoveStage::Published => State::Published,
         };
         let failure = matches!(state, State::New | State::Fenced).then(|| RESTARTED.to_owned());
-        Self { failure, ..Self::with_state(record.subject.clone(), state == State::Fenced, state) }
+        Self {
+            failure,
+            ..Self::with_state(record.subject.clone(), state == State::Fenced, state)
+        }
     }
 
     fn with_state(subject: MoveSubject, is_source: bool, state: State) -> Self {
@@ -89,7 +92,11 @@ impl MoveMachine {
         self.advance(assignment.phase);
         self.assignment = Some(assignment);
         // The phase has passed the one in which this process would have begun.
-        let first = if self.is_source { MovePhase::Checking } else { MovePhase::Copying };
+        let first = if self.is_source {
+            MovePhase::Checking
+        } else {
+            MovePhase::Copying
+        };
         if self.state == State::New && self.running.is_none() && self.phase > first {
             self.failure.get_or_insert_with(|| RESTARTED.to_owned());
             if !self.is_source && self.phase == MovePhase::Committed {
@@ -136,7 +143,10 @@ impl MoveMachine {
     /// Returns the step to perform now, if any. `is_stopped` tells whether the slot has no process on this node.
     pub(super) fn begin_step(&mut self, is_stopped: bool, now: Timestamp) -> Option<MoveStep> {
         if let Some(step) = &self.running {
-            let is_transfer = matches!(step, MoveStep::Receive(_) | MoveStep::ReceiveFinal | MoveStep::SendFinal);
+            let is_transfer = matches!(
+                step,
+                MoveStep::Receive(_) | MoveStep::ReceiveFinal | MoveStep::SendFinal
+            );
             if is_transfer && self.phase.is_outcome() && !self.is_cancelled {
                 self.is_cancelled = true;
                 return Some(MoveStep::Cancel);
@@ -147,7 +157,11 @@ impl MoveMachine {
         if has_failed || self.is_finished() || self.retry.wait(now).is_some() {
             return None;
         }
-        self.running = if self.is_source { self.source_step(is_stopped) } else { self.target_step() };
+        self.running = if self.is_source {
+            self.source_step(is_stopped)
+        } else {
+            self.target_step()
+        };
         if self.running == Some(MoveStep::Fence) {
             self.state = State::Fencing;
         }
@@ -217,8 +231,16 @@ impl MoveMachine {
             State::Published | State::Started => Some(MovePhase::Committed),
             State::Finished => Some(self.phase),
         };
-        let error = if self.phase < MovePhase::Committed { &self.failure } else { &self.obstacle };
-        MoveReport { completed, error: error.clone(), progress: self.progress }
+        let error = if self.phase < MovePhase::Committed {
+            &self.failure
+        } else {
+            &self.obstacle
+        };
+        MoveReport {
+            completed,
+            error: error.clone(),
+            progress: self.progress,
+        }
     }
 }
 

@@ -13,13 +13,20 @@ fn id() -> MoveId {
 }
 
 fn subject() -> MoveSubject {
-    MoveSubject::Container { id: "c".to_owned(), name: "db".to_owned() }
+    MoveSubject::Container {
+        id: "c".to_owned(),
+        name: "db".to_owned(),
+    }
 }
 
 /// Returns the moves of a node that has restarted with a record and opened a session.
 fn restarted(stage: MoveStage) -> Moves {
     let mut moves = Moves::default();
-    let found = MoveInput::Found(vec![MoveRecord { id: id(), subject: subject(), stage }]);
+    let found = MoveInput::Found(vec![MoveRecord {
+        id: id(),
+        subject: subject(),
+        stage,
+    }]);
     moves.handle(found, NOW, &CoreLimits::default());
     moves.observe_session(&Input::SessionUp);
     moves
@@ -47,7 +54,14 @@ fn run(moves: &mut Moves, now: Timestamp, result: &Result<(), String>) -> Vec<St
     let mut steps = Vec::new();
     while let Some(Action::Move { id, step }) = moves.step(now, |_| false).pop() {
         steps.push(step.to_string());
-        moves.handle(MoveInput::Done { id, result: result.clone() }, now, &CoreLimits::default());
+        moves.handle(
+            MoveInput::Done {
+                id,
+                result: result.clone(),
+            },
+            now,
+            &CoreLimits::default(),
+        );
     }
     steps
 }
@@ -86,7 +100,11 @@ fn an_unknown_move_keeps_its_data_and_waits_for_a_confirmed_leader() {
         assert!(moves.needs_confirmation());
         moves.observe_session(&Input::LeaseRenewed { number: 1 });
         assert_eq!(run(&mut moves, NOW, &Ok(())), expected, "{stage:?}");
-        assert_eq!(moves.report(), None, "a leader of an earlier release cannot read the report");
+        assert_eq!(
+            moves.report(),
+            None,
+            "a leader of an earlier release cannot read the report"
+        );
     }
 }
 
@@ -94,7 +112,11 @@ fn an_unknown_move_keeps_its_data_and_waits_for_a_confirmed_leader() {
 fn a_record_may_be_found_after_its_move_is_assigned() {
     let mut moves = Moves::default();
     assign(&mut moves, MovePhase::Committed);
-    let found = vec![MoveRecord { id: id(), subject: subject(), stage: MoveStage::Verified }];
+    let found = vec![MoveRecord {
+        id: id(),
+        subject: subject(),
+        stage: MoveStage::Verified,
+    }];
     moves.handle(MoveInput::Found(found), NOW, &CoreLimits::default());
     assert_eq!(run(&mut moves, NOW, &Ok(())), ["publish", "start"]);
 }
@@ -105,7 +127,10 @@ fn a_failed_start_is_reported_and_retried() {
     assign(&mut moves, MovePhase::Committed);
     assert_eq!(run(&mut moves, NOW, &Err("port 80 is in use".to_owned())), ["start"]);
     let report = moves.machines[&id()].report();
-    assert_eq!((report.completed, report.error.as_deref()), (Some(MovePhase::Stopping), Some("port 80 is in use")));
+    assert_eq!(
+        (report.completed, report.error.as_deref()),
+        (Some(MovePhase::Stopping), Some("port 80 is in use"))
+    );
     let later = NOW + Duration::from_secs(1);
     assert_eq!(moves.wake(NOW), Some(later));
     assert_eq!(run(&mut moves, later, &Ok(())), ["start"]);
@@ -117,11 +142,30 @@ fn a_failed_start_is_reported_and_retried() {
 fn an_abort_cancels_the_transfer_before_it_discards_the_staging() {
     let mut moves = Moves::default();
     assign(&mut moves, MovePhase::Copying);
-    assert!(matches!(moves.step(NOW, |_| false)[..], [Action::Move { step: MoveStep::Receive(_), .. }]));
+    assert!(matches!(
+        moves.step(NOW, |_| false)[..],
+        [Action::Move {
+            step: MoveStep::Receive(_),
+            ..
+        }]
+    ));
     assign(&mut moves, MovePhase::Aborted);
-    assert_eq!(moves.step(NOW, |_| false), [Action::Move { id: id(), step: MoveStep::Cancel }]);
+    assert_eq!(
+        moves.step(NOW, |_| false),
+        [Action::Move {
+            id: id(),
+            step: MoveStep::Cancel
+        }]
+    );
     assert_eq!(moves.step(NOW, |_| false), []);
-    moves.handle(MoveInput::Done { id: id(), result: Err("cancelled".to_owned()) }, NOW, &CoreLimits::default());
+    moves.handle(
+        MoveInput::Done {
+            id: id(),
+            result: Err("cancelled".to_owned()),
+        },
+        NOW,
+        &CoreLimits::default(),
+    );
     assert_eq!(run(&mut moves, NOW, &Ok(())), ["discard the staging"]);
     assert_eq!(moves.machines[&id()].report().completed, Some(MovePhase::Aborted));
 }
@@ -130,7 +174,13 @@ fn an_abort_cancels_the_transfer_before_it_discards_the_staging() {
 fn the_volumes_of_a_slot_move_without_any_task() {
     let [source, target] = [1, 2].map(NodeId::from_random);
     let (service, volumes) = (ServiceId::from_random(1), vec!["data".to_owned()]);
-    let subject = MoveSubject::Task { service, service_name: "db".to_owned(), slot: 1, volumes, members: Vec::new() };
+    let subject = MoveSubject::Task {
+        service,
+        service_name: "db".to_owned(),
+        slot: 1,
+        volumes,
+        members: Vec::new(),
+    };
     let mut nodes = [(source, Moves::default()), (target, Moves::default())];
     let mut enter = |phase| {
         let (subject, source_address) = (subject.clone(), String::new());

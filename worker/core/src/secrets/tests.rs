@@ -13,7 +13,10 @@ fn task(container: ContainerSpec) -> Task {
     Task {
         id: TaskId::from_random(5),
         meta: Meta::default(),
-        spec: Arc::new(TaskSpec { container, ..TaskSpec::default() }),
+        spec: Arc::new(TaskSpec {
+            container,
+            ..TaskSpec::default()
+        }),
         spec_version: Version(1),
         service: ServiceId::from_random(2),
         service_name: "web".to_owned(),
@@ -31,13 +34,26 @@ fn task(container: ContainerSpec) -> Task {
 }
 
 fn node() -> NodeDescription {
-    NodeDescription { hostname: "host9".to_owned(), ..NodeDescription::default() }
+    NodeDescription {
+        hostname: "host9".to_owned(),
+        ..NodeDescription::default()
+    }
 }
 
 fn reference(kind: SecretOrConfigKind, n: u128, target: &str) -> SecretOrConfigRef {
-    let file = FileTarget { name: target.to_owned(), uid: 7, gid: 8, mode: 0o400 };
+    let file = FileTarget {
+        name: target.to_owned(),
+        uid: 7,
+        gid: 8,
+        mode: 0o400,
+    };
     let target = SecretOrConfigTarget::File(file);
-    SecretOrConfigRef { kind, id: SecretOrConfigId::from_random(n), name: format!("n{n}"), target }
+    SecretOrConfigRef {
+        kind,
+        id: SecretOrConfigId::from_random(n),
+        name: format!("n{n}"),
+        target,
+    }
 }
 
 fn store_with(entries: &[(u128, SecretOrConfigKind, &[u8], bool)]) -> SecretStore {
@@ -60,9 +76,15 @@ fn store_with(entries: &[(u128, SecretOrConfigKind, &[u8], bool)]) -> SecretStor
 fn spec_templates_expand_task_fields() {
     let container = ContainerSpec {
         hostname: Some("{{.Service.Name}}-{{.Task.Slot}}".to_owned()),
-        env: vec!["ON={{.Node.Hostname}}".to_owned(), "TIER={{.Service.Labels.tier}}".to_owned()],
+        env: vec![
+            "ON={{.Node.Hostname}}".to_owned(),
+            "TIER={{.Service.Labels.tier}}".to_owned(),
+        ],
         mounts: vec![Mount::new(
-            MountKind::Volume { source: "data-{{.Task.Slot}}".to_owned(), options: VolumeOptions::default() },
+            MountKind::Volume {
+                source: "data-{{.Task.Slot}}".to_owned(),
+                options: VolumeOptions::default(),
+            },
             "/{{.Task.Name}}",
         )],
         ..ContainerSpec::default()
@@ -73,9 +95,14 @@ fn spec_templates_expand_task_fields() {
     assert_eq!(container.hostname.as_deref(), Some("web-3"));
     assert_eq!(container.env, ["ON=host9", "TIER=front"]);
     assert_eq!(container.mounts[0].target, format!("/{}", assigned.name()));
-    let MountKind::Volume { source, .. } = &container.mounts[0].kind else { panic!("expected a volume mount") };
+    let MountKind::Volume { source, .. } = &container.mounts[0].kind else {
+        panic!("expected a volume mount")
+    };
     assert_eq!((source.as_str(), files.len()), ("data-3", 0));
-    assert!(assigned.spec.container.env[0].contains("{{"), "the assigned task must not be modified");
+    assert!(
+        assigned.spec.container.env[0].contains("{{"),
+        "the assigned task must not be modified"
+    );
 }
 
 #[test]
@@ -101,7 +128,10 @@ fn config_templates_can_use_env_secrets_and_configs() {
     assert_eq!(store.availability(&assigned), Availability::Ready);
     let (_, files) = store.prepare(&assigned, &node()).unwrap();
     let own = String::from_utf8_lossy(text);
-    let contents: Vec<_> = files.iter().map(|file| (file.path.as_str(), file.data.reveal().to_vec())).collect();
+    let contents: Vec<_> = files
+        .iter()
+        .map(|file| (file.path.as_str(), file.data.reveal().to_vec()))
+        .collect();
     assert_eq!(
         contents,
         [
@@ -135,17 +165,36 @@ fn a_template_error_is_fatal_and_names_the_config() {
 #[test]
 fn a_driver_secret_belongs_to_one_task() {
     let reference = reference(SecretOrConfigKind::Secret, 1, "key");
-    let assigned = task(ContainerSpec { secrets_and_configs: vec![reference.clone()], ..ContainerSpec::default() });
-    let other = Task { id: TaskId::from_random(6), ..assigned.clone() };
+    let assigned = task(ContainerSpec {
+        secrets_and_configs: vec![reference.clone()],
+        ..ContainerSpec::default()
+    });
+    let other = Task {
+        id: TaskId::from_random(6),
+        ..assigned.clone()
+    };
     let deliver = |store: &mut SecretStore, data: &[u8], unavailable_reason: Option<&str>| {
-        let (data, unavailable_reason) = (SensitiveBytes::from(data.to_vec()), unavailable_reason.map(str::to_owned));
-        let assignment =
-            SecretOrConfigAssignment { kind: SecretOrConfigKind::Secret, data, template: None, unavailable_reason };
-        store.apply(false, BTreeMap::from([(reference.id.for_task(assigned.id), Some(Arc::new(assignment)))]));
+        let (data, unavailable_reason) = (
+            SensitiveBytes::from(data.to_vec()),
+            unavailable_reason.map(str::to_owned),
+        );
+        let assignment = SecretOrConfigAssignment {
+            kind: SecretOrConfigKind::Secret,
+            data,
+            template: None,
+            unavailable_reason,
+        };
+        store.apply(
+            false,
+            BTreeMap::from([(reference.id.for_task(assigned.id), Some(Arc::new(assignment)))]),
+        );
     };
     let mut store = SecretStore::default();
     deliver(&mut store, b"", Some("the vault is sealed"));
-    assert_eq!(store.availability(&assigned), Availability::Unavailable("the vault is sealed"));
+    assert_eq!(
+        store.availability(&assigned),
+        Availability::Unavailable("the vault is sealed")
+    );
     assert_eq!(store.availability(&other), Availability::Pending);
     deliver(&mut store, b"its own", None);
     assert_eq!(

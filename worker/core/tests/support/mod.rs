@@ -20,7 +20,10 @@ pub(crate) fn me() -> NodeId {
 
 /// This worker's description.
 pub(crate) fn description() -> NodeDescription {
-    NodeDescription { hostname: "one".to_owned(), ..NodeDescription::default() }
+    NodeDescription {
+        hostname: "one".to_owned(),
+        ..NodeDescription::default()
+    }
 }
 
 /// Secret number `n`.
@@ -40,14 +43,22 @@ pub(crate) fn secret(n: u8) -> SecretOrConfigAssignment {
 
 /// Adds a reference to secret number `n` to a task.
 pub(crate) fn add_secret_reference(assigned: &mut TaskAssignment, n: u8) {
-    let target = FileTarget { name: format!("p{n}"), uid: 0, gid: 0, mode: 0o444 };
+    let target = FileTarget {
+        name: format!("p{n}"),
+        uid: 0,
+        gid: 0,
+        mode: 0o444,
+    };
     let reference = SecretOrConfigRef {
         kind: SecretOrConfigKind::Secret,
         id: secret_id(n),
         name: format!("p{n}"),
         target: SecretOrConfigTarget::File(target),
     };
-    Arc::make_mut(&mut assigned.task.spec).container.secrets_and_configs.push(reference);
+    Arc::make_mut(&mut assigned.task.spec)
+        .container
+        .secrets_and_configs
+        .push(reference);
 }
 
 /// Task number `n`.
@@ -77,11 +88,18 @@ pub(crate) fn task(n: u8, desired: TaskState, network: Option<u8>) -> TaskAssign
     spec.resources.limits.memory_bytes = 64 << 20;
     let attachments = network.map(|network| NetworkAttachment {
         network: network_id(network),
-        address: Cidr { address: address(n), prefix: 24 },
+        address: Cidr {
+            address: address(n),
+            prefix: 24,
+        },
         aliases: Vec::new(),
     });
     TaskAssignment {
-        local_network: if network.is_none() { LocalNetwork::Host } else { LocalNetwork::Bridge },
+        local_network: if network.is_none() {
+            LocalNetwork::Host
+        } else {
+            LocalNetwork::Bridge
+        },
         per_host: Vec::new(),
         rollback_image: None,
         rollback_mount_images: Vec::new(),
@@ -117,7 +135,10 @@ pub(crate) fn network(n: u8) -> NetworkAssignment {
         encrypted: false,
         name: format!("n{n}"),
         ingress: true,
-        subnet: Cidr { address: IpAddr::from([10, 0, n, 0]), prefix: 24 },
+        subnet: Cidr {
+            address: IpAddr::from([10, 0, n, 0]),
+            prefix: 24,
+        },
         extra_subnets: Vec::new(),
         vni: 4096 + u32::from(n),
         data_path_port: 4789,
@@ -136,8 +157,15 @@ pub(crate) fn publish(set: &mut AssignmentSet, backends: &[(u8, bool)]) {
         node: if mine { me() } else { other },
         listening: Listening::default(),
     };
-    let backends = backends.iter().map(|(n, mine)| (task_id(*n), backend(*n, *mine))).collect();
-    let service = ServiceEndpoints { name: "web".to_owned(), ports: Vec::new(), backends };
+    let backends = backends
+        .iter()
+        .map(|(n, mine)| (task_id(*n), backend(*n, *mine)))
+        .collect();
+    let service = ServiceEndpoints {
+        name: "web".to_owned(),
+        ports: Vec::new(),
+        backends,
+    };
     set.services.insert(service_id(), Arc::new(service));
 }
 
@@ -151,13 +179,20 @@ pub(crate) fn publish_port(set: &mut AssignmentSet, port: u16) {
         mode: PublishMode::Ingress,
         host_address: None,
     };
-    set.services.values_mut().for_each(|service| Arc::make_mut(service).ports.push(config.clone()));
+    set.services
+        .values_mut()
+        .for_each(|service| Arc::make_mut(service).ports.push(config.clone()));
 }
 
 /// A container exit with this code.
 pub(crate) fn exit(code: i32, oom_killed: bool, ms: i64) -> ContainerExit {
     let signal = (code > 128).then_some(code - 128);
-    ContainerExit { exit: TaskExit { code, oom_killed }, signal, started_at: at(1), finished_at: at(ms) }
+    ContainerExit {
+        exit: TaskExit { code, oom_killed },
+        signal,
+        started_at: at(1),
+        finished_at: at(ms),
+    }
 }
 
 fn address(n: u8) -> IpAddr {

@@ -57,7 +57,13 @@ impl Files {
         };
         loop {
             if let Some(shared) = self.try_open_view(&record.id, scope).await? {
-                return Ok(Access { record, shared, _volumes: volumes, runtime: Handle::current(), _thread: thread });
+                return Ok(Access {
+                    record,
+                    shared,
+                    _volumes: volumes,
+                    runtime: Handle::current(),
+                    _thread: thread,
+                });
             }
         }
     }
@@ -88,8 +94,14 @@ impl Files {
             Ok(view.map(|view| this.register(&container.record.id, view)))
         });
         let opened = opened.await?;
-        if opened.is_none() && timeout(COPY_WAIT, state.wait_for(|state| *state != before)).await.is_err() {
-            return Err(ContainerError::Conflict(format!("container {id} is exiting: try again when it has stopped")));
+        if opened.is_none()
+            && timeout(COPY_WAIT, state.wait_for(|state| *state != before))
+                .await
+                .is_err()
+        {
+            return Err(ContainerError::Conflict(format!(
+                "container {id} is exiting: try again when it has stopped"
+            )));
         }
         Ok(opened)
     }
@@ -101,7 +113,9 @@ impl Files {
             open.cancel.send_replace(true);
             timeout(COPY_WAIT, open.cancel.closed()).await.map_err(|_| {
                 let remedy = "check that the file servers of its volumes are responding";
-                ContainerError::Conflict(format!("the files of container {id} are in use by another request: {remedy}"))
+                ContainerError::Conflict(format!(
+                    "the files of container {id} are in use by another request: {remedy}"
+                ))
             })?;
         }
         self.registrations().remove(id);
@@ -119,7 +133,13 @@ impl Files {
     fn register(&self, id: &str, view: View) -> Arc<SharedView> {
         let (cancel, cancelled) = watch::channel(false);
         let shared = Arc::new(SharedView { view, cancelled });
-        self.registrations().insert(id.to_owned(), Registration { shared: Arc::downgrade(&shared), cancel });
+        self.registrations().insert(
+            id.to_owned(),
+            Registration {
+                shared: Arc::downgrade(&shared),
+                cancel,
+            },
+        );
         shared
     }
 }
@@ -142,7 +162,11 @@ impl Access {
 
     /// Fails if the request has been cancelled.
     pub(super) fn check_cancelled(&self) -> io::Result<()> {
-        if *self.shared.cancelled.borrow() { Err(io::Error::other(CANCELLED)) } else { Ok(()) }
+        if *self.shared.cancelled.borrow() {
+            Err(io::Error::other(CANCELLED))
+        } else {
+            Ok(())
+        }
     }
 
     /// Blocks until `future` completes or the request is cancelled.

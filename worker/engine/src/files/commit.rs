@@ -46,13 +46,22 @@ impl Files {
     /// Creates an image from a container's image and its writable layer. The future must not be dropped, or the
     /// container may stay paused.
     pub async fn commit(self: &Arc<Self>, reference: &str, options: CommitOptions) -> Result<ImageId, ContainerError> {
-        let CommitOptions { base, mut config, name, pause } = options;
+        let CommitOptions {
+            base,
+            mut config,
+            name,
+            pause,
+        } = options;
         let record = self.containers.inspect(reference)?.record;
         let images = &self.images;
         let id = record.id.as_str();
         let parent = images.inspect(&record.image_id)?.id.clone();
         let layer = self.commit_layer(id, &base);
-        let chain = if pause { self.freezer.while_paused(id, layer).await? } else { layer.await }?;
+        let chain = if pause {
+            self.freezer.while_paused(id, layer).await?
+        } else {
+            layer.await
+        }?;
         config.created = Some(timestamp_now());
         config.history.push(HistoryEntry {
             created: config.created.clone(),
@@ -63,10 +72,23 @@ impl Files {
         });
         let comment = config.comment.clone();
         let familiar = name.as_ref().map(Reference::familiar).unwrap_or_default();
-        let image = NewImage { chain, config, parent: Some(parent), names: name.into_iter().collect() };
+        let image = NewImage {
+            chain,
+            config,
+            parent: Some(parent),
+            names: name.into_iter().collect(),
+        };
         let image = images.create_image(image).await?;
-        let attributes = [("comment", comment), ("imageID", image.to_string()), ("imageRef", familiar)];
-        self.containers.publish_for(&record, "commit", attributes.map(|(key, value)| (key.to_owned(), value)).into());
+        let attributes = [
+            ("comment", comment),
+            ("imageID", image.to_string()),
+            ("imageRef", familiar),
+        ];
+        self.containers.publish_for(
+            &record,
+            "commit",
+            attributes.map(|(key, value)| (key.to_owned(), value)).into(),
+        );
         Ok(image)
     }
 

@@ -70,9 +70,16 @@ impl Files {
         let this = self.clone();
         unbounded(move || {
             let stat = request.stat(access.tree())?;
-            let walk = access.tree().walk(request.path.as_path()).map_err(|error| request.failed(error))?;
-            this.containers.publish(&access.record.id, "archive-path", BTreeMap::new());
-            Ok((stat, send_archive(access, walk, move |relative| Some(request.path.entry_name(relative)))))
+            let walk = access
+                .tree()
+                .walk(request.path.as_path())
+                .map_err(|error| request.failed(error))?;
+            this.containers
+                .publish(&access.record.id, "archive-path", BTreeMap::new());
+            Ok((
+                stat,
+                send_archive(access, walk, move |relative| Some(request.path.entry_name(relative))),
+            ))
         })
         .await
     }
@@ -81,9 +88,14 @@ impl Files {
     pub async fn export(self: &Arc<Self>, reference: &str) -> Result<ArchiveStream, ContainerError> {
         let access = self.open_files(reference, Scope::RootOnly).await?;
         let request = Request::new(reference, "/");
-        let walk = access.root().walk(Path::new("/")).map_err(|error| request.failed(error))?;
+        let walk = access
+            .root()
+            .walk(Path::new("/"))
+            .map_err(|error| request.failed(error))?;
         self.containers.publish(&access.record.id, "export", BTreeMap::new());
-        Ok(send_archive(access, walk, |relative| (!relative.is_empty()).then(|| relative.to_vec())))
+        Ok(send_archive(access, walk, |relative| {
+            (!relative.is_empty()).then(|| relative.to_vec())
+        }))
     }
 
     /// Extracts an archive, which may be compressed, into an existing directory. A failure leaves the files before it.
@@ -100,18 +112,27 @@ impl Files {
         unbounded(move || {
             let tree = access.tree();
             request.check_destination(tree)?;
-            let owner = if options.chown_to_user { container_user(&access)? } else { None };
-            let options =
-                ExtractOptions { owner, no_overwrite_dir_non_dir: options.no_overwrite_dir_non_dir, root: (0, 0) };
+            let owner = if options.chown_to_user {
+                container_user(&access)?
+            } else {
+                None
+            };
+            let options = ExtractOptions {
+                owner,
+                no_overwrite_dir_non_dir: options.no_overwrite_dir_non_dir,
+                root: (0, 0),
+            };
             let upload = FromClient::new(&access, archive);
             let path = request.path.as_path();
             if let Some(mappings) = access.mappings() {
                 remapped::extract(upload, &access, path, options, mappings)?;
             } else {
                 let tar = decoder(upload).map_err(|error| TarError::Read(error).into());
-                tar.and_then(|tar| extract(tar, tree, path, options)).map_err(|error| access.archive_error(error))?;
+                tar.and_then(|tar| extract(tar, tree, path, options))
+                    .map_err(|error| access.archive_error(error))?;
             }
-            this.containers.publish(&access.record.id, "extract-to-dir", BTreeMap::new());
+            this.containers
+                .publish(&access.record.id, "extract-to-dir", BTreeMap::new());
             Ok(())
         })
         .await
@@ -120,18 +141,31 @@ impl Files {
 
 impl Request {
     fn new(container: &str, path: &str) -> Self {
-        Self { container: container.to_owned(), given: path.to_owned(), path: CopyPath::new(path) }
+        Self {
+            container: container.to_owned(),
+            given: path.to_owned(),
+            path: CopyPath::new(path),
+        }
     }
 
     fn stat(&self, tree: &Root) -> Result<PathStat, ContainerError> {
-        let found = tree.symlink_metadata(self.path.as_path()).map_err(|error| self.failed(error))?;
-        let target = found.is_symlink().then(|| tree.resolve(self.path.as_path())).transpose();
+        let found = tree
+            .symlink_metadata(self.path.as_path())
+            .map_err(|error| self.failed(error))?;
+        let target = found
+            .is_symlink()
+            .then(|| tree.resolve(self.path.as_path()))
+            .transpose();
         Ok(PathStat {
             name: self.path.name().to_owned(),
             size: found.size(),
             mode: found.mode(),
             mtime: i128::from(found.mtime()) * 1_000_000_000 + i128::from(found.mtime_nsec()),
-            link_target: target.map_err(|error| self.failed(error))?.unwrap_or_default().display().to_string(),
+            link_target: target
+                .map_err(|error| self.failed(error))?
+                .unwrap_or_default()
+                .display()
+                .to_string(),
         })
     }
 
@@ -150,13 +184,18 @@ impl Request {
             })
         };
         let problem = problem().map_err(|error| self.failed(error))?;
-        problem.map_or(Ok(()), |problem| Err(ContainerError::InvalidRequest(format!("{problem}: {:?}", self.given))))
+        problem.map_or(Ok(()), |problem| {
+            Err(ContainerError::InvalidRequest(format!("{problem}: {:?}", self.given)))
+        })
     }
 
     fn failed(&self, error: io::Error) -> ContainerError {
         let path = self.given.clone();
         match Errno::from_io_error(&error) {
-            Some(Errno::NOENT) => ContainerError::PathNotFound { path, container: self.container.clone() },
+            Some(Errno::NOENT) => ContainerError::PathNotFound {
+                path,
+                container: self.container.clone(),
+            },
             Some(Errno::NOTDIR | Errno::LOOP | Errno::NAMETOOLONG | Errno::INVAL) => {
                 ContainerError::InvalidRequest(format!("lstat {path:?}: {}", error.to_string().to_lowercase()))
             }

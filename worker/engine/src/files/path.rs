@@ -35,7 +35,11 @@ impl CopyPath {
 
     /// The name in the archive of a file at or below this path. Clients rename by this prefix.
     pub(super) fn entry_name(&self, relative: &[u8]) -> Vec<u8> {
-        let separator: &[u8] = if relative.is_empty() || self.name() == "/" { b"" } else { b"/" };
+        let separator: &[u8] = if relative.is_empty() || self.name() == "/" {
+            b""
+        } else {
+            b"/"
+        };
         [self.name().as_bytes(), separator, relative].concat()
     }
 }
@@ -61,7 +65,10 @@ mod tests {
         ] {
             let parsed = CopyPath::new(given);
             assert_eq!(parsed.0, path);
-            assert_eq!([parsed.entry_name(b""), parsed.entry_name(b"a")], [top.as_bytes(), below.as_bytes()]);
+            assert_eq!(
+                [parsed.entry_name(b""), parsed.entry_name(b"a")],
+                [top.as_bytes(), below.as_bytes()]
+            );
         }
     }
 }

@@ -46,13 +46,18 @@ pub(super) fn extract(
         while let Some(mut entry) = reader.next_entry().map_err(unreadable)? {
             (entry.uid, entry.gid) = owner.map_or_else(|| to_host((entry.uid, entry.gid)), Ok)?;
             set_capability_root(&mut entry, Some(root.0));
-            extractor.add(&entry, &mut reader).map_err(|error| access.archive_error(error))?;
+            extractor
+                .add(&entry, &mut reader)
+                .map_err(|error| access.archive_error(error))?;
         }
         extractor.finish().map_err(|error| access.archive_error(error))
     };
     // The changed credentials end with the thread.
     std::thread::scope(|scope| {
-        let thread = std::thread::Builder::new().name("copy".to_owned()).spawn_scoped(scope, work).map_err(failed)?;
+        let thread = std::thread::Builder::new()
+            .name("copy".to_owned())
+            .spawn_scoped(scope, work)
+            .map_err(failed)?;
         thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })
 }
@@ -62,15 +67,23 @@ fn create_files_as((uid, gid): (u32, u32)) -> io::Result<()> {
     setfsuid(Uid::from_raw(uid));
     setfsgid(Gid::from_raw(gid));
     let sets = capabilities(None)?;
-    Ok(set_capabilities(None, CapabilitySets { effective: sets.permitted, ..sets })?)
+    Ok(set_capabilities(
+        None,
+        CapabilitySets {
+            effective: sets.permitted,
+            ..sets
+        },
+    )?)
 }
 
 /// Converts file capabilities to revision 3, which ends with the host's UID of a namespace's root, or to revision 2,
 /// which has none. See capabilities(7).
 fn set_capability_root(entry: &mut Entry, root: Option<u32>) {
     const REVISION_2_BYTES: usize = 20;
-    for (_, value) in
-        entry.xattrs.iter_mut().filter(|(key, value)| key == CAPABILITY && value.len() >= REVISION_2_BYTES)
+    for (_, value) in entry
+        .xattrs
+        .iter_mut()
+        .filter(|(key, value)| key == CAPABILITY && value.len() >= REVISION_2_BYTES)
     {
         value.truncate(REVISION_2_BYTES);
         value[3] = if root.is_some() { 3 } else { 2 };
@@ -86,14 +99,42 @@ mod tests {
 
     #[test]
     fn an_entry_gets_the_ids_and_capabilities_that_the_container_sees() {
-        let ranges =
-            vec![IdRange { container: 0, host: 500, size: 10 }, IdRange { container: 10, host: 100, size: 10 }];
+        let ranges = vec![
+            IdRange {
+                container: 0,
+                host: 500,
+                size: 10,
+            },
+            IdRange {
+                container: 10,
+                host: 100,
+                size: 10,
+            },
+        ];
         let xattrs = vec![(CAPABILITY.to_vec(), [&[1, 0, 0, 2][..], &[7; 16]].concat())];
-        let seen = Entry { uid: 13, gid: OVERFLOW_ID, xattrs, ..Entry::new(EntryKind::File, "f") };
-        let mut entry = Entry { uid: 103, gid: 510, ..seen.clone() };
+        let seen = Entry {
+            uid: 13,
+            gid: OVERFLOW_ID,
+            xattrs,
+            ..Entry::new(EntryKind::File, "f")
+        };
+        let mut entry = Entry {
+            uid: 103,
+            gid: 510,
+            ..seen.clone()
+        };
         set_capability_root(&mut entry, Some(500));
-        assert_eq!(entry.xattrs[0].1, [&[1, 0, 0, 3][..], &[7; 16], &500_u32.to_le_bytes()].concat());
-        to_container(&mut entry, &IdMappings { uids: ranges.clone(), gids: ranges });
+        assert_eq!(
+            entry.xattrs[0].1,
+            [&[1, 0, 0, 3][..], &[7; 16], &500_u32.to_le_bytes()].concat()
+        );
+        to_container(
+            &mut entry,
+            &IdMappings {
+                uids: ranges.clone(),
+                gids: ranges,
+            },
+        );
         assert_eq!(entry, seen);
     }
 }

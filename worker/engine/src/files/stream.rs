@@ -26,12 +26,21 @@ pub(super) fn send_archive(
 ) -> ArchiveStream {
     let (chunks, mut received) = mpsc::channel(COPY_CHUNKS);
     let work = spawn_blocking(move || {
-        let out = BufWriter::with_capacity(COPY_CHUNK_BYTES, ToClient { access: &access, chunks });
+        let out = BufWriter::with_capacity(
+            COPY_CHUNK_BYTES,
+            ToClient {
+                access: &access,
+                chunks,
+            },
+        );
         write_archive(walk, name, access.mappings(), out).map_err(|error| access.archive_error(error))
     });
     let failure = stream::once(work)
         .filter_map(|outcome| future::ready(outcome.unwrap_or(Err(ContainerError::Stopped)).err().map(Err)));
-    stream::poll_fn(move |context| received.poll_recv(context)).map(Ok).chain(failure).boxed()
+    stream::poll_fn(move |context| received.poll_recv(context))
+        .map(Ok)
+        .chain(failure)
+        .boxed()
 }
 
 fn write_archive(
@@ -79,14 +88,20 @@ pub(super) struct FromClient<'a> {
 
 impl<'a> FromClient<'a> {
     pub(super) fn new(access: &'a Access, chunks: BoxStream<'static, io::Result<Bytes>>) -> Self {
-        Self { access, chunks: chunks.fuse(), rest: Bytes::new() }
+        Self {
+            access,
+            chunks: chunks.fuse(),
+            rest: Bytes::new(),
+        }
     }
 }
 
 impl Read for FromClient<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.rest.is_empty() {
-            let Some(chunk) = self.access.wait(self.chunks.next())? else { return Ok(0) };
+            let Some(chunk) = self.access.wait(self.chunks.next())? else {
+                return Ok(0);
+            };
             self.rest = chunk?;
         }
         let count = self.rest.len().min(buffer.len());

@@ -88,7 +88,9 @@ impl ViewOpener {
         if let Some(pid) = pid.filter(|_| scope == Scope::WithMounts || record.options.id_mappings.is_none()) {
             return self.of_process(record, pid);
         }
-        let mut rootfs = self.images.prepare_rootfs(&record.id, &self.images.inspect(&record.image_id)?.id)?;
+        let mut rootfs = self
+            .images
+            .prepare_rootfs(&record.id, &self.images.inspect(&record.image_id)?.id)?;
         rootfs.lower.push(self.rootfs.lowest_layer());
         let opened = match scope {
             Scope::RootOnly if pid.is_some() => {
@@ -112,17 +114,31 @@ impl ViewOpener {
     fn of_process(&self, record: &ContainerRecord, pid: i32) -> Result<Option<View>, ContainerError> {
         let namespace = File::open(format!("/proc/{pid}/ns/mnt"));
         // Checked after opening: until the keeper has reaped the process, its PID cannot belong to another one.
-        let live = self.keeper.list()?.into_iter().find(|live| live.id.as_str() == record.id);
+        let live = self
+            .keeper
+            .list()?
+            .into_iter()
+            .find(|live| live.id.as_str() == record.id);
         let is_live = live.is_some_and(|live| live.pid == Some(pid.cast_unsigned()));
-        let Some(namespace) = namespace.ok().filter(|_| is_live) else { return Ok(None) };
+        let Some(namespace) = namespace.ok().filter(|_| is_live) else {
+            return Ok(None);
+        };
         let copy = || {
             let tree = copy_mount(CWD, "/", true)?;
             Ok(match record.options.id_mappings.clone() {
-                None => View { with_mounts: Some(tree.into()), ..View::of_root(copy_mount(CWD, "/", false)?) },
-                mappings => View { mappings, ..View::of_root(tree) },
+                None => View {
+                    with_mounts: Some(tree.into()),
+                    ..View::of_root(copy_mount(CWD, "/", false)?)
+                },
+                mappings => View {
+                    mappings,
+                    ..View::of_root(tree)
+                },
             })
         };
-        in_namespace(&namespace, copy).map(Some).map_err(|error| open_error(record, error))
+        in_namespace(&namespace, copy)
+            .map(Some)
+            .map_err(|error| open_error(record, error))
     }
 
     /// The mounts whose content outlives the container's process, parents first.
@@ -136,24 +152,47 @@ impl ViewOpener {
                 }
                 None if point.is_bind() => {
                     let recursive = !self.mounts.bind_options(record, point).non_recursive;
-                    Source::Host { path: point.source.clone(), recursive }
+                    Source::Host {
+                        path: point.source.clone(),
+                        recursive,
+                    }
                 }
                 None => continue,
             };
-            mounts.push(ViewMount { source, target: PathBuf::from(&point.target), writable: point.writable });
+            mounts.push(ViewMount {
+                source,
+                target: PathBuf::from(&point.target),
+                writable: point.writable,
+            });
         }
-        for image in self.containers.stored(&record.id).iter().flat_map(|stored| &stored.spec.image_mounts) {
+        for image in self
+            .containers
+            .stored(&record.id)
+            .iter()
+            .flat_map(|stored| &stored.spec.image_mounts)
+        {
             let layers = self.rootfs.hold_image(&record.id, image)?;
             let subpath = image.subpath.clone().unwrap_or_default();
-            let source = Source::Image { layers, subpath: subpath.into() };
-            mounts.push(ViewMount { source, target: PathBuf::from(&image.target), writable: false });
+            let source = Source::Image {
+                layers,
+                subpath: subpath.into(),
+            };
+            mounts.push(ViewMount {
+                source,
+                target: PathBuf::from(&image.target),
+                writable: false,
+            });
         }
         for name in ETC_FILES {
             let path = self.containers.dir(&record.id).exec.join(name);
             let target = Path::new("/etc").join(name);
             if path.exists() && mounts.iter().all(|mount| mount.target != target) {
                 let source = Source::Host { path, recursive: false };
-                mounts.push(ViewMount { source, target, writable: !record.read_only });
+                mounts.push(ViewMount {
+                    source,
+                    target,
+                    writable: !record.read_only,
+                });
             }
         }
         mounts.sort_by_key(|mount| mount.target.components().count());
@@ -170,13 +209,19 @@ impl View {
     }
 
     fn of_root(root: OwnedFd) -> Self {
-        Self { root: root.into(), with_mounts: None, mappings: None }
+        Self {
+            root: root.into(),
+            with_mounts: None,
+            mappings: None,
+        }
     }
 
     /// Must run in a private namespace. Copies of the host's own mounts would propagate what is mounted on them.
     fn assemble(rootfs: &Rootfs, mounts: &[ViewMount], read_only: bool) -> io::Result<Self> {
         let at = &rootfs.merged;
-        let sources = mounts.iter().map(|mount| mount.open(at).map_err(|error| mount.explain(&error)));
+        let sources = mounts
+            .iter()
+            .map(|mount| mount.open(at).map_err(|error| mount.explain(&error)));
         let sources: Vec<OwnedFd> = sources.collect::<io::Result<_>>()?;
         while_attached(mount_root(rootfs)?, at, |tree| {
             let root = copy_mount(tree, "", false)?.into();
@@ -186,7 +231,11 @@ impl View {
             if read_only {
                 mount_remount(at, MountFlags::BIND | MountFlags::RDONLY, "")?;
             }
-            Ok(Self { root, with_mounts: Some(copy_mount(tree, "", true)?.into()), mappings: None })
+            Ok(Self {
+                root,
+                with_mounts: Some(copy_mount(tree, "", true)?.into()),
+                mappings: None,
+            })
         })
     }
 }
@@ -210,12 +259,22 @@ impl ViewMount {
     }
 
     fn explain(&self, error: &io::Error) -> io::Error {
-        io::Error::new(error.kind(), format!("failed to mount {}: {error}", self.target.display()))
+        io::Error::new(
+            error.kind(),
+            format!("failed to mount {}: {error}", self.target.display()),
+        )
     }
 }
 
 fn mount_root(rootfs: &Rootfs) -> io::Result<OwnedFd> {
-    overlay::mount(&rootfs.lower, Some(Upper { directory: &rootfs.upper, work: &rootfs.work, is_scratch: false }))
+    overlay::mount(
+        &rootfs.lower,
+        Some(Upper {
+            directory: &rootfs.upper,
+            work: &rootfs.work,
+            is_scratch: false,
+        }),
+    )
 }
 
 /// Attaches a detached mount while `work` runs. Before Linux 6.15, only attached mounts can be copied or mounted on.
@@ -234,13 +293,24 @@ fn attach(source: &OwnedFd, tree: &Root, target: &Path) -> io::Result<()> {
         return Err(io::Error::other("it is a symbolic link to /"));
     }
     let is_directory = FileType::from_raw_mode(rustix::fs::fstat(source)?.st_mode) == FileType::Directory;
-    create_missing(tree, &target, if is_directory { EntryKind::Directory } else { EntryKind::File })?;
+    create_missing(
+        tree,
+        &target,
+        if is_directory {
+            EntryKind::Directory
+        } else {
+            EntryKind::File
+        },
+    )?;
     let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH | MoveMountFlags::MOVE_MOUNT_T_EMPTY_PATH;
     Ok(move_mount(source, "", tree.handle(&target)?, "", flags)?)
 }
 
 fn create_missing(tree: &Root, path: &Path, kind: EntryKind) -> io::Result<()> {
-    if tree.handle(path).is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
+    if tree
+        .handle(path)
+        .is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+    {
         let entry = Entry::new(kind, tree.resolve(path)?.as_os_str().as_encoded_bytes());
         let created = Extractor::new(tree, Path::new("/"), ExtractOptions::default()).add(&entry, io::empty());
         created.map_err(|error| io::Error::other(shoal_fs::chain(&error)))?;

@@ -174,12 +174,24 @@ impl Lifecycle {
             let message = format!("cannot remove container {reference:?}: container is {reason}");
             return Err(ContainerError::Conflict(message));
         }
-        self.remove_locked(&id, if volumes { Removal::WithVolumes } else { Removal::KeepVolumes }).await
+        self.remove_locked(
+            &id,
+            if volumes {
+                Removal::WithVolumes
+            } else {
+                Removal::KeepVolumes
+            },
+        )
+        .await
     }
 
     pub(crate) async fn remove_unreadable(self: &Arc<Self>, reference: &str) -> Result<bool, ContainerError> {
-        let Err(ContainerError::NotFound(_)) = self.containers.find(reference) else { return Ok(false) };
-        let Some((id, _)) = self.containers.unreadable().find(reference) else { return Ok(false) };
+        let Err(ContainerError::NotFound(_)) = self.containers.find(reference) else {
+            return Ok(false);
+        };
+        let Some((id, _)) = self.containers.unreadable().find(reference) else {
+            return Ok(false);
+        };
         let _lock = self.containers.lock(&id).await;
         let deleted = self.threads.run(self, move |this| {
             delete_process(&this.keeper, &id)?;
@@ -200,9 +212,13 @@ impl Lifecycle {
         let _lock = self.fences.lock_unfenced(&id).await?;
         let record = self.containers.inspect(&id)?.record;
         let new_name = name.to_owned();
-        self.threads.run(self, move |this| this.rename_record(&record, &new_name)).await?;
+        self.threads
+            .run(self, move |this| this.rename_record(&record, &new_name))
+            .await?;
         self.networks.rename(&id, name);
-        self.containers.update_stored(&id, |stored| name.clone_into(&mut stored.spec.name)).await
+        self.containers
+            .update_stored(&id, |stored| name.clone_into(&mut stored.spec.name))
+            .await
     }
 
     pub(crate) fn wait(
@@ -243,7 +259,9 @@ impl Lifecycle {
     ) -> Result<(), ContainerError> {
         let view = self.containers.inspect(id)?;
         if view.paused {
-            return Err(ContainerError::Conflict("cannot start a paused container, try unpause instead".to_owned()));
+            return Err(ContainerError::Conflict(
+                "cannot start a paused container, try unpause instead".to_owned(),
+            ));
         }
         if !view.state.is_running() {
             self.containers.with_restart(id, |restart| restart.reset());
@@ -271,7 +289,9 @@ impl Lifecycle {
             self.start_shipping(id).await?;
             let _permit = self.gate.permit().await;
             let container = id.to_owned();
-            self.threads.run(self, move |this| this.start_process(&container)).await?;
+            self.threads
+                .run(self, move |this| this.start_process(&container))
+                .await?;
             self.health.spawn_monitor(id, false);
             Ok::<_, ContainerError>(())
         };
@@ -285,14 +305,20 @@ impl Lifecycle {
             }
             return Err(error);
         }
-        self.containers.await_state(id, START_WAIT, |state| !matches!(state, RunState::Created { .. })).await;
+        self.containers
+            .await_state(id, START_WAIT, |state| !matches!(state, RunState::Created { .. }))
+            .await;
         Ok(())
     }
 
     /// Stores that the container should run, and its restart count.
     async fn save_start(&self, id: &str) -> Result<(), ContainerError> {
         let count = self.containers.inspect(id)?.restart_count;
-        if self.containers.stored(id).is_some_and(|stored| stored.should_run && stored.restart_count == count) {
+        if self
+            .containers
+            .stored(id)
+            .is_some_and(|stored| stored.should_run && stored.restart_count == count)
+        {
             return Ok(());
         }
         self.containers
@@ -308,7 +334,10 @@ impl Lifecycle {
         let restarted = self.shippers.restart_shipper(id).await;
         if let Err(error @ ContainerError::Failed(_)) = &restarted {
             let id = id.to_owned();
-            let exit = ExitInfo { code: 128, ..ExitInfo::unobserved(&error.to_string()) };
+            let exit = ExitInfo {
+                code: 128,
+                ..ExitInfo::unobserved(&error.to_string())
+            };
             self.threads
                 .run(self, move |this| {
                     this.mounts.release_mounts(&id);
@@ -328,7 +357,13 @@ impl Lifecycle {
     /// Returns whether the restart policy allows another attempt.
     async fn schedule_retry(self: &Arc<Self>, id: &str, error: &ContainerError) -> bool {
         let failure = failed_start(error);
-        self.containers.record_failed_restart(id, ExitInfo { started_at: failure.finished_at, ..failure });
+        self.containers.record_failed_restart(
+            id,
+            ExitInfo {
+                started_at: failure.finished_at,
+                ..failure
+            },
+        );
         self.save_failure(id).await;
         self.containers.pending_restart(id).is_some()
     }
@@ -345,19 +380,28 @@ impl Lifecycle {
             RunState::Created { pid: 0 } => failure,
             RunState::Exited(earlier) => {
                 let code = if earlier.code == 0 { failure.code } else { earlier.code };
-                ExitInfo { code, error: failure.error, ..earlier }
+                ExitInfo {
+                    code,
+                    error: failure.error,
+                    ..earlier
+                }
             }
             RunState::Created { .. } | RunState::Running { .. } | RunState::Lost | RunState::Removed { .. } => return,
         };
-        self.containers.transition(id, |state| !state.has_process(), RunState::Exited(exit));
+        self.containers
+            .transition(id, |state| !state.has_process(), RunState::Exited(exit));
         self.save_failure(id).await;
     }
 
     async fn save_failure(&self, id: &str) {
         let container = id.to_owned();
         // The cause of the failure may be a full disk, which must not end the retries or the cleanup.
-        let _unsaved =
-            self.threads.run(&self.containers, move |containers| containers.update_record(&container, |_| ())).await;
+        let _unsaved = self
+            .threads
+            .run(&self.containers, move |containers| {
+                containers.update_record(&container, |_| ())
+            })
+            .await;
     }
 
     async fn abandon_start(self: &Arc<Self>, id: &str) -> Result<(), ContainerError> {
@@ -377,10 +421,16 @@ impl Lifecycle {
         // A copy that does not end must not keep the container from being removed.
         let _stuck = self.files.close_files(id).await;
         // The network goes first, so that the ports are free when waiters learn of the removal.
-        let disconnected =
-            if self.containers.stored(id).is_some() { self.networking.leave_networks(id).await } else { Ok(()) };
+        let disconnected = if self.containers.stored(id).is_some() {
+            self.networking.leave_networks(id).await
+        } else {
+            Ok(())
+        };
         let container = id.to_owned();
-        let removed = self.threads.run(self, move |this| this.delete(&container, removal)).await;
+        let removed = self
+            .threads
+            .run(self, move |this| this.delete(&container, removal))
+            .await;
         // The entry still exists if the removal failed.
         self.containers.set_removing(id, false);
         removed.and(disconnected)
@@ -397,14 +447,18 @@ impl Lifecycle {
         self.threads
             .run(self, move |this| {
                 delete_process(&this.keeper, &id)?;
-                this.containers.transition(&id, RunState::is_finished, RunState::Created { pid: 0 });
-                this.containers.update_record(&id, |record| record.owner = Owner::User { prepared: false })
+                this.containers
+                    .transition(&id, RunState::is_finished, RunState::Created { pid: 0 });
+                this.containers
+                    .update_record(&id, |record| record.owner = Owner::User { prepared: false })
             })
             .await
     }
 
     fn start_process(&self, id: &str) -> Result<(), ContainerError> {
-        let Err(error) = self.keeper.start(&runtime_id(id)?) else { return Ok(()) };
+        let Err(error) = self.keeper.start(&runtime_id(id)?) else {
+            return Ok(());
+        };
         self.mounts.release_mounts(id);
         let error = ContainerError::from(error);
         let exit = failed_start(&error);
@@ -417,10 +471,16 @@ impl Lifecycle {
     fn delete(&self, id: &str, removal: Removal) -> Result<(), ContainerError> {
         delete_process(&self.keeper, id)?;
         // The keeper's event for this exit may arrive when the container is no longer in the table.
-        if let Some(view) = self.containers.get(id).filter(|view| view.record.owner == Owner::Client)
+        if let Some(view) = self
+            .containers
+            .get(id)
+            .filter(|view| view.record.owner == Owner::Client)
             && let RunState::Running { started_at, .. } = view.state
         {
-            let exit = ExitInfo { started_at, ..ExitInfo::unobserved("the container was removed") };
+            let exit = ExitInfo {
+                started_at,
+                ..ExitInfo::unobserved("the container was removed")
+            };
             self.notifier.notify(view.record.key, Notification::Exited(exit));
         }
         if removal != Removal::AfterExit {
@@ -465,7 +525,8 @@ impl Lifecycle {
         }
         self.containers.unreadable().check_name(name)?;
         let _reservation = self.containers.reserve_name(name, &record.id)?;
-        self.containers.update_record(&record.id, |record| name.clone_into(&mut record.name))?;
+        self.containers
+            .update_record(&record.id, |record| name.clone_into(&mut record.name))?;
         self.containers.publish(
             &record.id,
             "rename",
@@ -480,5 +541,8 @@ fn failed_start(error: &ContainerError) -> ExitInfo {
         ContainerError::Keeper(KeeperError::Rejected(Failure::Start(failure))) => i32::from(failure.exit_code()),
         _ => 128,
     };
-    ExitInfo { code, ..ExitInfo::unobserved(&shoal_fs::chain(error)) }
+    ExitInfo {
+        code,
+        ..ExitInfo::unobserved(&shoal_fs::chain(error))
+    }
 }

@@ -18,11 +18,16 @@ impl Lifecycle {
     ) -> Result<(), ContainerError> {
         let id = self.containers.resolve(reference)?;
         let _lock = self.fences.lock_unfenced(&id).await?;
-        let current = self.containers.stored(&id).ok_or_else(|| ContainerError::NotFound(id.clone()))?;
+        let current = self
+            .containers
+            .stored(&id)
+            .ok_or_else(|| ContainerError::NotFound(id.clone()))?;
         let container = id.clone();
         let spec = change(&current.spec)?;
         let never_restarts = spec.restart_policy == RestartPolicy::No;
-        self.threads.run(self, move |this| this.apply_update(&container, current, spec)).await?;
+        self.threads
+            .run(self, move |this| this.apply_update(&container, current, spec))
+            .await?;
         if never_restarts {
             self.stopper.cancel_restart(&id).await?;
         }
@@ -41,7 +46,11 @@ impl Lifecycle {
             && let Err(error) = update_resources(&self.keeper, &self.defaults, id, &current.spec)
         {
             let error = &error as &dyn std::error::Error;
-            tracing::warn!(container = id, error, "failed to restore the resource limits after a failed update");
+            tracing::warn!(
+                container = id,
+                error,
+                "failed to restore the resource limits after a failed update"
+            );
         }
         saved?;
         self.containers.set_stored(id, updated);

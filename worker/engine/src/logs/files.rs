@@ -51,7 +51,10 @@ impl LogFile {
 /// Returns the bytes in the current and the rotated files of a log. It blocks.
 #[must_use]
 pub fn log_size(path: &Path) -> u64 {
-    (0..LOG_FILES_MAX).map_while(|number| numbered(path, number).metadata().ok()).map(|file| file.len()).sum()
+    (0..LOG_FILES_MAX)
+        .map_while(|number| numbered(path, number).metadata().ok())
+        .map(|file| file.len())
+        .sum()
 }
 
 /// Opens all files of a log, oldest first. A file that a concurrent rotation shows twice is opened once.
@@ -84,7 +87,10 @@ pub(super) async fn opened_after(path: &Path, inode: u64) -> io::Result<Vec<LogF
     }
     let mut files = open_all(path).await?;
     // If rotation has deleted that file, all remaining files are newer.
-    let later = files.iter().position(|file| file.inode == inode).map_or(0, |index| index + 1);
+    let later = files
+        .iter()
+        .position(|file| file.inode == inode)
+        .map_or(0, |index| index + 1);
     Ok(files.split_off(later))
 }
 
@@ -95,7 +101,10 @@ pub(super) async fn seek_to_tail(files: &mut Vec<LogFile>, lines: u64) -> io::Re
     // The index of a file, and an offset in it.
     let mut start = None;
     for (index, LogFile { file, .. }) in files.iter_mut().enumerate().rev() {
-        let mut entries = Backwards { position: file.seek(SeekFrom::End(0)).await?, buffer: Vec::new() };
+        let mut entries = Backwards {
+            position: file.seek(SeekFrom::End(0)).await?,
+            buffer: Vec::new(),
+        };
         start.get_or_insert((index, entries.position));
         while !search.is_done()
             && let Some((offset, entry)) = entries.previous(file).await?
@@ -119,7 +128,10 @@ pub(super) async fn seek_to_tail(files: &mut Vec<LogFile>, lines: u64) -> io::Re
 /// Passes a log's entries to `visit`, last first, until it returns false. It does not join the parts of a long line.
 pub async fn read_log_backwards(path: &Path, visit: &mut (dyn FnMut(LogRecord) -> bool + Send)) -> io::Result<()> {
     for LogFile { mut file, .. } in open_all(path).await?.into_iter().rev() {
-        let mut entries = Backwards { position: file.seek(SeekFrom::End(0)).await?, buffer: Vec::new() };
+        let mut entries = Backwards {
+            position: file.seek(SeekFrom::End(0)).await?,
+            buffer: Vec::new(),
+        };
         while let Some((_, entry)) = entries.previous(&mut file).await? {
             if Entry::parse(&entry).is_some_and(|entry| !visit(entry.record)) {
                 return Ok(());
@@ -141,7 +153,10 @@ impl Backwards {
     async fn previous(&mut self, file: &mut File) -> io::Result<Option<(u64, Vec<u8>)>> {
         loop {
             // The final newline ends the last entry. Every other newline precedes one.
-            let newline = self.buffer.split_last().and_then(|(_, rest)| rest.iter().rposition(|byte| *byte == b'\n'));
+            let newline = self
+                .buffer
+                .split_last()
+                .and_then(|(_, rest)| rest.iter().rposition(|byte| *byte == b'\n'));
             if newline.is_some() || self.position == 0 {
                 let start = newline.map_or(0, |at| at + 1);
                 let entry = self.buffer.split_off(start);
@@ -149,7 +164,9 @@ impl Backwards {
             }
             // The keeper writes no entry this long, so it need not be kept whole.
             self.buffer.truncate(LOG_LINE_BYTES_MAX);
-            let length = usize::try_from(self.position).unwrap_or(LOG_CHUNK_BYTES).min(LOG_CHUNK_BYTES);
+            let length = usize::try_from(self.position)
+                .unwrap_or(LOG_CHUNK_BYTES)
+                .min(LOG_CHUNK_BYTES);
             self.position -= length as u64;
             let mut chunk = vec![0; length];
             file.seek(SeekFrom::Start(self.position)).await?;

@@ -19,7 +19,10 @@ pub(super) struct Joiner {
 
 impl Joiner {
     pub(super) fn skipping(lines: u64) -> Self {
-        Self { skip: lines, ..Self::default() }
+        Self {
+            skip: lines,
+            ..Self::default()
+        }
     }
 
     /// Returns the line that this entry ends, or as much of a line as can be held.
@@ -39,13 +42,20 @@ impl Joiner {
             *slot = Some((record, text));
             return None;
         }
-        Some(LogRecord { line: text.into(), ..record })
+        Some(LogRecord {
+            line: text.into(),
+            ..record
+        })
     }
 
     /// At the end of the log, returns the unfinished lines one by one.
     pub(super) fn finish(&mut self) -> Option<LogRecord> {
         let (record, text) = self.unfinished.iter_mut().find_map(Option::take)?;
-        Some(LogRecord { line: text.into(), time: self.latest, ..record })
+        Some(LogRecord {
+            line: text.into(),
+            time: self.latest,
+            ..record
+        })
     }
 }
 
@@ -65,7 +75,10 @@ pub(super) struct TailSearch {
 
 impl TailSearch {
     pub(super) fn new(lines: u64) -> Self {
-        Self { lines_left: lines, ..Self::default() }
+        Self {
+            lines_left: lines,
+            ..Self::default()
+        }
     }
 
     pub(super) fn is_done(&self) -> bool {
@@ -75,7 +88,9 @@ impl TailSearch {
     /// Returns whether the entry belongs to a wanted line.
     pub(super) fn visit(&mut self, json: &[u8]) -> bool {
         self.distance += json.len();
-        let Some(Entry { record, partial }) = Entry::parse(json) else { return false };
+        let Some(Entry { record, partial }) = Entry::parse(json) else {
+            return false;
+        };
         let is_open = &mut self.is_open[record.stream as usize];
         if !(partial && *is_open) {
             *is_open = self.lines_left > 0;
@@ -100,26 +115,44 @@ mod tests {
 
     fn entry(text: &str, is_stderr: bool, partial: bool) -> Vec<u8> {
         let stream = if is_stderr { "stderr" } else { "stdout" };
-        json!({ "log": text, "stream": stream, "partial": partial, "time": "1970-01-01T00:00:00Z" }).to_string().into()
+        json!({ "log": text, "stream": stream, "partial": partial, "time": "1970-01-01T00:00:00Z" })
+            .to_string()
+            .into()
     }
 
     fn join(entries: &[Vec<u8>], skip: u64) -> Vec<LogRecord> {
         let mut joiner = Joiner::skipping(skip);
-        let mut lines: Vec<_> = entries.iter().filter_map(|json| joiner.push(Entry::parse(json).unwrap())).collect();
+        let mut lines: Vec<_> = entries
+            .iter()
+            .filter_map(|json| joiner.push(Entry::parse(json).unwrap()))
+            .collect();
         lines.extend(std::iter::from_fn(|| joiner.finish()));
         lines
     }
 
     #[test]
     fn a_line_is_joined_across_the_other_stream_up_to_the_limit() {
-        let entries = [entry("a", false, true), entry("error\n", true, false), entry("b\n", false, false)];
+        let entries = [
+            entry("a", false, true),
+            entry("error\n", true, false),
+            entry("b\n", false, false),
+        ];
         assert_eq!(
-            join(&entries, 0).iter().map(|record| &record.line[..]).collect::<Vec<_>>(),
+            join(&entries, 0)
+                .iter()
+                .map(|record| &record.line[..])
+                .collect::<Vec<_>>(),
             [&b"error\n"[..], b"ab\n"]
         );
         let half = LOG_JOINED_BYTES_MAX / 2;
         let endless = vec![entry(&"x".repeat(half), false, true); 4];
-        assert_eq!(join(&endless, 0).iter().map(|record| record.line.len()).collect::<Vec<_>>(), [3 * half, half]);
+        assert_eq!(
+            join(&endless, 0)
+                .iter()
+                .map(|record| record.line.len())
+                .collect::<Vec<_>>(),
+            [3 * half, half]
+        );
     }
 
     proptest! {

@@ -50,7 +50,11 @@ impl Entry {
     /// Returns `None` for an entry that is incomplete or invalid.
     pub(super) fn parse(line: &[u8]) -> Option<Self> {
         let json: JsonLine = serde_json::from_slice(line).ok()?;
-        let stream = if json.stream == "stderr" { OutputStream::Stderr } else { OutputStream::Stdout };
+        let stream = if json.stream == "stderr" {
+            OutputStream::Stderr
+        } else {
+            OutputStream::Stdout
+        };
         let time = OffsetDateTime::parse(&json.time, &Rfc3339).ok()?.unix_timestamp_nanos();
         let partial = json.partial || (json.log.len() >= LOG_PART_BYTES && !json.log.ends_with('\n'));
         let record = LogRecord {
@@ -71,7 +75,10 @@ mod tests {
     fn only_a_complete_line_is_parsed() {
         let text = br#"{"log":"a\u0000\"b\n","stream":"stderr","time":"2024-02-29T23:59:59.5Z","attrs":{"k":"v"}}"#;
         let record = Entry::parse(text).unwrap().record;
-        assert_eq!((record.stream, &record.line[..]), (OutputStream::Stderr, &b"a\0\"b\n"[..]));
+        assert_eq!(
+            (record.stream, &record.line[..]),
+            (OutputStream::Stderr, &b"a\0\"b\n"[..])
+        );
         assert_eq!(record.time, Timestamp(1_709_251_199_500_000_000));
         assert_eq!(record.details["k"], "v");
         for end in 0..text.len() {

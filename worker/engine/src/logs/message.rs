@@ -35,7 +35,10 @@ pub(super) struct Message<'a> {
 impl Message<'_> {
     /// Encodes the line as datagrams, or as chunks of a stream.
     pub(super) fn packets(&self, sink: &(LogFormat, LogAddress)) -> io::Result<Vec<Vec<u8>>> {
-        self.split(String::from_utf8_lossy(&self.record.line).trim_end_matches(['\r', '\n']), sink)
+        self.split(
+            String::from_utf8_lossy(&self.record.line).trim_end_matches(['\r', '\n']),
+            sink,
+        )
     }
 
     /// Text that is too long for one message in datagrams becomes several messages.
@@ -97,9 +100,18 @@ impl Message<'_> {
             ("IMAGE_NAME", image),
         ];
         let field = |(key, value): (&str, &str)| {
-            let key = key.to_ascii_uppercase().replace(|char: char| !char.is_ascii_alphanumeric(), "_");
+            let key = key
+                .to_ascii_uppercase()
+                .replace(|char: char| !char.is_ascii_alphanumeric(), "_");
             let length = (value.len() as u64).to_le_bytes();
-            [key.trim_start_matches('_').as_bytes(), b"\n", &length, value.as_bytes(), b"\n"].concat()
+            [
+                key.trim_start_matches('_').as_bytes(),
+                b"\n",
+                &length,
+                value.as_bytes(),
+                b"\n",
+            ]
+            .concat()
         };
         own.into_iter().chain(self.attributes()).flat_map(field).collect()
     }
@@ -110,31 +122,58 @@ impl Message<'_> {
         let seconds = (self.record.time.0 / 1_000_000) as f64 / 1e3;
         let mut message = json!({ "version": "1.1", "host": host, "short_message": text, "timestamp": seconds });
         message["level"] = self.severity().into();
-        let own = [("tag", self.tag()), ("container_id", id), ("container_name", name), ("image_name", image)];
-        self.attributes().chain(own).for_each(|(key, value)| message[format!("_{key}")] = value.into());
+        let own = [
+            ("tag", self.tag()),
+            ("container_id", id),
+            ("container_name", name),
+            ("image_name", image),
+        ];
+        self.attributes()
+            .chain(own)
+            .for_each(|(key, value)| message[format!("_{key}")] = value.into());
         message.to_string()
     }
 
     /// Fluentd's forward protocol, in its message mode.
     fn fluentd(&self, text: &str) -> io::Result<Vec<u8>> {
-        let source = if self.record.stream == OutputStream::Stderr { "stderr" } else { "stdout" };
+        let source = if self.record.stream == OutputStream::Stderr {
+            "stderr"
+        } else {
+            "stdout"
+        };
         let name = format!("/{}", self.origin.name);
-        let own = [("log", text), ("source", source), ("container_id", &self.origin.id), ("container_name", &name)];
+        let own = [
+            ("log", text),
+            ("source", source),
+            ("container_id", &self.origin.id),
+            ("container_name", &name),
+        ];
         let fields: BTreeMap<&str, &str> = self.attributes().chain(own).collect();
         codec::encode(&(self.tag(), self.record.time.0 / 1_000_000_000, fields)).map_err(io::Error::other)
     }
 
     /// The syslog severity: error for standard error, otherwise informational.
     fn severity(&self) -> u8 {
-        if self.record.stream == OutputStream::Stderr { 3 } else { 6 }
+        if self.record.stream == OutputStream::Stderr {
+            3
+        } else {
+            6
+        }
     }
 
     fn tag(&self) -> &str {
-        self.record.details.get(TAG).map_or(short(&self.origin.id), String::as_str)
+        self.record
+            .details
+            .get(TAG)
+            .map_or(short(&self.origin.id), String::as_str)
     }
 
     fn attributes(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.record.details.iter().filter(|(key, _)| *key != TAG).map(|(key, value)| (key.as_str(), value.as_str()))
+        self.record
+            .details
+            .iter()
+            .filter(|(key, _)| *key != TAG)
+            .map(|(key, value)| (key.as_str(), value.as_str()))
     }
 }
 
@@ -142,7 +181,11 @@ impl Message<'_> {
 fn chunks(message: Vec<u8>, id: [u8; 8]) -> Vec<Vec<u8>> {
     let count = u8::try_from(message.len().div_ceil(GELF_CHUNK_BYTES)).unwrap_or(u8::MAX);
     let chunk = |(part, number): (&[u8], u8)| [&[0x1e, 0x0f][..], &id, &[number, count], part].concat();
-    if count == 1 { vec![message] } else { message.chunks(GELF_CHUNK_BYTES).zip(0..count).map(chunk).collect() }
+    if count == 1 {
+        vec![message]
+    } else {
+        message.chunks(GELF_CHUNK_BYTES).zip(0..count).map(chunk).collect()
+    }
 }
 
 #[cfg(test)]
@@ -152,22 +195,57 @@ mod tests {
     use super::*;
 
     fn encode(format: LogFormat, line: &str) -> Vec<Vec<u8>> {
-        let origin = Origin { host: "h".into(), id: "0123456789abcdef".into(), name: "web".into(), image: "i".into() };
+        let origin = Origin {
+            host: "h".into(),
+            id: "0123456789abcdef".into(),
+            name: "web".into(),
+            image: "i".into(),
+        };
         let (details, line) = ([("a.b".to_owned(), "c".to_owned())].into(), line.to_owned().into());
-        let record = LogRecord { stream: OutputStream::Stderr, time: Timestamp(1_500_000_000), details, line };
-        Message { origin: &origin, record: &record }.packets(&(format, LogAddress::Udp(String::new()))).unwrap()
+        let record = LogRecord {
+            stream: OutputStream::Stderr,
+            time: Timestamp(1_500_000_000),
+            details,
+            line,
+        };
+        Message {
+            origin: &origin,
+            record: &record,
+        }
+        .packets(&(format, LogAddress::Udp(String::new())))
+        .unwrap()
     }
 
     #[test]
     fn control_characters_in_a_tag_cannot_end_a_message() {
-        let origin =
-            Origin { host: "h\n".into(), id: "0123456789abcdef".into(), name: "web".into(), image: "i".into() };
+        let origin = Origin {
+            host: "h\n".into(),
+            id: "0123456789abcdef".into(),
+            name: "web".into(),
+            image: "i".into(),
+        };
         let details = [(TAG.to_owned(), "a\n\0b".to_owned())].into();
         let line = "hi\n".to_owned().into();
-        let record = LogRecord { stream: OutputStream::Stderr, time: Timestamp(0), details, line };
-        let message = Message { origin: &origin, record: &record };
-        let stream = |format| message.packets(&(format, LogAddress::Tcp(String::new()))).unwrap().concat();
-        let syslog = stream(LogFormat::Syslog { facility: 3, header: SyslogHeader::Rfc3164 });
+        let record = LogRecord {
+            stream: OutputStream::Stderr,
+            time: Timestamp(0),
+            details,
+            line,
+        };
+        let message = Message {
+            origin: &origin,
+            record: &record,
+        };
+        let stream = |format| {
+            message
+                .packets(&(format, LogAddress::Tcp(String::new())))
+                .unwrap()
+                .concat()
+        };
+        let syslog = stream(LogFormat::Syslog {
+            facility: 3,
+            header: SyslogHeader::Rfc3164,
+        });
         assert_eq!(syslog, b"<27>Jan  1 00:00:00 h_ a__b: hi\n");
         let gelf = stream(LogFormat::Gelf);
         assert_eq!(gelf.iter().position(u8::is_ascii_control), Some(gelf.len() - 1));
@@ -178,7 +256,10 @@ mod tests {
         let text = |format| String::from_utf8(encode(format, "hi\n").concat()).unwrap();
         let syslog = |header| text(LogFormat::Syslog { facility: 3, header });
         assert_eq!(syslog(SyslogHeader::Local), "<27>Jan  1 00:00:01 0123456789ab: hi\n");
-        assert_eq!(syslog(SyslogHeader::Rfc5424), "<27>1 1970-01-01T00:00:01.500000Z h 0123456789ab - - - hi\n");
+        assert_eq!(
+            syslog(SyslogHeader::Rfc5424),
+            "<27>1 1970-01-01T00:00:01.500000Z h 0123456789ab - - - hi\n"
+        );
         assert!(text(LogFormat::Journald).ends_with("\nA_B\n\x01\0\0\0\0\0\0\0c\n"));
         let gelf: serde_json::Value = serde_json::from_str(&text(LogFormat::Gelf)).unwrap();
         assert_eq!(
@@ -190,19 +271,36 @@ mod tests {
         assert_eq!((&*tag, time, &*fields["log"]), ("0123456789ab", 1, "hi"));
         let long = encode(LogFormat::Gelf, &"x".repeat(3000));
         assert_eq!(
-            long.iter().map(|chunk| [chunk[0], chunk[10], chunk[11]]).collect::<Vec<_>>(),
+            long.iter()
+                .map(|chunk| [chunk[0], chunk[10], chunk[11]])
+                .collect::<Vec<_>>(),
             [[30, 0, 3], [30, 1, 3], [30, 2, 3]]
         );
     }
 
     #[test]
     fn a_line_is_split_only_if_datagrams_cannot_carry_it() {
-        let syslog = |line: &str| encode(LogFormat::Syslog { facility: 3, header: SyslogHeader::Local }, line);
+        let syslog = |line: &str| {
+            encode(
+                LogFormat::Syslog {
+                    facility: 3,
+                    header: SyslogHeader::Local,
+                },
+                line,
+            )
+        };
         assert_eq!(syslog(&"€".repeat(20_000)).len(), 1);
         let line = "€".repeat(100_001);
         let packets = syslog(&line);
         assert!(packets.iter().all(|packet| packet.len() <= LOG_DATAGRAM_BYTES));
-        assert_eq!(String::from_utf8(packets.concat()).unwrap().matches('€').count(), 100_001);
-        assert!(encode(LogFormat::Gelf, &line).iter().all(|chunk| usize::from(chunk[11]) <= GELF_CHUNKS_MAX));
+        assert_eq!(
+            String::from_utf8(packets.concat()).unwrap().matches('€').count(),
+            100_001
+        );
+        assert!(
+            encode(LogFormat::Gelf, &line)
+                .iter()
+                .all(|chunk| usize::from(chunk[11]) <= GELF_CHUNKS_MAX)
+        );
     }
 }

@@ -32,16 +32,23 @@ impl LogPattern {
         if pattern.len() > LOG_PATTERN_BYTES_MAX {
             return Err(LogPatternError::TooLong(pattern.len()));
         }
-        match RegexBuilder::new(pattern).size_limit(LOG_PATTERN_COMPILED_BYTES_MAX).build() {
+        match RegexBuilder::new(pattern)
+            .size_limit(LOG_PATTERN_COMPILED_BYTES_MAX)
+            .build()
+        {
             Ok(regex) => Ok(Self(regex)),
-            Err(error) => Err(LogPatternError::Invalid { pattern: pattern.to_owned(), reason: error.to_string() }),
+            Err(error) => Err(LogPatternError::Invalid {
+                pattern: pattern.to_owned(),
+                reason: error.to_string(),
+            }),
         }
     }
 
     /// Ignores the line ending, which is CR LF on a terminal. Invalid UTF-8 counts as U+FFFD.
     #[must_use]
     pub fn matches(&self, line: &[u8]) -> bool {
-        self.0.is_match(String::from_utf8_lossy(line).trim_end_matches(['\n', '\r']))
+        self.0
+            .is_match(String::from_utf8_lossy(line).trim_end_matches(['\n', '\r']))
     }
 
     /// Keeps the matching lines and all errors.
@@ -54,8 +61,14 @@ impl LogPattern {
                 chunk
             })
         });
-        let failed = |error| vec![Err(ContainerError::Failed(format!("failed to search the log: {error}")))];
-        filtered.flat_map(move |chunk| stream::iter(chunk.unwrap_or_else(failed))).boxed()
+        let failed = |error| {
+            vec![Err(ContainerError::Failed(format!(
+                "failed to search the log: {error}"
+            )))]
+        };
+        filtered
+            .flat_map(move |chunk| stream::iter(chunk.unwrap_or_else(failed)))
+            .boxed()
     }
 }
 

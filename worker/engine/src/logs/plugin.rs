@@ -79,7 +79,13 @@ impl PluginSink {
             "DaemonName": "docker",
         });
         let file = Path::new("/run/docker/logging").join(&record.id);
-        Self { plugins, driver: record.log.driver.clone(), file, info, stream: None }
+        Self {
+            plugins,
+            driver: record.log.driver.clone(),
+            file,
+            info,
+            stream: None,
+        }
     }
 
     /// Starts the stream. Fails if the plugin refuses the options, or does not open the FIFO in time.
@@ -88,7 +94,10 @@ impl PluginSink {
         let start = async {
             plugin.check_confined(&fifo)?;
             self.stop(plugin).await?;
-            DirBuilder::new().recursive(true).mode(0o700).create(fifo.parent().unwrap_or(&fifo))?;
+            DirBuilder::new()
+                .recursive(true)
+                .mode(0o700)
+                .create(fifo.parent().unwrap_or(&fifo))?;
             mknodat(CWD, &fifo, FileType::Fifo, Mode::RUSR | Mode::WUSR, 0)?;
             // The plugin's open blocks until there is a writer, and a writer can open only while there is a reader.
             let reader = pipe::OpenOptions::new().open_receiver(&fifo)?;
@@ -96,7 +105,9 @@ impl PluginSink {
             // Without a reader of our own, a write fails when the plugin has died.
             drop(reader);
             let request = json!({ "File": self.file, "Info": self.info });
-            let started = plugin.call::<IgnoredAny>("LogDriver.StartLogging", &request, LOG_PLUGIN_TIMEOUT).await;
+            let started = plugin
+                .call::<IgnoredAny>("LogDriver.StartLogging", &request, LOG_PLUGIN_TIMEOUT)
+                .await;
             if matches!(&started, Err(error) if error.is_absent() || matches!(error, PluginError::Rejected { .. })) {
                 fs::remove_file(&fifo)?;
             }
@@ -109,7 +120,9 @@ impl PluginSink {
         };
         let writer = timeout(LOG_PLUGIN_TIMEOUT, start).await.map_err(|_| {
             let remedy = "check its log, or restart it";
-            io::Error::other(format!("plugin {name} did not start logging within {LOG_PLUGIN_TIMEOUT:?}: {remedy}"))
+            io::Error::other(format!(
+                "plugin {name} did not start logging within {LOG_PLUGIN_TIMEOUT:?}: {remedy}"
+            ))
         })??;
         self.stream = Some((writer, self.plugins.acquire(name)));
         Ok(())
@@ -119,14 +132,21 @@ impl PluginSink {
     pub(super) async fn deliver(&mut self, record: &LogRecord, state: &watch::Receiver<RunState>) -> io::Result<()> {
         let frames = frames(record);
         for attempt in 0_u64.. {
-            let Err(error) = self.send(&frames, state).await else { break };
+            let Err(error) = self.send(&frames, state).await else {
+                break;
+            };
             self.stream = None;
             if is_removed(state) {
                 return Err(error);
             }
             if attempt == 0 {
                 let (container, error) = (self.info["ContainerName"].as_str(), chain(&error));
-                tracing::warn!(container, plugin = self.driver, error, "failed to send a log line to the plugin");
+                tracing::warn!(
+                    container,
+                    plugin = self.driver,
+                    error,
+                    "failed to send a log line to the plugin"
+                );
             }
             sleep(LOG_SINK_RETRY).await;
         }
@@ -136,7 +156,11 @@ impl PluginSink {
     /// Waits for a plugin that is slow to read, because a new stream would lose the lines in the FIFO.
     async fn send(&mut self, mut frames: &[u8], state: &watch::Receiver<RunState>) -> io::Result<()> {
         if self.stream.is_none() {
-            let plugin = self.plugins.get(&self.driver, Capability::Log).await.map_err(io::Error::other)?;
+            let plugin = self
+                .plugins
+                .get(&self.driver, Capability::Log)
+                .await
+                .map_err(io::Error::other)?;
             self.start(&plugin).await?;
         }
         let (writer, _) = self.stream.as_mut().ok_or(io::ErrorKind::NotConnected)?;
@@ -153,7 +177,11 @@ impl PluginSink {
     /// Ends the stream once the plugin has read it, because `StopLogging` may discard the rest.
     pub(super) async fn finish(&mut self) {
         let drained = async {
-            while self.stream.as_ref().is_some_and(|it| rustix::io::ioctl_fionread(&it.0).is_ok_and(|left| left > 0)) {
+            while self
+                .stream
+                .as_ref()
+                .is_some_and(|it| rustix::io::ioctl_fionread(&it.0).is_ok_and(|left| left > 0))
+            {
                 sleep(LOG_PLUGIN_POLL).await;
             }
         };
@@ -161,7 +189,11 @@ impl PluginSink {
         if let Ok(plugin) = self.plugins.get(&self.driver, Capability::Log).await
             && let Err(error) = self.stop(&plugin).await
         {
-            tracing::warn!(plugin = self.driver, error = chain(&error), "failed to remove a log stream");
+            tracing::warn!(
+                plugin = self.driver,
+                error = chain(&error),
+                "failed to remove a log stream"
+            );
         }
         self.stream = None;
     }
@@ -173,8 +205,15 @@ impl PluginSink {
             return Ok(());
         }
         let request = json!({ "File": self.file });
-        if let Err(error) = plugin.call::<IgnoredAny>("LogDriver.StopLogging", &request, LOG_PLUGIN_TIMEOUT).await {
-            tracing::debug!(plugin = self.driver, error = chain(&error), "failed to stop a log stream");
+        if let Err(error) = plugin
+            .call::<IgnoredAny>("LogDriver.StopLogging", &request, LOG_PLUGIN_TIMEOUT)
+            .await
+        {
+            tracing::debug!(
+                plugin = self.driver,
+                error = chain(&error),
+                "failed to stop a log stream"
+            );
         }
         fs::remove_file(fifo)
     }
@@ -187,9 +226,17 @@ fn is_removed(state: &watch::Receiver<RunState>) -> bool {
 /// Encodes a line without its newline. A long line is split as Docker splits it, because plugins limit an entry's size.
 fn frames(record: &LogRecord) -> Vec<u8> {
     let line = record.line.strip_suffix(b"\n").unwrap_or(&record.line);
-    let parts: Vec<&[u8]> = if line.is_empty() { vec![line] } else { line.chunks(LOG_PART_BYTES).collect() };
+    let parts: Vec<&[u8]> = if line.is_empty() {
+        vec![line]
+    } else {
+        line.chunks(LOG_PART_BYTES).collect()
+    };
     let id = (parts.len() > 1).then(|| format!("{:032x}", rand::random::<u128>()));
-    let source = if record.stream == OutputStream::Stderr { "stderr" } else { "stdout" };
+    let source = if record.stream == OutputStream::Stderr {
+        "stderr"
+    } else {
+        "stdout"
+    };
     let mut frames = Vec::new();
     for (index, ordinal) in (0..parts.len()).zip(1..) {
         let entry = LogEntry {
@@ -197,7 +244,11 @@ fn frames(record: &LogRecord) -> Vec<u8> {
             time_nano: record.time.0,
             line: parts[index].to_vec(),
             partial: id.is_some(),
-            partial_log_metadata: id.clone().map(|id| PartialMetadata { last: index + 1 == parts.len(), id, ordinal }),
+            partial_log_metadata: id.clone().map(|id| PartialMetadata {
+                last: index + 1 == parts.len(),
+                id,
+                ordinal,
+            }),
         };
         frames.extend(u32::try_from(entry.encoded_len()).unwrap_or(u32::MAX).to_be_bytes());
         frames.extend(entry.encode_to_vec());
@@ -212,7 +263,12 @@ mod tests {
     use super::*;
 
     fn encode(line: String) -> Vec<u8> {
-        frames(&LogRecord { stream: OutputStream::Stderr, time: Timestamp(5), details: [].into(), line: line.into() })
+        frames(&LogRecord {
+            stream: OutputStream::Stderr,
+            time: Timestamp(5),
+            details: [].into(),
+            line: line.into(),
+        })
     }
 
     #[test]

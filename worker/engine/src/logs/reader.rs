@@ -53,7 +53,12 @@ pub async fn read_log_file(
     path: PathBuf,
     query: LogQuery,
 ) -> Result<BoxStream<'static, Result<LogRecord, ContainerError>>, ContainerError> {
-    open_lines(path, LogQuery { follow: false, ..query }, watch::channel(RunState::Lost).1).await
+    open_lines(
+        path,
+        LogQuery { follow: false, ..query },
+        watch::channel(RunState::Lost).1,
+    )
+    .await
 }
 
 /// Returns at once. A search runs while the stream is polled.
@@ -73,9 +78,10 @@ async fn open_lines(
     Ok(match (pattern, tail) {
         (None, _) => reader.stream(),
         (Some(pattern), None) => pattern.filter(reader.stream()),
-        (Some(pattern), Some(lines)) => {
-            last_matches(reader, pattern, lines).map_err(failed).try_flatten_stream().boxed()
-        }
+        (Some(pattern), Some(lines)) => last_matches(reader, pattern, lines)
+            .map_err(failed)
+            .try_flatten_stream()
+            .boxed(),
     })
 }
 
@@ -85,13 +91,24 @@ async fn last_matches(mut reader: LogReader, pattern: LogPattern, lines: u64) ->
     let lines = usize::try_from(lines).unwrap_or(usize::MAX);
     let mut found = reader.count(&pattern).await?;
     if found < lines {
-        reader = LogReader::open(reader.path, LogQuery { tail: None, ..reader.query }, reader.state).await?;
+        reader = LogReader::open(
+            reader.path,
+            LogQuery {
+                tail: None,
+                ..reader.query
+            },
+            reader.state,
+        )
+        .await?;
         found = reader.count(&pattern).await?;
     }
     if found == 0 && !reader.query.follow {
         return Ok(stream::empty().boxed());
     }
-    Ok(pattern.filter(reader.stream()).skip(found.saturating_sub(lines)).boxed())
+    Ok(pattern
+        .filter(reader.stream())
+        .skip(found.saturating_sub(lines))
+        .boxed())
 }
 
 /// Reads a log, line by line.
@@ -124,7 +141,10 @@ impl LogReader {
             Some(lines) => Joiner::skipping(seek_to_tail(&mut files, lines).await?),
             None => Joiner::default(),
         };
-        Ok(Self { changes, ..Self::new(path, query, state, files, joiner) })
+        Ok(Self {
+            changes,
+            ..Self::new(path, query, state, files, joiner)
+        })
     }
 
     fn new(
@@ -155,9 +175,15 @@ impl LogReader {
         let mut files = Vec::new();
         for LogFile { file, inode } in &mut self.files {
             positions.push(file.stream_position().await?);
-            files.push(LogFile { file: file.try_clone().await?, inode: *inode });
+            files.push(LogFile {
+                file: file.try_clone().await?,
+                inode: *inode,
+            });
         }
-        let query = LogQuery { follow: false, ..self.query.clone() };
+        let query = LogQuery {
+            follow: false,
+            ..self.query.clone()
+        };
         let copy = Self::new(self.path.clone(), query, self.state.clone(), files, self.joiner.clone());
         let count = pattern.filter(copy.stream()).count().await;
         for (LogFile { file, .. }, position) in self.files.iter_mut().zip(positions) {
@@ -244,7 +270,9 @@ impl LogReader {
 
     /// Reads more of the current file. Returns false at its end.
     async fn read_some(&mut self) -> io::Result<bool> {
-        let Some(current) = self.files.front_mut() else { return Ok(false) };
+        let Some(current) = self.files.front_mut() else {
+            return Ok(false);
+        };
         if self.buffer.len() > LOG_LINE_BYTES_MAX {
             // The keeper writes no line this long, so it is skipped.
             self.buffer.clear();
@@ -267,7 +295,10 @@ impl LogReader {
             // Nothing is written to a file after its rotation, but its remainder must be read first.
             return Ok(self.files.len() > before);
         }
-        self.has_gap = self.files.pop_front().is_some_and(|read| read.has_gap_before(self.files.front()));
+        self.has_gap = self
+            .files
+            .pop_front()
+            .is_some_and(|read| read.has_gap_before(self.files.front()));
         // An incomplete entry does not continue in the next file.
         self.buffer.clear();
         self.taken = 0;
@@ -275,7 +306,9 @@ impl LogReader {
     }
 
     async fn wait(&mut self) -> io::Result<()> {
-        let Some(changes) = &mut self.changes else { return Ok(()) };
+        let Some(changes) = &mut self.changes else {
+            return Ok(());
+        };
         tokio::select! {
             changed = changes.next() => changed,
             // An error means that the engine has stopped, which also ends the log.
@@ -304,8 +337,16 @@ mod tests {
 
     impl Log {
         fn new() -> Self {
-            let state = watch::channel(RunState::Running { pid: 1, started_at: Timestamp(0) }).0;
-            let log = Self { dir: tempfile::tempdir().unwrap(), state, written: 0 };
+            let state = watch::channel(RunState::Running {
+                pid: 1,
+                started_at: Timestamp(0),
+            })
+            .0;
+            let log = Self {
+                dir: tempfile::tempdir().unwrap(),
+                state,
+                written: 0,
+            };
             File::create(log.path()).unwrap();
             log
         }
@@ -333,7 +374,10 @@ mod tests {
             }
             fs::rename(self.path(), numbered(1)).unwrap();
             File::create(self.path()).unwrap();
-            for (path, name) in [(self.path(), LogSpec::START_ATTRIBUTE), (numbered(1), LogSpec::END_ATTRIBUTE)] {
+            for (path, name) in [
+                (self.path(), LogSpec::START_ATTRIBUTE),
+                (numbered(1), LogSpec::END_ATTRIBUTE),
+            ] {
                 rustix::fs::setxattr(path, name, &self.written.to_le_bytes(), rustix::fs::XattrFlags::empty()).unwrap();
             }
         }
@@ -357,15 +401,27 @@ mod tests {
     ) -> Vec<i64> {
         let mut numbers = Vec::new();
         while numbers.len() < limit {
-            let next = tokio::time::timeout(Duration::from_secs(20), stream.next()).await.expect("a line within 20 s");
+            let next = tokio::time::timeout(Duration::from_secs(20), stream.next())
+                .await
+                .expect("a line within 20 s");
             let Some(record) = next else { break };
-            numbers.push(std::str::from_utf8(&record.unwrap().line).unwrap().trim_end().parse().unwrap());
+            numbers.push(
+                std::str::from_utf8(&record.unwrap().line)
+                    .unwrap()
+                    .trim_end()
+                    .parse()
+                    .unwrap(),
+            );
         }
         numbers
     }
 
     fn both() -> LogQuery {
-        LogQuery { stdout: true, stderr: true, ..LogQuery::default() }
+        LogQuery {
+            stdout: true,
+            stderr: true,
+            ..LogQuery::default()
+        }
     }
 
     #[tokio::test]
@@ -378,16 +434,27 @@ mod tests {
         log.write(2);
         assert_eq!(log.read(both()).await, (0..14).collect::<Vec<_>>());
         for (tail, first) in [(0, 14), (1, 13), (2, 12), (3, 11), (6, 8), (7, 7), (14, 0), (99, 0)] {
-            let query = LogQuery { tail: Some(tail), ..both() };
+            let query = LogQuery {
+                tail: Some(tail),
+                ..both()
+            };
             assert_eq!(log.read(query).await, (first..14).collect::<Vec<_>>(), "tail {tail}");
         }
         let second = |n: i64| Some(Timestamp(n * 1_000_000_000));
-        let query = LogQuery { since: second(3), until: second(8), stderr: false, ..both() };
+        let query = LogQuery {
+            since: second(3),
+            until: second(8),
+            stderr: false,
+            ..both()
+        };
         assert_eq!(log.read(query).await, [4, 6, 8]);
     }
 
     fn grep(pattern: &str) -> LogQuery {
-        LogQuery { grep: Some(LogPattern::new(pattern).unwrap()), ..both() }
+        LogQuery {
+            grep: Some(LogPattern::new(pattern).unwrap()),
+            ..both()
+        }
     }
 
     #[tokio::test]
@@ -399,18 +466,69 @@ mod tests {
         let second = |n: i64| Some(Timestamp(n * 1_000_000_000));
         let cases: [(LogQuery, &[i64]); 8] = [
             (grep("^.99$"), &[199, 299, 399, 499, 599]),
-            (LogQuery { tail: Some(2), ..grep("7$") }, &[587, 597]),
-            (LogQuery { tail: Some(2), ..grep("^1.$") }, &[18, 19]),
-            (LogQuery { tail: Some(u64::MAX), ..grep("^.00$") }, &[100, 200, 300, 400, 500]),
-            (LogQuery { tail: Some(2), until: second(310), ..grep("7$") }, &[297, 307]),
-            (LogQuery { tail: Some(3), since: second(15), stderr: false, ..grep("^1.$") }, &[16, 18]),
-            (LogQuery { tail: Some(0), ..grep("7") }, &[]),
-            (LogQuery { tail: Some(5), ..grep("x") }, &[]),
+            (
+                LogQuery {
+                    tail: Some(2),
+                    ..grep("7$")
+                },
+                &[587, 597],
+            ),
+            (
+                LogQuery {
+                    tail: Some(2),
+                    ..grep("^1.$")
+                },
+                &[18, 19],
+            ),
+            (
+                LogQuery {
+                    tail: Some(u64::MAX),
+                    ..grep("^.00$")
+                },
+                &[100, 200, 300, 400, 500],
+            ),
+            (
+                LogQuery {
+                    tail: Some(2),
+                    until: second(310),
+                    ..grep("7$")
+                },
+                &[297, 307],
+            ),
+            (
+                LogQuery {
+                    tail: Some(3),
+                    since: second(15),
+                    stderr: false,
+                    ..grep("^1.$")
+                },
+                &[16, 18],
+            ),
+            (
+                LogQuery {
+                    tail: Some(0),
+                    ..grep("7")
+                },
+                &[],
+            ),
+            (
+                LogQuery {
+                    tail: Some(5),
+                    ..grep("x")
+                },
+                &[],
+            ),
         ];
         for (query, expected) in cases {
             assert_eq!(log.read(query.clone()).await, expected, "{query:?}");
         }
-        let mut stream = log.open(LogQuery { follow: true, tail: Some(1), ..grep("^(3|5|602)$") }).await;
+        let mut stream = log
+            .open(LogQuery {
+                follow: true,
+                tail: Some(1),
+                ..grep("^(3|5|602)$")
+            })
+            .await;
         assert_eq!(numbers(&mut stream, 1).await, [5]);
         log.rotate();
         log.write(5);
@@ -422,7 +540,13 @@ mod tests {
     async fn following_continues_across_rotations_until_the_container_exits() {
         let mut log = Log::new();
         log.write(2);
-        let mut stream = log.open(LogQuery { follow: true, tail: Some(1), ..both() }).await;
+        let mut stream = log
+            .open(LogQuery {
+                follow: true,
+                tail: Some(1),
+                ..both()
+            })
+            .await;
         assert_eq!(numbers(&mut stream, 1).await, [1]);
         log.write(2);
         assert_eq!(numbers(&mut stream, 2).await, [2, 3]);
@@ -484,22 +608,41 @@ mod tests {
         let whole = [marked.repeat(5), unmarked.clone(), "end\n".to_owned()].concat();
         append("short\n", false, 0);
         (0..5).for_each(|_| append(&marked, true, 1));
-        let mut following = log.open(LogQuery { follow: true, tail: Some(1), ..both() }).await;
+        let mut following = log
+            .open(LogQuery {
+                follow: true,
+                tail: Some(1),
+                ..both()
+            })
+            .await;
         log.rotate();
         // Older keepers do not mark the parts.
         append(&unmarked, false, 2);
         append("end\n", false, 3);
         assert_eq!(following.next().await.unwrap().unwrap().line, whole);
         for query in [
-            LogQuery { tail: Some(1), ..both() },
-            LogQuery { since: Some(Timestamp(2_000_000_000)), ..both() },
-            LogQuery { tail: Some(1), ..grep("€x+end$") },
+            LogQuery {
+                tail: Some(1),
+                ..both()
+            },
+            LogQuery {
+                since: Some(Timestamp(2_000_000_000)),
+                ..both()
+            },
+            LogQuery {
+                tail: Some(1),
+                ..grep("€x+end$")
+            },
         ] {
             let lines: Vec<_> = log.open(query).await.map(|record| record.unwrap().line).collect().await;
             assert_eq!(lines, [whole.as_bytes()]);
         }
         append(&marked, true, 4);
         log.exit();
-        assert_eq!(following.next().await.unwrap().unwrap().line, marked, "the container exited in mid-line");
+        assert_eq!(
+            following.next().await.unwrap().unwrap().line,
+            marked,
+            "the container exited in mid-line"
+        );
     }
 }

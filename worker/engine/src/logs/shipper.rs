@@ -62,7 +62,9 @@ impl Shippers {
 
     /// Fails if the spec names a log plugin that this host does not have.
     pub(crate) async fn check_log_driver(&self, spec: &ContainerSpec) -> Result<(), ContainerError> {
-        let Some(LogDriver { name, .. }) = spec.log_driver.as_ref().filter(|it| it.is_plugin()) else { return Ok(()) };
+        let Some(LogDriver { name, .. }) = spec.log_driver.as_ref().filter(|it| it.is_plugin()) else {
+            return Ok(());
+        };
         // After a boot, an owner creates its containers again while the plugins start.
         let found = match spec.owner {
             Some(_) => self.plugins.wait_for(name, Capability::Log).await,
@@ -84,16 +86,22 @@ impl Shippers {
     /// Replaces the shipper of a container that is about to start. Fails with [`ContainerError::Failed`] if its plugin
     /// does not accept the stream. Requires the lock.
     pub(crate) async fn restart_shipper(&self, id: &str) -> Result<(), ContainerError> {
-        let Some(mut shipper) = self.shipper(id) else { return Ok(()) };
+        let Some(mut shipper) = self.shipper(id) else {
+            return Ok(());
+        };
         let earlier = self.running().remove(id);
         if let Some(Running { task, .. }) = earlier {
             task.abort();
             let _aborted = task.await;
         }
         if let Sink::Plugin(sink) = &mut shipper.sink
-            && let Err(reason) = self.start_stream(sink, &self.containers.inspect(id)?.record.log.driver).await
+            && let Err(reason) = self
+                .start_stream(sink, &self.containers.inspect(id)?.record.log.driver)
+                .await
         {
-            return Err(ContainerError::Failed(format!("failed to initialize logging driver: {reason}")));
+            return Err(ContainerError::Failed(format!(
+                "failed to initialize logging driver: {reason}"
+            )));
         }
         self.run_shipper(id, shipper);
         Ok(())
@@ -102,11 +110,23 @@ impl Shippers {
     async fn start_stream(&self, sink: &mut PluginSink, driver: &str) -> Result<(), String> {
         let plugins = &self.plugins;
         // A configuration file from dockerd may name a plugin that was never installed. The log is kept until it is.
-        let is_default = self.defaults.log_driver.as_ref().is_some_and(|default| default.name == driver);
-        if is_default && matches!(plugins.get(driver, Capability::Log).await, Err(PluginError::NotFound { .. })) {
+        let is_default = self
+            .defaults
+            .log_driver
+            .as_ref()
+            .is_some_and(|default| default.name == driver);
+        if is_default
+            && matches!(
+                plugins.get(driver, Capability::Log).await,
+                Err(PluginError::NotFound { .. })
+            )
+        {
             return Ok(());
         }
-        let plugin = plugins.wait_for(driver, Capability::Log).await.map_err(|error| chain(&error))?;
+        let plugin = plugins
+            .wait_for(driver, Capability::Log)
+            .await
+            .map_err(|error| chain(&error))?;
         sink.start(&plugin).await.map_err(|error| chain(&error))
     }
 
@@ -122,23 +142,50 @@ impl Shippers {
     fn shipper(&self, id: &str) -> Option<Shipper> {
         let record = self.containers.get(id)?.record;
         let state = self.containers.watch(id).ok()?;
-        let driver = LogDriver { name: record.log.driver.clone(), options: record.log.options.clone() };
+        let driver = LogDriver {
+            name: record.log.driver.clone(),
+            options: record.log.options.clone(),
+        };
         let sink = if driver.is_plugin() {
             Sink::Plugin(PluginSink::new(self.plugins.clone(), &record))
         } else {
             let sink = LogConfig::parse(&driver).ok()??.sink?;
             let host = host_name();
-            let origin = Origin { host, id: id.to_owned(), name: record.name.clone(), image: record.image.clone() };
-            Sink::Collector(Collector { origin, sink, connection: None })
+            let origin = Origin {
+                host,
+                id: id.to_owned(),
+                name: record.name.clone(),
+                image: record.image.clone(),
+            };
+            Sink::Collector(Collector {
+                origin,
+                sink,
+                connection: None,
+            })
         };
-        Some(Shipper { container: record.name.clone(), sink, log: record.log.path.clone()?, state })
+        Some(Shipper {
+            container: record.name.clone(),
+            sink,
+            log: record.log.path.clone()?,
+            state,
+        })
     }
 
     fn run_shipper(&self, id: &str, shipper: Shipper) {
-        let plugin = if let Sink::Plugin(sink) = &shipper.sink { Some(sink.driver.clone()) } else { None };
+        let plugin = if let Sink::Plugin(sink) = &shipper.sink {
+            Some(sink.driver.clone())
+        } else {
+            None
+        };
         let mut all = self.running();
         all.retain(|_, running| !running.task.is_finished());
-        all.insert(id.to_owned(), Running { task: shoal_spawn::spawn(shipper.run()), plugin });
+        all.insert(
+            id.to_owned(),
+            Running {
+                task: shoal_spawn::spawn(shipper.run()),
+                plugin,
+            },
+        );
     }
 
     fn running(&self) -> MutexGuard<'_, HashMap<String, Running>> {
@@ -199,8 +246,15 @@ impl Shipper {
     }
 
     async fn ship(&mut self) -> io::Result<()> {
-        let query = LogQuery { follow: true, stdout: true, stderr: true, ..LogQuery::default() };
-        let mut lines = LogReader::open(self.log.clone(), query, self.state.clone()).await?.stream();
+        let query = LogQuery {
+            follow: true,
+            stdout: true,
+            stderr: true,
+            ..LogQuery::default()
+        };
+        let mut lines = LogReader::open(self.log.clone(), query, self.state.clone())
+            .await?
+            .stream();
         let before = Cursor::load(&self.log.with_file_name(CURSOR)).await?;
         let mut read = Cursor::default();
         let mut sent = before;
@@ -218,7 +272,11 @@ impl Shipper {
             let record = match line {
                 Some(Ok(record)) => record,
                 Some(Err(error)) => {
-                    tracing::warn!(container = self.container, error = chain(&error), "failed to ship the whole log");
+                    tracing::warn!(
+                        container = self.container,
+                        error = chain(&error),
+                        "failed to ship the whole log"
+                    );
                     continue;
                 }
                 None => break,
@@ -252,10 +310,15 @@ impl Shipper {
 impl Collector {
     /// Retries until the line is sent or the container is removed.
     async fn deliver(&mut self, record: &LogRecord, state: &watch::Receiver<RunState>) -> io::Result<()> {
-        let packets = Message { origin: &self.origin, record }.packets(&self.sink)?;
+        let packets = Message {
+            origin: &self.origin,
+            record,
+        }
+        .packets(&self.sink)?;
         for attempt in 0_u64.. {
-            let Err(error) =
-                timeout(LOG_SINK_TIMEOUT, self.send(&packets)).await.unwrap_or_else(|late| Err(late.into()))
+            let Err(error) = timeout(LOG_SINK_TIMEOUT, self.send(&packets))
+                .await
+                .unwrap_or_else(|late| Err(late.into()))
             else {
                 break;
             };
@@ -300,8 +363,11 @@ impl Connection {
             LogAddress::Unix(path) => UnixStream::connect(path).await.map(Self::Unix),
             LogAddress::Udp(host) => {
                 let to = lookup_host(host).await?.min().ok_or(io::ErrorKind::NotFound)?;
-                let any: IpAddr =
-                    if to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+                let any: IpAddr = if to.is_ipv4() {
+                    Ipv4Addr::UNSPECIFIED.into()
+                } else {
+                    Ipv6Addr::UNSPECIFIED.into()
+                };
                 let socket = UdpSocket::bind((any, 0)).await?;
                 socket.connect(to).await.map(|()| Self::Udp(socket))
             }
@@ -343,6 +409,12 @@ mod tests {
             assert_eq!(Cursor::load(&path).await.unwrap(), cursor);
         }
         std::fs::write(&path, "[5,").unwrap();
-        assert!(Cursor::load(&path).await.unwrap_err().to_string().contains(path.to_str().unwrap()));
+        assert!(
+            Cursor::load(&path)
+                .await
+                .unwrap_err()
+                .to_string()
+                .contains(path.to_str().unwrap())
+        );
     }
 }

@@ -109,7 +109,9 @@ impl Moves {
 
     /// Lifts the fence, and starts the container that the move has stopped.
     async fn resume(&self, id: MoveId) -> Result<(), ContainerError> {
-        let Some(container) = self.fences.stopped_by(id) else { return Ok(()) };
+        let Some(container) = self.fences.stopped_by(id) else {
+            return Ok(());
+        };
         self.gate.check_not_shutting_down()?;
         self.volumes.unlock(id);
         let acquired = self.creator.acquire_remote_resources(&container).await;
@@ -155,14 +157,26 @@ impl Moves {
         self.fences.insert(id, record)?;
         let is_source = matches!(record.stage, MoveStage::Fenced { .. });
         if let Some(moved) = &record.manifest.container {
-            let Some(container) = self.fences.fenced_by(id) else { return Ok(()) };
-            let exists = self.containers.with_restart(&container, |restart| restart.is_fenced = true).is_some();
+            let Some(container) = self.fences.fenced_by(id) else {
+                return Ok(());
+            };
+            let exists = self
+                .containers
+                .with_restart(&container, |restart| restart.is_fenced = true)
+                .is_some();
             if !exists && !is_source {
                 self.containers.reserve_name(&moved.spec.name, &container)?.keep();
             }
         }
-        let lock = if is_source { VolumeLock::Fenced } else { VolumeLock::Reserved };
-        record.manifest.copied_volumes().try_for_each(|name| Ok(self.volumes.lock(id, name, lock)?))
+        let lock = if is_source {
+            VolumeLock::Fenced
+        } else {
+            VolumeLock::Reserved
+        };
+        record
+            .manifest
+            .copied_volumes()
+            .try_for_each(|name| Ok(self.volumes.lock(id, name, lock)?))
     }
 
     fn save_move(&self, id: MoveId, record: &MoveRecord) -> Result<(), ContainerError> {
@@ -215,7 +229,10 @@ pub(crate) fn move_of(directory: &str) -> Option<MoveId> {
 
 /// Whether a file in a container's directory is part of its log, or the cursor of its collector.
 fn is_log_file(container: &str, name: &str) -> bool {
-    name == "shipped" || name.strip_prefix(container).is_some_and(|rest| rest.starts_with("-json.log"))
+    name == "shipped"
+        || name
+            .strip_prefix(container)
+            .is_some_and(|rest| rest.starts_with("-json.log"))
 }
 
 fn refusal(reason: impl Into<String>) -> ContainerError {

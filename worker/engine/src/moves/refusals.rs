@@ -60,20 +60,28 @@ impl MoveChecks {
             return Ok(());
         }
         let found = self.plugins.get(name, Capability::Volume).await;
-        found.map(drop).map_err(|error| refusal(format!("volume driver {name}: {}", shoal_fs::chain(&error))))
+        found
+            .map(drop)
+            .map_err(|error| refusal(format!("volume driver {name}: {}", shoal_fs::chain(&error))))
     }
 
     /// Returns the container's spec, unless the container is tied to others on this host.
     pub(super) fn movable_spec(&self, view: &ContainerView) -> Result<ContainerSpec, ContainerError> {
         let id = view.record.id.as_str();
         let name = &view.record.name;
-        let stored =
-            self.containers.stored(id).ok_or_else(|| refusal(format!("{name} is not a standalone container")))?;
+        let stored = self
+            .containers
+            .stored(id)
+            .ok_or_else(|| refusal(format!("{name} is not a standalone container")))?;
         if view.paused {
             return Err(refusal(format!("container {name} is paused: unpause it first")));
         }
         check_independent(&stored.spec)?;
-        let others = self.containers.all().into_iter().filter_map(|other| self.containers.stored(&other.record.id));
+        let others = self
+            .containers
+            .all()
+            .into_iter()
+            .filter_map(|other| self.containers.stored(&other.record.id));
         for other in others {
             if dependencies(&other.spec).any(|reference| reference == id || reference == name) {
                 let other = &other.spec.name;
@@ -91,7 +99,9 @@ impl MoveChecks {
             let layer = self.containers.dir(&container).file(WRITABLE_LAYER);
             check_unmounted(&layer).map_err(|error| refusal(format!("cannot copy the writable layer: {error}")))?;
         }
-        Ok(manifest.copied_volumes().try_for_each(|name| self.volumes.check_no_mounts(name))?)
+        Ok(manifest
+            .copied_volumes()
+            .try_for_each(|name| self.volumes.check_no_mounts(name))?)
     }
 
     /// Replaces the source's local networks by those of this host that have the same names.
@@ -99,7 +109,9 @@ impl MoveChecks {
         let spec = &mut container.spec;
         let local = self.networks.list();
         for config in &mut spec.networks {
-            let AttachmentNetwork::Local(id) = config.network else { continue };
+            let AttachmentNetwork::Local(id) = config.network else {
+                continue;
+            };
             let name = container.networks.get(&id).cloned().unwrap_or_else(|| id.to_string());
             let found = local.iter().find(|view| view.record.spec.name == name);
             let found = found.ok_or_else(|| refusal(format!("network {name} not found: create it there first")))?;
@@ -113,8 +125,13 @@ impl MoveChecks {
 
     /// Validates a localized manifest like a create request, as far as that is possible without the image.
     pub(super) fn check_host(&self, manifest: &MoveManifest) -> Result<(), ContainerError> {
-        manifest.volumes.iter().try_for_each(|volume| self.volumes.check_arrival(volume))?;
-        let Some(ContainerDescription { spec, networks, .. }) = &manifest.container else { return Ok(()) };
+        manifest
+            .volumes
+            .iter()
+            .try_for_each(|volume| self.volumes.check_arrival(volume))?;
+        let Some(ContainerDescription { spec, networks, .. }) = &manifest.container else {
+            return Ok(());
+        };
         spec.check()?;
         check_independent(spec)?;
         self.check_paths(spec)?;
@@ -146,11 +163,21 @@ impl MoveChecks {
     }
 
     fn check_addresses(&self, config: &EndpointConfig) -> Result<(), ContainerError> {
-        let AttachmentNetwork::Local(id) = config.network else { return Ok(()) };
+        let AttachmentNetwork::Local(id) = config.network else {
+            return Ok(());
+        };
         let network = self.networks.find(&id.to_string())?;
-        for address in [config.address.map(IpAddr::V4), config.address6.map(IpAddr::V6)].into_iter().flatten() {
-            let has_it =
-                |member: &LocalMember| member.ipv6.iter().chain([&member.address]).any(|own| own.address == address);
+        for address in [config.address.map(IpAddr::V4), config.address6.map(IpAddr::V6)]
+            .into_iter()
+            .flatten()
+        {
+            let has_it = |member: &LocalMember| {
+                member
+                    .ipv6
+                    .iter()
+                    .chain([&member.address])
+                    .any(|own| own.address == address)
+            };
             if network.members.values().any(has_it) {
                 return Err(refusal(format!(
                     "Address already in use: {address} on network {}",
@@ -163,7 +190,9 @@ impl MoveChecks {
 }
 
 fn check_independent(spec: &ContainerSpec) -> Result<(), ContainerError> {
-    let Some(other) = dependencies(spec).next() else { return Ok(()) };
+    let Some(other) = dependencies(spec).next() else {
+        return Ok(());
+    };
     Err(refusal(format!(
         "container {} links to container {other} or shares its namespaces, which works only on one host",
         spec.name
@@ -172,5 +201,6 @@ fn check_independent(spec: &ContainerSpec) -> Result<(), ContainerError> {
 
 /// The containers that a spec links to or whose namespaces it joins.
 fn dependencies(spec: &ContainerSpec) -> impl Iterator<Item = &str> {
-    spec.joined_containers().chain(spec.links.iter().filter_map(|link| link.split(':').next()))
+    spec.joined_containers()
+        .chain(spec.links.iter().filter_map(|link| link.split(':').next()))
 }

@@ -61,10 +61,15 @@ impl Moves {
         content: MoveContent,
     ) -> Result<(), ContainerError> {
         let MoveContent::Container(container) = content.clone() else {
-            return self.threads.run(self, move |this| this.fence(id, subject, &content)).await;
+            return self
+                .threads
+                .run(self, move |this| this.fence(id, subject, &content))
+                .await;
         };
         let lock = self.containers.lock(&container).await;
-        self.threads.run(self, move |this| this.fence(id, subject, &content)).await?;
+        self.threads
+            .run(self, move |this| this.fence(id, subject, &content))
+            .await?;
         drop(lock);
         self.stop_fenced(&container).await
     }
@@ -88,18 +93,28 @@ impl Moves {
         sent: &MoveManifest,
     ) -> Result<FinalState, ContainerError> {
         let record = self.fences.get(id);
-        let Some(MoveRecord { manifest, stage: MoveStage::Fenced { was_running }, .. }) = record.as_deref() else {
+        let Some(MoveRecord {
+            manifest,
+            stage: MoveStage::Fenced { was_running },
+            ..
+        }) = record.as_deref()
+        else {
             return Err(refusal("the container has not been stopped"));
         };
         if manifest != sent {
-            return Err(refusal("the container or its volumes were changed during the move: move it again"));
+            return Err(refusal(
+                "the container or its volumes were changed during the move: move it again",
+            ));
         }
         self.check_users(content, manifest)?;
         let mut users = content.users().iter().filter_map(|user| self.containers.get(user));
         if let Some(user) = users.find(|view| view.state.is_running()) {
             return Err(refusal(format!("container {} is still running", user.record.name)));
         }
-        let Some(stored) = manifest.container_id().and_then(|container| self.containers.stored(&container)) else {
+        let Some(stored) = manifest
+            .container_id()
+            .and_then(|container| self.containers.stored(&container))
+        else {
             return Ok(FinalState::default());
         };
         let exit = match self.containers.inspect(&container_id(stored.key))?.state {
@@ -146,7 +161,10 @@ impl Moves {
 
     /// Ends a committed move: removes the container and the volumes that were copied.
     pub async fn drop_move(self: &Arc<Self>, id: MoveId) -> Result<(), ContainerError> {
-        let record = self.fences.get(id).filter(|record| matches!(record.stage, MoveStage::Fenced { .. }));
+        let record = self
+            .fences
+            .get(id)
+            .filter(|record| matches!(record.stage, MoveStage::Fenced { .. }));
         if let Some(container) = record.as_ref().and_then(|record| record.manifest.container_id()) {
             let _lock = self.containers.lock(&container).await;
             self.lifecycle.remove_locked(&container, Removal::KeepVolumes).await?;
@@ -173,7 +191,11 @@ impl Moves {
         let _lock = self.containers.lock(id).await;
         self.files.close_files(id).await?;
         // The target may need the container's static addresses.
-        if self.containers.has_process(id) { Ok(()) } else { self.networking.leave_networks(id).await }
+        if self.containers.has_process(id) {
+            Ok(())
+        } else {
+            self.networking.leave_networks(id).await
+        }
     }
 
     /// Requires the lock of a container that moves.
@@ -182,8 +204,14 @@ impl Moves {
             return Ok(());
         }
         let manifest = self.describe(content)?;
-        let was_running = manifest.container_id().is_some_and(|id| self.containers.is_running_or_restarting(&id));
-        let record = MoveRecord { subject, manifest, stage: MoveStage::Fenced { was_running } };
+        let was_running = manifest
+            .container_id()
+            .is_some_and(|id| self.containers.is_running_or_restarting(&id));
+        let record = MoveRecord {
+            subject,
+            manifest,
+            stage: MoveStage::Fenced { was_running },
+        };
         let fenced = self.enforce(id, &record).and_then(|()| self.save_move(id, &record));
         fenced.or_else(|error| self.end_move(id).and(Err(error)))
     }
@@ -194,19 +222,45 @@ impl Moves {
             MoveContent::Container(id) => {
                 self.containers.unreadable().check_id(id)?;
                 self.fences.check_unfenced(id)?;
-                let view = self.containers.get(id).ok_or_else(|| ContainerError::NotFound(id.clone()))?;
+                let view = self
+                    .containers
+                    .get(id)
+                    .ok_or_else(|| ContainerError::NotFound(id.clone()))?;
                 let spec = self.checks.movable_spec(&view)?;
                 let networks = spec.networks.iter().map(|config| config.network);
-                let networks =
-                    networks.filter_map(|network| network.id().zip(self.networks.name_of(network))).collect();
-                let ContainerRecord { key, image_id, created_at, mounts, .. } = Arc::unwrap_or_clone(view.record);
+                let networks = networks
+                    .filter_map(|network| network.id().zip(self.networks.name_of(network)))
+                    .collect();
+                let ContainerRecord {
+                    key,
+                    image_id,
+                    created_at,
+                    mounts,
+                    ..
+                } = Arc::unwrap_or_clone(view.record);
                 let names: BTreeSet<&str> = mounts.iter().filter_map(MountPoint::volume).collect();
                 let names = names.into_iter().map(str::to_owned).collect();
-                (Some(ContainerDescription { key, image_id, created_at, spec, networks }), names)
+                (
+                    Some(ContainerDescription {
+                        key,
+                        image_id,
+                        created_at,
+                        spec,
+                        networks,
+                    }),
+                    names,
+                )
             }
         };
-        let volumes = names.iter().map(|name| self.volumes.definition(name)).collect::<Result<_, _>>()?;
-        let manifest = MoveManifest { platform: Platform::host(), container, volumes };
+        let volumes = names
+            .iter()
+            .map(|name| self.volumes.definition(name))
+            .collect::<Result<_, _>>()?;
+        let manifest = MoveManifest {
+            platform: Platform::host(),
+            container,
+            volumes,
+        };
         self.check_users(content, &manifest)?;
         self.checks.check_no_mounts(&manifest)?;
         Ok(manifest)
@@ -214,16 +268,30 @@ impl Moves {
 
     /// Fails if another container uses a volume that is copied. Finished containers that have an owner never run again.
     fn check_users(&self, content: &MoveContent, manifest: &MoveManifest) -> Result<(), ContainerError> {
-        let others = self.containers.all().into_iter().filter(|view| !content.users().contains(&view.record.id));
+        let others = self
+            .containers
+            .all()
+            .into_iter()
+            .filter(|view| !content.users().contains(&view.record.id));
         for other in others.filter(|view| view.record.owner != Owner::Client || !view.state.is_finished()) {
             let mut used = other.record.mounts.iter().filter_map(MountPoint::volume);
             if let Some(volume) = used.find(|name| manifest.copied_volumes().any(|copied| copied == *name)) {
                 let name = &other.record.name;
-                return Err(refusal(format!("volume {volume} is also used by container {name}: remove it first")));
+                return Err(refusal(format!(
+                    "volume {volume} is also used by container {name}: remove it first"
+                )));
             }
         }
-        match self.containers.unreadable().live().first().filter(|_| manifest.copied_volumes().next().is_some()) {
-            Some(other) => Err(refusal(format!("unreadable container {other} may use the volumes: remove it first"))),
+        match self
+            .containers
+            .unreadable()
+            .live()
+            .first()
+            .filter(|_| manifest.copied_volumes().next().is_some())
+        {
+            Some(other) => Err(refusal(format!(
+                "unreadable container {other} may use the volumes: remove it first"
+            ))),
             None => Ok(()),
         }
     }
@@ -233,7 +301,9 @@ impl Moves {
 fn link_log(container: &str, directory: &Path, links: &Path) -> io::Result<()> {
     let inodes = |directory: &Path| -> io::Result<BTreeMap<OsString, u64>> {
         let entries = fs::read_dir(directory)?.collect::<io::Result<Vec<_>>>()?;
-        let log = entries.iter().filter(|entry| is_log_file(container, &entry.file_name().to_string_lossy()));
+        let log = entries
+            .iter()
+            .filter(|entry| is_log_file(container, &entry.file_name().to_string_lossy()));
         Ok(log.map(|entry| (entry.file_name(), entry.ino())).collect())
     };
     reserve::create_directory(links.parent().unwrap_or(links))?;

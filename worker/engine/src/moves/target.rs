@@ -29,15 +29,20 @@ impl Moves {
         if let Some(container) = &manifest.container {
             self.checks.check_requirements(container.spec.clone()).await?;
         }
-        self.threads.run(self, move |this| this.stage(id, subject, manifest)).await
+        self.threads
+            .run(self, move |this| this.stage(id, subject, manifest))
+            .await
     }
 
     /// Completes the checks once the images are here, and keeps the images from being removed.
     pub async fn prepare_move(self: &Arc<Self>, id: MoveId) -> Result<(), ContainerError> {
-        let Some(container) = self.staged(id)?.manifest.container.clone() else { return Ok(()) };
+        let Some(container) = self.staged(id)?.manifest.container.clone() else {
+            return Ok(());
+        };
         self.threads
             .run(self, move |this| {
-                this.planner.plan_staged(&directory_name(id), &container.stored(), container.created_at)
+                this.planner
+                    .plan_staged(&directory_name(id), &container.stored(), container.created_at)
             })
             .await
     }
@@ -55,7 +60,10 @@ impl Moves {
 
     /// Turns the verified copy into the container and its volumes.
     pub async fn publish_move(self: &Arc<Self>, id: MoveId) -> Result<(), ContainerError> {
-        let record = self.fences.get(id).ok_or_else(|| refusal("the copy has been discarded"))?;
+        let record = self
+            .fences
+            .get(id)
+            .ok_or_else(|| refusal("the copy has been discarded"))?;
         let state = match &record.stage {
             MoveStage::Verified(state) => state.clone(),
             MoveStage::Published { .. } => return Ok(()),
@@ -64,13 +72,21 @@ impl Moves {
         for volume in &record.manifest.volumes {
             let Some(plugin) = &volume.plugin else { continue };
             let options = volume.options.clone().into_labels();
-            self.volumes.create_in_plugin(&volume.name, plugin, &volume.labels, &options).await?;
+            self.volumes
+                .create_in_plugin(&volume.name, plugin, &volume.labels, &options)
+                .await?;
         }
         self.threads
             .run(self, move |this| {
-                let stage = MoveStage::Published { awaits_start: state.was_running };
+                let stage = MoveStage::Published {
+                    awaits_start: state.was_running,
+                };
                 this.volumes.publish_staged(id, &record.manifest.volumes)?;
-                record.manifest.container.as_ref().map_or(Ok(()), |container| this.install(id, container, state))?;
+                record
+                    .manifest
+                    .container
+                    .as_ref()
+                    .map_or(Ok(()), |container| this.install(id, container, state))?;
                 this.advance(id, &record, stage)
             })
             .await
@@ -84,7 +100,9 @@ impl Moves {
         };
         self.resume(id).await?;
         self.threads
-            .run(self, move |this| this.advance(id, &record, MoveStage::Published { awaits_start: false }))
+            .run(self, move |this| {
+                this.advance(id, &record, MoveStage::Published { awaits_start: false })
+            })
             .await
     }
 
@@ -118,7 +136,10 @@ impl Moves {
     ) -> Result<Vec<PathBuf>, ContainerError> {
         let platform = Platform::host();
         if manifest.platform != platform {
-            return Err(refusal(format!("the platform is {platform}, but the source's is {}", manifest.platform)));
+            return Err(refusal(format!(
+                "the platform is {platform}, but the source's is {}",
+                manifest.platform
+            )));
         }
         let mut trees = Vec::new();
         if let Some(moved) = &mut manifest.container {
@@ -131,7 +152,11 @@ impl Moves {
             }
             trees.extend([WRITABLE_LAYER, LOG_DIRECTORY].map(|name| self.move_path(id, name)));
         }
-        let record = MoveRecord { subject, manifest, stage: MoveStage::Staged };
+        let record = MoveRecord {
+            subject,
+            manifest,
+            stage: MoveStage::Staged,
+        };
         // The names are reserved first, so that nothing can take them after the check.
         self.enforce(id, &record)?;
         self.checks.check_host(&record.manifest)?;
@@ -141,7 +166,10 @@ impl Moves {
     }
 
     fn advance(&self, id: MoveId, record: &MoveRecord, stage: MoveStage) -> Result<(), ContainerError> {
-        let record = MoveRecord { stage, ..record.clone() };
+        let record = MoveRecord {
+            stage,
+            ..record.clone()
+        };
         self.save_move(id, &record)?;
         self.fences.insert(id, &record)?;
         if record.manifest.container.is_some() && self.fences.fenced_by(id).is_none() {
@@ -170,7 +198,9 @@ impl Moves {
                 // After a crash between its two files, the container is already in the table.
                 self.containers.set_stored(&container, stored);
             }
-            let owner = Owner::User { prepared: state.exit.is_some() };
+            let owner = Owner::User {
+                prepared: state.exit.is_some(),
+            };
             if let Some(exit) = state.exit {
                 self.containers.transition(&container, |_| true, RunState::Exited(exit));
             }
@@ -205,7 +235,9 @@ fn rename_staged(container: &str, staging: &Path, directory: &Path) -> io::Resul
         }
     }
     // The overlay's work directory has the same disk quota as the layer.
-    let mut staged = ["work", WRITABLE_LAYER].into_iter().filter(|name| staging.join(name).exists());
+    let mut staged = ["work", WRITABLE_LAYER]
+        .into_iter()
+        .filter(|name| staging.join(name).exists());
     staged.try_for_each(|name| fs::rename(staging.join(name), directory.join(name)))
 }
 
@@ -227,7 +259,10 @@ mod tests {
         for _ in 0..2 {
             rename_staged("c", &staging, &directory).unwrap();
         }
-        let mut names: Vec<_> = fs::read_dir(&directory).unwrap().map(|entry| entry.unwrap().file_name()).collect();
+        let mut names: Vec<_> = fs::read_dir(&directory)
+            .unwrap()
+            .map(|entry| entry.unwrap().file_name())
+            .collect();
         names.sort();
         assert_eq!(names, ["c-json.log.1", "upper"]);
         assert!(directory.join("upper/etc").is_dir());

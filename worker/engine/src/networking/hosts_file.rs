@@ -56,16 +56,32 @@ pub(crate) fn write_etc_files(
     let names = own_names(hostname, spec.domainname.as_deref());
     check_values(&names, &spec.extra_hosts, &spec.dns)?;
     let gateway = sandbox.map_or(Some(Ipv4Addr::LOCALHOST.into()), |sandbox| sandbox.host_gateway);
-    let gateways =
-        if defaults.host_gateway_ips.is_empty() { gateway.as_slice() } else { &defaults.host_gateway_ips[..] };
+    let gateways = if defaults.host_gateway_ips.is_empty() {
+        gateway.as_slice()
+    } else {
+        &defaults.host_gateway_ips[..]
+    };
     let extra = with_gateway(&spec.extra_hosts, gateways);
     let hosts = match sandbox {
-        Some(sandbox) => hosts(&names, &own_addresses(&sandbox.interfaces, spec.owner.is_some()), &extra),
+        Some(sandbox) => hosts(
+            &names,
+            &own_addresses(&sandbox.interfaces, spec.owner.is_some()),
+            &extra,
+        ),
         None => hosts_of_host(&read_host_file("/etc/hosts")?, &extra),
     };
-    let resolvers = resolv_conf(&read_host_file("/etc/resolv.conf")?, &spec.dns, &defaults.dns, sandbox.is_none());
+    let resolvers = resolv_conf(
+        &read_host_file("/etc/resolv.conf")?,
+        &spec.dns,
+        &defaults.dns,
+        sandbox.is_none(),
+    );
     let (uid, gid) = host_owner(defaults.id_mappings_of(spec), 0, 0)?;
-    for (file, text) in [("hosts", hosts), ("hostname", format!("{hostname}\n")), ("resolv.conf", resolvers)] {
+    for (file, text) in [
+        ("hosts", hosts),
+        ("hostname", format!("{hostname}\n")),
+        ("resolv.conf", resolvers),
+    ] {
         let path = directory.join(file);
         // Every user in the container must be able to read the file, whatever the daemon's umask is.
         let written =

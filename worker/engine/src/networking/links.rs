@@ -26,16 +26,25 @@ impl Networking {
         let id = self.containers.resolve(reference)?;
         let _lock = self.containers.lock(&id).await;
         let has_alias = |link: &String| link.split_once(':').is_some_and(|(_, own)| own == alias);
-        let spec = self.containers.spec(&id).filter(|spec| spec.links.iter().any(has_alias));
+        let spec = self
+            .containers
+            .spec(&id)
+            .filter(|spec| spec.links.iter().any(has_alias));
         let mut spec = spec.ok_or_else(|| ContainerError::NotFound(format!("{reference}/{alias}")))?;
         spec.links.retain(|link| !has_alias(link));
-        self.containers.update_stored(&id, |stored| stored.spec.links.clone_from(&spec.links)).await?;
+        self.containers
+            .update_stored(&id, |stored| stored.spec.links.clone_from(&spec.links))
+            .await?;
         if !self.containers.has_process(&id) {
             return Ok(());
         }
         self.allow_links(&id, &spec).await?;
         let alias = alias.to_owned();
-        self.threads.run(self, move |this| this.edit_hosts(&id, |_, names| is_entry_of(&alias, names), "")).await
+        self.threads
+            .run(self, move |this| {
+                this.edit_hosts(&id, |_, names| is_entry_of(&alias, names), "")
+            })
+            .await
     }
 
     /// Resolves the links of a container that is about to start, and lets it reach their ports.
@@ -45,7 +54,11 @@ impl Networking {
         spec: &ContainerSpec,
         sandbox: Option<&Sandbox>,
     ) -> Result<Vec<Link>, ContainerError> {
-        if spec.links.is_empty() || sandbox.and_then(|sandbox| bridge_address(&sandbox.interfaces)).is_none() {
+        if spec.links.is_empty()
+            || sandbox
+                .and_then(|sandbox| bridge_address(&sandbox.interfaces))
+                .is_none()
+        {
             return Ok(Vec::new());
         }
         let link = |(alias, view): (&str, ContainerView)| {
@@ -58,15 +71,27 @@ impl Networking {
             }
             // A container with an owner is on another bridge.
             let holder = self.network_holder(&view.record);
-            let address = if holder.owner == Owner::Client { None } else { bridge_address(&holder.network.interfaces) };
+            let address = if holder.owner == Owner::Client {
+                None
+            } else {
+                bridge_address(&holder.network.interfaces)
+            };
             let address = address.ok_or_else(|| {
                 ContainerError::Failed(format!(
                     "Cannot link to /{name}, as it does not belong to the default network: connect both to one network"
                 ))
             })?;
-            Ok(Link { alias: alias.to_owned(), address, target: view.record })
+            Ok(Link {
+                alias: alias.to_owned(),
+                address,
+                target: view.record,
+            })
         };
-        let links = self.link_targets(spec).into_iter().map(link).collect::<Result<_, _>>()?;
+        let links = self
+            .link_targets(spec)
+            .into_iter()
+            .map(link)
+            .collect::<Result<_, _>>()?;
         self.allow_links(id, spec).await?;
         Ok(links)
     }
@@ -88,13 +113,17 @@ impl Networking {
     }
 
     fn link_targets<'a>(&self, spec: &'a ContainerSpec) -> Vec<(&'a str, ContainerView)> {
-        bridge_links(spec).filter_map(|(id, alias)| Some((alias, self.containers.get(id)?))).collect()
+        bridge_links(spec)
+            .filter_map(|(id, alias)| Some((alias, self.containers.get(id)?)))
+            .collect()
     }
 
     /// Writes a container's current address into `/etc/hosts` of the containers that link to it. Their files are theirs
     /// to change, so a failure is only logged.
     pub(crate) fn update_links_to(&self, target: &ContainerRecord) {
-        let Some(address) = bridge_address(&target.network.interfaces) else { return };
+        let Some(address) = bridge_address(&target.network.interfaces) else {
+            return;
+        };
         for (id, stored) in self.containers.live_with_links() {
             for (alias, linked) in self.link_targets(&stored.spec) {
                 if self.network_holder(&linked.record).id != target.id {
@@ -118,23 +147,39 @@ impl Link {
     /// The variables that describe the link to the container named `own_name`.
     pub(crate) fn variables(&self, own_name: &str) -> Vec<String> {
         let config = &self.target.config;
-        variables(own_name, &self.alias, self.address, &port_ranges(&config.exposed_ports), &config.env)
+        variables(
+            own_name,
+            &self.alias,
+            self.address,
+            &port_ranges(&config.exposed_ports),
+            &config.env,
+        )
     }
 }
 
 /// The ID and the alias of each link.
 fn bridge_links(spec: &ContainerSpec) -> impl Iterator<Item = (&str, &str)> {
     let is_on_bridge = matches!(spec.network_mode.as_str(), "default" | "bridge");
-    spec.links.iter().filter(move |_| is_on_bridge).filter_map(|link| link.split_once(':'))
+    spec.links
+        .iter()
+        .filter(move |_| is_on_bridge)
+        .filter_map(|link| link.split_once(':'))
 }
 
 fn bridge_address(interfaces: &[ContainerInterface]) -> Option<IpAddr> {
-    interfaces.iter().find(|interface| interface.network == "bridge").map(|interface| interface.address.address)
+    interfaces
+        .iter()
+        .find(|interface| interface.network == "bridge")
+        .map(|interface| interface.address.address)
 }
 
 /// The alias, then the linked container's host name and name.
 fn hosts_entry(alias: &str, address: IpAddr, target: &ContainerRecord) -> String {
-    let name = if target.name == alias { String::new() } else { format!(" {}", target.name) };
+    let name = if target.name == alias {
+        String::new()
+    } else {
+        format!(" {}", target.name)
+    };
     format!("{address}\t{alias} {}{name}\n", target.hostname)
 }
 
@@ -143,8 +188,11 @@ fn is_entry_of(alias: &str, names: &str) -> bool {
     names.split_once(' ').is_some_and(|(first, _)| first == alias)
 }
 
-const PROTOCOLS: [(&str, PortProtocol); 3] =
-    [("tcp", PortProtocol::Tcp), ("sctp", PortProtocol::Sctp), ("udp", PortProtocol::Udp)];
+const PROTOCOLS: [(&str, PortProtocol); 3] = [
+    ("tcp", PortProtocol::Tcp),
+    ("sctp", PortProtocol::Sctp),
+    ("udp", PortProtocol::Udp),
+];
 
 /// Joins consecutive `PORT[-PORT][/PROTOCOL]` entries. The result is ordered by [`PROTOCOLS`], then by port.
 fn port_ranges(exposed: &[String]) -> Vec<PortRange> {
@@ -159,7 +207,9 @@ fn port_ranges(exposed: &[String]) -> Vec<PortRange> {
         let mut all: Vec<(u16, u16)> = exposed.iter().filter_map(bounds).collect();
         all.sort();
         for (first, last) in all {
-            match ranges.last_mut().filter(|range| range.protocol == protocol && first <= range.last.saturating_add(1))
+            match ranges
+                .last_mut()
+                .filter(|range| range.protocol == protocol && first <= range.last.saturating_add(1))
             {
                 Some(range) => range.last = range.last.max(last),
                 None => ranges.push(PortRange { protocol, first, last }),
@@ -172,7 +222,10 @@ fn port_ranges(exposed: &[String]) -> Vec<PortRange> {
 fn variables(own_name: &str, alias: &str, address: IpAddr, ports: &[PortRange], env: &[String]) -> Vec<String> {
     let mut variables = Vec::new();
     for &PortRange { protocol, first, last } in ports {
-        let scheme = PROTOCOLS.iter().find(|(_, known)| *known == protocol).map_or("tcp", |(name, _)| *name);
+        let scheme = PROTOCOLS
+            .iter()
+            .find(|(_, known)| *known == protocol)
+            .map_or("tcp", |(name, _)| *name);
         let key = |port: u16| format!("PORT_{port}_{}", scheme.to_uppercase());
         let url = |port: u16| format!("{scheme}://{address}:{port}");
         if variables.is_empty() {
@@ -193,10 +246,17 @@ fn variables(own_name: &str, alias: &str, address: IpAddr, ports: &[PortRange], 
         }
     }
     variables.push(format!("NAME=/{own_name}/{alias}"));
-    let is_shared = |entry: &&String| entry.split_once('=').is_some_and(|(name, _)| !matches!(name, "HOME" | "PATH"));
+    let is_shared = |entry: &&String| {
+        entry
+            .split_once('=')
+            .is_some_and(|(name, _)| !matches!(name, "HOME" | "PATH"))
+    };
     variables.extend(env.iter().filter(is_shared).map(|entry| format!("ENV_{entry}")));
     let prefix = alias.to_uppercase().replace('-', "_");
-    variables.into_iter().map(|variable| format!("{prefix}_{variable}")).collect()
+    variables
+        .into_iter()
+        .map(|variable| format!("{prefix}_{variable}"))
+        .collect()
 }
 
 #[cfg(test)]
@@ -206,10 +266,17 @@ mod tests {
     #[test]
     fn consecutive_ports_are_joined_and_tcp_comes_first() {
         let ranges = port_ranges(&["53/udp", "81/tcp", "80", "82-90/tcp", "65535/tcp", "http"].map(str::to_owned));
-        let found: Vec<_> = ranges.iter().map(|range| (range.protocol, range.first, range.last)).collect();
+        let found: Vec<_> = ranges
+            .iter()
+            .map(|range| (range.protocol, range.first, range.last))
+            .collect();
         assert_eq!(
             found,
-            [(PortProtocol::Tcp, 80, 90), (PortProtocol::Tcp, 65535, 65535), (PortProtocol::Udp, 53, 53)]
+            [
+                (PortProtocol::Tcp, 80, 90),
+                (PortProtocol::Tcp, 65535, 65535),
+                (PortProtocol::Udp, 53, 53)
+            ]
         );
     }
 
@@ -234,6 +301,9 @@ mod tests {
             "MY_DB_NAME=/web/my-db",
             "MY_DB_ENV_USER=a=b",
         ];
-        assert_eq!(variables("web", "my-db", IpAddr::from([10, 0, 0, 2]), &ports, &env), expected);
+        assert_eq!(
+            variables("web", "my-db", IpAddr::from([10, 0, 0, 2]), &ports, &env),
+            expected
+        );
     }
 }

@@ -49,13 +49,17 @@ impl Networking {
         let spec = self.check_connect(id, &config)?;
         let new = with_hostname(&spec, &config);
         if self.containers.has_process(id) {
-            networks.allocate_addresses(ContainerRef { id, name: &spec.name }, std::slice::from_ref(&new)).await?;
+            networks
+                .allocate_addresses(ContainerRef { id, name: &spec.name }, std::slice::from_ref(&new))
+                .await?;
         }
         let _lock = self.fences.lock_unfenced(id).await?;
         // Another request may have connected it in the meantime.
         let mut spec = self.check_connect(id, &config)?;
         if self.containers.has_process(id) {
-            let connected = networks.connect(ContainerRef { id, name: &spec.name }, &endpoints(&spec), &new).await;
+            let connected = networks
+                .connect(ContainerRef { id, name: &spec.name }, &endpoints(&spec), &new)
+                .await;
             let interfaces = connected.inspect_err(|_| networks.release_addresses(id, Some(config.network)))?;
             self.set_interfaces(id, interfaces).await?;
         }
@@ -67,7 +71,9 @@ impl Networking {
             }
             None => spec.networks.push(config),
         }
-        self.containers.update_stored(id, |stored| stored.spec.networks = spec.networks).await
+        self.containers
+            .update_stored(id, |stored| stored.spec.networks = spec.networks)
+            .await
     }
 
     pub(crate) async fn disconnect(
@@ -81,23 +87,37 @@ impl Networking {
         let spec = self.connectable_spec(id)?;
         if !spec.networks.iter().any(|config| config.network == network) {
             let network = networks.name_of(network).unwrap_or_default();
-            return Err(ContainerError::NotConnected { container: spec.name, network });
+            return Err(ContainerError::NotConnected {
+                container: spec.name,
+                network,
+            });
         }
         if self.containers.has_process(id) {
             let container = ContainerRef { id, name: &spec.name };
-            self.set_interfaces(id, networks.disconnect(container, &endpoints(&spec), network).await?).await?;
+            self.set_interfaces(id, networks.disconnect(container, &endpoints(&spec), network).await?)
+                .await?;
         }
         networks.release_addresses(id, Some(network));
         self.containers
-            .update_stored(id, |stored| stored.spec.networks.retain(|config| config.network != network))
+            .update_stored(id, |stored| {
+                stored.spec.networks.retain(|config| config.network != network)
+            })
             .await
     }
 
     pub(crate) async fn disconnect_overlay_networks(self: &Arc<Self>) {
-        for view in self.containers.all().into_iter().filter(|view| view.state.has_process()) {
+        for view in self
+            .containers
+            .all()
+            .into_iter()
+            .filter(|view| view.state.has_process())
+        {
             let id = &view.record.id;
             let networks = self.containers.spec(id).map(|spec| spec.networks).unwrap_or_default();
-            for config in networks.iter().filter(|config| matches!(config.network, AttachmentNetwork::Overlay(_))) {
+            for config in networks
+                .iter()
+                .filter(|config| matches!(config.network, AttachmentNetwork::Overlay(_)))
+            {
                 let network = self.networks.name_of(config.network);
                 tracing::warn!(
                     container = view.record.name,
@@ -106,7 +126,11 @@ impl Networking {
                 );
                 if let Err(error) = self.disconnect(id, config.network).await {
                     let error = &error as &dyn std::error::Error;
-                    tracing::warn!(container = id, error, "failed to disconnect a container from an overlay network");
+                    tracing::warn!(
+                        container = id,
+                        error,
+                        "failed to disconnect a container from an overlay network"
+                    );
                 }
             }
         }
@@ -117,11 +141,21 @@ impl Networking {
         if !spec.has_endpoint() {
             return Ok(None);
         }
-        let nameservers = spec.dns.nameservers.iter().filter_map(|text| text.parse().ok()).collect();
+        let nameservers = spec
+            .dns
+            .nameservers
+            .iter()
+            .filter_map(|text| text.parse().ok())
+            .collect();
         let container = ContainerRef { id, name: &spec.name };
-        let previous = self.containers.process_in_network_of(id).map(|pid| format!("/proc/{pid}/ns/net").into());
-        let endpoint =
-            self.networks.open_endpoint(container, &endpoints(spec), &spec.ports, nameservers, previous).await?;
+        let previous = self
+            .containers
+            .process_in_network_of(id)
+            .map(|pid| format!("/proc/{pid}/ns/net").into());
+        let endpoint = self
+            .networks
+            .open_endpoint(container, &endpoints(spec), &spec.ports, nameservers, previous)
+            .await?;
         Ok(Some(Sandbox {
             namespace: endpoint.namespace,
             interfaces: endpoint.interfaces,
@@ -162,9 +196,14 @@ impl Networking {
                     |address: &str, names: &str| names == own && address.parse().is_ok_and(|it| old.contains(&it));
                 if let Err(error) = this.edit_hosts(id, is_old, &entries(&own, &own_addresses(&interfaces, false))) {
                     let error = &error as &dyn std::error::Error;
-                    tracing::warn!(container = id, error, "failed to update the container's addresses in /etc/hosts");
+                    tracing::warn!(
+                        container = id,
+                        error,
+                        "failed to update the container's addresses in /etc/hosts"
+                    );
                 }
-                this.containers.update_record(id, |record| record.network.interfaces = interfaces)?;
+                this.containers
+                    .update_record(id, |record| record.network.interfaces = interfaces)?;
                 if let Some(view) = this.containers.get(id) {
                     this.update_links_to(&view.record);
                 }
@@ -178,14 +217,20 @@ impl Networking {
         self.networks.check(config)?;
         if self.containers.has_process(id) && spec.networks.iter().any(|known| known.network == config.network) {
             let network = self.networks.name_of(config.network).unwrap_or_default();
-            return Err(ContainerError::Connected { container: spec.name, network });
+            return Err(ContainerError::Connected {
+                container: spec.name,
+                network,
+            });
         }
         Ok(spec)
     }
 
     /// The stored spec, if its network mode allows the networks to change.
     fn connectable_spec(&self, id: &str) -> Result<ContainerSpec, ContainerError> {
-        let spec = self.containers.spec(id).ok_or_else(|| ContainerError::NotFound(id.to_owned()))?;
+        let spec = self
+            .containers
+            .spec(id)
+            .ok_or_else(|| ContainerError::NotFound(id.to_owned()))?;
         match spec.network_mode.as_str() {
             "host" => Err(ContainerError::FixedNetworkMode(
                 "container cannot be disconnected from host network or connected to host network",
@@ -211,7 +256,12 @@ impl Networking {
             }
             Err(_) => Some((id.clone(), id, Vec::new())),
         };
-        self.containers.unreadable().live().into_iter().filter_map(endpoint).collect()
+        self.containers
+            .unreadable()
+            .live()
+            .into_iter()
+            .filter_map(endpoint)
+            .collect()
     }
 }
 

@@ -51,9 +51,14 @@ pub(super) fn inject(
     let registry = Registry::load(directories);
     let known: Vec<&str> = registry.devices.keys().map(String::as_str).collect();
     let mut inject = || {
-        let names = requests.iter().map(|request| device_names(request, &known)).collect::<Result<Vec<_>, _>>();
+        let names = requests
+            .iter()
+            .map(|request| device_names(request, &known))
+            .collect::<Result<Vec<_>, _>>();
         let names = names.map_err(|error| error.to_string())?.concat();
-        registry.apply(&names, edits).map_err(|problem| format!("CDI device injection failed: {problem}"))
+        registry
+            .apply(&names, edits)
+            .map_err(|problem| format!("CDI device injection failed: {problem}"))
     };
     // A file that was skipped is the likely reason why a device is missing.
     inject().map_err(|error| ContainerError::InvalidRequest([&[error][..], &registry.problems].concat().join("; ")))
@@ -77,7 +82,9 @@ impl Registry {
             match fs::read_dir(directory) {
                 Ok(entries) => registry.add_directory(entries.flatten().map(|entry| entry.path()).collect()),
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                Err(error) => registry.problems.push(format!("cannot list {}: {error}", directory.display())),
+                Err(error) => registry
+                    .problems
+                    .push(format!("cannot list {}: {error}", directory.display())),
             }
         }
         registry
@@ -85,8 +92,9 @@ impl Registry {
 
     fn add_directory(&mut self, paths: BTreeSet<PathBuf>) {
         let mut seen = BTreeSet::new();
-        for path in
-            paths.into_iter().filter(|path| path.extension().is_some_and(|kind| kind == "json" || kind == "yaml"))
+        for path in paths
+            .into_iter()
+            .filter(|path| path.extension().is_some_and(|kind| kind == "json" || kind == "yaml"))
         {
             let spec = match read_spec(&path) {
                 Ok(spec) => spec,
@@ -101,7 +109,8 @@ impl Registry {
                     self.devices.insert(name, (self.files.len(), device.container_edits));
                 } else if let Some((other, _)) = self.devices.remove(&name) {
                     let other = self.files.get(other).map_or(&path, |(other, _)| other);
-                    self.problems.push(format!("{} and {} both define {name}", other.display(), path.display()));
+                    self.problems
+                        .push(format!("{} and {} both define {name}", other.display(), path.display()));
                 }
             }
             self.files.push((path, spec.container_edits));
@@ -112,15 +121,22 @@ impl Registry {
         let missing = names.iter().filter(|name| !self.devices.contains_key(*name));
         let missing: Vec<String> = missing.map(|name| name.escape_debug().to_string()).collect();
         if !missing.is_empty() {
-            return Err(format!("unresolvable CDI devices {}: `docker info` lists the known ones", missing.join(", ")));
+            return Err(format!(
+                "unresolvable CDI devices {}: `docker info` lists the known ones",
+                missing.join(", ")
+            ));
         }
         let (mut applied_files, mut applied_devices) = (BTreeSet::new(), BTreeSet::new());
-        for (file, own) in
-            names.iter().filter(|name| applied_devices.insert(*name)).filter_map(|name| self.devices.get(name))
+        for (file, own) in names
+            .iter()
+            .filter(|name| applied_devices.insert(*name))
+            .filter_map(|name| self.devices.get(name))
         {
             let (path, shared) = &self.files[*file];
             for edits in applied_files.insert(file).then_some(shared).into_iter().chain([own]) {
-                edits.apply(all).map_err(|problem| format!("{}: {problem}", path.display()))?;
+                edits
+                    .apply(all)
+                    .map_err(|problem| format!("{}: {problem}", path.display()))?;
             }
         }
         Ok(())
@@ -130,7 +146,9 @@ impl Registry {
 fn read_spec(path: &Path) -> io::Result<Spec> {
     let text = io::read_to_string(File::open(path)?.take(CDI_SPEC_BYTES_MAX + 1))?;
     if text.len() as u64 > CDI_SPEC_BYTES_MAX {
-        return Err(io::Error::other(format!("it is larger than {CDI_SPEC_BYTES_MAX} bytes")));
+        return Err(io::Error::other(format!(
+            "it is larger than {CDI_SPEC_BYTES_MAX} bytes"
+        )));
     }
     if path.extension().is_some_and(|kind| kind == "json") {
         return Ok(serde_json::from_str(&text)?);
@@ -226,12 +244,16 @@ impl Edits {
         all.groups.extend(self.additional_gids.iter().filter(|gid| **gid != 0));
         for requested in &self.device_nodes {
             let node = requested.resolve()?;
-            all.rules.push(node.rule(parse_access(&requested.permissions).map_err(|error| error.to_string())?));
+            all.rules
+                .push(node.rule(parse_access(&requested.permissions).map_err(|error| error.to_string())?));
             all.nodes.push(node);
         }
         for mount in &self.mounts {
             all.mounts.retain(|earlier| earlier.target != mount.container_path);
-            all.mounts.push(runtime::Mount { target: mount.container_path.clone(), kind: mount.kind()? });
+            all.mounts.push(runtime::Mount {
+                target: mount.container_path.clone(),
+                kind: mount.kind()?,
+            });
         }
         all.hooks.extend(self.hooks.iter().map(|hook| runtime::Hook {
             stage: hook.hook_name,
@@ -256,7 +278,10 @@ impl Node {
         let (source, path) = (self.host_path.as_ref().unwrap_or(&self.path), self.path.clone());
         let on_host = fs::metadata(source).map_err(|error| describe(&error));
         let on_host = on_host.and_then(|found| node_like(&found, path.clone()).ok_or("not a device node".to_owned()));
-        let mode = self.file_mode.or(on_host.as_ref().ok().map(|node| node.mode)).unwrap_or(0o666);
+        let mode = self
+            .file_mode
+            .or(on_host.as_ref().ok().map(|node| node.mode))
+            .unwrap_or(0o666);
         let (kind, major, minor) = match (kind, on_host) {
             (Some(kind), _) if self.major != 0 => (kind, self.major, self.minor),
             (_, Err(problem)) => return Err(format!("failed to stat CDI host device {source:?}: {problem}")),
@@ -264,7 +289,15 @@ impl Node {
             (_, Ok(node)) if self.major != 0 => (node.kind, self.major, self.minor),
             (_, Ok(node)) => (node.kind, node.major, node.minor),
         };
-        Ok(runtime::DeviceNode { path, kind, major, minor, mode, uid: self.uid, gid: self.gid })
+        Ok(runtime::DeviceNode {
+            path,
+            kind,
+            major,
+            minor,
+            mode,
+            uid: self.uid,
+            gid: self.gid,
+        })
     }
 }
 
@@ -281,7 +314,10 @@ impl Mount {
     }
 
     fn bind(&self) -> Result<runtime::BindMount, String> {
-        let mut bind = runtime::BindMount { recursive: false, ..runtime::BindMount::new(&self.host_path, false) };
+        let mut bind = runtime::BindMount {
+            recursive: false,
+            ..runtime::BindMount::new(&self.host_path, false)
+        };
         for option in &self.options {
             match option.as_str() {
                 "bind" | "rbind" => bind.recursive |= option == "rbind",
@@ -331,7 +367,11 @@ containerEdits:
             fs::write(path, text).unwrap();
         }
         let device_ids = names.iter().map(|name| (*name).to_owned()).collect();
-        let request = DeviceRequest { driver: "cdi".into(), device_ids, ..DeviceRequest::default() };
+        let request = DeviceRequest {
+            driver: "cdi".into(),
+            device_ids,
+            ..DeviceRequest::default()
+        };
         let mut edits = DeviceEdits::default();
         inject(&[request], &["a", "b"].map(|name| root.path().join(name)), &mut edits)
             .map_err(|error| error.to_string())?;
@@ -348,8 +388,15 @@ containerEdits:
     fn a_files_shared_edits_apply_once() {
         let names = ["nvidia.com/gpu=0", "nvidia.com/gpu=1", "nvidia.com/gpu=0"];
         let edits = inject_from(&[("a/gpu.yaml", YAML), ("a/notes.txt", "x")], &names).unwrap();
-        assert_eq!(edits.rules.iter().map(ToString::to_string).collect::<Vec<_>>(), ["c 1:5 r", "c 195:1 rwm"]);
-        let nodes: Vec<_> = edits.nodes.iter().map(|node| (node.path.to_str().unwrap(), node.mode, node.gid)).collect();
+        assert_eq!(
+            edits.rules.iter().map(ToString::to_string).collect::<Vec<_>>(),
+            ["c 1:5 r", "c 195:1 rwm"]
+        );
+        let nodes: Vec<_> = edits
+            .nodes
+            .iter()
+            .map(|node| (node.path.to_str().unwrap(), node.mode, node.gid))
+            .collect();
         assert_eq!(nodes, [("/dev/gpu0", 0o666, None), ("/dev/gpu1", 0o640, Some(44))]);
         assert_eq!((edits.env, edits.groups), (vec!["GPU=yes".to_owned()], vec![44]));
         assert!(matches!(&edits.hooks[..], [hook] if hook.stage == runtime::HookStage::CreateContainer));
@@ -357,16 +404,27 @@ containerEdits:
         (bind.flags.nosuid, bind.propagation) = (true, runtime::Propagation::Rslave);
         assert_eq!(
             edits.mounts,
-            [runtime::Mount { target: "/lib/gpu.so".into(), kind: runtime::MountKind::Bind(bind) }]
+            [runtime::Mount {
+                target: "/lib/gpu.so".into(),
+                kind: runtime::MountKind::Bind(bind)
+            }]
         );
     }
 
     #[test]
     fn a_later_directory_wins_and_a_conflict_within_one_hides_the_device() {
         let [first, second] = [r#"{"env": ["A=1"]}"#, r#"{"env": ["A=2"]}"#].map(json);
-        assert_eq!(inject_from(&[("a/1.json", &first), ("b/2.json", &second)], &["x.org/y=z"]).unwrap().env, ["A=2"]);
+        assert_eq!(
+            inject_from(&[("a/1.json", &first), ("b/2.json", &second)], &["x.org/y=z"])
+                .unwrap()
+                .env,
+            ["A=2"]
+        );
         let error = inject_from(&[("a/1.json", &first), ("a/2.json", &second)], &["x.org/y=z"]).unwrap_err();
-        assert!(error.starts_with("CDI device injection failed: unresolvable CDI devices x.org/y=z"), "{error}");
+        assert!(
+            error.starts_with("CDI device injection failed: unresolvable CDI devices x.org/y=z"),
+            "{error}"
+        );
         assert!(error.ends_with("2.json both define x.org/y=z"), "{error}");
     }
 
@@ -376,9 +434,18 @@ containerEdits:
             (r#"{"future": 1}"#, "unknown field `future`"),
             (r#"{"intelRdt": {"closID": "a"}}"#, "intelRdt"),
             (r#"{"env": ["A"]}"#, "invalid environment variable"),
-            (r#"{"deviceNodes": [{"path": "/no/such"}]}"#, "no such file or directory"),
-            (r#"{"deviceNodes": [{"path": "/dev/null", "type": "b"}]}"#, "not of the given type"),
-            (r#"{"mounts": [{"hostPath": "/a", "containerPath": "/a", "options": ["idmap"]}]}"#, "idmap"),
+            (
+                r#"{"deviceNodes": [{"path": "/no/such"}]}"#,
+                "no such file or directory",
+            ),
+            (
+                r#"{"deviceNodes": [{"path": "/dev/null", "type": "b"}]}"#,
+                "not of the given type",
+            ),
+            (
+                r#"{"mounts": [{"hostPath": "/a", "containerPath": "/a", "options": ["idmap"]}]}"#,
+                "idmap",
+            ),
         ] {
             let error = inject_from(&[("a/bad.json", &json(edits))], &["x.org/y=z"]).unwrap_err();
             assert!(error.contains("bad.json") && error.contains(expected), "{error}");

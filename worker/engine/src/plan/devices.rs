@@ -14,7 +14,9 @@ use crate::{ContainerError, ContainerSpec, DeviceMapping};
 
 /// Checks the mappings, rules and requests without looking at the host.
 pub(crate) fn check_devices(spec: &ContainerSpec) -> Result<(), ContainerError> {
-    spec.devices.iter().try_for_each(|mapping| parse_mapping(mapping).map(drop))?;
+    spec.devices
+        .iter()
+        .try_for_each(|mapping| parse_mapping(mapping).map(drop))?;
     spec.device_requests.iter().try_for_each(check_request)?;
     parse_rules(spec).map(drop)
 }
@@ -50,28 +52,52 @@ pub(super) fn node_like(host: &Metadata, path: PathBuf) -> Option<DeviceNode> {
         _ => return None,
     };
     let (major, minor, mode) = (major(host.rdev()), minor(host.rdev()), host.mode() & 0o777);
-    Some(DeviceNode { path, kind, major, minor, mode, uid: Some(host.uid()), gid: Some(host.gid()) })
+    Some(DeviceNode {
+        path,
+        kind,
+        major,
+        minor,
+        mode,
+        uid: Some(host.uid()),
+        gid: Some(host.gid()),
+    })
 }
 
 /// Describes an error as Go does, because clients match on "no such file or directory".
 pub(super) fn describe(error: &io::Error) -> String {
-    if error.kind() == io::ErrorKind::NotFound { "no such file or directory".to_owned() } else { error.to_string() }
+    if error.kind() == io::ErrorKind::NotFound {
+        "no such file or directory".to_owned()
+    } else {
+        error.to_string()
+    }
 }
 
 /// Parses permissions such as `rw`. Empty means all.
 pub(super) fn parse_access(permissions: &str) -> Result<DeviceAccess, ContainerError> {
-    let access = if permissions.is_empty() { Some(DeviceAccess::ALL) } else { DeviceAccess::parse(permissions) };
+    let access = if permissions.is_empty() {
+        Some(DeviceAccess::ALL)
+    } else {
+        DeviceAccess::parse(permissions)
+    };
     let remedy = "use any of r (read), w (write) and m (mknod)";
     access.ok_or_else(|| ContainerError::invalid("device permissions", permissions.escape_debug().to_string(), remedy))
 }
 
 /// Returns the path in the container and the permissions.
 fn parse_mapping(mapping: &DeviceMapping) -> Result<(&Path, DeviceAccess), ContainerError> {
-    let target = if mapping.container_path.is_empty() { &mapping.host_path } else { &mapping.container_path };
+    let target = if mapping.container_path.is_empty() {
+        &mapping.host_path
+    } else {
+        &mapping.container_path
+    };
     for path in [&mapping.host_path, target] {
         if !path.starts_with('/') || path.contains(char::is_control) || Path::new(path).file_name().is_none() {
             let remedy = "use an absolute path other than /";
-            return Err(ContainerError::invalid("device path", path.escape_debug().to_string(), remedy));
+            return Err(ContainerError::invalid(
+                "device path",
+                path.escape_debug().to_string(),
+                remedy,
+            ));
         }
     }
     Ok((Path::new(target), parse_access(&mapping.permissions)?))
@@ -79,7 +105,9 @@ fn parse_mapping(mapping: &DeviceMapping) -> Result<(&Path, DeviceAccess), Conta
 
 fn parse_rules(spec: &ContainerSpec) -> Result<Vec<DeviceRule>, ContainerError> {
     let rules = spec.device_cgroup_rules.iter().map(|rule| rule.parse::<DeviceRule>());
-    rules.map(|rule| rule.map_err(|error| ContainerError::InvalidRequest(error.to_string()))).collect()
+    rules
+        .map(|rule| rule.map_err(|error| ContainerError::InvalidRequest(error.to_string())))
+        .collect()
 }
 
 /// Returns the node for a device, or those for the devices below a directory. Fails if there is none.
@@ -90,7 +118,11 @@ pub fn mapped_nodes(source: &Path, target: &Path) -> io::Result<Vec<DeviceNode>>
     } else {
         Vec::from_iter(node_like(&metadata, target.to_owned()))
     };
-    if nodes.is_empty() { Err(io::Error::other("not a device node")) } else { Ok(nodes) }
+    if nodes.is_empty() {
+        Err(io::Error::other("not a device node"))
+    } else {
+        Ok(nodes)
+    }
 }
 
 /// Walks `source` without following symlinks. The entries of `source` itself that are named in `skipped` are left out.
@@ -105,7 +137,9 @@ fn nodes_below(source: &Path, target: &Path, skipped: &[&str]) -> io::Result<Vec
         for entry in entries.flatten() {
             examined += 1;
             if examined > DEVICE_DIRECTORY_ENTRIES_MAX {
-                return Err(io::Error::other(format!("it has more than {DEVICE_DIRECTORY_ENTRIES_MAX} files")));
+                return Err(io::Error::other(format!(
+                    "it has more than {DEVICE_DIRECTORY_ENTRIES_MAX} files"
+                )));
             }
             let relative = directory.join(entry.file_name());
             match entry.metadata() {
@@ -130,7 +164,14 @@ mod tests {
 
     fn with_device(host_path: &str, container_path: &str, permissions: &str) -> ContainerSpec {
         let [host_path, container_path, permissions] = [host_path, container_path, permissions].map(str::to_owned);
-        ContainerSpec { devices: vec![DeviceMapping { host_path, container_path, permissions }], ..Default::default() }
+        ContainerSpec {
+            devices: vec![DeviceMapping {
+                host_path,
+                container_path,
+                permissions,
+            }],
+            ..Default::default()
+        }
     }
 
     fn summary(spec: &ContainerSpec) -> (Vec<String>, Vec<String>) {
@@ -145,7 +186,14 @@ mod tests {
         let path = |name: &str| directory.path().join(name).display().to_string();
         fs::create_dir_all(path("all/inner")).unwrap();
         fs::write(path("all/file"), "").unwrap();
-        mknodat(CWD, path("all/inner/zero"), FileType::CharacterDevice, Mode::RUSR, makedev(1, 5)).unwrap();
+        mknodat(
+            CWD,
+            path("all/inner/zero"),
+            FileType::CharacterDevice,
+            Mode::RUSR,
+            makedev(1, 5),
+        )
+        .unwrap();
         std::os::unix::fs::symlink("/dev/null", path("all/link")).unwrap();
         let of_directory = summary(&with_device(&path("all"), "/dev/x", "r"));
         assert_eq!(of_directory, (vec!["/dev/x/inner/zero".into()], vec!["c 1:5 r".into()]));
@@ -155,21 +203,34 @@ mod tests {
         );
         for (name, cause) in [("all/file", "not a device node"), ("none", "no such file or directory")] {
             let error = host_devices(&with_device(&path(name), "", "")).unwrap_err().to_string();
-            assert!(error.starts_with("error gathering device information") && error.ends_with(cause), "{error}");
+            assert!(
+                error.starts_with("error gathering device information") && error.ends_with(cause),
+                "{error}"
+            );
         }
     }
 
     #[test]
     fn a_privileged_container_gets_the_hosts_devices_but_not_its_terminals() {
-        let (paths, rules) = summary(&ContainerSpec { privileged: true, ..ContainerSpec::default() });
+        let (paths, rules) = summary(&ContainerSpec {
+            privileged: true,
+            ..ContainerSpec::default()
+        });
         assert!(paths.iter().any(|path| path == "/dev/null"));
-        assert!(!paths.iter().any(|path| path.starts_with("/dev/pts/") || path == "/dev/ptmx"));
+        assert!(
+            !paths
+                .iter()
+                .any(|path| path.starts_with("/dev/pts/") || path == "/dev/ptmx")
+        );
         assert_eq!(rules, ["a *:* rwm"]);
     }
 
     #[test]
     fn malformed_mappings_and_rules_are_refused() {
-        let rule = ContainerSpec { device_cgroup_rules: vec!["c 1 r".into()], ..ContainerSpec::default() };
+        let rule = ContainerSpec {
+            device_cgroup_rules: vec!["c 1 r".into()],
+            ..ContainerSpec::default()
+        };
         for (spec, value) in [
             (with_device("dev/null", "/a", ""), "'dev/null'"),
             (with_device("/dev/null", "/", ""), "'/'"),

@@ -16,16 +16,25 @@ const VENDORS: [Vendor; 2] = [
     Vendor {
         drivers: &["nvidia", "nvidia.cdi"],
         kind: "nvidia.com/gpu",
-        capabilities: &["gpu", "nvidia", "compute", "compat32", "graphics", "utility", "video", "display"],
+        capabilities: &[
+            "gpu", "nvidia", "compute", "compat32", "graphics", "utility", "video", "display",
+        ],
     },
-    Vendor { drivers: &["amd"], kind: "amd.com/gpu", capabilities: &["gpu", "amd"] },
+    Vendor {
+        drivers: &["amd"],
+        kind: "amd.com/gpu",
+        capabilities: &["gpu", "amd"],
+    },
 ];
 
 /// Validates the request without looking at the host's devices.
 pub(super) fn check_request(request: &DeviceRequest) -> Result<(), ContainerError> {
     let is_cdi = request.driver == "cdi";
     let message = if is_cdi && request.count != 0 {
-        format!("unexpected count in CDI device request: remove the count {} and name the devices", request.count)
+        format!(
+            "unexpected count in CDI device request: remove the count {} and name the devices",
+            request.count
+        )
     } else if let Some(option) = request.options.keys().next() {
         format!("unexpected options in CDI device request: remove {option:?}")
     } else if request.count != 0 && !request.device_ids.is_empty() {
@@ -39,7 +48,8 @@ pub(super) fn check_request(request: &DeviceRequest) -> Result<(), ContainerErro
 }
 
 fn is_qualified(name: &str) -> bool {
-    name.split_once('=').is_some_and(|(kind, device)| kind.contains('/') && !device.is_empty())
+    name.split_once('=')
+        .is_some_and(|(kind, device)| kind.contains('/') && !device.is_empty())
 }
 
 /// Returns the qualified CDI names that a request selects. `known` lists the names of the host's devices.
@@ -56,20 +66,37 @@ pub(super) fn device_names(request: &DeviceRequest, known: &[&str]) -> Result<Ve
         let is_of_kind = |name: &&&str| name.split_once('=').is_some_and(|(found, _)| found == kind);
         known.iter().filter(is_of_kind).map(|name| (*name).to_owned()).collect()
     };
-    let mut candidates = VENDORS.iter().filter(is_selected).map(|vendor| (vendor.kind, of_kind(vendor.kind)));
-    let (kind, gpus) = candidates.find(|(_, gpus)| !gpus.is_empty()).ok_or_else(|| no_driver(request))?;
-    let qualify = |id: &str| if id.contains('=') { id.to_owned() } else { format!("{kind}={id}") };
+    let mut candidates = VENDORS
+        .iter()
+        .filter(is_selected)
+        .map(|vendor| (vendor.kind, of_kind(vendor.kind)));
+    let (kind, gpus) = candidates
+        .find(|(_, gpus)| !gpus.is_empty())
+        .ok_or_else(|| no_driver(request))?;
+    let qualify = |id: &str| {
+        if id.contains('=') {
+            id.to_owned()
+        } else {
+            format!("{kind}={id}")
+        }
+    };
     Ok(match usize::try_from(request.count) {
         Ok(0) => request.device_ids.iter().map(|id| qualify(id)).collect(),
         // One name too many is enough for the error that the host has fewer GPUs.
-        Ok(count) => (0..count.min(gpus.len() + 1)).map(|index| qualify(&index.to_string())).collect(),
+        Ok(count) => (0..count.min(gpus.len() + 1))
+            .map(|index| qualify(&index.to_string()))
+            .collect(),
         Err(_) if gpus.contains(&qualify("all")) => vec![qualify("all")],
         Err(_) => gpus,
     })
 }
 
 fn no_driver(request: &DeviceRequest) -> ContainerError {
-    let lists: Vec<String> = request.capabilities.iter().map(|list| format!("[{}]", list.join(" "))).collect();
+    let lists: Vec<String> = request
+        .capabilities
+        .iter()
+        .map(|list| format!("[{}]", list.join(" ")))
+        .collect();
     ContainerError::InvalidRequest(format!(
         "could not select device driver {:?} with capabilities: [{}]: no CDI specification on this host describes such \
          a GPU; create one with `nvidia-ctk cdi generate --output=/etc/cdi/nvidia.yaml` or `amd-ctk cdi generate`",
@@ -82,11 +109,21 @@ fn no_driver(request: &DeviceRequest) -> ContainerError {
 mod tests {
     use super::*;
 
-    const KNOWN: [&str; 4] = ["amd.com/gpu=0", "nvidia.com/gpu=0", "nvidia.com/gpu=1", "nvidia.com/gpu=all"];
+    const KNOWN: [&str; 4] = [
+        "amd.com/gpu=0",
+        "nvidia.com/gpu=0",
+        "nvidia.com/gpu=1",
+        "nvidia.com/gpu=all",
+    ];
 
     fn gpus(count: i64, ids: &[&str]) -> DeviceRequest {
         let device_ids = ids.iter().map(|id| (*id).to_owned()).collect();
-        DeviceRequest { count, device_ids, capabilities: vec![vec!["gpu".into()]], ..DeviceRequest::default() }
+        DeviceRequest {
+            count,
+            device_ids,
+            capabilities: vec![vec!["gpu".into()]],
+            ..DeviceRequest::default()
+        }
     }
 
     #[test]
@@ -94,25 +131,46 @@ mod tests {
         let names = |request: DeviceRequest| device_names(&request, &KNOWN).unwrap();
         assert_eq!(names(gpus(-1, &[])), ["nvidia.com/gpu=all"]);
         assert_eq!(names(gpus(2, &[])), ["nvidia.com/gpu=0", "nvidia.com/gpu=1"]);
-        assert_eq!(names(gpus(0, &["GPU-a", "x.org/y=1"])), ["nvidia.com/gpu=GPU-a", "x.org/y=1"]);
+        assert_eq!(
+            names(gpus(0, &["GPU-a", "x.org/y=1"])),
+            ["nvidia.com/gpu=GPU-a", "x.org/y=1"]
+        );
         assert_eq!(names(gpus(i64::MAX, &[])).len(), 4);
-        assert_eq!(names(DeviceRequest { driver: "amd".into(), ..gpus(-1, &[]) }), ["amd.com/gpu=0"]);
+        assert_eq!(
+            names(DeviceRequest {
+                driver: "amd".into(),
+                ..gpus(-1, &[])
+            }),
+            ["amd.com/gpu=0"]
+        );
         assert_eq!(device_names(&gpus(1, &[]), &KNOWN[..1]).unwrap(), ["amd.com/gpu=0"]);
     }
 
     #[test]
     fn a_request_that_no_gpu_fits_gets_dockers_error() {
-        let error = device_names(&gpus(-1, &[]), &["example.com/device=a"]).unwrap_err().to_string();
+        let error = device_names(&gpus(-1, &[]), &["example.com/device=a"])
+            .unwrap_err()
+            .to_string();
         assert!(
             error.starts_with(r#"could not select device driver "" with capabilities: [[gpu]]: no CDI"#),
             "{error}"
         );
-        device_names(&DeviceRequest { capabilities: vec![vec!["tpu".into()]], ..gpus(1, &[]) }, &KNOWN).unwrap_err();
+        device_names(
+            &DeviceRequest {
+                capabilities: vec![vec!["tpu".into()]],
+                ..gpus(1, &[])
+            },
+            &KNOWN,
+        )
+        .unwrap_err();
     }
 
     #[test]
     fn contradictory_requests_are_refused() {
-        let cdi = |request| DeviceRequest { driver: "cdi".into(), ..request };
+        let cdi = |request| DeviceRequest {
+            driver: "cdi".into(),
+            ..request
+        };
         check_request(&cdi(gpus(0, &["a.org/b=c"]))).unwrap();
         for request in [gpus(1, &["0"]), cdi(gpus(1, &[])), cdi(gpus(0, &["gpu0"]))] {
             check_request(&request).unwrap_err();

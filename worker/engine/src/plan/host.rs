@@ -36,7 +36,11 @@ pub(crate) struct JoinedNetwork {
 /// Looks up the spec's devices, including its CDI devices. Does no I/O unless it names some.
 pub(crate) fn device_edits(spec: &ContainerSpec, defaults: &ContainerDefaults) -> Result<DeviceEdits, ContainerError> {
     let (nodes, rules) = host_devices(spec)?;
-    let mut devices = DeviceEdits { nodes, rules, ..DeviceEdits::default() };
+    let mut devices = DeviceEdits {
+        nodes,
+        rules,
+        ..DeviceEdits::default()
+    };
     cdi::inject(&spec.device_requests, &defaults.cdi_spec_dirs, &mut devices)?;
     Ok(devices)
 }
@@ -51,7 +55,10 @@ pub(crate) fn update_resources(
 ) -> Result<Vec<String>, ContainerError> {
     check_cpusets(spec, online)?;
     let (mut resources, warnings) = plan_resources(spec, defaults, &DeviceNumbers::new(), HostSupport::get())?;
-    resources.blkio = shoal_runtime::spec::Blkio { weight: resources.blkio.weight, ..Default::default() };
+    resources.blkio = shoal_runtime::spec::Blkio {
+        weight: resources.blkio.weight,
+        ..Default::default()
+    };
     // The keeper leaves a limit that is not set as it is, and this is the one limit that an update can remove.
     resources.pids.get_or_insert(-1);
     match keeper.update(&runtime_id(id)?, &resources) {
@@ -62,13 +69,20 @@ pub(crate) fn update_resources(
 
 /// The host's current name, which can change while the daemon runs.
 pub(crate) fn host_name() -> String {
-    nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned()
+    nix::unistd::gethostname()
+        .unwrap_or_default()
+        .to_string_lossy()
+        .into_owned()
 }
 
 pub(crate) fn block_device_numbers(spec: &ContainerSpec) -> Result<DeviceNumbers, ContainerError> {
     let blkio = &spec.blkio;
-    let rates = [&blkio.read_bps, &blkio.write_bps, &blkio.read_iops, &blkio.write_iops].into_iter().flatten();
-    let paths = rates.map(|(path, _)| path).chain(blkio.weight_devices.iter().map(|(path, _)| path));
+    let rates = [&blkio.read_bps, &blkio.write_bps, &blkio.read_iops, &blkio.write_iops]
+        .into_iter()
+        .flatten();
+    let paths = rates
+        .map(|(path, _)| path)
+        .chain(blkio.weight_devices.iter().map(|(path, _)| path));
     let numbers = |path: &String| {
         let problem = match fs::metadata(path).map(|metadata| node_like(&metadata, PathBuf::new())) {
             Ok(Some(node)) if node.kind == DeviceKind::Block => return Ok((path.clone(), (node.major, node.minor))),
@@ -76,7 +90,9 @@ pub(crate) fn block_device_numbers(spec: &ContainerSpec) -> Result<DeviceNumbers
             Err(error) => describe(&error),
         };
         let path = path.escape_debug();
-        Err(ContainerError::InvalidRequest(format!("stat {path}: {problem}; block I/O limits need a disk of the host")))
+        Err(ContainerError::InvalidRequest(format!(
+            "stat {path}: {problem}; block I/O limits need a disk of the host"
+        )))
     };
     paths.map(numbers).collect()
 }

@@ -26,22 +26,47 @@ pub(crate) fn plan_log(
         max_files: config.files,
         attributes: attributes(&config, record),
     });
-    let (path, attributes) = spec.clone().map(|spec| (Some(spec.path), spec.attributes)).unwrap_or_default();
-    Ok((LogSettings { driver: driver.name, options: driver.options, path, attributes }, spec))
+    let (path, attributes) = spec
+        .clone()
+        .map(|spec| (Some(spec.path), spec.attributes))
+        .unwrap_or_default();
+    Ok((
+        LogSettings {
+            driver: driver.name,
+            options: driver.options,
+            path,
+            attributes,
+        },
+        spec,
+    ))
 }
 
 /// Clients compare the whole message, so it has no hint. `docker info` lists the drivers.
 pub(crate) fn unknown_driver(name: &str) -> ContainerError {
-    ContainerError::InvalidRequest(format!("logger: no log driver named '{}' is registered", name.escape_debug()))
+    ContainerError::InvalidRequest(format!(
+        "logger: no log driver named '{}' is registered",
+        name.escape_debug()
+    ))
 }
 
 fn attributes(config: &LogConfig, record: &ContainerRecord) -> Labels {
-    let labels = config.labels.iter().filter_map(|key| Some((key.as_str(), record.config.labels.get(key)?.as_str())));
+    let labels = config
+        .labels
+        .iter()
+        .filter_map(|key| Some((key.as_str(), record.config.labels.get(key)?.as_str())));
     let variables = record.config.env.iter().filter_map(|variable| variable.split_once('='));
     let variables = variables.filter(|(key, _)| config.variables.iter().any(|requested| requested == key));
     let id = &record.id;
     let image = &record.image_id;
-    let tag = config.tag([short(id), id, &record.name, short(image), image, &record.image, "docker"]);
+    let tag = config.tag([
+        short(id),
+        id,
+        &record.name,
+        short(image),
+        image,
+        &record.image,
+        "docker",
+    ]);
     let all = labels.chain(variables).chain(tag.as_deref().map(|tag| (TAG, tag)));
     all.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
 }

@@ -114,11 +114,28 @@ pub(crate) fn process(
 /// The errors that would keep the process from starting on any host and with any image.
 #[must_use]
 pub fn process_problems(spec: &ContainerSpec) -> Vec<ContainerError> {
-    let signal = spec.stop_signal.as_deref().and_then(|signal| parse_signal(signal).err());
+    let signal = spec
+        .stop_signal
+        .as_deref()
+        .and_then(|signal| parse_signal(signal).err());
     let limits = spec.ulimits.iter().map(|ulimit| rlimit_kind(ulimit).err());
-    let directory = spec.working_dir.as_deref().and_then(|directory| check_directory(directory).err());
-    let others = [capabilities(spec).err(), signal, directory, seccomp(spec).err(), check_command(spec).err()];
-    others.into_iter().chain([check_devices(spec).err()]).chain(limits).flatten().collect()
+    let directory = spec
+        .working_dir
+        .as_deref()
+        .and_then(|directory| check_directory(directory).err());
+    let others = [
+        capabilities(spec).err(),
+        signal,
+        directory,
+        seccomp(spec).err(),
+        check_command(spec).err(),
+    ];
+    others
+        .into_iter()
+        .chain([check_devices(spec).err()])
+        .chain(limits)
+        .flatten()
+        .collect()
 }
 
 /// Rejects a health check in the spec that would never run.
@@ -137,7 +154,11 @@ fn check_directory(directory: &str) -> Result<(), ContainerError> {
     if directory.starts_with('/') {
         Ok(())
     } else {
-        Err(ContainerError::invalid("working directory", directory, "use an absolute path"))
+        Err(ContainerError::invalid(
+            "working directory",
+            directory,
+            "use an absolute path",
+        ))
     }
 }
 
@@ -172,7 +193,9 @@ pub(crate) fn stop_signal(merged: &ContainerConfig, spec: &ContainerSpec) -> Res
 pub(crate) fn parse_signal(text: &str) -> Result<Signal, ContainerError> {
     Signal::parse(text).map_err(|_| {
         let text = text.escape_debug();
-        ContainerError::InvalidRequest(format!("invalid signal: {text}: use a name or number such as SIGTERM or 15"))
+        ContainerError::InvalidRequest(format!(
+            "invalid signal: {text}: use a name or number such as SIGTERM or 15"
+        ))
     })
 }
 
@@ -210,7 +233,11 @@ fn rlimit(ulimit: &Ulimit) -> Result<Rlimit, ContainerError> {
     let hard = bound(ulimit.hard);
     if soft > hard {
         let value = format!("{}={}:{}", ulimit.name, ulimit.soft, ulimit.hard);
-        return Err(ContainerError::invalid("ulimit", value, "the soft limit must not exceed the hard limit"));
+        return Err(ContainerError::invalid(
+            "ulimit",
+            value,
+            "the soft limit must not exceed the hard limit",
+        ));
     }
     Ok(Rlimit { kind, soft, hard })
 }
@@ -241,19 +268,41 @@ mod tests {
     fn the_entrypoint_and_command_override_the_image_as_in_docker() {
         let spec = ContainerSpec::default();
         assert_eq!(args(&spec), ["/entry", "image"]);
-        assert_eq!(args(&ContainerSpec { cmd: words(&["a"]), ..spec.clone() }), ["/entry", "a"]);
-        assert_eq!(args(&ContainerSpec { entrypoint: words(&["/c"]), ..spec.clone() }), ["/c"]);
-        let both = ContainerSpec { entrypoint: words(&["/c"]), cmd: words(&["a", "b"]), ..spec };
+        assert_eq!(
+            args(&ContainerSpec {
+                cmd: words(&["a"]),
+                ..spec.clone()
+            }),
+            ["/entry", "a"]
+        );
+        assert_eq!(
+            args(&ContainerSpec {
+                entrypoint: words(&["/c"]),
+                ..spec.clone()
+            }),
+            ["/c"]
+        );
+        let both = ContainerSpec {
+            entrypoint: words(&["/c"]),
+            cmd: words(&["a", "b"]),
+            ..spec
+        };
         assert_eq!(args(&both), ["/c", "a", "b"]);
     }
 
     #[test]
     fn errors_name_the_invalid_value() {
-        let ulimit = |name: &str, soft, hard| Ulimit { name: name.into(), soft, hard };
+        let ulimit = |name: &str, soft, hard| Ulimit {
+            name: name.into(),
+            soft,
+            hard,
+        };
         let error_for = |change: &dyn Fn(&mut ContainerSpec)| {
             let mut spec = ContainerSpec::default();
             change(&mut spec);
-            process(&merge(&image(), &spec), &spec, "h", &[]).unwrap_err().to_string()
+            process(&merge(&image(), &spec), &spec, "h", &[])
+                .unwrap_err()
+                .to_string()
         };
         assert!(error_for(&|spec| spec.capability_add = words(&["CAP_FLY"])).contains("'CAP_FLY'"));
         assert!(error_for(&|spec| spec.ulimits = vec![ulimit("wings", 1, 1)]).contains("'wings'"));
@@ -265,33 +314,76 @@ mod tests {
 
     #[test]
     fn defaults_apply_to_unset_fields() {
-        let ulimit = |name: &str, soft| Ulimit { name: name.into(), soft, hard: -1 };
-        let spec = ContainerSpec { ulimits: vec![ulimit("nofile", 5)], ..ContainerSpec::default() };
-        let process = process(&merge(&image(), &spec), &spec, "h", &[ulimit("nofile", 9), ulimit("core", 0)]).unwrap();
-        let soft: Vec<_> = process.rlimits.iter().map(|limit| (limit.kind.name(), limit.soft, limit.hard)).collect();
+        let ulimit = |name: &str, soft| Ulimit {
+            name: name.into(),
+            soft,
+            hard: -1,
+        };
+        let spec = ContainerSpec {
+            ulimits: vec![ulimit("nofile", 5)],
+            ..ContainerSpec::default()
+        };
+        let process = process(
+            &merge(&image(), &spec),
+            &spec,
+            "h",
+            &[ulimit("nofile", 9), ulimit("core", 0)],
+        )
+        .unwrap();
+        let soft: Vec<_> = process
+            .rlimits
+            .iter()
+            .map(|limit| (limit.kind.name(), limit.soft, limit.hard))
+            .collect();
         assert_eq!(soft, [("nofile", 5, u64::MAX), ("core", 0, u64::MAX)]);
         assert_eq!((process.cwd.as_str(), process.user.as_str()), ("/srv", "1000"));
     }
 
     #[test]
     fn an_empty_entrypoint_is_no_entrypoint() {
-        let cleared = ContainerSpec { entrypoint: words(&[""]), ..ContainerSpec::default() };
-        assert_eq!(args(&ContainerSpec { cmd: words(&["a"]), ..cleared.clone() }), ["a"]);
+        let cleared = ContainerSpec {
+            entrypoint: words(&[""]),
+            ..ContainerSpec::default()
+        };
+        assert_eq!(
+            args(&ContainerSpec {
+                cmd: words(&["a"]),
+                ..cleared.clone()
+            }),
+            ["a"]
+        );
         let error = process(&merge(&image(), &cleared), &cleared, "h", &[]).unwrap_err();
         assert!(error.to_string().contains("no command specified"), "{error}");
-        let (image, spec) = (ContainerConfig { entrypoint: Some(words(&[""])), ..image() }, ContainerSpec::default());
+        let (image, spec) = (
+            ContainerConfig {
+                entrypoint: Some(words(&[""])),
+                ..image()
+            },
+            ContainerSpec::default(),
+        );
         assert_eq!(process(&merge(&image, &spec), &spec, "h", &[]).unwrap().args, ["image"]);
     }
 
     #[test]
     fn odd_values_are_tolerated_in_an_image_and_refused_in_a_spec() {
-        let image = ContainerConfig { working_dir: "srv".into(), stop_signal: "SIGNONE".into(), ..image() };
+        let image = ContainerConfig {
+            working_dir: "srv".into(),
+            stop_signal: "SIGNONE".into(),
+            ..image()
+        };
         let spec = ContainerSpec::default();
         let merged = merge(&image, &spec);
         assert_eq!(process(&merged, &spec, "h", &[]).unwrap().cwd, "/srv");
         assert_eq!(stop_signal(&merged, &spec).unwrap(), Signal::TERM);
-        let health_check = Some(HealthCheck { test: words(&["curl", "localhost"]), ..HealthCheck::default() });
-        let spec = ContainerSpec { stop_signal: Some("SIGNONE".into()), health_check, ..spec };
+        let health_check = Some(HealthCheck {
+            test: words(&["curl", "localhost"]),
+            ..HealthCheck::default()
+        });
+        let spec = ContainerSpec {
+            stop_signal: Some("SIGNONE".into()),
+            health_check,
+            ..spec
+        };
         stop_signal(&merged, &spec).unwrap_err();
         assert_eq!(process_problems(&spec).len(), 2);
     }

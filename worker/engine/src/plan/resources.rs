@@ -17,7 +17,12 @@ pub(super) type DeviceNumbers = BTreeMap<String, (u32, u32)>;
 /// Returns Docker's warning for each limit of the spec that this host cannot enforce. The container runs without those.
 #[must_use]
 pub fn resource_warnings(spec: &ContainerSpec) -> Vec<String> {
-    let planned = plan_resources(spec, &ContainerDefaults::default(), &DeviceNumbers::new(), HostSupport::get());
+    let planned = plan_resources(
+        spec,
+        &ContainerDefaults::default(),
+        &DeviceNumbers::new(),
+        HostSupport::get(),
+    );
     planned.map(|(_, warnings)| warnings).unwrap_or_default()
 }
 
@@ -79,7 +84,11 @@ fn common_limits(requested: &Resources) -> Result<runtime::Resources, ContainerE
     let positive = |field: &str, value: i64| match u64::try_from(value) {
         Ok(0) => Ok(None),
         Ok(value) => Ok(Some(value)),
-        Err(_) => Err(ContainerError::invalid(field, value.to_string(), "use a positive number, or zero for no limit")),
+        Err(_) => Err(ContainerError::invalid(
+            field,
+            value.to_string(),
+            "use a positive number, or zero for no limit",
+        )),
     };
     let memory = positive("memory limit", requested.limits.memory_bytes)?;
     // Docker's default is as much swap as memory.
@@ -91,7 +100,9 @@ fn common_limits(requested: &Resources) -> Result<runtime::Resources, ContainerE
     // -1 keeps the host's setting.
     let swappiness = requested.memory_swappiness.filter(|value| *value != -1);
     if let Some(value) = swappiness.filter(|value| !(0..=100).contains(value)) {
-        return refuse(format!("Invalid value: {value}, valid memory swappiness range is 0-100"));
+        return refuse(format!(
+            "Invalid value: {value}, valid memory swappiness range is 0-100"
+        ));
     }
     Ok(runtime::Resources {
         memory,
@@ -127,7 +138,9 @@ fn check_cpu(resources: &runtime::Resources, host: HostSupport) -> Result<(), Co
             "CPU cfs period can not be less than 1ms (i.e. 1000) or larger than 1s (i.e. 1000000): it is {period}"
         ))
     } else if let Some(quota @ 1..1000) = resources.cpu_quota {
-        refuse(format!("CPU cfs quota can not be less than 1ms (i.e. 1000): it is {quota}"))
+        refuse(format!(
+            "CPU cfs quota can not be less than 1ms (i.e. 1000): it is {quota}"
+        ))
     } else if let Some(shares) = outside(resources.cpu_shares, 2..=262_144) {
         refuse(format!("invalid CPU shares ({shares}): use a number from 2 to 262144"))
     } else if !host.cpu_realtime && (realtime.period.is_some() || realtime.runtime.is_some()) {
@@ -137,14 +150,20 @@ fn check_cpu(resources: &runtime::Resources, host: HostSupport) -> Result<(), Co
     } else if let Some((runtime @ 1.., period)) = realtime.runtime.zip(realtime.period)
         && runtime.unsigned_abs() > period
     {
-        refuse(format!("cpu real-time runtime cannot be higher than cpu real-time period: {runtime} is above {period}"))
+        refuse(format!(
+            "cpu real-time runtime cannot be higher than cpu real-time period: {runtime} is above {period}"
+        ))
     } else {
         Ok(())
     }
 }
 
 fn check_blkio(blkio: &runtime::Blkio) -> Result<(), ContainerError> {
-    let mut weights = blkio.weight_devices.iter().map(|device| device.value).chain(blkio.weight.map(u64::from));
+    let mut weights = blkio
+        .weight_devices
+        .iter()
+        .map(|device| device.value)
+        .chain(blkio.weight.map(u64::from));
     match weights.find(|weight| !(10..=1000).contains(weight)) {
         Some(weight) => refuse(format!("Range of blkio weight is from 10 to 1000: it is {weight}")),
         None => Ok(()),
@@ -153,21 +172,29 @@ fn check_blkio(blkio: &runtime::Blkio) -> Result<(), ContainerError> {
 
 /// Returns the absolute path of the container's parent cgroup, or `None` for the keeper's default.
 pub(super) fn cgroup_parent(requested: Option<&str>, default: Option<&str>) -> Result<Option<String>, ContainerError> {
-    let Some(parent) = requested else { return Ok(default.map(str::to_owned)) };
+    let Some(parent) = requested else {
+        return Ok(default.map(str::to_owned));
+    };
     if parent.contains(char::is_control) || parent.split('/').any(|part| matches!(part, "." | "..")) {
         let remedy = "use a cgroup path without . or .. components, or the name of a systemd slice";
-        return Err(ContainerError::invalid("HostConfig.CgroupParent", parent.escape_debug().to_string(), remedy));
+        return Err(ContainerError::invalid(
+            "HostConfig.CgroupParent",
+            parent.escape_debug().to_string(),
+            remedy,
+        ));
     }
-    Ok(Some(match parent.strip_suffix(".slice").filter(|_| !parent.contains('/')) {
-        Some("-") => "/".to_owned(),
-        // systemd nests `a-b.slice` in `a.slice`.
-        Some(name) => {
-            let ends = name.match_indices('-').map(|(at, _)| at).chain([name.len()]);
-            ends.flat_map(|end| ["/", &name[..end], ".slice"]).collect()
-        }
-        None if parent.starts_with('/') => parent.to_owned(),
-        None => format!("{}/{parent}", default.unwrap_or(CGROUP_PARENT).trim_end_matches('/')),
-    }))
+    Ok(Some(
+        match parent.strip_suffix(".slice").filter(|_| !parent.contains('/')) {
+            Some("-") => "/".to_owned(),
+            // systemd nests `a-b.slice` in `a.slice`.
+            Some(name) => {
+                let ends = name.match_indices('-').map(|(at, _)| at).chain([name.len()]);
+                ends.flat_map(|end| ["/", &name[..end], ".slice"]).collect()
+            }
+            None if parent.starts_with('/') => parent.to_owned(),
+            None => format!("{}/{parent}", default.unwrap_or(CGROUP_PARENT).trim_end_matches('/')),
+        },
+    ))
 }
 
 fn refuse<T>(message: String) -> Result<T, ContainerError> {
@@ -201,7 +228,10 @@ mod tests {
     ) -> Result<(runtime::Resources, Vec<String>), String> {
         let mut spec = ContainerSpec::default();
         change(&mut spec);
-        let defaults = ContainerDefaults { cpu_realtime_runtime: Some(9000), ..ContainerDefaults::default() };
+        let defaults = ContainerDefaults {
+            cpu_realtime_runtime: Some(9000),
+            ..ContainerDefaults::default()
+        };
         let numbers = DeviceNumbers::from([("/dev/sdb".to_owned(), (8, 16))]);
         plan_resources(&spec, &defaults, &numbers, host).map_err(|error| error.to_string())
     }
@@ -221,7 +251,12 @@ mod tests {
             assert_eq!(common_limits(&requested).unwrap().memory_swappiness, written);
         }
         requested.limits.nano_cpus = -1;
-        assert!(common_limits(&requested).unwrap_err().to_string().contains("CPU limit '-1'"));
+        assert!(
+            common_limits(&requested)
+                .unwrap_err()
+                .to_string()
+                .contains("CPU limit '-1'")
+        );
     }
 
     #[test]
@@ -233,11 +268,34 @@ mod tests {
             spec.oom_kill_disable = true;
         };
         let (resources, warnings) = plan_with(limited, full_support()).unwrap();
-        assert_eq!(resources.blkio.write_iops, [runtime::DeviceValue { major: 8, minor: 16, value: 7 }]);
-        assert_eq!((resources.realtime.runtime, resources.realtime.parent_runtime), (Some(500), Some(9000)));
-        assert!(matches!(&warnings[..], [only] if only.starts_with("OOM killer is disabled")), "{warnings:?}");
-        let error = plan_with(limited, HostSupport { cpu_realtime: false, ..full_support() }).unwrap_err();
-        assert!(error.starts_with("kernel does not support CPU real-time scheduler"), "{error}");
+        assert_eq!(
+            resources.blkio.write_iops,
+            [runtime::DeviceValue {
+                major: 8,
+                minor: 16,
+                value: 7
+            }]
+        );
+        assert_eq!(
+            (resources.realtime.runtime, resources.realtime.parent_runtime),
+            (Some(500), Some(9000))
+        );
+        assert!(
+            matches!(&warnings[..], [only] if only.starts_with("OOM killer is disabled")),
+            "{warnings:?}"
+        );
+        let error = plan_with(
+            limited,
+            HostSupport {
+                cpu_realtime: false,
+                ..full_support()
+            },
+        )
+        .unwrap_err();
+        assert!(
+            error.starts_with("kernel does not support CPU real-time scheduler"),
+            "{error}"
+        );
     }
 
     #[test]
@@ -246,18 +304,39 @@ mod tests {
             let error = plan_with(change, full_support()).unwrap_err();
             assert!(error.starts_with(expected), "{error}");
         };
-        refused(|spec| spec.resources.limits.memory_bytes = 4 << 20, "Minimum memory limit allowed is 6MB");
-        refused(|spec| spec.resources.memory_swappiness = Some(101), "Invalid value: 101, valid memory swappiness");
-        refused(|spec| spec.cpu.quota = Some(999), "CPU cfs quota can not be less than 1ms");
-        refused(|spec| spec.cpu.period = Some(999), "CPU cfs period can not be less than 1ms");
+        refused(
+            |spec| spec.resources.limits.memory_bytes = 4 << 20,
+            "Minimum memory limit allowed is 6MB",
+        );
+        refused(
+            |spec| spec.resources.memory_swappiness = Some(101),
+            "Invalid value: 101, valid memory swappiness",
+        );
+        refused(
+            |spec| spec.cpu.quota = Some(999),
+            "CPU cfs quota can not be less than 1ms",
+        );
+        refused(
+            |spec| spec.cpu.period = Some(999),
+            "CPU cfs period can not be less than 1ms",
+        );
         refused(|spec| spec.cpu.shares = Some(1), "invalid CPU shares (1)");
-        refused(|spec| (spec.resources.limits.nano_cpus, spec.cpu.quota) = (1, Some(5000)), "Conflicting options");
+        refused(
+            |spec| (spec.resources.limits.nano_cpus, spec.cpu.quota) = (1, Some(5000)),
+            "Conflicting options",
+        );
         refused(
             |spec| (spec.cpu.realtime_runtime, spec.cpu.realtime_period) = (Some(2), Some(1)),
             "cpu real-time runtime",
         );
-        refused(|spec| spec.blkio.weight = Some(9), "Range of blkio weight is from 10 to 1000");
-        refused(|spec| spec.blkio.weight_devices = vec![("/dev/sdb".into(), 1001)], "Range of blkio weight");
+        refused(
+            |spec| spec.blkio.weight = Some(9),
+            "Range of blkio weight is from 10 to 1000",
+        );
+        refused(
+            |spec| spec.blkio.weight_devices = vec![("/dev/sdb".into(), 1001)],
+            "Range of blkio weight",
+        );
     }
 
     #[test]

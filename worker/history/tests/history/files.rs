@@ -11,21 +11,48 @@ use crate::{START, service};
 const DAY: u64 = 86_400;
 
 fn frame(start: u64) -> Frame {
-    let sample = Sample { restarts: 1, memory_peak: 100, memory_byte_seconds: 1500, ..Sample::default() };
-    Frame { start, seconds: 15, series: [("web".to_owned(), sample)].into() }
+    let sample = Sample {
+        restarts: 1,
+        memory_peak: 100,
+        memory_byte_seconds: 1500,
+        ..Sample::default()
+    };
+    Frame {
+        start,
+        seconds: 15,
+        series: [("web".to_owned(), sample)].into(),
+    }
 }
 
 fn append(store: &mut Store, since: u64, seconds: u64) {
-    (since..since + seconds).step_by(15).for_each(|start| store.append(&frame(start)).unwrap());
+    (since..since + seconds)
+        .step_by(15)
+        .for_each(|start| store.append(&frame(start)).unwrap());
 }
 
 /// Counts the frames of a day from `since`, at each resolution.
 fn counts(store: &Store, since: u64) -> [u64; 3] {
-    [15, 60, 600].map(|step| store.query("web", Grid { since, step, count: 360 }).iter().map(|it| it.restarts).sum())
+    [15, 60, 600].map(|step| {
+        store
+            .query(
+                "web",
+                Grid {
+                    since,
+                    step,
+                    count: 360,
+                },
+            )
+            .iter()
+            .map(|it| it.restarts)
+            .sum()
+    })
 }
 
 fn bytes(directory: &Path) -> u64 {
-    fs::read_dir(directory).unwrap().map(|file| file.unwrap().metadata().unwrap().len()).sum()
+    fs::read_dir(directory)
+        .unwrap()
+        .map(|file| file.unwrap().metadata().unwrap().len())
+        .sum()
 }
 
 #[test]
@@ -48,17 +75,30 @@ fn a_week_is_kept_in_files_that_stop_growing() {
     append(&mut store, START + 8 * DAY, DAY + 630);
     assert!(bytes(directory.path()) <= size);
     let now = START + 9 * DAY + 630;
-    for (age, step) in [(3600, 15), (4 * 3600, 60), (DAY, 300), (43 * 3600, 600), (7 * DAY, 1800), (30 * DAY, 1800)] {
+    for (age, step) in [
+        (3600, 15),
+        (4 * 3600, 60),
+        (DAY, 300),
+        (43 * 3600, 600),
+        (7 * DAY, 1800),
+        (30 * DAY, 1800),
+    ] {
         let grid = Grid::covering(now - age, u64::MAX, now, 360);
         assert!(grid.is_valid() && grid.step == step, "{grid:?}");
         for sample in store.query("web", grid) {
-            assert_eq!((sample.memory_byte_seconds / sample.seconds, sample.memory_peak), (100, 100));
+            assert_eq!(
+                (sample.memory_byte_seconds / sample.seconds, sample.memory_peak),
+                (100, 100)
+            );
         }
     }
     // A short range gets the finest step that is left of it.
     for (age, step) in [(12_600, 15), (12_615, 60), (42 * 3600, 60), (43 * 3600, 600)] {
         let grid = Grid::covering(now - age, now - age + 600, now, 360);
-        assert!(grid.step == step && store.query("web", grid).iter().all(|it| it.seconds == step), "{grid:?}");
+        assert!(
+            grid.step == step && store.query("web", grid).iter().all(|it| it.seconds == step),
+            "{grid:?}"
+        );
     }
     assert_eq!(Grid::covering(now + DAY, u64::MAX, now, 360).count, 0);
 }
@@ -103,11 +143,37 @@ fn a_service_includes_its_routes_and_a_route_belongs_to_one_service() {
         route_series(service(1), "http://b"),
         route_series(service(2), "http://a"),
     ];
-    let series = names.iter().cloned().zip([1, 2, 4].map(|errors| Sample { errors, ..Sample::default() })).collect();
-    store.append(&Frame { start: START, seconds: 15, series }).unwrap();
-    let errors = |prefix: &str| store.query(prefix, Grid { since: START, step: 15, count: 1 })[0].errors;
+    let series = names
+        .iter()
+        .cloned()
+        .zip([1, 2, 4].map(|errors| Sample {
+            errors,
+            ..Sample::default()
+        }))
+        .collect();
+    store
+        .append(&Frame {
+            start: START,
+            seconds: 15,
+            series,
+        })
+        .unwrap();
+    let errors = |prefix: &str| {
+        store.query(
+            prefix,
+            Grid {
+                since: START,
+                step: 15,
+                count: 1,
+            },
+        )[0]
+        .errors
+    };
     assert_eq!(names.map(|name| errors(&name)), [1, 2, 4]);
-    assert_eq!([1, 2, 3].map(|number| errors(&service_series(service(number)))), [3, 4, 0]);
+    assert_eq!(
+        [1, 2, 3].map(|number| errors(&service_series(service(number)))),
+        [3, 4, 0]
+    );
 }
 
 #[test]
@@ -115,9 +181,19 @@ fn a_task_that_leaves_a_lost_node_counts_once() {
     let directories = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let [mut lost, mut other] = directories.each_ref().map(|directory| Store::open(directory.path()));
     append(&mut lost, START, 30);
-    other.append(&Frame { start: START, seconds: 30, ..Frame::default() }).unwrap();
+    other
+        .append(&Frame {
+            start: START,
+            seconds: 30,
+            ..Frame::default()
+        })
+        .unwrap();
     append(&mut other, START + 30, 30);
-    let grid = Grid { since: START, step: 60, count: 1 };
+    let grid = Grid {
+        since: START,
+        step: 60,
+        count: 1,
+    };
     let mut sum = lost.query("web", grid)[0];
     sum.add(Sample::decode(&other.query("web", grid)[0].encode()));
     assert_eq!((sum.memory_byte_seconds / sum.seconds, sum.restarts), (100, 4));
@@ -128,11 +204,17 @@ fn the_saved_report_lasts_as_long_as_the_frames_are_recent() {
     let directory = tempfile::tempdir().unwrap();
     let mut store = Store::open(directory.path());
     assert_eq!(store.saved_report(START), None);
-    let report = HealthReport { proxy_error: Some("port 80 is in use".into()), ..HealthReport::default() };
+    let report = HealthReport {
+        proxy_error: Some("port 80 is in use".into()),
+        ..HealthReport::default()
+    };
     store.save_report(&report).unwrap();
     append(&mut store, START, 15);
     let store = Store::open(directory.path());
-    assert_eq!([60, DAY].map(|age| store.saved_report(START + age)), [Some(report), Some(HealthReport::default())]);
+    assert_eq!(
+        [60, DAY].map(|age| store.saved_report(START + age)),
+        [Some(report), Some(HealthReport::default())]
+    );
 }
 
 /// Other releases read this text, so it must never change.
@@ -162,8 +244,15 @@ fn the_format_is_stable() {
         "\n911b10db 1728000000 15  000003ewfdnc/93444ffc:,2,3,4,5,6,7,8,9,10,11,12,13,14,1,,90,10\n",
     )
     .unwrap();
-    let grid = Grid { since: START, step: 15, count: 1 };
-    assert_eq!(Store::open(directory.path()).query(&route_series(service(1), "http://a"), grid), [sample]);
+    let grid = Grid {
+        since: START,
+        step: 15,
+        count: 1,
+    };
+    assert_eq!(
+        Store::open(directory.path()).query(&route_series(service(1), "http://a"), grid),
+        [sample]
+    );
     assert_eq!(sample.encode(), "15,2,3,4,5,6,7,8,9,10,11,12,13,14,1,,90,10");
     let bounds = [1, 5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10_000];
     assert_eq!([sample, Sample::default()].map(|it| it.latency_p95(bounds)), [7.5, 0.0]);

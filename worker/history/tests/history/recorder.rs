@@ -22,8 +22,18 @@ struct Host {
 
 impl Host {
     fn new() -> Self {
-        let disk = Disk { path: "/data".into(), bytes: 100 * GIB, available_bytes: 50 * GIB, ..Disk::default() };
-        let totals = Sample { cpu_micros: 1_000_000, memory_peak: 50, memory_limit: 100, ..Sample::default() };
+        let disk = Disk {
+            path: "/data".into(),
+            bytes: 100 * GIB,
+            available_bytes: 50 * GIB,
+            ..Disk::default()
+        };
+        let totals = Sample {
+            cpu_micros: 1_000_000,
+            memory_peak: 50,
+            memory_limit: 100,
+            ..Sample::default()
+        };
         let workload = Workload::Service(service(1));
         let mut host = Self {
             recorder: Recorder::new(None),
@@ -33,7 +43,12 @@ impl Host {
                 disks: vec![disk],
                 ..Reading::default()
             },
-            task: ContainerReading { id: "a".into(), workload, started_at: Timestamp(0), totals },
+            task: ContainerReading {
+                id: "a".into(),
+                workload,
+                started_at: Timestamp(0),
+                totals,
+            },
             route: RouteReading {
                 service: service(1),
                 service_name: "web".into(),
@@ -47,7 +62,10 @@ impl Host {
 
     fn read(&mut self) -> Option<Frame> {
         let served = (self.route.totals.requests() > 0).then(|| self.route.clone());
-        let mut reading = Reading { routes: Some(Ok(Vec::from_iter(served))), ..self.reading.clone() };
+        let mut reading = Reading {
+            routes: Some(Ok(Vec::from_iter(served))),
+            ..self.reading.clone()
+        };
         reading.containers.push(self.task.clone());
         self.recorder.record(&reading)
     }
@@ -80,16 +98,33 @@ impl Host {
 #[test]
 fn counters_count_once_through_new_tasks_daemons_and_proxies() {
     let mut host = Host::new();
-    let requests = |frame: Frame| frame.series.get(&route_series(service(1), "http://a")).map(Sample::requests);
+    let requests = |frame: Frame| {
+        frame
+            .series
+            .get(&route_series(service(1), "http://a"))
+            .map(Sample::requests)
+    };
     host.task.totals.cpu_micros += 5;
-    let totals = Sample { cpu_micros: 2, memory_peak: 70, ..Sample::default() };
+    let totals = Sample {
+        cpu_micros: 2,
+        memory_peak: 70,
+        ..Sample::default()
+    };
     let started_at = host.reading.at + Duration::from_secs(1);
-    host.reading.containers.push(ContainerReading { id: "b".into(), started_at, totals, ..host.task.clone() });
+    host.reading.containers.push(ContainerReading {
+        id: "b".into(),
+        started_at,
+        totals,
+        ..host.task.clone()
+    });
     host.serve(10, 0);
     let frame = host.tick();
     let sum = frame.series[&service_series(service(1))];
     assert_eq!((frame.start, frame.seconds), (START, 15));
-    assert_eq!((sum.cpu_micros, sum.memory_byte_seconds, sum.memory_peak), (7, 120 * 15, 70));
+    assert_eq!(
+        (sum.cpu_micros, sum.memory_byte_seconds, sum.memory_peak),
+        (7, 120 * 15, 70)
+    );
     assert_eq!(frame.series[NODE_SERIES].disk_used, 50 * GIB);
     assert_eq!(requests(frame), Some(10));
     host.restart_daemon();
@@ -105,7 +140,8 @@ fn kills_count_once_and_are_reported_for_half_an_hour() {
     let mut host = Host::new();
     let kills = |frame: Frame| frame.series[NODE_SERIES].oom_kills;
     // No reading has seen this service.
-    host.recorder.count_kills(&Workload::Service(service(2)), 1, 64, host.reading.at);
+    host.recorder
+        .count_kills(&Workload::Service(service(2)), 1, 64, host.reading.at);
     host.recorder.count_restart(service(2));
     assert_eq!(host.recorder.report().out_of_memory[0].limit, 64);
     let sample = host.tick().series[&service_series(service(2))];
@@ -118,16 +154,26 @@ fn kills_count_once_and_are_reported_for_half_an_hour() {
     host.task.totals.oom_kills += 2;
     assert_eq!(kills(host.tick()), 2);
     host.restart_daemon();
-    assert_eq!(Vec::from_iter(host.run(119, |_| ()).out_of_memory.iter().map(|it| it.count)), [3]);
+    assert_eq!(
+        Vec::from_iter(host.run(119, |_| ()).out_of_memory.iter().map(|it| it.count)),
+        [3]
+    );
     assert_eq!(host.run(1, |_| ()), HealthReport::default());
 }
 
 #[test]
 fn memory_and_throttling_have_hysteresis_and_steady_figures() {
     let mut host = Host::new();
-    let mut near_limit =
-        |used| host.run(1, |it| it.task.totals.memory_peak = used).near_memory_limit.first().map(|it| it.1);
-    assert_eq!([90, 92, 95, 86, 84].map(&mut near_limit), [None, Some(92), Some(92), Some(92), None]);
+    let mut near_limit = |used| {
+        host.run(1, |it| it.task.totals.memory_peak = used)
+            .near_memory_limit
+            .first()
+            .map(|it| it.1)
+    };
+    assert_eq!(
+        [90, 92, 95, 86, 84].map(&mut near_limit),
+        [None, Some(92), Some(92), Some(92), None]
+    );
     let mut throttled = |percent| {
         let report = host.run(20, |host| {
             host.task.totals.cpu_periods += 100;
@@ -157,14 +203,25 @@ fn a_route_needs_several_errors_and_a_restart_does_not_clear_it() {
 fn a_disk_is_reported_if_it_will_be_full_within_a_day_or_is_nearly_full() {
     let mut host = Host::new();
     host.reading.disks[0].available_bytes = 20 * GIB;
-    assert_eq!(host.run(1440, |host| host.reading.disks[0].available_bytes -= GIB / 2400), HealthReport::default());
+    assert_eq!(
+        host.run(1440, |host| host.reading.disks[0].available_bytes -= GIB / 2400),
+        HealthReport::default()
+    );
     let fill = |host: &mut Host| host.reading.disks[0].available_bytes -= GIB / 240;
     let filling = host.run(1440, fill);
-    assert!(filling.filling_disks[0].hours_left.is_some_and(|hours| (13..20).contains(&hours)), "{filling:?}");
+    assert!(
+        filling.filling_disks[0]
+            .hours_left
+            .is_some_and(|hours| (13..20).contains(&hours)),
+        "{filling:?}"
+    );
     host.restart_daemon();
     assert_eq!(host.run(100, |_| ()), filling);
     assert_eq!(host.run(40, |_| ()), HealthReport::default());
     let mut host = Host::new();
     let low = host.run(1, |host| host.reading.disks[0].available_bytes = 9 * GIB);
-    assert_eq!((low.filling_disks[0].used_percent, low.filling_disks[0].hours_left), (91, None));
+    assert_eq!(
+        (low.filling_disks[0].used_percent, low.filling_disks[0].hours_left),
+        (91, None)
+    );
 }

@@ -23,12 +23,19 @@ pub enum Change {
 /// Returns the changes by absolute path. As in Docker, a change modifies all parent directories, the content of a
 /// deleted directory is not listed, and files are compared by their metadata.
 pub fn changes(upper: &Path, merged: &Root, lower: &Root) -> Result<BTreeMap<PathBuf, Change>, ArchiveError> {
-    let mut comparison = Comparison { merged, lower, changes: BTreeMap::new(), new_directory: None };
-    comparison.add_deleted(Path::new("/")).map_err(|error| ArchiveError::file(b"/", error))?;
+    let mut comparison = Comparison {
+        merged,
+        lower,
+        changes: BTreeMap::new(),
+        new_directory: None,
+    };
+    comparison
+        .add_deleted(Path::new("/"))
+        .map_err(|error| ArchiveError::file(b"/", error))?;
     walk_layer(upper, Some(merged), |entry| match entry {
-        LayerEntry::Present(found) => {
-            comparison.compare(&found.entry).map_err(|error| ArchiveError::file(&found.entry.path, error))
-        }
+        LayerEntry::Present(found) => comparison
+            .compare(&found.entry)
+            .map_err(|error| ArchiveError::file(&found.entry.path, error)),
         LayerEntry::Whiteout(_) => Ok(()),
     })?;
     Ok(comparison.changes)
@@ -45,7 +52,11 @@ struct Comparison<'a> {
 impl Comparison<'_> {
     fn compare(&mut self, new: &Entry) -> io::Result<()> {
         let path = Path::new("/").join(new.as_path());
-        if self.new_directory.as_ref().is_some_and(|directory| path.starts_with(directory)) {
+        if self
+            .new_directory
+            .as_ref()
+            .is_some_and(|directory| path.starts_with(directory))
+        {
             self.add(&path, Change::Added);
             return Ok(());
         }
@@ -68,9 +79,16 @@ impl Comparison<'_> {
 
     /// Compares names instead of reading whiteouts, because an opaque directory deletes files without them.
     fn add_deleted(&mut self, directory: &Path) -> io::Result<()> {
-        let Some(present) = if_exists(self.merged.list(directory))? else { return Ok(()) };
+        let Some(present) = if_exists(self.merged.list(directory))? else {
+            return Ok(());
+        };
         let present = BTreeSet::from_iter(present);
-        for name in self.lower.list(directory)?.iter().filter(|name| !present.contains(*name)) {
+        for name in self
+            .lower
+            .list(directory)?
+            .iter()
+            .filter(|name| !present.contains(*name))
+        {
             self.add(&directory.join(name), Change::Deleted);
         }
         Ok(())
@@ -86,8 +104,16 @@ impl Comparison<'_> {
 
 fn differs(old: &Entry, new: &Entry) -> bool {
     // Copying a file up changes the time of its directory.
-    let mtime = if new.kind == EntryKind::Directory { new.mtime } else { old.mtime };
-    *new != Entry { path: new.path.clone(), mtime, ..old.clone() }
+    let mtime = if new.kind == EntryKind::Directory {
+        new.mtime
+    } else {
+        old.mtime
+    };
+    *new != Entry {
+        path: new.path.clone(),
+        mtime,
+        ..old.clone()
+    }
 }
 
 fn if_exists<T>(outcome: io::Result<T>) -> io::Result<Option<T>> {

@@ -74,13 +74,18 @@ mod tests {
         gzip.write_all(&text).unwrap();
         let gzip = gzip.finish().unwrap();
         // Parallel compressors write several members.
-        assert_eq!(decompress(&[gzip.clone(), gzip.clone()].concat()).unwrap(), text.repeat(2));
+        assert_eq!(
+            decompress(&[gzip.clone(), gzip.clone()].concat()).unwrap(),
+            text.repeat(2)
+        );
         assert_eq!(decompress(&zstd::encode_all(&text[..], 1).unwrap()).unwrap(), text);
         assert_eq!(decompress(&text).unwrap(), text);
         assert_eq!(decompress(b"").unwrap(), b"");
         assert!(decompress(&gzip[..gzip.len() - 9]).is_err());
         let mut bzip2 = Vec::new();
-        bzip2::read::BzEncoder::new(&text[..], bzip2::Compression::fast()).read_to_end(&mut bzip2).unwrap();
+        bzip2::read::BzEncoder::new(&text[..], bzip2::Compression::fast())
+            .read_to_end(&mut bzip2)
+            .unwrap();
         assert_eq!(decompress(&bzip2.repeat(2)).unwrap(), text.repeat(2));
         assert_eq!(decompress(b"BZh9 is a file name").unwrap(), b"BZh9 is a file name");
         assert_eq!(decompress(&XZ.repeat(2)).unwrap(), b"layerlayer");

@@ -48,11 +48,17 @@ pub(crate) fn split(path: &[u8]) -> Result<PathComponents, EntryError> {
         return Err(EntryError::Invalid("its path contains a NUL byte".into()));
     }
     let mut parts = PathComponents::new();
-    for part in path.split(|&b| b == b'/').filter(|part| !part.is_empty() && *part != b".") {
+    for part in path
+        .split(|&b| b == b'/')
+        .filter(|part| !part.is_empty() && *part != b".")
+    {
         if part != b".." {
             parts.push(part.to_vec());
         } else if parts.pop().is_none() && !path.starts_with(b"/") {
-            return Err(EntryError::Invalid(format!("the path {:?} is outside of the archive", display_path(path))));
+            return Err(EntryError::Invalid(format!(
+                "the path {:?} is outside of the archive",
+                display_path(path)
+            )));
         }
     }
     check_depth(parts)
@@ -60,7 +66,10 @@ pub(crate) fn split(path: &[u8]) -> Result<PathComponents, EntryError> {
 
 pub(crate) fn check_depth(parts: PathComponents) -> Result<PathComponents, EntryError> {
     if parts.len() > limits::PATH_DEPTH_MAX {
-        return Err(EntryError::Invalid(format!("its path has more than {} components", limits::PATH_DEPTH_MAX)));
+        return Err(EntryError::Invalid(format!(
+            "its path has more than {} components",
+            limits::PATH_DEPTH_MAX
+        )));
     }
     Ok(parts)
 }
@@ -115,7 +124,10 @@ pub(crate) fn set_metadata(file: impl AsFd, entry: &Entry) -> Result<(), Errno> 
     rustix::fs::fchown(&file, Some(Uid::from_raw(entry.uid)), Some(Gid::from_raw(entry.gid)))?;
     rustix::fs::fchmod(&file, Mode::from_raw_mode(entry.mode))?;
     for (key, value) in entry.xattrs.iter().filter(|(key, _)| is_allowed_xattr(key)) {
-        ignore_unsupported_xattr(rustix::fs::fsetxattr(&file, key.as_slice(), value, XattrFlags::empty()), key)?;
+        ignore_unsupported_xattr(
+            rustix::fs::fsetxattr(&file, key.as_slice(), value, XattrFlags::empty()),
+            key,
+        )?;
     }
     Ok(())
 }
@@ -137,6 +149,12 @@ fn ignore_unsupported_xattr(outcome: Result<(), Errno>, key: &[u8]) -> Result<()
 }
 
 pub(crate) fn times((seconds, nanoseconds): (i64, u32)) -> Timestamps {
-    let time = Timespec { tv_sec: seconds, tv_nsec: nanoseconds.into() };
-    Timestamps { last_access: time, last_modification: time }
+    let time = Timespec {
+        tv_sec: seconds,
+        tv_nsec: nanoseconds.into(),
+    };
+    Timestamps {
+        last_access: time,
+        last_modification: time,
+    }
 }

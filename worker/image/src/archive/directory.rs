@@ -33,7 +33,11 @@ impl DirFd {
 
     /// Opens a subdirectory.
     pub(crate) fn open(&self, parts: &[Vec<u8>]) -> Result<Self, Errno> {
-        let path = if parts.is_empty() { b".".to_vec() } else { parts.join(&b'/') };
+        let path = if parts.is_empty() {
+            b".".to_vec()
+        } else {
+            parts.join(&b'/')
+        };
         loop {
             match Confinement::BeneathNoSymlinksOrMounts.open_once(self, path.as_slice(), DIRECTORY_FLAGS) {
                 // A concurrent rename interfered with resolution, and the kernel requests a retry.
@@ -58,7 +62,10 @@ impl DirFd {
                 continue;
             }
             let directory = self.open(&resolved)?;
-            match directory.lstat(&part)?.map(|stat| FileType::from_raw_mode(stat.st_mode)) {
+            match directory
+                .lstat(&part)?
+                .map(|stat| FileType::from_raw_mode(stat.st_mode))
+            {
                 Some(FileType::Directory) => resolved.push(part),
                 Some(FileType::Symlink) if links == limits::SYMLINKS_MAX => return Err(Errno::LOOP),
                 Some(FileType::Symlink) => {
@@ -67,7 +74,9 @@ impl DirFd {
                     if target.starts_with(b"/") {
                         resolved.clear();
                     }
-                    let names = target.rsplit(|&byte| byte == b'/').filter(|name| !name.is_empty() && *name != b".");
+                    let names = target
+                        .rsplit(|&byte| byte == b'/')
+                        .filter(|name| !name.is_empty() && *name != b".");
                     pending.extend(names.map(<[u8]>::to_vec));
                 }
                 _ if is_from_link => return Err(Errno::NOENT),
@@ -169,7 +178,12 @@ impl AsFd for DirFd {
 
 /// Returns an `O_PATH` descriptor of a directory's entry. It pins the entry without opening it or following it.
 pub(super) fn open_handle(directory: impl AsFd, name: &[u8]) -> Result<OwnedFd, Errno> {
-    rustix::fs::openat(directory, name, OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())
+    rustix::fs::openat(
+        directory,
+        name,
+        OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC,
+        Mode::empty(),
+    )
 }
 
 /// Returns whether the entry is an overlayfs whiteout.
@@ -185,4 +199,7 @@ pub(crate) fn is_directory(stat: &Stat) -> bool {
 pub(super) const OPAQUE: &[u8] = b"trusted.overlay.opaque";
 
 // Not O_PATH: attributes are set through the descriptor.
-const DIRECTORY_FLAGS: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC).union(OFlags::NOFOLLOW);
+const DIRECTORY_FLAGS: OFlags = OFlags::RDONLY
+    .union(OFlags::DIRECTORY)
+    .union(OFlags::CLOEXEC)
+    .union(OFlags::NOFOLLOW);

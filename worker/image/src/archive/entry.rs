@@ -77,7 +77,11 @@ pub(super) fn as_path(path: &[u8]) -> &Path {
 
 /// Joins two paths, either of which may be empty.
 pub(super) fn join(directory: &[u8], name: &[u8]) -> Vec<u8> {
-    let separator: &[u8] = if directory.is_empty() || name.is_empty() { b"" } else { b"/" };
+    let separator: &[u8] = if directory.is_empty() || name.is_empty() {
+        b""
+    } else {
+        b"/"
+    };
     [directory, separator, name].concat()
 }
 

@@ -24,14 +24,21 @@ pub enum ArchiveError {
     File { path: String, source: io::Error },
     /// An entry would replace a directory with something else or the reverse, and the options forbid that.
     #[error("cannot overwrite {existing} {path:?} with {new}")]
-    Overwrite { path: String, existing: &'static str, new: &'static str },
+    Overwrite {
+        path: String,
+        existing: &'static str,
+        new: &'static str,
+    },
     #[error("failed to write the archive")]
     Write(#[source] io::Error),
 }
 
 impl ArchiveError {
     pub(super) fn file(path: &[u8], source: impl Into<io::Error>) -> Self {
-        Self::File { path: display_path(if path.is_empty() { b"." } else { path }), source: source.into() }
+        Self::File {
+            path: display_path(if path.is_empty() { b"." } else { path }),
+            source: source.into(),
+        }
     }
 }
 

@@ -57,7 +57,10 @@ pub fn extract(tar: impl Read, root: &Root, destination: &Path, options: Extract
 /// Normalizes an entry's path: `./a//b/../c/` becomes `a/c`, and the root becomes empty.
 pub fn clean_path(path: &[u8]) -> Result<Vec<u8>, TarError> {
     split(path).map(|parts| parts.join(&b'/')).map_err(|error| match error {
-        EntryError::Invalid(reason) => TarError::Malformed { entry: display_path(path), reason },
+        EntryError::Invalid(reason) => TarError::Malformed {
+            entry: display_path(path),
+            reason,
+        },
         EntryError::System(error) | EntryError::Stream(error) => TarError::Read(error),
     })
 }
@@ -81,7 +84,11 @@ impl<'a> Extractor<'a> {
     /// itself is ignored.
     pub fn add(&mut self, entry: &Entry, mut data: impl Read) -> Result<(), ArchiveError> {
         let failed = |error| match error {
-            EntryError::Invalid(reason) => TarError::Malformed { entry: entry.display_path(), reason }.into(),
+            EntryError::Invalid(reason) => TarError::Malformed {
+                entry: entry.display_path(),
+                reason,
+            }
+            .into(),
             EntryError::Stream(error) => TarError::Read(error).into(),
             EntryError::System(error) => ArchiveError::file(&entry.path, error),
         };
@@ -95,7 +102,11 @@ impl<'a> Extractor<'a> {
             let path = self.path_of(&parents).join(as_path(&name)).display().to_string();
             return Err(ArchiveError::Overwrite { path, existing, new });
         }
-        let owned = self.options.owner.map(|(uid, gid)| Entry { uid, gid, ..entry.clone() });
+        let owned = self.options.owner.map(|(uid, gid)| Entry {
+            uid,
+            gid,
+            ..entry.clone()
+        });
         let entry = owned.as_ref().unwrap_or(entry);
         if was_directory.is_some_and(|was_directory| !(was_directory && is_dir)) {
             parent.remove(&name).map_err(|error| failed(error.into()))?;
@@ -121,7 +132,11 @@ impl<'a> Extractor<'a> {
     /// Sets the modification times of the directories.
     pub fn finish(self) -> Result<(), ArchiveError> {
         for (path, mtime) in &self.directory_times {
-            match self.root.directory(path).and_then(|directory| rustix::fs::futimens(directory, &times(*mtime))) {
+            match self
+                .root
+                .directory(path)
+                .and_then(|directory| rustix::fs::futimens(directory, &times(*mtime)))
+            {
                 // A later entry or the container has replaced it.
                 Ok(()) | Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => {}
                 Err(error) => return Err(ArchiveError::file(path.as_os_str().as_encoded_bytes(), error)),
@@ -178,9 +193,10 @@ impl<'a> Extractor<'a> {
         let target = parents.pop().unwrap_or_default();
         let directory = self.root.directory(&self.path_of(&parents));
         match directory.and_then(|directory| parent.create_hard_link(name, &directory, &target)) {
-            Err(Errno::NOENT | Errno::NOTDIR) => {
-                Err(EntryError::Invalid(format!("hard link target {:?} does not exist", display_path(&entry.link))))
-            }
+            Err(Errno::NOENT | Errno::NOTDIR) => Err(EntryError::Invalid(format!(
+                "hard link target {:?} does not exist",
+                display_path(&entry.link)
+            ))),
             outcome => Ok(outcome?),
         }
     }
@@ -192,6 +208,8 @@ impl<'a> Extractor<'a> {
 
 impl fmt::Debug for Extractor<'_> {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_struct("Extractor").field("destination", &self.destination).finish_non_exhaustive()
+        out.debug_struct("Extractor")
+            .field("destination", &self.destination)
+            .finish_non_exhaustive()
     }
 }

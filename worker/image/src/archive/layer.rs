@@ -54,7 +54,9 @@ pub(super) fn walk_layer(
         let (kind, path) = (found.entry.kind, found.entry.path.clone());
         if kind == EntryKind::CharDevice && found.entry.device == (0, 0) {
             let name_at = path.iter().rposition(|&byte| byte == b'/').map_or(0, |slash| slash + 1);
-            visit(LayerEntry::Whiteout([&path[..name_at], WHITEOUT, &path[name_at..]].concat()))?;
+            visit(LayerEntry::Whiteout(
+                [&path[..name_at], WHITEOUT, &path[name_at..]].concat(),
+            ))?;
         } else if let Some(merged) = merged
             && is_incomplete(&found)?
         {
@@ -86,7 +88,9 @@ fn walk_merged(
     start: &Entry,
     visit: &mut impl FnMut(LayerEntry) -> Result<(), ArchiveError>,
 ) -> Result<(), ArchiveError> {
-    let mut walk = merged.walk(start.as_path()).map_err(|error| ArchiveError::file(&start.path, error))?;
+    let mut walk = merged
+        .walk(start.as_path())
+        .map_err(|error| ArchiveError::file(&start.path, error))?;
     while let Some(mut found) = walk.next_entry()? {
         let is_top_directory = found.entry.path.is_empty() && found.entry.kind == EntryKind::Directory;
         found.entry.prefix_path(&start.path);

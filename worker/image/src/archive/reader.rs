@@ -41,7 +41,13 @@ struct Extension {
 
 impl<R: Read> TarReader<R> {
     pub fn new(source: R) -> Self {
-        Self { source, data: 0, padding: 0, position: 0, is_tar: false }
+        Self {
+            source,
+            data: 0,
+            padding: 0,
+            position: 0,
+            is_tar: false,
+        }
     }
 
     /// Returns the offset in the source. Before any of an entry's data is read, this is where the data starts.
@@ -108,7 +114,11 @@ impl<R: Read> TarReader<R> {
         let skipped = io::copy(&mut self.source.by_ref().take(rest), &mut io::sink())?;
         self.position += skipped;
         // Some builders end the stream directly after the last file's data, and Docker accepts that.
-        if skipped < rest && skipped != data { Err(truncated()) } else { Ok(()) }
+        if skipped < rest && skipped != data {
+            Err(truncated())
+        } else {
+            Ok(())
+        }
     }
 
     /// Reads the next header. Returns `None` at the end-of-archive marker or at EOF.
@@ -163,14 +173,21 @@ impl Extension {
         let broken = || malformed(b"", "its pax header is malformed");
         while !bytes.is_empty() {
             let space = bytes.iter().position(|&b| b == b' ').ok_or_else(broken)?;
-            let length: usize = number(&bytes[..space]).and_then(|n| n.try_into().ok()).ok_or_else(broken)?;
-            let record =
-                bytes.get(space + 1..length).and_then(|record| record.strip_suffix(b"\n")).ok_or_else(broken)?;
+            let length: usize = number(&bytes[..space])
+                .and_then(|n| n.try_into().ok())
+                .ok_or_else(broken)?;
+            let record = bytes
+                .get(space + 1..length)
+                .and_then(|record| record.strip_suffix(b"\n"))
+                .ok_or_else(broken)?;
             let equals = record.iter().position(|&b| b == b'=').ok_or_else(broken)?;
             let (key, value) = (&record[..equals], &record[equals + 1..]);
             bytes = &bytes[length..];
             if key.starts_with(b"GNU.sparse.") {
-                return Err(malformed(b"", "sparse files are not supported; create the archive without --sparse"));
+                return Err(malformed(
+                    b"",
+                    "sparse files are not supported; create the archive without --sparse",
+                ));
             }
             match key {
                 b"path" => self.path = Some(value.to_vec()),
@@ -205,8 +222,14 @@ impl Extension {
         };
         let kind = kind_of(type_flag, &path)?;
         // Only regular files have data, regardless of the size field.
-        let size = if kind == EntryKind::File { extension.size.unwrap_or(size) } else { 0 };
-        let link = extension.link.or_else(|| header.link_name_bytes().map(|link| link.into_owned()));
+        let size = if kind == EntryKind::File {
+            extension.size.unwrap_or(size)
+        } else {
+            0
+        };
+        let link = extension
+            .link
+            .or_else(|| header.link_name_bytes().map(|link| link.into_owned()));
         let device = match kind {
             EntryKind::CharDevice | EntryKind::BlockDevice => {
                 device_of(header).ok_or_else(|| malformed(&path, "it has no device number"))?
@@ -215,7 +238,12 @@ impl Extension {
         };
         let mtime = match extension.mtime {
             Some(mtime) => mtime,
-            None => (field(header.as_bytes(), MTIME_AT).and_then(|seconds| seconds.try_into().ok()).unwrap_or(0), 0),
+            None => (
+                field(header.as_bytes(), MTIME_AT)
+                    .and_then(|seconds| seconds.try_into().ok())
+                    .unwrap_or(0),
+                0,
+            ),
         };
         Ok(Entry {
             kind,
@@ -243,7 +271,12 @@ fn kind_of(type_flag: u8, path: &[u8]) -> Result<EntryKind, TarError> {
         b'4' => EntryKind::BlockDevice,
         b'5' => EntryKind::Directory,
         b'6' => EntryKind::Fifo,
-        b'S' => return Err(malformed(path, "sparse files are not supported; create the archive without --sparse")),
+        b'S' => {
+            return Err(malformed(
+                path,
+                "sparse files are not supported; create the archive without --sparse",
+            ));
+        }
         other => return Err(malformed(path, &format!("unknown type {:?}", char::from(other)))),
     })
 }
@@ -253,7 +286,9 @@ fn device_of(header: &tar::Header) -> Option<(u32, u32)> {
 }
 
 fn checksum_is_valid(block: &[u8; BLOCK]) -> bool {
-    let Ok(stated) = tar::Header::from_byte_slice(block).cksum() else { return false };
+    let Ok(stated) = tar::Header::from_byte_slice(block).cksum() else {
+        return false;
+    };
     let blanked = |(at, &byte): (usize, &u8)| if CHECKSUM_AT.contains(&at) { b' ' } else { byte };
     let sum: u32 = block.iter().enumerate().map(blanked).map(u32::from).sum();
     sum == stated
@@ -263,11 +298,17 @@ fn checksum_is_valid(block: &[u8; BLOCK]) -> bool {
 fn field(block: &[u8; BLOCK], at: Range<usize>) -> Option<u64> {
     let bytes = &block[at];
     if bytes[0] == 0x80 {
-        let wide = bytes[1..].iter().try_fold(0u64, |sum, &byte| sum.checked_mul(256)?.checked_add(byte.into()));
+        let wide = bytes[1..]
+            .iter()
+            .try_fold(0u64, |sum, &byte| sum.checked_mul(256)?.checked_add(byte.into()));
         return wide;
     }
     let text = std::str::from_utf8(bytes).ok()?.trim_matches([' ', '\0']);
-    if text.is_empty() { Some(0) } else { u64::from_str_radix(text, 8).ok() }
+    if text.is_empty() {
+        Some(0)
+    } else {
+        u64::from_str_radix(text, 8).ok()
+    }
 }
 
 fn number(text: &[u8]) -> Option<u64> {
@@ -298,7 +339,10 @@ fn until_nul(mut bytes: Vec<u8>) -> Vec<u8> {
 }
 
 fn malformed(path: &[u8], reason: &str) -> TarError {
-    TarError::Malformed { entry: display_path(path), reason: reason.into() }
+    TarError::Malformed {
+        entry: display_path(path),
+        reason: reason.into(),
+    }
 }
 
 fn truncated() -> TarError {
@@ -355,12 +399,20 @@ mod tests {
                 ("path", b"long/name"),
             ])
             .unwrap();
-        builder.append_data(&mut header(tar::EntryType::Regular, 3), "x", &b"abc"[..]).unwrap();
+        builder
+            .append_data(&mut header(tar::EntryType::Regular, 3), "x", &b"abc"[..])
+            .unwrap();
         let found = entries(&builder.into_inner().unwrap()).unwrap();
         let (entry, data) = &found[0];
-        assert_eq!((entry.path.as_slice(), data.as_slice()), (&b"long/name"[..], &b"abc"[..]));
+        assert_eq!(
+            (entry.path.as_slice(), data.as_slice()),
+            (&b"long/name"[..], &b"abc"[..])
+        );
         assert_eq!(entry.xattrs, [(b"security.capability".to_vec(), value.to_vec())]);
-        assert_eq!((entry.uid, entry.gid, entry.mode, entry.mtime), (70000, 8, 0o4755, (-2, 750_000_000)));
+        assert_eq!(
+            (entry.uid, entry.gid, entry.mode, entry.mtime),
+            (70000, 8, 0o4755, (-2, 750_000_000))
+        );
     }
 
     #[test]
@@ -373,18 +425,32 @@ mod tests {
         link.set_size(0);
         builder.append_link(&mut link, &name, &target).unwrap();
         let found = entries(&builder.into_inner().unwrap()).unwrap();
-        assert_eq!((found[0].0.path.as_slice(), found[0].0.link.as_slice()), (name.as_bytes(), target.as_bytes()));
+        assert_eq!(
+            (found[0].0.path.as_slice(), found[0].0.link.as_slice()),
+            (name.as_bytes(), target.as_bytes())
+        );
     }
 
     #[test]
     fn unsupported_or_corrupt_entries_are_rejected() {
         let mut builder = tar::Builder::new(Vec::new());
-        builder.append_pax_extensions([("GNU.sparse.major", &b"1"[..])]).unwrap();
-        builder.append_data(&mut header(tar::EntryType::Regular, 0), "x", &b""[..]).unwrap();
-        assert!(entries(&builder.into_inner().unwrap()).unwrap_err().to_string().contains("sparse"));
+        builder
+            .append_pax_extensions([("GNU.sparse.major", &b"1"[..])])
+            .unwrap();
+        builder
+            .append_data(&mut header(tar::EntryType::Regular, 0), "x", &b""[..])
+            .unwrap();
+        assert!(
+            entries(&builder.into_inner().unwrap())
+                .unwrap_err()
+                .to_string()
+                .contains("sparse")
+        );
 
         let mut builder = tar::Builder::new(Vec::new());
-        builder.append_data(&mut header(tar::EntryType::Regular, 600), "x", &[1; 600][..]).unwrap();
+        builder
+            .append_data(&mut header(tar::EntryType::Regular, 600), "x", &[1; 600][..])
+            .unwrap();
         let mut bytes = builder.into_inner().unwrap();
         assert_eq!(entries(&bytes).unwrap()[0].1.len(), 600);
         assert_eq!(entries(&bytes[..BLOCK + 600]).unwrap()[0].1.len(), 600, "no padding");

@@ -47,7 +47,11 @@ impl AsFd for Root {
 impl Root {
     /// Opens a directory of the host.
     pub fn open(path: &Path) -> io::Result<Self> {
-        Ok(Self(rustix::fs::open(path, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?))
+        Ok(Self(rustix::fs::open(
+            path,
+            OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC,
+            Mode::empty(),
+        )?))
     }
 
     /// Mounts layers, top first. See [`overlay::mount`].
@@ -77,19 +81,28 @@ impl Root {
 
     /// Returns whether the file is on a read-only mount.
     pub fn is_read_only(&self, path: &Path) -> io::Result<bool> {
-        Ok(rustix::fs::fstatvfs(self.lookup(path, OFlags::PATH)?)?.f_flag.contains(StatVfsMountFlags::RDONLY))
+        Ok(rustix::fs::fstatvfs(self.lookup(path, OFlags::PATH)?)?
+            .f_flag
+            .contains(StatVfsMountFlags::RDONLY))
     }
 
     /// Returns the absolute path, with all symlinks replaced by their targets. It need not exist.
     pub fn resolve(&self, path: &Path) -> io::Result<PathBuf> {
-        let reversed = |path: &Path| path.components().rev().map(|part| PathBuf::from(&part)).collect::<Vec<_>>();
+        let reversed = |path: &Path| {
+            path.components()
+                .rev()
+                .map(|part| PathBuf::from(&part))
+                .collect::<Vec<_>>()
+        };
         let (mut resolved, mut pending, mut links) = (PathBuf::from("/"), reversed(path), 0);
         while let Some(part) = pending.pop() {
             if part == Path::new("..") {
                 resolved.pop();
             } else if part != Path::new(".") {
                 resolved.push(part);
-                let Some(target) = self.link_target(&resolved)? else { continue };
+                let Some(target) = self.link_target(&resolved)? else {
+                    continue;
+                };
                 links += 1;
                 if links > SYMLINKS_MAX {
                     return Err(Errno::LOOP.into());
@@ -127,7 +140,12 @@ impl Root {
             Err(Errno::NOENT) => {}
             opened => return Ok(opened?),
         }
-        let metadata = Entry { uid, gid, mode, ..Entry::new(EntryKind::Directory, "") };
+        let metadata = Entry {
+            uid,
+            gid,
+            mode,
+            ..Entry::new(EntryKind::Directory, "")
+        };
         let mut reached = PathBuf::from("/");
         let mut directory = self.directory(&reached)?;
         for part in self.resolve(path)?.components() {
@@ -151,7 +169,11 @@ impl Root {
 
     fn describe(&self, path: &Path, flags: OFlags) -> io::Result<Entry> {
         let handle = self.lookup(path, flags)?;
-        Ok(walk::describe(&handle, &rustix::fs::fstat(&handle)?, path.as_os_str().as_bytes().to_vec())?)
+        Ok(walk::describe(
+            &handle,
+            &rustix::fs::fstat(&handle)?,
+            path.as_os_str().as_bytes().to_vec(),
+        )?)
     }
 
     /// Returns `None` if the path does not exist or is not a symlink.
@@ -167,7 +189,11 @@ impl Root {
 
     /// `flags` must contain `O_PATH` or `O_DIRECTORY`, so that no device or FIFO is opened.
     fn lookup(&self, path: &Path, flags: OFlags) -> Result<OwnedFd, Errno> {
-        let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
+        let path = if path.as_os_str().is_empty() {
+            Path::new(".")
+        } else {
+            path
+        };
         let handle = Confinement::InRoot.open(self, path, flags)?;
         if walk::is_kernel_file_system(&handle)? && !is_directory(&rustix::fs::fstat(&handle)?) {
             return Err(Errno::NOENT);

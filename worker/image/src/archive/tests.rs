@@ -41,7 +41,12 @@ impl Scratch {
 }
 
 fn put(root: &Root, destination: &str, archive: LayerBuilder) -> Result<(), ArchiveError> {
-    extract(&archive.build()[..], root, Path::new(destination), ExtractOptions::default())
+    extract(
+        &archive.build()[..],
+        root,
+        Path::new(destination),
+        ExtractOptions::default(),
+    )
 }
 
 /// Archives everything below `path`.
@@ -65,7 +70,10 @@ fn names(archive: &[u8]) -> Vec<String> {
 
 fn read(root: &Root, path: &str) -> String {
     let mut text = String::new();
-    root.open_file(Path::new(path)).unwrap().read_to_string(&mut text).unwrap();
+    root.open_file(Path::new(path))
+        .unwrap()
+        .read_to_string(&mut text)
+        .unwrap();
     text
 }
 
@@ -76,10 +84,43 @@ fn every_kind_of_entry_survives_extracting_archiving_and_copying() {
     let xattrs = vec![("security.capability", capability), ("user.note", vec![b'\n'; 73])];
     let long = format!("bin/{}", "n".repeat(150));
     let original = LayerBuilder::default()
-        .entry(b'5', "bin/", "", b"", &Meta { mode: 0o1777, uid: 5, gid: 6, mtime: 77, ..Meta::default() })
+        .entry(
+            b'5',
+            "bin/",
+            "",
+            b"",
+            &Meta {
+                mode: 0o1777,
+                uid: 5,
+                gid: 6,
+                mtime: 77,
+                ..Meta::default()
+            },
+        )
         .symlink("bin/link", "/etc/passwd")
-        .entry(b'0', &long, "", b"program", &Meta { mode: 0o4755, uid: 3_000_000, xattrs, ..Meta::default() })
-        .entry(b'3', "null", "", b"", &Meta { mode: 0o666, device: (1, 3), ..Meta::default() })
+        .entry(
+            b'0',
+            &long,
+            "",
+            b"program",
+            &Meta {
+                mode: 0o4755,
+                uid: 3_000_000,
+                xattrs,
+                ..Meta::default()
+            },
+        )
+        .entry(
+            b'3',
+            "null",
+            "",
+            b"",
+            &Meta {
+                mode: 0o666,
+                device: (1, 3),
+                ..Meta::default()
+            },
+        )
         .file("one", "shared")
         .entry(b'6', "pipe", "", b"", &Meta::mode(0o640))
         .hard_link("two", "one");
@@ -91,8 +132,11 @@ fn every_kind_of_entry_survives_extracting_archiving_and_copying() {
     assert!(source.open_file(Path::new("pipe")).is_err() && source.open_file(Path::new("null")).is_err());
 
     let mut independent = tar::Archive::new(&archive[..]);
-    let paths: Vec<_> =
-        independent.entries().unwrap().map(|entry| entry.unwrap().path().unwrap().into_owned()).collect();
+    let paths: Vec<_> = independent
+        .entries()
+        .unwrap()
+        .map(|entry| entry.unwrap().path().unwrap().into_owned())
+        .collect();
     assert_eq!((paths.len(), paths[2].as_path()), (7, Path::new(&long)));
 
     let copy = scratch.root("copy");
@@ -109,24 +153,48 @@ fn every_kind_of_entry_survives_extracting_archiving_and_copying() {
 fn directories_merge_and_other_entries_replace() {
     let scratch = Scratch::new();
     let root = scratch.root("root");
-    let existing = LayerBuilder::default().file("usr/lib/old", "old").symlink("lib", "/usr/lib").file("tree/leaf", "");
+    let existing = LayerBuilder::default()
+        .file("usr/lib/old", "old")
+        .symlink("lib", "/usr/lib")
+        .file("tree/leaf", "");
     put(&root, "/", existing.file("file", "").symlink("alias", "usr/lib/old")).unwrap();
 
-    let strict = ExtractOptions { no_overwrite_dir_non_dir: true, owner: Some((7, 8)), root: (0, 0) };
+    let strict = ExtractOptions {
+        no_overwrite_dir_non_dir: true,
+        owner: Some((7, 8)),
+        root: (0, 0),
+    };
     let put_strictly = |archive: LayerBuilder| extract(&archive.build()[..], &root, Path::new("/"), strict);
     let error = put_strictly(LayerBuilder::default().file("tree", "")).unwrap_err();
-    assert_eq!(error.to_string(), "cannot overwrite directory \"/tree\" with non-directory");
+    assert_eq!(
+        error.to_string(),
+        "cannot overwrite directory \"/tree\" with non-directory"
+    );
     put_strictly(LayerBuilder::default().directory("file", 0o755)).unwrap_err();
-    put_strictly(LayerBuilder::default().file("lib/implied/new", "new").file("alias", "own")).unwrap();
+    put_strictly(
+        LayerBuilder::default()
+            .file("lib/implied/new", "new")
+            .file("alias", "own"),
+    )
+    .unwrap();
     let metadata = |path: &str| root.symlink_metadata(Path::new(path)).unwrap();
-    assert_eq!(["usr/lib", "usr/lib/implied", "usr/lib/implied/new"].map(|path| metadata(path).gid()), [0, 8, 8]);
+    assert_eq!(
+        ["usr/lib", "usr/lib/implied", "usr/lib/implied/new"].map(|path| metadata(path).gid()),
+        [0, 8, 8]
+    );
     assert_eq!([read(&root, "usr/lib/old"), read(&root, "alias")], ["old", "own"]);
 
-    let replacing = LayerBuilder::default().directory("./", 0o700).file("tree", "flat").directory("usr", 0o711);
+    let replacing = LayerBuilder::default()
+        .directory("./", 0o700)
+        .file("tree", "flat")
+        .directory("usr", 0o711);
     let mode_before = metadata("/").mode();
     put(&root, "/", replacing).unwrap();
     assert_eq!([read(&root, "tree"), read(&root, "lib/old")], ["flat", "old"]);
-    assert_eq!((metadata("/").mode(), metadata("usr").mode() & 0o777), (mode_before, 0o711));
+    assert_eq!(
+        (metadata("/").mode(), metadata("usr").mode() & 0o777),
+        (mode_before, 0o711)
+    );
 }
 
 #[test]
@@ -135,17 +203,48 @@ fn links_and_dots_stay_inside_the_root() {
     let (root, outside) = (scratch.root("root"), scratch.directory("outside"));
     fs::write(outside.join("secret"), "secret").unwrap();
     symlink(&outside, scratch.directory("root").join("absolute")).unwrap();
-    put(&root, "/", LayerBuilder::default().symlink("relative", "../outside").symlink("loop", "loop")).unwrap();
+    put(
+        &root,
+        "/",
+        LayerBuilder::default()
+            .symlink("relative", "../outside")
+            .symlink("loop", "loop"),
+    )
+    .unwrap();
     for path in ["absolute/secret", "relative/secret", "../outside/secret", "loop"] {
         root.open_file(Path::new(path)).unwrap_err();
-        put(&root, "/", LayerBuilder::default().hard_link("stolen", path).file("stolen/x", "")).unwrap_err();
+        put(
+            &root,
+            "/",
+            LayerBuilder::default().hard_link("stolen", path).file("stolen/x", ""),
+        )
+        .unwrap_err();
     }
     put(&root, "/", LayerBuilder::default().file("../outside/new", "")).unwrap_err();
-    put(&root, "/", LayerBuilder::default().file("absolute/new", "a").file("relative/new", "r")).unwrap();
-    assert_eq!(root.resolve(Path::new("relative/./missing")).unwrap(), Path::new("/outside/missing"));
-    assert_eq!([read(&root, "/outside/new"), read(&root, outside.join("new").to_str().unwrap())], ["r", "a"]);
+    put(
+        &root,
+        "/",
+        LayerBuilder::default()
+            .file("absolute/new", "a")
+            .file("relative/new", "r"),
+    )
+    .unwrap();
     assert_eq!(
-        (fs::read_dir(&outside).unwrap().count(), fs::metadata(outside.join("secret")).unwrap().nlink()),
+        root.resolve(Path::new("relative/./missing")).unwrap(),
+        Path::new("/outside/missing")
+    );
+    assert_eq!(
+        [
+            read(&root, "/outside/new"),
+            read(&root, outside.join("new").to_str().unwrap())
+        ],
+        ["r", "a"]
+    );
+    assert_eq!(
+        (
+            fs::read_dir(&outside).unwrap().count(),
+            fs::metadata(outside.join("secret")).unwrap().nlink()
+        ),
         (1, 1)
     );
 }
@@ -155,7 +254,10 @@ fn a_directory_that_is_swapped_for_a_symlink_never_leads_outside() {
     let scratch = Scratch::new();
     let (root, outside) = (scratch.root("root"), scratch.directory("outside"));
     fs::write(outside.join("secret"), "secret").unwrap();
-    let (directory, link) = (scratch.directory("root/top/swapped"), scratch.directory("root").join("link"));
+    let (directory, link) = (
+        scratch.directory("root/top/swapped"),
+        scratch.directory("root").join("link"),
+    );
     symlink(&outside, &link).unwrap();
     let is_done = AtomicBool::new(false);
     let copy = || {
@@ -190,8 +292,18 @@ fn kernel_file_systems_appear_empty() {
 /// Changes an overlay in every way that a layer must express, and checks its layer and its list of changes.
 fn check_layer(scratch: &Scratch, mount: impl FnOnce(&Path, &Path, &Path) -> Root) {
     let [lower, upper, work] = ["lower", "upper", "work"].map(|name| scratch.directory(name));
-    let files = ["etc/gone", "etc/kept", "etc/mode", "etc/opened", "remade/old", "tree/leaf", "moved/file"];
-    let base = files.into_iter().fold(LayerBuilder::default(), |base, path| base.file(path, path));
+    let files = [
+        "etc/gone",
+        "etc/kept",
+        "etc/mode",
+        "etc/opened",
+        "remade/old",
+        "tree/leaf",
+        "moved/file",
+    ];
+    let base = files
+        .into_iter()
+        .fold(LayerBuilder::default(), |base, path| base.file(path, path));
     put(&scratch.root("lower"), "/", base).unwrap();
     let merged = mount(&lower, &upper, &work);
     let at = |path: &str| descriptor_path(&merged).join(path);
@@ -210,14 +322,21 @@ fn check_layer(scratch: &Scratch, mount: impl FnOnce(&Path, &Path, &Path) -> Roo
     }
 
     let found = changes(&upper, &merged, &scratch.root("lower")).unwrap();
-    let found: Vec<String> = found.iter().map(|(path, change)| format!("{change:?} {}", path.display())).collect();
+    let found: Vec<String> = found
+        .iter()
+        .map(|(path, change)| format!("{change:?} {}", path.display()))
+        .collect();
     let expected = "Modified /etc, Deleted /etc/gone, Modified /etc/mode, Deleted /moved, Modified /remade, \
         Added /remade/new, Deleted /remade/old, Added /renamed, Added /renamed/file, Deleted /tree";
     assert_eq!(found.join(", "), expected);
 
     let mut layer = Vec::new();
     write_layer(&upper, Some(&merged), &mut layer).unwrap();
-    assert!(names(&layer).contains(&"etc/.wh.gone".to_owned()), "{:?}", names(&layer));
+    assert!(
+        names(&layer).contains(&"etc/.wh.gone".to_owned()),
+        "{:?}",
+        names(&layer)
+    );
     assert!(entries(&layer).iter().all(|entry| entry.xattrs.is_empty()));
     unpack(&layer[..], &scratch.directory("unpacked"), Algorithm::Sha256).unwrap();
     let stacked = Root::overlay(&[scratch.directory("unpacked"), lower], None).unwrap();
@@ -227,7 +346,15 @@ fn check_layer(scratch: &Scratch, mount: impl FnOnce(&Path, &Path, &Path) -> Roo
 #[test]
 fn a_layer_reproduces_the_overlay() {
     check_layer(&Scratch::new(), |lower, directory, work| {
-        Root::overlay(&[lower.to_owned()], Some(Upper { directory, work, is_scratch: true })).unwrap()
+        Root::overlay(
+            &[lower.to_owned()],
+            Some(Upper {
+                directory,
+                work,
+                is_scratch: true,
+            }),
+        )
+        .unwrap()
     });
 }
 
@@ -239,13 +366,23 @@ fn a_layer_reproduces_an_overlay_with_metacopy_and_redirects() {
     let scratch = Scratch::new();
     check_layer(&scratch, |lower, upper, work| {
         let (context, on) = (fsopen("overlay", FsOpenFlags::FSOPEN_CLOEXEC).unwrap(), Path::new("on"));
-        for (key, value) in
-            [("lowerdir", lower), ("upperdir", upper), ("workdir", work), ("metacopy", on), ("redirect_dir", on)]
-        {
+        for (key, value) in [
+            ("lowerdir", lower),
+            ("upperdir", upper),
+            ("workdir", work),
+            ("metacopy", on),
+            ("redirect_dir", on),
+        ] {
             fsconfig_set_string(&context, key, value).unwrap();
         }
         fsconfig_create(&context).unwrap();
-        fsmount(&context, FsMountFlags::FSMOUNT_CLOEXEC, MountAttrFlags::empty()).unwrap().into()
+        fsmount(&context, FsMountFlags::FSMOUNT_CLOEXEC, MountAttrFlags::empty())
+            .unwrap()
+            .into()
     });
-    assert!(xattr::get(scratch.directory("upper/renamed"), "trusted.overlay.redirect").unwrap().is_some());
+    assert!(
+        xattr::get(scratch.directory("upper/renamed"), "trusted.overlay.redirect")
+            .unwrap()
+            .is_some()
+    );
 }

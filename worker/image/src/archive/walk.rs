@@ -58,7 +58,11 @@ pub(super) struct HardLinks(HashMap<(u64, u64), Vec<u8>>);
 
 impl Walk {
     pub(super) fn new(start: OwnedFd) -> Self {
-        Self { start: Some(start), next_directory: None, levels: Vec::new() }
+        Self {
+            start: Some(start),
+            next_directory: None,
+            levels: Vec::new(),
+        }
     }
 
     /// Returns the next entry, or `None` at the end.
@@ -86,7 +90,11 @@ impl Walk {
             return Ok(Some((start, Vec::new())));
         }
         if let Some((directory, path)) = self.next_directory.take() {
-            let names = if self.levels.len() < PATH_DEPTH_MAX { list(&*directory) } else { Err(Errno::NAMETOOLONG) };
+            let names = if self.levels.len() < PATH_DEPTH_MAX {
+                list(&*directory)
+            } else {
+                Err(Errno::NAMETOOLONG)
+            };
             let names = names.map_err(|error| ArchiveError::file(&path, error))?.into_iter();
             self.levels.push(Level { directory, path, names });
         }
@@ -116,7 +124,11 @@ impl Found {
         let entry = describe(&handle, &stat, path)?;
         let shared_inode =
             (stat.st_nlink > 1 && entry.kind != EntryKind::Directory).then_some((stat.st_dev, stat.st_ino));
-        Ok(Some(Self { entry, handle: Arc::new(handle), shared_inode }))
+        Ok(Some(Self {
+            entry,
+            handle: Arc::new(handle),
+            shared_inode,
+        }))
     }
 
     /// Opens a regular file for reading.
@@ -249,7 +261,9 @@ pub(super) fn is_kernel_file_system(handle: impl AsFd) -> Result<bool, Errno> {
         BPF_FS_MAGIC, CGROUP_SUPER_MAGIC, CGROUP2_SUPER_MAGIC, DEBUGFS_MAGIC, PROC_SUPER_MAGIC, SECURITYFS_MAGIC,
         SYSFS_MAGIC, TRACEFS_MAGIC, fstatfs,
     };
-    let kind = fstatfs(handle).map_err(|error| Errno::from_raw_os_error(error as i32))?.filesystem_type();
+    let kind = fstatfs(handle)
+        .map_err(|error| Errno::from_raw_os_error(error as i32))?
+        .filesystem_type();
     Ok([
         PROC_SUPER_MAGIC,
         SYSFS_MAGIC,

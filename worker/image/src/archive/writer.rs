@@ -28,7 +28,12 @@ pub struct TarWriter<W> {
 
 impl<W: Write> TarWriter<W> {
     pub fn new(out: W) -> Self {
-        Self { out, links: HardLinks::default(), buffer: vec![0; COPY_BUFFER], data_bytes: 0 }
+        Self {
+            out,
+            links: HardLinks::default(),
+            buffer: vec![0; COPY_BUFFER],
+            data_bytes: 0,
+        }
     }
 
     /// Writes an entry and exactly `entry.size` bytes of `data`. Fails if there are fewer.
@@ -38,7 +43,8 @@ impl<W: Write> TarWriter<W> {
         let mut left = size;
         while left > 0 {
             let chunk = &mut self.buffer[..usize::try_from(left).unwrap_or(COPY_BUFFER).min(COPY_BUFFER)];
-            data.read_exact(chunk).map_err(|error| ArchiveError::file(&entry.path, error))?;
+            data.read_exact(chunk)
+                .map_err(|error| ArchiveError::file(&entry.path, error))?;
             self.out.write_all(chunk).map_err(ArchiveError::Write)?;
             left -= chunk.len() as u64;
         }
@@ -58,7 +64,10 @@ impl<W: Write> TarWriter<W> {
 
     /// Ends the archive and flushes the stream.
     pub fn finish(mut self) -> Result<W, ArchiveError> {
-        self.out.write_all(&[0; 2 * BLOCK]).and_then(|()| self.out.flush()).map_err(ArchiveError::Write)?;
+        self.out
+            .write_all(&[0; 2 * BLOCK])
+            .and_then(|()| self.out.flush())
+            .map_err(ArchiveError::Write)?;
         Ok(self.out)
     }
 
@@ -84,7 +93,8 @@ impl<W: Write> TarWriter<W> {
         }
         if !records.is_empty() {
             let (pax, length) = (Entry::new(EntryKind::File, ""), records.len() as u64);
-            self.out.write_all(header(&pax, b"PaxHeader", EntryType::XHeader, length)?.as_bytes())?;
+            self.out
+                .write_all(header(&pax, b"PaxHeader", EntryType::XHeader, length)?.as_bytes())?;
             self.out.write_all(&records)?;
             self.pad(length)?;
         }
@@ -101,13 +111,16 @@ impl<W: Write> TarWriter<W> {
     }
 
     fn pad(&mut self, size: u64) -> io::Result<()> {
-        self.out.write_all(&[0; BLOCK][..(size.wrapping_neg() % BLOCK as u64) as usize])
+        self.out
+            .write_all(&[0; BLOCK][..(size.wrapping_neg() % BLOCK as u64) as usize])
     }
 }
 
 impl<W> fmt::Debug for TarWriter<W> {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_struct("TarWriter").field("data_bytes", &self.data_bytes).finish_non_exhaustive()
+        out.debug_struct("TarWriter")
+            .field("data_bytes", &self.data_bytes)
+            .finish_non_exhaustive()
     }
 }
 

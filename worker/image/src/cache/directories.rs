@@ -74,16 +74,27 @@ impl ImageStore {
         id: &str,
         description: &str,
     ) -> Result<CacheDirectory, ImageError> {
-        let name = Digest::sha256(format!("{} {id}", kind.as_str()).as_bytes()).hex().to_owned();
-        let new = DirectoryRecord { kind, usage: Usage::new(description) };
+        let name = Digest::sha256(format!("{} {id}", kind.as_str()).as_bytes())
+            .hex()
+            .to_owned();
+        let new = DirectoryRecord {
+            kind,
+            usage: Usage::new(description),
+        };
         self.blocking(move |inner| {
-            let user = inner.directory_users.with(|users| Arc::clone(users.entry(name.clone()).or_default()));
+            let user = inner
+                .directory_users
+                .with(|users| Arc::clone(users.entry(name.clone()).or_default()));
             let directory = inner.paths.cache().join(&name);
             let mut record = DirectoryRecord::read(&inner.paths, &name);
             record.iter_mut().for_each(|record| record.usage.touch());
             let created = create(&inner.paths, &directory, &record.unwrap_or(new));
             let is_new = created.map_err(|e| ImageError::storage("create", &directory, e))?;
-            Ok(CacheDirectory { path: directory.join(DATA), is_new, _user: user })
+            Ok(CacheDirectory {
+                path: directory.join(DATA),
+                is_new,
+                _user: user,
+            })
         })
         .await
     }
@@ -93,8 +104,11 @@ impl Inner {
     /// Moves a directory out of the cache, unless it is in use or gone. Dropping the result deletes it.
     pub(super) fn detach_cache_directory(&self, name: &str) -> Result<Option<TempPath>, ImageError> {
         let path = self.paths.cache().join(name);
-        self.directory_users
-            .with(|users| (!users.contains_key(name) && path.exists()).then(|| self.move_to_trash(path)).transpose())
+        self.directory_users.with(|users| {
+            (!users.contains_key(name) && path.exists())
+                .then(|| self.move_to_trash(path))
+                .transpose()
+        })
     }
 }
 

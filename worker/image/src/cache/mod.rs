@@ -57,7 +57,12 @@ impl Usage {
     fn new(description: &str) -> Self {
         let description = description.chars().take(limits::CACHE_DESCRIPTION_CHARS_MAX).collect();
         let now = now();
-        Self { description, created: now, last_used: now, count: 1 }
+        Self {
+            description,
+            created: now,
+            last_used: now,
+            count: 1,
+        }
     }
 
     fn touch(&mut self) {

@@ -107,8 +107,16 @@ impl CachePrune {
         if self.max_used_space == 0 && self.min_free_space == 0 {
             return (self.reserved_space > 0).then_some(above_reserve);
         }
-        let above_maximum = if self.max_used_space > 0 { used.saturating_sub(self.max_used_space) } else { 0 };
-        Some(above_maximum.max(self.min_free_space.saturating_sub(free)).min(above_reserve))
+        let above_maximum = if self.max_used_space > 0 {
+            used.saturating_sub(self.max_used_space)
+        } else {
+            0
+        };
+        Some(
+            above_maximum
+                .max(self.min_free_space.saturating_sub(free))
+                .min(above_reserve),
+        )
     }
 
     fn allows(&self, entry: &CacheEntry) -> bool {
@@ -122,7 +130,8 @@ impl ImageStore {
     /// # Errors
     /// Fails if a disk operation fails.
     pub async fn cache_entries(&self) -> Result<Vec<CacheEntry>, ImageError> {
-        self.blocking(|inner| Ok(listed(inner.cache_items()?.into_iter().rev()))).await
+        self.blocking(|inner| Ok(listed(inner.cache_items()?.into_iter().rev())))
+            .await
     }
 
     /// Prunes the entries that match, and returns them. It needs no free space.
@@ -148,7 +157,10 @@ impl Inner {
         let used = items.iter().map(|item| item.entry.reclaimable()).sum();
         let mut excess = options.excess(used, self.disk_space()?.free);
         let (mut pruned, mut keys) = (Vec::new(), BTreeSet::new());
-        for item in items.into_iter().filter(|item| options.allows(&item.entry) && matches(&item.entry)) {
+        for item in items
+            .into_iter()
+            .filter(|item| options.allows(&item.entry) && matches(&item.entry))
+        {
             if excess == Some(0) {
                 break;
             }
@@ -177,13 +189,20 @@ impl Inner {
         let mut items = self.step_items();
         for name in files::list_directory(&self.paths.cache())? {
             let record = DirectoryRecord::read(&self.paths, &name);
-            let record = record.unwrap_or(DirectoryRecord { kind: CacheKind::Mount, usage: Usage::default() });
+            let record = record.unwrap_or(DirectoryRecord {
+                kind: CacheKind::Mount,
+                usage: Usage::default(),
+            });
             let entry = CacheEntry {
                 in_use: self.directory_users.with(|users| users.contains_key(&name)),
                 size: directory_size(&self.paths.cache().join(&name).join(DATA)).unwrap_or_default(),
                 ..CacheEntry::new(&name, record.kind, &record.usage)
             };
-            items.push(Item { entry, name, is_listed: true });
+            items.push(Item {
+                entry,
+                name,
+                is_listed: true,
+            });
         }
         items.sort_by_key(|item| item.entry.last_used);
         Ok(items)
@@ -193,19 +212,30 @@ impl Inner {
         let in_images = self.index.snapshot().referenced().layers;
         let leased = self.leases.lock();
         let steps = self.steps.lock();
-        let by_layer: BTreeMap<_, _> =
-            steps.by_key.values().filter_map(|step| Some((&step.layers.last()?.chain_id, &step.key))).collect();
+        let by_layer: BTreeMap<_, _> = steps
+            .by_key
+            .values()
+            .filter_map(|step| Some((&step.layers.last()?.chain_id, &step.key)))
+            .collect();
         let size = |layer: &StoredLayer| layer.size + layer.blob.as_ref().map_or(0, |blob| blob.size);
         let items = steps.by_key.values().map(|step| {
             let top = step.layers.last().map(|layer| &layer.chain_id).or(step.base.as_ref());
             let entry = CacheEntry {
-                parent: step.base.as_ref().and_then(|base| by_layer.get(base)).map(|key| short_id(key.hex())),
+                parent: step
+                    .base
+                    .as_ref()
+                    .and_then(|base| by_layer.get(base))
+                    .map(|key| short_id(key.hex())),
                 in_use: top.is_some_and(|top| leased.contains_key(top)),
                 shared: top.is_some_and(|top| in_images.contains(top)),
                 size: step.layers.iter().map(size).sum(),
                 ..CacheEntry::new(step.key.hex(), CacheKind::Step, &step.usage)
             };
-            Item { entry, name: step.key.hex().to_owned(), is_listed: !step.layers.is_empty() }
+            Item {
+                entry,
+                name: step.key.hex().to_owned(),
+                is_listed: !step.layers.is_empty(),
+            }
         });
         items.collect()
     }
@@ -237,7 +267,12 @@ mod tests {
             (0, 90, 80, Some(30)),
             (10, 0, 500, Some(90)),
         ] {
-            let options = CachePrune { reserved_space, max_used_space, min_free_space, ..CachePrune::default() };
+            let options = CachePrune {
+                reserved_space,
+                max_used_space,
+                min_free_space,
+                ..CachePrune::default()
+            };
             assert_eq!(options.excess(100, 50), expected, "{options:?}");
         }
     }

@@ -88,13 +88,24 @@ impl StepCache {
             tracing::warn!(path = %path.display(), reason, is_kept, "the build cache is unreadable; starting with an empty one");
             Vec::new()
         });
-        steps.retain(|step| step.layers.iter().all(|layer| layers::check(paths, &layer.chain_id).is_ok()));
+        steps.retain(|step| {
+            step.layers
+                .iter()
+                .all(|layer| layers::check(paths, &layer.chain_id).is_ok())
+        });
         let by_key = steps.into_iter().map(|step| (step.key.clone(), step)).collect();
-        Self(Mutex::new(Steps { by_key, unsaved_since: None }))
+        Self(Mutex::new(Steps {
+            by_key,
+            unsaved_since: None,
+        }))
     }
 
     pub(crate) fn add_references(&self, referenced: &mut Referenced) {
-        self.lock().by_key.values().flat_map(|step| &step.layers).for_each(|layer| layer.add_references(referenced));
+        self.lock()
+            .by_key
+            .values()
+            .flat_map(|step| &step.layers)
+            .for_each(|layer| layer.add_references(referenced));
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, Steps> {
@@ -108,7 +119,10 @@ impl ImageStore {
     pub fn cached(&self, key: &Digest, base: &LayerChain) -> Option<CacheHit> {
         let ((layers, created), lease) = self.inner.leases.take_found(|| {
             let mut steps = self.inner.steps.lock();
-            let step = steps.by_key.get_mut(key).filter(|step| step.base.as_ref() == base.id())?;
+            let step = steps
+                .by_key
+                .get_mut(key)
+                .filter(|step| step.base.as_ref() == base.id())?;
             step.usage.touch();
             let layers = step.layers.clone();
             let created = step.created.clone();
@@ -116,7 +130,10 @@ impl ImageStore {
             let digests = layers.iter().flat_map(StoredLayer::digests).collect();
             Some(((layers, created), digests))
         })?;
-        Some(CacheHit { chain: base.extended(layers, lease), created })
+        Some(CacheHit {
+            chain: base.extended(layers, lease),
+            created,
+        })
     }
 
     /// Stores the steps that a build ran, replacing records with the same keys. Call it at the end of every build: now
@@ -137,7 +154,9 @@ impl ImageStore {
             }
             let writer = inner.index.write();
             let mut steps = inner.steps.lock();
-            steps.by_key.extend(new.into_iter().map(|step| (step.key.clone(), step)));
+            steps
+                .by_key
+                .extend(new.into_iter().map(|step| (step.key.clone(), step)));
             steps.evict_surplus();
             drop(steps);
             inner.write_steps(&writer)
@@ -150,13 +169,20 @@ impl Inner {
     /// Stores when the records were last used, if that has changed.
     pub(crate) fn save_cache_uses(&self) -> Result<(), ImageError> {
         let is_saved = self.steps.lock().unsaved_since.is_none();
-        if is_saved { Ok(()) } else { self.write_steps(&self.index.write()) }
+        if is_saved {
+            Ok(())
+        } else {
+            self.write_steps(&self.index.write())
+        }
     }
 
     /// Writes the records. If that fails it removes the file, which may refer to layers that are about to be deleted.
     pub(super) fn write_steps(&self, _lock: &Writer<'_>) -> Result<(), ImageError> {
         let mut steps = self.steps.lock();
-        let file = StepsFile { version: VERSION, steps: steps.by_key.values().cloned().collect() };
+        let file = StepsFile {
+            version: VERSION,
+            steps: steps.by_key.values().cloned().collect(),
+        };
         steps.unsaved_since = None;
         drop(steps);
         let path = self.paths.build_cache();
@@ -186,7 +212,11 @@ impl Step {
 impl Steps {
     /// Drops the least recently used records beyond the limit.
     fn evict_surplus(&mut self) {
-        let mut by_age: Vec<_> = self.by_key.values().map(|step| (step.usage.last_used, step.key.clone())).collect();
+        let mut by_age: Vec<_> = self
+            .by_key
+            .values()
+            .map(|step| (step.usage.last_used, step.key.clone()))
+            .collect();
         by_age.sort();
         for (_, key) in &by_age[..by_age.len().saturating_sub(limits::CACHE_STEPS_MAX)] {
             self.by_key.remove(key);

@@ -54,7 +54,12 @@ impl ImageStore {
     {
         let sender = ProgressSender::default();
         let (peer, progress) = (Peer(Mutex::new(stream)), sender.clone());
-        sender.forward(out, self.run_job(move |installer| peer.receive(installer, progress, wanted))).await
+        sender
+            .forward(
+                out,
+                self.run_job(move |installer| peer.receive(installer, progress, wanted)),
+            )
+            .await
     }
 }
 
@@ -68,11 +73,20 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Peer<S> {
         progress: ProgressSender,
         wanted: WantedImage,
     ) -> Result<(ImageId, S), ImageError> {
-        let fetch = Fetch { installer: &installer, progress: &progress, source: &self };
+        let fetch = Fetch {
+            installer: &installer,
+            progress: &progress,
+            source: &self,
+        };
         let top = self.document(&wanted.digest, limits::CONFIG_BYTES_MAX).await?;
         let mut resolved = if top.media_type == CONFIG_TYPE {
             let document = ConfigDocument::parse(&top.bytes)?;
-            ResolvedImage { manifests: Vec::new(), layers: Vec::new(), config: top.bytes, document }
+            ResolvedImage {
+                manifests: Vec::new(),
+                layers: Vec::new(),
+                config: top.bytes,
+                document,
+            }
         } else {
             fetch.resolve(top, &Platform::host()).await?
         };
@@ -83,8 +97,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Peer<S> {
         }
         // A name with the digest of a manifest means that a registry has it.
         let is_named = in_registry || resolved.manifests.is_empty();
-        let name = wanted.repository.filter(|_| is_named).map(|repository| repository.at_digest(wanted.digest));
-        let id = fetch.install(resolved, Vec::from_iter(name.clone()), wanted.origin).await?;
+        let name = wanted
+            .repository
+            .filter(|_| is_named)
+            .map(|repository| repository.at_digest(wanted.digest));
+        let id = fetch
+            .install(resolved, Vec::from_iter(name.clone()), wanted.origin)
+            .await?;
         if let Some(name) = &name {
             installer.store.inner.emit_transfer("pull", &id, name);
         }
@@ -114,7 +133,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Peer<S> {
         let mut hasher = Hasher::new(digest.algorithm());
         hasher.update(&bytes);
         verify("manifest or configuration", digest, hasher)?;
-        Ok(ManifestContent { media_type, digest: digest.clone(), bytes: bytes.into() })
+        Ok(ManifestContent {
+            media_type,
+            digest: digest.clone(),
+            bytes: bytes.into(),
+        })
     }
 }
 
@@ -133,14 +156,20 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Source for Peer<S> {
         let mut stream = self.0.lock().await;
         let (_, size) = request_blob(&mut *stream, &blob.digest, limits::BLOB_BYTES_MAX).await?;
         if size != blob.size {
-            return Err(ImageError::SizeMismatch { what: "layer", expected: blob.size, actual: size });
+            return Err(ImageError::SizeMismatch {
+                what: "layer",
+                expected: blob.size,
+                actual: size,
+            });
         }
         let mut hasher = Hasher::new(blob.digest.algorithm());
         let (mut buffer, mut received) = (vec![0; limits::WRITE_BUFFER_BYTES], 0);
         while received < size {
             let block = &mut buffer[..(size - received).min(limits::WRITE_BUFFER_BYTES as u64) as usize];
             wire::read_bytes(&mut *stream, block).await?;
-            file.write_all(block).await.map_err(|e| ImageError::storage("write", path, e))?;
+            file.write_all(block)
+                .await
+                .map_err(|e| ImageError::storage("write", path, e))?;
             hasher.update(block);
             received += block.len() as u64;
             report(DownloadEvent::Bytes(received));
@@ -162,7 +191,10 @@ where
     wire::write(stream, &Request::Blob(digest.clone())).await?;
     match wire::read(stream, limits::PEER_STALL_TIMEOUT).await? {
         Reply::Blob { media_type, size } if size <= limit => Ok((media_type, size)),
-        Reply::Blob { .. } => Err(ImageError::TooLarge { what: "blob", limit: byte_size(limit) }),
+        Reply::Blob { .. } => Err(ImageError::TooLarge {
+            what: "blob",
+            limit: byte_size(limit),
+        }),
         Reply::Layers { .. } | Reply::Missing => Err(missing(digest)),
     }
 }
@@ -172,7 +204,11 @@ fn verify(what: &'static str, expected: &Digest, hasher: Hasher) -> Result<(), I
     if actual == *expected {
         return Ok(());
     }
-    Err(ImageError::DigestMismatch { what, expected: expected.to_string(), actual: actual.to_string() })
+    Err(ImageError::DigestMismatch {
+        what,
+        expected: expected.to_string(),
+        actual: actual.to_string(),
+    })
 }
 
 fn missing(digest: &Digest) -> ImageError {

@@ -30,7 +30,9 @@ impl ImageStore {
             match wire::read(stream, limits::PEER_IDLE_TIMEOUT).await? {
                 Request::Done => return Ok(()),
                 Request::Layers(id) => {
-                    let Some(image) = images.iter().find(|image| image.id == id) else { break id.0 };
+                    let Some(image) = images.iter().find(|image| image.id == id) else {
+                        break id.0;
+                    };
                     let layers = image.layers.iter().filter_map(|layer| layer.blob.clone()).collect();
                     let in_registry = self.snapshot().registry_digests().contains(digest);
                     wire::write(stream, &Reply::Layers { layers, in_registry }).await?;
@@ -44,7 +46,9 @@ impl ImageStore {
             }
         };
         wire::write(stream, &Reply::Missing).await?;
-        Err(ImageError::Peer(format!("this node has no blob {missing} of image {digest}")))
+        Err(ImageError::Peer(format!(
+            "this node has no blob {missing} of image {digest}"
+        )))
     }
 
     async fn send_blob<S>(&self, stream: &mut S, digest: &Digest, media_type: String) -> Result<(), ImageError>
@@ -69,6 +73,12 @@ fn media_type(image: &StoredImage, digest: &Digest) -> Option<String> {
         return Some(CONFIG_TYPE.to_owned());
     }
     let manifest = image.manifests().find(|manifest| manifest.digest == *digest);
-    let is_layer = image.layers.iter().filter_map(|layer| layer.blob.as_ref()).any(|blob| blob.digest == *digest);
-    manifest.map(|manifest| manifest.media_type.clone()).or_else(|| is_layer.then(String::new))
+    let is_layer = image
+        .layers
+        .iter()
+        .filter_map(|layer| layer.blob.as_ref())
+        .any(|blob| blob.digest == *digest);
+    manifest
+        .map(|manifest| manifest.media_type.clone())
+        .or_else(|| is_layer.then(String::new))
 }

@@ -63,7 +63,9 @@ pub(crate) async fn read<T: DeserializeOwned>(
 }
 
 pub(crate) async fn read_bytes(stream: &mut (impl AsyncRead + Unpin), buffer: &mut [u8]) -> Result<(), ImageError> {
-    within(limits::PEER_STALL_TIMEOUT, stream.read_exact(buffer)).await.map(drop)
+    within(limits::PEER_STALL_TIMEOUT, stream.read_exact(buffer))
+        .await
+        .map(drop)
 }
 
 async fn within<T>(limit: Duration, operation: impl Future<Output = io::Result<T>>) -> Result<T, ImageError> {

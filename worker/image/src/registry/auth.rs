@@ -33,7 +33,10 @@ impl Authorization {
     }
 
     pub(super) fn basic(auth: &RegistryAuth) -> Option<Self> {
-        Self::new(&format!("Basic {}", STANDARD.encode(format!("{}:{}", auth.username, auth.password))))
+        Self::new(&format!(
+            "Basic {}",
+            STANDARD.encode(format!("{}:{}", auth.username, auth.password))
+        ))
     }
 
     fn new(text: &str) -> Option<Self> {
@@ -51,13 +54,20 @@ impl Authorization {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Challenge {
     Basic,
-    Bearer { realm: String, service: String, scope: String },
+    Bearer {
+        realm: String,
+        service: String,
+        scope: String,
+    },
 }
 
 impl Challenge {
     /// Parses the challenge of a 401 response. Prefers Bearer if several are offered.
     pub(super) fn from_headers(headers: &HeaderMap) -> Option<Self> {
-        let offered = headers.get_all(WWW_AUTHENTICATE).iter().filter_map(|value| Self::parse(value.to_str().ok()?));
+        let offered = headers
+            .get_all(WWW_AUTHENTICATE)
+            .iter()
+            .filter_map(|value| Self::parse(value.to_str().ok()?));
         offered.max_by_key(|challenge| matches!(challenge, Self::Bearer { .. }))
     }
 
@@ -67,8 +77,12 @@ impl Challenge {
             "basic" => Some(Self::Basic),
             "bearer" => {
                 let parameters = parameters(rest);
-                let parameter =
-                    |key: &str| parameters.iter().find(|(name, _)| name == key).map(|(_, value)| value.clone());
+                let parameter = |key: &str| {
+                    parameters
+                        .iter()
+                        .find(|(name, _)| name == key)
+                        .map(|(_, value)| value.clone())
+                };
                 Some(Self::Bearer {
                     realm: parameter("realm")?,
                     service: parameter("service").unwrap_or_default(),
@@ -110,10 +124,21 @@ impl Authenticator<'_> {
             return Err(self.protocol_error(format!("credentials are not sent to {realm:?}, which is not HTTPS")));
         }
         let own_scope = format!("repository:{}:pull", self.repository);
-        let scope = if scope.is_empty() && !self.repository.is_empty() { own_scope.as_str() } else { scope };
+        let scope = if scope.is_empty() && !self.repository.is_empty() {
+            own_scope.as_str()
+        } else {
+            scope
+        };
         let mut scopes: Vec<&str> = self.scopes.iter().map(String::as_str).collect();
-        scopes.extend(scope.split_whitespace().filter(|scope| !self.scopes.iter().any(|own| own == scope)));
-        let refresh = self.auth.map(|auth| auth.identity_token.as_str()).filter(|token| !token.is_empty());
+        scopes.extend(
+            scope
+                .split_whitespace()
+                .filter(|scope| !self.scopes.iter().any(|own| own == scope)),
+        );
+        let refresh = self
+            .auth
+            .map(|auth| auth.identity_token.as_str())
+            .filter(|token| !token.is_empty());
         let (url, request) = match refresh {
             Some(refresh) => {
                 let form = query(&[
@@ -124,8 +149,19 @@ impl Authenticator<'_> {
                     ("refresh_token", refresh),
                 ]);
                 let mut headers = HeaderMap::new();
-                headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/x-www-form-urlencoded"));
-                (url, RegistryRequest { method: Method::POST, headers, form: Some(form), ..RegistryRequest::default() })
+                headers.insert(
+                    CONTENT_TYPE,
+                    HeaderValue::from_static("application/x-www-form-urlencoded"),
+                );
+                (
+                    url,
+                    RegistryRequest {
+                        method: Method::POST,
+                        headers,
+                        form: Some(form),
+                        ..RegistryRequest::default()
+                    },
+                )
             }
             None => {
                 let mut pairs = vec![("service", service)];
@@ -139,10 +175,19 @@ impl Authenticator<'_> {
                 }
                 let separator = if realm.contains('?') { '&' } else { '?' };
                 let url = self.token_url(&format!("{realm}{separator}{}", query(&pairs)))?;
-                (url, RegistryRequest { headers, ..RegistryRequest::default() })
+                (
+                    url,
+                    RegistryRequest {
+                        headers,
+                        ..RegistryRequest::default()
+                    },
+                )
             }
         };
-        let FinalResponse { response, redirected_to } = self.transport.follow(self.endpoint, url, &request).await?;
+        let FinalResponse {
+            response,
+            redirected_to,
+        } = self.transport.follow(self.endpoint, url, &request).await?;
         if let Some(target) = redirected_to.filter(|_| response.status() == StatusCode::UNAUTHORIZED) {
             return Err(transport::withheld_credentials(&host, &target));
         }
@@ -153,7 +198,11 @@ impl Authenticator<'_> {
         let body = body.map_err(RequestError::from)?;
         let token: TokenResponse =
             decode_reply(&body).map_err(|_| self.protocol_error("its token service returned no token".into()))?;
-        let text = if token.token.is_empty() { token.access_token } else { token.token };
+        let text = if token.token.is_empty() {
+            token.access_token
+        } else {
+            token.token
+        };
         match Authorization::bearer(&text) {
             Some(authorization) if !text.is_empty() => Ok(Some(authorization)),
             _ => Err(self.protocol_error("its token service returned no token".into())),
@@ -166,20 +215,27 @@ impl Authenticator<'_> {
     }
 
     fn user(&self) -> Option<&RegistryAuth> {
-        self.auth.filter(|auth| !auth.username.is_empty() || !auth.password.is_empty())
+        self.auth
+            .filter(|auth| !auth.username.is_empty() || !auth.password.is_empty())
     }
 
     fn token_error(&self, host: &str, response: ErrorResponse) -> RequestError {
         let registry = self.endpoint.authority.clone();
         let error = match response.status.as_u16() {
-            401 | 403 if self.auth.is_some() => ImageError::Unauthorized { registry, detail: response.detail },
+            401 | 403 if self.auth.is_some() => ImageError::Unauthorized {
+                registry,
+                detail: response.detail,
+            },
             _ => response.error(host, self.repository, "a request for a token", None),
         };
         RequestError::from(error)
     }
 
     fn protocol_error(&self, reason: String) -> RequestError {
-        RequestError::from(ImageError::Protocol { registry: self.endpoint.authority.clone(), reason })
+        RequestError::from(ImageError::Protocol {
+            registry: self.endpoint.authority.clone(),
+            reason,
+        })
     }
 }
 
@@ -228,12 +284,23 @@ fn parameters(text: &str) -> Vec<(String, String)> {
 /// URL-encodes pairs for a query string or form body, skipping empty values.
 pub(super) fn query(pairs: &[(&str, &str)]) -> String {
     let filled = pairs.iter().filter(|(_, value)| !value.is_empty());
-    filled.map(|(key, value)| format!("{key}={}", escape(value))).collect::<Vec<_>>().join("&")
+    filled
+        .map(|(key, value)| format!("{key}={}", escape(value)))
+        .collect::<Vec<_>>()
+        .join("&")
 }
 
 fn escape(text: &str) -> String {
     let plain = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'.' | b'_' | b'~');
-    text.bytes().map(|b| if plain(b) { char::from(b).to_string() } else { format!("%{b:02X}") }).collect()
+    text.bytes()
+        .map(|b| {
+            if plain(b) {
+                char::from(b).to_string()
+            } else {
+                format!("%{b:02X}")
+            }
+        })
+        .collect()
 }
 
 #[cfg(test)]

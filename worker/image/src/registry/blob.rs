@@ -59,10 +59,17 @@ impl Session {
         report: &(dyn Fn(DownloadEvent) + Sync),
     ) -> Result<(), ImageError> {
         if descriptor.size > limits::BLOB_BYTES_MAX {
-            return Err(ImageError::TooLarge { what: "layer", limit: byte_size(limits::BLOB_BYTES_MAX) });
+            return Err(ImageError::TooLarge {
+                what: "layer",
+                limit: byte_size(limits::BLOB_BYTES_MAX),
+            });
         }
         let mut partial = Partial::new(file, path, &descriptor.digest);
-        let fetch = Fetch { session: self, descriptor, report };
+        let fetch = Fetch {
+            session: self,
+            descriptor,
+            report,
+        };
         let mut last = None;
         for endpoint_index in 0..self.endpoints.len() {
             match fetch.download_from(endpoint_index, &mut partial).await {
@@ -90,7 +97,9 @@ impl Fetch<'_> {
             if partial.length >= before.saturating_add(RETRY_RESET_BYTES) {
                 attempt = 1;
             }
-            let Some(pause) = retry_delay(attempt, failure.retry) else { return Err(failure.error) };
+            let Some(pause) = retry_delay(attempt, failure.retry) else {
+                return Err(failure.error);
+            };
             tracing::debug!(
                 attempt,
                 at = partial.length,
@@ -117,12 +126,23 @@ impl Fetch<'_> {
             let offset = partial.length;
             let response = match self
                 .session
-                .request(endpoint_index, (Method::GET, self.session.blob_path(&self.descriptor.digest)), headers, None)
+                .request(
+                    endpoint_index,
+                    (Method::GET, self.session.blob_path(&self.descriptor.digest)),
+                    headers,
+                    None,
+                )
                 .await
             {
-                Err(Failure { error: ImageError::UnexpectedStatus { status: 416, .. }, .. }) => {
+                Err(Failure {
+                    error: ImageError::UnexpectedStatus { status: 416, .. },
+                    ..
+                }) => {
                     // The registry rejected the range, so restart from the beginning.
-                    partial.restart(&self.descriptor.digest).await.map_err(Failure::permanent)?;
+                    partial
+                        .restart(&self.descriptor.digest)
+                        .await
+                        .map_err(Failure::permanent)?;
                     return Err(Failure::transient(self.truncated(endpoint_index, offset)));
                 }
                 outcome => outcome?,
@@ -134,19 +154,33 @@ impl Fetch<'_> {
                     .and_then(|value| value.to_str().ok())
                     .is_some_and(|range| range.starts_with(&format!("bytes {offset}-")));
             if offset > 0 && !continues {
-                partial.restart(&self.descriptor.digest).await.map_err(Failure::permanent)?;
+                partial
+                    .restart(&self.descriptor.digest)
+                    .await
+                    .map_err(Failure::permanent)?;
             }
             self.receive(endpoint_index, response.into_body(), partial).await?;
         }
         (self.report)(DownloadEvent::Verifying);
-        partial.file.flush().await.map_err(|e| Failure::permanent(ImageError::storage("write", partial.path, e)))?;
+        partial
+            .file
+            .flush()
+            .await
+            .map_err(|e| Failure::permanent(ImageError::storage("write", partial.path, e)))?;
         let actual = partial.hasher.clone().finish();
         if actual == self.descriptor.digest {
             return Ok(());
         }
-        partial.restart(&self.descriptor.digest).await.map_err(Failure::permanent)?;
+        partial
+            .restart(&self.descriptor.digest)
+            .await
+            .map_err(Failure::permanent)?;
         let (expected, actual) = (self.descriptor.digest.to_string(), actual.to_string());
-        Err(Failure::corrupt(ImageError::DigestMismatch { what: "layer", expected, actual }))
+        Err(Failure::corrupt(ImageError::DigestMismatch {
+            what: "layer",
+            expected,
+            actual,
+        }))
     }
 
     async fn receive(
@@ -171,7 +205,11 @@ impl Fetch<'_> {
                 }
                 Err(_) => {
                     let seconds = limits::STALL_TIMEOUT.as_secs();
-                    let error = ImageError::Stalled { registry: registry.clone(), action: "sending a layer", seconds };
+                    let error = ImageError::Stalled {
+                        registry: registry.clone(),
+                        action: "sending a layer",
+                        seconds,
+                    };
                     return Err(Failure::transient(error));
                 }
             };
@@ -199,18 +237,30 @@ impl Fetch<'_> {
 
     fn truncated(&self, endpoint_index: usize, actual: u64) -> ImageError {
         tracing::debug!(registry = self.session.endpoints[endpoint_index].0.authority, digest = %self.descriptor.digest, actual, "layer download was truncated");
-        ImageError::SizeMismatch { what: "layer", expected: self.descriptor.size, actual }
+        ImageError::SizeMismatch {
+            what: "layer",
+            expected: self.descriptor.size,
+            actual,
+        }
     }
 }
 
 impl<'a> Partial<'a> {
     fn new(file: tokio::fs::File, path: &'a Path, digest: &Digest) -> Self {
         let file = BufWriter::with_capacity(limits::WRITE_BUFFER_BYTES, file);
-        Self { path, file, hasher: Hasher::new(digest.algorithm()), length: 0 }
+        Self {
+            path,
+            file,
+            hasher: Hasher::new(digest.algorithm()),
+            length: 0,
+        }
     }
 
     async fn append(&mut self, bytes: &[u8]) -> Result<(), ImageError> {
-        self.file.write_all(bytes).await.map_err(|e| ImageError::storage("write", self.path, e))?;
+        self.file
+            .write_all(bytes)
+            .await
+            .map_err(|e| ImageError::storage("write", self.path, e))?;
         self.hasher.update(bytes);
         self.length += bytes.len() as u64;
         Ok(())

@@ -83,7 +83,10 @@ impl Service<Uri> for Connector {
     fn call(&mut self, url: Uri) -> Self::Future {
         let (proxy, to_proxy) = match self {
             Self::Direct(tcp) => {
-                let direct = |tcp| Stream { inner: MaybeHttpsStream::Http(tcp), is_proxied: false };
+                let direct = |tcp| Stream {
+                    inner: MaybeHttpsStream::Http(tcp),
+                    is_proxied: false,
+                };
                 return Box::pin(tcp.call(url).map_ok(direct).map_err(BoxError::from));
             }
             Self::Proxy(proxy, to_proxy) => (proxy, to_proxy),
@@ -99,7 +102,11 @@ impl Service<Uri> for Connector {
             Box::pin(tunnel.call(url).map_err(BoxError::from))
         };
         let failed = move |source| BoxError::from(ProxyError { proxy: address, source });
-        Box::pin(connecting.map_ok(move |inner| Stream { inner, is_proxied }).map_err(failed))
+        Box::pin(
+            connecting
+                .map_ok(move |inner| Stream { inner, is_proxied })
+                .map_err(failed),
+        )
     }
 }
 

@@ -69,7 +69,13 @@ impl ImageStore {
         if let Some(authorization) = auth.as_ref().and_then(Authorization::basic) {
             authorization.apply(&mut request.headers);
         }
-        let download = Download { transport, endpoint, url, request, to };
+        let download = Download {
+            transport,
+            endpoint,
+            url,
+            request,
+            to,
+        };
         retrying(|| download.attempt()).await.map_err(|error| match error {
             ImageError::Unreachable { source, .. } => failed(&text, &shoal_fs::chain(&*source)),
             ImageError::Protocol { reason, .. } => failed(&text, &reason),
@@ -81,8 +87,12 @@ impl ImageStore {
 
 impl Download<'_> {
     async fn attempt(&self) -> Result<Downloaded, Failure> {
-        let (head, body) =
-            self.transport.follow(&self.endpoint, self.url.clone(), &self.request).await?.response.into_parts();
+        let (head, body) = self
+            .transport
+            .follow(&self.endpoint, self.url.clone(), &self.request)
+            .await?
+            .response
+            .into_parts();
         if !head.status.is_success() {
             let mut error = self.failed(&format!("the server returned status {}", head.status));
             if let ImageError::Download { is_missing, .. } = &mut error {
@@ -95,7 +105,12 @@ impl Download<'_> {
             });
         }
         let (digest, size) = self.receive(body).await?;
-        let text = |name| head.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
+        let text = |name| {
+            head.headers
+                .get(name)
+                .and_then(|value| value.to_str().ok())
+                .unwrap_or_default()
+        };
         Ok(Downloaded {
             digest,
             size,
@@ -123,7 +138,10 @@ impl Download<'_> {
             size += bytes.len() as u64;
             if size > limits::BLOB_BYTES_MAX {
                 let limit = byte_size(limits::BLOB_BYTES_MAX);
-                return Err(Failure::permanent(ImageError::TooLarge { what: "download", limit }));
+                return Err(Failure::permanent(ImageError::TooLarge {
+                    what: "download",
+                    limit,
+                }));
             }
             hasher.update(&bytes);
             file.write_all(&bytes).await.map_err(unwritable)?;
@@ -152,7 +170,10 @@ fn split_credentials(url: &str) -> (String, Option<RegistryAuth>) {
         let (scheme, rest) = url.split_once("://")?;
         let at = rest.split(['/', '?']).next()?.rfind('@')?;
         let (user, password) = rest[..at].split_once(':').unwrap_or((&rest[..at], ""));
-        Some((format!("{scheme}://{}", &rest[at + 1..]), Some(RegistryAuth::basic(unescape(user), unescape(password)))))
+        Some((
+            format!("{scheme}://{}", &rest[at + 1..]),
+            Some(RegistryAuth::basic(unescape(user), unescape(password))),
+        ))
     };
     split().unwrap_or_else(|| (url.to_owned(), None))
 }
@@ -161,7 +182,9 @@ fn unescape(text: &str) -> String {
     let mut parts = text.split('%');
     let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();
     for part in parts {
-        let escaped = part.split_at_checked(2).and_then(|(hex, rest)| Some((u8::from_str_radix(hex, 16).ok()?, rest)));
+        let escaped = part
+            .split_at_checked(2)
+            .and_then(|(hex, rest)| Some((u8::from_str_radix(hex, 16).ok()?, rest)));
         let (byte, rest) = escaped.unwrap_or((b'%', part));
         bytes.push(byte);
         bytes.extend(rest.as_bytes());
@@ -171,6 +194,8 @@ fn unescape(text: &str) -> String {
 
 fn file_name(headers: &HeaderMap) -> Option<String> {
     let mut parameters = headers.get(CONTENT_DISPOSITION)?.to_str().ok()?.split(';');
-    let name = parameters.find_map(|parameter| parameter.trim().strip_prefix("filename="))?.trim_matches('"');
+    let name = parameters
+        .find_map(|parameter| parameter.trim().strip_prefix("filename="))?
+        .trim_matches('"');
     Some(Path::new(name).file_name()?.to_str()?.to_owned())
 }

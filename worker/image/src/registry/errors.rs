@@ -25,20 +25,30 @@ pub(super) async fn read_body(
     let limited = http_body_util::Limited::new(body, usize::try_from(limit).unwrap_or(usize::MAX));
     match tokio::time::timeout(limits::STALL_TIMEOUT, limited.collect()).await {
         Ok(Ok(collected)) => Ok(collected.to_bytes()),
-        Ok(Err(error)) if error.is::<http_body_util::LengthLimitError>() => {
-            Err(ImageError::TooLarge { what, limit: byte_size(limit) })
-        }
+        Ok(Err(error)) if error.is::<http_body_util::LengthLimitError>() => Err(ImageError::TooLarge {
+            what,
+            limit: byte_size(limit),
+        }),
         Ok(Err(error)) => Err(connection_lost(registry, what, error.into())),
         Err(_) => {
             let seconds = limits::STALL_TIMEOUT.as_secs();
-            Err(ImageError::Stalled { registry: registry.into(), action: "reading its response", seconds })
+            Err(ImageError::Stalled {
+                registry: registry.into(),
+                action: "reading its response",
+                seconds,
+            })
         }
     }
 }
 
 /// Returns the error for a connection that was lost while reading a response.
 pub(super) fn connection_lost(registry: &str, what: &str, source: crate::error::SharedSource) -> ImageError {
-    ImageError::Unreachable { registry: registry.into(), url: what.into(), hint: " any more", source }
+    ImageError::Unreachable {
+        registry: registry.into(),
+        url: what.into(),
+        hint: " any more",
+        source,
+    }
 }
 
 /// An error response from a registry.
@@ -56,9 +66,14 @@ impl ErrorResponse {
     pub(super) async fn read(registry: &str, response: Response<Incoming>) -> Self {
         let (head, body) = response.into_parts();
         // If the body cannot be read, fall back to the status alone.
-        let bytes = read_body(registry, "error response", body, limits::RESPONSE_BYTES_MAX).await.unwrap_or_default();
+        let bytes = read_body(registry, "error response", body, limits::RESPONSE_BYTES_MAX)
+            .await
+            .unwrap_or_default();
         let ErrorBody { errors, details } = decode_reply(&bytes).unwrap_or_default();
-        let first = errors.into_iter().next().unwrap_or(ErrorItem { code: String::new(), message: details });
+        let first = errors.into_iter().next().unwrap_or(ErrorItem {
+            code: String::new(),
+            message: details,
+        });
         let reason = head.status.canonical_reason().unwrap_or("an error");
         let detail = match (first.code.as_str(), first.message.as_str()) {
             ("", "") => reason.to_owned(),
@@ -67,7 +82,12 @@ impl ErrorResponse {
             (code, message) => format!("{}: {message}", code.to_lowercase().replace('_', " ")),
         };
         let detail = detail.chars().take(DETAIL_CHARS_MAX).collect();
-        Self { status: head.status, code: first.code, detail, retry_after: retry_after(&head.headers) }
+        Self {
+            status: head.status,
+            code: first.code,
+            detail,
+            retry_after: retry_after(&head.headers),
+        }
     }
 
     /// Whether the same request may succeed later.
@@ -81,11 +101,17 @@ impl ErrorResponse {
         let (registry, detail) = (registry.to_owned(), self.detail.clone());
         match (self.status.as_u16(), self.code.as_str(), wanted) {
             (429, _, _) => ImageError::RateLimited { registry, detail },
-            (401 | 403, _, _) | (404, "NAME_UNKNOWN", _) => {
-                ImageError::AccessDenied { name: repository.into(), detail }
-            }
+            (401 | 403, _, _) | (404, "NAME_UNKNOWN", _) => ImageError::AccessDenied {
+                name: repository.into(),
+                detail,
+            },
             (404, _, Some(reference)) => ImageError::ManifestUnknown(reference.into()),
-            (status, _, _) => ImageError::UnexpectedStatus { registry, request: request.into(), status, detail },
+            (status, _, _) => ImageError::UnexpectedStatus {
+                registry,
+                request: request.into(),
+                status,
+                detail,
+            },
         }
     }
 }

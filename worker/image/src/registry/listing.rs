@@ -54,7 +54,9 @@ impl ImageStore {
         limit: usize,
         auth: Option<RegistryAuth>,
     ) -> Result<Vec<SearchResult>, ImageError> {
-        let named = term.split_once('/').filter(|(host, _)| host.contains(['.', ':']) || *host == "localhost");
+        let named = term
+            .split_once('/')
+            .filter(|(host, _)| host.contains(['.', ':']) || *host == "localhost");
         let (registry, term) = named.unwrap_or(("docker.io", term));
         let reference = Reference::parse(&format!("{registry}/any"))?;
         let mut session = self.session(&reference, auth).await;
@@ -94,7 +96,10 @@ impl Session {
             location = next.filter(|_| !page.tags.is_empty());
             tags.extend(page.tags);
             if tags.len() > limits::TAGS_MAX {
-                return Err(ImageError::TooLarge { what: "repository", limit: format!("{} tags", limits::TAGS_MAX) });
+                return Err(ImageError::TooLarge {
+                    what: "repository",
+                    limit: format!("{} tags", limits::TAGS_MAX),
+                });
             }
             if location.is_none() {
                 return Ok(tags);
@@ -110,10 +115,14 @@ impl Session {
         location: Option<Route>,
     ) -> Result<(T, Option<Route>), Failure> {
         let registry = &self.endpoints[endpoint_index].0.authority;
-        let request = RegistryRequest { location, ..RegistryRequest::default() };
+        let request = RegistryRequest {
+            location,
+            ..RegistryRequest::default()
+        };
         let response: Response<Incoming> = self.send(endpoint_index, path, request, None).await?;
-        let next =
-            next_link(response.headers()).map(|link| self.locate(endpoint_index, &response, link)).transpose()?;
+        let next = next_link(response.headers())
+            .map(|link| self.locate(endpoint_index, &response, link))
+            .transpose()?;
         let bytes = errors::read_body(registry, "list", response.into_body(), limits::MANIFEST_BYTES_MAX).await;
         let parsed = decode_reply(&bytes.map_err(RequestError::from)?);
         let malformed = |error| Failure::permanent(url::protocol(registry, &format!("its list is malformed: {error}")));
@@ -123,6 +132,12 @@ impl Session {
 
 /// Returns the target of `Link: <target>; rel="next"`.
 fn next_link(headers: &HeaderMap) -> Option<&str> {
-    let (target, parameters) = headers.get(LINK)?.to_str().ok()?.trim().strip_prefix('<')?.split_once('>')?;
+    let (target, parameters) = headers
+        .get(LINK)?
+        .to_str()
+        .ok()?
+        .trim()
+        .strip_prefix('<')?
+        .split_once('>')?;
     parameters.contains("next").then_some(target)
 }

@@ -49,7 +49,14 @@ impl RateLimits {
             None => (limits::RATE_LIMIT_PAUSE_FIRST, now + limits::RATE_LIMIT_PAUSE_FIRST),
         };
         let requested = now + retry_after.unwrap_or_default().min(limits::RATE_LIMIT_PAUSE_MAX);
-        pauses.insert(account, Pause { until: earliest.max(requested), backoff, detail: detail.to_owned() });
+        pauses.insert(
+            account,
+            Pause {
+                until: earliest.max(requested),
+                backoff,
+                detail: detail.to_owned(),
+            },
+        );
     }
 
     /// Resets the backoff after a manifest download, unless a pause has begun meanwhile.
@@ -78,13 +85,22 @@ mod tests {
             for _ in 0..2 {
                 rate_limits.record(account.clone(), "", retry_after.map(Duration::from_secs), now);
             }
-            assert_eq!(rate_limits.remaining(&("r.test".to_owned(), Some("user".to_owned())), now), None);
+            assert_eq!(
+                rate_limits.remaining(&("r.test".to_owned(), Some("user".to_owned())), now),
+                None
+            );
             let (pause, _) = rate_limits.remaining(&account, now).unwrap();
             now += pause;
             assert_eq!(rate_limits.remaining(&account, now), None);
             pause.as_secs()
         };
-        assert_eq!([(); 7].map(|()| pause_after(None, false)), [1, 4, 16, 64, 256, 300, 300]);
-        assert_eq!([0, 60, u64::MAX].map(|seconds| pause_after(Some(seconds), true)), [1, 60, 300]);
+        assert_eq!(
+            [(); 7].map(|()| pause_after(None, false)),
+            [1, 4, 16, 64, 256, 300, 300]
+        );
+        assert_eq!(
+            [0, 60, u64::MAX].map(|seconds| pause_after(Some(seconds), true)),
+            [1, 60, 300]
+        );
     }
 }

@@ -26,12 +26,17 @@ pub(super) struct Failure {
 
 impl Failure {
     pub(super) fn permanent(error: ImageError) -> Self {
-        Self { error, retry: Retry::Never }
+        Self {
+            error,
+            retry: Retry::Never,
+        }
     }
 
     /// Waits out an outage of a registry that has already answered. `attempts` is the operator's limit.
     pub(super) fn during_transfer(mut self, attempts: Option<u32>) -> Self {
-        let Retry::UpTo(_, retry_after) = self.retry else { return self };
+        let Retry::UpTo(_, retry_after) = self.retry else {
+            return self;
+        };
         self.retry = match (&self.error, attempts) {
             (ImageError::DigestMismatch { .. } | ImageError::RateLimited { .. }, _) => self.retry,
             (_, Some(attempts)) => Retry::Configured(attempts),
@@ -44,11 +49,17 @@ impl Failure {
     }
 
     pub(super) fn corrupt(error: ImageError) -> Self {
-        Self { error, retry: Retry::UpTo(limits::CORRUPT_ATTEMPTS_MAX, None) }
+        Self {
+            error,
+            retry: Retry::UpTo(limits::CORRUPT_ATTEMPTS_MAX, None),
+        }
     }
 
     pub(super) fn transient(error: ImageError) -> Self {
-        Self { error, retry: Retry::UpTo(limits::ATTEMPTS_MAX, None) }
+        Self {
+            error,
+            retry: Retry::UpTo(limits::ATTEMPTS_MAX, None),
+        }
     }
 }
 
@@ -60,12 +71,23 @@ impl From<ImageError> for RequestError {
 
 impl From<RequestError> for Failure {
     fn from(failure: RequestError) -> Self {
-        let attempts = if failure.at_connect { limits::CONNECT_ATTEMPTS_MAX } else { limits::ATTEMPTS_MAX };
+        let attempts = if failure.at_connect {
+            limits::CONNECT_ATTEMPTS_MAX
+        } else {
+            limits::ATTEMPTS_MAX
+        };
         let is_transient = matches!(
             failure.error,
             ImageError::Unreachable { .. } | ImageError::Stalled { .. } | ImageError::RateLimited { .. }
         ) || matches!(failure.error, ImageError::UnexpectedStatus { status, .. } if status >= 500);
-        Self { error: failure.error, retry: if is_transient { Retry::UpTo(attempts, None) } else { Retry::Never } }
+        Self {
+            error: failure.error,
+            retry: if is_transient {
+                Retry::UpTo(attempts, None)
+            } else {
+                Retry::Never
+            },
+        }
     }
 }
 
@@ -99,7 +121,9 @@ pub(super) async fn retrying<T, F: Future<Output = Result<T, Failure>>>(
 pub(super) fn retry_delay(attempt: u32, retry: Retry) -> Option<Duration> {
     match retry {
         Retry::UpTo(attempts, retry_after) if attempt < attempts => {
-            let doubled = limits::BACKOFF_FIRST.saturating_mul(1 << (attempt - 1).min(16)).min(limits::BACKOFF_MAX);
+            let doubled = limits::BACKOFF_FIRST
+                .saturating_mul(1 << (attempt - 1).min(16))
+                .min(limits::BACKOFF_MAX);
             // Add jitter so that workers that failed together do not retry together.
             let jittered = doubled.mul_f64(rand::rng().random_range(0.75..1.25));
             Some(retry_after.map_or(jittered, |requested| requested.min(limits::RETRY_AFTER_MAX)))
@@ -121,7 +145,10 @@ mod tests {
             detail: String::new(),
         };
         let retry = Failure::transient(error).during_transfer(attempts).retry;
-        (1..).map_while(|attempt| retry_delay(attempt, retry)).sum::<Duration>().as_secs()
+        (1..)
+            .map_while(|attempt| retry_delay(attempt, retry))
+            .sum::<Duration>()
+            .as_secs()
     }
 
     #[test]

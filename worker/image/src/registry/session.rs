@@ -75,17 +75,29 @@ impl Session {
         auth: Option<RegistryAuth>,
     ) -> Self {
         let registry = reference.registry();
-        let addresses = if policy.needs_addresses() { resolve_addresses(registry).await } else { Vec::new() };
+        let addresses = if policy.needs_addresses() {
+            resolve_addresses(registry).await
+        } else {
+            Vec::new()
+        };
         let own = Endpoint::for_registry(registry, &policy, &addresses);
-        let mirrors: Vec<Endpoint> =
-            if registry == "docker.io" { Endpoint::for_mirrors(&policy).collect() } else { Vec::new() };
+        let mirrors: Vec<Endpoint> = if registry == "docker.io" {
+            Endpoint::for_mirrors(&policy).collect()
+        } else {
+            Vec::new()
+        };
         let initial_authorization = auth.as_ref().and_then(|auth| {
-            (!auth.registry_token.is_empty()).then(|| Authorization::bearer(&auth.registry_token)).flatten()
+            (!auth.registry_token.is_empty())
+                .then(|| Authorization::bearer(&auth.registry_token))
+                .flatten()
         });
         let mut endpoints: Vec<_> = mirrors.into_iter().map(|mirror| (mirror, Mutex::new(None))).collect();
         endpoints.push((
             own,
-            Mutex::new(initial_authorization.map(|authorization| Grant { authorization, audience: None })),
+            Mutex::new(initial_authorization.map(|authorization| Grant {
+                authorization,
+                audience: None,
+            })),
         ));
         let (repository, familiar) = (reference.repository().to_owned(), reference.familiar_name());
         Self {
@@ -131,9 +143,16 @@ impl Session {
     /// Authenticates against the registry's `/v2/` endpoint, without a repository scope.
     pub(crate) async fn log_in(mut self) -> Result<(), ImageError> {
         self.repository.clear();
-        retrying(|| self.request(self.endpoints.len() - 1, (Method::GET, "/v2/".to_owned()), HeaderMap::new(), None))
-            .await
-            .map(drop)
+        retrying(|| {
+            self.request(
+                self.endpoints.len() - 1,
+                (Method::GET, "/v2/".to_owned()),
+                HeaderMap::new(),
+                None,
+            )
+        })
+        .await
+        .map(drop)
     }
 
     /// Requests a manifest, unless the endpoint is rate limiting. Every pull and lookup starts with a manifest, so this
@@ -158,10 +177,14 @@ impl Session {
         }
         let path = format!("/v2/{}/manifests/{wanted}", self.repository);
         let familiar = reference.familiar();
-        self.request(endpoint_index, (method, path), headers, Some(&familiar)).await.map_err(|failure| {
-            let is_limited = matches!(failure.error, ImageError::RateLimited { .. });
-            self.rate_limit_failure(endpoint_index).filter(|_| is_limited).unwrap_or(failure)
-        })
+        self.request(endpoint_index, (method, path), headers, Some(&familiar))
+            .await
+            .map_err(|failure| {
+                let is_limited = matches!(failure.error, ImageError::RateLimited { .. });
+                self.rate_limit_failure(endpoint_index)
+                    .filter(|_| is_limited)
+                    .unwrap_or(failure)
+            })
     }
 
     fn rate_limit_failure(&self, endpoint_index: usize) -> Option<Failure> {
@@ -169,8 +192,18 @@ impl Session {
         let (pause, detail) = self.transport.state.rate_limits.remaining(&account, Instant::now())?;
         let detail = format!("{detail} (requests resume in {:.0} s)", pause.as_secs_f64().ceil());
         let is_short = pause <= limits::RATE_LIMIT_WAIT_MAX;
-        let retry = if is_short { Retry::UpTo(limits::ATTEMPTS_MAX, Some(pause)) } else { Retry::Never };
-        Some(Failure { error: ImageError::RateLimited { registry: account.0, detail }, retry })
+        let retry = if is_short {
+            Retry::UpTo(limits::ATTEMPTS_MAX, Some(pause))
+        } else {
+            Retry::Never
+        };
+        Some(Failure {
+            error: ImageError::RateLimited {
+                registry: account.0,
+                detail,
+            },
+            retry,
+        })
     }
 
     fn account(&self, endpoint_index: usize) -> Account {
@@ -182,9 +215,16 @@ impl Session {
     async fn manifest_at(&self, endpoint_index: usize, reference: &Reference) -> Result<ManifestContent, Failure> {
         let registry = self.endpoints[endpoint_index].0.authority.as_str();
         let response = self.request_manifest(endpoint_index, Method::GET, reference).await?;
-        self.transport.state.rate_limits.reset(&self.account(endpoint_index), Instant::now());
+        self.transport
+            .state
+            .rate_limits
+            .reset(&self.account(endpoint_index), Instant::now());
         let header_digest = content_digest(response.headers());
-        let media_type = response.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
+        let media_type = response
+            .headers()
+            .get(CONTENT_TYPE)
+            .and_then(|value| value.to_str().ok())
+            .unwrap_or_default();
         let media_type = media_type.split(';').next().unwrap_or_default().trim().to_owned();
         let bytes = errors::read_body(registry, "manifest", response.into_body(), limits::MANIFEST_BYTES_MAX).await;
         let bytes = bytes.map_err(|error| Failure::from(RequestError::from(error)))?;
@@ -200,13 +240,20 @@ impl Session {
             Some(expected) => expected,
             None => Digest::sha256(&bytes),
         };
-        Ok(ManifestContent { media_type, digest, bytes })
+        Ok(ManifestContent {
+            media_type,
+            digest,
+            bytes,
+        })
     }
 
     /// Fetches a blob into memory. Used for image configurations.
     pub(crate) async fn small_blob(&self, what: &'static str, digest: &Digest, size: u64) -> Result<Bytes, ImageError> {
         if size > limits::CONFIG_BYTES_MAX {
-            return Err(ImageError::TooLarge { what, limit: byte_size(limits::CONFIG_BYTES_MAX) });
+            return Err(ImageError::TooLarge {
+                what,
+                limit: byte_size(limits::CONFIG_BYTES_MAX),
+            });
         }
         let mut last = None;
         for endpoint_index in 0..self.endpoints.len() {
@@ -225,8 +272,14 @@ impl Session {
         what: &'static str,
         digest: &Digest,
     ) -> Result<Bytes, Failure> {
-        let response =
-            self.request(endpoint_index, (Method::GET, self.blob_path(digest)), HeaderMap::new(), None).await?;
+        let response = self
+            .request(
+                endpoint_index,
+                (Method::GET, self.blob_path(digest)),
+                HeaderMap::new(),
+                None,
+            )
+            .await?;
         let registry = &self.endpoints[endpoint_index].0.authority;
         let bytes = errors::read_body(registry, what, response.into_body(), limits::CONFIG_BYTES_MAX).await;
         let bytes = bytes.map_err(|error| Failure::from(RequestError::from(error)))?;
@@ -271,7 +324,12 @@ impl Session {
         wanted: Option<&str>,
     ) -> Result<Response<Incoming>, Failure> {
         let is_blob = method == Method::GET && path.rsplit('/').nth(1) == Some("blobs");
-        let request = RegistryRequest { method, headers, is_blob, ..RegistryRequest::default() };
+        let request = RegistryRequest {
+            method,
+            headers,
+            is_blob,
+            ..RegistryRequest::default()
+        };
         self.send(endpoint_index, &path, request, wanted).await
     }
 
@@ -284,10 +342,15 @@ impl Session {
         wanted: Option<&str>,
     ) -> Result<Response<Incoming>, Failure> {
         let outcome = self.authorized_request(endpoint_index, path, request, wanted).await;
-        if let Err(Failure { error: ImageError::RateLimited { detail, .. }, retry: Retry::UpTo(_, retry_after) }) =
-            &outcome
+        if let Err(Failure {
+            error: ImageError::RateLimited { detail, .. },
+            retry: Retry::UpTo(_, retry_after),
+        }) = &outcome
         {
-            self.transport.state.rate_limits.record(self.account(endpoint_index), detail, *retry_after, Instant::now());
+            self.transport
+                .state
+                .rate_limits
+                .record(self.account(endpoint_index), detail, *retry_after, Instant::now());
         }
         outcome
     }
@@ -303,14 +366,21 @@ impl Session {
         let (endpoint, slot) = &self.endpoints[endpoint_index];
         let mut used = slot.lock().await.clone();
         // A server that the registry merely points to gets no credentials, whatever it asks for.
-        let mut answered = request.location.as_ref().is_some_and(|location| !location.is_on_registry());
+        let mut answered = request
+            .location
+            .as_ref()
+            .is_some_and(|location| !location.is_on_registry());
         loop {
             if let Some(grant) = &used {
                 grant.authorization.apply(&mut request.headers);
                 request.audience.clone_from(&grant.audience);
             }
-            let FinalResponse { response, redirected_to } = self.transport.send(endpoint, path, &request).await?;
-            self.has_answered.fetch_or(!response.status().is_server_error(), Ordering::Relaxed);
+            let FinalResponse {
+                response,
+                redirected_to,
+            } = self.transport.send(endpoint, path, &request).await?;
+            self.has_answered
+                .fetch_or(!response.status().is_server_error(), Ordering::Relaxed);
             if response.status().is_success() {
                 return Ok(response);
             }
@@ -325,7 +395,10 @@ impl Session {
                 && challenge.is_none()
                 && redirected_to.is_none();
             if may_be_hidden && !answered && used.is_none() && self.auth.is_some() && !endpoint.is_mirror {
-                let root = self.transport.send(endpoint, "/v2/", &RegistryRequest::default()).await?;
+                let root = self
+                    .transport
+                    .send(endpoint, "/v2/", &RegistryRequest::default())
+                    .await?;
                 if root.redirected_to.is_none() {
                     challenge = Challenge::from_headers(root.response.headers());
                 }
@@ -335,7 +408,9 @@ impl Session {
             }
             if !answered && let Some(challenge) = challenge {
                 answered = true;
-                used = self.authorize(endpoint_index, &challenge, redirected_to.clone(), used).await?;
+                used = self
+                    .authorize(endpoint_index, &challenge, redirected_to.clone(), used)
+                    .await?;
                 if used.is_some() {
                     continue;
                 }
@@ -367,7 +442,11 @@ impl Session {
             return Ok(current.clone());
         }
         if let Some(target) = &audience {
-            let root = self.transport.send(endpoint, "/v2/", &RegistryRequest::default()).await?.redirected_to;
+            let root = self
+                .transport
+                .send(endpoint, "/v2/", &RegistryRequest::default())
+                .await?
+                .redirected_to;
             if !root.is_some_and(|root| is_same_server(&root, target)) {
                 return Err(transport::withheld_credentials(&endpoint.authority, target).into());
             }
@@ -381,13 +460,19 @@ impl Session {
             auth: self.auth.as_ref().filter(|_| is_trusted),
         };
         let authorization =
-            authenticator.authorize(challenge).await.map_err(|failure| match (&failure.error, &audience) {
-                (ImageError::AccessDenied { .. }, Some(target)) if !is_trusted => {
-                    transport::withheld_credentials(&endpoint.authority, target)
-                }
-                _ => failure,
-            })?;
-        *current = authorization.map(|authorization| Grant { authorization, audience });
+            authenticator
+                .authorize(challenge)
+                .await
+                .map_err(|failure| match (&failure.error, &audience) {
+                    (ImageError::AccessDenied { .. }, Some(target)) if !is_trusted => {
+                        transport::withheld_credentials(&endpoint.authority, target)
+                    }
+                    _ => failure,
+                })?;
+        *current = authorization.map(|authorization| Grant {
+            authorization,
+            audience,
+        });
         Ok(current.clone())
     }
 
@@ -399,9 +484,10 @@ impl Session {
         wanted: Option<&str>,
     ) -> Failure {
         let error = match response.status.as_u16() {
-            401 if self.auth.is_some() && !endpoint.is_mirror => {
-                ImageError::Unauthorized { registry: endpoint.authority.clone(), detail: response.detail.clone() }
-            }
+            401 if self.auth.is_some() && !endpoint.is_mirror => ImageError::Unauthorized {
+                registry: endpoint.authority.clone(),
+                detail: response.detail.clone(),
+            },
             _ => response.error(&endpoint.authority, &self.familiar, request, wanted),
         };
         let retry = if response.is_transient() {

@@ -44,7 +44,10 @@ impl TlsSources {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let trusted = if self.insecure { None } else { Some(self.trusted()?) };
         let identity = self.client_certificate(&provider)?;
-        let verifier = Arc::new(Verifier { trusted, algorithms: provider.signature_verification_algorithms });
+        let verifier = Arc::new(Verifier {
+            trusted,
+            algorithms: provider.signature_verification_algorithms,
+        });
         let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
         let builder = builder.map_err(|error| ImageError::malformed("TLS configuration", error.to_string()))?;
         let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
@@ -55,11 +58,17 @@ impl TlsSources {
     }
 
     fn trusted(&self) -> Result<Trusted, ImageError> {
-        let mut trusted = Trusted { roots: RootCertStore::empty(), certificates: self.system.to_vec() };
+        let mut trusted = Trusted {
+            roots: RootCertStore::empty(),
+            certificates: self.system.to_vec(),
+        };
         trusted.roots.add_parsable_certificates(self.system.iter().cloned());
         for path in list(&self.trust, &["crt"])? {
             for certificate in read_certificates(&path)? {
-                trusted.roots.add(certificate.clone()).map_err(|error| invalid(&path, error))?;
+                trusted
+                    .roots
+                    .add(certificate.clone())
+                    .map_err(|error| invalid(&path, error))?;
                 trusted.certificates.push(certificate);
             }
         }
@@ -67,7 +76,9 @@ impl TlsSources {
     }
 
     fn client_certificate(&self, provider: &CryptoProvider) -> Result<Option<CertifiedKey>, ImageError> {
-        let Some(found) = list(&self.identity, &["cert", "key"])?.into_iter().next() else { return Ok(None) };
+        let Some(found) = list(&self.identity, &["cert", "key"])?.into_iter().next() else {
+            return Ok(None);
+        };
         let (certificate_path, key_path) = (found.with_extension("cert"), found.with_extension("key"));
         if !certificate_path.exists() || !key_path.exists() {
             return Err(invalid(
@@ -78,11 +89,17 @@ impl TlsSources {
         // The parser's error may quote the file.
         let key = PrivateKeyDer::from_pem_slice(&read(&key_path)?);
         let key = key.map_err(|_| invalid(&key_path, "it contains no unencrypted private key in PEM format"))?;
-        let key = provider.key_provider.load_private_key(key).map_err(|error| invalid(&key_path, error))?;
+        let key = provider
+            .key_provider
+            .load_private_key(key)
+            .map_err(|error| invalid(&key_path, error))?;
         let identity = CertifiedKey::new(read_certificates(&certificate_path)?, key);
         // Other errors are left to the server: rustls cannot parse the version 1 certificates of `openssl x509 -req`.
         if identity.keys_match() == Err(rustls::Error::InconsistentKeys(InconsistentKeys::KeyMismatch)) {
-            return Err(invalid(&key_path, format!("it is not the key of {}", certificate_path.display())));
+            return Err(invalid(
+                &key_path,
+                format!("it is not the key of {}", certificate_path.display()),
+            ));
         }
         Ok(Some(identity))
     }
@@ -107,7 +124,10 @@ fn list(directories: &[PathBuf], extensions: &[&str]) -> Result<Vec<PathBuf>, Im
         };
         let paths: io::Result<Vec<PathBuf>> = entries.map(|entry| entry.map(|entry| entry.path())).collect();
         let mut paths = paths.map_err(|error| invalid(directory, error))?;
-        paths.retain(|path| path.extension().is_some_and(|own| extensions.iter().any(|wanted| own == *wanted)));
+        paths.retain(|path| {
+            path.extension()
+                .is_some_and(|own| extensions.iter().any(|wanted| own == *wanted))
+        });
         paths.sort();
         found.extend(paths);
     }
@@ -126,13 +146,19 @@ fn read(path: &Path) -> Result<Vec<u8>, ImageError> {
     let outcome =
         File::open(path).and_then(|file| file.take(limits::CERTIFICATE_BYTES_MAX + 1).read_to_end(&mut bytes));
     if outcome.map_err(|error| invalid(path, error))? as u64 > limits::CERTIFICATE_BYTES_MAX {
-        return Err(invalid(path, format!("it is larger than {}", byte_size(limits::CERTIFICATE_BYTES_MAX))));
+        return Err(invalid(
+            path,
+            format!("it is larger than {}", byte_size(limits::CERTIFICATE_BYTES_MAX)),
+        ));
     }
     Ok(shoal_syntax::text::pem(&bytes).into_bytes())
 }
 
 fn invalid(path: &Path, reason: impl ToString) -> ImageError {
-    ImageError::Certificate { path: path.into(), reason: reason.to_string() }
+    ImageError::Certificate {
+        path: path.into(),
+        reason: reason.to_string(),
+    }
 }
 
 #[derive(Debug)]
@@ -159,9 +185,15 @@ impl ServerCertVerifier for Verifier {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        let Some(trusted) = &self.trusted else { return Ok(ServerCertVerified::assertion()) };
+        let Some(trusted) = &self.trusted else {
+            return Ok(ServerCertVerified::assertion());
+        };
         let parsed = ParsedCertificate::try_from(end_entity)?;
-        if trusted.certificates.iter().any(|certificate| certificate[..] == end_entity[..]) {
+        if trusted
+            .certificates
+            .iter()
+            .any(|certificate| certificate[..] == end_entity[..])
+        {
             check_validity(end_entity, now)?;
         } else {
             verify_server_cert_signed_by_trust_anchor(

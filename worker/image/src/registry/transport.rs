@@ -117,14 +117,24 @@ pub(super) struct RequestError {
 
 impl RequestError {
     pub(super) fn other(error: ImageError) -> Self {
-        Self { error, at_connect: false, try_plain: false }
+        Self {
+            error,
+            at_connect: false,
+            try_plain: false,
+        }
     }
 }
 
 impl Transport {
     pub(super) fn new(state: Arc<RegistryState>, policy: Arc<RegistryPolicy>) -> Self {
         let clients = tokio::sync::Mutex::default();
-        Self { state, policy, verifies_all: false, system_certificates: OnceCell::new(), clients }
+        Self {
+            state,
+            policy,
+            verifies_all: false,
+            system_certificates: OnceCell::new(),
+            clients,
+        }
     }
 
     /// Sends a request for `path`, which follows the endpoint's prefix, and follows redirects.
@@ -182,12 +192,17 @@ impl Transport {
             }
             // Another host's TLS failure must not make the caller repeat the request, with credentials, over plain HTTP.
             let response = self.exchange(endpoint, outgoing).await;
-            let mut response = response
-                .map_err(|failure| RequestError { try_plain: failure.try_plain && redirects == 0, ..failure })?;
+            let mut response = response.map_err(|failure| RequestError {
+                try_plain: failure.try_plain && redirects == 0,
+                ..failure
+            })?;
             let target = match response.headers().get(LOCATION) {
                 Some(target) if response.status().is_redirection() => target.to_str().unwrap_or_default(),
                 _ => {
-                    response.extensions_mut().insert(Route { origin: origin.clone(), url: url.clone() });
+                    response.extensions_mut().insert(Route {
+                        origin: origin.clone(),
+                        url: url.clone(),
+                    });
                     return Ok(FinalResponse {
                         response,
                         redirected_to: (!is_same_server(&first, &url)).then_some(url),
@@ -217,8 +232,13 @@ impl Transport {
     ) -> Result<Response<Incoming>, RequestError> {
         let url = request.uri().clone();
         let proxy = self.policy.proxies.for_url(&url);
-        let client = self.client(endpoint, &url, proxy.clone()).await.map_err(RequestError::other)?;
-        request.headers_mut().insert(USER_AGENT, HeaderValue::from_static(AGENT));
+        let client = self
+            .client(endpoint, &url, proxy.clone())
+            .await
+            .map_err(RequestError::other)?;
+        request
+            .headers_mut()
+            .insert(USER_AGENT, HeaderValue::from_static(AGENT));
         // Inside a tunnel, the header would reach the server.
         let forwarder = proxy.filter(|_| !is_https(&url));
         if let Some(credentials) = forwarder.as_ref().and_then(Intercept::basic_auth) {
@@ -226,7 +246,10 @@ impl Transport {
         }
         match (send_until_stalled(&client, request).await, forwarder) {
             (Ok(Ok(response)), Some(proxy)) if response.status() == StatusCode::PROXY_AUTHENTICATION_REQUIRED => {
-                let error = ProxyError { proxy: proxy.uri().clone(), source: "proxy authorization required".into() };
+                let error = ProxyError {
+                    proxy: proxy.uri().clone(),
+                    source: "proxy authorization required".into(),
+                };
                 Err(request_error(&url, error, true))
             }
             (Ok(Ok(response)), _) => Ok(response),
@@ -236,15 +259,21 @@ impl Transport {
             }
             (Err(waited), _) => {
                 let (registry, seconds) = (authority_of(&url).to_owned(), waited.as_secs());
-                let error = ImageError::Stalled { registry, action: "waiting for its response", seconds };
+                let error = ImageError::Stalled {
+                    registry,
+                    action: "waiting for its response",
+                    seconds,
+                };
                 Err(RequestError::other(error))
             }
         }
     }
 
     async fn client(&self, endpoint: &Endpoint, url: &Uri, proxy: Option<Intercept>) -> Result<HttpClient, ImageError> {
-        let key =
-            (endpoint.authority.clone(), format!("{}://{}", url.scheme_str().unwrap_or_default(), authority_of(url)));
+        let key = (
+            endpoint.authority.clone(),
+            format!("{}://{}", url.scheme_str().unwrap_or_default(), authority_of(url)),
+        );
         let mut clients = self.clients.lock().await;
         if let Some(client) = clients.get(&key) {
             return Ok(client.clone());
@@ -267,7 +296,10 @@ impl Transport {
         if !is_https(url) {
             return TlsSources::default().load();
         }
-        let mut sources = TlsSources { insecure, ..TlsSources::default() };
+        let mut sources = TlsSources {
+            insecure,
+            ..TlsSources::default()
+        };
         if !insecure {
             let load = || spawn_blocking(tls::system_certificates);
             let system = self.system_certificates.get_or_try_init(load).await;
@@ -275,16 +307,34 @@ impl Transport {
         }
         let own = self.certificate_directories(authority_of(url));
         let is_endpoint = authority_of(url) == endpoint.authority;
-        let inherited = if is_endpoint { Vec::new() } else { self.certificate_directories(&endpoint.authority) };
+        let inherited = if is_endpoint {
+            Vec::new()
+        } else {
+            self.certificate_directories(&endpoint.authority)
+        };
         sources.trust = [own.clone(), inherited].concat();
-        sources.identity = if endpoint.has_host_of(url) { sources.trust.clone() } else { own };
-        spawn_blocking(move || sources.load()).await.map_err(|_| ImageError::Cancelled)?
+        sources.identity = if endpoint.has_host_of(url) {
+            sources.trust.clone()
+        } else {
+            own
+        };
+        spawn_blocking(move || sources.load())
+            .await
+            .map_err(|_| ImageError::Cancelled)?
     }
 
     fn certificate_directories(&self, authority: &str) -> Vec<PathBuf> {
-        let name = if authority == DOCKER_HUB { "docker.io" } else { authority };
+        let name = if authority == DOCKER_HUB {
+            "docker.io"
+        } else {
+            authority
+        };
         // A redirect could name the host `..`.
-        let roots = self.policy.certificate_directories.iter().filter(|_| !name.starts_with('.'));
+        let roots = self
+            .policy
+            .certificate_directories
+            .iter()
+            .filter(|_| !name.starts_with('.'));
         roots.map(|root| root.join(name)).collect()
     }
 
@@ -305,7 +355,13 @@ impl Endpoint {
         let authority = if registry == "docker.io" { DOCKER_HUB } else { registry };
         let insecure = policy.is_insecure(authority, addresses);
         let scheme = if insecure { Scheme::Either } else { Scheme::Https };
-        Self { authority: authority.into(), prefix: String::new(), scheme, insecure, is_mirror: false }
+        Self {
+            authority: authority.into(),
+            prefix: String::new(),
+            scheme,
+            insecure,
+            is_mirror: false,
+        }
     }
 
     /// Returns the endpoints for the docker.io mirrors.
@@ -371,10 +427,23 @@ fn request_error(url: &Uri, error: impl std::error::Error + Send + Sync + 'stati
     // Without a port, plain HTTP uses another one. Proxies often allow tunnels only to port 443.
     let try_plain = https_failed && (at_handshake || at_proxy || url.port().is_none());
     let hint = if at_handshake { TLS_HINT } else { "" };
-    let display_url = format!("{}://{}{}", url.scheme_str().unwrap_or_default(), authority_of(url), url.path());
-    let error =
-        ImageError::Unreachable { registry: authority_of(url).into(), url: display_url, hint, source: Arc::new(error) };
-    RequestError { error, at_connect, try_plain }
+    let display_url = format!(
+        "{}://{}{}",
+        url.scheme_str().unwrap_or_default(),
+        authority_of(url),
+        url.path()
+    );
+    let error = ImageError::Unreachable {
+        registry: authority_of(url).into(),
+        url: display_url,
+        hint,
+        source: Arc::new(error),
+    };
+    RequestError {
+        error,
+        at_connect,
+        try_plain,
+    }
 }
 
 /// Returns whether DNS resolution or the TCP connection failed, as opposed to the TLS handshake.
@@ -419,7 +488,12 @@ mod tests {
     #[test]
     fn plain_http_is_tried_when_it_uses_another_port() {
         let refused = |url: &str| {
-            request_error(&url.parse().unwrap(), io::Error::from(io::ErrorKind::ConnectionRefused), true).try_plain
+            request_error(
+                &url.parse().unwrap(),
+                io::Error::from(io::ErrorKind::ConnectionRefused),
+                true,
+            )
+            .try_plain
         };
         assert!(refused("https://r.test/") && !refused("https://r.test:5000/"));
     }

@@ -49,22 +49,30 @@ impl Session {
     pub(crate) fn for_push(mut self, source: Option<&str>) -> Self {
         self.endpoints.retain(|(endpoint, _)| !endpoint.is_mirror);
         self.scopes.push(format!("repository:{}:pull,push", self.repository));
-        self.scopes.extend(source.map(|source| format!("repository:{source}:pull")));
+        self.scopes
+            .extend(source.map(|source| format!("repository:{source}:pull")));
         self
     }
 
     /// Also asks for access to the repository as a plugin, which Docker Hub grants separately.
     pub(crate) fn for_plugin(mut self, actions: &str) -> Self {
-        self.scopes.push(format!("repository(plugin):{}:{actions}", self.repository));
+        self.scopes
+            .push(format!("repository(plugin):{}:{actions}", self.repository));
         self
     }
 
     /// Returns whether the repository has a blob. A refusal counts as no: the upload then gets an error with a message.
     pub(crate) async fn has_blob(&self, digest: &Digest) -> Result<bool, ImageError> {
         let head = || async {
-            let outcome = self.request(REGISTRY, (Method::HEAD, self.blob_path(digest)), HeaderMap::new(), None).await;
+            let outcome = self
+                .request(REGISTRY, (Method::HEAD, self.blob_path(digest)), HeaderMap::new(), None)
+                .await;
             outcome.map_err(|failure| {
-                if self.has_answered.load(Ordering::Relaxed) { failure.during_transfer(None) } else { failure }
+                if self.has_answered.load(Ordering::Relaxed) {
+                    failure.during_transfer(None)
+                } else {
+                    failure
+                }
             })
         };
         match retrying(head).await {
@@ -76,7 +84,11 @@ impl Session {
 
     /// Asks the registry to copy a blob from the repository `source`, and returns whether it did.
     pub(crate) async fn mount(&self, digest: &Digest, source: &str) -> bool {
-        let path = format!("{}?{}", self.uploads_path(), query(&[("mount", digest.as_str()), ("from", source)]));
+        let path = format!(
+            "{}?{}",
+            self.uploads_path(),
+            query(&[("mount", digest.as_str()), ("from", source)])
+        );
         let Ok(response) = self.send(REGISTRY, &path, without_body(Method::POST, None), None).await else {
             return false;
         };
@@ -85,7 +97,10 @@ impl Session {
         }
         // The registry started an ordinary upload instead. If this does not cancel it, it expires.
         if let Ok(location) = self.upload_location(&response, "") {
-            drop(self.send(REGISTRY, &path, without_body(Method::DELETE, Some(location)), None).await);
+            drop(
+                self.send(REGISTRY, &path, without_body(Method::DELETE, Some(location)), None)
+                    .await,
+            );
         }
         false
     }
@@ -102,8 +117,14 @@ impl Session {
                 Ok(sent) => return Ok(sent),
                 Err(failure) => failure.during_transfer(None),
             };
-            let Some(pause) = retry_delay(attempt, failure.retry) else { return Err(failure.error) };
-            tracing::debug!(attempt, error = &failure.error as &dyn std::error::Error, "restarting an upload");
+            let Some(pause) = retry_delay(attempt, failure.retry) else {
+                return Err(failure.error);
+            };
+            tracing::debug!(
+                attempt,
+                error = &failure.error as &dyn std::error::Error,
+                "restarting an upload"
+            );
             report_retry(pause.as_secs().max(1));
             tokio::time::sleep(pause).await;
             attempt += 1;
@@ -121,7 +142,9 @@ impl Session {
 
     async fn attempt_upload(&self, source: &BlobSource) -> Result<(Digest, u64), Failure> {
         let path = self.uploads_path();
-        let started = self.send(REGISTRY, &path, without_body(Method::POST, None), None).await?;
+        let started = self
+            .send(REGISTRY, &path, without_body(Method::POST, None), None)
+            .await?;
         let sent = Sent::default();
         let patch = RegistryRequest {
             method: Method::PATCH,
@@ -136,7 +159,13 @@ impl Session {
         let response = response?;
         let (digest, size) = sent.ok_or_else(|| self.violation("it confirmed an upload before its end"))?;
         let location = self.upload_location(&response, &query(&[("digest", digest.as_str())]))?;
-        self.send(REGISTRY, &path, put_request(OCTET_STREAM, Bytes::new(), Some(location)), None).await?;
+        self.send(
+            REGISTRY,
+            &path,
+            put_request(OCTET_STREAM, Bytes::new(), Some(location)),
+            None,
+        )
+        .await?;
         Ok((digest, size))
     }
 
@@ -149,7 +178,11 @@ impl Session {
         let target = response.headers().get(LOCATION).and_then(|value| value.to_str().ok());
         let target = target.ok_or_else(|| self.violation("it named no location for an upload"))?;
         let separator = if target.contains('?') { "&" } else { "?" };
-        let target = if parameters.is_empty() { target.to_owned() } else { format!("{target}{separator}{parameters}") };
+        let target = if parameters.is_empty() {
+            target.to_owned()
+        } else {
+            format!("{target}{separator}{parameters}")
+        };
         self.locate(REGISTRY, response, &target)
     }
 
@@ -161,13 +194,19 @@ impl Session {
         target: &str,
     ) -> Result<Route, Failure> {
         let endpoint = &self.endpoints[endpoint_index].0;
-        let route = response.extensions().get::<Route>().ok_or(Failure::permanent(ImageError::Cancelled))?;
+        let route = response
+            .extensions()
+            .get::<Route>()
+            .ok_or(Failure::permanent(ImageError::Cancelled))?;
         let next = url::parse(&url::resolve(&route.url, target), &endpoint.authority).map_err(Failure::permanent)?;
         if url::is_https(&route.url) && !url::is_https(&next) && !self.transport.is_insecure(endpoint, &route.url) {
             let reason = "it names a plain HTTP location; if it is behind a proxy, set X-Forwarded-Proto there";
             return Err(Failure::permanent(url::protocol(&endpoint.authority, reason)));
         }
-        Ok(Route { origin: route.origin.clone(), url: next })
+        Ok(Route {
+            origin: route.origin.clone(),
+            url: next,
+        })
     }
 
     fn violation(&self, reason: &str) -> Failure {
@@ -177,23 +216,45 @@ impl Session {
 
 fn without_body(method: Method, location: Option<Route>) -> RegistryRequest {
     let headers = HeaderMap::from_iter([(CONTENT_LENGTH, HeaderValue::from(0))]);
-    RegistryRequest { method, headers, location, ..RegistryRequest::default() }
+    RegistryRequest {
+        method,
+        headers,
+        location,
+        ..RegistryRequest::default()
+    }
 }
 
 fn put_request(media_type: &str, bytes: Bytes, location: Option<Route>) -> RegistryRequest {
     let mut headers = HeaderMap::from_iter([(CONTENT_LENGTH, HeaderValue::from(bytes.len()))]);
-    headers.extend(HeaderValue::from_str(media_type).ok().map(|value| (CONTENT_TYPE, value)));
+    headers.extend(
+        HeaderValue::from_str(media_type)
+            .ok()
+            .map(|value| (CONTENT_TYPE, value)),
+    );
     let upload: UploadBody = Arc::new(move || stream::iter([Ok(bytes.clone())]).boxed());
-    RegistryRequest { method: Method::PUT, headers, upload: Some(upload), location, ..RegistryRequest::default() }
+    RegistryRequest {
+        method: Method::PUT,
+        headers,
+        upload: Some(upload),
+        location,
+        ..RegistryRequest::default()
+    }
 }
 
 /// Wraps a blob's body so that reading it to its end fills `sent`. A stored blob that has changed on disk fails there.
 fn hashed(source: &BlobSource, sent: &Sent) -> UploadBody {
-    let (open, sent, path, expected) =
-        (Arc::clone(&source.open), Arc::clone(sent), source.path.clone(), source.digest.clone());
+    let (open, sent, path, expected) = (
+        Arc::clone(&source.open),
+        Arc::clone(sent),
+        source.path.clone(),
+        source.digest.clone(),
+    );
     Arc::new(move || {
         let (sent, path, expected) = (Arc::clone(&sent), path.clone(), expected.clone());
-        let (mut hasher, mut size) = (Hasher::new(expected.as_ref().map_or(Algorithm::Sha256, Digest::algorithm)), 0);
+        let (mut hasher, mut size) = (
+            Hasher::new(expected.as_ref().map_or(Algorithm::Sha256, Digest::algorithm)),
+            0,
+        );
         let items = open().map(Some).chain(stream::iter([None])).filter_map(move |item| {
             let outcome = match item {
                 Some(Ok(bytes)) => {
@@ -204,7 +265,10 @@ fn hashed(source: &BlobSource, sent: &Sent) -> UploadBody {
                 Some(Err(error)) => Err(ImageError::storage("read", &path, error)),
                 None => match hasher.clone().finish() {
                     digest if expected.as_ref().is_none_or(|expected| *expected == digest) => Ok((digest, size)),
-                    _ => Err(ImageError::Damaged { path: path.clone(), reason: "it does not match its digest".into() }),
+                    _ => Err(ImageError::Damaged {
+                        path: path.clone(),
+                        reason: "it does not match its digest".into(),
+                    }),
                 },
             };
             let failed = sent.get_or_init(|| outcome).is_err();
@@ -226,12 +290,18 @@ mod tests {
 
     #[tokio::test]
     async fn a_push_has_no_mirror_among_its_endpoints() {
-        let settings = RegistrySettings { mirrors: vec!["https://mirror.test".into()], ..RegistrySettings::default() };
+        let settings = RegistrySettings {
+            mirrors: vec!["https://mirror.test".into()],
+            ..RegistrySettings::default()
+        };
         let policy = Arc::new(RegistryPolicy::parse(&settings).unwrap());
         let session = Session::new(Arc::default(), policy, &Reference::parse("team/app").unwrap(), None).await;
         assert!(session.endpoints[0].0.is_mirror);
         let session = session.for_push(Some("team/base"));
         assert!(session.endpoints.len() == 1 && !session.endpoints[REGISTRY].0.is_mirror);
-        assert_eq!(session.scopes, ["repository:team/app:pull,push", "repository:team/base:pull"]);
+        assert_eq!(
+            session.scopes,
+            ["repository:team/app:pull,push", "repository:team/base:pull"]
+        );
     }
 }

@@ -28,7 +28,12 @@ pub(super) fn is_https(url: &Uri) -> bool {
 
 /// Returns whether `to` has the origin of `from`, or is its upgrade from HTTP to HTTPS on the default ports.
 pub(super) fn is_same_server(from: &Uri, to: &Uri) -> bool {
-    let service = |url: &Uri| (is_https(url), url.port_u16().unwrap_or(if is_https(url) { 443 } else { 80 }));
+    let service = |url: &Uri| {
+        (
+            is_https(url),
+            url.port_u16().unwrap_or(if is_https(url) { 443 } else { 80 }),
+        )
+    };
     host_of(authority_of(from)).eq_ignore_ascii_case(host_of(authority_of(to)))
         && (service(from) == service(to) || (service(from), service(to)) == ((false, 80), (true, 443)))
 }
@@ -47,7 +52,11 @@ pub(super) fn parse(text: &str, registry: &str) -> Result<Uri, ImageError> {
 pub(super) fn resolve(base: &Uri, target: &str) -> String {
     let scheme = base.scheme_str().unwrap_or("https");
     let target = target.split('#').next().unwrap_or_default();
-    if target.split(['/', '?']).next().is_some_and(|first| first.ends_with(':')) {
+    if target
+        .split(['/', '?'])
+        .next()
+        .is_some_and(|first| first.ends_with(':'))
+    {
         return target.into();
     }
     if let Some(rest) = target.strip_prefix("//") {
@@ -61,7 +70,10 @@ pub(super) fn resolve(base: &Uri, target: &str) -> String {
 }
 
 pub(super) fn protocol(registry: &str, reason: &str) -> ImageError {
-    ImageError::Protocol { registry: registry.into(), reason: reason.into() }
+    ImageError::Protocol {
+        registry: registry.into(),
+        reason: reason.into(),
+    }
 }
 
 #[cfg(test)]
@@ -72,7 +84,12 @@ mod tests {
     fn credentials_stay_with_their_origin() {
         let same = |from: &str, to: &str| is_same_server(&from.parse().unwrap(), &to.parse().unwrap());
         assert!(same("https://r.test/a", "https://R.test:443/b") && same("http://r.test/", "https://r.test/"));
-        for other in ["http://r.test/", "http://r.test:443/", "https://r.test:1/", "https://cdn.r.test/"] {
+        for other in [
+            "http://r.test/",
+            "http://r.test:443/",
+            "https://r.test:1/",
+            "https://cdn.r.test/",
+        ] {
             assert!(!same("https://r.test/", other), "{other}");
         }
         assert!(parse("https://localhost:1@other.test/", "r.test").is_err());
@@ -85,7 +102,10 @@ mod tests {
             ("https://cdn.example/z?q#f", "https://cdn.example/z?q"),
             ("//cdn.example/z", "https://cdn.example/z"),
             ("/z?q", "https://r.example:5000/z?q"),
-            ("/z?service=https://r.example", "https://r.example:5000/z?service=https://r.example"),
+            (
+                "/z?service=https://r.example",
+                "https://r.example:5000/z?service=https://r.example",
+            ),
             ("z", "https://r.example:5000/v2/a/blobs/z"),
         ] {
             assert_eq!(resolve(&base, target), expected);

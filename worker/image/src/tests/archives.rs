@@ -29,7 +29,10 @@ pub(super) fn old_docker_save(image: &TestImage, tags: &[&str]) -> Vec<u8> {
         layers.push(path);
     }
     let manifest = json!([{"Config": config, "RepoTags": tags, "Layers": layers}]);
-    archive.file(&config, &image.config).file("manifest.json", manifest.to_string()).build()
+    archive
+        .file(&config, &image.config)
+        .file("manifest.json", manifest.to_string())
+        .build()
 }
 
 fn oci_layout(image: &TestImage, annotations: &serde_json::Value) -> Vec<u8> {
@@ -51,22 +54,40 @@ async fn load(root: &std::path::Path, bytes: Vec<u8>) -> Result<Vec<LoadedImage>
 #[tokio::test(flavor = "multi_thread")]
 async fn docker_archives_load_with_any_compression() {
     let layer = LayerBuilder::default().file("same", "x").build();
-    let test_image = TestImage::new(vec![layer.clone(), layer, LayerBuilder::default().file("top", "y").build()]);
+    let test_image = TestImage::new(vec![
+        layer.clone(),
+        layer,
+        LayerBuilder::default().file("top", "y").build(),
+    ]);
     let plain = old_docker_save(&test_image, &["web:1", "localhost:5000/other:2"]);
-    for (name, bytes) in [("gzip", gzip(&plain)), ("zstd", zstd::encode_all(&plain[..], 1).unwrap()), ("plain", plain)]
-    {
+    for (name, bytes) in [
+        ("gzip", gzip(&plain)),
+        ("zstd", zstd::encode_all(&plain[..], 1).unwrap()),
+        ("plain", plain),
+    ] {
         let scratch = tempfile::tempdir().unwrap();
-        let loaded = load(scratch.path(), bytes).await.unwrap_or_else(|error| panic!("{name}: {error}"));
+        let loaded = load(scratch.path(), bytes)
+            .await
+            .unwrap_or_else(|error| panic!("{name}: {error}"));
         assert_eq!(loaded.len(), 1);
         assert_eq!(
             (&loaded[0].id.0, &loaded[0].names),
-            (&test_image.id(), &vec![reference("web:1"), reference("localhost:5000/other:2")])
+            (
+                &test_image.id(),
+                &vec![reference("web:1"), reference("localhost:5000/other:2")]
+            )
         );
         assert_no_leftovers(scratch.path(), 1);
         let store = open(scratch.path());
         let record = store.inspect("web:1").unwrap();
-        assert_eq!((record.repo_tags.len(), record.repo_digests.len(), record.diff_ids.len()), (2, 0, 3));
-        assert_eq!(std::fs::read(store.layers(&record.id).unwrap()[0].join("top")).unwrap(), b"y");
+        assert_eq!(
+            (record.repo_tags.len(), record.repo_digests.len(), record.diff_ids.len()),
+            (2, 0, 3)
+        );
+        assert_eq!(
+            std::fs::read(store.layers(&record.id).unwrap()[0].join("top")).unwrap(),
+            b"y"
+        );
     }
 }
 
@@ -78,15 +99,29 @@ async fn oci_layouts_load_with_their_names() {
             json!({"io.containerd.image.name": "docker.io/library/web:1", "org.opencontainers.image.ref.name": "1"}),
             vec![reference("web:1")],
         ),
-        (json!({"org.opencontainers.image.ref.name": "localhost/web:2"}), vec![reference("localhost/web:2")]),
+        (
+            json!({"org.opencontainers.image.ref.name": "localhost/web:2"}),
+            vec![reference("localhost/web:2")],
+        ),
         (json!({"org.opencontainers.image.ref.name": "2"}), vec![]),
         (json!({}), vec![]),
     ] {
         let scratch = tempfile::tempdir().unwrap();
-        let loaded = load(scratch.path(), oci_layout(&test_image, &annotations)).await.unwrap();
-        assert_eq!((&loaded[0].id.0, &loaded[0].names), (&test_image.id(), &names), "{annotations}");
+        let loaded = load(scratch.path(), oci_layout(&test_image, &annotations))
+            .await
+            .unwrap();
         assert_eq!(
-            open(scratch.path()).inspect(test_image.id().hex()).unwrap().manifest.unwrap().digest,
+            (&loaded[0].id.0, &loaded[0].names),
+            (&test_image.id(), &names),
+            "{annotations}"
+        );
+        assert_eq!(
+            open(scratch.path())
+                .inspect(test_image.id().hex())
+                .unwrap()
+                .manifest
+                .unwrap()
+                .digest,
             test_image.digest()
         );
     }
@@ -100,7 +135,10 @@ async fn malformed_archives_are_rejected_and_leave_nothing() {
     corrupt.layers[1].0 = LayerBuilder::default().file("other", "").build();
     let malicious = TestImage::new(vec![LayerBuilder::default().file("../../evil", "").build()]);
     let missing = LayerBuilder::default()
-        .file("manifest.json", json!([{"Config": "../../../etc/passwd", "Layers": []}]).to_string())
+        .file(
+            "manifest.json",
+            json!([{"Config": "../../../etc/passwd", "Layers": []}]).to_string(),
+        )
         .build();
     let link_loop = LayerBuilder::default()
         .symlink("a", "b")
@@ -111,10 +149,16 @@ async fn malformed_archives_are_rejected_and_leave_nothing() {
     oci.manifest.push(b' ');
     let text = String::from_utf8(oci_layout(&oci, &json!({}))).unwrap_err();
     let mut bytes = text.into_bytes();
-    let at = bytes.windows(8).position(|window| window == b"manifest" && bytes[0] != 0).unwrap();
+    let at = bytes
+        .windows(8)
+        .position(|window| window == b"manifest" && bytes[0] != 0)
+        .unwrap();
     assert!(at > 0);
     // Corrupt one byte of the configuration blob.
-    let at = bytes.windows(12).position(|window| window == b"\"made\":\"test").unwrap();
+    let at = bytes
+        .windows(12)
+        .position(|window| window == b"\"made\":\"test")
+        .unwrap();
     bytes[at + 9] = b'T';
     let cases = [
         ("empty", Vec::new(), "neither manifest.json"),
@@ -130,7 +174,11 @@ async fn malformed_archives_are_rejected_and_leave_nothing() {
             },
             "unpacked layer is corrupt",
         ),
-        ("hostile", old_docker_save(&malicious, &[]), "\"../../evil\" is outside of the archive"),
+        (
+            "hostile",
+            old_docker_save(&malicious, &[]),
+            "\"../../evil\" is outside of the archive",
+        ),
         ("outside", missing, "\"etc/passwd\" is missing"),
         ("symlink loop", link_loop, "is missing"),
         (
@@ -138,7 +186,11 @@ async fn malformed_archives_are_rejected_and_leave_nothing() {
             old_docker_save(&test_image, &[&format!("web@{}", test_image.digest())]),
             "instead of a tag",
         ),
-        ("bad name", old_docker_save(&test_image, &["Bad Name"]), "invalid reference format"),
+        (
+            "bad name",
+            old_docker_save(&test_image, &["Bad Name"]),
+            "invalid reference format",
+        ),
         ("corrupt configuration", bytes, "image configuration is corrupt"),
     ];
     for (name, bytes, expected) in cases {

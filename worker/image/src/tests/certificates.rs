@@ -40,19 +40,24 @@ fn issue(authority: &CertifiedIssuer<'_, KeyPair>) -> Identity {
 /// `clients` is the CA of the client certificates that the server requires.
 pub(super) fn acceptor((certificate, key): &Identity, clients: Option<&CertifiedIssuer<'_, KeyPair>>) -> TlsAcceptor {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let builder =
-        ServerConfig::builder_with_provider(Arc::clone(&provider)).with_safe_default_protocol_versions().unwrap();
+    let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
+        .with_safe_default_protocol_versions()
+        .unwrap();
     let builder = match clients {
         Some(authority) => {
             let mut roots = RootCertStore::empty();
             roots.add(authority.der().clone()).unwrap();
-            let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build().unwrap();
+            let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider)
+                .build()
+                .unwrap();
             builder.with_client_cert_verifier(verifier)
         }
         None => builder.with_no_client_auth(),
     };
     let key = PrivateKeyDer::try_from(key.serialize_der()).unwrap();
-    TlsAcceptor::from(Arc::new(builder.with_single_cert(vec![certificate.der().clone()], key).unwrap()))
+    TlsAcceptor::from(Arc::new(
+        builder.with_single_cert(vec![certificate.der().clone()], key).unwrap(),
+    ))
 }
 
 struct Host {
@@ -66,12 +71,18 @@ impl Host {
         let scratch = tempfile::tempdir().unwrap();
         let settings = RegistrySettings {
             download_attempts: None,
-            proxies: Proxies { https: server.proxy("", Some(tls)).await, ..Proxies::default() },
+            proxies: Proxies {
+                https: server.proxy("", Some(tls)).await,
+                ..Proxies::default()
+            },
             certificate_directories: ["shoal", "docker"].map(|name| scratch.path().join(name)).into(),
             insecure_registries: insecure.iter().map(|&name| name.to_owned()).collect(),
             mirrors: Vec::new(),
         };
-        Self { store: open_with(&scratch.path().join("data"), settings), scratch }
+        Self {
+            store: open_with(&scratch.path().join("data"), settings),
+            scratch,
+        }
     }
 
     fn write(&self, path: &str, content: impl AsRef<[u8]>) -> PathBuf {
@@ -84,7 +95,9 @@ impl Host {
     /// Returns the error with all its causes.
     async fn pull(&self) -> Result<(), String> {
         let outcome = pull(&self.store, "registry.test:5000/web:1").await;
-        outcome.map(drop).map_err(|error| format!("{} {error:?}", shoal_fs::chain(&error)))
+        outcome
+            .map(drop)
+            .map_err(|error| format!("{} {error:?}", shoal_fs::chain(&error)))
     }
 }
 
@@ -131,7 +144,9 @@ async fn a_trusted_self_signed_certificate_needs_the_right_name_and_dates() {
         let identity = self_signed(&parameters);
         let host = Host::new(&Server::start().await, acceptor(&identity, None), &[]).await;
         host.write("shoal/registry.test:5000/ca.crt", self_signed(&parameters).0.pem());
-        host.pull().await.expect_err("another certificate with the same name is trusted");
+        host.pull()
+            .await
+            .expect_err("another certificate with the same name is trusted");
         host.write("shoal/registry.test:5000/ca.crt", identity.0.pem());
         match (host.pull().await, expected) {
             (Err(error), Some(expected)) => assert!(error.contains(expected), "{error}"),
@@ -144,7 +159,10 @@ async fn a_trusted_self_signed_certificate_needs_the_right_name_and_dates() {
 async fn a_client_certificate_is_presented_only_to_the_registrys_host() {
     let authority = authority();
     let (certificate, key) = issue(&authority);
-    for (realm, is_presented) in [("https://registry.test:5001/token", true), ("https://other.test/token", false)] {
+    for (realm, is_presented) in [
+        ("https://registry.test:5001/token", true),
+        ("https://other.test/token", false),
+    ] {
         let server = token_registry(realm).await;
         let host = Host::new(&server, acceptor(&issue(&authority), Some(&authority)), &[]).await;
         host.write("docker/registry.test:5000/ca.crt", authority.pem());
@@ -152,7 +170,12 @@ async fn a_client_certificate_is_presented_only_to_the_registrys_host() {
         host.write("docker/registry.test:5000/client.key", key.serialize_pem());
         let outcome = host.pull().await;
         assert_eq!(outcome.is_ok(), is_presented, "{outcome:?}");
-        assert!(server.requests().iter().any(|request| request.path == "/v2/web/manifests/1"));
+        assert!(
+            server
+                .requests()
+                .iter()
+                .any(|request| request.path == "/v2/web/manifests/1")
+        );
     }
 }
 
@@ -162,9 +185,18 @@ async fn bad_certificate_files_are_named() {
     let (certificate, other_key) = (identity.0.pem(), KeyPair::generate().unwrap().serialize_pem());
     for (files, expected) in [
         (vec![("ca.crt", "text")], "ca.crt: it contains no certificate"),
-        (vec![("ca.cert", certificate.as_str())], "ca.cert: a client certificate needs"),
-        (vec![("a.cert", certificate.as_str()), ("a.key", "text")], "a.key: it contains no unencrypted private key"),
-        (vec![("a.cert", certificate.as_str()), ("a.key", other_key.as_str())], "a.key: it is not the key of"),
+        (
+            vec![("ca.cert", certificate.as_str())],
+            "ca.cert: a client certificate needs",
+        ),
+        (
+            vec![("a.cert", certificate.as_str()), ("a.key", "text")],
+            "a.key: it contains no unencrypted private key",
+        ),
+        (
+            vec![("a.cert", certificate.as_str()), ("a.key", other_key.as_str())],
+            "a.key: it is not the key of",
+        ),
     ] {
         let host = Host::new(&Server::start().await, acceptor(&identity, None), &[]).await;
         for (name, content) in files {
@@ -178,8 +210,16 @@ async fn bad_certificate_files_are_named() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_insecure_registry_covers_other_ports_but_not_other_hosts() {
     let identity = issue(&authority());
-    for (realm, is_covered) in [("https://registry.test:5001/token", true), ("https://other.test/token", false)] {
-        let host = Host::new(&token_registry(realm).await, acceptor(&identity, None), &["registry.test:5000"]).await;
+    for (realm, is_covered) in [
+        ("https://registry.test:5001/token", true),
+        ("https://other.test/token", false),
+    ] {
+        let host = Host::new(
+            &token_registry(realm).await,
+            acceptor(&identity, None),
+            &["registry.test:5000"],
+        )
+        .await;
         let outcome = host.pull().await;
         assert_eq!(outcome.is_ok(), is_covered, "{outcome:?}");
     }
@@ -188,10 +228,18 @@ async fn an_insecure_registry_covers_other_ports_but_not_other_hosts() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_untrusted_certificate_is_accepted_only_for_insecure_registries() {
     let identity = issue(&authority());
-    let host = Host::new(&Server::start().await, acceptor(&identity, None), &["registry.test:5000"]).await;
+    let host = Host::new(
+        &Server::start().await,
+        acceptor(&identity, None),
+        &["registry.test:5000"],
+    )
+    .await;
     host.pull().await.unwrap();
     let error = pull(&host.store, "registry.test/web:1").await.unwrap_err();
-    assert!(error.is_unreachable() && format!("{error:?}").contains("UnknownIssuer"), "{error:?}");
+    assert!(
+        error.is_unreachable() && format!("{error:?}").contains("UnknownIssuer"),
+        "{error:?}"
+    );
 }
 
 /// Re-executes itself with `SSL_CERT_FILE` set, so that it controls the system's certificates.
@@ -201,7 +249,11 @@ async fn system_certificates_are_trusted() {
         let (authority, own) = (authority(), self_signed(&ca_parameters("registry.test")));
         fs::write(path, authority.pem() + &own.0.pem()).unwrap();
         for identity in [issue(&authority), own] {
-            Host::new(&Server::start().await, acceptor(&identity, None), &[]).await.pull().await.unwrap();
+            Host::new(&Server::start().await, acceptor(&identity, None), &[])
+                .await
+                .pull()
+                .await
+                .unwrap();
         }
         return;
     }

@@ -25,7 +25,10 @@ use super::{
 fn large(name: &str) -> TestImage {
     let many = |prefix: &str| {
         let entry = |layer: LayerBuilder, at: usize| layer.file(&format!("{prefix}/{at}"), vec![at as u8; 2000]);
-        (0..150).fold(LayerBuilder::default(), entry).file(&format!("{prefix}/last"), prefix).build()
+        (0..150)
+            .fold(LayerBuilder::default(), entry)
+            .file(&format!("{prefix}/last"), prefix)
+            .build()
     };
     TestImage::new(vec![many("base"), many("middle"), many(name)])
 }
@@ -36,12 +39,29 @@ async fn build(store: &ImageStore, from: &ImageId) -> Result<(), ImageError> {
     let base = base.prefix(base.len() - 1);
     let chain = add_layer(store, &base, LayerBuilder::default().file("built", "x")).await?;
     let (key, description, created) = (Digest::sha256(b"step"), String::new(), String::new());
-    store.save_cache(vec![NewCacheRecord { key, description, created, base, chain: chain.clone() }]).await?;
+    store
+        .save_cache(vec![NewCacheRecord {
+            key,
+            description,
+            created,
+            base,
+            chain: chain.clone(),
+        }])
+        .await?;
     create(store, &chain, "built:1").await.map(drop)
 }
 
 async fn prune_cache(store: &ImageStore) {
-    store.prune_cache(CachePrune { all: true, ..CachePrune::default() }, |_| true).await.unwrap();
+    store
+        .prune_cache(
+            CachePrune {
+                all: true,
+                ..CachePrune::default()
+            },
+            |_| true,
+        )
+        .await
+        .unwrap();
 }
 
 /// Modifies the store in a loop, and prints a line before each of its stages. Runs in the child process that is killed.
@@ -71,8 +91,10 @@ async fn churn(root: &Path, address: &str) {
 #[test]
 fn store_is_consistent_after_being_killed_at_any_point() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    if let (Ok(root), Ok(address)) = (std::env::var("SHOAL_TEST_CRASH_ROOT"), std::env::var("SHOAL_TEST_CRASH_ADDRESS"))
-    {
+    if let (Ok(root), Ok(address)) = (
+        std::env::var("SHOAL_TEST_CRASH_ROOT"),
+        std::env::var("SHOAL_TEST_CRASH_ADDRESS"),
+    ) {
         runtime.block_on(churn(Path::new(&root), &address));
         return;
     }
@@ -83,18 +105,26 @@ fn store_is_consistent_after_being_killed_at_any_point() {
     server.put("b", "1", &large("b"));
     for round in 0..12 {
         let mut child = Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", "tests::crash::store_is_consistent_after_being_killed_at_any_point", "--nocapture"])
+            .args([
+                "--exact",
+                "tests::crash::store_is_consistent_after_being_killed_at_any_point",
+                "--nocapture",
+            ])
             .env("SHOAL_TEST_CRASH_ROOT", scratch.path())
             .env("SHOAL_TEST_CRASH_ADDRESS", &server.address)
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .spawn()
             .unwrap();
-        let mut lines = BufReader::new(child.stdout.take().unwrap()).lines().map_while(Result::ok);
+        let mut lines = BufReader::new(child.stdout.take().unwrap())
+            .lines()
+            .map_while(Result::ok);
         let mut stages = lines.by_ref().filter(|line| line.contains("stage: "));
         assert!(stages.nth(round % 4).is_some(), "the child did not start");
         // Kill at a random point in or soon after that stage.
-        std::thread::park_timeout(Duration::from_millis(rand::rng().random_range(0..10 << (round / 4 * 2))));
+        std::thread::park_timeout(Duration::from_millis(
+            rand::rng().random_range(0..10 << (round / 4 * 2)),
+        ));
         child.kill().unwrap();
         let output = child.wait_with_output().unwrap();
         let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -143,10 +173,20 @@ const DISK_PAGES: usize = 64;
 async fn store_is_consistent_wherever_the_disk_fills_up() {
     let server = Server::start().await;
     server.put("a", "1", &image("a"));
-    let (name, archive) = (format!("{}/a:1", server.address), old_docker_save(&image("b"), &["b:1"]));
+    let (name, archive) = (
+        format!("{}/a:1", server.address),
+        old_docker_save(&image("b"), &["b:1"]),
+    );
     let disk = SmallDisk(tempfile::tempdir().unwrap());
     let (root, options) = (disk.0.path(), format!("nr_blocks={DISK_PAGES}"));
-    mount(Some("tmpfs"), root, Some("tmpfs"), MsFlags::empty(), Some(options.as_str())).unwrap();
+    mount(
+        Some("tmpfs"),
+        root,
+        Some("tmpfs"),
+        MsFlags::empty(),
+        Some(options.as_str()),
+    )
+    .unwrap();
     let page = usize::try_from(rustix::fs::statvfs(root).unwrap().f_frsize).unwrap();
     let mut failures = 0;
     for free in 0..DISK_PAGES {

@@ -32,7 +32,10 @@ async fn token_server(rejects: &'static str) -> Server {
             let reply = if known {
                 Reply::new(200, r#"{"access_token":"good","expires_in":60}"#)
             } else {
-                Reply::new(401, r#"{"errors":[{"code":"UNAUTHORIZED","message":"incorrect username or password"}]}"#)
+                Reply::new(
+                    401,
+                    r#"{"errors":[{"code":"UNAUTHORIZED","message":"incorrect username or password"}]}"#,
+                )
             };
             return Some(reply);
         }
@@ -40,7 +43,10 @@ async fn token_server(rejects: &'static str) -> Server {
             r#"Bearer realm="http://{}/token?x=y",service="the registry",scope="repository:team/web:pull""#,
             address.get().unwrap()
         );
-        let denied = Reply::new(401, r#"{"errors":[{"code":"UNAUTHORIZED","message":"authentication required"}]}"#);
+        let denied = Reply::new(
+            401,
+            r#"{"errors":[{"code":"UNAUTHORIZED","message":"authentication required"}]}"#,
+        );
         (request.header("authorization") != "Bearer good").then(|| denied.header("WWW-Authenticate", challenge))
     })
     .await;
@@ -50,10 +56,20 @@ async fn token_server(rejects: &'static str) -> Server {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn tokens_are_obtained_anonymously_by_password_and_by_refresh_token() {
-    let refresh = RegistryAuth { identity_token: "r1".into(), ..RegistryAuth::default() };
-    let given = RegistryAuth { registry_token: "good".into(), ..RegistryAuth::default() };
+    let refresh = RegistryAuth {
+        identity_token: "r1".into(),
+        ..RegistryAuth::default()
+    };
+    let given = RegistryAuth {
+        registry_token: "good".into(),
+        ..RegistryAuth::default()
+    };
     for (rejects, auth, query) in [
-        ("", None, "/token?x=y&service=the%20registry&scope=repository%3Ateam%2Fweb%3Apull"),
+        (
+            "",
+            None,
+            "/token?x=y&service=the%20registry&scope=repository%3Ateam%2Fweb%3Apull",
+        ),
         (
             "anonymous",
             Some(RegistryAuth::basic("u", "p")),
@@ -66,9 +82,22 @@ async fn tokens_are_obtained_anonymously_by_password_and_by_refresh_token() {
         server.put("team/web", "1", &image("web"));
         let scratch = tempfile::tempdir().unwrap();
         let name = reference(&format!("{}/team/web:1", server.address));
-        open(scratch.path()).pull(&name, PullOptions { auth, ..PullOptions::default() }, None).await.unwrap();
-        let tokens: Vec<_> =
-            server.requests().into_iter().filter(|request| request.path.starts_with("/token")).collect();
+        open(scratch.path())
+            .pull(
+                &name,
+                PullOptions {
+                    auth,
+                    ..PullOptions::default()
+                },
+                None,
+            )
+            .await
+            .unwrap();
+        let tokens: Vec<_> = server
+            .requests()
+            .into_iter()
+            .filter(|request| request.path.starts_with("/token"))
+            .collect();
         assert!(tokens.len() <= 1, "one token serves all requests");
         assert_eq!(tokens.first().map_or("", |request| request.path.as_str()), query);
     }
@@ -81,7 +110,10 @@ async fn rejected_credentials_are_reported() {
     let scratch = tempfile::tempdir().unwrap();
     let store = open(scratch.path());
     let name = reference(&format!("{}/team/web:1", server.address));
-    let error = store.pull(&name, with_auth(RegistryAuth::basic("u", "wrong")), None).await.unwrap_err();
+    let error = store
+        .pull(&name, with_auth(RegistryAuth::basic("u", "wrong")), None)
+        .await
+        .unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unauthorized);
     assert!(error.to_string().contains("incorrect username or password"), "{error}");
     assert!(!format!("{error:?}").contains("wrong"));
@@ -102,12 +134,26 @@ async fn basic_authentication_works() {
     let scratch = tempfile::tempdir().unwrap();
     let store = open(scratch.path());
     let name = reference(&format!("{}/web:1", server.address));
-    assert_eq!(store.pull(&name, PullOptions::default(), None).await.unwrap_err().kind(), ErrorKind::NotFound);
     assert_eq!(
-        store.pull(&name, with_auth(RegistryAuth::basic("u", "x")), None).await.unwrap_err().kind(),
+        store
+            .pull(&name, PullOptions::default(), None)
+            .await
+            .unwrap_err()
+            .kind(),
+        ErrorKind::NotFound
+    );
+    assert_eq!(
+        store
+            .pull(&name, with_auth(RegistryAuth::basic("u", "x")), None)
+            .await
+            .unwrap_err()
+            .kind(),
         ErrorKind::Unauthorized
     );
-    store.pull(&name, with_auth(RegistryAuth::basic("u", "p")), None).await.unwrap();
+    store
+        .pull(&name, with_auth(RegistryAuth::basic("u", "p")), None)
+        .await
+        .unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -129,10 +175,16 @@ async fn credentials_are_not_sent_across_a_redirect_to_another_host() {
     elsewhere.put("web", "1", &test_image);
     let scratch = tempfile::tempdir().unwrap();
     let name = reference(&format!("{}/web:1", server.address));
-    open(scratch.path()).pull(&name, with_auth(RegistryAuth::basic("u", "p")), None).await.unwrap();
+    open(scratch.path())
+        .pull(&name, with_auth(RegistryAuth::basic("u", "p")), None)
+        .await
+        .unwrap();
     let request = elsewhere.requests();
     assert_eq!(request.iter().filter(|request| request.method == "GET").count(), 3);
-    assert!(request.iter().all(|request| request.header("authorization").is_empty()), "{request:?}");
+    assert!(
+        request.iter().all(|request| request.header("authorization").is_empty()),
+        "{request:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -142,8 +194,14 @@ async fn a_host_reached_by_redirect_gets_no_credentials_or_tokens() {
     let elsewhere = Server::with(move |_, _| Some(Reply::new(401, "").header("WWW-Authenticate", &challenge))).await;
     let credentials = [
         RegistryAuth::basic("u", "secret"),
-        RegistryAuth { identity_token: "secret".into(), ..RegistryAuth::default() },
-        RegistryAuth { registry_token: "secret".into(), ..RegistryAuth::default() },
+        RegistryAuth {
+            identity_token: "secret".into(),
+            ..RegistryAuth::default()
+        },
+        RegistryAuth {
+            registry_token: "secret".into(),
+            ..RegistryAuth::default()
+        },
     ];
     for redirected in ["/manifests/", "/blobs/", "/token"] {
         let location = format!("http://{}/moved", elsewhere.address);
@@ -159,7 +217,11 @@ async fn a_host_reached_by_redirect_gets_no_credentials_or_tokens() {
         let name = reference(&format!("{}/web:1", server.address));
         for auth in &credentials {
             let scratch = tempfile::tempdir().unwrap();
-            let error = open(scratch.path()).pull(&name, with_auth(auth.clone()), None).await.unwrap_err().to_string();
+            let error = open(scratch.path())
+                .pull(&name, with_auth(auth.clone()), None)
+                .await
+                .unwrap_err()
+                .to_string();
             assert!(error.contains(&elsewhere.address), "{error}");
         }
     }
@@ -167,7 +229,9 @@ async fn a_host_reached_by_redirect_gets_no_credentials_or_tokens() {
     let request = elsewhere.requests();
     assert!(!request.is_empty());
     assert!(
-        request.iter().all(|request| request.header("authorization").is_empty() && request.body.is_empty()),
+        request
+            .iter()
+            .all(|request| request.header("authorization").is_empty() && request.body.is_empty()),
         "{request:?}"
     );
 }
@@ -187,7 +251,10 @@ async fn interrupted_downloads_resume_and_transient_errors_are_retried() {
             && request.path.ends_with(super::super::Digest::sha256(&blob).as_str())
         {
             failures.fetch_add(1, Ordering::SeqCst);
-            return Some(Reply { truncate_at: Some(3 << 20), ..Reply::new(200, blob.clone()) });
+            return Some(Reply {
+                truncate_at: Some(3 << 20),
+                ..Reply::new(200, blob.clone())
+            });
         }
         None
     })
@@ -212,19 +279,32 @@ async fn download_restarts_if_the_server_ignores_ranges() {
     let blob = test_image.layers[0].1.clone();
     let path = format!("/v2/web/blobs/{}", super::super::Digest::sha256(&blob));
     let server = Server::with(move |request, before| {
-        (request.path == path)
-            .then(|| Reply { truncate_at: (before == 0).then_some(1 << 20), ..Reply::new(200, blob.clone()) })
+        (request.path == path).then(|| Reply {
+            truncate_at: (before == 0).then_some(1 << 20),
+            ..Reply::new(200, blob.clone())
+        })
     })
     .await;
     server.put("web", "1", &test_image);
     let scratch = tempfile::tempdir().unwrap();
-    assert_eq!(pull(&open(scratch.path()), &format!("{}/web:1", server.address)).await.unwrap().id.0, test_image.id());
+    assert_eq!(
+        pull(&open(scratch.path()), &format!("{}/web:1", server.address))
+            .await
+            .unwrap()
+            .id
+            .0,
+        test_image.id()
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn content_with_wrong_digest_is_rejected_and_leaves_nothing() {
     let test_image = image("web");
-    for (what, part) in [("manifest", "/manifests/sha256"), ("image configuration", "config"), ("layer", "layer")] {
+    for (what, part) in [
+        ("manifest", "/manifests/sha256"),
+        ("image configuration", "config"),
+        ("layer", "layer"),
+    ] {
         let config = test_image.id().to_string();
         let server = Server::with(move |request, _| {
             let is_config = request.path.ends_with(&config);
@@ -245,10 +325,15 @@ async fn content_with_wrong_digest_is_rejected_and_leaves_nothing() {
                 stored[last] ^= 1;
             }
             let stored: Vec<_> = evil.layers.iter().map(|(_, stored)| stored.clone()).collect();
-            let digests: Vec<_> =
-                test_image.layers.iter().map(|(_, stored)| super::super::Digest::sha256(stored)).collect();
+            let digests: Vec<_> = test_image
+                .layers
+                .iter()
+                .map(|(_, stored)| super::super::Digest::sha256(stored))
+                .collect();
             let server = Server::with(move |request, _| {
-                let at = digests.iter().position(|digest| request.path.ends_with(digest.as_str()))?;
+                let at = digests
+                    .iter()
+                    .position(|digest| request.path.ends_with(digest.as_str()))?;
                 Some(Reply::new(200, stored[at].clone()))
             })
             .await;
@@ -256,15 +341,24 @@ async fn content_with_wrong_digest_is_rejected_and_leaves_nothing() {
             assert_mismatch(&server, "web:1", what).await;
             continue;
         }
-        let name = if what == "manifest" { format!("web@{}", test_image.digest()) } else { "web:1".into() };
+        let name = if what == "manifest" {
+            format!("web@{}", test_image.digest())
+        } else {
+            "web:1".into()
+        };
         assert_mismatch(&server, &name, what).await;
     }
 }
 
 async fn assert_mismatch(server: &Server, name: &str, expected: &str) {
     let scratch = tempfile::tempdir().unwrap();
-    let error = pull(&open(scratch.path()), &format!("{}/{name}", server.address)).await.unwrap_err();
-    assert!(matches!(&error, ImageError::DigestMismatch { what, .. } if *what == expected), "{expected}: {error:?}");
+    let error = pull(&open(scratch.path()), &format!("{}/{name}", server.address))
+        .await
+        .unwrap_err();
+    assert!(
+        matches!(&error, ImageError::DigestMismatch { what, .. } if *what == expected),
+        "{expected}: {error:?}"
+    );
     assert_no_leftovers(scratch.path(), 0);
 }
 
@@ -279,8 +373,19 @@ async fn layer_with_wrong_diff_id_or_size_is_rejected() {
     let server = Server::start().await;
     server.put("web", "1", &swapped);
     let scratch = tempfile::tempdir().unwrap();
-    let error = pull(&open(scratch.path()), &format!("{}/web:1", server.address)).await.unwrap_err();
-    assert!(matches!(error, ImageError::DigestMismatch { what: "unpacked layer", .. }), "{error:?}");
+    let error = pull(&open(scratch.path()), &format!("{}/web:1", server.address))
+        .await
+        .unwrap_err();
+    assert!(
+        matches!(
+            error,
+            ImageError::DigestMismatch {
+                what: "unpacked layer",
+                ..
+            }
+        ),
+        "{error:?}"
+    );
     assert_no_leftovers(scratch.path(), 0);
 
     let mut longer = test_image.clone();
@@ -288,8 +393,20 @@ async fn layer_with_wrong_diff_id_or_size_is_rejected() {
     manifest["layers"][0]["size"] = 10.into();
     longer.manifest = manifest.to_string().into_bytes();
     server.put("web", "2", &longer);
-    let error = pull(&open(scratch.path()), &format!("{}/web:2", server.address)).await.unwrap_err();
-    assert!(matches!(error, ImageError::SizeMismatch { what: "layer", expected: 10, .. }), "{error:?}");
+    let error = pull(&open(scratch.path()), &format!("{}/web:2", server.address))
+        .await
+        .unwrap_err();
+    assert!(
+        matches!(
+            error,
+            ImageError::SizeMismatch {
+                what: "layer",
+                expected: 10,
+                ..
+            }
+        ),
+        "{error:?}"
+    );
     assert_no_leftovers(scratch.path(), 0);
 }
 
@@ -299,17 +416,28 @@ async fn invalid_responses_are_rejected() {
     for (reply, expected) in [
         (Reply::new(200, "not json"), "invalid manifest"),
         (Reply::new(200, vec![b' '; 5 << 20]), "manifest exceeds the limit"),
-        (Reply::new(302, "").header("Location", "/v2/web/manifests/1"), "too many redirects"),
-        (Reply::new(302, "").header("Location", "file:///etc/passwd"), "is not a valid HTTP or HTTPS URL"),
+        (
+            Reply::new(302, "").header("Location", "/v2/web/manifests/1"),
+            "too many redirects",
+        ),
+        (
+            Reply::new(302, "").header("Location", "file:///etc/passwd"),
+            "is not a valid HTTP or HTTPS URL",
+        ),
         (
             Reply::new(418, r#"{"errors":[{"code":"TEAPOT","message":"short and stout"}]}"#),
             "returned 418 for GET /v2/web/manifests/1: teapot: short and stout",
         ),
-        (Reply::new(401, "").header("WWW-Authenticate", "Bearer realm=\"nonsense url\""), "is not a URL"),
+        (
+            Reply::new(401, "").header("WWW-Authenticate", "Bearer realm=\"nonsense url\""),
+            "is not a URL",
+        ),
     ] {
         let fixed = reply.clone();
         let server = Server::with(move |_, _| Some(fixed.clone())).await;
-        let error = pull(&open(scratch.path()), &format!("{}/web:1", server.address)).await.unwrap_err();
+        let error = pull(&open(scratch.path()), &format!("{}/web:1", server.address))
+            .await
+            .unwrap_err();
         assert!(error.to_string().contains(expected), "{expected}: {error}");
         assert_no_leftovers(scratch.path(), 0);
     }
@@ -324,7 +452,11 @@ async fn an_abandoned_pull_stops_and_leaves_nothing() {
     let server = Server::with(move |request, _| {
         (request.path == path).then(|| {
             notify.notify_one();
-            Reply { truncate_at: Some(2 << 20), hang: true, ..Reply::new(200, blob.clone()) }
+            Reply {
+                truncate_at: Some(2 << 20),
+                hang: true,
+                ..Reply::new(200, blob.clone())
+            }
         })
     })
     .await;
@@ -332,13 +464,19 @@ async fn an_abandoned_pull_stops_and_leaves_nothing() {
     let scratch = tempfile::tempdir().unwrap();
     let store = open(scratch.path());
     let name = format!("{}/web:1", server.address);
-    let (first, second) =
-        (tokio::spawn(abandonable(store.clone(), name.clone())), tokio::spawn(abandonable(store.clone(), name)));
+    let (first, second) = (
+        tokio::spawn(abandonable(store.clone(), name.clone())),
+        tokio::spawn(abandonable(store.clone(), name)),
+    );
     stalled.notified().await;
     first.abort();
     assert!(first.await.unwrap_err().is_cancelled());
     assert_eq!(
-        server.requests().iter().filter(|request| request.path == path_again).count(),
+        server
+            .requests()
+            .iter()
+            .filter(|request| request.path == path_again)
+            .count(),
         1,
         "the other caller's pull continues"
     );
@@ -360,12 +498,28 @@ async fn mirrors_are_tried_first_without_credentials() {
     let mirror = Server::start().await;
     mirror.put("library/web", "1", &test_image);
     let scratch = tempfile::tempdir().unwrap();
-    let mirrors = [&broken, &mirror].map(|server| format!("http://{}", server.address)).to_vec();
-    let store = open_with(scratch.path(), RegistrySettings { mirrors, ..RegistrySettings::default() });
-    let pulled = store.pull(&reference("web:1"), with_auth(RegistryAuth::basic("u", "p")), None).await.unwrap();
+    let mirrors = [&broken, &mirror]
+        .map(|server| format!("http://{}", server.address))
+        .to_vec();
+    let store = open_with(
+        scratch.path(),
+        RegistrySettings {
+            mirrors,
+            ..RegistrySettings::default()
+        },
+    );
+    let pulled = store
+        .pull(&reference("web:1"), with_auth(RegistryAuth::basic("u", "p")), None)
+        .await
+        .unwrap();
     assert_eq!((pulled.id.0, pulled.name.as_str()), (test_image.id(), "web:1"));
     assert!(!broken.requests().is_empty());
-    assert!(mirror.requests().iter().all(|request| request.header("authorization").is_empty()));
+    assert!(
+        mirror
+            .requests()
+            .iter()
+            .all(|request| request.header("authorization").is_empty())
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -375,7 +529,9 @@ async fn unreachable_registry_fails_quickly() {
     drop(listener);
     let scratch = tempfile::tempdir().unwrap();
     let begun = std::time::Instant::now();
-    let error = pull(&open(scratch.path()), &format!("{address}/web:1")).await.unwrap_err();
+    let error = pull(&open(scratch.path()), &format!("{address}/web:1"))
+        .await
+        .unwrap_err();
     assert!(error.is_unreachable() && begun.elapsed().as_secs() < 3, "{error}");
     assert_eq!(
         error.to_string(),
@@ -386,8 +542,12 @@ async fn unreachable_registry_fails_quickly() {
 #[tokio::test(flavor = "multi_thread")]
 async fn shared_layer_is_fetched_once() {
     let shared = super::LayerBuilder::default().file("base", vec![1; 100_000]).build();
-    let make =
-        |name: &str| TestImage::new(vec![shared.clone(), super::LayerBuilder::default().file("top", name).build()]);
+    let make = |name: &str| {
+        TestImage::new(vec![
+            shared.clone(),
+            super::LayerBuilder::default().file("top", name).build(),
+        ])
+    };
     let (a, b) = (make("a"), make("b"));
     let server = Server::start().await;
     server.put("a", "1", &a);
@@ -398,7 +558,10 @@ async fn shared_layer_is_fetched_once() {
     let (first, second) = tokio::join!(pull(&store, &name_a), pull(&store, &name_b));
     let (first, second) = (first.unwrap(), second.unwrap());
     let base = super::super::Digest::sha256(&a.layers[0].1).to_string();
-    assert_eq!(server.blob_requests().iter().filter(|digest| **digest == base).count(), 1);
+    assert_eq!(
+        server.blob_requests().iter().filter(|digest| **digest == base).count(),
+        1
+    );
     let (lower_a, lower_b) = (store.layers(&first.id).unwrap(), store.layers(&second.id).unwrap());
     assert_eq!(lower_a[1], lower_b[1]);
     store.remove(&name_a, false).await.unwrap();
@@ -437,22 +600,35 @@ async fn a_pull_that_has_begun_outlasts_an_outage_unless_its_attempts_are_limite
     server.put("web", "1", &image("web"));
     for download_attempts in [Some(1), None] {
         let scratch = tempfile::tempdir().unwrap();
-        let store = open_with(scratch.path(), RegistrySettings { download_attempts, ..Default::default() });
-        assert_eq!(pull(&store, &format!("{}/web:1", server.address)).await.is_ok(), download_attempts.is_none());
+        let store = open_with(
+            scratch.path(),
+            RegistrySettings {
+                download_attempts,
+                ..Default::default()
+            },
+        );
+        assert_eq!(
+            pull(&store, &format!("{}/web:1", server.address)).await.is_ok(),
+            download_attempts.is_none()
+        );
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_repository_that_is_hidden_until_a_login_is_pulled() {
-    let server = Server::with(|request, _| match (request.header("authorization"), request.path.as_str()) {
-        ("", "/v2/") => Some(Reply::new(401, "").header("WWW-Authenticate", "Basic realm=\"x\"")),
-        ("", _) => Some(Reply::new(404, "")),
-        _ => None,
-    })
+    let server = Server::with(
+        |request, _| match (request.header("authorization"), request.path.as_str()) {
+            ("", "/v2/") => Some(Reply::new(401, "").header("WWW-Authenticate", "Basic realm=\"x\"")),
+            ("", _) => Some(Reply::new(404, "")),
+            _ => None,
+        },
+    )
     .await;
     server.put("web", "1", &image("web"));
     let scratch = tempfile::tempdir().unwrap();
     let name = reference(&format!("{}/web:1", server.address));
-    let pulled = open(scratch.path()).pull(&name, with_auth(RegistryAuth::basic("ann", "secret")), None).await;
+    let pulled = open(scratch.path())
+        .pull(&name, with_auth(RegistryAuth::basic("ann", "secret")), None)
+        .await;
     assert_eq!(pulled.unwrap().id.0, image("web").id());
 }

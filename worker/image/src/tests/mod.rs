@@ -32,11 +32,18 @@ fn open(root: &Path) -> ImageStore {
 }
 
 fn open_with(root: &Path, registries: RegistrySettings) -> ImageStore {
-    ImageStore::open(&StoreConfig { root: root.into(), registries }).unwrap()
+    ImageStore::open(&StoreConfig {
+        root: root.into(),
+        registries,
+    })
+    .unwrap()
 }
 
 fn with_auth(auth: RegistryAuth) -> PullOptions {
-    PullOptions { auth: Some(auth), ..PullOptions::default() }
+    PullOptions {
+        auth: Some(auth),
+        ..PullOptions::default()
+    }
 }
 
 fn reference(text: &str) -> Reference {
@@ -50,8 +57,10 @@ fn image(name: &str) -> TestImage {
         .file("etc/name", name)
         .directory("tmp", 0o1777)
         .file("gone", "x");
-    let top =
-        LayerBuilder::default().file("server", format!("program of {name}")).file(".wh.gone", "").file("tmp/f", "");
+    let top = LayerBuilder::default()
+        .file("server", format!("program of {name}"))
+        .file(".wh.gone", "")
+        .file("tmp/f", "");
     TestImage::new(vec![base.build(), top.build()])
 }
 
@@ -60,32 +69,53 @@ async fn pull(store: &ImageStore, name: &str) -> Result<PulledImage, ImageError>
 }
 
 async fn add_layer(store: &ImageStore, base: &LayerChain, layer: LayerBuilder) -> Result<LayerChain, ImageError> {
-    store.commit_tar(base, move |out| out.write_all(&layer.build()).map_err(ArchiveError::Write)).await
+    store
+        .commit_tar(base, move |out| {
+            out.write_all(&layer.build()).map_err(ArchiveError::Write)
+        })
+        .await
 }
 
 async fn create(store: &ImageStore, chain: &LayerChain, name: &str) -> Result<ImageId, ImageError> {
     let config = ImageConfig::scratch(Platform::host());
-    store.create_image(NewImage { chain: chain.clone(), config, parent: None, names: vec![reference(name)] }).await
+    store
+        .create_image(NewImage {
+            chain: chain.clone(),
+            config,
+            parent: None,
+            names: vec![reference(name)],
+        })
+        .await
 }
 
 async fn save(store: &ImageStore, names: &[&str]) -> Result<Vec<u8>, ImageError> {
     let names: Vec<String> = names.iter().map(|&name| name.to_owned()).collect();
-    store.save(&names, None).await?.map_ok(|chunk| chunk.to_vec()).try_concat().await
+    store
+        .save(&names, None)
+        .await?
+        .map_ok(|chunk| chunk.to_vec())
+        .try_concat()
+        .await
 }
 
 /// Saves an image and loads it into a new store, which verifies every digest.
 async fn reload(store: &ImageStore, name: &str) -> (ImageStore, tempfile::TempDir) {
     let directory = tempfile::tempdir_in("/dev/shm").unwrap();
     let copy = open(directory.path());
-    let loaded = copy.load(std::io::Cursor::new(save(store, &[name]).await.unwrap())).await.unwrap();
+    let loaded = copy
+        .load(std::io::Cursor::new(save(store, &[name]).await.unwrap()))
+        .await
+        .unwrap();
     assert_eq!(loaded[0].id, store.inspect(name).unwrap().id);
     (copy, directory)
 }
 
 /// Returns the sorted names of a directory's entries.
 fn names(directory: &Path) -> Vec<String> {
-    let mut names: Vec<_> =
-        std::fs::read_dir(directory).unwrap().map(|e| e.unwrap().file_name().into_string().unwrap()).collect();
+    let mut names: Vec<_> = std::fs::read_dir(directory)
+        .unwrap()
+        .map(|e| e.unwrap().file_name().into_string().unwrap())
+        .collect();
     names.sort();
     names
 }

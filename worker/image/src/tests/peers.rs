@@ -29,19 +29,30 @@ fn host() -> (ImageStore, TempDir) {
 /// Returns the image's ID and the number of layers that were transferred.
 async fn copy(from: &ImageStore, to: &ImageStore, digest: &Digest) -> Result<(ImageId, usize), ImageError> {
     let ((mut near, far), (progress, mut updates)) = (duplex(4096), mpsc::channel(1000));
-    let wanted = WantedImage { digest: digest.clone(), repository: Some(reference("app")), origin: PullOrigin::Task };
-    let (sent, received) =
-        tokio::join!(from.send_image(&mut near, digest), to.receive_image(far, wanted, Some(progress)));
+    let wanted = WantedImage {
+        digest: digest.clone(),
+        repository: Some(reference("app")),
+        origin: PullOrigin::Task,
+    };
+    let (sent, received) = tokio::join!(
+        from.send_image(&mut near, digest),
+        to.receive_image(far, wanted, Some(progress))
+    );
     let (id, _) = received?;
     sent?;
     let statuses = std::iter::from_fn(|| updates.try_recv().ok()).map(|update| update.status);
-    Ok((id, statuses.filter(|status| *status == Status::DownloadComplete).count()))
+    Ok((
+        id,
+        statuses.filter(|status| *status == Status::DownloadComplete).count(),
+    ))
 }
 
 async fn build(store: &ImageStore, files: &[&str]) -> ImageId {
     let mut chain = store.empty_chain();
     for &file in files {
-        chain = add_layer(store, &chain, LayerBuilder::default().file(file, file.repeat(100_000))).await.unwrap();
+        chain = add_layer(store, &chain, LayerBuilder::default().file(file, file.repeat(100_000)))
+            .await
+            .unwrap();
     }
     create(store, &chain, "app").await.unwrap()
 }
@@ -62,8 +73,18 @@ async fn a_built_image_is_copied_by_its_id_and_only_missing_layers_are_sent() {
     assert_eq!(copy(&builder, &second, &new.0).await.unwrap(), (new.clone(), 1));
     assert_eq!(copy(&builder, &second, &new.0).await.unwrap(), (new.clone(), 0));
     assert_eq!(copy(&second, &third, &new.0).await.unwrap(), (new.clone(), 2));
-    assert_eq!(third.held(), [HeldImage { digest: new.0.clone(), platform: None, in_registry: false }]);
-    assert_eq!(fs::read(third.layers(&new).unwrap()[0].join("new")).unwrap(), b"new".repeat(100_000));
+    assert_eq!(
+        third.held(),
+        [HeldImage {
+            digest: new.0.clone(),
+            platform: None,
+            in_registry: false
+        }]
+    );
+    assert_eq!(
+        fs::read(third.layers(&new).unwrap()[0].join("new")).unwrap(),
+        b"new".repeat(100_000)
+    );
     reload(&third, new.as_str()).await;
 }
 
@@ -78,9 +99,19 @@ async fn a_pushed_image_is_sent_under_both_of_its_digests() {
     builder.collect_garbage().await.unwrap();
     assert_eq!(copy(&builder, &other, &digest).await.unwrap(), (id.clone(), 1));
     for store in [&builder, &other] {
-        assert_eq!(held(store, &digest), HeldImage { digest: digest.clone(), platform: None, in_registry: true });
+        assert_eq!(
+            held(store, &digest),
+            HeldImage {
+                digest: digest.clone(),
+                platform: None,
+                in_registry: true
+            }
+        );
         assert!(!held(store, &id.0).in_registry);
-        assert_eq!([store.find_by_digest(&digest), store.find_by_digest(&id.0)], [Some(id.clone()), Some(id.clone())]);
+        assert_eq!(
+            [store.find_by_digest(&digest), store.find_by_digest(&id.0)],
+            [Some(id.clone()), Some(id.clone())]
+        );
     }
 }
 
@@ -91,7 +122,9 @@ async fn an_index_is_passed_on_and_protects_its_image_under_any_name() {
     let platform = json!({"os": "linux", "architecture": crate::Platform::host().architecture});
     let entry =
         json!({"mediaType": OCI_MANIFEST, "digest": web.digest(), "size": web.manifest.len(), "platform": platform});
-    let index = json!({"schemaVersion": 2, "manifests": [entry]}).to_string().into_bytes();
+    let index = json!({"schemaVersion": 2, "manifests": [entry]})
+        .to_string()
+        .into_bytes();
     let digest = Digest::sha256(&index);
     server.put("web", "1", &web);
     server.put_manifest("web", "all", OCI_INDEX, &index);
@@ -102,11 +135,25 @@ async fn an_index_is_passed_on_and_protects_its_image_under_any_name() {
     copy(&open(root.path()), &second, &digest).await.unwrap();
     assert_eq!(copy(&second, &third, &digest).await.unwrap(), (ImageId(web.id()), 2));
     assert!(held(&third, &digest).in_registry && held(&third, &digest).platform.is_some());
-    assert_eq!(third.inspect(&format!("app@{digest}")).unwrap().manifest.unwrap().digest, web.digest());
-    let in_registry = third.distribution(&reference(&format!("{}/web:all", server.address)), None).await.unwrap();
+    assert_eq!(
+        third
+            .inspect(&format!("app@{digest}"))
+            .unwrap()
+            .manifest
+            .unwrap()
+            .digest,
+        web.digest()
+    );
+    let in_registry = third
+        .distribution(&reference(&format!("{}/web:all", server.address)), None)
+        .await
+        .unwrap();
     assert_eq!(third.local_distribution(&digest).await, Some(in_registry));
     for _ in 0..2 {
-        third.inner.collect_unused(85, &[format!("other:1@{}", web.digest())], || Ok(100)).unwrap();
+        third
+            .inner
+            .collect_unused(85, &[format!("other:1@{}", web.digest())], || Ok(100))
+            .unwrap();
     }
     assert!(third.can_send(&digest));
     third.inner.collect_unused(85, &[], || Ok(100)).unwrap();
@@ -145,7 +192,11 @@ async fn the_blobs_of_other_images_are_not_served() {
     let (store, _root) = host();
     let (shared, private) = (build(&store, &["shared"]).await, build(&store, &["private"]).await);
     let layer = store.inspect(private.as_str()).unwrap().diff_ids.remove(0);
-    for request in [Request::Blob(private.0.clone()), Request::Blob(layer), Request::Layers(private.clone())] {
+    for request in [
+        Request::Blob(private.0.clone()),
+        Request::Blob(layer),
+        Request::Layers(private.clone()),
+    ] {
         let (mut near, mut far) = duplex(4096);
         wire::write(&mut far, &request).await.unwrap();
         store.send_image(&mut near, &shared.0).await.unwrap_err();

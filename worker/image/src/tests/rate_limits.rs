@@ -9,7 +9,10 @@ use super::{
 
 /// Returns the methods of all manifest requests.
 fn methods(server: &Server) -> String {
-    let requests = server.requests().into_iter().filter(|request| request.path.contains("/manifests/"));
+    let requests = server
+        .requests()
+        .into_iter()
+        .filter(|request| request.path.contains("/manifests/"));
     requests.map(|request| request.method).collect::<Vec<_>>().join(" ")
 }
 
@@ -23,7 +26,12 @@ async fn an_unchanged_manifest_is_not_downloaded_again() {
         for content in ["first", "first", "second", "second"] {
             server.put("web", "1", &image(content));
             let digest = if is_lookup {
-                store.distribution(&reference(&name), None).await.unwrap().descriptor.digest
+                store
+                    .distribution(&reference(&name), None)
+                    .await
+                    .unwrap()
+                    .descriptor
+                    .digest
             } else {
                 pull(&store, &name).await.unwrap().digest
             };
@@ -60,10 +68,16 @@ async fn a_429_pauses_all_pulls_and_lookups_of_the_account() {
     let name = format!("{}/web:1", server.address);
     for name in [name.clone(), name.clone(), format!("{}/other:2", server.address)] {
         let error = pull(&store, &name).await.unwrap_err();
-        assert!(error.is_unreachable() && error.to_string().contains("requests resume in"), "{error}");
+        assert!(
+            error.is_unreachable() && error.to_string().contains("requests resume in"),
+            "{error}"
+        );
         let error = store.distribution(&reference(&name), None).await.unwrap_err();
         assert!(matches!(error, ImageError::RateLimited { .. }), "{error}");
     }
     assert_eq!(methods(&server), "GET");
-    store.pull(&reference(&name), with_auth(RegistryAuth::basic("u", "p")), None).await.unwrap();
+    store
+        .pull(&reference(&name), with_auth(RegistryAuth::basic("u", "p")), None)
+        .await
+        .unwrap();
 }

@@ -47,8 +47,13 @@ async fn redirect_all(target: String) -> Server {
 async fn a_token_service_may_redirect() {
     let server = token_registry(true).await;
     let name = reference(&format!("{}/web:1", server.address));
-    for auth in [RegistryAuth::basic("u", "p"), RegistryAuth { identity_token: "r1".into(), ..RegistryAuth::default() }]
-    {
+    for auth in [
+        RegistryAuth::basic("u", "p"),
+        RegistryAuth {
+            identity_token: "r1".into(),
+            ..RegistryAuth::default()
+        },
+    ] {
         let scratch = tempfile::tempdir().unwrap();
         open(scratch.path()).pull(&name, with_auth(auth), None).await.unwrap();
     }
@@ -60,8 +65,15 @@ async fn a_registry_that_moved_to_another_port_gets_credentials() {
     let old = redirect_all(server.address.clone()).await;
     let scratch = tempfile::tempdir().unwrap();
     let name = reference(&format!("{}/web:1", old.address));
-    open(scratch.path()).pull(&name, with_auth(RegistryAuth::basic("u", "p")), None).await.unwrap();
-    assert!(old.requests().iter().all(|request| request.header("authorization").is_empty()));
+    open(scratch.path())
+        .pull(&name, with_auth(RegistryAuth::basic("u", "p")), None)
+        .await
+        .unwrap();
+    assert!(
+        old.requests()
+            .iter()
+            .all(|request| request.header("authorization").is_empty())
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -71,12 +83,22 @@ async fn a_registry_that_moved_to_another_host_is_used_anonymously() {
         let old = redirect_all(server.address.replace("127.0.0.1", "localhost")).await;
         let scratch = tempfile::tempdir().unwrap();
         let name = reference(&format!("{}/web:1", old.address));
-        let outcome = open(scratch.path()).pull(&name, with_auth(RegistryAuth::basic("u", "p")), None).await;
+        let outcome = open(scratch.path())
+            .pull(&name, with_auth(RegistryAuth::basic("u", "p")), None)
+            .await;
         match outcome {
             Ok(_) => assert!(!is_private),
-            Err(error) => assert!(is_private && error.to_string().contains("redirects to localhost"), "{error}"),
+            Err(error) => assert!(
+                is_private && error.to_string().contains("redirects to localhost"),
+                "{error}"
+            ),
         }
-        assert!(server.requests().iter().all(|request| !request.header("authorization").starts_with("Basic")));
+        assert!(
+            server
+                .requests()
+                .iter()
+                .all(|request| !request.header("authorization").starts_with("Basic"))
+        );
     }
 }
 
@@ -87,10 +109,17 @@ async fn an_index_may_contain_an_index() {
     let (mut media_type, mut bytes) = (OCI_MANIFEST, test_image.manifest.clone());
     for tag in ["inner", "outer"] {
         let entry = json!({"mediaType": media_type, "digest": Digest::sha256(&bytes), "size": bytes.len()});
-        (media_type, bytes) = (OCI_INDEX, json!({"schemaVersion": 2, "manifests": [entry]}).to_string().into_bytes());
+        (media_type, bytes) = (
+            OCI_INDEX,
+            json!({"schemaVersion": 2, "manifests": [entry]})
+                .to_string()
+                .into_bytes(),
+        );
         server.put_manifest("web", tag, media_type, &bytes);
     }
     let scratch = tempfile::tempdir().unwrap();
-    let pulled = pull(&open(scratch.path()), &format!("{}/web:outer", server.address)).await.unwrap();
+    let pulled = pull(&open(scratch.path()), &format!("{}/web:outer", server.address))
+        .await
+        .unwrap();
     assert_eq!((pulled.id.0, pulled.digest), (test_image.id(), Digest::sha256(&bytes)));
 }

@@ -44,7 +44,13 @@ pub(super) struct Reply {
 
 impl Reply {
     pub(super) fn new(status: u16, body: impl Into<Vec<u8>>) -> Self {
-        Self { status, headers: Vec::new(), body: body.into(), truncate_at: None, hang: false }
+        Self {
+            status,
+            headers: Vec::new(),
+            body: body.into(),
+            truncate_at: None,
+            hang: false,
+        }
     }
 
     pub(super) fn header(mut self, name: &str, value: impl Into<String>) -> Self {
@@ -79,7 +85,12 @@ impl Server {
     pub(super) async fn with(hook: impl Fn(&RecordedRequest, usize) -> Option<Reply> + Send + Sync + 'static) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let server = Self { address, content: Arc::default(), requests: Arc::default(), hook: Arc::new(hook) };
+        let server = Self {
+            address,
+            content: Arc::default(),
+            requests: Arc::default(),
+            hook: Arc::new(hook),
+        };
         let accepting = server.clone();
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
@@ -113,15 +124,26 @@ impl Server {
     ) -> Option<()> {
         let mut request = read_request(&mut stream).await?;
         let method = format!("PROXY {}", request.method);
-        self.requests.lock().unwrap().push(RecordedRequest { method, ..request.clone() });
+        self.requests.lock().unwrap().push(RecordedRequest {
+            method,
+            ..request.clone()
+        });
         if request.headers.remove("proxy-authorization").unwrap_or_default() != authorization {
-            return stream.write_all(b"HTTP/1.1 407 X\r\nContent-Length: 0\r\nConnection: close\r\n\r\n").await.ok();
+            return stream
+                .write_all(b"HTTP/1.1 407 X\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
+                .await
+                .ok();
         }
         if request.method != "CONNECT" {
-            request.path = request.path.strip_prefix(&format!("http://{}", request.header("host")))?.to_owned();
+            request.path = request
+                .path
+                .strip_prefix(&format!("http://{}", request.header("host")))?
+                .to_owned();
             return self.respond(stream, request).await;
         }
-        let Some(tls) = tls else { return stream.write_all(b"HTTP/1.1 403 X\r\n\r\n").await.ok() };
+        let Some(tls) = tls else {
+            return stream.write_all(b"HTTP/1.1 403 X\r\n\r\n").await.ok();
+        };
         stream.write_all(b"HTTP/1.1 200 X\r\n\r\n").await.ok()?;
         self.serve(tls.accept(stream).await.ok()?).await
     }
@@ -135,13 +157,19 @@ impl Server {
 
     pub(super) fn put_blob(&self, repository: &str, bytes: &[u8]) {
         let path = format!("/v2/{repository}/blobs/{}", Digest::sha256(bytes));
-        self.content.lock().unwrap().insert(path, ("application/octet-stream".into(), bytes.to_vec()));
+        self.content
+            .lock()
+            .unwrap()
+            .insert(path, ("application/octet-stream".into(), bytes.to_vec()));
     }
 
     pub(super) fn put_manifest(&self, repository: &str, tag: &str, media_type: &str, bytes: &[u8]) {
         for name in [tag, Digest::sha256(bytes).as_str()] {
             let path = format!("/v2/{repository}/manifests/{name}");
-            self.content.lock().unwrap().insert(path, (media_type.into(), bytes.to_vec()));
+            self.content
+                .lock()
+                .unwrap()
+                .insert(path, (media_type.into(), bytes.to_vec()));
         }
     }
 
@@ -151,7 +179,10 @@ impl Server {
 
     /// Requests for blobs, by digest.
     pub(super) fn blob_requests(&self) -> Vec<String> {
-        self.requests().iter().filter_map(|request| Some(request.path.split_once("/blobs/")?.1.to_owned())).collect()
+        self.requests()
+            .iter()
+            .filter_map(|request| Some(request.path.split_once("/blobs/")?.1.to_owned()))
+            .collect()
     }
 
     async fn serve(&self, stream: impl Stream) -> Option<()> {
@@ -167,13 +198,20 @@ impl Server {
             all.iter().filter(|other| other.path == request.path).count() - 1
         };
         let reply = (self.hook)(&request, before).unwrap_or_else(|| self.stored(&request));
-        let mut head =
-            format!("HTTP/1.1 {} X\r\nContent-Length: {}\r\nConnection: close\r\n", reply.status, reply.body.len());
+        let mut head = format!(
+            "HTTP/1.1 {} X\r\nContent-Length: {}\r\nConnection: close\r\n",
+            reply.status,
+            reply.body.len()
+        );
         for (name, value) in &reply.headers {
             head.push_str(&format!("{name}: {value}\r\n"));
         }
         stream.write_all(format!("{head}\r\n").as_bytes()).await.ok()?;
-        let length = if request.method == "HEAD" { 0 } else { reply.truncate_at.unwrap_or(reply.body.len()) };
+        let length = if request.method == "HEAD" {
+            0
+        } else {
+            reply.truncate_at.unwrap_or(reply.body.len())
+        };
         stream.write_all(&reply.body[..length]).await.ok()?;
         stream.flush().await.ok()?;
         if reply.hang {
@@ -186,20 +224,28 @@ impl Server {
     fn stored(&self, request: &RecordedRequest) -> Reply {
         let content = self.content.lock().unwrap();
         let Some((media_type, bytes)) = content.get(&request.path) else {
-            return Reply::new(404, r#"{"errors":[{"code":"MANIFEST_UNKNOWN","message":"manifest unknown"}]}"#);
+            return Reply::new(
+                404,
+                r#"{"errors":[{"code":"MANIFEST_UNKNOWN","message":"manifest unknown"}]}"#,
+            );
         };
         let from = request
             .header("range")
             .strip_prefix("bytes=")
             .and_then(|range| range.strip_suffix('-')?.parse::<usize>().ok());
         let reply = match from {
-            Some(from) => Reply::new(206, &bytes[from..])
-                .header("Content-Range", format!("bytes {from}-{}/{}", bytes.len() - 1, bytes.len())),
+            Some(from) => Reply::new(206, &bytes[from..]).header(
+                "Content-Range",
+                format!("bytes {from}-{}/{}", bytes.len() - 1, bytes.len()),
+            ),
             None => Reply::new(200, bytes.clone()),
         };
         let is_manifest = request.path.contains("/manifests/");
-        let reply =
-            if is_manifest { reply.header("Docker-Content-Digest", Digest::sha256(bytes).as_str()) } else { reply };
+        let reply = if is_manifest {
+            reply.header("Docker-Content-Digest", Digest::sha256(bytes).as_str())
+        } else {
+            reply
+        };
         reply.header("Content-Type", media_type.clone())
     }
 }
@@ -213,10 +259,15 @@ async fn read_request(stream: &mut BufReader<impl Stream>) -> Option<RecordedReq
     loop {
         let mut line = String::new();
         stream.read_line(&mut line).await.ok()?;
-        let Some((name, value)) = line.trim_end().split_once(": ") else { break };
+        let Some((name, value)) = line.trim_end().split_once(": ") else {
+            break;
+        };
         headers.insert(name.to_ascii_lowercase(), value.to_owned());
     }
-    let length: usize = headers.get("content-length").and_then(|length| length.parse().ok()).unwrap_or(0);
+    let length: usize = headers
+        .get("content-length")
+        .and_then(|length| length.parse().ok())
+        .unwrap_or(0);
     let mut body = vec![0; length];
     stream.read_exact(&mut body).await.ok()?;
     let mut is_chunked = headers.contains_key("transfer-encoding");
@@ -228,5 +279,10 @@ async fn read_request(stream: &mut BufReader<impl Stream>) -> Option<RecordedReq
         body.extend(&chunk[..chunk.len() - 2]);
         is_chunked = chunk.len() > 2;
     }
-    Some(RecordedRequest { method, path, headers, body: String::from_utf8_lossy(&body).into_owned() })
+    Some(RecordedRequest {
+        method,
+        path,
+        headers,
+        body: String::from_utf8_lossy(&body).into_owned(),
+    })
 }

@@ -70,7 +70,12 @@ fn create_entries(mut reader: TarReader<Pipeline<'_>>, target: &Path) -> Result<
     let pipeline = reader.drain().map_err(|e| layer.read_error(e))?;
     layer.finish()?;
     let implicit_directories = layer.implicit_directories.into_iter().collect();
-    Ok(Unpacked { diff_id: pipeline.digest(), size: layer.bytes, entries: layer.entries, implicit_directories })
+    Ok(Unpacked {
+        diff_id: pipeline.digest(),
+        size: layer.bytes,
+        entries: layer.entries,
+        implicit_directories,
+    })
 }
 
 #[derive(Debug)]
@@ -104,13 +109,17 @@ impl Layer<'_> {
             });
         }
         self.create_entry(entry, data).map_err(|failure| match failure {
-            EntryError::Invalid(reason) => ImageError::Layer { entry: entry.display_path(), reason },
+            EntryError::Invalid(reason) => ImageError::Layer {
+                entry: entry.display_path(),
+                reason,
+            },
             EntryError::Stream(error) => self.read_error(TarError::Read(error)),
             EntryError::System(error) => match Errno::from_io_error(&error) {
                 // These errors are caused by the layer's content, not the disk.
-                Some(Errno::NAMETOOLONG | Errno::MLINK | Errno::INVAL | Errno::ILSEQ) => {
-                    ImageError::Layer { entry: entry.display_path(), reason: error.to_string() }
-                }
+                Some(Errno::NAMETOOLONG | Errno::MLINK | Errno::INVAL | Errno::ILSEQ) => ImageError::Layer {
+                    entry: entry.display_path(),
+                    reason: error.to_string(),
+                },
                 _ => ImageError::storage("unpack layer file", self.target.join(entry.display_path()), error),
             },
         })
@@ -118,8 +127,14 @@ impl Layer<'_> {
 
     fn create_entry(&mut self, entry: &Entry, data: &mut impl Read) -> Result<(), EntryError> {
         let mut parts = split(&entry.path)?;
-        let Some(name) = parts.pop() else { return self.apply_root_entry(entry) };
-        if parts.iter().chain([&name]).any(|part| part.starts_with(WHITEOUT_META) && part != OPAQUE_MARK) {
+        let Some(name) = parts.pop() else {
+            return self.apply_root_entry(entry);
+        };
+        if parts
+            .iter()
+            .chain([&name])
+            .any(|part| part.starts_with(WHITEOUT_META) && part != OPAQUE_MARK)
+        {
             // Skip AUFS metadata files, as Docker does.
             return Ok(());
         }
@@ -209,10 +224,17 @@ impl Layer<'_> {
     fn create_hard_link(&mut self, entry: &Entry, parent: &DirFd, name: &[u8]) -> Result<(), EntryError> {
         let mut target = split(&entry.link)?;
         let absent = || {
-            EntryError::Invalid(format!("hard link target {:?} is not a file of this layer", display_path(&entry.link)))
+            EntryError::Invalid(format!(
+                "hard link target {:?} is not a file of this layer",
+                display_path(&entry.link)
+            ))
         };
         let last = target.pop().ok_or_else(absent)?;
-        let directory = match self.root.resolve_symlinks(&target).and_then(|target| self.root.open(&target)) {
+        let directory = match self
+            .root
+            .resolve_symlinks(&target)
+            .and_then(|target| self.root.open(&target))
+        {
             Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP | Errno::XDEV) => return Err(absent()),
             outcome => outcome?,
         };
@@ -251,7 +273,9 @@ impl Layer<'_> {
             let next = match &found {
                 Some(stat) if is_directory(stat) => directory.open(std::slice::from_ref(name))?,
                 Some(stat) if !is_whiteout(stat) => {
-                    return Err(EntryError::Invalid("a directory on its path is a file of the same layer".into()));
+                    return Err(EntryError::Invalid(
+                        "a directory on its path is a file of the same layer".into(),
+                    ));
                 }
                 _ => {
                     if found.is_some() {
@@ -295,7 +319,9 @@ impl Layer<'_> {
 /// Creates a whiteout that hides `name` in the lower layers.
 fn create_whiteout(parent: &DirFd, name: &[u8]) -> Result<(), EntryError> {
     if name.is_empty() || name == b"." || name == b".." {
-        return Err(EntryError::Invalid("it is a whiteout of its own directory or its parent".into()));
+        return Err(EntryError::Invalid(
+            "it is a whiteout of its own directory or its parent".into(),
+        ));
     }
     match parent.lstat(name)? {
         None => Ok(parent.create_node(name, FileType::CharacterDevice, (0, 0))?),

@@ -26,7 +26,11 @@ pub(crate) fn inherit_metadata(
 ) -> Result<(), ImageError> {
     let failed = |error: std::io::Error| ImageError::storage("set directory metadata in", target, error);
     let root = DirFd::root(target).map_err(failed)?;
-    let layers = below.iter().map(|path| DirFd::root(path)).collect::<Result<Vec<_>, _>>().map_err(failed)?;
+    let layers = below
+        .iter()
+        .map(|path| DirFd::root(path))
+        .collect::<Result<Vec<_>, _>>()
+        .map_err(failed)?;
     for parts in implicit_directories {
         let inherit_one = || -> Result<(), Errno> {
             let ours = root.open(parts)?;

@@ -35,12 +35,19 @@ impl<'scope> Pipeline<'scope> {
         let named = |name: &str| thread::Builder::new().name(name.into());
         named("layer-decode").spawn_scoped(scope, move || fill(stream, &to_fill, &filled))?;
         let hashing = named("layer-hash").spawn_scoped(scope, move || hash(algorithm, &to_hash, &to_read))?;
-        Ok(Self { block: Cursor::default(), hashed, free, hashing })
+        Ok(Self {
+            block: Cursor::default(),
+            hashed,
+            free,
+            hashing,
+        })
     }
 
     /// Returns the digest of the stream, which the caller has read to its end.
     pub(super) fn digest(self) -> Digest {
-        self.hashing.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        self.hashing
+            .join()
+            .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     }
 }
 
@@ -124,7 +131,14 @@ mod tests {
     fn a_stream_of_any_length_arrives_whole_with_its_digest() {
         let pattern: Vec<u8> = (0..251).collect();
         let bytes = pattern.repeat(RING_BYTES / 100);
-        for length in [0, 1, UNPACK_BLOCK_BYTES - 1, UNPACK_BLOCK_BYTES, RING_BYTES, bytes.len()] {
+        for length in [
+            0,
+            1,
+            UNPACK_BLOCK_BYTES - 1,
+            UNPACK_BLOCK_BYTES,
+            RING_BYTES,
+            bytes.len(),
+        ] {
             let expected = &bytes[..length];
             // The first read is short.
             let (head, tail) = expected.split_at(length.min(7));

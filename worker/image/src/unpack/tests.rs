@@ -58,18 +58,62 @@ fn every_entry_type_keeps_its_metadata() {
         uid: 12,
         gid: 34,
         mtime: 1_234_567_890,
-        xattrs: vec![("security.capability", capability.clone()), ("user.note", b"x\ny".to_vec())],
+        xattrs: vec![
+            ("security.capability", capability.clone()),
+            ("user.note", b"x\ny".to_vec()),
+        ],
         ..Meta::default()
     };
     let long = format!("{}/file", ["deep-folder-name"; 12].join("/"));
     let layer = LayerBuilder::default()
-        .entry(b'5', "./", "", b"", &Meta { mode: 0o711, mtime: 77, ..Meta::default() })
-        .entry(b'5', "bin/", "", b"", &Meta { mode: 0o1777, uid: 5, gid: 6, mtime: 1_111_111_111, ..Meta::default() })
+        .entry(
+            b'5',
+            "./",
+            "",
+            b"",
+            &Meta {
+                mode: 0o711,
+                mtime: 77,
+                ..Meta::default()
+            },
+        )
+        .entry(
+            b'5',
+            "bin/",
+            "",
+            b"",
+            &Meta {
+                mode: 0o1777,
+                uid: 5,
+                gid: 6,
+                mtime: 1_111_111_111,
+                ..Meta::default()
+            },
+        )
         .entry(b'0', "bin/tool", "", b"program", &program)
         .hard_link("bin/same", "bin/tool")
         .hard_link("bin/absolute", "/bin/tool")
-        .entry(b'2', "bin/link", "/etc/passwd", b"", &Meta { uid: 9, ..Meta::default() })
-        .entry(b'3', "null", "", b"", &Meta { mode: 0o666, device: (1, 3), ..Meta::default() })
+        .entry(
+            b'2',
+            "bin/link",
+            "/etc/passwd",
+            b"",
+            &Meta {
+                uid: 9,
+                ..Meta::default()
+            },
+        )
+        .entry(
+            b'3',
+            "null",
+            "",
+            b"",
+            &Meta {
+                mode: 0o666,
+                device: (1, 3),
+                ..Meta::default()
+            },
+        )
         .entry(b'6', "pipe", "", b"", &Meta::mode(0o600))
         .file("twice", "first")
         .file("/twice", "second, longer")
@@ -78,10 +122,18 @@ fn every_entry_type_keeps_its_metadata() {
     let root = scratch.path("diff");
     let metadata = |name: &str| fs::symlink_metadata(root.join(name)).unwrap();
 
-    assert_eq!((fs::metadata(&root).unwrap().mode() & 0o7777, metadata("").mtime()), (0o711, 77));
+    assert_eq!(
+        (fs::metadata(&root).unwrap().mode() & 0o7777, metadata("").mtime()),
+        (0o711, 77)
+    );
     let directory = metadata("bin");
     assert_eq!(
-        (directory.mode() & 0o7777, directory.uid(), directory.gid(), directory.mtime()),
+        (
+            directory.mode() & 0o7777,
+            directory.uid(),
+            directory.gid(),
+            directory.mtime()
+        ),
         (0o1777, 5, 6, 1_111_111_111)
     );
     let tool = metadata("bin/tool");
@@ -91,59 +143,150 @@ fn every_entry_type_keeps_its_metadata() {
     );
     assert_eq!(tool.ino(), metadata("bin/absolute").ino());
     assert_eq!(xattr(&root.join("bin/tool"), "security.capability"), Some(capability));
-    assert_eq!(xattr(&root.join("bin/tool"), "user.note").as_deref(), Some(&b"x\ny"[..]));
     assert_eq!(
-        (fs::read_link(root.join("bin/link")).unwrap(), metadata("bin/link").uid()),
+        xattr(&root.join("bin/tool"), "user.note").as_deref(),
+        Some(&b"x\ny"[..])
+    );
+    assert_eq!(
+        (
+            fs::read_link(root.join("bin/link")).unwrap(),
+            metadata("bin/link").uid()
+        ),
         (PathBuf::from("/etc/passwd"), 9)
     );
-    assert_eq!((metadata("null").rdev(), metadata("null").mode() & 0o7777), (libc::makedev(1, 3), 0o666));
+    assert_eq!(
+        (metadata("null").rdev(), metadata("null").mode() & 0o7777),
+        (libc::makedev(1, 3), 0o666)
+    );
     assert!(metadata("pipe").file_type().is_fifo());
     assert_eq!(fs::read(root.join("twice")).unwrap(), b"second, longer");
     assert_eq!(fs::read(root.join(&long)).unwrap(), b"deep");
     assert_eq!(unpacked.size, 7 + 5 + 14 + 4);
-    assert_eq!(unpacked.implicit_directories.len(), 12, "only the long path's directories are implicit");
+    assert_eq!(
+        unpacked.implicit_directories.len(),
+        12,
+        "only the long path's directories are implicit"
+    );
 }
 
 /// Returns one layer for each escape attempt. "/@" is a placeholder for the layer's parent directory.
 fn malicious_layers() -> Vec<(&'static str, LayerBuilder)> {
     vec![
         ("dots", LayerBuilder::default().file("../outside/evil", "x")),
-        ("inner dots", LayerBuilder::default().directory("a", 0o755).file("a/../../outside/evil", "x")),
-        ("directory by dots", LayerBuilder::default().directory("../outside/evil", 0o755)),
-        ("through a link", LayerBuilder::default().symlink("door", "../outside").file("door/evil", "x")),
-        ("through an absolute link", LayerBuilder::default().symlink("door", "/@/outside").file("door/evil", "x")),
+        (
+            "inner dots",
+            LayerBuilder::default()
+                .directory("a", 0o755)
+                .file("a/../../outside/evil", "x"),
+        ),
+        (
+            "directory by dots",
+            LayerBuilder::default().directory("../outside/evil", 0o755),
+        ),
+        (
+            "through a link",
+            LayerBuilder::default()
+                .symlink("door", "../outside")
+                .file("door/evil", "x"),
+        ),
+        (
+            "through an absolute link",
+            LayerBuilder::default()
+                .symlink("door", "/@/outside")
+                .file("door/evil", "x"),
+        ),
         (
             "through a link in the middle",
-            LayerBuilder::default().directory("a", 0o755).symlink("a/door", "../../outside").file("a/door/b/evil", "x"),
+            LayerBuilder::default()
+                .directory("a", 0o755)
+                .symlink("a/door", "../../outside")
+                .file("a/door/b/evil", "x"),
         ),
-        ("link out", LayerBuilder::default().hard_link("stolen", "../outside/secret")),
-        ("absolute link out", LayerBuilder::default().hard_link("stolen", "/@/outside/secret")),
+        (
+            "link out",
+            LayerBuilder::default().hard_link("stolen", "../outside/secret"),
+        ),
+        (
+            "absolute link out",
+            LayerBuilder::default().hard_link("stolen", "/@/outside/secret"),
+        ),
         (
             "link through a link",
-            LayerBuilder::default().symlink("door", "../outside").hard_link("stolen", "door/secret"),
+            LayerBuilder::default()
+                .symlink("door", "../outside")
+                .hard_link("stolen", "door/secret"),
         ),
-        ("through a loop", LayerBuilder::default().symlink("a", "b").symlink("b", "a").file("a/evil", "x")),
+        (
+            "through a loop",
+            LayerBuilder::default()
+                .symlink("a", "b")
+                .symlink("b", "a")
+                .file("a/evil", "x"),
+        ),
         ("link without a target", LayerBuilder::default().symlink("a", "")),
-        ("link to itself", LayerBuilder::default().file("a", "x").hard_link("a", "a")),
-        ("whiteout of the parent", LayerBuilder::default().directory("a", 0o755).file("a/.wh...", "")),
-        ("whiteout of the directory", LayerBuilder::default().directory("a", 0o755).file("a/.wh..", "")),
+        (
+            "link to itself",
+            LayerBuilder::default().file("a", "x").hard_link("a", "a"),
+        ),
+        (
+            "whiteout of the parent",
+            LayerBuilder::default().directory("a", 0o755).file("a/.wh...", ""),
+        ),
+        (
+            "whiteout of the directory",
+            LayerBuilder::default().directory("a", 0o755).file("a/.wh..", ""),
+        ),
         ("whiteout without a name", LayerBuilder::default().file(".wh.", "")),
         ("whiteout by dots", LayerBuilder::default().file("../.wh.outside", "")),
-        ("whiteout through a link", LayerBuilder::default().symlink("door", "../outside").file("door/.wh.secret", "")),
-        ("opaque through a link", LayerBuilder::default().symlink("door", "../outside").file("door/.wh..wh..opq", "")),
+        (
+            "whiteout through a link",
+            LayerBuilder::default()
+                .symlink("door", "../outside")
+                .file("door/.wh.secret", ""),
+        ),
+        (
+            "opaque through a link",
+            LayerBuilder::default()
+                .symlink("door", "../outside")
+                .file("door/.wh..wh..opq", ""),
+        ),
         ("whiteout as a directory", LayerBuilder::default().file(".wh.a/b", "")),
-        ("file as a directory", LayerBuilder::default().file("a", "").file("a/b", "")),
+        (
+            "file as a directory",
+            LayerBuilder::default().file("a", "").file("a/b", ""),
+        ),
         ("root is a file", LayerBuilder::default().file("./", "").file(".", "")),
         ("root is a link", LayerBuilder::default().symlink(".", "/@/outside")),
-        ("too deep", LayerBuilder::default().file("a/".repeat(600).trim_end_matches('/'), "")),
+        (
+            "too deep",
+            LayerBuilder::default().file("a/".repeat(600).trim_end_matches('/'), ""),
+        ),
         ("name too long", LayerBuilder::default().file(&"n".repeat(300), "")),
         (
             "user beyond range",
-            LayerBuilder::default().entry(b'0', "a", "", b"", &Meta { uid: 1 << 33, ..Meta::default() }),
+            LayerBuilder::default().entry(
+                b'0',
+                "a",
+                "",
+                b"",
+                &Meta {
+                    uid: 1 << 33,
+                    ..Meta::default()
+                },
+            ),
         ),
         (
             "unchanged user",
-            LayerBuilder::default().entry(b'0', "a", "", b"", &Meta { uid: u32::MAX.into(), ..Meta::default() }),
+            LayerBuilder::default().entry(
+                b'0',
+                "a",
+                "",
+                b"",
+                &Meta {
+                    uid: u32::MAX.into(),
+                    ..Meta::default()
+                },
+            ),
         ),
     ]
 }
@@ -161,9 +304,13 @@ fn malicious_layer_cannot_escape_its_directory() {
         let mut bytes = layer.build();
         if let Some(at) = bytes.windows(2).position(|pair| pair == b"/@") {
             let header = at / 512 * 512;
-            let link: Vec<u8> =
-                [here.as_bytes(), b"/", outside.as_bytes(), if name == "absolute link out" { b"/secret" } else { b"" }]
-                    .concat();
+            let link: Vec<u8> = [
+                here.as_bytes(),
+                b"/",
+                outside.as_bytes(),
+                if name == "absolute link out" { b"/secret" } else { b"" },
+            ]
+            .concat();
             bytes[header + 157..header + 157 + link.len()].copy_from_slice(&link);
             let mut fixed = tar::Header::from_byte_slice(&bytes[header..header + 512]).clone();
             fixed.set_cksum();
@@ -171,10 +318,14 @@ fn malicious_layer_cannot_escape_its_directory() {
         }
         let target = scratch.path("diff");
         fs::create_dir(&target).unwrap();
-        let error = unpack(&bytes[..], &target, Algorithm::Sha256).map(|_| ()).expect_err(name);
+        let error = unpack(&bytes[..], &target, Algorithm::Sha256)
+            .map(|_| ())
+            .expect_err(name);
         assert!(matches!(error, ImageError::Layer { .. }), "{name}: {error:?}");
-        let names: Vec<_> =
-            fs::read_dir(scratch.path(outside)).unwrap().map(|entry| entry.unwrap().file_name()).collect();
+        let names: Vec<_> = fs::read_dir(scratch.path(outside))
+            .unwrap()
+            .map(|entry| entry.unwrap().file_name())
+            .collect();
         assert_eq!(names, ["secret"], "{name}");
         let after = fs::metadata(scratch.path("outside/secret")).unwrap();
         assert_eq!(
@@ -218,9 +369,14 @@ fn symlinks_and_dots_resolve_within_the_layer() {
         .file("usr/x/../d", "d")
         .file("/../usr/e", "e");
     let unpacked = scratch.unpack("diff", layer).unwrap();
-    for (path, content) in
-        [("usr/lib/a", "a"), ("usr/lib/new/b", "b"), ("usr/c", "c"), ("same", "a"), ("usr/d", "d"), ("usr/e", "e")]
-    {
+    for (path, content) in [
+        ("usr/lib/a", "a"),
+        ("usr/lib/new/b", "b"),
+        ("usr/c", "c"),
+        ("same", "a"),
+        ("usr/d", "d"),
+        ("usr/e", "e"),
+    ] {
         assert_eq!(fs::read_to_string(scratch.path("diff").join(path)).unwrap(), content);
     }
     assert!(is_whiteout(&scratch.path("diff/usr/lib/gone")) && scratch.path("diff/lib").is_symlink());
@@ -240,7 +396,9 @@ fn image_cannot_set_overlayfs_xattrs() {
         ],
         ..Meta::default()
     };
-    scratch.unpack("diff", LayerBuilder::default().entry(b'5', "a", "", b"", &meta)).unwrap();
+    scratch
+        .unpack("diff", LayerBuilder::default().entry(b'5', "a", "", b"", &meta))
+        .unwrap();
     let directory = scratch.path("diff/a");
     assert_eq!(xattr(&directory, "trusted.overlay.redirect"), None);
     assert!(!is_opaque(&directory));
@@ -279,18 +437,30 @@ fn whiteouts_are_converted_regardless_of_order() {
     assert!(!is_opaque(&root.join("implied/deep")));
     assert_eq!(fs::read(root.join("brought")).unwrap(), b"b");
     assert_eq!(fs::read(root.join("refilled")).unwrap(), b"r");
-    let names: std::collections::BTreeSet<_> =
-        fs::read_dir(&root).unwrap().map(|e| e.unwrap().file_name().into_string().unwrap()).collect();
+    let names: std::collections::BTreeSet<_> = fs::read_dir(&root)
+        .unwrap()
+        .map(|e| e.unwrap().file_name().into_string().unwrap())
+        .collect();
     assert!(!names.iter().any(|name| name.starts_with(".wh.")), "{names:?}");
-    let implied: Vec<_> = unpacked.implicit_directories.iter().map(|parts| parts.join(&b'/')).collect();
+    let implied: Vec<_> = unpacked
+        .implicit_directories
+        .iter()
+        .map(|parts| parts.join(&b'/'))
+        .collect();
     assert_eq!(implied, [&b""[..], b"gone", b"implied/deep"].map(<[u8]>::to_vec));
 }
 
 #[test]
 fn implicit_directories_inherit_metadata_from_lower_layers() {
     let scratch = Scratch::new();
-    let sticky =
-        Meta { mode: 0o1777, uid: 3, gid: 4, mtime: 99, xattrs: vec![("user.note", b"n".to_vec())], ..Meta::default() };
+    let sticky = Meta {
+        mode: 0o1777,
+        uid: 3,
+        gid: 4,
+        mtime: 99,
+        xattrs: vec![("user.note", b"n".to_vec())],
+        ..Meta::default()
+    };
     scratch
         .unpack(
             "a",
@@ -303,21 +473,54 @@ fn implicit_directories_inherit_metadata_from_lower_layers() {
         )
         .unwrap();
     scratch
-        .unpack("b", LayerBuilder::default().file(".wh.old", "").directory("x", 0o711).file("x/.wh..wh..opq", ""))
+        .unpack(
+            "b",
+            LayerBuilder::default()
+                .file(".wh.old", "")
+                .directory("x", 0o711)
+                .file("x/.wh..wh..opq", ""),
+        )
         .unwrap();
-    let unpacked =
-        scratch.unpack("c", LayerBuilder::default().file("tmp/f", "").file("old/f", "").file("x/y/f", "")).unwrap();
-    inherit_metadata(&scratch.path("c"), &unpacked.implicit_directories, &[scratch.path("b"), scratch.path("a")])
+    let unpacked = scratch
+        .unpack(
+            "c",
+            LayerBuilder::default()
+                .file("tmp/f", "")
+                .file("old/f", "")
+                .file("x/y/f", ""),
+        )
         .unwrap();
+    inherit_metadata(
+        &scratch.path("c"),
+        &unpacked.implicit_directories,
+        &[scratch.path("b"), scratch.path("a")],
+    )
+    .unwrap();
     let metadata = |name: &str| fs::metadata(scratch.path("c").join(name)).unwrap();
-    assert_eq!(metadata("").mode() & 0o7777, 0o755, "b's root is implicit too and has default metadata");
     assert_eq!(
-        (metadata("tmp").mode() & 0o7777, metadata("tmp").uid(), metadata("tmp").gid(), metadata("tmp").mtime()),
+        metadata("").mode() & 0o7777,
+        0o755,
+        "b's root is implicit too and has default metadata"
+    );
+    assert_eq!(
+        (
+            metadata("tmp").mode() & 0o7777,
+            metadata("tmp").uid(),
+            metadata("tmp").gid(),
+            metadata("tmp").mtime()
+        ),
         (0o1777, 3, 4, 99)
     );
     assert_eq!(xattr(&scratch.path("c/tmp"), "user.note").as_deref(), Some(&b"n"[..]));
-    assert_eq!(metadata("old").mode() & 0o7777, 0o755, "the lower directory is hidden by a whiteout");
-    assert_eq!((metadata("x").mode() & 0o7777, metadata("x/y").mode() & 0o7777), (0o711, 0o755));
+    assert_eq!(
+        metadata("old").mode() & 0o7777,
+        0o755,
+        "the lower directory is hidden by a whiteout"
+    );
+    assert_eq!(
+        (metadata("x").mode() & 0o7777, metadata("x/y").mode() & 0o7777),
+        (0o711, 0o755)
+    );
 }
 
 #[test]
@@ -356,7 +559,11 @@ fn merged_overlay_matches_docker() {
         .unwrap();
     let merged = scratch.path("merged");
     fs::create_dir(&merged).unwrap();
-    let options = format!("lowerdir={}:{}", scratch.path("upper").display(), scratch.path("lower").display());
+    let options = format!(
+        "lowerdir={}:{}",
+        scratch.path("upper").display(),
+        scratch.path("lower").display()
+    );
     nix::mount::mount(
         Some("overlay"),
         &merged,
@@ -374,7 +581,10 @@ fn merged_overlay_matches_docker() {
             names.sort();
             names.join(" ")
         };
-        (["", "etc", "var", "remade"].map(list), fs::metadata(merged.join("etc")).unwrap().mode() & 0o777)
+        (
+            ["", "etc", "var", "remade"].map(list),
+            fs::metadata(merged.join("etc")).unwrap().mode() & 0o777,
+        )
     });
     nix::mount::umount(&merged).unwrap();
     let (lists, mode) = seen.unwrap();
@@ -402,11 +612,17 @@ fn truncated_stream_is_not_reported_as_a_disk_error() {
     let scratch = Scratch::new();
     let bytes = LayerBuilder::default().file("a", vec![7; 100_000]).build();
     let packed = gzip(&bytes);
-    for (name, cut) in [("half", &packed[..packed.len() / 2]), ("no trailer", &packed[..packed.len() - 4])] {
+    for (name, cut) in [
+        ("half", &packed[..packed.len() / 2]),
+        ("no trailer", &packed[..packed.len() - 4]),
+    ] {
         let target = scratch.path(name);
         fs::create_dir(&target).unwrap();
         let error = unpack(decoder(cut).unwrap(), &target, Algorithm::Sha256).unwrap_err();
-        assert!(matches!(error, ImageError::Malformed { what: "layer", .. }), "{name}: {error:?}");
+        assert!(
+            matches!(error, ImageError::Malformed { what: "layer", .. }),
+            "{name}: {error:?}"
+        );
     }
 }
 

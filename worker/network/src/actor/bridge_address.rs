@@ -21,13 +21,21 @@ pub(super) fn bridge_address(
 ) -> Result<Cidr, NetworkError> {
     let name = &config.tag(scope).local_bridge();
     let stored = stored.and_then(gateway);
-    match (config.bridges.bridge_address.filter(|_| scope == NetworkScope::Local), stored) {
+    match (
+        config.bridges.bridge_address.filter(|_| scope == NetworkScope::Local),
+        stored,
+    ) {
         (None, Some(stored)) => Ok(stored),
         (Some(requested), Some(stored)) if requested == stored => Ok(stored),
         (Some(requested), _) => {
             check_requested(reserved, executor, name, requested)?;
             if let Some(current) = stored {
-                if executor.routes.snapshot().map_err(kernel("list links"))?.has_ports(name) {
+                if executor
+                    .routes
+                    .snapshot()
+                    .map_err(kernel("list links"))?
+                    .has_ports(name)
+                {
                     return Err(NetworkError::BridgeInUse { requested, current });
                 }
                 executor.perform(&NetworkPlan::on_host([Step::LinkRemoved { name: name.to_owned() }]))?;
@@ -61,7 +69,10 @@ fn check_requested(
     }
     let bridges = executor.routes.bridge_subnets(name).map_err(kernel("list routes"))?;
     match reserved.iter().chain(&bridges).find(|taken| taken.overlaps(&requested)) {
-        Some(taken) => Err(NetworkError::BridgeOverlap { requested, taken: *taken }),
+        Some(taken) => Err(NetworkError::BridgeOverlap {
+            requested,
+            taken: *taken,
+        }),
         None => Ok(()),
     }
 }
@@ -73,7 +84,12 @@ pub(super) fn subnet_from_pools(
     ipv4: bool,
     mut taken: Vec<Cidr>,
 ) -> Result<Cidr, NetworkError> {
-    taken.extend(executor.routes.route_destinations(ipv4).map_err(kernel("list routes"))?);
+    taken.extend(
+        executor
+            .routes
+            .route_destinations(ipv4)
+            .map_err(kernel("list routes"))?,
+    );
     let pools = settings.pools(ipv4);
     free_subnet(&pools, &taken).ok_or_else(|| {
         let bases: Vec<String> = pools.iter().map(|pool| pool.base.to_string()).collect();

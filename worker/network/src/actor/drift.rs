@@ -17,7 +17,11 @@ use crate::{AttachmentNetwork, LocalMedium, MacAddress, NetworkError};
 impl Actor {
     /// Restores any missing configuration. Returns a message for each item restored.
     pub(super) fn repair_drift(&mut self) -> Result<Vec<String>, NetworkError> {
-        let actual = self.executor.routes.snapshot().map_err(kernel("read the host's network configuration"))?;
+        let actual = self
+            .executor
+            .routes
+            .snapshot()
+            .map_err(kernel("read the host's network configuration"))?;
         let present = &actual.links;
         let mut plan = self.bridge_mac_plan(present);
         for bridge in self.scopes.values().map(|scope| &scope.bridge) {
@@ -42,7 +46,11 @@ impl Actor {
         for (step_scope, step) in plan.steps {
             let is_present = match &step {
                 Step::Setting { path, value } => has_setting(path, value),
-                Step::Route(route) => self.executor.routes.has_route(route).map_err(kernel("look for a route"))?,
+                Step::Route(route) => self
+                    .executor
+                    .routes
+                    .has_route(route)
+                    .map_err(kernel("look for a route"))?,
                 Step::Bridge { .. } | Step::Vxlan { .. } => false,
                 step => actual.is_applied(step).unwrap_or(true),
             };
@@ -53,11 +61,17 @@ impl Actor {
         if missing.steps.is_empty() {
             return Ok(Vec::new());
         }
-        let mut differences: Vec<String> =
-            missing.steps.iter().map(|(_, step)| format!("reverted by another process: {step}")).collect();
+        let mut differences: Vec<String> = missing
+            .steps
+            .iter()
+            .map(|(_, step)| format!("reverted by another process: {step}"))
+            .collect();
         self.executor.perform(&missing)?;
         if missing.steps.iter().any(|(_, step)| {
-            matches!(step, Step::Bridge { .. } | Step::Vxlan { .. } | Step::Mtu { .. } | Step::Mac { .. })
+            matches!(
+                step,
+                Step::Bridge { .. } | Step::Vxlan { .. } | Step::Mtu { .. } | Step::Mac { .. }
+            )
         }) {
             self.reapply_offloads();
             // An interface's sysctls can only be checked once it exists, and a new MAC address flushes its neighbours.
@@ -68,12 +82,26 @@ impl Actor {
 
     /// Returns the MAC addresses of the existing bridges. Peers and eBPF programs derive them from the host's addresses.
     fn bridge_mac_plan(&self, present: &BTreeSet<String>) -> NetworkPlan {
-        let own = self.scopes.values().map(|scope| (&scope.bridge.name, scope.bridge.gateway.address));
-        let overlays = self.networks.values().filter_map(|network| Some((&network.bridge, network.spec.node_address?)));
-        let locals = self.locals.networks.values().filter(|local| local.spec.medium == LocalMedium::Bridge);
-        let bridges = own.chain(overlays).chain(locals.map(|local| (&local.bridge, local.spec.gateway)));
-        let step =
-            |(name, address): (&String, IpAddr)| Step::Mac { name: name.clone(), mac: MacAddress::from_ip(address) };
+        let own = self
+            .scopes
+            .values()
+            .map(|scope| (&scope.bridge.name, scope.bridge.gateway.address));
+        let overlays = self
+            .networks
+            .values()
+            .filter_map(|network| Some((&network.bridge, network.spec.node_address?)));
+        let locals = self
+            .locals
+            .networks
+            .values()
+            .filter(|local| local.spec.medium == LocalMedium::Bridge);
+        let bridges = own
+            .chain(overlays)
+            .chain(locals.map(|local| (&local.bridge, local.spec.gateway)));
+        let step = |(name, address): (&String, IpAddr)| Step::Mac {
+            name: name.clone(),
+            mac: MacAddress::from_ip(address),
+        };
         NetworkPlan::on_host(bridges.filter(|(name, _)| present.contains(*name)).map(step))
     }
 
@@ -86,8 +114,11 @@ impl Actor {
             let inside = Namespace::open(&endpoint.layout.namespace).and_then(|mut inside| inside.routes.snapshot());
             let Ok(actual) = inside else { continue };
             // The container may have renamed its interfaces or moved them to another namespace.
-            let interfaces =
-                endpoint.layout.interfaces.iter().filter(|interface| actual.links.contains(&interface.name()));
+            let interfaces = endpoint
+                .layout
+                .interfaces
+                .iter()
+                .filter(|interface| actual.links.contains(&interface.name()));
             let steps = interfaces
                 .flat_map(Interface::container_state_steps)
                 .filter(|step| actual.is_applied(step) == Some(false));
@@ -107,7 +138,11 @@ impl Actor {
         let has_tunnel = network.tunnel.as_ref().is_none_or(|tunnel| present.contains(tunnel));
         let underlay = if has_tunnel {
             // The underlay matters only when the VXLAN interface is created.
-            Underlay { local: None, port: network.spec.data_path_port, device: None }
+            Underlay {
+                local: None,
+                port: network.spec.data_path_port,
+                device: None,
+            }
         } else {
             self.underlay_of(network)?
         };
@@ -118,10 +153,16 @@ impl Actor {
             plan.steps.push((StepScope::Host, Step::Mtu { name, mtu: network.mtu }));
         }
         plan.steps.extend(network_plan(network, &underlay, present).steps);
-        plan.steps.push((StepScope::Host, Step::LinkUp { name: network.bridge.clone() }));
+        plan.steps.push((
+            StepScope::Host,
+            Step::LinkUp {
+                name: network.bridge.clone(),
+            },
+        ));
         if let Some(peers) = self.peers.get(&network.spec.id) {
             let all = peer_plan(network, &PeerTable::new(), peers).steps.into_iter();
-            plan.steps.extend(all.filter(|(_, step)| !matches!(step, Step::Tunnel { .. })));
+            plan.steps
+                .extend(all.filter(|(_, step)| !matches!(step, Step::Tunnel { .. })));
         }
         Ok(plan)
     }

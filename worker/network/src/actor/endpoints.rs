@@ -37,7 +37,9 @@ impl Actor {
             self.load_deferred_programs()?;
         }
         let on_demand = request.on_demand_networks.clone();
-        let ensured = on_demand.into_iter().try_for_each(|network| self.ensure_local(scope, network).map(drop));
+        let ensured = on_demand
+            .into_iter()
+            .try_for_each(|network| self.ensure_local(scope, network).map(drop));
         let result = ensured.and_then(|()| self.create_or_reuse_endpoint(scope, request));
         if result.is_err() {
             self.remove_unused_locals()?;
@@ -68,7 +70,11 @@ impl Actor {
         let record = EndpointRecord {
             endpoint: Endpoint {
                 netns_path: layout.namespace.clone(),
-                addresses: layout.interfaces.iter().map(|interface| (interface.network, interface.address)).collect(),
+                addresses: layout
+                    .interfaces
+                    .iter()
+                    .map(|interface| (interface.network, interface.address))
+                    .collect(),
                 ipv6_addresses: layout
                     .interfaces
                     .iter()
@@ -76,7 +82,11 @@ impl Actor {
                     .collect(),
                 host_ports,
                 nameservers: request.nameservers.clone(),
-                links: layout.interfaces.iter().map(|interface| interface.link.clone()).collect(),
+                links: layout
+                    .interfaces
+                    .iter()
+                    .map(|interface| interface.link.clone())
+                    .collect(),
                 no_egress: layout.primary().is_none(),
                 host: layout.host_address(),
             },
@@ -92,8 +102,11 @@ impl Actor {
         if let Some(previous) = &record.request.previous_namespace {
             match self.reuse_namespace(previous, &record.layout.namespace) {
                 Ok(()) => {
-                    plan.steps[0].1 = Step::EnterNamespace { path: record.layout.namespace.clone() };
-                    plan.steps.retain(|(_, step)| !matches!(step, Step::NamespaceMounted { .. }));
+                    plan.steps[0].1 = Step::EnterNamespace {
+                        path: record.layout.namespace.clone(),
+                    };
+                    plan.steps
+                        .retain(|(_, step)| !matches!(step, Step::NamespaceMounted { .. }));
                 }
                 Err(error) => {
                     tracing::warn!(container, %error, "containers that share this one's network stay disconnected")
@@ -140,34 +153,51 @@ impl Actor {
 
     /// Finishes an endpoint whose plan has been applied.
     fn complete_endpoint(&mut self, container: &str) -> Result<(), NetworkError> {
-        let Some(record) = self.endpoints.get_mut(container) else { return Ok(()) };
+        let Some(record) = self.endpoints.get_mut(container) else {
+            return Ok(());
+        };
         if !record.complete {
             record.complete = true;
             self.save_endpoint(&self.endpoints[container])?;
         }
         let interfaces = self.endpoints[container].layout.interfaces.clone();
-        self.swarm_path().map_or(Ok(()), |mut path| path.add_to_fast_path(&interfaces))
+        self.swarm_path()
+            .map_or(Ok(()), |mut path| path.add_to_fast_path(&interfaces))
     }
 
     pub(super) fn remove_endpoint(&mut self, container: &str) -> Result<(), NetworkError> {
         self.config.dns_sockets.remove(container);
         let is_linked = self.has_link_rules(container);
-        let Some(known) = self.endpoints.remove(container) else { return Ok(()) };
+        let Some(known) = self.endpoints.remove(container) else {
+            return Ok(());
+        };
         self.held_ports.remove(container);
         let mut path = self.data_path(known.scope)?;
         path.forget_vip_namespace(container);
-        let rules = if known.endpoint.host_ports.is_empty() && !is_linked { Ok(()) } else { path.update_rules() };
+        let rules = if known.endpoint.host_ports.is_empty() && !is_linked {
+            Ok(())
+        } else {
+            path.update_rules()
+        };
         let interfaces = &known.layout.interfaces;
         let removed = rules
-            .and_then(|()| self.swarm_path().map_or(Ok(()), |mut path| path.remove_from_fast_path(interfaces)))
+            .and_then(|()| {
+                self.swarm_path()
+                    .map_or(Ok(()), |mut path| path.remove_from_fast_path(interfaces))
+            })
             .and_then(|()| self.executor.perform(&endpoint_removal(&known.layout)));
         if let Err(error) = removed {
             // Keep the record so that a retry finds it.
             self.endpoints.insert(container.to_owned(), known);
             return Err(error);
         }
-        self.data_path(known.scope)?
-            .flush_connections(known.layout.interfaces.iter().map(|interface| interface.address.address));
+        self.data_path(known.scope)?.flush_connections(
+            known
+                .layout
+                .interfaces
+                .iter()
+                .map(|interface| interface.address.address),
+        );
         self.scope(known.scope)?.files.remove_endpoint(container)?;
         self.remove_unused_locals()
     }
@@ -191,7 +221,10 @@ impl Actor {
         self.remove_orphans(scope)?;
         let mut path = self.data_path(scope)?;
         path.prune_vip_namespaces();
-        Ok(path.endpoints().map(|record| (record.request.container_id.clone(), record.endpoint.clone())).collect())
+        Ok(path
+            .endpoints()
+            .map(|record| (record.request.container_id.clone(), record.endpoint.clone()))
+            .collect())
     }
 
     /// Removes a scope with all its networks, endpoints, kernel objects and files. Returns the endpoints' container IDs.
@@ -209,7 +242,11 @@ impl Actor {
 
     /// Marks the overlay interfaces of all remaining endpoints as detached, even if saving one of them fails.
     fn detach_overlay_interfaces(&mut self) -> Result<(), NetworkError> {
-        for interface in self.endpoints.values_mut().flat_map(|record| &mut record.layout.interfaces) {
+        for interface in self
+            .endpoints
+            .values_mut()
+            .flat_map(|record| &mut record.layout.interfaces)
+        {
             interface.detached = matches!(interface.network, AttachmentNetwork::Overlay(_));
         }
         self.endpoints
@@ -220,9 +257,14 @@ impl Actor {
 
     fn remove_scope_objects(&mut self, scope: NetworkScope) -> Result<Vec<String>, NetworkError> {
         let path = self.data_path(scope)?;
-        let containers: Vec<String> = path.endpoints().map(|record| record.request.container_id.clone()).collect();
+        let containers: Vec<String> = path
+            .endpoints()
+            .map(|record| record.request.container_id.clone())
+            .collect();
         let locals: Vec<_> = path.locals().map(|local| local.spec.id).collect();
-        containers.iter().try_for_each(|container| self.remove_endpoint(container))?;
+        containers
+            .iter()
+            .try_for_each(|container| self.remove_endpoint(container))?;
         locals.into_iter().try_for_each(|id| self.remove_local(id))?;
         if scope == NetworkScope::Swarm {
             for network in std::mem::take(&mut self.networks).into_values() {
@@ -236,7 +278,10 @@ impl Actor {
         path.remove_mesh();
         path.remove_table()?;
         path.remove_vips()?;
-        let bridge = Orphans { links: vec![path.bridge.name.clone()], ..Orphans::default() };
+        let bridge = Orphans {
+            links: vec![path.bridge.name.clone()],
+            ..Orphans::default()
+        };
         self.remove_orphans(scope)?;
         self.executor.perform(&orphan_removal(&bridge))?;
         self.scope(scope)?.files.remove_all()?;
@@ -246,24 +291,32 @@ impl Actor {
     /// Returns whether each container's namespace must track which host forwarded a client's packets, and isolate
     /// the container. With eBPF, the programs do both instead.
     pub(super) fn namespaces_track_return_path(&self) -> bool {
-        self.scope(NetworkScope::Swarm).is_ok_and(|swarm| !swarm.preserves_client_ip || !swarm.mesh.has_programs())
+        self.scope(NetworkScope::Swarm)
+            .is_ok_and(|swarm| !swarm.preserves_client_ip || !swarm.mesh.has_programs())
     }
 
     /// Adds the ingress return-path rules to endpoints of a previous run that relied on eBPF, if eBPF is no longer in
     /// use.
     pub(super) fn restore_return_path(&mut self) -> Result<(), NetworkError> {
-        let swarm = self.scopes.get(&NetworkScope::Swarm).filter(|_| self.namespaces_track_return_path());
+        let swarm = self
+            .scopes
+            .get(&NetworkScope::Swarm)
+            .filter(|_| self.namespaces_track_return_path());
         let Some(swarm) = swarm else { return Ok(()) };
         for record in self.endpoints.values_mut().filter(|record| is_intact(record)) {
             let roles = record.layout.interfaces.iter_mut().map(|interface| &mut interface.role);
             let lacking = roles.filter_map(|role| match role {
-                InterfaceRole::Ingress { tracks_return_path: flag @ false, .. } => Some(flag),
+                InterfaceRole::Ingress {
+                    tracks_return_path: flag @ false,
+                    ..
+                } => Some(flag),
                 _ => None,
             });
             let lacking: Vec<&mut bool> = lacking.collect();
             if !lacking.is_empty() {
                 lacking.into_iter().for_each(|flag| *flag = true);
-                self.executor.perform(&return_path_plan(&record.layout, self.reply_hook))?;
+                self.executor
+                    .perform(&return_path_plan(&record.layout, self.reply_hook))?;
                 swarm.files.save_endpoint(record)?;
             }
         }
@@ -306,10 +359,15 @@ impl Actor {
         }
         self.executor.wait_for_retired()?;
         let links = link_names(&mut self.executor)?;
-        let orphaned = links.into_iter().filter(|name| tag.owns_link(name) && !referenced.contains(name));
+        let orphaned = links
+            .into_iter()
+            .filter(|name| tag.owns_link(name) && !referenced.contains(name));
         let (ports, links) = orphaned.partition(|name| tag.endpoint_number(name).is_some());
-        let leftovers =
-            Orphans { ports, links, namespaces: namespaces.into_iter().filter(|file| !files.contains(file)).collect() };
+        let leftovers = Orphans {
+            ports,
+            links,
+            namespaces: namespaces.into_iter().filter(|file| !files.contains(file)).collect(),
+        };
         self.executor.perform(&orphan_removal(&leftovers))?;
         self.executor.wait_for_retired()
     }
@@ -332,7 +390,10 @@ impl Actor {
         }
         self.name_interfaces(&mut interfaces, 0);
         check_interfaces(&interfaces)?;
-        Ok(EndpointLayout { namespace: self.scope(scope)?.files.namespace(&request.container_id), interfaces })
+        Ok(EndpointLayout {
+            namespace: self.scope(scope)?.files.namespace(&request.container_id),
+            interfaces,
+        })
     }
 
     /// Returns an unused number for interface names. Numbers are reused as late as possible, so that retired interfaces
@@ -356,7 +417,11 @@ impl Actor {
         link: String,
     ) -> Result<Interface, NetworkError> {
         let mut taken = self.addresses_on(AttachmentNetwork::Bridge);
-        let bridge = &mut self.scopes.get_mut(&scope).ok_or(NetworkError::ScopeClosed(scope))?.bridge;
+        let bridge = &mut self
+            .scopes
+            .get_mut(&scope)
+            .ok_or(NetworkError::ScopeClosed(scope))?
+            .bridge;
         let address = match attachment.address {
             Some(address) => address,
             None => {
@@ -364,7 +429,10 @@ impl Actor {
                 let next = next_in_range(bridge.subnet, None, &taken, bridge.last)
                     .ok_or(NetworkError::AddressesExhausted(bridge.subnet))?;
                 bridge.last = Some(next);
-                Cidr { address: next, prefix: bridge.subnet.prefix }
+                Cidr {
+                    address: next,
+                    prefix: bridge.subnet.prefix,
+                }
             }
         };
         let isolated = attachment.options.isolated || !self.config.bridges.inter_container;
@@ -376,20 +444,29 @@ impl Actor {
             ipv6: bridge.gateway_ipv6.and_then(|own| own.with_tail_of(address.address)),
             other_subnets: Vec::new(),
             mtu: bridge.mtu,
-            role: InterfaceRole::Bridge { gateway: bridge.gateway.address },
-            options: InterfaceOptions { isolated, ..attachment.options.clone() },
+            role: InterfaceRole::Bridge {
+                gateway: bridge.gateway.address,
+            },
+            options: InterfaceOptions {
+                isolated,
+                ..attachment.options.clone()
+            },
             detached: false,
         })
     }
 
     pub(super) fn overlay_interface(&self, attachment: &Attachment, link: String) -> Result<Interface, NetworkError> {
-        let AttachmentNetwork::Overlay(id) = attachment.network else { return Err(NetworkError::Stopped) };
+        let AttachmentNetwork::Overlay(id) = attachment.network else {
+            return Err(NetworkError::Stopped);
+        };
         let network = self.networks.get(&id).ok_or(NetworkError::UnknownNetwork(id))?;
         let own_subnet = |address: &Cidr| network.spec.subnets().find(|subnet| subnet.contains(address.address));
         let address = attachment.address.filter(|address| own_subnet(address).is_some());
         let address = address.ok_or_else(|| NetworkError::Invalid {
             field: "attachment address",
-            value: attachment.address.map_or_else(|| "none".to_owned(), |address| address.to_string()),
+            value: attachment
+                .address
+                .map_or_else(|| "none".to_owned(), |address| address.to_string()),
             remedy: "use an address in the network's subnet",
         })?;
         let role = match (network.spec.kind, network.spec.node_address) {
@@ -408,7 +485,18 @@ impl Actor {
         let subnets: Vec<Cidr> = network.spec.subnets().collect();
         let (ipv6, other_subnets) = ipv6_and_other_subnets(address.address, &subnets);
         let (network, options) = (attachment.network, attachment.options.clone());
-        Ok(Interface { network, link, bridge, address, ipv6, other_subnets, mtu, role, options, detached: false })
+        Ok(Interface {
+            network,
+            link,
+            bridge,
+            address,
+            ipv6,
+            other_subnets,
+            mtu,
+            role,
+            options,
+            detached: false,
+        })
     }
 
     fn reserve_ports(
@@ -417,9 +505,14 @@ impl Actor {
         request: &EndpointRequest,
         layout: &EndpointLayout,
     ) -> Result<(Vec<HostPort>, Vec<HeldPort>), NetworkError> {
-        let is_on_bridge = layout.port_interface().is_some_and(|target| target.network == AttachmentNetwork::Bridge);
-        let default_ip =
-            self.config.bridges.default_host_ip.filter(|_| is_on_bridge && !request.uses_bridge_as_gateway());
+        let is_on_bridge = layout
+            .port_interface()
+            .is_some_and(|target| target.network == AttachmentNetwork::Bridge);
+        let default_ip = self
+            .config
+            .bridges
+            .default_host_ip
+            .filter(|_| is_on_bridge && !request.uses_bridge_as_gateway());
         let mut ports = request.host_ports.clone();
         let mut held = Vec::new();
         for port in &mut ports {
@@ -429,7 +522,9 @@ impl Actor {
             }
             // Any service that still publishes this port is being removed; otherwise the managers would not have
             // assigned it to a container.
-            self.data_path(scope)?.port_reservations.release((port.protocol, port.published));
+            self.data_path(scope)?
+                .port_reservations
+                .release((port.protocol, port.published));
             held.push(ports::hold(port)?);
         }
         Ok((ports, held))
@@ -469,7 +564,11 @@ pub(super) fn check_interfaces(interfaces: &[Interface]) -> Result<(), NetworkEr
         }
     }
     let mut seen = BTreeSet::new();
-    match interfaces.iter().map(Interface::name).find(|name| !seen.insert(name.clone())) {
+    match interfaces
+        .iter()
+        .map(Interface::name)
+        .find(|name| !seen.insert(name.clone()))
+    {
         None => Ok(()),
         Some(duplicate) => Err(NetworkError::Invalid {
             field: "interface name",
@@ -482,7 +581,11 @@ pub(super) fn check_interfaces(interfaces: &[Interface]) -> Result<(), NetworkEr
 fn validate_request(request: &EndpointRequest) -> Result<(), NetworkError> {
     let id = &request.container_id;
     let is_well_formed = !id.is_empty() && id.len() <= CONTAINER_ID_LENGTH_MAX && !id.starts_with('.');
-    if !is_well_formed || !id.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte)) {
+    if !is_well_formed
+        || !id
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
+    {
         return Err(NetworkError::Invalid {
             field: "container id",
             value: id.clone(),
@@ -496,8 +599,14 @@ fn validate_request(request: &EndpointRequest) -> Result<(), NetworkError> {
             remedy: "attach at most 62 networks",
         });
     }
-    for attachment in request.attachments.iter().filter(|candidate| candidate.network == AttachmentNetwork::Bridge) {
-        attachment.address.map_or(Ok(Ipv4Addr::UNSPECIFIED), |address| ipv4("attachment address", address.address))?;
+    for attachment in request
+        .attachments
+        .iter()
+        .filter(|candidate| candidate.network == AttachmentNetwork::Bridge)
+    {
+        attachment.address.map_or(Ok(Ipv4Addr::UNSPECIFIED), |address| {
+            ipv4("attachment address", address.address)
+        })?;
     }
     for port in &request.host_ports {
         if port.target == 0 {

@@ -57,13 +57,23 @@ impl DataPath<'_> {
         }
         let table = fallback_port_rules(&self.tag.table(), None, self.fallbacks).table;
         // A complete table has two chains with one rule each.
-        let installed = found.iter().filter(|chain| chain.table == table && chain.uses == 1).count() == 2;
+        let installed = found
+            .iter()
+            .filter(|chain| chain.table == table && chain.uses == 1)
+            .count()
+            == 2;
         let wanted = !self.fallbacks.fallback_port_from.is_empty();
-        if installed == wanted { Ok(()) } else { self.apply_fallback_rules() }
+        if installed == wanted {
+            Ok(())
+        } else {
+            self.apply_fallback_rules()
+        }
     }
 
     pub(super) fn apply_fallback_rules(&mut self) -> Result<(), NetworkError> {
         let rules = fallback_port_rules(&self.tag.table(), self.overlay_port, self.fallbacks);
-        self.executor.commit(&rules).map_err(|failure| kernel("install the fallback VXLAN port rules")(failure.error))
+        self.executor
+            .commit(&rules)
+            .map_err(|failure| kernel("install the fallback VXLAN port rules")(failure.error))
     }
 }

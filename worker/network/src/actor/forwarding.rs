@@ -34,7 +34,10 @@ impl Actor {
         let mut missing = Vec::new();
         for (family, version) in IpFamily::BOTH.into_iter().zip(["IPv4", "IPv6"]) {
             let marker = forwarding_marker(&self.config.exec_root, family)?;
-            let file_error = |source| NetworkError::File { path: marker.clone(), source };
+            let file_error = |source| NetworkError::File {
+                path: marker.clone(),
+                source,
+            };
             let must_enable = self.config.bridges.enable_forwarding && !is_forwarding(family);
             if must_enable {
                 File::create(&marker).map_err(file_error)?;
@@ -44,7 +47,10 @@ impl Actor {
             }
             if must_enable {
                 self.executor.perform(&NetworkPlan::on_host([match family {
-                    IpFamily::V4 => Step::Setting { path: IPV4_FORWARDING.to_owned(), value: "1" },
+                    IpFamily::V4 => Step::Setting {
+                        path: IPV4_FORWARDING.to_owned(),
+                        value: "1",
+                    },
                     IpFamily::V6 => Step::EnableIpv6Forwarding,
                 }]))?;
                 missing.push(format!("{version} forwarding was disabled"));
@@ -68,12 +74,17 @@ impl Actor {
         }
         // The number of rules does not depend on the host's links, which are slow to list.
         let changes = forwarding_rules(family, &BTreeSet::new()).changes;
-        let rules = changes.iter().filter(|change| matches!(change, Change::Rule(_))).count();
+        let rules = changes
+            .iter()
+            .filter(|change| matches!(change, Change::Rule(_)))
+            .count();
         if found.is_some_and(|chain| chain.uses as usize == rules) {
             return Ok(false);
         }
         let filter = forwarding_rules(family, &link_names(&mut self.executor)?);
-        self.executor.commit(&filter).map_err(|failure| kernel("install the forwarding filter")(failure.error))?;
+        self.executor
+            .commit(&filter)
+            .map_err(|failure| kernel("install the forwarding filter")(failure.error))?;
         Ok(true)
     }
 }

@@ -45,7 +45,9 @@ impl NetworkActor {
     /// Fails if the state files cannot be used, no subnet is free, or the kernel rejects the bridge or the rules.
     pub async fn open_local(&self, reserved: Vec<Cidr>) -> Result<Networks, NetworkError> {
         let networks = self.handle(NetworkScope::Local, &Notifications::default());
-        self.call(move |actor| actor.open_local(&reserved)).await.map(|()| networks)
+        self.call(move |actor| actor.open_local(&reserved))
+            .await
+            .map(|()| networks)
     }
 
     /// Opens the swarm scope: creates or adopts the gateway bridge, its firewall rules and existing overlay networks.
@@ -55,7 +57,9 @@ impl NetworkActor {
     pub async fn open_swarm(&self, swarm: SwarmConfig, reserved: Vec<Cidr>) -> Result<Networks, NetworkError> {
         let notifications = Notifications::default();
         let networks = self.handle(NetworkScope::Swarm, &notifications);
-        self.call(move |actor| actor.open_swarm(swarm, &reserved, notifications)).await.map(|()| networks)
+        self.call(move |actor| actor.open_swarm(swarm, &reserved, notifications))
+            .await
+            .map(|()| networks)
     }
 
     /// Allows the removal of overlay networks that only standalone containers are attached to, until the swarm scope is
@@ -70,7 +74,12 @@ impl NetworkActor {
 
     /// Reads the counters of the routing mesh's ports. There are none while the swarm scope is closed.
     pub(crate) async fn port_counters(&self) -> Result<BTreeMap<PortKey, PortCounters>, NetworkError> {
-        self.call(|actor| actor.swarm_path().map_or(Ok(BTreeMap::new()), |mut path| path.read_counters())).await
+        self.call(|actor| {
+            actor
+                .swarm_path()
+                .map_or(Ok(BTreeMap::new()), |mut path| path.read_counters())
+        })
+        .await
     }
 
     fn handle(&self, scope: NetworkScope, notifications: &Notifications) -> Networks {
@@ -133,7 +142,11 @@ impl Networks {
     /// Passes on the tunnel's latest status, for key rotation and the reports of faults.
     pub async fn set_tunnel_status(&self, status: TunnelStatus) {
         // Without the network thread, nothing needs it.
-        let _stopped = self.actor.jobs.send(Box::new(move |actor: &mut Actor| actor.set_tunnel_status(status))).await;
+        let _stopped = self
+            .actor
+            .jobs
+            .send(Box::new(move |actor: &mut Actor| actor.set_tunnel_status(status)))
+            .await;
     }
 
     /// Watches the hosts that do not respond through the WireGuard tunnel.
@@ -153,7 +166,8 @@ impl Networks {
 
     /// Returns the overlay networks on this host, including those from a previous run.
     pub async fn networks(&self) -> Result<Vec<NetworkId>, NetworkError> {
-        self.call(move |actor, _| Ok(actor.networks.keys().copied().collect())).await
+        self.call(move |actor, _| Ok(actor.networks.keys().copied().collect()))
+            .await
     }
 
     /// Creates a network on this host, or changes its node address.
@@ -190,7 +204,9 @@ impl Networks {
         request: EndpointRequest,
     ) -> Result<Endpoint, NetworkError> {
         self.call(move |actor, scope| {
-            overlays.into_iter().try_for_each(|network| actor.ensure_network(network))?;
+            overlays
+                .into_iter()
+                .try_for_each(|network| actor.ensure_network(network))?;
             actor.create_endpoint(scope, request)
         })
         .await
@@ -208,7 +224,8 @@ impl Networks {
     /// # Errors
     /// Fails if the pools are exhausted.
     pub async fn free_subnet(&self, ipv4: bool, taken: Vec<Cidr>) -> Result<Cidr, NetworkError> {
-        self.call(move |actor, scope| actor.free_subnet(scope, ipv4, taken)).await
+        self.call(move |actor, scope| actor.free_subnet(scope, ipv4, taken))
+            .await
     }
 
     /// Returns the subnet of this host's instance of a swarm-scoped network. It is chosen as by
@@ -219,7 +236,8 @@ impl Networks {
         ipv4: bool,
         taken: Vec<Cidr>,
     ) -> Result<Cidr, NetworkError> {
-        self.call(move |actor, scope| actor.instance_subnet(scope, (network, ipv4), taken)).await
+        self.call(move |actor, scope| actor.instance_subnet(scope, (network, ipv4), taken))
+            .await
     }
 
     /// Replaces a container's links on the default bridge. Succeeds if it has no endpoint.
@@ -229,7 +247,8 @@ impl Networks {
         links: Vec<BridgeLink>,
     ) -> Result<(), NetworkError> {
         let container = container_id.to_owned();
-        self.call(move |actor, _| actor.set_bridge_links(&container, links)).await
+        self.call(move |actor, _| actor.set_bridge_links(&container, links))
+            .await
     }
 
     /// Creates a host-local network and returns the name of its bridge.
@@ -336,7 +355,8 @@ impl Networks {
     /// Fails if the container has no endpoint or the kernel rejects a change.
     pub async fn open_resolver(&self, container_id: &str) -> Result<Arc<ResolverSockets>, NetworkError> {
         let container = container_id.to_owned();
-        self.call(move |actor, scope| actor.data_path(scope)?.open_resolver(&container)).await
+        self.call(move |actor, scope| actor.data_path(scope)?.open_resolver(&container))
+            .await
     }
 
     /// Opens the sockets for probing other hosts on a network. They must be reopened if the network is recreated.
@@ -349,12 +369,19 @@ impl Networks {
 
     /// Sets the complete list of workarounds for faulty paths between hosts.
     pub async fn set_fallbacks(&self, fallbacks: Fallbacks) -> Result<(), NetworkError> {
-        self.call(move |actor, scope| actor.scope(scope).map(drop).and_then(|()| actor.set_fallbacks(fallbacks))).await
+        self.call(move |actor, scope| {
+            actor
+                .scope(scope)
+                .map(drop)
+                .and_then(|()| actor.set_fallbacks(fallbacks))
+        })
+        .await
     }
 
     /// Reads the virtual IP translations back from the kernel.
     pub async fn programmed_vips(&self) -> Result<ProgrammedVips, NetworkError> {
-        self.call(move |actor, scope| actor.data_path(scope)?.programmed_vips()).await
+        self.call(move |actor, scope| actor.data_path(scope)?.programmed_vips())
+            .await
     }
 
     #[cfg(test)]

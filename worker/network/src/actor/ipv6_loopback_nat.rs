@@ -51,9 +51,12 @@ impl DataPath<'_> {
             return Ok(());
         }
         self.loopback_nat.0 = None;
-        self.executor.commit(&loopback_reply_rules(&self.tag.table(), &bridges)).map_err(|failure| {
-            NetworkError::Kernel { step: "install the rules for replies to ::1".to_owned(), source: failure.error }
-        })?;
+        self.executor
+            .commit(&loopback_reply_rules(&self.tag.table(), &bridges))
+            .map_err(|failure| NetworkError::Kernel {
+                step: "install the rules for replies to ::1".to_owned(),
+                source: failure.error,
+            })?;
         self.loopback_nat.0 = Some(bridges);
         Ok(())
     }

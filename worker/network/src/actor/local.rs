@@ -43,7 +43,10 @@ impl Actor {
         ipv4: bool,
         mut taken: Vec<Cidr>,
     ) -> Result<Cidr, NetworkError> {
-        taken.extend(self.local_subnets(scope, None).chain(self.locals.chosen.values().copied()));
+        taken.extend(
+            self.local_subnets(scope, None)
+                .chain(self.locals.chosen.values().copied()),
+        );
         subnet_from_pools(&self.config.bridges, &mut self.executor, ipv4, taken)
     }
 
@@ -53,8 +56,14 @@ impl Actor {
         (id, ipv4): (NetworkId, bool),
         taken: Vec<Cidr>,
     ) -> Result<Cidr, NetworkError> {
-        let existing = self.locals.networks.get(&id).and_then(|local| local.spec.subnet_in(ipv4));
-        if let Some(subnet) = existing.map(|part| part.subnet).or_else(|| self.locals.chosen.get(&(id, ipv4)).copied())
+        let existing = self
+            .locals
+            .networks
+            .get(&id)
+            .and_then(|local| local.spec.subnet_in(ipv4));
+        if let Some(subnet) = existing
+            .map(|part| part.subnet)
+            .or_else(|| self.locals.chosen.get(&(id, ipv4)).copied())
         {
             return Ok(subnet);
         }
@@ -70,7 +79,10 @@ impl Actor {
             // Read from the kernel, because the swarm scope may not be open yet.
             for taken in self.executor.routes.mesh_subnets().map_err(kernel("list routes"))? {
                 if let Some(part) = spec.subnets().find(|part| part.subnet.overlaps(&taken)) {
-                    return Err(NetworkError::Overlap { wanted: part.subnet, taken });
+                    return Err(NetworkError::Overlap {
+                        wanted: part.subnet,
+                        taken,
+                    });
                 }
             }
         }
@@ -109,10 +121,19 @@ impl Actor {
     }
 
     pub(super) fn remove_local(&mut self, id: NetworkId) -> Result<(), NetworkError> {
-        let Some(scope) = self.locals.networks.get(&id).map(|local| local.scope) else { return Ok(()) };
+        let Some(scope) = self.locals.networks.get(&id).map(|local| local.scope) else {
+            return Ok(());
+        };
         let is_on = |interface: &Interface| interface.network == AttachmentNetwork::Local(id);
-        if let Some(user) = self.endpoints.values().find(|record| record.layout.interfaces.iter().any(is_on)) {
-            return Err(NetworkError::Attached { network: id, container: user.request.container_id.clone() });
+        if let Some(user) = self
+            .endpoints
+            .values()
+            .find(|record| record.layout.interfaces.iter().any(is_on))
+        {
+            return Err(NetworkError::Attached {
+                network: id,
+                container: user.request.container_id.clone(),
+            });
         }
         self.forget_local(id)?;
         self.data_path(scope)?.update_rules()
@@ -141,7 +162,10 @@ impl Actor {
         let interface = record.layout.interfaces[index].clone();
         check_interfaces(&record.layout.interfaces)?;
         record.endpoint.addresses.push((network, interface.address));
-        record.endpoint.ipv6_addresses.extend(interface.ipv6.map(|address| (network, address)));
+        record
+            .endpoint
+            .ipv6_addresses
+            .extend(interface.ipv6.map(|address| (network, address)));
         record.endpoint.links.push(interface.link.clone());
         record.endpoint.no_egress = record.layout.primary().is_none();
         record.request.attachments.push(attachment);
@@ -149,7 +173,10 @@ impl Actor {
         let endpoint = record.endpoint.clone();
         let plan = interface_plan(&record.layout, &interface);
         self.endpoints.insert(container.to_owned(), record);
-        let result = self.executor.perform(&plan).and_then(|()| self.data_path(scope)?.update_rules());
+        let result = self
+            .executor
+            .perform(&plan)
+            .and_then(|()| self.data_path(scope)?.update_rules());
         if let Err(error) = result.and_then(|()| self.update_swarm_fast_path()) {
             self.disconnect(container, network)?;
             return Err(error);
@@ -160,7 +187,11 @@ impl Actor {
     pub(super) fn disconnect(&mut self, container: &str, network: AttachmentNetwork) -> Result<Endpoint, NetworkError> {
         let unknown = || NetworkError::UnknownEndpoint(container.to_owned());
         let mut record = self.endpoints.get(container).cloned().ok_or_else(unknown)?;
-        let at = record.layout.interfaces.iter().position(|other| other.network == network);
+        let at = record
+            .layout
+            .interfaces
+            .iter()
+            .position(|other| other.network == network);
         let interface = at.map(|at| record.layout.interfaces.remove(at));
         let interface = interface.ok_or_else(|| attachment_error(container, network, false))?;
         record.endpoint.addresses.retain(|(other, _)| *other != network);
@@ -181,16 +212,34 @@ impl Actor {
 
     /// Builds an interface on a local network, with one address in each IP family that the network has.
     pub(super) fn local_interface(&mut self, attachment: &Attachment, link: String) -> Result<Interface, NetworkError> {
-        let AttachmentNetwork::Local(id) = attachment.network else { return Err(NetworkError::Stopped) };
-        let local = self.locals.networks.get(&id).ok_or(NetworkError::UnknownNetwork(id))?.clone();
+        let AttachmentNetwork::Local(id) = attachment.network else {
+            return Err(NetworkError::Stopped);
+        };
+        let local = self
+            .locals
+            .networks
+            .get(&id)
+            .ok_or(NetworkError::UnknownNetwork(id))?
+            .clone();
         let LocalRecord { spec, bridge, mtu, .. } = local;
         let mut taken = self.addresses_on(attachment.network);
         taken.extend(spec.subnets().map(|part| part.gateway));
-        let requested: Vec<IpAddr> =
-            attachment.address.map(|cidr| cidr.address).into_iter().chain(attachment.options.ipv6).collect();
-        if let Some(outside) = requested.iter().find(|ip| !spec.subnets().any(|part| part.subnet.contains(**ip))) {
+        let requested: Vec<IpAddr> = attachment
+            .address
+            .map(|cidr| cidr.address)
+            .into_iter()
+            .chain(attachment.options.ipv6)
+            .collect();
+        if let Some(outside) = requested
+            .iter()
+            .find(|ip| !spec.subnets().any(|part| part.subnet.contains(**ip)))
+        {
             let (field, remedy) = ("attachment address", "use an address in the network's subnet");
-            return Err(NetworkError::Invalid { field, value: outside.to_string(), remedy });
+            return Err(NetworkError::Invalid {
+                field,
+                value: outside.to_string(),
+                remedy,
+            });
         }
         if let Some(held) = requested.iter().find(|ip| taken.contains(ip)) {
             return Err(NetworkError::AddressTaken(*held));
@@ -200,20 +249,31 @@ impl Actor {
         for is_ipv4 in [true, false] {
             let chosen = requested.iter().find(|ip| ip.is_ipv4() == is_ipv4);
             let own = chosen.and_then(|ip| spec.subnets().find(|part| part.subnet.contains(*ip)));
-            let Some(LocalSubnet { subnet, range, .. }) = own.or_else(|| spec.subnet_in(is_ipv4)) else { continue };
+            let Some(LocalSubnet { subnet, range, .. }) = own.or_else(|| spec.subnet_in(is_ipv4)) else {
+                continue;
+            };
             let address = match chosen {
                 Some(chosen) => *chosen,
                 None => {
-                    let next =
-                        next_in_range(subnet, range, &taken, self.locals.last_allocated.get(&(id, is_ipv4)).copied());
+                    let next = next_in_range(
+                        subnet,
+                        range,
+                        &taken,
+                        self.locals.last_allocated.get(&(id, is_ipv4)).copied(),
+                    );
                     let next = next.ok_or(NetworkError::AddressesExhausted(range.unwrap_or(subnet)))?;
                     self.locals.last_allocated.insert((id, is_ipv4), next);
                     next
                 }
             };
-            assigned.push(Cidr { address, prefix: subnet.prefix });
+            assigned.push(Cidr {
+                address,
+                prefix: subnet.prefix,
+            });
         }
-        let [address, rest @ ..] = assigned.as_slice() else { return Err(NetworkError::UnknownNetwork(id)) };
+        let [address, rest @ ..] = assigned.as_slice() else {
+            return Err(NetworkError::UnknownNetwork(id));
+        };
         let (network, address, ipv6, other_subnets) = (attachment.network, *address, rest.first().copied(), Vec::new());
         let role = role_on(&spec, &assigned);
         Ok(Interface {
@@ -237,7 +297,11 @@ impl Actor {
             let interface = &interfaces[index];
             let network = interface.network.id().and_then(|id| self.locals.networks.get(&id));
             let prefix = network.and_then(|local| local.spec.interface_prefix.as_deref());
-            let is_taken = interfaces.iter().filter(|other| other.name() == interface.name()).count() > 1;
+            let is_taken = interfaces
+                .iter()
+                .filter(|other| other.name() == interface.name())
+                .count()
+                > 1;
             if interface.options.name.is_none() && (prefix.is_some() || is_taken) {
                 let mut names = (0..ATTACHMENTS_MAX).map(|number| format!("{}{number}", prefix.unwrap_or("eth")));
                 interfaces[index].options.name =
@@ -255,7 +319,10 @@ impl Actor {
         let used: BTreeSet<AttachmentNetwork> = interfaces.map(|interface| interface.network).collect();
         let swarm_scoped = self.locals.in_scope(NetworkScope::Swarm).map(|local| local.spec.id);
         let unused = swarm_scoped.filter(|id| !used.contains(&AttachmentNetwork::Local(*id)));
-        unused.collect::<Vec<_>>().into_iter().try_for_each(|id| self.remove_local(id))
+        unused
+            .collect::<Vec<_>>()
+            .into_iter()
+            .try_for_each(|id| self.remove_local(id))
     }
 
     fn check_local(&self, scope: NetworkScope, spec: &LocalNetwork) -> Result<(), NetworkError> {
@@ -278,9 +345,14 @@ impl Actor {
                     "a bridge network can have only one subnet per IP family",
                 );
             }
-            let taken = self.local_subnets(scope, Some(spec.id)).find(|taken| taken.overlaps(&part.subnet));
+            let taken = self
+                .local_subnets(scope, Some(spec.id))
+                .find(|taken| taken.overlaps(&part.subnet));
             if let Some(taken) = taken {
-                return Err(NetworkError::Overlap { wanted: part.subnet, taken });
+                return Err(NetworkError::Overlap {
+                    wanted: part.subnet,
+                    taken,
+                });
             }
         }
         if let Some(mtu) = spec.mtu
@@ -289,7 +361,11 @@ impl Actor {
             return invalid("mtu", mtu.to_string(), "use a value from 576 to 65485");
         }
         if self.locals.in_scope(scope).count() >= LOCAL_NETWORKS_MAX && !self.locals.networks.contains_key(&spec.id) {
-            return invalid("local networks", LOCAL_NETWORKS_MAX.to_string(), "remove an existing network first");
+            return invalid(
+                "local networks",
+                LOCAL_NETWORKS_MAX.to_string(),
+                "remove an existing network first",
+            );
         }
         Ok(())
     }
@@ -321,7 +397,12 @@ impl Actor {
                 name.clone()
             }
             (None, None) => {
-                let names: BTreeSet<&str> = self.locals.networks.values().map(|local| local.bridge.as_str()).collect();
+                let names: BTreeSet<&str> = self
+                    .locals
+                    .networks
+                    .values()
+                    .map(|local| local.bridge.as_str())
+                    .collect();
                 let mut numbered = (1..).map(|number| state.tag.user_bridge(number));
                 // If an unowned bridge with this name exists, it is left over from an interrupted create and can be
                 // reused.
@@ -341,8 +422,14 @@ impl Actor {
 
     fn local_subnets(&self, scope: NetworkScope, except: Option<NetworkId>) -> impl Iterator<Item = Cidr> {
         let bridge = self.scopes.get(&scope).map(|state| state.bridge.subnet);
-        let others = self.locals.in_scope(scope).filter(move |local| Some(local.spec.id) != except);
-        others.flat_map(|local| local.spec.subnets()).map(|part| part.subnet).chain(bridge)
+        let others = self
+            .locals
+            .in_scope(scope)
+            .filter(move |local| Some(local.spec.id) != except);
+        others
+            .flat_map(|local| local.spec.subnets())
+            .map(|part| part.subnet)
+            .chain(bridge)
     }
 
     pub(super) fn addresses_on(&self, network: AttachmentNetwork) -> BTreeSet<IpAddr> {
@@ -362,7 +449,12 @@ impl DataPath<'_> {
                 subnet: part.subnet.network(),
                 internal: local.spec.internal,
                 masquerade: local.spec.masquerade,
-                source: local.spec.source_addresses.iter().copied().find(|own| own.is_ipv4() == part.gateway.is_ipv4()),
+                source: local
+                    .spec
+                    .source_addresses
+                    .iter()
+                    .copied()
+                    .find(|own| own.is_ipv4() == part.gateway.is_ipv4()),
             };
             local.spec.subnets().map(range).collect()
         };
@@ -391,14 +483,26 @@ impl DataPath<'_> {
 
 /// Returns the role of an interface with these addresses.
 fn role_on(spec: &LocalNetwork, assigned: &[Cidr]) -> InterfaceRole {
-    let gateway = |own: &Cidr| spec.subnets().find(|part| part.subnet.contains(own.address)).map(|part| part.gateway);
+    let gateway = |own: &Cidr| {
+        spec.subnets()
+            .find(|part| part.subnet.contains(own.address))
+            .map(|part| part.gateway)
+    };
     let mut gateways: Vec<IpAddr> = assigned.iter().filter_map(gateway).collect();
     if let LocalMedium::Shared(link) = &spec.medium {
-        return InterfaceRole::Shared { sharing: link.sharing, gateways };
+        return InterfaceRole::Shared {
+            sharing: link.sharing,
+            gateways,
+        };
     }
     let ipv6 = if gateways.len() > 1 { gateways.pop() } else { None };
     let gateway = gateways.pop().unwrap_or(spec.gateway);
-    InterfaceRole::Local { gateway, internal: spec.internal, isolated: spec.isolated, ipv6_gateway: ipv6 }
+    InterfaceRole::Local {
+        gateway,
+        internal: spec.internal,
+        isolated: spec.isolated,
+        ipv6_gateway: ipv6,
+    }
 }
 
 fn check_subnet(part: &LocalSubnet) -> Result<(), NetworkError> {
@@ -421,7 +525,10 @@ fn check_subnet(part: &LocalSubnet) -> Result<(), NetworkError> {
 }
 
 fn free_position(interfaces: &[Interface]) -> Result<usize, NetworkError> {
-    let taken: BTreeSet<usize> = interfaces.iter().map(|interface| interface.position() as usize).collect();
+    let taken: BTreeSet<usize> = interfaces
+        .iter()
+        .map(|interface| interface.position() as usize)
+        .collect();
     let free = (0..ATTACHMENTS_MAX).find(|position| !taken.contains(position));
     free.ok_or_else(|| NetworkError::Invalid {
         field: "attachments",
@@ -432,9 +539,11 @@ fn free_position(interfaces: &[Interface]) -> Result<usize, NetworkError> {
 
 fn attachment_error(container: &str, network: AttachmentNetwork, attached: bool) -> NetworkError {
     match network {
-        AttachmentNetwork::Local(network) | AttachmentNetwork::Overlay(network) => {
-            NetworkError::Attachment { container: container.to_owned(), network, attached }
-        }
+        AttachmentNetwork::Local(network) | AttachmentNetwork::Overlay(network) => NetworkError::Attachment {
+            container: container.to_owned(),
+            network,
+            attached,
+        },
         AttachmentNetwork::Bridge => NetworkError::Invalid {
             field: "network",
             value: "bridge".to_owned(),

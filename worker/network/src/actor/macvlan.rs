@@ -18,11 +18,22 @@ impl Actor {
         spec: LocalNetwork,
         link: &SharedLink,
     ) -> Result<LocalRecord, NetworkError> {
-        let invalid_parent = |remedy| NetworkError::Invalid { field: "parent", value: link.parent.clone(), remedy };
+        let invalid_parent = |remedy| NetworkError::Invalid {
+            field: "parent",
+            value: link.parent.clone(),
+            remedy,
+        };
         if link.parent == "lo" {
-            return Err(invalid_parent("the loopback interface cannot be a parent; use an external interface"));
+            return Err(invalid_parent(
+                "the loopback interface cannot be a parent; use an external interface",
+            ));
         }
-        let mut find = |name: &str| self.executor.routes.find_link(name).map_err(kernel("find the parent interface"));
+        let mut find = |name: &str| {
+            self.executor
+                .routes
+                .find_link(name)
+                .map_err(kernel("find the parent interface"))
+        };
         let existing = find(&link.parent)?;
         let vlan_parent = match (&existing, link.vlan()) {
             (None, Some((vlan_parent, _))) => find(vlan_parent)?,
@@ -35,12 +46,20 @@ impl Actor {
         let mtu = spec.mtu.unwrap_or(found.mtu).min(found.mtu);
         let known = self.locals.networks.get(&spec.id);
         let created_vlan = existing.is_none() || known.is_some_and(|known| known.created_vlan);
-        Ok(LocalRecord { bridge: link.parent.clone(), mtu, created_vlan, spec, scope })
+        Ok(LocalRecord {
+            bridge: link.parent.clone(),
+            mtu,
+            created_vlan,
+            spec,
+            scope,
+        })
     }
 
     /// Fails if container interfaces cannot be created on the network's parent.
     pub(super) fn check_parent(&mut self, local: &LocalRecord) -> Result<(), NetworkError> {
-        let LocalMedium::Shared(link) = &local.spec.medium else { return Ok(()) };
+        let LocalMedium::Shared(link) = &local.spec.medium else {
+            return Ok(());
+        };
         let own = AttachmentNetwork::Local(local.spec.id);
         let mut interfaces = self.endpoints.values().flat_map(|record| &record.layout.interfaces);
         if interfaces.any(|interface| interface.network == own) {
@@ -69,9 +88,17 @@ impl Actor {
     /// deleted.
     pub(super) fn transfer_vlan(&mut self, leaving: NetworkId) {
         let owner = self.locals.networks.get(&leaving).filter(|local| local.created_vlan);
-        let Some(vlan) = owner.map(|local| local.bridge.clone()) else { return };
-        let mut others = self.locals.networks.values_mut().filter(|other| other.spec.id != leaving);
-        let Some(new_owner) = others.find(|other| other.bridge == vlan) else { return };
+        let Some(vlan) = owner.map(|local| local.bridge.clone()) else {
+            return;
+        };
+        let mut others = self
+            .locals
+            .networks
+            .values_mut()
+            .filter(|other| other.spec.id != leaving);
+        let Some(new_owner) = others.find(|other| other.bridge == vlan) else {
+            return;
+        };
         new_owner.created_vlan = true;
         if let Some(leaving) = self.locals.networks.get_mut(&leaving) {
             leaving.created_vlan = false;

@@ -81,8 +81,17 @@ impl MeshForwarding {
             let programs = MeshPrograms::open(&config.directory(scope), config.tag(scope))?;
             let applied = Some(programs.read_back()?);
             let registered = executor.register_mesh_flows(scope, programs.flows()?);
-            registered.map_err(|source| EbpfError::File { what: "contact the cleanup thread".to_owned(), source })?;
-            Ok(Self { mechanism, programs: Some(programs), applied, previous_build_attached: true, ..Self::default() })
+            registered.map_err(|source| EbpfError::File {
+                what: "contact the cleanup thread".to_owned(),
+                source,
+            })?;
+            Ok(Self {
+                mechanism,
+                programs: Some(programs),
+                applied,
+                previous_build_attached: true,
+                ..Self::default()
+            })
         };
         match (mechanism, open) {
             (Mechanism::Nftables, _) => Ok(Self::default()),
@@ -104,7 +113,9 @@ impl MeshForwarding {
     }
 
     fn apply(&mut self, desired: &PublishedSets) -> Result<(), EbpfError> {
-        let Some(programs) = &mut self.programs else { return Ok(()) };
+        let Some(programs) = &mut self.programs else {
+            return Ok(());
+        };
         let applied = match self.applied.take() {
             Some(applied) => applied,
             None => programs.read_back()?,
@@ -123,12 +134,16 @@ impl MeshForwarding {
     /// Attaches the programs to `links`; idempotent. Returns a message for each program that this run had attached but
     /// that was missing.
     fn attach(&mut self, links: &[(String, AttachPoint)]) -> Result<Vec<String>, EbpfError> {
-        let Some(programs) = &mut self.programs else { return Ok(Vec::new()) };
+        let Some(programs) = &mut self.programs else {
+            return Ok(Vec::new());
+        };
         let mut missing = Vec::new();
         for (link, attach_point) in links {
             let was_attached = programs.attach(link, *attach_point)?;
             if !self.attached.insert(link.clone()) && !was_attached {
-                missing.push(format!("interface {link}: the eBPF program for published ports was missing"));
+                missing.push(format!(
+                    "interface {link}: the eBPF program for published ports was missing"
+                ));
             }
         }
         self.attached.retain(|name| links.iter().any(|(link, _)| link == name));
@@ -144,8 +159,11 @@ impl DataPath<'_> {
 
     /// Starts to use programs that were loaded after the scope was opened.
     pub(super) fn replace_mesh(&mut self, loaded: MeshForwarding) -> Result<(), NetworkError> {
-        *self.mesh =
-            MeshForwarding { firewall: self.mesh.firewall, other_hosts: self.mesh.other_hosts.take(), ..loaded };
+        *self.mesh = MeshForwarding {
+            firewall: self.mesh.firewall,
+            other_hosts: self.mesh.other_hosts.take(),
+            ..loaded
+        };
         self.choose_mesh_backend_for(self.mesh.firewall)?;
         self.update_links()
     }
@@ -156,8 +174,10 @@ impl DataPath<'_> {
     }
 
     fn choose_mesh_backend_for(&mut self, firewall: HostFirewall) -> Result<(), NetworkError> {
-        let firewall =
-            HostFirewall { ipsec: has_ipsec_policies().map_err(kernel("count IPsec policies"))?, ..firewall };
+        let firewall = HostFirewall {
+            ipsec: has_ipsec_policies().map_err(kernel("count IPsec policies"))?,
+            ..firewall
+        };
         let use_ebpf = self.mesh.programs.is_some()
             && match self.mesh.mechanism {
                 Mechanism::Nftables => false,
@@ -198,22 +218,34 @@ impl DataPath<'_> {
         if deny_rules != self.mesh.deny_rules
             && let Some(programs) = &mut self.mesh.programs
         {
-            programs.set_deny_rules(&deny_rules).map_err(failed("update the eBPF deny-rule map"))?;
+            programs
+                .set_deny_rules(&deny_rules)
+                .map_err(failed("update the eBPF deny-rule map"))?;
             self.mesh.deny_rules = deny_rules;
         }
         let desired = self.desired_ports();
-        self.mesh.apply(&desired).map_err(failed("forward published ports to tasks"))?;
-        if self.mesh.previous_build_attached { self.replace_previous_build() } else { Ok(()) }
+        self.mesh
+            .apply(&desired)
+            .map_err(failed("forward published ports to tasks"))?;
+        if self.mesh.previous_build_attached {
+            self.replace_previous_build()
+        } else {
+            Ok(())
+        }
     }
 
     /// Replaces the programs of a previous build, whose maps are no longer updated.
     fn replace_previous_build(&mut self) -> Result<(), NetworkError> {
         let failed = || failed("remove the eBPF programs of a previous build");
-        let Some(programs) = &self.mesh.programs else { return Ok(()) };
+        let Some(programs) = &self.mesh.programs else {
+            return Ok(());
+        };
         if programs.has_previous_build().map_err(failed())? {
             self.attach_to_links()?;
         }
-        let Some(programs) = &self.mesh.programs else { return Ok(()) };
+        let Some(programs) = &self.mesh.programs else {
+            return Ok(());
+        };
         programs.remove_previous_builds().map_err(failed())?;
         self.mesh.previous_build_attached = false;
         Ok(())
@@ -228,19 +260,29 @@ impl DataPath<'_> {
         }
         differences.extend(self.attach_to_links()?);
         let desired = self.desired_ports();
-        let Some(programs) = &self.mesh.programs else { return Ok(differences) };
+        let Some(programs) = &self.mesh.programs else {
+            return Ok(differences);
+        };
         let found = programs.read_back().map_err(failed("read the published ports"))?;
         if !found.difference(&desired).0.is_empty() {
             let name = |port: &MeshPort| format!("published port {port}");
             let named = |port: &MeshPort, port_entry: &PortEntry, tasks: &[IpAddr]| -> (MeshPort, Vec<String>) {
                 (*port, tasks.iter().map(|task| format!("{task} {port_entry}")).collect())
             };
-            let expected = desired.iter().map(|(port, (port_entry, tasks))| named(port, port_entry, tasks)).collect();
-            let actual =
-                found.sets().iter().map(|(port, (port_entry, tasks))| named(port, port_entry, tasks)).collect();
+            let expected = desired
+                .iter()
+                .map(|(port, (port_entry, tasks))| named(port, port_entry, tasks))
+                .collect();
+            let actual = found
+                .sets()
+                .iter()
+                .map(|(port, (port_entry, tasks))| named(port, port_entry, tasks))
+                .collect();
             differences.extend(compare(&expected, &actual, name, String::clone));
             self.mesh.applied = Some(found);
-            self.mesh.apply(&desired).map_err(failed("forward published ports to tasks"))?;
+            self.mesh
+                .apply(&desired)
+                .map_err(failed("forward published ports to tasks"))?;
         }
         Ok(differences)
     }
@@ -265,54 +307,124 @@ impl DataPath<'_> {
 
     fn attach_to_links(&mut self) -> Result<Vec<String>, NetworkError> {
         self.mesh.bridges = self.find_bridges()?;
-        let external = self.executor.routes.addressed_links().map_err(kernel("list addresses"))?;
+        let external = self
+            .executor
+            .routes
+            .addressed_links()
+            .map_err(kernel("list addresses"))?;
         let external = external
             .into_iter()
             .filter(|link| !self.tag.owns_link(&link.name) && !self.mesh.bridges.contains_key(&link.name));
         self.mesh.external = external.map(|link| (link.name, link.index)).collect();
         // Egress traffic is never routed over a container bridge, whichever scope owns that bridge.
         let (mac, subnet) = (MacAddress([0; 6]), self.bridge.subnet);
-        let foreign_bridge = BridgeInfo { mac, mtu: 0, subnet, subnet6: None, masquerades: None };
-        let others = self.mesh.external.iter().filter(|(name, _)| tag_of_link(name).is_some());
-        let bridge_map =
-            self.mesh.bridges.values().copied().chain(others.map(|(_, index)| (*index, foreign_bridge))).collect();
-        let tunnels = self.overlay_port.map(TunnelDevice::unencrypted_ports).unwrap_or_default();
+        let foreign_bridge = BridgeInfo {
+            mac,
+            mtu: 0,
+            subnet,
+            subnet6: None,
+            masquerades: None,
+        };
+        let others = self
+            .mesh
+            .external
+            .iter()
+            .filter(|(name, _)| tag_of_link(name).is_some());
+        let bridge_map = self
+            .mesh
+            .bridges
+            .values()
+            .copied()
+            .chain(others.map(|(_, index)| (*index, foreign_bridge)))
+            .collect();
+        let tunnels = self
+            .overlay_port
+            .map(TunnelDevice::unencrypted_ports)
+            .unwrap_or_default();
         if let Some(programs) = &mut self.mesh.programs {
-            programs.set_bridges(&bridge_map, tunnels).map_err(failed("update the eBPF bridge map"))?;
+            programs
+                .set_bridges(&bridge_map, tunnels)
+                .map_err(failed("update the eBPF bridge map"))?;
             // After an upgrade, the old programs serve published ports until the new maps can be filled.
-            if !self.rules.are_known() && programs.has_previous_build().map_err(failed("list pinned eBPF programs"))? {
+            if !self.rules.are_known()
+                && programs
+                    .has_previous_build()
+                    .map_err(failed("list pinned eBPF programs"))?
+            {
                 return Ok(Vec::new());
             }
         }
-        let external = self.mesh.external.keys().map(|name| (name.clone(), AttachPoint::External));
+        let external = self
+            .mesh
+            .external
+            .keys()
+            .map(|name| (name.clone(), AttachPoint::External));
         let bridges = self.mesh.bridges.keys().map(|name| (name.clone(), AttachPoint::Bridge));
         let links: Vec<(String, AttachPoint)> = external.chain(bridges).collect();
-        self.mesh.attach(&links).map_err(failed("attach the eBPF programs for published ports"))
+        self.mesh
+            .attach(&links)
+            .map_err(failed("attach the eBPF programs for published ports"))
     }
 
     fn find_bridges(&mut self) -> Result<BTreeMap<String, (u32, BridgeInfo)>, NetworkError> {
-        let half = if self.scope == NetworkScope::Local { PortHalf::Upper } else { PortHalf::Lower };
+        let half = if self.scope == NetworkScope::Local {
+            PortHalf::Upper
+        } else {
+            PortHalf::Lower
+        };
         let masquerades = self.mesh.firewall.drops_by_default.then_some(half);
-        let ingress = self.networks.values().filter(|network| network.spec.kind == NetworkKind::Ingress);
+        let ingress = self
+            .networks
+            .values()
+            .filter(|network| network.spec.kind == NetworkKind::Ingress);
         let ingress = ingress.filter_map(|network| {
             let mac = MacAddress::from_ip(network.spec.node_address?);
             let (mtu, subnet) = (network.mtu, network.spec.subnet);
             let subnet6 = network.spec.subnets().find(|subnet| subnet.address.is_ipv6());
-            Some((network.bridge.clone(), BridgeInfo { mac, mtu, subnet, subnet6, masquerades }))
+            Some((
+                network.bridge.clone(),
+                BridgeInfo {
+                    mac,
+                    mtu,
+                    subnet,
+                    subnet6,
+                    masquerades,
+                },
+            ))
         });
         let (mac, mtu) = (MacAddress::from_ip(self.bridge.gateway.address), self.bridge.mtu);
         let (subnet, subnet6) = (self.bridge.subnet, self.bridge.gateway_ipv6);
-        let own = (self.bridge.name.clone(), BridgeInfo { mac, mtu, subnet, subnet6, masquerades });
+        let own = (
+            self.bridge.name.clone(),
+            BridgeInfo {
+                mac,
+                mtu,
+                subnet,
+                subnet6,
+                masquerades,
+            },
+        );
         // Only the bridges on which the host has an IPv4 address.
         let bridges = self.locals().filter(|local| local.spec.medium == LocalMedium::Bridge);
-        let locals = bridges.filter(|local| local.spec.subnet.address.is_ipv4()).map(|local| {
-            let (mac, subnet) = (MacAddress::from_ip(local.spec.gateway), local.spec.subnet);
-            // eBPF can only translate to the address of the outgoing interface.
-            let is_plain = local.spec.masquerade && !local.spec.internal && local.spec.source_addresses.is_empty();
-            let masquerades = if is_plain { masquerades } else { None };
-            let subnet6 = local.spec.subnet_in(false).map(|part| part.subnet);
-            (local.bridge.clone(), BridgeInfo { mac, mtu: local.mtu, subnet, subnet6, masquerades })
-        });
+        let locals = bridges
+            .filter(|local| local.spec.subnet.address.is_ipv4())
+            .map(|local| {
+                let (mac, subnet) = (MacAddress::from_ip(local.spec.gateway), local.spec.subnet);
+                // eBPF can only translate to the address of the outgoing interface.
+                let is_plain = local.spec.masquerade && !local.spec.internal && local.spec.source_addresses.is_empty();
+                let masquerades = if is_plain { masquerades } else { None };
+                let subnet6 = local.spec.subnet_in(false).map(|part| part.subnet);
+                (
+                    local.bridge.clone(),
+                    BridgeInfo {
+                        mac,
+                        mtu: local.mtu,
+                        subnet,
+                        subnet6,
+                        masquerades,
+                    },
+                )
+            });
         let mut bridge_map = BTreeMap::new();
         for (name, info) in ingress.chain([own]).chain(locals).collect::<Vec<_>>() {
             let link = self.executor.routes.find_link(&name).map_err(kernel("find a bridge"))?;
@@ -324,11 +436,21 @@ impl DataPath<'_> {
     /// Returns the host firewall's deny rules for each external interface and published port.
     fn desired_deny_rules(&self) -> DenyRules {
         let mut deny_rules = DenyRules::new();
-        for (port_key, verdicts) in self.rules.applied().verdicts.iter().take(self.mesh.restricted_ports_max()) {
+        for (port_key, verdicts) in self
+            .rules
+            .applied()
+            .verdicts
+            .iter()
+            .take(self.mesh.restricted_ports_max())
+        {
             let Some(port) = MeshPort::new(*port_key) else { continue };
             for (name, index) in &self.mesh.external {
                 let named = verdicts.iter().any(|verdict| verdict.link.as_ref() == Some(name));
-                let of_link = || verdicts.iter().filter(|verdict| verdict.link.as_ref() == named.then_some(name));
+                let of_link = || {
+                    verdicts
+                        .iter()
+                        .filter(|verdict| verdict.link.as_ref() == named.then_some(name))
+                };
                 let link_rules = of_link().map(|verdict| (verdict.source, verdict.denied)).collect();
                 deny_rules.insert((*index, port), link_rules);
             }
@@ -346,11 +468,17 @@ impl DataPath<'_> {
         let addresses_of = |interface: &'_ Interface| interface.addresses().map(|own| own.address).collect::<Vec<_>>();
         let mut links: BTreeMap<IpAddr, &str> = interfaces
             .flat_map(|interface| {
-                addresses_of(interface).into_iter().map(|address| (address, interface.bridge.as_str()))
+                addresses_of(interface)
+                    .into_iter()
+                    .map(|address| (address, interface.bridge.as_str()))
             })
             .collect();
         for network in self.networks.values().filter(|network| network.tunnel.is_some()) {
-            let peers = self.peers.get(&network.spec.id).into_iter().flat_map(|peers| peers.keys());
+            let peers = self
+                .peers
+                .get(&network.spec.id)
+                .into_iter()
+                .flat_map(|peers| peers.keys());
             let peers = network.spec.with_paired_ipv6(peers.copied());
             links.extend(peers.map(|address| (address, network.bridge.as_str())));
         }
@@ -366,7 +494,11 @@ impl HostFirewall {
     fn from_chains(found: &[FoundChain]) -> Self {
         let others = || found.iter().filter(|chain| !chain.table.starts_with("shoal-"));
         let drop = others().any(|chain| chain.drops_forwarded);
-        Self { drops_by_default: drop, has_rules: others().any(|chain| chain.filters && chain.uses > 0), ipsec: false }
+        Self {
+            drops_by_default: drop,
+            has_rules: others().any(|chain| chain.filters && chain.uses > 0),
+            ipsec: false,
+        }
     }
 }
 
@@ -387,14 +519,19 @@ fn published_sets(rules: &HostRules, restricted_max: usize, link_of: impl Fn(&Ip
     let mut sets = PublishedSets::new();
     let room = EBPF_PORTS_MAX.saturating_sub(rules.host_ports.len());
     for (&(family, (protocol, _)), group) in &rules.services {
-        let Some(link) = group.backends.first().and_then(&link_of) else { continue };
+        let Some(link) = group.backends.first().and_then(&link_of) else {
+            continue;
+        };
         // eBPF requires all tasks to be on the same bridge; nftables handles the rest.
         if group.backends.iter().any(|other| link_of(other) != Some(link)) {
             continue;
         }
         let tasks: Rc<[IpAddr]> = group.backends.as_slice().into();
         let entry = |(port, target): (&u16, &u16)| {
-            Some((mesh_port((family, (protocol, *port)))?, (PortEntry { target: *target, link }, Rc::clone(&tasks))))
+            Some((
+                mesh_port((family, (protocol, *port)))?,
+                (PortEntry { target: *target, link }, Rc::clone(&tasks)),
+            ))
         };
         sets.extend(group.ports.iter().filter_map(entry).take(room - sets.len()));
     }
@@ -404,7 +541,10 @@ fn published_sets(rules: &HostRules, restricted_max: usize, link_of: impl Fn(&Ip
         let set = link_of(&task).map(|link| (PortEntry { target, link }, Rc::<[IpAddr]>::from([task])));
         // Add an empty entry for an address-specific port that nftables handles, so that it does not match the wildcard
         // entry.
-        Some((MeshPort { address, ..port }, set.or_else(|| address.map(|_| Default::default()))?))
+        Some((
+            MeshPort { address, ..port },
+            set.or_else(|| address.map(|_| Default::default()))?,
+        ))
     };
     sets.extend(rules.host_ports.iter().filter_map(of_container).take(EBPF_PORTS_MAX));
     sets
@@ -414,9 +554,15 @@ fn published_sets(rules: &HostRules, restricted_max: usize, link_of: impl Fn(&Ip
 /// match every source.
 fn fits_ebpf(verdicts: &[PortVerdict]) -> bool {
     let is_known = |verdict: &PortVerdict| verdict.source.address.is_ipv4() || verdict.source.prefix == 0;
-    verdicts.len() <= VERDICTS_MAX && verdicts.iter().all(|verdict| verdict.destination.is_none() && is_known(verdict))
+    verdicts.len() <= VERDICTS_MAX
+        && verdicts
+            .iter()
+            .all(|verdict| verdict.destination.is_none() && is_known(verdict))
 }
 
 fn failed(step: &'static str) -> impl FnOnce(EbpfError) -> NetworkError {
-    move |error| NetworkError::Kernel { step: step.to_owned(), source: io::Error::other(error) }
+    move |error| NetworkError::Kernel {
+        step: step.to_owned(),
+        source: io::Error::other(error),
+    }
 }

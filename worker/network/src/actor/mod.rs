@@ -102,7 +102,10 @@ impl Actor {
         retry.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let open_scopes = self.scopes.len();
-            let awaits_docker = self.scopes.values().any(|it| it.port_reservations.taken_by_docker().next().is_some());
+            let awaits_docker = self
+                .scopes
+                .values()
+                .any(|it| it.port_reservations.taken_by_docker().next().is_some());
             tokio::select! {
                 job = self.inbox.recv() => match job {
                     Some(job) => job(&mut self),

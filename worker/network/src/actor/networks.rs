@@ -84,11 +84,17 @@ impl Actor {
         let local = underlay_link(&mut self.executor, address)?.map(|_| address);
         // A VXLAN device needs a local address to select its IP family.
         let local = local.or_else(|| address.is_ipv6().then_some(IpAddr::V6(Ipv6Addr::UNSPECIFIED)));
-        Ok(Underlay { local, port, device: None })
+        Ok(Underlay {
+            local,
+            port,
+            device: None,
+        })
     }
 
     pub(super) fn remove_network(&mut self, id: NetworkId) -> Result<(), NetworkError> {
-        let Some(known) = self.networks.get(&id).cloned() else { return Ok(()) };
+        let Some(known) = self.networks.get(&id).cloned() else {
+            return Ok(());
+        };
         self.ensure_unused(id)?;
         self.forget_network(&known)?;
         self.release_tunnel()?;
@@ -97,13 +103,25 @@ impl Actor {
 
     /// Opens the probe sockets for a network: on its bridge, and with its VXLAN parameters.
     pub(super) fn open_probe(&mut self, id: NetworkId) -> Result<ProbeSockets, NetworkError> {
-        let network = self.networks.get(&id).cloned().ok_or(NetworkError::UnknownNetwork(id))?;
-        let link = self.executor.routes.find_link(&network.bridge).map_err(kernel("find the bridge"))?;
+        let network = self
+            .networks
+            .get(&id)
+            .cloned()
+            .ok_or(NetworkError::UnknownNetwork(id))?;
+        let link = self
+            .executor
+            .routes
+            .find_link(&network.bridge)
+            .map_err(kernel("find the bridge"))?;
         let link = link.ok_or(NetworkError::UnknownNetwork(id))?;
         let frames = FrameSocket::open(link.index, PROBE_ETHERTYPE).map_err(kernel("open a packet socket"))?;
         let is_encrypted = network.spec.encrypted && network.tunnel.is_some();
         let port = network.spec.data_path_port;
-        let underlay = if is_encrypted { self.tunnel_underlay(port) } else { self.plain_underlay(port)? };
+        let underlay = if is_encrypted {
+            self.tunnel_underlay(port)
+        } else {
+            self.plain_underlay(port)?
+        };
         let vxlan_params = VxlanParams {
             local: underlay.local.unwrap_or(Ipv4Addr::UNSPECIFIED.into()),
             port: underlay.port,
@@ -118,20 +136,39 @@ impl Actor {
             }
             _ => Err(io::ErrorKind::Unsupported.into()),
         };
-        let checksum = checksum.inspect_err(|error| tracing::debug!(%error, "checksum probing is unavailable")).ok();
+        let checksum = checksum
+            .inspect_err(|error| tracing::debug!(%error, "checksum probing is unavailable"))
+            .ok();
         let listen = |checksum: &ChecksumSocket| {
-            checksum.listen().inspect_err(|error| tracing::debug!(%error, "TCP probing is unavailable")).ok()
+            checksum
+                .listen()
+                .inspect_err(|error| tracing::debug!(%error, "TCP probing is unavailable"))
+                .ok()
         };
         // The tunnel has no fallback port.
-        let fallback =
-            if is_encrypted { Err(io::ErrorKind::Unsupported.into()) } else { FallbackSocket::open(vxlan_params) };
-        let fallback =
-            fallback.inspect_err(|error| tracing::debug!(%error, "the fallback VXLAN port is unavailable")).ok();
-        Ok(ProbeSockets { frames, path, tcp: checksum.as_ref().and_then(listen), checksum, fallback })
+        let fallback = if is_encrypted {
+            Err(io::ErrorKind::Unsupported.into())
+        } else {
+            FallbackSocket::open(vxlan_params)
+        };
+        let fallback = fallback
+            .inspect_err(|error| tracing::debug!(%error, "the fallback VXLAN port is unavailable"))
+            .ok();
+        Ok(ProbeSockets {
+            frames,
+            path,
+            tcp: checksum.as_ref().and_then(listen),
+            checksum,
+            fallback,
+        })
     }
 
     pub(super) fn set_peers(&mut self, id: NetworkId, peers: &[Peer]) -> Result<(), NetworkError> {
-        let network = self.networks.get(&id).cloned().ok_or(NetworkError::UnknownNetwork(id))?;
+        let network = self
+            .networks
+            .get(&id)
+            .cloned()
+            .ok_or(NetworkError::UnknownNetwork(id))?;
         let old = match self.peers.get(&id) {
             Some(known) => known.clone(),
             None => self.peers_in_kernel(&network)?,
@@ -167,10 +204,12 @@ impl Actor {
         self.swarm_path()?.update_hosts()?;
         let was_colocated = self.colocated.insert(id, colocated).unwrap_or_default();
         if network.spec.kind == NetworkKind::Ingress {
-            self.swarm_path()?.set_other_hosts(peers.iter().filter_map(|peer| peer.own).collect())?;
+            self.swarm_path()?
+                .set_other_hosts(peers.iter().filter_map(|peer| peer.own).collect())?;
             self.swarm_path()?.update_mesh()?;
         }
-        self.swarm_path()?.flush_connections(old.into_keys().chain(was_colocated));
+        self.swarm_path()?
+            .flush_connections(old.into_keys().chain(was_colocated));
         Ok(())
     }
 
@@ -193,7 +232,9 @@ impl Actor {
         let own = self.tag.vxlan(spec.vni);
         let suffix = format!("-{:x}", spec.vni);
         let links = link_names(&mut self.executor)?;
-        let holder = links.iter().find(|name| name.starts_with("sx") && name.ends_with(&suffix) && **name != own);
+        let holder = links
+            .iter()
+            .find(|name| name.starts_with("sx") && name.ends_with(&suffix) && **name != own);
         if let Some(holder) = holder {
             let (vni, network) = (spec.vni, spec.id);
             tracing::warn!(%network, vni, %holder, "another daemon in this namespace owns the network's VXLAN interface; tasks here are reachable only from this host");
@@ -227,7 +268,10 @@ impl Actor {
     fn ensure_unused(&self, id: NetworkId) -> Result<(), NetworkError> {
         match self.user_of(id) {
             None => Ok(()),
-            Some(container) => Err(NetworkError::Attached { network: id, container: container.to_owned() }),
+            Some(container) => Err(NetworkError::Attached {
+                network: id,
+                container: container.to_owned(),
+            }),
         }
     }
 
@@ -267,7 +311,9 @@ impl Actor {
     pub(super) fn verify_peers(&mut self) -> Result<Vec<String>, NetworkError> {
         let mut differences = Vec::new();
         for network in self.networks.values().cloned().collect::<Vec<_>>() {
-            let Some(desired) = self.peers.get(&network.spec.id).cloned() else { continue };
+            let Some(desired) = self.peers.get(&network.spec.id).cloned() else {
+                continue;
+            };
             let actual = self.peers_in_kernel(&network)?;
             if network.tunnel.is_none() || actual == desired {
                 continue;
@@ -280,9 +326,18 @@ impl Actor {
 
     /// Reads the peers from the kernel's FDB. Each IP address is derived from its MAC address.
     fn peers_in_kernel(&mut self, network: &OverlayRecord) -> Result<PeerTable, NetworkError> {
-        let Some(tunnel) = &network.tunnel else { return Ok(PeerTable::new()) };
-        let found = self.executor.routes.tunnels(tunnel).map_err(kernel("list tunnel entries"))?;
-        Ok(found.into_iter().map(|entry| (network.spec.address_of_mac(entry.mac), entry.host)).collect())
+        let Some(tunnel) = &network.tunnel else {
+            return Ok(PeerTable::new());
+        };
+        let found = self
+            .executor
+            .routes
+            .tunnels(tunnel)
+            .map_err(kernel("list tunnel entries"))?;
+        Ok(found
+            .into_iter()
+            .map(|entry| (network.spec.address_of_mac(entry.mac), entry.host))
+            .collect())
     }
 }
 
@@ -293,10 +348,18 @@ fn validate_spec(spec: &NetworkPlanInput) -> Result<(), NetworkError> {
     }
     match spec.node_address {
         Some(address) if !spec.subnets().any(|subnet| subnet.contains(address)) => {
-            return invalid("node address", address.to_string(), "use an address in the network's subnet");
+            return invalid(
+                "node address",
+                address.to_string(),
+                "use an address in the network's subnet",
+            );
         }
         None if spec.kind == NetworkKind::Ingress => {
-            return invalid("node address", "none".to_owned(), "assign this host an address on the ingress network");
+            return invalid(
+                "node address",
+                "none".to_owned(),
+                "assign this host an address on the ingress network",
+            );
         }
         _ => {}
     }

@@ -106,7 +106,10 @@ impl DataPath<'_> {
         let desired = port_groups(services, self.swarm.node_id)?;
         let previous = std::mem::replace(&mut self.rules.services, desired);
         let previous_not_listening = std::mem::replace(&mut self.rules.not_listening, not_listening(services));
-        let ports_changed = !previous.iter().map(ports_of).eq(self.rules.services.iter().map(ports_of));
+        let ports_changed = !previous
+            .iter()
+            .map(ports_of)
+            .eq(self.rules.services.iter().map(ports_of));
         if ports_changed {
             self.check_new_ports();
         }
@@ -157,8 +160,14 @@ impl DataPath<'_> {
         let ipv6: Vec<IpAddr> = unused.iter().filter_map(paired_ipv6).collect();
         unused.extend(ipv6);
         if !unused.is_empty() {
-            let tasks = self.all_endpoints.values().filter(|record| record.scope == NetworkScope::Swarm);
-            let standalone = self.all_endpoints.values().filter(|record| record.scope == NetworkScope::Local);
+            let tasks = self
+                .all_endpoints
+                .values()
+                .filter(|record| record.scope == NetworkScope::Swarm);
+            let standalone = self
+                .all_endpoints
+                .values()
+                .filter(|record| record.scope == NetworkScope::Local);
             // Only the containers that could reach these addresses have connections to them.
             let is_affected = |record: &&EndpointRecord| {
                 record.scope == self.scope || (self.scope == NetworkScope::Swarm && record.is_on_overlay())
@@ -178,7 +187,11 @@ impl DataPath<'_> {
         self.refresh_legacy_filters();
         let now = generation(self.executor.firewall()).map_err(kernel("read the nftables generation"))?;
         // Reading the table takes time in proportion to the ports, so it waits until another process changes the ruleset.
-        let is_own = now == self.rules.generation.map(|known| known.wrapping_add(self.rules.commits));
+        let is_own = now
+            == self
+                .rules
+                .generation
+                .map(|known| known.wrapping_add(self.rules.commits));
         let can_wait = is_own && trigger == Trigger::Periodic;
         if can_wait || now == self.rules.generation || !self.rules.services_known {
             return Ok(Vec::new());
@@ -199,7 +212,8 @@ impl DataPath<'_> {
         let mut transaction = HostRules::default().rebuild(&self.tag.table());
         // The first two changes delete the table, whether or not it exists.
         transaction.changes.truncate(2);
-        self.executor.perform(&NetworkPlan::on_host([Step::Firewall(transaction)]))?;
+        self.executor
+            .perform(&NetworkPlan::on_host([Step::Firewall(transaction)]))?;
         self.remove_loopback_nat()?;
         let mut isolation = isolation_rules(&self.tag.table(), &[]);
         isolation.changes.truncate(2);
@@ -219,8 +233,16 @@ impl DataPath<'_> {
     fn ensure_isolation_table(&mut self, found: &[FoundChain]) -> Option<String> {
         self.rules.exceptions = self.link_exceptions();
         let desired = isolation_rules(&self.tag.table(), &self.rules.exceptions);
-        let rules = desired.changes.iter().filter(|change| matches!(change, Change::Rule(_))).count();
-        let uses: u32 = found.iter().filter(|chain| chain.table == desired.table).map(|chain| chain.uses).sum();
+        let rules = desired
+            .changes
+            .iter()
+            .filter(|change| matches!(change, Change::Rule(_)))
+            .count();
+        let uses: u32 = found
+            .iter()
+            .filter(|chain| chain.table == desired.table)
+            .map(|chain| chain.uses)
+            .sum();
         let intact = uses as usize == rules;
         let result = (!intact).then(|| self.executor.commit(&desired))?;
         self.rules.lacks_bridge_table = result.is_err();
@@ -269,11 +291,16 @@ impl DataPath<'_> {
             (self.rules.filters, self.rules.verdicts_current) = (filters, false);
             self.update_rules()?;
         }
-        let found: BTreeMap<String, u32> =
-            found.into_iter().filter(|chain| chain.table == table).map(|chain| (chain.name, chain.uses)).collect();
+        let found: BTreeMap<String, u32> = found
+            .into_iter()
+            .filter(|chain| chain.table == table)
+            .map(|chain| (chain.name, chain.uses))
+            .collect();
         changed.extend((found != expected).then_some(table));
-        let mut differences: Vec<String> =
-            changed.iter().map(|table| format!("nftables table {table} was modified by another process")).collect();
+        let mut differences: Vec<String> = changed
+            .iter()
+            .map(|table| format!("nftables table {table} was modified by another process"))
+            .collect();
         if !found.is_empty() {
             differences.extend(self.port_differences().map_err(kernel("read the published ports"))?);
         }
@@ -284,7 +311,12 @@ impl DataPath<'_> {
         let (table, firewall) = (self.tag.table(), self.executor.firewall());
         let (mut services, mut container_ports) = (BTreeMap::new(), BTreeMap::new());
         for (index, family) in IpFamily::BOTH.into_iter().enumerate() {
-            let found = published(firewall, &table, (SERVICES[index], REFUSED_PORTS[index]), TARGET_PORTS[index])?;
+            let found = published(
+                firewall,
+                &table,
+                (SERVICES[index], REFUSED_PORTS[index]),
+                TARGET_PORTS[index],
+            )?;
             services.extend(found.into_iter().map(|(key, targets)| ((family, key), targets)));
             for map in [HOST_PORTS[index], HOST_ADDRESS_PORTS[index]] {
                 let found = host_ports(firewall, &table, map)?.into_iter();
@@ -302,14 +334,29 @@ impl DataPath<'_> {
         let mut desired: BTreeMap<FamilyPort, Vec<Target>> = self.rules.rules.service_ports().map(targets).collect();
         desired.values_mut().for_each(|targets| targets.sort());
         let mut differences = compare(&desired, &services, name, target);
-        let desired = self.rules.rules.host_ports.iter().map(|(key, target)| (*key, vec![*target])).collect();
-        differences.extend(compare(&desired, &container_ports, |(_, port_key)| name(port_key), target));
+        let desired = self
+            .rules
+            .rules
+            .host_ports
+            .iter()
+            .map(|(key, target)| (*key, vec![*target]))
+            .collect();
+        differences.extend(compare(
+            &desired,
+            &container_ports,
+            |(_, port_key)| name(port_key),
+            target,
+        ));
         Ok(differences)
     }
 
     fn commit_rules(&mut self, desired: HostRules) -> Result<(), NetworkError> {
         let rebuilt = HostRules::default();
-        let udp_ports = desired.udp_ports_added_to(if self.rules.in_sync { &self.rules.rules } else { &rebuilt });
+        let udp_ports = desired.udp_ports_added_to(if self.rules.in_sync {
+            &self.rules.rules
+        } else {
+            &rebuilt
+        });
         self.write_table(desired)?;
         self.executor.flush_untranslated(udp_ports);
         Ok(())
@@ -340,13 +387,15 @@ impl DataPath<'_> {
         }
         self.rules.in_sync = false;
         let transaction = desired.rebuild(&table);
-        self.executor.commit(&transaction).map_err(|failure| NetworkError::Kernel {
-            step: match failure.position.and_then(|position| transaction.changes.get(position)) {
-                Some(change) => format!("change nftables table {table}: {change:?}"),
-                None => format!("change nftables table {table}"),
-            },
-            source: failure.error,
-        })?;
+        self.executor
+            .commit(&transaction)
+            .map_err(|failure| NetworkError::Kernel {
+                step: match failure.position.and_then(|position| transaction.changes.get(position)) {
+                    Some(change) => format!("change nftables table {table}: {change:?}"),
+                    None => format!("change nftables table {table}"),
+                },
+                source: failure.error,
+            })?;
         self.rules.rules = desired;
         self.rules.in_sync = true;
         Ok(())
@@ -380,7 +429,9 @@ impl DataPath<'_> {
         rules.verdicts = if self.rules.verdicts_current && rules.ports().eq(self.rules.rules.ports()) {
             self.rules.rules.verdicts.clone()
         } else {
-            let verdicts = rules.ports().map(|port_key| (port_key, verdicts(&self.rules.filters, port_key)));
+            let verdicts = rules
+                .ports()
+                .map(|port_key| (port_key, verdicts(&self.rules.filters, port_key)));
             verdicts.filter(|(_, verdicts)| !verdicts.is_empty()).collect()
         };
         rules
@@ -390,7 +441,11 @@ impl DataPath<'_> {
     pub(super) fn ipv6_bridges(&self) -> BTreeSet<String> {
         let ranges = self.source_ranges().into_iter().map(|range| (range.link, range.subnet));
         let locals = self.local_ranges().into_iter().map(|range| (range.link, range.subnet));
-        ranges.chain(locals).filter(|(_, subnet)| subnet.address.is_ipv6()).map(|(link, _)| link).collect()
+        ranges
+            .chain(locals)
+            .filter(|(_, subnet)| subnet.address.is_ipv6())
+            .map(|(link, _)| link)
+            .collect()
     }
 
     /// Returns the container subnets on whose bridges this host has an address.
@@ -399,10 +454,18 @@ impl DataPath<'_> {
         if self.scope == NetworkScope::Swarm {
             for subnet in std::iter::once(self.bridge.subnet).chain(self.bridge.gateway_ipv6) {
                 let (link, subnet) = (self.bridge.name.clone(), subnet.network());
-                ranges.push(SourceRange { link, subnet, masquerades_clients: false });
+                ranges.push(SourceRange {
+                    link,
+                    subnet,
+                    masquerades_clients: false,
+                });
             }
         }
-        for network in self.networks.values().filter(|network| network.spec.kind == NetworkKind::Ingress) {
+        for network in self
+            .networks
+            .values()
+            .filter(|network| network.spec.kind == NetworkKind::Ingress)
+        {
             let range = |subnet: Cidr| SourceRange {
                 link: network.bridge.clone(),
                 subnet: subnet.network(),
@@ -417,7 +480,13 @@ impl DataPath<'_> {
     fn host_port_targets(&self) -> BTreeMap<(Option<IpAddr>, FamilyPort), Target> {
         let mut dnat = BTreeMap::new();
         for endpoint in self.endpoints() {
-            let addresses = || endpoint.layout.port_interface().into_iter().flat_map(Interface::addresses);
+            let addresses = || {
+                endpoint
+                    .layout
+                    .port_interface()
+                    .into_iter()
+                    .flat_map(Interface::addresses)
+            };
             for port in &endpoint.endpoint.host_ports {
                 let host = port.host_ip.filter(|host| !host.is_unspecified());
                 for Cidr { address, .. } in addresses() {
@@ -434,13 +503,25 @@ impl DataPath<'_> {
     /// Returns the DNAT targets of services' ports for both IP families. Targets that no local network reaches are
     /// omitted, because their packets would follow the default route.
     fn service_targets(&self) -> BTreeMap<FamilyPort, PortGroup> {
-        let ingress_networks = || self.networks.values().filter(|network| network.spec.kind == NetworkKind::Ingress);
+        let ingress_networks = || {
+            self.networks
+                .values()
+                .filter(|network| network.spec.kind == NetworkKind::Ingress)
+        };
         let mut families = vec![IpFamily::V4];
-        families.extend(ingress_networks().any(|network| network.spec.has_ipv6()).then_some(IpFamily::V6));
+        families.extend(
+            ingress_networks()
+                .any(|network| network.spec.has_ipv6())
+                .then_some(IpFamily::V6),
+        );
         let mut dnat = BTreeMap::new();
         for (id, group) in &self.rules.services {
             let mut ports = group.ports.clone();
-            for (_, taken) in self.port_reservations.taken_everywhere().filter(|(protocol, _)| *protocol == id.0) {
+            for (_, taken) in self
+                .port_reservations
+                .taken_everywhere()
+                .filter(|(protocol, _)| *protocol == id.0)
+            {
                 ports.remove(&taken);
             }
             for family in &families {
@@ -448,8 +529,16 @@ impl DataPath<'_> {
                 // If no task listens, keep them all, so that clients are refused immediately.
                 let any_listens = group.backends.iter().any(|address| listens(&address));
                 let backends = group.backends.iter().filter(|address| !any_listens || listens(address));
-                let backends = backends.filter_map(|address| self.address_in_family(*address, *family)).collect();
-                dnat.insert((*family, *id), PortGroup { ports: ports.clone(), backends });
+                let backends = backends
+                    .filter_map(|address| self.address_in_family(*address, *family))
+                    .collect();
+                dnat.insert(
+                    (*family, *id),
+                    PortGroup {
+                        ports: ports.clone(),
+                        backends,
+                    },
+                );
             }
         }
         dnat
@@ -461,7 +550,10 @@ impl DataPath<'_> {
         let contains_address =
             |network: &&OverlayRecord| network.spec.subnets().any(|subnet| subnet.contains(allocated));
         let network = self.networks.values().find(contains_address)?;
-        network.spec.with_paired_ipv6([allocated]).find(|address| IpFamily::of(*address) == family)
+        network
+            .spec
+            .with_paired_ipv6([allocated])
+            .find(|address| IpFamily::of(*address) == family)
     }
 }
 
@@ -483,7 +575,10 @@ fn warn_about_forward_drops(found: &[FoundChain]) {
 /// Warns about deny rules that cannot be mirrored. Published ports stay open to the clients that these rules deny.
 fn warn_about_unsupported_rules(found: &[FoundTable]) {
     for (chain, rules) in found.iter().flat_map(|table| &table.chains) {
-        for ports in rules.iter().filter_map(|rule| rule.conditions.unsupported_denied_ports(&rule.verdict)) {
+        for ports in rules
+            .iter()
+            .filter_map(|rule| rule.conditions.unsupported_denied_ports(&rule.verdict))
+        {
             tracing::warn!(
                 chain,
                 ?ports,

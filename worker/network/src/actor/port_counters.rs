@@ -30,7 +30,10 @@ impl DataPath<'_> {
             );
         }
         if let Some(Err(error)) = self.mesh.counters().map(|map| map.set_ports(&ports)) {
-            tracing::warn!(error = &error as &dyn Error, "failed to set up the eBPF counters of published ports");
+            tracing::warn!(
+                error = &error as &dyn Error,
+                "failed to set up the eBPF counters of published ports"
+            );
         }
         if let Err(error) = self.write_counter_table(&ports) {
             tracing::warn!(%error, "failed to set up the nftables counters of published ports");
@@ -42,7 +45,9 @@ impl DataPath<'_> {
         let table = counter_table(&self.tag.table());
         let own = found.iter().filter(|chain| chain.table == table);
         let chains: BTreeMap<&str, usize> = own.map(|chain| (chain.name.as_str(), chain.uses as usize)).collect();
-        let is_intact = counter_chains().iter().all(|(name, rules)| chains.get(name) == Some(rules));
+        let is_intact = counter_chains()
+            .iter()
+            .all(|(name, rules)| chains.get(name) == Some(rules));
         if !is_intact && !self.ports_to_count().is_empty() {
             self.update_counters();
         }
@@ -69,15 +74,22 @@ impl DataPath<'_> {
     }
 
     fn ports_to_count(&self) -> BTreeSet<PortKey> {
-        if self.config.count_port_traffic { counted_ports(self.rules.services()) } else { BTreeSet::new() }
+        if self.config.count_port_traffic {
+            counted_ports(self.rules.services())
+        } else {
+            BTreeSet::new()
+        }
     }
 
     fn write_counter_table(&mut self, ports: &BTreeSet<PortKey>) -> io::Result<()> {
         let table = self.tag.table();
         let mut present: Vec<BTreeSet<PortKey>> = Vec::new();
         for set in COUNTER_SETS {
-            present
-                .push(element_counters(self.executor.firewall(), &counter_table(&table), set)?.into_keys().collect());
+            present.push(
+                element_counters(self.executor.firewall(), &counter_table(&table), set)?
+                    .into_keys()
+                    .collect(),
+            );
         }
         if ports.is_empty() && present.iter().all(BTreeSet::is_empty) {
             return Ok(());

@@ -25,9 +25,16 @@ pub(super) fn port_groups(
                     remedy: "give each service its own port, from 1 to 65535",
                 });
             }
-            by_protocol.entry(port.protocol).or_default().insert(port.published, port.target);
+            by_protocol
+                .entry(port.protocol)
+                .or_default()
+                .insert(port.published, port.target);
         }
-        let mut tasks: Vec<_> = service.backends.iter().map(|backend| (backend.task_id, backend.address)).collect();
+        let mut tasks: Vec<_> = service
+            .backends
+            .iter()
+            .map(|backend| (backend.task_id, backend.address))
+            .collect();
         tasks.sort();
         for (protocol, ports) in by_protocol {
             let Some(&lowest) = ports.keys().next() else { continue };
@@ -45,7 +52,9 @@ pub(super) fn port_groups(
 pub(super) fn not_listening(services: &[PublishedService]) -> BTreeSet<(IpAddr, IpFamily)> {
     let backends = services.iter().flat_map(|service| &service.backends);
     let missing_family = |backend: &Backend| {
-        let family = IpFamily::BOTH.into_iter().find(|family| !backend.listening.accepts(*family == IpFamily::V4));
+        let family = IpFamily::BOTH
+            .into_iter()
+            .find(|family| !backend.listening.accepts(*family == IpFamily::V4));
         family.map(|family| (backend.address, family))
     };
     backends.filter_map(missing_family).collect()

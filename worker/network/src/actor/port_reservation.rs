@@ -103,7 +103,10 @@ impl PortReservations {
 
     /// Returns the ports that other processes have bound on all addresses.
     pub(super) fn taken_everywhere(&self) -> impl Iterator<Item = PortKey> {
-        self.taken.iter().filter(|(_, taken)| taken.at == BoundAt::Everywhere).map(|(key, _)| *key)
+        self.taken
+            .iter()
+            .filter(|(_, taken)| taken.at == BoundAt::Everywhere)
+            .map(|(key, _)| *key)
     }
 
     /// Returns the ports that other processes have bound on specific addresses.
@@ -112,12 +115,17 @@ impl PortReservations {
             BoundAt::Everywhere => BTreeSet::new(),
             BoundAt::Addresses(addresses) => addresses.clone(),
         };
-        self.taken.iter().flat_map(move |(key, taken)| addresses(taken).into_iter().map(|address| (address, *key)))
+        self.taken
+            .iter()
+            .flat_map(move |(key, taken)| addresses(taken).into_iter().map(|address| (address, *key)))
     }
 
     /// Returns the ports that Docker has bound.
     pub(super) fn taken_by_docker(&self) -> impl Iterator<Item = PortKey> {
-        self.taken.iter().filter(|(_, taken)| taken.is_docker).map(|(key, _)| *key)
+        self.taken
+            .iter()
+            .filter(|(_, taken)| taken.is_docker)
+            .map(|(key, _)| *key)
     }
 
     /// Releases a port so that a container can publish it exclusively.
@@ -143,7 +151,12 @@ impl PortReservations {
                 continue;
             }
             let (protocol, published) = *key;
-            match hold(&mut HostPort { protocol, published, target: published, host_ip: None }) {
+            match hold(&mut HostPort {
+                protocol,
+                published,
+                target: published,
+                host_ip: None,
+            }) {
                 Ok(held) if grace.is_some_and(|grace| self.free_for(*key) >= grace) => {
                     drop(self.reserved.insert(*key, held))
                 }
@@ -158,7 +171,14 @@ impl PortReservations {
                     let is_migrating = self.migration_marker.as_ref().is_some_and(|marker| marker.exists());
                     let is_docker = is_migrating
                         && known.map_or_else(|| is_docker_port(protocol, published), |known| known.is_docker);
-                    taken.insert(*key, PortConflict { at: bound_at(protocol, published), holder, is_docker });
+                    taken.insert(
+                        *key,
+                        PortConflict {
+                            at: bound_at(protocol, published),
+                            holder,
+                            is_docker,
+                        },
+                    );
                 }
                 // The port is still forwarded.
                 Err(error) => {
@@ -174,7 +194,8 @@ impl PortReservations {
             taken.warn(*key);
         }
         let conflicts: BTreeSet<String> = taken.iter().filter_map(|(key, taken)| taken.describe(*key)).collect();
-        self.conflicts.send_if_modified(|known| std::mem::replace(known, conflicts.clone()) != conflicts);
+        self.conflicts
+            .send_if_modified(|known| std::mem::replace(known, conflicts.clone()) != conflicts);
         let differs = taken != self.taken;
         self.taken = taken;
         differs
@@ -191,7 +212,12 @@ impl DataPath<'_> {
                 keys.extend(ports.keys().map(|port| (protocol, *port)));
             } else {
                 let in_use = in_use.entry(protocol).or_insert_with(|| ports_in_use(protocol));
-                keys.extend(in_use.iter().filter(|port| ports.contains_key(port)).map(|port| (protocol, *port)));
+                keys.extend(
+                    in_use
+                        .iter()
+                        .filter(|port| ports.contains_key(port))
+                        .map(|port| (protocol, *port)),
+                );
             }
         }
         keys
@@ -205,13 +231,21 @@ impl DataPath<'_> {
 
     /// Forwards the ports that Docker has freed.
     pub(super) fn take_over_from_docker(&mut self) -> Result<(), NetworkError> {
-        let has_freed = self.port_reservations.taken_by_docker().any(|(protocol, port)| is_free(protocol, port));
-        if has_freed && self.reserve_published_ports() { self.update_rules() } else { Ok(()) }
+        let has_freed = self
+            .port_reservations
+            .taken_by_docker()
+            .any(|(protocol, port)| is_free(protocol, port));
+        if has_freed && self.reserve_published_ports() {
+            self.update_rules()
+        } else {
+            Ok(())
+        }
     }
 
     /// Reserves the ports that services publish. Returns whether the set of conflicts changed.
     pub(super) fn reserve_published_ports(&mut self) -> bool {
         let desired = self.ports_to_bind();
-        self.port_reservations.reconcile(&desired, Some(self.config.port_grace_period))
+        self.port_reservations
+            .reconcile(&desired, Some(self.config.port_grace_period))
     }
 }

@@ -14,8 +14,13 @@ use crate::{MacAddress, NetworkError, NetworkKind, NetworkScope};
 impl Actor {
     /// Installs the rule if it is missing or its bridge was recreated, and removes it once there is no ingress network.
     pub(super) fn update_probe_replies(&mut self) -> Result<(), NetworkError> {
-        let Some(swarm) = self.scopes.get_mut(&NetworkScope::Swarm) else { return Ok(()) };
-        let mut ingress = self.networks.values().filter(|network| network.spec.kind == NetworkKind::Ingress);
+        let Some(swarm) = self.scopes.get_mut(&NetworkScope::Swarm) else {
+            return Ok(());
+        };
+        let mut ingress = self
+            .networks
+            .values()
+            .filter(|network| network.spec.kind == NetworkKind::Ingress);
         let bridge = ingress.find_map(|network| {
             let (name, mac) = (network.bridge.as_str(), MacAddress::from_ip(network.spec.node_address?));
             Some((if_nametoindex(name).ok()?, (name, mac)))

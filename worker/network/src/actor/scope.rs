@@ -107,7 +107,11 @@ impl Actor {
             swarm: &self.swarm,
             bridge: &state.bridge,
             preserves_client_ip: state.preserves_client_ip,
-            networks: if scope == NetworkScope::Swarm { &self.networks } else { &NO_NETWORKS },
+            networks: if scope == NetworkScope::Swarm {
+                &self.networks
+            } else {
+                &NO_NETWORKS
+            },
             overlay_port: port.or(self.inherited_port),
             peers: &self.peers,
             colocated: &self.colocated,
@@ -133,7 +137,10 @@ impl Actor {
         apply: impl Fn(&mut DataPath<'_>) -> Result<T, NetworkError>,
     ) -> Result<Vec<T>, NetworkError> {
         let open: Vec<NetworkScope> = self.scopes.keys().copied().collect();
-        let results: Vec<_> = open.into_iter().map(|scope| apply(&mut self.data_path(scope)?)).collect();
+        let results: Vec<_> = open
+            .into_iter()
+            .map(|scope| apply(&mut self.data_path(scope)?))
+            .collect();
         results.into_iter().collect()
     }
 
@@ -161,8 +168,16 @@ impl Actor {
             state.files.save(&NetworkState {
                 bridge_subnet: Some(state.bridge.gateway),
                 data_path_addr: is_swarm.then_some(self.swarm.data_path_addr),
-                networks: if is_swarm { self.networks.clone() } else { BTreeMap::new() },
-                locals: self.locals.in_scope(*scope).map(|local| (local.spec.id, local.clone())).collect(),
+                networks: if is_swarm {
+                    self.networks.clone()
+                } else {
+                    BTreeMap::new()
+                },
+                locals: self
+                    .locals
+                    .in_scope(*scope)
+                    .map(|local| (local.spec.id, local.clone()))
+                    .collect(),
             })
         })
     }

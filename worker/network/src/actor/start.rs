@@ -36,7 +36,10 @@ pub(super) fn start(config: NetworkConfig, inbox: mpsc::Receiver<Job>) -> Result
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|source| NetworkError::Kernel { step: "start the network thread".to_owned(), source })?;
+        .map_err(|source| NetworkError::Kernel {
+            step: "start the network thread".to_owned(),
+            source,
+        })?;
     std::thread::Builder::new()
         .name("network".to_owned())
         .spawn(move || match Actor::new(config, inbox) {
@@ -47,7 +50,10 @@ pub(super) fn start(config: NetworkConfig, inbox: mpsc::Receiver<Job>) -> Result
             }
             Err(error) => drop(ready.send(Err(error))),
         })
-        .map_err(|source| NetworkError::Kernel { step: "start the network thread".to_owned(), source })?;
+        .map_err(|source| NetworkError::Kernel {
+            step: "start the network thread".to_owned(),
+            source,
+        })?;
     started.recv().unwrap_or(Err(NetworkError::Stopped))
 }
 
@@ -67,7 +73,11 @@ impl Actor {
             networks: BTreeMap::new(),
             locals: LocalNetworks::default(),
             endpoints: BTreeMap::new(),
-            inherited_port: inherited.networks.values().map(|network| network.spec.data_path_port).next(),
+            inherited_port: inherited
+                .networks
+                .values()
+                .map(|network| network.spec.data_path_port)
+                .next(),
             vips: None,
             is_leaving: false,
             last_number: 0,
@@ -104,10 +114,12 @@ impl Actor {
     ) -> Result<(), NetworkError> {
         self.close(Swarm);
         self.swarm = swarm;
-        let opened = self.open(Swarm, reserved, notifications.port_conflicts.clone()).and_then(|previous| {
-            self.tunnel = TunnelState::open(&self.swarm, notifications)?;
-            self.resume_overlays(previous)
-        });
+        let opened = self
+            .open(Swarm, reserved, notifications.port_conflicts.clone())
+            .and_then(|previous| {
+                self.tunnel = TunnelState::open(&self.swarm, notifications)?;
+                self.resume_overlays(previous)
+            });
         opened.inspect_err(|_| self.close(Swarm))
     }
 
@@ -115,7 +127,8 @@ impl Actor {
     pub(super) fn close(&mut self, scope: NetworkScope) {
         self.scopes.remove(&scope);
         self.endpoints.retain(|_, record| record.scope != scope);
-        self.held_ports.retain(|container, _| self.endpoints.contains_key(container));
+        self.held_ports
+            .retain(|container, _| self.endpoints.contains_key(container));
         self.locals.networks.retain(|_, local| local.scope != scope);
         self.executor.release_flow_maps(scope);
         if scope == Swarm {
@@ -142,12 +155,23 @@ impl Actor {
         let bridge = self.plan_bridge(scope, reserved, state.bridge_subnet)?;
         let present = link_names(&mut self.executor)?;
         // Persist the subnet first, so that it is reused after a crash.
-        files.save(&NetworkState { bridge_subnet: Some(bridge.gateway), ..state.clone() })?;
+        files.save(&NetworkState {
+            bridge_subnet: Some(bridge.gateway),
+            ..state.clone()
+        })?;
         if scope == Local && present.contains(&bridge.name) {
             // This comes first, because the bridge's IPv6 settings exist only if its MTU allows IPv6.
-            self.executor.perform(&NetworkPlan::on_host([Step::Mtu { name: bridge.name.clone(), mtu: bridge.mtu }]))?;
+            self.executor.perform(&NetworkPlan::on_host([Step::Mtu {
+                name: bridge.name.clone(),
+                mtu: bridge.mtu,
+            }]))?;
         }
-        let plan = bridge_plan(&bridge.name, (bridge.gateway, bridge.gateway_ipv6), bridge.mtu, &present);
+        let plan = bridge_plan(
+            &bridge.name,
+            (bridge.gateway, bridge.gateway_ipv6),
+            bridge.mtu,
+            &present,
+        );
         self.executor.perform(&plan)?;
         let endpoints = files.load_endpoints()?;
         if scope == Swarm {
@@ -182,14 +206,35 @@ impl Actor {
             },
         );
 
-        let links = endpoints.values().flat_map(|record| &record.layout.interfaces).map(|item| item.link.as_str());
-        self.last_number = links.filter_map(|link| tag.endpoint_number(link)).fold(self.last_number, u32::max);
-        self.endpoints.extend(endpoints.into_iter().map(|(id, record)| (id, EndpointRecord { scope, ..record })));
-        self.locals.networks.extend(state.locals.into_iter().map(|(id, local)| (id, LocalRecord { scope, ..local })));
+        let links = endpoints
+            .values()
+            .flat_map(|record| &record.layout.interfaces)
+            .map(|item| item.link.as_str());
+        self.last_number = links
+            .filter_map(|link| tag.endpoint_number(link))
+            .fold(self.last_number, u32::max);
+        self.endpoints.extend(
+            endpoints
+                .into_iter()
+                .map(|(id, record)| (id, EndpointRecord { scope, ..record })),
+        );
+        self.locals.networks.extend(
+            state
+                .locals
+                .into_iter()
+                .map(|(id, local)| (id, LocalRecord { scope, ..local })),
+        );
         if scope == Swarm {
-            self.networks = state.networks.into_iter().filter(|(_, item)| present.contains(&item.bridge)).collect();
+            self.networks = state
+                .networks
+                .into_iter()
+                .filter(|(_, item)| present.contains(&item.bridge))
+                .collect();
             self.inherited_port = None;
-            self.networks.clone().values().try_for_each(|network| self.load_peers(network))?;
+            self.networks
+                .clone()
+                .values()
+                .try_for_each(|network| self.load_peers(network))?;
             self.restore_return_path()?;
             self.apply_offloads();
             self.swarm_path()?.apply_fallback_rules()?;
@@ -201,7 +246,11 @@ impl Actor {
         path.start_rules()?;
         if path.rules.lacks_bridge_table && !self.config.bridges.inter_container {
             let remedy = "isolating containers needs a kernel with NF_TABLES_BRIDGE";
-            return Err(NetworkError::Invalid { field: "--icc", value: "false".to_owned(), remedy });
+            return Err(NetworkError::Invalid {
+                field: "--icc",
+                value: "false".to_owned(),
+                remedy,
+            });
         }
         self.start_forwarding()?;
         Ok(state.data_path_addr)
@@ -215,7 +264,10 @@ impl Actor {
         if previous.is_some_and(|before| before != self.swarm.data_path_addr) {
             self.recreate_tunnels()?;
         }
-        let encrypted = self.networks.values().find(|network| network.spec.encrypted && network.tunnel.is_some());
+        let encrypted = self
+            .networks
+            .values()
+            .find(|network| network.spec.encrypted && network.tunnel.is_some());
         if let Some(port) = encrypted.map(|network| network.spec.data_path_port)
             && let Err(error) = self.ensure_tunnel(port)
         {
@@ -248,21 +300,46 @@ impl Actor {
         let name = self.config.tag(scope).local_bridge();
         let gateway = bridge_address(&self.config, scope, &mut self.executor, reserved, stored)?;
         let address = self.swarm.data_path_addr;
-        let underlay = if scope == Swarm { underlay_link(&mut self.executor, address)? } else { None };
+        let underlay = if scope == Swarm {
+            underlay_link(&mut self.executor, address)?
+        } else {
+            None
+        };
         if scope == Swarm && underlay.is_none() {
             tracing::warn!(%address, "no interface has the data path address; overlay traffic leaves by the route to each host");
         }
-        let mtu = self.config.bridges.mtu.filter(|_| scope == Local).unwrap_or_else(|| underlay_mtu(underlay.as_ref()));
-        let own = if scope == Swarm { subnet::BRIDGE_IPV6 } else { subnet::LOCAL_BRIDGE_IPV6 };
-        let ipv6 = own.with_tail_of(gateway.address).filter(|_| ipv6_available() && mtu >= IPV6_MTU);
-        Ok(LocalBridge { name, subnet: gateway.network(), gateway, gateway_ipv6: ipv6, mtu, last: None })
+        let mtu = self
+            .config
+            .bridges
+            .mtu
+            .filter(|_| scope == Local)
+            .unwrap_or_else(|| underlay_mtu(underlay.as_ref()));
+        let own = if scope == Swarm {
+            subnet::BRIDGE_IPV6
+        } else {
+            subnet::LOCAL_BRIDGE_IPV6
+        };
+        let ipv6 = own
+            .with_tail_of(gateway.address)
+            .filter(|_| ipv6_available() && mtu >= IPV6_MTU);
+        Ok(LocalBridge {
+            name,
+            subnet: gateway.network(),
+            gateway,
+            gateway_ipv6: ipv6,
+            mtu,
+            last: None,
+        })
     }
 }
 
 /// Returns the interface that has the data path address, or `None` if the address belongs to a NAT device in front of
 /// this host.
 pub(super) fn underlay_link(executor: &mut Executor, address: IpAddr) -> Result<Option<FoundLink>, NetworkError> {
-    executor.routes.link_of_address(address).map_err(kernel("list addresses"))
+    executor
+        .routes
+        .link_of_address(address)
+        .map_err(kernel("list addresses"))
 }
 
 /// Returns the underlay MTU in bytes.
@@ -280,5 +357,8 @@ pub(super) fn link_names(executor: &mut Executor) -> Result<BTreeSet<String>, Ne
 }
 
 pub(super) fn kernel(step: &'static str) -> impl FnOnce(io::Error) -> NetworkError {
-    move |source| NetworkError::Kernel { step: step.to_owned(), source }
+    move |source| NetworkError::Kernel {
+        step: step.to_owned(),
+        source,
+    }
 }

@@ -47,19 +47,35 @@ enum Depth {
 const CHECKS: [(Depth, Check); 8] = [
     (Depth::Quick, |actor, _| actor.ensure_forwarding()),
     (Depth::Full, |actor, _| actor.repair_drift()),
-    (Depth::Quick, |actor, _| actor.update_probe_replies().map(|()| Vec::new())),
-    (Depth::Quick, |actor, trigger| Ok(actor.each_path(|path| path.verify_rules(trigger))?.concat())),
-    (Depth::Quick, |actor, _| actor.each_path(|path| path.poll_ipsec_policies()).map(|_| Vec::new())),
+    (Depth::Quick, |actor, _| {
+        actor.update_probe_replies().map(|()| Vec::new())
+    }),
+    (Depth::Quick, |actor, trigger| {
+        Ok(actor.each_path(|path| path.verify_rules(trigger))?.concat())
+    }),
+    (Depth::Quick, |actor, _| {
+        actor.each_path(|path| path.poll_ipsec_policies()).map(|_| Vec::new())
+    }),
     (Depth::Full, verify_mesh),
     (Depth::Full, |actor, _| actor.verify_peers()),
-    (Depth::Full, |actor, trigger| Ok(actor.each_path(|path| path.verify_vips(trigger))?.concat())),
+    (Depth::Full, |actor, trigger| {
+        Ok(actor.each_path(|path| path.verify_vips(trigger))?.concat())
+    }),
 ];
 
 /// The mesh checks its tc filters by replacing them. That must not count as a change, or every verification would be full.
 fn verify_mesh(actor: &mut Actor, _: Trigger) -> Result<Vec<String>, NetworkError> {
-    actor.verify_schedule.changes.watch_filters(false).map_err(kernel("unsubscribe from tc changes"))?;
+    actor
+        .verify_schedule
+        .changes
+        .watch_filters(false)
+        .map_err(kernel("unsubscribe from tc changes"))?;
     let found = actor.each_path(|path| path.verify_mesh());
-    actor.verify_schedule.changes.watch_filters(true).map_err(kernel("subscribe to tc changes"))?;
+    actor
+        .verify_schedule
+        .changes
+        .watch_filters(true)
+        .map_err(kernel("subscribe to tc changes"))?;
     Ok(found?.concat())
 }
 
@@ -73,7 +89,10 @@ pub(super) struct VerifySchedule {
 
 impl VerifySchedule {
     pub(super) fn open() -> std::io::Result<Self> {
-        Ok(Self { changes: ChangeMonitor::open()?, skips_left: 0 })
+        Ok(Self {
+            changes: ChangeMonitor::open()?,
+            skips_left: 0,
+        })
     }
 
     fn next_depth(&mut self, endpoints: usize) -> Depth {
@@ -105,7 +124,10 @@ impl Actor {
             found.extend(part?);
         }
         for difference in &found {
-            tracing::warn!(difference, "kernel network state differed from the desired state; reapplied it");
+            tracing::warn!(
+                difference,
+                "kernel network state differed from the desired state; reapplied it"
+            );
         }
         if trigger == Trigger::Requested && self.scopes.values().any(|scope| scope.rules.lacks_bridge_table) {
             found.insert(0, NO_ISOLATION.to_owned());
@@ -127,7 +149,10 @@ impl Actor {
     pub(super) fn verify_periodically(&mut self) {
         if let Err(error) = self.verify(Trigger::Periodic) {
             self.verify_schedule.skips_left = 0;
-            tracing::warn!(error = &error as &dyn Error, "failed to verify the kernel network state");
+            tracing::warn!(
+                error = &error as &dyn Error,
+                "failed to verify the kernel network state"
+            );
         }
     }
 }
@@ -147,7 +172,12 @@ pub(super) fn compare<K: Ord, V: PartialEq>(
             Some(values) if values.is_empty() => "a reject rule".to_owned(),
             Some(values) => values.iter().map(&value).collect::<Vec<_>>().join(" "),
         };
-        format!("{}: found {}, expected {}", name(key), list(actual.get(key)), list(desired.get(key)))
+        format!(
+            "{}: found {}, expected {}",
+            name(key),
+            list(actual.get(key)),
+            list(desired.get(key))
+        )
     };
     differing.map(line).collect()
 }
@@ -158,7 +188,12 @@ pub(super) fn compare_each<K: Ord + Clone, V: PartialEq + Clone + Display>(
     actual: &BTreeMap<K, V>,
     name: impl Fn(&K) -> String,
 ) -> Vec<String> {
-    let listed = |table: &BTreeMap<K, V>| table.iter().map(|(key, value)| (key.clone(), vec![value.clone()])).collect();
+    let listed = |table: &BTreeMap<K, V>| {
+        table
+            .iter()
+            .map(|(key, value)| (key.clone(), vec![value.clone()]))
+            .collect()
+    };
     compare(&listed(desired), &listed(actual), name, V::to_string)
 }
 
@@ -180,7 +215,10 @@ mod tests {
         let (mut schedule, mut routes) = opened.unwrap();
         let many = 2 * ENDPOINTS_PER_SKIPPED_VERIFICATION;
         assert_eq!([1; 2].map(|few| schedule.next_depth(few)), [Full, Full]);
-        assert_eq!([many; 4].map(|many| schedule.next_depth(many)), [Full, Quick, Quick, Full]);
+        assert_eq!(
+            [many; 4].map(|many| schedule.next_depth(many)),
+            [Full, Quick, Quick, Full]
+        );
         routes.queue(&Step::LinkUp { name: "lo".to_owned() }, 0, None).unwrap();
         routes.flush().unwrap();
         assert_eq!(schedule.next_depth(many), Full);

@@ -117,8 +117,16 @@ impl VipState {
                 }
             },
         };
-        let desired = DesiredVips { inherited, ..DesiredVips::default() };
-        Ok(Self { desired, notifier: translator.notifier()?, translator, newly_backed: Vec::new() })
+        let desired = DesiredVips {
+            inherited,
+            ..DesiredVips::default()
+        };
+        Ok(Self {
+            desired,
+            notifier: translator.notifier()?,
+            translator,
+            newly_backed: Vec::new(),
+        })
     }
 
     /// Waits until a namespace needs additional rules. Cancel safe.
@@ -138,27 +146,36 @@ impl DataPath<'_> {
             // A backend in the other IP family is not reachable through this address.
             let is_same_family = |task: &IpAddr| task.is_ipv4() == service.address.is_ipv4();
             let tasks: BTreeSet<IpAddr> = service.tasks.iter().copied().filter(is_same_family).collect();
-            vips.entry(service.network).or_default().insert(service.address, tasks.into_iter().collect());
+            vips.entry(service.network)
+                .or_default()
+                .insert(service.address, tasks.into_iter().collect());
         }
         let previous = std::mem::replace(&mut self.vip_state.desired.vips, vips);
         self.vip_state.desired.vips_known = true;
         // After a restart the previous state is unknown, so every virtual IP counts as newly backed.
         let newly_backed = newly_backed_vips(&previous, &self.vip_state.desired.vips);
         self.vip_state.newly_backed.extend(newly_backed);
-        self.vip_state.translator.set_vips(&self.vip_state.desired, self.executor)?;
+        self.vip_state
+            .translator
+            .set_vips(&self.vip_state.desired, self.executor)?;
         if self.scope == NetworkScope::Local {
             // Standalone containers always use nftables, so none of their sockets waits for a backend.
             self.vip_state.newly_backed.clear();
         } else if !self.vip_state.newly_backed.is_empty() {
             let namespaces = self.endpoints().map(|record| record.layout.namespace.clone()).collect();
-            self.executor.reconnect_waiting(std::mem::take(&mut self.vip_state.newly_backed), namespaces);
+            self.executor
+                .reconnect_waiting(std::mem::take(&mut self.vip_state.newly_backed), namespaces);
         }
         Ok(())
     }
 
     /// Reapplies the virtual IPs after a notification. If this fails, the next verification retries.
     pub(super) fn reapply_vips(&mut self) {
-        if let Err(error) = self.vip_state.translator.set_vips(&self.vip_state.desired, self.executor) {
+        if let Err(error) = self
+            .vip_state
+            .translator
+            .set_vips(&self.vip_state.desired, self.executor)
+        {
             tracing::warn!(
                 error = &error as &dyn std::error::Error,
                 "failed to set up virtual IPs for SCTP; will retry"
@@ -170,8 +187,15 @@ impl DataPath<'_> {
     pub(super) fn open_resolver(&mut self, container: &str) -> Result<Arc<ResolverSockets>, NetworkError> {
         let unknown = || NetworkError::UnknownEndpoint(container.to_owned());
         let layout = &self.all_endpoints.get(container).ok_or_else(unknown)?.layout;
-        let failed = |source| NetworkError::Kernel { step: format!("open the resolver of {container}"), source };
-        let sockets = self.config.dns_sockets.open(container, &layout.namespace).map_err(failed)?;
+        let failed = |source| NetworkError::Kernel {
+            step: format!("open the resolver of {container}"),
+            source,
+        };
+        let sockets = self
+            .config
+            .dns_sockets
+            .open(container, &layout.namespace)
+            .map_err(failed)?;
         let networks = layout.interfaces.iter().filter_map(|interface| interface.network.id());
         let netns = ContainerNetns {
             namespace: layout.namespace.clone(),
@@ -181,7 +205,9 @@ impl DataPath<'_> {
             inherited: self.vip_state.desired.inherited.remove(container),
         };
         self.vip_state.desired.namespaces.insert(container.to_owned(), netns);
-        self.vip_state.translator.add_namespace(container, &self.vip_state.desired, self.executor)?;
+        self.vip_state
+            .translator
+            .add_namespace(container, &self.vip_state.desired, self.executor)?;
         Ok(sockets)
     }
 
@@ -189,7 +215,9 @@ impl DataPath<'_> {
     pub(super) fn forget_vip_namespace(&mut self, container: &str) {
         self.vip_state.desired.inherited.remove(container);
         let netns = self.vip_state.desired.namespaces.remove(container);
-        self.vip_state.translator.remove_namespace(container, netns.as_ref(), self.executor);
+        self.vip_state
+            .translator
+            .remove_namespace(container, netns.as_ref(), self.executor);
     }
 
     /// After a restart, forgets the namespaces that belong to no existing endpoint.
@@ -204,14 +232,21 @@ impl DataPath<'_> {
 
     /// Sets up ping replies for virtual IPs on the current overlay bridges.
     pub(super) fn update_ping_responders(&mut self) {
-        let overlays: Vec<&OverlayRecord> =
-            self.networks.values().filter(|network| network.spec.kind == NetworkKind::Overlay).collect();
-        self.vip_state.translator.update_ping_responders(&overlays, self.executor);
+        let overlays: Vec<&OverlayRecord> = self
+            .networks
+            .values()
+            .filter(|network| network.spec.kind == NetworkKind::Overlay)
+            .collect();
+        self.vip_state
+            .translator
+            .update_ping_responders(&overlays, self.executor);
     }
 
     /// Returns the virtual IPs programmed in the kernel for each container that has a resolver.
     pub(super) fn programmed_vips(&mut self) -> Result<BTreeMap<String, Vips>, NetworkError> {
-        self.vip_state.translator.read_back(&self.vip_state.desired, self.executor)
+        self.vip_state
+            .translator
+            .read_back(&self.vip_state.desired, self.executor)
     }
 
     /// Verifies and repairs the virtual IP translations. Returns the differences found.
@@ -219,7 +254,9 @@ impl DataPath<'_> {
         if !self.vip_state.desired.vips_known {
             return Ok(Vec::new());
         }
-        self.vip_state.translator.verify(&self.vip_state.desired, self.executor, trigger)
+        self.vip_state
+            .translator
+            .verify(&self.vip_state.desired, self.executor, trigger)
     }
 
     /// Removes the translation backend during teardown.
@@ -229,7 +266,13 @@ impl DataPath<'_> {
 
     /// Returns the backend addresses of all virtual IPs.
     pub(super) fn vip_backends(&self) -> impl Iterator<Item = IpAddr> {
-        self.vip_state.desired.vips.values().flat_map(BTreeMap::values).flatten().copied()
+        self.vip_state
+            .desired
+            .vips
+            .values()
+            .flat_map(BTreeMap::values)
+            .flatten()
+            .copied()
     }
 }
 
@@ -247,7 +290,9 @@ fn newly_backed_vips(previous: &BTreeMap<NetworkId, Vips>, now: &BTreeMap<Networ
         let tasks = previous.get(network).and_then(|vips| vips.get(vip));
         tasks.is_some_and(|tasks| !tasks.is_empty())
     };
-    let served = now.iter().flat_map(|(network, vips)| vips.iter().map(move |(vip, tasks)| (network, vip, tasks)));
+    let served = now
+        .iter()
+        .flat_map(|(network, vips)| vips.iter().map(move |(vip, tasks)| (network, vip, tasks)));
     let newly_backed = served.filter(|(network, vip, tasks)| !tasks.is_empty() && !had_tasks(network, vip));
     newly_backed.map(|(_, vip, _)| *vip).collect()
 }

@@ -44,9 +44,16 @@ impl TunnelState {
     pub(super) fn open(config: &SwarmConfig, notifications: Notifications) -> Result<Self, NetworkError> {
         let path = &config.tunnel_keys;
         let keyring = Keyring::open(path, now());
-        let keyring = keyring.map_err(|source| NetworkError::File { path: path.clone(), source })?;
+        let keyring = keyring.map_err(|source| NetworkError::File {
+            path: path.clone(),
+            source,
+        })?;
         notifications.keys.publish(keyring.public());
-        Ok(Self { keyring: Some(keyring), notifications, ..Self::default() })
+        Ok(Self {
+            keyring: Some(keyring),
+            notifications,
+            ..Self::default()
+        })
     }
 
     pub(super) fn is_up(&self) -> bool {
@@ -57,10 +64,18 @@ impl TunnelState {
     fn set_status(&mut self, status: TunnelStatus, probed: Option<&str>) {
         self.ready_keys = status.ready_keys;
         publish(&self.notifications.unreachable_peers, status.unreachable);
-        if status.has_probed && self.last_count.is_some_and(|(_, at)| at.elapsed() < TUNNEL_FIREWALL_PROBE_INTERVAL) {
+        if status.has_probed
+            && self
+                .last_count
+                .is_some_and(|(_, at)| at.elapsed() < TUNNEL_FIREWALL_PROBE_INTERVAL)
+        {
             return;
         }
-        let count = if status.has_probed { probed.and_then(|link| bytes_received(link).ok()) } else { None };
+        let count = if status.has_probed {
+            probed.and_then(|link| bytes_received(link).ok())
+        } else {
+            None
+        };
         let is_blocked = self.last_count.is_some_and(|(before, _)| Some(before) == count);
         publish(&self.notifications.tunnel_blocked, is_blocked);
         self.last_count = count.map(|count| (count, Instant::now()));
@@ -79,7 +94,11 @@ impl Actor {
         let link = underlay_link(&mut self.executor, address)?;
         // If the address belongs to a NAT device in front of this host, packets arrive at one of the host's own
         // addresses.
-        let any = if address.is_ipv4() { IpAddr::from([0; 4]) } else { IpAddr::from([0; 16]) };
+        let any = if address.is_ipv4() {
+            IpAddr::from([0; 4])
+        } else {
+            IpAddr::from([0; 16])
+        };
         let listen = link.as_ref().map_or(any, |_| address);
         let unfragmented_max = underlay_mtu(link.as_ref()).saturating_sub(TunnelDevice::overhead(address));
         let device_config = TunnelDevice {
@@ -153,10 +172,14 @@ impl Actor {
 
     /// Opens the descriptors for a new process. Never creates the device, which would lack its configuration.
     pub(super) fn open_tunnel(&mut self, config: &TunnelConfig) -> Result<Vec<OwnedFd>, NetworkError> {
-        let opened = self.executor.routes.find_link(&config.device).and_then(|link| match link {
-            Some(_) => open_descriptors(config),
-            None => Err(std::io::Error::other("its device was deleted")),
-        });
+        let opened = self
+            .executor
+            .routes
+            .find_link(&config.device)
+            .and_then(|link| match link {
+                Some(_) => open_descriptors(config),
+                None => Err(std::io::Error::other("its device was deleted")),
+            });
         opened.map_err(kernel("start the tunnel for encrypted networks"))
     }
 
@@ -166,7 +189,9 @@ impl Actor {
     }
 
     fn probed_network(&self) -> Option<&OverlayRecord> {
-        self.networks.values().find(|network| network.spec.encrypted && network.tunnel.is_some())
+        self.networks
+            .values()
+            .find(|network| network.spec.encrypted && network.tunnel.is_some())
     }
 
     /// Sets the peers of an encrypted network.
@@ -174,9 +199,16 @@ impl Actor {
         let own = TunnelDevice::address_of(self.swarm.node_id);
         let port = TunnelDevice::port(data_path_port);
         let tunnel_peers = peers.iter().filter_map(|peer| {
-            let end = peer.tunnel.as_ref().filter(|end| end.address != own && !end.keys.is_empty())?;
+            let end = peer
+                .tunnel
+                .as_ref()
+                .filter(|end| end.address != own && !end.keys.is_empty())?;
             let endpoint = SocketAddr::new(peer.host, port);
-            Some(TunnelPeer { address: end.address, endpoint, keys: end.keys.clone() })
+            Some(TunnelPeer {
+                address: end.address,
+                endpoint,
+                keys: end.keys.clone(),
+            })
         });
         let tunnel_peers: Vec<TunnelPeer> = tunnel_peers.collect();
         if self.tunnel.peers.get(&network) != Some(&tunnel_peers) {
@@ -194,12 +226,23 @@ impl Actor {
 
     /// Advances key rotation by one step, if one is due.
     pub(super) fn rotate_keys(&mut self) {
-        let TunnelState { keyring: Some(keyring), notifications, up, ready_keys, .. } = &mut self.tunnel else {
+        let TunnelState {
+            keyring: Some(keyring),
+            notifications,
+            up,
+            ready_keys,
+            ..
+        } = &mut self.tunnel
+        else {
             return;
         };
         let is_ready = up.is_none() || keyring.next().is_none_or(|next| ready_keys.contains(&next));
         let now = now();
-        let step = keyring.step(now, self.swarm.tunnel_key_age, notifications.keys.is_acknowledged() && is_ready);
+        let step = keyring.step(
+            now,
+            self.swarm.tunnel_key_age,
+            notifications.keys.is_acknowledged() && is_ready,
+        );
         if step == KeyStep::Keep {
             return;
         }
@@ -216,11 +259,22 @@ impl Actor {
     /// Deletes the keys after the node has left the swarm.
     pub(super) fn remove_keys(&mut self) -> Result<(), NetworkError> {
         let removed = self.tunnel.keyring.as_ref().map_or(Ok(()), Keyring::remove);
-        removed.map_err(|source| NetworkError::File { path: self.swarm.tunnel_keys.clone(), source })
+        removed.map_err(|source| NetworkError::File {
+            path: self.swarm.tunnel_keys.clone(),
+            source,
+        })
     }
 
     fn publish_tunnel(&self) {
-        let TunnelState { keyring: Some(keyring), notifications, up, peers, adopted, .. } = &self.tunnel else {
+        let TunnelState {
+            keyring: Some(keyring),
+            notifications,
+            up,
+            peers,
+            adopted,
+            ..
+        } = &self.tunnel
+        else {
             return;
         };
         let all: BTreeMap<Ipv6Addr, &TunnelPeer> = peers.values().flatten().map(|peer| (peer.address, peer)).collect();
@@ -238,9 +292,15 @@ impl Actor {
 impl DataPath<'_> {
     /// Returns the rule that confines encrypted networks' VXLAN packets to the tunnel device.
     pub(super) fn tunnel_guard(&self) -> Option<TunnelGuard> {
-        let network = self.networks.values().find(|network| network.spec.encrypted && network.tunnel.is_some())?;
+        let network = self
+            .networks
+            .values()
+            .find(|network| network.spec.encrypted && network.tunnel.is_some())?;
         let port = TunnelDevice::inner_port(network.spec.data_path_port);
-        Some(TunnelGuard { device: self.tag.tunnel(), port })
+        Some(TunnelGuard {
+            device: self.tag.tunnel(),
+            port,
+        })
     }
 }
 

@@ -45,7 +45,12 @@ pub(crate) struct SetEntry<A> {
 
 impl<K, A> Default for SetTables<K, A> {
     fn default() -> Self {
-        Self { installed: BTreeMap::new(), backends: BTreeMap::new(), orphans: Vec::new(), last_set: 0 }
+        Self {
+            installed: BTreeMap::new(),
+            backends: BTreeMap::new(),
+            orphans: Vec::new(),
+            last_set: 0,
+        }
     }
 }
 
@@ -54,11 +59,25 @@ impl<K: Copy + Ord, A: Copy + PartialEq> SetTables<K, A> {
     pub(crate) fn from_maps(entries: BTreeMap<K, SetEntry<A>>, mut slots: BTreeMap<SlotKey, IpAddr>) -> Self {
         let mut backends = BTreeMap::new();
         for &SetEntry { set, count, .. } in entries.values() {
-            let read = || (0..count).map_while(|index| slots.remove(&SlotKey { set, index })).collect::<Vec<_>>();
+            let read = || {
+                (0..count)
+                    .map_while(|index| slots.remove(&SlotKey { set, index }))
+                    .collect::<Vec<_>>()
+            };
             backends.entry(set).or_insert_with(read);
         }
-        let last_set = slots.keys().map(|key| key.set).chain(backends.keys().copied()).max().unwrap_or_default();
-        Self { installed: entries, backends, orphans: slots.into_keys().collect(), last_set }
+        let last_set = slots
+            .keys()
+            .map(|key| key.set)
+            .chain(backends.keys().copied())
+            .max()
+            .unwrap_or_default();
+        Self {
+            installed: entries,
+            backends,
+            orphans: slots.into_keys().collect(),
+            last_set,
+        }
     }
 
     /// Returns the changes that produce `desired`, and the resulting state.
@@ -66,7 +85,10 @@ impl<K: Copy + Ord, A: Copy + PartialEq> SetTables<K, A> {
         &self,
         desired: &DesiredSets<K, A, T>,
     ) -> (Vec<SetChange<K, A>>, Self) {
-        let mut updated = Self { last_set: self.last_set, ..Self::default() };
+        let mut updated = Self {
+            last_set: self.last_set,
+            ..Self::default()
+        };
         // Keys are removed first, to make room in a full map.
         let removed_keys = self.installed.keys().filter(|key| !desired.contains_key(*key));
         let mut changes: Vec<_> = removed_keys.map(|key| SetChange::Removed { key: *key }).collect();
@@ -91,15 +113,25 @@ impl<K: Copy + Ord, A: Copy + PartialEq> SetTables<K, A> {
             updated.backends.entry(entry.set).or_insert_with(|| tasks.to_vec());
             updated.installed.insert(*key, entry);
         }
-        let replaced = self.backends.iter().filter(|(set, _)| !updated.backends.contains_key(*set));
+        let replaced = self
+            .backends
+            .iter()
+            .filter(|(set, _)| !updated.backends.contains_key(*set));
         let unreferenced = replaced.flat_map(|(set, tasks)| slots(*set, tasks)).map(|(key, _)| key);
-        changes.extend(unreferenced.chain(self.orphans.iter().copied()).map(SetChange::SlotRemoved));
+        changes.extend(
+            unreferenced
+                .chain(self.orphans.iter().copied())
+                .map(SetChange::SlotRemoved),
+        );
         (changes, updated)
     }
 
     /// Returns the backends of each key.
     pub(crate) fn sets(&self) -> DesiredSets<K, A> {
-        self.installed.iter().map(|(key, entry)| (*key, (entry.info, self.tasks(entry).to_vec()))).collect()
+        self.installed
+            .iter()
+            .map(|(key, entry)| (*key, (entry.info, self.tasks(entry).to_vec())))
+            .collect()
     }
 
     fn tasks(&self, entry: &SetEntry<A>) -> &[IpAddr] {
@@ -118,7 +150,9 @@ fn free_set(last: &mut u32, in_use: &BTreeMap<u32, Vec<IpAddr>>) -> u32 {
 }
 
 fn slots(set: u32, tasks: &[IpAddr]) -> impl Iterator<Item = (SlotKey, IpAddr)> {
-    (0..).zip(tasks).map(move |(index, task)| (SlotKey { set, index }, *task))
+    (0..)
+        .zip(tasks)
+        .map(move |(index, task)| (SlotKey { set, index }, *task))
 }
 
 impl<A> SetEntry<A> {
@@ -128,7 +162,11 @@ impl<A> SetEntry<A> {
     }
 
     pub(super) fn from_number(number: u64, info: A) -> Self {
-        Self { info, set: (number >> 32) as u32, count: number as u32 }
+        Self {
+            info,
+            set: (number >> 32) as u32,
+            count: number as u32,
+        }
     }
 }
 
@@ -137,7 +175,10 @@ impl<K: fmt::Display, A: fmt::Display> fmt::Display for SetChange<K, A> {
         match self {
             Self::Slot { key, task } => write!(out, "put {key} = {task}"),
             Self::SlotRemoved(key) => write!(out, "remove {key}"),
-            Self::Set { key, entry: SetEntry { info, set, count } } => {
+            Self::Set {
+                key,
+                entry: SetEntry { info, set, count },
+            } => {
                 write!(out, "point {key} on {info} to set {set} of {count}")
             }
             Self::Removed { key } => write!(out, "remove {key}"),

@@ -137,12 +137,22 @@ impl MeshPrograms {
         for change in changes {
             tracing::trace!(%change, "updating the published-port maps");
             let done = match change {
-                SetChange::Slot { key, task } => self.slots.insert(key, Slot { key: *key, task: (*task).into() }, 0),
+                SetChange::Slot { key, task } => self.slots.insert(
+                    key,
+                    Slot {
+                        key: *key,
+                        task: (*task).into(),
+                    },
+                    0,
+                ),
                 SetChange::SlotRemoved(key) => ignore_missing(self.slots.remove(key)),
                 SetChange::Set { key, entry } => self.published.insert(key.key(), entry.value(*key), 0),
                 SetChange::Removed { key } => ignore_missing(self.published.remove(&key.key())),
             };
-            done.map_err(|source| EbpfError::Map { what: change.to_string(), source })?;
+            done.map_err(|source| EbpfError::Map {
+                what: change.to_string(),
+                source,
+            })?;
         }
         Ok(())
     }
@@ -171,36 +181,57 @@ impl MeshPrograms {
         desired: &BTreeMap<u32, BridgeInfo>,
         closed_ports: [u16; 2],
     ) -> Result<(), EbpfError> {
-        let values = desired.iter().map(|(link, info)| (*link, info.value(closed_ports))).collect();
+        let values = desired
+            .iter()
+            .map(|(link, info)| (*link, info.value(closed_ports)))
+            .collect();
         replace(&mut self.bridges, &values).map_err(map_error("update the bridge map"))
     }
 
     /// Sets the deny rules mirrored from the host firewall.
     pub(crate) fn set_deny_rules(&mut self, desired: &DenyRules) -> Result<(), EbpfError> {
-        let values = desired.iter().map(|(key, verdicts)| (deny_rules_key(*key), verdicts_value(verdicts))).collect();
+        let values = desired
+            .iter()
+            .map(|(key, verdicts)| (deny_rules_key(*key), verdicts_value(verdicts)))
+            .collect();
         replace(&mut self.deny_rules, &values).map_err(map_error("update the deny-rule map"))
     }
 
     /// Sets the maps for the fast path between bridge ports.
     pub(crate) fn set_fast_path(&mut self, desired: &FastPath) -> Result<(), EbpfError> {
-        let mut stations: BTreeMap<_, _> =
-            desired.stations.iter().map(|(station, link)| (station_key(*station), *link)).collect();
+        let mut stations: BTreeMap<_, _> = desired
+            .stations
+            .iter()
+            .map(|(station, link)| (station_key(*station), *link))
+            .collect();
         // Until the hosts are known again, keep the previous run's entries, so that tasks stay isolated.
         let has_hosts = desired.stations.keys().any(|(bridge, _)| bridge & IS_HOST != 0);
-        for (bridge, _) in
-            desired.tunnels.iter().filter(|(_, tunnel)| !has_hosts && matches!(tunnel.kind, PortKind::MeshTunnel(_)))
+        for (bridge, _) in desired
+            .tunnels
+            .iter()
+            .filter(|(_, tunnel)| !has_hosts && matches!(tunnel.kind, PortKind::MeshTunnel(_)))
         {
             // After an upgrade they are in the previous build's map.
-            let previous = self.pins.previous_maps::<HashMap<MapData, layout::Station, u32>>("stations")?;
+            let previous = self
+                .pins
+                .previous_maps::<HashMap<MapData, layout::Station, u32>>("stations")?;
             for entry in previous.iter().chain([&self.stations]).flatten() {
                 let (station, link) = entry.map_err(map_error("read the MAC address map"))?;
                 stations.extend((station.network == bridge | IS_HOST).then_some((station, link)));
             }
         }
         replace(&mut self.stations, &stations).map_err(map_error("update the MAC address map"))?;
-        let tunnels = desired.tunnels.iter().flat_map(|(bridge, tunnel)| tunnel.entries(*bridge)).collect();
+        let tunnels = desired
+            .tunnels
+            .iter()
+            .flat_map(|(bridge, tunnel)| tunnel.entries(*bridge))
+            .collect();
         replace(&mut self.tunnels, &tunnels).map_err(map_error("update the tunnel map"))?;
-        let ports = desired.ports.iter().map(|(link, port)| (*link, port_value(*port))).collect();
+        let ports = desired
+            .ports
+            .iter()
+            .map(|(link, port)| (*link, port_value(*port)))
+            .collect();
         replace(&mut self.ports, &ports).map_err(map_error("update the bridge-port map"))
     }
 
@@ -208,7 +239,10 @@ impl MeshPrograms {
     pub(crate) fn add_port(&mut self, port: ContainerPort) -> Result<(), EbpfError> {
         let added = self.stations.insert(station_key(port.station), port.station_value(), 0);
         added
-            .and_then(|()| self.ports.insert(port.link, port_value((port.station.0, PortKind::Container)), 0))
+            .and_then(|()| {
+                self.ports
+                    .insert(port.link, port_value((port.station.0, PortKind::Container)), 0)
+            })
             .map_err(map_error("add a bridge port"))
     }
 
@@ -223,11 +257,19 @@ impl MeshPrograms {
     pub(crate) fn set_hosts(&mut self, applied: Option<&Hosts>, desired: &Hosts) -> Result<(), EbpfError> {
         let changing = || map_error("update the peer map");
         let Some(applied) = applied else {
-            let all = desired.iter().map(|(station, host)| (station_key(*station), host.octets())).collect();
+            let all = desired
+                .iter()
+                .map(|(station, host)| (station_key(*station), host.octets()))
+                .collect();
             return replace(&mut self.hosts, &all).map_err(changing());
         };
-        for (station, host) in desired.iter().filter(|(station, host)| applied.get(station) != Some(host)) {
-            self.hosts.insert(station_key(*station), host.octets(), 0).map_err(changing())?;
+        for (station, host) in desired
+            .iter()
+            .filter(|(station, host)| applied.get(station) != Some(host))
+        {
+            self.hosts
+                .insert(station_key(*station), host.octets(), 0)
+                .map_err(changing())?;
         }
         for station in applied.keys().filter(|station| !desired.contains_key(station)) {
             ignore_missing(self.hosts.remove(&station_key(*station))).map_err(changing())?;
@@ -243,7 +285,11 @@ impl MeshPrograms {
             AttachPoint::Bridge => (&mut self.leave, LEAVE),
             AttachPoint::Port => (&mut self.relay, RELAY),
         };
-        let failed = |source: ProgramError| EbpfError::Link { link: link.to_owned(), name, source };
+        let failed = |source: ProgramError| EbpfError::Link {
+            link: link.to_owned(),
+            name,
+            source,
+        };
         let existing = SchedClassifierLink::attached(link, TcAttachType::Ingress, PRIORITY, self.handle, None);
         let existing = existing.map_err(|source| failed(io::Error::other(source).into()))?;
         let (attached, replaced) = match program.attach_to_link(existing) {
@@ -251,9 +297,18 @@ impl MeshPrograms {
             Err(_) => {
                 // Other software may already have added the qdisc.
                 let _added = qdisc_add_clsact(link);
-                let options = NlOptions { priority: PRIORITY, handle: self.handle, ..NlOptions::default() };
+                let options = NlOptions {
+                    priority: PRIORITY,
+                    handle: self.handle,
+                    ..NlOptions::default()
+                };
                 let options = TcAttachOptions::Netlink(options);
-                (program.attach_with_options(link, TcAttachType::Ingress, options).map_err(failed)?, false)
+                (
+                    program
+                        .attach_with_options(link, TcAttachType::Ingress, options)
+                        .map_err(failed)?,
+                    false,
+                )
             }
         };
         // Leak the link so that the program stays attached until the interface is deleted or it is detached explicitly.
@@ -263,7 +318,9 @@ impl MeshPrograms {
 
     /// Opens a separate handle to the flow table.
     pub(crate) fn flows(&self) -> Result<MeshFlows, EbpfError> {
-        Ok(MeshFlows { flows: self.pins.map("flows")? })
+        Ok(MeshFlows {
+            flows: self.pins.map("flows")?,
+        })
     }
 }
 
@@ -293,7 +350,11 @@ impl MeshFlows {
     /// Removes the flows to deleted tasks. A flow's next packet opens a new connection or is refused. Returns the
     /// number removed.
     pub(crate) fn forget(&mut self, tasks: &BTreeSet<IpAddr>) -> Result<usize, EbpfError> {
-        let stale: Vec<MeshFlow> = self.all()?.into_iter().filter(|flow| tasks.contains(&flow.task())).collect();
+        let stale: Vec<MeshFlow> = self
+            .all()?
+            .into_iter()
+            .filter(|flow| tasks.contains(&flow.task()))
+            .collect();
         stale.iter().try_for_each(|flow| self.remove(&flow.tuple))?;
         Ok(stale.len())
     }
@@ -302,11 +363,19 @@ impl MeshFlows {
     pub(crate) fn expire(&mut self) -> Result<usize, EbpfError> {
         let now = monotonic()?;
         let all = self.all()?;
-        let opening = if all.len() > FLOWS_HIGH_WATERMARK { FLOW_IDLE_OPENING_UNDER_LOAD } else { FLOW_IDLE_OPENING };
+        let opening = if all.len() > FLOWS_HIGH_WATERMARK {
+            FLOW_IDLE_OPENING_UNDER_LOAD
+        } else {
+            FLOW_IDLE_OPENING
+        };
         let mut count = 0;
         for flow in all.into_iter().filter(|flow| flow.is_idle(None, now, opening)) {
             let reversed = flow.reverse_tuple();
-            let reply = self.flows.get(&reversed, 0).ok().map(|value| MeshFlow { tuple: reversed, value });
+            let reply = self
+                .flows
+                .get(&reversed, 0)
+                .ok()
+                .map(|value| MeshFlow { tuple: reversed, value });
             if flow.is_idle(reply.as_ref(), now, opening) {
                 self.remove(&flow.tuple)?;
                 self.remove(&reversed)?;
@@ -347,11 +416,17 @@ fn load_and_pin(mut object: Ebpf, directory: &Path) -> Result<(), EbpfError> {
         .iter()
         .chain(&TAIL_CALLS)
         .try_for_each(|name| pin_classifier(&mut object, name, directory))?;
-    let steps = object.take_map("steps").ok_or(EbpfError::Missing("the eBPF object is missing a map"))?;
+    let steps = object
+        .take_map("steps")
+        .ok_or(EbpfError::Missing("the eBPF object is missing a map"))?;
     let mut steps = ProgramArray::try_from(steps).map_err(map_error("open map steps"))?;
     for (index, name) in (0..).zip(TAIL_CALLS) {
         let step: &mut SchedClassifier = program(&mut object, name)?;
-        let step = step.fd().map_err(|source| EbpfError::Program { what: "find", name, source })?;
+        let step = step.fd().map_err(|source| EbpfError::Program {
+            what: "find",
+            name,
+            source,
+        })?;
         steps.set(index, step, 0).map_err(map_error("fill the tail-call map"))?;
     }
     Ok(())
@@ -360,10 +435,15 @@ fn load_and_pin(mut object: Ebpf, directory: &Path) -> Result<(), EbpfError> {
 /// Reads the same clock as the eBPF programs.
 fn monotonic() -> Result<Duration, EbpfError> {
     let now = clock_gettime(ClockId::CLOCK_MONOTONIC);
-    now.map(Duration::from)
-        .map_err(|error| EbpfError::File { what: "read the clock".to_owned(), source: io::Error::other(error) })
+    now.map(Duration::from).map_err(|error| EbpfError::File {
+        what: "read the clock".to_owned(),
+        source: io::Error::other(error),
+    })
 }
 
 fn map_error(what: &'static str) -> impl FnOnce(MapError) -> EbpfError {
-    move |source| EbpfError::Map { what: what.to_owned(), source }
+    move |source| EbpfError::Map {
+        what: what.to_owned(),
+        source,
+    }
 }

@@ -63,21 +63,43 @@ const THIS_HOST: [u8; 2] = [0xff; 2];
 impl MeshPort {
     /// Returns `None` for protocols that the programs do not support.
     pub(crate) fn new((family, (protocol, port)): FamilyPort) -> Option<Self> {
-        protocol_byte(protocol).map(|_| Self { family, protocol, port, address: None })
+        protocol_byte(protocol).map(|_| Self {
+            family,
+            protocol,
+            port,
+            address: None,
+        })
     }
 
     pub(super) fn key(self) -> layout::Front {
-        let (protocol, is_ipv6) = (protocol_byte(self.protocol).unwrap_or_default(), self.family == IpFamily::V6);
-        let port = layout::Port { port: self.port.into(), protocol, is_ipv6: is_ipv6.into() };
-        layout::Front { port, address: self.address.map(Address::from).unwrap_or_default() }
+        let (protocol, is_ipv6) = (
+            protocol_byte(self.protocol).unwrap_or_default(),
+            self.family == IpFamily::V6,
+        );
+        let port = layout::Port {
+            port: self.port.into(),
+            protocol,
+            is_ipv6: is_ipv6.into(),
+        };
+        layout::Front {
+            port,
+            address: self.address.map(Address::from).unwrap_or_default(),
+        }
     }
 
     pub(super) fn from_key(layout::Front { port, address }: layout::Front) -> Option<Self> {
         let address = Some(address.ip()).filter(|address| !address.is_unspecified());
         let protocols = [PortProtocol::Tcp, PortProtocol::Udp];
-        let protocol = protocols.into_iter().find(|candidate| protocol_byte(*candidate) == Some(port.protocol))?;
+        let protocol = protocols
+            .into_iter()
+            .find(|candidate| protocol_byte(*candidate) == Some(port.protocol))?;
         let family = if port.is_ipv6 == 0 { IpFamily::V4 } else { IpFamily::V6 };
-        Some(Self { family, protocol, port: port.port.get(), address })
+        Some(Self {
+            family,
+            protocol,
+            port: port.port.get(),
+            address,
+        })
     }
 }
 
@@ -95,11 +117,25 @@ impl SetEntry<PortEntry> {
         // Ports that share their backends start at different ones, because each port of a range may get only one flow.
         let turn = port.port.into();
         let layout::Front { port, address } = port.key();
-        layout::Published { set: self.number(), port, target: target.into(), unused: 0, link, turn, address }
+        layout::Published {
+            set: self.number(),
+            port,
+            target: target.into(),
+            unused: 0,
+            link,
+            turn,
+            address,
+        }
     }
 
     pub(super) fn from_value(value: layout::Published) -> Self {
-        Self::from_number(value.set, PortEntry { target: value.target.get(), link: value.link })
+        Self::from_number(
+            value.set,
+            PortEntry {
+                target: value.target.get(),
+                link: value.link,
+            },
+        )
     }
 }
 
@@ -136,14 +172,24 @@ impl BridgeInfo {
             Some(PortHalf::Upper) => 2,
         };
         let (subnet6, bits) = match self.subnet6.map(|subnet| (subnet.network().address, subnet.prefix)) {
-            Some((IpAddr::V6(address), prefix)) => {
-                (((address.to_bits() >> 64) as u64).to_be_bytes(), u32::from(prefix.min(64)))
-            }
+            Some((IpAddr::V6(address), prefix)) => (
+                ((address.to_bits() >> 64) as u64).to_be_bytes(),
+                u32::from(prefix.min(64)),
+            ),
             _ => ([0; 8], 0),
         };
         let mask6 = u64::MAX.checked_shl(64 - bits).unwrap_or_default().to_be_bytes();
         let closed_ports = closed_ports.map(Into::into);
-        layout::Face { mac: self.mac.0, mtu, subnet, mask, masquerades, closed_ports, subnet6, mask6 }
+        layout::Face {
+            mac: self.mac.0,
+            mtu,
+            subnet,
+            mask,
+            masquerades,
+            closed_ports,
+            subnet6,
+            mask6,
+        }
     }
 }
 
@@ -186,7 +232,11 @@ pub(crate) struct ContainerPort {
 
 impl ContainerPort {
     pub(super) fn station_value(self) -> u32 {
-        if self.tracks_return_path { self.link | TRACKS_RETURN_PATH } else { self.link }
+        if self.tracks_return_path {
+            self.link | TRACKS_RETURN_PATH
+        } else {
+            self.link
+        }
     }
 }
 
@@ -213,7 +263,11 @@ impl PortKind {
 
     /// Returns the same value for an ingress tunnel, and zero for any other kind.
     fn ingress_number(self) -> u16 {
-        if matches!(self, Self::MeshTunnel(_)) { self.number() } else { 0 }
+        if matches!(self, Self::MeshTunnel(_)) {
+            self.number()
+        } else {
+            0
+        }
     }
 }
 
@@ -255,21 +309,33 @@ pub(crate) struct Tunnel {
 pub(crate) type DenyRules = BTreeMap<(u32, MeshPort), Vec<(Cidr, bool)>>;
 
 pub(super) fn deny_rules_key((link, port): (u32, MeshPort)) -> layout::Judged {
-    layout::Judged { link, port: port.key().port }
+    layout::Judged {
+        link,
+        port: port.key().port,
+    }
 }
 
 pub(super) fn verdicts_value(verdicts: &[(Cidr, bool)]) -> layout::Verdicts {
-    let mut value = layout::Verdicts { count: verdicts.len().min(VERDICTS_MAX) as u32, ..Default::default() };
+    let mut value = layout::Verdicts {
+        count: verdicts.len().min(VERDICTS_MAX) as u32,
+        ..Default::default()
+    };
     for (entry, (source, denied)) in value.verdicts.iter_mut().zip(verdicts) {
         let [subnet, mask] = network_and_mask(*source);
-        *entry = layout::Verdict { subnet, mask, refused: u32::from(*denied) };
+        *entry = layout::Verdict {
+            subnet,
+            mask,
+            refused: u32::from(*denied),
+        };
     }
     value
 }
 
 /// Returns the network and mask in network byte order. For IPv6, only ::/0 can be represented.
 fn network_and_mask(subnet: Cidr) -> [[u8; 4]; 2] {
-    let mask = u32::MAX.checked_shl(32 - u32::from(subnet.prefix.min(32))).unwrap_or_default();
+    let mask = u32::MAX
+        .checked_shl(32 - u32::from(subnet.prefix.min(32)))
+        .unwrap_or_default();
     match subnet.network().address {
         IpAddr::V4(address) => [address.octets(), mask.to_be_bytes()],
         IpAddr::V6(_) if subnet.prefix == 0 => [[0; 4]; 2],
@@ -279,11 +345,18 @@ fn network_and_mask(subnet: Cidr) -> [[u8; 4]; 2] {
 }
 
 pub(super) fn port_value((network, kind): (u32, PortKind)) -> layout::PortOf {
-    layout::PortOf { network, is_tunnel: kind.number().into() }
+    layout::PortOf {
+        network,
+        is_tunnel: kind.number().into(),
+    }
 }
 
 pub(super) fn station_key((network, mac): Station) -> layout::Station {
-    layout::Station { network, mac: mac.0, unused: 0 }
+    layout::Station {
+        network,
+        mac: mac.0,
+        unused: 0,
+    }
 }
 
 impl Tunnel {
@@ -293,19 +366,51 @@ impl Tunnel {
         let number = (self.vni << 8).to_be_bytes();
         let host = self.host.unwrap_or(Ipv4Addr::UNSPECIFIED).octets();
         let (port, relays) = (self.port.into(), self.kind.ingress_number());
-        let value = layout::Tunnel { network, link: self.link, number, host, port, relays };
-        [(layout::TunnelKey { network, number: [0; 4] }, value), (layout::TunnelKey { network: 0, number }, value)]
+        let value = layout::Tunnel {
+            network,
+            link: self.link,
+            number,
+            host,
+            port,
+            relays,
+        };
+        [
+            (
+                layout::TunnelKey {
+                    network,
+                    number: [0; 4],
+                },
+                value,
+            ),
+            (layout::TunnelKey { network: 0, number }, value),
+        ]
     }
 }
 
 impl MeshFlow {
     /// Returns the key of the opposite direction.
     pub(super) fn reverse_tuple(&self) -> Tuple {
-        let Tuple { from, to, from_port, to_port, protocol, .. } = self.tuple;
-        let Flow { address, port, relayed, .. } = self.value;
+        let Tuple {
+            from,
+            to,
+            from_port,
+            to_port,
+            protocol,
+            ..
+        } = self.tuple;
+        let Flow {
+            address, port, relayed, ..
+        } = self.value;
         let back = u8::from(!self.is_reply());
-        let reverse =
-            Tuple { from: to, to: from, from_port: to_port, to_port: from_port, protocol, back, asked: [0; 2] };
+        let reverse = Tuple {
+            from: to,
+            to: from,
+            from_port: to_port,
+            to_port: from_port,
+            protocol,
+            back,
+            asked: [0; 2],
+        };
         match (relayed, self.is_reply()) {
             (VIA_OTHER_HOST, true) => {
                 // Here the address is the MAC of the node that forwarded the connection, or zero.
@@ -313,12 +418,32 @@ impl MeshFlow {
                     [0, ..] => THIS_HOST,
                     [_, _, _, _, high, low, ..] => [high, low],
                 };
-                Tuple { from_port: port, asked, ..reverse }
+                Tuple {
+                    from_port: port,
+                    asked,
+                    ..reverse
+                }
             }
-            (VIA_OTHER_HOST, false) => Tuple { to_port: port, ..reverse },
-            (DISAMBIGUATED, false) => Tuple { from: address, from_port: port, asked: THIS_HOST, ..reverse },
-            (_, true) => Tuple { to: address, to_port: port, ..reverse },
-            (_, false) => Tuple { from: address, from_port: port, ..reverse },
+            (VIA_OTHER_HOST, false) => Tuple {
+                to_port: port,
+                ..reverse
+            },
+            (DISAMBIGUATED, false) => Tuple {
+                from: address,
+                from_port: port,
+                asked: THIS_HOST,
+                ..reverse
+            },
+            (_, true) => Tuple {
+                to: address,
+                to_port: port,
+                ..reverse
+            },
+            (_, false) => Tuple {
+                from: address,
+                from_port: port,
+                ..reverse
+            },
         }
     }
 
@@ -360,15 +485,36 @@ pub(super) fn flow_of(
 ) -> [MeshFlow; 2] {
     let tuple = |(from, from_port): (IpAddr, u16), (to, to_port): (IpAddr, u16), back: u8| {
         let (from_port, to_port) = (from_port.into(), to_port.into());
-        Tuple { from: from.into(), to: to.into(), from_port, to_port, protocol, back, asked: [0; 2] }
+        Tuple {
+            from: from.into(),
+            to: to.into(),
+            from_port,
+            to_port,
+            protocol,
+            back,
+            asked: [0; 2],
+        }
     };
     let value = |(address, port): (IpAddr, u16)| {
         let used = used.as_nanos() as u64;
-        Flow { seal: 1, used, address: address.into(), port: port.into(), state, ..Flow::default() }
+        Flow {
+            seal: 1,
+            used,
+            address: address.into(),
+            port: port.into(),
+            state,
+            ..Flow::default()
+        }
     };
     [
-        MeshFlow { tuple: tuple(client, host, 0), value: value(task) },
-        MeshFlow { tuple: tuple(task, client, 1), value: value(host) },
+        MeshFlow {
+            tuple: tuple(client, host, 0),
+            value: value(task),
+        },
+        MeshFlow {
+            tuple: tuple(task, client, 1),
+            value: value(host),
+        },
     ]
 }
 

@@ -11,7 +11,10 @@ pub(crate) struct Notifier(AsyncFd<RingBuf<MapData>>);
 impl Notifier {
     /// Registers the ring buffer with the calling thread's runtime.
     pub(super) fn watch(ring: RingBuf<MapData>) -> io::Result<Self> {
-        #[expect(deprecated, reason = "the replacement is unsafe; the ring owns its descriptor and never changes it")]
+        #[expect(
+            deprecated,
+            reason = "the replacement is unsafe; the ring owns its descriptor and never changes it"
+        )]
         AsyncFd::new(ring).map(Self)
     }
 

@@ -33,10 +33,18 @@ pub(crate) enum EbpfError {
     Load(#[source] aya::EbpfError),
     /// A program could not be loaded, attached or adopted.
     #[error("failed to {what} program {name}")]
-    Program { what: &'static str, name: &'static str, source: ProgramError },
+    Program {
+        what: &'static str,
+        name: &'static str,
+        source: ProgramError,
+    },
     /// A program could not be attached to an interface.
     #[error("failed to attach program {name} to {link}")]
-    Link { link: String, name: &'static str, source: ProgramError },
+    Link {
+        link: String,
+        name: &'static str,
+        source: ProgramError,
+    },
     /// The ping responder could not be attached to a bridge.
     #[error("failed to attach the ping responder to {link}")]
     Bridge { link: String, source: ProgramError },
@@ -85,12 +93,18 @@ impl Pins {
         let root = exec_root.join("bpf");
         mount_root(&root)?;
         let build = format!("{kind}-{:016x}", stable_hash(object));
-        let pins = Self { directory: root.join(&build), root, kind };
+        let pins = Self {
+            directory: root.join(&build),
+            root,
+            kind,
+        };
         if !pins.directory.exists() {
             let scratch = pins.root.join(format!("{UNFINISHED}{build}"));
             remove_directory(&scratch)?;
             fs::create_dir(&scratch).map_err(file("create the eBPF pin directory"))?;
-            let filled = pins.load(object, maps, &scratch).and_then(|loaded| fill(loaded, &scratch));
+            let filled = pins
+                .load(object, maps, &scratch)
+                .and_then(|loaded| fill(loaded, &scratch));
             filled.inspect_err(|_| remove_or_warn(&scratch))?;
             fs::rename(&scratch, &pins.directory).map_err(file("rename the eBPF pin directory"))?;
         }
@@ -99,7 +113,9 @@ impl Pins {
 
     /// Loads an object and pins its maps in `directory`.
     fn load(&self, object: &[u8], maps: Maps, directory: &Path) -> Result<Ebpf, EbpfError> {
-        maps.persistent.iter().try_for_each(|persistent| self.share(*persistent, directory))?;
+        maps.persistent
+            .iter()
+            .try_for_each(|persistent| self.share(*persistent, directory))?;
         let mut loader = loader();
         for name in maps.names {
             loader.map_pin_path(name, directory.join(name));
@@ -109,35 +125,65 @@ impl Pins {
 
     /// Pins a previous build's map in `directory`, if one exists with the same key and value sizes.
     fn share(&self, (name, key, value): (&'static str, usize, usize), directory: &Path) -> Result<(), EbpfError> {
-        let previous = self.previous_builds()?.into_iter().filter_map(|path| MapData::from_pin(path.join(name)).ok());
-        let sizes = |map: &MapData| map.info().map(|info| (info.key_size() as usize, info.value_size() as usize));
-        let compatible = previous.into_iter().find(|map| sizes(map).is_ok_and(|sizes| sizes == (key, value)));
+        let previous = self
+            .previous_builds()?
+            .into_iter()
+            .filter_map(|path| MapData::from_pin(path.join(name)).ok());
+        let sizes = |map: &MapData| {
+            map.info()
+                .map(|info| (info.key_size() as usize, info.value_size() as usize))
+        };
+        let compatible = previous
+            .into_iter()
+            .find(|map| sizes(map).is_ok_and(|sizes| sizes == (key, value)));
         compatible.map_or(Ok(()), |map| {
-            map.pin(directory.join(name)).map_err(|source| EbpfError::Pin { name: name.to_owned(), source })
+            map.pin(directory.join(name)).map_err(|source| EbpfError::Pin {
+                name: name.to_owned(),
+                source,
+            })
         })
     }
 
     pub(super) fn map<M: TryFrom<Map, Error = MapError>>(&self, name: &str) -> Result<M, EbpfError> {
-        let opened = MapData::from_pin(self.directory.join(name)).and_then(Map::from_map_data).and_then(M::try_from);
-        opened.map_err(|source| EbpfError::Map { what: format!("open map {name}"), source })
+        let opened = MapData::from_pin(self.directory.join(name))
+            .and_then(Map::from_map_data)
+            .and_then(M::try_from);
+        opened.map_err(|source| EbpfError::Map {
+            what: format!("open map {name}"),
+            source,
+        })
     }
 
     /// Opens the map of this name in each previous build that has it with the same key and value sizes.
     pub(super) fn previous_maps<M: TryFrom<Map, Error = MapError>>(&self, name: &str) -> Result<Vec<M>, EbpfError> {
-        let open =
-            |path: PathBuf| MapData::from_pin(path.join(name)).and_then(Map::from_map_data).and_then(M::try_from);
-        Ok(self.previous_builds()?.into_iter().filter_map(|path| open(path).ok()).collect())
+        let open = |path: PathBuf| {
+            MapData::from_pin(path.join(name))
+                .and_then(Map::from_map_data)
+                .and_then(M::try_from)
+        };
+        Ok(self
+            .previous_builds()?
+            .into_iter()
+            .filter_map(|path| open(path).ok())
+            .collect())
     }
 
     pub(super) fn classifier(&self, name: &'static str) -> Result<SchedClassifier, EbpfError> {
         let opened = SchedClassifier::from_pin(self.directory.join(name));
-        opened.map_err(|source| EbpfError::Program { what: "adopt", name, source })
+        opened.map_err(|source| EbpfError::Program {
+            what: "adopt",
+            name,
+            source,
+        })
     }
 
     /// Unpins previous builds, complete or not, which detaches their links.
     pub(super) fn remove_previous_builds(&self) -> Result<(), EbpfError> {
         let unfinished = self.others(UNFINISHED)?;
-        self.previous_builds()?.iter().chain(&unfinished).try_for_each(|path| remove_directory(path))
+        self.previous_builds()?
+            .iter()
+            .chain(&unfinished)
+            .try_for_each(|path| remove_directory(path))
     }
 
     /// Returns the pin directories of previous builds.
@@ -174,23 +220,41 @@ pub(super) fn loader<'a>() -> EbpfLoader<'a> {
 pub(super) fn pin_classifier(object: &mut Ebpf, name: &'static str, directory: &Path) -> Result<(), EbpfError> {
     let classifier: &mut SchedClassifier = program(object, name)?;
     if classifier.fd().is_err() {
-        classifier.load().map_err(|source| EbpfError::Program { what: "load", name, source })?;
+        classifier.load().map_err(|source| EbpfError::Program {
+            what: "load",
+            name,
+            source,
+        })?;
     }
-    classifier.pin(directory.join(name)).map_err(|source| EbpfError::Pin { name: name.to_owned(), source })
+    classifier.pin(directory.join(name)).map_err(|source| EbpfError::Pin {
+        name: name.to_owned(),
+        source,
+    })
 }
 
 pub(super) fn program<'a, P>(object: &'a mut Ebpf, name: &'static str) -> Result<&'a mut P, EbpfError>
 where
     &'a mut P: TryFrom<&'a mut aya::programs::Program, Error = ProgramError>,
 {
-    let found = object.program_mut(name).ok_or(EbpfError::Missing("the eBPF object is missing a program"))?;
-    found.try_into().map_err(|source| EbpfError::Program { what: "find", name, source })
+    let found = object
+        .program_mut(name)
+        .ok_or(EbpfError::Missing("the eBPF object is missing a program"))?;
+    found.try_into().map_err(|source| EbpfError::Program {
+        what: "find",
+        name,
+        source,
+    })
 }
 
 /// Detaches and removes all builds of one kind of object, and leaves the others pinned.
 pub(super) fn remove_kind(exec_root: &Path, kind: &'static str) -> Result<(), EbpfError> {
     // With no current build, all builds count as previous ones.
-    Pins { root: exec_root.join("bpf"), directory: PathBuf::new(), kind }.remove_previous_builds()
+    Pins {
+        root: exec_root.join("bpf"),
+        directory: PathBuf::new(),
+        kind,
+    }
+    .remove_previous_builds()
 }
 
 /// Detaches and removes all programs and maps that are pinned under an exec root.
@@ -266,5 +330,8 @@ pub(super) fn ignore_missing(outcome: Result<(), MapError>) -> Result<(), MapErr
 }
 
 pub(super) fn file(what: &'static str) -> impl FnOnce(io::Error) -> EbpfError {
-    move |source| EbpfError::File { what: what.to_owned(), source }
+    move |source| EbpfError::File {
+        what: what.to_owned(),
+        source,
+    }
 }

@@ -18,7 +18,10 @@ pub(crate) struct CounterMap(pub(super) PerCpuHashMap<MapData, layout::Port, lay
 impl CounterMap {
     /// Sets the ports to count. Those that stay keep their counters.
     pub(crate) fn set_ports(&mut self, ports: &BTreeSet<PortKey>) -> Result<(), EbpfError> {
-        let failed = |source: MapError| EbpfError::Map { what: "update the port counters".to_owned(), source };
+        let failed = |source: MapError| EbpfError::Map {
+            what: "update the port counters".to_owned(),
+            source,
+        };
         let supported = ports.iter().filter_map(|port| MeshPort::new((IpFamily::V4, *port)));
         let desired: BTreeSet<layout::Port> = supported.map(|port| port.key().port).collect();
         let present: BTreeSet<layout::Port> = self.0.keys().collect::<Result<_, _>>().map_err(failed)?;
@@ -29,7 +32,9 @@ impl CounterMap {
             let zeros = aya::util::nr_cpus()
                 .map_err(|(_, error)| error)
                 .and_then(|cpus| PerCpuValues::try_from(vec![layout::Traffic::default(); cpus]));
-            self.0.insert(port, zeros.map_err(file("count the CPUs"))?, 0).map_err(failed)?;
+            self.0
+                .insert(port, zeros.map_err(file("count the CPUs"))?, 0)
+                .map_err(failed)?;
         }
         Ok(())
     }
@@ -39,12 +44,20 @@ impl CounterMap {
         let mut found: BTreeMap<PortKey, PortCounters> = BTreeMap::new();
         for entry in &self.0 {
             let (port, cpus) = entry?;
-            let front = layout::Front { port, address: layout::Address::default() };
-            let Some(MeshPort { protocol, port, .. }) = MeshPort::from_key(front) else { continue };
+            let front = layout::Front {
+                port,
+                address: layout::Address::default(),
+            };
+            let Some(MeshPort { protocol, port, .. }) = MeshPort::from_key(front) else {
+                continue;
+            };
             let sum = found.entry((protocol, port)).or_default();
             for cpu in cpus.iter() {
-                *sum +=
-                    PortCounters { connections: cpu.connections, received_bytes: cpu.received, sent_bytes: cpu.sent };
+                *sum += PortCounters {
+                    connections: cpu.connections,
+                    received_bytes: cpu.received,
+                    sent_bytes: cpu.sent,
+                };
             }
         }
         Ok(found)

@@ -16,12 +16,22 @@ const PROGRAM: &str = "reply";
 pub(crate) fn attach_reply_program(link: &str) -> Result<(), EbpfError> {
     let mut object = loader().load(OBJECT).map_err(EbpfError::Load)?;
     let reply: &mut SchedClassifier = program(&mut object, PROGRAM)?;
-    reply.load().map_err(|source| EbpfError::Program { what: "load", name: PROGRAM, source })?;
+    reply.load().map_err(|source| EbpfError::Program {
+        what: "load",
+        name: PROGRAM,
+        source,
+    })?;
     // The qdisc may already exist. If it cannot be added, attaching fails.
     let _added = qdisc_add_clsact(link);
-    let failed = |source| EbpfError::Link { link: link.to_owned(), name: PROGRAM, source };
+    let failed = |source| EbpfError::Link {
+        link: link.to_owned(),
+        name: PROGRAM,
+        source,
+    };
     let options = TcAttachOptions::Netlink(NlOptions::default());
-    let attached = reply.attach_with_options(link, TcAttachType::Egress, options).map_err(failed)?;
+    let attached = reply
+        .attach_with_options(link, TcAttachType::Egress, options)
+        .map_err(failed)?;
     // Leak the link so that the program stays attached until the interface is deleted.
     std::mem::forget(reply.take_link(attached).map_err(failed)?);
     Ok(())

@@ -32,7 +32,10 @@ impl Maps {
     fn change(&mut self, change: &SetChange<IpAddr, NetworkNumber>) {
         match change {
             SetChange::Slot { key, task } => {
-                let slot = Slot { key: *key, task: (*task).into() };
+                let slot = Slot {
+                    key: *key,
+                    task: (*task).into(),
+                };
                 assert!(
                     self.slots.insert(*key, slot).is_none(),
                     "{change}: overwrites a slot that a reader may be using"
@@ -53,7 +56,10 @@ impl Maps {
         let entry = ServiceEntry::from_value(*self.services.get(&Address::from(address))?);
         let task = |index| {
             let key = SlotKey { set: entry.set, index };
-            let value = self.slots.get(&key).unwrap_or_else(|| panic!("{address}: {key:?} is missing"));
+            let value = self
+                .slots
+                .get(&key)
+                .unwrap_or_else(|| panic!("{address}: {key:?} is missing"));
             assert_eq!(value.key, key);
             value.task.ip()
         };
@@ -61,7 +67,10 @@ impl Maps {
     }
 
     fn read_back(&self) -> VipTables {
-        let services = self.services.iter().map(|(key, value)| (key.ip(), ServiceEntry::from_value(*value)));
+        let services = self
+            .services
+            .iter()
+            .map(|(key, value)| (key.ip(), ServiceEntry::from_value(*value)));
         let slots = self.slots.iter().map(|(key, value)| (*key, value.task.ip()));
         VipTables::from_maps(services.collect(), slots.collect())
     }
@@ -111,28 +120,45 @@ proptest! {
 fn keys_with_the_same_backends_share_their_slots() {
     let network = NetworkNumber::from_id(NetworkId::from_random(1));
     let tasks = vec![IpAddr::from([10, 0, 2, 1]), IpAddr::from([10, 0, 2, 2])];
-    let desired: VipBackends =
-        (1..100).map(|last| (IpAddr::from([10, 0, 1, last]), (network, tasks.clone()))).collect();
+    let desired: VipBackends = (1..100)
+        .map(|last| (IpAddr::from([10, 0, 1, last]), (network, tasks.clone())))
+        .collect();
     let mut maps = Maps::default();
-    VipTables::default().difference(&desired).0.iter().for_each(|change| maps.change(change));
+    VipTables::default()
+        .difference(&desired)
+        .0
+        .iter()
+        .for_each(|change| maps.change(change));
     assert_eq!((maps.slots.len(), maps.read_back().sets()), (2, desired));
 }
 
 #[test]
 fn netns_entry_layout_matches_the_programs() {
-    let networks: Vec<NetworkNumber> =
-        (1..=16).map(|number| NetworkNumber::from_id(NetworkId::from_random(number))).collect();
-    let entry = NetnsEntry { resolver: Some(ResolverPorts { udp: 0x1234, tcp: 0x5678 }), networks };
+    let networks: Vec<NetworkNumber> = (1..=16)
+        .map(|number| NetworkNumber::from_id(NetworkId::from_random(number)))
+        .collect();
+    let entry = NetnsEntry {
+        resolver: Some(ResolverPorts {
+            udp: 0x1234,
+            tcp: 0x5678,
+        }),
+        networks,
+    };
     let value = entry.value();
     assert_eq!(value.as_bytes()[..8], [0x12, 0x34, 0x56, 0x78, 16, 0, 0, 0]);
     assert_eq!(value.as_bytes().len(), 504);
     assert_eq!(NetnsEntry::from_value(value), entry);
-    assert_eq!(NetnsEntry::from_value(layout::Space::new_zeroed()), NetnsEntry::default());
+    assert_eq!(
+        NetnsEntry::from_value(layout::Space::new_zeroed()),
+        NetnsEntry::default()
+    );
 }
 
 #[test]
 fn plans_print_one_change_per_line() {
-    let plan = TablePlan { changes: vec![TableChange::NamespaceRemoved { cookie: 7 }] };
+    let plan = TablePlan {
+        changes: vec![TableChange::NamespaceRemoved { cookie: 7 }],
+    };
     assert_eq!(plan.to_string(), "remove namespace 7\n");
 }
 
@@ -140,12 +166,20 @@ fn plans_print_one_change_per_line() {
 /// compiler's vendor and patch version, which differ between distributions.
 fn sections(object: &[u8]) -> BTreeMap<&str, &[u8]> {
     let number = |at: usize, bytes: usize| {
-        object[at..at + bytes].iter().rev().fold(0, |sum, byte| sum << 8 | usize::from(*byte))
+        object[at..at + bytes]
+            .iter()
+            .rev()
+            .fold(0, |sum, byte| sum << 8 | usize::from(*byte))
     };
     let header = |index: usize| number(0x28, 8) + index * number(0x3a, 2);
     let content = |index: usize| &object[number(header(index) + 0x18, 8)..][..number(header(index) + 0x20, 8)];
     let names = content(number(0x3e, 2));
-    let name = |index| CStr::from_bytes_until_nul(&names[number(header(index), 4)..]).unwrap().to_str().unwrap();
+    let name = |index| {
+        CStr::from_bytes_until_nul(&names[number(header(index), 4)..])
+            .unwrap()
+            .to_str()
+            .unwrap()
+    };
     (1..number(0x3c, 2))
         .filter(|index| !name(*index).contains(".debug_"))
         .map(|index| (name(index), content(index)))
@@ -161,8 +195,15 @@ fn the_committed_objects_match_their_sources() {
     for (name, committed) in [("vip", OBJECT), ("mesh", MESH), ("reply", super::reply::OBJECT)] {
         let built = std::fs::read(scratch.path().join(format!("{name}.bpf.o"))).unwrap();
         let committed = sections(committed);
-        assert!(committed.contains_key("classifier") && committed.contains_key(".BTF"), "{:?}", committed.keys());
-        assert!(sections(&built) == committed, "{name}.bpf.o does not match {name}.bpf.c: run build.sh");
+        assert!(
+            committed.contains_key("classifier") && committed.contains_key(".BTF"),
+            "{:?}",
+            committed.keys()
+        );
+        assert!(
+            sections(&built) == committed,
+            "{name}.bpf.o does not match {name}.bpf.c: run build.sh"
+        );
     }
 }
 
@@ -171,10 +212,17 @@ fn published_port_round_trips() {
     let port = MeshPort::new((IpFamily::V6, (PortProtocol::Udp, 0x1f90))).unwrap();
     assert_eq!(port.key().port.as_bytes(), [0x1f, 0x90, 17, 1]);
     assert_eq!(MeshPort::from_key(port.key()), Some(port));
-    let with_address = MeshPort { address: "fd00::7".parse().ok(), ..port };
+    let with_address = MeshPort {
+        address: "fd00::7".parse().ok(),
+        ..port
+    };
     assert_eq!(MeshPort::from_key(with_address.key()), Some(with_address));
     assert_eq!(MeshPort::new((IpFamily::V4, (PortProtocol::Sctp, 1))), None);
-    let entry = SetEntry { info: PortEntry { target: 80, link: 7 }, set: 3, count: 2 };
+    let entry = SetEntry {
+        info: PortEntry { target: 80, link: 7 },
+        set: 3,
+        count: 2,
+    };
     let value = entry.value(port);
     assert_eq!(value.as_bytes()[8..16], [0x1f, 0x90, 17, 1, 0, 80, 0, 0]);
     assert_eq!(SetEntry::<PortEntry>::from_value(value), entry);
@@ -187,14 +235,21 @@ fn flow_directions_are_reverses_and_share_timeouts() {
     let hour = Duration::from_secs(3600);
     let flow = |protocol, state| flow_of(client, host, task, (protocol, state, hour));
     let [forward, reply] = flow(6, 1);
-    assert_eq!((forward.reverse_tuple(), reply.reverse_tuple()), (reply.tuple, forward.tuple));
+    assert_eq!(
+        (forward.reverse_tuple(), reply.reverse_tuple()),
+        (reply.tuple, forward.tuple)
+    );
     assert_eq!((forward.task(), reply.task()), (task.0, task.0));
     // Established TCP, unanswered TCP, half-closed TCP and UDP each expire one second after their limit.
     for (protocol, state, limit) in [(6, 1, 5 * 86_400), (6, 0, 90), (6, 3, 120), (17, 0, 300)] {
         let [flow, _] = flow(protocol, state);
         let at = |seconds| hour + Duration::from_secs(seconds);
         let is_idle = |seconds| flow.is_idle(None, at(seconds), Duration::from_secs(90));
-        assert_eq!([is_idle(limit), is_idle(limit + 1)], [false, true], "{protocol} {state}");
+        assert_eq!(
+            [is_idle(limit), is_idle(limit + 1)],
+            [false, true],
+            "{protocol} {state}"
+        );
     }
 }
 
@@ -226,21 +281,37 @@ fn relayed_flow_directions_are_reverses() {
     reply.value.as_mut_bytes()[44..46].copy_from_slice(&4000u16.to_be_bytes());
     reply.value.as_mut_bytes()[24..40].copy_from_slice(&[2, 0x42, 10, 255, 1, 9, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
     (forward.value.as_mut_bytes()[47], reply.value.as_mut_bytes()[47]) = (1, 1);
-    assert_eq!((forward.reverse_tuple(), reply.reverse_tuple()), (reply.tuple, forward.tuple));
+    assert_eq!(
+        (forward.reverse_tuple(), reply.reverse_tuple()),
+        (reply.tuple, forward.tuple)
+    );
     assert_eq!((forward.task(), reply.task()), (task.0, task.0));
     // A direct client of this host that must be distinguished from the relayed one.
     let [mut forward, mut reply] = flow_of(client, host, task, (6, 1, Duration::ZERO));
     forward.value.as_mut_bytes()[47] = 2;
     reply.tuple.as_mut_bytes()[38..40].copy_from_slice(&[0xff; 2]);
-    assert_eq!((forward.reverse_tuple(), reply.reverse_tuple()), (reply.tuple, forward.tuple));
+    assert_eq!(
+        (forward.reverse_tuple(), reply.reverse_tuple()),
+        (reply.tuple, forward.tuple)
+    );
 }
 
 #[test]
 fn tunnel_is_keyed_by_bridge_and_by_vni() {
     let kind = PortKind::MeshTunnel(DirectClients::Ebpf);
-    let tunnel = Tunnel { link: 9, vni: 0x123456, host: Some([192, 0, 2, 1].into()), port: 4789, kind };
-    let value = [7, 0, 0, 0, 9, 0, 0, 0, 0x12, 0x34, 0x56, 0, 192, 0, 2, 1, 0x12, 0xb5, 2, 0];
+    let tunnel = Tunnel {
+        link: 9,
+        vni: 0x123456,
+        host: Some([192, 0, 2, 1].into()),
+        port: 4789,
+        kind,
+    };
+    let value = [
+        7, 0, 0, 0, 9, 0, 0, 0, 0x12, 0x34, 0x56, 0, 192, 0, 2, 1, 0x12, 0xb5, 2, 0,
+    ];
     let by_number = [0, 0, 0, 0, 0x12, 0x34, 0x56, 0];
-    let entries: [([u8; 8], [u8; 20]); 2] = tunnel.entries(7).map(|(key, value)| (transmute!(key), transmute!(value)));
+    let entries: [([u8; 8], [u8; 20]); 2] = tunnel
+        .entries(7)
+        .map(|(key, value)| (transmute!(key), transmute!(value)));
     assert_eq!(entries, [([7, 0, 0, 0, 0, 0, 0, 0], value), (by_number, value)]);
 }

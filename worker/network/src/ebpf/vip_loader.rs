@@ -46,10 +46,28 @@ pub(super) static OBJECT: &[u8] = aya::include_bytes_aligned!("program/vip.bpf.o
 /// The name prefix of the pin directories.
 const KIND: &str = "vip";
 /// The socket hooks. Each is pinned as a link with the same name.
-const HOOKS: [&str; 8] =
-    ["connect4", "sendmsg4", "recvmsg4", "getpeername4", "connect6", "sendmsg6", "recvmsg6", "getpeername6"];
+const HOOKS: [&str; 8] = [
+    "connect4",
+    "sendmsg4",
+    "recvmsg4",
+    "getpeername4",
+    "connect6",
+    "sendmsg6",
+    "recvmsg6",
+    "getpeername6",
+];
 const MAPS: Maps = Maps {
-    names: &["services", "slots", "spaces", "bridges", "choices", "senders", "peers", "sctp_spaces", "sctp_bell"],
+    names: &[
+        "services",
+        "slots",
+        "spaces",
+        "bridges",
+        "choices",
+        "senders",
+        "peers",
+        "sctp_spaces",
+        "sctp_bell",
+    ],
     persistent: &[
         ("choices", size_of::<SocketFlow>(), size_of::<Choice>()),
         ("senders", size_of::<SocketFlow>(), size_of::<Address>()),
@@ -81,23 +99,32 @@ impl VipPrograms {
     pub(crate) fn perform(&mut self, plan: &TablePlan) -> Result<(), EbpfError> {
         tracing::trace!(%plan, "updating the virtual IP maps");
         plan.changes.iter().try_for_each(|change| {
-            self.change(change).map_err(|source| EbpfError::Map { what: change.to_string(), source })
+            self.change(change).map_err(|source| EbpfError::Map {
+                what: change.to_string(),
+                source,
+            })
         })
     }
 
     fn change(&mut self, change: &TableChange) -> Result<(), MapError> {
         match change {
-            TableChange::Vip(SetChange::Slot { key, task }) => {
-                self.slots.insert(key, Slot { key: *key, task: (*task).into() }, 0)
-            }
+            TableChange::Vip(SetChange::Slot { key, task }) => self.slots.insert(
+                key,
+                Slot {
+                    key: *key,
+                    task: (*task).into(),
+                },
+                0,
+            ),
             TableChange::Vip(SetChange::SlotRemoved(key)) => ignore_missing(self.slots.remove(key)),
             TableChange::Vip(SetChange::Set { key, entry }) => {
                 self.services.insert(Address::from(*key), entry.value(*key), 0)
             }
             TableChange::Vip(SetChange::Removed { key }) => ignore_missing(self.services.remove(&Address::from(*key))),
-            TableChange::Namespace { cookie, entry: netns_entry } => {
-                self.namespaces.insert(cookie, netns_entry.value(), 0)
-            }
+            TableChange::Namespace {
+                cookie,
+                entry: netns_entry,
+            } => self.namespaces.insert(cookie, netns_entry.value(), 0),
             TableChange::NamespaceRemoved { cookie } => {
                 ignore_missing(self.namespaces.remove(cookie)).and(ignore_missing(self.sctp_namespaces.remove(cookie)))
             }
@@ -106,7 +133,10 @@ impl VipPrograms {
 
     /// Reads the virtual IP maps.
     pub(crate) fn vips(&self) -> Result<VipTables, EbpfError> {
-        let read = |source| EbpfError::Map { what: "read the virtual IP maps".to_owned(), source };
+        let read = |source| EbpfError::Map {
+            what: "read the virtual IP maps".to_owned(),
+            source,
+        };
         let mut services = BTreeMap::new();
         for entry in &self.services {
             let (address, value) = entry.map_err(read)?;
@@ -122,16 +152,26 @@ impl VipPrograms {
 
     /// Reads the registered namespaces, by cookie.
     pub(crate) fn namespaces(&self) -> Result<BTreeMap<u64, NetnsEntry>, EbpfError> {
-        let read = |source| EbpfError::Map { what: "read the namespaces".to_owned(), source };
+        let read = |source| EbpfError::Map {
+            what: "read the namespaces".to_owned(),
+            source,
+        };
         self.namespaces
             .iter()
-            .map(|entry| entry.map(|(cookie, value)| (cookie, NetnsEntry::from_value(value))).map_err(read))
+            .map(|entry| {
+                entry
+                    .map(|(cookie, value)| (cookie, NetnsEntry::from_value(value)))
+                    .map_err(read)
+            })
             .collect()
     }
 
     /// Returns the cookies of the namespaces in which an SCTP socket was opened.
     pub(crate) fn sctp_namespaces(&self) -> Result<BTreeSet<u64>, EbpfError> {
-        let read = |source| EbpfError::Map { what: "read the namespaces".to_owned(), source };
+        let read = |source| EbpfError::Map {
+            what: "read the namespaces".to_owned(),
+            source,
+        };
         self.sctp_namespaces.keys().collect::<Result<_, _>>().map_err(read)
     }
 
@@ -142,7 +182,9 @@ impl VipPrograms {
 
     /// Opens a separate handle to the UDP flow map.
     pub(crate) fn flows(&self) -> Result<FlowTable, EbpfError> {
-        Ok(FlowTable { choices: self.pins.map("choices")? })
+        Ok(FlowTable {
+            choices: self.pins.map("choices")?,
+        })
     }
 
     /// Attaches the program that answers ARP and ping for a network's virtual IPs to its bridge.
@@ -152,14 +194,25 @@ impl VipPrograms {
         mac: MacAddress,
         network: NetworkNumber,
     ) -> Result<(), EbpfError> {
-        let map_error = |source| EbpfError::Map { what: format!("register bridge {link}"), source };
-        self.bridges.insert(index, bridge_value(mac.0, network), 0).map_err(map_error)?;
-        let failed = |source: ProgramError| EbpfError::Bridge { link: link.to_owned(), source };
+        let map_error = |source| EbpfError::Map {
+            what: format!("register bridge {link}"),
+            source,
+        };
+        self.bridges
+            .insert(index, bridge_value(mac.0, network), 0)
+            .map_err(map_error)?;
+        let failed = |source: ProgramError| EbpfError::Bridge {
+            link: link.to_owned(),
+            source,
+        };
         // The qdisc may already exist, and a previous build's program may be attached; this one replaces it.
         let _added = qdisc_add_clsact(link);
         let _detached = qdisc_detach_program(link, TcAttachType::Ingress, RESPONDER_PROGRAM);
         let options = TcAttachOptions::Netlink(NlOptions::default());
-        let attached = self.ping_responder.attach_with_options(link, TcAttachType::Ingress, options).map_err(failed)?;
+        let attached = self
+            .ping_responder
+            .attach_with_options(link, TcAttachType::Ingress, options)
+            .map_err(failed)?;
         // Leak the link so that the program stays attached until the bridge is deleted.
         std::mem::forget(self.ping_responder.take_link(attached).map_err(failed)?);
         Ok(())
@@ -167,10 +220,15 @@ impl VipPrograms {
 
     /// Removes all bridges except these from the map.
     pub(crate) fn retain_bridges(&mut self, indices: &BTreeSet<u32>) -> Result<(), EbpfError> {
-        let changed = |source| EbpfError::Map { what: "remove deleted bridges".to_owned(), source };
+        let changed = |source| EbpfError::Map {
+            what: "remove deleted bridges".to_owned(),
+            source,
+        };
         let known: Vec<u32> = self.bridges.keys().collect::<Result<_, _>>().map_err(changed)?;
         let stale = known.iter().filter(|index| !indices.contains(*index));
-        stale.into_iter().try_for_each(|index| ignore_missing(self.bridges.remove(index)).map_err(changed))
+        stale
+            .into_iter()
+            .try_for_each(|index| ignore_missing(self.bridges.remove(index)).map_err(changed))
     }
 
     /// Detaches the programs that previous builds pinned.
@@ -182,7 +240,10 @@ impl VipPrograms {
 impl FlowTable {
     /// Removes the flows to these tasks, so that they choose a new backend.
     pub(crate) fn forget(&mut self, tasks: &BTreeSet<IpAddr>) -> Result<(), EbpfError> {
-        let read = |source| EbpfError::Map { what: "read the UDP flow map".to_owned(), source };
+        let read = |source| EbpfError::Map {
+            what: "read the UDP flow map".to_owned(),
+            source,
+        };
         let mut stale = Vec::new();
         for entry in &self.choices {
             let (flow, choice) = entry.map_err(read)?;
@@ -190,7 +251,9 @@ impl FlowTable {
                 stale.push(flow);
             }
         }
-        stale.iter().try_for_each(|flow| ignore_missing(self.choices.remove(flow)).map_err(read))
+        stale
+            .iter()
+            .try_for_each(|flow| ignore_missing(self.choices.remove(flow)).map_err(read))
     }
 }
 
@@ -208,24 +271,49 @@ fn attach_and_pin(mut object: Ebpf, directory: &Path) -> Result<(), EbpfError> {
         let hook: &mut CgroupSockAddr = program(&mut object, name)?;
         hook.load().map_err(failed("load"))?;
         // BPF links always allow multiple programs, so those of other software stay attached.
-        let attached = hook.attach(&cgroup, CgroupAttachMode::Single).map_err(failed("attach"))?;
+        let attached = hook
+            .attach(&cgroup, CgroupAttachMode::Single)
+            .map_err(failed("attach"))?;
         pin_link(hook.take_link(attached).map_err(failed("attach"))?, name, directory)?;
     }
-    let failed = |what| move |source| EbpfError::Program { what, name: SOCKET_CREATE_PROGRAM, source };
+    let failed = |what| {
+        move |source| EbpfError::Program {
+            what,
+            name: SOCKET_CREATE_PROGRAM,
+            source,
+        }
+    };
     let hook: &mut CgroupSock = program(&mut object, SOCKET_CREATE_PROGRAM)?;
     hook.load().map_err(failed("load"))?;
-    let attached = hook.attach(&cgroup, CgroupAttachMode::Single).map_err(failed("attach"))?;
-    pin_link(hook.take_link(attached).map_err(failed("attach"))?, SOCKET_CREATE_PROGRAM, directory)
+    let attached = hook
+        .attach(&cgroup, CgroupAttachMode::Single)
+        .map_err(failed("attach"))?;
+    pin_link(
+        hook.take_link(attached).map_err(failed("attach"))?,
+        SOCKET_CREATE_PROGRAM,
+        directory,
+    )
 }
 
 fn pin_link(link: impl TryInto<FdLink>, name: &str, directory: &Path) -> Result<(), EbpfError> {
-    let link = link.try_into().map_err(|_| EbpfError::Missing("this kernel does not support BPF links"))?;
-    link.pin(directory.join(name)).map(drop).map_err(|source| EbpfError::Pin { name: name.to_owned(), source })
+    let link = link
+        .try_into()
+        .map_err(|_| EbpfError::Missing("this kernel does not support BPF links"))?;
+    link.pin(directory.join(name))
+        .map(drop)
+        .map_err(|source| EbpfError::Pin {
+            name: name.to_owned(),
+            source,
+        })
 }
 
 /// Returns the mount point of the root of the cgroup2 hierarchy.
 fn cgroup_root() -> Result<PathBuf, EbpfError> {
     let mounts = shoal_fs::mount_table::read().map_err(file("list mounts"))?;
-    let first = mounts.into_iter().rfind(|mount| mount.file_system == "cgroup2" && mount.root == Path::new("/"));
-    first.map(|mount| mount.point).ok_or(EbpfError::Missing("no cgroup2 file system is mounted"))
+    let first = mounts
+        .into_iter()
+        .rfind(|mount| mount.file_system == "cgroup2" && mount.root == Path::new("/"));
+    first
+        .map(|mount| mount.point)
+        .ok_or(EbpfError::Missing("no cgroup2 file system is mounted"))
 }

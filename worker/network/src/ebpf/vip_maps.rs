@@ -55,7 +55,9 @@ pub(crate) struct TablePlan {
 
 impl From<Vec<SetChange<IpAddr, NetworkNumber>>> for TablePlan {
     fn from(changes: Vec<SetChange<IpAddr, NetworkNumber>>) -> Self {
-        Self { changes: changes.into_iter().map(TableChange::Vip).collect() }
+        Self {
+            changes: changes.into_iter().map(TableChange::Vip).collect(),
+        }
     }
 }
 
@@ -69,7 +71,11 @@ pub(crate) enum TableChange {
 
 impl ServiceEntry {
     pub(super) fn value(self, address: IpAddr) -> layout::Service {
-        layout::Service { set: self.number(), network: self.info.0, address: address.into() }
+        layout::Service {
+            set: self.number(),
+            network: self.info.0,
+            address: address.into(),
+        }
     }
 
     pub(super) fn from_value(value: layout::Service) -> Self {
@@ -82,19 +88,36 @@ impl NetnsEntry {
         let (udp, tcp) = self.resolver.map_or((0, 0), |ports| (ports.udp, ports.tcp));
         let count = self.networks.len().min(ATTACHMENTS_MAX) as u32;
         let networks = std::array::from_fn(|index| self.networks.get(index).map_or(0, |network| network.0));
-        layout::Space { udp: udp.into(), tcp: tcp.into(), count, networks }
+        layout::Space {
+            udp: udp.into(),
+            tcp: tcp.into(),
+            count,
+            networks,
+        }
     }
 
     pub(super) fn from_value(value: layout::Space) -> Self {
         let (udp, tcp) = (value.udp.get(), value.tcp.get());
         let resolver = (udp != 0 || tcp != 0).then_some(ResolverPorts { udp, tcp });
-        Self { resolver, networks: value.networks.into_iter().take(value.count as usize).map(NetworkNumber).collect() }
+        Self {
+            resolver,
+            networks: value
+                .networks
+                .into_iter()
+                .take(value.count as usize)
+                .map(NetworkNumber)
+                .collect(),
+        }
     }
 }
 
 /// Encodes the map value of a bridge that answers ARP and ping for a network's virtual IPs.
 pub(super) fn bridge_value(mac: [u8; 6], network: NetworkNumber) -> layout::Bridge {
-    layout::Bridge { mac, unused: 0, network: network.0 }
+    layout::Bridge {
+        mac,
+        unused: 0,
+        network: network.0,
+    }
 }
 
 impl fmt::Display for TablePlan {
@@ -111,7 +134,9 @@ impl fmt::Display for TableChange {
                 let networks: Vec<String> = entry.networks.iter().map(NetworkNumber::to_string).collect();
                 write!(out, "register namespace {cookie} on {}", networks.join(" "))?;
                 let resolver = entry.resolver;
-                resolver.map_or(Ok(()), |ports| write!(out, " resolver udp {} tcp {}", ports.udp, ports.tcp))
+                resolver.map_or(Ok(()), |ports| {
+                    write!(out, " resolver udp {} tcp {}", ports.udp, ports.tcp)
+                })
             }
             Self::NamespaceRemoved { cookie } => write!(out, "remove namespace {cookie}"),
         }

@@ -278,7 +278,10 @@ impl Action {
 
 impl Element {
     pub(crate) fn new(key: Key) -> Self {
-        Self { key, value: ElementValue::None }
+        Self {
+            key,
+            value: ElementValue::None,
+        }
     }
 
     pub(crate) fn with(self, value: ElementValue) -> Self {
@@ -435,7 +438,11 @@ impl fmt::Display for Match {
             Self::OutGroup(group) => write!(out, "oifgroup {group:#x}"),
             Self::SentToHost => write!(out, "meta pkttype host"),
             Self::FrameStartsWith(ethertype, start) => {
-                write!(out, "@ll,96,16 {ethertype:#x} @nh,0,64 {:#x}", u64::from_be_bytes(*start))
+                write!(
+                    out,
+                    "@ll,96,16 {ethertype:#x} @nh,0,64 {:#x}",
+                    u64::from_be_bytes(*start)
+                )
             }
             Self::Marked => write!(out, "meta mark != 0"),
             Self::MarkedAs(mark) => write!(out, "meta mark {mark:#x}"),
@@ -458,14 +465,20 @@ impl fmt::Display for Action {
             Self::GotoChainOfAddress(family, map) => write!(out, "{family} daddr vmap @{map}"),
             Self::TranslateTo(family, map) => write!(out, "dnat {family} to meta l4proto . th dport map @{map}"),
             Self::TranslateAddressTo(family, map) => {
-                write!(out, "dnat {family} to {family} daddr . meta l4proto . th dport map @{map}")
+                write!(
+                    out,
+                    "dnat {family} to {family} daddr . meta l4proto . th dport map @{map}"
+                )
             }
             Self::Balance(addresses, ports) => {
                 print_balance(out, addresses)?;
                 write!(out, " : meta l4proto . th dport map @{ports}")
             }
             Self::TranslateToSlot(family, map, count) => {
-                write!(out, "dnat {family} to {family} daddr . numgen random mod {count} map @{map}")
+                write!(
+                    out,
+                    "dnat {family} to {family} daddr . numgen random mod {count} map @{map}"
+                )
             }
             Self::Translate(address, port) => write!(out, "dnat ip to {address}:{port}"),
             Self::WritePort(port) => write!(out, "udp dport set {port}"),
@@ -477,18 +490,32 @@ impl fmt::Display for Action {
             Self::ForwardToLoopback => write!(out, "@ll,0,48 set 0 fwd to lo"),
             Self::Reflect { offset, value, from } => {
                 let bit = 8 * u32::from(*offset);
-                write!(out, "@nh,{bit},8 set {value} ether daddr set ether saddr ether saddr set {from} fwd to iif")
+                write!(
+                    out,
+                    "@nh,{bit},8 set {value} ether daddr set ether saddr ether saddr set {from} fwd to iif"
+                )
             }
             Self::Divert(NextHop { address, link: None }) => write!(out, "dup to {address} drop"),
-            Self::Divert(NextHop { address, link: Some(link) }) => write!(out, "dup to {address} device {link} drop"),
+            Self::Divert(NextHop {
+                address,
+                link: Some(link),
+            }) => write!(out, "dup to {address} device {link} drop"),
             Self::AddInLinkPair(set) => write!(out, "add @{set} {{ iif . iif }}"),
         }
     }
 }
 
 fn print_balance(out: &mut fmt::Formatter<'_>, addresses: &[IpAddr]) -> fmt::Result {
-    let numbered = addresses.iter().enumerate().map(|(number, address)| format!("{number} : {address}"));
+    let numbered = addresses
+        .iter()
+        .enumerate()
+        .map(|(number, address)| format!("{number} : {address}"));
     let numbered: Vec<String> = numbered.collect();
     let family = addresses.first().map_or(IpFamily::V4, |address| IpFamily::of(*address));
-    write!(out, "dnat {family} to numgen inc mod {} map {{ {} }}", addresses.len(), numbered.join(", "))
+    write!(
+        out,
+        "dnat {family} to numgen inc mod {} map {{ {} }}",
+        addresses.len(),
+        numbered.join(", ")
+    )
 }

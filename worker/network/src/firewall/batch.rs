@@ -21,8 +21,14 @@ impl ElementBatch {
     }
 
     pub(super) fn changes(self) -> impl Iterator<Item = Change> {
-        let removed = self.removed.into_iter().map(|(set, elements)| Change::ElementsRemoved { set, elements });
-        let added = self.added.into_iter().map(|(set, elements)| Change::Elements { set, elements });
+        let removed = self
+            .removed
+            .into_iter()
+            .map(|(set, elements)| Change::ElementsRemoved { set, elements });
+        let added = self
+            .added
+            .into_iter()
+            .map(|(set, elements)| Change::Elements { set, elements });
         removed.chain(added)
     }
 }

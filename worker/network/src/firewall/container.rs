@@ -45,7 +45,11 @@ pub(crate) fn container_rules(
         hook: Some(ChainHook { hook, priority, is_nat }),
     };
     let rule = |chain: &str, matches: Vec<Match>, action: Action| {
-        Change::Rule(Rule { chain: chain.to_owned(), matches, action })
+        Change::Rule(Rule {
+            chain: chain.to_owned(),
+            matches,
+            action,
+        })
     };
     let incoming = || Match::InLink(link.to_owned());
     let tracking = [
@@ -57,7 +61,11 @@ pub(crate) fn container_rules(
         // An empty NAT chain is enough to make the kernel resolve colliding reply tuples.
         chain("telling-apart", Hook::Input, 100, true),
     ];
-    let marking = rule("leaving", vec![Match::OutLink(link.to_owned()), Match::Reply], Action::MarkFromCtMark);
+    let marking = rule(
+        "leaving",
+        vec![Match::OutLink(link.to_owned()), Match::Reply],
+        Action::MarkFromCtMark,
+    );
     let tracks = reply_hook != ReplyHook::Missing;
     let mut inet = vec![Change::Table];
     inet.extend(tracking.into_iter().filter(|_| tracks));
@@ -67,7 +75,11 @@ pub(crate) fn container_rules(
     for (own, host) in addresses {
         let (out, family) = (Match::OutLink(link.to_owned()), IpFamily::of(host).packet_match());
         for (to, action) in [(Cidr::host(host), Action::Accept), (own.network(), Action::Drop)] {
-            inet.push(rule("leaving", vec![out.clone(), Match::New, family.clone(), Match::DestinationIn(to)], action));
+            inet.push(rule(
+                "leaving",
+                vec![out.clone(), Match::New, family.clone(), Match::DestinationIn(to)],
+                action,
+            ));
         }
     }
     let netdev = vec![
@@ -75,7 +87,11 @@ pub(crate) fn container_rules(
         chain("answers", Hook::Egress(link.to_owned()), 0, false),
         rule("answers", vec![Match::Marked], Action::DestinationMacFromMark),
     ];
-    let table = |family, changes| Transaction { family, table: TABLE.to_owned(), changes };
+    let table = |family, changes| Transaction {
+        family,
+        table: TABLE.to_owned(),
+        changes,
+    };
     let mut tables = vec![table(Family::Inet, inet)];
     tables.extend((reply_hook == ReplyHook::Nftables).then(|| table(Family::Netdev, netdev)));
     tables
@@ -91,7 +107,10 @@ mod tests {
             let addresses = [("10.0.0.5/24".parse().unwrap(), IpAddr::from([10, 0, 0, 1]))];
             let tables = container_rules("eth0", addresses.into_iter(), hook);
             assert!(tables[0].to_string().contains("ip daddr 10.0.0.0/24 drop"), "{hook:?}");
-            assert_eq!(tables.iter().any(|table| table.to_string().contains("egress")), hook == ReplyHook::Nftables);
+            assert_eq!(
+                tables.iter().any(|table| table.to_string().contains("egress")),
+                hook == ReplyHook::Nftables
+            );
         }
     }
 }

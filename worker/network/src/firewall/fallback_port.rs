@@ -20,28 +20,59 @@ pub(crate) fn fallback_port_rules(table: &str, port: Option<u16>, fallbacks: &Fa
     if let Some((standard, host)) = port.zip(fallbacks.fallback_port_from.first()) {
         let (family, fallback) = (IpFamily::of(*host), TunnelDevice::fallback_port(standard));
         let chain = |name: &str, (hook, priority), which: &[Match], [from, to]: [u16; 2]| {
-            let ports =
-                [Match::Transport(PortProtocol::Udp), Match::DestinationPort(from), Match::SourcePortNot(fallback)];
+            let ports = [
+                Match::Transport(PortProtocol::Udp),
+                Match::DestinationPort(from),
+                Match::SourcePortNot(fallback),
+            ];
             let matches = [&[family.packet_match()][..], &ports, which].concat();
             [
-                Change::Chain { name: name.to_owned(), hook: Some(ChainHook { hook, priority, is_nat: false }) },
-                Change::Rule(Rule { chain: name.to_owned(), matches, action: Action::WritePort(to) }),
+                Change::Chain {
+                    name: name.to_owned(),
+                    hook: Some(ChainHook {
+                        hook,
+                        priority,
+                        is_nat: false,
+                    }),
+                },
+                Change::Rule(Rule {
+                    chain: name.to_owned(),
+                    matches,
+                    action: Action::WritePort(to),
+                }),
             ]
         };
         changes.push(Change::Table);
         changes.extend(set(TO, family, &fallbacks.fallback_port_to));
         changes.extend(set(FROM, family, &fallbacks.fallback_port_from));
-        changes.extend(chain("leaving", AFTER_FILTERS, &[Match::DestinationAmong(family, TO)], [standard, fallback]));
+        changes.extend(chain(
+            "leaving",
+            AFTER_FILTERS,
+            &[Match::DestinationAmong(family, TO)],
+            [standard, fallback],
+        ));
         let of_peers = [Match::SourceAmong(family, FROM), Match::DestinationLocal];
         changes.extend(chain("arriving", BEFORE_FILTERS, &of_peers, [fallback, standard]));
     }
-    Transaction { family: Family::Inet, table: format!("{table}-detours"), changes }
+    Transaction {
+        family: Family::Inet,
+        table: format!("{table}-detours"),
+        changes,
+    }
 }
 
 fn set(name: &'static str, family: IpFamily, hosts: &BTreeSet<IpAddr>) -> Vec<Change> {
     let all: Vec<Element> = hosts.iter().map(|host| Element::new(Key::Address(*host))).collect();
-    let parts = all.chunks(ELEMENTS_PER_MESSAGE).map(|part| Change::Elements { set: name, elements: part.to_vec() });
-    std::iter::once(Change::Set { name, kind: SetKind::Addresses(family) }).chain(parts).collect()
+    let parts = all.chunks(ELEMENTS_PER_MESSAGE).map(|part| Change::Elements {
+        set: name,
+        elements: part.to_vec(),
+    });
+    std::iter::once(Change::Set {
+        name,
+        kind: SetKind::Addresses(family),
+    })
+    .chain(parts)
+    .collect()
 }
 
 const TO: &str = "receivers";

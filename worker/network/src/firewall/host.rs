@@ -77,7 +77,10 @@ const OVERLAY_CHAINS: [&str; 2] = ["overlay-in", "overlay-out"];
 const ANTI_SPOOF_CHAIN: &str = "forging";
 /// The mark of packets that eBPF has DNATed and passed to the host's stack (see `mesh.bpf.c`).
 const EBPF_DNAT_MARK: u32 = 0x5a00_0002;
-const LOOPBACK: Cidr = Cidr { address: IpAddr::V4(Ipv4Addr::new(127, 0, 0, 0)), prefix: 8 };
+const LOOPBACK: Cidr = Cidr {
+    address: IpAddr::V4(Ipv4Addr::new(127, 0, 0, 0)),
+    prefix: 8,
+};
 
 impl HostRules {
     /// Returns a transaction that replaces any existing table of this name.
@@ -92,7 +95,11 @@ impl HostRules {
         changes.extend(self.leak_rule());
         changes.extend(self.verdict_rules());
         changes.extend(HostRules::default().port_changes(self).into_iter().flatten());
-        Transaction { family: Family::Inet, table: table.to_owned(), changes }
+        Transaction {
+            family: Family::Inet,
+            table: table.to_owned(),
+            changes,
+        }
     }
 
     /// Returns three transactions that turn this table into `newer`; some may be empty. See
@@ -109,7 +116,9 @@ impl HostRules {
             changes.extend(local_rules(&newer.locals));
         }
         if self.tunnel != newer.tunnel {
-            changes.push(Change::ChainEmptied { name: "tunnel".to_owned() });
+            changes.push(Change::ChainEmptied {
+                name: "tunnel".to_owned(),
+            });
             changes.extend(newer.tunnel_rules());
         }
         if self.overlay_port != newer.overlay_port || self.tunnel != newer.tunnel {
@@ -118,7 +127,9 @@ impl HostRules {
             changes.extend(newer.leak_rule());
         }
         if self.verdicts != newer.verdicts {
-            changes.push(Change::ChainEmptied { name: DENY_CHAIN.to_owned() });
+            changes.push(Change::ChainEmptied {
+                name: DENY_CHAIN.to_owned(),
+            });
             changes.extend(newer.verdict_rules());
         }
         [changes, elements, removed].map(|changes| Transaction {
@@ -131,25 +142,37 @@ impl HostRules {
     /// Returns each port of a service with its target port and its backends.
     pub(crate) fn service_ports(&self) -> impl Iterator<Item = (FamilyPort, u16, &[IpAddr])> {
         self.services.iter().flat_map(|(&(family, (protocol, _)), group)| {
-            group.ports.iter().map(move |(port, target)| ((family, (protocol, *port)), *target, &group.backends[..]))
+            group
+                .ports
+                .iter()
+                .map(move |(port, target)| ((family, (protocol, *port)), *target, &group.backends[..]))
         })
     }
 
     /// Returns the ports of services and containers.
     pub(crate) fn ports(&self) -> impl Iterator<Item = FamilyPort> {
-        self.service_ports().map(|(port, ..)| port).chain(self.host_ports.keys().map(|(_, port)| *port))
+        self.service_ports()
+            .map(|(port, ..)| port)
+            .chain(self.host_ports.keys().map(|(_, port)| *port))
     }
 
     /// Returns the UDP ports that are forwarded here and were not, or not in the same way, in `older`.
     pub(crate) fn udp_ports_added_to(&self, older: &HostRules) -> BTreeSet<u16> {
         let mut added = BTreeSet::new();
-        for (id, group) in self.services.iter().filter(|((_, (protocol, _)), _)| *protocol == PortProtocol::Udp) {
+        for (id, group) in self
+            .services
+            .iter()
+            .filter(|((_, (protocol, _)), _)| *protocol == PortProtocol::Udp)
+        {
             let known = older.services.get(id).filter(|known| !known.backends.is_empty());
             if !group.backends.is_empty() && known.is_none_or(|known| known.ports != group.ports) {
                 added.extend(group.ports.keys().copied());
             }
         }
-        let host_ports = self.host_ports.iter().filter(|(key, target)| older.host_ports.get(key) != Some(target));
+        let host_ports = self
+            .host_ports
+            .iter()
+            .filter(|(key, target)| older.host_ports.get(key) != Some(target));
         added.extend(
             host_ports.filter_map(|((_, (_, (protocol, port))), _)| (*protocol == PortProtocol::Udp).then_some(*port)),
         );
@@ -188,12 +211,18 @@ impl HostRules {
         let mut batch = ElementBatch::default();
         for ((address, key), target) in &self.host_ports {
             if newer.host_ports.get(&(*address, *key)) != Some(target) {
-                batch.removed(host_port_set(*address, *key), host_port_element(*address, *key, *target));
+                batch.removed(
+                    host_port_set(*address, *key),
+                    host_port_element(*address, *key, *target),
+                );
             }
         }
         for ((address, key), target) in &newer.host_ports {
             if self.host_ports.get(&(*address, *key)) != Some(target) {
-                batch.added(host_port_set(*address, *key), host_port_element(*address, *key, *target));
+                batch.added(
+                    host_port_set(*address, *key),
+                    host_port_element(*address, *key, *target),
+                );
             }
         }
         let [prepared, mut switched, removed] = group_changes(&self.services, &newer.services, &mut batch);
@@ -207,8 +236,16 @@ impl HostRules {
         let encrypted = || vec![Match::Transport(PortProtocol::Udp), Match::DestinationPort(guard.port)];
         let by_tunnel = Match::InLink(guard.device.clone());
         vec![
-            rule("tunnel", [vec![Match::InLinkNot(guard.device.clone())], encrypted()].concat(), Action::Drop),
-            rule("tunnel", [vec![by_tunnel.clone()], encrypted()].concat(), Action::Accept),
+            rule(
+                "tunnel",
+                [vec![Match::InLinkNot(guard.device.clone())], encrypted()].concat(),
+                Action::Drop,
+            ),
+            rule(
+                "tunnel",
+                [vec![by_tunnel.clone()], encrypted()].concat(),
+                Action::Accept,
+            ),
             rule("tunnel", vec![by_tunnel], Action::Drop),
         ]
     }
@@ -229,7 +266,9 @@ impl HostRules {
     /// Returns the rules that exempt VXLAN packets from conntrack and check them for spoofing.
     fn overlay_rules(&self) -> Vec<Change> {
         let to = |port| vec![Match::Transport(PortProtocol::Udp), Match::DestinationPort(port)];
-        let Some(port) = self.overlay_port else { return Vec::new() };
+        let Some(port) = self.overlay_port else {
+            return Vec::new();
+        };
         let guarded = |port| rule(OVERLAY_CHAINS[0], to(port), Action::Jump(ANTI_SPOOF_CHAIN.to_owned()));
         let untracked = OVERLAY_CHAINS.map(|chain| rule(chain, to(port), Action::Untracked));
         [TunnelDevice::unencrypted_ports(port).map(guarded), untracked].concat()
@@ -239,7 +278,10 @@ impl HostRules {
     fn anti_spoof_rules(&self) -> Vec<Change> {
         let locals = self.locals.iter().map(|range| &range.link);
         let links: BTreeSet<&String> = self.ranges.iter().map(|range| &range.link).chain(locals).collect();
-        links.into_iter().map(|link| rule(ANTI_SPOOF_CHAIN, vec![Match::InLink(link.clone())], Action::Drop)).collect()
+        links
+            .into_iter()
+            .map(|link| rule(ANTI_SPOOF_CHAIN, vec![Match::InLink(link.clone())], Action::Drop))
+            .collect()
     }
 
     /// Mirrors the host firewall's rules for published ports, which are DNATed before the firewall sees them. Loopback
@@ -250,16 +292,26 @@ impl HostRules {
         while let Some((&(family, (protocol, first)), verdicts)) = ports.next() {
             let mut last = first;
             while let Some(next) = last.checked_add(1)
-                && ports.next_if(|(key, other)| **key == (family, (protocol, next)) && *other == verdicts).is_some()
+                && ports
+                    .next_if(|(key, other)| **key == (family, (protocol, next)) && *other == verdicts)
+                    .is_some()
             {
                 last = next;
             }
-            let port = if first == last { Match::DestinationPort(first) } else { Match::DestinationPorts(first, last) };
+            let port = if first == last {
+                Match::DestinationPort(first)
+            } else {
+                Match::DestinationPorts(first, last)
+            };
             for verdict in verdicts {
                 let mut matches: Vec<Match> = verdict.link.iter().cloned().map(Match::InLink).collect();
                 matches.extend([Match::InLinkNot("lo".to_owned()), Match::New, Match::DestinationLocal]);
                 matches.push(family.packet_match());
-                matches.extend(Some(verdict.source).filter(|source| source.prefix > 0).map(Match::SourceIn));
+                matches.extend(
+                    Some(verdict.source)
+                        .filter(|source| source.prefix > 0)
+                        .map(Match::SourceIn),
+                );
                 matches.extend(verdict.destination.map(Match::DestinationIn));
                 matches.extend([Match::Transport(protocol), port.clone()]);
                 let action = if verdict.denied { Action::Drop } else { Action::Accept };
@@ -274,7 +326,11 @@ impl HostRules {
         let mut changes = self.anti_spoof_rules();
         for range in self.ranges.iter().filter(|range| range.subnet.address.is_ipv4()) {
             // Bridges have `route_localnet` enabled for the host's own clients. Containers must not exploit it.
-            let matches = vec![Match::InLink(range.link.clone()), Match::Ipv4, Match::DestinationIn(LOOPBACK)];
+            let matches = vec![
+                Match::InLink(range.link.clone()),
+                Match::Ipv4,
+                Match::DestinationIn(LOOPBACK),
+            ];
             changes.push(rule("guard", matches, Action::Drop));
         }
         // Published ports are the only way in, even for a sender that has a route to the container subnets.
@@ -304,7 +360,11 @@ impl HostRules {
                 Action::Masquerade,
             ));
             if range.masquerades_clients {
-                let matches = vec![Match::OutLink(range.link.clone()), family.packet_match(), Match::Translated];
+                let matches = vec![
+                    Match::OutLink(range.link.clone()),
+                    family.packet_match(),
+                    Match::Translated,
+                ];
                 changes.push(rule("leaving", matches, Action::Masquerade));
                 continue;
             }
@@ -336,10 +396,17 @@ fn skeleton() -> Vec<Change> {
         base(DENY_CHAIN, Hook::Prerouting, -110, false),
         base(OVERLAY_CHAINS[0], Hook::Prerouting, -300, false),
         base(OVERLAY_CHAINS[1], Hook::Output, -300, false),
-        Change::Chain { name: ANTI_SPOOF_CHAIN.to_owned(), hook: None },
+        Change::Chain {
+            name: ANTI_SPOOF_CHAIN.to_owned(),
+            hook: None,
+        },
         // Never DNAT incoming packets for loopback addresses, even if other software lets them in. They are for local
         // clients only.
-        rule("arriving", vec![Match::Ipv4, Match::DestinationIn(LOOPBACK)], Action::Accept),
+        rule(
+            "arriving",
+            vec![Match::Ipv4, Match::DestinationIn(LOOPBACK)],
+            Action::Accept,
+        ),
         // If replies are translated back to ::1 before they leave a bridge, mark them for forwarding to loopback.
         base("homing", Hook::Prerouting, -50, false),
         rule(
@@ -359,25 +426,55 @@ fn family_skeleton(family: IpFamily) -> [Change; 13] {
     let to_this_host = || vec![family.packet_match(), Match::DestinationLocal];
     let is_refused = |first: &[Match]| [first, &[family.packet_match(), Match::PortIn(refused)]].concat();
     [
-        Change::Set { name: services, kind: SetKind::PortChains },
-        Change::Set { name: for_family(family, TARGET_PORTS), kind: SetKind::PortPorts },
-        Change::Set { name: refused, kind: SetKind::Ports },
-        Change::Set { name: ports, kind: SetKind::PortTargets(family) },
-        Change::Set { name: address_ports, kind: SetKind::AddressPortTargets(family) },
-        Change::Chain { name: published.to_owned(), hook: None },
+        Change::Set {
+            name: services,
+            kind: SetKind::PortChains,
+        },
+        Change::Set {
+            name: for_family(family, TARGET_PORTS),
+            kind: SetKind::PortPorts,
+        },
+        Change::Set {
+            name: refused,
+            kind: SetKind::Ports,
+        },
+        Change::Set {
+            name: ports,
+            kind: SetKind::PortTargets(family),
+        },
+        Change::Set {
+            name: address_ports,
+            kind: SetKind::AddressPortTargets(family),
+        },
+        Change::Chain {
+            name: published.to_owned(),
+            hook: None,
+        },
         // Without the match, nft cannot load its own listing of this rule.
-        rule(published, vec![family.packet_match()], Action::TranslateAddressTo(family, address_ports)),
+        rule(
+            published,
+            vec![family.packet_match()],
+            Action::TranslateAddressTo(family, address_ports),
+        ),
         rule(published, Vec::new(), Action::TranslateTo(family, ports)),
         rule(published, Vec::new(), Action::GotoChainOf(services)),
         rule("arriving", to_this_host(), Action::Jump(published.to_owned())),
         rule("opening", to_this_host(), Action::Jump(published.to_owned())),
-        rule("refusing", is_refused(&[Match::New, Match::Transport(PortProtocol::Tcp)]), Action::Reset),
+        rule(
+            "refusing",
+            is_refused(&[Match::New, Match::Transport(PortProtocol::Tcp)]),
+            Action::Reset,
+        ),
         rule("refusing", is_refused(&[Match::New]), Action::Unreachable),
     ]
 }
 
 fn rule(chain: impl Into<String>, matches: Vec<Match>, action: Action) -> Change {
-    Change::Rule(Rule { chain: chain.into(), matches, action })
+    Change::Rule(Rule {
+        chain: chain.into(),
+        matches,
+        action,
+    })
 }
 
 fn port_key((_, (protocol, port)): FamilyPort) -> Key {
@@ -385,11 +482,20 @@ fn port_key((_, (protocol, port)): FamilyPort) -> Key {
 }
 
 fn host_port_set(address: Option<IpAddr>, (family, _): FamilyPort) -> &'static str {
-    for_family(family, if address.is_some() { HOST_ADDRESS_PORTS } else { HOST_PORTS })
+    for_family(
+        family,
+        if address.is_some() {
+            HOST_ADDRESS_PORTS
+        } else {
+            HOST_PORTS
+        },
+    )
 }
 
 fn host_port_element(address: Option<IpAddr>, family_port: FamilyPort, target: Target) -> Element {
     let (_, (protocol, port)) = family_port;
-    let key = address.map_or(port_key(family_port), |address| Key::AddressPort(address, protocol, port));
+    let key = address.map_or(port_key(family_port), |address| {
+        Key::AddressPort(address, protocol, port)
+    });
     Element::new(key).with(ElementValue::Target(target.0, target.1))
 }

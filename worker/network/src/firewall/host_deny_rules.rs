@@ -27,7 +27,11 @@ impl FoundRule {
     /// Returns whether the rule denies unconditionally, like a drop policy.
     pub(crate) fn denies_all(&self) -> bool {
         self.verdict == FoundVerdict::Deny
-            && self.conditions == Conditions { family: self.conditions.family, ..Conditions::default() }
+            && self.conditions
+                == Conditions {
+                    family: self.conditions.family,
+                    ..Conditions::default()
+                }
     }
 }
 
@@ -101,16 +105,23 @@ const DEPTH_MAX: usize = 16;
 /// Returns the verdicts for a port in evaluation order: specific interfaces and destinations first, and longer prefixes
 /// before shorter ones. Empty if nothing denies the port.
 pub(crate) fn verdicts(tables: &[FoundTable], port_key: FamilyPort) -> Vec<PortVerdict> {
-    let lists: Vec<Vec<Decision>> = tables.iter().flat_map(|table| chain_decisions(table, port_key)).collect();
+    let lists: Vec<Vec<Decision>> = tables
+        .iter()
+        .flat_map(|table| chain_decisions(table, port_key))
+        .collect();
     let paths = || lists.iter().flatten().map(|decision| &decision.path);
-    let links: BTreeSet<&str> =
-        paths().flat_map(|path| path.link.iter().chain(&path.not_links)).map(String::as_str).collect();
+    let links: BTreeSet<&str> = paths()
+        .flat_map(|path| path.link.iter().chain(&path.not_links))
+        .map(String::as_str)
+        .collect();
     let mut destinations: Vec<Cidr> = paths().filter_map(|path| path.destination).collect();
     sort_by_prefix_length(&mut destinations);
     let destinations = || destinations.iter().copied().map(Some).chain([None]);
     let links = links.into_iter().map(Some).chain([None]);
     let arrivals = links.flat_map(|link| destinations().map(move |destination| Arrival { link, destination }));
-    arrivals.flat_map(|arrival| by_longest_prefix(&lists, arrival, port_key.0)).collect()
+    arrivals
+        .flat_map(|arrival| by_longest_prefix(&lists, arrival, port_key.0))
+        .collect()
 }
 
 /// Sorts by descending prefix length and removes duplicates.
@@ -127,7 +138,12 @@ fn chain_decisions(table: &FoundTable, port_key: FamilyPort) -> Vec<Vec<Decision
         walk_chain(table, (base, &Conditions::default()), port_key, DEPTH_MAX, &mut found);
         found
     };
-    table.input.iter().map(of_chain).filter(|found| found.iter().any(|decision| decision.denied)).collect()
+    table
+        .input
+        .iter()
+        .map(of_chain)
+        .filter(|found| found.iter().any(|decision| decision.denied))
+        .collect()
 }
 
 /// Walks a chain and appends its decisions to `found`. Returns true if every packet to the port has been decided.
@@ -138,13 +154,20 @@ fn walk_chain(
     depth: usize,
     found: &mut Vec<Decision>,
 ) -> bool {
-    let Some(depth) = depth.checked_sub(1) else { return false };
+    let Some(depth) = depth.checked_sub(1) else {
+        return false;
+    };
     for rule in table.chains.get(chain).into_iter().flatten() {
-        let Some(conditions) = so_far.and(&rule.conditions, port_key) else { continue };
+        let Some(conditions) = so_far.and(&rule.conditions, port_key) else {
+            continue;
+        };
         let has_port = conditions.ports.is_some();
         let unconditional =
             conditions.path == PathMatch::default() && !conditions.interface_set && !conditions.unsupported;
-        let decision = |denied| Decision { path: conditions.path.clone(), denied };
+        let decision = |denied| Decision {
+            path: conditions.path.clone(),
+            denied,
+        };
         match &rule.verdict {
             FoundVerdict::None => {}
             FoundVerdict::Accept | FoundVerdict::Deny if conditions.unsupported || !has_port => {}
@@ -183,8 +206,14 @@ impl Conditions {
     /// Combines two sets of conditions for packets to one port. Returns `None` if no packet can match both.
     fn and(&self, other: &Conditions, (family, (protocol, port)): FamilyPort) -> Option<Conditions> {
         let mismatch = other.family.is_some_and(|other| other != family)
-            || other.protocols.as_ref().is_some_and(|protocols| !protocols.contains(&protocol))
-            || other.ports.as_ref().is_some_and(|ports| !ports.iter().any(|range| range.contains(&port)));
+            || other
+                .protocols
+                .as_ref()
+                .is_some_and(|protocols| !protocols.contains(&protocol))
+            || other
+                .ports
+                .as_ref()
+                .is_some_and(|ports| !ports.iter().any(|range| range.contains(&port)));
         if other.never || mismatch {
             return None;
         }
@@ -201,7 +230,9 @@ impl Conditions {
 
     /// Returns the ports that the rule denies with unsupported conditions. Those ports stay open if they are published.
     pub(crate) fn unsupported_denied_ports(&self, verdict: &FoundVerdict) -> Option<&[RangeInclusive<u16>]> {
-        self.ports.as_deref().filter(|_| self.unsupported && *verdict == FoundVerdict::Deny)
+        self.ports
+            .as_deref()
+            .filter(|_| self.unsupported && *verdict == FoundVerdict::Deny)
     }
 }
 
@@ -210,7 +241,9 @@ impl PathMatch {
     fn and(&self, other: &PathMatch) -> Option<PathMatch> {
         let sources = match (&self.sources, &other.sources) {
             (Some(these), Some(those)) => {
-                let pairs = these.iter().flat_map(|one| those.iter().map(move |other| (*one, *other)));
+                let pairs = these
+                    .iter()
+                    .flat_map(|one| those.iter().map(move |other| (*one, *other)));
                 let shared: Vec<Cidr> = pairs.filter_map(|(one, other)| narrower(one, other)).collect();
                 (!shared.is_empty()).then_some(Some(shared))?
             }
@@ -226,7 +259,13 @@ impl PathMatch {
         };
         let not_sources = [&self.not_sources[..], &other.not_sources].concat();
         let not_links = [&self.not_links[..], &other.not_links].concat();
-        Some(PathMatch { sources, not_sources, destination, link, not_links })
+        Some(PathMatch {
+            sources,
+            not_sources,
+            destination,
+            link,
+            not_links,
+        })
     }
 
     /// Returns whether the interface and destination match, regardless of the source.
@@ -239,7 +278,9 @@ impl PathMatch {
 
     /// Returns whether every source in `subnet` matches, ignoring those that a longer prefix covers.
     fn matches_source(&self, subnet: &Cidr) -> bool {
-        self.sources.as_ref().is_none_or(|sources| sources.iter().any(|wider| is_within(subnet, wider)))
+        self.sources
+            .as_ref()
+            .is_none_or(|sources| sources.iter().any(|wider| is_within(subnet, wider)))
             && !self.not_sources.iter().any(|other| is_within(subnet, other))
     }
 }
@@ -257,23 +298,39 @@ fn is_within(one: &Cidr, wider: &Cidr) -> bool {
 
 /// Returns the subnet that is contained in the other, or `None` if they are disjoint.
 fn narrower(one: Cidr, other: Cidr) -> Option<Cidr> {
-    if is_within(&one, &other) { Some(one) } else { is_within(&other, &one).then_some(other) }
+    if is_within(&one, &other) {
+        Some(one)
+    } else {
+        is_within(&other, &one).then_some(other)
+    }
 }
 
 /// Converts the first-match lists into a longest-prefix-match list for one class of packets. A subnet is denied if the
 /// first matching decision in any list denies it.
 fn by_longest_prefix(lists: &[Vec<Decision>], arrival: Arrival<'_>, family: IpFamily) -> Vec<PortVerdict> {
     let everyone = match family {
-        IpFamily::V4 => Cidr { address: IpAddr::V4(Ipv4Addr::UNSPECIFIED), prefix: 0 },
-        IpFamily::V6 => Cidr { address: IpAddr::V6(Ipv6Addr::UNSPECIFIED), prefix: 0 },
+        IpFamily::V4 => Cidr {
+            address: IpAddr::V4(Ipv4Addr::UNSPECIFIED),
+            prefix: 0,
+        },
+        IpFamily::V6 => Cidr {
+            address: IpAddr::V6(Ipv6Addr::UNSPECIFIED),
+            prefix: 0,
+        },
     };
     let matching: Vec<Vec<&Decision>> = lists
         .iter()
-        .map(|list| list.iter().filter(|decision| decision.path.matches_arrival(arrival)).collect())
+        .map(|list| {
+            list.iter()
+                .filter(|decision| decision.path.matches_arrival(arrival))
+                .collect()
+        })
         .collect();
     let is_denied = |subnet: &Cidr| {
         let denies = |list: &Vec<&Decision>| {
-            list.iter().find(|first| first.path.matches_source(subnet)).is_some_and(|first| first.denied)
+            list.iter()
+                .find(|first| first.path.matches_source(subnet))
+                .is_some_and(|first| first.denied)
         };
         matching.iter().any(denies)
     };
@@ -281,7 +338,11 @@ fn by_longest_prefix(lists: &[Vec<Decision>], arrival: Arrival<'_>, family: IpFa
         let sources = path.sources.clone().unwrap_or_else(|| vec![everyone]);
         sources.into_iter().chain(path.not_sources.clone())
     };
-    let mut subnets: Vec<Cidr> = matching.iter().flatten().flat_map(|decision| named(&decision.path)).collect();
+    let mut subnets: Vec<Cidr> = matching
+        .iter()
+        .flatten()
+        .flat_map(|decision| named(&decision.path))
+        .collect();
     // A specific interface or destination needs its own catch-all entry, so that it does not fall through to the
     // general verdicts.
     subnets.extend((arrival.link.is_some() || arrival.destination.is_some()).then_some(everyone));
@@ -289,7 +350,12 @@ fn by_longest_prefix(lists: &[Vec<Decision>], arrival: Arrival<'_>, family: IpFa
     let Arrival { link, destination } = arrival;
     let verdict = |source: Cidr| {
         let link = link.map(str::to_owned);
-        PortVerdict { link, destination, source, denied: is_denied(&source) }
+        PortVerdict {
+            link,
+            destination,
+            source,
+            denied: is_denied(&source),
+        }
     };
     subnets.into_iter().map(verdict).collect()
 }
@@ -305,28 +371,55 @@ mod tests {
     }
 
     fn port(port: u16) -> Conditions {
-        Conditions { protocols: Some(vec![PortProtocol::Tcp]), ports: Some(vec![port..=port]), ..Conditions::default() }
+        Conditions {
+            protocols: Some(vec![PortProtocol::Tcp]),
+            ports: Some(vec![port..=port]),
+            ..Conditions::default()
+        }
     }
 
     fn from(conditions: Conditions, source: &str) -> Conditions {
         let sources = Some(vec![source.parse().unwrap()]);
-        Conditions { path: PathMatch { sources, ..PathMatch::default() }, ..conditions }
+        Conditions {
+            path: PathMatch {
+                sources,
+                ..PathMatch::default()
+            },
+            ..conditions
+        }
     }
 
     fn via(link: &str) -> PathMatch {
-        PathMatch { link: Some(link.to_owned()), ..PathMatch::default() }
+        PathMatch {
+            link: Some(link.to_owned()),
+            ..PathMatch::default()
+        }
     }
 
     fn table(input: Vec<FoundRule>, user: Vec<FoundRule>) -> FoundTable {
         let chains = [("input".to_owned(), input), ("user".to_owned(), user)].into();
-        FoundTable { chains, input: vec!["input".to_owned()] }
+        FoundTable {
+            chains,
+            input: vec!["input".to_owned()],
+        }
     }
 
     fn decisions(table: &FoundTable) -> Vec<String> {
         let of_sender = |decision: &Decision| {
-            let source = decision.path.sources.as_ref().map_or("all".to_owned(), |sources| sources[0].to_string());
-            let link = decision.path.link.as_ref().map_or(String::new(), |link| format!(" by {link}"));
-            format!("{source}{link} {}", if decision.denied { "refused" } else { "accepted" })
+            let source = decision
+                .path
+                .sources
+                .as_ref()
+                .map_or("all".to_owned(), |sources| sources[0].to_string());
+            let link = decision
+                .path
+                .link
+                .as_ref()
+                .map_or(String::new(), |link| format!(" by {link}"));
+            format!(
+                "{source}{link} {}",
+                if decision.denied { "refused" } else { "accepted" }
+            )
         };
         chain_decisions(table, WEB).iter().flatten().map(of_sender).collect()
     }
@@ -334,28 +427,61 @@ mod tests {
     #[test]
     fn port_rules_apply_in_order() {
         let jump = || rule(Conditions::default(), FoundVerdict::Jump("user".to_owned()));
-        let state = rule(Conditions { unsupported: true, ..Conditions::default() }, FoundVerdict::Accept);
+        let state = rule(
+            Conditions {
+                unsupported: true,
+                ..Conditions::default()
+            },
+            FoundVerdict::Accept,
+        );
         let denied = rule(port(8080), FoundVerdict::Deny);
         let allow_subnet = rule(from(port(8080), "10.0.0.0/8"), FoundVerdict::Accept);
-        assert_eq!(decisions(&table(vec![state.clone(), jump()], vec![denied.clone()])), ["all refused"]);
+        assert_eq!(
+            decisions(&table(vec![state.clone(), jump()], vec![denied.clone()])),
+            ["all refused"]
+        );
         let with_allow = table(vec![state.clone(), jump()], vec![allow_subnet.clone(), denied.clone()]);
         assert_eq!(decisions(&with_allow), ["10.0.0.0/8 accepted", "all refused"]);
         // An earlier accept wins. Accepting a port for some sources does not deny it to the rest.
         let accepted = rule(port(8080), FoundVerdict::Accept);
-        assert_eq!(decisions(&table(vec![accepted, denied.clone()], vec![])), [] as [&str; 0]);
+        assert_eq!(
+            decisions(&table(vec![accepted, denied.clone()], vec![])),
+            [] as [&str; 0]
+        );
         assert_eq!(decisions(&table(vec![allow_subnet.clone()], vec![])), [] as [&str; 0]);
         // Rules for another port, for another family, for all ports, and with a rate limit.
         let others = [
             rule(port(22), FoundVerdict::Deny),
-            rule(Conditions { never: true, ..port(8080) }, FoundVerdict::Deny),
+            rule(
+                Conditions {
+                    never: true,
+                    ..port(8080)
+                },
+                FoundVerdict::Deny,
+            ),
             rule(Conditions::default(), FoundVerdict::Deny),
-            rule(Conditions { unsupported: true, ..port(8080) }, FoundVerdict::Deny),
+            rule(
+                Conditions {
+                    unsupported: true,
+                    ..port(8080)
+                },
+                FoundVerdict::Deny,
+            ),
         ];
         assert_eq!(decisions(&table(others.to_vec(), vec![])), [] as [&str; 0]);
         // The calling rule matches the port, and the called rule matches the source.
         let called = rule(from(Conditions::default(), "192.0.2.0/24"), FoundVerdict::Deny);
-        let calls = rule(Conditions { path: via("eth0"), ..port(8080) }, FoundVerdict::Goto("user".to_owned()));
-        assert_eq!(decisions(&table(vec![calls], vec![called])), ["192.0.2.0/24 by eth0 refused"]);
+        let calls = rule(
+            Conditions {
+                path: via("eth0"),
+                ..port(8080)
+            },
+            FoundVerdict::Goto("user".to_owned()),
+        );
+        assert_eq!(
+            decisions(&table(vec![calls], vec![called])),
+            ["192.0.2.0/24 by eth0 refused"]
+        );
         let returned = rule(port(8080), FoundVerdict::Return);
         assert_eq!(decisions(&table(vec![jump()], vec![returned, denied])), [] as [&str; 0]);
     }
@@ -371,7 +497,14 @@ mod tests {
     fn longest_prefix_agrees_with_first_match() {
         let decision = |source: Option<&str>, link: Option<&str>, denied| {
             let sources = source.map(|source| vec![source.parse().unwrap()]);
-            Decision { path: PathMatch { sources, link: link.map(str::to_owned), ..PathMatch::default() }, denied }
+            Decision {
+                path: PathMatch {
+                    sources,
+                    link: link.map(str::to_owned),
+                    ..PathMatch::default()
+                },
+                denied,
+            }
         };
         let list = [
             decision(Some("10.1.0.0/16"), None, false),
@@ -381,16 +514,37 @@ mod tests {
             decision(None, Some("eth1"), true),
         ];
         let describe = |link| {
-            let decided = by_longest_prefix(&[list.to_vec()], Arrival { link, ..Arrival::default() }, IpFamily::V4);
-            decided.iter().map(|verdict| format!("{} {}", verdict.source, verdict.denied)).collect::<Vec<_>>()
+            let decided = by_longest_prefix(
+                &[list.to_vec()],
+                Arrival {
+                    link,
+                    ..Arrival::default()
+                },
+                IpFamily::V4,
+            );
+            decided
+                .iter()
+                .map(|verdict| format!("{} {}", verdict.source, verdict.denied))
+                .collect::<Vec<_>>()
         };
-        assert_eq!(describe(None), ["10.1.0.0/16 false", "10.2.0.0/16 true", "10.0.0.0/8 true"]);
-        let by_link = ["10.1.0.0/16 false", "10.2.0.0/16 true", "10.0.0.0/8 true", "0.0.0.0/0 true"];
+        assert_eq!(
+            describe(None),
+            ["10.1.0.0/16 false", "10.2.0.0/16 true", "10.0.0.0/8 true"]
+        );
+        let by_link = [
+            "10.1.0.0/16 false",
+            "10.2.0.0/16 true",
+            "10.0.0.0/8 true",
+            "0.0.0.0/0 true",
+        ];
         assert_eq!(describe(Some("eth1")), by_link);
         // A second chain denies what the first accepts.
         let other = vec![decision(Some("10.1.2.0/24"), None, true)];
         let both = by_longest_prefix(&[list[..2].to_vec(), other], Arrival::default(), IpFamily::V4);
-        let both: Vec<String> = both.iter().map(|verdict| format!("{} {}", verdict.source, verdict.denied)).collect();
+        let both: Vec<String> = both
+            .iter()
+            .map(|verdict| format!("{} {}", verdict.source, verdict.denied))
+            .collect();
         assert_eq!(both, ["10.1.2.0/24 true", "10.1.0.0/16 false", "10.0.0.0/8 true"]);
     }
 
@@ -399,7 +553,10 @@ mod tests {
         let decided = |conditions: Conditions, port_key: FamilyPort| {
             let found = table(vec![rule(conditions, FoundVerdict::Deny)], vec![]);
             let describe = |verdict: &PortVerdict| {
-                let link = verdict.link.as_ref().map_or(String::new(), |link| format!("by {link} "));
+                let link = verdict
+                    .link
+                    .as_ref()
+                    .map_or(String::new(), |link| format!("by {link} "));
                 let own = verdict.destination.map_or(String::new(), |own| format!("to {own} "));
                 format!("{link}{own}{} {}", verdict.source, verdict.denied)
             };
@@ -407,17 +564,30 @@ mod tests {
         };
         let with = |path: PathMatch| Conditions { path, ..port(8080) };
         let near = "10.0.0.0/8".parse().unwrap();
-        let others = with(PathMatch { not_sources: vec![near], ..PathMatch::default() });
+        let others = with(PathMatch {
+            not_sources: vec![near],
+            ..PathMatch::default()
+        });
         assert_eq!(decided(others, WEB), ["10.0.0.0/8 false", "0.0.0.0/0 true"]);
-        let other_links = with(PathMatch { not_links: vec!["eth1".to_owned()], ..PathMatch::default() });
+        let other_links = with(PathMatch {
+            not_links: vec!["eth1".to_owned()],
+            ..PathMatch::default()
+        });
         assert_eq!(decided(other_links, WEB), ["by eth1 0.0.0.0/0 false", "0.0.0.0/0 true"]);
-        let one_address =
-            with(PathMatch { destination: Some("192.0.2.1/32".parse().unwrap()), ..PathMatch::default() });
+        let one_address = with(PathMatch {
+            destination: Some("192.0.2.1/32".parse().unwrap()),
+            ..PathMatch::default()
+        });
         assert_eq!(decided(one_address, WEB), ["to 192.0.2.1/32 0.0.0.0/0 true"]);
-        let some =
-            with(PathMatch { sources: Some(vec![near, "192.0.2.0/24".parse().unwrap()]), ..PathMatch::default() });
+        let some = with(PathMatch {
+            sources: Some(vec![near, "192.0.2.0/24".parse().unwrap()]),
+            ..PathMatch::default()
+        });
         assert_eq!(decided(some, WEB), ["192.0.2.0/24 true", "10.0.0.0/8 true"]);
-        let of_ipv6 = Conditions { family: Some(IpFamily::V6), ..port(8080) };
+        let of_ipv6 = Conditions {
+            family: Some(IpFamily::V6),
+            ..port(8080)
+        };
         assert_eq!(decided(of_ipv6.clone(), WEB), [] as [&str; 0]);
         assert_eq!(decided(of_ipv6, (IpFamily::V6, WEB.1)), ["::/0 true"]);
     }

@@ -18,12 +18,27 @@ pub(crate) fn loopback_reply_rules(table: &str, bridges: &BTreeSet<String>) -> T
     let mut changes = vec![Change::Table, Change::TableRemoved];
     changes.extend((!bridges.is_empty()).then_some(Change::Table));
     for bridge in bridges {
-        let hook = ChainHook { hook: Hook::Ingress(bridge.clone()), priority: 0, is_nat: false };
-        changes.push(Change::Chain { name: bridge.clone(), hook: Some(hook) });
+        let hook = ChainHook {
+            hook: Hook::Ingress(bridge.clone()),
+            priority: 0,
+            is_nat: false,
+        };
+        changes.push(Change::Chain {
+            name: bridge.clone(),
+            hook: Some(hook),
+        });
         let (chain, matches) = (bridge.clone(), vec![Match::MarkedAs(LOOPBACK_REPLY_MARK)]);
-        changes.push(Change::Rule(Rule { chain, matches, action: Action::ForwardToLoopback }));
+        changes.push(Change::Rule(Rule {
+            chain,
+            matches,
+            action: Action::ForwardToLoopback,
+        }));
     }
-    Transaction { family: Family::Netdev, table: loopback_reply_table(table), changes }
+    Transaction {
+        family: Family::Netdev,
+        table: loopback_reply_table(table),
+        changes,
+    }
 }
 
 /// Returns the table's name, derived from the host's table.

@@ -50,14 +50,28 @@ impl LinkException {
     fn frames(&self) -> Vec<Vec<Match>> {
         let (client, server) = (&self.client.0, &self.server.0);
         let between = |from: &String, to: &String, ethertype, transport: &[Match]| {
-            let link = [Match::InLink(from.clone()), Match::OutLink(to.clone()), Match::EtherType(ethertype)];
+            let link = [
+                Match::InLink(from.clone()),
+                Match::OutLink(to.clone()),
+                Match::EtherType(ethertype),
+            ];
             [&link[..], transport].concat()
         };
         let mut frames = vec![between(client, server, ARP, &[]), between(server, client, ARP, &[])];
         for &PortRange { protocol, first, last } in &self.ports {
             let transport = || Match::Transport(protocol);
-            frames.push(between(client, server, IPV4, &[transport(), Match::DestinationPorts(first, last)]));
-            frames.push(between(server, client, IPV4, &[transport(), Match::SourcePorts(first, last)]));
+            frames.push(between(
+                client,
+                server,
+                IPV4,
+                &[transport(), Match::DestinationPorts(first, last)],
+            ));
+            frames.push(between(
+                server,
+                client,
+                IPV4,
+                &[transport(), Match::SourcePorts(first, last)],
+            ));
         }
         frames
     }
@@ -65,27 +79,60 @@ impl LinkException {
 
 /// Recreates the table, whose name is derived from the host's `table`. The first two changes on their own delete it.
 pub(crate) fn isolation_rules(table: &str, exceptions: &[LinkException]) -> Transaction {
-    let rule = |matches, action| Change::Rule(Rule { chain: CHAIN.to_owned(), matches, action });
+    let rule = |matches, action| {
+        Change::Rule(Rule {
+            chain: CHAIN.to_owned(),
+            matches,
+            action,
+        })
+    };
     // Run before br_netfilter, after which every frame appears to be addressed to the host.
-    let hook = Some(ChainHook { hook: Hook::Forward, priority: -200, is_nat: false });
+    let hook = Some(ChainHook {
+        hook: Hook::Forward,
+        priority: -200,
+        is_nat: false,
+    });
     let mut changes = vec![
         Change::Table,
         Change::TableRemoved,
         Change::Table,
-        Change::Chain { name: CHAIN.to_owned(), hook },
+        Change::Chain {
+            name: CHAIN.to_owned(),
+            hook,
+        },
         rule(vec![Match::SentToHost], Action::Accept),
     ];
-    changes.extend(exceptions.iter().flat_map(LinkException::frames).map(|matches| rule(matches, Action::Accept)));
+    changes.extend(
+        exceptions
+            .iter()
+            .flat_map(LinkException::frames)
+            .map(|matches| rule(matches, Action::Accept)),
+    );
     changes.push(rule(vec![Match::InGroup(ISOLATED_GROUP)], Action::Drop));
     changes.push(rule(vec![Match::OutGroup(ISOLATED_GROUP)], Action::Drop));
-    let hook = Some(ChainHook { hook: Hook::Prerouting, priority: -200, is_nat: false });
-    changes.push(Change::Chain { name: REPORTS.to_owned(), hook });
+    let hook = Some(ChainHook {
+        hook: Hook::Prerouting,
+        priority: -200,
+        is_nat: false,
+    });
+    changes.push(Change::Chain {
+        name: REPORTS.to_owned(),
+        hook,
+    });
     for group in [ISOLATED_GROUP, NO_MLD_GROUP] {
         let to_routers = Match::DestinationIn(Cidr::host(MLD_ROUTERS.into()));
         let matches = vec![Match::EtherType(IPV6), to_routers, Match::InGroup(group)];
-        changes.push(Change::Rule(Rule { chain: REPORTS.to_owned(), matches, action: Action::Drop }));
+        changes.push(Change::Rule(Rule {
+            chain: REPORTS.to_owned(),
+            matches,
+            action: Action::Drop,
+        }));
     }
-    Transaction { family: Family::Bridge, table: format!("{table}-apart"), changes }
+    Transaction {
+        family: Family::Bridge,
+        table: format!("{table}-apart"),
+        changes,
+    }
 }
 
 const CHAIN: &str = "bridging";
@@ -108,11 +155,17 @@ mod tests {
             bridge: "br".to_owned(),
             client: ("web".to_owned(), IpAddr::from([10, 0, 0, 2])),
             server: ("db".to_owned(), IpAddr::from([10, 0, 0, 3])),
-            ports: vec![PortRange { protocol: PortProtocol::Tcp, first: 80, last: 81 }],
+            ports: vec![PortRange {
+                protocol: PortProtocol::Tcp,
+                first: 80,
+                last: 81,
+            }],
         };
         let text = isolation_rules("t", &[exception]).to_string();
-        let rules: Vec<&str> =
-            text.lines().filter_map(|line| line.strip_prefix("add rule bridge t-apart bridging ")).collect();
+        let rules: Vec<&str> = text
+            .lines()
+            .filter_map(|line| line.strip_prefix("add rule bridge t-apart bridging "))
+            .collect();
         let expected = [
             "meta pkttype host accept",
             "iifname web oifname db ether type 0x806 accept",

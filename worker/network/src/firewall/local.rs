@@ -23,12 +23,21 @@ pub(crate) struct LocalRange {
     pub(crate) source: Option<IpAddr>,
 }
 
-const LOOPBACK: Cidr = Cidr { address: IpAddr::V4(Ipv4Addr::new(127, 0, 0, 0)), prefix: 8 };
+const LOOPBACK: Cidr = Cidr {
+    address: IpAddr::V4(Ipv4Addr::new(127, 0, 0, 0)),
+    prefix: 8,
+};
 
 /// The IPv6 link-local unicast and multicast ranges.
 const LINK_LOCAL6: [Cidr; 2] = [
-    Cidr { address: IpAddr::V6(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 0)), prefix: 10 },
-    Cidr { address: IpAddr::V6(Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 0)), prefix: 16 },
+    Cidr {
+        address: IpAddr::V6(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 0)),
+        prefix: 10,
+    },
+    Cidr {
+        address: IpAddr::V6(Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 0)),
+        prefix: 16,
+    },
 ];
 
 /// Returns the rules for the `guard` chain (before NAT) and the `leaving` chain (source NAT).
@@ -36,12 +45,22 @@ pub(super) fn local_rules(ranges: &[LocalRange]) -> Vec<Change> {
     let mut changes = Vec::new();
     for range in ranges {
         let from = || Match::InLink(range.link.clone());
-        let (packets, own) =
-            (|| IpFamily::of(range.subnet.address).packet_match(), || Match::DestinationIn(range.subnet));
+        let (packets, own) = (
+            || IpFamily::of(range.subnet.address).packet_match(),
+            || Match::DestinationIn(range.subnet),
+        );
         if range.subnet.address.is_ipv4() {
-            changes.push(rule("guard", vec![from(), Match::Ipv4, Match::DestinationIn(LOOPBACK)], Action::Drop));
+            changes.push(rule(
+                "guard",
+                vec![from(), Match::Ipv4, Match::DestinationIn(LOOPBACK)],
+                Action::Drop,
+            ));
         }
-        changes.push(rule("guard", vec![Match::InLinkNot(range.link.clone()), packets(), own()], Action::Drop));
+        changes.push(rule(
+            "guard",
+            vec![Match::InLinkNot(range.link.clone()), packets(), own()],
+            Action::Drop,
+        ));
         if range.internal {
             changes.push(rule("guard", vec![from(), packets(), own()], Action::Accept));
             // Neighbour discovery needs these.
@@ -50,19 +69,36 @@ pub(super) fn local_rules(ranges: &[LocalRange]) -> Vec<Change> {
             changes.extend(on_link.map(|matches| rule("guard", matches, Action::Accept)));
         }
     }
-    let internal_links: BTreeSet<&str> =
-        ranges.iter().filter(|range| range.internal).map(|range| range.link.as_str()).collect();
+    let internal_links: BTreeSet<&str> = ranges
+        .iter()
+        .filter(|range| range.internal)
+        .map(|range| range.link.as_str())
+        .collect();
     changes.extend(
-        internal_links.into_iter().map(|link| rule("guard", vec![Match::InLink(link.to_owned())], Action::Drop)),
+        internal_links
+            .into_iter()
+            .map(|link| rule("guard", vec![Match::InLink(link.to_owned())], Action::Drop)),
     );
     for range in ranges {
         let to = || Match::OutLink(range.link.clone());
         let packets = || IpFamily::of(range.subnet.address).packet_match();
         if range.masquerade && !range.internal {
-            let matches = vec![packets(), Match::SourceIn(range.subnet), Match::OutLinkNot(range.link.clone())];
-            changes.push(rule("leaving", matches, range.source.map_or(Action::Masquerade, Action::SourceNat)));
+            let matches = vec![
+                packets(),
+                Match::SourceIn(range.subnet),
+                Match::OutLinkNot(range.link.clone()),
+            ];
+            changes.push(rule(
+                "leaving",
+                matches,
+                range.source.map_or(Action::Masquerade, Action::SourceNat),
+            ));
         }
-        let loopback = if range.subnet.address.is_ipv4() { LOOPBACK } else { LOOPBACK6 };
+        let loopback = if range.subnet.address.is_ipv4() {
+            LOOPBACK
+        } else {
+            LOOPBACK6
+        };
         for source in [range.subnet, loopback] {
             let matches = vec![to(), packets(), Match::SourceIn(source), Match::Translated];
             changes.push(rule("leaving", matches, Action::Masquerade));
@@ -72,7 +108,14 @@ pub(super) fn local_rules(ranges: &[LocalRange]) -> Vec<Change> {
 }
 
 fn rule(chain: &str, matches: Vec<Match>, action: Action) -> Change {
-    Change::Rule(Rule { chain: chain.to_owned(), matches, action })
+    Change::Rule(Rule {
+        chain: chain.to_owned(),
+        matches,
+        action,
+    })
 }
 
-pub(super) const LOOPBACK6: Cidr = Cidr { address: IpAddr::V6(Ipv6Addr::LOCALHOST), prefix: 128 };
+pub(super) const LOOPBACK6: Cidr = Cidr {
+    address: IpAddr::V6(Ipv6Addr::LOCALHOST),
+    prefix: 128,
+};

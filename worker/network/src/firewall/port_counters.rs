@@ -24,13 +24,20 @@ pub(crate) fn counter_table(table: &str) -> String {
 
 /// Returns the number of rules in each of the table's chains.
 pub(crate) fn counter_chains() -> BTreeMap<&'static str, usize> {
-    chains().into_iter().map(|(name, _, rules)| (name, rules.len())).collect()
+    chains()
+        .into_iter()
+        .map(|(name, _, rules)| (name, rules.len()))
+        .collect()
 }
 
 /// Creates or repairs the table so that it counts `ports`, or deletes it if there are none. `present` has the current
 /// ports of each of [`COUNTER_SETS`]. Those that stay keep their counters.
 pub(crate) fn counter_rules(table: &str, present: &[BTreeSet<PortKey>], ports: &BTreeSet<PortKey>) -> Transaction {
-    let transaction = |changes| Transaction { family: Family::Inet, table: counter_table(table), changes };
+    let transaction = |changes| Transaction {
+        family: Family::Inet,
+        table: counter_table(table),
+        changes,
+    };
     if ports.is_empty() {
         return transaction(vec![Change::Table, Change::TableRemoved]);
     }
@@ -38,14 +45,32 @@ pub(crate) fn counter_rules(table: &str, present: &[BTreeSet<PortKey>], ports: &
     let mut changes = vec![Change::Table];
     for (set, present) in COUNTER_SETS.into_iter().zip(present) {
         changes.extend([
-            Change::Set { name: set, kind: SetKind::PortCounters },
-            Change::ElementsRemoved { set, elements: present.difference(ports).map(element).collect() },
-            Change::Elements { set, elements: ports.difference(present).map(element).collect() },
+            Change::Set {
+                name: set,
+                kind: SetKind::PortCounters,
+            },
+            Change::ElementsRemoved {
+                set,
+                elements: present.difference(ports).map(element).collect(),
+            },
+            Change::Elements {
+                set,
+                elements: ports.difference(present).map(element).collect(),
+            },
         ]);
     }
     for (name, hook, rules) in chains() {
-        let rule = |matches| Change::Rule(Rule { chain: name.to_owned(), matches, action: Action::Accept });
-        changes.push(Change::Chain { name: name.to_owned(), hook: Some(hook) });
+        let rule = |matches| {
+            Change::Rule(Rule {
+                chain: name.to_owned(),
+                matches,
+                action: Action::Accept,
+            })
+        };
+        changes.push(Change::Chain {
+            name: name.to_owned(),
+            hook: Some(hook),
+        });
         changes.push(Change::ChainEmptied { name: name.to_owned() });
         changes.extend(rules.into_iter().map(rule));
     }
@@ -55,18 +80,28 @@ pub(crate) fn counter_rules(table: &str, present: &[BTreeSet<PortKey>], ports: &
 /// Returns each chain with the matches of its rules. A packet passes either the postrouting hook or, if it is a reply
 /// to a client on this host, the input hook.
 fn chains() -> [(&'static str, ChainHook, Vec<Vec<Match>>); 3] {
-    let hook = |hook, is_nat| ChainHook { hook, priority: 0, is_nat };
+    let hook = |hook, is_nat| ChainHook {
+        hook,
+        priority: 0,
+        is_nat,
+    };
     // Unless a rule names one protocol, nft cannot load its own listing of it.
     let per_protocol = |first: &[Match], set| {
         let rule = |protocol| [first, &[Match::Transport(protocol), Match::OriginalPortIn(set)]].concat();
-        [PortProtocol::Tcp, PortProtocol::Udp, PortProtocol::Sctp].map(rule).to_vec()
+        [PortProtocol::Tcp, PortProtocol::Udp, PortProtocol::Sctp]
+            .map(rule)
+            .to_vec()
     };
     let count = |set| per_protocol(&[Match::Translated], set);
     let replies = || per_protocol(&[Match::Translated, Match::Reply], SENT);
     [
         // A NAT chain sees only the first packet of a connection.
         ("first-packets", hook(Hook::Postrouting, true), count(CONNECTIONS)),
-        ("postrouting", hook(Hook::Postrouting, false), [replies(), count(RECEIVED)].concat()),
+        (
+            "postrouting",
+            hook(Hook::Postrouting, false),
+            [replies(), count(RECEIVED)].concat(),
+        ),
         ("input", hook(Hook::Input, false), replies()),
     ]
 }

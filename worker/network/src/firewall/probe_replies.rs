@@ -20,14 +20,33 @@ const PONG: u8 = 2;
 pub(crate) fn probe_reply_rules(table: &str, bridge: Option<(&str, MacAddress)>) -> Transaction {
     let mut changes = vec![Change::Table, Change::TableRemoved];
     if let Some((bridge, from)) = bridge {
-        let hook = Some(ChainHook { hook: Hook::Ingress(bridge.to_owned()), priority: 0, is_nat: false });
+        let hook = Some(ChainHook {
+            hook: Hook::Ingress(bridge.to_owned()),
+            priority: 0,
+            is_nat: false,
+        });
         let matches = vec![Match::FrameStartsWith(PROBE_ETHERTYPE, PING), Match::SentToHost];
-        let action = Action::Reflect { offset: KIND_OFFSET, value: PONG, from };
+        let action = Action::Reflect {
+            offset: KIND_OFFSET,
+            value: PONG,
+            from,
+        };
         changes.extend([
             Change::Table,
-            Change::Chain { name: PROBE_CHAIN.to_owned(), hook },
-            Change::Rule(Rule { chain: PROBE_CHAIN.to_owned(), matches, action }),
+            Change::Chain {
+                name: PROBE_CHAIN.to_owned(),
+                hook,
+            },
+            Change::Rule(Rule {
+                chain: PROBE_CHAIN.to_owned(),
+                matches,
+                action,
+            }),
         ]);
     }
-    Transaction { family: Family::Netdev, table: format!("{table}-probes"), changes }
+    Transaction {
+        family: Family::Netdev,
+        table: format!("{table}-probes"),
+        changes,
+    }
 }

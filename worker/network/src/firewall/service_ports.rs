@@ -46,8 +46,12 @@ pub(super) fn group_changes(
     for id in older.keys().chain(newer.keys()).copied().collect::<BTreeSet<_>>() {
         let [old, new] = [older, newer].map(|groups| groups.get(&id).unwrap_or(&absent));
         if old.ports != new.ports || old.backends.is_empty() != new.backends.is_empty() {
-            old.elements_not_in(new, id).into_iter().for_each(|(set, element)| batch.removed(set, element));
-            new.elements_not_in(old, id).into_iter().for_each(|(set, element)| batch.added(set, element));
+            old.elements_not_in(new, id)
+                .into_iter()
+                .for_each(|(set, element)| batch.removed(set, element));
+            new.elements_not_in(old, id)
+                .into_iter()
+                .for_each(|(set, element)| batch.added(set, element));
         }
         if old.backends == new.backends {
             continue;
@@ -57,11 +61,21 @@ pub(super) fn group_changes(
             removed.push(Change::ChainRemoved { name });
         } else {
             let chain = backend_chain(id, &new.backends);
-            let jump =
-                Change::Rule(Rule { chain: name.clone(), matches: Vec::new(), action: Action::Jump(chain.clone()) });
+            let jump = Change::Rule(Rule {
+                chain: name.clone(),
+                matches: Vec::new(),
+                action: Action::Jump(chain.clone()),
+            });
             let action = Action::Balance(new.backends.clone(), for_family(family, TARGET_PORTS));
-            prepared.push(Change::Chain { name: chain.clone(), hook: None });
-            prepared.push(Change::Rule(Rule { chain, matches: vec![Match::Transport(protocol)], action }));
+            prepared.push(Change::Chain {
+                name: chain.clone(),
+                hook: None,
+            });
+            prepared.push(Change::Rule(Rule {
+                chain,
+                matches: vec![Match::Transport(protocol)],
+                action,
+            }));
             if old.backends.is_empty() {
                 prepared.extend([Change::Chain { name, hook: None }, jump]);
             } else {
@@ -69,7 +83,9 @@ pub(super) fn group_changes(
             }
         }
         if !old.backends.is_empty() {
-            removed.push(Change::ChainRemoved { name: backend_chain(id, &old.backends) });
+            removed.push(Change::ChainRemoved {
+                name: backend_chain(id, &old.backends),
+            });
         }
     }
     [prepared, switched, removed]
@@ -81,11 +97,17 @@ impl PortGroup {
         let (family, (protocol, _)) = id;
         let (chain, is_alike) = (group_chain(id), self.backends.is_empty() == other.backends.is_empty());
         let mut elements = Vec::new();
-        for (port, target) in
-            self.ports.iter().filter(|(port, target)| !is_alike || other.ports.get(port) != Some(target))
+        for (port, target) in self
+            .ports
+            .iter()
+            .filter(|(port, target)| !is_alike || other.ports.get(port) != Some(target))
         {
-            let element =
-                |sets, value| (for_family(family, sets), Element::new(Key::Port(protocol, *port)).with(value));
+            let element = |sets, value| {
+                (
+                    for_family(family, sets),
+                    Element::new(Key::Port(protocol, *port)).with(value),
+                )
+            };
             if self.backends.is_empty() {
                 elements.push(element(REFUSED_PORTS, ElementValue::None));
             } else {
@@ -107,7 +129,11 @@ pub(super) fn for_family(family: IpFamily, [of_ipv4, of_ipv6]: [&'static str; 2]
 
 /// The name has at most 19 characters, which the limit on elements per message relies on.
 fn group_chain((family, (protocol, port)): FamilyPort) -> String {
-    format!("{}_{}_{port}", for_family(family, ["service", "service6"]), protocol_name(protocol))
+    format!(
+        "{}_{}_{port}",
+        for_family(family, ["service", "service6"]),
+        protocol_name(protocol)
+    )
 }
 
 /// Returns a name that is specific to the backends. If two sets of one group collide, the kernel rejects the update and

@@ -36,9 +36,17 @@ impl Table {
             Change::ChainEmptied { name } => self.chains.get_mut(name).unwrap().clear(),
             Change::ChainRemoved { name } => {
                 let used = self.sets.values().flat_map(BTreeMap::values);
-                assert!(!used.into_iter().any(|value| *value == ElementValue::Chain(name.clone())), "{name} is in use");
+                assert!(
+                    !used
+                        .into_iter()
+                        .any(|value| *value == ElementValue::Chain(name.clone())),
+                    "{name} is in use"
+                );
                 let jump = Action::Jump(name.clone());
-                assert!(self.chains.values().flatten().all(|rule| rule.action != jump), "{name} is in use");
+                assert!(
+                    self.chains.values().flatten().all(|rule| rule.action != jump),
+                    "{name} is in use"
+                );
                 self.chains.remove(name).unwrap();
             }
             Change::Set { name, .. } => assert!(self.sets.insert((*name).to_owned(), BTreeMap::new()).is_none()),
@@ -55,7 +63,11 @@ impl Table {
             Change::ElementsRemoved { set, elements } => {
                 for element in elements {
                     let key = format!("{:?}", element.key);
-                    assert_eq!(self.sets.get_mut(*set).unwrap().remove(&key), Some(element.value.clone()), "{element}");
+                    assert_eq!(
+                        self.sets.get_mut(*set).unwrap().remove(&key),
+                        Some(element.value.clone()),
+                        "{element}"
+                    );
                 }
             }
             Change::Rule(rule) => self.chains.get_mut(&rule.chain).unwrap().push(rule.clone()),
@@ -118,10 +130,19 @@ fn port_groups(family: IpFamily) -> impl Strategy<Value = BTreeMap<FamilyPort, P
 fn changing_backends_does_not_depend_on_the_number_of_ports() {
     let rules = |ports: u16, tasks: u8| {
         let backends = (1..=tasks).map(|last| address(IpFamily::V4, 0, last)).collect();
-        let group = PortGroup { ports: (1..=ports).map(|port| (port, port)).collect(), backends };
-        HostRules { services: [((IpFamily::V4, (PortProtocol::Udp, 1)), group)].into(), ..HostRules::default() }
+        let group = PortGroup {
+            ports: (1..=ports).map(|port| (port, port)).collect(),
+            backends,
+        };
+        HostRules {
+            services: [((IpFamily::V4, (PortProtocol::Udp, 1)), group)].into(),
+            ..HostRules::default()
+        }
     };
-    assert_eq!(rules(2000, 1).difference(&rules(2000, 2), "t"), rules(1, 1).difference(&rules(1, 2), "t"));
+    assert_eq!(
+        rules(2000, 1).difference(&rules(2000, 2), "t"),
+        rules(1, 1).difference(&rules(1, 2), "t")
+    );
     assert_eq!(rules(2000, 2).udp_ports_added_to(&rules(2000, 1)).len(), 0);
     assert_eq!(rules(2000, 1).udp_ports_added_to(&rules(2000, 0)).len(), 2000);
 }
@@ -140,7 +161,10 @@ fn host_rules() -> impl Strategy<Value = HostRules> {
         masquerades_clients: false,
     };
     let all = [range("a", "172.17.0.0/16"), range("b", "fd00::/64")];
-    let tunnel = proptest::option::of((1..3u16).prop_map(|port| TunnelGuard { device: "sw".to_owned(), port }));
+    let tunnel = proptest::option::of((1..3u16).prop_map(|port| TunnelGuard {
+        device: "sw".to_owned(),
+        port,
+    }));
     let overlay_port = proptest::option::of(1..3u16);
     let local = |internal: bool| LocalRange {
         link: "c".to_owned(),
@@ -150,27 +174,54 @@ fn host_rules() -> impl Strategy<Value = HostRules> {
         source: None,
     };
     let locals = proptest::collection::vec(any::<bool>().prop_map(local), 0..2);
-    let inputs = (0..=2usize, any::<bool>(), host_ports, services, tunnel, overlay_port, locals);
-    inputs.prop_map(move |(count, masquerades_clients, host_ports, services, tunnel, overlay_port, locals)| HostRules {
-        verdicts: port_verdicts(&services, count),
-        ranges: all[..count].iter().map(|range| SourceRange { masquerades_clients, ..range.clone() }).collect(),
-        exceptions: Vec::new(),
-        isolated: overlay_port.map(|_| "c".to_owned()).into_iter().collect(),
-        locals,
+    let inputs = (
+        0..=2usize,
+        any::<bool>(),
         host_ports,
         services,
         tunnel,
         overlay_port,
-    })
+        locals,
+    );
+    inputs.prop_map(
+        move |(count, masquerades_clients, host_ports, services, tunnel, overlay_port, locals)| HostRules {
+            verdicts: port_verdicts(&services, count),
+            ranges: all[..count]
+                .iter()
+                .map(|range| SourceRange {
+                    masquerades_clients,
+                    ..range.clone()
+                })
+                .collect(),
+            exceptions: Vec::new(),
+            isolated: overlay_port.map(|_| "c".to_owned()).into_iter().collect(),
+            locals,
+            host_ports,
+            services,
+            tunnel,
+            overlay_port,
+        },
+    )
 }
 
 /// Returns `count` host firewall verdicts for each service port.
 fn port_verdicts(services: &BTreeMap<FamilyPort, PortGroup>, count: usize) -> BTreeMap<FamilyPort, Vec<PortVerdict>> {
-    let source = |number: usize| Cidr { address: IpAddr::from([10, number as u8, 0, 0]), prefix: 16 };
-    let verdict =
-        |number: usize| PortVerdict { link: None, destination: None, source: source(number), denied: number == 0 };
+    let source = |number: usize| Cidr {
+        address: IpAddr::from([10, number as u8, 0, 0]),
+        prefix: 16,
+    };
+    let verdict = |number: usize| PortVerdict {
+        link: None,
+        destination: None,
+        source: source(number),
+        denied: number == 0,
+    };
     let list: Vec<PortVerdict> = (0..count).map(verdict).collect();
-    services.keys().filter(|_| count > 0).map(|port_key| (*port_key, list.clone())).collect()
+    services
+        .keys()
+        .filter(|_| count > 0)
+        .map(|port_key| (*port_key, list.clone()))
+        .collect()
 }
 
 fn vips() -> impl Strategy<Value = Vips> {
@@ -178,7 +229,10 @@ fn vips() -> impl Strategy<Value = Vips> {
         let one = |third: u8| (1..6u8).prop_map(move |last| address(family, third, last));
         proptest::collection::btree_map(
             one(1),
-            prop_oneof![proptest::collection::vec(one(2), 0..4), proptest::collection::vec(one(2), 15..20)],
+            prop_oneof![
+                proptest::collection::vec(one(2), 0..4),
+                proptest::collection::vec(one(2), 15..20)
+            ],
             0..6,
         )
         .prop_map(BTreeMap::from_iter)
@@ -190,19 +244,28 @@ fn vips() -> impl Strategy<Value = Vips> {
 fn services_add_no_chains_or_sets_and_a_new_task_changes_one_element() {
     let services = |count: u8| -> Vips {
         let tasks = |service| (1..=10).map(|last| address(IpFamily::V4, service, last)).collect();
-        (1..=count).map(|service| (address(IpFamily::V4, 0, service), tasks(service))).collect()
+        (1..=count)
+            .map(|service| (address(IpFamily::V4, 0, service), tasks(service)))
+            .collect()
     };
     let [few, many] = [1, 200].map(|count| Table::from_vips(&services(count)));
     assert_eq!(few.chains, many.chains);
     assert_eq!(few.sets.len(), many.sets.len());
     let mut replaced = services(200);
     replaced.get_mut(&address(IpFamily::V4, 0, 7)).unwrap()[9] = address(IpFamily::V4, 7, 11);
-    let steps: Vec<String> = vip_changes(&services(200), &replaced).iter().map(Transaction::to_string).collect();
+    let steps: Vec<String> = vip_changes(&services(200), &replaced)
+        .iter()
+        .map(Transaction::to_string)
+        .collect();
     let expected = "delete element inet shoal-names backends { 10.0.0.7 . 9 : 10.0.7.10 }\n\
         add element inet shoal-names backends { 10.0.0.7 . 9 : 10.0.7.11 }";
     assert_eq!(steps, [expected]);
     replaced.get_mut(&address(IpFamily::V4, 0, 7)).unwrap().pop();
-    assert_eq!(Table::from_vips(&replaced).chains, many.chains, "a task that leaves must not add a chain");
+    assert_eq!(
+        Table::from_vips(&replaced).chains,
+        many.chains,
+        "a task that leaves must not add a chain"
+    );
 }
 
 proptest! {

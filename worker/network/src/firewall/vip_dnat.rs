@@ -52,8 +52,16 @@ pub(crate) struct VipSets {
 impl VipSets {
     pub(crate) fn of(family: IpFamily) -> Self {
         match family {
-            IpFamily::V4 => Self { vips: "vips", backends: "backends", refused: "refused" },
-            IpFamily::V6 => Self { vips: "vips6", backends: "backends6", refused: "refused6" },
+            IpFamily::V4 => Self {
+                vips: "vips",
+                backends: "backends",
+                refused: "refused",
+            },
+            IpFamily::V6 => Self {
+                vips: "vips6",
+                backends: "backends6",
+                refused: "refused6",
+            },
         }
     }
 }
@@ -63,13 +71,19 @@ pub(crate) fn vip_table(resolver: ResolverPorts, vips: &Vips) -> Transaction {
     let mut changes = vec![Change::Table, Change::TableRemoved, Change::Table];
     changes.extend(skeleton());
     changes.extend(resolver_rules(resolver));
-    changes.extend(vip_changes(&Vips::new(), vips).into_iter().flat_map(|step| step.changes));
+    changes.extend(
+        vip_changes(&Vips::new(), vips)
+            .into_iter()
+            .flat_map(|step| step.changes),
+    );
     transaction(changes)
 }
 
 /// Returns a transaction that redirects port 53 to the resolver and leaves the rest of the table unchanged.
 pub(crate) fn redirect_dns(resolver: ResolverPorts) -> Transaction {
-    let emptied = Change::ChainEmptied { name: RESOLVING.to_owned() };
+    let emptied = Change::ChainEmptied {
+        name: RESOLVING.to_owned(),
+    };
     transaction(std::iter::once(emptied).chain(resolver_rules(resolver)).collect())
 }
 
@@ -85,8 +99,15 @@ pub(crate) fn vip_changes(old: &Vips, new: &Vips) -> Vec<Transaction> {
     let mut prepared = Vec::new();
     for &(family, count) in new_chains.iter().filter(|chain| !old_chains.contains(chain)) {
         let name = chain_name(family, count);
-        prepared.push(Change::Chain { name: name.clone(), hook: None });
-        prepared.push(rule(&name, Vec::new(), Action::TranslateToSlot(family, VipSets::of(family).backends, count)));
+        prepared.push(Change::Chain {
+            name: name.clone(),
+            hook: None,
+        });
+        prepared.push(rule(
+            &name,
+            Vec::new(),
+            Action::TranslateToSlot(family, VipSets::of(family).backends, count),
+        ));
         if count > 1 {
             // For a packet whose slot is deleted between its two lookups.
             prepared.push(rule(&name, Vec::new(), Action::Jump(chain_name(family, 1))));
@@ -94,15 +115,25 @@ pub(crate) fn vip_changes(old: &Vips, new: &Vips) -> Vec<Transaction> {
     }
     let mut batch = ElementBatch::default();
     for (vip, tasks) in old {
-        elements_only_in(*vip, tasks, new.get(vip), &mut |set, element| batch.removed(set, element));
+        elements_only_in(*vip, tasks, new.get(vip), &mut |set, element| {
+            batch.removed(set, element)
+        });
     }
     for (vip, tasks) in new {
         elements_only_in(*vip, tasks, old.get(vip), &mut |set, element| batch.added(set, element));
     }
     let unused = old_chains.iter().rev().filter(|chain| !new_chains.contains(chain));
-    let removed = unused.map(|&(family, count)| Change::ChainRemoved { name: chain_name(family, count) }).collect();
+    let removed = unused
+        .map(|&(family, count)| Change::ChainRemoved {
+            name: chain_name(family, count),
+        })
+        .collect();
     let steps = [prepared, batch.changes().collect(), removed];
-    steps.into_iter().filter(|changes| !changes.is_empty()).map(transaction).collect()
+    steps
+        .into_iter()
+        .filter(|changes| !changes.is_empty())
+        .map(transaction)
+        .collect()
 }
 
 /// Passes on each element, with its set, that a virtual IP has with the backends `tasks` but not with `other`.
@@ -119,12 +150,18 @@ fn elements_only_in(
         if tasks.is_empty() {
             found(sets.refused, element);
         } else {
-            found(sets.vips, element.with(ElementValue::Chain(chain_name(family, tasks.len() as u32))));
+            found(
+                sets.vips,
+                element.with(ElementValue::Chain(chain_name(family, tasks.len() as u32))),
+            );
         }
     }
     for (slot, task) in tasks.iter().enumerate() {
         if other.and_then(|other| other.get(slot)) != Some(task) {
-            found(sets.backends, Element::new(Key::AddressSlot(vip, slot as u32)).with(ElementValue::Address(*task)));
+            found(
+                sets.backends,
+                Element::new(Key::AddressSlot(vip, slot as u32)).with(ElementValue::Address(*task)),
+            );
         }
     }
 }
@@ -132,8 +169,9 @@ fn elements_only_in(
 /// Returns the numbers of backends that need a chain.
 fn backend_counts(vips: &Vips) -> BTreeSet<(IpFamily, u32)> {
     let served = vips.iter().filter(|(_, tasks)| !tasks.is_empty());
-    let mut counts: BTreeSet<(IpFamily, u32)> =
-        served.map(|(vip, tasks)| (IpFamily::of(*vip), tasks.len() as u32)).collect();
+    let mut counts: BTreeSet<(IpFamily, u32)> = served
+        .map(|(vip, tasks)| (IpFamily::of(*vip), tasks.len() as u32))
+        .collect();
     for family in IpFamily::BOTH {
         if counts.iter().any(|(used, _)| *used == family) {
             counts.extend((1..=VIP_CHAINS_KEPT).map(|count| (family, count)));
@@ -153,20 +191,50 @@ fn skeleton() -> Vec<Change> {
     };
     let mut changes = vec![
         base("refusing", Hook::Output, -150, false),
-        Change::Chain { name: RESOLVING.to_owned(), hook: None },
+        Change::Chain {
+            name: RESOLVING.to_owned(),
+            hook: None,
+        },
         base("opening", Hook::Output, -100, true),
-        rule("opening", vec![Match::Ipv4, to_resolver()], Action::Jump(RESOLVING.to_owned())),
+        rule(
+            "opening",
+            vec![Match::Ipv4, to_resolver()],
+            Action::Jump(RESOLVING.to_owned()),
+        ),
     ];
     for family in IpFamily::BOTH {
-        let VipSets { vips, backends, refused } = VipSets::of(family);
-        let among = || vec![family.packet_match(), Match::DestinationAmong(family, refused), Match::New];
+        let VipSets {
+            vips,
+            backends,
+            refused,
+        } = VipSets::of(family);
+        let among = || {
+            vec![
+                family.packet_match(),
+                Match::DestinationAmong(family, refused),
+                Match::New,
+            ]
+        };
         changes.extend([
-            Change::Set { name: vips, kind: SetKind::AddressChains(family) },
-            Change::Set { name: backends, kind: SetKind::AddressSlots(family) },
-            Change::Set { name: refused, kind: SetKind::Addresses(family) },
+            Change::Set {
+                name: vips,
+                kind: SetKind::AddressChains(family),
+            },
+            Change::Set {
+                name: backends,
+                kind: SetKind::AddressSlots(family),
+            },
+            Change::Set {
+                name: refused,
+                kind: SetKind::Addresses(family),
+            },
             rule("refusing", [among(), vec![tcp()]].concat(), Action::Reset),
             rule("refusing", among(), Action::Unreachable),
-            rule("opening", vec![family.packet_match()], Action::GotoChainOfAddress(family, vips)),
+            rule(
+                "opening",
+                vec![family.packet_match()],
+                Action::GotoChainOfAddress(family, vips),
+            ),
         ]);
     }
     changes
@@ -184,13 +252,24 @@ fn tcp() -> Match {
 }
 
 fn to_resolver() -> Match {
-    Match::DestinationIn(Cidr { address: IpAddr::V4(ResolverPorts::ADDRESS), prefix: 32 })
+    Match::DestinationIn(Cidr {
+        address: IpAddr::V4(ResolverPorts::ADDRESS),
+        prefix: 32,
+    })
 }
 
 fn rule(chain: &str, matches: Vec<Match>, action: Action) -> Change {
-    Change::Rule(Rule { chain: chain.to_owned(), matches, action })
+    Change::Rule(Rule {
+        chain: chain.to_owned(),
+        matches,
+        action,
+    })
 }
 
 fn transaction(changes: Vec<Change>) -> Transaction {
-    Transaction { family: Family::Inet, table: VIP_TABLE.to_owned(), changes }
+    Transaction {
+        family: Family::Inet,
+        table: VIP_TABLE.to_owned(),
+        changes,
+    }
 }

@@ -49,7 +49,10 @@ impl Announcer {
         match address {
             IpAddr::V4(address) => {
                 let message = [&ARP_HEADER[..], &mac, &address.octets(), &[0; 6], &address.octets()].concat();
-                Ok(Self { socket: Socket::Arp(FrameSocket::open(link, ARP_ETHERTYPE)?), message })
+                Ok(Self {
+                    socket: Socket::Arp(FrameSocket::open(link, ARP_ETHERTYPE)?),
+                    message,
+                })
             }
             IpAddr::V6(address) => {
                 let flags = SockFlag::SOCK_NONBLOCK | SockFlag::SOCK_CLOEXEC;
@@ -61,7 +64,10 @@ impl Announcer {
                 let socket = UdpSocket::from(socket);
                 socket.set_multicast_loop_v6(false)?;
                 let message = [&ADVERTISEMENT_HEADER[..], &address.octets(), &TARGET_MAC_OPTION, &mac].concat();
-                Ok(Self { socket: Socket::Icmpv6(socket, group), message })
+                Ok(Self {
+                    socket: Socket::Icmpv6(socket, group),
+                    message,
+                })
             }
         }
     }

@@ -48,7 +48,14 @@ pub(super) struct Holder {
 impl Holder {
     pub(super) fn new(exec_root: PathBuf) -> Self {
         let tag = Tag::of_path(&exec_root);
-        Self { exec_root, tag, wanted: Wanted::default(), ticks: 0, held: BTreeMap::new(), next_hops: None }
+        Self {
+            exec_root,
+            tag,
+            wanted: Wanted::default(),
+            ticks: 0,
+            held: BTreeMap::new(),
+            next_hops: None,
+        }
     }
 
     pub(super) fn want(&mut self, wanted: Wanted) {
@@ -64,8 +71,11 @@ impl Holder {
     /// Listens for other hosts. Returns the outcome of a refresh if one was due.
     pub(super) fn tick(&mut self, heard: &dyn Fn(IpAddr)) -> Option<Result<(), NetworkError>> {
         // The previous holder still answers the neighbours' requests, and must be contradicted at once.
-        let burst =
-            if self.wanted.handovers().next().is_some() { FLOATING_HANDOVER_TICKS } else { FLOATING_BURST_TICKS };
+        let burst = if self.wanted.handovers().next().is_some() {
+            FLOATING_HANDOVER_TICKS
+        } else {
+            FLOATING_BURST_TICKS
+        };
         let is_due = self.ticks < burst || self.ticks.is_multiple_of(FLOATING_PERIOD_TICKS);
         let outcome = is_due.then(|| self.refresh());
         self.ticks += 1;
@@ -89,7 +99,10 @@ impl Holder {
         }
         let found = routes.owned_addresses().map_err(failed("list addresses"))?;
         let mut outcome = Ok(());
-        for one in found.iter().filter(|one| one.is_of(self.tag) && !self.wanted.roles.contains_key(&one.address)) {
+        for one in found
+            .iter()
+            .filter(|one| one.is_of(self.tag) && !self.wanted.roles.contains_key(&one.address))
+        {
             tracing::info!(address = %one.address, "releasing a floating address");
             let step = format!("remove the floating address {}", one.address);
             outcome = outcome.and(routes.remove_floating(one).map_err(failed(&step)));
@@ -115,7 +128,10 @@ impl Holder {
             tracing::info!(%address, interface = link.name, "added a floating address");
         }
         if self.held.get(&address).is_none_or(|(before, _)| *before != link) {
-            let announcer = link.mac.map(|mac| Announcer::open(address, link.index, mac)).transpose()?;
+            let announcer = link
+                .mac
+                .map(|mac| Announcer::open(address, link.index, mac))
+                .transpose()?;
             self.held.insert(address, (link, announcer));
         }
         // The kernel needs a moment to accept packets for a new IPv6 address, and the previous holder still serves.
@@ -128,11 +144,20 @@ impl Holder {
 
     /// Returns the interface of the address's subnet, else that of the default route, else that of the data path.
     fn choose_link(&self, routes: &mut RouteChannel, address: IpAddr) -> io::Result<FoundLink> {
-        if let Some(link) = routes.link_towards(address)?.filter(|link| tag_of_link(&link.name).is_none()) {
+        if let Some(link) = routes
+            .link_towards(address)?
+            .filter(|link| tag_of_link(&link.name).is_none())
+        {
             return Ok(link);
         }
-        let state = StateFiles::new(self.exec_root.clone()).load().map_err(io::Error::other)?;
-        let link = state.data_path_addr.map(|own| routes.link_of_address(own)).transpose()?.flatten();
+        let state = StateFiles::new(self.exec_root.clone())
+            .load()
+            .map_err(io::Error::other)?;
+        let link = state
+            .data_path_addr
+            .map(|own| routes.link_of_address(own))
+            .transpose()?
+            .flatten();
         link.ok_or_else(|| io::Error::other("no interface has its subnet, a default route or the data path address"))
     }
 
@@ -143,7 +168,10 @@ impl Holder {
             let next_hop = match (address, previous) {
                 (IpAddr::V6(_), IpAddr::V4(previous)) => routes.ipv6_next_hop(previous)?,
                 (IpAddr::V4(_), IpAddr::V6(_)) => None,
-                _ => Some(NextHop { address: previous, link: None }),
+                _ => Some(NextHop {
+                    address: previous,
+                    link: None,
+                }),
             };
             next_hops.insert(address, next_hop);
         }
@@ -153,6 +181,9 @@ impl Holder {
         let tables = IpFamily::BOTH.map(|family| floating_rules(&self.tag.table(), family, &next_hops));
         self.next_hops = Some(next_hops);
         let mut channel = Channel::open(NETLINK_NETFILTER)?;
-        tables.iter().try_for_each(|table| commit(&mut channel, table)).map_err(|rejection| rejection.error)
+        tables
+            .iter()
+            .try_for_each(|table| commit(&mut channel, table))
+            .map_err(|rejection| rejection.error)
     }
 }

@@ -38,7 +38,12 @@ struct State {
 impl Attachments {
     pub(super) fn new(assignments: watch::Sender<Arc<AssignmentSet>>) -> Self {
         let (published, in_swarm) = Default::default();
-        Self { assignments, published, in_swarm, state: Mutex::default() }
+        Self {
+            assignments,
+            published,
+            in_swarm,
+            state: Mutex::default(),
+        }
     }
 
     /// The name of an overlay network that is assigned to this node or attachable.
@@ -49,7 +54,11 @@ impl Attachments {
     }
 
     pub(super) fn is_internal(&self, network: NetworkId) -> bool {
-        self.assignments.borrow().networks.get(&network).is_some_and(|network| network.internal)
+        self.assignments
+            .borrow()
+            .networks
+            .get(&network)
+            .is_some_and(|network| network.internal)
     }
 
     /// Starts requesting attachments. `stored` are those in the last assignments before a restart. Containers for which
@@ -59,7 +68,10 @@ impl Attachments {
         stored: &BTreeMap<AttachmentId, StandaloneAttachment>,
         may_run: impl Fn(&str) -> bool,
     ) -> watch::Receiver<Option<RequestedAttachments>> {
-        let kept: Vec<_> = stored.iter().filter(|(_, stored)| may_run(&stored.spec.container)).collect();
+        let kept: Vec<_> = stored
+            .iter()
+            .filter(|(_, stored)| may_run(&stored.spec.container))
+            .collect();
         self.update(|state| {
             for (id, StandaloneAttachment { spec: request, .. }) in kept {
                 let before = state.requests.len();
@@ -89,17 +101,19 @@ impl Attachments {
 
     /// Adds a request. If the container already has one for the network, only its names are updated.
     pub(super) fn request(&self, request: AttachmentSpec) -> AttachmentId {
-        self.update(|state| match state.requests.iter_mut().find(|(_, other)| is_same(other, &request)) {
-            Some((id, existing)) => {
-                existing.names = request.names;
-                *id
-            }
-            None => {
-                let id = AttachmentId::from_random(rand::random());
-                state.requests.insert(id, request);
-                id
-            }
-        })
+        self.update(
+            |state| match state.requests.iter_mut().find(|(_, other)| is_same(other, &request)) {
+                Some((id, existing)) => {
+                    existing.names = request.names;
+                    *id
+                }
+                None => {
+                    let id = AttachmentId::from_random(rand::random());
+                    state.requests.insert(id, request);
+                    id
+                }
+            },
+        )
     }
 
     /// Withdraws a container's request for one network, or all its requests.
@@ -111,8 +125,13 @@ impl Attachments {
 
     pub(super) fn rename(&self, container: &str, name: &str) {
         self.update(|state| {
-            let requests = state.requests.values_mut().filter(|request| request.container == container);
-            requests.filter_map(|request| request.names.first_mut()).for_each(|first| name.clone_into(first));
+            let requests = state
+                .requests
+                .values_mut()
+                .filter(|request| request.container == container);
+            requests
+                .filter_map(|request| request.names.first_mut())
+                .for_each(|first| name.clone_into(first));
         });
     }
 
@@ -142,17 +161,29 @@ impl Attachments {
         request: AttachmentSpec,
     ) -> Result<(AttachmentAllocation, Option<NetworkPlanInput>), NetworkError> {
         let stopped = |_| NetworkError::Stopped;
-        self.in_swarm.subscribe().wait_for(|in_swarm| *in_swarm).await.map_err(stopped)?;
+        self.in_swarm
+            .subscribe()
+            .wait_for(|in_swarm| *in_swarm)
+            .await
+            .map_err(stopped)?;
         let network = request.network;
         let id = self.request(request);
         let decision = |set: &AssignmentSet| {
-            set.attachments.get(&id).map(|attachment| attachment.allocation.clone()).unwrap_or_default()
+            set.attachments
+                .get(&id)
+                .map(|attachment| attachment.allocation.clone())
+                .unwrap_or_default()
         };
         let mut assignments = self.assignments.subscribe();
-        let set = assignments.wait_for(|set| decision(set) != AttachmentAllocation::Pending).await.map_err(stopped)?;
+        let set = assignments
+            .wait_for(|set| decision(set) != AttachmentAllocation::Pending)
+            .await
+            .map_err(stopped)?;
         Ok((
             decision(&set),
-            set.networks.get(&network).map(|assignment| NetworkPlanInput::from_assignment(network, assignment)),
+            set.networks
+                .get(&network)
+                .map(|assignment| NetworkPlanInput::from_assignment(network, assignment)),
         ))
     }
 

@@ -91,7 +91,11 @@ impl ContainerInterface {
     /// The gateway for one IP version.
     #[must_use]
     pub fn gateway_in(&self, ipv4: bool) -> Option<IpAddr> {
-        if self.address.address.is_ipv4() == ipv4 { self.gateway } else { self.ipv6_gateway }
+        if self.address.address.is_ipv4() == ipv4 {
+            self.gateway
+        } else {
+            self.ipv6_gateway
+        }
     }
 
     /// One address, or two on a dual-stack network.
@@ -108,7 +112,10 @@ impl ContainerInterface {
 
 impl EndpointConfig {
     pub(super) fn static_addresses(&self) -> impl Iterator<Item = IpAddr> {
-        self.address.map(IpAddr::V4).into_iter().chain(self.address6.map(IpAddr::V6))
+        self.address
+            .map(IpAddr::V4)
+            .into_iter()
+            .chain(self.address6.map(IpAddr::V6))
     }
 
     pub(super) fn interface_options(&self) -> Result<EndpointOptions, HostNetworkError> {
@@ -118,14 +125,21 @@ impl EndpointConfig {
     /// The container's name, its short ID and its aliases.
     pub(super) fn dns_names(&self, container: ContainerRef<'_>) -> Vec<String> {
         let short_id = container.id.chars().take(12).collect();
-        [container.name.to_owned(), short_id].into_iter().chain(self.aliases.clone()).collect()
+        [container.name.to_owned(), short_id]
+            .into_iter()
+            .chain(self.aliases.clone())
+            .collect()
     }
 
     /// The default bridge has no DNS names, so links have no effect on it.
     pub(super) fn link_aliases(&self) -> impl Iterator<Item = LinkAlias> {
         self.links.iter().filter_map(|link| {
             let (name, alias) = link.split_once(':')?;
-            Some(LinkAlias { network: self.network.id()?, alias: alias.to_owned(), name: name.to_owned() })
+            Some(LinkAlias {
+                network: self.network.id()?,
+                alias: alias.to_owned(),
+                name: name.to_owned(),
+            })
         })
     }
 
@@ -135,8 +149,15 @@ impl EndpointConfig {
         container: ContainerRef<'_>,
         held: Option<IpAddr>,
     ) -> Option<AttachmentSpec> {
-        let AttachmentNetwork::Overlay(network) = self.network else { return None };
+        let AttachmentNetwork::Overlay(network) = self.network else {
+            return None;
+        };
         let address = held.or_else(|| self.static_addresses().next());
-        Some(AttachmentSpec { network, container: container.id.to_owned(), names: self.dns_names(container), address })
+        Some(AttachmentSpec {
+            network,
+            container: container.id.to_owned(),
+            names: self.dns_names(container),
+            address,
+        })
     }
 }

@@ -73,15 +73,17 @@ impl DriverOptions {
                         _ => return Err(invalid("use nat, or isolated for a network with --internal")),
                     }
                 }
-                "com.docker.network.host_ipv4" => parsed
-                    .source_addresses
-                    .push(IpAddr::V4(value.parse().map_err(|_| invalid("use an IPv4 address of the host"))?)),
-                "com.docker.network.host_ipv6" => parsed
-                    .source_addresses
-                    .push(IpAddr::V6(value.parse().map_err(|_| invalid("use an IPv6 address of the host"))?)),
+                "com.docker.network.host_ipv4" => parsed.source_addresses.push(IpAddr::V4(
+                    value.parse().map_err(|_| invalid("use an IPv4 address of the host"))?,
+                )),
+                "com.docker.network.host_ipv6" => parsed.source_addresses.push(IpAddr::V6(
+                    value.parse().map_err(|_| invalid("use an IPv6 address of the host"))?,
+                )),
                 "com.docker.network.container_iface_prefix" => {
                     if value.len() > 13
-                        || !value.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+                        || !value
+                            .bytes()
+                            .all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
                     {
                         return Err(invalid("use at most 13 letters, digits, hyphens and underscores"));
                     }
@@ -135,18 +137,26 @@ impl DriverOptions {
                 _ if !has_meaning(key) => parsed.ignored.push(key.clone()),
                 _ => {
                     let driver = spec.driver.name();
-                    return Err(invalid(&format!("the {driver} driver does not support this option; remove it")));
+                    return Err(invalid(&format!(
+                        "the {driver} driver does not support this option; remove it"
+                    )));
                 }
             }
         }
-        let sharing =
-            if is_macvlan { LinkSharing::Macvlan(mac_mode) } else { LinkSharing::Ipvlan(ip_mode, ipvlan_flag) };
+        let sharing = if is_macvlan {
+            LinkSharing::Macvlan(mac_mode)
+        } else {
+            LinkSharing::Ipvlan(ip_mode, ipvlan_flag)
+        };
         // As in Docker, a network without external access needs no parent interface.
         if spec.internal || parent.is_empty() {
             parsed.medium = LocalMedium::Detached;
             parsed.inter_container = mac_mode != MacvlanMode::Private && ipvlan_flag != IpvlanFlag::Private;
         } else {
-            parsed.medium = LocalMedium::Shared(SharedLink { parent: parent.to_owned(), sharing });
+            parsed.medium = LocalMedium::Shared(SharedLink {
+                parent: parent.to_owned(),
+                sharing,
+            });
         }
         Ok(parsed)
     }
@@ -156,7 +166,9 @@ impl DriverOptions {
         if !matches!(key, "com.docker.network.driver.mtu" | "com.docker.network.mtu") {
             return Ok(false);
         }
-        let mtu: u32 = value.parse().map_err(|_| invalid(key, value, "use a number of bytes"))?;
+        let mtu: u32 = value
+            .parse()
+            .map_err(|_| invalid(key, value, "use a number of bytes"))?;
         self.mtu = (mtu != 0).then_some(mtu);
         Ok(true)
     }
@@ -166,20 +178,29 @@ impl DriverOptions {
 #[must_use]
 pub fn supports_option(driver: LocalDriver, key: &str, value: &str) -> bool {
     let options = [(key.to_owned(), value.to_owned())].into();
-    DriverOptions::parse(&LocalNetworkSpec { driver, options, ..LocalNetworkSpec::default() })
-        .is_ok_and(|parsed| parsed.ignored.is_empty())
+    DriverOptions::parse(&LocalNetworkSpec {
+        driver,
+        options,
+        ..LocalNetworkSpec::default()
+    })
+    .is_ok_and(|parsed| parsed.ignored.is_empty())
 }
 
 /// Returns the options that are stored but have no effect.
 #[must_use]
 pub fn ignored_options(spec: &LocalNetworkSpec) -> Vec<String> {
-    DriverOptions::parse(spec).map(|parsed| parsed.ignored).unwrap_or_default()
+    DriverOptions::parse(spec)
+        .map(|parsed| parsed.ignored)
+        .unwrap_or_default()
 }
 
 /// Whether a user would expect an effect from the option, so that it must be refused if it has none.
 fn has_meaning(key: &str) -> bool {
     key.starts_with("com.docker.network.bridge.")
-        || matches!(key, "encrypted" | "parent" | "macvlan_mode" | "ipvlan_mode" | "ipvlan_flag")
+        || matches!(
+            key,
+            "encrypted" | "parent" | "macvlan_mode" | "ipvlan_mode" | "ipvlan_flag"
+        )
 }
 
 fn invalid(key: &str, value: &str, remedy: &str) -> HostNetworkError {
@@ -191,8 +212,16 @@ mod tests {
     use super::*;
 
     fn parse(driver: LocalDriver, internal: bool, options: &[(&str, &str)]) -> Result<DriverOptions, String> {
-        let options = options.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
-        let spec = LocalNetworkSpec { driver, internal, options, ..LocalNetworkSpec::default() };
+        let options = options
+            .iter()
+            .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()))
+            .collect();
+        let spec = LocalNetworkSpec {
+            driver,
+            internal,
+            options,
+            ..LocalNetworkSpec::default()
+        };
         DriverOptions::parse(&spec).map_err(|error| error.to_string())
     }
 
@@ -223,9 +252,21 @@ mod tests {
             medium: LocalMedium::Bridge,
         };
         assert_eq!(all, Ok(expected));
-        assert!(parse_bridge(&[("com.docker.network.bridge.enable_icc", "maybe")]).unwrap_err().contains("maybe"));
-        assert!(parse_bridge(&[("com.docker.network.bridge.host_binding_ipv4", "::1")]).unwrap_err().contains("IPv4"));
-        assert!(parse_bridge(&[("encrypted", "")]).unwrap_err().contains("does not support this option"));
+        assert!(
+            parse_bridge(&[("com.docker.network.bridge.enable_icc", "maybe")])
+                .unwrap_err()
+                .contains("maybe")
+        );
+        assert!(
+            parse_bridge(&[("com.docker.network.bridge.host_binding_ipv4", "::1")])
+                .unwrap_err()
+                .contains("IPv4")
+        );
+        assert!(
+            parse_bridge(&[("encrypted", "")])
+                .unwrap_err()
+                .contains("does not support this option")
+        );
         let isolated = [("com.docker.network.bridge.gateway_mode_ipv4", "isolated")];
         assert!(parse_bridge(&isolated).unwrap_err().contains("--internal"));
         assert!(parse(LocalDriver::Bridge, true, &isolated).unwrap().excludes_host());
@@ -246,10 +287,16 @@ mod tests {
         assert_eq!(medium(ipvlan, false, &routed), "eth0 ipvlan L3 Private");
         assert_eq!(medium(macvlan, true, &[("parent", "eth0")]), "Detached");
         assert_eq!(medium(ipvlan, false, &[]), "Detached");
-        assert!(!parse(macvlan, false, &[("macvlan_mode", "private")]).unwrap().inter_container);
-        for (driver, key, value) in
-            [(macvlan, "ipvlan_mode", "l2"), (ipvlan, "ipvlan_mode", "l4"), (macvlan, "encrypted", "")]
-        {
+        assert!(
+            !parse(macvlan, false, &[("macvlan_mode", "private")])
+                .unwrap()
+                .inter_container
+        );
+        for (driver, key, value) in [
+            (macvlan, "ipvlan_mode", "l2"),
+            (ipvlan, "ipvlan_mode", "l4"),
+            (macvlan, "encrypted", ""),
+        ] {
             let error = parse(driver, false, &[(key, value)]).unwrap_err();
             assert!(error.contains(key), "{error}");
         }

@@ -37,7 +37,9 @@ impl HostNetworks {
             AttachmentNetwork::Overlay(_) => {
                 let remedy =
                     "on overlay networks the IPv6 and MAC addresses are derived from the IPv4 address: specify one";
-                let value = config.mac.map_or_else(|| format!("{addresses:?}"), |mac| mac.to_string());
+                let value = config
+                    .mac
+                    .map_or_else(|| format!("{addresses:?}"), |mac| mac.to_string());
                 return Err(HostNetworkError::invalid("address", value, remedy));
             }
             AttachmentNetwork::Bridge if !addresses.is_empty() => return Err(HostNetworkError::AddressNeedsNetwork),
@@ -45,15 +47,23 @@ impl HostNetworks {
             AttachmentNetwork::Bridge => return Ok(()),
         };
         let state = self.state();
-        let record = state.networks.get(&id).ok_or_else(|| HostNetworkError::NotFound(id.to_string()))?;
+        let record = state
+            .networks
+            .get(&id)
+            .ok_or_else(|| HostNetworkError::NotFound(id.to_string()))?;
         if record.spec.config_only {
-            let reason = format!("{} is a configuration network: containers cannot connect to it", record.spec.name);
+            let reason = format!(
+                "{} is a configuration network: containers cannot connect to it",
+                record.spec.name
+            );
             return Err(HostNetworkError::Configuration(reason));
         }
         let specified = record.spec.specified_subnets();
         for address in addresses {
             let subnets = specified.iter().map(|config| config.subnet);
-            let mut subnets = subnets.filter(|subnet| subnet.address.is_ipv4() == address.is_ipv4()).peekable();
+            let mut subnets = subnets
+                .filter(|subnet| subnet.address.is_ipv4() == address.is_ipv4())
+                .peekable();
             let first = *subnets.peek().ok_or(HostNetworkError::AddressNeedsSubnet)?;
             if !subnets.any(|subnet| subnet.contains(address)) {
                 return Err(HostNetworkError::AddressOutsideSubnet { address, subnet: first });
@@ -71,7 +81,10 @@ impl HostNetworks {
         container: ContainerRef<'_>,
         configs: &[EndpointConfig],
     ) -> Result<(), HostNetworkError> {
-        for request in configs.iter().filter_map(|config| config.attachment_request(container, None)) {
+        for request in configs
+            .iter()
+            .filter_map(|config| config.attachment_request(container, None))
+        {
             self.inner.attachments.allocate(request).await?;
         }
         Ok(())
@@ -80,14 +93,18 @@ impl HostNetworks {
     /// Keeps the fixed addresses of a container that will be restarted, and requests its overlay addresses without waiting.
     pub fn reserve_addresses(&self, container: ContainerRef<'_>, configs: &[EndpointConfig]) {
         self.keep_fixed_addresses(container.id, configs);
-        for request in configs.iter().filter_map(|config| config.attachment_request(container, None)) {
+        for request in configs
+            .iter()
+            .filter_map(|config| config.attachment_request(container, None))
+        {
             self.inner.attachments.request(request);
         }
     }
 
     fn keep_fixed_addresses(&self, container: &str, configs: &[EndpointConfig]) {
-        let fixed =
-            configs.iter().flat_map(|config| config.static_addresses().map(|address| (config.network, address)));
+        let fixed = configs
+            .iter()
+            .flat_map(|config| config.static_addresses().map(|address| (config.network, address)));
         let fixed: Vec<_> = fixed.collect();
         if !fixed.is_empty() {
             self.state().fixed_addresses.insert(container.to_owned(), fixed);
@@ -121,23 +138,40 @@ impl HostNetworks {
         previous_namespace: Option<PathBuf>,
     ) -> Result<ContainerEndpoint, HostNetworkError> {
         let configs = &self.enabled(configs);
-        let external = configs.iter().filter_map(|config| Some((config, self.external_access(config.network)?)));
+        let external = configs
+            .iter()
+            .filter_map(|config| Some((config, self.external_access(config.network)?)));
         // As in Docker, a container that is only on internal networks publishes no ports.
         let requests: Vec<PortRequest> = match external.min_by_key(|(config, _)| Reverse(config.gateway_priority)) {
-            Some((_, ExternalAccess { host_ip })) => {
-                ports.iter().map(|port| PortRequest { host_ip: port.host_ip.or(host_ip), ..*port }).collect()
-            }
+            Some((_, ExternalAccess { host_ip })) => ports
+                .iter()
+                .map(|port| PortRequest {
+                    host_ip: port.host_ip.or(host_ip),
+                    ..*port
+                })
+                .collect(),
             None => Vec::new(),
         };
         let mut ports: Vec<HostPort> = requests.iter().map(first_choice).collect();
         loop {
             match self
-                .try_open_endpoint(container, configs, ports.clone(), nameservers.clone(), previous_namespace.clone())
+                .try_open_endpoint(
+                    container,
+                    configs,
+                    ports.clone(),
+                    nameservers.clone(),
+                    previous_namespace.clone(),
+                )
                 .await
             {
                 Err(HostNetworkError::Kernel(NetworkError::PortTaken { port, protocol, .. }))
                     if next_choice(&mut ports, &requests, (protocol, port)) => {}
-                Err(error) => return self.close_endpoint(container.id).await.and(Err(name_endpoint(error, container))),
+                Err(error) => {
+                    return self
+                        .close_endpoint(container.id)
+                        .await
+                        .and(Err(name_endpoint(error, container)));
+                }
                 Ok(endpoint) => return Ok(endpoint),
             }
         }
@@ -156,9 +190,15 @@ impl HostNetworks {
         let networks: Vec<AttachmentNetwork> = {
             let mut state = self.state();
             state.gateway_users.remove(container);
-            state.members.iter_mut().filter_map(|(id, members)| members.remove(container).map(|_| *id)).collect()
+            state
+                .members
+                .iter_mut()
+                .filter_map(|(id, members)| members.remove(container).map(|_| *id))
+                .collect()
         };
-        networks.into_iter().for_each(|network| self.publish("disconnect", network, Some(container)));
+        networks
+            .into_iter()
+            .for_each(|network| self.publish("disconnect", network, Some(container)));
         self.update_dns(container);
         Ok(())
     }
@@ -197,7 +237,12 @@ impl HostNetworks {
         // This comes first, because the new network may be the default bridge itself.
         self.remove_unused_gateway(container.id, &all).await?;
         let (attachment, overlay) = self.attachment(container, new).await?;
-        let connected = self.local().await?.networks.connect_on(overlay, container.id, attachment).await?;
+        let connected = self
+            .local()
+            .await?
+            .networks
+            .connect_on(overlay, container.id, attachment)
+            .await?;
         let endpoint = self.add_missing_gateway(container.id, &all).await?.unwrap_or(connected);
         self.publish("connect", new.network, Some(container.id));
         self.register(container, &all, &endpoint).await?;
@@ -275,7 +320,11 @@ impl HostNetworks {
 
     /// The networks on which a container gets an interface.
     fn enabled(&self, configs: &[EndpointConfig]) -> Vec<EndpointConfig> {
-        configs.iter().filter(|config| self.check_enabled(config.network).is_ok()).cloned().collect()
+        configs
+            .iter()
+            .filter(|config| self.check_enabled(config.network).is_ok())
+            .cloned()
+            .collect()
     }
 
     async fn try_open_endpoint(
@@ -305,7 +354,9 @@ impl HostNetworks {
             previous_namespace,
         };
         let endpoint = local.networks.create_endpoint_on(overlays, request).await?;
-        configs.iter().for_each(|config| self.publish("connect", config.network, Some(container.id)));
+        configs
+            .iter()
+            .for_each(|config| self.publish("connect", config.network, Some(container.id)));
         self.register(container, configs, &endpoint).await?;
         let interfaces = self.interfaces(&endpoint, configs);
         Ok(ContainerEndpoint {
@@ -319,10 +370,14 @@ impl HostNetworks {
     /// Rejects ports of the routing mesh, whose traffic would never reach the container.
     fn check_service_ports(&self, ports: &[HostPort]) -> Result<(), NetworkError> {
         let state = self.state();
-        let taken =
-            ports.iter().find_map(|port| Some((port, state.service_ports.get(&(port.protocol, port.published))?)));
+        let taken = ports
+            .iter()
+            .find_map(|port| Some((port, state.service_ports.get(&(port.protocol, port.published))?)));
         let Some((port, service)) = taken else { return Ok(()) };
-        Err(NetworkError::port_allocated(port, &format!("service {service}, which publishes it on every host")))
+        Err(NetworkError::port_allocated(
+            port,
+            &format!("service {service}, which publishes it on every host"),
+        ))
     }
 
     /// Describes an interface for the actor. For an overlay network, also returns the network's definition.
@@ -331,21 +386,44 @@ impl HostNetworks {
         container: ContainerRef<'_>,
         config: &EndpointConfig,
     ) -> Result<(Attachment, Option<NetworkPlanInput>), HostNetworkError> {
-        let EndpointOptions { name, sysctls: settings } = config.interface_options()?;
+        let EndpointOptions {
+            name,
+            sysctls: settings,
+        } = config.interface_options()?;
         let (extra_addresses, mac, gateway_priority) = (config.link_local.clone(), config.mac, config.gateway_priority);
-        let options =
-            InterfaceOptions { extra_addresses, mac, name, settings, gateway_priority, ..InterfaceOptions::default() };
-        let mut attachment = Attachment { network: config.network, address: None, options };
+        let options = InterfaceOptions {
+            extra_addresses,
+            mac,
+            name,
+            settings,
+            gateway_priority,
+            ..InterfaceOptions::default()
+        };
+        let mut attachment = Attachment {
+            network: config.network,
+            address: None,
+            options,
+        };
         if let Some(request) = config.attachment_request(container, None) {
             let (address, overlay) = self.inner.attachments.allocate(request).await?;
-            return Ok((Attachment { address: Some(address), ..attachment }, Some(overlay)));
+            return Ok((
+                Attachment {
+                    address: Some(address),
+                    ..attachment
+                },
+                Some(overlay),
+            ));
         }
         if let AttachmentNetwork::Local(_) = config.network {
             // The actor adds the network's prefix length.
             attachment.address = config.address.map(IpAddr::V4).map(Cidr::host);
             attachment.options.ipv6 = config.address6.map(IpAddr::V6);
             let state = self.state();
-            let fixed = state.fixed_addresses.values().flatten().filter(|(network, _)| *network == config.network);
+            let fixed = state
+                .fixed_addresses
+                .values()
+                .flatten()
+                .filter(|(network, _)| *network == config.network);
             attachment.options.avoided = fixed.map(|(_, address)| *address).collect();
         }
         Ok((attachment, None))
@@ -367,7 +445,10 @@ impl HostNetworks {
 
     /// Whether all of a container's networks with external access are overlay networks, which have no gateway.
     fn needs_gateway(&self, configs: &[EndpointConfig]) -> bool {
-        let mut external = configs.iter().filter(|config| self.external_access(config.network).is_some()).peekable();
+        let mut external = configs
+            .iter()
+            .filter(|config| self.external_access(config.network).is_some())
+            .peekable();
         external.peek().is_some() && external.all(|config| matches!(config.network, AttachmentNetwork::Overlay(_)))
     }
 
@@ -381,7 +462,13 @@ impl HostNetworks {
         if has_gateway || !self.needs_gateway(configs) {
             return Ok(None);
         }
-        Ok(Some(self.local().await?.networks.connect(container, Attachment::gateway_bridge()).await?))
+        Ok(Some(
+            self.local()
+                .await?
+                .networks
+                .connect(container, Attachment::gateway_bridge())
+                .await?,
+        ))
     }
 
     /// Returns the new endpoint if it changed.
@@ -394,7 +481,12 @@ impl HostNetworks {
         if !has_gateway || self.needs_gateway(configs) {
             return Ok(None);
         }
-        let endpoint = self.local().await?.networks.disconnect(container, AttachmentNetwork::Bridge).await?;
+        let endpoint = self
+            .local()
+            .await?
+            .networks
+            .disconnect(container, AttachmentNetwork::Bridge)
+            .await?;
         self.state().gateway_users.remove(container);
         Ok(Some(endpoint))
     }
@@ -434,8 +526,17 @@ impl HostNetworks {
                 continue;
             };
             let ipv6 = address_on(&endpoint.ipv6_addresses, network);
-            let member = LocalMember { names: config.dns_names(container), address, ipv6, mac: config.mac };
-            state.members.entry(network).or_default().insert(container.id.to_owned(), member);
+            let member = LocalMember {
+                names: config.dns_names(container),
+                address,
+                ipv6,
+                mac: config.mac,
+            };
+            state
+                .members
+                .entry(network)
+                .or_default()
+                .insert(container.id.to_owned(), member);
         }
         self.update_dns(container.id);
         scope
@@ -464,7 +565,16 @@ impl HostNetworks {
             let id = network.id().map_or_else(|| "bridge".to_owned(), |id| id.to_string());
             let name = self.name_of(network).unwrap_or_else(|| id.clone());
             let (aliases, mac) = (config.aliases.clone(), config.mac);
-            Some(ContainerInterface { network: id, name, address, ipv6, gateway, ipv6_gateway, aliases, mac })
+            Some(ContainerInterface {
+                network: id,
+                name,
+                address,
+                ipv6,
+                gateway,
+                ipv6_gateway,
+                aliases,
+                mac,
+            })
         };
         endpoint.addresses.iter().filter_map(interface).collect()
     }
@@ -480,12 +590,19 @@ struct ExternalAccess {
 fn name_endpoint(error: HostNetworkError, ContainerRef { id, name }: ContainerRef<'_>) -> HostNetworkError {
     match error {
         HostNetworkError::Kernel(source @ (NetworkError::PortTaken { .. } | NetworkError::UnknownHostAddress(_))) => {
-            HostNetworkError::Publish { name: name.to_owned(), id: id.to_owned(), source: Box::new(source) }
+            HostNetworkError::Publish {
+                name: name.to_owned(),
+                id: id.to_owned(),
+                source: Box::new(source),
+            }
         }
         other => other,
     }
 }
 
 fn address_on(addresses: &[(AttachmentNetwork, Cidr)], network: AttachmentNetwork) -> Option<Cidr> {
-    addresses.iter().find(|(other, _)| *other == network).map(|(_, address)| *address)
+    addresses
+        .iter()
+        .find(|(other, _)| *other == network)
+        .map(|(_, address)| *address)
 }

@@ -28,7 +28,11 @@ pub enum HostNetworkError {
     #[error("{0}")]
     Configuration(String),
     #[error("invalid {field} '{value}': {remedy}")]
-    Invalid { field: String, value: String, remedy: String },
+    Invalid {
+        field: String,
+        value: String,
+        remedy: String,
+    },
     #[error("user specified IP address is supported only when connecting to networks with user configured subnets")]
     AddressNeedsSubnet,
     #[error("user specified IP address is supported on user defined networks only")]
@@ -41,16 +45,28 @@ pub enum HostNetworkError {
     #[error(
         "failed to set up container networking: driver failed programming external connectivity on endpoint {name} ({id})"
     )]
-    Publish { name: String, id: String, source: Box<NetworkError> },
+    Publish {
+        name: String,
+        id: String,
+        source: Box<NetworkError>,
+    },
     /// The managers did not allocate an address on an overlay network.
     #[error("Could not attach to network {network}: {reason}")]
     AttachFailed { network: String, reason: String },
     #[error("failed to {action} {}", path.display())]
-    File { action: &'static str, path: PathBuf, source: io::Error },
+    File {
+        action: &'static str,
+        path: PathBuf,
+        source: io::Error,
+    },
 }
 
 impl HostNetworkError {
     pub(super) fn invalid(field: impl Into<String>, value: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self::Invalid { field: field.into(), value: value.into(), remedy: remedy.into() }
+        Self::Invalid {
+            field: field.into(),
+            value: value.into(),
+            remedy: remedy.into(),
+        }
     }
 }

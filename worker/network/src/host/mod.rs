@@ -135,7 +135,10 @@ impl HostNetworks {
     ) -> Result<Self, HostNetworkError> {
         let file = data_root.join("network/local-networks.json");
         let inner = Inner {
-            state: Mutex::new(State { networks: store::load(&file)?, ..State::default() }),
+            state: Mutex::new(State {
+                networks: store::load(&file)?,
+                ..State::default()
+            }),
             file,
             config,
             on_event: Box::new(on_event),
@@ -152,8 +155,15 @@ impl HostNetworks {
     /// # Errors
     /// Fails if the settings cannot be applied, which should stop the daemon from starting.
     pub async fn apply_bridge_settings(&self) -> Result<(), HostNetworkError> {
-        let BridgeSettings { has_default_network, .. } = *self.settings();
-        if *self.settings() != (BridgeSettings { has_default_network, ..BridgeSettings::default() }) {
+        let BridgeSettings {
+            has_default_network, ..
+        } = *self.settings();
+        if *self.settings()
+            != (BridgeSettings {
+                has_default_network,
+                ..BridgeSettings::default()
+            })
+        {
             self.local().await?;
         }
         Ok(())
@@ -207,7 +217,11 @@ impl HostNetworks {
     /// The containers on the default bridge, by ID.
     #[must_use]
     pub fn bridge_members(&self) -> BTreeMap<String, LocalMember> {
-        self.state().members.get(&AttachmentNetwork::Bridge).cloned().unwrap_or_default()
+        self.state()
+            .members
+            .get(&AttachmentNetwork::Bridge)
+            .cloned()
+            .unwrap_or_default()
     }
 
     /// The default bridge's name, subnet and gateway address, or `None` if it has not been needed yet.
@@ -227,7 +241,12 @@ impl HostNetworks {
     ) -> Result<LocalNetworkRecord, HostNetworkError> {
         spec.check()?;
         let _creating = self.inner.creating.lock().await;
-        if self.state().networks.values().any(|existing| existing.spec.name == spec.name) {
+        if self
+            .state()
+            .networks
+            .values()
+            .any(|existing| existing.spec.name == spec.name)
+        {
             return Err(HostNetworkError::NameTaken(spec.name));
         }
         let spec = match &spec.config_from {
@@ -244,7 +263,11 @@ impl HostNetworks {
         DriverOptions::parse(&spec)?;
         let local = &self.local().await?.networks;
         let taken = [taken, self.subnets()].concat();
-        let ipv4 = if spec.needs_subnet(true) { Some(local.free_subnet(true, taken.clone()).await?) } else { None };
+        let ipv4 = if spec.needs_subnet(true) {
+            Some(local.free_subnet(true, taken.clone()).await?)
+        } else {
+            None
+        };
         let has_ipv6_pools = !self.inner.config.bridges.pools(false).is_empty();
         let ipv6 = match spec.needs_subnet(false) {
             true if has_ipv6_pools => Some(local.free_subnet(false, taken).await?),
@@ -271,16 +294,26 @@ impl HostNetworks {
         let LocalNetworkView { record, members } = self.find(reference)?;
         if !members.is_empty() {
             let user = |(id, member): (&String, &LocalMember)| {
-                format!("name:{:?} id:\"{}\"", member.names.first().map_or("", String::as_str), &id[..id.len().min(12)])
+                format!(
+                    "name:{:?} id:\"{}\"",
+                    member.names.first().map_or("", String::as_str),
+                    &id[..id.len().min(12)]
+                )
             };
             let users: Vec<String> = members.iter().map(user).collect();
-            return Err(HostNetworkError::InUse { network: record.spec.name, users: users.join(", ") });
+            return Err(HostNetworkError::InUse {
+                network: record.spec.name,
+                users: users.join(", "),
+            });
         }
         let name = &record.spec.name;
         if !record.spec.config_only {
             self.local().await?.networks.remove_local(record.id).await?;
-        } else if let Some(user) =
-            self.state().networks.values().find(|other| other.spec.config_from.as_ref() == Some(name))
+        } else if let Some(user) = self
+            .state()
+            .networks
+            .values()
+            .find(|other| other.spec.config_from.as_ref() == Some(name))
         {
             let user = &user.spec.name;
             let reason = format!("configuration network {name:?} is in use by network {user}: remove that first");
@@ -304,7 +337,9 @@ impl HostNetworks {
     fn config_only_network(&self, name: &str) -> Result<LocalNetworkSpec, HostNetworkError> {
         match self.state().networks.values().find(|record| record.spec.name == name) {
             Some(record) if record.spec.config_only => Ok(record.spec.clone()),
-            Some(_) => Err(HostNetworkError::Configuration(format!("{name:?} is not a configuration network"))),
+            Some(_) => Err(HostNetworkError::Configuration(format!(
+                "{name:?} is not a configuration network"
+            ))),
             None => Err(HostNetworkError::Configuration(format!(
                 "configuration network {name:?} does not exist on this host: create it with `network create --config-only`"
             ))),
@@ -313,16 +348,25 @@ impl HostNetworks {
 
     /// The subnets of all stored networks.
     fn subnets(&self) -> Vec<Cidr> {
-        self.state().networks.values().flat_map(LocalNetworkRecord::subnets).map(|part| part.subnet).collect()
+        self.state()
+            .networks
+            .values()
+            .flat_map(LocalNetworkRecord::subnets)
+            .map(|part| part.subnet)
+            .collect()
     }
 
     fn publish(&self, action: &'static str, network: AttachmentNetwork, container: Option<&str>) {
         let (id, driver) = match network {
             AttachmentNetwork::Bridge => ("bridge".to_owned(), "bridge"),
             AttachmentNetwork::Overlay(id) => (id.to_string(), "overlay"),
-            AttachmentNetwork::Local(id) => {
-                (id.to_string(), self.state().networks.get(&id).map_or("bridge", |record| record.spec.driver.name()))
-            }
+            AttachmentNetwork::Local(id) => (
+                id.to_string(),
+                self.state()
+                    .networks
+                    .get(&id)
+                    .map_or("bridge", |record| record.spec.driver.name()),
+            ),
         };
         let mut attributes = BTreeMap::from([("type".to_owned(), driver.to_owned())]);
         attributes.extend(self.name_of(network).map(|name| ("name".to_owned(), name)));
@@ -338,14 +382,27 @@ impl HostNetworks {
 
     /// Gives the resolver a container's current names on local networks.
     fn update_dns(&self, container: &str) {
-        let Some(running) = self.inner.running.get() else { return };
+        let Some(running) = self.inner.running.get() else {
+            return;
+        };
         let state = self.state();
         // As in Docker, the default bridge has no DNS names. Names on overlay networks come from the managers.
         let names = state.networks.values().filter_map(|record| {
-            let member = state.members.get(&AttachmentNetwork::Local(record.id))?.get(container)?;
-            let addresses = std::iter::once(member.address).chain(member.ipv6).map(|own| own.address).collect();
+            let member = state
+                .members
+                .get(&AttachmentNetwork::Local(record.id))?
+                .get(container)?;
+            let addresses = std::iter::once(member.address)
+                .chain(member.ipv6)
+                .map(|own| own.address)
+                .collect();
             let (network_name, names) = (record.spec.name.clone(), member.names.clone());
-            Some(LocalNames { network: record.id, network_name, names, addresses })
+            Some(LocalNames {
+                network: record.id,
+                network_name,
+                names,
+                addresses,
+            })
         });
         running.resolver.set_local_names(container, names.collect());
     }
@@ -356,7 +413,10 @@ impl HostNetworks {
             let config = self.inner.config.clone();
             let actor = spawn_blocking(move || NetworkActor::start(config)).await;
             let actor = actor.map_err(|_| NetworkError::Stopped)??;
-            Ok(Running { actor, resolver: Resolver::spawn(self.inner.config.nameservers.clone()) })
+            Ok(Running {
+                actor,
+                resolver: Resolver::spawn(self.inner.config.nameservers.clone()),
+            })
         };
         self.inner.running.get_or_try_init(start).await
     }
@@ -376,10 +436,17 @@ impl HostNetworks {
             };
             if let Err(error) = created {
                 let (network, error) = (&record.spec.name, &error as &dyn std::error::Error);
-                tracing::warn!(network, error, "failed to create a local network; its containers cannot start");
+                tracing::warn!(
+                    network,
+                    error,
+                    "failed to create a local network; its containers cannot start"
+                );
             }
         }
-        Ok(LocalScope { bridge: networks.bridge().await?, networks })
+        Ok(LocalScope {
+            bridge: networks.bridge().await?,
+            networks,
+        })
     }
 
     /// Changes the stored networks, on disk first.
@@ -399,14 +466,23 @@ impl HostNetworks {
 
 impl State {
     fn view(&self, record: &LocalNetworkRecord) -> LocalNetworkView {
-        let members = self.members.get(&AttachmentNetwork::Local(record.id)).cloned().unwrap_or_default();
-        LocalNetworkView { record: record.clone(), members }
+        let members = self
+            .members
+            .get(&AttachmentNetwork::Local(record.id))
+            .cloned()
+            .unwrap_or_default();
+        LocalNetworkView {
+            record: record.clone(),
+            members,
+        }
     }
 }
 
 impl fmt::Debug for Inner {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_struct("Inner").field("file", &self.file).finish_non_exhaustive()
+        out.debug_struct("Inner")
+            .field("file", &self.file)
+            .finish_non_exhaustive()
     }
 }
 

@@ -31,7 +31,10 @@ impl HostNetworks {
     pub fn check_ports(&self, requests: &[PortRequest]) -> Result<(), HostNetworkError> {
         for request in requests {
             let host_ip = request.host_ip.filter(|address| !address.is_unspecified());
-            let mut port = HostPort { host_ip, ..first_choice(request) };
+            let mut port = HostPort {
+                host_ip,
+                ..first_choice(request)
+            };
             while let Err(error) = hold(&mut port) {
                 if !matches!(error, NetworkError::PortTaken { .. }) || port.published >= request.last {
                     return Err(error.into());
@@ -44,7 +47,12 @@ impl HostNetworks {
 }
 
 pub(super) fn first_choice(request: &PortRequest) -> HostPort {
-    HostPort { protocol: request.protocol, host_ip: request.host_ip, published: request.first, target: request.target }
+    HostPort {
+        protocol: request.protocol,
+        host_ip: request.host_ip,
+        published: request.first,
+        target: request.target,
+    }
 }
 
 /// Replaces the port `taken` with the next one in its range. Returns false if the range is exhausted.
@@ -60,14 +68,23 @@ mod tests {
 
     #[test]
     fn every_port_of_a_range_is_tried() {
-        let range = |first, last| PortRequest { protocol: PortProtocol::Tcp, host_ip: None, first, last, target: 80 };
+        let range = |first, last| PortRequest {
+            protocol: PortProtocol::Tcp,
+            host_ip: None,
+            first,
+            last,
+            target: 80,
+        };
         let requests = [range(8000, 8002), range(9000, 9000)];
         let mut ports: Vec<HostPort> = requests.iter().map(first_choice).collect();
         assert!(next_choice(&mut ports, &requests, (PortProtocol::Tcp, 8000)));
         assert!(next_choice(&mut ports, &requests, (PortProtocol::Tcp, 8001)));
         assert_eq!(ports[0].published, 8002);
         assert!(!next_choice(&mut ports, &requests, (PortProtocol::Tcp, 8002)));
-        assert!(!next_choice(&mut ports, &requests, (PortProtocol::Tcp, 9000)), "a single port has no alternative");
+        assert!(
+            !next_choice(&mut ports, &requests, (PortProtocol::Tcp, 9000)),
+            "a single port has no alternative"
+        );
         assert!(!next_choice(&mut ports, &requests, (PortProtocol::Udp, 8000)));
     }
 }

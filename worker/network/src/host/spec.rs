@@ -66,13 +66,20 @@ impl LocalNetworkSpec {
     /// Fails if the name, an option or the combination of fields is invalid.
     pub fn validate(&self) -> Result<(), HostNetworkError> {
         self.check()?;
-        if self.config_only || self.config_from.is_some() { Ok(()) } else { DriverOptions::parse(self).map(drop) }
+        if self.config_only || self.config_from.is_some() {
+            Ok(())
+        } else {
+            DriverOptions::parse(self).map(drop)
+        }
     }
 
     /// Validates the name and the combination of fields.
     pub(super) fn check(&self) -> Result<(), HostNetworkError> {
         let valid_start = self.name.starts_with(|letter: char| letter.is_ascii_alphanumeric());
-        let valid_characters = self.name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_.- ".contains(&byte));
+        let valid_characters = self
+            .name
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b"_.- ".contains(&byte));
         if !valid_start || !valid_characters || self.name.len() > NAME_LENGTH_MAX {
             let remedy = "use at most 63 letters, digits, spaces, '_', '.' and '-', starting with a letter or digit";
             return Err(HostNetworkError::invalid("network name", &self.name, remedy));
@@ -111,7 +118,11 @@ impl LocalNetworkSpec {
     /// The subnets that the user specified, IPv4 first.
     #[must_use]
     pub fn specified_subnets(&self) -> Vec<IpamConfig> {
-        let first = self.subnet.map(|subnet| IpamConfig { subnet, range: self.range, gateway: self.gateway });
+        let first = self.subnet.map(|subnet| IpamConfig {
+            subnet,
+            range: self.range,
+            gateway: self.gateway,
+        });
         let mut specified: Vec<IpamConfig> = first.into_iter().chain(self.extra_subnets.iter().cloned()).collect();
         specified.sort_by_key(|config| config.subnet.address.is_ipv6());
         specified
@@ -134,13 +145,19 @@ impl LocalNetworkSpec {
     }
 
     fn has_subnet(&self, ipv4: bool) -> bool {
-        self.specified_subnets().iter().any(|config| config.subnet.address.is_ipv4() == ipv4)
+        self.specified_subnets()
+            .iter()
+            .any(|config| config.subnet.address.is_ipv4() == ipv4)
     }
 
     /// The specified subnets plus the chosen `ipv4` and `ipv6`, each with its gateway.
     pub(super) fn subnets(&self, ipv4: Option<Cidr>, ipv6: Option<Cidr>) -> Vec<LocalSubnet> {
         let specified = self.specified_subnets();
-        let chosen = |subnet: Cidr| IpamConfig { subnet, range: None, gateway: None };
+        let chosen = |subnet: Cidr| IpamConfig {
+            subnet,
+            range: None,
+            gateway: None,
+        };
         let all = ipv4.map(chosen).into_iter().chain(specified).chain(ipv6.map(chosen));
         let subnets = all.filter_map(|IpamConfig { subnet, range, gateway }| {
             let subnet = subnet.network();
@@ -161,13 +178,24 @@ impl LocalNetworkRecord {
         let range = first.map_or(spec.range, |first| first.range);
         let spec = LocalNetworkSpec { range, ..spec };
         let (subnet, gateway) = (first.map(|first| first.subnet), first.map(|first| first.gateway));
-        Self { id, created_at, spec, subnet, gateway, extra_subnets }
+        Self {
+            id,
+            created_at,
+            spec,
+            subnet,
+            gateway,
+            extra_subnets,
+        }
     }
 
     /// All subnets, IPv4 first. A config-only network has none.
     pub fn subnets(&self) -> impl Iterator<Item = LocalSubnet> {
         let first = self.subnet.zip(self.gateway);
-        let first = first.map(|(subnet, gateway)| LocalSubnet { subnet, range: self.spec.range, gateway });
+        let first = first.map(|(subnet, gateway)| LocalSubnet {
+            subnet,
+            range: self.spec.range,
+            gateway,
+        });
         first.into_iter().chain(self.extra_subnets.iter().copied())
     }
 
@@ -183,8 +211,9 @@ impl LocalNetworkRecord {
     pub(super) fn desired(&self) -> Result<LocalNetwork, HostNetworkError> {
         let options = DriverOptions::parse(&self.spec)?;
         let mut subnets = self.subnets();
-        let LocalSubnet { subnet, range, gateway } =
-            subnets.next().ok_or_else(|| HostNetworkError::NotFound(self.spec.name.clone()))?;
+        let LocalSubnet { subnet, range, gateway } = subnets
+            .next()
+            .ok_or_else(|| HostNetworkError::NotFound(self.spec.name.clone()))?;
         Ok(LocalNetwork {
             id: self.id,
             subnet,
@@ -207,7 +236,10 @@ impl LocalNetworkRecord {
 /// A unique local /64 (RFC 4193) built from the given bits.
 pub(super) fn random_ipv6_subnet(bits: u64) -> Cidr {
     let site = u128::from(bits >> 8 | 0xfd << 56) << 64;
-    Cidr { address: IpAddr::V6(Ipv6Addr::from(site)), prefix: 64 }
+    Cidr {
+        address: IpAddr::V6(Ipv6Addr::from(site)),
+        prefix: 64,
+    }
 }
 
 /// The length of a DNS label, because containers are resolved as `NAME.NETWORK`.
@@ -218,7 +250,11 @@ mod tests {
     use super::*;
 
     fn config(subnet: &str) -> IpamConfig {
-        IpamConfig { subnet: subnet.parse().unwrap(), range: None, gateway: None }
+        IpamConfig {
+            subnet: subnet.parse().unwrap(),
+            range: None,
+            gateway: None,
+        }
     }
 
     #[test]
@@ -227,17 +263,34 @@ mod tests {
             let ipv4 = spec.needs_subnet(true).then(|| "172.18.0.0/16".parse().unwrap());
             let ipv6 = spec.needs_subnet(false).then(|| random_ipv6_subnet(u64::MAX));
             let subnets = spec.subnets(ipv4, ipv6);
-            subnets.iter().map(|part| format!("{} by {}", part.subnet, part.gateway)).collect()
+            subnets
+                .iter()
+                .map(|part| format!("{} by {}", part.subnet, part.gateway))
+                .collect()
         };
-        let both = LocalNetworkSpec { families: AddressFamilies::Both, ..LocalNetworkSpec::default() };
+        let both = LocalNetworkSpec {
+            families: AddressFamilies::Both,
+            ..LocalNetworkSpec::default()
+        };
         let random = "fdff:ffff:ffff:ffff::/64 by fdff:ffff:ffff:ffff::1";
         assert_eq!(subnets_of(&both), ["172.18.0.0/16 by 172.18.0.1", random]);
-        let specified =
-            LocalNetworkSpec { extra_subnets: vec![config("fd07::/64"), config("10.7.0.0/24")], ..both.clone() };
-        assert_eq!(subnets_of(&specified), ["10.7.0.0/24 by 10.7.0.1", "fd07::/64 by fd07::1"]);
-        let ipv6_only = LocalNetworkSpec { families: AddressFamilies::Ipv6, ..both };
+        let specified = LocalNetworkSpec {
+            extra_subnets: vec![config("fd07::/64"), config("10.7.0.0/24")],
+            ..both.clone()
+        };
+        assert_eq!(
+            subnets_of(&specified),
+            ["10.7.0.0/24 by 10.7.0.1", "fd07::/64 by fd07::1"]
+        );
+        let ipv6_only = LocalNetworkSpec {
+            families: AddressFamilies::Ipv6,
+            ..both
+        };
         assert_eq!(subnets_of(&ipv6_only), [random]);
-        assert_eq!(subnets_of(&LocalNetworkSpec::default()), ["172.18.0.0/16 by 172.18.0.1"]);
+        assert_eq!(
+            subnets_of(&LocalNetworkSpec::default()),
+            ["172.18.0.0/16 by 172.18.0.1"]
+        );
     }
 
     #[test]
@@ -255,11 +308,31 @@ mod tests {
             ..LocalNetworkSpec::default()
         };
         let merged = spec.with_config(&configuration).unwrap();
-        assert_eq!((merged.name.as_str(), merged.driver, merged.config_only), ("lan", LocalDriver::Macvlan, false));
+        assert_eq!(
+            (merged.name.as_str(), merged.driver, merged.config_only),
+            ("lan", LocalDriver::Macvlan, false)
+        );
         assert_eq!(merged.extra_subnets, configuration.extra_subnets);
-        let more = LocalNetworkSpec { labels: [("a".to_owned(), "b".to_owned())].into(), ..spec.clone() };
-        assert!(more.with_config(&configuration).unwrap_err().to_string().contains("user specified configurations"));
-        let twice = LocalNetworkSpec { config_only: true, ..spec };
-        assert!(twice.with_config(&configuration).unwrap_err().to_string().contains("cannot depend on another"));
+        let more = LocalNetworkSpec {
+            labels: [("a".to_owned(), "b".to_owned())].into(),
+            ..spec.clone()
+        };
+        assert!(
+            more.with_config(&configuration)
+                .unwrap_err()
+                .to_string()
+                .contains("user specified configurations")
+        );
+        let twice = LocalNetworkSpec {
+            config_only: true,
+            ..spec
+        };
+        assert!(
+            twice
+                .with_config(&configuration)
+                .unwrap_err()
+                .to_string()
+                .contains("cannot depend on another")
+        );
     }
 }

@@ -30,22 +30,38 @@ pub(super) fn load(path: &Path) -> Result<Records, HostNetworkError> {
     };
     let stored = stored.map_err(|error| {
         let source = unreadable(error, "delete it and create the networks that it listed again");
-        HostNetworkError::File { action: "read", path: path.to_owned(), source }
+        HostNetworkError::File {
+            action: "read",
+            path: path.to_owned(),
+            source,
+        }
     })?;
-    Ok(stored.networks.into_iter().chain(stored.configurations).map(|record| (record.id, record)).collect())
+    Ok(stored
+        .networks
+        .into_iter()
+        .chain(stored.configurations)
+        .map(|record| (record.id, record))
+        .collect())
 }
 
 /// Replaces the file atomically and syncs it.
 pub(super) fn save(path: &Path, records: &Records) -> Result<(), HostNetworkError> {
     let (configurations, networks) = records.values().cloned().partition(|record| record.spec.config_only);
-    let stored = Stored { networks, configurations };
+    let stored = Stored {
+        networks,
+        configurations,
+    };
     let write = || -> io::Result<()> {
         let directory = path.parent().unwrap_or(Path::new("/"));
         fs::create_dir_all(directory)?;
         shoal_fs::sync_parent(directory)?;
         state_file::replace(path, &serde_json::to_vec(&stored)?, Durability::Synced)
     };
-    write().map_err(|source| HostNetworkError::File { action: "write", path: path.to_owned(), source })
+    write().map_err(|source| HostNetworkError::File {
+        action: "write",
+        path: path.to_owned(),
+        source,
+    })
 }
 
 #[cfg(test)]
@@ -62,7 +78,10 @@ mod tests {
         assert_eq!(load(&path).unwrap(), Records::new());
         let records = |number| {
             let id = NetworkId::from_random(number);
-            Records::from([(id, LocalNetworkRecord::new(id, Timestamp(1), LocalNetworkSpec::default(), &[]))])
+            Records::from([(
+                id,
+                LocalNetworkRecord::new(id, Timestamp(1), LocalNetworkSpec::default(), &[]),
+            )])
         };
         save(&path, &records(1)).unwrap();
         save(&path, &records(2)).unwrap();

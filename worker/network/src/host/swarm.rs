@@ -44,7 +44,13 @@ impl HostNetworks {
         let (node, resolver) = (config.node_id, running.resolver.clone());
         let networks = running.actor.open_swarm(config, self.subnets()).await?;
         resolver.set_swarm_zones(None);
-        Ok(SwarmNetworks { host: self.clone(), networks, resolver, node, names: Arc::default() })
+        Ok(SwarmNetworks {
+            host: self.clone(),
+            networks,
+            resolver,
+            node,
+            names: Arc::default(),
+        })
     }
 
     /// Lets standalone containers attach to overlay networks, and returns the requests that the agent must send to the
@@ -63,13 +69,26 @@ impl HostNetworks {
     /// # Errors
     /// Fails if the kernel's counters cannot be read.
     pub async fn port_traffic(&self) -> Result<Vec<PortTraffic>, NetworkError> {
-        let Some(running) = self.inner.running.get() else { return Ok(Vec::new()) };
+        let Some(running) = self.inner.running.get() else {
+            return Ok(Vec::new());
+        };
         let counted = running.actor.port_counters().await?;
         let state = self.state();
         let named = counted.into_iter().filter_map(|((protocol, port), counters)| {
             let service = state.service_ports.get(&(protocol, port))?.clone();
-            let PortCounters { connections, received_bytes, sent_bytes } = counters;
-            Some(PortTraffic { service, protocol, port, connections, received_bytes, sent_bytes })
+            let PortCounters {
+                connections,
+                received_bytes,
+                sent_bytes,
+            } = counters;
+            Some(PortTraffic {
+                service,
+                protocol,
+                port,
+                connections,
+                received_bytes,
+                sent_bytes,
+            })
         });
         Ok(named.collect())
     }
@@ -104,9 +123,14 @@ impl SwarmNetworks {
 
     /// Creates or updates an overlay network.
     pub async fn ensure_network(&self, network: NetworkId, assignment: &NetworkAssignment) -> Result<(), NetworkError> {
-        let named = NamedNetwork { name: assignment.name.clone(), subnets: assignment.subnets().collect() };
+        let named = NamedNetwork {
+            name: assignment.name.clone(),
+            subnets: assignment.subnets().collect(),
+        };
         self.names().insert(network, named);
-        self.networks.ensure_network(NetworkPlanInput::from_assignment(network, assignment)).await
+        self.networks
+            .ensure_network(NetworkPlanInput::from_assignment(network, assignment))
+            .await
     }
 
     /// Removes an overlay network.
@@ -119,11 +143,21 @@ impl SwarmNetworks {
     /// Sets the DNS names, virtual IPs and published ports of all services, for tasks and standalone containers.
     pub async fn set_services(&self, services: &ServiceSet) -> Result<(), NetworkError> {
         let names = self.names().clone();
-        let published = services.published.iter().map(|(id, service)| published(self.node, *id, service)).collect();
-        let vips =
-            services.discovery.iter().flat_map(|((id, _), service)| virtual_ips(*id, names.get(id), service)).collect();
+        let published = services
+            .published
+            .iter()
+            .map(|(id, service)| published(self.node, *id, service))
+            .collect();
+        let vips = services
+            .discovery
+            .iter()
+            .flat_map(|((id, _), service)| virtual_ips(*id, names.get(id), service))
+            .collect();
         let ports = services.published.values().flat_map(|service| {
-            service.ports.iter().map(|port| ((port.protocol, port.published_port), service.name.clone()))
+            service
+                .ports
+                .iter()
+                .map(|port| ((port.protocol, port.published_port), service.name.clone()))
         });
         self.host.state().service_ports = ports.collect();
         self.resolver.set_swarm_zones(Some(Zones::new(services, &names)));
@@ -140,11 +174,17 @@ impl SwarmNetworks {
         attachment: &HostAttachment,
     ) -> Result<(LocalNetwork, Option<IpAddr>), HostNetworkError> {
         let (id, spec) = (attachment.network, self.instance_spec(attachment)?);
-        let subnets =
-            spec.subnets(self.missing_subnet(id, &spec, true).await?, self.missing_subnet(id, &spec, false).await?);
+        let subnets = spec.subnets(
+            self.missing_subnet(id, &spec, true).await?,
+            self.missing_subnet(id, &spec, false).await?,
+        );
         for taken in self.host.subnets() {
             if let Some(own) = subnets.iter().find(|own| own.subnet.overlaps(&taken)) {
-                return Err(NetworkError::Overlap { wanted: own.subnet, taken }.into());
+                return Err(NetworkError::Overlap {
+                    wanted: own.subnet,
+                    taken,
+                }
+                .into());
             }
         }
         let host_ip = DriverOptions::parse(&spec)?.host_binding.map(IpAddr::V4);
@@ -189,11 +229,18 @@ impl SwarmNetworks {
         }
         if self.host.settings().pools(ipv4).is_empty() {
             // The ID is random.
-            let bits = id.to_string().bytes().fold(0, |bits: u64, byte| bits.rotate_left(5) ^ u64::from(byte));
+            let bits = id
+                .to_string()
+                .bytes()
+                .fold(0, |bits: u64, byte| bits.rotate_left(5) ^ u64::from(byte));
             return Ok(Some(random_ipv6_subnet(bits)));
         }
         let mut taken = self.host.subnets();
-        taken.extend(self.names().values().flat_map(|network| network.subnets.iter().copied()));
+        taken.extend(
+            self.names()
+                .values()
+                .flat_map(|network| network.subnets.iter().copied()),
+        );
         self.networks.instance_subnet(id, ipv4, taken).await.map(Some)
     }
 
@@ -223,7 +270,8 @@ impl SwarmNetworks {
     ) -> Result<Vec<(String, Endpoint)>, NetworkError> {
         let kept = self.networks.adopt(containers).await?;
         for (container, endpoint) in &kept {
-            self.serve_dns(container, endpoint, tasks.get(container).copied()).await?;
+            self.serve_dns(container, endpoint, tasks.get(container).copied())
+                .await?;
         }
         Ok(kept)
     }
@@ -260,18 +308,26 @@ impl SwarmNetworks {
 
 /// A service's ports in the routing mesh, and their backends.
 fn published(node: NodeId, service_id: ServiceId, service: &ServiceEndpoints) -> PublishedService {
-    let ports = service.ports.iter().filter(|port| port.mode == PublishMode::Ingress).map(|port| PublishedPort {
-        protocol: port.protocol,
-        published: port.published_port,
-        target: port.target_port,
-    });
+    let ports = service
+        .ports
+        .iter()
+        .filter(|port| port.mode == PublishMode::Ingress)
+        .map(|port| PublishedPort {
+            protocol: port.protocol,
+            published: port.published_port,
+            target: port.target_port,
+        });
     let backends = service.backends.iter().map(|(task, backend)| Backend {
         task_id: *task,
         address: backend.address,
         local: backend.node == node,
         listening: backend.listening,
     });
-    PublishedService { service_id, ports: ports.collect(), backends: backends.collect() }
+    PublishedService {
+        service_id,
+        ports: ports.collect(),
+        backends: backends.collect(),
+    }
 }
 
 /// A service's virtual IPs on one network, one per IP version, with their backends.
@@ -279,11 +335,21 @@ fn virtual_ips(network: NetworkId, named: Option<&NamedNetwork>, service: &Netwo
     let dual_stack =
         |address: IpAddr| std::iter::once(address).chain(named.and_then(|named| named.paired_ipv6(address)));
     let listens = |address: &IpAddr, task: &NetworkTask| task.listening.accepts(address.is_ipv4());
-    let all = || service.tasks.values().flat_map(|task| dual_stack(task.address).map(move |own| (own, task)));
+    let all = || {
+        service
+            .tasks
+            .values()
+            .flat_map(|task| dual_stack(task.address).map(move |own| (own, task)))
+    };
     // If no task listens on an IP version, all remain backends, so that clients are refused at once.
     let has_listener = [true, false].map(|ipv4| all().any(|(own, task)| own.is_ipv4() == ipv4 && listens(&own, task)));
     let backends = all().filter(|(own, task)| listens(own, task) || !has_listener[usize::from(own.is_ipv6())]);
     let tasks: Vec<IpAddr> = backends.map(|(own, _)| own).collect();
     let vips = service.vip.into_iter().flat_map(dual_stack);
-    vips.map(|address| VirtualService { network, address, tasks: tasks.clone() }).collect()
+    vips.map(|address| VirtualService {
+        network,
+        address,
+        tasks: tasks.clone(),
+    })
+    .collect()
 }

@@ -28,7 +28,9 @@ pub(super) fn nest(kind: u16, members: &[DefaultNla]) -> DefaultNla {
 
 /// Returns the values of the attributes of one kind in `encoded`.
 pub(super) fn values(encoded: &[u8], kind: u16) -> impl Iterator<Item = &[u8]> {
-    let found = NlasIterator::new(encoded).flatten().filter(move |attribute| attribute.kind() == kind);
+    let found = NlasIterator::new(encoded)
+        .flatten()
+        .filter(move |attribute| attribute.kind() == kind);
     found.filter_map(|attribute| {
         let length = usize::from(attribute.length());
         attribute.into_inner().get(NLA_HEADER_SIZE..length)

@@ -72,7 +72,11 @@ impl Channel {
         socket.connect(&SocketAddr::new(0, 0))?;
         socket.set_cap_ack(true)?;
         setsockopt(&socket.as_fd(), sockopt::SndBufForce, &SEND_BUFFER)?;
-        setsockopt(&socket.as_fd(), sockopt::ReceiveTimeout, &TimeVal::new(REPLY_TIMEOUT_SECONDS, 0))?;
+        setsockopt(
+            &socket.as_fd(),
+            sockopt::ReceiveTimeout,
+            &TimeVal::new(REPLY_TIMEOUT_SECONDS, 0),
+        )?;
         Ok(Self { socket, sequence: 0 })
     }
 
@@ -111,16 +115,25 @@ impl Channel {
         let mut buffer = Vec::new();
         for (position, request) in requests.into_iter().enumerate() {
             let last = if position + 1 == count { NLM_F_ACK } else { 0 };
-            self.append(&mut buffer, NetlinkPayload::InnerMessage(request.message), request.flags | last);
+            self.append(
+                &mut buffer,
+                NetlinkPayload::InnerMessage(request.message),
+                request.flags | last,
+            );
         }
         self.socket.send(&buffer, 0)?;
         let mut rejection = None;
         self.read_acks(first, |position, error| {
             if let Some(error) = error
                 && rejection.is_none()
-                && !error.raw_os_error().is_some_and(|code| tolerated[position].contains(&code))
+                && !error
+                    .raw_os_error()
+                    .is_some_and(|code| tolerated[position].contains(&code))
             {
-                rejection = Some(Rejection { position: Some(done + position), error });
+                rejection = Some(Rejection {
+                    position: Some(done + position),
+                    error,
+                });
             }
             position + 1 == count
         })?;
@@ -146,7 +159,10 @@ impl Channel {
             if let Some(error) = error
                 && rejection.is_none()
             {
-                rejection = Some(Rejection { position: position.checked_sub(1), error });
+                rejection = Some(Rejection {
+                    position: position.checked_sub(1),
+                    error,
+                });
             }
             // An error for the begin marker rejects the whole batch and is the only reply.
             position + 2 == count || position == 0
@@ -164,7 +180,11 @@ impl Channel {
 
     /// Requests all objects of a kind, and returns each reply's bytes after the netlink header.
     pub(crate) fn dump_unparsed(&mut self, message: impl NetlinkSerializable) -> io::Result<Vec<Vec<u8>>> {
-        Ok(self.query(message, NLM_F_DUMP)?.into_iter().map(|Unparsed(payload)| payload).collect())
+        Ok(self
+            .query(message, NLM_F_DUMP)?
+            .into_iter()
+            .map(|Unparsed(payload)| payload)
+            .collect())
     }
 
     /// Requests one object.

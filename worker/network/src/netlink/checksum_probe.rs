@@ -4,7 +4,10 @@
 //! Container traffic has offloaded checksums, but [`FrameSocket`](super::FrameSocket) frames have none. A NIC that
 //! computes them incorrectly for tunnelled packets therefore loses only the former. The caller interprets the results.
 
-#![expect(unsafe_code, reason = "no dependency can register an existing socket with the runtime safely")]
+#![expect(
+    unsafe_code,
+    reason = "no dependency can register an existing socket with the runtime safely"
+)]
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
@@ -50,7 +53,11 @@ impl ChecksumSocket {
 
     /// Sends a datagram to another host's overlay address, with or without a checksum.
     pub fn send(&self, to: SocketAddr, payload: &[u8], with_checksum: bool) -> io::Result<()> {
-        set_option(&self.socket, (libc::SOL_SOCKET, libc::SO_NO_CHECK), i32::from(!with_checksum))?;
+        set_option(
+            &self.socket,
+            (libc::SOL_SOCKET, libc::SO_NO_CHECK),
+            i32::from(!with_checksum),
+        )?;
         self.socket.send_to(payload, to).map(drop)
     }
 

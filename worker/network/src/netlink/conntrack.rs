@@ -61,7 +61,10 @@ pub(super) fn flush_untranslated(
         })
     };
     let families = [NetfilterProtoFamily::IPv4, NetfilterProtoFamily::IPv6];
-    families.into_iter().map(|family| flush_family(channel, udp_query(family), stale)).sum()
+    families
+        .into_iter()
+        .map(|family| flush_family(channel, udp_query(family), stale))
+        .sum()
 }
 
 /// Returns a query for UDP entries. `ConntrackAttribute` cannot mark the filter as nested, which the kernel requires.
@@ -74,10 +77,17 @@ fn udp_query(family: NetfilterProtoFamily) -> NetfilterMessage {
     const ORIGINAL_FLAGS: u16 = 1;
     const COMPARE_PROTOCOL_NUMBER: u32 = 1 << 3;
     let attributes = vec![
-        nest(ORIGINAL_TUPLE, &[nest(TUPLE_PROTOCOL, &[bytes(PROTOCOL_NUMBER, &[IPPROTO_UDP as u8])])]),
+        nest(
+            ORIGINAL_TUPLE,
+            &[nest(TUPLE_PROTOCOL, &[bytes(PROTOCOL_NUMBER, &[IPPROTO_UDP as u8])])],
+        ),
         nest(FILTER, &[bytes(ORIGINAL_FLAGS, &COMPARE_PROTOCOL_NUMBER.to_ne_bytes())]),
     ];
-    let query = NetfilterMessageInner::Other { subsys: NetfilterSubsystem::Conntrack, message_type: GET, attributes };
+    let query = NetfilterMessageInner::Other {
+        subsys: NetfilterSubsystem::Conntrack,
+        message_type: GET,
+        attributes,
+    };
     NetfilterMessage::new(NetfilterHeader::new(family, 0, 0), query)
 }
 
@@ -96,7 +106,10 @@ fn flush_family(
             _ => None,
         })
         .map(|tuple| Request {
-            message: message(family, ConntrackMessage::Delete(vec![ConntrackAttribute::CtaTupleOrig(tuple)])),
+            message: message(
+                family,
+                ConntrackMessage::Delete(vec![ConntrackAttribute::CtaTupleOrig(tuple)]),
+            ),
             flags: 0,
             // The entry has already expired.
             tolerated: &[ENOENT],

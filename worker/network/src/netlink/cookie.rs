@@ -19,9 +19,19 @@ pub(crate) fn cookie_of(socket: impl AsFd) -> io::Result<u64> {
     let descriptor = socket.as_fd().as_raw_fd();
     // SAFETY: both pointers are to live variables, and the length given is the size of the first.
     let outcome = unsafe {
-        libc::getsockopt(descriptor, libc::SOL_SOCKET, libc::SO_NETNS_COOKIE, (&raw mut cookie).cast(), &raw mut length)
+        libc::getsockopt(
+            descriptor,
+            libc::SOL_SOCKET,
+            libc::SO_NETNS_COOKIE,
+            (&raw mut cookie).cast(),
+            &raw mut length,
+        )
     };
-    if outcome == 0 { Ok(cookie) } else { Err(io::Error::last_os_error()) }
+    if outcome == 0 {
+        Ok(cookie)
+    } else {
+        Err(io::Error::last_os_error())
+    }
 }
 
 /// Returns the cookie of the namespace mounted at `namespace`.

@@ -41,7 +41,11 @@ impl ChangeMonitor {
 
     /// Stops or resumes the notifications about tc filters.
     pub(crate) fn watch_filters(&self, is_on: bool) -> io::Result<()> {
-        if is_on { self.0.add_membership(libc::RTNLGRP_TC) } else { self.0.drop_membership(libc::RTNLGRP_TC) }
+        if is_on {
+            self.0.add_membership(libc::RTNLGRP_TC)
+        } else {
+            self.0.drop_membership(libc::RTNLGRP_TC)
+        }
     }
 
     /// Returns whether anything may have changed since the last call. Does not block.

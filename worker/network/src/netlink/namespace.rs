@@ -39,7 +39,10 @@ impl Namespace {
 
     /// `procfs` is a mount to use instead of `/proc`.
     fn create_from(source: Option<&NamespaceSource>, procfs: Option<&OwnedFd>) -> io::Result<Self> {
-        let procfs = procfs.map_or_else(|| "/proc".to_owned(), |mount| format!("/proc/self/fd/{}", mount.as_raw_fd()));
+        let procfs = procfs.map_or_else(
+            || "/proc".to_owned(),
+            |mount| format!("/proc/self/fd/{}", mount.as_raw_fd()),
+        );
         let settings = Path::new(&procfs).join("sys/net");
         let empty = source.map(|NamespaceSource(create)| create()).transpose()?;
         on_temporary_thread(|| {
@@ -111,9 +114,19 @@ impl Namespace {
 
 /// Bind-mounts a namespace on `path`, creating the file if necessary.
 pub(crate) fn mount_namespace(namespace: &Namespace, path: &Path) -> io::Result<()> {
-    fs::OpenOptions::new().create(true).truncate(false).write(true).open(path)?;
+    fs::OpenOptions::new()
+        .create(true)
+        .truncate(false)
+        .write(true)
+        .open(path)?;
     let source = format!("/proc/self/fd/{}", namespace.handle.as_raw_fd());
-    Ok(mount(Some(source.as_str()), path, None::<&str>, MsFlags::MS_BIND, None::<&str>)?)
+    Ok(mount(
+        Some(source.as_str()),
+        path,
+        None::<&str>,
+        MsFlags::MS_BIND,
+        None::<&str>,
+    )?)
 }
 
 /// Unmounts a namespace and removes its file. The kernel destroys the namespace once no process uses it.
@@ -138,11 +151,17 @@ impl SparePool {
     /// Starts filling the pool. A `size` of zero disables it.
     pub(crate) fn start(size: usize, source: Option<NamespaceSource>) -> io::Result<Self> {
         // The thread holds one more while it is blocked on the channel.
-        let Some(waiting) = size.checked_sub(1) else { return Ok(Self { ready: None, source }) };
+        let Some(waiting) = size.checked_sub(1) else {
+            return Ok(Self { ready: None, source });
+        };
         let ((sender, ready), own) = (sync_channel(waiting), source.clone());
-        let filler =
-            std::thread::Builder::new().name("netns-pool".to_owned()).spawn(move || fill(&sender, own.as_ref()))?;
-        Ok(Self { ready: Some((ready, filler.thread().clone())), source })
+        let filler = std::thread::Builder::new()
+            .name("netns-pool".to_owned())
+            .spawn(move || fill(&sender, own.as_ref()))?;
+        Ok(Self {
+            ready: Some((ready, filler.thread().clone())),
+            source,
+        })
     }
 
     /// Takes a namespace from the pool, or creates one if the pool is disabled.
@@ -183,14 +202,22 @@ fn fill(sender: &SyncSender<io::Result<Namespace>>, source: Option<&NamespaceSou
 fn detached_procfs() -> io::Result<OwnedFd> {
     let context = fsopen("proc", FsOpenFlags::FSOPEN_CLOEXEC)?;
     fsconfig_create(&context)?;
-    Ok(fsmount(&context, FsMountFlags::FSMOUNT_CLOEXEC, MountAttrFlags::empty())?)
+    Ok(fsmount(
+        &context,
+        FsMountFlags::FSMOUNT_CLOEXEC,
+        MountAttrFlags::empty(),
+    )?)
 }
 
 /// Runs `work` on a temporary thread, which may switch namespaces.
 pub(crate) fn on_temporary_thread<T: Send>(work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
     std::thread::scope(|scope| {
-        let thread = std::thread::Builder::new().name("netns".to_owned()).spawn_scoped(scope, work)?;
-        thread.join().map_err(|_| io::Error::other("the thread in the namespace panicked"))?
+        let thread = std::thread::Builder::new()
+            .name("netns".to_owned())
+            .spawn_scoped(scope, work)?;
+        thread
+            .join()
+            .map_err(|_| io::Error::other("the thread in the namespace panicked"))?
     })
 }
 

@@ -30,7 +30,12 @@ pub(crate) use query::FoundChain;
 
 /// Commits a transaction. On failure, the position is the index of the rejected change.
 pub(crate) fn commit(channel: &mut Channel, transaction: &Transaction) -> Result<(), Rejection> {
-    let mut encoder = Encoder { transaction, messages: Vec::new(), origins: Vec::new(), sets: 0 };
+    let mut encoder = Encoder {
+        transaction,
+        messages: Vec::new(),
+        origins: Vec::new(),
+        sets: 0,
+    };
     for (origin, change) in transaction.changes.iter().enumerate() {
         encoder.change(change);
         encoder.origins.resize(encoder.messages.len(), origin);
@@ -42,7 +47,9 @@ pub(crate) fn commit(channel: &mut Channel, transaction: &Transaction) -> Result
     messages.append(&mut encoder.messages);
     messages.push((batch_marker(ControlMessage::BatchEnd), 0));
     channel.transact(messages).map_err(|rejection| Rejection {
-        position: rejection.position.and_then(|position| encoder.origins.get(position).copied()),
+        position: rejection
+            .position
+            .and_then(|position| encoder.origins.get(position).copied()),
         error: rejection.error,
     })
 }
@@ -114,7 +121,16 @@ impl Encoder<'_> {
 
     fn push(&mut self, message_type: u8, flags: u16, attributes: Vec<DefaultNla>) {
         let header = NetfilterHeader::new(protocol_family(self.transaction.family), 0, 0);
-        self.messages.push((NetfilterMessage::new(header, NfTablesMessage::Other { message_type, attributes }), flags));
+        self.messages.push((
+            NetfilterMessage::new(
+                header,
+                NfTablesMessage::Other {
+                    message_type,
+                    attributes,
+                },
+            ),
+            flags,
+        ));
     }
 }
 
@@ -214,7 +230,10 @@ fn key(key: Key) -> Vec<u8> {
 /// Builds the marker that begins or ends an nftables batch.
 fn batch_marker(message: ControlMessage) -> NetfilterMessage {
     const SUBSYSTEM_NFTABLES: u16 = 10;
-    NetfilterMessage::new(NetfilterHeader::new(NetfilterProtoFamily::Unspec, 0, SUBSYSTEM_NFTABLES), message)
+    NetfilterMessage::new(
+        NetfilterHeader::new(NetfilterProtoFamily::Unspec, 0, SUBSYSTEM_NFTABLES),
+        message,
+    )
 }
 
 const NEW_TABLE: u8 = 0;

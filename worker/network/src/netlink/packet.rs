@@ -33,11 +33,19 @@ impl FrameSocket {
             return Err(io::Error::last_os_error());
         }
         // SAFETY: the descriptor was just created and has no other owner.
-        let opened = Self { socket: unsafe { OwnedFd::from_raw_fd(socket) }, link, ethertype };
+        let opened = Self {
+            socket: unsafe { OwnedFd::from_raw_fd(socket) },
+            link,
+            ethertype,
+        };
         let address = opened.address(MacAddress([0; 6]));
         // SAFETY: the address is a whole sockaddr_ll that outlives the call, and its size is given.
         let bound = unsafe { libc::bind(socket, (&raw const address).cast(), size_of_address()) };
-        if bound < 0 { Err(io::Error::last_os_error()) } else { Ok(opened) }
+        if bound < 0 {
+            Err(io::Error::last_os_error())
+        } else {
+            Ok(opened)
+        }
     }
 
     /// Registers the socket with the async runtime.
@@ -60,7 +68,11 @@ impl FrameSocket {
                 size_of_address(),
             )
         };
-        if sent < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
+        if sent < 0 {
+            Err(io::Error::last_os_error())
+        } else {
+            Ok(())
+        }
     }
 
     /// Receives the next frame, truncated to `buffer`, and returns its length and sender.

@@ -71,8 +71,15 @@ impl PathSocket {
                 None
             }
         });
-        let forwarding = File::options().write(true).open("/proc/sys/net/ipv4/ip_forward_use_pmtu")?;
-        Ok(Self { vxlan, datagrams, icmp_senders, forwarding })
+        let forwarding = File::options()
+            .write(true)
+            .open("/proc/sys/net/ipv4/ip_forward_use_pmtu")?;
+        Ok(Self {
+            vxlan,
+            datagrams,
+            icmp_senders,
+            forwarding,
+        })
     }
 
     /// Returns the MTU of the host's own interface, in bytes.
@@ -102,7 +109,9 @@ impl PathSocket {
         // rules would forward it to the task instead.
         self.forwarding.write_all_at(b"1", 0)?;
         let sender = self.icmp_senders[usize::from(host.is_ipv6())].as_ref();
-        sender.ok_or(io::ErrorKind::Unsupported)?.send_too_big(SocketAddr::new(host, self.vxlan.port), mtu)
+        sender
+            .ok_or(io::ErrorKind::Unsupported)?
+            .send_too_big(SocketAddr::new(host, self.vxlan.port), mtu)
     }
 }
 
@@ -139,12 +148,12 @@ impl FallbackSocket {
     /// Sends a probe to `host`, whose MAC address on the network is `mac`.
     pub fn send(&self, (host, mac): (IpAddr, MacAddress), port: ProbePort, payload: &[u8]) -> io::Result<usize> {
         match port {
-            ProbePort::Standard => {
-                self.datagrams.send_to(&encapsulated(&self.vxlan, mac, payload), (host, self.vxlan.port))
-            }
-            ProbePort::Fallback => {
-                self.datagrams.send_to(payload, (host, TunnelDevice::fallback_port(self.vxlan.port)))
-            }
+            ProbePort::Standard => self
+                .datagrams
+                .send_to(&encapsulated(&self.vxlan, mac, payload), (host, self.vxlan.port)),
+            ProbePort::Fallback => self
+                .datagrams
+                .send_to(payload, (host, TunnelDevice::fallback_port(self.vxlan.port))),
         }
     }
 
@@ -170,16 +179,30 @@ impl IcmpSender {
             IpAddr::V6(_) => (AddressFamily::Inet6, SockProtocol::IcmpV6),
         };
         let quoted = UdpSocket::bind((any, 0))?;
-        let errors = socket(family, SockType::Raw, SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK, protocol)?;
+        let errors = socket(
+            family,
+            SockType::Raw,
+            SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK,
+            protocol,
+        )?;
         setsockopt(&quoted, sockopt::RcvBuf, &MINIMAL_RECEIVE_BUFFER)?;
         setsockopt(&errors, sockopt::RcvBuf, &MINIMAL_RECEIVE_BUFFER)?;
         Ok(Self { quoted, errors })
     }
 
     fn send_too_big(&self, to: SocketAddr, mtu: u16) -> io::Result<()> {
-        let loopback = if to.is_ipv4() { IpAddr::V4(Ipv4Addr::LOCALHOST) } else { IpAddr::V6(Ipv6Addr::LOCALHOST) };
+        let loopback = if to.is_ipv4() {
+            IpAddr::V4(Ipv4Addr::LOCALHOST)
+        } else {
+            IpAddr::V6(Ipv6Addr::LOCALHOST)
+        };
         let loopback = SockaddrStorage::from(SocketAddr::new(loopback, 0));
-        sendto(self.errors.as_raw_fd(), &too_big(self.quoted.local_addr()?, to, mtu)?, &loopback, MsgFlags::empty())?;
+        sendto(
+            self.errors.as_raw_fd(),
+            &too_big(self.quoted.local_addr()?, to, mtu)?,
+            &loopback,
+            MsgFlags::empty(),
+        )?;
         Ok(())
     }
 }
@@ -201,14 +224,26 @@ pub(super) fn set_option(socket: &impl AsRawFd, (level, option): (i32, i32), val
     let size = size_of_val(&value) as libc::socklen_t;
     // SAFETY: the value is borrowed for the whole call, with its size.
     let set = unsafe { libc::setsockopt(socket.as_raw_fd(), level, option, (&raw const value).cast(), size) };
-    if set < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
+    if set < 0 {
+        Err(io::Error::last_os_error())
+    } else {
+        Ok(())
+    }
 }
 
 /// Builds a VXLAN payload (RFC 7348) that contains a probe frame.
 fn encapsulated(vxlan: &VxlanParams, to: MacAddress, payload: &[u8]) -> Vec<u8> {
     const HAS_VNI: u32 = 0x0800_0000;
     let words = [HAS_VNI, vxlan.vni << 8].map(u32::to_be_bytes);
-    [&words[0][..], &words[1], &to.0, &vxlan.mac.0, &PROBE_ETHERTYPE.to_be_bytes(), payload].concat()
+    [
+        &words[0][..],
+        &words[1],
+        &to.0,
+        &vxlan.mac.0,
+        &PROBE_ETHERTYPE.to_be_bytes(),
+        payload,
+    ]
+    .concat()
 }
 
 /// Returns the size of the IP and UDP headers.
@@ -227,7 +262,15 @@ fn too_big(from: SocketAddr, to: SocketAddr, mtu: u16) -> io::Result<Vec<u8>> {
         (IpAddr::V4(from), IpAddr::V4(to)) => {
             const DO_NOT_FRAGMENT: u8 = 0x40;
             let quoted = [&[0x45, 0][..], &length, &[0, 0, DO_NOT_FRAGMENT, 0, HOPS, UDP, 0, 0]].concat();
-            let mut error = [&[3, 4, 0, 0, 0, 0][..], &length, &quoted, &from.octets(), &to.octets(), &udp].concat();
+            let mut error = [
+                &[3, 4, 0, 0, 0, 0][..],
+                &length,
+                &quoted,
+                &from.octets(),
+                &to.octets(),
+                &udp,
+            ]
+            .concat();
             let sum = Checksum::default().add(&error).complement();
             error[2..4].copy_from_slice(&sum);
             Ok(error)
@@ -235,7 +278,15 @@ fn too_big(from: SocketAddr, to: SocketAddr, mtu: u16) -> io::Result<Vec<u8>> {
         // For ICMPv6 the kernel adds the checksum.
         (IpAddr::V6(from), IpAddr::V6(to)) => {
             let quoted = [&[0x60, 0, 0, 0][..], &length, &[UDP, HOPS]].concat();
-            Ok([&[2, 0, 0, 0, 0, 0][..], &length, &quoted, &from.octets(), &to.octets(), &udp].concat())
+            Ok([
+                &[2, 0, 0, 0, 0, 0][..],
+                &length,
+                &quoted,
+                &from.octets(),
+                &to.octets(),
+                &udp,
+            ]
+            .concat())
         }
         // The source and the destination must be in the same IP family.
         _ => Err(io::ErrorKind::InvalidInput.into()),
@@ -252,10 +303,21 @@ mod tests {
         let error = too_big(from, to, 1400).unwrap();
         assert!(Checksum::default().add(&error).is_valid());
         // Destination unreachable, fragmentation needed; then the MTU; then the quoted headers.
-        assert_eq!((&error[..2], &error[6..8], error.len()), (&[3, 4][..], &1400_u16.to_be_bytes()[..], 36));
+        assert_eq!(
+            (&error[..2], &error[6..8], error.len()),
+            (&[3, 4][..], &1400_u16.to_be_bytes()[..], 36)
+        );
         assert_eq!((error[8], &error[20..28]), (0x45, &[10, 99, 0, 1, 10, 99, 0, 2][..]));
-        let error = too_big("[fd99::1]:40000".parse().unwrap(), "[fd99::2]:4789".parse().unwrap(), 1400).unwrap();
-        assert_eq!((error[0], &error[4..8], error.len()), (2, &1400_u32.to_be_bytes()[..], 56));
+        let error = too_big(
+            "[fd99::1]:40000".parse().unwrap(),
+            "[fd99::2]:4789".parse().unwrap(),
+            1400,
+        )
+        .unwrap();
+        assert_eq!(
+            (error[0], &error[4..8], error.len()),
+            (2, &1400_u32.to_be_bytes()[..], 56)
+        );
         assert!(too_big(from, "[fd99::2]:4789".parse().unwrap(), 1400).is_err());
     }
 }

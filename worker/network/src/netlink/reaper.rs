@@ -89,7 +89,9 @@ impl Reaper {
             maps: Arc::clone(&maps),
         };
         let (wakeups, inbox) = sync_channel(1);
-        std::thread::Builder::new().name("network-reaper".to_owned()).spawn(move || thread.run(&inbox))?;
+        std::thread::Builder::new()
+            .name("network-reaper".to_owned())
+            .spawn(move || thread.run(&inbox))?;
         Ok(Self { wakeups, pending, maps })
     }
 
@@ -112,7 +114,11 @@ impl Reaper {
         pending.addresses.extend(addresses);
         pending.attached_namespaces.extend(attached_namespaces);
         pending.namespaces.extend(namespaces);
-        if pending.addresses.is_empty() { Ok(()) } else { self.wake() }
+        if pending.addresses.is_empty() {
+            Ok(())
+        } else {
+            self.wake()
+        }
     }
 
     /// Schedules a flush of the UDP flows to these ports of the host that were not translated. Does not wait.
@@ -120,7 +126,11 @@ impl Reaper {
         if ports.is_empty() {
             return Ok(());
         }
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner).udp_ports.extend(ports);
+        self.pending
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .udp_ports
+            .extend(ports);
         self.wake()
     }
 
@@ -193,10 +203,16 @@ impl ReaperThread {
         if let Some(flows) = &mut maps.vips
             && let Err(error) = flows.forget(addresses)
         {
-            tracing::warn!(error = &error as &dyn std::error::Error, "failed to flush UDP flows to removed addresses");
+            tracing::warn!(
+                error = &error as &dyn std::error::Error,
+                "failed to flush UDP flows to removed addresses"
+            );
         }
         for error in maps.mesh.values_mut().filter_map(|mesh| mesh.forget(addresses).err()) {
-            tracing::warn!(error = &error as &dyn std::error::Error, "failed to flush eBPF flows to removed addresses");
+            tracing::warn!(
+                error = &error as &dyn std::error::Error,
+                "failed to flush eBPF flows to removed addresses"
+            );
         }
         let uses_ebpf = maps.vips.is_some();
         drop(maps);
@@ -213,7 +229,12 @@ impl ReaperThread {
             }
         }
         // eBPF translates before a connection exists, so those namespaces have no DNAT entries to flush.
-        for namespace in pending.namespaces.iter().filter(|_| !uses_ebpf).chain(&pending.attached_namespaces) {
+        for namespace in pending
+            .namespaces
+            .iter()
+            .filter(|_| !uses_ebpf)
+            .chain(&pending.attached_namespaces)
+        {
             let flushed = Channel::open_inside(namespace, NETLINK_NETFILTER)
                 .and_then(|mut connections| flush_conntrack(&mut connections, addresses));
             if let Err(error) = flushed
@@ -226,7 +247,12 @@ impl ReaperThread {
     }
 
     fn expire_idle_flows(&mut self) {
-        match lock(&self.maps).mesh.values_mut().map(MeshFlows::expire).sum::<Result<usize, _>>() {
+        match lock(&self.maps)
+            .mesh
+            .values_mut()
+            .map(MeshFlows::expire)
+            .sum::<Result<usize, _>>()
+        {
             Ok(0) => {}
             Ok(count) => tracing::debug!(count, "expired idle flows"),
             Err(error) => {
@@ -283,7 +309,9 @@ fn reconnect_all_waiting(pending: &PendingWork) {
 
 /// Returns this thread's CPU time. Time spent waiting, on a busy host or in the kernel, does not count as a cost.
 fn thread_cpu_time() -> Duration {
-    ClockId::CLOCK_THREAD_CPUTIME_ID.now().map_or(Duration::ZERO, Duration::from)
+    ClockId::CLOCK_THREAD_CPUTIME_ID
+        .now()
+        .map_or(Duration::ZERO, Duration::from)
 }
 
 fn thread_exited() -> io::Error {

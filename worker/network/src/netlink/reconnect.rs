@@ -33,9 +33,13 @@ pub(super) fn reconnect(
         if remaining.is_empty() {
             break;
         }
-        let Some(pid) = number_of(&process).and_then(Pid::from_raw) else { continue };
+        let Some(pid) = number_of(&process).and_then(Pid::from_raw) else {
+            continue;
+        };
         for file in fs::read_dir(process.join("fd")).into_iter().flatten().flatten() {
-            let Some(inode) = socket_at(&file.path()).filter(|inode| remaining.remove(inode)) else { continue };
+            let Some(inode) = socket_at(&file.path()).filter(|inode| remaining.remove(inode)) else {
+                continue;
+            };
             let number = number_of(&file.path());
             if number.is_some_and(|number| connect_again(pid, number, gone).is_ok_and(|done| done)) {
                 reconnected.insert(inode);
@@ -52,13 +56,21 @@ fn number_of(path: &Path) -> Option<i32> {
 
 /// Returns the inode of the socket behind a `/proc/PID/fd` entry.
 fn socket_at(path: &Path) -> Option<u32> {
-    fs::read_link(path).ok()?.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.parse().ok()
+    fs::read_link(path)
+        .ok()?
+        .to_str()?
+        .strip_prefix("socket:[")?
+        .strip_suffix(']')?
+        .parse()
+        .ok()
 }
 
 fn connect_again(pid: Pid, number: i32, gone: &BTreeSet<IpAddr>) -> io::Result<bool> {
     let process = pidfd_open(pid, PidfdFlags::empty())?;
     let socket = pidfd_getfd(process, number, PidfdGetfdFlags::empty())?;
-    let Some(target) = getpeername(&socket)?.and_then(|peer| SocketAddr::try_from(peer).ok()) else { return Ok(false) };
+    let Some(target) = getpeername(&socket)?.and_then(|peer| SocketAddr::try_from(peer).ok()) else {
+        return Ok(false);
+    };
     if gone.contains(&target.ip().to_canonical()) {
         // The program connected directly to this task rather than to a virtual IP.
         return Ok(false);

@@ -79,7 +79,10 @@ impl RouteChannel {
                 Ok(())
             }
             Err(rejection) if only_removes(step) && rejection.error.raw_os_error() == Some(ENODEV) => Ok(()),
-            Err(Rejection { position: None, error }) => Err(Rejection { position: Some(origin), error }),
+            Err(Rejection { position: None, error }) => Err(Rejection {
+                position: Some(origin),
+                error,
+            }),
             Err(rejection) => Err(rejection),
         }
     }
@@ -118,11 +121,20 @@ impl RouteChannel {
                 self.indexes.remove(name);
                 let data = InfoData::Bridge(vec![InfoBridge::MulticastSnooping(false)]);
                 let mut message = link(name, Some((InfoKind::Bridge, Some(data))));
-                message.attributes.extend([LinkAttribute::Address(mac.0.to_vec()), LinkAttribute::Mtu(*mtu)]);
+                message
+                    .attributes
+                    .extend([LinkAttribute::Address(mac.0.to_vec()), LinkAttribute::Mtu(*mtu)]);
                 vec![create(set_up(with_group(message, BRIDGE_GROUP)))]
             }
             Step::BridgeGroup { name } => vec![change(with_group(link(name, None), BRIDGE_GROUP))],
-            Step::Vxlan { name, vni, local, port, mtu, lower } => {
+            Step::Vxlan {
+                name,
+                vni,
+                local,
+                port,
+                mtu,
+                lower,
+            } => {
                 // A recreated interface gets a new index.
                 self.indexes.remove(name);
                 let local = local.map(|local| match local {
@@ -169,8 +181,13 @@ impl RouteChannel {
                 let grouped = with_group(link(name, None), self.retired_group);
                 let disabled = port_settings(name, vec![InfoBridgePort::State(BridgePortState::Disabled)]);
                 // The interface may be down, or it or its bridge may already be gone.
-                let request =
-                    |message| request(RouteNetlinkMessage::NewLink(message), 0, &[ENETDOWN, ENODEV, EOPNOTSUPP]);
+                let request = |message| {
+                    request(
+                        RouteNetlinkMessage::NewLink(message),
+                        0,
+                        &[ENETDOWN, ENODEV, EOPNOTSUPP],
+                    )
+                };
                 vec![request(disabled), request(grouped)]
             }
             Step::Route(route) => {
@@ -192,16 +209,24 @@ impl RouteChannel {
         message.header.table = route.table;
         message.header.protocol = RouteProtocol::Static;
         message.header.kind = RouteType::Unicast;
-        message.header.scope = if route.gateway.is_some() { RouteScope::Universe } else { RouteScope::Link };
+        message.header.scope = if route.gateway.is_some() {
+            RouteScope::Universe
+        } else {
+            RouteScope::Link
+        };
         message.attributes.push(RouteAttribute::Oif(self.index(&route.link)?));
         if route.destination.prefix > 0 {
-            message.attributes.push(RouteAttribute::Destination(route.destination.network().address.into()));
+            message
+                .attributes
+                .push(RouteAttribute::Destination(route.destination.network().address.into()));
         }
         if let Some(gateway) = route.gateway {
             message.header.flags = RouteFlags::Onlink;
             message.attributes.push(RouteAttribute::Gateway(gateway.into()));
         }
-        message.attributes.extend(route.source.map(|source| RouteAttribute::PrefSource(source.into())));
+        message
+            .attributes
+            .extend(route.source.map(|source| RouteAttribute::PrefSource(source.into())));
         message.attributes.extend(route.metric.map(RouteAttribute::Priority));
         Ok(message)
     }
@@ -213,7 +238,9 @@ impl RouteChannel {
             return Ok(*index);
         }
         self.flush()?;
-        let found = self.find_link(name)?.ok_or_else(|| io::Error::from_raw_os_error(ENODEV))?;
+        let found = self
+            .find_link(name)?
+            .ok_or_else(|| io::Error::from_raw_os_error(ENODEV))?;
         self.indexes.insert(name.to_owned(), found.index);
         Ok(found.index)
     }
@@ -221,7 +248,18 @@ impl RouteChannel {
 
 /// Returns the requests that create a veth pair and then set its bridge port options.
 fn veth_requests(step: &Step, bridge: u32, inside: Option<&OwnedFd>) -> io::Result<Vec<Request<RouteNetlinkMessage>>> {
-    let Step::Veth { name, port, inside: inner, index, mac, mtu, .. } = step else { return Ok(Vec::new()) };
+    let Step::Veth {
+        name,
+        port,
+        inside: inner,
+        index,
+        mac,
+        mtu,
+        ..
+    } = step
+    else {
+        return Ok(Vec::new());
+    };
     let namespace = inside.ok_or_else(|| io::Error::from(io::ErrorKind::InvalidInput))?;
     let mut peer = link(inner, None);
     peer.header.index = *index;
@@ -232,16 +270,26 @@ fn veth_requests(step: &Step, bridge: u32, inside: Option<&OwnedFd>) -> io::Resu
     ]);
     let data = InfoData::Veth(InfoVeth::Peer(peer));
     let mut message = link(name, Some((InfoKind::Veth, Some(data))));
-    message.attributes.extend([random_mac(), LinkAttribute::Controller(bridge), LinkAttribute::Mtu(*mtu)]);
+    message.attributes.extend([
+        random_mac(),
+        LinkAttribute::Controller(bridge),
+        LinkAttribute::Mtu(*mtu),
+    ]);
     let created = request(RouteNetlinkMessage::NewLink(message), NLM_F_CREATE | NLM_F_EXCL, &[]);
-    Ok(vec![created, without_link_local(name), change(set_up(port_options(name, *port)))])
+    Ok(vec![
+        created,
+        without_link_local(name),
+        change(set_up(port_options(name, *port))),
+    ])
 }
 
 fn tunnel_up(name: &str, mac: MacAddress, mtu: u32) -> LinkMessage {
     let mut message = set_up(link(name, None));
     message.header.flags |= LinkFlags::Noarp;
     message.header.change_mask |= LinkFlags::Noarp;
-    message.attributes.extend([LinkAttribute::Address(mac.0.to_vec()), LinkAttribute::Mtu(mtu)]);
+    message
+        .attributes
+        .extend([LinkAttribute::Address(mac.0.to_vec()), LinkAttribute::Mtu(mtu)]);
     message
 }
 
@@ -281,7 +329,11 @@ fn source_rule(source: IpAddr, table: u8) -> Request<RouteNetlinkMessage> {
     message.header.table = table;
     message.header.action = RuleAction::ToTable;
     message.attributes.push(RuleAttribute::Source(source));
-    request(RouteNetlinkMessage::NewRule(message), NLM_F_CREATE | NLM_F_EXCL, &[EEXIST])
+    request(
+        RouteNetlinkMessage::NewRule(message),
+        NLM_F_CREATE | NLM_F_EXCL,
+        &[EEXIST],
+    )
 }
 
 fn link(name: &str, kind: Option<(InfoKind, Option<InfoData>)>) -> LinkMessage {
@@ -341,7 +393,11 @@ fn set_up(mut message: LinkMessage) -> LinkMessage {
 
 /// Creates an interface. Succeeds if one with this name already exists.
 fn create(message: LinkMessage) -> Request<RouteNetlinkMessage> {
-    request(RouteNetlinkMessage::NewLink(message), NLM_F_CREATE | NLM_F_EXCL, &[EEXIST])
+    request(
+        RouteNetlinkMessage::NewLink(message),
+        NLM_F_CREATE | NLM_F_EXCL,
+        &[EEXIST],
+    )
 }
 
 /// Changes an existing interface.
@@ -350,7 +406,11 @@ fn change(message: LinkMessage) -> Request<RouteNetlinkMessage> {
 }
 
 fn request(message: RouteNetlinkMessage, flags: u16, tolerated: &'static [i32]) -> Request<RouteNetlinkMessage> {
-    Request { message, flags, tolerated }
+    Request {
+        message,
+        flags,
+        tolerated,
+    }
 }
 
 fn family(address: IpAddr) -> AddressFamily {

@@ -28,13 +28,21 @@ pub(super) fn close_sockets(namespace: &Path, gone: &BTreeSet<IpAddr>) -> io::Re
             let found = channel.dump(SocketMessage::list_request(family, protocol, CONNECTED))?;
             let stale: Vec<&SocketMessage> = found.iter().filter(|socket| socket.is_connected_to(gone)).collect();
             let is_udp = i32::from(protocol) == libc::IPPROTO_UDP;
-            let reconnected = if is_udp { reconnect_sockets(namespace, &stale, gone)? } else { BTreeSet::new() };
+            let reconnected = if is_udp {
+                reconnect_sockets(namespace, &stale, gone)?
+            } else {
+                BTreeSet::new()
+            };
             let requests: Vec<Request<SocketMessage>> = stale
                 .into_iter()
                 .filter(|socket| !socket.inode().is_some_and(|inode| reconnected.contains(&inode)))
                 .filter_map(|socket| socket.destroy_request(protocol))
                 // The socket has already been closed.
-                .map(|message| Request { message, flags: 0, tolerated: &[ENOENT] })
+                .map(|message| Request {
+                    message,
+                    flags: 0,
+                    tolerated: &[ENOENT],
+                })
                 .collect();
             closed += requests.len();
             channel.perform(requests).map_err(|rejection| rejection.error)?;
@@ -48,7 +56,11 @@ pub(super) fn close_sockets(namespace: &Path, gone: &BTreeSet<IpAddr>) -> io::Re
 pub(super) fn reconnect_waiting(namespace: &Path, vips: &BTreeSet<IpAddr>) -> io::Result<()> {
     let mut channel = Channel::open_inside(namespace, NETLINK_SOCK_DIAG)?;
     for family in [libc::AF_INET, libc::AF_INET6] {
-        let found = channel.dump(SocketMessage::list_request(family as u8, libc::IPPROTO_UDP as u8, CONNECTED))?;
+        let found = channel.dump(SocketMessage::list_request(
+            family as u8,
+            libc::IPPROTO_UDP as u8,
+            CONNECTED,
+        ))?;
         let waiting: Vec<&SocketMessage> = found.iter().filter(|socket| socket.is_connected_to(vips)).collect();
         reconnect_sockets(namespace, &waiting, &BTreeSet::new())?;
     }
@@ -61,7 +73,11 @@ fn reconnect_sockets(
     gone: &BTreeSet<IpAddr>,
 ) -> io::Result<BTreeSet<u32>> {
     let inodes: BTreeSet<u32> = sockets.iter().filter_map(|socket| socket.inode()).collect();
-    if inodes.is_empty() { Ok(inodes) } else { reconnect(namespace, &inodes, gone) }
+    if inodes.is_empty() {
+        Ok(inodes)
+    } else {
+        reconnect(namespace, &inodes, gone)
+    }
 }
 
 /// Queries a namespace's listening TCP sockets, excluding those on loopback.
@@ -81,7 +97,11 @@ impl Listeners {
     pub(crate) fn ports(&mut self) -> io::Result<ListeningPorts> {
         let mut ports = ListeningPorts::default();
         for family in [libc::AF_INET, libc::AF_INET6] {
-            let found = self.0.dump(SocketMessage::list_request(family as u8, libc::IPPROTO_TCP as u8, LISTENING))?;
+            let found = self.0.dump(SocketMessage::list_request(
+                family as u8,
+                libc::IPPROTO_TCP as u8,
+                LISTENING,
+            ))?;
             for socket in &found {
                 let Some((address, port)) = socket.local().filter(|(address, _)| !address.is_loopback()) else {
                     continue;
@@ -129,7 +149,10 @@ impl SocketMessage {
         let mut bytes = vec![family, protocol, 0, 0];
         bytes.extend(states.to_ne_bytes());
         bytes.extend([0; IDENTITY.end - IDENTITY.start]);
-        Self { kind: SOCK_DIAG_BY_FAMILY, bytes }
+        Self {
+            kind: SOCK_DIAG_BY_FAMILY,
+            bytes,
+        }
     }
 
     /// Builds a request to destroy the socket that this reply describes.
@@ -137,7 +160,10 @@ impl SocketMessage {
         let mut bytes = vec![*self.bytes.first()?, protocol, 0, 0];
         bytes.extend(u32::MAX.to_ne_bytes());
         bytes.extend(self.bytes.get(IDENTITY)?);
-        Some(Self { kind: SOCK_DESTROY, bytes })
+        Some(Self {
+            kind: SOCK_DESTROY,
+            bytes,
+        })
     }
 
     fn peer(&self) -> Option<IpAddr> {
@@ -197,6 +223,9 @@ impl NetlinkDeserializable for SocketMessage {
     type Error = DecodeError;
 
     fn deserialize(header: &NetlinkHeader, payload: &[u8]) -> Result<Self, DecodeError> {
-        Ok(Self { kind: header.message_type, bytes: payload.to_vec() })
+        Ok(Self {
+            kind: header.message_type,
+            bytes: payload.to_vec(),
+        })
     }
 }

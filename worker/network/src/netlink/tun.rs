@@ -31,7 +31,11 @@ pub(crate) struct TunQueue {
 impl TunQueue {
     /// Opens a queue of the device in the calling thread's network namespace, and creates the device if necessary.
     pub(crate) fn open(name: &str) -> io::Result<OwnedFd> {
-        let file = OpenOptions::new().read(true).write(true).custom_flags(libc::O_NONBLOCK).open("/dev/net/tun")?;
+        let file = OpenOptions::new()
+            .read(true)
+            .write(true)
+            .custom_flags(libc::O_NONBLOCK)
+            .open("/dev/net/tun")?;
         let descriptor = file.as_raw_fd();
         let mut request = request_for(name)?;
         request.ifr_ifru.ifru_flags = (IFF_TAP | IFF_NO_PI | IFF_VNET_HDR | IFF_MULTI_QUEUE) as libc::c_short;
@@ -82,7 +86,10 @@ impl TunQueue {
     pub(crate) fn wait(&self, milliseconds: u16) -> io::Result<bool> {
         let mut polled = [PollFd::new(self.file.as_fd(), PollFlags::POLLIN)];
         let is_ready = poll(&mut polled, PollTimeout::from(milliseconds)).is_ok_and(|count| count > 0);
-        if polled[0].revents().is_some_and(|events| events.contains(PollFlags::POLLERR)) {
+        if polled[0]
+            .revents()
+            .is_some_and(|events| events.contains(PollFlags::POLLERR))
+        {
             return Err(io::ErrorKind::NotConnected.into());
         }
         Ok(is_ready)
@@ -90,7 +97,10 @@ impl TunQueue {
 }
 
 pub(super) fn request_for(link: &str) -> io::Result<ifreq> {
-    let mut request = ifreq { ifr_name: [0; libc::IFNAMSIZ], ifr_ifru: libc::__c_anonymous_ifr_ifru { ifru_flags: 0 } };
+    let mut request = ifreq {
+        ifr_name: [0; libc::IFNAMSIZ],
+        ifr_ifru: libc::__c_anonymous_ifr_ifru { ifru_flags: 0 },
+    };
     if link.len() >= request.ifr_name.len() {
         return Err(io::ErrorKind::InvalidInput.into());
     }
@@ -101,5 +111,9 @@ pub(super) fn request_for(link: &str) -> io::Result<ifreq> {
 }
 
 pub(super) fn checked(result: c_int) -> io::Result<()> {
-    if result < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
+    if result < 0 {
+        Err(io::Error::last_os_error())
+    } else {
+        Ok(())
+    }
 }

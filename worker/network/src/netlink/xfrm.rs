@@ -28,8 +28,13 @@ pub(crate) fn has_ipsec_policies() -> io::Result<bool> {
         Err(error) if error.raw_os_error() == Some(EPROTONOSUPPORT) => return Ok(false),
         opened => opened?,
     };
-    let found = channel.get(PolicyMessage { kind: GET_COUNTS, body: vec![0; 4] })?;
-    Ok(found.iter().any(|message| message.kind == COUNTS && counts(&message.body).any(|count| count > 0)))
+    let found = channel.get(PolicyMessage {
+        kind: GET_COUNTS,
+        body: vec![0; 4],
+    })?;
+    Ok(found
+        .iter()
+        .any(|message| message.kind == COUNTS && counts(&message.body).any(|count| count > 0)))
 }
 
 /// Returns the policy counts, excluding per-socket policies.
@@ -37,7 +42,10 @@ fn counts(body: &[u8]) -> impl Iterator<Item = u32> {
     let number = |bytes: &[u8]| u32::from_ne_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]);
     // The body starts with flags, followed by the attribute's length and type.
     let is_counts = body.get(6..8) == Some(&SPD_INFO.to_ne_bytes());
-    body.get(8..20).filter(|_| is_counts).into_iter().flat_map(move |counts| counts.chunks_exact(4).map(number))
+    body.get(8..20)
+        .filter(|_| is_counts)
+        .into_iter()
+        .flat_map(move |counts| counts.chunks_exact(4).map(number))
 }
 
 impl NetlinkSerializable for PolicyMessage {
@@ -58,7 +66,10 @@ impl NetlinkDeserializable for PolicyMessage {
     type Error = io::Error;
 
     fn deserialize(header: &NetlinkHeader, payload: &[u8]) -> Result<Self, io::Error> {
-        Ok(Self { kind: header.message_type, body: payload.to_vec() })
+        Ok(Self {
+            kind: header.message_type,
+            body: payload.to_vec(),
+        })
     }
 }
 

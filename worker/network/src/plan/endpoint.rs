@@ -64,7 +64,10 @@ pub(crate) enum InterfaceRole {
     },
     /// A macvlan or ipvlan interface. As a last resort it has the default route, through the external network's
     /// gateways.
-    Shared { sharing: LinkSharing, gateways: Vec<IpAddr> },
+    Shared {
+        sharing: LinkSharing,
+        gateways: Vec<IpAddr>,
+    },
     /// The routing mesh. It always has the default route.
     Ingress {
         gateway: IpAddr,
@@ -95,7 +98,11 @@ const FIRST_INDEX: u32 = 2;
 impl EndpointLayout {
     /// Returns an address at which the container can reach its host.
     pub(crate) fn host_address(&self) -> Option<IpAddr> {
-        self.interfaces.iter().filter(|one| !one.is_shared()).flat_map(Interface::gateways).next()
+        self.interfaces
+            .iter()
+            .filter(|one| !one.is_shared())
+            .flat_map(Interface::gateways)
+            .next()
     }
 
     /// Returns the interface that has the default route.
@@ -134,7 +141,13 @@ pub(crate) fn endpoint_plan(layout: &EndpointLayout, reply_hook: ReplyHook) -> N
     for interface in &layout.interfaces {
         interface.host_steps(&mut plan);
         interface.container_steps(&mut plan);
-        if matches!(interface.role, InterfaceRole::Ingress { tracks_return_path: true, .. }) {
+        if matches!(
+            interface.role,
+            InterfaceRole::Ingress {
+                tracks_return_path: true,
+                ..
+            }
+        ) {
             interface.add_return_path_rules(&mut plan, reply_hook);
         }
         if layout.primary() == Some(interface) {
@@ -142,9 +155,13 @@ pub(crate) fn endpoint_plan(layout: &EndpointLayout, reply_hook: ReplyHook) -> N
         }
     }
     for interface in layout.interfaces.iter().filter(|interface| !interface.is_shared()) {
-        plan.host(Step::AwaitPort { name: interface.link.clone() });
+        plan.host(Step::AwaitPort {
+            name: interface.link.clone(),
+        });
     }
-    plan.host(Step::NamespaceMounted { path: layout.namespace.clone() });
+    plan.host(Step::NamespaceMounted {
+        path: layout.namespace.clone(),
+    });
     plan
 }
 
@@ -154,12 +171,19 @@ pub(crate) fn endpoint_removal(layout: &EndpointLayout) -> NetworkPlan {
     for interface in &layout.interfaces {
         interface.host_removal(&mut plan);
         plan.host(if interface.is_shared() {
-            Step::SubinterfaceRemoved { namespace: layout.namespace.clone(), inside: interface.name() }
+            Step::SubinterfaceRemoved {
+                namespace: layout.namespace.clone(),
+                inside: interface.name(),
+            }
         } else {
-            Step::PortRetired { name: interface.link.clone() }
+            Step::PortRetired {
+                name: interface.link.clone(),
+            }
         });
     }
-    plan.host(Step::NamespaceRemoved { path: layout.namespace.clone() });
+    plan.host(Step::NamespaceRemoved {
+        path: layout.namespace.clone(),
+    });
     plan
 }
 
@@ -167,12 +191,16 @@ pub(crate) fn endpoint_removal(layout: &EndpointLayout) -> NetworkPlan {
 /// ingress network, which only tasks join.
 pub(crate) fn interface_plan(layout: &EndpointLayout, interface: &Interface) -> NetworkPlan {
     let mut plan = NetworkPlan::default();
-    plan.host(Step::EnterNamespace { path: layout.namespace.clone() });
+    plan.host(Step::EnterNamespace {
+        path: layout.namespace.clone(),
+    });
     plan.host(interface.create_step());
     interface.host_steps(&mut plan);
     interface.container_steps(&mut plan);
     if !interface.is_shared() {
-        plan.host(Step::AwaitPort { name: interface.link.clone() });
+        plan.host(Step::AwaitPort {
+            name: interface.link.clone(),
+        });
     }
     update_default_route(&mut plan, layout);
     plan
@@ -181,12 +209,16 @@ pub(crate) fn interface_plan(layout: &EndpointLayout, interface: &Interface) -> 
 /// Removes an interface from an existing namespace. `layout` must no longer include it.
 pub(crate) fn interface_removal(layout: &EndpointLayout, interface: &Interface) -> NetworkPlan {
     let mut plan = NetworkPlan::default();
-    plan.host(Step::EnterNamespace { path: layout.namespace.clone() });
+    plan.host(Step::EnterNamespace {
+        path: layout.namespace.clone(),
+    });
     interface.host_removal(&mut plan);
     if interface.is_shared() {
         plan.container(Step::LinkRemoved { name: interface.name() });
     } else {
-        plan.host(Step::LinkRemoved { name: interface.link.clone() });
+        plan.host(Step::LinkRemoved {
+            name: interface.link.clone(),
+        });
     }
     update_default_route(&mut plan, layout);
     plan
@@ -195,8 +227,13 @@ pub(crate) fn interface_removal(layout: &EndpointLayout, interface: &Interface) 
 /// Adds the ingress return-path rules to an existing namespace that previously relied on eBPF.
 pub(crate) fn return_path_plan(layout: &EndpointLayout, reply_hook: ReplyHook) -> NetworkPlan {
     let mut plan = NetworkPlan::default();
-    plan.host(Step::EnterNamespace { path: layout.namespace.clone() });
-    let ingress = layout.interfaces.iter().filter(|one| matches!(one.role, InterfaceRole::Ingress { .. }));
+    plan.host(Step::EnterNamespace {
+        path: layout.namespace.clone(),
+    });
+    let ingress = layout
+        .interfaces
+        .iter()
+        .filter(|one| matches!(one.role, InterfaceRole::Ingress { .. }));
     ingress.for_each(|interface| interface.add_return_path_rules(&mut plan, reply_hook));
     plan
 }
@@ -211,12 +248,18 @@ fn update_default_route(plan: &mut NetworkPlan, layout: &EndpointLayout) {
 impl Interface {
     /// Returns the interface's number in the container, which the last character of the veth name encodes.
     pub(crate) fn position(&self) -> u32 {
-        POSITIONS.iter().position(|letter| self.link.as_bytes().last() == Some(letter)).unwrap_or_default() as u32
+        POSITIONS
+            .iter()
+            .position(|letter| self.link.as_bytes().last() == Some(letter))
+            .unwrap_or_default() as u32
     }
 
     /// Returns the interface's name in the container.
     pub(crate) fn name(&self) -> String {
-        self.options.name.clone().unwrap_or_else(|| format!("eth{}", self.position()))
+        self.options
+            .name
+            .clone()
+            .unwrap_or_else(|| format!("eth{}", self.position()))
     }
 
     fn is_shared(&self) -> bool {
@@ -227,15 +270,34 @@ impl Interface {
         let (inside, index, mtu) = (self.name(), FIRST_INDEX + self.position(), self.mtu);
         if let InterfaceRole::Shared { sharing, .. } = self.role {
             let mac = matches!(sharing, LinkSharing::Macvlan(_)).then(|| self.mac());
-            return Step::Subinterface { parent: self.bridge.clone(), sharing, inside, index, mac, mtu };
+            return Step::Subinterface {
+                parent: self.bridge.clone(),
+                sharing,
+                inside,
+                index,
+                mac,
+                mtu,
+            };
         }
         let (name, bridge, port) = (self.link.clone(), self.bridge.clone(), self.port());
-        Step::Veth { name, bridge, port, inside, index, mac: self.mac(), mtu }
+        Step::Veth {
+            name,
+            bridge,
+            port,
+            inside,
+            index,
+            mac: self.mac(),
+            mtu,
+        }
     }
 
     /// The step that attaches the host's end to its bridge and sets its port options.
     pub(crate) fn bridge_port(&self) -> Step {
-        Step::Join { name: self.link.clone(), bridge: self.bridge.clone(), port: self.port() }
+        Step::Join {
+            name: self.link.clone(),
+            bridge: self.bridge.clone(),
+            port: self.port(),
+        }
     }
 
     /// Returns the steps that keep an existing interface on its bridge. Empty for macvlan and ipvlan interfaces.
@@ -243,7 +305,9 @@ impl Interface {
         let mut plan = NetworkPlan::default();
         if !self.is_shared() {
             plan.host(self.bridge_port());
-            plan.host(Step::LinkUp { name: self.link.clone() });
+            plan.host(Step::LinkUp {
+                name: self.link.clone(),
+            });
             self.host_steps(&mut plan);
         }
         plan
@@ -251,7 +315,10 @@ impl Interface {
 
     /// Returns the steps that must be in effect inside the container for it to be reachable.
     pub(crate) fn container_state_steps(&self) -> impl Iterator<Item = Step> {
-        let addresses = self.addresses().map(|address| Step::Address { link: self.name(), address });
+        let addresses = self.addresses().map(|address| Step::Address {
+            link: self.name(),
+            address,
+        });
         std::iter::once(Step::LinkUp { name: self.name() }).chain(addresses)
     }
 
@@ -272,14 +339,21 @@ impl Interface {
         let route = Route::default_via(gateway, &self.name(), table);
         let is_routed = matches!(self.role, InterfaceRole::Shared { sharing, .. } if sharing.is_routed());
         // ipvlan L3 has no ARP or neighbour discovery, so the route cannot have a gateway.
-        if is_routed { Route { gateway: None, ..route } } else { route }
+        if is_routed {
+            Route { gateway: None, ..route }
+        } else {
+            route
+        }
     }
 
     fn host_removal(&self, plan: &mut NetworkPlan) {
         for route in self.host_routes() {
             let address = route.destination.address;
             plan.host(Step::RouteRemoved(route));
-            plan.host(Step::NeighbourRemoved { link: self.bridge.clone(), address });
+            plan.host(Step::NeighbourRemoved {
+                link: self.bridge.clone(),
+                address,
+            });
         }
     }
 
@@ -301,36 +375,53 @@ impl Interface {
                 let ipv6 = self.ipv6.and_then(|own| own.with_tail_of(*gateway));
                 std::iter::once(*gateway).chain(ipv6.map(|cidr| cidr.address)).collect()
             }
-            InterfaceRole::Local { gateway, internal: false, ipv6_gateway: ipv6, .. } => {
-                std::iter::once(*gateway).chain(*ipv6).collect()
-            }
+            InterfaceRole::Local {
+                gateway,
+                internal: false,
+                ipv6_gateway: ipv6,
+                ..
+            } => std::iter::once(*gateway).chain(*ipv6).collect(),
             InterfaceRole::Shared { gateways, .. } => gateways.clone(),
             InterfaceRole::Overlay | InterfaceRole::Local { .. } => Vec::new(),
         }
     }
 
     fn mac(&self) -> MacAddress {
-        self.options.mac.unwrap_or_else(|| MacAddress::from_ip(self.address.address))
+        self.options
+            .mac
+            .unwrap_or_else(|| MacAddress::from_ip(self.address.address))
     }
 
     /// Returns the host's routes to a task on the ingress network. They are host routes, so they take precedence over
     /// other daemons' subnet routes.
     fn host_routes(&self) -> Vec<Route> {
-        let InterfaceRole::Ingress { metric, .. } = self.role else { return Vec::new() };
+        let InterfaceRole::Ingress { metric, .. } = self.role else {
+            return Vec::new();
+        };
         let route = |address: Cidr| {
             let destination = Cidr::host(address.address);
-            Route { metric: Some(metric), ..Route::on_link(destination, &self.bridge) }
+            Route {
+                metric: Some(metric),
+                ..Route::on_link(destination, &self.bridge)
+            }
         };
         self.addresses().map(route).collect()
     }
 
     fn host_steps(&self, plan: &mut NetworkPlan) {
         if self.port() == Port::Static {
-            plan.host(Step::Forward { link: self.link.clone(), mac: self.mac() });
+            plan.host(Step::Forward {
+                link: self.link.clone(),
+                mac: self.mac(),
+            });
         }
         for route in self.host_routes() {
             let (link, address) = (self.bridge.clone(), route.destination.address);
-            plan.host(Step::Neighbour { link, address, mac: self.mac() });
+            plan.host(Step::Neighbour {
+                link,
+                address,
+                mac: self.mac(),
+            });
             plan.host(Step::Route(route));
         }
     }
@@ -348,20 +439,33 @@ impl Interface {
             });
         }
         for setting in &self.options.settings {
-            plan.container(Step::SettingInside { path: setting.path(name), value: setting.value.clone() });
+            plan.container(Step::SettingInside {
+                path: setting.path(name),
+                value: setting.value.clone(),
+            });
         }
         plan.container(Step::LinkUp { name: name.clone() });
         if has_ipv6 && !is_generated {
             // The kernel would run duplicate address detection on one that it generates, and the bridge would flood that.
-            plan.container(Step::Address { link: name.clone(), address: self.mac().link_local() });
+            plan.container(Step::Address {
+                link: name.clone(),
+                address: self.mac().link_local(),
+            });
             plan.container(Step::LinkLocalGenerated { name: name.clone() });
         }
         let extra = self.options.extra_addresses.iter().map(|address| Cidr {
             address: *address,
-            prefix: if address.is_ipv4() { LINK_LOCAL_PREFIXES[0] } else { LINK_LOCAL_PREFIXES[1] },
+            prefix: if address.is_ipv4() {
+                LINK_LOCAL_PREFIXES[0]
+            } else {
+                LINK_LOCAL_PREFIXES[1]
+            },
         });
         for address in self.addresses().chain(extra) {
-            plan.container(Step::Address { link: name.clone(), address });
+            plan.container(Step::Address {
+                link: name.clone(),
+                address,
+            });
         }
         for on_link in &self.other_subnets {
             plan.container(Step::Route(Route::on_link(on_link.network(), name)));
@@ -380,9 +484,15 @@ impl Interface {
         for gateway in self.gateways() {
             let own = self.addresses().find(|own| own.address.is_ipv4() == gateway.is_ipv4());
             let Some(own) = own else { continue };
-            plan.container(Step::Route(Route { table, ..Route::on_link(own.network(), &self.name()) }));
+            plan.container(Step::Route(Route {
+                table,
+                ..Route::on_link(own.network(), &self.name())
+            }));
             plan.container(Step::Route(self.default_route(gateway, table)));
-            plan.container(Step::SourceRule { source: own.address, table });
+            plan.container(Step::SourceRule {
+                source: own.address,
+                table,
+            });
         }
     }
 
@@ -392,13 +502,23 @@ impl Interface {
         let subnets = std::iter::once(subnet).chain(self.ipv6);
         for ((gateway, subnet), own) in self.gateways().into_iter().zip(subnets).zip(self.addresses()) {
             let (link, mac) = (name.clone(), MacAddress::from_ip(gateway));
-            plan.container(Step::Neighbour { link, address: gateway, mac });
+            plan.container(Step::Neighbour {
+                link,
+                address: gateway,
+                mac,
+            });
             // Packets from the ingress address must leave here even if their destination seems to be on another
             // interface. Each host chooses its own bridge subnet, which may overlap the client's.
-            let on_link = Route { table: INGRESS_TABLE, ..Route::on_link(subnet.network(), name) };
+            let on_link = Route {
+                table: INGRESS_TABLE,
+                ..Route::on_link(subnet.network(), name)
+            };
             plan.container(Step::Route(on_link));
             plan.container(Step::Route(Route::default_via(gateway, name, INGRESS_TABLE)));
-            plan.container(Step::SourceRule { source: own.address, table: INGRESS_TABLE });
+            plan.container(Step::SourceRule {
+                source: own.address,
+                table: INGRESS_TABLE,
+            });
         }
     }
 

@@ -16,8 +16,17 @@ pub(crate) struct Orphans {
 
 /// Removes the orphans.
 pub(crate) fn orphan_removal(orphans: &Orphans) -> NetworkPlan {
-    let ports = orphans.ports.iter().map(|name| Step::PortRetired { name: name.clone() });
-    let links = orphans.links.iter().map(|name| Step::LinkRemoved { name: name.clone() });
-    let namespaces = orphans.namespaces.iter().map(|path| Step::NamespaceRemoved { path: path.clone() });
+    let ports = orphans
+        .ports
+        .iter()
+        .map(|name| Step::PortRetired { name: name.clone() });
+    let links = orphans
+        .links
+        .iter()
+        .map(|name| Step::LinkRemoved { name: name.clone() });
+    let namespaces = orphans
+        .namespaces
+        .iter()
+        .map(|path| Step::NamespaceRemoved { path: path.clone() });
     NetworkPlan::on_host(ports.chain(links).chain(namespaces))
 }

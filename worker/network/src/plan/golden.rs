@@ -24,12 +24,19 @@ use crate::{
 };
 
 fn assert_golden(name: &str, text: &str) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/plan/golden").join(name).with_extension("txt");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("src/plan/golden")
+        .join(name)
+        .with_extension("txt");
     if std::env::var_os("SHOAL_GOLDEN").is_some_and(|value| value == "write") {
         fs::write(&path, text).unwrap();
     }
     let expected = fs::read_to_string(&path).unwrap_or_default();
-    assert!(expected == text, "{} differs; set SHOAL_GOLDEN=write to accept this output:\n{text}", path.display());
+    assert!(
+        expected == text,
+        "{} differs; set SHOAL_GOLDEN=write to accept this output:\n{text}",
+        path.display()
+    );
 }
 
 fn cidr(text: &str) -> Cidr {
@@ -65,7 +72,11 @@ fn ingress() -> OverlayRecord {
 }
 
 fn underlay() -> Underlay {
-    Underlay { local: Some(address("192.168.77.1")), port: 4789, device: None }
+    Underlay {
+        local: Some(address("192.168.77.1")),
+        port: 4789,
+        device: None,
+    }
 }
 
 fn layout() -> EndpointLayout {
@@ -82,9 +93,16 @@ fn layout() -> EndpointLayout {
         detached: false,
     };
     let overlay = AttachmentNetwork::Overlay(NetworkId::from_random(1));
-    let gateway_bridge = InterfaceRole::Bridge { gateway: address("172.17.0.1") };
+    let gateway_bridge = InterfaceRole::Bridge {
+        gateway: address("172.17.0.1"),
+    };
     let (gateway, subnet) = (address("10.0.0.2"), cidr("10.0.0.0/24"));
-    let mesh = InterfaceRole::Ingress { gateway, subnet, metric: 43, tracks_return_path: true };
+    let mesh = InterfaceRole::Ingress {
+        gateway,
+        subnet,
+        metric: 43,
+        tracks_return_path: true,
+    };
     EndpointLayout {
         namespace: PathBuf::from("/run/shoal/netns/web"),
         interfaces: vec![
@@ -95,10 +113,22 @@ fn layout() -> EndpointLayout {
                 ("172.17.0.2/16", "fd01::ac11:2/64"),
                 gateway_bridge,
             ),
-            interface(overlay, "sv00002a0000011", "so00002a-1000", ("10.0.0.5/24", "fd00::a00:5/64"), mesh),
+            interface(
+                overlay,
+                "sv00002a0000011",
+                "so00002a-1000",
+                ("10.0.0.5/24", "fd00::a00:5/64"),
+                mesh,
+            ),
             Interface {
                 other_subnets: vec![cidr("10.0.2.0/24")],
-                ..interface(overlay, "sv00002a0000012", "so00002a-1001", ("10.0.1.5/24", ""), InterfaceRole::Overlay)
+                ..interface(
+                    overlay,
+                    "sv00002a0000012",
+                    "so00002a-1001",
+                    ("10.0.1.5/24", ""),
+                    InterfaceRole::Overlay,
+                )
             },
         ],
     }
@@ -107,15 +137,33 @@ fn layout() -> EndpointLayout {
 #[test]
 fn networks() {
     let own = (cidr("172.17.0.1/16"), Some(cidr("fd01::ac11:1/64")));
-    assert_golden("bridge", &bridge_plan("sb00002a", own, 1500, &BTreeSet::new()).to_string());
+    assert_golden(
+        "bridge",
+        &bridge_plan("sb00002a", own, 1500, &BTreeSet::new()).to_string(),
+    );
     let present = names(&["sb00002a"]);
-    assert_golden("bridge-present", &bridge_plan("sb00002a", (own.0, None), 1500, &present).to_string());
+    assert_golden(
+        "bridge-present",
+        &bridge_plan("sb00002a", (own.0, None), 1500, &present).to_string(),
+    );
     let network = ingress();
-    assert_golden("ingress", &network_plan(&network, &underlay(), &BTreeSet::new()).to_string());
+    assert_golden(
+        "ingress",
+        &network_plan(&network, &underlay(), &BTreeSet::new()).to_string(),
+    );
     let present = names(&[&network.bridge, "sx00002a-1000"]);
-    assert_golden("ingress-present", &network_plan(&network, &underlay(), &present).to_string());
-    let without_tunnel = OverlayRecord { tunnel: None, ..network.clone() };
-    assert_golden("ingress-no-tunnel", &network_plan(&without_tunnel, &underlay(), &BTreeSet::new()).to_string());
+    assert_golden(
+        "ingress-present",
+        &network_plan(&network, &underlay(), &present).to_string(),
+    );
+    let without_tunnel = OverlayRecord {
+        tunnel: None,
+        ..network.clone()
+    };
+    assert_golden(
+        "ingress-no-tunnel",
+        &network_plan(&without_tunnel, &underlay(), &BTreeSet::new()).to_string(),
+    );
     assert_golden("ingress-removal", &network_removal(&network).to_string());
 }
 
@@ -129,19 +177,40 @@ fn tunnels() {
     };
     assert_golden("tunnel", &tunnel_plan(&tunnel).to_string());
     assert_golden("tunnel-removal", &tunnel_removal(&tunnel.device).to_string());
-    let user = NetworkPlanInput { kind: NetworkKind::Overlay, node_address: None, encrypted: true, ..ingress().spec };
-    let network = OverlayRecord { spec: user, mtu: 1370, ..ingress() };
-    let tunnel_underlay =
-        Underlay { local: Some(IpAddr::V6(tunnel.address)), port: 4788, device: Some(tunnel.device.clone()) };
-    assert_golden("encrypted", &network_plan(&network, &tunnel_underlay, &BTreeSet::new()).to_string());
+    let user = NetworkPlanInput {
+        kind: NetworkKind::Overlay,
+        node_address: None,
+        encrypted: true,
+        ..ingress().spec
+    };
+    let network = OverlayRecord {
+        spec: user,
+        mtu: 1370,
+        ..ingress()
+    };
+    let tunnel_underlay = Underlay {
+        local: Some(IpAddr::V6(tunnel.address)),
+        port: 4788,
+        device: Some(tunnel.device.clone()),
+    };
+    assert_golden(
+        "encrypted",
+        &network_plan(&network, &tunnel_underlay, &BTreeSet::new()).to_string(),
+    );
 }
 
 #[test]
 fn endpoints() {
     assert_golden("endpoint", &endpoint_plan(&layout(), ReplyHook::Nftables).to_string());
     assert_golden("endpoint-removal", &endpoint_removal(&layout()).to_string());
-    let bridge_only = EndpointLayout { interfaces: layout().interfaces[..1].to_vec(), ..layout() };
-    assert_golden("endpoint-bridge", &endpoint_plan(&bridge_only, ReplyHook::Nftables).to_string());
+    let bridge_only = EndpointLayout {
+        interfaces: layout().interfaces[..1].to_vec(),
+        ..layout()
+    };
+    assert_golden(
+        "endpoint-bridge",
+        &endpoint_plan(&bridge_only, ReplyHook::Nftables).to_string(),
+    );
     let orphans = Orphans {
         ports: vec!["sv00002a0000010".to_owned()],
         links: vec!["so00002a-1000".to_owned()],
@@ -172,8 +241,20 @@ fn local_layout() -> EndpointLayout {
     EndpointLayout {
         namespace: PathBuf::from("/run/shoal/netns/web"),
         interfaces: vec![
-            local(1, "sv00002a0000010", "sl00002a-1", "10.93.1.2/24", role("10.93.1.1", true)),
-            local(2, "sv00002a0000021", "sl00002a-2", "10.93.2.2/24", role("10.93.2.1", false)),
+            local(
+                1,
+                "sv00002a0000010",
+                "sl00002a-1",
+                "10.93.1.2/24",
+                role("10.93.1.1", true),
+            ),
+            local(
+                2,
+                "sv00002a0000021",
+                "sl00002a-2",
+                "10.93.2.2/24",
+                role("10.93.2.1", false),
+            ),
         ],
     }
 }
@@ -207,36 +288,101 @@ fn local_networks() {
         |record: &LocalRecord| local_plan(record, &BTreeSet::new()).to_string() + &local_removal(record).to_string();
     assert_golden("local", &printed(&record));
     let (subnet, gateway) = (cidr("fd93:1::/64"), address("fd93:1::1"));
-    let extra_subnets = vec![LocalSubnet { subnet, range: None, gateway }];
-    let dual_stack = LocalNetwork { extra_subnets, ..record.spec.clone() };
-    assert_golden("local-dual-stack", &printed(&LocalRecord { spec: dual_stack, ..record.clone() }));
-    let detached = LocalNetwork { medium: LocalMedium::Detached, ..record.spec.clone() };
-    assert_golden("local-isolated", &printed(&LocalRecord { spec: detached, ..record.clone() }));
-    let link = SharedLink { parent: "eth0.50".to_owned(), sharing: LinkSharing::Macvlan(MacvlanMode::Bridge) };
-    let shared = LocalNetwork { medium: LocalMedium::Shared(link), ..record.spec };
-    let vlan = LocalRecord { spec: shared, bridge: "eth0.50".to_owned(), mtu: 1500, created_vlan: true, ..record };
+    let extra_subnets = vec![LocalSubnet {
+        subnet,
+        range: None,
+        gateway,
+    }];
+    let dual_stack = LocalNetwork {
+        extra_subnets,
+        ..record.spec.clone()
+    };
+    assert_golden(
+        "local-dual-stack",
+        &printed(&LocalRecord {
+            spec: dual_stack,
+            ..record.clone()
+        }),
+    );
+    let detached = LocalNetwork {
+        medium: LocalMedium::Detached,
+        ..record.spec.clone()
+    };
+    assert_golden(
+        "local-isolated",
+        &printed(&LocalRecord {
+            spec: detached,
+            ..record.clone()
+        }),
+    );
+    let link = SharedLink {
+        parent: "eth0.50".to_owned(),
+        sharing: LinkSharing::Macvlan(MacvlanMode::Bridge),
+    };
+    let shared = LocalNetwork {
+        medium: LocalMedium::Shared(link),
+        ..record.spec
+    };
+    let vlan = LocalRecord {
+        spec: shared,
+        bridge: "eth0.50".to_owned(),
+        mtu: 1500,
+        created_vlan: true,
+        ..record
+    };
     assert_golden("local-vlan", &printed(&vlan));
     assert!(
-        printed(&LocalRecord { created_vlan: false, ..vlan }).is_empty(),
+        printed(&LocalRecord {
+            created_vlan: false,
+            ..vlan
+        })
+        .is_empty(),
         "an existing host interface must not be modified"
     );
     let whole = local_layout();
     let connected = interface_plan(&whole, &whole.interfaces[1]).to_string();
-    let remaining = EndpointLayout { interfaces: vec![whole.interfaces[1].clone()], ..whole.clone() };
-    assert_golden("local-interface", &(connected + &interface_removal(&remaining, &whole.interfaces[0]).to_string()));
+    let remaining = EndpointLayout {
+        interfaces: vec![whole.interfaces[1].clone()],
+        ..whole.clone()
+    };
+    assert_golden(
+        "local-interface",
+        &(connected + &interface_removal(&remaining, &whole.interfaces[0]).to_string()),
+    );
     let range = |number: u8, internal| LocalRange {
         link: format!("sl00002a-{number}"),
-        subnet: Cidr { address: IpAddr::from([10, 93, number, 0]), prefix: 24 },
+        subnet: Cidr {
+            address: IpAddr::from([10, 93, number, 0]),
+            prefix: 24,
+        },
         internal,
         masquerade: number == 2,
         source: None,
     };
-    let ipv6_range = |number, internal| LocalRange { subnet: cidr("fd93::/64"), ..range(number, internal) };
-    let locals = vec![range(1, true), ipv6_range(1, true), range(2, false), ipv6_range(2, false), range(3, false)];
-    let rules = HostRules { locals, ..HostRules::default() };
+    let ipv6_range = |number, internal| LocalRange {
+        subnet: cidr("fd93::/64"),
+        ..range(number, internal)
+    };
+    let locals = vec![
+        range(1, true),
+        ipv6_range(1, true),
+        range(2, false),
+        ipv6_range(2, false),
+        range(3, false),
+    ];
+    let rules = HostRules {
+        locals,
+        ..HostRules::default()
+    };
     let bridges = names(&["sb00002a", "so00002a-1000"]);
-    assert_golden("rules-ipv6-loopback", &format!("{}\n", loopback_reply_rules("shoal-00002a", &bridges)));
-    assert_golden("rules-local", &steps(&HostRules::default().difference(&rules, "shoal-00002a")));
+    assert_golden(
+        "rules-ipv6-loopback",
+        &format!("{}\n", loopback_reply_rules("shoal-00002a", &bridges)),
+    );
+    assert_golden(
+        "rules-local",
+        &steps(&HostRules::default().difference(&rules, "shoal-00002a")),
+    );
 }
 
 /// A dual-stack macvlan interface with options, and an ipvlan L3 interface.
@@ -250,12 +396,17 @@ fn shared_interfaces() {
         ipv6: addresses.1.parse().ok(),
         other_subnets: Vec::new(),
         mtu: 1500,
-        role: InterfaceRole::Shared { sharing, gateways: gateways.iter().copied().map(address).collect() },
+        role: InterfaceRole::Shared {
+            sharing,
+            gateways: gateways.iter().copied().map(address).collect(),
+        },
         options: InterfaceOptions::default(),
         detached: false,
     };
-    let (macvlan, ipvlan) =
-        (LinkSharing::Macvlan(MacvlanMode::Bridge), LinkSharing::Ipvlan(IpvlanMode::L3, IpvlanFlag::Private));
+    let (macvlan, ipvlan) = (
+        LinkSharing::Macvlan(MacvlanMode::Bridge),
+        LinkSharing::Ipvlan(IpvlanMode::L3, IpvlanFlag::Private),
+    );
     let both = ("192.168.7.9/24", "fd07::9/64");
     let tuned = "net.ipv4.conf.IFNAME.log_martians=1".to_owned();
     let options = [("com.docker.network.endpoint.sysctls".to_owned(), tuned)].into();
@@ -268,7 +419,10 @@ fn shared_interfaces() {
         ..InterfaceOptions::default()
     };
     let routed = shared(2, "sv00002a0000021", ("10.8.0.2/24", ""), ipvlan, &["10.8.0.1"]);
-    let macvlan_layout = EndpointLayout { interfaces: vec![lan, routed], ..layout() };
+    let macvlan_layout = EndpointLayout {
+        interfaces: vec![lan, routed],
+        ..layout()
+    };
     assert_golden(
         "macvlan",
         &(endpoint_plan(&macvlan_layout, ReplyHook::Nftables).to_string()
@@ -284,20 +438,46 @@ fn shared_interfaces() {
 #[test]
 fn peers() {
     let table = |entries: &[(&str, &str)]| -> PeerTable {
-        entries.iter().map(|(one, host)| (address(one), address(host))).collect()
+        entries
+            .iter()
+            .map(|(one, host)| (address(one), address(host)))
+            .collect()
     };
-    let old = table(&[("10.0.0.3", "192.168.77.2"), ("10.0.0.6", "192.168.77.2"), ("10.0.0.7", "192.168.77.2")]);
-    let new = table(&[("10.0.0.3", "192.168.77.2"), ("10.0.0.6", "192.168.77.3"), ("10.0.0.8", "192.168.77.3")]);
+    let old = table(&[
+        ("10.0.0.3", "192.168.77.2"),
+        ("10.0.0.6", "192.168.77.2"),
+        ("10.0.0.7", "192.168.77.2"),
+    ]);
+    let new = table(&[
+        ("10.0.0.3", "192.168.77.2"),
+        ("10.0.0.6", "192.168.77.3"),
+        ("10.0.0.8", "192.168.77.3"),
+    ]);
     // One peer is unchanged, one moves, one is removed and one is added.
     assert_golden("peers", &peer_plan(&ingress(), &old, &new).to_string());
     assert!(peer_plan(&ingress(), &new, &new).steps.is_empty());
-    assert!(peer_plan(&OverlayRecord { tunnel: None, ..ingress() }, &old, &new).steps.is_empty());
+    assert!(
+        peer_plan(
+            &OverlayRecord {
+                tunnel: None,
+                ..ingress()
+            },
+            &old,
+            &new
+        )
+        .steps
+        .is_empty()
+    );
 }
 
 #[test]
 fn virtual_ips() {
     let [one, other] = [1, 2].map(|number| NetworkNumber::from_id(NetworkId::from_random(number)));
-    let tasks = |last: &[u8]| last.iter().map(|last| IpAddr::from([10, 0, 1, *last])).collect::<Vec<_>>();
+    let tasks = |last: &[u8]| {
+        last.iter()
+            .map(|last| IpAddr::from([10, 0, 1, *last]))
+            .collect::<Vec<_>>()
+    };
     let old = VipBackends::from([
         (address("10.0.1.2"), (one, tasks(&[5, 6]))),
         (address("10.0.1.3"), (one, tasks(&[7]))),
@@ -312,10 +492,18 @@ fn virtual_ips() {
     new.remove(&address("10.0.2.2"));
     new.insert(address("fd00::2"), (other, vec![address("fd00::9")]));
     let mut plan = TablePlan::from(applied.difference(&new).0);
-    let resolver = Some(ResolverPorts { udp: 30_053, tcp: 30_054 });
-    let entry = NetnsEntry { resolver, networks: vec![one, other] };
-    plan.changes
-        .extend([TableChange::Namespace { cookie: 4711, entry }, TableChange::NamespaceRemoved { cookie: 4711 }]);
+    let resolver = Some(ResolverPorts {
+        udp: 30_053,
+        tcp: 30_054,
+    });
+    let entry = NetnsEntry {
+        resolver,
+        networks: vec![one, other],
+    };
+    plan.changes.extend([
+        TableChange::Namespace { cookie: 4711, entry },
+        TableChange::NamespaceRemoved { cookie: 4711 },
+    ]);
     assert_golden("vips-changed", &plan.to_string());
 }
 
@@ -331,16 +519,31 @@ fn rules() {
     };
     let old = HostRules {
         ranges: vec![
-            SourceRange { link: "sb00002a".to_owned(), subnet: cidr("172.17.0.0/16"), masquerades_clients: false },
-            SourceRange { link: "so00002a-1000".to_owned(), subnet: cidr("10.0.0.0/24"), masquerades_clients: false },
-            SourceRange { link: "so00002a-1000".to_owned(), subnet: cidr("fd00::/64"), masquerades_clients: false },
+            SourceRange {
+                link: "sb00002a".to_owned(),
+                subnet: cidr("172.17.0.0/16"),
+                masquerades_clients: false,
+            },
+            SourceRange {
+                link: "so00002a-1000".to_owned(),
+                subnet: cidr("10.0.0.0/24"),
+                masquerades_clients: false,
+            },
+            SourceRange {
+                link: "so00002a-1000".to_owned(),
+                subnet: cidr("fd00::/64"),
+                masquerades_clients: false,
+            },
         ],
         locals: Vec::new(),
         isolated: BTreeSet::new(),
         exceptions: Vec::new(),
         host_ports: BTreeMap::from([
             ((None, tcp(9000)), target(5)),
-            ((Some(address("192.168.77.1")), (IpFamily::V4, (PortProtocol::Udp, 53))), target(6)),
+            (
+                (Some(address("192.168.77.1")), (IpFamily::V4, (PortProtocol::Udp, 53))),
+                target(6),
+            ),
             ((None, tcp6(9000)), target6(5)),
         ]),
         services: BTreeMap::from([
@@ -369,7 +572,10 @@ fn rules() {
 /// Checks the rules that protect the ports and tunnels of `new`, and masquerading on `ranges`.
 fn guards(new: &HostRules, ranges: Vec<SourceRange>) {
     let mut guarded = new.clone();
-    guarded.tunnel = Some(TunnelGuard { device: "sw00002a".to_owned(), port: 4788 });
+    guarded.tunnel = Some(TunnelGuard {
+        device: "sw00002a".to_owned(),
+        port: 4788,
+    });
     assert_golden("rules-tunnel", &steps(&new.difference(&guarded, "shoal-00002a")));
     let mut with_deny_rules = new.clone();
     let verdict = |link: Option<&str>, source: &str, denied| PortVerdict {
@@ -383,15 +589,30 @@ fn guards(new: &HostRules, ranges: Vec<SourceRange>) {
         verdict(None, "10.0.0.0/8", false),
         verdict(None, "0.0.0.0/0", true),
     ];
-    with_deny_rules.verdicts.insert((IpFamily::V4, (PortProtocol::Tcp, 8081)), verdicts);
+    with_deny_rules
+        .verdicts
+        .insert((IpFamily::V4, (PortProtocol::Tcp, 8081)), verdicts);
     assert_golden("rules-deny", &steps(&new.difference(&with_deny_rules, "shoal-00002a")));
-    assert!(new.difference(new, "shoal-00002a").iter().all(|step| step.changes.is_empty()));
-    let mut masquerading = HostRules { ranges, ..HostRules::default() };
+    assert!(
+        new.difference(new, "shoal-00002a")
+            .iter()
+            .all(|step| step.changes.is_empty())
+    );
+    let mut masquerading = HostRules {
+        ranges,
+        ..HostRules::default()
+    };
     masquerading.ranges[1].masquerades_clients = true;
-    assert_golden("rules-masquerade", &steps(&HostRules::default().difference(&masquerading, "shoal-00002a")));
+    assert_golden(
+        "rules-masquerade",
+        &steps(&HostRules::default().difference(&masquerading, "shoal-00002a")),
+    );
 }
 
 /// Prints a sequence of transactions, skipping empty ones.
 fn steps(all: &[Transaction]) -> String {
-    all.iter().filter(|step| !step.changes.is_empty()).map(|step| format!("{step}\n")).collect()
+    all.iter()
+        .filter(|step| !step.changes.is_empty())
+        .map(|step| format!("{step}\n"))
+        .collect()
 }

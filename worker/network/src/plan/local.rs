@@ -29,19 +29,38 @@ pub(crate) struct LocalRecord {
 
 /// Creates the network's device, or whatever part of it is missing.
 pub(crate) fn local_plan(local: &LocalRecord, present: &BTreeSet<String>) -> NetworkPlan {
-    let own = |part: LocalSubnet| Cidr { address: part.gateway, prefix: part.subnet.prefix };
+    let own = |part: LocalSubnet| Cidr {
+        address: part.gateway,
+        prefix: part.subnet.prefix,
+    };
     match &local.spec.medium {
         LocalMedium::Bridge => {
-            let ipv6 = local.spec.subnet_in(false).filter(|_| local.spec.subnet.address.is_ipv4());
-            let first = Cidr { address: local.spec.gateway, prefix: local.spec.subnet.prefix };
+            let ipv6 = local
+                .spec
+                .subnet_in(false)
+                .filter(|_| local.spec.subnet.address.is_ipv4());
+            let first = Cidr {
+                address: local.spec.gateway,
+                prefix: local.spec.subnet.prefix,
+            };
             bridge_plan(&local.bridge, (first, ipv6.map(own)), local.mtu, present)
         }
         LocalMedium::Detached => detached_bridge_plan(&local.bridge, (local.spec.gateway, local.mtu), present),
         LocalMedium::Shared(link) => {
-            match link.vlan().filter(|_| local.created_vlan && !present.contains(&link.parent)) {
+            match link
+                .vlan()
+                .filter(|_| local.created_vlan && !present.contains(&link.parent))
+            {
                 Some((parent, number)) => {
                     let (name, parent) = (link.parent.clone(), parent.to_owned());
-                    NetworkPlan::on_host([Step::Vlan { name: name.clone(), parent, number }, Step::LinkUp { name }])
+                    NetworkPlan::on_host([
+                        Step::Vlan {
+                            name: name.clone(),
+                            parent,
+                            number,
+                        },
+                        Step::LinkUp { name },
+                    ])
                 }
                 None => NetworkPlan::default(),
             }
@@ -52,5 +71,7 @@ pub(crate) fn local_plan(local: &LocalRecord, present: &BTreeSet<String>) -> Net
 /// Deletes the network's device along with its addresses and routes. A pre-existing host interface is kept.
 pub(crate) fn local_removal(local: &LocalRecord) -> NetworkPlan {
     let is_ours = local.created_vlan || !matches!(local.spec.medium, LocalMedium::Shared(_));
-    NetworkPlan::on_host(is_ours.then(|| Step::LinkRemoved { name: local.bridge.clone() }))
+    NetworkPlan::on_host(is_ours.then(|| Step::LinkRemoved {
+        name: local.bridge.clone(),
+    }))
 }

@@ -37,16 +37,27 @@ pub(crate) struct Underlay {
 impl OverlayRecord {
     /// The step that attaches the VXLAN device to the bridge and sets its port options.
     pub(crate) fn tunnel_port(&self) -> Option<Step> {
-        Some(Step::Join { name: self.tunnel.clone()?, bridge: self.bridge.clone(), port: Port::Tunnel })
+        Some(Step::Join {
+            name: self.tunnel.clone()?,
+            bridge: self.bridge.clone(),
+            port: Port::Tunnel,
+        })
     }
 
     /// Returns the host's routes to the network's subnets, with its own address in each IP family as the source.
     fn subnet_routes(&self) -> impl Iterator<Item = Route> {
         let own: Vec<IpAddr> = self.spec.with_paired_ipv6(self.spec.node_address).collect();
         let route = move |subnet: Cidr| {
-            let source = own.iter().copied().find(|address| address.is_ipv4() == subnet.address.is_ipv4())?;
+            let source = own
+                .iter()
+                .copied()
+                .find(|address| address.is_ipv4() == subnet.address.is_ipv4())?;
             let (source, metric) = (Some(source), Some(self.metric));
-            Some(Route { source, metric, ..Route::on_link(subnet.network(), &self.bridge) })
+            Some(Route {
+                source,
+                metric,
+                ..Route::on_link(subnet.network(), &self.bridge)
+            })
         };
         self.spec.subnets().filter_map(route)
     }
@@ -65,7 +76,10 @@ pub(crate) fn bridge_plan(
     bridge_steps(&mut plan, (bridge, host_has_ipv6), (gateway.address, mtu), present);
     route_loopback(&mut plan, bridge, host_has_ipv6);
     for address in std::iter::once(gateway).chain(ipv6) {
-        plan.host(Step::Address { link: bridge.to_owned(), address });
+        plan.host(Step::Address {
+            link: bridge.to_owned(),
+            address,
+        });
     }
     plan
 }
@@ -78,7 +92,10 @@ pub(super) fn detached_bridge_plan(
 ) -> NetworkPlan {
     let mut plan = NetworkPlan::default();
     bridge_steps(&mut plan, (bridge, false), address_and_mtu, present);
-    plan.host(Step::Setting { path: format!("ipv4/conf/{bridge}/arp_ignore"), value: "8" });
+    plan.host(Step::Setting {
+        path: format!("ipv4/conf/{bridge}/arp_ignore"),
+        value: "8",
+    });
     plan
 }
 
@@ -89,24 +106,43 @@ pub(crate) fn network_plan(network: &OverlayRecord, underlay: &Underlay, present
     // Receivers identify hosts by their bridge's MAC address, so it is derived from the host's address.
     let own_address = spec.node_address.unwrap_or(spec.subnet.address);
     let host_has_ipv6 = spec.has_ipv6() && spec.node_address.is_some();
-    bridge_steps(&mut plan, (&network.bridge, host_has_ipv6), (own_address, network.mtu), present);
+    bridge_steps(
+        &mut plan,
+        (&network.bridge, host_has_ipv6),
+        (own_address, network.mtu),
+        present,
+    );
     if let Some(tunnel) = &network.tunnel {
         if !present.contains(tunnel) {
             let Underlay { local, port, device } = underlay.clone();
             let (name, vni, mtu) = (tunnel.clone(), spec.vni, network.mtu);
-            plan.host(Step::Vxlan { name, vni, local, port, mtu, lower: device });
+            plan.host(Step::Vxlan {
+                name,
+                vni,
+                local,
+                port,
+                mtu,
+                lower: device,
+            });
         }
         if spec.has_ipv6() {
             // The VXLAN interface proxies neighbour discovery, which requires IPv6 to be enabled on it.
-            plan.host(Step::Setting { path: format!("ipv6/conf/{tunnel}/disable_ipv6"), value: "0" });
+            plan.host(Step::Setting {
+                path: format!("ipv6/conf/{tunnel}/disable_ipv6"),
+                value: "0",
+            });
         }
-        plan.steps.extend(network.tunnel_port().map(|step| (StepScope::Host, step)));
+        plan.steps
+            .extend(network.tunnel_port().map(|step| (StepScope::Host, step)));
         plan.host(Step::LinkUp { name: tunnel.clone() });
     }
     if spec.node_address.is_some() {
         route_loopback(&mut plan, &network.bridge, host_has_ipv6);
         for address in spec.with_paired_ipv6(spec.node_address) {
-            plan.host(Step::Address { link: network.bridge.clone(), address: Cidr::host(address) });
+            plan.host(Step::Address {
+                link: network.bridge.clone(),
+                address: Cidr::host(address),
+            });
         }
         // Without a VXLAN interface here, remote tasks must be reached through the route of the daemon that has it.
         if network.tunnel.is_some() {
@@ -137,7 +173,10 @@ fn bridge_steps(
             mtu: address_and_mtu.1,
         });
     }
-    let setting = |name: &str, value| Step::Setting { path: format!("ipv6/conf/{bridge}/{name}"), value };
+    let setting = |name: &str, value| Step::Setting {
+        path: format!("ipv6/conf/{bridge}/{name}"),
+        value,
+    };
     if host_has_ipv6 {
         plan.host(setting("accept_ra", "0"));
         // Neighbour discovery uses the bridge's own address, which DAD would keep tentative for two seconds.
@@ -149,8 +188,13 @@ fn bridge_steps(
 /// Lets local clients reach tasks through 127.0.0.1 and ::1. A firewall rule keeps others from using the former, and
 /// the kernel protects the latter.
 fn route_loopback(plan: &mut NetworkPlan, bridge: &str, host_has_ipv6: bool) {
-    plan.host(Step::Setting { path: format!("ipv4/conf/{bridge}/route_localnet"), value: "1" });
+    plan.host(Step::Setting {
+        path: format!("ipv4/conf/{bridge}/route_localnet"),
+        value: "1",
+    });
     if host_has_ipv6 {
-        plan.host(Step::LoopbackRoute { link: bridge.to_owned() });
+        plan.host(Step::LoopbackRoute {
+            link: bridge.to_owned(),
+        });
     }
 }

@@ -18,11 +18,21 @@ pub(crate) fn peer_plan(network: &OverlayRecord, old: &PeerTable, new: &PeerTabl
     for (address, host) in old {
         if !new.contains_key(address) {
             let mac = MacAddress::from_ip(*address);
-            plan.host(Step::TunnelRemoved { link: tunnel.clone(), mac, host: *host });
-            plan.host(Step::ForwardRemoved { link: tunnel.clone(), mac });
+            plan.host(Step::TunnelRemoved {
+                link: tunnel.clone(),
+                mac,
+                host: *host,
+            });
+            plan.host(Step::ForwardRemoved {
+                link: tunnel.clone(),
+                mac,
+            });
             for link in neighbour_links(network, tunnel) {
                 for address in network.spec.with_paired_ipv6([*address]) {
-                    plan.host(Step::NeighbourRemoved { link: link.clone(), address });
+                    plan.host(Step::NeighbourRemoved {
+                        link: link.clone(),
+                        address,
+                    });
                 }
             }
         }
@@ -33,12 +43,23 @@ pub(crate) fn peer_plan(network: &OverlayRecord, old: &PeerTable, new: &PeerTabl
             continue;
         }
         let mac = MacAddress::from_ip(*address);
-        plan.host(Step::Tunnel { link: tunnel.clone(), mac, host: *host });
+        plan.host(Step::Tunnel {
+            link: tunnel.clone(),
+            mac,
+            host: *host,
+        });
         if before.is_none() {
-            plan.host(Step::Forward { link: tunnel.clone(), mac });
+            plan.host(Step::Forward {
+                link: tunnel.clone(),
+                mac,
+            });
             for link in neighbour_links(network, tunnel) {
                 for address in network.spec.with_paired_ipv6([*address]) {
-                    plan.host(Step::Neighbour { link: link.clone(), address, mac });
+                    plan.host(Step::Neighbour {
+                        link: link.clone(),
+                        address,
+                        mac,
+                    });
                 }
             }
         }

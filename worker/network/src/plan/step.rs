@@ -228,7 +228,14 @@ impl Route {
 
     /// Returns an on-link route.
     pub(crate) fn on_link(destination: Cidr, link: &str) -> Self {
-        Self { destination, link: link.to_owned(), gateway: None, source: None, metric: None, table: Self::MAIN }
+        Self {
+            destination,
+            link: link.to_owned(),
+            gateway: None,
+            source: None,
+            metric: None,
+            table: Self::MAIN,
+        }
     }
 
     /// Returns a default route through `gateway`.
@@ -238,14 +245,20 @@ impl Route {
             IpAddr::V6(_) => IpAddr::from([0; 16]),
         };
         let destination = Cidr { address, prefix: 0 };
-        Self { gateway: Some(gateway), table, ..Self::on_link(destination, link) }
+        Self {
+            gateway: Some(gateway),
+            table,
+            ..Self::on_link(destination, link)
+        }
     }
 }
 
 impl NetworkPlan {
     /// Returns a plan whose steps all run on the host.
     pub(crate) fn on_host(steps: impl IntoIterator<Item = Step>) -> Self {
-        Self { steps: steps.into_iter().map(|step| (StepScope::Host, step)).collect() }
+        Self {
+            steps: steps.into_iter().map(|step| (StepScope::Host, step)).collect(),
+        }
     }
 
     pub(crate) fn host(&mut self, step: Step) {
@@ -279,24 +292,53 @@ impl fmt::Display for Step {
             Self::EnableIpv6Forwarding => write!(out, "enable IPv6 forwarding"),
             Self::Bridge { name, mac, mtu } => write!(out, "add bridge {name} mac {mac} mtu {mtu}"),
             Self::BridgeGroup { name } => write!(out, "set group of bridge {name}"),
-            Self::Vxlan { name, vni, local, port, mtu, lower } => {
+            Self::Vxlan {
+                name,
+                vni,
+                local,
+                port,
+                mtu,
+                lower,
+            } => {
                 write!(out, "add vxlan {name} vni {vni} port {port} mtu {mtu}")?;
                 local.map_or(Ok(()), |local| write!(out, " local {local}"))?;
                 lower.as_ref().map_or(Ok(()), |lower| write!(out, " dev {lower}"))
             }
             Self::TunnelUp { name, mac, mtu } => write!(out, "bring up tunnel {name} mac {mac} mtu {mtu}"),
             Self::Join { name, bridge, port } => write!(out, "attach {name} to {bridge} {port}"),
-            Self::Veth { name, bridge, port, inside, index, mac, mtu } => {
-                write!(out, "add veth {name} on {bridge} {port} to inside {inside} ({index}) mac {mac} mtu {mtu}")
+            Self::Veth {
+                name,
+                bridge,
+                port,
+                inside,
+                index,
+                mac,
+                mtu,
+            } => {
+                write!(
+                    out,
+                    "add veth {name} on {bridge} {port} to inside {inside} ({index}) mac {mac} mtu {mtu}"
+                )
             }
-            Self::Subinterface { parent, sharing, inside, index, mac, mtu } => {
+            Self::Subinterface {
+                parent,
+                sharing,
+                inside,
+                index,
+                mac,
+                mtu,
+            } => {
                 write!(out, "add {sharing} on {parent} to inside {inside} ({index}) mtu {mtu}")?;
                 mac.map_or(Ok(()), |mac| write!(out, " mac {mac}"))
             }
             Self::SubinterfaceRemoved { namespace, inside } => {
                 write!(out, "delete link {inside} in {}", namespace.display())
             }
-            Self::Vlan { name, parent: below, number } => write!(out, "add vlan {name} on {below} id {number}"),
+            Self::Vlan {
+                name,
+                parent: below,
+                number,
+            } => write!(out, "add vlan {name} on {below} id {number}"),
             Self::LoopbackRoute { link } => write!(out, "add route local ::1/128 dev {link}"),
             Self::SettingInside { path, value } => write!(out, "set {path} = {value}"),
             Self::LinkUp { name } => write!(out, "bring up link {name}"),

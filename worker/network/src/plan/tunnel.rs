@@ -23,19 +23,27 @@ pub(crate) struct TunnelDevice {
 
 impl TunnelDevice {
     /// The prefix of all tunnel addresses: a unique local prefix (RFC 4193), randomly generated once for Shoal.
-    pub(crate) const PREFIX: Cidr =
-        Cidr { address: IpAddr::V6(Ipv6Addr::new(0xfd53, 0x9b1c, 0x74e2, 0, 0, 0, 0, 0)), prefix: 48 };
+    pub(crate) const PREFIX: Cidr = Cidr {
+        address: IpAddr::V6(Ipv6Addr::new(0xfd53, 0x9b1c, 0x74e2, 0, 0, 0, 0, 0)),
+        prefix: 48,
+    };
 
     /// Returns a node's tunnel address: the prefix followed by the last 80 bits of its random ID. No allocation is
     /// needed.
     pub(crate) fn address_of(node: NodeId) -> Ipv6Addr {
-        let IpAddr::V6(prefix) = Self::PREFIX.address else { return Ipv6Addr::UNSPECIFIED };
+        let IpAddr::V6(prefix) = Self::PREFIX.address else {
+            return Ipv6Addr::UNSPECIFIED;
+        };
         Ipv6Addr::from(u128::from(prefix) | (node.bits() & ((1 << 80) - 1)))
     }
 
     /// Returns the number of bytes that the tunnel adds to each packet.
     pub(crate) fn overhead(underlay: IpAddr) -> u32 {
-        if underlay.is_ipv4() { TUNNEL_OVERHEAD_V4 } else { TUNNEL_OVERHEAD_V6 }
+        if underlay.is_ipv4() {
+            TUNNEL_OVERHEAD_V4
+        } else {
+            TUNNEL_OVERHEAD_V6
+        }
     }
 
     /// Returns the WireGuard UDP port, one above the unencrypted VXLAN port.
@@ -68,24 +76,47 @@ impl TunnelDevice {
 
 /// Configures and brings up the device that the tunnel engine has created.
 pub(crate) fn tunnel_plan(config: &TunnelDevice) -> NetworkPlan {
-    let TunnelDevice { device, address, mtu, metric } = config;
-    let setting = |name: &str, value| Step::Setting { path: format!("ipv6/conf/{device}/{name}"), value };
-    let own = Cidr { address: IpAddr::V6(*address), prefix: 128 };
-    let route = Route { metric: Some(*metric), ..Route::on_link(TunnelDevice::PREFIX, device) };
+    let TunnelDevice {
+        device,
+        address,
+        mtu,
+        metric,
+    } = config;
+    let setting = |name: &str, value| Step::Setting {
+        path: format!("ipv6/conf/{device}/{name}"),
+        value,
+    };
+    let own = Cidr {
+        address: IpAddr::V6(*address),
+        prefix: 128,
+    };
+    let route = Route {
+        metric: Some(*metric),
+        ..Route::on_link(TunnelDevice::PREFIX, device)
+    };
     NetworkPlan::on_host([
         setting("disable_ipv6", "0"),
         setting("accept_ra", "0"),
         // Generate no link-local address.
         setting("addr_gen_mode", "1"),
-        Step::TunnelUp { name: device.clone(), mac: DEVICE_MAC, mtu: *mtu },
-        Step::Address { link: device.clone(), address: own },
+        Step::TunnelUp {
+            name: device.clone(),
+            mac: DEVICE_MAC,
+            mtu: *mtu,
+        },
+        Step::Address {
+            link: device.clone(),
+            address: own,
+        },
         Step::Route(route),
     ])
 }
 
 /// Deletes the device along with its addresses and routes.
 pub(crate) fn tunnel_removal(device: &str) -> NetworkPlan {
-    NetworkPlan::on_host([Step::LinkRemoved { name: device.to_owned() }])
+    NetworkPlan::on_host([Step::LinkRemoved {
+        name: device.to_owned(),
+    }])
 }
 
 #[cfg(test)]
@@ -98,7 +129,10 @@ mod tests {
     fn every_node_has_a_distinct_address() {
         let one = TunnelDevice::address_of(NodeId::from_random(0x1234_5678_9abc_def0_1122_3344_5566_7788));
         assert_eq!(one.to_string(), "fd53:9b1c:74e2:def0:1122:3344:5566:7788");
-        assert_ne!(one, TunnelDevice::address_of(NodeId::from_random(0x1234_5678_9abc_def0_1122_3344_5566_7789)));
+        assert_ne!(
+            one,
+            TunnelDevice::address_of(NodeId::from_random(0x1234_5678_9abc_def0_1122_3344_5566_7789))
+        );
         assert!(TunnelDevice::PREFIX.contains(IpAddr::V6(one)));
     }
 }

@@ -31,7 +31,11 @@ struct Host {
 impl ChecksumProbes {
     /// Creates the state with no hosts. `token` distinguishes this prober's frames from others.
     pub(super) fn new(token: u64) -> Self {
-        Self { token, round: 0, hosts: BTreeMap::new() }
+        Self {
+            token,
+            round: 0,
+            hosts: BTreeMap::new(),
+        }
     }
 
     /// Sets the hosts to probe, by overlay address. The state of hosts that remain is kept.
@@ -39,7 +43,14 @@ impl ChecksumProbes {
         let mut before = std::mem::take(&mut self.hosts);
         for (node, address) in hosts {
             let known = before.remove(&node).filter(|host| host.address == address);
-            self.hosts.insert(node, known.unwrap_or(Host { address, answered: [false; 2], missed: 0 }));
+            self.hosts.insert(
+                node,
+                known.unwrap_or(Host {
+                    address,
+                    answered: [false; 2],
+                    missed: 0,
+                }),
+            );
         }
     }
 
@@ -56,7 +67,15 @@ impl ChecksumProbes {
             let checksummed = std::iter::repeat_n(true, if host.missed > 0 { CHECKSUM_PROBE_REPEATS } else { 1 });
             datagrams.extend(checksummed.chain([false]).map(|with_checksum| {
                 let sequence = self.round << 1 | u64::from(with_checksum);
-                (host.address, Frame { kind: FrameKind::Ping, token: self.token, sequence }, with_checksum)
+                (
+                    host.address,
+                    Frame {
+                        kind: FrameKind::Ping,
+                        token: self.token,
+                        sequence,
+                    },
+                    with_checksum,
+                )
             }));
         }
         datagrams
@@ -72,7 +91,11 @@ impl ChecksumProbes {
 
     /// Returns the hosts at which offloaded checksums arrive wrong.
     pub(super) fn bad_checksum_nodes(&self) -> BTreeSet<NodeId> {
-        self.hosts.iter().filter(|(_, host)| host.missed > CHECKSUM_ROUNDS_MISSED).map(|(node, _)| *node).collect()
+        self.hosts
+            .iter()
+            .filter(|(_, host)| host.missed > CHECKSUM_ROUNDS_MISSED)
+            .map(|(node, _)| *node)
+            .collect()
     }
 }
 
@@ -87,7 +110,13 @@ mod tests {
         for _ in 0..count {
             for (to, frame, with_checksum) in probes.round() {
                 if answers[usize::from(with_checksum)] {
-                    probes.on_reply(to, &Frame { kind: FrameKind::Pong, ..frame });
+                    probes.on_reply(
+                        to,
+                        &Frame {
+                            kind: FrameKind::Pong,
+                            ..frame
+                        },
+                    );
                 }
             }
         }
@@ -102,9 +131,15 @@ mod tests {
         assert!(!rounds(&mut probes, 10, [true, true]));
         assert!(!rounds(&mut probes, 10, [false, false]), "the host is unreachable");
         assert!(!rounds(&mut probes, 10, [false, true]));
-        assert!(!rounds(&mut probes, CHECKSUM_ROUNDS_MISSED, [true, false]), "some loss is random");
+        assert!(
+            !rounds(&mut probes, CHECKSUM_ROUNDS_MISSED, [true, false]),
+            "some loss is random"
+        );
         assert!(rounds(&mut probes, 1, [true, false]));
-        assert!(rounds(&mut probes, 10, [false, false]), "a round without replies must not clear the fault");
+        assert!(
+            rounds(&mut probes, 10, [false, false]),
+            "a round without replies must not clear the fault"
+        );
         assert!(!rounds(&mut probes, 1, [true, true]));
     }
 }

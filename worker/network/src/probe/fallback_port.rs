@@ -40,7 +40,10 @@ struct FallbackProbe {
 
 impl FallbackPorts {
     pub(super) fn new(token: u64) -> Self {
-        Self { token, ..Self::default() }
+        Self {
+            token,
+            ..Self::default()
+        }
     }
 
     pub(super) fn set_hosts(&mut self, hosts: BTreeSet<IpAddr>) {
@@ -60,7 +63,11 @@ impl FallbackPorts {
         }
         self.round += 1;
         let (round, mut probes) = (self.round, Vec::new());
-        let frame = Frame { kind: FrameKind::PortProbe, token: self.token, sequence: round };
+        let frame = Frame {
+            kind: FrameKind::PortProbe,
+            token: self.token,
+            sequence: round,
+        };
         self.suspects.retain(|_, probe| round <= probe.lasts_until);
         for (host, probe) in &mut self.suspects {
             if probe.fallback_replies >= FALLBACK_REPLIES_REQUIRED
@@ -78,7 +85,9 @@ impl FallbackPorts {
     /// Marks the next few hosts as suspect. Whatever blocks one host may block others, and only a few are watched
     /// continuously.
     fn suspect_next_hosts(&mut self) {
-        let rest = self.hosts.range((self.cursor.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded));
+        let rest = self
+            .hosts
+            .range((self.cursor.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded));
         let next: Vec<IpAddr> = rest.take(FALLBACK_PEERS_PER_ROUND).copied().collect();
         self.cursor = next.last().copied();
         next.into_iter().for_each(|host| self.suspect(host));
@@ -91,7 +100,9 @@ impl FallbackPorts {
 
     /// Records a host's reply.
     pub(super) fn on_reply(&mut self, host: IpAddr, port: ProbePort, frame: &Frame) {
-        let Some(probe) = self.suspects.get_mut(&host).filter(|_| frame.token == self.token) else { return };
+        let Some(probe) = self.suspects.get_mut(&host).filter(|_| frame.token == self.token) else {
+            return;
+        };
         match port {
             ProbePort::Standard => (probe.unanswered, probe.fallback_replies) = (0, 0),
             // When a host comes back, it replies to all queued probes at once and in any order. Count one per round.
@@ -115,7 +126,10 @@ impl FallbackPorts {
 
     fn active_within(&self, rounds: u64) -> impl Iterator<Item = IpAddr> {
         let is_active = move |probe: &FallbackProbe| probe.active_at.is_some_and(|at| self.round <= at + rounds);
-        self.suspects.iter().filter(move |(_, probe)| is_active(probe)).map(|(host, _)| *host)
+        self.suspects
+            .iter()
+            .filter(move |(_, probe)| is_active(probe))
+            .map(|(host, _)| *host)
     }
 }
 
@@ -143,10 +157,23 @@ mod tests {
     #[test]
     fn one_unreachable_host_triggers_probing_of_all_until_the_standard_port_works() {
         let mut ports = with_one_suspect(7);
-        assert_eq!(rounds(&mut ports, FALLBACK_REPLIES_REQUIRED + 2, &[ProbePort::Fallback]), (1, 1));
+        assert_eq!(
+            rounds(&mut ports, FALLBACK_REPLIES_REQUIRED + 2, &[ProbePort::Fallback]),
+            (1, 1)
+        );
         assert_eq!(rounds(&mut ports, 10, &[ProbePort::Fallback]), (100, 100));
-        assert_eq!(rounds(&mut ports, 2, &[ProbePort::Standard, ProbePort::Fallback]), (0, 100));
-        assert_eq!(rounds(&mut ports, FALLBACK_EXPIRY_ROUNDS, &[ProbePort::Standard, ProbePort::Fallback]), (0, 0));
+        assert_eq!(
+            rounds(&mut ports, 2, &[ProbePort::Standard, ProbePort::Fallback]),
+            (0, 100)
+        );
+        assert_eq!(
+            rounds(
+                &mut ports,
+                FALLBACK_EXPIRY_ROUNDS,
+                &[ProbePort::Standard, ProbePort::Fallback]
+            ),
+            (0, 0)
+        );
         assert_eq!(ports.round(), []);
     }
 
@@ -162,10 +189,16 @@ mod tests {
 
     #[test]
     fn fallback_needs_a_blocked_standard_port_and_a_valid_reply() {
-        for (token, open) in
-            [(7, &[][..]), (7, &[ProbePort::Standard, ProbePort::Fallback]), (8, &[ProbePort::Fallback])]
-        {
-            assert_eq!(rounds(&mut with_one_suspect(token), FALLBACK_EXPIRY_ROUNDS, open), (0, 0), "{token} {open:?}");
+        for (token, open) in [
+            (7, &[][..]),
+            (7, &[ProbePort::Standard, ProbePort::Fallback]),
+            (8, &[ProbePort::Fallback]),
+        ] {
+            assert_eq!(
+                rounds(&mut with_one_suspect(token), FALLBACK_EXPIRY_ROUNDS, open),
+                (0, 0),
+                "{token} {open:?}"
+            );
         }
     }
 }

@@ -10,7 +10,10 @@ fn probes() {
     for (_, bytes) in messages("v1/probes.hex.gz") {
         let frame = Frame::decode(&bytes).unwrap();
         assert_eq!(frame.encode(), bytes);
-        assert_eq!([frame.token.to_be_bytes(), frame.sequence.to_be_bytes()].concat(), bytes[8..]);
+        assert_eq!(
+            [frame.token.to_be_bytes(), frame.sequence.to_be_bytes()].concat(),
+            bytes[8..]
+        );
         kinds.push(frame.kind);
     }
     // The recording has one probe of each kind, ordered by the kind's number.

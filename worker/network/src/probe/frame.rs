@@ -60,7 +60,11 @@ impl Frame {
             (true, [6, 0, 0, 0]) => FrameKind::PortReply,
             _ => return None,
         };
-        Some(Self { kind, token: u64::from_be_bytes(*token), sequence: u64::from_be_bytes(*sequence) })
+        Some(Self {
+            kind,
+            token: u64::from_be_bytes(*token),
+            sequence: u64::from_be_bytes(*sequence),
+        })
     }
 }
 

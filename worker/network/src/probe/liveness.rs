@@ -49,7 +49,13 @@ impl Host {
 impl Liveness {
     /// Creates the state with no hosts. `token` distinguishes this prober's frames from others.
     pub(super) fn new(token: u64) -> Self {
-        Self { token, sequence: 0, last_tick: None, any_reply: false, hosts: BTreeMap::new() }
+        Self {
+            token,
+            sequence: 0,
+            last_tick: None,
+            any_reply: false,
+            hosts: BTreeMap::new(),
+        }
     }
 
     /// Sets the hosts to probe. The state of hosts that remain is kept.
@@ -57,7 +63,13 @@ impl Liveness {
         let mut before = std::mem::take(&mut self.hosts);
         for (node, mac) in hosts {
             let known = before.remove(&node).filter(|host| host.mac == mac);
-            let fresh = || Host { mac, missed: 0, answered: self.sequence, delay: 0, daemon_missed: 0 };
+            let fresh = || Host {
+                mac,
+                missed: 0,
+                answered: self.sequence,
+                delay: 0,
+                daemon_missed: 0,
+            };
             self.hosts.insert(node, known.unwrap_or_else(fresh));
         }
     }
@@ -69,12 +81,18 @@ impl Liveness {
 
     /// Advances by one tick and returns the probes to send.
     pub(super) fn tick(&mut self, now: Instant) -> Vec<(MacAddress, Frame)> {
-        let late = self.last_tick.is_some_and(|before| now.duration_since(before) > PROBE_LATENESS_MAX);
+        let late = self
+            .last_tick
+            .is_some_and(|before| now.duration_since(before) > PROBE_LATENESS_MAX);
         let stalled = late && !self.any_reply;
         self.any_reply = false;
         self.last_tick = Some(now);
         self.sequence += 1;
-        let frame = Frame { kind: FrameKind::Ping, token: self.token, sequence: self.sequence };
+        let frame = Frame {
+            kind: FrameKind::Ping,
+            token: self.token,
+            sequence: self.sequence,
+        };
         let probes_daemons = self.sequence.is_multiple_of(DAEMON_PROBE_INTERVAL_TICKS);
         let mut probes = Vec::new();
         for host in self.hosts.values_mut() {
@@ -85,7 +103,14 @@ impl Liveness {
             }
             probes.push((host.mac, frame));
             if probes_daemons {
-                probes.push((host.mac, Frame { kind: FrameKind::MtuProbe, token: !self.token, ..frame }));
+                probes.push((
+                    host.mac,
+                    Frame {
+                        kind: FrameKind::MtuProbe,
+                        token: !self.token,
+                        ..frame
+                    },
+                ));
             }
         }
         probes
@@ -93,7 +118,11 @@ impl Liveness {
 
     /// Records a reply to a path MTU probe, if it was one of those for the host's daemon.
     pub(super) fn on_daemon_reply(&mut self, from: MacAddress, frame: &Frame) {
-        if let Some(host) = self.hosts.values_mut().find(|host| frame.token == !self.token && host.mac == from) {
+        if let Some(host) = self
+            .hosts
+            .values_mut()
+            .find(|host| frame.token == !self.token && host.mac == from)
+        {
             host.daemon_missed = 0;
         }
     }
@@ -112,7 +141,11 @@ impl Liveness {
 
     /// Returns the hosts that do not reply.
     pub(super) fn unreachable_nodes(&self) -> BTreeSet<NodeId> {
-        self.hosts.iter().filter(|(_, host)| host.is_unreachable()).map(|(node, _)| *node).collect()
+        self.hosts
+            .iter()
+            .filter(|(_, host)| host.is_unreachable())
+            .map(|(node, _)| *node)
+            .collect()
     }
 
     /// Returns the hosts whose kernel replies while their daemon does not.
@@ -144,7 +177,11 @@ mod tests {
         fn new() -> Self {
             let mut liveness = Liveness::new(7);
             liveness.set_hosts(vec![(NodeId::from_random(2), MAC)]);
-            Self { liveness, now: Instant::now(), last_probe: None }
+            Self {
+                liveness,
+                now: Instant::now(),
+                last_probe: None,
+            }
         }
 
         /// Runs one tick and returns whether a host is unreachable afterwards.
@@ -158,7 +195,10 @@ mod tests {
         }
 
         fn reply_to(&mut self, probe: Option<Frame>) {
-            self.receive_reply(Frame { kind: FrameKind::Pong, ..probe.unwrap() });
+            self.receive_reply(Frame {
+                kind: FrameKind::Pong,
+                ..probe.unwrap()
+            });
         }
 
         fn receive_reply(&mut self, frame: Frame) {
@@ -185,7 +225,11 @@ mod tests {
         }
         (0..10).for_each(|_| assert!(!fixture.tick(true)));
         assert!(is_away(&fixture));
-        let reply = |token| Frame { kind: FrameKind::MtuReply, token, sequence: 30 };
+        let reply = |token| Frame {
+            kind: FrameKind::MtuReply,
+            token,
+            sequence: 30,
+        };
         fixture.liveness.on_daemon_reply(MAC, &reply(7));
         assert!(is_away(&fixture));
         fixture.liveness.on_daemon_reply(MAC, &reply(!7));
@@ -210,10 +254,18 @@ mod tests {
     fn late_ticks_count_if_other_hosts_reply() {
         let mut fixture = Fixture::new();
         let (other, other_mac) = (NodeId::from_random(3), MacAddress([2, 66, 10, 0, 0, 3]));
-        fixture.liveness.set_hosts(vec![(NodeId::from_random(2), MAC), (other, other_mac)]);
+        fixture
+            .liveness
+            .set_hosts(vec![(NodeId::from_random(2), MAC), (other, other_mac)]);
         assert!(!fixture.tick(true));
         let unreachable_after = (1..20).find(|_| {
-            fixture.liveness.on_reply(other_mac, &Frame { kind: FrameKind::Pong, ..fixture.last_probe.unwrap() });
+            fixture.liveness.on_reply(
+                other_mac,
+                &Frame {
+                    kind: FrameKind::Pong,
+                    ..fixture.last_probe.unwrap()
+                },
+            );
             fixture.now += PROBE_LATENESS_MAX;
             fixture.tick(false)
         });
@@ -244,7 +296,10 @@ mod tests {
         for _ in 0..10 {
             fixture.tick(false);
             fixture.reply_to(Some(old));
-            fixture.reply_to(Some(Frame { token: 8, ..fixture.last_probe.unwrap() }));
+            fixture.reply_to(Some(Frame {
+                token: 8,
+                ..fixture.last_probe.unwrap()
+            }));
             fixture.reply_to(Some(Frame { sequence: 1000, ..old }));
         }
         assert!(!fixture.liveness.unreachable_nodes().is_empty());

@@ -32,9 +32,19 @@ pub(super) struct PathMtus {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum PathStep {
     /// Send a probe of `length` bytes.
-    Probe { node: NodeId, to: Destination, frame: Frame, length: u16 },
+    Probe {
+        node: NodeId,
+        to: Destination,
+        frame: Frame,
+        length: u16,
+    },
     /// Set the kernel's path MTU to a host.
-    SetMtu { node: NodeId, host: IpAddr, mtu: u16, is_new: bool },
+    SetMtu {
+        node: NodeId,
+        host: IpAddr,
+        mtu: u16,
+        is_new: bool,
+    },
 }
 
 /// A host's underlay address and its MAC address on the probed network.
@@ -80,7 +90,13 @@ enum Goal {
 impl PathMtus {
     /// Creates the state with no hosts. `token` distinguishes this prober's frames from others.
     pub(super) fn new(token: u64) -> Self {
-        Self { token, tick: 0, link_mtu: 0, is_in_tunnel: false, paths: BTreeMap::new() }
+        Self {
+            token,
+            tick: 0,
+            link_mtu: 0,
+            is_in_tunnel: false,
+            paths: BTreeMap::new(),
+        }
     }
 
     /// Sets the MTU of this host's own interface, which is the upper bound for every path.
@@ -94,7 +110,16 @@ impl PathMtus {
         for (index, (node, to)) in (0..).zip(hosts) {
             let known = before.remove(&node).filter(|path| path.to == to);
             let due = self.tick + 1 + index % PMTU_CHECK_INTERVAL_TICKS;
-            self.paths.insert(node, known.unwrap_or(Path { to, mtu: None, due, count: 0, trial: None }));
+            self.paths.insert(
+                node,
+                known.unwrap_or(Path {
+                    to,
+                    mtu: None,
+                    due,
+                    count: 0,
+                    trial: None,
+                }),
+            );
         }
     }
 
@@ -108,20 +133,37 @@ impl PathMtus {
             if path.conclude(self.tick, (self.link_mtu, every))
                 && let Some(mtu) = path.mtu.filter(|mtu| *mtu < self.link_mtu)
             {
-                steps.push(PathStep::SetMtu { node: *node, host: path.to.host, mtu, is_new: before != path.mtu });
+                steps.push(PathStep::SetMtu {
+                    node: *node,
+                    host: path.to.host,
+                    mtu,
+                    is_new: before != path.mtu,
+                });
             }
             if path.trial.is_none() && path.due <= self.tick {
                 let known = if self.is_in_tunnel { path.mtu } else { None };
                 path.begin(self.tick, known.unwrap_or(self.link_mtu).min(self.link_mtu));
             }
-            let Some(trial) = path.trial.as_ref().filter(|trial| self.tick - trial.started < PMTU_PROBE_ATTEMPTS)
+            let Some(trial) = path
+                .trial
+                .as_ref()
+                .filter(|trial| self.tick - trial.started < PMTU_PROBE_ATTEMPTS)
             else {
                 continue;
             };
             steps.extend(trial.missing().map(|length| {
                 let sequence = self.tick << 16 | u64::from(length);
-                let frame = Frame { kind: FrameKind::MtuProbe, token: self.token, sequence };
-                PathStep::Probe { node: *node, to: path.to, frame, length }
+                let frame = Frame {
+                    kind: FrameKind::MtuProbe,
+                    token: self.token,
+                    sequence,
+                };
+                PathStep::Probe {
+                    node: *node,
+                    to: path.to,
+                    frame,
+                    length,
+                }
             }));
         }
         steps
@@ -130,7 +172,11 @@ impl PathMtus {
     /// Records a host's reply.
     pub(super) fn on_reply(&mut self, from: MacAddress, frame: &Frame) {
         let (tick, length) = (frame.sequence >> 16, frame.sequence as u16);
-        let trial = self.paths.values_mut().find(|path| path.to.mac == from).and_then(|path| path.trial.as_mut());
+        let trial = self
+            .paths
+            .values_mut()
+            .find(|path| path.to.mac == from)
+            .and_then(|path| path.trial.as_mut());
         let is_expected = |trial: &&mut Trial| {
             frame.token == self.token && (trial.started..=self.tick).contains(&tick) && trial.lengths.contains(&length)
         };
@@ -142,17 +188,27 @@ impl PathMtus {
     /// Returns the hosts whose path MTU is too low for IPv6 on an overlay network.
     pub(super) fn low_mtu_nodes(&self) -> BTreeSet<NodeId> {
         let is_low = |path: &Path| {
-            let needed = if path.to.host.is_ipv4() { PATH_MTU_IPV6_V4 } else { PATH_MTU_IPV6_V6 };
+            let needed = if path.to.host.is_ipv4() {
+                PATH_MTU_IPV6_V4
+            } else {
+                PATH_MTU_IPV6_V6
+            };
             path.mtu.is_some_and(|mtu| mtu < needed)
         };
-        self.paths.iter().filter(|(_, path)| is_low(path)).map(|(node, _)| *node).collect()
+        self.paths
+            .iter()
+            .filter(|(_, path)| is_low(path))
+            .map(|(node, _)| *node)
+            .collect()
     }
 }
 
 impl Path {
     /// Ends the trial if it is over. Returns whether it determined the path MTU.
     fn conclude(&mut self, now: u64, (link_mtu, every): (u16, u64)) -> bool {
-        let Some(trial) = self.trial.take_if(|trial| trial.is_over(now)) else { return false };
+        let Some(trial) = self.trial.take_if(|trial| trial.is_over(now)) else {
+            return false;
+        };
         self.due = now + every;
         let confirmed = trial.goal == Goal::Confirm && trial.missing().next().is_none();
         match trial.arrived {
@@ -173,23 +229,37 @@ impl Path {
     fn begin(&mut self, now: u64, link_mtu: u16) {
         self.count += 1;
         let known = self.mtu.map_or(link_mtu, |mtu| mtu.min(link_mtu));
-        let longer = COMMON_PATH_MTUS.into_iter().find(|length| *length > known).unwrap_or(link_mtu).min(link_mtu);
-        self.trial = Some(if longer > known && self.count.is_multiple_of(PMTU_RAISE_INTERVAL_CHECKS) {
-            Trial::new(Goal::Increase, vec![longer], now)
-        } else {
-            Trial::new(Goal::Confirm, vec![PATH_MTU_SHORT, known], now)
-        });
+        let longer = COMMON_PATH_MTUS
+            .into_iter()
+            .find(|length| *length > known)
+            .unwrap_or(link_mtu)
+            .min(link_mtu);
+        self.trial = Some(
+            if longer > known && self.count.is_multiple_of(PMTU_RAISE_INTERVAL_CHECKS) {
+                Trial::new(Goal::Increase, vec![longer], now)
+            } else {
+                Trial::new(Goal::Confirm, vec![PATH_MTU_SHORT, known], now)
+            },
+        );
     }
 }
 
 impl Trial {
     fn new(goal: Goal, lengths: Vec<u16>, started: u64) -> Self {
-        Self { goal, lengths, started, arrived: None }
+        Self {
+            goal,
+            lengths,
+            started,
+            arrived: None,
+        }
     }
 
     /// Returns the sizes above the largest that arrived.
     fn missing(&self) -> impl Iterator<Item = u16> {
-        self.lengths.iter().copied().filter(|length| Some(*length) > self.arrived)
+        self.lengths
+            .iter()
+            .copied()
+            .filter(|length| Some(*length) > self.arrived)
     }
 
     fn is_over(&self, now: u64) -> bool {
@@ -217,9 +287,17 @@ mod tests {
         fn new(link_mtu: u16, actual_mtu: u16) -> Self {
             let mut mtus = PathMtus::new(7);
             mtus.set_link_mtu(link_mtu);
-            let to = Destination { host: IpAddr::from([10, 99, 0, 2]), mac: MacAddress([2, 66, 10, 0, 0, 2]) };
+            let to = Destination {
+                host: IpAddr::from([10, 99, 0, 2]),
+                mac: MacAddress([2, 66, 10, 0, 0, 2]),
+            };
             mtus.set_hosts([(NodeId::from_random(2), to)].into_iter());
-            Self { mtus, actual_mtu, bytes: 0, limits: Vec::new() }
+            Self {
+                mtus,
+                actual_mtu,
+                bytes: 0,
+                limits: Vec::new(),
+            }
         }
 
         /// Runs `count` ticks and returns the discovered MTU. Replies arrive before the next tick.
@@ -230,7 +308,13 @@ mod tests {
                         PathStep::Probe { to, frame, length, .. } => {
                             self.bytes += u64::from(length);
                             if length <= self.actual_mtu {
-                                self.mtus.on_reply(to.mac, &Frame { kind: FrameKind::MtuReply, ..frame });
+                                self.mtus.on_reply(
+                                    to.mac,
+                                    &Frame {
+                                        kind: FrameKind::MtuReply,
+                                        ..frame
+                                    },
+                                );
                             }
                         }
                         PathStep::SetMtu { mtu, is_new: true, .. } => self.limits.push(mtu),
@@ -260,9 +344,12 @@ mod tests {
 
     #[test]
     fn a_lower_mtu_is_found_within_three_seconds() {
-        for (link_mtu, actual_mtu, found) in
-            [(9000, LINK_MTU, LINK_MTU), (LINK_MTU, 1400, 1400), (LINK_MTU, 1411, 1400), (LINK_MTU, 1280, 1280)]
-        {
+        for (link_mtu, actual_mtu, found) in [
+            (9000, LINK_MTU, LINK_MTU),
+            (LINK_MTU, 1400, 1400),
+            (LINK_MTU, 1411, 1400),
+            (LINK_MTU, 1280, 1280),
+        ] {
             let mut path_sim = SimulatedPath::new(link_mtu, link_mtu);
             path_sim.run_ticks(PMTU_CHECK_INTERVAL_TICKS + 3);
             path_sim.actual_mtu = actual_mtu;
@@ -278,7 +365,10 @@ mod tests {
         assert_eq!(path_sim.run_ticks(30), Some(1300));
         path_sim.actual_mtu = LINK_MTU;
         assert_eq!(path_sim.run_ticks(PMTU_CHECK_INTERVAL_TICKS), Some(1300));
-        assert_eq!(path_sim.run_ticks((PMTU_RAISE_INTERVAL_CHECKS + 1) * PMTU_CHECK_INTERVAL_TICKS), Some(LINK_MTU));
+        assert_eq!(
+            path_sim.run_ticks((PMTU_RAISE_INTERVAL_CHECKS + 1) * PMTU_CHECK_INTERVAL_TICKS),
+            Some(LINK_MTU)
+        );
         assert!(!path_sim.has_low_mtu());
     }
 
@@ -288,24 +378,48 @@ mod tests {
         path_sim.run_ticks(30);
         (path_sim.actual_mtu, path_sim.bytes) = (0, 0);
         assert_eq!(path_sim.run_ticks(10 * PMTU_CHECK_INTERVAL_TICKS), Some(1400));
-        assert!(path_sim.bytes < 11 * PMTU_PROBE_ATTEMPTS * u64::from(LINK_MTU), "{}", path_sim.bytes);
+        assert!(
+            path_sim.bytes < 11 * PMTU_PROBE_ATTEMPTS * u64::from(LINK_MTU),
+            "{}",
+            path_sim.bytes
+        );
         assert_eq!(SimulatedPath::new(LINK_MTU, 0).run_ticks(100), None);
     }
 
     #[test]
     fn stale_and_foreign_replies_are_ignored() {
         let mut path_sim = SimulatedPath::new(LINK_MTU, 0);
-        let as_probe =
-            |step: PathStep| if let PathStep::Probe { to, frame, .. } = step { Some((to.mac, frame)) } else { None };
+        let as_probe = |step: PathStep| {
+            if let PathStep::Probe { to, frame, .. } = step {
+                Some((to.mac, frame))
+            } else {
+                None
+            }
+        };
         let mut probes = Vec::new();
         while probes.is_empty() {
             probes = path_sim.mtus.tick().into_iter().filter_map(as_probe).collect();
         }
         let (mac, longest) = *probes.last().unwrap();
-        let answer = Frame { kind: FrameKind::MtuReply, ..longest };
+        let answer = Frame {
+            kind: FrameKind::MtuReply,
+            ..longest
+        };
         path_sim.mtus.on_reply(mac, &Frame { token: 8, ..answer });
-        path_sim.mtus.on_reply(mac, &Frame { sequence: answer.sequence + (9 << 16), ..answer });
-        path_sim.mtus.on_reply(mac, &Frame { sequence: answer.sequence + 1, ..answer });
+        path_sim.mtus.on_reply(
+            mac,
+            &Frame {
+                sequence: answer.sequence + (9 << 16),
+                ..answer
+            },
+        );
+        path_sim.mtus.on_reply(
+            mac,
+            &Frame {
+                sequence: answer.sequence + 1,
+                ..answer
+            },
+        );
         path_sim.mtus.on_reply(MacAddress([2; 6]), &answer);
         assert_eq!(path_sim.run_ticks(PMTU_PROBE_TIMEOUT_TICKS), None);
         // The trial has already ended.
@@ -318,14 +432,18 @@ mod tests {
     fn probes_for_many_hosts_are_spread_out() {
         let mut mtus = PathMtus::new(7);
         mtus.set_link_mtu(LINK_MTU);
-        let to =
-            |n: u8, m: u8| Destination { host: IpAddr::from([10, 99, n, m]), mac: MacAddress([2, 66, 10, 0, n, m]) };
+        let to = |n: u8, m: u8| Destination {
+            host: IpAddr::from([10, 99, n, m]),
+            mac: MacAddress([2, 66, 10, 0, n, m]),
+        };
         let hosts = (0..1000_u16).map(|n| (NodeId::from_random(u128::from(n)), n.to_be_bytes()));
         mtus.set_hosts(hosts.map(|(node, [high, low])| (node, to(high, low))));
         let mut sent = 0;
         for _ in 0..5000 {
             for step in mtus.tick() {
-                let PathStep::Probe { to, frame, .. } = step else { panic!("{step:?}") };
+                let PathStep::Probe { to, frame, .. } = step else {
+                    panic!("{step:?}")
+                };
                 mtus.on_reply(to.mac, &frame);
                 sent += 1;
             }

@@ -34,14 +34,23 @@ impl TcpProbes {
         listener.set_nonblocking(true)?;
         let own = listener.local_addr()?;
         let server = JoinSet::from_iter([boxed(serve(TcpListener::from_std(listener)?))]);
-        Ok(Self { own, trials: JoinSet::new(), failed: BTreeMap::new(), _server: server })
+        Ok(Self {
+            own,
+            trials: JoinSet::new(),
+            failed: BTreeMap::new(),
+            _server: server,
+        })
     }
 
     /// Collects the results of the last round and starts the next.
     pub(super) fn round(&mut self, hosts: &BTreeMap<NodeId, IpAddr>) {
         while let Some(Ok((node, passed))) = self.trials.try_join_next() {
             let failed = self.failed.entry(node).or_default();
-            *failed = if passed == Some(false) { failed.saturating_add(1) } else { 0 };
+            *failed = if passed == Some(false) {
+                failed.saturating_add(1)
+            } else {
+                0
+            };
         }
         self.failed.retain(|node, _| hosts.contains_key(node));
         for (&node, &address) in hosts {
@@ -52,7 +61,11 @@ impl TcpProbes {
 
     /// Returns the hosts that UDP reaches but TCP does not.
     pub(super) fn black_holed_nodes(&self) -> BTreeSet<NodeId> {
-        self.failed.iter().filter(|(_, failed)| **failed >= TCP_PROBE_FAILURES).map(|(node, _)| *node).collect()
+        self.failed
+            .iter()
+            .filter(|(_, failed)| **failed >= TCP_PROBE_FAILURES)
+            .map(|(node, _)| *node)
+            .collect()
     }
 }
 
@@ -65,7 +78,16 @@ async fn trial(own: IpAddr, to: SocketAddr) -> Option<bool> {
 async fn datagram(own: IpAddr, to: SocketAddr) -> io::Result<usize> {
     let socket = UdpSocket::bind((own, 0)).await?;
     socket.connect(to).await?;
-    socket.send(&Frame { kind: FrameKind::Ping, token: 0, sequence: 0 }.encode()).await?;
+    socket
+        .send(
+            &Frame {
+                kind: FrameKind::Ping,
+                token: 0,
+                sequence: 0,
+            }
+            .encode(),
+        )
+        .await?;
     socket.recv(&mut [0; frame::SIZE]).await
 }
 

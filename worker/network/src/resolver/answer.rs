@@ -42,12 +42,19 @@ pub(super) struct Asker<'a> {
 
 /// Answers a query. `shift` rotates the addresses, so that clients that use the first one spread over all of them.
 pub(super) fn answer(query: &[u8], zones: &Zones, asker: Asker<'_>, transport: Transport, shift: usize) -> Verdict {
-    let Ok(message) = Message::from_vec(query) else { return Verdict::Drop };
+    let Ok(message) = Message::from_vec(query) else {
+        return Verdict::Drop;
+    };
     if message.metadata.message_type != MessageType::Query {
         return Verdict::Drop;
     }
-    let reply = Reply { message: &message, transport };
-    let [question] = message.queries.as_slice() else { return reply.error_response(ResponseCode::FormErr) };
+    let reply = Reply {
+        message: &message,
+        transport,
+    };
+    let [question] = message.queries.as_slice() else {
+        return reply.error_response(ResponseCode::FormErr);
+    };
     if message.metadata.op_code != OpCode::Query {
         return reply.error_response(ResponseCode::NotImp);
     }
@@ -60,30 +67,61 @@ pub(super) fn answer(query: &[u8], zones: &Zones, asker: Asker<'_>, transport: T
     // disk.
     let unknown = || {
         let may_be_ours = name.trim_end_matches('.').split('.').count() < 2 || name.starts_with("tasks.");
-        if may_be_ours { reply.error_response(ResponseCode::ServFail) } else { Verdict::Forward }
+        if may_be_ours {
+            reply.error_response(ResponseCode::ServFail)
+        } else {
+            Verdict::Forward
+        }
     };
     if question.query_type() == RecordType::PTR {
         let address = address_of(question.name());
-        let owner = address.and_then(|address| zones.reverse(on, address)).and_then(|name| Name::from_ascii(name).ok());
-        return owner.map_or(Verdict::Forward, |owner| reply.records(question, TTL_TASK, vec![RData::PTR(PTR(owner))]));
+        let owner = address
+            .and_then(|address| zones.reverse(on, address))
+            .and_then(|name| Name::from_ascii(name).ok());
+        return owner.map_or(Verdict::Forward, |owner| {
+            reply.records(question, TTL_TASK, vec![RData::PTR(PTR(owner))])
+        });
     }
     // A task's host name may also be a real domain, so only its address records are answered here.
-    let by_hostname = || zones.find_host(on, &name).filter(|_| question.query_type().is_ip_addr());
-    let for_anyone = || {
-        let records = zones.find_linked(asker.links, &name).or_else(|| zones.find(on, &name)).or_else(by_hostname)?;
-        Some(Found { own: None, records: Some(records) })
+    let by_hostname = || {
+        zones
+            .find_host(on, &name)
+            .filter(|_| question.query_type().is_ip_addr())
     };
-    let Some(found) = asker.task.and_then(|task| zones.find_own(on, task, &name)).or_else(for_anyone) else {
-        return if zones.any_pending(on) { unknown() } else { Verdict::Forward };
+    let for_anyone = || {
+        let records = zones
+            .find_linked(asker.links, &name)
+            .or_else(|| zones.find(on, &name))
+            .or_else(by_hostname)?;
+        Some(Found {
+            own: None,
+            records: Some(records),
+        })
+    };
+    let Some(found) = asker
+        .task
+        .and_then(|task| zones.find_own(on, task, &name))
+        .or_else(for_anyone)
+    else {
+        return if zones.any_pending(on) {
+            unknown()
+        } else {
+            Verdict::Forward
+        };
     };
     let addresses = found.records.into_iter().flat_map(|records| &records.addresses);
-    let mut data: Vec<RData> = addresses.filter_map(|address| record_data(*address, question.query_type())).collect();
+    let mut data: Vec<RData> = addresses
+        .filter_map(|address| record_data(*address, question.query_type()))
+        .collect();
     if !data.is_empty() {
         let by = shift % data.len();
         data.rotate_left(by);
     }
     let mut ttl = found.records.map_or(TTL_TASK, |records| records.ttl);
-    if let Some(own) = found.own.and_then(|address| record_data(address, question.query_type())) {
+    if let Some(own) = found
+        .own
+        .and_then(|address| record_data(address, question.query_type()))
+    {
         data.retain(|other| *other != own);
         data.insert(0, own);
         ttl = TTL_TASK;
@@ -113,7 +151,11 @@ fn code(answer: &[u8]) -> Option<u8> {
 /// Builds the SERVFAIL response for a query that no upstream server answered.
 pub(super) fn failure(query: &[u8], transport: Transport) -> Verdict {
     match Message::from_vec(query) {
-        Ok(message) => Reply { message: &message, transport }.error_response(ResponseCode::ServFail),
+        Ok(message) => Reply {
+            message: &message,
+            transport,
+        }
+        .error_response(ResponseCode::ServFail),
         Err(_) => Verdict::Drop,
     }
 }
@@ -122,8 +164,13 @@ pub(super) fn failure(query: &[u8], transport: Transport) -> Verdict {
 /// are left for the client to validate.
 pub(super) fn is_answer_to(query: &[u8], answer: &[u8]) -> bool {
     const RESPONSE: u8 = 0x80;
-    let Some((header, body)) = answer.split_first_chunk::<HEADER>() else { return false };
-    let repeats = |question: &[u8]| body.get(..question.len()).is_some_and(|own| own.eq_ignore_ascii_case(question));
+    let Some((header, body)) = answer.split_first_chunk::<HEADER>() else {
+        return false;
+    };
+    let repeats = |question: &[u8]| {
+        body.get(..question.len())
+            .is_some_and(|own| own.eq_ignore_ascii_case(question))
+    };
     let has_no_question = header[4..6] == [0, 0];
     query.starts_with(&header[..2])
         && header[2] & RESPONSE != 0
@@ -141,12 +188,19 @@ fn question_of(message: &[u8]) -> Option<&[u8]> {
 
 /// Passes an upstream response on, truncated if it is too large for the client.
 pub(super) fn relay(query: &[u8], response: Vec<u8>, transport: Transport) -> Verdict {
-    let Ok(message) = Message::from_vec(query) else { return Verdict::Drop };
+    let Ok(message) = Message::from_vec(query) else {
+        return Verdict::Drop;
+    };
     if transport == Transport::Tcp || response.len() <= usize::from(message.max_payload()).max(ANSWER_BYTES) {
         return Verdict::Answer(response);
     }
-    let reply = Reply { message: &message, transport };
-    let Ok(response) = Message::from_vec(&response) else { return reply.error_response(ResponseCode::ServFail) };
+    let reply = Reply {
+        message: &message,
+        transport,
+    };
+    let Ok(response) = Message::from_vec(&response) else {
+        return reply.error_response(ResponseCode::ServFail);
+    };
     let mut answer = reply.begin();
     answer.metadata.response_code = response.metadata.response_code;
     answer.add_answers(response.answers);
@@ -160,7 +214,13 @@ pub(super) fn search_queries(query: &[u8], domains: &[String]) -> Vec<Vec<u8>> {
         let question = message.queries.first_mut();
         let question =
             question.filter(|question| question.name().num_labels() == 1 && question.query_type().is_ip_addr())?;
-        question.set_name(question.name().clone().append_domain(&Name::from_ascii(domain).ok()?).ok()?);
+        question.set_name(
+            question
+                .name()
+                .clone()
+                .append_domain(&Name::from_ascii(domain).ok()?)
+                .ok()?,
+        );
         message.to_vec().ok()
     };
     domains.iter().filter_map(in_domain).collect()
@@ -172,8 +232,14 @@ pub(super) fn search_result(query: &[u8], response: &[u8], transport: Transport)
     if response.metadata.response_code != ResponseCode::NoError {
         return None;
     }
-    let (short, full) = (message.queries.first()?.name().clone(), response.queries.first()?.name().clone());
-    let reply = Reply { message: &message, transport };
+    let (short, full) = (
+        message.queries.first()?.name().clone(),
+        response.queries.first()?.name().clone(),
+    );
+    let reply = Reply {
+        message: &message,
+        transport,
+    };
     let mut answer = reply.begin();
     answer.metadata.truncation = response.metadata.truncation;
     answer.add_answer(Record::from_rdata(short, TTL_TASK, RData::CNAME(CNAME(full))));
@@ -198,7 +264,10 @@ impl Reply<'_> {
     fn records(&self, question: &Query, ttl: u32, data: Vec<RData>) -> Verdict {
         let mut answer = self.begin();
         answer.metadata.authoritative = true;
-        answer.add_answers(data.into_iter().map(|data| Record::from_rdata(question.name().clone(), ttl, data)));
+        answer.add_answers(
+            data.into_iter()
+                .map(|data| Record::from_rdata(question.name().clone(), ttl, data)),
+        );
         self.finish(answer)
     }
 
@@ -274,7 +343,11 @@ pub(super) mod tests {
     }
 
     fn on(networks: &[NetworkId]) -> Asker<'_> {
-        Asker { networks, links: &[], task: None }
+        Asker {
+            networks,
+            links: &[],
+            task: None,
+        }
     }
 
     fn resolve(name: &str, kind: RecordType) -> String {
@@ -295,8 +368,15 @@ pub(super) mod tests {
         assert_eq!(resolve("web.", RecordType::A), "No Error 10.0.1.2");
         assert_eq!(resolve("web.", RecordType::AAAA), "No Error ");
         assert_eq!(resolve("tasks.web.", RecordType::A), "No Error 10.0.1.3 10.0.1.4");
-        assert_eq!(resolve("2.1.0.10.in-addr.arpa.", RecordType::PTR), "No Error Web.front.");
-        assert_eq!(resolve("web.back.", RecordType::AAAA), "Forward", "it is on another network");
+        assert_eq!(
+            resolve("2.1.0.10.in-addr.arpa.", RecordType::PTR),
+            "No Error Web.front."
+        );
+        assert_eq!(
+            resolve("web.back.", RecordType::AAAA),
+            "Forward",
+            "it is on another network"
+        );
         assert_eq!(resolve("example.org.", RecordType::A), "Forward");
         assert_eq!(resolve("9.1.0.10.in-addr.arpa.", RecordType::PTR), "Forward");
         assert_eq!(resolve("nobody.", RecordType::A), "Forward");
@@ -306,8 +386,13 @@ pub(super) mod tests {
     fn names_get_servfail_until_the_zones_are_known() {
         let mut zones = Zones::default();
         zones.set_swarm(None);
-        let code = |name: &str| match answer(&query(name, RecordType::A), &zones, on(&[network(1)]), Transport::Udp, 0)
-        {
+        let code = |name: &str| match answer(
+            &query(name, RecordType::A),
+            &zones,
+            on(&[network(1)]),
+            Transport::Udp,
+            0,
+        ) {
             Verdict::Answer(bytes) => Some(Message::from_vec(&bytes).unwrap().metadata.response_code),
             _ => None,
         };
@@ -317,14 +402,19 @@ pub(super) mod tests {
     }
 
     fn decoded(verdict: Verdict) -> Message {
-        let Verdict::Answer(bytes) = verdict else { panic!("expected an answer, got {verdict:?}") };
+        let Verdict::Answer(bytes) = verdict else {
+            panic!("expected an answer, got {verdict:?}")
+        };
         Message::from_vec(&bytes).unwrap()
     }
 
     #[test]
     fn a_response_has_as_many_addresses_as_fit() {
         let tasks: Vec<[u8; 4]> = (1..=34).map(|last| [10, 0, 1, last]).collect();
-        let (zones, request) = (zones_of(service("web", None, &tasks)), query("tasks.web.", RecordType::A));
+        let (zones, request) = (
+            zones_of(service("web", None, &tasks)),
+            query("tasks.web.", RecordType::A),
+        );
         let over = |transport| decoded(answer(&request, &zones, on(&[network(1)]), transport, 0));
         let summary = |message: Message| (message.answers.len(), message.metadata.truncation);
         assert_eq!(summary(over(Transport::Udp)), (30, true));
@@ -339,7 +429,10 @@ pub(super) mod tests {
     fn only_addresses_of_names_without_a_dot_are_searched_for() {
         let domains = ["a.test".to_owned(), "b.test.".to_owned()];
         let searched = |name, kind| search_queries(&query(name, kind), &domains);
-        assert_eq!(searched("db.", RecordType::A), ["db.a.test.", "db.b.test."].map(|name| query(name, RecordType::A)));
+        assert_eq!(
+            searched("db.", RecordType::A),
+            ["db.a.test.", "db.b.test."].map(|name| query(name, RecordType::A))
+        );
         assert!(searched("db.example.", RecordType::A).is_empty() && searched("com.", RecordType::NS).is_empty());
     }
 

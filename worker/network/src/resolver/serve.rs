@@ -64,7 +64,10 @@ struct Shared {
 impl Resolver {
     /// Starts the actor. `nameservers`, unless it is empty, replaces the servers in the host's resolv.conf.
     pub(crate) fn spawn(nameservers: Vec<IpAddr>) -> Self {
-        let configured = nameservers.into_iter().map(|server| SocketAddr::new(server, PORT)).collect();
+        let configured = nameservers
+            .into_iter()
+            .map(|server| SocketAddr::new(server, PORT))
+            .collect();
         Self::with_upstream(Upstream::new(PathBuf::from("/etc/resolv.conf"), configured))
     }
 
@@ -72,8 +75,17 @@ impl Resolver {
         let (commands, inbox) = mpsc::channel(COMMANDS);
         let mut zones = Zones::default();
         zones.set_swarm(None);
-        let shared = Arc::new(Shared { zones: watch::Sender::new(zones), upstream, rotation: AtomicUsize::new(0) });
-        let server = Server { inbox, shared: Arc::clone(&shared), containers: HashMap::new(), serving: JoinSet::new() };
+        let shared = Arc::new(Shared {
+            zones: watch::Sender::new(zones),
+            upstream,
+            rotation: AtomicUsize::new(0),
+        });
+        let server = Server {
+            inbox,
+            shared: Arc::clone(&shared),
+            containers: HashMap::new(),
+            serving: JoinSet::new(),
+        };
         shoal_spawn::spawn(server.run());
         Self { commands, shared }
     }
@@ -90,7 +102,8 @@ impl Resolver {
 
     /// Starts serving a container, replacing its previous scope.
     pub(crate) async fn attach(&self, container: &str, sockets: Arc<ResolverSockets>, scope: Scope) {
-        self.send_command(Command::Attach(container.to_owned(), sockets, scope)).await;
+        self.send_command(Command::Attach(container.to_owned(), sockets, scope))
+            .await;
     }
 
     /// Stops serving a container.
@@ -146,7 +159,16 @@ impl Server {
                     sockets,
                 });
                 let (queries, connections) = (JoinSet::new(), JoinSet::new());
-                let served = self.serving.spawn(boxed(Container { udp, tcp, lookup, queries, connections }.run()));
+                let served = self.serving.spawn(boxed(
+                    Container {
+                        udp,
+                        tcp,
+                        lookup,
+                        queries,
+                        connections,
+                    }
+                    .run(),
+                ));
                 if let Some(before) = self.containers.insert(container, served) {
                     before.abort();
                 }
@@ -175,7 +197,11 @@ impl ContainerLookup {
     fn resolve_local(&self, query: &[u8], transport: Transport) -> Verdict {
         let shift = self.shared.rotation.fetch_add(1, Ordering::Relaxed);
         let zones = self.shared.zones.borrow();
-        let asker = Asker { networks: &self.scope.networks, links: &self.scope.links, task: self.scope.task.as_ref() };
+        let asker = Asker {
+            networks: &self.scope.networks,
+            links: &self.scope.links,
+            task: self.scope.task.as_ref(),
+        };
         match answer(query, &zones, asker, transport, shift) {
             Verdict::Forward if !self.scope.has_egress && self.scope.nameservers.is_empty() => {
                 failure(query, transport)
@@ -218,20 +244,31 @@ impl ContainerLookup {
             [] => Servers::Host,
             own => {
                 // A loopback server is the host's, and would give an isolated container a channel to the outside.
-                let allowed = own.iter().filter(|server| self.scope.has_egress || !server.is_loopback());
+                let allowed = own
+                    .iter()
+                    .filter(|server| self.scope.has_egress || !server.is_loopback());
                 Servers::Own(
                     allowed.flat_map(|server| self.server_addresses(*server)).collect(),
                     Arc::clone(&self.sockets),
                 )
             }
         };
-        self.shared.upstream.forward(query, servers, &self.failures, transport).await
+        self.shared
+            .upstream
+            .forward(query, servers, &self.failures, transport)
+            .await
     }
 
     /// Waits until the records of the container's networks have arrived, or for [`RECORDS_WAIT`].
     async fn await_records(&self) {
         let mut zones = self.shared.zones.subscribe();
-        drop(timeout(RECORDS_WAIT, zones.wait_for(|zones| !zones.any_pending(&self.scope.networks))).await);
+        drop(
+            timeout(
+                RECORDS_WAIT,
+                zones.wait_for(|zones| !zones.any_pending(&self.scope.networks)),
+            )
+            .await,
+        );
     }
 }
 
@@ -303,7 +340,9 @@ impl Container {
 /// Answers a connection's queries in order until it closes or times out.
 async fn serve_connection(mut stream: TcpStream, lookup: &ContainerLookup) -> io::Result<()> {
     loop {
-        let Ok(length) = timeout(CONNECTION_IDLE, stream.read_u16()).await else { return Ok(()) };
+        let Ok(length) = timeout(CONNECTION_IDLE, stream.read_u16()).await else {
+            return Ok(());
+        };
         let mut query = vec![0; usize::from(length?)];
         timeout(CONNECTION_IDLE, stream.read_exact(&mut query)).await??;
         let verdict = match lookup.resolve_local(&query, Transport::Tcp) {
@@ -312,7 +351,11 @@ async fn serve_connection(mut stream: TcpStream, lookup: &ContainerLookup) -> io
         };
         let Verdict::Answer(bytes) = verdict else { return Ok(()) };
         let length = u16::try_from(bytes.len()).map_err(|_| io::ErrorKind::InvalidData)?;
-        timeout(CONNECTION_IDLE, stream.write_all(&[&length.to_be_bytes(), bytes.as_slice()].concat())).await??;
+        timeout(
+            CONNECTION_IDLE,
+            stream.write_all(&[&length.to_be_bytes(), bytes.as_slice()].concat()),
+        )
+        .await??;
     }
 }
 
@@ -347,7 +390,10 @@ mod tests {
     impl Fixture {
         async fn new() -> Self {
             let (any, table, namespace) = ("127.0.0.1:0", DnsSockets::default(), Path::new("/proc/self/ns/net"));
-            let (udp, tcp) = (std::net::UdpSocket::bind(any).unwrap(), std::net::TcpListener::bind(any).unwrap());
+            let (udp, tcp) = (
+                std::net::UdpSocket::bind(any).unwrap(),
+                std::net::TcpListener::bind(any).unwrap(),
+            );
             let client = UdpSocket::bind(any).await.unwrap();
             client.connect(udp.local_addr().unwrap()).await.unwrap();
             table.inherit("c", namespace, udp.into(), tcp.into()).unwrap();
@@ -361,7 +407,12 @@ mod tests {
                 has_egress: true,
             };
             resolver.attach("c", Arc::clone(&sockets), scope).await;
-            Self { resolver, upstream, sockets, client }
+            Self {
+                resolver,
+                upstream,
+                sockets,
+                client,
+            }
         }
 
         async fn ask(&self, name: &str) {
@@ -394,7 +445,9 @@ mod tests {
             fixture.ask(&format!("{number}.example.test.")).await;
             fixture.upstream.receive().await;
         }
-        let mut stream = TcpStream::connect(fixture.sockets.tcp.local_addr().unwrap()).await.unwrap();
+        let mut stream = TcpStream::connect(fixture.sockets.tcp.local_addr().unwrap())
+            .await
+            .unwrap();
         let request = query("web.", RecordType::A);
         stream.write_u16(request.len().try_into().unwrap()).await.unwrap();
         stream.write_all(&request).await.unwrap();
@@ -405,7 +458,9 @@ mod tests {
     async fn an_unknown_name_without_a_dot_is_tried_in_the_search_domains() {
         let fixture = Fixture::new().await;
         fixture.resolver.set_swarm_zones(Some(zones()));
-        fixture.sockets.set_search_domains(vec!["a.test".into(), "b.test".into()]);
+        fixture
+            .sockets
+            .set_search_domains(vec!["a.test".into(), "b.test".into()]);
         fixture.ask("printer.").await;
         for (name, code) in [("printer.a.test.", 3), ("printer.b.test.", 0)] {
             let received = fixture.upstream.receive().await;

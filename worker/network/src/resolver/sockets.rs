@@ -77,9 +77,19 @@ impl ResolverSockets {
     fn new(udp: UdpSocket, tcp: TcpListener, namespace: File) -> io::Result<Self> {
         udp.set_nonblocking(true)?;
         tcp.set_nonblocking(true)?;
-        let ports = ResolverPorts { udp: udp.local_addr()?.port(), tcp: tcp.local_addr()?.port() };
+        let ports = ResolverPorts {
+            udp: udp.local_addr()?.port(),
+            tcp: tcp.local_addr()?.port(),
+        };
         let cookie = cookie_of(&udp).ok();
-        Ok(Self { udp, tcp, ports, cookie, namespace, search: Mutex::default() })
+        Ok(Self {
+            udp,
+            tcp,
+            ports,
+            cookie,
+            namespace,
+            search: Mutex::default(),
+        })
     }
 
     /// Sets the domains in which the resolver looks for names without a dot that no container has. A container's
@@ -114,11 +124,19 @@ mod tests {
 
     #[test]
     fn inherited_sockets_are_reused_with_their_waiting_queries() {
-        let (udp, tcp) = (UdpSocket::bind("127.0.0.1:0").unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
+        let (udp, tcp) = (
+            UdpSocket::bind("127.0.0.1:0").unwrap(),
+            TcpListener::bind("127.0.0.1:0").unwrap(),
+        );
         let address = udp.local_addr().unwrap();
-        UdpSocket::bind("127.0.0.1:0").unwrap().send_to(b"query", address).unwrap();
+        UdpSocket::bind("127.0.0.1:0")
+            .unwrap()
+            .send_to(b"query", address)
+            .unwrap();
         let table = DnsSockets::default();
-        table.inherit("c", Path::new("/proc/self/ns/net"), udp.into(), tcp.into()).unwrap();
+        table
+            .inherit("c", Path::new("/proc/self/ns/net"), udp.into(), tcp.into())
+            .unwrap();
 
         let sockets = table.open("c", Path::new("/nonexistent")).unwrap();
         assert_eq!(sockets.ports.udp, address.port());

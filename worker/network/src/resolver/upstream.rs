@@ -70,7 +70,13 @@ impl Upstream {
     /// Containers without servers of their own use `configured` or, if it is empty, those in `resolv_conf`.
     pub(super) fn new(resolv_conf: PathBuf, configured: Vec<SocketAddr>) -> Self {
         let (host, negative_cache, rotation) = Default::default();
-        Self { resolv_conf, configured, host, negative_cache, rotation }
+        Self {
+            resolv_conf,
+            configured,
+            host,
+            negative_cache,
+            rotation,
+        }
     }
 
     /// Returns the best response, or `None` if no server replied. It may be too large for `transport`.
@@ -81,17 +87,24 @@ impl Upstream {
         failures: &UpstreamFailures,
         transport: Transport,
     ) -> Option<Vec<u8>> {
-        let ResolvConf { servers: of_host, options } = self.host_configuration();
+        let ResolvConf {
+            servers: of_host,
+            options,
+        } = self.host_configuration();
         let (mut servers, container) = match servers {
             Servers::Host if self.configured.is_empty() => (of_host, None),
             Servers::Host => (self.configured.clone(), None),
-            Servers::Own(own, sockets) => {
-                (own.into_iter().map(|ip| SocketAddr::new(ip, PORT)).collect(), Some(sockets))
-            }
+            Servers::Own(own, sockets) => (
+                own.into_iter().map(|ip| SocketAddr::new(ip, PORT)).collect(),
+                Some(sockets),
+            ),
         };
         servers.truncate(UPSTREAMS);
         if options.rotate {
-            let first = self.rotation.fetch_add(1, Ordering::Relaxed).checked_rem(servers.len())?;
+            let first = self
+                .rotation
+                .fetch_add(1, Ordering::Relaxed)
+                .checked_rem(servers.len())?;
             servers.rotate_left(first);
         }
         let exchange = |server: SocketAddr| Exchange {
@@ -103,7 +116,8 @@ impl Upstream {
             options,
             failures: failures.clone(),
         };
-        self.race(failures.ordered(servers).into_iter().map(exchange).collect(), options).await
+        self.race(failures.ordered(servers).into_iter().map(exchange).collect(), options)
+            .await
     }
 
     /// Returns the first response that has the name. NXDOMAIN counts only when all earlier servers have failed or the
@@ -140,12 +154,16 @@ impl Upstream {
                 finished = running.join_next() => finished,
                 () = sleep_until(if may_start { next_at } else { patience }), if may_start || nxdomain.is_some() => continue,
             };
-            let Some(Ok((rank, response, exchange))) = finished else { break failure };
+            let Some(Ok((rank, response, exchange))) = finished else {
+                break failure;
+            };
             unanswered.remove(&rank);
             match response {
                 Some(response) if is_nxdomain(&response) => {
                     self.cache_nxdomain(exchange.server, &exchange.query, &response);
-                    nxdomain = nxdomain.filter(|(earlier, _)| *earlier < rank).or(Some((rank, response)));
+                    nxdomain = nxdomain
+                        .filter(|(earlier, _)| *earlier < rank)
+                        .or(Some((rank, response)));
                 }
                 Some(response) if !is_server_failure(&response) => break Some(response),
                 response => failure = response.or(failure),
@@ -234,8 +252,11 @@ impl Exchange {
 
     /// All attempts use one socket, so a late response to an earlier attempt still counts.
     async fn over_udp(&self) -> io::Result<Vec<u8>> {
-        let any: IpAddr =
-            if self.server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+        let any: IpAddr = if self.server.is_ipv4() {
+            Ipv4Addr::UNSPECIFIED.into()
+        } else {
+            Ipv6Addr::UNSPECIFIED.into()
+        };
         // A fresh source port for each query makes spoofed responses unlikely (RFC 5452).
         let socket = self.open(move || std::net::UdpSocket::bind((any, 0))).await?;
         socket.set_nonblocking(true)?;
@@ -262,13 +283,25 @@ impl Exchange {
     }
 
     async fn over_tcp(&self) -> io::Result<Vec<u8>> {
-        let socket = self.open(if self.server.is_ipv4() { TcpSocket::new_v4 } else { TcpSocket::new_v6 }).await?;
+        let socket = self
+            .open(if self.server.is_ipv4() {
+                TcpSocket::new_v4
+            } else {
+                TcpSocket::new_v6
+            })
+            .await?;
         let mut stream = socket.connect(self.server).await?;
         let length = u16::try_from(self.query.len()).map_err(|_| io::ErrorKind::InvalidInput)?;
-        stream.write_all(&[&length.to_be_bytes(), self.query.as_slice()].concat()).await?;
+        stream
+            .write_all(&[&length.to_be_bytes(), self.query.as_slice()].concat())
+            .await?;
         let mut answer = vec![0; usize::from(stream.read_u16().await?)];
         stream.read_exact(&mut answer).await?;
-        if is_answer_to(&self.query, &answer) { Ok(answer) } else { Err(io::ErrorKind::InvalidData.into()) }
+        if is_answer_to(&self.query, &answer) {
+            Ok(answer)
+        } else {
+            Err(io::ErrorKind::InvalidData.into())
+        }
     }
 
     async fn open<T: Send + 'static>(&self, open: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
@@ -321,9 +354,16 @@ pub(super) mod tests {
     async fn forward(options: &str, servers: &[&NameServer]) -> Option<u8> {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), format!("options {options}\n")).unwrap();
-        let upstream = Upstream::new(file.path().to_owned(), servers.iter().map(|one| one.address()).collect());
+        let upstream = Upstream::new(
+            file.path().to_owned(),
+            servers.iter().map(|one| one.address()).collect(),
+        );
         let (query, failures) = (query("example.test.", RecordType::A), UpstreamFailures::default());
-        Some(upstream.forward(&query, Servers::Host, &failures, Transport::Udp).await?[3])
+        Some(
+            upstream
+                .forward(&query, Servers::Host, &failures, Transport::Udp)
+                .await?[3],
+        )
     }
 
     #[tokio::test]
@@ -334,7 +374,10 @@ pub(super) mod tests {
             slow.respond(first, 0).await;
         };
         let servers = [&slow];
-        assert_eq!(tokio::join!(forward("timeout:1 attempts:5", &servers), serve).0, Some(0));
+        assert_eq!(
+            tokio::join!(forward("timeout:1 attempts:5", &servers), serve).0,
+            Some(0)
+        );
     }
 
     #[tokio::test]
@@ -353,14 +396,20 @@ pub(super) mod tests {
     #[tokio::test]
     async fn silent_and_failing_servers_are_passed_over() {
         for code in [0, 3] {
-            let [silent, failing, working] =
-                [NameServer::start().await, NameServer::start().await, NameServer::start().await];
+            let [silent, failing, working] = [
+                NameServer::start().await,
+                NameServer::start().await,
+                NameServer::start().await,
+            ];
             let serve = async {
                 failing.respond(failing.receive().await, 2).await;
                 working.respond(working.receive().await, code).await;
             };
             let servers = [&silent, &failing, &working];
-            assert_eq!(tokio::join!(forward("timeout:1 attempts:5", &servers), serve).0, Some(code));
+            assert_eq!(
+                tokio::join!(forward("timeout:1 attempts:5", &servers), serve).0,
+                Some(code)
+            );
         }
     }
 
@@ -369,7 +418,11 @@ pub(super) mod tests {
         let failures = UpstreamFailures::default();
         let [first, second] = [1, 2].map(|last| SocketAddr::from(([192, 0, 2, last], PORT)));
         failures.record_timeout(first);
-        assert_eq!(failures.ordered(vec![first, second]), [first, second], "one datagram may be lost");
+        assert_eq!(
+            failures.ordered(vec![first, second]),
+            [first, second],
+            "one datagram may be lost"
+        );
         (1..UPSTREAM_FAILURES_MAX).for_each(|_| failures.record_timeout(first));
         assert_eq!(failures.ordered(vec![first, second]), [second, first]);
     }
@@ -381,8 +434,15 @@ pub(super) mod tests {
         let [server, other] = [1, 2].map(|last| SocketAddr::from(([192, 0, 2, last], PORT)));
         upstream.cache_nxdomain(server, &query, b"\0\x01answer");
         let again = [&[9, 9][..], &[0; 10], b"question"].concat();
-        assert_eq!(upstream.cached_nxdomain(server, &again).as_deref(), Some(&b"\x09\x09answer"[..]));
-        assert_eq!(upstream.cached_nxdomain(other, &again), None, "another server may know the name");
+        assert_eq!(
+            upstream.cached_nxdomain(server, &again).as_deref(),
+            Some(&b"\x09\x09answer"[..])
+        );
+        assert_eq!(
+            upstream.cached_nxdomain(other, &again),
+            None,
+            "another server may know the name"
+        );
         assert_eq!(upstream.cached_nxdomain(server, b"short"), None);
     }
 }

@@ -86,17 +86,25 @@ pub(crate) struct Addresses {
 impl Zones {
     /// Builds the records of the services and the attached standalone containers on `networks`.
     pub(crate) fn new(services: &ServiceSet, networks: &BTreeMap<NetworkId, NamedNetwork>) -> Self {
-        let mut swarm: BTreeMap<_, _> =
-            networks.iter().map(|(id, network)| (*id, Zone::named(&network.name))).collect();
+        let mut swarm: BTreeMap<_, _> = networks
+            .iter()
+            .map(|(id, network)| (*id, Zone::named(&network.name)))
+            .collect();
         let unknown = NamedNetwork::default();
         for ((id, address), names) in &services.standalone_names {
             let addresses = networks.get(id).unwrap_or(&unknown).addresses(*address);
             swarm.entry(*id).or_default().add_container(names, &addresses);
         }
         for ((id, _), service) in &services.discovery {
-            swarm.entry(*id).or_default().add_service(service, networks.get(id).unwrap_or(&unknown));
+            swarm
+                .entry(*id)
+                .or_default()
+                .add_service(service, networks.get(id).unwrap_or(&unknown));
         }
-        Self { swarm, ..Self::default() }
+        Self {
+            swarm,
+            ..Self::default()
+        }
     }
 
     /// Replaces the swarm's zones. `None` means that they are not known yet.
@@ -116,7 +124,10 @@ impl Zones {
                 }
                 self.holders.insert((member.network, *address), container.to_owned());
             }
-            let zone = self.local.entry(member.network).or_insert_with(|| Zone::named(&member.network_name));
+            let zone = self
+                .local
+                .entry(member.network)
+                .or_insert_with(|| Zone::named(&member.network_name));
             zone.add_container(&member.names, &member.addresses);
         }
         if !all.is_empty() {
@@ -129,7 +140,9 @@ impl Zones {
             for address in &member.addresses {
                 self.holders.remove(&(member.network, *address));
             }
-            let Some(zone) = self.local.get_mut(&member.network) else { continue };
+            let Some(zone) = self.local.get_mut(&member.network) else {
+                continue;
+            };
             zone.remove_container(&member.names, &member.addresses);
             if zone.names.is_empty() {
                 self.local.remove(&member.network);
@@ -154,7 +167,9 @@ impl Zones {
 
     /// Looks up the container that one of `links` calls `name`.
     pub(crate) fn find_linked(&self, links: &[LinkAlias], name: &str) -> Option<&Addresses> {
-        let mut named = links.iter().filter(|link| link.alias.eq_ignore_ascii_case(name.trim_end_matches('.')));
+        let mut named = links
+            .iter()
+            .filter(|link| link.alias.eq_ignore_ascii_case(name.trim_end_matches('.')));
         named.find_map(|link| self.find(&[link.network], &link.name))
     }
 
@@ -171,8 +186,11 @@ impl Zones {
     ) -> Option<&Addresses> {
         let name = name.trim_end_matches('.').to_lowercase();
         on.iter().filter_map(|id| self.zone(id)).find_map(|zone| {
-            let unqualified =
-                || name.strip_suffix(zone.name.as_str())?.strip_suffix('.').filter(|_| !zone.name.is_empty());
+            let unqualified = || {
+                name.strip_suffix(zone.name.as_str())?
+                    .strip_suffix('.')
+                    .filter(|_| !zone.name.is_empty())
+            };
             names(zone).get(&name).or_else(|| names(zone).get(unqualified()?))
         })
     }
@@ -181,24 +199,36 @@ impl Zones {
     pub(crate) fn vip_backends(&self, on: &[NetworkId], address: IpAddr) -> Vec<IpAddr> {
         let tasks = on.iter().filter_map(|id| self.zone(id)).find_map(|zone| {
             let name = zone.reverse.get(&address)?.to_lowercase();
-            zone.names.get(&format!("tasks.{name}")).filter(|tasks| !tasks.addresses.contains(&address))
+            zone.names
+                .get(&format!("tasks.{name}"))
+                .filter(|tasks| !tasks.addresses.contains(&address))
         });
         let tasks = tasks.into_iter().flat_map(|tasks| &tasks.addresses);
-        tasks.filter(|task| task.is_ipv4() == address.is_ipv4()).copied().collect()
+        tasks
+            .filter(|task| task.is_ipv4() == address.is_ipv4())
+            .copied()
+            .collect()
     }
 
     /// Returns the `NAME.NETWORK` that an address belongs to.
     pub(crate) fn reverse(&self, on: &[NetworkId], address: IpAddr) -> Option<String> {
         on.iter().filter_map(|id| self.zone(id)).find_map(|zone| {
             let name = zone.reverse.get(&address)?;
-            Some(if zone.name.is_empty() { name.clone() } else { format!("{name}.{}", zone.name) })
+            Some(if zone.name.is_empty() {
+                name.clone()
+            } else {
+                format!("{name}.{}", zone.name)
+            })
         })
     }
 }
 
 impl Zone {
     fn named(name: &str) -> Self {
-        Self { name: name.to_lowercase(), ..Self::default() }
+        Self {
+            name: name.to_lowercase(),
+            ..Self::default()
+        }
     }
 
     /// The first name is used for reverse lookups.
@@ -207,7 +237,8 @@ impl Zone {
             self.add_record(name.to_lowercase(), addresses, TTL_TASK);
         }
         if let Some(own) = names.first() {
-            self.reverse.extend(addresses.iter().map(|address| (*address, own.clone())));
+            self.reverse
+                .extend(addresses.iter().map(|address| (*address, own.clone())));
         }
     }
 
@@ -215,7 +246,9 @@ impl Zone {
         for address in addresses {
             self.reverse.remove(address);
             for name in names.iter().map(|name| name.to_lowercase()) {
-                let Some(record) = self.names.get_mut(&name) else { continue };
+                let Some(record) = self.names.get_mut(&name) else {
+                    continue;
+                };
                 record.addresses.remove(address);
                 if record.addresses.is_empty() {
                     self.names.remove(&name);
@@ -225,7 +258,11 @@ impl Zone {
     }
 
     fn add_service(&mut self, service: &NetworkService, network: &NamedNetwork) {
-        let tasks: BTreeSet<IpAddr> = service.tasks.values().flat_map(|task| network.addresses(task.address)).collect();
+        let tasks: BTreeSet<IpAddr> = service
+            .tasks
+            .values()
+            .flat_map(|task| network.addresses(task.address))
+            .collect();
         let (addresses, ttl) = match service.vip {
             // A client that asks just before the first container runs gets an address that will lead to it.
             Some(vip) if service.resolves_to_tasks && tasks.is_empty() => (network.addresses(vip), TTL_TASK),
@@ -236,7 +273,10 @@ impl Zone {
         for name in std::iter::once(&service.name).chain(&service.aliases) {
             let name = name.to_lowercase();
             self.add_record(format!("tasks.{name}"), &tasks, TTL_TASK);
-            self.services.entry(name.clone()).or_default().push(service.name.to_lowercase());
+            self.services
+                .entry(name.clone())
+                .or_default()
+                .push(service.name.to_lowercase());
             self.add_record(name, &addresses, ttl);
         }
         for (id, task) in &service.tasks {
@@ -263,14 +303,24 @@ impl Zone {
         // The short container ID is the default host name.
         self.add_container(&[task.name.clone(), short_container_id(id)], addresses);
         for name in host_names {
-            let none = Addresses { addresses: BTreeSet::new(), ttl: TTL_TASK };
-            self.hostnames.entry(name.to_lowercase()).or_insert(none).addresses.extend(addresses);
+            let none = Addresses {
+                addresses: BTreeSet::new(),
+                ttl: TTL_TASK,
+            };
+            self.hostnames
+                .entry(name.to_lowercase())
+                .or_insert(none)
+                .addresses
+                .extend(addresses);
         }
     }
 
     /// Adds addresses to a name. If services share an alias, it resolves to all of them.
     fn add_record(&mut self, name: String, addresses: &BTreeSet<IpAddr>, ttl: u32) {
-        let entry = self.names.entry(name).or_insert_with(|| Addresses { addresses: BTreeSet::new(), ttl });
+        let entry = self.names.entry(name).or_insert_with(|| Addresses {
+            addresses: BTreeSet::new(),
+            ttl,
+        });
         entry.addresses.extend(addresses);
         entry.ttl = entry.ttl.min(ttl);
     }
@@ -322,7 +372,8 @@ pub(super) mod tests {
     /// Network 1 has only this service.
     pub(crate) fn zones_of(service: NetworkService) -> Zones {
         let mut set = ServiceSet::default();
-        set.discovery.insert((network(1), ServiceId::from_random(1)), Arc::new(service));
+        set.discovery
+            .insert((network(1), ServiceId::from_random(1)), Arc::new(service));
         Zones::new(&set, &BTreeMap::new())
     }
 
@@ -334,22 +385,28 @@ pub(super) mod tests {
             (network(1), id(1)),
             Arc::new(service("Web", Some([10, 0, 1, 2]), &[[10, 0, 1, 3], [10, 0, 1, 4]])),
         );
-        set.discovery.insert((network(1), id(2)), Arc::new(service("db", None, &[[10, 0, 1, 7]])));
-        set.discovery.insert((network(2), id(3)), Arc::new(service("web", Some([10, 0, 2, 2]), &[])));
+        set.discovery
+            .insert((network(1), id(2)), Arc::new(service("db", None, &[[10, 0, 1, 7]])));
+        set.discovery
+            .insert((network(2), id(3)), Arc::new(service("web", Some([10, 0, 2, 2]), &[])));
         let known = |name: &str, subnets: &[&str]| NamedNetwork {
             name: name.to_owned(),
             subnets: subnets.iter().map(|subnet| subnet.parse().unwrap()).collect(),
         };
         let back = known("back", &["10.0.2.0/24", "fd00:2::/64"]);
-        Zones::new(&set, &[(network(1), known("Front", &["10.0.1.0/24"])), (network(2), back)].into())
+        Zones::new(
+            &set,
+            &[(network(1), known("Front", &["10.0.1.0/24"])), (network(2), back)].into(),
+        )
     }
 
     fn found(on: &[u128], name: &str) -> Vec<String> {
         let on: Vec<NetworkId> = on.iter().map(|n| network(*n)).collect();
         let zones = zones();
-        zones
-            .find(&on, name)
-            .map_or_else(|| vec!["unknown".to_owned()], |it| it.addresses.iter().map(ToString::to_string).collect())
+        zones.find(&on, name).map_or_else(
+            || vec!["unknown".to_owned()],
+            |it| it.addresses.iter().map(ToString::to_string).collect(),
+        )
     }
 
     #[test]
@@ -369,17 +426,30 @@ pub(super) mod tests {
         assert_eq!(found(&[1], "web.2.x"), ["10.0.1.4"]);
         assert_eq!(found(&[1], "tasks.web.front"), ["10.0.1.3", "10.0.1.4"]);
         assert_eq!(found(&[1], &short_container_id(TaskId::from_random(4))), ["10.0.1.4"]);
-        for (on, name) in [(1, "web.back"), (2, "db"), (1, "front"), (1, ".front"), (1, ""), (3, "web")] {
+        for (on, name) in [
+            (1, "web.back"),
+            (2, "db"),
+            (1, "front"),
+            (1, ".front"),
+            (1, ""),
+            (3, "web"),
+        ] {
             assert_eq!(found(&[on], name), ["unknown"], "{name} on {on}");
         }
     }
 
     #[test]
     fn a_link_resolves_its_target_on_its_own_network() {
-        let link =
-            |on, name: &str| LinkAlias { network: network(on), alias: "Store".to_owned(), name: name.to_owned() };
+        let link = |on, name: &str| LinkAlias {
+            network: network(on),
+            alias: "Store".to_owned(),
+            name: name.to_owned(),
+        };
         let zones = zones();
-        assert_eq!(zones.find_linked(&[link(2, "db"), link(1, "db")], "store."), zones.find(&[network(1)], "db"));
+        assert_eq!(
+            zones.find_linked(&[link(2, "db"), link(1, "db")], "store."),
+            zones.find(&[network(1)], "db")
+        );
         assert_eq!(zones.find_linked(&[link(2, "db")], "store"), None);
         assert_eq!(zones.find_linked(&[link(1, "db")], "db"), None);
     }
@@ -390,7 +460,15 @@ pub(super) mod tests {
         db.tasks = db
             .tasks
             .into_iter()
-            .map(|(id, task)| (id, NetworkTask { hostname: Some("DB-1".into()), ..task }))
+            .map(|(id, task)| {
+                (
+                    id,
+                    NetworkTask {
+                        hostname: Some("DB-1".into()),
+                        ..task
+                    },
+                )
+            })
             .collect();
         db.starting = std::mem::take(&mut db.tasks);
         let (zones, on, address) = (zones_of(db.clone()), [network(1)], IpAddr::from([10, 0, 1, 7]));
@@ -399,10 +477,17 @@ pub(super) mod tests {
             assert_eq!(zones.find(&on, name).unwrap().addresses, [address].into(), "{name}");
         }
         assert_eq!(zones.reverse(&on, address).as_deref(), Some("db.1.x"));
-        assert!(["db", "tasks.db"].iter().all(|name| zones.find(&on, name).unwrap().addresses.is_empty()));
+        assert!(
+            ["db", "tasks.db"]
+                .iter()
+                .all(|name| zones.find(&on, name).unwrap().addresses.is_empty())
+        );
 
         let running = IpAddr::from([10, 0, 1, 8]);
-        let replaced = NetworkTask { address: running, ..db.starting[&TaskId::from_random(7)].clone() };
+        let replaced = NetworkTask {
+            address: running,
+            ..db.starting[&TaskId::from_random(7)].clone()
+        };
         db.tasks.insert(TaskId::from_random(8), replaced);
         assert_eq!(zones_of(db).find_host(&on, "db-1").unwrap().addresses, [running].into());
     }
@@ -410,7 +495,10 @@ pub(super) mod tests {
     #[test]
     fn the_names_of_a_compose_service_resolve_to_its_containers() {
         let (on, vip, address) = ([network(1)], IpAddr::from([10, 0, 1, 2]), IpAddr::from([10, 0, 1, 7]));
-        let mut db = NetworkService { resolves_to_tasks: true, ..service("db", Some([10, 0, 1, 2]), &[[10, 0, 1, 7]]) };
+        let mut db = NetworkService {
+            resolves_to_tasks: true,
+            ..service("db", Some([10, 0, 1, 2]), &[[10, 0, 1, 7]])
+        };
         db.tasks.get_mut(&TaskId::from_random(7)).unwrap().compose_name = Some("shop-db-1".to_owned());
         let zones = zones_of(db.clone());
         assert_eq!(zones.find(&on, "db").unwrap().addresses, [address].into());
@@ -419,7 +507,13 @@ pub(super) mod tests {
         assert_eq!(zones.vip_backends(&on, vip), [address]);
 
         db.tasks.clear();
-        assert_eq!(zones_of(db).find(&on, "db"), Some(&Addresses { addresses: [vip].into(), ttl: TTL_TASK }));
+        assert_eq!(
+            zones_of(db).find(&on, "db"),
+            Some(&Addresses {
+                addresses: [vip].into(),
+                ttl: TTL_TASK
+            })
+        );
     }
 
     #[test]
@@ -427,7 +521,12 @@ pub(super) mod tests {
         let address = |last: u8| IpAddr::from([10, 93, 1, last]);
         let member = |names: [&str; 2], last| {
             let (names, addresses) = (names.map(str::to_owned).into(), [address(last)].into());
-            vec![LocalNames { network: network(1), network_name: "Own".to_owned(), names, addresses }]
+            vec![LocalNames {
+                network: network(1),
+                network_name: "Own".to_owned(),
+                names,
+                addresses,
+            }]
         };
         let found = |zones: &Zones, name: &str| zones.find(&[network(1)], name).map(|it| it.addresses.clone());
         let mut zones = Zones::default();
@@ -445,17 +544,27 @@ pub(super) mod tests {
         zones.set_local("1", member(["c", "cache"], 2));
         zones.set_local("3", member(["d", "db"], 3));
         zones.set_local("2", Vec::new());
-        assert_eq!(["a", "b", "db"].map(|name| found(&zones, name)), [None, None, Some([address(3)].into())]);
-        ["1", "3"].into_iter().for_each(|container| zones.set_local(container, Vec::new()));
+        assert_eq!(
+            ["a", "b", "db"].map(|name| found(&zones, name)),
+            [None, None, Some([address(3)].into())]
+        );
+        ["1", "3"]
+            .into_iter()
+            .for_each(|container| zones.set_local(container, Vec::new()));
         assert!(zones.local.is_empty() && zones.members.is_empty() && zones.holders.is_empty());
     }
 
     #[test]
     fn only_virtual_ips_have_backends() {
         let backends = |on: u128, address: [u8; 4]| zones().vip_backends(&[network(on)], IpAddr::from(address));
-        assert_eq!(backends(1, [10, 0, 1, 2]), [[10, 0, 1, 3], [10, 0, 1, 4]].map(IpAddr::from));
+        assert_eq!(
+            backends(1, [10, 0, 1, 2]),
+            [[10, 0, 1, 3], [10, 0, 1, 4]].map(IpAddr::from)
+        );
         assert!(
-            [[10, 0, 1, 3], [10, 0, 1, 7], [10, 0, 2, 2], [9, 9, 9, 9]].iter().all(|one| backends(1, *one).is_empty())
+            [[10, 0, 1, 3], [10, 0, 1, 7], [10, 0, 2, 2], [9, 9, 9, 9]]
+                .iter()
+                .all(|one| backends(1, *one).is_empty())
         );
     }
 

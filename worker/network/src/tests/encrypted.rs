@@ -40,8 +40,18 @@ async fn start(fabric: &Fabric, mesh_forwarding: Mechanism) -> (Vec<Networks>, V
     let mut daemons = Vec::new();
     for host in &fabric.hosts[..2] {
         host.run_nft(LEAK_COUNTER);
-        let networks = host.start_swarm(NetworkConfig { mesh_forwarding, verify_period: None, ..host.config() });
-        networks.ensure_network(NetworkPlanInput { encrypted: true, ..host.ingress_spec() }).await.unwrap();
+        let networks = host.start_swarm(NetworkConfig {
+            mesh_forwarding,
+            verify_period: None,
+            ..host.config()
+        });
+        networks
+            .ensure_network(NetworkPlanInput {
+                encrypted: true,
+                ..host.ingress_spec()
+            })
+            .await
+            .unwrap();
         let endpoint = networks.create_endpoint(task_request(100 + host.number)).await.unwrap();
         serve(&endpoint, &format!("task{}", host.number));
         daemons.push(networks);
@@ -50,9 +60,15 @@ async fn start(fabric: &Fabric, mesh_forwarding: Mechanism) -> (Vec<Networks>, V
     for (own, other) in [(0, 1), (1, 0)] {
         let host = &fabric.hosts[other];
         let tunnel = Some(TunnelEnd::for_node(node(host), daemons[other].tunnel_keys().current()));
-        let peer = Peer { tunnel, ..host.peer(&[task_address(100 + host.number)]) };
+        let peer = Peer {
+            tunnel,
+            ..host.peer(&[task_address(100 + host.number)])
+        };
         daemons[own].set_peers(ingress(), vec![peer]).await.unwrap();
-        daemons[own].set_services(vec![service(8080, &[101, 102])], Vec::new()).await.unwrap();
+        daemons[own]
+            .set_services(vec![service(8080, &[101, 102])], Vec::new())
+            .await
+            .unwrap();
         tunnels.push(start_tunnel(&daemons[own]).await);
     }
     (daemons, tunnels)
@@ -66,8 +82,15 @@ async fn the_mesh_works_through_the_tunnel_and_through_its_successor() {
         for (host, networks) in fabric.hosts.iter().zip(&daemons) {
             for address in [at(host.address()), at(host.address6())] {
                 let (tasks, clients) = sample_backends(&fabric.hosts[2].namespace, address, 2);
-                assert_eq!((tasks.len(), clients.len()), (2, 1), "{mechanism:?} {address}: {tasks:?}");
-                assert!(["192.168.77.3", "fd77::3"].contains(&clients[0].as_str()), "{clients:?}");
+                assert_eq!(
+                    (tasks.len(), clients.len()),
+                    (2, 1),
+                    "{mechanism:?} {address}: {tasks:?}"
+                );
+                assert!(
+                    ["192.168.77.3", "fd77::3"].contains(&clients[0].as_str()),
+                    "{clients:?}"
+                );
             }
             assert!(!has_leaked(host), "{mechanism:?}");
             assert_eq!(networks.verify().await.unwrap(), Vec::<String>::new());
@@ -85,21 +108,35 @@ async fn probes_find_the_path_mtu_and_a_lost_tunnel() {
     for (networks, other) in daemons.iter().zip(fabric.hosts.iter().rev()) {
         let (inputs, faults) = mpsc::channel::<PathFaults>(64);
         let prober = Prober::spawn(networks.clone(), inputs);
-        let probed = ProbedHost { address: other.node_address(), host: other.address().into(), watched: true };
+        let probed = ProbedHost {
+            address: other.node_address(),
+            host: other.address().into(),
+            watched: true,
+        };
         prober.set(Some(ingress()), BTreeMap::from([(node(other), probed)]));
         probers.push((prober, faults));
     }
     let [host, other] = [&fabric.hosts[0], &fabric.hosts[1]];
     fabric.set_port_mtu(other, 1400);
     let begin = Instant::now();
-    while !host.ip(&format!("route get {}", TunnelDevice::address_of(node(other)))).contains("mtu 1340") {
+    while !host
+        .ip(&format!("route get {}", TunnelDevice::address_of(node(other))))
+        .contains("mtu 1340")
+    {
         assert!(begin.elapsed() < TIMEOUT, "the path MTU was not found");
         // tidy: allow sleep-in-test: the kernel announces no path MTU, and `ip` blocks the probers.
         sleep(Duration::from_millis(200)).await;
     }
     tunnels.pop();
-    let expected = PathFaults { unreachable: [node(other)].into(), ..PathFaults::default() };
-    timeout(TIMEOUT, async { while probers[0].1.recv().await.unwrap() != expected {} }).await.unwrap();
+    let expected = PathFaults {
+        unreachable: [node(other)].into(),
+        ..PathFaults::default()
+    };
+    timeout(TIMEOUT, async {
+        while probers[0].1.recv().await.unwrap() != expected {}
+    })
+    .await
+    .unwrap();
     assert!(!has_leaked(host) && !has_leaked(other));
 }
 

@@ -42,7 +42,11 @@ pub(super) fn ingress() -> NetworkId {
 
 pub(super) fn ip(arguments: &str) -> String {
     let output = Command::new("ip").args(arguments.split(' ')).output().unwrap();
-    assert!(output.status.success(), "ip {arguments}: {}", String::from_utf8_lossy(&output.stderr));
+    assert!(
+        output.status.success(),
+        "ip {arguments}: {}",
+        String::from_utf8_lossy(&output.stderr)
+    );
     String::from_utf8(output.stdout).unwrap()
 }
 
@@ -73,9 +77,17 @@ impl Drop for Fabric {
                 drop(remove_programs(&directory));
             }
             drop(fs::remove_dir_all(&host.exec_root));
-            drop(Command::new("ip").args(["netns", "del", &format!("{}-{}", self.label, host.number)]).output());
+            drop(
+                Command::new("ip")
+                    .args(["netns", "del", &format!("{}-{}", self.label, host.number)])
+                    .output(),
+            );
         }
-        drop(Command::new("ip").args(["netns", "del", &format!("{}-sw", self.label)]).output());
+        drop(
+            Command::new("ip")
+                .args(["netns", "del", &format!("{}-sw", self.label)])
+                .output(),
+        );
     }
 }
 
@@ -84,7 +96,9 @@ impl Host {
         let name = format!("{label}-{number}");
         ip(&format!("netns add {name}"));
         ip(&format!("-n {name} link set lo up"));
-        ip(&format!("-n {label}-sw link add p{number} type veth peer name up0 netns {name}"));
+        ip(&format!(
+            "-n {label}-sw link add p{number} type veth peer name up0 netns {name}"
+        ));
         ip(&format!("-n {label}-sw link set p{number} master sw up"));
         ip(&format!("-n {name} addr add 192.168.77.{number}/24 dev up0"));
         // Disable DAD, which would still be running while tests compare the host's state.
@@ -94,7 +108,11 @@ impl Host {
         ip(&format!("-n {name} addr add fd77::{number}/64 dev up0"));
         ip(&format!("-n {name} link set up0 up"));
         let exec_root = std::env::temp_dir().join(&name);
-        let host = Self { number, namespace: Path::new("/run/netns").join(&name), exec_root };
+        let host = Self {
+            number,
+            namespace: Path::new("/run/netns").join(&name),
+            exec_root,
+        };
         // Interfaces gain extra addresses when forwarding is enabled, so enable it from the start.
         host.set("ipv6/conf/all/forwarding", "1");
         // A new namespace inherits this from the machine.
@@ -104,7 +122,10 @@ impl Host {
             Path::new("/proc/sys/net/bridge").exists(),
             "these tests need br_netfilter: run `modprobe br_netfilter`"
         );
-        host.set("bridge/bridge-nf-call-iptables", if number.is_multiple_of(2) { "1" } else { "0" });
+        host.set(
+            "bridge/bridge-nf-call-iptables",
+            if number.is_multiple_of(2) { "1" } else { "0" },
+        );
         host
     }
 
@@ -194,7 +215,11 @@ impl Host {
 
     pub(super) fn run_nft(&self, command: &str) -> String {
         let output = within(&self.namespace, || Command::new("nft").arg(command).output().unwrap());
-        assert!(output.status.success(), "nft {command}: {}", String::from_utf8_lossy(&output.stderr));
+        assert!(
+            output.status.success(),
+            "nft {command}: {}",
+            String::from_utf8_lossy(&output.stderr)
+        );
         String::from_utf8(output.stdout).unwrap()
     }
 
@@ -206,7 +231,10 @@ impl Host {
     }
 
     pub(super) fn ip(&self, arguments: &str) -> String {
-        ip(&format!("-n {} {arguments}", self.namespace.file_name().unwrap().to_str().unwrap()))
+        ip(&format!(
+            "-n {} {arguments}",
+            self.namespace.file_name().unwrap().to_str().unwrap()
+        ))
     }
 }
 
@@ -227,7 +255,10 @@ pub(super) fn task_address(number: u8) -> IpAddr {
 }
 
 pub(super) fn task_request(number: u8) -> EndpointRequest {
-    let ingress_address = Cidr { address: task_address(number), prefix: 24 };
+    let ingress_address = Cidr {
+        address: task_address(number),
+        prefix: 24,
+    };
     EndpointRequest {
         container_id: format!("task{number}"),
         attachments: vec![
@@ -240,8 +271,11 @@ pub(super) fn task_request(number: u8) -> EndpointRequest {
 }
 
 pub(super) fn service(port: u16, tasks: &[u8]) -> PublishedService {
-    let ports =
-        [PortProtocol::Tcp, PortProtocol::Udp].map(|protocol| PublishedPort { protocol, published: port, target: 80 });
+    let ports = [PortProtocol::Tcp, PortProtocol::Udp].map(|protocol| PublishedPort {
+        protocol,
+        published: port,
+        target: 80,
+    });
     let backend = |number: &u8| Backend {
         task_id: TaskId::from_random(u128::from(*number)),
         address: task_address(*number),
@@ -266,7 +300,9 @@ pub(super) fn serve(endpoint: &Endpoint, name: &str) {
         std::thread::spawn(move || {
             let mut buffer = [0; 2000];
             while let Ok((length, client)) = datagrams.recv_from(&mut buffer) {
-                let requested = std::str::from_utf8(&buffer[..length]).ok().and_then(|text| text.parse().ok());
+                let requested = std::str::from_utf8(&buffer[..length])
+                    .ok()
+                    .and_then(|text| text.parse().ok());
                 let greeting = format!("{datagram_name} {}", client.ip().to_canonical()).into_bytes();
                 let answer = requested.map_or(greeting, |length| vec![b'.'; length]);
                 drop(datagrams.send_to(&answer, client));
@@ -313,7 +349,11 @@ pub(super) fn is_dropped(from: &Path, to: SocketAddr) -> bool {
 
 /// Sends a datagram and returns the reply, `name client-address`.
 pub(super) fn query_udp(address: SocketAddr) -> std::io::Result<String> {
-    let any: IpAddr = if address.is_ipv4() { [0; 4].into() } else { [0; 16].into() };
+    let any: IpAddr = if address.is_ipv4() {
+        [0; 4].into()
+    } else {
+        [0; 16].into()
+    };
     let socket = UdpSocket::bind((any, 0))?;
     socket.connect(address)?;
     socket.set_read_timeout(Some(TIMEOUT))?;

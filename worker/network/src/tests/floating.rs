@@ -14,8 +14,10 @@ use super::fabric::{Fabric, Host, connect, query_udp, within};
 use super::mesh::{Mesh, at};
 use crate::{FloatingAddresses, Mechanism, NetworkConfig, bound_addresses, clean_up, floating_addresses};
 
-const ADDRESSES: [IpAddr; 2] =
-    [IpAddr::V4(Ipv4Addr::new(192, 168, 77, 100)), IpAddr::V6(Ipv6Addr::new(0xfd77, 0, 0, 0, 0, 0, 0, 0x100))];
+const ADDRESSES: [IpAddr; 2] = [
+    IpAddr::V4(Ipv4Addr::new(192, 168, 77, 100)),
+    IpAddr::V6(Ipv6Addr::new(0xfd77, 0, 0, 0, 0, 0, 0, 0x100)),
+];
 const HOLD: FloatingRole = FloatingRole::Hold { previous: None };
 const PATIENCE: Duration = Duration::from_secs(10);
 
@@ -29,7 +31,12 @@ struct Node<'a> {
 impl<'a> Node<'a> {
     fn new(host: &'a Host) -> Self {
         let (hearing, heard) = channel();
-        Self { host, floating: FloatingAddresses::new(host.exec_root.clone()), hearing, heard }
+        Self {
+            host,
+            floating: FloatingAddresses::new(host.exec_root.clone()),
+            hearing,
+            heard,
+        }
     }
 
     fn set(&self, addresses: &[IpAddr], role: FloatingRole) {
@@ -53,7 +60,11 @@ impl<'a> Node<'a> {
     fn await_client(&self, client: &Host) {
         let link = self.host.ip("-br link show up0");
         let mac = link.split_whitespace().nth(2).unwrap();
-        until(|| ADDRESSES.iter().all(|address| client.ip(&format!("neigh show {address}")).contains(mac)));
+        until(|| {
+            ADDRESSES
+                .iter()
+                .all(|address| client.ip(&format!("neigh show {address}")).contains(mac))
+        });
     }
 }
 
@@ -76,11 +87,19 @@ fn open_connections(client: &Host) -> [TcpStream; 2] {
 }
 
 fn echo(mut stream: &TcpStream) -> Result<(), ErrorKind> {
-    stream.write_all(b"?").and_then(|()| stream.read_exact(&mut [0])).map_err(|error| error.kind())
+    stream
+        .write_all(b"?")
+        .and_then(|()| stream.read_exact(&mut [0]))
+        .map_err(|error| error.kind())
 }
 
 async fn hand_over(mesh_forwarding: Mechanism) {
-    let mesh = Mesh::with(|config| NetworkConfig { mesh_forwarding, verify_period: None, ..config }).await;
+    let mesh = Mesh::with(|config| NetworkConfig {
+        mesh_forwarding,
+        verify_period: None,
+        ..config
+    })
+    .await;
     let client = mesh.client();
     let old = Node::new(&mesh.fabric.hosts[0]);
     let new = Node::new(&mesh.fabric.hosts[1]);
@@ -91,7 +110,12 @@ async fn hand_over(mesh_forwarding: Mechanism) {
     within(&new.host.namespace, || connect(at(old.host.address())).unwrap());
 
     old.set(&ADDRESSES, FloatingRole::HandOver);
-    new.set(&ADDRESSES, FloatingRole::Hold { previous: Some(old.host.address().into()) });
+    new.set(
+        &ADDRESSES,
+        FloatingRole::Hold {
+            previous: Some(old.host.address().into()),
+        },
+    );
     new.await_client(client);
     let during = open_connections(client);
     for stream in before.iter().chain(&during) {
@@ -129,7 +153,11 @@ fn an_address_is_no_source_and_is_adopted_restored_and_cleaned_up() {
     let [foreign, routed] = ["192.168.77.50", "198.51.100.7"].map(|text| text.parse::<IpAddr>().unwrap());
     let own = [ADDRESSES[0], ADDRESSES[1], routed];
     let wanted = [&own[..], &[foreign]].concat();
-    let interface = || within(&host.namespace, || bound_addresses(&HostBinding::Interface("up0".to_owned())).unwrap());
+    let interface = || {
+        within(&host.namespace, || {
+            bound_addresses(&HostBinding::Interface("up0".to_owned())).unwrap()
+        })
+    };
     let before = interface();
     let first = Node::new(host);
     first.set(&wanted, HOLD);
@@ -143,13 +171,26 @@ fn an_address_is_no_source_and_is_adopted_restored_and_cleaned_up() {
     host.ip("addr del fd77::100/128 dev up0");
     first.await_addresses(&own);
     assert!(first.heard.try_recv().is_err(), "it must not hear itself");
-    let Node { floating, heard, hearing, .. } = first;
+    let Node {
+        floating,
+        heard,
+        hearing,
+        ..
+    } = first;
     drop((floating, hearing));
     assert!(heard.recv().is_err(), "the thread ends");
 
     Node::new(host).await_addresses(&own);
-    assert_eq!(within(&host.namespace, || clean_up(&host.exec_root.join("elsewhere"))).removed.len(), 0);
-    assert_eq!(within(&host.namespace, || clean_up(&host.exec_root)).removed.len(), own.len());
+    assert_eq!(
+        within(&host.namespace, || clean_up(&host.exec_root.join("elsewhere")))
+            .removed
+            .len(),
+        0
+    );
+    assert_eq!(
+        within(&host.namespace, || clean_up(&host.exec_root)).removed.len(),
+        own.len()
+    );
     assert!(within(&host.namespace, floating_addresses).is_empty());
     assert_eq!(host.nft(), "");
     assert_eq!(interface(), before);
@@ -165,12 +206,18 @@ fn a_former_holder_loses_the_neighbours_that_it_misleads() {
     current.set(&ADDRESSES, HOLD);
     former.await_addresses(&ADDRESSES);
     current.await_addresses(&ADDRESSES);
-    for (from, to) in ADDRESSES.into_iter().zip([IpAddr::from(client.address()), client.address6().into()]) {
+    for (from, to) in ADDRESSES
+        .into_iter()
+        .zip([IpAddr::from(client.address()), client.address6().into()])
+    {
         let send = || UdpSocket::bind((from, 0))?.send_to(b"?", (to, 9));
         until(|| within(&former.host.namespace, send).is_ok());
     }
     current.await_client(client);
-    assert!(current.heard.try_recv().is_err(), "a holder without a session would have yielded");
+    assert!(
+        current.heard.try_recv().is_err(),
+        "a holder without a session would have yielded"
+    );
 }
 
 #[test]

@@ -15,7 +15,9 @@ async fn a_new_container_is_silent_and_reachable_at_its_link_local_address() {
     networks.ensure_network(overlay_spec(overlay(), 1)).await.unwrap();
     let create = async |name: &str, number: u8| {
         let mut request = request(name, overlay(), task(number));
-        request.attachments.push(Attachment::plain(AttachmentNetwork::Bridge, None));
+        request
+            .attachments
+            .push(Attachment::plain(AttachmentNetwork::Bridge, None));
         networks.create_endpoint(request).await.unwrap().netns_path
     };
     let old = create("old", 11).await;
@@ -49,6 +51,8 @@ async fn a_new_container_is_silent_and_reachable_at_its_link_local_address() {
     }
 
     // The kernel restores the address if the container takes its interface down and up.
-    let mode = within(&new, || std::fs::read_to_string("/proc/sys/net/ipv6/conf/eth0/addr_gen_mode").unwrap());
+    let mode = within(&new, || {
+        std::fs::read_to_string("/proc/sys/net/ipv6/conf/eth0/addr_gen_mode").unwrap()
+    });
     assert_eq!(mode, "0\n");
 }

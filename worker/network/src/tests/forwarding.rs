@@ -19,13 +19,22 @@ use crate::{Mechanism, NetworkConfig};
 
 fn run(namespace: &Path, program: &str, arguments: &[&str]) -> String {
     let output = within(namespace, || Command::new(program).args(arguments).output().unwrap());
-    assert!(output.status.success(), "{program} {arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
+    assert!(
+        output.status.success(),
+        "{program} {arguments:?}: {}",
+        String::from_utf8_lossy(&output.stderr)
+    );
     String::from_utf8(output.stdout).unwrap()
 }
 
 /// Creates a mesh whose hosts verify their state only on request.
 async fn mesh(mesh_forwarding: Mechanism) -> Mesh {
-    Mesh::with(|config| NetworkConfig { mesh_forwarding, verify_period: None, ..config }).await
+    Mesh::with(|config| NetworkConfig {
+        mesh_forwarding,
+        verify_period: None,
+        ..config
+    })
+    .await
 }
 
 fn filter(host: &Host, rules: &str) {
@@ -60,22 +69,35 @@ async fn an_upgraded_host_serves_and_isolates_before_it_hears_from_a_manager() {
     filter(host, DROPS);
     let pins = host.exec_root.join("bpf");
     let mut builds = std::fs::read_dir(&pins).unwrap().map(|entry| entry.unwrap());
-    let build = builds.find(|entry| entry.file_name().to_string_lossy().starts_with("mesh-")).unwrap();
+    let build = builds
+        .find(|entry| entry.file_name().to_string_lossy().starts_with("mesh-"))
+        .unwrap();
     std::fs::rename(build.path(), pins.join("mesh-former")).unwrap();
 
-    let _upgraded = host.start_swarm(NetworkConfig { mesh_forwarding: Mechanism::Ebpf, ..host.config() });
-    assert!(is_dropped(&host.exec_root.join("netns/task103"), SocketAddr::new(task_address(104), 80)));
+    let _upgraded = host.start_swarm(NetworkConfig {
+        mesh_forwarding: Mechanism::Ebpf,
+        ..host.config()
+    });
+    assert!(is_dropped(
+        &host.exec_root.join("netns/task103"),
+        SocketAddr::new(task_address(104), 80)
+    ));
     one_socket_via_all_hosts(&mesh);
 }
 
 #[tokio::test]
 async fn a_host_without_tasks_loads_its_programs_for_the_first_published_port() {
     let fabric = Fabric::new(3);
-    let [entry, other, client] = &fabric.hosts[..] else { panic!("expected three hosts") };
+    let [entry, other, client] = &fabric.hosts[..] else {
+        panic!("expected three hosts")
+    };
     filter(entry, DROPS);
     let at_entry = entry.start_with_ingress().await;
     let at_other = other.start_with_ingress().await;
-    at_entry.set_peers(ingress(), vec![other.peer(&[task_address(101)])]).await.unwrap();
+    at_entry
+        .set_peers(ingress(), vec![other.peer(&[task_address(101)])])
+        .await
+        .unwrap();
     at_other.set_peers(ingress(), vec![entry.peer(&[])]).await.unwrap();
     at_entry.set_services(Vec::new(), Vec::new()).await.unwrap();
     serve(&at_other.create_endpoint(task_request(101)).await.unwrap(), "task101");
@@ -83,7 +105,10 @@ async fn a_host_without_tasks_loads_its_programs_for_the_first_published_port() 
     assert!(!entry.exec_root.join("bpf").exists());
 
     // Only the programs get past this firewall.
-    at_entry.set_services(vec![service(8080, &[101])], Vec::new()).await.unwrap();
+    at_entry
+        .set_services(vec![service(8080, &[101])], Vec::new())
+        .await
+        .unwrap();
     let (tasks, clients) = sample_backends(&client.namespace, at(entry.address()), 1);
     assert_eq!((tasks["task101"], clients), (2, vec![client.address().to_string()]));
     assert_eq!(at_entry.verify().await.unwrap(), Vec::<String>::new());
@@ -99,9 +124,19 @@ async fn default_drop_firewall_does_not_block_published_ports() {
     assert_eq!(verify_all(&mesh).await, Vec::<String>::new());
     for host in &mesh.fabric.hosts[..3] {
         let (tasks, clients) = sample_backends(&mesh.client().namespace, at(host.address()), 6);
-        assert_eq!((tasks.len(), clients), (6, vec!["192.168.77.4".to_owned()]), "host {}", host.number);
+        assert_eq!(
+            (tasks.len(), clients),
+            (6, vec!["192.168.77.4".to_owned()]),
+            "host {}",
+            host.number
+        );
         let (tasks, clients) = sample_backends(&mesh.client().namespace, at(host.address6()), 6);
-        assert_eq!((tasks.len(), clients), (6, vec!["fd77::4".to_owned()]), "host {}", host.number);
+        assert_eq!(
+            (tasks.len(), clients),
+            (6, vec!["fd77::4".to_owned()]),
+            "host {}",
+            host.number
+        );
     }
 }
 
@@ -120,7 +155,14 @@ async fn default_drop_firewall_does_not_block_egress() {
 /// errors.
 fn check_egress(mesh: &Mesh, host_address: IpAddr, external: IpAddr) {
     let host = &mesh.fabric.hosts[1];
-    let any = SocketAddr::new(if external.is_ipv4() { [0; 4].into() } else { [0; 16].into() }, 0);
+    let any = SocketAddr::new(
+        if external.is_ipv4() {
+            [0; 4].into()
+        } else {
+            [0; 16].into()
+        },
+        0,
+    );
     within(&mesh.client().namespace, || {
         let listener = TcpListener::bind((external, 9000)).unwrap();
         let datagrams = UdpSocket::bind((external, 9000)).unwrap();
@@ -142,9 +184,16 @@ fn check_egress(mesh: &Mesh, host_address: IpAddr, external: IpAddr) {
                 assert_eq!(refused.unwrap_err().kind(), ErrorKind::ConnectionRefused);
                 socket.connect((external, 9001)).unwrap();
                 socket.send(b"?").unwrap();
-                assert_eq!(socket.recv(&mut [0; 10]).unwrap_err().kind(), ErrorKind::ConnectionRefused);
+                assert_eq!(
+                    socket.recv(&mut [0; 10]).unwrap_err().kind(),
+                    ErrorKind::ConnectionRefused
+                );
             });
-            run(&inside, "busybox", &["ping", "-c", "2", "-i", "0.2", "-W", "3", &external.to_string()]);
+            run(
+                &inside,
+                "busybox",
+                &["ping", "-c", "2", "-i", "0.2", "-W", "3", &external.to_string()],
+            );
         });
         let (mut stream, from) = listener.accept().unwrap();
         assert_eq!(from.ip(), host_address);
@@ -167,7 +216,10 @@ async fn deny_rules_apply_and_connections_survive_a_backend_switch() {
     let client = &mesh.client().namespace;
     let (mut via_ebpf, _) = within(client, || connect(at(host.address())).unwrap());
     // The host firewall now has a rule, so nftables forwards new connections.
-    filter(host, "table ip filter { chain FORWARD { type filter hook forward priority 0; tcp dport 9 drop; }; }");
+    filter(
+        host,
+        "table ip filter { chain FORWARD { type filter hook forward priority 0; tcp dport 9 drop; }; }",
+    );
     verify_all(&mesh).await;
     let (mut via_nftables, _) = within(client, || connect(at(host.address())).unwrap());
     for stream in [&mut via_ebpf, &mut via_nftables] {
@@ -181,7 +233,9 @@ async fn deny_rules_apply_and_connections_survive_a_backend_switch() {
     }
     filter(host, DENIES);
     verify_all(&mesh).await;
-    let refused = within(client, || TcpStream::connect_timeout(&at(host.address()), Duration::from_millis(300)));
+    let refused = within(client, || {
+        TcpStream::connect_timeout(&at(host.address()), Duration::from_millis(300))
+    });
     assert_eq!(refused.unwrap_err().kind(), ErrorKind::TimedOut);
 }
 
@@ -208,7 +262,9 @@ async fn long_streams_and_large_datagrams_arrive_intact() {
             for length in [1, 1000, 1400, 1900] {
                 socket.send(&vec![7; length]).unwrap();
                 let mut buffer = [0; 100];
-                let answered = socket.recv(&mut buffer).unwrap_or_else(|error| panic!("{task}, {length}: {error}"));
+                let answered = socket
+                    .recv(&mut buffer)
+                    .unwrap_or_else(|error| panic!("{task}, {length}: {error}"));
                 assert_eq!(&buffer[..answered], format!("task{task} 192.168.77.4").as_bytes());
             }
         });
@@ -272,13 +328,20 @@ async fn icmp_errors_reach_the_sender() {
     let client = &mesh.client().namespace;
     let inside = mesh.fabric.hosts[1].exec_root.join("netns/task103");
     // The task rejects the port. The client must get the ICMP error for the address that it used.
-    run(&inside, "nft", &["table ip deaf { chain in { type filter hook input priority 0; udp dport 80 reject; }; }"]);
+    run(
+        &inside,
+        "nft",
+        &["table ip deaf { chain in { type filter hook input priority 0; udp dport 80 reject; }; }"],
+    );
     within(client, || {
         let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
         socket.connect(at(host.address())).unwrap();
         socket.set_read_timeout(Some(Duration::from_secs(3))).unwrap();
         socket.send(b"?").unwrap();
-        assert_eq!(socket.recv(&mut [0; 10]).unwrap_err().kind(), ErrorKind::ConnectionRefused);
+        assert_eq!(
+            socket.recv(&mut [0; 10]).unwrap_err().kind(),
+            ErrorKind::ConnectionRefused
+        );
     });
     // The client closes its socket before the reply arrives. The task must get the ICMP error.
     run(&inside, "nft", &["delete table ip deaf"]);
@@ -287,7 +350,12 @@ async fn icmp_errors_reach_the_sender() {
     run(&inside, "nft", &[counter]);
     let deadline = Instant::now() + Duration::from_secs(5);
     loop {
-        within(client, || UdpSocket::bind("0.0.0.0:0").unwrap().send_to(b"?", at(host.address())).unwrap());
+        within(client, || {
+            UdpSocket::bind("0.0.0.0:0")
+                .unwrap()
+                .send_to(b"?", at(host.address()))
+                .unwrap()
+        });
         let listing = run(&inside, "nft", &["list table ip told"]);
         if listing.contains("counter packets") && !listing.contains("packets 0") {
             break;
@@ -331,13 +399,23 @@ async fn a_forged_reset_does_not_close_a_connection() {
 
 /// Sends a TCP RST with a wrong sequence number and checksum.
 fn reset(from: u16, to: SocketAddr) {
-    let kind = (AddressFamily::Inet, SockType::Raw, SockFlag::SOCK_CLOEXEC, SockProtocol::Tcp);
+    let kind = (
+        AddressFamily::Inet,
+        SockType::Raw,
+        SockFlag::SOCK_CLOEXEC,
+        SockProtocol::Tcp,
+    );
     let socket = socket(kind.0, kind.1, kind.2, kind.3).unwrap();
     let ports = [from.to_be_bytes(), to.port().to_be_bytes()].concat();
     let (words, rst) = (5 << 4, 4);
     let header = [&ports[..], &[0; 8], &[words, rst], &[0; 6]].concat();
-    sendto(socket.as_raw_fd(), &header, &SockaddrStorage::from(SocketAddr::new(to.ip(), 0)), MsgFlags::empty())
-        .unwrap();
+    sendto(
+        socket.as_raw_fd(),
+        &header,
+        &SockaddrStorage::from(SocketAddr::new(to.ip(), 0)),
+        MsgFlags::empty(),
+    )
+    .unwrap();
 }
 
 #[tokio::test]
@@ -346,7 +424,10 @@ async fn a_detached_program_is_detected_and_reattached() {
     let host = &mesh.fabric.hosts[0];
     assert_eq!(verify_all(&mesh).await, Vec::<String>::new());
     run(&host.namespace, "tc", &["filter", "del", "dev", "up0", "ingress"]);
-    assert_eq!(verify_all(&mesh).await, ["interface up0: the eBPF program for published ports was missing"]);
+    assert_eq!(
+        verify_all(&mesh).await,
+        ["interface up0: the eBPF program for published ports was missing"]
+    );
     assert_eq!(verify_all(&mesh).await, Vec::<String>::new());
     let listing = run(&host.namespace, "tc", &["filter", "show", "dev", "up0", "ingress"]);
     assert!(listing.contains("arrive"), "{listing}");
@@ -362,10 +443,26 @@ async fn ipsec_policies_are_not_bypassed() {
     // This task is on another host.
     mesh.publish(&[103]).await;
     assert!(is_open(mesh.client(), host));
-    let to_others = ["dir", "out", "src", "192.168.77.0/24", "dst", "192.168.77.0/24", "proto", "udp"];
-    run(&host.namespace, "ip", &[&["xfrm", "policy", "add"], &to_others[..], &["action", "block"]].concat());
+    let to_others = [
+        "dir",
+        "out",
+        "src",
+        "192.168.77.0/24",
+        "dst",
+        "192.168.77.0/24",
+        "proto",
+        "udp",
+    ];
+    run(
+        &host.namespace,
+        "ip",
+        &[&["xfrm", "policy", "add"], &to_others[..], &["action", "block"]].concat(),
+    );
     verify_all(&mesh).await;
-    assert!(!is_open(mesh.client(), host), "packets between hosts bypassed the policy");
+    assert!(
+        !is_open(mesh.client(), host),
+        "packets between hosts bypassed the policy"
+    );
     run(&host.namespace, "ip", &["xfrm", "policy", "flush"]);
     verify_all(&mesh).await;
     assert!(is_open(mesh.client(), host));
@@ -373,7 +470,10 @@ async fn ipsec_policies_are_not_bypassed() {
 
 /// Returns whether a client can reach port 8080 of a host.
 fn is_open(client: &Host, host: &Host) -> bool {
-    within(&client.namespace, || TcpStream::connect_timeout(&at(host.address()), Duration::from_millis(400))).is_ok()
+    within(&client.namespace, || {
+        TcpStream::connect_timeout(&at(host.address()), Duration::from_millis(400))
+    })
+    .is_ok()
 }
 
 /// One host denies the port with input rules, which DNATed packets never pass through. The other hosts allow it.
@@ -382,7 +482,10 @@ async fn check_host_deny_rules(mesh_forwarding: Mechanism) {
     let (host, client) = (&mesh.fabric.hosts[0], mesh.client());
     // Allow VXLAN traffic between the hosts.
     let drops = "table inet g { chain in { type filter hook input priority 5; policy drop; udp dport 4789 accept; ct state established accept; }; }";
-    filter(host, "table inet f { chain in { type filter hook input priority 0; }; }");
+    filter(
+        host,
+        "table inet f { chain in { type filter hook input priority 0; }; }",
+    );
     filter(host, drops);
     verify_all(&mesh).await;
     // A drop policy that names no port does not apply.
@@ -390,15 +493,39 @@ async fn check_host_deny_rules(mesh_forwarding: Mechanism) {
     let cases = [
         ("nft", "add rule inet f in tcp dport 8080 drop", false),
         ("nft", "flush chain inet f in", true),
-        ("nft", "add rule inet f in ip saddr 192.168.77.0/24 tcp dport { 80, 8000-8100 } reject", false),
-        ("nft", "insert rule inet f in ip saddr 192.168.77.4 tcp dport 8080 accept", true),
+        (
+            "nft",
+            "add rule inet f in ip saddr 192.168.77.0/24 tcp dport { 80, 8000-8100 } reject",
+            false,
+        ),
+        (
+            "nft",
+            "insert rule inet f in ip saddr 192.168.77.4 tcp dport 8080 accept",
+            true,
+        ),
         ("nft", "flush chain inet f in", true),
-        ("nft", "add rule inet f in iifname up0 meta l4proto { tcp, udp } th dport 8080 drop", false),
+        (
+            "nft",
+            "add rule inet f in iifname up0 meta l4proto { tcp, udp } th dport 8080 drop",
+            false,
+        ),
         ("nft", "flush chain inet f in", true),
         ("nft", "add rule inet f in iifname eth7 tcp dport 8080 drop", true),
-        ("nft", "add rule inet f in tcp dport 8080 limit rate over 1/day drop", true),
-        ("nft", "add rule inet f in ip saddr != 192.168.77.0/25 tcp dport 8080 drop", true),
-        ("nft", "add rule inet f in ip saddr != { 10.0.0.0/8, 192.0.2.1 } tcp dport 8080 drop", false),
+        (
+            "nft",
+            "add rule inet f in tcp dport 8080 limit rate over 1/day drop",
+            true,
+        ),
+        (
+            "nft",
+            "add rule inet f in ip saddr != 192.168.77.0/25 tcp dport 8080 drop",
+            true,
+        ),
+        (
+            "nft",
+            "add rule inet f in ip saddr != { 10.0.0.0/8, 192.0.2.1 } tcp dport 8080 drop",
+            false,
+        ),
         ("nft", "flush chain inet f in", true),
         (
             "nft",
@@ -406,23 +533,47 @@ async fn check_host_deny_rules(mesh_forwarding: Mechanism) {
             false,
         ),
         ("nft", "flush chain inet f in", true),
-        ("nft", "add rule inet f in ip daddr 192.168.77.77 tcp dport 8080 drop", true),
-        ("nft", "add rule inet f in ip daddr 192.168.77.1 tcp dport 8080 tcp flags syn drop", false),
+        (
+            "nft",
+            "add rule inet f in ip daddr 192.168.77.77 tcp dport 8080 drop",
+            true,
+        ),
+        (
+            "nft",
+            "add rule inet f in ip daddr 192.168.77.1 tcp dport 8080 tcp flags syn drop",
+            false,
+        ),
         ("nft", "flush chain inet f in", true),
         ("nft", "add rule inet f in iifname != up0 tcp dport 8080 drop", true),
         ("nft", "add rule inet f in iifname != eth7 tcp dport 8080 drop", false),
         ("nft", "flush chain inet f in", true),
         ("nft", "add rule inet f in meta nfproto ipv6 tcp dport 8080 drop", true),
-        ("iptables", "-A INPUT -p tcp --dport 8080 --syn -m conntrack --ctstate NEW -j DROP", false),
+        (
+            "iptables",
+            "-A INPUT -p tcp --dport 8080 --syn -m conntrack --ctstate NEW -j DROP",
+            false,
+        ),
         ("iptables", "-F INPUT", true),
-        ("iptables", "-A INPUT ! -s 192.168.77.4 -p tcp --dport 8080 -j DROP", true),
+        (
+            "iptables",
+            "-A INPUT ! -s 192.168.77.4 -p tcp --dport 8080 -j DROP",
+            true,
+        ),
         ("iptables", "-A INPUT ! -i eth7 -p tcp --dport 8080 -j DROP", false),
         ("iptables", "-F INPUT", true),
-        ("iptables", "-A INPUT -p tcp -m multiport --dports 22,8000:8090 -j REJECT", false),
+        (
+            "iptables",
+            "-A INPUT -p tcp -m multiport --dports 22,8000:8090 -j REJECT",
+            false,
+        ),
         ("iptables", "-F INPUT", true),
         ("iptables", "-N user", true),
         ("iptables", "-A INPUT -j user", true),
-        ("iptables", "-A user -i up+ -p tcp --dport 8080 -m comment --comment closed -j DROP", false),
+        (
+            "iptables",
+            "-A user -i up+ -p tcp --dport 8080 -m comment --comment closed -j DROP",
+            false,
+        ),
         ("iptables", "-F user", true),
         (
             "iptables",
@@ -438,7 +589,10 @@ async fn check_host_deny_rules(mesh_forwarding: Mechanism) {
     }
     // The host itself, and clients that no rule denies, can still connect.
     filter(host, "add rule inet g in iifname lo accept");
-    assert!(within(&host.namespace, || TcpStream::connect(at(std::net::Ipv4Addr::LOCALHOST)).is_ok()));
+    assert!(within(&host.namespace, || TcpStream::connect(at(
+        std::net::Ipv4Addr::LOCALHOST
+    ))
+    .is_ok()));
     assert!(is_open(&mesh.fabric.hosts[1], host));
     assert_eq!(verify_all(&mesh).await, Vec::<String>::new());
 }

@@ -33,12 +33,19 @@ fn two_networks() -> Fabric {
 }
 
 fn add_veth(host: &Host, name: &str, other: &Host, other_name: &str) {
-    host.ip(&format!("link add {name} up type veth peer name {other_name} netns {}", other.namespace.display()));
+    host.ip(&format!(
+        "link add {name} up type veth peer name {other_name} netns {}",
+        other.namespace.display()
+    ));
     other.ip(&format!("link set {other_name} up"));
 }
 
 fn start(host: &Host, bridges: BridgeSettings) -> Networks {
-    let config = NetworkConfig { bridges, verify_period: None, ..host.config() };
+    let config = NetworkConfig {
+        bridges,
+        verify_period: None,
+        ..host.config()
+    };
     host.start_swarm(config)
 }
 
@@ -59,14 +66,22 @@ fn assert_dropped(from: &Host, targets: &[&str]) {
 
 fn forwarding(host: &Host) -> [bool; 2] {
     let read = |setting| std::fs::read_to_string(format!("/proc/sys/net/{setting}")).unwrap() == "1\n";
-    within(&host.namespace, || ["ipv4/ip_forward", "ipv6/conf/all/forwarding"].map(read))
+    within(&host.namespace, || {
+        ["ipv4/ip_forward", "ipv6/conf/all/forwarding"].map(read)
+    })
 }
 
 #[tokio::test]
 async fn a_host_routes_between_its_networks_only_if_the_filter_is_turned_off() {
     let fabric = two_networks();
     let (router, near) = (&fabric.hosts[0], &fabric.hosts[1]);
-    let networks = start(router, BridgeSettings { enable_forwarding: false, ..BridgeSettings::default() });
+    let networks = start(
+        router,
+        BridgeSettings {
+            enable_forwarding: false,
+            ..BridgeSettings::default()
+        },
+    );
     networks.ensure_network(router.ingress_spec()).await.unwrap();
     networks.ensure_local(local(1)).await.unwrap();
     assert_eq!(networks.verify().await.unwrap(), Vec::<String>::new());
@@ -77,7 +92,13 @@ async fn a_host_routes_between_its_networks_only_if_the_filter_is_turned_off() {
     assert_eq!(forwarding(router), [true; 2]);
     assert_dropped(near, &[FAR_IPV4, FAR_IPV6]);
 
-    drop(start(router, BridgeSettings { drop_foreign_forwarding: false, ..BridgeSettings::default() }));
+    drop(start(
+        router,
+        BridgeSettings {
+            drop_foreign_forwarding: false,
+            ..BridgeSettings::default()
+        },
+    ));
     assert_reaches(&near.namespace, FAR_IPV4);
     assert_reaches(&near.namespace, FAR_IPV6);
 
@@ -112,8 +133,17 @@ async fn the_filter_passes_other_daemons_and_bridged_traffic() {
     // A second daemon, with a bridge name of the user's choice.
     let config = NetworkConfig::new(router.exec_root.join("second"));
     let second = router.start_local(config);
-    second.ensure_local(LocalNetwork { bridge_name: Some("mine".to_owned()), ..local(1) }).await.unwrap();
-    let endpoint = second.create_endpoint(request("a", vec![on(1)], Vec::new())).await.unwrap();
+    second
+        .ensure_local(LocalNetwork {
+            bridge_name: Some("mine".to_owned()),
+            ..local(1)
+        })
+        .await
+        .unwrap();
+    let endpoint = second
+        .create_endpoint(request("a", vec![on(1)], Vec::new()))
+        .await
+        .unwrap();
     let outcome = within(&endpoint.netns_path, || {
         TcpStream::connect_timeout(&FAR_IPV4.parse().unwrap(), Duration::from_secs(20))
     });

@@ -14,19 +14,34 @@ use crate::{Mechanism, NetworkConfig, NetworkError, NetworkPlanInput, check_host
 async fn the_mesh_works_and_isolates_without_the_egress_hook() {
     let mesh = Mesh::with(|config| {
         let is_host = |number: &str| config.exec_root.to_string_lossy().ends_with(number);
-        let mesh_forwarding = if is_host("-1") { Mechanism::Ebpf } else { Mechanism::Nftables };
-        NetworkConfig { use_egress_hook: is_host("-3"), mesh_forwarding, ..config }
+        let mesh_forwarding = if is_host("-1") {
+            Mechanism::Ebpf
+        } else {
+            Mechanism::Nftables
+        };
+        NetworkConfig {
+            use_egress_hook: is_host("-3"),
+            mesh_forwarding,
+            ..config
+        }
     });
     let mesh = mesh.await;
     for (host, daemon) in mesh.fabric.hosts.iter().zip(&mesh.daemons) {
         for address in [at(host.address()), at(host.address6())] {
             let (tasks, clients) = sample_backends(&mesh.client().namespace, address, 6);
             assert_eq!((tasks.len(), clients.len()), (6, 1), "{address}: {tasks:?}");
-            assert!(["192.168.77.4", "fd77::4"].contains(&clients[0].as_str()), "{address}: {clients:?}");
+            assert!(
+                ["192.168.77.4", "fd77::4"].contains(&clients[0].as_str()),
+                "{address}: {clients:?}"
+            );
         }
         let task = 99 + 2 * host.number;
         let neighbour = SocketAddr::new(task_address(task + 1), 80);
-        assert!(is_dropped(&host.exec_root.join(format!("netns/task{task}")), neighbour), "host {}", host.number);
+        assert!(
+            is_dropped(&host.exec_root.join(format!("netns/task{task}")), neighbour),
+            "host {}",
+            host.number
+        );
         assert_eq!(daemon.verify().await.unwrap(), Vec::<String>::new());
     }
     mesh.publish(&[103]).await;
@@ -39,11 +54,20 @@ async fn every_interface_has_an_assigned_mac_address() {
     let fabric = Fabric::new(1);
     let host = &fabric.hosts[0];
     let networks = host.start();
-    networks.ensure_network(NetworkPlanInput { encrypted: true, ..host.ingress_spec() }).await.unwrap();
+    networks
+        .ensure_network(NetworkPlanInput {
+            encrypted: true,
+            ..host.ingress_spec()
+        })
+        .await
+        .unwrap();
     networks.create_endpoint(task_request(101)).await.unwrap();
     let name = host.namespace.file_name().unwrap().to_str().unwrap();
     let script = "cat /sys/class/net/s[bovwx]*/addr_assign_type";
-    let types = Command::new("ip").args(["netns", "exec", name, "sh", "-c", script]).output().unwrap();
+    let types = Command::new("ip")
+        .args(["netns", "exec", name, "sh", "-c", script])
+        .output()
+        .unwrap();
     // Two bridges, two veths, the VXLAN interface and the TAP device.
     assert_eq!(String::from_utf8(types.stdout).unwrap(), "3\n".repeat(6));
 
@@ -68,7 +92,10 @@ async fn a_full_bridge_is_named() {
     host.ip(&format!("-batch {}", batch.display()));
     networks.create_endpoint(task_request(101)).await.unwrap();
     let error = networks.create_endpoint(task_request(102)).await.unwrap_err();
-    assert!(matches!(&error, NetworkError::BridgeFull(full) if *full == bridge), "{error:?}");
+    assert!(
+        matches!(&error, NetworkError::BridgeFull(full) if *full == bridge),
+        "{error:?}"
+    );
 }
 
 #[test]
@@ -76,12 +103,21 @@ fn host_checks_name_closed_ports_and_change_nothing() {
     let fabric = Fabric::new(1);
     let host = &fabric.hosts[0];
     let problems = || {
-        let checks = within(&host.namespace, || check_host(&[(PortProtocol::Tcp, 2377), (PortProtocol::Udp, 4789)]));
-        checks.into_iter().filter(|check| check.problem.is_some()).map(|check| check.name).collect::<Vec<_>>()
+        let checks = within(&host.namespace, || {
+            check_host(&[(PortProtocol::Tcp, 2377), (PortProtocol::Udp, 4789)])
+        });
+        checks
+            .into_iter()
+            .filter(|check| check.problem.is_some())
+            .map(|check| check.name)
+            .collect::<Vec<_>>()
     };
     let links = host.ip("-br link").lines().count();
     assert_eq!(problems(), Vec::<String>::new());
-    assert_eq!((host.ip("-br link").lines().count(), host.nft()), (links, String::new()));
+    assert_eq!(
+        (host.ip("-br link").lines().count(), host.nft()),
+        (links, String::new())
+    );
     host.run_nft(
         "table inet wall { chain in { type filter hook input priority 0; policy drop; tcp dport 2377 accept; }; }",
     );

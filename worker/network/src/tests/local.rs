@@ -21,7 +21,10 @@ fn start(host: &Host) -> Networks {
 pub(super) fn local(number: u8) -> LocalNetwork {
     LocalNetwork {
         id: NetworkId::from_random(number.into()),
-        subnet: Cidr { address: IpAddr::from([10, 93, number, 0]), prefix: 24 },
+        subnet: Cidr {
+            address: IpAddr::from([10, 93, number, 0]),
+            prefix: 24,
+        },
         range: None,
         gateway: IpAddr::from([10, 93, number, 1]),
         extra_subnets: Vec::new(),
@@ -42,11 +45,21 @@ pub(super) fn on(number: u8) -> Attachment {
 }
 
 pub(super) fn request(container: &str, attachments: Vec<Attachment>, host_ports: Vec<HostPort>) -> EndpointRequest {
-    EndpointRequest { container_id: container.to_owned(), attachments, host_ports, ..EndpointRequest::default() }
+    EndpointRequest {
+        container_id: container.to_owned(),
+        attachments,
+        host_ports,
+        ..EndpointRequest::default()
+    }
 }
 
 pub(super) fn port(host_ip: Option<Ipv4Addr>, published: u16) -> HostPort {
-    HostPort { protocol: PortProtocol::Tcp, host_ip: host_ip.map(IpAddr::V4), published, target: 80 }
+    HostPort {
+        protocol: PortProtocol::Tcp,
+        host_ip: host_ip.map(IpAddr::V4),
+        published,
+        target: 80,
+    }
 }
 
 pub(super) fn own_address(endpoint: &Endpoint) -> SocketAddr {
@@ -55,7 +68,9 @@ pub(super) fn own_address(endpoint: &Endpoint) -> SocketAddr {
 
 pub(super) fn greeting(from: &Path, to: impl Into<SocketAddr>) -> Result<String, ErrorKind> {
     let to = to.into();
-    within(from, || connect(to)).map(|(_, greeting)| greeting).map_err(|error| error.kind())
+    within(from, || connect(to))
+        .map(|(_, greeting)| greeting)
+        .map_err(|error| error.kind())
 }
 
 #[tokio::test]
@@ -66,8 +81,20 @@ async fn bridges_are_isolated_except_for_published_ports() {
     for number in [1, 2] {
         networks.ensure_local(local(number)).await.unwrap();
     }
-    networks.ensure_local(LocalNetwork { internal: true, ..local(3) }).await.unwrap();
-    networks.ensure_local(LocalNetwork { isolated: true, ..local(4) }).await.unwrap();
+    networks
+        .ensure_local(LocalNetwork {
+            internal: true,
+            ..local(3)
+        })
+        .await
+        .unwrap();
+    networks
+        .ensure_local(LocalNetwork {
+            isolated: true,
+            ..local(4)
+        })
+        .await
+        .unwrap();
     let mut endpoints = Vec::new();
     for (name, number, ports) in [
         ("a", 1, vec![port(None, 8080)]),
@@ -78,11 +105,16 @@ async fn bridges_are_isolated_except_for_published_ports() {
         ("f", 4, vec![]),
         ("g", 4, vec![]),
     ] {
-        let endpoint = networks.create_endpoint(request(name, vec![on(number)], ports)).await.unwrap();
+        let endpoint = networks
+            .create_endpoint(request(name, vec![on(number)], ports))
+            .await
+            .unwrap();
         serve(&endpoint, name);
         endpoints.push(endpoint);
     }
-    let [a, b, c, d, e, f, g] = endpoints.as_slice() else { panic!("{endpoints:?}") };
+    let [a, b, c, d, e, f, g] = endpoints.as_slice() else {
+        panic!("{endpoints:?}")
+    };
     let from = |one: &Endpoint, to: &Endpoint| greeting(&one.netns_path, own_address(to));
     assert_eq!(from(b, a), Ok("a 10.93.1.3".to_owned()));
     assert_eq!(from(e, d), Ok("d 10.93.3.3".to_owned()));
@@ -113,21 +145,43 @@ async fn default_drop_firewall_does_not_block_local_networks() {
     let fabric = Fabric::new(2);
     let (host, other) = (&fabric.hosts[0], &fabric.hosts[1]);
     let rules = "table ip filter { chain FORWARD { type filter hook forward priority 0; policy drop; }; }";
-    within(&host.namespace, || assert!(std::process::Command::new("nft").arg(rules).status().unwrap().success()));
+    within(&host.namespace, || {
+        assert!(std::process::Command::new("nft").arg(rules).status().unwrap().success())
+    });
     let networks = start(host);
     networks.ensure_local(local(1)).await.unwrap();
-    networks.ensure_local(LocalNetwork { internal: true, ..local(2) }).await.unwrap();
-    let a = networks.create_endpoint(request("a", vec![on(1)], vec![port(None, 8080)])).await.unwrap();
-    let b = networks.create_endpoint(request("b", vec![on(2)], vec![])).await.unwrap();
+    networks
+        .ensure_local(LocalNetwork {
+            internal: true,
+            ..local(2)
+        })
+        .await
+        .unwrap();
+    let a = networks
+        .create_endpoint(request("a", vec![on(1)], vec![port(None, 8080)]))
+        .await
+        .unwrap();
+    let b = networks
+        .create_endpoint(request("b", vec![on(2)], vec![]))
+        .await
+        .unwrap();
     serve(&a, "a");
     let published = SocketAddr::from((host.address(), 8080));
     assert_eq!(greeting(&other.namespace, published), Ok("a 192.168.77.2".to_owned()));
     let listener = within(&other.namespace, || std::net::TcpListener::bind("0.0.0.0:99").unwrap());
     let external = SocketAddr::from((other.address(), 99));
-    let stream = within(&a.netns_path, || std::net::TcpStream::connect_timeout(&external, SHORT_TIMEOUT).unwrap());
+    let stream = within(&a.netns_path, || {
+        std::net::TcpStream::connect_timeout(&external, SHORT_TIMEOUT).unwrap()
+    });
     assert_eq!(listener.accept().unwrap().1.ip(), host.address());
     drop(stream);
-    assert!(within(&b.netns_path, || std::net::TcpStream::connect_timeout(&external, SHORT_TIMEOUT)).is_err());
+    assert!(
+        within(&b.netns_path, || std::net::TcpStream::connect_timeout(
+            &external,
+            SHORT_TIMEOUT
+        ))
+        .is_err()
+    );
     networks.teardown().await.unwrap();
 }
 
@@ -137,24 +191,50 @@ async fn a_port_on_loopback_is_reachable_only_from_the_host() {
     let (host, other) = (&fabric.hosts[0], &fabric.hosts[1]);
     let networks = start(host);
     networks.ensure_local(local(1)).await.unwrap();
-    let ports = vec![port(Some(Ipv4Addr::LOCALHOST), 8080), port(Some(Ipv4Addr::LOCALHOST), 0)];
-    let endpoint = networks.create_endpoint(request("a", vec![on(1)], ports)).await.unwrap();
+    let ports = vec![
+        port(Some(Ipv4Addr::LOCALHOST), 8080),
+        port(Some(Ipv4Addr::LOCALHOST), 0),
+    ];
+    let endpoint = networks
+        .create_endpoint(request("a", vec![on(1)], ports))
+        .await
+        .unwrap();
     serve(&endpoint, "a");
     let chosen = endpoint.host_ports[1].published;
     for number in [8080, chosen] {
-        assert!(greeting(&host.namespace, (Ipv4Addr::LOCALHOST, number)).unwrap().starts_with("a "));
-        assert_eq!(greeting(&host.namespace, (host.address(), number)), Err(ErrorKind::ConnectionRefused));
-        assert_eq!(greeting(&other.namespace, (host.address(), number)), Err(ErrorKind::ConnectionRefused));
+        assert!(
+            greeting(&host.namespace, (Ipv4Addr::LOCALHOST, number))
+                .unwrap()
+                .starts_with("a ")
+        );
+        assert_eq!(
+            greeting(&host.namespace, (host.address(), number)),
+            Err(ErrorKind::ConnectionRefused)
+        );
+        assert_eq!(
+            greeting(&other.namespace, (host.address(), number)),
+            Err(ErrorKind::ConnectionRefused)
+        );
     }
     // This holds even if the host accepts loopback addresses on its uplink and another host routes them there.
-    within(&host.namespace, || std::fs::write("/proc/sys/net/ipv4/conf/up0/route_localnet", "1").unwrap());
-    within(&other.namespace, || std::fs::write("/proc/sys/net/ipv4/conf/up0/route_localnet", "1").unwrap());
+    within(&host.namespace, || {
+        std::fs::write("/proc/sys/net/ipv4/conf/up0/route_localnet", "1").unwrap()
+    });
+    within(&other.namespace, || {
+        std::fs::write("/proc/sys/net/ipv4/conf/up0/route_localnet", "1").unwrap()
+    });
     other.ip("addr del 127.0.0.1/8 dev lo");
     other.ip("route add 127.0.0.0/8 via 192.168.77.1 dev up0");
-    assert_eq!(greeting(&other.namespace, (Ipv4Addr::LOCALHOST, 8080)), Err(ErrorKind::ConnectionRefused));
+    assert_eq!(
+        greeting(&other.namespace, (Ipv4Addr::LOCALHOST, 8080)),
+        Err(ErrorKind::ConnectionRefused)
+    );
     // An address that the host does not have is rejected rather than replaced by the wildcard.
     let foreign = port(Some(Ipv4Addr::new(192, 168, 77, 9)), 8081);
-    let refused = networks.create_endpoint(request("b", vec![on(1)], vec![foreign])).await.unwrap_err();
+    let refused = networks
+        .create_endpoint(request("b", vec![on(1)], vec![foreign]))
+        .await
+        .unwrap_err();
     assert!(matches!(refused, NetworkError::UnknownHostAddress(_)), "{refused}");
     networks.teardown().await.unwrap();
 }
@@ -167,17 +247,37 @@ async fn networks_connect_and_disconnect_while_a_container_runs() {
     for number in [1, 2] {
         networks.ensure_local(local(number)).await.unwrap();
     }
-    let a = networks.create_endpoint(request("a", vec![on(1)], vec![port(None, 8080)])).await.unwrap();
-    let b = networks.create_endpoint(request("b", vec![on(2)], Vec::new())).await.unwrap();
+    let a = networks
+        .create_endpoint(request("a", vec![on(1)], vec![port(None, 8080)]))
+        .await
+        .unwrap();
+    let b = networks
+        .create_endpoint(request("b", vec![on(2)], Vec::new()))
+        .await
+        .unwrap();
     serve(&a, "a");
     serve(&b, "b");
-    let named = Attachment { address: Some("10.93.2.77/24".parse().unwrap()), ..on(2) };
+    let named = Attachment {
+        address: Some("10.93.2.77/24".parse().unwrap()),
+        ..on(2)
+    };
     let connected = networks.connect("a", named).await.unwrap();
     assert_eq!(connected.addresses[1].1.to_string(), "10.93.2.77/24");
     assert_eq!(greeting(&a.netns_path, own_address(&b)), Ok("b 10.93.2.77".to_owned()));
     let again = networks.connect("a", on(2)).await.unwrap_err();
-    assert!(matches!(again, NetworkError::Attachment { attached: true, .. }), "{again}");
-    let taken = networks.connect("b", Attachment { address: Some("10.93.1.2/24".parse().unwrap()), ..on(1) }).await;
+    assert!(
+        matches!(again, NetworkError::Attachment { attached: true, .. }),
+        "{again}"
+    );
+    let taken = networks
+        .connect(
+            "b",
+            Attachment {
+                address: Some("10.93.1.2/24".parse().unwrap()),
+                ..on(1)
+            },
+        )
+        .await;
     assert!(matches!(taken, Err(NetworkError::AddressTaken(_))), "{taken:?}");
     let used = networks.remove_local(on(2).network.local()).await.unwrap_err();
     assert!(matches!(used, NetworkError::Attached { .. }), "{used}");
@@ -185,13 +285,28 @@ async fn networks_connect_and_disconnect_while_a_container_runs() {
     networks.disconnect("a", on(1).network).await.unwrap();
     let address = (Ipv4Addr::LOCALHOST, 8080);
     assert!(greeting(&host.namespace, address).unwrap().starts_with("a "));
-    let routes = within(&a.netns_path, || std::fs::read_to_string("/proc/thread-self/net/route").unwrap());
-    let default = routes.lines().filter(|line| line.split_whitespace().nth(1) == Some("00000000"));
-    assert_eq!(default.map(|line| line.split_whitespace().next()).collect::<Vec<_>>(), [Some("eth1")], "{routes}");
+    let routes = within(&a.netns_path, || {
+        std::fs::read_to_string("/proc/thread-self/net/route").unwrap()
+    });
+    let default = routes
+        .lines()
+        .filter(|line| line.split_whitespace().nth(1) == Some("00000000"));
+    assert_eq!(
+        default.map(|line| line.split_whitespace().next()).collect::<Vec<_>>(),
+        [Some("eth1")],
+        "{routes}"
+    );
     networks.connect("a", on(1)).await.unwrap();
     networks.disconnect("a", on(2).network).await.unwrap();
     assert!(greeting(&host.namespace, address).unwrap().starts_with("a "));
-    assert!(networks.disconnect("a", on(2).network).await.unwrap_err().to_string().contains("not connected to"));
+    assert!(
+        networks
+            .disconnect("a", on(2).network)
+            .await
+            .unwrap_err()
+            .to_string()
+            .contains("not connected to")
+    );
     networks.teardown().await.unwrap();
 }
 
@@ -200,24 +315,49 @@ async fn a_restart_adopts_bridges_and_containers() {
     let fabric = Fabric::new(1);
     let host = &fabric.hosts[0];
     let networks = start(host);
-    let named = LocalNetwork { bridge_name: Some("br-own".to_owned()), ..local(1) };
+    let named = LocalNetwork {
+        bridge_name: Some("br-own".to_owned()),
+        ..local(1)
+    };
     assert_eq!(networks.ensure_local(named.clone()).await.unwrap(), "br-own");
     let generated = networks.ensure_local(local(2)).await.unwrap();
-    let endpoint = networks.create_endpoint(request("a", vec![on(1), on(2)], vec![port(None, 8080)])).await.unwrap();
+    let endpoint = networks
+        .create_endpoint(request("a", vec![on(1), on(2)], vec![port(None, 8080)]))
+        .await
+        .unwrap();
     serve(&endpoint, "a");
-    networks.create_endpoint(request("b", vec![on(2)], Vec::new())).await.unwrap();
+    networks
+        .create_endpoint(request("b", vec![on(2)], Vec::new()))
+        .await
+        .unwrap();
     drop(networks);
     let networks = start(host);
     assert_eq!(networks.ensure_local(named).await.unwrap(), "br-own");
     assert_eq!(networks.ensure_local(local(2)).await.unwrap(), generated);
-    assert_eq!(networks.adopt(vec!["a".to_owned()]).await.unwrap(), [("a".to_owned(), endpoint)]);
+    assert_eq!(
+        networks.adopt(vec!["a".to_owned()]).await.unwrap(),
+        [("a".to_owned(), endpoint)]
+    );
     networks.set_services(Vec::new(), Vec::new()).await.unwrap();
-    assert!(greeting(&host.namespace, (Ipv4Addr::LOCALHOST, 8080)).unwrap().starts_with("a "));
+    assert!(
+        greeting(&host.namespace, (Ipv4Addr::LOCALHOST, 8080))
+            .unwrap()
+            .starts_with("a ")
+    );
     assert_eq!(networks.verify().await.unwrap(), Vec::<String>::new());
     // An overlapping network is rejected, and a free subnet overlaps nothing.
-    let overlap = networks.ensure_local(LocalNetwork { id: NetworkId::from_random(9), ..local(2) }).await.unwrap_err();
+    let overlap = networks
+        .ensure_local(LocalNetwork {
+            id: NetworkId::from_random(9),
+            ..local(2)
+        })
+        .await
+        .unwrap_err();
     assert!(matches!(overlap, NetworkError::Overlap { .. }), "{overlap}");
-    let free = networks.free_subnet(true, vec!["172.16.0.0/13".parse().unwrap()]).await.unwrap();
+    let free = networks
+        .free_subnet(true, vec!["172.16.0.0/13".parse().unwrap()])
+        .await
+        .unwrap();
     assert_eq!(free.to_string(), "172.24.0.0/16");
     networks.remove_endpoint("a").await.unwrap();
     networks.remove_local(on(1).network.local()).await.unwrap();

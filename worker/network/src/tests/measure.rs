@@ -14,7 +14,10 @@ async fn services_of_ten_tasks_each() {
     let mut services: Vec<PublishedService> = (0..200).map(|number| service(20_000 + number, &tasks)).collect();
     let begin = Instant::now();
     networks.set_services(services.clone(), Vec::new()).await.unwrap();
-    println!("set_services, 200 services x 10 backends x 2 ports, all new: {:?}", begin.elapsed());
+    println!(
+        "set_services, 200 services x 10 backends x 2 ports, all new: {:?}",
+        begin.elapsed()
+    );
     for changed in 0..5 {
         let Backend { address, .. } = &mut services[changed].backends[3];
         *address = [10, 0, 0, 200].into();
@@ -33,7 +36,10 @@ async fn services_of_ten_tasks_each() {
 async fn peers_of_a_large_swarm() {
     let fabric = Fabric::new(1);
     let networks = fabric.hosts[0].start();
-    let spec = NetworkPlanInput { subnet: "10.0.0.0/16".parse().unwrap(), ..fabric.hosts[0].ingress_spec() };
+    let spec = NetworkPlanInput {
+        subnet: "10.0.0.0/16".parse().unwrap(),
+        ..fabric.hosts[0].ingress_spec()
+    };
     networks.ensure_network(spec).await.unwrap();
     let mut peers: Vec<Peer> = (1..=100u8)
         .map(|host| Peer {
@@ -70,12 +76,18 @@ async fn endpoints() {
         for number in 101..201 {
             networks.create_endpoint(request(number)).await.unwrap();
         }
-        println!("create_endpoint ({what}), 100 in a row: {:?} each", begin.elapsed() / 100);
+        println!(
+            "create_endpoint ({what}), 100 in a row: {:?} each",
+            begin.elapsed() / 100
+        );
         let begin = Instant::now();
         for number in 101..201 {
             networks.remove_endpoint(&format!("task{number}")).await.unwrap();
         }
-        println!("remove_endpoint ({what}), 100 in a row: {:?} each", begin.elapsed() / 100);
+        println!(
+            "remove_endpoint ({what}), 100 in a row: {:?} each",
+            begin.elapsed() / 100
+        );
     }
     networks.remove_network(ingress()).await.unwrap();
     networks.teardown().await.unwrap();

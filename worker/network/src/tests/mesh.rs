@@ -54,7 +54,10 @@ impl Mesh {
 
     pub(super) async fn publish(&self, tasks: &[u8]) {
         for daemon in &self.daemons {
-            daemon.set_services(vec![service(8080, tasks)], Vec::new()).await.unwrap();
+            daemon
+                .set_services(vec![service(8080, tasks)], Vec::new())
+                .await
+                .unwrap();
         }
     }
 
@@ -69,7 +72,9 @@ fn tasks_of(host: &Host) -> [u8; 2] {
 
 fn peers_of(fabric: &Fabric, host: &Host) -> Vec<Peer> {
     let others = fabric.hosts[..3].iter().filter(|other| other.number != host.number);
-    others.map(|other| other.peer(&tasks_of(other).map(task_address))).collect()
+    others
+        .map(|other| other.peer(&tasks_of(other).map(task_address)))
+        .collect()
 }
 
 pub(super) fn at(address: impl Into<IpAddr>) -> SocketAddr {
@@ -105,8 +110,11 @@ pub(super) fn sample_backends(
 fn greeting_from_new_port(kind: SockType, to: SocketAddr) -> String {
     /// Below the ephemeral range.
     static NEXT_PORT: AtomicU16 = AtomicU16::new(10_000);
-    let (family, any) =
-        if to.is_ipv4() { (AddressFamily::Inet, IpAddr::from([0; 4])) } else { (AddressFamily::Inet6, [0; 16].into()) };
+    let (family, any) = if to.is_ipv4() {
+        (AddressFamily::Inet, IpAddr::from([0; 4]))
+    } else {
+        (AddressFamily::Inet6, [0; 16].into())
+    };
     let socket = socket(family, kind, SockFlag::SOCK_CLOEXEC, None).unwrap();
     let from = SocketAddr::new(any, NEXT_PORT.fetch_add(1, Ordering::Relaxed));
     bind(socket.as_raw_fd(), &SockaddrStorage::from(from)).unwrap();
@@ -123,11 +131,19 @@ fn greeting_from_new_port(kind: SockType, to: SocketAddr) -> String {
 }
 
 async fn every_host_reaches_all_tasks(mesh_forwarding: Mechanism) {
-    let mesh = Mesh::with(|config| NetworkConfig { mesh_forwarding, ..config }).await;
+    let mesh = Mesh::with(|config| NetworkConfig {
+        mesh_forwarding,
+        ..config
+    })
+    .await;
     for host in &mesh.fabric.hosts[..3] {
         let (tasks, clients) = sample_backends(&mesh.client().namespace, at(host.address()), 12);
         assert_eq!(tasks.len(), 6, "host {}: {tasks:?}", host.number);
-        assert!(tasks.values().all(|count| *count == 4), "host {}: {tasks:?}", host.number);
+        assert!(
+            tasks.values().all(|count| *count == 4),
+            "host {}: {tasks:?}",
+            host.number
+        );
         assert_eq!(clients, ["192.168.77.4"], "host {}", host.number);
     }
 }
@@ -155,7 +171,9 @@ pub(super) fn one_socket_via_all_hosts(mesh: &Mesh) {
     within(&mesh.client().namespace, || {
         let first = connect_from(None, at(mesh.fabric.hosts[0].address()));
         let port = first.local_addr().unwrap().port();
-        let others = mesh.fabric.hosts[1..3].iter().map(|host| connect_from(Some(port), at(host.address())));
+        let others = mesh.fabric.hosts[1..3]
+            .iter()
+            .map(|host| connect_from(Some(port), at(host.address())));
         let mut streams: Vec<TcpStream> = std::iter::once(first).chain(others).collect();
         for round in 0..3u8 {
             for (index, stream) in (0..).zip(&mut streams) {
@@ -174,9 +192,15 @@ pub(super) fn one_socket_via_all_hosts(mesh: &Mesh) {
                 socket.send_to(b"?", at(host.address())).unwrap();
                 let mut buffer = [0; 100];
                 let (length, from) = socket.recv_from(&mut buffer).unwrap();
-                assert_eq!((&buffer[..length], from), (&b"task103 192.168.77.4"[..], at(host.address())));
+                assert_eq!(
+                    (&buffer[..length], from),
+                    (&b"task103 192.168.77.4"[..], at(host.address()))
+                );
                 socket.send_to(b"3000", at(host.address())).unwrap();
-                assert_eq!(socket.recv_from(&mut vec![0; 4000]).unwrap(), (3000, at(host.address())));
+                assert_eq!(
+                    socket.recv_from(&mut vec![0; 4000]).unwrap(),
+                    (3000, at(host.address()))
+                );
             }
         }
     });
@@ -184,7 +208,11 @@ pub(super) fn one_socket_via_all_hosts(mesh: &Mesh) {
 
 #[tokio::test]
 async fn a_port_in_time_wait_via_another_host_connects_immediately() {
-    let mesh = Mesh::with(|config| NetworkConfig { mesh_forwarding: Mechanism::Ebpf, ..config }).await;
+    let mesh = Mesh::with(|config| NetworkConfig {
+        mesh_forwarding: Mechanism::Ebpf,
+        ..config
+    })
+    .await;
     mesh.publish(&[103]).await;
     within(&mesh.client().namespace, || {
         let before = syn_retransmissions();
@@ -206,14 +234,27 @@ async fn a_port_in_time_wait_via_another_host_connects_immediately() {
 /// Returns the number of SYN retransmissions in the thread's namespace.
 fn syn_retransmissions() -> u64 {
     let text = std::fs::read_to_string("/proc/thread-self/net/netstat").unwrap();
-    let mut lines = text.lines().filter(|line| line.starts_with("TcpExt:")).map(str::split_whitespace);
+    let mut lines = text
+        .lines()
+        .filter(|line| line.starts_with("TcpExt:"))
+        .map(str::split_whitespace);
     let (names, values) = (lines.next().unwrap(), lines.next().unwrap());
-    names.zip(values).find(|(name, _)| *name == "TCPSynRetrans").unwrap().1.parse().unwrap()
+    names
+        .zip(values)
+        .find(|(name, _)| *name == "TCPSynRetrans")
+        .unwrap()
+        .1
+        .parse()
+        .unwrap()
 }
 
 /// Restarts the daemon on task 103's host with a different mechanism than the task started with.
 async fn restart_with(before: Mechanism, after: Mechanism) {
-    let mut mesh = Mesh::with(|config| NetworkConfig { mesh_forwarding: before, ..config }).await;
+    let mut mesh = Mesh::with(|config| NetworkConfig {
+        mesh_forwarding: before,
+        ..config
+    })
+    .await;
     mesh.publish(&[103]).await;
     one_socket_via_all_hosts(&mesh);
     drop(mesh.daemons.remove(1));
@@ -225,26 +266,53 @@ async fn restart_with(before: Mechanism, after: Mechanism) {
 /// Starts a daemon to replace one that was dropped.
 async fn start_replacement(mesh: &mut Mesh, index: usize, mesh_forwarding: Mechanism) {
     let host = &mesh.fabric.hosts[index];
-    let config = NetworkConfig { mesh_forwarding, ..host.config() };
+    let config = NetworkConfig {
+        mesh_forwarding,
+        ..host.config()
+    };
     let networks = host.start_swarm(config);
-    networks.adopt(tasks_of(host).map(|number| format!("task{number}")).to_vec()).await.unwrap();
-    networks.set_peers(ingress(), peers_of(&mesh.fabric, host)).await.unwrap();
+    networks
+        .adopt(tasks_of(host).map(|number| format!("task{number}")).to_vec())
+        .await
+        .unwrap();
+    networks
+        .set_peers(ingress(), peers_of(&mesh.fabric, host))
+        .await
+        .unwrap();
     mesh.daemons.insert(index, networks);
 }
 
 #[tokio::test]
 async fn connections_survive_an_ebpf_upgrade() {
-    let mut mesh = Mesh::with(|config| NetworkConfig { mesh_forwarding: Mechanism::Ebpf, ..config }).await;
+    let mut mesh = Mesh::with(|config| NetworkConfig {
+        mesh_forwarding: Mechanism::Ebpf,
+        ..config
+    })
+    .await;
     mesh.publish(&[103]).await;
     let hosts = &mesh.fabric.hosts[..2];
-    let mut streams: Vec<TcpStream> =
-        within(&mesh.client().namespace, || hosts.iter().map(|host| connect_from(None, at(host.address()))).collect());
+    let mut streams: Vec<TcpStream> = within(&mesh.client().namespace, || {
+        hosts
+            .iter()
+            .map(|host| connect_from(None, at(host.address())))
+            .collect()
+    });
     for index in 0..2 {
         drop(mesh.daemons.remove(index));
         let pins = mesh.fabric.hosts[index].exec_root.join("bpf");
-        for build in std::fs::read_dir(&pins).unwrap().map(|entry| entry.unwrap()).filter(|entry| entry.path().is_dir())
+        for build in std::fs::read_dir(&pins)
+            .unwrap()
+            .map(|entry| entry.unwrap())
+            .filter(|entry| entry.path().is_dir())
         {
-            let kind = build.file_name().into_string().unwrap().split('-').next().unwrap().to_owned();
+            let kind = build
+                .file_name()
+                .into_string()
+                .unwrap()
+                .split('-')
+                .next()
+                .unwrap()
+                .to_owned();
             std::fs::rename(build.path(), pins.join(format!("{kind}-former"))).unwrap();
         }
         // With this policy, only eBPF programs can serve a published port.
@@ -252,9 +320,14 @@ async fn connections_survive_an_ebpf_upgrade() {
         host.run_nft("table inet filter { chain FORWARD { type filter hook forward priority 0; policy drop; }; }");
         let address = at(host.address());
         start_replacement(&mut mesh, index, Mechanism::Ebpf).await;
-        within(&mesh.client().namespace, || connect(address).expect("the old programs serve until they are replaced"));
+        within(&mesh.client().namespace, || {
+            connect(address).expect("the old programs serve until they are replaced")
+        });
         mesh.publish(&[103]).await;
-        assert!(!pins.join("mesh-former").exists(), "the previous build's programs are still pinned");
+        assert!(
+            !pins.join("mesh-former").exists(),
+            "the previous build's programs are still pinned"
+        );
         for stream in &mut streams {
             stream.write_all(b"on").unwrap();
             let mut buffer = [0; 2];
@@ -298,14 +371,20 @@ pub(super) fn connect_and_reset(port: u16, to: SocketAddr) -> (u16, String) {
             Err(error) => panic!("{error}"),
         }
     };
-    let linger = libc::linger { l_onoff: 1, l_linger: 0 };
+    let linger = libc::linger {
+        l_onoff: 1,
+        l_linger: 0,
+    };
     setsockopt(&socket, sockopt::Linger, &linger).unwrap();
     let mut stream = TcpStream::from(socket);
     stream.set_read_timeout(Some(Duration::from_secs(3))).unwrap();
     let mut buffer = [0; 100];
     let length = stream.read(&mut buffer).unwrap();
     let greeting = String::from_utf8_lossy(&buffer[..length]).into_owned();
-    (stream.local_addr().unwrap().port(), greeting.split(' ').next().unwrap_or_default().to_owned())
+    (
+        stream.local_addr().unwrap().port(),
+        greeting.split(' ').next().unwrap_or_default().to_owned(),
+    )
 }
 
 pub(super) fn shareable(port: Option<u16>) -> OwnedFd {
@@ -322,10 +401,18 @@ pub(super) fn connect_socket(socket: &OwnedFd, to: SocketAddr) {
 
 #[tokio::test]
 async fn mesh_works_without_client_ip_preservation() {
-    let mesh = Mesh::with(|config| NetworkConfig { keep_client_addresses: Some(false), ..config }).await;
+    let mesh = Mesh::with(|config| NetworkConfig {
+        keep_client_addresses: Some(false),
+        ..config
+    })
+    .await;
     for host in &mesh.fabric.hosts[..3] {
         let (tasks, clients) = sample_backends(&mesh.client().namespace, at(host.address()), 6);
-        assert_eq!((tasks.len(), clients), (6, vec![host.node_address().to_string()]), "{tasks:?}");
+        assert_eq!(
+            (tasks.len(), clients),
+            (6, vec![host.node_address().to_string()]),
+            "{tasks:?}"
+        );
         let (tasks, _) = sample_backends(&host.namespace, at(Ipv4Addr::LOCALHOST), 6);
         assert_eq!(tasks.len(), 6, "{tasks:?}");
     }
@@ -336,12 +423,24 @@ async fn hosts_reach_tasks_through_each_of_their_addresses() {
     let mesh = Mesh::new().await;
     for host in &mesh.fabric.hosts[..3] {
         let (tasks, clients) = sample_backends(&host.namespace, at(Ipv4Addr::LOCALHOST), 6);
-        assert_eq!((tasks.len(), clients), (6, vec![host.node_address().to_string()]), "{tasks:?}");
+        assert_eq!(
+            (tasks.len(), clients),
+            (6, vec![host.node_address().to_string()]),
+            "{tasks:?}"
+        );
         let (tasks, clients) = sample_backends(&host.namespace, at(host.address()), 6);
-        assert_eq!((tasks.len(), clients), (6, vec![host.address().to_string()]), "{tasks:?}");
+        assert_eq!(
+            (tasks.len(), clients),
+            (6, vec![host.address().to_string()]),
+            "{tasks:?}"
+        );
         let next = &mesh.fabric.hosts[usize::from(host.number % 3)];
         let (tasks, clients) = sample_backends(&host.namespace, at(next.address()), 6);
-        assert_eq!((tasks.len(), clients), (6, vec![host.address().to_string()]), "{tasks:?}");
+        assert_eq!(
+            (tasks.len(), clients),
+            (6, vec![host.address().to_string()]),
+            "{tasks:?}"
+        );
     }
 }
 
@@ -355,20 +454,32 @@ async fn containers_reach_published_ports_on_their_own_and_other_hosts() {
     let (tasks, _) = sample_backends(&inside, at(host.address()), 6);
     assert_eq!(tasks.len(), 6, "{tasks:?}");
     let (tasks, clients) = sample_backends(&inside, at(mesh.fabric.hosts[1].address()), 6);
-    assert_eq!((tasks.len(), clients), (6, vec![host.address().to_string()]), "{tasks:?}");
+    assert_eq!(
+        (tasks.len(), clients),
+        (6, vec![host.address().to_string()]),
+        "{tasks:?}"
+    );
 }
 
 async fn check_connection_draining(mesh_forwarding: Mechanism) {
-    let mesh = Mesh::with(|config| NetworkConfig { mesh_forwarding, ..config }).await;
+    let mesh = Mesh::with(|config| NetworkConfig {
+        mesh_forwarding,
+        ..config
+    })
+    .await;
     let address = at(mesh.fabric.hosts[0].address());
-    let open = within(&mesh.client().namespace, || (0..6).map(|_| connect(address).unwrap()).collect::<Vec<_>>());
+    let open = within(&mesh.client().namespace, || {
+        (0..6).map(|_| connect(address).unwrap()).collect::<Vec<_>>()
+    });
     mesh.publish(&[101, 103, 105]).await;
     let (tasks, _) = sample_backends(&mesh.client().namespace, address, 12);
     assert_eq!(tasks.keys().collect::<Vec<_>>(), ["task101", "task103", "task105"]);
     for (mut stream, greeting) in open {
         stream.write_all(b"still here").unwrap();
         let mut buffer = [0; 10];
-        stream.read_exact(&mut buffer).unwrap_or_else(|error| panic!("{greeting}: {error}"));
+        stream
+            .read_exact(&mut buffer)
+            .unwrap_or_else(|error| panic!("{greeting}: {error}"));
     }
 }
 
@@ -389,12 +500,21 @@ async fn a_service_without_tasks_refuses_immediately() {
     for host in &mesh.fabric.hosts[..3] {
         let begin = Instant::now();
         within(&mesh.client().namespace, || {
-            assert_eq!(connect(at(host.address())).unwrap_err().kind(), ErrorKind::ConnectionRefused);
-            assert_eq!(query_udp(at(host.address())).unwrap_err().kind(), ErrorKind::ConnectionRefused);
+            assert_eq!(
+                connect(at(host.address())).unwrap_err().kind(),
+                ErrorKind::ConnectionRefused
+            );
+            assert_eq!(
+                query_udp(at(host.address())).unwrap_err().kind(),
+                ErrorKind::ConnectionRefused
+            );
         });
         assert!(begin.elapsed() < Duration::from_secs(1));
         within(&host.namespace, || {
-            assert_eq!(connect(at(Ipv4Addr::LOCALHOST)).unwrap_err().kind(), ErrorKind::ConnectionRefused);
+            assert_eq!(
+                connect(at(Ipv4Addr::LOCALHOST)).unwrap_err().kind(),
+                ErrorKind::ConnectionRefused
+            );
         });
     }
     mesh.publish(&[106]).await;
@@ -415,7 +535,9 @@ async fn a_task_moves_between_hosts_with_its_address() {
         _ => host.peer(&tasks_of(host).map(task_address)),
     };
     for (host, daemon) in mesh.fabric.hosts.iter().zip(&mesh.daemons) {
-        let others = mesh.fabric.hosts[..3].iter().filter(|other| other.number != host.number);
+        let others = mesh.fabric.hosts[..3]
+            .iter()
+            .filter(|other| other.number != host.number);
         daemon.set_peers(ingress(), others.map(moved).collect()).await.unwrap();
     }
     mesh.publish(&[101]).await;
@@ -427,7 +549,11 @@ async fn a_task_moves_between_hosts_with_its_address() {
 }
 
 async fn check_deleted_task(mesh_forwarding: Mechanism) {
-    let mesh = Mesh::with(|config| NetworkConfig { mesh_forwarding, ..config }).await;
+    let mesh = Mesh::with(|config| NetworkConfig {
+        mesh_forwarding,
+        ..config
+    })
+    .await;
     let address = at(mesh.fabric.hosts[0].address());
     mesh.publish(&[103]).await;
     let client = &mesh.client().namespace;
@@ -437,13 +563,19 @@ async fn check_deleted_task(mesh_forwarding: Mechanism) {
     socket.set_read_timeout(Some(Duration::from_secs(3))).unwrap();
     let mut buffer = [0; 100];
     socket.send(b"?").unwrap();
-    assert!(socket.recv(&mut buffer).is_ok_and(|length| buffer[..length].starts_with(b"task103")));
+    assert!(
+        socket
+            .recv(&mut buffer)
+            .is_ok_and(|length| buffer[..length].starts_with(b"task103"))
+    );
 
     mesh.publish(&[101]).await;
     mesh.daemons[1].remove_endpoint("task103").await.unwrap();
     for (host, daemon) in mesh.fabric.hosts.iter().zip(&mesh.daemons) {
         let mut peers = peers_of(&mesh.fabric, host);
-        peers.iter_mut().for_each(|peer| peer.addresses.retain(|address| *address != task_address(103)));
+        peers
+            .iter_mut()
+            .for_each(|peer| peer.addresses.retain(|address| *address != task_address(103)));
         daemon.set_peers(ingress(), peers).await.unwrap();
     }
     let begin = Instant::now();
@@ -454,9 +586,16 @@ async fn check_deleted_task(mesh_forwarding: Mechanism) {
             break error;
         }
     };
-    assert!(matches!(write_error.kind(), ErrorKind::ConnectionReset | ErrorKind::BrokenPipe), "{write_error}");
+    assert!(
+        matches!(write_error.kind(), ErrorKind::ConnectionReset | ErrorKind::BrokenPipe),
+        "{write_error}"
+    );
     socket.send(b"?").unwrap();
-    assert!(socket.recv(&mut buffer).is_ok_and(|length| buffer[..length].starts_with(b"task101")));
+    assert!(
+        socket
+            .recv(&mut buffer)
+            .is_ok_and(|length| buffer[..length].starts_with(b"task101"))
+    );
 }
 
 #[tokio::test]
@@ -473,7 +612,11 @@ async fn deleting_a_task_closes_its_connections_with_nftables() {
 #[ignore = "prints figures"]
 async fn many_connections() {
     for mesh_forwarding in [Mechanism::Ebpf, Mechanism::Nftables] {
-        let mesh = Mesh::with(|config| NetworkConfig { mesh_forwarding, ..config }).await;
+        let mesh = Mesh::with(|config| NetworkConfig {
+            mesh_forwarding,
+            ..config
+        })
+        .await;
         let mut slow = Vec::new();
         let begin = Instant::now();
         within(&mesh.client().namespace, || {
@@ -482,7 +625,13 @@ async fn many_connections() {
                 let begin = Instant::now();
                 let (stream, task) = connect(at(host.address())).unwrap();
                 if begin.elapsed() > Duration::from_millis(500) {
-                    slow.push((round, host.number, task, stream.local_addr().unwrap().port(), begin.elapsed()));
+                    slow.push((
+                        round,
+                        host.number,
+                        task,
+                        stream.local_addr().unwrap().port(),
+                        begin.elapsed(),
+                    ));
                 }
             }
         });

@@ -17,7 +17,10 @@ use crate::{Mechanism, NetworkConfig, NetworkPlanInput, Networks};
 async fn check_large_datagrams(mechanisms: [Mechanism; 2]) {
     let mesh = Mesh::with(|config| {
         let is_first_host = config.exec_root.to_string_lossy().ends_with("-1");
-        NetworkConfig { mesh_forwarding: mechanisms[usize::from(!is_first_host)], ..config }
+        NetworkConfig {
+            mesh_forwarding: mechanisms[usize::from(!is_first_host)],
+            ..config
+        }
     });
     let mesh = mesh.await;
     let address = at(mesh.fabric.hosts[0].address());
@@ -39,7 +42,8 @@ fn query_small_and_large(address: SocketAddr) {
     let query = |length: usize| {
         let mut buffer = [0; 100];
         let sent = socket.send(&vec![0; length]);
-        sent.and_then(|_| socket.recv(&mut buffer)).map(|length| buffer[..length].to_vec())
+        sent.and_then(|_| socket.recv(&mut buffer))
+            .map(|length| buffer[..length].to_vec())
     };
     let task = query(1).unwrap();
     // The first one may be lost, which is how the client learns the path MTU.
@@ -47,7 +51,10 @@ fn query_small_and_large(address: SocketAddr) {
     let answer = loop {
         match query(1472) {
             Ok(answer) => break answer,
-            Err(error) => assert!(begin.elapsed() < Duration::from_secs(3), "long datagrams are lost: {error}"),
+            Err(error) => assert!(
+                begin.elapsed() < Duration::from_secs(3),
+                "long datagrams are lost: {error}"
+            ),
         }
     };
     assert_eq!(answer, task);
@@ -81,9 +88,17 @@ impl ProbingHost {
         let networks = host.start();
         let (inputs, faults) = mpsc::channel(8);
         let prober = Prober::spawn(networks.clone(), inputs);
-        let probed = ProbedHost { address: other.node_address(), host: other.address().into(), watched: true };
+        let probed = ProbedHost {
+            address: other.node_address(),
+            host: other.address().into(),
+            watched: true,
+        };
         prober.set(Some(ingress()), BTreeMap::from([(node(other), probed)]));
-        let probing = Self { networks, _prober: prober, faults };
+        let probing = Self {
+            networks,
+            _prober: prober,
+            faults,
+        };
         probing.join(other, host.ingress_spec()).await;
         probing
     }
@@ -96,7 +111,11 @@ impl ProbingHost {
     /// Waits until exactly these hosts are reported as unreachable.
     async fn until_unreachable(&mut self, hosts: &[&Host]) {
         let unreachable: BTreeSet<NodeId> = hosts.iter().map(|host| node(host)).collect();
-        self.until_reported(PathFaults { unreachable, ..PathFaults::default() }).await;
+        self.until_reported(PathFaults {
+            unreachable,
+            ..PathFaults::default()
+        })
+        .await;
     }
 
     async fn until_reported(&mut self, expected: PathFaults) {
@@ -120,7 +139,15 @@ async fn probing_continues_when_the_network_is_recreated() {
     let answering = ProbingHost::start(other, host).await;
     probing.until_unreachable(&[]).await;
     // Changing the MTU recreates the network.
-    probing.join(other, NetworkPlanInput { mtu: Some(1400), ..host.ingress_spec() }).await;
+    probing
+        .join(
+            other,
+            NetworkPlanInput {
+                mtu: Some(1400),
+                ..host.ingress_spec()
+            },
+        )
+        .await;
     answering.networks.remove_network(ingress()).await.unwrap();
     drop(answering);
     probing.until_unreachable(&[other]).await;
@@ -138,7 +165,12 @@ async fn a_stopped_daemon_is_told_from_a_lost_host() {
     probing.until_unreachable(&[]).await;
     other.run_nft("table inet wall { chain in { type filter hook input priority 0; udp dport 4789 accept; drop; }; }");
     drop(answering);
-    probing.until_reported(PathFaults { daemon_away: [node(other)].into(), ..PathFaults::default() }).await;
+    probing
+        .until_reported(PathFaults {
+            daemon_away: [node(other)].into(),
+            ..PathFaults::default()
+        })
+        .await;
     other.ip("link set up0 down");
     probing.until_unreachable(&[other]).await;
 }
@@ -147,12 +179,19 @@ async fn a_stopped_daemon_is_told_from_a_lost_host() {
 async fn the_kernel_learns_the_path_mtu() {
     let fabric = Fabric::new(2);
     let [host, other] = [&fabric.hosts[0], &fabric.hosts[1]];
-    let _probers = [ProbingHost::start(host, other).await, ProbingHost::start(other, host).await];
+    let _probers = [
+        ProbingHost::start(host, other).await,
+        ProbingHost::start(other, host).await,
+    ];
     fabric.set_port_mtu(other, 1400);
     let begin = Instant::now();
     for (from, to) in [(host, other), (other, host)] {
         while !from.ip(&format!("route get {}", to.address())).contains("mtu 1400") {
-            assert!(begin.elapsed() < Duration::from_secs(10), "host {} did not learn the path MTU", from.number);
+            assert!(
+                begin.elapsed() < Duration::from_secs(10),
+                "host {} did not learn the path MTU",
+                from.number
+            );
             tokio::task::yield_now().await;
         }
     }

@@ -13,7 +13,11 @@ async fn a_host_process_keeps_a_published_port() {
     let fabric = Fabric::new(2);
     let (host, client) = (&fabric.hosts[0], &fabric.hosts[1]);
     let grace = Duration::from_millis(300);
-    let config = NetworkConfig { verify_period: None, port_grace_period: grace, ..host.config() };
+    let config = NetworkConfig {
+        verify_period: None,
+        port_grace_period: grace,
+        ..host.config()
+    };
     let networks = host.start_swarm(config);
     networks.ensure_network(host.ingress_spec()).await.unwrap();
     serve(&networks.create_endpoint(task_request(101)).await.unwrap(), "task101");
@@ -21,29 +25,70 @@ async fn a_host_process_keeps_a_published_port() {
     let host_listener = listen(Ipv4Addr::UNSPECIFIED, 8080).unwrap();
     let on_loopback = listen(Ipv4Addr::LOCALHOST, 8081).unwrap();
 
-    networks.set_services(vec![service(8080, &[101]), service(8081, &[101])], Vec::new()).await.unwrap();
-    let taken = networks.port_conflicts().borrow().iter().cloned().collect::<Vec<_>>();
-    assert!(matches!(&taken[..], [port] if port.starts_with("8080/tcp (")), "{taken:?}");
-    let answers = |port: u16| within(&client.namespace, || connect((host.address(), port).into()).unwrap().1);
-    within(&client.namespace, || std::net::TcpStream::connect((host.address(), 8080)).unwrap());
-    assert!(host_listener.accept().is_ok(), "the host's process must keep receiving connections");
-    assert!(answers(8081).starts_with("task101"), "a process on loopback must not block the service");
-
-    let on_host_address = listen(host.address(), 8082).unwrap();
-    networks.set_services([8080, 8081, 8082].map(|port| service(port, &[101])).into(), Vec::new()).await.unwrap();
-    within(&client.namespace, || std::net::TcpStream::connect((host.address(), 8082)).unwrap());
-    assert!(on_host_address.accept().is_ok(), "a server bound to one address must keep it");
-    let loopback_greeting =
-        |port: u16| within(&host.namespace, || connect((Ipv4Addr::LOCALHOST, port).into()).unwrap().1);
-    assert!(loopback_greeting(8082).starts_with("task101"), "the service must get the port on the other addresses");
-    within(&host.namespace, || std::net::TcpStream::connect((Ipv4Addr::LOCALHOST, 8081)).unwrap());
-    assert!(on_loopback.accept().is_ok(), "a server on loopback must keep the port there");
     networks
-        .set_services(vec![service(8080, &[101]), service(8081, &[101]), service(8082, &[])], Vec::new())
+        .set_services(vec![service(8080, &[101]), service(8081, &[101])], Vec::new())
         .await
         .unwrap();
-    let reached = within(&client.namespace, || std::net::TcpStream::connect((host.address(), 8082)));
-    assert!(reached.is_ok(), "a service without tasks must not reject the server's clients");
+    let taken = networks.port_conflicts().borrow().iter().cloned().collect::<Vec<_>>();
+    assert!(
+        matches!(&taken[..], [port] if port.starts_with("8080/tcp (")),
+        "{taken:?}"
+    );
+    let answers = |port: u16| within(&client.namespace, || connect((host.address(), port).into()).unwrap().1);
+    within(&client.namespace, || {
+        std::net::TcpStream::connect((host.address(), 8080)).unwrap()
+    });
+    assert!(
+        host_listener.accept().is_ok(),
+        "the host's process must keep receiving connections"
+    );
+    assert!(
+        answers(8081).starts_with("task101"),
+        "a process on loopback must not block the service"
+    );
+
+    let on_host_address = listen(host.address(), 8082).unwrap();
+    networks
+        .set_services([8080, 8081, 8082].map(|port| service(port, &[101])).into(), Vec::new())
+        .await
+        .unwrap();
+    within(&client.namespace, || {
+        std::net::TcpStream::connect((host.address(), 8082)).unwrap()
+    });
+    assert!(
+        on_host_address.accept().is_ok(),
+        "a server bound to one address must keep it"
+    );
+    let loopback_greeting = |port: u16| {
+        within(&host.namespace, || {
+            connect((Ipv4Addr::LOCALHOST, port).into()).unwrap().1
+        })
+    };
+    assert!(
+        loopback_greeting(8082).starts_with("task101"),
+        "the service must get the port on the other addresses"
+    );
+    within(&host.namespace, || {
+        std::net::TcpStream::connect((Ipv4Addr::LOCALHOST, 8081)).unwrap()
+    });
+    assert!(
+        on_loopback.accept().is_ok(),
+        "a server on loopback must keep the port there"
+    );
+    networks
+        .set_services(
+            vec![service(8080, &[101]), service(8081, &[101]), service(8082, &[])],
+            Vec::new(),
+        )
+        .await
+        .unwrap();
+    let reached = within(&client.namespace, || {
+        std::net::TcpStream::connect((host.address(), 8082))
+    });
+    assert!(
+        reached.is_ok(),
+        "a service without tasks must not reject the server's clients"
+    );
     drop(on_host_address);
 
     // The host's process may restart and bind again. Once the port has been free for the grace period, the service
@@ -69,23 +114,41 @@ async fn a_port_that_docker_frees_is_forwarded_without_a_verification_or_a_grace
     let host = &fabric.hosts[0];
     let directory = tempfile::tempdir().unwrap();
     let migration_marker = Some(directory.path().to_owned());
-    let networks = host.start_swarm(NetworkConfig { verify_period: None, migration_marker, ..host.config() });
+    let networks = host.start_swarm(NetworkConfig {
+        verify_period: None,
+        migration_marker,
+        ..host.config()
+    });
     networks.ensure_network(host.ingress_spec()).await.unwrap();
     serve(&networks.create_endpoint(task_request(101)).await.unwrap(), "task101");
     let listener = within(&host.namespace, || TcpListener::bind((Ipv4Addr::UNSPECIFIED, 8080))).unwrap();
     let program = directory.path().join("docker-proxy");
     std::os::unix::fs::symlink("/bin/sleep", &program).unwrap();
-    let mut holder = Command::new(program).arg("60").stdin(OwnedFd::from(listener)).spawn().unwrap();
+    let mut holder = Command::new(program)
+        .arg("60")
+        .stdin(OwnedFd::from(listener))
+        .spawn()
+        .unwrap();
 
-    networks.set_services(vec![service(8080, &[101])], Vec::new()).await.unwrap();
+    networks
+        .set_services(vec![service(8080, &[101])], Vec::new())
+        .await
+        .unwrap();
     let mut conflicts = networks.port_conflicts();
     assert_eq!(conflicts.borrow().len(), 1);
     holder.kill().unwrap();
     holder.wait().unwrap();
     let freed = conflicts.wait_for(|conflicts| conflicts.is_empty());
-    drop(tokio::time::timeout(Duration::from_secs(30), freed).await.unwrap().unwrap());
+    drop(
+        tokio::time::timeout(Duration::from_secs(30), freed)
+            .await
+            .unwrap()
+            .unwrap(),
+    );
     // The actor answers only after it has updated the rules.
     networks.networks().await.unwrap();
-    let greeting = within(&fabric.hosts[1].namespace, || connect((host.address(), 8080).into()).unwrap().1);
+    let greeting = within(&fabric.hosts[1].namespace, || {
+        connect((host.address(), 8080).into()).unwrap().1
+    });
     assert!(greeting.starts_with("task101"));
 }

@@ -14,20 +14,36 @@ use crate::{Mechanism, NetworkConfig, Networks};
 
 /// Turns counting on. The host verifies its state only on request.
 fn counting(mesh_forwarding: Mechanism, config: NetworkConfig) -> NetworkConfig {
-    NetworkConfig { mesh_forwarding, count_port_traffic: true, verify_period: None, ..config }
+    NetworkConfig {
+        mesh_forwarding,
+        count_port_traffic: true,
+        verify_period: None,
+        ..config
+    }
 }
 
 /// Sends two datagrams of 3 bytes in a new flow, each of which gets a reply of 500 bytes. Returns that traffic, and the
 /// socket, so that no later flow gets its port.
 fn exchange_datagrams(client: &Host, to: SocketAddr) -> (PortCounters, UdpSocket) {
-    let (any, headers): (IpAddr, u64) = if to.is_ipv4() { ([0; 4].into(), 28) } else { ([0; 16].into(), 48) };
+    let (any, headers): (IpAddr, u64) = if to.is_ipv4() {
+        ([0; 4].into(), 28)
+    } else {
+        ([0; 16].into(), 48)
+    };
     let socket = within(&client.namespace, || UdpSocket::bind((any, 0)).unwrap());
     socket.set_read_timeout(Some(Duration::from_secs(3))).unwrap();
     for _ in 0..2 {
         socket.send_to(b"500", to).unwrap();
         assert_eq!(socket.recv(&mut [0; 1000]).unwrap(), 500, "{to}");
     }
-    (PortCounters { connections: 1, received_bytes: 2 * (headers + 3), sent_bytes: 2 * (headers + 500) }, socket)
+    (
+        PortCounters {
+            connections: 1,
+            received_bytes: 2 * (headers + 3),
+            sent_bytes: 2 * (headers + 500),
+        },
+        socket,
+    )
 }
 
 async fn udp_counters(daemon: &Networks) -> PortCounters {
@@ -60,12 +76,22 @@ async fn counts_once_on_the_host_that_the_client_connected_to(mechanism: Mechani
     for (index, daemon) in mesh.daemons.iter().enumerate() {
         assert_eq!(daemon.verify().await.unwrap(), Vec::<String>::new());
         let counted = daemon.port_counters().await;
-        assert_eq!((counted.len(), counted[&(Udp, 8080)]), (2, expected[index]), "host {index}");
+        assert_eq!(
+            (counted.len(), counted[&(Udp, 8080)]),
+            (2, expected[index]),
+            "host {index}"
+        );
         let tcp = counted[&(Tcp, 8080)];
         assert_eq!(tcp.connections, connections[index], "host {index}");
-        assert!(tcp.received_bytes.min(tcp.sent_bytes) >= 10_000 * tcp.connections, "host {index}: {tcp:?}");
+        assert!(
+            tcp.received_bytes.min(tcp.sent_bytes) >= 10_000 * tcp.connections,
+            "host {index}: {tcp:?}"
+        );
     }
-    assert_eq!(mesh.daemons[2].port_counters().await[&(Tcp, 8080)], PortCounters::default());
+    assert_eq!(
+        mesh.daemons[2].port_counters().await[&(Tcp, 8080)],
+        PortCounters::default()
+    );
 }
 
 #[tokio::test]
@@ -90,18 +116,26 @@ async fn counters_survive_an_upgrade_and_other_ports_and_are_removed_when_counti
     mesh.daemons.remove(0).close().await.unwrap();
     let pins = host.exec_root.join("bpf");
     let mut builds = std::fs::read_dir(&pins).unwrap().map(|entry| entry.unwrap());
-    let build = builds.find(|entry| entry.file_name().to_string_lossy().starts_with("mesh-")).unwrap();
+    let build = builds
+        .find(|entry| entry.file_name().to_string_lossy().starts_with("mesh-"))
+        .unwrap();
     std::fs::rename(build.path(), pins.join("mesh-former")).unwrap();
     let daemon = host.start_swarm(counting(Mechanism::Ebpf, host.config()));
     for ports in [&[8080, 9090][..], &[8080]] {
-        daemon.set_services(ports.iter().map(|port| service(*port, &[101])).collect(), Vec::new()).await.unwrap();
+        daemon
+            .set_services(ports.iter().map(|port| service(*port, &[101])).collect(), Vec::new())
+            .await
+            .unwrap();
         assert_eq!(daemon.port_counters().await.len(), 2 * ports.len());
         assert_eq!(udp_counters(&daemon).await, expected);
     }
 
     daemon.close().await.unwrap();
     let daemon = host.start();
-    daemon.set_services(vec![service(8080, &[101])], Vec::new()).await.unwrap();
+    daemon
+        .set_services(vec![service(8080, &[101])], Vec::new())
+        .await
+        .unwrap();
     assert_eq!(daemon.port_counters().await.len(), 0);
     assert!(!host.nft().contains("-counters"), "{}", host.nft());
 }

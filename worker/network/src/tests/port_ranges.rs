@@ -13,8 +13,15 @@ use crate::{Attachment, AttachmentNetwork, HostPort, Mechanism, NetworkConfig, P
 
 /// Publishes UDP ports 10000 to 20000. Only port 20000 leads to the port that the tasks listen on.
 fn range(tasks: &[u8]) -> Vec<PublishedService> {
-    let port = |published| PublishedPort { protocol: PortProtocol::Udp, published, target: 20_080 - published };
-    vec![PublishedService { ports: (10_000..=20_000).map(port).collect(), ..service(1, tasks) }]
+    let port = |published| PublishedPort {
+        protocol: PortProtocol::Udp,
+        published,
+        target: 20_080 - published,
+    };
+    vec![PublishedService {
+        ports: (10_000..=20_000).map(port).collect(),
+        ..service(1, tasks)
+    }]
 }
 
 #[tokio::test]
@@ -23,7 +30,10 @@ async fn ten_thousand_ports_are_forwarded_and_yield_to_host_servers() {
     let (host, client) = (&fabric.hosts[0], &fabric.hosts[1]);
     let networks = host.start_with_ingress().await;
     for number in [101, 102] {
-        serve(&networks.create_endpoint(task_request(number)).await.unwrap(), &format!("task{number}"));
+        serve(
+            &networks.create_endpoint(task_request(number)).await.unwrap(),
+            &format!("task{number}"),
+        );
     }
     let _server = within(&host.namespace, || UdpSocket::bind("0.0.0.0:15000").unwrap());
     for task in [101, 102] {
@@ -40,7 +50,10 @@ async fn ten_thousand_ports_are_forwarded_and_yield_to_host_servers() {
     assert_eq!(other_port.unwrap_err().kind(), ErrorKind::ConnectionRefused);
     assert_eq!(networks.verify().await.unwrap(), Vec::<String>::new());
     let conflicts = networks.port_conflicts().borrow().clone();
-    assert!(conflicts.len() == 1 && conflicts.iter().all(|line| line.starts_with("15000/udp")), "{conflicts:?}");
+    assert!(
+        conflicts.len() == 1 && conflicts.iter().all(|line| line.starts_with("15000/udp")),
+        "{conflicts:?}"
+    );
 }
 
 #[tokio::test]
@@ -52,8 +65,13 @@ async fn a_deny_rule_applies_to_a_whole_range() {
         host.ip(&format!("link add lan{number} type bridge"));
         host.ip(&format!("address add 198.51.100.{number}/32 dev lan{number}"));
     }
-    let rules = format!("ip saddr {} udp dport 10000-20000 accept; udp dport 10000-20000 drop;", allowed.address());
-    host.run_nft(&format!("table inet wall {{ chain in {{ type filter hook input priority 0; {rules} }}; }}"));
+    let rules = format!(
+        "ip saddr {} udp dport 10000-20000 accept; udp dport 10000-20000 drop;",
+        allowed.address()
+    );
+    host.run_nft(&format!(
+        "table inet wall {{ chain in {{ type filter hook input priority 0; {rules} }}; }}"
+    ));
     let networks = host.start_with_ingress().await;
     serve(&networks.create_endpoint(task_request(101)).await.unwrap(), "task101");
     networks.set_services(range(&[101]), Vec::new()).await.unwrap();
@@ -69,7 +87,10 @@ fn early_sender(namespace: &Path, to: SocketAddr) -> UdpSocket {
     socket.connect(to).unwrap();
     socket.set_read_timeout(Some(Duration::from_secs(3))).unwrap();
     socket.send(b"?").unwrap();
-    assert_eq!(socket.recv(&mut [0; 100]).unwrap_err().kind(), ErrorKind::ConnectionRefused);
+    assert_eq!(
+        socket.recv(&mut [0; 100]).unwrap_err().kind(),
+        ErrorKind::ConnectionRefused
+    );
     socket
 }
 
@@ -77,7 +98,11 @@ fn await_reply(socket: &UdpSocket) {
     socket.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
     let begin = Instant::now();
     while let Err(error) = socket.send(b"?").and_then(|_| socket.recv(&mut [0; 100])) {
-        assert!(begin.elapsed() < Duration::from_secs(10), "no reply from {:?}: {error}", socket.peer_addr());
+        assert!(
+            begin.elapsed() < Duration::from_secs(10),
+            "no reply from {:?}: {error}",
+            socket.peer_addr()
+        );
     }
 }
 
@@ -85,17 +110,35 @@ fn await_reply(socket: &UdpSocket) {
 async fn early_udp_senders_reach_services_and_containers() {
     let fabric = Fabric::new(2);
     let (host, client) = (&fabric.hosts[0], &fabric.hosts[1]);
-    let networks = host.start_swarm(NetworkConfig { mesh_forwarding: Mechanism::Nftables, ..host.config() });
+    let networks = host.start_swarm(NetworkConfig {
+        mesh_forwarding: Mechanism::Nftables,
+        ..host.config()
+    });
     networks.ensure_network(host.ingress_spec()).await.unwrap();
     serve(&networks.create_endpoint(task_request(101)).await.unwrap(), "task101");
     let to_service = early_sender(&client.namespace, (host.address(), 8080).into());
     let to_container = early_sender(&host.namespace, (host.address(), 9000).into());
 
-    networks.set_services(vec![service(8080, &[])], Vec::new()).await.unwrap();
-    networks.set_services(vec![service(8080, &[101])], Vec::new()).await.unwrap();
+    networks
+        .set_services(vec![service(8080, &[])], Vec::new())
+        .await
+        .unwrap();
+    networks
+        .set_services(vec![service(8080, &[101])], Vec::new())
+        .await
+        .unwrap();
     await_reply(&to_service);
-    let port = HostPort { protocol: PortProtocol::Udp, host_ip: None, published: 9000, target: 80 };
-    let container = request("a", vec![Attachment::plain(AttachmentNetwork::Bridge, None)], vec![port]);
+    let port = HostPort {
+        protocol: PortProtocol::Udp,
+        host_ip: None,
+        published: 9000,
+        target: 80,
+    };
+    let container = request(
+        "a",
+        vec![Attachment::plain(AttachmentNetwork::Bridge, None)],
+        vec![port],
+    );
     serve(&networks.create_endpoint(container).await.unwrap(), "a");
     await_reply(&to_container);
 }

@@ -13,7 +13,10 @@ fn start(host: &Host) -> NetworkActor {
 }
 
 async fn join(host: &Host, actor: &NetworkActor) -> Networks {
-    actor.open_swarm(host.swarm_config(&host.config()), Vec::new()).await.unwrap()
+    actor
+        .open_swarm(host.swarm_config(&host.config()), Vec::new())
+        .await
+        .unwrap()
 }
 
 fn has_objects(host: &Host, scope: NetworkScope) -> bool {
@@ -23,12 +26,25 @@ fn has_objects(host: &Host, scope: NetworkScope) -> bool {
 /// Creates the overlay network again, and checks that the interface that container `a` kept does not count as part of it.
 async fn assert_overlay_is_unused(host: &Host, other: &Host, swarm: &Networks) {
     swarm.ensure_network(overlay_spec(overlay(), 1)).await.unwrap();
-    let peer = Peer { host: other.address().into(), addresses: vec![task(12)], own: None, tunnel: None };
+    let peer = Peer {
+        host: other.address().into(),
+        addresses: vec![task(12)],
+        own: None,
+        tunnel: None,
+    };
     swarm.set_peers(overlay(), vec![peer]).await.unwrap();
     let neighbours = host.ip("neigh show nud permanent");
-    assert!(neighbours.contains(&format!("{} ", task(12))), "another host now has the address: {neighbours}");
+    assert!(
+        neighbours.contains(&format!("{} ", task(12))),
+        "another host now has the address: {neighbours}"
+    );
     let repairs = swarm.verify().await.unwrap();
-    assert!(!repairs.iter().any(|repair| repair.contains("reverted by another process")), "{repairs:?}");
+    assert!(
+        !repairs
+            .iter()
+            .any(|repair| repair.contains("reverted by another process")),
+        "{repairs:?}"
+    );
     swarm.remove_network(overlay()).await.unwrap();
 }
 
@@ -39,14 +55,26 @@ async fn a_restart_adopts_both_scopes_and_leaving_removes_only_the_swarm_scope()
     let actor = start(host);
     let swarm = join(host, &actor).await;
     swarm.ensure_network(overlay_spec(overlay(), 1)).await.unwrap();
-    serve(&swarm.create_endpoint(request("task", overlay(), task(11))).await.unwrap(), "task");
+    serve(
+        &swarm
+            .create_endpoint(request("task", overlay(), task(11)))
+            .await
+            .unwrap(),
+        "task",
+    );
     swarm.set_services(Vec::new(), vec![vip(&[11])]).await.unwrap();
-    assert!(!has_objects(host, NetworkScope::Local), "a host with only tasks has no default bridge");
+    assert!(
+        !has_objects(host, NetworkScope::Local),
+        "a host with only tasks has no default bridge"
+    );
 
     let standalone = actor.open_local(Vec::new()).await.unwrap();
     standalone.ensure_local(local::local(1)).await.unwrap();
     let attachments = [vec![on(1)], request("a", overlay(), task(12)).attachments].concat();
-    let a = standalone.create_endpoint(local::request("a", attachments, vec![port(None, 8080)])).await.unwrap();
+    let a = standalone
+        .create_endpoint(local::request("a", attachments, vec![port(None, 8080)]))
+        .await
+        .unwrap();
     serve(&a, "a");
     standalone.open_resolver("a").await.unwrap();
     let service = SocketAddr::new(vip(&[]).address, 80);
@@ -60,9 +88,16 @@ async fn a_restart_adopts_both_scopes_and_leaving_removes_only_the_swarm_scope()
     drop((actor, swarm, standalone));
     let actor = start(host);
     let standalone = actor.open_local(Vec::new()).await.unwrap();
-    assert_eq!(standalone.adopt(vec!["a".to_owned()]).await.unwrap(), [("a".to_owned(), a.clone())]);
+    assert_eq!(
+        standalone.adopt(vec!["a".to_owned()]).await.unwrap(),
+        [("a".to_owned(), a.clone())]
+    );
     assert!(
-        host.run_nft(&format!("list table inet {}", host.config().tag(NetworkScope::Local).table())).contains("4789")
+        host.run_nft(&format!(
+            "list table inet {}",
+            host.config().tag(NetworkScope::Local).table()
+        ))
+        .contains("4789")
     );
     let swarm = join(host, &actor).await;
     assert_eq!(swarm.adopt(vec!["task".to_owned()]).await.unwrap().len(), 1);
@@ -72,7 +107,10 @@ async fn a_restart_adopts_both_scopes_and_leaving_removes_only_the_swarm_scope()
 
     swarm.remove_endpoint("task").await.unwrap();
     let error = swarm.remove_network(overlay()).await.unwrap_err();
-    assert!(matches!(&error, NetworkError::Attached { container, .. } if container == "a"), "{error}");
+    assert!(
+        matches!(&error, NetworkError::Attached { container, .. } if container == "a"),
+        "{error}"
+    );
     actor.begin_leave().await.unwrap();
     swarm.remove_network(overlay()).await.unwrap();
     swarm.teardown().await.unwrap();
@@ -90,5 +128,9 @@ async fn a_restart_adopts_both_scopes_and_leaving_removes_only_the_swarm_scope()
     let standalone = actor.open_local(Vec::new()).await.unwrap();
     assert_eq!(standalone.adopt(vec!["a".to_owned()]).await.unwrap().len(), 1);
     assert_overlay_is_unused(host, client, &join(host, &actor).await).await;
-    assert!(greeting(&client.namespace, (host.address(), 8080)).unwrap().starts_with("a "));
+    assert!(
+        greeting(&client.namespace, (host.address(), 8080))
+            .unwrap()
+            .starts_with("a ")
+    );
 }

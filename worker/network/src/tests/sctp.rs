@@ -17,7 +17,9 @@ const TAG: u32 = 7;
 
 /// Opens a raw SCTP socket, wrapped in a `UdpSocket` because the system calls are the same.
 fn raw_socket(namespace: &Path) -> UdpSocket {
-    let raw = within(namespace, || socket(AddressFamily::INET, SocketType::RAW, Some(ipproto::SCTP)).unwrap());
+    let raw = within(namespace, || {
+        socket(AddressFamily::INET, SocketType::RAW, Some(ipproto::SCTP)).unwrap()
+    });
     let raw = UdpSocket::from(raw);
     raw.set_read_timeout(Some(Duration::from_millis(200))).unwrap();
     raw
@@ -26,10 +28,16 @@ fn raw_socket(namespace: &Path) -> UdpSocket {
 fn packet(kind: u8, ports: [u16; 2]) -> Vec<u8> {
     let verified = if kind == INIT { 0 } else { TAG };
     let words = [verified, 0, u32::from(kind) << 24 | 20, TAG, 1500, 1 << 16 | 1, 1];
-    let mut bytes = [ports.map(u16::to_be_bytes).concat(), words.map(u32::to_be_bytes).concat()].concat();
+    let mut bytes = [
+        ports.map(u16::to_be_bytes).concat(),
+        words.map(u32::to_be_bytes).concat(),
+    ]
+    .concat();
     // CRC32c: RFC 9260, appendix A.
     let shifted = |sum: u32, _| (sum >> 1) ^ ((sum & 1) * 0x82f6_3b78);
-    let sum = !bytes.iter().fold(!0, |sum, byte| (0..8).fold(sum ^ u32::from(*byte), shifted));
+    let sum = !bytes
+        .iter()
+        .fold(!0, |sum, byte| (0..8).fold(sum ^ u32::from(*byte), shifted));
     bytes[8..12].copy_from_slice(&sum.to_le_bytes());
     bytes
 }
@@ -42,7 +50,10 @@ async fn associations_reach_the_current_task(translation: Mechanism) {
     let fixture = VipFixture::new(translation).await;
     let mut client = None;
     for number in [21, 22] {
-        let endpoint = fixture.networks.create_endpoint(request(&format!("t{number}"), overlay(), task(number))).await;
+        let endpoint = fixture
+            .networks
+            .create_endpoint(request(&format!("t{number}"), overlay(), task(number)))
+            .await;
         let server = raw_socket(&endpoint.unwrap().netns_path);
         fixture.set_backends(&[number]).await;
         let client = client.get_or_insert_with(|| raw_socket(&fixture.client));

@@ -28,7 +28,11 @@ async fn a_node_shares_a_source_port_between_two_nodes_with_nftables() {
 
 /// Reaches task 103 from its own host and from another, through the hosts of each order.
 async fn check_shared_source_port<const N: usize>(mesh_forwarding: Mechanism, orders: [[usize; N]; 6]) {
-    let mesh = Mesh::with(|config| NetworkConfig { mesh_forwarding, ..config }).await;
+    let mesh = Mesh::with(|config| NetworkConfig {
+        mesh_forwarding,
+        ..config
+    })
+    .await;
     mesh.publish(&[103]).await;
     let hosts = &mesh.fabric.hosts;
     for client in &hosts[..2] {
@@ -70,7 +74,11 @@ fn check_tcp<const N: usize>(client: Ipv4Addr, entries: [Ipv4Addr; N]) {
 
 /// Queries each entry twice from one socket. Every reply must come from the address that was asked.
 fn check_udp<const N: usize>(client: IpAddr, entries: [IpAddr; N]) {
-    let any: IpAddr = if client.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let any: IpAddr = if client.is_ipv4() {
+        Ipv4Addr::UNSPECIFIED.into()
+    } else {
+        Ipv6Addr::UNSPECIFIED.into()
+    };
     let socket = UdpSocket::bind((any, 0)).unwrap();
     socket.set_read_timeout(Some(TIMEOUT)).unwrap();
     for entry in entries.into_iter().chain(entries) {

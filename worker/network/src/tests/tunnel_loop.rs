@@ -32,10 +32,14 @@ impl Links {
 
     /// Returns the name and received packet count of each interface whose name has this prefix.
     fn named(&self, prefix: &str) -> Vec<(String, u64)> {
-        let table = within(&self.namespace(), || fs::read_to_string("/proc/thread-self/net/dev").unwrap());
+        let table = within(&self.namespace(), || {
+            fs::read_to_string("/proc/thread-self/net/dev").unwrap()
+        });
         let rows = table.lines().filter_map(|line| line.trim().split_once(':'));
         let packets = |counters: &str| counters.split_whitespace().nth(1).unwrap().parse().unwrap();
-        rows.filter(|(name, _)| name.starts_with(prefix)).map(|(name, row)| (name.to_owned(), packets(row))).collect()
+        rows.filter(|(name, _)| name.starts_with(prefix))
+            .map(|(name, row)| (name.to_owned(), packets(row)))
+            .collect()
     }
 
     fn received(&self, prefix: &str) -> u64 {
@@ -46,7 +50,9 @@ impl Links {
 impl Drop for Links {
     fn drop(&mut self) {
         for (name, _) in [self.named(UPLINK), self.named(VXLAN)].concat() {
-            drop(within(&self.namespace(), || Command::new("ip").args(["link", "del", &name]).status()));
+            drop(within(&self.namespace(), || {
+                Command::new("ip").args(["link", "del", &name]).status()
+            }));
         }
     }
 }
@@ -62,7 +68,13 @@ async fn tunnel_ports_have_no_hairpin_mode_when_created_or_adopted() {
     let host = &fabric.hosts[0];
     let links = Links::of(host);
     let networks = host.start_with_ingress().await;
-    networks.ensure_network(NetworkPlanInput { encrypted: true, ..overlay_spec(overlay(), 1) }).await.unwrap();
+    networks
+        .ensure_network(NetworkPlanInput {
+            encrypted: true,
+            ..overlay_spec(overlay(), 1)
+        })
+        .await
+        .unwrap();
     assert_no_hairpin(host, 2);
     drop(networks);
     // Format version 1 enabled it. There are no peers, so no frame can enter a tunnel.
@@ -81,20 +93,34 @@ async fn a_frame_for_a_peer_at_a_local_address_passes_the_tunnel_once() {
         let host = &fabric.hosts[0];
         let links = Links::of(host);
         let data_path_addr = Ipv4Addr::new(127, 0, 0, 2).into();
-        let config = NetworkConfig { mesh_forwarding, ..host.config() };
-        let swarm = SwarmConfig { data_path_addr, ..host.swarm_config(&config) };
+        let config = NetworkConfig {
+            mesh_forwarding,
+            ..host.config()
+        };
+        let swarm = SwarmConfig {
+            data_path_addr,
+            ..host.swarm_config(&config)
+        };
         let networks = host.start_actor(config, async |actor| actor.open_swarm(swarm, Vec::new()).await.unwrap());
         networks.ensure_network(host.ingress_spec()).await.unwrap();
         assert_no_hairpin(host, 1);
         // This is how a second daemon in the same namespace appears to the first.
         let other = IpAddr::from([10, 0, 0, 2]);
-        let peer = Peer { host: [127, 0, 0, 3].into(), addresses: vec![other], own: Some(other), tunnel: None };
+        let peer = Peer {
+            host: [127, 0, 0, 3].into(),
+            addresses: vec![other],
+            own: Some(other),
+            tunnel: None,
+        };
         networks.set_peers(ingress(), vec![peer]).await.unwrap();
         let socket = within(&host.namespace, || UdpSocket::bind("0.0.0.0:0").unwrap());
         socket.send_to(b"?", (other, 9)).unwrap();
         let start = Instant::now();
         while links.received(VXLAN) == 0 {
-            assert!(start.elapsed() < Duration::from_secs(10), "the frame did not enter the tunnel");
+            assert!(
+                start.elapsed() < Duration::from_secs(10),
+                "the frame did not enter the tunnel"
+            );
         }
         assert_eq!(links.received(VXLAN), 1, "{mesh_forwarding:?}");
     }
@@ -104,7 +130,11 @@ async fn a_frame_for_a_peer_at_a_local_address_passes_the_tunnel_once() {
 /// then has a flow that says to relay the task's replies to the other.
 #[tokio::test]
 async fn stale_flows_do_not_bounce_a_fragmented_reply_between_hosts() {
-    let mesh = Mesh::with(|config| NetworkConfig { mesh_forwarding: Mechanism::Ebpf, ..config }).await;
+    let mesh = Mesh::with(|config| NetworkConfig {
+        mesh_forwarding: Mechanism::Ebpf,
+        ..config
+    })
+    .await;
     let hosts = &mesh.fabric.hosts[..2];
     let links = Links::of(&hosts[0]);
     mesh.publish(&[101]).await;
@@ -114,9 +144,18 @@ async fn stale_flows_do_not_bounce_a_fragmented_reply_between_hosts() {
     socket.recv(&mut [0; 100]).unwrap();
 
     mesh.daemons[0].remove_endpoint("task101").await.unwrap();
-    serve(&mesh.daemons[1].create_endpoint(task_request(101)).await.unwrap(), "moved");
-    mesh.daemons[0].set_peers(ingress(), vec![hosts[1].peer(&[task_address(101)])]).await.unwrap();
-    mesh.daemons[1].set_peers(ingress(), vec![hosts[0].peer(&[])]).await.unwrap();
+    serve(
+        &mesh.daemons[1].create_endpoint(task_request(101)).await.unwrap(),
+        "moved",
+    );
+    mesh.daemons[0]
+        .set_peers(ingress(), vec![hosts[1].peer(&[task_address(101)])])
+        .await
+        .unwrap();
+    mesh.daemons[1]
+        .set_peers(ingress(), vec![hosts[0].peer(&[])])
+        .await
+        .unwrap();
     let before = links.received(UPLINK);
     socket.send_to(b"3000", at(hosts[0].address())).unwrap();
     // The task answers in order, so it has sent the long reply when this one arrives.

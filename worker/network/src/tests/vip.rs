@@ -35,7 +35,11 @@ pub(super) fn task(number: u8) -> IpAddr {
 
 pub(super) fn vip(tasks: &[u8]) -> VirtualService {
     let tasks = tasks.iter().map(|number| task(*number)).collect();
-    VirtualService { network: overlay(), address: VIP.into(), tasks }
+    VirtualService {
+        network: overlay(),
+        address: VIP.into(),
+        tasks,
+    }
 }
 
 pub(super) fn at(address: impl Into<IpAddr>) -> SocketAddr {
@@ -47,8 +51,14 @@ pub(super) fn overlay_spec(id: NetworkId, third: u8) -> NetworkPlanInput {
         id,
         vni: 4100 + u32::from(third),
         data_path_port: 4789,
-        subnet: Cidr { address: [10, 91, third, 0].into(), prefix: 24 },
-        extra_subnets: vec![Cidr { address: [0xfd91, u16::from(third), 0, 0, 0, 0, 0, 0].into(), prefix: 64 }],
+        subnet: Cidr {
+            address: [10, 91, third, 0].into(),
+            prefix: 24,
+        },
+        extra_subnets: vec![Cidr {
+            address: [0xfd91, u16::from(third), 0, 0, 0, 0, 0, 0].into(),
+            prefix: 64,
+        }],
         encrypted: false,
         kind: NetworkKind::Overlay,
         mtu: None,
@@ -67,7 +77,11 @@ pub(super) fn request(container: &str, network: NetworkId, address: IpAddr) -> E
 }
 
 pub(super) fn start(host: &Host, vip_translation: Mechanism) -> Networks {
-    let config = NetworkConfig { vip_translation, verify_period: None, ..host.config() };
+    let config = NetworkConfig {
+        vip_translation,
+        verify_period: None,
+        ..host.config()
+    };
     host.start_swarm(config)
 }
 
@@ -77,12 +91,22 @@ impl VipFixture {
         let networks = start(&fabric.hosts[0], translation);
         networks.ensure_network(overlay_spec(overlay(), 1)).await.unwrap();
         for number in TASKS {
-            let endpoint = networks.create_endpoint(request(&format!("t{number}"), overlay(), task(number))).await;
+            let endpoint = networks
+                .create_endpoint(request(&format!("t{number}"), overlay(), task(number)))
+                .await;
             serve(&endpoint.unwrap(), &format!("t{number}"));
         }
-        let client = networks.create_endpoint(request("client", overlay(), task(100))).await.unwrap().netns_path;
+        let client = networks
+            .create_endpoint(request("client", overlay(), task(100)))
+            .await
+            .unwrap()
+            .netns_path;
         networks.open_resolver("client").await.unwrap();
-        let fixture = Self { fabric, networks, client };
+        let fixture = Self {
+            fabric,
+            networks,
+            client,
+        };
         fixture.set_backends(&TASKS).await;
         fixture
     }
@@ -100,9 +124,24 @@ impl VipFixture {
         let mut command = Command::new("nsenter");
         command.arg(format!("--net={}", self.client.display()));
         let program = if address.is_ipv4() { "ping" } else { "ping6" };
-        command.args(["busybox", program, "-c", "2", "-i", "0.2", "-W", "2", "-s", size, &address.to_string()]);
+        command.args([
+            "busybox",
+            program,
+            "-c",
+            "2",
+            "-i",
+            "0.2",
+            "-W",
+            "2",
+            "-s",
+            size,
+            &address.to_string(),
+        ]);
         let output = command.output().unwrap();
-        (output.status.success(), String::from_utf8_lossy(&output.stdout).into_owned())
+        (
+            output.status.success(),
+            String::from_utf8_lossy(&output.stdout).into_owned(),
+        )
     }
 
     /// Connects to the VIP `times` times and returns how often each task answered.
@@ -131,7 +170,10 @@ pub(super) fn exchange(stream: &mut TcpStream, text: &str) -> std::io::Result<()
 async fn connections_are_spread_over_tasks(translation: Mechanism) {
     let fixture = VipFixture::new(translation).await;
     // Services with fewer and more tasks must not skew the choice.
-    let other = |last, tasks: &[u8]| VirtualService { address: task(last), ..vip(tasks) };
+    let other = |last, tasks: &[u8]| VirtualService {
+        address: task(last),
+        ..vip(tasks)
+    };
     let services = vec![vip(&TASKS), other(3, &[21, 22]), other(4, &Vec::from_iter(31..60))];
     fixture.networks.set_services(Vec::new(), services).await.unwrap();
     let answers = fixture.sample_backends(300);
@@ -156,7 +198,10 @@ async fn a_socket_reports_the_vip_as_its_peer(translation: Mechanism) {
         socket.send_to(b"?", mapped).unwrap();
         assert_eq!(socket.recv_from(&mut [0; 100]).unwrap().1, mapped);
         let (stream, greeting) = connect(at(task(11))).unwrap();
-        assert_eq!((stream.peer_addr().unwrap(), &*greeting), (at(task(11)), "t11 10.91.1.100"));
+        assert_eq!(
+            (stream.peer_addr().unwrap(), &*greeting),
+            (at(task(11)), "t11 10.91.1.100")
+        );
     });
 }
 
@@ -196,28 +241,38 @@ async fn a_vip_without_tasks_refuses_immediately(translation: Mechanism) {
         assert_eq!(connect(at(VIP)).unwrap_err().kind(), ErrorKind::ConnectionRefused);
         let datagram = UdpSocket::bind("0.0.0.0:0").unwrap().send_to(b"?", at(VIP));
         // The sender of a datagram that a rule rejects gets EPERM.
-        let refusal =
-            if translation == Mechanism::Ebpf { ErrorKind::ConnectionRefused } else { ErrorKind::PermissionDenied };
+        let refusal = if translation == Mechanism::Ebpf {
+            ErrorKind::ConnectionRefused
+        } else {
+            ErrorKind::PermissionDenied
+        };
         assert_eq!(query_udp(at(VIP)).unwrap_err().kind(), refusal);
         assert_eq!(datagram.unwrap_err().kind(), refusal);
     });
     assert!(begin.elapsed() < Duration::from_secs(1), "{:?}", begin.elapsed());
-    assert_eq!(fixture.networks.programmed_vips().await.unwrap()["client"][&IpAddr::V4(VIP)], Vec::<IpAddr>::new());
+    assert_eq!(
+        fixture.networks.programmed_vips().await.unwrap()["client"][&IpAddr::V4(VIP)],
+        Vec::<IpAddr>::new()
+    );
     fixture.set_backends(&[12]).await;
     assert_eq!(fixture.sample_backends(3), BTreeMap::from([("t12".to_owned(), 3)]));
     fixture.networks.set_services(Vec::new(), Vec::new()).await.unwrap();
-    within(&fixture.client, || assert_ne!(connect(at(VIP)).unwrap_err().kind(), ErrorKind::ConnectionRefused));
+    within(&fixture.client, || {
+        assert_ne!(connect(at(VIP)).unwrap_err().kind(), ErrorKind::ConnectionRefused)
+    });
 }
 
 async fn a_backend_change_affects_only_new_connections(translation: Mechanism) {
     let fixture = VipFixture::new(translation).await;
-    let mut open: Vec<TcpStream> =
-        within(&fixture.client, || (0..20).map(|_| connect(at(VIP)).unwrap().0).collect::<Vec<_>>());
+    let mut open: Vec<TcpStream> = within(&fixture.client, || {
+        (0..20).map(|_| connect(at(VIP)).unwrap().0).collect::<Vec<_>>()
+    });
     fixture.set_backends(&[12]).await;
     assert_eq!(fixture.sample_backends(20), BTreeMap::from([("t12".to_owned(), 20)]));
     fixture.set_backends(&[12, 13]).await;
     assert_eq!(fixture.sample_backends(60).keys().collect::<Vec<_>>(), ["t12", "t13"]);
-    open.iter_mut().for_each(|stream| exchange(stream, "still here").unwrap());
+    open.iter_mut()
+        .for_each(|stream| exchange(stream, "still here").unwrap());
 }
 
 async fn deleting_a_task_closes_its_connections(translation: Mechanism) {
@@ -278,7 +333,10 @@ async fn a_connected_udp_socket_finds_a_later_backend(translation: Mechanism) {
     let mut answer = || {
         // The send may fail with an ICMP error while there is no backend.
         let _refused = socket.send(b"?");
-        socket.recv(&mut buffer).ok().map(|length| String::from_utf8_lossy(&buffer[..length]).into_owned())
+        socket
+            .recv(&mut buffer)
+            .ok()
+            .map(|length| String::from_utf8_lossy(&buffer[..length]).into_owned())
     };
     assert_eq!(answer(), None);
     for task in [12, 13] {
@@ -302,7 +360,9 @@ async fn continuous_changes_refuse_no_connection(translation: Mechanism) {
         std::thread::spawn(move || within(&client, || (0..500).for_each(|_| drop(connect(at(VIP)).unwrap()))));
     let mut changes = 0;
     while !connecting.is_finished() {
-        fixture.set_backends([&[11, 12, 13][..], &[11], &[12, 13]][changes % 3]).await;
+        fixture
+            .set_backends([&[11, 12, 13][..], &[11], &[12, 13]][changes % 3])
+            .await;
         changes += 1;
     }
     connecting.join().unwrap();
@@ -338,7 +398,10 @@ async fn port_53_is_redirected_to_the_resolver(translation: Mechanism) {
 
 /// Returns the IPv6 address that is paired with an IPv4 address on the network.
 fn ipv6_of(allocated: impl Into<IpAddr>) -> IpAddr {
-    overlay_spec(overlay(), 1).paired_ipv6(allocated.into()).unwrap().address
+    overlay_spec(overlay(), 1)
+        .paired_ipv6(allocated.into())
+        .unwrap()
+        .address
 }
 
 async fn vips_work_in_both_ip_families(translation: Mechanism) {
@@ -346,7 +409,14 @@ async fn vips_work_in_both_ip_families(translation: Mechanism) {
     let vip6 = ipv6_of(VIP);
     let both = |tasks: &[u8]| {
         let tasks6 = tasks.iter().map(|number| ipv6_of(task(*number))).collect();
-        vec![vip(tasks), VirtualService { network: overlay(), address: vip6, tasks: tasks6 }]
+        vec![
+            vip(tasks),
+            VirtualService {
+                network: overlay(),
+                address: vip6,
+                tasks: tasks6,
+            },
+        ]
     };
     fixture.networks.set_services(Vec::new(), both(&TASKS)).await.unwrap();
     within(&fixture.client, || {
@@ -365,7 +435,11 @@ async fn vips_work_in_both_ip_families(translation: Mechanism) {
         socket.send_to(b"?", at(vip6)).unwrap();
         assert_eq!(socket.recv_from(&mut [0; 100]).unwrap().1, at(vip6));
     });
-    assert_eq!(fixture.sample_backends(3).values().sum::<usize>(), 3, "IPv4 must keep working");
+    assert_eq!(
+        fixture.sample_backends(3).values().sum::<usize>(),
+        3,
+        "IPv4 must keep working"
+    );
     let (answered, text) = fixture.ping(vip6, "56");
     assert!(answered, "{text}");
     assert_eq!(fixture.networks.verify().await.unwrap(), Vec::<String>::new());
@@ -373,8 +447,11 @@ async fn vips_work_in_both_ip_families(translation: Mechanism) {
     let refusal = within(&fixture.client, || connect(at(vip6)).unwrap_err().kind());
     assert_eq!(refusal, ErrorKind::ConnectionRefused);
     let refusal = within(&fixture.client, || query_udp(at(vip6)).unwrap_err().kind());
-    let expected =
-        if translation == Mechanism::Ebpf { ErrorKind::ConnectionRefused } else { ErrorKind::PermissionDenied };
+    let expected = if translation == Mechanism::Ebpf {
+        ErrorKind::ConnectionRefused
+    } else {
+        ErrorKind::PermissionDenied
+    };
     assert_eq!(refusal, expected, "datagrams must be refused immediately too");
 }
 
@@ -394,13 +471,24 @@ async fn other_namespaces_are_not_translated(translation: Mechanism) {
     let fixture = VipFixture::new(translation).await;
     let other = NetworkId::from_random(92);
     fixture.networks.ensure_network(overlay_spec(other, 3)).await.unwrap();
-    let elsewhere = fixture.networks.create_endpoint(request("other", other, [10, 91, 3, 5].into())).await.unwrap();
+    let elsewhere = fixture
+        .networks
+        .create_endpoint(request("other", other, [10, 91, 3, 5].into()))
+        .await
+        .unwrap();
     fixture.networks.open_resolver("other").await.unwrap();
     fixture.set_backends(&TASKS).await;
     // Neither namespace has a route to the address, so any other outcome means that it was translated.
     for namespace in [&fixture.host().namespace, &elsewhere.netns_path] {
-        let outcome = within(namespace, || TcpStream::connect_timeout(&at(VIP), Duration::from_secs(3)));
-        assert_eq!(outcome.unwrap_err().kind(), ErrorKind::NetworkUnreachable, "{}", namespace.display());
+        let outcome = within(namespace, || {
+            TcpStream::connect_timeout(&at(VIP), Duration::from_secs(3))
+        });
+        assert_eq!(
+            outcome.unwrap_err().kind(),
+            ErrorKind::NetworkUnreachable,
+            "{}",
+            namespace.display()
+        );
     }
 }
 
@@ -415,7 +503,11 @@ async fn teardown_leaves_no_program() {
     assert!(loaded());
     fixture.networks.teardown().await.unwrap();
     assert!(!bpf.exists());
-    let VipFixture { fabric, networks, client } = fixture;
+    let VipFixture {
+        fabric,
+        networks,
+        client,
+    } = fixture;
     drop(networks);
     // The kernel frees the program after an RCU grace period.
     let begin = Instant::now();

@@ -41,7 +41,10 @@ fn vip(number: u16) -> IpAddr {
 }
 
 async fn start(host: &Host, vip_translation: Mechanism) -> Networks {
-    let config = NetworkConfig { vip_translation, ..host.config() };
+    let config = NetworkConfig {
+        vip_translation,
+        ..host.config()
+    };
     let networks = host.start_swarm(config);
     let spec = NetworkPlanInput {
         id: overlay(),
@@ -60,16 +63,28 @@ async fn start(host: &Host, vip_translation: Mechanism) -> Networks {
 
 async fn endpoint(networks: &Networks, number: u16) -> std::path::PathBuf {
     let container_id = format!("c{number}");
-    let address = Some(Cidr { address: address(0, number), prefix: 16 });
+    let address = Some(Cidr {
+        address: address(0, number),
+        prefix: 16,
+    });
     let attachments = vec![Attachment::plain(AttachmentNetwork::Overlay(overlay()), address)];
-    let request = EndpointRequest { container_id, attachments, host_ports: Vec::new(), ..EndpointRequest::default() };
+    let request = EndpointRequest {
+        container_id,
+        attachments,
+        host_ports: Vec::new(),
+        ..EndpointRequest::default()
+    };
     networks.create_endpoint(request).await.unwrap().netns_path
 }
 
 fn services() -> Vec<VirtualService> {
     let tasks = |service: u16| (0..10).map(move |task| address(16, 10 * service + task)).collect();
     (1..=SERVICES)
-        .map(|service| VirtualService { network: overlay(), address: vip(service), tasks: tasks(service) })
+        .map(|service| VirtualService {
+            network: overlay(),
+            address: vip(service),
+            tasks: tasks(service),
+        })
         .collect()
 }
 
@@ -87,7 +102,10 @@ async fn a_change_in_every_namespace() {
         for number in 1..=NAMESPACES {
             networks.open_resolver(&format!("c{number}")).await.unwrap();
         }
-        let opening = (begin.elapsed() / u32::from(NAMESPACES), (cpu_time() - busy) / u32::from(NAMESPACES));
+        let opening = (
+            begin.elapsed() / u32::from(NAMESPACES),
+            (cpu_time() - busy) / u32::from(NAMESPACES),
+        );
         let mut desired = services();
         let (begin, busy) = (Instant::now(), cpu_time());
         networks.set_services(Vec::new(), desired.clone()).await.unwrap();
@@ -115,9 +133,15 @@ async fn a_change_in_every_namespace() {
         let busy = (cpu_time() - busy) / u32::from(changes);
         println!("{mechanism:?}: {SERVICES} services x 10 tasks in {NAMESPACES} namespaces");
         println!("  one namespace opened: {:?}, {:?} CPU", opening.0, opening.1);
-        println!("  all services set at once: {:?}, {:?} CPU; {memory} KiB in total", filling.0, filling.1);
+        println!(
+            "  all services set at once: {:?}, {:?} CPU; {memory} KiB in total",
+            filling.0, filling.1
+        );
         println!("  one task replaced: {mean:?} mean, {worst:?} worst of {changes}");
-        println!("  CPU for that: {busy:?}, {:?} per namespace", busy / u32::from(NAMESPACES));
+        println!(
+            "  CPU for that: {busy:?}, {:?} per namespace",
+            busy / u32::from(NAMESPACES)
+        );
         let read_start = Instant::now();
         let read = networks.programmed_vips().await.unwrap();
         assert!(read.values().all(|vips| vips.len() == usize::from(SERVICES)));
@@ -140,9 +164,21 @@ async fn speed_via_vip_and_direct() {
         serve(&task);
         let (direct, by_vip) = (address(0, 2), vip(1));
         println!("{mechanism:?}: via virtual IP against direct, medians of {ROUNDS}");
-        compare("connections per second", || connections(&client, direct), || connections(&client, by_vip));
-        compare("UDP round trips per second", || datagrams(&client, direct), || datagrams(&client, by_vip));
-        compare("MB per second", || throughput(&client, direct), || throughput(&client, by_vip));
+        compare(
+            "connections per second",
+            || connections(&client, direct),
+            || connections(&client, by_vip),
+        );
+        compare(
+            "UDP round trips per second",
+            || datagrams(&client, direct),
+            || datagrams(&client, by_vip),
+        );
+        compare(
+            "MB per second",
+            || throughput(&client, direct),
+            || throughput(&client, by_vip),
+        );
         networks.teardown().await.unwrap();
     }
 }
@@ -216,7 +252,10 @@ fn connections(client: &Path, to: IpAddr) -> f64 {
         for _ in 0..COUNT {
             let stream = TcpStream::connect((to, 80)).unwrap();
             // Close with a reset, or the ephemeral ports would run out.
-            let at_once = libc::linger { l_onoff: 1, l_linger: 0 };
+            let at_once = libc::linger {
+                l_onoff: 1,
+                l_linger: 0,
+            };
             setsockopt(&stream.as_fd(), sockopt::Linger, &at_once).unwrap();
         }
         f64::from(COUNT) / begin.elapsed().as_secs_f64()
@@ -262,7 +301,11 @@ fn cpu_time() -> Duration {
 fn memory_kib() -> u64 {
     let sum_fields = |file: &str, keys: &[&str]| -> u64 {
         let text = fs::read_to_string(file).unwrap();
-        let number = |line: &str| line.split_whitespace().nth(1).and_then(|number| number.parse::<u64>().ok());
+        let number = |line: &str| {
+            line.split_whitespace()
+                .nth(1)
+                .and_then(|number| number.parse::<u64>().ok())
+        };
         let wanted = text.lines().filter(|line| keys.iter().any(|key| line.starts_with(key)));
         wanted.filter_map(number).sum()
     };

@@ -67,9 +67,14 @@ async fn ebpf_takes_over_from_nftables_without_a_gap() {
     restart_under_load(&fixture, Mechanism::Ebpf).await;
     exchange(&mut open, "still here").unwrap();
     assert_eq!(fixture.sample_backends(20), BTreeMap::from([("t13".to_owned(), 20)]));
-    let listed = within(&fixture.client, || Command::new("nft").args(["list", "ruleset"]).output().unwrap());
+    let listed = within(&fixture.client, || {
+        Command::new("nft").args(["list", "ruleset"]).output().unwrap()
+    });
     assert!(listed.status.success(), "{listed:?}");
-    assert!(!String::from_utf8(listed.stdout).unwrap().contains("10.91.1."), "the table still translates");
+    assert!(
+        !String::from_utf8(listed.stdout).unwrap().contains("10.91.1."),
+        "the table still translates"
+    );
 }
 
 #[tokio::test]
@@ -80,9 +85,15 @@ async fn nftables_takes_over_from_ebpf_without_a_gap() {
     exchange(&mut open, "still here").unwrap();
     assert_eq!(fixture.sample_backends(20), BTreeMap::from([("t13".to_owned(), 20)]));
     let pins = std::fs::read_dir(fixture.host().exec_root.join("bpf")).unwrap();
-    let pins: Vec<String> = pins.map(|pin| pin.unwrap().file_name().into_string().unwrap()).collect();
+    let pins: Vec<String> = pins
+        .map(|pin| pin.unwrap().file_name().into_string().unwrap())
+        .collect();
     let has = |kind: &str| pins.iter().any(|name| name.starts_with(kind));
-    assert_eq!([has("vip-"), has("mesh-")], [false, true], "published ports still use eBPF: {pins:?}");
+    assert_eq!(
+        [has("vip-"), has("mesh-")],
+        [false, true],
+        "published ports still use eBPF: {pins:?}"
+    );
 }
 
 #[tokio::test]

@@ -113,7 +113,12 @@ impl Coalescer {
         let layout = layout.filter(|layout| layout.payload <= HEADERS_MAX && may_grow(packet, layout));
         self.flow = layout.map(|layout| {
             let size = length - layout.payload;
-            Flow { layout, segments: 1, size, next: Some(sequence(packet, &layout).wrapping_add(size as u32)) }
+            Flow {
+                layout,
+                segments: 1,
+                size,
+                next: Some(sequence(packet, &layout).wrapping_add(size as u32)),
+            }
         });
         if self.flow.is_none() {
             self.flush(out);
@@ -155,7 +160,11 @@ impl Coalescer {
         let sum = pseudo_header(&packet[layout.network..], length - layout.transport).unwrap_or_default();
         let at = layout.checksum();
         packet[at..at + 2].copy_from_slice(&sum.folded());
-        let kind = if packet[layout.network] >> 4 == 4 { GSO_TCP4 } else { GSO_TCP6 };
+        let kind = if packet[layout.network] >> 4 == 4 {
+            GSO_TCP4
+        } else {
+            GSO_TCP6
+        };
         Header {
             flags: NEEDS_CHECKSUM,
             gso_type: kind | GSO_TUNNEL_IPV6,
@@ -184,13 +193,21 @@ fn has_valid_checksum(packet: &[u8], layout: &Layout) -> bool {
 
 fn sequence(packet: &[u8], layout: &Layout) -> u32 {
     let at = layout.transport + 4;
-    packet[at..at + 4].first_chunk().map_or(0, |bytes| u32::from_be_bytes(*bytes))
+    packet[at..at + 4]
+        .first_chunk()
+        .map_or(0, |bytes| u32::from_be_bytes(*bytes))
 }
 
 /// Returns whether the headers differ only in the fields that vary between segments: lengths, the IPv4 ID and checksum,
 /// the sequence number, the TCP checksum and the PSH flag.
 fn same_connection(one: &[u8], other: &[u8], layout: &Layout) -> bool {
-    let Layout { outer_transport, network, transport, payload, .. } = *layout;
+    let Layout {
+        outer_transport,
+        network,
+        transport,
+        payload,
+        ..
+    } = *layout;
     let same = |range: std::ops::Range<usize>| one[range.clone()] == other[range];
     let addresses = if one[network] >> 4 == 4 {
         same(network..network + 2) && same(network + 6..network + 10) && same(network + 12..transport)

@@ -54,7 +54,9 @@ impl Shared {
 /// Opens a queue of the device and a socket for each pair of threads, in the calling thread's network namespace. They
 /// take their share of the packets at once, also from a tunnel that is still running. The next release inherits them in this order.
 pub(crate) fn open_descriptors(config: &TunnelConfig) -> io::Result<Vec<OwnedFd>> {
-    let count = std::thread::available_parallelism().map_or(1, usize::from).min(TUNNEL_QUEUES_MAX);
+    let count = std::thread::available_parallelism()
+        .map_or(1, usize::from)
+        .min(TUNNEL_QUEUES_MAX);
     let mut descriptors = Vec::new();
     for _ in 0..count {
         descriptors.push(TunQueue::open(&config.device)?);
@@ -76,8 +78,12 @@ impl Tunnel {
             table: ArcSwap::from_pointee(SessionTable::numbered_from(rand::random())),
             stopping: AtomicBool::new(false),
         });
-        let mut tunnel =
-            Self { shared: Arc::clone(&shared), queues: Vec::new(), threads: Vec::new(), probed_vni: None };
+        let mut tunnel = Self {
+            shared: Arc::clone(&shared),
+            queues: Vec::new(),
+            threads: Vec::new(),
+            probed_vni: None,
+        };
         // Packets may be waiting in the queues, and would be dropped without their peers.
         tunnel.apply(setup)?;
         let mut sockets = Vec::new();
@@ -89,11 +95,18 @@ impl Tunnel {
             tunnel.queues.push(Arc::clone(&queue));
             sockets.push(Arc::clone(&socket));
             let parts = (Arc::clone(&shared), Arc::clone(&queue), Arc::clone(&socket));
-            tunnel.spawn(format!("tunnel-out{number}"), move || outbound::run(&parts.0, &parts.1, &parts.2))?;
+            tunnel.spawn(format!("tunnel-out{number}"), move || {
+                outbound::run(&parts.0, &parts.1, &parts.2)
+            })?;
             let parts = (Arc::clone(&shared), queue, socket);
-            tunnel.spawn(format!("tunnel-in{number}"), move || inbound::run(&parts.0, &parts.1, &parts.2))?;
+            tunnel.spawn(format!("tunnel-in{number}"), move || {
+                inbound::run(&parts.0, &parts.1, &parts.2)
+            })?;
         }
-        let socket = sockets.into_iter().next().ok_or_else(|| io::Error::other("it has no device and no socket"))?;
+        let socket = sockets
+            .into_iter()
+            .next()
+            .ok_or_else(|| io::Error::other("it has no device and no socket"))?;
         tunnel.spawn("tunnel-tend".to_owned(), move || run_timers(&shared, &socket))?;
         Ok(tunnel)
     }
@@ -108,7 +121,14 @@ impl Tunnel {
         for secret in &setup.secrets {
             let key = OwnKey::new(secret.reveal().try_into().map_err(io::Error::other)?);
             // The sessions that are kept share the rate limiter of their key.
-            own.push(table.own.iter().find(|known| known.public == key.public).cloned().unwrap_or(key));
+            own.push(
+                table
+                    .own
+                    .iter()
+                    .find(|known| known.public == key.public)
+                    .cloned()
+                    .unwrap_or(key),
+            );
         }
         self.shared.table.store(Arc::new(table.replaced(own, &setup.peers)));
         self.probed_vni = setup.probed_vni;
@@ -124,19 +144,31 @@ impl Tunnel {
         if self.threads.iter().any(JoinHandle::is_finished) {
             return Err(io::Error::other("its device was deleted, or a thread has failed"));
         }
-        let probe = self.probed_vni.map(|vni| probe_frame(self.shared.address, self.shared.vxlan_port, vni));
-        let has_probed = probe.zip(self.queues.first()).is_some_and(|(frame, queue)| queue.write(&frame).is_ok());
+        let probe = self
+            .probed_vni
+            .map(|vni| probe_frame(self.shared.address, self.shared.vxlan_port, vni));
+        let has_probed = probe
+            .zip(self.queues.first())
+            .is_some_and(|(frame, queue)| queue.write(&frame).is_ok());
         let table = self.shared.table();
         let now = Instant::now();
         let mut ready_keys: Vec<_> = table.own.iter().map(|own| own.public).collect();
         let mut unreachable = BTreeSet::new();
         for peer in table.peers() {
-            ready_keys.retain(|key| peer.sessions.iter().any(|session| session.own == *key && session.is_ready()));
+            ready_keys.retain(|key| {
+                peer.sessions
+                    .iter()
+                    .any(|session| session.own == *key && session.is_ready())
+            });
             if !peer.sessions.iter().any(|session| session.is_alive(now)) {
                 unreachable.insert(peer.endpoint.ip());
             }
         }
-        Ok(TunnelStatus { unreachable, ready_keys, has_probed })
+        Ok(TunnelStatus {
+            unreachable,
+            ready_keys,
+            has_probed,
+        })
     }
 
     /// Wakes the timer thread so that new handshakes start immediately.
@@ -173,7 +205,9 @@ fn run_timers(shared: &Shared, socket: &TunnelSocket) {
         let now = Instant::now();
         for peer in table.peers() {
             for session in &peer.sessions {
-                let Some(length) = session.run_timers(now, &mut buffer) else { continue };
+                let Some(length) = session.run_timers(now, &mut buffer) else {
+                    continue;
+                };
                 if let Err(error) = socket.send(&buffer[..length], length, peer.endpoint) {
                     tracing::debug!(peer = %peer.endpoint, %error, "failed to send a WireGuard message");
                 }

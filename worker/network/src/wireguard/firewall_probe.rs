@@ -16,8 +16,15 @@ const PADDING: [u8; 46] = [0; 46];
 
 /// Returns the probe: an empty Ethernet frame in VXLAN (RFC 7348, section 5) from an address adjacent to this host's.
 pub(super) fn probe_frame(own: Ipv6Addr, port: u16, vni: u32) -> Vec<u8> {
-    let vxlan =
-        [&[0x08, 0, 0, 0][..], &(vni << 8).to_be_bytes(), &PAUSE_MAC, &DEVICE_MAC.0, &ETHERNET_TYPE, &PADDING].concat();
+    let vxlan = [
+        &[0x08, 0, 0, 0][..],
+        &(vni << 8).to_be_bytes(),
+        &PAUSE_MAC,
+        &DEVICE_MAC.0,
+        &ETHERNET_TYPE,
+        &PADDING,
+    ]
+    .concat();
     let (port, length) = (port.to_be_bytes(), (8 + vxlan.len() as u16).to_be_bytes());
     let udp = [port, port, length, [0, 0]].concat();
     let from = (own.to_bits() ^ 1).to_be_bytes();

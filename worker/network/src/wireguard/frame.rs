@@ -140,7 +140,12 @@ pub(super) fn pseudo_header(network: &[u8], length: usize) -> Option<Checksum> {
         _ => return None,
     };
     let length = u32::try_from(length).ok()?;
-    Some(Checksum::default().add(addresses).add(&length.to_be_bytes()).add(&[0, protocol]))
+    Some(
+        Checksum::default()
+            .add(addresses)
+            .add(&length.to_be_bytes())
+            .add(&[0, protocol]),
+    )
 }
 
 /// Sets the length in an IP header and, for IPv4, recomputes the header checksum.
@@ -211,7 +216,11 @@ impl Layout {
             GSO_UDP => PROTOCOL_UDP,
             _ => return None,
         };
-        if in_order { Self::with_transport(packet, (outer, network, transport), protocol) } else { None }
+        if in_order {
+            Self::with_transport(packet, (outer, network, transport), protocol)
+        } else {
+            None
+        }
     }
 
     fn with_transport(packet: &[u8], offsets: (usize, usize, usize), protocol: u8) -> Option<Self> {
@@ -224,7 +233,13 @@ impl Layout {
         let payload = transport + length;
         let is_tcp = protocol == PROTOCOL_TCP;
         let complete = length >= if is_tcp { 20 } else { 8 } && payload <= packet.len();
-        complete.then_some(Self { outer_transport, network, transport, payload, is_tcp })
+        complete.then_some(Self {
+            outer_transport,
+            network,
+            transport,
+            payload,
+            is_tcp,
+        })
     }
 
     /// Sets every length in the headers to that of `packet`.

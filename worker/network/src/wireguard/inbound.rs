@@ -20,9 +20,16 @@ const RECEIVED_MAX: usize = 65_536;
 pub(super) fn run(shared: &Shared, queue: &TunQueue, socket: &TunnelSocket) {
     let mut buffer = vec![0; RECEIVED_MAX];
     let coalescer = Coalescer::new(shared.vxlan_port, queue.supports_gso());
-    let mut receiver = Receiver { own: shared.address, socket, coalescer, queue };
+    let mut receiver = Receiver {
+        own: shared.address,
+        socket,
+        coalescer,
+        queue,
+    };
     while !shared.is_stopping() {
-        let Ok(mut received) = socket.receive(&mut buffer, true) else { continue };
+        let Ok(mut received) = socket.receive(&mut buffer, true) else {
+            continue;
+        };
         let table = shared.table();
         let mut taken = 0;
         loop {
@@ -79,7 +86,8 @@ impl Receiver<'_> {
             }
         };
         let queue = self.queue;
-        self.coalescer.commit(reservation, length, &mut |frame| write(queue, frame));
+        self.coalescer
+            .commit(reservation, length, &mut |frame| write(queue, frame));
         if !reply.is_empty() {
             self.send(&reply, peer.endpoint);
         }

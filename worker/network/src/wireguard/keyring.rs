@@ -47,7 +47,10 @@ pub(crate) enum KeyStep {
 impl Keyring {
     /// Loads the keys, or generates the first one. `now` is the time since the Unix epoch.
     pub(crate) fn open(path: &Path, now: Duration) -> io::Result<Self> {
-        let mut ring = Self { path: path.to_owned(), keys: read(path)? };
+        let mut ring = Self {
+            path: path.to_owned(),
+            keys: read(path)?,
+        };
         if ring.keys.is_empty() {
             ring.keys.push(DatedKey::generate(now));
             ring.save()?;
@@ -62,7 +65,10 @@ impl Keyring {
 
     /// Returns the private keys, in the same order.
     pub(crate) fn secrets(&self) -> Vec<SensitiveBytes> {
-        self.keys.iter().map(|dated| dated.key.secret().to_bytes().to_vec().into()).collect()
+        self.keys
+            .iter()
+            .map(|dated| dated.key.secret().to_bytes().to_vec().into())
+            .collect()
     }
 
     /// Returns the key that is replacing the active one, if any.
@@ -108,7 +114,12 @@ impl Keyring {
     fn save(&self) -> io::Result<()> {
         let mut text = Vec::new();
         for dated in &self.keys {
-            writeln!(text, "{} {}", dated.created.as_secs(), TunnelKey(dated.key.secret().to_bytes()))?;
+            writeln!(
+                text,
+                "{} {}",
+                dated.created.as_secs(),
+                TunnelKey(dated.key.secret().to_bytes())
+            )?;
         }
         state_file::replace(&self.path, &text, Durability::Synced)
     }
@@ -118,7 +129,10 @@ impl DatedKey {
     fn generate(now: Duration) -> Self {
         let mut secret = [0; 32];
         rand::rng().fill_bytes(&mut secret);
-        Self { key: OwnKey::new(secret), created: now }
+        Self {
+            key: OwnKey::new(secret),
+            created: now,
+        }
     }
 }
 
@@ -134,12 +148,19 @@ fn read(path: &Path) -> io::Result<Vec<DatedKey>> {
         bytes => bytes?,
     };
     let keys: Option<Vec<DatedKey>> = String::from_utf8_lossy(&bytes).lines().map(parse).collect();
-    keys.filter(|keys| matches!(keys.len(), 1 | 2))
-        .ok_or_else(|| unreadable("expected one or two keys", "delete it: the node then generates a new key"))
+    keys.filter(|keys| matches!(keys.len(), 1 | 2)).ok_or_else(|| {
+        unreadable(
+            "expected one or two keys",
+            "delete it: the node then generates a new key",
+        )
+    })
 }
 
 fn parse(line: &str) -> Option<DatedKey> {
     let (created, secret) = line.split_once(' ')?;
     let secret: TunnelKey = secret.parse().ok()?;
-    Some(DatedKey { key: OwnKey::new(secret.0), created: Duration::from_secs(created.parse().ok()?) })
+    Some(DatedKey {
+        key: OwnKey::new(secret.0),
+        created: Duration::from_secs(created.parse().ok()?),
+    })
 }

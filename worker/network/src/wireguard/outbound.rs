@@ -46,7 +46,9 @@ const READS_PER_BATCH: usize = 64;
 
 fn send(table: &SessionTable, header: &Header, packet: &mut [u8], (batch, socket): (&mut Batch, &TunnelSocket)) {
     let Some(destination) = destination(packet) else { return };
-    let Some(peer) = table.peer(destination).cloned() else { return };
+    let Some(peer) = table.peer(destination).cloned() else {
+        return;
+    };
     let session = Arc::clone(peer.session());
     let sent = segments(header, packet, |packet| {
         let buffer = batch.reserve(&peer, OVERHEAD + packet.len(), socket);
@@ -75,7 +77,13 @@ struct Batch {
 
 impl Batch {
     fn new() -> Self {
-        Self { bytes: vec![0; BYTES_MAX + MESSAGE_MAX], used: 0, count: 0, segment: 0, to: None }
+        Self {
+            bytes: vec![0; BYTES_MAX + MESSAGE_MAX],
+            used: 0,
+            count: 0,
+            segment: 0,
+            to: None,
+        }
     }
 
     /// Returns the space for the next datagram. First flushes the batch if the datagram cannot join it.

@@ -29,7 +29,10 @@ pub(super) struct Peer {
 impl Peer {
     /// Returns the session to send on: the newest established one, or else that of the active keys.
     pub(super) fn session(&self) -> &Arc<Session> {
-        self.sessions.iter().find(|session| session.is_ready()).unwrap_or(&self.oldest)
+        self.sessions
+            .iter()
+            .find(|session| session.is_ready())
+            .unwrap_or(&self.oldest)
     }
 }
 
@@ -56,14 +59,24 @@ impl SessionTable {
     /// Creates an empty table whose session indexes start after `number`. A random start keeps messages for a previous
     /// run's sessions from matching.
     pub(super) fn numbered_from(number: u32) -> Self {
-        Self { last_index: number, ..Self::default() }
+        Self {
+            last_index: number,
+            ..Self::default()
+        }
     }
 
     /// Returns a table with these peers and local keys (the active one first). Existing sessions are kept.
     pub(super) fn replaced(&self, own: Vec<OwnKey>, desired: &[TunnelPeer]) -> Self {
-        let kept: BTreeMap<(TunnelKey, TunnelKey), Arc<Session>> =
-            self.by_index.values().map(|(_, session)| ((session.own, session.peer), Arc::clone(session))).collect();
-        let mut table = Self { own, last_index: self.last_index, ..Self::default() };
+        let kept: BTreeMap<(TunnelKey, TunnelKey), Arc<Session>> = self
+            .by_index
+            .values()
+            .map(|(_, session)| ((session.own, session.peer), Arc::clone(session)))
+            .collect();
+        let mut table = Self {
+            own,
+            last_index: self.last_index,
+            ..Self::default()
+        };
         for spec in desired {
             let mut sessions = Vec::new();
             for own in table.own.clone().iter().rev() {
@@ -75,10 +88,19 @@ impl SessionTable {
                     }));
                 }
             }
-            let Some(oldest) = sessions.last().cloned() else { continue };
-            let peer = Arc::new(Peer { address: spec.address, endpoint: spec.endpoint, sessions, oldest });
+            let Some(oldest) = sessions.last().cloned() else {
+                continue;
+            };
+            let peer = Arc::new(Peer {
+                address: spec.address,
+                endpoint: spec.endpoint,
+                sessions,
+                oldest,
+            });
             for session in &peer.sessions {
-                table.by_index.insert(session.index, (Arc::clone(&peer), Arc::clone(session)));
+                table
+                    .by_index
+                    .insert(session.index, (Arc::clone(&peer), Arc::clone(session)));
             }
             table.peers.insert(spec.address, peer);
         }
@@ -124,9 +146,14 @@ impl SessionTable {
                 _ => continue,
             };
             let public = PublicKey::from(own.secret());
-            let Ok(half) = parse_handshake_anon(own.secret(), &public, &initiation) else { return Recipient::Unknown };
+            let Ok(half) = parse_handshake_anon(own.secret(), &public, &initiation) else {
+                return Recipient::Unknown;
+            };
             let key = TunnelKey(half.peer_static_public);
-            let found = self.by_index.values().find(|(_, session)| session.own == own.public && session.peer == key);
+            let found = self
+                .by_index
+                .values()
+                .find(|(_, session)| session.own == own.public && session.peer == key);
             return found.map_or(Recipient::Unknown, |(peer, session)| Recipient::Session(peer, session));
         }
         Recipient::Unknown

@@ -13,7 +13,10 @@ const HEADERS_MAX: usize = 256;
 pub(super) fn clamp_segment_size(header: &Header, packet: &[u8], longest: usize) -> Header {
     let layout = Layout::from_header(packet, header).filter(|layout| layout.is_tcp && layout.payload < longest);
     let size = layout.and_then(|layout| u16::try_from(longest - layout.payload).ok());
-    Header { gso_size: size.map_or(header.gso_size, |size| size.min(header.gso_size)), ..*header }
+    Header {
+        gso_size: size.map_or(header.gso_size, |size| size.min(header.gso_size)),
+        ..*header
+    }
 }
 
 /// Passes each packet of a frame to `take`, in order. Returns false if the frame is malformed.
@@ -25,7 +28,9 @@ pub(super) fn segments(header: &Header, packet: &mut [u8], mut take: impl FnMut(
         take(packet);
         return true;
     }
-    let Some(layout) = Layout::from_header(packet, header) else { return false };
+    let Some(layout) = Layout::from_header(packet, header) else {
+        return false;
+    };
     let (headers, size) = (layout.payload, usize::from(header.gso_size));
     if size == 0 || headers > HEADERS_MAX || packet.len() <= headers {
         return false;
@@ -77,8 +82,9 @@ fn finish(layout: &Layout, segment: &mut [u8], number: usize, (offset, is_last):
     layout.set_lengths(segment);
     let transport = layout.transport;
     if layout.is_tcp {
-        let sequence =
-            segment[transport + 4..transport + 8].first_chunk().map_or(0, |bytes| u32::from_be_bytes(*bytes));
+        let sequence = segment[transport + 4..transport + 8]
+            .first_chunk()
+            .map_or(0, |bytes| u32::from_be_bytes(*bytes));
         let sequence = sequence.wrapping_add(offset as u32);
         segment[transport + 4..transport + 8].copy_from_slice(&sequence.to_be_bytes());
         let flags = &mut segment[transport + 13];
@@ -91,7 +97,9 @@ fn finish(layout: &Layout, segment: &mut [u8], number: usize, (offset, is_last):
     }
     let at = layout.checksum();
     segment[at..at + 2].fill(0);
-    let Some(sum) = pseudo_header(&segment[layout.network..], segment.len() - transport) else { return };
+    let Some(sum) = pseudo_header(&segment[layout.network..], segment.len() - transport) else {
+        return;
+    };
     let sum = sum.add(&segment[transport..]).complement();
     let sum = if sum == [0, 0] { [0xff, 0xff] } else { sum };
     segment[at..at + 2].copy_from_slice(&sum);

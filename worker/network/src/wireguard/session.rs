@@ -41,7 +41,11 @@ impl OwnKey {
         let secret = StaticSecret::from(secret);
         let public = PublicKey::from(&secret);
         let limiter = Arc::new(RateLimiter::new(&public, TUNNEL_HANDSHAKES_PER_SECOND));
-        Self { secret, public: TunnelKey(public.to_bytes()), limiter }
+        Self {
+            secret,
+            public: TunnelKey(public.to_bytes()),
+            limiter,
+        }
     }
 
     pub(super) fn secret(&self) -> &StaticSecret {
@@ -89,8 +93,19 @@ impl Session {
         let public = PublicKey::from(peer.0);
         let limiter = Some(Arc::clone(&own.limiter));
         let tunnel = Tunn::new(own.secret.clone(), public, None, Some(TUNNEL_KEEPALIVE), index, limiter);
-        let state = Mutex::new(State { tunnel, attempts: 0, attempted: None, last_received: Instant::now() });
-        Self { own: own.public, peer, index, state, ready: AtomicBool::new(false) }
+        let state = Mutex::new(State {
+            tunnel,
+            attempts: 0,
+            attempted: None,
+            last_received: Instant::now(),
+        });
+        Self {
+            own: own.public,
+            peer,
+            index,
+            state,
+            ready: AtomicBool::new(false),
+        }
     }
 
     /// Returns whether the session is established.
@@ -152,7 +167,9 @@ impl Session {
         if pending.is_some() || self.is_ready() {
             return pending;
         }
-        let pause = TUNNEL_HANDSHAKE_RETRY_MIN.saturating_mul(state.attempts).min(TUNNEL_HANDSHAKE_RETRY_MAX);
+        let pause = TUNNEL_HANDSHAKE_RETRY_MIN
+            .saturating_mul(state.attempts)
+            .min(TUNNEL_HANDSHAKE_RETRY_MAX);
         if state.attempted.is_some_and(|at| now.duration_since(at) < pause) {
             return None;
         }
@@ -179,6 +196,12 @@ impl Session {
 
 impl std::fmt::Debug for Session {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(out, "Session({} to {}, {})", self.own, self.peer, if self.is_ready() { "ready" } else { "not ready" })
+        write!(
+            out,
+            "Session({} to {}, {})",
+            self.own,
+            self.peer,
+            if self.is_ready() { "ready" } else { "not ready" }
+        )
     }
 }

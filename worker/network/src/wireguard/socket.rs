@@ -41,26 +41,41 @@ pub(super) struct Received {
 impl TunnelSocket {
     /// Binds a socket in the calling thread's network namespace.
     pub(super) fn bind(address: SocketAddr) -> io::Result<OwnedFd> {
-        let family = if address.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
+        let family = if address.is_ipv4() {
+            AddressFamily::Inet
+        } else {
+            AddressFamily::Inet6
+        };
         let opened = socket(family, SockType::Datagram, SockFlag::SOCK_CLOEXEC, None)?;
         setsockopt(&opened, sockopt::ReusePort, &true)?;
         // After a boot, an IPv6 address cannot be bound normally until duplicate address detection finishes.
         setsockopt(&opened, sockopt::IpFreebind, &true)?;
         setsockopt(&opened, sockopt::RcvBufForce, &TUNNEL_BUFFER)?;
         setsockopt(&opened, sockopt::SndBufForce, &TUNNEL_BUFFER)?;
-        setsockopt(&opened, sockopt::ReceiveTimeout, &TimeVal::new(0, TUNNEL_STOP_WAIT.as_micros() as i64))?;
+        setsockopt(
+            &opened,
+            sockopt::ReceiveTimeout,
+            &TimeVal::new(0, TUNNEL_STOP_WAIT.as_micros() as i64),
+        )?;
         setsockopt(&opened, sockopt::UdpGroSegment, &true)?;
         bind(opened.as_raw_fd(), &SockaddrStorage::from(address))?;
         Ok(opened)
     }
 
     pub(super) fn new(bound: OwnedFd) -> Self {
-        Self { socket: UdpSocket::from(bound), use_gso: AtomicBool::new(true) }
+        Self {
+            socket: UdpSocket::from(bound),
+            use_gso: AtomicBool::new(true),
+        }
     }
 
     /// Receives datagrams from one sender. If `waits` is set, blocks until the receive timeout.
     pub(super) fn receive(&self, buffer: &mut [u8], waits: bool) -> io::Result<Received> {
-        let flags = if waits { MsgFlags::empty() } else { MsgFlags::MSG_DONTWAIT };
+        let flags = if waits {
+            MsgFlags::empty()
+        } else {
+            MsgFlags::MSG_DONTWAIT
+        };
         let mut control = nix::cmsg_space!(i32);
         let mut parts = [IoSliceMut::new(buffer)];
         let descriptor = self.socket.as_raw_fd();
@@ -69,8 +84,16 @@ impl TunnelSocket {
             ControlMessageOwned::UdpGroSegments(size) => usize::try_from(size).ok(),
             _ => None,
         });
-        let from = got.address.as_ref().and_then(address_of).ok_or(io::ErrorKind::InvalidData)?;
-        Ok(Received { bytes: got.bytes, segment: size.filter(|size| *size > 0).unwrap_or(got.bytes), from })
+        let from = got
+            .address
+            .as_ref()
+            .and_then(address_of)
+            .ok_or(io::ErrorKind::InvalidData)?;
+        Ok(Received {
+            bytes: got.bytes,
+            segment: size.filter(|size| *size > 0).unwrap_or(got.bytes),
+            from,
+        })
     }
 
     /// Sends datagrams of `segment` bytes, the last of which may be shorter.
@@ -83,7 +106,13 @@ impl TunnelSocket {
             let control = [ControlMessage::UdpGsoSegments(&size)];
             let address = SockaddrStorage::from(to);
             let parts = [IoSlice::new(bytes)];
-            match sendmsg(self.socket.as_raw_fd(), &parts, &control, MsgFlags::empty(), Some(&address)) {
+            match sendmsg(
+                self.socket.as_raw_fd(),
+                &parts,
+                &control,
+                MsgFlags::empty(),
+                Some(&address),
+            ) {
                 Ok(_) => return Ok(()),
                 // The interface towards this peer does not support UDP GSO.
                 Err(Errno::EIO | Errno::EINVAL) => self.use_gso.store(false, Ordering::Relaxed),
@@ -93,11 +122,19 @@ impl TunnelSocket {
                 Err(error) => return Err(error.into()),
             }
         }
-        bytes.chunks(segment).try_for_each(|datagram| self.socket.send_to(datagram, to).map(drop))
+        bytes
+            .chunks(segment)
+            .try_for_each(|datagram| self.socket.send_to(datagram, to).map(drop))
     }
 }
 
 fn address_of(address: &SockaddrStorage) -> Option<SocketAddr> {
-    let v4 = address.as_sockaddr_in().map(|address| SocketAddr::V4((*address).into()));
-    v4.or_else(|| address.as_sockaddr_in6().map(|address| SocketAddr::V6((*address).into())))
+    let v4 = address
+        .as_sockaddr_in()
+        .map(|address| SocketAddr::V4((*address).into()));
+    v4.or_else(|| {
+        address
+            .as_sockaddr_in6()
+            .map(|address| SocketAddr::V6((*address).into()))
+    })
 }

@@ -33,7 +33,14 @@ struct TestPacket {
 
 impl TestPacket {
     fn tcp(sequence: u32, data: &[u8]) -> Self {
-        Self { inner_v6: false, tcp: true, flags: 0x10, port: 40_000, sequence, data: data.to_vec() }
+        Self {
+            inner_v6: false,
+            tcp: true,
+            flags: 0x10,
+            port: 40_000,
+            sequence,
+            data: data.to_vec(),
+        }
     }
 
     /// Builds the VXLAN packet as the kernel passes it: with lengths for the whole GSO packet and a pseudo-header-only
@@ -83,7 +90,9 @@ impl TestPacket {
         }
         packet.extend_from_slice(&self.data);
         let offset = if self.tcp { 16 } else { 6 };
-        let sum = pseudo_header(&packet[NETWORK..], packet.len() - begin).unwrap().folded();
+        let sum = pseudo_header(&packet[NETWORK..], packet.len() - begin)
+            .unwrap()
+            .folded();
         packet[begin + offset..begin + offset + 2].copy_from_slice(&sum);
         let kind = match (self.tcp, self.inner_v6) {
             (true, false) => GSO_TCP4,
@@ -106,7 +115,14 @@ impl TestPacket {
     fn segments(&self, size: u16) -> Vec<Vec<u8>> {
         let (header, mut packet) = self.packet();
         let mut out = Vec::new();
-        let sent = segments(&Header { gso_size: size, ..header }, &mut packet, |packet| out.push(packet.to_vec()));
+        let sent = segments(
+            &Header {
+                gso_size: size,
+                ..header
+            },
+            &mut packet,
+            |packet| out.push(packet.to_vec()),
+        );
         assert!(sent);
         out
     }
@@ -129,7 +145,12 @@ fn checked(packet: &[u8]) -> Layout {
         assert_eq!(word(NETWORK + 4), packet.len() - NETWORK - IPV6);
     }
     let transport = &packet[layout.transport..];
-    assert!(pseudo_header(&packet[NETWORK..], transport.len()).unwrap().add(transport).is_valid());
+    assert!(
+        pseudo_header(&packet[NETWORK..], transport.len())
+            .unwrap()
+            .add(transport)
+            .is_valid()
+    );
     layout
 }
 
@@ -237,7 +258,10 @@ proptest! {
 #[test]
 fn tcp_is_clamped_to_the_underlay_mtu_but_udp_is_not() {
     for (tcp, longest) in [(true, 1340), (false, NETWORK + 20 + 8 + 1318)] {
-        let sent = TestPacket { tcp, ..TestPacket::tcp(1, &[7; 20_000]) };
+        let sent = TestPacket {
+            tcp,
+            ..TestPacket::tcp(1, &[7; 20_000])
+        };
         let (header, mut packet) = sent.packet();
         let mut lengths = Vec::new();
         let header = clamp_segment_size(&header, &packet, 1340);
@@ -260,8 +284,16 @@ fn tcp_is_clamped_to_the_underlay_mtu_but_udp_is_not() {
 #[test]
 fn connections_are_not_mixed() {
     let one = TestPacket::tcp(1, &[1; 4000]).segments(1000);
-    let other = TestPacket { port: 40_001, ..TestPacket::tcp(1, &[2; 4000]) }.segments(1000);
-    let mixed: Vec<Vec<u8>> = one.iter().zip(&other).flat_map(|(one, other)| [one.clone(), other.clone()]).collect();
+    let other = TestPacket {
+        port: 40_001,
+        ..TestPacket::tcp(1, &[2; 4000])
+    }
+    .segments(1000);
+    let mixed: Vec<Vec<u8>> = one
+        .iter()
+        .zip(&other)
+        .flat_map(|(one, other)| [one.clone(), other.clone()])
+        .collect();
     assert_eq!(coalesced(&mixed).len(), 8);
     let sequential = [one, other].concat();
     assert_eq!(coalesced(&sequential).len(), 2);
@@ -278,7 +310,10 @@ fn tables(one: Vec<OwnKey>, other: Vec<OwnKey>) -> (SessionTable, SessionTable) 
         keys: keys.iter().map(|key| key.public).collect(),
     };
     let (first, second) = (peer(1, &one), peer(2, &other));
-    (SessionTable::default().replaced(one, &[second]), SessionTable::default().replaced(other, &[first]))
+    (
+        SessionTable::default().replaced(one, &[second]),
+        SessionTable::default().replaced(other, &[first]),
+    )
 }
 
 fn session_to(table: &SessionTable, last: u16) -> &Session {
@@ -288,7 +323,9 @@ fn session_to(table: &SessionTable, last: u16) -> &Session {
 /// Delivers a message to a table. Returns the decrypted packet and the reply, if any.
 fn deliver(table: &SessionTable, message: &[u8]) -> (Option<Vec<u8>>, Option<Vec<u8>>) {
     let from = IpAddr::from([10, 0, 0, 9]);
-    let Recipient::Session(_, session) = table.recipient(from, message) else { return (None, None) };
+    let Recipient::Session(_, session) = table.recipient(from, message) else {
+        return (None, None);
+    };
     let mut buffer = vec![0; 2000];
     match session.decrypt(from, message, &mut buffer) {
         Ok(Decrypted::Packet(length)) => (Some(buffer[..length].to_vec()), None),
@@ -300,7 +337,9 @@ fn deliver(table: &SessionTable, message: &[u8]) -> (Option<Vec<u8>>, Option<Vec
 /// Starts a handshake on a session and exchanges messages until neither side replies.
 fn handshake(initiator: &SessionTable, session: &Session, other: &SessionTable) {
     let mut buffer = [0; 148];
-    let length = session.run_timers(Instant::now(), &mut buffer).expect("a handshake begins");
+    let length = session
+        .run_timers(Instant::now(), &mut buffer)
+        .expect("a handshake begins");
     let mut waiting = Some(buffer[..length].to_vec());
     let mut to = [other, initiator].into_iter().cycle();
     while let (Some(message), Some(table)) = (waiting.take(), to.next()) {
@@ -327,10 +366,17 @@ fn packets_pass_only_between_known_peers() {
     *damaged.last_mut().unwrap() ^= 1;
     assert_eq!(deliver(&other, &damaged), (None, None));
     assert_eq!(deliver(&other, &message).0, Some(packet));
-    assert_eq!(deliver(&other, &message), (None, None), "a replayed message must be rejected");
+    assert_eq!(
+        deliver(&other, &message),
+        (None, None),
+        "a replayed message must be rejected"
+    );
     let (stranger, _) = tables(vec![OwnKey::new([3; 32])], vec![OwnKey::new([2; 32])]);
     handshake(&stranger, session_to(&stranger, 2), &other);
-    assert!(!session_to(&stranger, 2).is_ready(), "an unknown peer must get no reply");
+    assert!(
+        !session_to(&stranger, 2).is_ready(),
+        "an unknown peer must get no reply"
+    );
 }
 
 #[test]
@@ -338,7 +384,9 @@ fn simultaneous_handshakes_succeed() {
     let (one, other) = tables(vec![OwnKey::new([1; 32])], vec![OwnKey::new([2; 32])]);
     let begin = |table: &SessionTable, peer: u16| {
         let mut buffer = [0; 148];
-        let length = session_to(table, peer).run_timers(Instant::now(), &mut buffer).expect("a handshake begins");
+        let length = session_to(table, peer)
+            .run_timers(Instant::now(), &mut buffer)
+            .expect("a handshake begins");
         buffer[..length].to_vec()
     };
     let (first, second) = (begin(&one, 2), begin(&other, 1));
@@ -357,7 +405,9 @@ fn simultaneous_handshakes_succeed() {
 fn a_handshake_flood_triggers_a_cookie() {
     let (one, other) = tables(vec![OwnKey::new([1; 32])], vec![OwnKey::new([2; 32])]);
     let mut buffer = [0; 148];
-    let length = session_to(&one, 2).run_timers(Instant::now(), &mut buffer).expect("a handshake begins");
+    let length = session_to(&one, 2)
+        .run_timers(Instant::now(), &mut buffer)
+        .expect("a handshake begins");
     let from = IpAddr::from([10, 0, 0, 9]);
     let mut recipients = (0..=TUNNEL_HANDSHAKES_PER_SECOND).map(|_| other.recipient(from, &buffer[..length]));
     let Some(Recipient::Cookie(cookie)) = recipients.find(|recipient| matches!(recipient, Recipient::Cookie(_))) else {
@@ -367,7 +417,10 @@ fn a_handshake_flood_triggers_a_cookie() {
     let again = session_to(&one, 2)
         .run_timers(Instant::now() + TUNNEL_HANDSHAKE_RETRY_MAX, &mut buffer)
         .expect("the handshake is retried");
-    assert!(matches!(other.recipient(from, &buffer[..again]), Recipient::Session(..)), "the retry carries the cookie");
+    assert!(
+        matches!(other.recipient(from, &buffer[..again]), Recipient::Session(..)),
+        "the retry carries the cookie"
+    );
 }
 
 #[test]
@@ -380,7 +433,9 @@ fn packets_queued_before_the_handshake_are_delivered() {
     let keepalive = deliver(&one, &answer).1.expect("the handshake is confirmed");
     assert_eq!(deliver(&other, &keepalive), (None, None));
     let mut buffer = vec![0; 2000];
-    let length = session_to(&one, 2).next_queued(&mut buffer).expect("the packet was queued");
+    let length = session_to(&one, 2)
+        .next_queued(&mut buffer)
+        .expect("the packet was queued");
     assert_eq!(deliver(&other, &buffer[..length]).0, Some(packet));
     assert_eq!(session_to(&one, 2).next_queued(&mut buffer), None);
 }
@@ -409,15 +464,29 @@ fn key_rotation_loses_no_packet() {
     one = second;
     flows(&one, &other);
     handshake(&one, &one.peer(address(2)).unwrap().sessions[0], &other);
-    assert_eq!(session_to(&one, 2).own, old.public, "the peer must not accept a key that it does not know");
+    assert_eq!(
+        session_to(&one, 2).own,
+        old.public,
+        "the peer must not accept a key that it does not know"
+    );
     other = other.replaced(vec![fixed.clone()], &[both_keys]);
     flows(&one, &other);
     handshake(&other, &other.peer(address(1)).unwrap().sessions[0], &one);
     assert_eq!(session_to(&one, 2).own, new.public);
     assert_eq!(session_to(&other, 1).peer, new.public);
     flows(&one, &other);
-    assert_eq!(deliver(&one, &in_flight).0.as_ref(), Some(&packet), "a packet in flight must still arrive");
-    let last = one.replaced(vec![new], &[TunnelPeer { keys: vec![fixed.public], ..named_peer(&one, 2) }]);
+    assert_eq!(
+        deliver(&one, &in_flight).0.as_ref(),
+        Some(&packet),
+        "a packet in flight must still arrive"
+    );
+    let last = one.replaced(
+        vec![new],
+        &[TunnelPeer {
+            keys: vec![fixed.public],
+            ..named_peer(&one, 2)
+        }],
+    );
     flows(&last, &other);
     other = other.replaced(vec![fixed], &[new_key_only]);
     flows(&last, &other);
@@ -425,7 +494,11 @@ fn key_rotation_loses_no_packet() {
 
 fn named_peer(table: &SessionTable, last: u16) -> TunnelPeer {
     let peer = table.peer(address(last)).unwrap();
-    TunnelPeer { address: peer.address, endpoint: peer.endpoint, keys: Vec::new() }
+    TunnelPeer {
+        address: peer.address,
+        endpoint: peer.endpoint,
+        keys: Vec::new(),
+    }
 }
 
 #[test]
@@ -446,7 +519,11 @@ fn keys_survive_a_restart_and_rotate_in_steps() {
     assert_eq!((both.len(), both[0]), (2, first[0]));
     let later = begin + age + at(60);
     assert_eq!(ring.step(later - at(1), age, true), KeyStep::Keep);
-    assert_eq!(ring.step(later, age, false), KeyStep::Keep, "a peer does not know the new key yet");
+    assert_eq!(
+        ring.step(later, age, false),
+        KeyStep::Keep,
+        "a peer does not know the new key yet"
+    );
     assert_eq!(Keyring::open(&path, later).unwrap().public(), both);
     assert_eq!(ring.step(later, age, true), KeyStep::RemoveOld);
     ring.apply_step(KeyStep::RemoveOld, later).unwrap();

@@ -32,7 +32,12 @@ fn serve(path: &Path, implements: &'static str) -> JoinHandle<()> {
             "/Hangs" => std::future::pending().await,
             _ => (404, "page not found\n".to_owned()),
         };
-        Ok::<_, Infallible>(Response::builder().status(status).body(Full::new(Bytes::from(text))).unwrap())
+        Ok::<_, Infallible>(
+            Response::builder()
+                .status(status)
+                .body(Full::new(Bytes::from(text)))
+                .unwrap(),
+        )
     });
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
@@ -57,7 +62,10 @@ fn registration(name: &str) -> Registration {
 async fn errors_give_the_reason_and_never_the_data() {
     let root = tempfile::tempdir().unwrap();
     let _server = serve(&root.path().join("disk.sock"), "VolumeDriver");
-    let plugin = Plugins::new(Directories::only(root.path())).get("disk:latest", Capability::Volume).await.unwrap();
+    let plugin = Plugins::new(Directories::only(root.path()))
+        .get("disk:latest", Capability::Volume)
+        .await
+        .unwrap();
     let (request, limit) = (json!({}), Duration::from_secs(60));
     assert_eq!(plugin.call::<Value>("Empty", &request, limit).await.unwrap(), json!({}));
     for (method, limit, expected) in [
@@ -67,7 +75,11 @@ async fn errors_give_the_reason_and_never_the_data() {
         ("Garbles", limit, "to Garbles is invalid"),
         ("Floods", limit, "the Floods request to plugin disk failed"),
         ("Other", limit, "Other: status 404: page not found"),
-        ("Hangs", Duration::from_millis(300), "plugin disk did not respond to Hangs within 300ms"),
+        (
+            "Hangs",
+            Duration::from_millis(300),
+            "plugin disk did not respond to Hangs within 300ms",
+        ),
     ] {
         let error = chain(&plugin.call::<Value>(method, &request, limit).await.unwrap_err());
         assert!(error.contains(expected) && !error.contains("hidden"), "{error}");
@@ -85,7 +97,11 @@ async fn unsupported_kinds_are_refused_by_name() {
         ("LogDriver", "plugin LogDriver is not a volume driver"),
     ] {
         let _server = serve(&root.path().join(format!("{interface}.sock")), interface);
-        let error = plugins.get(interface, Capability::Volume).await.unwrap_err().to_string();
+        let error = plugins
+            .get(interface, Capability::Volume)
+            .await
+            .unwrap_err()
+            .to_string();
         assert!(error.starts_with(expected), "{error}");
     }
     assert_eq!(plugins.candidates(Capability::Log), ["LogDriver".to_owned()].into());
@@ -98,29 +114,54 @@ async fn drivers_follow_sockets_and_registrations() {
     let mut drivers = plugins.drivers();
     let server = serve(&root.path().join("disk.sock"), "VolumeDriver");
     plugins.scan().await;
-    assert_eq!(*drivers.borrow_and_update(), [(Capability::Volume, "disk".to_owned())].into());
+    assert_eq!(
+        *drivers.borrow_and_update(),
+        [(Capability::Volume, "disk".to_owned())].into()
+    );
     plugins.scan().await;
     assert!(!drivers.has_changed().unwrap());
 
     server.abort();
     server.await.unwrap_err();
     plugins.scan().await;
-    assert!(drivers.borrow().is_empty(), "the socket of a dead plugin is not a driver");
+    assert!(
+        drivers.borrow().is_empty(),
+        "the socket of a dead plugin is not a driver"
+    );
     let error = plugins.get("disk", Capability::Volume).await.unwrap_err();
-    assert!(error.is_absent() && error.to_string().ends_with("disk.sock: check that it is running"), "{error}");
+    assert!(
+        error.is_absent() && error.to_string().ends_with("disk.sock: check that it is running"),
+        "{error}"
+    );
 
     plugins.register(registration("disk:latest"));
-    assert_eq!(*drivers.borrow(), [(Capability::Volume, "disk:latest".to_owned())].into());
-    assert_eq!(plugins.get("disk", Capability::Volume).await.unwrap().name(), "disk:latest");
-    plugins.register(Registration { enabled: false, ..registration("disk:latest") });
+    assert_eq!(
+        *drivers.borrow(),
+        [(Capability::Volume, "disk:latest".to_owned())].into()
+    );
+    assert_eq!(
+        plugins.get("disk", Capability::Volume).await.unwrap().name(),
+        "disk:latest"
+    );
+    plugins.register(Registration {
+        enabled: false,
+        ..registration("disk:latest")
+    });
     assert!(drivers.borrow().is_empty());
-    assert!(matches!(plugins.get("disk", Capability::Volume).await, Err(PluginError::Disabled(_))));
+    assert!(matches!(
+        plugins.get("disk", Capability::Volume).await,
+        Err(PluginError::Disabled(_))
+    ));
 }
 
 #[test]
 fn references_are_counted_by_short_name() {
     let plugins = Plugins::default();
-    let held = [plugins.acquire("a/b"), plugins.acquire("docker.io/a/b:latest"), plugins.acquire("a/b:2")];
+    let held = [
+        plugins.acquire("a/b"),
+        plugins.acquire("docker.io/a/b:latest"),
+        plugins.acquire("a/b:2"),
+    ];
     assert_eq!(plugins.references("a/b:latest"), 2);
     drop(held);
     assert_eq!(plugins.references("a/b"), 0);
@@ -136,7 +177,11 @@ fn a_symbolic_link_cannot_lead_out_of_a_managed_plugin() {
         std::os::unix::fs::symlink(&root, own.join("out")).unwrap();
         std::os::unix::fs::symlink("data", own.join("in")).unwrap();
     }
-    let plugin = Registration { rootfs, propagated_mount: Some(("/mnt".into(), propagated)), ..registration("disk") };
+    let plugin = Registration {
+        rootfs,
+        propagated_mount: Some(("/mnt".into(), propagated)),
+        ..registration("disk")
+    };
     let is_confined = |path: &str| plugin.check_confined(&plugin.host_path(Path::new(path))).is_ok();
     assert_eq!(["/in", "/new/file", "/mnt/in/new"].map(is_confined), [true; 3]);
     assert_eq!(["/out", "/out/new/file", "/mnt/out"].map(is_confined), [false; 3]);

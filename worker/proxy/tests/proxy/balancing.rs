@@ -28,15 +28,21 @@ async fn a_session_stays_with_its_task_while_that_exists() {
     let spec = "http://shop.test sticky=true";
     let mut proxy = Proxy::start(spec).await;
     let mut cookie = String::new();
-    for (tasks, expected, is_set) in
-        [(&[1][..], 1, true), (&[1, 2], 1, false), (&[1, 2], 1, false), (&[2], 2, true), (&[1, 2], 2, false)]
-    {
+    for (tasks, expected, is_set) in [
+        (&[1][..], 1, true),
+        (&[1, 2], 1, false),
+        (&[1, 2], 1, false),
+        (&[2], 2, true),
+        (&[1, 2], 2, false),
+    ] {
         proxy.set_service(1, spec, tasks).await;
         let mut client = proxy.send(&get("/", &format!("Cookie: a=b; {cookie}\n"))).await;
         let (number, task) = proxy.accept().await;
         task.answer().await;
         let head = client.response(204).await;
-        let set = head.lines().find_map(|line| line.strip_prefix("Set-Cookie: ")?.split(';').next());
+        let set = head
+            .lines()
+            .find_map(|line| line.strip_prefix("Set-Cookie: ")?.split(';').next());
         assert_eq!((number, set.is_some()), (expected, is_set));
         cookie = set.map_or(cookie, str::to_owned);
     }
@@ -59,7 +65,12 @@ async fn a_request_that_was_not_sent_goes_to_another_task() {
 async fn a_request_that_was_sent_is_not_repeated_while_its_task_runs() {
     let mut proxy = Proxy::start(SHOP).await;
     proxy.set_service(1, SHOP, &[1, 2]).await;
-    for request in [POST, "POST / HTTP/1.1\nHost: shop.test\n\n", &POST.replace("POST", "PUT"), &get("/", "")] {
+    for request in [
+        POST,
+        "POST / HTTP/1.1\nHost: shop.test\n\n",
+        &POST.replace("POST", "PUT"),
+        &get("/", ""),
+    ] {
         let mut client = proxy.send(request).await;
         proxy.accept().await.1.head().await;
         client.response(502).await;
@@ -85,8 +96,18 @@ async fn a_request_that_may_have_crashed_its_task_reaches_no_other_replica() {
     task.head().await;
     drop(task);
     client.response(502).await;
-    let entry = proxy.channel.call(&ProxyRequest::Log(0)).await.unwrap().log.pop().unwrap();
-    assert_eq!((entry.failed_tasks.concat(), entry.task), ("web.1".to_owned(), "web.1".to_owned()));
+    let entry = proxy
+        .channel
+        .call(&ProxyRequest::Log(0))
+        .await
+        .unwrap()
+        .log
+        .pop()
+        .unwrap();
+    assert_eq!(
+        (entry.failed_tasks.concat(), entry.task),
+        ("web.1".to_owned(), "web.1".to_owned())
+    );
 }
 
 #[tokio::test]
@@ -104,8 +125,18 @@ async fn a_request_that_a_stopped_task_leaves_unanswered_goes_to_another() {
         }
     }
     client.response(204).await;
-    let entry = proxy.channel.call(&ProxyRequest::Log(0)).await.unwrap().log.pop().unwrap();
-    assert_eq!((entry.failed_tasks.concat(), entry.task), ("web.1".to_owned(), "web.2".to_owned()));
+    let entry = proxy
+        .channel
+        .call(&ProxyRequest::Log(0))
+        .await
+        .unwrap()
+        .log
+        .pop()
+        .unwrap();
+    assert_eq!(
+        (entry.failed_tasks.concat(), entry.task),
+        ("web.1".to_owned(), "web.2".to_owned())
+    );
 }
 
 #[tokio::test]

@@ -15,10 +15,13 @@ const HTML: &str = "Content-Type: text/html; charset=utf-8\n";
 
 /// Returns the client's response, and the task that has sent `answer`.
 async fn fetch(proxy: &mut Proxy, accepted: &str, answer: &str) -> (Response<Incoming>, Wire) {
-    let (mut sender, connection) =
-        handshake(TokioIo::new(TcpStream::connect(proxy.http).await.unwrap())).await.unwrap();
+    let (mut sender, connection) = handshake(TokioIo::new(TcpStream::connect(proxy.http).await.unwrap()))
+        .await
+        .unwrap();
     tokio::spawn(connection);
-    let request = Request::get("/").header("host", "shop.test").header("accept-encoding", accepted);
+    let request = Request::get("/")
+        .header("host", "shop.test")
+        .header("accept-encoding", accepted);
     let response = sender.send_request(request.body(Empty::<Bytes>::new()).unwrap());
     let (_, mut task) = proxy.accept().await;
     task.head().await;
@@ -27,7 +30,10 @@ async fn fetch(proxy: &mut Proxy, accepted: &str, answer: &str) -> (Response<Inc
 }
 
 fn whole(status: u16, headers: &str, bytes: usize) -> String {
-    format!("HTTP/1.0 {status} OK\n{headers}Content-Length: {bytes}\n\n{}", "a".repeat(bytes))
+    format!(
+        "HTTP/1.0 {status} OK\n{headers}Content-Length: {bytes}\n\n{}",
+        "a".repeat(bytes)
+    )
 }
 
 /// Returns what can be decoded, and whether the stream is complete.
@@ -45,7 +51,11 @@ fn decode(encoding: &str, bytes: &[u8]) -> (String, bool) {
 #[tokio::test]
 async fn text_is_compressed_with_the_best_encoding_that_the_client_accepts() {
     let mut proxy = Proxy::start("http://shop.test compress=true").await;
-    let answer = whole(200, &format!("{HTML}ETag: \"1\"\nVary: Cookie\nAccept-Ranges: bytes\n"), 50_000);
+    let answer = whole(
+        200,
+        &format!("{HTML}ETag: \"1\"\nVary: Cookie\nAccept-Ranges: bytes\n"),
+        50_000,
+    );
     for (accepted, encoding) in [
         ("gzip, deflate, br, zstd", "zstd"),
         ("gzip, BR", "br"),
@@ -55,7 +65,10 @@ async fn text_is_compressed_with_the_best_encoding_that_the_client_accepts() {
         let (head, body) = fetch(&mut proxy, accepted, &answer).await.0.into_parts();
         assert_eq!(head.headers["content-encoding"], encoding);
         assert_eq!(head.headers["etag"], "W/\"1\"");
-        assert_eq!(Vec::from_iter(head.headers.get_all("vary")), ["Cookie", "Accept-Encoding"]);
+        assert_eq!(
+            Vec::from_iter(head.headers.get_all("vary")),
+            ["Cookie", "Accept-Encoding"]
+        );
         assert!(!head.headers.contains_key("accept-ranges"));
         let bytes = body.collect().await.unwrap().to_bytes();
         assert!(bytes.len() < 1000);
@@ -79,19 +92,30 @@ async fn other_responses_pass_as_they_are() {
         (200, "Content-Type: Text/Event-Stream; charset=utf-8\n", 2000),
         (200, "Content-Type: application/grpc+json\n", 2000),
         (200, "Content-Type: text/css\nContent-Encoding: br\n", 2000),
-        (200, "Content-Type: text/css\nCache-Control: public, no-transform\n", 2000),
+        (
+            200,
+            "Content-Type: text/css\nCache-Control: public, no-transform\n",
+            2000,
+        ),
     ] {
         let (response, _) = fetch(&mut proxy, "gzip", &whole(status, headers, bytes)).await;
-        assert_eq!(response.collect().await.unwrap().to_bytes(), "a".repeat(bytes), "{status} {headers}");
+        assert_eq!(
+            response.collect().await.unwrap().to_bytes(),
+            "a".repeat(bytes),
+            "{status} {headers}"
+        );
     }
     let (response, _) = fetch(&mut proxy, "gzip", "HTTP/1.0 304 Not Modified\n\n").await;
     assert_eq!(response.headers()["vary"], "Accept-Encoding");
     assert!(!response.headers().contains_key("content-encoding"));
 
-    let mut client = proxy.send("HEAD / HTTP/1.1\nHost: shop.test\nAccept-Encoding: gzip\n\n").await;
+    let mut client = proxy
+        .send("HEAD / HTTP/1.1\nHost: shop.test\nAccept-Encoding: gzip\n\n")
+        .await;
     let (_, mut task) = proxy.accept().await;
     task.head().await;
-    task.write(&format!("HTTP/1.0 200 OK\n{HTML}Content-Length: 2000\n\n")).await;
+    task.write(&format!("HTTP/1.0 200 OK\n{HTML}Content-Length: 2000\n\n"))
+        .await;
     assert_has(&client.response(200).await, "Content-Length: 2000\n");
 }
 
@@ -102,9 +126,11 @@ async fn each_piece_of_a_stream_arrives_at_once_and_a_cut_stays_visible() {
     for encoding in ["gzip", "br", "zstd"] {
         let (mut response, mut task) = fetch(&mut proxy, encoding, &answer).await;
         let mut bytes = Vec::new();
-        for (chunk, text, is_complete) in
-            [("3\none\n", "one", false), ("3\ntwo\n", "onetwo", false), ("0\n\n", "onetwo", true)]
-        {
+        for (chunk, text, is_complete) in [
+            ("3\none\n", "one", false),
+            ("3\ntwo\n", "onetwo", false),
+            ("0\n\n", "onetwo", true),
+        ] {
             task.write(chunk).await;
             bytes.extend(response.frame().await.unwrap().unwrap().into_data().unwrap());
             assert_eq!(decode(encoding, &bytes), (text.to_owned(), is_complete), "{encoding}");

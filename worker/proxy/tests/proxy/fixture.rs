@@ -84,7 +84,12 @@ impl Proxy {
     }
 
     pub(crate) fn record(&self, number: u8, spec: &str, tasks: &[u8]) -> ServiceRecord {
-        let routes = spec.split(' ').next().unwrap().split(',').map(|route| format!("{route}:{}", self.task_port));
+        let routes = spec
+            .split(' ')
+            .next()
+            .unwrap()
+            .split(',')
+            .map(|route| format!("{route}:{}", self.task_port));
         let mut labels = labels("shoal.route.", spec);
         labels.insert("shoal.route".to_owned(), routes.collect::<Vec<_>>().join(","));
         let backend = |task: &u8| {
@@ -100,25 +105,36 @@ impl Proxy {
         };
         ServiceRecord {
             name: format!("service{number}"),
-            users: format!("# staff\r\nann:{}\r\n", bcrypt::hash_with_salt("secret", 4, [0; 16]).unwrap())
-                .into_bytes()
-                .into(),
+            users: format!(
+                "# staff\r\nann:{}\r\n",
+                bcrypt::hash_with_salt("secret", 4, [0; 16]).unwrap()
+            )
+            .into_bytes()
+            .into(),
             backends: tasks.iter().map(backend).collect(),
             ..ServiceRoutes::from_labels(&labels).unwrap().unwrap().record(false)
         }
     }
 
     pub(crate) async fn put(&mut self, number: u8, record: ServiceRecord) -> Reply {
-        self.set(RouteKey::Service(ServiceId::from_random(number.into())), RouteRecord::Service(Arc::new(record))).await
+        self.set(
+            RouteKey::Service(ServiceId::from_random(number.into())),
+            RouteRecord::Service(Arc::new(record)),
+        )
+        .await
     }
 
     pub(crate) async fn configure(&mut self, settings: &str) {
         let settings = ProxySettings::from_labels(&labels(ProxySettings::PREFIX, settings)).unwrap();
-        self.set(RouteKey::Settings, RouteRecord::Settings(Arc::new(settings))).await;
+        self.set(RouteKey::Settings, RouteRecord::Settings(Arc::new(settings)))
+            .await;
     }
 
     pub(crate) async fn set(&mut self, key: RouteKey, record: RouteRecord) -> Reply {
-        self.channel.call(&ProxyRequest::Apply([(key, Some(record))].into())).await.unwrap()
+        self.channel
+            .call(&ProxyRequest::Apply([(key, Some(record))].into()))
+            .await
+            .unwrap()
     }
 
     pub(crate) fn task(&self, number: u8) -> SocketAddr {

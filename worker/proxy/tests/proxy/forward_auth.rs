@@ -11,7 +11,10 @@ const ADMITTED: &str = "HTTP/1.0 200 OK\nRemote-User: ann\nRemote-Email: unliste
 fn protected(proxy: &Proxy, spec: &str, tasks: &[u8]) -> ServiceRecord {
     let spec = spec.replace("AUTH", &format!("auth:{}/verify?a=1", proxy.task(2).port()));
     let auth_services = [("auth".to_owned(), ServiceId::from_random(2))].into();
-    ServiceRecord { auth_services, ..proxy.record(1, &spec, tasks) }
+    ServiceRecord {
+        auth_services,
+        ..proxy.record(1, &spec, tasks)
+    }
 }
 
 async fn start(spec: &str) -> Proxy {
@@ -37,10 +40,21 @@ async fn the_service_learns_the_request_and_only_it_states_the_identity() {
     let mut proxy = start(&format!("http://shop.test/app forward-auth=AUTH {options}")).await;
     // Even a trusted load balancer may pass these on from the client.
     proxy.configure("trusted=127.0.0.1").await;
-    let stated = ["Forwarded-Uri", "Forwarded-Method", "Forwarded-Host", "Forwarded-Prefix", "Original-Uri"];
+    let stated = [
+        "Forwarded-Uri",
+        "Forwarded-Method",
+        "Forwarded-Host",
+        "Forwarded-Prefix",
+        "Original-Uri",
+    ];
     let stated = stated.map(|name| format!("X-{name}: stated\n")).concat();
     let headers = format!("Host: SHOP.test.:80\nCookie: s=1\n{FORGED}{stated}Content-Length: 4\n");
-    let (_client, asked) = ask(&mut proxy, &format!("PUT /app/x/../%61?b HTTP/1.1\n{headers}\nab\n"), ADMITTED).await;
+    let (_client, asked) = ask(
+        &mut proxy,
+        &format!("PUT /app/x/../%61?b HTTP/1.1\n{headers}\nab\n"),
+        ADMITTED,
+    )
+    .await;
     for line in [
         "GET /verify?a=1 HTTP/1.1\n",
         "\nHost: auth:",
@@ -59,7 +73,10 @@ async fn the_service_learns_the_request_and_only_it_states_the_identity() {
     let received = proxy.accept().await.1.read_until("\n\nab\n").await;
     assert_has(&received, "PUT /a?b ");
     assert_has(&received, "Remote-User: ann\n");
-    assert!(!received.contains("forged") && !received.contains("unlisted"), "{received}");
+    assert!(
+        !received.contains("forged") && !received.contains("unlisted"),
+        "{received}"
+    );
 }
 
 #[tokio::test]
@@ -71,7 +88,10 @@ async fn routes_without_forward_authentication_pass_no_identity_either() {
     ] {
         let mut proxy = start(&format!("{routes} {options}")).await;
         let received = proxy.forwarded(&get("/", FORGED)).await;
-        assert!(received.starts_with("GET / ") && !received.contains("forged"), "{received}");
+        assert!(
+            received.starts_with("GET / ") && !received.contains("forged"),
+            "{received}"
+        );
         proxy.answered(&get("/Admin", ""), 400).await;
     }
 }
@@ -83,14 +103,26 @@ async fn a_token_goes_to_the_service_and_the_task_gets_the_services() {
     let (_client, asked) = ask(&mut proxy, &get("/", "Authorization: Bearer own\n"), answer).await;
     assert_has(&asked, "Authorization: Bearer own\n");
     let received = proxy.accept().await.1.head().await;
-    assert!(received.contains("Bearer checked") && !received.contains("Bearer own"), "{received}");
+    assert!(
+        received.contains("Bearer checked") && !received.contains("Bearer own"),
+        "{received}"
+    );
 }
 
 #[tokio::test]
 async fn a_refusal_reaches_the_client_also_for_a_websocket_and_wakes_nothing() {
     let mut proxy = start("http://shop.test").await;
     let record = protected(&proxy, "http://shop.test forward-auth=AUTH", &[]);
-    proxy.put(1, ServiceRecord { is_measured: true, can_sleep: true, ..record }).await;
+    proxy
+        .put(
+            1,
+            ServiceRecord {
+                is_measured: true,
+                can_sleep: true,
+                ..record
+            },
+        )
+        .await;
     let answer = "HTTP/1.0 302 Found\nLocation: /login\nSet-Cookie: a=1\nSet-Cookie: b=2\n\nSign in\n";
     for headers in ["Accept: text/html\n", "Connection: Upgrade\nUpgrade: websocket\n"] {
         let (mut client, asked) = ask(&mut proxy, &get("/", headers), answer).await;
@@ -122,11 +154,29 @@ async fn nobody_is_admitted_if_the_service_fails_or_is_missing() {
     for tasks in [&[3][..], &[]] {
         proxy.set_service(3, "http://down.test", tasks).await;
         let auth_services = [("auth".to_owned(), ServiceId::from_random(3))].into();
-        proxy.put(1, ServiceRecord { auth_services, ..protected(&proxy, spec, &[1]) }).await;
+        proxy
+            .put(
+                1,
+                ServiceRecord {
+                    auth_services,
+                    ..protected(&proxy, spec, &[1])
+                },
+            )
+            .await;
         proxy.answered(&get("/", ""), 500).await;
     }
-    proxy.put(1, ServiceRecord { auth_services: Default::default(), ..protected(&proxy, spec, &[1]) }).await;
+    proxy
+        .put(
+            1,
+            ServiceRecord {
+                auth_services: Default::default(),
+                ..protected(&proxy, spec, &[1])
+            },
+        )
+        .await;
     proxy.answered(&get("/", ""), 500).await;
-    proxy.put(1, protected(&proxy, "http://shop.test forward-auth=auth:1", &[1])).await;
+    proxy
+        .put(1, protected(&proxy, "http://shop.test forward-auth=auth:1", &[1]))
+        .await;
     proxy.answered(&get("/", ""), 500).await;
 }

@@ -11,8 +11,16 @@ async fn a_connection_serves_requests_however_they_are_split() {
     // The first input ends the first request's head, and the second ends those of the others.
     for (first, second, paths) in [
         (format!("{post}abcd"), get("/next", ""), &["/next"][..]),
-        (format!("{post}ab"), format!("cd{}", get("/after-body", "")), &["/after-body"]),
-        (get("/", "") + "GET /spl", format!("it{}{}", &get("", "")[4..], get("/last", "")), &["/split", "/last"]),
+        (
+            format!("{post}ab"),
+            format!("cd{}", get("/after-body", "")),
+            &["/after-body"],
+        ),
+        (
+            get("/", "") + "GET /spl",
+            format!("it{}{}", &get("", "")[4..], get("/last", "")),
+            &["/split", "/last"],
+        ),
     ] {
         let mut client = proxy.send(&first).await;
         proxy.accept().await.1.answer().await;
@@ -32,7 +40,10 @@ async fn a_slow_reader_gets_the_end_of_a_response_and_can_go_on() {
     let mut client = proxy.send(&get("/", "")).await;
     let (_, mut task) = proxy.accept().await;
     task.head().await;
-    task.write(&format!("HTTP/1.1 200 OK\nConnection: close\nContent-Length: {SIZE}\n\n")).await;
+    task.write(&format!(
+        "HTTP/1.1 200 OK\nConnection: close\nContent-Length: {SIZE}\n\n"
+    ))
+    .await;
     tokio::spawn(async move { task.0.write_all(&vec![b'x'; SIZE]).await.unwrap() });
     client.response(200).await;
     for _ in 0..SIZE / 4096 {

@@ -13,7 +13,11 @@ async fn request_headers_replace_the_clients_in_every_spelling() {
     let forged = "X-Tier: forged\nX_Tier: forged\nx.tier: forged\nCookie: forged\nConnection: x-tier\nX-Tiers: kept\n";
     for (path, scheme) in [("/", "http"), ("/a/b", "https")] {
         let head = proxy.forwarded(&get(path, forged)).await;
-        for line in ["X-Tier: gold\n", "X-Tiers: kept\n", &format!("X-Forwarded-Proto: {scheme}\n")] {
+        for line in [
+            "X-Tier: gold\n",
+            "X-Tiers: kept\n",
+            &format!("X-Forwarded-Proto: {scheme}\n"),
+        ] {
             assert_has(&head, line);
         }
         assert!(!head.contains("forged"), "{head}");
@@ -29,15 +33,23 @@ async fn response_headers_apply_to_the_tasks_responses_and_to_the_proxys() {
     let mut client = proxy.send(&get("/", secure)).await;
     let (_, mut task) = proxy.accept().await;
     task.head().await;
-    task.write("HTTP/1.0 204 No Content\nServer: php\nA: 1\nA: 2\nX-Frame-Options: DENY\n\n").await;
+    task.write("HTTP/1.0 204 No Content\nServer: php\nA: 1\nA: 2\nX-Frame-Options: DENY\n\n")
+        .await;
     let head = client.response(204).await;
-    for line in ["\nA: b\n", "X-Frame-Options: DENY\n", "nosniff\n", "Strict-Transport-Security: max-age=31536000\n"] {
+    for line in [
+        "\nA: b\n",
+        "X-Frame-Options: DENY\n",
+        "nosniff\n",
+        "Strict-Transport-Security: max-age=31536000\n",
+    ] {
         assert_has(&head, line);
     }
     for part in ["Server", "Referrer-Policy", "A: 1", "A: 2", "SAMEORIGIN"] {
         assert!(!head.contains(part), "{head}");
     }
-    let refusal = proxy.answered(&get("/", &format!("{secure}Content-Length: 2\n")), 413).await;
+    let refusal = proxy
+        .answered(&get("/", &format!("{secure}Content-Length: 2\n")), 413)
+        .await;
     assert_has(&refusal, "Strict-Transport-Security");
     let over_http = proxy.answered(&get("/", ""), 308).await;
     assert_has(&over_http, "\nA: b\n");
@@ -57,7 +69,10 @@ async fn redirects_need_no_task_and_never_take_the_host_from_the_request() {
         ("/c", "/"),
         ("/c//evil.test", "/evil.test"),
     ] {
-        assert_has(&proxy.answered(&get(path, ""), 302).await, &format!("Location: {location}\n"));
+        assert_has(
+            &proxy.answered(&get(path, ""), 302).await,
+            &format!("Location: {location}\n"),
+        );
     }
     proxy.answered(&get("/c/\\evil.test", ""), 400).await;
     proxy.answered("POST /a HTTP/1.1\nHost: shop.test\n\n", 307).await;
@@ -73,33 +88,61 @@ async fn redirects_need_no_task_and_never_take_the_host_from_the_request() {
 #[tokio::test]
 async fn a_prefix_is_replaced_and_no_path_climbs_out_of_it() {
     let mut proxy = Proxy::start("http://shop.test replace-prefix=/site").await;
-    for (sent, received) in [("/?a", "/site/?a"), ("/a//b%2Fc", "/site/a//b%2Fc"), ("/a/../b", "/site/b")] {
+    for (sent, received) in [
+        ("/?a", "/site/?a"),
+        ("/a//b%2Fc", "/site/a//b%2Fc"),
+        ("/a/../b", "/site/b"),
+    ] {
         assert_has(&proxy.forwarded(&get(sent, "")).await, &format!("GET {received} "));
     }
     for path in ["/..%2fsecret", "/..;/secret", "/%2e%2e%5csecret", "/%252e%252e/secret"] {
         proxy.answered(&get(path, ""), 400).await;
     }
     let routes = "http://shop.test/a,http://shop.test/b";
-    proxy.set_service(1, &format!("{routes} replace-prefix=/v1 strip-prefix@/b=true"), &[1]).await;
+    proxy
+        .set_service(1, &format!("{routes} replace-prefix=/v1 strip-prefix@/b=true"), &[1])
+        .await;
     let head = proxy.forwarded(&get("/a", "X-Forwarded-Prefix: /forged\n")).await;
     assert!(head.starts_with("GET /v1 ") && !head.contains("Prefix"), "{head}");
     let head = proxy.forwarded(&get("/b/x", "")).await;
-    assert!(head.starts_with("GET /v1/x ") && head.contains("X-Forwarded-Prefix: /b\n"), "{head}");
+    assert!(
+        head.starts_with("GET /v1/x ") && head.contains("X-Forwarded-Prefix: /b\n"),
+        "{head}"
+    );
 }
 
 #[tokio::test]
 async fn no_reading_of_an_open_path_reaches_a_restricted_one_of_the_same_tasks() {
     let mut proxy = Proxy::start("http://shop.test,http://shop.test/admin allow@/admin=10.0.0.0/8").await;
     proxy.answered(&get("/admin", ""), 403).await;
-    for path in ["/ADMIN", "/Admin/users", "/admin.", "/admin%20", "/admin%00/x", "/admin%3Bx", "/x/..%20/admin"] {
+    for path in [
+        "/ADMIN",
+        "/Admin/users",
+        "/admin.",
+        "/admin%20",
+        "/admin%00/x",
+        "/admin%3Bx",
+        "/x/..%20/admin",
+    ] {
         proxy.answered(&get(path, ""), 400).await;
     }
     for path in ["/", "/admins", "/admin.css", "/x/ADMIN", "/a%20b"] {
         assert_has(&proxy.forwarded(&get(path, "")).await, &format!("GET {path} "));
     }
-    proxy.set_service(1, "http://shop.test,http://shop.test/api allow=10.0.0.0/8 allow@/api=off", &[1]).await;
+    proxy
+        .set_service(
+            1,
+            "http://shop.test,http://shop.test/api allow=10.0.0.0/8 allow@/api=off",
+            &[1],
+        )
+        .await;
     proxy.forwarded(&get("/api/a%2Fb", "")).await;
-    for (path, status) in [("/API", 403), ("/api/%2e%2e/x", 403), ("/api/..%3b/x", 400), ("/api/%252e%252e/x", 400)] {
+    for (path, status) in [
+        ("/API", 403),
+        ("/api/%2e%2e/x", 403),
+        ("/api/..%3b/x", 400),
+        ("/api/%252e%252e/x", 400),
+    ] {
         proxy.answered(&get(path, ""), status).await;
     }
 }
@@ -109,7 +152,15 @@ async fn each_route_has_its_own_users_and_a_missing_file_admits_nobody() {
     let mut proxy = Proxy::start("http://other.test").await;
     let routes = "http://shop.test,http://shop.test/a,http://shop.test/b";
     let record = proxy.record(2, &format!("{routes} basic-auth@/a=staff basic-auth@/b=lost"), &[1]);
-    proxy.put(2, ServiceRecord { secrets: [("staff".to_owned(), record.users.clone())].into(), ..record }).await;
+    proxy
+        .put(
+            2,
+            ServiceRecord {
+                secrets: [("staff".to_owned(), record.users.clone())].into(),
+                ..record
+            },
+        )
+        .await;
     let ann = "Authorization: Basic YW5uOnNlY3JldA==\n";
     proxy.forwarded(&get("/", "")).await;
     proxy.answered(&get("/a", ""), 401).await;
@@ -125,8 +176,16 @@ async fn the_catch_all_gets_only_the_hosts_without_routes() {
         let head = proxy.forwarded(&format!("GET / HTTP/1.1\nHost: {host}\n\n")).await;
         assert_has(&head, &format!("\nHost: {host}\n"));
     }
-    for (host, status) in [("shop.test", 404), ("a.lan", 503), ("*", 400), ("[a/b]", 400), ("[::1]x", 400)] {
-        proxy.answered(&format!("GET / HTTP/1.1\nHost: {host}\n\n"), status).await;
+    for (host, status) in [
+        ("shop.test", 404),
+        ("a.lan", 503),
+        ("*", 400),
+        ("[a/b]", 400),
+        ("[::1]x", 400),
+    ] {
+        proxy
+            .answered(&format!("GET / HTTP/1.1\nHost: {host}\n\n"), status)
+            .await;
     }
 }
 
@@ -140,7 +199,10 @@ async fn each_client_has_a_rate_limit_that_outlasts_changes_of_the_tasks() {
         proxy.forwarded(&get("/", &from(client))).await;
     }
     proxy.set_service(1, spec, &[2]).await;
-    assert_has(&proxy.answered(&get("/", &from("2001:db8::3")), 429).await, "Retry-After: 3");
+    assert_has(
+        &proxy.answered(&get("/", &from("2001:db8::3")), 429).await,
+        "Retry-After: 3",
+    );
     proxy.forwarded(&get("/free", &from("2001:db8::3"))).await;
     proxy.forwarded(&get("/", &from("192.0.2.1"))).await;
 }
@@ -152,15 +214,21 @@ async fn the_timeout_ends_a_silent_request_but_no_websocket() {
     let mut socket = proxy.send(&get("/", upgrade)).await;
     let (_, mut socket_task) = proxy.accept().await;
     socket_task.head().await;
-    socket_task.write(&format!("HTTP/1.1 101 Switching Protocols\n{upgrade}\n")).await;
+    socket_task
+        .write(&format!("HTTP/1.1 101 Switching Protocols\n{upgrade}\n"))
+        .await;
     socket.response(101).await;
 
     let mut download = proxy.send(&get("/", "")).await;
     let (_, mut download_task) = proxy.accept().await;
     download_task.head().await;
-    download_task.write("HTTP/1.1 200 OK\nContent-Length: 100\n\npart\n").await;
+    download_task
+        .write("HTTP/1.1 200 OK\nContent-Length: 100\n\npart\n")
+        .await;
     download.read_until("part\n").await;
-    let mut waiting = proxy.send("POST / HTTP/1.1\nHost: shop.test\nContent-Length: 4\n\nab\n").await;
+    let mut waiting = proxy
+        .send("POST / HTTP/1.1\nHost: shop.test\nContent-Length: 4\n\nab\n")
+        .await;
     let (_, mut silent_task) = proxy.accept().await;
     assert_has(&silent_task.read_until("ab\n").await, "Content-Length: 4\n");
     waiting.response(504).await;

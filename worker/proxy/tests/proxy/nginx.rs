@@ -40,8 +40,9 @@ impl Nginx {
     fn start(proxy: &Proxy) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let socket = directory.path().join("http");
-        let text =
-            CONFIGURATION.replace("SOCKET", socket.to_str().unwrap()).replace("TASK", &proxy.task(1).to_string());
+        let text = CONFIGURATION
+            .replace("SOCKET", socket.to_str().unwrap())
+            .replace("TASK", &proxy.task(1).to_string());
         std::fs::write(directory.path().join("nginx.conf"), text).unwrap();
         let process = Command::new("/usr/sbin/nginx")
             .args(["-e", "error.log", "-c", "nginx.conf", "-p"])
@@ -83,15 +84,29 @@ impl Message {
     fn parse(head: &str, body: &str) -> Self {
         let mut lines = head.lines();
         let first = lines.next().unwrap();
-        let start = if first.starts_with("HTTP/") { &first[9..12] } else { first };
-        let mut message = Self { start: start.to_owned(), body: body.to_owned(), ..Self::default() };
+        let start = if first.starts_with("HTTP/") {
+            &first[9..12]
+        } else {
+            first
+        };
+        let mut message = Self {
+            start: start.to_owned(),
+            body: body.to_owned(),
+            ..Self::default()
+        };
         for (name, value) in lines.filter_map(|line| line.split_once(':')) {
-            message.headers.entry(name.to_ascii_lowercase()).or_default().push(value.trim().to_owned());
+            message
+                .headers
+                .entry(name.to_ascii_lowercase())
+                .or_default()
+                .push(value.trim().to_owned());
         }
         if message.headers.contains_key("transfer-encoding") {
             message.body = body.lines().skip(1).step_by(2).collect();
         }
-        message.headers.retain(|name, _| !IGNORED.split(' ').any(|ignored| ignored == name));
+        message
+            .headers
+            .retain(|name, _| !IGNORED.split(' ').any(|ignored| ignored == name));
         message
     }
 }
@@ -102,7 +117,11 @@ async fn answer(mut task: Wire, response: &str) -> Message {
     if head.contains("chunked") {
         body = task.read_until("0\n\n").await;
     } else if let Some(length) = head.lines().find_map(|line| line.strip_prefix("Content-Length: ")) {
-        (&mut task.0).take(length.parse().unwrap()).read_to_string(&mut body).await.unwrap();
+        (&mut task.0)
+            .take(length.parse().unwrap())
+            .read_to_string(&mut body)
+            .await
+            .unwrap();
     }
     task.write(response).await;
     Message::parse(&head, &body)
@@ -127,10 +146,16 @@ async fn exchange(
         _ = client.read_to_string(&mut text) => {}
         () = task => panic!("no response to {request}"),
     }
-    let (head, body) = text.trim_start_matches("HTTP/1.1 100 Continue\r\n\r\n").split_once("\r\n\r\n").unwrap();
+    let (head, body) = text
+        .trim_start_matches("HTTP/1.1 100 Continue\r\n\r\n")
+        .split_once("\r\n\r\n")
+        .unwrap();
     let mut reply = Message::parse(head, body);
     if received.is_none() || reply.start == "502" {
-        reply = Message { start: reply.start, ..Message::default() };
+        reply = Message {
+            start: reply.start,
+            ..Message::default()
+        };
     }
     (received, reply)
 }
@@ -161,7 +186,9 @@ fn requests() -> Vec<String> {
     let mut all: Vec<String> = targets.split_whitespace().map(|target| get(target, "")).collect();
     all.extend(headers.map(|headers| get("/", headers)));
     all.push(get(&format!("/{}", "a".repeat(7000)), ""));
-    for method in ["GET", "POST", "PUT", "PATCH", "DELETE", "OPTIONS", "PROPFIND", "PURGE", "M-SEARCH"] {
+    for method in [
+        "GET", "POST", "PUT", "PATCH", "DELETE", "OPTIONS", "PROPFIND", "PURGE", "M-SEARCH",
+    ] {
         for rest in [
             "\n",
             "Content-Length: 0\n\n",
@@ -223,7 +250,9 @@ async fn tasks_and_clients_get_the_same_as_through_nginx() {
         let actual = exchange(&mut proxy, client, &request, &response).await;
         forwarded += usize::from(expected.0.is_some());
         if actual != expected {
-            differences.push(format!("{request:?}, {response:?}\n  nginx: {expected:?}\n  proxy: {actual:?}"));
+            differences.push(format!(
+                "{request:?}, {response:?}\n  nginx: {expected:?}\n  proxy: {actual:?}"
+            ));
         }
     }
     assert!(differences.is_empty(), "{}", differences.join("\n"));
@@ -232,5 +261,8 @@ async fn tasks_and_clients_get_the_same_as_through_nginx() {
     // RFC 9112 requires this, but nginx 1.22 passes the response on.
     let ambiguous = "HTTP/1.1 200 OK\nContent-Length: 1\nContent-Length: 2\n\nab";
     let client = TcpStream::connect(proxy.http).await.unwrap();
-    assert_eq!(exchange(&mut proxy, client, &get("/", ""), ambiguous).await.1.start, "502");
+    assert_eq!(
+        exchange(&mut proxy, client, &get("/", ""), ambiguous).await.1.start,
+        "502"
+    );
 }

@@ -11,13 +11,28 @@ use crate::fixture::{Proxy, assert_has, get};
 #[tokio::test]
 async fn the_longest_path_wins_however_it_is_spelled() {
     let mut proxy = Proxy::start("http://shop.test").await;
-    proxy.set_service(2, "http://shop.test/admin allow=10.0.0.0/8", &[2]).await;
-    for path in
-        ["/admin", "/admin/x", "//admin", "/x/../admin", "/%61dmin", "/x/%2E%2e/admin?a", "http://SHOP.test.:80/admin"]
-    {
+    proxy
+        .set_service(2, "http://shop.test/admin allow=10.0.0.0/8", &[2])
+        .await;
+    for path in [
+        "/admin",
+        "/admin/x",
+        "//admin",
+        "/x/../admin",
+        "/%61dmin",
+        "/x/%2E%2e/admin?a",
+        "http://SHOP.test.:80/admin",
+    ] {
         proxy.answered(&get(path, "X-Forwarded-For: 10.0.0.1\n"), 403).await;
     }
-    for path in ["/admin%2fx", "/x/..;/admin", "/admin;a", "/x\\..\\admin", "/admin%2f..%2fx", "/\\x/admin"] {
+    for path in [
+        "/admin%2fx",
+        "/x/..;/admin",
+        "/admin;a",
+        "/x\\..\\admin",
+        "/admin%2f..%2fx",
+        "/\\x/admin",
+    ] {
         proxy.answered(&get(path, ""), 400).await;
     }
     assert_has(
@@ -37,7 +52,9 @@ async fn a_task_gets_the_clients_spelling_unless_that_could_be_another_routes() 
             &[2],
         )
         .await;
-    proxy.set_service(3, "http://shop.test/api strip-prefix=true", &[1]).await;
+    proxy
+        .set_service(3, "http://shop.test/api strip-prefix=true", &[1])
+        .await;
     for (sent, received) in [
         ("/bucket//a%7Eb/./100%", "/bucket//a%7Eb/./100%"),
         ("/api/fetch/https://example.com/", "/fetch/https://example.com/"),
@@ -60,7 +77,10 @@ async fn a_wildcard_covers_one_label_and_errors_reveal_nothing() {
     let mut proxy = Proxy::start("http://*.test").await;
     assert_has(&proxy.forwarded(&get("/", "")).await, "\nHost: shop.test\n");
     let page = proxy.send("GET / HTTP/1.0\nHost: a.shop.test\n\n").await.rest().await;
-    assert!(page.ends_with("\r\n\r\n404 Not Found\n") && !page.to_lowercase().contains("sho"), "{page}");
+    assert!(
+        page.ends_with("\r\n\r\n404 Not Found\n") && !page.to_lowercase().contains("sho"),
+        "{page}"
+    );
 }
 
 #[tokio::test]
@@ -87,11 +107,29 @@ async fn redirects_keep_the_target_and_come_after_challenges() {
         &proxy.answered(&get("//evil.test", ""), 308).await,
         "Location: https://www.shop.test:8443//evil.test\n",
     );
-    let challenge = get("/.well-known/acme-challenge/0123456789abcdefghijkl", "Connection: close\n");
+    let challenge = get(
+        "/.well-known/acme-challenge/0123456789abcdefghijkl",
+        "Connection: close\n",
+    );
     proxy.answered(&challenge, 308).await;
-    let record = HostRecord { thumbprint: Some("print".to_owned()), ..HostRecord::default() };
-    proxy.set(RouteKey::Host("shop.test".to_owned()), RouteRecord::Host(Arc::new(record))).await;
-    assert!(proxy.send(&challenge).await.rest().await.ends_with("\n0123456789abcdefghijkl.print"));
+    let record = HostRecord {
+        thumbprint: Some("print".to_owned()),
+        ..HostRecord::default()
+    };
+    proxy
+        .set(
+            RouteKey::Host("shop.test".to_owned()),
+            RouteRecord::Host(Arc::new(record)),
+        )
+        .await;
+    assert!(
+        proxy
+            .send(&challenge)
+            .await
+            .rest()
+            .await
+            .ends_with("\n0123456789abcdefghijkl.print")
+    );
 }
 
 #[tokio::test]
@@ -99,7 +137,13 @@ async fn only_the_right_password_is_admitted_and_the_task_does_not_get_it() {
     use base64::Engine;
     let mut proxy = Proxy::start("http://shop.test basic-auth=users").await;
     let request = |credentials| {
-        get("/", &format!("Authorization: Basic {}\n", base64::prelude::BASE64_STANDARD.encode(credentials)))
+        get(
+            "/",
+            &format!(
+                "Authorization: Basic {}\n",
+                base64::prelude::BASE64_STANDARD.encode(credentials)
+            ),
+        )
     };
     assert_has(&proxy.answered(&get("/", ""), 401).await, "Basic realm=");
     for wrong in ["ann:wrong", "bob:secret", "ann", ":"] {
@@ -111,8 +155,12 @@ async fn only_the_right_password_is_admitted_and_the_task_does_not_get_it() {
 #[tokio::test]
 async fn a_body_over_the_limit_never_reaches_the_task_whole() {
     let mut proxy = Proxy::start("http://shop.test max-body=4").await;
-    proxy.answered("POST / HTTP/1.1\nHost: shop.test\nContent-Length: 5\n\n", 413).await;
-    let mut client = proxy.send("POST / HTTP/1.1\nHost: shop.test\nTransfer-Encoding: chunked\n\n4\nabcd\n").await;
+    proxy
+        .answered("POST / HTTP/1.1\nHost: shop.test\nContent-Length: 5\n\n", 413)
+        .await;
+    let mut client = proxy
+        .send("POST / HTTP/1.1\nHost: shop.test\nTransfer-Encoding: chunked\n\n4\nabcd\n")
+        .await;
     let (_, mut task) = proxy.accept().await;
     task.read_until("abcd\n").await;
     client.write("1\ne\n0\n\n").await;
@@ -127,9 +175,10 @@ async fn only_trusted_peers_state_the_clients_address() {
         "/",
         "X-Forwarded-For: 6.6.6.6, 2001:db8::1, 10.0.0.1\nX_Forwarded_For: 6.6.6.6\nX.Forwarded.For: 6.6.6.6\nX-Forwarded-For_: 6.6.6.6\nForwarded: for=6.6.6.6\nX-Real-IP: 6.6.6.6\nX-Forwarded-Proto: https\nConnection: hop, x-forwarded-for\nHop: 6.6.6.6\n",
     );
-    for (settings, client, scheme) in
-        [("", "127.0.0.1", "http"), ("trusted=127.0.0.1,10.0.0.0/8", "2001:db8::1", "https")]
-    {
+    for (settings, client, scheme) in [
+        ("", "127.0.0.1", "http"),
+        ("trusted=127.0.0.1,10.0.0.0/8", "2001:db8::1", "https"),
+    ] {
         proxy.configure(settings).await;
         let head = proxy.forwarded(&request).await;
         assert_has(&head, &format!("X-Forwarded-For: {client}\n"));
@@ -142,7 +191,11 @@ async fn only_trusted_peers_state_the_clients_address() {
 #[tokio::test]
 async fn the_forwarding_headers_of_only_trusted_peers_reach_the_task() {
     let mut proxy = Proxy::start("http://shop.test").await;
-    let headers = ["X-Forwarded-User: ann\n", "X-Forwarded-Port: 8443\n", "X-Forwarded-Host: www.test\n"];
+    let headers = [
+        "X-Forwarded-User: ann\n",
+        "X-Forwarded-Port: 8443\n",
+        "X-Forwarded-Host: www.test\n",
+    ];
     for (settings, are_kept) in [("", false), ("trusted=127.0.0.1", true)] {
         proxy.configure(settings).await;
         let head = proxy.forwarded(&get("/", &headers.concat())).await;
@@ -150,7 +203,12 @@ async fn the_forwarding_headers_of_only_trusted_peers_reach_the_task() {
     }
     proxy.set_service(1, "shop.test", &[1]).await;
     for scheme in ["wss", "WSS", "HTTPS"] {
-        assert_has(&proxy.forwarded(&get("/", &format!("X-Forwarded-Proto: {scheme}\n"))).await, "Proto: https\n");
+        assert_has(
+            &proxy
+                .forwarded(&get("/", &format!("X-Forwarded-Proto: {scheme}\n")))
+                .await,
+            "Proto: https\n",
+        );
     }
     proxy.answered(&get("/", "X-Forwarded-Proto: ws\n"), 308).await;
 }
@@ -158,14 +216,21 @@ async fn the_forwarding_headers_of_only_trusted_peers_reach_the_task() {
 #[tokio::test]
 async fn the_proxy_protocol_is_required_of_trusted_peers_and_refused_from_others() {
     let mut proxy = Proxy::start("http://shop.test").await;
-    let request = format!("PROXY TCP4 192.0.2.7 192.0.2.1 1 80\n{}", get("/", "X-Forwarded-For: 6.6.6.6\n"));
+    let request = format!(
+        "PROXY TCP4 192.0.2.7 192.0.2.1 1 80\n{}",
+        get("/", "X-Forwarded-For: 6.6.6.6\n")
+    );
     proxy.configure("protocol=true trusted=10.0.0.1").await;
     proxy.answered(&request, 400).await;
     proxy.configure("protocol=true trusted=127.0.0.1").await;
     assert_has(&proxy.forwarded(&request).await, "X-Forwarded-For: 192.0.2.7\n");
     assert_eq!(proxy.send(&get("/", "")).await.rest().await, "");
     let mut client = proxy.send("").await;
-    client.0.write_all(b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0c\xc0\0\x02\x08\0\0\0\0\0\0\0\0").await.unwrap();
+    client
+        .0
+        .write_all(b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0c\xc0\0\x02\x08\0\0\0\0\0\0\0\0")
+        .await
+        .unwrap();
     client.write(&get("/", "")).await;
     assert_has(&proxy.accept().await.1.answer().await, "X-Forwarded-For: 192.0.2.8\n");
 }
@@ -176,13 +241,27 @@ async fn requests_are_counted_and_logged_without_their_query() {
     proxy.forwarded(&get("/a?token=1", "")).await;
     proxy.set_service(1, "http://shop.test,http://other.test", &[3]).await;
     proxy.answered(&get("/b", ""), 502).await;
-    assert_eq!(proxy.channel.call(&ProxyRequest::Stats).await.unwrap().routes[0].responses, [0, 1, 0, 0, 1]);
+    assert_eq!(
+        proxy.channel.call(&ProxyRequest::Stats).await.unwrap().routes[0].responses,
+        [0, 1, 0, 0, 1]
+    );
     let log = proxy.channel.call(&ProxyRequest::Log(0)).await.unwrap().log;
     assert_eq!(
-        log.iter().map(|it| format!("{} {} {}", it.url, it.status, it.task)).collect::<Vec<_>>(),
+        log.iter()
+            .map(|it| format!("{} {} {}", it.url, it.status, it.task))
+            .collect::<Vec<_>>(),
         ["http://shop.test/a 204 web.1", "http://shop.test/b 502 web.3"]
     );
-    assert_eq!(proxy.channel.call(&ProxyRequest::Log(log[0].sequence)).await.unwrap().log.len(), 1);
+    assert_eq!(
+        proxy
+            .channel
+            .call(&ProxyRequest::Log(log[0].sequence))
+            .await
+            .unwrap()
+            .log
+            .len(),
+        1
+    );
 }
 
 #[tokio::test]
@@ -198,7 +277,10 @@ async fn recent_requests_show_that_a_route_which_has_worked_now_fails() {
     }
     // The slot gets a task that refuses connections.
     let mut record = proxy.record(1, spec, &[3]);
-    record.backends.values_mut().for_each(|backend| backend.name = "web.1".to_owned());
+    record
+        .backends
+        .values_mut()
+        .for_each(|backend| backend.name = "web.1".to_owned());
     proxy.put(1, record).await;
     for _ in 0..6 {
         proxy.answered(&get("/", ""), 502).await;

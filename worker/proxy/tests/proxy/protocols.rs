@@ -37,14 +37,23 @@ where
         pem: (new.signing_key.serialize_pem() + &new.cert.pem()).into_bytes().into(),
         ..HostRecord::default()
     };
-    proxy.set(RouteKey::Host("shop.test".to_owned()), RouteRecord::Host(Arc::new(record))).await;
+    proxy
+        .set(
+            RouteKey::Host("shop.test".to_owned()),
+            RouteRecord::Host(Arc::new(record)),
+        )
+        .await;
     let mut roots = RootCertStore::empty();
     roots.add(new.cert.der().clone()).unwrap();
-    let mut config = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+    let mut config = ClientConfig::builder()
+        .with_root_certificates(roots)
+        .with_no_client_auth();
     config.alpn_protocols = vec!["h2".into()];
     let stream = TlsConnector::from(Arc::new(config))
         .connect(name.try_into().unwrap(), TcpStream::connect(proxy.https).await.unwrap());
-    let (sender, connection) = handshake(TokioExecutor::new(), TokioIo::new(stream.await?)).await.unwrap();
+    let (sender, connection) = handshake(TokioExecutor::new(), TokioIo::new(stream.await?))
+        .await
+        .unwrap();
     tokio::spawn(connection);
     Ok(sender)
 }
@@ -64,13 +73,17 @@ async fn ambiguous_requests_are_refused_and_end_the_connection() {
     ] {
         let mut client = proxy.send(&get("/", "")).await;
         client.read_until("\n\n404 Not Found\n").await;
-        client.write(&format!("{}0\n\n{}", get("/a", headers), get("/", ""))).await;
+        client
+            .write(&format!("{}0\n\n{}", get("/a", headers), get("/", "")))
+            .await;
         client.response(400).await;
         assert!(!client.rest().await.contains("404"), "{headers}");
     }
-    for request in
-        ["GET /a HTTP/1.1\n\n", "GET /a HTTP/1.1\nHost: shop.test:1@evil.test\n\n", "CONNECT shop.test:22 HTTP/1.1\n\n"]
-    {
+    for request in [
+        "GET /a HTTP/1.1\n\n",
+        "GET /a HTTP/1.1\nHost: shop.test:1@evil.test\n\n",
+        "CONNECT shop.test:22 HTTP/1.1\n\n",
+    ] {
         proxy.answered(request, 400).await;
     }
 }
@@ -78,17 +91,22 @@ async fn ambiguous_requests_are_refused_and_end_the_connection() {
 #[tokio::test]
 async fn headers_are_bounded_in_size_and_time() {
     let proxy = Proxy::start("http://shop.test").await;
-    proxy.answered(&get("/", &format!("A: {}\n", "a".repeat(70_000))), 431).await;
+    proxy
+        .answered(&get("/", &format!("A: {}\n", "a".repeat(70_000))), 431)
+        .await;
     assert_eq!(proxy.send("GET / HTTP/1.1\nHost: shop.test\n").await.rest().await, "");
 }
 
 #[tokio::test]
 async fn bodies_stream_in_both_directions_and_a_cut_stays_visible() {
     let mut proxy = Proxy::start("http://shop.test").await;
-    let mut client = proxy.send("POST / HTTP/1.1\nHost: shop.test\nTransfer-Encoding: chunked\n\n2\nup\n").await;
+    let mut client = proxy
+        .send("POST / HTTP/1.1\nHost: shop.test\nTransfer-Encoding: chunked\n\n2\nup\n")
+        .await;
     let (_, mut task) = proxy.accept().await;
     task.read_until("up\n").await;
-    task.write("HTTP/1.1 200 OK\nTransfer-Encoding: chunked\n\n4\ndown\n").await;
+    task.write("HTTP/1.1 200 OK\nTransfer-Encoding: chunked\n\n4\ndown\n")
+        .await;
     client.read_until("down\n").await;
     client.write("4\nmore\n0\n\n").await;
     task.read_until("more\n0\n\n").await;
@@ -102,7 +120,8 @@ async fn a_websocket_outlasts_route_changes_and_renewals() {
     let mut client = proxy.send(&get("/", UPGRADE)).await;
     let (_, mut task) = proxy.accept().await;
     assert_has(&task.head().await, "Upgrade: websocket\n");
-    task.write(&format!("HTTP/1.1 101 Switching Protocols\n{UPGRADE}\nhello\n")).await;
+    task.write(&format!("HTTP/1.1 101 Switching Protocols\n{UPGRADE}\nhello\n"))
+        .await;
     client.response(101).await;
     proxy.set_service(1, "shop.test/other sticky=true", &[2]).await;
     renew_and_connect(&mut proxy).await;
@@ -120,7 +139,8 @@ async fn other_protocols_are_upgraded_to_as_well() {
         .await;
     let (_, mut task) = proxy.accept().await;
     assert_has(&task.head().await, "Upgrade: control/2, control/1\n");
-    task.write("HTTP/1.1 101 Switching Protocols\nConnection: upgrade\nUpgrade: control/1\n\n").await;
+    task.write("HTTP/1.1 101 Switching Protocols\nConnection: upgrade\nUpgrade: control/1\n\n")
+        .await;
     assert_has(&client.response(101).await, "Upgrade: control/1\n");
     client.write("GET /?\"a\" HTTP/1.1\n").await;
     assert_eq!(task.read_until("\n").await, "GET /?\"a\" HTTP/1.1\n");
@@ -134,7 +154,9 @@ async fn nothing_else_opens_a_tunnel() {
     client.response(204).await;
     client.write(&get("/hidden", "")).await;
     client.response(404).await;
-    let mut client = proxy.send(&get("/a", "Connection: Upgrade\nUpgrade: H2C, HTTP/2.0, TLS/1.2\n")).await;
+    let mut client = proxy
+        .send(&get("/a", "Connection: Upgrade\nUpgrade: H2C, HTTP/2.0, TLS/1.2\n"))
+        .await;
     let (_, mut task) = proxy.accept().await;
     assert!(!task.head().await.contains("Upgrade"));
     task.write("HTTP/1.1 101 Switching Protocols\n\n").await;
@@ -156,7 +178,12 @@ async fn http2_requests_go_by_their_authority_and_outlast_a_renewal() {
     );
     let (number, task) = proxy.accept().await;
     let head = task.answer().await;
-    for line in ["GET /a HTTP/1.1\n", "\nHost: other.test\n", "Cookie: a=1; b=2\n", "Proto: https\n"] {
+    for line in [
+        "GET /a HTTP/1.1\n",
+        "\nHost: other.test\n",
+        "Cookie: a=1; b=2\n",
+        "Proto: https\n",
+    ] {
         assert_has(&head, line);
     }
     assert!(!head.contains("chunked"), "{head}");
@@ -167,12 +194,18 @@ async fn http2_requests_go_by_their_authority_and_outlast_a_renewal() {
 async fn grpc_trailers_pass() {
     let mut proxy = Proxy::start("shop.test h2c=true").await;
     let mut client = renew_and_connect(&mut proxy).await;
-    let response = client
-        .send_request(Request::post("https://shop.test/Echo").header("te", "trailers").body("hello".into()).unwrap());
+    let response = client.send_request(
+        Request::post("https://shop.test/Echo")
+            .header("te", "trailers")
+            .body("hello".into())
+            .unwrap(),
+    );
     let echo = service_fn(async |request: Request<Incoming>| {
         assert_eq!(request.headers()["te"], "trailers");
         let trailers = HeaderMap::from_iter([("grpc-status".parse().unwrap(), 0.into())]);
-        Ok::<_, Infallible>(Response::new(request.into_body().with_trailers(async { Some(Ok(trailers)) })))
+        Ok::<_, Infallible>(Response::new(
+            request.into_body().with_trailers(async { Some(Ok(trailers)) }),
+        ))
     });
     tokio::spawn(
         server::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(proxy.accept().await.1.0), echo),
@@ -194,7 +227,9 @@ async fn paused_downloads_do_not_block_an_http2_task() {
             service_fn(move |_| std::future::ready(Ok::<_, Infallible>(Response::new(Full::new(download.clone())))));
         let stream = TokioIo::new(proxy.accept().await.1.0);
         tokio::spawn(
-            server::Builder::new(TokioExecutor::new()).max_concurrent_streams(1).serve_connection(stream, service),
+            server::Builder::new(TokioExecutor::new())
+                .max_concurrent_streams(1)
+                .serve_connection(stream, service),
         );
         client.response(200).await;
         client.0.read_exact(&mut [0; 1000]).await.unwrap();
@@ -205,11 +240,18 @@ async fn paused_downloads_do_not_block_an_http2_task() {
 #[tokio::test]
 async fn a_stalled_upload_does_not_block_the_other_streams_of_its_connection() {
     let mut proxy = Proxy::start("shop.test").await;
-    let asleep = ServiceRecord { is_measured: true, can_sleep: true, ..proxy.record(2, "shop.test/asleep", &[]) };
+    let asleep = ServiceRecord {
+        is_measured: true,
+        can_sleep: true,
+        ..proxy.record(2, "shop.test/asleep", &[])
+    };
     proxy.put(2, asleep).await;
     let mut client = renew_and_connect(&mut proxy).await;
-    let _stalled =
-        client.send_request(Request::post("https://shop.test/asleep").body(vec![0; 2 << 20].into()).unwrap());
+    let _stalled = client.send_request(
+        Request::post("https://shop.test/asleep")
+            .body(vec![0; 2 << 20].into())
+            .unwrap(),
+    );
     proxy.channel.next_tag().await.unwrap();
     let upload = "a".repeat(2 << 20) + "end\n";
     let _response = client.send_request(Request::post("https://shop.test/").body(upload.into()).unwrap());
@@ -221,7 +263,9 @@ async fn a_client_that_sends_its_whole_body_first_learns_why_it_was_refused() {
     const SIZE: usize = 30 << 20;
     let mut proxy = Proxy::start("shop.test,http://other.test max-body=1M").await;
     for (host, status) in [("other.test", 413), ("shop.test", 308), ("none.test", 404)] {
-        let mut client = proxy.send(&format!("POST / HTTP/1.1\nHost: {host}\nContent-Length: {SIZE}\n\n")).await;
+        let mut client = proxy
+            .send(&format!("POST / HTTP/1.1\nHost: {host}\nContent-Length: {SIZE}\n\n"))
+            .await;
         client.0.write_all(&vec![0; SIZE]).await.unwrap();
         client.response(status).await;
     }
@@ -232,7 +276,10 @@ async fn a_client_that_sends_its_whole_body_first_learns_why_it_was_refused() {
     let (sender, is_sent) = oneshot::channel();
     let last = Box::pin(async { sender.send(()).ok().and(None) });
     let body = Full::new(Bytes::from(vec![0; 4 << 20])).with_trailers(last);
-    let request = Request::post("https://shop.test/").header("content-length", 4 << 20).body(body).unwrap();
+    let request = Request::post("https://shop.test/")
+        .header("content-length", 4 << 20)
+        .body(body)
+        .unwrap();
     let mut client = renew_and_connect_as(&mut proxy, "shop.test").await.unwrap();
     let response = client.send_request(request).await.unwrap();
     assert_eq!(response.status(), 413);
@@ -243,10 +290,16 @@ async fn a_client_that_sends_its_whole_body_first_learns_why_it_was_refused() {
 async fn a_load_balancer_needs_no_host_name() {
     let mut proxy = Proxy::start("shop.test").await;
     proxy.answered("GET /.well-known/shoal-health HTTP/1.0\n\n", 200).await;
-    proxy.answered("HEAD /.well-known/shoal-health HTTP/1.1\nHost: [::1]\n\n", 200).await;
-    renew_and_connect_as::<Full<Bytes>>(&mut proxy, "127.0.0.1").await.unwrap_err();
+    proxy
+        .answered("HEAD /.well-known/shoal-health HTTP/1.1\nHost: [::1]\n\n", 200)
+        .await;
+    renew_and_connect_as::<Full<Bytes>>(&mut proxy, "127.0.0.1")
+        .await
+        .unwrap_err();
     proxy.configure("trusted=127.0.0.1").await;
-    let mut client = renew_and_connect_as::<Full<Bytes>>(&mut proxy, "127.0.0.1").await.unwrap();
+    let mut client = renew_and_connect_as::<Full<Bytes>>(&mut proxy, "127.0.0.1")
+        .await
+        .unwrap();
     let response = client.send_request(Request::get("https://shop.test/").body(Full::default()).unwrap());
     proxy.accept().await.1.answer().await;
     assert_eq!(response.await.unwrap().status(), 204);
@@ -257,7 +310,9 @@ async fn quotes_are_escaped_in_a_target_and_never_in_a_body() {
     let mut proxy = Proxy::start("http://shop.test").await;
     let mut client = proxy.send("").await;
     for _ in 0..2 {
-        client.write("POST /<\"`?x={\"a\":`1`}>1 HTTP/1.1\nHost: shop.test\nA: \"<\nContent-Length: 4\n\n\"<\n").await;
+        client
+            .write("POST /<\"`?x={\"a\":`1`}>1 HTTP/1.1\nHost: shop.test\nA: \"<\nContent-Length: 4\n\n\"<\n")
+            .await;
         let (_, mut task) = proxy.accept().await;
         let request = task.read_until("\n\n\"<\n").await;
         assert_has(&request, "POST /%3C\"%60?x={%22a%22:`1`}%3E1 HTTP/1.1\n");
@@ -266,7 +321,9 @@ async fn quotes_are_escaped_in_a_target_and_never_in_a_body() {
         client.response(204).await;
     }
     // The response ends before this body begins.
-    client.write("POST / HTTP/1.1\nHost: shop.test\nContent-Length: 18\n\n").await;
+    client
+        .write("POST / HTTP/1.1\nHost: shop.test\nContent-Length: 18\n\n")
+        .await;
     let (_, mut task) = proxy.accept().await;
     task.head().await;
     task.write("HTTP/1.1 204 No Content\n\n").await;

@@ -16,8 +16,20 @@ const SHOP: &str = "http://shop.test";
 /// Task 1 is the stable version.
 async fn with_canary(share: Share, tasks: &[u8]) -> Proxy {
     let mut proxy = Proxy::start(SHOP).await;
-    let canary = Some(CanaryRoute { id: Version(1), share, backends: proxy.record(1, SHOP, tasks).backends });
-    proxy.put(1, ServiceRecord { canary, ..proxy.record(1, SHOP, &[1]) }).await;
+    let canary = Some(CanaryRoute {
+        id: Version(1),
+        share,
+        backends: proxy.record(1, SHOP, tasks).backends,
+    });
+    proxy
+        .put(
+            1,
+            ServiceRecord {
+                canary,
+                ..proxy.record(1, SHOP, &[1])
+            },
+        )
+        .await;
     proxy
 }
 
@@ -43,7 +55,10 @@ async fn the_canary_gets_its_share() {
     // This is six standard deviations.
     assert!(seen.abs_diff(150) < 64, "{seen}");
     let counts = sample(&mut proxy).await.canaries[0].2;
-    assert_eq!((counts.canary.successes(), counts.stable.successes()), (seen, 600 - seen));
+    assert_eq!(
+        (counts.canary.successes(), counts.stable.successes()),
+        (seen, 600 - seen)
+    );
 }
 
 #[tokio::test]
@@ -55,15 +70,29 @@ async fn a_browser_stays_on_its_version_until_the_next_canary() {
         let (number, task) = proxy.accept().await;
         task.answer().await;
         let head = client.response(204).await;
-        let cookie = head.lines().find_map(|line| line.strip_prefix("Set-")?.split(';').next()).unwrap();
+        let cookie = head
+            .lines()
+            .find_map(|line| line.strip_prefix("Set-")?.split(';').next())
+            .unwrap();
         cookies.insert(number, format!("{cookie}\n"));
     }
     for (number, cookie) in cookies.iter().cycle().take(40) {
         assert_eq!(task_for(&mut proxy, cookie).await, *number);
     }
-    let canary =
-        Some(CanaryRoute { id: Version(2), share: Share::ALL, backends: proxy.record(1, SHOP, &[2]).backends });
-    proxy.put(1, ServiceRecord { canary, ..proxy.record(1, SHOP, &[1]) }).await;
+    let canary = Some(CanaryRoute {
+        id: Version(2),
+        share: Share::ALL,
+        backends: proxy.record(1, SHOP, &[2]).backends,
+    });
+    proxy
+        .put(
+            1,
+            ServiceRecord {
+                canary,
+                ..proxy.record(1, SHOP, &[1])
+            },
+        )
+        .await;
     assert_eq!(task_for(&mut proxy, &cookies[&1]).await, 2);
 }
 
@@ -76,12 +105,19 @@ async fn the_header_selects_a_version_and_is_not_counted() {
     let mut proxy = with_canary(Share::ALL, &[2]).await;
     assert_eq!(task_for(&mut proxy, "Shoal-Canary: false\n").await, 1);
     assert_eq!(sample(&mut proxy).await.canaries[0].2, Default::default());
-    with_canary(Share::NONE, &[]).await.answered(&get("/", "Shoal-Canary: true\n"), 503).await;
+    with_canary(Share::NONE, &[])
+        .await
+        .answered(&get("/", "Shoal-Canary: true\n"), 503)
+        .await;
 }
 
 #[tokio::test]
 async fn errors_and_resets_are_reported_at_once() {
-    for response in ["HTTP/1.1 500 Failed\nContent-Length: 0\n\n", "HTTP/1.1 200 OK\nContent-Length: 9\n\ncut", ""] {
+    for response in [
+        "HTTP/1.1 500 Failed\nContent-Length: 0\n\n",
+        "HTTP/1.1 200 OK\nContent-Length: 9\n\ncut",
+        "",
+    ] {
         let mut proxy = with_canary(Share::ALL, &[2]).await;
         let _client = proxy.send(&get("/", "")).await;
         let (_, mut task) = proxy.accept().await;
@@ -102,7 +138,10 @@ async fn a_404_is_no_success() {
     task.write("HTTP/1.1 404 Not Found\nContent-Length: 0\n\n").await;
     client.response(404).await;
     let counts = sample(&mut proxy).await.canaries[0].2.canary;
-    assert_eq!((counts.client_errors.count, counts.errors, counts.successes()), (1, 0, 0));
+    assert_eq!(
+        (counts.client_errors.count, counts.errors, counts.successes()),
+        (1, 0, 0)
+    );
 }
 
 #[tokio::test]
@@ -110,9 +149,11 @@ async fn a_hung_request_counts_while_it_is_open_but_an_event_stream_may_pause() 
     let mut proxy = with_canary(Share::ALL, &[2]).await;
     task_for(&mut proxy, "").await;
     let mut open = Vec::new();
-    for response in
-        ["HTTP/1.1 200 OK\nContent-Type: text/event-stream\n\n", "HTTP/1.1 200 OK\nContent-Length: 9\n\npart", ""]
-    {
+    for response in [
+        "HTTP/1.1 200 OK\nContent-Type: text/event-stream\n\n",
+        "HTTP/1.1 200 OK\nContent-Length: 9\n\npart",
+        "",
+    ] {
         let mut client = proxy.send(&get("/", "")).await;
         let (_, mut task) = proxy.accept().await;
         task.head().await;
@@ -151,14 +192,22 @@ async fn the_stable_version_answers_what_the_canary_refuses() {
 async fn only_an_admitted_request_wakes_a_service_and_it_waits_for_the_task() {
     let spec = "http://shop.test/wiki max-body=10";
     let mut proxy = Proxy::start(SHOP).await;
-    let record = |tasks| ServiceRecord { is_measured: true, can_sleep: true, ..proxy.record(2, spec, tasks) };
+    let record = |tasks| ServiceRecord {
+        is_measured: true,
+        can_sleep: true,
+        ..proxy.record(2, spec, tasks)
+    };
     let asleep = record(&[]);
     let awake = record(&[2]);
     proxy.put(2, asleep).await;
-    proxy.answered("POST /wiki HTTP/1.1\nHost: shop.test\nContent-Length: 11\n\n", 413).await;
+    proxy
+        .answered("POST /wiki HTTP/1.1\nHost: shop.test\nContent-Length: 11\n\n", 413)
+        .await;
     assert_eq!(sample(&mut proxy).await.requests.unwrap().len(), 0);
 
-    let mut client = proxy.send("POST /wiki HTTP/1.1\nHost: shop.test\nContent-Length: 4\n\nab\n").await;
+    let mut client = proxy
+        .send("POST /wiki HTTP/1.1\nHost: shop.test\nContent-Length: 4\n\nab\n")
+        .await;
     proxy.channel.next_tag().await.unwrap();
     for _ in 0..2 {
         assert_eq!(sample(&mut proxy).await.requests.unwrap().len(), 1);
@@ -173,9 +222,20 @@ async fn only_an_admitted_request_wakes_a_service_and_it_waits_for_the_task() {
 #[tokio::test]
 async fn a_thousand_requests_wait_for_a_sleeping_service_and_the_next_is_refused() {
     let maximum = getrlimit(Resource::Nofile).maximum;
-    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).unwrap();
+    setrlimit(
+        Resource::Nofile,
+        Rlimit {
+            current: maximum,
+            maximum,
+        },
+    )
+    .unwrap();
     let mut proxy = Proxy::start(SHOP).await;
-    let record = |tasks| ServiceRecord { is_measured: true, can_sleep: true, ..proxy.record(1, SHOP, tasks) };
+    let record = |tasks| ServiceRecord {
+        is_measured: true,
+        can_sleep: true,
+        ..proxy.record(1, SHOP, tasks)
+    };
     let asleep = record(&[]);
     let awake = record(&[3]);
     proxy.put(1, asleep).await;
@@ -200,11 +260,25 @@ async fn a_session_keeps_its_version_and_does_not_begin_with_an_error() {
     let mut client = proxy.send(&get("/", "")).await;
     proxy.accept().await.1.answer().await;
     let head = client.response(204).await;
-    let cookie = head.lines().find_map(|line| line.strip_prefix("Set-")?.split(';').next()).unwrap();
+    let cookie = head
+        .lines()
+        .find_map(|line| line.strip_prefix("Set-")?.split(';').next())
+        .unwrap();
 
-    let canary =
-        Some(CanaryRoute { id: Version(1), share: Share::ALL, backends: proxy.record(1, spec, &[2]).backends });
-    proxy.put(1, ServiceRecord { canary, ..proxy.record(1, spec, &[1]) }).await;
+    let canary = Some(CanaryRoute {
+        id: Version(1),
+        share: Share::ALL,
+        backends: proxy.record(1, spec, &[2]).backends,
+    });
+    proxy
+        .put(
+            1,
+            ServiceRecord {
+                canary,
+                ..proxy.record(1, spec, &[1])
+            },
+        )
+        .await;
     assert_eq!(task_for(&mut proxy, &format!("{cookie}\n")).await, 1);
     let mut client = proxy.send(&get("/", "")).await;
     let (number, mut task) = proxy.accept().await;

@@ -29,10 +29,15 @@ fn self_signed(name: &str) -> CertifiedIssuer<'static, KeyPair> {
 
 async fn accept(proxy: &mut Proxy, certificate: &Certificate, key: &KeyPair) -> Option<TlsStream<TcpStream>> {
     let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
-    let config = ServerConfig::builder().with_no_client_auth().with_single_cert(vec![certificate.der().clone()], key);
+    let config = ServerConfig::builder()
+        .with_no_client_auth()
+        .with_single_cert(vec![certificate.der().clone()], key);
     let mut config = config.unwrap();
     config.alpn_protocols = vec!["h2".into(), "http/1.1".into()];
-    TlsAcceptor::from(Arc::new(config)).accept(proxy.accept().await.1.0.into_inner()).await.ok()
+    TlsAcceptor::from(Arc::new(config))
+        .accept(proxy.accept().await.1.0.into_inner())
+        .await
+        .ok()
 }
 
 #[tokio::test]
@@ -40,7 +45,10 @@ async fn a_task_gets_requests_only_if_its_certificate_has_the_name_and_the_root(
     let mut proxy = Proxy::start("http://shop.test").await;
     let ca = self_signed("ca.test");
     let key = KeyPair::generate().unwrap();
-    let issued = CertificateParams::new(["app.test".to_owned()]).unwrap().signed_by(&key, &ca).unwrap();
+    let issued = CertificateParams::new(["app.test".to_owned()])
+        .unwrap()
+        .signed_by(&key, &ca)
+        .unwrap();
     let own = self_signed("app.test");
     // The earlier connections stay open, and must not serve a route that trusts something else.
     let mut open = Vec::new();
@@ -74,7 +82,10 @@ async fn http2_is_negotiated_for_grpc() {
     let task = accept(&mut proxy, own.as_ref(), own.key()).await.unwrap();
     assert_eq!(task.get_ref().1.alpn_protocol().unwrap(), b"h2");
     let service = service_fn(async |request: Request<Incoming>| {
-        assert_eq!((request.version(), request.uri().to_string().as_str()), (Version::HTTP_2, "https://shop.test/"));
+        assert_eq!(
+            (request.version(), request.uri().to_string().as_str()),
+            (Version::HTTP_2, "https://shop.test/")
+        );
         Ok::<_, Infallible>(Response::new(Empty::<Bytes>::new()))
     });
     let server = hyper::server::conn::http2::Builder::new(TokioExecutor::new());

@@ -32,7 +32,11 @@ pub(super) fn task(n: u128, desired: TaskState) -> TaskAssignment {
     spec.container.image = "web:1".to_owned();
     let status = TaskStatus::new(TaskState::Assigned, "", Timestamp::default());
     TaskAssignment {
-        local_network: if n % 2 == 1 { LocalNetwork::Host } else { LocalNetwork::Bridge },
+        local_network: if n % 2 == 1 {
+            LocalNetwork::Host
+        } else {
+            LocalNetwork::Bridge
+        },
         per_host: Vec::new(),
         rollback_image: None,
         rollback_mount_images: Vec::new(),
@@ -89,7 +93,10 @@ impl Images for FakeImages {
         report("half of it".to_owned());
         *self.pulls.lock().unwrap() += 1;
         match &*self.pull_error.lock().unwrap() {
-            Some(message) => Err(Failure { message: message.clone(), kind: FailureKind::Fatal }),
+            Some(message) => Err(Failure {
+                message: message.clone(),
+                kind: FailureKind::Fatal,
+            }),
             None => Ok("sha256:1".to_owned()),
         }
     }
@@ -162,7 +169,12 @@ impl Endpoints for FakeEndpoints {
     }
     async fn create(&self, container: &str, _: &EndpointPlan) -> Result<TaskEndpoint, Failure> {
         let namespace = PathBuf::from("/run/netns").join(container);
-        Ok(TaskEndpoint { info: EndpointInfo::default(), namespace, interfaces: Vec::new(), host: None })
+        Ok(TaskEndpoint {
+            info: EndpointInfo::default(),
+            namespace,
+            interfaces: Vec::new(),
+            host: None,
+        })
     }
     async fn remove(&self, _: &str) -> Result<(), Failure> {
         Ok(())
@@ -202,7 +214,11 @@ pub(in crate::executor) struct FakeContainers {
 
 impl Default for FakeContainers {
     fn default() -> Self {
-        Self { states: watch::channel(BTreeMap::new()).0, starts: Mutex::default(), inputs: Mutex::default() }
+        Self {
+            states: watch::channel(BTreeMap::new()).0,
+            starts: Mutex::default(),
+            inputs: Mutex::default(),
+        }
     }
 }
 
@@ -216,11 +232,19 @@ impl FakeContainers {
     }
 
     pub(super) async fn until(&self, task: TaskId, state: FakeState) {
-        self.states.subscribe().wait_for(|states| states.get(&task) == Some(&state)).await.unwrap();
+        self.states
+            .subscribe()
+            .wait_for(|states| states.get(&task) == Some(&state))
+            .await
+            .unwrap();
     }
 
     pub(super) async fn until_gone(&self, task: TaskId) {
-        self.states.subscribe().wait_for(|states| !states.contains_key(&task)).await.unwrap();
+        self.states
+            .subscribe()
+            .wait_for(|states| !states.contains_key(&task))
+            .await
+            .unwrap();
     }
 
     /// Makes a container exit.
@@ -241,7 +265,8 @@ impl FakeContainers {
 
     /// Simulates a reboot.
     pub(super) fn lose_all(&self) {
-        self.states.send_modify(|states| states.values_mut().for_each(|state| *state = FakeState::Lost));
+        self.states
+            .send_modify(|states| states.values_mut().for_each(|state| *state = FakeState::Lost));
     }
 
     fn task_of(&self, container: &str) -> TaskId {
@@ -265,7 +290,11 @@ impl Containers for FakeContainers {
             task: *task,
             state: match state {
                 FakeState::Created => AdoptedState::Created,
-                FakeState::Running => AdoptedState::Running { pid: 5, started_at: Timestamp(1), healthy: true },
+                FakeState::Running => AdoptedState::Running {
+                    pid: 5,
+                    started_at: Timestamp(1),
+                    healthy: true,
+                },
                 FakeState::Exited(code) => AdoptedState::Exited(exit(*code)),
                 FakeState::Lost => AdoptedState::Lost,
             },
@@ -293,7 +322,10 @@ impl Containers for FakeContainers {
         self.states.send_modify(|states| {
             assert_eq!(states.insert(task, FakeState::Running), Some(FakeState::Created));
         });
-        Ok(Started { pid: 5, awaits_health: false })
+        Ok(Started {
+            pid: 5,
+            awaits_health: false,
+        })
     }
 
     async fn run_hooks(&self, _: &str, _: shoal_worker_core::HookRun) -> Result<(), String> {
@@ -308,7 +340,11 @@ impl Containers for FakeContainers {
     async fn remove(&self, container: &str, _: bool) -> Result<(), Failure> {
         let task = self.task_of(container);
         self.states.send_modify(|states| {
-            assert_ne!(states.remove(&task), Some(FakeState::Running), "a running container is removed");
+            assert_ne!(
+                states.remove(&task),
+                Some(FakeState::Running),
+                "a running container is removed"
+            );
         });
         Ok(())
     }
@@ -316,7 +352,10 @@ impl Containers for FakeContainers {
 
 fn exit(code: i32) -> ContainerExit {
     ContainerExit {
-        exit: TaskExit { code, oom_killed: false },
+        exit: TaskExit {
+            code,
+            oom_killed: false,
+        },
         signal: None,
         started_at: Timestamp(1),
         finished_at: Timestamp(2),

@@ -32,8 +32,18 @@ type Item = (TaskId, Result<LogRecord, ContainerError>);
 impl<'a> Batcher<'a> {
     pub(super) fn new(source: Arc<dyn LogSource>, request: &'a LogRequest) -> Self {
         // The manager matches the lines again, so a pattern that only its version accepts is still applied.
-        let pattern = request.options.grep.as_deref().and_then(|pattern| LogPattern::new(pattern).ok());
-        Self { source, request, pattern, opened: BTreeSet::new(), items: SelectAll::new() }
+        let pattern = request
+            .options
+            .grep
+            .as_deref()
+            .and_then(|pattern| LogPattern::new(pattern).ok());
+        Self {
+            source,
+            request,
+            pattern,
+            opened: BTreeSet::new(),
+            items: SelectAll::new(),
+        }
     }
 
     /// Sends all requested lines, followed by a batch marked `last`.
@@ -44,7 +54,14 @@ impl<'a> Batcher<'a> {
 
     async fn send_batches(&mut self, batches: &mpsc::Sender<LogBatch>) -> Result<(), CallEnded> {
         // Send an empty batch immediately to show that this node is responding.
-        send_batch(batches, LogBatch { request_id: self.request.id.0, ..LogBatch::default() }).await?;
+        send_batch(
+            batches,
+            LogBatch {
+                request_id: self.request.id.0,
+                ..LogBatch::default()
+            },
+        )
+        .await?;
         // Subscribe before listing so that a container created in between is not missed.
         let mut creations = self.source.container_creations();
         if self.request.options.ordered {
@@ -63,7 +80,14 @@ impl<'a> Batcher<'a> {
                 Some(()) = creations.next(), if self.request.options.follow => self.open_unread(false).await,
             }
         }
-        send_batch(batches, LogBatch { last: true, ..LogBatch::default() }).await
+        send_batch(
+            batches,
+            LogBatch {
+                last: true,
+                ..LogBatch::default()
+            },
+        )
+        .await
     }
 
     /// Returns whether no more lines can arrive. A task has only one container, but a service can always get another.
@@ -85,7 +109,9 @@ impl<'a> Batcher<'a> {
         let mut found = Vec::new();
         if first && let Some(service) = &self.request.options.archive {
             for name in self.source.all_tasks().await {
-                let Some(task) = name.rsplit('.').next().and_then(|id| id.parse().ok()) else { continue };
+                let Some(task) = name.rsplit('.').next().and_then(|id| id.parse().ok()) else {
+                    continue;
+                };
                 let is_wanted = match target {
                     LogTarget::Service(_) => name.split('.').next() == Some(service),
                     LogTarget::Task(wanted) => task == wanted,
@@ -108,9 +134,16 @@ impl<'a> Batcher<'a> {
             let query = self.query(task, true);
             let mut end = None;
             if query.follow {
-                let last = LogQuery { follow: false, tail: Some(query.tail.unwrap_or(1).min(1)), ..query.clone() };
-                end =
-                    open(&*self.source, &container, task, last).await.next().await.and_then(|(_, record)| record.ok());
+                let last = LogQuery {
+                    follow: false,
+                    tail: Some(query.tail.unwrap_or(1).min(1)),
+                    ..query.clone()
+                };
+                end = open(&*self.source, &container, task, last)
+                    .await
+                    .next()
+                    .await
+                    .and_then(|(_, record)| record.ok());
             }
             let mut lines = open(&*self.source, &container, task, query).await;
             if end.is_none() && self.request.options.follow {
@@ -122,7 +155,9 @@ impl<'a> Batcher<'a> {
         let mut batch = LogBatch::default();
         let mut bytes = 0;
         while let Some(((time, _), (head, mut lines, end))) = heads.pop_first() {
-            let is_last = end.as_ref().is_some_and(|end| time > Some(end.time) || head.1.as_ref().ok() == Some(end));
+            let is_last = end
+                .as_ref()
+                .is_some_and(|end| time > Some(end.time) || head.1.as_ref().ok() == Some(end));
             bytes += add(&mut batch, head);
             if bytes >= LOG_BATCH_BYTES {
                 send_batch(batches, std::mem::take(&mut batch)).await?;
@@ -134,7 +169,14 @@ impl<'a> Batcher<'a> {
                 heads.insert(key(&head), (head, lines, end));
             }
         }
-        send_batch(batches, LogBatch { caught_up: true, ..batch }).await
+        send_batch(
+            batches,
+            LogBatch {
+                caught_up: true,
+                ..batch
+            },
+        )
+        .await
     }
 
     fn query(&self, task: TaskId, first: bool) -> LogQuery {

@@ -35,13 +35,19 @@ struct Host {
 
 impl Host {
     fn new() -> Arc<Self> {
-        Arc::new(Self { created: Some(broadcast::channel(8).0), ..Self::default() })
+        Arc::new(Self {
+            created: Some(broadcast::channel(8).0),
+            ..Self::default()
+        })
     }
 
     /// Creates a container for task `n`. Its log ends when the returned sender is dropped.
     fn add_container(&self, n: u128) -> mpsc::Sender<i64> {
         let (writer, lines) = mpsc::channel(64);
-        self.logs.lock().unwrap().insert(format!("c{n}"), (task_id(n), Some(lines)));
+        self.logs
+            .lock()
+            .unwrap()
+            .insert(format!("c{n}"), (task_id(n), Some(lines)));
         drop(self.created.as_ref().unwrap().send(()));
         writer
     }
@@ -52,12 +58,16 @@ impl LogSource for Host {
     fn containers(&self, target: LogTarget) -> Vec<(String, TaskId)> {
         let logs = self.logs.lock().unwrap();
         let all = logs.iter().map(|(id, (task, _))| (id.clone(), *task));
-        all.filter(|(_, task)| !matches!(target, LogTarget::Task(wanted) if wanted != *task)).collect()
+        all.filter(|(_, task)| !matches!(target, LogTarget::Task(wanted) if wanted != *task))
+            .collect()
     }
 
     fn container_creations(&self) -> BoxStream<'static, ()> {
         let created = self.created.as_ref().unwrap().subscribe();
-        unfold(created, |mut created| async move { created.recv().await.ok().map(|()| ((), created)) }).boxed()
+        unfold(created, |mut created| async move {
+            created.recv().await.ok().map(|()| ((), created))
+        })
+        .boxed()
     }
 
     async fn lines(&self, container: &str, query: LogQuery) -> Result<Lines, ContainerError> {
@@ -68,7 +78,15 @@ impl LogSource for Host {
             let time = lines.recv().await?;
             let line = format!("line {time}\n").into();
             let stream = OutputStream::Stdout;
-            Some((Ok(LogRecord { stream, time: Timestamp(time), details: BTreeMap::new(), line }), lines))
+            Some((
+                Ok(LogRecord {
+                    stream,
+                    time: Timestamp(time),
+                    details: BTreeMap::new(),
+                    line,
+                }),
+                lines,
+            ))
         };
         Ok(unfold(lines, next).boxed())
     }
@@ -96,8 +114,18 @@ impl Logs for Service {
 
     async fn publish(&self, request: Request<Streaming<LogBatch>>) -> Result<Response<LogsPublished>, Status> {
         let (response, response_rx) = oneshot::channel();
-        drop(self.0.send(Call { batches: request.into_inner(), response }).await);
-        response_rx.await.map_err(|_| Status::cancelled("the test is over"))?.map(|()| Response::new(LogsPublished {}))
+        drop(
+            self.0
+                .send(Call {
+                    batches: request.into_inner(),
+                    response,
+                })
+                .await,
+        );
+        response_rx
+            .await
+            .map_err(|_| Status::cancelled("the test is over"))?
+            .map(|()| Response::new(LogsPublished {}))
     }
 }
 
@@ -108,18 +136,39 @@ impl Manager {
         let (calls_in, calls) = mpsc::channel(4);
         let server = Server::builder().add_service(LogsServer::new(Service(calls_in)));
         let serving = tokio::spawn(async move {
-            server.serve_with_incoming(TcpListenerStream::new(listener)).await.unwrap();
+            server
+                .serve_with_incoming(TcpListenerStream::new(listener))
+                .await
+                .unwrap();
         });
-        Self { address, calls, serving }
+        Self {
+            address,
+            calls,
+            serving,
+        }
     }
 
     fn request(&self, target: LogTarget, follow: bool) -> LogRequest {
-        let options = LogOptions { follow, stdout: true, stderr: true, tail: Some(3), ..LogOptions::default() };
-        LogRequest { id: LogRequestId(7), manager: self.address.clone(), target, options, resume: None }
+        let options = LogOptions {
+            follow,
+            stdout: true,
+            stderr: true,
+            tail: Some(3),
+            ..LogOptions::default()
+        };
+        LogRequest {
+            id: LogRequestId(7),
+            manager: self.address.clone(),
+            target,
+            options,
+            resume: None,
+        }
     }
 
     async fn call(&mut self) -> Call {
-        let call = tokio::time::timeout(LIMIT, self.calls.recv()).await.expect("timed out waiting for a publish call");
+        let call = tokio::time::timeout(LIMIT, self.calls.recv())
+            .await
+            .expect("timed out waiting for a publish call");
         call.expect("the mock manager is running")
     }
 }
@@ -132,7 +181,9 @@ impl Drop for Manager {
 
 impl Call {
     async fn batch(&mut self) -> LogBatch {
-        let batch = tokio::time::timeout(LIMIT, self.batches.message()).await.expect("timed out waiting for a batch");
+        let batch = tokio::time::timeout(LIMIT, self.batches.message())
+            .await
+            .expect("timed out waiting for a batch");
         batch.unwrap().expect("the stream is still open")
     }
 
@@ -141,7 +192,12 @@ impl Call {
         let mut lines = Vec::new();
         while lines.len() < count {
             let batch = self.batch().await;
-            lines.extend(batch.lines.iter().map(|line| String::from_utf8(line.text.to_vec()).unwrap()));
+            lines.extend(
+                batch
+                    .lines
+                    .iter()
+                    .map(|line| String::from_utf8(line.text.to_vec()).unwrap()),
+            );
         }
         lines
     }
@@ -151,7 +207,17 @@ impl Call {
 fn publisher(host: &Arc<Host>) -> (mpsc::Sender<LogRequest>, JoinHandle<()>) {
     let (send, requests) = mpsc::channel(4);
     let source: Arc<dyn LogSource> = host.clone();
-    (send, tokio::spawn(LogPublisher { source, connect: Arc::new(PlaintextConnector), requests }.run()))
+    (
+        send,
+        tokio::spawn(
+            LogPublisher {
+                source,
+                connect: Arc::new(PlaintextConnector),
+                requests,
+            }
+            .run(),
+        ),
+    )
 }
 
 const LIMIT: Duration = Duration::from_secs(20);
@@ -183,11 +249,24 @@ async fn existing_lines_are_published_followed_by_a_last_batch() {
             break;
         }
     }
-    assert_eq!(lines.iter().map(|line| line.time_ns).collect::<Vec<_>>(), [0, 1, 2, 3, 4]);
-    assert!(lines.iter().all(|line| line.task_id == task_id(1).to_string() && !line.is_stderr));
+    assert_eq!(
+        lines.iter().map(|line| line.time_ns).collect::<Vec<_>>(),
+        [0, 1, 2, 3, 4]
+    );
+    assert!(
+        lines
+            .iter()
+            .all(|line| line.task_id == task_id(1).to_string() && !line.is_stderr)
+    );
     assert_eq!(gaps.len(), 1);
     assert!(gaps[0].task_id == task_id(2).to_string() && gaps[0].reason.contains("does not support reading"));
-    assert!(host.last_verification.lock().unwrap().iter().all(|query| query.tail == Some(3) && query.since.is_none()));
+    assert!(
+        host.last_verification
+            .lock()
+            .unwrap()
+            .iter()
+            .all(|query| query.tail == Some(3) && query.since.is_none())
+    );
 }
 
 #[tokio::test]
@@ -213,7 +292,9 @@ async fn follow_includes_new_containers_until_the_manager_ends_the_call() {
     second.send(3).await.unwrap();
     assert_eq!(call.lines(1).await, ["line 3\n"]);
     call.response.send(Ok(())).unwrap();
-    tokio::time::timeout(LIMIT, second.closed()).await.expect("the log is no longer read");
+    tokio::time::timeout(LIMIT, second.closed())
+        .await
+        .expect("the log is no longer read");
     assert!(manager.calls.try_recv().is_err(), "there was one publication");
 }
 
@@ -221,8 +302,14 @@ async fn follow_includes_new_containers_until_the_manager_ends_the_call() {
 async fn task_exit_ends_the_stream_and_a_resumed_request_continues_from_its_cursor() {
     let (host, mut manager) = (Host::new(), Manager::start().await);
     let (requests, _running) = publisher(&host);
-    let resume = LogResume { started_at: Timestamp(50), after: BTreeMap::from([(task_id(1), Timestamp(70))]) };
-    let request = LogRequest { resume: Some(resume), ..manager.request(LogTarget::Task(task_id(1)), true) };
+    let resume = LogResume {
+        started_at: Timestamp(50),
+        after: BTreeMap::from([(task_id(1), Timestamp(70))]),
+    };
+    let request = LogRequest {
+        resume: Some(resume),
+        ..manager.request(LogTarget::Task(task_id(1)), true)
+    };
     requests.send(request).await.unwrap();
     let mut call = manager.call().await;
     assert!(call.batch().await.lines.is_empty());
@@ -238,9 +325,19 @@ async fn task_exit_ends_the_stream_and_a_resumed_request_continues_from_its_curs
         (9, later, true, (Some(Timestamp(50)), None)),
         (10, later, false, (None, Some(3))),
     ] {
-        let resume = LogResume { started_at: Timestamp(50), after: BTreeMap::from([(task_id(1), Timestamp(70))]) };
+        let resume = LogResume {
+            started_at: Timestamp(50),
+            after: BTreeMap::from([(task_id(1), Timestamp(70))]),
+        };
         let id = LogRequestId(id);
-        requests.send(LogRequest { id, resume: Some(resume), ..manager.request(target, follow) }).await.unwrap();
+        requests
+            .send(LogRequest {
+                id,
+                resume: Some(resume),
+                ..manager.request(target, follow)
+            })
+            .await
+            .unwrap();
         let mut call = manager.call().await;
         while !call.batch().await.last {}
         let query = host.last_verification.lock().unwrap().last().cloned().unwrap();
@@ -265,9 +362,17 @@ impl LogSource for Flood {
     async fn lines(&self, _: &str, _: LogQuery) -> Result<Lines, ContainerError> {
         let read = Arc::clone(&self.0);
         let line = move |()| {
-            assert!(read.fetch_add(1, Ordering::Relaxed) < 1 << 20, "lines are read although nothing consumes them");
+            assert!(
+                read.fetch_add(1, Ordering::Relaxed) < 1 << 20,
+                "lines are read although nothing consumes them"
+            );
             let (stream, line) = (OutputStream::Stdout, "a line of some length\n".into());
-            Ok(LogRecord { stream, time: Timestamp(1), details: BTreeMap::new(), line })
+            Ok(LogRecord {
+                stream,
+                time: Timestamp(1),
+                details: BTreeMap::new(),
+                line,
+            })
         };
         Ok(repeat(()).map(line).boxed())
     }
@@ -277,10 +382,23 @@ impl LogSource for Flood {
 fn backpressure_stops_reading() {
     let flood = Arc::new(Flood::default());
     let read = Arc::clone(&flood.0);
-    let options = LogOptions { follow: true, stdout: true, ..LogOptions::default() };
-    let request = LogRequest { id: LogRequestId(1), manager: String::new(), target: service(), options, resume: None };
+    let options = LogOptions {
+        follow: true,
+        stdout: true,
+        ..LogOptions::default()
+    };
+    let request = LogRequest {
+        id: LogRequestId(1),
+        manager: String::new(),
+        target: service(),
+        options,
+        resume: None,
+    };
     let (batches, _undrained) = mpsc::channel(LOG_BATCH_QUEUE_CAPACITY);
     let blocked = Batcher::new(flood, &request).send(batches).now_or_never().is_none();
     let bytes = read.load(Ordering::Relaxed) * "a line of some length\n".len();
-    assert!(blocked && bytes > 0 && bytes <= (LOG_BATCH_QUEUE_CAPACITY + 1) * LOG_BATCH_BYTES, "{bytes}");
+    assert!(
+        blocked && bytes > 0 && bytes <= (LOG_BATCH_QUEUE_CAPACITY + 1) * LOG_BATCH_BYTES,
+        "{bytes}"
+    );
 }

@@ -33,12 +33,28 @@ fn daemon_defaults_apply_unless_the_container_overrides_them() {
         let worker = host.start_with(config, &manager).await;
         let mut leader = with_timeout(manager.session()).await;
 
-        leader.send_assignments(&set(&[&reporting_task(Privileges::default())])).await;
-        let id = with_timeout(leader.until(1, TaskState::Running)).await.container_id.unwrap();
-        with_timeout(assert_all_processes_report(&worker, &id, "NoNewPrivs: 1 Seccomp: 2 denied")).await;
+        leader
+            .send_assignments(&set(&[&reporting_task(Privileges::default())]))
+            .await;
+        let id = with_timeout(leader.until(1, TaskState::Running))
+            .await
+            .container_id
+            .unwrap();
+        with_timeout(assert_all_processes_report(
+            &worker,
+            &id,
+            "NoNewPrivs: 1 Seccomp: 2 denied",
+        ))
+        .await;
 
-        let builtin = Privileges { seccomp_profile: Some("builtin".into()), ..Privileges::default() };
-        let unconfined = Privileges { seccomp_unconfined: true, ..Privileges::default() };
+        let builtin = Privileges {
+            seccomp_profile: Some("builtin".into()),
+            ..Privileges::default()
+        };
+        let unconfined = Privileges {
+            seccomp_unconfined: true,
+            ..Privileges::default()
+        };
         for (privileges, allow_new_privileges, expected) in [
             (Privileges::default(), false, "NoNewPrivs: 1 Seccomp: 2 denied"),
             (builtin, true, "NoNewPrivs: 0 Seccomp: 2 allowed"),
@@ -64,8 +80,14 @@ fn reporting_task(privileges: Privileges) -> TaskAssignment {
     let script = format!("{REPORT}; exec /busybox sleep 1000");
     let mut assignment = task(1, &[], Some(&["/busybox", "sh", "-c", &script]));
     let container = spec(&mut assignment);
-    let busybox = MountKind::Bind { source: "/bin/busybox".into(), options: BindOptions::default() };
-    container.mounts = vec![Mount { read_only: true, ..Mount::new(busybox, "/busybox") }];
+    let busybox = MountKind::Bind {
+        source: "/bin/busybox".into(),
+        options: BindOptions::default(),
+    };
+    container.mounts = vec![Mount {
+        read_only: true,
+        ..Mount::new(busybox, "/busybox")
+    }];
     container.privileges = privileges;
     container.stop_signal = Some("KILL".into());
     container.health_check = Some(HealthCheck {
@@ -84,12 +106,32 @@ async fn assert_all_processes_report(worker: &RunningWorker, id: &str, expected:
     while containers.health(id).unwrap().log.is_empty() {
         events.recv().await.unwrap();
     }
-    assert_eq!(containers.health(id).unwrap().log[0].output.trim(), expected, "health check");
+    assert_eq!(
+        containers.health(id).unwrap().log[0].output.trim(),
+        expected,
+        "health check"
+    );
 
     let args = ["/busybox", "sh", "-c", REPORT].map(str::to_owned).into();
-    let exec = containers.execs().create(id, ExecRequest { args, stdout: true, ..ExecRequest::default() }).unwrap();
+    let exec = containers
+        .execs()
+        .create(
+            id,
+            ExecRequest {
+                args,
+                stdout: true,
+                ..ExecRequest::default()
+            },
+        )
+        .unwrap();
     let streams = containers.execs().start(&exec, false).await.unwrap().unwrap();
-    let ExecOutput::Pipes { stdout: Some(mut stdout), .. } = streams.output else { panic!("the exec has no stdout") };
+    let ExecOutput::Pipes {
+        stdout: Some(mut stdout),
+        ..
+    } = streams.output
+    else {
+        panic!("the exec has no stdout")
+    };
     let mut output = String::new();
     stdout.read_to_string(&mut output).await.unwrap();
     assert_eq!(output.trim(), expected, "exec");

@@ -46,11 +46,20 @@ impl Drop for UnmountGuard {
 pub(super) fn in_namespace(test: impl Future<Output = ()> + Send + 'static) {
     let thread = std::thread::spawn(move || {
         unshare(CloneFlags::CLONE_NEWNET).unwrap();
-        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(2)
+            .enable_all()
+            .build()
+            .unwrap();
         runtime.block_on(async {
             let (connection, handle, _) = rtnetlink::new_connection().unwrap();
             let connection = tokio::spawn(connection);
-            handle.link().set(rtnetlink::LinkUnspec::new_with_index(1).up().build()).execute().await.unwrap();
+            handle
+                .link()
+                .set(rtnetlink::LinkUnspec::new_with_index(1).up().build())
+                .execute()
+                .await
+                .unwrap();
             connection.abort();
             test.await;
         });
@@ -61,7 +70,9 @@ pub(super) fn in_namespace(test: impl Future<Output = ()> + Send + 'static) {
 }
 
 pub(super) async fn with_timeout<T>(work: impl Future<Output = T>) -> T {
-    tokio::time::timeout(Duration::from_secs(60), work).await.expect("timed out after 60 s")
+    tokio::time::timeout(Duration::from_secs(60), work)
+        .await
+        .expect("timed out after 60 s")
 }
 
 /// A task on the host's network that runs `/probe`, or another program, with these arguments.
@@ -106,9 +117,15 @@ impl TestHost {
     pub(super) async fn new() -> Self {
         let root = tempfile::tempdir().unwrap();
         let name = root.path().file_name().unwrap().to_string_lossy().into_owned();
-        let host = Self { cgroup: format!("/shoal-test{}", name.replace('.', "-")), root };
+        let host = Self {
+            cgroup: format!("/shoal-test{}", name.replace('.', "-")),
+            root,
+        };
         std::os::unix::fs::symlink(runtime_binary(), host.runtime_link()).unwrap();
-        let store = shoal_image::StoreConfig { root: host.data_root(), ..Default::default() };
+        let store = shoal_image::StoreConfig {
+            root: host.data_root(),
+            ..Default::default()
+        };
         fs::create_dir_all(host.data_root()).unwrap();
         let images = shoal_image::ImageStore::open(&store).unwrap();
         let loaded = images.load(Cursor::new(archive(host.root.path()))).await.unwrap();
@@ -204,7 +221,12 @@ impl Drop for TestHost {
 
 /// Removes a cgroup and those below it, if it exists.
 fn remove_cgroups(path: &Path) {
-    for entry in fs::read_dir(path).into_iter().flatten().flatten().filter(|entry| entry.path().is_dir()) {
+    for entry in fs::read_dir(path)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .filter(|entry| entry.path().is_dir())
+    {
         remove_cgroups(&entry.path());
     }
     let _absent = fs::remove_dir(path);
@@ -222,7 +244,11 @@ impl RunningWorker {
 fn runtime_binary() -> PathBuf {
     let tests = std::env::current_exe().unwrap();
     let binary = tests.parent().unwrap().parent().unwrap().join("shoal-runtime");
-    assert!(binary.exists(), "{} is missing: run `cargo build -p shoal-runtime`", binary.display());
+    assert!(
+        binary.exists(),
+        "{} is missing: run `cargo build -p shoal-runtime`",
+        binary.display()
+    );
     binary
 }
 
@@ -230,7 +256,12 @@ fn runtime_binary() -> PathBuf {
 fn archive(directory: &Path) -> Vec<u8> {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/worker/probe.c");
     let program = directory.join("probe");
-    let compiled = Command::new("cc").args(["-static", "-O1", "-o"]).arg(&program).arg(source).status().unwrap();
+    let compiled = Command::new("cc")
+        .args(["-static", "-O1", "-o"])
+        .arg(&program)
+        .arg(source)
+        .status()
+        .unwrap();
     assert!(compiled.success());
     let mut layer = tar::Builder::new(Vec::new());
     for name in ["data/", "scratch/", "etc/"] {
@@ -249,7 +280,12 @@ fn archive(directory: &Path) -> Vec<u8> {
     let name = format!("{}.json", digest(&config));
     let manifest = serde_json::json!([{ "Config": name, "RepoTags": [IMAGE], "Layers": ["layer.tar"] }]);
     let mut archive = tar::Builder::new(Vec::new());
-    add(&mut archive, "manifest.json", &serde_json::to_vec(&manifest).unwrap(), 0o644);
+    add(
+        &mut archive,
+        "manifest.json",
+        &serde_json::to_vec(&manifest).unwrap(),
+        0o644,
+    );
     add(&mut archive, &name, &config, 0o644);
     add(&mut archive, "layer.tar", &layer, 0o644);
     archive.into_inner().unwrap()
@@ -259,6 +295,10 @@ fn add(archive: &mut tar::Builder<Vec<u8>>, name: &str, bytes: &[u8], mode: u32)
     let mut header = tar::Header::new_gnu();
     header.set_size(bytes.len() as u64);
     header.set_mode(mode);
-    header.set_entry_type(if name.ends_with('/') { tar::EntryType::Directory } else { tar::EntryType::Regular });
+    header.set_entry_type(if name.ends_with('/') {
+        tar::EntryType::Directory
+    } else {
+        tar::EntryType::Regular
+    });
     archive.append_data(&mut header, name, bytes).unwrap();
 }

@@ -25,7 +25,12 @@ impl Pair {
         let source = directory.path().join("source");
         fs::create_dir(&source).unwrap();
         let sender = Snapshotter::new(source.clone(), directory.path().join("scratch")).unwrap();
-        Self { directory, source, sender, trees: ["tree".to_owned()] }
+        Self {
+            directory,
+            source,
+            sender,
+            trees: ["tree".to_owned()],
+        }
     }
 
     fn replica(&self) -> Replica {
@@ -35,7 +40,10 @@ impl Pair {
     fn restart_sender(&mut self) {
         self.sender = Snapshotter::new(self.source.clone(), self.directory.path().join("scratch")).unwrap();
         let mut index = Vec::new();
-        Receiver::resume(&self.replica().tree("tree")).unwrap().send_index(&mut index).unwrap();
+        Receiver::resume(&self.replica().tree("tree"))
+            .unwrap()
+            .send_index(&mut index)
+            .unwrap();
         self.sender.read_index(&mut &index[..]).unwrap();
     }
 
@@ -43,7 +51,9 @@ impl Pair {
     fn snapshot(&mut self, mut write: impl FnMut()) -> Vec<u8> {
         let mut stream = Vec::new();
         let progress = Progress::default();
-        self.sender.live_pass(&mut Sink::Stream(&mut stream), &progress).unwrap();
+        self.sender
+            .live_pass(&mut Sink::Stream(&mut stream), &progress)
+            .unwrap();
         write();
         self.sender.flush().unwrap();
         self.sender.capture(&progress).unwrap();
@@ -53,7 +63,8 @@ impl Pair {
     }
 
     fn receive(&self, mut stream: &[u8], manifest: u8) -> Result<(), TransferError> {
-        self.replica().receive(&mut stream, &self.trees, &[manifest], Size::default())
+        self.replica()
+            .receive(&mut stream, &self.trees, &[manifest], Size::default())
     }
 
     /// Commits a snapshot, and applies its journal up to a random byte.
@@ -65,7 +76,11 @@ impl Pair {
         for round in 0..=last {
             let path = self.directory.path().join(format!("replica/journal/{round}/tree"));
             let pass = fs::read(&path).unwrap();
-            let end = if round < last || random.random() { pass.len() } else { random.random_range(..pass.len()) };
+            let end = if round < last || random.random() {
+                pass.len()
+            } else {
+                random.random_range(..pass.len())
+            };
             let applied = replica::apply(&mut &pass[..end], &mut Receiver::resume(&replica.tree("tree")).unwrap());
             assert_eq!(applied.is_ok(), end == pass.len());
             if round < last {
@@ -91,7 +106,8 @@ fn a_replica_holds_a_complete_snapshot_after_any_crash() {
             let frozen = Some((vec![number], states.remove(0)));
             match random.random_range(0..3) {
                 0 => {
-                    pair.receive(&stream[..random.random_range(..stream.len())], number).unwrap_err();
+                    pair.receive(&stream[..random.random_range(..stream.len())], number)
+                        .unwrap_err();
                     pair.restart_sender();
                 }
                 1 if complete.is_some() => {
@@ -104,7 +120,10 @@ fn a_replica_holds_a_complete_snapshot_after_any_crash() {
                 }
             }
             let replica = pair.replica();
-            let found = replica.manifest().unwrap().map(|manifest| (manifest, describe(&replica.tree("tree"))));
+            let found = replica
+                .manifest()
+                .unwrap()
+                .map(|manifest| (manifest, describe(&replica.tree("tree"))));
             assert_eq!(found, complete, "seed {seed}, snapshot {number}");
         }
     }
@@ -127,9 +146,10 @@ fn a_new_sender_sends_only_the_changed_blocks() {
 
 #[test]
 fn a_replica_that_was_changed_counts_as_incomplete_until_it_is_repaired() {
-    for damage in
-        [|tree: PathBuf| fs::write(tree.join("extra"), ""), |tree: PathBuf| fs::remove_file(tree.join("data"))]
-    {
+    for damage in [
+        |tree: PathBuf| fs::write(tree.join("extra"), ""),
+        |tree: PathBuf| fs::remove_file(tree.join("data")),
+    ] {
         let mut pair = Pair::new();
         fs::write(pair.source.join("data"), "text").unwrap();
         let stream = pair.snapshot(|| ());

@@ -37,7 +37,9 @@ struct Turn<'a> {
 impl EditTurns {
     fn wait<'a>(&'a self, volume: &'a str) -> Result<Turn<'a>, FilesError> {
         let edited = self.edited.lock().unwrap_or_else(PoisonError::into_inner);
-        let waited = self.finished.wait_timeout_while(edited, EDIT_TURN_TIMEOUT, |edited| edited.contains(volume));
+        let waited = self
+            .finished
+            .wait_timeout_while(edited, EDIT_TURN_TIMEOUT, |edited| edited.contains(volume));
         let (mut edited, _) = waited.unwrap_or_else(PoisonError::into_inner);
         if !edited.insert(volume.to_owned()) {
             return Err(FilesError::Busy(volume.to_owned()));
@@ -48,7 +50,11 @@ impl EditTurns {
 
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
-        self.turns.edited.lock().unwrap_or_else(PoisonError::into_inner).remove(self.volume);
+        self.turns
+            .edited
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .remove(self.volume);
         self.turns.finished.notify_all();
     }
 }
@@ -75,11 +81,16 @@ impl VolumeFiles {
         self.check_current()?;
         plan.check_unchanged(&self.tree)?;
         plan.steps.iter().try_for_each(|step| prepare(&self.tree, step))?;
-        let applied = plan.steps.iter().try_for_each(|step| apply(&self.tree, &staging.tree, step));
+        let applied = plan
+            .steps
+            .iter()
+            .try_for_each(|step| apply(&self.tree, &staging.tree, step));
         drop(names_guard);
 
         let synced = sync(&self.tree, &plan.steps);
-        applied.and(synced).map_err(|error| FilesError::Partial(Box::new(error)))
+        applied
+            .and(synced)
+            .map_err(|error| FilesError::Partial(Box::new(error)))
     }
 
     /// Fails unless the open directory is still the volume's, and will stay so.
@@ -89,13 +100,19 @@ impl VolumeFiles {
         let open = rustix::fs::fstat(&self.tree).map_err(|error| FilesError::file("read", "", error))?;
         let named = self.volume.mountpoint.metadata();
         let is_same = named.is_ok_and(|named| named.dev() == open.st_dev && named.ino() == open.st_ino);
-        if is_same { Ok(()) } else { Err(FilesError::Replaced(name.clone())) }
+        if is_same {
+            Ok(())
+        } else {
+            Err(FilesError::Replaced(name.clone()))
+        }
     }
 }
 
 /// Checks that a file can be overwritten, which a running program cannot, and allocates the space by which it grows.
 fn prepare(volume: &Tree, step: &Step<'_>) -> Result<(), FilesError> {
-    let Action::Overwrite { new, .. } = step.action else { return Ok(()) };
+    let Action::Overwrite { new, .. } = step.action else {
+        return Ok(());
+    };
     let file = open_file(volume, step.path, OFlags::WRONLY)?;
     if new.size == 0 {
         return Ok(());
@@ -149,7 +166,9 @@ fn overwrite(mut target: &File, source: &File, new: &FileState) -> io::Result<()
 
 fn open_file(tree: &Tree, path: &str, access: OFlags) -> Result<File, FilesError> {
     let entry = tree.find(path)?.ok_or_else(|| FilesError::Changed(path.to_owned()))?;
-    entry.open_file(access).map_err(|error| FilesError::file("open", path, error))
+    entry
+        .open_file(access)
+        .map_err(|error| FilesError::file("open", path, error))
 }
 
 /// Syncs what the steps have changed, apart from the staged entries, which are on disk already.
@@ -171,7 +190,9 @@ fn sync(volume: &Tree, steps: &[Step<'_>]) -> Result<(), FilesError> {
     }
     for path in files {
         // A later step, or a service, may have removed it.
-        let Some(entry) = volume.find(path)?.filter(|entry| entry.metadata.is_file()) else { continue };
+        let Some(entry) = volume.find(path)?.filter(|entry| entry.metadata.is_file()) else {
+            continue;
+        };
         let synced = entry.open_file(OFlags::RDONLY).and_then(|file| file.sync_all());
         synced.map_err(|error| FilesError::file("sync", path, error))?;
     }

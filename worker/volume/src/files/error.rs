@@ -43,7 +43,11 @@ pub enum FilesError {
     #[error("failed to receive the content of {path:?}")]
     Receive { path: String, source: io::Error },
     #[error("failed to {action} {path:?} in the volume")]
-    File { action: &'static str, path: String, source: io::Error },
+    File {
+        action: &'static str,
+        path: String,
+        source: io::Error,
+    },
     /// It happened after the first change.
     #[error("only some of the edits may have been applied")]
     Partial(#[source] Box<FilesError>),
@@ -51,14 +55,24 @@ pub enum FilesError {
 
 impl FilesError {
     pub(super) fn file(action: &'static str, path: &str, source: impl Into<io::Error>) -> Self {
-        Self::File { action, path: path.to_owned(), source: source.into() }
+        Self::File {
+            action,
+            path: path.to_owned(),
+            source: source.into(),
+        }
     }
 
     pub(super) fn invalid(path: &str, problem: &'static str) -> Self {
-        Self::Invalid { path: path.to_owned(), problem }
+        Self::Invalid {
+            path: path.to_owned(),
+            problem,
+        }
     }
 
     pub(super) fn obstructed(path: &str, problem: &'static str) -> Self {
-        Self::Obstructed { path: path.to_owned(), problem }
+        Self::Obstructed {
+            path: path.to_owned(),
+            problem,
+        }
     }
 }

@@ -60,14 +60,23 @@ impl<'a> Plan<'a> {
             }
             compared.push((edit.path.as_str(), found.map(|entry| entry.stamp())));
         }
-        let mut planner = Planner { tree, planned: BTreeMap::new(), steps: Vec::new(), next_staged: edits.len() };
+        let mut planner = Planner {
+            tree,
+            planned: BTreeMap::new(),
+            steps: Vec::new(),
+            next_staged: edits.len(),
+        };
         for (index, edit) in edits.iter().enumerate() {
             match &edit.new {
                 Some(new) => planner.put(index, edit, new)?,
                 None => planner.delete(&edit.path)?,
             }
         }
-        Ok(Self { steps: planner.steps, parents: edits.len()..planner.next_staged, compared })
+        Ok(Self {
+            steps: planner.steps,
+            parents: edits.len()..planner.next_staged,
+            compared,
+        })
     }
 
     /// Fails if a service has written one of the paths since it was compared, which may have taken long.
@@ -112,14 +121,23 @@ impl<'a> Planner<'a, '_> {
             }
             (Some(FileKind::Directory), FileKind::Directory) => Action::SetAttributes { new },
             (Some(FileKind::Directory), _) if !self.is_empty(path)? => {
-                return Err(FilesError::obstructed(path, "is a directory that is not empty: delete its content first"));
+                return Err(FilesError::obstructed(
+                    path,
+                    "is a directory that is not empty: delete its content first",
+                ));
             }
             (Some(FileKind::Directory), _) => {
-                self.steps.push(Step { path, action: Action::RemoveDirectory });
+                self.steps.push(Step {
+                    path,
+                    action: Action::RemoveDirectory,
+                });
                 Action::Create { staged }
             }
             (Some(_), FileKind::Directory) => {
-                self.steps.push(Step { path, action: Action::Unlink });
+                self.steps.push(Step {
+                    path,
+                    action: Action::Unlink,
+                });
                 Action::Create { staged }
             }
             (Some(FileKind::File), FileKind::File) if may_overwrite => Action::Overwrite { staged, new },
@@ -145,7 +163,10 @@ impl<'a> Planner<'a, '_> {
             match self.kind(parent)? {
                 Some(FileKind::Directory) => break,
                 Some(_) => {
-                    return Err(FilesError::obstructed(parent, "is not a directory: delete or replace it first"));
+                    return Err(FilesError::obstructed(
+                        parent,
+                        "is not a directory: delete or replace it first",
+                    ));
                 }
                 None if parent.is_empty() => return Err(FilesError::NoSuchPath(String::new())),
                 None => missing.push(parent),
@@ -153,10 +174,20 @@ impl<'a> Planner<'a, '_> {
             (parent, _) = split(parent);
         }
         for parent in missing.into_iter().rev() {
-            self.push(parent, Action::Create { staged: self.next_staged }, Some(FileKind::Directory));
+            self.push(
+                parent,
+                Action::Create {
+                    staged: self.next_staged,
+                },
+                Some(FileKind::Directory),
+            );
             self.next_staged += 1;
         }
-        if self.planned.len() > FILES_MAX { Err(FilesError::TooManyFiles) } else { Ok(()) }
+        if self.planned.len() > FILES_MAX {
+            Err(FilesError::TooManyFiles)
+        } else {
+            Ok(())
+        }
     }
 
     fn push(&mut self, path: &'a str, action: Action<'a>, result: Option<FileKind>) {
@@ -173,14 +204,24 @@ impl<'a> Planner<'a, '_> {
 
     fn is_empty(&self, directory: &str) -> Result<bool, FilesError> {
         let prefix = format!("{directory}/");
-        let mut below = self.planned.range(prefix.clone()..).take_while(|(path, _)| path.starts_with(&prefix));
+        let mut below = self
+            .planned
+            .range(prefix.clone()..)
+            .take_while(|(path, _)| path.starts_with(&prefix));
         if below.any(|(_, kind)| kind.is_some()) {
             return Ok(false);
         }
-        let Some(stored) = self.tree.find(directory)?.filter(|entry| entry.kind() == FileKind::Directory) else {
+        let Some(stored) = self
+            .tree
+            .find(directory)?
+            .filter(|entry| entry.kind() == FileKind::Directory)
+        else {
             return Ok(true);
         };
         let is_removed = |name: &str| self.planned.contains_key(&join(directory, name));
-        Ok(stored.list(directory)?.iter().all(|name| name.to_str().is_some_and(is_removed)))
+        Ok(stored
+            .list(directory)?
+            .iter()
+            .all(|name| name.to_str().is_some_and(is_removed)))
     }
 }

@@ -33,8 +33,11 @@ impl Staging {
     /// `volume` is the open `data` directory, and must outlive the result. `outside` is an unused path beside the volumes.
     pub(super) fn create(volume: &Tree, data: &Path, outside: PathBuf) -> Result<Self, FilesError> {
         let create = || {
-            let path =
-                if is_on_same_mount(data, &outside)? { outside } else { descriptor_path(volume).join(INNER_NAME) };
+            let path = if is_on_same_mount(data, &outside)? {
+                outside
+            } else {
+                descriptor_path(volume).join(INNER_NAME)
+            };
             remove_tree(&path)?;
             DirBuilder::new().mode(0o700).create(&path)?;
             let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
@@ -63,7 +66,10 @@ impl Staging {
                 staged.sync_all().map_err(failed)?;
             }
         }
-        let excess = contents.read(&mut [0]).map_err(|source| FilesError::Receive { path: String::new(), source })?;
+        let excess = contents.read(&mut [0]).map_err(|source| FilesError::Receive {
+            path: String::new(),
+            source,
+        })?;
         if excess > 0 {
             return Err(FilesError::ExcessContent);
         }
@@ -82,12 +88,19 @@ impl Staging {
 
     /// Refuses files that cannot fit before they fill the disk, which would harm the running services.
     fn check_space(&self, edits: &[FileEdit]) -> Result<(), FilesError> {
-        let needed = edits.iter().flat_map(|edit| &edit.new).map(|new| new.size).fold(0, u64::saturating_add);
+        let needed = edits
+            .iter()
+            .flat_map(|edit| &edit.new)
+            .map(|new| new.size)
+            .fold(0, u64::saturating_add);
         let disk = rustix::fs::fstatvfs(&self.tree).map_err(|error| FilesError::file("measure", "", error))?;
         let free = disk.f_bfree.saturating_mul(disk.f_frsize);
         // Some file systems do not report a size.
         if disk.f_blocks > 0 && needed > free {
-            return Err(FilesError::DiskFull { needed: byte_size(needed), free: byte_size(free) });
+            return Err(FilesError::DiskFull {
+                needed: byte_size(needed),
+                free: byte_size(free),
+            });
         }
         Ok(())
     }
@@ -100,18 +113,29 @@ impl Staging {
         let mut content = contents.take(new.size);
         let mut buffer = chunk_buffer(new.size);
         let mut digest = Sha256::new();
-        let interrupted = |source| FilesError::Receive { path: path.to_owned(), source };
+        let interrupted = |source| FilesError::Receive {
+            path: path.to_owned(),
+            source,
+        };
         while let count @ 1.. = content.read(&mut buffer).map_err(interrupted)? {
             digest.update(&buffer[..count]);
             file.write_all(&buffer[..count]).map_err(failed)?;
         }
         if content.limit() > 0 {
-            return Err(FilesError::invalid(path, "the body ends before its content does: send the whole file"));
+            return Err(FilesError::invalid(
+                path,
+                "the body ends before its content does: send the whole file",
+            ));
         }
         if shoal_syntax::hex::encode(digest.finalize()) != new.content {
-            return Err(FilesError::invalid(path, "its content has another digest: send it again if it has changed"));
+            return Err(FilesError::invalid(
+                path,
+                "its content has another digest: send it again if it has changed",
+            ));
         }
-        set_owner_and_mode(&file, new).and_then(|()| set_modified(&file, new)).map_err(failed)?;
+        set_owner_and_mode(&file, new)
+            .and_then(|()| set_modified(&file, new))
+            .map_err(failed)?;
         Ok(file)
     }
 
@@ -151,7 +175,9 @@ fn is_on_same_mount(data: &Path, outside: &Path) -> io::Result<bool> {
     let store = outside.parent().ok_or(io::ErrorKind::InvalidInput)?;
     let inner = data.strip_prefix(store).map_err(io::Error::other)?;
     let store = File::open(store)?;
-    let Ok(data) = Confinement::BeneathNoSymlinksOrMounts.open(&store, inner, OFlags::PATH) else { return Ok(false) };
+    let Ok(data) = Confinement::BeneathNoSymlinksOrMounts.open(&store, inner, OFlags::PATH) else {
+        return Ok(false);
+    };
     // A btrfs subvolume is no mount, but has its own device number.
     Ok(File::from(data).metadata()?.dev() == store.metadata()?.dev())
 }
@@ -167,6 +193,12 @@ pub(super) fn set_modified(file: &File, new: &FileState) -> io::Result<()> {
 }
 
 fn times(new: &FileState) -> Timestamps {
-    let time = Timespec { tv_sec: new.modified, tv_nsec: 0 };
-    Timestamps { last_access: time, last_modification: time }
+    let time = Timespec {
+        tv_sec: new.modified,
+        tv_nsec: 0,
+    };
+    Timestamps {
+        last_access: time,
+        last_modification: time,
+    }
 }

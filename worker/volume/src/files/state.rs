@@ -85,7 +85,10 @@ pub(super) fn check_path(path: &str) -> Result<(), FilesError> {
     }
     if path.len() > PATH_BYTES_MAX || path.split('/').any(|name| name.len() > NAME_BYTES_MAX) {
         let start = &path[..path.floor_char_boundary(NAME_BYTES_MAX)];
-        return Err(FilesError::invalid(start, "it or one of its names is too long: shorten it"));
+        return Err(FilesError::invalid(
+            start,
+            "it or one of its names is too long: shorten it",
+        ));
     }
     if path.contains('\0') || path.split('/').any(|name| matches!(name, "" | "." | "..")) {
         return Err(FilesError::invalid(
@@ -106,5 +109,9 @@ pub(super) fn split(path: &str) -> (&str, &str) {
 }
 
 pub(super) fn join(directory: &str, name: &str) -> String {
-    if directory.is_empty() { name.to_owned() } else { format!("{directory}/{name}") }
+    if directory.is_empty() {
+        name.to_owned()
+    } else {
+        format!("{directory}/{name}")
+    }
 }

@@ -25,12 +25,17 @@ impl Host {
     fn new() -> Self {
         let root = tempfile::tempdir().unwrap();
         let volumes = Volumes::open(root.path()).unwrap();
-        let data = volumes.create("site", &labels(), DriverOptions::default()).unwrap().mountpoint;
+        let data = volumes
+            .create("site", &labels(), DriverOptions::default())
+            .unwrap()
+            .mountpoint;
         Self { root, volumes, data }
     }
 
     fn files(&self) -> VolumeFiles {
-        self.volumes.open_files("site", "shop", RecordedVolume::default()).unwrap()
+        self.volumes
+            .open_files("site", "shop", RecordedVolume::default())
+            .unwrap()
     }
 
     fn edit(&self, edits: &[FileEdit], contents: &str) -> Result<(), FilesError> {
@@ -53,12 +58,23 @@ fn labels() -> Labels {
 }
 
 fn state(kind: FileKind, content: &str) -> Option<FileState> {
-    Some(FileState { kind, content: content.to_owned(), size: 0, mode: 0o750, uid: 7, gid: 8, modified: 1000 })
+    Some(FileState {
+        kind,
+        content: content.to_owned(),
+        size: 0,
+        mode: 0o750,
+        uid: 7,
+        gid: 8,
+        modified: 1000,
+    })
 }
 
 fn file(text: &str) -> Option<FileState> {
     let digest = shoal_syntax::hex::encode(Sha256::digest(text));
-    state(FileKind::File, &digest).map(|state| FileState { size: text.len() as u64, ..state })
+    state(FileKind::File, &digest).map(|state| FileState {
+        size: text.len() as u64,
+        ..state
+    })
 }
 
 fn directory() -> Option<FileState> {
@@ -66,7 +82,12 @@ fn directory() -> Option<FileState> {
 }
 
 fn edit(path: &str, old: Option<FileState>, new: Option<FileState>) -> FileEdit {
-    FileEdit { path: path.to_owned(), old, new, in_place: false }
+    FileEdit {
+        path: path.to_owned(),
+        old,
+        new,
+        in_place: false,
+    }
 }
 
 /// An empty body, which runs a function when it is read.
@@ -83,10 +104,19 @@ impl<F: FnMut()> Read for Meanwhile<F> {
 fn edits_create_replace_and_delete_each_kind() {
     let host = Host::new();
     let link = || state(FileKind::Symlink, "/etc");
-    let first = [edit("a/b/c", None, file("one")), edit("d", None, directory()), edit("l", None, link())];
+    let first = [
+        edit("a/b/c", None, file("one")),
+        edit("d", None, directory()),
+        edit("l", None, link()),
+    ];
     host.edit(&first, "one").unwrap();
-    let found =
-        host.files().describe(&["a/b/c", "a", "d", "l/passwd", "none"].map(String::from), Depth::Itself).unwrap();
+    let found = host
+        .files()
+        .describe(
+            &["a/b/c", "a", "d", "l/passwd", "none"].map(String::from),
+            Depth::Itself,
+        )
+        .unwrap();
     assert_eq!(Vec::from_iter(found.keys()), ["a", "a/b/c", "d"]);
     assert_eq!(found.get("a/b/c"), file("one").as_ref());
     assert_eq!(found.get("d"), directory().as_ref());
@@ -109,9 +139,17 @@ fn edits_create_replace_and_delete_each_kind() {
 #[test]
 fn only_an_edit_in_place_keeps_the_inode() {
     let host = Host::new();
-    host.edit(&[edit("conf", None, file("long text"))], "long text").unwrap();
+    host.edit(&[edit("conf", None, file("long text"))], "long text")
+        .unwrap();
     let mounted = fs::File::open(host.data.join("conf")).unwrap();
-    host.edit(&[FileEdit { in_place: true, ..edit("conf", file("long text"), file("short")) }], "short").unwrap();
+    host.edit(
+        &[FileEdit {
+            in_place: true,
+            ..edit("conf", file("long text"), file("short"))
+        }],
+        "short",
+    )
+    .unwrap();
     assert_eq!(io::read_to_string(&mounted).unwrap(), "short");
     host.edit(&[edit("conf", file("short"), file("new"))], "new").unwrap();
     assert_eq!(mounted.metadata().unwrap().nlink(), 0);
@@ -131,8 +169,19 @@ fn a_request_with_one_bad_edit_changes_nothing() {
         (edit("own", file("sent"), None), "", "\"own\" has changed"),
         (edit("own", None, file("x")), "x", "\"own\" has changed"),
         (edit("gone", file("sent"), None), "", "\"gone\" has changed"),
-        (FileEdit { in_place: true, ..edit("pipe", file(""), file("x")) }, "x", "\"pipe\" has changed"),
-        (edit("link/deep/file", None, file("x")), "x", "\"link\" is not a directory"),
+        (
+            FileEdit {
+                in_place: true,
+                ..edit("pipe", file(""), file("x"))
+            },
+            "x",
+            "\"pipe\" has changed",
+        ),
+        (
+            edit("link/deep/file", None, file("x")),
+            "x",
+            "\"link\" is not a directory",
+        ),
         (edit("full", directory(), file("x")), "x", "not empty"),
         (edit("b", None, file("x")), "y", "another digest"),
         (edit("b", None, file("xx")), "x", "ends before"),
@@ -142,7 +191,9 @@ fn a_request_with_one_bad_edit_changes_nothing() {
         (edit("/b", None, file("x")), "x", "relative to"),
         (edit("", directory(), None), "", "must stay a directory"),
     ] {
-        let error = host.edit(&[edit("a", None, file("a")), bad], &format!("a{contents}")).unwrap_err();
+        let error = host
+            .edit(&[edit("a", None, file("a")), bad], &format!("a{contents}"))
+            .unwrap_err();
         assert!(error.to_string().contains(reason), "{error}");
         assert_eq!(host.paths(), before);
     }
@@ -155,11 +206,17 @@ fn a_move_or_a_restore_that_begins_during_the_upload_fails_the_request() {
     let edits = [edit("new", None, directory())];
     let id = MoveId::from_random(1);
     let mut fence = Meanwhile(|| host.volumes.lock(id, "site", VolumeLock::Fenced).unwrap());
-    assert!(matches!(host.files().edit(&edits, &mut fence), Err(FilesError::Volume(VolumeError::Moving(_)))));
+    assert!(matches!(
+        host.files().edit(&edits, &mut fence),
+        Err(FilesError::Volume(VolumeError::Moving(_)))
+    ));
     assert_eq!(host.paths(), "");
     host.volumes.unlock(id);
     let mut restore = Meanwhile(|| host.volumes.set_aside("site", "old").unwrap());
-    assert!(matches!(host.files().edit(&edits, &mut restore), Err(FilesError::Replaced(_))));
+    assert!(matches!(
+        host.files().edit(&edits, &mut restore),
+        Err(FilesError::Replaced(_))
+    ));
 }
 
 #[test]
@@ -168,7 +225,11 @@ fn of_several_requests_that_expect_the_same_content_only_one_succeeds() {
     host.edit(&[edit("conf", None, file("0"))], "0").unwrap();
     let winners: Vec<&str> = std::thread::scope(|scope| {
         let send = |text| scope.spawn(move || host.edit(&[edit("conf", file("0"), file(text))], text).map(|()| text));
-        ["1", "2", "3", "4"].map(send).into_iter().filter_map(|thread| thread.join().unwrap().ok()).collect()
+        ["1", "2", "3", "4"]
+            .map(send)
+            .into_iter()
+            .filter_map(|thread| thread.join().unwrap().ok())
+            .collect()
     });
     assert_eq!(winners, [host.read("conf")]);
 }
@@ -198,15 +259,34 @@ fn a_volume_on_a_small_disk_of_its_own_takes_only_what_fits() {
 fn only_a_plain_volume_of_the_stack_with_the_recorded_data_is_opened() {
     let host = Host::new();
     let options = [("type", "tmpfs"), ("device", "tmpfs")].map(|(key, value)| (key.to_owned(), value.to_owned()));
-    host.volumes.create("fast", &labels(), DriverOptions::new(options.into()).unwrap()).unwrap();
-    let open =
-        |name, stack, identity| host.volumes.open_files(name, stack, RecordedVolume { identity, is_in_use: true });
+    host.volumes
+        .create("fast", &labels(), DriverOptions::new(options.into()).unwrap())
+        .unwrap();
+    let open = |name, stack, identity| {
+        host.volumes.open_files(
+            name,
+            stack,
+            RecordedVolume {
+                identity,
+                is_in_use: true,
+            },
+        )
+    };
     assert!(matches!(open("site", "blog", None), Err(FilesError::OtherStack { .. })));
     assert!(matches!(open("fast", "shop", None), Err(FilesError::NotPlain(_))));
-    assert!(matches!(open("site", "shop", Some(DataIdentity(1))), Err(FilesError::Fault { .. })));
-    assert!(matches!(open("lost", "shop", Some(DataIdentity(1))), Err(FilesError::Fault { .. })));
+    assert!(matches!(
+        open("site", "shop", Some(DataIdentity(1))),
+        Err(FilesError::Fault { .. })
+    ));
+    assert!(matches!(
+        open("lost", "shop", Some(DataIdentity(1))),
+        Err(FilesError::Fault { .. })
+    ));
     let identity = host.volumes.identify("site").unwrap();
     open("site", "shop", identity).unwrap();
     host.volumes.remove("site").unwrap();
-    assert!(matches!(open("site", "shop", identity), Err(FilesError::Volume(VolumeError::NotFound(_)))));
+    assert!(matches!(
+        open("site", "shop", identity),
+        Err(FilesError::Volume(VolumeError::NotFound(_)))
+    ));
 }

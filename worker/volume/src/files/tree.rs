@@ -56,7 +56,9 @@ impl Tree {
     /// Opens a directory of the host.
     pub(super) fn open(root: &Path) -> Result<Self, FilesError> {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        rustix::fs::open(root, flags, Mode::empty()).map(Self).map_err(|error| FilesError::file("open", "", error))
+        rustix::fs::open(root, flags, Mode::empty())
+            .map(Self)
+            .map_err(|error| FilesError::file("open", "", error))
     }
 
     /// Returns `None` if the path does not exist, or is below something other than a directory.
@@ -67,7 +69,9 @@ impl Tree {
             Err(Errno::XDEV) => return Err(FilesError::obstructed(path, "is in another file system: unmount that")),
             Err(error) => return Err(FilesError::file("read", path, error)),
         };
-        let metadata = handle.metadata().map_err(|error| FilesError::file("read", path, error))?;
+        let metadata = handle
+            .metadata()
+            .map_err(|error| FilesError::file("read", path, error))?;
         Ok(Some(Entry { handle, metadata }))
     }
 
@@ -142,7 +146,10 @@ impl Entry {
     pub(super) fn stamp(&self) -> Stamp {
         let metadata = &self.metadata;
         let written = (metadata.ctime(), metadata.ctime_nsec(), metadata.size());
-        Stamp { inode: metadata.ino(), written: if metadata.is_dir() { None } else { Some(written) } }
+        Stamp {
+            inode: metadata.ino(),
+            written: if metadata.is_dir() { None } else { Some(written) },
+        }
     }
 
     pub(super) fn describe(&self, path: &str, deadline: Instant) -> Result<FileState, FilesError> {
@@ -155,7 +162,11 @@ impl Entry {
         Ok(FileState {
             kind,
             content,
-            size: if kind == FileKind::File { self.metadata.size() } else { 0 },
+            size: if kind == FileKind::File {
+                self.metadata.size()
+            } else {
+                0
+            },
             mode: self.metadata.mode() & PERMISSIONS,
             uid: self.metadata.uid(),
             gid: self.metadata.gid(),
@@ -188,7 +199,10 @@ impl Entry {
     /// Reads only as far as the size in the metadata, so that a file that keeps growing has an end.
     fn digest(&self, path: &str, deadline: Instant) -> Result<String, FilesError> {
         let failed = |error| FilesError::file("read", path, error);
-        let mut file = self.open_file(OFlags::RDONLY).map_err(failed)?.take(self.metadata.size());
+        let mut file = self
+            .open_file(OFlags::RDONLY)
+            .map_err(failed)?
+            .take(self.metadata.size());
         let mut buffer = chunk_buffer(self.metadata.size());
         let mut digest = Sha256::new();
         while let count @ 1.. = file.read(&mut buffer).map_err(failed)? {
@@ -203,7 +217,9 @@ impl Entry {
     fn target(&self, path: &str) -> Result<String, FilesError> {
         let target = rustix::fs::readlinkat(&self.handle, "", Vec::new());
         let target = target.map_err(|error| FilesError::file("read", path, error))?;
-        target.into_string().map_err(|_| FilesError::obstructed(path, "has a target that is not UTF-8: change it"))
+        target
+            .into_string()
+            .map_err(|_| FilesError::obstructed(path, "has a target that is not UTF-8: change it"))
     }
 }
 

@@ -62,8 +62,16 @@ pub(super) struct Logs<'a> {
 
 impl<'a> Logs<'a> {
     pub(super) fn new(client: &'a Client, format: Format) -> Self {
-        let palette = Rc::new(RefCell::new(Palette { format, names: Vec::new() }));
-        Self { client, palette, streams: FuturesUnordered::new(), open_tasks: BTreeSet::new() }
+        let palette = Rc::new(RefCell::new(Palette {
+            format,
+            names: Vec::new(),
+        }));
+        Self {
+            client,
+            palette,
+            streams: FuturesUnordered::new(),
+            open_tasks: BTreeSet::new(),
+        }
     }
 
     pub(super) fn announce(&self, names: &[String]) -> Result<(), Error> {
@@ -83,7 +91,11 @@ impl<'a> Logs<'a> {
         self.open_tasks.insert(task.id.clone());
         let stream = async move {
             let outcome = print_log(client, &palette, &name, &task, start).await;
-            Closed { task: task.id, name, outcome }
+            Closed {
+                task: task.id,
+                name,
+                outcome,
+            }
         };
         self.streams.push(stream.boxed_local());
     }
@@ -104,7 +116,9 @@ impl<'a> Logs<'a> {
     /// Prints the rest of an exited container's log. It gives up on a node that does not end the stream.
     pub(super) async fn drain(&mut self, task: &str) -> Result<(), Error> {
         while self.open_tasks.contains(task) {
-            let Ok(Some(closed)) = timeout(LOG_DRAIN_WAIT, self.streams.next()).await else { break };
+            let Ok(Some(closed)) = timeout(LOG_DRAIN_WAIT, self.streams.next()).await else {
+                break;
+            };
             self.close(closed)?;
         }
         Ok(())
@@ -137,7 +151,11 @@ impl Palette {
             self.names.len() - 1
         });
         let text = escape::line(text);
-        if self.format.has_color { format!("\x1b[{}m{text}\x1b[0m", COLORS[position % COLORS.len()]) } else { text }
+        if self.format.has_color {
+            format!("\x1b[{}m{text}\x1b[0m", COLORS[position % COLORS.len()])
+        } else {
+            text
+        }
     }
 
     fn prefix(&mut self, name: &str) -> String {
@@ -167,8 +185,14 @@ async fn print_log(
     let mut body = call.response().await?.into_body();
     let has_tty = task.spec.container_spec.as_ref().is_some_and(|container| container.tty);
     let mut frames = Frames::default();
-    let mut stdout = Lines { channel: Channel::Stdout, rest: Vec::new() };
-    let mut stderr = Lines { channel: Channel::Stderr, rest: Vec::new() };
+    let mut stdout = Lines {
+        channel: Channel::Stdout,
+        rest: Vec::new(),
+    };
+    let mut stderr = Lines {
+        channel: Channel::Stderr,
+        rest: Vec::new(),
+    };
     while let Some(chunk) = next_chunk(&mut body, ACTION).await? {
         let prefix = palette.borrow_mut().prefix(name);
         if has_tty {
@@ -176,8 +200,9 @@ async fn print_log(
             continue;
         }
         frames.push(&chunk);
-        while let Some((channel, bytes)) =
-            frames.next_frame().map_err(|source| Error::Frames { action: ACTION, source })?
+        while let Some((channel, bytes)) = frames
+            .next_frame()
+            .map_err(|source| Error::Frames { action: ACTION, source })?
         {
             match channel {
                 Channel::Stdout => stdout.print(&prefix, &bytes)?,

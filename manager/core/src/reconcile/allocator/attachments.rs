@@ -13,11 +13,19 @@ pub fn decide_attachments(tables: &Tables, cursor: &mut AllocatorCursor) -> Plan
     let mut plan = Plan::default();
     let mut pools = Pools::new(tables);
     for node in tables.nodes_with_pending_attachments() {
-        for (id, attachment) in node.attachments.iter().filter(|(_, attachment)| attachment.address().is_none()) {
+        for (id, attachment) in node
+            .attachments
+            .iter()
+            .filter(|(_, attachment)| attachment.address().is_none())
+        {
             let allocation =
                 allocate(tables, &attachment.spec, &mut pools, cursor).unwrap_or_else(AttachmentAllocation::Rejected);
             if allocation != attachment.allocation {
-                plan.push(Step::AllocateAttachment { node: node.id, attachment: *id, allocation });
+                plan.push(Step::AllocateAttachment {
+                    node: node.id,
+                    attachment: *id,
+                    allocation,
+                });
             }
         }
     }
@@ -36,11 +44,15 @@ fn allocate(
     let spec = &network.spec;
     if spec.driver != NetworkDriver::Overlay || spec.ingress || !spec.attachable {
         let name = &spec.name;
-        return Err(format!("network {name} not manually attachable: create it with --attachable"));
+        return Err(format!(
+            "network {name} not manually attachable: create it with --attachable"
+        ));
     }
     let address = match request.address {
         Some(address) => pools.claim(network, address)?,
-        None => pools.take(network.id, cursor).ok_or_else(|| pools.exhaustion_message(network))?,
+        None => pools
+            .take(network.id, cursor)
+            .ok_or_else(|| pools.exhaustion_message(network))?,
     };
     Ok(AttachmentAllocation::Allocated(address))
 }

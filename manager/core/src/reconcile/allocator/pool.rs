@@ -44,7 +44,12 @@ struct AddressRange {
 
 impl<'a> Pools<'a> {
     pub(super) fn new(tables: &'a Tables) -> Self {
-        Self { tables, allocated: BTreeSet::new(), full: BTreeSet::new(), chosen: None }
+        Self {
+            tables,
+            allocated: BTreeSet::new(),
+            full: BTreeSet::new(),
+            chosen: None,
+        }
     }
 
     /// Allocates the next free address after the last allocated one, wrapping around, from the first subnet that has
@@ -52,7 +57,12 @@ impl<'a> Pools<'a> {
     pub(super) fn take(&mut self, network: NetworkId, cursor: &mut AllocatorCursor) -> Option<Cidr> {
         let stored = self.tables.network(network)?;
         if self.chosen.is_none() && !stored.spec.ipam.is_empty() {
-            self.chosen = Some(self.tables.services().flat_map(|service| chosen_ips(&service.spec)).collect());
+            self.chosen = Some(
+                self.tables
+                    .services()
+                    .flat_map(|service| chosen_ips(&service.spec))
+                    .collect(),
+            );
         }
         let ranges = allocatable_ranges(stored);
         let reserved: Vec<u32> = reserved_addresses(stored).map(address_tail).collect();
@@ -74,7 +84,10 @@ impl<'a> Pools<'a> {
             }
             let address = part.after(last).find(is_free);
             self.full.extend(address.is_none().then_some((network, part.first)));
-            Some(Cidr { address: address?, prefix: part.subnet.prefix })
+            Some(Cidr {
+                address: address?,
+                prefix: part.subnet.prefix,
+            })
         })?;
         cursor.addresses.insert(network, found.address);
         self.allocated.insert((network, found.address));
@@ -102,7 +115,10 @@ impl<'a> Pools<'a> {
             return Err(format!("Address already in use: {address} is taken on network {name}"));
         }
         self.allocated.insert((id, address));
-        Ok(Cidr { address, prefix: subnet.prefix })
+        Ok(Cidr {
+            address,
+            prefix: subnet.prefix,
+        })
     }
 
     /// Releases addresses from an allocation that could not be completed.
@@ -140,8 +156,11 @@ impl AddressRange {
 /// Returns the allocatable range of each subnet, using the IPv4 subnets if there are any. The network address and the
 /// broadcast address are excluded.
 fn allocatable_ranges(network: &Network) -> Vec<AddressRange> {
-    let is_primary_family =
-        |subnet: &Cidr| network.subnet.is_some_and(|first| first.address.is_ipv4() == subnet.address.is_ipv4());
+    let is_primary_family = |subnet: &Cidr| {
+        network
+            .subnet
+            .is_some_and(|first| first.address.is_ipv4() == subnet.address.is_ipv4())
+    };
     let range_of = |subnet: Cidr| {
         let (lowest, highest) = subnet.bounds();
         let (mut first, mut last) = (lowest.checked_add(1)?, highest.checked_sub(1)?);
@@ -150,17 +169,26 @@ fn allocatable_ranges(network: &Network) -> Vec<AddressRange> {
         }
         (first <= last).then_some(AddressRange { subnet, first, last })
     };
-    network.subnets().filter(is_primary_family).filter_map(range_of).collect()
+    network
+        .subnets()
+        .filter(is_primary_family)
+        .filter_map(range_of)
+        .collect()
 }
 
 /// Returns the addresses in `shoal.virtual-ips`.
 pub(super) fn chosen_ips(spec: &ServiceSpec) -> impl Iterator<Item = IpAddr> {
-    label::entries(&spec.labels, VIRTUAL_IPS).into_iter().filter_map(|entry| entry.parse().ok())
+    label::entries(&spec.labels, VIRTUAL_IPS)
+        .into_iter()
+        .filter_map(|entry| entry.parse().ok())
 }
 
 /// Returns the addresses that are never allocated: gateways and the user's auxiliary addresses.
 fn reserved_addresses(network: &Network) -> impl Iterator<Item = IpAddr> {
-    network.subnets().filter_map(|subnet| network.gateway(subnet)).chain(network.spec.reserved.values().copied())
+    network
+        .subnets()
+        .filter_map(|subnet| network.gateway(subnet))
+        .chain(network.spec.reserved.values().copied())
 }
 
 /// Returns how many addresses a network has for services and tasks.

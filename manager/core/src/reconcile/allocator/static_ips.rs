@@ -25,7 +25,9 @@ pub(crate) fn check_virtual_ips(tables: &Tables, spec: &ServiceSpec) -> Result<(
     let stored = tables.service_named(&spec.name);
     for entry in label::entries(&spec.labels, VIRTUAL_IPS) {
         let invalid = |fix: &str| Err(LabelError::invalid(VIRTUAL_IPS, entry, fix));
-        let Ok(address) = entry.parse() else { return invalid("write an IP address") };
+        let Ok(address) = entry.parse() else {
+            return invalid("write an IP address");
+        };
         let mut networks = overlays(tables, &spec.task).map(|(network, _)| network);
         let Some(network) = networks.find(|network| has_configured_subnet(network, address)) else {
             return invalid("attach the service to an overlay network whose configured subnet has this address");
@@ -39,12 +41,16 @@ pub(crate) fn check_virtual_ips(tables: &Tables, spec: &ServiceSpec) -> Result<(
         let is_host = |subnet: Cidr| {
             let (lowest, highest) = subnet.bounds();
             subnet.contains(address)
-                && [lowest, highest].iter().all(|bits| subnet.address_from_bits(*bits) != Some(address))
+                && [lowest, highest]
+                    .iter()
+                    .all(|bits| subnet.address_from_bits(*bits) != Some(address))
         };
         if !network.subnets().any(is_host) {
             return invalid("use an address in the subnet other than its first and last");
         }
-        let mut others = tables.services().filter(|other| !other.spec.name.eq_ignore_ascii_case(&spec.name));
+        let mut others = tables
+            .services()
+            .filter(|other| !other.spec.name.eq_ignore_ascii_case(&spec.name));
         if let Some(other) = others.find(|other| chosen_ips(&other.spec).any(|chosen| chosen == address)) {
             return invalid(&format!("service {} has this address: choose another", other.spec.name));
         }
@@ -52,7 +58,9 @@ pub(crate) fn check_virtual_ips(tables: &Tables, spec: &ServiceSpec) -> Result<(
         if !held.any(|vip| vip.address.address == address)
             && let Err(reason) = Pools::new(tables).claim(network, address)
         {
-            return invalid(&format!("{reason}; choose another, or remove the stack and deploy it again"));
+            return invalid(&format!(
+                "{reason}; choose another, or remove the stack and deploy it again"
+            ));
         }
     }
     Ok(())

@@ -43,10 +43,14 @@ pub(crate) fn started(tables: &Tables, service: &Service) -> Readiness {
     }
     let wanted = match service.mode() {
         ServiceMode::Replicated { replicas } => replicas,
-        ServiceMode::ReplicatedJob { max_concurrent, total_completions } => max_concurrent.min(total_completions),
-        ServiceMode::Global | ServiceMode::GlobalJob => {
-            tables.nodes().filter(|node| takes_tasks(tables, service, node.id)).count() as u64
-        }
+        ServiceMode::ReplicatedJob {
+            max_concurrent,
+            total_completions,
+        } => max_concurrent.min(total_completions),
+        ServiceMode::Global | ServiceMode::GlobalJob => tables
+            .nodes()
+            .filter(|node| takes_tasks(tables, service, node.id))
+            .count() as u64,
     };
     if count >= wanted {
         return Readiness::Ready;
@@ -110,7 +114,10 @@ fn healthy(tables: &Tables, service: &Service, since: Timestamp) -> Readiness {
             continue;
         }
         if ended.status.state == TaskState::Complete {
-            return failed(ended, "it exited with code 0, but another service needs it to be healthy");
+            return failed(
+                ended,
+                "it exited with code 0, but another service needs it to be healthy",
+            );
         }
         return Readiness::Failed(task_failure(ended));
     }
@@ -162,7 +169,11 @@ impl<'a> SlotTasks<'a> {
     fn last_exit(&self) -> Option<&'a Task> {
         let is_replacement =
             |task: &Task| is_live(task) && !task.status.state.is_terminal() && self.is_up_to_date(task);
-        let last = self.tasks.iter().map(|task| &***task).rfind(|task| !is_replacement(task))?;
+        let last = self
+            .tasks
+            .iter()
+            .map(|task| &***task)
+            .rfind(|task| !is_replacement(task))?;
         (exited_on_its_own(last) && self.is_up_to_date(last)).then_some(last)
     }
 

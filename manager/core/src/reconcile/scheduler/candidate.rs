@@ -30,13 +30,25 @@ impl<'a> Candidate<'a> {
     /// Creates a candidate with no service selected. A `load` of `None` means an empty node.
     pub(super) fn new(tables: &'a Tables, node: &'a Node, load: Option<&'a NodeLoad>) -> Self {
         let load = load.map_or_else(|| Cow::Owned(NodeLoad::default()), Cow::Borrowed);
-        Self { tables, node, load, service_tasks: 0, failures: 0 }
+        Self {
+            tables,
+            node,
+            load,
+            service_tasks: 0,
+            failures: 0,
+        }
     }
 
     /// Creates a candidate with the node's stored load, for one task of the service.
     pub(super) fn for_service(tables: &'a Tables, node: &'a Node, service: ServiceId) -> Self {
         let load = Cow::Owned(tables.load(node.id));
-        Self { tables, node, load, service_tasks: tables.active_on(service, node.id), failures: 0 }
+        Self {
+            tables,
+            node,
+            load,
+            service_tasks: tables.active_on(service, node.id),
+            failures: 0,
+        }
     }
 
     /// Clears the counts for the service being scheduled.
@@ -93,7 +105,12 @@ pub(super) struct Candidates<'a> {
 
 impl<'a> Candidates<'a> {
     pub(super) fn new(tables: &'a Tables) -> Self {
-        Self { tables, nodes: Vec::new(), indexes: BTreeMap::new(), has_all: false }
+        Self {
+            tables,
+            nodes: Vec::new(),
+            indexes: BTreeMap::new(),
+            has_all: false,
+        }
     }
 
     /// Returns a node's index, or `None` if there is no such node.

@@ -34,7 +34,9 @@ pub(crate) fn exclusive_conflict(tables: &Tables, task: &Task, holder: &Task) ->
         _ => false,
     };
     let first = rejections(task, &candidate).next()?;
-    rejections(task, &candidate).all(|reason| holds(&reason)).then(|| first.detail())
+    rejections(task, &candidate)
+        .all(|reason| holds(&reason))
+        .then(|| first.detail())
 }
 
 /// Describes the CPU or memory that `task` lacks on the holder's node, if it would fit once `holder` is gone. This is
@@ -68,11 +70,19 @@ pub(crate) fn fits_after(tables: &Tables, task: &Task, holder: &Task) -> bool {
             load.subtract(holder);
             service_tasks = service_tasks.saturating_sub(1);
         }
-        let candidate = Candidate { service_tasks, ..Candidate::new(tables, node, Some(&load)) };
+        let candidate = Candidate {
+            service_tasks,
+            ..Candidate::new(tables, node, Some(&load))
+        };
         rejections(task, &candidate)
             .all(|reason| matches!(reason, FilterReason::Volume(_)) && holder.has_cluster_volumes())
     };
-    let fits_in_place = || holder.node.and_then(|node| tables.node(node)).is_some_and(|node| fits(node));
+    let fits_in_place = || {
+        holder
+            .node
+            .and_then(|node| tables.node(node))
+            .is_some_and(|node| fits(node))
+    };
     match VolumeAffinity::for_task(tables, task) {
         // A move places the slot's tasks by its own rules.
         _ if tables.move_holding(holder).is_some() => true,

@@ -14,8 +14,18 @@ use crate::store::{is_bridged, required};
 type Check = for<'a> fn(&'a Task, &'a Candidate<'_>) -> Option<FilterReason<'a>>;
 
 /// The filters, in evaluation order.
-const CHECKS: [Check; 10] =
-    [ready, resources, bridge_capacity, plugin, constraint, platform, format_version, host_port, max_replicas, volumes];
+const CHECKS: [Check; 10] = [
+    ready,
+    resources,
+    bridge_capacity,
+    plugin,
+    constraint,
+    platform,
+    format_version,
+    host_port,
+    max_replicas,
+    volumes,
+];
 
 /// Returns the first reason why the node cannot run the task, or `None` if it can.
 pub(super) fn first_rejection<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReason<'a>> {
@@ -49,11 +59,19 @@ fn resources<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReason
     let (wanted, all) = (task.spec.resources.reservations, node.node.description.resources);
     let free = all.nano_cpus - node.load.reserved.nano_cpus;
     if wanted.nano_cpus > 0 && wanted.nano_cpus > free {
-        return Some(FilterReason::Cpus { needed: wanted.nano_cpus, free, all: all.nano_cpus });
+        return Some(FilterReason::Cpus {
+            needed: wanted.nano_cpus,
+            free,
+            all: all.nano_cpus,
+        });
     }
     let free = all.memory_bytes - node.load.reserved.memory_bytes;
     if wanted.memory_bytes > 0 && wanted.memory_bytes > free {
-        return Some(FilterReason::Memory { needed: wanted.memory_bytes, free, all: all.memory_bytes });
+        return Some(FilterReason::Memory {
+            needed: wanted.memory_bytes,
+            free,
+            all: all.memory_bytes,
+        });
     }
     generic_resources(task, node)
 }
@@ -63,7 +81,13 @@ fn generic_resources<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<Filt
     for (kind, names) in &wanted.named_generic {
         for name in names {
             let exists = matches!(declared.get(kind), Some(GenericAmount::Names(all)) if all.contains(name));
-            if !exists || node.load.generic.get(kind).is_some_and(|usage| usage.names.contains_key(name)) {
+            if !exists
+                || node
+                    .load
+                    .generic
+                    .get(kind)
+                    .is_some_and(|usage| usage.names.contains_key(name))
+            {
                 return Some(FilterReason::NamedGeneric { kind, name, exists });
             }
         }
@@ -71,7 +95,12 @@ fn generic_resources<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<Filt
     wanted.generic_counts().find_map(|(kind, needed)| {
         let all = declared.get(kind).map_or(0, GenericAmount::count);
         let free = all.saturating_sub(node.load.generic.get(kind).map_or(0, |usage| usage.count));
-        (needed > free).then_some(FilterReason::Generic { kind, needed, free, all })
+        (needed > free).then_some(FilterReason::Generic {
+            kind,
+            needed,
+            free,
+            all,
+        })
     })
 }
 
@@ -92,7 +121,12 @@ fn plugin<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReason<'a
         }
     }
     let reports_plugins = |kind: &str| plugins.iter().any(|plugin| plugin.kind == kind);
-    for network in task.spec.networks.iter().filter_map(|attachment| node.tables.resolve_network(&attachment.target)) {
+    for network in task
+        .spec
+        .networks
+        .iter()
+        .filter_map(|attachment| node.tables.resolve_network(&attachment.target))
+    {
         let driver = network.spec.driver_name();
         if reports_plugins("Network") && lacks("Network", driver) {
             return Some(FilterReason::NetworkDriver(driver));
@@ -127,13 +161,18 @@ fn format_version<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<FilterR
 fn host_port<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReason<'a>> {
     let wanted = task.host_ports.iter().filter(|port| port.published_port != 0);
     let mut taken = wanted.filter(|port| node.load.has_host_port(port));
-    taken.next().map(|port| FilterReason::HostPort { protocol: port.protocol, port: port.published_port })
+    taken.next().map(|port| FilterReason::HostPort {
+        protocol: port.protocol,
+        port: port.published_port,
+    })
 }
 
 fn max_replicas<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReason<'a>> {
     let limit = task.spec.placement.max_replicas;
-    (limit > 0 && node.service_tasks >= limit)
-        .then_some(FilterReason::MaxReplicas { limit, current: node.service_tasks })
+    (limit > 0 && node.service_tasks >= limit).then_some(FilterReason::MaxReplicas {
+        limit,
+        current: node.service_tasks,
+    })
 }
 
 fn volumes<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReason<'a>> {

@@ -116,7 +116,10 @@ impl FilterReason<'_> {
 
     /// Returns whether the node is expected to take tasks again, so that its data is worth waiting for.
     pub(super) fn is_temporary(&self) -> bool {
-        matches!(self, Self::Paused | Self::Unreachable | Self::DaemonAway | Self::Maintenance | Self::Rebooting)
+        matches!(
+            self,
+            Self::Paused | Self::Unreachable | Self::DaemonAway | Self::Maintenance | Self::Rebooting
+        )
     }
 
     /// Describes the reason. Nodes with the same description are counted together.
@@ -133,8 +136,16 @@ impl FilterReason<'_> {
             Self::Cpus { needed, .. } => format!("less than {} free", cpus(*needed)),
             Self::Memory { needed, .. } => format!("less than {} MiB of memory free", needed >> 20),
             Self::Generic { kind, needed, .. } => format!("less than {needed} {kind} free"),
-            Self::NamedGeneric { kind, name, exists: true } => format!("{kind} {name} is taken"),
-            Self::NamedGeneric { kind, name, exists: false } => format!("no {kind} {name}"),
+            Self::NamedGeneric {
+                kind,
+                name,
+                exists: true,
+            } => format!("{kind} {name} is taken"),
+            Self::NamedGeneric {
+                kind,
+                name,
+                exists: false,
+            } => format!("no {kind} {name}"),
             Self::VolumeDriver(driver) => format!("no volume driver {driver}"),
             Self::Volume(obstacle) => obstacle.detail(),
             Self::NetworkDriver(driver) => format!("no network driver {driver}"),
@@ -156,12 +167,16 @@ impl FilterReason<'_> {
             }
             Self::Maintenance | Self::Rebooting => (active(), self.detail()),
             Self::Cpus { needed, free, all } => (cpus(*needed), format!("{} of {}", Cpus(*free), cpus(*all))),
-            Self::Memory { needed, free, all } => {
-                (Mebibytes(*needed).to_string(), format!("{} of {}", Mebibytes(*free), Mebibytes(*all)))
-            }
-            Self::Generic { kind, needed, free, all } => {
-                (format!("{needed} {kind}"), format!("{free} of {all} {kind}"))
-            }
+            Self::Memory { needed, free, all } => (
+                Mebibytes(*needed).to_string(),
+                format!("{} of {}", Mebibytes(*free), Mebibytes(*all)),
+            ),
+            Self::Generic {
+                kind,
+                needed,
+                free,
+                all,
+            } => (format!("{needed} {kind}"), format!("{free} of {all} {kind}")),
             Self::NamedGeneric { kind, name, .. } => (format!("{kind} {name}"), self.detail()),
             Self::BridgeFull { limit } => ("1 bridge port".to_owned(), format!("0 of {limit} bridge ports")),
             Self::VolumeDriver(driver) => (format!("volume driver {driver}"), drivers(node, "Volume")),
@@ -172,21 +187,29 @@ impl FilterReason<'_> {
                 let constraint = Constraint::parse(unmet).ok();
                 let found = constraint.as_ref().and_then(|constraint| constraint.node_value(node));
                 let found = found.filter(|found| !found.is_empty());
-                ((*unmet).to_owned(), found.map_or_else(|| "nothing".to_owned(), Cow::into_owned))
+                (
+                    (*unmet).to_owned(),
+                    found.map_or_else(|| "nothing".to_owned(), Cow::into_owned),
+                )
             }
             Self::Platform { wanted, own } => {
-                let names: Vec<String> = wanted.iter().map(|platform| PlatformName(platform).to_string()).collect();
+                let names: Vec<String> = wanted
+                    .iter()
+                    .map(|platform| PlatformName(platform).to_string())
+                    .collect();
                 (names.join(" or "), PlatformName(own).to_string())
             }
-            Self::Outdated { required } => {
-                (format!("format version {required}"), format!("format version {}", node.description.format_version))
-            }
+            Self::Outdated { required } => (
+                format!("format version {required}"),
+                format!("format version {}", node.description.format_version),
+            ),
             Self::HostPort { protocol, port } => {
                 (format!("port {port}/{}", protocol_name(*protocol)), "taken".to_owned())
             }
-            Self::MaxReplicas { limit, current } => {
-                (format!("fewer than {} of the service", counted(limit, "task")), current.to_string())
-            }
+            Self::MaxReplicas { limit, current } => (
+                format!("fewer than {} of the service", counted(limit, "task")),
+                current.to_string(),
+            ),
         }
     }
 
@@ -237,8 +260,16 @@ impl FilterReason<'_> {
                 format!("start shoald with --node-generic-resource {kind}=... on a host that has {kind}")
             }
             Self::Generic { kind, all, .. } => format!("reserve at most the {all} {kind} that {name} has"),
-            Self::NamedGeneric { kind, name: unit, exists: true } => format!("free {kind} {unit} on {name}"),
-            Self::NamedGeneric { kind, name: unit, exists: false } => {
+            Self::NamedGeneric {
+                kind,
+                name: unit,
+                exists: true,
+            } => format!("free {kind} {unit} on {name}"),
+            Self::NamedGeneric {
+                kind,
+                name: unit,
+                exists: false,
+            } => {
                 format!("start shoald with --node-generic-resource {kind}={unit} on the host that has it")
             }
             Self::MaxReplicas { limit, .. } => {
@@ -266,7 +297,11 @@ fn drivers(node: &Node, kind: &str) -> String {
         .filter(|plugin| plugin.kind == kind)
         .map(|plugin| plugin.name.as_str())
         .collect();
-    if names.is_empty() { "none".to_owned() } else { names.join(", ") }
+    if names.is_empty() {
+        "none".to_owned()
+    } else {
+        names.join(", ")
+    }
 }
 
 fn protocol_name(protocol: PortProtocol) -> &'static str {
@@ -282,7 +317,13 @@ struct PlatformName<'a>(&'a Platform);
 
 impl fmt::Display for PlatformName<'_> {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let or_any = |part: &'_ str| if part.is_empty() { "any".to_owned() } else { part.to_owned() };
+        let or_any = |part: &'_ str| {
+            if part.is_empty() {
+                "any".to_owned()
+            } else {
+                part.to_owned()
+            }
+        };
         write!(out, "{}/{}", or_any(&self.0.os), or_any(&self.0.architecture))
     }
 }
@@ -308,7 +349,12 @@ impl RejectionSummary {
         let Some(first) = reasons.clone().next() else { return };
         let is_counted = !is_assumed_lost(node);
         if is_counted {
-            *self.counts.entry(first.filter()).or_default().entry(first.detail()).or_default() += 1;
+            *self
+                .counts
+                .entry(first.filter())
+                .or_default()
+                .entry(first.detail())
+                .or_default() += 1;
         }
         let none: FixCost = (0, Effort::Command, 0, node.id);
         let cost = reasons.clone().fold(none, |(count, hardest, amount, id), reason| {
@@ -331,7 +377,9 @@ impl RejectionSummary {
         if !self.outdated.is_empty() {
             return format!("upgrade {}", name_list(self.outdated.clone()));
         }
-        let Some(((_, effort, ..), text)) = &self.nearest else { return String::new() };
+        let Some(((_, effort, ..), text)) = &self.nearest else {
+            return String::new();
+        };
         match &self.fits_but_down {
             Some(name) if *effort != Effort::Repair => format!("{text} ({name} fits, but is down)"),
             _ => text.clone(),
@@ -341,7 +389,10 @@ impl RejectionSummary {
 
 /// Lists all the fixes that one node needs.
 pub(super) fn remedies<'a>(node: &Node, reasons: impl Iterator<Item = FilterReason<'a>>) -> String {
-    reasons.map(|reason| reason.remedy(node)).collect::<Vec<_>>().join(", and ")
+    reasons
+        .map(|reason| reason.remedy(node))
+        .collect::<Vec<_>>()
+        .join(", and ")
 }
 
 /// The number of details shown per filter. The rest are replaced by "...".
@@ -377,7 +428,11 @@ impl RejectionSummary {
 
     /// Returns each filter with the number of nodes that it rejected, highest number first.
     fn ranked_filters(&self) -> Vec<(usize, PlacementFilter)> {
-        let mut filters: Vec<_> = self.counts.iter().map(|(filter, counts)| (counts.values().sum(), *filter)).collect();
+        let mut filters: Vec<_> = self
+            .counts
+            .iter()
+            .map(|(filter, counts)| (counts.values().sum(), *filter))
+            .collect();
         filters.sort_unstable_by_key(|(count, filter)| (Reverse(*count), *filter));
         filters
     }
@@ -388,8 +443,14 @@ impl RejectionSummary {
             return "no suitable node".to_owned();
         }
         let reasons = self.ranked_filters();
-        let texts: Vec<String> = reasons.iter().map(|(count, filter)| swarm_text(*filter, *count)).collect();
-        let details: Vec<String> = reasons.iter().map(|(_, filter)| details(&self.counts[filter])).collect();
+        let texts: Vec<String> = reasons
+            .iter()
+            .map(|(count, filter)| swarm_text(*filter, *count))
+            .collect();
+        let details: Vec<String> = reasons
+            .iter()
+            .map(|(_, filter)| details(&self.counts[filter]))
+            .collect();
         format!("no suitable node ({}): {}", texts.join("; "), details.join("; "))
     }
 }

@@ -27,7 +27,11 @@ pub(crate) fn evaluate_filters(tables: &Tables, task: &Task) -> FilterResults {
     let mut results = Vec::new();
     let data = match VolumeAffinity::for_task(tables, task) {
         VolumeAffinity::Blocked { reason, remedy } => {
-            return FilterResults { nodes: Vec::new(), rejection: Some(reason), remedy };
+            return FilterResults {
+                nodes: Vec::new(),
+                rejection: Some(reason),
+                remedy,
+            };
         }
         VolumeAffinity::Node(data) if data.is_required => Some(data),
         VolumeAffinity::Node(_) | VolumeAffinity::Anywhere => None,
@@ -40,12 +44,25 @@ pub(crate) fn evaluate_filters(tables: &Tables, task: &Task) -> FilterResults {
         let first = all.clone().next().map(|first| {
             let (needed, free) = first.needed_and_free(node);
             let reason = first.detail();
-            let remedy = data.as_ref().map_or_else(|| first.remedy(node), |data| data.remedy(tables, task));
+            let remedy = data
+                .as_ref()
+                .map_or_else(|| first.remedy(node), |data| data.remedy(tables, task));
             let failed_filters = all.count() as u64;
-            NodeRejection { filter: first.filter(), reason, needed, free, remedy, failed_filters }
+            NodeRejection {
+                filter: first.filter(),
+                reason,
+                needed,
+                free,
+                remedy,
+                failed_filters,
+            }
         });
         fits |= first.is_none();
-        results.push(NodeFilterResult { node: node.id, hostname: display_name(node), rejection: first });
+        results.push(NodeFilterResult {
+            node: node.id,
+            hostname: display_name(node),
+            rejection: first,
+        });
     }
     results.sort_by(|left, right| (&left.hostname, left.node).cmp(&(&right.hostname, right.node)));
     let (rejection, remedy) = match data {
@@ -53,5 +70,9 @@ pub(crate) fn evaluate_filters(tables: &Tables, task: &Task) -> FilterResults {
         Some(data) => (Some(data.reason(tables, task)), data.remedy(tables, task)),
         None => (Some(summary.reason()), summary.remedy()),
     };
-    FilterResults { nodes: results, rejection, remedy }
+    FilterResults {
+        nodes: results,
+        rejection,
+        remedy,
+    }
 }

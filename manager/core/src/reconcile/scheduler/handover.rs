@@ -30,7 +30,10 @@ struct FormerVersion<'a> {
 
 impl<'a> FormerWriters<'a> {
     pub(super) fn new(tables: &'a Tables) -> Self {
-        Self { tables, versions: OnceCell::new() }
+        Self {
+            tables,
+            versions: OnceCell::new(),
+        }
     }
 
     /// Returns a task that must stop before this one is assigned.
@@ -39,13 +42,19 @@ impl<'a> FormerWriters<'a> {
             return None;
         }
         let hands_over = |version: &&FormerVersion<'a>| {
-            let keeps_sharing = version.service.is_some_and(|service| write_same_data(&service.spec.task, &task.spec));
+            let keeps_sharing = version
+                .service
+                .is_some_and(|service| write_same_data(&service.spec.task, &task.spec));
             !keeps_sharing && write_same_data(version.spec, &task.spec)
         };
         // The tasks of a global service each have their own node's data.
         let is_elsewhere = |other: &Task| task.slot == 0 && other.slot == 0 && task.node != other.node;
         let versions = self.versions.get_or_init(|| find(self.tables));
-        let mut tasks = versions.iter().filter(hands_over).flat_map(|version| &version.tasks).copied();
+        let mut tasks = versions
+            .iter()
+            .filter(hands_over)
+            .flat_map(|version| &version.tasks)
+            .copied();
         tasks.find(|other| other.service != task.service && !is_elsewhere(other))
     }
 }

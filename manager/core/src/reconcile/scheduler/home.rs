@@ -42,7 +42,10 @@ pub(crate) enum NoHome {
 
 impl NoHome {
     pub(crate) fn no_report(tables: &Tables, node: NodeId) -> Self {
-        Self::NoReport(format!("node {} has yet to report its volumes", node_name(tables, node)))
+        Self::NoReport(format!(
+            "node {} has yet to report its volumes",
+            node_name(tables, node)
+        ))
     }
 }
 
@@ -54,17 +57,24 @@ pub(crate) fn choose_home(
 ) -> Result<Vec<Step>, NoHome> {
     let tables = group.tables;
     if !can_store(tables, FormatVersion::V13) {
-        return Err(NoHome::Conflict("a home requires format version 13 on every manager; upgrade them".to_owned()));
+        return Err(NoHome::Conflict(
+            "a home requires format version 13 on every manager; upgrade them".to_owned(),
+        ));
     }
     if tables.home_count() >= HOMES_MAX && group.members.iter().any(|spec| tables.home_of(&spec.name).is_none()) {
         let remedy = "forget those of removed services: shoal volume forget --home SERVICE --node NODE";
-        return Err(NoHome::Conflict(format!("the swarm has reached its limit of {HOMES_MAX} homes; {remedy}")));
+        return Err(NoHome::Conflict(format!(
+            "the swarm has reached its limit of {HOMES_MAX} homes; {remedy}"
+        )));
     }
     let evidence = Evidence::gather(group, Some(reports)).map_err(|node| NoHome::no_report(tables, node))?;
     let needs = Needs::new(group);
     let id = if evidence.has_data() {
         needs.locate(&evidence)?
-    } else if let Some(home) = group.homes().find(|home| evidence.allows(home.node) && needs.suit(home.node)) {
+    } else if let Some(home) = group
+        .homes()
+        .find(|home| evidence.allows(home.node) && needs.suit(home.node))
+    {
         home.node
     } else {
         return Ok(group.set_home(needs.best_node(&|node| evidence.allows(node))?));
@@ -94,7 +104,10 @@ pub(crate) fn can_host(group: &Group<'_>, node: &Node) -> bool {
 
 /// The specs rule the node out, whatever else runs on it.
 fn is_mismatch(reason: &FilterReason<'_>) -> bool {
-    matches!(reason, FilterReason::Constraint { .. } | FilterReason::Platform { .. } | FilterReason::Outdated { .. })
+    matches!(
+        reason,
+        FilterReason::Constraint { .. } | FilterReason::Platform { .. } | FilterReason::Outdated { .. }
+    )
 }
 
 fn is_lasting(reason: &FilterReason<'_>) -> bool {
@@ -110,24 +123,39 @@ struct Needs<'a, 'g> {
 
 impl<'a, 'g> Needs<'a, 'g> {
     fn new(group: &'g Group<'a>) -> Self {
-        Self { group, tasks: group.members.iter().map(|spec| (*spec, sample_task(group.tables, spec))).collect() }
+        Self {
+            group,
+            tasks: group
+                .members
+                .iter()
+                .map(|spec| (*spec, sample_task(group.tables, spec)))
+                .collect(),
+        }
     }
 
     fn suit(&self, node: NodeId) -> bool {
-        self.group.tables.node(node).is_some_and(|node| self.mismatch(node).is_none())
+        self.group
+            .tables
+            .node(node)
+            .is_some_and(|node| self.mismatch(node).is_none())
     }
 
     /// Like `obstacle` for [`is_mismatch`], without the cost of the node's load.
     fn mismatch(&self, node: &Node) -> Option<String> {
         let empty = Candidate::new(self.group.tables, node, None);
-        self.tasks.iter().find_map(|(_, task)| Some(describe(task, node, &rejections(task, &empty).find(is_mismatch)?)))
+        self.tasks
+            .iter()
+            .find_map(|(_, task)| Some(describe(task, node, &rejections(task, &empty).find(is_mismatch)?)))
     }
 
     /// Describes the first rejection that counts, when the node gets one task of each member.
     fn obstacle(&self, node: &Node, counts: fn(&FilterReason<'_>) -> bool) -> Option<String> {
         let tables = self.group.tables;
         let mut load = tables.load(node.id);
-        for task in tables.node_tasks(node.id).filter(|task| occupies(task) && self.gives_way(task)) {
+        for task in tables
+            .node_tasks(node.id)
+            .filter(|task| occupies(task) && self.gives_way(task))
+        {
             load.subtract(task);
         }
         let mut candidate = Candidate::new(tables, node, Some(&load));
@@ -148,7 +176,9 @@ impl<'a, 'g> Needs<'a, 'g> {
     /// Returns whether the task is the group's own or is about to stop, so that its ports and reservations are free.
     fn gives_way(&self, task: &Task) -> bool {
         let tables = self.group.tables;
-        let Some(service) = tables.service(task.service) else { return true };
+        let Some(service) = tables.service(task.service) else {
+            return true;
+        };
         !is_live(task) || self.group.contains(&task.service_name) || is_pruned(tables, &service.spec)
     }
 
@@ -196,10 +226,24 @@ impl<'a, 'g> Needs<'a, 'g> {
         let Group { tables, members } = self.group;
         let mut preferred: Vec<NodeId> = Vec::new();
         for label in [HOME_PATHS_ON, HOME_PREFER] {
-            preferred.extend(members.iter().filter_map(|spec| spec.labels.get(label)?.parse::<NodeId>().ok()));
+            preferred.extend(
+                members
+                    .iter()
+                    .filter_map(|spec| spec.labels.get(label)?.parse::<NodeId>().ok()),
+            );
         }
-        preferred.extend(members.iter().filter_map(|spec| tables.home_of(&spec.name)).map(|home| home.node));
-        preferred.extend(self.group.services().flat_map(|service| tables.nodes_with(service.id)).map(|(node, _)| node));
+        preferred.extend(
+            members
+                .iter()
+                .filter_map(|spec| tables.home_of(&spec.name))
+                .map(|home| home.node),
+        );
+        preferred.extend(
+            self.group
+                .services()
+                .flat_map(|service| tables.nodes_with(service.id))
+                .map(|(node, _)| node),
+        );
         let mut ranked = Vec::new();
         for (id, node, load) in tables.loaded_nodes().filter(|(id, ..)| is_allowed(*id)) {
             let preference = preferred.iter().position(|other| *other == id).unwrap_or(usize::MAX);
@@ -225,13 +269,18 @@ impl<'a, 'g> Needs<'a, 'g> {
             (None, Some(mismatch)) => NoHome::Conflict(format!(
                 "{problem}: {mismatch}; make their constraints and platforms agree on one node"
             )),
-            (None, None) => {
-                NoHome::Conflict(format!("{problem}: none has all of their volumes; create them on one node"))
-            }
+            (None, None) => NoHome::Conflict(format!(
+                "{problem}: none has all of their volumes; create them on one node"
+            )),
         })
     }
 }
 
 fn describe(task: &Task, node: &Node, reason: &FilterReason<'_>) -> String {
-    format!("{} cannot run on {} ({})", task.service_name, display_name(node), reason.detail())
+    format!(
+        "{} cannot run on {} ({})",
+        task.service_name,
+        display_name(node),
+        reason.detail()
+    )
 }

@@ -25,7 +25,11 @@ fn add_all(candidate: &mut Candidate<'_>, next: &[Task], added: &mut Added) -> R
     let Candidate { tables, node, .. } = *candidate;
     let is_alone = next.len() == 1;
     let is_needed = |task: &&Task| {
-        is_alone || tables.slot_tasks((task.service, Slot::of(task))).into_iter().any(|task| is_wanted(task))
+        is_alone
+            || tables
+                .slot_tasks((task.service, Slot::of(task)))
+                .into_iter()
+                .any(|task| is_wanted(task))
     };
     let (needed, idle): (Vec<&Task>, Vec<&Task>) = next.iter().partition(is_needed);
     for (index, task) in idle.iter().chain(&needed).enumerate() {
@@ -33,7 +37,11 @@ fn add_all(candidate: &mut Candidate<'_>, next: &[Task], added: &mut Added) -> R
         candidate.service_tasks = tables.active_on(task.service, node.id) + *count;
         if let Some(reason) = first_rejection(task, candidate) {
             let name = if is_alone { "the task" } else { &task.service_name };
-            return Err(format!("{name} cannot run on {}: {}", display_name(node), reason.detail()));
+            return Err(format!(
+                "{name} cannot run on {}: {}",
+                display_name(node),
+                reason.detail()
+            ));
         }
         if index >= idle.len() {
             candidate.add_task(task);
@@ -53,8 +61,15 @@ pub(crate) struct MoveTargets<'a> {
 
 impl<'a> MoveTargets<'a> {
     pub(crate) fn new(tables: &'a Tables) -> Self {
-        let nodes = tables.loaded_nodes().map(|(_, node, load)| Candidate::new(tables, node, load)).collect();
-        Self { tables, nodes, chosen: Added::new() }
+        let nodes = tables
+            .loaded_nodes()
+            .map(|(_, node, load)| Candidate::new(tables, node, load))
+            .collect();
+        Self {
+            tables,
+            nodes,
+            chosen: Added::new(),
+        }
     }
 
     /// Returns the best node for the tasks, of which there is at least one, among those that pass `check` and have room.
@@ -75,7 +90,10 @@ impl<'a> MoveTargets<'a> {
         self.nodes.sort_by_key(Candidate::rank);
         let mut first_reason = None;
         for candidate in self.nodes.iter_mut().filter(|candidate| candidate.node.id != source) {
-            let mut filled = Candidate { load: candidate.load.clone(), ..*candidate };
+            let mut filled = Candidate {
+                load: candidate.load.clone(),
+                ..*candidate
+            };
             let mut chosen = self.chosen.clone();
             if let Err(reason) = check(candidate.node).and_then(|()| add_all(&mut filled, next, &mut chosen)) {
                 first_reason.get_or_insert(reason);

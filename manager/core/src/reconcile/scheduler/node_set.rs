@@ -76,7 +76,13 @@ impl Class {
 impl<'a> NodeSet<'a> {
     pub(super) fn new(tables: &'a Tables) -> Self {
         let visited = Candidates::new(tables);
-        Self { visited, classes: BTreeMap::new(), service: None, service_nodes: Vec::new(), placed: 0 }
+        Self {
+            visited,
+            classes: BTreeMap::new(),
+            service: None,
+            service_nodes: Vec::new(),
+            placed: 0,
+        }
     }
 
     /// Selects the service to schedule. `failures` counts the recent failures of its version by node.
@@ -93,7 +99,9 @@ impl<'a> NodeSet<'a> {
                 }
             }
         }
-        self.service_nodes.iter().for_each(|node| self.visited.nodes[*node].failures = 0);
+        self.service_nodes
+            .iter()
+            .for_each(|node| self.visited.nodes[*node].failures = 0);
         for (id, count) in failures {
             if let Some(node) = self.visited.index_of(*id) {
                 self.visited.nodes[node].failures = *count;
@@ -130,7 +138,9 @@ impl<'a> NodeSet<'a> {
         task: &'a Task,
         counts: impl Fn(&FilterReason<'_>) -> bool,
     ) -> bool {
-        let Some(index) = self.visited.index_of(id) else { return false };
+        let Some(index) = self.visited.index_of(id) else {
+            return false;
+        };
         let node = &mut self.visited.nodes[index];
         if rejections(task, node).any(|reason| counts(&reason)) {
             return false;
@@ -151,7 +161,9 @@ impl<'a> NodeSet<'a> {
 
     /// Returns whether tasks of the selected service fail repeatedly on the node.
     pub(super) fn fails_often(&mut self, id: NodeId) -> bool {
-        self.visited.index_of(id).is_some_and(|index| !self.visited.nodes[index].has_few_failures())
+        self.visited
+            .index_of(id)
+            .is_some_and(|index| !self.visited.nodes[index].has_few_failures())
     }
 
     /// Places up to `count` tasks like `task` and returns their nodes.
@@ -160,7 +172,8 @@ impl<'a> NodeSet<'a> {
         let assigned = if has_spread_label(preferences) {
             let nodes = self.visited.all();
             let assigned = SpreadTree::new(preferences, nodes, task).distribute(count, nodes, task);
-            self.service_nodes.extend(assigned.iter().filter_map(|id| self.visited.index_of(*id)));
+            self.service_nodes
+                .extend(assigned.iter().filter_map(|id| self.visited.index_of(*id)));
             assigned
         } else {
             self.place_by_load(count, task)
@@ -187,12 +200,17 @@ impl<'a> NodeSet<'a> {
             }
         }
         if assigned.len() < count {
-            let mut ranked: BTreeSet<_> =
-                self.service_nodes.iter().map(|index| (self.visited.nodes[*index].rank(), *index)).collect();
+            let mut ranked: BTreeSet<_> = self
+                .service_nodes
+                .iter()
+                .map(|index| (self.visited.nodes[*index].rank(), *index))
+                .collect();
             assigned.extend(fill(count - assigned.len(), &mut ranked, &mut self.visited.nodes, task));
         }
         let deferred = deferred.into_iter().map(|index| &self.visited.nodes[index]);
-        class.open.extend(deferred.map(|node| Reverse((node.weight(), node.node.id))));
+        class
+            .open
+            .extend(deferred.map(|node| Reverse((node.weight(), node.node.id))));
         assigned
     }
 
@@ -208,7 +226,10 @@ impl<'a> NodeSet<'a> {
             return reasons.clone();
         }
         let mut summary = RejectionSummary::default();
-        self.visited.all().iter().for_each(|node| summary.add(node.node, rejections(task, node)));
+        self.visited
+            .all()
+            .iter()
+            .for_each(|node| summary.add(node.node, rejections(task, node)));
         let reasons = summary.failure();
         if is_shared {
             class.reasons = Some((self.placed, reasons.clone()));

@@ -39,7 +39,12 @@ pub fn is_rebalance_enabled(tables: &Tables, service: &Service) -> bool {
 
 fn chosen_setting(tables: &Tables, service: &Service) -> Option<bool> {
     let swarm_label = || tables.cluster().and_then(|cluster| cluster.spec.labels.get(REBALANCE));
-    service.spec.labels.get(REBALANCE).or_else(swarm_label).map(|value| value == "true")
+    service
+        .spec
+        .labels
+        .get(REBALANCE)
+        .or_else(swarm_label)
+        .map(|value| value == "true")
 }
 
 /// Returns whether `node reboot` is waiting for tasks to return to its nodes, with none of them in maintenance.
@@ -63,8 +68,10 @@ pub fn rebalance(tables: &Tables, cache: &LeaderCache, now: Timestamp) -> Plan {
     if services.is_empty() {
         return plan;
     }
-    let mut nodes: Vec<Candidate<'_>> =
-        tables.loaded_nodes().map(|(_, node, load)| Candidate::new(tables, node, load)).collect();
+    let mut nodes: Vec<Candidate<'_>> = tables
+        .loaded_nodes()
+        .map(|(_, node, load)| Candidate::new(tables, node, load))
+        .collect();
     let mut moves_left = REBALANCED_AT_ONCE;
     let mut stable = Vec::new();
     for service in services {
@@ -87,7 +94,12 @@ pub fn rebalance(tables: &Tables, cache: &LeaderCache, now: Timestamp) -> Plan {
         }
         if let Some((task, to)) = best_move(service, &tasks, &nodes, now) {
             let slot = Slot::of(task);
-            plan.push(Step::Create { service: service.id, slot, run: None, desired: TaskState::Running });
+            plan.push(Step::Create {
+                service: service.id,
+                slot,
+                run: None,
+                desired: TaskState::Running,
+            });
             nodes[to].add_task(task);
             remove_from_load(&mut nodes, task);
             moves_left -= 1;
@@ -125,7 +137,11 @@ fn stable_tasks<'a>(
             && is_current(tables, service, first);
         tasks.push(first);
     }
-    if is_stable && leaving.is_empty() { Ok(tasks) } else { Err(leaving) }
+    if is_stable && leaving.is_empty() {
+        Ok(tasks)
+    } else {
+        Err(leaving)
+    }
 }
 
 /// Returns whether the task exited on its own too recently for another move.
@@ -158,7 +174,9 @@ fn best_move<'a>(
     placed.sort_by_key(|(task, index)| Reverse((&scores[*index].weights, task.meta.created_at, task.id)));
     // If the worst task of a branch cannot move, neither can the others.
     let mut branches = BTreeSet::new();
-    let mut worst = placed.into_iter().filter(|(_, index)| branches.insert(&scores[*index].path));
+    let mut worst = placed
+        .into_iter()
+        .filter(|(_, index)| branches.insert(&scores[*index].path));
     worst.find_map(|(task, from)| Some((task, better_node(task, from, (&scores, nodes), now)?)))
 }
 
@@ -197,7 +215,9 @@ fn better_node(
         is_settled(node.node) && node.has_few_failures() && first_rejection(task, node).is_none()
     };
     let better = (0..nodes.len()).filter(|index| scores[from].is_worse_than(&scores[*index]));
-    better.filter(fits).min_by_key(|index| (&scores[*index].weights, nodes[*index].node.id))
+    better
+        .filter(fits)
+        .min_by_key(|index| (&scores[*index].weights, nodes[*index].node.id))
 }
 
 /// The task counts around a node, from the outermost spread preference down to the node itself.
@@ -214,7 +234,10 @@ impl SpreadScore {
     fn all(spec: &TaskSpec, nodes: &[Candidate<'_>]) -> Vec<Self> {
         let labels = &spec.placement.preferences;
         let path = |node: &Node| -> Vec<String> {
-            labels.iter().map(|label| label_value(&label.spread, node).unwrap_or_default().to_owned()).collect()
+            labels
+                .iter()
+                .map(|label| label_value(&label.spread, node).unwrap_or_default().to_owned())
+                .collect()
         };
         let paths: Vec<Vec<String>> = nodes.iter().map(|node| path(node.node)).collect();
         let mut counts: BTreeMap<&[String], u64> = BTreeMap::new();
@@ -226,7 +249,11 @@ impl SpreadScore {
             branches.chain([node.service_tasks, node.load.active]).collect()
         };
         let weights: Vec<Vec<u64>> = paths.iter().zip(nodes).map(weights).collect();
-        paths.into_iter().zip(weights).map(|(path, weights)| Self { path, weights }).collect()
+        paths
+            .into_iter()
+            .zip(weights)
+            .map(|(path, weights)| Self { path, weights })
+            .collect()
     }
 
     /// Returns whether moving a task from this node to `other` evens out some level without worsening an outer one.

@@ -31,8 +31,16 @@ pub(super) struct Requirements<'a> {
 impl<'a> Requirements<'a> {
     pub(super) fn for_task(task: &'a Task) -> Self {
         // Destructure fully so that a new field causes a compile error here.
-        let ResourceReservations { nano_cpus, memory_bytes } = task.spec.resources.reservations;
-        let Placement { constraints, preferences: _, max_replicas: _, platforms } = &task.spec.placement;
+        let ResourceReservations {
+            nano_cpus,
+            memory_bytes,
+        } = task.spec.resources.reservations;
+        let Placement {
+            constraints,
+            preferences: _,
+            max_replicas: _,
+            platforms,
+        } = &task.spec.placement;
         let driver = |kind: &'a MountKind| match kind {
             MountKind::Volume { options, .. } => Some(options.driver.as_str()),
             MountKind::Bind { .. } | MountKind::Tmpfs { .. } | MountKind::Cluster { .. } | MountKind::Image { .. } => {
@@ -46,8 +54,19 @@ impl<'a> Requirements<'a> {
             constraints,
             platforms,
             host_ports: &task.host_ports,
-            volume_drivers: task.spec.container.mounts.iter().filter_map(|mount| driver(&mount.kind)).collect(),
-            networks: task.spec.networks.iter().map(|request| request.target.as_str()).collect(),
+            volume_drivers: task
+                .spec
+                .container
+                .mounts
+                .iter()
+                .filter_map(|mount| driver(&mount.kind))
+                .collect(),
+            networks: task
+                .spec
+                .networks
+                .iter()
+                .map(|request| request.target.as_str())
+                .collect(),
             is_bridged: is_bridged(task),
             unique_task: task.has_cluster_volumes().then_some(task.id),
             log_driver: task.spec.log_driver.as_ref().map(|driver| driver.name.as_str()),

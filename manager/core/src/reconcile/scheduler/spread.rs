@@ -13,7 +13,10 @@ use super::filter::first_rejection;
 #[derive(Debug)]
 pub(super) enum SpreadTree {
     /// One child per label value.
-    Branch { tasks: u64, children: BTreeMap<String, SpreadTree> },
+    Branch {
+        tasks: u64,
+        children: BTreeMap<String, SpreadTree>,
+    },
     /// The indexes of the candidates that pass the filters, best first.
     Leaf { tasks: u64, nodes: BTreeSet<(Rank, usize)> },
 }
@@ -22,8 +25,11 @@ impl SpreadTree {
     /// Builds the tree. Every node creates branches and contributes to the counts, but only nodes that pass the filters
     /// receive tasks.
     pub(super) fn new(preferences: &[Preference], nodes: &[Candidate<'_>], task: &Task) -> Self {
-        let labels: Vec<&str> =
-            preferences.iter().map(|it| it.spread.as_str()).filter(|it| parse_descriptor(it).is_some()).collect();
+        let labels: Vec<&str> = preferences
+            .iter()
+            .map(|it| it.spread.as_str())
+            .filter(|it| parse_descriptor(it).is_some())
+            .collect();
         let mut root = Self::empty(!labels.is_empty());
         for (index, node) in nodes.iter().enumerate() {
             let leaf = root.descend(&labels, node);
@@ -38,9 +44,15 @@ impl SpreadTree {
 
     fn empty(branches: bool) -> Self {
         if branches {
-            Self::Branch { tasks: 0, children: BTreeMap::new() }
+            Self::Branch {
+                tasks: 0,
+                children: BTreeMap::new(),
+            }
         } else {
-            Self::Leaf { tasks: 0, nodes: BTreeSet::new() }
+            Self::Leaf {
+                tasks: 0,
+                nodes: BTreeSet::new(),
+            }
         }
     }
 
@@ -130,8 +142,9 @@ fn spread(
             if full.contains(value) || had > want || (had == want && rest == 0) || assigned.len() == count {
                 continue;
             }
-            let requested =
-                usize::try_from(want - had + u64::from(rest > 0)).unwrap_or(usize::MAX).min(count - assigned.len());
+            let requested = usize::try_from(want - had + u64::from(rest > 0))
+                .unwrap_or(usize::MAX)
+                .min(count - assigned.len());
             let got = child.distribute(requested, nodes, task);
             if got.len() < requested {
                 full.insert(value.clone());
@@ -159,7 +172,9 @@ fn parse_descriptor(descriptor: &str) -> Option<(bool, &str)> {
         let head = descriptor.get(..prefix.len())?;
         head.eq_ignore_ascii_case(prefix).then(|| &descriptor[prefix.len()..])
     };
-    after("node.labels.").map(|key| (true, key)).or_else(|| after("engine.labels.").map(|key| (false, key)))
+    after("node.labels.")
+        .map(|key| (true, key))
+        .or_else(|| after("engine.labels.").map(|key| (false, key)))
 }
 
 fn value(descriptor: &str, node: &Node) -> String {
@@ -169,6 +184,14 @@ fn value(descriptor: &str, node: &Node) -> String {
 /// Returns the node's value for the label in a spread descriptor, or `None` if the descriptor names no label or the
 /// node lacks it.
 pub(crate) fn label_value<'a>(descriptor: &str, node: &'a Node) -> Option<&'a str> {
-    let labels = |is_node_label: bool| if is_node_label { &node.spec.labels } else { &node.description.engine_labels };
-    parse_descriptor(descriptor).and_then(|(is_node_label, key)| labels(is_node_label).get(key)).map(String::as_str)
+    let labels = |is_node_label: bool| {
+        if is_node_label {
+            &node.spec.labels
+        } else {
+            &node.description.engine_labels
+        }
+    };
+    parse_descriptor(descriptor)
+        .and_then(|(is_node_label, key)| labels(is_node_label).get(key))
+        .map(String::as_str)
 }

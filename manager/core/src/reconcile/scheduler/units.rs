@@ -8,7 +8,11 @@ pub(super) struct Cpus(pub(super) i64);
 impl fmt::Display for Cpus {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let sign = if self.0 < 0 { "-" } else { "" };
-        let text = format!("{}.{:09}", self.0.unsigned_abs() / 1_000_000_000, self.0.unsigned_abs() % 1_000_000_000);
+        let text = format!(
+            "{}.{:09}",
+            self.0.unsigned_abs() / 1_000_000_000,
+            self.0.unsigned_abs() % 1_000_000_000
+        );
         write!(out, "{sign}{}", text.trim_end_matches('0').trim_end_matches('.'))
     }
 }

@@ -73,31 +73,52 @@ enum Tie<'a> {
 impl<'a> VolumeAffinity<'a> {
     /// Returns where the task may run, or why it must wait.
     pub(super) fn for_task(tables: &'a Tables, task: &Task) -> Self {
-        let Some(service) = tables.service(task.service) else { return Self::Anywhere };
+        let Some(service) = tables.service(task.service) else {
+            return Self::Anywhere;
+        };
         let is_global = task.slot == 0;
         if is_global {
             return Self::Anywhere;
         }
-        let held_by = tables.move_holding(task).filter(|holder| tables.node(holder.home).is_some());
+        let held_by = tables
+            .move_holding(task)
+            .filter(|holder| tables.node(holder.home).is_some());
         if let Some(switch) = switch_of(tables, &task.service_name, task.slot).filter(|switch| switch.stops_slot()) {
-            return *Self::blocked(format!("a {} is replacing its data", switch.activity()), "see shoal backup status");
+            return *Self::blocked(
+                format!("a {} is replacing its data", switch.activity()),
+                "see shoal backup status",
+            );
         }
-        let has_binds = || home_of_binds(tables, task).or_else(|| node_of_paths(tables, task)).is_some();
+        let has_binds = || {
+            home_of_binds(tables, task)
+                .or_else(|| node_of_paths(tables, task))
+                .is_some()
+        };
         let is_tied = service.spec.has_home() || service.spec.labels.contains_key(SLOTS_ON);
         if held_by.is_none() && !is_tied && !has_local_volumes(&task.spec) && !has_binds() {
             return Self::Anywhere;
         }
-        let search = Search { tables, service, task, policy: wait_policy(tables, service, &task.spec) };
+        let search = Search {
+            tables,
+            service,
+            task,
+            policy: wait_policy(tables, service, &task.spec),
+        };
         let found = match held_by {
             Some(holder) => search.at_home_of(holder),
             None if service.spec.has_home() => search.at_home(),
             None => search.find_data(),
         };
-        found.and_then(|found| search.check_start(found)).unwrap_or_else(|blocked| *blocked)
+        found
+            .and_then(|found| search.check_start(found))
+            .unwrap_or_else(|blocked| *blocked)
     }
 
     fn blocked(reason: String, remedy: impl Into<String>) -> Box<Self> {
-        Box::new(Self::Blocked { reason, remedy: remedy.into() })
+        Box::new(Self::Blocked {
+            reason,
+            remedy: remedy.into(),
+        })
     }
 }
 
@@ -129,7 +150,10 @@ impl<'a> Search<'a, '_> {
         {
             let remedy =
                 format!("{remedy}; to start with an empty volume and set the copy aside, remove the label {STANDBY}");
-            return Err(VolumeAffinity::blocked("only its standby copy has its data".to_owned(), remedy));
+            return Err(VolumeAffinity::blocked(
+                "only its standby copy has its data".to_owned(),
+                remedy,
+            ));
         }
         Ok(())
     }
@@ -145,7 +169,9 @@ impl<'a> Search<'a, '_> {
                 self.check_no_standby()?;
             }
             let found = self.newest(own)?;
-            let is_required = found.as_ref().is_some_and(|found| found.is_required || self.will_fit(found.node));
+            let is_required = found
+                .as_ref()
+                .is_some_and(|found| found.is_required || self.will_fit(found.node));
             return Ok(found.map(|found| DataNode { is_required, ..found }));
         }
         if let Some(home) = home_of_binds(self.tables, self.task) {
@@ -153,7 +179,10 @@ impl<'a> Search<'a, '_> {
                 self.check_no_standby()?;
             }
             let removed = || {
-                VolumeAffinity::blocked(format!("its bind mounts are on the removed node {home}"), self.give_up(&own))
+                VolumeAffinity::blocked(
+                    format!("its bind mounts are on the removed node {home}"),
+                    self.give_up(&own),
+                )
             };
             let node = self.tables.node(home).ok_or_else(removed)?;
             return Ok(Some(DataNode::new(node, own, Tie::Binds)));
@@ -166,17 +195,26 @@ impl<'a> Search<'a, '_> {
         let unused = self.unused_copies();
         if !unused.is_empty() {
             self.check_unambiguous(&unused)?;
-            return Ok(self.newest(unused)?.map(|found| DataNode { is_takeover: true, ..found }));
+            return Ok(self.newest(unused)?.map(|found| DataNode {
+                is_takeover: true,
+                ..found
+            }));
         }
         self.check_no_standby()?;
         if let Some(node) = self.node_of_anonymous_volumes() {
             let is_required = self.waits() || is_awaited(node) || self.will_fit(node);
-            return Ok(Some(DataNode { is_required, ..DataNode::new(node, own, Tie::AnonymousVolumes) }));
+            return Ok(Some(DataNode {
+                is_required,
+                ..DataNode::new(node, own, Tie::AnonymousVolumes)
+            }));
         }
         // Keep the slot's volumes on one node, in case a later spec mounts them together.
         let mut others = records::slot_data(self.tables, self.task);
         others.retain(|copy| self.tables.node(copy.node).is_some());
-        Ok(self.newest(others)?.map(|found| DataNode { is_required: false, ..found }))
+        Ok(self.newest(others)?.map(|found| DataNode {
+            is_required: false,
+            ..found
+        }))
     }
 
     /// Returns the node on which the slot ran in Docker, until this service has records of its own. Those of an earlier
@@ -185,14 +223,26 @@ impl<'a> Search<'a, '_> {
         let Self { tables, task, .. } = *self;
         let prefix = format!("{}=", task.slot);
         let entries = label::entries(&self.service.spec.labels, SLOTS_ON);
-        let node = tables.node(entries.iter().find_map(|entry| entry.strip_prefix(&prefix))?.parse().ok()?)?;
-        let is_recorded = own.iter().flat_map(|copy| &copy.user).any(|user| user.service == task.service);
+        let node = tables.node(
+            entries
+                .iter()
+                .find_map(|entry| entry.strip_prefix(&prefix))?
+                .parse()
+                .ok()?,
+        )?;
+        let is_recorded = own
+            .iter()
+            .flat_map(|copy| &copy.user)
+            .any(|user| user.service == task.service);
         if is_recorded || home_of_binds(tables, task).is_some() {
             return None;
         }
         let is_first = records::last_started(tables, (task.service, Slot::of(task))).is_none();
         let is_required = is_first || is_in_maintenance(node);
-        Some(DataNode { is_required, ..DataNode::new(node, Records::new(), Tie::Migration) })
+        Some(DataNode {
+            is_required,
+            ..DataNode::new(node, Records::new(), Tie::Migration)
+        })
     }
 
     /// Returns the node of the slot's last task, if this one is the first to take its anonymous volumes over.
@@ -214,11 +264,17 @@ impl<'a> Search<'a, '_> {
             return Err(VolumeAffinity::blocked(reason.to_owned(), remedy));
         }
         let Some(home) = tables.home_of(&task.service_name) else {
-            return Err(VolumeAffinity::blocked("its home has not been chosen yet".to_owned(), ""));
+            return Err(VolumeAffinity::blocked(
+                "its home has not been chosen yet".to_owned(),
+                "",
+            ));
         };
         let Some(node) = tables.node(home.node) else {
-            let reason =
-                format!("its home is the removed node {}{}", home.hostname, advice::sharers(tables, &home.service));
+            let reason = format!(
+                "its home is the removed node {}{}",
+                home.hostname,
+                advice::sharers(tables, &home.service)
+            );
             let remedy = advice::join([advice::remedy(tables, task), Some(give_up_home(tables, home))]);
             return Err(VolumeAffinity::blocked(
                 reason,
@@ -226,7 +282,11 @@ impl<'a> Search<'a, '_> {
             ));
         };
         // The services that remain no longer form a group with this one, and may have been given another home.
-        let is_new = |name: String| !tables.copy_records(node.id, &name).any(|record| records::has_data(record));
+        let is_new = |name: String| {
+            !tables
+                .copy_records(node.id, &name)
+                .any(|record| records::has_data(record))
+        };
         let mut written = local_mounts(&task.spec).filter(|mount| mount.is_writable);
         if groups::is_pruned(tables, &self.service.spec) && written.any(|mount| is_new(mount.name(task))) {
             let reason = "the running release removes its service, so it creates no volume".to_owned();
@@ -241,7 +301,10 @@ impl<'a> Search<'a, '_> {
             self.check_no_standby()?;
         }
         if let Some(away) = group.and_then(|group| self.member_away_from(&group, node.id)) {
-            return Err(VolumeAffinity::blocked(format!("waiting for task {} to stop on another node", away.id), ""));
+            return Err(VolumeAffinity::blocked(
+                format!("waiting for task {} to stop on another node", away.id),
+                "",
+            ));
         }
         Ok(Some(DataNode::new(node, own, Tie::Home(home))))
     }
@@ -253,8 +316,17 @@ impl<'a> Search<'a, '_> {
         let Some(newest) = newest.filter(|spec| spec.task.container.mounts != task.spec.container.mounts) else {
             return Ok(());
         };
-        let spec = ServiceSpec { task: TaskSpec::clone(&task.spec), ..ServiceSpec::clone(newest) };
-        match Evidence::gather(&Group { tables, members: vec![&spec] }, None) {
+        let spec = ServiceSpec {
+            task: TaskSpec::clone(&task.spec),
+            ..ServiceSpec::clone(newest)
+        };
+        match Evidence::gather(
+            &Group {
+                tables,
+                members: vec![&spec],
+            },
+            None,
+        ) {
             Ok(evidence) if !evidence.allows(home.id) => {
                 let reason = format!("{}, but its new home is {}", evidence.locations(), display_name(home));
                 Err(VolumeAffinity::blocked(reason, "finish the update, or roll it back"))
@@ -268,7 +340,10 @@ impl<'a> Search<'a, '_> {
         let tables = self.tables;
         let is_released =
             |service: &&Arc<Service>| groups::awaited_spec(tables, service.spec.stack(), &service.spec.name).is_none();
-        let mut tasks = group.services().filter(is_released).flat_map(|service| tables.service_tasks(service.id));
+        let mut tasks = group
+            .services()
+            .filter(is_released)
+            .flat_map(|service| tables.service_tasks(service.id));
         tasks.find(|task| task.node != Some(home) && !is_stopped(tables, task))
     }
 
@@ -279,23 +354,38 @@ impl<'a> Search<'a, '_> {
         };
         copies.retain(|copy| copy.node == id);
         let Some(node) = self.tables.node(id) else {
-            let remedy = format!("if the host still has the data, join it again first; {}", self.give_up(&copies));
+            let remedy = format!(
+                "if the host still has the data, join it again first; {}",
+                self.give_up(&copies)
+            );
             return Err(VolumeAffinity::blocked(self.locations(&copies), remedy));
         };
-        Ok(Some(DataNode { is_required: self.waits() || is_awaited(node), ..DataNode::new(node, copies, Tie::Binds) }))
+        Ok(Some(DataNode {
+            is_required: self.waits() || is_awaited(node),
+            ..DataNode::new(node, copies, Tie::Binds)
+        }))
     }
 
     /// Returns the copies that the task may take over. Its constraints choose among them.
     fn unused_copies(&self) -> Records {
         let Self { tables, task, .. } = *self;
         let written = local_mounts(&task.spec).filter(|mount| mount.is_writable);
-        let copies =
-            self.awaited(written.flat_map(|mount| records::unused_copies(tables, task, &mount.name(task))).collect());
+        let copies = self.awaited(
+            written
+                .flat_map(|mount| records::unused_copies(tables, task, &mount.name(task)))
+                .collect(),
+        );
         let is_allowed = |copy: &&Arc<VolumeRecord>| {
-            tables.node(copy.node).is_none_or(|node| satisfies_all(&task.spec.placement.constraints, node))
+            tables
+                .node(copy.node)
+                .is_none_or(|node| satisfies_all(&task.spec.placement.constraints, node))
         };
         let allowed: Records = copies.iter().filter(is_allowed).cloned().collect();
-        if allowed.is_empty() && self.policy == WaitForVolumes::Always { copies } else { allowed }
+        if allowed.is_empty() && self.policy == WaitForVolumes::Always {
+            copies
+        } else {
+            allowed
+        }
     }
 
     fn check_together(&self, copies: &Records) -> Result<(), Box<VolumeAffinity<'a>>> {
@@ -317,7 +407,10 @@ impl<'a> Search<'a, '_> {
         let describe = |copy: &Arc<VolumeRecord>| format!("{} on {}", copy.name, advice::location(self.tables, copy));
         let mut candidates: Vec<String> = copies.iter().map(describe).collect();
         candidates.sort();
-        let reason = format!("several nodes have a volume that may hold its data: {}", candidates.join(", "));
+        let reason = format!(
+            "several nodes have a volume that may hold its data: {}",
+            candidates.join(", ")
+        );
         let remedy = format!(
             "compare them with shoal volume ls --swarm, and forget all but the right one: {}",
             self.forget_commands(copies)
@@ -334,7 +427,10 @@ impl<'a> Search<'a, '_> {
             load.subtract(earlier);
             service_tasks -= u64::from(earlier.service == self.task.service && is_active(earlier));
         }
-        let candidate = Candidate { service_tasks, ..Candidate::new(tables, node, Some(&load)) };
+        let candidate = Candidate {
+            service_tasks,
+            ..Candidate::new(tables, node, Some(&load))
+        };
         node.spec.availability != Availability::Drain
             && rejections(self.task, &candidate).all(|reason| reason.is_temporary())
     }
@@ -342,7 +438,9 @@ impl<'a> Search<'a, '_> {
     /// Returns the slot's other tasks on the node, and those of removed services that use its data.
     fn earlier_tasks(&self, node: NodeId) -> impl Iterator<Item = &'a Arc<Task>> {
         let Self { tables, task, .. } = *self;
-        let names: BTreeSet<String> = local_mounts(&task.spec).map(|mount| mount.name_on(tables, task, node)).collect();
+        let names: BTreeSet<String> = local_mounts(&task.spec)
+            .map(|mount| mount.name_on(tables, task, node))
+            .collect();
         let has_home = self.service.spec.has_home();
         tables.node_tasks(node).filter(move |other| {
             if other.service == task.service {
@@ -356,11 +454,19 @@ impl<'a> Search<'a, '_> {
 
     fn at_home_of(&self, holder: &'a Move) -> Found<'a> {
         let Self { tables, task, .. } = *self;
-        let Some(node) = tables.node(holder.home) else { return Ok(None) };
+        let Some(node) = tables.node(holder.home) else {
+            return Ok(None);
+        };
         let volumes = holder.subject.volumes().join(", ");
-        let is_in_use = tables.slot_tasks((task.service, Slot::of(task))).iter().any(|task| !is_stopped(tables, task));
-        let what =
-            if holder.subject.members().is_empty() { format!("its volume {volumes}") } else { "its group".to_owned() };
+        let is_in_use = tables
+            .slot_tasks((task.service, Slot::of(task)))
+            .iter()
+            .any(|task| !is_stopped(tables, task));
+        let what = if holder.subject.members().is_empty() {
+            format!("its volume {volumes}")
+        } else {
+            "its group".to_owned()
+        };
         let on_home = |reason| format!("{what} is on {}, but {reason}", display_name(node));
         let is_copying = holder.phase == MovePhase::Stopping || (is_in_use && holder.phase < MovePhase::Stopping);
         let reason = if is_copying {
@@ -380,7 +486,10 @@ impl<'a> Search<'a, '_> {
             }
             copies = records::slot_data(tables, task);
             copies.retain(|copy| copy.node == node.id);
-            return Ok(Some(DataNode { held_by: Some(holder), ..DataNode::new(node, copies, Tie::Binds) }));
+            return Ok(Some(DataNode {
+                held_by: Some(holder),
+                ..DataNode::new(node, copies, Tie::Binds)
+            }));
         };
         Err(VolumeAffinity::blocked(reason, SEE_MOVES))
     }
@@ -388,7 +497,9 @@ impl<'a> Search<'a, '_> {
     /// Checks that nothing else uses the data, and that the task's volumes can be recorded.
     fn check_start(&self, found: Option<DataNode<'a>>) -> Result<VolumeAffinity<'a>, Box<VolumeAffinity<'a>>> {
         let Self { tables, task, .. } = *self;
-        let has_record = found.as_ref().is_some_and(|found| found.is_required && !found.is_takeover);
+        let has_record = found
+            .as_ref()
+            .is_some_and(|found| found.is_required && !found.is_takeover);
         let is_home = found.as_ref().is_some_and(|found| matches!(found.tie, Tie::Home(_)));
         let is_first = found.as_ref().is_none_or(|found| found.copies.is_empty()) && has_local_volumes(&task.spec);
         if (!has_record || is_first) && tables.volume_record_count() >= VOLUME_RECORDS_MAX {
@@ -399,10 +510,20 @@ impl<'a> Search<'a, '_> {
             ));
         }
         if !has_record && let Some(earlier) = self.task_kept_by_drain() {
-            return Err(VolumeAffinity::blocked(format!("waiting for task {} to stop", earlier.id), ""));
+            return Err(VolumeAffinity::blocked(
+                format!("waiting for task {} to stop", earlier.id),
+                "",
+            ));
         }
-        let Some(found) = found else { return Ok(VolumeAffinity::Anywhere) };
-        let mounted: Records = found.copies.iter().filter(|copy| is_mounted(tables, task, copy)).cloned().collect();
+        let Some(found) = found else {
+            return Ok(VolumeAffinity::Anywhere);
+        };
+        let mounted: Records = found
+            .copies
+            .iter()
+            .filter(|copy| is_mounted(tables, task, copy))
+            .cloned()
+            .collect();
         let is_shared = is_home || !mounted.is_empty() || matches!(found.tie, Tie::AnonymousVolumes);
         if found.held_by.is_some() || !is_shared || found.node.status.state == NodeState::Down {
             return Ok(VolumeAffinity::Node(found));
@@ -411,11 +532,18 @@ impl<'a> Search<'a, '_> {
             let reason = format!("{}, but a move of it has not finished", self.locations(&mounted));
             return Err(VolumeAffinity::blocked(reason, SEE_MOVES));
         }
-        if let Some(earlier) = self.earlier_tasks(found.node.id).find(|earlier| self.must_wait_for(earlier)) {
+        if let Some(earlier) = self
+            .earlier_tasks(found.node.id)
+            .find(|earlier| self.must_wait_for(earlier))
+        {
             let may_start_there = accepts_tasks(found.node) || is_in_maintenance(found.node);
             let is_worth_waiting = may_start_there && (!is_live(earlier) || self.will_fit(found.node));
             if is_worth_waiting {
-                let reason = format!("{}: waiting for task {} to stop", found.location(tables, &mounted), earlier.id);
+                let reason = format!(
+                    "{}: waiting for task {} to stop",
+                    found.location(tables, &mounted),
+                    earlier.id
+                );
                 return Err(VolumeAffinity::blocked(reason, ""));
             }
         }
@@ -431,9 +559,15 @@ impl<'a> Search<'a, '_> {
             return true;
         }
         let spec = &self.service.spec;
-        let may_overlap = [&spec.update, &spec.rollback].iter().any(|config| config.order == UpdateOrder::StartFirst);
+        let may_overlap = [&spec.update, &spec.rollback]
+            .iter()
+            .any(|config| config.order == UpdateOrder::StartFirst);
         // The restart reconciler holds a task that is only being prepared.
-        if is_live(earlier) { !may_overlap } else { self.task.desired > TaskState::Ready }
+        if is_live(earlier) {
+            !may_overlap
+        } else {
+            self.task.desired > TaskState::Ready
+        }
     }
 
     /// Returns the task that a drain has kept running for its data, if its replacement must not overlap with it.
@@ -442,7 +576,11 @@ impl<'a> Search<'a, '_> {
         if task.desired <= TaskState::Ready || may_start_first(self.service, &task.spec) {
             return None;
         }
-        let is_drained = |node| tables.node(node).is_some_and(|node| node.spec.availability == Availability::Drain);
+        let is_drained = |node| {
+            tables
+                .node(node)
+                .is_some_and(|node| node.spec.availability == Availability::Drain)
+        };
         let mut tasks = tables.slot_tasks((task.service, Slot::of(task))).into_iter();
         tasks.find(|earlier| earlier.node.is_some_and(is_drained) && !is_stopped(tables, earlier))
     }
@@ -452,11 +590,17 @@ impl<'a> Search<'a, '_> {
     }
 
     fn give_up(&self, copies: &Records) -> String {
-        advice::join([advice::remedy(self.tables, self.task), Some(advice::give_up(self.tables, copies))])
+        advice::join([
+            advice::remedy(self.tables, self.task),
+            Some(advice::give_up(self.tables, copies)),
+        ])
     }
 
     fn forget_commands(&self, copies: &Records) -> String {
-        let commands: BTreeSet<String> = copies.iter().map(|copy| advice::forget_command(self.tables, copy)).collect();
+        let commands: BTreeSet<String> = copies
+            .iter()
+            .map(|copy| advice::forget_command(self.tables, copy))
+            .collect();
         Vec::from_iter(commands).join(", or ")
     }
 }
@@ -484,13 +628,22 @@ fn locations(tables: &Tables, copies: &Records) -> String {
 /// Returns whether the reconciler of homes has found none for the task.
 pub(super) fn lacks_home(tables: &Tables, task: &Task) -> bool {
     task.status.stored_reason == Some(TaskReason::NoHome)
-        && tables.service(task.service).is_some_and(|service| service.spec.has_home())
+        && tables
+            .service(task.service)
+            .is_some_and(|service| service.spec.has_home())
         && tables.move_holding(task).is_none()
 }
 
 impl<'a> DataNode<'a> {
     fn new(node: &'a Node, copies: Records, tie: Tie<'a>) -> Self {
-        Self { node, is_required: true, is_takeover: false, copies, held_by: None, tie }
+        Self {
+            node,
+            is_required: true,
+            is_takeover: false,
+            copies,
+            held_by: None,
+            tie,
+        }
     }
 
     /// Says what the task has on the node.
@@ -523,7 +676,11 @@ impl<'a> DataNode<'a> {
             // The tasks that were placed earlier in this pass are not in the tables yet.
             None => "which cannot run it".to_owned(),
         };
-        format!("{}, {obstacle}{}", self.location(tables, &self.copies), advice::sharers(tables, &task.service_name))
+        format!(
+            "{}, {obstacle}{}",
+            self.location(tables, &self.copies),
+            advice::sharers(tables, &task.service_name)
+        )
     }
 
     /// Lists every way to start a task that the node has rejected. The one that loses the data comes last.
@@ -550,7 +707,10 @@ impl<'a> DataNode<'a> {
         let host = display_name(self.node);
         let load = tables.load(self.node.id);
         let candidate = Candidate::new(tables, self.node, Some(&load));
-        let move_it = format!("move the task with its data: shoal service move {} NODE", task_name(task));
+        let move_it = format!(
+            "move the task with its data: shoal service move {} NODE",
+            task_name(task)
+        );
         let rejection = rejections(task, &candidate).find(|reason| *reason != FilterReason::Maintenance);
         if matches!(rejection, Some(FilterReason::Down))
             && let Some(remedy) = advice::remedy(tables, task)
@@ -593,7 +753,9 @@ pub(crate) fn is_pinned_by_data(tables: &Tables, service: &Service, task: &Task)
     let has_volumes_here = || {
         has_local_volumes(&task.spec)
             && wait_policy(tables, service, &task.spec) != WaitForVolumes::No
-            && records::needed_by(tables, task).iter().any(|copy| Some(copy.node) == task.node)
+            && records::needed_by(tables, task)
+                .iter()
+                .any(|copy| Some(copy.node) == task.node)
     };
     matches!(task.status.state, TaskState::Starting | TaskState::Running)
         && (required_home(tables, service).is_some_and(|home| Some(home.node) == task.node)

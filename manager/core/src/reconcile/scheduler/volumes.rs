@@ -75,7 +75,10 @@ pub(crate) fn chosen_volumes(tables: &Tables, task: &Task, node: NodeId) -> Volu
     if !task.has_cluster_volumes() {
         return VolumeChoice::new();
     }
-    tables.node(node).and_then(|node| choose(tables, task, node).ok()).unwrap_or_default()
+    tables
+        .node(node)
+        .and_then(|node| choose(tables, task, node).ok())
+        .unwrap_or_default()
 }
 
 type VolumeChoice = BTreeMap<VolumeId, VolumeUse>;
@@ -84,8 +87,12 @@ type VolumeChoice = BTreeMap<VolumeId, VolumeUse>;
 pub(super) fn choose<'a>(tables: &'a Tables, task: &'a Task, node: &Node) -> Result<VolumeChoice, VolumeObstacle<'a>> {
     let mut chosen = VolumeChoice::new();
     for (index, mount) in task.spec.container.mounts.iter().enumerate() {
-        let MountKind::Cluster { source } = &mount.kind else { continue };
-        let mut volumes: Vec<_> = tables.volumes_by_source(&volume_name(task, &node.description, source)).collect();
+        let MountKind::Cluster { source } = &mount.kind else {
+            continue;
+        };
+        let mut volumes: Vec<_> = tables
+            .volumes_by_source(&volume_name(task, &node.description, source))
+            .collect();
         volumes.sort_by_key(|it| (chosen.contains_key(&it.id), !it.publications.contains_key(&node.id)));
         let mut cause = ObstacleCause::Missing;
         let found = volumes.into_iter().find(|volume| {
@@ -93,8 +100,14 @@ pub(super) fn choose<'a>(tables: &'a Tables, task: &'a Task, node: &Node) -> Res
                 check_accessible(tables, volume, node, &chosen).and(check_sharing(volume, node.id, !mount.read_only));
             fits.map_err(|other_cause| cause = cause.max(other_cause)).is_ok()
         });
-        let unused = VolumeUse { node: node.id, mounts: BTreeSet::new(), writes: false };
-        let volume_user = chosen.entry(found.ok_or(VolumeObstacle { source, cause })?.id).or_insert(unused);
+        let unused = VolumeUse {
+            node: node.id,
+            mounts: BTreeSet::new(),
+            writes: false,
+        };
+        let volume_user = chosen
+            .entry(found.ok_or(VolumeObstacle { source, cause })?.id)
+            .or_insert(unused);
         volume_user.mounts.insert(index);
         volume_user.writes |= !mount.read_only;
     }
@@ -107,7 +120,9 @@ pub(super) fn nodes_with_idle_volumes(tables: &Tables, task: &Task) -> BTreeSet<
         MountKind::Cluster { source } => Some(volume_name(task, &NodeDescription::default(), source)),
         _ => None,
     });
-    let idle = sources.flat_map(|source| tables.volumes_by_source(&source)).filter(|volume| volume.users.is_empty());
+    let idle = sources
+        .flat_map(|source| tables.volumes_by_source(&source))
+        .filter(|volume| volume.users.is_empty());
     idle.flat_map(|volume| volume.publications.keys().copied()).collect()
 }
 
@@ -119,11 +134,19 @@ fn check_accessible<'a>(
 ) -> Result<(), ObstacleCause<'a>> {
     let driver = &volume.spec.driver;
     let info = volume.info.as_ref().ok_or(ObstacleCause::NotCreated(&volume.error))?;
-    let plugin = node.description.csi_node(driver).ok_or(ObstacleCause::NoPlugin(driver))?;
+    let plugin = node
+        .description
+        .csi_node(driver)
+        .ok_or(ObstacleCause::NoPlugin(driver))?;
     let is_here = |(key, value)| plugin.topology.get::<String>(key) == Some(value);
     let others = || {
-        let on_node = tables.node_volumes(node.id).chain(chosen.keys().filter_map(|id| tables.volume(*id)));
-        on_node.filter(|it| it.id != volume.id && it.spec.driver == *driver).map(|it| it.id).collect::<BTreeSet<_>>()
+        let on_node = tables
+            .node_volumes(node.id)
+            .chain(chosen.keys().filter_map(|id| tables.volume(*id)));
+        on_node
+            .filter(|it| it.id != volume.id && it.spec.driver == *driver)
+            .map(|it| it.id)
+            .collect::<BTreeSet<_>>()
     };
     if volume.removed {
         Err(ObstacleCause::Missing)

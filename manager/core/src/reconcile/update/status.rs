@@ -30,21 +30,43 @@ impl StatusWriter<'_> {
 
     pub(super) fn roll_back(&self, cause: &str) -> Step {
         let status = self.status(UpdateState::RollbackStarted, format!("{ROLLED_BACK} {cause}"));
-        Step::RollBack { service: self.service.id, status: UpdateStatus { started_at: self.now, ..status } }
+        Step::RollBack {
+            service: self.service.id,
+            status: UpdateStatus {
+                started_at: self.now,
+                ..status
+            },
+        }
     }
 
     /// Records why old tasks stop first despite a start-first order.
     pub(super) fn record_conflict(&self, conflict: &str, plan: &mut Plan) {
-        let known = self.service.update_status.as_ref().filter(|status| status.stopped_first.is_empty());
+        let known = self
+            .service
+            .update_status
+            .as_ref()
+            .filter(|status| status.stopped_first.is_empty());
         let Some(status) = known.cloned() else { return };
         let message = with_conflict(status.message.clone(), conflict);
-        plan.push(self.store(UpdateStatus { message, stopped_first: conflict.to_owned(), ..status }));
+        plan.push(self.store(UpdateStatus {
+            message,
+            stopped_first: conflict.to_owned(),
+            ..status
+        }));
     }
 
     /// Records why a new task cannot be scheduled. An empty `obstacle` clears the reason.
     pub(super) fn record_obstacle(&self, obstacle: &str, plan: &mut Plan) {
-        if let Some(status) = self.service.update_status.as_ref().filter(|status| status.pending_reason != obstacle) {
-            plan.push(self.store(UpdateStatus { pending_reason: obstacle.to_owned(), ..status.clone() }));
+        if let Some(status) = self
+            .service
+            .update_status
+            .as_ref()
+            .filter(|status| status.pending_reason != obstacle)
+        {
+            plan.push(self.store(UpdateStatus {
+                pending_reason: obstacle.to_owned(),
+                ..status.clone()
+            }));
         }
     }
 
@@ -53,21 +75,36 @@ impl StatusWriter<'_> {
     /// canary.
     pub(super) fn complete(&self, rolling_back: bool, lagging: &[NodeId], monitored_until: Timestamp, plan: &mut Plan) {
         let (state, waiting, text) = if rolling_back {
-            (UpdateState::RollbackCompleted, UpdateState::RollbackStarted, "rollback completed")
+            (
+                UpdateState::RollbackCompleted,
+                UpdateState::RollbackStarted,
+                "rollback completed",
+            )
         } else {
             (UpdateState::Completed, UpdateState::Updating, "update completed")
         };
         let stored_cause = self.service.update_status.as_ref().and_then(UpdateStatus::cause);
         // The final status still shows the cause of a rollback or a promotion.
-        let suffix = stored_cause.as_ref().map(|cause| format!(": {}", cause.text)).unwrap_or_default();
+        let suffix = stored_cause
+            .as_ref()
+            .map(|cause| format!(": {}", cause.text))
+            .unwrap_or_default();
         let mut text = format!("{text}{suffix}");
         if !lagging.is_empty() {
             let names = node_names(self.tables, lagging);
-            let known = self.service.update_status.as_ref().and_then(|status| status.lagging_since);
+            let known = self
+                .service
+                .update_status
+                .as_ref()
+                .and_then(|status| status.lagging_since);
             let since = known.filter(|since| *since >= monitored_until).unwrap_or(self.now);
             if self.now < since + CONVERGENCE_MAX {
                 let text = format!("waiting for {names} to confirm the new service routing{suffix}");
-                let status = UpdateStatus { lagging_since: Some(since), stored_cause, ..self.status(waiting, text) };
+                let status = UpdateStatus {
+                    lagging_since: Some(since),
+                    stored_cause,
+                    ..self.status(waiting, text)
+                };
                 if self.service.update_status.as_ref() != Some(&status) {
                     plan.push(self.store(status));
                 }
@@ -81,7 +118,11 @@ impl StatusWriter<'_> {
             let names = node_names(self.tables, &unreachable);
             text = format!("{text}; unreachable nodes may still route connections to stopped tasks: {names}");
         }
-        plan.push(self.store(UpdateStatus { completed_at: Some(self.now), stored_cause, ..self.status(state, text) }));
+        plan.push(self.store(UpdateStatus {
+            completed_at: Some(self.now),
+            stored_cause,
+            ..self.status(state, text)
+        }));
     }
 
     /// Returns the unreachable nodes that may still forward the service's published ports with stale rules.
@@ -91,7 +132,11 @@ impl StatusWriter<'_> {
                 && self.now.since(node.status.since) < ORPHAN_AFTER
         };
         let is_published = !self.service.spec.endpoint.ports.is_empty();
-        self.tables.nodes().filter(|node| is_published && is_unreachable(node)).map(|node| node.id).collect()
+        self.tables
+            .nodes()
+            .filter(|node| is_published && is_unreachable(node))
+            .map(|node| node.id)
+            .collect()
     }
 
     fn status(&self, state: UpdateState, message: impl Into<String>) -> UpdateStatus {
@@ -99,11 +144,18 @@ impl StatusWriter<'_> {
         let stopped_first = known.map(|status| status.stopped_first.clone()).unwrap_or_default();
         let message = with_conflict(message.into(), &stopped_first);
         let abandoned_image = known.map(|status| status.abandoned_image.clone()).unwrap_or_default();
-        UpdateStatus { stopped_first, abandoned_image, ..UpdateStatus::new(state, message, self.started) }
+        UpdateStatus {
+            stopped_first,
+            abandoned_image,
+            ..UpdateStatus::new(state, message, self.started)
+        }
     }
 
     fn store(&self, status: UpdateStatus) -> Step {
-        Step::SetUpdateStatus { service: self.service.id, status }
+        Step::SetUpdateStatus {
+            service: self.service.id,
+            status,
+        }
     }
 }
 

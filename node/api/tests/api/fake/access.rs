@@ -12,7 +12,10 @@ use super::Fake;
 #[boxed_async]
 impl AccessBackend for Fake {
     async fn identify(&self, _: Credential) -> Identity {
-        Identity { caller: Caller::host("uid:0"), revoked: None }
+        Identity {
+            caller: Caller::host("uid:0"),
+            revoked: None,
+        }
     }
 
     async fn admit_to_container(&self, _: &str, _: Right) -> Result<Caller, ApiError> {

@@ -11,19 +11,44 @@ use super::{Fake, no_such};
 impl AlertBackend for Fake {
     async fn problems(&self, since: Option<Timestamp>, with_summary: bool) -> Result<ProblemList, ApiError> {
         self.record(format!("problems({since:?}, {with_summary})"));
-        let problem = Problem { id: "node_down:n1".into(), rule: Rule::NodeDown, ..Problem::default() };
-        Ok(ProblemList { problems: vec![problem], summary: with_summary.then(SwarmSummary::default) })
+        let problem = Problem {
+            id: "node_down:n1".into(),
+            rule: Rule::NodeDown,
+            ..Problem::default()
+        };
+        Ok(ProblemList {
+            problems: vec![problem],
+            summary: with_summary.then(SwarmSummary::default),
+        })
     }
 
     async fn channels(&self) -> Result<Vec<Channel>, ApiError> {
         self.record("channels()".into());
-        Ok(vec![Channel { name: "ops".into(), ..Channel::default() }])
+        Ok(vec![Channel {
+            name: "ops".into(),
+            ..Channel::default()
+        }])
     }
 
     async fn add_channel(&self, request: ChannelRequest) -> Result<Channel, ApiError> {
-        let ChannelRequest { name, url, kind, password, ca, stacks, severity, releases } = request;
+        let ChannelRequest {
+            name,
+            url,
+            kind,
+            password,
+            ca,
+            stacks,
+            severity,
+            releases,
+        } = request;
         self.record(format!("add_channel({name}, {url}, {kind:?}, {password}, {ca})"));
-        Ok(Channel { name, stacks, severity, releases, ..Channel::default() })
+        Ok(Channel {
+            name,
+            stacks,
+            severity,
+            releases,
+            ..Channel::default()
+        })
     }
 
     async fn remove_channel(&self, name: &str) -> Result<(), ApiError> {
@@ -43,7 +68,11 @@ impl AlertBackend for Fake {
 
     async fn add_silence(&self, request: Silence) -> Result<Silence, ApiError> {
         self.record(format!("add_silence({})", request.duration));
-        Ok(Silence { id: "silence1".into(), duration: 0, ..request })
+        Ok(Silence {
+            id: "silence1".into(),
+            duration: 0,
+            ..request
+        })
     }
 
     async fn remove_silence(&self, id: &str) -> Result<(), ApiError> {

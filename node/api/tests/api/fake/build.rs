@@ -20,13 +20,29 @@ impl BuildBackend for Fake {
         query: BuildQuery,
         context: BoxStream<'static, std::io::Result<Bytes>>,
     ) -> Result<BoxStream<'static, ProgressMessage>, ApiError> {
-        let BuildQuery { tags, args, host_config, credentials, secrets, .. } = query;
-        let users: Vec<_> =
-            credentials.iter().map(|(registry, auth)| format!("{}@{registry}", auth.username)).collect();
+        let BuildQuery {
+            tags,
+            args,
+            host_config,
+            credentials,
+            secrets,
+            ..
+        } = query;
+        let users: Vec<_> = credentials
+            .iter()
+            .map(|(registry, auth)| format!("{}@{registry}", auth.username))
+            .collect();
         let (memory, ulimits) = (host_config.memory, host_config.ulimits.unwrap_or_default());
-        let ulimits: Vec<_> = ulimits.iter().map(|limit| format!("{}={}", limit.name, limit.soft)).collect();
-        self.record(format!("build_image({tags:?}, {args:?}, {memory}, {ulimits:?}, {users:?}, {secrets:?})"));
-        let size = context.fold(0, |size, chunk| async move { size + chunk.unwrap().len() }).await;
+        let ulimits: Vec<_> = ulimits
+            .iter()
+            .map(|limit| format!("{}={}", limit.name, limit.soft))
+            .collect();
+        self.record(format!(
+            "build_image({tags:?}, {args:?}, {memory}, {ulimits:?}, {users:?}, {secrets:?})"
+        ));
+        let size = context
+            .fold(0, |size, chunk| async move { size + chunk.unwrap().len() })
+            .await;
         Ok(stream::iter([ProgressMessage::stream(format!("{size} bytes\n"))]).boxed())
     }
 }

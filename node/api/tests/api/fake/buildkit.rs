@@ -13,6 +13,9 @@ impl BuildKitBackend for Fake {
     }
 
     async fn serve_build_session(&self, session: BuildSession, mut connection: Box<dyn UpgradedConnection>) {
-        connection.write_all(format!("session {} {}", session.id, session.shared_key).as_bytes()).await.unwrap();
+        connection
+            .write_all(format!("session {} {}", session.id, session.shared_key).as_bytes())
+            .await
+            .unwrap();
     }
 }

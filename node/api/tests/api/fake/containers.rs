@@ -39,15 +39,27 @@ fn container(id: &str) -> Result<(), ApiError> {
 #[boxed_async]
 impl ContainerBackend for Fake {
     async fn list_containers(&self, query: ContainerListQuery) -> Result<Vec<ContainerSummary>, ApiError> {
-        let ContainerListQuery { all, limit, size, filters } = query;
-        self.record(format!("list_containers(all: {all}, limit: {limit:?}, size: {size}, {})", filters.to_json()));
+        let ContainerListQuery {
+            all,
+            limit,
+            size,
+            filters,
+        } = query;
+        self.record(format!(
+            "list_containers(all: {all}, limit: {limit:?}, size: {size}, {})",
+            filters.to_json()
+        ));
         Ok(vec![ContainerSummary {
             id: CONTAINER_ID.into(),
             names: vec!["/web.1".into()],
             image: "web:1".into(),
             command: "serve".into(),
             created: 3,
-            ports: vec![PortSummary { private_port: 80, kind: "tcp".into(), ..PortSummary::default() }],
+            ports: vec![PortSummary {
+                private_port: 80,
+                kind: "tcp".into(),
+                ..PortSummary::default()
+            }],
             state: "running".into(),
             status: "Up 5 minutes".into(),
             ..ContainerSummary::default()
@@ -61,7 +73,12 @@ impl ContainerBackend for Fake {
             id: CONTAINER_ID.into(),
             name: "/web.1".into(),
             created: time(3),
-            state: ContainerState { status: "running".into(), running: true, pid: 7, ..ContainerState::default() },
+            state: ContainerState {
+                status: "running".into(),
+                running: true,
+                pid: 7,
+                ..ContainerState::default()
+            },
             ..ContainerInspect::default()
         })
     }
@@ -70,12 +87,23 @@ impl ContainerBackend for Fake {
         self.record(format!("container_logs({id}, {query:?})"));
         container(id)?;
         let record = |stream, line: &'static str| {
-            Ok(LogRecord { stream, time: time(5), details: StringMap::new(), line: line.into() })
+            Ok(LogRecord {
+                stream,
+                time: time(5),
+                details: StringMap::new(),
+                line: line.into(),
+            })
         };
-        let past = [record(OutputStream::Stdout, "to stdout\n"), record(OutputStream::Stderr, "to stderr\n")];
+        let past = [
+            record(OutputStream::Stdout, "to stdout\n"),
+            record(OutputStream::Stderr, "to stderr\n"),
+        ];
         let past = futures_util::stream::iter(past);
         if !query.follow {
-            return Ok(LogFeed { tty: false, records: past.boxed() });
+            return Ok(LogFeed {
+                tty: false,
+                records: past.boxed(),
+            });
         }
         let live = futures_util::stream::unfold(self.log_lines.subscribe(), |mut receiver| async move {
             match receiver.recv().await {
@@ -84,7 +112,10 @@ impl ContainerBackend for Fake {
                 Err(lagged) => Some((Err(ApiError::system(lagged.to_string())), receiver)),
             }
         });
-        Ok(LogFeed { tty: false, records: past.chain(live).boxed() })
+        Ok(LogFeed {
+            tty: false,
+            records: past.chain(live).boxed(),
+        })
     }
 
     async fn create_exec(&self, id: &str, request: ExecCreateRequest) -> Result<String, ApiError> {
@@ -97,20 +128,34 @@ impl ContainerBackend for Fake {
             open_stdin: request.attach_stdin,
             ..ExecInspect::default()
         };
-        state.execs.insert(id.clone(), Exec { inspect, request, terminal: None, size: TerminalSize::default() });
+        state.execs.insert(
+            id.clone(),
+            Exec {
+                inspect,
+                request,
+                terminal: None,
+                size: TerminalSize::default(),
+            },
+        );
         Ok(id)
     }
 
     async fn start_exec(&self, id: &str, start: ExecStartRequest) -> Result<ExecStarted, ApiError> {
         let mut state = self.record_and_lock(format!("start_exec({start:?})"));
-        let exec =
-            state.execs.get_mut(id).ok_or_else(|| ApiError::not_found(format!("No such exec instance: {id}")))?;
+        let exec = state
+            .execs
+            .get_mut(id)
+            .ok_or_else(|| ApiError::not_found(format!("No such exec instance: {id}")))?;
         if exec.inspect.exit_code.is_some() || exec.inspect.running {
             return Err(ApiError::conflict(format!("exec {id} has already run")));
         }
         let mut command = Command::new(&exec.request.cmd[0]);
         command.args(&exec.request.cmd[1..]);
-        let started = if start.tty { on_terminal(command, exec) } else { on_pipes(command, exec) };
+        let started = if start.tty {
+            on_terminal(command, exec)
+        } else {
+            on_pipes(command, exec)
+        };
         let (child, streams) = match started {
             Ok(started) => started,
             Err(error) => {
@@ -125,7 +170,11 @@ impl ContainerBackend for Fake {
             return Ok(ExecStarted::Detached);
         }
         let finished = Box::pin(async move { finished.await.or(Ok(())) });
-        Ok(ExecStarted::Attached(ExecStreams { stdin: streams.0, output: streams.1, finished }))
+        Ok(ExecStarted::Attached(ExecStreams {
+            stdin: streams.0,
+            output: streams.1,
+            finished,
+        }))
     }
 
     async fn resize_exec(&self, id: &str, size: TerminalSize) -> Result<(), ApiError> {
@@ -138,7 +187,11 @@ impl ContainerBackend for Fake {
 
     async fn inspect_exec(&self, id: &str) -> Result<ExecInspect, ApiError> {
         let state = self.record_and_lock("inspect_exec()".into());
-        state.execs.get(id).map(|exec| exec.inspect.clone()).ok_or_else(|| no_such("exec", id))
+        state
+            .execs
+            .get(id)
+            .map(|exec| exec.inspect.clone())
+            .ok_or_else(|| no_such("exec", id))
     }
 }
 
@@ -170,7 +223,12 @@ impl Exec {
     fn apply_size(&self) {
         let TerminalSize { rows, columns } = self.size;
         if let Some(terminal) = &self.terminal {
-            let size = rustix::termios::Winsize { ws_row: rows, ws_col: columns, ws_xpixel: 0, ws_ypixel: 0 };
+            let size = rustix::termios::Winsize {
+                ws_row: rows,
+                ws_col: columns,
+                ws_xpixel: 0,
+                ws_ypixel: 0,
+            };
             rustix::termios::tcsetwinsize(terminal, size).unwrap();
         }
     }

@@ -24,7 +24,11 @@ impl FilesBackend for Fake {
         path: &str,
     ) -> Result<(PathStat, BoxStream<'static, Result<Bytes, ApiError>>), ApiError> {
         self.record(format!("read_archive({id}, {path})"));
-        let end = if path == "/broken" { Err(ApiError::system("the disk failed")) } else { Ok(Bytes::from("ive")) };
+        let end = if path == "/broken" {
+            Err(ApiError::system("the disk failed"))
+        } else {
+            Ok(Bytes::from("ive"))
+        };
         Ok((stat(path)?, stream::iter([Ok(Bytes::from("arch")), end]).boxed()))
     }
 
@@ -35,14 +39,27 @@ impl FilesBackend for Fake {
         archive: BoxStream<'static, io::Result<Bytes>>,
     ) -> Result<(), ApiError> {
         stat(&query.path)?;
-        let chunks: Vec<Bytes> = archive.try_collect().await.map_err(|error| ApiError::from_source(&error))?;
-        self.record(format!("extract_archive({id}, {query:?}, {} bytes)", chunks.concat().len()));
+        let chunks: Vec<Bytes> = archive
+            .try_collect()
+            .await
+            .map_err(|error| ApiError::from_source(&error))?;
+        self.record(format!(
+            "extract_archive({id}, {query:?}, {} bytes)",
+            chunks.concat().len()
+        ));
         Ok(())
     }
 
     async fn container_changes(&self, id: &str) -> Result<Vec<FilesystemChange>, ApiError> {
         self.record(format!("container_changes({id})"));
-        Ok(if id == "stopped" { Vec::new() } else { vec![FilesystemChange { path: "/new".into(), kind: 1 }] })
+        Ok(if id == "stopped" {
+            Vec::new()
+        } else {
+            vec![FilesystemChange {
+                path: "/new".into(),
+                kind: 1,
+            }]
+        })
     }
 
     async fn export_container(&self, id: &str) -> Result<BoxStream<'static, Result<Bytes, ApiError>>, ApiError> {
@@ -51,7 +68,16 @@ impl FilesBackend for Fake {
     }
 
     async fn commit_container(&self, request: CommitRequest) -> Result<String, ApiError> {
-        let CommitRequest { container, repository, tag, author, comment, pause, config, changes } = request;
+        let CommitRequest {
+            container,
+            repository,
+            tag,
+            author,
+            comment,
+            pause,
+            config,
+            changes,
+        } = request;
         let query = format!("{container}, {repository}:{tag}, {author}, {comment}, pause: {pause}");
         self.record(format!("commit_container({query}, user: {}, {changes:?})", config.user));
         Ok("sha256:abc".to_owned())

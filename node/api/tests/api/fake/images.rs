@@ -27,9 +27,17 @@ impl ImageBackend for Fake {
             return Err(ApiError::not_found(format!("pull access denied for {}", request.image)));
         }
         let mut messages = vec![
-            Ok(ProgressMessage { id: request.tag.clone(), ..ProgressMessage::status("Pulling from library/web") }),
+            Ok(ProgressMessage {
+                id: request.tag.clone(),
+                ..ProgressMessage::status("Pulling from library/web")
+            }),
             Ok(ProgressMessage::layer("0a1b2c3d4e5f", "Pulling fs layer")),
-            Ok(ProgressMessage::layer_progress("0a1b2c3d4e5f", "Downloading", 512, 1024)),
+            Ok(ProgressMessage::layer_progress(
+                "0a1b2c3d4e5f",
+                "Downloading",
+                512,
+                1024,
+            )),
         ];
         if request.image.contains("broken") {
             messages.push(Err(ApiError::system("the registry went away")));
@@ -62,23 +70,36 @@ impl ImageBackend for Fake {
             id: DIGEST.into(),
             repo_tags: vec!["web:1".into()],
             created: Some(time(3)),
-            config: ImageConfig { cmd: Some(vec!["serve".into()]), ..ImageConfig::default() },
+            config: ImageConfig {
+                cmd: Some(vec!["serve".into()]),
+                ..ImageConfig::default()
+            },
             architecture: "amd64".into(),
             os: "linux".into(),
             size: 7_000_000,
-            root_fs: RootFs { kind: "layers".into(), layers: vec![DIGEST.into()] },
+            root_fs: RootFs {
+                kind: "layers".into(),
+                layers: vec![DIGEST.into()],
+            },
             ..ImageInspect::default()
         })
     }
 
     async fn check_image_platform(&self, name: &str, platform: &str) -> Result<(), ApiError> {
         self.record(format!("check_image_platform({name}, {platform})"));
-        if platform == "linux/amd64" { Ok(()) } else { Err(ApiError::not_found("the image is for linux/amd64")) }
+        if platform == "linux/amd64" {
+            Ok(())
+        } else {
+            Err(ApiError::not_found("the image is for linux/amd64"))
+        }
     }
 
     async fn remove_image(&self, name: &str, query: ImageRemoveQuery) -> Result<Vec<ImageDeleteItem>, ApiError> {
         self.record(format!("remove_image({name}, {query:?})"));
-        Ok(vec![ImageDeleteItem { untagged: name.into(), ..ImageDeleteItem::default() }])
+        Ok(vec![ImageDeleteItem {
+            untagged: name.into(),
+            ..ImageDeleteItem::default()
+        }])
     }
 
     async fn tag_image(&self, name: &str, repository: &str, tag: &str) -> Result<(), ApiError> {
@@ -88,8 +109,11 @@ impl ImageBackend for Fake {
 
     async fn image_history(&self, name: &str) -> Result<Vec<ImageHistoryItem>, ApiError> {
         self.record(format!("image_history({name})"));
-        let step =
-            ImageHistoryItem { id: DIGEST.into(), created_by: "COPY web /".into(), ..ImageHistoryItem::default() };
+        let step = ImageHistoryItem {
+            id: DIGEST.into(),
+            created_by: "COPY web /".into(),
+            ..ImageHistoryItem::default()
+        };
         Ok(vec![step])
     }
 
@@ -105,16 +129,28 @@ impl ImageBackend for Fake {
         archive: Option<BoxStream<'static, std::io::Result<Bytes>>>,
     ) -> Result<ProjectFiles, ApiError> {
         self.record(format!("project_files({stack}, {digest})"));
-        Ok(ProjectFiles { image: format!("files@{DIGEST}"), present: archive.is_some() })
+        Ok(ProjectFiles {
+            image: format!("files@{DIGEST}"),
+            present: archive.is_some(),
+        })
     }
 
     async fn inspect_distribution(&self, name: &str, auth: AuthConfig) -> Result<DistributionInspect, ApiError> {
         self.record(format!("inspect_distribution({name}, {auth:?})"));
         let media_type = "application/vnd.oci.image.manifest.v1+json".into();
-        let platform = OciPlatform { architecture: "amd64".into(), os: "linux".into(), ..OciPlatform::default() };
+        let platform = OciPlatform {
+            architecture: "amd64".into(),
+            os: "linux".into(),
+            ..OciPlatform::default()
+        };
         Ok(DistributionInspect {
             volumes: None,
-            descriptor: Descriptor { media_type, digest: DIGEST.into(), size: 528, ..Descriptor::default() },
+            descriptor: Descriptor {
+                media_type,
+                digest: DIGEST.into(),
+                size: 528,
+                ..Descriptor::default()
+            },
             platforms: vec![platform],
         })
     }
@@ -123,8 +159,16 @@ impl ImageBackend for Fake {
 #[boxed_async]
 impl ImageTransferBackend for Fake {
     async fn push_image(&self, request: PushRequest) -> Result<Messages, ApiError> {
-        let PushRequest { image, tag, platform, auth } = request;
-        self.record(format!("push_image({image}, {tag:?}, {platform:?}, {:?})", auth.username));
+        let PushRequest {
+            image,
+            tag,
+            platform,
+            auth,
+        } = request;
+        self.record(format!(
+            "push_image({image}, {tag:?}, {platform:?}, {:?})",
+            auth.username
+        ));
         Ok(futures_util::stream::iter([Ok(ProgressMessage::layer("0a1b2c3d4e5f", "Pushed"))]).boxed())
     }
 
@@ -161,14 +205,23 @@ impl ImageTransferBackend for Fake {
         request: ImportRequest,
         _: BoxStream<'static, std::io::Result<Bytes>>,
     ) -> Result<Messages, ApiError> {
-        let ImportRequest { source, repository, changes, .. } = request;
+        let ImportRequest {
+            source,
+            repository,
+            changes,
+            ..
+        } = request;
         self.record(format!("import_image({source}, {repository}, {changes:?})"));
         Ok(futures_util::stream::iter([Ok(ProgressMessage::status(DIGEST))]).boxed())
     }
 
     async fn search_images(&self, query: SearchQuery) -> Result<Vec<SearchResult>, ApiError> {
         self.record(format!("search_images({}, {})", query.term, query.limit));
-        let result = |name: &str, star_count| SearchResult { name: name.into(), star_count, ..SearchResult::default() };
+        let result = |name: &str, star_count| SearchResult {
+            name: name.into(),
+            star_count,
+            ..SearchResult::default()
+        };
         Ok(vec![result("web", 5), result("team/web", 1)])
     }
 }

@@ -24,11 +24,21 @@ impl LifecycleBackend for Fake {
             .host_config
             .port_bindings
             .iter()
-            .flat_map(|(port, all)| all.iter().map(move |one| format!("{}:{}:{port}", one.host_ip, one.host_port)))
+            .flat_map(|(port, all)| {
+                all.iter()
+                    .map(move |one| format!("{}:{}:{port}", one.host_ip, one.host_port))
+            })
             .collect();
         let (name, mode) = (query.name, &request.host_config.network_mode);
-        self.record(format!("create_container({name}, {}, {mode}, {})", request.config.image, ports.join(" ")));
-        Ok(ContainerCreateResponse { id: CONTAINER_ID.into(), warnings: Vec::new() })
+        self.record(format!(
+            "create_container({name}, {}, {mode}, {})",
+            request.config.image,
+            ports.join(" ")
+        ));
+        Ok(ContainerCreateResponse {
+            id: CONTAINER_ID.into(),
+            warnings: Vec::new(),
+        })
     }
 
     async fn start_container(&self, id: &str) -> Result<(), ApiError> {
@@ -38,7 +48,11 @@ impl LifecycleBackend for Fake {
 
     async fn stop_container(&self, id: &str, stop: StopQuery) -> Result<(), ApiError> {
         self.record(format!("stop_container({id}, {:?})", stop.grace));
-        if id == "stopped" { Err(ApiError::not_modified()) } else { Ok(()) }
+        if id == "stopped" {
+            Err(ApiError::not_modified())
+        } else {
+            Ok(())
+        }
     }
 
     async fn restart_container(&self, id: &str, stop: StopQuery) -> Result<(), ApiError> {
@@ -62,7 +76,10 @@ impl LifecycleBackend for Fake {
     }
 
     async fn update_container(&self, id: &str, update: HostConfig) -> Result<Vec<String>, ApiError> {
-        self.record(format!("update_container({id}, {}, {})", update.memory, update.restart_policy.name));
+        self.record(format!(
+            "update_container({id}, {}, {})",
+            update.memory, update.restart_policy.name
+        ));
         Ok(Vec::new())
     }
 
@@ -92,20 +109,39 @@ impl LifecycleBackend for Fake {
         self.record(format!("attach_container({id}, {query:?})"));
         let (tty, finished) = (id == "echo", std::future::ready(Ok(())).boxed());
         let streams = if !query.stream {
-            ExecStreams { stdin: None, output: ExecOutput::Pipes { stdout: None, stderr: None }, finished }
+            ExecStreams {
+                stdin: None,
+                output: ExecOutput::Pipes {
+                    stdout: None,
+                    stderr: None,
+                },
+                finished,
+            }
         } else if tty {
             let (stdin, terminal) = tokio::io::duplex(1024);
             let output = ExecOutput::Terminal(Box::pin(terminal));
-            ExecStreams { stdin: Some(Box::pin(stdin)), output, finished: std::future::pending().boxed() }
+            ExecStreams {
+                stdin: Some(Box::pin(stdin)),
+                output,
+                finished: std::future::pending().boxed(),
+            }
         } else {
             let (stdout, stderr) = (Box::pin(&b"said\n"[..]), Box::pin(&b"complained\n"[..]));
             ExecStreams {
                 stdin: None,
-                output: ExecOutput::Pipes { stdout: Some(stdout), stderr: Some(stderr) },
+                output: ExecOutput::Pipes {
+                    stdout: Some(stdout),
+                    stderr: Some(stderr),
+                },
                 finished,
             }
         };
-        Ok(AttachedContainer { id: id.into(), tty, running: true, streams })
+        Ok(AttachedContainer {
+            id: id.into(),
+            tty,
+            running: true,
+            streams,
+        })
     }
 
     fn report_detach(&self, target: &AttachTarget) {
@@ -120,12 +156,22 @@ impl LifecycleBackend for Fake {
     async fn connect_network(&self, network: &str, request: NetworkConnectRequest) -> Result<(), ApiError> {
         let endpoint = request.endpoint_config.unwrap_or_default();
         let address = endpoint.ipam_config.unwrap_or_default().ipv4_address;
-        self.record(format!("connect({network}, {}, {:?}, {address})", request.container, endpoint.aliases));
-        if network == "none" { Err(ApiError::new(ErrorKind::Forbidden, "private")) } else { Ok(()) }
+        self.record(format!(
+            "connect({network}, {}, {:?}, {address})",
+            request.container, endpoint.aliases
+        ));
+        if network == "none" {
+            Err(ApiError::new(ErrorKind::Forbidden, "private"))
+        } else {
+            Ok(())
+        }
     }
 
     async fn disconnect_network(&self, network: &str, request: NetworkDisconnectRequest) -> Result<(), ApiError> {
-        self.record(format!("disconnect({network}, {}, {})", request.container, request.force));
+        self.record(format!(
+            "disconnect({network}, {}, {})",
+            request.container, request.force
+        ));
         Ok(())
     }
 }

@@ -180,9 +180,18 @@ impl TestServer {
         let socket = directory.path().join("api.sock");
         let fake = Fake::new();
         let shutdown = CancellationToken::new();
-        let listener = ListenAddress::Unix(socket.clone()).bind(&ListenAccess::default()).await.unwrap();
+        let listener = ListenAddress::Unix(socket.clone())
+            .bind(&ListenAccess::default())
+            .await
+            .unwrap();
         let ended = tokio::spawn(serve(vec![listener], fake.backend(), shutdown.clone()));
-        Self { fake, socket, shutdown, ended, directory }
+        Self {
+            fake,
+            socket,
+            shutdown,
+            ended,
+            directory,
+        }
     }
 }
 

@@ -7,7 +7,12 @@ use shoal_boxed_async::boxed_async;
 use super::{Fake, no_such};
 
 fn new_move(kind: &str, name: &str) -> Move {
-    Move { id: "move1".into(), kind: kind.into(), name: name.into(), ..Move::default() }
+    Move {
+        id: "move1".into(),
+        kind: kind.into(),
+        name: name.into(),
+        ..Move::default()
+    }
 }
 
 #[boxed_async]
@@ -39,6 +44,10 @@ impl MoveBackend for Fake {
 
     async fn cancel_move(&self, id: &str, force: bool) -> Result<Move, ApiError> {
         self.record(format!("cancel_move({id}, {force})"));
-        Ok(Move { phase: MovePhase::Aborted, error: "cancelled".into(), ..new_move("container", "db") })
+        Ok(Move {
+            phase: MovePhase::Aborted,
+            error: "cancelled".into(),
+            ..new_move("container", "db")
+        })
     }
 }

@@ -16,7 +16,12 @@ type Messages = BoxStream<'static, Result<ProgressMessage, ApiError>>;
 const NAME: &str = "acme/disk:latest";
 
 fn plugin() -> Plugin {
-    let mut plugin = Plugin { id: "d15c".repeat(16), name: NAME.into(), enabled: true, ..Plugin::default() };
+    let mut plugin = Plugin {
+        id: "d15c".repeat(16),
+        name: NAME.into(),
+        enabled: true,
+        ..Plugin::default()
+    };
     plugin.config.interface.types = vec!["docker.volumedriver/1.0".into()];
     plugin
 }
@@ -32,17 +37,32 @@ impl PluginBackend for Fake {
     }
 
     async fn inspect_plugin(&self, name: &str) -> Result<Plugin, ApiError> {
-        (name == NAME).then(plugin).ok_or_else(|| ApiError::not_found(format!("plugin {name:?} not found")))
+        (name == NAME)
+            .then(plugin)
+            .ok_or_else(|| ApiError::not_found(format!("plugin {name:?} not found")))
     }
 
     async fn plugin_privileges(&self, remote: &str, _: AuthConfig) -> Result<Vec<PluginPrivilege>, ApiError> {
         self.record(format!("plugin_privileges({remote})"));
-        Ok(vec![PluginPrivilege { name: "network".into(), description: "access".into(), value: vec!["host".into()] }])
+        Ok(vec![PluginPrivilege {
+            name: "network".into(),
+            description: "access".into(),
+            value: vec!["host".into()],
+        }])
     }
 
     async fn pull_plugin(&self, request: PluginPullRequest) -> Result<(String, Messages), ApiError> {
-        let PluginPullRequest { remote, name, is_upgrade, privileges, .. } = request;
-        let granted: Vec<_> = privileges.iter().map(|it| format!("{}={}", it.name, it.value.join(","))).collect();
+        let PluginPullRequest {
+            remote,
+            name,
+            is_upgrade,
+            privileges,
+            ..
+        } = request;
+        let granted: Vec<_> = privileges
+            .iter()
+            .map(|it| format!("{}={}", it.name, it.value.join(",")))
+            .collect();
         self.record(format!("pull_plugin({remote}, {name}, {is_upgrade}, {granted:?})"));
         Ok((NAME.into(), done()))
     }
@@ -52,7 +72,9 @@ impl PluginBackend for Fake {
         name: &str,
         archive: BoxStream<'static, std::io::Result<Bytes>>,
     ) -> Result<(), ApiError> {
-        let size = archive.fold(0, |size, chunk| async move { size + chunk.unwrap().len() }).await;
+        let size = archive
+            .fold(0, |size, chunk| async move { size + chunk.unwrap().len() })
+            .await;
         self.record(format!("create_plugin({name}, {size} bytes)"));
         Ok(())
     }

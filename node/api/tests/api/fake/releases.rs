@@ -30,7 +30,11 @@ impl ReleaseBackend for Fake {
 
     async fn homes(&self, stack: &str) -> Result<Vec<Home>, ApiError> {
         self.record(format!("homes({stack})"));
-        Ok(vec![Home { service: format!("{stack}_db"), paths: vec!["/srv/db".into()], ..Home::default() }])
+        Ok(vec![Home {
+            service: format!("{stack}_db"),
+            paths: vec!["/srv/db".into()],
+            ..Home::default()
+        }])
     }
 
     async fn forget_home(&self, service: &str, node: &str) -> Result<VolumeForgetResponse, ApiError> {

@@ -13,9 +13,21 @@ use super::{CONTAINER_ID, Fake};
 #[boxed_async]
 impl RemoteBackend for Fake {
     async fn locate_container(&self, reference: &str) -> Result<Option<RemoteContainer>, ApiError> {
-        let named_task = (reference == "remote.1.t1").then(|| Task { id: "t1".into(), slot: 1, ..Task::default() });
-        let node = self.lock().other_node.clone().filter(|_| reference == "remote" || named_task.is_some());
-        Ok(node.map(|node| RemoteContainer { id: CONTAINER_ID.to_owned(), node, named_task }))
+        let named_task = (reference == "remote.1.t1").then(|| Task {
+            id: "t1".into(),
+            slot: 1,
+            ..Task::default()
+        });
+        let node = self
+            .lock()
+            .other_node
+            .clone()
+            .filter(|_| reference == "remote" || named_task.is_some());
+        Ok(node.map(|node| RemoteContainer {
+            id: CONTAINER_ID.to_owned(),
+            node,
+            named_task,
+        }))
     }
 
     fn is_task_container(&self, id: &str) -> bool {

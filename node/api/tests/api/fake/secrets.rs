@@ -10,18 +10,28 @@ use super::{Fake, find, no_such, time};
 impl SecretBackend for Fake {
     async fn list_secrets(&self, filters: Filters) -> Result<Vec<Secret>, ApiError> {
         let state = self.record_and_lock(format!("list_secrets({})", filters.to_json()));
-        Ok(state.secrets.iter().filter(|it| filters.matches_prefix("name", &it.spec.name)).cloned().collect())
+        Ok(state
+            .secrets
+            .iter()
+            .filter(|it| filters.matches_prefix("name", &it.spec.name))
+            .cloned()
+            .collect())
     }
 
     async fn inspect_secret(&self, id: &str) -> Result<Secret, ApiError> {
         let state = self.record_and_lock(format!("inspect_secret({id})"));
-        find(&state.secrets, id, secret_names).cloned().ok_or_else(|| no_such("secret", id))
+        find(&state.secrets, id, secret_names)
+            .cloned()
+            .ok_or_else(|| no_such("secret", id))
     }
 
     async fn create_secret(&self, spec: SecretSpec) -> Result<String, ApiError> {
         let mut state = self.record_and_lock(format!("create_secret({spec:?})"));
         let id = format!("id-of-{}", spec.name);
-        let spec = SecretSpec { data: Vec::new().into(), ..spec };
+        let spec = SecretSpec {
+            data: Vec::new().into(),
+            ..spec
+        };
         state.secrets.push(Secret {
             id: id.clone(),
             created_at: time(1),
@@ -34,7 +44,9 @@ impl SecretBackend for Fake {
 
     async fn update_secret(&self, id: &str, version: u64, spec: SecretSpec) -> Result<(), ApiError> {
         let state = self.record_and_lock(format!("update_secret({id}, {version}, {spec:?})"));
-        find(&state.secrets, id, secret_names).map(drop).ok_or_else(|| no_such("secret", id))
+        find(&state.secrets, id, secret_names)
+            .map(drop)
+            .ok_or_else(|| no_such("secret", id))
     }
 
     async fn remove_secret(&self, id: &str) -> Result<(), ApiError> {
@@ -46,12 +58,19 @@ impl SecretBackend for Fake {
 
     async fn list_configs(&self, filters: Filters) -> Result<Vec<Config>, ApiError> {
         let state = self.record_and_lock(format!("list_configs({})", filters.to_json()));
-        Ok(state.configs.iter().filter(|it| filters.matches_prefix("name", &it.spec.name)).cloned().collect())
+        Ok(state
+            .configs
+            .iter()
+            .filter(|it| filters.matches_prefix("name", &it.spec.name))
+            .cloned()
+            .collect())
     }
 
     async fn inspect_config(&self, id: &str) -> Result<Config, ApiError> {
         let state = self.record_and_lock(format!("inspect_config({id})"));
-        find(&state.configs, id, config_names).cloned().ok_or_else(|| no_such("config", id))
+        find(&state.configs, id, config_names)
+            .cloned()
+            .ok_or_else(|| no_such("config", id))
     }
 
     async fn create_config(&self, spec: ConfigSpec) -> Result<String, ApiError> {
@@ -69,7 +88,9 @@ impl SecretBackend for Fake {
 
     async fn update_config(&self, id: &str, version: u64, spec: ConfigSpec) -> Result<(), ApiError> {
         let state = self.record_and_lock(format!("update_config({id}, {version}, {spec:?})"));
-        find(&state.configs, id, config_names).map(drop).ok_or_else(|| no_such("config", id))
+        find(&state.configs, id, config_names)
+            .map(drop)
+            .ok_or_else(|| no_such("config", id))
     }
 
     async fn remove_config(&self, id: &str) -> Result<(), ApiError> {

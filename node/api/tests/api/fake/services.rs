@@ -19,7 +19,11 @@ fn names(service: &Service) -> [&str; 2] {
 }
 
 fn replicas(spec: &ServiceSpec) -> u64 {
-    spec.mode.replicated.as_ref().and_then(|ReplicatedService { replicas }| *replicas).unwrap_or(1)
+    spec.mode
+        .replicated
+        .as_ref()
+        .and_then(|ReplicatedService { replicas }| *replicas)
+        .unwrap_or(1)
 }
 
 fn tasks(state: &State) -> Vec<Task> {
@@ -56,7 +60,13 @@ fn sample_explanation(task_id: String, name: String) -> TaskExplanation {
         refusals: 1,
         ..NodeFilterResult::default()
     };
-    TaskExplanation { task_id, name, stage: "placement".into(), nodes: vec![rejection], ..TaskExplanation::default() }
+    TaskExplanation {
+        task_id,
+        name,
+        stage: "placement".into(),
+        nodes: vec![rejection],
+        ..TaskExplanation::default()
+    }
 }
 
 fn log_feed(query: &LogsQuery, task: &Task) -> LogFeed {
@@ -66,7 +76,9 @@ fn log_feed(query: &LogsQuery, task: &Task) -> LogFeed {
         ("com.docker.swarm.task.id".into(), task.id.clone()),
     ]);
     let lines = ["one\n", "two\n", "three\n"];
-    let skip = query.tail.map_or(0, |tail| lines.len().saturating_sub(usize::try_from(tail).unwrap()));
+    let skip = query
+        .tail
+        .map_or(0, |tail| lines.len().saturating_sub(usize::try_from(tail).unwrap()));
     let records: Vec<_> = lines[skip..]
         .iter()
         .map(|line| {
@@ -78,22 +90,31 @@ fn log_feed(query: &LogsQuery, task: &Task) -> LogFeed {
             })
         })
         .collect();
-    LogFeed { tty: false, records: futures_util::stream::iter(records).boxed() }
+    LogFeed {
+        tty: false,
+        records: futures_util::stream::iter(records).boxed(),
+    }
 }
 
 #[boxed_async]
 impl ServiceBackend for Fake {
     async fn list_services(&self, query: ServiceListQuery) -> Result<Vec<Service>, ApiError> {
-        let state =
-            self.record_and_lock(format!("list_services({}, status: {})", query.filters.to_json(), query.status));
+        let state = self.record_and_lock(format!(
+            "list_services({}, status: {})",
+            query.filters.to_json(),
+            query.status
+        ));
         let mut services = state.services.clone();
         services.retain(|service| {
             query.filters.matches_prefix("name", &service.spec.name) && query.filters.matches_prefix("id", &service.id)
         });
         for service in services.iter_mut().filter(|_| query.status) {
             let tasks = replicas(&service.spec);
-            service.service_status =
-                Some(ServiceStatus { running_tasks: tasks, desired_tasks: tasks, completed_tasks: 0 });
+            service.service_status = Some(ServiceStatus {
+                running_tasks: tasks,
+                desired_tasks: tasks,
+                completed_tasks: 0,
+            });
         }
         Ok(services)
     }
@@ -117,16 +138,24 @@ impl ServiceBackend for Fake {
             version: Version { index: 10 },
             created_at: time(3),
             updated_at: time(3),
-            endpoint: Endpoint { ports: spec.endpoint_spec.clone().unwrap_or_default().ports, ..Endpoint::default() },
+            endpoint: Endpoint {
+                ports: spec.endpoint_spec.clone().unwrap_or_default().ports,
+                ..Endpoint::default()
+            },
             spec,
             ..Service::default()
         });
-        Ok(ServiceCreateResponse { id, warnings: Vec::new() })
+        Ok(ServiceCreateResponse {
+            id,
+            warnings: Vec::new(),
+        })
     }
 
     async fn inspect_service(&self, id: &str, insert_defaults: bool) -> Result<Service, ApiError> {
         let state = self.record_and_lock(format!("inspect_service({id}, {insert_defaults})"));
-        find(&state.services, id, names).cloned().ok_or_else(|| no_such("service", id))
+        find(&state.services, id, names)
+            .cloned()
+            .ok_or_else(|| no_such("service", id))
     }
 
     async fn update_service(
@@ -142,7 +171,9 @@ impl ServiceBackend for Fake {
             .find(|service| names(service).contains(&id))
             .ok_or_else(|| no_such("service", id))?;
         if service.version.index != query.version {
-            return Err(ApiError::system("rpc error: code = Unknown desc = update out of sequence"));
+            return Err(ApiError::system(
+                "rpc error: code = Unknown desc = update out of sequence",
+            ));
         }
         service.version.index += 1;
         service.spec = spec;
@@ -159,7 +190,10 @@ impl ServiceBackend for Fake {
     async fn service_logs(&self, id: &str, query: LogsQuery) -> Result<LogFeed, ApiError> {
         let state = self.record_and_lock(format!("service_logs({id}, {query:?})"));
         let service = find(&state.services, id, names).ok_or_else(|| no_such("service", id))?;
-        let task = tasks(&state).into_iter().find(|task| task.service_id == service.id).unwrap();
+        let task = tasks(&state)
+            .into_iter()
+            .find(|task| task.service_id == service.id)
+            .unwrap();
         Ok(log_feed(&query, &task))
     }
 
@@ -172,18 +206,24 @@ impl ServiceBackend for Fake {
 
     async fn inspect_task(&self, id: &str) -> Result<Task, ApiError> {
         let state = self.record_and_lock(format!("inspect_task({id})"));
-        find(&tasks(&state), id, task_name).cloned().ok_or_else(|| no_such("task", id))
+        find(&tasks(&state), id, task_name)
+            .cloned()
+            .ok_or_else(|| no_such("task", id))
     }
 
     async fn explain_task(&self, id: &str) -> Result<TaskExplanation, ApiError> {
         let state = self.record_and_lock(format!("explain_task({id})"));
-        let task = find(&tasks(&state), id, task_name).cloned().ok_or_else(|| no_such("task", id))?;
+        let task = find(&tasks(&state), id, task_name)
+            .cloned()
+            .ok_or_else(|| no_such("task", id))?;
         Ok(sample_explanation(task.id, format!("web.{}", task.slot)))
     }
 
     async fn explain_service(&self, id: &str) -> Result<ServiceExplanation, ApiError> {
         let state = self.record_and_lock(format!("explain_service({id})"));
-        let service = find(&state.services, id, names).cloned().ok_or_else(|| no_such("service", id))?;
+        let service = find(&state.services, id, names)
+            .cloned()
+            .ok_or_else(|| no_such("service", id))?;
         let tasks = vec![sample_explanation("t1".into(), "web.1".into())];
         Ok(ServiceExplanation {
             service_id: service.id,
@@ -202,7 +242,10 @@ impl ServiceBackend for Fake {
             hostname: "host-1".into(),
             state: "active".into(),
             addresses: vec!["10.0.0.3".into()],
-            traffic: Some(TaskTraffic { accepted: 7, ..TaskTraffic::default() }),
+            traffic: Some(TaskTraffic {
+                accepted: 7,
+                ..TaskTraffic::default()
+            }),
             ..TaskEndpoint::default()
         };
         Ok(vec![endpoint])
@@ -210,18 +253,37 @@ impl ServiceBackend for Fake {
 
     async fn plan(&self, request: PlanRequest) -> Result<Forecast, ApiError> {
         let name = request.spec.map(|spec| spec.name);
-        self.record(format!("plan({name:?}, drain {:?}, lose {:?})", request.drain, request.lose));
-        Ok(Forecast { notes: vec!["service web is created".into()], whole: true, ..Forecast::default() })
+        self.record(format!(
+            "plan({name:?}, drain {:?}, lose {:?})",
+            request.drain, request.lose
+        ));
+        Ok(Forecast {
+            notes: vec!["service web is created".into()],
+            whole: true,
+            ..Forecast::default()
+        })
     }
 
     async fn survive(&self, by: &str) -> Result<Survival, ApiError> {
         self.record(format!("survive({by})"));
-        let domain = DomainSurvival { name: "host-1".into(), survives: true, whole: true, ..DomainSurvival::default() };
-        Ok(Survival { by: by.to_owned(), domains: vec![domain], managers: 1, ..Survival::default() })
+        let domain = DomainSurvival {
+            name: "host-1".into(),
+            survives: true,
+            whole: true,
+            ..DomainSurvival::default()
+        };
+        Ok(Survival {
+            by: by.to_owned(),
+            domains: vec![domain],
+            managers: 1,
+            ..Survival::default()
+        })
     }
 
     async fn task_logs(&self, id: &str, query: LogsQuery) -> Result<LogFeed, ApiError> {
         let state = self.record_and_lock(format!("task_logs({id}, {query:?})"));
-        find(&tasks(&state), id, task_name).map(|task| log_feed(&query, task)).ok_or_else(|| no_such("task", id))
+        find(&tasks(&state), id, task_name)
+            .map(|task| log_feed(&query, task))
+            .ok_or_else(|| no_such("task", id))
     }
 }

@@ -20,7 +20,11 @@ impl StackFilesBackend for Fake {
 
     async fn check_editable(&self, volume: &str, node: &str) -> Result<(), ApiError> {
         self.lock().calls.push(format!("check_editable({volume:?}, {node:?})"));
-        if volume == "moving" { Err(ApiError::conflict("volume moving is being moved")) } else { Ok(()) }
+        if volume == "moving" {
+            Err(ApiError::conflict("volume moving is being moved"))
+        } else {
+            Ok(())
+        }
     }
 
     async fn stat_files(
@@ -29,9 +33,22 @@ impl StackFilesBackend for Fake {
         volume: &str,
         request: FileStatRequest,
     ) -> Result<FileStatResponse, ApiError> {
-        self.lock().calls.push(format!("stat_files({stack:?}, {volume:?}, {request:?})"));
-        let files = request.paths.into_iter().map(|path| (path, FileState { mode: 0o644, ..FileState::default() }));
-        Ok(FileStatResponse { files: files.collect(), ..FileStatResponse::default() })
+        self.lock()
+            .calls
+            .push(format!("stat_files({stack:?}, {volume:?}, {request:?})"));
+        let files = request.paths.into_iter().map(|path| {
+            (
+                path,
+                FileState {
+                    mode: 0o644,
+                    ..FileState::default()
+                },
+            )
+        });
+        Ok(FileStatResponse {
+            files: files.collect(),
+            ..FileStatResponse::default()
+        })
     }
 
     async fn archive_files(
@@ -40,7 +57,9 @@ impl StackFilesBackend for Fake {
         volume: &str,
         path: &str,
     ) -> Result<BoxStream<'static, Result<Bytes, ApiError>>, ApiError> {
-        self.lock().calls.push(format!("archive_files({stack:?}, {volume:?}, {path:?})"));
+        self.lock()
+            .calls
+            .push(format!("archive_files({stack:?}, {volume:?}, {path:?})"));
         Ok(stream::iter([Ok(Bytes::from_static(b"archive"))]).boxed())
     }
 
@@ -52,18 +71,35 @@ impl StackFilesBackend for Fake {
     ) -> Result<(), ApiError> {
         let chunks: Vec<Bytes> = body.try_collect().await.unwrap();
         let body = String::from_utf8(chunks.concat()).unwrap();
-        self.lock().calls.push(format!("edit_files({stack:?}, {volume:?}, {body:?})"));
+        self.lock()
+            .calls
+            .push(format!("edit_files({stack:?}, {volume:?}, {body:?})"));
         Ok(())
     }
 
     async fn swarm_host_paths(&self, paths: Vec<String>) -> Result<Vec<NodeHostPaths>, ApiError> {
         let own = self.node_host_paths(paths).await?;
-        Ok(vec![NodeHostPaths { node_id: NODE_ID.to_owned(), hostname: "a".to_owned(), ..own }])
+        Ok(vec![NodeHostPaths {
+            node_id: NODE_ID.to_owned(),
+            hostname: "a".to_owned(),
+            ..own
+        }])
     }
 
     async fn node_host_paths(&self, paths: Vec<String>) -> Result<NodeHostPaths, ApiError> {
         self.lock().calls.push(format!("node_host_paths({paths:?})"));
-        let found = paths.into_iter().map(|path| (path, HostPath { is_empty: false, identity: "2-1".to_owned() }));
-        Ok(NodeHostPaths { paths: found.collect(), ..NodeHostPaths::default() })
+        let found = paths.into_iter().map(|path| {
+            (
+                path,
+                HostPath {
+                    is_empty: false,
+                    identity: "2-1".to_owned(),
+                },
+            )
+        });
+        Ok(NodeHostPaths {
+            paths: found.collect(),
+            ..NodeHostPaths::default()
+        })
     }
 }

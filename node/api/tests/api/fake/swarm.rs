@@ -20,14 +20,27 @@ pub(crate) fn node() -> Node {
         version: Version { index: 9 },
         created_at: time(1),
         updated_at: time(2),
-        spec: NodeSpec { role: NodeRole::Manager, ..NodeSpec::default() },
+        spec: NodeSpec {
+            role: NodeRole::Manager,
+            ..NodeSpec::default()
+        },
         description: NodeDescription {
             hostname: "host-1".into(),
-            platform: Platform { architecture: "x86_64".into(), os: "linux".into() },
-            engine: EngineDescription { engine_version: "0.1.0".into(), ..EngineDescription::default() },
+            platform: Platform {
+                architecture: "x86_64".into(),
+                os: "linux".into(),
+            },
+            engine: EngineDescription {
+                engine_version: "0.1.0".into(),
+                ..EngineDescription::default()
+            },
             ..NodeDescription::default()
         },
-        status: NodeStatus { state: NodeState::Ready, addr: "10.0.0.1".into(), ..NodeStatus::default() },
+        status: NodeStatus {
+            state: NodeState::Ready,
+            addr: "10.0.0.1".into(),
+            ..NodeStatus::default()
+        },
         manager_status: Some(ManagerStatus {
             leader: true,
             reachability: Reachability::Reachable,
@@ -37,19 +50,32 @@ pub(crate) fn node() -> Node {
 }
 
 fn only_node(id: &str) -> Result<(), ApiError> {
-    if [NODE_ID, "host-1"].contains(&id) { Ok(()) } else { Err(no_such("node", id)) }
+    if [NODE_ID, "host-1"].contains(&id) {
+        Ok(())
+    } else {
+        Err(no_such("node", id))
+    }
 }
 
 #[boxed_async]
 impl SwarmBackend for Fake {
     async fn inspect_swarm(&self) -> Result<Swarm, ApiError> {
         self.record("inspect_swarm()".into());
-        let join_tokens = JoinTokens { worker: "SWMTKN-1-w".into(), manager: "SWMTKN-1-m".into() };
-        Ok(Swarm { join_tokens, ..Swarm::default() })
+        let join_tokens = JoinTokens {
+            worker: "SWMTKN-1-w".into(),
+            manager: "SWMTKN-1-m".into(),
+        };
+        Ok(Swarm {
+            join_tokens,
+            ..Swarm::default()
+        })
     }
 
     async fn init_swarm(&self, request: InitRequest) -> Result<String, ApiError> {
-        self.record(format!("init_swarm({:?}, {:?})", request.listen_addr, request.default_addr_pool));
+        self.record(format!(
+            "init_swarm({:?}, {:?})",
+            request.listen_addr, request.default_addr_pool
+        ));
         Ok(NODE_ID.into())
     }
 
@@ -90,8 +116,15 @@ impl SwarmBackend for Fake {
     }
 
     async fn restore_swarm(&self, query: RestoreQuery, file: Bytes) -> Result<BackupSummary, ApiError> {
-        self.record(format!("restore_swarm({query:?}, {} bytes, {:?})", file.len(), query.passphrase));
-        Ok(BackupSummary { services: 3, ..BackupSummary::default() })
+        self.record(format!(
+            "restore_swarm({query:?}, {} bytes, {:?})",
+            file.len(),
+            query.passphrase
+        ));
+        Ok(BackupSummary {
+            services: 3,
+            ..BackupSummary::default()
+        })
     }
 
     async fn list_nodes(&self, filters: Filters) -> Result<Vec<Node>, ApiError> {
@@ -124,12 +157,19 @@ impl NetworkBackend for Fake {
 
     async fn inspect_network(&self, id: &str, query: NetworkInspectQuery) -> Result<NetworkResource, ApiError> {
         self.record(format!("inspect_network({id}, {query:?})"));
-        if id == "host" { Ok(host_network()) } else { Err(no_such("network", id)) }
+        if id == "host" {
+            Ok(host_network())
+        } else {
+            Err(no_such("network", id))
+        }
     }
 
     async fn create_network(&self, request: NetworkCreateRequest) -> Result<NetworkCreateResponse, ApiError> {
         self.record(format!("create_network({})", request.name));
-        Ok(NetworkCreateResponse { id: "net1".into(), warning: String::new() })
+        Ok(NetworkCreateResponse {
+            id: "net1".into(),
+            warning: String::new(),
+        })
     }
 
     async fn remove_network(&self, id: &str) -> Result<(), ApiError> {
@@ -154,7 +194,9 @@ impl NetworkBackend for Fake {
             query.until.map(|until| until.unix_nanos()),
             query.filters.to_json()
         ));
-        Ok(NetworkPruneResponse { networks_deleted: Some(vec!["old".into()]) })
+        Ok(NetworkPruneResponse {
+            networks_deleted: Some(vec!["old".into()]),
+        })
     }
 }
 
@@ -162,7 +204,12 @@ impl NetworkBackend for Fake {
 impl VolumeBackend for Fake {
     async fn create_volume(&self, request: VolumeCreateRequest) -> Result<Volume, ApiError> {
         self.record(format!("create_volume({}, {:?})", request.name, request.labels));
-        Ok(Volume { name: request.name, driver: "local".into(), scope: "local".into(), ..Volume::default() })
+        Ok(Volume {
+            name: request.name,
+            driver: "local".into(),
+            scope: "local".into(),
+            ..Volume::default()
+        })
     }
 
     async fn update_volume(&self, name: &str, _: u64, _: shoal_api::types::NodeAvailability) -> Result<(), ApiError> {
@@ -180,8 +227,16 @@ impl VolumeBackend for Fake {
 
     async fn list_volumes(&self, filters: Filters) -> Result<VolumeListResponse, ApiError> {
         self.record(format!("list_volumes({})", filters.to_json()));
-        let volume = Volume { name: "data".into(), driver: "local".into(), scope: "local".into(), ..Volume::default() };
-        Ok(VolumeListResponse { volumes: vec![volume], warnings: None })
+        let volume = Volume {
+            name: "data".into(),
+            driver: "local".into(),
+            scope: "local".into(),
+            ..Volume::default()
+        };
+        Ok(VolumeListResponse {
+            volumes: vec![volume],
+            warnings: None,
+        })
     }
 }
 

@@ -10,8 +10,16 @@ use shoal_boxed_async::boxed_async;
 use super::Fake;
 
 fn stats(query: &TaskStatsQuery) -> NodeStats {
-    let task = TaskStats { name: "web.1".into(), cpu_usage: 5, ..TaskStats::default() };
-    NodeStats { hostname: "a".into(), tasks: Vec::from_iter(query.listed.then_some(task)), ..NodeStats::default() }
+    let task = TaskStats {
+        name: "web.1".into(),
+        cpu_usage: 5,
+        ..TaskStats::default()
+    };
+    NodeStats {
+        hostname: "a".into(),
+        tasks: Vec::from_iter(query.listed.then_some(task)),
+        ..NodeStats::default()
+    }
 }
 
 fn volumes(measure: bool) -> NodeVolumes {
@@ -22,18 +30,33 @@ fn volumes(measure: bool) -> NodeVolumes {
         size: measure.then_some(9),
         ..NodeVolume::default()
     };
-    NodeVolumes { node_id: "na".into(), hostname: "a".into(), volumes: vec![volume], ..NodeVolumes::default() }
+    NodeVolumes {
+        node_id: "na".into(),
+        hostname: "a".into(),
+        volumes: vec![volume],
+        ..NodeVolumes::default()
+    }
 }
 
 fn record(name: &str, host: &str) -> VolumeRecord {
-    VolumeRecord { name: name.into(), node_id: format!("n{host}"), hostname: host.into(), ..VolumeRecord::default() }
+    VolumeRecord {
+        name: name.into(),
+        node_id: format!("n{host}"),
+        hostname: host.into(),
+        ..VolumeRecord::default()
+    }
 }
 
 #[boxed_async]
 impl SwarmUsageBackend for Fake {
     async fn swarm_stats(&self, nodes: Vec<String>, tasks: TaskStatsQuery) -> Result<SwarmStats, ApiError> {
-        self.record(format!("swarm_stats({nodes:?}, {:?}, {})", tasks.services, tasks.listed));
-        Ok(SwarmStats { nodes: vec![stats(&tasks)] })
+        self.record(format!(
+            "swarm_stats({nodes:?}, {:?}, {})",
+            tasks.services, tasks.listed
+        ));
+        Ok(SwarmStats {
+            nodes: vec![stats(&tasks)],
+        })
     }
 
     async fn node_stats(&self, tasks: TaskStatsQuery) -> Result<NodeStats, ApiError> {
@@ -52,14 +75,24 @@ impl SwarmUsageBackend for Fake {
 
     async fn node_history(&self, query: NodeHistoryQuery) -> Result<NodeHistory, ApiError> {
         self.record(format!("node_history({query:?})"));
-        Ok(NodeHistory { samples: vec![String::new(), "15,9".into()] })
+        Ok(NodeHistory {
+            samples: vec![String::new(), "15,9".into()],
+        })
     }
 
     async fn swarm_volumes(&self, nodes: Vec<String>, measure: bool) -> Result<SwarmVolumes, ApiError> {
         self.record(format!("swarm_volumes({nodes:?}, {measure})"));
         let error = "node b is down".into();
-        let down = NodeVolumes { node_id: "nb".into(), hostname: "b".into(), error, ..NodeVolumes::default() };
-        Ok(SwarmVolumes { nodes: vec![volumes(measure), down], ..SwarmVolumes::default() })
+        let down = NodeVolumes {
+            node_id: "nb".into(),
+            hostname: "b".into(),
+            error,
+            ..NodeVolumes::default()
+        };
+        Ok(SwarmVolumes {
+            nodes: vec![volumes(measure), down],
+            ..SwarmVolumes::default()
+        })
     }
 
     async fn node_volumes(&self, measure: bool) -> Result<NodeVolumes, ApiError> {
@@ -69,12 +102,21 @@ impl SwarmUsageBackend for Fake {
 
     async fn volume_records(&self) -> Result<Vec<VolumeRecord>, ApiError> {
         self.record("volume_records()".into());
-        Ok(vec![record("data", "a"), record("data", "b"), VolumeRecord { node_removed: true, ..record("old", "c") }])
+        Ok(vec![
+            record("data", "a"),
+            record("data", "b"),
+            VolumeRecord {
+                node_removed: true,
+                ..record("old", "c")
+            },
+        ])
     }
 
     async fn forget_volume(&self, name: &str, node: &str) -> Result<VolumeForgetResponse, ApiError> {
         self.record(format!("forget_volume({name}, {node})"));
-        Ok(VolumeForgetResponse { notes: vec!["db.1 starts with an empty volume data".into()] })
+        Ok(VolumeForgetResponse {
+            notes: vec!["db.1 starts with an empty volume data".into()],
+        })
     }
 
     async fn remove_volume_on(&self, name: &str, node: &str) -> Result<(), ApiError> {

@@ -18,7 +18,10 @@ impl SystemBackend for Fake {
     }
 
     fn swarm_membership(&self) -> SwarmMembership {
-        SwarmMembership { state: LocalNodeState::Active, manager: true }
+        SwarmMembership {
+            state: LocalNodeState::Active,
+            manager: true,
+        }
     }
 
     async fn version(&self) -> Result<SystemVersion, ApiError> {
@@ -45,7 +48,10 @@ impl SystemBackend for Fake {
             containers_running: 1,
             images: 1,
             driver: "overlay2".into(),
-            plugins: PluginsInfo { network: vec!["host".into()], ..PluginsInfo::default() },
+            plugins: PluginsInfo {
+                network: vec!["host".into()],
+                ..PluginsInfo::default()
+            },
             cgroup_driver: "cgroupfs".into(),
             cgroup_version: "1".into(),
             kernel_version: "6.18.0".into(),
@@ -66,7 +72,10 @@ impl SystemBackend for Fake {
                 control_available: true,
                 nodes: 1,
                 managers: 1,
-                remote_managers: Some(vec![Peer { node_id: NODE_ID.into(), addr: "10.0.0.1:2377".into() }]),
+                remote_managers: Some(vec![Peer {
+                    node_id: NODE_ID.into(),
+                    addr: "10.0.0.1:2377".into(),
+                }]),
                 ..SwarmInfo::default()
             },
             ..SystemInfo::default()
@@ -76,7 +85,15 @@ impl SystemBackend for Fake {
     async fn doctor(&self) -> Result<DoctorReport, ApiError> {
         self.record("doctor()".into());
         let (name, message, fix) = ("clock".into(), "not synchronized".into(), "enable NTP".into());
-        Ok(DoctorReport { checks: vec![DoctorCheck { name, kind: None, status: DoctorStatus::Warning, message, fix }] })
+        Ok(DoctorReport {
+            checks: vec![DoctorCheck {
+                name,
+                kind: None,
+                status: DoctorStatus::Warning,
+                message,
+                fix,
+            }],
+        })
     }
 
     async fn shut_down_host(&self) -> Result<(), ApiError> {
@@ -89,7 +106,10 @@ impl SystemBackend for Fake {
         if auth.password != "right" {
             return Err(ApiError::unauthorized("incorrect username or password"));
         }
-        Ok(AuthStatus { status: "Login Succeeded".into(), ..AuthStatus::default() })
+        Ok(AuthStatus {
+            status: "Login Succeeded".into(),
+            ..AuthStatus::default()
+        })
     }
 
     async fn events(&self, _since: Option<Timestamp>) -> Result<EventFeed, ApiError> {
@@ -101,6 +121,9 @@ impl SystemBackend for Fake {
                 Err(lagged) => Some((Err(ApiError::system(lagged.to_string())), receiver)),
             }
         });
-        Ok(EventFeed { past: state.past_events.clone(), live: live.boxed() })
+        Ok(EventFeed {
+            past: state.past_events.clone(),
+            live: live.boxed(),
+        })
     }
 }

@@ -18,19 +18,30 @@ impl UsageBackend for Fake {
             state.stats_samples += 1;
             state.stats_samples
         };
-        let named = ContainerStats { id: CONTAINER_ID.into(), name: "/web.1".into(), ..ContainerStats::default() };
+        let named = ContainerStats {
+            id: CONTAINER_ID.into(),
+            name: "/web.1".into(),
+            ..ContainerStats::default()
+        };
         match id {
             "stopped" => Ok(named),
             "gone" => Err(no_such("container", id)),
             _ => Ok(ContainerStats {
                 read: time(i64::try_from(sample).unwrap()),
                 cpu_stats: CpuStats {
-                    cpu_usage: CpuUsage { total_usage: sample * 500_000_000, ..CpuUsage::default() },
+                    cpu_usage: CpuUsage {
+                        total_usage: sample * 500_000_000,
+                        ..CpuUsage::default()
+                    },
                     system_cpu_usage: sample * 2_000_000_000,
                     online_cpus: 2,
                     ..CpuStats::default()
                 },
-                memory_stats: MemoryStats { usage: 3 << 20, limit: 12 << 20, ..MemoryStats::default() },
+                memory_stats: MemoryStats {
+                    usage: 3 << 20,
+                    limit: 12 << 20,
+                    ..MemoryStats::default()
+                },
                 ..named
             }),
         }
@@ -39,7 +50,10 @@ impl UsageBackend for Fake {
     async fn list_processes(&self, id: &str, ps_arguments: &str) -> Result<ProcessList, ApiError> {
         self.record(format!("list_processes({id}, {ps_arguments})"));
         let titles = ["PID", "CMD"].map(str::to_owned).to_vec();
-        Ok(ProcessList { titles, processes: vec![vec!["42".into(), "serve 80".into()]] })
+        Ok(ProcessList {
+            titles,
+            processes: vec![vec!["42".into(), "serve 80".into()]],
+        })
     }
 
     async fn disk_usage(&self, query: DiskUsageQuery) -> Result<DiskUsage, ApiError> {
@@ -56,13 +70,19 @@ impl UsageBackend for Fake {
 
     async fn prune_build_cache(&self, query: BuildCachePruneQuery) -> Result<BuildCachePruneResponse, ApiError> {
         let until = query.until.map(|until| until.unix_nanos());
-        self.record(format!("prune_build_cache({until:?}, {:?}, {})", query.filters, query.reserved_space));
+        self.record(format!(
+            "prune_build_cache({until:?}, {:?}, {})",
+            query.filters, query.reserved_space
+        ));
         Ok(BuildCachePruneResponse::default())
     }
 
     async fn prune_containers(&self, query: PruneQuery) -> Result<ContainersPruneResponse, ApiError> {
         self.record(format!("prune_containers({})", format_query(&query)));
-        Ok(ContainersPruneResponse { containers_deleted: Some(vec![CONTAINER_ID.into()]), space_reclaimed: 5 })
+        Ok(ContainersPruneResponse {
+            containers_deleted: Some(vec![CONTAINER_ID.into()]),
+            space_reclaimed: 5,
+        })
     }
 
     async fn prune_images(&self, query: PruneQuery) -> Result<ImagesPruneResponse, ApiError> {
@@ -72,10 +92,17 @@ impl UsageBackend for Fake {
 
     async fn prune_volumes(&self, query: PruneQuery, all: bool) -> Result<VolumesPruneResponse, ApiError> {
         self.record(format!("prune_volumes({}, all: {all})", format_query(&query)));
-        Ok(VolumesPruneResponse { volumes_deleted: Some(vec!["old".into()]), space_reclaimed: 7 })
+        Ok(VolumesPruneResponse {
+            volumes_deleted: Some(vec!["old".into()]),
+            space_reclaimed: 7,
+        })
     }
 }
 
 fn format_query(query: &PruneQuery) -> String {
-    format!("{:?}, {}", query.until.map(|until| until.unix_nanos()), query.filters.to_json())
+    format!(
+        "{:?}, {}",
+        query.until.map(|until| until.unix_nanos()),
+        query.filters.to_json()
+    )
 }

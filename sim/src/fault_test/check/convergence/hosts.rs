@@ -20,7 +20,11 @@ impl Swarm<'_> {
     pub(super) fn check_hosts(&self) -> Option<String> {
         if self.streams.len() != self.hosts.len() {
             let mut seen = BTreeSet::new();
-            let again: Vec<&Stream> = self.streams.values().filter(|stream| !seen.insert(stream.agent)).collect();
+            let again: Vec<&Stream> = self
+                .streams
+                .values()
+                .filter(|stream| !seen.insert(stream.agent))
+                .collect();
             return Some(format!("{} streams; duplicates: {again:?}", self.streams.len()));
         }
         let published = self.expected_services();
@@ -38,21 +42,36 @@ impl Swarm<'_> {
             if running != wanted {
                 return Some(format!("{:?} runs {running:?}, expected {wanted:?}", host.id));
             }
-            if let Some(stray) = kernel.containers.keys().find(|task| !self.committed().tasks.contains_key(task)) {
+            if let Some(stray) = kernel
+                .containers
+                .keys()
+                .find(|task| !self.committed().tasks.contains_key(task))
+            {
                 return Some(format!("{:?} has a container of deleted task {stray}", host.id));
             }
             if let Some(problem) = self.check_secrets(host) {
                 return Some(problem);
             }
             if let Some(stray) = kernel.endpoints.keys().find(|task| !running.contains(task)) {
-                return Some(format!("{:?} has an endpoint of task {stray}, which does not run", host.id));
+                return Some(format!(
+                    "{:?} has an endpoint of task {stray}, which does not run",
+                    host.id
+                ));
             }
-            let attachments =
-                self.committed().nodes.get(&host.node).map(|node| node.attachments.clone()).unwrap_or_default();
-            let known: BTreeMap<_, _> =
-                attachments.iter().map(|(id, attachment)| (*id, attachment.spec.clone())).collect();
+            let attachments = self
+                .committed()
+                .nodes
+                .get(&host.node)
+                .map(|node| node.attachments.clone())
+                .unwrap_or_default();
+            let known: BTreeMap<_, _> = attachments
+                .iter()
+                .map(|(id, attachment)| (*id, attachment.spec.clone()))
+                .collect();
             if known != kernel.attachments
-                || attachments.values().any(|attachment| attachment.allocation == AttachmentAllocation::Pending)
+                || attachments
+                    .values()
+                    .any(|attachment| attachment.allocation == AttachmentAllocation::Pending)
             {
                 return Some(format!(
                     "{:?} has attachments {:?}, but the store has {attachments:?}",
@@ -61,7 +80,10 @@ impl Swarm<'_> {
             }
             let mut networks = self.networks_of(&running);
             networks.extend(
-                attachments.values().filter(|it| it.address().is_some()).map(|attachment| attachment.spec.network),
+                attachments
+                    .values()
+                    .filter(|it| it.address().is_some())
+                    .map(|attachment| attachment.spec.network),
             );
             let names = names.iter().filter(|((network, _), _)| networks.contains(network));
             let names = names.map(|(key, service)| (*key, Arc::clone(service))).collect();
@@ -73,22 +95,45 @@ impl Swarm<'_> {
                 standalone_names: attachments,
             };
             if kernel.services.as_deref() != Some(&services) {
-                return Some(format!("{:?} routes {:?}, expected {services:?}", host.id, kernel.services));
+                return Some(format!(
+                    "{:?} routes {:?}, expected {services:?}",
+                    host.id, kernel.services
+                ));
             }
-            self.check_routes(host).or_else(|| self.check_networks(host, &peers, &networks))
+            self.check_routes(host)
+                .or_else(|| self.check_networks(host, &peers, &networks))
         })
     }
 
     /// Checks that a host's proxy has exactly the running tasks of the routed services, each on the route's own port.
     fn check_routes(&self, host: &Host) -> Option<String> {
-        let routed = self.committed().services.values().filter(|service| service.spec.labels.contains_key(ROUTE));
-        let running = |id| self.tasks_of(id).filter(|task| runs(task)).map(|task| task.id).collect();
+        let routed = self
+            .committed()
+            .services
+            .values()
+            .filter(|service| service.spec.labels.contains_key(ROUTE));
+        let running = |id| {
+            self.tasks_of(id)
+                .filter(|task| runs(task))
+                .map(|task| task.id)
+                .collect()
+        };
         let expected: BTreeMap<&String, Vec<TaskId>> = routed.map(|it| (&it.spec.name, running(it.id))).collect();
         let on_own_port = |record: &ServiceRecord| {
-            record.backends.iter().filter(|(_, backend)| backend.ports.is_empty()).map(|(task, _)| *task).collect()
+            record
+                .backends
+                .iter()
+                .filter(|(_, backend)| backend.ports.is_empty())
+                .map(|(task, _)| *task)
+                .collect()
         };
         let table = host.kernel.services.as_ref().and_then(|set| set.routes.as_ref());
-        let found = table.map(|table| table.services().map(|record| (&record.name, on_own_port(record))).collect());
+        let found = table.map(|table| {
+            table
+                .services()
+                .map(|record| (&record.name, on_own_port(record)))
+                .collect()
+        });
         (found.as_ref() != Some(&expected)).then(|| format!("{:?} proxies {found:?}, expected {expected:?}", host.id))
     }
 
@@ -96,21 +141,36 @@ impl Swarm<'_> {
     fn networks_of(&self, tasks: &BTreeSet<TaskId>) -> BTreeSet<NetworkId> {
         let tasks = tasks.iter().filter_map(|id| self.committed().tasks.get(id));
         let held = tasks.flat_map(|task| &task.attachments).map(|held| held.network);
-        let ingress =
-            self.committed().networks.values().filter(|network| network.spec.ingress).map(|network| network.id);
+        let ingress = self
+            .committed()
+            .networks
+            .values()
+            .filter(|network| network.spec.ingress)
+            .map(|network| network.id);
         // A network may be removed while its last tasks stop, but not while they run.
         held.chain(ingress).collect()
     }
 
     /// Checks that a worker has exactly the secrets and configs of its non-terminal tasks.
     fn check_secrets(&self, host: &Host) -> Option<String> {
-        let held: BTreeSet<SecretOrConfigId> =
-            host.agent.iter().flat_map(|agent| agent.core.secret_config_ids()).collect();
-        let tasks = self.committed().tasks.values().filter(|task| task.node == Some(host.node));
+        let held: BTreeSet<SecretOrConfigId> = host
+            .agent
+            .iter()
+            .flat_map(|agent| agent.core.secret_config_ids())
+            .collect();
+        let tasks = self
+            .committed()
+            .tasks
+            .values()
+            .filter(|task| task.node == Some(host.node));
         let tasks = tasks.filter(|task| occupies(task));
         let wanted = tasks.flat_map(|task| {
             let sent_as = |it: &SecretOrConfigRef| {
-                if is_driver_backed(it.kind, &it.name) { it.id.for_task(task.id) } else { it.id }
+                if is_driver_backed(it.kind, &it.name) {
+                    it.id.for_task(task.id)
+                } else {
+                    it.id
+                }
             };
             task.spec.container.secrets_and_configs.iter().map(sent_as)
         });
@@ -121,14 +181,29 @@ impl Swarm<'_> {
     fn check_networks(&self, host: &Host, peers: &PeerTable, networks: &BTreeSet<NetworkId>) -> Option<String> {
         let existing: BTreeSet<NetworkId> = host.kernel.networks.keys().copied().collect();
         if existing != *networks {
-            return Some(format!("{:?} has networks {existing:?}, expected {networks:?}", host.id));
+            return Some(format!(
+                "{:?} has networks {existing:?}, expected {networks:?}",
+                host.id
+            ));
         }
         host.kernel.networks.iter().find_map(|(id, existing)| {
-            let others =
-                || peers.on_network(*id).into_iter().flat_map(|it| it.iter()).filter(|(node, _)| **node != host.node);
+            let others = || {
+                peers
+                    .on_network(*id)
+                    .into_iter()
+                    .flat_map(|it| it.iter())
+                    .filter(|(node, _)| **node != host.node)
+            };
             let wrong = !others().eq(existing.peers.iter());
             let wanted = || others().collect::<BTreeMap<_, _>>();
-            wrong.then(|| format!("{:?} has peers {:?} on {id}, expected {:?}", host.id, existing.peers, wanted()))
+            wrong.then(|| {
+                format!(
+                    "{:?} has peers {:?} on {id}, expected {:?}",
+                    host.id,
+                    existing.peers,
+                    wanted()
+                )
+            })
         })
     }
 
@@ -137,7 +212,12 @@ impl Swarm<'_> {
         let on = |service: &Service, network: NetworkId| {
             let stored = self.committed().networks.get(&network)?;
             let is_it = |target: &str| target == network.to_string() || target == stored.spec.name;
-            let attachment = service.spec.task.networks.iter().find(|attachment| is_it(&attachment.target))?;
+            let attachment = service
+                .spec
+                .task
+                .networks
+                .iter()
+                .find(|attachment| is_it(&attachment.target))?;
             let task = |task: &Task| {
                 let held = task.attachments.iter().find(|held| held.network == network)?;
                 Some((
@@ -160,33 +240,63 @@ impl Swarm<'_> {
                 name: service.spec.name.clone(),
                 aliases: attachment.aliases.clone(),
                 vip: vip.map(|held| held.address.address),
-                tasks: self.tasks_of(service.id).filter(|task| runs(task)).filter_map(task).collect(),
-                starting: self.tasks_of(service.id).filter(|task| is_starting(task)).filter_map(task).collect(),
+                tasks: self
+                    .tasks_of(service.id)
+                    .filter(|task| runs(task))
+                    .filter_map(task)
+                    .collect(),
+                starting: self
+                    .tasks_of(service.id)
+                    .filter(|task| is_starting(task))
+                    .filter_map(task)
+                    .collect(),
                 resolves_to_tasks: service.spec.compose_container().is_some(),
             }))
         };
         let services = self.committed().services.values();
         let networks = &self.committed().networks;
         let pairs = services.flat_map(|service| networks.keys().map(move |network| (service, *network)));
-        pairs.filter_map(|(service, network)| Some(((network, service.id), on(service, network)?))).collect()
+        pairs
+            .filter_map(|(service, network)| Some(((network, service.id), on(service, network)?)))
+            .collect()
     }
 
     fn expected_attachments_of(&self, node: &Node, network: NetworkId) -> BTreeMap<IpAddr, Vec<String>> {
-        let on_it = node.attachments.values().filter(|attachment| attachment.spec.network == network);
-        on_it.filter_map(|attachment| Some((attachment.address()?.address, attachment.spec.names.clone()))).collect()
+        let on_it = node
+            .attachments
+            .values()
+            .filter(|attachment| attachment.spec.network == network);
+        on_it
+            .filter_map(|attachment| Some((attachment.address()?.address, attachment.spec.names.clone())))
+            .collect()
     }
 
     /// Returns the expected DNS names of the standalone containers on these networks.
     fn expected_attachments(&self, networks: &BTreeSet<NetworkId>) -> BTreeMap<(NetworkId, IpAddr), Vec<String>> {
-        let attachments = self.committed().nodes.values().flat_map(|node| node.attachments.values());
+        let attachments = self
+            .committed()
+            .nodes
+            .values()
+            .flat_map(|node| node.attachments.values());
         let found = attachments.filter(|attachment| networks.contains(&attachment.spec.network));
-        found.filter_map(|it| Some(((it.spec.network, it.address()?.address), it.spec.names.clone()))).collect()
+        found
+            .filter_map(|it| Some(((it.spec.network, it.address()?.address), it.spec.names.clone())))
+            .collect()
     }
 
     fn expected_services(&self) -> BTreeMap<ServiceId, Arc<ServiceEndpoints>> {
-        let ingress = self.committed().networks.values().find(|network| network.spec.ingress).map(|network| network.id);
+        let ingress = self
+            .committed()
+            .networks
+            .values()
+            .find(|network| network.spec.ingress)
+            .map(|network| network.id);
         let published = |service: &Service| {
-            let ports = service.endpoint.ports.iter().filter(|port| port.mode == PublishMode::Ingress);
+            let ports = service
+                .endpoint
+                .ports
+                .iter()
+                .filter(|port| port.mode == PublishMode::Ingress);
             let ports: Vec<_> = ports.filter(|port| port.published_port != 0).cloned().collect();
             (!ports.is_empty()).then(|| {
                 let backend = |task: &Task| {
@@ -200,23 +310,53 @@ impl Swarm<'_> {
                         },
                     ))
                 };
-                let backends = self.tasks_of(service.id).filter(|task| runs(task)).filter_map(backend).collect();
-                (service.id, Arc::new(ServiceEndpoints { name: service.spec.name.clone(), ports, backends }))
+                let backends = self
+                    .tasks_of(service.id)
+                    .filter(|task| runs(task))
+                    .filter_map(backend)
+                    .collect();
+                (
+                    service.id,
+                    Arc::new(ServiceEndpoints {
+                        name: service.spec.name.clone(),
+                        ports,
+                        backends,
+                    }),
+                )
             })
         };
-        self.committed().services.values().filter_map(|service| published(service)).collect()
+        self.committed()
+            .services
+            .values()
+            .filter_map(|service| published(service))
+            .collect()
     }
 
     fn expected_peers(&self) -> PeerTable {
         let is_encrypted = |network: &Network| network.spec.driver_options.contains_key("encrypted");
         let mut peers: BTreeMap<(NetworkId, NodeId), PeerEndpoints> = BTreeMap::new();
-        let ingress = self.committed().networks.values().find(|network| network.spec.ingress).map(|network| network.id);
+        let ingress = self
+            .committed()
+            .networks
+            .values()
+            .find(|network| network.spec.ingress)
+            .map(|network| network.id);
         for host in self.hosts {
-            let Some(node) = self.committed().nodes.get(&host.node) else { continue };
+            let Some(node) = self.committed().nodes.get(&host.node) else {
+                continue;
+            };
             let own = ingress.zip(node.ingress_address.map(|address| address.address));
-            let tasks = self.committed().tasks.values().filter(|task| task.node == Some(host.node) && runs(task));
-            let held = tasks.flat_map(|task| &task.attachments).map(|held| (held.network, held.address.address));
-            let attachments = node.attachment_addresses().map(|(network, held)| (network, held.address));
+            let tasks = self
+                .committed()
+                .tasks
+                .values()
+                .filter(|task| task.node == Some(host.node) && runs(task));
+            let held = tasks
+                .flat_map(|task| &task.attachments)
+                .map(|held| (held.network, held.address.address));
+            let attachments = node
+                .attachment_addresses()
+                .map(|(network, held)| (network, held.address));
             for (network, address) in own.into_iter().chain(held).chain(attachments) {
                 let own = own.filter(|(of, _)| *of == network).map(|(_, address)| address);
                 let empty = || PeerEndpoints {
@@ -224,13 +364,25 @@ impl Swarm<'_> {
                     addresses: Vec::new(),
                     node_address: own,
                     tunnel_keys: Vec::new(),
-                    keeps_tunnel: self.committed().networks.get(&network).is_some_and(|it| is_encrypted(it)),
+                    keeps_tunnel: self
+                        .committed()
+                        .networks
+                        .get(&network)
+                        .is_some_and(|it| is_encrypted(it)),
                     standalone_names: self.expected_attachments_of(node, network),
                 };
-                peers.entry((network, host.node)).or_insert_with(empty).addresses.push(address);
+                peers
+                    .entry((network, host.node))
+                    .or_insert_with(empty)
+                    .addresses
+                    .push(address);
             }
         }
         peers.values_mut().for_each(|peer| peer.addresses.sort());
-        peers.into_iter().map(|(key, peer)| (key, Arc::new(peer))).collect::<BTreeMap<_, _>>().into()
+        peers
+            .into_iter()
+            .map(|(key, peer)| (key, Arc::new(peer)))
+            .collect::<BTreeMap<_, _>>()
+            .into()
     }
 }

@@ -16,12 +16,32 @@ pub(super) const SECRETS: [&str; 2] = ["sesame", "c2VzYW1l"];
 pub(super) const CHANNELS: [(&str, &str, &str); 8] = [
     ("slack", "https://hooks.slack.com/services/T0/B0/sesame", ""),
     ("discord", "https://discord.com/api/webhooks/1/sesame", ""),
-    ("teams", "https://prod-1.westus.logic.azure.com/workflows/1/triggers/manual/paths/invoke?sig=sesame", ""),
-    ("telegram", "https://api.telegram.org/bot1:sesame/sendMessage?chat_id=-100123", ""),
+    (
+        "teams",
+        "https://prod-1.westus.logic.azure.com/workflows/1/triggers/manual/paths/invoke?sig=sesame",
+        "",
+    ),
+    (
+        "telegram",
+        "https://api.telegram.org/bot1:sesame/sendMessage?chat_id=-100123",
+        "",
+    ),
     ("ntfy", "https://ntfy.sh/sesame", "tk_sesame"),
-    ("pagerduty", "https://events.pagerduty.com/v2/enqueue", "sesame00000000000000000000000000"),
-    ("email", "smtp://shoal@mail.shop.test?from=shoal@shop.test&to=ops@shop.test,dev@shop.test", "sesame"),
-    ("webhook", "https://hooks.shop.test/sesame", "whsec_c2VzYW1lc2VzYW1lc2VzYW1lc2VzYW1l"),
+    (
+        "pagerduty",
+        "https://events.pagerduty.com/v2/enqueue",
+        "sesame00000000000000000000000000",
+    ),
+    (
+        "email",
+        "smtp://shoal@mail.shop.test?from=shoal@shop.test&to=ops@shop.test,dev@shop.test",
+        "sesame",
+    ),
+    (
+        "webhook",
+        "https://hooks.shop.test/sesame",
+        "whsec_c2VzYW1lc2VzYW1lc2VzYW1lc2VzYW1l",
+    ),
 ];
 
 pub(super) struct Receivers(Follower);
@@ -36,7 +56,10 @@ struct Notice {
 
 impl Notice {
     fn is_about(&self, title: &str) -> bool {
-        self.text.lines().next().is_some_and(|headline| headline.contains(title))
+        self.text
+            .lines()
+            .next()
+            .is_some_and(|headline| headline.contains(title))
     }
 }
 
@@ -48,7 +71,9 @@ impl Receivers {
         fs::write(swarm.directory().join("receivers.py"), SCRIPT).unwrap();
         // Debian's aiosmtpd is installed only for Debian's Python.
         let mut python = swarm.lan.command(number, "/usr/bin/python3");
-        python.args(["receivers.py", &swarm.lan.address(number)]).current_dir(swarm.directory());
+        python
+            .args(["receivers.py", &swarm.lan.address(number)])
+            .current_dir(swarm.directory());
         let mut script = Follower::start(&mut python);
         script.wait("start", TIMEOUT, |lines| lines.iter().any(|line| line == "ready"));
         for host in 0..swarm.hosts.len() {
@@ -66,8 +91,11 @@ impl Receivers {
         let add = format!("alert add --ca {directory}/ca.pem");
         for (kind, url, password) in CHANNELS {
             fs::write(swarm.directory().join("password"), password).unwrap();
-            let flag =
-                if password.is_empty() { String::new() } else { format!("--password-file {directory}/password") };
+            let flag = if password.is_empty() {
+                String::new()
+            } else {
+                format!("--password-file {directory}/password")
+            };
             swarm.cli_ok(&format!("{add} {flag} {kind} {url}"));
         }
         swarm.cli_ok(&format!("{add} --heartbeat heartbeat https://hc-ping.com/sesame"));
@@ -90,16 +118,23 @@ impl Receivers {
 
     #[track_caller]
     fn wait(&mut self, kind: &str, title: &str, is_end: bool) -> String {
-        let find =
-            |lines: &[String]| notices(lines, kind).into_iter().find(|it| it.is_end == is_end && it.is_about(title));
+        let find = |lines: &[String]| {
+            notices(lines, kind)
+                .into_iter()
+                .find(|it| it.is_end == is_end && it.is_about(title))
+        };
         let what = format!("{} of {title:?} for {kind}", if is_end { "end" } else { "start" });
-        find(self.0.wait(&what, TIMEOUT, |lines| find(lines).is_some())).unwrap().text
+        find(self.0.wait(&what, TIMEOUT, |lines| find(lines).is_some()))
+            .unwrap()
+            .text
     }
 
     /// Waits for a heartbeat that arrives after this call.
     pub(super) fn wait_heartbeat(&mut self) {
         let before = self.heartbeats();
-        self.0.wait("heartbeat", TIMEOUT, |lines| messages(lines, "heartbeat").len() > before);
+        self.0.wait("heartbeat", TIMEOUT, |lines| {
+            messages(lines, "heartbeat").len() > before
+        });
     }
 
     pub(super) fn heartbeats(&mut self) -> usize {
@@ -140,7 +175,10 @@ fn messages(lines: &[String], kind: &str) -> Vec<String> {
     let mut texts = Vec::new();
     for event in lines.iter().filter_map(|line| serde_json::from_str::<Value>(line).ok()) {
         assert!(event["refused"].is_null(), "{event}");
-        assert!(!event.to_string().contains(SECRETS[0]), "a message has a secret: {event}");
+        assert!(
+            !event.to_string().contains(SECRETS[0]),
+            "a message has a secret: {event}"
+        );
         if event["kind"] == kind {
             texts.push(event["text"].as_str().unwrap().to_owned());
         }
@@ -156,7 +194,10 @@ fn notices(lines: &[String], kind: &str) -> Vec<Notice> {
         for line in message.lines() {
             let is_end = line.starts_with("Resolved") || line.starts_with("Removed");
             if is_end || line.starts_with("Critical: ") || line.starts_with("Warning: ") {
-                found.push(Notice { is_end, text: line.to_owned() });
+                found.push(Notice {
+                    is_end,
+                    text: line.to_owned(),
+                });
             } else if let Some(notice) = found.last_mut() {
                 notice.text += &format!("\n{line}");
             }

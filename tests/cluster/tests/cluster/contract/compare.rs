@@ -18,7 +18,9 @@ pub(super) fn differences(release: &str, recorded: &Recording, current: &Recordi
     let current: BTreeMap<&String, &Facts> = current.iter().map(|(step, facts)| (step, facts)).collect();
     let mut lines = Vec::new();
     for (step, old) in recorded {
-        let found = current.get(step).map_or_else(|| vec!["is gone".to_owned()], |new| changes(old, new));
+        let found = current
+            .get(step)
+            .map_or_else(|| vec!["is gone".to_owned()], |new| changes(old, new));
         lines.extend(found.iter().map(|change| format!("{release}: {step}: {change}")));
     }
     lines
@@ -38,7 +40,10 @@ fn changes(old: &Facts, new: &Facts) -> Vec<String> {
         if path == "status" || path == "exit" {
             return vec![change];
         }
-        let is_below = |parent: &String| path.strip_prefix(parent).is_some_and(|rest| rest.starts_with(['/', ':']));
+        let is_below = |parent: &String| {
+            path.strip_prefix(parent)
+                .is_some_and(|rest| rest.starts_with(['/', ':']))
+        };
         if !changed.iter().any(|(parent, _)| is_below(parent)) {
             changed.push((path, change));
         }
@@ -48,15 +53,22 @@ fn changes(old: &Facts, new: &Facts) -> Vec<String> {
 
 /// Returns the differences for which no correction gives a reason.
 pub(super) fn unexplained(differences: &[String], corrections: &[Correction]) -> Vec<String> {
-    let is_explained =
-        |line: &str| corrections.iter().any(|entry| entry.difference == line && !entry.reason.is_empty());
+    let is_explained = |line: &str| {
+        corrections
+            .iter()
+            .any(|entry| entry.difference == line && !entry.reason.is_empty())
+    };
     differences.iter().filter(|line| !is_explained(line)).cloned().collect()
 }
 
 /// Returns a line for each correction that matches no difference.
 pub(super) fn unused(differences: &[String], corrections: &[Correction]) -> Vec<String> {
-    let unused = corrections.iter().filter(|entry| !differences.iter().any(|line| line == entry.difference));
-    unused.map(|entry| format!("this correction matches nothing; remove it: {}", entry.difference)).collect()
+    let unused = corrections
+        .iter()
+        .filter(|entry| !differences.iter().any(|line| line == entry.difference));
+    unused
+        .map(|entry| format!("this correction matches nothing; remove it: {}", entry.difference))
+        .collect()
 }
 
 mod tests {
@@ -80,7 +92,10 @@ mod tests {
             (r#"{"A": 1, "B": "x"}"#, r#"{"B": "y", "A": 2.5}"#),
             (r#"{"A": {}}"#, r#"{"A": {"B": 1}, "C": null}"#),
             (r#"{"A": null, "B": []}"#, r#"{"A": ["x"], "B": ["x"]}"#),
-            (r#"[{"State": "up"}]"#, r#"[{"State": "down", "A": 1}, {"State": "up"}]"#),
+            (
+                r#"[{"State": "up"}]"#,
+                r#"[{"State": "down", "A": 1}, {"State": "up"}]"#,
+            ),
         ] {
             assert_eq!(compare(old, new), [""; 0], "{old}");
         }
@@ -93,10 +108,22 @@ mod tests {
             (r#"{"A": null}"#, "{}", "json/A was null, is missing"),
             (r#"{"A": {"B": 1}}"#, "{}", "json/A was object, is missing"),
             (r#"[{"A": 1}]"#, r#"[{"A": "1"}]"#, "json/[]/A was number, is string"),
-            (r#"[{"A": 1}]"#, r#"[{"A": 1}, {"A": null}]"#, "json/[]/A was number, is null|number"),
+            (
+                r#"[{"A": 1}]"#,
+                r#"[{"A": 1}, {"A": null}]"#,
+                "json/[]/A was number, is null|number",
+            ),
             (r#"{"A": []}"#, r#"{"A": null}"#, "json/A was array, is null"),
-            (r#"{"A": "2020-01-01T00:00:00Z"}"#, r#"{"A": "today"}"#, "json/A was time, is string"),
-            (r#"{"State": "up"}"#, r#"{"State": "on"}"#, "json/State:up was seen, is missing"),
+            (
+                r#"{"A": "2020-01-01T00:00:00Z"}"#,
+                r#"{"A": "today"}"#,
+                "json/A was time, is string",
+            ),
+            (
+                r#"{"State": "up"}"#,
+                r#"{"State": "on"}"#,
+                "json/State:up was seen, is missing",
+            ),
             ("{}\n{}\n", "[{}, {}]", "json was object, is array"),
             ("{}\n", "{\n}\n", "layout was lines, is missing"),
         ] {
@@ -117,11 +144,23 @@ mod tests {
     fn a_correction_needs_a_reason_and_a_difference() {
         let differences = ["one", "two", "three"].map(str::to_owned);
         let corrections = [
-            Correction { difference: "one", reason: "It lost data." },
-            Correction { difference: "two", reason: "" },
-            Correction { difference: "thr", reason: "It lost data." },
+            Correction {
+                difference: "one",
+                reason: "It lost data.",
+            },
+            Correction {
+                difference: "two",
+                reason: "",
+            },
+            Correction {
+                difference: "thr",
+                reason: "It lost data.",
+            },
         ];
         assert_eq!(unexplained(&differences, &corrections), ["two", "three"]);
-        assert_eq!(unused(&differences, &corrections), ["this correction matches nothing; remove it: thr"]);
+        assert_eq!(
+            unused(&differences, &corrections),
+            ["this correction matches nothing; remove it: thr"]
+        );
     }
 }

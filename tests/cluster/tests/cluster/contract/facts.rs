@@ -85,7 +85,10 @@ fn add_value(facts: &mut Facts, path: &str, value: &Value) {
 
 /// Returns whether `text` starts like an RFC 3339 time.
 fn is_time(text: &str) -> bool {
-    let pattern = text.chars().take(19).map(|letter| if letter.is_ascii_digit() { '0' } else { letter });
+    let pattern = text
+        .chars()
+        .take(19)
+        .map(|letter| if letter.is_ascii_digit() { '0' } else { letter });
     pattern.eq("0000-00-00T00:00:00".chars())
 }
 

@@ -19,7 +19,10 @@ pub(super) fn record(programs: &Path) -> Recording {
 
 /// Records the command `words` and all its subcommands.
 fn walk(programs: &Path, words: &[&str], recording: &mut Recording) {
-    let output = run(Command::new(programs.join(words[0])).args(&words[1..]).arg("--help"), Duration::from_secs(60));
+    let output = run(
+        Command::new(programs.join(words[0])).args(&words[1..]).arg("--help"),
+        Duration::from_secs(60),
+    );
     let (facts, subcommands) = parse(output.ok());
     recording.push((format!("{} --help", words.join(" ")), facts));
     for subcommand in subcommands.into_iter().filter(|name| *name != "help") {
@@ -60,7 +63,10 @@ fn add_flag(facts: &mut Facts, syntax: &str) {
         Some(value) if value.starts_with("[=") => "switch",
         Some(_) => "value",
     };
-    let names: Vec<&str> = syntax.split([' ', ',', '[', '.']).filter(|word| word.starts_with('-')).collect();
+    let names: Vec<&str> = syntax
+        .split([' ', ',', '[', '.'])
+        .filter(|word| word.starts_with('-'))
+        .collect();
     let (name, short) = names.split_last().expect("a flag has a name");
     facts::add(facts, &format!("flags/{name}"), kind);
     for short in short {

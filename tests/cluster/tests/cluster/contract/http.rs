@@ -18,19 +18,29 @@ pub(super) struct Response {
 
 pub(super) fn send(socket: &Path, method: &str, path: &str, headers: &[&str], body: &[u8]) -> io::Result<Response> {
     let path = path.replace('"', "%22").replace('{', "%7B").replace('}', "%7D");
-    let mut head = format!("{method} {path} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}\r\n", body.len());
+    let mut head = format!(
+        "{method} {path} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}\r\n",
+        body.len()
+    );
     for header in headers {
         head.push_str(&format!("{header}\r\n"));
     }
     let is_upgrade = headers.iter().any(|header| header.starts_with("Upgrade:"));
-    head.push_str(if is_upgrade { "Connection: Upgrade\r\n\r\n" } else { "Connection: close\r\n\r\n" });
+    head.push_str(if is_upgrade {
+        "Connection: Upgrade\r\n\r\n"
+    } else {
+        "Connection: close\r\n\r\n"
+    });
     let mut stream = UnixStream::connect(socket)?;
     stream.set_read_timeout(Some(TIMEOUT))?;
     stream.write_all(&[head.as_bytes(), body].concat())?;
 
     let mut reader = BufReader::new(stream);
     let status = read_line(&mut reader)?.split(' ').nth(1).unwrap_or_default().to_owned();
-    let mut response = Response { status, ..Response::default() };
+    let mut response = Response {
+        status,
+        ..Response::default()
+    };
     while let Some((name, value)) = read_line(&mut reader)?.split_once(':') {
         response.headers.insert(name.to_lowercase(), value.trim().to_owned());
     }
@@ -40,8 +50,13 @@ pub(super) fn send(socket: &Path, method: &str, path: &str, headers: &[&str], bo
     if response.headers.contains_key("transfer-encoding") {
         response.body = read_chunks(&mut reader)?;
     } else {
-        let length = response.headers.get("content-length").and_then(|text| text.parse().ok());
-        reader.take(length.unwrap_or(u64::MAX)).read_to_end(&mut response.body)?;
+        let length = response
+            .headers
+            .get("content-length")
+            .and_then(|text| text.parse().ok());
+        reader
+            .take(length.unwrap_or(u64::MAX))
+            .read_to_end(&mut response.body)?;
     }
     Ok(response)
 }

@@ -14,7 +14,10 @@ pub(super) fn format(recording: &Recording) -> String {
         let mut lines: BTreeMap<&str, String> = BTreeMap::new();
         for (path, values) in facts {
             let (parent, name) = path.split_at(path.rfind('/').map_or(0, |slash| slash + 1));
-            lines.entry(parent).or_default().push_str(&format!("\t{name}={}", join(values)));
+            lines
+                .entry(parent)
+                .or_default()
+                .push_str(&format!("\t{name}={}", join(values)));
         }
         text.push_str(&format!("{step}\n"));
         for (parent, pairs) in lines {
@@ -50,7 +53,10 @@ pub(super) fn join<'a>(values: impl IntoIterator<Item = &'a String>) -> String {
 #[test]
 fn a_recording_survives_a_round_trip() {
     let mut facts = Facts::new();
-    assert!(facts::add_json(&mut facts, br#"[{"Ports": {"80/tcp": null}, "State": "up"}, {"State": 1}]"#));
+    assert!(facts::add_json(
+        &mut facts,
+        br#"[{"Ports": {"80/tcp": null}, "State": "up"}, {"State": 1}]"#
+    ));
     facts::add_text(&mut facts, b"a=b|c\td\n");
     let recording = vec![("GET /a".to_owned(), facts), ("GET /b".to_owned(), Facts::new())];
     assert_eq!(parse(&format(&recording)), recording);

@@ -19,23 +19,43 @@ const TEXT_BYTES_MAX: usize = 100;
 const PRINTED_BYTES_MAX: usize = 300;
 
 pub(super) fn record(directory: &Path, programs: &Path) -> Recording {
-    let swarm = Swarm::unjoined_release(programs, 2, &["--image-gc-threshold=0", "--metrics-addr=127.0.0.1:9323"]);
+    let swarm = Swarm::unjoined_release(
+        programs,
+        2,
+        &["--image-gc-threshold=0", "--metrics-addr=127.0.0.1:9323"],
+    );
     let registry = swarm.start_registry();
     let work = swarm.directory().join("work");
-    run_ok("cp", &["-r", &directory.join("files").to_string_lossy(), &work.to_string_lossy()]);
+    run_ok(
+        "cp",
+        &[
+            "-r",
+            &directory.join("files").to_string_lossy(),
+            &work.to_string_lossy(),
+        ],
+    );
     let variables = BTreeMap::from([
         ("IMAGE".to_owned(), registry.push_shell("shell", "1")),
         ("REGISTRY".to_owned(), swarm.registry()),
         ("TESTS".to_owned(), directory.join("..").display().to_string()),
     ]);
-    let mut runner = Runner { swarm, work, variables, last_body: Vec::new() };
+    let mut runner = Runner {
+        swarm,
+        work,
+        variables,
+        last_body: Vec::new(),
+    };
 
     let entries = fs::read_dir(directory.join("steps")).expect("failed to list the steps");
-    let mut files: Vec<PathBuf> = entries.map(|entry| entry.expect("failed to list the steps").path()).collect();
+    let mut files: Vec<PathBuf> = entries
+        .map(|entry| entry.expect("failed to list the steps").path())
+        .collect();
     files.sort();
     let mut recording = Recording::new();
     for file in files {
-        let text = fs::read_to_string(file).expect("failed to read the steps").replace("\n    ", " ");
+        let text = fs::read_to_string(file)
+            .expect("failed to read the steps")
+            .replace("\n    ", " ");
         let mut section = "";
         let mut ignored: Vec<&str> = Vec::new();
         for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
@@ -47,7 +67,10 @@ pub(super) fn record(directory: &Path, programs: &Path) -> Recording {
             } else if let Some(mut facts) = runner.step(line) {
                 facts.retain(|path, _| !ignored.iter().any(|part| path.contains(part)));
                 let name = format!("{section} {line}");
-                assert!(recording.iter().all(|(other, _)| *other != name), "{name} is repeated; start a new section");
+                assert!(
+                    recording.iter().all(|(other, _)| *other != name),
+                    "{name} is repeated; start a new section"
+                );
                 recording.push((name, facts));
             }
         }
@@ -72,7 +95,11 @@ impl Runner {
         match keyword {
             "GET" | "HEAD" | "POST" | "PUT" | "DELETE" => return Some(self.request(host, keyword, rest)),
             "shoal" | "shoald" => return Some(command_facts(&self.shell(host, line))),
-            "metrics" => return Some(metric_facts(self.shell(host, "curl -sSf http://127.0.0.1:9323/metrics").ok())),
+            "metrics" => {
+                return Some(metric_facts(
+                    self.shell(host, "curl -sSf http://127.0.0.1:9323/metrics").ok(),
+                ));
+            }
             "sh" => {
                 self.shell(host, rest).ok();
             }
@@ -124,7 +151,12 @@ impl Runner {
         let host = &self.swarm.hosts[host];
         let path = format!("{}:/usr/bin:/bin", host.program("shoal").with_file_name("").display());
         let mut command = host.command("sh");
-        command.args(["-c", &script]).current_dir(&self.work).env_clear().env("PATH", path).env("HOME", &self.work);
+        command
+            .args(["-c", &script])
+            .current_dir(&self.work)
+            .env_clear()
+            .env("PATH", path)
+            .env("HOME", &self.work);
         command.env("SHOAL_HOST", format!("unix://{}", host.socket().display()));
         let output = run(&mut command, TIMEOUT);
         println!("{script}: exit {} {:?}", output.code, output.err);
@@ -133,11 +165,17 @@ impl Runner {
 
     /// Replaces each `$(NAME)` and `$(PATH#POINTER)`.
     fn expand(&self, host: usize, text: &str) -> String {
-        let Some((before, rest)) = text.split_once("$(") else { return text.to_owned() };
+        let Some((before, rest)) = text.split_once("$(") else {
+            return text.to_owned();
+        };
         let (reference, after) = rest.split_once(')').expect("$( is not closed");
         let value = match reference.split_once('#') {
             Some((path, pointer)) => self.look_up(host, path, pointer),
-            None => self.variables.get(reference).unwrap_or_else(|| panic!("{reference} is not set")).clone(),
+            None => self
+                .variables
+                .get(reference)
+                .unwrap_or_else(|| panic!("{reference} is not set"))
+                .clone(),
         };
         format!("{before}{value}{}", self.expand(host, after))
     }
@@ -147,7 +185,9 @@ impl Runner {
         let body = if path.is_empty() {
             self.last_body.clone()
         } else {
-            http::send(&self.swarm.hosts[host].socket(), "GET", path, &[], &[]).expect("the request failed").body
+            http::send(&self.swarm.hosts[host].socket(), "GET", path, &[], &[])
+                .expect("the request failed")
+                .body
         };
         let json: Value = serde_json::from_slice(&body).unwrap_or_default();
         match json.pointer(pointer) {

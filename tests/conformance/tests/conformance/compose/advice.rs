@@ -33,24 +33,45 @@ pub(super) fn read(message: &str, recorded: &RecordedStep, checkout: &Files) -> 
     }
     let mut running = recorded.before.observation.servers.keys();
     if running.any(|name| message.contains(&format!("stack {} has its own copy", name.project))) {
-        return Some(Advice { refusal: Refusal::SharedWithOtherProject, commands: Vec::new(), flag: None });
+        return Some(Advice {
+            refusal: Refusal::SharedWithOtherProject,
+            commands: Vec::new(),
+            flag: None,
+        });
     }
     if message.contains("--use-checkout") {
         let quoted = message.split('`').skip(1).step_by(2);
         let fetches = quoted.filter(|command| command.contains(" fetch "));
-        let commands = fetches.map(|command| command.trim_start_matches("shoal ").to_owned()).collect();
-        return Some(Advice { refusal: Refusal::OtherPlace, commands, flag: Some("--use-checkout") });
+        let commands = fetches
+            .map(|command| command.trim_start_matches("shoal ").to_owned())
+            .collect();
+        return Some(Advice {
+            refusal: Refusal::OtherPlace,
+            commands,
+            flag: Some("--use-checkout"),
+        });
     }
     let mut commands = Vec::new();
     if message.contains("compose fetch") && message.contains("compose replace") {
         for file in named_files(message) {
             let path = from_root(&recorded.step.directory, file);
             let user_wrote_last = recorded.before.tree.get(&path) == checkout.get(&path);
-            commands.push(format!("compose {} {file}", if user_wrote_last { "replace" } else { "fetch" }));
+            commands.push(format!(
+                "compose {} {file}",
+                if user_wrote_last { "replace" } else { "fetch" }
+            ));
         }
     }
-    let refusal = if commands.is_empty() { Refusal::Other } else { Refusal::BothChanged };
-    Some(Advice { refusal, commands, flag: None })
+    let refusal = if commands.is_empty() {
+        Refusal::Other
+    } else {
+        Refusal::BothChanged
+    };
+    Some(Advice {
+        refusal,
+        commands,
+        flag: None,
+    })
 }
 
 /// A hint that only says which command shows the reason or the usage is no fix.
@@ -65,7 +86,9 @@ pub(super) fn offers_fix(message: &str) -> bool {
 fn named_files(message: &str) -> BTreeSet<&str> {
     let words = message.split(|letter: char| letter.is_whitespace() || "`'\",;:".contains(letter));
     let words = words.map(|word| word.trim_end_matches('.').trim_start_matches("./"));
-    words.filter(|word| word.ends_with(".txt") || word.ends_with(".ini") || word.ends_with(".yaml")).collect()
+    words
+        .filter(|word| word.ends_with(".txt") || word.ends_with(".ini") || word.ends_with(".yaml"))
+        .collect()
 }
 
 /// Makes a path of the project in `directory` relative to `$ROOT`.

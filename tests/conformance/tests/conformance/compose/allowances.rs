@@ -57,13 +57,17 @@ impl Allowances {
 
     /// Takes note of a `fetch` or `replace` of a path in the project.
     pub(super) fn note_fetch(&mut self, path: &str) {
-        self.fetched.entry(path.trim_start_matches("./").to_owned()).or_default();
+        self.fetched
+            .entry(path.trim_start_matches("./").to_owned())
+            .or_default();
     }
 
     fn note_deletions_of_fetched_files(&mut self, recorded: &RecordedStep) {
         for (path, content) in &recorded.before.tree {
             let name = from_project(&recorded.step.directory, path);
-            let Some(contents) = self.fetched.get_mut(name.trim_start_matches("./")) else { continue };
+            let Some(contents) = self.fetched.get_mut(name.trim_start_matches("./")) else {
+                continue;
+            };
             contents.insert(content.clone());
             if !recorded.after.tree.contains_key(path) {
                 self.abandoned.extend(contents.iter().cloned());
@@ -76,7 +80,9 @@ impl Allowances {
             self.containers.clear();
         }
         for (name, server) in servers {
-            let Some(last) = self.containers.insert(name.clone(), server.clone()) else { continue };
+            let Some(last) = self.containers.insert(name.clone(), server.clone()) else {
+                continue;
+            };
             if matches!(command.intent, Intent::Run { .. }) && last.host_name != server.host_name {
                 let anonymous = last.files.into_iter().filter(|(path, _)| is_anonymous(path));
                 self.left_by_run.extend(anonymous.map(|(_, content)| content));
@@ -91,15 +97,26 @@ impl Allowances {
         match &recorded.step.command {
             Command::Local(local) => {
                 for (name, server) in servers {
-                    let Some(before) = recorded.before.observation.servers.get(name) else { continue };
+                    let Some(before) = recorded.before.observation.servers.get(name) else {
+                        continue;
+                    };
                     for path in differing_paths(&before.files, &server.files) {
-                        let contents = self.unsent.entry(name.clone()).or_default().entry(path.clone()).or_default();
+                        let contents = self
+                            .unsent
+                            .entry(name.clone())
+                            .or_default()
+                            .entry(path.clone())
+                            .or_default();
                         contents.insert(before.files.get(path).cloned());
                     }
                 }
                 self.note_deletions_of_fetched_files(recorded);
                 if let (Some(directory), Mode::Elsewhere) = (&local.abandons, self.mode) {
-                    let files = recorded.before.tree.iter().filter(|(path, _)| is_below(path, directory));
+                    let files = recorded
+                        .before
+                        .tree
+                        .iter()
+                        .filter(|(path, _)| is_below(path, directory));
                     self.abandoned.extend(files.map(|(_, content)| content.clone()));
                     self.older = recorded.after.tree.values().cloned().collect();
                 }
@@ -142,15 +159,26 @@ impl Allowances {
     /// Returns the files that the user must fetch before a step: those that it needs, and that services have changed
     /// under Compose but not in `checkout`. The paths are relative to `$ROOT`.
     pub(super) fn files_to_fetch(&self, recorded: &RecordedStep, checkout: &Files) -> Vec<String> {
-        let Command::Local(local) = &recorded.step.command else { return Vec::new() };
-        let (Some(needed), Mode::Elsewhere) = (&local.needs, self.mode) else { return Vec::new() };
+        let Command::Local(local) = &recorded.step.command else {
+            return Vec::new();
+        };
+        let (Some(needed), Mode::Elsewhere) = (&local.needs, self.mode) else {
+            return Vec::new();
+        };
         let differing = differing_paths(&recorded.before.tree, checkout);
-        differing.into_iter().filter(|path| is_below(path, needed)).cloned().collect()
+        differing
+            .into_iter()
+            .filter(|path| is_below(path, needed))
+            .cloned()
+            .collect()
     }
 }
 
 pub(super) fn differing_paths<'a>(one: &'a Files, other: &'a Files) -> BTreeSet<&'a String> {
-    one.keys().chain(other.keys()).filter(|path| one.get(*path) != other.get(*path)).collect()
+    one.keys()
+        .chain(other.keys())
+        .filter(|path| one.get(*path) != other.get(*path))
+        .collect()
 }
 
 fn is_anonymous(path: &str) -> bool {

@@ -63,14 +63,22 @@ impl Findings {
                 self.allowances.insert(allowance);
                 continue;
             }
-            let kind = if path.starts_with("/own/") { Kind::ContainerFiles } else { Kind::MountedFiles };
+            let kind = if path.starts_with("/own/") {
+                Kind::ContainerFiles
+            } else {
+                Kind::MountedFiles
+            };
             self.add(kind, format!("{reader}: {}", describe(path, compose, shoal)));
         }
     }
 }
 
 pub(super) fn describe(path: &str, compose: &Files, shoal: &Files) -> String {
-    let show = |files: &Files| files.get(path).map_or("nothing".to_owned(), |content| format!("{:?}", content.trim()));
+    let show = |files: &Files| {
+        files
+            .get(path)
+            .map_or("nothing".to_owned(), |content| format!("{:?}", content.trim()))
+    };
     format!("{path}: Compose has {}, Shoal has {}", show(compose), show(shoal))
 }
 
@@ -104,7 +112,10 @@ impl Comparison {
                 continue;
             };
             findings.compare_files(allowances, &name.to_string(), Some(name), &expected.files, &found.files);
-            let now = HostNames { compose: expected.host_name.clone(), shoal: found.host_name.clone() };
+            let now = HostNames {
+                compose: expected.host_name.clone(),
+                shoal: found.host_name.clone(),
+            };
             if let Some(last) = self.host_names.insert(name.clone(), now)
                 && last.compose == expected.host_name
                 && last.shoal != found.host_name
@@ -118,7 +129,11 @@ impl Comparison {
             let found = runs(shoal, name);
             let ran_in_this_step = expected.len() > runs(&recorded.before.observation, name).len();
             if expected.len() != found.len() {
-                let counts = format!("{} times under Compose, and {} under Shoal", expected.len(), found.len());
+                let counts = format!(
+                    "{} times under Compose, and {} under Shoal",
+                    expected.len(),
+                    found.len()
+                );
                 findings.add(Kind::JobRuns, format!("{name} has run {counts}"));
             } else if ran_in_this_step && let (Some(expected), Some(found)) = (expected.last(), found.last()) {
                 findings.compare_files(allowances, &name.to_string(), None, expected, found);

@@ -103,7 +103,14 @@ impl Testbed {
             }
             let sockets = daemons.iter().map(Host::socket).collect();
             let namespace = lan.namespace(client_host);
-            Engine { mode, sockets, program: program.to_owned(), environment, namespace, directory }
+            Engine {
+                mode,
+                sockets,
+                program: program.to_owned(),
+                environment,
+                namespace,
+                directory,
+            }
         };
         let engines = Engines {
             compose: engine("compose", None, &format!("{prefix}/bin/docker-compose"), &hosts[..1]),
@@ -117,7 +124,12 @@ impl Testbed {
         form_swarm(&hosts[2..]);
         push_images(&hosts[0], &registry_address);
         create_user(&hosts[2], &engines.elsewhere);
-        Self { engines, _hosts: hosts, _registry: registry, _directories: [state, checkouts] }
+        Self {
+            engines,
+            _hosts: hosts,
+            _registry: registry,
+            _directories: [state, checkouts],
+        }
     }
 }
 
@@ -127,22 +139,50 @@ fn hide_checkouts(host: &mut Host, directory: &Path) {
     host.start_with_hosts_file(Path::new("/etc/hosts"));
     let own = host.data_root().with_file_name("own-disk");
     fs::create_dir(&own).expect("failed to create a directory");
-    let namespace = format!("--mount=/proc/{}/ns/mnt", host.pid().expect("the daemon is not running"));
-    run_ok("nsenter", &[&namespace, "mount", "--bind", &own.to_string_lossy(), &directory.to_string_lossy()]);
+    let namespace = format!(
+        "--mount=/proc/{}/ns/mnt",
+        host.pid().expect("the daemon is not running")
+    );
+    run_ok(
+        "nsenter",
+        &[
+            &namespace,
+            "mount",
+            "--bind",
+            &own.to_string_lossy(),
+            &directory.to_string_lossy(),
+        ],
+    );
 }
 
 /// The first host becomes the manager.
 fn form_swarm(hosts: &[Host]) {
     let manager = &hosts[0];
-    manager.shoal(&["swarm", "init", "--advertise-addr", &manager.address()]).ok();
+    manager
+        .shoal(&["swarm", "init", "--advertise-addr", &manager.address()])
+        .ok();
     let token = manager.shoal(&["swarm", "join-token", "-q", "worker"]).ok().to_owned();
     let address = format!("{}:2377", manager.address());
     for worker in &hosts[1..] {
-        worker.shoal(&["swarm", "join", "--advertise-addr", &worker.address(), "--token", &token, &address]).ok();
+        worker
+            .shoal(&[
+                "swarm",
+                "join",
+                "--advertise-addr",
+                &worker.address(),
+                "--token",
+                &token,
+                &address,
+            ])
+            .ok();
     }
     wait_for("all nodes are ready", SETUP_TIMEOUT, || {
         let list = manager.shoal(&["node", "ls", "--format", "{{.Status}}"]);
-        if list.out.matches("Ready").count() == hosts.len() { Ok(()) } else { Err(list.out + &list.err) }
+        if list.out.matches("Ready").count() == hosts.len() {
+            Ok(())
+        } else {
+            Err(list.out + &list.err)
+        }
     });
 }
 
@@ -150,16 +190,30 @@ fn push_images(dockerd: &Host, registry: &str) {
     let client = dockerd.client_command(Client::Docker);
     let mut command = Command::new("bash");
     command.envs(client.get_envs().filter_map(|(name, value)| Some((name, value?))));
-    command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("compose-images.sh")).arg(registry);
+    command
+        .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("compose-images.sh"))
+        .arg(registry);
     run(&mut command, SETUP_TIMEOUT).ok();
 }
 
 /// Gives the engine's client an administrator's context, which connects over TCP.
 fn create_user(manager: &Host, engine: &Engine) {
-    let file = manager.data_root().with_file_name("owner.dockercontext").display().to_string();
+    let file = manager
+        .data_root()
+        .with_file_name("owner.dockercontext")
+        .display()
+        .to_string();
     manager.shoal(&["swarm", "update", "--user-port", "2376"]).ok();
-    manager.shoal(&["user", "create", "owner", "--role", "admin", "--output", &file]).ok();
-    engine.shell(&engine.directory, "", &format!("env -u DOCKER_CONTEXT docker context import swarm {file}")).ok();
+    manager
+        .shoal(&["user", "create", "owner", "--role", "admin", "--output", &file])
+        .ok();
+    engine
+        .shell(
+            &engine.directory,
+            "",
+            &format!("env -u DOCKER_CONTEXT docker context import swarm {file}"),
+        )
+        .ok();
     wait_for("the manager serves the user", SETUP_TIMEOUT, || {
         let list = engine.shell(&engine.directory, "", &format!("{} node ls", binary("shoal").display()));
         if list.code == 0 { Ok(()) } else { Err(list.err) }
@@ -183,12 +237,21 @@ pub(super) fn unique_number() -> u32 {
 
 impl Engine {
     fn shell(&self, root: &Path, directory: &str, text: &str) -> CommandOutput {
-        let function = format!("compose() {{ timeout {} {} \"$@\"; }}", COMMAND_TIMEOUT.as_secs(), self.program);
+        let function = format!(
+            "compose() {{ timeout {} {} \"$@\"; }}",
+            COMMAND_TIMEOUT.as_secs(),
+            self.program
+        );
         let mut command = Command::new("nsenter");
         command.arg(format!("--net={}", self.namespace.display()));
         command.args(["sh", "-ec", &format!("{function}; cd $ROOT/{directory}\n{text}")]);
-        command.env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default());
-        command.env("ROOT", root).env("HOME", root.join("home")).envs(self.environment.clone());
+        command
+            .env_clear()
+            .env("PATH", std::env::var_os("PATH").unwrap_or_default());
+        command
+            .env("ROOT", root)
+            .env("HOME", root.join("home"))
+            .envs(self.environment.clone());
         run(&mut command, COMMAND_TIMEOUT * 3)
     }
 }

@@ -50,19 +50,33 @@ const MOUNTED_FILES: [&str; 2] = ["app.ini", "data/state.txt"];
 const SERVICE_FILES: [&str; 4] = ["a.txt", "b.txt", "rows.txt", "rows.txt"];
 
 pub(super) fn generate(seed: u64) -> Sequence {
-    let mut generator = Generator { random: ChaCha8Rng::seed_from_u64(seed), services: 0 };
+    let mut generator = Generator {
+        random: ChaCha8Rng::seed_from_u64(seed),
+        services: 0,
+    };
     let project = generator.project();
-    let mut sequence = Sequence { project, actions: Vec::new() };
+    let mut sequence = Sequence {
+        project,
+        actions: Vec::new(),
+    };
     let setup_steps = script::write(&sequence, 0).len();
     let files = generator.pick(&[Files::Default, Files::WithProfile]);
-    sequence.actions.push(Action::Up { files, flags: "", service: None });
+    sequence.actions.push(Action::Up {
+        files,
+        flags: "",
+        service: None,
+    });
     sequence.actions.push(generator.service_writes());
     while script::write(&sequence, 0).len() < setup_steps + STEPS_MIN {
         let actions = generator.episode();
         sequence.actions.extend(actions);
     }
     // This shows the data of the services that were left stopped.
-    sequence.actions.push(Action::Up { files: Files::WithProfile, flags: "", service: None });
+    sequence.actions.push(Action::Up {
+        files: Files::WithProfile,
+        flags: "",
+        service: None,
+    });
     if generator.chance(0.1) {
         sequence.actions.push(Action::BreakDependency);
     }
@@ -78,7 +92,11 @@ impl Generator {
     fn project(&mut self) -> Project {
         self.services = self.random.random_range(2..=4);
         // A project has at most one job, because the writes of two would race.
-        let job = if self.chance(0.4) { Some(self.service_number()) } else { None };
+        let job = if self.chance(0.4) {
+            Some(self.service_number())
+        } else {
+            None
+        };
         let mut services = BTreeMap::new();
         for number in 0..self.services {
             let role = if job == Some(number) {
@@ -101,12 +119,23 @@ impl Generator {
     }
 
     fn service(&mut self, number: usize, role: Role) -> Service {
-        let name = if role.is_job() { "job" } else { ["store", "api", "web", "cron"][number] };
+        let name = if role.is_job() {
+            "job"
+        } else {
+            ["store", "api", "web", "cron"][number]
+        };
         let mount_count = self.pick(&[1, 1, 2, 2, 3]);
         let restart = if role.is_job() {
             self.pick(&[None, Some("no")])
         } else {
-            self.pick(&[None, None, Some("no"), Some("always"), Some("unless-stopped"), Some("on-failure")])
+            self.pick(&[
+                None,
+                None,
+                Some("no"),
+                Some("always"),
+                Some("unless-stopped"),
+                Some("on-failure"),
+            ])
         };
         let has_dependency = number > 0 && self.chance(0.4);
         Service {
@@ -123,7 +152,11 @@ impl Generator {
     }
 
     fn mount(&mut self) -> Mount {
-        let source = if self.chance(0.08) { self.pick(&RARE_SOURCES) } else { self.pick(&SOURCES) };
+        let source = if self.chance(0.08) {
+            self.pick(&RARE_SOURCES)
+        } else {
+            self.pick(&SOURCES)
+        };
         let is_configuration = matches!(source, Source::Directory("conf" | "conf/sub") | Source::File("app.ini"));
         let unusual_spellings = [
             Spelling::Absolute,
@@ -134,7 +167,11 @@ impl Generator {
         ];
         Mount {
             source,
-            spelling: if self.chance(0.4) { self.pick(&unusual_spellings) } else { Spelling::Plain },
+            spelling: if self.chance(0.4) {
+                self.pick(&unusual_spellings)
+            } else {
+                Spelling::Plain
+            },
             is_read_only: self.chance(if is_configuration { 0.7 } else { 0.25 }),
             hides_subdirectory: self.chance(0.1),
         }
@@ -144,10 +181,16 @@ impl Generator {
     fn episode(&mut self) -> Vec<Action> {
         match self.random.random_range(0..100) {
             0..18 => vec![self.service_writes()],
-            18..21 => vec![Action::ServiceRemoves { service: self.service_number(), file: self.pick(&SERVICE_FILES) }],
+            18..21 => vec![Action::ServiceRemoves {
+                service: self.service_number(),
+                file: self.pick(&SERVICE_FILES),
+            }],
             21..27 => {
                 let how = self.pick(&["crash", "crash", "quit"]);
-                let exit = Action::ServiceExits { service: self.service_number(), how };
+                let exit = Action::ServiceExits {
+                    service: self.service_number(),
+                    how,
+                };
                 self.usually_then_start(exit)
             }
             27..47 => {
@@ -156,7 +199,12 @@ impl Generator {
             }
             47..49 => {
                 let backup = Action::Edit(Edit::BackUpData);
-                vec![backup, self.service_writes(), Action::Edit(Edit::RestoreData), self.start()]
+                vec![
+                    backup,
+                    self.service_writes(),
+                    Action::Edit(Edit::RestoreData),
+                    self.start(),
+                ]
             }
             49..61 => {
                 let change = Action::Change(self.change());
@@ -165,16 +213,35 @@ impl Generator {
             61..69 => vec![self.run()],
             69..73 => vec![self.start()],
             73..79 => {
-                let stop = Action::Stop { files: self.files(), service: self.sometimes_a_service() };
+                let stop = Action::Stop {
+                    files: self.files(),
+                    service: self.sometimes_a_service(),
+                };
                 vec![stop, self.start()]
             }
             79..86 => {
                 let flags = self.pick(&["", "", "-v", "-v", "--remove-orphans"]);
-                vec![Action::Down { files: self.files(), flags }, self.up()]
+                vec![
+                    Action::Down {
+                        files: self.files(),
+                        flags,
+                    },
+                    self.up(),
+                ]
             }
             86..90 => {
-                let up = Action::Up { files: Files::Test, flags: "", service: None };
-                vec![up, Action::Down { files: Files::Test, flags: self.pick(&["-v", "-v", ""]) }]
+                let up = Action::Up {
+                    files: Files::Test,
+                    flags: "",
+                    service: None,
+                };
+                vec![
+                    up,
+                    Action::Down {
+                        files: Files::Test,
+                        flags: self.pick(&["-v", "-v", ""]),
+                    },
+                ]
             }
             90..92 => vec![Action::StartNeighbour, self.service_writes()],
             _ => vec![Action::Move(self.movement()), self.service_writes()],
@@ -182,15 +249,25 @@ impl Generator {
     }
 
     fn usually_then_start(&mut self, action: Action) -> Vec<Action> {
-        if self.chance(0.75) { vec![action, self.start()] } else { vec![action] }
+        if self.chance(0.75) {
+            vec![action, self.start()]
+        } else {
+            vec![action]
+        }
     }
 
     /// Returns any command that starts something.
     fn start(&mut self) -> Action {
         match self.random.random_range(0..10) {
             0..5 => self.up(),
-            5..7 => Action::Restart { files: self.files(), service: self.sometimes_a_service() },
-            7..9 => Action::Start { files: self.files(), service: self.sometimes_a_service() },
+            5..7 => Action::Restart {
+                files: self.files(),
+                service: self.sometimes_a_service(),
+            },
+            7..9 => Action::Start {
+                files: self.files(),
+                service: self.sometimes_a_service(),
+            },
             _ => self.run(),
         }
     }
@@ -207,11 +284,20 @@ impl Generator {
             "--wait",
         ];
         let flags = if self.chance(0.45) { self.pick(&flags) } else { "" };
-        Action::Up { files: self.files(), flags, service: self.sometimes_a_service() }
+        Action::Up {
+            files: self.files(),
+            flags,
+            service: self.sometimes_a_service(),
+        }
     }
 
     fn run(&mut self) -> Action {
-        let flags = ["--no-deps", "-v ./data:/m/extra", "-v ./conf:/m/extra:ro", "-v ./out:/m/extra"];
+        let flags = [
+            "--no-deps",
+            "-v ./data:/m/extra",
+            "-v ./conf:/m/extra:ro",
+            "-v ./out:/m/extra",
+        ];
         Action::Run {
             files: self.pick(&[Files::Default, Files::Default, Files::WithOverride]),
             flags: if self.chance(0.35) { self.pick(&flags) } else { "" },
@@ -222,12 +308,19 @@ impl Generator {
     }
 
     fn service_writes(&mut self) -> Action {
-        Action::ServiceWrites { service: self.service_number(), file: self.pick(&SERVICE_FILES) }
+        Action::ServiceWrites {
+            service: self.service_number(),
+            file: self.pick(&SERVICE_FILES),
+        }
     }
 
     fn edit(&mut self) -> Edit {
         let loose = self.pick(&LOOSE_FILES);
-        let any = if self.chance(0.25) { self.pick(&MOUNTED_FILES) } else { loose };
+        let any = if self.chance(0.25) {
+            self.pick(&MOUNTED_FILES)
+        } else {
+            loose
+        };
         match self.random.random_range(0..12) {
             0..4 => Edit::Write(any),
             4..7 => Edit::Append(any),
@@ -241,7 +334,11 @@ impl Generator {
         let service = self.service_number();
         let slot = self.pick(&[0, 0, 1]);
         match self.random.random_range(0..12) {
-            0..3 => Change::SetMount { service, slot, mount: self.mount() },
+            0..3 => Change::SetMount {
+                service,
+                slot,
+                mount: self.mount(),
+            },
             3 => Change::RemoveMount { service, slot },
             4..6 => Change::ToggleReadOnly { service, slot },
             6 => Change::ToggleProfile { service },

@@ -47,14 +47,26 @@ pub(super) struct Observer {
 
 impl Observer {
     pub(super) fn new(engine: &Engine, number: u32) -> Self {
-        let daemons = engine.sockets.iter().map(|socket| (socket.clone(), Api::unix(socket.clone()))).collect();
-        Self { daemons, suffix: number.to_string(), job_runs: BTreeMap::new(), run_ids: BTreeSet::new() }
+        let daemons = engine
+            .sockets
+            .iter()
+            .map(|socket| (socket.clone(), Api::unix(socket.clone())))
+            .collect();
+        Self {
+            daemons,
+            suffix: number.to_string(),
+            job_runs: BTreeMap::new(),
+            run_ids: BTreeSet::new(),
+        }
     }
 
     /// Returns the present state, or why it is still changing.
     pub(super) fn observe(&mut self) -> Result<Observation, String> {
         let mut observation = Observation::default();
-        let path = format!("/containers/json?all=1&filters=%7B%22name%22:%5B%22{}%22%5D%7D", self.suffix);
+        let path = format!(
+            "/containers/json?all=1&filters=%7B%22name%22:%5B%22{}%22%5D%7D",
+            self.suffix
+        );
         let mut jobs = Vec::new();
         for (socket, api) in &mut self.daemons {
             for container in api.get(&path).ok().as_array().expect("the list is not an array") {
@@ -124,11 +136,17 @@ fn service_name(container: &Value) -> Option<ServiceName> {
     let label = |key: &str| container["Labels"][key].as_str();
     if let Some(project) = label("com.docker.compose.project") {
         let service = label("com.docker.compose.service")?;
-        return Some(ServiceName { project: project.to_owned(), service: service.to_owned() });
+        return Some(ServiceName {
+            project: project.to_owned(),
+            service: service.to_owned(),
+        });
     }
     // Earlier releases of Shoal set only the labels of a swarm.
     let (project, service) = label("com.docker.swarm.service.name")?.split_once('_')?;
-    Some(ServiceName { project: project.to_owned(), service: service.to_owned() })
+    Some(ServiceName {
+        project: project.to_owned(),
+        service: service.to_owned(),
+    })
 }
 
 /// Returns a server without its files, once its program has set its signal handlers.
@@ -143,7 +161,11 @@ fn inspect(api: &mut Api, id: &str) -> Option<Server> {
         return None;
     }
     let host_name = fs::read_to_string(format!("/proc/{pid}/root/etc/hostname")).ok()?;
-    Some(Server { pid, host_name: host_name.trim().to_owned(), files: Files::new() })
+    Some(Server {
+        pid,
+        host_name: host_name.trim().to_owned(),
+        files: Files::new(),
+    })
 }
 
 fn read_container(pid: u64) -> Option<Files> {
@@ -193,12 +215,19 @@ pub(super) fn parse_output(output: &str) -> Files {
 /// Returns a container's standard output. [`Api`] cannot, because the frames' headers are not text.
 fn logs(socket: &Path, id: &str) -> String {
     let mut stream = UnixStream::connect(socket).expect("failed to connect to the daemon");
-    stream.set_read_timeout(Some(Duration::from_secs(30))).expect("failed to set a timeout");
+    stream
+        .set_read_timeout(Some(Duration::from_secs(30)))
+        .expect("failed to set a timeout");
     let request = format!("GET /containers/{id}/logs?stdout=1 HTTP/1.0\r\nHost: test\r\n\r\n");
-    stream.write_all(request.as_bytes()).expect("failed to request the logs");
+    stream
+        .write_all(request.as_bytes())
+        .expect("failed to request the logs");
     let mut response = Vec::new();
     stream.read_to_end(&mut response).expect("failed to read the logs");
-    let head_length = response.windows(4).position(|bytes| bytes == b"\r\n\r\n").expect("the response has no body");
+    let head_length = response
+        .windows(4)
+        .position(|bytes| bytes == b"\r\n\r\n")
+        .expect("the response has no body");
     let mut frames = &response[head_length + 4..];
     let mut output = String::new();
     // The error for a container that was just removed is not a frame.
@@ -222,7 +251,9 @@ pub(super) fn working_names(observation: &Observation) -> BTreeSet<String> {
         in_netns(&namespace, || {
             for peer in observation.servers.keys().filter(|peer| peer.project == client.project) {
                 for name in [peer.service.clone(), format!("{}-{}-1", peer.project, peer.service)] {
-                    let Some(address) = resolve(&name).unwrap_or_default().pop_first() else { continue };
+                    let Some(address) = resolve(&name).unwrap_or_default().pop_first() else {
+                        continue;
+                    };
                     facts.insert(format!("{client} resolves {name}"));
                     if peer == client && UdpSocket::bind((address, 0)).is_ok() {
                         facts.insert(format!("{client} can listen on {name}"));

@@ -126,15 +126,25 @@ impl Project {
             volumes += &format!(", {name}: {{}}");
         }
         let service = format!("image: '${{REGISTRY}}/app', command: [app, serve], volumes: [{mount}, 'results:/m/1']");
-        format!("{}services:\n  {TESTER}: {{{service}}}\nvolumes: {{{volumes}}}\n", self.name_line())
+        format!(
+            "{}services:\n  {TESTER}: {{{service}}}\nvolumes: {{{volumes}}}\n",
+            self.name_line()
+        )
     }
 
     fn name_line(&self) -> String {
-        self.name.as_ref().map(|name| format!("name: {name}\n")).unwrap_or_default()
+        self.name
+            .as_ref()
+            .map(|name| format!("name: {name}\n"))
+            .unwrap_or_default()
     }
 
     fn keys(&self, service: &Service, directory: &str) -> Vec<String> {
-        let image = if service.has_image_volume { "app-with-volume" } else { "app" };
+        let image = if service.has_image_volume {
+            "app-with-volume"
+        } else {
+            "app"
+        };
         let mut keys = vec![format!("image: '${{REGISTRY}}/{image}'")];
         let revision = service.revision;
         keys.push(match service.role {
@@ -186,17 +196,26 @@ impl Project {
             // With `service_started`, the job's writes would race with what `run` reads.
             Role::FailingJob => return None,
         };
-        Some(format!("depends_on: {{{}: {{condition: {condition}}}}}", dependency.name))
+        Some(format!(
+            "depends_on: {{{}: {{condition: {condition}}}}}",
+            dependency.name
+        ))
     }
 
     fn volume_entries(&self, slot: usize, mount: Mount, directory: &str) -> Vec<String> {
         let source = self.spell(mount, directory);
-        let target =
-            if matches!(mount.source, Source::File(_)) { format!("/m/{slot}.txt") } else { format!("/m/{slot}") };
+        let target = if matches!(mount.source, Source::File(_)) {
+            format!("/m/{slot}.txt")
+        } else {
+            format!("/m/{slot}")
+        };
         // The long syntax does not create a missing source.
         let source_exists = matches!(mount.source, Source::Directory(_) | Source::File(_));
         let mut entries = vec![if mount.spelling == Spelling::LongSyntax && source_exists {
-            format!("{{type: bind, source: '{source}', target: {target}, read_only: {}}}", mount.is_read_only)
+            format!(
+                "{{type: bind, source: '{source}', target: {target}, read_only: {}}}",
+                mount.is_read_only
+            )
         } else {
             format!("'{source}:{target}{}'", if mount.is_read_only { ":ro" } else { "" })
         }];

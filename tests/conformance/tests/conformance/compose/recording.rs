@@ -44,8 +44,13 @@ impl RecordedStep {
     pub(super) fn without_projects(&self, projects: &BTreeSet<String>) -> Self {
         let mut step = self.clone();
         for state in [&mut step.before, &mut step.after] {
-            state.observation.servers.retain(|name, _| !projects.contains(&name.project));
-            state.names.retain(|fact| !projects.iter().any(|project| fact.starts_with(&format!("{project}/"))));
+            state
+                .observation
+                .servers
+                .retain(|name, _| !projects.contains(&name.project));
+            state
+                .names
+                .retain(|fact| !projects.iter().any(|project| fact.starts_with(&format!("{project}/"))));
         }
         step
     }
@@ -86,19 +91,35 @@ impl Recording {
             });
             let observation = settled.unwrap_or_else(|reason| panic!("under Compose, after {}: {reason}", step.text()));
             let failed_halfway = !has_succeeded && observation != before.observation;
-            let after = State { names: working_names(&observation), observation, tree: read_tree(&workspace.root) };
-            recorded.push(RecordedStep { step, output, before, after, failed_halfway });
+            let after = State {
+                names: working_names(&observation),
+                observation,
+                tree: read_tree(&workspace.root),
+            };
+            recorded.push(RecordedStep {
+                step,
+                output,
+                before,
+                after,
+                failed_halfway,
+            });
             if failed_halfway {
                 break;
             }
         }
-        Self { number, projects, steps: recorded }
+        Self {
+            number,
+            projects,
+            steps: recorded,
+        }
     }
 }
 
 /// Fails while a process that the step has told to end is still there.
 pub(super) fn check_process_ended(step: &Step, before: &Observation, now: &Observation) -> Result<(), String> {
-    let Some(Intent::EndProcess(name)) = step.intent() else { return Ok(()) };
+    let Some(Intent::EndProcess(name)) = step.intent() else {
+        return Ok(());
+    };
     match (before.servers.get(name), now.servers.get(name)) {
         (Some(old), Some(new)) if old.pid == new.pid => Err(format!("the process of {name} has not ended")),
         _ => Ok(()),

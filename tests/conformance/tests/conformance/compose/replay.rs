@@ -91,8 +91,11 @@ impl Replay<'_> {
                 self.allowances.note(recorded);
             }
             Command::Compose(command) => {
-                self.project_directories.insert(command.project.clone(), recorded.step.directory.clone());
-                let Some(output) = self.run_compose(recorded, command) else { return };
+                self.project_directories
+                    .insert(command.project.clone(), recorded.step.directory.clone());
+                let Some(output) = self.run_compose(recorded, command) else {
+                    return;
+                };
                 if recorded.failed_halfway {
                     return;
                 }
@@ -101,7 +104,8 @@ impl Replay<'_> {
                 if prints_files && command.has_succeeded(output.code) {
                     let expected = parse_output(&recorded.output.out);
                     let found = parse_output(&output.out);
-                    self.findings.compare_files(&self.allowances, command.verb, None, &expected, &found);
+                    self.findings
+                        .compare_files(&self.allowances, command.verb, None, &expected, &found);
                 }
             }
         }
@@ -110,13 +114,17 @@ impl Replay<'_> {
 
     /// Applies [`Allowance::FetchFirst`]. Returns whether the checkout now has the files that the step needs.
     fn fetch_first(&mut self, recorded: &RecordedStep) -> bool {
-        let files = self.allowances.files_to_fetch(recorded, &read_tree(&self.workspace.root));
+        let files = self
+            .allowances
+            .files_to_fetch(recorded, &read_tree(&self.workspace.root));
         if files.is_empty() {
             return true;
         }
         self.findings.allowances.insert(Allowance::FetchFirst);
-        let paths: Vec<String> =
-            files.iter().map(|file| advice::from_project(&recorded.step.directory, file)).collect();
+        let paths: Vec<String> = files
+            .iter()
+            .map(|file| advice::from_project(&recorded.step.directory, file))
+            .collect();
         paths.iter().for_each(|path| self.allowances.note_fetch(path));
         let text = format!("compose fetch {}", paths.join(" "));
         let output = self.run(recorded, &text);
@@ -126,13 +134,15 @@ impl Replay<'_> {
             if advice::offers_fix(&output.err) {
                 self.count_refusal(Refusal::Other, &text, &output);
             } else {
-                self.findings.add(Kind::Failure, "fetch failed without a fix".to_owned());
+                self.findings
+                    .add(Kind::Failure, "fetch failed without a fix".to_owned());
             }
             return false;
         }
         let missing = self.allowances.files_to_fetch(recorded, &checkout);
         for path in &missing {
-            self.findings.add(Kind::Checkout, describe(path, &recorded.before.tree, &checkout));
+            self.findings
+                .add(Kind::Checkout, describe(path, &recorded.before.tree, &checkout));
         }
         missing.is_empty()
     }
@@ -150,7 +160,8 @@ impl Replay<'_> {
             }
             if !should_succeed && (has_succeeded || output.code == 0) {
                 let error = recorded.output.err.lines().last().unwrap_or_default();
-                self.findings.add(Kind::FalseSuccess, format!("Compose failed: {error}"));
+                self.findings
+                    .add(Kind::FalseSuccess, format!("Compose failed: {error}"));
                 return None;
             }
             if has_succeeded == should_succeed {
@@ -158,11 +169,15 @@ impl Replay<'_> {
             }
             let checkout = read_tree(&self.workspace.root);
             let Some(advice) = advice::read(&output.err, recorded, &checkout) else {
-                self.findings.add(Kind::Failure, format!("Compose exited with {}", recorded.output.code));
+                self.findings
+                    .add(Kind::Failure, format!("Compose exited with {}", recorded.output.code));
                 return None;
             };
             if !self.is_unchanged() {
-                self.findings.add(Kind::Failure, "Compose succeeded; Shoal changed something and failed".to_owned());
+                self.findings.add(
+                    Kind::Failure,
+                    "Compose succeeded; Shoal changed something and failed".to_owned(),
+                );
                 return None;
             }
             self.count_refusal(advice.refusal, &text, &output);
@@ -177,7 +192,8 @@ impl Replay<'_> {
             for remedy in &advice.commands {
                 let output = self.follow_advice(recorded, remedy);
                 if output.code != 0 {
-                    self.findings.add(Kind::Failure, format!("the advice failed: {}", output.err));
+                    self.findings
+                        .add(Kind::Failure, format!("the advice failed: {}", output.err));
                     return None;
                 }
             }
@@ -186,7 +202,8 @@ impl Replay<'_> {
                 self.observed = observed;
             }
         }
-        self.findings.add(Kind::Failure, "the advice does not end the refusals".to_owned());
+        self.findings
+            .add(Kind::Failure, "the advice does not end the refusals".to_owned());
         None
     }
 
@@ -196,7 +213,9 @@ impl Replay<'_> {
         let mut projects = self.project_directories.iter();
         let named =
             projects.find(|(name, directory)| remedy.contains(&format!("-p {name} ")) && root.join(directory).exists());
-        let directory = named.map_or(&recorded.step.directory, |(_, directory)| directory).clone();
+        let directory = named
+            .map_or(&recorded.step.directory, |(_, directory)| directory)
+            .clone();
         let prefix = format!("{}/", root.display());
         for word in remedy.split(' ').skip(2) {
             match word.strip_prefix(&prefix) {
@@ -208,7 +227,9 @@ impl Replay<'_> {
     }
 
     fn is_unchanged(&mut self) -> bool {
-        let Ok(now) = poll(SETTLE_TIMEOUT, || self.observer.observe()) else { return false };
+        let Ok(now) = poll(SETTLE_TIMEOUT, || self.observer.observe()) else {
+            return false;
+        };
         now.servers == self.observed.servers && now.job_runs == self.observed.job_runs
     }
 
@@ -225,11 +246,13 @@ impl Replay<'_> {
             Ok(observed) => observed,
             Err(reason) => return self.findings.add(Kind::Running, reason),
         };
-        self.comparison.compare(recorded, &observed, &self.allowances, &mut self.findings);
+        self.comparison
+            .compare(recorded, &observed, &self.allowances, &mut self.findings);
         if self.mode == Mode::Node {
             let checkout = read_tree(&self.workspace.root);
             for path in differing_paths(&recorded.after.tree, &checkout) {
-                self.findings.add(Kind::Checkout, describe(path, &recorded.after.tree, &checkout));
+                self.findings
+                    .add(Kind::Checkout, describe(path, &recorded.after.tree, &checkout));
             }
         }
         let names_are_comparable =
@@ -255,8 +278,15 @@ impl Replay<'_> {
             let observed = self.observer.observe().map_err(Err)?;
             check_process_ended(&recorded.step, &self.observed, &observed).map_err(Err)?;
             let lacks_server = expected.servers.keys().any(|name| !observed.servers.contains_key(name));
-            let lacks_run = expected.job_runs.iter().any(|(job, all)| runs(&observed, job).len() < all.len());
-            if lacks_server || lacks_run && counts_jobs { Err(Ok(observed)) } else { Ok(observed) }
+            let lacks_run = expected
+                .job_runs
+                .iter()
+                .any(|(job, all)| runs(&observed, job).len() < all.len());
+            if lacks_server || lacks_run && counts_jobs {
+                Err(Ok(observed))
+            } else {
+                Ok(observed)
+            }
         });
         // After the timeout, the comparison says what is missing.
         settled.or_else(|last| last)

@@ -15,7 +15,14 @@ pub(super) fn write(sequence: &Sequence, number: u32) -> Vec<Step> {
         project: sequence.project.clone(),
         written: BTreeMap::new(),
     };
-    let mut script = Script { number, checkout, previous: None, steps: Vec::new(), mark: 0, has_unsent_edits: false };
+    let mut script = Script {
+        number,
+        checkout,
+        previous: None,
+        steps: Vec::new(),
+        mark: 0,
+        has_unsent_edits: false,
+    };
     script.create_checkout(None);
     for action in &sequence.actions {
         script.mark += 1;
@@ -83,20 +90,36 @@ impl Script {
                 self.compose(files, "stop", name, Intent::Stop);
             }
             Action::Down { files, flags } => self.compose(files, "down", flags.to_owned(), Intent::Stop),
-            Action::Run { files, flags, service, file, exit_code } => {
+            Action::Run {
+                files,
+                flags,
+                service,
+                file,
+                exit_code,
+            } => {
                 let Some(name) = self.server(service) else { return };
                 let arguments = format!("--rm -T {flags} {name} app once {file} run{mark} {exit_code}");
                 self.compose(files, "run", arguments, Intent::Run { exit_code });
             }
             Action::ServiceWrites { service, file } => {
                 let Some(name) = self.server(service) else { return };
-                self.compose(Files::Default, "exec", format!("-T {name} app write {file} exec{mark}"), Intent::Exec);
+                self.compose(
+                    Files::Default,
+                    "exec",
+                    format!("-T {name} app write {file} exec{mark}"),
+                    Intent::Exec,
+                );
             }
             Action::ServiceRemoves { service, file } => {
                 let Some(name) = self.server(service) else { return };
                 // Under Compose, it could remove a new local file before that file counts.
                 if !self.has_unsent_edits {
-                    self.compose(Files::Default, "exec", format!("-T {name} app remove {file}"), Intent::Exec);
+                    self.compose(
+                        Files::Default,
+                        "exec",
+                        format!("-T {name} app remove {file}"),
+                        Intent::Exec,
+                    );
                 }
             }
             Action::ServiceExits { service, how } => {
@@ -116,7 +139,11 @@ impl Script {
         let mut roles = self.checkout.project.services.values().map(|service| service.role);
         // Whether Compose's `--wait` fails for a job depends on when the job exits.
         let wait_is_pointless = roles.any(|role| role.is_job() || role == Role::UnhealthyServer);
-        let flags = if flags == "--wait" && wait_is_pointless { "" } else { flags };
+        let flags = if flags == "--wait" && wait_is_pointless {
+            ""
+        } else {
+            flags
+        };
         self.start(files, "up", &format!("-d {flags}"), service);
     }
 
@@ -148,16 +175,24 @@ impl Script {
         let (text, needs) = match edit {
             Edit::Write(path) => (with_parent(path, format!("echo {line} >{path}")), None),
             Edit::Append(path) => (with_parent(path, format!("echo {line} >>{path}")), Some(path)),
-            Edit::Replace(path) => (with_parent(path, format!("echo {line} >new; mv new {path}")), Some(path)),
+            Edit::Replace(path) => (
+                with_parent(path, format!("echo {line} >new; mv new {path}")),
+                Some(path),
+            ),
             Edit::Delete(path) => (format!("rm -f {path}"), Some(path)),
             Edit::EmptyData => ("find data -type f ! -name state.txt -delete".to_owned(), Some("data")),
             Edit::BackUpData => ("tar -cf ../backup.tar data".to_owned(), Some("data")),
-            Edit::RestoreData => {
-                ("[ ! -e ../backup.tar ] || tar -xf ../backup.tar --overwrite".to_owned(), Some("data"))
-            }
+            Edit::RestoreData => (
+                "[ ! -e ../backup.tar ] || tar -xf ../backup.tar --overwrite".to_owned(),
+                Some("data"),
+            ),
         };
         self.has_unsent_edits = true;
-        self.local(LocalCommand { text, needs: needs.map(|path| self.checkout.locate(path)), abandons: None });
+        self.local(LocalCommand {
+            text,
+            needs: needs.map(|path| self.checkout.locate(path)),
+            abandons: None,
+        });
     }
 
     fn change(&mut self, change: Change) {
@@ -165,27 +200,39 @@ impl Script {
         let services = &mut self.checkout.project.services;
         match change {
             Change::SetMount { service, slot, mount } => {
-                let Some(service) = services.get_mut(&service) else { return };
+                let Some(service) = services.get_mut(&service) else {
+                    return;
+                };
                 service.mounts.insert(slot, mount);
             }
             Change::RemoveMount { service, slot } => {
-                let Some(service) = services.get_mut(&service) else { return };
+                let Some(service) = services.get_mut(&service) else {
+                    return;
+                };
                 service.mounts.remove(&slot);
             }
             Change::ToggleReadOnly { service, slot } => {
-                let Some(mount) = services.get_mut(&service).and_then(|it| it.mounts.get_mut(&slot)) else { return };
+                let Some(mount) = services.get_mut(&service).and_then(|it| it.mounts.get_mut(&slot)) else {
+                    return;
+                };
                 mount.is_read_only = !mount.is_read_only;
             }
             Change::ToggleProfile { service } => {
-                let Some(service) = services.get_mut(&service) else { return };
+                let Some(service) = services.get_mut(&service) else {
+                    return;
+                };
                 service.has_profile = !service.has_profile;
             }
             Change::SetVariable { service } => {
-                let Some(service) = services.get_mut(&service) else { return };
+                let Some(service) = services.get_mut(&service) else {
+                    return;
+                };
                 service.revision = mark;
             }
             Change::RenameService { service } => {
-                let Some(service) = services.get_mut(&service) else { return };
+                let Some(service) = services.get_mut(&service) else {
+                    return;
+                };
                 service.name += &mark.to_string();
                 // An orphaned job would run beside its successor, and their writes would race.
                 if service.role.is_job() {
@@ -195,7 +242,10 @@ impl Script {
             }
             Change::ToggleOverride => {
                 if self.checkout.written.remove("compose.override.yaml").is_some() {
-                    self.local(LocalCommand { text: "rm compose.override.yaml".to_owned(), ..LocalCommand::default() });
+                    self.local(LocalCommand {
+                        text: "rm compose.override.yaml".to_owned(),
+                        ..LocalCommand::default()
+                    });
                 } else {
                     self.add_file("compose.override.yaml");
                 }
@@ -217,19 +267,31 @@ impl Script {
             Move::RenameDirectory => {
                 self.down_everything();
                 let text = format!("mv ../{} ../{new_name}", old.directory);
-                self.local(LocalCommand { text, needs: Some(old.parent), abandons: None });
+                self.local(LocalCommand {
+                    text,
+                    needs: Some(old.parent),
+                    abandons: None,
+                });
                 self.checkout.directory = new_name;
             }
             Move::Relocate(handover) => {
                 self.hand_over(handover);
                 let text = format!("mv $ROOT/{} $ROOT/{new_parent}", old.parent);
-                self.local(LocalCommand { text, needs: Some(old.parent), abandons: None });
+                self.local(LocalCommand {
+                    text,
+                    needs: Some(old.parent),
+                    abandons: None,
+                });
                 self.checkout.parent = new_parent;
             }
             Move::Copy(handover) => {
                 self.hand_over(handover);
                 let text = format!("cp -a $ROOT/{} $ROOT/{new_parent}", old.parent);
-                self.local(LocalCommand { text, needs: Some(old.parent.clone()), abandons: Some(old.parent.clone()) });
+                self.local(LocalCommand {
+                    text,
+                    needs: Some(old.parent.clone()),
+                    abandons: Some(old.parent.clone()),
+                });
                 self.checkout.parent = new_parent;
                 self.previous = Some(old);
             }
@@ -241,7 +303,11 @@ impl Script {
             }
             Move::CopyAsOtherProject => {
                 let text = format!("cp -a $ROOT/{} $ROOT/{new_parent}", old.parent);
-                self.local(LocalCommand { text, needs: Some(old.parent.clone()), abandons: None });
+                self.local(LocalCommand {
+                    text,
+                    needs: Some(old.parent.clone()),
+                    abandons: None,
+                });
                 self.checkout.parent = new_parent;
                 self.checkout.project.name = Some(new_name);
                 self.previous = Some(old);
@@ -253,7 +319,11 @@ impl Script {
                 };
                 if previous.project_name() == old.project_name() {
                     let text = ": leave this checkout".to_owned();
-                    self.local(LocalCommand { text, needs: Some(old.parent.clone()), abandons: Some(old.parent) });
+                    self.local(LocalCommand {
+                        text,
+                        needs: Some(old.parent.clone()),
+                        abandons: Some(old.parent),
+                    });
                 }
                 self.checkout = previous;
             }
@@ -261,14 +331,22 @@ impl Script {
                 self.down_everything();
                 let database = &old.project.database;
                 let text = format!("[ ! -e {database} ] || mv {database} db{mark}");
-                self.local(LocalCommand { text, needs: Some(old.locate(database)), abandons: None });
+                self.local(LocalCommand {
+                    text,
+                    needs: Some(old.locate(database)),
+                    abandons: None,
+                });
                 self.checkout.project.database = format!("db{mark}");
             }
             Move::DeleteDatabase => {
                 self.down_everything();
                 let database = &old.project.database;
                 let text = format!("rm -rf {database}");
-                self.local(LocalCommand { text, needs: None, abandons: Some(old.locate(database)) });
+                self.local(LocalCommand {
+                    text,
+                    needs: None,
+                    abandons: Some(old.locate(database)),
+                });
             }
         }
         self.save();
@@ -286,21 +364,45 @@ impl Script {
         let project = format!("backup{}x{}", self.mark, self.number);
         let mount = format!("../{}/data:/m/0:ro", self.checkout.directory);
         let service = format!("image: '${{REGISTRY}}/app', command: [app, serve], volumes: ['{mount}']");
-        let file =
-            here_document(&format!("../{project}/compose.yaml"), &format!("services:\n  backup: {{{service}}}\n"));
+        let file = here_document(
+            &format!("../{project}/compose.yaml"),
+            &format!("services:\n  backup: {{{service}}}\n"),
+        );
         let needs = Some(self.checkout.locate("data"));
-        self.local(LocalCommand { text: format!("mkdir ../{project}\n{file}"), needs, abandons: None });
+        self.local(LocalCommand {
+            text: format!("mkdir ../{project}\n{file}"),
+            needs,
+            abandons: None,
+        });
         let directory = format!("{}/{project}", self.checkout.parent);
-        let intent = Intent::Start(vec![ServiceName { project: project.clone(), service: "backup".to_owned() }]);
-        let up = ComposeCommand { project, options: String::new(), verb: "up", arguments: "-d".to_owned(), intent };
-        self.steps.push(Step { directory, command: Command::Compose(up) });
+        let intent = Intent::Start(vec![ServiceName {
+            project: project.clone(),
+            service: "backup".to_owned(),
+        }]);
+        let up = ComposeCommand {
+            project,
+            options: String::new(),
+            verb: "up",
+            arguments: "-d".to_owned(),
+            intent,
+        };
+        self.steps.push(Step {
+            directory,
+            command: Command::Compose(up),
+        });
     }
 
     fn break_dependency(&mut self) {
         let project = &mut self.checkout.project;
         let mut services = project.services.iter_mut();
-        let (Some((first_number, first)), Some((_, second))) = (services.next(), services.next()) else { return };
-        first.role = if first.role.is_job() { Role::FailingJob } else { Role::UnhealthyServer };
+        let (Some((first_number, first)), Some((_, second))) = (services.next(), services.next()) else {
+            return;
+        };
+        first.role = if first.role.is_job() {
+            Role::FailingJob
+        } else {
+            Role::UnhealthyServer
+        };
         first.has_profile = false;
         first.revision = self.mark;
         second.depends_on = Some(*first_number);
@@ -324,10 +426,20 @@ impl Script {
         let path = self.checkout.path();
         let mut text = format!("mkdir -p $ROOT/{path}; cd $ROOT/{path}\n");
         text += "mkdir -p conf/sub data/sub ../shared; ln -s data link\n";
-        text += &format!("for file in {}; do echo \"initial $file\" >$file; done", INITIAL_FILES.join(" "));
+        text += &format!(
+            "for file in {}; do echo \"initial $file\" >$file; done",
+            INITIAL_FILES.join(" ")
+        );
         let left_parent = left.map(|checkout| checkout.parent.clone());
-        let command = Command::Local(LocalCommand { text, needs: left_parent.clone(), abandons: left_parent });
-        self.steps.push(Step { directory: left.map(Checkout::path).unwrap_or_default(), command });
+        let command = Command::Local(LocalCommand {
+            text,
+            needs: left_parent.clone(),
+            abandons: left_parent,
+        });
+        self.steps.push(Step {
+            directory: left.map(Checkout::path).unwrap_or_default(),
+            command,
+        });
         self.checkout.written.values_mut().for_each(String::clear);
         self.add_file("compose.yaml");
     }
@@ -348,12 +460,18 @@ impl Script {
             }
         }
         if !commands.is_empty() {
-            self.local(LocalCommand { text: commands.join("\n"), ..LocalCommand::default() });
+            self.local(LocalCommand {
+                text: commands.join("\n"),
+                ..LocalCommand::default()
+            });
         }
     }
 
     fn local(&mut self, command: LocalCommand) {
-        self.steps.push(Step { directory: self.checkout.path(), command: Command::Local(command) });
+        self.steps.push(Step {
+            directory: self.checkout.path(),
+            command: Command::Local(command),
+        });
     }
 
     fn compose(&mut self, files: Files, verb: &'static str, arguments: String, intent: Intent) {
@@ -369,23 +487,41 @@ impl Script {
                 "-f test.yaml".to_owned()
             }
         };
-        let command = ComposeCommand { project: self.checkout.project_name(), options, verb, arguments, intent };
-        self.steps.push(Step { directory: self.checkout.path(), command: Command::Compose(command) });
+        let command = ComposeCommand {
+            project: self.checkout.project_name(),
+            options,
+            verb,
+            arguments,
+            intent,
+        };
+        self.steps.push(Step {
+            directory: self.checkout.path(),
+            command: Command::Compose(command),
+        });
     }
 
     fn name(&self, number: usize) -> Option<String> {
-        self.checkout.project.services.get(&number).map(|service| service.name.clone())
+        self.checkout
+            .project
+            .services
+            .get(&number)
+            .map(|service| service.name.clone())
     }
 
     /// Returns the name of this service, or of another one if this is a job.
     fn server(&self, number: usize) -> Option<String> {
         let services = &self.checkout.project.services;
         let mut candidates = [services.get(&number)?].into_iter().chain(services.values());
-        candidates.find(|service| !service.role.is_job()).map(|service| service.name.clone())
+        candidates
+            .find(|service| !service.role.is_job())
+            .map(|service| service.name.clone())
     }
 
     fn full_name(&self, service: &str) -> ServiceName {
-        ServiceName { project: self.checkout.project_name(), service: service.to_owned() }
+        ServiceName {
+            project: self.checkout.project_name(),
+            service: service.to_owned(),
+        }
     }
 }
 

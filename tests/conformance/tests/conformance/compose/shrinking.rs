@@ -12,7 +12,13 @@ use super::script;
 
 /// Returns the outcome of the shortest sequence found. No replay starts after `time`.
 pub(super) fn shrink(engines: &Engines, mode: Mode, sequence: Sequence, outcome: Outcome, time: Duration) -> Outcome {
-    let mut shrinker = Shrinker { engines, mode, sequence, outcome, deadline: Instant::now() + time };
+    let mut shrinker = Shrinker {
+        engines,
+        mode,
+        sequence,
+        outcome,
+        deadline: Instant::now() + time,
+    };
     shrinker.drop_unreached_actions();
     for length in [4, 2, 1] {
         shrinker.remove_actions(length);
@@ -50,7 +56,9 @@ impl Shrinker<'_> {
     }
 
     fn drop_unreached_actions(&mut self) {
-        let Some(failed_step) = self.outcome.differences.values().next() else { return };
+        let Some(failed_step) = self.outcome.differences.values().next() else {
+            return;
+        };
         loop {
             let mut shorter = self.sequence.clone();
             let reaches_failure = shorter.actions.pop().is_some() && script::write(&shorter, 0).len() > *failed_step;
@@ -78,7 +86,9 @@ impl Shrinker<'_> {
         for number in self.service_numbers() {
             self.attempt(|sequence| {
                 let project = &mut sequence.project;
-                let Some(other) = project.services.keys().copied().find(|other| *other != number) else { return };
+                let Some(other) = project.services.keys().copied().find(|other| *other != number) else {
+                    return;
+                };
                 project.services.remove(&number);
                 if project.overridden == number {
                     project.overridden = other;
@@ -115,7 +125,14 @@ impl Shrinker<'_> {
         ];
         for simplify in simplifications {
             for number in self.service_numbers() {
-                self.attempt(|sequence| sequence.project.services.get_mut(&number).into_iter().for_each(simplify));
+                self.attempt(|sequence| {
+                    sequence
+                        .project
+                        .services
+                        .get_mut(&number)
+                        .into_iter()
+                        .for_each(simplify)
+                });
             }
         }
     }

@@ -62,7 +62,10 @@ impl Summary {
             }
             let refuses_too_often = totals.refused_steps * 100 >= totals.steps * REFUSED_PERCENT_MAX;
             if refuses_too_often && totals.steps >= STEPS_FOR_SHARE {
-                failures.push(format!("{mode}, {} of {} steps were refused", totals.refused_steps, totals.steps));
+                failures.push(format!(
+                    "{mode}, {} of {} steps were refused",
+                    totals.refused_steps, totals.steps
+                ));
             }
         }
         failures
@@ -72,8 +75,18 @@ impl Summary {
 impl fmt::Display for Summary {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (mode, totals) in &self.modes {
-            let Totals { sequences, steps, refused_steps, refusals, allowances, seeds_by_difference } = totals;
-            writeln!(formatter, "{mode}: {sequences} sequences, {steps} steps, {refused_steps} refused")?;
+            let Totals {
+                sequences,
+                steps,
+                refused_steps,
+                refusals,
+                allowances,
+                seeds_by_difference,
+            } = totals;
+            writeln!(
+                formatter,
+                "{mode}: {sequences} sequences, {steps} steps, {refused_steps} refused"
+            )?;
             writeln!(formatter, "  refusals: {refusals:?}")?;
             writeln!(formatter, "  allowances: {allowances:?}")?;
             writeln!(formatter, "  seeds with differences: {seeds_by_difference:?}")?;

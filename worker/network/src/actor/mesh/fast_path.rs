@@ -19,25 +19,40 @@ impl DataPath<'_> {
     pub(in crate::actor) fn update_fast_path(&mut self) -> Result<(), NetworkError> {
         let filtered =
             (self.mesh.firewall.drops_by_default || self.mesh.firewall.has_rules) && bridged_packets_are_filtered();
-        let routes_replies =
-            self.preserves_client_ip && self.networks.values().any(|network| network.spec.kind == NetworkKind::Ingress);
+        let routes_replies = self.preserves_client_ip
+            && self
+                .networks
+                .values()
+                .any(|network| network.spec.kind == NetworkKind::Ingress);
         let needed = self.mesh.active || filtered || routes_replies;
         if self.mesh.programs.is_none() || (!needed && self.mesh.fast_path == FastPath::default()) {
             return Ok(());
         }
-        let (fast_path, names) = if needed { self.desired_fast_path()? } else { Default::default() };
-        let Some(programs) = &mut self.mesh.programs else { return Ok(()) };
+        let (fast_path, names) = if needed {
+            self.desired_fast_path()?
+        } else {
+            Default::default()
+        };
+        let Some(programs) = &mut self.mesh.programs else {
+            return Ok(());
+        };
         if fast_path != self.mesh.fast_path {
-            programs.set_fast_path(&fast_path).map_err(failed("update the eBPF bridge-port maps"))?;
+            programs
+                .set_fast_path(&fast_path)
+                .map_err(failed("update the eBPF bridge-port maps"))?;
             self.mesh.fast_path = fast_path;
             // All maps are filled before a program that uses them replaces one of a previous build.
             self.update_hosts()?;
         }
-        let Some(programs) = &mut self.mesh.programs else { return Ok(()) };
+        let Some(programs) = &mut self.mesh.programs else {
+            return Ok(());
+        };
         self.mesh.fast_path_ports.retain(|name| names.contains(name));
         for name in names {
             if !self.mesh.fast_path_ports.contains(&name) {
-                programs.attach(&name, AttachPoint::Port).map_err(failed("attach an eBPF program to a bridge port"))?;
+                programs
+                    .attach(&name, AttachPoint::Port)
+                    .map_err(failed("attach an eBPF program to a bridge port"))?;
                 self.mesh.fast_path_ports.insert(name);
             }
         }
@@ -47,15 +62,23 @@ impl DataPath<'_> {
     /// Sets the only addresses on the ingress network that tasks may send to.
     pub(in crate::actor) fn set_other_hosts(&mut self, hosts: BTreeSet<IpAddr>) -> Result<(), NetworkError> {
         let previous = self.mesh.other_hosts.replace(hosts);
-        if previous == self.mesh.other_hosts { Ok(()) } else { self.update_fast_path() }
+        if previous == self.mesh.other_hosts {
+            Ok(())
+        } else {
+            self.update_fast_path()
+        }
     }
 
     /// Updates the MAC-to-host map for the networks whose frames eBPF encapsulates.
     pub(in crate::actor) fn update_hosts(&mut self) -> Result<(), NetworkError> {
         let desired = self.desired_hosts();
-        let Some(programs) = &mut self.mesh.programs else { return Ok(()) };
+        let Some(programs) = &mut self.mesh.programs else {
+            return Ok(());
+        };
         let applied = self.mesh.hosts.take();
-        programs.set_hosts(applied.as_ref(), &desired).map_err(failed("update the eBPF peer map"))?;
+        programs
+            .set_hosts(applied.as_ref(), &desired)
+            .map_err(failed("update the eBPF peer map"))?;
         self.mesh.hosts = Some(desired);
         Ok(())
     }
@@ -64,7 +87,12 @@ impl DataPath<'_> {
         let mut hosts = Hosts::new();
         for network in self.networks.values() {
             let bridge = if_nametoindex(network.bridge.as_str()).unwrap_or_default();
-            let encapsulates = self.mesh.fast_path.tunnels.get(&bridge).is_some_and(|tunnel| tunnel.host.is_some());
+            let encapsulates = self
+                .mesh
+                .fast_path
+                .tunnels
+                .get(&bridge)
+                .is_some_and(|tunnel| tunnel.host.is_some());
             let peers = self.peers.get(&network.spec.id).into_iter().flatten();
             let peers = peers.filter(|(_, host)| encapsulates && self.needs_no_fallback(**host));
             hosts.extend(peers.filter_map(|(address, host)| match host {
@@ -77,11 +105,18 @@ impl DataPath<'_> {
 
     /// Reattaches missing programs to bridge ports. Returns a message for each one.
     pub(in crate::actor) fn reattach_to_ports(&mut self) -> Result<Vec<String>, NetworkError> {
-        let Some(programs) = &mut self.mesh.programs else { return Ok(Vec::new()) };
+        let Some(programs) = &mut self.mesh.programs else {
+            return Ok(Vec::new());
+        };
         let mut missing = Vec::new();
         for name in &self.mesh.fast_path_ports {
-            if !programs.attach(name, AttachPoint::Port).map_err(failed("attach an eBPF program to a bridge port"))? {
-                missing.push(format!("interface {name}: the eBPF program for bridged frames was missing"));
+            if !programs
+                .attach(name, AttachPoint::Port)
+                .map_err(failed("attach an eBPF program to a bridge port"))?
+            {
+                missing.push(format!(
+                    "interface {name}: the eBPF program for bridged frames was missing"
+                ));
             }
         }
         Ok(missing)
@@ -100,19 +135,44 @@ impl DataPath<'_> {
         let (mut fast_path, mut names) = (FastPath::default(), BTreeSet::new());
         for network in self.networks.values() {
             let tunnel = network.tunnel.as_ref().and_then(|name| Some((name, index(name)?)));
-            let (Some(bridge), Some((name, tunnel))) = (index(&network.bridge), tunnel) else { continue };
+            let (Some(bridge), Some((name, tunnel))) = (index(&network.bridge), tunnel) else {
+                continue;
+            };
             let own = MacAddress::from_ip(network.spec.node_address.unwrap_or(network.spec.subnet.address));
             let host = underlay.filter(|_| !network.spec.encrypted);
             let (vni, port) = (network.spec.vni, network.spec.data_path_port);
-            let direct_clients = if self.mesh.active { DirectClients::Ebpf } else { DirectClients::Nftables };
+            let direct_clients = if self.mesh.active {
+                DirectClients::Ebpf
+            } else {
+                DirectClients::Nftables
+            };
             let is_mesh = network.spec.kind == NetworkKind::Ingress;
-            let kind = if is_mesh { PortKind::MeshTunnel(direct_clients) } else { PortKind::Tunnel };
+            let kind = if is_mesh {
+                PortKind::MeshTunnel(direct_clients)
+            } else {
+                PortKind::Tunnel
+            };
             fast_path.ports.insert(tunnel, (bridge, kind));
-            fast_path.tunnels.insert(bridge, Tunnel { link: tunnel, vni, host, port, kind });
+            fast_path.tunnels.insert(
+                bridge,
+                Tunnel {
+                    link: tunnel,
+                    vni,
+                    host,
+                    port,
+                    kind,
+                },
+            );
             fast_path.stations.insert((bridge, own), 0);
             if let Some(hosts) = self.mesh.other_hosts.as_ref().filter(|_| is_mesh) {
-                let hosts = hosts.iter().copied().map(MacAddress::from_ip).chain([MacAddress([0; 6])]);
-                fast_path.stations.extend(hosts.map(|host| ((bridge | IS_HOST, host), 0)));
+                let hosts = hosts
+                    .iter()
+                    .copied()
+                    .map(MacAddress::from_ip)
+                    .chain([MacAddress([0; 6])]);
+                fast_path
+                    .stations
+                    .extend(hosts.map(|host| ((bridge | IS_HOST, host), 0)));
             }
             names.insert(name.clone());
         }
@@ -135,9 +195,13 @@ impl DataPath<'_> {
             }
             let port =
                 container_port(interface).filter(|port| self.mesh.fast_path.tunnels.contains_key(&port.station.0));
-            let (Some(port), Some(programs)) = (port, &mut self.mesh.programs) else { return self.update_fast_path() };
+            let (Some(port), Some(programs)) = (port, &mut self.mesh.programs) else {
+                return self.update_fast_path();
+            };
             self.mesh.fast_path.add(port);
-            programs.add_port(port).map_err(failed("update the eBPF bridge-port maps"))?;
+            programs
+                .add_port(port)
+                .map_err(failed("update the eBPF bridge-port maps"))?;
             let attached = programs.attach(&interface.link, AttachPoint::Port);
             attached.map_err(failed("attach an eBPF program to a bridge port"))?;
             self.mesh.fast_path_ports.insert(interface.link.clone());
@@ -153,8 +217,12 @@ impl DataPath<'_> {
             }
             // The container may have deleted the interface, or a newer one may have its address.
             let port = container_port(interface).filter(|port| self.mesh.fast_path.contains(*port));
-            let (Some(port), Some(programs)) = (port, &mut self.mesh.programs) else { return self.update_fast_path() };
-            programs.remove_port(port).map_err(failed("update the eBPF bridge-port maps"))?;
+            let (Some(port), Some(programs)) = (port, &mut self.mesh.programs) else {
+                return self.update_fast_path();
+            };
+            programs
+                .remove_port(port)
+                .map_err(failed("update the eBPF bridge-port maps"))?;
             self.mesh.fast_path.remove(port);
         }
         Ok(())
@@ -162,7 +230,9 @@ impl DataPath<'_> {
 
     /// Returns whether the interface is on an overlay network whose VXLAN interface belongs to this daemon.
     fn is_on_tunnel(&self, interface: &Interface) -> bool {
-        let AttachmentNetwork::Overlay(id) = interface.network else { return false };
+        let AttachmentNetwork::Overlay(id) = interface.network else {
+            return false;
+        };
         !interface.detached && self.networks.get(&id).is_some_and(|network| network.tunnel.is_some())
     }
 }
@@ -171,8 +241,17 @@ impl DataPath<'_> {
 fn container_port(interface: &Interface) -> Option<ContainerPort> {
     let index = |name: &str| if_nametoindex(name).ok();
     Some(ContainerPort {
-        station: (index(&interface.bridge)?, MacAddress::from_ip(interface.address.address)),
+        station: (
+            index(&interface.bridge)?,
+            MacAddress::from_ip(interface.address.address),
+        ),
         link: index(&interface.link)?,
-        tracks_return_path: matches!(interface.role, InterfaceRole::Ingress { tracks_return_path: true, .. }),
+        tracks_return_path: matches!(
+            interface.role,
+            InterfaceRole::Ingress {
+                tracks_return_path: true,
+                ..
+            }
+        ),
     })
 }

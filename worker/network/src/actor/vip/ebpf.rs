@@ -71,7 +71,10 @@ impl EbpfTranslator {
 
     /// Updates the nftables tables of namespaces that use SCTP.
     fn update_sctp_rules(&mut self, desired: &DesiredVips, executor: &mut Executor) -> Result<(), NetworkError> {
-        let sctp_cookies = self.programs.sctp_namespaces().map_err(failed("list the namespaces that use SCTP"))?;
+        let sctp_cookies = self
+            .programs
+            .sctp_namespaces()
+            .map_err(failed("list the namespaces that use SCTP"))?;
         let mut users = Vec::new();
         for (container, netns) in &desired.namespaces {
             if netns.cookie.is_some_and(|cookie| sctp_cookies.contains(&cookie)) {
@@ -89,10 +92,15 @@ impl EbpfTranslator {
             if let Some(netns) = desired.namespaces.get(&container) {
                 // Keep one NAT rule; without any, the kernel stops tracking connections in this namespace.
                 let empty = vip_table(netns.resolver, &Vips::new());
-                executor.commit_inside(&container, &netns.namespace, &empty).map_err(|failure| {
-                    let step = format!("clear the virtual IP table of {container}");
-                    NetworkError::Kernel { step, source: failure.error }
-                })?;
+                executor
+                    .commit_inside(&container, &netns.namespace, &empty)
+                    .map_err(|failure| {
+                        let step = format!("clear the virtual IP table of {container}");
+                        NetworkError::Kernel {
+                            step,
+                            source: failure.error,
+                        }
+                    })?;
                 executor.close_inside(&container);
             }
             self.stale_tables.remove(&container);
@@ -113,7 +121,10 @@ impl EbpfTranslator {
         if self.ping_responders.get(&link.index) != Some(&(mac, network.spec.id)) {
             let number = NetworkNumber::from_id(network.spec.id);
             let attached = self.programs.attach_responder((&link.name, link.index), mac, number);
-            attached.map_err(|error| NetworkError::Kernel { step: step(), source: io::Error::other(error) })?;
+            attached.map_err(|error| NetworkError::Kernel {
+                step: step(),
+                source: io::Error::other(error),
+            })?;
             self.ping_responders.insert(link.index, (mac, network.spec.id));
         }
         Ok(Some(link.index))
@@ -122,11 +133,14 @@ impl EbpfTranslator {
 
 impl VipTranslator for EbpfTranslator {
     fn set_vips(&mut self, desired: &DesiredVips, executor: &mut Executor) -> Result<(), NetworkError> {
-        self.apply(&backend_map(desired)).map_err(failed("update the virtual IP backends"))?;
+        self.apply(&backend_map(desired))
+            .map_err(failed("update the virtual IP backends"))?;
         self.update_sctp_rules(desired, executor)?;
         self.clear_stale_tables(desired, executor)?;
         if self.previous_build_attached {
-            self.programs.remove_previous_builds().map_err(failed("remove the eBPF programs of a previous build"))?;
+            self.programs
+                .remove_previous_builds()
+                .map_err(failed("remove the eBPF programs of a previous build"))?;
             self.previous_build_attached = false;
         }
         Ok(())
@@ -138,15 +152,26 @@ impl VipTranslator for EbpfTranslator {
         desired: &DesiredVips,
         executor: &mut Executor,
     ) -> Result<(), NetworkError> {
-        let Some(netns) = desired.namespaces.get(container) else { return Ok(()) };
+        let Some(netns) = desired.namespaces.get(container) else {
+            return Ok(());
+        };
         let step = || format!("register the namespace of {container}");
         let Some(cookie) = netns.cookie else {
-            return Err(NetworkError::Kernel { step: step(), source: io::ErrorKind::Unsupported.into() });
+            return Err(NetworkError::Kernel {
+                step: step(),
+                source: io::ErrorKind::Unsupported.into(),
+            });
         };
-        let plan = TablePlan { changes: vec![TableChange::Namespace { cookie, entry: entry(netns) }] };
-        self.programs
-            .perform(&plan)
-            .map_err(|error| NetworkError::Kernel { step: step(), source: io::Error::other(error) })?;
+        let plan = TablePlan {
+            changes: vec![TableChange::Namespace {
+                cookie,
+                entry: entry(netns),
+            }],
+        };
+        self.programs.perform(&plan).map_err(|error| NetworkError::Kernel {
+            step: step(),
+            source: io::Error::other(error),
+        })?;
         if netns.inherited {
             let has_table = executor.has_vip_table(container, &netns.namespace);
             if has_table.map_err(|source| NetworkError::Kernel { step: step(), source })? {
@@ -165,8 +190,12 @@ impl VipTranslator for EbpfTranslator {
     fn remove_namespace(&mut self, container: &str, netns: Option<&ContainerNetns>, executor: &mut Executor) {
         self.stale_tables.remove(container);
         self.nftables.remove_namespace(container, netns, executor);
-        let Some(cookie) = netns.and_then(|netns| netns.cookie) else { return };
-        let plan = TablePlan { changes: vec![TableChange::NamespaceRemoved { cookie }] };
+        let Some(cookie) = netns.and_then(|netns| netns.cookie) else {
+            return;
+        };
+        let plan = TablePlan {
+            changes: vec![TableChange::NamespaceRemoved { cookie }],
+        };
         if let Err(error) = self.programs.perform(&plan) {
             // This is harmless: namespace cookies are never reused.
             tracing::warn!(
@@ -226,7 +255,8 @@ impl VipTranslator for EbpfTranslator {
             let name = |vip: &IpAddr| format!("virtual address {vip}");
             differences.extend(compare(&tasks(&backends), &tasks(&actual), name, IpAddr::to_string));
             self.applied = Some(found);
-            self.apply(&backends).map_err(failed("update the virtual IP backends"))?;
+            self.apply(&backends)
+                .map_err(failed("update the virtual IP backends"))?;
         }
         let registered = self.programs.namespaces().map_err(read())?;
         let mut missing = TablePlan::default();
@@ -234,8 +264,9 @@ impl VipTranslator for EbpfTranslator {
             let Some(cookie) = netns.cookie else { continue };
             let entry = entry(netns);
             if registered.get(&cookie) != Some(&entry) {
-                differences
-                    .push(format!("container {container}: its namespace entry in the eBPF map was missing or wrong"));
+                differences.push(format!(
+                    "container {container}: its namespace entry in the eBPF map was missing or wrong"
+                ));
                 missing.changes.push(TableChange::Namespace { cookie, entry });
             }
         }
@@ -261,7 +292,10 @@ impl VipTranslator for EbpfTranslator {
     }
 
     fn notifier(&self) -> Result<Option<Notifier>, NetworkError> {
-        self.programs.sctp_notifier().map(Some).map_err(failed("subscribe to SCTP socket notifications"))
+        self.programs
+            .sctp_notifier()
+            .map(Some)
+            .map_err(failed("subscribe to SCTP socket notifications"))
     }
 
     fn remove(&mut self) -> Result<(), NetworkError> {
@@ -288,5 +322,8 @@ fn entry(netns: &ContainerNetns) -> NetnsEntry {
 }
 
 fn failed(step: &'static str) -> impl FnOnce(EbpfError) -> NetworkError {
-    move |error| NetworkError::Kernel { step: step.to_owned(), source: io::Error::other(error) }
+    move |error| NetworkError::Kernel {
+        step: step.to_owned(),
+        source: io::Error::other(error),
+    }
 }

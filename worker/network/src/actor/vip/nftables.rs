@@ -43,7 +43,11 @@ struct VipUpdate {
 impl VipUpdate {
     fn to(vips: Vips) -> Self {
         let new = Arc::new(vips);
-        Self { old: Arc::clone(&new), new, steps: Vec::new() }
+        Self {
+            old: Arc::clone(&new),
+            new,
+            steps: Vec::new(),
+        }
     }
 
     fn steps_from(&mut self, old: Arc<Vips>) -> &[Transaction] {
@@ -60,7 +64,11 @@ impl NftablesTranslator {
     pub(super) fn new(exec_root: PathBuf, scope: NetworkScope) -> Self {
         // The local scope never had eBPF programs for virtual IPs.
         let stale_programs = scope == NetworkScope::Swarm;
-        Self { exec_root, applied: HashMap::new(), stale_programs }
+        Self {
+            exec_root,
+            applied: HashMap::new(),
+            stale_programs,
+        }
     }
 
     /// Brings these containers' tables to the desired state. A failure in one does not stop the others.
@@ -73,7 +81,9 @@ impl NftablesTranslator {
         let mut updates = HashMap::new();
         let mut outcome = Ok(());
         for &(container, netns) in namespaces {
-            let update = updates.entry(&netns.networks).or_insert_with(|| VipUpdate::to(desired.vips_of(netns)));
+            let update = updates
+                .entry(&netns.networks)
+                .or_insert_with(|| VipUpdate::to(desired.vips_of(netns)));
             let updated = self.update_table(container, netns, update, executor);
             let step = || format!("create the virtual IP table of {container}");
             outcome = outcome.and(updated.map_err(|source| NetworkError::Kernel { step: step(), source }));
@@ -89,26 +99,55 @@ impl NftablesTranslator {
         executor: &mut Executor,
     ) -> std::io::Result<()> {
         let vips = Arc::clone(&update.new);
-        if let Some(applied) = self.applied.remove(container).filter(|applied| applied.resolver == netns.resolver) {
+        if let Some(applied) = self
+            .applied
+            .remove(container)
+            .filter(|applied| applied.resolver == netns.resolver)
+        {
             let steps = update.steps_from(applied.vips);
-            if steps.iter().all(|step| executor.commit_inside(container, &netns.namespace, step).is_ok()) {
+            if steps
+                .iter()
+                .all(|step| executor.commit_inside(container, &netns.namespace, step).is_ok())
+            {
                 let generation = applied.generation.map(|known| known.wrapping_add(steps.len() as u32));
-                self.applied.insert(container.to_owned(), AppliedTable { vips, generation, ..applied });
+                self.applied.insert(
+                    container.to_owned(),
+                    AppliedTable {
+                        vips,
+                        generation,
+                        ..applied
+                    },
+                );
                 return Ok(());
             }
             tracing::warn!(container, "the virtual IP table was modified externally; rebuilding it");
         }
-        let generation = executor.generation_inside(container, &netns.namespace)?.map(|known| known.wrapping_add(1));
+        let generation = executor
+            .generation_inside(container, &netns.namespace)?
+            .map(|known| known.wrapping_add(1));
         let table = vip_table(netns.resolver, &vips);
-        executor.commit_inside(container, &netns.namespace, &table).map_err(|failure| failure.error)?;
-        self.applied.insert(container.to_owned(), AppliedTable { resolver: netns.resolver, vips, generation });
+        executor
+            .commit_inside(container, &netns.namespace, &table)
+            .map_err(|failure| failure.error)?;
+        self.applied.insert(
+            container.to_owned(),
+            AppliedTable {
+                resolver: netns.resolver,
+                vips,
+                generation,
+            },
+        );
         Ok(())
     }
 }
 
 impl VipTranslator for NftablesTranslator {
     fn set_vips(&mut self, desired: &DesiredVips, executor: &mut Executor) -> Result<(), NetworkError> {
-        let all: Vec<_> = desired.namespaces.iter().map(|(container, netns)| (container.as_str(), netns)).collect();
+        let all: Vec<_> = desired
+            .namespaces
+            .iter()
+            .map(|(container, netns)| (container.as_str(), netns))
+            .collect();
         self.update(&all, desired, executor)?;
         if self.stale_programs {
             // The programs for published ports are pinned next to these, and are still in use.
@@ -124,7 +163,9 @@ impl VipTranslator for NftablesTranslator {
         desired: &DesiredVips,
         executor: &mut Executor,
     ) -> Result<(), NetworkError> {
-        let Some(netns) = desired.namespaces.get(container) else { return Ok(()) };
+        let Some(netns) = desired.namespaces.get(container) else {
+            return Ok(());
+        };
         if netns.inherited && !desired.vips_known {
             // The previous run's table keeps translating until the virtual IPs are set.
             let resolver = redirect_dns(netns.resolver);
@@ -156,15 +197,21 @@ impl VipTranslator for NftablesTranslator {
     ) -> Result<Vec<String>, NetworkError> {
         let mut differences = Vec::new();
         for (container, netns) in &desired.namespaces {
-            let Some(applied) = self.applied.get_mut(container) else { continue };
-            let read =
-                |source| NetworkError::Kernel { step: format!("read the virtual IP table of {container}"), source };
+            let Some(applied) = self.applied.get_mut(container) else {
+                continue;
+            };
+            let read = |source| NetworkError::Kernel {
+                step: format!("read the virtual IP table of {container}"),
+                source,
+            };
             let now = executor.generation_inside(container, &netns.namespace).map_err(read)?;
             // Reading every table after each of this thread's own changes would hold up the next change.
             if now == applied.generation && trigger == Trigger::Periodic {
                 continue;
             }
-            let actual = executor.translations_inside(container, &netns.namespace).map_err(read)?;
+            let actual = executor
+                .translations_inside(container, &netns.namespace)
+                .map_err(read)?;
             applied.generation = now;
             let name = |vip: &IpAddr| format!("virtual address {vip} in container {container}");
             let found = compare(&desired.vips_of(netns), &actual, name, IpAddr::to_string);
@@ -202,5 +249,8 @@ impl VipTranslator for NftablesTranslator {
 
 fn removal_failed(error: EbpfError) -> NetworkError {
     let step = "remove the eBPF programs for virtual IPs".to_owned();
-    NetworkError::Kernel { step, source: std::io::Error::other(error) }
+    NetworkError::Kernel {
+        step,
+        source: std::io::Error::other(error),
+    }
 }

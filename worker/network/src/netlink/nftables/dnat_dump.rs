@@ -45,15 +45,24 @@ pub(crate) fn translations(channel: &mut Channel) -> io::Result<Vips> {
             let (vip, slot) = bytes.split_last_chunk()?;
             Some(((address_in(vip)?, u32::from_ne_bytes(*slot)), address_of(&data?)?))
         };
-        let slots: BTreeMap<(IpAddr, u32), IpAddr> =
-            elements(channel, VIP_TABLE, sets.backends)?.into_iter().filter_map(read_slot).collect();
+        let slots: BTreeMap<(IpAddr, u32), IpAddr> = elements(channel, VIP_TABLE, sets.backends)?
+            .into_iter()
+            .filter_map(read_slot)
+            .collect();
         let read_vip = |(key, data): (DataAttribute, Option<DataAttribute>)| {
             let vip = address_of(&key)?;
             let chain = chain_of(data.as_ref()?).filter(|chain| references.contains_key(*chain))?;
             let count: u32 = chain.rsplit('_').next()?.parse().ok()?;
-            Some((vip, slots.range((vip, 0)..(vip, count)).map(|(_, task)| *task).collect()))
+            Some((
+                vip,
+                slots.range((vip, 0)..(vip, count)).map(|(_, task)| *task).collect(),
+            ))
         };
-        found.extend(elements(channel, VIP_TABLE, sets.vips)?.into_iter().filter_map(read_vip));
+        found.extend(
+            elements(channel, VIP_TABLE, sets.vips)?
+                .into_iter()
+                .filter_map(read_vip),
+        );
         for (key, _) in elements(channel, VIP_TABLE, sets.refused)? {
             found.extend(address_of(&key).map(|vip| (vip, Vec::new())));
         }
@@ -70,15 +79,23 @@ pub(crate) fn published(
     target_ports: &str,
 ) -> io::Result<BTreeMap<PortKey, Vec<Target>>> {
     let read = |(key, data): (DataAttribute, Option<DataAttribute>)| {
-        let DataAttribute::Value(bytes) = data? else { return None };
+        let DataAttribute::Value(bytes) = data? else {
+            return None;
+        };
         Some((port_of(&key)?, u16::from_be_bytes(*bytes.first_chunk()?)))
     };
-    let ports: BTreeMap<PortKey, u16> = elements(channel, table, target_ports)?.into_iter().filter_map(read).collect();
+    let ports: BTreeMap<PortKey, u16> = elements(channel, table, target_ports)?
+        .into_iter()
+        .filter_map(read)
+        .collect();
     let with_port = |(key, backends): (PortKey, Vec<IpAddr>)| {
         let port = if backends.is_empty() { 0 } else { *ports.get(&key)? };
         Some((key, backends.into_iter().map(|address| (address, port)).collect()))
     };
-    Ok(read_backends(channel, table, sets)?.into_iter().filter_map(with_port).collect())
+    Ok(read_backends(channel, table, sets)?
+        .into_iter()
+        .filter_map(with_port)
+        .collect())
 }
 
 /// Returns the entries of a map of individual containers' ports, each with its host address if the key includes one.
@@ -104,12 +121,25 @@ pub(crate) fn element_counters(
     const EXPRESSION_DATA: u16 = 2;
     const BYTES: u16 = 1;
     const PACKETS: u16 = 2;
-    let attributes = vec![SetElementList::Table(table.to_owned()), SetElementList::Set(set.to_owned())];
+    let attributes = vec![
+        SetElementList::Table(table.to_owned()),
+        SetElementList::Set(set.to_owned()),
+    ];
     let request = request_message(NfTablesMessage::GetSetElement(SetElementMessage { attributes }));
     let found = dump_elements(channel, request, |element| {
         let counter = values(values(element, ELEMENT_EXPRESSION).next()?, EXPRESSION_DATA).next()?;
-        let number = |kind| values(counter, kind).find_map(<[u8]>::first_chunk).map(|bytes| u64::from_be_bytes(*bytes));
-        Some((port_of(&data_in(element, ELEMENT_KEY)?)?, Counter { packets: number(PACKETS)?, bytes: number(BYTES)? }))
+        let number = |kind| {
+            values(counter, kind)
+                .find_map(<[u8]>::first_chunk)
+                .map(|bytes| u64::from_be_bytes(*bytes))
+        };
+        Some((
+            port_of(&data_in(element, ELEMENT_KEY)?)?,
+            Counter {
+                packets: number(PACKETS)?,
+                bytes: number(BYTES)?,
+            },
+        ))
     })?;
     Ok(found.into_iter().collect())
 }
@@ -128,13 +158,17 @@ fn read_backends(
     let mut maps: HashMap<&String, Vec<IpAddr>> = HashMap::new();
     for (key, data) in elements(channel, table, forwarded)? {
         let next = data.as_ref().and_then(chain_of).and_then(|chain| references.get(chain));
-        let (Some(key), Some(next)) = (port_of(&key), next) else { continue };
+        let (Some(key), Some(next)) = (port_of(&key), next) else {
+            continue;
+        };
         // A service's chain jumps to the chain that has the map.
         let map = references.get(next).unwrap_or(next);
         let addresses = match maps.entry(map) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(slot) => {
-                let found = elements(channel, table, map)?.into_iter().filter_map(|(_, data)| address_of(&data?));
+                let found = elements(channel, table, map)?
+                    .into_iter()
+                    .filter_map(|(_, data)| address_of(&data?));
                 let addresses = slot.insert(found.collect());
                 addresses.sort();
                 addresses
@@ -147,7 +181,9 @@ fn read_backends(
 
 /// Returns, for each chain, the first map or chain that its rule refers to.
 fn references_of_chains(channel: &mut Channel, table: &str) -> io::Result<HashMap<String, String>> {
-    let wanted = RuleMessage { attributes: vec![RuleAttribute::Table(table.to_owned())] };
+    let wanted = RuleMessage {
+        attributes: vec![RuleAttribute::Table(table.to_owned())],
+    };
     let found = channel.dump(request_message(NfTablesMessage::GetRule(wanted)))?;
     let rules = found.iter().filter_map(|message| match &message.inner {
         NetfilterMessageInner::NfTables(NfTablesMessage::NewRule(rule)) => Some(rule),
@@ -169,7 +205,9 @@ fn reference_of_rule(rule: &RuleMessage) -> Option<(String, String)> {
 }
 
 fn reference_of_expression(expression: &ListAttribute<ExpressionAttribute>) -> Option<String> {
-    let ListAttribute::Element(attributes) = expression else { return None };
+    let ListAttribute::Element(attributes) = expression else {
+        return None;
+    };
     attributes.iter().find_map(|attribute| match attribute {
         ExpressionAttribute::Data(Expressions::Lookup(lookup)) => lookup.iter().find_map(|part| match part {
             Lookup::Set(name) => Some(name.clone()),
@@ -189,22 +227,33 @@ pub(super) fn keys_of_set(
     (family, table): (u8, &str),
     set: &str,
 ) -> io::Result<Vec<(Vec<u8>, bool)>> {
-    let attributes = vec![SetElementList::Table(table.to_owned()), SetElementList::Set(set.to_owned())];
+    let attributes = vec![
+        SetElementList::Table(table.to_owned()),
+        SetElementList::Set(set.to_owned()),
+    ];
     let mut request = request_message(NfTablesMessage::GetSetElement(SetElementMessage { attributes }));
     request.header.family = family.into();
     dump_elements(channel, request, |element| {
-        let DataAttribute::Value(key) = data_in(element, ELEMENT_KEY)? else { return None };
-        let flags =
-            values(element, ELEMENT_FLAGS).find_map(<[u8]>::first_chunk).map_or(0, |flags| u32::from_be_bytes(*flags));
+        let DataAttribute::Value(key) = data_in(element, ELEMENT_KEY)? else {
+            return None;
+        };
+        let flags = values(element, ELEMENT_FLAGS)
+            .find_map(<[u8]>::first_chunk)
+            .map_or(0, |flags| u32::from_be_bytes(*flags));
         Some((key, flags & INTERVAL_END != 0))
     })
 }
 
 /// Returns the keys and data of a set, or nothing if the set does not exist.
 fn elements(channel: &mut Channel, table: &str, set: &str) -> io::Result<Vec<(DataAttribute, Option<DataAttribute>)>> {
-    let attributes = vec![SetElementList::Table(table.to_owned()), SetElementList::Set(set.to_owned())];
+    let attributes = vec![
+        SetElementList::Table(table.to_owned()),
+        SetElementList::Set(set.to_owned()),
+    ];
     let request = request_message(NfTablesMessage::GetSetElement(SetElementMessage { attributes }));
-    dump_elements(channel, request, |element| Some((data_in(element, ELEMENT_KEY)?, data_in(element, ELEMENT_DATA))))
+    dump_elements(channel, request, |element| {
+        Some((data_in(element, ELEMENT_KEY)?, data_in(element, ELEMENT_DATA)))
+    })
 }
 
 /// Dumps set elements, and passes each one's encoded attributes to `parse`. Returns nothing if the set does not exist.
@@ -223,7 +272,10 @@ fn dump_elements<T>(
     };
     let messages = found.iter().filter_map(|payload| payload.get(NETFILTER_HEADER..));
     let lists = messages.flat_map(|message| values(message, ELEMENTS));
-    Ok(lists.flat_map(|list| values(list, LIST_ELEMENT)).filter_map(parse).collect())
+    Ok(lists
+        .flat_map(|list| values(list, LIST_ELEMENT))
+        .filter_map(parse)
+        .collect())
 }
 
 /// Returns an element's key or data. Of a verdict, only the chain is kept.
@@ -235,7 +287,9 @@ fn data_in(element: &[u8], kind: u16) -> Option<DataAttribute> {
     if let Some(value) = values(data, VALUE).next() {
         return Some(DataAttribute::Value(value.to_vec()));
     }
-    let chain = values(data, VERDICT).flat_map(|verdict| values(verdict, VERDICT_CHAIN)).next()?;
+    let chain = values(data, VERDICT)
+        .flat_map(|verdict| values(verdict, VERDICT_CHAIN))
+        .next()?;
     let chain = CStr::from_bytes_until_nul(chain).ok()?.to_str().ok()?;
     Some(DataAttribute::Verdict(vec![VerdictAttribute::Chain(chain.to_owned())]))
 }
@@ -259,7 +313,9 @@ fn port_of(data: &DataAttribute) -> Option<PortKey> {
 
 pub(super) fn protocol_of(number: u8) -> Option<PortProtocol> {
     let protocols = [PortProtocol::Tcp, PortProtocol::Udp, PortProtocol::Sctp];
-    protocols.into_iter().find(|protocol| protocol_number(*protocol) == number)
+    protocols
+        .into_iter()
+        .find(|protocol| protocol_number(*protocol) == number)
 }
 
 /// Parses a task's address and port from a map.
@@ -271,7 +327,9 @@ fn target_of(data: &DataAttribute) -> Option<Target> {
 }
 
 fn chain_of(data: &DataAttribute) -> Option<&str> {
-    let DataAttribute::Verdict(verdict) = data else { return None };
+    let DataAttribute::Verdict(verdict) = data else {
+        return None;
+    };
     verdict.iter().find_map(|part| match part {
         VerdictAttribute::Chain(chain) => Some(chain.as_str()),
         _ => None,

@@ -16,7 +16,9 @@ use crate::firewall::Family;
 
 /// Lists all chains in the namespace.
 pub(crate) fn chains(channel: &mut Channel) -> io::Result<Vec<FoundChain>> {
-    let found = channel.dump(request_message(NfTablesMessage::GetChain(ChainMessage { attributes: Vec::new() })))?;
+    let found = channel.dump(request_message(NfTablesMessage::GetChain(ChainMessage {
+        attributes: Vec::new(),
+    })))?;
     let mut found: Vec<FoundChain> = found
         .iter()
         .filter_map(|message| match &message.inner {
@@ -41,7 +43,9 @@ pub(crate) fn tables(channel: &mut Channel, family: Family) -> io::Result<Vec<St
     request.header.family = protocol_family(family);
     let mut names = Vec::new();
     for message in channel.dump(request)? {
-        let NetfilterMessageInner::NfTables(NfTablesMessage::NewTable(table)) = message.inner else { continue };
+        let NetfilterMessageInner::NfTables(NfTablesMessage::NewTable(table)) = message.inner else {
+            continue;
+        };
         names.extend(table.attributes.into_iter().find_map(|attribute| match attribute {
             TableAttribute::Name(name) => Some(name),
             _ => None,
@@ -57,7 +61,10 @@ pub(crate) fn find_chain(
     table: &str,
     name: &str,
 ) -> io::Result<Option<FoundChain>> {
-    let attributes = vec![ChainAttribute::Table(table.to_owned()), ChainAttribute::Name(name.to_owned())];
+    let attributes = vec![
+        ChainAttribute::Table(table.to_owned()),
+        ChainAttribute::Name(name.to_owned()),
+    ];
     let mut request = request_message(NfTablesMessage::GetChain(ChainMessage { attributes }));
     request.header.family = protocol_family(family);
     let found = match channel.get(request) {
@@ -74,7 +81,9 @@ pub(crate) fn find_chain(
 
 /// Returns the ruleset generation, which changes with every change to any table in the namespace.
 pub(crate) fn generation(channel: &mut Channel) -> io::Result<Option<u32>> {
-    let found = channel.get(request_message(NfTablesMessage::GetGen(GenMessage { attributes: Vec::new() })))?;
+    let found = channel.get(request_message(NfTablesMessage::GetGen(GenMessage {
+        attributes: Vec::new(),
+    })))?;
     Ok(found.iter().find_map(|message| match &message.inner {
         NetfilterMessageInner::NfTables(NfTablesMessage::NewGen(message)) => {
             message.attributes.iter().find_map(|attribute| match attribute {

@@ -94,7 +94,14 @@ impl Program {
             Match::DestinationIn(subnet) => self.address_in(Side::Destination, subnet),
             Match::OriginalDestination(address) => self.original_destination(*address),
             Match::DestinationLocal => {
-                self.add("fib", vec![number(1, FIRST), number(2, FIB_ADDRESS_TYPE), number(3, FIB_DESTINATION)]);
+                self.add(
+                    "fib",
+                    vec![
+                        number(1, FIRST),
+                        number(2, FIB_ADDRESS_TYPE),
+                        number(3, FIB_DESTINATION),
+                    ],
+                );
                 self.compare(true, &ROUTE_LOCAL.to_ne_bytes());
             }
             Match::Translated => self.connection_has(CONNECTION_STATUS, STATUS_DESTINATION_TRANSLATED),
@@ -147,11 +154,17 @@ impl Program {
             Action::SourceNat(address) => self.source_nat(*address),
             Action::Reset => self.add("reject", vec![number(1, REJECT_RESET), bytes(2, &[0])]),
             Action::Unreachable => {
-                self.add("reject", vec![number(1, REJECT_ICMPX), bytes(2, &[ICMPX_PORT_UNREACHABLE])]);
+                self.add(
+                    "reject",
+                    vec![number(1, REJECT_ICMPX), bytes(2, &[ICMPX_PORT_UNREACHABLE])],
+                );
             }
             Action::GotoChainOf(map) => {
                 self.load_port_key(FIRST);
-                self.add("lookup", vec![text(1, map), number(2, FIRST), number(3, REGISTER_VERDICT)]);
+                self.add(
+                    "lookup",
+                    vec![text(1, map), number(2, FIRST), number(3, REGISTER_VERDICT)],
+                );
             }
             Action::TranslateTo(family, map) => {
                 self.load_port_key(FIRST);
@@ -166,7 +179,10 @@ impl Program {
             }
             Action::GotoChainOfAddress(family, map) => {
                 self.load_address(*family, Side::Destination);
-                self.add("lookup", vec![text(1, map), number(2, FIRST), number(3, REGISTER_VERDICT)]);
+                self.add(
+                    "lookup",
+                    vec![text(1, map), number(2, FIRST), number(3, REGISTER_VERDICT)],
+                );
             }
             Action::Balance(addresses, ports) => {
                 self.load_backend(addresses.len(), map);
@@ -175,13 +191,23 @@ impl Program {
             Action::TranslateToSlot(family, map, count) => self.translate_to_slot(*family, map, *count),
             Action::Translate(address, port) => {
                 self.load_value(&address.octets());
-                self.add("immediate", vec![number(1, FIRST + 1), nest(2, &[bytes(1, &port.to_be_bytes())])]);
+                self.add(
+                    "immediate",
+                    vec![number(1, FIRST + 1), nest(2, &[bytes(1, &port.to_be_bytes())])],
+                );
                 self.translate(IpFamily::V4, true);
             }
             Action::WritePort(port) => self.write_port(*port),
             Action::ZoneFromSourceMac => {
                 self.load_payload(PAYLOAD_LINK, 10, 2, FIRST);
-                self.add("ct", vec![number(2, CONNECTION_ZONE), bytes(3, &[DIRECTION_ORIGINAL]), number(4, FIRST)]);
+                self.add(
+                    "ct",
+                    vec![
+                        number(2, CONNECTION_ZONE),
+                        bytes(3, &[DIRECTION_ORIGINAL]),
+                        number(4, FIRST),
+                    ],
+                );
             }
             Action::CtMarkFromSourceMac => {
                 self.load_payload(PAYLOAD_LINK, 8, 4, FIRST);
@@ -207,8 +233,15 @@ impl Program {
     }
 
     fn original_destination(&mut self, address: IpAddr) {
-        let key = if address.is_ipv4() { CONNECTION_DESTINATION_IPV4 } else { CONNECTION_DESTINATION_IPV6 };
-        self.add("ct", vec![number(2, key), number(1, FIRST), bytes(3, &[DIRECTION_ORIGINAL])]);
+        let key = if address.is_ipv4() {
+            CONNECTION_DESTINATION_IPV4
+        } else {
+            CONNECTION_DESTINATION_IPV6
+        };
+        self.add(
+            "ct",
+            vec![number(2, key), number(1, FIRST), bytes(3, &[DIRECTION_ORIGINAL])],
+        );
         self.compare(true, &octets(address));
     }
 
@@ -226,7 +259,10 @@ impl Program {
         let mut attributes = vec![number(1, FIRST)];
         if let Some(link) = link {
             let register = after_address(IpFamily::of(address));
-            self.add("immediate", vec![number(1, register), nest(2, &[bytes(1, &link.to_ne_bytes())])]);
+            self.add(
+                "immediate",
+                vec![number(1, register), nest(2, &[bytes(1, &link.to_ne_bytes())])],
+            );
             attributes.push(number(2, register));
         }
         self.add("dup", attributes);
@@ -244,13 +280,27 @@ impl Program {
         const AT_LEAST: u32 = 5;
         self.load_payload(PAYLOAD_TRANSPORT, offset, 2, FIRST);
         for (operator, port) in [(AT_LEAST, first), (AT_MOST, last)] {
-            self.add("cmp", vec![number(1, FIRST), number(2, operator), nest(3, &[bytes(1, &port.to_be_bytes())])]);
+            self.add(
+                "cmp",
+                vec![
+                    number(1, FIRST),
+                    number(2, operator),
+                    nest(3, &[bytes(1, &port.to_be_bytes())]),
+                ],
+            );
         }
     }
 
     fn original_port_in(&mut self, set: &str) {
         self.load_meta(META_L4PROTO, FIRST);
-        self.add("ct", vec![number(2, CONNECTION_PORT), number(1, FIRST + 1), bytes(3, &[DIRECTION_ORIGINAL])]);
+        self.add(
+            "ct",
+            vec![
+                number(2, CONNECTION_PORT),
+                number(1, FIRST + 1),
+                bytes(3, &[DIRECTION_ORIGINAL]),
+            ],
+        );
         self.add("lookup", vec![text(1, set), number(2, FIRST)]);
     }
 
@@ -281,7 +331,15 @@ impl Program {
 
     fn translate_to_slot(&mut self, family: IpFamily, map: &str, count: u32) {
         let after = self.load_address(family, Side::Destination);
-        self.add("numgen", vec![number(1, after), number(2, count), number(3, NUMGEN_RANDOM), number(4, 0)]);
+        self.add(
+            "numgen",
+            vec![
+                number(1, after),
+                number(2, count),
+                number(3, NUMGEN_RANDOM),
+                number(4, 0),
+            ],
+        );
         self.add("lookup", vec![text(1, map), number(2, FIRST), number(3, FIRST)]);
         self.translate(family, false);
     }
@@ -310,23 +368,44 @@ impl Program {
         const UPDATE_CHECKSUM: u32 = 1;
         self.load_value(&port.to_be_bytes());
         let location = [number(2, PAYLOAD_TRANSPORT), number(3, 2), number(4, 2)];
-        self.add("payload", [&[number(5, FIRST)][..], &location, &[number(8, UPDATE_CHECKSUM)]].concat());
+        self.add(
+            "payload",
+            [&[number(5, FIRST)][..], &location, &[number(8, UPDATE_CHECKSUM)]].concat(),
+        );
     }
 
     /// Generates the next number below `count` and loads its value from the anonymous map.
     fn load_backend(&mut self, count: usize, map: u32) {
         let count = u32::try_from(count).unwrap_or(u32::MAX);
-        self.add("numgen", vec![number(1, FIRST), number(2, count), number(3, NUMGEN_INCREMENTAL), number(4, 0)]);
+        self.add(
+            "numgen",
+            vec![
+                number(1, FIRST),
+                number(2, count),
+                number(3, NUMGEN_INCREMENTAL),
+                number(4, 0),
+            ],
+        );
         self.add(
             "lookup",
-            vec![text(1, ANONYMOUS_MAP), number(2, FIRST), number(3, FIRST), number(5, 0), number(4, map)],
+            vec![
+                text(1, ANONYMOUS_MAP),
+                number(2, FIRST),
+                number(3, FIRST),
+                number(5, 0),
+                number(4, map),
+            ],
         );
     }
 
     /// DNATs to the address in the first registers and, if `with_port` is set, to the port in the following register.
     fn translate(&mut self, family: IpFamily, with_port: bool) {
         const DESTINATION: u32 = 1;
-        let protocol = if family == IpFamily::V4 { NFPROTO_IPV4 } else { NFPROTO_IPV6 };
+        let protocol = if family == IpFamily::V4 {
+            NFPROTO_IPV4
+        } else {
+            NFPROTO_IPV6
+        };
         let mut attributes = vec![number(1, DESTINATION), number(2, u32::from(protocol)), number(3, FIRST)];
         if with_port {
             attributes.push(number(5, after_address(family)));
@@ -338,11 +417,17 @@ impl Program {
         const SOURCE: u32 = 0;
         let protocol = if address.is_ipv4() { NFPROTO_IPV4 } else { NFPROTO_IPV6 };
         self.load_value(&octets(address));
-        self.add("nat", vec![number(1, SOURCE), number(2, u32::from(protocol)), number(3, FIRST)]);
+        self.add(
+            "nat",
+            vec![number(1, SOURCE), number(2, u32::from(protocol)), number(3, FIRST)],
+        );
     }
 
     fn emit_verdict(&mut self, code: i32, chain: Option<&str>) {
-        self.add("immediate", vec![number(1, REGISTER_VERDICT), nest(2, &[verdict(code, chain)])]);
+        self.add(
+            "immediate",
+            vec![number(1, REGISTER_VERDICT), nest(2, &[verdict(code, chain)])],
+        );
     }
 
     fn meta_is(&mut self, key: u32, value: &[u8]) {
@@ -399,17 +484,35 @@ impl Program {
     }
 
     fn load_payload(&mut self, base: u32, offset: u32, length: u32, register: u32) {
-        self.add("payload", vec![number(1, register), number(2, base), number(3, offset), number(4, length)]);
+        self.add(
+            "payload",
+            vec![
+                number(1, register),
+                number(2, base),
+                number(3, offset),
+                number(4, length),
+            ],
+        );
     }
 
     fn mask(&mut self, mask: &[u8]) {
         let operands = [nest(4, &[bytes(1, mask)]), nest(5, &[bytes(1, &vec![0; mask.len()])])];
         let length = mask.len() as u32;
-        self.add("bitwise", [&[number(1, FIRST), number(2, FIRST), number(3, length)][..], &operands].concat());
+        self.add(
+            "bitwise",
+            [&[number(1, FIRST), number(2, FIRST), number(3, length)][..], &operands].concat(),
+        );
     }
 
     fn compare(&mut self, equal: bool, value: &[u8]) {
-        self.add("cmp", vec![number(1, FIRST), number(2, u32::from(!equal)), nest(3, &[bytes(1, value)])]);
+        self.add(
+            "cmp",
+            vec![
+                number(1, FIRST),
+                number(2, u32::from(!equal)),
+                nest(3, &[bytes(1, value)]),
+            ],
+        );
     }
 
     fn add(&mut self, name: &str, attributes: Vec<DefaultNla>) {

@@ -30,7 +30,11 @@ pub(crate) fn input_rules(channel: &mut Channel, chains: &[FoundChain]) -> io::R
     bases.sort_by_key(|chain| chain.priority);
     let mut tables: BTreeMap<(u8, &str), FoundTable> = BTreeMap::new();
     for base in bases {
-        tables.entry((base.family, &base.table)).or_default().input.push(base.name.clone());
+        tables
+            .entry((base.family, &base.table))
+            .or_default()
+            .input
+            .push(base.name.clone());
     }
     for ((family, name), table) in &mut tables {
         for (chain, rule) in rules_of(channel, (*family, name), None)? {
@@ -50,7 +54,11 @@ pub(super) fn rules_of(
     attributes.extend(chain.map(|chain| RuleAttribute::Chain(chain.to_owned())));
     let mut message = request_message(NfTablesMessage::GetRule(RuleMessage { attributes }));
     message.header.family = table.0.into();
-    channel.dump(message)?.iter().filter_map(|message| read_rule(channel, table, message).transpose()).collect()
+    channel
+        .dump(message)?
+        .iter()
+        .filter_map(|message| read_rule(channel, table, message).transpose())
+        .collect()
 }
 
 fn read_rule(
@@ -58,7 +66,9 @@ fn read_rule(
     table: (u8, &str),
     message: &NetfilterMessage,
 ) -> io::Result<Option<(String, FoundRule)>> {
-    let NetfilterMessageInner::NfTables(NfTablesMessage::NewRule(message)) = &message.inner else { return Ok(None) };
+    let NetfilterMessageInner::NfTables(NfTablesMessage::NewRule(message)) = &message.inner else {
+        return Ok(None);
+    };
     let mut chain = None;
     let mut parser = RuleParser::for_family(table.0);
     for attribute in &message.attributes {
@@ -66,7 +76,9 @@ fn read_rule(
             RuleAttribute::Chain(name) => chain = Some(name.clone()),
             RuleAttribute::Expressions(expressions) => {
                 for expression in expressions {
-                    let Some((name, data)) = named(expression) else { continue };
+                    let Some((name, data)) = named(expression) else {
+                        continue;
+                    };
                     parser.read(channel, table, name, data)?;
                 }
             }
@@ -77,7 +89,9 @@ fn read_rule(
 }
 
 fn named(expression: &ListAttribute<ExpressionAttribute>) -> Option<(&str, &Expressions)> {
-    let ListAttribute::Element(attributes) = expression else { return None };
+    let ListAttribute::Element(attributes) = expression else {
+        return None;
+    };
     let (mut name, mut data) = (None, None);
     for attribute in attributes {
         match attribute {
@@ -116,8 +130,17 @@ struct RuleParser {
 
 impl RuleParser {
     fn for_family(family: u8) -> Self {
-        let conditions = Conditions { family: family_from_nfproto(family), ..Conditions::default() };
-        Self { rule: FoundRule { conditions, ..FoundRule::default() }, ..Self::default() }
+        let conditions = Conditions {
+            family: family_from_nfproto(family),
+            ..Conditions::default()
+        };
+        Self {
+            rule: FoundRule {
+                conditions,
+                ..FoundRule::default()
+            },
+            ..Self::default()
+        }
     }
 
     fn read(&mut self, channel: &mut Channel, table: (u8, &str), name: &str, data: &Expressions) -> io::Result<()> {
@@ -214,7 +237,9 @@ impl RuleParser {
             }
             (Loaded::Protocol, Some(set)) if plain => {
                 let keys = keys_of_set(channel, table, set)?;
-                let found = keys.iter().filter_map(|(key, _)| key.first().copied().and_then(transport));
+                let found = keys
+                    .iter()
+                    .filter_map(|(key, _)| key.first().copied().and_then(transport));
                 conditions.protocols = Some(found.collect());
             }
             (Loaded::Source(_), Some(set)) => match subnets(&keys_of_set(channel, table, set)?, conditions.family) {
@@ -267,7 +292,10 @@ impl RuleParser {
             "range" if self.loaded == Loaded::Port => set_ports(conditions, range(attributes)),
             "ct" => self.loaded = loaded_connection(attributes),
             "match" => {
-                let (name, info) = (text(attributes, XT_NAME), value(attributes, XT_INFO).unwrap_or_default());
+                let (name, info) = (
+                    text(attributes, XT_NAME),
+                    value(attributes, XT_INFO).unwrap_or_default(),
+                );
                 match parse_match(name.as_deref().unwrap_or_default(), &info) {
                     Some(Matched::Always) => {}
                     Some(Matched::Ports(ports)) => set_ports(conditions, Some(ports)),
@@ -313,7 +341,11 @@ fn loaded_connection(attributes: &[DefaultNla]) -> Loaded {
     const CT_KEY: u16 = 2;
     // NFT_CT_STATE is zero.
     let is_state = value(attributes, CT_KEY).is_some_and(|key| key == [0; 4]);
-    if is_state { Loaded::State(u32::MAX) } else { Loaded::Other }
+    if is_state {
+        Loaded::State(u32::MAX)
+    } else {
+        Loaded::Other
+    }
 }
 
 fn family_from_nfproto(number: u8) -> Option<IpFamily> {
@@ -397,7 +429,9 @@ fn set_ports(conditions: &mut Conditions, found: Option<impl IntoRanges>) {
             let both = |one: &RangeInclusive<u16>, other: &RangeInclusive<u16>| {
                 *one.start().max(other.start())..=*one.end().min(other.end())
             };
-            let pairs = known.iter().flat_map(|one| found.iter().map(move |other| both(one, other)));
+            let pairs = known
+                .iter()
+                .flat_map(|one| found.iter().map(move |other| both(one, other)));
             pairs.filter(|range| !range.is_empty()).collect()
         }
     });

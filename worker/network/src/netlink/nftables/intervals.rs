@@ -11,7 +11,10 @@ use crate::limits::SUBNETS_IN_SET_MAX;
 /// Returns the port ranges of a set.
 pub(super) fn ranges(keys: &[(Vec<u8>, bool)]) -> Option<Vec<RangeInclusive<u16>>> {
     let port = |number: u128| u16::try_from(number).ok();
-    intervals(keys, 2)?.into_iter().map(|range| Some(port(*range.start())?..=port(*range.end())?)).collect()
+    intervals(keys, 2)?
+        .into_iter()
+        .map(|range| Some(port(*range.start())?..=port(*range.end())?))
+        .collect()
 }
 
 /// Returns the subnets of a set, or `None` if the keys are invalid or need more than [`SUBNETS_IN_SET_MAX`] subnets.
@@ -32,7 +35,10 @@ pub(super) fn subnets(keys: &[(Vec<u8>, bool)], family: Option<IpFamily>) -> Opt
             if found.len() == SUBNETS_IN_SET_MAX {
                 return None;
             }
-            found.push(Cidr { address, prefix: bits - size });
+            found.push(Cidr {
+                address,
+                prefix: bits - size,
+            });
             if last(size) >= end {
                 break;
             }
@@ -77,17 +83,37 @@ mod tests {
             let found = subnets(keys, Some(IpFamily::V4)).unwrap();
             found.iter().map(ToString::to_string).collect::<Vec<_>>()
         };
-        assert_eq!(formatted(&[key(1, false), key(3, false)]), ["10.0.0.1/32", "10.0.0.3/32"]);
+        assert_eq!(
+            formatted(&[key(1, false), key(3, false)]),
+            ["10.0.0.1/32", "10.0.0.3/32"]
+        );
         let range = [key(0, true), key(1, false), key(7, true)];
-        assert_eq!(formatted(&range), ["10.0.0.1/32", "10.0.0.2/31", "10.0.0.4/31", "10.0.0.6/32"]);
-        let all = [(vec![0; 4], false), (vec![255, 255, 255, 255], false), (vec![1, 0, 0, 0], true)];
+        assert_eq!(
+            formatted(&range),
+            ["10.0.0.1/32", "10.0.0.2/31", "10.0.0.4/31", "10.0.0.6/32"]
+        );
+        let all = [
+            (vec![0; 4], false),
+            (vec![255, 255, 255, 255], false),
+            (vec![1, 0, 0, 0], true),
+        ];
         assert_eq!(formatted(&all)[..2], ["0.0.0.0/8", "255.255.255.255/32"]);
-        assert_eq!(subnets(&[(vec![0; 16], false), (vec![255; 16], true)], Some(IpFamily::V6)).unwrap().len(), 128);
+        assert_eq!(
+            subnets(&[(vec![0; 16], false), (vec![255; 16], true)], Some(IpFamily::V6))
+                .unwrap()
+                .len(),
+            128
+        );
         assert_eq!(subnets(&[(vec![0; 3], false)], Some(IpFamily::V4)), None);
         let many = |count: usize| {
-            (0..count).map(|number| (vec![10, (number >> 8) as u8, number as u8, 1], false)).collect::<Vec<_>>()
+            (0..count)
+                .map(|number| (vec![10, (number >> 8) as u8, number as u8, 1], false))
+                .collect::<Vec<_>>()
         };
-        assert_eq!(subnets(&many(SUBNETS_IN_SET_MAX), Some(IpFamily::V4)).unwrap().len(), SUBNETS_IN_SET_MAX);
+        assert_eq!(
+            subnets(&many(SUBNETS_IN_SET_MAX), Some(IpFamily::V4)).unwrap().len(),
+            SUBNETS_IN_SET_MAX
+        );
         assert_eq!(subnets(&many(SUBNETS_IN_SET_MAX + 1), Some(IpFamily::V4)), None);
     }
 

@@ -59,11 +59,15 @@ impl Layout {
         let size = number(INFO_BYTES - 4);
         let entries = query(&socket, (level, GET_ENTRIES), size, ENTRIES_AT + size as usize)?;
         let hooks = HOOKS_AT.map(|at| number(at) as usize);
-        self.filter(&entries[ENTRIES_AT..], hooks).ok_or_else(|| io::ErrorKind::InvalidData.into())
+        self.filter(&entries[ENTRIES_AT..], hooks)
+            .ok_or_else(|| io::ErrorKind::InvalidData.into())
     }
 
     fn filter(&self, entries: &[u8], hooks @ [input, forward, _]: [usize; 3]) -> Option<LegacyFilter> {
-        let mut table = FoundTable { input: vec![input.to_string()], ..FoundTable::default() };
+        let mut table = FoundTable {
+            input: vec![input.to_string()],
+            ..FoundTable::default()
+        };
         let (mut at, mut chain) = (0, 0);
         while at < entries.len() {
             let length = short(entries, at + self.offsets_at + 2)?;
@@ -78,7 +82,10 @@ impl Layout {
                 chain = at;
                 continue;
             }
-            let rule = FoundRule { conditions: self.conditions(head)?, verdict: self.verdict(head, target)? };
+            let rule = FoundRule {
+                conditions: self.conditions(head)?,
+                verdict: self.verdict(head, target)?,
+            };
             table.chains.entry(chain.to_string()).or_default().push(rule);
         }
         let (policy, rules) = table.chains.get(&forward.to_string())?.split_last()?;
@@ -111,7 +118,10 @@ impl Layout {
     /// Parses an entry's conditions. An entry starts with the source, the destination, their masks, both interfaces,
     /// their masks, and the protocol.
     fn conditions(&self, head: &[u8]) -> Option<Conditions> {
-        let mut conditions = Conditions { family: Some(self.family), ..Conditions::default() };
+        let mut conditions = Conditions {
+            family: Some(self.family),
+            ..Conditions::default()
+        };
         let inverted = *head.get(self.flags_at + 1)?;
         conditions.unsupported = inverted & !(NOT_LINK | NOT_SOURCE) != 0;
         let (addresses, rest) = head.split_at_checked(4 * self.address_bytes)?;
@@ -157,9 +167,20 @@ fn query(
     buffer[DATA_AT..DATA_AT + 4].copy_from_slice(&size.to_ne_bytes());
     let mut length = bytes as libc::socklen_t;
     // SAFETY: both pointers are to live variables, and the length given is at most the size of the first.
-    let outcome =
-        unsafe { libc::getsockopt(socket.as_raw_fd(), level, option, buffer.as_mut_ptr().cast(), &raw mut length) };
-    if outcome == 0 { Ok(buffer) } else { Err(io::Error::last_os_error()) }
+    let outcome = unsafe {
+        libc::getsockopt(
+            socket.as_raw_fd(),
+            level,
+            option,
+            buffer.as_mut_ptr().cast(),
+            &raw mut length,
+        )
+    };
+    if outcome == 0 {
+        Ok(buffer)
+    } else {
+        Err(io::Error::last_os_error())
+    }
 }
 
 /// Returns `None` if the mask matches every address.
@@ -177,7 +198,10 @@ fn short(bytes: &[u8], at: usize) -> Option<usize> {
 }
 
 fn text(bytes: &[u8]) -> &str {
-    std::ffi::CStr::from_bytes_until_nul(bytes).ok().and_then(|text| text.to_str().ok()).unwrap_or("?")
+    std::ffi::CStr::from_bytes_until_nul(bytes)
+        .ok()
+        .and_then(|text| text.to_str().ok())
+        .unwrap_or("?")
 }
 
 const TABLE: &str = "filter";

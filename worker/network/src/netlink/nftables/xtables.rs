@@ -32,12 +32,18 @@ const ANY_PORT: RangeInclusive<u16> = 0..=u16::MAX;
 /// Parses `xt_tcp`: source ports, destination ports, option, flag mask, flag values and inversion flags.
 fn tcp(info: &[u8]) -> Option<Matched> {
     const INVERTED_FLAGS: u8 = 4;
-    let [option, mask, flags, inverted] = *info.get(8..12)? else { return None };
+    let [option, mask, flags, inverted] = *info.get(8..12)? else {
+        return None;
+    };
     if ports(info, 0)? != ANY_PORT || option != 0 || inverted & !INVERTED_FLAGS != 0 {
         return None;
     }
     let is_first = (TCP_SYN & mask == flags) != (inverted & INVERTED_FLAGS != 0);
-    Some(if is_first { to_ports(ports(info, 4)?) } else { Matched::Never })
+    Some(if is_first {
+        to_ports(ports(info, 4)?)
+    } else {
+        Matched::Never
+    })
 }
 
 /// Parses `xt_udp`, which is the same without the option and the TCP flags.
@@ -47,7 +53,11 @@ fn udp(info: &[u8]) -> Option<Matched> {
 }
 
 fn to_ports(ports: RangeInclusive<u16>) -> Matched {
-    if ports == ANY_PORT { Matched::Always } else { Matched::Ports(vec![ports]) }
+    if ports == ANY_PORT {
+        Matched::Always
+    } else {
+        Matched::Ports(vec![ports])
+    }
 }
 
 fn ports(info: &[u8], at: usize) -> Option<RangeInclusive<u16>> {
@@ -67,7 +77,11 @@ fn conntrack(info: &[u8]) -> Option<Matched> {
 }
 
 fn first_packet_is(states: u32) -> Matched {
-    if states & STATE_NEW == 0 { Matched::Never } else { Matched::Always }
+    if states & STATE_NEW == 0 {
+        Matched::Never
+    } else {
+        Matched::Always
+    }
 }
 
 /// Parses `xt_multiport_v1`: the direction (1 means destination), the count, 15 ports, 15 range flags and the inversion
@@ -101,7 +115,11 @@ mod tests {
     use super::*;
 
     fn data(numbers: &[u16], bytes: &[u8]) -> Vec<u8> {
-        numbers.iter().flat_map(|number| number.to_ne_bytes()).chain(bytes.iter().copied()).collect()
+        numbers
+            .iter()
+            .flat_map(|number| number.to_ne_bytes())
+            .chain(bytes.iter().copied())
+            .collect()
     }
 
     #[test]
@@ -112,10 +130,17 @@ mod tests {
         assert_eq!(tcp(&[0, 0x17, 2, 0]), web(), "--syn");
         assert_eq!(tcp(&[0, 0x17, 2, 4]), Some(Matched::Never), "! --syn");
         assert_eq!(tcp(&[0, 0, 0, 2]), None, "! --dport");
-        assert_eq!(parse_match("tcp", &data(&[53, 53, 0, u16::MAX], &[0; 4])), None, "--sport");
+        assert_eq!(
+            parse_match("tcp", &data(&[53, 53, 0, u16::MAX], &[0; 4])),
+            None,
+            "--sport"
+        );
         assert_eq!(parse_match("udp", &data(&[0, u16::MAX, 8080, 8090], &[0, 0])), web());
         let conntrack = |match_flags, inverted, states| {
-            parse_match("conntrack", &[vec![0; 146], data(&[match_flags, inverted, states, 0], &[])].concat())
+            parse_match(
+                "conntrack",
+                &[vec![0; 146], data(&[match_flags, inverted, states, 0], &[])].concat(),
+            )
         };
         assert_eq!(conntrack(1, 0, 8), Some(Matched::Always), "NEW");
         assert_eq!(conntrack(1, 0, 6), Some(Matched::Never), "RELATED,ESTABLISHED");

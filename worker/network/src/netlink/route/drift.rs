@@ -36,8 +36,13 @@ impl RouteChannel {
     /// Reads a snapshot from the kernel.
     pub(crate) fn snapshot(&mut self) -> io::Result<LinkSnapshot> {
         let (mut snapshot, mut names, mut ports) = (LinkSnapshot::default(), BTreeMap::new(), Vec::new());
-        for message in self.channel.dump(RouteNetlinkMessage::GetLink(LinkMessage::default()))? {
-            let RouteNetlinkMessage::NewLink(link) = message else { continue };
+        for message in self
+            .channel
+            .dump(RouteNetlinkMessage::GetLink(LinkMessage::default()))?
+        {
+            let RouteNetlinkMessage::NewLink(link) = message else {
+                continue;
+            };
             let name = link.attributes.iter().find_map(|attribute| match attribute {
                 LinkAttribute::IfName(name) => Some(name.clone()),
                 _ => None,
@@ -56,22 +61,37 @@ impl RouteChannel {
             }
             names.insert(link.header.index, name);
         }
-        let bridged = ports.into_iter().filter_map(|(port, bridge)| Some((port, names.get(&bridge)?.clone())));
+        let bridged = ports
+            .into_iter()
+            .filter_map(|(port, bridge)| Some((port, names.get(&bridge)?.clone())));
         snapshot.links = names.values().cloned().collect();
         snapshot.bridge_ports = bridged.collect();
-        for message in self.channel.dump(RouteNetlinkMessage::GetAddress(AddressMessage::default()))? {
-            let RouteNetlinkMessage::NewAddress(message) = message else { continue };
-            let Some(name) = names.get(&message.header.index) else { continue };
-            snapshot.addresses.extend(message.attributes.iter().filter_map(|attribute| match attribute {
-                AddressAttribute::Local(address) | AddressAttribute::Address(address) => Some((name.clone(), *address)),
-                _ => None,
-            }));
+        for message in self
+            .channel
+            .dump(RouteNetlinkMessage::GetAddress(AddressMessage::default()))?
+        {
+            let RouteNetlinkMessage::NewAddress(message) = message else {
+                continue;
+            };
+            let Some(name) = names.get(&message.header.index) else {
+                continue;
+            };
+            snapshot
+                .addresses
+                .extend(message.attributes.iter().filter_map(|attribute| match attribute {
+                    AddressAttribute::Local(address) | AddressAttribute::Address(address) => {
+                        Some((name.clone(), *address))
+                    }
+                    _ => None,
+                }));
         }
         for family in [AddressFamily::Inet, AddressFamily::Inet6, AddressFamily::Bridge] {
             let mut wanted = NeighbourMessage::default();
             wanted.header.family = family;
             for message in self.channel.dump(RouteNetlinkMessage::GetNeighbour(wanted))? {
-                let RouteNetlinkMessage::NewNeighbour(message) = message else { continue };
+                let RouteNetlinkMessage::NewNeighbour(message) = message else {
+                    continue;
+                };
                 if let Some(name) = names.get(&message.header.ifindex) {
                     snapshot.add_neighbour(name, &message);
                 }
@@ -88,7 +108,9 @@ impl RouteChannel {
         wanted.header.destination_prefix_length = if subnet.address.is_ipv4() { 32 } else { 128 };
         wanted.header.flags = RouteFlags::FibMatch;
         // Look up the network address, because any other address might be the host's own.
-        wanted.attributes.push(RouteAttribute::Destination(subnet.address.into()));
+        wanted
+            .attributes
+            .push(RouteAttribute::Destination(subnet.address.into()));
         let found = match self.channel.get(RouteNetlinkMessage::GetRoute(wanted)) {
             Err(error) if matches!(error.raw_os_error(), Some(ENETUNREACH | EHOSTUNREACH)) => return Ok(false),
             found => found?,
@@ -113,7 +135,8 @@ impl LinkSnapshot {
         }
         let Some(mac) = mac else { return };
         if message.header.family != AddressFamily::Bridge {
-            self.neighbours.extend(address.map(|address| (name.to_owned(), address, mac)));
+            self.neighbours
+                .extend(address.map(|address| (name.to_owned(), address, mac)));
         } else if is_bridge_entry {
             self.fdb.insert((name.to_owned(), mac));
         }

@@ -41,7 +41,11 @@ impl FoundLink {
     /// Fails if this interface belongs to another program, and keeps the kernel from creating one with this ID and port.
     pub(crate) fn check_vxlan_clash(&self, vni: u32, port: u16) -> Result<(), NetworkError> {
         if self.vni == Some(vni) && self.port == Some(port) && !self.is_own_vxlan() {
-            return Err(NetworkError::VxlanTaken { link: self.name.clone(), vni, port });
+            return Err(NetworkError::VxlanTaken {
+                link: self.name.clone(),
+                vni,
+                port,
+            });
         }
         Ok(())
     }
@@ -71,12 +75,16 @@ impl RouteChannel {
         let mut wanted = LinkMessage::default();
         wanted.attributes.push(LinkAttribute::IfName(name.to_owned()));
         let found = self.channel.get(RouteNetlinkMessage::GetLink(wanted))?;
-        Ok(found.iter().any(|message| matches!(message, RouteNetlinkMessage::NewLink(link) if is_forwarding(link))))
+        Ok(found
+            .iter()
+            .any(|message| matches!(message, RouteNetlinkMessage::NewLink(link) if is_forwarding(link))))
     }
 
     /// Lists all interfaces.
     pub(crate) fn links(&mut self) -> io::Result<Vec<FoundLink>> {
-        let found = self.channel.dump(RouteNetlinkMessage::GetLink(LinkMessage::default()))?;
+        let found = self
+            .channel
+            .dump(RouteNetlinkMessage::GetLink(LinkMessage::default()))?;
         Ok(found.iter().filter_map(found_link).collect())
     }
 
@@ -87,7 +95,10 @@ impl RouteChannel {
 
     /// Returns the interface that has this address.
     pub(crate) fn link_of_address(&mut self, address: IpAddr) -> io::Result<Option<FoundLink>> {
-        let found = self.owned_addresses()?.into_iter().find(|found| found.address == address);
+        let found = self
+            .owned_addresses()?
+            .into_iter()
+            .find(|found| found.address == address);
         found.map_or(Ok(None), |found| self.link_by_index(found.link))
     }
 
@@ -107,7 +118,9 @@ impl RouteChannel {
 
     /// Lists the Ethernet interfaces that have an IPv4 address.
     pub(crate) fn addressed_links(&mut self) -> io::Result<Vec<FoundLink>> {
-        let found = self.channel.dump(RouteNetlinkMessage::GetAddress(AddressMessage::default()))?;
+        let found = self
+            .channel
+            .dump(RouteNetlinkMessage::GetAddress(AddressMessage::default()))?;
         let addressed: BTreeSet<u32> = found
             .iter()
             .filter_map(|message| match message {
@@ -117,18 +130,30 @@ impl RouteChannel {
                 _ => None,
             })
             .collect();
-        let links = addressed.into_iter().map(|index| self.link_at(index)).collect::<io::Result<Vec<_>>>()?;
+        let links = addressed
+            .into_iter()
+            .map(|index| self.link_at(index))
+            .collect::<io::Result<Vec<_>>>()?;
         let is_ethernet = |message: &&RouteNetlinkMessage| match message {
             RouteNetlinkMessage::NewLink(link) => link.header.link_layer_type == LinkLayerType::Ether,
             _ => false,
         };
-        Ok(links.iter().flatten().filter(is_ethernet).filter_map(found_link).collect())
+        Ok(links
+            .iter()
+            .flatten()
+            .filter(is_ethernet)
+            .filter_map(found_link)
+            .collect())
     }
 
     /// Destinations of all routes of one address family, except the default route.
     pub(crate) fn route_destinations(&mut self, ipv4: bool) -> io::Result<Vec<Cidr>> {
         let mut wanted = RouteMessage::default();
-        wanted.header.address_family = if ipv4 { AddressFamily::Inet } else { AddressFamily::Inet6 };
+        wanted.header.address_family = if ipv4 {
+            AddressFamily::Inet
+        } else {
+            AddressFamily::Inet6
+        };
         let found = self.channel.dump(RouteNetlinkMessage::GetRoute(wanted))?;
         Ok(found.iter().filter_map(route_destination).collect())
     }
@@ -157,7 +182,12 @@ impl RouteChannel {
         let routed: BTreeSet<u32> = found.iter().flat_map(route_links).collect();
         let mut links = BTreeSet::new();
         for index in routed {
-            if self.link_at(index)?.iter().find_map(found_link).is_some_and(|link| include(&link.name)) {
+            if self
+                .link_at(index)?
+                .iter()
+                .find_map(found_link)
+                .is_some_and(|link| include(&link.name))
+            {
                 links.insert(index);
             }
         }
@@ -166,16 +196,23 @@ impl RouteChannel {
 
     /// Lists the FDB entries of a VXLAN interface.
     pub(crate) fn tunnels(&mut self, link: &str) -> io::Result<Vec<FoundTunnel>> {
-        let Some(link) = self.find_link(link)? else { return Ok(Vec::new()) };
+        let Some(link) = self.find_link(link)? else {
+            return Ok(Vec::new());
+        };
         let mut wanted = NeighbourMessage::default();
         wanted.header.family = AddressFamily::Bridge;
         let found = self.channel.dump(RouteNetlinkMessage::GetNeighbour(wanted))?;
-        Ok(found.iter().filter_map(|message| found_tunnel(message, link.index)).collect())
+        Ok(found
+            .iter()
+            .filter_map(|message| found_tunnel(message, link.index))
+            .collect())
     }
 }
 
 fn read_vxlan(info: &LinkInfo, found: &mut FoundLink) {
-    let LinkInfo::Data(InfoData::Vxlan(settings)) = info else { return };
+    let LinkInfo::Data(InfoData::Vxlan(settings)) = info else {
+        return;
+    };
     for setting in settings {
         match setting {
             InfoVxlan::Port(port) => found.port = Some(*port),
@@ -186,9 +223,17 @@ fn read_vxlan(info: &LinkInfo, found: &mut FoundLink) {
 }
 
 fn found_link(message: &RouteNetlinkMessage) -> Option<FoundLink> {
-    let RouteNetlinkMessage::NewLink(message) = message else { return None };
-    let mut found =
-        FoundLink { name: String::new(), index: message.header.index, mtu: 0, port: None, vni: None, mac: None };
+    let RouteNetlinkMessage::NewLink(message) = message else {
+        return None;
+    };
+    let mut found = FoundLink {
+        name: String::new(),
+        index: message.header.index,
+        mtu: 0,
+        port: None,
+        vni: None,
+        mac: None,
+    };
     for attribute in &message.attributes {
         match attribute {
             LinkAttribute::IfName(name) => found.name.clone_from(name),
@@ -215,18 +260,25 @@ fn is_forwarding(link: &LinkMessage) -> bool {
 }
 
 fn route_destination(message: &RouteNetlinkMessage) -> Option<Cidr> {
-    let RouteNetlinkMessage::NewRoute(message) = message else { return None };
+    let RouteNetlinkMessage::NewRoute(message) = message else {
+        return None;
+    };
     let address = message.attributes.iter().find_map(|attribute| match attribute {
         RouteAttribute::Destination(RouteAddress::Inet(address)) => Some(IpAddr::V4(*address)),
         RouteAttribute::Destination(RouteAddress::Inet6(address)) => Some(IpAddr::V6(*address)),
         _ => None,
     })?;
-    Some(Cidr { address, prefix: message.header.destination_prefix_length })
+    Some(Cidr {
+        address,
+        prefix: message.header.destination_prefix_length,
+    })
 }
 
 /// Returns the indexes of a route's output interfaces.
 pub(super) fn route_links(message: &RouteNetlinkMessage) -> Vec<u32> {
-    let RouteNetlinkMessage::NewRoute(message) = message else { return Vec::new() };
+    let RouteNetlinkMessage::NewRoute(message) = message else {
+        return Vec::new();
+    };
     let links = message.attributes.iter().flat_map(|attribute| match attribute {
         RouteAttribute::Oif(link) => vec![*link],
         RouteAttribute::MultiPath(hops) => hops.iter().map(|hop| hop.interface_index).collect(),
@@ -238,14 +290,18 @@ pub(super) fn route_links(message: &RouteNetlinkMessage) -> Vec<u32> {
 fn host_route(message: &RouteNetlinkMessage, links: &BTreeSet<u32>) -> Option<HostRoute> {
     let subnet = route_destination(message)?;
     let by_link = route_links(message).iter().any(|link| links.contains(link));
-    let RouteNetlinkMessage::NewRoute(message) = message else { return None };
+    let RouteNetlinkMessage::NewRoute(message) = message else {
+        return None;
+    };
     let has = |wanted: fn(&RouteAttribute) -> bool| message.attributes.iter().any(wanted);
     let is_direct = !has(|attribute| matches!(attribute, RouteAttribute::Gateway(_) | RouteAttribute::MultiPath(_)));
     (message.header.kind == RouteType::Unicast && by_link).then_some(HostRoute { subnet, is_direct })
 }
 
 fn found_tunnel(message: &RouteNetlinkMessage, link: u32) -> Option<FoundTunnel> {
-    let RouteNetlinkMessage::NewNeighbour(message) = message else { return None };
+    let RouteNetlinkMessage::NewNeighbour(message) = message else {
+        return None;
+    };
     if message.header.ifindex != link {
         return None;
     }
@@ -268,7 +324,9 @@ pub(super) fn address_of(destination: &netlink_packet_route::neighbour::Neighbou
         NeighbourAddress::Inet(address) => Some(IpAddr::V4(*address)),
         NeighbourAddress::Inet6(address) => Some(IpAddr::V6(*address)),
         NeighbourAddress::Other(bytes) => match bytes.len() {
-            4 => <[u8; 4]>::try_from(bytes.as_slice()).ok().map(|bytes| IpAddr::V4(Ipv4Addr::from(bytes))),
+            4 => <[u8; 4]>::try_from(bytes.as_slice())
+                .ok()
+                .map(|bytes| IpAddr::V4(Ipv4Addr::from(bytes))),
             16 => <[u8; 16]>::try_from(bytes.as_slice()).ok().map(IpAddr::from),
             _ => None,
         },

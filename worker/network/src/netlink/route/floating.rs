@@ -45,8 +45,13 @@ impl RouteChannel {
     /// Lists the addresses of all interfaces.
     pub(crate) fn owned_addresses(&mut self) -> io::Result<Vec<OwnedAddress>> {
         let mut found = Vec::new();
-        for message in self.channel.dump(RouteNetlinkMessage::GetAddress(AddressMessage::default()))? {
-            let RouteNetlinkMessage::NewAddress(message) = message else { continue };
+        for message in self
+            .channel
+            .dump(RouteNetlinkMessage::GetAddress(AddressMessage::default()))?
+        {
+            let RouteNetlinkMessage::NewAddress(message) = message else {
+                continue;
+            };
             let mut address = None;
             let mut metric = 0;
             for attribute in message.attributes {
@@ -58,7 +63,11 @@ impl RouteChannel {
                     _ => {}
                 }
             }
-            found.extend(address.map(|address| OwnedAddress { address, link: message.header.index, metric }));
+            found.extend(address.map(|address| OwnedAddress {
+                address,
+                link: message.header.index,
+                metric,
+            }));
         }
         Ok(found)
     }
@@ -66,19 +75,29 @@ impl RouteChannel {
     /// Adds an address that the kernel does not choose as a source: one of host scope, or a deprecated one.
     pub(crate) fn add_floating(&mut self, address: IpAddr, link: &FoundLink, tag: Tag) -> io::Result<()> {
         let mut message = address_message(address, link.index);
-        message.attributes.push(AddressAttribute::RoutePriority(FLOATING_METRIC | tag.number()));
+        message
+            .attributes
+            .push(AddressAttribute::RoutePriority(FLOATING_METRIC | tag.number()));
         if address.is_ipv4() {
             message.header.scope = AddressScope::Host;
             // That scope is listed first. With a label, `ifconfig` and the like still find the interface's own address.
             let label = format!("{}:f", link.name);
-            message.attributes.extend((label.len() < IFNAMSIZ).then_some(AddressAttribute::Label(label)));
+            message
+                .attributes
+                .extend((label.len() < IFNAMSIZ).then_some(AddressAttribute::Label(label)));
         } else {
             let mut lifetimes = CacheInfo::default();
             lifetimes.ifa_valid = u32::MAX;
             message.attributes.push(AddressAttribute::CacheInfo(lifetimes));
-            message.attributes.push(AddressAttribute::Flags(AddressFlags::Nodad | AddressFlags::Noprefixroute));
+            message.attributes.push(AddressAttribute::Flags(
+                AddressFlags::Nodad | AddressFlags::Noprefixroute,
+            ));
         }
-        self.perform_one(request(RouteNetlinkMessage::NewAddress(message), NLM_F_CREATE | NLM_F_EXCL, &[]))
+        self.perform_one(request(
+            RouteNetlinkMessage::NewAddress(message),
+            NLM_F_CREATE | NLM_F_EXCL,
+            &[],
+        ))
     }
 
     pub(crate) fn remove_floating(&mut self, found: &OwnedAddress) -> io::Result<()> {
@@ -93,8 +112,15 @@ impl RouteChannel {
         wanted.header.destination_prefix_length = Cidr::host(address).prefix;
         wanted.attributes.push(RouteAttribute::Destination(address.into()));
         // Each kind of missing or rejecting route has its own error.
-        let found = self.channel.get(RouteNetlinkMessage::GetRoute(wanted)).unwrap_or_default();
-        found.iter().flat_map(route_links).next().map_or(Ok(None), |index| self.link_by_index(index))
+        let found = self
+            .channel
+            .get(RouteNetlinkMessage::GetRoute(wanted))
+            .unwrap_or_default();
+        found
+            .iter()
+            .flat_map(route_links)
+            .next()
+            .map_or(Ok(None), |index| self.link_by_index(index))
     }
 
     /// Makes an IPv4 neighbour usable as a next hop for IPv6, through a neighbour entry that expires by itself.
@@ -103,8 +129,13 @@ impl RouteChannel {
         wanted.header.family = AddressFamily::Inet;
         let key = NeighbourAttribute::Destination(destination(host.into()));
         for message in self.channel.dump(RouteNetlinkMessage::GetNeighbour(wanted))? {
-            let RouteNetlinkMessage::NewNeighbour(found) = message else { continue };
-            let mac = found.attributes.iter().find(|one| matches!(one, NeighbourAttribute::LinkLayerAddress(_)));
+            let RouteNetlinkMessage::NewNeighbour(found) = message else {
+                continue;
+            };
+            let mac = found
+                .attributes
+                .iter()
+                .find(|one| matches!(one, NeighbourAttribute::LinkLayerAddress(_)));
             if let Some(mac) = mac
                 && found.attributes.contains(&key)
             {
@@ -113,7 +144,10 @@ impl RouteChannel {
                 entry.header.state = NeighbourState::Reachable;
                 entry.attributes.push(mac.clone());
                 self.perform_one(added(entry))?;
-                return Ok(Some(NextHop { address, link: Some(found.header.ifindex) }));
+                return Ok(Some(NextHop {
+                    address,
+                    link: Some(found.header.ifindex),
+                }));
             }
         }
         Ok(None)
@@ -129,6 +163,8 @@ fn address_message(address: IpAddr, link: u32) -> AddressMessage {
     message.header.family = family(address);
     message.header.prefix_len = Cidr::host(address).prefix;
     message.header.index = link;
-    message.attributes.extend([AddressAttribute::Local(address), AddressAttribute::Address(address)]);
+    message
+        .attributes
+        .extend([AddressAttribute::Local(address), AddressAttribute::Address(address)]);
     message
 }

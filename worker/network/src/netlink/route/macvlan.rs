@@ -21,7 +21,11 @@ impl RouteChannel {
     ) -> Result<Request<RouteNetlinkMessage>, Rejection> {
         Ok(match step {
             Step::Subinterface { parent, .. } => shared_subinterface(step, self.index(parent)?, inside)?,
-            Step::Vlan { name, parent: below, number } => vlan(name, self.index(below)?, *number),
+            Step::Vlan {
+                name,
+                parent: below,
+                number,
+            } => vlan(name, self.index(below)?, *number),
             _ => return Err(io::Error::from(io::ErrorKind::InvalidInput).into()),
         })
     }
@@ -33,7 +37,18 @@ fn shared_subinterface(
     parent: u32,
     namespace: Option<&OwnedFd>,
 ) -> io::Result<Request<RouteNetlinkMessage>> {
-    let (Step::Subinterface { sharing, inside, index, mac, mtu, .. }, Some(namespace)) = (step, namespace) else {
+    let (
+        Step::Subinterface {
+            sharing,
+            inside,
+            index,
+            mac,
+            mtu,
+            ..
+        },
+        Some(namespace),
+    ) = (step, namespace)
+    else {
         return Err(io::ErrorKind::InvalidInput.into());
     };
     let mut message = link(inside, Some(kind(*sharing)));
@@ -43,8 +58,14 @@ fn shared_subinterface(
         LinkAttribute::NetNsFd(namespace.as_raw_fd()),
         LinkAttribute::Mtu(*mtu),
     ]);
-    message.attributes.extend(mac.map(|mac| LinkAttribute::Address(mac.0.to_vec())));
-    Ok(request(RouteNetlinkMessage::NewLink(message), NLM_F_CREATE | NLM_F_EXCL, &[]))
+    message
+        .attributes
+        .extend(mac.map(|mac| LinkAttribute::Address(mac.0.to_vec())));
+    Ok(request(
+        RouteNetlinkMessage::NewLink(message),
+        NLM_F_CREATE | NLM_F_EXCL,
+        &[],
+    ))
 }
 
 /// Creates a VLAN interface.
@@ -64,7 +85,10 @@ fn kind(sharing: LinkSharing) -> (InfoKind, Option<InfoData>) {
                 MacvlanMode::Vepa => MacVlanMode::Vepa,
                 MacvlanMode::Passthru => MacVlanMode::Passthrough,
             };
-            (InfoKind::MacVlan, Some(InfoData::MacVlan(vec![InfoMacVlan::Mode(mode)])))
+            (
+                InfoKind::MacVlan,
+                Some(InfoData::MacVlan(vec![InfoMacVlan::Mode(mode)])),
+            )
         }
         LinkSharing::Ipvlan(mode, flag) => {
             let mode = match mode {
@@ -77,7 +101,10 @@ fn kind(sharing: LinkSharing) -> (InfoKind, Option<InfoData>) {
                 IpvlanFlag::Private => IpVlanFlags::Private,
                 IpvlanFlag::Vepa => IpVlanFlags::Vepa,
             };
-            (InfoKind::IpVlan, Some(InfoData::IpVlan(vec![InfoIpVlan::Mode(mode), InfoIpVlan::Flags(flag)])))
+            (
+                InfoKind::IpVlan,
+                Some(InfoData::IpVlan(vec![InfoIpVlan::Mode(mode), InfoIpVlan::Flags(flag)])),
+            )
         }
     }
 }

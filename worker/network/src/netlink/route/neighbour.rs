@@ -30,7 +30,11 @@ impl RouteChannel {
                 }
                 message.attributes.push(AddressAttribute::Local(address.address));
                 message.attributes.push(AddressAttribute::Address(address.address));
-                vec![request(RouteNetlinkMessage::NewAddress(message), NLM_F_CREATE | NLM_F_EXCL, &[EEXIST])]
+                vec![request(
+                    RouteNetlinkMessage::NewAddress(message),
+                    NLM_F_CREATE | NLM_F_EXCL,
+                    &[EEXIST],
+                )]
             }
             Step::LoopbackRoute { link } => vec![loopback_route(self.index(link)?)],
             Step::Forward { link, mac } => vec![added(forward(self.index(link)?, *mac))],
@@ -39,7 +43,9 @@ impl RouteChannel {
             Step::TunnelRemoved { link, mac, host } => vec![removed(tunnel(self.index(link)?, *mac, *host))],
             Step::Neighbour { link, address, mac } => {
                 let mut message = neighbour(self.index(link)?, *address);
-                message.attributes.push(NeighbourAttribute::LinkLayerAddress(mac.0.to_vec()));
+                message
+                    .attributes
+                    .push(NeighbourAttribute::LinkLayerAddress(mac.0.to_vec()));
                 vec![added(message)]
             }
             Step::NeighbourRemoved { link, address } => vec![removed(neighbour(self.index(link)?, *address))],
@@ -61,7 +67,11 @@ fn loopback_route(index: u32) -> Request<RouteNetlinkMessage> {
         RouteAttribute::Oif(index),
         RouteAttribute::Priority(LOOPBACK_METRIC.saturating_add(index)),
     ]);
-    request(RouteNetlinkMessage::NewRoute(message), NLM_F_CREATE | NLM_F_EXCL, &[EEXIST])
+    request(
+        RouteNetlinkMessage::NewRoute(message),
+        NLM_F_CREATE | NLM_F_EXCL,
+        &[EEXIST],
+    )
 }
 
 /// The ID of the kernel's `local` routing table.
@@ -74,7 +84,9 @@ fn entry(index: u32, mac: MacAddress) -> NeighbourMessage {
     let mut message = NeighbourMessage::default();
     message.header.family = AddressFamily::Bridge;
     message.header.ifindex = index;
-    message.attributes.push(NeighbourAttribute::LinkLayerAddress(mac.0.to_vec()));
+    message
+        .attributes
+        .push(NeighbourAttribute::LinkLayerAddress(mac.0.to_vec()));
     message
 }
 
@@ -90,7 +102,9 @@ fn tunnel(index: u32, mac: MacAddress, host: IpAddr) -> NeighbourMessage {
     let mut message = entry(index, mac);
     message.header.state = NeighbourState::Permanent;
     message.header.flags = NeighbourFlags::Own;
-    message.attributes.push(NeighbourAttribute::Destination(destination(host)));
+    message
+        .attributes
+        .push(NeighbourAttribute::Destination(destination(host)));
     message
 }
 
@@ -99,7 +113,9 @@ pub(super) fn neighbour(index: u32, address: IpAddr) -> NeighbourMessage {
     message.header.family = family(address);
     message.header.ifindex = index;
     message.header.state = NeighbourState::Permanent;
-    message.attributes.push(NeighbourAttribute::Destination(destination(address)));
+    message
+        .attributes
+        .push(NeighbourAttribute::Destination(destination(address)));
     message
 }
 
@@ -111,7 +127,11 @@ pub(super) fn destination(address: IpAddr) -> NeighbourAddress {
 }
 
 pub(super) fn added(message: NeighbourMessage) -> Request<RouteNetlinkMessage> {
-    request(RouteNetlinkMessage::NewNeighbour(message), NLM_F_CREATE | NLM_F_REPLACE, &[])
+    request(
+        RouteNetlinkMessage::NewNeighbour(message),
+        NLM_F_CREATE | NLM_F_REPLACE,
+        &[],
+    )
 }
 
 fn removed(message: NeighbourMessage) -> Request<RouteNetlinkMessage> {

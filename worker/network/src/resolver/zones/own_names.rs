@@ -48,15 +48,30 @@ impl AskingTask {
         };
         Self {
             service: task.service_name.to_lowercase(),
-            stack_prefix: task.service_labels.get(STACK_LABEL).map(|stack| format!("{}_", stack.to_lowercase())),
-            slot_prefix: task.name().to_lowercase().trim_end_matches(|letter| letter != '.').to_owned(),
-            addresses: task.attachments.iter().map(|held| (held.network, held.address.address)).collect(),
+            stack_prefix: task
+                .service_labels
+                .get(STACK_LABEL)
+                .map(|stack| format!("{}_", stack.to_lowercase())),
+            slot_prefix: task
+                .name()
+                .to_lowercase()
+                .trim_end_matches(|letter| letter != '.')
+                .to_owned(),
+            addresses: task
+                .attachments
+                .iter()
+                .map(|held| (held.network, held.address.address))
+                .collect(),
             finds_itself,
         }
     }
 
     fn owns(&self, service: &str) -> bool {
-        service == self.service || self.stack_prefix.as_ref().is_some_and(|prefix| service.starts_with(prefix))
+        service == self.service
+            || self
+                .stack_prefix
+                .as_ref()
+                .is_some_and(|prefix| service.starts_with(prefix))
     }
 }
 
@@ -70,18 +85,31 @@ impl Zones {
         let candidates = on.iter().filter_map(|network| {
             let zone = self.swarm.get(network)?;
             let services = zone.services.get(alias)?;
-            services.iter().any(|service| task.owns(service)).then_some((network, zone, services))
+            services
+                .iter()
+                .any(|service| task.owns(service))
+                .then_some((network, zone, services))
         });
         let is_shared = |services: &[String]| !services.iter().all(|service| task.owns(service));
         let (network, zone, services) =
             candidates.min_by_key(|(_, _, services)| (!services.contains(&full_name), is_shared(services)))?;
         if alias != name {
-            return Some(Found { own: None, records: zone.names.get(&name) });
+            return Some(Found {
+                own: None,
+                records: zone.names.get(&name),
+            });
         }
-        let name = if is_shared(services) && services.contains(&full_name) { &full_name } else { &name };
+        let name = if is_shared(services) && services.contains(&full_name) {
+            &full_name
+        } else {
+            &name
+        };
         match task.addresses.get(network) {
             Some(address) if zone.services.get(name)?.contains(&task.service) => zone.find_self(task, *address, name),
-            _ => Some(Found { own: None, records: zone.names.get(name) }),
+            _ => Some(Found {
+                own: None,
+                records: zone.names.get(name),
+            }),
         }
     }
 }
@@ -96,12 +124,20 @@ impl Zone {
         match task.finds_itself {
             FindsItself::Never => return Some(Found { own: None, records }),
             FindsItself::UntilReady if is_ready => return Some(Found { own: None, records }),
-            FindsItself::Always if is_ready => return Some(Found { own: Some(address), records }),
+            FindsItself::Always if is_ready => {
+                return Some(Found {
+                    own: Some(address),
+                    records,
+                });
+            }
             FindsItself::UntilReady | FindsItself::Always => {}
         }
         let mut ready_names = ready.iter().filter_map(|other| self.reverse.get(other));
         let has_peers = ready_names.any(|other| !other.to_lowercase().starts_with(&task.slot_prefix));
-        Some(Found { own: Some(address), records: if has_peers { records } else { None } })
+        Some(Found {
+            own: Some(address),
+            records: if has_peers { records } else { None },
+        })
     }
 }
 
@@ -122,8 +158,14 @@ mod tests {
         let mut set = ServiceSet::default();
         for (on, name, alias, vip, tasks) in services {
             let aliases = vec![(*alias).to_owned()];
-            let record = NetworkService { aliases, ..service(name, Some([10, 0, *on, *vip]), tasks) };
-            set.discovery.insert((network((*on).into()), ServiceId::from_random((*vip).into())), Arc::new(record));
+            let record = NetworkService {
+                aliases,
+                ..service(name, Some([10, 0, *on, *vip]), tasks)
+            };
+            set.discovery.insert(
+                (network((*on).into()), ServiceId::from_random((*vip).into())),
+                Arc::new(record),
+            );
         }
         let task = AskingTask {
             service: "shop_web".to_owned(),
@@ -143,11 +185,17 @@ mod tests {
         let other = (1, "blog_db", "db", 2, &[[10, 0, 1, 7]][..]);
         let own = (2, "shop_db", "db", 3, &[[10, 0, 2, 7]][..]);
         assert_eq!(found(&[other, own], "DB.").unwrap(), ["10.0.2.3"]);
-        assert_eq!(found(&[other, (2, "shop_postgres", "db", 3, &[])], "db").unwrap(), ["10.0.2.3"]);
+        assert_eq!(
+            found(&[other, (2, "shop_postgres", "db", 3, &[])], "db").unwrap(),
+            ["10.0.2.3"]
+        );
         let beside_other = (1, "shop_db", "db", 3, &[][..]);
         assert_eq!(found(&[other, beside_other], "db").unwrap(), ["10.0.1.3"]);
         assert_eq!(found(&[other, beside_other, own], "tasks.db").unwrap(), ["10.0.2.7"]);
-        assert_eq!(found(&[other, (1, "shop_postgres", "db", 3, &[])], "db").unwrap(), ["10.0.1.2", "10.0.1.3"]);
+        assert_eq!(
+            found(&[other, (1, "shop_postgres", "db", 3, &[])], "db").unwrap(),
+            ["10.0.1.2", "10.0.1.3"]
+        );
         assert_eq!(found(&[other], "db"), None);
     }
 
@@ -157,8 +205,15 @@ mod tests {
         assert_eq!(with_ready(&[], "web"), ["10.0.2.9"]);
         assert_eq!(with_ready(&[], "shop_web"), ["10.0.2.9"]);
         assert!(with_ready(&[], "tasks.web").is_empty());
-        assert_eq!(with_ready(&[[10, 0, 2, 7]], "web"), ["10.0.2.9"], "the ready task is its predecessor");
-        assert_eq!(with_ready(&[[10, 0, 2, 7], [10, 0, 2, 8]], "web"), ["10.0.2.9", "10.0.2.2"]);
+        assert_eq!(
+            with_ready(&[[10, 0, 2, 7]], "web"),
+            ["10.0.2.9"],
+            "the ready task is its predecessor"
+        );
+        assert_eq!(
+            with_ready(&[[10, 0, 2, 7], [10, 0, 2, 8]], "web"),
+            ["10.0.2.9", "10.0.2.2"]
+        );
         assert_eq!(with_ready(&[[10, 0, 2, 9]], "web"), ["10.0.2.2"]);
     }
 }
